@@ -102,7 +102,7 @@ func openDataset(ctx context.Context, path string, files []source.File, opts Opt
 				return nil, fmt.Errorf("shards: %w", err)
 			}
 		}
-		fmt.Fprintf(hash, "%q %q %d %q\n", file.Name, below, file.Size, file.Tag)
+		fmt.Fprintf(hash, "%q %q %d %q\n", file.Name, below, file.Size, file.Version())
 	}
 	d := &dataset{path: path, progress: opts.Progress}
 	d.dir = filepath.Join(root, fmt.Sprintf("%s-%.8x", f.Name, hash.Sum(nil)))
@@ -337,6 +337,9 @@ func (d *dataset) decodeAll(ctx context.Context, parts []int, types []format.Col
 // decode decodes a part, unless it was decoded before. If another process is decoding
 // it, decode waits for that. It calls report from time to time.
 func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows *atomic.Int64, report func(waiting string)) error {
+	if intact(d.partDir(i)) { // d.parts may need the network
+		return nil
+	}
 	parts, err := d.parts()
 	if err != nil {
 		return err

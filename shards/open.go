@@ -14,6 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/mmap"
+	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -40,10 +41,18 @@ func Open(path string, opts Options) (*Table, error) {
 	if opts.Context == nil {
 		opts.Context = context.Background()
 	}
+	if source.IsRemote(path) {
+		root, err := cacheDir(opts.Cache)
+		if err != nil {
+			return nil, err
+		}
+		opts.Context = source.With(opts.Context, root, opts.Warn)
+	}
 	files, names, known, err := find(opts.Context, path)
 	if err != nil {
 		return nil, err
 	}
+	path = redact.Path(path) // from here on, it is only printed and stored
 	if names == nil {
 		return openDecoded(path, files, opts)
 	}

@@ -91,6 +91,9 @@ type Options struct {
 	Context context.Context
 	// Progress is called while Open decodes data. Several goroutines may call it.
 	Progress func(Progress)
+	// Warn is called with messages for the user, such as a wait for a server's rate limit.
+	// Several goroutines may call it, until the table is closed.
+	Warn func(string)
 }
 
 // Table is a table in one or more shards. It may be used by several goroutines.

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -28,6 +29,7 @@ type Problem struct {
 
 // String returns the file, the record batch if it is known, and the error.
 func (p Problem) String() string {
+	p.File = redact.Path(p.File)
 	if p.Batch < 0 {
 		return fmt.Sprintf("%s: %v", p.File, p.Err)
 	}
@@ -50,6 +52,7 @@ func Verify(path string, decode func(image []byte) error, report func(Problem)) 
 	if err != nil {
 		return Verified{}, err
 	}
+	path = redact.Path(path)
 	if names == nil {
 		return verifyDecoded(ctx, path, files, decode, report)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -72,13 +73,24 @@ func setType(column, text string) error {
 // Options.SkipBad. If the command has a flag for one, the text names that.
 func withFlags(err error, f *pflag.FlagSet) string {
 	options, words := regexp.MustCompile(`\bOptions\.[A-Z]\w+`), regexp.MustCompile(`\B[A-Z]`)
-	return options.ReplaceAllStringFunc(err.Error(), func(option string) string {
+	return options.ReplaceAllStringFunc(redactArguments(err.Error()), func(option string) string {
 		name := strings.ToLower(words.ReplaceAllString(strings.TrimPrefix(option, "Options."), "-$0"))
 		if f.Lookup(name) == nil {
 			return option
 		}
 		return "--" + name
 	})
+}
+
+// redactArguments removes passwords and signatures from the URLs in a message. It knows where
+// those of the command line end, even if they have spaces.
+func redactArguments(message string) string {
+	for _, arg := range os.Args[1:] {
+		if arg = strings.TrimPrefix(arg, "--data="); strings.Contains(arg, " ") {
+			message = strings.ReplaceAll(message, arg, redact.Path(arg))
+		}
+	}
+	return redact.Text(message)
 }
 
 // addDataFlags adds the flags for data that openTable opens.
@@ -101,17 +113,30 @@ func openTable(ctx context.Context, path string, opts shards.Options) (*shards.T
 	return openShowing(ctx, path, opts)
 }
 
-// openShowing opens a data set. If it has to be decoded, it shows the progress.
+// openShowing opens a data set. If it has to be decoded, it shows the progress. It prints
+// warnings, unless opts.Warn is set.
 func openShowing(ctx context.Context, path string, opts shards.Options) (*shards.Table, error) {
 	var mu sync.Mutex
 	var bar progressBar
-	defer bar.close()
+	defer func() {
+		mu.Lock()
+		defer mu.Unlock()
+		bar.close()
+	}()
 	opts.Context = ctx
 	opts.Skipped = func(err error) { say("skipping %v", err) }
+	if opts.Warn == nil {
+		opts.Warn = func(message string) {
+			mu.Lock()
+			defer mu.Unlock()
+			bar.close()
+			say("warning: %s", message)
+		}
+	}
 	opts.Progress = func(p shards.Progress) {
 		mu.Lock()
 		defer mu.Unlock()
-		line := fmt.Sprintf("decoding %s: %d rows", path, p.Rows)
+		line := fmt.Sprintf("decoding %s: %d rows", p.Source, p.Rows)
 		if p.Parts > 1 {
 			line += fmt.Sprintf(", %d of %d parts", p.Done, p.Parts)
 		}
@@ -126,6 +151,7 @@ func openShowing(ctx context.Context, path string, opts shards.Options) (*shards
 // inRow adds the row to an error about a value, and the name of its file if the error and the
 // path don't have it.
 func inRow(table *shards.Table, path string, row int, err error) error {
+	path = redact.Path(path)
 	if file := table.File(row); file != path && !strings.Contains(err.Error(), file) {
 		return fmt.Errorf("%s: row %d (%s): %w", path, row, file, err)
 	}

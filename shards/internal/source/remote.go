@@ -45,6 +45,7 @@ func newNetwork(dial func(ctx context.Context, network, address string) (net.Con
 		// HTTP/2 would send the parallel parts through one connection.
 		t.Protocols = new(http.Protocols)
 		t.Protocols.SetHTTP1(true)
+		t.TLSClientConfig.NextProtos = nil // the SDK has put h2 there, and servers would choose it
 		if dial != nil {
 			t.DialContext, t.Proxy = dial, nil
 		}

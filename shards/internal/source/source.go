@@ -26,6 +26,9 @@ type File struct {
 	Root string `json:"-"`
 }
 
+// Version tells apart the contents that files with the same name and size may have.
+func (f File) Version() string { return f.Tag }
+
 // Below returns the path of the file from Root. If that is the file itself, it is the last
 // element of its name.
 func (f File) Below() string {

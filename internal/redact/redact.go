@@ -1,0 +1,68 @@
+// Package redact removes passwords and signatures from URLs before they are printed or stored.
+package redact
+
+import (
+	"regexp"
+	"strings"
+)
+
+var (
+	// userinfo matches the user and password. The first form is a password with an
+	// unescaped slash: it can't be a port.
+	userinfo = regexp.MustCompile(`://(?:[^/:@\[{]*:\d*[^\d/@{][^@]*@(?:[^/?]*@)?|[^/?]*@)`)
+	scheme   = regexp.MustCompile(`^[a-zA-Z][a-zA-Z0-9]*://`)
+	inText   = regexp.MustCompile(`\S*://\S*[^\s:;,.'")]`)
+)
+
+// Path returns the path of a data set without the user, password, query and fragment of its
+// URLs. The path may have braces, as in https://host/{a?sig=1,b?sig=2}. Local paths don't
+// change, and neither does the wildcard ? of s3:// and hf://.
+func Path(path string) string {
+	if !strings.Contains(path, "://") {
+		return path
+	}
+	path = userinfo.ReplaceAllString(path, "://")
+	var out strings.Builder
+	kind := ""            // the scheme of the current URL
+	depth, query := 0, -1 // of the braces here, and at the start of the query if this is one
+	for i := 0; i < len(path); i++ {
+		c := path[i]
+		if query < 0 {
+			if s := scheme.FindString(path[i:]); s != "" {
+				out.WriteString(s)
+				kind, i = s, i+len(s)-1
+				continue
+			}
+		}
+		switch {
+		case c == '{':
+			depth++
+		case c == '}' && depth > 0:
+			if depth--; query > depth { // the query may go on after the brace
+				out.WriteByte(c)
+				query = depth
+			}
+		case c == ',' && depth > 0 && query == depth:
+			query = -1
+		case query < 0 && startsQuery(kind, path[i:]):
+			query = depth
+		}
+		if query < 0 {
+			out.WriteByte(c)
+		}
+	}
+	return out.String()
+}
+
+var parameter = regexp.MustCompile(`^\?[\w-]+=`)
+
+// startsQuery reports whether the rest of a URL with this scheme is its query or fragment.
+func startsQuery(scheme, rest string) bool {
+	if scheme == "s3://" || scheme == "hf://" {
+		return parameter.MatchString(rest)
+	}
+	return scheme != "" && (rest[0] == '?' || rest[0] == '#')
+}
+
+// Text applies [Path] to each URL in a message. A URL ends at a space.
+func Text(message string) string { return inText.ReplaceAllStringFunc(message, Path) }

@@ -1,0 +1,31 @@
+package redact
+
+import "testing"
+
+func TestPath(t *testing.T) {
+	for path, want := range map[string]string{
+		"https://me:secret@host:8443/a.csv?sig=secret,secret#secret": "https://host:8443/a.csv",
+		"https://secret@host/a@2x.png":                               "https://host/a@2x.png",
+		"https://me:sec/r?et@host/a":                                 "https://host/a",
+		"https://me:sec@ret@host/a":                                  "https://host/a",
+		"HTTPS://host/a?next=s3://secret":                            "HTTPS://host/a",
+		"https://host/{a?sig=secret,b?sig=secret}&t=secret":          "https://host/{a,b}",
+		"https://host/a-{0..9}.tar?sig={secret,secret}":              "https://host/a-{0..9}.tar",
+		"{http://a:secret@h/a?secret,s3://b/part-?.csv}":             "{http://h/a,s3://b/part-?.csv}",
+		"s3://key:sec/ret@bucket/a?X-Amz-Signature=secret":           "s3://bucket/a",
+		"https://host:8443/a@2x.png":                                 "",
+		"https://[::1]:8443/a@2x.png":                                "",
+		"hf://datasets/user/set@v1/#?.csv":                           "",
+		"data/a:b@c/part-?.csv":                                      "",
+	} {
+		if want == "" {
+			want = path
+		}
+		if got := Path(path); got != want {
+			t.Errorf("Path(%s) = %s, want %s", path, got, want)
+		}
+		if got := Text("why? '" + path + "': no rows"); got != "why? '"+want+"': no rows" {
+			t.Errorf("Text of %s: %s", path, got)
+		}
+	}
+}
