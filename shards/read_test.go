@@ -205,6 +205,10 @@ func TestOpenRefuses(t *testing.T) {
 	if err := os.Rename(filepath.Join(small(3).write(t, 0, 0), "part-00000.arrow"), filepath.Join(bare, "x.arrow")); err != nil {
 		t.Fatal(err)
 	}
+	prose := filepath.Join(t.TempDir(), "LICENSE.txt")
+	if err := os.WriteFile(prose, []byte("\n    These words are no data set.\n"), 0o666); err != nil {
+		t.Fatal(err)
+	}
 	if err := os.Mkdir(filepath.Join(empty, "sub"), 0o777); err != nil {
 		t.Fatal(err)
 	}
@@ -219,7 +223,7 @@ func TestOpenRefuses(t *testing.T) {
 		{filepath.Join(empty, "*.arrow"), shards.Options{}, filepath.Join(empty, "*.arrow") + ": no files"},
 		{filepath.Join(empty, "[*.arrow"), shards.Options{}, filepath.Join(empty, "[*.arrow") + ": syntax error"},
 		{filepath.Join(empty, "s*"), shards.Options{}, filepath.Join(empty, "s*") + ": no files"},
-		{"testdata/LICENSE.txt", shards.Options{}, "JSON needs objects"},
+		{prose, shards.Options{}, "JSON needs objects"},
 		{good, shards.Options{Columns: []string{"imago"}}, `part-00000.arrow: it has no column "imago", but ["image" "label"]`},
 		{good, shards.Options{Columns: []string{"label", "label"}}, `column "label" is chosen twice`},
 

@@ -3,6 +3,7 @@ package shards_test
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"io/fs"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/mutate"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -207,35 +209,42 @@ func try(tb testing.TB, name string) (rows int) {
 	return s.Len()
 }
 
-// Reading the malformed files of Arrow's test data fails, and takes little memory.
-// Many fail for their first bytes alone, so each is also tried with valid first bytes.
+// Reading a damaged Arrow file or stream fails or returns rows, and takes little memory.
 func TestMalformed(t *testing.T) {
-	t.Setenv("SHARDFEED_CACHE", t.TempDir()) // listing the user's takes memory, too
-	names, err := filepath.Glob("testdata/malformed/*")
-	if err != nil || len(names) < 60 {
-		t.Fatal(len(names), err)
+	names, err := filepath.Glob("testdata/valid/*.arrow")
+	if err != nil || len(names) < 20 {
+		t.Fatal(names, err)
 	}
-	name := filepath.Join(t.TempDir(), "shard.arrow")
-	size := 0
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
+	tried, refused := 0, 0
 	for _, original := range names {
-		content, err := os.ReadFile(original)
+		file, err := os.ReadFile(original)
 		if err != nil {
 			t.Fatal(err)
 		}
-		size += len(content)
-		for _, head := range []string{"", "ARROW1\x00\x00"} {
-			copy(content, head)
-			if err := os.WriteFile(name, content, 0o666); err != nil {
-				t.Fatal(err)
+		footer := 10 + int(binary.LittleEndian.Uint32(file[len(file)-10:]))
+		for kind, content := range map[string][]byte{"file": file, "stream": file[8 : len(file)-footer]} {
+			for what, damaged := range mutate.Copies(content, 1, 6) {
+				t.Run(filepath.Base(original)+" as a "+kind+", "+what, func(t *testing.T) {
+					t.Setenv("SHARDFEED_CACHE", t.TempDir())
+					name := filepath.Join(t.TempDir(), "shard.arrow")
+					if err := os.WriteFile(name, damaged, 0o666); err != nil {
+						t.Fatal(err)
+					}
+					var before, after runtime.MemStats
+					runtime.ReadMemStats(&before)
+					if tried++; try(t, name) < 0 {
+						refused++
+					}
+					runtime.ReadMemStats(&after)
+					if grown := after.TotalAlloc - before.TotalAlloc; grown > 64<<20 {
+						t.Errorf("%d bytes allocated for a file of %d", grown, len(damaged))
+					}
+				})
 			}
-			try(t, name)
 		}
 	}
-	runtime.ReadMemStats(&after)
-	if grown := after.TotalAlloc - before.TotalAlloc; grown > 20*uint64(size)+uint64(2*len(names))<<20 { // 1 MiB each time
-		t.Errorf("%d bytes allocated for %d bytes in %d files", grown, size, len(names))
+	if refused < tried/4 {
+		t.Errorf("only %d of %d damaged files were refused", refused, tried)
 	}
 }
 
@@ -267,20 +276,17 @@ func FuzzOpen(f *testing.F) {
 	if testing.Short() {
 		f.Skip("it takes long with the race detector, and has one goroutine")
 	}
-	for _, pattern := range []string{"testdata/valid/*", "testdata/malformed/*-file-*"} {
-		names, err := filepath.Glob(pattern)
-		if err != nil || len(names) == 0 {
-			f.Fatal(pattern, err)
+	f.Setenv("SHARDFEED_CACHE", f.TempDir())
+	names, err := filepath.Glob("testdata/valid/*.arrow")
+	if err != nil || len(names) == 0 {
+		f.Fatal(names, err)
+	}
+	for _, name := range names {
+		content, err := os.ReadFile(name)
+		if err != nil {
+			f.Fatal(err)
 		}
-		for _, name := range names {
-			content, err := os.ReadFile(name)
-			if err != nil {
-				f.Fatal(err)
-			}
-			if len(content) < 8<<10 {
-				f.Add(content)
-			}
-		}
+		f.Add(content)
 	}
 	for _, table := range []table{small(5), ragged(5)} {
 		content, err := os.ReadFile(filepath.Join(table.write(f, 0, 2), "part-00000.arrow"))

@@ -21,6 +21,7 @@ import (
 	flatbuffers "github.com/google/flatbuffers/go"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/mutate"
 )
 
 func open(t testing.TB, name string) *File {
@@ -33,13 +34,33 @@ func open(t testing.TB, name string) *File {
 	return f
 }
 
-// Values compares the counts of nodes and buffers with those in the file.
-// They must match in files by several versions and languages of Arrow.
-func TestCounts(t *testing.T) {
+// validFiles returns the files that testdata/valid.py wrote.
+func validFiles(t *testing.T) []string {
 	names, err := filepath.Glob("../../testdata/valid/*.arrow")
 	if err != nil || len(names) < 20 {
 		t.Fatal(names, err)
 	}
+	return names
+}
+
+// Values compares the counts of nodes and buffers with those in the file.
+// They must match for columns of every layout.
+func TestCounts(t *testing.T) { testCounts(t, validFiles(t)) }
+
+// The counts also match in files by other versions of Arrow. See CONTRIBUTING.md.
+func TestCorpus(t *testing.T) {
+	dir := os.Getenv("SHARDFEED_CORPUS")
+	if dir == "" {
+		t.Skip("SHARDFEED_CORPUS is not set")
+	}
+	names, err := filepath.Glob(filepath.Join(dir, "arrow-ipc/valid/*/*.arrow_file"))
+	if err != nil || len(names) == 0 {
+		t.Fatalf("no Arrow files in %s: %v", dir, err)
+	}
+	testCounts(t, names)
+}
+
+func testCounts(t *testing.T, names []string) {
 	for _, name := range names {
 		file, err := Open(name, nil)
 		if strings.Contains(name, "bigendian") {
@@ -67,10 +88,8 @@ func TestCounts(t *testing.T) {
 func TestColumns(t *testing.T) {
 	read, nulls := 0, 0
 	for _, name := range []string{
-		"1.0.0-primitive", "1.0.0-primitive_zerolength", "1.0.0-primitive_no_batches", "1.0.0-nested", "1.0.0-union",
-		"1.0.0-dictionary", "1.0.0-nested_dictionary", "1.0.0-extension", "1.0.0-map", "1.0.0-null", "1.0.0-interval",
-		"1.0.0-datetime", "1.0.0-custom_metadata", "1.0.0-duplicate_fieldnames", "4.0.0-shared_dict",
-		"cpp-21.0.0-primitive", "cpp-21.0.0-nested", "cpp-21.0.0-run_end_encoded", "cpp-21.0.0-large_binary",
+		"integers", "floats", "text", "fixed_binary", "null", "no_batches", "no_rows", "metadata", "same_names", "times",
+		"intervals", "decimals", "lists", "structs", "maps", "runs", "extension", "dictionaries", "deep_dictionaries", "unions",
 	} {
 		name = "../../testdata/valid/" + name + ".arrow"
 		ours := open(t, name)
@@ -749,7 +768,7 @@ func FuzzRead(f *testing.F) {
 	f.Add(sample().bytes())
 	f.Add(ragged().bytes())
 	f.Add(packedFile(f))
-	for _, pattern := range []string{"../../testdata/valid/*", "../../testdata/malformed/*", "../../testdata/huggingface/*/*.arrow"} {
+	for _, pattern := range []string{"../../testdata/valid/*", "../../testdata/huggingface/*/*.arrow"} {
 		names, err := filepath.Glob(pattern)
 		if err != nil || len(names) == 0 {
 			f.Fatal(pattern, err)
@@ -759,8 +778,8 @@ func FuzzRead(f *testing.F) {
 			if err != nil {
 				f.Fatal(err)
 			}
-			if strings.Contains(name, "-file-") {
-				copy(content, magic+"\x00\x00")
+			for _, damaged := range mutate.Copies(content, 1, 40) {
+				f.Add(damaged)
 			}
 			f.Add(content)
 		}

@@ -1,0 +1,60 @@
+// Package mutate makes damaged copies of valid files, for tests of parsers.
+package mutate
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"iter"
+	"math"
+	"math/rand/v2"
+	"slices"
+)
+
+// Copies yields n damaged copies of a file of at least 8 bytes, each with a description
+// of the damage. The same seed gives the same copies. The caller may keep them.
+//
+// Each copy differs from the file. It may still be valid: most formats have no checksum.
+func Copies(file []byte, seed uint64, n int) iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		r := rand.New(rand.NewPCG(seed, uint64(len(file))))
+		for left := n; left > 0; {
+			what, damaged := change(r, bytes.Clone(file))
+			if bytes.Equal(damaged, file) {
+				continue
+			}
+			if left--; !yield(what, damaged) {
+				return
+			}
+		}
+	}
+}
+
+// change damages a file in place.
+func change(r *rand.Rand, file []byte) (what string, damaged []byte) {
+	// Headers and footers have most of the sizes and offsets, so they get most of the damage.
+	edge := r.IntN(min(len(file), 1024))
+	at := pick(r, edge, len(file)-1-edge, r.IntN(len(file)))
+	switch r.IntN(12) {
+	case 0:
+		return fmt.Sprintf("truncated to %d bytes", at), file[:at:at]
+	case 1:
+		end := min(len(file), at+1+r.IntN(16))
+		return fmt.Sprintf("bytes %d to %d removed", at, end), slices.Clip(slices.Delete(file, at, end))
+	case 2, 3, 4:
+		at = min(at, len(file)-4) &^ 3
+		v := pick[int32](r, 0, -1, 1<<24, math.MaxInt32, math.MinInt32, r.Int32N(64))
+		binary.LittleEndian.PutUint32(file[at:], uint32(v))
+		return fmt.Sprintf("int32 at %d set to %d", at, v), file
+	case 5, 6:
+		at = min(at, len(file)-8) &^ 7
+		v := pick[int64](r, 0, -1, 1<<31, 1<<40, math.MaxInt64, math.MinInt64)
+		binary.LittleEndian.PutUint64(file[at:], uint64(v))
+		return fmt.Sprintf("int64 at %d set to %d", at, v), file
+	default:
+		file[at] = pick(r, 0, 0xff, file[at]+1, file[at]-1, file[at]^1<<r.IntN(8), byte(r.Uint32()))
+		return fmt.Sprintf("byte at %d set to %#x", at, file[at]), file
+	}
+}
+
+func pick[T any](r *rand.Rand, from ...T) T { return from[r.IntN(len(from))] }
