@@ -12,23 +12,14 @@ import (
 )
 
 // Memory returns how much memory this process can use: all of the machine's, or
-// less in a container.
+// less in a container or a scheduler's job.
 func Memory() int64 {
 	least := int64(math.MaxInt64)
 	var info unix.Sysinfo_t
 	if unix.Sysinfo(&info) == nil {
 		least = int64(uint64(info.Totalram) * uint64(info.Unit))
 	}
-	for _, limit := range []string{"/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"} {
-		text, err := os.ReadFile(limit)
-		if err != nil {
-			continue
-		}
-		if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil { // the text may be "max"
-			least = min(least, n)
-		}
-	}
-	return least
+	return min(least, cgroupLimit(os.DirFS("/")))
 }
 
 // MaxFiles returns how many files a process can map. It leaves some mappings for
