@@ -48,9 +48,9 @@ func (c chosen) kind() string {
 	return "cpu"
 }
 
-// choose chooses the device for a number of ranks on this machine, out of world
-// in all. For auto it chooses GPUs if each rank can have one and NCCL connects
-// them.
+// choose chooses the device for ranks that this process starts: here of them, out
+// of world in all. For auto it chooses GPUs if each rank can have one and NCCL
+// connects them.
 func (d deviceFlag) choose(here, world int) (chosen, error) {
 	if d == "cpu" {
 		return chosen{why: "--device cpu"}, nil
@@ -59,9 +59,28 @@ func (d deviceFlag) choose(here, world int) (chosen, error) {
 	if err == nil && here > n {
 		err = fmt.Errorf("%d ranks on a machine with %d: each rank needs a GPU of its own", here, n)
 	}
+	if err == nil {
+		err = checkGPUs(here)
+	}
 	if err == nil && world > 1 {
 		err = checkNCCL()
 	}
+	return d.decide(n, here, err)
+}
+
+// checkGPUs returns an error if one of the first n GPUs can't be used.
+func checkGPUs(n int) error {
+	for localRank := range n {
+		if _, err := gpuOf(localRank); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// decide chooses GPUs, unless err says why they can't be used. This process sees n
+// of them, and here ranks are on its machine.
+func (d deviceFlag) decide(n, here int, err error) (chosen, error) {
 	switch {
 	case err == nil:
 		why := fmt.Sprintf("GPUs that this process sees: %d", n)
@@ -84,7 +103,10 @@ func (d deviceFlag) ranks() int {
 	}
 	n, err := countGPUs()
 	if err == nil && n > 1 && d == "auto" && checkNCCL() != nil {
-		return 1
+		n = 1
+	}
+	if d == "auto" && checkGPUs(n) != nil {
+		return 0
 	}
 	return n
 }

@@ -14,6 +14,14 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
+const gpuBuild = true
+
+// gpuOf returns the UUID of a local rank's GPU.
+func gpuOf(localRank int) (string, error) {
+	info, err := gpu.Choose(localRank)
+	return info.UUID, err
+}
+
 func countGPUs() (int, error) { return cuda.Count() }
 
 func checkNCCL() error {
@@ -21,10 +29,13 @@ func checkNCCL() error {
 	return err
 }
 
-// joinGPUs makes this process a rank on the GPU with the number of its local
-// rank.
+// joinGPUs makes this process a rank on its GPU.
 func joinGPUs(ctx context.Context, o *trainOptions, world rendezvous.World) (backend, error) {
-	e, err := gpu.Open(world.LocalRank)
+	mine, err := gpu.Choose(world.LocalRank)
+	if err != nil {
+		return backend{}, err
+	}
+	e, err := gpu.Open(mine.Ordinal)
 	if err != nil {
 		return backend{}, err
 	}

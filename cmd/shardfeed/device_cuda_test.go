@@ -163,11 +163,16 @@ func TestGPUIsChosen(t *testing.T) {
 		{"auto without NCCL", 2, []string{"SHARDFEED_NCCL=/nowhere"}, []string{"--nproc", "2"}, 0, []string{`"device":"cpu"`, "can't load the library"}, 2},
 		{"auto without NCCL, for a single rank", 2, []string{"SHARDFEED_NCCL=/nowhere"}, nil, 0, []string{`"device":"cudasim device 0"`, "GPUs that this process sees: 2; ranks on more than one of them need NCCL", "can't load the library"}, 1},
 		{"auto without a driver", 2, []string{"LD_LIBRARY_PATH="}, []string{"--nproc", "1"}, 0, []string{`"device":"cpu"`, "no driver: libcuda.so.1"}, 1},
+		{"auto with an old GPU", 1, []string{"SIM_CAPABILITY=70"}, []string{"--nproc", "1"}, 0, []string{`"device":"cpu"`, "compute capability 7.0, but 7.5 is needed"}, 1},
+		{"auto with the oldest GPU", 1, []string{"SIM_CAPABILITY=75"}, nil, 0, []string{`"device":"cudasim device 0"`}, 1},
+		{"auto with an old driver", 1, []string{"SIM_DRIVER=11020"}, []string{"--nproc", "1"}, 0, []string{`"device":"cpu"`, "the driver is too old"}, 1},
+		{"cuda with an old GPU", 1, []string{"SIM_CAPABILITY=70"}, []string{"--device", "cuda"}, 1, []string{"compute capability 7.0, but 7.5 is needed"}, 0},
+		{"MIG instances are different GPUs", 2, []string{"SIM_MIG=1"}, nil, 0, []string{`"device":"cudasim device 0"`}, 2},
 		{"nproc auto", 2, nil, []string{"--nproc", "auto", "--device", "cuda"}, 0, []string{`"device":"cudasim device 0"`}, 2},
 		{"cuda without one", 0, nil, []string{"--device", "cuda"}, 1, []string{"--device cuda: cuda: the driver finds no GPU", "shardfeed doctor"}, 0},
 		{"cuda with too few", 1, nil, []string{"--device", "cuda", "--nproc", "2"}, 1, []string{"--device cuda: 2 ranks on a machine with 1: each rank needs a GPU of its own"}, 0},
 		{"cuda with an old driver", 1, []string{"SIM_DRIVER=11020"}, []string{"--device", "cuda", "--nproc", "1"}, 1, []string{"it supports CUDA 11.2, but 11.8 is needed"}, 0},
-		{"cuda with an old NCCL", 2, []string{"SIM_NCCL_VERSION=20800"}, []string{"--device", "cuda", "--nproc", "2"}, 1, []string{"the library is version 2.8.0, but 2.14.0 is needed"}, 0},
+		{"cuda with an old NCCL", 2, []string{"SIM_NCCL_VERSION=21805"}, []string{"--device", "cuda", "--nproc", "2"}, 1, []string{"the library is version 2.18.5, but 2.19.0 is needed"}, 0},
 		{"too little memory", 1, []string{"SIM_MEM=300000"}, []string{"--device", "cuda", "--nproc", "1"}, 1, []string{"no room for", "of its 300000 bytes are free", "--global-batch below 32"}, 0},
 		{"no such device", 1, nil, []string{"--device", "tpu"}, 2, []string{"use one of auto, cpu, cuda", "CUDA_VISIBLE_DEVICES"}, 0},
 		{"bfloat16 on processors", 0, nil, []string{"--grad-dtype", "bfloat16", "--nproc", "1"}, 2, []string{"--grad-dtype bfloat16 is for GPUs"}, 0},
@@ -233,5 +238,42 @@ func TestGPUsOfTwoMachines(t *testing.T) {
 		if math.Abs(losses[i]-want[i]) > 1e-3 {
 			t.Errorf("step %d: loss %v, on one machine %v", i, losses[i], want[i])
 		}
+	}
+}
+
+// A scheduler may show each rank only some GPUs. All ranks choose the same device.
+func TestGPUOfEachTask(t *testing.T) {
+	if !cudasim.Present() {
+		t.Skip("it needs the simulated driver")
+	}
+	data := smallData(t)
+	for i, c := range []struct {
+		device  string
+		visible []string // for each rank
+		status  int
+		want    []string
+	}{
+		{"auto", []string{"1", "0"}, 0, []string{`"device":"cudasim device 1"`}},
+		{"cuda", []string{"0,1", "0,1", "2"}, 0, []string{`"device":"cudasim device 0"`}},
+		{"auto", []string{"1", "1"}, 0, []string{`"device":"cpu"`, "have the same GPU"}},
+		{"cuda", []string{"0", "1", "1"}, 1, []string{"ranks 1 and 2", "each rank needs a GPU of its own"}},
+		{"auto", []string{"0", ""}, 0, []string{`"device":"cpu"`, "finds no GPU", "rank 1 on"}},
+	} {
+		t.Run(fmt.Sprint(c.device, c.visible), func(t *testing.T) {
+			t.Parallel()
+			var tasks []*node
+			for rank, visible := range c.visible {
+				tasks = append(tasks, &node{
+					args: []string{"train", "--device", c.device, "--data", data, "--steps", "2", "--global-batch", "32", "--json"},
+					env: strings.Fields(fmt.Sprintf("SIM_DEVICES=3 CUDA_VISIBLE_DEVICES=%s SLURM_JOB_ID=%d SLURM_STEP_ID=%d SLURM_NODEID=0 "+
+						"SLURM_PROCID=%d SLURM_LOCALID=%[4]d SLURM_STEP_NUM_TASKS=%d SLURM_STEP_TASKS_PER_NODE=%[5]d", visible, os.Getpid(), i, rank, len(c.visible))),
+				})
+			}
+			runNodes(t, tasks...)
+			tasks[0].says(t, c.status, c.want...)
+			for _, task := range tasks[1:] {
+				task.says(t, c.status)
+			}
+		})
 	}
 }

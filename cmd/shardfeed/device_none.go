@@ -8,6 +8,10 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
+const gpuBuild = false
+
+func gpuOf(int) (string, error) { return "", errNoTag }
+
 func countGPUs() (int, error) { return 0, errNoTag }
 
 func checkNCCL() error { return errNoTag }

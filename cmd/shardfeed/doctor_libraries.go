@@ -29,8 +29,8 @@ func inspectLibrary(name string) (f finding, err error) {
 			return f, fmt.Errorf("ncclGetVersion failed with %d", code)
 		}
 		f.Version = fmt.Sprintf("%d.%d.%d", v/10000, v/100%100, v%100)
-		if v < 21400 {
-			return f, fmt.Errorf("version %s is too old", f.Version)
+		if v < 21900 {
+			return f, fmt.Errorf("version %s is too old: 2.19 is needed", f.Version)
 		}
 	case "cublas":
 		var property func(int32, *int32) int32 // works without a GPU
@@ -53,8 +53,10 @@ func inspectCUDA() (f finding, err error) {
 	var version, count func(*int32) int32
 	var device func(*int32, int32) int32
 	var name func(*byte, int32, int32) int32
+	var attribute func(*int32, int32, int32) int32
 	err = load([]string{"libcuda.so.1"}, map[string]any{
 		"cuInit": &start, "cuDriverGetVersion": &version, "cuDeviceGetCount": &count, "cuDeviceGet": &device, "cuDeviceGetName": &name,
+		"cuDeviceGetAttribute": &attribute,
 	})
 	if err != nil {
 		return f, err
@@ -76,7 +78,13 @@ func inspectCUDA() (f finding, err error) {
 		var d int32
 		var b [256]byte
 		if device(&d, i) == 0 && name(&b[0], int32(len(b)), d) == 0 {
-			f.Devices = append(f.Devices, unix.ByteSliceToString(b[:]))
+			const capabilityMajor, capabilityMinor = 75, 76 // of CUdevice_attribute
+			var major, minor int32
+			text := unix.ByteSliceToString(b[:])
+			if attribute(&major, capabilityMajor, d) == 0 && attribute(&minor, capabilityMinor, d) == 0 && 10*major+minor < 75 {
+				text += fmt.Sprintf(" (too old for train: it has compute capability %d.%d, but 7.5 is needed)", major, minor)
+			}
+			f.Devices = append(f.Devices, text)
 		}
 	}
 	return f, nil

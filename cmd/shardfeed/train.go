@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,20 +36,10 @@ func trainRank(ctx context.Context, o *trainOptions) (err error) {
 			err = fmt.Errorf("rank %d: %w", world.Rank, interrupted(ctx, err))
 		}
 	}()
-	on, err := o.device.choose(world.LocalSize, world.Size)
+	b, err := o.joinRanks(ctx, world)
 	if err != nil {
 		return err
 	}
-	on.why = cmp.Or(o.why, os.Getenv(whyVariable), on.why)
-	join := joinCPUs
-	if on.gpu {
-		join = joinGPUs
-	}
-	b, err := join(ctx, o, world)
-	if err != nil {
-		return err
-	}
-	b.chosen = on
 	defer closing(&err, b.close)
 	return trainer.Run(b.group, func() error { return o.train(ctx, world, b) })
 }

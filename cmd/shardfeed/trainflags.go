@@ -372,7 +372,7 @@ func (o *trainOptions) chooseDevice(f *pflag.FlagSet) error {
 	}
 	o.why = on.why
 	// A program built without GPU support has no choice to report.
-	if _, err := countGPUs(); o.device == "auto" && !o.json && !errors.Is(err, errNoTag) {
+	if gpuBuild && o.device == "auto" && !o.json {
 		say("--device %s: %s", on.kind(), on.why)
 	}
 	return f.Set("device", on.kind())

@@ -57,10 +57,30 @@ func Count() (int, error) {
 type Info struct {
 	Ordinal      int    // its number in this process, from 0
 	Name         string // NVIDIA H200
-	UUID         string // GPU-6f1c…, the same in every process
+	UUID         string // GPU-6f1c…, the same in every process; each MIG instance has its own
 	Memory       int    // bytes
 	Major, Minor int    // compute capability
 	Driver       int    // the version of CUDA that the driver supports, 12040 for 12.4
+}
+
+// Describe returns the Info of a GPU without opening it, so it takes none of the
+// GPU's memory. It fails for the same reasons as [Open].
+func Describe(ordinal int) (Info, error) {
+	n, err := Count()
+	if err != nil {
+		return Info{}, err
+	}
+	if ordinal < 0 || ordinal >= n {
+		return Info{}, fmt.Errorf("cuda: there is no GPU %d: this process sees %d, numbered from 0%s", ordinal, n, driver.Visible())
+	}
+	if v := cu.Version(); v < oldest {
+		return Info{}, fmt.Errorf("cuda: the driver is too old: it supports CUDA %s, but %s is needed: install driver 520 or newer", version(v), version(oldest))
+	}
+	info, err := inspect(ordinal)
+	if err != nil {
+		return Info{}, fmt.Errorf("cuda: GPU %d: %w", ordinal, err)
+	}
+	return info, nil
 }
 
 // Device is an open GPU, with a stream for copies and one for compute. Its
@@ -96,17 +116,11 @@ type Device struct {
 // fails if there is no driver or no such GPU, or if the driver is older than
 // CUDA 11.8.
 func Open(ordinal int) (*Device, error) {
-	n, err := Count()
+	info, err := Describe(ordinal)
 	if err != nil {
 		return nil, err
 	}
-	if ordinal < 0 || ordinal >= n {
-		return nil, fmt.Errorf("cuda: there is no GPU %d: this process sees %d, numbered from 0%s", ordinal, n, driver.Visible())
-	}
-	if v := cu.Version(); v < oldest {
-		return nil, fmt.Errorf("cuda: the driver is too old: it supports CUDA %s, but %s is needed: install driver 520 or newer", version(v), version(oldest))
-	}
-	d := &Device{turns: make(chan func()), ended: make(chan struct{}), lent: newLent()}
+	d := &Device{info: info, turns: make(chan func()), ended: make(chan struct{}), lent: newLent()}
 	ready := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so the thread ends with the goroutine
@@ -127,9 +141,6 @@ func (d *Device) open(ordinal int) (err error) {
 	if d.gpu, err = cu.GetDevice(ordinal); err != nil {
 		return driver.Failed("cuDeviceGet", err)
 	}
-	if d.info, err = inspect(d.gpu, ordinal); err != nil {
-		return err
-	}
 	if d.context, err = d.gpu.RetainPrimaryCtx(); err != nil {
 		return driver.Failed("cuDevicePrimaryCtxRetain", err)
 	}
@@ -147,21 +158,25 @@ func (d *Device) open(ordinal int) (err error) {
 	return nil
 }
 
-func inspect(gpu cu.Device, ordinal int) (Info, error) {
+func inspect(ordinal int) (Info, error) {
 	i := Info{Ordinal: ordinal, Driver: cu.Version()}
+	gpu, err := cu.GetDevice(ordinal)
+	if err != nil {
+		return i, driver.Failed("cuDeviceGet", err)
+	}
 	name, err := gpu.Name()
 	if err != nil {
 		return i, driver.Failed("cuDeviceGetName", err)
 	}
-	id, err := gpu.UUID()
+	id, err := driver.UUID(int(gpu))
 	if err != nil {
-		return i, driver.Failed("cuDeviceGetUuid", err)
+		return i, err
 	}
 	memory, err := gpu.TotalMem()
 	if err != nil {
 		return i, driver.Failed("cuDeviceTotalMem", err)
 	}
-	i.Name, i.UUID, i.Memory = name, "GPU-"+id.String(), int(memory)
+	i.Name, i.UUID, i.Memory = name, "GPU-"+id, int(memory)
 	i.Major, i.Minor, err = gpu.ComputeCapability()
 	return i, driver.Failed("cuDeviceGetAttribute", err)
 }

@@ -22,7 +22,7 @@ type Kernel struct {
 }
 
 // Dim is a number of threads or blocks in each dimension. 0 means 1 for Y and
-// Z.
+// Z. A grid has at most 65,535 blocks in Y and in Z.
 type Dim struct{ X, Y, Z int }
 
 // Load compiles PTX. It fails if the driver is too old for it. The caller

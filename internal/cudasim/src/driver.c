@@ -27,6 +27,8 @@ static uint64_t number_of(const char *variable, uint64_t otherwise) {
 	return text && *text ? strtoull(text, NULL, 0) : otherwise;
 }
 
+static int capability(void) { return (int)number_of("SIM_CAPABILITY", 90); }
+
 static uint64_t seed = 88172645463325252ull;
 
 unsigned chance(void) { // by xorshift64
@@ -305,7 +307,14 @@ CUresult cuDeviceGetName(char *name, int n, CUdevice device) {
 	RETURN(CUDA_SUCCESS);
 }
 
+// With SIM_MIG, the devices are instances of one GPU. Only _v2 tells them apart.
 CUresult cuDeviceGetUuid(CUuuid *id, CUdevice device) {
+	CUresult result = cuDeviceGetUuid_v2(id, device);
+	if (!result && number_of("SIM_MIG", 0)) uuid_of(0, id);
+	return result;
+}
+
+CUresult cuDeviceGetUuid_v2(CUuuid *id, CUdevice device) {
 	BEGIN("cuDeviceGetUuid");
 	NEED_DEVICE(device);
 	uuid_of(visible[device], id);
@@ -322,7 +331,9 @@ CUresult cuDeviceTotalMem_v2(size_t *bytes, CUdevice device) {
 CUresult cuDeviceGetAttribute(int *value, CUdevice_attribute attribute, CUdevice device) {
 	BEGIN("cuDeviceGetAttribute");
 	NEED_DEVICE(device);
-	*value = attribute == CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MAJOR ? 9 : 0;
+	*value = 0;
+	if (attribute == CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MAJOR) *value = capability() / 10;
+	if (attribute == CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MINOR) *value = capability() % 10;
 	RETURN(CUDA_SUCCESS);
 }
 
@@ -417,6 +428,8 @@ CUresult cuModuleLoadData(CUmodule *out, const void *image) {
 	int major, minor;
 	if (!version || sscanf(version, ".version %d.%d", &major, &minor) != 2) RETURN(CUDA_ERROR_INVALID_PTX);
 	if ((major + 4) * 1000 + minor * 10 > sim.driver) RETURN((CUresult)222); // PTX 7.8 came with CUDA 11.8
+	const char *target = strstr(image, ".target sm_");
+	if (target && atoi(target + strlen(".target sm_")) > capability()) RETURN(CUDA_ERROR_INVALID_PTX);
 	CUmodule m = calloc(1, sizeof *m);
 	*m = (struct CUmod_st){current, strdup(image), true, modules};
 	*out = modules = m;

@@ -340,7 +340,7 @@ static int join(comm_t *c) {
 	if (s == MAP_FAILED) return SYSTEM;
 	c->shared = s;
 	CUuuid id;
-	if (cuDeviceGetUuid(&id, c->device)) return UNHANDLED_CUDA;
+	if (cuDeviceGetUuid_v2(&id, c->device)) return UNHANDLED_CUDA;
 	memcpy(s->rank[c->rank].uuid, &id, sizeof id);
 	if (atomic_fetch_add(&s->joined, 1) >= c->size) {
 		say(c->rank, "the unique id was used before");

@@ -42,7 +42,11 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	engine, err := gpu.Open(world.LocalRank)
+	mine, err := gpu.Choose(world.LocalRank)
+	if err != nil {
+		log.Fatal(err)
+	}
+	engine, err := gpu.Open(mine.Ordinal)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -48,8 +48,36 @@ type Engine struct {
 // stagingSize is the number of bytes that Read and Write copy at a time.
 const stagingSize = 1 << 20
 
-// Open opens a GPU by its number; see cuda.Open. The caller closes it.
+// Choose returns the GPU for a local rank. Pass its Ordinal to [Open]. If the
+// process sees all GPUs of the machine, the ordinal is localRank. If a scheduler
+// shows each rank only its own GPU, it is 0. nccl.Join fails if two ranks get the
+// same GPU.
+//
+// Choose fails if there is no GPU, or if the GPU or its driver is too old.
+func Choose(localRank int) (cuda.Info, error) {
+	n, err := cuda.Count()
+	if err != nil {
+		return cuda.Info{}, err
+	}
+	return supported(localRank % n)
+}
+
+// supported describes a GPU, and fails if the kernels can't run on it.
+func supported(ordinal int) (cuda.Info, error) {
+	i, err := cuda.Describe(ordinal)
+	if err == nil && 10*i.Major+i.Minor < kernels.Capability {
+		err = fmt.Errorf("gpu: GPU %d, %s, has compute capability %d.%d, but %d.%d is needed: select a newer GPU with CUDA_VISIBLE_DEVICES",
+			ordinal, i.Name, i.Major, i.Minor, kernels.Capability/10, kernels.Capability%10)
+	}
+	return i, err
+}
+
+// Open opens a GPU by its number; see cuda.Open and [Choose]. The GPU needs
+// compute capability 7.5 or higher. The caller closes it.
 func Open(ordinal int) (*Engine, error) {
+	if _, err := supported(ordinal); err != nil {
+		return nil, err
+	}
 	d, err := cuda.Open(ordinal)
 	if err != nil {
 		return nil, err

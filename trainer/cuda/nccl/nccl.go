@@ -150,7 +150,7 @@ func (g *Group) agree(ctx context.Context) (id comm.ID, err error) {
 		}
 		for j, b := range all[:i] {
 			if a.UUID == b.UUID && a.Host == b.Host && os.Getenv("NCCL_MULTI_RANK_GPU_ENABLE") != "1" {
-				return id, fmt.Errorf("nccl: ranks %d and %d (%s) have the same GPU, %s %s: start one rank for each GPU, and open the GPU with the number LOCAL_RANK", j, i, a.Host, a.GPU, a.UUID)
+				return id, fmt.Errorf("nccl: ranks %d and %d (%s) have the same GPU, %s %s: start one rank for each GPU, and open the one that gpu.Choose returns for LOCAL_RANK", j, i, a.Host, a.GPU, a.UUID)
 			}
 		}
 	}

@@ -416,7 +416,7 @@ func TestJoinSays(t *testing.T) {
 		{"one rank that wants it", 1, []string{"ALONE=1"}, nil},
 		{"missing", 2, []string{"SHARDFEED_NCCL=/nowhere/libnccl.so.2"}, []string{"can't load the library", "/nowhere/libnccl.so.2", "nvidia-nccl-cu12", "SHARDFEED_NCCL"}},
 		{"no NCCL", 2, []string{"SHARDFEED_NCCL=libc.so.6"}, []string{"it has no function ncclGetVersion"}},
-		{"too old", 2, []string{"SIM_NCCL_VERSION=21003"}, []string{"version 2.10.3, but 2.14.0 is needed"}},
+		{"too old", 2, []string{"SIM_NCCL_VERSION=21805"}, []string{"version 2.18.5, but 2.19.0 is needed"}},
 		{"one GPU", 2, []string{"GPUS=1"}, []string{"ranks 0 and 1 (", "have the same GPU, cudasim device 0 GPU-", "LOCAL_RANK"}},
 		{"one GPU, on purpose", 2, []string{"GPUS=1", "NCCL_MULTI_RANK_GPU_ENABLE=1"}, nil},
 		{"no communicator", 2, []string{"SIM_NCCL_FAIL=ncclCommInitRankConfig@1=2"}, []string{"ncclCommInitRankConfig: unhandled system error (2)"}},

@@ -37,6 +37,7 @@ var rankVariables = []string{"RANK", "WORLD_SIZE", "LOCAL_RANK", "LOCAL_WORLD_SI
 //	MASTER_ADDR, MASTER_PORT      the address of rank 0; required if WORLD_SIZE > 1
 //	LOCAL_RANK, LOCAL_WORLD_SIZE  required if the ranks may be on several machines;
 //	                              the default is RANK, WORLD_SIZE
+//	LOCAL_SIZE                    DeepSpeed's name for LOCAL_WORLD_SIZE
 //	SHARDFEED_ADDR                host:port, replaces MASTER_ADDR and MASTER_PORT
 //	SHARDFEED_TOKEN               World.Token
 //	SHARDFEED_LISTEN_FD           World.ListenFD, on rank 0

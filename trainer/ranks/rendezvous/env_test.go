@@ -31,6 +31,8 @@ func TestFromEnv(t *testing.T) {
 		{"empty counts as not set", "RANK= WORLD_SIZE=", "", World{Size: 1, LocalSize: 1}},
 		{"torchrun", "RANK=3 WORLD_SIZE=4 LOCAL_RANK=1 LOCAL_WORLD_SIZE=2 MASTER_ADDR=node0 MASTER_PORT=29500", "",
 			World{Rank: 3, Size: 4, LocalRank: 1, LocalSize: 2, Addr: "node0:29500"}},
+		{"DeepSpeed", "RANK=3 WORLD_SIZE=4 LOCAL_RANK=1 LOCAL_SIZE=2 MASTER_ADDR=node0 MASTER_PORT=29500", "--local_rank=1",
+			World{Rank: 3, Size: 4, LocalRank: 1, LocalSize: 2, Addr: "node0:29500"}},
 		{"a world of one needs no address", "RANK=0 WORLD_SIZE=1", "", World{Size: 1, LocalSize: 1}},
 		{"one machine: local as global", "RANK=2 WORLD_SIZE=3" + addr, "", World{Rank: 2, Size: 3, LocalRank: 2, LocalSize: 3, Addr: "127.0.0.1:29500"}},
 		{"localhost", "RANK=2 WORLD_SIZE=3 MASTER_ADDR=localhost MASTER_PORT=1", "", World{Rank: 2, Size: 3, LocalRank: 2, LocalSize: 3, Addr: "localhost:1"}},

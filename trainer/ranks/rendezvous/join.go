@@ -50,6 +50,8 @@ type World struct {
 	// launcher, if it is not 0: "join 2" and "joined 2" when rank 2 begins and
 	// ends its Join, and "failed 1" when rank 1 has failed.
 	ReportFD int
+
+	joined *Store // set by Store.Handover
 }
 
 const (
@@ -76,6 +78,9 @@ const (
 // With only a Job, the ranks use such a file in the system's directory for
 // temporary files until they have joined.
 func Join(ctx context.Context, w World) (*Store, error) {
+	if w.joined != nil {
+		return w.joined, nil
+	}
 	temporary := w.Addr+w.File+w.Agent == "" && w.Job != "" && w.Size > 1 && w.LocalSize == w.Size
 	if temporary {
 		w.File = jobFile(w.Job)

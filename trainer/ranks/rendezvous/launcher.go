@@ -77,8 +77,15 @@ func findLauncher(getenv func(string) string) *launcher {
 // other.
 func newVariables(getenv func(string) string) variables {
 	l := findLauncher(getenv)
-	v := variables{launcher: l, get: getenv, name: func(name string) string { return name }}
+	v := variables{launcher: l}
 	if l == nil {
+		v.name = func(name string) string {
+			if name == "LOCAL_WORLD_SIZE" && getenv(name) == "" && getenv("LOCAL_SIZE") != "" {
+				return "LOCAL_SIZE" // DeepSpeed's launcher
+			}
+			return name
+		}
+		v.get = func(name string) string { return getenv(v.name(name)) }
 		v.compareRanks()
 		return v
 	}

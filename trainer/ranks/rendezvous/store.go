@@ -136,6 +136,15 @@ func (w World) report(what string, rank int) { wire.Report(w.ReportFD, fmt.Sprin
 // found.
 func (s *Store) World() World { return s.world }
 
+// Handover returns a World for which Join returns s instead of connecting again.
+// Ranks can so exchange values before they choose a kind of group. Only one group
+// may join with that World, and it closes s.
+func (s *Store) Handover() World {
+	w := s.world
+	w.joined = s
+	return w
+}
+
 // Failed returns a channel that is closed when a rank has died, called Fail, or
 // ended without Close. A machine counts as dead if it doesn't answer for 8 s.
 func (s *Store) Failed() <-chan struct{} { return s.failed }

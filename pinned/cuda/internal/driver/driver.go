@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"os"
 	"reflect"
+	"unsafe"
 )
 
 // Code is an error code of the driver, a CUresult. An Error wraps it, for
@@ -105,4 +106,12 @@ func Visible() string {
 		return fmt.Sprintf(" (CUDA_VISIBLE_DEVICES is %q)", v)
 	}
 	return ""
+}
+
+// UUID returns the UUID of a device. Package cu calls an older function, which
+// gives all MIG instances of a GPU the same one.
+func UUID(device int) (string, error) {
+	var id [16]byte
+	code := C.cuDeviceGetUuid_v2((*C.CUuuid)(unsafe.Pointer(&id)), C.CUdevice(device))
+	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:]), Result("cuDeviceGetUuid", int(code))
 }

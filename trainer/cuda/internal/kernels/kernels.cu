@@ -17,7 +17,8 @@
 typedef long long int64;
 
 #define I (blockIdx.x * blockDim.x + threadIdx.x)
-#define J (blockIdx.y * blockDim.y + threadIdx.y)
+// A grid has at most 65,535 blocks in y, so rows continue in z.
+#define J ((blockIdx.z * gridDim.y + blockIdx.y) * blockDim.y + threadIdx.y)
 #define FOR(i, n) \
 	const int i = (int)I; \
 	if (i >= (n)) return
@@ -28,7 +29,7 @@ static __device__ bool finite(float x) { return (__float_as_int(x) & 0x7f800000)
 // op(a)·op(b). All are row-major. op(a) is m×k and op(b) is k×n.
 extern "C" __global__ void gemm(float *c, const float *a, const float *b, int k, int ta, int tb, int accumulate, int n, int m) {
 	const int j = (int)I, i = (int)J;
-	if (i >= m || j >= n) return;
+	if (J >= (unsigned)m || j >= n) return;
 	float sum = 0;
 	for (int l = 0; l < k; l++) sum = MAD(ta ? a[(int64)l * m + i] : a[(int64)i * k + l], tb ? b[(int64)j * k + l] : b[(int64)l * n + j], sum);
 	const int64 at = (int64)i * n + j;
@@ -203,7 +204,7 @@ KERNEL(add_bias, (float *y, const float *bias, int width, int n), WRITES(y, n) R
 // these sums to a gradient.
 extern "C" __global__ void column_sums(double *partial, const float *x, int count, int chunk, int columns, int rows) {
 	const int j = (int)I, i = (int)J;
-	if (i >= rows || j >= columns) return;
+	if (J >= (unsigned)rows || j >= columns) return;
 	const int from = i * chunk, to = from + chunk < count ? from + chunk : count;
 	double sum = 0;
 	for (int r = from; r < to; r++) sum += x[(int64)r * columns + j];

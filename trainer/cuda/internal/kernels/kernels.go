@@ -65,6 +65,10 @@ const (
 	blockRows    = 8
 )
 
+// maxGridY is CUDA's limit of blocks in Y. The limit in X is 2^31-1, which no
+// argument of a kernel exceeds.
+const maxGridY = 65535
+
 // Launch queues a one-dimensional kernel on n threads. args are its parameters
 // without the last one, which is n: uintptr for an address, int, float32 or
 // float64.
@@ -75,7 +79,9 @@ func (s *Set) Launch(t *cuda.Thread, stream cuda.Stream, name string, n int, arg
 // Launch2 queues a two-dimensional kernel. args are its parameters without the
 // last two, columns and rows.
 func (s *Set) Launch2(t *cuda.Thread, stream cuda.Stream, name string, columns, rows int, args ...any) error {
-	return s.launch(t, stream, name, cuda.Dim{X: blocks(columns, blockColumns), Y: blocks(rows, blockRows)}, cuda.Dim{X: blockColumns, Y: blockRows}, append(args, columns, rows))
+	y := blocks(rows, blockRows)
+	z := max(1, blocks(y, maxGridY))
+	return s.launch(t, stream, name, cuda.Dim{X: blocks(columns, blockColumns), Y: blocks(y, z), Z: z}, cuda.Dim{X: blockColumns, Y: blockRows}, append(args, columns, rows))
 }
 
 func blocks(n, size int) int { return (n + size - 1) / size }

@@ -36,11 +36,12 @@ func open(t *testing.T) *gpu.Engine {
 	return e
 }
 
-// NT, NN and TN give the products that three loops give.
+// NT, NN and TN give the products that three loops give, also with more rows than
+// a grid has in Y.
 func TestProducts(t *testing.T) {
 	e := open(t)
 	r := rand.New(rand.NewPCG(1, 1))
-	for _, size := range [][3]int{{1, 1, 1}, {2, 3, 4}, {5, 1, 7}, {33, 17, 65}, {64, 128, 30}, {3, 4, 0}} {
+	for _, size := range [][3]int{{1, 1, 1}, {2, 3, 4}, {5, 1, 7}, {33, 17, 65}, {64, 128, 30}, {3, 4, 0}, {65535*8 + 9, 1, 1}} {
 		m, n, k := size[0], size[1], size[2]
 		for _, kind := range []string{"NT", "NN", "TN"} {
 			a, b, c := random(r, m*k), random(r, k*n), random(r, m*n)

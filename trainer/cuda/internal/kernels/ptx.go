@@ -11,6 +11,9 @@ import (
 //go:embed kernels.ptx
 var ptx []byte
 
+// Capability is the lowest compute capability that runs the kernels: 75 is 7.5.
+const Capability = 75
+
 var (
 	entry     = regexp.MustCompile(`\.entry (\w+)\(([^)]*)\)`)
 	parameter = regexp.MustCompile(`\.param \.(\w+)`)

@@ -3,6 +3,7 @@ package kernels
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -45,5 +46,11 @@ func TestPTXIsOfTheSource(t *testing.T) {
 		if !strings.Contains(string(source), "KERNEL("+d[1]+",") {
 			t.Errorf("%s has no KERNEL line, so the simulated GPU can't run it", d[1])
 		}
+	}
+}
+
+func TestCapability(t *testing.T) {
+	if want := fmt.Sprintf(".target sm_%d\n", Capability); !strings.Contains(string(ptx), want) {
+		t.Errorf("kernels.ptx lacks %q", want)
 	}
 }

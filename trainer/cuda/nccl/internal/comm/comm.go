@@ -40,7 +40,7 @@ static const char *load(const char *path) {
 	void *library = dlopen(path, RTLD_NOW | RTLD_LOCAL);
 	if (!library) return dlerror();
 #define SYMBOL(name) \
-	if (!(*(void **)&nccl.name = dlsym(library, "nccl" #name))) return "it has no function nccl" #name ": it is older than 2.14, or not NCCL";
+	if (!(*(void **)&nccl.name = dlsym(library, "nccl" #name))) return "it has no function nccl" #name ": it is older than 2.19, or not NCCL";
 	SYMBOL(GetVersion) SYMBOL(GetUniqueId) SYMBOL(CommInitRankConfig) SYMBOL(CommGetAsyncError)
 	SYMBOL(CommFinalize) SYMBOL(CommDestroy) SYMBOL(CommAbort) SYMBOL(AllReduce) SYMBOL(Broadcast)
 	SYMBOL(GroupStart) SYMBOL(GroupEnd) SYMBOL(GetErrorString) SYMBOL(GetLastError)
@@ -92,8 +92,9 @@ const (
 	inProgress = 7
 )
 
-// oldest is the first version of NCCL with communicators that don't block.
-const oldest = 21400
+// oldest is the first version of NCCL in which one thread can safely abort a
+// communicator that another thread is creating.
+const oldest = 21900
 
 // Error is a failed call of NCCL.
 type Error struct {
