@@ -192,6 +192,9 @@ func TestOpenSeveral(t *testing.T) {
 	if _, err := shards.Open(filepath.Join(dir, "a*"), shards.Options{}); err == nil || !strings.Contains(err.Error(), "part-00001.arrow: it is missing") {
 		t.Errorf("a shard is missing: %v", err)
 	}
+	if err := os.Remove(filepath.Join(dir, "b", "index.json")); err != nil {
+		t.Fatal(err)
+	}
 	if err := os.WriteFile(filepath.Join(dir, "b", "more.csv"), []byte("image,label\n1,2\n"), 0o666); err != nil {
 		t.Fatal(err)
 	}

@@ -29,6 +29,9 @@ func find(ctx context.Context, name string) (files []source.File, names []string
 	if files, err = source.List(ctx, name); err != nil {
 		return nil, nil, known, fmt.Errorf("shards: %w", err)
 	}
+	if files, err = known.listed(ctx, name, files); err != nil {
+		return nil, nil, known, err
+	}
 	var roots []string
 	below := map[string][]source.File{}
 	for _, f := range files {
@@ -77,6 +80,7 @@ type manifests struct {
 	read  map[string]*manifest.Manifest // by directory; nil if there is none
 	// originals are the files that decoded shards may refer to, by the shards' directory.
 	originals map[string]source.File
+	unlisted  []unlisted
 }
 
 // shardsIn returns the Arrow files among files with the same Root, or nil if there are none.
@@ -92,8 +96,10 @@ func (m manifests) shardsIn(ctx context.Context, files []source.File) (names []s
 		}
 		return []string{root}, nil
 	}
-	if names, err = savedByDatasets(root); names != nil || err != nil {
-		return names, err
+	if m.read[root] == nil {
+		if names, err = savedByDatasets(root); names != nil || err != nil {
+			return names, err
+		}
 	}
 	for _, f := range files {
 		if strings.HasSuffix(f.Name, ".arrow") {

@@ -280,9 +280,6 @@ func TestManifestDisagrees(t *testing.T) {
 	}{
 		{"a shard is missing", func(dir string) error { return os.Remove(filepath.Join(dir, "part-00001.arrow")) },
 			"part-00001.arrow", "it is missing: DIR/index.json lists it"},
-		{"an additional shard", func(dir string) error {
-			return copyFile(filepath.Join(dir, "part-00001.arrow"), filepath.Join(dir, "part-00003.arrow"))
-		}, "part-00003.arrow", "DIR/index.json does not list it"},
 		{"a truncated shard", func(dir string) error { return os.Truncate(filepath.Join(dir, "part-00001.arrow"), 100) },
 			"part-00001.arrow", "truncated: it has "},
 		{"another shard with its name", func(dir string) error {

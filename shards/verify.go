@@ -64,6 +64,12 @@ func Verify(path string, decode func(image []byte) error, report func(Problem)) 
 	for _, err := range known.missing(names) {
 		bad(path, err)
 	}
+	for _, u := range known.unlisted {
+		if filepath.Ext(u.file) == ".arrow" && filepath.Dir(u.file) == filepath.Dir(u.index) {
+			v.Files++
+			bad(u.file, fmt.Errorf("%s does not list it, so its rows are not read: move it, or remove the index", u.index))
+		}
+	}
 	var first *Table // the first good shard
 	for _, name := range names {
 		t := &Table{strict: true, opts: Options{Nulls: true}}

@@ -3,6 +3,7 @@
 package manifest
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -22,7 +23,7 @@ const Name = "index.json"
 
 const (
 	version = 1
-	maxSize = 256 << 20 // bytes; two million shards
+	MaxSize = 256 << 20 // bytes; two million shards
 )
 
 // Manifest is the content of an index.json.
@@ -64,8 +65,8 @@ func read(path string) (*Manifest, error) {
 		return nil, err
 	} else if !info.Mode().IsRegular() {
 		return nil, errors.New("not a file")
-	} else if info.Size() > maxSize {
-		return nil, fmt.Errorf("it has %d bytes, more than %d: write fewer, larger shards", info.Size(), maxSize)
+	} else if info.Size() > MaxSize {
+		return nil, fmt.Errorf("it has %d bytes, more than %d: write fewer, larger shards", info.Size(), MaxSize)
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -73,6 +74,13 @@ func read(path string) (*Manifest, error) {
 	}
 	defer f.Close()
 	return parse(f)
+}
+
+// Parse parses the content of the index.json at path, which may be a URL.
+func Parse(path string, text []byte) (*Manifest, error) {
+	m, err := parse(bytes.NewReader(text))
+	m.path = path
+	return m, err
 }
 
 // parse reads a manifest. It stops at the first invalid entry, to limit the memory

@@ -1,0 +1,96 @@
+package shards
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path"
+	"path/filepath"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// unlisted is a file that isn't read, because an index.json beside or above it doesn't list it.
+type unlisted struct{ file, index string }
+
+// listed applies the rule that a directory with our index.json has only the shards
+// that it lists. What the user has named is read in any case.
+func (m *manifests) listed(ctx context.Context, name string, files []source.File) (kept []source.File, err error) {
+	indexes, err := m.indexes(ctx, files)
+	if len(indexes) == 0 || err != nil {
+		return files, err
+	}
+	named := map[string]bool{}
+	all, _ := source.Expand(name) // if this fails, the braces are part of a name
+	for _, name := range all {
+		named[filepath.Clean(name)] = true
+	}
+	for _, f := range files {
+		var index *manifest.Manifest // the outermost one
+		root, top := filepath.Clean(f.Root), ""
+		for at := filepath.Clean(f.Name); at != root && !named[at] && at != filepath.Dir(at); {
+			if at = filepath.Dir(at); indexes[at] != nil {
+				index, top = indexes[at], at
+			}
+		}
+		if index == nil || top == filepath.Dir(f.Name) && (index.Find(f.Name) != nil || filepath.Base(f.Name) == manifest.Name) {
+			kept = append(kept, f)
+		} else {
+			m.unlisted = append(m.unlisted, unlisted{f.Name, index.Path()})
+		}
+	}
+	return kept, nil
+}
+
+// indexes returns our manifests among the files, by directory.
+func (m *manifests) indexes(ctx context.Context, files []source.File) (map[string]*manifest.Manifest, error) {
+	shards := map[string][]string{}
+	for _, f := range files {
+		if strings.HasSuffix(f.Name, ".arrow") {
+			shards[filepath.Dir(f.Name)] = append(shards[filepath.Dir(f.Name)], f.Name)
+		}
+	}
+	indexes := map[string]*manifest.Manifest{}
+	for _, f := range files {
+		if filepath.Base(f.Name) != manifest.Name || f.Root == f.Name {
+			continue
+		}
+		dir := filepath.Dir(f.Name)
+		if shards[dir] == nil {
+			continue
+		}
+		if !source.IsRemote(f.Name) {
+			if index, err := manifest.Read(dir); err == nil && len(index.Missing(shards[dir])) < len(index.Shards) { // otherwise, missing reports the error
+				indexes[dir], m.read[dir] = index, index
+			}
+			continue
+		}
+		text, err := download(ctx, f)
+		if err != nil {
+			return nil, fmt.Errorf("shards: %w", err)
+		}
+		index, err := manifest.Parse(f.Name, text)
+		if err != nil {
+			continue // another program wrote it
+		}
+		if missing := index.Missing(shards[dir]); missing != nil {
+			folder, _ := path.Split(f.Name)
+			return nil, &ipcfile.Error{File: folder + filepath.Base(missing[0]), Batch: -1, Err: fmt.Errorf("it is missing: %s lists it", f.Name)}
+		}
+		indexes[dir] = index
+	}
+	return indexes, nil
+}
+
+// download returns the content of a remote index.json.
+func download(ctx context.Context, f source.File) ([]byte, error) {
+	r, err := source.Stream(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return io.ReadAll(io.LimitReader(r, manifest.MaxSize))
+}

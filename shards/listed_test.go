@@ -1,0 +1,41 @@
+package shards_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// cluttered returns a directory with two tables of 10 rows. Other data lies beside the shards of a.
+func cluttered(t *testing.T) (root string) {
+	t.Helper()
+	root, table := t.TempDir(), os.DirFS(small(10).write(t, 4, 0))
+	a := filepath.Join(root, "a")
+	err := errors.Join(os.CopyFS(a, table), os.CopyFS(filepath.Join(root, "b"), table), os.CopyFS(filepath.Join(a, "backup"), table),
+		copyFile(filepath.Join(a, "part-00001.arrow"), filepath.Join(a, "part-00003.arrow")),
+		os.WriteFile(filepath.Join(a, "scores.csv"), []byte("a,b\n1,2\n"), 0o666),
+		os.WriteFile(filepath.Join(a, "state.json"), []byte("[]"), 0o666))
+	if err != nil {
+		t.Fatal(err)
+	}
+	plant(t, a, "mds/index.json", "mds/shard.00000.mds", "lr=0.1/log.jsonl")
+	return root
+}
+
+func TestIndexDecides(t *testing.T) {
+	t.Chdir(cluttered(t))
+	for path, want := range map[string]int{"a": 10, "./a/": 10, ".": 20, "*": 20, "a/backup": 10, "{a,a/backup}": 20, "a/*.csv": 1, "a/*.arrow": 14} {
+		if got := open(t, path, shards.Options{Cache: t.TempDir()}).Len(); got != want {
+			t.Errorf("%s has %d rows, want %d", path, got, want)
+		}
+	}
+	var problem string
+	v, err := shards.Verify("a", nil, func(p shards.Problem) { problem = p.String() })
+	if err != nil || v.Rows != 10 || v.Bad != 1 || !strings.Contains(problem, "part-00003.arrow: a/index.json does not list it") {
+		t.Errorf("Verify: %+v, %v, %s", v, err, problem)
+	}
+}
