@@ -41,7 +41,8 @@ class GoBuildHook(BuildHookInterface):
             raise SystemExit(f"shardfeed has no wheels for {system}/{machine}: set GOOS and GOARCH to one of {sorted(MACHINES)}")
 
         folder = Path(self.root, "shardfeed", "bin")
-        shutil.rmtree(folder, ignore_errors=True)
+        for name in "shardfeed", "libturbojpeg.so.0", "LICENSES":
+            (folder / name).unlink(missing_ok=True)
         go("build", "-ldflags=-s -w", "-o", str(folder / "shardfeed"), "./cmd/shardfeed")
         modules = go("list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}}\t{{.Dir}}{{end}}{{end}}", "./cmd/shardfeed")
         text = licenses(modules)

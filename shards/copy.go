@@ -81,7 +81,8 @@ func (t *Table) nullRows(rows []int) ([]ipcfile.Null, error) {
 
 // Join makes one table of several that Writers have written, perhaps in several
 // processes. It moves their shards to the directory dir, which must be on the same file
-// system, and writes index.json there.
+// system, and writes index.json there. If other files have these names, it moves nothing, and
+// the error wraps fs.ErrExist.
 //
 // If Join is interrupted, call it again. Several processes may do so at the same time. The
 // caller removes the directories of the tables, which are empty but for index.json.
@@ -94,6 +95,9 @@ func Join(dir string, tables ...string) error {
 
 func join(dir string, tables []string) error {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
+		return err
+	}
+	if err := checkVacant(dir, tables); err != nil {
 		return err
 	}
 	all := manifest.Manifest{}
@@ -137,4 +141,31 @@ func join(dir string, tables []string) error {
 		return err
 	}
 	return os.Rename(filepath.Join(temp, manifest.Name), filepath.Join(dir, manifest.Name))
+}
+
+// checkVacant returns an error if joining the tables would overwrite a file in dir.
+func checkVacant(dir string, tables []string) error {
+	taken := func(name string) error {
+		return fmt.Errorf("%s: %w: join the tables in another directory, or move it", filepath.Join(dir, name), fs.ErrExist)
+	}
+	if _, err := manifest.Read(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return taken(manifest.Name)
+	}
+	n := 0
+	for _, table := range tables {
+		index, err := manifest.Read(table)
+		if err != nil {
+			return err
+		}
+		for _, s := range index.Shards {
+			// In this order, since another process may move the shard meanwhile.
+			if to, err := os.Lstat(filepath.Join(dir, shardName(n))); err == nil {
+				if from, err := os.Lstat(filepath.Join(table, s.Name)); err == nil && !os.SameFile(from, to) {
+					return taken(shardName(n))
+				}
+			}
+			n++
+		}
+	}
+	return nil
 }

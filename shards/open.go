@@ -12,9 +12,9 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/mmap"
 	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -125,7 +125,6 @@ func (t *Table) readAhead(on bool) {
 var (
 	memory   = mmap.Memory
 	maxFiles = mmap.MaxFiles
-	diskFree = disk.Free
 )
 
 // opened counts the shards, so that those that are opened together have different numbers.
@@ -224,7 +223,7 @@ func openDecoded(path string, files []source.File, opts Options) (*Table, error)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return t, d.explain(err)
 	}
-	budget, err := room(d.dir, d.bytes(), opts.CacheSize)
+	budget, err := cache.Room(d.dir, d.bytes(), opts.CacheSize)
 	if err != nil {
 		return nil, err
 	}
@@ -247,8 +246,8 @@ func openDecoded(path string, files []source.File, opts Options) (*Table, error)
 	}
 	t.set, t.pieces = d, newPieces(opts.Context, d, columns.types, opts)
 	t.pieces.budget, t.pieces.spare = budget, budget/10
-	if limit, _ := cacheSize(opts.CacheSize); limit == 0 {
-		_, size := diskFree(filepath.Dir(d.dir))
+	if limit, _ := cache.Limit(opts.CacheSize); limit == 0 {
+		_, size := cache.DiskFree(filepath.Dir(d.dir))
 		t.pieces.spare = size / 10
 	}
 	t.rows = t.pieces.all[len(t.pieces.all)-1].end

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"slices"
 
@@ -262,39 +261,4 @@ func (d *Data) Verify(step batch.Step, column func(name string) batch.Column) er
 		}
 	}
 	return nil
-}
-
-// Remove removes all shards that Make has written below dir, and returns their size
-// in bytes. It keeps other files.
-func Remove(dir string) (freed int64, err error) {
-	entries, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return 0, nil
-	}
-	var errs []error
-	for _, e := range entries {
-		if !e.IsDir() || !made(e.Name()) {
-			continue
-		}
-		name := filepath.Join(dir, e.Name())
-		filepath.WalkDir(name, func(_ string, f fs.DirEntry, err error) error {
-			if err == nil && f.Type().IsRegular() {
-				if info, err := f.Info(); err == nil {
-					freed += info.Size()
-				}
-			}
-			return nil
-		})
-		errs = append(errs, os.RemoveAll(name))
-	}
-	return freed, errors.Join(append(errs, err)...)
-}
-
-// directories matches the names of Make's directories.
-var directories = regexp.MustCompile(`^(\w+)-v\d+-seed\d+-\d+(-in-\d+)?$`)
-
-// made reports whether Make creates directories with such a name.
-func made(name string) bool {
-	parts := directories.FindStringSubmatch(name)
-	return parts != nil && slices.ContainsFunc(All(), func(w Workload) bool { return w.Name == parts[1] })
 }

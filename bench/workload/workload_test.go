@@ -100,7 +100,7 @@ func TestShardsAreKeptAndRemoved(t *testing.T) {
 	in := All()[2]
 	in.Shards = 5
 	small(t, in, dir, 1)
-	mine := []string{"mnist-mine", filepath.Base(first.Dir) + "-mine"}
+	mine := []string{"mnist-mine", w.Name + "-v1-seed9-100", filepath.Base(first.Dir) + "-mine"}
 	for _, name := range mine {
 		if err := os.Mkdir(filepath.Join(dir, name), 0o777); err != nil {
 			t.Fatal(err)
@@ -131,5 +131,19 @@ func TestTooLarge(t *testing.T) {
 	w.Rows = 1 << 38
 	if _, err := w.Make(context.Background(), dir, 1); err == nil || !strings.Contains(err.Error(), "MB of disk, and ") {
 		t.Errorf("error %v, want how much is needed and how much there is", err)
+	}
+}
+
+func TestRemoveKeepsAddedFiles(t *testing.T) {
+	dir := t.TempDir()
+	data := small(t, All()[0], dir, 1)
+	if err := os.WriteFile(filepath.Join(data.Dir, "notes"), nil, 0o666); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Remove(dir); err != nil {
+		t.Fatal(err)
+	}
+	if left, _ := filepath.Glob(filepath.Join(dir, "*", "*")); len(left) != 1 || filepath.Base(left[0]) != "notes" {
+		t.Errorf("%q are left, want the notes", left)
 	}
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -244,12 +245,13 @@ func writable(dir string) error {
 
 // replace replaces the content of a file atomically.
 func replace(name string, content []byte) error {
-	err := os.WriteFile(name+".new", content, 0o666)
+	temp := name + ".tmp-" + rand.Text()
+	err := os.WriteFile(temp, content, 0o666)
 	if err == nil {
-		err = os.Rename(name+".new", name)
+		err = os.Rename(temp, name)
 	}
 	if err != nil {
-		os.Remove(name + ".new")
+		os.Remove(temp)
 	}
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -77,13 +78,13 @@ func Unlock(dir string) error {
 	return release(i)
 }
 
-// RemoveLocked removes a directory that this process has locked, with all it has. It keeps the lock
-// until then, so that no other process locks what is being removed.
+// RemoveLocked removes a directory that this process has locked, if it has only the lock file. It
+// keeps the lock until then, so that no other process locks what is being removed.
 func RemoveLocked(dir string) error {
 	locks.Lock()
 	defer locks.Unlock()
 	i := held(filepath.Join(dir, lockName))
-	err := os.RemoveAll(dir)
+	err := errors.Join(os.Remove(filepath.Join(dir, lockName)), os.Remove(dir))
 	if i < 0 { // the file system has no locks
 		return err
 	}
@@ -132,6 +133,9 @@ func acquire(path string) (*os.File, error) {
 	if err := claim(f, path); err != nil {
 		f.Close()
 		return nil, err
+	}
+	if head, _ := io.ReadAll(io.LimitReader(f, 8)); len(head) > 0 && string(head) != "process " {
+		return f, nil // another program wrote the file, so its content stays
 	}
 	host, _ := os.Hostname()
 	who := fmt.Sprintf("process %d on %s since %s\n", os.Getpid(), host, time.Now().Format("2006-01-02 15:04:05 -0700"))

@@ -118,13 +118,17 @@ def _copy(dataset: Any, outside: List[str]) -> str:
 
 def _make_room(cache: str, size: int) -> None:
     """Remove the copies that were not used for the longest time, unless a tenth of the disk stays free."""
-    copies = glob.glob(os.path.join(glob.escape(cache), "datasets-*", "about.json"))
+    copies = glob.glob(os.path.join(glob.escape(cache), "datasets-" + "[0-9a-f]" * 16, "about.json"))
     with suppress(FileNotFoundError):  # another process removes them, too
         for about in sorted(copies, key=os.path.getmtime):
             disk = shutil.disk_usage(cache)
             if disk.free - size >= disk.total / 10:
                 break
-            shutil.rmtree(os.path.dirname(about), ignore_errors=True)
+            folder = os.path.dirname(about)
+            ours = {"about.json", "state.json", "dataset_info.json"}
+            shards = {os.path.basename(name) for name in glob.glob(os.path.join(glob.escape(folder), "data-*-of-*.arrow"))}
+            if os.path.getsize(about) == len("{}") and set(os.listdir(folder)) == ours | shards:
+                shutil.rmtree(folder, ignore_errors=True)
 
 
 def _use(path: str) -> bool:

@@ -9,10 +9,12 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/owned"
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
@@ -32,7 +34,8 @@ func Lock(dir string) error {
 	err := lock(dir)
 	if err == nil || errors.Is(err, errors.ErrUnsupported) {
 		name := filepath.Join(dir, temporary+Latest)
-		if err := errors.Join(os.RemoveAll(name), os.WriteFile(name, nil, 0o666), os.Remove(name)); err != nil {
+		os.Remove(name) // a killed process may have left it
+		if err := errors.Join(os.WriteFile(name, nil, 0o666), os.Remove(name)); err != nil {
 			return fmt.Errorf("checkpoint: %s cannot be written: %w: use another directory", dir, err)
 		}
 	}
@@ -62,7 +65,8 @@ func Unlock(dir string) error {
 //
 // Then Save removes old checkpoints. It keeps this one and the newest others,
 // up to keep in total, and also the best one. If keep is 0, it removes none.
-// Damaged checkpoints don't count, and are never removed.
+// Damaged checkpoints don't count, and are never removed. Files that others
+// have added to a checkpoint stay in its directory.
 //
 // If Save fails, it leaves no partial checkpoint, and Load finds the previous
 // checkpoint or this one.
@@ -197,17 +201,22 @@ func replaceable(dir, path string) error {
 	if _, err := readName(filepath.Join(dir, Latest)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+	foreign := fmt.Errorf("%s exists and is not a checkpoint: move it, or use another directory", path)
+	if info, err := os.Lstat(path); err == nil && !info.IsDir() {
+		return foreign
+	}
 	entries, err := os.ReadDir(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err != nil {
+	if err != nil || len(entries) == 0 {
 		return err
 	}
-	isState := func(e fs.DirEntry) bool { return e.Name() == stateName }
-	isOther := func(e fs.DirEntry) bool { return e.Name() != modelName }
-	if !slices.ContainsFunc(entries, isState) && slices.ContainsFunc(entries, isOther) {
-		return fmt.Errorf("%s exists and is not a checkpoint: move it, or use another directory", path)
+	// A state that isn't JSON is damaged. One without a format is from another program.
+	var file stateFile
+	text, err := read(filepath.Join(path, stateName), 1<<28)
+	if err != nil || json.Valid(text) && (json.Unmarshal(text, &file) != nil || file.Format < 1) {
+		return foreign
 	}
 	return nil
 }
@@ -288,9 +297,38 @@ func (s saver) clean(dir string) error {
 		} else if name, ok := strings.CutPrefix(e.Name(), temporary); !ok || !isStep(name) && name != Latest && name != Best && name != stateName {
 			continue // not from Save
 		}
-		errs = append(errs, s.do("remove", path, func() error { return os.RemoveAll(path) }))
+		errs = append(errs, s.do("remove", path, func() error { return discard(path) }))
 	}
 	return errors.Join(errs...)
+}
+
+var layout = owned.Match(regexp.QuoteMeta(modelName) + "|" + regexp.QuoteMeta(stateName))
+
+// discard removes a temporary file, or a checkpoint that was renamed. Files that others
+// have added to the checkpoint return to their old paths.
+func discard(path string) error {
+	if info, err := os.Lstat(path); err != nil || !info.IsDir() {
+		return os.Remove(path)
+	}
+	c := layout.List(path)
+	if err := c.Remove(); err != nil || !c.Foreign {
+		return err
+	}
+	dir, name := filepath.Split(path)
+	if step, ok := parseName(strings.TrimPrefix(strings.TrimPrefix(name, temporary), replaced)); ok {
+		home := pathOf(dir, step)
+		entries, err := os.ReadDir(path)
+		err = errors.Join(err, os.MkdirAll(home, 0o777))
+		for _, e := range entries {
+			if _, missing := os.Lstat(filepath.Join(home, e.Name())); missing != nil {
+				err = errors.Join(err, os.Rename(filepath.Join(path, e.Name()), filepath.Join(home, e.Name())))
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return layout.Vacate(path)
 }
 
 // prune updates the file best and removes old checkpoints; see Save. It renames

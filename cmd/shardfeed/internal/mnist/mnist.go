@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/shardfeed/shardfeed/internal/owned"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -148,16 +149,16 @@ func write(ctx context.Context, images, dir string) error {
 }
 
 // remove renames a directory before it removes it, so that no other process sees
-// half of its files.
+// half of its files. Files of others stay under the new name.
 func remove(dir string) error {
-	aside, err := os.MkdirTemp(filepath.Dir(dir), ".damaged-*")
+	aside, err := os.MkdirTemp(filepath.Dir(dir), filepath.Base(dir)+".kept-*")
 	if err != nil {
 		return err
 	}
 	if err := os.Rename(dir, filepath.Join(aside, "shards")); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return errors.Join(err, os.Remove(aside))
 	}
-	return os.RemoveAll(aside)
+	return owned.Match(`shards/(` + owned.Table + `)?`).List(aside).Remove()
 }
 
 func unwritable(dir string, err error) error {

@@ -89,7 +89,11 @@ func TestDamagedCache(t *testing.T) {
 		if err := test.open(filepath.Join(dir, "test")); err != nil {
 			t.Errorf("%s: new shards: %v", name, err)
 		}
-		if left, _ := os.ReadDir(dir); len(left) != 1 {
+		want := 1
+		if name == "another file" { // which is kept
+			want++
+		}
+		if left, _ := os.ReadDir(dir); len(left) != want {
 			t.Errorf("%s: %v are in the cache", name, left)
 		}
 	}

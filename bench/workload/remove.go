@@ -1,0 +1,49 @@
+package workload
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/owned"
+)
+
+// layout matches the shards, and the copy that the benchmark makes for MosaicML Streaming.
+var layout = owned.Match(owned.Table + `|mds/(index\.json|shard\.\d{5,}\.mds)?`)
+
+// Remove removes all shards that Make has written below dir, and returns their size
+// in bytes. It keeps other files.
+func Remove(dir string) (freed int64, err error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	for _, e := range entries {
+		if name := filepath.Join(dir, e.Name()); e.IsDir() && made(name) {
+			freed += layout.List(name).Bytes
+			err = errors.Join(err, layout.Vacate(name))
+		}
+	}
+	return freed, err
+}
+
+// directories matches the names of Make's directories.
+var directories = regexp.MustCompile(`^(\w+)-v\d+-seed\d+-\d+(-in-\d+)?$`)
+
+// made reports whether a directory has the name of a workload, and its index.json the columns.
+func made(dir string) bool {
+	parts := directories.FindStringSubmatch(filepath.Base(dir))
+	if parts == nil {
+		return false
+	}
+	var index struct{ Schema []batch.Field }
+	text, err := os.ReadFile(filepath.Join(dir, "index.json"))
+	return err == nil && json.Unmarshal(text, &index) == nil && slices.ContainsFunc(All(), func(w Workload) bool {
+		return w.Name == parts[1] && slices.EqualFunc(w.Fields, index.Schema, batch.Field.Equal)
+	})
+}

@@ -1,0 +1,117 @@
+package shards_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// plant writes a user's files below dir, and checks at the end of the test that they are unchanged.
+func plant(t *testing.T, dir string, names ...string) {
+	t.Helper()
+	const text = `{"source": "mine", "parts": [{"dir": "a"}]}`
+	for _, name := range names {
+		name, old := filepath.Join(dir, name), time.Unix(1e9, 0)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o777), os.WriteFile(name, []byte(text), 0o666), os.Chtimes(filepath.Dir(name), old, old)); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() {
+			if got, err := os.ReadFile(name); string(got) != text {
+				t.Errorf("the user's %s has %.40q: %v", name, got, err)
+			}
+		})
+	}
+}
+
+func matches(t *testing.T, pattern ...string) []string {
+	t.Helper()
+	names, err := filepath.Glob(filepath.Join(pattern...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return names
+}
+
+// newEntry decodes a data set into a new cache.
+func newEntry(t *testing.T) (data, cache, entry string) {
+	t.Helper()
+	data, cache = writeParts(t, 3), t.TempDir()
+	open(t, data, shards.Options{Cache: cache})
+	return data, cache, matches(t, cache, "idx-*")[0]
+}
+
+func TestEvictionKeepsForeignFiles(t *testing.T) {
+	_, cache, entry := newEntry(t)
+	_, _, elsewhere := newEntry(t)
+	plant(t, cache, "experiment/about.json", "csv-exports-december/a.csv", "csv-0123456789abcdef/about.json",
+		"csv-1123456789abcdef/a.csv", "csv-2123456789abcdef/CACHEDIR.TAG", "datasets-0123456789abcdef/about.json")
+	plant(t, entry, "notes.txt", "00000/shards/mine.arrow", "mine/index.json")
+	link, backup := filepath.Join(cache, filepath.Base(elsewhere)), filepath.Join(cache, "backup")
+	if err := errors.Join(os.Symlink(elsewhere, link), os.Symlink(filepath.Join(elsewhere, "00000"), filepath.Join(entry, "00001")), os.CopyFS(backup, os.DirFS(elsewhere))); err != nil {
+		t.Fatal(err)
+	}
+	open(t, writeParts(t, 4), shards.Options{Cache: cache, CacheSize: 1})
+	for dir, want := range map[string]int{entry: 0, link: 1, backup: 1} {
+		if got := matches(t, dir, "00000", "shards", "part-*"); len(got) != want {
+			t.Errorf("%s has the shards %q, want %d", dir, got, want)
+		}
+	}
+}
+
+// Entries of the first release have no tag, and no about.json if their process was killed.
+func TestEvictionOfUntaggedEntries(t *testing.T) {
+	for _, without := range []string{"", "CACHEDIR.TAG", "CACHEDIR.TAG about.json"} {
+		_, cache, entry := newEntry(t)
+		for name := range strings.FieldsSeq(without) {
+			if err := errors.Join(os.RemoveAll(filepath.Join(entry, name)), os.Chtimes(entry, time.Time{}, time.Unix(1e9, 0))); err != nil {
+				t.Fatal(err)
+			}
+		}
+		open(t, writeParts(t, 4), shards.Options{Cache: cache, CacheSize: 1})
+		if matches(t, entry) != nil {
+			t.Errorf("without %q, the entry stays with %q", without, matches(t, entry, "*"))
+		}
+	}
+}
+
+func TestRepairKeepsForeignFiles(t *testing.T) {
+	for _, part := range []string{"00000/shards", "columns"} {
+		data, cache, entry := newEntry(t)
+		dir := filepath.Join(entry, part)
+		if err := errors.Join(os.Truncate(filepath.Join(dir, "part-00000.arrow"), 9), os.WriteFile(filepath.Join(dir, "notes"), nil, 0o666)); err != nil {
+			t.Fatal(err)
+		}
+		checkRows(t, open(t, data, shards.Options{Cache: cache}), batch.Step{Samples: []int{2, 0}})
+		if got := matches(t, dir+".kept-*", "*"); len(got) != 1 || filepath.Base(got[0]) != "notes" {
+			t.Errorf("%s: kept %q", part, got)
+		}
+	}
+}
+
+func TestCacheTag(t *testing.T) {
+	data, users, entry := newEntry(t)
+	ours := filepath.Join(t.TempDir(), "new")
+	open(t, data, shards.Options{Cache: ours})
+	for dir, want := range map[string]bool{users: false, entry: true, ours: true} {
+		if text, _ := os.ReadFile(filepath.Join(dir, "CACHEDIR.TAG")); strings.HasPrefix(string(text), "Signature: 8a477f597d28d172789f06886806bc55") != want {
+			t.Errorf("%s has the tag %q", dir, text)
+		}
+	}
+}
+
+func TestJoinKeepsFiles(t *testing.T) {
+	for _, name := range []string{"part-00001.arrow", "index.json"} {
+		dir, table := t.TempDir(), small(10).write(t, 4, 0)
+		plant(t, dir, name)
+		if err := shards.Join(dir, table); !errors.Is(err, os.ErrExist) || !strings.Contains(err.Error(), name) {
+			t.Fatalf("Join over %s: %v", name, err)
+		}
+		open(t, table, shards.Options{Checksums: true}) // it still has all shards
+	}
+}

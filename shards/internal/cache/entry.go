@@ -1,0 +1,186 @@
+package cache
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/owned"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+)
+
+const (
+	aboutName = "about.json"
+	tagName   = "CACHEDIR.TAG"
+	// Backup programs look for the first line. The second proves that an entry is ours,
+	// so it must never change.
+	tagText = "Signature: 8a477f597d28d172789f06886806bc55\n# shardfeed made this cache, and can make it again.\n"
+
+	// copyKind begins the names of the copies that Python makes of a datasets.Dataset.
+	copyKind = "datasets"
+
+	entryFiles = `about\.json|\.about-\d+|CACHEDIR\.TAG`
+	partFiles  = owned.Table + `|columns\.json|\.lock`
+	partDirs   = `columns|\.columns\.tmp-\w{8}|\d{5,}/(shards(-again)?|\.shards(-again)?\.tmp-\w{8})`
+	copyFiles  = `data-\d{5,}-of-\d{5,}\.arrow|state\.json|dataset_info\.json`
+)
+
+// Eviction removes only the files of these layouts. Add every new kind of file here.
+var (
+	partLayout    = owned.Match(partFiles)
+	decodedLayout = owned.Match(entryFiles + `|\d{5,}/|lock-\d{5,}/(\.lock)?|(` + partDirs + `)/(` + partFiles + `)?`)
+	copyLayout    = owned.Match(entryFiles + `|` + copyFiles)
+)
+
+var (
+	entryName = regexp.MustCompile(`^(.+)-[0-9a-f]{16}$`)
+	firstPart = regexp.MustCompile(`^00000/shards(-again)?$`)
+)
+
+// Entry is a data set in the cache.
+type Entry struct {
+	Dir      string
+	Bytes    int64
+	Used     time.Time
+	Complete bool // whether it has an about.json
+
+	layout owned.Layout
+}
+
+// List returns the entries of the cache, least recently used first. It leaves out
+// everything that isn't provably ours.
+func List(root string) (entries []Entry, err error) {
+	all, err := os.ReadDir(root)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("shards: can't read the cache: %w", err)
+	}
+	for _, d := range all {
+		if e, ok := entryAt(filepath.Join(root, d.Name())); ok {
+			entries = append(entries, e)
+		}
+	}
+	slices.SortStableFunc(entries, func(a, b Entry) int { return a.Used.Compare(b.Used) })
+	return entries, nil
+}
+
+// entryAt returns the entry in a directory, if both its name and its content are ours.
+func entryAt(dir string) (e Entry, ok bool) {
+	name := entryName.FindStringSubmatch(filepath.Base(dir))
+	if name == nil {
+		return e, false
+	}
+	info, err := os.Lstat(dir)
+	if err != nil || !info.IsDir() {
+		return e, false
+	}
+	e = Entry{Dir: dir, Used: info.ModTime(), layout: decodedLayout}
+	untagged := isDecoded
+	if name[1] == copyKind {
+		e.layout, untagged = copyLayout, isCopy
+	} else if !slices.ContainsFunc(format.All, func(f *format.Format) bool { return f.Name == name[1] }) {
+		return e, false
+	}
+	if info, err := os.Lstat(filepath.Join(dir, aboutName)); err == nil {
+		e.Used, e.Complete = info.ModTime(), true
+	}
+	c := e.layout.List(dir)
+	e.Bytes = c.Bytes
+	return e, string(readRegular(dir, tagName)) == tagText || untagged(dir, c)
+}
+
+// isDecoded recognizes a decoded data set without a tag: by its about.json, or else by a
+// decoded part. A tree of empty directories has nothing to lose.
+func isDecoded(dir string, c owned.Contents) bool {
+	if slices.Contains(c.Files, filepath.Join(dir, aboutName)) {
+		var a struct{ Parts []struct{ Dir string } }
+		return json.Unmarshal(readRegular(dir, aboutName), &a) == nil && len(a.Parts) > 0 && firstPart.MatchString(a.Parts[0].Dir)
+	}
+	return len(c.Files) == 0 && !c.Foreign || slices.ContainsFunc(c.Files, func(file string) bool {
+		if filepath.Base(file) != "columns.json" {
+			return false
+		}
+		_, err := manifest.Read(filepath.Dir(file))
+		return err == nil
+	})
+}
+
+// isCopy recognizes a copy without a tag: an empty about.json beside a saved datasets.Dataset.
+func isCopy(dir string, _ owned.Contents) bool {
+	var state struct {
+		Files []any `json:"_data_files"`
+	}
+	return string(readRegular(dir, aboutName)) == "{}" && json.Unmarshal(readRegular(dir, "state.json"), &state) == nil && state.Files != nil
+}
+
+// readRegular returns the content of a file, or nil. It doesn't read links, pipes and huge files.
+func readRegular(dir, name string) []byte {
+	name = filepath.Join(dir, name)
+	if info, err := os.Lstat(name); err != nil || !info.Mode().IsRegular() || info.Size() > 256<<20 {
+		return nil
+	}
+	text, _ := os.ReadFile(name)
+	return text
+}
+
+// abandoned reports whether the entry is incomplete, and nothing was added to it for a day.
+func (e Entry) abandoned() bool { return !e.Complete && time.Since(e.Used) > 24*time.Hour }
+
+// Remove removes the entry, except for files that others have put there. A process
+// that reads it keeps what it has open, and decodes the rest again.
+func (e Entry) Remove() error {
+	c := e.layout.List(e.Dir)
+	for _, proof := range []string{aboutName, tagName} { // last, in case this process is killed
+		proof = filepath.Join(e.Dir, proof)
+		if i := slices.Index(c.Files, proof); i >= 0 {
+			c.Files = append(slices.Delete(c.Files, i, i+1), proof)
+		}
+	}
+	return c.Remove()
+}
+
+// Claim creates the directory of an entry, unless it exists, and tags it as ours.
+func Claim(dir string) error {
+	if string(readRegular(dir, tagName)) == tagText {
+		return nil
+	}
+	if err := Create(filepath.Dir(dir)); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o777); err != nil {
+		return err
+	}
+	return writeTag(dir)
+}
+
+// writeTag writes CACHEDIR.TAG, unless it exists.
+func writeTag(dir string) error {
+	f, err := os.OpenFile(filepath.Join(dir, tagName), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	_, err = f.WriteString(tagText)
+	if err = errors.Join(err, f.Close()); err != nil {
+		os.Remove(f.Name())
+	}
+	return err
+}
+
+// PartSize returns the size of a decoded part in bytes.
+func PartSize(dir string) int64 { return partLayout.List(dir).Bytes }
+
+// RemovePart removes a decoded part, so that it can be decoded again.
+func RemovePart(dir string) error {
+	if info, err := os.Lstat(filepath.Dir(dir)); err == nil && !info.IsDir() {
+		return fmt.Errorf("%s is a link or a file that shardfeed didn't make: move it out of the cache", filepath.Dir(dir))
+	}
+	return partLayout.Vacate(dir)
+}

@@ -1,0 +1,11 @@
+//go:build !unix
+
+package cache
+
+import (
+	"io/fs"
+	"os"
+)
+
+// owner returns the ID of the current user, because files have none.
+func owner(fs.FileInfo) int { return os.Getuid() }

@@ -1,0 +1,144 @@
+// Package cache decodes data sets into Arrow shards on the local disk, and evicts
+// them to stay within a budget. docs/cache.md describes the layout.
+package cache
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/shardfeed/shardfeed/internal/disk"
+)
+
+// Tests replace these.
+var (
+	DiskFree  = disk.Free
+	onNetwork = disk.Shared
+)
+
+// Root returns the directory of the cache. option is shards.Options.Cache.
+func Root(option string) (string, error) {
+	if dir := cmp.Or(option, os.Getenv("SHARDFEED_CACHE")); dir != "" {
+		return dir, nil
+	}
+	user, err := os.UserCacheDir()
+	if err != nil {
+		return "", fmt.Errorf("shards: no cache directory for decoded data: %w: set SHARDFEED_CACHE", err)
+	}
+	if !onNetwork(user) { // reading random rows over a network is slow
+		return filepath.Join(user, "shardfeed", "data"), nil
+	}
+	return fallback(), Create(fallback())
+}
+
+// fallback returns the cache of a user whose home is on a network file system.
+func fallback() string { return filepath.Join(os.TempDir(), fmt.Sprintf("shardfeed-%d", os.Getuid())) }
+
+// Create creates the directory of the cache, unless it exists. Only a new directory
+// gets a CACHEDIR.TAG: another one may have files that need a backup.
+func Create(root string) error {
+	root = filepath.Clean(root)
+	private, mode := root == fallback(), fs.FileMode(0o777)
+	if private {
+		mode = 0o700
+	}
+	err := os.MkdirAll(filepath.Dir(root), 0o777)
+	if err == nil {
+		if err = os.Mkdir(root, mode); err == nil {
+			_ = writeTag(root) // the cache works without it
+		} else if errors.Is(err, fs.ErrExist) {
+			err = os.MkdirAll(root, mode) // fails if it is a file
+		}
+	}
+	if err == nil && private {
+		err = makePrivate(root, os.Getuid())
+	}
+	if err != nil {
+		return fmt.Errorf("shards: can't write the cache %s: %w: set SHARDFEED_CACHE to another directory", root, err)
+	}
+	return nil
+}
+
+// makePrivate checks that a directory belongs to the user, and closes it to others.
+// In the temp directory, anyone could have created it, and filled it with other rows.
+func makePrivate(dir string, uid int) error {
+	info, err := os.Lstat(dir)
+	if err != nil {
+		return err
+	}
+	if !info.IsDir() {
+		return errors.New("it is a symbolic link")
+	}
+	if owner(info) != uid {
+		return fmt.Errorf("it belongs to user %d", owner(info))
+	}
+	if info.Mode().Perm() != 0o700 {
+		if err := os.Chmod(dir, 0o700); err != nil {
+			return err
+		}
+	}
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil && owner(info) != uid {
+			return fmt.Errorf("%q in it belongs to user %d", e.Name(), owner(info))
+		}
+	}
+	return err
+}
+
+// Limit returns the limit of the cache in bytes, or 0. option is shards.Options.CacheSize.
+func Limit(option int64) (int64, error) {
+	text := os.Getenv("SHARDFEED_CACHE_SIZE")
+	if option != 0 || text == "" {
+		return option, nil
+	}
+	limit, err := disk.ParseSize(text)
+	if err != nil {
+		return 0, fmt.Errorf("shards: the size of the cache: %w", err)
+	}
+	return limit, nil
+}
+
+// Room evicts the least recently used entries until the entry in the directory keep
+// has room for need bytes. It returns how many bytes that entry may take. limit is
+// shards.Options.CacheSize.
+func Room(keep string, need, limit int64) (int64, error) {
+	limit, err := Limit(limit)
+	if err != nil {
+		return 0, err
+	}
+	root := filepath.Dir(keep)
+	if err := Create(root); err != nil {
+		return 0, err
+	}
+	entries, err := List(root)
+	if err != nil {
+		return 0, err
+	}
+	var others []Entry
+	total, own := int64(0), int64(0)
+	for _, e := range entries {
+		if e.Dir == keep {
+			own = e.Bytes
+		} else if e.Complete || e.abandoned() {
+			others = append(others, e)
+			total += e.Bytes
+		}
+	}
+	for {
+		may := limit - total
+		if limit == 0 {
+			free, size := DiskFree(root)
+			may = own + free - size/10
+		}
+		if may >= need || len(others) == 0 {
+			return may, nil
+		}
+		_ = others[0].Remove() // it may belong to another user
+		total -= others[0].Bytes
+		others = others[1:]
+	}
+}

@@ -1,0 +1,40 @@
+//go:build unix
+
+package cache
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/disk"
+)
+
+func TestFallbackIsPrivate(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	t.Setenv("SHARDFEED_CACHE", "")
+	onNetwork = func(string) bool { return true }
+	defer func() { onNetwork = disk.Shared }()
+	for _, state := range []string{"new", "open to all"} {
+		root, err := Root("")
+		if err != nil || root != fallback() {
+			t.Fatal(state, root, err)
+		}
+		if info, err := os.Stat(root); err != nil || info.Mode().Perm() != 0o700 {
+			t.Errorf("%s: %v, %v", state, info, err)
+		}
+		if err := os.Chmod(root, 0o777); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := makePrivate(fallback(), os.Getuid()+1); err == nil || !strings.Contains(err.Error(), "belongs to user") {
+		t.Errorf("the directory of another user: %v", err)
+	}
+	if err := errors.Join(os.RemoveAll(fallback()), os.Symlink(t.TempDir(), fallback())); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Root(""); err == nil || !strings.Contains(err.Error(), "symbolic link: set SHARDFEED_CACHE") {
+		t.Errorf("a link: %v", err)
+	}
+}

@@ -1,0 +1,46 @@
+package checkpoint
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+)
+
+// Files that users add to a checkpoint stay when it is replaced or removed.
+func TestFilesInCheckpoint(t *testing.T) {
+	dir := t.TempDir()
+	first := filepath.Join(dir, "step-1")
+	save(t, dir, content(1), 1)
+	if err := os.WriteFile(filepath.Join(first, "eval.txt"), []byte("mine"), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	for i, want := range [][]string{{"eval.txt", modelName, stateName}, {"eval.txt"}, {"eval.txt"}} {
+		save(t, dir, measured(i+1, float64(i)), 1)
+		if got := names(t, first); !slices.Equal(got, want) {
+			t.Errorf("after step %d, step-1 has %q, want %q", i+1, got, want)
+		}
+		if err := whole(dir, Best, measured(i+1, float64(i))); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// Other programs use the same names for their files.
+func TestFilesOfOtherPrograms(t *testing.T) {
+	const text = `{"global_step": 1}`
+	for name, saved := range map[string]bool{"step-1/" + modelName: false, "step-1/" + stateName: false, ".lock": true} {
+		dir := t.TempDir()
+		file := filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o777), os.WriteFile(file, []byte(text), 0o666)); err != nil {
+			t.Fatal(err)
+		}
+		if err := Save(dir, content(1), 1); (err == nil) != saved {
+			t.Errorf("%s: Save returns %v", name, err)
+		}
+		if got, err := os.ReadFile(file); string(got) != text {
+			t.Errorf("%s has %.40q: %v", name, got, err)
+		}
+	}
+}
