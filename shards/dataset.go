@@ -21,7 +21,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
-	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -121,7 +121,7 @@ func openDataset(ctx context.Context, path string, files []source.File, opts Opt
 	for _, f := range files {
 		size += f.Size
 	}
-	if _, err := cache.Room(d.dir, size, opts.CacheSize); err != nil {
+	if _, err := cachedir.Room(d.dir, size, opts.CacheSize); err != nil {
 		return nil, err
 	}
 	for range 3 { // another process may remove what this one needs
@@ -223,18 +223,18 @@ func (d *dataset) prepare(ctx context.Context) error {
 		return err
 	}
 	for _, i := range unknown {
-		cache.RemovePart(strings.TrimSuffix(d.partDir(i), "-again"))
+		cachedir.RemovePart(strings.TrimSuffix(d.partDir(i), "-again"))
 	}
 	return nil
 }
 
 // describe writes the columns and about.json.
 func (d *dataset) describe(ctx context.Context, types []format.Column) error {
-	if err := cache.Claim(d.dir); err != nil {
+	if err := cachedir.Claim(d.dir); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(d.columnsDir()); err == nil && !intact(d.columnsDir()) {
-		if err := cache.RemovePart(d.columnsDir()); err != nil {
+		if err := cachedir.RemovePart(d.columnsDir()); err != nil {
 			return err
 		}
 	}
@@ -358,7 +358,7 @@ func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows
 		if intact(dir) {
 			return nil
 		}
-		err := cache.Claim(d.dir)
+		err := cachedir.Claim(d.dir)
 		if err == nil {
 			err = os.MkdirAll(busy, 0o777)
 		}
@@ -383,7 +383,7 @@ func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows
 	if intact(dir) { // another process has just finished
 		return nil
 	}
-	if err := cache.RemovePart(dir); err != nil { // if it is damaged
+	if err := cachedir.RemovePart(dir); err != nil { // if it is damaged
 		return err
 	}
 	return decode(ctx, parts[i], dir, types, rows)

@@ -2,7 +2,7 @@ package shards
 
 import (
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -15,9 +15,9 @@ func SetMemory(n int64) (restore func()) {
 
 // SetDiskFree replaces the function that measures the disk until restore is called.
 func SetDiskFree(f func(dir string) (free, size int64)) (restore func()) {
-	before := cache.DiskFree
-	cache.DiskFree = f
-	return func() { cache.DiskFree = before }
+	before := cachedir.DiskFree
+	cachedir.DiskFree = f
+	return func() { cachedir.DiskFree = before }
 }
 
 // SetMaxFiles replaces the limit of mapped files until restore is called.

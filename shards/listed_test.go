@@ -39,3 +39,14 @@ func TestIndexDecides(t *testing.T) {
 		t.Errorf("Verify: %+v, %v, %s", v, err, problem)
 	}
 }
+
+func TestUnlistedFilesWarn(t *testing.T) {
+	t.Chdir(cluttered(t))
+	for path, want := range map[string]string{"a": "a/backup/index.json and 9 more: not read", "b": ""} {
+		got := ""
+		open(t, path, shards.Options{Warn: func(text string) { got += text }})
+		if before, _, _ := strings.Cut(got, ","); before != want {
+			t.Errorf("%s: the warning is %q, want %q", path, got, want)
+		}
+	}
+}

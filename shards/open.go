@@ -12,9 +12,9 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/mmap"
 	"github.com/shardfeed/shardfeed/internal/redact"
-	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -53,6 +53,13 @@ func Open(path string, opts Options) (*Table, error) {
 		return nil, err
 	}
 	path = redact.Path(path) // from here on, it is only printed and stored
+	if u := known.unlisted; len(u) > 0 && opts.Warn != nil {
+		what := u[0].file
+		if len(u) > 1 {
+			what += fmt.Sprintf(" and %d more", len(u)-1)
+		}
+		opts.Warn(fmt.Sprintf("%s: not read, because not listed in %s: name such files in the path to read them", what, u[0].index))
+	}
 	if names == nil {
 		return openDecoded(path, files, opts)
 	}
@@ -223,7 +230,7 @@ func openDecoded(path string, files []source.File, opts Options) (*Table, error)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return t, d.explain(err)
 	}
-	budget, err := cache.Room(d.dir, d.bytes(), opts.CacheSize)
+	budget, err := cachedir.Room(d.dir, d.bytes(), opts.CacheSize)
 	if err != nil {
 		return nil, err
 	}
@@ -246,8 +253,8 @@ func openDecoded(path string, files []source.File, opts Options) (*Table, error)
 	}
 	t.set, t.pieces = d, newPieces(opts.Context, d, columns.types, opts)
 	t.pieces.budget, t.pieces.spare = budget, budget/10
-	if limit, _ := cache.Limit(opts.CacheSize); limit == 0 {
-		_, size := cache.DiskFree(filepath.Dir(d.dir))
+	if limit, _ := cachedir.Limit(opts.CacheSize); limit == 0 {
+		_, size := cachedir.DiskFree(filepath.Dir(d.dir))
 		t.pieces.spare = size / 10
 	}
 	t.rows = t.pieces.all[len(t.pieces.all)-1].end

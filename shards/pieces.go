@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
@@ -79,7 +79,7 @@ func newPieces(ctx context.Context, set *dataset, types []format.Column, opts Op
 			row += n
 		}
 		x.end = row
-		if size := cache.PartSize(set.partDir(i)); size > 0 {
+		if size := cachedir.PartSize(set.partDir(i)); size > 0 {
 			x.onDisk, x.bytes = true, size
 			p.disk += size
 		}
@@ -387,7 +387,7 @@ func (p *pieces) missing() (i, step int) {
 // open decodes a piece if necessary, and opens its shards.
 func (p *pieces) open(i int) (t *Table, err error) {
 	for range 3 { // another process may remove it
-		if free, _ := cache.DiskFree(filepath.Dir(p.set.dir)); free < p.all[i].bytes && !intact(p.set.partDir(i)) {
+		if free, _ := cachedir.DiskFree(filepath.Dir(p.set.dir)); free < p.all[i].bytes && !intact(p.set.partDir(i)) {
 			err = fmt.Errorf("shards: %w", p.set.advise(syscall.ENOSPC))
 		} else if err = p.set.decode(p.ctx, i, p.types, new(atomic.Int64), func(string) {}); err != nil {
 			err = fmt.Errorf("shards: %w", p.set.advise(err))
@@ -459,7 +459,7 @@ func (p *pieces) diskFull(bytes int64) bool {
 			bytes += x.bytes
 		}
 	}
-	free, _ := cache.DiskFree(filepath.Dir(p.set.dir))
+	free, _ := cachedir.DiskFree(filepath.Dir(p.set.dir))
 	return free-bytes < p.spare
 }
 
@@ -471,7 +471,7 @@ func (p *pieces) remove(i int) {
 		x.table = nil
 	}
 	// Another process may need it: it decodes it again.
-	cache.RemovePart(p.set.partDir(i))
+	cachedir.RemovePart(p.set.partDir(i))
 	x.onDisk = false
 	p.disk -= x.bytes
 }

@@ -317,6 +317,9 @@ func discard(path string) error {
 	dir, name := filepath.Split(path)
 	if step, ok := parseName(strings.TrimPrefix(strings.TrimPrefix(name, temporary), replaced)); ok {
 		home := pathOf(dir, step)
+		if _, err := os.Stat(home); err != nil {
+			home = filepath.Join(dir, stepName(step))
+		}
 		entries, err := os.ReadDir(path)
 		err = errors.Join(err, os.MkdirAll(home, 0o777))
 		for _, e := range entries {

@@ -1,4 +1,4 @@
-package cache
+package cachedir
 
 import (
 	"encoding/json"
@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/owned"
-	"github.com/shardfeed/shardfeed/shards/internal/format"
-	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 )
 
 const (
@@ -40,9 +38,12 @@ var (
 )
 
 var (
-	entryName = regexp.MustCompile(`^(.+)-[0-9a-f]{16}$`)
+	entryName = regexp.MustCompile(`^([a-z0-9]+)-[0-9a-f]{16}$`)
 	firstPart = regexp.MustCompile(`^00000/shards(-again)?$`)
 )
+
+// untaggedKinds are the kinds of entries of the first release, which wrote no tags.
+var untaggedKinds = []string{copyKind, "arrow", "csv", "idx", "images", "jsonl", "mds", "npy", "npz", "parquet", "tfrecord", "tokens", "webdataset"}
 
 // Entry is a data set in the cache.
 type Entry struct {
@@ -84,15 +85,13 @@ func entryAt(dir string) (e Entry, ok bool) {
 	untagged := isDecoded
 	if name[1] == copyKind {
 		e.layout, untagged = copyLayout, isCopy
-	} else if !slices.ContainsFunc(format.All, func(f *format.Format) bool { return f.Name == name[1] }) {
-		return e, false
 	}
 	if info, err := os.Lstat(filepath.Join(dir, aboutName)); err == nil {
 		e.Used, e.Complete = info.ModTime(), true
 	}
 	c := e.layout.List(dir)
 	e.Bytes = c.Bytes
-	return e, string(readRegular(dir, tagName)) == tagText || untagged(dir, c)
+	return e, string(readRegular(dir, tagName)) == tagText || slices.Contains(untaggedKinds, name[1]) && untagged(dir, c)
 }
 
 // isDecoded recognizes a decoded data set without a tag: by its about.json, or else by a
@@ -106,8 +105,8 @@ func isDecoded(dir string, c owned.Contents) bool {
 		if filepath.Base(file) != "columns.json" {
 			return false
 		}
-		_, err := manifest.Read(filepath.Dir(file))
-		return err == nil
+		var index struct{ Shards []struct{ CRC32C string } }
+		return json.Unmarshal(readRegular(filepath.Dir(file), "index.json"), &index) == nil && len(index.Shards) > 0 && index.Shards[0].CRC32C != ""
 	})
 }
 

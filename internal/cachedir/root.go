@@ -1,6 +1,6 @@
-// Package cache decodes data sets into Arrow shards on the local disk, and evicts
-// them to stay within a budget. docs/cache.md describes the layout.
-package cache
+// Package cachedir manages the directory of the cache: its place, its budget, its
+// entries and their eviction. docs/cache.md describes them.
+package cachedir
 
 import (
 	"cmp"
