@@ -6,71 +6,117 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
-	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Layout returns the layout of a decoded batch. It is the layout of the batch with
-// the files, with images instead of the files. Layout fails if Column doesn't hold
-// files.
-func (d Decoder) Layout(files batch.Layout) (batch.Layout, error) {
-	fields := slices.Clone(files.Fields())
-	var items []int
-	found := false
-	for i, f := range fields {
-		switch {
-		case f.Name != d.Column:
-			if f.Ragged() {
-				_, n := files.Offsets(f.Name)
-				items = append(items, n)
-			}
-			continue
-		case !f.Ragged() || f.Type != batch.Uint8 || len(f.Shape) != 1:
-			return batch.Layout{}, fmt.Errorf("images: column %v has no files, which would be %s uint8[-1]", f, f.Name)
-		case d.Planar:
-			fields[i].Shape = []int{3, d.Height, d.Width}
-		default:
-			fields[i].Shape = []int{d.Height, d.Width, 3}
-		}
-		found = true
-	}
-	if !found {
-		return batch.Layout{}, fmt.Errorf("images: no column is named %q: there are %v", d.Column, fields)
-	}
-	return batch.NewLayout(fields, files.Rows(), items...)
-}
-
 // Fetch returns a function that reads a batch by calling files, such as
-// shards.Table.Read, and decodes the images. It copies the other columns. Pass the
-// result to loader.New.
+// shards.Table.Read, and decodes the images as [Decoder.Batches] does. Pass the result to
+// loader.New.
 //
 // At most GOMAXPROCS images are decoded at once, for all calls together. Choose the
 // number of the loader's workers to suit the storage.
-//
-// If a file can't be decoded or Crop panics, the error is a *batch.SampleError.
 func (d Decoder) Fetch(files func(context.Context, batch.Step) (*batch.Batch, error)) func(context.Context, batch.Step) (*batch.Batch, error) {
-	q := &queue{turn: make(semaphore, 1), decoders: make(semaphore, runtime.GOMAXPROCS(0))}
+	decode := d.Batches(runtime.GOMAXPROCS(0))
 	return func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 		in, err := files(ctx, step)
 		if err != nil {
 			return nil, err
 		}
 		defer in.Release()
-		layout, err := d.Layout(in.Layout)
-		if err != nil {
-			return nil, err
-		}
-		return d.decode(ctx, q, in, layout)
+		return decode(ctx, in)
 	}
 }
 
-// queue orders the decoding of a Fetch, so that earlier batches finish first. Only the
-// batch that holds turn starts decoding images, one for each free decoder.
-type queue struct{ turn, decoders semaphore }
+// Batches returns a function that decodes the images of a batch into a new batch, and
+// copies the other columns. The caller releases both batches. All calls together decode at
+// most limit images at once.
+//
+// Without Height, Width and Crop, images keep their size. Their column is then ragged, and a
+// column with [SizeSuffix] follows it.
+//
+// If a file can't be decoded or Crop panics, the error is a *batch.SampleError for the first
+// such row.
+func (d Decoder) Batches(limit int) func(context.Context, *batch.Batch) (*batch.Batch, error) {
+	// Only the batch that holds turn takes free decoders, so earlier batches finish first.
+	turn, decoders := make(semaphore, 1), make(semaphore, max(1, limit))
+	return func(ctx context.Context, in *batch.Batch) (*batch.Batch, error) {
+		out, err := d.newBatch(in)
+		if err != nil {
+			return nil, err
+		}
+		j := &job{decoder: d, in: in, out: out, errs: make([]error, len(in.Samples))}
+		var running sync.WaitGroup
+		if turn.acquire(ctx) {
+			for n := 0; n < min(cap(decoders), len(in.Samples)) && !j.taken() && decoders.acquire(ctx); n++ {
+				running.Go(func() {
+					defer decoders.release()
+					j.work(ctx)
+				})
+			}
+			turn.release()
+		}
+		running.Wait()
+		if err := j.err(ctx); err != nil {
+			out.Release()
+			return nil, err
+		}
+		return out, nil
+	}
+}
+
+// job is the decoding of a batch. Its goroutines take the rows in order.
+type job struct {
+	decoder Decoder
+	in, out *batch.Batch
+	next    atomic.Int64 // the first row that no goroutine has taken
+	errs    []error      // by row
+}
 
 var errExit = errors.New("Crop called runtime.Goexit")
+
+// taken reports whether no row is left to take.
+func (j *job) taken() bool { return int(j.next.Load()) >= len(j.errs) }
+
+// work decodes rows until none is left or one fails.
+func (j *job) work(ctx context.Context) {
+	d, row := j.decoder, 0
+	defer func() {
+		if p := recover(); p != nil {
+			j.errs[row] = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+		}
+		j.next.Store(int64(len(j.errs))) // stops the others after a failure
+	}()
+	files, pixels := j.in.Column(d.Column), j.out.Column(d.Column)
+	var sizes []int32
+	if d.keepsSize() {
+		sizes = batch.View[int32](j.out.Column(d.Column + SizeSuffix))
+	}
+	for ctx.Err() == nil {
+		if row = int(j.next.Add(1)) - 1; row >= len(j.errs) {
+			return
+		}
+		if sizes != nil {
+			d.Height, d.Width = int(sizes[2*row]), int(sizes[2*row+1])
+		}
+		j.errs[row] = errExit // stays if Decode calls runtime.Goexit
+		if j.errs[row] = d.Decode(pixels.Row(row).Data, files.Row(row).Data, j.in.Epoch, j.in.Samples[row]); j.errs[row] != nil {
+			return
+		}
+	}
+}
+
+// err returns the error of the first row that failed, or the cause of ctx.
+func (j *job) err(ctx context.Context) error {
+	for row, err := range j.errs {
+		if err != nil {
+			return &batch.SampleError{Sample: j.in.Samples[row], Err: err}
+		}
+	}
+	return context.Cause(ctx)
+}
 
 type semaphore chan struct{}
 
@@ -85,50 +131,3 @@ func (s semaphore) acquire(ctx context.Context) bool {
 }
 
 func (s semaphore) release() { <-s }
-
-func (d Decoder) decode(ctx context.Context, q *queue, in *batch.Batch, layout batch.Layout) (*batch.Batch, error) {
-	if !q.turn.acquire(ctx) {
-		return nil, context.Cause(ctx)
-	}
-	out, err := batch.New(in.Step, layout, d.Alloc) // only now, to use no memory while waiting
-	if err != nil {
-		q.turn.release()
-		return nil, err
-	}
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	var images sync.WaitGroup
-	files, pixels := in.Column(d.Column), out.Column(d.Column)
-	for i, sample := range in.Samples {
-		if !q.decoders.acquire(ctx) {
-			break
-		}
-		images.Go(func() {
-			err := errExit // stays if Decode calls runtime.Goexit
-			defer func() {
-				if p := recover(); p != nil {
-					err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
-				}
-				if err != nil {
-					fail(&batch.SampleError{Sample: sample, Err: err})
-				}
-				q.decoders.release()
-			}()
-			err = d.Decode(pixels.Row(i).Data, files.Row(i).Data, in.Epoch, sample)
-		})
-	}
-	q.turn.release()
-	for i, f := range layout.Fields() {
-		if f.Name != d.Column {
-			from, to := in.Layout.At(in.Slab, i), layout.At(out.Slab, i)
-			copy(to.Data, from.Data)
-			copy(to.Offsets, from.Offsets)
-		}
-	}
-	images.Wait()
-	if ctx.Err() != nil {
-		out.Release()
-		return nil, context.Cause(ctx)
-	}
-	return out, nil
-}

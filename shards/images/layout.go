@@ -1,0 +1,89 @@
+package images
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// SizeSuffix ends the name of the column that follows images which keep their size, as in
+// "image:size". It has the height and width of each image, as int32.
+const SizeSuffix = ":size"
+
+// keepsSize reports whether each image of a batch has the size that its file has.
+func (d Decoder) keepsSize() bool { return d.Height == 0 && d.Width == 0 && d.Crop == nil }
+
+// Layout returns the layout of a decoded batch. It is the layout of the batch with
+// the files, with images instead of the files. If images keep their size, it has no room
+// for their pixels. Layout fails if Column doesn't hold files.
+func (d Decoder) Layout(files batch.Layout) (batch.Layout, error) { return d.layout(files, 0) }
+
+// layout is Layout with room for some bytes of images that keep their size.
+func (d Decoder) layout(files batch.Layout, bytes int) (batch.Layout, error) {
+	if !slices.ContainsFunc(files.Fields(), func(f batch.Field) bool { return f.Name == d.Column }) {
+		return batch.Layout{}, fmt.Errorf("images: no column is named %q: there are %v", d.Column, files.Fields())
+	}
+	var fields []batch.Field
+	var items []int
+	for _, f := range files.Fields() {
+		switch {
+		case f.Name != d.Column:
+			if f.Ragged() {
+				_, n := files.Offsets(f.Name)
+				items = append(items, n)
+			}
+		case !f.Ragged() || f.Type != batch.Uint8 || len(f.Shape) != 1:
+			return batch.Layout{}, fmt.Errorf("images: column %v has no files, which would be %s uint8[-1]", f, f.Name)
+		case d.keepsSize():
+			fields, items = append(fields, f), append(items, bytes)
+			f = batch.Field{Name: f.Name + SizeSuffix, Type: batch.Int32, Shape: []int{2}}
+		case d.Planar:
+			f.Shape = []int{3, d.Height, d.Width}
+		default:
+			f.Shape = []int{d.Height, d.Width, 3}
+		}
+		fields = append(fields, f)
+	}
+	return batch.NewLayout(fields, files.Rows(), items...)
+}
+
+// newBatch returns the decoded batch for a batch of files, complete but for the pixels.
+func (d Decoder) newBatch(in *batch.Batch) (*batch.Batch, error) {
+	layout, err := d.Layout(in.Layout)
+	if err != nil {
+		return nil, err
+	}
+	var sizes []int32
+	offsets := []int32{0}
+	if d.keepsSize() {
+		files, bytes := in.Column(d.Column), 0
+		for i, sample := range in.Samples {
+			size, err := d.Size(files.Row(i).Data)
+			if err != nil {
+				return nil, &batch.SampleError{Sample: sample, Err: err}
+			}
+			bytes += 3 * size.X * size.Y
+			sizes, offsets = append(sizes, int32(size.Y), int32(size.X)), append(offsets, int32(bytes))
+		}
+		if layout, err = d.layout(in.Layout, bytes); err != nil {
+			return nil, err
+		}
+	}
+	out, err := batch.New(in.Step, layout, d.Alloc)
+	if err != nil {
+		return nil, err
+	}
+	for i, f := range in.Layout.Fields() {
+		if f.Name != d.Column {
+			from, to := in.Layout.At(in.Slab, i), out.Column(f.Name)
+			copy(to.Data, from.Data)
+			copy(to.Offsets, from.Offsets)
+		}
+	}
+	if d.keepsSize() {
+		copy(out.Column(d.Column).Offsets, offsets)
+		copy(batch.View[int32](out.Column(d.Column+SizeSuffix)), sizes)
+	}
+	return out, nil
+}
