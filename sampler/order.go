@@ -63,7 +63,7 @@ func ByName(name string, rows []int, lanes int) (Order, error) {
 	case "torch":
 		return Torch(n), nil
 	}
-	return nil, fmt.Errorf("sampler: unknown order %q: use keyed, lanes, torch or sequential", name)
+	return nil, fmt.Errorf("sampler: unknown order %q: use shuffled, interleaved, torch or sequential", name)
 }
 
 // Sequential returns the order 0, 1, …, n-1. It panics if n is negative.

@@ -86,7 +86,7 @@ func TestByName(t *testing.T) {
 		lanes int
 		want  string
 	}{
-		{"random", rows, 0, `sampler: unknown order "random": use keyed, lanes, torch or sequential`},
+		{"random", rows, 0, `sampler: unknown order "random": use shuffled, interleaved, torch or sequential`},
 		{"torch", []int{-1}, 0, "sampler: shard 0 has -1 rows: a number of rows must not be negative, and all shards together must fit an int"},
 		{"keyed", []int{1, math.MaxInt}, 0, "sampler: shard 1 has 9223372036854775807 rows: a number of rows must not be negative, and all shards together must fit an int"},
 		{"lanes", rows, -1, "sampler: -1 lanes: use 1 or more, or 0 for the default"},

@@ -1,0 +1,56 @@
+package pipeline
+
+import (
+	"context"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Config describes a Pipeline. The zero Config gives one rank all rows, shuffled, one at a time.
+type Config struct {
+	// BatchSize is the number of samples that this rank reads in a step. 0 means 1.
+	BatchSize int
+	// GlobalBatch is the number of samples that all ranks together read in a step. Set it
+	// instead of BatchSize to keep the steps if the number of ranks changes.
+	GlobalBatch int
+	// Rank is the rank of this process, from 0 to World-1. A World of 0 means 1.
+	Rank, World int
+
+	// Order names the sampler: "shuffled" (the default), "interleaved" for data that is larger
+	// than memory or the cache, "torch" or "sequential".
+	Order string
+	// Sampler returns any other order, such as sampler.Weighted. It gets the number of samples
+	// in each shard. Set it instead of Order.
+	Sampler func(shards []int) (sampler.Order, error)
+	// Seed selects the order, and the random crops and flips. It must be the same on all ranks.
+	Seed uint64
+	// Tail says how an epoch ends if its samples don't divide evenly among the ranks.
+	Tail sampler.Tail
+	// DropLast omits the last step of an epoch on all ranks if it is short on any.
+	DropLast bool
+	// Select restricts the data to some rows: sample i is row Select[i]. nil means all rows.
+	// Keep it ascending for the order "interleaved", which otherwise sees one shard.
+	Select []int
+
+	// Options say how to read the files. Open sets their Context.
+	//
+	// Options.SkipBad also allows that many samples to fail later, such as damaged images. The next
+	// good sample replaces each, and Options.Skipped gets a *batch.SampleError.
+	shards.Options
+	// FillText has the text that replaces the nulls in a column of text or bytes, by its name.
+	FillText map[string]string
+	// Images says how to decode the columns of image files.
+	Images Images
+	// Transform changes each batch before the loop gets it. Several goroutines call it at once.
+	// It returns b or a new batch, and releases neither. To mark a sample as bad, it returns a
+	// *batch.SampleError.
+	Transform func(ctx context.Context, b *batch.Batch) (*batch.Batch, error)
+
+	// Workers is the number of batches that are read at once. 0 means GOMAXPROCS.
+	Workers int
+	// Prefetch is the number of batches that are read ahead of the loop. 0 means two for each
+	// worker, or up to 32 small ones.
+	Prefetch int
+}

@@ -1,0 +1,265 @@
+package pipeline_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"image"
+	"image/png"
+	"iter"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/stagetest"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// write writes shards of 10 rows. The columns "photo" and "mask" have images.
+func write(t *testing.T, columns ...batch.Column) string {
+	t.Helper()
+	dir, kinds := filepath.Join(t.TempDir(), "data"), map[string]string{}
+	for _, c := range columns {
+		if c.Name == "photo" || c.Name == "mask" {
+			kinds[c.Name] = "image"
+		}
+	}
+	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 10, Kinds: kinds})
+	if err == nil {
+		err = errors.Join(w.Write(columns...), w.Close())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// ids returns a column with the numbers of n rows.
+func ids(n int) batch.Column {
+	all := make([]int64, n)
+	for i := range all {
+		all[i] = int64(i)
+	}
+	return batch.Values("id", all)
+}
+
+// pictures returns n PNG files. File i is 2 pixels high and i+1 wide, and has the color i.
+func pictures(t *testing.T, n int) (files [][]byte) {
+	for i := range n {
+		m := image.NewGray(image.Rect(0, 0, i+1, 2))
+		copy(m.Pix, bytes.Repeat([]byte{byte(i)}, len(m.Pix)))
+		var file bytes.Buffer
+		if err := png.Encode(&file, m); err != nil {
+			t.Fatal(err)
+		}
+		files = append(files, file.Bytes())
+	}
+	return files
+}
+
+func open(t *testing.T, path string, cfg pipeline.Config) *pipeline.Pipeline {
+	t.Helper()
+	p, err := pipeline.Open(t.Context(), path, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { p.Close() })
+	return p
+}
+
+// read returns the column "id" of each batch.
+func read(t *testing.T, p *pipeline.Pipeline, epoch, skip int) (steps [][]int) {
+	t.Helper()
+	for b, err := range p.Epoch(t.Context(), epoch, skip) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		steps = append(steps, batch.Append([]int{}, b.Column("id")))
+	}
+	return steps
+}
+
+// slabs counts the slabs that were taken, and those in use.
+type slabs struct{ taken, out atomic.Int64 }
+
+func (s *slabs) Get(n int) ([]byte, error) { s.taken.Add(1); s.out.Add(1); return batch.Heap.Get(n) }
+func (s *slabs) Put([]byte)                { s.out.Add(-1) }
+
+// numbers is data whose samples are their own numbers.
+type numbers int
+
+func (n numbers) Len() int { return int(n) }
+func (n numbers) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+	var values []int64
+	for _, sample := range step.Samples {
+		values = append(values, int64(sample))
+	}
+	return batch.From(step, batch.Values("id", values))
+}
+
+func TestSeek(t *testing.T) {
+	p := open(t, write(t, ids(35)), pipeline.Config{BatchSize: 4, World: 2, Rank: 1, DropLast: true, Order: "interleaved"})
+	stagetest.Seek(t, func(epoch, skip int) iter.Seq[[]int] { return slices.Values(read(t, p, epoch, skip)) }, 0, 3)
+}
+
+func TestEndings(t *testing.T) {
+	path := write(t, batch.Ragged("photo", pictures(t, 6)))
+	stagetest.Endings(t, 3, func(t *testing.T, fail func(int) error) stagetest.Stage[*batch.Batch] {
+		alloc := &slabs{}
+		p := open(t, path, pipeline.Config{BatchSize: 2, Options: shards.Options{Alloc: alloc},
+			Transform: func(_ context.Context, b *batch.Batch) (*batch.Batch, error) { return b, fail(b.Index) }})
+		return stagetest.Stage[*batch.Batch]{Epoch: p.Epoch, Close: p.Close, Left: func() string {
+			return strings.Repeat("a slab ", int(alloc.out.Load()))
+		}}
+	})
+}
+
+// DropLast keeps exactly the steps that are whole on all ranks.
+func TestDropLast(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	for range 300 {
+		n, world := r.IntN(40), 1+r.IntN(4)
+		cfg := pipeline.Config{World: world, GlobalBatch: world + r.IntN(9), Tail: sampler.Tail(r.IntN(3)), DropLast: true}
+		want, got := n+1, []int(nil)
+		for cfg.Rank = range world {
+			p, err := pipeline.New(numbers(n), cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			all := p.Sampler().Batches()
+			want, got = min(want, all.Len/all.Size), append(got, len(read(t, p, 0, 0)), p.Steps())
+		}
+		if slices.Min(got) != want || slices.Max(got) != want {
+			t.Fatalf("%d rows, %+v: %v steps, want %d", n, cfg, got, want)
+		}
+	}
+}
+
+func TestResume(t *testing.T) {
+	path := write(t, ids(50))
+	var seen []int
+	var at sampler.Cursor
+	for rank := range 2 {
+		p := open(t, path, pipeline.Config{BatchSize: 3, Rank: rank, World: 2, Tail: sampler.Uneven})
+		seen, at = append(seen, slices.Concat(read(t, p, 1, 0)[:3]...)...), p.Cursor(batch.Step{Epoch: 1, Index: 2})
+	}
+	for rank := range 3 {
+		p := open(t, path, pipeline.Config{BatchSize: 3, Rank: rank, World: 3, Tail: sampler.Uneven})
+		epoch, skip, err := p.Resume(at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		seen = append(seen, slices.Concat(read(t, p, epoch, skip)...)...)
+	}
+	if slices.Sort(seen); !slices.Equal(seen, batch.Append([]int{}, ids(50))) {
+		t.Errorf("the two runs read %v", seen)
+	}
+	// After the last whole step, any global batch fits.
+	at.Step = 8
+	p := open(t, path, pipeline.Config{BatchSize: 7, Tail: sampler.Uneven, DropLast: true})
+	if epoch, skip, err := p.Resume(at); epoch != 2 || skip != 0 || err != nil {
+		t.Errorf("Resume = %d, %d, %v, want the start of epoch 2", epoch, skip, err)
+	}
+}
+
+// Several columns are decoded, and only the last copy takes the program's memory.
+func TestImages(t *testing.T) {
+	path := write(t, batch.Ragged("photo", pictures(t, 12)), ids(12), batch.Ragged("mask", pictures(t, 12)))
+	for want, im := range map[string]pipeline.Images{
+		"[photo uint8[-1] photo:size int32[2] id int64 mask uint8[-1] mask:size int32[2]]": {},
+		"[photo uint8[3 4 5] id int64 mask uint8[3 4 5]]":                                  {Height: 4, Width: 5, Planar: true, Crop: "random"},
+	} {
+		alloc := &slabs{}
+		p := open(t, path, pipeline.Config{BatchSize: 5, Images: im, Options: shards.Options{Alloc: alloc}})
+		for b, err := range p.Epoch(t.Context(), 0, 0) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			if fmt.Sprint(b.Layout.Fields()) != want || fmt.Sprint(p.Columns()) != want {
+				t.Fatalf("the batch has %v, Columns %v, want %s", b.Layout.Fields(), p.Columns(), want)
+			}
+			for i, id := range batch.View[int64](b.Column("id")) {
+				for _, name := range []string{"photo", "mask"} {
+					size := []int32{4, 5}
+					if im.Height == 0 {
+						if size = batch.View[int32](b.Column(name + ":size").Row(i)); size[1] != int32(id+1) {
+							t.Errorf("%s %d has the size %v", name, id, size)
+						}
+					}
+					if got := b.Column(name).Row(i).Data; !bytes.Equal(got, bytes.Repeat([]byte{byte(id)}, int(3*size[0]*size[1]))) {
+						t.Errorf("%s %d has the pixels %v", name, id, got)
+					}
+				}
+			}
+		}
+		if alloc.taken.Load() != 3 || alloc.out.Load() != 0 {
+			t.Errorf("3 batches took %d slabs, and left %d", alloc.taken.Load(), alloc.out.Load())
+		}
+	}
+}
+
+// A bad sample is replaced by the next selected one, never by a row that was held out.
+func TestSelectAndSkipBad(t *testing.T) {
+	files := pictures(t, 25)
+	files[12] = []byte("<svg>")
+	path := write(t, batch.Ragged("photo", files), ids(25))
+	var skipped []error
+	cfg := pipeline.Config{BatchSize: 4, Select: []int{3, 12, 17, 24}, Sampler: func(shards []int) (sampler.Order, error) {
+		if !slices.Equal(shards, []int{1, 2, 1}) {
+			t.Errorf("the sampler sees shards of %v", shards)
+		}
+		return sampler.Sequential(4), nil
+	}}
+	_, err := open(t, path, cfg).Read(t.Context(), batch.Step{Samples: []int{0, 1}})
+	if want := "sample 1: " + filepath.Join(path, "part-00001.arrow") + `: column "photo"`; err == nil || !strings.HasPrefix(err.Error(), want) {
+		t.Errorf("%v, want %s", err, want)
+	}
+	cfg.SkipBad, cfg.Skipped = 1, func(err error) { skipped = append(skipped, err) }
+	if got := read(t, open(t, path, cfg), 0, 0); !slices.Equal(got[0], []int{3, 17, 17, 24}) || len(skipped) != 1 {
+		t.Errorf("read %v, skipped %v", got, skipped)
+	}
+}
+
+func TestFillText(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "a.jsonl")
+	if err := os.WriteFile(path, []byte("{\"a\":\"x\"}\n{\"a\":null}\n{\"a\":\"\"}\n"), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	p := open(t, path, pipeline.Config{Select: []int{1, 2, 0}, FillText: map[string]string{"a": "??"}, Options: shards.Options{Cache: t.TempDir()}})
+	b, err := p.Read(t.Context(), batch.Step{Samples: []int{0, 1, 2}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c := b.Column("a"); string(c.Data) != "??x" || !slices.Equal(c.Offsets, []int32{0, 2, 2, 3}) {
+		t.Errorf("%q at %v", c.Data, c.Offsets)
+	}
+}
+
+func TestWrongConfig(t *testing.T) {
+	path := write(t, ids(5))
+	for want, cfg := range map[string]pipeline.Config{
+		"BatchSize is -1":               {BatchSize: -1},
+		"GlobalBatch are both set":      {BatchSize: 1, GlobalBatch: 2},
+		"Sampler are both set":          {Order: "torch", Sampler: func([]int) (sampler.Order, error) { return nil, nil }},
+		`"any": use shuffled`:           {Order: "any"},
+		"Rank is 3":                     {Rank: 3},
+		"Workers is -1":                 {Workers: -1},
+		"at most 4096":                  {Prefetch: 1 << 20},
+		"has row 5, and the data has 5": {Select: []int{5}},
+		"no column has images":          {Images: pipeline.Images{Flip: true}},
+		"set both":                      {Images: pipeline.Images{Height: 3}},
+		`text for column "id"`:          {FillText: map[string]string{"id": "x"}},
+	} {
+		if _, err := pipeline.Open(t.Context(), path, cfg); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	}
+}

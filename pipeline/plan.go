@@ -1,0 +1,94 @@
+package pipeline
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// plan lists the steps of this rank.
+type plan struct {
+	sampler sampler.Distributed
+	batches batch.Plan
+	steps   int // of an epoch: DropLast may omit the last of batches
+}
+
+// newPlan returns the plan for shards with these numbers of samples.
+func newPlan(c Config, shards []int) (p plan, err error) {
+	world := max(1, c.World)
+	switch {
+	case c.BatchSize != 0 && c.GlobalBatch != 0:
+		return p, errors.New("pipeline: Config.BatchSize and Config.GlobalBatch are both set: leave out one")
+	case c.BatchSize < 0 || c.BatchSize > math.MaxInt32/world:
+		return p, fmt.Errorf("pipeline: Config.BatchSize is %d: use 1 or more, and at most 2 billion samples for all ranks together", c.BatchSize)
+	}
+	d := sampler.Distributed{Rank: c.Rank, World: c.World, Seed: c.Seed, Tail: c.Tail, Global: cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*world)}
+	if c.Sampler != nil {
+		d.Order, err = c.Sampler(shards)
+	} else {
+		d.Order, err = sampler.ByName(cmp.Or(c.Order, "shuffled"), shards, 0)
+	}
+	if err == nil {
+		err = d.Validate()
+	}
+	if err != nil {
+		return p, err
+	}
+	p = plan{sampler: d, batches: d.Batches()}
+	if p.steps = p.batches.Steps(); c.DropLast {
+		p.steps = wholeSteps(d)
+	}
+	return p, nil
+}
+
+// wholeSteps returns the number of steps that are short on no rank.
+func wholeSteps(d sampler.Distributed) int {
+	d.Rank = (d.Global - 1) % max(1, d.World) // it gets the last position of a step
+	return d.Len() / sampler.PerRank(d.Global, d.World, d.Rank)
+}
+
+// Epoch yields the steps of the epoch without the first skip.
+func (p plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
+	return func(yield func(batch.Step) bool) {
+		for step := range p.batches.Epoch(epoch, skip) {
+			if step.Index >= p.steps || !yield(step) {
+				return
+			}
+		}
+	}
+}
+
+// Plan returns the steps of this rank, without reading them.
+func (p *Pipeline) Plan() loader.Plan { return p.plan }
+
+// Steps returns the number of batches that this rank reads in an epoch.
+func (p *Pipeline) Steps() int { return p.plan.steps }
+
+// Sampler returns the sampler of this rank. It doesn't know Config.DropLast.
+func (p *Pipeline) Sampler() sampler.Distributed { return p.plan.sampler }
+
+// Cursor returns the position after a step. Save it with the model that was trained on the step.
+func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
+	return p.plan.sampler.Cursor(after.Epoch, after.Index+1)
+}
+
+// Resume returns the arguments of Epochs that continue a run from a cursor. The number of ranks
+// and the global batch may have changed: see sampler.Distributed.Resume. The zero Cursor is the
+// start of a run.
+func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
+	if c == (sampler.Cursor{}) {
+		return 0, 0, nil
+	}
+	d := p.plan.sampler
+	if p.cfg.DropLast && c.Step > 0 && c.Global > 0 && c.Global != d.Global && c.Step >= d.Order.Len()/c.Global {
+		c.Epoch, c.Step = c.Epoch+1, 0 // the old run had dropped the rest
+	}
+	c, err = d.Resume(c)
+	return c.Epoch, c.Step, err
+}

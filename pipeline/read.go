@@ -1,0 +1,99 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// stage changes a batch after its rows are gathered.
+type stage struct {
+	apply func(context.Context, *batch.Batch) (*batch.Batch, error) // as Config.Transform
+	spent *atomic.Int64
+}
+
+// allocator is an allocator that can be exchanged until the first batch is read.
+type allocator struct{ batch.Allocator }
+
+// addStages adds the stages that the table's columns need. last is the table's allocator.
+func (p *Pipeline) addStages(last *allocator) error {
+	// Only the last stage writes to the program's memory, which may be pinned or shared.
+	next := func() batch.Allocator {
+		last.Allocator = batch.Heap
+		last = &allocator{p.cfg.Alloc}
+		return last
+	}
+	if err := p.addFillText(next); err != nil {
+		return err
+	}
+	return p.addImages(next)
+}
+
+// Read returns the batch of any step, without prefetching. The caller releases it. If a sample
+// can't be read, the error is a *batch.SampleError.
+func (p *Pipeline) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	return p.fetch(ctx, step)
+}
+
+// read is Read without replacing bad samples.
+func (p *Pipeline) read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	b, err := p.gather(ctx, step)
+	for _, s := range p.stages {
+		if err != nil {
+			return nil, err
+		}
+		b, err = s.run(ctx, b)
+	}
+	return b, err
+}
+
+// gather reads the rows of a step.
+func (p *Pipeline) gather(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	defer addSince(&p.times.gather, time.Now())
+	rows := p.rowStep(step)
+	b, err := p.data.Read(ctx, rows)
+	if err == nil {
+		b.Samples = step.Samples
+	} else if bad, ok := errors.AsType[*batch.SampleError](err); ok && p.cfg.Select != nil {
+		if i := slices.Index(rows.Samples, bad.Sample); i >= 0 {
+			err = &batch.SampleError{Sample: step.Samples[i], Err: bad.Err}
+		}
+	}
+	return b, err
+}
+
+// run applies the stage. It releases in, unless it returns it.
+func (s stage) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, err error) {
+	defer addSince(s.spent, time.Now())
+	defer func() { // also after a panic
+		if out != in {
+			in.Release()
+		}
+	}()
+	if out, err = s.apply(ctx, in); err != nil {
+		return nil, err
+	}
+	if out == nil {
+		return nil, errors.New("pipeline: Config.Transform returned no batch and no error")
+	}
+	return out, nil
+}
+
+// allowBad returns a function for batch.ReplaceBad that allows Options.SkipBad samples.
+func (p *Pipeline) allowBad() func(*batch.SampleError) error {
+	replaced := 0
+	return func(bad *batch.SampleError) error {
+		if replaced == p.cfg.SkipBad {
+			return fmt.Errorf("more than %d samples can't be read: %w", replaced, bad)
+		}
+		if replaced++; p.cfg.Skipped != nil {
+			p.cfg.Skipped(bad)
+		}
+		return nil
+	}
+}

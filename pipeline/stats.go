@@ -1,0 +1,58 @@
+package pipeline
+
+import (
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/shardfeed/shardfeed/loader"
+)
+
+// Stats says where the time of a Pipeline has gone.
+type Stats struct {
+	// Stats describes the loops over Epoch and Epochs. Its WaitShare is the share of their time
+	// that they waited for data.
+	loader.Stats
+	// The time that batches spent in each stage, summed over the workers. Download and Decode
+	// count work in the background only while a batch waits for it.
+	Download  time.Duration // fetching remote files
+	Decode    time.Duration // decoding files into the cache, and decoding images
+	Gather    time.Duration // copying rows into batches, from memory or the disk
+	Transform time.Duration // the program's own code
+}
+
+// Bottleneck returns the stage that the loop waits for, and a sentence that says what would help.
+// The stage is "download", "decode", "gather", "user code", or "none" if the loop waited for less
+// than 5 % of its time.
+func (s Stats) Bottleneck() (stage, advice string) {
+	waited := fmt.Sprintf("The loop waited for data %.0f %% of its time", 100*s.WaitShare())
+	if s.WaitShare() < 0.05 {
+		return "none", waited + ": loading is not the bottleneck."
+	}
+	switch max(s.Download, s.Decode, s.Gather, s.Transform) {
+	case s.Gather:
+		stage, advice = "gather", `read fewer Options.Columns, raise Config.BatchSize or Config.Workers, or set Config.Order to "interleaved" if the data is larger than memory`
+	case s.Download:
+		stage, advice = "download", `set Config.Order to "interleaved", and raise SHARDFEED_CACHE_SIZE until the data fits`
+	case s.Decode:
+		stage, advice = "decode", "raise Config.Workers if cores are idle, store smaller images, or run shardfeed convert once"
+	default:
+		stage, advice = "user code", "raise Config.Workers if cores are idle, or store the result of the steps that aren't random"
+	}
+	return stage, fmt.Sprintf("%s, mostly for %s: %s.", waited, stage, advice)
+}
+
+// times has the nanoseconds spent in the stages.
+type times struct{ gather, images, transform atomic.Int64 }
+
+func addSince(sum *atomic.Int64, began time.Time) { sum.Add(int64(time.Since(began))) }
+
+// Stats returns the statistics since Open. It may be called at any time.
+func (p *Pipeline) Stats() Stats {
+	return Stats{
+		Stats:     p.loader.Stats(),
+		Decode:    time.Duration(p.times.images.Load()),
+		Gather:    time.Duration(p.times.gather.Load()),
+		Transform: time.Duration(p.times.transform.Load()),
+	}
+}
