@@ -113,17 +113,18 @@ func openTable(ctx context.Context, path string, opts shards.Options) (*shards.T
 	return openShowing(ctx, path, opts)
 }
 
-// openShowing opens a data set. If it has to be decoded, it shows the progress. It prints
-// warnings, unless opts.Warn is set.
+// openShowing opens a data set, and shows the progress.
 func openShowing(ctx context.Context, path string, opts shards.Options) (*shards.Table, error) {
+	defer showProgress(&opts)()
+	opts.Context = ctx
+	return shards.Open(path, opts)
+}
+
+// showProgress sets the hooks that print progress and skipped rows, and warnings unless
+// opts.Warn is set. Call done when the data set is open.
+func showProgress(opts *shards.Options) (done func()) {
 	var mu sync.Mutex
 	var bar progressBar
-	defer func() {
-		mu.Lock()
-		defer mu.Unlock()
-		bar.close()
-	}()
-	opts.Context = ctx
 	opts.Skipped = func(err error) { say("skipping %v", err) }
 	if opts.Warn == nil {
 		opts.Warn = func(message string) {
@@ -145,7 +146,11 @@ func openShowing(ctx context.Context, path string, opts shards.Options) (*shards
 		}
 		bar.show(line)
 	}
-	return shards.Open(path, opts)
+	return func() {
+		mu.Lock()
+		defer mu.Unlock()
+		bar.close()
+	}
 }
 
 // inRow adds the row to an error about a value, and the name of its file if the error and the
