@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from typing import Any, Dict, Optional
+from typing import Any, Callable, Dict, Optional
 
 
 class Batch(Dict[str, Any]):
@@ -39,6 +39,14 @@ class Batch(Dict[str, Any]):
         """Return a batch with the tensors on the device."""
         moved = self.copy()
         for name, value in self.items():
-            if hasattr(value, "to"):
-                moved[name] = value.to(device, non_blocking=non_blocking)
+            moved[name] = apply(lambda tensor: tensor.to(device, non_blocking=non_blocking), value, "to")
         return moved
+
+
+def apply(function: Callable[[Any], Any], value: Any, method: str) -> Any:
+    """Apply a function to all that has the method, also within lists, tuples and dicts."""
+    if type(value) in (list, tuple):
+        return type(value)([apply(function, item, method) for item in value])
+    if type(value) is dict:
+        return {key: apply(function, item, method) for key, item in value.items()}
+    return function(value) if hasattr(value, method) else value

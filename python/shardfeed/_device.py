@@ -1,9 +1,10 @@
 from __future__ import annotations
 
 import warnings
+from functools import partial
 from typing import Any, Callable, Iterator, Optional
 
-from ._batch import Batch
+from ._batch import Batch, apply
 
 
 def mover(pin_memory: bool, device: Any) -> Optional[Callable[[Iterator[Batch]], Iterator[Batch]]]:
@@ -13,19 +14,18 @@ def mover(pin_memory: bool, device: Any) -> Optional[Callable[[Iterator[Batch]],
     if device is not None:
         target = torch.device(device)
         if target.type == "cuda":
-            return lambda batches: _copy_ahead(batches, target)
-        return lambda batches: (batch.to(target) for batch in batches)
+            return partial(_copy_ahead, device=target)
+        return partial(map, partial(Batch.to, device=target))
     if not torch.cuda.is_available():
         warnings.warn("pin_memory does nothing: PyTorch finds no GPU", stacklevel=3)
         return None
-    return lambda batches: map(_pin, batches)
+    return partial(map, _pin)
 
 
 def _pin(batch: Batch) -> Batch:
     # PyTorch watches copies from its own pinned memory, but not from ours.
     for name, value in batch.items():
-        if hasattr(value, "pin_memory"):
-            batch[name] = value.pin_memory()
+        batch[name] = apply(lambda tensor: tensor.pin_memory(), value, "pin_memory")
     return batch
 
 
@@ -52,9 +52,10 @@ def _hand_over(batch: Batch, copied: Any) -> Batch:
     """Let the loop's stream use a batch once it is copied."""
     import torch
 
-    for value in batch.values():
-        if isinstance(value, torch.Tensor):
-            stream = torch.cuda.current_stream(value.device)
-            stream.wait_event(copied)
-            value.record_stream(stream)
+    def use(tensor: Any) -> None:
+        stream = torch.cuda.current_stream(tensor.device)
+        stream.wait_event(copied)
+        tensor.record_stream(stream)
+
+    apply(use, list(batch.values()), "record_stream")
     return batch

@@ -71,7 +71,7 @@ class Stream:
 class Feed:
     """A shardfeed process that reads one table."""
 
-    def __init__(self, options: Dict[str, Any]) -> None:
+    def __init__(self, options: Dict[str, Any], folder: str = "") -> None:
         self.pid = os.getpid()
         self.forked = False  # whether this is a copy, in a fork
         self.lock = threading.Lock()
@@ -83,13 +83,14 @@ class Feed:
         self.free: Deque[_Lease] = collections.deque()
         self.broken = False
         self.checked = time.monotonic()
-        program = _command.path()
+        program = os.path.abspath(_command.path())
         self.socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         try:
             with theirs:
                 self.process = subprocess.Popen(
                     [program, "feed", str(theirs.fileno())],
                     stdin=subprocess.DEVNULL,
+                    cwd=folder if os.access(folder, os.X_OK) else None,
                     pass_fds=[theirs.fileno()],
                     start_new_session=True,  # Ctrl-C is for Python
                 )

@@ -2,16 +2,21 @@ from __future__ import annotations
 
 import os
 import sys
+import warnings
 import weakref
+from contextlib import suppress
+from functools import partial
 from typing import Any, Callable, Dict, Iterator, Mapping, NoReturn, Optional, Sequence, Tuple, Union
 
 from numpy import dtype, ndarray
 
+from . import _frameworks
 from ._batch import Batch
 from ._device import mover
 from ._feed import FORKED, Feed, Stream
 from ._layout import Layout
-from ._options import by_column, height_and_width, integer, number, path_of, place
+from ._options import by_column, height_and_width, integer, number, path_of
+from ._ranks import Ranks, local_ranks, warn_if_launched
 
 _NO_END = 2**62
 
@@ -38,7 +43,9 @@ class Loader:
             that aren't named elsewhere. Integers of one type keep it. Otherwise, x is
             float32.
         rank, world_size: The place of this process among those that share an
-            epoch. The default comes from torch.distributed or from torchrun.
+            epoch. The default comes from torch.distributed, JAX or torchrun, and is
+            looked up again at each pass. With tensor parallelism, give those of the
+            data-parallel group.
         order: "shuffled", "torch" (as DistributedSampler), or "interleaved"
             (reads a few shards at a time, for data larger than memory).
         tail: What to do if the ranks can't share an epoch equally: "pad" repeats
@@ -76,9 +83,11 @@ class Loader:
             other files, documents end with the token end_of_text.
     """
 
-    # Accelerate reads these during a pass.
+    # As on the loaders of Accelerate.
     end_of_dataloader = False
     remainder = -1  # unknown
+
+    batch_sampler = None  # Lightning reads it
 
     def __init__(
         self,
@@ -125,7 +134,8 @@ class Loader:
             raise TypeError(f"columns is {columns!r}: use the names of columns")
         if columns is not None and not columns:
             raise ValueError("columns is empty: name a column, or leave it out to read all")
-        rank, world_size = place(rank, world_size)
+        self._ranks = Ranks(rank, world_size)
+        self._place = self._ranks.find()
         self.batch_size = integer("batch_size", batch_size, 1)
         self.drop_last = bool(drop_last)
         self.collate_fn = collate_fn
@@ -136,13 +146,12 @@ class Loader:
             except ImportError as e:
                 raise ImportError('Loader needs PyTorch for tensors: install torch, or use as_="numpy"') from e
             self._convert = from_numpy
-        elif as_ == "jax":
-            from jax.numpy import asarray
-
-            # JAX may use the memory that it gets for ever.
-            self._convert = lambda array: asarray(array.copy())
         self._tensors = as_ == "torch"
         self._mover = mover(bool(pin_memory), device) if pin_memory or device is not None else None
+        if as_ == "jax":
+            import jax  # noqa: F401 (so that it fails here if it is missing)
+
+            self._mover = partial(map, _frameworks.to_jax)
         if type(data).__module__ == "datasets.arrow_dataset":
             from ._datasets import files_of  # imports pyarrow
 
@@ -153,8 +162,6 @@ class Loader:
             "columns": list(columns or ()),
             "matrices": {name: list(of or ()) for name, of in (matrices or {}).items()},
             "batch_size": self.batch_size,
-            "rank": rank,
-            "world_size": world_size,
             "order": order if shuffle else "sequential",
             "seed": integer("seed", seed, 0, 2**64 - 1),
             "tail": tail,
@@ -174,7 +181,6 @@ class Loader:
             # PyTorch's people write 0 for "no other processes".
             "num_workers": max(1, integer("num_workers", num_workers, 0)) if num_workers is not None else 0,
             "prefetch_factor": integer("prefetch_factor", prefetch_factor, 1) if prefetch_factor is not None else 0,
-            "local_ranks": int(os.environ.get("LOCAL_WORLD_SIZE", 0)) or 1,
         }
         if token_type is not None:
             self._options["token_type"] = dtype(token_type).name
@@ -184,13 +190,28 @@ class Loader:
         self._pass: object = None  # the pass that started last
         self._ahead: Optional[Tuple[Stream, int]] = None  # a stream that goes on with this epoch
         self._read = False
-        self._open()
+        self._counted = self._global_batch  # the global batch that _position counts
+        self._unchecked: Dict[str, Any] = {}  # what the next pass checks of a loaded or pickled state
+        self._length: Optional[int] = None  # what len returned last
+        self._folder = ""  # of relative paths, also for a process that starts later
+        with suppress(FileNotFoundError):
+            self._folder = os.getcwd()
+        self._feed: Optional[Feed] = None
+        self._locate()
 
     def __iter__(self) -> Iterator[Any]:
+        this = self._begin()
+        self._check(self._unchecked)
         epoch, skip = self._next()
+        if skip and "batch" not in self._unchecked and self._counted != self._global_batch:
+            warnings.warn(
+                f"the Loader was pickled after {skip} batches, with another number of ranks: epoch {epoch} starts again", stacklevel=2
+            )
+            skip = 0
+        self._unchecked, self._counted = {}, self._global_batch
         self._epoch, self._loaded = epoch + 1, (epoch + 1, 0)
         self._position = (epoch, skip)
-        self._pass = this = object()
+        self._pass = this
         stream = None
         batches = self._batches
         if skip < batches:
@@ -203,23 +224,20 @@ class Loader:
                 self._ahead = None
             if stream is None:
                 stream = feed.start(epoch, skip, _NO_END)
-            gradients = _gradient_state()
             try:
-                if gradients is not None:
-                    gradients._add_dataloader(self)
                 done = skip
-                for batch in self._run(feed, stream, epoch, skip):
-                    done += 1
-                    self.end_of_dataloader = done == batches
-                    if self._pass is this:
-                        self._position = (epoch, done)
-                    yield batch
-                    del batch  # so that its memory is used again
-                if self._pass is this and self._ahead is None:
+                with this:
+                    for batch in self._run(feed, stream, epoch, skip):
+                        this.index = done
+                        done += 1
+                        self.end_of_dataloader = this.end_of_dataloader = done == batches
+                        if self._pass is this:
+                            self._position = (epoch, done)
+                        yield batch
+                        del batch  # so that its memory is used again
+                if self._pass is this and self._ahead is None and self._feed is feed:
                     self._ahead, stream = (stream, epoch + 1), None
             finally:
-                if gradients is not None:
-                    gradients._remove_dataloader(self)
                 if stream is not None:
                     feed.end(stream)
         if self._pass is this:
@@ -234,20 +252,31 @@ class Loader:
         return self._one(epoch, skip)
 
     def _one(self, epoch: int, skip: int) -> Iterator[Any]:
+        this = self._begin()
         if skip >= self._batches:
             return
         feed = self._ready()
         stream = feed.start(epoch, skip, epoch + 1)
         try:
-            yield from self._run(feed, stream, epoch, skip)
+            this.index = skip
+            with this:
+                for batch in self._run(feed, stream, epoch, skip):
+                    yield batch
+                    del batch
+                    this.index += 1
         finally:
             feed.end(stream)
 
     def __getitem__(self, index: Any) -> NoReturn:
-        raise TypeError("a Loader gives batches in their order: loop over it, without a DataLoader, since it reads ahead itself")
+        raise TypeError(
+            "a Loader gives batches in their order: loop over it, without a DataLoader, since it reads ahead itself. "
+            "For the Trainer of transformers, return it from get_train_dataloader or get_eval_dataloader of a subclass"
+        )
 
     def __len__(self) -> int:
         """Return the number of batches that this rank reads in an epoch."""
+        self._locate()
+        self._length = self._batches
         return self._batches
 
     def set_epoch(self, epoch: int) -> None:
@@ -266,10 +295,13 @@ class Loader:
     def state_dict(self) -> Dict[str, Any]:
         """Return the position after the last batch that the loop got, as JSON."""
         epoch, batch = self._position
+        place = self._ranks.find()
+        if place.known and "global_batch" not in self._unchecked and (batch == 0 or "batch" in self._unchecked):
+            self._counted = self.batch_size * place.world_size
         return {
             "epoch": epoch,
             "batch": batch,
-            "global_batch": self._global_batch,
+            "global_batch": self._counted,
             "order": self._order,
             "seed": self._options["seed"],
             "tail": self._options["tail"],
@@ -279,13 +311,25 @@ class Loader:
         """Start the next pass at the position of a state.
 
         The number of ranks may have changed if batch_size times world_size is the
-        same.
+        same. If the ranks aren't known yet, that is checked when the pass starts.
         """
         epoch = integer("epoch of the state", state["epoch"], 0)
         batch = integer("batch of the state", state["batch"], 0)
-        now = self.state_dict()
-        then = state.get("global_batch", now["global_batch"])
-        if then != now["global_batch"]:
+        self._locate()
+        self._check(state, ranks_may_follow=not self._place.known)
+        self._unchecked, self._counted = dict(state), state.get("global_batch", self._global_batch)
+        self._epoch, self._loaded, self._position, self._pass = epoch, (epoch, batch), (epoch, batch), None
+
+    def _skip_to(self, batch: int) -> None:
+        """Start the next pass at a batch, unless a loaded position is after it."""
+        epoch, skip = self._next()
+        Loader.load_state_dict(self, {**self._unchecked, "epoch": epoch, "batch": max(skip, batch)})
+
+    def _check(self, state: Dict[str, Any], ranks_may_follow: bool = False) -> None:
+        """Refuse a state that would go on with other rows."""
+        now = {**self._options, "order": self._order, "global_batch": self._global_batch}
+        then = integer("global_batch of the state", state.get("global_batch", self._global_batch), 1)
+        if then != now["global_batch"] and not (ranks_may_follow and then % self.batch_size == 0):
             raise ValueError(
                 f"the state was saved with batch_size * world_size = {then}, and now it is {now['global_batch']}: "
                 "change batch_size, so that each step reads the same rows"
@@ -295,15 +339,46 @@ class Loader:
                 raise ValueError(
                     f"the state is from another run: its {name} is {state[name]!r}, and now it is {now[name]!r}"
                 )
-        self._epoch, self._loaded, self._position, self._pass = epoch, (epoch, batch), (epoch, batch), None
 
     @property
     def _global_batch(self) -> int:
-        return self.batch_size * int(self._options["world_size"])
+        return self.batch_size * self._place.world_size
+
+    def _begin(self) -> _frameworks.Pass:
+        """Find the rank for a new pass."""
+        feed = self._locate()
+        if not self._place.known:
+            warn_if_launched()
+        return _frameworks.Pass(feed.table["rows"], self.batch_size, self._place.world_size, self._options["tail"])
+
+    def _locate(self) -> Feed:
+        """Find the rank again, and return a process for it."""
+        _frameworks.install()
+        before, self._place = self._place, self._ranks.find()
+        if self._feed is not None:
+            if self._place[:2] == before[:2]:
+                return self._feed
+            if self._ahead is not None:
+                self._feed.end(self._ahead[0])
+            if not self._feed.streams:  # a pass that has begun keeps its process
+                self._close()
+            self._feed = None
+        feed = self._open()
+        length = self._length
+        if length not in (None, self._batches):
+            self._length = None
+            warnings.warn(
+                f"len(loader) was {length}, and has changed to {self._batches} now that this is rank {self._place.rank} of "
+                f"{self._place.world_size}: compute what depends on the length, such as a learning rate schedule, after "
+                "the ranks have started, or give the Loader rank and world_size",
+                stacklevel=3,
+            )
+        return feed
 
     def _open(self) -> Feed:
         """Start the process."""
-        feed = Feed(self._options)
+        self._options.update(rank=self._place.rank, world_size=self._place.world_size, local_ranks=local_ranks())
+        feed = Feed(self._options, self._folder)
         self._feed = feed
         self._ahead = None
         self._close = weakref.finalize(self, feed.close)
@@ -314,7 +389,7 @@ class Loader:
 
     def _ready(self) -> Feed:
         """Return the process, or a new one if it has ended."""
-        feed = self._feed
+        feed = self._feed or self._open()
         if feed.forked:
             if self._read:
                 raise RuntimeError(FORKED % feed.pid)
@@ -342,17 +417,12 @@ class Loader:
         batch.epoch, batch.index = epoch, index
         return batch
 
-    def __reduce__(self) -> Any:
-        raise TypeError("a Loader can't be pickled: create it in the process that reads it")
-
-
-def _gradient_state() -> Any:
-    """Return the GradientState of Accelerate, or None if Accelerate isn't imported.
-
-    Accelerator.accumulate asks it whether a batch is the last of its epoch.
-    """
-    state = getattr(getattr(sys.modules.get("accelerate"), "state", None), "GradientState", None)
-    return state() if hasattr(state, "_add_dataloader") else None
+    def __getstate__(self) -> Dict[str, Any]:
+        """Return the options and the position. The copy starts its process when it is used."""
+        state = {name: value for name, value in vars(self).items() if name not in ("_close", "_layout")}
+        state.update(_feed=None, _ahead=None, _pass=None, _read=False, _options=dict(self._options))
+        state.update(_epoch=self._position[0], _loaded=self._position, _unchecked={"order": self._order, **self._unchecked})
+        return state
 
 
 def _itself(array: Any) -> Any:

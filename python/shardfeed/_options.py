@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import operator
 import os
-import sys
-from typing import Any, Dict, List, Mapping, Optional, Tuple
+from typing import Any, Dict, List, Mapping
 
 
 def height_and_width(size: Any) -> List[int]:
@@ -62,24 +61,3 @@ def integer(name: str, given: Any, least: int, most: int = 2**62) -> int:
     if not least <= value <= most:
         raise ValueError(f"{name} is {value}: use {least} or more" + (f", up to {most}" if value > most else ""))
     return value
-
-
-def place(rank: Optional[int], world_size: Optional[int]) -> Tuple[int, int]:
-    """Return the rank and the number of ranks."""
-    found: Tuple[Optional[int], Optional[int]] = (None, None)
-    distributed = sys.modules.get("torch.distributed")
-    if distributed is not None and distributed.is_available() and distributed.is_initialized():
-        found = distributed.get_rank(), distributed.get_world_size()
-    elif "RANK" in os.environ and "WORLD_SIZE" in os.environ:
-        found = int(os.environ["RANK"]), int(os.environ["WORLD_SIZE"])
-    if world_size is None:
-        world_size = found[1] or 1
-    world_size = integer("world_size", world_size, 1)
-    if rank is None:
-        rank = found[0] if found[1] == world_size else 0 if world_size == 1 else None
-        if rank is None:
-            raise ValueError(f"world_size is {world_size}: say which rank this is, from 0 to {world_size - 1}")
-    rank = integer("rank", rank, 0)
-    if rank >= world_size:
-        raise ValueError(f"rank is {rank}: with world_size={world_size}, ranks are from 0 to {world_size - 1}")
-    return rank, world_size

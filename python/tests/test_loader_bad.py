@@ -3,7 +3,6 @@
 import gc
 import os
 import pathlib
-import pickle
 import signal
 import subprocess
 import sys
@@ -317,8 +316,3 @@ def test_break_after_the_program_died(table, capfd):
         break
     assert len(list(loader)) == 1000
     assert capfd.readouterr().err == ""
-
-
-def test_pickle(table):
-    with pytest.raises(TypeError, match="create it in the process that reads it"):
-        pickle.dumps(make(table(10)))

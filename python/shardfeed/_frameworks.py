@@ -1,0 +1,146 @@
+"""What Accelerate, the Trainer of transformers and JAX need from a Loader.
+
+Accelerate can't be told how another loader skips batches or deals rows to ranks. So
+install wraps the functions that assume its own way. For other loaders, the wrappers
+change nothing. No framework is imported unless the program uses it.
+"""
+
+from __future__ import annotations
+
+import functools
+import sys
+import warnings
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import numpy
+
+from ._batch import Batch, apply
+
+
+def install() -> None:
+    """Wrap the functions of the frameworks that are imported, each once."""
+    for module in "accelerate", "accelerate.data_loader", "accelerate.accelerator", "transformers.trainer":
+        _wrap(sys.modules.get(module), "skip_first_batches", _skipping)
+    accelerator = sys.modules.get("accelerate.accelerator")
+    _wrap(getattr(accelerator, "Accelerator", None), "gather", _gathering)
+    _wrap(accelerator, "gather_object", _gathering)
+
+
+def _wrap(owner: Any, name: str, wrapper: Callable[[Any], Any]) -> None:
+    original = getattr(owner, name, None)
+    if original is not None and not hasattr(original, "_shardfeed"):
+        wrapped: Any = functools.wraps(original)(wrapper(original))
+        wrapped._shardfeed = True
+        setattr(owner, name, wrapped)
+
+
+def _skipping(original: Any) -> Any:
+    # The original builds a DataLoader, which would lose the order, the rank and the options.
+    def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: Any, **kwargs: Any) -> Any:
+        if hasattr(type(dataloader), "_skip_to"):
+            return Rest(dataloader, num_batches)
+        return original(dataloader, num_batches, *args, **kwargs)
+
+    return skip_first_batches
+
+
+class Rest:
+    """A Loader without the first batches of its next epoch, which aren't read."""
+
+    def __init__(self, loader: Any, skip: int) -> None:
+        self._loader, self._skip = loader, skip
+
+    def __iter__(self) -> Iterator[Any]:
+        self._loader._skip_to(self._skip)
+        yield from self._loader
+
+    def __len__(self) -> int:
+        return max(0, len(self._loader) - self._skip)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(object.__getattribute__(self, "_loader"), name)
+
+
+def _gathering(original: Any) -> Any:
+    # gather_for_metrics itself can't be wrapped: a Trainer binds it before it asks for a Loader.
+    def gather(*args: Any, **kwargs: Any) -> Any:
+        gathered = original(*args, **kwargs)
+        if sys._getframe(1).f_code.co_name != "gather_for_metrics":
+            return gathered
+        accelerate = sys.modules["accelerate"]
+        current = _gradient_state().active_dataloader
+        if not isinstance(current, Pass) or current.world_size != accelerate.PartialState().num_processes:
+            return gathered
+        if original.__name__ == "gather_object":
+            return current.true_rows(gathered) if current.world_size > 1 else gathered
+        return accelerate.utils.recursively_apply(current.true_rows, gathered)
+
+    return gather
+
+
+class Pass:
+    """A pass over a Loader. Within a with statement, it is Accelerate's active dataloader."""
+
+    index = 0  # of the batch that the loop has
+    end_of_dataloader = False  # Accelerator.accumulate steps after the last batch
+    remainder = 0  # true_rows leaves nothing for Accelerate to cut off
+
+    def __init__(self, rows: int, batch_size: int, world_size: int, tail: str) -> None:
+        self.world_size = world_size
+        self._global_batch = batch_size * world_size
+        self._rows = rows - rows % world_size if tail == "drop" else rows
+        self._padding = -rows % world_size if tail == "pad" else 0
+        self._state = _gradient_state()
+
+    def __enter__(self) -> None:
+        if self._state is not None:
+            self._state._add_dataloader(self)
+
+    def __exit__(self, *error: object) -> None:
+        if self._state is not None and self._state.initialized:
+            self._state._remove_dataloader(self)
+
+    def true_rows(self, gathered: Any) -> Any:
+        """Put a tensor or list with the rows of all ranks into the epoch's order, without padding.
+
+        Ranks get rows in turn, so padding isn't only at the end. Values that don't
+        have an item for each row are returned unchanged.
+        """
+        left = self._rows - self.index * self._global_batch
+        # Trainer repeats the loss batch_size times, even for a short batch.
+        lengths = min(left + self._padding, self._global_batch), self._global_batch
+        if getattr(gathered, "ndim", 1) == 0 or len(gathered) not in lengths:
+            return gathered
+        if self.world_size == 1:
+            return gathered[:left]
+        positions = numpy.argsort(numpy.arange(len(gathered)) % self.world_size, kind="stable")
+        order = numpy.argsort(positions)[:left].tolist()
+        return [gathered[i] for i in order] if isinstance(gathered, list) else gathered[order]
+
+
+def _gradient_state() -> Any:
+    """Return the GradientState of Accelerate, or None if Accelerate isn't imported."""
+    state: Any = getattr(sys.modules.get("accelerate.state"), "GradientState", None)
+    return state() if hasattr(state, "_add_dataloader") else None
+
+
+def to_jax(batch: Batch) -> Batch:
+    """Replace the numpy arrays of a batch by arrays of JAX."""
+    for name, value in batch.items():
+        batch[name] = apply(functools.partial(_jax_array, name), value, "__array__")
+    return batch
+
+
+def _jax_array(name: str, array: Any) -> Any:
+    import jax
+
+    narrow = jax.dtypes.canonicalize_dtype(array.dtype)
+    copy = array.astype(narrow)  # JAX may use the memory that it gets for ever
+    if array.dtype.kind in "iu" and narrow != array.dtype and (copy != array).any():
+        warnings.warn(
+            f"column {name!r} has {array.dtype} values that JAX truncates to {narrow}: "
+            'call jax.config.update("jax_enable_x64", True), or use as_="numpy"',
+            stacklevel=1,
+        )
+    return jax.numpy.asarray(copy)

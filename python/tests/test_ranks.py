@@ -1,0 +1,157 @@
+"""A Loader finds its rank late, and can be sent to the process of a rank."""
+
+import copy
+import pickle
+import warnings
+
+import pytest
+
+from test_loader import make, numbers
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning")
+
+
+@pytest.fixture
+def setenv(monkeypatch):
+    def setenv(**variables):
+        for name, value in variables.items():
+            monkeypatch.setenv(name, str(value))
+
+    return setenv
+
+
+def rows(loader):
+    return [numbers(batch) for batch in loader]
+
+
+def share(data, epoch=0):
+    return rows(make(data, 5, rank=1, world_size=2).epoch(epoch))
+
+
+def test_rank_comes_late(table, setenv):
+    loader, other = make(table(100), 5), make(table(100), 5)
+    assert len(rows(loader)) == 20
+    process = loader._feed.process
+    setenv(RANK=1, WORLD_SIZE=2)
+    assert loader.state_dict()["global_batch"] == 10
+    assert rows(loader) == rows(other.epoch(1)) == share(table(100), 1)
+    assert process.poll() is not None
+
+
+def test_changed_length_warns_once(table, setenv):
+    loader = make(table(100), 5)
+    assert len(loader) == 20
+    setenv(RANK=1, WORLD_SIZE=2)
+    with pytest.warns(UserWarning, match="was 20, and has changed to 10"):
+        assert len(rows(loader)) == 10
+    assert len(loader) == 10
+
+
+def test_pass_keeps_its_rank(table, setenv):
+    loader = make(table(100), 5)
+    batches = iter(loader)
+    first = numbers(next(batches))
+    setenv(RANK=1, WORLD_SIZE=2)
+    assert len(loader) == 10
+    assert loader.state_dict()["global_batch"] == 5
+    assert [first, *rows(batches)] == rows(make(table(100), 5, world_size=1))
+    assert rows(loader) == share(table(100), 1)
+
+
+def test_arguments_win(table, setenv):
+    want = share(table(100))
+    loader = make(table(100), 5, rank=1, world_size=2)
+    setenv(RANK=2, WORLD_SIZE=4, OMPI_COMM_WORLD_SIZE=4)
+    assert rows(pickle.loads(pickle.dumps(loader))) == rows(loader) == want
+
+
+def test_state_is_checked_when_the_pass_starts(table, setenv):
+    state = {**make(table(100), 10).state_dict(), "epoch": 3, "batch": 4}
+    loader = make(table(100), 5)
+    loader.load_state_dict(state)
+    loader = pickle.loads(pickle.dumps(loader))
+    for size in 1, 4:
+        with pytest.raises(ValueError, match=f"= 10, and now it is {5 * size}"):
+            rows(loader)
+        assert loader.state_dict() == state
+        setenv(RANK=1, WORLD_SIZE=4)
+    setenv(WORLD_SIZE=2)
+    assert rows(loader) == share(table(100), 3)[4:]
+
+
+@pytest.mark.parametrize("clone", [copy.copy, copy.deepcopy, lambda loader: pickle.loads(pickle.dumps(loader))])
+def test_copy_has_the_position(table, clone):
+    loader = make(table(100), 5)
+    loader.set_epoch(2)
+    batches = iter(loader)
+    next(batches)
+    again = clone(clone(loader))
+    assert again.state_dict() == loader.state_dict()
+    assert rows(again) == rows(batches) == rows(loader.epoch(2, 1))
+    assert rows(again) == rows(loader)
+
+
+def test_look_at_a_batch_before_spawning(table, setenv):
+    loader = make(table(100), 5)
+    next(iter(loader))
+    loader = pickle.loads(pickle.dumps(loader))
+    setenv(RANK=1, WORLD_SIZE=2)
+    with pytest.warns(UserWarning, match="epoch 0 starts again"):
+        assert rows(loader) == share(table(100))
+
+
+def test_copy_refuses_other_data(table, tmp_path):
+    (tmp_path / "data").symlink_to(table(100))
+    saved = pickle.dumps(make(tmp_path / "data"))
+    (tmp_path / "data").unlink()
+    (tmp_path / "data").symlink_to(table(10))
+    with pytest.raises(ValueError, match="another run"):
+        rows(pickle.loads(saved))
+
+
+def test_relative_path_survives_chdir(table, setenv, monkeypatch, tmp_path):
+    monkeypatch.chdir(table(100))
+    loader = make("../data", 5)
+    monkeypatch.chdir(tmp_path)
+    setenv(RANK=1, WORLD_SIZE=2)
+    assert rows(loader) == share(table(100))
+
+
+@pytest.mark.parametrize(
+    "variables, warns",
+    [
+        (dict(SLURM_STEP_NUM_TASKS=2), True),
+        (dict(SLURM_NTASKS=2, SLURM_PROCID=1), True),
+        (dict(OMPI_COMM_WORLD_SIZE=2), True),
+        (dict(PMI_SIZE=2), True),
+        (dict(PMIX_RANK=1), True),
+        (dict(SLURM_NTASKS=2, SLURM_PROCID=0, SLURM_JOB_ID=7), False),
+        (dict(SLURM_NTASKS=2, SLURM_STEP_NUM_TASKS=1), False),
+        (dict(PMI_SIZE=2, RANK=0, WORLD_SIZE=1), False),
+    ],
+)
+def test_launcher_without_a_group(table, setenv, variables, warns):
+    setenv(**variables)
+    loader = make(table(100), 5)
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always", UserWarning)
+        assert len(rows(loader)) == 20
+    assert sum("each reads all rows" in str(warning.message) for warning in caught) == warns
+
+
+@pytest.mark.parametrize(
+    "variables, want",
+    [
+        (dict(LOCAL_WORLD_SIZE=8, SLURM_STEP_TASKS_PER_NODE="1(x2)"), 8),
+        (dict(LOCAL_SIZE=4), 4),
+        (dict(OMPI_COMM_WORLD_LOCAL_SIZE=3), 3),
+        (dict(MPI_LOCALNRANKS=5), 5),
+        (dict(SLURM_STEP_TASKS_PER_NODE="4(x2),3", SLURM_NODEID=1), 4),
+        (dict(SLURM_STEP_TASKS_PER_NODE="4(x2),3", SLURM_NODEID=2), 3),
+        (dict(SLURM_STEP_TASKS_PER_NODE="1(x2)", SLURM_STEP_NUM_TASKS=2, RANK=0, WORLD_SIZE=8), 4),
+        (dict(LOCAL_WORLD_SIZE=""), 1),
+    ],
+)
+def test_local_ranks(table, setenv, variables, want):
+    setenv(**variables)
+    assert make(table(100))._options["local_ranks"] == want
