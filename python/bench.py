@@ -5,6 +5,7 @@
 """
 
 import os
+import sys
 import tempfile
 import time
 from pathlib import Path
@@ -14,6 +15,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import torch
+
+# Use the installed package: the sources beside this file have no Go program.
+if Path(sys.path[0]).resolve() == Path(__file__).resolve().parent:
+    del sys.path[0]
 
 import shardfeed
 from shardfeed import Loader

@@ -69,7 +69,7 @@ def _gathering(original: Any) -> Any:
         if sys._getframe(1).f_code.co_name != "gather_for_metrics":
             return gathered
         accelerate = sys.modules["accelerate"]
-        current = _gradient_state().active_dataloader
+        current = getattr(_gradient_state(), "active_dataloader", None)
         if not isinstance(current, Pass) or current.world_size != accelerate.PartialState().num_processes:
             return gathered
         if original.__name__ == "gather_object":

@@ -1,3 +1,5 @@
+import importlib
+import os
 import struct
 import subprocess
 
@@ -5,6 +7,9 @@ import numpy
 import pytest
 
 from shardfeed import _command
+
+if os.environ.get("CI"):  # a missing library fails instead of skipping its tests
+    pytest.importorskip = lambda name, *args, **options: importlib.import_module(name)
 
 
 @pytest.fixture(scope="session")

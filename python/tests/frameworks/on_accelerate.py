@@ -1,0 +1,57 @@
+"""Accelerate. With 3 ranks, padding can lie in the middle of what is gathered."""
+
+import itertools
+import runpy
+
+import torch
+import torch._dynamo  # an optimizer would import it in each fork
+from accelerate import Accelerator
+
+from common import fork, rows, share
+from shardfeed import Loader
+
+
+def evaluates(accelerator, world):
+    for count, size, tail, drop_last in itertools.product((1, 7, 11, 12), (2, 4), ("pad", "drop", "uneven"), (False, True)):
+        loader = Loader(f"data/{count}", size, shuffle=False, tail=tail, drop_last=drop_last)
+        if tail == "uneven" and 0 < count % (size * world) < world:
+            continue  # some ranks have no last batch to gather
+        dealt = {"pad": count + -count % world, "drop": count - count % world, "uneven": count}[tail]
+        want = list(range(min(count, dealt - dealt % (size * world) if drop_last else dealt)))
+        objects = [row for batch in loader.epoch(0) for row in accelerator.gather_for_metrics(batch.samples.tolist())]
+        assert objects == want, (count, size, tail, drop_last, objects)
+        if tail != "uneven":
+            tensors = [row for batch in loader for row in accelerator.gather_for_metrics({"a": (batch.samples,)})["a"][0]]
+            assert tensors == want, (count, size, tail, drop_last, tensors)
+
+    for batch in Loader("data/7", 8):
+        assert len(accelerator.gather(batch.samples)) == len(batch.samples) * world
+        assert accelerator.gather_for_metrics(torch.tensor(1)).sum() == world
+        theirs = accelerator.skip_first_batches(accelerator.prepare(torch.utils.data.DataLoader(range(13), 2)), 1)
+        assert [row for other in theirs for row in accelerator.gather_for_metrics(other)] == list(range(2 * world, 13))
+
+
+def resumes(accelerator, loader, want):
+    accelerator.register_for_checkpointing(loader)
+    assert rows(itertools.islice(loader, 3)) == want[:3]
+    accelerator.save_state("state")
+    accelerator.wait_for_everyone()
+    loader.set_epoch(1)
+    assert rows(accelerator.skip_first_batches(loader, 2)) == want[len(loader) + 2 :]
+    accelerator.load_state("state")
+    assert rows(loader) + rows(loader) == want[3:]
+
+
+def check(rank, world):
+    loader = Loader("data/train", 64)
+    torch.manual_seed(1)
+    runpy.run_module("with_accelerate")
+    accelerator = Accelerator()
+    assert accelerator.num_processes == world
+    evaluates(accelerator, world)
+    if world == 2:
+        resumes(accelerator, accelerator.prepare(loader), share(rank, world))
+
+
+for world in 1, 2, 3:
+    fork(check, world)

@@ -1,0 +1,83 @@
+"""Lightning, with Loaders that are made before fit."""
+
+import os
+import runpy
+
+import lightning
+import torch
+from lightning.pytorch.callbacks import ModelCheckpoint
+
+from common import passed, share
+from shardfeed import Loader
+from with_lightning import Model
+
+
+class Checked(Model):
+    """Checks the rows that each rank gets."""
+
+    def __init__(self, first=0):
+        super().__init__()
+        self.first, self.trained = first, []
+
+    def on_train_batch_start(self, batch, index):
+        self.trained.append(batch.samples.tolist())
+
+    def on_train_end(self):
+        assert self.trained == share(self.global_rank, self.trainer.world_size)[self.first :]
+
+    def on_validation_start(self):
+        self.validated = []
+
+    def on_validation_batch_start(self, batch, index):
+        self.validated += batch.samples.tolist()
+
+    def on_validation_end(self):
+        if not self.trainer.sanity_checking:
+            assert self.validated == list(range(self.global_rank, 151, self.trainer.world_size))
+
+    def predict_step(self, batch, index):
+        return batch.samples.tolist()
+
+
+def validation():
+    return Loader("data/test", 25, shuffle=False, tail="uneven")  # rank 0 has one batch more
+
+
+def fit(strategy, folder, resume=None, first=0):
+    torch.manual_seed(1)
+    model = Checked(first)
+    points = [
+        ModelCheckpoint(folder, "{step}", every_n_train_steps=4, save_top_k=-1),
+        ModelCheckpoint(folder, "{epoch}", save_top_k=-1),
+    ]
+    trainer = lightning.Trainer(
+        strategy=strategy, devices=1 if strategy == "auto" else 2, max_epochs=2, callbacks=points, logger=False, enable_progress_bar=False
+    )
+    trainer.fit(model, Loader("data/train", 64), validation(), ckpt_path=resume and f"{folder}/{resume}.ckpt")
+    return trainer, model
+
+
+def resumes(strategy, steps):
+    """Check that a run goes on exactly, in the middle of an epoch and at its end."""
+    trainer, model = fit(strategy, strategy)
+    for name, first in ("step=4", 4), (f"step={steps}", steps), ("epoch=0", steps), (f"step={steps + 4}", steps + 4):
+        assert torch.equal(fit(strategy, strategy, name, first)[1].layer.weight, model.layer.weight), name
+    return trainer, model
+
+
+if __name__ == "__main__":
+    if "LOCAL_RANK" not in os.environ:  # ddp runs this file again for rank 1
+        runpy.run_module("with_lightning", run_name="__main__")
+        resumes("auto", 16)
+        # A checkpoint of one rank with batches of 128, for two ranks with 64.
+        point = ModelCheckpoint("ddp_spawn", "{step}", every_n_train_steps=4)
+        lightning.Trainer(max_steps=4, callbacks=point, logger=False).fit(Model(), Loader("data/train", 128))
+        fit("ddp_spawn", "ddp_spawn", "step=4", 4)
+    trainer, model = resumes("ddp", 8)
+    (whole,) = Loader("data/test", 151, world_size=1)
+    with torch.no_grad():
+        model.layer.bias[0] = 1000  # so that only some rows are right
+    assert abs(trainer.validate(model, validation())[0]["accuracy"] - (whole["label"] == 0).float().mean()) < 1e-6
+    assert sum(trainer.predict(model, validation()), []) == list(range(trainer.global_rank, 151, 2))
+    passed(trainer.global_rank)
+    trainer.strategy.barrier()

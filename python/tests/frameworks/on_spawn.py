@@ -1,0 +1,35 @@
+"""mp.spawn, with Loaders that are made before init_process_group."""
+
+from pathlib import Path
+
+import torch
+
+from common import passed, rows, share
+from shardfeed import Loader
+
+
+def check(rank, resumed):
+    train, test = Loader("data/train", 64), Loader("data/test", 64, shuffle=False)
+    torch.distributed.init_process_group("gloo", Path("store").resolve().as_uri(), rank=rank, world_size=2)
+    assert len(train) == 8
+    assert train._options["local_ranks"] == 2
+    assert rows(train) + rows(train) == share(rank, 2)
+    assert rows(resumed) + rows(resumed) == share(rank, 2)[1:]
+
+    counts = torch.zeros(151)
+    for batch in test:
+        counts[batch.samples[: len(batch.samples) - batch.padded]] += 1
+    torch.distributed.all_reduce(counts)
+    assert counts.tolist() == [1] * 151
+
+    torch.distributed.destroy_process_group()
+    assert train.state_dict()["global_batch"] == 128
+    assert sum(rows(test), []) == list(range(151))
+    passed(rank)
+
+
+if __name__ == "__main__":
+    alone, resumed = Loader("data/train", 128), Loader("data/train", 64)
+    next(iter(alone))
+    resumed.load_state_dict(alone.state_dict())
+    torch.multiprocessing.spawn(check, (resumed,), nprocs=2)

@@ -1,0 +1,74 @@
+"""The Trainer of transformers, from version 4.57."""
+
+import runpy
+
+import torch
+from transformers import TrainingArguments
+
+from common import fork, share
+from shardfeed import Loader
+from with_transformers import Model, ShardTrainer, metrics
+
+# On several CPU ranks, 4.57 loads the optimizer to "cpu:0", which torch.load doesn't know.
+torch.serialization.register_package(0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None)
+
+
+class Noted(ShardTrainer):
+    def get_train_dataloader(self):
+        self.seen = []
+        loader = super().get_train_dataloader()
+        loader.collate_fn = lambda batch: self.seen.append(batch.samples.tolist()) or batch
+        return loader
+
+
+class WithHook(Noted):
+    def get_resumed_dataloader(self, loader, batches):
+        loader.load_state_dict({"epoch": int(self.state.epoch), "batch": batches})
+        return loader
+
+
+def make(kind=Noted, **options):
+    torch.manual_seed(1)
+    arguments = TrainingArguments(
+        "run", per_device_train_batch_size=64, num_train_epochs=2, use_cpu=True, report_to="none", disable_tqdm=True, **options
+    )
+    return kind(Model(784, 10), arguments, eval_dataset="data/11", compute_metrics=metrics)
+
+
+def evaluates(world):
+    trainer = make(per_device_eval_batch_size=4)  # before the first Loader
+    for name in "7", "1", "11", "12", "test":
+        got = trainer.predict(f"data/{name}")
+        (whole,) = Loader(f"data/{name}", 1000, shuffle=False, world_size=1)
+        want, count = trainer.model(**whole), len(whole["label"])
+        torch.testing.assert_close(torch.from_numpy(got.predictions), want["logits"])
+        result = trainer.evaluate(f"data/{name}")
+        assert result["eval_rows"] == count
+        if count % world == 0 or count % (4 * world) < world:  # no batch mixes rows with padding
+            assert abs(result["eval_loss"] - want["loss"]) < 1e-5
+
+
+def resumes(want):
+    options = dict(gradient_accumulation_steps=2, save_steps=2, eval_strategy="steps", eval_steps=3)
+    whole = make(**options)
+    whole.train()
+    assert whole.seen == want
+    epoch = len(want) // 4
+    for kind, step in (Noted, 2), (Noted, epoch), (Noted, epoch + 2), (WithHook, epoch + 2):
+        whole.accelerator.wait_for_everyone()
+        rest = make(kind, save_strategy="no", **options)
+        rest.train(resume_from_checkpoint=f"run/checkpoint-{step}")
+        assert rest.seen == want[2 * step :], step
+        assert torch.equal(rest.model.weight, whole.model.weight), step
+
+
+def check(rank, world):
+    evaluates(world)
+    if world < 3:
+        resumes(share(rank, world, seed=42))
+    if world == 1:
+        runpy.run_module("with_transformers", run_name="__main__")
+
+
+for world in 1, 2, 3:
+    fork(check, world)

@@ -1,0 +1,115 @@
+"""The real frameworks train, evaluate and resume on several ranks.
+
+Imports take seconds, so each framework has one program in frameworks/ with all its checks.
+"""
+
+import importlib.util
+import os
+import pickle
+import shutil
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import numpy
+import pytest
+
+import shardfeed
+from shardfeed import Batch, Loader
+
+HERE = Path(__file__).parent
+
+
+@pytest.fixture
+def run(tmp_path):
+    """Return a function that runs a program beside data/, whose images show their labels."""
+    for name, rows in ("train", 1000), ("test", 151), ("1", 1), ("7", 7), ("11", 11), ("12", 12):
+        label = numpy.arange(rows) % 10
+        image = numpy.zeros((rows, 28, 28), "uint8")
+        image[numpy.arange(rows), label] = 255
+        image[:, 27, 27] = numpy.arange(rows) % 256
+        shardfeed.write(tmp_path / "data" / name, {"image": image, "label": label})
+
+    def run(program, *libraries):
+        for name in libraries:
+            if importlib.util.find_spec(name) is None:
+                pytest.importorskip(name)
+        path = [str(HERE.parents[1] / "examples" / "python"), os.environ.get("PYTHONPATH", "")]
+        env = dict(os.environ, PYTHONPATH=os.pathsep.join(path), OMP_NUM_THREADS="1", CUDA_VISIBLE_DEVICES="")
+        env.update(GLOO_SOCKET_IFNAME="lo", JAX_PLATFORMS="cpu", HF_HUB_OFFLINE="1")
+        with (tmp_path / "log").open("w") as log:
+            command = [sys.executable, HERE / "frameworks" / program]
+            process = subprocess.Popen(command, cwd=tmp_path, env=env, stdout=log, stderr=log, start_new_session=True)
+        try:
+            process.wait(300)
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)  # ranks that wait for one that has failed
+            printed = (tmp_path / "log").read_text(encoding="utf-8")
+            print(printed)
+        assert process.returncode == 0
+        assert "rank 0 passed" in printed and "rank 1 passed" in printed
+        return printed
+
+    return run
+
+
+def test_spawn(run):
+    run("on_spawn.py", "torch")
+
+
+def test_lightning(run):
+    assert "`max_epochs=3` reached" in run("on_lightning.py", "torch", "lightning")
+
+
+def test_accelerate(run):
+    printed = run("on_accelerate.py", "torch", "accelerate")
+    assert "151 of 151 right" in printed and printed.count(" of 151 right") == 3
+    for epoch in 0, 1, 2:
+        for steps in 6, 3, 2:  # 16, 8 and 6 batches, 3 a step
+            assert f"epoch {epoch}: {steps} steps" in printed
+
+
+def test_trainer(run):
+    assert "'eval_rows': 151" in run("on_trainer.py", "torch", "accelerate", "transformers")
+
+
+def test_jax(run):
+    assert "epoch 2: loss 0." in run("on_jax.py", "jax")
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+@pytest.mark.parametrize("kind, large", [("int64", 2**40 + 5), ("int64", -(2**31) - 1), ("uint64", 2**32)])
+def test_jax_warns_of_truncation(tmp_path, kind, large):
+    jax = pytest.importorskip("jax")
+    shardfeed.write(tmp_path / "data", {"id": numpy.array([2**31 - 1, large], kind)})
+    loader = pickle.loads(pickle.dumps(Loader(tmp_path / "data", shuffle=False, as_="jax")))
+    batches = iter(loader)
+    assert next(batches)["id"].item() == 2**31 - 1
+    with pytest.warns(UserWarning, match="column 'id'.*jax_enable_x64"):
+        next(batches)
+    with jax.enable_x64():
+        assert [batch["id"].item() for batch in loader] == [2**31 - 1, large]
+
+
+def test_device_moves_lists(tmp_path):
+    torch = pytest.importorskip("torch")
+    image = pytest.importorskip("PIL.Image")
+    shardfeed.write(tmp_path / "data", [{"image": image.new("RGB", (n, 2)), "text": "a"} for n in (2, 3)])
+    loader = Loader(tmp_path / "data", 2, device="meta")
+    (batch,) = loader
+    assert [tensor.is_meta for tensor in batch["image"]] == [True, True]
+    assert batch["text"] == ["a", "a"]
+    assert next(iter(pickle.loads(pickle.dumps(loader))))["image"][0].is_meta
+    assert Batch(targets=[{"boxes": (torch.ones(4),)}]).to("meta")["targets"][0]["boxes"][0].is_meta
+
+
+def test_bench_imports_the_installed_package(tmp_path):
+    pytest.importorskip("datasets")
+    pytest.importorskip("torch")
+    imports = (HERE.parent / "bench.py").read_text(encoding="utf-8").split("\nBATCH =")[0]
+    (tmp_path / "bench.py").write_text(imports + "\nprint(shardfeed.__file__)", encoding="utf-8")
+    shutil.copytree(HERE.parent / "shardfeed", tmp_path / "shardfeed")
+    assert subprocess.check_output([sys.executable, tmp_path / "bench.py"], text=True).strip() == shardfeed.__file__
