@@ -1,0 +1,171 @@
+package compat
+
+import (
+	"archive/zip"
+	"bytes"
+	"fmt"
+	"go/ast"
+	"go/build"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/exp/apidiff"
+	"golang.org/x/tools/go/gcexportdata"
+)
+
+const (
+	module = "github.com/shardfeed/shardfeed/"
+	root   = "../../"
+)
+
+// The exported API has no incompatible change since the release, with and without build tags.
+func TestAPI(t *testing.T) {
+	standard := newImporter(nil)
+	for name, tags := range map[string][]string{"default": nil, "tagged": {"cuda", "mpi"}} {
+		t.Run(name, func(t *testing.T) {
+			source, file := newImporter(standard, tags...), "testdata/api-"+name+".zip"
+			folders := publicFolders(t, source.context)
+			if *record {
+				writeAPI(t, file, source, folders)
+			}
+			before := readAPI(t, file)
+			var now []*types.Package
+			for _, old := range before {
+				current, err := source.Import(old.Path())
+				check(t, err)
+				now = append(now, current)
+			}
+			adoptAliases(before, before)
+			adoptAliases(now, before)
+			for i, old := range before {
+				for _, change := range apidiff.Changes(old, now[i]).Changes {
+					if !change.Compatible {
+						t.Errorf("%s: %s", old.Path(), change.Message)
+					}
+				}
+			}
+		})
+	}
+}
+
+// writeAPI writes an archive with the export data of each package.
+func writeAPI(t *testing.T, file string, source *importer, folders []string) {
+	var data bytes.Buffer
+	archive := zip.NewWriter(&data)
+	for _, folder := range folders {
+		p, err := source.Import(module + folder)
+		check(t, err)
+		w, err := archive.Create(folder + ".export")
+		check(t, err)
+		check(t, gcexportdata.Write(w, token.NewFileSet(), p)) // the empty set leaves out file names
+	}
+	check(t, archive.Close())
+	check(t, os.WriteFile(file, data.Bytes(), 0o666))
+}
+
+func readAPI(t *testing.T, file string) (packages []*types.Package) {
+	archive, err := zip.OpenReader(file)
+	check(t, err)
+	defer archive.Close()
+	imported := map[string]*types.Package{}
+	for _, f := range archive.File {
+		data, err := fs.ReadFile(archive, f.Name)
+		check(t, err)
+		p, err := gcexportdata.Read(bytes.NewReader(data), token.NewFileSet(), imported, module+strings.TrimSuffix(f.Name, ".export"))
+		check(t, err)
+		packages = append(packages, p)
+	}
+	return packages
+}
+
+// adoptAliases gives a type that users know by an alias the name and package of that alias.
+// Otherwise apidiff reports a type that has moved behind an alias, and ignores its fields
+// and methods.
+func adoptAliases(packages, release []*types.Package) {
+	public := map[string]bool{}
+	for _, p := range release {
+		for _, name := range p.Scope().Names() {
+			public[p.Path()+"."+name] = token.IsExported(name)
+		}
+	}
+	for _, p := range packages {
+		for _, name := range p.Scope().Names() {
+			alias, ok := p.Scope().Lookup(name).(*types.TypeName)
+			if !ok || !alias.IsAlias() || !public[p.Path()+"."+name] {
+				continue
+			}
+			named, ok := types.Unalias(alias.Type()).(*types.Named)
+			if ok && strings.HasPrefix(named.String(), module) && named.TypeArgs() == nil && !public[named.String()] {
+				*alias = *types.NewTypeName(token.NoPos, p, name, named)
+				*named.Obj() = *alias
+			}
+		}
+	}
+}
+
+// publicFolders returns the folders of the packages that other modules can import.
+func publicFolders(t *testing.T, context build.Context) (folders []string) {
+	check(t, fs.WalkDir(os.DirFS(root), ".", func(name string, d fs.DirEntry, err error) error {
+		if err != nil || !d.IsDir() || name == "." {
+			return err
+		}
+		if d.Name()[0] == '.' || d.Name() == "testdata" {
+			return fs.SkipDir
+		}
+		// Reading the commands, too, keeps go test from caching TestCommand after they change.
+		if p, err := context.ImportDir(root+name, 0); err == nil && !p.IsCommand() && !strings.Contains("/"+name+"/", "/internal/") {
+			folders = append(folders, name)
+		}
+		return nil
+	}))
+	return folders
+}
+
+// importer type-checks the declarations of this repository and of the standard library for
+// Linux. It needs no C compiler, CUDA or MPI: types of C and of other modules stay invalid.
+type importer struct {
+	context  build.Context
+	standard *importer // for the standard library; nil if it is this one
+	files    *token.FileSet
+	done     map[string]*types.Package
+}
+
+func newImporter(standard *importer, tags ...string) *importer {
+	c := build.Default
+	c.GOOS, c.GOARCH, c.BuildTags, c.CgoEnabled = "linux", "amd64", tags, tags != nil
+	return &importer{c, standard, token.NewFileSet(), map[string]*types.Package{"unsafe": types.Unsafe}}
+}
+
+func (im *importer) Import(path string) (*types.Package, error) {
+	if p := im.done[path]; p != nil {
+		return p, nil
+	}
+	dir := filepath.Join(im.context.GOROOT, "src", path)
+	if folder, ours := strings.CutPrefix(path, module); ours {
+		dir = root + folder
+	} else if im.standard != nil {
+		return im.standard.Import(path)
+	}
+	found, err := im.context.ImportDir(dir, 0)
+	if err != nil {
+		return nil, fmt.Errorf("package %s: %w", path, err)
+	}
+	var files []*ast.File
+	for _, name := range slices.Concat(found.GoFiles, found.CgoFiles) {
+		file, err := parser.ParseFile(im.files, filepath.Join(dir, name), nil, parser.SkipObjectResolution)
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, file)
+	}
+	config := types.Config{Importer: im, IgnoreFuncBodies: true, FakeImportC: true, Error: func(error) {}}
+	im.done[path], _ = config.Check(path, im.files, files, nil) // the compiler reports real errors
+	return im.done[path], nil
+}

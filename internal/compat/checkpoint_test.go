@@ -1,0 +1,70 @@
+package compat
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math"
+	"slices"
+	"strconv"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/trainer/loop"
+	"github.com/shardfeed/shardfeed/trainer/nn"
+	"github.com/shardfeed/shardfeed/trainer/optim"
+	"github.com/shardfeed/shardfeed/trainer/ranks/local"
+)
+
+// A run resumes from a stored checkpoint with the same rows. Its losses show that the
+// weights and the optimizer's state were restored.
+func TestCheckpoint(t *testing.T) {
+	table, err := shards.Open("testdata/shards", shards.Options{Columns: []string{"image", "label"}})
+	check(t, err)
+	defer table.Close()
+	train := func(dir string, updates int) (steps, losses []string) {
+		check(t, local.Spawn(t.Context(), 2, func(ctx context.Context, group *local.Group) error {
+			_, err := loop.Run{
+				Data:       table,
+				Order:      sampler.Distributed{Global: 4, Seed: 7},
+				Epochs:     3,
+				MaxUpdates: updates,
+				Model:      &nn.Classifier{Net: nn.MLP(4, 8, 3)},
+				Optimizer:  &optim.AdamW{LR: optim.Constant(0.05)},
+				Checkpoint: dir,
+				Keep:       1,
+				Resume:     true,
+				Log:        slog.New(slog.DiscardHandler),
+				OnStep: func(s loop.Step) error {
+					if group.Rank() == 1 {
+						steps = append(steps, fmt.Sprintf("epoch %d, step %d: %v", s.Epoch, s.Index, s.Samples))
+						losses = append(losses, fmt.Sprintf("%.6f", s.Loss))
+					}
+					return nil
+				},
+			}.Train(ctx, group)
+			return err
+		}).Wait())
+		return steps, losses
+	}
+	if *record {
+		train("testdata/checkpoint", 8)
+	}
+	steps, losses := train(copyOf(t, "checkpoint"), 0)
+	same(t, "checkpoint-rows.txt", steps)
+	sameLosses(t, "checkpoint-losses.txt", losses)
+}
+
+// sameLosses compares numbers with a fixture. Their last digits depend on the processor.
+func sameLosses(t *testing.T, name string, got []string) {
+	t.Helper()
+	want := released(t, name, got)
+	if !slices.EqualFunc(got, want, func(a, b string) bool {
+		x, errA := strconv.ParseFloat(a, 64)
+		y, errB := strconv.ParseFloat(b, 64)
+		return errA == nil && errB == nil && math.Abs(x-y) < 1e-4
+	}) {
+		t.Errorf("%s:\n     now: %s\nreleased: %s", name, got, want)
+	}
+}

@@ -1,0 +1,88 @@
+package compat
+
+import (
+	"encoding/json"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestCommand(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it builds the command")
+	}
+	command := filepath.Join(t.TempDir(), "shardfeed.exe")
+	run(t, "go", "build", "-buildvcs=false", "-ldflags=-s", "-o", command, "../../cmd/shardfeed")
+	t.Setenv("SHARDFEED_CACHE", t.TempDir())
+	t.Run("flags", func(t *testing.T) { testFlags(t, command) })
+	t.Run("resume", func(t *testing.T) { testResume(t, command) })
+}
+
+// run returns the standard output of a program that must succeed.
+func run(t *testing.T, program string, args ...string) string {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := exec.CommandContext(t.Context(), program, args...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%v: %v\n%s", cmd, err, &stderr)
+	}
+	return string(out)
+}
+
+var (
+	// flagHelp matches the shorthand, name and type of a flag, then its wrapped description.
+	flagHelp = regexp.MustCompile(`(?m)^  (?:(-\w), |    )(--\S+(?: \S+)?)(?:  |$)(.*(?:\n {8}.*)*)`)
+	// flagDefault matches a value as pflag prints it, but no default that is told in words.
+	flagDefault = regexp.MustCompile(`\(default ("[^"]*"|[^ A-Z]+|\d\S*)\)$`)
+)
+
+// Each released flag has the same name, shorthand, type and default. Flags may be added.
+func testFlags(t *testing.T, command string) {
+	var got []string
+	for _, name := range []string{"bench", "convert", "doctor", "inspect", "launch", "sample", "train", "verify"} {
+		for _, m := range flagHelp.FindAllStringSubmatch(run(t, command, name, "--help"), -1) {
+			line := name + " " + m[2]
+			if value := flagDefault.FindStringSubmatch(strings.Join(strings.Fields(m[3]), " ")); value != nil && value[1] != "none" {
+				line += " = " + value[1]
+			}
+			if got = append(got, line); m[1] != "" {
+				got = append(got, fmt.Sprintf("%s %s is %s", name, m[1], m[2]))
+			}
+		}
+	}
+	for _, want := range released(t, "flags.txt", got) {
+		if !slices.Contains(got, want) {
+			t.Errorf("a released flag was removed or changed: shardfeed %s", want)
+		}
+	}
+	// These have no line in a list of flags.
+	run(t, command, "--version")
+	run(t, command, "completion", "bash")
+	run(t, command, "train", "--local-rank=0", "--help")
+}
+
+// The command resumes from a checkpoint that its release wrote.
+func testResume(t *testing.T, command string) {
+	train := strings.Fields("train --data testdata/shards --device cpu --nproc 1 --order lanes --global-batch 4 --epochs 2 --lr 0.01 --keep 1 --json")
+	if *record {
+		run(t, command, append(train, "--checkpoint", "testdata/train", "--steps", "3", "--cache=")...) // options are stored
+	}
+	var losses []string
+	for line := range strings.Lines(run(t, command, append(train, "--checkpoint", copyOf(t, "train"), "--resume")...)) {
+		var event struct {
+			Step *int
+			Loss float64
+		}
+		check(t, json.Unmarshal([]byte(line), &event))
+		if event.Step != nil {
+			losses = append(losses, fmt.Sprintf("%.6f", event.Loss))
+		}
+	}
+	sameLosses(t, "train-losses.txt", losses)
+}

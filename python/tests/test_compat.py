@@ -1,0 +1,150 @@
+"""Programs and states made for the released version keep working.
+
+The tests use public interfaces only. The release wrote the fixtures: see
+internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+"""
+
+import hashlib
+import inspect
+import itertools
+import json
+import operator
+import pathlib
+import tempfile
+
+import pytest
+from compat_data import DATA
+
+import shardfeed
+
+FIXTURES = pathlib.Path(__file__).parents[2] / "internal/compat/testdata"
+ORDERS = {
+    "default": {},
+    "sequential": {"shuffle": False},
+    "shuffled": {"order": "shuffled", "seed": 2**63 + 5},
+    "torch": {"order": "torch", "seed": 3},
+    "interleaved": {"order": "interleaved", "seed": 3},
+}
+
+
+def released(name):
+    return [json.loads(line) for line in (FIXTURES / f"python-{name}.jsonl").read_text().splitlines()]
+
+
+def stored(options):
+    """Return a Loader of the shards that the release wrote."""
+    return shardfeed.Loader(FIXTURES / "shards", as_="numpy", columns=["image"], **options)
+
+
+def two_passes(loader, state):
+    """Return the epoch, index, padding and rows of the batches that follow a state."""
+    loader.load_state_dict(state)
+    return [[[b.epoch, b.index, b.padded, b["image"][:, 0, 0].tolist()] for b in loader] for _ in range(2)]
+
+
+@pytest.mark.parametrize("order", ORDERS)
+def test_state(order):
+    cases = [case for case in released("states") if case["order"] == order]
+    assert cases
+    for case in cases:
+        assert two_passes(stored(case["options"]), case["state"]) == case["passes"], case["options"]
+
+
+def interleaved(data):
+    return shardfeed.Loader(data, 8, order="interleaved", seed=3, rank=1, world_size=2, as_="numpy")
+
+
+def rest_of_epoch(loader, state):
+    """Summarize the rows that follow a state, by the numbers that the data has in them."""
+    loader.load_state_dict(state)
+    rows = []
+    for batch in loader:
+        if "image" in batch:
+            rows += [int.from_bytes(image.tobytes(), "little") for image in batch["image"]]
+        else:
+            rows += batch["id" if "id" in batch else "cls"].tolist()
+    return {"count": len(rows), "first": rows[:16], "sha256": hashlib.sha256(json.dumps(rows).encode()).hexdigest()}
+
+
+@pytest.mark.parametrize("name", DATA)
+def test_shard_boundaries(name, monkeypatch):
+    """The interleaved order depends on shard boundaries, so they are a stored format."""
+    (case,) = (case for case in released("boundaries") if case["data"] == name)
+    # pytest would keep the large files of tmp_path.
+    with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryDirectory() as cache:
+        monkeypatch.setenv("SHARDFEED_CACHE", cache)
+        data = DATA[name](pathlib.Path(folder))
+        assert rest_of_epoch(interleaved(data), case["state"]) == case["rows"], "with an empty cache"
+        assert rest_of_epoch(interleaved(data), case["state"]) == case["rows"], "with a filled cache"
+
+
+def parameters(function):
+    """Return the kind, position and default of each parameter. Keyword-only ones have no position."""
+    return {
+        p.name: [p.kind.name, None if p.kind is p.KEYWORD_ONLY else i, None if p.default is p.empty else repr(p.default)]
+        for i, p in enumerate(inspect.signature(function).parameters.values())
+    }
+
+
+def test_signatures():
+    for case in released("signatures"):
+        now = parameters(operator.attrgetter(case["name"])(shardfeed))
+        assert {name: now.pop(name, None) for name in case["parameters"]} == case["parameters"], case["name"]
+        required = [name for name, (kind, _, default) in now.items() if default is None and not kind.startswith("VAR_")]
+        assert not required, f"the new parameters of {case['name']} need defaults"
+
+
+def public_names():
+    loader = stored({})
+    owners = {"Loader": dir(loader), "Batch": dir(next(iter(loader))), "shardfeed": shardfeed.__all__}
+    return [f"{owner}.{name}" for owner, names in owners.items() for name in names if not name.startswith("_")]
+
+
+def test_names():
+    assert set(released("names")) <= set(public_names())
+
+
+def record_states():
+    shapes = [{"batch_size": 6}, {"batch_size": 6, "drop_last": True}]
+    for rank in range(2):
+        ends = [{}, {"tail": "drop"}, {"tail": "uneven"}, {"drop_last": True}]
+        shapes += [{"batch_size": 3, "rank": rank, "world_size": 2, **end} for end in ends]
+    for order, shape in itertools.product(ORDERS, shapes):
+        options = {**ORDERS[order], **shape}
+        loader = stored(options)
+        loader.set_epoch(1)
+        during = [loader.state_dict() for _ in loader]
+        states = [during[1]]
+        if "tail" not in shape and shape.get("rank") != 0:
+            states += [during[-1], loader.state_dict()]  # at the last batch, and after the loop
+        for state in states:
+            yield {"order": order, "options": options, "state": state, "passes": two_passes(stored(options), state)}
+
+
+def record_boundaries():
+    for name, make in DATA.items():
+        with tempfile.TemporaryDirectory() as folder:
+            data = make(pathlib.Path(folder))
+            loader = interleaved(data)
+            loader.set_epoch(1)
+            next(iter(loader))
+            state = loader.state_dict()
+            yield {"data": name, "state": state, "rows": rest_of_epoch(interleaved(data), state)}
+
+
+def record_signatures():
+    names = ["Loader", "Loader.__iter__", "Loader.__len__", "write"]
+    for owner in shardfeed.Loader, shardfeed.Batch:
+        methods = inspect.getmembers(owner, inspect.isfunction)
+        names += [f"{owner.__name__}.{name}" for name, _ in methods if not name.startswith("_")]
+    return [{"name": name, "parameters": parameters(operator.attrgetter(name)(shardfeed))} for name in names]
+
+
+if __name__ == "__main__":
+    for fixture, record in {
+        "states": record_states,
+        "boundaries": record_boundaries,
+        "signatures": record_signatures,
+        "names": public_names,
+    }.items():
+        (FIXTURES / f"python-{fixture}.jsonl").write_text("".join(json.dumps(case) + "\n" for case in record()))
