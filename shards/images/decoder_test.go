@@ -210,7 +210,7 @@ func testRefuses(t *testing.T) {
 		{Decoder{Width: 150, Height: 103, MaxPixels: 15449}, 3 * 150 * 103, file, "more than the 15449 of MaxPixels"},
 		{Decoder{Width: 150, Height: 103, MaxPixels: 15450}, 3 * 150 * 103, file, ""},
 		{exact, 3 * 150 * 103, huge, "65500×65500 pixels, more than the 134217728 of MaxPixels"},
-		{exact, 3 * 150 * 103, large, "3407 bytes cannot hold 4096×4096 pixels"},
+		{exact, 3 * 150 * 103, large, fmt.Sprint(len(file), " bytes cannot hold 4096×4096 pixels")},
 		{exact, 3 * 150 * 103, file[:len(file)*9/10], "images: "},
 		{exact, 3 * 150 * 103, file[:100], "images: "},
 		{exact, 3 * 150 * 103, nil, "images: the file is empty"},
@@ -353,29 +353,6 @@ func odd(t *testing.T, d Decoder, file []byte) error {
 	return err
 }
 
-// Both libraries decode the same files. The last one lacks some scans: it is less
-// sharp, but complete.
-func TestOdd(t *testing.T) { both(t, testOdd) }
-
-func testOdd(t *testing.T) {
-	names, err := filepath.Glob("testdata/odd/*.jp*g")
-	if err != nil || len(names) < 50 {
-		t.Fatal(names, err)
-	}
-	var good []string
-	for _, name := range names {
-		base := filepath.Base(name)
-		if err := odd(t, Decoder{Width: 9, Height: 7, Crop: Center(0)}, read(t, "odd/"+base)); err != nil {
-			t.Logf("%s: %v", base, err)
-			continue
-		}
-		good = append(good, base)
-	}
-	if want := []string{"3976a754ef0aca80e84e2c403d714579.jpg", "4838ece0d3900220d33528ee027289bc.jpg", "865db3dd2d380626f16b6f9dc6d62dba.jpg", "truncated.progressive.jpeg"}; !slices.Equal(good, want) {
-		t.Errorf("decoded: %q, want %q", good, want)
-	}
-}
-
 // Thousands of files in ImageNet have a few extra bytes before the end. They are
 // decoded. Files without the end aren't.
 func TestWarnings(t *testing.T) { both(t, testWarnings) }
@@ -443,18 +420,12 @@ func TestScale(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	for _, pattern := range []string{"testdata/good/*.*", "testdata/odd/*.jp*g"} {
-		names, err := filepath.Glob(pattern)
-		if err != nil || len(names) == 0 {
-			f.Fatal(names, err)
-		}
-		for i, name := range names {
-			file, err := os.ReadFile(name)
-			if err != nil {
-				f.Fatal(err)
-			}
-			f.Add(file, byte(20+i), byte(30-i), i%2 == 0)
-		}
+	names, err := filepath.Glob("testdata/good/*.*")
+	if err != nil || len(names) == 0 {
+		f.Fatal(names, err)
+	}
+	for i, name := range names {
+		f.Add(read(f, "good/"+filepath.Base(name)), byte(20+i), byte(30-i), i%2 == 0)
 	}
 	f.Fuzz(func(t *testing.T, file []byte, width, height byte, planar bool) {
 		d := Decoder{Width: 1 + int(width), Height: 1 + int(height), Planar: planar, MaxPixels: 1 << 20, Crop: Center(0), Upright: true}

@@ -3,8 +3,7 @@
 A file is named IMAGE,LEFT,TOP,RIGHT,BOTTOM,WIDTH,HEIGHT.png: the part of the
 image, and the size to which it is scaled. Written by Pillow 13.0.0.
 
-The JPEG files in good/ are from image/testdata of Go 1.26, but for rgb.jpeg: its
-video-001.png, saved with keep_rgb=True, subsampling=0. This script writes the others.
+jpeg.py writes the JPEG files in good/. This script writes the others.
 """
 
 import pathlib

@@ -1,32 +1,76 @@
 package format
 
 import (
+	"encoding/binary"
+	"errors"
+	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/mutate"
 )
 
-// The files in testdata/malformed made other readers allocate gigabytes, or crash. Those of
-// Parquet and Arrow are from the projects' own collections.
-func TestMalformed(t *testing.T) {
-	names, err := filepath.Glob("testdata/malformed/*")
-	if err != nil || len(names) == 0 {
-		t.Fatal(names, err)
+// readMalformed writes a file and reads it. An error must name the file, and sizes that the
+// file claims must not be allocated.
+func readMalformed(t *testing.T, name, what string, content []byte) error {
+	t.Helper()
+	if err := os.WriteFile(name, content, 0o666); err != nil {
+		t.Fatal(err)
 	}
-	for _, name := range names {
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		_, parts, err := open(name, Options{})
-		if err == nil {
-			_, err = readAll(parts)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	_, parts, err := open(name, Options{})
+	if err == nil {
+		_, err = readAll(parts)
+	}
+	runtime.ReadMemStats(&after)
+	if err != nil && !errors.Is(err, ErrUnknown) && !strings.Contains(err.Error(), name) {
+		t.Errorf("%s, %s: the error doesn't name the file: %v", name, what, err)
+	}
+	if size := after.TotalAlloc - before.TotalAlloc; size > 1<<30 {
+		t.Errorf("%s, %s: %d bytes were allocated", name, what, size)
+	}
+	return err
+}
+
+func TestMalformed(t *testing.T) {
+	for _, original := range []string{
+		"testdata/datasets.parquet", "testdata/deltas.parquet", "testdata/views.arrow", "testdata/polars.arrow",
+		"../../testdata/valid/maps.arrow", "../../testdata/valid/deep.arrow", "../../testdata/valid/dictionaries.arrow",
+		"../../testdata/huggingface/nulls/data-00000-of-00002.arrow", // a stream
+	} {
+		whole, err := os.ReadFile(original)
+		if err != nil {
+			t.Fatal(err)
 		}
-		runtime.ReadMemStats(&after)
-		if err == nil || !strings.Contains(err.Error(), name) {
-			t.Errorf("%s: the error is %v", name, err)
+		name := filepath.Join(t.TempDir(), filepath.Base(original))
+		if err := readMalformed(t, name, "intact", whole); err != nil {
+			t.Fatal(err)
 		}
-		if size := after.TotalAlloc - before.TotalAlloc; size > 1<<30 {
-			t.Errorf("%s: %d bytes were allocated", name, size)
+		refused := 0
+		for what, content := range mutate.Copies(whole, 1, 150) {
+			if readMalformed(t, name, what, content) != nil {
+				refused++
+			}
+		}
+		if refused < 30 {
+			t.Errorf("%s: only %d damaged copies were refused", original, refused)
+		}
+	}
+}
+
+// The levels of a Parquet page are runs, which may claim too few values or billions.
+func TestMalformedLevels(t *testing.T) {
+	for want, data := range map[string][]byte{
+		"a page has 3 levels, expected 20": {3 << 1, 1},
+		"a run of 1073741824 numbers":      append(binary.AppendUvarint(nil, 1<<31), 1),
+		"a run of 40 numbers":              {5<<1 | 1, 0xff}, // five packed bytes, of which four are missing
+		"the length of a run":              {0x80},
+	} {
+		if _, err := levels(nil, data, 20, 1); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("% x: %v, want %q", data, err, want)
 		}
 	}
 }

@@ -697,6 +697,22 @@ func TestTruncated(t *testing.T) {
 	}
 }
 
+// Rows can't have lists that aren't there, even if the values of those lists are.
+func TestMissingInnerLists(t *testing.T) {
+	f := ragged()
+	f.fields[0].children = slices.Clone(f.fields)
+	f.nodes = [][2]int64{{3, 0}, {2, 0}, {4, 0}}
+	f.buffers = [][2]int64{{0, 0}, {0, 16}, {0, 0}, {16, 12}, {0, 0}, {32, 16}}
+	f.body = int32s(0, 1, 1, 2, 0, 2, 4, 0, 6, 7, 8, 9)
+	if err := tryAll(f.bytes(), "x"); err != nil {
+		t.Fatal(err)
+	}
+	f.nodes[1][0] = 0
+	if err := tryAll(f.bytes(), "x"); err == nil || !strings.Contains(err.Error(), "malformed") {
+		t.Errorf("the error is %v", err)
+	}
+}
+
 // tryAll reads a file from memory.
 func tryAll(content []byte, names ...string) error {
 	f := &File{Data: content}
