@@ -27,6 +27,9 @@ import (
 // come blocks: a line with a JSON object, which is a blockHeader, and the data of
 // its columns. A block without rows ends the input. If the input ends earlier,
 // because Python has died, the directory doesn't appear.
+//
+// If the first line has arrow_rows, an Arrow IPC stream with that many rows follows
+// instead of blocks.
 func newWrite() *cobra.Command {
 	var rows int
 	cmd := &cobra.Command{
@@ -55,17 +58,20 @@ type blockHeader struct {
 // writeBlocks writes all blocks to a new directory.
 func writeBlocks(ctx context.Context, in *bufio.Reader, dir string, rowsPerShard int) error {
 	var options struct {
-		Kinds   map[string]string   `json:"kinds"`
-		Classes map[string][]string `json:"classes"`
+		Kinds     map[string]string `json:"kinds"`
+		ArrowRows int               `json:"arrow_rows"`
 	}
 	if err := readLine(in, &options); err != nil {
 		return err
+	}
+	if options.ArrowRows > 0 {
+		return writeArrow(ctx, in, options.ArrowRows, dir, rowsPerShard)
 	}
 	temp, err := atomicdir.New(dir)
 	if err != nil {
 		return err
 	}
-	t := rewritable{dir: filepath.Join(temp.Name, "0"), cfg: shards.WriterConfig{RowsPerShard: rowsPerShard, Kinds: options.Kinds, Classes: options.Classes}}
+	t := rewritable{dir: filepath.Join(temp.Name, "0"), cfg: shards.WriterConfig{RowsPerShard: rowsPerShard, Kinds: options.Kinds}}
 	err = t.writeAll(ctx, in)
 	if err == nil {
 		err = moveUp(t.dir)

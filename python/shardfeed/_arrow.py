@@ -1,89 +1,132 @@
-"""Convert Arrow data to columns of numbers."""
+"""Send Arrow data to the Go program, which reads it like an Arrow file."""
 
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Iterator, Optional, Union
+from typing import IO, Any, Callable
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 from pyarrow import types
 
-from ._columns import BINARY, IMAGE, TEXT, Column, RowError, offsets
 from ._datasets import formatted
 
-BLOCK = 256  # rows that are converted together
+BLOCK_BYTES = 8 << 20
 
 
-def blocks(data: Any) -> Iterator[Union[list[Column], RowError]]:
-    """Yield the rows of a datasets.Dataset, a pyarrow.Table or the like."""
-    if type(data).__module__ == "datasets.arrow_dataset":
-        data = formatted(data)
-        schema = data.features.arrow_schema
-        tables = data.with_format("arrow").iter(BLOCK)
-    else:
-        whole = pa.table(data)
-        schema = whole.schema
-        tables = (whole[i : i + BLOCK] for i in range(0, len(whole), BLOCK))
-    described = json.loads((schema.metadata or {}).get(b"huggingface", b"{}"))
-    features = described.get("info", {}).get("features") or {}
-    for table in tables:
-        try:
-            yield [column(name, table[name].combine_chunks(), features.get(name) or {}) for name in table.column_names]
-        except RowError as error:
-            yield error
+class Stream:
+    """The rows of a datasets.Dataset, a pyarrow.Table or the like.
+
+    Some columns are first made what write makes of Python rows: images contain
+    their files, lists of one length are tensors, booleans are uint8, and JSON is text.
+    """
+
+    def __init__(self, data: Any) -> None:
+        if type(data).__module__ == "datasets.arrow_dataset":
+            self.data = formatted(data).with_format("arrow")
+            self.schema, stored = self.data.features.arrow_schema, self.data.data
+        else:
+            self.data = stored = pa.table(data)
+            self.schema = stored.schema
+        self.rows = len(self.data)
+        self.files = [field.name for field in self.schema if _is_file(field.type)]
+        most = 256 if "path: string" in str(self.schema.types) else 1 << 16  # the size of files isn't known yet
+        self.step = max(1, min(most, BLOCK_BYTES * stored.num_rows // max(1, stored.nbytes)))
+
+    def send(self, output: IO[bytes], progress: Callable[[int], None]) -> None:
+        """Write an Arrow IPC stream."""
+        casts = [self._stored_type(field) for field in self.schema]
+        metadata, writer, done = self._metadata(), None, 0
+        for block in self._blocks(self.data):
+            for i, (field, cast) in enumerate(zip(self.schema, casts)):
+                if field.name in self.files:
+                    block = block.set_column(i, field.name, _embedded(field.name, block[i], done))
+                elif cast is not None:
+                    block = block.set_column(i, field.name, _plain(block[i]).cast(cast))
+                elif "path: string" in str(field.type) and not isinstance(self.data, pa.Table):
+                    from datasets.table import embed_array_storage  # for files in lists and structs
+
+                    block = block.set_column(i, field.name, embed_array_storage(block[i], self.data.features[field.name]))
+            block = block.replace_schema_metadata(metadata)
+            writer = writer or pa.ipc.new_stream(output, block.schema)
+            writer.write_table(block)
+            done += len(block)
+            progress(done)
+        if writer:
+            writer.close()
+
+    def _blocks(self, data: Any) -> Iterator[Any]:
+        for first in range(0, self.rows, self.step):
+            yield data[first : first + self.step].combine_chunks()
+
+    def _metadata(self) -> dict[str, str]:
+        """Return the features of datasets. A file without one is an image."""
+        described = json.loads((self.schema.metadata or {}).get(b"huggingface", b"{}"))
+        features = described.get("info", {}).get("features") or {}
+        for name in self.files:
+            if "_type" not in (features.get(name) or {}):
+                features[name] = {"_type": "Image"}
+        return {"huggingface": json.dumps({"info": {"features": features}})}
+
+    def _stored_type(self, field: Any) -> Any:
+        """Return the type to cast a column to, or None. Columns with nulls keep their type."""
+        kind = field.type.storage_type if getattr(field.type, "extension_name", "") == "arrow.json" else _numbers(field.type)
+        if kind is None or kind == field.type and not _is_list(kind) or self.schema.names.count(field.name) > 1:
+            return None
+        select = self.data.select if isinstance(self.data, pa.Table) else self.data.select_columns
+        lengths: set[int] = set()
+        for block in self._blocks(select([field.name])):
+            column = values = _plain(block[0])
+            while not values.null_count and _is_list(values.type):
+                values = _plain(pc.list_flatten(values))
+            if values.null_count:
+                return None
+            if _is_list(kind):
+                lengths.update(pc.min_max(pc.list_value_length(column)).as_py().values())
+        if lengths == {0}:
+            return pa.list_(kind.value_type)
+        return pa.list_(kind.value_type, lengths.pop()) if len(lengths) == 1 else kind
 
 
-def column(name: str, array: Any, feature: dict[str, Any]) -> Column:
-    if isinstance(array, pa.ChunkedArray):  # some versions of combine_chunks return one
-        array = pa.concat_arrays(array.chunks)
-    try:
-        shape, data, ends, meaning = convert(array)
-    except (TypeError, OSError, pa.ArrowInvalid):
-        for i in range(len(array)):
-            try:
-                convert(array[i : i + 1])
-            except (TypeError, OSError, pa.ArrowInvalid) as error:
-                raise RowError(i, f"column {name!r}: {error}") from None
-        raise
-    if feature.get("_type") == "ClassLabel" or feature.get("_type") == "Image" and meaning == BINARY:
-        meaning = feature if feature["_type"] == "ClassLabel" else IMAGE
-    return Column(name, len(array), shape, data, ends, meaning)
+def _is_list(kind: Any) -> bool:
+    return bool(types.is_list(kind) or types.is_large_list(kind) or types.is_fixed_size_list(kind))
 
 
-def convert(array: Any) -> tuple[tuple[int, ...], np.ndarray, Optional[np.ndarray], Optional[dict[str, Any]]]:
-    """Return the shape, the values, the offsets and the meaning of a column, as in Column."""
-    if isinstance(array, pa.ExtensionArray):
-        array = array.storage
-    kind = array.type
+def _is_file(kind: Any) -> bool:
+    return bool(types.is_struct(kind)) and {field.name for field in kind} == {"bytes", "path"}
+
+
+def _numbers(kind: Any) -> Any:
+    """Return a type of numbers or lists of numbers, with uint8 for booleans. Return None for other types."""
+    kind = getattr(kind, "storage_type", kind)
     if types.is_dictionary(kind):
-        return convert(array.dictionary_decode())
-    if array.null_count:
-        raise TypeError("it is null: fill it, or leave out the row")
-    if types.is_struct(kind) and {kind.field(i).name for i in range(kind.num_fields)} == {"bytes", "path"}:
-        files = pc.struct_field(array, "bytes")
-        if files.null_count:  # they are still where datasets found them
-            files = pa.array([f["bytes"] if f["bytes"] is not None else Path(f["path"]).read_bytes() for f in array.to_pylist()], pa.binary())
-        return (*convert(files)[:3], IMAGE)
+        return _numbers(kind.value_type)
+    if _is_list(kind):
+        item = _numbers(kind.value_type)
+        return None if item is None else pa.list_(item, getattr(kind, "list_size", -1))
     if types.is_boolean(kind):
-        array = array.cast(pa.uint8())
-    elif any(check(kind) for check in (types.is_string, types.is_large_string, types.is_binary, types.is_large_binary)):
-        text = types.is_string(kind) or types.is_large_string(kind)
-        array = array.cast(pa.binary())
-        _, ends, data = array.buffers()
-        ends = np.frombuffer(ends, np.int32)[array.offset :][: len(array) + 1]
-        data = np.frombuffer(data or b"", np.uint8)[ends[0] : ends[-1]]
-        return (-1,), data, ends - ends[0], TEXT if text else BINARY
-    elif types.is_list(kind) or types.is_large_list(kind) or types.is_fixed_size_list(kind):
-        shape, data, ends, meaning = convert(array.flatten())
-        if ends is not None:
-            raise TypeError(f"it has the type {kind}: lists of text, and lists of lists that differ in length, can't be stored")
-        lengths = pc.list_value_length(array).to_numpy()
-        if len(lengths) and lengths[0] > 0 and (lengths == lengths[0]).all():
-            return (int(lengths[0]), *shape), data, None, None
-        return (-1, *shape), data, offsets(lengths), None
-    elif not types.is_integer(kind) and not types.is_floating(kind):
-        raise TypeError(f"it has the type {kind}: cast it to numbers or text, or leave out the column")
-    return (), array.to_numpy(zero_copy_only=False), None, None
+        return pa.uint8()
+    return kind if types.is_integer(kind) or types.is_floating(kind) else None
+
+
+def _plain(column: Any) -> Any:
+    """Return a column without its extension type and its dictionary."""
+    if isinstance(column.type, pa.BaseExtensionType):
+        column = pa.chunked_array([chunk.storage for chunk in column.chunks], column.type.storage_type)
+    if types.is_dictionary(column.type):
+        column = pa.chunked_array([chunk.dictionary_decode() for chunk in column.chunks], column.type.value_type)
+    return column
+
+
+def _embedded(name: str, column: Any, first: int) -> Any:
+    """Return a column of files with their bytes, even those that datasets knows only by path."""
+    files = column.to_pylist()
+    for row, file in enumerate(files, first):
+        if file and file["bytes"] is None and file["path"] is not None:
+            try:
+                file["bytes"] = Path(file["path"]).read_bytes()
+            except OSError as error:
+                raise ValueError(f"row {row}: column {name!r}: {error}") from None
+    return pa.array(files, pa.struct([("bytes", pa.binary()), ("path", pa.string())]))

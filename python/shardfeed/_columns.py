@@ -201,7 +201,7 @@ def is_arrow(data: Any) -> bool:
     """Whether the data exports Arrow: pyarrow, datasets, polars and others."""
     if type(data).__module__ == "datasets.arrow_dataset":
         return not data._format_kwargs  # such as a transform, which only rows have seen
-    return hasattr(data, "__arrow_c_stream__")
+    return hasattr(data, "__arrow_c_stream__") and not hasattr(type(data), "dtype")  # a Series is an array
 
 
 def from_arrays(data: Mapping[str, Any], few: int) -> Iterator[list[Column]]:

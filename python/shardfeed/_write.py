@@ -40,6 +40,11 @@ def write(
     The first dimension may differ between rows. A PIL image is stored as PNG, or
     as the JPEG file it was read from.
 
+    Arrow data may have every type that Loader reads in an Arrow file, and nulls. It
+    reads back like that file, except in top-level columns without nulls: booleans become
+    uint8, pyarrow.json_ becomes text, and lists of numbers of one length become tensors.
+    Until write returns, up to two temporary copies of the data lie beside the folder.
+
     The folder appears when it is complete. If anything fails, nothing is left.
 
     Args:
@@ -61,6 +66,8 @@ def write(
         raise FileExistsError(f"{os.fspath(path)} exists already: name another folder, or remove it")
     if rows_per_shard is not None and rows_per_shard < 1:
         raise ValueError(f"rows_per_shard is {rows_per_shard}: it must be at least 1")
+    if _columns.is_arrow(data) and not names and not isinstance(data, dict):
+        return _write_arrow(path, data, rows_per_shard or 0)
     total = len(data) if hasattr(data, "__len__") and not isinstance(data, (dict, tuple)) else None
     blocks = _blocks(data, names, num_workers)
     first = next(blocks, None)  # starts the workers, which must not inherit the program's input
@@ -83,6 +90,22 @@ def write(
     return done
 
 
+def _write_arrow(path: Union[str, os.PathLike[str]], data: Any, rows_per_shard: int) -> int:
+    from ._arrow import Stream
+
+    stream = Stream(data)
+    if not stream.rows:
+        raise ValueError("the data has no rows: there is nothing to write")
+    progress = _Progress(stream.rows)
+    try:
+        with _Program(path, rows_per_shard) as program:
+            program.line({"arrow_rows": stream.rows})
+            stream.send(program.input, progress.show)
+    finally:
+        progress.clear()
+    return stream.rows
+
+
 def _blocks(data: Any, names: Optional[Sequence[str]], num_workers: Optional[int]) -> Iterator[Union[list[Column], RowError]]:
     """Return the data as columns, some rows at a time."""
     from . import _columns
@@ -97,10 +120,6 @@ def _blocks(data: Any, names: Optional[Sequence[str]], num_workers: Optional[int
         raise ValueError("names are for rows that are tuples: this data names its columns itself")
     if isinstance(data, dict):
         return _columns.from_arrays(data, BLOCK)
-    if _columns.is_arrow(data):
-        from . import _arrow
-
-        return _arrow.blocks(data)
 
     convert = _columns.FromRows(names)
     if hasattr(data, "__iter__"):
@@ -144,9 +163,7 @@ class _Program:
 
     def start(self, columns: list[Column]) -> None:
         """Say what the columns hold, if it isn't numbers or bytes."""
-        features = {c.name: c.feature for c in columns if c.feature}
-        kinds = {name: "image" if f["_type"] == "Image" else f["dtype"] for name, f in features.items() if f["_type"] != "ClassLabel"}
-        self.line({"kinds": kinds, "classes": {name: f["names"] for name, f in features.items() if f["_type"] == "ClassLabel"}})
+        self.line({"kinds": {c.name: c.feature.get("dtype", "image") for c in columns if c.feature}})
 
     def send(self, columns: list[Column]) -> None:
         self.line({"rows": columns[0].rows, "columns": [{"name": c.name, "type": c.data.dtype.name, "shape": c.shape} for c in columns]})
@@ -167,9 +184,18 @@ class _Program:
             self.input.close()
         except BrokenPipeError:
             pass  # the program says why
-        message = self.errors.read().decode(errors="replace").strip()
-        self.errors.close()
+        try:
+            message = self.errors.read().decode(errors="replace").strip()
+        except KeyboardInterrupt:  # the program may have all its input, and would finish the folder
+            self.process.terminate()
+            self.errors.read()
+            self.process.wait()
+            raise
+        finally:
+            self.errors.close()
         if self.process.wait() != 0 and (kind is None or issubclass(kind, BrokenPipeError)):
+            if self.process.returncode == 2 and message.startswith("shardfeed: "):  # it refuses the data
+                raise ValueError(message.splitlines()[0].removeprefix("shardfeed: ")) from None
             raise OSError(message or f"the program that writes the shards ended with status {self.process.returncode}") from None
 
 

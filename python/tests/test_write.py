@@ -72,8 +72,69 @@ def test_arrow(tmp_path):
     got = read(tmp_path / "a")
     assert str(got.schema.field("x").type).startswith("fixed_size_list")
     assert got.to_pylist() == table.to_pylist()
-    with pytest.raises(ValueError, match="row 300: column 'x': it is null"):
-        shardfeed.write(tmp_path / "b", pa.table({"x": [1] * 300 + [None]}))
+
+
+def inspect(path, *flags):
+    about = json.loads(subprocess.check_output([_command.path(), "inspect", "--json", "--digest", path, *flags]))
+    return about["rows"], about["columns"]
+
+
+ARROW_COLUMNS = {
+    "nulls": pa.array([1, None, 3]),
+    "null booleans": pa.array([True, None, False]),
+    "null text": pa.array(["a", None, ""]),
+    "null lists": pa.array([[1, 2], None, [3, 4]]),
+    "nulls in lists": pa.array([[1, None], None, [None, 4, 5]]),
+    "nulls in tensors": pa.array([[1, None], None, [None, None]], pa.list_(pa.int16(), 2)),
+    "null lists in lists": pa.array([[[1, 2], None], [[None, 3]], []], pa.list_(pa.list_(pa.int8(), 2))),
+    "struct": pa.array([{"a": 1, "b": {"c": "x", "d": True}}, None, {"a": None, "b": {"c": "y", "d": False}}]),
+    "messages": pa.array([[{"role": "user", "n": 1}], [], [{"role": "a", "n": 2}, {"role": "b", "n": 3}]]),
+    "string lists": pa.array([["a", "b"], [], ["c", None]]),
+    "uneven lists": pa.array([[[1], [2, 3]], [[4], []], [[5], [6]]]),
+    "timestamp": pa.array([1, 2, None], pa.timestamp("us", "UTC")),
+    "date": pa.array([1, 2, 3], pa.date32()),
+    "dictionary": pa.array(["p", None, "q"]).dictionary_encode(),
+    "decimal": pa.array([1, 2, 3], pa.decimal128(5, 2)),
+    "map": pa.array([[("a", 1)], [], None], pa.map_(pa.string(), pa.int8())),
+    "view": pa.array(["a", "b" * 40, None], pa.string_view()),
+}
+
+
+@pytest.mark.parametrize("names", [[name] for name in ARROW_COLUMNS] + [list(ARROW_COLUMNS)], ids=lambda names: "all" if names[1:] else names[0])
+def test_arrow_reads_like_its_file(tmp_path, monkeypatch, names):
+    monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
+    table = pa.concat_tables([pa.table({name: ARROW_COLUMNS[name] for name in names})] * 5)[1:]
+    with pa.ipc.new_file(str(tmp_path / "table.arrow"), table.schema) as file:
+        file.write_table(table)
+    out = tmp_path / "{a,b} [1]" / "out"
+    assert shardfeed.write(out, table, rows_per_shard=4) == 14
+    assert os.listdir(out.parent) == ["out"]
+    for flags in [[]] + [[f"--fill={name}=1"] for name in names if name.startswith("null")]:
+        assert inspect(out, *flags) == inspect(tmp_path / "table.arrow", *flags)
+    for name in names:
+        if name.startswith("nulls"):
+            assert read(out)[name].to_pylist() == table[name].to_pylist()
+
+
+def test_data_frame(tmp_path):
+    pandas = pytest.importorskip("pandas")
+    frame = pandas.DataFrame({"x": [1.5, np.nan], "dtype": pandas.Categorical(["a", None]), "ok": [True, False]})
+    shardfeed.write(tmp_path / "a", frame)
+    assert read(tmp_path / "a").to_pydict() == {"x": [1.5, None], "dtype": ["a", None], "ok": [1, 0]}
+    assert read(tmp_path / "a")["ok"].type == pa.uint8()
+    shardfeed.write(tmp_path / "b", frame["ok"])
+    assert read(tmp_path / "b").to_pydict() == {"0": [1, 0]}
+
+
+def test_arrow_files_by_path(tmp_path):
+    (tmp_path / "photo").write_bytes(b"pixels")
+    files = [{"path": str(tmp_path / "photo"), "bytes": None}, {"path": None, "bytes": b"more"}] * 150
+    shardfeed.write(tmp_path / "a", pa.table({"image": files}))
+    assert [file["bytes"] for file in pa.ipc.open_file(tmp_path / "a/part-00000.arrow").read_all()["image"].to_pylist()] == [b"pixels", b"more"] * 150
+    # The first block is sent before the error. It must not become a folder.
+    with pytest.raises(ValueError, match=r"row 300: column 'image': .*missing"):
+        shardfeed.write(tmp_path / "b", pa.table({"image": [*files, {"path": str(tmp_path / "missing")}]}))
+    assert sorted(os.listdir(tmp_path)) == ["a", "photo"]
 
 
 def test_images(tmp_path):
@@ -144,6 +205,8 @@ def test_map_style(tmp_path, workers):
     "data, problem",
     [
         ([], "no rows"),
+        (pa.table({"x": [1]})[:0], "no rows"),
+        (pa.table([[1], [2]], names=["x", "x"]), "the table: .*two columns"),
         ([{"x": 1}, {"x": None}], "row 1: column 'x': it is None"),
         ([{"x": 1}, {"x": 1.5}], "row 1: column 'x' is float64, and int64 before"),
         (({"x": "a" if i < 99 else b"a"} for i in range(200)), "row 99: column 'x' is bytes, and text before"),
