@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -14,17 +13,16 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/pipeline/convert"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
 // convertOptions are the flags of convert.
 type convertOptions struct {
+	convert.Options
 	out            string
-	rows           int
 	size           string
 	split          map[string]string
-	shuffle        bool
-	seed           uint64
 	columns        []string
 	part           string
 	images, labels string
@@ -50,15 +48,15 @@ again.`,
 		Example: `  shardfeed convert s3://bucket/train/*.parquet --out data/train
   shardfeed convert photos --out data --split test=0.1 --shuffle
   shardfeed convert big.csv --out data --part $SLURM_ARRAY_TASK_ID/100`,
-		RunE: func(cmd *cobra.Command, args []string) error { return convert(cmd.Context(), args, o) },
+		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd.Context(), args) },
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.out, "out", "", "output directory, which must be empty or not exist")
-	f.IntVar(&o.rows, "rows", 0, "rows in a shard")
+	f.IntVar(&o.Rows, "rows", 0, "rows in a shard")
 	f.StringVar(&o.size, "size", "128MB", "about the size of a shard, if --rows isn't set")
 	f.StringToStringVar(&o.split, "split", nil, "random shares of the rows for other directories, as in test=0.1; the others go to train")
-	f.BoolVar(&o.shuffle, "shuffle", false, "shuffle the rows")
-	f.Uint64Var(&o.seed, "seed", 0, "seed of --shuffle and --split")
+	f.BoolVar(&o.Shuffle, "shuffle", false, "shuffle the rows")
+	f.Uint64Var(&o.Seed, "seed", 0, "seed of --shuffle and --split")
 	f.StringSliceVar(&o.columns, "columns", nil, "names of the columns to write (default all)")
 	f.StringVar(&o.part, "part", "0/1", "write a part of the shards, as in 3/100")
 	f.StringVar(&o.images, "images", "", "IDX file with images, instead of a source")
@@ -70,35 +68,32 @@ again.`,
 	return cmd
 }
 
-func convert(ctx context.Context, sources []string, o convertOptions) (err error) {
-	c, total, shares := conversion{}, 0.0, map[string]float64{}
-	for name := range o.split {
-		share, err := strconv.ParseFloat(o.split[name], 64)
-		if total += share; err != nil || !(share > 0) || total >= 1 || name == "train" || name != filepath.Base(name) || name[0] == '.' {
-			return usagef("--split %s=%s: give a name and a share of the rows, as in test=0.1: train gets the others", name, o.split[name])
+// parse sets the options whose flags are text, and checks all.
+func (o *convertOptions) parse() (err error) {
+	o.Split = map[string]float64{}
+	for name, share := range o.split {
+		if o.Split[name], err = strconv.ParseFloat(share, 64); err != nil {
+			return fmt.Errorf("--split %s=%s: give a name and a share of the rows, as in test=0.1", name, share)
 		}
-		shares[name] = share
 	}
-	bytes, err := disk.ParseSize(o.size)
-	if err != nil {
-		return usagef("--size: %w", err)
+	if o.Size, err = disk.ParseSize(o.size); err != nil {
+		return fmt.Errorf("--size: %w", err)
 	}
-	if n, _ := fmt.Sscanf(o.part, "%d/%d", &c.part, &c.parts); n < 2 || o.part != fmt.Sprintf("%d/%d", c.part, c.parts) || c.part < 0 || c.part >= c.parts {
-		return usagef("--part %s: give a number and how many parts there are, from 0/8 to 7/8", o.part)
+	if n, _ := fmt.Sscanf(o.part, "%d/%d", &o.Part, &o.Parts); n < 2 || o.part != fmt.Sprintf("%d/%d", o.Part, o.Parts) || o.Parts == 0 {
+		return fmt.Errorf("--part %s: give a number and how many parts there are, from 0/8 to 7/8", o.part)
 	}
-	switch {
-	case o.rows < 0:
-		return usagef("--rows is %d: give the number of rows in a shard", o.rows)
-	case (len(sources) == 0) == (o.images == ""):
+	return o.Validate()
+}
+
+func (o *convertOptions) run(ctx context.Context, sources []string) (err error) {
+	if err := o.parse(); err != nil {
+		return usageError{err}
+	}
+	if (len(sources) == 0) == (o.images == "") {
 		return usagef("give the data to convert")
 	}
-	if c.out, err = filepath.Abs(o.out); err != nil {
+	if err := convert.Check(o.out, o.Options); err != nil {
 		return err
-	}
-	if c.parts == 1 || !exists(filepath.Join(o.out, planName)) {
-		if err := checkFree(o.out); err != nil {
-			return err
-		}
 	}
 	opts := shards.Options{Columns: o.columns, Nulls: true}
 	path, err := joinPaths(sources)
@@ -121,22 +116,20 @@ func convert(ctx context.Context, sources []string, o convertOptions) (err error
 	if len(sources) != 1 {
 		defer func() { err = reword(err, names) }()
 	}
-	if c.table, err = openTable(ctx, path, opts); err != nil {
+	table, err := openTable(ctx, path, opts)
+	if err != nil {
 		return err
 	}
-	defer closing(&err, c.table.Close)
-	if c.splits, err = splitRows(c.table.Len(), shares, o.shuffle, o.seed); err != nil {
+	defer closing(&err, table.Close)
+	bar := progressBar{format: "%d / %d rows"}
+	o.Progress = bar.set
+	dirs, err := convert.Write(ctx, table, o.out, o.Options)
+	bar.close()
+	if err != nil || !o.json {
 		return err
 	}
-	if err := c.measure(ctx, o.rows, bytes); err != nil {
-		return err
-	}
-	complete, err := c.run(ctx)
-	if err != nil || !complete || !o.json {
-		return err
-	}
-	for _, s := range c.splits {
-		if err := printConverted(filepath.Join(o.out, s.name)); err != nil {
+	for _, dir := range dirs {
+		if err := printConverted(dir); err != nil {
 			return err
 		}
 	}
@@ -158,21 +151,6 @@ type reworded struct {
 
 func (e reworded) Error() string { return e.text }
 func (e reworded) Unwrap() error { return e.error }
-
-// checkFree returns an error if the output directory has files.
-func checkFree(dir string) error {
-	info, err := os.Lstat(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err == nil && info.IsDir() {
-		files, err := os.ReadDir(dir)
-		if err != nil || len(files) == 0 {
-			return err
-		}
-	}
-	return fmt.Errorf("%s exists already: name another directory, or remove it", dir)
-}
 
 // joinPaths returns one path for several, with braces as in a shell.
 func joinPaths(paths []string) (string, error) {

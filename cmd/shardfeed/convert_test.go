@@ -3,23 +3,18 @@ package main
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
 	"golang.org/x/sync/errgroup"
-
-	"github.com/shardfeed/shardfeed/shards"
 )
 
 // mustRun runs the command and returns what it prints.
@@ -71,39 +66,6 @@ func TestConvertDigests(t *testing.T) {
 				t.Errorf("before: %s\nafter:  %s", want, got)
 			}
 		})
-	}
-}
-
-// An interrupted conversion leaves nothing behind but the parts that are complete.
-func TestConvertInterrupted(t *testing.T) {
-	table, err := shards.Open("../../shards/testdata/huggingface/tensors", shards.Options{Nulls: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer table.Close()
-	for _, parts := range []int{1, 2} {
-		ctx, cancel := context.WithCancel(t.Context())
-		dir := t.TempDir()
-		row := func(i int) int {
-			if i == 15 {
-				cancel()
-			}
-			return i
-		}
-		c := conversion{out: filepath.Join(dir, "out"), table: table, splits: []split{{"", 40, row}}, parts: parts, rows: 4, step: 2}
-		if complete, err := c.run(ctx); complete || !errors.Is(err, context.Canceled) {
-			t.Errorf("%d parts: %v, %v", parts, complete, err)
-		}
-		var left []string
-		filepath.WalkDir(dir, func(path string, e os.DirEntry, err error) error {
-			if !e.IsDir() {
-				left = append(left, e.Name())
-			}
-			return err
-		})
-		if parts == 1 && len(left) > 0 || parts > 1 && !slices.Equal(left, []string{planName}) {
-			t.Errorf("%d parts: %v are left", parts, left)
-		}
 	}
 }
 

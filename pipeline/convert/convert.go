@@ -1,0 +1,124 @@
+// Package convert writes any table that shards.Open reads to Arrow shards with checksums. It
+// can shuffle the rows, split them into training and test data, and share the work between
+// processes.
+package convert
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Options configure a conversion. The zero Options copy all rows in order.
+type Options struct {
+	// Rows is the number of rows in a shard. If it is 0, Size decides.
+	Rows int
+	// Size is the approximate size of a shard in bytes. 0 means 128 MB.
+	Size int64
+	// Split gives random shares of the rows to subdirectories, as in {"test": 0.1}. The other
+	// rows go to the subdirectory train.
+	Split map[string]float64
+	// Shuffle writes the rows in random order.
+	Shuffle bool
+	// Seed selects the rows of Split and the order of Shuffle.
+	Seed uint64
+	// Part is the number of this process, from 0 to Parts-1. A Parts of 0 means 1. All processes
+	// need the same table and directory, and otherwise the same options.
+	Part, Parts int
+	// Progress, if not nil, gets the number of rows that this process has written and will write.
+	Progress func(done, total int)
+}
+
+// Validate returns an error if an option is invalid.
+func (o Options) Validate() error {
+	switch {
+	case o.Rows < 0:
+		return fmt.Errorf("convert: Options.Rows is %d: give the number of rows in a shard", o.Rows)
+	case o.Size < 0:
+		return fmt.Errorf("convert: Options.Size is %d: give the size of a shard in bytes", o.Size)
+	case o.Part < 0 || o.Part >= cmp.Or(o.Parts, 1):
+		return fmt.Errorf("convert: Options.Part %d/%d: give a number and how many parts there are, from 0/8 to 7/8", o.Part, o.Parts)
+	}
+	total := 0.0
+	for _, name := range slices.Sorted(maps.Keys(o.Split)) {
+		share := o.Split[name]
+		if total += share; !(share > 0) || total >= 1 || name == "train" || !filepath.IsLocal(name) || name != filepath.Base(name) || name[0] == '.' {
+			return fmt.Errorf("convert: Options.Split %s=%v: give a name and a share of the rows, as in test=0.1: train gets the others", name, share)
+		}
+	}
+	return nil
+}
+
+// Check returns the errors of [Write] that don't depend on the table: invalid options, or a
+// directory that has files. Call it first if opening the table takes long.
+func Check(dir string, opts Options) error {
+	if dir == "" {
+		return errors.New("convert: name the output directory")
+	}
+	if err := opts.Validate(); err != nil {
+		return err
+	}
+	err := checkFree(dir)
+	if opts.Parts > 1 && exists(filepath.Join(dir, planName)) {
+		return nil // other processes may have finished this conversion
+	}
+	return err
+}
+
+// Write writes the rows of table to dir, which must be empty or not exist. It returns the
+// directories of shards: dir, or one for each split. dir appears when it is complete.
+//
+// Open the table with shards.Options.Nulls to keep its nulls. Write calls its method Follow,
+// so no other loop should read it meanwhile. The caller closes it.
+//
+// With several parts, Write returns no directories while other parts are missing. The last
+// process completes dir, with the same shards that one process writes. After an error, or if
+// ctx ends, only finished parts are left: run the failed part again.
+func Write(ctx context.Context, table *shards.Table, dir string, opts Options) (dirs []string, err error) {
+	if err := Check(dir, opts); err != nil {
+		return nil, err
+	}
+	c := conversion{table: table, part: opts.Part, parts: max(1, opts.Parts), progress: opts.Progress}
+	if c.progress == nil {
+		c.progress = func(int, int) {}
+	}
+	if c.out, err = filepath.Abs(dir); err != nil {
+		return nil, err
+	}
+	if c.splits, err = splitRows(table.Len(), opts.Split, opts.Shuffle, opts.Seed); err != nil {
+		return nil, err
+	}
+	if err := c.measure(ctx, opts.Rows, cmp.Or(opts.Size, 128e6)); err != nil {
+		return nil, err
+	}
+	if complete, err := c.run(ctx); err != nil || !complete {
+		return nil, err
+	}
+	for _, s := range c.splits {
+		dirs = append(dirs, filepath.Join(dir, s.name))
+	}
+	return dirs, nil
+}
+
+// checkFree returns an error if the output directory has files.
+func checkFree(dir string) error {
+	info, err := os.Lstat(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil && info.IsDir() {
+		files, err := os.ReadDir(dir)
+		if err != nil || len(files) == 0 {
+			return err
+		}
+	}
+	return fmt.Errorf("%s exists already: name another directory, or remove it", dir)
+}

@@ -1,0 +1,190 @@
+package convert
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// conversion writes the rows of a table to a directory of shards. Which rows a shard has
+// depends only on the table and the options, so several processes can share the work.
+//
+// Each process writes tables into a hidden directory. The last one moves their shards
+// together, and renames the directory:
+//
+//	.out.parts/.plan            a hash of the source and the options, which must be the same
+//	.out.parts/.tables/train/0  what process 0 writes for the split train
+type conversion struct {
+	out         string
+	table       *shards.Table
+	splits      []split
+	part, parts int
+	rows        int // of a shard
+	step        int // rows that are copied at once
+	plan        string
+	progress    func(done, total int)
+}
+
+// planName is the name of the file with a conversion's plan.
+const planName = ".plan"
+
+// run writes the part of the shards that is this process's. It returns true if all are
+// written, and the output directory is complete.
+func (c *conversion) run(ctx context.Context) (complete bool, err error) {
+	parent, name := filepath.Split(c.out)
+	hidden := &atomicdir.Dir{Name: filepath.Join(parent, "."+name+".parts")}
+	if c.parts == 1 {
+		if hidden, err = atomicdir.New(c.out); err != nil {
+			return false, err
+		}
+		defer func() {
+			if err != nil {
+				err = errors.Join(err, hidden.Remove())
+			}
+		}()
+	} else if c.finished() {
+		return true, os.RemoveAll(hidden.Name)
+	} else if err := checkFree(c.out); err != nil {
+		return false, err
+	} else if err := c.agree(hidden.Name); err != nil {
+		return false, err
+	}
+	if err = c.write(ctx, hidden.Name); err == nil {
+		complete, err = c.assemble(hidden)
+	}
+	if c.parts > 1 && !complete && c.finished() { // another process was faster
+		return true, os.RemoveAll(hidden.Name)
+	}
+	return complete, err
+}
+
+// finished reports whether the processes of this conversion have finished it.
+func (c *conversion) finished() bool {
+	plan, err := os.ReadFile(filepath.Join(c.out, planName))
+	if err != nil || string(plan) != c.plan {
+		return false
+	}
+	return os.RemoveAll(filepath.Join(c.out, ".tables")) == nil
+}
+
+// agree fails if other processes have written something else to the hidden directory.
+func (c *conversion) agree(dir string) error {
+	if err := os.MkdirAll(filepath.Join(dir, ".tables"), 0o777); err != nil {
+		return err
+	}
+	name := filepath.Join(dir, planName)
+	plan, err := os.ReadFile(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		temp, err := os.CreateTemp(dir, ".plan-*")
+		if err != nil {
+			return err
+		}
+		_, err = temp.WriteString(c.plan)
+		return errors.Join(err, temp.Sync(), temp.Close(), os.Rename(temp.Name(), name))
+	}
+	if err == nil && string(plan) != c.plan {
+		err = fmt.Errorf("%s has parts of another conversion: give all parts the same source and options, or remove it", dir)
+	}
+	return err
+}
+
+// write writes the tables of this process, unless an earlier run has done so.
+func (c *conversion) write(ctx context.Context, hidden string) error {
+	tables, total, done := c.targets(c.part), 0, 0
+	tables = slices.DeleteFunc(tables, func(t target) bool { return exists(filepath.Join(hidden, t.dir)) })
+	for _, t := range tables {
+		total += t.end - t.first
+	}
+	err := c.table.Follow(once(func(yield func(batch.Step) bool) {
+		for _, step := range c.steps(tables) {
+			if !yield(step) {
+				return
+			}
+		}
+	}))
+	if err != nil {
+		return err
+	}
+	c.progress(0, total)
+	var w *shards.Writer
+	defer func() {
+		if w != nil {
+			w.Abort() // does nothing after Close
+		}
+	}()
+	last := -1
+	for i, step := range c.steps(tables) {
+		if i != last {
+			if err := finish(w); err != nil {
+				return err
+			}
+			if w, err = shards.Create(filepath.Join(hidden, tables[i].dir), shards.WriterConfig{RowsPerShard: c.rows}); errors.Is(err, fs.ErrExist) {
+				w = nil // another process has just written it
+			} else if err != nil {
+				return err
+			}
+			last = i
+		}
+		if w != nil {
+			if err := w.Copy(ctx, c.table, step); err != nil {
+				return err
+			}
+		}
+		done += len(step.Samples)
+		c.progress(done, total)
+	}
+	return finish(w)
+}
+
+// finish closes a table, if there is one. Another process may have written the same.
+func finish(w *shards.Writer) error {
+	if w == nil {
+		return nil
+	}
+	if err := w.Close(); !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return nil
+}
+
+// assemble makes the output directory of the tables of all processes. It returns false if
+// some are missing.
+func (c *conversion) assemble(hidden *atomicdir.Dir) (complete bool, err error) {
+	tables := map[string][]string{}
+	for part := range c.parts {
+		for _, t := range c.targets(part) {
+			dir := filepath.Join(hidden.Name, t.dir)
+			if !exists(dir) {
+				return false, nil
+			}
+			tables[t.split.name] = append(tables[t.split.name], dir)
+		}
+	}
+	for split, dirs := range tables {
+		if err := shards.Join(filepath.Join(hidden.Name, split), dirs...); err != nil {
+			return false, err
+		}
+	}
+	if c.parts == 1 {
+		if err := os.RemoveAll(filepath.Join(hidden.Name, ".tables")); err != nil {
+			return false, err
+		}
+	}
+	if err := hidden.Rename(c.out); err != nil {
+		return false, err
+	}
+	return true, os.RemoveAll(filepath.Join(c.out, ".tables"))
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}

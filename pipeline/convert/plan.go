@@ -1,0 +1,123 @@
+package convert
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"iter"
+	"path/filepath"
+	"strconv"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// measure sets the sizes of shards and steps, and the plan. It reads some rows to learn how
+// large they are.
+func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShard int64) error {
+	const places, most = 4, 64
+	var rows []int
+	for place := range places {
+		for first, i := place*c.table.Len()/places, 0; i < most && first+i < (place+1)*c.table.Len()/places; i++ {
+			rows = append(rows, first+i)
+		}
+	}
+	err := c.table.Follow(once(func(yield func(batch.Step) bool) {
+		for i := range rows {
+			if !yield(batch.Step{Index: i, Samples: rows[i : i+1]}) {
+				return
+			}
+		}
+		// This step is never read. It needs all rows, so what was decoded for them stays.
+		yield(batch.Step{Index: len(rows), Samples: rows})
+	}))
+	if err != nil {
+		return err
+	}
+	sum, bytes := sha256.New(), 0
+	for i := range rows {
+		b, err := c.table.Read(ctx, batch.Step{Index: i, Samples: rows[i : i+1]})
+		if err != nil {
+			return err
+		}
+		for i := range c.table.Fields() {
+			column := b.Layout.At(b.Slab, i)
+			sum.Write(column.Data)
+			bytes += len(column.Data)
+		}
+		b.Release()
+	}
+	row := max(1, bytes/max(1, len(rows)))
+	if c.rows = rowsPerShard; c.rows == 0 {
+		c.rows = max(1, int(bytesPerShard)/row)
+	}
+	c.step = min(max(1, 4<<20/row), 4096)
+	fmt.Fprintln(sum, c.table.Columns(), c.table.Len(), c.rows, c.parts)
+	for _, s := range c.splits {
+		fmt.Fprintln(sum, s.name, s.rows, s.at(0), s.at(s.rows/2))
+	}
+	c.plan = fmt.Sprintf("%x\n", sum.Sum(nil))
+	return nil
+}
+
+// once returns a plan that has these steps in its first epoch, and no others.
+func once(steps iter.Seq[batch.Step]) func(epoch, skip int) iter.Seq[batch.Step] {
+	return func(epoch, skip int) iter.Seq[batch.Step] {
+		return func(yield func(batch.Step) bool) {
+			if epoch > 0 {
+				return
+			}
+			for step := range steps {
+				if step.Index >= skip && !yield(step) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// target is a table that one process writes. It has some rows of a split.
+type target struct {
+	split      *split
+	dir        string // in the hidden directory
+	first, end int
+}
+
+// targets returns the tables that a process writes. Each shard belongs to one of them.
+func (c *conversion) targets(part int) (all []target) {
+	total := 0
+	for _, s := range c.splits {
+		total += c.shards(s)
+	}
+	first, end := total*part/c.parts, total*(part+1)/c.parts // of the shards of all splits
+	for i := range c.splits {
+		s := &c.splits[i]
+		n := c.shards(*s)
+		if a, b := max(first, 0), min(end, n); a < b {
+			all = append(all, target{s, filepath.Join(".tables", s.name, strconv.Itoa(part)), a * c.rows, min(b*c.rows, s.rows)})
+		}
+		first, end = first-n, end-n
+	}
+	return all
+}
+
+// shards returns the number of shards of a split. Even an empty table has one.
+func (c *conversion) shards(s split) int { return max(1, (s.rows+c.rows-1)/c.rows) }
+
+// steps returns which rows of the source are copied to each table, some at a time.
+func (c *conversion) steps(tables []target) iter.Seq2[int, batch.Step] {
+	return func(yield func(int, batch.Step) bool) {
+		index := 0
+		for i, t := range tables {
+			for first := t.first; first == t.first || first < t.end; first += c.step {
+				step := batch.Step{Index: index}
+				for row := first; row < min(first+c.step, t.end); row++ {
+					step.Samples = append(step.Samples, t.split.at(row))
+				}
+				if !yield(i, step) {
+					return
+				}
+				index++
+			}
+		}
+	}
+}
