@@ -253,7 +253,9 @@ func near(t *testing.T, what string, got, want []float32, tolerance float64) {
 		diff += (float64(got[i]) - float64(w)) * (float64(got[i]) - float64(w))
 		norm += float64(w) * float64(w)
 	}
-	if !(math.Sqrt(diff) <= tolerance*math.Sqrt(norm)+1e-6*math.Sqrt(float64(len(want)))) {
+	// The gradient of a bias before batch norm is 0 but for rounding, which depends on the
+	// BLAS. So there is an absolute tolerance, too.
+	if !(math.Sqrt(diff) <= tolerance*math.Sqrt(norm)+4e-6*math.Sqrt(float64(len(want)))) {
 		t.Errorf("%s: they differ by %.2g, of %.2g", what, math.Sqrt(diff), math.Sqrt(norm))
 	}
 }
