@@ -1,4 +1,4 @@
-// Package gomlx feeds GoMLX from a loader.
+// Package gomlx feeds GoMLX from a pipeline or a loader.
 package gomlx
 
 import (
@@ -15,11 +15,12 @@ import (
 )
 
 // Dataset is a train.Dataset. GoMLX compiles the model again for each new shape,
-// so set DropLast in the loader's plan.
+// so set DropLast in pipeline.Config, or in the loader's plan.
 type Dataset struct {
 	// Context ends the iteration. nil means context.Background.
 	Context context.Context
-	// Epoch yields the batches of an epoch, as the method of a loader.Loader does.
+	// Epoch yields the batches of an epoch: pass the method Epoch of a
+	// pipeline.Pipeline or a loader.Loader.
 	Epoch func(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error]
 	// Inputs and Labels are the names of the columns for the model and for the loss.
 	Inputs, Labels []string

@@ -12,8 +12,7 @@ import (
 	"log"
 	"path/filepath"
 
-	"github.com/shardfeed/shardfeed/sampler"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/loop"
 	"github.com/shardfeed/shardfeed/trainer/nn"
@@ -39,21 +38,21 @@ func main() {
 }
 
 func train(ctx context.Context, group trainer.Group, dir string) error {
-	data, err := shards.Open(filepath.Join(dir, "train"), shards.Options{})
+	cfg := pipeline.Config{GlobalBatch: 128, Seed: 42, Rank: group.Rank(), World: group.Size()}
+	data, err := pipeline.Open(ctx, filepath.Join(dir, "train"), cfg)
 	if err != nil {
 		return err
 	}
 	defer data.Close()
-	test, err := shards.Open(filepath.Join(dir, "test"), shards.Options{})
+	test, err := pipeline.Open(ctx, filepath.Join(dir, "test"), cfg)
 	if err != nil {
 		return err
 	}
 	defer test.Close()
-	order := sampler.Distributed{Order: sampler.Shuffled(data.Len()), Seed: 42, Global: 128}
 	_, err = loop.Run{
-		Data: data, Order: order, Epochs: 2, Test: test,
+		Data: data, Epochs: 2, Test: test,
 		Model:      &nn.Classifier{Net: nn.MLP(784, 512, 10)},
-		Optimizer:  &optim.SGD{LR: optim.Linear(0.2, 2*order.Steps()), Momentum: 0.9},
+		Optimizer:  &optim.SGD{LR: optim.Linear(0.2, 2*data.Steps()), Momentum: 0.9},
 		Checkpoint: "checkpoints", Resume: true,
 		OnEpoch: func(e loop.Epoch) error {
 			if group.Rank() == 0 {

@@ -21,7 +21,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
@@ -148,21 +148,21 @@ func rank(ctx context.Context, dir, kill string) error {
 		return err
 	}
 	defer group.Close()
-	set, err := shards.Open(filepath.Join(dir, "..", "shards"), shards.Options{})
+	data, err := pipeline.Open(ctx, filepath.Join(dir, "..", "shards"), pipeline.Config{GlobalBatch: global, Seed: 7, Rank: world.Rank, World: world.Size})
 	if err != nil {
 		return err
 	}
-	defer set.Close()
-	order := sampler.Distributed{Order: sampler.Shuffled(set.Len()), Rank: world.Rank, World: world.Size, Seed: 7, Global: global}
-	at, saved := order.Cursor(0, 0), filepath.Join(dir, "cursor.json")
+	defer data.Close()
+	at, saved := sampler.Cursor{}, filepath.Join(dir, "cursor.json")
 	if text, err := os.ReadFile(saved); err == nil {
 		if err := json.Unmarshal(text, &at); err != nil {
 			return err
 		}
-		if at, err = order.Resume(at); err != nil {
-			return err
-		}
 	} else if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	epoch, skip, err := data.Resume(at)
+	if err != nil {
 		return err
 	}
 	log, err := os.OpenFile(filepath.Join(dir, fmt.Sprintf("rank-%d-of-%d.txt", world.Rank, world.Size)), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o666)
@@ -170,8 +170,7 @@ func rank(ctx context.Context, dir, kill string) error {
 		return err
 	}
 	defer log.Close()
-	feed := loader.New(order.Batches(), set.Read, loader.Config{})
-	for b, err := range feed.Epochs(ctx, at.Epoch, at.Step, epochs) {
+	for b, err := range data.Epochs(ctx, epoch, skip, epochs) {
 		if err != nil {
 			return err
 		}
@@ -193,7 +192,7 @@ func rank(ctx context.Context, dir, kill string) error {
 			return err
 		}
 		if world.Rank == 0 && b.Index%10 == 9 {
-			text, err := json.Marshal(order.Cursor(b.Epoch, b.Index+1))
+			text, err := json.Marshal(data.Cursor(b.Step))
 			if err != nil {
 				return err
 			}

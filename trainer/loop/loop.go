@@ -22,8 +22,12 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
-// Data is a set of samples, numbered from 0. A shards.Table is one. To make one
-// from a function that reads a single sample, use [batch.Collate].
+// Data is a set of samples, numbered from 0. A pipeline.Pipeline is one, and so is
+// a shards.Table. To make one from a function that reads a single sample, use
+// [batch.Collate].
+//
+// A pipeline brings its own order, batch size and prefetching, and fetches remote
+// data ahead. Open it with the rank and size of the group, and without DropLast.
 type Data interface {
 	Len() int
 	Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
@@ -36,13 +40,13 @@ type Model interface {
 	Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error
 }
 
-// Run describes a training run. Data, Order.Global, Epochs, Model and Optimizer
-// are required.
+// Run describes a training run. Data, Epochs, Model and Optimizer are required,
+// and Order.Global unless Data is a pipeline.
 type Run struct {
 	Data Data
 	// Order says which samples make a step. Order.Global is the size of the global
 	// batch. Without an Order.Order, the samples are shuffled. Train sets Rank and
-	// World.
+	// World. If Data is a pipeline, leave Order out: Train uses its sampler.
 	Order  sampler.Distributed
 	Epochs int
 
@@ -143,6 +147,9 @@ func (r *Run) prepare(g trainer.Group) error {
 	if r.Epochs < 1 {
 		return fmt.Errorf("loop: Run.Epochs is %d: set it to at least 1", r.Epochs)
 	}
+	if err := r.adoptPipelines(g); err != nil {
+		return err
+	}
 	if r.Order.Global == 0 {
 		return errors.New("loop: Run.Order.Global is 0: set it to the size of the global batch")
 	}
@@ -176,8 +183,14 @@ type training struct {
 // reads them.
 type source func(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error]
 
+// feed returns the batches of data. A pipeline has a plan of its own, which its cache
+// follows.
 func (t *training) feed(plan loader.Plan, data Data) source {
-	batches := loader.New(plan, data.Read, loader.Config{})
+	var prefetch loader.Config
+	if p, ok := data.(pipeline); ok {
+		plan, prefetch = p.Plan(), p.Prefetch()
+	}
+	batches := loader.New(plan, data.Read, prefetch)
 	if t.Device == nil {
 		return batches.Epochs
 	}
