@@ -58,30 +58,16 @@ func (o *trainOptions) train(ctx context.Context, world rendezvous.World, b back
 		defer closing(&err, pool.Close)
 		alloc = pool
 	}
-	train, test, err := o.openData(ctx, alloc)
+	train, test, err := o.openData(ctx, world.Rank, world.Size, alloc)
 	if err != nil {
 		return err
 	}
 	defer closing(&err, train.Close)
 	defer closing(&err, test.Close)
-	var bad *replaced
-	if dataFlags.SkipBad > 0 {
-		bad = replaceBad(train, test)
-	}
 	ctx, verified := verifyBeside(ctx, world, train, test)
 	defer verified.stop()
 
-	order, err := o.ordering(train.Rows(), world.Size)
-	if err != nil {
-		return err
-	}
-	if train.rows == nil {
-		mine := order
-		mine.Rank = world.Rank
-		if err := train.Follow(mine.Batches().Epoch); err != nil {
-			return err
-		}
-	}
+	order := train.Sampler()
 	begin, err := o.find(order)
 	if err != nil {
 		return err
@@ -106,9 +92,9 @@ func (o *trainOptions) train(ctx context.Context, world rendezvous.World, b back
 		p.save.Store(true)
 	}
 	result, err := loop.Run{
-		Data: train, Order: order, Epochs: o.epochs, Test: test, Device: b.device,
+		Data: train, Epochs: o.epochs, Test: test, Device: b.device,
 		Model: testedModel{b.model(net)}, Optimizer: o.newOptimizer(updates), DDP: o.ddp(b.chosen),
-		Checkpoint: o.checkpoint, SaveEvery: o.checkpointEvery, Keep: o.keep, Resume: true, Options: o.values, MaxUpdates: o.steps, Stop: p.stop,
+		Checkpoint: o.checkpoint, SaveEvery: o.checkpointEvery, Keep: o.keep, Resume: true, Options: o.savedOptions(), MaxUpdates: o.steps, Stop: p.stop,
 		Log: logger(world),
 		OnStep: func(s loop.Step) error {
 			if s.Index == order.Steps()/2 {
@@ -131,7 +117,7 @@ func (o *trainOptions) train(ctx context.Context, world rendezvous.World, b back
 			return nil
 		},
 		OnEpoch: func(e loop.Epoch) error {
-			if err := bad.check(ctx, b.group); err != nil {
+			if err := checkReplaced(ctx, b.group, train, test); err != nil {
 				return err
 			}
 			return report.epoch(e.Epoch, e.Loss, e.Score)
@@ -143,7 +129,7 @@ func (o *trainOptions) train(ctx context.Context, world rendezvous.World, b back
 	if err != nil {
 		return o.advise(ctx, err, b)
 	}
-	if err := bad.check(ctx, b.group); err != nil { // again, if the run has ended within an epoch
+	if err := checkReplaced(ctx, b.group, train, test); err != nil { // again, if the run has ended within an epoch
 		return err
 	}
 	s, err := o.summary(ctx, result, b)

@@ -361,7 +361,7 @@ func TestTrainRefuses(t *testing.T) {
 		{nil, small(data, "--seed", "-1"), 2, []string{"seed"}},
 		{nil, small(data, "--lr", "NaN"), 2, []string{"--lr is NaN"}},
 		{nil, small(data, "--momentum", "1"), 2, []string{"--momentum is 1"}},
-		{nil, small(data, "--order", "random"), 2, []string{`--order is "random"`, "keyed, lanes, torch or sequential"}},
+		{nil, small(data, "--order", "random"), 2, []string{`--order is "random"`, "shuffled, interleaved, torch or sequential"}},
 		{nil, small(data, "--resume"), 2, []string{"--checkpoint"}},
 		{nil, small(data, "--no-such"), 2, []string{"no-such"}},
 		{nil, small(data, "extra"), 2, []string{"extra"}},

@@ -118,22 +118,25 @@ func TestReplacements(t *testing.T) {
 	for row := 0; row < 60; row += 2 {
 		bad = append(bad, row)
 	}
-	o := trainOptions{data: writePhotos(t, bad...)}
-	train, test, err := o.openData(t.Context(), nil)
+	o := trainOptions{data: writePhotos(t, bad...), order: "keyed", tail: "pad"}
+	var err error
+	if o.sets, err = o.findSets(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	train, test, err := o.openData(t.Context(), 0, 1, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer train.Close()
 	defer test.Close()
-	replaceBad(train, test)
 	for _, set := range []*images{train, test} {
 		for sample := range set.Len() {
 			b, err := set.Read(t.Context(), batch.Step{Samples: []int{sample}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if row := int(b.Column("image").Data[0]); row%2 == 0 || !slices.Contains(set.rows, row) {
-				t.Errorf("row %d replaces row %d, and isn't in the same split", row, set.rows[sample])
+			if row := int(b.Column("image").Data[0]); row%2 == 0 || !slices.Contains(set.selected, row) {
+				t.Errorf("row %d replaces row %d, and isn't in the same split", row, set.selected[sample])
 			}
 			b.Release()
 		}

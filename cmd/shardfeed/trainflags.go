@@ -70,10 +70,12 @@ type trainOptions struct {
 	gradDtype           string
 
 	// Set by the command, not by flags:
-	why     string            // reason for the device
-	began   time.Time         // start of the user's command
-	entries []entry           // of compare
-	values  map[string]string // the options by name, for ranks and checkpoints
+	why      string    // reason for the device
+	began    time.Time // start of the user's command
+	sets     trainSets
+	version1 bool              // see dataVersion
+	entries  []entry           // of compare
+	values   map[string]string // the options by name, for ranks and checkpoints
 }
 
 func newTrain() *cobra.Command {
@@ -131,8 +133,8 @@ func (o *trainOptions) dataFlags(f *pflag.FlagSet) {
 	f.IntVar(&o.imageSize, "image-size", 0, "scale image files to this height and width, and cut off edges (default: all have the size of the first)")
 	f.IntVar(&o.globalBatch, "global-batch", 128, "samples of a step, on all ranks together")
 	f.Uint64Var(&o.seed, "seed", 0, "seed of the sample order, the initial weights and dropout")
-	f.StringVar(&o.order, "order", "keyed", "order of the samples: keyed, lanes, torch or sequential")
-	f.IntVar(&o.lanes, "lanes", 0, "shards that --order lanes reads at the same time (0 means 128)")
+	f.StringVar(&o.order, "order", "keyed", "order of the samples: shuffled (or keyed), interleaved (or lanes), torch or sequential")
+	f.IntVar(&o.lanes, "lanes", 0, "shards that --order interleaved reads at the same time (0 means 128)")
 	f.StringVar(&o.tail, "tail", "pad", "what to do if the ranks can't share the last samples of an epoch equally: pad, drop, or uneven (some ranks get fewer)")
 	f.StringVar(&o.cache, "cache", "", "directory for the converted MNIST (default shardfeed in the user's cache directory)")
 }
@@ -402,12 +404,12 @@ func (o *trainOptions) args() (args []string) {
 
 // runComparison trains once for each entry of --compare.
 func (o *trainOptions) runComparison(ctx context.Context) error {
-	train, test, err := o.openData(ctx, nil)
+	train, test, err := o.openData(ctx, 0, 1, nil)
 	if err != nil {
 		return err
 	}
-	order, err := o.ordering(train.Rows(), 1)
-	if err := errors.Join(err, train.Close(), test.Close()); err != nil {
+	order := train.Sampler()
+	if err := errors.Join(train.Close(), test.Close()); err != nil {
 		return err
 	}
 	for _, e := range o.entries {
@@ -442,7 +444,7 @@ const (
 )
 
 // prepare finds the data and sets the options whose defaults depend on others.
-func (o *trainOptions) prepare(ctx context.Context, f *pflag.FlagSet) error {
+func (o *trainOptions) prepare(ctx context.Context, f *pflag.FlagSet) (err error) {
 	o.began = time.Now()
 	if began, err := clock.Parse(os.Getenv(beganVariable)); err == nil {
 		o.began = began
@@ -463,13 +465,14 @@ func (o *trainOptions) prepare(ctx context.Context, f *pflag.FlagSet) error {
 		if err := f.Set("data", dir); err != nil {
 			return err
 		}
-	} else if !f.Changed("classes") {
-		if n, err := countClasses(ctx, o.data); err != nil {
+	}
+	o.version1 = isVersion1(o.checkpoint)
+	if o.sets, err = o.findSets(ctx); err != nil {
+		return err
+	}
+	if n := len(o.sets.train.classes); n > 0 && !f.Changed("classes") {
+		if err := f.Set("classes", strconv.Itoa(n)); err != nil {
 			return err
-		} else if n > 0 {
-			if err := f.Set("classes", strconv.Itoa(n)); err != nil {
-				return err
-			}
 		}
 	}
 	if o.lr == 0 {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/nn"
 	"github.com/shardfeed/shardfeed/trainer/optim"
@@ -30,7 +31,7 @@ var (
 func (o *trainOptions) net(set *images, group trainer.AllGatherer) (net []nn.Layer, err error) {
 	switch o.model {
 	case "mlp":
-		net = nn.MLP(set.pixels, hidden, o.classes)
+		net = nn.MLP(batch.Field{Shape: set.shape}.Values(), hidden, o.classes)
 	case "cnn":
 		channels, height, width, err := planes(set.shape)
 		if err == nil && min(height, width) < smallest {

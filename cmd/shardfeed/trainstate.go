@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"strconv"
 
+	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 	"github.com/shardfeed/shardfeed/trainer/loop"
@@ -19,6 +21,35 @@ func (o *trainOptions) find(order sampler.Distributed) (loop.Start, error) {
 		err = fmt.Errorf("--checkpoint %s holds a run at step %d: add --resume to continue it, or use another directory", o.checkpoint, p.Updates)
 	}
 	return p, err
+}
+
+// dataVersion is the option in a checkpoint that says how the run reads its data. A resumed run
+// keeps its version, so that it goes on with the same rows and pixels.
+//
+// Checkpoints of version 1 lack the option. That version ignores EXIF orientation, the class
+// names of test data, and the folders val, valid and dev. It treats the rows that a holdout
+// leaves as one shard.
+const dataVersion = "data-version"
+
+// isVersion1 reports whether the directory has a checkpoint of data version 1.
+func isVersion1(dir string) bool {
+	if dir == "" {
+		return false
+	}
+	var saved map[string]any
+	_, err := checkpoint.Peek(dir, checkpoint.Latest, &saved) // find reports errors
+	options, _ := saved["options"].(map[string]any)
+	return err == nil && options[dataVersion] == nil
+}
+
+// savedOptions returns the options for checkpoints, without passwords and signatures.
+func (o *trainOptions) savedOptions() map[string]string {
+	options := maps.Clone(o.values)
+	options["data"] = redact.Path(o.data)
+	if !o.version1 {
+		options[dataVersion] = "2"
+	}
+	return options
 }
 
 // restarted reports whether a launcher restarted this rank after a failure. It
@@ -34,16 +65,12 @@ func (o *trainOptions) check(ctx context.Context, nproc int) error {
 	if o.globalBatch < nproc {
 		return usageError{fmt.Errorf("--global-batch is %d, less than --nproc, which is %d: each rank needs at least one sample a step", o.globalBatch, nproc)}
 	}
-	train, test, err := o.openData(ctx, nil)
+	train, test, err := o.openData(ctx, 0, nproc, nil)
 	if err != nil {
 		return err
 	}
-	order, err := o.ordering(train.Rows(), nproc)
-	if err == nil {
-		_, err = o.net(train, nil)
-	}
-	if err == nil {
-		err = o.checkCheckpoint(order)
+	if _, err = o.net(train, nil); err == nil {
+		err = o.checkCheckpoint(train.Sampler())
 	}
 	return errors.Join(err, train.Close(), test.Close())
 }

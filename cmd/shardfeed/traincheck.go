@@ -1,0 +1,85 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
+)
+
+// verification compares shards with their checksums during the first epoch.
+type verification struct {
+	cancel context.CancelCauseFunc
+	done   chan struct{}
+	err    error
+}
+
+// verifyBeside starts to verify the data sets, on one rank of each machine. The
+// returned context ends if a shard is damaged. The caller must call stop.
+func verifyBeside(ctx context.Context, world rendezvous.World, sets ...*images) (context.Context, *verification) {
+	if world.LocalRank > 0 {
+		sets = nil
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	v := &verification{cancel: cancel, done: make(chan struct{})}
+	go func() {
+		defer close(v.done)
+		for _, set := range sets {
+			if v.err = set.Table().Verify(ctx); v.err != nil {
+				cancel(v.err)
+				return
+			}
+		}
+	}()
+	return ctx, v
+}
+
+// wait waits until all shards are verified or one is damaged.
+func (v *verification) wait() error {
+	<-v.done
+	return v.err
+}
+
+func (v *verification) stop() {
+	v.cancel(nil)
+	<-v.done
+}
+
+// checkLabels returns an error if a label isn't below --classes, which would
+// otherwise end the run when it reaches that sample. The ranks of a machine share
+// the work.
+func (o *trainOptions) checkLabels(ctx context.Context, world rendezvous.World) error {
+	err := checkLabels(ctx, o.sets.train.path, o.classes, world.LocalRank, world.LocalSize)
+	if err == nil && !o.sets.holdout() {
+		err = checkLabels(ctx, o.sets.test.path, o.classes, world.LocalRank, world.LocalSize)
+	}
+	return err
+}
+
+// checkLabels checks one of several equal parts of a data set.
+func checkLabels(ctx context.Context, path string, classes, part, parts int) (err error) {
+	set, err := openTable(ctx, path, shards.Options{Columns: []string{"label"}, Warn: quiet})
+	if err != nil {
+		return err
+	}
+	defer closing(&err, set.Close)
+	const most = 1 << 16 // rows to read at a time
+	var labels []int
+	end := set.Len() * (part + 1) / parts
+	for first := set.Len() * part / parts; first < end; first += most {
+		b, err := readRows(ctx, set, first, min(most, end-first))
+		if err != nil {
+			return err
+		}
+		labels = batch.Append(labels[:0], b.Column("label"))
+		b.Release()
+		for row, label := range labels {
+			if label < 0 || label >= classes {
+				return fmt.Errorf("%s: sample %d has the label %d, outside 0 … %d: correct it, or set --classes to the number of classes", path, first+row, label, classes-1)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,177 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"image"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+	files "github.com/shardfeed/shardfeed/shards/images"
+)
+
+// trainSets are the data sets of a run.
+type trainSets struct{ train, test imageSet }
+
+// holdout reports whether there is no data for testing. Then a tenth of the rows is left
+// out of the training.
+func (s trainSets) holdout() bool { return s.train.path == s.test.path }
+
+// holdoutRows returns the rows for training and for testing, in random order. They are the
+// same in every run.
+func holdoutRows(n int) (train, test []int) {
+	rows, at := make([]int, n), sampler.Shuffled(n).Epoch(0, 0)
+	for i := range rows {
+		rows[i] = at(i)
+	}
+	tenth := (n + 9) / 10
+	return rows[tenth:], rows[:tenth]
+}
+
+// quiet drops the warnings about a data set, which its pipeline gives.
+func quiet(string) {}
+
+// testFolders are the names of the folder with test data, by precedence. Data version 1 has
+// only the first two.
+var testFolders = []string{"test", "validation", "val", "valid", "dev"}
+
+// splitPaths returns the path of the training data in --data, and those of possible test data.
+// They are folders, or files such as train-0.parquet and test-0.parquet.
+func (o *trainOptions) splitPaths(ctx context.Context) (train string, tests []string, err error) {
+	if train = filepath.Join(o.data, "train"); exists(train) {
+		for i, name := range testFolders {
+			if test := filepath.Join(o.data, name); exists(test) && (i < 2 || !o.version1) {
+				tests = append(tests, test)
+			}
+		}
+		return train, tests, nil
+	}
+	table, err := openTable(ctx, o.data, shards.Options{Nulls: true, Warn: quiet})
+	if err == nil {
+		return o.data, nil, table.Close()
+	}
+	split, ok := errors.AsType[*shards.SplitError](err)
+	if !ok {
+		return "", nil, err
+	}
+	for _, name := range testFolders {
+		if test := split.Splits[name]; test != "" {
+			tests = append(tests, test)
+		}
+	}
+	if train = split.Splits["train"]; train == "" || tests == nil {
+		return "", nil, fmt.Errorf("%w: the data needs one for training and one for testing", err)
+	}
+	return train, tests, nil
+}
+
+// findSets finds the data for training and for testing, and checks its columns.
+func (o *trainOptions) findSets(ctx context.Context) (s trainSets, err error) {
+	train, tests, err := o.splitPaths(ctx)
+	if err != nil {
+		return s, err
+	}
+	if s.train, err = o.describe(ctx, train); err != nil {
+		return s, err
+	}
+	for _, path := range tests {
+		if why := unlabeled(ctx, path, s.train.classes); why != "" && !o.version1 {
+			if os.Getenv(beganVariable) == "" { // else the launcher has said it
+				say("warning: %s is not used for testing: %s", path, why)
+			}
+			continue
+		}
+		if s.test, err = o.describe(ctx, path); err != nil || slices.Equal(s.train.shape, s.test.shape) {
+			return s, err
+		}
+		err := fmt.Errorf("images have the shape %v in %s, but %v in %s", s.train.shape, train, s.test.shape, path)
+		if s.train.decoding.Width > 0 {
+			err = fmt.Errorf("%w: scale all with --image-size", err)
+		}
+		return s, err
+	}
+	s.test = s.train
+	return s, nil
+}
+
+// unlabeled returns why the data has no labels of these classes, or else "". Public data sets
+// often withhold the labels of a split.
+func unlabeled(ctx context.Context, path string, classes []string) string {
+	table, err := openTable(ctx, path, shards.Options{Nulls: true, Warn: quiet})
+	if err != nil && ctx.Err() == nil && exists(path) && slices.Contains(testFolders[2:], filepath.Base(path)) {
+		return err.Error() // a folder such as dev may hold anything
+	} else if err != nil {
+		return "" // describe reports it
+	}
+	defer table.Close()
+	for _, c := range table.Columns() {
+		if c.Name != "label" {
+			continue
+		}
+		for _, name := range c.Classes {
+			if classes != nil && !slices.Contains(classes, name) {
+				return fmt.Sprintf("the training data doesn't have its class %q", name)
+			}
+		}
+		return ""
+	}
+	return "it has no labels"
+}
+
+// imageSet describes a data set with the columns image and label.
+type imageSet struct {
+	path     string
+	rows     int
+	shape    []int // of an image in a batch
+	classes  []string
+	decoding pipeline.Images // zero if the images aren't files
+}
+
+// describe describes the data set at a path, and checks its columns.
+func (o *trainOptions) describe(ctx context.Context, path string) (s imageSet, err error) {
+	table, err := openTable(ctx, path, shards.Options{Columns: []string{"image", "label"}, Warn: quiet})
+	if err != nil {
+		return s, err
+	}
+	defer closing(&err, table.Close)
+	pixels, label := table.Columns()[0], table.Columns()[1]
+	s = imageSet{path: path, rows: table.Len(), shape: pixels.Shape, classes: label.Classes}
+	switch {
+	case pixels.Kind != "image" && (pixels.Type != batch.Uint8 || pixels.Values() == 0):
+		return s, fmt.Errorf("%s: column %v: images must be fixed-size lists of uint8", path, pixels.Field)
+	case len(label.Shape) > 0 || label.Type != batch.Uint8 && label.Type != batch.Int32 && label.Type != batch.Int64:
+		return s, fmt.Errorf("%s: column %v: a label must be one uint8, int32 or int64", path, label.Field)
+	case s.rows == 0:
+		return s, fmt.Errorf("%s has no rows", path)
+	case pixels.Kind != "image":
+		return s, nil
+	}
+	size, crop := image.Pt(o.imageSize, o.imageSize), "center"
+	if o.imageSize == 0 { // all must have the size of the first that can be read
+		crop = "none"
+		for row := range min(s.rows, dataFlags.SkipBad+1) {
+			if size, err = imageSizeAt(ctx, table, row, !o.version1); err == nil {
+				break
+			}
+			err = inRow(table, path, row, err)
+		}
+	}
+	s.shape, s.decoding = []int{3, size.Y, size.X}, pipeline.Images{Height: size.Y, Width: size.X, Crop: crop, Planar: true}
+	return s, err
+}
+
+// imageSizeAt returns the size of the image file in a row.
+func imageSizeAt(ctx context.Context, table *shards.Table, row int, upright bool) (image.Point, error) {
+	b, err := readRows(ctx, table, row, 1)
+	if err != nil {
+		return image.Point{}, err
+	}
+	defer b.Release()
+	return files.Decoder{Upright: upright}.Size(b.Column("image").Data)
+}
