@@ -76,21 +76,30 @@ func (d Decoder) Decode(dst, file []byte, epoch, sample int) error {
 	if err != nil {
 		return err
 	}
-	size := f.turn.size(f.size)
-	part := image.Rectangle{Max: size}
-	if d.Crop != nil {
-		part = d.Crop(epoch, sample, size, image.Pt(d.Width, d.Height))
-		if part.Empty() || !part.In(image.Rectangle{Max: size}) {
-			return fmt.Errorf("images: Crop chose %v of an image of %d×%d pixels", part, size.X, size.Y)
-		}
-	} else if size != image.Pt(d.Width, d.Height) {
-		return fmt.Errorf("images: the image has %d×%d pixels, expected %d×%d: set Crop to scale images", size.X, size.Y, d.Width, d.Height)
+	part, flip, err := d.Part(f.turn.size(f.size), epoch, sample)
+	if err != nil {
+		return err
 	}
-	to := target{d.Width, d.Height, d.Planar, d.Flip != nil && heads(d.Flip(epoch, sample))}
+	to := target{d.Width, d.Height, d.Planar, flip}
 	if err := c.decode(dst, f, part, to); err != nil {
 		return wrong(err)
 	}
 	return nil
+}
+
+// Part returns the part that Decode uses of an image of this size, and whether it flips it. Use
+// it to crop masks or boxes in the same way.
+func (d Decoder) Part(size image.Point, epoch, sample int) (part image.Rectangle, flip bool, err error) {
+	part = image.Rectangle{Max: size}
+	if d.Crop != nil {
+		part = d.Crop(epoch, sample, size, image.Pt(d.Width, d.Height))
+		if part.Empty() || !part.In(image.Rectangle{Max: size}) {
+			return part, false, fmt.Errorf("images: Crop chose %v of an image of %d×%d pixels", part, size.X, size.Y)
+		}
+	} else if size != image.Pt(d.Width, d.Height) {
+		return part, false, fmt.Errorf("images: the image has %d×%d pixels, expected %d×%d: set Crop to scale images", size.X, size.Y, d.Width, d.Height)
+	}
+	return part, d.Flip != nil && heads(d.Flip(epoch, sample)), nil
 }
 
 // Size returns the size in pixels of the image in a file. It reads only the header.

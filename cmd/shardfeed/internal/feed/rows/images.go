@@ -1,0 +1,105 @@
+package rows
+
+import (
+	"bytes"
+	"errors"
+	"image"
+	"slices"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/value"
+)
+
+// maxPixels is the size above which an image that isn't resized travels as a file. The pixels of
+// a step of large photos would take gigabytes.
+const maxPixels = 1 << 20
+
+func isJPEG(file []byte) bool { return bytes.HasPrefix(file, []byte("\xff\xd8")) }
+
+// image adds an image: its RGB pixels, or the file if it keeps its mode.
+func (e *encoder) image(file []byte, column string) error {
+	if len(file) == 0 {
+		return errors.New("the image has no bytes: if it lies in a file of its own, call save_to_disk, which copies it")
+	}
+	if !e.classFolders && !isJPEG(file) {
+		return e.file(file, column, false)
+	}
+	defer func(began time.Time) { e.decoding.Add(int64(time.Since(began))) }(time.Now())
+	d := e.decoder
+	if d.Height == 0 {
+		size, err := d.Size(file)
+		if err != nil {
+			return err
+		}
+		if size.X*size.Y > maxPixels {
+			return e.file(file, column, true)
+		}
+		d.Width, d.Height = size.X, size.Y
+	}
+	pixels := e.attach("pixels", 3*d.Width*d.Height)
+	e.ints(d.Width, d.Height)
+	e.endObject()
+	return d.Decode(pixels, file, e.batch.Epoch, e.sample())
+}
+
+// attach begins an object whose first argument is the place of n bytes, and returns these.
+func (e *encoder) attach(kind string, n int) []byte {
+	begin := len(e.payload)
+	e.payload = slices.Grow(e.payload, n)[:begin+n]
+	e.object(kind)
+	e.ints(begin, begin+n)
+	return e.payload[begin:]
+}
+
+// file adds an image that Pillow decodes, crops and flips.
+func (e *encoder) file(file []byte, column string, rgb bool) (err error) {
+	d, frame := e.decoder, image.Point{}
+	if d.Height > 0 {
+		if frame, err = e.frame(file); err != nil {
+			return err
+		}
+	}
+	part, flip, err := d.Part(frame, e.batch.Epoch, e.sample())
+	if err != nil {
+		return err
+	}
+	copy(e.attach("file", len(file)), file)
+	e.text(e.where(column))
+	e.bool(rgb)
+	e.bool(flip)
+	e.ints(frame.X, frame.Y)
+	e.ints(part.Min.X, part.Min.Y, part.Max.X, part.Max.Y)
+	e.ints(d.Width, d.Height)
+	e.endObject()
+	return nil
+}
+
+// frame returns the size for which the crop of a file is chosen. That is the size of the row's
+// photo if both have the same aspect ratio, so that a mask of another resolution stays aligned,
+// or if only Pillow can read the file.
+func (e *encoder) frame(file []byte) (image.Point, error) {
+	own, err := e.decoder.Size(file)
+	photo := e.photo()
+	skew := own.X*photo.Y - own.Y*photo.X // rounding may have changed each side by a pixel
+	if e.decoder.Crop != nil && photo.X > 0 && (err != nil || max(skew, -skew) < max(photo.X, photo.Y, own.X, own.Y)) {
+		return photo, nil
+	}
+	return own, err
+}
+
+// photo returns the size of the first JPEG image in the row's columns, or else of the largest
+// image. It is zero if there is none.
+func (e *encoder) photo() (largest image.Point) {
+	for _, c := range e.columns {
+		tag, file, _, _ := value.Next(c.Row(e.k).Data)
+		if tag != value.Image {
+			continue
+		}
+		if size, err := e.decoder.Size(file); err == nil && isJPEG(file) {
+			return size
+		} else if err == nil && size.X*size.Y > largest.X*largest.Y {
+			largest = size
+		}
+	}
+	return largest
+}

@@ -1,0 +1,120 @@
+package rows
+
+import (
+	"encoding/binary"
+	"math"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
+)
+
+// pickle is data in Python's pickle format. None of these opcodes imports or calls anything.
+type pickle []byte
+
+const (
+	opMark   = '(' // begins the items of opList, opDict or opTuple
+	opList   = 'l'
+	opDict   = 'd'
+	opTuple  = 't'
+	opObject = 'Q' // passes a tuple to persistent_load in _rows.py
+	opNone   = 'N'
+	opTrue   = 0x88
+	opFalse  = 0x89
+	opInt32  = 'J'
+	opLong   = 0x8a
+	opFloat  = 'G'
+	opText   = 'X'
+	opBytes  = 'B'
+	opFrame  = 0x95 // says how many bytes to read at once
+	opStop   = '.'
+)
+
+func (p *pickle) op(codes ...byte) { *p = append(*p, codes...) }
+
+// sized adds text or bytes.
+func (p *pickle) sized(op byte, data []byte) {
+	*p = append(binary.LittleEndian.AppendUint32(append(*p, op), uint32(len(data))), data...)
+}
+
+func (p *pickle) text(s string) { p.sized(opText, []byte(s)) }
+
+func (p *pickle) bool(is bool) {
+	if is {
+		p.op(opTrue)
+	} else {
+		p.op(opFalse)
+	}
+}
+
+func (p *pickle) int(n int64) {
+	if n == int64(int32(n)) {
+		*p = binary.LittleEndian.AppendUint32(append(*p, opInt32), uint32(n))
+	} else {
+		*p = binary.LittleEndian.AppendUint64(append(*p, opLong, 8), uint64(n))
+	}
+}
+
+// ints adds a tuple of integers.
+func (p *pickle) ints(all ...int) {
+	p.op(opMark)
+	for _, n := range all {
+		p.int(int64(n))
+	}
+	p.op(opTuple)
+}
+
+func (p *pickle) float(f float64) {
+	*p = binary.BigEndian.AppendUint64(append(*p, opFloat), math.Float64bits(f))
+}
+
+// object begins an object that _rows.py makes. Add its arguments, and call endObject.
+func (p *pickle) object(kind string) {
+	p.op(opMark)
+	p.text(kind)
+}
+
+func (p *pickle) endObject() { p.op(opTuple, opObject) }
+
+// number adds the first number of data.
+func (p *pickle) number(t batch.Type, data []byte) {
+	switch order := binary.NativeEndian; t {
+	case value.Bool:
+		p.bool(data[0] != 0)
+	case batch.Int8:
+		p.int(int64(int8(data[0])))
+	case batch.Int16:
+		p.int(int64(int16(order.Uint16(data))))
+	case batch.Int32:
+		p.int(int64(int32(order.Uint32(data))))
+	case batch.Int64:
+		p.int(int64(order.Uint64(data)))
+	case batch.Uint8:
+		p.int(int64(data[0]))
+	case batch.Uint16:
+		p.int(int64(order.Uint16(data)))
+	case batch.Uint32:
+		p.int(int64(order.Uint32(data)))
+	case batch.Uint64: // a ninth byte has the sign
+		*p = append(binary.LittleEndian.AppendUint64(append(*p, opLong, 9), order.Uint64(data)), 0)
+	case batch.Float16:
+		p.float(half(order.Uint16(data)))
+	case batch.Float32:
+		p.float(float64(math.Float32frombits(order.Uint32(data))))
+	case batch.Float64:
+		p.float(math.Float64frombits(order.Uint64(data)))
+	}
+}
+
+// half returns the value of a float16.
+func half(bits uint16) float64 {
+	sign, exponent, fraction := 1-2*float64(bits>>15), int(bits>>10&31), float64(bits&1023)
+	switch {
+	case exponent == 0:
+		return sign * math.Ldexp(fraction, -24)
+	case exponent < 31:
+		return sign * math.Ldexp(1024+fraction, exponent-25)
+	case fraction == 0:
+		return math.Inf(int(sign))
+	}
+	return math.NaN()
+}

@@ -1,0 +1,158 @@
+// Package rows reads single rows for the user's Python code. python/shardfeed/_rows.py decodes
+// them.
+//
+// The payload of n rows has their images, a pickle for each row, the n+1 offsets of the pickles,
+// and n. These numbers are int64 in the byte order of the machine.
+package rows
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards/images"
+)
+
+// Reader reads rows. Several goroutines may use it at once.
+type Reader struct {
+	*pipeline.Pipeline
+	cfg          pipeline.Config
+	decoder      images.Decoder
+	classFolders bool
+	decoding     atomic.Int64 // nanoseconds
+}
+
+// Open opens a data set like pipeline.Open. It allows nulls, and ignores Pad and Alloc.
+func Open(ctx context.Context, path string, cfg pipeline.Config) (*Reader, error) {
+	cfg.Images.Encoded, cfg.Images.Planar = true, false
+	cfg.Nulls, cfg.Pad, cfg.Alloc = true, nil, nil
+	decoder, err := cfg.Images.Decoder(cfg.Seed)
+	if err != nil {
+		return nil, err
+	}
+	r := &Reader{cfg: cfg, decoder: decoder}
+	if r.Pipeline, err = pipeline.Open(ctx, path, cfg); err != nil {
+		return nil, err
+	}
+	r.classFolders = slices.Equal(r.Names(), []string{"image", "label"}) && !strings.Contains(r.Table().File(0), ".parquet") && filepath.Ext(r.Table().File(0)) != ".arrow"
+	return r, nil
+}
+
+// Names returns the keys of a row.
+func (r *Reader) Names() (names []string) {
+	for _, c := range r.Columns() {
+		names = append(names, c.Name)
+	}
+	return names
+}
+
+// Stats returns the statistics of the pipeline, with the time that Rows has decoded images.
+func (r *Reader) Stats() pipeline.Stats {
+	s := r.Pipeline.Stats()
+	s.Decode += time.Duration(r.decoding.Load())
+	return s
+}
+
+// Rows returns the payload with the rows of a step. A row with a bad value, such as a damaged
+// image, is no error here: it raises one in Python.
+func (r *Reader) Rows(ctx context.Context, step batch.Step) ([]byte, error) {
+	b, err := r.Read(ctx, step)
+	if err != nil {
+		return nil, err
+	}
+	defer b.Release()
+	e := encoder{Reader: r, step: step, batch: b}
+	for i, c := range r.Columns() {
+		cells := make([][]byte, len(step.Samples))
+		_, filled := r.cfg.Fill[c.Name]
+		for e.k = range cells {
+			cell := (*value.Buffer)(&cells[e.k])
+			if !filled && r.Table().Null(i, e.tableRow()) {
+				cell.Add(value.Null, nil)
+			} else {
+				cell.Row(b.Layout.At(b.Slab, i), c.Kind, e.k, nil)
+			}
+		}
+		e.columns = append(e.columns, batch.Ragged(c.Name, cells))
+	}
+	n := len(step.Samples)
+	offsets := make([]int, 1, n+1)
+	for e.k = range n {
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+		e.row()
+		if offsets = append(offsets, len(e.pickle)); e.k == 0 { // the others are probably like it
+			e.payload = slices.Grow(e.payload, min(64<<20, n*(len(e.payload)+len(e.pickle)+16)))
+			e.pickle = slices.Grow(e.pickle, min(64<<20, n*len(e.pickle)))
+		}
+	}
+	payload := append(e.payload, e.pickle...)
+	for _, offset := range offsets {
+		payload = binary.NativeEndian.AppendUint64(payload, uint64(len(e.payload)+offset))
+	}
+	return binary.NativeEndian.AppendUint64(payload, uint64(n)), nil
+}
+
+// encoder makes the payload of one step.
+type encoder struct {
+	*Reader
+	pickle
+	payload []byte // the images so far
+	step    batch.Step
+	batch   *batch.Batch
+	columns []batch.Column // of values
+	k       int            // the current row of the batch
+}
+
+func (e *encoder) sample() int { return e.step.Samples[e.k] }
+
+func (e *encoder) tableRow() int {
+	if e.cfg.Select != nil {
+		return e.cfg.Select[e.sample()]
+	}
+	return e.sample()
+}
+
+// where names the file of the current row, and a column.
+func (e *encoder) where(column string) string {
+	return fmt.Sprintf("%s: column %q", strings.ToValidUTF8(e.Table().File(e.tableRow()), "?"), column)
+}
+
+// row adds the pickle of the current row, or of its error.
+func (e *encoder) row() {
+	e.op(opFrame, 0, 0, 0, 0, 0, 0, 0, 0)
+	begin, attached := len(e.pickle), len(e.payload)
+	if err := e.dict(); err != nil {
+		e.pickle, e.payload = e.pickle[:begin], e.payload[:attached]
+		e.object("error")
+		e.text(strings.ToValidUTF8(err.Error(), "?"))
+		e.endObject()
+	}
+	e.op(opStop)
+	binary.LittleEndian.PutUint64(e.pickle[begin-8:], uint64(len(e.pickle)-begin))
+}
+
+func (e *encoder) dict() error {
+	if e.batch.Samples[e.k] != e.sample() { // Options.SkipBad has replaced it, and Options.Skipped says why
+		return errors.New("the row can't be read")
+	}
+	e.op(opMark)
+	for _, c := range e.columns {
+		e.text(c.Name)
+		if _, err := e.value(c.Row(e.k).Data, place{name: c.Name, most: e.cfg.MaxLength}); err != nil {
+			return fmt.Errorf("%s: %w", e.where(c.Name), err)
+		}
+	}
+	e.op(opDict)
+	return nil
+}

@@ -1,0 +1,60 @@
+package value
+
+import "github.com/shardfeed/shardfeed/batch"
+
+// Nulls reports whether n numbers of a row, from first on, are one null: a number or a list.
+type Nulls func(first, n int) bool
+
+// Row adds row k of a column with a kind of shards.Column. Rows of a fixed shape become
+// tensors, unless they contain nulls. null is nil if the row contains none.
+func (b *Buffer) Row(c batch.Column, kind string, k int, null Nulls) {
+	row, t, name := c.Row(k), c.Type, c.Type.String()
+	if kind == "bool" {
+		t, name = Bool, kind
+	}
+	switch {
+	case kind == "value":
+		*b = append(*b, row.Data...)
+	case kind == "string":
+		b.Add(Text, row.Data)
+	case kind == "binary":
+		b.Add(Bytes, row.Data)
+	case kind == "image":
+		b.Add(Image, row.Data)
+	case kind == "json":
+		b.Add(JSON, row.Data)
+	case len(c.Shape) == 0:
+		b.Typed(Number, t, row.Data)
+	case c.Ragged():
+		b.list(row, t, 0, null)
+	case null != nil:
+		defer b.End(b.Begin(Fixed))
+		b.list(row, t, 0, null)
+	default:
+		defer b.End(b.Begin(Tensor))
+		b.Text(name)
+		b.Add(Bytes, row.Data)
+		for _, n := range c.Shape {
+			b.Int(int64(n))
+		}
+	}
+}
+
+// list adds items that begin with number first of their row.
+func (b *Buffer) list(items batch.Column, t batch.Type, first int, null Nulls) {
+	if len(items.Shape) == 0 && null == nil {
+		b.Typed(Numbers, t, items.Data)
+		return
+	}
+	defer b.End(b.Begin(List))
+	for i, n := 0, items.Values(); i < items.Rows; i++ {
+		switch {
+		case null != nil && null(first+i*n, n):
+			b.Add(Null, nil)
+		case len(items.Shape) == 0:
+			b.Typed(Number, t, items.Row(i).Data)
+		default:
+			b.list(items.Row(i), t, first+i*n, null)
+		}
+	}
+}

@@ -1,0 +1,104 @@
+package value
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"strconv"
+)
+
+// Parse adds the value of a JSON text. Unlike encoding/json, it keeps the order of members, and
+// accepts NaN and Infinity, which Python writes.
+func (b *Buffer) Parse(text []byte) error {
+	p := parser{b, text}
+	if !p.value(0) || len(bytes.TrimSpace(p.text)) > 0 {
+		return fmt.Errorf("the text isn't JSON at byte %d", len(text)-len(p.text))
+	}
+	return nil
+}
+
+// parser reads JSON. Its methods report whether they found what they read.
+type parser struct {
+	to   *Buffer
+	text []byte // the rest
+}
+
+func (p *parser) skip(c byte) bool {
+	for len(p.text) > 0 && p.text[0] <= ' ' {
+		p.text = p.text[1:]
+	}
+	if len(p.text) == 0 || p.text[0] != c {
+		return false
+	}
+	p.text = p.text[1:]
+	return true
+}
+
+func (p *parser) value(depth int) bool {
+	switch {
+	case depth > MaxDepth:
+		return false
+	case p.skip('"'):
+		return p.string()
+	case p.skip('['):
+		return p.items(List, ']', depth)
+	case p.skip('{'):
+		return p.items(Struct, '}', depth)
+	}
+	return p.word()
+}
+
+func (p *parser) items(tag Tag, end byte, depth int) bool {
+	defer p.to.End(p.to.Begin(tag))
+	for first := true; !p.skip(end); first = false {
+		if !first && !p.skip(',') || tag == Struct && !(p.skip('"') && p.string() && p.skip(':')) || !p.value(depth+1) {
+			return false
+		}
+	}
+	return true
+}
+
+// string reads a string after its opening quote.
+func (p *parser) string() bool {
+	n, escaped := 0, false
+	for ; n < len(p.text) && p.text[n] != '"'; n++ {
+		if p.text[n] == '\\' {
+			n, escaped = n+1, true
+		}
+	}
+	if n >= len(p.text) {
+		return false
+	}
+	if escaped {
+		var s string
+		if json.Unmarshal(append([]byte{'"'}, p.text[:n+1]...), &s) != nil {
+			return false
+		}
+		p.to.Text(s)
+	} else {
+		p.to.Add(Text, p.text[:n])
+	}
+	p.text = p.text[n+1:]
+	return true
+}
+
+// word reads null, a boolean or a number.
+func (p *parser) word() bool {
+	n := bytes.IndexAny(p.text, ",]} \t\r\n")
+	if n < 0 {
+		n = len(p.text)
+	}
+	if word := string(p.text[:n]); word == "null" {
+		p.to.Add(Null, nil)
+	} else if word == "true" || word == "false" {
+		p.to.Bool(word == "true")
+	} else if i, err := strconv.ParseInt(word, 10, 64); err == nil {
+		p.to.Int(i)
+	} else if f, err := strconv.ParseFloat(word, 64); err == nil {
+		p.to.Float(f)
+	} else {
+		return false
+	}
+	p.text = p.text[n:]
+	return true
+}

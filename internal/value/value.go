@@ -1,0 +1,114 @@
+// Package value encodes the value of a row in a column, which may be nested. A value is a tag,
+// the length of its body in 4 bytes, and the body. The cache stores values, so its version must
+// change with this encoding.
+package value
+
+import (
+	"encoding/binary"
+	"errors"
+	"math"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// Tag says what the body of a value is.
+type Tag byte
+
+// The bodies of these tags are bytes.
+const (
+	Null    Tag = '0' // what is missing, if that is known: a batch.Type, Text, Bytes or List
+	Number  Tag = 'n' // a batch.Type and a number
+	Numbers Tag = 'N' // a batch.Type and a list of numbers
+	Text    Tag = 's'
+	Bytes   Tag = 'b'
+	Image   Tag = 'i' // an image file
+	JSON    Tag = 'j'
+	Bad     Tag = '!' // the reason why the value can't be read
+)
+
+// The bodies of these tags are other values.
+const (
+	List      Tag = '['
+	Fixed     Tag = '=' // one list, whose length is part of its type
+	Struct    Tag = '{' // a Text and a value for each field
+	Pair      Tag = '(' // a key and a value of a map
+	Tensor    Tag = 'A' // the name of a type, the Bytes, and each dimension
+	Decimal   Tag = 'D' // a Text
+	Timestamp Tag = 'S' // a count, its unit in nanoseconds, and a time zone or ""
+	Date      Tag = 'Y' // a count and its unit
+	Time      Tag = 'T' // a count and its unit
+	Duration  Tag = 'P' // a count and its unit
+)
+
+// Bool is the type of booleans, which take one byte each.
+const Bool batch.Type = 0
+
+// MaxDepth limits how deeply values are nested.
+const MaxDepth = 1024
+
+const header = 5
+
+// ErrMalformed is the error for bytes that are no value.
+var ErrMalformed = errors.New("a value is malformed: if the file is intact, remove the cache")
+
+// Next splits off the first value.
+func Next(values []byte) (tag Tag, body, rest []byte, err error) {
+	if len(values) < header {
+		return 0, nil, nil, ErrMalformed
+	}
+	n, rest := binary.NativeEndian.Uint32(values[1:]), values[header:]
+	if uint64(n) > uint64(len(rest)) {
+		return 0, nil, nil, ErrMalformed
+	}
+	return Tag(values[0]), rest[:n], rest[n:], nil
+}
+
+// Buffer is a sequence of values.
+type Buffer []byte
+
+// Begin starts a value. Add its body, and pass the result to End.
+func (b *Buffer) Begin(tag Tag) int {
+	*b = append(*b, byte(tag), 0, 0, 0, 0)
+	return len(*b)
+}
+
+// End ends a value.
+func (b *Buffer) End(begin int) {
+	binary.NativeEndian.PutUint32((*b)[begin-4:], uint32(len(*b)-begin))
+}
+
+// Add adds a value.
+func (b *Buffer) Add(tag Tag, body []byte) {
+	begin := b.Begin(tag)
+	*b = append(*b, body...)
+	b.End(begin)
+}
+
+// Typed adds a Null, a Number or Numbers.
+func (b *Buffer) Typed(tag Tag, t batch.Type, data []byte) {
+	begin := b.Begin(tag)
+	*b = append(append(*b, byte(t)), data...)
+	b.End(begin)
+}
+
+// Text adds a Text.
+func (b *Buffer) Text(s string) { b.Add(Text, []byte(s)) }
+
+// Int adds an integer.
+func (b *Buffer) Int(n int64) { b.word(batch.Int64, uint64(n)) }
+
+// Float adds a floating-point number.
+func (b *Buffer) Float(f float64) { b.word(batch.Float64, math.Float64bits(f)) }
+
+func (b *Buffer) word(t batch.Type, bits uint64) {
+	b.Typed(Number, t, binary.NativeEndian.AppendUint64(make([]byte, 0, 8), bits))
+}
+
+// Bool adds a boolean.
+func (b *Buffer) Bool(is bool) {
+	data := []byte{0}
+	if is {
+		data[0] = 1
+	}
+	b.Typed(Number, Bool, data)
+}
