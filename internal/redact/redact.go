@@ -54,7 +54,8 @@ func Path(path string) string {
 	return out.String()
 }
 
-var parameter = regexp.MustCompile(`^\?[\w-]+=`)
+// parameter matches a query that isn't a pattern.
+var parameter = regexp.MustCompile(`(?i)^\?[\w-]*(x-amz-[\w-]+|token|sig|signature|keyid)=`)
 
 // startsQuery reports whether the rest of a URL with this scheme is its query or fragment.
 func startsQuery(scheme, rest string) bool {

@@ -10,7 +10,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path"
 	"slices"
 	"strings"
 
@@ -122,10 +121,9 @@ func temporary(in io.Reader) (*os.File, int64, error) {
 
 // Beside returns a file in the same directory, which may be compressed.
 func (f *File) Beside(ctx context.Context, name string) (*File, error) {
-	dir, _ := path.Split(f.Name)
 	for _, suffix := range compressions {
-		if files, err := source.List(ctx, dir+name+suffix); err == nil {
-			return &File{files[0]}, nil
+		if file, err := source.Beside(ctx, f.File, name+suffix); err == nil {
+			return &File{file}, nil
 		} else if !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
@@ -147,7 +145,10 @@ func (f *File) wrongRow(err error, row int) error {
 
 // Head returns the first bytes of a file, at most 4 KiB. Text is in UTF-8.
 func Head(ctx context.Context, file source.File) ([]byte, error) {
-	f := File{file}
+	return source.Head(ctx, file, func() ([]byte, error) { return readHead(ctx, &File{file}) })
+}
+
+func readHead(ctx context.Context, f *File) ([]byte, error) {
 	in, err := f.Stream(ctx)
 	if err != nil {
 		return nil, err

@@ -15,7 +15,7 @@ import (
 // disk is the file system of this machine.
 type disk struct{}
 
-func (disk) find(ctx context.Context, name string) ([]File, error) {
+func (disk) find(ctx context.Context, _ *listing, name string) ([]File, error) {
 	info, err := os.Stat(name)
 	var p pattern
 	switch {
@@ -37,6 +37,11 @@ func (disk) find(ctx context.Context, name string) ([]File, error) {
 		err = none(name)
 	}
 	return files, err
+}
+
+func (d disk) beside(ctx context.Context, f File, name string) (File, error) {
+	dir, _ := filepath.Split(f.Name)
+	return only(d.find(ctx, nil, dir+name))
 }
 
 func describe(name string, info fs.FileInfo) File {

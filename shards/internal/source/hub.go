@@ -3,17 +3,19 @@ package source
 import (
 	"cmp"
 	"context"
-	"encoding/base64"
-	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"os"
-	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
+	"sync"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/redact"
 )
 
 // hub is the Hugging Face Hub, or a server that HF_ENDPOINT names. Its data sets are
@@ -21,24 +23,38 @@ import (
 type hub struct {
 	client *http.Client
 	pace   pace
+	links  links
+	login  login
+
+	mu      sync.Mutex
+	limited refusal   // the last answer about a rate limit
+	until   time.Time // when that limit ends
 }
 
 // repository is a revision of a data set.
 type repository struct{ id, revision string }
 
+// converted is the revision with the Hub's copy in Parquet.
+const converted = "refs/convert/parquet"
+
+// hubURL matches the data set, the revision and the path. Two kinds of revision may have
+// unescaped slashes.
+var hubURL = regexp.MustCompile(`(?s)^hf://datasets/([^/@?#]+/[^/@?#]+)(?:@(refs/convert/[\w.-]+|refs/pr/\d+|[^/]*))?(?:/(.*))?$`)
+
 // parseHub returns the data set in a URL, and the path in it.
 func parseHub(name string) (r repository, path string, err error) {
-	rest, ok := strings.CutPrefix(name, "hf://datasets/")
-	user, rest, _ := strings.Cut(rest, "/")
-	set, path, _ := strings.Cut(rest, "/")
-	set, revision, _ := strings.Cut(set, "@")
-	if !ok || user == "" || set == "" {
+	m := hubURL.FindStringSubmatch(name)
+	if m == nil {
 		return r, "", fmt.Errorf("%s: write hf://datasets/USER/NAME, with a path if you like", name)
 	}
-	if revision == "~parquet" { // the Hub's copy in Parquet
-		revision = "refs/convert/parquet"
+	r = repository{m[1], cmp.Or(m[2], "main")}
+	if plain, err := url.PathUnescape(r.revision); err == nil {
+		r.revision = plain
 	}
-	return repository{user + "/" + set, cmp.Or(revision, "main")}, path, nil
+	if r.revision == "~parquet" {
+		r.revision = converted
+	}
+	return r, m[3], nil
 }
 
 // api returns the URL that tells something about a path.
@@ -55,171 +71,100 @@ func (r repository) file(path string) string {
 	return endpoint() + "/datasets/" + r.id + "/resolve/" + url.PathEscape(r.revision) + "/" + (&url.URL{Path: path}).EscapedPath()
 }
 
-func endpoint() string {
-	return strings.TrimSuffix(cmp.Or(os.Getenv("HF_ENDPOINT"), "https://huggingface.co"), "/")
+const publicHub = "https://huggingface.co"
+
+func endpoint() string { return strings.TrimRight(cmp.Or(os.Getenv("HF_ENDPOINT"), publicHub), "/") }
+
+// isHub reports whether a URL belongs to the Hub, and not to its CDN. A mirror may send its
+// clients on to the public Hub.
+func isHub(u *url.URL) bool {
+	own, err := url.Parse(endpoint())
+	return err == nil && u.Scheme == own.Scheme && u.Host == own.Host || u.Scheme+"://"+u.Host == publicHub
 }
 
-func (h *hub) find(ctx context.Context, name string) (files []File, err error) {
-	r, path, err := parseHub(name)
-	if err != nil {
-		return nil, err
-	}
-	set := strings.TrimSuffix(strings.TrimSuffix(name, path), "/") + "/"
-	p := pattern{base: path}
-	if path != "" && (!strings.HasSuffix(path, "/") || isPattern(path)) {
-		var found []entry
-		form := strings.NewReader(url.Values{"paths": {path}}.Encode())
-		if _, err := h.ask(ctx, http.MethodPost, r.api("paths-info", ""), form, &found); err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
-		}
-		switch {
-		case len(found) > 0 && found[0].Type == "file":
-			return []File{found[0].file(set, path)}, nil
-		case len(found) > 0:
-			p.base += "/"
-		case isPattern(path):
-			if p, err = parsePattern(path); err != nil {
-				return nil, err
-			}
-		default:
-			return nil, none(name)
+var errOffline = errors.New("it isn't in the cache")
+
+// offline returns an error if a variable of the Hub's tools forbids requests.
+func offline() error {
+	for _, name := range []string{"HF_HUB_OFFLINE", "HF_DATASETS_OFFLINE"} {
+		if slices.Contains([]string{"1", "on", "yes", "true"}, strings.ToLower(os.Getenv(name))) {
+			return fmt.Errorf("%w, and %s is set: read it once without that variable", errOffline, name)
 		}
 	}
-	if files, err = h.list(ctx, r, set, p); err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
-	} else if len(files) == 0 {
-		return nil, none(name)
-	}
-	return files, nil
+	return nil
 }
 
-// list lists the files that p selects. set is the URL of the data set.
-func (h *hub) list(ctx context.Context, r repository, set string, p pattern) (files []File, err error) {
-	next := r.api("tree", strings.TrimSuffix(p.base, "/"))
-	if len(p.elems) != 1 {
-		next += "?recursive=true"
-	}
-	for next != "" {
-		var page []entry
-		if next, err = h.ask(ctx, http.MethodGet, next, nil, &page); err != nil {
-			return nil, err
-		}
-		for _, e := range page {
-			rel := strings.TrimPrefix(e.Path, p.base)
-			if e.Type == "file" && p.selects(rel) {
-				files = append(files, e.file(set, p.root(rel)))
-			} else if e.Type == "directory" && len(p.elems) == 1 && p.reaches(rel) {
-				below, err := h.list(ctx, r, set, pattern{base: e.Path + "/"})
-				if err != nil {
-					return nil, err
-				}
-				files = append(files, below...)
-			}
-		}
-	}
-	return files, nil
-}
-
-// entry is a file or a directory as the Hub describes it.
-type entry struct {
-	Type string `json:"type"`
-	Path string `json:"path"`
-	Size int64  `json:"size"`
-	ID   string `json:"oid"`
-	LFS  struct {
-		ID string `json:"oid"` // the SHA-256 of a large file
-	} `json:"lfs"`
-}
-
-// file returns the file in a data set with this URL. root is the path of File.Root there.
-func (e entry) file(set, root string) File {
-	return File{set + e.Path, e.Size, cmp.Or(e.LFS.ID, e.ID), strings.TrimSuffix(set+root, "/")}
-}
-
-var nextPage = regexp.MustCompile(`<([^>]+)>; *rel="next"`)
+var nextPage = regexp.MustCompile(`<([^>]+)>; *rel="?next\b`)
 
 // ask decodes the answer to a request, and returns the URL of the next page if there is one.
-func (h *hub) ask(ctx context.Context, method, address string, form io.ReadSeeker, into any) (next string, err error) {
+func (h *hub) ask(ctx context.Context, address string, into any) (next string, err error) {
 	err = try(ctx, fewTries, deadline, func(ctx context.Context) error {
-		header := http.Header{}
-		if form != nil {
-			header.Set("Content-Type", "application/x-www-form-urlencoded")
-			if _, err := form.Seek(0, io.SeekStart); err != nil {
-				return err
-			}
-		}
-		resp, err := h.do(ctx, method, address, form, header)
+		resp, err := h.get(ctx, h.client, address, http.Header{})
 		if err != nil {
 			return err
 		}
 		defer resp.Body.Close()
-		if link := nextPage.FindStringSubmatch(resp.Header.Get("Link")); link != nil {
-			next = link[1]
+		if link := nextPage.FindStringSubmatch(strings.Join(resp.Header.Values("Link"), ",")); link != nil {
+			u, err := resp.Request.URL.Parse(link[1])
+			if err != nil {
+				return errBadRedirect
+			}
+			next = u.String()
 		}
-		return json.NewDecoder(resp.Body).Decode(into)
+		err = json.NewDecoder(resp.Body).Decode(into)
+		_, syntax := errors.AsType[*json.SyntaxError](err)
+		if _, other := errors.AsType[*json.UnmarshalTypeError](err); syntax || other {
+			return &refusal{status: http.StatusNotImplemented, text: "the answer isn't the Hub's JSON: check HF_ENDPOINT"}
+		}
+		return err
 	})
 	return next, err
 }
 
-// do makes a request.
-func (h *hub) do(ctx context.Context, method, address string, body io.Reader, header http.Header) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, method, address, body)
-	if err != nil {
+// get sends a request to the Hub or its CDN. Only the Hub gets the token. While its rate limit
+// lasts, get repeats the refusal without a request.
+func (h *hub) get(ctx context.Context, c *http.Client, address string, header http.Header) (*http.Response, error) {
+	if err := offline(); err != nil {
 		return nil, err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
+	if err != nil {
+		return nil, fmt.Errorf("%s is not a URL: check the name and HF_ENDPOINT", redact.Path(address))
 	}
 	req.Header = header
-	if token := hubToken(); token != "" {
-		req.Header.Set("Authorization", "Bearer "+token) // the client doesn't send it to other hosts
+	if !isHub(req.URL) {
+		return send(c, req, func(*http.Response) string { return " (the Hub's CDN, " + req.URL.Host + ")" })
 	}
-	return send(h.client, req, func(resp *http.Response) (text string) {
-		if why := resp.Header.Get("X-Error-Message"); why != "" {
-			text = ": " + why
-		}
-		if resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden {
-			text += ": check the name; if the data set is private or gated, set HF_TOKEN"
-		}
-		return text
-	})
+	h.mu.Lock()
+	limited := h.limited
+	limited.after = time.Until(h.until)
+	h.mu.Unlock()
+	if limited.after > 0 {
+		return nil, &limited
+	}
+	token := h.login.token(ctx)
+	if token != "" {
+		req.Header.Set("Authorization", "Bearer "+token)
+	}
+	resp, err := send(c, req, func(resp *http.Response) string { return hubAdvice(resp, token) })
+	if r, ok := errors.AsType[*refusal](err); ok && r.status == http.StatusTooManyRequests && r.after > 0 {
+		h.mu.Lock()
+		h.limited, h.until = *r, time.Now().Add(r.after)
+		h.mu.Unlock()
+	}
+	return resp, err
 }
 
-// hubToken returns the token that the Hub's own tools use.
-func hubToken() string {
-	if token := os.Getenv("HF_TOKEN"); token != "" {
-		return token
+// hubAdvice says why the Hub refuses a request, and what to do.
+func hubAdvice(resp *http.Response, token string) (text string) {
+	if why := resp.Header.Get("X-Error-Message"); why != "" {
+		text = ": " + without(why, token)
 	}
-	cache := os.Getenv("XDG_CACHE_HOME")
-	if home, err := os.UserHomeDir(); cache == "" && err == nil {
-		cache = filepath.Join(home, ".cache")
+	switch status := resp.StatusCode; {
+	case status == http.StatusUnauthorized, status == http.StatusForbidden:
+		text += ": check the name; if the data set is private or gated, or the token has expired, set HF_TOKEN or run hf auth login"
+	case status == http.StatusTooManyRequests && token == "":
+		text += ": the Hub allows more requests with HF_TOKEN"
 	}
-	home := cmp.Or(os.Getenv("HF_HOME"), filepath.Join(cache, "huggingface"))
-	token, err := os.ReadFile(cmp.Or(os.Getenv("HF_TOKEN_PATH"), filepath.Join(home, "token")))
-	if err != nil {
-		return "" // public data needs none
-	}
-	return strings.TrimSpace(string(token))
-}
-
-func (h *hub) open(ctx context.Context, f File) (Reader, error) {
-	return openRemote(ctx, h, f, &h.pace), nil
-}
-
-func (h *hub) request(ctx context.Context, method string, f File, off, end int64) (*http.Response, error) {
-	r, path, err := parseHub(f.Name)
-	if err != nil {
-		return nil, err
-	}
-	resp, err := h.do(ctx, method, r.file(path), nil, headerFor(off, end))
-	if err != nil {
-		return nil, err
-	}
-	// Large files come from another server, which has tags of its own.
-	for by := resp; by != nil; by = by.Request.Response {
-		if tag := by.Header.Get("X-Linked-Etag"); tag != "" {
-			resp.Header.Set("ETag", tag)
-		}
-	}
-	if sum, err := hex.DecodeString(tagOf(resp.Header)); err == nil && len(sum) == 32 {
-		resp.Header.Set("X-Amz-Checksum-Sha256", base64.StdEncoding.EncodeToString(sum))
-	}
-	return resp, nil
+	return text
 }

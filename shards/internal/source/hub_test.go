@@ -1,164 +1,69 @@
 package source
 
 import (
-	"bytes"
-	"crypto/sha1"
-	"crypto/sha256"
-	"encoding/json"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net/http"
-	"net/http/httptest"
-	"net/url"
 	"os"
-	"os/exec"
-	"path"
-	"slices"
-	"strconv"
+	"path/filepath"
+	"regexp"
+	"runtime"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/hubtest"
 )
 
-// repositories is a server like the Hugging Face Hub, with the data set user/set. As there,
-// large files come from another host. TestHubClient shows that the Hub's own client
-// understands it.
-type repositories struct {
-	storage string // the URL of the other host
+const set = "hf://datasets/user/set"
 
-	mu    sync.Mutex
-	files map[string][]byte
-}
-
-const (
-	token = "hf_secret"
-	small = 50 // the size of the largest files in git
-)
-
-func (s *repositories) put(name string, content []byte) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.files[name] = bytes.Clone(content)
-}
-
-func (s *repositories) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if strings.HasSuffix(s.storage, r.Host) {
-		if r.Header.Get("Authorization") != "" || r.URL.RawQuery != "signature=1" {
-			w.WriteHeader(http.StatusBadRequest)
-			return
+// newHub starts a Hub in memory. A mirror lacks the endpoints that match a pattern.
+func newHub(t *testing.T, lacks ...string) *hubtest.Hub {
+	s := &hubtest.Hub{CDN: "http://store.test:81"}
+	connect(t, "http://store.test", serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if len(lacks) > 0 && regexp.MustCompile(lacks[0]).MatchString(r.URL.Path) {
+			http.NotFound(w, r)
+		} else {
+			s.ServeHTTP(w, r)
 		}
-		w.Header().Set("ETag", `"its own"`)
-		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(s.files[strings.TrimPrefix(r.URL.Path, "/")]))
-		return
-	}
-	refuse := func(status int, code, message string) {
-		w.Header().Set("X-Error-Code", code)
-		w.Header().Set("X-Error-Message", message)
-		w.WriteHeader(status)
-	}
-	if r.Header.Get("Authorization") != "Bearer "+token {
-		refuse(http.StatusUnauthorized, "RepoNotFound", "Repository not found")
-		return
-	}
-	parts := strings.SplitN(r.URL.EscapedPath(), "/user/set/", 2)
-	if len(parts) != 2 {
-		refuse(http.StatusNotFound, "RepoNotFound", "Repository not found")
-		return
-	}
-	parts = strings.SplitN(parts[1], "/", 3)
-	name := ""
-	if len(parts) == 3 {
-		name, _ = url.PathUnescape(parts[2])
-	}
-	w.Header().Set("X-Repo-Commit", strings.Repeat("c", 40))
-	switch {
-	case parts[1] != "main" && parts[1] != "refs%2Fconvert%2Fparquet":
-		refuse(http.StatusNotFound, "RevisionNotFound", "Invalid rev id: "+parts[1])
-	case parts[0] == "paths-info":
-		all := s.entries("", true)
-		json.NewEncoder(w).Encode(slices.DeleteFunc(all, func(e map[string]any) bool { return e["path"] != r.FormValue("paths") }))
-	case parts[0] == "tree":
-		all := s.entries(name, r.FormValue("recursive") == "true")
-		if len(all) == 0 {
-			refuse(http.StatusNotFound, "EntryNotFound", name+" does not exist on \"main\"")
-			return
-		}
-		begin, _ := strconv.Atoi(r.FormValue("cursor"))
-		end := min(begin+3, len(all))
-		if end < len(all) {
-			q := r.URL.Query()
-			q.Set("cursor", strconv.Itoa(end))
-			w.Header().Set("Link", fmt.Sprintf(`<http://%s%s?%s>; rel="next"`, r.Host, r.URL.EscapedPath(), q.Encode()))
-		}
-		json.NewEncoder(w).Encode(all[begin:end])
-	default: // resolve
-		content, ok := s.files[name]
-		if !ok {
-			refuse(http.StatusNotFound, "EntryNotFound", "Entry not found")
-			return
-		}
-		if len(content) <= small {
-			w.Header().Set("ETag", `"`+blob(content)+`"`)
-			http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(content))
-			return
-		}
-		w.Header().Set("X-Linked-Size", strconv.Itoa(len(content)))
-		w.Header().Set("X-Linked-Etag", fmt.Sprintf(`"%x"`, sha256.Sum256(content)))
-		w.Header().Set("Location", s.storage+(&url.URL{Path: "/" + name}).EscapedPath()+"?signature=1")
-		w.WriteHeader(http.StatusFound)
-	}
-}
-
-// entries describes what lies in a directory.
-func (s *repositories) entries(dir string, recursive bool) (all []map[string]any) {
-	seen := map[string]bool{}
-	for name, content := range s.files {
-		for at := name; at != "."; at = path.Dir(at) {
-			if parent := path.Dir(at); dir != "" && !strings.HasPrefix(at, dir+"/") || !recursive && parent != path.Clean(dir) || seen[at] {
-				continue
-			}
-			seen[at] = true
-			e := map[string]any{"type": "directory", "path": at, "size": 0, "oid": blob([]byte(at))}
-			if at == name {
-				e["type"], e["size"], e["oid"] = "file", len(content), blob(content)
-				if len(content) > small {
-					e["lfs"] = map[string]any{"oid": fmt.Sprintf("%x", sha256.Sum256(content)), "size": len(content), "pointerSize": 130}
-				}
-			}
-			all = append(all, e)
-		}
-	}
-	slices.SortFunc(all, func(a, b map[string]any) int { return strings.Compare(a["path"].(string), b["path"].(string)) })
-	return all
-}
-
-// blob returns the name that git gives to a content.
-func blob(content []byte) string {
-	return fmt.Sprintf("%x", sha1.Sum(append([]byte(fmt.Sprintf("blob %d\x00", len(content))), content...)))
-}
-
-func newHub(t *testing.T) *repositories {
-	s := &repositories{storage: "http://store.test.storage", files: map[string][]byte{}}
-	connect(t, "http://store.test", serve(t, s))
-	t.Setenv("HF_ENDPOINT", "http://store.test/")
-	t.Setenv("HF_TOKEN", token)
+	})))
+	useHub(t, "http://store.test/")
 	return s
 }
 
+func useHub(t *testing.T, endpoint string) {
+	for name, value := range map[string]string{
+		"HF_ENDPOINT": endpoint, "HF_TOKEN": hubtest.Token, "HF_HOME": t.TempDir(),
+		"HF_TOKEN_PATH": "", "HUGGING_FACE_HUB_TOKEN": "", "HF_HUB_OFFLINE": "", "HF_DATASETS_OFFLINE": "",
+	} {
+		t.Setenv(name, value)
+	}
+}
+
+// warned returns a context with a cache, and its warnings.
+func warned(t *testing.T) (context.Context, *strings.Builder) {
+	var all strings.Builder
+	return With(t.Context(), t.TempDir(), func(s string) { all.WriteString(s + "\n") }), &all
+}
+
 func TestHub(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { testPlace(t, "hf://datasets/user/set/", true, newHub(t).put) })
-	synctest.Test(t, func(t *testing.T) { testPlace(t, "hf://datasets/user/set@~parquet/", true, newHub(t).put) })
+	synctest.Test(t, func(t *testing.T) { testPlace(t, set+"/", true, newHub(t).Put) })
+	synctest.Test(t, func(t *testing.T) { testPlace(t, set+"@refs/convert/parquet/", true, newHub(t).Put) })
+}
+
+func TestHubMirrors(t *testing.T) {
+	for _, lacks := range []string{"/revision/|/set$", "/tree/"} {
+		synctest.Test(t, func(t *testing.T) { testPlace(t, set+"/", true, newHub(t, lacks).Put) })
+	}
 }
 
 func TestHubErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHub(t)
-		s.put("a.csv", []byte("a\n1\n"))
+		s.Put("a.csv", []byte("a\n1\n"))
 		for name, want := range map[string]string{
 			"hf://datasets/user/other/":       "hf://datasets/user/other/: the server answers 404 Not Found: Repository not found",
 			"hf://datasets/user/set@v2/a.csv": "Invalid rev id: v2",
@@ -174,7 +79,7 @@ func TestHubErrors(t *testing.T) {
 		if _, err := List(t.Context(), "hf://datasets/user/set"); !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "set HF_TOKEN") {
 			t.Errorf("without a token: %v", err)
 		}
-		if err := os.WriteFile(os.Getenv("HF_HOME")+"/token", []byte(token+"\n"), 0o600); err != nil {
+		if err := os.WriteFile(os.Getenv("HF_HOME")+"/token", []byte(hubtest.Token+"\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if files, err := List(t.Context(), "hf://datasets/user/set"); err != nil || len(files) != 1 || files[0].Name != "hf://datasets/user/set/a.csv" {
@@ -183,30 +88,121 @@ func TestHubErrors(t *testing.T) {
 	})
 }
 
-// The Hub's own client lists and reads the same files from our server.
-func TestHubClient(t *testing.T) {
-	python := os.Getenv("SHARDFEED_PYTHON")
-	if python == "" || exec.Command(python, "-c", "import huggingface_hub").Run() != nil {
-		t.Skip("needs SHARDFEED_PYTHON, with huggingface_hub")
+func TestHubRevisions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		newHub(t).Put("en/partial-train/0.parquet", content("x", 100))
+		for revision, warnings := range map[string]int{"~parquet": 1, "refs/convert/parquet": 1, "refs%2Fconvert%2Fparquet": 1, "refs/pr/1": 0, "main": 0} {
+			for _, path := range []string{"", "/en/*/*.parquet"} {
+				ctx, said := warned(t)
+				files, err := List(ctx, set+"@"+revision+path)
+				if err != nil || strings.Count(said.String(), "en/partial-train/ is partial") != warnings {
+					t.Fatalf("%s%s: %v, %s", revision, path, err, said)
+				}
+				read(t, files[0], content("x", 100))
+			}
+		}
+	})
+}
+
+func TestHubPinsCommit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHub(t)
+		s.Put("a.bin", content("old", 100))
+		s.Put("a.idx", content("old", 10))
+		f := list(t, set+"/a.bin")
+		s.Put("a.bin", content("new", 100))
+		s.Put("a.idx", content("new", 10))
+		read(t, f, content("old", 100))
+		index, err := Beside(t.Context(), f, "a.idx")
+		if err != nil {
+			t.Fatal(err)
+		}
+		read(t, index, content("old", 10))
+		read(t, list(t, set+"/a.bin"), content("new", 100))
+	})
+}
+
+// A file is resolved once, and again when its signature has expired.
+func TestHubResolves(t *testing.T) {
+	for size, want := range map[int]int{10: 1, partSize + 1: 2} {
+		synctest.Test(t, func(t *testing.T) {
+			s, data := newHub(t), content("x", size)
+			s.Put("x", data)
+			read(t, list(t, set), data)
+			s.Expire()
+			read(t, list(t, set), data)
+			if log := fmt.Sprint(s.Requests()); strings.Count(log, "resolve") != want {
+				t.Errorf("%d bytes: %s, want %d resolves", size, log, want)
+			}
+		})
 	}
-	s := &repositories{files: map[string][]byte{}}
-	server := httptest.NewServer(s)
-	defer server.Close()
-	s.storage = strings.Replace(server.URL, "127.0.0.1", "localhost", 1)
-	for name, size := range map[string]int{"a.bin": 3, "train/0 é.bin": 10, "train/1.bin": 1000, "train/b/2.bin": 2000, "c.bin": 1} {
-		s.put(name, content(name, size))
+}
+
+// A file that the Hub serves itself arrives, even if no answer is complete.
+func TestHubBreaksOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := new(hubtest.Hub)
+		connect(t, "http://store.test", serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if strings.Contains(r.URL.Path, "/resolve/") {
+				w = cut(15)(0, w, r)
+			}
+			s.ServeHTTP(w, r)
+		})))
+		useHub(t, "http://store.test")
+		s.Put("x", content("x", 40))
+		read(t, list(t, set), content("x", 40))
+	})
+}
+
+func TestHubRateLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, data := newHub(t), content("x", partSize+1)
+		s.Limit = 5 * time.Minute
+		s.Put("x", data)
+		ctx, said := warned(t)
+		start := time.Now()
+		files, err := List(ctx, set)
+		if err != nil || strings.Count(said.String(), "waiting 5m0s") != 1 {
+			t.Fatal(err, said)
+		}
+		read(t, files[0], data)
+		if took, log := time.Since(start), s.Requests(); took > 2*s.Limit+5*time.Second || len(log) != 5 {
+			t.Errorf("%v, %v: want one refusal for the listing and one for the file", took, log)
+		}
+	})
+	synctest.Test(t, func(t *testing.T) {
+		newHub(t).Limit = 1000 * time.Hour
+		if _, err := List(t.Context(), set); err == nil || !strings.Contains(err.Error(), "429") {
+			t.Errorf("a limit without an end: %v", err)
+		}
+	})
+}
+
+func TestHubToken(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("needs a shell")
 	}
-	cmd := exec.Command(python, "-c", `
-import huggingface_hub as hub
-for path in ("a.bin", "train"): # a file, and a directory
-    print(type(hub.HfApi().get_paths_info("user/set", path, repo_type="dataset")[0]).__name__)
-for f in hub.HfApi().list_repo_tree("user/set", recursive=True, repo_type="dataset"):
-    if isinstance(f, hub.hf_api.RepoFile):
-        path = hub.hf_hub_download("user/set", f.path, repo_type="dataset")
-        print(f.path, f.size == len(open(path, "rb").read()))`)
-	cmd.Env = append(os.Environ(), "HF_ENDPOINT="+server.URL, "HF_TOKEN="+token, "HF_HOME="+t.TempDir(), "HF_HUB_OFFLINE=0", "HF_HUB_DISABLE_XET=1", "HF_HUB_DISABLE_TELEMETRY=1", "NO_PROXY=*", "PYTHONIOENCODING=utf-8")
-	out, err := cmd.CombinedOutput()
-	if want := "RepoFile\nRepoFolder\na.bin True\nc.bin True\ntrain/0 é.bin True\ntrain/1.bin True\ntrain/b/2.bin True\n"; err != nil || !strings.HasSuffix(string(out), want) {
-		t.Errorf("%v: %s, want %s", err, out, want)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		newHub(t).Put("x", nil)
+		t.Setenv("HF_TOKEN", " "+hubtest.Token+"\r\n")
+		list(t, set)
+
+		home := os.Getenv("HF_HOME")
+		write := func(name, text string) {
+			if err := os.WriteFile(filepath.Join(home, name), []byte(text), 0o700); err != nil {
+				t.Fatal(err)
+			}
+		}
+		t.Setenv("HF_TOKEN", "")
+		t.Setenv("PATH", home)
+		write("token", "hf_old")
+		write("stored_tokens", "[browser]\nhf_token = hf_old\nrefresh_token = r\nexpires_at = 1\n")
+		ctx, said := warned(t)
+		if _, err := List(ctx, set); !errors.Is(err, fs.ErrPermission) || strings.Count(said.String(), "hf auth login") != 1 {
+			t.Errorf("an expired token without hf: %v, %s", err, said)
+		}
+		write("hf", "#!/bin/sh\necho "+hubtest.Token+` >"$HF_HOME/token"`)
+		time.Sleep(time.Hour)
+		list(t, set)
+	})
 }

@@ -158,10 +158,10 @@ func testChanged(t *testing.T, root string, put func(name string, content []byte
 	}
 	s, err := Stream(t.Context(), files[0])
 	if err == nil {
-		_, err = io.ReadAll(s)
+		got, err = io.ReadAll(s)
 		s.Close()
 	}
-	if !errors.Is(err, errChanged) {
+	if !errors.Is(err, errChanged) && (err != nil || !bytes.Equal(got, content("old", 100))) { // the Hub keeps old commits
 		t.Errorf("a stream of a changed file: %v", err)
 	}
 }

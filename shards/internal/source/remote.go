@@ -5,12 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"math/rand/v2"
 	"net"
 	"net/http"
-	"net/url"
-	"strconv"
 	"strings"
 	"time"
 
@@ -21,12 +17,6 @@ import (
 const (
 	partSize = 8 << 20 // bytes; larger reads are several requests
 	parallel = 4       // requests at once for one reader
-
-	deadline = 30 * time.Second // of a request; what has arrived by then is kept
-	minWait  = 100 * time.Millisecond
-	maxWait  = 10 * time.Second
-	tries    = 14 // a minute of waiting
-	fewTries = 4  // before anything has been read, when a typing error is likely
 )
 
 // network has the places beyond this machine, with their connections.
@@ -50,8 +40,8 @@ func newNetwork(dial func(ctx context.Context, network, address string) (net.Con
 			t.DialContext, t.Proxy = dial, nil
 		}
 	})
-	client := &http.Client{Transport: c.GetTransport()}
-	return remotes{&buckets{http: c}, &hub{client: client}, &web{client: client}}
+	client := &http.Client{Transport: c.GetTransport(), CheckRedirect: redirect}
+	return remotes{&buckets{http: c, regions: map[string]string{}}, &hub{client: client}, &web{client: client}}
 }
 
 // server is a kind of server that has files.
@@ -83,83 +73,7 @@ func send(c *http.Client, req *http.Request, advice func(*http.Response) string)
 		return resp, nil
 	}
 	resp.Body.Close()
-	return nil, &refusal{resp.StatusCode, answered(resp.StatusCode) + advice(resp), retryAfter(resp.Header)}
-}
-
-func retryAfter(h http.Header) time.Duration {
-	seconds, _ := strconv.Atoi(h.Get("Retry-After")) // 0 for a date
-	return time.Duration(seconds) * time.Second
-}
-
-// refusal is the error of a server that doesn't send what was requested.
-type refusal struct {
-	status int
-	text   string        // why, and what to do
-	after  time.Duration // when the server wants to be asked again
-}
-
-func (r *refusal) Error() string { return r.text }
-
-func answered(status int) string {
-	text := fmt.Sprintf("the server answers %d %s", status, http.StatusText(status))
-	if status == http.StatusRequestedRangeNotSatisfiable {
-		text = errChanged.Error() + ": " + text
-	}
-	return text
-}
-
-// Is makes errors.Is work for the errors of package fs.
-func (r *refusal) Is(target error) bool {
-	switch r.status {
-	case http.StatusNotFound, http.StatusGone:
-		return target == fs.ErrNotExist
-	case http.StatusUnauthorized, http.StatusForbidden:
-		return target == fs.ErrPermission
-	case http.StatusRequestedRangeNotSatisfiable: // it has become shorter
-		return target == errChanged
-	}
-	return false
-}
-
-// temporary reports whether another try may succeed.
-func temporary(err error) bool {
-	if r, ok := errors.AsType[*refusal](err); ok {
-		return r.status >= 500 || r.status == http.StatusTooManyRequests || r.status == http.StatusRequestTimeout
-	}
-	if dns, ok := errors.AsType[*net.DNSError](err); ok {
-		return !dns.IsNotFound
-	}
-	_, local := errors.AsType[*fs.PathError](err) // such as a full disk
-	return !local && !errors.Is(err, errChanged) && !errors.Is(err, errNoRanges)
-}
-
-// try calls do up to n times, until it succeeds or another try is in vain. Each
-// call has a deadline, and all together have four. The waits between them grow,
-// and are random, so that many processes don't come back at once.
-func try(ctx context.Context, n int, deadline time.Duration, do func(ctx context.Context) error) error {
-	start := time.Now()
-	for wait := minWait; ; wait = min(2*wait, maxWait) {
-		once, cancel := context.WithTimeoutCause(ctx, deadline, errors.New("no answer in time"))
-		err := do(once)
-		if once.Err() != nil && ctx.Err() == nil && err != nil {
-			err = fmt.Errorf("%w after %v", context.Cause(once), deadline)
-		}
-		cancel()
-		if n--; ctx.Err() != nil && err != nil {
-			return context.Cause(ctx)
-		} else if err == nil || n == 0 || !temporary(err) || time.Since(start) > 4*deadline-maxWait {
-			return err
-		}
-		pause := wait/2 + rand.N(wait/2)
-		if r, ok := errors.AsType[*refusal](err); ok {
-			pause = max(pause, min(r.after, time.Minute))
-		}
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-time.After(pause):
-		}
-	}
+	return nil, &refusal{status: resp.StatusCode, code: resp.Header.Get("X-Error-Code"), text: answered(resp.StatusCode) + advice(resp), after: retryAfter(resp)}
 }
 
 // remoteFile reads a file from a server that sends ranges.
@@ -185,7 +99,7 @@ func (r *remoteFile) Close() error {
 func (r *remoteFile) ReadAt(b []byte, off int64) (int, error) {
 	switch {
 	case off < 0:
-		return 0, fmt.Errorf("%s: read at %d", shown(r.file.Name), off)
+		return 0, fmt.Errorf("%s: read at %d", r.file.Name, off)
 	case r.ctx.Err() != nil:
 		return 0, context.Cause(r.ctx)
 	case len(b) == 0:
@@ -199,7 +113,7 @@ func (r *remoteFile) ReadAt(b []byte, off int64) (int, error) {
 		read = func(b []byte, off int64) error { return r.blocks.read(b, off, r.file.Size, r.parts) }
 	}
 	if err := read(want, off); err != nil {
-		return 0, fmt.Errorf("%s: %w", shown(r.file.Name), err)
+		return 0, fmt.Errorf("%s: %w", r.file.Name, err)
 	}
 	if len(want) < len(b) {
 		return len(want), io.EOF
@@ -319,27 +233,6 @@ func (f File) check(resp *http.Response, off, end int64) error {
 }
 
 var errNoRanges = errors.New("the server doesn't send parts of files")
-
-// unanswered says why there is no response to a request.
-func unanswered(err error) error {
-	if u, ok := errors.AsType[*url.Error](err); ok {
-		err = u.Err // without the URL, which callers add
-	}
-	if dns, ok := errors.AsType[*net.DNSError](err); ok && dns.IsNotFound {
-		return fmt.Errorf("no such host: check the URL, and AWS_ENDPOINT_URL for s3://: %w", dns)
-	}
-	return fmt.Errorf("no answer: %w", err)
-}
-
-// shown returns a name for errors, which end in logs: without the password or the
-// signature of a URL.
-func shown(name string) string {
-	if u, err := url.Parse(name); err == nil && u.Scheme != "s3" && (u.User != nil || u.RawQuery != "") {
-		u.User, u.RawQuery = nil, ""
-		return u.String()
-	}
-	return name
-}
 
 // tagOf returns what changes when the content changes.
 func tagOf(h http.Header) string {

@@ -7,19 +7,15 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
+	"path"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsmiddleware "github.com/aws/aws-sdk-go-v2/aws/middleware"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
-	"github.com/aws/aws-sdk-go-v2/config"
-	"github.com/aws/aws-sdk-go-v2/credentials/ec2rolecreds"
-	"github.com/aws/aws-sdk-go-v2/feature/ec2/imds"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go"
-	"github.com/aws/smithy-go/logging"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
@@ -29,40 +25,10 @@ type buckets struct {
 	pace pace
 
 	mu      sync.Mutex
-	client  *s3.Client        // nil until it is used
-	nobody  error             // why there are no credentials, or nil
+	current *connection       // nil until it is used
+	signed  bool              // whether there have been credentials
+	misses  int               // how often none were found
 	regions map[string]string // of the buckets that are not in the usual one
-}
-
-// connect reads the configuration: the variables and files of all AWS tools.
-func (s *buckets) connect(ctx context.Context) (*s3.Client, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.client != nil {
-		return s.client, nil
-	}
-	c, err := config.LoadDefaultConfig(ctx, config.WithHTTPClient(s.http), config.WithDefaultRegion("us-east-1"), config.WithLogger(logging.Nop{}),
-		config.WithEC2RoleCredentialOptions(func(o *ec2rolecreds.Options) {
-			// Only machines in EC2 have this service; elsewhere nothing answers.
-			// The SDK would replace the dialer of a client that isn't frozen.
-			o.Client = imds.New(imds.Options{Retryer: aws.NopRetryer{}, HTTPClient: s.http.WithTimeout(500 * time.Millisecond).Freeze()})
-		}))
-	if err != nil {
-		return nil, err
-	}
-	if _, s.nobody = c.Credentials.Retrieve(ctx); ctx.Err() != nil {
-		return nil, context.Cause(ctx)
-	} else if s.nobody != nil {
-		c.Credentials = aws.AnonymousCredentials{}
-	}
-	s.regions = map[string]string{}
-	s.client = s3.NewFromConfig(c, func(o *s3.Options) {
-		o.UsePathStyle = o.BaseEndpoint != nil
-		// try and checksum do these, for all places alike.
-		o.Retryer = aws.NopRetryer{}
-		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
-	})
-	return s.client, nil
 }
 
 // call makes a request in the region of the bucket.
@@ -74,33 +40,33 @@ func (s *buckets) call(ctx context.Context, bucket string, do func(c *s3.Client,
 	s.mu.Lock()
 	region := cmp.Or(s.regions[bucket], c.Options().Region)
 	s.mu.Unlock()
-	err = do(c, func(o *s3.Options) { o.Region = region })
+	err = do(c.Client, func(o *s3.Options) { o.Region = region })
 	if resp, ok := errors.AsType[*smithyhttp.ResponseError](err); ok && resp.HTTPStatusCode() >= 300 {
 		if is := resp.Response.Header.Get("X-Amz-Bucket-Region"); is != "" && is != region {
 			s.mu.Lock()
 			s.regions[bucket] = is
 			s.mu.Unlock()
-			err = do(c, func(o *s3.Options) { o.Region = is })
+			err = do(c.Client, func(o *s3.Options) { o.Region = is })
 		}
 	}
-	return s.explain(err, bucket)
+	return s.explain(ctx, c, err, bucket)
 }
 
-// explain says what an error of the SDK means.
-func (s *buckets) explain(err error, bucket string) error {
+// explain says what an error of the SDK means. If other credentials may help, it renews c.
+func (s *buckets) explain(ctx context.Context, c *connection, err error, bucket string) error {
 	if sent, ok := errors.AsType[*smithyhttp.RequestSendError](err); ok {
 		return unanswered(sent.Err)
 	}
 	resp, ok := errors.AsType[*smithyhttp.ResponseError](err)
 	if !ok || resp.HTTPStatusCode() < 300 { // the answer broke off
-		return err
+		return credentialError(err)
 	}
 	status := resp.HTTPStatusCode()
-	r := &refusal{status, answered(status), retryAfter(resp.Response.Header)}
+	r := &refusal{status: status, text: answered(status), after: retryAfter(resp.Response.Response)}
 	code := ""
 	if api, ok := errors.AsType[smithy.APIError](resp.Err); ok {
 		code = api.ErrorCode()
-		r.text += fmt.Sprintf(": %s: %s", code, api.ErrorMessage())
+		r.text += fmt.Sprintf(": %s: %s", code, without(api.ErrorMessage(), c.secrets(ctx)...))
 	}
 	switch {
 	case code == "NoSuchBucket":
@@ -108,10 +74,18 @@ func (s *buckets) explain(err error, bucket string) error {
 	case code == "InvalidObjectState": // it is in an archive, which the message says
 	case status == http.StatusMovedPermanently || code == "AuthorizationHeaderMalformed":
 		r.text = "wrong region: set AWS_REGION to that of the bucket " + bucket + ": " + r.text
-	case status == http.StatusForbidden && s.nobody != nil:
-		r.text = fmt.Sprintf("access denied: there are no credentials: set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY: %v", s.nobody)
+	case errors.Is(r, fs.ErrPermission) && c.nobody != nil:
+		r.renew = s.renew(c)
+		r.text = fmt.Sprintf("access denied: there are no credentials: set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY: %v", c.nobody)
+	case strings.Contains(code, "Expired"), code == "TokenRefreshRequired",
+		c.session && (code == "BadRequest" || code == "InvalidToken" || code == "InvalidAccessKeyId"): // the answer to HEAD has only a status
+		r.renew = s.renew(c)
+		r.text = "the credentials may have expired: renew them, or use a profile or role that renews itself: " + r.text
 	case status == http.StatusForbidden:
 		r.text = "access denied: these credentials may not read it: " + r.text
+		if !requesterPays() {
+			r.text += " (if the requester pays for this bucket, set AWS_REQUEST_PAYER=requester)"
+		}
 	}
 	return r
 }
@@ -144,15 +118,18 @@ func (s *buckets) open(ctx context.Context, f File) (Reader, error) {
 	return openRemote(ctx, s, f, &s.pace), nil
 }
 
-func (s *buckets) find(ctx context.Context, name string) (files []File, err error) {
+func (s *buckets) find(ctx context.Context, _ *listing, name string) (files []File, err error) {
 	bucket, key, _ := strings.Cut(strings.TrimPrefix(name, "s3://"), "/")
 	if bucket == "" || isPattern(bucket) {
 		return nil, fmt.Errorf("%s: write s3://bucket/prefix/ with the name of a bucket", name)
 	}
+	var denied error // a policy for a prefix denies HEAD for the prefix without its slash
 	if key != "" && !strings.HasSuffix(key, "/") {
 		f, err := s.stat(ctx, name)
-		if !errors.Is(err, fs.ErrNotExist) {
+		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
 			return []File{f}, err
+		} else if errors.Is(err, fs.ErrPermission) && !isPattern(key) {
+			denied = err
 		}
 		key += "/" // it may be a directory
 	}
@@ -164,9 +141,24 @@ func (s *buckets) find(ctx context.Context, name string) (files []File, err erro
 	}
 	files, err = s.list(ctx, p)
 	if err == nil && len(files) == 0 {
-		err = none(name)
+		err = cmp.Or(denied, none(name))
+	} else if errors.Is(err, fs.ErrPermission) {
+		err = cmp.Or(denied, err)
 	}
 	return files, err
+}
+
+// beside lists the name if HEAD is denied: under a policy for a prefix, S3 answers 403 for a
+// missing object.
+func (s *buckets) beside(ctx context.Context, f File, name string) (File, error) {
+	dir, _ := path.Split(f.Name)
+	g, err := s.stat(ctx, dir+name)
+	if errors.Is(err, fs.ErrPermission) {
+		if files, other := s.list(ctx, pattern{dir, []string{name}}); other == nil && len(files) == 0 {
+			err = none(dir + name)
+		}
+	}
+	return g, err
 }
 
 func (s *buckets) stat(ctx context.Context, name string) (File, error) {
@@ -209,7 +201,7 @@ func (s *buckets) list(ctx context.Context, p pattern) (files []File, err error)
 				if tag == "" { // as tagOf; versitygw has none for files that it hasn't written
 					tag = aws.ToTime(o.LastModified).UTC().Format(http.TimeFormat)
 				}
-				files = append(files, File{p.base + rel, aws.ToInt64(o.Size), tag, p.root(rel)})
+				files = append(files, File{Name: p.base + rel, Size: aws.ToInt64(o.Size), Tag: tag, Root: p.root(rel)})
 			}
 		}
 		for _, dir := range out.CommonPrefixes {

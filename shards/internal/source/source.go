@@ -14,20 +14,23 @@ import (
 	"strings"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/internal/redact"
 )
 
 // File is a file that List has found.
 type File struct {
-	Name string // a path, or a URL such as s3://bucket/train/0.parquet
+	Name string // a path, or a URL such as s3://bucket/train/0.parquet, without password or signature
 	Size int64
 	Tag  string // changes when the content changes: an ETag, or the time of modification in nanoseconds
 	// Root is what the path given to List stands for: a directory above the file, or the
 	// file itself.
 	Root string `json:"-"`
-}
 
-// Version tells apart the contents that files with the same name and size may have.
-func (f File) Version() string { return f.Tag }
+	address string   // the URL of a file on a web server, with its secrets
+	commit  string   // of a file on the Hub
+	listing *listing // that found a remote file
+}
 
 // Below returns the path of the file from Root. If that is the file itself, it is the last
 // element of its name.
@@ -48,7 +51,10 @@ type Reader interface {
 type place interface {
 	// find returns the files that a name without braces stands for, in any
 	// order. If there are none, the error wraps fs.ErrNotExist.
-	find(ctx context.Context, name string) ([]File, error)
+	find(ctx context.Context, l *listing, name string) ([]File, error)
+
+	// beside implements Beside.
+	beside(ctx context.Context, f File, name string) (File, error)
 
 	// open opens a file that find returned.
 	open(ctx context.Context, f File) (Reader, error)
@@ -84,31 +90,88 @@ func IsRemote(path string) bool { return strings.Contains(path, "://") }
 // Names that begin with . or _ are left out unless the path spells that out. Files such as
 // _MG_1.jpg are not: cameras write them. If there are no files, the error wraps
 // fs.ErrNotExist.
+//
+// If a server can't be reached, List returns the files that it has stored: see With.
 func List(ctx context.Context, path string) ([]File, error) {
 	names, err := Expand(path)
 	if _, missing := os.Lstat(path); !IsRemote(path) && missing == nil { // a file may have braces in its name
 		names = []string{path}
+	} else if shown := redact.Path(path); err != nil && shown != path {
+		return nil, fmt.Errorf("%s: malformed braces: write {000..099} or {a,b}, and %%7B for a { in a URL", shown)
 	} else if err != nil {
 		return nil, err
 	}
+	l := new(listing)
+	var found [][]File
+	if slices.ContainsFunc(names, func(name string) bool { return !IsRemote(name) }) {
+		found, err = l.findAll(ctx, names)
+	} else {
+		found, err = l.findOrRecall(ctx, path, names)
+	}
+	if err != nil {
+		return nil, err
+	}
+	// URLs that differ only in their queries have the same name, and may be different files.
+	order := func(a, b File) int { return cmp.Compare(cmp.Or(a.address, a.Name), cmp.Or(b.address, b.Name)) }
+	files := slices.Concat(found...)
+	slices.SortStableFunc(files, order) // of equal ones, the first stays
+	files = slices.CompactFunc(files, func(a, b File) bool { return order(a, b) == 0 })
+	if IsRemote(path) {
+		for i := range files {
+			if files[i].listing = l; files[i].address != "" {
+				l.web = append(l.web, files[i])
+			}
+		}
+		warnPartial(ctx, files)
+	}
+	return files, nil
+}
+
+// listing is what the files of one call of List share.
+type listing struct {
+	commits memo[repository] // of the Hub, by data set and revision
+	dirs    memo[[]entry]    // of the Hub, by URL
+	web     []File           // the files on web servers
+}
+
+// findAll returns the files of each name.
+func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error) {
 	found := make([][]File, len(names))
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(32) // for the latency of remote places
 	for i, name := range names {
 		group.Go(func() error {
+			if shown := redact.Path(name); shown != name && !isWeb(name) {
+				return fmt.Errorf("%s: only http:// and https:// URLs can have a password or a query: set the variables of AWS, or HF_TOKEN", shown)
+			}
 			p, err := placeOf(name)
 			if err == nil {
-				found[i], err = p.find(ctx, name)
+				found[i], err = p.find(ctx, l, name)
 			}
 			return err
 		})
 	}
-	if err := group.Wait(); err != nil {
-		return nil, err
+	return found, group.Wait()
+}
+
+// Beside returns the file with a name in the directory of f, and at the same commit. If there
+// is none, the error wraps fs.ErrNotExist.
+func Beside(ctx context.Context, f File, name string) (File, error) {
+	p, err := placeOf(f.Name)
+	if err != nil {
+		return File{}, err
 	}
-	files := slices.Concat(found...)
-	slices.SortStableFunc(files, func(a, b File) int { return cmp.Compare(a.Name, b.Name) }) // of equal ones, the first stays
-	return slices.CompactFunc(files, func(a, b File) bool { return a.Name == b.Name }), nil
+	g, err := p.beside(ctx, f, name)
+	g.listing = f.listing
+	return g, err
+}
+
+// only returns the file that find has found for the name of a file.
+func only(files []File, err error) (File, error) {
+	if err != nil {
+		return File{}, err
+	}
+	return files[0], nil
 }
 
 // Open opens a file that List returned. Reads fail if the file has changed since

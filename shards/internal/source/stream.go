@@ -83,7 +83,7 @@ func (s *stream) next() (err error) {
 		s.sum.Write(s.buf)
 		if len(s.pending) == 0 {
 			if err := s.sum.check(); err != nil {
-				return fmt.Errorf("%s: %w", shown(f.file.Name), err)
+				return fmt.Errorf("%s: %w", f.file.Name, err)
 			}
 		}
 	}
@@ -113,11 +113,11 @@ func (r *remoteFile) checksum() (sum *checksum, err error) {
 		sum = checksumOf(resp.Header)
 		return r.file.check(resp, 0, r.file.Size)
 	})
-	if r, ok := errors.AsType[*refusal](err); ok && !temporary(r) && !errors.Is(r, errChanged) {
+	if rejected(err) && !errors.Is(err, errChanged) {
 		return nil, nil // some servers allow no HEAD
 	}
 	if err != nil {
-		err = fmt.Errorf("%s: %w", shown(r.file.Name), err)
+		err = fmt.Errorf("%s: %w", r.file.Name, err)
 	}
 	return sum, err
 }

@@ -1,0 +1,74 @@
+package source
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+)
+
+// login finds the token that the Hub's own tools use.
+type login struct {
+	mu      sync.Mutex
+	checked time.Time // when the expiry of the stored token was checked
+}
+
+// token returns the token, or "": public data needs none.
+//
+// The token of a login in a browser expires. The Hub's command hf renews it, so that only the
+// Hub's tools write the user's credentials.
+func (l *login) token(ctx context.Context) string {
+	if token := strings.TrimSpace(cmp.Or(os.Getenv("HF_TOKEN"), os.Getenv("HUGGING_FACE_HUB_TOKEN"))); token != "" {
+		return token
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	file := tokenFile()
+	if time.Since(l.checked) > 5*time.Minute {
+		if l.checked = time.Now(); expiresSoon(file) {
+			// If hf were killed with the request, it could lose the new refresh token.
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+			defer cancel()
+			if exec.CommandContext(ctx, "hf", "auth", "token").Run() != nil || expiresSoon(file) {
+				warnf(ctx, "the Hub token in %s expires, and the command hf didn't renew it: run hf auth login, or set HF_TOKEN", file)
+			}
+		}
+	}
+	return textOf(file)
+}
+
+func tokenFile() string {
+	cache := os.Getenv("XDG_CACHE_HOME")
+	if home, err := os.UserHomeDir(); cache == "" && err == nil {
+		cache = filepath.Join(home, ".cache")
+	}
+	home := cmp.Or(os.Getenv("HF_HOME"), filepath.Join(cache, "huggingface"))
+	return cmp.Or(os.Getenv("HF_TOKEN_PATH"), filepath.Join(home, "token"))
+}
+
+// textOf returns the trimmed content of a file, or "" if it can't be read.
+func textOf(file string) string {
+	text, _ := os.ReadFile(file)
+	return strings.TrimSpace(string(text))
+}
+
+var expiresAt = regexp.MustCompile(`(?m)^expires_at *= *(\d+)`)
+
+// expiresSoon reports whether the token in a file has less than a quarter of an hour left. An
+// INI file beside it has a section for each login.
+func expiresSoon(file string) bool {
+	token := textOf(file)
+	for section := range strings.SplitSeq(textOf(filepath.Join(filepath.Dir(file), "stored_tokens")), "\n[") {
+		if m := expiresAt.FindStringSubmatch(section); m != nil && token != "" && strings.Contains(section, token) {
+			seconds, _ := strconv.ParseInt(m[1], 10, 64)
+			return time.Until(time.Unix(seconds, 0)) < 15*time.Minute
+		}
+	}
+	return false
+}

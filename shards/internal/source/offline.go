@@ -1,0 +1,150 @@
+package source
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/redact"
+)
+
+// listingsDir is the folder of the cache that has what opening decoded data needs from a
+// server: the listing, and the first bytes of the files that tell the format.
+const listingsDir = "remote-listings"
+
+// storedFile is a File in a stored listing. It has no secrets.
+type storedFile struct {
+	File
+	Root   string
+	Commit string `json:",omitempty"`
+}
+
+// findOrRecall is findAll for remote names. It stores the result, and returns the stored one
+// if the server can't be reached.
+func (l *listing) findOrRecall(ctx context.Context, path string, names []string) ([][]File, error) {
+	var key []string
+	for _, name := range names {
+		key = append(key, identity(name))
+	}
+	file := storedAt(ctx, digest(key...)+".list")
+	info, missing := os.Stat(file)
+	if missing == nil {
+		ctx = context.WithValue(ctx, fallbackKey{}, true)
+	}
+	found, err := l.findAll(ctx, names)
+	if err == nil {
+		storeListing(file, found)
+	}
+	if missing != nil || !unreachable(err) {
+		return found, err
+	}
+	if found = loadListing(file, names); found == nil {
+		return nil, err
+	}
+	if !errors.Is(err, errOffline) {
+		warnf(ctx, "using the cached listing of %s from %s: %v", redact.Path(path), info.ModTime().Format(time.DateTime), err)
+	}
+	return found, nil
+}
+
+// identity returns a text that is the same for all URLs of the same files.
+func identity(name string) string {
+	switch {
+	case isWeb(name):
+		return fmt.Sprint(webName(name), selectors(name))
+	case strings.HasPrefix(name, "hf://"):
+		return fmt.Sprintln(strings.TrimSuffix(name, "/"), redact.Path(endpoint()))
+	}
+	return fmt.Sprintln(name, os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), os.Getenv("AWS_PROFILE"))
+}
+
+func storeListing(file string, found [][]File) {
+	if file == "" {
+		return
+	}
+	stored := make([][]storedFile, len(found))
+	for i, files := range found {
+		for _, f := range files {
+			stored[i] = append(stored[i], storedFile{f, f.Root, f.commit})
+		}
+	}
+	if text, err := json.Marshal(stored); err == nil {
+		save(file, text)
+	}
+}
+
+// loadListing returns the files of each name, or nil if the stored listing is damaged.
+func loadListing(file string, names []string) [][]File {
+	var stored [][]storedFile
+	if text, ok := load(file); !ok || json.Unmarshal(text, &stored) != nil || len(stored) != len(names) {
+		return nil
+	}
+	found := make([][]File, len(names))
+	for i, files := range stored {
+		for _, s := range files {
+			s.File.Root, s.commit = s.Root, s.Commit
+			if isWeb(names[i]) {
+				s.address = names[i]
+			}
+			found[i] = append(found[i], s.File)
+		}
+	}
+	return found
+}
+
+// Head returns the first bytes of a file, which read reads. It stores those of a remote file,
+// and doesn't call read again until the file changes.
+func Head(ctx context.Context, f File, read func() ([]byte, error)) ([]byte, error) {
+	if !IsRemote(f.Name) {
+		return read()
+	}
+	file := storedAt(ctx, digest(f.Name, fmt.Sprint(f.Size), f.Version())+".head")
+	if head, ok := load(file); ok {
+		return head, nil
+	}
+	head, err := read()
+	if err == nil {
+		save(file, head)
+	}
+	return head, err
+}
+
+// storedAt returns the path of a stored file, or "" if there is no cache.
+func storedAt(ctx context.Context, name string) string {
+	if cache := settingsOf(ctx).cache; cache != "" {
+		return filepath.Join(cache, listingsDir, name)
+	}
+	return ""
+}
+
+// save replaces a file with a line that has a checksum, and the content. It ignores errors:
+// the server has the content, too, and a full cache may be read-only.
+func save(file string, content []byte) {
+	if file == "" || os.MkdirAll(filepath.Dir(file), 0o777) != nil {
+		return
+	}
+	temp, err := os.CreateTemp(filepath.Dir(file), ".new-*")
+	if err != nil {
+		return
+	}
+	_, err = fmt.Fprintf(temp, "%s\n%s", sumOf(content), content)
+	if errors.Join(err, temp.Close()) != nil || os.Rename(temp.Name(), file) != nil {
+		os.Remove(temp.Name())
+	}
+}
+
+// load returns what save has written, unless it is missing or damaged.
+func load(file string) (content []byte, ok bool) {
+	text, err := os.ReadFile(file)
+	sum, content, _ := bytes.Cut(text, []byte("\n"))
+	return content, err == nil && string(sum) == sumOf(content)
+}
+
+func sumOf(content []byte) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE(content)) }

@@ -1,0 +1,194 @@
+package source
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	deadline = 30 * time.Second // of a request; what has arrived by then is kept
+	minWait  = 100 * time.Millisecond
+	maxWait  = 10 * time.Second
+	tries    = 14 // a minute of waiting
+	fewTries = 4  // before anything has been read, when a typing error is likely
+
+	// A server may say how long to wait. The Hub's rate limits last 5 minutes.
+	maxToldWait = 10 * time.Minute
+	toldWaits   = 12
+)
+
+var (
+	errNoAnswer = errors.New("no answer")
+	errNoHost   = errors.New("no such host")
+)
+
+// limitReached matches a quota without remaining requests, as in "api";r=0;t=55.
+var limitReached = regexp.MustCompile(`;r=0;(?:[^,]*;)?t=(\d+)|;t=(\d+);(?:[^,]*;)?r=0\b`)
+
+// retryAfter returns how long a server wants its client to wait, or 0.
+func retryAfter(resp *http.Response) time.Duration {
+	after := resp.Header.Get("Retry-After")
+	seconds, _ := strconv.Atoi(after)
+	if date, err := http.ParseTime(after); err == nil {
+		seconds = int(time.Until(date).Seconds())
+	}
+	if resp.StatusCode == http.StatusTooManyRequests {
+		quotas := strings.ReplaceAll(strings.Join(resp.Header.Values("RateLimit"), ","), " ", "")
+		for _, m := range limitReached.FindAllStringSubmatch(quotas, -1) {
+			t, _ := strconv.Atoi(m[1] + m[2])
+			seconds = max(seconds, t)
+		}
+	}
+	return time.Duration(max(0, min(seconds, int(maxToldWait.Seconds())))) * time.Second
+}
+
+// refusal is the error of a server that doesn't send what was requested.
+type refusal struct {
+	status int
+	code   string        // the Hub's name for the error, such as EntryNotFound
+	text   string        // why, and what to do
+	after  time.Duration // when the server wants to be asked again
+	renew  bool          // whether the next try has new credentials
+}
+
+func (r *refusal) Error() string { return r.text }
+
+func answered(status int) string {
+	text := fmt.Sprintf("the server answers %d %s", status, http.StatusText(status))
+	if status == http.StatusRequestedRangeNotSatisfiable {
+		text = errChanged.Error() + ": " + text
+	}
+	return text
+}
+
+// Is makes errors.Is work for the errors of package fs.
+func (r *refusal) Is(target error) bool {
+	switch r.status {
+	case http.StatusNotFound, http.StatusGone:
+		return target == fs.ErrNotExist
+	case http.StatusUnauthorized, http.StatusForbidden:
+		return target == fs.ErrPermission
+	case http.StatusRequestedRangeNotSatisfiable: // it has become shorter
+		return target == errChanged
+	}
+	return false
+}
+
+// temporary reports whether another try may succeed.
+func temporary(err error) bool {
+	if r, ok := errors.AsType[*refusal](err); ok {
+		return r.renew || r.unavailable()
+	}
+	_, local := errors.AsType[*fs.PathError](err) // such as a full disk
+	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	return !local && !untrusted && !errors.Is(err, errNoHost) && !errors.Is(err, errOffline) &&
+		!errors.Is(err, errChanged) && !errors.Is(err, errNoRanges) && !errors.Is(err, errBadRedirect)
+}
+
+// unavailable reports whether the server is busy or broken.
+func (r *refusal) unavailable() bool {
+	return r.status >= 500 && r.status != http.StatusNotImplemented ||
+		r.status == http.StatusTooManyRequests || r.status == http.StatusRequestTimeout
+}
+
+// rejected reports whether the server works, and doesn't accept this request.
+func rejected(err error) bool {
+	r, ok := errors.AsType[*refusal](err)
+	return ok && !r.unavailable()
+}
+
+// unreachable reports whether the server or the network is down.
+func unreachable(err error) bool {
+	if r, ok := errors.AsType[*refusal](err); ok {
+		return r.unavailable()
+	}
+	return errors.Is(err, errNoAnswer) || errors.Is(err, errNoHost) || errors.Is(err, errOffline)
+}
+
+// fallbackKey marks a context whose caller has a stored listing, and so needn't wait for a
+// server that is down.
+type fallbackKey struct{}
+
+// try calls do up to n times, until it succeeds or another try is in vain. Each
+// call has a deadline, and all together have four. The waits between them grow,
+// and are random, so that many processes don't come back at once.
+//
+// A busy server gets all tries. Waits that it asks for are counted separately.
+func try(ctx context.Context, n int, deadline time.Duration, do func(ctx context.Context) error) error {
+	patience, fallback := 4*deadline-maxWait, ctx.Value(fallbackKey{}) != nil
+	start, wait, failed, told := time.Now(), minWait, 0, 0
+	for {
+		once, cancel := context.WithTimeout(ctx, deadline)
+		err := do(once)
+		late := once.Err() != nil
+		cancel()
+		switch {
+		case err == nil:
+			return nil
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case late:
+			err = fmt.Errorf("%w in time after %v", errNoAnswer, deadline)
+		}
+		if !temporary(err) || late && fallback {
+			return err
+		}
+		r, refused := errors.AsType[*refusal](err)
+		busy := refused && (r.status == http.StatusTooManyRequests || r.status == http.StatusServiceUnavailable && !fallback)
+		if busy {
+			n = tries
+		}
+		var pause time.Duration
+		if busy && r.after > 0 {
+			if told++; told > toldWaits {
+				return err
+			}
+			warnWait(ctx, r)
+			pause = r.after + time.Second + rand.N(minWait) // servers round to seconds
+			start = time.Now().Add(pause)
+		} else {
+			if failed++; failed >= n || time.Since(start) > patience {
+				return err
+			}
+			pause, wait = wait/2+rand.N(wait/2), min(2*wait, maxWait)
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(pause):
+		}
+	}
+}
+
+// unanswered says why there is no response to a request.
+func unanswered(err error) error {
+	if u, ok := errors.AsType[*url.Error](err); ok {
+		err = u.Err // without the URL, which callers add
+	}
+	if dns, ok := errors.AsType[*net.DNSError](err); ok && dns.IsNotFound {
+		return fmt.Errorf("%w: check the URL, and AWS_ENDPOINT_URL for s3://: %w", errNoHost, dns)
+	}
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return fmt.Errorf("%w: if the server has a private certificate authority, set SSL_CERT_FILE", err)
+	}
+	if errors.Is(err, errChanged) || errors.Is(err, errBadRedirect) { // from a redirect
+		return err
+	}
+	if strings.Contains(err.Error(), "Location header") { // it quotes the signed URL
+		return errBadRedirect
+	}
+	return fmt.Errorf("%w: %w", errNoAnswer, err)
+}
+
+var errBadRedirect = errors.New("the server redirects to a malformed URL, or in a loop")

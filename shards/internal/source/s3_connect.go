@@ -1,0 +1,138 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/credentials/ec2rolecreds"
+	"github.com/aws/aws-sdk-go-v2/credentials/processcreds"
+	"github.com/aws/aws-sdk-go-v2/feature/ec2/imds"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/smithy-go/logging"
+	"github.com/aws/smithy-go/middleware"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+)
+
+// connection is a client with the configuration of one moment.
+type connection struct {
+	*s3.Client
+	nobody  error // why there are no credentials, or nil
+	session bool  // whether the credentials are temporary
+	made    time.Time
+}
+
+// connect reads the configuration: the variables and files of all AWS tools.
+func (s *buckets) connect(ctx context.Context) (*connection, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.current != nil {
+		return s.current, nil
+	}
+	// Only machines in EC2 have the metadata service; elsewhere nothing answers. It gets more
+	// time if a bucket has asked for credentials.
+	patience := 500 * time.Millisecond
+	if s.signed || s.misses > 0 {
+		patience = 2 * time.Second
+	}
+	cfg, err := config.LoadDefaultConfig(ctx, config.WithHTTPClient(s.http), config.WithDefaultRegion("us-east-1"), config.WithLogger(logging.Nop{}),
+		config.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) {
+			o.ExpiryWindow, o.ExpiryWindowJitterFrac = 5*time.Minute, 0.5
+		}),
+		config.WithEC2RoleCredentialOptions(func(o *ec2rolecreds.Options) {
+			// The SDK would replace the dialer of a client that isn't frozen.
+			o.Client = imds.New(imds.Options{Retryer: aws.NopRetryer{}, HTTPClient: s.http.WithTimeout(patience).Freeze()})
+		}))
+	if err != nil {
+		return nil, err
+	}
+	keys, err := cfg.Credentials.Retrieve(ctx)
+	c := &connection{nobody: credentialError(err), session: keys.SessionToken != "", made: time.Now()}
+	switch {
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	case err == nil:
+		s.signed = true
+	case s.signed:
+		return nil, fmt.Errorf("the credentials can't be renewed: %v", c.nobody)
+	default:
+		s.misses++
+		cfg.Credentials = aws.AnonymousCredentials{}
+	}
+	c.Client = s3.NewFromConfig(cfg, func(o *s3.Options) {
+		o.UsePathStyle = o.BaseEndpoint != nil
+		// try and checksum do these, for all places alike.
+		o.Retryer = aws.NopRetryer{}
+		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
+		o.APIOptions = append(o.APIOptions, signPortably)
+		if requesterPays() {
+			o.APIOptions = append(o.APIOptions, smithyhttp.SetHeaderValue("X-Amz-Request-Payer", "requester"))
+		}
+	})
+	s.current = c
+	return c, nil
+}
+
+// renew makes the next request read the configuration again, since the server has refused c.
+// It returns false if several recent attempts have found no credentials.
+func (s *buckets) renew(c *connection) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.current != c {
+		return true
+	}
+	if c.nobody != nil && s.misses >= 3 && time.Since(c.made) < maxWait {
+		return false
+	}
+	s.current = nil
+	return true
+}
+
+// secrets returns the credentials that a server's message may repeat.
+func (c *connection) secrets(ctx context.Context) []string {
+	if !c.session {
+		return nil // the secret key is never sent
+	}
+	keys, _ := c.Options().Credentials.Retrieve(ctx)
+	return []string{keys.SessionToken}
+}
+
+// credentialError returns an error of the SDK without the secrets that it may quote.
+func credentialError(err error) error {
+	if _, ok := errors.AsType[*processcreds.ProviderError](err); ok {
+		return errors.New("the profile's credential_process failed, or printed malformed credentials: run it to see why")
+	}
+	return err
+}
+
+// requesterPays reports whether the user agrees to pay for requests.
+func requesterPays() bool {
+	return slices.Contains([]string{"requester", "true", "1"}, strings.ToLower(os.Getenv("AWS_REQUEST_PAYER")))
+}
+
+// signPortably keeps Accept-Encoding out of the signature, since Google Cloud Storage rewrites
+// it before it checks. It also removes the parameter x-id, which S3 doesn't need.
+func signPortably(stack *middleware.Stack) error {
+	edit := func(id string, at middleware.RelativePosition, change func(*smithyhttp.Request)) error {
+		return stack.Finalize.Insert(middleware.FinalizeMiddlewareFunc(id,
+			func(ctx context.Context, in middleware.FinalizeInput, next middleware.FinalizeHandler) (middleware.FinalizeOutput, middleware.Metadata, error) {
+				change(in.Request.(*smithyhttp.Request))
+				return next.HandleFinalize(ctx, in)
+			}), "Signing", at)
+	}
+	return errors.Join(
+		edit("HideFromSignature", middleware.Before, func(r *smithyhttp.Request) {
+			r.Header.Del("Accept-Encoding")
+			if r.URL.RawQuery == "x-id=GetObject" {
+				r.URL.RawQuery = ""
+			}
+		}),
+		edit("AcceptIdentity", middleware.After, func(r *smithyhttp.Request) { r.Header.Set("Accept-Encoding", "identity") }),
+	)
+}

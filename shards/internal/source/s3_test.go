@@ -1,0 +1,139 @@
+package source
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// unless refuses the requests that ok doesn't accept.
+func unless(status int, code string, ok func(*http.Request) bool) fault {
+	return func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+		if ok(r) {
+			return w
+		}
+		return answer(status, code)(i, w, r)
+	}
+}
+
+func TestS3Servers(t *testing.T) {
+	for name, f := range map[string]fault{
+		"Google rewrites Accept-Encoding": unless(403, "SignatureDoesNotMatch", func(r *http.Request) bool {
+			return !strings.Contains(r.Header.Get("Authorization"), "accept-encoding") && r.Header.Get("Accept-Encoding") == "identity"
+		}),
+		"a policy for a prefix": unless(403, "AccessDenied", func(r *http.Request) bool {
+			return r.URL.Path == "/bkt/train/x" || strings.HasPrefix(r.FormValue("prefix"), "train/")
+		}),
+		"a slow listing": first(10, unless(503, "SlowDown", func(r *http.Request) bool { return r.Method == http.MethodHead })),
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newStore(t)
+				s.put("train/x", content("x", 10))
+				s.failing(f)
+				read(t, list(t, "s3://bkt/train"), content("x", 10))
+				if _, err := Beside(t.Context(), list(t, "s3://bkt/train/*"), "y"); !errors.Is(err, fs.ErrNotExist) {
+					t.Errorf("a missing file: %v", err)
+				}
+			})
+		})
+	}
+}
+
+func TestRequesterPays(t *testing.T) {
+	for _, payer := range []string{"", "requester"} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newStore(t)
+			t.Setenv("AWS_REQUEST_PAYER", payer)
+			s.put("x", content("x", 10))
+			s.failing(unless(403, "AccessDenied", func(r *http.Request) bool {
+				return r.Header.Get("X-Amz-Request-Payer") == "requester" && strings.Contains(r.Header.Get("Authorization"), "request-payer")
+			}))
+			if payer != "" {
+				read(t, list(t, "s3://bkt/"), content("x", 10))
+			} else if _, err := List(t.Context(), "s3://bkt/"); err == nil || !strings.Contains(err.Error(), "set AWS_REQUEST_PAYER") {
+				t.Errorf("without consent: %v", err)
+			}
+		})
+	}
+}
+
+// awsFile writes a file of the AWS configuration, which replaces the keys in the environment.
+func awsFile(t *testing.T, variable, text string) {
+	name := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv(variable, name)
+	t.Setenv("AWS_ACCESS_KEY_ID", "")
+}
+
+// Another program replaces the credentials in a file before they expire.
+func TestExpiredToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore(t)
+		s.put("x", content("x", 10))
+		rotate := func(token string) {
+			awsFile(t, "AWS_SHARED_CREDENTIALS_FILE", "[default]\naws_access_key_id=k\naws_secret_access_key=s\naws_session_token="+token)
+			s.failing(unless(400, "ExpiredToken", func(r *http.Request) bool { return r.Header.Get("X-Amz-Security-Token") == token }))
+		}
+		rotate("one")
+		f := list(t, "s3://bkt/x")
+		rotate("two")
+		read(t, f, content("x", 10))
+		rotate("message") // which the server's error has
+		list(t, "s3://bkt/x")
+		s.failing(answer(400, "ExpiredToken"))
+		if _, err := List(t.Context(), "s3://bkt/"); err == nil || !strings.Contains(err.Error(), "renew them") || strings.Contains(err.Error(), "message") {
+			t.Errorf("nobody renews them: %v", err)
+		}
+	})
+}
+
+// A role's credentials arrive at the second attempt, and are renewed before they expire.
+func TestRole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore(t)
+		s.put("x", content("x", 10))
+		awsFile(t, "AWS_WEB_IDENTITY_TOKEN_FILE", "identity")
+		t.Setenv("AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/reader")
+		t.Setenv("AWS_ENDPOINT_URL_STS", "http://store.test")
+		var fetches atomic.Int64
+		s.failing(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+			switch {
+			case r.Header.Get("Authorization") != "":
+				return w
+			case r.Method != http.MethodPost || fetches.Add(1) == 1:
+				return answer(403, "AccessDenied")(i, w, r)
+			}
+			fmt.Fprintf(w, `<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>
+				<AccessKeyId>k</AccessKeyId><SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken><Expiration>%s</Expiration>
+				</Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`, time.Now().Add(time.Hour).UTC().Format(time.RFC3339))
+			return nil
+		})
+		f := list(t, "s3://bkt/x")
+		time.Sleep(59 * time.Minute)
+		if read(t, f, content("x", 10)); fetches.Load() != 3 {
+			t.Errorf("%d fetches, want 3", fetches.Load())
+		}
+	})
+}
+
+// The SDK's error quotes the output of a credential_process.
+func TestCredentialProcess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		newStore(t).failing(answer(403, "AccessDenied"))
+		awsFile(t, "AWS_CONFIG_FILE", "[default]\ncredential_process = echo hush\n")
+		if _, err := List(t.Context(), "s3://bkt/"); err == nil || !strings.Contains(err.Error(), "credential_process") || strings.Contains(err.Error(), "hush") {
+			t.Error(err)
+		}
+	})
+}

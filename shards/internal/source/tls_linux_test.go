@@ -1,0 +1,47 @@
+package source
+
+import (
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/hubtest"
+)
+
+// The conformance suite passes over TLS with servers that prefer HTTP/2.
+func TestTLS(t *testing.T) {
+	certificate := filepath.Join(t.TempDir(), "certificate.pem")
+	t.Setenv("SSL_CERT_FILE", certificate)
+	start := func(t *testing.T, h http.Handler) string {
+		server := hubtest.StartTLS(h)
+		t.Cleanup(server.Close)
+		if err := os.WriteFile(certificate, hubtest.Certificate(server), 0o666); err != nil {
+			t.Fatal(err)
+		}
+		resp, err := server.Client().Head(server.URL)
+		if err != nil || resp.ProtoMajor != 2 {
+			t.Fatalf("the server doesn't speak HTTP/2: %v", err)
+		}
+		connect(t, server.URL, nil)
+		return server.URL
+	}
+	t.Run("https", func(t *testing.T) {
+		s := &store{t: t, objects: map[string]object{}}
+		testPlace(t, start(t, s)+"/bkt/", false, s.put)
+	})
+	for name, bundle := range map[string]string{"s3": "", "s3 with AWS_CA_BUNDLE": certificate} {
+		t.Run(name, func(t *testing.T) {
+			s := &store{t: t, objects: map[string]object{}}
+			t.Setenv("AWS_CA_BUNDLE", bundle)
+			start(t, s)
+			testPlace(t, "s3://bkt/", true, s.put)
+		})
+	}
+	t.Run("hf", func(t *testing.T) {
+		s := new(hubtest.Hub)
+		s.CDN = start(t, s)
+		useHub(t, start(t, s))
+		testPlace(t, set+"/", true, s.Put)
+	})
+}
