@@ -12,6 +12,11 @@ if os.environ.get("CI"):  # a missing library fails instead of skipping its test
     pytest.importorskip = lambda name, *args, **options: importlib.import_module(name)
 
 
+def pytest_collection_modifyitems(items):
+    """Run the tests of JAX last: once its threads run, a fork may deadlock."""
+    items.sort(key=lambda item: "jax" in item.name)
+
+
 @pytest.fixture(scope="session")
 def command():
     """Return the path of the Go program."""
