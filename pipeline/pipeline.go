@@ -63,12 +63,26 @@ func Open(ctx context.Context, path string, cfg Config) (*Pipeline, error) {
 		err = p.assemble(table.Rows())
 	}
 	if err == nil && p.Steps() > 0 {
-		err = table.Follow(p.rowSteps)
+		err = p.follow()
 	}
 	if err != nil {
 		return nil, errors.Join(err, table.Close())
 	}
 	return p, nil
+}
+
+// follow makes the cache follow the plan. A cache that is too small for the first steps is an
+// error if all rows are shuffled. A selection or a sequential pass, such as a test set, goes on
+// without looking ahead.
+func (p *Pipeline) follow() error {
+	err := p.table.Follow(p.rowSteps)
+	if err == nil || p.cfg.Select == nil && p.cfg.Order != "sequential" {
+		return err
+	}
+	if p.cfg.Warn != nil {
+		p.cfg.Warn(fmt.Sprintf("reading will be slow: %v", err))
+	}
+	return nil
 }
 
 // New returns a pipeline for the program's own data. It refuses FillText and Images. Of

@@ -1,0 +1,48 @@
+package pipeline_test
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+)
+
+// If the first steps don't fit into the cache, only a shuffle of all rows is refused.
+func TestCacheSmallerThanFirstSteps(t *testing.T) {
+	const files, rows = 8, 64
+	dir := t.TempDir()
+	var firsts []int
+	for i := range files {
+		firsts = append(firsts, i*rows)
+		if err := os.WriteFile(filepath.Join(dir, fmt.Sprint(i, ".bin")), bytes.Repeat([]byte{7, 0}, rows*1024), 0o666); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for want, cfg := range map[int]pipeline.Config{0: {BatchSize: rows}, files: {Select: firsts}, files * rows: {BatchSize: rows, Order: "sequential"}} {
+		warned := false
+		cfg.Cache, cfg.CacheSize, cfg.TokenType = t.TempDir(), 500_000, batch.Uint16
+		cfg.Warn = func(message string) { warned = warned || strings.Contains(message, "larger cache") }
+		p, err := pipeline.Open(t.Context(), dir, cfg)
+		if want == 0 && err != nil && strings.Contains(err.Error(), "larger cache") {
+			continue
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		defer p.Close()
+		got := 0
+		for b, err := range p.Epoch(t.Context(), 0, 0) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			got += b.Rows()
+		}
+		if got != want || !warned {
+			t.Errorf("%d rows, want %d; warned: %t", got, want, warned)
+		}
+	}
+}
