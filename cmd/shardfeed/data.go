@@ -2,10 +2,8 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -105,11 +103,11 @@ func addDataFlags(f *pflag.FlagSet) {
 	f.IntVar(&dataFlags.EndOfText, "end-of-text", 0, "with --documents: the token that ends each, such as 50256")
 }
 
-// openTable opens a data set as the flags say.
-func openTable(ctx context.Context, path string, opts shards.Options) (*shards.Table, error) {
-	f := dataFlags
-	opts.Fill, opts.SkipBad, opts.Types, opts.Tokens = f.Fill, f.SkipBad, f.Types, f.Tokens
-	opts.TokenType, opts.Documents, opts.EndOfText = f.TokenType, f.Documents, f.EndOfText
+// openTable opens a data set as the flags say. The command's own options are Columns, Nulls,
+// Cache and Warn.
+func openTable(ctx context.Context, path string, own shards.Options) (*shards.Table, error) {
+	opts := dataFlags
+	opts.Columns, opts.Nulls, opts.Cache, opts.Warn = own.Columns, own.Nulls, own.Cache, own.Warn
 	return openShowing(ctx, path, opts)
 }
 
@@ -161,41 +159,6 @@ func inRow(table *shards.Table, path string, row int, err error) error {
 		return fmt.Errorf("%s: row %d (%s): %w", path, row, file, err)
 	}
 	return fmt.Errorf("%s: row %d: %w", path, row, err)
-}
-
-// splits are the paths of data for training and for testing.
-type splits struct{ train, test string }
-
-// whole reports whether there is no data for testing. Then a tenth of the rows is left out
-// of the training.
-func (s splits) whole() bool { return s.train == s.test }
-
-// findSplits finds the training and test data at a path: in directories of these names, or
-// in files such as train-0.parquet and test-0.parquet.
-func findSplits(ctx context.Context, path string) (splits, error) {
-	if train := filepath.Join(path, "train"); exists(train) {
-		for _, name := range []string{"test", "validation"} {
-			if test := filepath.Join(path, name); exists(test) {
-				return splits{train, test}, nil
-			}
-		}
-		return splits{train, train}, nil
-	}
-	table, err := openTable(ctx, path, shards.Options{})
-	if split, ok := errors.AsType[*shards.SplitError](err); ok {
-		found := split.Splits
-		if found["test"] == "" {
-			found["test"] = found["validation"]
-		}
-		if found["train"] == "" || found["test"] == "" {
-			return splits{}, fmt.Errorf("%w: the data needs one for training and one for testing", err)
-		}
-		return splits{found["train"], found["test"]}, nil
-	}
-	if err != nil {
-		return splits{}, err
-	}
-	return splits{path, path}, table.Close()
 }
 
 func exists(path string) bool {

@@ -300,7 +300,7 @@ func (m machine) gpu(add adder) {
 			add("GPU", "inventory", missing, err.Error(), "")
 		}
 	}
-	m.library(add, "GPU", "nccl", "only needed for several GPUs, in version 2.14 or later: pip install nvidia-nccl-cu12 and set SHARDFEED_NCCL to its libnccl.so.2, or install libnccl2 from NVIDIA's repository")
+	m.library(add, "GPU", "nccl", "only needed for several GPUs, in version 2.19 or later: pip install nvidia-nccl-cu12 and set SHARDFEED_NCCL to its libnccl.so.2, or install libnccl2 from NVIDIA's repository")
 	m.library(add, "GPU", "cublas", "makes training on a GPU much faster: pip install nvidia-cublas-cu12 and set SHARDFEED_CUBLAS to its libcublas.so.12, or install the CUDA toolkit")
 }
 

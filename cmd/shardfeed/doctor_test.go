@@ -70,7 +70,7 @@ func TestDoctorExamines(t *testing.T) {
 		{"a container without the toolkit", fakeMachine(map[string]string{"proc/driver/nvidia/version": "NVRM 580"}, nil, true), []string{
 			"missing driver the kernel has NVRM 580, device nodes: 0, but libcuda.so.1: cuda is not installed", "--gpus all",
 		}},
-		{"an old NCCL", fakeMachine(module, map[string]finding{"cuda": h200, "nccl": {Error: "version 2.10.3 is too old"}}, true), []string{"missing nccl version 2.10.3 is too old", "2.14 or later"}},
+		{"an old NCCL", fakeMachine(module, map[string]finding{"cuda": h200, "nccl": {Error: "version 2.10.3 is too old"}}, true), []string{"missing nccl version 2.10.3 is too old", "2.19 or later"}},
 		{"a high limit", fakeMachine(locked("1073741824"), nil, false), []string{"ok page-locked 1048576 KiB"}},
 		{"no limit", fakeMachine(locked("unlimited"), nil, false), []string{"ok page-locked no limit"}},
 		{"a low limit", fakeMachine(locked("65536"), nil, false), []string{"note page-locked at most 64 KiB", "LimitMEMLOCK=infinity"}},

@@ -43,7 +43,7 @@ func (o *trainOptions) openData(ctx context.Context, rank, world int, alloc batc
 	}
 	if o.sets.holdout() {
 		cfg.Select, testCfg.Select = holdoutRows(o.sets.train.rows)
-		testCfg.Warn = quiet // the same files
+		testCfg.Warn = quiet                                                 // both have the same files
 		if (o.order == "interleaved" || o.order == "lanes") && !o.version1 { // it must see the shards
 			slices.Sort(cfg.Select)
 			slices.Sort(testCfg.Select)
