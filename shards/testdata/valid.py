@@ -43,6 +43,7 @@ write("null", table(nothing=([None] * len(ROWS), pa.null())))
 plain = table(n=(ROWS, pa.int32()), even=([i % 2 == 0 for i in ROWS], pa.bool_()), word=(WORDS, pa.utf8()))
 write("no_batches", plain, ())
 write("no_rows", plain, (0, 0))
+write("holes_zstd", table(holes=([[*row, None] for row in LISTS], pa.list_(pa.int32()))), compression="zstd")
 write("lz4", plain, compression="lz4")
 write("zstd", plain, compression="zstd")
 write("legacy", plain, use_legacy_format=True, metadata_version=pa.ipc.MetadataVersion.V4)
@@ -70,11 +71,15 @@ write(
     ),
 )
 write("structs", table(point=(points, point)))
+write("structs_zstd", table(point=(points, point)), compression="zstd")
 write(
     "deep",
     table(
         lists=([LISTS[i : i + 2] for i in ROWS], pa.large_list(pa.list_(pa.int16()))),
         points=([points[i : i + i % 3] for i in ROWS], pa.list_(point)),
+        holes=([[[None, p]] for p in points], pa.list_(pa.list_(point))),
+        files=([[None, [word]] for word in WORDS], pa.list_(pa.list_(pa.binary()))),
+        ratios=([[(i / 4,)] for i in ROWS], pa.list_(pa.struct([("of", pa.float32())]))),
     ),
 )
 write("maps", table(counts=([{str(v): v for v in row} for row in LISTS], pa.map_(pa.utf8(), pa.int32()))))
@@ -85,11 +90,11 @@ write("extension", table(id=([bytes([i] * 16) for i in ROWS], pa.uuid())))
 
 coded = pa.dictionary(pa.int8(), pa.utf8())
 write("dictionaries", table(word=(WORDS, coded), n=(ROWS, pa.dictionary(pa.int32(), pa.int64()))))
+write("dictionaries_no_batches", table(word=(WORDS, coded)), ())
 phrases = pa.array([WORDS[i : i + 2] for i in ROWS], pa.list_(coded))
 write("deep_dictionaries", pa.table({"phrase": pa.DictionaryArray.from_arrays(ROWS[::-1], phrases)}))
 
 choices = pa.array([i % 2 for i in ROWS], pa.int8())
-members = [pa.array(ROWS), pa.array(WORDS)]
+members = [pa.array([i / 2 or None for i in ROWS], pa.float32()), pa.array(WORDS, pa.binary())]
 dense = pa.UnionArray.from_dense(choices, pa.array(ROWS, pa.int32()), members)
-unions = pa.table({"sparse": pa.UnionArray.from_sparse(choices, members), "dense": dense})
-write("unions", unions)
+write("unions", pa.table({"sparse": pa.UnionArray.from_sparse(choices, members), "dense": dense}))
