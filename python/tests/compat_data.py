@@ -10,7 +10,7 @@ import tarfile
 import pytest
 
 UNEVEN = [30, 7, 1, 52, 19]  # rows of each file
-MANY = [1 + i * i % 3 for i in range(2600)]  # small files are joined if there are over 1000
+MANY = [1 + i * i % 3 for i in range(2600)]
 
 
 def ranges(sizes):
@@ -23,9 +23,10 @@ def ranges(sizes):
 
 def parquet(folder, sizes, group, width=4):
     pa, pq = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
+    plain = {"compression": "none", "use_dictionary": False, "write_statistics": False}  # so that sizes are predictable
     for name, ids in ranges(sizes):
         table = pa.table({"id": ids, "text": ["x" * width] * len(ids)})
-        pq.write_table(table, folder / f"{name}.parquet", row_group_size=group, compression="none", use_dictionary=False)
+        pq.write_table(table, folder / f"{name}.parquet", row_group_size=group, **plain)
     return folder
 
 
@@ -80,16 +81,17 @@ def selected(folder, rows, first_text=1):
 
 
 # The large ones have over 128 MiB, the size at which some formats are split and others must stay whole.
+# Small files, except tar files, are joined up to a thousandth of the data set.
 DATA = {
     "parquet": lambda folder: parquet(folder, UNEVEN, group=16),
-    "parquet-joined": lambda folder: parquet(folder, [10] * 500, group=2),
+    "parquet-joined": lambda folder: parquet(folder, [1, 2, 1] * 20 + [4600], group=4600, width=4096),
     "parquet-large": lambda folder: parquet(folder, [2200, 5], group=2200, width=1 << 16),
     "jsonl": lambda folder: jsonl(folder, UNEVEN),
     "jsonl-joined": lambda folder: jsonl(folder, MANY),
     "jsonl-large": lambda folder: jsonl(folder, [2200, 5], width=1 << 16),
     "csv": lambda folder: csv(folder, UNEVEN),
     "tar": lambda folder: tar(folder, UNEVEN),
-    "tar-many": lambda folder: tar(folder, [1] * 2100),
+    "tar-small": lambda folder: tar(folder, [1] * 20 + [2600], width=7000),
     "tar-large": lambda folder: tar(folder, [550, 5], width=1 << 18),
     "tar-gzip-large": lambda folder: tar(folder, [550, 5], width=1 << 18, gzip=True),
     "images": lambda folder: images(folder, 2500, size=100),
