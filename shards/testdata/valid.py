@@ -83,6 +83,7 @@ write(
     ),
 )
 write("maps", table(counts=([{str(v): v for v in row} for row in LISTS], pa.map_(pa.utf8(), pa.int32()))))
+write("deep_maps", table(ends=([{"from": p, "to": None} for p in points], pa.map_(pa.utf8(), point))))
 write("text_views", table(text=(WORDS, pa.string_view()), data=(WORDS, pa.binary_view())))
 write("list_views", table(small=(LISTS, pa.list_view(pa.int32())), large=(LISTS, pa.large_list_view(pa.int32()))))
 write("runs", table(run=([i // 4 for i in ROWS], pa.run_end_encoded(pa.int16(), pa.int64()))))

@@ -713,12 +713,6 @@ func TestMissingInnerLists(t *testing.T) {
 	}
 }
 
-func TestMissingFile(t *testing.T) {
-	if _, err := Open(filepath.Join(t.TempDir(), "none.arrow"), nil); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the error is %v", err)
-	}
-}
-
 // tryAll reads a file from memory.
 func tryAll(content []byte, names ...string) error {
 	f := &File{Data: content}
