@@ -26,7 +26,7 @@ func newFeed() *cobra.Command {
 			// These signals are meant for Python, which may want to save its state
 			// first. This process ends with Python.
 			signal.Ignore(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-			return feed.Serve(socket, openShowing, func(err error) { say("skipping %v", err) })
+			return feed.Serve(socket, showProgress)
 		},
 	}
 }

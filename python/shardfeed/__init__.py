@@ -1,7 +1,9 @@
 """Load sharded training data, fast and in an exact order."""
 
 from ._batch import Batch
+from ._dataset import Dataset
 from ._loader import Loader
+from ._workers.seeds import sample_seed
 from ._write import write
 
-__all__ = ["Batch", "Loader", "write"]
+__all__ = ["Batch", "Dataset", "Loader", "sample_seed", "write"]

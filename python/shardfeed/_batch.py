@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+import copy
+from collections.abc import MutableMapping
 from typing import Any, Callable, Dict, Optional
 
 
@@ -44,9 +46,15 @@ class Batch(Dict[str, Any]):
 
 
 def apply(function: Callable[[Any], Any], value: Any, method: str) -> Any:
-    """Apply a function to all that has the method, also within lists, tuples and dicts."""
+    """Apply a function to all that has the method, also within lists, tuples and mappings."""
+    if isinstance(value, MutableMapping):
+        changed = copy.copy(value)
+        changed.update({key: apply(function, item, method) for key, item in value.items()})
+        return changed
+    if hasattr(value, method):
+        return function(value)
     if type(value) in (list, tuple):
         return type(value)([apply(function, item, method) for item in value])
-    if type(value) is dict:
-        return {key: apply(function, item, method) for key, item in value.items()}
-    return function(value) if hasattr(value, method) else value
+    if isinstance(value, tuple) and hasattr(value, "_fields"):
+        return type(value)(*[apply(function, item, method) for item in value])
+    return value

@@ -1,13 +1,17 @@
 from __future__ import annotations
 
 import warnings
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any, Callable, Iterator, Optional
+from typing import Any, Callable, Iterator, Optional, Tuple
 
-from ._batch import Batch, apply
+from ._batch import apply
+from ._steps import Step
+
+Batches = Iterator[Tuple[Step, Any]]
 
 
-def mover(pin_memory: bool, device: Any) -> Optional[Callable[[Iterator[Batch]], Iterator[Batch]]]:
+def mover(pin_memory: bool, device: Any) -> Optional[Callable[[Batches], Batches]]:
     """Return a function that moves batches to pinned memory or to a device."""
     import torch
 
@@ -15,40 +19,71 @@ def mover(pin_memory: bool, device: Any) -> Optional[Callable[[Iterator[Batch]],
         target = torch.device(device)
         if target.type == "cuda":
             return partial(_copy_ahead, device=target)
-        return partial(map, partial(Batch.to, device=target))
+        return partial(each, partial(_to, device=target))
     if not torch.cuda.is_available():
         warnings.warn("pin_memory does nothing: PyTorch finds no GPU", stacklevel=3)
         return None
-    return partial(map, _pin)
+    return _pin_ahead
 
 
-def _pin(batch: Batch) -> Batch:
+def each(function: Callable[[Any], Any], batches: Batches) -> Batches:
+    """Apply a function to each batch."""
+    return map(lambda item: (item[0], function(item[1])), batches)
+
+
+def _to(batch: Any, device: Any) -> Any:
+    return apply(lambda value: value.to(device), batch, "to")
+
+
+def _pin(batch: Any) -> Any:
     # PyTorch watches copies from its own pinned memory, but not from ours.
-    for name, value in batch.items():
-        batch[name] = apply(lambda tensor: tensor.pin_memory(), value, "pin_memory")
-    return batch
+    return apply(lambda tensor: tensor.pin_memory(), batch, "pin_memory")
 
 
-def _copy_ahead(batches: Iterator[Batch], device: Any) -> Iterator[Batch]:
+def _ahead(function: Callable[[Any], Any], batches: Batches) -> Batches:
+    """Apply a function to each batch on another thread, while the loop uses the one before."""
+    with ThreadPoolExecutor(1, "shardfeed-pin") as thread:
+        started = each(partial(thread.submit, function), batches)
+        ready = next(started, None)
+        while ready is not None:
+            try:
+                following = next(started, None)
+            except Exception:
+                yield ready[0], ready[1].result()  # the loop gets all batches before an error
+                raise
+            yield ready[0], ready[1].result()
+            ready = following
+
+
+def _pin_ahead(batches: Batches) -> Batches:
+    import torch
+
+    gpu = torch.cuda.current_device() if torch.cuda.is_initialized() else None
+
+    def pin(batch: Any) -> Any:
+        if gpu is not None:  # a new thread would use GPU 0
+            torch.cuda.set_device(gpu)
+        return _pin(batch)
+
+    return _ahead(pin, batches)
+
+
+def _copy_ahead(batches: Batches, device: Any) -> Batches:
     """Copy each batch to a GPU while the loop uses the one before."""
     import torch
 
     copies: Any = torch.cuda.Stream(device)  # type: ignore[no-untyped-call]
-    ready = None
-    for batch in batches:
+
+    def copy(batch: Any) -> Any:
+        torch.cuda.set_device(copies.device)  # a new thread would use GPU 0
         with torch.cuda.stream(copies):
-            moved = _pin(batch).to(device, non_blocking=True)
-            copied = copies.record_event()
-        del batch  # so that its memory is used again
-        if ready is not None:
-            yield _hand_over(*ready)
-        ready = moved, copied
-        del moved
-    if ready is not None:
-        yield _hand_over(*ready)
+            return apply(lambda tensor: tensor.to(device, non_blocking=True), _pin(batch), "record_stream"), copies.record_event()
+
+    # Other objects hide their tensors from record_stream, so they move on the loop's stream.
+    return each(lambda copied: _to(_hand_over(*copied), device), _ahead(copy, batches))
 
 
-def _hand_over(batch: Batch, copied: Any) -> Batch:
+def _hand_over(batch: Any, copied: Any) -> Any:
     """Let the loop's stream use a batch once it is copied."""
     import torch
 
@@ -57,5 +92,5 @@ def _hand_over(batch: Batch, copied: Any) -> Batch:
         stream.wait_event(copied)
         tensor.record_stream(stream)
 
-    apply(use, list(batch.values()), "record_stream")
+    apply(use, batch, "record_stream")
     return batch

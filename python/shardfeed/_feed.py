@@ -8,23 +8,22 @@ import ctypes
 import json
 import mmap
 import os
-import re
 import socket
 import struct
 import subprocess
 import threading
 import time
 import weakref
+from contextlib import suppress
 from typing import Any, Deque, Dict, List, Optional, Tuple
 
 from . import _command
+from ._calls import Calls, Ended, error_of
 
-_START, _END, _TAKEN = 0, 1, 2  # the messages to the process
+_START, _END, _TAKEN, _SOCKET, _STEP = range(5)  # the messages to the process
 _MEMORY, _FAILED = -1, -2  # the messages from it, instead of a stream
 
 _two = struct.Struct("=2q").unpack_from
-
-_ERRORS = {"missing": FileNotFoundError, "value": ValueError, "data": OSError}
 
 FORKED = (
     "this process is a fork of process %d, which has already read from this Loader: "
@@ -71,7 +70,7 @@ class Stream:
 class Feed:
     """A shardfeed process that reads one table."""
 
-    def __init__(self, options: Dict[str, Any], folder: str = "") -> None:
+    def __init__(self, options: Dict[str, Any], folder: str = "", timeout: float = 0) -> None:
         self.pid = os.getpid()
         self.forked = False  # whether this is a copy, in a fork
         self.lock = threading.Lock()
@@ -82,6 +81,7 @@ class Feed:
         self.leases: Dict[int, _Lease] = {}
         self.free: Deque[_Lease] = collections.deque()
         self.broken = False
+        self._calls: Optional[Calls] = None
         self.checked = time.monotonic()
         program = os.path.abspath(_command.path())
         self.socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -98,13 +98,16 @@ class Feed:
             self.socket.close()
             raise
         try:
-            self.socket.send(json.dumps({**options, "parent": self.pid}).encode())
-            self.table = json.loads(self._receive(1 << 20))
-            if "error" in self.table:
-                raise _error(self.table)
+            self.socket.settimeout(timeout or None)
+            self.table = self.calls().call({**options, "Parent": self.pid})
+        except Ended:
+            died = self._died()
+            self.close()
+            raise died from None
         except BaseException:
             self.close()
             raise
+        self.table["columns"] = self.table["columns"] or []
         self.window: int = self.table["window"]
         ragged = sum((c.get("shape") or [0])[0] < 0 for c in self.table["columns"])
         layout = struct.Struct("=%dq" % (5 + len(self.table["columns"]) + 2 * ragged))
@@ -112,6 +115,31 @@ class Feed:
         # The longest message. Memory for 64 KiB would cost more than receiving it.
         self.longest = max(layout.size, 1 << 14)
         _feeds.add(self)
+
+    def connect(self) -> Calls:
+        """Return a new socket for calls. Forks can ask for one, too."""
+        ours, theirs = socket.socketpair()
+        with theirs, suppress(OSError):  # the first call reports that the process has ended
+            socket.send_fds(self.socket, [array.array("q", [_SOCKET])], [theirs.fileno()])
+        return Calls(ours)
+
+    def calls(self) -> Calls:
+        """Return this process's socket for calls."""
+        if self._calls is None or not self._calls.usable():
+            self._calls = self.connect()
+        return self._calls
+
+    def add_step(self, stream: Stream, samples: List[int]) -> None:
+        """Give a stream the next step of the user's sampler."""
+        self._check()
+        for at in range(0, len(samples) or 1, 4096):  # a message has a limit
+            self._send(_STEP, stream.id, at + 4096 < len(samples), *samples[at : at + 4096])
+
+    def _check(self) -> None:
+        if self.forked:
+            raise RuntimeError(FORKED % self.pid)
+        if self.broken:
+            raise RuntimeError("another loop over this Loader has failed, and ended this one: start it again")
 
     def start(self, epoch: int, skip: int, end: int) -> Stream:
         """Start to read the epochs before end."""
@@ -142,10 +170,8 @@ class Feed:
 
         The memory is used again when nothing refers to it any more.
         """
-        if self.forked:
-            raise RuntimeError(FORKED % self.pid)
-        if self.broken:
-            raise RuntimeError("another loop over this Loader has failed, and ended this one: start it again")
+        if self.forked or self.broken:
+            self._check()
         try:
             now = time.monotonic()
             if now - self.checked > 0.2:
@@ -180,6 +206,8 @@ class Feed:
         self.process.kill()
         self.process.wait()
         self.socket.close()
+        if self._calls is not None:
+            self._calls.socket.close()
         self.slots, self.leases = [], {}
 
     def _freed(self) -> List[int]:
@@ -199,7 +227,7 @@ class Feed:
         with self.lock:
             while not stream.messages:
                 if stream.failure is not None:
-                    raise _error(stream.failure)
+                    raise error_of(stream.failure)
                 message = self._receive(self.longest)
                 kind, other = _two(message)
                 if kind == stream.id:
@@ -231,6 +259,8 @@ class Feed:
             message = self.socket.recv(size)
         except ConnectionResetError:
             message = b""
+        except socket.timeout:
+            raise RuntimeError(f"the Loader timed out after {self.socket.gettimeout():g} s while it read files: raise timeout") from None
         if not message:
             raise self._died()
         return message
@@ -249,9 +279,3 @@ class Feed:
             "state_dict() if it should go on here; if signal 9 comes again, the machine may be out of memory"
             % (self.process.pid, how)
         )
-
-
-def _error(failure: Dict[str, str]) -> Exception:
-    # Errors name the options of Go: Options.TokenType.
-    text = re.sub(r"\bOptions\.([A-Z]\w*)", lambda m: re.sub(r"\B([A-Z])", r"_\1", m[1]).lower(), failure["error"])
-    return _ERRORS[failure["kind"]](text)

@@ -15,7 +15,8 @@ from typing import Any
 
 import numpy
 
-from ._batch import Batch, apply
+from ._batch import apply
+from ._reader import Reader
 
 
 def install() -> None:
@@ -86,9 +87,10 @@ class Pass:
     end_of_dataloader = False  # Accelerator.accumulate steps after the last batch
     remainder = 0  # true_rows leaves nothing for Accelerate to cut off
 
-    def __init__(self, rows: int, batch_size: int, world_size: int, tail: str) -> None:
-        self.world_size = world_size
-        self._global_batch = batch_size * world_size
+    def __init__(self, reader: Reader) -> None:
+        rows, world_size, tail = reader.table["rows"], reader.place.world_size, reader.request["Tail"]
+        self.world_size = 0 if reader.request["OwnSampler"] else world_size  # the padding of the user's sampler is unknown
+        self._global_batch = reader.request["BatchSize"] * world_size
         self._rows = rows - rows % world_size if tail == "drop" else rows
         self._padding = -rows % world_size if tail == "pad" else 0
         self._state = _gradient_state()
@@ -125,21 +127,24 @@ def _gradient_state() -> Any:
     return state() if hasattr(state, "_add_dataloader") else None
 
 
-def to_jax(batch: Batch) -> Batch:
+def to_jax(batch: Any) -> Any:
     """Replace the numpy arrays of a batch by arrays of JAX."""
+    if not isinstance(batch, dict):
+        return apply(functools.partial(_jax_array, "the batch"), batch, "__array__")
     for name, value in batch.items():
-        batch[name] = apply(functools.partial(_jax_array, name), value, "__array__")
+        batch[name] = apply(functools.partial(_jax_array, f"column {name!r}"), value, "__array__")
     return batch
 
 
 def _jax_array(name: str, array: Any) -> Any:
     import jax
 
+    array = numpy.asarray(array)
     narrow = jax.dtypes.canonicalize_dtype(array.dtype)
     copy = array.astype(narrow)  # JAX may use the memory that it gets for ever
     if array.dtype.kind in "iu" and narrow != array.dtype and (copy != array).any():
         warnings.warn(
-            f"column {name!r} has {array.dtype} values that JAX truncates to {narrow}: "
+            f"{name} has {array.dtype} values that JAX truncates to {narrow}: "
             'call jax.config.update("jax_enable_x64", True), or use as_="numpy"',
             stacklevel=1,
         )

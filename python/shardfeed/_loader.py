@@ -1,24 +1,24 @@
 from __future__ import annotations
 
-import os
 import sys
 import warnings
-import weakref
-from contextlib import suppress
-from functools import partial
-from typing import Any, Callable, Dict, Iterator, Mapping, NoReturn, Optional, Sequence, Tuple, Union
+from contextlib import closing
+from copy import copy
+from functools import cached_property, partial
+from time import perf_counter
+from typing import Any, Callable, Dict, Iterable, Iterator, List, Mapping, NoReturn, Optional, Sequence, Tuple, Union
 
-from numpy import dtype, ndarray
-
-from . import _frameworks
-from ._batch import Batch
-from ._device import mover
-from ._feed import FORKED, Feed, Stream
-from ._layout import Layout
-from ._options import by_column, height_and_width, integer, number, path_of
-from ._ranks import Ranks, local_ranks, warn_if_launched
-
-_NO_END = 2**62
+from . import _arguments, _frameworks
+from ._device import each, mover
+from ._options import integer
+from ._position import Position
+from ._ranks import Ranks, warn_if_launched
+from ._reader import Reader
+from ._reading import OPTIONS
+from ._source import Source
+from ._stats import Stats, Times
+from ._steps import Step
+from ._workers.runner import Runner
 
 
 class Loader:
@@ -32,7 +32,8 @@ class Loader:
                 loss = model(batch["image"], batch["label"])
 
     Args:
-        data: A directory of Arrow shards, one file, a pattern, or a datasets.Dataset.
+        data: A file, directory, pattern or URL, a shardfeed.Dataset, a datasets.Dataset, or
+            any map-style Dataset, whose batches are those of default_collate.
         batch_size: The number of rows in a batch of this rank.
         shuffle: False reads the rows in their order.
         seed: Selects the order. It must be the same on all ranks.
@@ -63,10 +64,18 @@ class Loader:
             there while the loop uses one.
         as_: "torch" for tensors, "numpy" for arrays, or "jax".
         num_workers: The number of batches to read at once. The default is the
-            number of cores divided by the ranks on this machine.
+            number of cores divided by the ranks on this machine. The user's code runs in
+            that many processes, or with 0 in this one.
         prefetch_factor: The number of batches to read ahead for each worker.
         collate_fn: A function that is called with each batch, on its device. The
-            loop gets its result.
+            loop gets its result. For a map-style Dataset it is collate_rows, as in PyTorch.
+        transform: A function from a row to a row, or a dict of functions by column. The
+            global generators of random, numpy and torch are seeded for each sample.
+        collate_rows: A function from a list of rows to a batch.
+        sampler, batch_sampler: The user's own. They alone decide what this rank reads.
+        worker_init_fn, timeout, multiprocessing_context: As in DataLoader.
+        persistent_workers: False starts new workers for each pass, which see changes to
+            the Dataset.
         image_crop: "center" or "random". With image_size, "random" scales a random part
             of each image, as torchvision's RandomResizedCrop does.
         image_flip: Mirror half of the images, left to right. Which half, and the random
@@ -87,12 +96,12 @@ class Loader:
     end_of_dataloader = False
     remainder = -1  # unknown
 
-    batch_sampler = None  # Lightning reads it
+    batch_sampler: Any = None  # Lightning reads it
 
     def __init__(
         self,
         data: Any,
-        batch_size: int = 1,
+        batch_size: Optional[int] = 1,
         *,
         shuffle: bool = True,
         seed: int = 0,
@@ -111,7 +120,7 @@ class Loader:
         as_: str = "torch",
         num_workers: Optional[int] = None,
         prefetch_factor: Optional[int] = None,
-        collate_fn: Optional[Callable[[Batch], Any]] = None,
+        collate_fn: Optional[Callable[[Any], Any]] = None,
         image_crop: str = "center",
         image_flip: bool = False,
         fill: Optional[Mapping[str, Union[float, str]]] = None,
@@ -121,127 +130,62 @@ class Loader:
         token_type: Any = None,
         documents: bool = False,
         end_of_text: Optional[int] = None,
+        transform: Union[Callable[[Any], Any], Mapping[str, Callable[[Any], Any]], None] = None,
+        collate_rows: Optional[Callable[[List[Any]], Any]] = None,
+        sampler: Optional[Iterable[Any]] = None,
+        batch_sampler: Optional[Iterable[Iterable[Any]]] = None,
+        worker_init_fn: Optional[Callable[[int], Any]] = None,
+        timeout: float = 0,
+        multiprocessing_context: Any = None,
+        persistent_workers: bool = True,
+        **options: Any,
     ) -> None:
+        options = _arguments.reading(locals(), _DEFAULTS, options)
         if not sys.platform.startswith("linux"):
             raise NotImplementedError("Loader needs Linux")
         if as_ not in ("torch", "numpy", "jax"):
             raise ValueError(f'as_ is {as_!r}: use "torch", "numpy" or "jax"')
         if as_ != "torch" and (pin_memory or device is not None):
             raise ValueError(f'pin_memory and device are for tensors: leave them out with as_="{as_}"')
-        if isinstance(columns, str):
-            raise TypeError(f"columns is a string: write columns=[{columns!r}]")
-        if columns is not None and not all(isinstance(name, str) for name in columns):
-            raise TypeError(f"columns is {columns!r}: use the names of columns")
-        if columns is not None and not columns:
-            raise ValueError("columns is empty: name a column, or leave it out to read all")
-        self._ranks = Ranks(rank, world_size)
-        self._place = self._ranks.find()
-        self.batch_size = integer("batch_size", batch_size, 1)
+        self.batch_size = None if batch_size is None else integer("batch_size", batch_size, 1)
         self.drop_last = bool(drop_last)
         self.collate_fn = collate_fn
-        self._convert: Callable[[ndarray], Any] = _itself
-        if as_ == "torch":
-            try:
-                from torch import from_numpy
-            except ImportError as e:
-                raise ImportError('Loader needs PyTorch for tensors: install torch, or use as_="numpy"') from e
-            self._convert = from_numpy
+        if batch_sampler is not None:
+            self.batch_sampler = batch_sampler
+        self._sampler = sampler
+        self._own = _arguments.own_sampler(sampler, batch_sampler, self.batch_size, self.drop_last)
         self._tensors = as_ == "torch"
+        _arguments.import_library(as_)
         self._mover = mover(bool(pin_memory), device) if pin_memory or device is not None else None
         if as_ == "jax":
-            import jax  # noqa: F401 (so that it fails here if it is missing)
-
-            self._mover = partial(map, _frameworks.to_jax)
-        if type(data).__module__ == "datasets.arrow_dataset":
-            from ._datasets import files_of  # imports pyarrow
-
-            data, columns = files_of(data, columns or (), bool(matrices))
-        fill = by_column("fill", fill)
-        self._options: Dict[str, Any] = {
-            "data": path_of(data),
-            "columns": list(columns or ()),
-            "matrices": {name: list(of or ()) for name, of in (matrices or {}).items()},
-            "batch_size": self.batch_size,
-            "order": order if shuffle else "sequential",
-            "seed": integer("seed", seed, 0, 2**64 - 1),
-            "tail": tail,
-            "drop_last": self.drop_last,
-            "pad": {name: None if value is None else number("pad", name, value) for name, value in by_column("pad", pad).items()},
-            "max_length": 0 if max_length is None else integer("max_length", max_length, 1),
-            "image_size": height_and_width(image_size),
-            "image_crop": image_crop,
-            "image_flip": bool(image_flip),
-            "fill": {name: number("fill", name, value) for name, value in fill.items() if not isinstance(value, str)},
-            "fill_text": {name: value for name, value in fill.items() if isinstance(value, str)},
-            "skip_bad": integer("skip_bad", skip_bad, 0),
-            "types": {name: str(of) for name, of in (types or {}).items()},
-            "tokens": 0 if tokens is None else integer("tokens", tokens, 1),
-            "documents": bool(documents),
-            "end_of_text": 0 if end_of_text is None else integer("end_of_text", end_of_text, 0),
+            self._mover = partial(each, _frameworks.to_jax)
+        ranks = Ranks(rank, world_size)
+        source = Source(data, options, transform, collate_rows, collate_fn, batch_size is not None, self._tensors)
+        request = {
+            "BatchSize": self.batch_size or 1,
+            "Order": order if shuffle else "sequential",
+            "Seed": integer("seed", seed, 0, 2**64 - 1),
+            "Tail": tail,
+            "DropLast": self.drop_last,
+            "OwnSampler": self._own is not None,
             # PyTorch's people write 0 for "no other processes".
-            "num_workers": max(1, integer("num_workers", num_workers, 0)) if num_workers is not None else 0,
-            "prefetch_factor": integer("prefetch_factor", prefetch_factor, 1) if prefetch_factor is not None else 0,
+            "Workers": max(1, integer("num_workers", num_workers, 0)) if num_workers is not None else 0,
+            "PrefetchFactor": integer("prefetch_factor", prefetch_factor, 1) if prefetch_factor is not None else 0,
         }
-        if token_type is not None:
-            self._options["token_type"] = dtype(token_type).name
-        self._epoch = 0  # of the next pass
-        self._loaded = (0, 0)  # epoch and batch of a loaded state, until a pass starts
-        self._position = (0, 0)  # what state_dict returns
-        self._pass: object = None  # the pass that started last
-        self._ahead: Optional[Tuple[Stream, int]] = None  # a stream that goes on with this epoch
-        self._read = False
-        self._counted = self._global_batch  # the global batch that _position counts
-        self._unchecked: Dict[str, Any] = {}  # what the next pass checks of a loaded or pickled state
+        timeout, context = _arguments.seconds(timeout), _arguments.context(multiprocessing_context)
+        self._reader = Reader(source, request, ranks, self._tensors, timeout)
+        self._times = Times()
+        self._runner = None
+        if source.has_code:
+            self._runner = Runner(num_workers, prefetch_factor or 2, timeout, context, worker_init_fn, bool(persistent_workers))
+        self._position = Position()
+        self._step: Optional[Step] = None  # of the batch that the loop has
         self._length: Optional[int] = None  # what len returned last
-        self._folder = ""  # of relative paths, also for a process that starts later
-        with suppress(FileNotFoundError):
-            self._folder = os.getcwd()
-        self._feed: Optional[Feed] = None
         self._locate()
+        source.opened(self._reader.table)
 
     def __iter__(self) -> Iterator[Any]:
-        this = self._begin()
-        self._check(self._unchecked)
-        epoch, skip = self._next()
-        if skip and "batch" not in self._unchecked and self._counted != self._global_batch:
-            warnings.warn(
-                f"the Loader was pickled after {skip} batches, with another number of ranks: epoch {epoch} starts again", stacklevel=2
-            )
-            skip = 0
-        self._unchecked, self._counted = {}, self._global_batch
-        self._epoch, self._loaded = epoch + 1, (epoch + 1, 0)
-        self._position = (epoch, skip)
-        self._pass = this
-        stream = None
-        batches = self._batches
-        if skip < batches:
-            feed = self._ready()
-            if self._ahead is not None:
-                if self._ahead[1] == epoch and skip == 0:
-                    stream = self._ahead[0]
-                else:
-                    feed.end(self._ahead[0])
-                self._ahead = None
-            if stream is None:
-                stream = feed.start(epoch, skip, _NO_END)
-            try:
-                done = skip
-                with this:
-                    for batch in self._run(feed, stream, epoch, skip):
-                        this.index = done
-                        done += 1
-                        self.end_of_dataloader = this.end_of_dataloader = done == batches
-                        if self._pass is this:
-                            self._position = (epoch, done)
-                        yield batch
-                        del batch  # so that its memory is used again
-                if self._pass is this and self._ahead is None and self._feed is feed:
-                    self._ahead, stream = (stream, epoch + 1), None
-            finally:
-                if stream is not None:
-                    feed.end(stream)
-        if self._pass is this:
-            self._position = self._next()
+        return self._pass(None)
 
     def epoch(self, epoch: int, skip: int = 0) -> Iterator[Any]:
         """Return the batches of an epoch without the first skip.
@@ -249,23 +193,45 @@ class Loader:
         This changes neither state_dict() nor the epoch of the next pass.
         """
         epoch, skip = integer("epoch", epoch, 0), integer("skip", skip, 0)
-        return self._one(epoch, skip)
+        return self._pass((epoch, skip))
 
-    def _one(self, epoch: int, skip: int) -> Iterator[Any]:
-        this = self._begin()
-        if skip >= self._batches:
-            return
-        feed = self._ready()
-        stream = feed.start(epoch, skip, epoch + 1)
-        try:
-            this.index = skip
-            with this:
-                for batch in self._run(feed, stream, epoch, skip):
-                    yield batch
-                    del batch
-                    this.index += 1
-        finally:
-            feed.end(stream)
+    def _pass(self, named: Optional[Tuple[int, int]]) -> Iterator[Any]:
+        """Yield the batches from an epoch and batch, or from the position, which then follows the loop."""
+        asked = perf_counter()
+        self._locate()
+        reader, position, times = self._reader, self._position, self._times
+        if not reader.place.known and self._own is None:
+            warn_if_launched()
+        epoch, skip, digest = (*named, None) if named else position.start(reader)
+        steps = None
+        if self._own is not None:
+            epoch, skip, steps = self._own.resume(epoch, skip, digest)
+        this = _frameworks.Pass(reader)
+        if not named:
+            position.begin(this, reader, epoch, skip, digest)
+        if self._runner is None:
+            batches = reader.batches(epoch, skip, not named) if steps is None else reader.batches_of(steps, epoch, skip)
+        else:
+            batches = self._runner.batches(reader, epoch, steps or reader.steps(epoch, skip, not named), times)
+        collate = self.collate_fn if reader.source.files else None
+        with this, closing(batches):
+            for step, batch in batches if self._mover is None else self._mover(batches):
+                if collate is not None:
+                    batch = times.call(collate, batch)
+                self._step, this.index = step, step.number
+                if not named:
+                    self.end_of_dataloader = this.end_of_dataloader = step.last
+                    if position.owner is this:
+                        position.step = step
+                given = perf_counter()
+                times.wait += given - asked
+                times.batches += 1
+                yield batch
+                del batch  # so that its memory is used again
+                asked = perf_counter()
+                times.work += asked - given
+        if position.owner is this:
+            position.set_epoch(position.epoch)
 
     def __getitem__(self, index: Any) -> NoReturn:
         raise TypeError(
@@ -276,154 +242,88 @@ class Loader:
     def __len__(self) -> int:
         """Return the number of batches that this rank reads in an epoch."""
         self._locate()
-        self._length = self._batches
-        return self._batches
+        if self._own is not None:
+            return self._own.batches()
+        self._length = int(self._reader.table["batches"])
+        return self._length
 
     def set_epoch(self, epoch: int) -> None:
         """Name the epoch of the next pass. It is never needed.
 
         A position that load_state_dict has set in this epoch is kept.
         """
-        self._epoch = integer("epoch", epoch, 0)
-        self._position = self._next()
+        self._position.set_epoch(integer("epoch", epoch, 0))
+        if self._own is not None:
+            self._own.set_epoch(epoch)
 
     @property
-    def sampler(self) -> "Loader":
-        """The Loader itself, since Lightning calls sampler.set_epoch."""
-        return self
+    def sampler(self) -> Any:
+        """The user's sampler, or else the Loader itself, since Lightning calls sampler.set_epoch."""
+        return self if self._sampler is None else self._sampler
+
+    @cached_property
+    def dataset(self) -> Any:
+        """The Dataset that was given, or a shardfeed.Dataset for a path."""
+        return self._reader.source.dataset
+
+    @property
+    def samples(self) -> List[Any]:
+        """The row numbers of the batch that the loop got last."""
+        samples = self._step.samples if self._step else []
+        return list(samples) if isinstance(samples, list) else samples.tolist()
+
+    @property
+    def padded(self) -> int:
+        """The number of padding rows at the end of the batch that the loop got last."""
+        return self._step.padded if self._step else 0
+
+    def stats(self) -> Stats:
+        """Return where the time of all passes has gone, and what would help."""
+        return self._times.stats(self._reader.calls())
 
     def state_dict(self) -> Dict[str, Any]:
         """Return the position after the last batch that the loop got, as JSON."""
-        epoch, batch = self._position
-        place = self._ranks.find()
-        if place.known and "global_batch" not in self._unchecked and (batch == 0 or "batch" in self._unchecked):
-            self._counted = self.batch_size * place.world_size
-        return {
-            "epoch": epoch,
-            "batch": batch,
-            "global_batch": self._counted,
-            "order": self._order,
-            "seed": self._options["seed"],
-            "tail": self._options["tail"],
-        }
+        return self._position.state(self._reader)
 
     def load_state_dict(self, state: Dict[str, Any]) -> None:
         """Start the next pass at the position of a state.
 
-        The number of ranks may have changed if batch_size times world_size is the
-        same. If the ranks aren't known yet, that is checked when the pass starts.
+        The number of ranks and batch_size may have changed, if the rows read so far are a
+        multiple of the new batch_size times world_size. That is checked again when the pass starts.
         """
-        epoch = integer("epoch of the state", state["epoch"], 0)
-        batch = integer("batch of the state", state["batch"], 0)
         self._locate()
-        self._check(state, ranks_may_follow=not self._place.known)
-        self._unchecked, self._counted = dict(state), state.get("global_batch", self._global_batch)
-        self._epoch, self._loaded, self._position, self._pass = epoch, (epoch, batch), (epoch, batch), None
+        self._position.load(state, self._reader)
 
     def _skip_to(self, batch: int) -> None:
         """Start the next pass at a batch, unless a loaded position is after it."""
-        epoch, skip = self._next()
-        Loader.load_state_dict(self, {**self._unchecked, "epoch": epoch, "batch": max(skip, batch)})
+        self._locate()
+        epoch, skip, _ = self._position.start(self._reader)
+        if batch > skip:
+            self._position.load({"epoch": epoch, "batch": batch}, self._reader)
 
-    def _check(self, state: Dict[str, Any], ranks_may_follow: bool = False) -> None:
-        """Refuse a state that would go on with other rows."""
-        now = {**self._options, "order": self._order, "global_batch": self._global_batch}
-        then = integer("global_batch of the state", state.get("global_batch", self._global_batch), 1)
-        if then != now["global_batch"] and not (ranks_may_follow and then % self.batch_size == 0):
-            raise ValueError(
-                f"the state was saved with batch_size * world_size = {then}, and now it is {now['global_batch']}: "
-                "change batch_size, so that each step reads the same rows"
-            )
-        for name in ("order", "seed", "tail"):
-            if state.get(name, now[name]) != now[name]:
-                raise ValueError(
-                    f"the state is from another run: its {name} is {state[name]!r}, and now it is {now[name]!r}"
-                )
-
-    @property
-    def _global_batch(self) -> int:
-        return self.batch_size * self._place.world_size
-
-    def _begin(self) -> _frameworks.Pass:
-        """Find the rank for a new pass."""
-        feed = self._locate()
-        if not self._place.known:
-            warn_if_launched()
-        return _frameworks.Pass(feed.table["rows"], self.batch_size, self._place.world_size, self._options["tail"])
-
-    def _locate(self) -> Feed:
-        """Find the rank again, and return a process for it."""
+    def _locate(self) -> None:
+        """Find the rank again."""
         _frameworks.install()
-        before, self._place = self._place, self._ranks.find()
-        if self._feed is not None:
-            if self._place[:2] == before[:2]:
-                return self._feed
-            if self._ahead is not None:
-                self._feed.end(self._ahead[0])
-            if not self._feed.streams:  # a pass that has begun keeps its process
-                self._close()
-            self._feed = None
-        feed = self._open()
-        length = self._length
-        if length not in (None, self._batches):
+        before, length = self._reader.place, self._length
+        self._reader.locate()
+        place, now = self._reader.place, self._reader.table["batches"]
+        if place != before and length not in (None, now):
             self._length = None
             warnings.warn(
-                f"len(loader) was {length}, and has changed to {self._batches} now that this is rank {self._place.rank} of "
-                f"{self._place.world_size}: compute what depends on the length, such as a learning rate schedule, after "
+                f"len(loader) was {length}, and has changed to {now} now that this is rank {place.rank} of "
+                f"{place.world_size}: compute what depends on the length, such as a learning rate schedule, after "
                 "the ranks have started, or give the Loader rank and world_size",
                 stacklevel=3,
             )
-        return feed
 
-    def _open(self) -> Feed:
-        """Start the process."""
-        self._options.update(rank=self._place.rank, world_size=self._place.world_size, local_ranks=local_ranks())
-        feed = Feed(self._options, self._folder)
-        self._feed = feed
-        self._ahead = None
-        self._close = weakref.finalize(self, feed.close)
-        self._batches: int = feed.table["batches"]
-        self._order: str = feed.table["order"]
-        self._layout = Layout(feed.table["columns"], self._convert, self._tensors)
-        return feed
-
-    def _ready(self) -> Feed:
-        """Return the process, or a new one if it has ended."""
-        feed = self._feed or self._open()
-        if feed.forked:
-            if self._read:
-                raise RuntimeError(FORKED % feed.pid)
-            self._close.detach()
-            feed = self._open()
-        elif not feed.alive():
-            self._close()
-            feed = self._open()
-        self._read = True
-        return feed
-
-    def _next(self) -> Tuple[int, int]:
-        """Return the epoch and the batch at which the next pass starts."""
-        return self._epoch, self._loaded[1] if self._loaded[0] == self._epoch else 0
-
-    def _run(self, feed: Feed, stream: Stream, epoch: int, skip: int) -> Iterator[Any]:
-        """Return the batches of an epoch as the loop gets them."""
-        batches: Iterator[Any] = (self._take(feed, stream, epoch, i) for i in range(skip, self._batches))
-        if self._mover is not None:
-            batches = self._mover(batches)
-        return batches if self.collate_fn is None else map(self.collate_fn, batches)
-
-    def _take(self, feed: Feed, stream: Stream, epoch: int, index: int) -> Batch:
-        batch = self._layout.batch(*feed.take(stream))
-        batch.epoch, batch.index = epoch, index
-        return batch
+    @property
+    def _feed(self) -> Any:
+        return self._reader.feed
 
     def __getstate__(self) -> Dict[str, Any]:
-        """Return the options and the position. The copy starts its process when it is used."""
-        state = {name: value for name, value in vars(self).items() if name not in ("_close", "_layout")}
-        state.update(_feed=None, _ahead=None, _pass=None, _read=False, _options=dict(self._options))
-        state.update(_epoch=self._position[0], _loaded=self._position, _unchecked={"order": self._order, **self._unchecked})
-        return state
+        """Return the options and the position. The copy starts its processes when it is used."""
+        copies = {"_reader": copy(self._reader), "_runner": copy(self._runner), "_position": self._position.copy(self._reader)}
+        return {**vars(self), **copies, "_times": Times()}
 
 
-def _itself(array: Any) -> Any:
-    return array
+_DEFAULTS = {name: default for name, default in Loader.__init__.__kwdefaults__.items() if name in OPTIONS}

@@ -20,7 +20,7 @@ def path_of(data: Any) -> str:
         return os.fsdecode(data)
     except TypeError:
         raise TypeError(
-            f"data is of type {type(data).__name__}: use a path or a datasets.Dataset, or store the data with shardfeed.write first"
+            f"data is of type {type(data).__name__}: use a path or a Dataset with __len__ and __getitem__, or store the data with shardfeed.write first"
         ) from None
 
 

@@ -53,6 +53,11 @@ class Ranks:
         return self._last
 
 
+def in_group() -> bool:
+    """Report whether this process has joined a group of torch or JAX."""
+    return bool(_of_torch() or _of_jax())
+
+
 def warn_if_launched() -> None:
     """Warn if srun or mpirun has started several processes.
 

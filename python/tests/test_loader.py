@@ -180,9 +180,8 @@ def test_state_of_2_ranks_goes_on_with_3(table):
 
 
 def test_state_of_another_run(table):
-    state = make(table(100), 10).state_dict()
+    state = {**make(table(100), 10).state_dict(), "batch": 1}
     for other, what in [
-        (make(table(100), 5, world_size=1), "batch_size"),
         (make(table(100), 4), "batch_size"),
         (make(table(100), 10, seed=1), "seed"),
         (make(table(100), 10, order="torch"), "order"),

@@ -97,8 +97,7 @@ def test_files_change(tmp_path):
 @pytest.mark.parametrize("options", [dict(type="custom", transform=lambda rows: {"x": [0]}), dict(type="numpy", dtype="float32")])
 def test_format_that_changes_values(tmp_path, saved, options):
     data = saved.with_format(**options)
-    with pytest.raises(ValueError, match="with_format.None.*collate_fn"):
-        make(data)
+    assert next(iter(make(data, shuffle=False)))["x"].tolist() == [data[0]["x"]]
     shardfeed.write(tmp_path / "written", data)  # reads each row
     assert next(iter(make(tmp_path / "written", shuffle=False)))["x"].tolist() == [data[0]["x"]]
 

@@ -70,11 +70,10 @@ def test_state_is_checked_when_the_pass_starts(table, setenv):
     loader = make(table(100), 5)
     loader.load_state_dict(state)
     loader = pickle.loads(pickle.dumps(loader))
-    for size in 1, 4:
-        with pytest.raises(ValueError, match=f"= 10, and now it is {5 * size}"):
-            rows(loader)
-        assert loader.state_dict() == state
-        setenv(RANK=1, WORLD_SIZE=4)
+    setenv(RANK=1, WORLD_SIZE=3)
+    with pytest.raises(ValueError, match="position 40 .* new global batch of 15"):
+        rows(loader)
+    assert loader.state_dict() == state
     setenv(WORLD_SIZE=2)
     assert rows(loader) == share(table(100), 3)[4:]
 
@@ -154,4 +153,14 @@ def test_launcher_without_a_group(table, setenv, variables, warns):
 )
 def test_local_ranks(table, setenv, variables, want):
     setenv(**variables)
-    assert make(table(100))._options["local_ranks"] == want
+    assert make(table(100))._reader.request["LocalRanks"] == want
+
+
+def test_global_batch_may_change(table):
+    first = make(table(100), 10)
+    seen = [row for _, batch in zip(range(3), first) for row in numbers(batch)]
+    for rank in range(3):
+        loader = make(table(100), 2, rank=rank, world_size=3)
+        loader.load_state_dict(first.state_dict())
+        seen += [row for batch in loader for row in numbers(batch)[: len(batch.samples) - batch.padded]]
+    assert sorted(seen) == list(range(100))

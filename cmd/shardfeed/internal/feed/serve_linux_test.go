@@ -2,12 +2,15 @@ package feed
 
 import (
 	"bytes"
-	"context"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"image"
 	"image/png"
+	"io"
+	"maps"
 	"math"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -51,33 +54,42 @@ func write(t *testing.T, n int) string {
 }
 
 // dial starts Serve and returns the first answer.
-func dial(t *testing.T, o Options) (*client, []byte) {
+func dial(t *testing.T, o fields) (*client, []byte) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := &client{T: t, socket: pair[0], served: make(chan error, 1)}
-	open := func(_ context.Context, path string, opts shards.Options) (*shards.Table, error) {
-		return shards.Open(path, opts)
+	show := func(opts *shards.Options) func() {
+		opts.Skipped = func(err error) { c.skipped = append(c.skipped, err.Error()) }
+		return func() {}
 	}
-	skipped := func(err error) { c.skipped = append(c.skipped, err.Error()) }
-	go func() { c.served <- Serve(pair[1], open, skipped) }()
-	options, err := json.Marshal(o)
+	go func() { c.served <- Serve(pair[1], show) }()
+	calls, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := unix.Write(c.socket, options); err != nil {
+	defer unix.Close(calls[1])
+	if err := unix.Sendmsg(c.socket, encode(nil, socketMessage), rightsOf(calls[1]), nil, 0); err != nil {
 		t.Fatal(err)
 	}
-	answer := make([]byte, 1<<16)
-	n, err := unix.Read(c.socket, answer)
-	if err != nil {
+	socket := os.NewFile(uintptr(calls[0]), "calls")
+	defer socket.Close()
+	var head [2]int64
+	if err := errors.Join(json.NewEncoder(socket).Encode(o), binary.Read(socket, binary.NativeEndian, &head)); err != nil {
 		t.Fatal(err)
 	}
-	return c, answer[:n]
+	answer := make([]byte, head[1])
+	if _, err := io.ReadFull(socket, answer); err != nil {
+		t.Fatal(err)
+	}
+	return c, answer
 }
 
-func connect(t *testing.T, o Options) *client {
+// fields are the fields of a Request.
+type fields map[string]any
+
+func connect(t *testing.T, o fields) *client {
 	c, answer := dial(t, o)
 	if err := json.Unmarshal(answer, &c.table); err != nil || c.table.Columns == nil {
 		t.Fatalf("%s: %v", answer, err)
@@ -137,7 +149,7 @@ func (c *client) hangUp() {
 }
 
 func TestServe(t *testing.T) {
-	c := connect(t, Options{Data: write(t, 50), BatchSize: 8, Order: "sequential", Tail: "pad", Workers: 2, Ahead: 2, Pad: map[string]*string{"tokens": nil}})
+	c := connect(t, fields{"Path": write(t, 50), "BatchSize": 8, "Order": "sequential", "Tail": "pad", "Workers": 2, "PrefetchFactor": 2, "Pad": map[string]*string{"tokens": nil}})
 	defer c.hangUp()
 	if c.table.Rows != 50 || c.table.Batches != 7 || c.table.Order != "sequential/1(50)" || len(c.table.Columns) != 2 {
 		t.Errorf("the table is %+v", c.table)
@@ -172,7 +184,7 @@ func TestServe(t *testing.T) {
 // A program that keeps all batches gets new memory. Batches come only as they
 // are taken.
 func TestServeKept(t *testing.T) {
-	c := connect(t, Options{Data: write(t, 50), BatchSize: 1, Order: "shuffled", Tail: "pad", Columns: []string{"number"}})
+	c := connect(t, fields{"Path": write(t, 50), "BatchSize": 1, "Order": "shuffled", "Tail": "pad", "Columns": []string{"number"}})
 	c.send(0, 1, 0, 0, 1)
 	slots := map[int64]int64{} // samples by slot
 	for range 50 {
@@ -191,21 +203,43 @@ func TestServeKept(t *testing.T) {
 	}
 }
 
+// A stream that was ended sends no more than its credit, and doesn't disturb another.
 func TestServeStreams(t *testing.T) {
-	c := connect(t, Options{Data: write(t, 50), BatchSize: 5, Order: "shuffled", Tail: "pad", Columns: []string{"number"}})
+	c := connect(t, fields{"Path": write(t, 50), "BatchSize": 5, "Order": "sequential", "Columns": []string{"number"}})
 	defer c.hangUp()
-	c.send(0, 1, 0, 0, 1)
+	c.send(0, 1, 0, 0, math.MaxInt32)
 	c.send(1, 1)
-	c.send(0, 2, 3, 9, 4) // the last batch of epoch 3
-	for {
-		m := decode(c.receive())
-		c.send(2, m[0], 1, m[1])
-		if m[0] == 2 {
-			break
-		}
-	}
 	c.send(1, 7) // no such stream
 	c.send(2, 7, 1, 1000)
+	c.send(0, 2, 3, 9, 54) // from the last batch of epoch 3
+	for step, late := int64(9), 0; step < 500; {
+		m := decode(c.receive())
+		if m[0] == 2 {
+			if first := decode(c.slots[m[1]][m[5]:][:8])[0]; first != step%10*5 {
+				t.Fatalf("step %d begins with row %d", step, first)
+			}
+			step++
+		} else if late++; late > c.table.Window {
+			t.Fatal("the first stream goes on")
+		}
+		c.send(2, m[0], 1, m[1])
+	}
+}
+
+// A step of Python's sampler may take several messages, and more room than BatchSize says.
+func TestServeOwnSampler(t *testing.T) {
+	c := connect(t, fields{"Path": write(t, 50), "OwnSampler": true, "Columns": []string{"number"}})
+	defer c.hangUp()
+	half := slices.Repeat([]int64{7, 49, 0, 7}, 250)
+	c.send(0, 1, 0, 0, 1)
+	c.send(append([]int64{4, 1, 1}, half...)...)
+	c.send(append([]int64{4, 1, 0}, half...)...)
+	m := decode(c.receive())
+	for _, at := range m[4:6] {
+		if got := decode(c.slots[m[1]][at:][:8*m[2]]); !slices.Equal(got, slices.Repeat(half, 2)) {
+			t.Errorf("the batch has %v", got)
+		}
+	}
 }
 
 // The next good images take the place of bad ones, as far as SkipBad allows. They are
@@ -226,7 +260,7 @@ func TestServeBadImages(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, size := range [][2]int{{}, {5, 4}} {
-		o := Options{Data: data, BatchSize: 4, Order: "sequential", Tail: "pad", Workers: 2, ImageSize: size, SkipBad: 3}
+		o := fields{"Path": data, "BatchSize": 4, "Order": "sequential", "Tail": "pad", "Workers": 2, "Images": fields{"Height": size[0], "Width": size[1]}, "SkipBad": 3}
 		c := connect(t, o)
 		want := []int64{0, 1, 4, 4, 4, 5, 6, 7, 8, 9, 10, 0}
 		for stream, skip := range []int{2, 0, 1} {
@@ -245,7 +279,7 @@ func TestServeBadImages(t *testing.T) {
 			t.Errorf("skipped %q", c.skipped)
 		}
 		for limit, text := range []string{": " + data + "/part-00000.arrow: column", "more than 1 samples can't be read: sample "} {
-			o.SkipBad, o.Workers = limit, 1 // so that the first bad ones are found first
+			o["SkipBad"], o["Workers"] = limit, 1 // so that the first bad ones are found first
 			c := connect(t, o)
 			c.send(0, 1, 0, 0, 1)
 			if m := string(c.receive()); !strings.Contains(m, text) || !strings.Contains(m, "(Options.SkipBad allows") {
@@ -258,23 +292,23 @@ func TestServeBadImages(t *testing.T) {
 
 func TestServeFailures(t *testing.T) {
 	data := write(t, 10)
-	good := Options{Data: data, BatchSize: 1, Order: "shuffled", Tail: "pad", Columns: []string{"number"}}
+	good := fields{"Path": data, "BatchSize": 1, "Order": "shuffled", "Tail": "pad", "Columns": []string{"number"}}
 	for _, test := range []struct {
-		change     func(o *Options)
+		change     fields
 		kind, text string
 	}{
-		{func(o *Options) { o.Data += "x" }, "missing", "datax"},
-		{func(o *Options) { o.Columns = []string{"word"} }, "value", `no column "word"`},
-		{func(o *Options) { o.BatchSize = 0 }, "value", "batch_size is 0"},
-		{func(o *Options) { o.BatchSize = math.MaxInt }, "value", "batch_size"},
-		{func(o *Options) { o.Workers = 1 << 20 }, "value", "num_workers is 1048576"},
-		{func(o *Options) { o.Workers, o.Ahead = 64, math.MaxInt }, "value", "at most 4096 batches ahead"},
-		{func(o *Options) { o.Order = "any" }, "value", `order is "any"`},
-		{func(o *Options) { o.Tail = "any" }, "value", "any"},
-		{func(o *Options) { o.Rank = 3 }, "value", "Rank is 3"},
+		{fields{"Path": data + "x"}, "missing", "datax"},
+		{fields{"Columns": []string{"word"}}, "value", `no column "word"`},
+		{fields{"BatchSize": math.MaxInt}, "value", "BatchSize"},
+		{fields{"Workers": 1 << 20}, "value", "Workers is 1048576"},
+		{fields{"Workers": 64, "PrefetchFactor": math.MaxInt}, "value", "at most 4096 batches ahead"},
+		{fields{"Order": "any"}, "value", `order "any"`},
+		{fields{"Tail": "any"}, "value", "any"},
+		{fields{"Rank": 3}, "value", "Rank is 3"},
+		{fields{"Colour": 3}, "value", "Colour"},
 	} {
-		o := good
-		test.change(&o)
+		o := maps.Clone(good)
+		maps.Copy(o, test.change)
 		c, answer := dial(t, o)
 		var f Failure
 		if err := json.Unmarshal(answer, &f); err != nil || f.Kind != test.kind || !strings.Contains(f.Error, test.text) {

@@ -1,21 +1,16 @@
-// Package slots allocates memory for batches that another process maps, too.
-//
-// The memory belongs to memfds, which have no name in the file system. The
-// kernel frees it when no process maps it any more.
-package slots
+package feed
 
 import (
 	"fmt"
 	"math/bits"
+	"os"
 	"sync"
-
-	"golang.org/x/sys/unix"
 )
 
-// Arena is a batch.Allocator. It divides memory into slots and uses a slot
+// arena is a batch.Allocator. It divides shared memory into slots and uses a slot
 // again after Put. If none is free, it allocates more memory: it grows with the
 // number of batches in use.
-type Arena struct {
+type arena struct {
 	// Share passes new memory to the other process: count slots of size bytes
 	// each in the file fd, which is closed afterwards. Slots are numbered from 0
 	// in the order in which they are shared.
@@ -46,8 +41,8 @@ type group struct {
 const limit = 1 << 30
 
 // Get returns a slab of n bytes.
-func (a *Arena) Get(n int) ([]byte, error) {
-	size := 1 << bits.Len(uint(max(n+a.Extra, unix.Getpagesize())-1))
+func (a *arena) Get(n int) ([]byte, error) {
+	size := 1 << bits.Len(uint(max(n+a.Extra, os.Getpagesize())-1))
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	g := a.groups[size]
@@ -65,7 +60,7 @@ func (a *Arena) Get(n int) ([]byte, error) {
 }
 
 // Put takes back a slab from Get.
-func (a *Arena) Put(slab []byte) {
+func (a *arena) Put(slab []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.slots[&slab[:1][0]]
@@ -73,12 +68,12 @@ func (a *Arena) Put(slab []byte) {
 	g.free = append(g.free, s)
 	// Many slots are free if the other process has kept many batches for a while.
 	if i := len(g.free) - 1 - a.Spare; i >= 0 && !g.free[i].empty {
-		g.free[i].empty = unix.Madvise(g.free[i].memory, unix.MADV_REMOVE) == nil
+		g.free[i].empty = discard(g.free[i].memory) == nil
 	}
 }
 
 // Number returns the number of the slot that holds the slab.
-func (a *Arena) Number(slab []byte) int {
+func (a *arena) Number(slab []byte) int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.slots[&slab[:1][0]].number
@@ -86,7 +81,7 @@ func (a *Arena) Number(slab []byte) int {
 
 // grow doubles the number of slots of a size, so that a million slots need few
 // files.
-func (a *Arena) grow(size int) (*group, error) {
+func (a *arena) grow(size int) (*group, error) {
 	if a.slots == nil {
 		a.slots, a.groups = map[*byte]*slot{}, map[int]*group{}
 	}
@@ -96,7 +91,7 @@ func (a *Arena) grow(size int) (*group, error) {
 		a.groups[size] = g
 	}
 	count := max(1, min(max(16, g.slots), limit/size))
-	memory, err := a.share(size, count)
+	memory, err := sharedMemory(size*count, func(fd int) error { return a.Share(fd, size, count) })
 	if err != nil {
 		return nil, fmt.Errorf("allocate %d bytes of shared memory: %w", size*count, err)
 	}
@@ -107,20 +102,4 @@ func (a *Arena) grow(size int) (*group, error) {
 	}
 	g.slots += count
 	return g, nil
-}
-
-func (a *Arena) share(size, count int) ([]byte, error) {
-	fd, err := unix.MemfdCreate("shardfeed", unix.MFD_CLOEXEC)
-	if err != nil {
-		return nil, err
-	}
-	defer unix.Close(fd)
-	if err := unix.Ftruncate(fd, int64(size*count)); err != nil {
-		return nil, err
-	}
-	memory, err := unix.Mmap(fd, 0, size*count, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-	if err != nil {
-		return nil, err
-	}
-	return memory, a.Share(fd, size, count)
 }

@@ -1,0 +1,91 @@
+package feed
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net"
+
+	"github.com/shardfeed/shardfeed/pipeline"
+)
+
+// caller is a socket for calls.
+type caller struct {
+	socket *net.UnixConn
+	calls  *json.Decoder
+}
+
+func newCaller(rights []byte) (c caller, err error) {
+	fd, err := descriptorIn(rights)
+	if err != nil {
+		return c, err
+	}
+	if c.socket, err = unixConn(fd); err != nil {
+		return c, err
+	}
+	c.calls = json.NewDecoder(c.socket)
+	c.calls.DisallowUnknownFields()
+	return c, nil
+}
+
+// answer sends the result of a call, or its error.
+func (c caller) answer(result []byte, err error) {
+	if err != nil {
+		text, _ := json.Marshal(failure(err))
+		c.send(failureAnswer, text)
+	} else {
+		c.send(resultAnswer, result)
+	}
+}
+
+func (c caller) send(kind int64, data []byte) {
+	message := net.Buffers{encode(nil, kind, int64(len(data))), data}
+	_, _ = message.WriteTo(c.socket) // if Python has gone, the next read says so
+}
+
+// answerCalls answers until Python closes the socket or ctx ends.
+func (s *server) answerCalls(ctx context.Context, c caller) {
+	defer c.socket.Close()
+	defer context.AfterFunc(ctx, func() { c.socket.Close() })()
+	for {
+		var text json.RawMessage
+		if c.calls.Decode(&text) != nil {
+			return
+		}
+		c.answer(s.call(ctx, text))
+	}
+}
+
+func (s *server) call(ctx context.Context, text []byte) ([]byte, error) {
+	var c Call
+	switch err := json.Unmarshal(text, &c); {
+	case err != nil:
+		return nil, optionError{err}
+	case c.Resume != nil:
+		epoch, skip, err := s.pipeline.Resume(*c.Resume)
+		if err != nil {
+			return nil, optionError{err}
+		}
+		return json.Marshal([]int{epoch, skip})
+	case c.Stats != nil:
+		return s.stats(*c.Stats)
+	case c.Rows != nil && s.rows != nil:
+		return s.rows.Rows(ctx, *c.Rows)
+	}
+	return nil, errors.New("feed: unknown call: the Python package may have another version than the command")
+}
+
+// stats returns the result of Call.Stats, with times in seconds.
+func (s *server) stats(python pipeline.Stats) ([]byte, error) {
+	all := s.pipeline.Stats()
+	if s.rows != nil {
+		all = s.rows.Stats()
+	}
+	all.Stats, all.Transform = python.Stats, python.Transform
+	all.Decode += python.Decode
+	stage, advice := all.Bottleneck()
+	return json.Marshal(map[string]any{
+		"batches": all.Steps, "wait_share": all.WaitShare(), "bottleneck": stage, "advice": advice,
+		"download": all.Download.Seconds(), "decode": all.Decode.Seconds(), "gather": all.Gather.Seconds(), "user_code": all.Transform.Seconds(),
+	})
+}

@@ -1,0 +1,174 @@
+package feed
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"runtime"
+	"slices"
+	"strconv"
+	"sync"
+	"syscall"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// greet reads the Request, opens the pipeline and answers. It reports whether all that succeeded.
+func (s *server) greet(ctx context.Context, c caller, show Show) bool {
+	r := &s.request
+	if err := c.calls.Decode(r); err != nil {
+		c.answer(nil, optionError{err})
+		return false
+	}
+	if r.Parent != 0 {
+		go func() {
+			awaitExit(r.Parent)
+			os.Exit(0) // a forked child may hold the socket open
+		}()
+	}
+	shown := show(&r.Options)
+	opened := forwardWarnings(&r.Options, c)
+	err := s.open(ctx)
+	opened()
+	shown()
+	if err == nil {
+		c.answer(json.Marshal(s.table))
+	} else if _, ok := errors.AsType[syscall.Errno](err); ok {
+		c.answer(nil, err)
+	} else {
+		c.answer(nil, optionError{err}) // such as a column that isn't there
+	}
+	return err == nil
+}
+
+// forwardWarnings sends warnings to Python until stop is called. Later ones are printed, since
+// Python no longer listens.
+func forwardWarnings(opts *shards.Options, c caller) (stop func()) {
+	var mu sync.Mutex
+	later, warn := opts.Warn, func(text string) { c.send(warningAnswer, []byte(text)) }
+	opts.Warn = func(text string) {
+		mu.Lock()
+		defer mu.Unlock()
+		warn(text)
+	}
+	return func() {
+		mu.Lock()
+		defer mu.Unlock()
+		warn = later
+	}
+}
+
+// open opens the pipeline and describes it in s.table.
+func (s *server) open(ctx context.Context) error {
+	r, t := s.request, &s.table
+	cfg, err := r.config()
+	if err != nil {
+		return err
+	}
+	s.arena = &arena{Share: s.share, Extra: 8*r.BatchSize + batch.Align}
+	switch {
+	case r.Length != nil:
+		s.pipeline, err = pipeline.New(noColumns{*r.Length, s.arena}, cfg)
+	case r.AsRows:
+		if s.rows, err = rows.Open(ctx, r.Path, cfg); err == nil {
+			s.pipeline, t.Names = s.rows.Pipeline, s.rows.Names()
+		}
+	default:
+		cfg.Alloc = s.arena
+		if s.pipeline, err = pipeline.Open(ctx, r.Path, cfg); err == nil {
+			t.Columns, err = r.describe(s.pipeline.Columns())
+		}
+	}
+	if err != nil {
+		return err
+	}
+	p := s.pipeline
+	t.Rows, t.Batches, t.Order = p.Len(), p.Steps(), p.Sampler().Order.String()
+	t.Workers, t.Prefetch = p.Prefetch().Workers, p.Prefetch().Prefetch
+	if t.Window = max(2, t.Prefetch/2); t.Columns == nil {
+		t.Window = 64 // steps take hardly any memory
+	}
+	s.arena.Spare = 2*max(t.Prefetch, t.Window) + 8
+	t.Classes = map[string][]string{}
+	for _, c := range p.Columns() {
+		t.Stored = append(t.Stored, Column{Field: c.Field, Kind: c.Kind})
+		if c.Classes != nil {
+			t.Classes[c.Name] = c.Classes
+		}
+	}
+	return nil
+}
+
+// config completes the Config with the other fields.
+func (r Request) config() (cfg pipeline.Config, err error) {
+	if cfg = r.Config; cfg.Workers == 0 {
+		cfg.Workers = max(1, runtime.GOMAXPROCS(0)/max(1, r.LocalRanks))
+	}
+	cfg.Prefetch = cfg.Workers * min(r.PrefetchFactor, math.MaxInt/max(1, cfg.Workers))
+	if r.OwnSampler { // there is no order to look ahead in
+		cfg.Order, cfg.Sampler = "", func([]int) (sampler.Order, error) { return sampler.Sequential(0), nil }
+	}
+	if cfg.Fill, err = numbers(r.Fill); err == nil {
+		cfg.Pad, err = numbers(r.Pad)
+	}
+	return cfg, err
+}
+
+func numbers(texts map[string]*string) (values map[string]float64, err error) {
+	values = map[string]float64{}
+	for name, text := range texts {
+		if text == nil {
+			continue
+		}
+		if values[name], err = strconv.ParseFloat(*text, 64); err != nil {
+			return nil, fmt.Errorf("column %q: %w", name, err)
+		}
+	}
+	return values, nil
+}
+
+// describe returns the columns of the batches. Python has no ragged arrays, so the user must say
+// what becomes of each column of lists.
+func (r Request) describe(columns []shards.Column) (all []Column, err error) {
+	for _, c := range columns {
+		value, named := r.Pad[c.Name]
+		switch list := c.Ragged() && (c.Kind == "number" || c.Kind == "bool"); {
+		case named && !list:
+			return nil, fmt.Errorf("pad names column %q, whose rows are not lists of different lengths: leave it out", c.Name)
+		case !named && list:
+			return nil, fmt.Errorf("the rows of column %q may differ in length, since its type doesn't fix it: pad them with pad={%q: 0}, or get them end to end, with their offsets, with pad={%q: None}; or choose other columns", c.Name, c.Name, c.Name)
+		case r.Fill[c.Name] != nil && (c.Kind == "string" || c.Kind == "binary"):
+			return nil, fmt.Errorf("fill has a number for column %q, which has text: use text, as in fill={%q: \"\"}", c.Name, c.Name)
+		}
+		all = append(all, Column{c.Field, c.Kind, value != nil})
+	}
+	for name := range r.Pad {
+		if !slices.ContainsFunc(all, func(c Column) bool { return c.Name == name }) {
+			return nil, fmt.Errorf("pad names column %q, which the batches don't have", name)
+		}
+	}
+	return all, nil
+}
+
+// noColumns is data whose batches have only the numbers of their samples.
+type noColumns struct {
+	rows  int
+	alloc batch.Allocator
+}
+
+func (d noColumns) Len() int { return d.rows }
+
+func (d noColumns) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+	layout, err := batch.NewLayout(nil, len(step.Samples))
+	if err != nil {
+		return nil, err
+	}
+	return batch.New(step, layout, d.alloc)
+}

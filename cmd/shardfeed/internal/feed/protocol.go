@@ -1,0 +1,134 @@
+// Package feed carries the batches of a pipeline to Python, through memory that both processes map.
+//
+// The processes talk over a Unix socket that keeps messages whole (SOCK_SEQPACKET). Its messages
+// consist of int64 in the byte order of the machine. Python sends:
+//
+//	0, stream, first epoch, batches to skip, end epoch   start a stream
+//	1, stream                                            end a stream
+//	2, stream, n, slots…                                 n more batches were taken; the slots are free
+//	3                                                    a socket for calls comes with this message
+//	4, stream, more, samples…                            the next step, if Python has the sampler
+//
+// A long step takes several messages: more is 1 in all but the last. Python gets the batches of a
+// stream in order, at most Table.Window ahead of those it has taken:
+//
+//	stream, slot, rows, padding rows, position of the samples, position of each column…
+//	-1, size, count                                      memory for count slots follows, as a descriptor
+//	-2, stream, JSON                                     a stream has failed: a Failure
+//
+// Positions count bytes from the start of the slot. The numbers of the samples are int64. After
+// the positions come two more numbers for each column that is ragged in the data: the position of
+// its offsets and its number of items, or, if it is padded, 0 and the length of its rows.
+//
+// On a socket for calls (SOCK_STREAM), Python sends JSON. An answer has two int64, its kind and its
+// length, and then that many bytes. The first call on the first socket is a [Request], and its
+// result a [Table]. Each later one is a [Call]. Python's workers have a socket each.
+package feed
+
+import (
+	"encoding/binary"
+	"errors"
+	"io/fs"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// The kinds of messages and answers.
+const (
+	startMessage, endMessage, takenMessage, socketMessage, stepMessage = 0, 1, 2, 3, 4
+	memoryMessage, failureMessage                                      = -1, -2
+
+	resultAnswer, failureAnswer, warningAnswer = 0, 1, 2 // another answer follows a warning
+)
+
+// Request describes a pipeline. Python sets the fields of Config by their names.
+type Request struct {
+	pipeline.Config
+	// Fill and Pad stand for those of Config, with numbers as text, since JSON has no infinity. Pad
+	// has nil for lists that stay ragged.
+	Fill, Pad map[string]*string
+
+	Path string
+	// Length is set instead of Path if Python has the data. Batches then have no columns.
+	Length *int
+	// AsRows is set if Python asks for rows with calls. Batches then have no columns either.
+	AsRows bool
+	// OwnSampler is set if Python says which samples to read.
+	OwnSampler bool
+
+	LocalRanks     int // share the cores of this machine, if Workers is 0
+	PrefetchFactor int // is Prefetch for each worker
+	Parent         int // is the process that Serve ends with
+}
+
+// Table describes the data and the batches of an epoch.
+type Table struct {
+	Columns  []Column            `json:"columns"` // of the batches
+	Stored   []Column            `json:"stored"`  // of the pipeline, even if the batches have none
+	Names    []string            `json:"names"`   // of the values in a row, after AsRows
+	Classes  map[string][]string `json:"classes"` // by column
+	Rows     int                 `json:"rows"`
+	Batches  int                 `json:"batches"` // of this rank in an epoch
+	Order    string              `json:"order"`   // the String of the sampler.Order
+	Workers  int                 `json:"workers"`
+	Prefetch int                 `json:"prefetch"`
+	Window   int                 `json:"window"`
+}
+
+// Column describes a column of the batches.
+type Column struct {
+	batch.Field
+	Kind string `json:"kind"` // as in pipeline.Pipeline.Columns
+	Pad  bool   `json:"pad"`  // rows are padded to the length of the longest in the batch
+}
+
+// Call asks for one thing.
+type Call struct {
+	// Resume asks for the epoch and the number of batches to skip that continue a run.
+	Resume *sampler.Cursor
+	// Stats has the times that Python has measured. The result adds those of the pipeline, and
+	// names the bottleneck.
+	Stats *pipeline.Stats
+	// Rows asks for the rows of a step, in the encoding of package rows.
+	Rows *batch.Step
+}
+
+// Failure is an error for the other process.
+type Failure struct {
+	Error string `json:"error"`
+	// Kind is "missing" if there is no such file, "value" if an option is wrong,
+	// and "data" if the data can't be read.
+	Kind string `json:"kind"`
+}
+
+// optionError says that a Request or a Call is wrong, or doesn't fit the data.
+type optionError struct{ error }
+
+func failure(err error) Failure {
+	f := Failure{Error: redact.Text(err.Error()), Kind: "data"}
+	f.Error = strings.ToValidUTF8(f.Error[:min(len(f.Error), 2<<10)], "") // with escapes, a message may have 16 KiB
+	if _, ok := errors.AsType[optionError](err); ok {
+		f.Kind = "value"
+	} else if errors.Is(err, fs.ErrNotExist) {
+		f.Kind = "missing"
+	}
+	return f
+}
+
+func encode(to []byte, values ...int64) []byte {
+	for _, v := range values {
+		to = binary.NativeEndian.AppendUint64(to, uint64(v))
+	}
+	return to
+}
+
+func decode(message []byte) (values []int64) {
+	for ; len(message) >= 8; message = message[8:] {
+		values = append(values, int64(binary.NativeEndian.Uint64(message)))
+	}
+	return values
+}

@@ -1,0 +1,110 @@
+package feed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"syscall"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Show sets the hooks that print progress, warnings and skipped rows. Its result is called when
+// the data is open.
+type Show func(*shards.Options) (done func())
+
+// server holds the state of Serve.
+type server struct {
+	socket  *net.UnixConn
+	send    sync.Mutex // held while a message is sent
+	running sync.WaitGroup
+
+	request  Request
+	table    Table
+	pipeline *pipeline.Pipeline
+	rows     *rows.Reader // nil without Request.AsRows
+	arena    *arena
+	streams  map[int64]*stream // used by handle only
+
+	mu    sync.Mutex
+	given map[int64]*batch.Batch // that Python has, by slot
+}
+
+// Serve answers Python at the other end of the socket until that closes the socket or ends. It
+// takes ownership of the socket.
+func Serve(socket int, show Show) (err error) {
+	s := &server{streams: map[int64]*stream{}, given: map[int64]*batch.Batch{}}
+	if s.socket, err = unixConn(socket); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer func() {
+		cancel()
+		s.socket.Close()
+		if s.running.Wait(); s.pipeline != nil {
+			s.pipeline.Close()
+		}
+	}()
+	message, rights := make([]byte, 1<<16), make([]byte, 64)
+	for {
+		n, r, _, _, err := s.socket.ReadMsgUnix(message, rights)
+		if errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return fmt.Errorf("feed: read from the socket: %w", err)
+		}
+		if m := decode(message[:n]); s.pipeline != nil && len(m) > 0 && m[0] != socketMessage {
+			s.handle(ctx, m)
+			continue
+		}
+		c, err := newCaller(rights[:r])
+		if err != nil {
+			return err
+		}
+		if s.pipeline == nil && !s.greet(ctx, c, show) {
+			return c.socket.Close()
+		}
+		s.running.Go(func() { s.answerCalls(ctx, c) })
+	}
+}
+
+// unixConn takes ownership of a socket. Package net waits for messages without a system call,
+// which would take a core from the workers for some milliseconds.
+func unixConn(socket int) (*net.UnixConn, error) {
+	f := os.NewFile(uintptr(socket), "socket")
+	defer f.Close()
+	conn, err := net.FileConn(f)
+	if err != nil {
+		return nil, fmt.Errorf("feed: %w", err)
+	}
+	unix, ok := conn.(*net.UnixConn)
+	if !ok {
+		return nil, errors.Join(fmt.Errorf("feed: descriptor %d isn't a Unix socket", socket), conn.Close())
+	}
+	return unix, nil
+}
+
+// share sends new memory to Python.
+func (s *server) share(fd, size, count int) error {
+	s.send.Lock()
+	defer s.send.Unlock()
+	if _, err := s.socket.Write(encode(nil, memoryMessage, int64(size), int64(count))); err != nil {
+		return err
+	}
+	_, _, err := s.socket.WriteMsgUnix([]byte{0}, rightsOf(fd), nil)
+	return err
+}
+
+func (s *server) write(message []byte) error {
+	s.send.Lock()
+	defer s.send.Unlock()
+	_, err := s.socket.Write(message)
+	return err
+}

@@ -1,0 +1,183 @@
+package feed
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/loader"
+)
+
+// stream is a loop over epochs. It sends a batch for each credit.
+type stream struct {
+	id      int64
+	credit  chan struct{}
+	ctx     context.Context
+	cancel  context.CancelFunc
+	steps   chan []int // from Python's sampler, which stays at most Table.Prefetch ahead
+	samples []int      // of a step that isn't complete yet
+}
+
+// Epoch yields the steps that Python sends, until the stream ends.
+func (st *stream) Epoch(epoch, skip int) iter.Seq[batch.Step] {
+	return func(yield func(batch.Step) bool) {
+		for index := skip; ; index++ {
+			select {
+			case samples := <-st.steps:
+				if !yield(batch.Step{Epoch: epoch, Index: index, Samples: samples}) {
+					return
+				}
+			case <-st.ctx.Done():
+				return
+			}
+		}
+	}
+}
+
+// handle carries out a message about a stream.
+func (s *server) handle(ctx context.Context, m []int64) {
+	if len(m) < 2 {
+		return
+	}
+	switch st := s.streams[m[1]]; {
+	case m[0] == startMessage && len(m) == 5:
+		st = &stream{id: m[1], credit: make(chan struct{}, s.table.Window), steps: make(chan []int, s.table.Prefetch+1)}
+		st.ctx, st.cancel = context.WithCancel(ctx)
+		st.allow(int64(s.table.Window))
+		s.streams[st.id] = st
+		s.running.Go(func() { s.run(st, int(m[2]), int(m[3]), int(m[4])) })
+	case m[0] == endMessage && st != nil:
+		st.cancel()
+		delete(s.streams, st.id)
+	case m[0] == takenMessage && len(m) >= 3:
+		if s.free(m[3:]); st != nil {
+			st.allow(m[2])
+		}
+	case m[0] == stepMessage && len(m) >= 3 && st != nil:
+		st.add(m[3:], m[2] == 0)
+	}
+}
+
+// allow adds credit for n batches.
+func (st *stream) allow(n int64) {
+	for range min(n, int64(cap(st.credit)-len(st.credit))) {
+		st.credit <- struct{}{}
+	}
+}
+
+// add adds samples to the next step.
+func (st *stream) add(samples []int64, complete bool) {
+	for _, sample := range samples {
+		st.samples = append(st.samples, int(sample))
+	}
+	if complete {
+		select {
+		case st.steps <- st.samples:
+		case <-st.ctx.Done():
+		}
+		st.samples = nil
+	}
+}
+
+// free releases the batches in the slots.
+func (s *server) free(slots []int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, slot := range slots {
+		if b := s.given[slot]; b != nil {
+			delete(s.given, slot)
+			b.Release()
+		}
+	}
+}
+
+// run sends the batches of a stream.
+func (s *server) run(st *stream, epoch, skip, end int) {
+	plan, cfg := s.pipeline.Plan(), s.pipeline.Prefetch()
+	if s.request.OwnSampler {
+		plan = st
+	}
+	cfg.Prefetch = max(1, cfg.Prefetch-s.table.Window) // the others are on their way to Python
+	var message []byte
+	for b, err := range loader.New(plan, s.read, cfg).Epochs(st.ctx, epoch, skip, end) {
+		if err != nil {
+			s.fail(st, err)
+			return
+		}
+		select {
+		case <-st.credit:
+		case <-st.ctx.Done():
+			return
+		}
+		if message = s.give(message[:0], st.id, b); s.write(message) != nil {
+			return
+		}
+	}
+}
+
+// fail ends a stream with an error, unless Python has ended it.
+func (s *server) fail(st *stream, err error) {
+	if st.ctx.Err() != nil {
+		return
+	}
+	st.cancel()
+	if _, bad := errors.AsType[*batch.SampleError](err); bad {
+		err = fmt.Errorf("%w (Options.SkipBad allows some bad rows)", err)
+	}
+	text, _ := json.Marshal(failure(err))
+	_ = s.write(append(encode(nil, failureMessage, st.id), text...)) // Python has gone if it fails
+}
+
+// read reads a batch and puts the numbers of its samples behind the columns.
+func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
+	if s.table.Columns == nil {
+		b, err = noColumns{alloc: s.arena}.Read(ctx, step)
+	} else {
+		b, err = s.pipeline.Read(ctx, step)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if size := len(b.Slab) + 8*len(b.Samples); size > cap(b.Slab) { // a step of Python's sampler has any size
+		larger, err := s.arena.Get(size)
+		if err != nil {
+			b.Release()
+			return nil, err
+		}
+		larger = append(larger[:0], b.Slab...)
+		s.arena.Put(b.Slab)
+		b.Slab = larger
+	}
+	to := b.Slab[len(b.Slab):cap(b.Slab)]
+	for i, sample := range b.Samples {
+		binary.NativeEndian.PutUint64(to[8*i:], uint64(sample))
+	}
+	return b, nil
+}
+
+// give keeps a batch until Python frees its slot, and appends its message.
+func (s *server) give(message []byte, stream int64, b *batch.Batch) []byte {
+	slot := int64(s.arena.Number(b.Slab))
+	b.Retain()
+	s.mu.Lock()
+	s.given[slot] = b
+	s.mu.Unlock()
+	message = encode(message, stream, slot, int64(len(b.Samples)), int64(b.Padded), int64(len(b.Slab)))
+	for _, f := range b.Layout.Fields() {
+		at, _ := b.Layout.Offset(f.Name)
+		message = encode(message, int64(at))
+	}
+	for i, f := range b.Layout.Fields() {
+		if f.Ragged() {
+			at, items := b.Layout.Offsets(f.Name)
+			message = encode(message, int64(at), int64(items))
+		} else if s.table.Columns[i].Pad {
+			message = encode(message, 0, int64(f.Shape[0]))
+		}
+	}
+	return message
+}

@@ -1,0 +1,58 @@
+"""Check the arguments that Loader shares with torch's DataLoader."""
+
+from __future__ import annotations
+
+import importlib
+import multiprocessing
+import numbers
+from collections.abc import Mapping
+from typing import Any
+
+from ._steps import OwnSampler
+
+_INSTEAD = {
+    "generator": "write seed=generator.initial_seed(), the same on all ranks, or give the generator to a sampler",
+    "pin_memory_device": "write pin_memory=True, or device=",
+}
+
+
+def reading(arguments: Mapping[str, Any], defaults: Mapping[str, Any], more: dict[str, Any]) -> dict[str, Any]:
+    """Return the options for reading: the arguments that differ from their defaults, and more keywords."""
+    more.pop("in_order", None)  # batches always are
+    for name, advice in _INSTEAD.items():
+        if more.pop(name, None):
+            raise TypeError(f"Loader has no {name}: {advice}")
+    given = {name: arguments[name] for name in defaults if arguments[name] is not None}
+    return {**{name: value for name, value in given.items() if defaults[name] is None or value != defaults[name]}, **more}
+
+
+def own_sampler(sampler: Any, batch_sampler: Any, batch_size: int | None, drop_last: bool) -> OwnSampler | None:
+    """Return the user's sampler, if there is one."""
+    if batch_sampler is None:
+        return None if sampler is None else OwnSampler(sampler, batch_size or 1, drop_last)
+    if sampler is not None or batch_size != 1 or drop_last:
+        raise ValueError("batch_sampler makes the batches alone: leave out sampler, batch_size and drop_last")
+    return OwnSampler(batch_sampler, None, False)
+
+
+def import_library(as_: str) -> None:
+    """Import the library whose arrays the batches have, so that the constructor fails if it is missing."""
+    try:
+        importlib.import_module(as_)
+    except ImportError as error:
+        raise ImportError(f'Loader needs {as_} for its arrays: install {as_}, or use as_="numpy"') from error
+
+
+def seconds(timeout: Any) -> float:
+    """Check timeout."""
+    if not isinstance(timeout or 0, numbers.Real) or not (timeout or 0) >= 0:
+        raise ValueError(f"timeout is {timeout!r}: use a number of seconds, or 0 for none")
+    return min(float(timeout or 0), 1e6)
+
+
+def context(given: Any) -> str | None:
+    """Return the start method of multiprocessing_context."""
+    method = given.get_start_method() if hasattr(given, "get_start_method") else given
+    if method not in (None, *multiprocessing.get_all_start_methods()):
+        raise ValueError(f'multiprocessing_context is {given!r}: use "fork", "spawn" or "forkserver"')
+    return None if method is None else str(method)

@@ -1,0 +1,84 @@
+"""The options that say how to read files. Dataset and Loader take them."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any
+
+import numpy
+
+from ._options import by_column, height_and_width, integer, number, path_of
+
+
+def _columns(names: Any) -> dict[str, Any]:
+    if isinstance(names, str):
+        raise TypeError(f"columns is a string: write columns=[{names!r}]")
+    if not all(isinstance(name, str) for name in names):
+        raise TypeError(f"columns is {names!r}: use the names of columns")
+    if not len(names):
+        raise ValueError("columns is empty: name a column, or leave it out to read all")
+    return {"Columns": list(names)}
+
+
+def _fill(values: Any) -> dict[str, Any]:
+    texts = {name: value for name, value in by_column("fill", values).items() if isinstance(value, str)}
+    return {"FillText": texts, "Fill": {name: number("fill", name, value) for name, value in values.items() if name not in texts}}
+
+
+# Each function checks an option, and returns the fields of Go's pipeline.Config that it sets.
+OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
+    "columns": _columns,
+    "matrices": lambda v: {"Matrices": {name: list(of or ()) for name, of in v.items()}},
+    "fill": _fill,
+    "pad": lambda v: {"Pad": {name: None if x is None else number("pad", name, x) for name, x in by_column("pad", v).items()}},
+    "max_length": lambda v: {"MaxLength": integer("max_length", v, 1)},
+    "image_size": lambda v: {"Images": dict(zip(("Height", "Width"), height_and_width(v)))},
+    "image_crop": lambda v: {"Images": {"Crop": v}},
+    "image_flip": lambda v: {"Images": {"Flip": bool(v)}},
+    "skip_bad": lambda v: {"SkipBad": integer("skip_bad", v, 0)},
+    "types": lambda v: {"Types": {name: str(of) for name, of in v.items()}},
+    "tokens": lambda v: {"Tokens": integer("tokens", v, 1)},
+    "token_type": lambda v: {"TokenType": numpy.dtype(v).name},
+    "documents": lambda v: {"Documents": bool(v)},
+    "end_of_text": lambda v: {"EndOfText": integer("end_of_text", v, 0)},
+}
+
+
+def config_of(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of Go's pipeline.Config for some options. None means the default."""
+    config: dict[str, Any] = {}
+    for name, value in options.items():
+        if name not in OPTIONS:
+            raise TypeError(f"unexpected keyword argument {name!r}: the options for reading are {', '.join(OPTIONS)}")
+        if value is not None:
+            for field, setting in OPTIONS[name](value).items():
+                config[field] = {**config[field], **setting} if field in config else setting
+    return config
+
+
+class Files:
+    """Files, and the options that say how to read them."""
+
+    def __init__(self, data: Any, options: Mapping[str, Any], folder: str = "") -> None:
+        config_of(options)  # so that a mistake shows before a datasets.Dataset is copied
+        self.options = {name: value for name, value in options.items() if value is not None}
+        if type(data).__module__ == "datasets.arrow_dataset":
+            from ._datasets import files_of  # imports pyarrow
+
+            data, columns = files_of(data, self.options.get("columns", ()), bool(options.get("matrices")))
+            if columns:
+                self.options["columns"] = columns
+        self.path = path_of(data)
+        self.folder = folder  # of a relative path, also for a process that starts later
+        with suppress(FileNotFoundError):
+            self.folder = folder or os.getcwd()
+
+    def changed(self, **options: Any) -> Files:
+        """Return the same files with other options."""
+        return Files(self.path, {**self.options, **options}, self.folder)
+
+    def request(self) -> dict[str, Any]:
+        """Return their fields of the request to the Go process."""
+        return {"Path": self.path, **config_of(self.options)}

@@ -1,0 +1,97 @@
+"""Decide who reads the data of a Loader, Go or the user's Dataset, and how rows become a batch."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from ._dataset import Dataset, is_plain
+from ._options import one_split
+from ._reading import Files, config_of
+from ._workers import collate
+
+
+class Source:
+    """The data and the user's code. Either files or data is set."""
+
+    def __init__(
+        self, data: Any, options: dict[str, Any], transform: Any, collate_rows: Any, collate_fn: Any, batched: bool, tensors: bool
+    ) -> None:
+        for function in [*(transform.values() if isinstance(transform, Mapping) else [transform]), collate_rows, collate_fn]:
+            if function is not None and not callable(function):
+                raise TypeError(f"{function!r} isn't a function: transform takes one, or a dict of them by column, and a collator is one")
+        config_of(options)
+        self.dataset: Any = None if isinstance(data, (str, bytes, os.PathLike)) else data
+        self.files: Files | None = None
+        self.data: Any = None
+        self.transform, self.collator = transform, collate_rows
+        self.join: Any = collate.like_torch if tensors else collate.like_torch_in_numpy
+        if self.dataset is not None and _is_map_style(data):
+            self._of_dataset(data, options, collate_fn, batched, tensors)
+        elif not batched:
+            raise ValueError("batch_size is None: for single rows of files, loop over shardfeed.Dataset(path), or write batch_size=1")
+        else:
+            self.files = data._files.changed(**options) if is_plain(data) else Files(data, options)
+        if self.collator is not None and options.get("pad"):
+            raise ValueError("pad has no effect, since the collator makes the batch: pad there, or leave out the collator")
+        options = self.files.options if self.files else options
+        self.skip_bad = int(options.get("skip_bad", 0))
+        self.has_code = self.files is None or transform is not None or self.collator is not None
+        if self.has_code and self.collator is None and (self.files or "pad" in options):
+            self.join = collate.Columns(options.get("pad", {}), options.get("max_length"), {}, tensors)
+            self.files = self.files and self.files.changed(pad=None, max_length=None)  # they apply after the transform
+
+    def _of_dataset(self, data: Any, options: dict[str, Any], collate_fn: Any, batched: bool, tensors: bool) -> None:
+        for name in options.keys() - ({"skip_bad", "pad", "max_length"} if "pad" in options else {"skip_bad"}):
+            raise ValueError(f"{name} is for files, and the data is a {type(data).__name__}: do that in its __getitem__, or in a transform")
+        if collate_fn is not None:
+            if self.collator is not None:
+                raise ValueError("for a map-style Dataset, collate_fn and collate_rows mean the same: leave out one")
+            self.collator = collate_fn
+        if not batched:
+            self.collator = partial(_single, self.collator, tensors)
+        self.data = data
+
+    def request(self) -> dict[str, Any]:
+        """Return its fields of the request to the Go process."""
+        return {**self.files.request(), "AsRows": self.has_code} if self.files else {"Length": len(self.data)}
+
+    def opened(self, table: dict[str, Any]) -> None:
+        """Check the user's code against the columns that Go has found."""
+        if self.files is None:
+            return
+        if self.dataset is None:
+            self.dataset = Dataset._of(self.files, table)
+        if isinstance(self.transform, Mapping):
+            for name in self.transform.keys() - set(table["names"]):
+                raise ValueError(f"transform names column {name!r}, and the rows have {table['names']}")
+            if self.collator is None:
+                self.join.types = {c["name"]: c["type"] for c in table["stored"] if c["kind"] == "number" and c["name"] not in self.transform}
+
+
+def _single(collate_fn: Any, tensors: bool, samples: Sequence[Any]) -> Any:
+    """Return the only sample, as DataLoader does with batch_size=None."""
+    if collate_fn is None and tensors:
+        collate_fn = sys.modules["torch"].utils.data.default_convert
+    return samples[0] if collate_fn is None else collate_fn(samples[0])
+
+
+def _is_map_style(data: Any) -> bool:
+    """Report whether Python has to read the samples. Refuse data that has no samples by number."""
+    one_split(data)
+    kind = type(data)
+    if kind.__module__ == "datasets.arrow_dataset":
+        return bool(data._format_kwargs)  # which hold a transform
+    streams = tuple(getattr(sys.modules.get(module), "IterableDataset", ()) for module in ("torch.utils.data", "datasets"))
+    indexed = hasattr(kind, "__len__") and hasattr(kind, "__getitem__")
+    if isinstance(data, streams) or (isinstance(data, Iterable) and not indexed):
+        raise TypeError(
+            f"data is a {kind.__name__}, and an IterableDataset or other stream can't be shuffled and resumed exactly: give the Loader "
+            "its files with a transform, or a Dataset with __len__ and __getitem__, or store it once with shardfeed.write"
+        )
+    if (kind is dict and 0 not in data) or (kind.__name__ in ("DataFrame", "Table", "RecordBatch") and hasattr(data, "columns")):
+        raise TypeError(f"data is a {kind.__name__}, whose indices select columns: store the data with shardfeed.write first")
+    return indexed and not is_plain(data)

@@ -1,0 +1,141 @@
+"""Join samples into a batch, if the user has no collator."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy
+
+from .._batch import Batch
+from .stack import Stacker
+
+_NUMBERS = (int, float, numpy.number, numpy.bool_)
+
+
+def like_torch(samples: Sequence[Any], stacker: Stacker) -> Any:
+    """Return what torch's default_collate returns."""
+    import torch
+    from torch.utils.data._utils.collate import collate, default_collate_fn_map
+
+    def arrays(values: Sequence[Any], collate_fn_map: Any) -> Any:
+        first = values[0]
+        if first.dtype.kind in "biufc" and all(type(v) is numpy.ndarray and (v.dtype, v.shape) == (first.dtype, first.shape) for v in values):
+            return torch.from_numpy(stacker.stack(values))
+        return default_collate_fn_map[numpy.ndarray](values, collate_fn_map=collate_fn_map)
+
+    return collate(samples, collate_fn_map={**default_collate_fn_map, torch.Tensor: stacker.stack, numpy.ndarray: arrays})
+
+
+def like_torch_in_numpy(samples: Sequence[Any], stacker: Stacker) -> Any:
+    """Return the structure that default_collate returns, with numpy arrays. It needs no torch."""
+    first = samples[0]
+    if isinstance(first, (str, bytes)):
+        return samples
+    if isinstance(first, Mapping):
+        return {key: like_torch_in_numpy([sample[key] for sample in samples], stacker) for key in first}
+    if isinstance(first, Sequence):
+        if any(len(sample) != len(first) for sample in samples):
+            raise ValueError("the samples have lists of different lengths: give the Loader a collate_fn that pads them")
+        fields = [like_torch_in_numpy(values, stacker) for values in zip(*samples)]
+        return type(first)(*fields) if hasattr(first, "_fields") else fields
+    if _is_array(first):
+        return numpy.asarray(stacker.stack(samples))
+    array = _numbers(samples)
+    if array is None:
+        raise TypeError(f"values of type {type(first).__name__} can't be stacked: return arrays or numbers, or give the Loader a collate_fn")
+    return array
+
+
+@dataclass
+class Columns:
+    """Joins rows into a Batch: what can be stacked is stacked, and the rest come as lists."""
+
+    pad: Mapping[str, Any]
+    max_length: int | None
+    types: Mapping[str, str]  # of the stored columns that no transform touches
+    tensors: bool
+
+    def __call__(self, rows: Sequence[Any], stacker: Stacker) -> Batch:
+        for row in rows:
+            if not isinstance(row, Mapping):
+                raise TypeError(f"transform has returned a {type(row).__name__}: return the row as a dict, or use collate_rows")
+            if row.keys() != rows[0].keys():
+                raise ValueError(f"one row has the columns {list(rows[0])}, and another {list(row)}: return the same for all")
+        for name in self.pad:
+            if name not in rows[0]:
+                raise ValueError(f"pad names column {name!r}, and the rows have {list(rows[0])}")
+        batch = Batch()
+        for name in rows[0]:
+            values = [row[name] for row in rows]
+            if name in self.pad:
+                batch.update(self._padded(name, values))
+            else:
+                batch[name] = self._stacked(name, values, stacker)
+        return batch
+
+    def _stacked(self, name: str, values: list[Any], stacker: Stacker) -> Any:
+        first = values[0]
+        if _is_array(first):
+            if all(type(value) is type(first) and value.shape == first.shape for value in values):
+                return self._convert(stacker.stack(values))
+            return [self._convert(value) if _is_array(value) else value for value in values]
+        if self.max_length:
+            values = [v[: self.max_length] if isinstance(v, list) and _begins_with_number(v) else v for v in values]
+        array = _numbers(values, self.types.get(name)) if _begins_with_number(first) else None
+        return values if array is None else self._convert(array)
+
+    def _padded(self, name: str, values: list[Any]) -> dict[str, Any]:
+        rows = [_numbers([] if value is None else value, self.types.get(name)) for value in values]
+        if any(row is None or row.ndim == 0 for row in rows):
+            raise TypeError(f"pad names column {name!r}, whose rows are not lists of numbers: leave it out")
+        lengths = numpy.array([len(row[: self.max_length]) for row in rows])
+        items = numpy.concatenate([row[: self.max_length] for row in rows if len(row)] or rows[:1])
+        value = self.pad[name]
+        if value is None:
+            offsets = numpy.cumsum([0, *lengths], dtype="int32")
+            return {name: self._convert(items), name + "_offsets": self._convert(offsets)}
+        with numpy.errstate(invalid="ignore"):
+            if items.size and items.dtype.kind in "biu" and numpy.array(value).astype(items.dtype).item() != value:
+                raise ValueError(f"pad: column {name!r} can't have the value {value}: its type is {items.dtype}")
+            padded = numpy.full((len(rows), lengths.max(), *items.shape[1:]), numpy.array(value).astype(items.dtype))
+        padded[numpy.arange(lengths.max()) < lengths[:, None]] = items
+        return {name: self._convert(padded)}
+
+    def _convert(self, array: Any) -> Any:
+        if not self.tensors:
+            return numpy.asarray(array)
+        return sys.modules["torch"].from_numpy(numpy.require(array, None, ["C", "W"])) if isinstance(array, numpy.ndarray) else array
+
+
+def _is_array(value: Any) -> bool:
+    if isinstance(value, numpy.ndarray):
+        return value.dtype.kind in "biufc"
+    return isinstance(value, getattr(sys.modules.get("torch"), "Tensor", ()))
+
+
+def _begins_with_number(value: Any) -> bool:
+    while isinstance(value, (list, tuple)) and value:
+        value = value[0]
+    return isinstance(value, _NUMBERS)
+
+
+def _numbers(values: Any, dtype: str | None = None) -> Any:
+    """Return numbers, or equally long lists of them, as one array. Return None for anything else."""
+    try:
+        array = numpy.asarray(values)
+    except ValueError:
+        return None
+    if array.dtype.kind not in "biufc":
+        return None
+    if _is_array(values):
+        return array
+    if array.size == 0:
+        return array.astype(dtype or "int64")
+    if array.dtype == "float64" and array.max() >= 2**63:  # numpy rounds if only some integers need uint64
+        exact = numpy.array(values, object)
+        if all(isinstance(number, int) for number in exact.flat):
+            return exact.astype("uint64") if array.min() >= 0 else None
+    return array if dtype is None else array.astype(dtype, copy=False)

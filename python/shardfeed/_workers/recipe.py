@@ -1,0 +1,184 @@
+"""Make the batch of one step with the user's code."""
+
+from __future__ import annotations
+
+import numbers
+import sys
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from time import perf_counter
+from typing import Any, NamedTuple
+
+from .. import _rows
+from .._calls import Calls
+from .._source import Source
+from .._steps import Step
+from .errors import Failure
+from .seeds import seeder
+from .stack import Stacker
+
+NO_ROW = -1
+
+
+@dataclass
+class Recipe:
+    """The user's code and its settings. It is pickled for workers that aren't forked."""
+
+    source: Source
+    length: int
+    seed: int
+    rank: int
+    own_sampler: bool
+    tensors: bool
+
+
+class Result(NamedTuple):
+    """A batch, and what happened while it was made."""
+
+    batch: Any
+    skipped: dict[int, Failure]  # by row
+    samples: list[Any] | None  # that the batch has, if some were skipped
+    user_seconds: float
+    decode_seconds: float
+
+
+class Maker:
+    """Follows a recipe in this process. current[0] is the row that it works on, or NO_ROW."""
+
+    def __init__(self, recipe: Recipe, calls: Calls | None, stacker: Stacker, current: Any) -> None:
+        self._recipe, self._calls, self._stacker, self._current = recipe, calls, stacker, current
+        self._source = recipe.source
+        self._in_batches = _reads_batches(self._source.data)
+        self._skipped: dict[int, Failure] = {}
+        self._waited = self._decoded = 0.0
+
+    def make(self, step: Step) -> Result:
+        """Return the batch of a step, or raise a Failure."""
+        recipe, began, rows = self._recipe, perf_counter(), list(step.samples)
+        self._skipped, self._waited, self._decoded = {}, 0.0, 0.0
+        try:
+            samples = self._samples(step, rows)
+            self._current[0] = NO_ROW
+            seeder("collate", recipe.seed, step.epoch, recipe.rank)(step.number)
+            batch = self._source.join(samples, self._stacker) if self._source.collator is None else self._source.collator(samples)
+        except Failure:
+            raise
+        except Exception as error:
+            raise Failure(error, step.describe()) from None
+        finally:
+            self._current[0] = NO_ROW
+            self._stacker.staged.clear()
+        user = perf_counter() - began - self._waited - self._decoded
+        return Result(batch, self._skipped, rows if self._skipped else None, user, self._decoded)
+
+    def _samples(self, step: Step, rows: list[Any]) -> Any:
+        """Return the transformed samples. Replacements take the place of bad rows in rows."""
+        recipe, current, stacker = self._recipe, self._current, self._stacker
+        data, transform = self._source.data, self._source.transform
+        together = self._read_together(step, rows) if self._in_batches or data is None else None
+        if self._in_batches and transform is None:
+            return together  # which only the collator may understand
+        seed = seeder("sample", recipe.seed, step.epoch, recipe.rank if recipe.own_sampler else "all")
+        samples, staging = [], self._source.collator is None
+        for k, (row, position) in enumerate(zip(rows, step.positions)):
+            current[0] = row if type(row) is int else NO_ROW
+            seed(position)
+            try:
+                sample = data[row] if together is None else self._item(together, k)
+                if transform is not None:
+                    sample = _transformed(transform, sample)
+            except Exception as error:
+                rows[k], sample = self._replace(step, row, error, lambda: seed(position))  # noqa: B023
+            if staging:
+                sample = stacker.stage(sample, k, len(rows))
+                staging = bool(stacker.staged)
+            samples.append(sample)
+        return samples
+
+    def _read_together(self, step: Step, rows: list[Any]) -> Any:
+        """Read rows with one call. If __getitems__ fails, find the bad rows one by one."""
+        recipe = self._recipe
+
+        def seed() -> None:
+            seeder("read", recipe.seed, step.epoch, recipe.rank)(step.number)
+
+        seed()
+        try:
+            return self._read(step, rows)
+        except Exception:
+            if not self._in_batches:
+                raise
+            for k, row in enumerate(rows):
+                try:
+                    self._read(step, [row])
+                except Exception as error:
+                    rows[k], _ = self._replace(step, row, error, seed)
+            if not self._skipped:
+                raise
+        seed()
+        return self._read(step, rows)
+
+    def _read(self, step: Step, rows: list[Any]) -> Any:
+        if self._calls is None:
+            data = self._source.data
+            return data.__getitems__(list(rows)) if self._in_batches else [data[row] for row in rows]
+        began = perf_counter()
+        payload = self._calls.rows(step.epoch, step.number, rows)
+        received = perf_counter()
+        decoded = _rows.decode(payload)
+        self._waited += received - began  # Go knows for what
+        self._decoded += perf_counter() - received
+        return decoded
+
+    def _item(self, rows: Any, k: int) -> Any:
+        began = perf_counter()
+        row = rows[k]
+        self._decoded += perf_counter() - began
+        return row
+
+    def _replace(self, step: Step, row: Any, error: Exception, seed: Callable[[], None]) -> tuple[int, Any]:
+        """Return the next good row after a bad one, and its sample, as far as skip_bad allows."""
+        recipe = self._recipe
+        failure = Failure(error, f"row {row!r}")
+        if not self._source.skip_bad or not isinstance(row, numbers.Integral):
+            raise failure
+        other = int(row)
+        for _ in range(recipe.length - 1):
+            self._skipped[other] = failure
+            if len(self._skipped) > self._source.skip_bad:
+                raise Failure(failure.error, f"row {other}{too_many(self._source.skip_bad)}")
+            self._current[0] = other = (other + 1) % recipe.length
+            seed()
+            try:
+                samples = self._read(step, [other])
+                if self._source.transform is not None:
+                    return other, _transformed(self._source.transform, samples[0])
+                return other, None if self._in_batches else samples[0]
+            except Exception as again:
+                failure = Failure(again, f"row {other}")
+        raise Failure(error, f"row {row}, and no other row can be read either")
+
+
+def too_many(skip_bad: int) -> str:
+    """Return the end of the message for a bad row that skip_bad doesn't cover."""
+    return f": more than {skip_bad} rows can't be read (skip_bad)"
+
+
+def _transformed(transform: Any, row: Any) -> Any:
+    if callable(transform):
+        row = transform(row)
+        if row is None:
+            raise TypeError("transform has returned None: return the row")
+        return row
+    if not isinstance(row, Mapping):
+        raise TypeError(f"transform names columns, and the sample is a {type(row).__name__}: use one function for the whole sample")
+    return {**row, **{name: function(row[name]) for name, function in transform.items()}}
+
+
+def _reads_batches(data: Any) -> bool:
+    """Report whether to call __getitems__. Some classes only loop there, and are seeded by sample instead."""
+    method = getattr(type(data), "__getitems__", None)
+    for module, name in ("torch.utils.data", "Subset"), ("datasets", "Dataset"), ("shardfeed", "Dataset"):
+        if method is getattr(getattr(sys.modules.get(module), name, None), "__getitems__", None):
+            return False
+    return callable(method)

@@ -1,0 +1,99 @@
+"""Run the user's code for the steps of a pass, in workers or in this process."""
+
+from __future__ import annotations
+
+import multiprocessing
+import warnings
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing, suppress
+from typing import Any
+
+import numpy
+
+from .._batch import Batch
+from .._feed import Feed
+from .._reader import Reader
+from .._stats import Times
+from .._steps import Step
+from .errors import Failure
+from .pool import Pool
+from .recipe import NO_ROW, Maker, Recipe, Result, too_many
+from .seeds import like_a_worker
+from .stack import Stacker
+
+
+class Runner:
+    """Owns the workers of a Loader. They start with the first pass. A copy starts its own."""
+
+    def __init__(
+        self, workers: int | None, ahead: int, timeout: float, method: str | None, init: Callable[[int], Any] | None, persistent: bool
+    ) -> None:
+        self._workers, self._ahead, self._timeout = workers, ahead, timeout
+        self._method, self._init, self._persistent = method, init, persistent
+        self._running: tuple[Pool, Feed] | None = None  # the workers, and the process that they were started for
+        self._skipped: set[int] = set()
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "_running": None, "_skipped": set()}
+
+    def batches(self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times) -> Generator[tuple[Step, Any], None, None]:
+        """Yield the batch of each step."""
+        feed, source, request = reader.ready(), reader.source, reader.request
+        recipe = Recipe(source, reader.table["rows"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors)
+        steps = reader.checked(steps)
+        try:
+            with closing(_here(recipe, feed, steps) if self._workers == 0 else self._in_workers(recipe, feed, epoch, steps)) as results:
+                for step, result in results:
+                    times.user += result.user_seconds
+                    times.decode += result.decode_seconds
+                    if result.skipped:
+                        self._count(result.skipped, source.skip_bad)
+                        step = step._replace(samples=result.samples)
+                    if isinstance(result.batch, Batch):
+                        _label(result.batch, step, reader.tensors)
+                    yield step, result.batch
+                    del result  # so that its memory is used again
+            return
+        except Failure as failure:
+            errors = [failure.explained()]
+        raise errors.pop()  # outside the handler and from no variable, so that it has no context and makes no cycle
+
+    def _in_workers(self, recipe: Recipe, feed: Feed, epoch: int, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:
+        pool = self._running[0] if self._running and self._running[1] is feed else None
+        keep = False
+        try:
+            if pool is None or not pool.workers:
+                pool, count = Pool(self._timeout), feed.table["workers"]
+                self._running = (pool, feed) if self._persistent else None
+                method = self._method or multiprocessing.get_start_method(allow_none=True) or multiprocessing.get_all_start_methods()[0]
+                for number in range(count):
+                    calls = feed.connect() if recipe.source.files else None
+                    pool.start(multiprocessing.get_context(method), calls, recipe, number, count, epoch, self._init)
+            with suppress(GeneratorExit):  # a break keeps the workers
+                yield from pool.map(steps, self._ahead)
+            keep = self._persistent
+        finally:
+            if pool is not None and not keep:
+                pool.close()
+
+    def _count(self, skipped: dict[int, Failure], limit: int) -> None:
+        """Report each bad row once, and fail if all workers together have found too many."""
+        for row, failure in skipped.items():
+            if row not in self._skipped:
+                if len(self._skipped) == limit:
+                    raise Failure(failure.error, failure.where + too_many(limit), failure.trace)
+                self._skipped.add(row)
+                warnings.warn(f"skipping {failure}", stacklevel=4)
+
+
+def _here(recipe: Recipe, feed: Feed, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:
+    maker = Maker(recipe, feed.calls() if recipe.source.files else None, Stacker(lambda size: numpy.empty(size, "uint8")), [NO_ROW])
+    for step in steps:
+        with like_a_worker():
+            result = maker.make(step)
+        yield step, result
+
+
+def _label(batch: Batch, step: Step, tensors: bool) -> None:
+    batch.epoch, batch.index, batch.padded = step.epoch, step.number, step.padded
+    batch._samples, batch._tensors = numpy.array(step.samples), tensors

@@ -1,0 +1,174 @@
+"""Return a worker's batches through shared memory that is reused.
+
+The memory belongs to memfds, so it needs no /dev/shm, and the kernel frees it with its last user.
+Each large array has a block of its own: keeping the labels of a batch doesn't keep its images. A
+block is reused when neither the worker nor the loop refers to it.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import functools
+import mmap
+import os
+import pickle
+import select
+import weakref
+from collections import defaultdict, deque
+from typing import Any
+
+import numpy
+
+from .tensors import dumps
+
+LARGE = 1 << 14  # bytes from which an array is shared instead of copied
+_PATIENCE = 8  # batches after which a free block gives its pages back
+
+Block = tuple[int, int, int]  # file, offset, size
+Loan = tuple[int, Block, int]  # its number, the block, bytes used
+
+
+@functools.cache
+def _buffer_type(size: int) -> Any:
+    return type("Block", (ctypes.c_char * size,), {})  # plain arrays of ctypes can't have weak references
+
+
+class _Files:
+    """Mapped files, and buffers in them that report when they are no longer used."""
+
+    def __init__(self) -> None:
+        self._maps: list[mmap.mmap] = []
+        self._watched: dict[int, tuple[weakref.ref[Any], Any]] = {}  # by the id of the reference
+        self._dead: deque[weakref.ref[Any]] = deque()
+
+    def _buffer(self, block: Block, label: Any) -> Any:
+        file, offset, size = block
+        buffer = _buffer_type(size).from_buffer(self._maps[file], offset)
+        reference = weakref.ref(buffer, self._dead.append)
+        self._watched[id(reference)] = reference, label
+        return buffer
+
+    def _unused(self) -> list[Any]:
+        """Return the labels of the buffers that have gone since the last call."""
+        return [self._watched.pop(id(self._dead.popleft()))[1] for _ in range(len(self._dead))]
+
+
+class Outbox(_Files):
+    """The worker's side, which allocates."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.new_files: list[int] = []  # descriptors to send with the next message
+        self._end = 0  # of the blocks in the last file
+        self._batches = self._loans = 0
+        self._warm: dict[int, deque[tuple[int, Block]]] = defaultdict(deque)  # by size: since which batch each is free
+        self._cold: dict[int, list[Block]] = defaultdict(list)  # free, without pages
+        self._fresh: dict[int, tuple[weakref.ref[Any], Block]] = {}  # of this batch, by address
+        self._lent: dict[int, Any] = {}
+
+    def allocate(self, size: int) -> Any:
+        """Return an array of bytes that pack sends without a copy."""
+        self._collect()
+        rounded = 1 << (max(size, mmap.PAGESIZE) - 1).bit_length()  # only pages that are used take memory
+        warm, cold = self._warm[rounded], self._cold[rounded]
+        block = warm.pop()[1] if warm else cold.pop() if cold else self._grow(rounded)
+        buffer = self._buffer(block, block)
+        self._fresh[ctypes.addressof(buffer)] = weakref.ref(buffer), block
+        return numpy.frombuffer(buffer, numpy.uint8, size)
+
+    def pack(self, value: Any) -> tuple[bytes, list[Loan]]:
+        """Return the arguments of Inbox.unpack."""
+        large: list[memoryview] = []
+
+        def in_band(buffer: pickle.PickleBuffer) -> bool:
+            if buffer.raw().nbytes < LARGE:
+                return True
+            large.append(buffer.raw())
+            return False
+
+        data = dumps(value, in_band)
+        if len(data) >= 2 * LARGE:  # it would fill the socket, and make the worker wait
+            large.append(memoryview(data))
+            data = b""
+        loans = [self.lend(numpy.frombuffer(memory, numpy.uint8)) for memory in large]
+        self._end_batch()
+        return data, loans
+
+    def lend(self, array: Any) -> Loan:
+        """Keep some bytes in shared memory until take_back is called."""
+        if array.ctypes.data not in self._fresh:
+            original, array = array, self.allocate(array.nbytes)
+            array[:] = original
+        reference, block = self._fresh.pop(array.ctypes.data)
+        self._loans += 1
+        self._lent[self._loans] = reference()
+        return self._loans, block, array.nbytes
+
+    def take_back(self, loans: list[int]) -> None:
+        """End the loans that Inbox.returned has named."""
+        for number in loans:
+            del self._lent[number]
+
+    def _collect(self) -> None:
+        for block in self._unused():
+            self._warm[block[2]].append((self._batches, block))
+
+    def _end_batch(self) -> None:
+        self._fresh.clear()
+        self._batches += 1
+        for size, warm in self._warm.items():
+            while warm and warm[0][0] < self._batches - _PATIENCE:
+                block = warm.popleft()[1]
+                self._maps[block[0]].madvise(mmap.MADV_REMOVE, block[1], size)
+                self._cold[size].append(block)
+
+    def _grow(self, size: int) -> Block:
+        last = len(self._maps[-1]) if self._maps else 0
+        if self._end + size > last:  # files double, so that many kept batches need few descriptors
+            file = os.memfd_create("shardfeed-worker")
+            os.ftruncate(file, max(size, 2 * last, 1 << 26))
+            self._maps.append(mmap.mmap(file, 0))
+            self.new_files.append(file)
+            self._end = 0
+        self._end += size
+        return len(self._maps) - 1, self._end - size, size
+
+
+class Inbox(_Files):
+    """The loop's side."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._forks: list[tuple[Any, list[Any]]] = []
+
+    def add_files(self, descriptors: deque[int]) -> None:
+        """Map the worker's new files, and close their descriptors."""
+        while descriptors:
+            with open(descriptors.popleft(), "r+b", 0) as file:
+                self._maps.append(mmap.mmap(file.fileno(), 0))
+
+    def borrow(self, loan: Loan) -> memoryview:
+        """Return the bytes of a loan, which lasts while anything refers to them."""
+        number, block, size = loan
+        return memoryview(self._buffer(block, number)).cast("B")[:size]
+
+    def unpack(self, data: bytes, loans: list[Loan]) -> Any:
+        """Return the value that the worker has packed."""
+        buffers = [self.borrow(loan) for loan in loans]
+        return pickle.loads(data or buffers.pop(), buffers=buffers)
+
+    def returned(self) -> list[int]:
+        """Return the loans that have ended since the last call."""
+        if self._forks:
+            self._forks = [fork for fork in self._forks if not _hung_up(fork[0])]
+        return self._unused()
+
+    def hold_for_fork(self, pipe: Any) -> None:
+        """Extend the current loans until a forked child, which sees them too, closes the pipe."""
+        self._forks.append((pipe, [reference() for reference, _ in list(self._watched.values())]))
+
+
+def _hung_up(pipe: Any) -> bool:
+    poll = select.poll()
+    poll.register(pipe, select.POLLIN)
+    return bool(poll.poll(0))

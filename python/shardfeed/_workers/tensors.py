@@ -1,0 +1,56 @@
+"""Pickle tensors as numpy arrays, whose memory can travel beside the pickle."""
+
+from __future__ import annotations
+
+import io
+import pickle
+import sys
+from collections.abc import Callable
+from typing import Any
+
+
+def dumps(value: Any, in_band: Callable[[pickle.PickleBuffer], bool]) -> bytes:
+    """Pickle a value. in_band says for the memory of each array whether to copy it into the result."""
+    file = io.BytesIO()
+    _Pickler(file, 5, buffer_callback=in_band).dump(value)
+    return file.getvalue()
+
+
+def is_dense(value: Any) -> bool:
+    """Report whether a value is a tensor that is no more than an array in this machine's memory."""
+    torch = sys.modules.get("torch")
+    if torch is None or not isinstance(value, torch.Tensor) or type(value).__torch_dispatch__ is not torch.Tensor.__torch_dispatch__:
+        return False
+    return bool(value.is_cpu and value.layout == torch.strided) and not (value.requires_grad or value.is_quantized or value.is_nested)
+
+
+class _Pickler(pickle.Pickler):
+    def reducer_override(self, value: Any) -> Any:
+        if not is_dense(value):
+            return NotImplemented
+        import torch
+
+        subclass = None if type(value) is torch.Tensor else type(value)  # such as torchvision's BoundingBoxes
+        tensor, order, dtype = value if subclass is None else value.as_subclass(torch.Tensor), None, None
+        if not tensor.is_contiguous():  # keep layouts such as channels_last
+            order = sorted(range(tensor.ndim), key=tensor.stride, reverse=True)
+            tensor = tensor.permute(order).contiguous()
+        try:
+            array = tensor.numpy(force=True)
+        except TypeError:  # numpy has no bfloat16 or float8
+            array, dtype = tensor.view(getattr(torch, f"int{8 * tensor.element_size()}")).numpy(), tensor.dtype
+        return _tensor, (array, order, dtype, subclass, vars(value))
+
+
+def _tensor(array: Any, order: list[int] | None, dtype: Any, subclass: Any, attributes: dict[str, Any]) -> Any:
+    import torch
+
+    tensor = torch.from_numpy(array)
+    if dtype is not None:
+        tensor = tensor.view(dtype)
+    if order is not None:
+        tensor = tensor.permute([order.index(i) for i in range(len(order))])
+    if subclass is not None:
+        tensor = tensor.as_subclass(subclass)
+    vars(tensor).update(attributes)
+    return tensor

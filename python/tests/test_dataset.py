@@ -1,0 +1,73 @@
+"""shardfeed.Dataset."""
+
+import pickle
+
+import numpy
+import pytest
+
+from shardfeed import Dataset, Loader
+from test_loader_bad import children, left
+from test_workers import data_utils, same
+
+Image = pytest.importorskip("PIL.Image")
+
+
+@pytest.fixture
+def photos(tmp_path):
+    for i in range(6):
+        folder = tmp_path / ["cat", "dog"][i // 3]
+        folder.mkdir(exist_ok=True)
+        Image.fromarray(numpy.random.default_rng(i).integers(0, 256, (30, 40, 3), "uint8")).save(folder / f"{i}.jpg")
+    return tmp_path
+
+
+def test_rows_and_columns(tmp_path):
+    (tmp_path / "a.jsonl").write_text('{"a": 1, "b": [1, 2, 3], "c": null, "d": {"e": "x"}}\n{"a": 2, "b": [], "c": 5, "d": {"e": "y"}}\n')
+    before = left()
+    data = Dataset(tmp_path, max_length=2)
+    rows = [{"a": 1, "b": [1, 2], "c": None, "d": {"e": "x"}}, {"a": 2, "b": [], "c": 5, "d": {"e": "y"}}]
+    assert list(data) == data.__getitems__([-2, numpy.int64(1)]) == list(pickle.loads(pickle.dumps(data))) == rows
+    assert (len(data), data.columns, data.classes) == (2, list("abcd"), None)
+    same([data.column(name) for name in "abcd"], [numpy.array([1, 2]), *([row[name] for row in rows] for name in "bcd")])
+    del data
+    assert left() == before
+
+
+def test_loader_takes_the_fast_path(photos):
+    data = Dataset(photos, image_size=8)
+    assert (data.classes, data.column("label").tolist(), data[0]["image"].size) == (["cat", "dog"], [0, 0, 0, 1, 1, 1], (8, 8))
+    before, loader = left()[0], Loader(data, 4, image_flip=True)
+    same(list(loader), list(Loader(photos, 4, image_size=8, image_flip=True)))
+    assert loader.dataset is data and len(children()) == before + 1
+    assert Loader(photos).dataset.classes == data.classes and Loader(photos).dataset[5]["label"] == 1
+
+
+def test_transform_gets_the_pixels_of_the_fast_path(photos):
+    options = dict(image_size=8, image_crop="random", image_flip=True)
+    same(list(Loader(photos, 4, transform={"image": numpy.array}, **options).epoch(2)), list(Loader(photos, 4, **options).epoch(2)))
+    data = Dataset(photos, **options)
+    assert len({data[0]["image"].tobytes() for _ in range(9)}) > 1
+
+
+def test_in_dataloader_and_as_a_base_class(table):
+    class Labels(Dataset):
+        def __getitem__(self, i):
+            return super().__getitem__(i)["label"]
+
+    data = Labels(table(10))
+    for loader in data_utils.DataLoader(data, 5, num_workers=2), Loader(data, 5, shuffle=False):
+        assert [batch.tolist() for batch in loader] == [[0, 1, 2, 3, 4], [5, 6, 7, 8, 9]]
+    data._feed.process.kill()
+    data._feed.process.wait()
+    assert data[3] == 3
+
+
+def test_damaged_image(photos):
+    file = photos / "cat" / "2.jpg"
+    file.write_bytes(file.read_bytes()[:300])
+    with pytest.raises(OSError, match="2.jpg"):
+        Dataset(photos)[2]
+    with pytest.warns(UserWarning, match="row 2.*2.jpg"):
+        assert Dataset(photos, skip_bad=1)[2]["label"] == 1
+    with pytest.warns(UserWarning, match="row 2.*2.jpg"):
+        assert next(iter(Loader(photos, 3, shuffle=False, transform=dict, skip_bad=1))).samples.tolist() == [0, 1, 3]

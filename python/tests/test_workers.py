@@ -1,0 +1,263 @@
+"""The user's Dataset, transforms and collators run in the Loader. DataLoader is the oracle."""
+
+import collections
+import itertools
+import json
+import os
+import pickle
+import random
+import subprocess
+import sys
+import threading
+
+import numpy
+import pytest
+
+import shardfeed
+from shardfeed import Loader
+
+torch = pytest.importorskip("torch")
+data_utils = torch.utils.data
+Pair = collections.namedtuple("Pair", "left right")
+
+
+class Samples:
+    """A Dataset whose sample i is make(i)."""
+
+    def __init__(self, n, make):
+        self.n, self.make = n, make
+
+    def __len__(self):
+        return self.n
+
+    def __getitem__(self, i):
+        return self.make(i)
+
+
+def draw(i):
+    return i, random.random(), numpy.random.rand(), torch.rand((), dtype=torch.float64).item(), shardfeed.sample_seed()
+
+
+def same(got, want):
+    assert type(got) is type(want)
+    if isinstance(want, torch.Tensor):
+        torch.testing.assert_close(got, want, rtol=0, atol=0)
+    elif isinstance(want, numpy.ndarray):
+        numpy.testing.assert_array_equal(got, want, strict=True)
+    elif isinstance(want, dict):
+        same(list(got.items()), list(want.items()))
+    elif isinstance(want, (list, tuple)):
+        assert len(got) == len(want)
+        for pair in zip(got, want):
+            same(*pair)
+    else:
+        assert got == want
+
+
+def structured(i):
+    large = torch.arange(20000.0).reshape(100, 200) + i
+    return {
+        "large": (large, large.t(), large.bfloat16(), large.numpy(), large.double() if i % 3 == 1 else large),
+        "small": Pair(torch.tensor(i), numpy.full(3, i, "uint8")),
+        "numbers": [i, i / 2, i > 3, numpy.float32(i)],
+        "text": (str(i), b"x" * i),
+        "empty": torch.zeros(0, 4),
+    }
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+@pytest.mark.parametrize("options", [{}, {"collate_fn": list}, {"collate_fn": data_utils.default_collate}, {"batch_size": None}])
+def test_batches_are_those_of_dataloader(workers, options):
+    data, options = Samples(23, structured), {"batch_size": 4, **options}
+    sampler = data_utils.DistributedSampler(data, 2, 1, seed=5)
+    loader = Loader(data, order="torch", seed=5, rank=1, world_size=2, num_workers=workers, **options)
+    for epoch in range(2):
+        sampler.set_epoch(epoch)
+        same(list(loader), list(data_utils.DataLoader(data, sampler=sampler, **options)))
+        assert (loader.samples[-1], loader.padded) == (list(sampler)[-1], 1)
+    assert loader.dataset is data
+
+
+def test_unusual_values_cross_the_process():
+    tv = pytest.importorskip("torchvision.tv_tensors")
+
+    def make(i):
+        boxes = tv.BoundingBoxes(torch.ones(i, 4), format="XYXY", canvas_size=(9, 9))
+        image = torch.arange(30000.0).reshape(1, 3, 100, 100).contiguous(memory_format=torch.channels_last)
+        return boxes, image, torch.eye(3).to_sparse(), "long" * 100000, numpy.array(["a", None]), torch.ones(1).expand(9000)
+
+    for i, [got] in enumerate(Loader(Samples(3, make), shuffle=False, collate_fn=list)):
+        same(got, make(i))
+        assert got[0].canvas_size == (9, 9) and got[1].is_contiguous(memory_format=torch.channels_last)
+
+
+def test_samples_are_the_same_on_any_ranks_and_workers():
+    def run(world, size, workers, state=None):
+        rows = []
+        for rank in range(world):
+            loader = Loader(Samples(48, draw), size, rank=rank, world_size=world, num_workers=workers, collate_fn=list)
+            loader.load_state_dict(state or {"epoch": 1, "batch": 0})
+            rows += sum(loader, [])
+        return rows
+
+    whole = run(1, 6, 0)
+    assert sorted(run(2, 3, 1)) == sorted(whole)
+    assert sorted(run(3, 4, 2, {"epoch": 1, "batch": 2, "global_batch": 6})) == sorted(whole[12:])
+    numbers = [x for row in whole + run(1, 6, 0, {"epoch": 2, "batch": 0}) for x in row[1:]]
+    assert len(set(numbers)) == len(numbers)
+
+
+def test_seeds_stay():
+    """A resumed run must get the augmentation that it would have got before an upgrade."""
+    want = (0, 0.41683352276030294, 0.27224668726832313, 0.8627168030045167, 3763714829)
+    assert next(iter(Loader(Samples(1, draw), seed=7, num_workers=0, collate_fn=list))) == [want]
+
+
+def test_generators_of_the_loop_stay():
+    def state():
+        return random.getstate(), numpy.random.get_state()[1].tolist(), torch.get_rng_state().tolist(), torch.get_num_threads()
+
+    before = state()
+    assert all(state() == before for _ in Loader(Samples(9, draw), 2, num_workers=0))
+
+
+def test_subset_and_datasets_are_seeded_by_sample():
+    datasets = pytest.importorskip("datasets")
+    noisy = datasets.Dataset.from_dict({"i": range(12)}).with_transform(lambda b: {"i": [i + random.random() for i in b["i"]]})
+    for data in noisy, data_utils.Subset(Samples(20, draw), range(3, 15)):
+        assert sum(Loader(data, 3, collate_fn=list), []) == sum(Loader(data, 4, collate_fn=list, num_workers=0), [])
+
+
+def test_getitems_and_collators_repeat():
+    class Together(Samples):
+        def __getitems__(self, rows):
+            return {"rows": rows, "noise": random.random()}
+
+    def run(workers):
+        return list(Loader(Together(8, None), 2, num_workers=workers, collate_fn=lambda b: (b["noise"], random.random())))
+
+    assert run(0) == run(2) and len(set(sum(run(0), ()))) == 8
+
+
+@pytest.mark.parametrize("persistent, processes", [(True, 2), (False, 6)])
+def test_workers_look_like_torchs(persistent, processes):
+    def init(number):
+        data_utils.get_worker_info().dataset.make = lambda i: (os.getpid(), number, data_utils.get_worker_info().id)
+
+    loader = Loader(Samples(40, None), None, num_workers=2, worker_init_fn=init, persistent_workers=persistent, collate_fn=tuple)
+    seen = {*itertools.islice(loader, 3), *loader, *loader}
+    assert len(seen) == processes and {row[1:] for row in seen} == {(0, 0), (1, 1)}
+
+
+def test_collator_needs_no_dev_shm():
+    assert list(Loader([torch.ones(9)] * 2, 2, collate_fn=lambda rows: data_utils.default_collate(rows).is_shared())) == [False]
+
+
+def test_kept_tensors_stay_and_memory_is_reused():
+    loader = Loader(Samples(200, lambda i: torch.full((9000 + i // 2,), i)), 2, shuffle=False, num_workers=2)
+    kept = [batch[1, 5:] for batch in loader]
+    assert len({batch.data_ptr() for _ in range(3) for batch in loader}) < 20
+    del loader
+    assert [tensor.unique().item() for tensor in kept] == list(range(1, 200, 2))
+
+
+def test_fork_keeps_its_batch():
+    batches = iter(Loader(Samples(40, lambda i: numpy.full(9000, i)), shuffle=False, as_="numpy"))
+    batch, (read, write) = next(batches), os.pipe()
+    pid = os.fork()
+    if pid == 0:
+        os.read(read, 1)
+        os._exit(int(batch.any()))
+    del batch
+    assert sum(1 for _ in batches) == 39
+    os.write(write, b"1")
+    os.close(read), os.close(write)
+    assert os.waitpid(pid, 0)[1] == 0
+
+
+def test_loops_at_once_with_huge_steps():
+    class Together(Samples):
+        def __getitems__(self, rows):
+            return rows
+
+    loader = Loader(Together(400000, None), 100000, shuffle=False, num_workers=1, collate_fn=sum)
+    assert list(zip(loader, loader.epoch(0))) == [(sum(range(at, at + 100000)),) * 2 for at in range(0, 400000, 100000)]
+
+
+def test_dataset_that_grows():
+    data = list(range(4))
+    loader = Loader(data, 4, shuffle=False, collate_fn=list)
+    assert list(loader) == [[0, 1, 2, 3]]
+    data.append(9)
+    assert list(pickle.loads(pickle.dumps(Loader(data, 4, shuffle=False, collate_fn=list)))) == list(loader) == [[0, 1, 2, 3], [9]]
+
+
+WITHOUT_TORCH = """
+import sys
+sys.modules["torch"] = None
+import numpy, shardfeed
+
+def noisy(row):
+    return {"x": numpy.random.rand(9000), "label": row["label"]}
+
+if __name__ == "__main__":
+    for data in sys.argv[1], [{"label": i} for i in range(10)]:
+        for method in "fork", "spawn", "forkserver":
+            loader = shardfeed.Loader(data, 4, as_="numpy", transform=noisy, multiprocessing_context=method, num_workers=1)
+            print([(batch["x"].sum(), batch["label"].tolist()) for batch in loader])
+"""
+
+
+def test_start_methods_without_torch(table, tmp_path):
+    (tmp_path / "main.py").write_text(WITHOUT_TORCH)
+    lines = subprocess.check_output([sys.executable, tmp_path / "main.py", table(10)], text=True).splitlines()
+    assert len(lines) == 6 and len(set(lines)) == 1
+
+
+def test_transform_gives_a_batch(tmp_path):
+    (tmp_path / "a.jsonl").write_text("".join(json.dumps({"text": "ab" * i, "n": i or None}) + "\n" for i in range(3)))
+
+    def transform(row):
+        ids = list(row["text"].encode())
+        return {**row, "ids": ids, "flat": ids, "ragged": ids, "pair": [1.5, 2], "big": 2**63 + 1 if ids else 1, "array": numpy.ones(2, "f")}
+
+    [batch] = Loader(tmp_path / "a.jsonl", 3, shuffle=False, transform=transform, pad={"ids": -1, "flat": None}, max_length=3)
+    assert (batch.samples.tolist(), batch.epoch, batch.index, batch.padded) == ([0, 1, 2], 0, 0, 0)
+    want = {
+        "text": ["", "ab", "abab"],
+        "n": [None, 1, 2],
+        "ids": torch.tensor([[-1, -1, -1], [97, 98, -1], [97, 98, 97]]),
+        "flat": torch.tensor([97, 98, 97, 98, 97]),
+        "flat_offsets": torch.tensor([0, 0, 2, 5], dtype=torch.int32),
+        "ragged": [[], [97, 98], [97, 98, 97]],
+        "pair": torch.tensor([[1.5, 2]] * 3, dtype=torch.float64),
+        "big": torch.tensor([1, 2**63 + 1, 2**63 + 1], dtype=torch.uint64),
+        "array": torch.ones(3, 2),
+    }
+    same(dict(batch), want)
+
+
+def test_untouched_columns_stay(table):
+    changed = Loader(table(10), 4, transform={"label": lambda label: label + 1000}, collate_fn=lambda batch: (batch, os.getpid()))
+    for (got, pid), want in zip(changed, Loader(table(10), 4)):
+        same([got["image"], got["label"], pid], [want["image"], want["label"].long() + 1000, os.getpid()])
+
+
+def test_device_and_jax():
+    [[x, more]] = Loader([(torch.ones(2), {"pair": Pair(1, "a")})], device="meta")
+    assert x.is_meta and more["pair"].left.is_meta
+    jax = pytest.importorskip("jax")
+    [[x, y]] = Loader([(numpy.ones(2), 3)], as_="jax", num_workers=0)
+    assert isinstance(x, jax.Array) and y.tolist() == [3]
+
+
+class Pinnable(list):
+    def pin_memory(self):
+        return self[0], threading.current_thread()
+
+
+def test_pinning_is_off_the_thread(monkeypatch):
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
+    loader = Loader(range(5), shuffle=False, pin_memory=True, collate_fn=Pinnable)
+    got = [(row, thread is threading.current_thread(), loader.samples, loader.state_dict()["batch"]) for row, thread in loader]
+    assert got == [(i, False, [i], i + 1) for i in range(5)]

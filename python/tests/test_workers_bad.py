@@ -1,0 +1,174 @@
+"""User code that raises, crashes or hangs, and wrong arguments."""
+
+import faulthandler
+import json
+import os
+import select
+import signal
+import subprocess
+import sys
+import threading
+import traceback
+
+import numpy
+import pytest
+
+from shardfeed import Loader
+from test_loader_bad import children, left
+from test_workers import Samples, data_utils, draw, torch
+
+
+class Odd(Exception):
+    def __init__(self, code, *, lock):
+        super().__init__(f"code {code}")
+        self.code, self.lock = code, lock
+
+
+def failing(fail, rows=(13,)):
+    return Samples(20, lambda i: fail() if i in rows else draw(i))
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_exception_has_type_traceback_and_row(workers):
+    class Local(ValueError):
+        pass
+
+    def throw(error):
+        raise error
+
+    for kind, fail in [
+        (KeyError, lambda: {}["key"]),
+        (FileNotFoundError, lambda: open("/no/such/file")),
+        (json.JSONDecodeError, lambda: json.loads("{")),
+        (UnicodeDecodeError, lambda: b"\xff".decode()),
+        (Local, lambda: throw(Local("here"))),
+        (Odd, lambda: throw(Odd(3, lock=threading.Lock()))),
+    ]:
+        loader = Loader(failing(fail), 4, shuffle=False, num_workers=workers)
+        with pytest.raises(kind) as caught:
+            list(loader)
+        text = "".join(traceback.format_exception(kind, caught.value, caught.tb))
+        assert "row 13" in text and "in __getitem__" in text and loader.state_dict()["batch"] == 3
+    assert caught.value.code == 3 and "row 13" in str(caught.value)
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_skip_bad(workers):
+    data = failing(lambda: 1 / 0, (2, 3, 19))
+    loader = Loader(data, 4, shuffle=False, num_workers=workers, skip_bad=3)
+    with pytest.warns(UserWarning, match="skipping row .*ZeroDivisionError") as warned:
+        for _ in range(2):
+            rows = [(batch[0].tolist(), loader.samples) for batch in loader]
+    assert sum("skipping" in str(w.message) for w in warned) == 3
+    assert rows[0] == ([0, 1, 4, 4],) * 2 and rows[-1] == ([16, 17, 18, 0],) * 2
+    with pytest.warns(UserWarning), pytest.raises(ZeroDivisionError, match="row 19: more than 2"):
+        list(Loader(data, 4, shuffle=False, num_workers=workers, skip_bad=2))
+
+
+def test_bad_row_of_getitems_and_of_files(table):
+    class Together(Samples):
+        def __getitems__(self, rows):
+            return [1 // (row - 5) for row in rows]
+
+    for data, options in (Together(10, None), {}), (table(10), {"transform": {"label": lambda label: 1 // (label - 5)}}):
+        with pytest.raises(ZeroDivisionError, match="row 5"):
+            list(Loader(data, 10, **options))
+        loader = Loader(data, 10, shuffle=False, skip_bad=1, **options)
+        with pytest.warns(UserWarning, match="row 5"):
+            assert [loader.samples[4:7] for _ in loader] == [[4, 6, 6]]
+
+
+def crash():
+    faulthandler.disable()
+    signal.raise_signal(signal.SIGSEGV)
+
+
+@pytest.mark.parametrize(
+    "fail, message",
+    [(crash, "SIGSEGV. in row 13"), (lambda: signal.raise_signal(9), "SIGKILL. in row 13"), (lambda: os._exit(3), "status 3 in row 13")],
+)
+def test_dead_worker(fail, message):
+    before = left()
+    with pytest.raises(RuntimeError, match=message):
+        list(Loader(failing(fail), 4))
+    assert left() == before
+
+
+def test_hang():
+    with pytest.raises(RuntimeError, match="after 1 s: worker 0 .* hangs in row 0"):
+        list(Loader(failing(signal.pause, [0]), shuffle=False, timeout=1, num_workers=1))
+
+
+def test_killed_worker_is_noticed_though_batches_are_ready():
+    loader = Loader(Samples(100, lambda i: os.getpid()), num_workers=2, prefetch_factor=50)
+    batches = iter(loader)
+    pid = next(batches).item()
+    os.kill(pid, signal.SIGTERM)
+    os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+    with pytest.raises(RuntimeError, match="SIGTERM"):
+        next(batches), next(batches), next(batches)
+    assert len(list(loader)) == 100
+
+
+def test_nothing_is_left(table):
+    path, before = table(100), left()
+    for data in path, Samples(100, lambda i: {"x": numpy.ones(9000)}):
+        for _ in Loader(data, 4, transform=dict, num_workers=2):
+            break
+        del _
+        assert len(children()) == before[0]  # without the garbage collector
+        assert left() == before
+    for _ in Loader(path, 50, collate_fn=dict):
+        assert len(children()) == before[0] + 1  # no worker
+
+
+STUCK = """
+import ctypes, os, shardfeed
+
+def stuck(row):
+    print(os.getpid(), flush=True)
+    ctypes.PyDLL(None).pause()  # with the interpreter's lock
+
+list(shardfeed.Loader(range(9), transform=stuck, as_="numpy", num_workers=2))
+"""
+
+
+def test_stuck_workers_end_with_python():
+    with subprocess.Popen([sys.executable, "-c", STUCK], stdout=subprocess.PIPE, bufsize=0) as python:
+        python.stdout.readline(), python.stdout.readline()
+        python.kill()
+        assert select.select([python.stdout], [], [], 30)[0] and python.stdout.read() == b""  # no process has the pipe
+
+
+class Stream(data_utils.IterableDataset):
+    def __iter__(self):
+        yield 1
+
+
+@pytest.mark.parametrize(
+    "data, options, error, message",
+    [
+        (Stream(), {}, TypeError, "IterableDataset.*shardfeed.write"),
+        ({"x": [1]}, {}, TypeError, "select columns"),
+        ([1], dict(generator=torch.Generator()), TypeError, "write seed="),
+        ([1], dict(colour=1), TypeError, "unexpected keyword argument 'colour'"),
+        ([1], dict(image_size=8), ValueError, "image_size is for files"),
+        ([1], dict(collate_fn=list, collate_rows=list), ValueError, "leave out one"),
+        ([1], dict(batch_sampler=[[0]], batch_size=2), ValueError, "batch_sampler"),
+        ([1], dict(timeout=-1), ValueError, "timeout"),
+        ([1], dict(multiprocessing_context="thread"), ValueError, "forkserver"),
+        ([1], dict(collate_fn=lambda rows: threading.Lock()), TypeError, "pickling batch 0"),
+        ([1], dict(worker_init_fn=lambda number: 1 / 0), ZeroDivisionError, "worker_init_fn"),
+        ([1], dict(collate_fn=lambda rows: 1 / 0), ZeroDivisionError, "with the rows 0"),
+        (None, dict(transform=[len]), TypeError, "isn't a function"),
+        (None, dict(transform={"imag": len}), ValueError, "'imag'.*'image'"),
+        (None, dict(transform=lambda row: None), TypeError, "return the row"),
+        (None, dict(transform=dict, pad={"label": 0}), TypeError, "not lists"),
+        (None, dict(collate_rows=list, pad={"image": 0}), ValueError, "pad has no effect"),
+        (None, dict(batch_size=None), ValueError, "shardfeed.Dataset"),
+        (None, dict(sampler=[10]), IndexError, "index 10"),
+    ],
+)
+def test_mistakes(table, data, options, error, message):
+    with pytest.raises(error, match=message):
+        list(Loader(data or table(10), num_workers=1, **options))
