@@ -43,7 +43,7 @@ func readMalformed(t *testing.T, name, what string, content []byte) error {
 
 func TestMalformed(t *testing.T) {
 	for _, original := range []string{
-		"testdata/datasets.parquet", "testdata/deltas.parquet", "testdata/views.arrow", "testdata/polars.arrow",
+		"testdata/table.parquet", "testdata/datasets.parquet", "testdata/deltas.parquet", "testdata/views.arrow", "testdata/polars.arrow",
 		"../../testdata/valid/maps.arrow", "../../testdata/valid/deep.arrow", "../../testdata/valid/dictionaries.arrow",
 		"../../testdata/huggingface/nulls/data-00000-of-00002.arrow", // a stream
 	} {

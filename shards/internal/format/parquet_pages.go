@@ -287,6 +287,11 @@ func (p *pages) decompress(data []byte, size int) ([]byte, error) {
 	if p.codec.CompressionCodec() == format.Uncompressed || len(data) == 0 {
 		return data, nil
 	}
+	if p.codec.CompressionCodec() == format.Snappy { // it allocates the size that the data starts with
+		if claimed, _ := binary.Uvarint(data); claimed != uint64(size) {
+			return nil, fmt.Errorf("a page has %d bytes, expected %d", claimed, size)
+		}
+	}
 	p.text = sized(p.text, size+bitpack.PaddingInt32)[:size]
 	decode := p.codec.Decode
 	if p.codec.CompressionCodec() == format.Zstd { // a few bytes can stand for many
