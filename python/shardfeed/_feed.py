@@ -13,15 +13,16 @@ import struct
 import subprocess
 import threading
 import time
+import warnings
 import weakref
 from contextlib import suppress
 from typing import Any, Deque, Dict, List, Optional, Tuple
 
 from . import _command
-from ._calls import Calls, Ended, error_of
+from ._calls import Calls, Ended, error_of, in_python
 
 _START, _END, _TAKEN, _SOCKET, _STEP = range(5)  # the messages to the process
-_MEMORY, _FAILED = -1, -2  # the messages from it, instead of a stream
+_MEMORY, _FAILED, _WARNING = -1, -2, -3  # the messages from it, instead of a stream
 
 _two = struct.Struct("=2q").unpack_from
 
@@ -234,6 +235,8 @@ class Feed:
                     stream.messages.append(message)
                 elif kind == _MEMORY:
                     self._map(other, array.array("q", message)[2])
+                elif kind == _WARNING:
+                    warnings.warn(in_python(message[16:].decode()), stacklevel=5)
                 elif kind == _FAILED:
                     if other in self.streams:
                         self.streams[other].failure = json.loads(message[16:])

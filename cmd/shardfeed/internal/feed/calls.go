@@ -38,6 +38,8 @@ func (c caller) answer(result []byte, err error) {
 	}
 }
 
+func (c caller) warn(text string) { c.send(warningAnswer, []byte(text)) }
+
 func (c caller) send(kind int64, data []byte) {
 	message := net.Buffers{encode(nil, kind, int64(len(data))), data}
 	_, _ = message.WriteTo(c.socket) // if Python has gone, the next read says so
@@ -52,7 +54,9 @@ func (s *server) answerCalls(ctx context.Context, c caller) {
 		if c.calls.Decode(&text) != nil {
 			return
 		}
-		c.answer(s.call(ctx, text))
+		result, err := s.call(ctx, text)
+		s.warnings.flush(c.warn)
+		c.answer(result, err)
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
-	"sync"
 	"syscall"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -34,9 +33,12 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 		}()
 	}
 	shown := show(&r.Options)
-	opened := forwardWarnings(&r.Options, c)
+	s.warnings.sendTo(c.warn)
+	r.Warn = s.warnings.add
 	err := s.open(ctx)
-	opened()
+	if s.warnings.sendTo(nil); s.table.Columns != nil { // Python reads them with the batches
+		s.warnings.sendTo(func(text string) { _ = s.write(append(encode(nil, warningMessage, 0), short(text)...)) })
+	}
 	shown()
 	if err == nil {
 		c.answer(json.Marshal(s.table))
@@ -46,23 +48,6 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 		c.answer(nil, optionError{err}) // such as a column that isn't there
 	}
 	return err == nil
-}
-
-// forwardWarnings sends warnings to Python until stop is called. Later ones are printed, since
-// Python no longer listens.
-func forwardWarnings(opts *shards.Options, c caller) (stop func()) {
-	var mu sync.Mutex
-	later, warn := opts.Warn, func(text string) { c.send(warningAnswer, []byte(text)) }
-	opts.Warn = func(text string) {
-		mu.Lock()
-		defer mu.Unlock()
-		warn(text)
-	}
-	return func() {
-		mu.Lock()
-		defer mu.Unlock()
-		warn = later
-	}
 }
 
 // open opens the pipeline and describes it in s.table.

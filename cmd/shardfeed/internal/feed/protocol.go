@@ -15,6 +15,7 @@
 //	stream, slot, rows, padding rows, position of the samples, position of each column…
 //	-1, size, count                                      memory for count slots follows, as a descriptor
 //	-2, stream, JSON                                     a stream has failed: a Failure
+//	-3, 0, text                                          a warning
 //
 // Positions count bytes from the start of the slot. The numbers of the samples are int64. After
 // the positions come two more numbers for each column that is ragged in the data: the position of
@@ -40,7 +41,7 @@ import (
 // The kinds of messages and answers.
 const (
 	startMessage, endMessage, takenMessage, socketMessage, stepMessage = 0, 1, 2, 3, 4
-	memoryMessage, failureMessage                                      = -1, -2
+	memoryMessage, failureMessage, warningMessage                      = -1, -2, -3
 
 	resultAnswer, failureAnswer, warningAnswer = 0, 1, 2 // another answer follows a warning
 )
@@ -109,8 +110,7 @@ type Failure struct {
 type optionError struct{ error }
 
 func failure(err error) Failure {
-	f := Failure{Error: redact.Text(err.Error()), Kind: "data"}
-	f.Error = strings.ToValidUTF8(f.Error[:min(len(f.Error), 2<<10)], "") // with escapes, a message may have 16 KiB
+	f := Failure{Error: short(redact.Text(err.Error())), Kind: "data"}
 	if _, ok := errors.AsType[optionError](err); ok {
 		f.Kind = "value"
 	} else if errors.Is(err, fs.ErrNotExist) {
@@ -118,6 +118,9 @@ func failure(err error) Failure {
 	}
 	return f
 }
+
+// short truncates a text. With escapes, a message may have 16 KiB.
+func short(text string) string { return strings.ToValidUTF8(text[:min(len(text), 2<<10)], "") }
 
 func encode(to []byte, values ...int64) []byte {
 	for _, v := range values {

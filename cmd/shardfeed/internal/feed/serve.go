@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Show sets the hooks that print progress, warnings and skipped rows. Its result is called when
+// Show sets the hooks that print progress and skipped rows. Its result is called when
 // the data is open.
 type Show func(*shards.Options) (done func())
 
@@ -30,6 +30,7 @@ type server struct {
 	table    Table
 	pipeline *pipeline.Pipeline
 	rows     *rows.Reader // nil without Request.AsRows
+	warnings warnings
 	arena    *arena
 	streams  map[int64]*stream // used by handle only
 

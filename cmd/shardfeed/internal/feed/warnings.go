@@ -1,0 +1,40 @@
+package feed
+
+import "sync"
+
+// warnings carries warnings to Python. If it doesn't listen, they wait for its next call.
+type warnings struct {
+	mu      sync.Mutex
+	send    func(string) // or nil
+	waiting []string
+}
+
+func (w *warnings) add(text string) {
+	w.mu.Lock()
+	send := w.send
+	if send == nil {
+		w.waiting = append(w.waiting, text)
+	}
+	w.mu.Unlock()
+	if send != nil {
+		send(text)
+	}
+}
+
+// sendTo sets the function that gets later warnings.
+func (w *warnings) sendTo(send func(string)) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.send = send
+}
+
+// flush sends the warnings that wait.
+func (w *warnings) flush(send func(string)) {
+	w.mu.Lock()
+	waiting := w.waiting
+	w.waiting = nil
+	w.mu.Unlock()
+	for _, text := range waiting {
+		send(text)
+	}
+}
