@@ -8,7 +8,6 @@ import (
 	"io"
 	"maps"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -55,12 +54,11 @@ func openImages(ctx context.Context, set *Set) ([]Part, error) {
 	if all, found, err := describedImages(ctx, set); found > 0 || err != nil {
 		return imageParts(all, nil, nil), err
 	}
-	all, classes := make([]image, len(set.Files)), classesBelow(set.Files)
+	all := make([]image, len(set.Files))
+	of, classes := set.classesOf(set.Files)
 	for i, f := range set.Files {
-		all[i] = image{f, classes[i], metadata{}}
+		all[i] = image{f, of[i], metadata{}}
 	}
-	slices.Sort(classes)
-	classes = slices.DeleteFunc(slices.Compact(classes), func(class string) bool { return class == "" })
 	slices.SortStableFunc(all, func(a, b image) int {
 		if a.class == "" || b.class == "" {
 			return -cmp.Compare(a.class, b.class)
@@ -72,30 +70,6 @@ func openImages(ctx context.Context, set *Set) ([]Part, error) {
 		columns = append(columns, Column{Column: batch.Column{Field: batch.Field{Name: "label", Type: batch.Int64}}, Kind: ipcfile.Number, Classes: classes})
 	}
 	return imageParts(all, classes, columns), nil
-}
-
-// classesBelow returns the class of each file, or "" if it has none.
-func classesBelow(files []source.File) []string {
-	classes, folders := make([]string, len(files)), map[string]bool{}
-	deeper := false
-	for i, f := range files {
-		class, _, ok := strings.Cut(f.Below(), "/")
-		if ok {
-			classes[i], deeper = class, true
-		}
-		folders[path.Dir(f.Name)] = true
-	}
-	if deeper || len(folders) < 2 {
-		return classes
-	}
-	for i, f := range files {
-		folder := path.Dir(f.Name)
-		if whole, err := filepath.Abs(folder); err == nil && !source.IsRemote(f.Name) { // it may be . or ..
-			folder = filepath.ToSlash(whole)
-		}
-		classes[i] = path.Base(folder)
-	}
-	return classes
 }
 
 // imageParts returns parts with about 128 MiB of files.
