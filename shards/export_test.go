@@ -3,14 +3,16 @@ package shards
 import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
 // SetMemory replaces the size of the memory until restore is called.
 func SetMemory(n int64) (restore func()) {
-	before := memory
-	memory = func() int64 { return n }
-	return func() { memory = before }
+	before := mapped.Memory
+	mapped.Memory = func() int64 { return n }
+	return func() { mapped.Memory = before }
 }
 
 // SetDiskFree replaces the function that measures the disk until restore is called.
@@ -22,35 +24,35 @@ func SetDiskFree(f func(dir string) (free, size int64)) (restore func()) {
 
 // SetMaxFiles replaces the limit of mapped files until restore is called.
 func SetMaxFiles(n int) (restore func()) {
-	before := maxFiles
-	maxFiles = func() int { return n }
-	return func() { maxFiles = before }
+	before := mapped.MaxFiles
+	mapped.MaxFiles = func() int { return n }
+	return func() { mapped.MaxFiles = before }
 }
 
 // SetSmall replaces the size of data that Open decodes at once until restore is called.
 func SetSmall(n int64) (restore func()) {
-	before := small
-	small = n
-	return func() { small = before }
+	before := cache.Small
+	cache.Small = n
+	return func() { cache.Small = before }
 }
 
 // SetJoinedParts replaces the number of parts that joining leaves until restore is called.
 func SetJoinedParts(n int64) (restore func()) {
-	before := joinedParts
-	joinedParts = n
-	return func() { joinedParts = before }
+	before := cache.JoinedParts
+	cache.JoinedParts = n
+	return func() { cache.JoinedParts = before }
 }
 
 // WritePacked writes rows like Write, but stores small columns side by side, as decoded
 // data is stored. null says which rows are null, for each column.
 func (w *Writer) WritePacked(null [][]bool, columns ...batch.Column) error {
-	w.cfg.pack = true
-	return w.write(columns, nullRows(null))
+	w.shards.Config.Pack = true
+	return w.shards.Write(columns, nullRows(null))
 }
 
 // WriteNulls writes rows of which some are null.
 func (w *Writer) WriteNulls(null [][]bool, columns ...batch.Column) error {
-	return w.write(columns, nullRows(null))
+	return w.shards.Write(columns, nullRows(null))
 }
 
 func nullRows(null [][]bool) (all []ipcfile.Null) {

@@ -1,163 +1,105 @@
 package shards
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"io/fs"
+	"os"
+	"path/filepath"
 
-	"golang.org/x/sync/errgroup"
-
-	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// A data set can have a million small files. They are decoded together, since each part takes
-// a few files in the cache, and time whenever the data set is opened.
-const joinedBytes = 16 << 20 // of a joined part, at most
-
-// joinedParts is how many parts are left, at least. An interleaved order reads 128 at a time, and
-// the cache may have no room for more. Tests change it.
-var joinedParts = int64(1000)
-
-// joinSmall joins small parts that follow each other.
-func joinSmall(ctx context.Context, parts []format.Part) (joined []format.Part) {
-	all := int64(0)
-	for _, p := range parts {
-		all += p.Bytes
-	}
-	limit := min(joinedBytes, all/joinedParts)
-	for len(parts) > 0 {
-		first, n, size := parts[0], 1, parts[0].Bytes
-		fits := func(p format.Part) bool {
-			return size+p.Bytes <= limit && first.File.Name == "" && p.File.Name == "" && (first.Rows < 0) == (p.Rows < 0) && sameTypes(first.Columns, p.Columns)
-		}
-		for n < len(parts) && fits(parts[n]) {
-			size += parts[n].Bytes
-			n++
-		}
-		if n > 1 {
-			first = several(parts[:n]).join(ctx, size)
-		}
-		joined = append(joined, first)
-		parts = parts[n:]
-	}
-	return joined
-}
-
-// several are parts that are decoded as one.
-type several []format.Part
-
-// join returns one part with all their rows. size is the sum of their sizes.
-func (s several) join(ctx context.Context, size int64) format.Part {
-	all := s[0]
-	all.Name, all.Bytes, all.Read = fmt.Sprintf("%s and %d more", all.Name, len(s)-1), size, s.read
-	all.FileOf = func(row int) (string, int) { return s.fileOf(ctx, row) }
-	if all.Rows >= 0 {
-		for _, p := range s[1:] {
-			all.Rows += p.Rows
-		}
-		return all
-	}
-	all.Read = func(ctx context.Context, write func([]format.Column) error) error {
-		types, err := s.columns(ctx)
-		if err != nil || len(types) == 0 { // no rows
-			return err
-		}
-		if err := write(types); err != nil { // so that those of later files don't change what is written
-			return err
-		}
-		return s.typed(types).read(ctx, write)
-	}
-	if all.Typed != nil {
-		all.Typed = func(columns []format.Column) format.Part {
-			p := all
-			p.Read, p.Typed = s.typed(columns).read, nil
-			return p
-		}
-	}
-	return all
-}
-
-func (s several) read(ctx context.Context, write func([]format.Column) error) error {
-	for _, p := range s {
-		if err := p.Read(ctx, write); err != nil {
-			return err
-		}
+// Join makes one table of several that Writers have written, perhaps in several
+// processes. It moves their shards to the directory dir, which must be on the same file
+// system, and writes index.json there. If other files have these names, it moves nothing, and
+// the error wraps fs.ErrExist.
+//
+// If Join is interrupted, call it again. Several processes may do so at the same time. The
+// caller removes the directories of the tables, which are empty but for index.json.
+func Join(dir string, tables ...string) error {
+	if err := join(dir, tables); err != nil {
+		return fmt.Errorf("shards: %w", err)
 	}
 	return nil
 }
 
-// columns reads all rows to find their columns.
-func (s several) columns(ctx context.Context) (types []format.Column, err error) {
-	found, errs := make([][]format.Column, len(s)), make([]error, len(s))
-	var group errgroup.Group
-	group.SetLimit(32) // for the latency of remote places
-	for i, p := range s {
-		group.Go(func() error {
-			found[i], _, errs[i] = survey(ctx, p, nil)
-			return nil
-		})
+func join(dir string, tables []string) error {
+	if err := os.MkdirAll(dir, 0o777); err != nil {
+		return err
 	}
-	_ = group.Wait()
-	for i, p := range s {
-		if errs[i] != nil {
-			return nil, errs[i] // the first one in the data
-		}
-		if types, err = merge(types, found[i], mergerOf(p)); err != nil {
-			return nil, fmt.Errorf("%s and %s: %w", s[i-1].Name, p.Name, err)
-		}
+	if err := checkVacant(dir, tables); err != nil {
+		return err
 	}
-	return types, nil
-}
-
-// typed returns the parts with these columns, if they guess their types.
-func (s several) typed(columns []format.Column) several {
-	s = slices.Clone(s)
-	for i, p := range s {
-		if p.Typed != nil {
-			s[i] = p.Typed(columns)
-		}
-	}
-	return s
-}
-
-// fileOf returns the file that has a row, and the number of the row there.
-func (s several) fileOf(ctx context.Context, row int) (string, int) {
-	for _, p := range s {
-		rows := p.Rows
-		if rows < 0 { // read it again, since errors are rare
-			_, rows, _ = survey(ctx, p, nil)
-		}
-		if row < rows {
-			return fileOf(p, row)
-		}
-		row -= rows
-	}
-	return s[0].Name, row
-}
-
-// fileOf returns the file that has a row of a part, and the number of the row there.
-func fileOf(p format.Part, row int) (string, int) {
-	if p.FileOf != nil {
-		return p.FileOf(row)
-	}
-	return p.Name, row
-}
-
-// survey reads a part, and returns its columns and the number of its rows. It calls look, if
-// that isn't nil, with some rows at a time, the first of which has a number. If the part has
-// to be read again, they start at 0 again.
-func survey(ctx context.Context, p format.Part, look func(columns []format.Column, first int)) (types []format.Column, rows int, err error) {
-	for again := true; again; again = errors.Is(err, format.ErrAgain) {
-		types, rows = nil, 0
-		err = p.Read(ctx, func(columns []format.Column) (err error) {
-			if look != nil {
-				look(columns, rows)
-			}
-			rows += columns[0].Rows
-			types, err = merge(types, columns, format.Merge)
+	all := manifest.Manifest{}
+	for i, table := range tables {
+		index, err := manifest.Read(table)
+		if err != nil {
 			return err
-		})
+		}
+		if i == 0 {
+			all.Schema = index.Schema
+		} else if err := schema.SameFields(tables[0], all.Schema, table, index.Schema); err != nil {
+			return err
+		}
+		for _, s := range index.Shards {
+			from := filepath.Join(table, s.Name)
+			s.Name = mapped.ShardName(len(all.Shards))
+			to := filepath.Join(dir, s.Name)
+			if err := os.Rename(from, to); errors.Is(err, fs.ErrNotExist) { // it was moved before
+				info, err := os.Stat(to)
+				if err != nil {
+					return err
+				}
+				if info.Size() != s.Bytes {
+					return &ipcfile.Error{File: to, Batch: -1, Err: fmt.Errorf("it has %d bytes, but %d in %s: remove %s and write the tables again", info.Size(), s.Bytes, index.Path(), dir)}
+				}
+			} else if err != nil {
+				return err
+			}
+			all.Shards = append(all.Shards, s)
+		}
 	}
-	return types, rows, err
+	if len(tables) == 0 {
+		return errors.New("no tables to join")
+	}
+	temp, err := os.MkdirTemp(tables[0], "index-*")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(temp)
+	if err := all.Write(temp, true); err != nil {
+		return err
+	}
+	return os.Rename(filepath.Join(temp, manifest.Name), filepath.Join(dir, manifest.Name))
+}
+
+// checkVacant returns an error if joining the tables would overwrite a file in dir.
+func checkVacant(dir string, tables []string) error {
+	taken := func(name string) error {
+		return fmt.Errorf("%s: %w: join the tables in another directory, or move it", filepath.Join(dir, name), fs.ErrExist)
+	}
+	if _, err := manifest.Read(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return taken(manifest.Name)
+	}
+	n := 0
+	for _, table := range tables {
+		index, err := manifest.Read(table)
+		if err != nil {
+			return err
+		}
+		for _, s := range index.Shards {
+			// In this order, since another process may move the shard meanwhile.
+			if to, err := os.Lstat(filepath.Join(dir, mapped.ShardName(n))); err == nil {
+				if from, err := os.Lstat(filepath.Join(table, s.Name)); err == nil && !os.SameFile(from, to) {
+					return taken(mapped.ShardName(n))
+				}
+			}
+			n++
+		}
+	}
+	return nil
 }

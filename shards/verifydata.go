@@ -8,14 +8,17 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // verifyDecoded reads all rows of files that aren't Arrow files, for Verify.
 func verifyDecoded(ctx context.Context, path string, files []source.File, decode func([]byte) error, report func(Problem)) (Verified, error) {
-	f, files, err := formatOf(ctx, path, files)
+	f, files, err := discover.Format(ctx, path, files)
 	if err != nil {
 		return Verified{}, err
 	}
@@ -50,7 +53,7 @@ func verifyDecoded(ctx context.Context, path string, files []source.File, decode
 	type result struct {
 		types  []format.Column
 		rows   int
-		images badImages
+		images mapped.BadImages
 		err    error
 	}
 	results := make([]result, len(parts))
@@ -59,17 +62,17 @@ func verifyDecoded(ctx context.Context, path string, files []source.File, decode
 	for _, f := range files {
 		size += f.Size
 	}
-	group.SetLimit(workers(path, len(parts), size))
+	group.SetLimit(cache.Workers(path, len(parts), size))
 	for i, p := range parts {
 		r := &results[i]
 		group.Go(func() error {
-			r.types, r.rows, r.err = survey(ctx, p, func(columns []format.Column, first int) {
+			r.types, r.rows, r.err = cache.Survey(ctx, p, func(columns []format.Column, first int) {
 				if first == 0 {
 					r.images = nil
 				}
 				for _, c := range columns {
 					if decode != nil && c.Kind == ipcfile.Image {
-						r.images.find(c.Name, first, c.Rows, func(row int) error {
+						r.images.Find(c.Name, first, c.Rows, func(row int) error {
 							if c.Null != nil && c.Null[row] {
 								return nil
 							}
@@ -87,7 +90,7 @@ func verifyDecoded(ctx context.Context, path string, files []source.File, decode
 		v.Rows += r.rows
 		if r.err == nil {
 			var all []format.Column
-			if all, r.err = merge(types, r.types, mergerOf(parts[i])); r.err == nil {
+			if all, r.err = cache.Merge(types, r.types, parts[i]); r.err == nil {
 				types = all
 			}
 		}
@@ -97,11 +100,11 @@ func verifyDecoded(ctx context.Context, path string, files []source.File, decode
 		case parts[i].FileOf != nil: // each image is a file
 			for _, image := range r.images {
 				v.Bad++
-				file, _ := parts[i].FileOf(image.row)
-				report(Problem{file, -1, image.err})
+				file, _ := parts[i].FileOf(image.Row)
+				report(Problem{file, -1, image.Err})
 			}
 		case r.images != nil:
-			bad(parts[i].Name, r.images.sum())
+			bad(parts[i].Name, r.images.Sum())
 		}
 	}
 	return v, nil

@@ -164,6 +164,43 @@ func TestImports(t *testing.T) {
 	}
 }
 
+// layers lists the packages in shards/internal, and which of the others each may import.
+const layers = `
+source    <
+schema    <
+cpucache  <
+strips    <
+ipcfile   < source schema strips
+manifest  < ipcfile
+format    < source schema ipcfile
+discover  < source ipcfile manifest format
+mapped    < source schema ipcfile manifest cpucache strips
+cache     < source schema ipcfile manifest format mapped
+`
+
+func TestLayersOfShards(t *testing.T) {
+	allowed := map[string][]string{}
+	for line := range strings.Lines(layers) {
+		if layer, imports, ok := strings.Cut(line, "<"); ok {
+			allowed[strings.TrimSpace(layer)] = strings.Fields(layer + imports)
+		}
+	}
+	layerOf := func(pkg string) string {
+		layer, _, _ := strings.Cut(strings.TrimPrefix(pkg, "shards/internal/"), "/")
+		return layer
+	}
+	for _, s := range sources(t) {
+		if s.test || !strings.HasPrefix(s.pkg, "shards/internal/") {
+			continue
+		}
+		for _, p := range s.imports() {
+			if p = strings.TrimPrefix(p, module); strings.HasPrefix(p, "shards") && !slices.Contains(allowed[layerOf(s.pkg)], layerOf(p)) {
+				t.Errorf("%s imports %s <- imports in shards go in one direction: see the layers in internal/lint", s.path, p)
+			}
+		}
+	}
+}
+
 func TestUnsafeAndC(t *testing.T) {
 	for _, s := range sources(t) {
 		if slices.Contains(s.imports(), "unsafe") && !s.test && !slices.Contains(mayUnsafe, s.pkg) {

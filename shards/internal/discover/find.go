@@ -1,16 +1,14 @@
-package shards
+// Package discover finds the files of a data set, their format and their splits.
+package discover
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"maps"
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -19,20 +17,31 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// find lists the files of a data set. If all are Arrow files of this machine, names has those
-// with the rows, in order. Otherwise it is nil.
-func find(ctx context.Context, name string) (files []source.File, names []string, known manifests, err error) {
-	known = manifests{read: map[string]*manifest.Manifest{}, whole: map[string]bool{}}
+// Found is the files of a data set.
+type Found struct {
+	Files []source.File
+	// Shards has the files with the rows, in order, if all are local Arrow files.
+	// Otherwise it is nil.
+	Shards   []string
+	Indexes  manifest.Set
+	Unlisted []Unlisted
+}
+
+// Find lists the files of a data set.
+func Find(ctx context.Context, name string) (*Found, error) {
 	if name == "" {
-		return nil, nil, known, errors.New("shards: no path: name a data set")
+		return nil, errors.New("shards: no path: name a data set")
 	}
-	if files, err = source.List(ctx, name); err != nil {
-		return nil, nil, known, fmt.Errorf("shards: %w", err)
+	files, err := source.List(ctx, name)
+	if err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
 	}
-	if files, err = known.listed(ctx, name, files); err != nil {
-		return nil, nil, known, err
+	found := &Found{Indexes: manifest.NewSet()}
+	if files, err = found.listed(ctx, name, files); err != nil {
+		return nil, err
 	}
-	var roots []string
+	found.Files = files
+	var roots, names []string
 	below := map[string][]source.File{}
 	for _, f := range files {
 		if below[f.Root] == nil {
@@ -41,19 +50,20 @@ func find(ctx context.Context, name string) (files []source.File, names []string
 		below[f.Root] = append(below[f.Root], f)
 	}
 	if partitioned(files) {
-		return files, nil, known, nil
+		return found, nil
 	}
 	for _, root := range roots {
 		if filepath.Base(root) == manifest.Name && len(roots) > 1 {
 			continue // it isn't data, but a pattern such as train/* matches it
 		}
-		more, err := known.shardsIn(ctx, below[root])
+		more, err := found.shardsIn(ctx, below[root])
 		if more == nil || err != nil {
-			return files, nil, known, err
+			return found, err
 		}
 		names = append(names, more...)
 	}
-	return files, names, known, nil
+	found.Shards = names
+	return found, nil
 }
 
 // partitioned reports whether directories such as year=2026 have values of a column. They
@@ -74,17 +84,8 @@ func partitioned(files []source.File) bool {
 	return false
 }
 
-// manifests reads the index.json files beside shards, each one once.
-type manifests struct {
-	whole map[string]bool               // directories of which all shards are read
-	read  map[string]*manifest.Manifest // by directory; nil if there is none
-	// originals are the files that decoded shards may refer to, by the shards' directory.
-	originals map[string]source.File
-	unlisted  []unlisted
-}
-
 // shardsIn returns the Arrow files among files with the same Root, or nil if there are none.
-func (m manifests) shardsIn(ctx context.Context, files []source.File) (names []string, err error) {
+func (d *Found) shardsIn(ctx context.Context, files []source.File) (names []string, err error) {
 	root := files[0].Root
 	switch {
 	case source.IsRemote(root):
@@ -96,7 +97,7 @@ func (m manifests) shardsIn(ctx context.Context, files []source.File) (names []s
 		}
 		return []string{root}, nil
 	}
-	if m.read[root] == nil {
+	if d.Indexes.ByDir[root] == nil {
 		if names, err = savedByDatasets(root); names != nil || err != nil {
 			return names, err
 		}
@@ -104,7 +105,7 @@ func (m manifests) shardsIn(ctx context.Context, files []source.File) (names []s
 	for _, f := range files {
 		if strings.HasSuffix(f.Name, ".arrow") {
 			names = append(names, f.Name)
-			m.whole[filepath.Dir(f.Name)] = true
+			d.Indexes.Whole[filepath.Dir(f.Name)] = true
 		}
 	}
 	if len(names) < len(files) && names != nil { // the others may have rows, too
@@ -133,35 +134,4 @@ func isArrow(name string) (bool, error) {
 		err = nil
 	}
 	return ipcfile.Is(head[:n]), err
-}
-
-// beside returns the manifest in the file's directory, or nil if there is none. If
-// the manifest can't be read, only the first call returns the error.
-func (m manifests) beside(file string) (*manifest.Manifest, error) {
-	dir := filepath.Dir(file)
-	if index, ok := m.read[dir]; ok {
-		return index, nil
-	}
-	index, err := manifest.Read(dir)
-	m.read[dir] = index
-	if path, ok := errors.AsType[*fs.PathError](err); ok && !errors.Is(err, fs.ErrNotExist) {
-		return nil, &ipcfile.Error{File: path.Path, Batch: -1, Err: path.Err}
-	}
-	return index, nil
-}
-
-// missing returns an error for each shard that a directory should have and hasn't, or the
-// error of reading its manifest.
-func (m manifests) missing(names []string) (errs []error) {
-	for _, dir := range slices.Sorted(maps.Keys(m.whole)) {
-		files := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return filepath.Dir(name) != dir })
-		index, err := m.beside(files[0])
-		if err != nil {
-			errs = append(errs, err)
-		}
-		for _, file := range index.Missing(files) {
-			errs = append(errs, &ipcfile.Error{File: file, Batch: -1, Err: fmt.Errorf("it is missing: %s lists it", index.Path())})
-		}
-	}
-	return errs
 }

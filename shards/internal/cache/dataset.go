@@ -1,4 +1,4 @@
-package shards
+package cache
 
 import (
 	"context"
@@ -7,24 +7,18 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
-	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
-	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -65,35 +59,15 @@ type partInfo struct {
 	File source.File `json:"file,omitzero"`
 }
 
-// Progress says how far the work on a data set has come that isn't in Arrow files.
-type Progress struct {
-	Source      string
-	Done, Parts int // parts, such as files, that are decoded, and all
-	Rows        int // that were decoded
-	// Waiting says for which process this one waits, if it does.
-	Waiting string
-}
-
-// openDataset finds the format of the files at path, and their columns and numbers of
+// openDataset finds the columns of the files at path, and their numbers of
 // rows. If only the rows tell these, it decodes all files.
-func openDataset(ctx context.Context, path string, files []source.File, opts Options) (*dataset, error) {
-	f, files, err := formatOf(ctx, path, files)
+func openDataset(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (*dataset, error) {
+	root, err := cachedir.Root(opts.Dir)
 	if err != nil {
 		return nil, err
 	}
-	var names []string
-	for _, f := range files {
-		names = append(names, f.Name)
-	}
-	if err := oneSplit(path, names); err != nil {
-		return nil, err
-	}
-	root, err := cacheDir(opts.Cache)
-	if err != nil {
-		return nil, err
-	}
-	set := &format.Set{Files: files, Options: format.Options{Tokens: opts.Tokens, TokenType: opts.TokenType, Documents: opts.Documents, EndOfText: opts.EndOfText, Types: opts.Types}}
-	set.Refs = len(files) <= maxFiles()/2 // they are mapped beside their shards
+	set := &format.Set{Files: files, Options: opts.Format}
+	set.Refs = len(files) <= mapped.MaxFiles()/2 // they are mapped beside their shards
 	hash := sha256.New()
 	fmt.Fprintln(hash, cacheVersion, f.Name, set.Options, opts.SkipBad)
 	for _, file := range files {
@@ -107,9 +81,6 @@ func openDataset(ctx context.Context, path string, files []source.File, opts Opt
 	}
 	d := &dataset{path: path, progress: opts.Progress}
 	d.dir = filepath.Join(root, fmt.Sprintf("%s-%.8x", f.Name, hash.Sum(nil)))
-	if d.progress == nil {
-		d.progress = func(Progress) {}
-	}
 	d.parts = sync.OnceValues(func() ([]format.Part, error) {
 		parts, err := f.Open(ctx, set)
 		return joinSmall(ctx, parts), err
@@ -121,7 +92,7 @@ func openDataset(ctx context.Context, path string, files []source.File, opts Opt
 	for _, f := range files {
 		size += f.Size
 	}
-	if _, err := cachedir.Room(d.dir, size, opts.CacheSize); err != nil {
+	if _, err := cachedir.Room(d.dir, size, opts.Size); err != nil {
 		return nil, err
 	}
 	for range 3 { // another process may remove what this one needs
@@ -135,28 +106,6 @@ func openDataset(ctx context.Context, path string, files []source.File, opts Opt
 	return nil, fmt.Errorf("shards: %w", d.advise(err))
 }
 
-// formatOf returns the format of some files, and those that have it.
-func formatOf(ctx context.Context, path string, files []source.File) (*format.Format, []source.File, error) {
-	f, files, err := format.Find(ctx, files, len(files) == 1)
-	if errors.Is(err, format.ErrUnknown) {
-		return nil, nil, fmt.Errorf("shards: %s: its format is unknown: known are %s; JSON needs objects, or a list of them; only gzip and zstd are decompressed", path, knownFormats())
-	} else if err != nil {
-		return nil, nil, fmt.Errorf("shards: %w", err)
-	}
-	return f, files, nil
-}
-
-// knownFormats lists the formats for an error.
-func knownFormats() string {
-	var names []string
-	for _, f := range format.All {
-		if !slices.Contains(names, f.Name) {
-			names = append(names, f.Name)
-		}
-	}
-	return strings.Join(names, ", ")
-}
-
 // read reads about.json. It returns false if that or the columns aren't there: another process may
 // have removed some.
 func (d *dataset) read() bool {
@@ -166,7 +115,7 @@ func (d *dataset) read() bool {
 		return false
 	}
 	now := time.Now()
-	_ = os.Chtimes(name, now, now) // so that makeRoom removes others first
+	_ = os.Chtimes(name, now, now) // so that eviction removes others first
 	return true
 }
 
@@ -261,31 +210,30 @@ func (d *dataset) columnsDir() string   { return filepath.Join(d.dir, "columns")
 
 // openAll opens the whole table if all parts are decoded. Otherwise the error is
 // fs.ErrNotExist.
-func (d *dataset) openAll(opts Options) (*Table, error) {
+func (d *dataset) openAll(opts mapped.Options) (mapped.Reader, error) {
 	if len(d.missing()) > 0 {
 		return nil, fs.ErrNotExist
 	}
 	t, err := d.open(d.about.Parts, opts)
-	if err == nil {
-		t.set = d
+	if err != nil {
+		return nil, err
 	}
-	return t, err
+	return complete{t, d}, nil
 }
 
 // open opens decoded parts as one table.
-func (d *dataset) open(parts []partInfo, opts Options) (*Table, error) {
-	var names []string
-	known := manifests{read: map[string]*manifest.Manifest{}, originals: map[string]source.File{}}
+func (d *dataset) open(parts []partInfo, opts mapped.Options) (*mapped.Table, error) {
+	files := mapped.Files{Indexes: manifest.NewSet(), Originals: map[string]source.File{}}
 	for _, p := range parts {
 		dir := filepath.Join(d.dir, p.Dir)
 		if p.File.Name != "" {
-			known.originals[dir] = p.File
+			files.Originals[dir] = p.File
 		}
 		for k := range p.Rows {
-			names = append(names, filepath.Join(dir, shardName(k)))
+			files.Names = append(files.Names, filepath.Join(dir, mapped.ShardName(k)))
 		}
 	}
-	return openFiles(names, known, opts)
+	return mapped.Open(files, opts)
 }
 
 // write writes about.json.
@@ -306,95 +254,6 @@ func (d *dataset) write() error {
 		return errors.Join(err, os.Remove(temp.Name()))
 	}
 	return nil
-}
-
-// workers returns how many parts of a data set are read at the same time: one for each core, and
-// more if small parts lie far away, since these take longer to fetch than to decode. bytes is the
-// size of all.
-func workers(path string, parts int, bytes int64) int {
-	cores := runtime.GOMAXPROCS(0)
-	if !source.IsRemote(path) {
-		return cores
-	}
-	size := max(1, bytes/int64(max(1, parts)))
-	return max(cores, int(min(32, 256<<20/size)))
-}
-
-// decodeAll decodes some parts on all cores.
-func (d *dataset) decodeAll(ctx context.Context, parts []int, types []format.Column) error {
-	if len(parts) == 0 {
-		return nil
-	}
-	var rows, done atomic.Int64
-	report := func(waiting string) {
-		d.progress(Progress{d.path, int(done.Load()), len(parts), int(rows.Load()), waiting})
-	}
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(workers(d.path, len(d.about.Parts), d.bytes()))
-	first := rand.IntN(len(parts) + 1) // so that several processes decode different parts
-	for _, i := range slices.Concat(parts[first:], parts[:first]) {
-		group.Go(func() error {
-			err := d.decode(ctx, i, types, &rows, report)
-			done.Add(1)
-			report("")
-			return err
-		})
-	}
-	return group.Wait()
-}
-
-// decode decodes a part, unless it was decoded before. If another process is decoding
-// it, decode waits for that. It calls report from time to time.
-func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows *atomic.Int64, report func(waiting string)) error {
-	if intact(d.partDir(i)) { // d.parts may need the network
-		return nil
-	}
-	parts, err := d.parts()
-	if err != nil {
-		return err
-	}
-	dir, busy := d.partDir(i), filepath.Join(d.dir, fmt.Sprintf("lock-%05d", i))
-	for {
-		if intact(dir) {
-			return nil
-		}
-		err := cachedir.Claim(d.dir)
-		if err == nil {
-			err = os.MkdirAll(busy, 0o777)
-		}
-		if err == nil {
-			err = atomicdir.TryLock(busy)
-		}
-		if err == nil || errors.Is(err, errors.ErrUnsupported) { // without locks, several processes may decode it
-			break
-		}
-		if errors.Is(err, atomicdir.ErrBusy) {
-			report(err.Error())
-		} else if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrExist) { // the other process has just removed it
-			return err
-		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
-	defer atomicdir.RemoveLocked(busy)
-	if intact(dir) { // another process has just finished
-		return nil
-	}
-	if err := cachedir.RemovePart(dir); err != nil { // if it is damaged
-		return err
-	}
-	return decode(ctx, parts[i], dir, types, rows)
-}
-
-// advise returns an error with what to do if the disk is full.
-func (d *dataset) advise(err error) error {
-	if !errors.Is(err, syscall.ENOSPC) {
-		return err
-	}
-	return fmt.Errorf("the disk with the cache %s is full: free some space, or set SHARDFEED_CACHE to a directory on another disk: %w", filepath.Dir(d.dir), err)
 }
 
 // rows returns the number of rows of each shard.
@@ -420,56 +279,4 @@ func (d *dataset) size() int64 {
 		n += p.File.Size
 	}
 	return n
-}
-
-// file returns the name of the file that has a row, or "".
-func (d *dataset) file(row int) string {
-	for i, p := range d.about.Parts {
-		rows := 0
-		for _, n := range p.Rows {
-			rows += n
-		}
-		if row >= rows {
-			row -= rows
-			continue
-		}
-		name, _ := d.fileIn(i, row)
-		return name
-	}
-	return ""
-}
-
-// fileIn returns the name of the file that has a row of part i, and the number of the row there.
-func (d *dataset) fileIn(i, row int) (string, int) {
-	if parts, err := d.parts(); err == nil {
-		return fileOf(parts[i], row)
-	}
-	return d.about.Parts[i].Name, row
-}
-
-// explain names the original file in an error about a decoded one.
-func (d *dataset) explain(err error) error {
-	if err == nil {
-		return nil
-	}
-	at, ok := errors.AsType[*ipcfile.Error](err)
-	if !ok {
-		return err
-	}
-	i := slices.IndexFunc(d.about.Parts, func(p partInfo) bool { return filepath.Join(d.dir, p.Dir) == filepath.Dir(at.File) })
-	if i < 0 {
-		at.File = d.path
-		return err
-	}
-	name := d.about.Parts[i].Name
-	if null, ok := errors.AsType[*ipcfile.NullError](at.Err); ok && null.Row >= 0 {
-		var shard int
-		fmt.Sscanf(filepath.Base(at.File), "part-%d.arrow", &shard)
-		for _, n := range d.about.Parts[i].Rows[:shard] {
-			null.Row += n
-		}
-		name, null.Row = d.fileIn(i, null.Row)
-	}
-	at.File, at.Batch = name, -1
-	return err
 }

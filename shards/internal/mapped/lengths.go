@@ -1,35 +1,25 @@
-package shards
+package mapped
 
 import (
 	"errors"
 	"fmt"
-	"slices"
 
-	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/mmap"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// Lengths returns the length of each row in a ragged column, such as the number
-// of tokens. It doesn't read the values. Calls of Read wait until it is done.
+// Lengths implements Reader.
 func (t *Table) Lengths(column string) ([]int, error) {
-	i := slices.IndexFunc(t.fields, func(f batch.Field) bool { return f.Name == column && f.Ragged() })
-	if i < 0 {
-		return nil, fmt.Errorf("shards: there is no column %q with rows of different lengths: the columns are %v", column, t.fields)
+	i, err := schema.Ragged(t.fields, column)
+	if err != nil {
+		return nil, err
 	}
 	lengths := make([]int, 0, t.rows)
-	if t.pieces != nil {
-		err := t.pieces.each(func(piece *Table) error {
-			more, err := piece.Lengths(column)
-			lengths = append(lengths, more...)
-			return err
-		})
-		return lengths, err
-	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed {
-		return nil, errClosed
+		return nil, ErrClosed
 	}
 	for _, r := range t.records {
 		err := r.file.Load()

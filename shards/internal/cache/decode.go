@@ -1,4 +1,4 @@
-package shards
+package cache
 
 import (
 	"context"
@@ -16,6 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
 // columnsFile has the types of the columns in a directory of decoded shards.
@@ -30,7 +32,7 @@ type decoded struct {
 
 // storedColumn is a column in columnsFile.
 type storedColumn struct {
-	Column
+	schema.Column
 	Unit time.Duration // see format.Column
 }
 
@@ -110,7 +112,7 @@ type decoder struct {
 	types        []format.Column
 	fixed        bool // whether other parts rely on these types
 	rowsPerShard int
-	w            *Writer
+	w            *mapped.Writer
 }
 
 func (d *decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int64) (err error) {
@@ -140,7 +142,7 @@ func (d *decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 		}
 		d.types = types
 	}
-	if err := writeColumns(d.w.temp.Name, d.types); err != nil {
+	if err := writeColumns(d.w.Dir(), d.types); err != nil {
 		return err
 	}
 	return d.w.Close()
@@ -162,14 +164,14 @@ func (d *decoder) write(columns []format.Column) error {
 		}
 	}
 	if d.w == nil {
-		cfg := WriterConfig{volatile: true, pack: true, RowsPerShard: d.rowsPerShard, Kinds: map[string]string{}, Classes: map[string][]string{}}
+		cfg := mapped.WriterConfig{Volatile: true, Pack: true, RowsPerShard: d.rowsPerShard, Kinds: map[string]string{}, Classes: map[string][]string{}}
 		for _, c := range types {
 			cfg.Kinds[c.Name], cfg.Classes[c.Name] = string(c.Kind), c.Classes
 			if c.Refs() {
-				cfg.refs = append(cfg.refs, c.Name)
+				cfg.Refs = append(cfg.Refs, c.Name)
 			}
 		}
-		if d.w, err = Create(d.dir, cfg); err != nil {
+		if d.w, err = mapped.Create(d.dir, cfg); err != nil {
 			return err
 		}
 	}
@@ -190,67 +192,7 @@ func (d *decoder) write(columns []format.Column) error {
 		}
 		data[i], null[i] = c.As(known(to)).Column, ipcfile.Null{Rows: c.Null, Values: c.NullValues}
 	}
-	return d.w.write(data, null)
-}
-
-// misfit returns the error for rows that need wider types than all others.
-func misfit(need, have []format.Column) error {
-	for i, c := range need {
-		if i == len(have) || !sameTypes(need[i:i+1], have[i:i+1]) {
-			return fmt.Errorf("column %q is %v in some rows, and %v in others: lists in lists must have the same length", c.Name, c, have[min(i, len(have)-1)])
-		}
-	}
-	return nil
-}
-
-// known returns the type in which a column is written. If all rows are null, it has
-// none of its own.
-func known(c format.Column) format.Column {
-	if c.Kind == "" {
-		c.Kind, c.Field.Type = ipcfile.Number, batch.Float64
-	}
-	if len(c.Shape) == 1 && c.Shape[0] == 0 { // all rows are empty lists
-		c.Shape = []int{-1}
-	}
-	return c
-}
-
-// merger merges the types of a column, like format.Merge.
-type merger func(a, b format.Column) (format.Column, error)
-
-// mergerOf returns how the columns of a part are merged with those of other parts.
-func mergerOf(p format.Part) merger {
-	if p.Typed != nil {
-		return format.MergeGuessed
-	}
-	return format.Merge
-}
-
-// merge returns types that hold the rows of both tables. New columns of b follow those
-// of a.
-func merge(a, b []format.Column, one merger) ([]format.Column, error) {
-	types := slices.Clone(a)
-	for i, c := range b {
-		k := i
-		if k >= len(a) || a[k].Name != c.Name {
-			k = slices.IndexFunc(a, func(a format.Column) bool { return a.Name == c.Name })
-		}
-		if k < 0 {
-			types = append(types, c.Empty())
-			continue
-		}
-		var err error
-		if types[k], err = one(a[k], c); err != nil {
-			return nil, err
-		}
-	}
-	return types, nil
-}
-
-func sameTypes(a, b []format.Column) bool {
-	return slices.EqualFunc(a, b, func(a, b format.Column) bool {
-		return a.Name == b.Name && a.Kind == b.Kind && a.Unit == b.Unit && (a.Kind == "" || a.Field.Equal(b.Field))
-	})
+	return d.w.Write(data, null)
 }
 
 // writeColumns writes the types of the columns, for readDecoded.
@@ -262,7 +204,7 @@ func writeColumns(dir string, types []format.Column) error {
 		} else if c.Refs() {
 			c.Field.Type, c.Shape = batch.Uint8, []int{-1}
 		}
-		columns[i] = storedColumn{Column{Field: c.Field, Kind: string(c.Kind), Classes: c.Classes}, c.Unit}
+		columns[i] = storedColumn{schema.Column{Field: c.Field, Kind: string(c.Kind), Classes: c.Classes}, c.Unit}
 	}
 	text, err := json.Marshal(columns)
 	if err != nil {

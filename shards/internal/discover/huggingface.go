@@ -1,4 +1,4 @@
-package shards
+package discover
 
 import (
 	"encoding/json"
@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/jsonstream"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 )
 
@@ -58,7 +59,7 @@ func savedByDatasets(dir string) (names []string, err error) {
 			if err := in.Value(&files); err != nil || len(files) == 0 {
 				return err
 			}
-			return fmt.Errorf("%w: an old version of datasets has stored the order of the rows in another file: load the data set and save it again", ErrUnsupported)
+			return fmt.Errorf("%w: an old version of datasets has stored the order of the rows in another file: load the data set and save it again", ipcfile.ErrUnsupported)
 		}
 		return in.Skip()
 	})

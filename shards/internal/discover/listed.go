@@ -1,4 +1,4 @@
-package shards
+package discover
 
 import (
 	"context"
@@ -13,13 +13,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// unlisted is a file that isn't read, because an index.json beside or above it doesn't list it.
-type unlisted struct{ file, index string }
+// Unlisted is a file that isn't read, because an index.json beside or above it doesn't list it.
+type Unlisted struct{ File, Index string }
 
 // listed applies the rule that a directory with our index.json has only the shards
 // that it lists. What the user has named is read in any case.
-func (m *manifests) listed(ctx context.Context, name string, files []source.File) (kept []source.File, err error) {
-	indexes, err := m.indexes(ctx, files)
+func (d *Found) listed(ctx context.Context, name string, files []source.File) (kept []source.File, err error) {
+	indexes, err := d.indexes(ctx, files)
 	if len(indexes) == 0 || err != nil {
 		return files, err
 	}
@@ -39,14 +39,14 @@ func (m *manifests) listed(ctx context.Context, name string, files []source.File
 		if index == nil || top == filepath.Dir(f.Name) && (index.Find(f.Name) != nil || filepath.Base(f.Name) == manifest.Name) {
 			kept = append(kept, f)
 		} else {
-			m.unlisted = append(m.unlisted, unlisted{f.Name, index.Path()})
+			d.Unlisted = append(d.Unlisted, Unlisted{f.Name, index.Path()})
 		}
 	}
 	return kept, nil
 }
 
 // indexes returns our manifests among the files, by directory.
-func (m *manifests) indexes(ctx context.Context, files []source.File) (map[string]*manifest.Manifest, error) {
+func (d *Found) indexes(ctx context.Context, files []source.File) (map[string]*manifest.Manifest, error) {
 	shards := map[string][]string{}
 	for _, f := range files {
 		if strings.HasSuffix(f.Name, ".arrow") {
@@ -63,8 +63,8 @@ func (m *manifests) indexes(ctx context.Context, files []source.File) (map[strin
 			continue
 		}
 		if !source.IsRemote(f.Name) {
-			if index, err := manifest.Read(dir); err == nil && len(index.Missing(shards[dir])) < len(index.Shards) { // otherwise, missing reports the error
-				indexes[dir], m.read[dir] = index, index
+			if index, err := manifest.Read(dir); err == nil && len(index.Missing(shards[dir])) < len(index.Shards) { // otherwise, Set.Missing reports the error
+				indexes[dir], d.Indexes.ByDir[dir] = index, index
 			}
 			continue
 		}
@@ -93,4 +93,15 @@ func download(ctx context.Context, f source.File) ([]byte, error) {
 	}
 	defer r.Close()
 	return io.ReadAll(io.LimitReader(r, manifest.MaxSize))
+}
+
+// Warn tells the user which files are not read.
+func (d *Found) Warn(warn func(string)) {
+	if u := d.Unlisted; len(u) > 0 && warn != nil {
+		what := u[0].File
+		if len(u) > 1 {
+			what += fmt.Sprintf(" and %d more", len(u)-1)
+		}
+		warn(fmt.Sprintf("%s: not read, because not listed in %s: name such files in the path to read them", what, u[0].Index))
+	}
 }

@@ -1,4 +1,4 @@
-package shards
+package cache
 
 import (
 	"context"
@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sort"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -19,6 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
 // pieces are the parts of a data set that are decoded while the table is read. What is
@@ -27,15 +27,16 @@ import (
 type pieces struct {
 	set    *dataset
 	types  []format.Column
-	opts   Options
+	opts   mapped.Options
 	budget int64 // bytes on disk
 	spare  int64 // bytes to leave free on the disk, which others fill, too
 	all    []piece
-	future *future // nil if nobody has called Follow
-	once   bool    // whether the order of Follow ends, and with it the need for a piece
+	parts  mapped.Parts // the rows and tables of all
+	future *future      // nil if nobody has called Follow
+	once   bool         // whether the order of Follow ends, and with it the need for a piece
 
-	loaded atomic.Bool           // whether all pieces are loaded, and stay
-	whole  atomic.Pointer[Table] // has all pieces then, or is nil: it is faster
+	loaded atomic.Bool                  // whether all pieces are loaded, and stay
+	whole  atomic.Pointer[mapped.Table] // has all pieces then, or is nil: it is faster
 	ctx    context.Context
 	cancel context.CancelFunc
 	work   sync.WaitGroup
@@ -51,15 +52,14 @@ type pieces struct {
 
 // piece is a part of the table.
 type piece struct {
-	first, end int    // its rows in the table
-	table      *Table // nil if it isn't loaded
-	bytes      int64  // on disk; an estimate before it is decoded
-	onDisk     bool
-	own        bool // whether it wasn't on disk before it was loaded
-	failed     bool // whether the last attempt to load it did
-	users      int  // calls of Read that need it
-	used       int  // the clock when it was needed last
-	loading    *loading
+	*mapped.Part
+	bytes   int64 // on disk; an estimate before it is decoded
+	onDisk  bool
+	own     bool // whether it wasn't on disk before it was loaded
+	failed  bool // whether the last attempt to load it did
+	users   int  // calls of Read that need it
+	used    int  // the clock when it was needed last
+	loading *loading
 }
 
 // loading is the work on a piece that isn't loaded yet.
@@ -68,17 +68,19 @@ type loading struct {
 	err  error
 }
 
-func newPieces(ctx context.Context, set *dataset, types []format.Column, opts Options) *pieces {
-	p := &pieces{set: set, types: types, opts: opts, cores: make(chan struct{}, workers(set.path, len(set.about.Parts), set.bytes()))}
+func newPieces(ctx context.Context, set *dataset, types []format.Column, opts mapped.Options) *pieces {
+	p := &pieces{set: set, types: types, opts: opts, cores: make(chan struct{}, Workers(set.path, len(set.about.Parts), set.bytes()))}
 	p.ctx, p.cancel = context.WithCancel(ctx)
 	p.moved = sync.NewCond(&p.mu)
+	p.parts = make(mapped.Parts, len(set.about.Parts))
 	row := 0
 	for i, part := range set.about.Parts {
-		x := piece{first: row, bytes: part.Bytes}
+		x := piece{Part: &p.parts[i], bytes: part.Bytes}
+		x.First = row
 		for _, n := range part.Rows {
 			row += n
 		}
-		x.end = row
+		x.End = row
 		if size := cachedir.PartSize(set.partDir(i)); size > 0 {
 			x.onDisk, x.bytes = true, size
 			p.disk += size
@@ -139,8 +141,8 @@ func (p *pieces) close() (err error) {
 	for i := range p.all {
 		if x := &p.all[i]; p.once && x.own && x.onDisk {
 			p.remove(i)
-		} else if x.table != nil {
-			err = errors.Join(err, x.table.Close())
+		} else if x.Table != nil {
+			err = errors.Join(err, x.Table.Close())
 		}
 	}
 	return err
@@ -152,31 +154,26 @@ func (p *pieces) nulls(columns int) []int {
 	defer p.mu.Unlock()
 	nulls := make([]int, columns)
 	for _, x := range p.all {
-		if x.table == nil {
+		if x.Table == nil {
 			return nil
 		}
-		for i, n := range x.table.nulls {
+		for i, n := range x.Table.Nulls() {
 			nulls[i] += n
 		}
 	}
 	return nulls
 }
 
-// at returns the piece that has the row.
-func (p *pieces) at(row int) int {
-	return sort.Search(len(p.all), func(i int) bool { return p.all[i].end > row })
-}
-
 // of returns the pieces that have the rows.
 func (p *pieces) of(rows []int) (needed []int) {
 	seen := make(map[int]bool, 16)
-	last := piece{}
+	last := mapped.Part{}
 	for _, row := range rows {
-		if last.first <= row && row < last.end || uint(row) >= uint(p.all[len(p.all)-1].end) {
+		if last.First <= row && row < last.End || uint(row) >= uint(p.all[len(p.all)-1].End) {
 			continue // Read returns an error for rows that aren't there
 		}
-		i := p.at(row)
-		if last = (piece{first: p.all[i].first, end: p.all[i].end}); !seen[i] {
+		i := p.parts.At(row)
+		if last = (mapped.Part{First: p.all[i].First, End: p.all[i].End}); !seen[i] {
 			seen[i] = true
 			needed = append(needed, i)
 		}
@@ -185,13 +182,13 @@ func (p *pieces) of(rows []int) (needed []int) {
 }
 
 // each calls f for all pieces, one after the other.
-func (p *pieces) each(f func(*Table) error) error {
+func (p *pieces) each(f func(*mapped.Table) error) error {
 	for i := range p.all {
 		release, err := p.hold(p.ctx, []int{i})
 		if err != nil {
 			return err
 		}
-		err = f(p.all[i].table)
+		err = f(p.all[i].Table)
 		release()
 		if err != nil {
 			return err
@@ -229,14 +226,6 @@ func (p *pieces) hold(ctx context.Context, needed []int) (release func(), err er
 	}
 }
 
-// giveBack removes an eighth of the pieces on disk, those that are needed last.
-func (p *pieces) giveBack() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.shrink(p.disk-p.disk/8, -1)
-	p.moved.Broadcast()
-}
-
 func (p *pieces) tryHold(ctx context.Context, needed []int) (release func(), err error) {
 	loads := p.want(needed)
 	release = func() {
@@ -244,7 +233,7 @@ func (p *pieces) tryHold(ctx context.Context, needed []int) (release func(), err
 		defer p.mu.Unlock()
 		for _, i := range needed {
 			p.all[i].users--
-			if x := &p.all[i]; p.once && x.own && x.users == 0 && x.table != nil && p.future.done(i) {
+			if x := &p.all[i]; p.once && x.own && x.users == 0 && x.Table != nil && p.future.done(i) {
 				p.remove(i)
 			}
 		}
@@ -292,7 +281,7 @@ func (p *pieces) want(needed []int) (loads []*loading) {
 }
 
 // ready reports whether a piece is loaded, or will be. The caller holds p.mu.
-func (p *pieces) ready(i int) bool { return p.all[i].table != nil || p.all[i].loading != nil }
+func (p *pieces) ready(i int) bool { return p.all[i].Table != nil || p.all[i].loading != nil }
 
 // load starts to load a piece. The caller holds p.mu.
 func (p *pieces) load(i int) {
@@ -303,23 +292,19 @@ func (p *pieces) load(i int) {
 	p.loads++
 	p.work.Go(func() {
 		defer close(l.done)
-		var t *Table
+		var t *mapped.Table
 		select {
 		case p.cores <- struct{}{}:
 			t, l.err = p.open(i)
 			<-p.cores
 		case <-p.ctx.Done():
-			l.err = errClosed
+			l.err = mapped.ErrClosed
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.loads--
-		if x.table, x.loading, x.failed = t, nil, l.err != nil; t != nil {
-			bytes := int64(0)
-			for _, s := range t.shards {
-				bytes += int64(len(s.Data))
-			}
-			p.resize(x, bytes)
+		if x.Table, x.loading, x.failed = t, nil, l.err != nil; t != nil {
+			p.resize(x, t.ShardBytes())
 		} else {
 			x.onDisk = false
 			p.disk -= x.bytes
@@ -344,7 +329,7 @@ func (p *pieces) fetchAhead() {
 	for ; p.ctx.Err() == nil; p.moved.Wait() {
 		for p.loads < cap(p.cores) { // more would delay what Read needs at once
 			i, step := p.missing()
-			if i < 0 && !p.once && p.disk <= p.budget && !slices.ContainsFunc(p.all, func(x piece) bool { return x.table == nil }) {
+			if i < 0 && !p.once && p.disk <= p.budget && !slices.ContainsFunc(p.all, func(x piece) bool { return x.Table == nil }) {
 				p.loaded.Store(true)
 				p.mu.Unlock()
 				if t, err := p.set.open(p.set.about.Parts, p.opts); err == nil { // it fails if the cache has just vanished
@@ -385,7 +370,7 @@ func (p *pieces) missing() (i, step int) {
 }
 
 // open decodes a piece if necessary, and opens its shards.
-func (p *pieces) open(i int) (t *Table, err error) {
+func (p *pieces) open(i int) (t *mapped.Table, err error) {
 	for range 3 { // another process may remove it
 		if free, _ := cachedir.DiskFree(filepath.Dir(p.set.dir)); free < p.all[i].bytes && !intact(p.set.partDir(i)) {
 			err = fmt.Errorf("shards: %w", p.set.advise(syscall.ENOSPC))
@@ -404,95 +389,8 @@ func (p *pieces) open(i int) (t *Table, err error) {
 	if err != nil {
 		return nil, p.set.explain(err)
 	}
-	if want := p.all[i].end - p.all[i].first; t.Len() != want {
+	if want := p.all[i].End - p.all[i].First; t.Len() != want {
 		return nil, errors.Join(fmt.Errorf("shards: %s has %d rows in part %d, and had %d before: it was changed", p.set.path, t.Len(), i, want), t.Close())
 	}
 	return t, nil
-}
-
-// makeRoom removes pieces from the disk until there is room for piece i. It keeps those
-// that are needed at or before a step, and returns false if there is no room then. The
-// caller holds p.mu.
-func (p *pieces) makeRoom(i, step int) bool {
-	if p.all[i].onDisk {
-		return true
-	}
-	need := p.all[i].bytes
-	for p.disk+need > p.budget {
-		victim := p.victim(step)
-		if victim < 0 {
-			return false
-		}
-		p.remove(victim)
-	}
-	// If other processes fill the disk, each gives back twice what it takes.
-	for removed := int64(0); removed < 2*need && p.diskFull(need); {
-		victim := -1
-		if step != never {
-			victim = p.victim(max(step, p.future.soon()))
-		}
-		if victim < 0 {
-			return false
-		}
-		removed += p.all[victim].bytes
-		p.remove(victim)
-	}
-	return true
-}
-
-// shrink removes pieces that are needed after a step, until the others have this many bytes. The
-// caller holds p.mu.
-func (p *pieces) shrink(bytes int64, step int) {
-	for p.disk > bytes {
-		victim := p.victim(step)
-		if victim < 0 {
-			return
-		}
-		p.remove(victim)
-	}
-}
-
-// diskFull reports whether the disk has no room for some bytes. The caller holds p.mu.
-func (p *pieces) diskFull(bytes int64) bool {
-	for i := range p.all {
-		if x := &p.all[i]; x.loading != nil && x.own {
-			bytes += x.bytes
-		}
-	}
-	free, _ := cachedir.DiskFree(filepath.Dir(p.set.dir))
-	return free-bytes < p.spare
-}
-
-// remove removes a piece from the disk. The caller holds p.mu.
-func (p *pieces) remove(i int) {
-	x := &p.all[i]
-	if x.table != nil {
-		x.table.Close()
-		x.table = nil
-	}
-	// Another process may need it: it decodes it again.
-	cachedir.RemovePart(p.set.partDir(i))
-	x.onDisk = false
-	p.disk -= x.bytes
-}
-
-// victim returns the piece to remove next, or -1 if all are needed at or before a step.
-func (p *pieces) victim(step int) int {
-	var free []int
-	for i := range p.all {
-		if x := &p.all[i]; x.onDisk && x.users == 0 && x.loading == nil {
-			free = append(free, i)
-		}
-	}
-	if len(free) == 0 {
-		return -1
-	}
-	if p.future != nil {
-		i, when := p.future.last(free)
-		if when <= step {
-			return -1
-		}
-		return i
-	}
-	return slices.MinFunc(free, func(a, b int) int { return p.all[a].used - p.all[b].used })
 }

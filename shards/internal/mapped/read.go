@@ -1,4 +1,4 @@
-package shards
+package mapped
 
 import (
 	"context"
@@ -15,58 +15,49 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Read returns a batch with the rows step.Samples, in that order. The caller
-// releases it. Pass Read to loader.New to read many steps.
-//
-// If a row can't be read, the error is a *batch.SampleError: the row doesn't exist,
-// or its file was truncated after Open.
+// Read implements Reader.
 func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	if t.pieces != nil {
-		if whole := t.pieces.whole.Load(); whole != nil {
-			return whole.Read(ctx, step)
-		}
-		release, err := t.pieces.acquire(ctx, step)
-		if err != nil {
-			return nil, err
-		}
-		defer release()
-	}
-	b, err := t.readShared(ctx, step)
+	return t.readFrom(ctx, step, nil)
+}
+
+// readFrom reads a batch from the parts, or from the table's own shards if parts is nil.
+func (t *Table) readFrom(ctx context.Context, step batch.Step, parts Parts) (*batch.Batch, error) {
+	b, err := t.readShared(ctx, step, parts)
 	if errors.Is(err, mmap.ErrFull) {
-		b, err = t.readAlone(ctx, step)
+		b, err = t.readAlone(ctx, step, parts)
 	}
 	return b, err
 }
 
 // readShared reads a batch while other calls may do the same.
-func (t *Table) readShared(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+func (t *Table) readShared(ctx context.Context, step batch.Step, parts Parts) (*batch.Batch, error) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return t.read(ctx, step)
+	return t.read(ctx, step, parts)
 }
 
 // readAlone waits for other calls, unmaps all shards to make room, and reads a batch.
-func (t *Table) readAlone(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+func (t *Table) readAlone(ctx context.Context, step batch.Step, parts Parts) (*batch.Batch, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed {
-		return nil, errClosed
+		return nil, ErrClosed
 	}
 	if err := t.space.Clear(); err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	return t.read(ctx, step)
+	return t.read(ctx, step, parts)
 }
 
 // read reads a batch. The caller holds t.mu.
-func (t *Table) read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
+func (t *Table) read(ctx context.Context, step batch.Step, parts Parts) (b *batch.Batch, err error) {
 	if t.closed {
-		return nil, errClosed
+		return nil, ErrClosed
 	}
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	r := reader{Table: t}
+	r := reader{Table: t, parts: parts}
 	// If a mapped file is truncated, reading the lost bytes is a fault.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -124,14 +115,15 @@ func (r *reader) wasReading(addr uintptr, samples []int) bool {
 // reader reads one batch.
 type reader struct {
 	*Table
-	place      // that is being read, for errors
-	ask   bool // whether to ask the system for the rows
+	place       // that is being read, for errors
+	ask   bool  // whether to ask the system for the rows
+	parts Parts // nil if the table has the rows itself
 }
 
 // place is a row.
 type place struct {
 	record *record
-	before int // rows of the table before the piece that has the record
+	before int // rows of the table before the part that has the record
 	row    int // counted in the record
 }
 
@@ -147,9 +139,9 @@ func (r *reader) at(sample int, p *place) error {
 		return r.outOfRange(sample)
 	}
 	t := r.Table
-	if p.before = 0; t.pieces != nil {
-		piece := &t.pieces.all[t.pieces.at(sample)]
-		t, p.before = piece.table, piece.first
+	if p.before = 0; r.parts != nil {
+		part := &r.parts[r.parts.At(sample)]
+		t, p.before = part.Table, part.First
 	}
 	p.record = &t.records[t.recordOf(sample-p.before)]
 	p.row = sample - p.before - p.record.first
@@ -233,7 +225,7 @@ func (r *reader) layout(samples []int) (batch.Layout, error) {
 				if !ok {
 					return batch.Layout{}, r.malformed(i, &n.record.values[i])
 				}
-				end = min(end, begin+r.lists[i].most)
+				end = min(end, begin+r.lists[i].Most)
 				longest = max(longest, end-begin)
 				total = min(total+int64(end-begin), math.MaxInt32+1) // NewLayout refuses that many
 				if r.ask {
@@ -241,7 +233,7 @@ func (r *reader) layout(samples []int) (batch.Layout, error) {
 				}
 			}
 		}
-		if r.lists[i].pad != nil {
+		if r.lists[i].Pad != nil {
 			fields = slices.Clone(fields) // r.fields stays as it is
 			fields[i].Shape = append([]int{longest}, f.Shape[1:]...)
 		} else {
@@ -385,7 +377,7 @@ func (r *reader) prefetch(n *run) {
 			if !ok {
 				continue // copyRun returns the error
 			}
-			end = min(end, begin+r.lists[i].most)
+			end = min(end, begin+r.lists[i].Most)
 		}
 		rows := n.record.values[i].Stored(begin, end, size)
 		if len(rows) < large {
@@ -423,7 +415,7 @@ func (r *reader) copyRun(targets []target, k int, n *run) error {
 			if !ok {
 				return r.malformed(i, values)
 			}
-			end = min(end, begin+r.lists[i].most)
+			end = min(end, begin+r.lists[i].Most)
 			dst := t.Data[t.items*size:]
 			if t.Offsets == nil { // it is padded
 				width := len(t.Data) / t.Rows
@@ -439,7 +431,7 @@ func (r *reader) copyRun(targets []target, k int, n *run) error {
 				copy(dst, values.Data[begin*size:end*size])
 			}
 			if t.Offsets == nil {
-				repeat(dst[n:], r.lists[i].pad)
+				repeat(dst[n:], r.lists[i].Pad)
 				continue
 			}
 			t.items += end - begin
@@ -464,4 +456,11 @@ func (r *reader) malformed(column int, values *ipcfile.Values) error {
 
 func (r *reader) fail(err error) error {
 	return &batch.SampleError{Sample: r.before + r.record.first + r.row, Err: r.record.file.BatchErr(r.record.batch, err)}
+}
+
+// repeat fills data with a value.
+func repeat(data, value []byte) {
+	for n := copy(data, value); n < len(data); n *= 2 {
+		copy(data[n:], data[:n])
+	}
 }

@@ -1,0 +1,71 @@
+package cache
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// advise returns an error with what to do if the disk is full.
+func (d *dataset) advise(err error) error {
+	if !errors.Is(err, syscall.ENOSPC) {
+		return err
+	}
+	return fmt.Errorf("the disk with the cache %s is full: free some space, or set SHARDFEED_CACHE to a directory on another disk: %w", filepath.Dir(d.dir), err)
+}
+
+// file returns the name of the file that has a row, or "".
+func (d *dataset) file(row int) string {
+	for i, p := range d.about.Parts {
+		rows := 0
+		for _, n := range p.Rows {
+			rows += n
+		}
+		if row >= rows {
+			row -= rows
+			continue
+		}
+		name, _ := d.fileIn(i, row)
+		return name
+	}
+	return ""
+}
+
+// fileIn returns the name of the file that has a row of part i, and the number of the row there.
+func (d *dataset) fileIn(i, row int) (string, int) {
+	if parts, err := d.parts(); err == nil {
+		return fileOf(parts[i], row)
+	}
+	return d.about.Parts[i].Name, row
+}
+
+// explain names the original file in an error about a decoded one.
+func (d *dataset) explain(err error) error {
+	if err == nil {
+		return nil
+	}
+	at, ok := errors.AsType[*ipcfile.Error](err)
+	if !ok {
+		return err
+	}
+	i := slices.IndexFunc(d.about.Parts, func(p partInfo) bool { return filepath.Join(d.dir, p.Dir) == filepath.Dir(at.File) })
+	if i < 0 {
+		at.File = d.path
+		return err
+	}
+	name := d.about.Parts[i].Name
+	if null, ok := errors.AsType[*ipcfile.NullError](at.Err); ok && null.Row >= 0 {
+		var shard int
+		fmt.Sscanf(filepath.Base(at.File), "part-%d.arrow", &shard)
+		for _, n := range d.about.Parts[i].Rows[:shard] {
+			null.Row += n
+		}
+		name, null.Row = d.fileIn(i, null.Row)
+	}
+	at.File, at.Batch = name, -1
+	return err
+}

@@ -1,0 +1,104 @@
+// Package cache decodes data sets into Arrow shards on the local disk, and keeps the
+// parts that are needed next. Package cachedir manages the directory that has them.
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"sync"
+	"syscall"
+
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Options say how to decode and read a data set. shards.Options describes them.
+type Options struct {
+	Dir      string
+	Size     int64
+	Format   format.Options
+	Read     mapped.Options
+	SkipBad  int
+	Skipped  func(error)
+	Progress func(Progress) // must not be nil
+}
+
+// Progress is shards.Progress.
+type Progress struct {
+	Source      string
+	Done, Parts int
+	Rows        int
+	Waiting     string
+}
+
+// Small is the size of data that Open decodes at once. Tests change it.
+var Small = int64(256 << 20)
+
+// Open opens a data set that has to be decoded first. It returns a *Lazy if some
+// parts aren't decoded yet.
+func Open(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (mapped.Reader, error) {
+	if opts.SkipBad > 0 {
+		ctx = format.Skipping(ctx, skipping(opts))
+	}
+	d, err := openDataset(ctx, path, f, files, opts)
+	if err != nil {
+		return nil, err
+	}
+	t, err := d.openAll(opts.Read)
+	if !errors.Is(err, fs.ErrNotExist) {
+		return t, d.explain(err)
+	}
+	budget, err := cachedir.Room(d.dir, d.bytes(), opts.Size)
+	if err != nil {
+		return nil, err
+	}
+	columns, err := readDecoded(d.columnsDir())
+	if err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
+	}
+	if d.bytes() <= min(Small, budget) {
+		err := d.decodeAll(ctx, d.missing(), columns.types)
+		if err != nil && !errors.Is(err, syscall.ENOSPC) { // the data is larger than it seemed
+			return nil, fmt.Errorf("shards: %w", err)
+		}
+		if t, err = d.openAll(opts.Read); !errors.Is(err, fs.ErrNotExist) { // another process may remove some
+			return t, d.explain(err)
+		}
+	}
+	head, err := d.open([]partInfo{{Dir: "columns", Rows: []int{0}}}, opts.Read)
+	if err != nil {
+		return nil, d.explain(err)
+	}
+	p := newPieces(ctx, d, columns.types, opts.Read)
+	p.budget, p.spare = budget, budget/10
+	if limit, _ := cachedir.Limit(opts.Size); limit == 0 {
+		_, size := cachedir.DiskFree(filepath.Dir(d.dir))
+		p.spare = size / 10
+	}
+	return &Lazy{Sparse: mapped.NewSparse(head, p.parts, d.size()), pieces: p}, nil
+}
+
+// skipping returns a function that allows to leave out Options.SkipBad rows.
+func skipping(opts Options) func(*format.RowError) error {
+	var mu sync.Mutex
+	seen := map[string]bool{}
+	return func(bad *format.RowError) error {
+		mu.Lock()
+		defer mu.Unlock()
+		if seen[bad.Error()] { // a part may be read again
+			return nil
+		}
+		if len(seen) == opts.SkipBad {
+			return fmt.Errorf("more than %d rows can't be read: %w", opts.SkipBad, bad)
+		}
+		if seen[bad.Error()] = true; opts.Skipped != nil {
+			opts.Skipped(bad)
+		}
+		return nil
+	}
+}

@@ -1,0 +1,34 @@
+package discover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Format returns the format of some files, and those that have it.
+func Format(ctx context.Context, path string, files []source.File) (*format.Format, []source.File, error) {
+	f, files, err := format.Find(ctx, files, len(files) == 1)
+	if errors.Is(err, format.ErrUnknown) {
+		return nil, nil, fmt.Errorf("shards: %s: its format is unknown: known are %s; JSON needs objects, or a list of them; only gzip and zstd are decompressed", path, knownFormats())
+	} else if err != nil {
+		return nil, nil, fmt.Errorf("shards: %w", err)
+	}
+	return f, files, nil
+}
+
+// knownFormats lists the formats for an error.
+func knownFormats() string {
+	var names []string
+	for _, f := range format.All {
+		if !slices.Contains(names, f.Name) {
+			names = append(names, f.Name)
+		}
+	}
+	return strings.Join(names, ", ")
+}

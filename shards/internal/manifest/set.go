@@ -1,0 +1,52 @@
+package manifest
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// Set reads the index.json files beside shards, each one once.
+type Set struct {
+	Whole map[string]bool      // directories of which all shards are read
+	ByDir map[string]*Manifest // nil for a directory that has none
+}
+
+// NewSet returns an empty Set.
+func NewSet() Set { return Set{Whole: map[string]bool{}, ByDir: map[string]*Manifest{}} }
+
+// Beside returns the manifest in the file's directory, or nil if there is none. If
+// the manifest can't be read, only the first call returns the error.
+func (m Set) Beside(file string) (*Manifest, error) {
+	dir := filepath.Dir(file)
+	if index, ok := m.ByDir[dir]; ok {
+		return index, nil
+	}
+	index, err := Read(dir)
+	m.ByDir[dir] = index
+	if path, ok := errors.AsType[*fs.PathError](err); ok && !errors.Is(err, fs.ErrNotExist) {
+		return nil, &ipcfile.Error{File: path.Path, Batch: -1, Err: path.Err}
+	}
+	return index, nil
+}
+
+// Missing returns an error for each shard that a directory should have and hasn't, or the
+// error of reading its manifest.
+func (m Set) Missing(names []string) (errs []error) {
+	for _, dir := range slices.Sorted(maps.Keys(m.Whole)) {
+		files := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return filepath.Dir(name) != dir })
+		index, err := m.Beside(files[0])
+		if err != nil {
+			errs = append(errs, err)
+		}
+		for _, file := range index.Missing(files) {
+			errs = append(errs, &ipcfile.Error{File: file, Batch: -1, Err: fmt.Errorf("it is missing: %s lists it", index.Path())})
+		}
+	}
+	return errs
+}

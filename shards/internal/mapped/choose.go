@@ -1,0 +1,159 @@
+package mapped
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
+)
+
+// choose returns the columns to read from a file. Column i of a batch is column i of
+// these, or a matrix that begins with it. The other columns of matrices follow, and then
+// the rows of packed columns. The first file sets the table's columns.
+func (t *Table) choose(file *ipcfile.File) ([]ipcfile.Column, error) {
+	names, matrices, err := t.opts.Names(func() ([]batch.Field, error) {
+		columns, err := file.Columns(nil)
+		return fieldsOf(columns), err
+	})
+	if err != nil {
+		return nil, err
+	}
+	members := make([][]int, len(names))
+	stored := slices.Clone(names)
+	for i, name := range names {
+		members[i] = []int{i}
+		if of := matrices[name]; of != nil {
+			stored[i] = of[0]
+			for _, other := range of[1:] {
+				members[i] = append(members[i], len(stored))
+				stored = append(stored, other)
+			}
+		}
+	}
+	columns, err := file.Columns(stored)
+	if err != nil {
+		return nil, err
+	}
+	if len(names) == 0 {
+		for i, c := range columns {
+			names, members = append(names, c.Field.Name), append(members, []int{i})
+		}
+	}
+	for i := range columns {
+		columns[i].Strict = t.strict
+	}
+	if err := setFill(columns, t.opts.Fill, t.opts.Nulls); err != nil {
+		return nil, err
+	}
+	if len(t.shards) > 1 {
+		n := len(slices.Concat(t.members...)) // without packed rows
+		if err := schema.SameFields(t.shards[0].Name, fieldsOf(t.columns[:n]), file.Name, fieldsOf(columns)); err != nil {
+			return nil, err
+		}
+		for i, c := range columns {
+			if first := t.columns[i]; c.Kind != first.Kind || c.Unit != first.Unit {
+				return nil, file.Err(fmt.Errorf("column %q: %w: it has another meaning or unit than in %s", c.Field.Name, ipcfile.ErrEncoding, t.shards[0].Name))
+			}
+		}
+		if columns = withRows(columns); !slices.EqualFunc(columns, t.columns, samePlace) {
+			return nil, fmt.Errorf("shards: %s and %s store their rows in different ways: open them separately, or convert both", t.shards[0].Name, file.Name)
+		}
+		return columns, nil
+	}
+	if t.about, err = describe(file, columns); err != nil {
+		return nil, err
+	}
+	t.about = t.about[:len(names)]
+	for i, name := range names {
+		if matrices[name] != nil {
+			field, err := schema.Matrix(name, fieldsOf(columns), members[i])
+			if err != nil {
+				return nil, err
+			}
+			t.about[i] = schema.Column{Field: field, Kind: string(ipcfile.Number)}
+		}
+		t.fields = append(t.fields, t.about[i].Field)
+	}
+	if t.lists, err = t.opts.Lists(t.about); err != nil {
+		return nil, err
+	}
+	t.sizes, t.ragged = schema.Sizes(t.fields)
+	t.columns, t.members, t.nulls = withRows(columns), members, make([]int, len(names))
+	t.alone, t.gather = t.plan()
+	return t.columns, nil
+}
+
+// withRows appends the column that has the rows of packed columns, if there are any.
+func withRows(columns []ipcfile.Column) []ipcfile.Column {
+	for _, c := range columns {
+		if rows, _ := c.Packed(); rows != nil {
+			return append(columns, *rows)
+		}
+	}
+	return columns
+}
+
+// packedNulls returns the packed columns that have nulls in a record batch.
+func packedNulls(columns []ipcfile.Column, values []ipcfile.Values) (nulls []int) {
+	for i, c := range columns {
+		if rows, _ := c.Packed(); rows != nil && values[i].Nulls > 0 {
+			nulls = append(nulls, i)
+		}
+	}
+	return nulls
+}
+
+// samePlace reports whether two columns have the same place in packed rows.
+func samePlace(a, b ipcfile.Column) bool {
+	rowsA, offsetA := a.Packed()
+	rowsB, offsetB := b.Packed()
+	return offsetA == offsetB && (rowsA == nil) == (rowsB == nil) && a.Field.RowBytes() == b.Field.RowBytes()
+}
+
+func fieldsOf(columns []ipcfile.Column) []batch.Field {
+	fields := make([]batch.Field, len(columns))
+	for i, c := range columns {
+		fields[i] = c.Field
+	}
+	return fields
+}
+
+// describe describes the columns of a file.
+func describe(file *ipcfile.File, columns []ipcfile.Column) ([]schema.Column, error) {
+	all := make([]schema.Column, len(columns))
+	for i, c := range columns {
+		classes, err := file.Classes(c.Field.Name)
+		if err != nil {
+			return nil, err
+		}
+		all[i] = schema.Column{Field: c.Field, Kind: string(c.Kind), Classes: classes}
+	}
+	return all, nil
+}
+
+// setFill sets the values that replace the nulls of columns, by their names. If all is
+// set, columns without a value get 0.
+func setFill(columns []ipcfile.Column, values map[string]float64, all bool) error {
+	found := 0
+	for i := range columns {
+		c := &columns[i]
+		if all {
+			c.Fill = make([]byte, c.Field.Type.Size())
+		}
+		v, ok := values[c.Field.Name]
+		if !ok {
+			continue
+		}
+		found++
+		if c.Fill = schema.Number(c.Field.Type, v); c.Fill == nil {
+			return fmt.Errorf("shards: Options.Fill: column %s can't have the value %v: its type is %v", c.Field.Name, v, c.Field.Type)
+		}
+	}
+	if found < len(values) {
+		return errors.New("shards: Options.Fill has values for columns that are not read: name only columns of the batches")
+	}
+	return nil
+}

@@ -1,0 +1,177 @@
+package mapped
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/mmap"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+	"github.com/shardfeed/shardfeed/shards/internal/strips"
+)
+
+// Options configure a Table. shards.Options describes the fields.
+type Options struct {
+	schema.Selection
+	Checksums bool
+	Alloc     batch.Allocator
+}
+
+// Files are the shards of a table.
+type Files struct {
+	Names   []string
+	Indexes manifest.Set
+	// Originals are the files that decoded shards may refer to, by the shards' directory.
+	// It is nil for other shards.
+	Originals map[string]source.File
+}
+
+// Open opens Arrow files.
+func Open(files Files, opts Options) (t *Table, err error) {
+	t = &Table{opts: opts}
+	if len(files.Names)+len(files.Originals) > MaxFiles() {
+		if t.space, err = mmap.NewSpace(files.Names, MaxFiles()/2); err != nil {
+			return nil, fmt.Errorf("shards: %w", err)
+		}
+	}
+	for _, name := range files.Names {
+		if err := t.add(name, files); err != nil {
+			return nil, errors.Join(err, t.Close())
+		}
+	}
+	t.fillBuckets()
+	size := t.Bytes()
+	// The system's read-ahead pays if the rows around a row stay in memory until they are
+	// used. If rows are long, it delays the first ones by those around them: until each row
+	// was read once, Read asks for exactly what it needs.
+	if t.onDisk = size > Memory(); t.onDisk {
+		t.cold.Store(math.MaxInt64)
+	} else if t.rows > 0 && size/int64(t.rows) >= long && t.space == nil {
+		t.cold.Store(int64(t.rows))
+	}
+	if t.space != nil {
+		t.space.ReadAhead = !t.onDisk
+		if err := t.space.Clear(); err != nil { // so that all are mapped again, with ReadAhead
+			return nil, errors.Join(fmt.Errorf("shards: %w", err), t.Close())
+		}
+		return t, nil
+	}
+	t.readAhead(t.cold.Load() == 0)
+	return t, nil
+}
+
+// long is the size of a row from which on reading around it costs more than asking for it.
+const long = 16 << 10
+
+// readAhead turns the system's read-ahead on or off.
+func (t *Table) readAhead(on bool) {
+	for _, s := range t.shards {
+		s.ReadAhead(on)
+	}
+}
+
+// Tests replace these.
+var (
+	Memory   = mmap.Memory
+	MaxFiles = mmap.MaxFiles
+)
+
+// opened counts the shards, so that those that are opened together have different numbers.
+var opened atomic.Uint32
+
+// add opens a shard, compares it with its manifest, and appends its rows.
+func (t *Table) add(name string, files Files) error {
+	file, err := ipcfile.Open(name, t.space)
+	if err != nil {
+		return err
+	}
+	t.shards = append(t.shards, shard{File: file}) // now Close closes it
+	s := &t.shards[len(t.shards)-1]
+	columns, err := t.choose(file)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(columns, ipcfile.Column.Refs) {
+		if err := file.SetOriginal(files.Originals[filepath.Dir(name)]); err != nil {
+			return err
+		}
+	}
+	index, err := files.Indexes.Beside(name)
+	if err != nil {
+		return err
+	}
+	entry := index.Find(name)
+	switch {
+	case entry != nil:
+		s.sum = checksum{entry.CRC32C, index.Path()}
+		if files.Originals == nil { // decoded shards were compared, and may have references
+			err = compare(file, index, entry)
+		}
+		if err == nil && t.opts.Checksums {
+			err = s.sum.check(context.Background(), name)
+		}
+	case t.opts.Checksums:
+		err = file.Err(errors.New("it has no checksum: no " + manifest.Name + " beside it lists it"))
+	case index != nil && files.Indexes.Whole[filepath.Dir(name)]:
+		err = file.Err(fmt.Errorf("%s does not list it: remove one of the two", index.Path()))
+	}
+	if err != nil {
+		return err
+	}
+	number := opened.Add(1)
+	for k := range file.Batches() {
+		values, rows, err := file.Values(k, columns)
+		if null, ok := errors.AsType[*ipcfile.NullError](err); ok && null.Row >= 0 {
+			null.Row += s.rows
+			err = file.Err(errors.Unwrap(err)) // null.Row now counts from the start of the file
+		}
+		if err != nil {
+			return err
+		}
+		if t.rows+rows < t.rows {
+			return file.BatchErr(k, errors.New("the shards have more rows than an int can count"))
+		}
+		for i, of := range t.members {
+			for _, k := range of {
+				t.nulls[i] += values[k].Nulls
+			}
+		}
+		if rows > 0 {
+			r := record{first: t.rows, end: t.rows + rows, number: number, origin: &origin{file, k, values, packedNulls(columns, values)}}
+			r.apart = len(r.nulls) > 0
+			for _, p := range t.gather.parts {
+				if p.packed {
+					r.packed = strips.At(values[p.column].Data)
+				}
+				r.apart = r.apart || values[p.column].Converted != nil
+			}
+			t.records = append(t.records, r)
+		}
+		t.rows += rows
+		s.rows += rows
+	}
+	if entry != nil && entry.Rows != s.rows {
+		return file.Err(fmt.Errorf("it has %d rows, but %d in %s", s.rows, entry.Rows, index.Path()))
+	}
+	return nil
+}
+
+// compare compares a file's size and columns with its manifest.
+func compare(f *ipcfile.File, index *manifest.Manifest, entry *manifest.Shard) error {
+	if entry.Bytes != int64(len(f.Data)) {
+		return f.Err(fmt.Errorf("it has %d bytes, but %d in %s: it was truncated or replaced", len(f.Data), entry.Bytes, index.Path()))
+	}
+	columns, err := f.Columns(nil)
+	if err != nil {
+		return err
+	}
+	return schema.SameFields(index.Path(), index.Schema, f.Name, fieldsOf(columns))
+}

@@ -1,0 +1,68 @@
+package mapped
+
+import (
+	"context"
+	"math"
+	"sort"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
+)
+
+// Part is a range of the rows of a Sparse table.
+type Part struct {
+	First, End int
+	Table      *Table // nil if it isn't loaded
+}
+
+// Parts are ranges of rows that follow each other.
+type Parts []Part
+
+// At returns the index of the part that has the row.
+func (p Parts) At(row int) int {
+	return sort.Search(len(p), func(i int) bool { return p[i].End > row })
+}
+
+// Sparse reads batches across tables of which only some are open. The caller opens and
+// closes them, and keeps those that a step needs open while it is read.
+type Sparse struct {
+	head  *Table // has the columns, and no rows
+	parts Parts
+}
+
+// NewSparse returns a table over the parts, which have about size bytes. It takes over
+// head, a table without rows that has the same columns and options.
+func NewSparse(head *Table, parts Parts, size int64) *Sparse {
+	head.rows = parts[len(parts)-1].End
+	// Parts come and go, so rows may always be on disk.
+	if head.onDisk = true; size > Memory() || size/int64(max(head.rows, 1)) >= long {
+		head.cold.Store(math.MaxInt64)
+	}
+	return &Sparse{head, parts}
+}
+
+// Read is like Reader.Read.
+func (s *Sparse) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	return s.head.readFrom(ctx, step, s.parts)
+}
+
+// ReadNulls is like Reader.ReadNulls.
+func (s *Sparse) ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, []ipcfile.Null, error) {
+	return s.head.readNulls(ctx, step, s.parts)
+}
+
+// Len returns the number of rows of all parts.
+func (s *Sparse) Len() int { return s.head.rows }
+
+// Fields returns the columns of batches.
+func (s *Sparse) Fields() []batch.Field { return s.head.fields }
+
+// Columns describes the columns of batches.
+func (s *Sparse) Columns() []schema.Column { return s.head.about }
+
+// Verify checks the shard that has the columns.
+func (s *Sparse) Verify(ctx context.Context) error { return s.head.Verify(ctx) }
+
+// Close waits for calls of Read to return. It leaves the parts open.
+func (s *Sparse) Close() error { return s.head.Close() }

@@ -1,0 +1,180 @@
+package mapped
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
+)
+
+// Check reads all bytes of a shard, and calls decode for each image, unless it is nil. It
+// returns the columns and the number of rows, as far as it has found them.
+func Check(name string, indexes manifest.Set, decode func([]byte) error) (fields []batch.Field, rows int, err error) {
+	t := &Table{strict: true, opts: withNulls}
+	err = t.add(name, Files{Indexes: indexes})
+	if err == nil {
+		err = t.shards[0].readAll()
+	}
+	if err == nil {
+		err = t.checkOffsets()
+	}
+	if err == nil && decode != nil {
+		err = t.checkImages(decode)
+	}
+	return t.fields, t.rows, cmp.Or(err, t.Close())
+}
+
+var withNulls = Options{Selection: schema.Selection{Nulls: true}}
+
+// NeedsDecoding reports whether shards.Open would decode an Arrow file.
+func NeedsDecoding(name string, indexes manifest.Set) bool {
+	t := &Table{opts: withNulls}
+	err := errors.Join(t.add(name, Files{Indexes: indexes}), t.Close())
+	return errors.Is(err, ipcfile.ErrEncoding) && indexes.ByDir[filepath.Dir(name)] == nil
+}
+
+// readAll reads the whole file, and compares its checksum if there is one.
+func (s shard) readAll() error {
+	if s.sum == (checksum{}) {
+		return s.Touch()
+	}
+	return s.sum.check(context.Background(), s.Name)
+}
+
+// checkOffsets checks the offsets of all ragged rows.
+func (t *Table) checkOffsets() error {
+	for i, f := range t.fields {
+		if !f.Ragged() {
+			continue
+		}
+		for _, r := range t.records {
+			err := ipcfile.Guard(func() error { return r.values[i].CheckRows(r.end - r.first) })
+			if err != nil {
+				return r.file.BatchErr(r.batch, fmt.Errorf("column %q: %w", f.Name, err))
+			}
+		}
+	}
+	return nil
+}
+
+// checkImages decodes all images.
+func (t *Table) checkImages(decode func([]byte) error) error {
+	var bad BadImages
+	for i, c := range t.about {
+		if c.Kind != string(ipcfile.Image) {
+			continue
+		}
+		for _, r := range t.records {
+			v := &r.values[i]
+			bad.Find(c.Name, r.first, r.end-r.first, func(row int) error {
+				var file []byte // a copy, since only Guard handles a file that is truncated now
+				err := ipcfile.Guard(func() error {
+					begin, end, _ := v.Row(row)
+					file = bytes.Clone(v.Data[begin:end])
+					return nil
+				})
+				if err != nil || len(file) == 0 { // a null
+					return err
+				}
+				return decode(file)
+			})
+		}
+	}
+	if bad == nil {
+		return nil
+	}
+	return t.shards[0].Err(bad.Sum())
+}
+
+// BadImages are images that can't be decoded.
+type BadImages []BadImage
+
+// BadImage is an image that can't be decoded.
+type BadImage struct {
+	Column string
+	Row    int
+	Err    error
+}
+
+// Find calls decode for each row, on all cores, and adds those for which it fails. first is
+// the number of the first row in the file.
+func (b *BadImages) Find(column string, first, rows int, decode func(row int) error) {
+	errs := make([]error, rows)
+	var group errgroup.Group
+	group.SetLimit(runtime.GOMAXPROCS(0))
+	for row := range rows {
+		group.Go(func() error {
+			errs[row] = decode(row)
+			return nil
+		})
+	}
+	_ = group.Wait()
+	for row, err := range errs {
+		if err != nil {
+			*b = append(*b, BadImage{column, first + row, err})
+		}
+	}
+}
+
+// Sum returns one error for all, of which there is at least one.
+func (b BadImages) Sum() error {
+	err := fmt.Errorf("row %d: column %q: %w", b[0].Row, b[0].Column, b[0].Err)
+	if len(b) > 1 {
+		err = fmt.Errorf("%w (and %d more images)", err, len(b)-1)
+	}
+	return err
+}
+
+// Verify implements Reader.
+func (t *Table) Verify(ctx context.Context) error {
+	for _, s := range t.shards {
+		if s.sum == (checksum{}) {
+			continue
+		}
+		if err := s.sum.check(ctx, s.Name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checksum is the checksum of a shard, and the path of the manifest that has it.
+type checksum struct{ crc32c, manifest string }
+
+// check reads a file and compares its checksum.
+func (c checksum) check(ctx context.Context, name string) error {
+	f, err := os.Open(name)
+	if err != nil {
+		return fmt.Errorf("shards: %w", err)
+	}
+	defer f.Close()
+	sum, buf := uint32(0), make([]byte, 256<<10)
+	for err == nil {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		var n int
+		n, err = f.Read(buf)
+		sum = crc32.Update(sum, ipcfile.CRC32C, buf[:n])
+	}
+	if err != io.EOF {
+		return fmt.Errorf("shards: %w", err)
+	}
+	if got := manifest.Checksum(sum); got != c.crc32c {
+		return &ipcfile.Error{File: name, Batch: -1, Err: fmt.Errorf("it is damaged: its checksum is %s, but %s in %s: copy or convert it again; shardfeed verify lists all damaged files", got, c.crc32c, c.manifest)}
+	}
+	return nil
+}

@@ -1,0 +1,382 @@
+package mapped
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
+)
+
+// WriterConfig configures a Writer. shards.WriterConfig describes the first fields.
+type WriterConfig struct {
+	RowsPerShard, RowsPerBatch int
+	Kinds                      map[string]string
+	Classes                    map[string][]string
+
+	Volatile bool     // whether the table can be made again, so that nothing is synced to disk
+	Pack     bool     // whether small columns are stored side by side
+	Refs     []string // columns of references: see format.Ref
+}
+
+// Writer writes a table to a directory: see shards.Writer.
+type Writer struct {
+	Config WriterConfig // all but Volatile may change until the first Write
+
+	dir    string
+	temp   *atomicdir.Dir    // nil after Close or Abort
+	index  manifest.Manifest // its Schema is nil until the first Write
+	sizes  []int             // of rows or items: see schema.Sizes
+	ragged bool              // whether any column is
+	err    error
+
+	file                    *ipcfile.Writer // the current shard, or nil between shards
+	pending                 []batch.Column  // the current record batch
+	null                    []ipcfile.Null  // for each column
+	shard, record           size            // of both, including pending rows
+	shardLimit, recordLimit size
+}
+
+type size struct{ rows, bytes int }
+
+func (s size) add(t size) size { return size{s.rows + t.rows, s.bytes + t.bytes} }
+
+// reaches reports whether the rows or the bytes reach the limit.
+func (s size) reaches(limit size) bool { return s.rows >= limit.rows || s.bytes >= limit.bytes }
+
+// Create returns a Writer of a new table. The directory dir must not exist, or be empty.
+func Create(dir string, cfg WriterConfig) (*Writer, error) {
+	if cfg.RowsPerShard < 0 || cfg.RowsPerBatch < 0 {
+		return nil, fmt.Errorf("shards: RowsPerShard is %d and RowsPerBatch is %d: they must not be negative", cfg.RowsPerShard, cfg.RowsPerBatch)
+	}
+	if info, err := os.Lstat(dir); err == nil && !info.IsDir() {
+		return nil, fmt.Errorf("shards: %w: %s is not a directory: name another, or remove it", fs.ErrExist, dir)
+	}
+	if entries, err := os.ReadDir(dir); err == nil && len(entries) > 0 {
+		return nil, fmt.Errorf("shards: %w: directory %s has files already: name another, or remove it", fs.ErrExist, dir)
+	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("shards: %w", err)
+	}
+	dir, err := filepath.Abs(dir) // the process may change its directory before Close
+	if err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
+	}
+	temp, err := atomicdir.New(dir)
+	if err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
+	}
+	temp.Volatile = cfg.Volatile
+	return &Writer{Config: cfg, dir: dir, temp: temp}, nil
+}
+
+// Dir returns the hidden directory that has the shards until Close.
+func (w *Writer) Dir() string { return w.temp.Name }
+
+// Write appends rows. null is nil if no column has nulls.
+func (w *Writer) Write(columns []batch.Column, null []ipcfile.Null) error {
+	if w.err != nil {
+		return w.err
+	}
+	if w.temp == nil {
+		return errors.New("shards: Write after Close")
+	}
+	fields, sizes := w.index.Schema, w.sizes
+	if fields == nil {
+		for _, c := range columns {
+			fields = append(fields, c.Field)
+		}
+		if err := checkFields(fields); err != nil {
+			return err
+		}
+		sizes, _ = schema.Sizes(fields)
+	}
+	if err := checkColumns(columns, fields, sizes); err != nil {
+		return err
+	}
+	if w.index.Schema == nil {
+		w.setFields(fields)
+	}
+	withValues := slices.ContainsFunc(null, func(n ipcfile.Null) bool { return n.Values != nil })
+	all := size{rows: columns[0].Rows}
+	for _, c := range columns {
+		all.bytes += len(c.Data)
+	}
+	if w.Config.Volatile && (256<<10 <= all.bytes && all.bytes <= 8<<20 || withValues) {
+		w.err = w.writeBatch(columns, null, all)
+		return w.err
+	}
+	for done, rows := 0, columns[0].Rows; done < rows; {
+		n := min(rows-done, w.recordLimit.rows-w.record.rows, w.shardLimit.rows-w.shard.rows)
+		if w.ragged {
+			n = 1 // any row may reach a limit in bytes
+		}
+		added := size{rows: n}
+		for i := range columns {
+			added.bytes += appendRows(&w.pending[i], &columns[i], sizes[i], done, n)
+			if null != nil && null[i].Rows != nil {
+				rows := &w.null[i].Rows
+				*rows = append(append(*rows, make([]bool, w.record.rows-len(*rows))...), null[i].Rows[done:done+n]...)
+			}
+		}
+		done += n
+		w.record, w.shard = w.record.add(added), w.shard.add(added)
+		full := w.shard.reaches(w.shardLimit)
+		if full || w.record.reaches(w.recordLimit) {
+			w.err = w.flush()
+		}
+		if full && w.err == nil {
+			w.err = w.finish()
+		}
+		if w.err != nil {
+			return w.err
+		}
+	}
+	return nil
+}
+
+// Copy appends the rows step.Samples of another table, with their nulls.
+func (w *Writer) Copy(ctx context.Context, from Reader, step batch.Step) error {
+	b, null, err := from.ReadNulls(ctx, step)
+	if err != nil {
+		return err
+	}
+	defer b.Release()
+	if w.index.Schema == nil {
+		w.Config.Kinds, w.Config.Classes = map[string]string{}, map[string][]string{}
+		for _, c := range from.Columns() {
+			w.Config.Kinds[c.Name], w.Config.Classes[c.Name] = c.Kind, c.Classes
+		}
+	}
+	columns := make([]batch.Column, len(from.Fields()))
+	for i := range columns {
+		columns[i] = b.Layout.At(b.Slab, i)
+	}
+	return w.Write(columns, null)
+}
+
+// writeBatch writes the rows, which have the given size, as a record batch, without
+// another copy.
+func (w *Writer) writeBatch(columns []batch.Column, null []ipcfile.Null, added size) error {
+	if err := w.flush(); err != nil {
+		return err
+	}
+	w.shard = w.shard.add(added)
+	if err := w.file.Write(columns, null); err != nil || !w.shard.reaches(w.shardLimit) {
+		return err
+	}
+	return w.finish()
+}
+
+// maxBytes limits record batches with ragged columns, and ragged rows: Arrow counts
+// their items by an int32.
+const maxBytes = 1 << 30
+
+// checkFields checks whether a file can have the columns.
+func checkFields(fields []batch.Field) error {
+	if len(fields) == 0 {
+		return errors.New("shards: a table needs at least one column")
+	}
+	for _, f := range fields {
+		sizes := f.Shape
+		if f.Ragged() {
+			sizes = sizes[1:]
+		}
+		switch {
+		case slices.ContainsFunc(sizes, func(d int) bool { return d < 1 || d > math.MaxInt32 }):
+			return fmt.Errorf("shards: column %v: dimensions must be from 1 to 2³¹-1", f)
+		case len(f.Shape) > 32: // Arrow's writer fails at 64
+			return fmt.Errorf("shards: column %s: it has more than 32 dimensions", f.Name)
+		case !utf8.ValidString(f.Name):
+			return fmt.Errorf("shards: column %q: its name is not UTF-8", f.Name)
+		}
+	}
+	if _, err := batch.NewLayout(fields, 1); err != nil {
+		return fmt.Errorf("shards: %w", err)
+	}
+	return nil
+}
+
+// checkColumns checks whether the columns match the fields and have the same number
+// of rows, with all their bytes.
+func checkColumns(columns []batch.Column, fields []batch.Field, sizes []int) error {
+	if len(columns) != len(fields) {
+		return fmt.Errorf("shards: Write got %d columns, expected %d as before: %v", len(columns), len(fields), fields)
+	}
+	for i := range columns {
+		c, size := &columns[i], sizes[i]
+		switch {
+		case !c.Field.Equal(fields[i]):
+			return fmt.Errorf("shards: column %d is %v, expected %v as before", i, c.Field, fields[i])
+		case c.Rows != columns[0].Rows || c.Rows < 0:
+			return fmt.Errorf("shards: column %s has %d rows, and column %s has %d", c.Name, c.Rows, columns[0].Name, columns[0].Rows)
+		case c.Ragged():
+			if err := checkRagged(c, size); err != nil {
+				return err
+			}
+		case len(c.Data)%size != 0 || len(c.Data)/size != c.Rows:
+			return fmt.Errorf("shards: column %s has %d bytes, expected %d rows of %d bytes", c.Name, len(c.Data), c.Rows, size)
+		}
+	}
+	return nil
+}
+
+// checkRagged checks the offsets of a ragged column whose items have the size.
+func checkRagged(c *batch.Column, item int) error {
+	if len(c.Offsets) != c.Rows+1 || c.Offsets[0] != 0 || int(c.Offsets[c.Rows])*item != len(c.Data) || !slices.IsSorted(c.Offsets) {
+		return fmt.Errorf("shards: column %s has wrong offsets: they must be %d numbers that increase from 0 to the number of items, which have %d bytes each", c.Name, c.Rows+1, item)
+	}
+	for i, begin := range c.Offsets[:c.Rows] {
+		if n := int(c.Offsets[i+1]-begin) * item; n > maxBytes {
+			return fmt.Errorf("shards: column %s: row %d has %d bytes: a row can have 1 GiB", c.Name, i, n)
+		}
+	}
+	return nil
+}
+
+// setFields sets the columns of the table, and the size of shards and record batches.
+func (w *Writer) setFields(fields []batch.Field) {
+	w.index.Schema = fields
+	w.sizes, w.ragged = schema.Sizes(fields)
+	w.null = make([]ipcfile.Null, len(fields))
+	row := 0
+	for i, f := range fields {
+		c := batch.Column{Field: f}
+		if f.Ragged() {
+			c.Offsets = []int32{0}
+		}
+		w.pending = append(w.pending, c)
+		row += w.sizes[i]
+	}
+	limit := func(rows, bytes int) size {
+		switch {
+		case rows > 0:
+			return size{rows, math.MaxInt}
+		case w.ragged:
+			return size{math.MaxInt, bytes}
+		}
+		return size{max(1, bytes/row), math.MaxInt}
+	}
+	w.shardLimit, w.recordLimit = limit(w.Config.RowsPerShard, 128<<20), limit(w.Config.RowsPerBatch, 1<<20)
+	if w.ragged {
+		w.recordLimit.bytes = min(w.recordLimit.bytes, maxBytes)
+	}
+}
+
+// appendRows appends n rows of src, from row first on, to dst, and returns their
+// size in bytes. Rows or items have the given size. If the column is ragged, n must
+// be 1.
+func appendRows(dst, src *batch.Column, size, first, n int) int {
+	begin, end := first, first+n
+	if dst.Ragged() {
+		begin, end = int(src.Offsets[first]), int(src.Offsets[first+1])
+		dst.Offsets = append(dst.Offsets, dst.Offsets[dst.Rows]+int32(end-begin))
+	}
+	data := src.Data[begin*size : end*size]
+	dst.Rows, dst.Data = dst.Rows+n, append(dst.Data, data...)
+	return len(data)
+}
+
+// flush writes the pending record batch to the current shard.
+func (w *Writer) flush() (err error) {
+	if w.file == nil {
+		opts := ipcfile.Options{Kinds: map[string]ipcfile.Kind{}, Classes: w.Config.Classes, Volatile: w.Config.Volatile, Pack: w.Config.Pack, Refs: w.Config.Refs}
+		for name, kind := range w.Config.Kinds {
+			opts.Kinds[name] = ipcfile.Kind(kind)
+		}
+		if w.file, err = ipcfile.Create(filepath.Join(w.temp.Name, ShardName(len(w.index.Shards))), w.index.Schema, opts); err != nil {
+			return err
+		}
+	}
+	if w.record.rows == 0 {
+		return nil
+	}
+	for i, null := range w.null {
+		if null.Rows != nil {
+			w.null[i].Rows = append(null.Rows, make([]bool, w.record.rows-len(null.Rows))...)
+		}
+	}
+	err = w.file.Write(w.pending, w.null)
+	clear(w.null)
+	for i := range w.pending {
+		c := &w.pending[i]
+		c.Rows, c.Data = 0, c.Data[:0]
+		if c.Ragged() {
+			c.Offsets = c.Offsets[:1]
+		}
+	}
+	w.record = size{}
+	return err
+}
+
+// ShardName returns the file name of a shard.
+func ShardName(i int) string { return fmt.Sprintf("part-%05d.arrow", i) }
+
+// finish closes the current shard.
+func (w *Writer) finish() error {
+	bytes, crc, err := w.file.Close()
+	if err != nil {
+		return err
+	}
+	w.index.Shards = append(w.index.Shards, manifest.Shard{Name: ShardName(len(w.index.Shards)), Rows: w.shard.rows, Bytes: bytes, CRC32C: manifest.Checksum(crc)})
+	w.file, w.shard = nil, size{}
+	return nil
+}
+
+// Close completes the table, and renames the directory to its final name.
+func (w *Writer) Close() error {
+	if w.temp == nil {
+		return w.err
+	}
+	defer w.Abort()
+	if w.err == nil && w.index.Schema == nil {
+		w.err = errors.New("shards: Close without Write: to write a table without rows, call Write with columns without rows")
+	}
+	if w.err == nil && (w.shard.rows > 0 || len(w.index.Shards) == 0) { // even an empty table has a shard
+		if w.err = w.flush(); w.err == nil {
+			w.err = w.finish()
+		}
+	}
+	if w.err != nil {
+		return w.err
+	}
+	err := w.index.Write(w.temp.Name, !w.Config.Volatile)
+	if err == nil {
+		err = w.temp.Rename(w.dir)
+	}
+	if err != nil {
+		w.err = fmt.Errorf("shards: %w", err)
+		return w.err
+	}
+	w.temp = nil
+	return nil
+}
+
+// Abort removes all files of the Writer. After Close it does nothing.
+func (w *Writer) Abort() error {
+	if w.temp == nil {
+		return nil
+	}
+	if w.file != nil {
+		w.file.Abort()
+		w.file = nil
+	}
+	if w.err == nil {
+		w.err = errors.New("shards: the writer was aborted")
+	}
+	err := w.temp.Remove()
+	w.temp = nil
+	if err != nil {
+		return fmt.Errorf("shards: %w", err)
+	}
+	return nil
+}

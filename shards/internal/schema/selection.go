@@ -1,0 +1,110 @@
+package schema
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// Selection says which columns batches have, and how their rows are filled, padded and
+// truncated. shards.Options describes the fields.
+type Selection struct {
+	Columns   []string
+	Matrices  map[string][]string
+	Fill, Pad map[string]float64
+	MaxLength int
+	Nulls     bool
+}
+
+// Names returns the names of the columns of batches, or none for all columns of the
+// file, and the columns of each matrix. all returns the columns of the file.
+func (o Selection) Names(all func() ([]batch.Field, error)) (names []string, matrices map[string][]string, err error) {
+	if len(o.Matrices) == 0 {
+		return o.Columns, nil, nil
+	}
+	names, matrices = o.Columns, maps.Clone(o.Matrices)
+	isOpen := func(name string) bool { return len(matrices[name]) == 0 }
+	sorted := slices.Sorted(maps.Keys(matrices))
+	if len(names) == 0 || slices.ContainsFunc(sorted, isOpen) {
+		columns, err := all()
+		if err != nil {
+			return nil, nil, err
+		}
+		chosen := slices.Concat(append(slices.Collect(maps.Values(matrices)), names)...)
+		var others []string
+		for _, c := range columns {
+			if !slices.Contains(chosen, c.Name) {
+				others = append(others, c.Name)
+			}
+		}
+		if i := slices.IndexFunc(sorted, isOpen); i >= 0 {
+			matrices[sorted[i]], others = others, nil
+		}
+		if len(names) == 0 {
+			names = append(others, sorted...)
+		}
+	}
+	for _, name := range sorted {
+		if isOpen(name) {
+			return nil, nil, fmt.Errorf("shards: Options.Matrices: no columns are left for %q: name its columns", name)
+		}
+		if n := len(slices.DeleteFunc(slices.Clone(names), func(s string) bool { return s != name })); n != 1 {
+			return nil, nil, fmt.Errorf("shards: Options.Matrices: batches have %d columns %q: name it once in Options.Columns, and give it a name that no other column has", n, name)
+		}
+	}
+	return names, matrices, nil
+}
+
+// Matrix returns the field for a matrix of some columns.
+func Matrix(name string, columns []batch.Field, members []int) (batch.Field, error) {
+	f, values := batch.Field{Name: name, Type: columns[members[0]].Type}, 0
+	for _, i := range members {
+		c := columns[i]
+		if c.Ragged() {
+			return f, fmt.Errorf("shards: Options.Matrices: %q can't have column %v, whose rows differ in length: name the columns that it has", name, c)
+		}
+		if c.Type != f.Type || c.Type >= batch.Float16 {
+			f.Type = batch.Float32
+		}
+		values += c.Values()
+	}
+	f.Shape = []int{values}
+	return f, nil
+}
+
+// List says how lists become rows of a batch.
+type List struct {
+	Most int    // longer ones are cut
+	Pad  []byte // an item that fills the shorter rows of a batch, or nil
+}
+
+// Lists returns how the rows of each column are cut and padded.
+func (o Selection) Lists(columns []Column) ([]List, error) {
+	lists, some := make([]List, len(columns)), false
+	for i, c := range columns {
+		lists[i].Most = math.MaxInt / 2
+		if c.isList() && o.MaxLength > 0 {
+			lists[i].Most, some = o.MaxLength, true
+		}
+	}
+	if o.MaxLength > 0 && !some {
+		return nil, errors.New("shards: Options.MaxLength: no column has lists of different lengths: leave it out, or choose other columns")
+	}
+	for _, name := range slices.Sorted(maps.Keys(o.Pad)) {
+		i := slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })
+		switch {
+		case i < 0:
+			return nil, fmt.Errorf("shards: Options.Pad names column %q, which the batches don't have", name)
+		case !columns[i].isList():
+			return nil, fmt.Errorf("shards: Options.Pad names column %q, whose rows are not lists of different lengths: leave it out", name)
+		}
+		if lists[i].Pad = Number(columns[i].Type, o.Pad[name]); lists[i].Pad == nil {
+			return nil, fmt.Errorf("shards: Options.Pad: column %q can't have the value %v: its type is %v", name, o.Pad[name], columns[i].Type)
+		}
+	}
+	return lists, nil
+}

@@ -1,0 +1,110 @@
+package shards
+
+import (
+	"context"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
+)
+
+// Options configure a Table. The zero value reads all columns.
+type Options struct {
+	// Columns are the names of the columns to read, in the order that batches
+	// have. If it is empty, batches have all columns, in the order of the files.
+	Columns []string
+	// Matrices are columns made of others, by name: {"x": {"age", "income"}} gives batches
+	// a column x whose rows have two numbers. Without names, a matrix has all columns that
+	// aren't read otherwise. Matrices come last, unless Columns names them.
+	//
+	// Integers of one type keep it. Otherwise, a matrix has numbers of type float32.
+	Matrices map[string][]string
+	// Fill has a value for the nulls of a column, by its name. Without it, nulls are
+	// an error. Null rows of text, bytes and lists become empty, whatever the value is.
+	Fill map[string]float64
+	// Pad has a value for columns whose rows are lists of different lengths, by name. Their
+	// rows get the length of the longest in the batch, and the value fills the others.
+	Pad map[string]float64
+	// MaxLength cuts longer lists of numbers. 0 means that none are cut.
+	MaxLength int
+	// Checksums makes Open read all files and compare them with the checksums in
+	// index.json. Open fails if there are none.
+	Checksums bool
+	// Alloc allocates the memory of batches. If it is nil, they use the Go heap.
+	Alloc batch.Allocator
+
+	// Nulls makes Open accept nulls that have no value in Fill. They become zero, or an
+	// empty row. Table.Nulls counts them.
+	Nulls bool
+
+	// The other fields are for data that has to be decoded first: see Open.
+
+	// Cache is the directory for decoded data. The default is $SHARDFEED_CACHE, or
+	// shardfeed/data in the user's cache directory.
+	Cache string
+	// CacheSize limits the bytes of decoded data on disk. The default is
+	// $SHARDFEED_CACHE_SIZE, such as 500GB, or to leave a tenth of the disk free.
+	CacheSize int64
+	// Tokens is the number of tokens in a row, for files that only have tokens. 0 means
+	// 1024.
+	Tokens int
+	// TokenType is the type of the tokens in files that don't say it. 0 means uint16 for
+	// nanoGPT's train.bin and val.bin, and an error for others.
+	TokenType batch.Type
+	// Documents ends rows of tokens where documents end. Then rows have up to Tokens tokens.
+	// Megatron's index says where documents end. In other files, they end with the token
+	// EndOfText, which is 50256 for GPT-2.
+	Documents bool
+	EndOfText int
+	// Types has the types of columns of CSV files, by name: bool, int64, float64 or string.
+	// Other columns have the type that fits all their values.
+	Types map[string]string
+	// SkipBad is how many rows may be left out because they can't be decoded, such as
+	// lines that aren't JSON. Skipped is called for each, if it isn't nil.
+	SkipBad int
+	Skipped func(error)
+	// Context ends the decoding early. If it is nil, only Close does.
+	Context context.Context
+	// Progress is called while Open decodes data. Several goroutines may call it.
+	Progress func(Progress)
+	// Warn is called with messages for the user, such as a wait for a server's rate limit.
+	// Several goroutines may call it, until the table is closed.
+	Warn func(string)
+}
+
+// Progress says how far the work on a data set has come that isn't in Arrow files.
+type Progress struct {
+	Source      string
+	Done, Parts int // parts, such as files, that are decoded, and all
+	Rows        int // that were decoded
+	// Waiting says for which process this one waits, if it does.
+	Waiting string
+}
+
+// reading returns the options that say how to read shards.
+func (o Options) reading() mapped.Options {
+	return mapped.Options{
+		Selection: schema.Selection{Columns: o.Columns, Matrices: o.Matrices, Fill: o.Fill, Pad: o.Pad, MaxLength: o.MaxLength, Nulls: o.Nulls},
+		Checksums: o.Checksums,
+		Alloc:     o.Alloc,
+	}
+}
+
+// decoding returns the options that say how to decode other files.
+func (o Options) decoding() cache.Options {
+	return cache.Options{
+		Dir:     o.Cache,
+		Size:    o.CacheSize,
+		Format:  format.Options{Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Types: o.Types},
+		Read:    o.reading(),
+		SkipBad: o.SkipBad,
+		Skipped: o.Skipped,
+		Progress: func(p cache.Progress) {
+			if o.Progress != nil {
+				o.Progress(Progress(p))
+			}
+		},
+	}
+}
