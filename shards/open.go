@@ -30,11 +30,13 @@ import (
 // Open doesn't read the rows of Arrow files, unless Options.Checksums is set. It reads the
 // lengths of lists in lists, which must be the same.
 func Open(path string, opts Options) (*Table, error) {
+	unpin := cachedir.Pin(path)
 	rows, err := openRows(path, opts)
 	if err != nil {
+		unpin()
 		return nil, err
 	}
-	t := &Table{rows: rows}
+	t := &Table{rows: rows, unpin: unpin}
 	for _, c := range rows.Columns() {
 		t.columns = append(t.columns, Column(c))
 	}
@@ -51,6 +53,7 @@ func openRows(path string, opts Options) (mapped.Reader, error) {
 		if err != nil {
 			return nil, err
 		}
+		_ = cachedir.Create(root) // so that it gets its tag; decoding reports the error
 		opts.Context = source.With(opts.Context, root, opts.Warn)
 	}
 	found, err := discover.Find(opts.Context, path)

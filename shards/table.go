@@ -42,6 +42,7 @@ type Column struct {
 type Table struct {
 	rows    mapped.Reader
 	columns []Column
+	unpin   func() // see cachedir.Pin
 }
 
 // Read returns a batch with the rows step.Samples, in that order. The caller
@@ -115,4 +116,7 @@ func (t *Table) Verify(ctx context.Context) error { return t.rows.Verify(ctx) }
 
 // Close waits for calls of Read to return and closes the shards. It may be called
 // twice.
-func (t *Table) Close() error { return t.rows.Close() }
+func (t *Table) Close() error {
+	defer t.unpin()
+	return t.rows.Close()
+}

@@ -40,8 +40,8 @@ func newDoctor() *cobra.Command {
 		Use:   "doctor",
 		Short: "Show what this machine offers for training",
 		Long: `Show what this machine offers for training, and how to install what is missing:
-CPUs, memory, GPUs with their driver and libraries, and what a cluster says about
-this process.
+CPUs, memory, GPUs with their driver and libraries, what a cluster says about
+this process, and the cache.
 
 With --ranks, start it as you start the training: srun shardfeed doctor --ranks.
 Then the ranks connect as in a run, and compare their clocks and directories. One
@@ -68,7 +68,7 @@ nccl, cublas, openblas or turbojpeg.`,
 					return nil
 				}
 			}
-			checks := append(m.examine(), met...)
+			checks := slices.Concat(m.examine(), met, cacheChecks())
 			for _, name := range need {
 				if !slices.ContainsFunc(checks, func(c check) bool { return c.Name == name }) {
 					return usagef("--need %s: use gpu, nccl, cublas, openblas or turbojpeg", name)

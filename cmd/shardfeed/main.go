@@ -87,7 +87,7 @@ func newRoot() *cobra.Command {
 		c.RunE = interruptible(c.RunE, syscall.SIGTERM)
 		root.AddCommand(c)
 	}
-	root.AddCommand(newVerify(), newSample(), newDoctor(), newFeed(), newWrite())
+	root.AddCommand(newVerify(), newSample(), newDoctor(), newCache(), newCacheCopy(), newFeed(), newWrite())
 	return root
 }
 

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/owned"
@@ -24,7 +25,7 @@ const (
 	// copyKind begins the names of the copies that Python makes of a datasets.Dataset.
 	copyKind = "datasets"
 
-	entryFiles = `about\.json|\.about-\d+|CACHEDIR\.TAG`
+	entryFiles = `about\.json|source\.json|\.about-\d+|CACHEDIR\.TAG`
 	partFiles  = owned.Table + `|columns\.json|\.lock`
 	partDirs   = `columns|\.columns\.tmp-\w{8}|\d{5,}/(shards(-again)?|\.shards(-again)?\.tmp-\w{8})`
 	copyFiles  = `data-\d{5,}-of-\d{5,}\.arrow|state\.json|dataset_info\.json`
@@ -34,7 +35,7 @@ const (
 var (
 	partLayout    = owned.Match(partFiles)
 	decodedLayout = owned.Match(entryFiles + `|\d{5,}/|lock-\d{5,}/(\.lock)?|(` + partDirs + `)/(` + partFiles + `)?`)
-	copyLayout    = owned.Match(entryFiles + `|` + copyFiles)
+	copyLayout    = owned.Match(entryFiles + `|((data|\.data\.tmp-\w{8})/)?(\.lock|` + copyFiles + `)?`)
 )
 
 var (
@@ -52,7 +53,7 @@ type Entry struct {
 	Used     time.Time
 	Complete bool // whether it has an about.json
 
-	layout owned.Layout
+	list func(dir string) owned.Contents // finds our files
 }
 
 // List returns the entries of the cache, least recently used first. It leaves out
@@ -81,15 +82,15 @@ func entryAt(dir string) (e Entry, ok bool) {
 	if err != nil || !info.IsDir() {
 		return e, false
 	}
-	e = Entry{Dir: dir, Used: info.ModTime(), layout: decodedLayout}
+	e = Entry{Dir: dir, Used: info.ModTime(), list: decodedLayout.List}
 	untagged := isDecoded
 	if name[1] == copyKind {
-		e.layout, untagged = copyLayout, isCopy
+		e.list, untagged = copyLayout.List, isCopy
 	}
 	if info, err := os.Lstat(filepath.Join(dir, aboutName)); err == nil {
 		e.Used, e.Complete = info.ModTime(), true
 	}
-	c := e.layout.List(dir)
+	c := e.list(dir)
 	e.Bytes = c.Bytes
 	return e, string(readRegular(dir, tagName)) == tagText || slices.Contains(untaggedKinds, name[1]) && untagged(dir, c)
 }
@@ -132,9 +133,16 @@ func readRegular(dir, name string) []byte {
 func (e Entry) abandoned() bool { return !e.Complete && time.Since(e.Used) > 24*time.Hour }
 
 // Remove removes the entry, except for files that others have put there. A process
-// that reads it keeps what it has open, and decodes the rest again.
+// that reads it keeps what it has open, and decodes the rest again. A pinned copy stays.
 func (e Entry) Remove() error {
-	c := e.layout.List(e.Dir)
+	if strings.HasPrefix(filepath.Base(e.Dir), copyKind+"-") {
+		release, busy := hold(filepath.Join(e.Dir, tagName), false)
+		defer release()
+		if busy {
+			return fmt.Errorf("%s is in use: remove it when its Loader is closed", e.Dir)
+		}
+	}
+	c := e.list(e.Dir)
 	for _, proof := range []string{aboutName, tagName} { // last, in case this process is killed
 		proof = filepath.Join(e.Dir, proof)
 		if i := slices.Index(c.Files, proof); i >= 0 {
@@ -144,8 +152,8 @@ func (e Entry) Remove() error {
 	return c.Remove()
 }
 
-// Claim creates the directory of an entry, unless it exists, and tags it as ours.
-func Claim(dir string) error {
+// claim creates the directory of an entry, unless it exists, and tags it as ours.
+func claim(dir string) error {
 	if string(readRegular(dir, tagName)) == tagText {
 		return nil
 	}
@@ -153,7 +161,7 @@ func Claim(dir string) error {
 		return err
 	}
 	if err := os.MkdirAll(dir, 0o777); err != nil {
-		return err
+		return unwritable(filepath.Dir(dir), err)
 	}
 	return writeTag(dir)
 }

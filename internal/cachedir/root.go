@@ -57,9 +57,13 @@ func Create(root string) error {
 		err = makePrivate(root, os.Getuid())
 	}
 	if err != nil {
-		return fmt.Errorf("shards: can't write the cache %s: %w: set SHARDFEED_CACHE to another directory", root, err)
+		return unwritable(root, err)
 	}
 	return nil
+}
+
+func unwritable(root string, err error) error {
+	return fmt.Errorf("can't write the cache %s: %w: set SHARDFEED_CACHE to another directory", root, err)
 }
 
 // makePrivate checks that a directory belongs to the user, and closes it to others.
@@ -112,7 +116,7 @@ func Room(keep string, need, limit int64) (int64, error) {
 	}
 	root := filepath.Dir(keep)
 	if err := Create(root); err != nil {
-		return 0, err
+		return 0, fmt.Errorf("shards: %w", err)
 	}
 	entries, err := List(root)
 	if err != nil {
@@ -128,17 +132,24 @@ func Room(keep string, need, limit int64) (int64, error) {
 			total += e.Bytes
 		}
 	}
+	stuck := int64(0) // bytes that are pinned, or belong to another user
 	for {
 		may := limit - total
 		if limit == 0 {
 			free, size := DiskFree(root)
-			may = own + free - size/10
+			may, stuck = own+free-size/10, 0
 		}
-		if may >= need || len(others) == 0 {
+		if may >= need {
 			return may, nil
 		}
-		_ = others[0].Remove() // it may belong to another user
-		total -= others[0].Bytes
+		if len(others) == 0 { // exceed the limit, rather than leave this entry without room
+			return may + stuck, nil
+		}
+		if others[0].Remove() == nil {
+			total -= others[0].Bytes
+		} else {
+			stuck += others[0].Bytes
+		}
 		others = others[1:]
 	}
 }

@@ -17,3 +17,12 @@ func ParseSize(text string) (int64, error) {
 	}
 	return int64(n * unit), nil
 }
+
+// FormatSize returns a number of bytes as a text such as 1.5 GB.
+func FormatSize(bytes int64) string {
+	n, units := float64(bytes), []string{"B", "KB", "MB", "GB", "TB", "PB", "EB"}
+	for n >= 999.5 {
+		n, units = n/1000, units[1:]
+	}
+	return fmt.Sprintf("%.3g %s", n, units[0])
+}

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-import fcntl
 import glob
 import hashlib
+import json
 import os
-import shutil
-import tempfile
+import warnings
 from contextlib import suppress
+from subprocess import PIPE, Popen
 from typing import Any, Iterator, List, Optional, Sequence, Tuple
+from urllib.parse import unquote_to_bytes
 
 from pyarrow import types
+
+from . import _command
 
 
 def files_of(dataset: Any, columns: Sequence[str], matrices: bool) -> Tuple[str, Sequence[str]]:
@@ -89,69 +92,33 @@ def _outside(array: Any) -> Iterator[str]:
 
 def _copy(dataset: Any, outside: List[str]) -> str:
     """Return the folder of a copy in the cache, which is made if there is none."""
-    cache = os.environ.get("SHARDFEED_CACHE")  # as in shards/cache.go
-    if not cache:
-        cache = os.path.join(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "shardfeed", "data")
     # The fingerprint doesn't tell whether the files have changed.
     key = hashlib.sha256(dataset._fingerprint.encode())
+    files, size = [], dataset.data.nbytes
     for name in [file["filename"] for file in dataset.cache_files] + outside:
         key.update(os.fsencode(name))
         with suppress(OSError):  # a URL
             about = os.stat(name)
             key.update(b" %d %d\n" % (about.st_size, about.st_mtime_ns))
-    path = os.path.join(cache, "datasets-" + key.hexdigest()[:16])
-    if _use(path):
-        return path
-    os.makedirs(cache, exist_ok=True)
-    lock = path + ".lock"
-    with open(lock, "w") as file:
-        with suppress(OSError):  # without locks, each rank makes a copy, and the first one stays
-            fcntl.flock(file, fcntl.LOCK_EX)
-        if not _use(path):
-            size = dataset.data.nbytes + sum(os.path.getsize(name) for name in outside if os.path.exists(name))
-            _make_room(cache, size * len(dataset) // max(1, dataset.data.num_rows))
-            _save(dataset, path)
-        with suppress(FileNotFoundError):
-            os.remove(lock)
-    return path
-
-
-def _make_room(cache: str, size: int) -> None:
-    """Remove the copies that were not used for the longest time, unless a tenth of the disk stays free."""
-    copies = glob.glob(os.path.join(glob.escape(cache), "datasets-" + "[0-9a-f]" * 16, "about.json"))
-    with suppress(FileNotFoundError):  # another process removes them, too
-        for about in sorted(copies, key=os.path.getmtime):
-            disk = shutil.disk_usage(cache)
-            if disk.free - size >= disk.total / 10:
-                break
-            folder = os.path.dirname(about)
-            ours = {"about.json", "state.json", "dataset_info.json"}
-            shards = {os.path.basename(name) for name in glob.glob(os.path.join(glob.escape(folder), "data-*-of-*.arrow"))}
-            if os.path.getsize(about) == len("{}") and set(os.listdir(folder)) == ours | shards:
-                shutil.rmtree(folder, ignore_errors=True)
-
-
-def _use(path: str) -> bool:
-    """Report whether there is a copy, and note that it was used now.
-
-    The Go program removes old ones as well if it needs room: see shards/cache.go.
-    """
-    about = os.path.join(path, "about.json")
-    with suppress(OSError):  # it may belong to another user
-        os.utime(about)
-    return os.path.exists(about)
-
-
-def _save(dataset: Any, path: str) -> None:
-    private = tempfile.mkdtemp(dir=os.path.dirname(path), prefix=".")
-    unfinished = os.path.join(private, "data")  # which other users may read
-    try:
-        dataset.save_to_disk(unfinished)
-        with open(os.path.join(unfinished, "about.json"), "w") as file:
-            file.write("{}")
-        os.rename(unfinished, path)
-    except OSError:
-        if not _use(path):  # another rank was faster if it is there
-            raise
-    finally:
-        shutil.rmtree(private, ignore_errors=True)
+            files.append(os.path.abspath(name))
+    size += sum(os.path.getsize(name) for name in outside if os.path.exists(name))
+    request = {
+        "key": key.hexdigest(),
+        "bytes": size * len(dataset) // max(1, dataset.data.num_rows),
+        "source": os.path.dirname(files[0]) if files else "a datasets.Dataset in memory",
+        "files": files,
+    }
+    # newCacheCopy in cmd/shardfeed/cache.go describes the protocol.
+    with Popen([_command.path(), "cache-copy"], stdin=PIPE, stdout=PIPE, stderr=PIPE, errors="replace") as command:
+        print(json.dumps(request), file=command.stdin, flush=True)
+        for line in command.stdout:
+            word, encoded = line.split()
+            text = os.fsdecode(unquote_to_bytes(encoded))
+            if word == "ready":
+                return text
+            if word == "warn":
+                warnings.warn(text, stacklevel=4)
+            else:
+                dataset.save_to_disk(text)
+                print("{}", file=command.stdin, flush=True)
+        raise OSError(command.stderr.read().strip() or f"shardfeed cache-copy ended with status {command.wait()}")

@@ -1,10 +1,8 @@
 """Loader takes a datasets.Dataset."""
 
 import os
-import shutil
 from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
-from types import SimpleNamespace
 
 import pytest
 
@@ -20,7 +18,7 @@ def copies(tmp_path, monkeypatch):
     """Return a function that lists the copies in the cache."""
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     datasets.disable_progress_bars()
-    return lambda: list((tmp_path / "cache").glob("*"))
+    return lambda: list((tmp_path / "cache").glob("*-*"))
 
 
 @pytest.fixture(params=[1, 3])
@@ -112,16 +110,18 @@ def test_ranks_share_a_copy(saved, copies, monkeypatch):
     assert len(calls) == len(copies()) == 1
 
 
+def size_of(folder):
+    return sum(file.stat().st_size for file in folder.rglob("*") if file.is_file())
+
+
 def test_copies_make_room(tmp_path, saved, copies, monkeypatch):
     rows(saved.select([1]))
     (old,) = copies()
     os.utime(old / "about.json", (0, 0))
     rows(saved.select([2]))
     assert old in copies() and len(copies()) == 2
-    with monkeypatch.context() as disk:
-        free = iter([0, 10**6])
-        disk.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=10**6, free=next(free)))
-        rows(saved.select([3]))
+    monkeypatch.setenv("SHARDFEED_CACHE_SIZE", str(size_of(old) * 3 // 2))
+    rows(saved.select([3]))
     assert old not in copies() and len(copies()) == 2
 
 
@@ -130,11 +130,36 @@ def test_copies_make_room_for_others(tmp_path, saved, copies, monkeypatch):
     (old,) = copies()
     os.utime(old / "about.json", (0, 0))
     rows(saved.select([2]))
-    size = sum(file.stat().st_size for file in old.iterdir())
+    size = size_of(old)
     (tmp_path / "new.jsonl").write_text('{"x": 3}\n' + "\n" * 5000)
     monkeypatch.setenv("SHARDFEED_CACHE_SIZE", str(5009 + size * 3 // 2))
     assert rows(tmp_path / "new.jsonl") == [3]
     assert old not in copies() and len(copies()) == 2
+
+
+def test_copy_in_use_stays(saved, copies, monkeypatch):
+    loader = make(saved.select([4]))
+    (used,) = copies()
+    monkeypatch.setenv("SHARDFEED_CACHE_SIZE", "1B")
+    with pytest.warns(UserWarning, match="has room for 1 B"):
+        assert rows(saved.select([2])) == [2]
+    assert used in copies()
+    assert next(iter(loader))["x"].tolist() == [4]
+
+
+def test_failed_and_damaged_copies(saved, copies, monkeypatch):
+    data = saved.select([5, 3])
+    with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
+        patch.setattr(datasets.Dataset, "save_to_disk", lambda *_: 1 / 0)
+        rows(data)
+    (entry,) = copies()
+    assert not list(entry.glob("*data*"))
+    for _ in range(2):
+        assert rows(data) == [5, 3]
+        os.truncate(next(entry.rglob("*.arrow")), 10)
+    monkeypatch.setenv("SHARDFEED_CACHE", "/dev/null/cache")
+    with pytest.raises(OSError, match="set SHARDFEED_CACHE"):
+        rows(data)
 
 
 def test_wrong_data(tmp_path):

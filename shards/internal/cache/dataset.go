@@ -3,9 +3,11 @@ package cache
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -21,9 +23,6 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
-
-// cacheVersion must change if the same files are decoded in another way.
-const cacheVersion = 10
 
 // dataset is a data set that isn't in Arrow files of this machine. Its parts are decoded
 // into shards once, in a directory of the cache:
@@ -42,6 +41,7 @@ type dataset struct {
 	// called first.
 	parts    func() ([]format.Part, error)
 	progress func(Progress)
+	claim    func() error // creates dir, and records the source there
 }
 
 // about is the content of about.json.
@@ -68,24 +68,30 @@ func openDataset(ctx context.Context, path string, f *format.Format, files []sou
 	}
 	set := &format.Set{Files: files, Options: opts.Format}
 	set.Refs = len(files) <= mapped.MaxFiles()/2 // they are mapped beside their shards
-	hash := sha256.New()
-	fmt.Fprintln(hash, cacheVersion, f.Name, set.Options, opts.SkipBad)
+	hash, listing := sha256.New(), sha256.New()
+	both := io.MultiWriter(hash, listing)
+	fmt.Fprintln(hash, cachedir.Version, f.Name, set.Options, opts.SkipBad)
+	var local []string
 	for _, file := range files {
 		below := file.Below() // which may be a class
 		if !source.IsRemote(file.Name) {
 			if file.Name, err = filepath.Abs(file.Name); err != nil {
 				return nil, fmt.Errorf("shards: %w", err)
 			}
+			local = append(local, file.Name)
 		}
-		fmt.Fprintf(hash, "%q %q %d %q\n", file.Name, below, file.Size, file.Version())
+		fmt.Fprintf(both, "%q %q %d %q\n", file.Name, below, file.Size, file.Version())
 	}
 	d := &dataset{path: path, progress: opts.Progress}
 	d.dir = filepath.Join(root, fmt.Sprintf("%s-%.8x", f.Name, hash.Sum(nil)))
+	absolute := cachedir.Absolute(path)
+	d.claim = func() error { return cachedir.Record(d.dir, absolute, hex.EncodeToString(listing.Sum(nil)), local) }
 	d.parts = sync.OnceValues(func() ([]format.Part, error) {
 		parts, err := f.Open(ctx, set)
 		return joinSmall(ctx, parts), err
 	})
 	if d.read() {
+		_ = d.claim() // an old entry has no record; the cache may be read-only
 		return d, nil
 	}
 	size := int64(0)
@@ -179,7 +185,7 @@ func (d *dataset) prepare(ctx context.Context) error {
 
 // describe writes the columns and about.json.
 func (d *dataset) describe(ctx context.Context, types []format.Column) error {
-	if err := cachedir.Claim(d.dir); err != nil {
+	if err := d.claim(); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(d.columnsDir()); err == nil && !intact(d.columnsDir()) {
@@ -191,7 +197,7 @@ func (d *dataset) describe(ctx context.Context, types []format.Column) error {
 	if err := decode(ctx, empty, d.columnsDir(), types, new(atomic.Int64)); err != nil {
 		return err
 	}
-	return d.write()
+	return cachedir.WriteJSON(d.aboutFile(), d.about)
 }
 
 // missing returns the parts that aren't decoded.
@@ -234,26 +240,6 @@ func (d *dataset) open(parts []partInfo, opts mapped.Options) (*mapped.Table, er
 		}
 	}
 	return mapped.Open(files, opts)
-}
-
-// write writes about.json.
-func (d *dataset) write() error {
-	text, err := json.Marshal(d.about)
-	if err != nil {
-		return err
-	}
-	temp, err := os.CreateTemp(d.dir, ".about-*")
-	if err != nil {
-		return err
-	}
-	_, err = temp.Write(text)
-	if err = errors.Join(err, temp.Close()); err == nil {
-		err = os.Rename(temp.Name(), d.aboutFile())
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(temp.Name()))
-	}
-	return nil
 }
 
 // rows returns the number of rows of each shard.

@@ -71,7 +71,7 @@ func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows
 		if intact(dir) {
 			return nil
 		}
-		err := cachedir.Claim(d.dir)
+		err := d.claim()
 		if err == nil {
 			err = os.MkdirAll(busy, 0o777)
 		}

@@ -1,0 +1,14 @@
+//go:build !unix || solaris || aix
+
+package cachedir
+
+import (
+	"io/fs"
+	"os"
+)
+
+// owner returns the ID of the current user, because the owner is unknown.
+func owner(fs.FileInfo) int { return os.Getuid() }
+
+// hold does nothing, because the system has no locks.
+func hold(string, bool) (release func(), busy bool) { return func() {}, false }
