@@ -2,11 +2,15 @@ package shards_test
 
 import (
 	"errors"
+	"io/fs"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/hubtest"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -48,5 +52,48 @@ func TestUnlistedFilesWarn(t *testing.T) {
 		if before, _, _ := strings.Cut(got, ","); before != want {
 			t.Errorf("%s: the warning is %q, want %q", path, got, want)
 		}
+	}
+}
+
+func TestRemoteIndexDecides(t *testing.T) {
+	files, hub := os.DirFS(cluttered(t)), &hubtest.Hub{}
+	err := fs.WalkDir(files, ".", func(name string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() || name == "b/part-00001.arrow" {
+			return err
+		}
+		content, err := fs.ReadFile(files, name)
+		hub.Put(name, content)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := httptest.NewServer(hub)
+	defer server.Close()
+	cdn := httptest.NewServer(hub)
+	defer cdn.Close()
+	hub.CDN = cdn.URL
+	t.Setenv("HF_ENDPOINT", server.URL)
+	t.Setenv("HF_TOKEN", hubtest.Token)
+	t.Setenv("HF_HUB_OFFLINE", "0")
+	opts := shards.Options{Cache: t.TempDir()}
+	if _, err := shards.Open("hf://datasets/user/set/b", opts); err == nil || !strings.Contains(err.Error(), "hf://datasets/user/set/b/part-00001.arrow: it is missing") {
+		t.Errorf("a missing shard: %v", err)
+	}
+	for _, offline := range []string{"0", "1"} {
+		t.Setenv("HF_HUB_OFFLINE", offline)
+		if got := open(t, "hf://datasets/user/set/a", opts).Len(); got != 10 {
+			t.Errorf("offline %s: %d rows, want 10", offline, got)
+		}
+	}
+
+	// The cache command knows everything that this has stored.
+	plant(t, opts.Cache, "remote-listings/abc.list")
+	entries, err := cachedir.Describe(opts.Cache)
+	for _, e := range entries {
+		err = errors.Join(err, e.Remove())
+	}
+	if left := matches(t, opts.Cache, "*", "*"); err != nil || len(left) != 1 {
+		t.Errorf("%q are left: %v", left, err)
 	}
 }

@@ -19,9 +19,10 @@ import (
 //
 // Arrow files of this machine are mapped as they lie. In a directory, these are the files
 // that end in .arrow, ordered by name. They must have the same columns. If there is an
-// index.json beside a shard, the shard must match it, and must be listed. Open also maps what
-// Dataset.save_to_disk of Python's datasets has written: the files that state.json lists, in
-// that order.
+// index.json beside a shard, the shard must match it. A directory with such an index, local
+// or remote, has only the listed shards; Options.Warn names what is left out. Open also maps
+// what Dataset.save_to_disk of Python's datasets has written: the files that state.json lists,
+// in that order.
 //
 // Other data is decoded into shards once, in Options.Cache, on all cores. Later calls and
 // other processes use these. If the numbers of rows are known before, as in Parquet files,

@@ -7,6 +7,9 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -19,10 +22,11 @@ type Unlisted struct{ File, Index string }
 // listed applies the rule that a directory with our index.json has only the shards
 // that it lists. What the user has named is read in any case.
 func (d *Found) listed(ctx context.Context, name string, files []source.File) (kept []source.File, err error) {
-	indexes, err := d.indexes(ctx, files)
+	indexes, err := readIndexes(ctx, files)
 	if len(indexes) == 0 || err != nil {
 		return files, err
 	}
+	d.Indexes.ByDir = indexes
 	named := map[string]bool{}
 	all, _ := source.Expand(name) // if this fails, the braces are part of a name
 	for _, name := range all {
@@ -45,54 +49,73 @@ func (d *Found) listed(ctx context.Context, name string, files []source.File) (k
 	return kept, nil
 }
 
-// indexes returns our manifests among the files, by directory.
-func (d *Found) indexes(ctx context.Context, files []source.File) (map[string]*manifest.Manifest, error) {
+// readIndexes returns our manifests among the files, by directory.
+func readIndexes(ctx context.Context, files []source.File) (map[string]*manifest.Manifest, error) {
 	shards := map[string][]string{}
 	for _, f := range files {
 		if strings.HasSuffix(f.Name, ".arrow") {
 			shards[filepath.Dir(f.Name)] = append(shards[filepath.Dir(f.Name)], f.Name)
 		}
 	}
+	var mu sync.Mutex
 	indexes := map[string]*manifest.Manifest{}
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(32) // for the latency of remote storage
 	for _, f := range files {
-		if filepath.Base(f.Name) != manifest.Name || f.Root == f.Name {
+		if filepath.Base(f.Name) != manifest.Name || f.Root == f.Name || shards[filepath.Dir(f.Name)] == nil {
 			continue
 		}
-		dir := filepath.Dir(f.Name)
-		if shards[dir] == nil {
-			continue
-		}
-		if !source.IsRemote(f.Name) {
-			if index, err := manifest.Read(dir); err == nil && len(index.Missing(shards[dir])) < len(index.Shards) { // otherwise, Set.Missing reports the error
-				indexes[dir], d.Indexes.ByDir[dir] = index, index
+		group.Go(func() error {
+			dir := filepath.Dir(f.Name)
+			index, err := readIndex(ctx, f, shards[dir])
+			if index != nil {
+				mu.Lock()
+				defer mu.Unlock()
+				indexes[dir] = index
 			}
-			continue
-		}
-		text, err := download(ctx, f)
-		if err != nil {
-			return nil, fmt.Errorf("shards: %w", err)
-		}
-		index, err := manifest.Parse(f.Name, text)
-		if err != nil {
-			continue // another program wrote it
-		}
-		if missing := index.Missing(shards[dir]); missing != nil {
-			folder, _ := path.Split(f.Name)
-			return nil, &ipcfile.Error{File: folder + filepath.Base(missing[0]), Batch: -1, Err: fmt.Errorf("it is missing: %s lists it", f.Name)}
-		}
-		indexes[dir] = index
+			return err
+		})
 	}
-	return indexes, nil
+	return indexes, group.Wait()
 }
 
-// download returns the content of a remote index.json.
-func download(ctx context.Context, f source.File) ([]byte, error) {
-	r, err := source.Stream(ctx, f)
-	if err != nil {
-		return nil, err
+// readIndex reads the index.json beside some Arrow files. It returns nil if that isn't ours.
+// Set.Missing reports what is wrong with a local one.
+func readIndex(ctx context.Context, f source.File, shards []string) (*manifest.Manifest, error) {
+	if !source.IsRemote(f.Name) {
+		index, err := manifest.Read(filepath.Dir(f.Name))
+		if err != nil || len(index.Missing(shards)) == len(index.Shards) {
+			return nil, nil
+		}
+		return index, nil
 	}
-	defer r.Close()
-	return io.ReadAll(io.LimitReader(r, manifest.MaxSize))
+	text, err := download(ctx, f)
+	if err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
+	}
+	index, err := manifest.Parse(f.Name, text)
+	if err != nil {
+		return nil, nil
+	}
+	if missing := index.Missing(shards); missing != nil {
+		folder, _ := path.Split(f.Name)
+		return nil, &ipcfile.Error{File: folder + filepath.Base(missing[0]), Batch: -1, Err: fmt.Errorf("it is missing: %s lists it: to read the others, open '%s*.arrow'", f.Name, folder)}
+	}
+	return index, nil
+}
+
+// download returns the content of a remote index.json, and stores it for offline use.
+func download(ctx context.Context, f source.File) ([]byte, error) {
+	key := f
+	key.Name += "#whole" // format.Find stores the first bytes under the plain name
+	return source.Head(ctx, key, func() ([]byte, error) {
+		r, err := source.Stream(ctx, f)
+		if err != nil {
+			return nil, err
+		}
+		defer r.Close()
+		return io.ReadAll(io.LimitReader(r, manifest.MaxSize))
+	})
 }
 
 // Warn tells the user which files are not read.
