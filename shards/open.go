@@ -3,6 +3,7 @@ package shards
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
@@ -48,6 +49,9 @@ func Open(path string, opts Options) (*Table, error) {
 func openRows(path string, opts Options) (mapped.Reader, error) {
 	if opts.Context == nil {
 		opts.Context = context.Background()
+	}
+	if opts.Warn == nil {
+		opts.Warn = func(message string) { slog.Warn(message) }
 	}
 	if source.IsRemote(path) {
 		root, err := cachedir.Root(opts.Cache)

@@ -69,8 +69,8 @@ type Options struct {
 	Context context.Context
 	// Progress is called while Open decodes data. Several goroutines may call it.
 	Progress func(Progress)
-	// Warn is called with messages for the user, such as a wait for a server's rate limit.
-	// Several goroutines may call it, until the table is closed.
+	// Warn is called with messages for the user, such as files that aren't read. Several
+	// goroutines may call it, until the table is closed. The default is slog.Warn.
 	Warn func(string)
 }
 
@@ -101,6 +101,7 @@ func (o Options) decoding() cache.Options {
 		Read:    o.reading(),
 		SkipBad: o.SkipBad,
 		Skipped: o.Skipped,
+		Warn:    o.Warn,
 		Progress: func(p cache.Progress) {
 			if o.Progress != nil {
 				o.Progress(Progress(p))

@@ -41,6 +41,8 @@ type dataset struct {
 	// called first.
 	parts    func() ([]format.Part, error)
 	progress func(Progress)
+	warn     func(messages []string)
+	warnings []string     // of the call of parts
 	claim    func() error // creates dir, and records the source there
 }
 
@@ -48,6 +50,8 @@ type dataset struct {
 type about struct {
 	Source string     `json:"source"`
 	Parts  []partInfo `json:"parts"`
+	// Warnings are those of format.Format.Open. Each part stores its own.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 type partInfo struct {
@@ -82,12 +86,14 @@ func openDataset(ctx context.Context, path string, f *format.Format, files []sou
 		}
 		fmt.Fprintf(both, "%q %q %d %q\n", file.Name, below, file.Size, file.Version())
 	}
-	d := &dataset{path: path, progress: opts.Progress}
+	d := &dataset{path: path, progress: opts.Progress, warn: limited(opts.Warn)}
 	d.dir = filepath.Join(root, fmt.Sprintf("%s-%.8x", f.Name, hash.Sum(nil)))
 	absolute := cachedir.Absolute(path)
 	d.claim = func() error { return cachedir.Record(d.dir, absolute, hex.EncodeToString(listing.Sum(nil)), local) }
 	d.parts = sync.OnceValues(func() ([]format.Part, error) {
+		ctx, warnings := format.Collect(ctx)
 		parts, err := f.Open(ctx, set)
+		d.warnings = warnings()
 		return joinSmall(ctx, parts), err
 	})
 	if d.read() {
@@ -134,7 +140,7 @@ func (d *dataset) prepare(ctx context.Context) error {
 	if len(parts) == 0 {
 		return fmt.Errorf("%s has no rows", d.path)
 	}
-	d.about = about{Source: d.path}
+	d.about = about{Source: d.path, Warnings: d.warnings}
 	var types []format.Column
 	var unknown []int // parts whose rows tell their number, or the columns
 	for i, p := range parts {
@@ -232,6 +238,8 @@ func (d *dataset) open(parts []partInfo, opts mapped.Options) (*mapped.Table, er
 	files := mapped.Files{Indexes: manifest.NewSet(), Originals: map[string]source.File{}}
 	for _, p := range parts {
 		dir := filepath.Join(d.dir, p.Dir)
+		warnings, _ := readWarnings(dir) // intact has checked them
+		d.warn(warnings)
 		if p.File.Name != "" {
 			files.Originals[dir] = p.File
 		}

@@ -71,7 +71,9 @@ func intact(dir string) bool {
 			return false
 		}
 	}
-	_, err = readDecoded(dir)
+	if _, err = readDecoded(dir); err == nil {
+		_, err = readWarnings(dir)
+	}
 	return err == nil
 }
 
@@ -122,6 +124,7 @@ func (d *decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 			d.w.Abort() // does nothing after Close
 		}
 	}()
+	ctx, warnings := format.Collect(ctx)
 	err = part.Read(ctx, func(columns []format.Column) error {
 		if err := d.write(columns); err != nil {
 			return err
@@ -142,7 +145,7 @@ func (d *decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 		}
 		d.types = types
 	}
-	if err := writeColumns(d.w.Dir(), d.types); err != nil {
+	if err := errors.Join(writeColumns(d.w.Dir(), d.types), writeWarnings(d.w.Dir(), warnings())); err != nil {
 		return err
 	}
 	return d.w.Close()

@@ -150,7 +150,8 @@ func fileOf(p format.Part, row int) (string, int) {
 func Survey(ctx context.Context, p format.Part, look func(columns []format.Column, first int)) (types []format.Column, rows int, err error) {
 	for again := true; again; again = errors.Is(err, format.ErrAgain) {
 		types, rows = nil, 0
-		err = p.Read(ctx, func(columns []format.Column) (err error) {
+		attempt, warnings := format.Collect(ctx)
+		err = p.Read(attempt, func(columns []format.Column) (err error) {
 			if look != nil {
 				look(columns, rows)
 			}
@@ -158,6 +159,11 @@ func Survey(ctx context.Context, p format.Part, look func(columns []format.Colum
 			types, err = merge(types, columns, format.Merge)
 			return err
 		})
+		if err == nil {
+			for _, message := range warnings() {
+				format.Warn(ctx, message)
+			}
+		}
 	}
 	return types, rows, err
 }

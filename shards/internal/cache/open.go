@@ -26,6 +26,7 @@ type Options struct {
 	SkipBad  int
 	Skipped  func(error)
 	Progress func(Progress) // must not be nil
+	Warn     func(string)   // must not be nil
 }
 
 // Progress is shards.Progress.
@@ -49,6 +50,7 @@ func Open(ctx context.Context, path string, f *format.Format, files []source.Fil
 	if err != nil {
 		return nil, err
 	}
+	d.warn(d.about.Warnings)
 	t, err := d.openAll(opts.Read)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return t, d.explain(err)

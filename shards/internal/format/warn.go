@@ -1,6 +1,11 @@
 package format
 
-import "context"
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+)
 
 type warnKey struct{}
 
@@ -15,5 +20,22 @@ func WithWarn(ctx context.Context, warn func(message string)) context.Context {
 func Warn(ctx context.Context, message string) {
 	if warn, ok := ctx.Value(warnKey{}).(func(string)); ok {
 		warn(message)
+	}
+}
+
+// Collect returns a context that keeps warnings, and a function that returns them: sorted, and
+// each once.
+func Collect(ctx context.Context) (context.Context, func() []string) {
+	var mu sync.Mutex
+	seen := map[string]bool{}
+	add := func(message string) {
+		mu.Lock()
+		defer mu.Unlock()
+		seen[message] = true
+	}
+	return WithWarn(ctx, add), func() []string {
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Sorted(maps.Keys(seen))
 	}
 }

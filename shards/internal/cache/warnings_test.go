@@ -1,0 +1,61 @@
+package cache
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// A warm cache gives the warnings of a cold one, also if parts are decoded on demand.
+func TestWarnings(t *testing.T) {
+	defer func(n int64) { Small = n }(Small)
+	for _, Small = range []int64{0, 1 << 20} {
+		reads := 0
+		column := format.Column{Column: batch.Values("n", []int64{1}), Kind: ipcfile.Number}
+		read := func(ctx context.Context, write func([]format.Column) error) error {
+			if reads++; reads == 1 {
+				format.Warn(ctx, "a wrong guess")
+				return format.ErrAgain
+			}
+			format.Warn(ctx, "header")
+			format.Warn(ctx, "row")
+			return write([]format.Column{column})
+		}
+		f := &format.Format{Name: "test", Open: func(ctx context.Context, _ *format.Set) ([]format.Part, error) {
+			format.Warn(ctx, "file")
+			format.Warn(ctx, "header")
+			return []format.Part{{Rows: 1, Bytes: 8, Columns: []format.Column{column.Empty()}, Read: read}}, nil
+		}}
+		dir := t.TempDir()
+		for range 2 {
+			var got []string
+			table, err := Open(t.Context(), "data", f, nil, Options{Dir: dir, Progress: func(Progress) {}, Warn: func(s string) { got = append(got, s) }})
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = table.Read(t.Context(), batch.Step{Samples: []int{0}})
+			table.Close()
+			if err != nil || reads != 2 || !slices.Equal(got, []string{"file", "header", "row"}) {
+				t.Errorf("%q after %d reads: %v", got, reads, err)
+			}
+		}
+	}
+}
+
+func TestSimilarWarnings(t *testing.T) {
+	var got []string
+	warn := limited(func(s string) { got = append(got, s) })
+	for i := range 26 {
+		warn([]string{fmt.Sprintf("%c.csv: line %d is a title", 'a'+i, i)})
+	}
+	warn([]string{"z.csv: another cause"})
+	if len(got) != maxSimilar+1 || !strings.Contains(got[maxSimilar-1], "verify lists all") {
+		t.Errorf("%q", got)
+	}
+}
