@@ -17,6 +17,7 @@ import (
 	"runtime"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/timing"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -49,7 +50,7 @@ func Open(ctx context.Context, path string, cfg Config) (*Pipeline, error) {
 	}
 	p := &Pipeline{cfg: cfg}
 	opts, first := cfg.Options, &allocator{cfg.Alloc}
-	opts.Context, opts.Alloc, opts.Fill = ctx, first, map[string]float64{}
+	opts.Context, opts.Alloc, opts.Fill = timing.With(ctx, &p.times.below), first, map[string]float64{}
 	maps.Copy(opts.Fill, cfg.Fill)
 	for name := range cfg.FillText {
 		opts.Fill[name] = 0 // the table makes nulls empty, and a stage fills them

@@ -5,13 +5,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/timing"
 	"github.com/shardfeed/shardfeed/loader"
 )
 
 // Stats says where the time of a Pipeline has gone.
 type Stats struct {
 	// Stats describes the loops over Epoch and Epochs. Its WaitShare is the share of their time
-	// that they waited for data.
+	// that they waited for data, including the files that Open fetched and decoded.
 	loader.Stats
 	// The time that batches spent in each stage, summed over the workers. Download and Decode
 	// count work in the background only while a batch waits for it.
@@ -43,16 +44,23 @@ func (s Stats) Bottleneck() (stage, advice string) {
 }
 
 // times has the nanoseconds spent in the stages.
-type times struct{ gather, images, transform atomic.Int64 }
+type times struct {
+	gather, images, transform atomic.Int64
+	below                     timing.Meter
+}
 
 func addSince(sum *atomic.Int64, began time.Time) { sum.Add(int64(time.Since(began))) }
 
 // Stats returns the statistics since Open. It may be called at any time.
 func (p *Pipeline) Stats() Stats {
-	return Stats{
-		Stats:     p.loader.Stats(),
-		Decode:    time.Duration(p.times.images.Load()),
-		Gather:    time.Duration(p.times.gather.Load()),
-		Transform: time.Duration(p.times.transform.Load()),
-	}
+	below := &p.times.below
+	opening, blocked := below.Sum(timing.Opening), below.Sum(timing.Blocked)
+	// The wait for the cache is divided as the work of filling it was.
+	network := min(1, float64(below.Sum(timing.Downloading))/float64(max(1, below.Sum(timing.Filling))))
+	s := Stats{Stats: p.loader.Stats(), Download: time.Duration(network * float64(opening+blocked))}
+	s.Wait += opening
+	s.Decode = opening + blocked - s.Download + time.Duration(p.times.images.Load())
+	s.Gather = max(0, time.Duration(p.times.gather.Load())-blocked)
+	s.Transform = time.Duration(p.times.transform.Load())
+	return s
 }

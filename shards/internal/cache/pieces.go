@@ -17,6 +17,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/timing"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
@@ -239,6 +240,9 @@ func (p *pieces) tryHold(ctx context.Context, needed []int) (release func(), err
 		}
 		p.shrink(p.budget, p.future.soon()) // Read may have needed more
 		p.moved.Broadcast()
+	}
+	if len(loads) > 0 {
+		defer timing.Add(p.ctx, timing.Blocked, time.Now())
 	}
 	for _, l := range loads {
 		select {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/timing"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -38,6 +39,7 @@ func (d *dataset) decodeAll(ctx context.Context, parts []int, types []format.Col
 	if len(parts) == 0 {
 		return nil
 	}
+	defer timing.Add(ctx, timing.Opening, time.Now())
 	var rows, done atomic.Int64
 	report := func(waiting string) {
 		d.progress(Progress{d.path, int(done.Load()), len(parts), int(rows.Load()), waiting})
@@ -59,6 +61,7 @@ func (d *dataset) decodeAll(ctx context.Context, parts []int, types []format.Col
 // decode decodes a part, unless it was decoded before. If another process is decoding
 // it, decode waits for that. It calls report from time to time.
 func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows *atomic.Int64, report func(waiting string)) error {
+	defer timing.Add(ctx, timing.Filling, time.Now())
 	if intact(d.partDir(i)) { // d.parts may need the network
 		return nil
 	}

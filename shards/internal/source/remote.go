@@ -12,6 +12,8 @@ import (
 
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/internal/timing"
 )
 
 const (
@@ -97,6 +99,11 @@ func (r *remoteFile) Close() error {
 }
 
 func (r *remoteFile) ReadAt(b []byte, off int64) (int, error) {
+	defer timing.Add(r.ctx, timing.Downloading, time.Now())
+	return r.readAt(b, off)
+}
+
+func (r *remoteFile) readAt(b []byte, off int64) (int, error) {
 	switch {
 	case off < 0:
 		return 0, fmt.Errorf("%s: read at %d", r.file.Name, off)

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/timing"
 )
 
 // stream reads a remote file from its start, a few parts ahead.
@@ -38,7 +41,7 @@ func (s *stream) ask() {
 		}
 		buf = buf[:n]
 		go func() {
-			_, err := s.file.ReadAt(buf, off)
+			_, err := s.file.readAt(buf, off)
 			done <- err
 		}()
 		s.pending, s.bufs = append(s.pending, done), append(s.bufs, buf)
@@ -64,6 +67,7 @@ func (s *stream) Read(b []byte) (int, error) {
 // next waits for the next part.
 func (s *stream) next() (err error) {
 	f := s.file
+	defer timing.Add(f.ctx, timing.Downloading, time.Now())
 	if s.part == nil && f.file.Size > partSize { // the first part
 		if s.sum, err = f.checksum(); err != nil {
 			return err

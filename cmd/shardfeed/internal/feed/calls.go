@@ -85,7 +85,8 @@ func (s *server) stats(python pipeline.Stats) ([]byte, error) {
 	if s.rows != nil {
 		all = s.rows.Stats()
 	}
-	all.Stats, all.Transform = python.Stats, python.Transform
+	all.Steps, all.Work, all.Transform = python.Steps, python.Work, python.Transform
+	all.Wait += python.Wait
 	all.Decode += python.Decode
 	stage, advice := all.Bottleneck()
 	return json.Marshal(map[string]any{

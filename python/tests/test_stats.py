@@ -1,0 +1,62 @@
+"""stats names the stage that was made slow. The slow parts compute, so a busy machine slows all alike."""
+
+import functools
+import http.server
+import threading
+
+import numpy
+import pytest
+
+import shardfeed
+from shardfeed import Loader
+
+
+def busy(value=None):
+    sum(range(3_000_000))
+    return value
+
+
+def stats(data, size, work=lambda: None, **options):
+    loader = Loader(data, size, as_="numpy", **options)
+    for _ in loader:
+        work()
+    assert loader.stats()["batches"] == len(loader)
+    return loader.stats()
+
+
+@pytest.mark.parametrize("options", [dict(transform=busy), dict(collate_rows=busy, num_workers=0), dict(collate_fn=busy)])
+def test_user_code(table, options):
+    got = stats(table(10), 2, **options)
+    assert got["bottleneck"] == "user code" and "num_workers" in str(got) and got["wait_share"] > 0.5
+
+
+def test_loop(table):
+    assert stats(table(20), 1, busy)["wait_share"] < 0.5
+
+
+def test_gather(tmp_path):
+    shardfeed.write(tmp_path / "wide", {"x": numpy.zeros((64, 1 << 18), "uint8")})
+    assert stats(tmp_path / "wide", 16)["bottleneck"] == "gather"
+
+
+@pytest.mark.parametrize("transform", [None, dict])
+def test_decode(tmp_path, transform):
+    image = pytest.importorskip("PIL.Image").new("RGB", (3000, 3000))
+    for i in range(12):
+        image.save(tmp_path / f"{i}.jpg")
+    assert stats(tmp_path, 2, image_size=256, transform=transform)["bottleneck"] == "decode"
+
+
+def test_download(tmp_path):
+    class Slow(http.server.SimpleHTTPRequestHandler):
+        def copyfile(self, *files):
+            for _ in range(8):
+                busy()
+            super().copyfile(*files)
+
+    (tmp_path / "a.jsonl").write_text('{"a": 1}\n' * 1000)
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Slow, directory=tmp_path)) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        got = stats(f"http://127.0.0.1:{server.server_port}/a.jsonl", 500)
+        server.shutdown()
+    assert got["bottleneck"] == "download" and "SHARDFEED_CACHE_SIZE" in got["advice"]
