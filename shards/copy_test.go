@@ -81,20 +81,20 @@ func TestCopy(t *testing.T) {
 	}
 }
 
+// Nulls in lists stay nulls: a value for them lands in the same places.
 func TestCopyNullInList(t *testing.T) {
-	from := open(t, "testdata/huggingface/nulls", shards.Options{Nulls: true})
-	w, err := shards.Create(filepath.Join(t.TempDir(), "copy"), shards.WriterConfig{})
-	if err != nil {
-		t.Fatal(err)
+	const path = "testdata/huggingface/nulls"
+	from := open(t, path, shards.Options{Nulls: true})
+	rows := make([]int, 3*from.Len())
+	for i := range rows {
+		rows[i] = i % from.Len()
 	}
-	defer w.Abort()
-	for row := range from.Len() {
-		if err = w.Copy(t.Context(), from, batch.Step{Samples: []int{row}}); err != nil {
-			break
+	filled := shards.Options{Nulls: true, Fill: map[string]float64{"list": 77, "pair": 77}}
+	original, copied := open(t, path, filled), open(t, writeRows(t, from, rows, 10), filled)
+	for i, row := range rows {
+		if got, want := rowOf(t, copied, i, nil), rowOf(t, original, row, nil); got != want {
+			t.Fatalf("row %d is\n%s, want\n%s", i, got, want)
 		}
-	}
-	if err == nil || !strings.Contains(err.Error(), "has a null in a list") {
-		t.Errorf("a list with a null was copied: %v", err)
 	}
 }
 

@@ -76,7 +76,8 @@ def test_arrow(tmp_path):
 
 def inspect(path, *flags):
     about = json.loads(subprocess.check_output([_command.path(), "inspect", "--json", "--digest", path, *flags]))
-    return about["rows"], about["columns"]
+    # The count of nulls depends on whether the values below a null list are null, too.
+    return about["rows"], [{**column, "nulls": "nulls" in column} for column in about["columns"]]
 
 
 ARROW_COLUMNS = {

@@ -3,7 +3,6 @@ package mapped
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/mmap"
@@ -15,6 +14,11 @@ func (t *Table) Nulls() []int { return t.nulls }
 
 // Null implements Reader.
 func (t *Table) Null(column, row int) (null, within bool, err error) {
+	return t.null(column, row, nil)
+}
+
+// null is Null. It also marks which values of the row are null, if the row itself isn't.
+func (t *Table) null(column, row int, values []bool) (null, within bool, err error) {
 	if t.space == nil {
 		t.mu.RLock()
 		defer t.mu.RUnlock()
@@ -41,7 +45,10 @@ func (t *Table) Null(column, row int) (null, within bool, err error) {
 			if f.Ragged() {
 				f = f.Item()
 			}
-			within = within || v.NullWithin(row, f.Values())
+			if v.NullWithin(row, f.Values()) {
+				within = true
+				v.MarkNulls(row, f.Values(), values)
+			}
 		}
 		return nil
 	})
@@ -58,7 +65,7 @@ func (t *Table) readNulls(ctx context.Context, step batch.Step, parts Parts) (*b
 	if err != nil {
 		return nil, nil, err
 	}
-	null, err := t.nullRows(step.Samples, parts)
+	null, err := t.nullRows(b, step.Samples, parts)
 	if err != nil {
 		b.Release()
 		return nil, nil, err
@@ -66,9 +73,9 @@ func (t *Table) readNulls(ctx context.Context, step batch.Step, parts Parts) (*b
 	return b, null, nil
 }
 
-// nullRows says for each column which of some rows are null. A column without nulls has
-// no entry.
-func (t *Table) nullRows(rows []int, parts Parts) ([]ipcfile.Null, error) {
+// nullRows says for each column which rows of a batch are null, and which values in lists. A
+// column without nulls has no entry.
+func (t *Table) nullRows(b *batch.Batch, rows []int, parts Parts) ([]ipcfile.Null, error) {
 	null := make([]ipcfile.Null, len(t.fields))
 	for i, row := range rows {
 		from, at := t, row
@@ -86,7 +93,13 @@ func (t *Table) nullRows(rows []int, parts Parts) ([]ipcfile.Null, error) {
 				return nil, err
 			}
 			if within {
-				return nil, fmt.Errorf("shards: row %d: column %q has a null in a list: only a whole list can be null: replace the nulls of this column by a value (Options.Fill)", row, name)
+				c := b.Layout.At(b.Slab, column)
+				if null[column].Values == nil {
+					null[column].Values = make([]bool, valuesBefore(&c, c.Rows))
+				}
+				if _, _, err := from.null(column, at, null[column].Values[valuesBefore(&c, i):valuesBefore(&c, i+1)]); err != nil {
+					return nil, err
+				}
 			}
 			if is {
 				if null[column].Rows == nil {
@@ -98,3 +111,14 @@ func (t *Table) nullRows(rows []int, parts Parts) ([]ipcfile.Null, error) {
 	}
 	return null, nil
 }
+
+// valuesBefore returns the number of values in the first rows of a column.
+func valuesBefore(c *batch.Column, rows int) int {
+	if c.Ragged() {
+		return int(c.Offsets[rows]) * c.Item().Values()
+	}
+	return rows * c.Values()
+}
+
+// extend appends false to a mask until it has n entries.
+func extend(mask []bool, n int) []bool { return append(mask, make([]bool, n-len(mask))...) }

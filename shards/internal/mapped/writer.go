@@ -125,7 +125,11 @@ func (w *Writer) Write(columns []batch.Column, null []ipcfile.Null) error {
 			added.bytes += appendRows(&w.pending[i], &columns[i], sizes[i], done, n)
 			if null != nil && null[i].Rows != nil {
 				rows := &w.null[i].Rows
-				*rows = append(append(*rows, make([]bool, w.record.rows-len(*rows))...), null[i].Rows[done:done+n]...)
+				*rows = append(extend(*rows, w.record.rows), null[i].Rows[done:done+n]...)
+			}
+			if null != nil && null[i].Values != nil {
+				more := null[i].Values[valuesBefore(&columns[i], done):valuesBefore(&columns[i], done+n)]
+				w.null[i].Values = append(extend(w.null[i].Values, valuesBefore(&w.pending[i], w.record.rows)), more...)
 			}
 		}
 		done += n
@@ -302,7 +306,10 @@ func (w *Writer) flush() (err error) {
 	}
 	for i, null := range w.null {
 		if null.Rows != nil {
-			w.null[i].Rows = append(null.Rows, make([]bool, w.record.rows-len(null.Rows))...)
+			w.null[i].Rows = extend(null.Rows, w.record.rows)
+		}
+		if null.Values != nil {
+			w.null[i].Values = extend(null.Values, valuesBefore(&w.pending[i], w.record.rows))
 		}
 	}
 	err = w.file.Write(w.pending, w.null)
