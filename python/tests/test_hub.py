@@ -104,6 +104,16 @@ def test_the_real_client_reads_the_stand_in(hub):
         assert (hub.folder / "copy" / name).read_bytes() == (hub.folder / "set" / name).read_bytes()
 
 
+@needs("huggingface_hub")
+def test_the_real_client_renews_a_browser_login(hub, command):
+    home = hub.folder / "home"
+    home.mkdir()
+    (home / "token").write_text("hf_expired")
+    (home / "stored_tokens").write_text("[browser]\nhf_token = hf_expired\nrefresh_token = r\nexpires_at = 1\n")
+    hub.run(command, "inspect", URL, HF_TOKEN="", PATH=os.path.dirname(sys.executable))
+    assert (home / "token").read_text() == hub.about["token"]
+
+
 TRAIN = """
 import json, os, pathlib
 import lightning, torch

@@ -35,7 +35,9 @@ func (l *login) token(ctx context.Context) string {
 			// If hf were killed with the request, it could lose the new refresh token.
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 			defer cancel()
-			if exec.CommandContext(ctx, "hf", "auth", "token").Run() != nil || expiresSoon(file) {
+			renew := exec.CommandContext(ctx, "hf", "auth", "token")
+			renew.Env = append(os.Environ(), "HF_HUB_DISABLE_UPDATE_CHECK=1")
+			if renew.Run() != nil || expiresSoon(file) {
 				warnf(ctx, "the Hub token in %s expires, and the command hf didn't renew it: run hf auth login, or set HF_TOKEN", file)
 			}
 		}
