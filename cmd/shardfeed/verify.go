@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shardfeed/shardfeed/internal/printable"
+	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -65,7 +66,7 @@ func verify(paths []string, asJSON bool) error {
 	for _, path := range paths {
 		v, err := shards.Verify(path, decode, report)
 		if err != nil { // for example, there are no shards
-			report(shards.Problem{File: path, Batch: -1, Err: err})
+			report(shards.Problem{File: redact.Path(path), Batch: -1, Err: err})
 		}
 		all.Files += v.Files
 		all.Rows += v.Rows

@@ -39,6 +39,7 @@ def url(tmp_path, monkeypatch):
     [
         "inspect --json",
         "verify",
+        "verify --json",
         "convert --out out",
         "sample --data",
         "train --steps 1 --global-batch 4 --checkpoint run --data",
