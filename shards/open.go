@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -79,7 +80,16 @@ func openRows(path string, opts Options) (mapped.Reader, error) {
 			return nil, err
 		}
 	}
-	t, err := mapped.Open(mapped.Files{Names: names, Indexes: found.Indexes}, opts.reading())
+	local := mapped.Files{Names: names, Indexes: found.Indexes}
+	if opts.Whole {
+		local.Prepare = func(file *ipcfile.File) error {
+			if index, _ := found.Indexes.Beside(file.Name); index != nil { // this package writes flat columns
+				return nil
+			}
+			return format.KeepWhole(file, opts.reading().WholeColumns())
+		}
+	}
+	t, err := mapped.Open(local, opts.reading())
 	if !errors.Is(err, ipcfile.ErrEncoding) || opts.Checksums {
 		return t, err
 	}

@@ -38,6 +38,11 @@ type Options struct {
 	// Nulls makes Open accept nulls that have no value in Fill. They become zero, or an
 	// empty row. Table.Nulls counts them.
 	Nulls bool
+	// Whole is for the Python package, which needs the exact values of single rows. Structs, lists
+	// in lists, times and decimals stay one column of the kind "value" or "json", unless Columns or
+	// Matrices name their fields. Every column of a batch is ragged and on the Go heap, and has its
+	// values in an internal encoding that may change.
+	Whole bool
 
 	// The other fields are for data that has to be decoded first: see Open.
 
@@ -86,7 +91,7 @@ type Progress struct {
 // reading returns the options that say how to read shards.
 func (o Options) reading() mapped.Options {
 	return mapped.Options{
-		Selection: schema.Selection{Columns: o.Columns, Matrices: o.Matrices, Fill: o.Fill, Pad: o.Pad, MaxLength: o.MaxLength, Nulls: o.Nulls},
+		Selection: schema.Selection{Columns: o.Columns, Matrices: o.Matrices, Fill: o.Fill, Pad: o.Pad, MaxLength: o.MaxLength, Nulls: o.Nulls, Whole: o.Whole},
 		Checksums: o.Checksums,
 		Alloc:     o.Alloc,
 	}

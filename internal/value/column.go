@@ -40,6 +40,17 @@ func (b *Buffer) Row(c batch.Column, kind string, k int, null Nulls) {
 	}
 }
 
+// Null adds a null row of a column with a kind of shards.Column.
+func (b *Buffer) Null(kind string) {
+	defer b.End(b.Begin(Null))
+	switch kind {
+	case "binary":
+		*b = append(*b, byte(Bytes))
+	case "json", "value":
+		*b = append(*b, byte(List))
+	}
+}
+
 // list adds items that begin with number first of their row.
 func (b *Buffer) list(items batch.Column, t batch.Type, first int, null Nulls) {
 	if len(items.Shape) == 0 && null == nil {

@@ -22,6 +22,7 @@ const (
 	Text    Tag = 's'
 	Bytes   Tag = 'b'
 	Image   Tag = 'i' // an image file
+	Photo   Tag = 'p' // an image file of a class folder, which is no mask
 	JSON    Tag = 'j'
 	Bad     Tag = '!' // the reason why the value can't be read
 )

@@ -75,6 +75,9 @@ func openDataset(ctx context.Context, path string, f *format.Format, files []sou
 	hash, listing := sha256.New(), sha256.New()
 	both := io.MultiWriter(hash, listing)
 	fmt.Fprintln(hash, cachedir.Version, f.Name, set.Options, opts.SkipBad)
+	if opts.Read.Whole && !f.Flat(files) {
+		fmt.Fprintf(hash, "%#v\n", opts.Read.WholeColumns())
+	}
 	var local []string
 	for _, file := range files {
 		below := file.Below() // which may be a class

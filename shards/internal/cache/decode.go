@@ -193,7 +193,8 @@ func (d *decoder) write(columns []format.Column) error {
 		if c, err = c.InUnit(to.Unit); err != nil {
 			return err
 		}
-		data[i], null[i] = c.As(known(to)).Column, ipcfile.Null{Rows: c.Null, Values: c.NullValues}
+		c = c.As(known(to))
+		data[i], null[i] = c.Column, ipcfile.Null{Rows: c.Null, Values: c.NullValues}
 	}
 	return d.w.Write(data, null)
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 
@@ -46,11 +47,19 @@ func Open(ctx context.Context, path string, f *format.Format, files []source.Fil
 	if opts.SkipBad > 0 {
 		ctx = format.Skipping(ctx, skipping(opts))
 	}
+	ctx = format.KeepingWhole(ctx, opts.Read.WholeColumns())
 	d, err := openDataset(ctx, path, f, files, opts)
 	if err != nil {
 		return nil, err
 	}
 	d.warn(d.about.Warnings)
+	if opts.Read.Whole && f.Name == "images" {
+		columns, err := readDecoded(d.columnsDir())
+		if err != nil {
+			return nil, fmt.Errorf("shards: %w", err)
+		}
+		opts.Read.ClassFolders = slices.ContainsFunc(columns.types, func(c format.Column) bool { return len(c.Classes) > 0 })
+	}
 	t, err := d.openAll(opts.Read)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return t, d.explain(err)

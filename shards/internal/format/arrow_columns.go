@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/apache/arrow/go/v15/arrow"
 	arrays "github.com/apache/arrow/go/v15/arrow/array"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -18,11 +18,21 @@ import (
 type flat struct {
 	Column       // without rows; the length of lists in lists is 0 if it is unknown
 	path   []int // of a column of the record, and then of fields in structs
+
+	encoder *encoder // of a column of the kind Value
+	whole   bool     // whether an image without bytes is empty instead of null
 }
 
 // flatten returns the columns that a schema has. hints says more about them.
-func flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []flat, err error) {
+func (n *arrowParts) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []flat, err error) {
 	names := map[string]bool{}
+	keep := func(c flat) error {
+		if names[c.Name] {
+			return fmt.Errorf("two columns have the name %q: rename one of them", c.Name)
+		}
+		names[c.Name], columns = true, append(columns, c)
+		return nil
+	}
 	var add func(name string, path []int, field arrow.Field) error
 	add = func(name string, path []int, field arrow.Field) error {
 		h, err := hints.Hints(name)
@@ -42,18 +52,19 @@ func flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []flat, err err
 			}
 			return nil
 		}
-		if names[name] {
-			return fmt.Errorf("two columns have the name %q: rename one of them", name)
-		}
-		names[name] = true
-		c := flat{path: path}
+		c := flat{path: path, whole: n.whole.Keeps(schema.Field(path[0]).Name)}
 		c.Name, c.Classes = name, h.Classes
 		c.setType(field, h)
-		columns = append(columns, c)
-		return nil
+		return keep(c)
 	}
 	for i, field := range schema.Fields() {
-		if err := add(field.Name, []int{i}, field); err != nil {
+		c, whole, err := n.wholeColumn(i, field, hints)
+		if err == nil && whole {
+			err = keep(c)
+		} else if err == nil {
+			err = add(field.Name, []int{i}, field)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -104,23 +115,6 @@ var numbers = map[arrow.Type]batch.Type{
 	arrow.FLOAT16: batch.Float16, arrow.FLOAT32: batch.Float32, arrow.FLOAT64: batch.Float64,
 	arrow.DATE32: batch.Int32, arrow.DATE64: batch.Int64, arrow.TIME32: batch.Int32, arrow.TIME64: batch.Int64,
 	arrow.TIMESTAMP: batch.Int64, arrow.DURATION: batch.Int64, arrow.DECIMAL128: batch.Float64, arrow.DECIMAL256: batch.Float64,
-}
-
-// unitOf returns the unit of times, or 0 for other types.
-func unitOf(t arrow.DataType) time.Duration {
-	switch t := t.(type) {
-	case *arrow.DictionaryType:
-		return unitOf(t.ValueType)
-	case *arrow.RunEndEncodedType:
-		return unitOf(t.Encoded())
-	case *arrow.Date32Type:
-		return 24 * time.Hour
-	case *arrow.Date64Type:
-		return time.Millisecond
-	case arrow.TemporalWithUnit:
-		return t.TimeUnit().Multiplier()
-	}
-	return 0
 }
 
 // valueType returns the type of a column of values. Types that no column can have become
@@ -199,6 +193,12 @@ func (f *flat) read(columns []arrow.Array) (Column, error) {
 	a, null := f.find(columns)
 	c := f.Empty()
 	c.Rows = a.Len()
+	if f.encoder != nil {
+		return encode(c, func(to *value.Buffer, row int) { f.encoder.add(to, a, row) }), nil
+	}
+	if f.whole && f.Kind == ipcfile.Image {
+		null = addNulls(nil, columns[f.path[0]])
+	}
 	if _, kind := valueType(a.DataType()); f.Kind == ipcfile.JSON && kind != ipcfile.Text {
 		return asJSON(c, a, null)
 	}

@@ -19,11 +19,14 @@ type arrowParts struct {
 	// read calls use with some rows of a part at a time, of which row is the first.
 	read    func(ctx context.Context, part int, use func(arrays []arrow.Array, row int) error) error
 	columns []flat
+	whole   ipcfile.Whole
+	written *arrow.Schema // before the file was written as Parquet, or nil
 }
 
 // parts returns the parts of the file. hints says more about its schema.
 func (n *arrowParts) parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.File) (parts []Part, err error) {
-	if n.columns, err = flatten(schema, hints); err != nil {
+	n.whole = wholeIn(ctx)
+	if n.columns, err = n.flatten(schema, hints); err != nil {
 		return nil, n.wrong(err)
 	}
 	if err := n.measure(ctx); err != nil {

@@ -24,6 +24,8 @@ type Column struct {
 	Null []bool
 	// NullValues says which values in lists are null, and zero. It is nil if none is.
 	NullValues []bool
+
+	exact bool // whether lists that become JSON keep NaN, and 1.0 apart from 1
 }
 
 // String returns the type of the column as errors show it.
@@ -55,7 +57,7 @@ func (c Column) Refs() bool {
 
 // Type returns the column without its rows.
 func (c Column) Empty() Column {
-	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes}
+	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, exact: c.exact}
 }
 
 // Merge returns a type that holds the values of both columns: a wider number, lists of
@@ -72,6 +74,10 @@ func Merge(a, b Column) (Column, error) {
 		return b.Empty(), nil
 	case b.empty() && a.list():
 		return a.Empty(), nil
+	case a.Kind == ipcfile.Value && b.fitsValue():
+		return a.Empty(), nil
+	case b.Kind == ipcfile.Value && a.fitsValue():
+		return b.Empty(), nil
 	case a.list() && b.list() && !slices.Equal(a.Shape, b.Shape), a.Kind != b.Kind && a.nested() && b.nested():
 		to := a.Empty()
 		to.Field.Type, to.Shape, to.Kind = batch.Uint8, ragged, ipcfile.JSON
@@ -132,6 +138,9 @@ func (c Column) nested() bool {
 	return c.Kind == ipcfile.JSON || c.Kind == ipcfile.Number && len(c.Shape) > 0
 }
 
+// fitsValue reports whether other files may have the column with the kind Value.
+func (c Column) fitsValue() bool { return c.nested() || c.Kind == ipcfile.Bool && len(c.Shape) > 0 }
+
 // empty reports whether all rows are lists without items, which can become any lists.
 func (c Column) empty() bool {
 	return c.Kind == ipcfile.Number && len(c.Shape) == 1 && c.Shape[0] == 0
@@ -172,7 +181,9 @@ func (c Column) As(to Column) Column {
 		}
 	}
 	if to.Kind == ipcfile.JSON && c.Kind == ipcfile.Number {
-		c.Column, c.NullValues = listsAsJSON(c), nil
+		c.Column, c.NullValues = listsAsJSON(c, c.exact || to.exact), nil
+	} else if to.Kind == ipcfile.Value && c.fitsValue() {
+		c.Column, c.NullValues = asValues(c), nil
 	} else if c.Field.Type != to.Field.Type {
 		c.Data = convert(c.Column, to.Field.Type)
 	}
@@ -222,11 +233,11 @@ func converted[T batch.Element](c batch.Column) []byte {
 }
 
 // listsAsJSON returns lists of numbers as JSON. Nulls stay empty.
-func listsAsJSON(c Column) batch.Column {
+func listsAsJSON(c Column, exact bool) batch.Column {
 	to, null := batch.Column{Rows: c.Rows, Offsets: make([]int32, 1, c.Rows+1)}, c.NullValues
 	for i := range c.Rows {
 		if c.Null == nil || !c.Null[i] {
-			to.Data = appendList(to.Data, c.Row(i), &null)
+			to.Data = appendList(to.Data, c.Row(i), &null, exact)
 		} else if null != nil {
 			null = null[c.Values():]
 		}
@@ -236,8 +247,9 @@ func listsAsJSON(c Column) batch.Column {
 }
 
 // appendList appends a list of numbers, or of lists of them, as JSON. Numbers that JSON
-// doesn't have become null. It removes from null what it says about these values.
-func appendList(to []byte, list batch.Column, null *[]bool) []byte {
+// doesn't have become null, unless exact is set. It removes from null what it says about these
+// values.
+func appendList(to []byte, list batch.Column, null *[]bool, exact bool) []byte {
 	to = append(to, '[')
 	for i := range list.Rows {
 		if i > 0 {
@@ -252,11 +264,13 @@ func appendList(to []byte, list batch.Column, null *[]bool) []byte {
 		}
 		switch item := list.Row(i); {
 		case len(list.Shape) > 0:
-			to = appendList(to, item, null)
+			to = appendList(to, item, null, exact)
 		case list.Type == batch.Uint64:
 			to = strconv.AppendUint(to, batch.Append[uint64](nil, item)[0], 10)
 		case list.Type < batch.Float16:
 			to = strconv.AppendInt(to, batch.Append[int64](nil, item)[0], 10)
+		case exact:
+			to = strconv.AppendFloat(to, batch.Append[float64](nil, item)[0], 'e', -1, 64)
 		default:
 			text, err := json.Marshal(batch.Append[float64](nil, item)[0])
 			if err != nil {

@@ -1,6 +1,7 @@
 package format
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -8,6 +9,7 @@ import (
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
 // objects sets the columns of rows from JSON objects. Names of members in nested
@@ -16,6 +18,7 @@ type objects struct {
 	rows *Rows
 	root member
 	scanner
+	whole ipcfile.Whole
 	names int  // the number of members
 	apart bool // whether other objects read the rows before these
 	// These are used again for each value.
@@ -30,6 +33,7 @@ type member struct {
 	raw     string // the name as it was written
 	column  string
 	value   bool // whether the last value wasn't an object
+	whole   bool // whether an object stays JSON, and a null makes a column
 	members []*member
 	byName  map[string]int
 	next    int // the member after the last one
@@ -40,6 +44,12 @@ const maxDepth = 1000
 
 func newObjects(rows *Rows) *objects {
 	return &objects{rows: rows, root: member{byName: map[string]int{}}}
+}
+
+// in applies KeepingWhole, and returns o.
+func (o *objects) in(ctx context.Context) *objects {
+	o.whole = wholeIn(ctx)
+	return o
 }
 
 // set sets the columns from an object. Nothing may follow it.
@@ -123,6 +133,8 @@ func (o *objects) member(m *member, raw []byte) (*member, error) {
 		c := &member{raw: string(raw), column: string(name), byName: map[string]int{}}
 		if m != &o.root {
 			c.column = m.column + "." + c.column
+		} else {
+			c.whole = o.whole.Keeps(c.column)
 		}
 		i, m.members = len(m.members), append(m.members, c)
 		m.byName[c.raw] = i
@@ -138,7 +150,13 @@ const maxNames = 10_000
 func (o *objects) value(m *member, depth int) (err error) {
 	c := o.peek()
 	if c == 'n' {
-		return o.word("null")
+		if err := o.word("null"); err != nil || !m.whole {
+			return err
+		}
+		return o.rows.Set(m.column, nil)
+	}
+	if m.whole && c == '{' {
+		return o.asJSON(m, depth)
 	}
 	if m.value && c == '{' && o.has(m) || c != '{' && slices.ContainsFunc(m.members, o.has) {
 		return fmt.Errorf("column %q has an object in some rows and another value in others: convert one of them", m.column)
@@ -161,13 +179,10 @@ func (o *objects) value(m *member, depth int) (err error) {
 	case '[':
 		begin := o.at
 		if list, ok := o.list(); ok {
-			return o.rows.Set(m.column, list)
+			return o.setNested(m, list)
 		}
 		o.at = begin
-		if o.scratch, err = o.compact(o.scratch[:0], depth); err != nil {
-			return err
-		}
-		return o.rows.Set(m.column, JSON(o.scratch))
+		return o.asJSON(m, depth)
 	}
 	i, f, whole, err := o.number()
 	if err != nil {
@@ -176,6 +191,23 @@ func (o *objects) value(m *member, depth int) (err error) {
 		return o.rows.Set(m.column, i)
 	}
 	return o.rows.Set(m.column, f)
+}
+
+// asJSON sets the column of a member to the text of its value.
+func (o *objects) asJSON(m *member, depth int) (err error) {
+	if o.scratch, err = o.compact(o.scratch[:0], depth); err != nil {
+		return err
+	}
+	return o.setNested(m, JSON(o.scratch))
+}
+
+// setNested sets the column of a member to a list or to JSON.
+func (o *objects) setNested(m *member, value any) error {
+	err := o.rows.Set(m.column, value)
+	if m.whole {
+		o.rows.byName[m.column].exact = true
+	}
+	return err
 }
 
 // has reports whether a row has a value for a member or those in it. Rows that were skipped
@@ -288,7 +320,7 @@ func (o *objects) compact(to []byte, depth int) (_ []byte, err error) {
 	default:
 		if _, f, _, err := o.number(); err != nil {
 			return nil, err
-		} else if math.IsNaN(f) || math.IsInf(f, 0) {
+		} else if !o.whole.All && (math.IsNaN(f) || math.IsInf(f, 0)) {
 			return append(to, "null"...), nil
 		}
 	}

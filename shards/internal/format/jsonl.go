@@ -89,7 +89,7 @@ func (f *jsonFile) read(ctx context.Context, write func([]Column) error) error {
 	}
 	passages := l.passages(next)
 	if f.together.Load() {
-		o := newObjects(NewRows(f.Name, write))
+		o := newObjects(NewRows(f.Name, write)).in(ctx)
 		for {
 			p, err := passages(ctx)
 			if err == io.EOF {
@@ -104,7 +104,7 @@ func (f *jsonFile) read(ctx context.Context, write func([]Column) error) error {
 	}
 	all := names{columns: map[string]Column{}, objects: map[string]bool{}}
 	err = inParallel(ctx, f.Name, passages, func(ctx context.Context, p *passage, rows *Rows) error {
-		o := newObjects(rows)
+		o := newObjects(rows).in(ctx)
 		o.apart = true
 		return o.read(ctx, p)
 	}, func(columns []Column) error {
@@ -129,7 +129,7 @@ func (o *objects) read(ctx context.Context, p *passage) error {
 		err := o.set(text)
 		if err == nil {
 			err = o.rows.End()
-		} else if o.apart && newObjects(NewRows("", nil)).set(text) == nil {
+		} else if o.apart && newObjects(NewRows("", nil)).in(ctx).set(text) == nil {
 			return errMisfit // with a row before it, which may be the bad one
 		} else {
 			err = o.rows.Skip(ctx, o.rows.ErrAt(p.lines[i]+bytes.Count(text[:o.at], newline), err))

@@ -61,25 +61,28 @@ func openParquet(ctx context.Context, in *File, _ Options) ([]Part, error) {
 		t.names = append(t.names, fmt.Sprintf("%s, row group %d", in.Name, i))
 		t.rows, t.bytes = append(t.rows, footer.rows(i)), append(t.bytes, footer.bytes(i))
 	}
-	hints, err := parquetHints(footer.schema.Metadata())
+	hints, stored, err := parquetHints(footer.schema.Metadata())
 	if err != nil {
 		return nil, in.wrong(err)
+	}
+	if footer.keepWhole(wholeIn(ctx)) {
+		t.written, _ = arrowSchema(stored) // there may be none, or one with newer types
 	}
 	return t.parts(ctx, footer.schema, hints)
 }
 
 // parquetHints returns Arrow's schema, which says more about lists. Writers that use Arrow
 // store it.
-func parquetHints(metadata arrow.Metadata) (*ipcfile.File, error) {
+func parquetHints(metadata arrow.Metadata) (hints *ipcfile.File, schema []byte, err error) {
 	datasets, _ := metadata.GetValue("huggingface")
 	text, _ := metadata.GetValue("ARROW:schema")
-	schema, err := base64.StdEncoding.DecodeString(text)
+	schema, err = base64.StdEncoding.DecodeString(text)
 	if err != nil {
-		return nil, fmt.Errorf("its metadata ARROW:schema: %w", err)
+		return nil, nil, fmt.Errorf("its metadata ARROW:schema: %w", err)
 	}
-	hints, err := ipcfile.ReadSchema(schema, []byte(datasets))
+	hints, err = ipcfile.ReadSchema(schema, []byte(datasets))
 	if err != nil {
-		return nil, fmt.Errorf("its metadata ARROW:schema: %w", err)
+		return nil, nil, fmt.Errorf("its metadata ARROW:schema: %w", err)
 	}
-	return hints, nil
+	return hints, schema, nil
 }

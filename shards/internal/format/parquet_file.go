@@ -56,6 +56,18 @@ func openParquetFile(in io.ReaderAt, size int64) (*parquetFile, error) {
 	})
 }
 
+// keepWhole gives exact types to the columns that stay whole, and reports whether there are any.
+func (f *parquetFile) keepWhole(w ipcfile.Whole) (some bool) {
+	fields, metadata := f.schema.Fields(), f.schema.Metadata()
+	for i, n := range f.fields {
+		if w.Keeps(n.Name) {
+			fields[i], some = n.exact(f.leaves), true
+		}
+	}
+	f.schema = arrow.NewSchema(fields, &metadata)
+	return some
+}
+
 // rows returns the number of rows in a row group.
 func (f *parquetFile) rows(group int) int { return int(f.meta.RowGroups[group].NumRows) }
 

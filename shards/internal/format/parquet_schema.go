@@ -76,6 +76,25 @@ func newNode(c *parquet.Column, outer int, item bool, leaves *[]*leaf) (*node, e
 	return n, nil
 }
 
+// exact calls leaf.exact for the leaves of the node, and returns its new type.
+func (n *node) exact(leaves []*leaf) arrow.Field {
+	var below []arrow.Field
+	for _, b := range n.below {
+		below = append(below, b.exact(leaves))
+	}
+	switch n.Type.(type) {
+	case *arrow.StructType:
+		n.Type = arrow.StructOf(below...)
+	case *arrow.ListType:
+		n.Type = arrow.ListOfField(below[0])
+	case *arrow.MapType:
+		n.Type = arrow.MapOf(n.below[0].below[0].Type, n.below[0].below[1].Type)
+	default:
+		n.Type = leaves[n.leaf].exact()
+	}
+	return n.Field
+}
+
 // array returns the values of the node in the rows that were read last.
 func (n *node) array(chunks []*chunk) arrow.Array {
 	c := chunks[n.leaf]

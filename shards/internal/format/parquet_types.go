@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/apache/arrow/go/v15/arrow"
+	"github.com/apache/arrow/go/v15/arrow/decimal256"
 	"github.com/parquet-go/parquet-go"
 	"github.com/parquet-go/parquet-go/format"
 )
@@ -67,13 +68,36 @@ func newLeaf(c *parquet.Column) *leaf {
 			}
 		case *format.DecimalType:
 			kind, width := c.Type().Kind(), c.Type().Length()
-			l.typ, l.convert = arrow.PrimitiveTypes.Float64, func(w words) words { return floats(w, kind, width, t.Scale) }
+			nearest := func(v *big.Int) float64 { return decimal(v, t.Scale) }
+			l.typ, l.convert = arrow.PrimitiveTypes.Float64, func(w words) words { return decimalsAs(w, kind, width, nearest) }
 		}
 	}
 	if t, ok := l.typ.(arrow.FixedWidthDataType); ok {
 		l.width = (t.BitWidth() + 7) / 8
 	}
 	return l
+}
+
+// exact makes the leaf keep what batches lose, the digits of decimals and the time zone, and
+// returns its new type.
+func (l *leaf) exact() arrow.DataType {
+	stored := l.column.Type()
+	if stored.Kind() == parquet.Int96 { // it has no time zone
+		l.typ = &arrow.TimestampType{Unit: arrow.Nanosecond}
+	}
+	if stored.LogicalType() == nil {
+		return l.typ
+	}
+	switch t := stored.LogicalType().Value.(type) {
+	case *format.TimestampType:
+		if t.IsAdjustedToUTC {
+			l.typ = &arrow.TimestampType{Unit: units[t.Unit.String()], TimeZone: "UTC"}
+		}
+	case *format.DecimalType:
+		l.typ, l.width = &arrow.Decimal256Type{Precision: t.Precision, Scale: t.Scale}, arrow.Decimal256SizeBytes
+		l.convert = func(w words) words { return decimalsAs(w, stored.Kind(), stored.Length(), decimal256.FromBigInt) }
+	}
+	return l.typ
 }
 
 var integers = map[format.IntType]arrow.DataType{
@@ -115,10 +139,10 @@ func nanoseconds(w words) words {
 	return w
 }
 
-// floats converts decimal numbers.
-func floats(w words, kind parquet.Kind, width int, scale int32) words {
-	var numbers []float64
-	add := func(v *big.Int) { numbers = append(numbers, decimal(v, scale)) }
+// decimalsAs converts the digits of decimal numbers.
+func decimalsAs[T float64 | decimal256.Num](w words, kind parquet.Kind, width int, convert func(*big.Int) T) words {
+	var numbers []T
+	add := func(v *big.Int) { numbers = append(numbers, convert(v)) }
 	bytes := func(b []byte) { // a signed number, in big-endian order
 		v := new(big.Int).SetBytes(b)
 		if len(b) > 0 && b[0] >= 128 {

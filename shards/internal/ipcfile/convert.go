@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/mmap"
+	"github.com/shardfeed/shardfeed/internal/value"
 )
 
 // Converted describes values that aren't stored as batches have them: booleans,
@@ -19,13 +21,16 @@ type Converted struct {
 	fill   []byte // replaces nulls
 	nulls  []mask // of values, or of lists of them
 	absent []mask // of the rows of a ragged column
+
+	whole AddRow // see Values.AddWhole
 }
 
 // mask is a validity bitmap: a bit is 0 if a value is null.
 type mask struct {
 	bits  []byte
 	first int
-	size  int // how many of the column's numbers each bit stands for
+	size  int  // how many of the column's numbers each bit stands for
+	inner bool // whether it belongs to a field or to items, and not to the top-level column
 }
 
 func (m mask) null(i int) bool {
@@ -41,14 +46,14 @@ func (v *Values) convert() *Converted {
 	return v.Converted
 }
 
-// emptyRow reports whether a row of a ragged column is null.
+// emptyRow reports whether a row of a ragged column is null, or is read by AddWhole.
 func (c *Converted) emptyRow(i int) bool {
 	for _, m := range c.absent {
 		if m.null(i) {
 			return true
 		}
 	}
-	return false
+	return c.whole != nil
 }
 
 // Null reports whether a row is null. A row of a column that isn't ragged has the given
@@ -87,6 +92,25 @@ func (v *Values) NullWithin(row, values int) bool {
 		}
 	}
 	return false
+}
+
+// NullsIn returns the nulls within a row, or nil if there are none. The arguments are those of
+// NullWithin.
+func (v *Values) NullsIn(row, values int) value.Nulls {
+	if !v.NullWithin(row, values) {
+		return nil
+	}
+	if v.offsets != nil {
+		row, _, _ = v.Row(row)
+	}
+	return func(first, n int) bool {
+		return slices.ContainsFunc(v.Converted.nulls, func(m mask) bool { return m.size == n && m.null((row*values+first)/n) })
+	}
+}
+
+// OnlyPath reports whether a null row of images is a struct without bytes, and not a null struct.
+func (v *Values) OnlyPath(row int) bool {
+	return !slices.ContainsFunc(v.Converted.absent, func(m mask) bool { return !m.inner && m.null(row) })
 }
 
 // Stored returns the bytes in the file of the rows, or items, from begin to end.
@@ -180,7 +204,7 @@ func (c Column) nulls(r record, buffer int, first, n, missing int64, v *Values) 
 	if first+n > 8*int64(len(bits)) {
 		return m, fmt.Errorf("malformed: %d bytes of validity for %d values", len(bits), first+n)
 	}
-	m = mask{bits, int(first), 1}
+	m = mask{bits: bits, first: int(first), size: 1}
 	if c.Fill != nil {
 		return m, nil
 	}

@@ -156,6 +156,23 @@ func valueOf(t table, slot flatbuffers.VOffsetT, key string) []byte {
 	return nil
 }
 
+// Feature is what datasets says about the values in a column or field.
+type Feature struct {
+	Known       bool
+	Image, JSON bool
+	Fixed       bool // whether they are tensors whose first dimension doesn't vary
+	Encoded     bool // whether the program decodes them itself
+}
+
+// Feature returns the feature of a column. It may read the file: see Guard.
+func (f *File) Feature(column string) (Feature, error) {
+	c, err := f.features.find(column)
+	return Feature{
+		Known: c.Type != "", Image: c.kind() == Image, JSON: c.Type == "Json",
+		Fixed: len(c.Shape) > 0 && c.Shape[0] > 0, Encoded: c.Decode != nil && !*c.Decode,
+	}, err
+}
+
 // Classes returns the names of the classes in a column, if datasets has written them.
 func (f *File) Classes(column string) (names []string, err error) {
 	err = Guard(func() error {

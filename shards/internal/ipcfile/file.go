@@ -49,6 +49,7 @@ type File struct {
 	end      string     // the last bytes of the file
 	features features
 	fields   []field
+	tops     []top
 	total    counts // of all columns, if unknown is nil
 	blocks   []block
 	// unknown says why the columns after a column of an unknown type can't be found.
@@ -228,6 +229,8 @@ func (s *File) parseStream() error {
 			}
 		case kind == headerRecordBatch:
 			s.blocks = append(s.blocks, block{at, length, int(body)})
+		case kind != headerDictionary:
+			return fmt.Errorf("malformed: a message of kind %d at byte %d: copy or write it again", kind, at)
 		}
 		at += length + int(body)
 	}

@@ -157,6 +157,9 @@ func (r record) buffersOf(columns counts) (buffers int, err error) {
 // values finds a column in a record batch. Each level of its type has a node, and
 // its first buffer is a validity bitmap.
 func (c Column) values(r record) (v Values, err error) {
+	if c.tree != nil {
+		return c.tree.values(r)
+	}
 	// The rows have n values of the current level, from first on. Its node has
 	// length values, which is unknown below lists of any length.
 	const unknown = -1
@@ -185,7 +188,7 @@ func (c Column) values(r record) (v Values, err error) {
 			if err != nil {
 				return v, err
 			}
-			if m.bits != nil {
+			if m.inner = i > 0; m.bits != nil {
 				nulls = append(nulls, m)
 			}
 		}

@@ -32,7 +32,8 @@ type Column struct {
 	Strict bool
 
 	levels []level
-	refs   bool // whether it has references
+	tree   *Tree // instead of levels: see File.SetTrees
+	refs   bool  // whether it has references
 
 	// If the column is packed, rows has its values, at this offset.
 	rows   *Column
@@ -50,6 +51,7 @@ const (
 	Bytes  Kind = "binary" // ragged, of type uint8
 	Image  Kind = "image"  // ragged, of type uint8: image files
 	JSON   Kind = "json"   // ragged, of type uint8: text that is JSON
+	Value  Kind = "value"  // ragged, of type uint8: see package value
 )
 
 // level is one of the nested types of a column, from the outermost to its values.
@@ -93,6 +95,7 @@ func (f *File) readSchema(t table, version int16) error {
 		f.features.text = text
 	}
 	for i := range n {
+		f.tops = append(f.tops, top{len(f.fields), s.counts})
 		if err := s.add(fieldAt(i), partial{}); err != nil {
 			return fmt.Errorf("malformed schema: %w", err)
 		}
@@ -208,6 +211,8 @@ func (s *schema) addValues(t table, p partial, last level) {
 			if string(valueOf(t, metaOf, Extension)) == JSONType {
 				column.Kind = JSON
 			}
+		} else if valueOf(t, metaOf, valueKey) != nil {
+			column.Kind = Value
 		}
 		if len(p.shape) > 0 { // lists of text
 			typ = 0

@@ -111,6 +111,8 @@ func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
 			column.Metadata = arrow.NewMetadata([]string{refsKey}, []string{string(kind)})
 		case kind == Bool && f.Type == batch.Uint8:
 			column.Type = nested(f, arrow.FixedWidthTypes.Boolean)
+		case kind == Value:
+			column.Metadata = arrow.NewMetadata([]string{valueKey}, []string{"1"})
 		case kind == Image && column.Type == arrow.BinaryTypes.Binary:
 			column.Type = imageType
 		case (kind == Text || kind == JSON) && column.Type == arrow.BinaryTypes.Binary:

@@ -45,7 +45,7 @@ func (t *Table) choose(file *ipcfile.File) ([]ipcfile.Column, error) {
 	for i := range columns {
 		columns[i].Strict = t.strict
 	}
-	if err := setFill(columns, t.opts.Fill, t.opts.Nulls); err != nil {
+	if err := setFill(columns, t.opts.flatFill(columns), t.opts.Nulls); err != nil {
 		return nil, err
 	}
 	if len(t.shards) > 1 {

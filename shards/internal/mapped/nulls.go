@@ -61,6 +61,9 @@ func (t *Table) ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, [
 }
 
 func (t *Table) readNulls(ctx context.Context, step batch.Step, parts Parts) (*batch.Batch, []ipcfile.Null, error) {
+	if t.opts.Whole {
+		return nil, nil, errors.New("shards: a table with Options.Whole can't be copied: leave it out")
+	}
 	b, err := t.readFrom(ctx, step, parts)
 	if err != nil {
 		return nil, nil, err

@@ -21,8 +21,9 @@ import (
 // Options configure a Table. shards.Options describes the fields.
 type Options struct {
 	schema.Selection
-	Checksums bool
-	Alloc     batch.Allocator
+	ClassFolders bool // whether the images come from a folder for each class
+	Checksums    bool
+	Alloc        batch.Allocator
 }
 
 // Files are the shards of a table.
@@ -32,6 +33,8 @@ type Files struct {
 	// Originals are the files that decoded shards may refer to, by the shards' directory.
 	// It is nil for other shards.
 	Originals map[string]source.File
+	// Prepare may change the columns of each file before they are chosen. It may be nil.
+	Prepare func(*ipcfile.File) error
 }
 
 // Open opens Arrow files.
@@ -95,6 +98,11 @@ func (t *Table) add(name string, files Files) error {
 	}
 	t.shards = append(t.shards, shard{File: file}) // now Close closes it
 	s := &t.shards[len(t.shards)-1]
+	if files.Prepare != nil {
+		if err := files.Prepare(file); err != nil {
+			return err
+		}
+	}
 	columns, err := t.choose(file)
 	if err != nil {
 		return err

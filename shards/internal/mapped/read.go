@@ -88,7 +88,11 @@ func (t *Table) read(ctx context.Context, step batch.Step, parts Parts) (b *batc
 	if b, err = batch.New(step, layout, t.opts.Alloc); err != nil {
 		return nil, err
 	}
-	return b, r.copyRows(b)
+	if err = r.copyRows(b); err != nil || !t.opts.Whole {
+		return b, err
+	}
+	defer b.Release()
+	return r.encode(b)
 }
 
 // wasReading reports whether an address is in the file that is being read, and sets the

@@ -18,7 +18,11 @@ type Selection struct {
 	Fill, Pad map[string]float64
 	MaxLength int
 	Nulls     bool
+	Whole     bool
 }
+
+// Nested reports whether Whole leaves the nulls and lists in a kind of column to the caller.
+func (o Selection) Nested(kind string) bool { return o.Whole && (kind == "value" || kind == "json") }
 
 // Names returns the names of the columns of batches, or none for all columns of the
 // file, and the columns of each matrix. all returns the columns of the file.
@@ -90,6 +94,7 @@ func (o Selection) Lists(columns []Column) ([]List, error) {
 		if c.isList() && o.MaxLength > 0 {
 			lists[i].Most, some = o.MaxLength, true
 		}
+		some = some || o.Nested(c.Kind)
 	}
 	if o.MaxLength > 0 && !some {
 		return nil, errors.New("shards: Options.MaxLength: no column has lists of different lengths: leave it out, or choose other columns")

@@ -17,11 +17,11 @@ const maxPixels = 1 << 20
 func isJPEG(file []byte) bool { return bytes.HasPrefix(file, []byte("\xff\xd8")) }
 
 // image adds an image: its RGB pixels, or the file if it keeps its mode.
-func (e *encoder) image(file []byte, column string) error {
+func (e *encoder) image(file []byte, column string, rgb bool) error {
 	if len(file) == 0 {
 		return errors.New("the image has no bytes: if it lies in a file of its own, call save_to_disk, which copies it")
 	}
-	if !e.classFolders && !isJPEG(file) {
+	if !rgb {
 		return e.file(file, column, false)
 	}
 	defer func(began time.Time) { e.decoding.Add(int64(time.Since(began))) }(time.Now())

@@ -10,41 +10,67 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"path/filepath"
+	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
 // Reader reads rows. Several goroutines may use it at once.
 type Reader struct {
 	*pipeline.Pipeline
-	cfg          pipeline.Config
-	decoder      images.Decoder
-	classFolders bool
-	decoding     atomic.Int64 // nanoseconds
+	cfg      pipeline.Config
+	decoder  images.Decoder
+	decoding atomic.Int64 // nanoseconds
 }
 
 // Open opens a data set like pipeline.Open. It allows nulls, and ignores Pad and Alloc.
 func Open(ctx context.Context, path string, cfg pipeline.Config) (*Reader, error) {
-	cfg.Images.Encoded, cfg.Images.Planar = true, false
-	cfg.Nulls, cfg.Pad, cfg.Alloc = true, nil, nil
+	cfg.Images.Planar = false
+	cfg.Whole, cfg.Nulls, cfg.Pad, cfg.Alloc = true, true, nil, nil
 	decoder, err := cfg.Images.Decoder(cfg.Seed)
 	if err != nil {
 		return nil, err
 	}
 	r := &Reader{cfg: cfg, decoder: decoder}
+	cfg.Images, cfg.FillText = pipeline.Images{Encoded: true}, nil // Rows applies them, also in nested values
 	if r.Pipeline, err = pipeline.Open(ctx, path, cfg); err != nil {
 		return nil, err
 	}
-	r.classFolders = slices.Equal(r.Names(), []string{"image", "label"}) && !strings.Contains(r.Table().File(0), ".parquet") && filepath.Ext(r.Table().File(0)) != ".arrow"
+	if err := r.check(); err != nil {
+		return nil, errors.Join(err, r.Close())
+	}
 	return r, nil
+}
+
+// check refuses options that can't have an effect.
+func (r *Reader) check() error {
+	mayHaveImages := func(c shards.Column) bool { return c.Kind == "image" || c.Kind == "value" }
+	if im := r.cfg.Images; (im.Height > 0 || im.Flip) && !slices.ContainsFunc(r.Columns(), mayHaveImages) {
+		return errors.New("no column has images: leave out image_size and image_flip, or choose other columns")
+	}
+	unused := maps.Clone(r.cfg.FillText)
+	for _, c := range r.Columns() {
+		switch c.Kind {
+		case "value", "json":
+			maps.DeleteFunc(unused, func(name, _ string) bool { return strings.HasPrefix(name+".", c.Name+".") })
+		case "string", "binary":
+			if _, ok := r.cfg.Fill[c.Name]; ok {
+				return fmt.Errorf("fill has a number for column %q, which has text: use text", c.Name)
+			}
+			delete(unused, c.Name)
+		}
+	}
+	if len(unused) > 0 {
+		return fmt.Errorf("fill has text for column %q, whose rows aren't text: use a number", slices.Sorted(maps.Keys(unused))[0])
+	}
+	return nil
 }
 
 // Names returns the keys of a row.
@@ -71,18 +97,8 @@ func (r *Reader) Rows(ctx context.Context, step batch.Step) ([]byte, error) {
 	}
 	defer b.Release()
 	e := encoder{Reader: r, step: step, batch: b}
-	for i, c := range r.Columns() {
-		cells := make([][]byte, len(step.Samples))
-		_, filled := r.cfg.Fill[c.Name]
-		for e.k = range cells {
-			cell := (*value.Buffer)(&cells[e.k])
-			if !filled && r.Table().Null(i, e.tableRow()) {
-				cell.Add(value.Null, nil)
-			} else {
-				cell.Row(b.Layout.At(b.Slab, i), c.Kind, e.k, nil)
-			}
-		}
-		e.columns = append(e.columns, batch.Ragged(c.Name, cells))
+	for i := range r.Columns() {
+		e.columns = append(e.columns, b.Layout.At(b.Slab, i))
 	}
 	n := len(step.Samples)
 	offsets := make([]int, 1, n+1)
@@ -116,16 +132,13 @@ type encoder struct {
 
 func (e *encoder) sample() int { return e.step.Samples[e.k] }
 
-func (e *encoder) tableRow() int {
-	if e.cfg.Select != nil {
-		return e.cfg.Select[e.sample()]
-	}
-	return e.sample()
-}
-
 // where names the file of the current row, and a column.
 func (e *encoder) where(column string) string {
-	return fmt.Sprintf("%s: column %q", strings.ToValidUTF8(e.Table().File(e.tableRow()), "?"), column)
+	row := e.sample()
+	if e.cfg.Select != nil {
+		row = e.cfg.Select[row]
+	}
+	return fmt.Sprintf("%s: column %q", strings.ToValidUTF8(e.Table().File(row), "?"), column)
 }
 
 // row adds the pickle of the current row, or of its error.

@@ -43,8 +43,8 @@ func (e *encoder) value(values []byte, at place) (rest []byte, err error) {
 		}
 	case value.Bytes:
 		e.sized(opBytes, body)
-	case value.Image:
-		err = e.image(body, at.name)
+	case value.Image, value.Photo:
+		err = e.image(body, at.name, tag == value.Photo || isJPEG(body))
 	case value.JSON:
 		parsed := make(value.Buffer, 0, 2*len(body))
 		if err = parsed.Parse(body); err == nil {

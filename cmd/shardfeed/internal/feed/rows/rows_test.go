@@ -1,0 +1,124 @@
+package rows
+
+import (
+	"bytes"
+	"fmt"
+	"image"
+	"image/jpeg"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/apache/arrow/go/v15/arrow"
+	"github.com/apache/arrow/go/v15/arrow/array"
+	"github.com/apache/arrow/go/v15/arrow/ipc"
+	"github.com/apache/arrow/go/v15/arrow/memory"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// python/tests/test_rows.py compares the values with those of datasets.
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestPixelsAreThoseOfBatches(t *testing.T) {
+	dir, random := t.TempDir(), rand.NewChaCha8([32]byte{})
+	for i := range 3 {
+		photo, file := image.NewGray(image.Rect(0, 0, 40+i, 30)), new(bytes.Buffer)
+		random.Read(photo.Pix)
+		must(t, jpeg.Encode(file, photo, nil))
+		must(t, os.WriteFile(filepath.Join(dir, fmt.Sprint(i, ".jpg")), file.Bytes(), 0o666))
+	}
+	cfg := pipeline.Config{Seed: 3, Select: []int{2, 1}, Images: pipeline.Images{Height: 8, Width: 6, Crop: "random", Flip: true}}
+	cfg.Cache = t.TempDir()
+	p, err := pipeline.Open(t.Context(), dir, cfg)
+	must(t, err)
+	defer p.Close()
+	r, err := Open(t.Context(), dir, cfg)
+	must(t, err)
+	defer r.Close()
+	before := r.Stats().Decode
+	var workers sync.WaitGroup
+	for epoch := range 4 {
+		step := batch.Step{Epoch: epoch, Samples: []int{1, 0}}
+		want, err := p.Read(t.Context(), step)
+		must(t, err)
+		workers.Go(func() {
+			defer want.Release()
+			if got, err := r.Rows(t.Context(), step); err != nil || !bytes.HasPrefix(got, want.Column("image").Data) {
+				t.Errorf("epoch %d: the pixels differ; error: %v", epoch, err)
+			}
+		})
+	}
+	if workers.Wait(); r.Stats().Decode <= before {
+		t.Error("Stats doesn't count the decoding")
+	}
+}
+
+// chats writes an Arrow stream with a list of structs.
+func chats(t *testing.T) (path string, content []byte) {
+	message := arrow.StructOf(arrow.Field{Name: "text", Type: arrow.BinaryTypes.String}, arrow.Field{Name: "ids", Type: arrow.ListOf(arrow.PrimitiveTypes.Int32)})
+	schema := arrow.NewSchema([]arrow.Field{{Name: "chat", Type: arrow.ListOf(message)}, {Name: "id", Type: arrow.PrimitiveTypes.Int8}}, nil)
+	record, _, err := array.RecordFromJSON(memory.DefaultAllocator, schema, strings.NewReader(`[{"chat": [{"text": "hello", "ids": [1, 2]}, null], "id": 0}, {"chat": null, "id": 1}]`))
+	must(t, err)
+	var file bytes.Buffer
+	w := ipc.NewWriter(&file, ipc.WithSchema(schema))
+	must(t, w.Write(record))
+	must(t, w.Close())
+	path = filepath.Join(t.TempDir(), "chats.arrow")
+	must(t, os.WriteFile(path, file.Bytes(), 0o666))
+	return path, file.Bytes()
+}
+
+func TestDamagedFiles(t *testing.T) {
+	path, content := chats(t)
+	cfg := pipeline.Config{Options: shards.Options{Cache: t.TempDir()}}
+	read := func(opened func()) ([]byte, error) {
+		r, err := Open(t.Context(), path, cfg)
+		if err != nil {
+			return nil, err
+		}
+		defer r.Close()
+		opened()
+		return r.Rows(t.Context(), batch.Step{Samples: []int{0, 1}})
+	}
+	if payload, err := read(func() {}); !bytes.Contains(payload, []byte("hello")) {
+		t.Fatalf("got %q, %v", payload, err)
+	}
+	if _, err := read(func() { must(t, os.Truncate(path, 100)) }); err == nil {
+		t.Error("a truncated file was read")
+	}
+	for i := 1; i < len(content); i += 5 {
+		damaged := bytes.Clone(content)
+		damaged[i] ^= 0x84
+		must(t, os.WriteFile(path, damaged, 0o666))
+		if _, err := read(func() {}); err != nil && !strings.Contains(err.Error(), path) {
+			t.Errorf("byte %d: the error doesn't name the file: %v", i, err)
+		}
+	}
+}
+
+func TestOptionsWithoutEffect(t *testing.T) {
+	path, _ := chats(t)
+	id := []string{"id"}
+	for want, cfg := range map[string]pipeline.Config{
+		"no column has images": {Options: shards.Options{Columns: id}, Images: pipeline.Images{Flip: true}},
+		"no column has lists":  {Options: shards.Options{Columns: id, MaxLength: 1}},
+		"aren't text":          {FillText: map[string]string{"id": "?"}},
+		"are not read":         {Options: shards.Options{Fill: map[string]float64{"chats": 0}}},
+	} {
+		if _, err := Open(t.Context(), path, cfg); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package mapped
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// WholeColumns returns the columns that Options.Whole keeps whole.
+func (o Options) WholeColumns() (w ipcfile.Whole) {
+	if w.All = o.Whole; !o.Whole {
+		return w
+	}
+	for _, name := range o.Columns {
+		if strings.Contains(name, ".") { // other names don't change what the cache has
+			w.Named = append(w.Named, name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(o.Matrices)) {
+		if w.Flat = append(w.Flat, o.Matrices[name]...); len(o.Matrices[name]) == 0 { // it has all other columns
+			w.All, w.Only = false, o.Columns
+		}
+	}
+	return w
+}
+
+// flatFill returns Options.Fill without the nested columns and their fields.
+func (o Options) flatFill(columns []ipcfile.Column) map[string]float64 {
+	fill := maps.Clone(o.Fill)
+	for _, c := range columns {
+		if o.Nested(string(c.Kind)) {
+			maps.DeleteFunc(fill, func(name string, _ float64) bool { return strings.HasPrefix(name+".", c.Field.Name+".") })
+		}
+	}
+	return fill
+}
+
+// encode returns a copy of a batch as shards.Options.Whole describes it.
+func (r *reader) encode(flat *batch.Batch) (*batch.Batch, error) {
+	columns := make([]batch.Column, len(r.fields))
+	for i := range columns {
+		from := flat.Layout.At(flat.Slab, i)
+		values, offsets := make(value.Buffer, 0, len(from.Data)+16*from.Rows), make([]int32, from.Rows+1)
+		for k, sample := range flat.Samples {
+			if err := r.at(sample, &r.place); err != nil {
+				return nil, err
+			}
+			err := ipcfile.Guard(func() error { return r.addValue(&values, i, from, k) })
+			if err != nil {
+				return nil, r.fail(fmt.Errorf("column %q: %w", from.Name, err))
+			}
+			if offsets[k+1] = int32(len(values)); int(offsets[k+1]) != len(values) {
+				return nil, fmt.Errorf("shards: column %q has more than 2 GiB in a batch: use fewer rows", from.Name)
+			}
+		}
+		columns[i] = batch.Column{Field: batch.Field{Name: from.Name, Type: batch.Uint8, Shape: []int{-1}}, Rows: from.Rows, Data: values, Offsets: offsets}
+	}
+	return batch.From(flat.Step, columns...)
+}
+
+// addValue adds the value of column i at the reader's place, which is row k of from.
+func (r *reader) addValue(to *value.Buffer, i int, from batch.Column, k int) error {
+	if r.record.values[i].AddWhole(to, r.row) {
+		if !r.record.file.Intact() {
+			return fmt.Errorf("row %d: the file was cut short after it was opened", r.row)
+		}
+		return nil
+	}
+	_, matrix := r.opts.Matrices[from.Name]
+	var nulls value.Nulls
+	for _, member := range r.members[i] {
+		v, c := &r.record.values[member], &r.columns[member]
+		if _, filled := r.opts.Fill[c.Field.Name]; v.Nulls == 0 || filled && (c.Kind == ipcfile.Number || c.Kind == ipcfile.Bool) {
+			continue
+		}
+		item := c.Field
+		if item.Ragged() {
+			item = item.Item()
+		}
+		null := v.Null(r.row, c.Field.Values())
+		switch nulls = v.NullsIn(r.row, item.Values()); {
+		case matrix && (null || nulls != nil):
+			to.Add(value.Bad, fmt.Appendf(nil, "its column %q has a null: set a value for it with fill", c.Field.Name))
+			return nil
+		case null && !(c.Kind == ipcfile.Image && v.OnlyPath(r.row)):
+			to.Null(string(c.Kind))
+			return nil
+		}
+	}
+	if kind := r.about[i].Kind; kind == string(ipcfile.Image) && r.opts.ClassFolders {
+		to.Add(value.Photo, from.Row(k).Data)
+	} else {
+		to.Row(from, kind, k, nulls)
+	}
+	return nil
+}
