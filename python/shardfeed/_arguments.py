@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import multiprocessing
 import numbers
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -33,6 +34,13 @@ def own_sampler(sampler: Any, batch_sampler: Any, batch_size: int | None, drop_l
     if sampler is not None or batch_size != 1 or drop_last:
         raise ValueError("batch_sampler makes the batches alone: leave out sampler, batch_size and drop_last")
     return OwnSampler(batch_sampler, None, False)
+
+
+def advise_collate_rows(error: Exception) -> None:
+    """Add the way out to the errors that a collator of rows raises for a dict of columns."""
+    signs = {KeyError: "0$", TypeError: "string indices", AttributeError: "'str' object", ValueError: ".* values to unpack"}
+    if any(type(error) is kind and re.match(sign, str(error)) for kind, sign in signs.items()):
+        error.args = (f"{error}: for this data, collate_fn gets a dict of columns. If it takes a list of rows, pass it as collate_rows",)
 
 
 def import_library(as_: str) -> None:

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import copy
+import dataclasses
 from collections.abc import MutableMapping
 from typing import Any, Callable, Dict, Optional
 
@@ -46,7 +47,7 @@ class Batch(Dict[str, Any]):
 
 
 def apply(function: Callable[[Any], Any], value: Any, method: str) -> Any:
-    """Apply a function to all that has the method, also within lists, tuples and mappings."""
+    """Apply a function to all that has the method, also within lists, tuples, mappings and dataclasses."""
     if isinstance(value, MutableMapping):
         changed = copy.copy(value)
         changed.update({key: apply(function, item, method) for key, item in value.items()})
@@ -57,4 +58,9 @@ def apply(function: Callable[[Any], Any], value: Any, method: str) -> Any:
         return type(value)([apply(function, item, method) for item in value])
     if isinstance(value, tuple) and hasattr(value, "_fields"):
         return type(value)(*[apply(function, item, method) for item in value])
+    if hasattr(type(value), "__dataclass_fields__"):
+        changed = copy.copy(value)
+        for field in dataclasses.fields(value):  # which may be frozen
+            object.__setattr__(changed, field.name, apply(function, getattr(value, field.name, None), method))
+        return changed
     return value

@@ -1,7 +1,7 @@
-"""What Accelerate, the Trainer of transformers and JAX need from a Loader.
+"""What Lightning, Accelerate, the Trainer of transformers and JAX need from a Loader.
 
-Accelerate can't be told how another loader skips batches or deals rows to ranks. So
-install wraps the functions that assume its own way. For other loaders, the wrappers
+They can't be told how another loader skips batches, stops shuffling or deals rows to ranks. So
+install wraps the functions that assume a DataLoader. For other loaders, the wrappers
 change nothing. No framework is imported unless the program uses it.
 """
 
@@ -11,6 +11,7 @@ import functools
 import sys
 import warnings
 from collections.abc import Callable, Iterator
+from types import FunctionType
 from typing import Any
 
 import numpy
@@ -21,8 +22,11 @@ from ._reader import Reader
 
 def install() -> None:
     """Wrap the functions of the frameworks that are imported, each once."""
-    for module in "accelerate", "accelerate.data_loader", "accelerate.accelerator", "transformers.trainer":
-        _wrap(sys.modules.get(module), "skip_first_batches", _skipping)
+    _wrap_in_place(sys.modules.get("accelerate.data_loader"), "skip_first_batches", _skipping)
+    for package in "lightning.pytorch", "pytorch_lightning":
+        _wrap(sys.modules.get(package + ".trainer.connectors.data_connector"), "_update_dataloader", _overfitting)
+        for loop in "fit_loop", "evaluation_loop":
+            _wrap(sys.modules.get(f"{package}.loops.{loop}"), "_set_sampler_epoch", _setting_epoch)
     accelerator = sys.modules.get("accelerate.accelerator")
     _wrap(getattr(accelerator, "Accelerator", None), "gather", _gathering)
     _wrap(accelerator, "gather_object", _gathering)
@@ -36,10 +40,50 @@ def _wrap(owner: Any, name: str, wrapper: Callable[[Any], Any]) -> None:
         setattr(owner, name, wrapped)
 
 
+def _wrap_in_place(owner: Any, name: str, wrapper: Callable[[Any], Any]) -> None:
+    """Change the function itself, since programs and libraries have imported it by name."""
+
+    def forward(*args: Any, _to: Any, **kwargs: Any) -> Any:
+        return _to(*args, **kwargs)
+
+    function: Any = getattr(owner, name, None)
+    if function is None or hasattr(function, "_shardfeed"):
+        return
+    if getattr(function, "__closure__", True):  # another library has wrapped it
+        _wrap(owner, name, wrapper)
+        return
+    original = FunctionType(function.__code__, function.__globals__, name, function.__defaults__)
+    original.__kwdefaults__ = function.__kwdefaults__
+    function.__code__, function.__defaults__, function.__kwdefaults__ = forward.__code__, None, {"_to": wrapper(original)}
+    function.__wrapped__, function._shardfeed = original, True
+
+
+def _is_loader(loader: Any) -> bool:
+    return hasattr(type(loader), "_skip_to")
+
+
+def _overfitting(original: Any) -> Any:
+    # For anything but a DataLoader, Lightning calls this only for overfit_batches.
+    def update(dataloader: Any, *args: Any, **kwargs: Any) -> Any:
+        return dataloader._in_fixed_order() if _is_loader(dataloader) else original(dataloader, *args, **kwargs)
+
+    return update
+
+
+def _setting_epoch(original: Any) -> Any:
+    # Lightning tells only the user's sampler. A state from the end of an epoch would then give an empty pass.
+    def set_sampler_epoch(dataloader: Any, epoch: int) -> None:
+        original(dataloader, epoch)
+        if _is_loader(dataloader):
+            dataloader._position.set_epoch(epoch)
+
+    return set_sampler_epoch
+
+
 def _skipping(original: Any) -> Any:
     # The original builds a DataLoader, which would lose the order, the rank and the options.
     def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: Any, **kwargs: Any) -> Any:
-        if hasattr(type(dataloader), "_skip_to"):
+        if _is_loader(dataloader):
             return Rest(dataloader, num_batches)
         return original(dataloader, num_batches, *args, **kwargs)
 

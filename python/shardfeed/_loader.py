@@ -102,8 +102,8 @@ class Loader:
         self,
         data: Any,
         batch_size: Optional[int] = 1,
-        *,
         shuffle: bool = True,
+        *,
         seed: int = 0,
         drop_last: bool = False,
         columns: Optional[Sequence[str]] = None,
@@ -150,6 +150,7 @@ class Loader:
         self.batch_size = None if batch_size is None else integer("batch_size", batch_size, 1)
         self.drop_last = bool(drop_last)
         self.collate_fn = collate_fn
+        self.pin_memory = bool(pin_memory)
         if batch_sampler is not None:
             self.batch_sampler = batch_sampler
         self._sampler = sampler
@@ -183,6 +184,7 @@ class Loader:
         self._length: Optional[int] = None  # what len returned last
         self._locate()
         source.opened(self._reader.table)
+        self.num_workers: int = self._reader.table["workers"] if num_workers is None else num_workers
 
     def __iter__(self) -> Iterator[Any]:
         return self._pass(None)
@@ -209,6 +211,7 @@ class Loader:
         this = _frameworks.Pass(reader)
         if not named:
             position.begin(this, reader, epoch, skip, digest)
+        reader.source = reader.source.with_collate_fn(self.collate_fn)
         if self._runner is None:
             batches = reader.batches(epoch, skip, not named) if steps is None else reader.batches_of(steps, epoch, skip)
         else:
@@ -217,7 +220,11 @@ class Loader:
         with this, closing(batches):
             for step, batch in batches if self._mover is None else self._mover(batches):
                 if collate is not None:
-                    batch = times.call(collate, batch)
+                    try:
+                        batch = times.call(collate, batch)
+                    except Exception as error:
+                        _arguments.advise_collate_rows(error)
+                        raise
                 self._step, this.index = step, step.number
                 if not named:
                     self.end_of_dataloader = this.end_of_dataloader = step.last
@@ -259,6 +266,7 @@ class Loader:
     @property
     def sampler(self) -> Any:
         """The user's sampler, or else the Loader itself, since Lightning calls sampler.set_epoch."""
+        _frameworks.install()  # this is the first thing that Lightning reads
         return self if self._sampler is None else self._sampler
 
     @cached_property
@@ -300,6 +308,13 @@ class Loader:
         epoch, skip, _ = self._position.start(self._reader)
         if batch > skip:
             self._position.load({"epoch": epoch, "batch": batch}, self._reader)
+
+    def _in_fixed_order(self) -> Loader:
+        """Return a copy that reads the same batches in each epoch."""
+        other = copy(self)
+        other._position, other._own = Position(), self._own and self._own.frozen()
+        other._reader.request = {**self._reader.request, "Order": "sequential"}
+        return other
 
     def _locate(self) -> None:
         """Find the rank again."""

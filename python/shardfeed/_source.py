@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Iterable, Mapping, Sequence
+from copy import copy
 from functools import partial
 from typing import Any
 
@@ -28,9 +29,11 @@ class Source:
         self.files: Files | None = None
         self.data: Any = None
         self.transform, self.collator = transform, collate_rows
+        self._collate_fn: Any = None  # for files, the loop calls it: workers need no copy
+        self._collate_rows, self._batched, self._tensors = collate_rows, batched, tensors
         self.join: Any = collate.like_torch if tensors else collate.like_torch_in_numpy
         if self.dataset is not None and _is_map_style(data):
-            self._of_dataset(data, options, collate_fn, batched, tensors)
+            self._of_dataset(data, options, collate_fn)
         elif not batched:
             raise ValueError("batch_size is None: for single rows of files, loop over shardfeed.Dataset(path), or write batch_size=1")
         else:
@@ -44,16 +47,24 @@ class Source:
             self.join = collate.Columns(options.get("pad", {}), options.get("max_length"), {}, tensors)
             self.files = self.files and self.files.changed(pad=None, max_length=None)  # they apply after the transform
 
-    def _of_dataset(self, data: Any, options: dict[str, Any], collate_fn: Any, batched: bool, tensors: bool) -> None:
+    def _of_dataset(self, data: Any, options: dict[str, Any], collate_fn: Any) -> None:
         for name in options.keys() - ({"skip_bad", "pad", "max_length"} if "pad" in options else {"skip_bad"}):
             raise ValueError(f"{name} is for files, and the data is a {type(data).__name__}: do that in its __getitem__, or in a transform")
-        if collate_fn is not None:
-            if self.collator is not None:
-                raise ValueError("for a map-style Dataset, collate_fn and collate_rows mean the same: leave out one")
-            self.collator = collate_fn
-        if not batched:
-            self.collator = partial(_single, self.collator, tensors)
-        self.data = data
+        self.data, self._collate_fn, self.collator = data, collate_fn, self._collator(collate_fn)
+
+    def _collator(self, collate_fn: Any) -> Any:
+        if collate_fn is not None and self._collate_rows is not None:
+            raise ValueError("for a map-style Dataset, collate_fn and collate_rows mean the same: leave out one")
+        collator = self._collate_rows if collate_fn is None else collate_fn
+        return collator if self._batched else partial(_single, collator, self._tensors)
+
+    def with_collate_fn(self, collate_fn: Any) -> Source:
+        """Return this source, or a new one if the program has assigned another collator to loader.collate_fn."""
+        if self.files or collate_fn is self._collate_fn:
+            return self
+        other = copy(self)
+        other._collate_fn, other.collator = collate_fn, self._collator(collate_fn)
+        return other
 
     def request(self) -> dict[str, Any]:
         """Return its fields of the request to the Go process."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import operator
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sized
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
@@ -40,6 +40,10 @@ class OwnSampler:
         whole, rest = divmod(len(self._sampler), self._size or 1)
         return whole + bool(rest and not self._drop_last)
 
+    def frozen(self) -> OwnSampler:
+        """Return a sampler that repeats one epoch of this one, unless that may be endless."""
+        return OwnSampler(list(self._batches()), None, False) if isinstance(self._sampler, Sized) else self
+
     def set_epoch(self, epoch: int) -> None:
         """Call set_epoch of the sampler, or of the sampler within a batch sampler."""
         for sampler in self._sampler, getattr(self._sampler, "sampler", None):
@@ -69,14 +73,20 @@ class OwnSampler:
             if samples is None:
                 return
             following = next(batches, None)
-            digest.update(repr(samples).encode())
+            text = repr(samples)
+            if "..." in text:  # a long array prints only its ends
+                text = repr([index.tolist() if hasattr(index, "tolist") else index for index in samples])
+            digest.update(text.encode())
             yield Step(epoch, number, samples, 0, following is None, range(position, position + len(samples)), digest.hexdigest())
             position += len(samples)
             samples = following
 
     def _batches(self) -> Iterator[list[Any]]:
         if self._size is None:
-            yield from (list(map(_plain, batch)) for batch in self._sampler)
+            for given in map(_plain, self._sampler):
+                if not isinstance(given, Iterable):
+                    raise TypeError(f"batch_sampler has yielded {given!r}: yield lists of indices, or pass it as sampler")
+                yield list(map(_plain, given))
             return
         indices = map(_plain, self._sampler)
         while batch := list(itertools.islice(indices, self._size)):

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from shardfeed import Loader
-from test_workers import Samples, data_utils, draw, torch
+from test_workers import Samples, data_utils, draw, same, torch
 
 
 @pytest.fixture(params=["files", "transform", "dataset"])
@@ -69,3 +69,26 @@ def test_resume_reads_no_skipped_row_and_keeps_seeds():
 
 def test_keys_need_not_be_numbers():
     assert list(Loader(Samples(2, repr), 2, sampler=["a", (1, 224)], collate_fn=list)) == [["'a'", "(1, 224)"]]
+    assert list(Loader(Samples(2, int), sampler=[2**64], collate_fn=sum)) == [2**64]
+
+
+def test_replay_is_checked_within_long_keys():
+    keys = torch.arange(4000).view(2, -1)
+    loader = Loader(torch.arange(4000), None, sampler=keys)
+    next(iter(loader))
+    loader.load_state_dict(loader.state_dict())
+    keys[0, 1000] = 0
+    with pytest.raises(ValueError, match="differ"):
+        list(loader)
+
+
+def test_samplers_and_datasets_of_torch():
+    part, generator = data_utils.TensorDataset(torch.eye(10), torch.arange(10)), torch.Generator()
+    data = data_utils.ConcatDataset([part, data_utils.Subset(part, [7, 2])])
+    for sampler in data_utils.RandomSampler(data, generator=generator), data_utils.WeightedRandomSampler(range(12), 30, True, generator):
+        runs = []
+        for kind in Loader, data_utils.DataLoader:
+            generator.manual_seed(1)
+            loader = kind(data, 5, sampler=sampler)
+            runs.append([len(loader), *loader, *loader])
+        same(*runs)

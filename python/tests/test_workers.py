@@ -1,8 +1,10 @@
 """The user's Dataset, transforms and collators run in the Loader. DataLoader is the oracle."""
 
 import collections
+import dataclasses
 import itertools
 import json
+import multiprocessing
 import os
 import pickle
 import random
@@ -241,6 +243,40 @@ def test_untouched_columns_stay(table):
     changed = Loader(table(10), 4, transform={"label": lambda label: label + 1000}, collate_fn=lambda batch: (batch, os.getpid()))
     for (got, pid), want in zip(changed, Loader(table(10), 4)):
         same([got["image"], got["label"], pid], [want["image"], want["label"].long() + 1000, os.getpid()])
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_autocast_of_the_loop_changes_no_sample(workers):
+    with torch.autocast("cpu"):
+        for batch in Loader(Samples(2, lambda i: torch.eye(2) @ torch.eye(2)), num_workers=workers):
+            assert (batch.dtype, (batch @ batch).dtype) == (torch.float32, torch.bfloat16)
+
+
+def test_attributes_of_dataloader():
+    loader = Loader(range(4), 2, False, num_workers=1, collate_fn=sum)
+    assert (list(loader), loader.num_workers, loader.pin_memory) == ([1, 5], 1, False)
+    loader.collate_fn = max
+    assert list(loader) == [1, 3]
+
+
+def pids():
+    return os.getpid(), *Loader(Samples(1, lambda i: os.getpid()), collate_fn=sum)
+
+
+def test_daemon_needs_no_workers():
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        loop, reader = pool.apply(pids)
+    assert loop == reader
+
+
+@dataclasses.dataclass(frozen=True)
+class Inputs:
+    rows: list
+
+
+def test_device_moves_dataclasses():
+    [inputs] = Loader([torch.ones(2)], collate_fn=Inputs, device="meta")
+    assert inputs.rows[0].is_meta
 
 
 def test_device_and_jax():

@@ -140,6 +140,37 @@ def test_stuck_workers_end_with_python():
         assert select.select([python.stdout], [], [], 30)[0] and python.stdout.read() == b""  # no process has the pipe
 
 
+@pytest.mark.parametrize("then", [crash, lambda: 1 / 0])
+def test_children_of_workers_end(then):
+    read, write = os.pipe()
+    with pytest.raises((RuntimeError, ZeroDivisionError), match="row 13"):
+        list(Loader(failing(lambda: (subprocess.Popen(["sleep", "60"], stdout=write), then())), 4))
+    os.close(write)
+    assert select.select([read], [], [], 20)[0]  # no process has the pipe
+    os.close(read)
+
+
+INTERRUPTED = """
+import os, signal, shardfeed
+
+signal.signal(signal.SIGINT, signal.default_int_handler)
+signal.signal(signal.SIGTERM, lambda *_: print("preempted"))
+loader = shardfeed.Loader(range(20), shuffle=False, as_="numpy", num_workers=1)
+try:
+    for [row] in loader:
+        if row in (2, 16):
+            os.killpg(0, signal.SIGTERM if row == 2 else signal.SIGINT)
+except KeyboardInterrupt:
+    loader.load_state_dict(loader.state_dict())
+    print(*loader)
+"""
+
+
+def test_signals_to_the_group_are_for_the_loop():
+    done = subprocess.run([sys.executable, "-c", INTERRUPTED], capture_output=True, text=True, start_new_session=True, timeout=60)
+    assert (done.stdout, done.stderr) == ("preempted\n[17] [18] [19]\n", "")
+
+
 class Stream(data_utils.IterableDataset):
     def __iter__(self):
         yield 1
@@ -160,6 +191,9 @@ class Stream(data_utils.IterableDataset):
         ([1], dict(collate_fn=lambda rows: threading.Lock()), TypeError, "pickling batch 0"),
         ([1], dict(worker_init_fn=lambda number: 1 / 0), ZeroDivisionError, "worker_init_fn"),
         ([1], dict(collate_fn=lambda rows: 1 / 0), ZeroDivisionError, "with the rows 0"),
+        ([1], dict(batch_sampler=[0]), TypeError, "pass it as sampler"),
+        (None, dict(collate_fn=data_utils.default_collate), KeyError, "pass it as collate_rows"),
+        (None, dict(collate_fn=lambda rows: [row["label"] for row in rows]), TypeError, "pass it as collate_rows"),
         (None, dict(transform=[len]), TypeError, "isn't a function"),
         (None, dict(transform={"imag": len}), ValueError, "'imag'.*'image'"),
         (None, dict(transform=lambda row: None), TypeError, "return the row"),

@@ -32,6 +32,7 @@ class _Worker:
     def __init__(self, number: int, end: socket.socket, lifeline: Any) -> None:
         self.number, self.channel, self.lifeline, self.inbox = number, Channel(end), lifeline, Inbox()
         self.process: Any = None
+        self.watched: Any = None  # its end of the lifeline, which must outlive it to kill its children
         self.current: Any = None  # has the row that the worker reads
         self.steps: dict[int, Step] = {}  # that it owes, by ticket
 
@@ -80,7 +81,7 @@ class Pool:
         worker = _Worker(len(self.workers), ours, lifeline)
         self.workers.append(worker)
         child = context.Process(target=process.main, args=(theirs, watched, calls, *arguments), daemon=True)
-        with theirs, watched, calls.socket if calls else ExitStack():
+        with theirs, calls.socket if calls else ExitStack():
             _fork.worker = True
             try:
                 child.start()
@@ -90,7 +91,7 @@ class Pool:
                     'top level of a module, or use multiprocessing_context="fork" or num_workers=0'
                 ) from error
             finally:
-                _fork.worker = False
+                _fork.worker, worker.watched = False, watched
         worker.process = child
         self._poll.register(ours, select.POLLIN)
         self._by_socket[ours.fileno()] = worker
@@ -175,6 +176,8 @@ def _stop(workers: list[_Worker]) -> None:
     for worker in workers:
         worker.channel.socket.close()
         worker.lifeline.close()
+        if worker.watched is not None:
+            worker.watched.close()
         if worker.process is not None:
             worker.process.kill()
     while workers:

@@ -9,7 +9,7 @@ import socket
 import sys
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Any
 
 from .._calls import Calls
@@ -79,10 +79,13 @@ def _answer(maker: Maker, outbox: Outbox, step: Step) -> Any:
 
 
 def _end_with(lifeline: Any) -> None:
-    """Have the kernel kill this process when the loop's end of a pipe closes, even if user code hangs."""
+    """Have the kernel kill this process and its children when the loop's end of a pipe closes, even if user code hangs."""
     import fcntl
 
-    fcntl.fcntl(lifeline, fcntl.F_SETOWN, os.getpid())
+    for number in signal.SIGTTIN, signal.SIGTTOU:  # the terminal would stop a background group that uses it
+        signal.signal(number, signal.SIG_IGN)
+    os.setpgid(0, 0)
+    fcntl.fcntl(lifeline, fcntl.F_SETOWN, -os.getpid())
     fcntl.fcntl(lifeline, fcntl.F_SETSIG, signal.SIGKILL)
     fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the loop
@@ -98,6 +101,7 @@ def _prepare(recipe: Recipe, number: int, count: int, epoch: int, stacker: Stack
     from torch.utils.data._utils import collate, worker
 
     torch.set_num_threads(1)
+    ExitStack().enter_context(torch.autocast("cpu", enabled=False))  # a fork inherits the loop's
     torch.default_generator.manual_seed(sample_seed())
     worker._worker_info = worker.WorkerInfo(id=number, num_workers=count, seed=sample_seed(), dataset=recipe.source.dataset)
     collate.default_collate_fn_map[torch.Tensor] = stacker.stack  # in a worker, torch's function uses /dev/shm

@@ -81,7 +81,7 @@ class Maker:
         seed = seeder("sample", recipe.seed, step.epoch, recipe.rank if recipe.own_sampler else "all")
         samples, staging = [], self._source.collator is None
         for k, (row, position) in enumerate(zip(rows, step.positions)):
-            current[0] = row if type(row) is int else NO_ROW
+            current[0] = row if type(row) is int and 0 <= row < 2**63 else NO_ROW
             seed(position)
             try:
                 sample = data[row] if together is None else self._item(together, k)

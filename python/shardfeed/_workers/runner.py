@@ -13,6 +13,7 @@ import numpy
 from .._batch import Batch
 from .._feed import Feed
 from .._reader import Reader
+from .._source import Source
 from .._stats import Times
 from .._steps import Step
 from .errors import Failure
@@ -30,7 +31,7 @@ class Runner:
     ) -> None:
         self._workers, self._ahead, self._timeout = workers, ahead, timeout
         self._method, self._init, self._persistent = method, init, persistent
-        self._running: tuple[Pool, Feed] | None = None  # the workers, and the process that they were started for
+        self._running: tuple[Pool, Feed, Source] | None = None  # the workers, and what they were started for
         self._skipped: set[int] = set()
 
     def __getstate__(self) -> dict[str, Any]:
@@ -41,8 +42,9 @@ class Runner:
         feed, source, request = reader.ready(), reader.source, reader.request
         recipe = Recipe(source, reader.table["rows"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors)
         steps = reader.checked(steps)
+        here = self._workers == 0 or (self._workers is None and multiprocessing.current_process().daemon)  # which can't have children
         try:
-            with closing(_here(recipe, feed, steps) if self._workers == 0 else self._in_workers(recipe, feed, epoch, steps)) as results:
+            with closing(_here(recipe, feed, steps) if here else self._in_workers(recipe, feed, epoch, steps)) as results:
                 for step, result in results:
                     times.user += result.user_seconds
                     times.decode += result.decode_seconds
@@ -59,12 +61,12 @@ class Runner:
         raise errors.pop()  # outside the handler and from no variable, so that it has no context and makes no cycle
 
     def _in_workers(self, recipe: Recipe, feed: Feed, epoch: int, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:
-        pool = self._running[0] if self._running and self._running[1] is feed else None
+        pool = self._running[0] if self._running and self._running[1:] == (feed, recipe.source) else None
         keep = False
         try:
             if pool is None or not pool.workers:
                 pool, count = Pool(self._timeout), feed.table["workers"]
-                self._running = (pool, feed) if self._persistent else None
+                self._running = (pool, feed, recipe.source) if self._persistent else None
                 method = self._method or multiprocessing.get_start_method(allow_none=True) or multiprocessing.get_all_start_methods()[0]
                 for number in range(count):
                     calls = feed.connect() if recipe.source.files else None

@@ -6,7 +6,7 @@ import random
 import struct
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from hashlib import blake2b
 
 import numpy.random
@@ -48,7 +48,7 @@ def seeder(*key: object) -> Callable[[int], None]:
 
 @contextmanager
 def like_a_worker() -> Iterator[None]:
-    """Give torch one thread, so that sums round as in a worker. Then restore it and the generators."""
+    """Give torch one thread and no autocast, so that sums round as in a worker. Then restore it and the generators."""
     global _current
     torch = sys.modules.get("torch")
     of_random, of_numpy, current = random.getstate(), numpy.random.get_state(), _current
@@ -56,7 +56,8 @@ def like_a_worker() -> Iterator[None]:
         of_torch, threads = torch.get_rng_state(), torch.get_num_threads()
         torch.set_num_threads(1)
     try:
-        yield
+        with nullcontext() if torch is None else torch.autocast("cpu", enabled=False):
+            yield
     finally:
         _current = current
         random.setstate(of_random)

@@ -5,7 +5,7 @@ import runpy
 
 import torch
 import torch._dynamo  # an optimizer would import it in each fork
-from accelerate import Accelerator
+from accelerate import Accelerator, skip_first_batches
 
 from common import fork, rows, share
 from shardfeed import Loader
@@ -42,6 +42,14 @@ def resumes(accelerator, loader, want):
     assert rows(loader) + rows(loader) == want[3:]
 
 
+def skips_with_user_code(accelerator):
+    for options in {"batch_size": 2}, {"batch_size": 2, "sampler": range(9)}, {"batch_sampler": [[3], [1, 2], [0]]}:
+        loader = Loader(range(13), transform=lambda i: i + torch.rand(()).item(), collate_fn=list, **options)
+        assert list(skip_first_batches(loader, num_batches=1)) == list(loader.epoch(0))[1:]
+    pairs = accelerator.prepare(Loader([(i, -i) for i in range(11)], 2, shuffle=False))
+    assert [row for batch in pairs for row in accelerator.gather_for_metrics(batch)[0]] == list(range(11))
+
+
 def check(rank, world):
     loader = Loader("data/train", 64)
     torch.manual_seed(1)
@@ -50,6 +58,7 @@ def check(rank, world):
     assert accelerator.num_processes == world
     evaluates(accelerator, world)
     if world == 2:
+        skips_with_user_code(accelerator)
         resumes(accelerator, accelerator.prepare(loader), share(rank, world))
 
 

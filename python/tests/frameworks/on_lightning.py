@@ -6,6 +6,7 @@ import runpy
 import lightning
 import torch
 from lightning.pytorch.callbacks import ModelCheckpoint
+from torch.utils.data import BatchSampler, DistributedSampler
 
 from common import passed, share
 from shardfeed import Loader
@@ -65,6 +66,47 @@ def resumes(strategy, steps):
     return trainer, model
 
 
+class Augmented(lightning.LightningModule):
+    """Notes the batches of a map-style Dataset. options returns the arguments of its Loaders."""
+
+    def __init__(self, options):
+        super().__init__()
+        self.weight, self.options, self.seen = torch.nn.Parameter(torch.ones(())), options, []
+
+    def train_dataloader(self):
+        return Loader(range(16), transform=lambda i: (i, torch.rand(())), num_workers=0, **self.options())
+
+    val_dataloader = train_dataloader
+
+    def training_step(self, batch):
+        self.seen.append([column.tolist() for column in batch])
+        return self.weight * batch[1].sum()
+
+    def validation_step(self, batch):
+        self.log("noise", batch[1].mean(), sync_dist=True)
+
+    def configure_optimizers(self):
+        return torch.optim.SGD(self.parameters())
+
+
+def with_user_code(folder, options):
+    """Check resuming and overfit_batches on two ranks, with four batches an epoch."""
+
+    def seen(resume=None, **more):
+        model = Augmented(options)
+        quiet = dict(logger=False, enable_progress_bar=False, enable_model_summary=False, enable_checkpointing="callbacks" in more)
+        lightning.Trainer(strategy="ddp", devices=2, max_epochs=2, **quiet, **more).fit(model, ckpt_path=resume)
+        return model.seen
+
+    steps = ModelCheckpoint(folder, "{step}", every_n_train_steps=2, save_top_k=-1)
+    whole = seen(callbacks=[steps, ModelCheckpoint(folder, "{epoch}", save_top_k=-1)])
+    assert len(whole) == 8
+    for name, first in ("step=4", 4), ("epoch=0", 4), ("step=6", 6):
+        assert seen(f"{folder}/{name}.ckpt") == whole[first:], (folder, name)
+    rows = [batch[0] for batch in seen(overfit_batches=2)]
+    assert len(rows) == 4 and rows[:2] == rows[2:]
+
+
 if __name__ == "__main__":
     if "LOCAL_RANK" not in os.environ:  # ddp runs this file again for rank 1
         runpy.run_module("with_lightning", run_name="__main__")
@@ -79,5 +121,9 @@ if __name__ == "__main__":
         model.layer.bias[0] = 1000  # so that only some rows are right
     assert abs(trainer.validate(model, validation())[0]["accuracy"] - (whole["label"] == 0).float().mean()) < 1e-6
     assert sum(trainer.predict(model, validation()), []) == list(range(trainer.global_rank, 151, 2))
+    with_user_code("ours", lambda: {"batch_size": 2})
+    with_user_code("fixed", lambda: {"batch_size": 2, "sampler": range(8)})
+    with_user_code("shuffled", lambda: {"batch_size": 2, "sampler": DistributedSampler(range(16))})
+    with_user_code("batches", lambda: {"batch_sampler": BatchSampler(DistributedSampler(range(16), shuffle=False), 2, False)})
     passed(trainer.global_rank)
     trainer.strategy.barrier()

@@ -27,6 +27,16 @@ class WithHook(Noted):
         return loader
 
 
+class Augmented(ShardTrainer):
+    own_sampler = False
+
+    def get_train_dataloader(self):
+        data = [{"label": i % 10} for i in range(20)]
+        ranks = self.args.world_size, self.args.process_index
+        sampler = torch.utils.data.DistributedSampler(data, *ranks) if self.own_sampler else None
+        return Loader(data, 3, sampler=sampler, transform=lambda row: {**row, "image": torch.rand(784)})
+
+
 def make(kind=Noted, **options):
     torch.manual_seed(1)
     arguments = TrainingArguments(
@@ -62,10 +72,24 @@ def resumes(want):
         assert torch.equal(rest.model.weight, whole.model.weight), step
 
 
+def resumes_with_user_code(own_sampler):
+    Augmented.own_sampler = own_sampler
+    whole = make(Augmented, save_steps=2)
+    whole.train()
+    for step in 4, 6:  # an epoch has 4
+        whole.accelerator.wait_for_everyone()
+        rest = make(Augmented, save_strategy="no")
+        rest.train(resume_from_checkpoint=f"run/checkpoint-{step}")
+        assert torch.equal(rest.model.weight, whole.model.weight), step
+
+
 def check(rank, world):
     evaluates(world)
     if world < 3:
         resumes(share(rank, world, seed=42))
+    if world == 2:
+        resumes_with_user_code(own_sampler=False)
+        resumes_with_user_code(own_sampler=True)
     if world == 1:
         runpy.run_module("with_transformers", run_name="__main__")
 
