@@ -6,6 +6,7 @@ import pickle
 import random
 import struct
 import sys
+import tarfile
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 
@@ -316,3 +317,11 @@ def test_a_payload_imports_nothing():
     row = pickle.dumps({"x": len})
     with pytest.raises(pickle.UnpicklingError, match=r"builtins\.len"):
         _rows.decode(bytearray(row + struct.pack("3q", 0, len(row), 1)))[0]
+
+
+def test_json_in_tar_files(tmp_path):
+    about = {"caption": "a", "size": {"width": 2, "height": None}}
+    (tmp_path / "0.json").write_text(json.dumps(about))
+    with tarfile.open(tmp_path / "data.tar", "w") as archive:
+        archive.add(tmp_path / "0.json", "0.json")
+    assert read(tmp_path / "data.tar") == [{"__key__": "0", "json": about}]

@@ -55,7 +55,7 @@ func (s *mdsShard) rows(ctx context.Context, n int, write func([]Column) error) 
 		}
 	}
 	rows := NewRows(s.file.Name, write)
-	objects := newObjects(rows)
+	objects := newObjects(rows).in(ctx)
 	var offsets, row bytes.Buffer
 	at, err := io.CopyN(&offsets, in, 4*(int64(s.Samples)+2))
 	if err != nil {

@@ -60,7 +60,7 @@ func readWebDataset(ctx context.Context, file *File, refs bool, write func([]Col
 	in := &ending{ReadSeeker: stream.(io.ReadSeeker)}
 	files := tar.NewReader(in)
 	rows := NewRows(file.Name, write)
-	w := sample{rows: rows, objects: newObjects(rows), archive: in}
+	w := sample{rows: rows, objects: newObjects(rows).in(ctx), archive: in}
 	if _, err := in.Seek(0, io.SeekCurrent); refs && err == nil {
 		w.refs = map[string]bool{}
 	}
