@@ -3,7 +3,6 @@ package format
 import (
 	"bufio"
 	"bytes"
-	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
@@ -13,12 +12,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/klauspost/compress/zstd"
-
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// File is a file of a data set. If it is compressed with gzip or zstd, it is read as
+// File is a file of a data set. If it is compressed with gzip, zlib or zstd, it is read as
 // if it weren't.
 type File struct{ source.File }
 
@@ -35,22 +32,26 @@ func (f *File) Stream(ctx context.Context) (io.ReadCloser, error) {
 		return nil, errors.Join(err, raw.Close())
 	}
 	s := &stream{Reader: in, close: []func() error{raw.Close}}
-	switch compressionOf(head) {
-	case "gzip":
-		z, err := gzip.NewReader(in)
-		if err != nil {
-			return nil, errors.Join(f.wrong(err), raw.Close())
-		}
-		s.Reader = z
-	case "zstd":
-		z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(1<<30))
-		if err != nil {
-			return nil, errors.Join(f.wrong(err), raw.Close())
-		}
-		s.Reader, s.close = z, append(s.close, func() error { z.Close(); return nil })
-	default:
+	decompress := decompressorOf(head)
+	if decompress == nil {
 		s.file, _ = raw.(io.Seeker)
+		return s, nil
 	}
+	if uncompressed(f.Name) == f.Name && !strings.HasSuffix(f.Name, ".zstd") {
+		in = bufio.NewReaderSize(in, trialBytes)
+		start, err := in.Peek(trialBytes)
+		if err != nil && !errors.Is(err, io.EOF) {
+			return nil, errors.Join(err, raw.Close())
+		}
+		if s.Reader = in; !decompress.accepts(start) {
+			return s, nil
+		}
+	}
+	z, err := decompress(in)
+	if err != nil {
+		return nil, errors.Join(f.wrong(err), raw.Close())
+	}
+	s.Reader, s.close = z, append(s.close, func() error { z.Close(); return nil }) // Read has returned its error
 	return s, nil
 }
 
@@ -88,7 +89,7 @@ func (f *File) Open(ctx context.Context) (source.Reader, int64, error) {
 	head := make([]byte, 4)
 	if n, err := r.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
 		return nil, 0, errors.Join(err, r.Close())
-	} else if compressionOf(head[:n]) == "" {
+	} else if decompressorOf(head[:n]) == nil {
 		return r, f.Size, nil
 	}
 	if err := r.Close(); err != nil {
@@ -159,35 +160,10 @@ func readHead(ctx context.Context, f *File) ([]byte, error) {
 	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 		return nil, f.wrong(err)
 	}
-	if isUTF16(head[:n]) {
+	if isUTF16(head[:n]) && !isTFRecord(head[:n]) {
 		return io.ReadAll(plainText(bytes.NewReader(head[:n]), n))
 	}
 	return head[:n], nil
-}
-
-// compressionOf returns how a file with these first bytes is compressed, or "".
-func compressionOf(head []byte) string {
-	switch {
-	case bytes.HasPrefix(head, []byte{0x1f, 0x8b}):
-		return "gzip"
-	case bytes.HasPrefix(head, []byte{0x28, 0xb5, 0x2f, 0xfd}):
-		return "zstd"
-	}
-	return ""
-}
-
-// compressions are the ends that compressed files have in their names.
-var compressions = []string{"", ".gz", ".zst"}
-
-// uncompressed returns the name that a file has without its compression.
-func uncompressed(name string) string {
-	if strings.HasSuffix(name, ".tgz") {
-		return strings.TrimSuffix(name, ".tgz") + ".tar"
-	}
-	for _, suffix := range compressions {
-		name = strings.TrimSuffix(name, suffix)
-	}
-	return name
 }
 
 // readMost appends n bytes to b. It doesn't allocate much more than there is to read.

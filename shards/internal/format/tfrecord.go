@@ -16,10 +16,12 @@ import (
 var tfrecords = Format{
 	Name:     "tfrecord",
 	Suffixes: []string{"tfrecord", "tfrecords", ".tfrec"},
-	Is: func(head []byte) bool {
-		return len(head) >= 12 && masked(head[:8]) == binary.LittleEndian.Uint32(head[8:])
-	},
-	Open: eachFile(openTFRecord),
+	Is:       isTFRecord,
+	Open:     eachFile(openTFRecord),
+}
+
+func isTFRecord(head []byte) bool {
+	return len(head) >= 12 && masked(head[:8]) == binary.LittleEndian.Uint32(head[8:])
 }
 
 // masked returns the checksum of some bytes as these files have it.

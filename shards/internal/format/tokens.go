@@ -30,6 +30,9 @@ var tokens = Format{
 	Open:     eachFile(openTokens),
 }
 
+// rawTokens are tokens without a header, as datatrove writes them.
+var rawTokens = Format{Name: "tokens", Suffixes: []string{".ds"}, Open: tokens.Open}
+
 // tokenFile is a file of tokens.
 type tokenFile struct {
 	*File

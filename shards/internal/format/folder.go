@@ -1,0 +1,133 @@
+package format
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// folder is a data set of image, audio or video files.
+type folder struct {
+	*Set
+	zipped  map[string]zipEntry // the files that lie in archives, by name
+	columns []Column            // nil if the rows tell them
+	classes []string
+	flat    bool // whether the files have no classes, though they lie in several archives
+}
+
+// folderRow is a row of a folder.
+type folderRow struct {
+	files []source.File
+	// main is the file that errors name. Only its size decides where parts end, so that captions
+	// and masks don't change the shards.
+	main *source.File
+	// set sets the columns from the contents of the files.
+	set func(ctx context.Context, rows *Rows, contents [][]byte) error
+}
+
+func openFolder(ctx context.Context, set *Set) ([]Part, error) { return (&folder{Set: set}).open(ctx) }
+
+func (d *folder) open(ctx context.Context) ([]Part, error) {
+	if tables := filesWith(d.Files, isMetadata); len(tables) > 0 {
+		return d.described(ctx, tables)
+	}
+	files := d.Files
+	if mainMedium(files) != nil { // else their content has told that they are images
+		files = filesWith(files, func(name string) bool { return !isCaption(name) })
+	}
+	m, captions := cmp.Or(mainMedium(files), imageMedium), captionsOf(d.Files, files)
+	of := make([]string, len(files))
+	if !d.flat {
+		of, d.classes = d.classesOf(files)
+	}
+	d.columns = []Column{bytesColumn(m.column, m.kind)}
+	if len(d.classes) > 0 {
+		d.columns = append(d.columns, Column{Column: batch.Column{Field: batch.Field{Name: "label", Type: batch.Int64}}, Kind: ipcfile.Number, Classes: d.classes})
+	}
+	if len(captions) > 0 {
+		d.columns = append(d.columns, bytesColumn("text", ipcfile.Text))
+		if without := filesWith(files, func(name string) bool { return captions[name] == nil }); len(without) > 0 {
+			Warn(ctx, fmt.Sprintf(`%s: no caption in a .txt file of the same name, so column "text" is empty there`, firstAndMore(without[0].Name, len(without))))
+		}
+	}
+	warnOfMasks(ctx, d.classes)
+	all := make([]folderRow, len(files))
+	for row, i := range byClass(files, of) {
+		r := folderRow{files: files[i : i+1 : i+1], main: &files[i]}
+		caption := captions[files[i].Name]
+		if caption != nil {
+			r.files = append(r.files, *caption)
+		}
+		r.set = func(ctx context.Context, rows *Rows, contents [][]byte) error {
+			err := cmp.Or(rows.Set(m.column, m.value(contents[0])), d.setLabel(rows, of[i]))
+			if err != nil || len(captions) == 0 {
+				return err
+			} else if caption == nil {
+				return rows.Set("text", "")
+			}
+			return rows.Set("text", captionText(ctx, caption, contents[1]))
+		}
+		all[row] = r
+	}
+	return d.parts(all), nil
+}
+
+func (d *folder) setLabel(rows *Rows, class string) error {
+	if len(d.classes) == 0 {
+		return nil
+	} else if number, ok := slices.BinarySearch(d.classes, class); ok {
+		return rows.Set("label", int64(number))
+	}
+	return rows.Set("label", nil)
+}
+
+// byClass returns the indices of files in the order of torchvision's ImageFolder. Files without a
+// class come last.
+func byClass(files []source.File, class []string) []int {
+	order := make([]int, len(files))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortStableFunc(order, func(i, k int) int {
+		if class[i] == "" || class[k] == "" {
+			return -cmp.Compare(class[i], class[k])
+		}
+		a, b := files[i].Name, files[k].Name
+		return cmp.Or(cmp.Compare(class[i], class[k]), cmp.Compare(path.Dir(a), path.Dir(b)), cmp.Compare(a, b))
+	})
+	return order
+}
+
+var (
+	photoFolder = regexp.MustCompile(`(?i)(^|[-_ ]|jpeg|png|left)(image|img|photo|rgb|input|frame)s?($|[-_ 0-9])`)
+	maskFolder  = regexp.MustCompile(`(?i)mask|label|annot|segment|trimap|ground.?truth|depth|target|(^|[-_ ])(gt|seg|ann)(s|fine)?($|[-_ ])`)
+)
+
+// warnOfMasks warns if the names of two classes suggest images and their masks.
+func warnOfMasks(ctx context.Context, classes []string) {
+	masks := slices.IndexFunc(classes, maskFolder.MatchString)
+	photos := slices.IndexFunc(classes, func(name string) bool { return photoFolder.MatchString(name) && !maskFolder.MatchString(name) })
+	if masks >= 0 && photos >= 0 && len(classes) <= 8 {
+		Warn(ctx, fmt.Sprintf("the directories %q and %q are read as classes, with a row for each file: to pair images with masks, add a metadata.csv with the columns file_name and mask_file_name", classes[photos], classes[masks]))
+	}
+}
+
+// bytesColumn returns a column of text, bytes, images or JSON, without rows.
+func bytesColumn(name string, kind ipcfile.Kind) Column {
+	return Column{Column: batch.Column{Field: batch.Field{Name: name, Type: batch.Uint8, Shape: ragged}}, Kind: kind}
+}
+
+// firstAndMore names the first of n files.
+func firstAndMore(first string, n int) string {
+	if n == 1 {
+		return first
+	}
+	return fmt.Sprintf("%s and %d more", first, n-1)
+}

@@ -1,0 +1,205 @@
+package format
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// pathColumn matches the names of columns and fields that have paths.
+var pathColumn = regexp.MustCompile(`^(?:(.+)_|(.+\.))?file_name(s?)$`)
+
+// fileColumn returns the name for the files of a column of paths: image for file_name, images for
+// file_names, and mask for mask_file_name or mask_file_names. Other names stay.
+func (m *medium) fileColumn(name string) string {
+	if match := pathColumn.FindStringSubmatch(name); match != nil {
+		return cmp.Or(match[1], match[2]+m.column+match[3])
+	}
+	return name
+}
+
+// links connects metadata with the files that it names.
+type links struct {
+	files   map[string]*source.File
+	columns map[string]link // those whose paths become files
+}
+
+// link is a column of files.
+type link struct {
+	*medium
+	name  string
+	paths bool // whether the column's name says so; otherwise some fields in it have paths
+}
+
+// findLinks finds the columns whose paths all name files. The others stay text.
+func findLinks(ctx context.Context, files []source.File, all []*metadata) (*links, error) {
+	l := &links{map[string]*source.File{}, map[string]link{}}
+	for i, f := range files {
+		if mediumOf(f.Name) == nil {
+			continue
+		}
+		if l.files[f.Name] = &files[i]; l.files[norm.NFC.String(f.Name)] == nil { // macOS stores accents apart
+			l.files[norm.NFC.String(f.Name)] = &files[i]
+		}
+	}
+	names, missing := map[string]bool{}, map[string]error{}
+	for _, m := range all {
+		for _, c := range m.columns {
+			names[c.Name] = true
+			paths := pathColumn.MatchString(c.Name)
+			for row := 0; row < c.Rows && (paths || c.Kind == ipcfile.JSON); row++ {
+				link{imageMedium, "", paths}.replace(c.value(row), func(name string) []byte {
+					if f := l.find(m, name); f == nil && missing[c.Name] == nil {
+						what := cmp.Or(mediumOf(name), mainMedium(files), imageMedium).column
+						missing[c.Name] = &RowError{m.file.Name, m.first + row, fmt.Errorf("there is no %s %q beside it", what, name)}
+					} else if f != nil && l.columns[c.Name].medium == nil {
+						l.columns[c.Name] = link{mediumOf(f.Name), mediumOf(f.Name).fileColumn(c.Name), paths}
+					}
+					return nil
+				})
+			}
+		}
+	}
+	if err := missing["file_name"]; err != nil && len(filesWith(files, isCommonImage)) > 0 {
+		return nil, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		if to := l.columns[name]; missing[name] != nil {
+			Warn(ctx, fmt.Sprintf("%v, so column %q has paths instead of files", missing[name], name))
+			delete(l.columns, name)
+		} else if to.paths && names[to.name] {
+			Warn(ctx, fmt.Sprintf("%s: column %q has paths instead of files, since there is a column %q already: rename that", all[0].file.Name, name, to.name))
+			delete(l.columns, name)
+		}
+	}
+	return l, nil
+}
+
+// find returns the file with a path from the directory of the metadata, or nil.
+func (l *links) find(m *metadata, name string) *source.File {
+	dir, _ := path.Split(m.file.Name)
+	if f := l.files[dir+path.Clean(name)]; f != nil {
+		return f
+	}
+	return l.files[norm.NFC.String(dir+path.Clean(strings.ReplaceAll(name, `\`, "/")))]
+}
+
+// row returns a row of metadata.
+func (l *links) row(m *metadata, row int) (r folderRow) {
+	var main *source.File
+	for _, c := range m.columns {
+		if to, ok := l.columns[c.Name]; ok {
+			to.replace(c.value(row), func(name string) []byte {
+				f := l.find(m, name)
+				if r.files = append(r.files, *f); c.Name == "file_name" {
+					main = f
+				}
+				return nil
+			})
+		}
+	}
+	if r.main = main; main == nil {
+		r.main = &source.File{Name: m.file.Name, Size: r.size()}
+		if len(r.files) > 0 {
+			r.main.Name = r.files[0].Name
+		}
+	}
+	r.set = func(_ context.Context, rows *Rows, contents [][]byte) error {
+		for _, c := range m.columns {
+			name, value := c.Name, c.value(row)
+			if to, ok := l.columns[name]; ok {
+				name, value = to.name, to.replace(value, func(string) (content []byte) {
+					content, contents = contents[0], contents[1:]
+					return content
+				})
+			}
+			if err := rows.Set(name, value); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	return r
+}
+
+// replace returns a value with the content of a file in place of each path. In lists, which are
+// JSON, the content is in base64.
+func (l link) replace(value any, content func(path string) []byte) any {
+	switch v := value.(type) {
+	case Text:
+		if len(v) == 0 {
+			return nil
+		}
+		return l.value(content(string(v)))
+	case JSON:
+		if !l.paths && !bytes.Contains(v, []byte("file_name")) {
+			break
+		}
+		var parsed any
+		decoder := json.NewDecoder(bytes.NewReader(v))
+		if decoder.UseNumber(); decoder.Decode(&parsed) == nil {
+			text, _ := appendJSON(nil, l.replaceIn(parsed, l.paths, content)) // parsed JSON and bytes can be encoded
+			return JSON(text)
+		}
+	}
+	return value
+}
+
+// replaceIn is replace for parsed JSON. isPath says whether its strings are paths.
+func (l link) replaceIn(value any, isPath bool, content func(path string) []byte) any {
+	switch v := value.(type) {
+	case string:
+		if isPath {
+			return content(v)
+		}
+	case []any:
+		for i, item := range v {
+			v[i] = l.replaceIn(item, isPath, content)
+		}
+	case map[string]any:
+		fields := map[string]any{}
+		for _, key := range slices.Sorted(maps.Keys(v)) {
+			name := l.fileColumn(key)
+			if _, taken := v[name]; taken {
+				name = key
+			}
+			fields[name] = l.replaceIn(v[key], name != key, content)
+		}
+		return fields
+	}
+	return value
+}
+
+// value returns the value of a row for Rows.Set.
+func (c Column) value(row int) any {
+	if c.Null != nil && c.Null[row] || c.Kind == "" {
+		return nil
+	}
+	items := c.Row(row)
+	switch {
+	case c.Kind == ipcfile.Text:
+		return Text(items.Data)
+	case c.Kind == ipcfile.JSON:
+		return JSON(items.Data)
+	case c.Kind == ipcfile.Image:
+		return Image(items.Data)
+	case c.Kind == ipcfile.Bytes:
+		return items.Data
+	case c.Kind == ipcfile.Bool && len(c.Shape) == 0:
+		return items.Data[0] != 0
+	}
+	return batch.Column{Field: c.Field, Rows: 1, Data: items.Data}
+}

@@ -1,0 +1,122 @@
+package format
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// metadataFiles have the rows of a folder, as in Python's datasets. Some of their columns have
+// the paths of files: see fileColumn.
+var metadataFiles = map[string]*Format{"metadata.csv": &csvs, "metadata.jsonl": &jsonl, "metadata.parquet": &parquets}
+
+func isMetadata(name string) bool { return metadataFiles[path.Base(name)] != nil }
+
+// metadata is some rows of a metadata file.
+type metadata struct {
+	file    source.File
+	first   int // row
+	columns []Column
+}
+
+// described returns the rows of metadata files, with files in place of their paths.
+func (d *folder) described(ctx context.Context, tables []source.File) ([]Part, error) {
+	blocks := make([][]*metadata, len(tables))
+	err := together(ctx, len(tables), func(ctx context.Context, i int) (err error) {
+		blocks[i], err = d.readMetadata(ctx, tables[i])
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	all := slices.Concat(blocks...)
+	links, err := findLinks(ctx, d.Files, all)
+	if err != nil {
+		return nil, err
+	}
+	if len(links.columns) == 0 && len(all) > 0 {
+		format := metadataFiles[path.Base(tables[0].Name)]
+		if d.zipped != nil || format != &parquets && len(filesWith(d.Files, isCommonImage)) > 0 {
+			return nil, fmt.Errorf("%s has no column file_name with the paths of the files beside it", tables[0].Name)
+		}
+		warnUnread(ctx, d.Files, tables, "put their paths into a column file_name of "+tables[0].Name)
+		plain := *d.Set
+		plain.Files = tables
+		return format.Open(ctx, &plain)
+	}
+	var rows []folderRow
+	read := slices.Clone(tables)
+	for _, m := range all {
+		for row := range m.columns[0].Rows {
+			r := links.row(m, row)
+			rows, read = append(rows, r), append(read, r.files...)
+		}
+	}
+	warnUnread(ctx, d.Files, read, "no row of "+firstAndMore(tables[0].Name, len(tables))+" names them")
+	return d.parts(rows), nil
+}
+
+// readMetadata reads a metadata file into memory.
+func (d *folder) readMetadata(ctx context.Context, f source.File) (all []*metadata, err error) {
+	set := &Set{Files: []source.File{f}, Options: d.Options}
+	if d.zipped != nil {
+		dir, failed := os.MkdirTemp("", "shardfeed-*")
+		if failed != nil {
+			return nil, failed
+		}
+		defer func() {
+			if os.RemoveAll(dir); err != nil {
+				err = (&File{f}).wrong(err)
+			}
+		}()
+		if set.Files, err = d.extract(ctx, f, dir); err != nil {
+			return nil, err
+		}
+	}
+	parts, err := metadataFiles[path.Base(f.Name)].Open(ctx, set)
+	rows := 0
+	for len(parts) > 0 && err == nil {
+		before, first := len(all), rows
+		err = parts[0].Read(ctx, func(columns []Column) error {
+			columns = slices.Clone(columns)
+			for i := range columns {
+				c := &columns[i]
+				c.Data, c.Offsets, c.Null, c.NullValues = slices.Clone(c.Data), slices.Clone(c.Offsets), slices.Clone(c.Null), slices.Clone(c.NullValues)
+			}
+			all, rows = append(all, &metadata{f, rows, columns}), rows+columns[0].Rows
+			return nil
+		})
+		if errors.Is(err, ErrAgain) {
+			all, rows, err = all[:before], first, nil
+		} else {
+			parts = parts[1:]
+		}
+	}
+	return all, err
+}
+
+// warnUnread counts the files that aren't read, by ending.
+func warnUnread(ctx context.Context, all, read []source.File, advice string) {
+	isRead, counts := map[string]bool{}, map[string]int{}
+	for _, f := range read {
+		isRead[f.Name] = true
+	}
+	unread := filesWith(all, func(name string) bool { return !isRead[name] })
+	for _, f := range unread {
+		counts[lowerEnding(f.Name)]++
+	}
+	var list []string
+	for _, ending := range slices.Sorted(maps.Keys(counts))[:min(len(counts), 10)] {
+		list = append(list, fmt.Sprint(counts[ending], " ", ending))
+	}
+	if len(unread) > 0 {
+		Warn(ctx, fmt.Sprintf("%s: not read (%s): %s", firstAndMore(unread[0].Name, len(unread)), strings.Join(list, ", "), advice))
+	}
+}

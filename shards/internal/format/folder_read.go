@@ -1,0 +1,106 @@
+package format
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+func (r folderRow) size() (n int64) {
+	for _, f := range r.files {
+		n += min(f.Size, maxBlock+1)
+	}
+	return n
+}
+
+// parts returns parts with about 128 MiB of files.
+func (d *folder) parts(all []folderRow) (parts []Part) {
+	for len(all) > 0 {
+		n, main, size := 0, int64(0), int64(0)
+		for ; n < len(all) && main < 128<<20; n++ {
+			main, size = main+all[n].main.Size, size+all[n].size()
+		}
+		some := all[:n]
+		parts = append(parts, Part{
+			Name: some[0].main.Name, Rows: n, Bytes: max(size, 1), Columns: d.columns,
+			Read:   func(ctx context.Context, write func([]Column) error) error { return d.read(ctx, some, write) },
+			FileOf: func(row int) (string, int) { return some[row].main.Name, row },
+		})
+		all = all[n:]
+	}
+	return parts
+}
+
+func (d *folder) read(ctx context.Context, all []folderRow, write func([]Column) error) error {
+	rows := NewRows(all[0].main.Name, func(columns []Column) error {
+		if len(d.classes) > 0 {
+			columns[1].Classes = d.classes // of the label
+		}
+		return write(columns)
+	})
+	var memory []byte
+	open := archives{}
+	defer open.close()
+	for len(all) > 0 {
+		var files []source.File
+		n, size := 0, 0
+		for ; n < min(len(all), 32) && size < 32*block; n++ { // together, since they may lie far away
+			if all[n].size() > maxBlock {
+				return fmt.Errorf("%s is larger than 1 GiB, the limit of a row: cut it into pieces", all[n].main.Name)
+			}
+			files, size = append(files, all[n].files...), size+int(all[n].size())
+		}
+		memory = sized(memory, size)
+		contents, err := d.contents(ctx, open, files, memory)
+		if err != nil {
+			return err
+		}
+		for _, r := range all[:n] {
+			if err := r.set(ctx, rows, contents[:len(r.files)]); err != nil {
+				return err
+			}
+			if err := rows.End(); err != nil {
+				return err
+			}
+			contents = contents[len(r.files):]
+		}
+		all = all[n:]
+	}
+	return rows.Flush()
+}
+
+// contents reads files into memory, which has the sum of their sizes.
+func (d *folder) contents(ctx context.Context, open archives, files []source.File, memory []byte) ([][]byte, error) {
+	contents := make([][]byte, len(files))
+	group, running := errgroup.WithContext(ctx)
+	group.SetLimit(64)
+	for i, f := range files {
+		contents[i], memory = memory[:f.Size:f.Size], memory[f.Size:]
+		if entry, ok := d.zipped[f.Name]; !ok {
+			group.Go(func() error { return readWhole(running, f, contents[i]) })
+		} else if err := open.read(ctx, entry, contents[i]); err != nil {
+			return nil, errors.Join((&File{f}).wrong(err), group.Wait())
+		}
+	}
+	return contents, group.Wait()
+}
+
+// readWhole reads a file into content, which has its size.
+func readWhole(ctx context.Context, f source.File, content []byte) error {
+	r, err := source.Open(ctx, f)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	if n, err := r.ReadAt(content, 0); n < len(content) {
+		return (&File{f}).wrong(short(err))
+	} else if err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	return nil
+}
