@@ -168,11 +168,6 @@ func TestTrainDamagedLatest(t *testing.T) {
 		if err := os.WriteFile(latest, []byte("step-6"), 0o666); err != nil {
 			t.Fatal(err)
 		}
-		if name == "no state" { // a model alone may be the user's, so it isn't overwritten
-			if err := os.Rename(filepath.Join(dir, "step-9"), filepath.Join(dir, "aside")); err != nil {
-				t.Fatal(err)
-			}
-		}
 		rest := train(t, data, "--checkpoint", dir, "--resume", "--checkpoint-every", "3")
 		later := maps.Clone(want.losses)
 		maps.DeleteFunc(later, func(at [2]int, _ float64) bool { return at[0] == 0 && at[1] < 6 })

@@ -80,6 +80,11 @@ func (l Layout) Vacate(dir string) error {
 	if err := c.Remove(); err != nil || !c.Foreign {
 		return err
 	}
+	return MoveAside(dir)
+}
+
+// MoveAside renames dir to NAME.kept-NUMBER, if it exists.
+func MoveAside(dir string) error {
 	if err := os.Rename(dir, fmt.Sprintf("%s.kept-%08x", dir, rand.Uint32())); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -30,7 +30,7 @@ func TestFilesInCheckpoint(t *testing.T) {
 // Other programs use the same names for their files.
 func TestFilesOfOtherPrograms(t *testing.T) {
 	const text = `{"global_step": 1}`
-	for name, saved := range map[string]bool{"step-1/" + modelName: false, "step-1/" + stateName: false, ".lock": true} {
+	for name, saved := range map[string]bool{"step-1/" + modelName: true, "step-1/" + stateName: false, ".lock": true} {
 		dir := t.TempDir()
 		file := filepath.Join(dir, name)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o777), os.WriteFile(file, []byte(text), 0o666)); err != nil {
@@ -38,6 +38,9 @@ func TestFilesOfOtherPrograms(t *testing.T) {
 		}
 		if err := Save(dir, content(1), 1); (err == nil) != saved {
 			t.Errorf("%s: Save returns %v", name, err)
+		}
+		if kept, _ := filepath.Glob(filepath.Join(dir, "step-1.kept-*", modelName)); kept != nil {
+			file = kept[0]
 		}
 		if got, err := os.ReadFile(file); string(got) != text {
 			t.Errorf("%s has %.40q: %v", name, got, err)

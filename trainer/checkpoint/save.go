@@ -196,7 +196,7 @@ func (s saver) publish(dir string, step int, tensors []trainer.Tensor, state []b
 }
 
 // replaceable returns an error if path or the file latest was not written by
-// Save.
+// Save. It moves a model without a state aside.
 func replaceable(dir, path string) error {
 	if _, err := readName(filepath.Join(dir, Latest)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -211,6 +211,9 @@ func replaceable(dir, path string) error {
 	}
 	if err != nil || len(entries) == 0 {
 		return err
+	}
+	if len(entries) == 1 && entries[0].Name() == modelName { // a damaged checkpoint, or the user's model
+		return owned.MoveAside(path)
 	}
 	// A state that isn't JSON is damaged. One without a format is from another program.
 	var file stateFile
