@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"os"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/mmap"
 )
 
 // freeMemory returns how many bytes can be allocated without swapping, within the
@@ -25,7 +27,7 @@ func freeMemory() (n int64, ok bool) {
 	if limited {
 		n = min(n, limit-used+cached)
 	}
-	return n, ok
+	return min(n, mmap.Memory()), ok // which knows the limits of nested cgroups
 }
 
 // number returns the number in a file of the kernel. If there is a name, number returns

@@ -93,7 +93,7 @@ reads at the same time.`,
 	f.IntVar(&o.d.Rank, "rank", 0, "rank, starting at 0")
 	f.Uint64Var(&o.d.Seed, "seed", 0, "seed of the order")
 	f.IntVar(&o.epoch, "epoch", 0, "epoch, starting at 0")
-	f.StringVar(&o.order, "order", "keyed", "order: keyed, lanes, torch or sequential")
+	f.StringVar(&o.order, "order", "keyed", "order: shuffled (or keyed), interleaved (or lanes), torch or sequential")
 	f.IntVar(&o.lanes, "lanes", 0, "shards that --order lanes reads at the same time (0 means 128)")
 	f.StringVar(&o.tail, "tail", "pad", "what to do if the ranks can't share the samples equally: pad (repeat samples), drop (leave some out) or uneven (some ranks visit one more)")
 	f.IntVar(&o.d.Global, "global", 0, "size of the global batch (0 means 128 for --report, else one sample for each rank)")
