@@ -63,6 +63,9 @@ type Options struct {
 	// EndOfText, which is 50256 for GPT-2.
 	Documents bool
 	EndOfText int
+	// Marker says whether EndOfText is the "first" or the "last" token of a document. By default,
+	// the first and the last token of the data tell.
+	Marker string
 	// Types has the types of columns of CSV files, by name: bool, int64, float64 or string.
 	// Other columns have the type that fits all their values.
 	Types map[string]string
@@ -102,7 +105,7 @@ func (o Options) decoding() cache.Options {
 	return cache.Options{
 		Dir:     o.Cache,
 		Size:    o.CacheSize,
-		Format:  format.Options{Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Types: o.Types},
+		Format:  format.Options{Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Marker: o.Marker, Types: o.Types},
 		Read:    o.reading(),
 		SkipBad: o.SkipBad,
 		Skipped: o.Skipped,

@@ -101,6 +101,7 @@ func addDataFlags(f *pflag.FlagSet) {
 	f.TextVar(&dataFlags.TokenType, "token-type", batch.Type(0), "for files of tokens that don't say it: uint16, uint32 or another type")
 	f.BoolVar(&dataFlags.Documents, "documents", false, "for files of tokens: end rows where documents end")
 	f.IntVar(&dataFlags.EndOfText, "end-of-text", 0, "with --documents: the token that ends each, such as 50256")
+	f.StringVar(&dataFlags.Marker, "marker", "", "with --documents: whether that token comes first or last in each (default: as the data suggests)")
 }
 
 // openTable opens a data set as the flags say. The command's own options are Columns, Nulls,

@@ -43,6 +43,7 @@ OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
     "token_type": lambda v: {"TokenType": numpy.dtype(v).name},
     "documents": lambda v: {"Documents": bool(v)},
     "end_of_text": lambda v: {"EndOfText": integer("end_of_text", v, 0)},
+    "marker": lambda v: {"Marker": v},
 }
 
 

@@ -76,6 +76,8 @@ type Options struct {
 	// has the lengths of the documents, they end with the token EndOfText.
 	Documents bool `json:"documents,omitempty"`
 	EndOfText int  `json:"end_of_text,omitempty"`
+	// Marker says whether EndOfText comes "first" or "last" in a document. "" means to guess.
+	Marker string `json:"marker,omitempty"`
 	// Types has the types of some columns of CSV files.
 	Types map[string]string `json:"types,omitempty"`
 	// Refs allows references to values in files of this machine: see Ref.
