@@ -63,12 +63,18 @@ func (p *Pipeline) addImages(alloc func() batch.Allocator) error {
 	if err != nil {
 		return err
 	}
+	warn := onceEach(p.cfg.Warn)
+	p.warnOfArrays(warn)
+	check := p.maskChecks(warn)
 	for _, c := range p.table.Columns() {
 		if c.Kind != "image" || p.cfg.Images.Encoded {
 			p.columns = append(p.columns, c)
 			continue
 		}
 		d.Column, d.Alloc = c.Name, alloc()
+		d.Warn = func(loss string) {
+			warn(fmt.Sprintf("column %q: %s: to keep the values, use a transform, whose images keep their mode", c.Name, loss))
+		}
 		layout, err := batch.NewLayout([]batch.Field{c.Field}, 0)
 		if err == nil {
 			layout, err = d.Layout(layout)
@@ -79,15 +85,19 @@ func (p *Pipeline) addImages(alloc func() batch.Allocator) error {
 		for i, f := range layout.Fields() {
 			p.columns = append(p.columns, shards.Column{Field: f, Kind: []string{"image", "size"}[i]})
 		}
-		p.stages = append(p.stages, p.decoding(d))
+		p.stages = append(p.stages, p.decoding(d, check))
+		check = nil // only the first stage sees all files
 	}
 	return nil
 }
 
 // decoding returns the stage of a decoder. Its errors name the file and the column.
-func (p *Pipeline) decoding(d images.Decoder) stage {
+func (p *Pipeline) decoding(d images.Decoder, check func(files *batch.Batch)) stage {
 	decode := d.Batches(p.cfg.Workers)
 	return stage{func(ctx context.Context, files *batch.Batch) (*batch.Batch, error) {
+		if check != nil {
+			check(files)
+		}
 		b, err := decode(ctx, files)
 		if bad, ok := errors.AsType[*batch.SampleError](err); ok {
 			bad.Err = fmt.Errorf("%s: column %q: %w", p.table.File(p.row(bad.Sample)), d.Column, bad.Err)

@@ -1,5 +1,5 @@
-// Package images decodes image files in batches: JPEG, PNG, WebP, GIF, BMP, TIFF, PPM and
-// PGM. Animations give their first image.
+// Package images decodes image files in batches: JPEG, PNG, WebP, GIF, BMP, TIFF, PPM,
+// PGM and PBM. Animations give their first image.
 //
 // Wrap the function that reads batches of files in [Decoder.Fetch]. The result
 // returns batches of images for training: cropped, scaled to one size, and flipped.
@@ -58,6 +58,9 @@ type Decoder struct {
 	MaxPixels int
 	// Alloc allocates the memory of batches. If it is nil, they use the Go heap.
 	Alloc batch.Allocator
+	// Warn, if set, is called for each 16-bit gray image whose values are clipped. Several
+	// goroutines may call it at once.
+	Warn func(message string)
 }
 
 // Decode decodes a file into dst, which must have 3×Height×Width bytes. It passes
@@ -114,6 +117,7 @@ func (d Decoder) open(file []byte) (source, error) {
 	if err != nil {
 		return f, wrong(err)
 	}
+	f.warn = d.Warn
 	if f.exif != nil && (d.Upright || f.upright) {
 		f.turn = orientationIn(f.exif(file))
 	}
@@ -132,6 +136,7 @@ type source struct {
 	turn  orientation
 	cmyk  bool   // only set if turbo is
 	turbo *turbo // decodes the file, unless it is nil
+	warn  func(string)
 }
 
 // open reads the header of a file.
@@ -142,7 +147,7 @@ func open(file []byte) (s source, err error) {
 	}
 	i := slices.IndexFunc(formats, func(f *format) bool { return f.matches(file) })
 	if i < 0 {
-		return s, fmt.Errorf("the file is no image of a known format: it starts with %q: convert it to PNG", file[:min(len(file), 12)])
+		return s, fmt.Errorf("the file is no image of a known format: it starts with %q: convert it to PNG, or decode it in a transform", file[:min(len(file), 12)])
 	}
 	if s.format = formats[i]; s.format == jpegFormat {
 		if s.turbo, _ = findTurbo(); s.turbo != nil {
@@ -182,6 +187,9 @@ func (c *codec) decode(dst []byte, s source, part image.Rectangle, to target) er
 		m, err := s.format.decode(s.file)
 		if err != nil {
 			return err
+		}
+		if s.warn != nil && clipped(m) {
+			s.warn("16-bit images have values above 255, which are clipped to 255")
 		}
 		if read, err = c.lines(m); err != nil {
 			return err

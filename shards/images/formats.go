@@ -40,6 +40,7 @@ var (
 		{"BM", reading(bmp.DecodeConfig), reading(bmp.Decode), 8, nil, false},
 		{"II*\x00", tiffHeader, decodeTIFF, math.MaxInt, tiffEXIF, true},
 		{"MM\x00*", tiffHeader, decodeTIFF, math.MaxInt, tiffEXIF, true},
+		{"P4", netpbmHeader, decodeBitmap, 8, nil, false},
 		{"P5", netpbmHeader, decodeNetpbm, 1, nil, false},
 		{"P6", netpbmHeader, decodeNetpbm, 1, nil, false},
 	}

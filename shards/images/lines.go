@@ -48,6 +48,17 @@ func (c *codec) lines(m image.Image) (readLine, error) {
 	return nil, fmt.Errorf("unsupported image type %T", m)
 }
 
+// clipped reports whether lines limits some values of an image.
+func clipped(m image.Image) bool {
+	gray, ok := m.(*image.Gray16)
+	for i := 0; ok && i < len(gray.Pix); i += 2 {
+		if gray.Pix[i] != 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // line reads a line of the canvas. read reads one of the image.
 func (p placed) line(read readLine) readLine {
 	return func(line []byte, x, y int) []byte {

@@ -8,11 +8,15 @@ import (
 	"math"
 )
 
-// splitNetpbm returns the numbers at the start of a PGM or PPM file, which are width,
+// splitNetpbm returns the numbers at the start of a PBM, PGM or PPM file, which are width,
 // height and the largest value, and the pixels.
 func splitNetpbm(file []byte) (numbers [3]int, pixels []byte, err error) {
 	rest := file[2:]
 	for i := range numbers {
+		if i == 2 && file[1] == '4' { // PBM has only 0 and 1
+			numbers[i] = 1
+			break
+		}
 		for comment := false; len(rest) > 0 && (comment || rest[0] <= ' ' || rest[0] == '#'); rest = rest[1:] {
 			comment = rest[0] == '#' || comment && rest[0] != '\n'
 		}
@@ -34,6 +38,25 @@ func splitNetpbm(file []byte) (numbers [3]int, pixels []byte, err error) {
 func netpbmHeader(file []byte) (image.Config, error) {
 	n, _, err := splitNetpbm(file)
 	return image.Config{Width: n[0], Height: n[1]}, err
+}
+
+// decodeBitmap decodes a PBM file, in which a set bit is black.
+func decodeBitmap(file []byte) (image.Image, error) {
+	n, bits, err := splitNetpbm(file)
+	if err != nil {
+		return nil, err
+	}
+	line := (n[0] + 7) / 8
+	if len(bits) < line*n[1] {
+		return nil, io.ErrUnexpectedEOF
+	}
+	m := image.NewGray(image.Rect(0, 0, n[0], n[1]))
+	for i := range m.Pix {
+		if x, y := i%n[0], i/n[0]; bits[y*line+x/8]&(0x80>>(x%8)) == 0 {
+			m.Pix[i] = 255
+		}
+	}
+	return m, nil
 }
 
 func decodeNetpbm(file []byte) (image.Image, error) {
