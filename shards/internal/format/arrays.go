@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -18,9 +19,42 @@ type array struct {
 	kind    ipcfile.Kind // "" for numbers
 	file    string
 	rows    int
-	swapped bool // whether its byte order isn't this machine's
+	swapped bool          // whether its byte order isn't this machine's
+	begin   int           // of the values in a file of numpy
+	unit    time.Duration // of times
+	// fields are the columns if the items aren't numbers. Field then describes their bytes: its last
+	// dimension is the size of an item.
+	fields []npyField
+	unread string // why the array can't be a column, or ""
 	// open returns a reader of its values, row by row. Nothing may follow them.
 	open func(ctx context.Context) (io.ReadCloser, error)
+}
+
+// columns returns the columns of the array, without rows.
+func (a array) columns() (all []Column) {
+	if a.fields == nil {
+		return []Column{{Column: batch.Column{Field: a.Field}, Kind: cmp.Or(a.kind, ipcfile.Number), Unit: a.unit}}
+	}
+	for _, f := range a.fields {
+		all = append(all, f.column(dotted(a.Name, f.name), a.Shape[:len(a.Shape)-1]))
+	}
+	return all
+}
+
+// fill sets the array's columns from the bytes of some rows. It returns the columns after them.
+func (a array) fill(columns []Column, data []byte, rows int) []Column {
+	if a.fields == nil {
+		if columns[0].Rows, columns[0].Data = rows, data; a.swapped {
+			swap(data, a.Type.Size())
+		}
+		return columns[1:]
+	}
+	last := len(a.Shape) - 1
+	for i, f := range a.fields {
+		columns[i].Rows = rows
+		f.fill(&columns[i], data, a.Shape[last], a.Shape[:last])
+	}
+	return columns[len(a.fields):]
 }
 
 // sideBySide returns a part whose columns are arrays with the same number of rows.
@@ -35,7 +69,14 @@ func sideBySide(arrays []array) (Part, error) {
 			return p, fmt.Errorf("%s: a row has the shape %v: it must have 1 byte to 1 GiB", a.file, a.Shape)
 		}
 		p.Bytes += int64(a.rows) * int64(a.RowBytes())
-		p.Columns = append(p.Columns, Column{Column: batch.Column{Field: a.Field}, Kind: cmp.Or(a.kind, ipcfile.Number)})
+		p.Columns = append(p.Columns, a.columns()...)
+	}
+	named := map[string]bool{}
+	for _, c := range p.Columns {
+		if named[c.Name] {
+			return p, fmt.Errorf("%s: two arrays or fields are called %q: rename one", first.file, c.Name)
+		}
+		named[c.Name] = true
 	}
 	p.Read = func(ctx context.Context, write func([]Column) error) (err error) {
 		columns, readers := slices.Clone(p.Columns), make([]io.Reader, len(arrays))
@@ -50,23 +91,21 @@ func sideBySide(arrays []array) (Part, error) {
 			bytes += a.RowBytes()
 		}
 		step := min(max(1, block/bytes), max(p.Rows, 1))
+		memory := make([][]byte, len(arrays))
 		for i, a := range arrays {
-			columns[i].Data = make([]byte, step*a.RowBytes())
+			memory[i] = make([]byte, step*a.RowBytes())
 		}
 		for done := 0; done < p.Rows; done += step {
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
-			n := min(step, p.Rows-done)
+			n, rest := min(step, p.Rows-done), columns
 			for i, a := range arrays {
-				c := &columns[i]
-				c.Rows, c.Data = n, c.Data[:n*a.RowBytes()]
-				if read, err := io.ReadFull(readers[i], c.Data); err != nil {
+				data := memory[i][:n*a.RowBytes()]
+				if read, err := io.ReadFull(readers[i], data); err != nil {
 					return &RowError{a.file, done + read/a.RowBytes(), short(err)}
 				}
-				if a.swapped {
-					swap(c.Data, a.Type.Size())
-				}
+				rest = a.fill(rest, data, n)
 			}
 			if err := write(columns); err != nil {
 				return err

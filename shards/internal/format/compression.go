@@ -6,6 +6,7 @@ import (
 	"compress/zlib"
 	"errors"
 	"io"
+	"regexp"
 	"strings"
 
 	"github.com/klauspost/compress/zstd"
@@ -32,6 +33,15 @@ func decompressorOf(head []byte) decompressor {
 	}
 	return nil
 }
+
+// needsTrial reports whether a file may begin with a magic number by chance. Text may begin
+// like zlib, with x^.
+func needsTrial(name string, head []byte) bool {
+	return head[0] == 'x' || !startsAlike.MatchString(name)
+}
+
+// startsAlike matches the names of files that are compressed, or begin with text or a magic number.
+var startsAlike = regexp.MustCompile(`(\.(t?gz|zstd?|idx|[ct]sv|jsonl?|txt|tar)|-ubyte)$`)
 
 // trialBytes is more than a block of zstd.
 const trialBytes = 256 << 10

@@ -14,10 +14,10 @@ import (
 
 // documents returns a part whose rows end where documents end. Longer documents have
 // several rows.
-func (f *tokenFile) documents(ctx context.Context, endOfText int) ([]Part, error) {
+func (f *tokenFile) documents(ctx context.Context, mark marker) ([]Part, error) {
 	p := Part{Name: f.Name, Rows: -1, Bytes: int64(f.count * f.typ.Size()), Columns: []Column{{Column: batch.Column{Field: batch.Field{Name: "tokens", Type: f.typ, Shape: ragged}}, Kind: ipcfile.Number}}}
 	each := func(ctx context.Context, in *bufio.Reader, use func(row []byte) error) error {
-		return f.untilToken(in, endOfText, use)
+		return f.untilToken(in, mark, use)
 	}
 	if f.index != nil {
 		p.Rows = 0
@@ -41,7 +41,7 @@ func (f *tokenFile) documents(ctx context.Context, endOfText int) ([]Part, error
 			if rows.rows == 0 && ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
-			if bigEndian {
+			if f.swapped {
 				swap(row, f.typ.Size())
 			}
 			if err := rows.Set("tokens", batch.Column{Field: batch.Field{Type: f.typ, Shape: ragged}, Rows: 1, Data: row}); err != nil {
@@ -57,23 +57,29 @@ func (f *tokenFile) documents(ctx context.Context, endOfText int) ([]Part, error
 	return []Part{p}, nil
 }
 
-// untilToken calls use with each row. A document ends with a token.
-func (f *tokenFile) untilToken(in *bufio.Reader, last int, use func(row []byte) error) error {
+// untilToken calls use with each row. A marker separates documents.
+func (f *tokenFile) untilToken(in *bufio.Reader, mark marker, use func(row []byte) error) error {
 	size := f.typ.Size()
-	row, end := make([]byte, 0, f.row*size), binary.LittleEndian.AppendUint64(nil, uint64(last))[:size]
+	row, end := make([]byte, 0, f.row*size), mark.in(f)
 	found := false
 	for range f.count {
 		token, err := in.Peek(size)
 		if err != nil {
 			return f.wrong(short(err))
 		}
-		row = append(row, token...)
 		is := string(token) == string(end)
 		found = found || is
+		if is && mark.first && len(row) > 0 {
+			if err := use(row); err != nil {
+				return err
+			}
+			row = row[:0]
+		}
+		row = append(row, token...)
 		if _, err := in.Discard(size); err != nil {
 			return f.wrong(err)
 		}
-		if is || len(row) == cap(row) {
+		if is && !mark.first || len(row) == cap(row) {
 			if err := use(row); err != nil {
 				return err
 			}
@@ -81,7 +87,7 @@ func (f *tokenFile) untilToken(in *bufio.Reader, last int, use func(row []byte) 
 		}
 	}
 	if !found {
-		return f.wrong(fmt.Errorf("it has no token %d, with which documents end: name another one (Options.EndOfText)", last))
+		return f.wrong(fmt.Errorf("it has no token %d, with which documents end: name another one (Options.EndOfText)", mark.token))
 	}
 	if len(row) > 0 {
 		return use(row)

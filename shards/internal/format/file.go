@@ -10,7 +10,6 @@ import (
 	"io/fs"
 	"os"
 	"slices"
-	"strings"
 
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -37,7 +36,7 @@ func (f *File) Stream(ctx context.Context) (io.ReadCloser, error) {
 		s.file, _ = raw.(io.Seeker)
 		return s, nil
 	}
-	if uncompressed(f.Name) == f.Name && !strings.HasSuffix(f.Name, ".zstd") {
+	if needsTrial(f.Name, head) {
 		in = bufio.NewReaderSize(in, trialBytes)
 		start, err := in.Peek(trialBytes)
 		if err != nil && !errors.Is(err, io.EOF) {

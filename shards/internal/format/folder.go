@@ -19,7 +19,9 @@ type folder struct {
 	zipped  map[string]zipEntry // the files that lie in archives, by name
 	columns []Column            // nil if the rows tell them
 	classes []string
-	flat    bool // whether the files have no classes, though they lie in several archives
+	// declared has the kinds, units and classes of columns of metadata, which Rows doesn't keep.
+	declared map[string]Column
+	flat     bool // whether the files have no classes, though they lie in several archives
 }
 
 // folderRow is a row of a folder.

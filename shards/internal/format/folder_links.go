@@ -1,10 +1,8 @@
 package format
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"path"
@@ -14,7 +12,6 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 
-	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -60,7 +57,7 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata) (*link
 		for _, c := range m.columns {
 			names[c.Name] = true
 			paths := pathColumn.MatchString(c.Name)
-			for row := 0; row < c.Rows && (paths || c.Kind == ipcfile.JSON); row++ {
+			for row := 0; row < c.Rows && (paths || c.Kind == ipcfile.JSON || c.Kind == ipcfile.Value); row++ {
 				link{imageMedium, "", paths}.replace(c.value(row), func(name string) []byte {
 					if f := l.find(m, name); f == nil && missing[c.Name] == nil {
 						what := cmp.Or(mediumOf(name), mainMedium(files), imageMedium).column
@@ -97,6 +94,17 @@ func (l *links) find(m *metadata, name string) *source.File {
 	return l.files[norm.NFC.String(dir+path.Clean(strings.ReplaceAll(name, `\`, "/")))]
 }
 
+// keepNested gives linked lists and records the kind Value, in which files need no base64.
+func (l *links) keepNested(all []*metadata) {
+	for _, m := range all {
+		for i, c := range m.columns {
+			if _, ok := l.columns[c.Name]; ok && c.nested() {
+				m.columns[i] = c.As(bytesColumn(c.Name, ipcfile.Value))
+			}
+		}
+	}
+}
+
 // row returns a row of metadata.
 func (l *links) row(m *metadata, row int) (r folderRow) {
 	var main *source.File
@@ -126,6 +134,9 @@ func (l *links) row(m *metadata, row int) (r folderRow) {
 					return content
 				})
 			}
+			if encoded, ok := value.(encodedValue); ok {
+				value = []byte(encoded)
+			}
 			if err := rows.Set(name, value); err != nil {
 				return err
 			}
@@ -133,73 +144,4 @@ func (l *links) row(m *metadata, row int) (r folderRow) {
 		return nil
 	}
 	return r
-}
-
-// replace returns a value with the content of a file in place of each path. In lists, which are
-// JSON, the content is in base64.
-func (l link) replace(value any, content func(path string) []byte) any {
-	switch v := value.(type) {
-	case Text:
-		if len(v) == 0 {
-			return nil
-		}
-		return l.value(content(string(v)))
-	case JSON:
-		if !l.paths && !bytes.Contains(v, []byte("file_name")) {
-			break
-		}
-		var parsed any
-		decoder := json.NewDecoder(bytes.NewReader(v))
-		if decoder.UseNumber(); decoder.Decode(&parsed) == nil {
-			text, _ := appendJSON(nil, l.replaceIn(parsed, l.paths, content)) // parsed JSON and bytes can be encoded
-			return JSON(text)
-		}
-	}
-	return value
-}
-
-// replaceIn is replace for parsed JSON. isPath says whether its strings are paths.
-func (l link) replaceIn(value any, isPath bool, content func(path string) []byte) any {
-	switch v := value.(type) {
-	case string:
-		if isPath {
-			return content(v)
-		}
-	case []any:
-		for i, item := range v {
-			v[i] = l.replaceIn(item, isPath, content)
-		}
-	case map[string]any:
-		fields := map[string]any{}
-		for _, key := range slices.Sorted(maps.Keys(v)) {
-			name := l.fileColumn(key)
-			if _, taken := v[name]; taken {
-				name = key
-			}
-			fields[name] = l.replaceIn(v[key], name != key, content)
-		}
-		return fields
-	}
-	return value
-}
-
-// value returns the value of a row for Rows.Set.
-func (c Column) value(row int) any {
-	if c.Null != nil && c.Null[row] || c.Kind == "" {
-		return nil
-	}
-	items := c.Row(row)
-	switch {
-	case c.Kind == ipcfile.Text:
-		return Text(items.Data)
-	case c.Kind == ipcfile.JSON:
-		return JSON(items.Data)
-	case c.Kind == ipcfile.Image:
-		return Image(items.Data)
-	case c.Kind == ipcfile.Bytes:
-		return items.Data
-	case c.Kind == ipcfile.Bool && len(c.Shape) == 0:
-		return items.Data[0] != 0
-	}
-	return batch.Column{Field: c.Field, Rows: 1, Data: items.Data}
 }

@@ -1,6 +1,7 @@
 package format
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -51,9 +53,22 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]Part, e
 		plain.Files = tables
 		return format.Open(ctx, &plain)
 	}
+	if wholeIn(ctx).All {
+		links.keepNested(all)
+	}
 	var rows []folderRow
 	read := slices.Clone(tables)
+	d.declared = map[string]Column{}
 	for _, m := range all {
+		for _, c := range m.columns {
+			if c.Kind == ipcfile.Value || c.Kind == ipcfile.Bool || c.Unit != 0 || c.Classes != nil {
+				name := cmp.Or(links.columns[c.Name].name, c.Name)
+				if to, ok := d.declared[name]; ok && (to.Unit != c.Unit || !slices.Equal(to.Classes, c.Classes)) {
+					return nil, fmt.Errorf("%s: column %q has other classes or another unit than in other metadata files: convert it", m.file.Name, name)
+				}
+				d.declared[name] = c.Empty()
+			}
+		}
 		for row := range m.columns[0].Rows {
 			r := links.row(m, row)
 			rows, read = append(rows, r), append(read, r.files...)

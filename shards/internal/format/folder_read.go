@@ -41,6 +41,12 @@ func (d *folder) read(ctx context.Context, all []folderRow, write func([]Column)
 		if len(d.classes) > 0 {
 			columns[1].Classes = d.classes // of the label
 		}
+		for i := range columns {
+			c := &columns[i]
+			if to, ok := d.declared[c.Name]; ok && c.Kind != "" {
+				c.Kind, c.Unit, c.Classes = to.Kind, to.Unit, to.Classes
+			}
+		}
 		return write(columns)
 	})
 	var memory []byte

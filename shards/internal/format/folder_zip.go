@@ -1,7 +1,6 @@
 package format
 
 import (
-	"archive/zip"
 	"cmp"
 	"context"
 	"errors"
@@ -104,24 +103,6 @@ func (d *folder) extract(ctx context.Context, f source.File, dir string) ([]sour
 		return nil, err
 	}
 	return source.List(ctx, name)
-}
-
-// zipReader is an open archive.
-type zipReader struct {
-	*zip.Reader
-	io.Closer
-}
-
-func openZip(ctx context.Context, in *File) (zipReader, error) {
-	r, size, err := in.Open(ctx)
-	if err != nil {
-		return zipReader{}, err
-	}
-	z, err := zip.NewReader(r, size)
-	if err != nil {
-		return zipReader{}, errors.Join(in.wrong(err), r.Close())
-	}
-	return zipReader{z, r}, nil
 }
 
 // archives keeps some archives open.

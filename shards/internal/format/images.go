@@ -15,7 +15,7 @@ import (
 var images = Format{
 	Name:     "images",
 	Suffixes: imageEndings,
-	With:     []string{"metadata.csv", "metadata.jsonl"},
+	With:     []string{"metadata.csv", "metadata.jsonl", "metadata.parquet"},
 	Is:       isImage,
 	Aside:    func(files []source.File, readme bool, _ []byte) bool { return readme && len(files) <= illustrations },
 	Open:     openFolder,

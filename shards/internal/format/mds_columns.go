@@ -1,9 +1,11 @@
 package format
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -21,12 +23,13 @@ type mdsColumn struct {
 
 // parse sets the encoding, such as ndarray:uint8:28,28.
 func (c *mdsColumn) parse(text string) error {
+	if c.size < 0 {
+		return errSize
+	}
 	parts := strings.Split(text, ":")
 	c.encoding = parts[0]
 	typ := parts[0]
 	switch c.encoding {
-	case "bytes", "str", "jpeg", "png", "pil", "json", "str_int", "str_float", "str_decimal":
-		return nil
 	case "int":
 		typ = "int64"
 	case "ndarray":
@@ -40,11 +43,17 @@ func (c *mdsColumn) parse(text string) error {
 			}
 		}
 	}
-	if c.Type.UnmarshalText([]byte(typ)) != nil || c.size < 0 {
-		return errors.New("the encoding " + text + " is unknown here: write it as bytes")
+	if c.Type.UnmarshalText([]byte(typ)) != nil && c.encoding == "ndarray" {
+		c.encoding = text // unknown
 	}
 	return nil
 }
+
+// opaque reports whether the values stay bytes, since they are pickles or the encoding is unknown.
+func (c mdsColumn) opaque() bool { return c.Type == 0 && !slices.Contains(mdsEncodings, c.encoding) }
+
+// mdsEncodings are the encodings that are decoded, besides those of numbers.
+var mdsEncodings = strings.Fields("bytes str json ndarray str_int str_float str_decimal jpeg png pil jpeg_array jpegarray list[jpeg] list[png] list[pil]")
 
 // varies reports whether the rows tell the type of the column.
 func (c mdsColumn) varies() bool {
@@ -52,10 +61,8 @@ func (c mdsColumn) varies() bool {
 }
 
 // value returns a value for Rows.Set, unless it is JSON.
-func (c mdsColumn) value(data []byte) (any, error) {
+func (c mdsColumn) value(ctx context.Context, data []byte) (any, error) {
 	switch c.encoding {
-	case "json":
-		return nil, nil
 	case "bytes", "jpeg", "png":
 		if c.image || c.encoding != "bytes" {
 			return Image(data), nil
@@ -67,13 +74,38 @@ func (c mdsColumn) value(data []byte) (any, error) {
 		}
 		return Text(data), nil
 	case "str_int":
-		return strconv.ParseInt(string(data), 10, 64)
+		n, err := strconv.ParseInt(string(data), 10, 64)
+		if err != nil {
+			return nil, fmt.Errorf("%.40q is no integer of 64 bits: write the column as str", data)
+		}
+		return n, nil
 	case "str_float", "str_decimal":
-		return strconv.ParseFloat(string(data), 64)
+		x, err := strconv.ParseFloat(string(data), 64)
+		if err == nil && c.encoding == "str_decimal" && digitsOf(string(data)) != digitsOf(strconv.FormatFloat(x, 'E', -1, 64)) {
+			Warn(ctx, fmt.Sprintf("column %q has decimals that are rounded to float64: write it as str to keep all digits", c.name))
+		}
+		return x, err
 	case "pil":
-		return pilTensor(data)
+		if c.image {
+			return pilFile(data)
+		}
+		pixels, _, err := pilTensor(data)
+		return pixels, err
+	case "jpeg_array", "jpegarray":
+		return imageList(data, false)
+	case "list[jpeg]", "list[png]", "list[pil]":
+		return imageList(data[min(4, len(data)):], c.encoding == "list[pil]") // the first bytes are reserved
+	}
+	if c.opaque() {
+		return data, nil
 	}
 	return c.array(data)
+}
+
+// digitsOf returns the significant digits of a number.
+func digitsOf(number string) string {
+	number, _, _ = strings.Cut(number, "E")
+	return strings.Trim(strings.ReplaceAll(number, ".", ""), "+-0InfityNa")
 }
 
 // array returns an array or a number. If the column has no type or shape, the type
@@ -100,27 +132,4 @@ func (c mdsColumn) array(data []byte) (a batch.Column, err error) {
 var arrayTypes = map[byte]batch.Type{
 	8: batch.Uint8, 9: batch.Int8, 16: batch.Uint16, 17: batch.Int16, 18: batch.Float16, 32: batch.Uint32, 33: batch.Int32, 34: batch.Float32,
 	64: batch.Uint64, 65: batch.Int64, 66: batch.Float64,
-}
-
-// pilTensor returns the pixels of an image of Pillow: the width, the height and the
-// length of its mode as uint32, the mode, and the pixels.
-func pilTensor(data []byte) (a batch.Column, err error) {
-	if len(data) < 12 {
-		return a, errSize
-	}
-	width, height, mode := binary.LittleEndian.Uint32(data), binary.LittleEndian.Uint32(data[4:]), binary.LittleEndian.Uint32(data[8:])
-	if data = data[12:]; uint64(mode) > uint64(len(data)) {
-		return a, errSize
-	}
-	a.Type, a.Rows, a.Shape = batch.Uint8, 1, []int{int(height), int(width)}
-	switch name := string(data[:mode]); name {
-	case "L":
-	case "RGB":
-		a.Shape = append(a.Shape, 3)
-	case "RGBA":
-		a.Shape = append(a.Shape, 4)
-	default:
-		return a, fmt.Errorf("an image has the mode %q: convert it to RGB", name)
-	}
-	return littleEndian(a, data[mode:])
 }

@@ -22,6 +22,14 @@ var hashes = map[string]func() hash.Hash{"md5": md5.New, "sha1": sha1.New, "sha2
 
 // first returns the columns by the first row.
 func (s *mdsShard) first(ctx context.Context) (columns []Column, err error) {
+	for i, c := range s.columns {
+		if c.opaque() {
+			Warn(ctx, fmt.Sprintf("column %q has the encoding %s, which isn't decoded: its values come as bytes", c.name, c.encoding))
+		}
+		if c.encoding == "pil" {
+			s.columns[i].image = s.imagesDiffer(ctx, c.name)
+		}
+	}
 	err = s.rows(ctx, 1, func(rows []Column) error {
 		for _, c := range rows {
 			if c.Kind == ipcfile.Bytes && isImage(c.Data) {
@@ -38,9 +46,35 @@ func (s *mdsShard) read(ctx context.Context, write func([]Column) error) error {
 	return s.rows(ctx, s.Samples, write)
 }
 
-// rows reads the first n rows. A shard starts with their number, and the offsets where
-// each begins and the last one ends, all as uint32.
+// rows reads the first n rows.
 func (s *mdsShard) rows(ctx context.Context, n int, write func([]Column) error) error {
+	rows := NewRows(s.file.Name, write)
+	objects := newObjects(rows).in(ctx)
+	set := func(c mdsColumn, data []byte) error {
+		if c.encoding == "json" {
+			return objects.setMember(c.name, data)
+		}
+		value, err := c.value(ctx, data)
+		if err != nil {
+			return err
+		}
+		return rows.Set(c.name, value)
+	}
+	err := s.eachRow(ctx, n, func(row []byte) error {
+		if err := s.eachValue(row, set); err != nil {
+			return rows.Err(err)
+		}
+		return rows.End()
+	})
+	if err != nil {
+		return err
+	}
+	return rows.Flush()
+}
+
+// eachRow calls use with the first n rows. A shard starts with their number, and the offsets where
+// each begins and the last one ends, all as uint32.
+func (s *mdsShard) eachRow(ctx context.Context, n int, use func(row []byte) error) error {
 	stream, err := s.file.Stream(ctx)
 	if err != nil {
 		return err
@@ -54,8 +88,6 @@ func (s *mdsShard) rows(ctx context.Context, n int, write func([]Column) error) 
 			in = io.TeeReader(in, sums[name])
 		}
 	}
-	rows := NewRows(s.file.Name, write)
-	objects := newObjects(rows).in(ctx)
 	var offsets, row bytes.Buffer
 	at, err := io.CopyN(&offsets, in, 4*(int64(s.Samples)+2))
 	if err != nil {
@@ -74,15 +106,12 @@ func (s *mdsShard) rows(ctx context.Context, n int, write func([]Column) error) 
 		}
 		row.Reset()
 		if offset(i+2) < offset(i+1) {
-			return rows.Err(errors.New("it ends before it begins"))
+			return &RowError{s.file.Name, i, errors.New("it ends before it begins")}
 		}
 		if _, err := io.CopyN(&row, in, offset(i+2)-offset(i+1)); err != nil {
-			return rows.Err(short(err))
+			return &RowError{s.file.Name, i, short(err)}
 		}
-		if err := s.set(rows, objects, row.Bytes()); err != nil {
-			return rows.Err(err)
-		}
-		if err := rows.End(); err != nil {
+		if err := use(row.Bytes()); err != nil {
 			return err
 		}
 	}
@@ -96,14 +125,14 @@ func (s *mdsShard) rows(ctx context.Context, n int, write func([]Column) error) 
 			}
 		}
 	}
-	return rows.Flush()
+	return nil
 }
 
 var errSize = errors.New("its values don't fill the row")
 
-// set sets the columns from a row: the sizes of the values that need one, and then all
-// values.
-func (s *mdsShard) set(rows *Rows, objects *objects, row []byte) error {
+// eachValue calls use with the values of a row, which has the sizes of the values that need one,
+// and then all values.
+func (s *mdsShard) eachValue(row []byte, use func(c mdsColumn, data []byte) error) error {
 	sizes := row
 	for _, c := range s.columns {
 		if c.size == 0 {
@@ -121,13 +150,7 @@ func (s *mdsShard) set(rows *Rows, objects *objects, row []byte) error {
 		if size > len(row) {
 			return errSize
 		}
-		value, err := c.value(row[:size:size])
-		if err == nil && c.encoding == "json" {
-			err = objects.setMember(c.name, row[:size])
-		} else if err == nil {
-			err = rows.Set(c.name, value)
-		}
-		if err != nil {
+		if err := use(c, row[:size:size]); err != nil {
 			return fmt.Errorf("column %q: %w", c.name, err)
 		}
 		row = row[size:]

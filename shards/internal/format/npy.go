@@ -1,7 +1,6 @@
 package format
 
 import (
-	"archive/zip"
 	"bytes"
 	"cmp"
 	"context"
@@ -10,6 +9,7 @@ import (
 	"io"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -53,6 +53,14 @@ func openNPY(ctx context.Context, set *Set) (parts []Part, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if set.Tokens != 0 || set.Documents {
+		if files := flatTokens(ctx, set, arrays, keys); files != nil {
+			return tokenParts(ctx, set, files)
+		}
+	}
+	if names := set.tokenOptions(); names != "" {
+		Warn(ctx, names+": no effect: .npy files are read as tokens only if they have one dimension and one integer type, and Options.Tokens is set")
+	}
 	columns := map[string][]array{}
 	for i, key := range keys {
 		columns[key] = append(columns[key], arrays[i])
@@ -61,7 +69,7 @@ func openNPY(ctx context.Context, set *Set) (parts []Part, err error) {
 		if columns[key] == nil { // it was the key of a file before
 			continue
 		}
-		part, err := sideBySide(columns[key])
+		part, err := npyPart(ctx, columns[key])
 		if err != nil {
 			return nil, err
 		}
@@ -71,36 +79,67 @@ func openNPY(ctx context.Context, set *Set) (parts []Part, err error) {
 	return parts, nil
 }
 
+// npyPart returns the part with some arrays. It leaves out those that can't be columns, with a
+// warning, so that the others can be read.
+func npyPart(ctx context.Context, all []array) (Part, error) {
+	var read []array
+	var unread []string
+	for _, a := range all {
+		if a.fields != nil {
+			a.fields = slices.DeleteFunc(a.fields, func(f npyField) bool {
+				left := f.column("", nil).Kind == ""
+				if left {
+					unread = append(unread, fmt.Sprintf("%s: %s is not read: no column holds its dtype %c%d: convert it, as with x.astype(float)", a.file, dotted(a.Name, f.name), f.code, f.size))
+				}
+				return left
+			})
+			if len(a.fields) == 0 {
+				continue
+			} else if len(all) == 1 && a.fields[0].name != "" { // a table
+				a.Name = ""
+			}
+		}
+		if a.unread == "" {
+			read = append(read, a)
+		} else {
+			unread = append(unread, fmt.Sprintf("%s is not read: %s", a.file, a.unread))
+		}
+	}
+	if len(read) == 0 {
+		return Part{}, errors.New(unread[0])
+	}
+	for _, message := range unread {
+		Warn(ctx, message)
+	}
+	return sideBySide(read)
+}
+
 func openNPZ(ctx context.Context, in *File, _ Options) ([]Part, error) {
-	r, size, err := in.Open(ctx)
+	z, err := openZip(ctx, in)
 	if err != nil {
 		return nil, err
 	}
-	defer r.Close()
-	z, err := zip.NewReader(r, size)
-	if err != nil {
-		return nil, in.wrong(err)
-	}
+	defer z.Close()
 	var columns []array
-	for i, entry := range z.File {
+	for _, entry := range z.File {
 		name, ok := strings.CutSuffix(entry.Name, ".npy")
 		if !ok {
-			return nil, in.wrong(fmt.Errorf("it has the file %q: unzip it first, since only .npy files are read from a zip file", entry.Name))
+			return nil, in.wrong(fmt.Errorf("it has the file %q: unzip it first, since only arrays, images, audio and video are read from a zip file", entry.Name))
+		}
+		begin, err := entry.DataOffset()
+		if err != nil {
+			return nil, in.wrong(err)
 		}
 		a, err := npyArray(ctx, in.Name+", "+entry.Name, name, func(ctx context.Context) (io.ReadCloser, error) {
-			r, size, err := in.Open(ctx)
+			r, _, err := in.Open(ctx)
 			if err != nil {
 				return nil, err
 			}
-			z, err := zip.NewReader(r, size)
+			data, err := openEntry(r, entry, begin)
 			if err != nil {
 				return nil, errors.Join(in.wrong(err), r.Close())
 			}
-			data, err := z.File[i].Open()
-			if err != nil {
-				return nil, errors.Join(in.wrong(err), r.Close())
-			}
-			return &stream{data, []func() error{data.Close, r.Close}, nil}, nil
+			return &stream{data, []func() error{r.Close}, nil}, nil
 		})
 		if err != nil {
 			return nil, err
@@ -110,6 +149,6 @@ func openNPZ(ctx context.Context, in *File, _ Options) ([]Part, error) {
 	if len(columns) == 0 {
 		return nil, in.wrong(errors.New("it has no arrays"))
 	}
-	part, err := sideBySide(columns)
+	part, err := npyPart(ctx, columns)
 	return []Part{part}, err
 }

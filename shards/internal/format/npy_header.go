@@ -1,50 +1,48 @@
 package format
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
-	"strconv"
-	"strings"
+	"slices"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/charmap"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-var (
-	npyHeader = regexp.MustCompile(`'descr': *'([<>|=]?)([a-zA-Z])([0-9]+)(?:\[\w+\])?', *'fortran_order': *(True|False), *'shape': *\(([0-9, ]*)\)`)
-	npyTypes  = map[string]batch.Type{
-		"b1": batch.Uint8, "i1": batch.Int8, "i2": batch.Int16, "i4": batch.Int32, "i8": batch.Int64, "u1": batch.Uint8, "u2": batch.Uint16,
-		"u4": batch.Uint32, "u8": batch.Uint64, "f2": batch.Float16, "f4": batch.Float32, "f8": batch.Float64, "M8": batch.Int64, "m8": batch.Int64,
-	}
-)
+// npyHeader describes an array.
+type npyHeader struct {
+	dtype
+	shape   []int
+	fortran bool // whether the first dimension changes fastest
+}
 
-// parseNPY returns the type and the shape of an array from the header of its file. If
-// fortran is set, the first dimension changes fastest.
-func parseNPY(header []byte) (f batch.Field, kind ipcfile.Kind, swapped, fortran bool, err error) {
-	m := npyHeader.FindSubmatch(header)
-	if m != nil {
-		f.Type = npyTypes[string(m[2])+string(m[3])]
+func parseNPY(text []byte) (h npyHeader, err error) {
+	if !utf8.Valid(text) { // before version 3
+		text, _ = charmap.ISO8859_1.NewDecoder().Bytes(text) // it takes any bytes
 	}
-	if f.Type == 0 {
-		return f, "", false, false, fmt.Errorf("its header is %.200q: only arrays of numbers are read: save the columns as such arrays, without pickle", bytes.TrimSpace(header))
+	rest := literal(text)
+	parsed, err := rest.next(0)
+	if err != nil {
+		return h, err
 	}
-	for dimension := range strings.FieldsFuncSeq(string(m[5]), func(r rune) bool { return r == ',' || r == ' ' }) {
-		n, err := strconv.Atoi(dimension)
-		if err != nil {
-			return f, "", false, false, err
-		}
-		f.Shape = append(f.Shape, n)
+	values := map[string]any{}
+	for items, _ := parsed.([]any); len(items) >= 2; items = items[2:] {
+		key, _ := items[0].(string)
+		values[key] = items[1]
 	}
-	kind = ipcfile.Number
-	if string(m[2]) == "b" {
-		kind = ipcfile.Bool
+	if h.shape, err = dimensions(values["shape"]); err != nil {
+		return h, err
 	}
-	return f, kind, string(m[1]) == ">" && f.Type.Size() > 1, string(m[4]) == "True", nil
+	h.fortran = values["fortran_order"] == "True"
+	if err = h.add("", values["descr"], nil); len(h.fields) == 0 || !h.fortran && values["fortran_order"] != "False" {
+		err = errNPYHeader
+	}
+	return h, err
 }
 
 // headerOfNPY returns where the header of a file lies that begins with 12 bytes of head.
@@ -53,7 +51,7 @@ func headerOfNPY(head []byte) (begin, size int, err error) {
 	if head[6] == 1 { // the version
 		begin, size = 10, int(binary.LittleEndian.Uint16(head[8:]))
 	}
-	if string(head[:6]) != npyMagic || size < 2 || size > 1<<16 {
+	if string(head[:6]) != npyMagic || size < 2 || size > 1<<18 {
 		return 0, 0, fmt.Errorf("it is not a file of numpy.save: it starts with the bytes %x", head[:12])
 	}
 	return begin, size, nil
@@ -79,19 +77,17 @@ func npyArray(ctx context.Context, file, name string, open func(context.Context)
 	if err != nil {
 		return wrong(short(err))
 	}
-	field, kind, swapped, fortran, err := parseNPY(text[begin:])
+	h, err := parseNPY(text[begin:])
 	if err != nil {
 		return wrong(err)
 	}
-	field.Name = name
-	a = array{file: file, Field: field, kind: kind, swapped: swapped}
-	if len(a.Shape) == 0 {
-		return wrong(errors.New("it is a single value: arrays have a row for each sample"))
+	if a = h.array(file, name); a.unread != "" {
+		return a, nil
 	}
-	a.rows, a.Shape = a.Shape[0], a.Shape[1:]
 	if _, err := batch.NewLayout([]batch.Field{a.Field}, a.rows); err != nil {
 		return wrong(err)
 	}
+	a.begin = begin + size
 	a.open = func(ctx context.Context) (io.ReadCloser, error) {
 		in, err := open(ctx)
 		if err != nil {
@@ -100,10 +96,31 @@ func npyArray(ctx context.Context, file, name string, open func(context.Context)
 		if _, err := io.CopyN(io.Discard, in, int64(begin+size)); err != nil {
 			return nil, errors.Join(short(err), in.Close())
 		}
-		if fortran {
-			return transpose(in, a.Field, a.rows)
+		if h.fortran {
+			if in, err = transpose(in, h.size, h.shape); err != nil {
+				return nil, fmt.Errorf("%s: %w", file, err)
+			}
 		}
 		return in, nil
 	}
 	return a, nil
+}
+
+// array describes the array as a column, or as a column for each field.
+func (h npyHeader) array(file, name string) array {
+	a := array{file: file, Field: batch.Field{Name: name}}
+	switch {
+	case h.pickled():
+		a.unread = "it has Python objects, which need pickle: save numbers, or text as x.astype(str)"
+	case len(h.shape) == 0:
+		a.unread = "it is a single value: arrays have a row for each sample"
+	case product(h.size, h.shape[1:]) == 0:
+		a.unread = "its rows have no values"
+	case h.plain():
+		c := h.fields[0].column(name, h.shape[1:])
+		a.rows, a.Field, a.kind, a.unit, a.swapped = h.shape[0], c.Field, c.Kind, c.Unit, h.fields[0].swapped
+	default:
+		a.rows, a.Type, a.Shape, a.fields = h.shape[0], batch.Uint8, slices.Concat(h.shape[1:], []int{h.size}), h.fields
+	}
+	return a
 }

@@ -1,6 +1,7 @@
 package format
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -9,30 +10,44 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// npyTensor returns the array of a .npy file as one row. It may change the text.
-func npyTensor(text []byte) (c batch.Column, err error) {
+// npyValue returns the array of a .npy file as a value for Rows.Set. It may change the text.
+// Arrays of objects or records stay the bytes of their files.
+func npyValue(text []byte) (any, error) {
 	if len(text) < 12 {
-		return c, errors.New("it is not a file of numpy.save")
+		return nil, errors.New("it is not a file of numpy.save")
 	}
 	begin, size, err := headerOfNPY(text)
 	if err != nil {
-		return c, err
+		return nil, err
 	}
 	if begin+size > len(text) {
-		return c, short(io.EOF)
+		return nil, short(io.EOF)
 	}
-	field, _, swapped, fortran, err := parseNPY(text[begin : begin+size])
+	h, err := parseNPY(text[begin : begin+size])
 	if err != nil {
-		return c, err
+		return nil, err
 	}
-	if fortran && len(field.Shape) > 1 {
-		return c, errors.New("the array has Fortran's order: save numpy.ascontiguousarray(x)")
+	f, data := h.fields[0], text[begin+size:]
+	c := f.column("", h.shape)
+	if f.name != "" || f.typ == 0 && c.Kind == "" {
+		return text, nil
 	}
-	c = batch.Column{Field: field, Rows: 1, Data: text[begin+size:]}
-	if swapped {
-		swap(c.Data, c.Type.Size())
+	if product(h.size, h.shape) != len(data) {
+		return nil, fmt.Errorf("an array with the shape %v and items of %d bytes has %d bytes", h.shape, h.size, len(data))
 	}
-	return littleEndian(c, c.Data)
+	if h.fortran && len(h.shape) > 1 && len(data) > 0 {
+		if data, err = io.ReadAll(newTransposed(bytes.NewReader(data), nil, h.size, h.shape)); err != nil {
+			return nil, err
+		}
+	}
+	if c.Rows = 1; f.typ == 0 {
+		f.fill(&c, data, h.size, h.shape)
+		return c.value(0), nil
+	}
+	if f.swapped {
+		swap(data, f.size)
+	}
+	return littleEndian(c.Column, data)
 }
 
 // littleEndian returns the array with little-endian data, which it may change.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"io"
 )
@@ -32,13 +33,22 @@ func masked(text []byte) uint32 {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
+// maxAbsent limits the columns that even the widest row of a file lacks. Their nulls would take
+// time and memory for the square of the rows.
+const maxAbsent = 2048
+
 func openTFRecord(_ context.Context, file *File, _ Options) ([]Part, error) {
 	g := &guess[features]{
 		look: func(ctx context.Context, limit int) (features, error) {
-			all := features{}
+			all, widest := features{}, 0
 			return all, eachRecord(ctx, file, limit, func(example []byte) error {
+				n := 0
 				return eachFeature(example, func(name string, steps []feature, inSequence bool) error {
 					all[name] |= traitsOf(steps, inSequence)
+					n++
+					if widest = max(widest, n); len(all) > widest+maxAbsent {
+						return fmt.Errorf("the records have ever new features, such as %q, and each would be a column: at most %d may be absent from a record: store such names as values", name, maxAbsent)
+					}
 					return nil
 				})
 			})

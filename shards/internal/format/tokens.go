@@ -10,9 +10,11 @@ import (
 	"io"
 	"io/fs"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
 // tokens is the format of files that have only the tokens of texts, one after the other:
@@ -27,7 +29,7 @@ import (
 var tokens = Format{
 	Name:     "tokens",
 	Suffixes: []string{".bin"},
-	Open:     eachFile(openTokens),
+	Open:     openTokens,
 }
 
 // rawTokens are tokens without a header, as datatrove writes them.
@@ -36,45 +38,106 @@ var rawTokens = Format{Name: "tokens", Suffixes: []string{".ds"}, Open: tokens.O
 // tokenFile is a file of tokens.
 type tokenFile struct {
 	*File
-	typ   batch.Type
-	begin int // of the tokens
-	count int
-	index *File // of Megatron, or nil
-	row   int   // the number of tokens in a row
+	typ     batch.Type
+	swapped bool // whether its byte order isn't this machine's
+	begin   int  // of the tokens
+	count   int
+	index   *File // of Megatron, or nil
+	row     int   // the number of tokens in a row
+	llmc    bool  // whether it has the header of llm.c
 }
 
-func openTokens(ctx context.Context, in *File, opts Options) ([]Part, error) {
-	r, size, err := in.Open(ctx)
+func openTokens(ctx context.Context, set *Set) ([]Part, error) {
+	files := make([]*tokenFile, len(set.Files))
+	err := together(ctx, len(files), func(ctx context.Context, i int) error {
+		files[i] = &tokenFile{File: &File{set.Files[i]}, swapped: bigEndian}
+		return files[i].measure(ctx, set.TokenType)
+	})
 	if err != nil {
 		return nil, err
+	}
+	return tokenParts(ctx, set, files)
+}
+
+// flatTokens returns the files of numpy's arrays, or nil unless all are flat and have the same
+// integer type. Arrays with the same key would otherwise be columns of the same rows.
+func flatTokens(ctx context.Context, set *Set, arrays []array, keys []string) (files []*tokenFile) {
+	for i, a := range arrays {
+		if a.kind != ipcfile.Number || len(a.Shape) > 0 || a.Type > batch.Uint64 || a.Type != arrays[0].Type {
+			return nil
+		}
+		files = append(files, &tokenFile{File: &File{set.Files[i]}, typ: a.Type, swapped: a.swapped, begin: a.begin, count: a.rows})
+	}
+	if i := 1 + slices.Index(keys[1:], keys[0]); i > 0 && arrays[i].rows == arrays[0].rows {
+		Warn(ctx, fmt.Sprintf("%s and %s are both read as tokens, one after the other: if they are columns, leave out %s", arrays[0].file, arrays[i].file, set.tokenOptions()))
+	}
+	return files
+}
+
+// measure finds the type and the number of the tokens.
+func (f *tokenFile) measure(ctx context.Context, typ batch.Type) error {
+	r, size, err := f.Open(ctx)
+	if err != nil {
+		return err
 	}
 	defer r.Close()
 	head := make([]byte, min(size, 4096))
 	if _, err := r.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
-		return nil, in.wrong(err)
+		return f.wrong(err)
 	}
-	f := tokenFile{File: in, row: cmp.Or(opts.Tokens, 1024)}
-	if opts.EndOfText != 0 && !opts.Documents {
-		return nil, errors.New("the token that ends documents matters only if rows end with them: set Options.Documents as well")
+	if err := f.findType(ctx, head, typ); err != nil {
+		return f.wrong(err)
 	}
-	if f.row < 1 || f.row > maxBlock/8 {
-		return nil, fmt.Errorf("%d tokens in a row: give a number from 1 to %d", f.row, maxBlock/8)
+	f.count, f.llmc = (int(size)-f.begin)/f.typ.Size(), f.begin > 0
+	if f.llmc && f.count != int(binary.LittleEndian.Uint32(head[8:])) {
+		return f.wrong(fmt.Errorf("it has %d tokens, and %d by its header: copy it again", f.count, binary.LittleEndian.Uint32(head[8:])))
 	}
-	if err := f.findType(ctx, head, int(size), opts.TokenType); err != nil {
-		return nil, in.wrong(err)
+	if int(size)%f.typ.Size() != 0 {
+		Warn(ctx, fmt.Sprintf("%s ends in the middle of a token of type %v: it is truncated, or needs another Options.TokenType", f.Name, f.typ))
 	}
-	if f.count = (int(size) - f.begin) / f.typ.Size(); f.begin > 0 && f.count != int(binary.LittleEndian.Uint32(head[8:])) {
-		return nil, in.wrong(fmt.Errorf("it has %d tokens, and %d by its header: copy it again", f.count, binary.LittleEndian.Uint32(head[8:])))
+	return nil
+}
+
+// tokenParts returns a part for each file.
+func tokenParts(ctx context.Context, set *Set, files []*tokenFile) ([]Part, error) {
+	if err := set.checkTokens(ctx, files); err != nil {
+		return nil, err
 	}
-	if opts.Documents {
-		return f.documents(ctx, opts.EndOfText)
+	mark, err := set.marker(ctx, files)
+	if err != nil {
+		return nil, err
 	}
+	parts, row := make([][]Part, len(files)), cmp.Or(set.Tokens, 1024)
+	err = together(ctx, len(files), func(ctx context.Context, i int) (err error) {
+		if files[i].row = row; set.Documents {
+			parts[i], err = files[i].documents(ctx, mark)
+		} else {
+			parts[i], err = files[i].rows()
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	rest, all := 0, 0
+	for _, f := range files {
+		rest, all = rest+f.count%row, all+f.count
+	}
+	if rest > 0 && !set.Documents {
+		Warn(ctx, fmt.Sprintf("%s: %d of %d tokens are left out, since they don't fill a file's last row of %d (Options.Tokens)", firstAndMore(files[0].Name, len(files)), rest, all, row))
+	}
+	set.addPairs(parts)
+	return slices.Concat(parts...), nil
+}
+
+// rows returns a part whose rows have the same length.
+func (f *tokenFile) rows() ([]Part, error) {
 	if f.count < f.row {
-		return nil, in.wrong(fmt.Errorf("it has %d tokens, fewer than a row of %d: choose shorter rows (Options.Tokens)", f.count, f.row))
+		return nil, f.wrong(fmt.Errorf("it has %d tokens, fewer than a row of %d: choose shorter rows (Options.Tokens)", f.count, f.row))
 	}
 	rows := f.count / f.row
 	part, err := sideBySide([]array{{
-		Field: batch.Field{Name: "tokens", Type: f.typ, Shape: []int{f.row}}, file: in.Name, rows: rows, swapped: bigEndian,
+		Field: batch.Field{Name: "tokens", Type: f.typ, Shape: []int{f.row}}, file: f.Name, rows: rows, swapped: f.swapped,
 		open: func(ctx context.Context) (io.ReadCloser, error) {
 			in, err := f.stream(ctx)
 			if err != nil {
@@ -90,7 +153,7 @@ func openTokens(ctx context.Context, in *File, opts Options) ([]Part, error) {
 var bigEndian = binary.NativeEndian.Uint16([]byte{0, 1}) == 1
 
 // findType finds the type of the tokens, and where they begin.
-func (f *tokenFile) findType(ctx context.Context, head []byte, size int, typ batch.Type) (err error) {
+func (f *tokenFile) findType(ctx context.Context, head []byte, typ batch.Type) (err error) {
 	if len(head) >= 1024 {
 		switch binary.LittleEndian.Uint64(head) {
 		case 20240520 | 1<<32:

@@ -1,9 +1,8 @@
 package format
 
 import (
+	"errors"
 	"io"
-
-	"github.com/shardfeed/shardfeed/batch"
 )
 
 // transposed reads an array in Fortran's order, in which the first dimension changes first,
@@ -20,15 +19,26 @@ type transposed struct {
 
 // transpose returns a reader of an array. It closes in, and stores the array in a temporary
 // file.
-func transpose(in io.ReadCloser, row batch.Field, rows int) (io.ReadCloser, error) {
+func transpose(in io.ReadCloser, size int, shape []int) (io.ReadCloser, error) {
 	defer in.Close()
-	file, _, err := temporary(in)
+	file, stored, err := temporary(in)
 	if err != nil {
 		return nil, err
 	}
-	t := &transposed{ReaderAt: file, Closer: file, size: row.Type.Size(), rows: rows, at: []int{0}}
+	if product(size, shape) > int(stored) {
+		return nil, errors.Join(short(io.EOF), file.Close())
+	}
+	return newTransposed(file, file, size, shape), nil
+}
+
+// newTransposed returns a reader of an array whose values have size bytes.
+func newTransposed(r io.ReaderAt, c io.Closer, size int, shape []int) *transposed {
+	t := &transposed{ReaderAt: r, Closer: c, size: size, rows: shape[0], at: []int{0}}
+	if t.rows == 0 {
+		return t
+	}
 	step := 1
-	for _, n := range row.Shape {
+	for _, n := range shape[1:] {
 		var at []int
 		for _, first := range t.at {
 			for i := range n {
@@ -37,14 +47,14 @@ func transpose(in io.ReadCloser, row batch.Field, rows int) (io.ReadCloser, erro
 		}
 		t.at, step = at, step*n
 	}
-	return t, nil
+	return t
 }
 
 // Read implements io.Reader.
 func (t *transposed) Read(b []byte) (int, error) {
 	if len(t.left) == 0 {
 		width := t.size * len(t.at)
-		n := min(t.rows-t.row, max(4096, 16*block/width))
+		n := min(t.rows-t.row, max(min(4096, 256*block/width+1), 16*block/width))
 		if n == 0 || width == 0 {
 			return 0, io.EOF
 		}

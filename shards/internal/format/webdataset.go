@@ -3,32 +3,23 @@ package format
 import (
 	"archive/tar"
 	"bytes"
-	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"path"
-	"regexp"
-	"slices"
-	"strconv"
-	"strings"
+	"sync/atomic"
 	"unicode/utf8"
-
-	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
 // webdatasets are tar archives with the files of a sample behind each other. They have
 // the same name up to its first dot, which is the column __key__. The rest of the name
 // is the column, and its last part tells the type.
 //
-// If a sample lacks a file, that is null. If its files lie apart, each group is a row,
-// as in Python's webdataset.
+// If a sample lacks a file, that is null. If its files lie apart, they are joined.
 var webdatasets = Format{
 	Name:     "webdataset",
 	Suffixes: []string{".tar"},
 	Is:       isTar,
-	Open:     eachFile(openWebDataset),
+	Open:     openWebDataset,
 }
 
 func isTar(head []byte) bool {
@@ -36,176 +27,129 @@ func isTar(head []byte) bool {
 	return err == nil || len(head) > 262 && string(head[257:262]) == "ustar"
 }
 
-// memberName matches the key and the column of a file. Others aren't part of a sample.
-var memberName = regexp.MustCompile(`^((?:.*/|)[^./]+)\.([^/]*)$`)
-
-func openWebDataset(_ context.Context, in *File, opts Options) ([]Part, error) {
-	return []Part{{Name: in.Name, Rows: -1, File: in.File, Read: func(ctx context.Context, write func([]Column) error) error {
-		err := readWebDataset(ctx, in, opts.Refs, write)
-		if errors.Is(err, ErrAgain) {
-			opts.Refs = false
-		}
-		return err
-	}}}, nil
+func openWebDataset(ctx context.Context, set *Set) ([]Part, error) {
+	columns, err := firstColumns(ctx, set.Files)
+	if err != nil {
+		return nil, err
+	}
+	return eachFile(func(_ context.Context, in *File, opts Options) ([]Part, error) {
+		t := &tarFile{File: in, columns: columns}
+		t.refs.Store(opts.Refs)
+		return []Part{{Name: in.Name, Rows: -1, File: in.File, Read: t.read}}, nil
+	})(ctx, set)
 }
 
-// readWebDataset reads an archive. If refs is true, large files may stay there. It fails
-// with ErrAgain if they can't.
-func readWebDataset(ctx context.Context, file *File, refs bool, write func([]Column) error) error {
-	stream, err := file.Stream(ctx)
-	if err != nil {
+// tarFile is an archive, with what earlier reads have found out.
+type tarFile struct {
+	*File
+	columns  *tarColumns
+	refs     atomic.Bool // whether large files may stay in it
+	unsorted atomic.Bool // whether the files of some sample lie apart
+}
+
+// tarReader makes rows of the files of an archive.
+type tarReader struct {
+	*tarFile
+	sample  sample
+	joins   bool              // whether the files come grouped by sample
+	key     string            // of the current sample
+	bad     bool              // whether it is left out
+	numbers map[string]int    // of the columns
+	before  map[string]uint64 // a bit for each column of earlier samples, by key
+	widest  int               // the most files in a sample
+}
+
+func (t *tarFile) read(ctx context.Context, write func([]Column) error) error {
+	rows := NewRows(t.Name, write)
+	r := &tarReader{tarFile: t, joins: t.unsorted.Load(), numbers: map[string]int{}, before: map[string]uint64{}}
+	r.sample = sample{rows: rows, objects: newObjects(rows).in(ctx), tarColumns: t.columns, has: map[string]bool{}}
+	if t.refs.Load() {
+		r.sample.refs = map[string]bool{}
+	}
+	each := eachMember
+	if r.joins {
+		each = eachMemberByKey
+	}
+	err := each(ctx, t.File, func(m tarMember) error { return r.add(ctx, m) })
+	if damaged, ok := errors.AsType[damagedTar](err); ok {
+		return rows.Err(damaged.error)
+	} else if err != nil {
 		return err
 	}
-	defer stream.Close()
-	in := &ending{ReadSeeker: stream.(io.ReadSeeker)}
-	files := tar.NewReader(in)
-	rows := NewRows(file.Name, write)
-	w := sample{rows: rows, objects: newObjects(rows).in(ctx), archive: in}
-	if _, err := in.Seek(0, io.SeekCurrent); refs && err == nil {
-		w.refs = map[string]bool{}
-	}
-	key, bad := "", "" // bad is the key of a sample that is left out
-	end := func() error {
-		if key == "" {
-			return nil
-		}
-		return rows.End()
-	}
-	for {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		h, err := files.Next()
-		if err == io.EOF && !in.eof { // there was a mark behind the last file
-			break
-		} else if err != nil {
-			return rows.Err(short(err))
-		}
-		name := memberName.FindStringSubmatch(h.Name)
-		if name == nil || h.Typeflag != tar.TypeReg || strings.HasPrefix(h.Name, "__") && strings.HasSuffix(h.Name, "__") {
-			continue
-		}
-		if name[1] == bad {
-			continue
-		}
-		if w.refs != nil && h.PAXRecords["GNU.sparse.major"]+h.PAXRecords["GNU.sparse.map"] != "" {
-			return ErrAgain // its content isn't in one piece
-		}
-		if key != name[1] {
-			if err := end(); err != nil {
-				return err
-			}
-			if key = name[1]; !utf8.ValidString(key) {
-				return rows.Err(fmt.Errorf("the name %q isn't UTF-8: rename the file", h.Name))
-			}
-			if err := rows.Set("__key__", key); err != nil {
-				return err
-			}
-		}
-		if err := w.set(strings.ToLower(name[2]), h.Size, files); err != nil {
-			if err := rows.Skip(ctx, rows.Err(fmt.Errorf("%s: %w", h.Name, err))); err != nil {
-				return err
-			}
-			key, bad = "", key
-		}
-	}
-	if err := end(); err != nil {
+	if err := r.end(ctx); err != nil {
 		return err
 	}
-	if _, err := io.Copy(io.Discard, stream); err != nil { // it may have a checksum
-		return file.wrong(short(err))
-	}
+	r.explain(ctx)
 	return rows.Flush()
 }
 
-// ending notes whether a reader was read beyond its end.
-type ending struct {
-	io.ReadSeeker
-	eof bool
-}
-
-func (e *ending) Read(b []byte) (int, error) {
-	n, err := e.ReadSeeker.Read(b)
-	e.eof = e.eof || n == 0 && err == io.EOF
-	return n, err
-}
-
-// sample sets the columns of a row from files.
-type sample struct {
-	rows    *Rows
-	objects *objects
-	content bytes.Buffer
-	archive io.Seeker
-	refs    map[string]bool // whether a column has references; nil if none may
-}
-
-// If the first file of a column has at least this size, a page, all its files stay in the
-// archive. Small ones are read faster if they lie together. Tests change it.
-var largeFile = int64(4 << 10)
-
-// parsed matches the types of files whose bytes set changes.
-var parsed = regexp.MustCompile(`^\.(cls2?|index|inx|id|count|txt|text|transcript|json|jsn|npy|gz)$`)
-
-// stays reports whether a file of the column stays in the archive.
-func (s *sample) stays(column, kind string, size int64) bool {
-	if s.refs == nil || size > maxBlock || parsed.MatchString(kind) {
-		return false
+// add adds a file to its sample.
+func (r *tarReader) add(ctx context.Context, m tarMember) error {
+	s := &r.sample
+	if m.begin < 0 && s.refs != nil {
+		if r.refs.Store(false); len(s.refs) > 0 {
+			return ErrAgain
+		}
+		s.refs = nil
 	}
-	if _, ok := s.refs[column]; !ok {
-		s.refs[column] = size >= largeFile
-	}
-	return s.refs[column]
-}
-
-// set sets a column to the content of a file, whose type is the last part of the name.
-func (s *sample) set(column string, size int64, file io.Reader) error {
-	kind := path.Ext("." + column)
-	if s.stays(column, kind, size) {
-		begin, err := s.archive.Seek(0, io.SeekCurrent)
-		if err != nil {
+	if m.key != r.key {
+		if err := r.end(ctx); err != nil {
 			return err
 		}
-		ref := Ref{ipcfile.Bytes, begin, begin + size}
-		if slices.Contains(images.Suffixes, kind) {
-			ref.Kind = ipcfile.Image
+		clear(s.has)
+		if r.key, r.bad, s.held = m.key, false, nil; !utf8.ValidString(m.name) {
+			return s.rows.Err(fmt.Errorf("the name %q isn't UTF-8: rename the file", m.name))
 		}
-		return s.rows.Set(column, ref)
-	}
-	if kind == ".gz" {
-		in, err := gzip.NewReader(file)
-		if err != nil {
+		if err := s.rows.Set("__key__", m.key); err != nil {
 			return err
 		}
-		kind, file = path.Ext("."+strings.TrimSuffix(column, kind)), in
 	}
-	s.content.Reset()
-	if _, err := s.content.ReadFrom(io.LimitReader(file, maxBlock+1)); err != nil { // Set refuses more
-		return short(err)
+	if r.bad {
+		return nil
 	}
-	content := s.content.Bytes()
-	switch kind {
-	case ".cls", ".cls2", ".index", ".inx", ".id", ".count":
-		i, err := strconv.ParseInt(string(bytes.TrimSpace(content)), 10, 64)
-		if err != nil {
-			return fmt.Errorf("%.20q isn't an integer", content)
-		}
-		return s.rows.Set(column, i)
-	case ".txt", ".text", ".transcript":
-		if !utf8.Valid(content) {
-			return errors.New("the text isn't UTF-8: convert it")
-		}
-		return s.rows.Set(column, Text(content))
-	case ".json", ".jsn":
-		return s.objects.setMember(column, content)
-	case ".npy":
-		array, err := npyTensor(content)
-		if err != nil {
-			return err
-		}
-		return s.rows.Set(column, array)
+	if _, ok := r.numbers[m.column]; !ok {
+		r.numbers[m.column] = len(r.numbers)
 	}
-	if slices.Contains(images.Suffixes, kind) {
-		return s.rows.Set(column, Image(content))
+	if r.widest = max(r.widest, len(s.has)+1); len(r.numbers) > min(r.widest+maxAbsent, maxEndings) {
+		return s.rows.Err(fmt.Errorf("%s: the files have more than %d endings, and each would be a column: %s", m.name, len(r.numbers)-1, firstDot))
 	}
-	return s.rows.Set(column, content)
+	if err := s.add(m); err != nil {
+		r.bad = true
+		return s.rows.Skip(ctx, s.rows.Err(fmt.Errorf("%s: %w", m.name, err)))
+	}
+	return nil
+}
+
+const (
+	maxEndings = 10_000
+	firstDot   = "the name of a sample ends at its first dot, so rename files that have a dot in it"
+)
+
+// end ends the current sample. It fails with ErrAgain if that completes an earlier one.
+func (r *tarReader) end(ctx context.Context) error {
+	if r.key == "" || r.bad {
+		return nil
+	}
+	var columns uint64
+	for name := range r.sample.has {
+		columns |= 1 << (r.numbers[name] % 64)
+	}
+	if before, ok := r.before[r.key]; ok && before&columns == 0 && !r.joins {
+		r.unsorted.Store(true)
+		return ErrAgain
+	}
+	r.before[r.key] = columns
+	return r.sample.end(ctx)
+}
+
+// explain warns if the names of the files have probably made other samples than were meant.
+func (r *tarReader) explain(ctx context.Context) {
+	switch columns := len(r.numbers); {
+	case r.joins:
+		Warn(ctx, "the files of some samples lie apart in their archive, and are joined: sorted archives are faster (tar --sort=name)")
+	case columns > 16 && (len(r.before) == 1 || columns > 4*r.widest):
+		Warn(ctx, "the files of an archive have many endings, and each is a column: "+firstDot)
+	case r.widest == 1 && columns > 1 && len(r.sample.rows.columns) > 2:
+		Warn(ctx, "each file of an archive is a row of its own: files belong together only if they have the same directory, and the same name up to the first dot")
+	}
 }
