@@ -11,6 +11,7 @@ import signal
 import subprocess
 import sys
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import numpy
@@ -31,29 +32,30 @@ def run(tmp_path):
         image[numpy.arange(rows), label] = 255
         image[:, 27, 27] = numpy.arange(rows) % 256
         shardfeed.write(tmp_path / "data" / name, {"image": image, "label": label})
+    return partial(launch, tmp_path)
 
-    def run(program, *libraries):
-        for name in libraries:
-            if importlib.util.find_spec(name) is None:
-                pytest.importorskip(name)
-        path = [str(HERE.parents[1] / "examples" / "python"), os.environ.get("PYTHONPATH", "")]
-        env = dict(os.environ, PYTHONPATH=os.pathsep.join(path), OMP_NUM_THREADS="1", CUDA_VISIBLE_DEVICES="")
-        env.update(GLOO_SOCKET_IFNAME="lo", JAX_PLATFORMS="cpu", HF_HUB_OFFLINE="1")
-        with (tmp_path / "log").open("w") as log:
-            command = [sys.executable, HERE / "frameworks" / program]
-            process = subprocess.Popen(command, cwd=tmp_path, env=env, stdout=log, stderr=log, start_new_session=True)
-        try:
-            process.wait(300)
-        finally:
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)  # ranks that wait for one that has failed
-            printed = (tmp_path / "log").read_text(encoding="utf-8")
-            print(printed)
-        assert process.returncode == 0
-        assert "rank 0 passed" in printed and "rank 1 passed" in printed
-        return printed
 
-    return run
+def launch(folder, program, *libraries):
+    """Run a program of frameworks/ in a folder, and return what it prints."""
+    for name in libraries:
+        if importlib.util.find_spec(name) is None:
+            pytest.importorskip(name)
+    path = [str(HERE.parents[1] / "examples" / "python"), os.environ.get("PYTHONPATH", "")]
+    env = dict(os.environ, PYTHONPATH=os.pathsep.join(path), OMP_NUM_THREADS="1", CUDA_VISIBLE_DEVICES="")
+    env.update(GLOO_SOCKET_IFNAME="lo", JAX_PLATFORMS="cpu", HF_HUB_OFFLINE="1")
+    with (folder / "log").open("w") as log:
+        command = [sys.executable, HERE / "frameworks" / program]
+        process = subprocess.Popen(command, cwd=folder, env=env, stdout=log, stderr=log, start_new_session=True)
+    try:
+        process.wait(300)
+    finally:
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)  # ranks that wait for one that has failed
+        printed = (folder / "log").read_text(encoding="utf-8")
+        print(printed)
+    assert process.returncode == 0
+    assert "rank 0 passed" in printed and "rank 1 passed" in printed
+    return printed
 
 
 def test_spawn(run):
