@@ -1,7 +1,6 @@
-"""The Python programs in the documentation run."""
+"""The Python programs in the documentation run, and the reference is complete."""
 
-import base64
-import io
+import inspect
 import json
 import re
 from pathlib import Path
@@ -9,33 +8,60 @@ from pathlib import Path
 import pytest
 
 import shardfeed
+from shardfeed._reading import OPTIONS
 
 ROOT = Path(__file__).parents[2]
 
 
-def test_docs(table, tmp_path, monkeypatch):
+def run(page, names):
+    programs = re.findall("```python\n(.*?)```", (ROOT / page).read_text(encoding="utf-8"), re.S)
+    assert programs
+    for program in programs:
+        exec(program, names)
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/python.md", "docs/transforms.md", "docs/pytorch.md"])
+def test_docs(page, table, tmp_path, monkeypatch):
     torch = pytest.importorskip("torch")
+    pytest.importorskip("torchvision")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     Path("mnist").mkdir()
     Path("mnist/train").symlink_to(table(1000))
     Path("mnist/test").symlink_to(table(100))
-    Path("chats").mkdir()
-    image = io.BytesIO()
-    pytest.importorskip("PIL.Image").new("RGB", (3, 2)).save(image, "PNG")
-    Path("chats/data.jsonl").write_text(json.dumps({"images": 2 * [base64.b64encode(image.getvalue()).decode()]}))
+    for n in range(8):
+        Path(f"photos/{n % 2}").mkdir(parents=True, exist_ok=True)
+        pytest.importorskip("PIL.Image").new("RGB", (30 + n, 20)).save(f"photos/{n % 2}/{n}.jpg")
+    Path("chats.jsonl").write_text("\n".join(json.dumps({"messages": n * [{"role": "user", "content": "hi"}]}) for n in range(1, 10)))
     shardfeed.write("tokens", [{"input_ids": torch.arange(n)} for n in range(1, 21)])
     names = {
         "dataset": [(torch.zeros(2, 2), n) for n in range(10)],
         "model": lambda image, label: image.sum() + label.sum(),
         "predict": lambda image: image.view(len(image), 4)[:, 0] % 251,
+        "rank": 0,
+        "world_size": 2,
     }
-    for page in "README.md", "docs/python.md":
-        programs = re.findall("```python\n(.*?)```", (ROOT / page).read_text(encoding="utf-8"), re.S)
-        assert programs
-        for program in programs:
-            exec(program, names)
-    assert names["right"] == 100
-    assert next(iter(names["tokens"]))["input_ids"].shape[0] == 8
-    assert len(next(iter(names["packed"]))["input_ids_offsets"]) == 9
-    assert [image.size for image in next(iter(names["chats"]))["images"][0]] == [(3, 2)] * 2
+    run(page, names)
+    if page == "docs/python.md":
+        assert names["right"] == 100
+    names.clear()  # ends its Loaders
+
+
+def test_readme_of_the_package_needs_no_data(tmp_path, monkeypatch):
+    pytest.importorskip("torch")
+    monkeypatch.chdir(tmp_path)
+    names = {}
+    run("python/README.md", names)
+    assert names["state"]["batch"] == 2
+    names.clear()
+
+
+def test_reference():
+    text = (ROOT / "docs/python-reference.md").read_text(encoding="utf-8")
+    loader = shardfeed.Loader([1], as_="numpy")
+    names = [*shardfeed.__all__, *OPTIONS, *dir(loader), *loader.stats(), *vars(shardfeed.Dataset), *vars(shardfeed.Batch)]
+    assert [name for name in names if not name.startswith("_") and not re.search(f"`{name}[`(]", text)] == []
+    for function in shardfeed.Loader, shardfeed.write:
+        for name, argument in inspect.signature(function).parameters.items():
+            if argument.default is not argument.empty:
+                assert f"| `{name}` | `{argument.default!r}` |".replace("'", '"') in text
