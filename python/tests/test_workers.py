@@ -259,6 +259,15 @@ def test_attributes_of_dataloader():
     assert list(loader) == [1, 3]
 
 
+def test_default_workers_need_no_pickling(monkeypatch):
+    monkeypatch.setattr(multiprocessing, "get_start_method", lambda allow_none=False: "spawn")  # as under mp.spawn
+    loader = Loader(range(4), 2, False, collate_fn=lambda rows: rows[1])
+    with pytest.warns(UserWarning, match="without workers.*pickled"):
+        assert [*loader, *loader] == [1, 3, 1, 3]
+    with pytest.raises(TypeError, match="pickled"):
+        list(Loader(range(4), collate_fn=loader.collate_fn, num_workers=1))
+
+
 def pids():
     return os.getpid(), *Loader(Samples(1, lambda i: os.getpid()), collate_fn=sum)
 

@@ -68,9 +68,19 @@ class Runner:
                 pool, count = Pool(self._timeout), feed.table["workers"]
                 self._running = (pool, feed, recipe.source) if self._persistent else None
                 method = self._method or multiprocessing.get_start_method(allow_none=True) or multiprocessing.get_all_start_methods()[0]
-                for number in range(count):
-                    calls = feed.connect() if recipe.source.files else None
-                    pool.start(multiprocessing.get_context(method), calls, recipe, number, count, epoch, self._init)
+                try:
+                    for number in range(count):
+                        calls = feed.connect() if recipe.source.files else None
+                        pool.start(multiprocessing.get_context(method), calls, recipe, number, count, epoch, self._init)
+                except TypeError as error:
+                    if self._workers or self._method:
+                        raise
+                    # The program hasn't asked for workers, so it works with DataLoader.
+                    warnings.warn(f"the Loader runs your code without workers: {error}", stacklevel=4)
+                    self._workers = 0
+            if self._workers == 0:
+                yield from _here(recipe, feed, steps)
+                return
             with suppress(GeneratorExit):  # a break keeps the workers
                 yield from pool.map(steps, self._ahead)
             keep = self._persistent
