@@ -253,7 +253,7 @@ def test_autocast_of_the_loop_changes_no_sample(workers):
 
 
 def test_attributes_of_dataloader():
-    loader = Loader(range(4), 2, False, num_workers=1, collate_fn=sum)
+    loader = Loader(range(4), 2, shuffle=False, num_workers=1, collate_fn=sum)
     assert (list(loader), loader.num_workers, loader.pin_memory) == ([1, 5], 1, False)
     loader.collate_fn = max
     assert list(loader) == [1, 3]
@@ -261,7 +261,7 @@ def test_attributes_of_dataloader():
 
 def test_default_workers_need_no_pickling(monkeypatch):
     monkeypatch.setattr(multiprocessing, "get_start_method", lambda allow_none=False: "spawn")  # as under mp.spawn
-    loader = Loader(range(4), 2, False, collate_fn=lambda rows: rows[1])
+    loader = Loader(range(4), 2, shuffle=False, collate_fn=lambda rows: rows[1])
     with pytest.warns(UserWarning, match="without workers.*pickled"):
         assert [*loader, *loader] == [1, 3, 1, 3]
     with pytest.raises(TypeError, match="pickled"):
