@@ -203,6 +203,7 @@ func (p *pieces) acquire(ctx context.Context, step batch.Step) (release func(), 
 	if p.loaded.Load() {
 		return func() {}, nil
 	}
+	defer timing.Add(p.ctx, timing.Blocked, time.Now())
 	if p.future != nil {
 		p.future.reach(step)
 	}
@@ -230,6 +231,7 @@ func (p *pieces) hold(ctx context.Context, needed []int) (release func(), err er
 func (p *pieces) tryHold(ctx context.Context, needed []int) (release func(), err error) {
 	loads := p.want(needed)
 	release = func() {
+		defer timing.Add(p.ctx, timing.Blocked, time.Now()) // eviction holds the lock
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		for _, i := range needed {
@@ -240,9 +242,6 @@ func (p *pieces) tryHold(ctx context.Context, needed []int) (release func(), err
 		}
 		p.shrink(p.budget, p.future.soon()) // Read may have needed more
 		p.moved.Broadcast()
-	}
-	if len(loads) > 0 {
-		defer timing.Add(p.ctx, timing.Blocked, time.Now())
 	}
 	for _, l := range loads {
 		select {
