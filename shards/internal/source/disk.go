@@ -81,6 +81,10 @@ func walk(ctx context.Context, p pattern, rel string, above []fs.FileInfo) (file
 	for _, e := range entries {
 		rel := rel + e.Name()
 		file, below := p.selects(rel), p.reaches(rel)
+		if !below && p.hides(rel+"/") {
+			more, _ := walk(ctx, pattern{base: p.base + rel + "/"}, "", above) // they aren't data, and may be unreadable
+			files = append(files, hiddenIf(true, more...)...)
+		}
 		if !file && !below {
 			continue
 		}

@@ -129,14 +129,14 @@ func (s snapshot) list(ctx context.Context, p pattern) (files []File, err error)
 	}
 	for _, e := range all {
 		rel, inside := strings.CutPrefix(e.Path, p.base)
-		if inside && e.Type == "file" && p.selects(rel) {
-			files = append(files, s.describe(e, p.root(rel)))
-		} else if inside && e.Type == "directory" && len(p.elems) == 1 && p.reaches(rel) {
+		if inside && e.Type == "file" && (p.selects(rel) || p.hides(rel)) {
+			files = append(files, hiddenIf(p.hides(rel), s.describe(e, p.root(rel)))...)
+		} else if inside && e.Type == "directory" && len(p.elems) == 1 && (p.reaches(rel) || p.hides(rel+"/")) {
 			below, err := s.list(ctx, pattern{base: e.Path + "/"})
 			if err != nil {
 				return nil, err
 			}
-			files = append(files, below...)
+			files = append(files, hiddenIf(p.hides(rel+"/"), below...)...)
 		}
 	}
 	return files, err

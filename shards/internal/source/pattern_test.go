@@ -51,6 +51,9 @@ func TestPattern(t *testing.T) {
 	}{
 		{"a/*.x", "a/", "1.x", "b/1.x 1.y .x"},
 		{"*/[ab]?", "", "d/a1 d/b1 d/a1/x d/a1/_x.jpg", "d/c1 a1 d/a1/_x d/a1/_x.d/y d/a1/._x.jpg d// d/a1/"},
+		{"a/**/*.x", "a/", "1.x b/1.x b/c/1.x b/2.x/3", "1.y .b/1.x b/_c/1.x"},
+		{"**.x", "", "1.x b/c/1.x", "b/1.y"},
+		{"**/**/b/**", "", "b/1 a/a/b/c/1", "b a/1 a/b/.1"},
 		{"a/b/_*/*", "a/b/", "_d/x", "d/x _d/.x"},
 	} {
 		p, err := parsePattern(c.pattern)

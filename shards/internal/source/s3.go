@@ -196,21 +196,21 @@ func (s *buckets) list(ctx context.Context, p pattern) (files []File, err error)
 			return nil, fmt.Errorf("%s: %w", p.base, err)
 		}
 		for _, o := range out.Contents {
-			if rel := strings.TrimPrefix(*o.Key, base); p.selects(rel) {
+			if rel := strings.TrimPrefix(*o.Key, base); p.selects(rel) || p.hides(rel) {
 				tag := strings.Trim(aws.ToString(o.ETag), `"`)
 				if tag == "" { // as tagOf; versitygw has none for files that it hasn't written
 					tag = aws.ToTime(o.LastModified).UTC().Format(http.TimeFormat)
 				}
-				files = append(files, File{Name: p.base + rel, Size: aws.ToInt64(o.Size), Tag: tag, Root: p.root(rel)})
+				files = append(files, File{Name: p.base + rel, Size: aws.ToInt64(o.Size), Tag: tag, Root: p.root(rel), Hidden: p.hides(rel)})
 			}
 		}
 		for _, dir := range out.CommonPrefixes {
-			if rel := strings.TrimPrefix(*dir.Prefix, base); p.reaches(strings.TrimSuffix(rel, "/")) {
+			if rel := strings.TrimPrefix(*dir.Prefix, base); p.reaches(strings.TrimSuffix(rel, "/")) || p.hides(rel) {
 				below, err := s.list(ctx, pattern{base: p.base + rel})
 				if err != nil {
 					return nil, err
 				}
-				files = append(files, below...)
+				files = append(files, hiddenIf(p.hides(rel), below...)...)
 			}
 		}
 		if !aws.ToBool(out.IsTruncated) || out.NextContinuationToken == nil {

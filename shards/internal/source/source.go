@@ -26,6 +26,8 @@ type File struct {
 	// Root is what the path given to List stands for: a directory above the file, or the
 	// file itself.
 	Root string `json:"-"`
+	// Hidden is set for the files that only ListAll returns.
+	Hidden bool `json:",omitempty"`
 
 	address string   // the URL of a file on a web server, with its secrets
 	commit  string   // of a file on the Hub
@@ -84,7 +86,7 @@ func IsRemote(path string) bool { return strings.Contains(path, "://") }
 //   - a file,
 //   - a directory, or a prefix that ends in a slash, for all files below it,
 //   - a pattern such as train/*.parquet, with the syntax of path.Match, for all files and
-//     directories that match, or
+//     directories that match; ** matches any number of directories, or
 //   - several of these: train-{000..099}.tar, {train,test}.csv.
 //
 // Names that begin with . or _ are left out unless the path spells that out. Files such as
@@ -93,6 +95,13 @@ func IsRemote(path string) bool { return strings.Contains(path, "://") }
 //
 // If a server can't be reached, List returns the files that it has stored: see With.
 func List(ctx context.Context, path string) ([]File, error) {
+	files, err := ListAll(ctx, path)
+	return slices.DeleteFunc(files, func(f File) bool { return f.Hidden }), err
+}
+
+// ListAll is List with some hidden files: the logs of Delta and Hudi tables, and the files in
+// directories whose names begin with one underscore.
+func ListAll(ctx context.Context, path string) ([]File, error) {
 	names, err := Expand(path)
 	if _, missing := os.Lstat(path); !IsRemote(path) && missing == nil { // a file may have braces in its name
 		names = []string{path}
@@ -114,6 +123,8 @@ func List(ctx context.Context, path string) ([]File, error) {
 	// URLs that differ only in their queries have the same name, and may be different files.
 	order := func(a, b File) int { return cmp.Compare(cmp.Or(a.address, a.Name), cmp.Or(b.address, b.Name)) }
 	files := slices.Concat(found...)
+	hidden := slices.DeleteFunc(slices.Clone(files), func(f File) bool { return !f.Hidden })
+	files = append(slices.DeleteFunc(files, func(f File) bool { return f.Hidden }), hidden...)
 	slices.SortStableFunc(files, order) // of equal ones, the first stays
 	files = slices.CompactFunc(files, func(a, b File) bool { return order(a, b) == 0 })
 	if IsRemote(path) {
@@ -147,6 +158,9 @@ func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error)
 			p, err := placeOf(name)
 			if err == nil {
 				found[i], err = p.find(ctx, l, name)
+			}
+			if err == nil && !slices.ContainsFunc(found[i], func(f File) bool { return !f.Hidden }) {
+				err = none(name)
 			}
 			return err
 		})
