@@ -89,6 +89,9 @@ func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 	if p.cfg.DropLast && c.Step > 0 && c.Global > 0 && c.Global != d.Global && c.Step >= d.Order.Len()/c.Global {
 		c.Epoch, c.Step = c.Epoch+1, 0 // the old run had dropped the rest
 	}
-	c, err = d.Resume(c)
+	otherRows := c.Order != d.Order.String() && p.table != nil && p.table.OldRows() != ""
+	if c, err = d.Resume(c); err != nil && otherRows {
+		err = fmt.Errorf("%w: %s", err, p.table.OldRows())
+	}
 	return c.Epoch, c.Step, err
 }

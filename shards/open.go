@@ -1,10 +1,8 @@
 package shards
 
 import (
-	"context"
 	"errors"
-	"log/slog"
-	"slices"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/redact"
@@ -34,26 +32,25 @@ import (
 // lengths of lists in lists, which must be the same.
 func Open(path string, opts Options) (*Table, error) {
 	unpin := cachedir.Pin(path)
-	rows, err := openRows(path, opts)
+	var rows mapped.Reader
+	found, err := find(path, &opts)
+	if err == nil {
+		rows, err = openRows(redact.Path(path), found, opts)
+	}
 	if err != nil {
 		unpin()
 		return nil, err
 	}
-	t := &Table{rows: rows, unpin: unpin}
+	t := &Table{rows: rows, unpin: unpin, oldRows: strings.Join(found.OldRows, ", and ")}
 	for _, c := range rows.Columns() {
 		t.columns = append(t.columns, Column(c))
 	}
 	return t, nil
 }
 
-// openRows maps the files at path, or decodes them if they can't be mapped.
-func openRows(path string, opts Options) (mapped.Reader, error) {
-	if opts.Context == nil {
-		opts.Context = context.Background()
-	}
-	if opts.Warn == nil {
-		opts.Warn = func(message string) { slog.Warn(message) }
-	}
+// find finds the files at path, and completes the options.
+func find(path string, opts *Options) (*discover.Found, error) {
+	*opts = opts.withDefaults()
 	if source.IsRemote(path) {
 		root, err := cachedir.Root(opts.Cache)
 		if err != nil {
@@ -62,23 +59,21 @@ func openRows(path string, opts Options) (mapped.Reader, error) {
 		_ = cachedir.Create(root) // so that it gets its tag; decoding reports the error
 		opts.Context = source.With(opts.Context, root, opts.Warn)
 	}
-	found, err := discover.Find(opts.Context, path)
-	if err != nil {
-		return nil, err
+	found, err := discover.Find(opts.Context, path, opts.finding())
+	if split, ok := errors.AsType[*discover.SplitError](err); ok {
+		err = (*SplitError)(split)
 	}
-	path = redact.Path(path) // from here on, it is only printed and stored
-	found.Warn(opts.Warn)
-	files, names := found.Files, found.Shards
+	return found, err
+}
+
+// openRows maps the files, or decodes them if they can't be mapped. path is only printed and stored.
+func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, error) {
+	names := found.Shards
 	if names == nil {
-		return openDecoded(path, files, opts)
+		return cache.Open(opts.Context, path, found.Format, found.Files, opts.decodingOf(found))
 	}
 	if err := errors.Join(found.Indexes.Missing(names)...); err != nil {
 		return nil, err
-	}
-	if len(found.Indexes.Whole) > 0 {
-		if err := oneSplit(path, names); err != nil {
-			return nil, err
-		}
 	}
 	local := mapped.Files{Names: names, Indexes: found.Indexes}
 	if opts.Whole {
@@ -98,21 +93,8 @@ func openRows(path string, opts Options) (mapped.Reader, error) {
 	if index, _ := found.Indexes.Beside(names[0]); index != nil {
 		return nil, err
 	}
-	files = slices.DeleteFunc(files, func(f source.File) bool { return !slices.Contains(names, f.Name) })
-	return openDecoded(path, files, opts)
-}
-
-// openDecoded opens a data set through the cache.
-func openDecoded(path string, files []source.File, opts Options) (mapped.Reader, error) {
-	f, files, err := discover.Format(opts.Context, path, files)
+	f, files, err := discover.Format(opts.Context, path, found.Files, opts.decoding().Format)
 	if err != nil {
-		return nil, err
-	}
-	var names []string
-	for _, f := range files {
-		names = append(names, f.Name)
-	}
-	if err := oneSplit(path, names); err != nil {
 		return nil, err
 	}
 	return cache.Open(opts.Context, path, f, files, opts.decoding())

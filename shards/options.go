@@ -2,9 +2,11 @@ package shards
 
 import (
 	"context"
+	"log/slog"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
@@ -43,6 +45,16 @@ type Options struct {
 	// Matrices name their fields. Every column of a batch is ragged and on the Go heap, and has its
 	// values in an internal encoding that may change.
 	Whole bool
+
+	// Split chooses a split, such as "train". "train+test" joins two, and "all" joins all.
+	// Without it, a directory with several splits is a *SplitError. "*" reads every file,
+	// whatever splits, data set cards and table logs say. See docs/files.md.
+	Split string
+	// Config chooses a subset among the configs of the data set card, README.md.
+	Config string
+	// Unread is called for each file that looks like data and isn't read, if it isn't nil.
+	// Files of other splits and configs don't count.
+	Unread func(file string)
 
 	// The other fields are for data that has to be decoded first: see Open.
 
@@ -89,6 +101,33 @@ type Progress struct {
 	Rows        int // that were decoded
 	// Waiting says for which process this one waits, if it does.
 	Waiting string
+}
+
+// withDefaults sets the context and the hooks that are nil. The context carries Warn.
+func (o Options) withDefaults() Options {
+	if o.Warn == nil {
+		o.Warn = func(message string) { slog.Warn(message) }
+	}
+	if o.Unread == nil {
+		o.Unread = func(string) {}
+	}
+	if o.Context == nil {
+		o.Context = context.Background()
+	}
+	o.Context = format.WithWarn(o.Context, o.Warn)
+	return o
+}
+
+// finding returns the options that say which files to read.
+func (o Options) finding() discover.Options {
+	return discover.Options{Split: o.Split, Config: o.Config, Format: o.decoding().Format, Unread: o.Unread}
+}
+
+// decodingOf is decoding for the files that were found.
+func (o Options) decodingOf(found *discover.Found) cache.Options {
+	opts := o.decoding()
+	opts.Format.Classes, opts.Format.EveryIndex = found.Classes, o.Split == discover.EveryFile
+	return opts
 }
 
 // reading returns the options that say how to read shards.

@@ -205,7 +205,7 @@ func TestOpenRefuses(t *testing.T) {
 	if err := os.Rename(filepath.Join(small(3).write(t, 0, 0), "part-00000.arrow"), filepath.Join(bare, "x.arrow")); err != nil {
 		t.Fatal(err)
 	}
-	prose := filepath.Join(t.TempDir(), "LICENSE.txt")
+	prose := filepath.Join(t.TempDir(), "LICENSE")
 	if err := os.WriteFile(prose, []byte("\n    These words are no data set.\n"), 0o666); err != nil {
 		t.Fatal(err)
 	}

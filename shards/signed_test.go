@@ -78,6 +78,7 @@ func TestSignedURLs(t *testing.T) {
 			t.Errorf("%s: a new signature makes a new copy in the cache", c.path)
 		}
 	}
+	opts.TokenType = 0 // with it, an unknown file has tokens
 	for _, path := range []string{"bad.jsonl?sig=hushbad.jsonl", "unknown?sig=hushunknown", "a.csv?sig=hush", "{a,b}{?sig=hush", "%zz?sig=hush", "?sig=hush"} {
 		if _, err := shards.Open(root+path, opts); err == nil || strings.Contains(err.Error(), "hush") {
 			t.Errorf("Open of %s: %v", path, err)

@@ -43,6 +43,7 @@ type Table struct {
 	rows    mapped.Reader
 	columns []Column
 	unpin   func() // see cachedir.Pin
+	oldRows string
 }
 
 // Read returns a batch with the rows step.Samples, in that order. The caller
@@ -66,6 +67,15 @@ func (t *Table) Rows() []int { return t.rows.Rows() }
 // File returns the name of the file that has a row, for errors. It is "" if there is no such
 // row.
 func (t *Table) File(row int) string { return t.rows.File(row) }
+
+// OldRows returns advice for a saved position that doesn't fit the table: the path or options
+// that give the rows that an earlier version read. It is "" if no correction may apply.
+func (t *Table) OldRows() string {
+	if t.oldRows == "" {
+		return ""
+	}
+	return "an earlier version of shardfeed may have read other rows from these files: to get those, " + t.oldRows
+}
 
 // Follow tells the table in which order its rows will be read, so that it decodes and
 // keeps what is needed next. epoch returns the steps of an epoch without the first skip,

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
@@ -43,15 +43,34 @@ type Verified struct{ Files, Bad, Rows int }
 // fails for an image in it. Several goroutines call decode, such as one that calls the method
 // Decode of an images.Decoder.
 func Verify(path string, decode func(image []byte) error, report func(Problem)) (Verified, error) {
-	ctx := context.Background()
-	found, err := discover.Find(ctx, path)
-	if err != nil {
-		return Verified{}, err
+	return VerifyWith(path, Options{}, decode, report)
+}
+
+// VerifyWith is Verify with the options that say which files to read and how to decode them, and
+// with Options.Warn. It reads all splits and configs, unless the options choose.
+func VerifyWith(path string, opts Options, decode func(image []byte) error, report func(Problem)) (sum Verified, err error) {
+	opts = opts.withDefaults()
+	ctx, warnings := format.Collect(source.With(opts.Context, "", opts.Warn))
+	all, err := discover.FindAll(ctx, path, opts.finding())
+	for _, found := range all {
+		v := verifyFound(ctx, redact.Path(path), found, opts.decodingOf(found).Format, decode, report)
+		sum = Verified{sum.Files + v.Files, sum.Bad + v.Bad, sum.Rows + v.Rows}
 	}
-	path = redact.Path(path)
-	files, names := found.Files, found.Shards
+	for _, message := range warnings() {
+		opts.Warn(message)
+	}
+	return sum, err
+}
+
+// verifyFound verifies the files of one config.
+func verifyFound(ctx context.Context, path string, found *discover.Found, opts format.Options, decode func([]byte) error, report func(Problem)) Verified {
+	names := found.Shards
 	if names == nil {
-		return verifyDecoded(ctx, path, files, decode, report)
+		return verifyDecoded(ctx, path, found.Format, &format.Set{Files: found.Files, Options: opts}, decode, report)
+	}
+	files := map[string][]source.File{}
+	for i, f := range found.Files {
+		files[f.Name] = found.Files[i : i+1]
 	}
 	v := Verified{Files: len(names)}
 	bad := func(name string, err error) {
@@ -72,10 +91,11 @@ func Verify(path string, decode func(image []byte) error, report func(Problem)) 
 	for _, name := range names {
 		fields, rows, err := mapped.Check(name, found.Indexes, decode)
 		if errors.Is(err, ipcfile.ErrEncoding) && mapped.NeedsDecoding(name, found.Indexes) {
-			file := files[slices.IndexFunc(files, func(f source.File) bool { return f.Name == name })]
-			if d, other := verifyDecoded(ctx, name, []source.File{file}, decode, func(Problem) {}); other == nil && d.Bad == 0 && d.Rows > 0 {
-				v.Rows += d.Rows
-				continue
+			if f, file, unknown := discover.Format(ctx, name, files[name], opts); unknown == nil {
+				if d := verifyDecoded(ctx, name, f, &format.Set{Files: file, Options: opts}, decode, func(Problem) {}); d.Bad == 0 && d.Rows > 0 {
+					v.Rows += d.Rows
+					continue
+				}
 			}
 		}
 		if err == nil && first != "" {
@@ -88,7 +108,7 @@ func Verify(path string, decode func(image []byte) error, report func(Problem)) 
 			first, want = name, fields
 		}
 	}
-	return v, nil
+	return v
 }
 
 func problemOf(file string, err error) Problem {

@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
-	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
@@ -17,11 +16,8 @@ import (
 )
 
 // verifyDecoded reads all rows of files that aren't Arrow files, for Verify.
-func verifyDecoded(ctx context.Context, path string, files []source.File, decode func([]byte) error, report func(Problem)) (Verified, error) {
-	f, files, err := discover.Format(ctx, path, files)
-	if err != nil {
-		return Verified{}, err
-	}
+func verifyDecoded(ctx context.Context, path string, f *format.Format, set *format.Set, decode func([]byte) error, report func(Problem)) Verified {
+	files := set.Files
 	v, seen := Verified{Files: len(files)}, map[string]bool{}
 	bad := func(name string, err error) {
 		if !seen[err.Error()] { // files that belong together have the same error
@@ -31,7 +27,7 @@ func verifyDecoded(ctx context.Context, path string, files []source.File, decode
 		}
 	}
 	open := func(files ...source.File) ([]format.Part, error) {
-		return f.Open(ctx, &format.Set{Files: files})
+		return f.Open(ctx, &format.Set{Files: files, Options: set.Options})
 	}
 	parts, err := open(files...)
 	if err != nil { // because of one file or more: find them, and verify the others
@@ -107,7 +103,7 @@ func verifyDecoded(ctx context.Context, path string, files []source.File, decode
 			bad(parts[i].Name, r.images.Sum())
 		}
 	}
-	return v, nil
+	return v
 }
 
 // problemIn returns the problem of a file. The error may name the file as well.

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"regexp"
@@ -73,12 +75,20 @@ func withFlags(err error, f *pflag.FlagSet) string {
 	options, words := regexp.MustCompile(`\bOptions\.[A-Z]\w+`), regexp.MustCompile(`\B[A-Z]`)
 	return options.ReplaceAllStringFunc(redactArguments(err.Error()), func(option string) string {
 		name := strings.ToLower(words.ReplaceAllString(strings.TrimPrefix(option, "Options."), "-$0"))
-		if f.Lookup(name) == nil {
+		if f.Lookup("data-"+name) != nil && !strings.HasPrefix(err.Error(), "convert: ") { // that package has its own Options.Split
+			return "--data-" + name
+		} else if f.Lookup(name) == nil {
 			return option
 		}
 		return "--" + name
 	})
 }
+
+// commandFlags are the flags of the command that runs.
+var commandFlags = new(pflag.FlagSet)
+
+// warn prints a warning about the data.
+func warn(message string) { say("warning: %s", withFlags(errors.New(message), commandFlags)) }
 
 // redactArguments removes passwords and signatures from the URLs in a message. It knows where
 // those of the command line end, even if they have spaces.
@@ -93,6 +103,15 @@ func redactArguments(message string) string {
 
 // addDataFlags adds the flags for data that openTable opens.
 func addDataFlags(f *pflag.FlagSet) {
+	split, config := "split", "config"
+	switch f.Name() { // these commands use the names for something else
+	case "convert":
+		split = "data-split"
+	case "train":
+		config = "data-config"
+	}
+	f.StringVar(&dataFlags.Split, split, "", "split to read, such as train, train+test or all")
+	f.StringVar(&dataFlags.Config, config, "", "subset to read, among the configs of the data set card")
 	f.Var(&columnsFlag{kind: "NUMBER", set: setFill}, "fill", "values for the nulls of columns, as in label=-1,age=0")
 	f.IntVar(&dataFlags.SkipBad, "skip-bad", 0, "leave out up to this many samples that can't be read")
 	f.Var(cacheSize{}, "cache-size", "disk space for decoded data, such as 500GB (default: all but a tenth of the disk)")
@@ -105,10 +124,11 @@ func addDataFlags(f *pflag.FlagSet) {
 }
 
 // openTable opens a data set as the flags say. The command's own options are Columns, Nulls,
-// Cache and Warn.
+// Cache, Warn, Unread and Split.
 func openTable(ctx context.Context, path string, own shards.Options) (*shards.Table, error) {
 	opts := dataFlags
 	opts.Columns, opts.Nulls, opts.Cache, opts.Warn = own.Columns, own.Nulls, own.Cache, own.Warn
+	opts.Unread, opts.Split = own.Unread, cmp.Or(own.Split, opts.Split)
 	return openShowing(ctx, path, opts)
 }
 
@@ -130,7 +150,7 @@ func showProgress(opts *shards.Options) (done func()) {
 			mu.Lock()
 			defer mu.Unlock()
 			bar.close()
-			say("warning: %s", message)
+			warn(message)
 		}
 	}
 	opts.Progress = func(p shards.Progress) {

@@ -10,8 +10,10 @@ import (
 	"hash"
 	"image"
 	_ "image/gif" // for image.DecodeConfig, as webp below
+	"io"
 	"math"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -66,6 +68,7 @@ type inspected struct {
 	Rows    int               `json:"rows"`
 	Shards  int               `json:"shards"`
 	Columns []inspectedColumn `json:"columns"`
+	Unread  []string          `json:"unread,omitempty"`
 }
 
 type inspectedColumn struct {
@@ -78,12 +81,13 @@ type inspectedColumn struct {
 }
 
 func inspect(ctx context.Context, path string, columns []string, asJSON, digest bool, sheet string) error {
-	table, err := openTable(ctx, path, shards.Options{Columns: columns, Nulls: true})
+	var unread []string
+	table, err := openTable(ctx, path, shards.Options{Columns: columns, Nulls: true, Unread: func(file string) { unread = append(unread, file) }})
 	if err != nil {
 		return err
 	}
 	defer table.Close()
-	all := inspected{table.Len(), len(table.Rows()), nil}
+	all := inspected{table.Len(), len(table.Rows()), nil, unread}
 	for _, c := range table.Columns() {
 		all.Columns = append(all.Columns, describeColumn(c))
 	}
@@ -113,7 +117,27 @@ func inspect(ctx context.Context, path string, columns []string, asJSON, digest 
 	if asJSON {
 		return json.NewEncoder(os.Stdout).Encode(all)
 	}
-	return printInspected(ctx, table, all)
+	if err := printInspected(ctx, table, all); err != nil {
+		return err
+	}
+	return printUnread(os.Stdout, unread)
+}
+
+// printUnread lists the files that aren't read: the first ones of each ending.
+func printUnread(w io.Writer, files []string) error {
+	var text strings.Builder
+	shown, left := map[string]int{}, len(files)
+	for _, file := range files {
+		if shown[filepath.Ext(file)]++; shown[filepath.Ext(file)] <= 20 {
+			fmt.Fprintln(&text, "not read:", printable.Text(file))
+			left--
+		}
+	}
+	if left > 0 {
+		fmt.Fprintf(&text, "not read: %d more, which shardfeed inspect --json lists\n", left)
+	}
+	_, err := io.WriteString(w, text.String())
+	return err
 }
 
 // describeColumn returns the type and shape of a column as people see them: text

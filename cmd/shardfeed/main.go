@@ -35,7 +35,7 @@ func run(args []string) int {
 	for _, c := range root.Commands() {
 		body := c.RunE
 		c.RunE = func(cmd *cobra.Command, args []string) error {
-			running = true
+			running, commandFlags = true, cmd.Flags()
 			return body(cmd, args)
 		}
 	}

@@ -68,7 +68,7 @@ func (o *trainOptions) train(ctx context.Context, world rendezvous.World, b back
 	defer verified.stop()
 
 	order := train.Sampler()
-	begin, err := o.find(order)
+	begin, err := o.find(train)
 	if err != nil {
 		return err
 	}

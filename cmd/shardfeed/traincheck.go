@@ -51,16 +51,17 @@ func (v *verification) stop() {
 // otherwise end the run when it reaches that sample. The ranks of a machine share
 // the work.
 func (o *trainOptions) checkLabels(ctx context.Context, world rendezvous.World) error {
-	err := checkLabels(ctx, o.sets.train.path, o.classes, world.LocalRank, world.LocalSize)
+	err := checkLabels(ctx, o.sets.train.dataSplit, o.classes, world.LocalRank, world.LocalSize)
 	if err == nil && !o.sets.holdout() {
-		err = checkLabels(ctx, o.sets.test.path, o.classes, world.LocalRank, world.LocalSize)
+		err = checkLabels(ctx, o.sets.test.dataSplit, o.classes, world.LocalRank, world.LocalSize)
 	}
 	return err
 }
 
 // checkLabels checks one of several equal parts of a data set.
-func checkLabels(ctx context.Context, path string, classes, part, parts int) (err error) {
-	set, err := openTable(ctx, path, shards.Options{Columns: []string{"label"}, Warn: quiet})
+func checkLabels(ctx context.Context, data dataSplit, classes, part, parts int) (err error) {
+	path := data.path
+	set, err := openTable(ctx, path, shards.Options{Split: data.split, Columns: []string{"label"}, Warn: quiet})
 	if err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ func (o *trainOptions) openData(ctx context.Context, rank, world int, alloc batc
 	if test, err = o.openImages(ctx, o.sets.test, testCfg); err != nil {
 		return nil, nil, errors.Join(err, train.Close())
 	}
-	// Each folder numbers its own classes, and the test data may lack some.
+	// Tables store their own class numbers, and the test data may lack some classes.
 	if train.classes != nil && !slices.Equal(train.classes, test.classes) && !o.version1 {
 		for _, name := range test.classes {
 			test.labels = append(test.labels, slices.Index(train.classes, name))
@@ -84,6 +84,7 @@ func (o *trainOptions) openImages(ctx context.Context, set imageSet, cfg pipelin
 		d.Column, d.Upright, d.Alloc = "image", false, cfg.Alloc
 		cfg.Images, cfg.Alloc, cfg.Transform = pipeline.Images{Encoded: true}, nil, d.Batches(runtime.GOMAXPROCS(0))
 	}
+	cfg.Split = set.split
 	i.Pipeline, err = pipeline.Open(ctx, set.path, cfg)
 	return i, err
 }

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"image"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -21,7 +23,7 @@ type trainSets struct{ train, test imageSet }
 
 // holdout reports whether there is no data for testing. Then a tenth of the rows is left
 // out of the training.
-func (s trainSets) holdout() bool { return s.train.path == s.test.path }
+func (s trainSets) holdout() bool { return s.train.dataSplit == s.test.dataSplit }
 
 // holdoutRows returns the rows for training and for testing, in random order. They are the
 // same in every run.
@@ -41,35 +43,51 @@ func quiet(string) {}
 // only the first two.
 var testFolders = []string{"test", "validation", "val", "valid", "dev"}
 
-// splitPaths returns the path of the training data in --data, and those of possible test data.
-// They are folders, or files such as train-0.parquet and test-0.parquet.
-func (o *trainOptions) splitPaths(ctx context.Context) (train string, tests []string, err error) {
-	if train = filepath.Join(o.data, "train"); exists(train) {
+// dataSplit is a path, and the split to read there.
+type dataSplit struct{ path, split string }
+
+func (d dataSplit) String() string {
+	if d.split == "" {
+		return d.path
+	}
+	return fmt.Sprintf("%s (split %s)", d.path, d.split)
+}
+
+// splitPaths returns the training data in --data, and the possible test data.
+func (o *trainOptions) splitPaths(ctx context.Context) (train dataSplit, tests []dataSplit, err error) {
+	chosen := dataFlags.Split
+	if dir := filepath.Join(o.data, "train"); exists(dir) && dataFlags.Config == "" && (chosen == "" || chosen == "*") {
 		for i, name := range testFolders {
 			if test := filepath.Join(o.data, name); exists(test) && (i < 2 || !o.version1) {
-				tests = append(tests, test)
+				tests = append(tests, dataSplit{test, chosen})
 			}
 		}
-		return train, tests, nil
+		return dataSplit{dir, chosen}, tests, nil
 	}
-	table, err := openTable(ctx, o.data, shards.Options{Nulls: true, Warn: quiet})
+	if train = (dataSplit{o.data, chosen}); chosen == "*" || chosen == "all" {
+		return train, nil, nil
+	}
+	opts := dataFlags
+	opts.Split, opts.Nulls, opts.Warn = "", true, quiet
+	table, err := openShowing(ctx, o.data, opts)
 	if err == nil {
-		return o.data, nil, table.Close()
+		return train, nil, table.Close()
 	}
-	split, ok := errors.AsType[*shards.SplitError](err)
-	if !ok {
-		return "", nil, err
+	found, ok := errors.AsType[*shards.SplitError](err)
+	if chosen == "" && (!ok || found.Splits["train"] == "") {
+		return train, nil, err
 	}
-	for _, name := range testFolders {
-		if test := split.Splits[name]; test != "" {
-			tests = append(tests, test)
+	train.split = cmp.Or(chosen, "train")
+	for _, name := range testFolders[:2] {
+		if ok && found.Splits[name] != "" && !splitNames[name].MatchString(train.split) {
+			tests = append(tests, dataSplit{o.data, name})
 		}
-	}
-	if train = split.Splits["train"]; train == "" || tests == nil {
-		return "", nil, fmt.Errorf("%w: the data needs one for training and one for testing", err)
 	}
 	return train, tests, nil
 }
+
+// splitNames match the values of --split that train on a split, which then can't be the test data.
+var splitNames = map[string]*regexp.Regexp{"test": regexp.MustCompile(`\b(test|eval|t10k)`), "validation": regexp.MustCompile(`\b(val|dev)`)}
 
 // findSets finds the data for training and for testing, and checks its columns.
 func (o *trainOptions) findSets(ctx context.Context) (s trainSets, err error) {
@@ -102,8 +120,9 @@ func (o *trainOptions) findSets(ctx context.Context) (s trainSets, err error) {
 
 // unlabeled returns why the data has no labels of these classes, or else "". Public data sets
 // often withhold the labels of a split.
-func unlabeled(ctx context.Context, path string, classes []string) string {
-	table, err := openTable(ctx, path, shards.Options{Nulls: true, Warn: quiet})
+func unlabeled(ctx context.Context, data dataSplit, classes []string) string {
+	path := data.path
+	table, err := openTable(ctx, path, shards.Options{Split: data.split, Nulls: true, Warn: quiet})
 	if err != nil && ctx.Err() == nil && exists(path) && slices.Contains(testFolders[2:], filepath.Base(path)) {
 		return err.Error() // a folder such as dev may hold anything
 	} else if err != nil {
@@ -126,7 +145,7 @@ func unlabeled(ctx context.Context, path string, classes []string) string {
 
 // imageSet describes a data set with the columns image and label.
 type imageSet struct {
-	path     string
+	dataSplit
 	rows     int
 	shape    []int // of an image in a batch
 	classes  []string
@@ -134,14 +153,15 @@ type imageSet struct {
 }
 
 // describe describes the data set at a path, and checks its columns.
-func (o *trainOptions) describe(ctx context.Context, path string) (s imageSet, err error) {
-	table, err := openTable(ctx, path, shards.Options{Columns: []string{"image", "label"}, Warn: quiet})
+func (o *trainOptions) describe(ctx context.Context, data dataSplit) (s imageSet, err error) {
+	path := data.path
+	table, err := openTable(ctx, path, shards.Options{Split: data.split, Columns: []string{"image", "label"}, Warn: quiet})
 	if err != nil {
 		return s, err
 	}
 	defer closing(&err, table.Close)
 	pixels, label := table.Columns()[0], table.Columns()[1]
-	s = imageSet{path: path, rows: table.Len(), shape: pixels.Shape, classes: label.Classes}
+	s = imageSet{dataSplit: data, rows: table.Len(), shape: pixels.Shape, classes: label.Classes}
 	switch {
 	case pixels.Kind != "image" && (pixels.Type != batch.Uint8 || pixels.Values() == 0):
 		return s, fmt.Errorf("%s: column %v: images must be fixed-size lists of uint8", path, pixels.Field)

@@ -7,16 +7,19 @@ import (
 	"maps"
 	"os"
 	"strconv"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/redact"
-	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 	"github.com/shardfeed/shardfeed/trainer/loop"
 )
 
 // find returns the starting point of the run: the beginning or a checkpoint.
-func (o *trainOptions) find(order sampler.Distributed) (loop.Start, error) {
-	p, err := loop.FindStart(o.checkpoint, order)
+func (o *trainOptions) find(train *images) (loop.Start, error) {
+	p, err := loop.FindStart(o.checkpoint, train.Sampler())
+	if advice := train.Table().OldRows(); err != nil && advice != "" && strings.Contains(err.Error(), ", now "+train.Sampler().Order.String()) {
+		err = fmt.Errorf("%w: %s", err, advice)
+	}
 	if err == nil && p.Resumed && !o.resume && !restarted() {
 		err = fmt.Errorf("--checkpoint %s holds a run at step %d: add --resume to continue it, or use another directory", o.checkpoint, p.Updates)
 	}
@@ -70,20 +73,20 @@ func (o *trainOptions) check(ctx context.Context, nproc int) error {
 		return err
 	}
 	if _, err = o.net(train, nil); err == nil {
-		err = o.checkCheckpoint(train.Sampler())
+		err = o.checkCheckpoint(train)
 	}
 	return errors.Join(err, train.Close(), test.Close())
 }
 
 // checkCheckpoint checks that the run can resume from its checkpoint and save
 // others. It releases the lock for rank 0.
-func (o *trainOptions) checkCheckpoint(order sampler.Distributed) error {
+func (o *trainOptions) checkCheckpoint(train *images) error {
 	if o.checkpoint != "" && o.launch.node == 0 {
 		if err := checkpoint.Lock(o.checkpoint); err != nil && !errors.Is(err, errors.ErrUnsupported) {
 			return err
 		}
 		defer checkpoint.Unlock(o.checkpoint)
 	}
-	_, err := o.find(order)
+	_, err := o.find(train)
 	return err
 }

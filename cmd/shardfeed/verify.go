@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/shardfeed/shardfeed/internal/printable"
 	"github.com/shardfeed/shardfeed/internal/redact"
@@ -21,7 +22,8 @@ func newVerify() *cobra.Command {
 		Short: "Check data for damage",
 		Long: `Read data sets completely, decode their images, compare shards with the
 checksums in index.json, if there is one, and print a line for each bad file. Files
-that other commands can't read are bad, too.
+that other commands can't read are bad, too. All splits and configs are read, unless
+you choose one. Files that look like data and aren't read are listed.
 
 The exit status is 1 if a file is bad.`,
 		Example: `  shardfeed verify data/train data/test
@@ -35,14 +37,21 @@ The exit status is 1 if a file is bad.`,
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print a JSON object for each bad file")
+	data := new(pflag.FlagSet)
+	addDataFlags(data)
+	data.VisitAll(func(f *pflag.Flag) {
+		if f.Name != "fill" && f.Name != "skip-bad" && f.Name != "cache-size" {
+			cmd.Flags().AddFlag(f)
+		}
+	})
 	return cmd
 }
 
 // verify prints each bad file and returns an error if there is one.
 func verify(paths []string, asJSON bool) error {
-	show := printProblem
+	show, list := printProblem, os.Stdout
 	if asJSON {
-		show = encodeProblem
+		show, list = encodeProblem, os.Stderr
 	}
 	var all shards.Verified
 	var failed error
@@ -61,10 +70,21 @@ func verify(paths []string, asJSON bool) error {
 	report := func(p shards.Problem) {
 		bar.close()
 		all.Bad++
+		p.Err = errors.New(withFlags(p.Err, commandFlags))
 		failed = errors.Join(failed, show(p))
 	}
+	var unread []string
+	opts, warnings := dataFlags, 0
+	opts.Unread = func(file string) { unread = append(unread, file) }
+	opts.Warn = func(message string) {
+		mu.Lock()
+		defer mu.Unlock()
+		bar.close()
+		warnings++
+		warn(message)
+	}
 	for _, path := range paths {
-		v, err := shards.Verify(path, decode, report)
+		v, err := shards.VerifyWith(path, opts, decode, report)
 		if err != nil { // for example, there are no shards
 			report(shards.Problem{File: redact.Path(path), Batch: -1, Err: err})
 		}
@@ -74,13 +94,18 @@ func verify(paths []string, asJSON bool) error {
 			return failed
 		}
 	}
-	switch {
+	verdict := "all good"
+	switch err := printUnread(list, unread); {
+	case err != nil:
+		return err
 	case all.Bad > 0:
 		return errors.New(count(all.Bad, "bad file"))
 	case asJSON:
 		return nil
+	case warnings > 0:
+		verdict = "no damage, but " + count(warnings, "warning")
 	}
-	_, err := fmt.Printf("%s, %s: all good\n", count(all.Files, "file"), count(all.Rows, "row"))
+	_, err := fmt.Printf("%s, %s: %s\n", count(all.Files, "file"), count(all.Rows, "row"), verdict)
 	return err
 }
 

@@ -29,6 +29,8 @@ def _fill(values: Any) -> dict[str, Any]:
 
 # Each function checks an option, and returns the fields of Go's pipeline.Config that it sets.
 OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
+    "split": lambda v: {"Split": "+".join(map(str, v)) if isinstance(v, (list, tuple)) else str(v)},
+    "config": lambda v: {"Config": str(v)},
     "columns": _columns,
     "matrices": lambda v: {"Matrices": {name: list(of or ()) for name, of in v.items()}},
     "fill": _fill,

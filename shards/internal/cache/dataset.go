@@ -95,7 +95,7 @@ func openDataset(ctx context.Context, path string, f *format.Format, files []sou
 	d.claim = func() error { return cachedir.Record(d.dir, absolute, hex.EncodeToString(listing.Sum(nil)), local) }
 	d.parts = sync.OnceValues(func() ([]format.Part, error) {
 		ctx, warnings := format.Collect(ctx)
-		parts, err := f.Open(ctx, set)
+		parts, err := f.Parts(ctx, set)
 		d.warnings = warnings()
 		return joinSmall(ctx, parts), err
 	})

@@ -1,137 +1,186 @@
-// Package discover finds the files of a data set, their format and their splits.
+// Package discover finds the files of a data set, their format and their splits. Its warnings
+// go to format.Warn. docs/files.md describes the rules.
 package discover
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"os"
-	"path"
-	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
-	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
+// Values of Options.Split that name no split.
+const (
+	allSplits = "all"
+	EveryFile = "*" // ignores splits, cards and logs
+)
+
+// Options choose among the files of a path. shards.Options describes them.
+type Options struct {
+	Split, Config string
+	Format        format.Options
+	Unread        func(file string) // must not be nil
+}
+
 // Found is the files of a data set.
 type Found struct {
-	Files []source.File
+	Files []source.File // that are read
 	// Shards has the files with the rows, in order, if all are local Arrow files.
-	// Otherwise it is nil.
+	// Otherwise it is nil, and Format is set.
 	Shards   []string
+	Format   *format.Format
+	Classes  []string // see format.Options
 	Indexes  manifest.Set
 	Unlisted []Unlisted
+	// OldRows says how to get the rows that the first release read, if they may differ.
+	OldRows []string
 }
 
 // Find lists the files of a data set.
-func Find(ctx context.Context, name string) (*Found, error) {
-	if name == "" {
-		return nil, errors.New("shards: no path: name a data set")
-	}
-	files, err := source.List(ctx, name)
+func Find(ctx context.Context, name string, opts Options) (*Found, error) {
+	all, err := find(ctx, name, opts, false)
 	if err != nil {
-		return nil, fmt.Errorf("shards: %w", err)
-	}
-	found := &Found{Indexes: manifest.NewSet()}
-	if files, err = found.listed(ctx, name, files); err != nil {
 		return nil, err
 	}
-	found.Files = files
-	var roots, names []string
-	below := map[string][]source.File{}
-	for _, f := range files {
-		if below[f.Root] == nil {
-			roots = append(roots, f.Root)
-		}
-		below[f.Root] = append(below[f.Root], f)
-	}
-	if partitioned(files) {
-		return found, nil
-	}
-	for _, root := range roots {
-		if filepath.Base(root) == manifest.Name && len(roots) > 1 {
-			continue // it isn't data, but a pattern such as train/* matches it
-		}
-		more, err := found.shardsIn(ctx, below[root])
-		if more == nil || err != nil {
-			return found, err
-		}
-		names = append(names, more...)
-	}
-	found.Shards = names
-	return found, nil
+	return all[0], nil
 }
 
-// partitioned reports whether directories such as year=2026 have values of a column. They
-// aren't in the files, so these must be decoded. A single directory is read as it lies.
-func partitioned(files []source.File) bool {
-	first := ""
-	for _, f := range files {
-		if strings.Contains(path.Dir(f.Below()), "=") {
-			return true
-		}
-		if dir := path.Dir(f.Name); strings.Contains(path.Base(dir), "=") {
-			if first != "" && dir != first {
-				return true
-			}
-			first = dir
-		}
-	}
-	return false
+// FindAll is Find for each config and all splits, unless the options choose. No file comes twice.
+func FindAll(ctx context.Context, name string, opts Options) ([]*Found, error) {
+	return find(ctx, name, opts, true)
 }
 
-// shardsIn returns the Arrow files among files with the same Root, or nil if there are none.
-func (d *Found) shardsIn(ctx context.Context, files []source.File) (names []string, err error) {
-	root := files[0].Root
-	switch {
-	case source.IsRemote(root):
-		return nil, nil
-	case root == files[0].Name:
-		is, err := isArrow(root)
-		if !is || err != nil {
+func find(ctx context.Context, name string, opts Options, each bool) (all []*Found, err error) {
+	s, err := list(ctx, name, opts)
+	if err != nil {
+		return nil, err
+	}
+	configs := []config{{Name: "default", files: s.files}}
+	if s.Split != EveryFile || s.Config != "" {
+		if configs, err = s.configs(ctx); err != nil {
 			return nil, err
 		}
-		return []string{root}, nil
 	}
-	if d.Indexes.ByDir[root] == nil {
-		if names, err = savedByDatasets(root); names != nil || err != nil {
-			return names, err
+	for _, c := range configs {
+		addNames(s.explained, c.files)
+	}
+	if !each || s.Config != "" || s.Split != "" {
+		c, err := s.choose(configs)
+		if err != nil {
+			return nil, err
+		}
+		configs = []config{c}
+	}
+	if each && s.Split == "" {
+		s.Split = allSplits
+	}
+	seen := map[string]bool{}
+	for _, c := range configs {
+		d, err := s.open(ctx, c, seen)
+		if err != nil {
+			return nil, err
+		} else if d != nil {
+			all = append(all, d)
 		}
 	}
-	for _, f := range files {
-		if strings.HasSuffix(f.Name, ".arrow") {
-			names = append(names, f.Name)
-			d.Indexes.Whole[filepath.Dir(f.Name)] = true
-		}
-	}
-	if len(names) < len(files) && names != nil { // the others may have rows, too
-		if _, _, err = format.Find(ctx, files, false); errors.Is(err, format.ErrUnknown) {
-			err = nil // opening the shards says more
-		} else if err != nil {
-			err = fmt.Errorf("shards: %w", err)
-		}
-	}
-	return names, err
+	s.reportUnread(ctx)
+	return all, nil
 }
 
-// isArrow reports whether a file of this machine is an Arrow file, which can be damaged.
-func isArrow(name string) (bool, error) {
-	if strings.HasSuffix(name, ".arrow") {
-		return true, nil
+// splitsOfConfig returns the splits of a config.
+func (s *search) splitsOfConfig(ctx context.Context, c config) (layout, error) {
+	whole := layout{"train": c.files}
+	switch root := s.files[0].Root; {
+	case s.Split == EveryFile:
+		return whole, nil
+	case c.splits != nil:
+		return c.splits, nil
+	case s.dir && s.Split == "" && c.Dir == "" && !source.IsRemote(root) && s.common.Indexes.ByDir[root] == nil:
+		if names, err := savedByDatasets(root); names != nil || err != nil {
+			return whole, err
+		}
 	}
-	f, err := os.Open(name)
-	if err != nil {
-		return false, fmt.Errorf("shards: %w", err)
+	return s.infer(ctx, c.files, c.Dir)
+}
+
+// open returns the files of a config that are read and not yet seen, or nil if there are none.
+func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Found, error) {
+	s.warnIgnored(ctx, c)
+	splits, err := s.splitsOfConfig(ctx, c)
+	chosen := c.files
+	if err == nil && s.Split != EveryFile {
+		chosen, err = s.pick(ctx, splits)
 	}
-	defer f.Close()
-	head := make([]byte, 6)
-	n, err := io.ReadFull(f, head)
-	if err == io.EOF || err == io.ErrUnexpectedEOF {
-		err = nil
+	if chosen = without(chosen, seen); err != nil || len(seen) > 0 && !slices.ContainsFunc(chosen, isData) {
+		return nil, err
 	}
-	return ipcfile.Is(head[:n]), err
+	addNames(seen, chosen)
+	d := s.common
+	d.Files, d.Indexes.Whole = chosen, map[string]bool{}
+	complete := len(chosen) == len(s.files)
+	if err := d.findShards(ctx, complete && (s.Split == "" || s.Split == EveryFile)); err != nil {
+		return nil, err
+	}
+	if d.Shards != nil {
+		shards := map[string]bool{}
+		for _, name := range d.Shards {
+			shards[name] = true
+		}
+		d.Files = slices.DeleteFunc(slices.Clone(chosen), func(f source.File) bool { return !shards[f.Name] })
+	} else if d.Format, d.Files, err = Format(ctx, s.path, chosen, s.Format); err != nil {
+		return nil, err
+	}
+	s.account(c, splits, chosen, d.Files)
+	kind, folder := "arrow", false
+	if d.Format != nil {
+		kind, folder = d.Format.Name, d.Format.IsFolder()
+	}
+	s.Format.WarnOfTokens(kind, func(message string) { format.Warn(ctx, message) })
+	if !folder && kind != "mds" {
+		warnOfOrder(ctx, d.Files)
+	}
+	d.OldRows = s.oldRows(kind, complete)
+	if s.Split == EveryFile {
+		return &d, nil
+	} else if folder {
+		s.classify(ctx, &d, splits, c.Dir)
+	}
+	return &d, s.checkLogs(ctx, &d)
+}
+
+// account records which files of a config need no warning: those that are read, and those of
+// the other splits.
+func (s *search) account(c config, splits layout, chosen, read []source.File) {
+	others := addNames(nil, without(splits.join(splits.names()), addNames(nil, chosen)))
+	for _, f := range c.files {
+		s.explained[f.Name] = others[f.Name]
+	}
+	addNames(s.explained, read)
+}
+
+// oldRows returns Found.OldRows for a format. complete says whether all files were chosen.
+func (s *search) oldRows(kind string, complete bool) (ways []string) {
+	if strings.Contains(s.pattern, "**") {
+		ways = append(ways, fmt.Sprintf("open '%s'", strings.ReplaceAll(s.path, "**", "*")))
+	}
+	if s.Split != EveryFile && (!complete || s.Split != "" || kind == "mds") {
+		way := fmt.Sprintf("set Options.Split to %q", EveryFile)
+		if s.Config != "" {
+			way += " without Options.Config"
+		}
+		ways = append(ways, way)
+	}
+	switch {
+	case kind == "csv":
+		ways = append(ways, "if a warning names skipped lines or quotes, set header=0, skip_blank_lines=false and quoting=0 in Options.CSV")
+	case kind == "tokens" && s.Format.Documents && s.Format.Marker != "last":
+		ways = append(ways, `set Options.Marker to "last"`)
+	case kind == "npy" && (s.Format.Tokens != 0 || s.Format.Documents):
+		ways = append(ways, "leave out Options.Tokens and Options.Documents")
+	}
+	return ways
 }

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/jsonstream"
@@ -35,7 +34,7 @@ func savedByDatasets(dir string) (names []string, err error) {
 	case err != nil:
 		return nil, err
 	case len(splits) > 0:
-		return nil, fmt.Errorf("shards: %s has the splits %q: open one of them, such as %s", dir, splits, filepath.Join(dir, splits[0]))
+		return nil, fmt.Errorf("shards: %s has the splits %q: open one of them, such as %s, or choose with Options.Split", dir, splits, filepath.Join(dir, splits[0]))
 	}
 	state := filepath.Join(dir, "state.json")
 	err = readMembers(state, func(in *jsonstream.Reader, name string) error {
@@ -93,12 +92,12 @@ func cachedByDatasets(dir string) (names []string, err error) {
 			continue
 		}
 		names = append(names, filepath.Join(dir, name))
-		if table := shardOf.ReplaceAllString(name, ""); !slices.Contains(tables, table) {
+		if table := shardOf.ReplaceAllString(name, ""); len(tables) == 0 || table != tables[len(tables)-1] {
 			tables = append(tables, table)
 		}
 	}
 	if len(tables) > 1 {
-		return nil, fmt.Errorf("shards: %s has several tables: %q: open one of them, such as '%s*.arrow'", dir, tables, filepath.Join(dir, tables[0]))
+		return nil, fmt.Errorf("shards: %s has several tables: %q: open one of them, such as '%s*.arrow', or choose with Options.Split", dir, tables, filepath.Join(dir, tables[0]))
 	}
 	return names, nil
 }

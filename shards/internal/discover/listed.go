@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -104,7 +105,7 @@ func readIndex(ctx context.Context, f source.File, shards []string) (*manifest.M
 	return index, nil
 }
 
-// download returns the content of a remote index.json, and stores it for offline use.
+// download returns the content of a small file, and stores a remote one for offline use.
 func download(ctx context.Context, f source.File) ([]byte, error) {
 	key := f
 	key.Name += "#whole" // format.Find stores the first bytes under the plain name
@@ -118,13 +119,13 @@ func download(ctx context.Context, f source.File) ([]byte, error) {
 	})
 }
 
-// Warn tells the user which files are not read.
-func (d *Found) Warn(warn func(string)) {
-	if u := d.Unlisted; len(u) > 0 && warn != nil {
+// warnUnlisted tells the user which files an index leaves out.
+func (d *Found) warnUnlisted(ctx context.Context) {
+	if u := d.Unlisted; len(u) > 0 {
 		what := u[0].File
 		if len(u) > 1 {
 			what += fmt.Sprintf(" and %d more", len(u)-1)
 		}
-		warn(fmt.Sprintf("%s: not read, because not listed in %s: name such files in the path to read them", what, u[0].Index))
+		format.Warn(ctx, fmt.Sprintf("%s: not read, because not listed in %s: name such files in the path to read them", what, u[0].Index))
 	}
 }

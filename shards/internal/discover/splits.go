@@ -1,48 +1,217 @@
 package discover
 
 import (
-	"path/filepath"
+	"maps"
+	"path"
 	"regexp"
+	"slices"
 	"strings"
+	"unicode"
 )
 
-// splitWord finds the word in a name that says which split it belongs to, as in
-// train-00000-of-00002.parquet.
-var splitWord = regexp.MustCompile(`(?i)(?:^|[^a-z0-9])(?:(train|training)|(test|testing|t10k|eval|evaluation)|(val|valid|validation|dev))(?:$|[^a-z0-9])`)
+// keywords are the words that name a split. All but t10k are those of Python's datasets.
+var keywords = map[string]string{
+	"train": "train", "training": "train",
+	"validation": "validation", "valid": "validation", "val": "validation", "dev": "validation",
+	"test": "test", "testing": "test", "eval": "test", "evaluation": "test", "t10k": "test",
+}
 
-// Splits returns the path of each split, or nil if there are not several. If files belong to none,
-// as sample_submission.csv beside train.csv and test.csv, a split only counts if it is a whole
-// name: a photo of a test isn't one.
-func Splits(path string, files []string) map[string]string {
-	splits, sure, others := map[string]string{}, map[string]bool{}, false
-	root := strings.TrimSuffix(filepath.ToSlash(path), "/") + "/"
-	for _, f := range files {
-		rest, below := strings.CutPrefix(filepath.ToSlash(f), root)
-		m := splitWord.FindStringSubmatchIndex(rest)
-		if !below {
-			return nil
-		} else if m == nil {
-			others = true
-			continue
-		}
-		for i, name := range []string{"train", "test", "validation"} {
-			begin, end := m[2*i+2], m[2*i+3]
-			if begin < 0 {
-				continue
-			}
-			if (begin == 0 || rest[begin-1] == '/') && strings.ContainsAny((rest + "/")[end:end+1], "./") {
-				sure[name] = true
-			}
-			if splits[name] != "" {
-				continue
-			}
-			if splits[name] = root + rest[:end]; !strings.HasPrefix(rest[end:], "/") {
-				splits[name] += "*"
-			}
-		}
+// words returns the runs of letters in a name, in lower case.
+func words(name string) []string {
+	name = strings.ToLower(name)
+	if strings.Contains(name, "t10k") {
+		name = strings.ReplaceAll(name, "t10k", "test")
 	}
-	if len(splits) < 2 || others && len(sure) < 2 {
-		return nil
+	return strings.FieldsFunc(name, func(r rune) bool { return !unicode.IsLetter(r) })
+}
+
+// splitsOf returns the splits that one element of a path names.
+func splitsOf(name string) (splits []string) {
+	for _, word := range words(name) {
+		if split := keywords[word]; split != "" && !slices.Contains(splits, split) {
+			splits = append(splits, split)
+		}
 	}
 	return splits
+}
+
+// rule returns the splits of a file, and the element of its path that names them.
+type rule func(rel string) (splits []string, element string)
+
+// byDirectory is the rule for train/0.csv. The outermost directory with a keyword decides.
+func byDirectory(rel string) ([]string, string) {
+	dir, _ := path.Split(rel)
+	for name := range strings.SplitSeq(dir, "/") {
+		if splits := splitsOf(name); splits != nil {
+			return splits, name
+		}
+	}
+	return nil, ""
+}
+
+// byName is the rule for train.csv.
+func byName(rel string) ([]string, string) { return splitsOf(path.Base(rel)), path.Base(rel) }
+
+var shardName = regexp.MustCompile(`^([\pL\w]+(?:\.[\pL\w]+)*)-\d{5}-of-\d{5}[^/]*\.[^/]*$`)
+
+// byShard returns the rule for any_name-00000-of-00001.csv in a directory.
+func byShard(dir string) rule {
+	return func(rel string) ([]string, string) {
+		if name, ok := strings.CutPrefix(rel, dir); ok {
+			if m := shardName.FindStringSubmatch(name); m != nil {
+				return m[1:], name
+			}
+		}
+		return nil, ""
+	}
+}
+
+// byFolder returns the rule for directories that have the names of their splits.
+func byFolder(names []string) rule {
+	return func(rel string) ([]string, string) {
+		if name, _, ok := strings.Cut(rel, "/"); ok && slices.Contains(names, name) {
+			return []string{name}, name
+		}
+		return nil, ""
+	}
+}
+
+// below returns the rule applied to the paths below a directory.
+func (r rule) below(dir string) rule {
+	return func(rel string) ([]string, string) {
+		if rest, ok := strings.CutPrefix(rel, dir); ok {
+			return r(rest)
+		}
+		return nil, ""
+	}
+}
+
+// or returns the rule that tries other for the files without a split. Those never join the
+// splits in taken.
+func (r rule) or(other rule, taken map[string]int) rule {
+	return func(rel string) ([]string, string) {
+		if splits, element := r(rel); len(splits) > 0 {
+			return splits, element
+		}
+		splits, element := other(rel)
+		return slices.DeleteFunc(splits, func(s string) bool { return taken[s] > 0 }), element
+	}
+}
+
+// count returns the number of files in each split, and the files without one.
+func (r rule) count(rels []string) (counts map[string]int, others []string) {
+	counts = map[string]int{}
+	for _, rel := range rels {
+		splits, _ := r(rel)
+		for _, split := range splits {
+			counts[split]++
+		}
+		if len(splits) == 0 {
+			others = append(others, rel)
+		}
+	}
+	return counts, others
+}
+
+// divides reports whether every file has a split, and not all have the same.
+func (r rule) divides(rels []string) bool {
+	counts, others := r.count(rels)
+	return others == nil && len(counts) > 1 && slices.Min(slices.Collect(maps.Values(counts))) < len(rels)
+}
+
+// ruleOf returns the rule for some data files. It also reports whether the names are clearly
+// meant as splits. samples says that each file is one sample.
+func ruleOf(rels []string, samples bool) (r rule, clear bool) {
+	if counts, _ := byShard("data/").count(rels); len(counts) > 0 {
+		return byShard("data/"), true
+	}
+	if dir := commonDir(rels); dir != "" { // training_data/ may have train.csv and test.csv
+		for _, r := range []rule{byDirectory, byName} {
+			if r.below(dir).divides(rels) {
+				return r.below(dir), true
+			}
+		}
+	}
+	r = byDirectory
+	switch counts, _ := r.count(rels); {
+	case len(counts) == 0:
+		r = byName
+		i := slices.IndexFunc(rels, func(rel string) bool {
+			return splitsOf(path.Base(rel)) != nil && shardName.MatchString(path.Base(rel))
+		})
+		if i >= 0 { // unsupervised-00000-of-00001.parquet beside train-00000-of-00001.parquet
+			dir, _ := path.Split(rels[i])
+			return r.or(byShard(dir), nil), true
+		}
+	case !samples:
+		r = r.or(byName, counts)
+	}
+	return r, r.clear(rels, samples)
+}
+
+// fillers are words that say nothing about the content of a file.
+var fillers = strings.Fields("batch chunk data dataset image images of part set shard split")
+
+// topic returns the words of a name without its ending, keywords and fillers.
+func topic(name string) string {
+	name, _, _ = strings.Cut(name, ".")
+	return strings.Join(slices.DeleteFunc(words(name), func(w string) bool { return keywords[w] != "" || slices.Contains(fillers, w) }), " ")
+}
+
+// clear reports whether the keywords in some names mean splits. If some names have no keyword,
+// they may mean a train station or a blood test.
+func (r rule) clear(rels []string, samples bool) bool {
+	_, others := r.count(rels)
+	if others == nil {
+		return true
+	}
+	topics := map[string]string{} // the split of each; "" for the files without one
+	for _, rel := range others {
+		topics[topic(path.Base(rel))] = ""
+	}
+	var plain, pair, flat bool
+	for _, rel := range rels {
+		splits, element := r(rel)
+		if len(splits) == 0 {
+			continue
+		}
+		isFile, about := element == path.Base(rel), topic(element)
+		if samples && isFile && 2*len(others) > len(rels) {
+			return false
+		}
+		before, seen := topics[about]
+		topics[about] = splits[0]
+		pair = pair || before != "" && before != splits[0]
+		plain = plain || (about == "" || seen && before == "") && !(isFile && (samples || path.Ext(rel) == ".npy")) // these name columns
+		flat = flat || path.Base(path.Dir(rel)) == element
+	}
+	if !samples || pair {
+		return plain || pair
+	}
+	// In bus/ and train/, train is a class.
+	folders := map[string]bool{}
+	for _, rel := range others {
+		if name, _, ok := strings.Cut(rel, "/"); ok {
+			folders[name] = true
+		}
+	}
+	return plain && (len(folders) == 0 || len(folders) == 1 && !flat)
+}
+
+// commonDir returns the deepest directory that has all paths. It is "" or ends in a slash.
+func commonDir(paths []string) (dir string) {
+	for i, p := range paths {
+		if i > 0 {
+			p = p[:commonLength(dir, p)]
+		}
+		dir, _ = path.Split(p)
+	}
+	return dir
+}
+
+func commonLength(a, b string) (n int) {
+	for n < min(len(a), len(b)) && a[n] == b[n] {
+		n++
+	}
+	return n
 }

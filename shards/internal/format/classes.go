@@ -1,24 +1,87 @@
 package format
 
 import (
+	"context"
 	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
+
+// IsFolder reports whether each file of the format is one sample.
+func (f *Format) IsFolder() bool { return f.Name == "images" || f.Name == "audio" || f.Name == "video" }
+
+// IsSample reports whether a name is that of an image, audio or video file.
+func IsSample(name string) bool { return mediumOf(name) != nil }
+
+// HasMetadata reports whether a table describes the samples of a folder.
+func HasMetadata(files []source.File) bool { return filesWith(files, isMetadata) != nil }
+
+// RowFiles returns the files without those that describe others: captions, metadata and indexes.
+func (f *Format) RowFiles(files []source.File) []source.File {
+	rows := filesWith(files, func(name string) bool {
+		if f.IsFolder() {
+			return f.named(name) || f.Name == "images" && isCommonImage(name) || f.Name == "audio" && audioMedium.has(name)
+		}
+		return f.Name != "mds" || !isMDSIndex(name)
+	})
+	if rows == nil { // their content has told the format
+		return files
+	}
+	return rows
+}
 
 // classesOf returns the class of each file, or "" if it has none, and the sorted names of all
 // classes. The files are those of the set that are samples, without captions and metadata.
 func (s *Set) classesOf(files []source.File) (of, names []string) {
-	of = classesBelow(files)
-	names = slices.Compact(slices.Sorted(slices.Values(of)))
+	if s.Classes != nil && len(s.Classes) == 0 {
+		return make([]string, len(files)), nil
+	}
+	of = ClassesBelow(files)
+	names = slices.Compact(slices.Sorted(slices.Values(slices.Concat(of, s.Classes))))
 	return of, slices.DeleteFunc(names, func(class string) bool { return class == "" })
 }
 
-// classesBelow returns the class of each file, or "" if it has none.
-func classesBelow(files []source.File) []string {
+// Parts is f.Open, with the class numbers of Options.Classes.
+func (f *Format) Parts(ctx context.Context, set *Set) ([]Part, error) {
+	parts, err := f.Open(ctx, set)
+	if slices.IsSorted(set.Classes) {
+		return parts, err
+	}
+	numbers := map[string]int64{}
+	for i, name := range set.Classes {
+		numbers[name] = int64(i)
+	}
+	renumber := func(columns []Column) []Column {
+		columns = slices.Clone(columns)
+		for i, c := range columns {
+			if c.Classes != nil && c.Kind != "" && c.Rows > 0 {
+				labels := slices.Clone(batch.View[int64](c.Column))
+				for row, label := range labels {
+					labels[row] = numbers[c.Classes[label]]
+				}
+				columns[i].Column = batch.Values(c.Name, labels)
+			}
+			if c.Classes != nil {
+				columns[i].Classes = set.Classes
+			}
+		}
+		return columns
+	}
+	for i, p := range parts {
+		parts[i].Columns = renumber(p.Columns)
+		parts[i].Read = func(ctx context.Context, write func([]Column) error) error {
+			return p.Read(ctx, func(columns []Column) error { return write(renumber(columns)) })
+		}
+	}
+	return parts, err
+}
+
+// ClassesBelow returns the class of each file, or "" if it has none.
+func ClassesBelow(files []source.File) []string {
 	classes, folders := make([]string, len(files)), map[string]bool{}
 	deeper := false
 	for i, f := range files {

@@ -82,6 +82,11 @@ type Options struct {
 	Types map[string]string `json:"types,omitempty"`
 	// Refs allows references to values in files of this machine: see Ref.
 	Refs bool `json:"refs,omitempty"`
+	// Classes has the classes of a folder in the order of their numbers, with those that only
+	// other splits have. If it is nil, the directories of the files decide.
+	Classes []string `json:"classes,omitempty"`
+	// EveryIndex also reads the MDS indexes that another one has merged.
+	EveryIndex bool `json:"every_index,omitempty"`
 }
 
 // Part is a part of a data set, such as a file. Parts can be read at the same time,
@@ -190,6 +195,9 @@ func (f *Format) fits(ctx context.Context, named []source.File, readme bool) (fi
 	if len(some) == 0 || f.Is == nil {
 		return len(named) > 0, len(some) == 0, nil
 	}
+	if i := slices.IndexFunc(some, func(file source.File) bool { return isMDSIndex(file.Name) }); i > 0 && f.Name == "mds" {
+		some = some[i:] // only the index tells
+	}
 	for _, file := range some[:min(len(some), 10)] { // the first ones may be damaged
 		head, err := Head(ctx, file)
 		if err != nil {
@@ -211,6 +219,9 @@ func apart(a *Format, nameA string, b *Format, nameB string) error {
 	return err
 }
 
+// IsNote is isNote, for other packages.
+func IsNote(name string) bool { return isNote(name) }
+
 // isNote reports whether a file says something about the data beside it, or has a copy of
 // some.
 func isNote(name string) bool {
@@ -227,7 +238,10 @@ var notes = []string{
 
 // bare returns the last part of a name in lower case, without compression and numbers.
 func bare(name string) string {
-	return strings.ToLower(uncompressed(partNumber.ReplaceAllString(uncompressed(path.Base(name)), "")))
+	if name = uncompressed(path.Base(name)); strings.Contains(name, "-of-") {
+		name = partNumber.ReplaceAllString(name, "")
+	}
+	return strings.ToLower(uncompressed(name))
 }
 
 // partNumber is at the end of names such as train.tfrecord-00001-of-00128.

@@ -8,6 +8,7 @@ import (
 	"io"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -41,19 +42,48 @@ type mdsFile struct {
 	Hashes map[string]string `json:"hashes"`
 }
 
-func openMDS(ctx context.Context, set *Set) (parts []Part, err error) {
-	for _, f := range set.Files {
-		if path.Base(uncompressed(f.Name)) != "index.json" {
+func isMDSIndex(name string) bool { return path.Base(uncompressed(name)) == "index.json" }
+
+// readIndexes returns the shards of each index, by its name. Streaming's merge_index leaves the
+// indexes of the subdirectories in place: these are left out.
+func readIndexes(ctx context.Context, set *Set) (map[string][]*mdsShard, error) {
+	files := filesWith(set.Files, isMDSIndex)
+	slices.SortStableFunc(files, func(a, b source.File) int { return strings.Count(a.Name, "/") - strings.Count(b.Name, "/") })
+	indexes, merged := map[string][]*mdsShard{}, map[string]bool{}
+	for _, f := range files {
+		dir := path.Dir(f.Name)
+		for !merged[dir] && dir != path.Dir(dir) {
+			dir = path.Dir(dir)
+		}
+		if merged[dir] && !set.EveryIndex {
 			continue
 		}
-		index := &File{f}
-		shards, err := readIndex(ctx, index)
+		shards, err := readIndex(ctx, &File{f})
 		if err != nil {
-			return nil, index.wrong(err)
+			return nil, (&File{f}).wrong(err)
 		}
+		indexes[f.Name] = shards
+		merged[path.Dir(f.Name)] = slices.ContainsFunc(shards, func(s *mdsShard) bool { return strings.Contains(s.Raw.Name, "/") })
+	}
+	return indexes, nil
+}
+
+func openMDS(ctx context.Context, set *Set) (parts []Part, err error) {
+	indexes, err := readIndexes(ctx, set)
+	if err != nil {
+		return nil, err
+	}
+	byName, listed := map[string]source.File{}, map[string]bool{}
+	for _, f := range slices.Backward(set.Files) {
+		byName[f.Name] = f
+	}
+	for _, f := range set.Files {
+		index, shards := &File{f}, indexes[f.Name]
+		dir, _ := path.Split(f.Name)
 		var first []Column
 		for _, s := range shards {
-			if s.file, err = s.find(ctx, index, set.Files); err != nil {
+			listed[dir+s.Raw.Name], listed[dir+s.Zip.Name] = true, true
+			if s.file, err = s.find(ctx, index, byName); err != nil {
 				return nil, err
 			}
 			if first == nil && s.Samples > 0 {
@@ -70,6 +100,9 @@ func openMDS(ctx context.Context, set *Set) (parts []Part, err error) {
 			}
 			parts = append(parts, p)
 		}
+	}
+	if left := filesWith(set.Files, func(name string) bool { return !listed[name] && !isMDSIndex(name) }); left != nil {
+		Warn(ctx, firstAndMore(left[0].Name, len(left))+": not read, because the outermost index.json doesn't list them: merge the indexes again")
 	}
 	return parts, nil
 }
@@ -104,11 +137,11 @@ func readIndex(ctx context.Context, f *File) ([]*mdsShard, error) {
 }
 
 // find returns the file of the shard, which may be compressed.
-func (s *mdsShard) find(ctx context.Context, index *File, files []source.File) (*File, error) {
+func (s *mdsShard) find(ctx context.Context, index *File, files map[string]source.File) (*File, error) {
 	dir, _ := path.Split(index.Name)
 	for _, name := range []string{s.Raw.Name, s.Zip.Name} {
-		if i := slices.IndexFunc(files, func(f source.File) bool { return f.Name == dir+name }); i >= 0 {
-			return &File{files[i]}, nil
+		if f, ok := files[dir+name]; ok {
+			return &File{f}, nil
 		}
 	}
 	if kind := path.Ext(s.Zip.Name); s.Zip.Name != "" && !slices.Contains(compressions, kind) {

@@ -38,8 +38,12 @@ func (m Set) Beside(file string) (*Manifest, error) {
 // Missing returns an error for each shard that a directory should have and hasn't, or the
 // error of reading its manifest.
 func (m Set) Missing(names []string) (errs []error) {
+	byDir := map[string][]string{}
+	for _, name := range names {
+		byDir[filepath.Dir(name)] = append(byDir[filepath.Dir(name)], name)
+	}
 	for _, dir := range slices.Sorted(maps.Keys(m.Whole)) {
-		files := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return filepath.Dir(name) != dir })
+		files := byDir[dir]
 		index, err := m.Beside(files[0])
 		if err != nil {
 			errs = append(errs, err)

@@ -1,0 +1,251 @@
+package shards_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net/http/httptest"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/parquet-go/parquet-go"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/hubtest"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// tree is a directory, and what opening it gives.
+type tree struct {
+	files         string            // each has one row, with its position in this list
+	texts         map[string]string // further files
+	path          string            // below the directory
+	split, config string
+	rows          string // for images with their labels; "" means an error
+	said          string // matches the error and the warnings; "" means that there are none
+}
+
+func parquetOf[T any](t *testing.T, rows ...T) string {
+	var b bytes.Buffer
+	if err := parquet.Write(&b, rows); err != nil {
+		t.Fatal(err)
+	}
+	return b.String()
+}
+
+// roots writes the files to a directory and to a mock of the Hub.
+func (c tree) roots(t *testing.T) []string {
+	dir, hub := filepath.Join(t.TempDir(), "set"), new(hubtest.Hub)
+	server := httptest.NewServer(hub)
+	t.Cleanup(server.Close)
+	hub.CDN = strings.Replace(server.URL, "127.0.0.1", "localhost", 1)
+	t.Setenv("HF_ENDPOINT", server.URL)
+	t.Setenv("HF_TOKEN", hubtest.Token)
+	t.Setenv("HF_HUB_OFFLINE", "")
+	put := func(name, text string) {
+		hub.Put(name, []byte(text))
+		name = filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o777), os.WriteFile(name, []byte(text), 0o666)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i, name := range strings.Fields(c.files) {
+		switch path.Ext(name) {
+		case ".png":
+			put(name, "\x89PNG\r\n"+string(rune(i)))
+		case ".parquet":
+			put(name, parquetOf(t, struct{ N int64 }{int64(i)}))
+		case ".mds": // the number of rows, their offsets, and the value
+			put(name, "\x01\x00\x00\x00\x0c\x00\x00\x00\x14\x00\x00\x00"+string([]byte{0: byte(i), 7: 0}))
+		default:
+			put(name, fmt.Sprintf("n\n%d\n", i))
+		}
+	}
+	for name, text := range c.texts {
+		put(name, text)
+	}
+	return []string{dir, "hf://datasets/user/set"}
+}
+
+func rowsAt(t *testing.T, name string, opts shards.Options) (string, error) {
+	table, err := shards.Open(name, opts)
+	if err != nil {
+		return "", err
+	}
+	defer table.Close()
+	var rows []string
+	for i := range table.Len() {
+		b, err := table.Read(t.Context(), batch.Step{Samples: []int{i}})
+		if err != nil {
+			return "", err
+		}
+		columns := table.Columns()
+		if first := b.Column(columns[0].Name); columns[0].Kind != "image" {
+			rows = append(rows, fmt.Sprint(batch.View[int64](first)[0]))
+		} else if rows = append(rows, fmt.Sprint(first.Data[6])); len(columns) > 1 && columns[1].Classes != nil {
+			label := batch.View[int64](b.Column("label"))[0]
+			rows[i] += fmt.Sprint(":", columns[1].Classes[label], label)
+		}
+		b.Release()
+	}
+	return strings.Join(rows, " "), nil
+}
+
+func checkTrees(t *testing.T, trees []tree) {
+	for _, c := range trees {
+		for _, root := range c.roots(t) {
+			said := ""
+			opts := shards.Options{Split: c.split, Config: c.config, Cache: t.TempDir(), Warn: func(s string) { said += s + "\n" }}
+			rows, err := rowsAt(t, root+"/"+c.path, opts)
+			if err != nil {
+				said += err.Error()
+			}
+			if rows != c.rows || (said == "") != (c.said == "") || !regexp.MustCompile(c.said).MatchString(strings.ReplaceAll(said, root, "")) {
+				t.Errorf("%s: %+.200v:\ngot %q and %s", root, c, rows, said)
+			}
+			if split, ok := errors.AsType[*shards.SplitError](err); ok {
+				for name, path := range split.Splits {
+					opts.Split = ""
+					got, err := rowsAt(t, path, opts)
+					opts.Split = name
+					if want, _ := rowsAt(t, root, opts); got != want || err != nil {
+						t.Errorf("%s gives %q, but the split %s %q: %v", path, got, name, want, err)
+					}
+				}
+			}
+		}
+	}
+}
+
+func TestFilesOfSplits(t *testing.T) {
+	const imdb = "train-00000-of-00001.parquet test-00000-of-00001.parquet unsupervised-00000-of-00001.parquet"
+	checkTrees(t, []tree{
+		{files: imdb, said: `"test" "train" "unsupervised".*'/train\*'.*Options.Split`},
+		{files: imdb, split: "unsupervised+train", rows: "2 0"},
+		{files: imdb, split: "all", rows: "0 1 2"},
+		{files: imdb, split: "*", rows: "1 0 2"},
+		{files: imdb, split: "val", said: `no split "val"`},
+		{files: imdb, path: "{train,test}*", rows: "1 0"},
+		{files: imdb, path: "*.parquet", rows: "1 0 2", said: "joins the splits"},
+		{files: imdb, path: "*.parquet", split: "test", rows: "1"},
+		{files: "data/train-00000-of-00001.csv data/train_b-00000-of-00001.csv data/val-00000-of-00001.csv", said: `"train" "train_b" "validation"`},
+		{files: "train0.csv test0.csv", said: "has the splits"},
+		{files: "de/train.csv de/dev.csv en/train.csv", said: "has the splits"},
+		{files: "training_data/train.csv training_data/test.csv", said: "has the splits"},
+		{files: "train/a.csv test.csv", said: "has the splits"},
+		{files: "news_train.csv news_test.csv labels.csv", said: "has the splits"},
+		{files: "news.csv news_test.csv", said: "files of no split, such as news.csv"},
+		{files: "train.csv holdout.csv", rows: "0", said: `not read \(1 .csv\)`},
+		{files: "train.csv holdout.csv", split: "holdout", rows: "1"},
+		{files: "train.parquet test.csv", split: "test", rows: "1"},
+		{files: "train_val.csv test.py", rows: "0"},
+		{files: "blood-test.csv height.csv", rows: "0 1", said: "read together"},
+		{files: "val/a.csv", path: "val", split: "validation", rows: "0"},
+		{files: "a.csv x/b.csv x/y/c.csv", path: "**/*.csv", rows: "0 1 2"},
+		{files: "x_2.csv x_10.csv", rows: "1 0", said: "x_10.csv comes before /x_2.csv"},
+		{files: "a.csv b.xlsx c.XLSX d.csv.bz2 _old/e.csv a.py LICENSE _SUCCESS", rows: "0", said: `^[^\n]*\(2 .xlsx, 1 .csv, 1 .csv.bz2\)[^\n]*\n$`},
+	})
+	if n := open(t, "testdata/huggingface/splits", shards.Options{Split: "train"}).Len(); n != 5 {
+		t.Errorf("the training split of a DatasetDict has %d rows", n)
+	}
+}
+
+func TestFilesOfConfigs(t *testing.T) {
+	card := func(configs string) map[string]string {
+		return map[string]string{"README.md": "---\nconfigs: [" + configs + "]\n---\n# Data\n"}
+	}
+	const files, small = "data/x/a.csv data/y/b.csv sample/train.csv sample/test.csv", ", {config_name: small, data_dir: sample}"
+	checkTrees(t, []tree{
+		{files: files, texts: card("{config_name: default, data_files: data/*/*}" + small), rows: "0 1"},
+		{files: files, texts: card("{config_name: default, data_files: data/*/*}" + small), split: "*", rows: "0 1 3 2"},
+		{files: files, texts: card("{config_name: big, data_dir: data}" + small), config: "small", split: "test", rows: "3"},
+		{files: files, texts: card("{config_name: big, data_dir: data}" + small), said: `configs \["big" "small"\]`},
+		{files: files, texts: card("{config_name: big, data_dir: data}"), config: "tiny", said: `no config "tiny"`},
+		{files: files, texts: card("{config_name: a, data_files: [{split: one, path: '**/a.csv'}, {split: two, path: [data/y/**]}]}"), said: `splits \["one" "two"\]`},
+		{files: files, texts: card("{config_name: a, data_dir: data, names: [m]}"), rows: "0 1", said: `(?s)\["names"\].*ignored.*2 .csv`},
+		{files: files, texts: card("{config_name: a, data_files: [{path: x}]}"), said: "README.md.*line 2"},
+		{files: files, config: "data", rows: "0 1"},
+	})
+}
+
+func TestClassesOfSplits(t *testing.T) {
+	const insects = "train/ant/0.png train/bee/0.png train/wasp/0.png val/ant/0.png val/wasp/0.png"
+	checkTrees(t, []tree{
+		{files: insects, said: "has the splits"},
+		{files: insects, path: "val", rows: "3:ant0 4:wasp2"},
+		{files: insects, path: "val/*/*.png", rows: "3:ant0 4:wasp2"},
+		{files: insects, path: "val", split: "*", rows: "3:ant0 4:wasp1"},
+		{files: insects + " val/aphid/0.png", split: "train", rows: "0:ant0 1:bee1 2:wasp2"},
+		{files: insects + " val/aphid/0.png test/adder/0.png", path: "val", rows: "3:ant0 5:aphid4 4:wasp2", said: "lacks 1.*aphid"},
+		{files: insects + " test/0.png", split: "test", rows: "5"},
+		{files: "Train2017/x/ant/0.png Train2017/x/bee/0.png Val2017/x/bee/0.png", split: "val", rows: "2:bee1"},
+		{files: "Train2017/x/ant/0.png Train2017/x/bee/0.png Val2017/x/bee/0.png", path: "Val2017", rows: "2:bee1"},
+		{files: "train/cat/0.png train/dog/0.png", rows: "0:cat0 1:dog1"},
+		{files: "cat/train/0.png dog/train/0.png dog/test/0.png", split: "test", rows: "2:dog1"},
+		{files: "bus/0.png train/0.png", rows: "0:bus0 1:train1"},
+		{files: "bullet_train/0.png cat/0.png test_tube/0.png", rows: "0:bullet_train0 1:cat1 2:test_tube2"},
+		{files: "10/0.png 2/0.png", rows: "0:100 1:21", said: "10 comes before 2"},
+		{files: "train/0.png train/1.png", texts: map[string]string{"metadata.csv": "file_name\ntrain/1.png\ntrain/0.png\n"}, rows: "1 0"},
+	})
+}
+
+func TestMergedMDS(t *testing.T) {
+	index := func(names ...string) string {
+		for i, name := range names {
+			names[i] = `{"column_encodings": ["int"], "column_names": ["n"], "column_sizes": [8], "samples": 1, "raw_data": {"bytes": 20, "basename": "` + name + `"}}`
+		}
+		return `{"shards": [` + strings.Join(names, ",") + `]}`
+	}
+	texts := map[string]string{"a/index.json": index("0.mds"), "z/index.json": index("0.mds"), "index.json": index("z/0.mds", "a/0.mds")}
+	checkTrees(t, []tree{
+		{files: "a/0.mds z/0.mds", texts: texts, rows: "1 0"},
+		{files: "a/0.mds z/0.mds", texts: texts, split: "*", rows: "0 1 0 1"},
+		{files: "a/0.mds z/0.mds z/1.mds", texts: texts, rows: "1 0", said: "z/1.mds: not read"},
+	})
+}
+
+func TestTableLogs(t *testing.T) {
+	const files, added = "k=1/a.parquet k=1/b.parquet", `{"add": {"path": "k%3D1/a.parquet"}}` + "\n" + `{"add": {"path": "k=1/b.parquet"}}`
+	const removed = `{"remove": {"path": "k=1/a.parquet"}}`
+	delta := func(second string) map[string]string {
+		return map[string]string{"_delta_log/00.json": added, "_delta_log/01.json": second}
+	}
+	type file struct {
+		Path string `parquet:"path"`
+	}
+	type action struct {
+		Add *file `parquet:"add"`
+	}
+	checkpoint := map[string]string{"_delta_log/10.checkpoint.parquet": parquetOf(t, action{}, action{&file{"k=1/a.parquet"}})}
+	iceberg := func(files, deletes int) map[string]string {
+		return map[string]string{"metadata/v9.metadata.json": "{}", "metadata/snap.avro": "Obj", "metadata/v10.metadata.json": fmt.Sprintf(
+			`{"current-snapshot-id": 7, "snapshots": [{"snapshot-id": 7, "summary": {"total-data-files": "%d", "total-delete-files": "%d"}}]}`, files, deletes)}
+	}
+	const two = "data/0-01234567-0123-0123-0123-0123456789ab.parquet data/b.parquet"
+	hudi := map[string]string{".hoodie/100.commit": "{}", ".hoodie/timeline/200_201.commit": "{}"}
+	checkTrees(t, []tree{
+		{files: files, texts: delta("{}"), rows: "0 1"},
+		{files: files, texts: delta(removed), said: "Delta.*a.parquet isn't part of version 1"},
+		{files: files, texts: delta(removed), path: "k=1", said: "Delta"},
+		{files: files, texts: delta(removed), path: "**/*.parquet", rows: "0 1", said: "Delta"},
+		{files: files, texts: delta(removed), split: "*", rows: "0 1"},
+		{files: "k=1/b.parquet", texts: delta(removed), rows: "0"},
+		{files: "k=1/b.parquet", texts: delta("{}"), said: "a.parquet is missing"},
+		{files: files, texts: delta(`{"add": {"path": "k=1/a.parquet", "deletionVector": {}}}` + removed), said: "deletion vector"},
+		{files: files, texts: delta(`{"metaData": {"configuration": {"delta.columnMapping.mode": "name"}}}`), said: "column mapping"},
+		{files: files, texts: delta(`{"add`), said: "01.json"},
+		{files: files, texts: map[string]string{"_delta_log/01.json": added}, said: "lacks version 0"},
+		{files: "k=1/a.parquet", texts: checkpoint, rows: "0"},
+		{files: files, texts: checkpoint, said: "b.parquet isn't part of version 10"},
+		{files: two, texts: iceberg(2, 0), rows: "0 1"},
+		{files: two, texts: iceberg(1, 0), said: "Iceberg"},
+		{files: two, texts: iceberg(2, 1), path: "data", said: "Iceberg.*delete files"},
+		{files: "a_0-1_100.parquet b_0-2_200.parquet", texts: hudi, rows: "0 1"},
+		{files: "a_0-1_100.parquet a_0-2_200.parquet", texts: hudi, said: "Hudi.*several versions"},
+		{files: "a_0-1_300.parquet", texts: hudi, said: "Hudi.*no commit"},
+	})
+}

@@ -1,0 +1,126 @@
+package discover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// findShards sets d.Shards if all rows are in local Arrow files. complete is false if a split
+// or a config has chosen the files.
+func (d *Found) findShards(ctx context.Context, complete bool) error {
+	if partitioned(d.Files) {
+		return nil
+	}
+	saved := map[string]bool{} // the directories of Dataset.save_to_disk
+	for _, f := range d.Files {
+		if !complete && filepath.Base(f.Name) == "state.json" && !source.IsRemote(f.Name) {
+			saved[filepath.Dir(f.Name)] = true
+		}
+	}
+	var roots, names []string
+	below := map[string][]source.File{}
+	for _, f := range d.Files {
+		if len(saved) > 0 && saved[filepath.Dir(f.Name)] {
+			f.Root = filepath.Dir(f.Name)
+		} else if len(saved) > 0 && !isData(f) {
+			continue
+		}
+		if below[f.Root] == nil {
+			roots = append(roots, f.Root)
+		}
+		below[f.Root] = append(below[f.Root], f)
+	}
+	for _, root := range roots {
+		if filepath.Base(root) == manifest.Name && len(roots) > 1 {
+			continue // it isn't data, but a pattern such as train/* matches it
+		}
+		more, err := d.shardsIn(ctx, below[root], complete, saved)
+		if more == nil || err != nil {
+			return err
+		}
+		names = append(names, more...)
+	}
+	d.Shards = names
+	return nil
+}
+
+// partitioned reports whether directories such as year=2026 have values of a column. They
+// aren't in the files, so these must be decoded. A single directory is read as it lies.
+func partitioned(files []source.File) bool {
+	first := ""
+	for _, f := range files {
+		if strings.Contains(path.Dir(f.Below()), "=") {
+			return true
+		}
+		if dir := path.Dir(f.Name); strings.Contains(path.Base(dir), "=") {
+			if first != "" && dir != first {
+				return true
+			}
+			first = dir
+		}
+	}
+	return false
+}
+
+// shardsIn returns the Arrow files among files with the same Root, or nil if there are none.
+func (d *Found) shardsIn(ctx context.Context, files []source.File, complete bool, saved map[string]bool) (names []string, err error) {
+	root := files[0].Root
+	switch {
+	case source.IsRemote(root):
+		return nil, nil
+	case root == files[0].Name:
+		is, err := isArrow(root)
+		if !is || err != nil {
+			return nil, err
+		}
+		return []string{root}, nil
+	}
+	if d.Indexes.ByDir[root] == nil && (complete || saved[root]) {
+		if names, err = savedByDatasets(root); names != nil || err != nil {
+			return names, err
+		}
+	}
+	for _, f := range files {
+		if strings.HasSuffix(f.Name, ".arrow") && (complete || !format.IsNote(f.Name)) {
+			names = append(names, f.Name)
+			d.Indexes.Whole[filepath.Dir(f.Name)] = true
+		}
+	}
+	if len(names) < len(files) && names != nil { // the others may have rows, too
+		if _, _, err = format.Find(ctx, files, false); errors.Is(err, format.ErrUnknown) {
+			err = nil // opening the shards says more
+		} else if err != nil {
+			err = fmt.Errorf("shards: %w", err)
+		}
+	}
+	return names, err
+}
+
+// isArrow reports whether a file of this machine is an Arrow file, which can be damaged.
+func isArrow(name string) (bool, error) {
+	if strings.HasSuffix(name, ".arrow") {
+		return true, nil
+	}
+	f, err := os.Open(name)
+	if err != nil {
+		return false, fmt.Errorf("shards: %w", err)
+	}
+	defer f.Close()
+	head := make([]byte, 6)
+	n, err := io.ReadFull(f, head)
+	if err == io.EOF || err == io.ErrUnexpectedEOF {
+		err = nil
+	}
+	return ipcfile.Is(head[:n]), err
+}

@@ -1,0 +1,208 @@
+package discover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// config is a subset of a data set, as its card describes it.
+type config struct {
+	Name     string               `yaml:"config_name"`
+	Default  bool                 `yaml:"default"`
+	Dir      string               `yaml:"data_dir"`
+	Patterns dataFiles            `yaml:"data_files"`
+	Others   map[string]yaml.Node `yaml:",inline"`
+
+	splits layout        // nil if the card has no patterns
+	files  []source.File // of all splits
+}
+
+// patterns is one pattern or a list of them.
+type patterns []string
+
+// UnmarshalYAML implements yaml.Unmarshaler.
+func (p *patterns) UnmarshalYAML(n *yaml.Node) error {
+	if n.Kind == yaml.ScalarNode {
+		*p = patterns{n.Value}
+		return nil
+	}
+	return n.Decode((*[]string)(p))
+}
+
+// dataFiles has the patterns of each split.
+type dataFiles map[string]patterns
+
+// UnmarshalYAML implements yaml.Unmarshaler.
+func (d *dataFiles) UnmarshalYAML(n *yaml.Node) error {
+	var train patterns
+	if n.Decode(&train) == nil {
+		*d = dataFiles{"train": train}
+		return nil
+	}
+	var list []struct {
+		Split string
+		Path  patterns
+	}
+	wrong := fmt.Errorf("line %d: data_files needs patterns, or a list with split and path, and each split once", n.Line)
+	if n.Decode(&list) != nil {
+		return wrong
+	}
+	*d = dataFiles{}
+	for _, entry := range list {
+		if entry.Split == "" || entry.Path == nil || (*d)[entry.Split] != nil {
+			return wrong
+		}
+		(*d)[entry.Split] = entry.Path
+	}
+	return nil
+}
+
+var frontMatter = regexp.MustCompile(`(?s)^\x{feff}?\s*(---[ \t]*\r?\n.*?\n)---`)
+
+// parseCard returns the configs in the YAML header of a README.md.
+func parseCard(text []byte) ([]config, error) {
+	m := frontMatter.FindSubmatch(text)
+	if m == nil || !strings.Contains(string(m[1]), "config_name") || !strings.Contains(string(m[1]), "configs") {
+		return nil, nil
+	}
+	var header yaml.Node // not a struct, since Python allows repeated keys
+	if err := yaml.Unmarshal(m[1], &header); err != nil || len(header.Content) == 0 {
+		return nil, err
+	}
+	var configs []config
+	for pair := range slices.Chunk(header.Content[0].Content, 2) {
+		if len(pair) < 2 || pair[0].Value != "configs" || pair[1].Decode(new([]string)) == nil { // old cards list only names
+			continue
+		}
+		if err := pair[1].Decode(&configs); err != nil {
+			return nil, err
+		}
+	}
+	if slices.ContainsFunc(configs, func(c config) bool { return c.Name == "" }) {
+		return nil, errors.New("a config has no config_name")
+	}
+	return configs, nil
+}
+
+// converted matches the branch of a data set on the Hub that has a directory for each config.
+var converted = regexp.MustCompile(`^hf://.*@(~|refs(/|%2F)convert(/|%2F))parquet/$`)
+
+// configs returns the configs that have files. Without a card, Options.Config names a directory.
+func (s *search) configs(ctx context.Context) (configs []config, err error) {
+	card, ok := s.file("README.md")
+	if ok && card.Size > 0 {
+		text, err := download(ctx, card)
+		if err == nil {
+			configs, err = parseCard(text)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("shards: %s: can't read the data set card: %w: correct it, or name the files to read", card.Name, err)
+		}
+	}
+	if configs == nil && s.dir && (s.Config != "" && s.Config != "default" || converted.MatchString(s.base)) {
+		configs = s.folderConfigs()
+	}
+	for i := range configs {
+		s.resolve(&configs[i])
+	}
+	n := len(configs)
+	if configs = slices.DeleteFunc(configs, func(c config) bool { return c.files == nil }); n > 0 && len(configs) == 0 {
+		format.Warn(ctx, card.Name+": its configs match no files, so they are ignored")
+	}
+	if len(configs) == 0 {
+		configs = []config{{Name: "default", files: s.files}}
+	}
+	return configs, nil
+}
+
+// folderConfigs returns a config for each directory.
+func (s *search) folderConfigs() (configs []config) {
+	for _, f := range s.files {
+		name, rest, ok := strings.Cut(s.rel(f), "/")
+		if ok && (configs == nil || configs[len(configs)-1].Name != name) {
+			configs = append(configs, config{Name: name, Dir: name, Patterns: dataFiles{}})
+		}
+		if dir, _, ok := strings.Cut(rest, "/"); ok && converted.MatchString(s.base) { // such as partial-train or train-part1
+			split, _, _ := strings.Cut(strings.TrimPrefix(dir, "partial-"), "-part")
+			all := configs[len(configs)-1].Patterns
+			all[split] = slices.Compact(append(all[split], dir+"/**"))
+		}
+	}
+	return configs
+}
+
+// resolve finds the files of a config.
+func (s *search) resolve(c *config) {
+	if c.Dir = strings.TrimPrefix(path.Clean("/"+c.Dir), "/"); c.Dir != "" {
+		c.Dir += "/"
+	}
+	if len(c.Patterns) == 0 {
+		c.files = withPrefix(s.files, s.base+c.Dir)
+		return
+	}
+	c.splits = layout{}
+	for split, patterns := range c.Patterns {
+		var files []source.File
+		for _, p := range patterns {
+			p = strings.ReplaceAll(path.Join(c.Dir, p), "[!", "[^")
+			matches, prefix := source.Glob(p), s.base+p[:strings.IndexAny(p+"*", `*?[\`)]
+			for _, f := range slices.Concat(withPrefix(s.files, prefix), withPrefix(s.hidden, prefix)) {
+				if matches(s.rel(f)) && (!f.Hidden || strings.Contains("/"+p, "/_")) {
+					f.Root = s.files[0].Root
+					files = append(files, f)
+				}
+			}
+		}
+		slices.SortFunc(files, func(a, b source.File) int { return strings.Compare(a.Name, b.Name) })
+		if files != nil {
+			c.splits[split] = slices.Compact(files)
+		}
+	}
+	c.files = c.splits.join(c.splits.names())
+}
+
+// choose returns the config that the options name, or the default one.
+func (s *search) choose(configs []config) (config, error) {
+	var names []string
+	var fitting []config
+	for _, c := range configs {
+		names = append(names, c.Name)
+		if c.Name == s.Config || s.Config == "" && (len(configs) == 1 || c.Default || c.Name == "default") {
+			fitting = append(fitting, c)
+		}
+	}
+	list := fmt.Sprintf("%q", names[:min(len(names), 50)])
+	if len(names) > 50 {
+		list += fmt.Sprintf(" and %d more", len(names)-50)
+	}
+	switch {
+	case len(fitting) == 1:
+		return fitting[0], nil
+	case s.Config != "":
+		return config{}, fmt.Errorf("shards: %s has no config %q with files: set Options.Config to one of %s", s.path, s.Config, list)
+	}
+	return config{}, fmt.Errorf("shards: %s has the configs %s: choose one with Options.Config (Options.Split %q reads every file)", s.path, list, EveryFile)
+}
+
+// warnIgnored warns of the parts of a config that have no effect.
+func (s *search) warnIgnored(ctx context.Context, c config) {
+	settings := slices.DeleteFunc(slices.Sorted(maps.Keys(c.Others)), func(key string) bool { return key == "description" || key == "version" })
+	if len(settings) > 0 {
+		format.Warn(ctx, fmt.Sprintf("%sREADME.md: the settings %q of config %q are ignored: check the columns with shardfeed inspect", s.base, settings, c.Name))
+	}
+	empty := slices.DeleteFunc(slices.Sorted(maps.Keys(c.Patterns)), func(split string) bool { return c.splits[split] != nil })
+	if len(empty) > 0 && (s.Split == "" || s.Split == allSplits) {
+		format.Warn(ctx, fmt.Sprintf("%sREADME.md: the splits %q of config %q have no files", s.base, empty, c.Name))
+	}
+}

@@ -1,0 +1,210 @@
+package discover
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// loggedTable is a directory with Parquet files, and a log that says which of them are live.
+type loggedTable struct {
+	dir   string // "" or with a slash at the end
+	kind  *logKind
+	log   []source.File
+	data  []source.File
+	whole bool // whether data has all files of the table
+}
+
+// logKind is a table format.
+type logKind struct {
+	name, dir, library string
+	// check returns nil if the log shows that all rows of the files are live.
+	check func(context.Context, *loggedTable) error
+}
+
+var (
+	iceberg  = &logKind{"Iceberg", "metadata/", "pyiceberg", checkIceberg}
+	logKinds = []*logKind{{"Delta", "_delta_log/", "deltalake", checkDelta}, {"Hudi", ".hoodie/", "Spark", checkHudi}, iceberg}
+)
+
+// loggedTables returns the tables whose logs are among some files.
+func loggedTables(files []source.File) (tables []*loggedTable) {
+	for _, kind := range logKinds {
+		logs := map[string][]source.File{}
+		for _, f := range files {
+			name := filepath.ToSlash(f.Name)
+			if !strings.Contains(name, kind.dir) {
+				continue
+			}
+			if i := strings.LastIndex("/"+name, "/"+kind.dir); i >= 0 && f.Hidden == (kind != iceberg) {
+				logs[name[:i]] = append(logs[name[:i]], f)
+			}
+		}
+		for _, dir := range slices.Sorted(maps.Keys(logs)) {
+			if _, ok := newestMetadata(logs[dir]); ok || kind != iceberg {
+				tables = append(tables, &loggedTable{dir: dir, kind: kind, log: logs[dir]})
+			}
+		}
+	}
+	return tables
+}
+
+// icebergData matches the names that Iceberg's writers give to files.
+var icebergData = regexp.MustCompile(`[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
+
+// tablesAbove returns the table of which the path names a partition or the data directory.
+func (s *search) tablesAbove(ctx context.Context, first source.File) (tables []*loggedTable) {
+	dir := s.base
+	for strings.Contains(path.Base(dir), "=") {
+		dir, _ = path.Split(strings.TrimSuffix(dir, "/"))
+	}
+	for _, kind := range logKinds {
+		at, likely := dir, dir != s.base
+		if kind == iceberg {
+			at = strings.TrimSuffix(dir, "data/")
+			likely = path.Base(dir) == "data" && (!source.IsRemote(dir) || icebergData.MatchString(first.Name))
+		}
+		if likely && !strings.HasPrefix(dir, "http") {
+			log, _ := source.List(ctx, at+kind.dir) // most directories have none
+			if _, ok := newestMetadata(log); ok || kind != iceberg && log != nil {
+				tables = append(tables, &loggedTable{dir: at, kind: kind, log: log})
+			}
+		}
+	}
+	return tables
+}
+
+// checkLogs refuses the files of a table unless its log shows that they are live. A pattern
+// names its files, so it only gets a warning.
+func (s *search) checkLogs(ctx context.Context, d *Found) error {
+	if d.Format == nil || d.Format.Name != "parquet" || !s.dir && s.pattern == "" {
+		return nil
+	}
+	files := slices.SortedFunc(slices.Values(d.Files), func(a, b source.File) int { return strings.Compare(a.Name, b.Name) })
+	tables := s.tables
+	if tables == nil {
+		tables = s.tablesAbove(ctx, files[0])
+	}
+	for _, t := range tables {
+		if t.data = withPrefix(files, t.dir); t.data == nil {
+			continue
+		}
+		byDirectory := t.data[0].Root != t.data[0].Name
+		t.whole = s.dir && strings.HasPrefix(t.dir, s.base) && len(t.data) == len(parquetFiles(withPrefix(s.files, t.dir)))
+		err := t.kind.check(ctx, t)
+		if err == nil {
+			continue
+		}
+		err = fmt.Errorf("%s is a table in the %s format, and its files may not have its current rows: %w: export them to Parquet with %s (Options.Split %q reads every file, with deleted rows)",
+			strings.TrimSuffix(t.dir+".", "/."), t.kind.name, err, t.kind.library, EveryFile)
+		if byDirectory {
+			return fmt.Errorf("shards: %w", err)
+		}
+		format.Warn(ctx, err.Error())
+	}
+	return nil
+}
+
+func parquetFiles(files []source.File) []source.File {
+	return slices.DeleteFunc(slices.Clone(files), func(f source.File) bool { return path.Ext(f.Name) != ".parquet" })
+}
+
+var icebergMetadata = regexp.MustCompile(`^(?:v(\d+)|(\d+)-.*)(?:\.gz)?\.metadata\.json(?:\.gz)?$`)
+
+// newestMetadata returns the file that describes the last version of an Iceberg table.
+func newestMetadata(log []source.File) (newest source.File, ok bool) {
+	version := ""
+	for _, f := range log {
+		if m := icebergMetadata.FindStringSubmatch(filepath.Base(f.Name)); m != nil && compareNumbers(m[1]+m[2], version) >= 0 {
+			newest, version, ok = f, m[1]+m[2], true
+		}
+	}
+	return newest, ok
+}
+
+// checkIceberg compares the files with the summary of the current snapshot.
+func checkIceberg(ctx context.Context, t *loggedTable) error {
+	f, _ := newestMetadata(t.log)
+	text, err := download(ctx, f)
+	if err != nil {
+		return err
+	}
+	var in io.Reader = bytes.NewReader(text)
+	if unzipped, err := gzip.NewReader(bytes.NewReader(text)); err == nil {
+		in = io.LimitReader(unzipped, manifest.MaxSize)
+	}
+	var table struct {
+		Current   int64 `json:"current-snapshot-id"`
+		Snapshots []struct {
+			ID      int64 `json:"snapshot-id"`
+			Summary map[string]string
+		}
+	}
+	if err := json.NewDecoder(in).Decode(&table); err != nil {
+		return fmt.Errorf("%s: %w", f.Name, err)
+	}
+	files, size := t.data, int64(0)
+	if !t.whole {
+		if files, err = source.List(ctx, t.dir+"data/"); err != nil {
+			return err
+		}
+		files = parquetFiles(files)
+	}
+	for _, f := range files {
+		size += f.Size
+	}
+	for _, s := range table.Snapshots {
+		differs := func(key string, n int64) bool { return s.Summary[key] != "" && s.Summary[key] != fmt.Sprint(n) }
+		switch {
+		case s.ID != table.Current || s.Summary["total-data-files"] == "":
+		case differs("total-delete-files", 0):
+			return errors.New("it has delete files")
+		case differs("total-data-files", int64(len(files))) || differs("total-files-size", size):
+			return fmt.Errorf("its %d files aren't the %s of the current snapshot", len(files), s.Summary["total-data-files"])
+		default:
+			return nil
+		}
+	}
+	return fmt.Errorf("%s doesn't count the files of a current snapshot", f.Name)
+}
+
+var (
+	hudiData    = regexp.MustCompile(`^(.+)_[-\d]+_(\d+)\.parquet$`)
+	hudiInstant = regexp.MustCompile(`\.hoodie/(?:timeline/)?(\d+)(?:_\d+)?\.(commit|deltacommit|replacecommit)$`)
+)
+
+// checkHudi checks that each file is the only one of its group, and is from a completed commit.
+func checkHudi(_ context.Context, t *loggedTable) error {
+	committed, groups := map[string]bool{}, map[string]bool{}
+	for _, f := range t.log {
+		if m := hudiInstant.FindStringSubmatch(filepath.ToSlash(f.Name)); m != nil {
+			if committed[m[1]] = true; m[2] != "commit" {
+				return fmt.Errorf("its timeline has a %s", m[2])
+			}
+		}
+	}
+	for _, f := range t.data {
+		m := hudiData.FindStringSubmatch(f.Name)
+		if m == nil || !committed[m[2]] {
+			return fmt.Errorf("its timeline has no commit of %s", f.Name)
+		} else if groups[m[1]] {
+			return fmt.Errorf("%s has several versions", m[1])
+		}
+		groups[m[1]] = true
+	}
+	return nil
+}

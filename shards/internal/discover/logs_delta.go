@@ -1,0 +1,172 @@
+package discover
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/url"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+var (
+	deltaEntry    = regexp.MustCompile(`_delta_log/(\d+)\.(json|checkpoint(?:\.\d+\.\d+)?\.parquet)$`)
+	columnMapping = regexp.MustCompile(`delta\.columnMapping\.mode"[\s:,]*("value":\s*)?"(name|id)"`)
+)
+
+// deltaState is a version of a Delta table.
+type deltaState struct {
+	files  map[string]bool // the live ones, and whether they have deleted rows
+	mapped bool            // whether the columns have other names in the files
+}
+
+// checkDelta replays the log from its last checkpoint.
+func checkDelta(ctx context.Context, t *loggedTable) error {
+	commits, checkpoints, start, last := map[int]source.File{}, map[int][]source.File{}, -1, 0
+	for _, f := range t.log {
+		if m := deltaEntry.FindStringSubmatch(filepath.ToSlash(f.Name)); m != nil {
+			version, _ := strconv.Atoi(m[1]) // one that is too large leaves a gap
+			if last = max(last, version); m[2] == "json" {
+				commits[version] = f
+			} else {
+				checkpoints[version], start = append(checkpoints[version], f), max(start, version)
+			}
+		}
+	}
+	state := deltaState{files: map[string]bool{}}
+	for _, f := range checkpoints[start] {
+		if err := state.apply(ctx, f, checkpointActions); err != nil {
+			return err
+		}
+	}
+	for version := start; version < last; version++ {
+		f, ok := commits[version+1]
+		if !ok {
+			return fmt.Errorf("its log lacks version %d", version+1)
+		} else if err := state.apply(ctx, f, download); err != nil {
+			return err
+		}
+	}
+	if state.mapped {
+		return errors.New("it uses column mapping")
+	}
+	for _, f := range t.data {
+		name := strings.TrimPrefix(filepath.ToSlash(f.Name), t.dir)
+		if deleted, live := state.files[name]; !live {
+			return fmt.Errorf("%s isn't part of version %d", name, last)
+		} else if deleted {
+			return fmt.Errorf("%s has a deletion vector", name)
+		}
+		delete(state.files, name)
+	}
+	if t.whole && len(state.files) > 0 {
+		return fmt.Errorf("%s is missing", slices.Min(slices.Collect(maps.Keys(state.files))))
+	}
+	return nil
+}
+
+// deltaAction is a line of a commit.
+type deltaAction struct {
+	Add, Remove *deltaFile
+	MetaData    json.RawMessage
+}
+
+type deltaFile struct {
+	Path           string
+	DeletionVector *struct{}
+}
+
+func (f *deltaFile) name() string {
+	if name, err := url.PathUnescape(f.Path); err == nil {
+		return name
+	}
+	return f.Path
+}
+
+// apply applies the actions that read finds in a file of the log.
+func (s *deltaState) apply(ctx context.Context, f source.File, read func(context.Context, source.File) ([]byte, error)) error {
+	text, err := read(ctx, f)
+	if err == nil {
+		err = s.commit(text)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", f.Name, err)
+	}
+	return nil
+}
+
+// commit applies actions in JSON. A commit may remove a file and add it again, in any order.
+func (s *deltaState) commit(text []byte) error {
+	added := map[string]bool{}
+	for in := json.NewDecoder(bytes.NewReader(text)); ; {
+		var a deltaAction
+		switch err := in.Decode(&a); {
+		case err == io.EOF:
+			maps.Copy(s.files, added)
+			return nil
+		case err != nil:
+			return err
+		case a.Add != nil:
+			added[a.Add.name()] = a.Add.DeletionVector != nil
+		case a.Remove != nil:
+			delete(s.files, a.Remove.name())
+		case columnMapping.Match(a.MetaData):
+			s.mapped = true
+		}
+	}
+}
+
+// checkpointActions returns a commit with the effect of a checkpoint, and stores it for offline use.
+func checkpointActions(ctx context.Context, f source.File) ([]byte, error) {
+	ctx, _ = format.Collect(ctx) // warnings would be about the log, not the data
+	key := f
+	key.Name += "#actions"
+	return source.Head(ctx, key, func() ([]byte, error) {
+		kind, files, err := format.Find(ctx, []source.File{f}, true)
+		if err != nil {
+			return nil, err
+		}
+		var text bytes.Buffer
+		parts, err := kind.Open(ctx, &format.Set{Files: files})
+		for i := 0; i < len(parts) && err == nil; i++ {
+			err = parts[i].Read(ctx, func(columns []format.Column) error { return writeActions(json.NewEncoder(&text), columns) })
+		}
+		return text.Bytes(), err
+	})
+}
+
+// writeActions writes the actions in some rows of a checkpoint.
+func writeActions(out *json.Encoder, columns []format.Column) error {
+	byName := map[string]format.Column{}
+	for _, c := range columns {
+		byName[c.Name] = c
+	}
+	for row := range columns[0].Rows {
+		text := func(name string) []byte {
+			if c := byName[name]; c.Kind != "" && c.Ragged() && len(c.Row(row).Data) > 0 {
+				return c.Row(row).Data
+			}
+			return nil
+		}
+		a := deltaAction{MetaData: text("metaData.configuration")}
+		if name := text("add.path"); name != nil {
+			if a.Add = (&deltaFile{Path: string(name)}); text("add.deletionVector.storageType") != nil {
+				a.Add.DeletionVector = &struct{}{}
+			}
+		}
+		if err := out.Encode(a); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,46 @@
+package discover
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+const digits = "0123456789"
+
+// warnOfOrder warns if the order of names isn't that of the numbers in them.
+func warnOfOrder(ctx context.Context, files []source.File) {
+	names := make([]string, len(files))
+	for i, f := range files {
+		names[i] = f.Name
+	}
+	if a, b := outOfOrder(names); a != "" {
+		format.Warn(ctx, fmt.Sprintf("files are read in the order of their names, so %s comes before %s: for numeric order, pad the numbers with zeros", a, b))
+	}
+}
+
+// outOfOrder returns two names that differ only in their numbers, and are sorted as text but not
+// by number. They are "" if there are none.
+func outOfOrder(names []string) (first, second string) {
+	isDigit := func(r rune) bool { return '0' <= r && r <= '9' }
+	numbers := func(name string) []string { return strings.FieldsFunc(name, func(r rune) bool { return !isDigit(r) }) }
+	last := map[string]string{}
+	for _, name := range names {
+		text := strings.Join(strings.FieldsFunc("/"+name+"/", isDigit), "0")
+		if before := last[text]; before < name && slices.CompareFunc(numbers(before), numbers(name), compareNumbers) > 0 {
+			return before, name
+		}
+		last[text] = name
+	}
+	return "", ""
+}
+
+func compareNumbers(a, b string) int {
+	a, b = strings.TrimLeft(a, "0"), strings.TrimLeft(b, "0")
+	return cmp.Or(len(a)-len(b), cmp.Compare(a, b))
+}

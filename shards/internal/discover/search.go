@@ -1,0 +1,132 @@
+package discover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"path/filepath"
+	"slices"
+	"sort"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// search has all files of a path.
+type search struct {
+	Options
+	path    string // without secrets
+	dir     bool   // whether the path is one directory
+	pattern string // the end of the path, from the first element with a wildcard or braces
+	base    string // the directory that has all files: "", or with a slash at the end
+
+	files, hidden []source.File // sorted by name
+	tables        []*loggedTable
+	common        Found           // what all configs share
+	explained     map[string]bool // files that are read, or belong to another split or config
+}
+
+// list lists the files of a path.
+func list(ctx context.Context, name string, opts Options) (*search, error) {
+	if name == "" {
+		return nil, errors.New("shards: no path: name a data set")
+	}
+	all, err := source.ListAll(ctx, name)
+	if err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
+	}
+	tables, logs := loggedTables(all), map[string]bool{}
+	for _, t := range tables {
+		addNames(logs, t.log)
+	}
+	var files, hidden []source.File
+	for _, f := range all {
+		if !f.Hidden {
+			files = append(files, f)
+		} else if !logs[f.Name] {
+			hidden = append(hidden, f)
+		}
+	}
+	if data := without(files, logs); len(data) > 0 { // else the user wants to read a log
+		files = data
+	}
+	common := Found{Indexes: manifest.NewSet()}
+	if files, err = common.listed(ctx, name, files); err != nil {
+		return nil, err
+	}
+	s := newSearch(redact.Path(name), files)
+	s.Options, s.hidden, s.tables, s.common = opts, hidden, tables, common
+	return s, nil
+}
+
+// newSearch returns the search for a path and its files, of which there is at least one.
+func newSearch(name string, files []source.File) *search {
+	s := &search{path: name, files: files, explained: map[string]bool{}}
+	slashed, root := filepath.ToSlash(name), clean(files[0].Root)
+	if i := strings.IndexAny(slashed, "*?[{"); i >= 0 && root != strings.TrimSuffix(clean(name), "/") {
+		s.pattern = slashed[strings.LastIndexByte(slashed[:i], '/')+1:]
+	}
+	if s.dir = s.pattern == "" && files[0].Root != files[0].Name; s.dir {
+		s.base = strings.TrimPrefix(strings.TrimSuffix(root, "/")+"/", "./")
+		return s
+	}
+	roots := make([]string, len(files))
+	for i, f := range files {
+		roots[i] = clean(f.Root)
+	}
+	s.base = commonDir(roots)
+	return s
+}
+
+// clean returns the shortest form of a local path, with slashes.
+func clean(name string) string {
+	if source.IsRemote(name) {
+		return name
+	}
+	return path.Clean(filepath.ToSlash(name))
+}
+
+// rel returns the path of a file below s.base.
+func (s *search) rel(f source.File) string { return strings.TrimPrefix(clean(f.Name), s.base) }
+
+// file returns a file below the directory that the path names.
+func (s *search) file(rel string) (source.File, bool) {
+	if files := withPrefix(s.files, s.base+rel); s.dir && files != nil && s.rel(files[0]) == rel {
+		return files[0], true
+	}
+	return source.File{}, false
+}
+
+// withPrefix returns those of some sorted files whose names begin with prefix, or nil.
+func withPrefix(files []source.File, prefix string) []source.File {
+	if !source.IsRemote(prefix) {
+		prefix = filepath.FromSlash(prefix)
+	}
+	files = files[sort.Search(len(files), func(i int) bool { return files[i].Name >= prefix }):]
+	if n := sort.Search(len(files), func(i int) bool { return !strings.HasPrefix(files[i].Name, prefix) }); n > 0 {
+		return files[:n:n]
+	}
+	return nil
+}
+
+// addNames adds the names of files to a set, which may be nil, and returns it.
+func addNames(set map[string]bool, files []source.File) map[string]bool {
+	if set == nil {
+		set = make(map[string]bool, len(files))
+	}
+	for _, f := range files {
+		set[f.Name] = true
+	}
+	return set
+}
+
+// without returns the files whose names aren't in a set. The result may share their memory.
+func without(files []source.File, set map[string]bool) []source.File {
+	if len(set) == 0 {
+		return files
+	}
+	return slices.DeleteFunc(slices.Clone(files), func(f source.File) bool { return set[f.Name] })
+}

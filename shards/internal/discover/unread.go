@@ -1,0 +1,71 @@
+package discover
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Documents, programs, settings, checksums and indexes aren't data. Any other file may be.
+var (
+	otherEndings = strings.Fields(`.md .rst .bib .cff .py .pyc .ipynb .sh .go .r .yaml .yml .toml .cfg .ini .log .lock .dvc
+		.crc .md5 .sha1 .sha256 .sig .index`)
+	otherStems = strings.Fields("readme license licence copying notice citation changelog authors makefile dockerfile md5sums sha256sums checksums")
+)
+
+// isData reports whether a file looks like data.
+func isData(f source.File) bool {
+	name := filepath.Base(f.Name)
+	lower := strings.ToLower(name)
+	ending := path.Ext(lower)
+	return f.Size != 0 && name != "index.json" && !format.IsNote(name) && !slices.Contains(otherEndings, ending) &&
+		!((ending == "" || ending == ".txt") && slices.Contains(otherStems, strings.TrimSuffix(lower, ending)))
+}
+
+// endingOf returns the ending of a name, with that of its compression.
+func endingOf(name string) string {
+	name = strings.ToLower(filepath.Base(name))
+	ending := path.Ext(name)
+	if slices.Contains([]string{".gz", ".zst", ".bz2", ".xz", ".lz4"}, ending) {
+		ending = path.Ext(strings.TrimSuffix(name, ending)) + ending
+	}
+	return cmp.Or(ending, "without an ending")
+}
+
+// reportUnread reports the files that look like data, and are neither read nor in another split
+// or config.
+func (s *search) reportUnread(ctx context.Context) {
+	var names []string
+	counts := map[string]int{}
+	for _, f := range without(slices.Concat(s.files, s.hidden), s.explained) {
+		if isData(f) && path.Ext(f.Name) != ".idx" { // the index of tokens or of a tar file
+			names = append(names, f.Name)
+			counts[endingOf(f.Name)]++
+		}
+	}
+	if names != nil {
+		endings := slices.SortedFunc(maps.Keys(counts), func(a, b string) int { return cmp.Or(counts[b]-counts[a], cmp.Compare(a, b)) })
+		for i, ending := range endings {
+			endings[i] = fmt.Sprint(counts[ending], " ", ending)
+		}
+		if len(endings) > 20 {
+			endings = append(endings[:20], "others")
+		}
+		format.Warn(ctx, fmt.Sprintf("%s: some files are not read (%s), such as %s: shardfeed inspect lists them; name them in the path to read them", s.path, strings.Join(endings, ", "), names[0]))
+	}
+	s.common.warnUnlisted(ctx)
+	for _, u := range s.common.Unlisted {
+		names = append(names, u.File)
+	}
+	for _, name := range names {
+		s.Unread(name)
+	}
+}
