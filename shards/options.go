@@ -81,6 +81,10 @@ type Options struct {
 	// Types has the types of columns of CSV files, by name: bool, int64, float64 or string.
 	// Other columns have the type that fits all their values.
 	Types map[string]string
+	// CSV has settings for CSV files, with the names of pandas.read_csv: sep, header,
+	// skiprows, skipfooter, skip_blank_lines, skipinitialspace, decimal, thousands, na_values,
+	// quoting, escapechar and encoding. Most files need none. See docs/csv.md.
+	CSV map[string]string
 	// SkipBad is how many rows may be left out because they can't be decoded, such as
 	// lines that aren't JSON. Skipped is called for each, if it isn't nil.
 	SkipBad int
@@ -144,7 +148,7 @@ func (o Options) decoding() cache.Options {
 	return cache.Options{
 		Dir:     o.Cache,
 		Size:    o.CacheSize,
-		Format:  format.Options{Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Marker: o.Marker, Types: o.Types},
+		Format:  format.Options{Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Marker: o.Marker, Types: o.Types, CSV: o.CSV},
 		Read:    o.reading(),
 		SkipBad: o.SkipBad,
 		Skipped: o.Skipped,

@@ -29,7 +29,7 @@ func (cacheSize) Set(size string) error { return os.Setenv(cacheVariable, size) 
 func (cacheSize) Type() string          { return "SIZE" }
 
 // dataFlags has the flags that say how to read data.
-var dataFlags = shards.Options{Fill: map[string]float64{}, Types: map[string]string{}}
+var dataFlags = shards.Options{Fill: map[string]float64{}, Types: map[string]string{}, CSV: map[string]string{}}
 
 // columnsFlag is a flag with a value for each of some columns, as in label=-1,age=0.
 type columnsFlag struct {
@@ -66,6 +66,24 @@ func setFill(column, text string) error {
 
 func setType(column, text string) error {
 	dataFlags.Types[column] = text
+	return nil
+}
+
+// csvFlag is the flag --csv, as in sep=;,skiprows=2. A value may have commas.
+type csvFlag []string
+
+func (f *csvFlag) String() string { return strings.Join(*f, ",") }
+func (f *csvFlag) Type() string   { return "NAME=VALUE" }
+
+func (f *csvFlag) Set(text string) error {
+	lines := regexp.MustCompile(`,(\w+=)`).ReplaceAllString(text, "\n$1")
+	for setting := range strings.SplitSeq(lines, "\n") {
+		name, value, ok := strings.Cut(setting, "=")
+		if !ok {
+			return fmt.Errorf("%q is not a setting and its value, as in skiprows=2", setting)
+		}
+		dataFlags.CSV[name], *f = value, append(*f, setting)
+	}
 	return nil
 }
 
@@ -116,6 +134,7 @@ func addDataFlags(f *pflag.FlagSet) {
 	f.IntVar(&dataFlags.SkipBad, "skip-bad", 0, "leave out up to this many samples that can't be read")
 	f.Var(cacheSize{}, "cache-size", "disk space for decoded data, such as 500GB (default: all but a tenth of the disk)")
 	f.Var(&columnsFlag{kind: "TYPE", set: setType}, "types", "for CSV: types of columns, as in zip=string (default: what fits all values)")
+	f.Var(&csvFlag{}, "csv", "for CSV: settings of pandas.read_csv, as in skiprows=2,encoding=cp1252")
 	f.IntVar(&dataFlags.Tokens, "tokens", 0, "for files of tokens: how many a row has (default 1024)")
 	f.TextVar(&dataFlags.TokenType, "token-type", batch.Type(0), "for files of tokens that don't say it: uint16, uint32 or another type")
 	f.BoolVar(&dataFlags.Documents, "documents", false, "for files of tokens: end rows where documents end")

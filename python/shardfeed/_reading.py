@@ -27,6 +27,13 @@ def _fill(values: Any) -> dict[str, Any]:
     return {"FillText": texts, "Fill": {name: number("fill", name, value) for name, value in values.items() if name not in texts}}
 
 
+def _csv(settings: Any) -> dict[str, Any]:
+    if not isinstance(settings, Mapping):
+        raise TypeError(f"csv is {settings!r}: use a dict, as in csv={{'skiprows': 2}}")
+    given = {name: value for name, value in settings.items() if value is not None or name == "header"}
+    return {"CSV": {name: str(sorted(map(str, value)) if isinstance(value, (list, tuple, set, range)) else value) for name, value in given.items()}}
+
+
 # Each function checks an option, and returns the fields of Go's pipeline.Config that it sets.
 OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
     "split": lambda v: {"Split": "+".join(map(str, v)) if isinstance(v, (list, tuple)) else str(v)},
@@ -41,6 +48,7 @@ OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
     "image_flip": lambda v: {"Images": {"Flip": bool(v)}},
     "skip_bad": lambda v: {"SkipBad": integer("skip_bad", v, 0)},
     "types": lambda v: {"Types": {name: str(of) for name, of in v.items()}},
+    "csv": _csv,
     "tokens": lambda v: {"Tokens": integer("tokens", v, 1)},
     "token_type": lambda v: {"TokenType": numpy.dtype(v).name},
     "documents": lambda v: {"Documents": bool(v)},

@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 )
 
-// csvs are tables as text. Commas, tabs, semicolons or vertical bars separate the
-// fields. The first line has the names of the columns, unless it has only numbers.
+// csvs are tables as text. The separator, the quoting and the header are detected, unless
+// Options.CSV has them.
 //
 // Empty fields are null. A column has the type that fits all other values, unless
 // Options.Types has one.
@@ -30,159 +33,180 @@ var tables = Format{
 	Open:     openCSVs,
 }
 
-// isTable reports whether all lines have the same number of fields, and more than one.
+// isTable reports whether all lines have the same number of fields, and more than one, or are
+// a matrix of numbers.
 func isTable(head []byte) bool {
 	if len(head) < 4096 { // it is the whole file, and the last line may lack its end
-		head = append(head, '\n')
+		head = ended(head)
 	}
-	separator, all := separatorOf(head)
-	return all && !bytes.Contains(head, []byte{separator, ' '}) // as in prose
+	if separator, all := separatorOf(head); all {
+		return !bytes.Contains(head, []byte{separator, ' '}) // as in prose
+	}
+	if !bytes.Contains(head, newline) { // a wide matrix
+		head = ended(head[:bytes.LastIndexByte(head, ' ')+1])
+	}
+	columns, _ := findMatrix(head)
+	return columns > 0
 }
 
-// openCSVs opens files that either all have the names of the columns or none has. Numbers that
-// count up are names only if all files begin with the same ones: others have a few numbers each.
+// csvSet is what the CSV files of a data set have in common.
+type csvSet struct {
+	opts  *csvOptions
+	types map[string]csvColumn // of Options.Types
+
+	agree, differ bool             // whether several files have the same first row, or different ones
+	headless      bool             // whether Spark has written the files without a header
+	large         map[string]facts // of columns whose large numbers decide the type in all files
+
+	mutex sync.Mutex
+	said  map[string][]string // warnings by kind
+}
+
+// csvFile is a file of a csvSet.
+type csvFile struct {
+	*File
+	set     *csvSet
+	quoting atomic.Int32 // that a row behind the head has shown
+	own     atomic.Pointer[csvFindings]
+}
+
+// csvFindings is what look has found in one file.
+type csvFindings struct {
+	types []fieldType
+	notes map[[2]string]csvNote
+}
+
 func openCSVs(ctx context.Context, set *Set) ([]Part, error) {
-	isHeader := hasNames
-	if len(set.Files) > 1 {
-		step := 1 + len(set.Files)/32 // some files are enough
-		names := make([]string, (len(set.Files)+step-1)/step)
-		err := together(ctx, len(names), func(ctx context.Context, i int) error {
-			t, err := openTable(ctx, &File{set.Files[i*step]}, func([][]byte) bool { return true })
-			if err != nil {
-				return nil // reading it returns the error
-			}
-			names[i] = strings.Join(t.names, ",")
-			return t.Close()
-		})
-		if err != nil {
-			return nil, err
-		}
-		names = slices.DeleteFunc(names, func(s string) bool { return s == "" }) // of empty files
-		if slices.ContainsFunc(names, func(s string) bool { return s != names[0] }) {
-			isHeader = hasText
-		}
-	}
-	return eachFile(func(_ context.Context, file *File, opts Options) ([]Part, error) {
-		return openCSV(file, isHeader, opts)
-	})(ctx, set)
-}
-
-func openCSV(file *File, isHeader func([][]byte) bool, opts Options) ([]Part, error) {
-	given := map[string]fieldType{}
-	for column, name := range opts.Types {
-		t := slices.Index(fieldTypes, name)
-		if t < 0 {
-			return nil, fmt.Errorf("column %q can't have the type %q: use one of %s (Options.Types)", column, name, strings.Join(fieldTypes[isBool:], ", "))
-		}
-		given[column] = fieldType(t)
-	}
-	g := &guess[map[string]fieldType]{
-		look: func(ctx context.Context, limit int) (map[string]fieldType, error) {
-			types, err := typesOf(ctx, file, isHeader, limit)
-			if err != nil || len(types) == 0 { // an empty file has no columns
-				return types, err
-			}
-			for column := range given {
-				if _, ok := types[column]; !ok {
-					return nil, file.wrong(fmt.Errorf("it has no column %q, which has a type (Options.Types)", column))
-				}
-			}
-			maps.Copy(types, given)
-			return types, nil
-		},
-		rows: func(ctx context.Context, types map[string]fieldType, write func([]Column) error) error {
-			return readTable(ctx, file, isHeader, types, given, write)
-		},
-		of: func(columns []Column) map[string]fieldType {
-			types := map[string]fieldType{}
-			for _, c := range columns {
-				types[c.Name] = fieldTypeOf(c)
-			}
-			maps.Copy(types, given)
-			return types
-		},
-	}
-	return []Part{g.part(file.Name)}, nil
-}
-
-// typesOf returns the types of the columns, by about the first limit bytes of a file.
-func typesOf(ctx context.Context, file *File, isHeader func([][]byte) bool, limit int) (map[string]fieldType, error) {
-	t, err := openTable(ctx, file, isHeader)
+	opts, err := parseCSVOptions(set.CSV)
 	if err != nil {
 		return nil, err
 	}
-	defer t.Close()
-	types := make([]fieldType, len(t.names))
+	s := &csvSet{opts: opts, types: map[string]csvColumn{}, said: map[string][]string{}}
+	for column, name := range set.Types {
+		t := fieldType(slices.Index(fieldTypes, name))
+		if t < 0 {
+			return nil, fmt.Errorf("column %q can't have the type %q: use one of %s (Options.Types)", column, name, strings.Join(fieldTypes[isBool:isUint], ", "))
+		}
+		s.types[column] = csvColumn{typ: t, holds: t.holds()}
+	}
+	if err := s.compare(ctx, set); err != nil {
+		return nil, err
+	}
+	return eachFile(func(_ context.Context, file *File, _ Options) ([]Part, error) {
+		f := &csvFile{File: file, set: s}
+		g := &guess[map[string]csvColumn]{look: f.look, rows: f.rows, of: s.typesOf}
+		return []Part{g.part(file.Name)}, nil
+	})(ctx, set)
+}
+
+// The names of the files that Spark writes, and those of similar tools.
+var (
+	sparkFile = regexp.MustCompile(`(^|/)part-\d{5,}-[^/]*c\d{3}\.[^/]*$`)
+	partFile  = regexp.MustCompile(`(^|/)part-\d{5}[^/]*$`)
+)
+
+// compare looks at the start of some files for what no single file tells: whether the first row
+// is a header, and which type holds the large numbers of all.
+func (s *csvSet) compare(ctx context.Context, set *Set) error {
+	if len(set.Files) == 0 || len(set.Files) == 1 && !partFile.MatchString(set.Files[0].Name) {
+		return nil
+	}
+	var mutex sync.Mutex
+	var files, words, numbers int
+	firstLines, named, placed := map[string]bool{}, map[string]facts{}, map[string]facts{}
+	step := 1 + len(set.Files)/32 // some files are enough
+	err := together(ctx, (len(set.Files)+step-1)/step, func(ctx context.Context, i int) error {
+		t, err := (&csvFile{File: &File{set.Files[i*step]}, set: s}).open(ctx)
+		if err != nil {
+			return nil // reading it returns the error
+		}
+		columns, _, _ := t.survey(ctx, 1<<15) // likewise
+		mutex.Lock()
+		defer mutex.Unlock()
+		if t.names != nil {
+			files, words, numbers, firstLines[t.firstLine] = files+1, words+t.words, numbers+t.numbers, true
+		}
+		for i, c := range columns {
+			named[t.names[i]] |= c.facts
+			placed[fmt.Sprintf("f%d", i)] |= c.facts
+		}
+		return t.Close()
+	})
+	s.differ, s.agree = len(firstLines) > 1, len(firstLines) == 1 && files > 1
+	name := set.Files[0].Name
+	s.headless = !s.opts.has("header") && !s.agree && words == 0 &&
+		(sparkFile.MatchString(name) && (numbers > 0 || s.differ) || partFile.MatchString(name) && numbers > 0 && s.differ)
+	if s.large = named; s.headless {
+		s.large = placed
+	}
+	maps.DeleteFunc(s.large, func(_ string, t facts) bool { return t&hasLarge == 0 || t&hasWord != 0 })
+	return err
+}
+
+// survey describes the columns in about the next limit bytes. first is the line of the first row.
+func (t *table) survey(ctx context.Context, limit int) (columns []columnSurvey, first int, err error) {
+	columns = make([]columnSurvey, len(t.names))
+	s := splitter{dialect: t.dialect, raw: true}
 	for read := 0; read < limit; {
 		text, err := t.next(ctx)
 		if err == io.EOF {
 			break
 		} else if err != nil {
-			return nil, err
+			return nil, 0, err
+		} else if read == 0 {
+			first = t.line
 		}
-		if t.row(text) != nil || len(t.fields) != len(t.names) {
-			continue // readTable returns the error
+		if read += len(text); s.row(text) != nil || len(s.fields) != len(t.names) {
+			continue // reading the row returns the error
 		}
-		for i, text := range t.fields {
-			if types[i] != isText {
-				types[i] = types[i].and(typeOf(text))
-			}
-			read += len(text) + 1
+		for i, field := range s.fields {
+			columns[i].add(&t.notation, field, t.line)
 		}
 	}
-	byName := map[string]fieldType{}
-	for i, name := range t.names {
-		byName[name] = types[i]
-	}
-	return byName, nil
+	return columns, first, nil
 }
 
-// readTable reads the rows. If a value has another type, it fails with errType, unless the
-// type was given.
-func readTable(ctx context.Context, file *File, isHeader func([][]byte) bool, byName, given map[string]fieldType, write func([]Column) error) error {
-	t, err := openTable(ctx, file, isHeader)
+// look returns the types of the columns, by about the first limit bytes of the file.
+func (f *csvFile) look(ctx context.Context, limit int) (map[string]csvColumn, error) {
+	t, err := f.open(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer t.Close()
-	types := make([]fieldType, len(t.names))
-	for i, name := range t.names {
-		types[i] = byName[name]
+	columns, first, err := t.survey(ctx, limit)
+	if err != nil || len(columns) == 0 { // an empty file has no columns
+		return nil, err
 	}
-	return inParallel(ctx, file.Name, t.passages(t.next), func(ctx context.Context, p *passage, rows *Rows) error {
-		split := splitter{separator: t.separator}
-		set := func(text []byte) error {
-			if err := split.row(text); err != nil {
-				return err
-			}
-			if len(split.fields) != len(t.names) {
-				return fmt.Errorf("it has %d fields, and the first line has %d", len(split.fields), len(t.names))
-			}
-			for i, text := range split.fields {
-				if t.unnamed[i] && len(text) == 0 { // Excel may end all lines with a separator
-					continue
-				}
-				err := types[i].set(rows, t.names[i], text)
-				if err == errType && given[t.names[i]] != isNull {
-					err = fmt.Errorf("column %q: %.40q is not a value of type %s", t.names[i], text, fieldTypes[types[i]])
-				}
-				if err != nil {
-					return err
-				}
-			}
-			return nil
+	types, own := map[string]csvColumn{}, make([]fieldType, len(columns))
+	for i, name := range t.names {
+		all := columns[i].facts | f.set.large[name]
+		c := csvColumn{typ: all.fieldType(), warn: hasZeros, guessed: true}
+		if c.holds = c.typ.holds(); c.typ == isFloat {
+			c.holds &^= hasInexact | (hasPoint|hasComma)&^all
 		}
-		for i := range p.ends {
-			err := set(p.record(i))
-			if err == nil {
-				err = rows.End()
-			} else {
-				err = rows.Skip(ctx, rows.ErrAt(p.lines[i], err))
-			}
-			if err != nil {
-				return err
-			}
+		types[name], own[i] = c, columns[i].facts.fieldType()
+	}
+	for _, name := range slices.Sorted(maps.Keys(f.set.types)) {
+		if _, ok := types[name]; !ok {
+			return nil, f.wrong(fmt.Errorf("it has no column %q, which has a type (Options.Types)", name))
 		}
-		return nil
-	}, write)
+	}
+	maps.Copy(types, f.set.types)
+	t.noteColumns(columns, first)
+	f.own.Store(&csvFindings{own, t.notes.first})
+	return types, nil
+}
+
+// typesOf returns the types that give these columns.
+func (s *csvSet) typesOf(columns []Column) map[string]csvColumn {
+	types := map[string]csvColumn{}
+	for _, column := range columns {
+		c := csvColumn{typ: fieldTypeOf(column), warn: hasZeros}
+		if c.holds = c.typ.holds(); c.typ == isFloat {
+			c.warn |= hasInexact
+		}
+		types[column.Name] = c
+	}
+	maps.Copy(types, s.types)
+	return types
 }

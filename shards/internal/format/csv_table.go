@@ -5,208 +5,169 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"regexp"
-	"slices"
-	"strconv"
 )
 
-// table reads a file with a row on each line. Fields in quotes may have several lines.
+// table reads the rows of a CSV file as text. Fields in quotes may have several lines.
 type table struct {
 	*lines
 	splitter
-	names   []string // of the columns
-	unnamed []bool   // which of them have no name in the file
-	first   []byte   // the first line if it has no names, until next returns it
+	csv      *csvFile
+	opts     *csvOptions
+	notation notation
+	notes    csvNotes
+
+	names          []string // of the columns
+	unnamed        []bool   // which of them have no name in the file
+	index          bool     // whether the first one is the index of a DataFrame
+	quoteAll       bool     // whether all fields are quoted, so that "" may be a null
+	firstLine      string   // the fields of the first row
+	words, numbers int      // see aboveNumbers
+
+	held    []heldRow // read, and not returned yet
+	last    heldRow   // the start of the last row that was returned
+	blank   int       // the first blank line below the header
+	empty   int       // the number of rows of separators that were skipped
+	emptyAt int       // the line of the first one
+	quotes  bool      // whether the last record has a quote, and was split
+	closed  bool      // whether its end was found
 }
 
-// splitter splits rows into fields.
-type splitter struct {
-	separator byte
-	fields    [][]byte
+// heldRow is the copy of a row.
+type heldRow struct {
+	text []byte
+	line int
 }
 
-// separatorLine is a first line that tells Excel the separator.
-var separatorLine = regexp.MustCompile(`^sep=.\r?\n`)
-
-// openTable opens a table. Its first line has the names of the columns if isHeader says so.
-func openTable(ctx context.Context, file *File, isHeader func(fields [][]byte) bool) (*table, error) {
-	l, err := openLines(ctx, file)
-	if err != nil {
-		return nil, err
-	}
-	t := &table{lines: l}
-	if first := separatorLine.Find(l.text); first != nil {
-		t.separator, l.text, l.next = first[4], l.text[len(first):], 2
-	} else if t.separator, _ = separatorOf(l.text[:min(len(l.text), 1<<16)]); t.separator == 0 {
-		t.separator = ','
-	}
-	text, err := t.next(ctx)
-	if err == io.EOF {
-		return t, nil
-	} else if err == nil {
-		err = t.row(text)
-	}
-	if err != nil {
-		return nil, errors.Join(&RowError{file.Name, 0, fmt.Errorf("line %d: %w", t.line, err)}, l.Close())
-	}
-	if !isHeader(t.fields) {
-		t.first = bytes.Clone(text)
-	}
-	seen := map[string]bool{}
-	for i, text := range t.fields {
-		name := string(text)
-		t.unnamed = append(t.unnamed, name == "")
-		if t.first != nil || name == "" {
-			name = fmt.Sprintf("f%d", i)
+// next returns the text of the next row of data, or io.EOF.
+func (t *table) next(ctx context.Context) (text []byte, err error) {
+	for len(t.held) <= t.opts.skipFooter {
+		if text, err = t.nextRow(ctx); err != nil {
+			return nil, err
+		} else if t.opts.skipFooter == 0 {
+			break
 		}
-		for k := 1; seen[name]; k++ { // as pandas does
-			name = fmt.Sprintf("%s.%d", text, k)
-		}
-		seen[name], t.names = true, append(t.names, name)
+		t.held = append(t.held, heldRow{bytes.Clone(text), t.line})
 	}
-	return t, nil
+	if len(t.held) > 0 {
+		text, t.line, t.held = t.held[0].text, t.held[0].line, t.held[1:]
+	}
+	t.last = heldRow{append(t.last.text[:0], text[:min(len(text), 256)]...), t.line}
+	return text, nil
 }
 
-// hasText reports whether some fields aren't numbers. Then a first line has the names of the
-// columns.
-func hasText(fields [][]byte) bool {
-	return slices.ContainsFunc(fields, func(text []byte) bool { return typeOf(text) != isInt && typeOf(text) != isFloat })
+// nextRow returns the next row that isn't empty or skipped, or io.EOF.
+func (t *table) nextRow(ctx context.Context) ([]byte, error) {
+	for {
+		for t.opts.skipLines[t.lines.next] {
+			if _, err := t.record(ctx, endOfLine); err != nil {
+				return nil, err
+			}
+		}
+		text, err := t.record(ctx, t.end)
+		if err != nil {
+			if len(t.text) > maxLine && t.quotes && t.checkQuotes(t.text) != nil {
+				return nil, ErrAgain
+			}
+			return nil, err
+		}
+		if !t.closed && bytes.IndexByte(text, '"') >= 0 { // the end of the file
+			text = ended(text)
+			t.end(text)
+		}
+		if t.quotes {
+			if err := t.checkQuotes(text); err != nil {
+				return nil, err
+			}
+		}
+		switch {
+		case t.opts.encoding != nil && bytes.Contains(text, []byte("\ufffd")):
+			return nil, t.file.wrong(fmt.Errorf("line %d: the text isn't %s: name another encoding in the csv option", t.line, t.opts.given["encoding"]))
+		case !t.isEmpty(text):
+			return text, nil
+		case isBlankLine(text):
+			if len(t.names) == 1 && t.opts.keepEmpty {
+				return newline, nil
+			} else if t.blank == 0 && t.names != nil {
+				t.blank = t.line
+			}
+		case t.opts.keepEmpty:
+			return text, nil
+		default:
+			if t.empty++; t.empty == 1 {
+				t.emptyAt = t.line
+			}
+		}
+	}
 }
 
-// hasNames is like hasText, but numbers are also names if they count up, as 0,1,2 of pandas, or
-// 2019,2020.
-func hasNames(fields [][]byte) bool {
-	if hasText(fields) {
+func isBlankLine(line []byte) bool { return len(bytes.TrimLeft(line, " \r\n")) == 0 }
+
+// isEmpty reports whether the last record has only separators and spaces.
+func (t *table) isEmpty(text []byte) bool {
+	if t.quotes && t.closed && t.quoteAll && len(t.fields) > 1 {
+		for _, field := range t.fields {
+			if len(field) > 0 {
+				return false
+			}
+		}
 		return true
 	}
-	last := -1
-	for i, text := range fields {
-		n, err := strconv.Atoi(string(text))
-		if err != nil || n != last+1 && (i > 0 || len(fields) == 1) {
+	for _, c := range text {
+		if c != t.separator && c != ' ' && c != '\r' && c != '\n' {
 			return false
 		}
-		last = n
 	}
 	return true
 }
 
-// next returns the text of the next row that isn't blank, or io.EOF.
-func (t *table) next(ctx context.Context) (text []byte, err error) {
-	if text, t.first = t.first, nil; text != nil {
-		return text, nil
-	}
-	for len(bytes.Trim(text, " \r\n")) == 0 {
-		if text, err = t.record(ctx, t.end); err != nil {
-			return nil, err
-		}
-	}
-	return text, nil
-}
-
 // end returns the length of the first row, or -1.
 func (t *table) end(text []byte) int {
-	if n := endOfLine(text); n < 0 || bytes.IndexByte(text[:n], '"') < 0 {
-		return n
+	n := endOfLine(text)
+	if t.quotes = n >= 0 && bytes.IndexByte(text[:n], '"') >= 0; t.quotes {
+		n = t.split(text)
 	}
-	return t.split(text)
+	t.closed = n >= 0
+	return n
 }
 
-// row sets the fields to those of a row.
-func (s *splitter) row(text []byte) error {
-	if text[len(text)-1] != '\n' {
-		text = append(text, '\n') // the end of the file
+// checkQuotes checks the quotes of the last record. It fails with ErrAgain if the record shows
+// that the file has another quoting.
+func (t *table) checkQuotes(text []byte) error {
+	switch {
+	case t.names == nil || t.opts.quoting != unknownQuotes:
+	case t.quoting == bareQuotes:
+		t.notes.add(t.line, "", "quotes are read as text, since they don't enclose the fields of this file: confirm that with quoting=none in the csv option, or set quoting=minimal")
+	default:
+		shown := t.quotingOf(text, t.closed, len(t.names))
+		if t.quoting == unknownQuotes {
+			if t.quoting = shown; shown > doubledQuotes {
+				t.csv.quoting.Store(int32(shown))
+				return ErrAgain
+			}
+		}
+		if t.closed && (t.stray || shown == bareQuotes) && multiline(text) {
+			t.notes.add(t.line, "", "a quote joins the lines up to %d into one row: if quotes are text, set quoting=none in the csv option, or else quoting=minimal", t.lines.next-1)
+		}
 	}
-	if s.split(text) == len(text) {
-		return nil
-	} else if bytes.IndexByte(text, '\n') < len(text)-1 {
-		return errRest
-	}
-	return errors.New("a quote isn't closed")
+	return nil
 }
 
-// errRest says that the rest of the file can't be read. It may have many rows, so it isn't
-// one that may be skipped.
-var errRest = errors.New("a quote isn't closed, and all lines behind it belong to it: add or remove a quote")
-
-// split sets the fields to those of the first row, and returns its length, or -1.
-func (s *splitter) split(text []byte) int {
-	s.fields = s.fields[:0]
-	for at := 0; ; {
-		value, n := s.field(text[at:])
-		if n < 0 {
-			return -1
-		}
-		s.fields = append(s.fields, value)
-		if at += n; text[at-1] == '\n' {
-			return at
-		}
+// misfit returns the error for a row that has another number of fields than the header.
+func (t *table) misfit(fields int, text []byte, first bool) error {
+	var cause string
+	switch {
+	case fields > maxFields:
+		return fmt.Errorf("it has more than %d fields, and the first line has %d", maxFields, len(t.names))
+	case bytes.HasPrefix(text, []byte("```")):
+		return errors.New("it is a code fence of Markdown: remove it")
+	case multiline(text):
+		cause = "a quote joins several lines; if quotes are text, set quoting=none"
+	case first:
+		cause = "if the first line is a title, or the separator is another one, set skiprows or sep"
+	case fields > len(t.names):
+		cause = "quote the values that have a separator, or set sep"
+	default:
+		cause = "if it is a comment, a total or a footer, set skiprows or skipfooter"
 	}
-}
-
-// field returns the first field, and its length with the separator, or -1.
-func (s *splitter) field(text []byte) ([]byte, int) {
-	var quoted []byte
-	i, doubled := 0, false
-	if len(text) > 0 && text[0] == '"' {
-		for i = 1; ; i += 2 { // two quotes are one quote in the text
-			n := bytes.IndexByte(text[i:], '"')
-			if i += n; n < 0 || i+1 == len(text) {
-				return nil, -1
-			}
-			if text[i+1] != '"' {
-				break
-			}
-			doubled = true
-		}
-		if quoted = text[1:i:i]; doubled {
-			quoted = bytes.ReplaceAll(quoted, []byte(`""`), []byte(`"`))
-		}
-		i++
-	}
-	for k, c := range text[i:] {
-		if c != s.separator && c != '\n' {
-			continue
-		}
-		value := text[i : i+k]
-		if c == '\n' {
-			value = bytes.TrimSuffix(value, []byte("\r"))
-		}
-		if quoted != nil {
-			value = append(quoted, value...)
-		}
-		return value, i + k + 1
-	}
-	return nil, -1
-}
-
-// separatorOf returns the separator that gives the most lines as many fields as the
-// first one, and reports whether these are all. It returns 0 if no line has several. Commas
-// are the most likely to be part of the text.
-func separatorOf(head []byte) (best byte, all bool) {
-	most := 0
-	for _, separator := range []byte("\t|;,") {
-		t := &splitter{separator: separator}
-		fields, lines, same := 0, 0, 0
-		for text := head; ; {
-			n := t.split(text)
-			if n < 0 {
-				break
-			}
-			blank := len(bytes.TrimSpace(text[:n])) == 0
-			if text = text[n:]; blank {
-				continue
-			}
-			if lines++; lines == 1 {
-				fields = len(t.fields)
-			}
-			if len(t.fields) == fields && fields > 1 {
-				same++
-			}
-		}
-		if same > most {
-			best, most, all = separator, same, same == lines && lines > 1
-		}
-	}
-	return best, all
+	return fmt.Errorf("it has %d fields, and the first line has %d: %s in the csv option", fields, len(t.names), cause)
 }

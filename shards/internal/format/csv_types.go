@@ -2,15 +2,17 @@ package format
 
 import (
 	"bytes"
+	"errors"
+	"math"
 	"slices"
 	"strconv"
-	"unicode/utf8"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// fieldType is the type of the values in a column. Later ones hold more.
+// fieldType is the type of the values in a column.
 type fieldType int
 
 const (
@@ -19,10 +21,11 @@ const (
 	isInt
 	isFloat
 	isText
+	isUint
 )
 
 // fieldTypes are the names of the types.
-var fieldTypes = []string{"null", "bool", "int64", "float64", "string"}
+var fieldTypes = []string{"null", "bool", "int64", "float64", "string", "uint64"}
 
 // fieldTypeOf returns the type of the fields in a column.
 func fieldTypeOf(c Column) fieldType {
@@ -31,87 +34,237 @@ func fieldTypeOf(c Column) fieldType {
 		return isNull
 	case c.Kind == ipcfile.Bool:
 		return isBool
-	case c.Kind == ipcfile.Number && c.Type == batch.Int64:
-		return isInt
-	case c.Kind == ipcfile.Number:
-		return isFloat
-	}
-	return isText
-}
-
-// and returns the type that holds the values of both.
-func (t fieldType) and(u fieldType) fieldType {
-	if t != u && min(t, u) == isBool {
+	case c.Kind != ipcfile.Number:
 		return isText
+	case c.Type == batch.Int64:
+		return isInt
+	case c.Type == batch.Uint64:
+		return isUint
 	}
-	return max(t, u)
+	return isFloat
 }
 
-// nullWords mean null in a column of numbers or booleans.
-var nullWords = []string{"", "NA", "N/A", "NaN", "nan", "null", "NULL", "None", "#N/A", "n/a", "-nan", "-NaN", "<NA>"}
+// facts is a set of properties of a field, or of any field of a column. A null has none.
+type facts uint16
 
-// typeOf returns the type of a field.
-func typeOf(text []byte) fieldType {
-	if slices.Contains(nullWords, string(text)) {
-		return isNull
-	}
-	if _, ok := boolOf(text); ok {
-		return isBool
-	}
-	if _, err := strconv.ParseInt(string(bytes.TrimSpace(text)), 10, 64); err == nil {
-		return isInt
-	}
-	if _, ok := floatOf(text); ok {
+const (
+	hasBool     facts = 1 << iota
+	hasInteger        // of int64 or uint64
+	hasMinus          // an integer below 0
+	hasUnsigned       // an integer that only uint64 holds
+	hasHuge           // an integer that neither holds
+	hasZeros          // an integer with leading zeros
+	hasFloat          // a fraction, an exponent, or infinity
+	hasPoint          // a decimal point
+	hasComma          // a decimal comma
+	hasInexact        // a number whose integer part float64 rounds
+	hasExtreme        // a number that float64 turns into infinity or 0
+	hasWord           // anything else
+
+	hasNumber = hasInteger | hasHuge | hasFloat
+	hasLarge  = hasUnsigned | hasHuge | hasInexact | hasExtreme
+)
+
+// fieldType returns the type that holds all the values.
+func (t facts) fieldType() fieldType {
+	if t&hasFloat != 0 && t&^(isFloat.holds()&^hasInexact) == 0 && (t&hasPoint == 0 || t&hasComma == 0) {
 		return isFloat
+	}
+	for _, to := range []fieldType{isNull, isBool, isInt, isUint} {
+		if t&^to.holds() == 0 {
+			return to
+		}
 	}
 	return isText
 }
 
-func boolOf(text []byte) (value, ok bool) {
-	switch string(bytes.TrimSpace(text)) {
-	case "true", "True", "TRUE":
-		return true, true
-	case "false", "False", "FALSE":
-		return false, true
+// holds returns the facts of the values that can be read as a type.
+func (t fieldType) holds() facts {
+	switch t {
+	case isNull:
+		return 0
+	case isBool:
+		return hasBool
+	case isInt:
+		return hasInteger | hasZeros | hasInexact | hasMinus
+	case isUint:
+		return hasInteger | hasZeros | hasInexact | hasUnsigned
+	case isFloat:
+		return ^(hasBool | hasExtreme | hasWord)
 	}
-	return false, false
+	return ^facts(0)
 }
 
-// floatOf reads a decimal number. strconv also knows 0x10 and 1_000.
-func floatOf(text []byte) (float64, bool) {
-	text = bytes.TrimSpace(text)
-	if bytes.IndexByte(text, '_') >= 0 || len(text) > 2 && (text[1]|0x20 == 'x' || text[2]|0x20 == 'x') {
-		return 0, false
-	}
-	f, err := strconv.ParseFloat(string(text), 64)
-	return f, err == nil
+// notation says how a file writes numbers and nulls.
+type notation struct {
+	decimal   byte // 0 allows a point or a comma
+	thousands string
+	nulls     []string // in columns of any type
 }
 
-// set sets a column to the value of a field.
-func (t fieldType) set(rows *Rows, column string, text []byte) error {
+func (n *notation) isNull(text []byte) bool {
+	return n.nulls != nil && slices.Contains(n.nulls, string(bytes.TrimSpace(text)))
+}
+
+// parse returns the facts of a field, and its value as an integer or boolean, and as a float.
+func (n *notation) parse(text []byte) (t facts, integer uint64, float float64) {
+	if len(text) == 0 || n.isNull(text) {
+		return 0, 0, 0
+	}
+	digits, mark := text, -1
+	if text[0] == '-' {
+		digits = text[1:]
+	}
+	for i, c := range digits {
+		if c-'0' <= 9 {
+			integer = 10*integer + uint64(c-'0')
+		} else if mark < 0 && n.markOf(c) != 0 {
+			mark = i
+		} else {
+			return n.parseAny(text)
+		}
+	}
 	switch {
-	case len(text) == 0:
-		return rows.Set(column, nil)
-	case t == isText:
-		if !utf8.Valid(text) {
-			return errEncoding
-		}
-		return rows.Set(column, Text(text))
-	case t == isInt:
-		if i, err := strconv.ParseInt(string(bytes.TrimSpace(text)), 10, 64); err == nil {
-			return rows.Set(column, i)
-		}
-	case t == isFloat:
-		if f, ok := floatOf(text); ok && f == f {
-			return rows.Set(column, f)
-		}
-	case t == isBool:
-		if b, ok := boolOf(text); ok {
-			return rows.Set(column, b)
-		}
+	case len(digits) > 19 || mark == 0 || mark == len(digits)-1:
+		return n.parseAny(text)
+	case integer > 1<<53 && mark > 0 && mark < 16 && digits[mark] == '.':
+		float, _ = strconv.ParseFloat(string(text), 64) // the loop has checked it
+		return hasFloat | hasPoint, 0, float
+	case integer > 1<<53:
+		return n.parseAny(text)
+	case mark > 0: // both operands are exact, so the quotient is rounded correctly
+		t, float, integer = hasFloat|n.markOf(digits[mark]), float64(integer)/math.Pow10(len(digits)-1-mark), 0
+	case digits[0] == '0' && len(digits) > 1:
+		t, float = hasInteger|hasZeros, float64(integer)
+	default:
+		t, float = hasInteger, float64(integer)
 	}
-	if slices.Contains(nullWords, string(text)) {
-		return rows.Set(column, nil)
+	if text[0] != '-' {
+		return t, integer, float
+	} else if integer != 0 {
+		t |= hasMinus
 	}
-	return errType
+	return t, -integer, -float
 }
+
+// markOf returns the fact for a decimal mark, or 0 for other characters.
+func (n *notation) markOf(c byte) facts {
+	switch {
+	case c == '.' && n.decimal != ',':
+		return hasPoint
+	case c == ',' && n.decimal != '.':
+		return hasComma
+	}
+	return 0
+}
+
+// parseAny is parse without the fast path for short, plain numbers.
+func (n *notation) parseAny(field []byte) (t facts, integer uint64, float float64) {
+	field = bytes.TrimSpace(field)
+	switch string(field) {
+	case "", "NA", "N/A", "NaN", "nan", "NAN", "null", "NULL", "None", "#N/A", "n/a", "-nan", "-NaN", "<NA>":
+		return 0, 0, 0
+	case "true", "True", "TRUE":
+		return hasBool, 1, 0
+	case "false", "False", "FALSE":
+		return hasBool, 0, 0
+	}
+	if c := field[0]; c > '9' && c|0x20 != 'i' || c == ',' || field[len(field)-1] == ',' {
+		return hasWord, 0, 0
+	}
+	text := string(field)
+	if n.thousands != "" {
+		text = n.ungrouped(string(field))
+	}
+	exponent, nonzero := false, false // "inf" counts as an exponent
+	for _, c := range []byte(text) {
+		switch {
+		case c-'0' <= 9:
+			nonzero = nonzero || c != '0' && !exponent
+		case c == '-' || c == '+':
+		case n.markOf(c) != 0:
+			t |= hasFloat | n.markOf(c)
+		case strings.IndexByte("einfty", c|0x20) >= 0:
+			t, exponent = t|hasFloat, true
+		default:
+			return hasWord, 0, 0
+		}
+	}
+	if t&hasComma != 0 {
+		text = strings.Replace(text, ",", ".", 1)
+	}
+	if t == 0 {
+		if t, integer, float = integerOf(text); t != hasHuge {
+			return t, integer, float
+		}
+	}
+	float, err := strconv.ParseFloat(text, 64)
+	switch {
+	case errors.Is(err, strconv.ErrSyntax):
+		return hasWord, 0, 0
+	case err != nil || float == 0 && nonzero:
+		t |= hasExtreme
+	case !exponent && math.Abs(float) >= 1<<53:
+		whole, _, _ := strings.Cut(strings.TrimLeft(text, "+-0"), ".")
+		shortest := t != hasHuge && whole == strconv.FormatFloat(math.Abs(float), 'f', -1, 64)
+		if !shortest && whole != strconv.FormatFloat(math.Abs(float), 'f', 0, 64) {
+			t |= hasInexact
+		}
+	}
+	return t, 0, float
+}
+
+// integerOf is parse for digits with a sign. It returns hasHuge for all that doesn't fit 64 bits.
+func integerOf(text string) (t facts, integer uint64, float float64) {
+	digits, minus := strings.CutPrefix(text, "-")
+	if !minus {
+		digits = strings.TrimPrefix(text, "+")
+	}
+	integer, err := strconv.ParseUint(digits, 10, 64)
+	if err != nil || minus && integer > 1<<63 {
+		return hasHuge, 0, 0
+	}
+	t, float = hasInteger, float64(integer)
+	if float == 1<<64 || uint64(float) != integer {
+		t |= hasInexact
+	}
+	if digits[0] == '0' && len(digits) > 1 {
+		t |= hasZeros
+	}
+	switch {
+	case minus && integer != 0:
+		return t | hasMinus, -integer, -float
+	case minus:
+		return t, 0, -float
+	case integer > math.MaxInt64:
+		t |= hasUnsigned
+	}
+	return t, integer, float
+}
+
+// noBreakSpaces are what spreadsheets write for a space between thousands.
+var noBreakSpaces = strings.NewReplacer("\u00a0", " ", "\u202f", " ")
+
+// ungrouped removes the thousands separators, if three digits follow the last one.
+func (n *notation) ungrouped(text string) string {
+	if n.thousands == " " {
+		text = noBreakSpaces.Replace(text)
+	}
+	i := strings.LastIndex(text, n.thousands)
+	if i <= 0 {
+		return text
+	}
+	if last := text[i+len(n.thousands):]; len(last)-len(strings.TrimLeft(last, "0123456789")) != 3 {
+		return text
+	}
+	return strings.ReplaceAll(text, n.thousands, "")
+}
+
+// factsOf returns the facts of a field with either decimal mark.
+func factsOf(field []byte) facts {
+	t, _, _ := new(notation).parse(field)
+	return t
+}
+
+func isNumeral(field []byte) bool { return factsOf(field)&hasNumber != 0 }
+func isWord(field []byte) bool    { return factsOf(field) == hasWord }

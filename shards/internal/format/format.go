@@ -80,6 +80,8 @@ type Options struct {
 	Marker string `json:"marker,omitempty"`
 	// Types has the types of some columns of CSV files.
 	Types map[string]string `json:"types,omitempty"`
+	// CSV has settings for CSV files, by the names of pandas.read_csv.
+	CSV map[string]string `json:"csv,omitempty"`
 	// Refs allows references to values in files of this machine: see Ref.
 	Refs bool `json:"refs,omitempty"`
 	// Classes has the classes of a folder in the order of their numbers, with those that only

@@ -9,7 +9,9 @@ import (
 	"io"
 	"slices"
 
+	"golang.org/x/text/encoding"
 	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // lines cuts the text of a file into records, such as lines.
@@ -26,12 +28,21 @@ type lines struct {
 
 // openLines returns lines for a file.
 func openLines(ctx context.Context, file *File) (*lines, error) {
+	return openEncoded(ctx, file, nil)
+}
+
+// openEncoded is openLines for a file that has an encoding, unless that is nil.
+func openEncoded(ctx context.Context, file *File, e encoding.Encoding) (*lines, error) {
 	in, err := file.Stream(ctx)
 	if err != nil {
 		return nil, err
 	}
+	var text io.Reader = in
+	if e != nil {
+		text = transform.NewReader(in, unicode.BOMOverride(e.NewDecoder()))
+	}
 	size := int(min(1<<18, 16*file.Size+1<<10)) // a million small files shouldn't take much memory each
-	l := &lines{file: file, in: plainText(in, size/4), close: in.Close, buf: make([]byte, size), next: 1}
+	l := &lines{file: file, in: plainText(text, size/4), close: in.Close, buf: make([]byte, size), next: 1}
 	if err := l.fill(); err != nil {
 		return nil, errors.Join(err, in.Close())
 	}

@@ -1,0 +1,189 @@
+package format
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+// separatorLine is a first line that tells Excel the separator.
+var separatorLine = regexp.MustCompile(`^"?(?i:sep)=([\t -!#-~])"?[,;\t]*\r?\n`)
+
+var errCSVEncoding = fmt.Errorf("%w, or name its encoding in the csv option, as in encoding=cp1252", errEncoding)
+
+// head returns the next lines: 64 KiB, or a few lines if they are long. whole reports whether
+// the file ends with them.
+func (t *table) head() (head []byte, whole bool, err error) {
+	for size := 1 << 16; ; size *= 2 {
+		for len(t.text) <= size && !t.eof {
+			if err := t.fill(); err != nil {
+				return nil, false, err
+			}
+		}
+		if len(t.text) <= size {
+			return ended(t.text), true, nil
+		} else if head = t.text[:size]; bytes.Count(head, newline) > 3 || size >= 1<<23 {
+			return head[:bytes.LastIndexByte(head, '\n')+1], false, nil
+		}
+	}
+}
+
+// drop skips n bytes of the head.
+func (t *table) drop(n int) {
+	t.lines.next += bytes.Count(t.text[:n], newline)
+	t.text = t.text[n:]
+}
+
+// findHeader skips what is above the table, and detects its dialect.
+func (t *table) findHeader(ctx context.Context) error {
+	t.separator = t.opts.separator
+	if m := separatorLine.FindSubmatch(t.text); m != nil {
+		t.separator = cmp.Or(t.separator, m[1][0])
+		t.drop(len(m[0]))
+	}
+	for above := t.opts.header; t.lines.next <= t.opts.skipFirst || above > 0; {
+		line, err := t.record(ctx, endOfLine)
+		if err != nil {
+			return err
+		} else if t.line > t.opts.skipFirst && !t.opts.skipLines[t.line] && !isBlankLine(line) {
+			above--
+		}
+	}
+	head, whole, err := t.head()
+	if err != nil {
+		return err
+	}
+	if at := t.detectSeparator(head); at > 0 {
+		line, title := t.lines.next, bytes.TrimSpace(head[:endOfLine(head)])
+		if t.drop(at); t.separator != ' ' {
+			t.notes.add(line, "", "%.40q is skipped as a title or metadata, and the table starts in line %d: confirm that with skiprows=%d in the csv option, or keep all lines with header=0", title, t.lines.next, t.lines.next-1)
+		}
+		head = head[at:]
+	}
+	if t.skipSpace = t.opts.skipSpace; !t.opts.has("skipinitialspace") {
+		t.skipSpace, t.padded = spacing(head, t.separator)
+	}
+	if t.quoting = cmp.Or(t.opts.quoting, quoting(t.csv.quoting.Load())); t.quoting == unknownQuotes {
+		t.quoting = detectQuoting(head, t.dialect, whole)
+	}
+	if t.notation = t.opts.notation; t.separator != ';' {
+		t.notation.decimal = cmp.Or(t.notation.decimal, '.')
+	}
+	rows := rowsOf(head, t.dialect)
+	t.words, t.numbers = rows.aboveNumbers()
+	t.quoteAll = !slices.ContainsFunc(rows, func(r headRow) bool { return !r.quoted })
+	return nil
+}
+
+// detectSeparator sets the separator if it is unknown, and returns the offset of the table.
+func (t *table) detectSeparator(head []byte) (at int) {
+	given := t.separator != 0
+	sure, placed := given, t.opts.has("header") || t.opts.has("skiprows") && len(t.opts.skipLines) == 0
+	if !given {
+		t.separator, sure = separatorOf(head)
+	}
+	if !sure || t.separator == ' ' {
+		if columns, at := findMatrix(head); columns > 0 {
+			t.separator = ' '
+			if placed && t.opts.header >= 0 {
+				return 0
+			}
+			return at
+		}
+	}
+	if !placed && !sparkFile.MatchString(t.file.Name) {
+		t.separator, at = findTable(head, t.separator, sure)
+	}
+	if strings.HasSuffix(bare(t.file.Name), ".tsv") {
+		t.separator = cmp.Or(t.separator, '\t')
+	}
+	t.separator = cmp.Or(t.separator, ',')
+	return at
+}
+
+// readHeader reads the first row, and names the columns.
+func (t *table) readHeader(ctx context.Context) error {
+	text, err := t.nextRow(ctx)
+	if err != nil {
+		return err
+	}
+	s := splitter{dialect: t.dialect}
+	if t.opts.skipSpace || !t.opts.has("skipinitialspace") {
+		s.skipSpace, s.padded = true, true
+	}
+	if s.row(text) != nil { // a quote behind a space is text
+		s.dialect = t.dialect
+	}
+	switch err = s.row(text); {
+	case err != nil:
+	case len(s.fields) > maxFields:
+		err = fmt.Errorf("it has more than %d columns: store wide rows as lists in Parquet, or as a .npy file", maxFields)
+	case bytes.HasPrefix(text, []byte("PK\x03\x04")):
+		err = errors.New("it is a zip file, such as an Excel workbook: unpack it, or save it as CSV")
+	case bytes.IndexByte(text, 0) >= 0:
+		err = errors.New("it has zero bytes: if the file is text, name its encoding in the csv option, as in encoding=utf-16le")
+	case !utf8.Valid(text):
+		err = errCSVEncoding
+	}
+	if err != nil {
+		return &RowError{t.file.Name, 0, fmt.Errorf("line %d: %w", t.line, err)}
+	}
+	t.firstLine = string(bytes.Join(s.fields, newline))
+	header := t.isHeader(s.fields)
+	if !header {
+		t.held = append(t.held, heldRow{bytes.Clone(text), t.line})
+	}
+	t.index = header && len(s.fields) > 1 && (len(s.fields[0]) == 0 || string(s.fields[0]) == "Unnamed: 0")
+	seen, repeats := map[string]bool{}, map[string]int{}
+	for i, field := range s.fields {
+		name := string(field)
+		t.unnamed = append(t.unnamed, name == "" && (header || i == len(s.fields)-1))
+		if !header || name == "" {
+			name = fmt.Sprintf("f%d", i)
+		}
+		for seen[name] { // as pandas does
+			repeats[string(field)]++
+			name = fmt.Sprintf("%s.%d", field, repeats[string(field)])
+		}
+		seen[name], t.names = true, append(t.names, name)
+	}
+	return nil
+}
+
+// isHeader reports whether the first row has the names of the columns.
+func (t *table) isHeader(fields [][]byte) bool {
+	switch set := t.csv.set; {
+	case t.opts.has("header"):
+		return t.opts.header >= 0
+	case set.headless:
+		return false
+	case !hasText(fields):
+		return !set.differ && countUp(fields)
+	case t.words == 0 && len(fields[0]) > 0 && !set.agree && (t.numbers > 0 && !areNames(fields) || sparkFile.MatchString(t.file.Name)):
+		t.notes.add(t.line, "", "it is read as the header, but looks like a row of data: set header=none or header=0 in the csv option")
+	}
+	return true
+}
+
+// open opens the file, and reads its header. An empty file has no columns.
+func (f *csvFile) open(ctx context.Context) (*table, error) {
+	l, err := openEncoded(ctx, f.File, f.set.opts.encoding)
+	if err != nil {
+		return nil, err
+	}
+	t := &table{lines: l, csv: f, opts: f.set.opts, splitter: splitter{raw: true}}
+	if err = t.findHeader(ctx); err == nil {
+		err = t.readHeader(ctx)
+	}
+	if err != nil && err != io.EOF {
+		return nil, errors.Join(err, l.Close())
+	}
+	return t, nil
+}

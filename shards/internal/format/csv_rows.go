@@ -1,0 +1,167 @@
+package format
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// csvColumn says how the fields of a column are read.
+type csvColumn struct {
+	typ     fieldType
+	holds   facts // a value with other facts needs another type
+	warn    facts // a value with one of these loses something
+	guessed bool  // whether another type may be tried
+}
+
+// rows reads the rows. It fails with errType if a value doesn't have the type that was guessed.
+func (f *csvFile) rows(ctx context.Context, types map[string]csvColumn, write func([]Column) error) error {
+	t, err := f.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	columns := make([]csvColumn, len(t.names))
+	for i, name := range t.names {
+		columns[i] = types[name]
+	}
+	f.noteFindings(t, columns)
+	dialect := t.dialect // t.next changes it
+	err = inParallel(ctx, f.Name, t.passages(t.next), func(ctx context.Context, p *passage, rows *Rows) error {
+		d := csvDecoder{t, splitter{dialect: dialect}, rows, slices.Clone(columns), make([]*building, len(columns))}
+		for i := range p.ends {
+			err := d.row(p.record(i), p.lines[i], p.row+i == 0)
+			if err == nil {
+				err = rows.End()
+			} else {
+				err = rows.Skip(ctx, rows.ErrAt(p.lines[i], err))
+				clear(d.built) // Skip may remove columns
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	}, write)
+	if err == nil {
+		t.noteRows()
+		f.set.warn(ctx, f.Name, &t.notes)
+	}
+	return err
+}
+
+// csvDecoder turns the rows of a passage into columns.
+type csvDecoder struct {
+	t       *table
+	split   splitter
+	rows    *Rows
+	columns []csvColumn
+	built   []*building // the columns of rows that have their type: values are appended to them
+}
+
+func (d *csvDecoder) row(text []byte, line int, first bool) error {
+	if err := d.split.row(text); err != nil {
+		return err
+	}
+	if len(d.split.fields) != len(d.columns) {
+		return d.t.misfit(len(d.split.fields), text, first)
+	}
+	for i, field := range d.split.fields {
+		var err error
+		switch {
+		case len(field) == 0 && d.t.unnamed[i]: // Excel may end all lines with a separator
+			d.built[i] = nil // Set adds the nulls
+		case d.columns[i].typ == isText:
+			err = d.text(i, field)
+		default:
+			err = d.number(i, field, line)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *csvDecoder) text(i int, field []byte) error {
+	// Polars, DuckDB and Spark write "" for empty text. Pandas writes it for a null in a single column.
+	if len(field) == 0 && (field == nil || d.t.quoteAll || len(d.columns) == 1) || d.t.notation.isNull(field) {
+		return d.null(i)
+	} else if !utf8.Valid(field) {
+		return errCSVEncoding
+	} else if d.built[i] == nil {
+		return d.set(i, Text(field))
+	}
+	b := d.grow(i)
+	b.Data = append(b.Data, field...)
+	b.Offsets = append(b.Offsets, int32(len(b.Data)))
+	return nil
+}
+
+func (d *csvDecoder) number(i int, field []byte, line int) error {
+	c := &d.columns[i]
+	t, bits, float := d.t.notation.parse(field)
+	switch {
+	case t == 0:
+		return d.null(i)
+	case t&^c.holds != 0 && c.guessed:
+		return errType
+	case t&^c.holds != 0:
+		return fmt.Errorf("column %q: %.40q is not a value of type %s", d.t.names[i], field, fieldTypes[c.typ])
+	case t&c.warn&hasInexact != 0:
+		c.warn &^= hasInexact
+		d.t.notes.add(line, d.t.names[i], "%.40s is rounded, since other files make the column float64: choose string, uint64 or float64 (Options.Types)", field)
+	case t&c.warn != 0:
+		c.warn &^= hasZeros
+		d.t.notes.add(line, d.t.names[i], "%.40q is read as a number, without its leading zeros: choose string or %s (Options.Types)", field, fieldTypes[c.typ])
+	}
+	if c.typ == isFloat {
+		bits = math.Float64bits(float)
+	}
+	switch {
+	case d.built[i] != nil:
+	case c.typ == isBool:
+		return d.set(i, bits == 1)
+	case c.typ == isInt:
+		return d.set(i, int64(bits))
+	case c.typ == isUint:
+		return d.set(i, batch.Values("", []uint64{bits}))
+	default:
+		return d.set(i, float)
+	}
+	if b := d.grow(i); c.typ == isBool {
+		b.Data = append(b.Data, byte(bits))
+	} else {
+		b.Data = binary.NativeEndian.AppendUint64(b.Data, bits)
+	}
+	return nil
+}
+
+func (d *csvDecoder) null(i int) error {
+	if d.built[i] == nil {
+		return d.rows.Set(d.t.names[i], nil)
+	}
+	d.built[i].addNulls(1)
+	return nil
+}
+
+// set sets the first value of a column, which gives it its type.
+func (d *csvDecoder) set(i int, value any) error {
+	err := d.rows.Set(d.t.names[i], value)
+	d.built[i] = d.rows.byName[d.t.names[i]]
+	return err
+}
+
+// grow adds a row to a column. The caller appends its value.
+func (d *csvDecoder) grow(i int) *building {
+	b := d.built[i]
+	if b.Rows++; b.Null != nil {
+		b.Null = append(b.Null, false)
+	}
+	return b
+}
