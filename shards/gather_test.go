@@ -208,7 +208,6 @@ func TestMatrixOfOthers(t *testing.T) {
 		matrices map[string][]string
 		want     string
 	}{
-		{[]string{"label"}, map[string][]string{"x": {"b", "a"}}, `batches have 0 columns "x"`},
 		{nil, map[string][]string{"a": {"b"}}, `batches have 2 columns "a"`},
 		{nil, map[string][]string{"x": nil, "y": nil}, `no columns are left for "y"`},
 		{nil, map[string][]string{"x": {"c"}}, `it has no column "c"`},

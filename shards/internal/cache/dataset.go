@@ -149,8 +149,8 @@ func (d *dataset) prepare(ctx context.Context) error {
 	for i, p := range parts {
 		if p.Rows < 0 || p.Columns == nil {
 			unknown = append(unknown, i)
-		} else if types, err = merge(types, p.Columns, format.Merge); err != nil {
-			return fmt.Errorf("%s: %w", p.Name, err)
+		} else {
+			types = merge(types, p.Columns, format.Merge, p.Name)
 		}
 		if p.File.Name != "" && !source.IsRemote(p.File.Name) {
 			if p.File.Name, err = filepath.Abs(p.File.Name); err != nil {
@@ -158,6 +158,11 @@ func (d *dataset) prepare(ctx context.Context) error {
 			}
 		}
 		d.about.Parts = append(d.about.Parts, partInfo{Name: p.Name, Dir: fmt.Sprintf("%05d/shards", i), Rows: []int{p.Rows}, Bytes: p.Bytes, File: p.File})
+	}
+	if len(unknown) == 0 {
+		if err := d.settle(ctx, parts, types); err != nil {
+			return err
+		}
 	}
 	if err := d.decodeAll(ctx, unknown, types); err != nil {
 		return err
@@ -167,9 +172,7 @@ func (d *dataset) prepare(ctx context.Context) error {
 		if found[i], err = readDecoded(d.partDir(i)); err != nil {
 			return err
 		}
-		if types, err = merge(types, found[i].types, mergerOf(parts[i])); err != nil {
-			return fmt.Errorf("%s: %w", parts[i].Name, err)
-		}
+		types = merge(types, found[i].types, mergerOf(parts[i]), parts[i].Name)
 		d.about.Parts[i].Rows, d.about.Parts[i].Bytes = found[i].rows, found[i].bytes
 	}
 	if len(types) == 0 {
@@ -238,7 +241,7 @@ func (d *dataset) openAll(opts mapped.Options) (mapped.Reader, error) {
 
 // open opens decoded parts as one table.
 func (d *dataset) open(parts []partInfo, opts mapped.Options) (*mapped.Table, error) {
-	files := mapped.Files{Indexes: manifest.NewSet(), Originals: map[string]source.File{}}
+	files := mapped.Files{Indexes: manifest.NewSet(), Originals: map[string]source.File{}, Check: d.check}
 	for _, p := range parts {
 		dir := filepath.Join(d.dir, p.Dir)
 		warnings, _ := readWarnings(dir) // intact has checked them

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -30,10 +31,12 @@ type decoded struct {
 	bytes int64
 }
 
-// storedColumn is a column in columnsFile.
+// storedColumn is a column in columnsFile: see format.Column.
 type storedColumn struct {
 	schema.Column
-	Unit time.Duration // see format.Column
+	Unit        time.Duration
+	Index       bool   `json:",omitempty"`
+	Fault, Note string `json:",omitempty"`
 }
 
 // readDecoded describes the shards that decode has written to dir.
@@ -45,18 +48,24 @@ func readDecoded(dir string) (d decoded, err error) {
 	for _, s := range index.Shards {
 		d.rows, d.bytes = append(d.rows, s.Rows), d.bytes+s.Bytes
 	}
+	d.types, err = readColumns(dir)
+	return d, err
+}
+
+// readColumns reads what writeColumns has written.
+func readColumns(dir string) (types []format.Column, err error) {
 	text, err := os.ReadFile(filepath.Join(dir, columnsFile))
 	if err != nil {
-		return d, err
+		return nil, err
 	}
 	var columns []storedColumn
 	if err := json.Unmarshal(text, &columns); err != nil {
-		return d, fmt.Errorf("%s: %w", filepath.Join(dir, columnsFile), err)
+		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, columnsFile), err)
 	}
 	for _, c := range columns {
-		d.types = append(d.types, format.Column{Column: batch.Column{Field: c.Field}, Kind: ipcfile.Kind(c.Kind), Unit: c.Unit, Classes: c.Classes})
+		types = append(types, format.Column{Column: batch.Column{Field: c.Field}, Kind: ipcfile.Kind(c.Kind), Unit: c.Unit, Classes: c.Classes, Index: c.Index, Fault: c.Fault, Note: c.Note})
 	}
-	return d, nil
+	return types, nil
 }
 
 // intact reports whether dir has all that decode has written there. Its files aren't synced
@@ -110,15 +119,16 @@ func decode(ctx context.Context, part format.Part, dir string, types []format.Co
 
 // decoder writes a part to shards.
 type decoder struct {
-	name, dir    string
-	types        []format.Column
-	fixed        bool // whether other parts rely on these types
-	rowsPerShard int
-	w            *mapped.Writer
+	name, dir     string
+	types         []format.Column
+	fixed         bool // whether other parts rely on these types
+	rowsPerShard  int
+	w             *mapped.Writer
+	faults, notes map[string]string // of the rows so far, by column
 }
 
 func (d *decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int64) (err error) {
-	d.w = nil
+	d.w, d.faults, d.notes = nil, map[string]string{}, map[string]string{}
 	defer func() {
 		if d.w != nil {
 			d.w.Abort() // does nothing after Close
@@ -145,7 +155,11 @@ func (d *decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 		}
 		d.types = types
 	}
-	if err := errors.Join(writeColumns(d.w.Dir(), d.types), writeWarnings(d.w.Dir(), warnings())); err != nil {
+	types := slices.Clone(d.types)
+	for i, c := range types {
+		types[i].Fault, types[i].Note = cmp.Or(c.Fault, d.faults[c.Name]), cmp.Or(c.Note, d.notes[c.Name])
+	}
+	if err := errors.Join(writeColumns(d.w.Dir(), types), writeWarnings(d.w.Dir(), warnings())); err != nil {
 		return err
 	}
 	return d.w.Close()
@@ -153,15 +167,14 @@ func (d *decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 
 // write writes some rows. If they need wider types, it fails with errWider, unless they
 // are the first ones.
-func (d *decoder) write(columns []format.Column) error {
-	types, err := merge(d.types, columns, format.Merge)
-	if err != nil {
-		return err
-	}
-	if !sameTypes(types, d.types) {
-		if d.fixed {
-			return fmt.Errorf("%s: %w", d.name, misfit(types, d.types))
-		}
+func (d *decoder) write(columns []format.Column) (err error) {
+	types := merge(d.types, columns, format.Merge, d.name)
+	switch {
+	case d.fixed && len(types) > len(d.types):
+		return fmt.Errorf("%s: only some rows have column %q", d.name, types[len(d.types)].Name)
+	case d.fixed:
+		types = d.types
+	case !sameTypes(types, d.types):
 		if d.types = types; d.w != nil {
 			return errWider
 		}
@@ -170,6 +183,9 @@ func (d *decoder) write(columns []format.Column) error {
 		cfg := mapped.WriterConfig{Volatile: true, Pack: true, RowsPerShard: d.rowsPerShard, Kinds: map[string]string{}, Classes: map[string][]string{}}
 		for _, c := range types {
 			cfg.Kinds[c.Name], cfg.Classes[c.Name] = string(c.Kind), c.Classes
+			if c.Index {
+				cfg.Index = append(cfg.Index, c.Name)
+			}
 			if c.Refs() {
 				cfg.Refs = append(cfg.Refs, c.Name)
 			}
@@ -190,13 +206,31 @@ func (d *decoder) write(columns []format.Column) error {
 		} else {
 			c = format.Nulls(to.Name, columns[0].Rows)
 		}
-		if c, err = c.InUnit(to.Unit); err != nil {
-			return err
-		}
-		c = c.As(known(to))
+		c = d.convert(c, to)
 		data[i], null[i] = c.Column, ipcfile.Null{Rows: c.Null, Values: c.NullValues}
 	}
 	return d.w.Write(data, null)
+}
+
+// convert returns some rows with the type of their column. If they can't have it, they become
+// nulls, and the column gets a fault.
+func (d *decoder) convert(c, to format.Column) format.Column {
+	fault := cmp.Or(to.Fault, c.Fault)
+	if fault == "" {
+		err := misfit(c, to)
+		if err == nil {
+			c, err = c.Convert(known(to))
+		}
+		if err == nil {
+			if c.Note != "" {
+				d.notes[c.Name] = c.Note
+			}
+			return c
+		}
+		fault = fmt.Sprintf("%s: %v", d.name, err)
+	}
+	d.faults[c.Name] = fault
+	return format.Nulls(c.Name, c.Rows).As(known(to))
 }
 
 // writeColumns writes the types of the columns, for readDecoded.
@@ -208,7 +242,7 @@ func writeColumns(dir string, types []format.Column) error {
 		} else if c.Refs() {
 			c.Field.Type, c.Shape = batch.Uint8, []int{-1}
 		}
-		columns[i] = storedColumn{schema.Column{Field: c.Field, Kind: string(c.Kind), Classes: c.Classes}, c.Unit}
+		columns[i] = storedColumn{schema.Column{Field: c.Field, Kind: string(c.Kind), Classes: c.Classes}, c.Unit, c.Index, c.Fault, c.Note}
 	}
 	text, err := json.Marshal(columns)
 	if err != nil {

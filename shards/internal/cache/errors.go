@@ -18,6 +18,21 @@ func (d *dataset) advise(err error) error {
 	return fmt.Errorf("the disk with the cache %s is full: free some space, or set SHARDFEED_CACHE to a directory on another disk: %w", filepath.Dir(d.dir), err)
 }
 
+// check returns the first fault of some columns in a decoded shard, and warns of their notes.
+func (d *dataset) check(shard string, columns []ipcfile.Column) error {
+	types, err := readColumns(filepath.Dir(shard))
+	for _, c := range types {
+		if c.Fault+c.Note == "" || !slices.ContainsFunc(columns, func(read ipcfile.Column) bool { return read.Field.Name == c.Name }) {
+			continue
+		}
+		if c.Fault != "" {
+			return errors.New("shards: " + c.Fault)
+		}
+		d.warn([]string{d.path + ": " + c.Note})
+	}
+	return err
+}
+
 // file returns the name of the file that has a row, or "".
 func (d *dataset) file(row int) string {
 	for i, p := range d.about.Parts {

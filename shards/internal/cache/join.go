@@ -103,9 +103,7 @@ func (s several) columns(ctx context.Context) (types []format.Column, err error)
 		if errs[i] != nil {
 			return nil, errs[i] // the first one in the data
 		}
-		if types, err = merge(types, found[i], mergerOf(p)); err != nil {
-			return nil, fmt.Errorf("%s and %s: %w", s[i-1].Name, p.Name, err)
-		}
+		types = merge(types, found[i], mergerOf(p), s[max(i-1, 0)].Name+" and "+p.Name)
 	}
 	return types, nil
 }
@@ -151,13 +149,13 @@ func Survey(ctx context.Context, p format.Part, look func(columns []format.Colum
 	for again := true; again; again = errors.Is(err, format.ErrAgain) {
 		types, rows = nil, 0
 		attempt, warnings := format.Collect(ctx)
-		err = p.Read(attempt, func(columns []format.Column) (err error) {
+		err = p.Read(attempt, func(columns []format.Column) error {
 			if look != nil {
 				look(columns, rows)
 			}
 			rows += columns[0].Rows
-			types, err = merge(types, columns, format.Merge)
-			return err
+			types = merge(types, columns, format.Merge, p.Name)
+			return nil
 		})
 		if err == nil {
 			for _, message := range warnings() {

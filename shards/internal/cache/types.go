@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -21,8 +22,8 @@ func mergerOf(p format.Part) merger {
 }
 
 // merge returns types that hold the rows of both tables. New columns of b follow those
-// of a.
-func merge(a, b []format.Column, one merger) ([]format.Column, error) {
+// of a. A column whose types clash gets a Fault, which begins with where.
+func merge(a, b []format.Column, one merger, where string) []format.Column {
 	types := slices.Clone(a)
 	for i, c := range b {
 		k := i
@@ -33,17 +34,30 @@ func merge(a, b []format.Column, one merger) ([]format.Column, error) {
 			types = append(types, c.Empty())
 			continue
 		}
-		var err error
-		if types[k], err = one(a[k], c); err != nil {
-			return nil, err
-		}
+		types[k] = one.column(a[k], c, where)
 	}
-	return types, nil
+	return types
+}
+
+func (one merger) column(a, b format.Column, where string) format.Column {
+	if a.Fault != "" {
+		return a
+	} else if b.Fault != "" {
+		return b.Empty()
+	}
+	to, err := one(a, b)
+	if err != nil {
+		return format.Faulty(a.Name, 0, fmt.Errorf("%s: %w", where, err))
+	}
+	wide := func(c format.Column) bool { return c.Type == batch.Int64 || c.Type == batch.Uint64 }
+	mayChange := a.Kind == b.Kind && (a.Unit != b.Unit || to.Type == batch.Float64 && (wide(a) || wide(b)))
+	to.Index, to.Unsure = a.Index || b.Index, a.Unsure || b.Unsure || mayChange
+	return to
 }
 
 func sameTypes(a, b []format.Column) bool {
 	return slices.EqualFunc(a, b, func(a, b format.Column) bool {
-		return a.Name == b.Name && a.Kind == b.Kind && a.Unit == b.Unit && (a.Kind == "" || a.Field.Equal(b.Field))
+		return a.Name == b.Name && a.Kind == b.Kind && a.Unit == b.Unit && (a.Fault == "") == (b.Fault == "") && (a.Kind == "" || a.Field.Equal(b.Field))
 	})
 }
 
@@ -59,17 +73,23 @@ func known(c format.Column) format.Column {
 	return c
 }
 
-// misfit returns the error for rows that need wider types than all others.
-func misfit(need, have []format.Column) error {
-	for i, c := range need {
-		if i == len(have) || !sameTypes(need[i:i+1], have[i:i+1]) {
-			return fmt.Errorf("column %q is %v in some rows, and %v in others: lists in lists must have the same length", c.Name, c, have[min(i, len(have)-1)])
-		}
+// misfit returns an error if some rows need another kind or shape than the column has.
+func misfit(rows, have format.Column) error {
+	need, err := format.Merge(have, rows)
+	if err == nil && (need.Kind != have.Kind || !slices.Equal(need.Shape, have.Shape) || need.Type != have.Type && have.Kind != "" && have.Type.Size() < 8) {
+		err = fmt.Errorf("column %q is %v in some rows, and %v in others: lists in lists must have the same length", have.Name, need, have)
 	}
-	return nil
+	return err
 }
 
-// Merge returns types that also hold the columns that Survey has found in a part.
+// Merge returns types that also hold the columns that Survey has found in a part. It fails if
+// a column can't be read.
 func Merge(types, columns []format.Column, p format.Part) ([]format.Column, error) {
-	return merge(types, columns, mergerOf(p))
+	types = merge(types, columns, mergerOf(p), p.Name)
+	for _, c := range types {
+		if c.Fault != "" {
+			return nil, errors.New(c.Fault)
+		}
+	}
+	return types, nil
 }

@@ -44,32 +44,27 @@ func openArrow(ctx context.Context, in *File, _ Options) ([]Part, error) {
 	if err != nil {
 		return nil, in.wrong(err)
 	}
-	var schema *arrow.Schema
-	err = ipcfile.Guard(func() error {
-		reader, err := ipc.NewReader(bytes.NewReader(message), ipc.WithAllocator(&limited{}))
-		if err == nil {
-			schema = reader.Schema()
-		}
-		if err != nil {
-			return err
-		}
-		n, err := viewsIn(arrow.StructOf(schema.Fields()...))
-		if n > views {
-			return fmt.Errorf("malformed: it has the buffers of %d views, and %d views", views, n) // Arrow's reader doesn't check it
-		}
-		return err
-	})
+	if first == nil {
+		begin += int64(len(message))
+	}
+	n := arrowParts{File: in, names: []string{in.Name}, rows: []int{rows}, bytes: []int64{size}}
+	if message, n.unsupported, err = ipcfile.WithOldTypes(message); err != nil {
+		return nil, in.wrong(err)
+	}
+	schema, err := arrowSchema(message)
+	if err == nil {
+		err = checkViews(schema, views)
+	}
 	if err != nil {
 		return nil, in.wrong(err)
 	}
-	n := arrowParts{File: in, names: []string{in.Name}, rows: []int{rows}, bytes: []int64{size}}
 	n.read = func(ctx context.Context, _ int, use func([]arrow.Array, int) error) error {
 		r, _, err := in.Open(ctx)
 		if err != nil {
 			return err
 		}
 		defer r.Close()
-		return n.readRecords(io.MultiReader(bytes.NewReader(first), io.NewSectionReader(r, begin, end-begin)), use)
+		return n.readRecords(io.MultiReader(bytes.NewReader(message), io.NewSectionReader(r, begin, end-begin)), use)
 	}
 	return n.parts(ctx, schema, hints)
 }

@@ -25,13 +25,19 @@ type flat struct {
 
 // flatten returns the columns that a schema has. hints says more about them.
 func (n *arrowParts) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []flat, err error) {
-	names := map[string]bool{}
-	keep := func(c flat) error {
-		if names[c.Name] {
-			return fmt.Errorf("two columns have the name %q: rename one of them", c.Name)
+	names, index := map[string]int{}, hints.Index()
+	keep := func(c flat) {
+		top := c.path[0]
+		c.Index = slices.Contains(index, schema.Field(top).Name)
+		c.Unsure = c.Unsure || c.Unit != 0 && n.int96
+		if name := n.unsupported[top]; name != "" {
+			c.Column = Faulty(c.Name, 0, n.wrong(fmt.Errorf("column %q: type %s is unsupported: convert it, or name other columns (Options.Columns)", c.Name, name)))
 		}
-		names[c.Name], columns = true, append(columns, c)
-		return nil
+		if i, ok := names[c.Name]; ok {
+			columns[i].Column = Faulty(c.Name, 0, n.wrong(fmt.Errorf("two columns have the name %q: rename one of them, or name other columns (Options.Columns)", c.Name)))
+		} else {
+			names[c.Name], columns = len(columns), append(columns, c)
+		}
 	}
 	var add func(name string, path []int, field arrow.Field) error
 	add = func(name string, path []int, field arrow.Field) error {
@@ -55,12 +61,13 @@ func (n *arrowParts) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns
 		c := flat{path: path, whole: n.whole.Keeps(schema.Field(path[0]).Name)}
 		c.Name, c.Classes = name, h.Classes
 		c.setType(field, h)
-		return keep(c)
+		keep(c)
+		return nil
 	}
 	for i, field := range schema.Fields() {
 		c, whole, err := n.wholeColumn(i, field, hints)
 		if err == nil && whole {
-			err = keep(c)
+			keep(c)
 		} else if err == nil {
 			err = add(field.Name, []int{i}, field)
 		}
@@ -107,6 +114,8 @@ func (f *flat) setType(field arrow.Field, h ipcfile.Hints) {
 	if f.Kind != ipcfile.Number && f.Kind != ipcfile.Bool {
 		f.Shape = ragged
 	}
+	digits, ok := stripped(typ).(arrow.DecimalType)
+	f.Unsure = f.unknown() || ok && digits.GetScale() == 0 && digits.GetPrecision() > floatDigits
 }
 
 var numbers = map[arrow.Type]batch.Type{
@@ -190,6 +199,9 @@ func addNulls(null []bool, a arrow.Array) []bool {
 
 // read returns the column of some rows. It may share their memory.
 func (f *flat) read(columns []arrow.Array) (Column, error) {
+	if f.Fault != "" {
+		return Faulty(f.Name, columns[0].Len(), errors.New(f.Fault)), nil
+	}
 	a, null := f.find(columns)
 	c := f.Empty()
 	c.Rows = a.Len()
@@ -242,8 +254,12 @@ func (f *flat) read(columns []arrow.Array) (Column, error) {
 		}
 	}
 	values, err := readValues(Column{Column: batch.Column{Field: batch.Field{Name: c.Name, Type: c.Type}, Rows: items.Len()}, Kind: c.Kind}, items, at)
-	c.Data, c.Null = values.Data, null
+	c.Data, c.Null, c.Type, c.Unit, c.Note = values.Data, null, values.Type, values.Unit, values.Note
 	return c, err
+}
+
+func (f *flat) setJSON() {
+	f.Type, f.Kind, f.Shape, f.Unsure = batch.Uint8, ipcfile.JSON, ragged, false
 }
 
 // unknown reports whether the lengths of lists in lists are unknown.
@@ -271,7 +287,9 @@ func measure(flats []flat, columns []arrow.Array) error {
 				if err != nil {
 					return err
 				}
-				f.Column = c.Empty() // it is JSON if the lengths differ
+				if c.Kind == ipcfile.JSON { // the lengths differ
+					f.setJSON()
+				}
 			}
 		}
 		return nil

@@ -17,7 +17,6 @@ import (
 type encoder struct {
 	tag    value.Tag
 	number batch.Type // of numbers, and of the counts of times
-	unit   time.Duration
 	zone   string
 	fixed  bool // whether the type gives the length of the lists
 	name   string
@@ -100,7 +99,7 @@ var tags = map[arrow.Type]value.Tag{
 }
 
 func (e *encoder) setType(t arrow.DataType) {
-	e.tag, e.number, e.unit = tags[t.ID()], numbers[t.ID()], unitOf(t)
+	e.tag, e.number = tags[t.ID()], numbers[t.ID()]
 	if e.tag == 0 && e.number != 0 {
 		e.tag = value.Number
 	}
@@ -221,10 +220,10 @@ func (e *encoder) addNumber(to *value.Buffer, a arrow.Array, i int) {
 	switch {
 	case e.tag == value.Number:
 		to.Typed(value.Number, e.number, e.numbersIn(a, i, i+1))
-	case e.unit > 0:
+	case unitOf(a.DataType()) > 0:
 		defer to.End(to.Begin(e.tag))
 		to.Typed(value.Number, e.number, e.numbersIn(a, i, i+1))
-		if to.Int(int64(e.unit)); e.tag == value.Timestamp {
+		if to.Int(int64(unitOf(a.DataType()))); e.tag == value.Timestamp {
 			to.Text(e.zone)
 		}
 	default:

@@ -21,6 +21,9 @@ type arrowParts struct {
 	columns []flat
 	whole   ipcfile.Whole
 	written *arrow.Schema // before the file was written as Parquet, or nil
+
+	int96       bool           // whether it has times of Parquet's type INT96
+	unsupported map[int]string // the types that can't be read, by top-level field
 }
 
 // parts returns the parts of the file. hints says more about its schema.
@@ -78,6 +81,11 @@ func (n *arrowParts) measure(ctx context.Context) error {
 		})
 		if err != nil && err != known {
 			return err
+		}
+	}
+	for i := range n.columns {
+		if n.columns[i].unknown() { // all inner lists are empty
+			n.columns[i].setJSON()
 		}
 	}
 	return nil

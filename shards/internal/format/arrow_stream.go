@@ -52,13 +52,13 @@ func arrowStream(r io.ReaderAt, size int64) (schema []byte, begin, end int64, er
 // scanMessages returns the schema, which is the first message unless it is known, and the
 // number of rows in the others. All of those say something about the buffers of so many
 // views, or more.
-func scanMessages(known []byte, in *io.SectionReader) (schema []byte, rows, views int, err error) {
+func scanMessages(known []byte, in *io.SectionReader) (schema []byte, rows int, views ipcfile.Views, err error) {
 	schema = known
-	views = math.MaxInt
+	views = ipcfile.Views{Records: math.MaxInt, Dictionaries: math.MaxInt}
 	for at := int64(0); at < in.Size(); {
 		head := make([]byte, 8)
 		if _, err := in.ReadAt(head, at); err != nil {
-			return nil, 0, 0, err
+			return nil, 0, views, err
 		}
 		prefix, length := int64(8), binary.LittleEndian.Uint32(head[4:])
 		if binary.LittleEndian.Uint32(head) != math.MaxUint32 { // written before Arrow 0.15
@@ -69,47 +69,52 @@ func scanMessages(known []byte, in *io.SectionReader) (schema []byte, rows, view
 		}
 		message, err := readMost(io.NewSectionReader(in, at, in.Size()-at), nil, int(prefix)+int(length))
 		if err != nil {
-			return nil, 0, 0, err
+			return nil, 0, views, err
 		}
 		if schema == nil {
 			schema = message
 		}
-		n, body, counts, err := ipcfile.Message(message)
+		n, body, err := ipcfile.Message(message, &views)
 		if err != nil {
-			return nil, 0, 0, fmt.Errorf("at byte %d: %w", at, err)
+			return nil, 0, views, fmt.Errorf("at byte %d: %w", at, err)
 		}
 		if at += int64(len(message)); body < 0 || body > in.Size()-at || n < 0 || n > math.MaxInt32 {
-			return nil, 0, 0, fmt.Errorf("a message at byte %d has %d rows and %d bytes, and the file has %d more: copy or write it again", at-int64(len(message)), n, body, in.Size()-at)
+			return nil, 0, views, fmt.Errorf("a message at byte %d has %d rows and %d bytes, and the file has %d more: copy or write it again", at-int64(len(message)), n, body, in.Size()-at)
 		}
 		at += body
-		rows, views = rows+int(n), min(views, counts)
+		rows += int(n)
 	}
 	return schema, rows, views, nil
 }
 
-// viewsIn returns the number of views in a type. It fails if they are in a dictionary.
-func viewsIn(t arrow.DataType) (n int, err error) {
-	var below []arrow.Field
+// checkViews fails if the messages describe fewer views than the schema has. Arrow's reader
+// doesn't check it.
+func checkViews(schema *arrow.Schema, have ipcfile.Views) error {
+	need := viewsIn(arrow.StructOf(schema.Fields()...))
+	if need.Records > have.Records {
+		return fmt.Errorf("malformed: it has the buffers of %d views, and %d views", have.Records, need.Records)
+	} else if need.Dictionaries > have.Dictionaries {
+		return errors.New("it has a dictionary of views, and one without their buffers: write their values instead")
+	}
+	return nil
+}
+
+// viewsIn returns the number of views in a type, and the most in one of its dictionaries.
+func viewsIn(t arrow.DataType) (n ipcfile.Views) {
 	switch t := t.(type) {
 	case *arrow.DictionaryType:
-		if n, err := viewsIn(t.ValueType); n > 0 || err != nil {
-			return 0, errors.New("it has a dictionary of views: write their values instead")
-		}
+		values := viewsIn(t.ValueType)
+		return ipcfile.Views{Dictionaries: max(values.Records, values.Dictionaries)}
 	case arrow.ExtensionType:
 		return viewsIn(t.StorageType())
 	case arrow.BinaryViewDataType:
-		return 1, nil
-	case arrow.NestedType:
-		below = t.Fields()
+		return ipcfile.Views{Records: 1}
 	}
-	for _, f := range below {
-		k, err := viewsIn(f.Type)
-		if err != nil {
-			return 0, err
-		}
-		n += k
+	for _, f := range fieldsIn(t) {
+		below := viewsIn(f.Type)
+		n.Records, n.Dictionaries = n.Records+below.Records, max(n.Dictionaries, below.Dictionaries)
 	}
-	return n, nil
+	return n
 }
 
 // limited allocates memory for Arrow's reader, which trusts the sizes in a file. It panics

@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/big"
 	"slices"
+	"strings"
 
 	"github.com/apache/arrow/go/v15/arrow"
 	arrays "github.com/apache/arrow/go/v15/arrow/array"
@@ -40,9 +41,9 @@ func readValues(c Column, a arrow.Array, null []bool) (Column, error) {
 			}
 		}
 	case *arrays.Decimal128:
-		c.Data = decimals(c.Rows, func(i int) *big.Int { return a.Value(i).BigInt() }, a.DataType().(*arrow.Decimal128Type).Scale)
+		c = readDecimals(c, func(i int) *big.Int { return a.Value(i).BigInt() }, a.DataType().(*arrow.Decimal128Type).Scale)
 	case *arrays.Decimal256:
-		c.Data = decimals(c.Rows, func(i int) *big.Int { return a.Value(i).BigInt() }, a.DataType().(*arrow.Decimal256Type).Scale)
+		c = readDecimals(c, func(i int) *big.Int { return a.Value(i).BigInt() }, a.DataType().(*arrow.Decimal256Type).Scale)
 	case *arrays.LargeBinary, *arrays.LargeString:
 		offsets := arrow.GetOffsets[int64](a.Data().(*arrays.Data), 1)
 		return readBytes(c, a.(arrays.BinaryLike).ValueBytes(), func(i int) int64 { return offsets[i] - offsets[0] })
@@ -53,7 +54,7 @@ func readValues(c Column, a arrow.Array, null []bool) (Column, error) {
 		width := a.DataType().(*arrow.FixedSizeBinaryType).ByteWidth
 		return readBytes(c, fixed(a, width), func(i int) int64 { return int64(i * width) })
 	default:
-		c.Data = fixed(a, c.Type.Size())
+		c.Data, c.Unit = fixed(a, c.Type.Size()), unitOf(a.DataType()) // that of INT96 varies
 	}
 	if null != nil {
 		c.Data = zeroed(c.Data, null, c.Type.Size())
@@ -152,7 +153,7 @@ func readWords(c Column, from arrow.Array, index func(i int) int) (Column, error
 	if err != nil {
 		return c, err
 	}
-	if c.Ragged() {
+	if c.Type, c.Note = words.Type, words.Note; c.Ragged() {
 		c.Offsets = make([]int32, 1, c.Rows+1)
 	}
 	for i := range c.Rows {
@@ -183,15 +184,6 @@ func readWords(c Column, from arrow.Array, index func(i int) int) (Column, error
 		}
 	}
 	return c, nil
-}
-
-// decimals returns decimal numbers as float64.
-func decimals(rows int, value func(i int) *big.Int, scale int32) []byte {
-	numbers := make([]float64, rows)
-	for i := range numbers {
-		numbers[i] = decimal(value(i), scale)
-	}
-	return batch.Values("", numbers).Data
 }
 
 // asJSON sets the values of a column to JSON.
@@ -275,7 +267,11 @@ func writeJSON(to *bytes.Buffer, a arrow.Array, i int) error {
 		return nil
 	case *arrays.Decimal128:
 		if a.IsValid(i) {
-			return writeValue(to, decimal(a.Value(i).BigInt(), a.DataType().(*arrow.Decimal128Type).Scale))
+			digits, scale := a.Value(i).BigInt(), a.DataType().(*arrow.Decimal128Type).Scale
+			if f, exact := decimal(digits, scale); exact {
+				return writeValue(to, f)
+			}
+			return writeValue(to, json.Number(strings.TrimSuffix(fmt.Sprintf("%ve%d", digits, -scale), "e0")))
 		}
 	default:
 		return writeValue(to, a.GetOneForMarshal(i))

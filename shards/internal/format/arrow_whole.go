@@ -74,8 +74,8 @@ func KeepWhole(file *ipcfile.File, w ipcfile.Whole) error {
 			return fmt.Errorf("%w: its first message: %v", ipcfile.ErrEncoding, err)
 		}
 		schema, err := arrowSchema(stream)
-		if err != nil {
-			return err
+		if err != nil { // see ipcfile.WithOldTypes
+			return fmt.Errorf("%w: %v", ipcfile.ErrEncoding, err)
 		}
 		trees := make([]ipcfile.Tree, schema.NumFields())
 		for i, field := range schema.Fields() {

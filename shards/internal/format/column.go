@@ -3,7 +3,6 @@ package format
 import (
 	"encoding/json"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -24,6 +23,13 @@ type Column struct {
 	Null []bool
 	// NullValues says which values in lists are null, and zero. It is nil if none is.
 	NullValues []bool
+
+	Index bool // whether it is the index of a pandas DataFrame
+	// Unsure is set in Part.Columns if some rows may need another type.
+	Unsure bool
+	// Fault says why the column can't be read, and Note how its values were changed. Only a
+	// user who asks for the column gets the error or the warning.
+	Fault, Note string
 
 	exact bool // whether lists that become JSON keep NaN, and 1.0 apart from 1
 }
@@ -50,14 +56,21 @@ func Nulls(name string, n int) Column {
 	return Column{Column: batch.Column{Field: batch.Field{Name: name}, Rows: n}, Null: null}
 }
 
+// Faulty returns n rows of a column that can't be read. They are null.
+func Faulty(name string, n int, why error) Column {
+	c := Nulls(name, n)
+	c.Fault = why.Error()
+	return c
+}
+
 // Refs reports whether the rows are references: see Ref.
 func (c Column) Refs() bool {
 	return c.Field.Type == batch.Int64 && (c.Kind == ipcfile.Image || c.Kind == ipcfile.Bytes)
 }
 
-// Type returns the column without its rows.
+// Empty returns the column without its rows.
 func (c Column) Empty() Column {
-	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, exact: c.exact}
+	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Index: c.Index, Unsure: c.Unsure, Fault: c.Fault, exact: c.exact}
 }
 
 // Merge returns a type that holds the values of both columns: a wider number, lists of
@@ -189,22 +202,6 @@ func (c Column) As(to Column) Column {
 	}
 	c.Field, c.Kind, c.Unit, c.Classes = to.Field, to.Kind, to.Unit, to.Classes
 	return c
-}
-
-// InUnit returns times in a finer unit, which Merge has returned.
-func (c Column) InUnit(unit time.Duration) (Column, error) {
-	if c.Unit == unit || c.Unit == 0 {
-		return c, nil
-	}
-	times, factor := batch.Append([]int64(nil), batch.Column{Field: batch.Field{Type: c.Type}, Rows: len(c.Data) / c.Type.Size(), Data: c.Data}), int64(c.Unit/unit)
-	for i, t := range times {
-		if t > math.MaxInt64/factor || t < math.MinInt64/factor {
-			return c, fmt.Errorf("column %q has times in %v and %v, and some are too late for the finer unit: convert them", c.Name, c.Unit, unit)
-		}
-		times[i] = t * factor
-	}
-	c.Field.Type, c.Unit, c.Data = batch.Int64, unit, batch.Values("", times).Data
-	return c, nil
 }
 
 // convert returns the numbers of a column as another type.

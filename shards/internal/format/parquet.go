@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/base64"
 	"fmt"
+	"slices"
 
 	"github.com/apache/arrow/go/v15/arrow"
 
@@ -65,6 +66,7 @@ func openParquet(ctx context.Context, in *File, _ Options) ([]Part, error) {
 	if err != nil {
 		return nil, in.wrong(err)
 	}
+	t.int96 = slices.ContainsFunc(footer.leaves, (*leaf).int96)
 	if footer.keepWhole(wholeIn(ctx)) {
 		t.written, _ = arrowSchema(stored) // there may be none, or one with newer types
 	}
@@ -83,6 +85,9 @@ func parquetHints(metadata arrow.Metadata) (hints *ipcfile.File, schema []byte, 
 	hints, err = ipcfile.ReadSchema(schema, []byte(datasets))
 	if err != nil {
 		return nil, nil, fmt.Errorf("its metadata ARROW:schema: %w", err)
+	}
+	if pandas, ok := metadata.GetValue("pandas"); ok {
+		hints.SetIndex([]byte(pandas))
 	}
 	return hints, schema, nil
 }

@@ -75,7 +75,7 @@ func (f *parquetFile) rows(group int) int { return int(f.meta.RowGroups[group].N
 func (f *parquetFile) bytes(group int) (n int64) {
 	for i, l := range f.leaves {
 		meta := &f.meta.RowGroups[group].Columns[i].MetaData
-		n += max(meta.TotalUncompressedSize, meta.NumValues*int64(l.width), meta.SizeStatistics.UnencodedByteArrayDataBytes)
+		n += max(meta.TotalUncompressedSize, meta.NumValues*int64(l.size), meta.SizeStatistics.UnencodedByteArrayDataBytes)
 	}
 	return n
 }

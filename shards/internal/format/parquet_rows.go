@@ -221,7 +221,12 @@ func (c *chunk) array(outer byte) arrow.Array {
 	if nulls > 0 {
 		buffers[0] = memory.NewBufferBytes(valid)
 	}
+	typ := c.typ
 	switch {
+	case c.int96():
+		times := &arrow.TimestampType{TimeZone: typ.(*arrow.TimestampType).TimeZone}
+		w.data, times.Unit = int96Times(w.data)
+		typ = times
 	case c.typ.ID() == arrow.NULL:
 		return arrays.NewNull(n)
 	case c.typ.ID() == arrow.BOOL:
@@ -234,7 +239,7 @@ func (c *chunk) array(outer byte) arrow.Array {
 		buffers = append(buffers, memory.NewBufferBytes(arrow.GetBytes(w.offsets)))
 	}
 	buffers = append(buffers, memory.NewBufferBytes(w.data))
-	return arrays.MakeFromData(arrays.NewData(c.typ, n, buffers, nil, nulls, 0))
+	return arrays.MakeFromData(arrays.NewData(typ, n, buffers, nil, nulls, 0))
 }
 
 // spreadRows returns the rows with nulls between them, which are zero or empty, and the

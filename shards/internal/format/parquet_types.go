@@ -2,11 +2,11 @@ package format
 
 import (
 	"encoding/binary"
-	"fmt"
 	"math/big"
-	"strconv"
+	"time"
 
 	"github.com/apache/arrow/go/v15/arrow"
+	"github.com/apache/arrow/go/v15/arrow/decimal128"
 	"github.com/apache/arrow/go/v15/arrow/decimal256"
 	"github.com/parquet-go/parquet-go"
 	"github.com/parquet-go/parquet-go/format"
@@ -17,6 +17,7 @@ type leaf struct {
 	column     *parquet.Column
 	typ        arrow.DataType
 	width      int                 // the size of a value in bytes, or 0 if it varies
+	size       int                 // of a value in a batch, or 0 if it varies
 	convert    func(w words) words // from Parquet's values to Arrow's, or nil if they are the same
 	repeated   bool
 	definition byte // the level of values that aren't null
@@ -39,8 +40,6 @@ func newLeaf(c *parquet.Column) *leaf {
 	switch t.Kind() {
 	case parquet.Boolean:
 		l.convert = unpack
-	case parquet.Int96:
-		l.convert = nanoseconds
 	case parquet.FixedLenByteArray:
 		l.typ = &arrow.FixedSizeBinaryType{ByteWidth: t.Length()}
 	}
@@ -68,18 +67,30 @@ func newLeaf(c *parquet.Column) *leaf {
 			}
 		case *format.DecimalType:
 			kind, width := c.Type().Kind(), c.Type().Length()
-			nearest := func(v *big.Int) float64 { return decimal(v, t.Scale) }
-			l.typ, l.convert = arrow.PrimitiveTypes.Float64, func(w words) words { return decimalsAs(w, kind, width, nearest) }
+			l.typ = &arrow.Decimal128Type{Precision: t.Precision, Scale: t.Scale}
+			l.convert = func(w words) words { return decimalsAs(w, kind, width, decimal128.FromBigInt) }
+			if t.Precision > decimal128.MaxPrecision {
+				l.typ = &arrow.Decimal256Type{Precision: t.Precision, Scale: t.Scale}
+				l.convert = func(w words) words { return decimalsAs(w, kind, width, decimal256.FromBigInt) }
+			}
 		}
 	}
 	if t, ok := l.typ.(arrow.FixedWidthDataType); ok {
 		l.width = (t.BitWidth() + 7) / 8
 	}
+	if l.size = l.width; arrow.IsDecimal(l.typ.ID()) {
+		l.size = 8
+	} else if l.int96() {
+		l.width = 12
+	}
 	return l
 }
 
-// exact makes the leaf keep what batches lose, the digits of decimals and the time zone, and
-// returns its new type.
+func (l *leaf) int96() bool {
+	return l.column.Type().Kind() == parquet.Int96 && l.typ.ID() == arrow.TIMESTAMP
+}
+
+// exact gives the leaf its time zone, and returns its new type.
 func (l *leaf) exact() arrow.DataType {
 	stored := l.column.Type()
 	if stored.Kind() == parquet.Int96 { // it has no time zone
@@ -88,14 +99,8 @@ func (l *leaf) exact() arrow.DataType {
 	if stored.LogicalType() == nil {
 		return l.typ
 	}
-	switch t := stored.LogicalType().Value.(type) {
-	case *format.TimestampType:
-		if t.IsAdjustedToUTC {
-			l.typ = &arrow.TimestampType{Unit: units[t.Unit.String()], TimeZone: "UTC"}
-		}
-	case *format.DecimalType:
-		l.typ, l.width = &arrow.Decimal256Type{Precision: t.Precision, Scale: t.Scale}, arrow.Decimal256SizeBytes
-		l.convert = func(w words) words { return decimalsAs(w, stored.Kind(), stored.Length(), decimal256.FromBigInt) }
+	if t, ok := stored.LogicalType().Value.(*format.TimestampType); ok && t.IsAdjustedToUTC {
+		l.typ = &arrow.TimestampType{Unit: units[t.Unit.String()], TimeZone: "UTC"}
 	}
 	return l.typ
 }
@@ -127,20 +132,28 @@ func narrow(w words, width int) words {
 	return w
 }
 
-// nanoseconds converts times that consist of nanoseconds and a Julian day.
-func nanoseconds(w words) words {
-	const epoch, day = 2440588, 24 * 3600 * 1e9
-	times := make([]int64, len(w.data)/12)
-	for i := range times {
-		at := w.data[12*i:]
-		times[i] = (int64(binary.LittleEndian.Uint32(at[8:]))-epoch)*day + int64(binary.LittleEndian.Uint64(at))
+// int96Times converts times that consist of nanoseconds and a Julian day. They become
+// nanoseconds, or microseconds if some aren't between the years 1677 and 2262.
+func int96Times(data []byte) ([]byte, arrow.TimeUnit) {
+	const epoch, day = 2440588, 24 * 3600
+	nanos, micros, fit := make([]int64, len(data)/12), make([]int64, len(data)/12), true
+	for i := range nanos {
+		within, days := int64(binary.LittleEndian.Uint64(data[12*i:])), int64(int32(binary.LittleEndian.Uint32(data[12*i+8:])))
+		if days == 0 && within == 0 { // a null
+			continue
+		}
+		t := time.Unix((days-epoch)*day, within)
+		nanos[i], micros[i] = t.UnixNano(), t.UnixMicro()
+		fit = fit && time.Unix(0, nanos[i]).Equal(t)
 	}
-	w.data = arrow.GetBytes(times)
-	return w
+	if fit {
+		return arrow.GetBytes(nanos), arrow.Nanosecond
+	}
+	return arrow.GetBytes(micros), arrow.Microsecond
 }
 
 // decimalsAs converts the digits of decimal numbers.
-func decimalsAs[T float64 | decimal256.Num](w words, kind parquet.Kind, width int, convert func(*big.Int) T) words {
+func decimalsAs[T decimal128.Num | decimal256.Num](w words, kind parquet.Kind, width int, convert func(*big.Int) T) words {
 	var numbers []T
 	add := func(v *big.Int) { numbers = append(numbers, convert(v)) }
 	bytes := func(b []byte) { // a signed number, in big-endian order
@@ -169,10 +182,4 @@ func decimalsAs[T float64 | decimal256.Num](w words, kind parquet.Kind, width in
 		}
 	}
 	return words{data: arrow.GetBytes(numbers)}
-}
-
-// decimal returns the float64 that is nearest to v / 10^scale.
-func decimal(v *big.Int, scale int32) float64 {
-	f, _ := strconv.ParseFloat(fmt.Sprintf("%de%d", v, -int64(scale)), 64)
-	return f
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"strings"
 
 	"github.com/apache/arrow/go/v15/arrow"
@@ -186,12 +185,14 @@ func (f *File) Classes(column string) (names []string, err error) {
 	return names, nil
 }
 
+// Views counts the arrays of views in a record batch, and in a dictionary.
+type Views struct{ Records, Dictionaries int }
+
 // Message returns the number of rows in a message of a stream, and the size of its data,
 // which follows. The number is 0 for a message without rows. Arrow's reader trusts what a
 // message says about the buffers of views. So Message fails if one has more buffers than
-// there are, and returns how many views the message says something about, if any.
-func Message(message []byte) (rows, size int64, views int, err error) {
-	views = math.MaxInt
+// there are, and lowers views to the number that the message describes, if any.
+func Message(message []byte, views *Views) (rows, size int64, err error) {
 	err = Guard(func() error {
 		meta, err := metadata(message)
 		if err != nil {
@@ -199,19 +200,19 @@ func Message(message []byte) (rows, size int64, views int, err error) {
 		}
 		m := rootOf(meta)
 		size = m.int64(10)
-		batch := m.table(8)
+		batch, least := m.table(8), &views.Records
 		switch m.byte(6) {
 		case headerRecordBatch:
 			rows = batch.int64(4)
-			if batch.has(12) {
-				views = len(batch.vector(12, 8)) / 8
-			}
 		case headerDictionary:
-			batch = batch.table(6)
+			batch, least = batch.table(6), &views.Dictionaries
 		default:
 			return nil
 		}
 		buffers, counts := batch.vector(8, 16), batch.vector(12, 8)
+		if batch.has(12) {
+			*least = min(*least, len(counts)/8)
+		}
 		for ; len(counts) > 0; counts = counts[8:] {
 			if n := binary.LittleEndian.Uint64(counts); n > uint64(len(buffers)/16) {
 				return fmt.Errorf("malformed: a view of %d buffers", n)
@@ -219,7 +220,7 @@ func Message(message []byte) (rows, size int64, views int, err error) {
 		}
 		return nil
 	})
-	return rows, size, views, err
+	return rows, size, err
 }
 
 // FirstMessage returns the offset of the first message after the schema, which the footer
@@ -265,7 +266,7 @@ func ReadSchema(stream, datasets []byte) (*File, error) {
 		if err := checkFields(m.table(8), 6, schemaMeta, 64, &left); err != nil {
 			return err
 		}
-		return f.readSchema(m.table(8), m.int16(4))
+		return f.readSchema(m.table(8))
 	})
 }
 

@@ -49,6 +49,7 @@ type File struct {
 	end      string     // the last bytes of the file
 	features features
 	fields   []field
+	index    []string // see Index
 	tops     []top
 	total    counts // of all columns, if unknown is nil
 	blocks   []block
@@ -224,7 +225,7 @@ func (s *File) parseStream() error {
 			if err := checkOrder(schema); err != nil {
 				return err
 			}
-			if err := s.readSchema(schema, m.int16(4)); err != nil {
+			if err := s.readSchema(schema); err != nil {
 				return err
 			}
 		case kind == headerRecordBatch:
@@ -254,14 +255,14 @@ func (s *File) parseFile() error {
 	}
 	end := n - tail - length
 	footer := rootOf(s.Data[end : n-tail])
-	version, schema := footer.int16(4), footer.table(6)
+	schema := footer.table(6)
 	if !footer.has(6) {
 		return errors.New("malformed footer: it has no schema")
 	}
 	if err := checkOrder(schema); err != nil {
 		return err
 	}
-	if err := s.readSchema(schema, version); err != nil {
+	if err := s.readSchema(schema); err != nil {
 		return err
 	}
 	return s.readBlocks(footer, int64(end))

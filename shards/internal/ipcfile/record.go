@@ -101,6 +101,7 @@ func (e *columnError) Unwrap() error { return e.err }
 // record is the metadata of a record batch, and its body.
 type record struct {
 	rows     int64
+	version  int16
 	nodes    []byte // the length and the number of nulls of each
 	buffers  []byte // the offset in body and the length of each
 	variadic []byte // for each view, the number of additional buffers
@@ -125,7 +126,7 @@ func (s *File) record(b block) (r record, err error) {
 	if compression := header.has(10); compression {
 		return r, fmt.Errorf("%w: its buffers are compressed: write them uncompressed", ErrEncoding)
 	}
-	r.rows = header.int64(4)
+	r.rows, r.version = header.int64(4), m.int16(4)
 	if r.rows < 0 || r.rows > math.MaxInt {
 		return r, fmt.Errorf("malformed: %d rows", r.rows)
 	}
@@ -143,7 +144,9 @@ func (r record) buffersOf(columns counts) (buffers int, err error) {
 	if columns.views > len(r.variadic)/8 {
 		return 0, fmt.Errorf("malformed: buffer counts for %d views, expected %d", len(r.variadic)/8, columns.views)
 	}
-	buffers = columns.buffers
+	if buffers = columns.buffers; r.version < 4 { // the footer may have another version
+		buffers += columns.unions // they had a validity bitmap before V5
+	}
 	for i := range columns.views {
 		n := binary.LittleEndian.Uint64(r.variadic[8*i:])
 		if n > uint64(len(r.buffers)) {

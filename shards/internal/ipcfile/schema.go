@@ -68,7 +68,6 @@ type level struct {
 type schema struct {
 	*File
 	counts
-	version int16
 	// Offsets in a malicious flatbuffer can form cycles, and fields can share their
 	// names. These limit fields, levels of columns, and bytes of names.
 	fieldsLeft, levelsLeft, namesLeft int
@@ -83,9 +82,9 @@ func checkOrder(schema table) error {
 }
 
 // readSchema reads the columns. A struct has a column for each of its fields.
-func (f *File) readSchema(t table, version int16) error {
+func (f *File) readSchema(t table) error {
 	size := len(t.Bytes) // a field takes at least 24 bytes
-	s := schema{File: f, version: version, fieldsLeft: size / 24, levelsLeft: size / 4, namesLeft: 4 * size}
+	s := schema{File: f, fieldsLeft: size / 24, levelsLeft: size / 4, namesLeft: 4 * size}
 	n, fieldAt := t.tables(6)
 	if n > s.fieldsLeft {
 		return fmt.Errorf("malformed schema: %d columns in a schema of %d bytes", n, size)
@@ -94,6 +93,7 @@ func (f *File) readSchema(t table, version int16) error {
 	if text := valueOf(t, schemaMeta, "huggingface"); text != nil {
 		f.features.text = text
 	}
+	f.readIndex(t)
 	for i := range n {
 		f.tops = append(f.tops, top{len(f.fields), s.counts})
 		if err := s.add(fieldAt(i), partial{}); err != nil {
@@ -465,24 +465,26 @@ const (
 
 // Some values of union Type in Arrow's Schema.fbs.
 const (
-	integer       = 2
-	floating      = 3
-	binaryOf      = 4
-	utf8          = 5
-	boolean       = 6
-	date          = 8
-	timeOf        = 9
-	timestamp     = 10
-	list          = 12
-	structOf      = 13
-	union         = 14
-	fixedSizeList = 16
-	duration      = 18
-	largeBinary   = 19
-	largeUTF8     = 20
-	largeList     = 21
-	binaryView    = 23
-	utf8View      = 24
+	integer         = 2
+	floating        = 3
+	binaryOf        = 4
+	utf8            = 5
+	boolean         = 6
+	decimal         = 7
+	date            = 8
+	timeOf          = 9
+	timestamp       = 10
+	list            = 12
+	structOf        = 13
+	union           = 14
+	fixedSizeBinary = 15
+	fixedSizeList   = 16
+	duration        = 18
+	largeBinary     = 19
+	largeUTF8       = 20
+	largeList       = 21
+	binaryView      = 23
+	utf8View        = 24
 )
 
 // kinds has the name of each type, and how many buffers a record batch has for
@@ -493,8 +495,8 @@ var kinds = [...]struct {
 	buffers int
 }{
 	1: {"null", 0}, integer: {"int", 2}, floating: {"float", 2}, binaryOf: {"binary", 3}, utf8: {"utf8", 3}, boolean: {"bool", 2},
-	7: {"decimal", 2}, date: {"date", 2}, timeOf: {"time", 2}, timestamp: {"timestamp", 2}, 11: {"interval", 2}, list: {"list", 2},
-	structOf: {"struct", 1}, union: {"union", 1}, 15: {"fixed_size_binary", 2}, fixedSizeList: {"fixed_size_list", 1},
+	decimal: {"decimal", 2}, date: {"date", 2}, timeOf: {"time", 2}, timestamp: {"timestamp", 2}, 11: {"interval", 2}, list: {"list", 2},
+	structOf: {"struct", 1}, union: {"union", 1}, fixedSizeBinary: {"fixed_size_binary", 2}, fixedSizeList: {"fixed_size_list", 1},
 	17: {"map", 2}, duration: {"duration", 2}, largeBinary: {"large_binary", 3}, largeUTF8: {"large_utf8", 3}, largeList: {"large_list", 2},
 	22: {"run_end_encoded", 0}, binaryView: {"binary_view", 2}, utf8View: {"utf8_view", 2}, 25: {"list_view", 3},
 	26: {"large_list_view", 3},
@@ -502,7 +504,7 @@ var kinds = [...]struct {
 
 // counts says how many nodes and buffers a record batch has for some columns.
 // Each view has more buffers: the record batch says how many.
-type counts struct{ nodes, buffers, views int }
+type counts struct{ nodes, buffers, views, unions int }
 
 const maxDepth = 64 // of nested types, as in Arrow's writers
 
@@ -519,9 +521,7 @@ func (s *schema) count(f table) error {
 		return fmt.Errorf("type number %d is %w, and its size unknown", kind, ErrUnsupported)
 	case kind == union:
 		s.buffers += int(f.table(typeOf).int16(4)) & 1 // the offsets of a dense union
-		if s.version < 4 {
-			s.buffers++ // unions had a validity bitmap before metadata version V5
-		}
+		s.unions++
 	case kind == binaryView || kind == utf8View:
 		s.views++
 	}

@@ -67,6 +67,7 @@ var CRC32C = crc32.MakeTable(crc32.Castagnoli)
 type Options struct {
 	Kinds   map[string]Kind // of columns that don't have numbers or bytes
 	Classes map[string][]string
+	Index   []string // see File.Index
 	// Volatile files can be made again: Close doesn't sync them to disk.
 	Volatile bool
 	// Pack stores small columns side by side.
@@ -127,6 +128,7 @@ func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
 		columns = append(columns, rowsField(w.rowSize))
 	}
 	metadata, err := describe(opts)
+	metadata = withIndex(metadata, opts.Index)
 	w.schema = arrow.NewSchema(columns, &metadata)
 	return err
 }

@@ -13,8 +13,8 @@ import (
 // choose returns the columns to read from a file. Column i of a batch is column i of
 // these, or a matrix that begins with it. The other columns of matrices follow, and then
 // the rows of packed columns. The first file sets the table's columns.
-func (t *Table) choose(file *ipcfile.File) ([]ipcfile.Column, error) {
-	names, matrices, err := t.opts.Names(func() ([]batch.Field, error) {
+func (t *Table) choose(file *ipcfile.File, files Files) ([]ipcfile.Column, error) {
+	names, matrices, err := t.opts.Names(t.Index(), func() ([]batch.Field, error) {
 		columns, err := file.Columns(nil)
 		return fieldsOf(columns), err
 	})
@@ -34,6 +34,9 @@ func (t *Table) choose(file *ipcfile.File) ([]ipcfile.Column, error) {
 		}
 	}
 	columns, err := file.Columns(stored)
+	if err == nil && files.Check != nil {
+		err = files.Check(file.Name, columns)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -35,6 +35,8 @@ type Files struct {
 	Originals map[string]source.File
 	// Prepare may change the columns of each file before they are chosen. It may be nil.
 	Prepare func(*ipcfile.File) error
+	// Check may refuse the columns that are chosen from a file. It may be nil.
+	Check func(file string, columns []ipcfile.Column) error
 }
 
 // Open opens Arrow files.
@@ -103,7 +105,7 @@ func (t *Table) add(name string, files Files) error {
 			return err
 		}
 	}
-	columns, err := t.choose(file)
+	columns, err := t.choose(file, files)
 	if err != nil {
 		return err
 	}

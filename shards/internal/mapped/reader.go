@@ -21,6 +21,8 @@ type Reader interface {
 	File(row int) string
 	Fields() []batch.Field
 	Columns() []schema.Column
+	// Index returns the columns that were the index of a pandas DataFrame.
+	Index() []string
 	Nulls() []int
 	// Null reports whether a column is null in a row, or only some values in the row are.
 	Null(column, row int) (null, within bool, err error)

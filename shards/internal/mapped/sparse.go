@@ -61,6 +61,9 @@ func (s *Sparse) Fields() []batch.Field { return s.head.fields }
 // Columns describes the columns of batches.
 func (s *Sparse) Columns() []schema.Column { return s.head.about }
 
+// Index is like Reader.Index.
+func (s *Sparse) Index() []string { return s.head.Index() }
+
 // Verify checks the shard that has the columns.
 func (s *Sparse) Verify(ctx context.Context) error { return s.head.Verify(ctx) }
 

@@ -140,6 +140,9 @@ func (t *Table) Fields() []batch.Field { return t.fields }
 // Columns implements Reader.
 func (t *Table) Columns() []schema.Column { return t.about }
 
+// Index implements Reader.
+func (t *Table) Index() []string { return t.shards[0].Index() }
+
 // Close implements Reader.
 func (t *Table) Close() error {
 	t.mu.Lock()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"regexp"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -24,9 +25,13 @@ type Selection struct {
 // Nested reports whether Whole leaves the nulls and lists in a kind of column to the caller.
 func (o Selection) Nested(kind string) bool { return o.Whole && (kind == "value" || kind == "json") }
 
+// unnamedIndex matches the names that pandas gives an index without one.
+var unnamedIndex = regexp.MustCompile(`^(__index_level_\d+__|Unnamed: 0)$`)
+
 // Names returns the names of the columns of batches, or none for all columns of the
-// file, and the columns of each matrix. all returns the columns of the file.
-func (o Selection) Names(all func() ([]batch.Field, error)) (names []string, matrices map[string][]string, err error) {
+// file, and the columns of each matrix. all returns the columns of the file, and index has
+// those that its metadata calls an index.
+func (o Selection) Names(index []string, all func() ([]batch.Field, error)) (names []string, matrices map[string][]string, err error) {
 	if len(o.Matrices) == 0 {
 		return o.Columns, nil, nil
 	}
@@ -46,7 +51,8 @@ func (o Selection) Names(all func() ([]batch.Field, error)) (names []string, mat
 			}
 		}
 		if i := slices.IndexFunc(sorted, isOpen); i >= 0 {
-			matrices[sorted[i]], others = others, nil
+			isIndex := func(name string) bool { return slices.Contains(index, name) || unnamedIndex.MatchString(name) }
+			matrices[sorted[i]], others = slices.DeleteFunc(others, isIndex), nil
 		}
 		if len(names) == 0 {
 			names = append(others, sorted...)
@@ -55,6 +61,9 @@ func (o Selection) Names(all func() ([]batch.Field, error)) (names []string, mat
 	for _, name := range sorted {
 		if isOpen(name) {
 			return nil, nil, fmt.Errorf("shards: Options.Matrices: no columns are left for %q: name its columns", name)
+		}
+		if !slices.Contains(names, name) {
+			names = append(slices.Clip(names), name)
 		}
 		if n := len(slices.DeleteFunc(slices.Clone(names), func(s string) bool { return s != name })); n != 1 {
 			return nil, nil, fmt.Errorf("shards: Options.Matrices: batches have %d columns %q: name it once in Options.Columns, and give it a name that no other column has", n, name)
@@ -69,7 +78,7 @@ func Matrix(name string, columns []batch.Field, members []int) (batch.Field, err
 	for _, i := range members {
 		c := columns[i]
 		if c.Ragged() {
-			return f, fmt.Errorf("shards: Options.Matrices: %q can't have column %v, whose rows differ in length: name the columns that it has", name, c)
+			return f, fmt.Errorf("shards: Options.Matrices: %q can't have column %v, whose rows differ in length: name the columns that it has, or give text the type category (Options.Types)", name, c)
 		}
 		if c.Type != f.Type || c.Type >= batch.Float16 {
 			f.Type = batch.Float32

@@ -1,0 +1,72 @@
+package format
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// numbersOf returns a copy of all numbers in a column.
+func numbersOf[T batch.Element](c Column) []T {
+	return batch.Append([]T(nil), batch.Column{Field: batch.Field{Type: c.Type}, Rows: len(c.Data) / c.Type.Size(), Data: c.Data})
+}
+
+// Fits reports whether a type of 64 bits holds all numbers of the column exactly.
+func (c Column) Fits(t batch.Type) bool {
+	switch {
+	case c.Kind != ipcfile.Number || c.Type == t || t == batch.Float64 && c.Type.Size() < 8:
+		return true
+	case c.Type >= batch.Float16:
+		low, high := -0x1p63, 0x1p63
+		if t == batch.Uint64 {
+			low, high = 0, 0x1p64
+		}
+		return !slices.ContainsFunc(numbersOf[float64](c), func(v float64) bool { return v != math.Trunc(v) || v < low || v >= high })
+	case c.Type == batch.Uint64 && t == batch.Float64:
+		return !slices.ContainsFunc(numbersOf[uint64](c), func(v uint64) bool { return float64(v) == 0x1p64 || uint64(float64(v)) != v })
+	case t == batch.Float64:
+		return !slices.ContainsFunc(numbersOf[int64](c), func(v int64) bool { return float64(v) == 0x1p63 || int64(float64(v)) != v })
+	case t == batch.Uint64 || c.Type == batch.Uint64:
+		return !slices.ContainsFunc(numbersOf[int64](c), func(v int64) bool { return v < 0 })
+	}
+	return true
+}
+
+// FinestUnit returns the finest unit in which int64 holds all times of the column.
+func (c Column) FinestUnit() time.Duration {
+	unit := time.Nanosecond
+	for _, t := range numbersOf[int64](c) {
+		for unit < c.Unit && (t > math.MaxInt64/int64(c.Unit/unit) || t < math.MinInt64/int64(c.Unit/unit)) {
+			unit *= 1000
+		}
+	}
+	return unit
+}
+
+// Convert is like As, and also converts the unit of times. It sets Note if it rounds numbers.
+func (c Column) Convert(to Column) (Column, error) {
+	if c.Kind != ipcfile.Number || to.Kind != ipcfile.Number {
+		return c.As(to), nil
+	}
+	if c.Unit != to.Unit && c.Unit != 0 && to.Unit != 0 {
+		times, up, down := numbersOf[int64](c), int64(max(1, c.Unit/to.Unit)), int64(max(1, to.Unit/c.Unit))
+		if c.FinestUnit() > to.Unit || slices.ContainsFunc(times, func(t int64) bool { return t%down != 0 }) {
+			return c, fmt.Errorf("column %q has times in %v and %v, and some are too late for the finer unit, or too early: write all in one unit, and not as INT96", c.Name, c.Unit, to.Unit)
+		}
+		for i, t := range times {
+			times[i] = t * up / down
+		}
+		c.Field.Type, c.Data = batch.Int64, batch.Values("", times).Data
+	}
+	if to.Type.Size() == 8 && !c.Fits(to.Type) {
+		if to.Type != batch.Float64 {
+			return c, fmt.Errorf("column %q has the types %v and %v: convert one of them", c.Name, to, c)
+		}
+		c.Note = fmt.Sprintf("column %q: integers beyond 2^53 are rounded, since the column is float64 in other rows or files: store all as one integer type, or as text", c.Name)
+	}
+	return c.As(to), nil
+}

@@ -1,0 +1,55 @@
+package ipcfile
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+)
+
+// WithOldTypes returns a schema message with only the types that Arrow v15 knows. Polars' int128
+// becomes a decimal. Others become bytes of the same width, and unsupported has their names,
+// by top-level field. ReadSchema must have checked the message.
+func WithOldTypes(message []byte) (old []byte, unsupported map[int]string, err error) {
+	order, unsupported := binary.LittleEndian, map[int]string{}
+	err = Guard(func() error {
+		meta, err := metadata(message)
+		if err != nil {
+			return err
+		}
+		old = slices.Clone(meta)
+		// replace appends the table of a type with one number, after its vtable.
+		replace := func(field table, kind byte, number int32) {
+			at := int(field.Pos) + int(field.Offset(typeOf))
+			old[int(field.Pos)+int(field.Offset(kindOf))] = kind
+			order.PutUint32(old[at:], uint32(len(old)+8-at))
+			old = order.AppendUint32(append(old, 6, 0, 8, 0, 4, 0, 0, 0, 8, 0, 0, 0), uint32(number))
+		}
+		var visit func(field table, top int)
+		visit = func(field table, top int) {
+			switch kind, typ := field.byte(kindOf), field.table(typeOf); {
+			case kind == integer && typ.int32(4) == 128 && typ.byte(6) != 0:
+				replace(field, decimal, 38)
+			case kind == integer && typ.int32(4) == 128:
+				unsupported[top] = "uint128"
+				replace(field, fixedSizeBinary, 16)
+			case kind == decimal && (typ.int32(8) == 32 || typ.int32(8) == 64):
+				unsupported[top] = fmt.Sprint("decimal", typ.int32(8))
+				replace(field, fixedSizeBinary, typ.int32(8)/8)
+			}
+			n, child := field.tables(children)
+			for i := range n {
+				visit(child(i), top)
+			}
+		}
+		n, field := rootOf(meta).table(8).tables(6)
+		for i := range n {
+			visit(field(i), i)
+		}
+		changed := len(old) > len(meta)
+		if old = append(order.AppendUint32([]byte(marker), uint32(len(old))), old...); changed {
+			_, err = ReadSchema(old, nil) // in a malformed message, tables may overlap
+		}
+		return err
+	})
+	return old, unsupported, err
+}
