@@ -36,24 +36,21 @@ func openArrow(ctx context.Context, in *File, _ Options) ([]Part, error) {
 		return nil, in.wrong(short(err))
 	}
 	stream := io.NewSectionReader(r, begin, end-begin)
-	message, rows, views, err := scanMessages(first, stream)
+	m, err := scanMessages(first, stream, begin > 0)
 	if err != nil {
 		return nil, in.wrong(short(err))
 	}
-	hints, err := ipcfile.ReadSchema(message, nil) // Arrow's reader doesn't check schemas
+	hints, err := ipcfile.ReadSchema(m.schema, nil) // Arrow's reader doesn't check schemas
 	if err != nil {
 		return nil, in.wrong(err)
 	}
-	if first == nil {
-		begin += int64(len(message))
-	}
-	n := arrowParts{File: in, names: []string{in.Name}, rows: []int{rows}, bytes: []int64{size}}
-	if message, n.unsupported, err = ipcfile.WithOldTypes(message); err != nil {
+	n := arrowParts{File: in, names: []string{in.Name}, rows: []int{m.rows}, bytes: []int64{size}}
+	if m.schema, n.unsupported, err = ipcfile.WithOldTypes(m.schema); err != nil {
 		return nil, in.wrong(err)
 	}
-	schema, err := arrowSchema(message)
+	schema, err := arrowSchema(m.schema)
 	if err == nil {
-		err = checkViews(schema, views)
+		err = m.checkViews(schema)
 	}
 	if err != nil {
 		return nil, in.wrong(err)
@@ -64,7 +61,7 @@ func openArrow(ctx context.Context, in *File, _ Options) ([]Part, error) {
 			return err
 		}
 		defer r.Close()
-		return n.readRecords(io.MultiReader(bytes.NewReader(message), io.NewSectionReader(r, begin, end-begin)), use)
+		return n.readRecords(m.stream(r, begin), use)
 	}
 	return n.parts(ctx, schema, hints)
 }

@@ -1,11 +1,13 @@
 package format
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"math"
+	"slices"
 
 	"github.com/apache/arrow/go/v15/arrow"
 	"github.com/apache/arrow/go/v15/arrow/memory"
@@ -49,16 +51,32 @@ func arrowStream(r io.ReaderAt, size int64) (schema []byte, begin, end int64, er
 	return schema, begin, end, err
 }
 
-// scanMessages returns the schema, which is the first message unless it is known, and the
-// number of rows in the others. All of those say something about the buffers of so many
-// views, or more.
-func scanMessages(known []byte, in *io.SectionReader) (schema []byte, rows int, views ipcfile.Views, err error) {
-	schema = known
-	views = ipcfile.Views{Records: math.MaxInt, Dictionaries: math.MaxInt}
+// messages describes the messages of a file or stream.
+type messages struct {
+	schema []byte
+	rows   int
+	views  ipcfile.Views // that all of them describe, at least
+	// These are the offsets and sizes of the dictionaries that are read first, and of the rest.
+	dictionaries, others [][2]int64
+}
+
+// stream returns the messages as a stream. Their offsets count from begin.
+func (m messages) stream(r io.ReaderAt, begin int64) io.Reader {
+	all := []io.Reader{bytes.NewReader(m.schema)}
+	for _, at := range slices.Concat(m.dictionaries, m.others) {
+		all = append(all, io.NewSectionReader(r, begin+at[0], at[1]))
+	}
+	return io.MultiReader(all...)
+}
+
+// scanMessages finds the messages. The first is the schema, unless that is known. In a file,
+// dictionaries may follow the rows that use them, as Polars writes them.
+func scanMessages(known []byte, in *io.SectionReader, file bool) (m messages, err error) {
+	m = messages{schema: known, views: ipcfile.Views{Records: math.MaxInt, Dictionaries: math.MaxInt}}
 	for at := int64(0); at < in.Size(); {
 		head := make([]byte, 8)
 		if _, err := in.ReadAt(head, at); err != nil {
-			return nil, 0, views, err
+			return m, err
 		}
 		prefix, length := int64(8), binary.LittleEndian.Uint32(head[4:])
 		if binary.LittleEndian.Uint32(head) != math.MaxUint32 { // written before Arrow 0.15
@@ -69,34 +87,49 @@ func scanMessages(known []byte, in *io.SectionReader) (schema []byte, rows int, 
 		}
 		message, err := readMost(io.NewSectionReader(in, at, in.Size()-at), nil, int(prefix)+int(length))
 		if err != nil {
-			return nil, 0, views, err
+			return m, err
 		}
-		if schema == nil {
-			schema = message
-		}
-		n, body, err := ipcfile.Message(message, &views)
+		n, body, dictionary, err := ipcfile.Message(message, &m.views)
 		if err != nil {
-			return nil, 0, views, fmt.Errorf("at byte %d: %w", at, err)
+			return m, fmt.Errorf("at byte %d: %w", at, err)
 		}
 		if at += int64(len(message)); body < 0 || body > in.Size()-at || n < 0 || n > math.MaxInt32 {
-			return nil, 0, views, fmt.Errorf("a message at byte %d has %d rows and %d bytes, and the file has %d more: copy or write it again", at-int64(len(message)), n, body, in.Size()-at)
+			return m, fmt.Errorf("a message at byte %d has %d rows and %d bytes, and the file has %d more: copy or write it again", at-int64(len(message)), n, body, in.Size()-at)
 		}
-		at += body
-		rows += int(n)
+		switch place := [2]int64{at - int64(len(message)), int64(len(message)) + body}; {
+		case m.schema == nil:
+			m.schema = message
+		case dictionary && (file || m.others == nil):
+			m.dictionaries = append(m.dictionaries, place)
+		default:
+			m.others = append(m.others, place)
+		}
+		at, m.rows = at+body, m.rows+int(n)
 	}
-	return schema, rows, views, nil
+	return m, nil
 }
 
 // checkViews fails if the messages describe fewer views than the schema has. Arrow's reader
-// doesn't check it.
-func checkViews(schema *arrow.Schema, have ipcfile.Views) error {
-	need := viewsIn(arrow.StructOf(schema.Fields()...))
-	if need.Records > have.Records {
-		return fmt.Errorf("malformed: it has the buffers of %d views, and %d views", have.Records, need.Records)
-	} else if need.Dictionaries > have.Dictionaries {
-		return errors.New("it has a dictionary of views, and one without their buffers: write their values instead")
+// doesn't check it, and takes any message for a dictionary if one is missing.
+func (m messages) checkViews(schema *arrow.Schema) error {
+	all := arrow.StructOf(schema.Fields()...)
+	need := viewsIn(all)
+	if need.Records > m.views.Records {
+		return fmt.Errorf("malformed: it has the buffers of %d views, and %d views", m.views.Records, need.Records)
+	} else if need.Dictionaries > m.views.Dictionaries || need.Dictionaries > 0 && m.others != nil && len(m.dictionaries) < dictionariesIn(all) {
+		return errors.New("it has a dictionary of views, and not all their buffers: write their values instead")
 	}
 	return nil
+}
+
+func dictionariesIn(t arrow.DataType) (n int) {
+	if d, ok := t.(*arrow.DictionaryType); ok {
+		return 1 + dictionariesIn(d.ValueType)
+	}
+	for _, f := range fieldsIn(t) {
+		n += dictionariesIn(f.Type)
+	}
+	return n
 }
 
 // viewsIn returns the number of views in a type, and the most in one of its dictionaries.

@@ -55,7 +55,7 @@ func (c Column) Convert(to Column) (Column, error) {
 	if c.Unit != to.Unit && c.Unit != 0 && to.Unit != 0 {
 		times, up, down := numbersOf[int64](c), int64(max(1, c.Unit/to.Unit)), int64(max(1, to.Unit/c.Unit))
 		if c.FinestUnit() > to.Unit || slices.ContainsFunc(times, func(t int64) bool { return t%down != 0 }) {
-			return c, fmt.Errorf("column %q has times in %v and %v, and some are too late for the finer unit, or too early: write all in one unit, and not as INT96", c.Name, c.Unit, to.Unit)
+			return c, fmt.Errorf("column %q has times in %v and %v, and some are too late for the finer unit, or too early: write all in one unit, and not as INT96", c.Name, max(c.Unit, to.Unit), min(c.Unit, to.Unit))
 		}
 		for i, t := range times {
 			times[i] = t * up / down

@@ -192,7 +192,7 @@ type Views struct{ Records, Dictionaries int }
 // which follows. The number is 0 for a message without rows. Arrow's reader trusts what a
 // message says about the buffers of views. So Message fails if one has more buffers than
 // there are, and lowers views to the number that the message describes, if any.
-func Message(message []byte, views *Views) (rows, size int64, err error) {
+func Message(message []byte, views *Views) (rows, size int64, dictionary bool, err error) {
 	err = Guard(func() error {
 		meta, err := metadata(message)
 		if err != nil {
@@ -205,7 +205,7 @@ func Message(message []byte, views *Views) (rows, size int64, err error) {
 		case headerRecordBatch:
 			rows = batch.int64(4)
 		case headerDictionary:
-			batch, least = batch.table(6), &views.Dictionaries
+			batch, least, dictionary = batch.table(6), &views.Dictionaries, true
 		default:
 			return nil
 		}
@@ -220,7 +220,7 @@ func Message(message []byte, views *Views) (rows, size int64, err error) {
 		}
 		return nil
 	})
-	return rows, size, err
+	return rows, size, dictionary, err
 }
 
 // FirstMessage returns the offset of the first message after the schema, which the footer
