@@ -85,6 +85,10 @@ type Options struct {
 	// skiprows, skipfooter, skip_blank_lines, skipinitialspace, decimal, thousands, na_values,
 	// quoting, escapechar and encoding. Most files need none. See docs/csv.md.
 	CSV map[string]string
+	// Field is the key that has the rows of JSON files, such as "data" or "result.rows". Orient
+	// is their layout: records, columns, index, split, table or values, as in pandas, or row if
+	// each object is one row. Most files need neither. See docs/json.md.
+	Field, Orient string
 	// SkipBad is how many rows may be left out because they can't be decoded, such as
 	// lines that aren't JSON. Skipped is called for each, if it isn't nil.
 	SkipBad int
@@ -148,7 +152,7 @@ func (o Options) decoding() cache.Options {
 	return cache.Options{
 		Dir:     o.Cache,
 		Size:    o.CacheSize,
-		Format:  format.Options{Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Marker: o.Marker, Types: o.Types, CSV: o.CSV},
+		Format:  format.Options{Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Marker: o.Marker, Types: o.Types, CSV: o.CSV, Field: o.Field, Orient: o.Orient},
 		Read:    o.reading(),
 		SkipBad: o.SkipBad,
 		Skipped: o.Skipped,

@@ -133,6 +133,8 @@ func addDataFlags(f *pflag.FlagSet) {
 	f.Var(&columnsFlag{kind: "NUMBER", set: setFill}, "fill", "values for the nulls of columns, as in label=-1,age=0")
 	f.IntVar(&dataFlags.SkipBad, "skip-bad", 0, "leave out up to this many samples that can't be read")
 	f.Var(cacheSize{}, "cache-size", "disk space for decoded data, such as 500GB (default: all but a tenth of the disk)")
+	f.StringVar(&dataFlags.Field, "field", "", "for JSON: the `KEY` that has the rows, as in data or result.rows")
+	f.StringVar(&dataFlags.Orient, "orient", "", "for JSON: the `LAYOUT`: records, columns, index, split, table, values or row (default: detected)")
 	f.Var(&columnsFlag{kind: "TYPE", set: setType}, "types", "for CSV: types of columns, as in zip=string (default: what fits all values)")
 	f.Var(&csvFlag{}, "csv", "for CSV: settings of pandas.read_csv, as in skiprows=2,encoding=cp1252")
 	f.IntVar(&dataFlags.Tokens, "tokens", 0, "for files of tokens: how many a row has (default 1024)")

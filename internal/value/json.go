@@ -3,8 +3,10 @@ package value
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 )
 
 // Parse adds the value of a JSON text. Unlike encoding/json, it keeps the order of members, and
@@ -94,7 +96,11 @@ func (p *parser) word() bool {
 		p.to.Bool(word == "true")
 	} else if i, err := strconv.ParseInt(word, 10, 64); err == nil {
 		p.to.Int(i)
-	} else if f, err := strconv.ParseFloat(word, 64); err == nil {
+	} else if errors.Is(err, strconv.ErrRange) && strings.Trim(word[1:], "0123456789") == "" {
+		begin := p.to.Begin(Integer)
+		p.to.Text(word)
+		p.to.End(begin)
+	} else if f, err := strconv.ParseFloat(word, 64); err == nil || errors.Is(err, strconv.ErrRange) {
 		p.to.Float(f)
 	} else {
 		return false

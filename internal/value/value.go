@@ -35,6 +35,7 @@ const (
 	Pair      Tag = '(' // a key and a value of a map
 	Tensor    Tag = 'A' // the name of a type, the Bytes, and each dimension
 	Decimal   Tag = 'D' // a Text
+	Integer   Tag = 'I' // a Text, for those that int64 lacks
 	Timestamp Tag = 'S' // a count, its unit in nanoseconds, and a time zone or ""
 	Date      Tag = 'Y' // a count and its unit
 	Time      Tag = 'T' // a count and its unit

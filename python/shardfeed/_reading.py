@@ -49,6 +49,8 @@ OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
     "skip_bad": lambda v: {"SkipBad": integer("skip_bad", v, 0)},
     "types": lambda v: {"Types": {name: str(of) for name, of in v.items()}},
     "csv": _csv,
+    "field": lambda v: {"Field": str(v)},
+    "orient": lambda v: {"Orient": str(v)},
     "tokens": lambda v: {"Tokens": integer("tokens", v, 1)},
     "token_type": lambda v: {"TokenType": numpy.dtype(v).name},
     "documents": lambda v: {"Documents": bool(v)},

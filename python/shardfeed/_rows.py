@@ -124,6 +124,7 @@ _OBJECTS: dict[str, Callable[..., Any]] = {
     "file": _file,
     "tensor": lambda dtype, data, *shape: numpy.frombuffer(data, dtype).reshape(shape).copy(),
     "decimal": Decimal,
+    "integer": int,
     "timestamp": _timestamp,
     "date": lambda count, unit: _timestamp(count, unit).date(),
     "time": lambda count, unit: _timestamp(count, unit).time(),

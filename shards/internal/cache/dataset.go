@@ -63,9 +63,8 @@ type partInfo struct {
 	File source.File `json:"file,omitzero"`
 }
 
-// openDataset finds the columns of the files at path, and their numbers of
-// rows. If only the rows tell these, it decodes all files.
-func openDataset(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (*dataset, error) {
+// newDataset returns the data set of the files at path. Call load next.
+func newDataset(ctx context.Context, path string, f *format.Format, files []source.File, opts Options, plan *format.Plan) (*dataset, error) {
 	root, err := cachedir.Root(opts.Dir)
 	if err != nil {
 		return nil, err
@@ -77,6 +76,9 @@ func openDataset(ctx context.Context, path string, f *format.Format, files []sou
 	fmt.Fprintln(hash, cachedir.Version, f.Name, set.Options, opts.SkipBad)
 	if opts.Read.Whole && !f.Flat(files) {
 		fmt.Fprintf(hash, "%#v\n", opts.Read.WholeColumns())
+	}
+	if plan != nil {
+		fmt.Fprintf(hash, "%#v\n", *plan)
 	}
 	var local []string
 	for _, file := range files {
@@ -99,26 +101,32 @@ func openDataset(ctx context.Context, path string, f *format.Format, files []sou
 		d.warnings = warnings()
 		return joinSmall(ctx, parts), err
 	})
+	return d, nil
+}
+
+// load finds the columns of the files, and their numbers of rows. If only the rows tell these, it
+// decodes all files. limit is Options.Size.
+func (d *dataset) load(ctx context.Context, files []source.File, limit int64) (err error) {
 	if d.read() {
 		_ = d.claim() // an old entry has no record; the cache may be read-only
-		return d, nil
+		return nil
 	}
 	size := int64(0)
 	for _, f := range files {
 		size += f.Size
 	}
-	if _, err := cachedir.Room(d.dir, size, opts.Size); err != nil {
-		return nil, err
+	if _, err := cachedir.Room(d.dir, size, limit); err != nil {
+		return err
 	}
 	for range 3 { // another process may remove what this one needs
 		if err = d.prepare(ctx); err == nil || d.read() {
-			return d, nil
+			return nil
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
 	}
-	return nil, fmt.Errorf("shards: %w", d.advise(err))
+	return fmt.Errorf("shards: %w", d.advise(err))
 }
 
 // read reads about.json. It returns false if that or the columns aren't there: another process may
@@ -167,9 +175,11 @@ func (d *dataset) prepare(ctx context.Context) error {
 	if err := d.decodeAll(ctx, unknown, types); err != nil {
 		return err
 	}
-	found := make([]decoded, len(parts))
+	found, regular := make([]decoded, len(parts)), format.Regularity(ctx)
 	for _, i := range unknown { // in order, so that every process finds the same columns
 		if found[i], err = readDecoded(d.partDir(i)); err != nil {
+			return err
+		} else if err := regular(found[i].types); err != nil {
 			return err
 		}
 		types = merge(types, found[i].types, mergerOf(parts[i]), parts[i].Name)

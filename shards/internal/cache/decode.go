@@ -135,7 +135,14 @@ func (d *decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 		}
 	}()
 	ctx, warnings := format.Collect(ctx)
+	regular := format.Regularity(ctx)
+	if err := regular(d.types); err != nil {
+		return err
+	}
 	err = part.Read(ctx, func(columns []format.Column) error {
+		if err := regular(columns); err != nil {
+			return err
+		}
 		if err := d.write(columns); err != nil {
 			return err
 		}

@@ -99,9 +99,12 @@ func (s several) columns(ctx context.Context) (types []format.Column, err error)
 		})
 	}
 	_ = group.Wait()
+	regular := format.Regularity(ctx)
 	for i, p := range s {
 		if errs[i] != nil {
 			return nil, errs[i] // the first one in the data
+		} else if err := regular(found[i]); err != nil {
+			return nil, err
 		}
 		types = merge(types, found[i], mergerOf(p), s[max(i-1, 0)].Name+" and "+p.Name)
 	}

@@ -44,11 +44,10 @@ var Small = int64(256 << 20)
 // Open opens a data set that has to be decoded first. It returns a *Lazy if some
 // parts aren't decoded yet.
 func Open(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (mapped.Reader, error) {
-	if opts.SkipBad > 0 {
-		ctx = format.Skipping(ctx, skipping(opts))
-	}
 	ctx = format.KeepingWhole(ctx, opts.Read.WholeColumns())
-	d, err := openDataset(ctx, path, f, files, opts)
+	a := planner{path, f, files, opts}.open(ctx)
+	a.keep()
+	ctx, d, err := a.ctx, a.dataset, a.err
 	if err != nil {
 		return nil, err
 	}

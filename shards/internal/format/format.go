@@ -82,6 +82,9 @@ type Options struct {
 	Types map[string]string `json:"types,omitempty"`
 	// CSV has settings for CSV files, by the names of pandas.read_csv.
 	CSV map[string]string `json:"csv,omitempty"`
+	// Field and Orient say where the rows of JSON files are.
+	Field  string `json:"field,omitempty"`
+	Orient string `json:"orient,omitempty"`
 	// Refs allows references to values in files of this machine: see Ref.
 	Refs bool `json:"refs,omitempty"`
 	// Classes has the classes of a folder in the order of their numbers, with those that only

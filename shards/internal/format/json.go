@@ -1,10 +1,10 @@
 package format
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 
@@ -18,9 +18,13 @@ type objects struct {
 	rows *Rows
 	root member
 	scanner
-	whole ipcfile.Whole
-	names int  // the number of members
-	apart bool // whether other objects read the rows before these
+	whole  ipcfile.Whole
+	plan   *Plan   // or nil
+	survey *survey // if it isn't nil, it gets the values instead of rows
+	warn   func(string)
+	visits int  // the number of objects that were read
+	names  int  // the number of members
+	apart  bool // whether other objects read the rows before these
 	// These are used again for each value.
 	scratch []byte
 	ints    []int64
@@ -30,13 +34,30 @@ type objects struct {
 
 // member is a name in an object. Objects usually have the same names in the same order.
 type member struct {
-	raw     string // the name as it was written
-	column  string
-	value   bool // whether the last value wasn't an object
-	whole   bool // whether an object stays JSON, and a null makes a column
-	members []*member
-	byName  map[string]int
-	next    int // the member after the last one
+	name           string
+	column         string
+	path           string      // the names from the root to here, each followed by pathEnd
+	visit          int         // the last object that had it: see objects.visits
+	numbers        numberKinds // that it has had
+	empty          bool        // whether it has been an empty object
+	json, unsigned bool        // see Plan
+	around         bool        // whether only members in it are read
+	null           bool        // whether a null makes a column
+	value          bool        // whether the last value wasn't an object
+	whole          bool        // whether an object stays JSON
+	members        []*member
+	byName         map[string]int
+	next           int // the member after the last one
+}
+
+const pathEnd = "\x00"
+
+// memberColumn returns the column for a member of an object. The column of a row is "".
+func memberColumn(object, name string) string {
+	if object == "" {
+		return cmp.Or(name, "Unnamed")
+	}
+	return object + "." + name
 }
 
 // maxDepth is the number of objects and lists that may lie in each other.
@@ -46,9 +67,13 @@ func newObjects(rows *Rows) *objects {
 	return &objects{rows: rows, root: member{byName: map[string]int{}}}
 }
 
-// in applies KeepingWhole, and returns o.
+// in applies KeepingWhole and WithPlan, and returns o.
 func (o *objects) in(ctx context.Context) *objects {
 	o.whole = wholeIn(ctx)
+	o.plan, _ = ctx.Value(planKey{}).(*Plan)
+	o.survey, _ = ctx.Value(surveyKey{}).(*survey)
+	o.lenient = o.plan != nil
+	o.warn = func(message string) { Warn(ctx, o.rows.file+": "+message) }
 	return o
 }
 
@@ -57,6 +82,9 @@ func (o *objects) set(text []byte) error {
 	o.text, o.at = text, 0
 	if o.peek() != '{' {
 		return o.unexpected("an object")
+	}
+	if o.survey != nil {
+		return o.survey.add(o, "")
 	}
 	if err := o.object(&o.root, 0); err != nil {
 		return err
@@ -67,8 +95,11 @@ func (o *objects) set(text []byte) error {
 // setMember sets a column to a value. If it is an object, its members are the columns.
 func (o *objects) setMember(column string, text []byte) error {
 	o.text, o.at = text, 0
+	if o.survey != nil {
+		return o.survey.add(o, column)
+	}
 	m, err := o.member(&o.root, []byte(column))
-	if err != nil {
+	if m == nil {
 		return err
 	}
 	if err := o.value(m, 0); err != nil {
@@ -81,116 +112,177 @@ func (o *objects) object(m *member, depth int) error {
 	if depth > maxDepth {
 		return errDeep
 	}
+	o.visits++
+	visit, empty := o.visits, true
 	m.next = 0
-	return o.each('}', func() error {
-		name, err := o.name()
+	err := o.each('}', func() error {
+		empty = false
+		name, err := o.key()
 		if err != nil {
 			return err
 		}
 		child, err := o.member(m, name)
-		if err != nil {
+		switch {
+		case err != nil:
 			return err
+		case child == nil:
+			o.changed = ""
+			return o.pass()
+		case child.visit == visit && o.plan != nil:
+			o.changed = "an object has this key twice: the last value is read"
+			o.unset(child)
+		case child.visit == visit:
+			return mark(fmt.Errorf("it has two values for column %q", child.column), ErrIrregular)
 		}
+		child.visit = visit
 		return o.value(child, depth+1)
 	})
+	m.empty = m.empty || empty
+	return err
 }
 
-// name reads the name of a member and the colon, and returns the name as it is written.
-func (o *objects) name() ([]byte, error) {
-	if o.peek() != '"' {
-		return nil, o.unexpected("a name")
+// unset removes the values of a member from the current row.
+func (o *objects) unset(m *member) {
+	if b := o.rows.byName[m.column]; b != nil && b.Rows > o.rows.rows {
+		b.cut(o.rows.rows)
 	}
-	begin := o.at + 1
-	if _, err := o.string(); err != nil {
-		return nil, err
+	for _, child := range m.members {
+		o.unset(child)
 	}
-	name := o.text[begin : o.at-1]
-	if o.peek() != ':' {
-		return nil, o.unexpected("a colon")
-	}
-	o.at++
-	return name, nil
 }
 
-// member returns the member of m with a name.
-func (o *objects) member(m *member, raw []byte) (*member, error) {
-	if m.next < len(m.members) && m.members[m.next].raw == string(raw) {
+// member returns the member of m with a name, or nil if the plan leaves it out.
+func (o *objects) member(m *member, name []byte) (*member, error) {
+	if m.next < len(m.members) && m.members[m.next].name == string(name) {
 		m.next++
 		return m.members[m.next-1], nil
 	}
-	i, ok := m.byName[string(raw)]
+	i, ok := m.byName[string(name)]
 	if !ok {
-		name, err := unescape(raw)
-		if err != nil {
+		c, err := o.newMember(m, string(name))
+		if c == nil {
 			return nil, err
 		}
-		if len(name) == 0 && m == &o.root {
-			return nil, errors.New("a value has no name: give it one")
-		}
-		if o.names++; o.names > maxNames {
-			return nil, fmt.Errorf("the objects have more than %d names: if they are data, store them as text in a list", maxNames)
-		}
-		c := &member{raw: string(raw), column: string(name), byName: map[string]int{}}
-		if m != &o.root {
-			c.column = m.column + "." + c.column
-		} else {
-			c.whole = o.whole.Keeps(c.column)
-		}
 		i, m.members = len(m.members), append(m.members, c)
-		m.byName[c.raw] = i
+		m.byName[c.name] = i
 	}
 	m.next = i + 1
 	return m.members[i], nil
 }
 
+func (o *objects) newMember(parent *member, name string) (*member, error) {
+	m := &member{name: name, column: memberColumn(parent.column, name), path: parent.path + name + pathEnd, byName: map[string]int{}}
+	m.whole = parent == &o.root && o.whole.Keeps(m.column)
+	m.null = m.whole
+	o.names++
+	switch p := o.plan; {
+	case p != nil:
+		named, wanted := p.Only[m.column]
+		if p.Only != nil && !wanted {
+			return nil, nil
+		}
+		m.json, m.unsigned, m.around = p.JSON[m.path], p.Unsigned[m.path], wanted && !named
+		m.null = m.null || named || p.Nulls
+	case name == "" && parent == &o.root:
+		return nil, mark(errors.New("a value has no name: give it one"), ErrIrregular)
+	case o.names > maxNames || o.names > manyColumns && o.rows.rows > 0:
+		return nil, errPlan
+	}
+	return m, nil
+}
+
 // maxNames limits the number of columns.
 const maxNames = 10_000
 
+var errNames = tooManyNames(fmt.Sprintf("more than %d different keys, which is the limit for columns", maxNames))
+
 // value reads the value of a member.
 func (o *objects) value(m *member, depth int) (err error) {
-	c := o.peek()
-	if c == 'n' {
-		if err := o.word("null"); err != nil || !m.whole {
-			return err
+	switch c := o.peek(); {
+	case m.around && c != '{':
+		return o.pass()
+	case c == 'n':
+		if err = o.word("null"); err == nil && m.null {
+			err = o.put(m, nil)
 		}
-		return o.rows.Set(m.column, nil)
+	case m.json || m.whole && c == '{':
+		err = o.asJSON(m, depth)
+	case m.value && c == '{' && o.has(m) || c != '{' && slices.ContainsFunc(m.members, o.has):
+		return mark(fmt.Errorf("column %q has an object in some rows and another value in others: convert one of them", m.column), ErrIrregular)
+	case c == '{':
+		m.value = false
+		err = o.object(m, depth)
+	case m.empty && o.plan == nil:
+		return errPlan
+	default:
+		m.value = true
+		err = o.plain(m, c, depth)
 	}
-	if m.whole && c == '{' {
-		return o.asJSON(m, depth)
+	if o.changed != "" {
+		o.warn(fmt.Sprintf("column %q: %s", m.column, o.changed))
+		o.changed = ""
 	}
-	if m.value && c == '{' && o.has(m) || c != '{' && slices.ContainsFunc(m.members, o.has) {
-		return fmt.Errorf("column %q has an object in some rows and another value in others: convert one of them", m.column)
-	}
-	m.value = c != '{'
+	return err
+}
+
+// plain reads a value that is no object. It begins with c.
+func (o *objects) plain(m *member, c byte, depth int) error {
+	o.numbers, o.unsigned = 0, m.unsigned
 	switch c {
-	case '{':
-		return o.object(m, depth)
 	case '"':
 		text, err := o.string()
 		if err != nil {
 			return err
 		}
-		return o.rows.Set(m.column, Text(text))
+		return o.put(m, Text(text))
 	case 't', 'f':
 		if err := o.word(strconv.FormatBool(c == 't')); err != nil {
 			return err
 		}
-		return o.rows.Set(m.column, c == 't')
+		return o.put(m, c == 't')
 	case '[':
 		begin := o.at
-		if list, ok := o.list(); ok {
-			return o.setNested(m, list)
+		list, ok := o.list()
+		if !ok {
+			o.at = begin
+			return o.asJSON(m, depth)
+		} else if o.wouldRound(m) {
+			return errPlan
+		} else if m.unsigned {
+			list.Type = batch.Uint64
 		}
-		o.at = begin
-		return o.asJSON(m, depth)
+		return o.setNested(m, list)
 	}
 	i, f, whole, err := o.number()
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
-	} else if whole {
-		return o.rows.Set(m.column, i)
+	case o.wouldRound(m):
+		return errPlan
+	case m.unsigned:
+		return o.put(m, batch.Values("", []uint64{uint64(i)}))
+	case whole:
+		return o.put(m, i)
 	}
-	return o.rows.Set(m.column, f)
+	return o.put(m, f)
+}
+
+// wouldRound adds the numbers that were just read to m, and reports whether they need a plan.
+func (o *objects) wouldRound(m *member) bool {
+	m.numbers |= o.numbers
+	return o.plan == nil && (m.numbers&aboveInt64 != 0 || m.numbers.fitNoType())
+}
+
+// put sets the column of a member.
+func (o *objects) put(m *member, value any) error {
+	err := o.rows.Set(m.column, value)
+	if err == nil {
+		return nil
+	}
+	if row, ok := errors.AsType[*RowError](err); ok {
+		row.Err = mark(row.Err, ErrIrregular)
+	}
+	return err
 }
 
 // asJSON sets the column of a member to the text of its value.
@@ -203,9 +295,12 @@ func (o *objects) asJSON(m *member, depth int) (err error) {
 
 // setNested sets the column of a member to a list or to JSON.
 func (o *objects) setNested(m *member, value any) error {
-	err := o.rows.Set(m.column, value)
+	err := o.put(m, value)
 	if m.whole {
 		o.rows.byName[m.column].exact = true
+	}
+	if err == nil && o.plan == nil && m.numbers&nonFinite != 0 && o.rows.byName[m.column].Kind == ipcfile.JSON {
+		return errPlan // lists that became JSON have lost these numbers
 	}
 	return err
 }
@@ -214,115 +309,4 @@ func (o *objects) setNested(m *member, value any) error {
 // don't count.
 func (o *objects) has(m *member) bool {
 	return o.rows.byName[m.column] != nil || slices.ContainsFunc(m.members, o.has)
-}
-
-// list reads a list of numbers, or of lists of them that have the same length. It
-// returns false if there is anything else. The column is valid until the next list.
-func (o *objects) list() (c batch.Column, ok bool) {
-	o.ints, o.floats, o.shape = o.ints[:0], o.floats[:0], o.shape[:0]
-	if !o.items(0) || len(o.shape) > 1 && len(o.ints)+len(o.floats) == 0 {
-		return c, false
-	}
-	if c = batch.Values("", o.ints); len(o.floats) > 0 {
-		c = batch.Values("", o.floats)
-	}
-	if o.shape[0] > 0 {
-		o.shape[0] = -1
-	}
-	c.Rows, c.Shape = 1, slices.Clone(o.shape)
-	return c, true
-}
-
-// items reads a list that lies in depth others.
-func (o *objects) items(depth int) bool {
-	first := depth == len(o.shape)
-	if first {
-		if len(o.ints)+len(o.floats) > 0 || depth > 8 {
-			return false
-		}
-		o.shape = append(o.shape, 0)
-	}
-	n := 0
-	err := o.each(']', func() error {
-		n++
-		switch o.peek() {
-		case '[':
-			if !o.items(depth + 1) {
-				return errNoNumber
-			}
-			return nil
-		case '"', '{':
-			return errNoNumber
-		}
-		i, f, whole, err := o.number()
-		switch {
-		case err != nil:
-			return err
-		case depth != len(o.shape)-1:
-			return errNoNumber
-		case whole && len(o.floats) == 0:
-			o.ints = append(o.ints, i)
-			return nil
-		case whole:
-			f = float64(i)
-		case len(o.floats) == 0:
-			for _, i := range o.ints {
-				o.floats = append(o.floats, float64(i))
-			}
-		}
-		o.floats = append(o.floats, f)
-		return nil
-	})
-	if first {
-		o.shape[depth] = n
-	}
-	return err == nil && (depth == 0 || o.shape[depth] == n)
-}
-
-var errNoNumber = errors.New("not a number")
-
-// compact appends a value as JSON without white space.
-func (o *objects) compact(to []byte, depth int) (_ []byte, err error) {
-	if depth > maxDepth {
-		return nil, errDeep
-	}
-	c := o.peek()
-	begin := o.at
-	switch c {
-	case '{', '[':
-		to = append(to, c)
-		first := true
-		err := o.each(c+2, func() (err error) { // in ASCII, the closing bracket is the opening one plus 2
-			if !first {
-				to = append(to, ',')
-			}
-			if first = false; c == '{' {
-				name, err := o.name()
-				if err != nil {
-					return err
-				}
-				if to, err = quote(to, name); err != nil {
-					return err
-				}
-				to = append(to, ':')
-			}
-			to, err = o.compact(to, depth+1)
-			return err
-		})
-		return append(to, c+2), err
-	case '"':
-		if _, err := o.string(); err != nil {
-			return nil, err
-		}
-		return quote(to, o.text[begin+1:o.at-1])
-	case 't', 'f', 'n':
-		err = o.word(map[byte]string{'t': "true", 'f': "false", 'n': "null"}[c])
-	default:
-		if _, f, _, err := o.number(); err != nil {
-			return nil, err
-		} else if !o.whole.All && (math.IsNaN(f) || math.IsInf(f, 0)) {
-			return append(to, "null"...), nil
-		}
-	}
-	return append(to, o.text[begin:o.at]...), err
 }

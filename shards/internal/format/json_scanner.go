@@ -12,13 +12,34 @@ import (
 
 // scanner reads the tokens of a JSON text.
 type scanner struct {
-	text []byte
-	at   int
+	text     []byte
+	at       int
+	lenient  bool        // whether it replaces values that no column can hold, instead of failing
+	changed  string      // what it has replaced
+	unsigned bool        // whether number returns the bits of a uint64
+	numbers  numberKinds // that it has read
+}
+
+// numberKinds is a set of the kinds of numbers that decide the type of a column.
+type numberKinds uint8
+
+const (
+	fractional numberKinds = 1 << iota // written with a point or an exponent, or not finite
+	nonFinite
+	belowZero  // an integer, like those that follow
+	noFloat    // float64 would round it
+	aboveInt64 // only uint64 has it
+	beyond64
+)
+
+// fitNoType reports whether each of int64, uint64 and float64 would change a number.
+func (k numberKinds) fitNoType() bool {
+	return k&noFloat != 0 && (k&(fractional|beyond64) != 0 || k&aboveInt64 != 0 && k&belowZero != 0)
 }
 
 var (
 	errEnd  = errors.New("the JSON value isn't complete")
-	errDeep = fmt.Errorf("there are more than %d JSON values in each other", maxDepth)
+	errDeep = mark(fmt.Errorf("there are more than %d JSON values in each other, which is the limit for nesting", maxDepth), ErrInColumn)
 )
 
 // peek skips white space, and returns the next byte, or 0 at the end.
@@ -77,6 +98,47 @@ func (s *scanner) word(word string) error {
 	return nil
 }
 
+// name reads the name of a member and the colon, and returns the name as it is written.
+func (s *scanner) name() ([]byte, error) {
+	s.peek()
+	begin := s.at + 1
+	if _, err := s.key(); err != nil {
+		return nil, err
+	}
+	return s.text[begin:bytes.LastIndexByte(s.text[:s.at], '"')], nil
+}
+
+// key is name without escapes.
+func (s *scanner) key() ([]byte, error) {
+	if s.peek() != '"' {
+		return nil, s.unexpected("a name")
+	}
+	name, err := s.string()
+	if err != nil {
+		return nil, err
+	}
+	if s.peek() != ':' {
+		return nil, s.unexpected("a colon")
+	}
+	s.at++
+	return name, nil
+}
+
+// pass skips a value without checking it.
+func (s *scanner) pass() error {
+	if s.peek(); s.at == len(s.text) {
+		return errEnd
+	}
+	n := valueLength(s.text[s.at:])
+	if n == 0 {
+		return s.unexpected("a value")
+	} else if n < 0 {
+		n = len(s.text) - s.at
+	}
+	s.at += n
+	return nil
+}
+
 // string reads a string. It is valid until the next one is read.
 func (s *scanner) string() ([]byte, error) {
 	begin := s.at + 1
@@ -85,7 +147,7 @@ func (s *scanner) string() ([]byte, error) {
 		if or |= c; c == '"' {
 			text := s.text[begin : begin+i]
 			if s.at = begin + i + 1; or >= utf8.RuneSelf && !utf8.Valid(text) {
-				return nil, errEncoding
+				return nil, mark(errEncoding, ErrInColumn)
 			}
 			return text, nil
 		}
@@ -107,16 +169,16 @@ func (s *scanner) escaped(begin, i int) ([]byte, error) {
 			end++
 		case '"':
 			s.at = end + 1
-			return unescape(s.text[begin:end])
+			return s.unescape(s.text[begin:end])
 		}
 	}
 	return nil, errEnd
 }
 
 // unescape returns the text of a string.
-func unescape(raw []byte) ([]byte, error) {
+func (s *scanner) unescape(raw []byte) ([]byte, error) {
 	if !utf8.Valid(raw) {
-		return nil, errEncoding
+		return nil, mark(errEncoding, ErrInColumn)
 	}
 	text := make([]byte, 0, len(raw))
 	for len(raw) > 0 {
@@ -144,10 +206,14 @@ func unescape(raw []byte) ([]byte, error) {
 		raw = raw[6:]
 		if r >= 0xd800 && r < 0xe000 { // a half of a character above 0xffff
 			low, ok := codeUnit(raw)
-			if !ok || r >= 0xdc00 || low < 0xdc00 || low >= 0xe000 {
-				return nil, fmt.Errorf(`a string has half of a character, \u%04x: remove it`, r)
+			switch {
+			case ok && r < 0xdc00 && low >= 0xdc00 && low < 0xe000:
+				r, raw = 0x10000+(r-0xd800)<<10+(low-0xdc00), raw[6:]
+			case s.lenient:
+				r, s.changed = utf8.RuneError, "a string has half of a character (a lone surrogate), which is read as U+FFFD"
+			default:
+				return nil, mark(fmt.Errorf(`a string has half of a character, \u%04x: remove it`, r), ErrIrregular)
 			}
-			r, raw = 0x10000+(r-0xd800)<<10+(low-0xdc00), raw[6:]
 		}
 		text = utf8.AppendRune(text, r)
 	}
@@ -183,19 +249,47 @@ func (s *scanner) number() (i int64, f float64, whole bool, err error) {
 	switch {
 	case bad:
 		return s.notFinite(begin)
-	case whole && length < 19 && digits > begin:
+	case !whole:
+		s.numbers |= fractional
+	case digits > begin && length < 16:
+		s.numbers |= belowZero
 		return -int64(n), 0, true, nil
-	case whole && length < 19:
+	case length < 16:
 		return int64(n), 0, true, nil
-	case whole:
-		if i, err := strconv.ParseInt(string(s.text[begin:s.at]), 10, 64); err == nil {
-			return i, 0, true, nil
-		}
+	default:
+		i, f, whole = s.large(string(s.text[begin:s.at]))
+		return i, f, whole, nil
 	}
 	if f, err = strconv.ParseFloat(string(s.text[begin:s.at]), 64); err != nil {
-		err = fmt.Errorf("the number %.40s is too large", s.text[begin:s.at])
+		if !s.lenient {
+			return 0, 0, false, mark(fmt.Errorf("the number %.40s is too large", s.text[begin:s.at]), ErrIrregular)
+		}
+		s.changed = "a number is too large for float64, and is read as infinity"
 	}
-	return 0, f, false, err
+	return 0, f, false, nil
+}
+
+// large is number for an integer that may be above 2⁵³.
+func (s *scanner) large(text string) (i int64, f float64, whole bool) {
+	if text[0] == '-' {
+		s.numbers |= belowZero
+	}
+	if i, err := strconv.ParseInt(text, 10, 64); err == nil {
+		if floatRounds(i) {
+			s.numbers |= noFloat
+		}
+		return i, 0, true
+	}
+	if f, _ = strconv.ParseFloat(text, 64); strconv.FormatFloat(f, 'f', 0, 64) != text {
+		s.numbers |= noFloat
+	}
+	u, err := strconv.ParseUint(text, 10, 64)
+	if err != nil {
+		s.numbers |= beyond64
+		return 0, f, false
+	}
+	s.numbers |= aboveInt64
+	return int64(u), f, s.unsigned
 }
 
 // skip skips the next byte if it is a or b.
@@ -226,6 +320,7 @@ func (s *scanner) notFinite(begin int) (int64, float64, bool, error) {
 	for word, f := range map[string]float64{"NaN": math.NaN(), "Infinity": math.Inf(1), "-Infinity": math.Inf(-1)} {
 		if bytes.HasPrefix(s.text[begin:], []byte(word)) {
 			s.at = begin + len(word)
+			s.numbers |= fractional | nonFinite
 			return 0, f, false, nil
 		}
 	}
@@ -235,11 +330,11 @@ func (s *scanner) notFinite(begin int) (int64, float64, bool, error) {
 
 // quote appends a string, of which raw is what lies between its quotes. It escapes only
 // what must be, so that equal strings stay equal.
-func quote(to, raw []byte) ([]byte, error) {
+func (s *scanner) quote(to, raw []byte) ([]byte, error) {
 	if bytes.IndexByte(raw, '\\') < 0 {
 		return append(append(append(to, '"'), raw...), '"'), nil
 	}
-	text, err := unescape(raw)
+	text, err := s.unescape(raw)
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
+	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -19,7 +22,7 @@ var jsonl = Format{
 	Name:     "jsonl",
 	Suffixes: []string{".jsonl", ".ndjson"},
 	Is:       isJSONL,
-	Open:     eachFile(openJSONL),
+	Open:     openJSON,
 }
 
 // jsons are files that end in .json. Some, such as tokenizer.json, are not data. An object may have
@@ -27,25 +30,44 @@ var jsonl = Format{
 var jsons = Format{
 	Name:     "jsonl",
 	Suffixes: []string{".json"},
-	Is:       func(head []byte) bool { return isJSONL(head) || isLongObject(head) },
-	Aside:    func(_ []source.File, _ bool, head []byte) bool { return isObject(head) || isLongObject(head) },
-	Open:     eachFile(openJSONL),
+	Is:       func(head []byte) bool { return isJSONL(head) || jsonStart.Match(asciiOf(head)) },
+	Aside:    func(_ []source.File, _ bool, head []byte) bool { return isObject(head) || !isJSONL(head) },
+	Open:     openJSON,
 }
 
 // jsonTexts are such files with any name.
-var jsonTexts = Format{Name: "jsonl", Suffixes: []string{".txt"}, Is: isJSONL, Aside: always, Open: eachFile(openJSONL)}
+var jsonTexts = Format{Name: "jsonl", Suffixes: []string{".txt"}, Is: isJSONL, Aside: always, Open: openJSON}
 
 // always is for Format.Aside.
 func always([]source.File, bool, []byte) bool { return true }
 
-func openJSONL(_ context.Context, in *File, _ Options) ([]Part, error) {
-	f := &jsonFile{File: in}
-	return []Part{{Name: in.Name, Rows: -1, Read: f.read}}, nil
+func openJSON(ctx context.Context, set *Set) ([]Part, error) {
+	if set.Orient != "" && !slices.Contains(orients, set.Orient) {
+		return nil, fmt.Errorf("unknown layout %q in Options.Orient: use one of %s", set.Orient, strings.Join(orients, ", "))
+	}
+	return eachFile(func(_ context.Context, in *File, opts Options) ([]Part, error) {
+		name := bare(in.Name)
+		lines := opts.Field == "" && (strings.HasSuffix(name, ".jsonl") || strings.HasSuffix(name, ".ndjson"))
+		f := &jsonFile{File: in, given: jsonLayout{field: opts.Field, orient: opts.Orient, lines: lines}, alone: len(set.Files) == 1}
+		return []Part{{Name: in.Name, Rows: -1, Read: f.read}}, nil
+	})(ctx, set)
+}
+
+// jsonStart matches the start of an object, or of a list of lists or strings.
+var jsonStart = regexp.MustCompile(`^(\{\s*"|\[\s*(\[\s*[-"\d\[{tfnN]|"|\]$))`)
+
+// asciiOf returns the first bytes of a file without a byte order mark and white space around them.
+// Of UTF-16, only ASCII characters come out right.
+func asciiOf(head []byte) []byte {
+	if isUTF16(head) {
+		head = bytes.ReplaceAll(head[2:], []byte{0}, nil)
+	}
+	return bytes.TrimSpace(bytes.TrimPrefix(head, byteOrderMark))
 }
 
 // isJSONL reports whether a file has objects on its first line, or a list of them.
 func isJSONL(head []byte) bool {
-	text := bytes.TrimSpace(bytes.TrimPrefix(head, byteOrderMark))
+	text := asciiOf(head)
 	if list, ok := bytes.CutPrefix(text, []byte("[")); ok {
 		return bytes.HasPrefix(bytes.TrimSpace(list), []byte("{"))
 	}
@@ -62,16 +84,52 @@ func isLongObject(head []byte) bool {
 
 // isObject reports whether a file has a single object, as far as its first bytes tell.
 func isObject(head []byte) bool {
-	first, rest, _ := bytes.Cut(bytes.TrimSpace(head), newline)
+	first, rest, _ := bytes.Cut(asciiOf(head), newline)
 	return !bytes.HasPrefix(first, []byte("[")) && len(bytes.TrimSpace(rest)) == 0
 }
 
 // jsonFile reads objects on all cores.
 type jsonFile struct {
 	*File
+	given jsonLayout // by the user
+	alone bool       // whether the data set has no other file
 	// together is set if passages of the file don't fit together. Then it is read from
 	// first to last, which finds the row at fault.
 	together atomic.Bool
+}
+
+// layout finds the layout of the file, and a warning about it. It leaves l at the start.
+func (f *jsonFile) layout(ctx context.Context, l *lines) (layout jsonLayout, warning string, err error) {
+	layout = f.given
+	if layout.field == "" && layout.orient == "" {
+		text := bytes.TrimSpace(l.text)
+		if layout.lines && !f.alone || !bytes.HasPrefix(text, []byte("{")) {
+			return layout, "", nil
+		}
+		if n := endOf(text, true); n >= 0 && n < len(text) {
+			return layout, "", nil
+		}
+	} else if layout.orient != "" && layout.orient != "split" && layout.orient != "table" {
+		return layout, "", nil
+	}
+	s := &jsonStream{lines: new(*l), ctx: ctx}
+	if !l.eof {
+		if s.lines, err = openLines(ctx, f.File); err != nil {
+			return layout, "", err
+		}
+		defer s.Close()
+	}
+	s.within(layout.field, func() {
+		if s.peek() != '{' {
+			s.err = io.EOF // a list needs no closer look
+		} else if members := s.outlines(&layout); layout.orient == "" {
+			warning = layout.detect(members, f.alone)
+		}
+	})
+	if s.err == io.EOF || errors.Is(s.err, errSyntax) && layout.orient == "row" || s.peek() != 0 && f.given.orient == "" {
+		return f.given, "", nil // a list, or several objects, or an error that reading them reports
+	}
+	return layout, warning, s.err
 }
 
 func (f *jsonFile) read(ctx context.Context, write func([]Column) error) error {
@@ -80,15 +138,35 @@ func (f *jsonFile) read(ctx context.Context, write func([]Column) error) error {
 		return err
 	}
 	defer l.Close()
+	layout, warning, err := f.layout(ctx, l)
+	if err != nil {
+		return err
+	}
 	next := l.notBlank
-	if bytes.HasPrefix(bytes.TrimSpace(l.text), []byte("[")) {
+	list := bytes.HasPrefix(bytes.TrimSpace(l.text), []byte("["))
+	switch plain := layout.field == "" && slices.Contains([]string{"", "records", "row"}, layout.orient); {
+	case !plain || list && layout.orient != "row" && !isJSONL(l.text):
+		var stop func()
+		next, stop = layout.records(&jsonStream{lines: l, ctx: ctx})
+		defer stop()
+	case list:
 		l.text = l.text[bytes.IndexByte(l.text, '[')+1:]
 		next = (&items{lines: l}).next
-	} else if isLongObject(l.text) {
+	case isLongObject(l.text) || layout.orient == "row" && !layout.lines:
 		next = l.object
 	}
-	passages := l.passages(next)
-	if f.together.Load() {
+	if err = f.rows(ctx, l.passages(next), write); warning == "" {
+		return err
+	} else if err != nil {
+		return fmt.Errorf("%w (%s)", err, warning)
+	}
+	Warn(ctx, f.Name+": "+warning)
+	return nil
+}
+
+func (f *jsonFile) rows(ctx context.Context, passages func(context.Context) (*passage, error), write func([]Column) error) error {
+	// The nulls of many columns would take too much memory in a whole passage.
+	if plan, _ := ctx.Value(planKey{}).(*Plan); f.together.Load() || plan != nil && plan.Wide {
 		o := newObjects(NewRows(f.Name, write)).in(ctx)
 		for {
 			p, err := passages(ctx)
@@ -103,7 +181,7 @@ func (f *jsonFile) read(ctx context.Context, write func([]Column) error) error {
 		}
 	}
 	all := names{columns: map[string]Column{}, objects: map[string]bool{}}
-	err = inParallel(ctx, f.Name, passages, func(ctx context.Context, p *passage, rows *Rows) error {
+	err := inParallel(ctx, f.Name, passages, func(ctx context.Context, p *passage, rows *Rows) error {
 		o := newObjects(rows).in(ctx)
 		o.apart = true
 		return o.read(ctx, p)
@@ -128,8 +206,14 @@ func (o *objects) read(ctx context.Context, p *passage) error {
 		text := bytes.TrimRight(p.record(i), "\r\n") // so that errors at its end name its line
 		err := o.set(text)
 		if err == nil {
+			if o.plan != nil && o.plan.First != "" && len(o.rows.columns) == 0 && (i == len(p.ends)-1 || o.rows.rows >= block/16) {
+				o.rows.column(o.plan.First) // before the rows are written
+			}
+			if o.plan == nil && o.names > manyColumns && o.rows.rows*o.names > 4*block {
+				return errPlan // nearly all nulls
+			}
 			err = o.rows.End()
-		} else if o.apart && newObjects(NewRows("", nil)).in(ctx).set(text) == nil {
+		} else if o.apart && o.plan == nil && err != errPlan && newObjects(NewRows("", nil)).in(ctx).set(text) == nil {
 			return errMisfit // with a row before it, which may be the bad one
 		} else {
 			err = o.rows.Skip(ctx, o.rows.ErrAt(p.lines[i]+bytes.Count(text[:o.at], newline), err))

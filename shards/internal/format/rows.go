@@ -13,7 +13,7 @@ import (
 )
 
 // errNoValue says that no row had a value.
-var errNoValue = errors.New("no row has a value: add one, or leave out the file")
+var errNoValue = mark(errors.New("no row has a value: add one, or leave out the file"), ErrIrregular)
 
 // Rows makes columns of single rows, for formats that have one row after the other.
 // Call Set for each value of a row, then End. Call Flush after the last row.
@@ -108,7 +108,7 @@ func (r *Rows) Set(name string, value any) error {
 	if r.bytes > maxBlock {
 		return r.Err(fmt.Errorf("it has more than %d bytes", maxBlock))
 	}
-	return r.Err(b.add(kind, field, data))
+	return r.Err(mark(b.add(kind, field, data), ErrIrregular))
 }
 
 // ragged is the shape of text and bytes.

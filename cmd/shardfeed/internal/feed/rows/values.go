@@ -18,7 +18,7 @@ type place struct {
 
 // objects has the names by which _rows.py knows the values that a pickle doesn't have.
 var objects = map[value.Tag]string{
-	value.Tensor: "tensor", value.Decimal: "decimal",
+	value.Tensor: "tensor", value.Decimal: "decimal", value.Integer: "integer",
 	value.Timestamp: "timestamp", value.Date: "date", value.Time: "time", value.Duration: "duration",
 }
 

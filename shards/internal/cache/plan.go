@@ -1,0 +1,163 @@
+package cache
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// planner opens a data set, with a format.Plan if its JSON needs one. The rows of each plan have
+// their own entry in the cache. The plans are stored in the entry that has none.
+type planner struct {
+	path   string
+	format *format.Format
+	files  []source.File
+	opts   Options
+}
+
+// attempt is a data set that was opened with a plan, or without one.
+type attempt struct {
+	*dataset
+	ctx  context.Context // for decoding its parts
+	plan *format.Plan
+	err  error
+	keep func() // starts to report skipped rows
+}
+
+// open tries no plan, then a plan for all columns, then one for the columns that are read.
+func (p planner) open(ctx context.Context) attempt {
+	plain := p.attempt(ctx, nil)
+	if plain.err != nil {
+		return plain
+	}
+	a := plain
+	hasPlan := func() bool { // another process may write it at any time
+		_, err := os.Stat(planFile(plain.dir, nil))
+		return err == nil
+	}
+	if !hasPlan() {
+		a.err = a.load(a.ctx, p.files, p.opts.Size)
+	}
+	if !p.format.HasJSON(p.files) {
+		return a
+	}
+	if hasPlan() || errors.Is(a.err, format.ErrIrregular) {
+		a = p.planned(ctx, plain.dataset, nil)
+	}
+	names := p.names()
+	if len(names) == 0 {
+		return a
+	} else if errors.Is(a.err, format.ErrInColumn) {
+		return p.planned(ctx, plain.dataset, names)
+	} else if a.err != nil {
+		return a
+	}
+	// A missing name may be in a map, or have only nulls. More often it is a typo, which isn't
+	// worth a pass over much data.
+	if absent := a.absent(names); len(absent) > 0 && (a.size() <= Small || a.plan != nil && slices.ContainsFunc(absent, a.plan.Hides)) {
+		if only := p.planned(ctx, plain.dataset, names); only.err == nil && len(only.absent(names)) == 0 {
+			return only
+		}
+	}
+	return a
+}
+
+func (p planner) attempt(ctx context.Context, plan *format.Plan) attempt {
+	a, opts := attempt{plan: plan, keep: func() {}}, p.opts
+	if p.format.HasJSON(p.files) {
+		if ctx = format.WithPlan(ctx, plan); opts.Skipped != nil {
+			opts.Skipped, a.keep = heldBack(opts.Skipped)
+		}
+	}
+	if opts.SkipBad > 0 {
+		ctx = format.Skipping(ctx, skipping(opts))
+	}
+	a.ctx = ctx
+	a.dataset, a.err = newDataset(ctx, p.path, p.format, p.files, opts, plan)
+	return a
+}
+
+// planned opens the data set with the plan for some columns, or for all.
+func (p planner) planned(ctx context.Context, plain *dataset, names []string) attempt {
+	file, plan := planFile(plain.dir, names), new(format.Plan)
+	if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, plan) != nil {
+		survey := format.Skipping(ctx, func(*format.RowError) error { return nil }) // decoding reports them
+		if plan, err = format.NewPlan(survey, p.format, &format.Set{Files: p.files, Options: p.opts.Format}, names); err != nil {
+			return attempt{err: fmt.Errorf("shards: %w", err), keep: func() {}}
+		}
+		if plain.claim() == nil {
+			_ = cachedir.WriteJSON(file, plan) // it only saves time
+		}
+	}
+	if names == nil {
+		for i := range plain.about.Parts {
+			_ = cachedir.RemovePart(plain.partDir(i)) // or else eviction does
+		}
+	}
+	a := p.attempt(ctx, plan)
+	if a.err == nil {
+		a.err = a.load(a.ctx, p.files, p.opts.Size)
+	}
+	return a
+}
+
+func planFile(dir string, names []string) string {
+	return filepath.Join(dir, fmt.Sprintf("plan-%.8x.json", sha256.Sum256(fmt.Appendf(nil, "%q", names))))
+}
+
+// names returns the columns of the files that are read, or nil for all.
+func (p planner) names() []string {
+	read := p.opts.Read
+	matrices := slices.Collect(maps.Values(read.Matrices))
+	if len(read.Columns) == 0 || slices.ContainsFunc(matrices, func(of []string) bool { return len(of) == 0 }) {
+		return nil
+	}
+	names := slices.DeleteFunc(slices.Clone(read.Columns), func(name string) bool { return read.Matrices[name] != nil })
+	names = slices.Concat(append(matrices, names)...)
+	slices.Sort(names)
+	return names
+}
+
+// absent returns the names that are neither columns nor objects with columns.
+func (d *dataset) absent(names []string) []string {
+	columns, _ := readDecoded(d.columnsDir()) // load has checked them
+	has := map[string]bool{}
+	for _, c := range columns.types {
+		for name := c.Name; name != ""; name = name[:max(0, strings.LastIndexByte(name, '.'))] {
+			has[name] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return has[name] })
+}
+
+// heldBack returns a function that passes its errors to report once release was called.
+func heldBack(report func(error)) (add func(error), release func()) {
+	var mu sync.Mutex
+	var held []error
+	pass := func(err error) { held = append(held, err) }
+	add = func(err error) {
+		mu.Lock()
+		defer mu.Unlock()
+		pass(err)
+	}
+	return add, func() {
+		mu.Lock()
+		defer mu.Unlock()
+		pass = report
+		for _, err := range held {
+			report(err)
+		}
+	}
+}

@@ -1,0 +1,160 @@
+package format
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+)
+
+// jsonStream walks through a JSON text that may be larger than memory. After an error, which it
+// keeps, it is at the end.
+type jsonStream struct {
+	*lines
+	ctx context.Context
+	err error
+}
+
+var errSyntax = errors.New("not JSON")
+
+// peek skips white space, and returns the next byte, or 0 at the end.
+func (s *jsonStream) peek() byte {
+	for s.err == nil {
+		rest := bytes.TrimLeft(s.text, " \t\r\n")
+		s.next += bytes.Count(s.text[:len(s.text)-len(rest)], newline)
+		if s.text = rest; len(rest) > 0 {
+			return rest[0]
+		} else if s.eof {
+			break
+		}
+		s.err = s.fill()
+	}
+	return 0
+}
+
+// fail ends the stream with an error, unless it has one.
+func (s *jsonStream) fail(err error) {
+	if s.err == nil {
+		s.err = s.file.wrong(fmt.Errorf("line %d: %w", s.next, err))
+	}
+}
+
+func (s *jsonStream) unexpected(want string) {
+	if len(s.text) == 0 {
+		s.fail(mark(short(io.EOF), errSyntax))
+	} else {
+		s.fail(fmt.Errorf("%w: %q where %s should be", errSyntax, s.text[:min(len(s.text), 10)], want))
+	}
+}
+
+func (s *jsonStream) expect(c byte) {
+	if s.peek() == c {
+		s.text = s.text[1:]
+	} else {
+		s.unexpected(string(c))
+	}
+}
+
+// value returns the text of the next value, unchecked. It is valid until the stream moves on.
+func (s *jsonStream) value() (text []byte) {
+	if s.peek() == 0 || bytes.ContainsAny(s.text[:1], ",]}") {
+		s.unexpected("a value")
+		return nil
+	}
+	text, s.err = s.record(s.ctx, valueLength)
+	return text
+}
+
+// entries yields the keys of the object that comes next, or "" for each item of a list. The
+// caller reads each value.
+func (s *jsonStream) entries(yield func(key string) bool) {
+	open := s.peek()
+	if open != '{' && open != '[' {
+		s.fail(errors.New("there is no list or object of rows: check Options.Field and Options.Orient"))
+	}
+	s.expect(open)
+	for first := true; s.peek() != open+2; first = false {
+		if !first {
+			s.expect(',')
+		}
+		var key []byte
+		if open == '{' {
+			if s.peek() != '"' {
+				s.unexpected("a name")
+				return
+			}
+			name := scanner{text: s.value(), lenient: true}
+			if s.err != nil {
+				return
+			}
+			text, err := name.string()
+			if key = bytes.Clone(text); err != nil {
+				s.fail(mark(err, errSyntax))
+			}
+			s.expect(':')
+		}
+		if s.err != nil || !yield(string(key)) {
+			return
+		}
+	}
+	s.expect(open + 2)
+}
+
+// pass skips a value. Only each of its entries must fit into memory.
+func (s *jsonStream) pass() {
+	if c := s.peek(); c != '{' && c != '[' {
+		s.value()
+		return
+	}
+	for range s.entries {
+		s.value()
+	}
+}
+
+// within calls read at the member that a path such as "result.rows" names, and skips all else.
+func (s *jsonStream) within(path string, read func()) {
+	if path == "" {
+		read()
+		return
+	}
+	var others []string
+	found := false
+	for key := range s.entries {
+		switch {
+		case key == path && found:
+			s.fail(fmt.Errorf("the object has the key %q twice: remove one", key))
+		case key == path:
+			found = true
+			read()
+		case !found && len(path) > len(key) && path[:len(key)+1] == key+"." && s.peek() == '{':
+			found = true
+			s.within(path[len(key)+1:], read)
+		default:
+			if s.pass(); key != "" && len(others) < 20 {
+				others = append(others, key)
+			}
+		}
+	}
+	if !found {
+		s.fail(fmt.Errorf("there is no key %q, but %q: check Options.Field and Options.Orient", path, others))
+	}
+}
+
+// valueLength returns the length of the value at the start of text, or -1 if it may go on.
+func valueLength(text []byte) int {
+	switch text[0] {
+	case '{', '[':
+		return endOf(text, true)
+	case '"':
+		for i := 1; i < len(text); i++ {
+			if text[i] == '"' {
+				return i + 1
+			} else if text[i] == '\\' {
+				i++
+			}
+		}
+		return -1
+	}
+	return bytes.IndexAny(text, ",]} \t\r\n")
+}

@@ -1,0 +1,170 @@
+package shards_test
+
+import (
+	"archive/tar"
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// jsonFolder writes a file for each text.
+func jsonFolder(t *testing.T, ending string, texts ...string) string {
+	dir := t.TempDir()
+	for i, text := range texts {
+		if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("%03d%s", i, ending)), []byte(text), 0o666); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+// jsonHead returns the columns with their first three values, and the warnings or the error.
+func jsonHead(t *testing.T, dir string, opts shards.Options) (got, said string) {
+	opts.Nulls, opts.Warn = true, func(message string) { said += message }
+	table, err := shards.Open(dir, opts)
+	if err != nil {
+		return "", err.Error()
+	}
+	defer table.Close()
+	b, err := table.Read(t.Context(), batch.Step{Samples: []int{0, 1, 2}[:min(3, table.Len())]})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, about := range table.Columns() {
+		switch c := b.Layout.At(b.Slab, i); c.Type {
+		case batch.Int64:
+			got += fmt.Sprint(" ", c.Name, "=", batch.View[int64](c))
+		case batch.Uint64:
+			got += fmt.Sprint(" ", c.Name, "=uint", batch.View[uint64](c))
+		case batch.Float64:
+			got += fmt.Sprint(" ", c.Name, "=float", batch.View[float64](c))
+		default:
+			got += " " + c.Name + "=" + about.Kind
+			for row := range c.Rows {
+				got += "|" + string(c.Row(row).Data)
+			}
+		}
+	}
+	return got[1:], said
+}
+
+// checkJSON compares with jsonHead. Messages must also come with a warm cache.
+func checkJSON(t *testing.T, dir string, opts shards.Options, want, say string) {
+	t.Helper()
+	opts.Cache = t.TempDir()
+	for range 1 + min(len(say), 1) {
+		if got, said := jsonHead(t, dir, opts); got != want || !strings.Contains(said, say) || say == "" && said != "" {
+			t.Errorf("got %.200s (%.300s), want %s (%s)", got, said, want, say)
+			return
+		}
+	}
+}
+
+func numberedRows(n int, row string) (rows []string) {
+	for i := range n {
+		rows = append(rows, strings.ReplaceAll(row, "#", fmt.Sprint(i)))
+	}
+	return rows
+}
+
+// The values are the same in one file and in several.
+func TestJSONValues(t *testing.T) {
+	for _, c := range []struct{ rows, columns, want, say string }{
+		{`{"a":"007"} {"a":52}`, "", `a=json|"007"|52`, ""},
+		{`{"a":true} {"a":1} {"a":1.0}`, "", `a=json|true|1|1.0`, ""},
+		{`{"a":{"b":1}} {"a":2}`, "", `a=json|{"b":1}|2`, ""},
+		{`{"a":{"b":1}} {"a":2}`, "a.b", `a.b=[1 0]`, ""},
+		{`{"a":{"b":1,"c":1}} {"a":{"b":[2],"c":2}}`, "", `a.b=json|1|[2] a.c=[1 2]`, ""},
+		{`{"a":"x"} {"a":NaN}`, "", `a=json|"x"|NaN`, ""},
+		{`{"a":[NaN]} {"a":[1,null]}`, "", `a=json|[NaN]|[1,null]`, ""},
+		{`{"a":-9223372036854775808} {"a":9223372036854775807}`, "", `a=[-9223372036854775808 9223372036854775807]`, ""},
+		{`{"a":1} {"a":18446744073709551615}`, "", `a=uint[1 18446744073709551615]`, ""},
+		{`{"a":[1]} {"a":[]} {"a":[18446744073709551615]}`, "", `a=uint[1 18446744073709551615]`, ""},
+		{`{"a":-1} {"a":18446744073709551615}`, "", `a=json|-1|18446744073709551615`, ""},
+		{`{"a":1} {"a":18446744073709551617}`, "", `a=json|1|18446744073709551617`, ""},
+		{`{"a":9007199254740993} {"a":0.5}`, "", `a=json|9007199254740993|0.5`, ""},
+		{`{"a":[0.5]} {"a":[9007199254740993]}`, "", `a=json|[0.5]|[9007199254740993]`, ""},
+		{`{"a":100000000000000000000} {"a":0.5}`, "", `a=float[1e+20 0.5]`, ""},
+		{`{"a":1e999} {"a":-Infinity}`, "", `a=float[+Inf -Inf]`, "read as infinity"},
+		{`{"a":"x\ud83d"} {"a":"y"}`, "", "a=string|x\ufffd|y", "lone surrogate"},
+		{`{"a":1,"a":2} {"a":3,"\u0061":null}`, "", `a=[2 0]`, "twice"},
+		{`{"a.b":1,"a":{"b":2}} {"a.b":3}`, "", `a.b=[1 3] a=json|{"b":2}|`, ""},
+		{`{"":1} {"":2}`, "", `Unnamed=[1 2]`, ""},
+		{`{"a":null} {"b":1,"a":2}`, "", `b=[0 1] a=[0 2]`, ""},
+		{`{"a":null} {"a":null}`, "", `a=float[0 0]`, ""},
+		{`{"a":1,"b":null} {"a":2}`, "b", `b=float[0 0]`, ""},
+		{`{"a":1} {"a":2}`, "typo", "", `"a"`},
+		{"{\"a\":1} {\"a\":2,\"b\":\"\xff\"}", "a", `a=[1 2]`, ""},
+		{`{"a":1} {"a":2,"b":` + strings.Repeat("[", 2000) + strings.Repeat("]", 2000) + "}", "a", `a=[1 2]`, ""},
+	} {
+		rows, opts := strings.Fields(c.rows), shards.Options{Columns: strings.Fields(c.columns)}
+		checkJSON(t, jsonFolder(t, ".jsonl", strings.Join(rows, "\n")), opts, c.want, c.say)
+		checkJSON(t, jsonFolder(t, ".jsonl", rows...), opts, c.want, c.say)
+	}
+}
+
+func TestJSONMaps(t *testing.T) {
+	rows := numberedRows(20_000, `{"id":#,"s":{"u#":1}}`+"\n")
+	const want = `id=[0 1 2] s=json|{"u0":1}|{"u1":1}|{"u2":1}`
+	dir := jsonFolder(t, ".jsonl", strings.Join(rows, ""))
+	checkJSON(t, dir, shards.Options{}, want, "")
+	checkJSON(t, dir, shards.Options{Columns: []string{"s.u1"}}, "s.u1=[0 1 0]", "")
+	checkJSON(t, jsonFolder(t, ".jsonl", strings.Join(rows[:60], ""), strings.Join(rows[60:120], "")), shards.Options{}, want, "")
+
+	dir = jsonFolder(t, ".jsonl", strings.Join(numberedRows(11_000, `{"id":#,"u#":1}`), "\n"))
+	checkJSON(t, dir, shards.Options{}, "", "limit for columns")
+	checkJSON(t, dir, shards.Options{Columns: []string{"id"}}, "id=[0 1 2]", "")
+
+	wide := `{"s":{` + strings.Join(numberedRows(1500, `"u#":#`), ",") + "}}\n"
+	got, _ := jsonHead(t, jsonFolder(t, ".jsonl", wide+wide+`{"s":{"new":1}}`), shards.Options{Cache: t.TempDir()})
+	if !strings.HasSuffix(got, "s.u1499=[1499 1499 0] s.new=[0 0 1]") {
+		t.Errorf("a wide object lost its columns: %.100s", got)
+	}
+}
+
+func TestJSONInTar(t *testing.T) {
+	var file bytes.Buffer
+	w := tar.NewWriter(&file)
+	for i, text := range []string{`{"a":1,"b":1}`, `{"a":"x","b":2}`} {
+		w.WriteHeader(&tar.Header{Name: fmt.Sprint(i, ".json"), Size: int64(len(text))})
+		w.Write([]byte(text))
+	}
+	w.Close()
+	checkJSON(t, jsonFolder(t, ".tar", file.String()), shards.Options{}, `__key__=string|0|1 json.a=json|1|"x" json.b=[1 2]`, "")
+}
+
+func TestJSONLayouts(t *testing.T) {
+	const rows, want = `[{"a":1,"b":"x"},{"a":2,"b":"y"}]`, "a=[1 2] b=string|x|y"
+	for _, c := range []struct{ text, field, orient, want, say string }{
+		{`{"a":{"0":1,"7":2},"b":{"0":"x","7":"y"}}`, "", "", want, ""},
+		{`{"0":{"a":1,"b":"x"},"7":{"a":2,"b":"y"}}`, "", "", want, ""},
+		{`{"data":[[1,"x"],[2,"y"]],"columns":["a","b"]}`, "", "", want, ""},
+		{`{"columns":["a","b"],"data":[[1]]}`, "", "", "", "1 values for 2 columns"},
+		{`[[1,"x"],[2,"y"]]`, "", "", "0=[1 2] 1=string|x|y", ""},
+		{`["x","y"]`, "", "", "text=string|x|y", ""},
+		{`{"a":[1,2],"b":["x","y"]}`, "", "columns", want, ""},
+		{`{"a":[1,2],"b":["x"]}`, "", "columns", "", "rows differ"},
+		{`{"p":{"a":1},"q":{"a":2}}`, "", "", "p.a=[1] q.a=[2]", "Options.Orient"},
+		{`{"p":{"a":1},"q":{"a":2}}`, "", "index", "a=[1 2] __key__=string|p|q", ""},
+		{"{\"version\": 1,\n\"data\": " + rows + "}", "", "", want, ""},
+		{`{"data":` + rows + `,"by":"me"}`, "", "", want, `without ["by"]`},
+		{`{"data":` + rows + `}`, "", "row", "data=json|" + rows, ""},
+		{`{"data":` + rows, "", "", "", "truncated"},
+		{`{"train":` + rows + `,"test":[{}]}`, "", "", "train=json|" + rows + " test=json|[{}]", "Options.Field"},
+		{`{"x":{"test":[{}],"train":` + rows + `}}`, "x.train", "", want, ""},
+		{`{"train":` + rows + `}`, "test", "", "", `no key "test", but ["train"]`},
+		{`{"data":[` + strings.Join(numberedRows(50_000, `{"a":#}`), ",") + `]}`, "", "", "a=[0 1 2]", ""},
+		{rows, "", "sideways", "", "unknown layout"},
+	} {
+		checkJSON(t, jsonFolder(t, ".json", c.text), shards.Options{Field: c.field, Orient: c.orient}, c.want, c.say)
+	}
+	chat := `{"messages":[{"a":1}]}`
+	checkJSON(t, jsonFolder(t, ".jsonl", chat), shards.Options{}, `messages=json|[{"a":1}]`, "")
+	checkJSON(t, jsonFolder(t, ".json", chat, chat), shards.Options{}, `messages=json|[{"a":1}]|[{"a":1}]`, "")
+}
