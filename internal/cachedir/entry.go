@@ -26,7 +26,7 @@ const (
 	copyKind = "datasets"
 
 	entryFiles = `about\.json|source\.json|plan-[0-9a-f]{16}\.json|\.about-\d+|CACHEDIR\.TAG`
-	partFiles  = owned.Table + `|columns\.json|\.lock`
+	partFiles  = owned.Table + `|columns\.json|warnings\.json|\.lock`
 	partDirs   = `columns|\.columns\.tmp-\w{8}|\d{5,}/(shards(-again)?|\.shards(-again)?\.tmp-\w{8})`
 	copyFiles  = `data-\d{5,}-of-\d{5,}\.arrow|state\.json|dataset_info\.json`
 )
