@@ -66,7 +66,7 @@ func VerifyWith(path string, opts Options, decode func(image []byte) error, repo
 func verifyFound(ctx context.Context, path string, found *discover.Found, opts format.Options, decode func([]byte) error, report func(Problem)) Verified {
 	names := found.Shards
 	if names == nil {
-		return verifyDecoded(ctx, path, found.Format, &format.Set{Files: found.Files, Options: opts}, decode, report)
+		return verifyPlanned(ctx, path, found.Format, &format.Set{Files: found.Files, Options: opts}, decode, report)
 	}
 	files := map[string][]source.File{}
 	for i, f := range found.Files {

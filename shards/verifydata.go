@@ -15,6 +15,27 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
+// verifyPlanned is verifyDecoded. If that finds problems where JSON may be irregular, it looks
+// again with a plan, as Open does.
+func verifyPlanned(ctx context.Context, path string, f *format.Format, set *format.Set, decode func([]byte) error, report func(Problem)) Verified {
+	if f.HasJSON(set.Files) {
+		first, warnings := format.Collect(ctx)
+		if v := verifyDecoded(first, path, f, set, decode, func(Problem) {}); v.Bad == 0 {
+			for _, message := range warnings() {
+				format.Warn(ctx, message)
+			}
+			return v
+		}
+		plan, err := format.NewPlan(ctx, f, set, nil)
+		if plan == nil && errors.Is(err, format.ErrInColumn) {
+			report(problemIn(path, err))
+			return Verified{Files: len(set.Files), Bad: 1}
+		}
+		ctx = format.WithPlan(ctx, plan)
+	}
+	return verifyDecoded(ctx, path, f, set, decode, report)
+}
+
 // verifyDecoded reads all rows of files that aren't Arrow files, for Verify.
 func verifyDecoded(ctx context.Context, path string, f *format.Format, set *format.Set, decode func([]byte) error, report func(Problem)) Verified {
 	files := set.Files

@@ -139,6 +139,9 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 	if d.Format != nil {
 		kind, folder = d.Format.Name, d.Format.IsFolder()
 	}
+	if kind != "jsonl" && s.Format.Field+s.Format.Orient != "" {
+		format.Warn(ctx, "Options.Field and Options.Orient: no effect on the format "+kind+", only on JSON files")
+	}
 	s.Format.WarnOfTokens(kind, func(message string) { format.Warn(ctx, message) })
 	if !folder && kind != "mds" {
 		warnOfOrder(ctx, d.Files)
