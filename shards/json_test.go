@@ -104,7 +104,7 @@ func TestJSONValues(t *testing.T) {
 		{`{"a":1} {"a":2,"b":` + strings.Repeat("[", 2000) + strings.Repeat("]", 2000) + "}", "a", `a=[1 2]`, ""},
 	} {
 		rows, opts := strings.Fields(c.rows), shards.Options{Columns: strings.Fields(c.columns)}
-		checkJSON(t, jsonFolder(t, ".jsonl", strings.Join(rows, "\n")), opts, c.want, c.say)
+		checkJSON(t, jsonFolder(t, ".jsonl", strings.Join(rows, "\n  ")), opts, c.want, c.say)
 		checkJSON(t, jsonFolder(t, ".jsonl", rows...), opts, c.want, c.say)
 	}
 }
@@ -136,7 +136,11 @@ func TestJSONInTar(t *testing.T) {
 		w.Write([]byte(text))
 	}
 	w.Close()
-	checkJSON(t, jsonFolder(t, ".tar", file.String()), shards.Options{}, `__key__=string|0|1 json.a=json|1|"x" json.b=[1 2]`, "")
+	dir := jsonFolder(t, ".tar", file.String())
+	if v, err := shards.Verify(dir, nil, func(p shards.Problem) { t.Error(p) }); err != nil || v.Rows != 2 {
+		t.Errorf("verified %+v, %v", v, err)
+	}
+	checkJSON(t, dir, shards.Options{}, `__key__=string|0|1 json.a=json|1|"x" json.b=[1 2]`, "")
 }
 
 func TestJSONLayouts(t *testing.T) {
@@ -160,6 +164,7 @@ func TestJSONLayouts(t *testing.T) {
 		{`{"x":{"test":[{}],"train":` + rows + `}}`, "x.train", "", want, ""},
 		{`{"train":` + rows + `}`, "test", "", "", `no key "test", but ["train"]`},
 		{`{"data":[` + strings.Join(numberedRows(50_000, `{"a":#}`), ",") + `]}`, "", "", "a=[0 1 2]", ""},
+		{"// note\n" + rows, "", "", "", "line 1: not JSON"},
 		{rows, "", "sideways", "", "unknown layout"},
 	} {
 		checkJSON(t, jsonFolder(t, ".json", c.text), shards.Options{Field: c.field, Orient: c.orient}, c.want, c.say)

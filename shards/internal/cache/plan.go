@@ -110,6 +110,9 @@ func (p planner) planned(ctx context.Context, plain *dataset, names []string) at
 	if a.err == nil {
 		a.err = a.load(a.ctx, p.files, p.opts.Size)
 	}
+	if errors.Is(a.err, format.ErrIrregular) {
+		_ = os.Remove(file) // a failed download may have left it incomplete
+	}
 	return a
 }
 

@@ -147,6 +147,9 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 		warnOfOrder(ctx, d.Files)
 	}
 	d.OldRows = s.oldRows(kind, complete)
+	if kind == "jsonl" && s.Format.Orient == "" && strings.Contains(d.Files[0].Name+".", ".json.") {
+		d.OldRows = append(d.OldRows, `set Options.Orient to "row" if a file is one JSON object`)
+	}
 	if s.Split == EveryFile {
 		return &d, nil
 	} else if folder {

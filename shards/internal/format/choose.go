@@ -46,7 +46,7 @@ func Choose(ctx context.Context, files []source.File, opts Options) (*Format, []
 			return m.format(), read, nil
 		}
 	}
-	for _, f := range []*Format{&rawTokens, &zips, &texts} {
+	for _, f := range []*Format{&rawTokens, &zips, &texts, &otherJSON} {
 		if read := filesWith(files, f.named); len(read) > 0 {
 			return f, read, nil
 		}

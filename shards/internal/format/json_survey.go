@@ -80,13 +80,14 @@ func NewPlan(ctx context.Context, f *Format, set *Set, columns []string) (*Plan,
 func (s *survey) add(o *objects, column string) (err error) {
 	o.rows.column("rows") // Rows needs a column
 	if s.only == nil {    // a row that may be skipped must leave no trace
+		begin := o.at
 		if o.scratch, err = o.compact(o.scratch[:0], 0); err != nil {
 			return err
 		}
 		if err := o.end(); err != nil {
 			return err
 		}
-		o.at = 0
+		o.at = begin
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -46,7 +46,7 @@ func TestJSONLErrors(t *testing.T) {
 		"[{\"a\":1},\n{\"a\":1}":            "the file is truncated",
 		"[{\"a\":1},\n{\"a\":1}]\n{}":       "line 3: there is more after the list",
 		"[{\"a\":1},\n{\"a\":\n tru}]":      "row 1: line 3: not JSON",
-		"[{\"a\":1},]":                      "row 1: line 1: the JSON value isn't complete",
+		"[{\"a\":1},]":                      "line 1: the list ends with a comma",
 		"{}\n{}":                            "no row has a value",
 		"{\n\"a\": 1}\n{\"a\": x}":          "row 1: line 3: not JSON",
 		"{\n\"a\": 1":                       "row 0: line 2: the JSON value isn't complete",

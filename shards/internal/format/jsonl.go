@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// jsonl are files with a JSON object on each line, or with one list of objects.
+// jsonl are files with a JSON object on each line, or with another layout: see jsonLayout.
 //
 // Lists of numbers are columns, and other lists are JSON. A member that is null in all
 // rows has no column, since it could be anything.
@@ -30,13 +30,17 @@ var jsonl = Format{
 var jsons = Format{
 	Name:     "jsonl",
 	Suffixes: []string{".json"},
-	Is:       func(head []byte) bool { return isJSONL(head) || jsonStart.Match(asciiOf(head)) },
+	Is:       func(head []byte) bool { return isJSONL(head) || objectStart.Match(asciiOf(head)) },
 	Aside:    func(_ []source.File, _ bool, head []byte) bool { return isObject(head) || !isJSONL(head) },
 	Open:     openJSON,
 }
 
 // jsonTexts are such files with any name.
 var jsonTexts = Format{Name: "jsonl", Suffixes: []string{".txt"}, Is: isJSONL, Aside: always, Open: openJSON}
+
+// otherJSON are files that only their names call JSON: lists of lists or texts, and files with an
+// error in line 1.
+var otherJSON = Format{Name: "jsonl", Suffixes: []string{".json", ".jsonl", ".ndjson"}, Open: openJSON}
 
 // always is for Format.Aside.
 func always([]source.File, bool, []byte) bool { return true }
@@ -53,8 +57,8 @@ func openJSON(ctx context.Context, set *Set) ([]Part, error) {
 	})(ctx, set)
 }
 
-// jsonStart matches the start of an object, or of a list of lists or strings.
-var jsonStart = regexp.MustCompile(`^(\{\s*"|\[\s*(\[\s*[-"\d\[{tfnN]|"|\]$))`)
+// objectStart matches the start of an object.
+var objectStart = regexp.MustCompile(`^\{\s*"`)
 
 // asciiOf returns the first bytes of a file without a byte order mark and white space around them.
 // Of UTF-16, only ASCII characters come out right.
@@ -280,6 +284,9 @@ func (l *items) next(ctx context.Context) ([]byte, error) {
 	l.ended = ended
 	if !l.begun && ended && len(bytes.TrimSpace(item)) == 0 {
 		return l.next(ctx)
+	}
+	if ended && len(bytes.TrimSpace(item)) == 0 && ctx.Value(skipKey{}) == nil {
+		return nil, l.file.wrong(fmt.Errorf("line %d: the list ends with a comma: remove it", l.line))
 	}
 	l.begun = true
 	return bytes.TrimSuffix(item, []byte(",")), nil
