@@ -121,3 +121,17 @@ func TestResumeVersion1(t *testing.T) {
 		t.Errorf("losses %v, want %v", got, want)
 	}
 }
+
+// A run that has trained on joined splits is refused, with the flag that joins them.
+func TestResumeJoinedSplits(t *testing.T) {
+	data, dir := t.TempDir(), t.TempDir()
+	writeImages(t, filepath.Join(data, "train2017"), trainRows, batch.Int32)
+	writeImages(t, filepath.Join(data, "val2017"), 2*trainRows, batch.Int32)
+	args := []string{"train", "--data", data, "--nproc", "1", "--checkpoint", dir, "--resume", "--steps", "1"}
+	if _, stderr, status := shardfeed(t, nil, append(args, "--split", "*")...); status != 0 {
+		t.Fatal(stderr)
+	}
+	if _, stderr, status := shardfeed(t, nil, args...); status != 1 || !strings.Contains(stderr, `set --split to "*"`) {
+		t.Errorf("status %d: %s", status, stderr)
+	}
+}

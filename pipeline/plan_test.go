@@ -1,0 +1,26 @@
+package pipeline_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+func TestResumeNamesOldRows(t *testing.T) {
+	dir := write(t, ids(20))
+	p, err := pipeline.Open(t.Context(), dir+"/**/*.arrow", pipeline.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	otherRows, otherSeed := p.Cursor(batch.Step{}), p.Cursor(batch.Step{})
+	otherRows.Order, otherSeed.Seed = sampler.Shuffled(10).String(), 1
+	for cursor, want := range map[sampler.Cursor]bool{otherRows: true, otherSeed: false} {
+		if _, _, err := p.Resume(cursor); err == nil || strings.Contains(err.Error(), "open '"+dir+"/*/*.arrow'") != want {
+			t.Errorf("%+v: %v", cursor, err)
+		}
+	}
+}

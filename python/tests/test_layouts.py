@@ -1,0 +1,130 @@
+"""Compare the files, splits and labels of generated directories with those of datasets.
+
+SHARDFEED_LAYOUTS sets the number of layouts. docs/files.md lists the intended differences.
+"""
+
+import json
+import os
+import random
+import warnings
+
+import pytest
+
+from shardfeed import Dataset, Loader
+
+datasets = pytest.importorskip("datasets")
+Image = pytest.importorskip("PIL.Image")
+
+KEYWORDS = [["train", "training"], ["validation", "valid", "dev", "val"], ["test", "testing", "eval", "evaluation"]]
+NEUTRAL = ["extra", "contest", "trains", "device", "holdout"]
+
+
+def some(rng, items, least=1):
+    return rng.sample(items, rng.randint(least, len(items)))
+
+
+def keywords(rng):
+    """Return a decorated keyword for train and for some other splits."""
+    form = rng.choice(["{}", "{}", "{}2017", "{}_set", "data-{}", "1 {}", "{}.7"])
+    return [form.format(rng.choice(words)) for words in [KEYWORDS[0], *some(rng, KEYWORDS[1:], 0)]]
+
+
+def tables(rng):
+    """Return the names of files without their ending."""
+    above, count = rng.choice([[""], ["data/"], ["en/", "de/x/"]]), range(rng.randint(1, 2))
+    sharded = some(rng, ["train", "test", "val", "unsupervised", "train_sft"])
+    return rng.choice(
+        [
+            [f"data/{split}-{i:05}-of-00002{tail}" for tail in [rng.choice(["", "-ab12"])] for split in {"train", *sharded} for i in count],
+            [f"{folder}{word}/{name}" for word in keywords(rng) for folder in above for name in some(rng, ["a", "b/c"])],
+            [f"{folder}{word}{rng.choice('-_. 0')}{i}" for word in keywords(rng) for folder in above for i in count],
+            [f"{folder}{name}" for folder in above for name in some(rng, NEUTRAL)],
+        ]
+    ) + some(rng, [rng.choice(NEUTRAL) + "s", ".hidden/test", "__cache__/test"], 0)
+
+
+def card(rng, root):
+    """Write a data set card. Return the names of the files and of the configs."""
+    names, configs = [], []
+    for config in some(rng, ["en", "de", "sample"]):
+        if rng.random() < 0.3:
+            names += [f"{config}/{name}" for name in tables(rng)]
+            configs.append({"config_name": config, "data_dir": config})
+            continue
+        names += [f"{config}/{name}" for name in ["a", "test", "x/b", "x/y/train"]]
+        a, b, c = (f"{config}/{pattern}" for pattern in rng.sample(["*", "**", "*/*", "**/t*", "[!a]*", "x/**/?.*"], 3))
+        files = rng.choice([a, [a, b], [{"split": "one", "path": a}, {"split": "test", "path": [b, c]}]])
+        configs.append({"config_name": config, "data_files": files})
+    rng.choice(configs).update(rng.choice([{}, {"default": True}, {"config_name": "default"}]))
+    (root / "README.md").write_text(f"---\nconfigs: {json.dumps(configs)}\n---\n")
+    return names, [None, *(c["config_name"] for c in configs)]
+
+
+def images(rng):
+    classes = some(rng, ["ant", "Bee", "cat 2", "dog"], 2)
+    above, below = rng.choice(["", "data/"]), rng.choice(["", "photos/"])
+    folders = rng.choice([[""], *3 * [[f"{word}/" for word in keywords(rng)]]])
+    return [f"{above}{folder}{below}{name}/0" for i, folder in enumerate(folders) for name in (some(rng, classes) if i else classes)]
+
+
+def generate(seed, root):
+    """Write files that each have one row with a number. Return the configs to open."""
+    rng = random.Random(seed)
+    root.mkdir()
+    names, configs = card(rng, root) if seed % 4 == 0 else (images(rng) if seed % 4 == 1 else tables(rng), [None])
+    ending = ".png" if seed % 4 == 1 else rng.choice([".csv", ".jsonl"])
+    for n, name in enumerate(sorted(names)):
+        file = root / (name + ending)
+        file.parent.mkdir(parents=True, exist_ok=True)
+        if ending == ".png":
+            Image.new("L", (1, 1), n).save(file)
+        else:
+            file.write_text(f"n\n{n}\n" if ending == ".csv" else f'{{"n": {n}}}\n')
+    return configs
+
+
+def numbers(rows):
+    return sorted(row["n"] if "n" in row else (row["image"].convert("L").getpixel((0, 0)), row["label"]) for row in rows)
+
+
+def ours(path, **options):
+    data = Dataset(path, **options)
+    return numbers(data[i] for i in range(len(data)))
+
+
+@pytest.mark.filterwarnings("ignore:.*(not read|order of their names)")
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SHARDFEED_LAYOUTS", "8"))))
+def test_layout(seed, tmp_path, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
+    monkeypatch.setattr(datasets.config, "HF_HUB_OFFLINE", True)
+    root = tmp_path / "set"
+    for config in generate(seed, root):
+        try:
+            theirs = datasets.load_dataset(str(root), config, streaming=True, cache_dir=str(tmp_path / "theirs"))
+        except ValueError as error:
+            assert "Config name is missing" in str(error)
+            with pytest.raises(ValueError, match="has the configs"):
+                ours(root)
+            continue
+        want = {split: sorted(set(numbers(rows))) for split, rows in theirs.items()}  # we read a file once
+        assert {split: ours(root, config=config, split=split) for split in want} == want
+        assert ours(root, config=config, split="all") == sorted({n for rows in want.values() for n in rows})
+        if all(rows == min(want.values()) for rows in want.values()):
+            assert ours(root, config=config) == min(want.values())
+        else:
+            with pytest.raises(ValueError, match="has the splits"):
+                ours(root, config=config)
+        if seed % 4 == 1 and len(want) > 1:  # the directory of a split has the same labels
+            folders = (root / "data" if (root / "data").exists() else root).iterdir()
+            assert sorted(ours(folder) for folder in folders) == sorted(want.values())
+
+
+def test_state_of_joined_splits(tmp_path):
+    for name in "train", "holdout":
+        (tmp_path / f"{name}.jsonl").write_text('{"n": 1}\n' * 4)
+    with warnings.catch_warnings():
+        warnings.simplefilter("error", UserWarning)
+        state = Loader(tmp_path, batch_size=2, split="*", as_="numpy").state_dict()
+    for _ in "cold", "warm":
+        with pytest.warns(UserWarning, match=r"not read \(1 .jsonl\)"), pytest.raises(ValueError, match=r'set split to "\*"'):
+            Loader(tmp_path, batch_size=2, as_="numpy").load_state_dict(state)
