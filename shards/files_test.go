@@ -170,6 +170,15 @@ func TestFilesOfConfigs(t *testing.T) {
 		{files: files, texts: card("{config_name: a, data_files: [{path: x}]}"), said: "README.md.*line 2"},
 		{files: files, config: "data", rows: "0 1"},
 	})
+	converted := tree{files: "de/train/0.csv en/partial-holdout/0.csv en/train/0.csv"}.roots(t)[1] + "@~parquet"
+	opts := shards.Options{Cache: t.TempDir(), Split: "holdout", Warn: func(string) {}}
+	if _, err := rowsAt(t, converted, opts); err == nil || !strings.Contains(err.Error(), `configs ["de" "en"]`) {
+		t.Error(err)
+	}
+	opts.Config = "en"
+	if rows, err := rowsAt(t, converted, opts); rows != "1" {
+		t.Errorf("%q, %v", rows, err)
+	}
 }
 
 func TestClassesOfSplits(t *testing.T) {
@@ -177,6 +186,7 @@ func TestClassesOfSplits(t *testing.T) {
 	checkTrees(t, []tree{
 		{files: insects, said: "has the splits"},
 		{files: insects, path: "val", rows: "3:ant0 4:wasp2"},
+		{files: insects, path: "val*", rows: "3:ant0 4:wasp2"},
 		{files: insects, path: "val/*/*.png", rows: "3:ant0 4:wasp2"},
 		{files: insects, path: "val", split: "*", rows: "3:ant0 4:wasp1"},
 		{files: insects + " val/aphid/0.png", split: "train", rows: "0:ant0 1:bee1 2:wasp2"},
@@ -242,6 +252,7 @@ func TestTableLogs(t *testing.T) {
 		{files: "k=1/a.parquet", texts: checkpoint, rows: "0"},
 		{files: files, texts: checkpoint, said: "b.parquet isn't part of version 10"},
 		{files: two, texts: iceberg(2, 0), rows: "0 1"},
+		{texts: iceberg(0, 0), said: "without data files"},
 		{files: two, texts: iceberg(1, 0), said: "Iceberg"},
 		{files: two, texts: iceberg(2, 1), path: "data", said: "Iceberg.*delete files"},
 		{files: "a_0-1_100.parquet b_0-2_200.parquet", texts: hudi, rows: "0 1"},

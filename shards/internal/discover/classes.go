@@ -25,6 +25,9 @@ func (s *search) classify(ctx context.Context, d *Found, l layout, dir string) {
 	}
 	if !s.dir && (s.Split == "" || s.Split == allSplits) { // a pattern joins its files
 		l = layout{"train": d.Files}
+		if root := d.Files[0].Root; !slices.ContainsFunc(d.Files, func(f source.File) bool { return f.Root != root }) && len(splitsOf(filepath.Base(root))) > 0 {
+			s = newSearch(root, d.Files) // data/val* is data/val
+		}
 	}
 	samples := layout{}
 	for split, files := range l {

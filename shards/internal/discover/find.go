@@ -183,6 +183,8 @@ func (s *search) oldRows(kind string, complete bool) (ways []string) {
 	switch {
 	case kind == "csv":
 		ways = append(ways, "if a warning names skipped lines or quotes, set header=0, skip_blank_lines=false and quoting=0 in Options.CSV")
+	case kind == "jsonl" && s.Format.Orient != "row" && slices.ContainsFunc(s.files, func(f source.File) bool { return isData(f) && !strings.HasPrefix(endingOf(f.Name), ".jsonl") }):
+		ways = append(ways, `if a whole file was one row, set Options.Orient to "row"`)
 	case kind == "tokens" && s.Format.Documents && s.Format.Marker != "last":
 		ways = append(ways, `set Options.Marker to "last"`)
 	case kind == "npy" && (s.Format.Tokens != 0 || s.Format.Documents):

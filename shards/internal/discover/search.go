@@ -50,8 +50,10 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 			hidden = append(hidden, f)
 		}
 	}
-	if data := without(files, logs); len(data) > 0 { // else the user wants to read a log
+	if data := without(files, logs); len(data) > 0 {
 		files = data
+	} else if !strings.Contains(name, "metadata") { // else the user wants to read the log
+		return nil, fmt.Errorf("shards: %s is an Iceberg table without data files", redact.Path(name))
 	}
 	common := Found{Indexes: manifest.NewSet()}
 	if files, err = common.listed(ctx, name, files); err != nil {
