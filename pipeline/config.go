@@ -39,8 +39,6 @@ type Config struct {
 	// Options.SkipBad also allows that many samples to fail later, such as damaged images. The next
 	// good sample replaces each, and Options.Skipped gets a *batch.SampleError.
 	shards.Options
-	// FillText has the text that replaces the nulls in a column of text or bytes, by its name.
-	FillText map[string]string
 	// Images says how to decode the columns of image files.
 	Images Images
 	// Transform changes each batch before the loop gets it. Several goroutines call it at once.

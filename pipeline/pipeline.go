@@ -13,7 +13,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"maps"
 	"runtime"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -50,11 +49,7 @@ func Open(ctx context.Context, path string, cfg Config) (*Pipeline, error) {
 	}
 	p := &Pipeline{cfg: cfg}
 	opts, first := cfg.Options, &allocator{cfg.Alloc}
-	opts.Context, opts.Alloc, opts.Fill = timing.With(ctx, &p.times.below), first, map[string]float64{}
-	maps.Copy(opts.Fill, cfg.Fill)
-	for name := range cfg.FillText {
-		opts.Fill[name] = 0 // the table makes nulls empty, and a stage fills them
-	}
+	opts.Context, opts.Alloc = timing.With(ctx, &p.times.below), first
 	table, err := shards.Open(path, opts)
 	if err != nil {
 		return nil, err

@@ -233,7 +233,7 @@ func TestFillText(t *testing.T) {
 	if err := os.WriteFile(path, []byte("{\"a\":\"x\"}\n{\"a\":null}\n{\"a\":\"\"}\n"), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	p := open(t, path, pipeline.Config{Select: []int{1, 2, 0}, FillText: map[string]string{"a": "??"}, Options: shards.Options{Cache: t.TempDir()}})
+	p := open(t, path, pipeline.Config{Select: []int{1, 2, 0}, Options: shards.Options{FillText: map[string]string{"a": "??"}, Cache: t.TempDir()}})
 	b, err := p.Read(t.Context(), batch.Step{Samples: []int{0, 1, 2}})
 	if err != nil {
 		t.Fatal(err)
@@ -256,7 +256,7 @@ func TestWrongConfig(t *testing.T) {
 		"has row 5, and the data has 5": {Select: []int{5}},
 		"no column has images":          {Images: pipeline.Images{Flip: true}},
 		"set both":                      {Images: pipeline.Images{Height: 3}},
-		`text for column "id"`:          {FillText: map[string]string{"id": "x"}},
+		`text for column "id"`:          {Options: shards.Options{FillText: map[string]string{"id": "x"}}},
 	} {
 		if _, err := pipeline.Open(t.Context(), path, cfg); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)

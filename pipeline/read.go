@@ -28,9 +28,6 @@ func (p *Pipeline) addStages(last *allocator) error {
 		last = &allocator{p.cfg.Alloc}
 		return last
 	}
-	if err := p.addFillText(next); err != nil {
-		return err
-	}
 	return p.addImages(next)
 }
 

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
-	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -35,7 +34,7 @@ func Open(path string, opts Options) (*Table, error) {
 	var rows mapped.Reader
 	found, err := find(path, &opts)
 	if err == nil {
-		rows, err = openRows(redact.Path(path), found, opts)
+		rows, err = openTyped(path, found, opts)
 	}
 	if err != nil {
 		unpin()

@@ -19,13 +19,22 @@ type Options struct {
 	Columns []string
 	// Matrices are columns made of others, by name: {"x": {"age", "income"}} gives batches
 	// a column x whose rows have two numbers. Without names, a matrix has all columns that
-	// aren't read otherwise. Matrices come last, unless Columns names them.
+	// aren't read otherwise, except the index of a pandas DataFrame.
+	// Matrices come last, unless Columns names them.
 	//
 	// Integers of one type keep it. Otherwise, a matrix has numbers of type float32.
 	Matrices map[string][]string
 	// Fill has a value for the nulls of a column, by its name. Without it, nulls are
 	// an error. Null rows of text, bytes and lists become empty, whatever the value is.
+	//
+	// The name "*" stands for all other columns. If one of them has nulls, and its type doesn't
+	// hold the value, it becomes float64.
 	Fill map[string]float64
+	// FillText is like Fill for columns of text, bytes or categories.
+	FillText map[string]string
+	// LooseFill suits values such as the medians of a whole table. Fill and FillText may then
+	// name columns that aren't read, and named columns become float64 like those of "*".
+	LooseFill bool
 	// Pad has a value for columns whose rows are lists of different lengths, by name. Their
 	// rows get the length of the longest in the batch, and the value fills the others.
 	Pad map[string]float64
@@ -80,7 +89,12 @@ type Options struct {
 	Marker string
 	// Types has the types of columns of CSV files, by name: bool, int64, float64 or string.
 	// Other columns have the type that fits all their values.
+	//
+	// In every format, the type category gives int64 codes: see Table.Categories. Names are sorted,
+	// and a test or validation split has the codes of the training split beside it.
 	Types map[string]string
+	// Categories gives columns the type category, and has the names of their first codes.
+	Categories map[string][]string
 	// CSV has settings for CSV files, with the names of pandas.read_csv: sep, header,
 	// skiprows, skipfooter, skip_blank_lines, skipinitialspace, decimal, thousands, na_values,
 	// quoting, escapechar and encoding. Most files need none. See docs/csv.md.
@@ -141,9 +155,15 @@ func (o Options) decodingOf(found *discover.Found) cache.Options {
 // reading returns the options that say how to read shards.
 func (o Options) reading() mapped.Options {
 	return mapped.Options{
-		Selection: schema.Selection{Columns: o.Columns, Matrices: o.Matrices, Fill: o.Fill, Pad: o.Pad, MaxLength: o.MaxLength, Nulls: o.Nulls, Whole: o.Whole},
+		Selection: schema.Selection{Columns: o.Columns, Matrices: o.Matrices, Fill: o.Fill, FillText: o.FillText, LooseFill: o.LooseFill, Pad: o.Pad, MaxLength: o.MaxLength, Nulls: o.Nulls, Whole: o.Whole},
 		Checksums: o.Checksums,
 		Alloc:     o.Alloc,
+		Types:     o.Types,
+		Warn: func(messages []string) {
+			for _, message := range messages {
+				o.Warn(message)
+			}
+		},
 	}
 }
 

@@ -97,6 +97,10 @@ func (t *Table) Fields() []batch.Field { return t.rows.Fields() }
 // Columns describes the columns of batches. The caller must not change them.
 func (t *Table) Columns() []Column { return t.columns }
 
+// Categories returns the names of the codes in each column of the type category, also if it is in
+// a matrix. The caller must not change them.
+func (t *Table) Categories() map[string][]string { return cache.Categories(t.rows) }
+
 // Nulls returns the number of nulls in each column, if Options.Nulls is set. It returns
 // nil if some rows aren't decoded yet.
 func (t *Table) Nulls() []int { return t.rows.Nulls() }

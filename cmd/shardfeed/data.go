@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/big"
 	"os"
 	"regexp"
 	"strconv"
@@ -29,12 +30,13 @@ func (cacheSize) Set(size string) error { return os.Setenv(cacheVariable, size) 
 func (cacheSize) Type() string          { return "SIZE" }
 
 // dataFlags has the flags that say how to read data.
-var dataFlags = shards.Options{Fill: map[string]float64{}, Types: map[string]string{}, CSV: map[string]string{}}
+var dataFlags = shards.Options{Fill: map[string]float64{}, FillText: map[string]string{}, Types: map[string]string{}, CSV: map[string]string{}}
 
 // columnsFlag is a flag with a value for each of some columns, as in label=-1,age=0.
 type columnsFlag struct {
 	kind  string // of the values
 	set   func(column, value string) error
+	all   bool // whether a value without a column is for all
 	pairs []string
 }
 
@@ -43,6 +45,9 @@ func (f *columnsFlag) Type() string   { return "COLUMN=" + f.kind }
 
 func (f *columnsFlag) Set(text string) error {
 	for pair := range strings.SplitSeq(text, ",") {
+		if f.all && pair != "" && !strings.Contains(pair, "=") {
+			pair = "*=" + pair
+		}
 		i := strings.LastIndexByte(pair, '=')
 		if i < 1 {
 			return fmt.Errorf("%q is not a column and its %s", pair, strings.ToLower(f.kind))
@@ -57,8 +62,12 @@ func (f *columnsFlag) Set(text string) error {
 
 func setFill(column, text string) error {
 	value, err := strconv.ParseFloat(text, 64)
-	if err != nil {
-		return fmt.Errorf("column %q: %q is not a number", column, text)
+	if errors.Is(err, strconv.ErrSyntax) {
+		dataFlags.FillText[column] = text
+		return nil
+	}
+	if n, ok := new(big.Int).SetString(text, 10); err != nil || ok && new(big.Float).SetInt(n).Cmp(big.NewFloat(value)) != 0 {
+		return fmt.Errorf("column %q: %s would be rounded: use a number up to 2^53", column, text)
 	}
 	dataFlags.Fill[column] = value
 	return nil
@@ -130,12 +139,12 @@ func addDataFlags(f *pflag.FlagSet) {
 	}
 	f.StringVar(&dataFlags.Split, split, "", "split to read, such as train, train+test or all")
 	f.StringVar(&dataFlags.Config, config, "", "subset to read, among the configs of the data set card")
-	f.Var(&columnsFlag{kind: "NUMBER", set: setFill}, "fill", "values for the nulls of columns, as in label=-1,age=0")
+	f.Var(&columnsFlag{kind: "VALUE", set: setFill, all: true}, "fill", "values for nulls, as in age=0,city=unknown, or one for all columns")
 	f.IntVar(&dataFlags.SkipBad, "skip-bad", 0, "leave out up to this many samples that can't be read")
 	f.Var(cacheSize{}, "cache-size", "disk space for decoded data, such as 500GB (default: all but a tenth of the disk)")
 	f.StringVar(&dataFlags.Field, "field", "", "for JSON: the `KEY` that has the rows, as in data or result.rows")
 	f.StringVar(&dataFlags.Orient, "orient", "", "for JSON: the `LAYOUT`: records, columns, index, split, table, values or row (default: detected)")
-	f.Var(&columnsFlag{kind: "TYPE", set: setType}, "types", "for CSV: types of columns, as in zip=string (default: what fits all values)")
+	f.Var(&columnsFlag{kind: "TYPE", set: setType}, "types", "types of columns: city=category, and for CSV also zip=string and others")
 	f.Var(&csvFlag{}, "csv", "for CSV: settings of pandas.read_csv, as in skiprows=2,encoding=cp1252")
 	f.IntVar(&dataFlags.Tokens, "tokens", 0, "for files of tokens: how many a row has (default 1024)")
 	f.TextVar(&dataFlags.TokenType, "token-type", batch.Type(0), "for files of tokens that don't say it: uint16, uint32 or another type")

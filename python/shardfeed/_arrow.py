@@ -68,7 +68,8 @@ class Stream:
         for name in self.files:
             if "_type" not in (features.get(name) or {}):
                 features[name] = {"_type": "Image"}
-        return {"huggingface": json.dumps({"info": {"features": features}})}
+        index = (self.schema.metadata or {}).get(b"pandas", b"{}").decode()
+        return {"huggingface": json.dumps({"info": {"features": features}}), "pandas": index}
 
     def _stored_type(self, field: Any) -> Any:
         """Return the type to cast a column to, or None. Columns with nulls keep their type."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import warnings
 import weakref
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
 from typing import Any
 
@@ -15,7 +15,7 @@ from . import _rows
 from ._calls import Ended
 from ._feed import Feed
 from ._layout import Layout
-from ._reading import Files
+from ._reading import Files, fill_of
 from ._steps import row_numbers
 
 
@@ -53,8 +53,14 @@ class Dataset:
     @property
     def classes(self) -> list[str] | None:
         """The names of the classes in the column "label", or else in the first column that has some."""
-        classes = self._table["classes"]
-        return list(classes.get("label") or next(iter(classes.values()))) if classes else None
+        classes = self.categories
+        first = next((column["name"] for column in self._table["stored"] if column["name"] in classes), "")
+        return classes.get("label") or classes.get(first)
+
+    @property
+    def categories(self) -> dict[str, list[str]]:
+        """The names for the codes in each column of categories or classes, also of those in a matrix."""
+        return {column: list(names or ()) for column, names in self._table["classes"].items()}
 
     def __getitem__(self, index: int) -> dict[str, Any]:
         return self._read([index])[0]
@@ -140,11 +146,13 @@ def _only(files: Files, name: str, stored: list[dict[str, Any]]) -> Files:
     """Return the files with one column, and without the options that are for others."""
     if name in files.options.get("matrices", {}):  # it may be made of all other columns
         return files
-    fill = {column: value for column, value in files.options.get("fill", {}).items() if _within(column, name)}
+    fill = files.options.get("fill")
+    if isinstance(fill, Mapping):  # a Series may name any columns
+        fill = {column: value for column, value in fill_of(fill).items() if column == "*" or _within(column, name)}
     files = files.changed(columns=[name], matrices=None, pad=None, fill=fill)
-    if not any(map(_is_list, stored)):
+    if not any(_is_list(column) or column["kind"] in ("value", "json") for column in stored):
         files = files.changed(max_length=None)
-    if not any(column["kind"] == "image" for column in stored):
+    if not any(column["kind"] in ("image", "value") for column in stored):
         files = files.changed(image_size=None, image_crop=None, image_flip=None)
     return files
 

@@ -22,9 +22,29 @@ def _columns(names: Any) -> dict[str, Any]:
     return {"Columns": list(names)}
 
 
-def _fill(values: Any) -> dict[str, Any]:
-    texts = {name: value for name, value in by_column("fill", values).items() if isinstance(value, str)}
-    return {"FillText": texts, "Fill": {name: number("fill", name, value) for name, value in values.items() if name not in texts}}
+def fill_of(values: Any) -> Mapping[str, Any]:
+    """Return the option fill by column."""
+    if hasattr(values, "items"):
+        return {str(name): value for name, value in values.items()}
+    return {"*": values} if numpy.isscalar(values) else by_column("fill", values)
+
+
+def _fill(given: Any) -> dict[str, Any]:
+    values = fill_of(given)
+    texts = {name: value for name, value in values.items() if isinstance(value, str)}
+    numbers = {name: number("fill", name, value) for name, value in values.items() if name not in texts}
+    return {"FillText": texts, "Fill": numbers, "LooseFill": not isinstance(given, Mapping)}
+
+
+def _types(types: Any) -> dict[str, Any]:
+    plain, categories = {}, {}
+    for column, of in types.items():
+        names = of if isinstance(of, (list, tuple)) else getattr(of, "categories", None)  # of pandas
+        if names is None:
+            plain[column] = str(of)
+        else:
+            categories[column] = [str(name) for name in names]
+    return {"Types": plain, "Categories": categories}
 
 
 def _csv(settings: Any) -> dict[str, Any]:
@@ -47,7 +67,7 @@ OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
     "image_crop": lambda v: {"Images": {"Crop": v}},
     "image_flip": lambda v: {"Images": {"Flip": bool(v)}},
     "skip_bad": lambda v: {"SkipBad": integer("skip_bad", v, 0)},
-    "types": lambda v: {"Types": {name: str(of) for name, of in v.items()}},
+    "types": _types,
     "csv": _csv,
     "field": lambda v: {"Field": str(v)},
     "orient": lambda v: {"Orient": str(v)},

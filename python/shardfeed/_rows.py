@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import pickle
+import warnings
 from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
@@ -54,7 +55,10 @@ class _Unpickler(pickle.Unpickler):
         kind, first, *others = pid
         if kind in ("pixels", "file"):
             first = self.payload[first[0] : first[1]]
-        return _OBJECTS[kind](first, *others)
+        try:
+            return _OBJECTS[kind](first, *others)
+        except OverflowError:
+            raise OSError(f"the {kind} {first} is beyond the range of Python's: choose other columns") from None
 
 
 def _error(message: str) -> NoReturn:
@@ -62,6 +66,8 @@ def _error(message: str) -> NoReturn:
 
 
 def _duration(count: int, nanoseconds: int) -> timedelta:
+    if count * nanoseconds % 1000:
+        warnings.warn("rows cut nanoseconds to microseconds, as Python's times do: batches without a transform keep them", stacklevel=1)
     return timedelta(microseconds=count * nanoseconds // 1000)
 
 

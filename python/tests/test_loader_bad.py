@@ -52,7 +52,7 @@ def left():
         (dict(image_size=8), ValueError, "no column has images"),
         (dict(image_flip=True), ValueError, "no column has images"),
         (dict(max_length=8), ValueError, "max_length"),
-        (dict(fill=0), TypeError, "fill is 0"),
+        (dict(fill=[0]), TypeError, "name the columns"),
         (dict(fill={"other": 0}), ValueError, "fill has values"),
         (dict(fill={"label": "a"}), ValueError, "fill has text for column .label"),
         (dict(fill={"label": None}), TypeError, "fill has None for column 'label'"),

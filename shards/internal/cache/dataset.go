@@ -52,6 +52,8 @@ type about struct {
 	Parts  []partInfo `json:"parts"`
 	// Warnings are those of format.Format.Open. Each part stores its own.
 	Warnings []string `json:"warnings,omitempty"`
+	// Categories has the names that Retype has found, by column.
+	Categories map[string][]string `json:"categories,omitempty"`
 }
 
 type partInfo struct {
@@ -80,6 +82,9 @@ func newDataset(ctx context.Context, path string, f *format.Format, files []sour
 	if plan != nil {
 		fmt.Fprintf(hash, "%#v\n", *plan)
 	}
+	if opts.Retype.Any() {
+		fmt.Fprintf(hash, "%q\n", opts.Retype)
+	}
 	var local []string
 	for _, file := range files {
 		below := file.Below() // which may be a class
@@ -98,6 +103,9 @@ func newDataset(ctx context.Context, path string, f *format.Format, files []sour
 	d.parts = sync.OnceValues(func() ([]format.Part, error) {
 		ctx, warnings := format.Collect(ctx)
 		parts, err := f.Parts(ctx, set)
+		if err == nil && opts.Retype.Any() {
+			parts, err = d.retype(ctx, parts, opts.Retype)
+		}
 		d.warnings = warnings()
 		return joinSmall(ctx, parts), err
 	})
@@ -151,7 +159,7 @@ func (d *dataset) prepare(ctx context.Context) error {
 	if len(parts) == 0 {
 		return fmt.Errorf("%s has no rows", d.path)
 	}
-	d.about = about{Source: d.path, Warnings: d.warnings}
+	d.about = about{Source: d.path, Warnings: d.warnings, Categories: d.about.Categories}
 	var types []format.Column
 	var unknown []int // parts whose rows tell their number, or the columns
 	for i, p := range parts {
@@ -263,6 +271,7 @@ func (d *dataset) open(parts []partInfo, opts mapped.Options) (*mapped.Table, er
 			files.Names = append(files.Names, filepath.Join(dir, mapped.ShardName(k)))
 		}
 	}
+	opts.Warn = d.warn
 	return mapped.Open(files, opts)
 }
 

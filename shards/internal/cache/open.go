@@ -24,6 +24,7 @@ type Options struct {
 	Size     int64
 	Format   format.Options
 	Read     mapped.Options
+	Retype   Retype
 	SkipBad  int
 	Skipped  func(error)
 	Progress func(Progress) // must not be nil

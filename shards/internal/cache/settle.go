@@ -31,7 +31,7 @@ func (d *dataset) settle(ctx context.Context, parts []format.Part, types []forma
 		return nil
 	}
 	var mu sync.Mutex
-	err := d.surveyAll(ctx, parts, func(_ int, columns []format.Column, _ int) {
+	err := d.surveyAll(ctx, parts, func(_ int, columns []format.Column) {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, c := range columns {
@@ -80,7 +80,7 @@ func (n *needs) apply(c *format.Column) {
 }
 
 // surveyAll calls Survey for several parts at a time. Their warnings are left to decode.
-func (d *dataset) surveyAll(ctx context.Context, parts []format.Part, look func(part int, columns []format.Column, first int)) error {
+func (d *dataset) surveyAll(ctx context.Context, parts []format.Part, look func(part int, columns []format.Column)) error {
 	group, ctx := errgroup.WithContext(format.WithWarn(ctx, func(string) {}))
 	size := int64(0)
 	for _, p := range parts {
@@ -90,7 +90,7 @@ func (d *dataset) surveyAll(ctx context.Context, parts []format.Part, look func(
 	var done, rows atomic.Int64
 	for i, p := range parts {
 		group.Go(func() error {
-			_, n, err := Survey(ctx, p, func(columns []format.Column, first int) { look(i, columns, first) })
+			_, n, err := Survey(ctx, p, func(columns []format.Column, _ int) { look(i, columns) })
 			d.progress(Progress{Source: d.path, Done: int(done.Add(1)), Parts: len(parts), Rows: int(rows.Add(int64(n)))})
 			return err
 		})

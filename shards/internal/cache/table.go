@@ -18,6 +18,17 @@ type complete struct {
 	set *dataset
 }
 
+// Categories returns the names that Options.Retype has found, by column.
+func Categories(r mapped.Reader) map[string][]string {
+	switch r := r.(type) {
+	case complete:
+		return r.set.about.Categories
+	case *Lazy:
+		return r.pieces.set.about.Categories
+	}
+	return nil
+}
+
 func (c complete) File(row int) string { return c.set.file(row) }
 
 // Lazy is a mapped.Reader that decodes the parts of a data set while it is read.

@@ -1,6 +1,7 @@
 package format
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -16,7 +17,8 @@ import (
 // encoder encodes the items of Arrow arrays of one type as package value does.
 type encoder struct {
 	tag    value.Tag
-	number batch.Type // of numbers, and of the counts of times
+	number batch.Type    // of numbers, and of the counts of times
+	unit   time.Duration // of times, unless an array has its own
 	zone   string
 	fixed  bool // whether the type gives the length of the lists
 	name   string
@@ -99,7 +101,7 @@ var tags = map[arrow.Type]value.Tag{
 }
 
 func (e *encoder) setType(t arrow.DataType) {
-	e.tag, e.number = tags[t.ID()], numbers[t.ID()]
+	e.tag, e.number, e.unit = tags[t.ID()], numbers[t.ID()], unitOf(t)
 	if e.tag == 0 && e.number != 0 {
 		e.tag = value.Number
 	}
@@ -220,10 +222,10 @@ func (e *encoder) addNumber(to *value.Buffer, a arrow.Array, i int) {
 	switch {
 	case e.tag == value.Number:
 		to.Typed(value.Number, e.number, e.numbersIn(a, i, i+1))
-	case unitOf(a.DataType()) > 0:
+	case e.unit > 0:
 		defer to.End(to.Begin(e.tag))
 		to.Typed(value.Number, e.number, e.numbersIn(a, i, i+1))
-		if to.Int(int64(unitOf(a.DataType()))); e.tag == value.Timestamp {
+		if to.Int(int64(cmp.Or(unitOf(a.DataType()), e.unit))); e.tag == value.Timestamp {
 			to.Text(e.zone)
 		}
 	default:

@@ -36,7 +36,7 @@ func arrowStream(r io.ReaderAt, size int64) (schema []byte, begin, end int64, er
 	if end = size - 10 - int64(binary.LittleEndian.Uint32(last)); string(last[4:]) != magic || end < 8 {
 		return nil, 0, 0, errors.New("the file has no footer: copy or write it again")
 	}
-	if binary.LittleEndian.Uint32(first[8:]) >= 8 { // a length, or what is before one
+	if binary.LittleEndian.Uint32(first[8:]) >= 32 { // a length, or what is before one; else the offset of the schema's table
 		return nil, 8, end, nil
 	}
 	footer, err := readMost(io.NewSectionReader(r, end, size-10-end), nil, int(size-10-end))

@@ -47,7 +47,12 @@ func (f *csvFile) rows(ctx context.Context, types map[string]csvColumn, write fu
 			}
 		}
 		return nil
-	}, write)
+	}, func(columns []Column) error {
+		for i := range columns {
+			columns[i].Index = t.index && columns[i].Name == t.names[0]
+		}
+		return write(columns)
+	})
 	if err == nil {
 		t.noteRows()
 		f.set.warn(ctx, f.Name, &t.notes)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/mmap"
 	"github.com/shardfeed/shardfeed/internal/value"
@@ -165,9 +166,11 @@ func (v *Values) ReplaceNulls(dst []byte, begin, size int) {
 
 // NullError is the error for a null without a value to replace it.
 type NullError struct {
-	Row   int // counted in the record batch, or -1 if it is unknown
-	Nulls int64
-	Image bool // whether the column has image files
+	Row    int // counted in the record batch, or -1 if it is unknown
+	Nulls  int64
+	Image  bool     // whether the column has image files
+	All    []string // all columns with such nulls, and how many each has
+	Misfit error    // why a value that the user has given isn't used
 }
 
 // Error says where the null is and what to do.
@@ -180,9 +183,20 @@ func (e *NullError) Error() string {
 	if e.Nulls == 1 {
 		plural = ""
 	}
-	cure := "replace them, or set a value for them (Options.Fill)"
+	cure := "remove these rows, or set one value for all nulls, or one for each column (Options.Fill)"
 	if e.Image {
 		cure = "remove these rows, or, if the images lie in files of their own, call save_to_disk, which copies them"
+	}
+	if e.Misfit != nil {
+		cure = e.Misfit.Error() + ": give it a value of its own"
+	}
+	if len(e.All) > 1 || len(e.All) == 1 && !e.Image {
+		const most = 100
+		columns := strings.Join(e.All[:min(len(e.All), most)], ", ")
+		if len(e.All) > most {
+			columns += fmt.Sprintf(" and %d more", len(e.All)-most)
+		}
+		cure = "values are missing in " + columns + ": " + cure
 	}
 	return fmt.Sprintf("%v: it has %d null%s%s: %s", ErrUnsupported, e.Nulls, plural, where, cure)
 }
@@ -199,7 +213,7 @@ func (c Column) nulls(r record, buffer int, first, n, missing int64, v *Values) 
 		return m, err
 	}
 	if len(bits) == 0 && c.Fill == nil {
-		return m, &NullError{-1, missing, c.Kind == Image}
+		return m, &NullError{Row: -1, Nulls: missing, Image: c.Kind == Image}
 	}
 	if first+n > 8*int64(len(bits)) {
 		return m, fmt.Errorf("malformed: %d bytes of validity for %d values", len(bits), first+n)
@@ -213,12 +227,12 @@ func (c Column) nulls(r record, buffer int, first, n, missing int64, v *Values) 
 			continue
 		}
 		if v.offsets == nil {
-			return m, &NullError{i / int(n/r.rows), missing, c.Kind == Image}
+			return m, &NullError{Row: i / int(n/r.rows), Nulls: missing, Image: c.Kind == Image}
 		}
 		item := i / int(n/int64(v.items))
 		for row := range int(r.rows) {
 			if begin, end, ok := v.Row(row); ok && begin <= item && item < end {
-				return m, &NullError{row, missing, c.Kind == Image}
+				return m, &NullError{Row: row, Nulls: missing, Image: c.Kind == Image}
 			}
 		}
 	}

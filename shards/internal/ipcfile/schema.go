@@ -335,6 +335,11 @@ func (f *File) Columns(names []string) ([]Column, error) {
 	return columns, nil
 }
 
+// Has reports whether the file has a column, of any type.
+func (f *File) Has(column string) bool {
+	return slices.ContainsFunc(f.fields, func(c field) bool { return c.name == column })
+}
+
 // measured reports whether the column has lists whose length the schema doesn't say.
 func (c Column) measured() bool {
 	return slices.ContainsFunc(c.levels, func(l level) bool { return l.measured })

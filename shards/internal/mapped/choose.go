@@ -1,7 +1,6 @@
 package mapped
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 
@@ -48,7 +47,7 @@ func (t *Table) choose(file *ipcfile.File, files Files) ([]ipcfile.Column, error
 	for i := range columns {
 		columns[i].Strict = t.strict
 	}
-	if err := setFill(columns, t.opts.flatFill(columns), t.opts.Nulls); err != nil {
+	if err := t.setFill(columns); err != nil {
 		return nil, err
 	}
 	if len(t.shards) > 1 {
@@ -135,28 +134,4 @@ func describe(file *ipcfile.File, columns []ipcfile.Column) ([]schema.Column, er
 		all[i] = schema.Column{Field: c.Field, Kind: string(c.Kind), Classes: classes}
 	}
 	return all, nil
-}
-
-// setFill sets the values that replace the nulls of columns, by their names. If all is
-// set, columns without a value get 0.
-func setFill(columns []ipcfile.Column, values map[string]float64, all bool) error {
-	found := 0
-	for i := range columns {
-		c := &columns[i]
-		if all {
-			c.Fill = make([]byte, c.Field.Type.Size())
-		}
-		v, ok := values[c.Field.Name]
-		if !ok {
-			continue
-		}
-		found++
-		if c.Fill = schema.Number(c.Field.Type, v); c.Fill == nil {
-			return fmt.Errorf("shards: Options.Fill: column %s can't have the value %v: its type is %v", c.Field.Name, v, c.Field.Type)
-		}
-	}
-	if found < len(values) {
-		return errors.New("shards: Options.Fill has values for columns that are not read: name only columns of the batches")
-	}
-	return nil
 }

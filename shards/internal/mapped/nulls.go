@@ -87,8 +87,7 @@ func (t *Table) nullRows(b *batch.Batch, rows []int, parts Parts) ([]ipcfile.Nul
 			from, at = p.Table, row-p.First
 		}
 		for column, n := range from.nulls {
-			name := t.fields[column].Name
-			if _, filled := t.opts.Fill[name]; n == 0 || filled {
+			if n == 0 || t.filled(column) {
 				continue
 			}
 			is, within, err := from.Null(column, at)

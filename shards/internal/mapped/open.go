@@ -24,6 +24,11 @@ type Options struct {
 	ClassFolders bool // whether the images come from a folder for each class
 	Checksums    bool
 	Alloc        batch.Allocator
+	Types        map[string]string       // that the columns should have
+	Categories   []string                // the columns that have become codes
+	Warn         func(messages []string) // may be nil
+
+	counting bool // whether all nulls are allowed: see allNulls
 }
 
 // Files are the shards of a table.
@@ -49,8 +54,12 @@ func Open(files Files, opts Options) (t *Table, err error) {
 	}
 	for _, name := range files.Names {
 		if err := t.add(name, files); err != nil {
-			return nil, errors.Join(err, t.Close())
+			closed := t.Close()
+			return nil, errors.Join(allNulls(err, files, opts), closed)
 		}
+	}
+	if opts.Warn != nil && len(t.shards) > 0 {
+		opts.Warn(t.warningsOf(t.shards[0].File))
 	}
 	t.fillBuckets()
 	size := t.Bytes()

@@ -230,6 +230,9 @@ func (r *reader) layout(samples []int) (batch.Layout, error) {
 					return batch.Layout{}, r.malformed(i, &n.record.values[i])
 				}
 				end = min(end, begin+r.lists[i].Most)
+				if begin == end {
+					total += int64(len(r.fillText(i, &n.record.values[i], row)))
+				}
 				longest = max(longest, end-begin)
 				total = min(total+int64(end-begin), math.MaxInt32+1) // NewLayout refuses that many
 				if r.ask {
@@ -438,7 +441,9 @@ func (r *reader) copyRun(targets []target, k int, n *run) error {
 				repeat(dst[n:], r.lists[i].Pad)
 				continue
 			}
-			t.items += end - begin
+			if t.items += end - begin; begin == end {
+				t.items += copy(dst, r.fillText(i, values, r.row))
+			}
 			t.Offsets[k+row+1] = int32(t.items)
 		}
 	}

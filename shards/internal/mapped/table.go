@@ -26,6 +26,7 @@ type Table struct {
 
 	columns []ipcfile.Column // that are read from the files: see choose
 	members [][]int          // of those, for each field
+	fills   []schema.Filling // of those, without packed rows
 	alone   []int            // the fields that are copied one by one
 	gather  gather           // how to copy the others
 

@@ -16,6 +16,7 @@ func (o Options) WholeColumns() (w ipcfile.Whole) {
 	if w.All = o.Whole; !o.Whole {
 		return w
 	}
+	w.Flat = slices.Clone(o.Categories)
 	for _, name := range o.Columns {
 		if strings.Contains(name, ".") { // other names don't change what the cache has
 			w.Named = append(w.Named, name)
@@ -27,17 +28,6 @@ func (o Options) WholeColumns() (w ipcfile.Whole) {
 		}
 	}
 	return w
-}
-
-// flatFill returns Options.Fill without the nested columns and their fields.
-func (o Options) flatFill(columns []ipcfile.Column) map[string]float64 {
-	fill := maps.Clone(o.Fill)
-	for _, c := range columns {
-		if o.Nested(string(c.Kind)) {
-			maps.DeleteFunc(fill, func(name string, _ float64) bool { return strings.HasPrefix(name+".", c.Field.Name+".") })
-		}
-	}
-	return fill
 }
 
 // encode returns a copy of a batch as shards.Options.Whole describes it.
@@ -75,7 +65,7 @@ func (r *reader) addValue(to *value.Buffer, i int, from batch.Column, k int) err
 	var nulls value.Nulls
 	for _, member := range r.members[i] {
 		v, c := &r.record.values[member], &r.columns[member]
-		if _, filled := r.opts.Fill[c.Field.Name]; v.Nulls == 0 || filled && (c.Kind == ipcfile.Number || c.Kind == ipcfile.Bool) {
+		if filled := r.fills[member].Value != nil; v.Nulls == 0 || filled && c.Kind != ipcfile.Image {
 			continue
 		}
 		item := c.Field

@@ -17,6 +17,8 @@ type Selection struct {
 	Columns   []string
 	Matrices  map[string][]string
 	Fill, Pad map[string]float64
+	FillText  map[string]string
+	LooseFill bool
 	MaxLength int
 	Nulls     bool
 	Whole     bool
@@ -91,8 +93,9 @@ func Matrix(name string, columns []batch.Field, members []int) (batch.Field, err
 
 // List says how lists become rows of a batch.
 type List struct {
-	Most int    // longer ones are cut
-	Pad  []byte // an item that fills the shorter rows of a batch, or nil
+	Most    int    // longer ones are cut
+	Pad     []byte // an item that fills the shorter rows of a batch, or nil
+	Warning string // if Pad is rounded
 }
 
 // Lists returns how the rows of each column are cut and padded.
@@ -119,6 +122,7 @@ func (o Selection) Lists(columns []Column) ([]List, error) {
 		if lists[i].Pad = Number(columns[i].Type, o.Pad[name]); lists[i].Pad == nil {
 			return nil, fmt.Errorf("shards: Options.Pad: column %q can't have the value %v: its type is %v", name, o.Pad[name], columns[i].Type)
 		}
+		lists[i].Warning = rounded("Pad", columns[i], o.Pad[name])
 	}
 	return lists, nil
 }

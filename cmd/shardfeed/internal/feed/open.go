@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"os"
 	"runtime"
@@ -82,6 +83,9 @@ func (s *server) open(ctx context.Context) error {
 	}
 	s.arena.Spare = 2*max(t.Prefetch, t.Window) + 8
 	t.Classes = map[string][]string{}
+	if p.Table() != nil {
+		maps.Copy(t.Classes, p.Table().Categories())
+	}
 	for _, c := range p.Columns() {
 		t.Stored = append(t.Stored, Column{Field: c.Field, Kind: c.Kind})
 		if c.Classes != nil {

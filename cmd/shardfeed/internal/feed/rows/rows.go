@@ -10,7 +10,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -39,7 +38,7 @@ func Open(ctx context.Context, path string, cfg pipeline.Config) (*Reader, error
 		return nil, err
 	}
 	r := &Reader{cfg: cfg, decoder: decoder}
-	cfg.Images, cfg.FillText = pipeline.Images{Encoded: true}, nil // Rows applies them, also in nested values
+	cfg.Images = pipeline.Images{Encoded: true} // Rows applies them, also in nested values
 	if r.Pipeline, err = pipeline.Open(ctx, path, cfg); err != nil {
 		return nil, err
 	}
@@ -55,20 +54,10 @@ func (r *Reader) check() error {
 	if im := r.cfg.Images; (im.Height > 0 || im.Flip) && !slices.ContainsFunc(r.Columns(), mayHaveImages) {
 		return errors.New("no column has images: leave out image_size and image_flip, or choose other columns")
 	}
-	unused := maps.Clone(r.cfg.FillText)
 	for _, c := range r.Columns() {
-		switch c.Kind {
-		case "value", "json":
-			maps.DeleteFunc(unused, func(name, _ string) bool { return strings.HasPrefix(name+".", c.Name+".") })
-		case "string", "binary":
-			if _, ok := r.cfg.Fill[c.Name]; ok {
-				return fmt.Errorf("fill has a number for column %q, which has text: use text", c.Name)
-			}
-			delete(unused, c.Name)
+		if _, ok := r.cfg.Fill[c.Name]; ok && (c.Kind == "string" || c.Kind == "binary") {
+			return fmt.Errorf("fill has a number for column %q, which has text: use text", c.Name)
 		}
-	}
-	if len(unused) > 0 {
-		return fmt.Errorf("fill has text for column %q, whose rows aren't text: use a number", slices.Sorted(maps.Keys(unused))[0])
 	}
 	return nil
 }

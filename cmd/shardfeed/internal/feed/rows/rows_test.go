@@ -114,7 +114,7 @@ func TestOptionsWithoutEffect(t *testing.T) {
 	for want, cfg := range map[string]pipeline.Config{
 		"no column has images": {Options: shards.Options{Columns: id}, Images: pipeline.Images{Flip: true}},
 		"no column has lists":  {Options: shards.Options{Columns: id, MaxLength: 1}},
-		"aren't text":          {FillText: map[string]string{"id": "?"}},
+		"aren't text":          {Options: shards.Options{FillText: map[string]string{"id": "?"}}},
 		"are not read":         {Options: shards.Options{Fill: map[string]float64{"chats": 0}}},
 	} {
 		if _, err := Open(t.Context(), path, cfg); err == nil || !strings.Contains(err.Error(), want) {

@@ -136,6 +136,11 @@ func (e *encoder) null(body []byte, name string) {
 	}
 	text, hasText := e.cfg.FillText[name]
 	number, hasNumber := e.cfg.Fill[name]
+	if !hasText && !hasNumber && len(body) > 0 { // a missing image or struct stays None
+		if number, hasNumber = e.cfg.Fill["*"]; value.Tag(missing) == value.Text || value.Tag(missing) == value.Bytes {
+			text, hasText = e.cfg.FillText["*"]
+		}
+	}
 	switch tag, t := value.Tag(missing), batch.Type(missing); {
 	case !hasText && !hasNumber:
 		e.op(opNone)

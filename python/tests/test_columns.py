@@ -1,0 +1,161 @@
+"""Types, nulls, matrices and categories, in files that other libraries wrote."""
+
+import datetime
+import decimal
+
+import pytest
+
+import shardfeed
+from shardfeed import Dataset, Loader
+
+pa, pd, pl = (pytest.importorskip(name) for name in ("pyarrow", "pandas", "polars"))
+feather, parquet = (pytest.importorskip(f"pyarrow.{name}") for name in ("feather", "parquet"))
+pytestmark = pytest.mark.filterwarnings("error::UserWarning")
+
+SAVE = {
+    "parquet": pd.DataFrame.to_parquet,
+    "feather": pd.DataFrame.to_feather,
+    "arrow": lambda frame, to: frame.to_feather(to, compression="uncompressed"),
+    "csv": pd.DataFrame.to_csv,
+    "jsonl": lambda frame, to: frame.to_json(to, orient="records", lines=True),
+    "shards": lambda frame, to: shardfeed.write(to, frame),
+}
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, tmp_path_factory, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path_factory.mktemp("cache")))
+    monkeypatch.chdir(tmp_path)
+
+
+def read(path=".", **options):
+    (batch,) = Loader(path, batch_size=1000, shuffle=False, as_="numpy", **options)
+    return {name: values if isinstance(values, list) else values.tolist() for name, values in batch.items()}
+
+
+def files(*columns, **options):
+    for i, column in enumerate(columns):
+        parquet.write_table(pa.table({"id": [i] * len(column), "v": column}), f"{i}.parquet", **options)
+
+
+@pytest.mark.parametrize("ending", SAVE)
+def test_categories_in_a_matrix_without_the_index(ending):
+    SAVE[ending](pd.DataFrame({"city": ["Rome", "Bern", "Oslo"], "a": 0.5, "y": [10, 9, 10]}, [7, 2, 3]), f"train.{ending}")
+    SAVE[ending](pd.DataFrame({"city": ["Rome", "Agra"], "a": 1.5, "y": 10}, [4, 1]), f"val.{ending}")
+    options = dict(columns=["y"], matrices={"x": None}, types={"city": "category", "y": "category"})
+    assert read(f"train.{ending}", **options) == {"y": [1, 0, 1], "x": [[2, 0.5], [0, 0.5], [1, 0.5]]}
+    with pytest.warns(UserWarning, match="Agra"):
+        val = Dataset(f"val.{ending}", **options)
+    assert val.categories == {"city": ["Bern", "Oslo", "Rome", "Agra"], "y": ["9", "10"]}
+    assert (val.classes, val[0]["y"], val[0]["x"].tolist()) == (["9", "10"], 1, [2, 1.5])
+
+
+@pytest.mark.parametrize("ending", ["parquet", "csv"])
+def test_category_names_and_nulls(ending):
+    SAVE[ending](pd.DataFrame({"v": ["low", None, "high"]}), f"a.{ending}")
+    assert read(types={"v": ["low", "high"]}, fill=-1)["v"] == [0, -1, 1]
+    assert read(types={"v": "category"}, fill={"v": "none"})["v"] == [1, 2, 0]
+
+
+@pytest.mark.parametrize("ending", ["parquet", "arrow", "shards"])
+def test_named_index(ending):
+    SAVE[ending](pd.DataFrame({"key": [5, 1, 2], "a": [1, 2, 3]}).set_index("key"), f"a.{ending}")
+    assert read(f"a.{ending}", matrices={"x": None}) == {"x": [[1], [2], [3]]}
+
+
+def test_nulls():
+    table = pa.table({"a": [1, None, 2], "b": [None, 0.5, 0.5], "t": ["x", "", None], "y": pa.array([0, 1, 1], pa.uint8())})
+    parquet.write_table(table, "a.parquet")
+    with pytest.raises(ValueError, match=r'missing in "a" \(1\), "b" \(1\), "t" \(1\).*fill'):
+        read()
+    assert read(fill=-1) == {"a": [1, -1, 2], "b": [-1, 0.5, 0.5], "t": ["x", "", ""], "y": [0, 1, 1]}
+    assert Dataset(".", fill={"*": 0, "t": "?"}).column("t") == ["x", "", "?"]
+    medians = table.to_pandas().median(numeric_only=True)
+    assert read(columns=["a"], fill=medians) == {"a": [1, 1.5, 2]}
+    assert Dataset(".", fill=medians).column("a").tolist() == [1, 1.5, 2]
+
+
+@pytest.mark.parametrize(
+    "options, message",
+    [
+        (dict(pad={"v": 2**24 + 1}), "pad: .* rounds"),
+        (dict(fill={"v": 1e-60}), "fill: .* rounds"),
+        (dict(types={"id": "string"}), "types has no effect"),
+        (dict(types={"other": "category"}), "types has no effect"),
+    ],
+)
+def test_options_warn(options, message):
+    files(pa.array([[1]], pa.list_(pa.float32())))
+    with pytest.warns(UserWarning, match=message):
+        read(**{"pad": {"v": 0.1}, **options})
+
+
+@pytest.mark.parametrize("first, second", [([1], pa.array([2**64 - 1], pa.uint64())), ([2**63 - 1], pa.array([-2.0])), ([3], pa.array([0.5]))])
+def test_numbers_of_two_files_are_exact(first, second):
+    files(first, second)
+    assert read()["v"] == first + second.to_pylist()
+
+
+@pytest.mark.parametrize("columns", [([2**53 + 1], [0.5]), ([decimal.Decimal("0.12345678901234567891")],)])
+def test_rounding_warns_if_the_column_is_read(columns):
+    files(*columns)
+    assert read(columns=["id"])["id"][0] == 0
+    with pytest.warns(UserWarning, match='"v".*rounded'):
+        read()
+
+
+def test_far_times_of_spark():
+    times = [datetime.datetime(2000, 1, 1), None, datetime.datetime.max, datetime.datetime.min]
+    files(times[:2], times[2:], use_deprecated_int96_timestamps=True, store_schema=False)
+    with pytest.warns(UserWarning, match="1µs"):
+        assert read(fill=0)["v"] == pa.array(times).cast("int64").fill_null(0).to_pylist()
+    assert Dataset(".").column("v") == times
+
+
+def test_rows_warn_of_nanoseconds():
+    files(pa.array([1001], pa.duration("ns")))
+    with pytest.warns(UserWarning, match="nanoseconds"):
+        assert Dataset(".")[0]["v"] == datetime.timedelta(microseconds=1)
+
+
+@pytest.mark.parametrize("lists", [[[[1, 2]], [[3]]], [[], [[]]]])
+def test_inner_lists_that_change_late(lists):
+    files(pa.array(lists, pa.list_(pa.list_(pa.int8()))), row_group_size=1)
+    assert read()["v"] == lists
+
+
+def test_column_truncates_nested_lists():
+    files([{"ids": [1, 2, 3]}])
+    assert Dataset(".", max_length=2).column("v") == [{"ids": [1, 2]}]
+
+
+@pytest.mark.parametrize("write", [parquet.write_table, feather.write_feather])
+def test_unread_columns(write):
+    for i, clash in enumerate([1, "a"]):
+        small = pa.array([1], pa.decimal32(3, 0))
+        write(pa.table([[1], ["b"], [clash], small, [i]], names=["twice", "twice", "clash", "small", "id"]), f"{i}.data")
+    assert read(columns=["id"]) == {"id": [0, 1]}
+    for name in "twice", "clash":
+        with pytest.raises(ValueError, match=f'.data.*"{name}"'):
+            read(columns=[name])
+
+
+def test_unions_of_version_4():
+    table = pa.table({"u": pa.UnionArray.from_sparse(pa.array([0], pa.int8()), [pa.array([5])]), "id": [7]})
+    with pa.ipc.new_file("a.arrow", table.schema, options=pa.ipc.IpcWriteOptions(metadata_version=pa.ipc.MetadataVersion.V4)) as file:
+        file.write_table(table)
+    assert read(columns=["id"]) == {"id": [7]}
+
+
+def test_types_of_polars():
+    values = {"e": ["y" * 20, "x"], "c": ["a", "b"], "wide": [-(2**62) - 1, 1]}
+    pl.DataFrame(values, {"e": pl.Enum(values["e"]), "c": pl.Categorical, "wide": pl.Int128}).write_ipc("a.arrow")
+    assert read() == values
+    assert Dataset(".")[1] == {"e": "x", "c": "b", "wide": 1}
+
+
+def test_types_of_duckdb():
+    query = "select 9007199254740993::decimal(38) d, 5::hugeint h, 'a'::enum('a') e, null n, uuid() u, interval 3 day i"
+    pytest.importorskip("duckdb").sql(query).write_parquet("a.parquet")
+    want = parquet.read_table("a.parquet").to_pydict()
+    assert read(fill=0) == {**want, "n": [0], "u": [want["u"][0].bytes]}

@@ -1,0 +1,93 @@
+package shards
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// useTrainingCodes gives categories without names those of the training split, if path or
+// Options.Split names another split.
+func useTrainingCodes(categories map[string][]string, path string, opts Options) {
+	if !slices.ContainsFunc(slices.Collect(maps.Values(categories)), func(names []string) bool { return len(names) == 0 }) {
+		return
+	}
+	train := opts
+	train.Warn, train.Skipped, train.Unread = func(string) {}, nil, nil
+	train.Columns, train.Matrices, train.Fill, train.FillText, train.Pad = slices.Sorted(maps.Keys(categories)), nil, nil, nil, nil
+	train.MaxLength, train.Nulls, train.Checksums = 0, true, false
+	warn := func(err error) {
+		opts.Warn(fmt.Sprintf("%s: its categories may have other codes than those of other splits: give their names as docs/columns.md shows: %v", redact.Path(path), err))
+	}
+	paths, sure := []string{path}, true
+	switch opts.Split {
+	case "train", discover.EveryFile:
+		return
+	case "":
+		paths, sure = trainingPaths(path)
+	default:
+		train.Split = "train"
+	}
+	for _, other := range paths {
+		found, err := find(other, &train)
+		if err != nil {
+			continue
+		}
+		rows, err := openRetyped(other, found, train, opts.retyping())
+		if err != nil {
+			warn(err)
+			return
+		}
+		for column, names := range cache.Categories(rows) {
+			if len(categories[column]) == 0 {
+				categories[column] = names
+			}
+		}
+		_ = rows.Close() // nothing was read
+		return
+	}
+	if sure {
+		warn(errNoTraining)
+	}
+}
+
+var (
+	errNoTraining = errors.New("no training split was found")
+	heldOut       = regexp.MustCompile(`(?i)(?:^|[^a-z])(test|testing|val|valid|validation|dev|eval|evaluation)(?:$|[^a-z])`)
+	partNumbers   = regexp.MustCompile(`-\d+-of-\d+[^./]*`)
+)
+
+// trainingPaths returns where the training split may be, if one of the last two names in path has
+// the word for another split. sure is true if that word is all of a name, but for its ending.
+func trainingPaths(path string) (paths []string, sure bool) {
+	names := strings.Split(strings.TrimSuffix(filepath.ToSlash(path), "/"), "/")
+	first := max(0, len(names)-2)
+	if strings.HasPrefix(path, "hf://") { // other hosts, buckets and repositories are no splits
+		first = max(first, 5)
+	} else if source.IsRemote(path) {
+		first = max(first, 3)
+	}
+	for _, word := range []string{"train", "training", "Train", "TRAIN"} {
+		other := slices.Clone(names)
+		for i := len(names) - 1; i >= first; i-- {
+			name := names[i]
+			if at := heldOut.FindStringSubmatchIndex(name); at != nil {
+				other[i] = name[:at[2]] + word + name[at[3]:]
+				paths = append(paths, partNumbers.ReplaceAllString(strings.Join(other, "/"), "-*"))
+				sure = sure || at[2] == 0 && (at[3] == len(name) || name[at[3]] == '.')
+			} else if strings.Contains(strings.ToLower(name), "train") {
+				break
+			}
+		}
+	}
+	return paths, sure
+}

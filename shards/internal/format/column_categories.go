@@ -1,0 +1,78 @@
+package format
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"math/big"
+	"slices"
+	"strconv"
+	"unicode/utf8"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// Names returns the value of each row as the name of a category, and which rows are null or NaN.
+func (c Column) Names() (names []string, null []bool, err error) {
+	names, null = make([]string, c.Rows), make([]bool, c.Rows)
+	copy(null, c.Null)
+	switch {
+	case c.Kind == "":
+	case c.Kind == ipcfile.Text || c.Kind == ipcfile.JSON || c.Kind == ipcfile.Bytes && !c.Refs():
+		for i := range names {
+			if names[i], err = nameOf(c.Row(i).Data, c.Kind); err != nil {
+				return nil, nil, fmt.Errorf("column %q can't be a category: %w (Options.Types)", c.Name, err)
+			}
+		}
+	case len(c.Shape) > 0:
+		return nil, nil, fmt.Errorf("column %q can't be a category: it is %v, not text or single numbers (Options.Types)", c.Name, c)
+	case c.Type >= batch.Float16:
+		for i, v := range numbersOf[float64](c) {
+			names[i], null[i] = strconv.FormatFloat(v, 'f', -1, max(32, 8*c.Type.Size())), null[i] || math.IsNaN(v)
+		}
+	default:
+		for i, v := range numbersOf[int64](c) {
+			switch {
+			case c.Kind == ipcfile.Bool:
+				names[i] = strconv.FormatBool(v != 0)
+			case c.Classes != nil && v >= 0 && v < int64(len(c.Classes)):
+				names[i] = c.Classes[v]
+			case c.Classes != nil:
+				null[i] = true
+			case c.Type == batch.Uint64:
+				names[i] = strconv.FormatUint(uint64(v), 10)
+			default:
+				names[i] = strconv.FormatInt(v, 10)
+			}
+		}
+	}
+	return names, null, nil
+}
+
+// nameOf returns text, bytes or JSON as the name of a category.
+func nameOf(data []byte, kind ipcfile.Kind) (name string, err error) {
+	if !utf8.Valid(data) {
+		return "", errors.New("its bytes aren't UTF-8")
+	}
+	if kind != ipcfile.JSON || len(data) == 0 || data[0] != '"' {
+		return string(data), nil
+	}
+	err = json.Unmarshal(data, &name)
+	return name, err
+}
+
+// SortNames sorts the names of categories: by value if all are numbers, and else as text.
+func SortNames(names []string) {
+	slices.Sort(names)
+	values := map[string]*big.Float{}
+	for _, name := range names {
+		v, ok := new(big.Float).SetString(name)
+		if !ok {
+			return
+		}
+		values[name] = v
+	}
+	slices.SortStableFunc(names, func(a, b string) int { return values[a].Cmp(values[b]) })
+}

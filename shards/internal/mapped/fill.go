@@ -1,0 +1,90 @@
+package mapped
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
+)
+
+// setFill sets the values that replace the nulls of columns. With Options.Nulls, the default is 0.
+func (t *Table) setFill(columns []ipcfile.Column) (err error) {
+	o, unused := t.opts, map[string]bool{}
+	for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(o.Fill)), maps.Keys(o.FillText)) {
+		unused[name] = true
+	}
+	delete(unused, schema.Others)
+	t.fills = make([]schema.Filling, len(columns))
+	for i := range columns {
+		c := &columns[i]
+		if delete(unused, c.Field.Name); o.Nested(string(c.Kind)) {
+			maps.DeleteFunc(unused, func(name string, _ bool) bool { return strings.HasPrefix(name, c.Field.Name+".") })
+		} else if t.fills[i], err = o.Filling(schema.Column{Field: c.Field, Kind: string(c.Kind)}); err != nil {
+			return err
+		}
+		if c.Fill = t.fills[i].Value; c.Fill == nil && (o.Nulls && t.fills[i].Misfit == nil || o.counting) {
+			c.Fill = make([]byte, c.Field.Type.Size())
+		}
+	}
+	if len(unused) > 0 && !o.LooseFill {
+		return fmt.Errorf("shards: Options.Fill has values for columns that are not read: name only columns of the batches, not %q", slices.Sorted(maps.Keys(unused)))
+	}
+	return nil
+}
+
+// filled reports whether the user has a value for the nulls in a column of the batches.
+func (t *Table) filled(column int) bool {
+	return !slices.ContainsFunc(t.members[column], func(k int) bool { return t.fills[k].Value == nil })
+}
+
+// fillText returns the text for an empty row of a column, which is "" unless the row is null.
+func (t *Table) fillText(column int, values *ipcfile.Values, row int) string {
+	if text := t.fills[column].Text; text != "" && values.Null(row, 1) {
+		return text
+	}
+	return ""
+}
+
+// NeedsFloat is an error about nulls that float64 would cure: it holds the values for them.
+type NeedsFloat struct {
+	error
+	Columns []string
+}
+
+// Unwrap returns the error about the nulls.
+func (e *NeedsFloat) Unwrap() error { return e.error }
+
+// allNulls completes an error about the nulls in one column with those in the others.
+func allNulls(err error, files Files, opts Options) error {
+	first, ok := errors.AsType[*ipcfile.NullError](err)
+	if !ok {
+		return err
+	}
+	opts.counting, opts.Checksums, opts.Warn = true, false, nil
+	t, other := Open(files, opts)
+	if other != nil {
+		return err
+	}
+	defer t.Close()
+	var misfits []string
+	for i, fill := range t.fills {
+		nulls, name := 0, t.columns[i].Field.Name
+		for _, r := range t.records {
+			nulls += r.values[i].Nulls
+		}
+		if nulls == 0 || fill.Value != nil || opts.Nulls && fill.Misfit == nil {
+			continue
+		}
+		if first.All = append(first.All, fmt.Sprintf("%q (%d)", name, nulls)); fill.Misfit != nil {
+			first.Misfit, misfits = fill.Misfit, append(misfits, name)
+		}
+	}
+	if misfits != nil {
+		return &NeedsFloat{err, misfits}
+	}
+	return err
+}

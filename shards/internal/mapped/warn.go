@@ -1,0 +1,33 @@
+package mapped
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// warningsOf returns the warnings about options that don't have the effect that they ask for.
+func (t *Table) warningsOf(file *ipcfile.File) (all []string) {
+	for _, f := range t.fills {
+		all = append(all, f.Warning)
+	}
+	for _, l := range t.lists {
+		all = append(all, l.Warning)
+	}
+	types := map[string]string{}
+	for _, c := range t.columns {
+		if types[c.Field.Name] = string(c.Kind); c.Kind == ipcfile.Number {
+			types[c.Field.Name] = c.Field.Type.String()
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(t.opts.Types)) {
+		if have, read := types[name]; read && have != t.opts.Types[name] {
+			all = append(all, fmt.Sprintf("Options.Types has no effect on column %q, which is %s: outside CSV files, the only type to choose is category", name, have))
+		} else if !read && !file.Has(name) {
+			all = append(all, fmt.Sprintf("Options.Types has no effect: there is no column %q", name))
+		}
+	}
+	return slices.DeleteFunc(all, func(message string) bool { return message == "" })
+}

@@ -1,0 +1,67 @@
+package schema
+
+import (
+	"fmt"
+	"math"
+	"strconv"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// Others is the name in Fill and FillText for all columns that they don't name.
+const Others = "*"
+
+// Filling says what replaces the nulls of a column.
+type Filling struct {
+	Value []byte // one value of the column's type, or nil if nothing replaces them
+	Text  string
+	// Misfit says why the column can't have its value. That is an error only if it has nulls.
+	Misfit error
+	// Warning is set if the nulls get another value than the user gave.
+	Warning string
+}
+
+// Filling returns what replaces the nulls of a column.
+func (o Selection) Filling(c Column) (f Filling, err error) {
+	isText, isNumber := c.Kind == "string" || c.Kind == "binary", c.Kind == "number" || c.Kind == "bool"
+	v, hasNumber := o.Fill[c.Name]
+	text, hasText := o.FillText[c.Name]
+	named := hasNumber || hasText
+	if hasText && !isText {
+		return f, fmt.Errorf("shards: Options.Fill has text for column %q, whose rows aren't text: use a number", c.Name)
+	}
+	if !named && c.Kind != "image" {
+		v, hasNumber = o.Fill[Others]
+		text, hasText = o.FillText[Others]
+	}
+	switch {
+	case hasText && isText:
+		return Filling{Value: []byte{0}, Text: text}, nil
+	case !hasNumber:
+		return f, nil
+	case !isNumber && !named:
+		return Filling{Value: []byte{0}}, nil
+	}
+	if f.Value = Number(c.Type, v); f.Value == nil || c.Kind == "bool" && v > 1 && !named {
+		err := fmt.Errorf("Options.Fill: column %s can't have the value %v: its type is %v", c.Name, v, c.Type)
+		if named && !o.LooseFill {
+			return f, fmt.Errorf("shards: %w", err)
+		}
+		return Filling{Misfit: err}, nil
+	}
+	if f.Warning = rounded("Fill", c, v); !isNumber && v != 0 {
+		f.Warning = fmt.Sprintf("Options.Fill: the nulls of column %q become empty, not %v, since it has no numbers", c.Name, v)
+	}
+	return f, nil
+}
+
+// rounded returns a warning if a column changes the value of an option. float32 may lose the last
+// digits of a fraction.
+func rounded(option string, c Column, v float64) string {
+	got := batch.Append[float64](nil, batch.Column{Field: batch.Field{Type: c.Type}, Rows: 1, Data: Number(c.Type, v)})[0]
+	printed, _ := strconv.ParseFloat(strconv.FormatFloat(got, 'g', -1, 32), 64)
+	if got == v || printed == v || math.IsNaN(v) || v != math.Trunc(v) && math.Abs(got/v-1) < 1e-7 {
+		return ""
+	}
+	return fmt.Sprintf("Options.%s: column %q is %v, which rounds %v to %v: use another value", option, c.Name, c.Type, v, got)
+}

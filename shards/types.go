@@ -1,0 +1,88 @@
+package shards
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// openTyped is openRows with categories, and with float64 for columns whose fill value needs it.
+func openTyped(path string, found *discover.Found, opts Options) (mapped.Reader, error) {
+	r := opts.retyping()
+	useTrainingCodes(r.Categories, path, opts)
+	rows, err := openRetyped(path, found, opts, r)
+	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
+		r.Floats = need.Columns
+		return openRetyped(path, found, opts, r)
+	}
+	return rows, err
+}
+
+// retyping returns the options about categories.
+func (o Options) retyping() cache.Retype {
+	r := cache.Retype{Categories: map[string][]string{}, Missing: map[string]string{}}
+	for name, typ := range o.Types {
+		if typ == "category" {
+			r.Categories[name] = nil
+		}
+	}
+	maps.Copy(r.Categories, o.Categories)
+	for name := range r.Categories {
+		_, number := o.Fill[name]
+		if text, ok := o.FillText[name]; ok {
+			r.Missing[name] = text
+		} else if text, ok := o.FillText[schema.Others]; ok && !number {
+			r.Missing[name] = text
+		}
+	}
+	return r
+}
+
+// openRetyped is openRows with other types. Even Arrow files are decoded for that.
+func openRetyped(path string, found *discover.Found, opts Options, r cache.Retype) (_ mapped.Reader, err error) {
+	if path = redact.Path(path); !r.Any() {
+		return openRows(path, found, opts)
+	}
+	o := opts.decodingOf(found)
+	o.Retype, o.Read.Categories = r, slices.Sorted(maps.Keys(r.Categories))
+	o.Read.Types, o.Read.FillText, o.Format.Types = maps.Clone(opts.Types), maps.Clone(opts.FillText), map[string]string{}
+	maps.Copy(o.Format.Types, opts.Types)
+	for name := range r.Categories {
+		delete(o.Read.Types, name)
+		delete(o.Read.FillText, name)
+		o.Format.Types[name] = "string"
+		if slices.ContainsFunc(found.Files, func(f source.File) bool { return strings.Contains("/"+f.Name, "/"+name+"=") }) {
+			delete(o.Format.Types, name) // it comes from the directories
+		}
+	}
+	f, files := found.Format, found.Files
+	if found.Shards != nil {
+		if err := checkShards(path, found, opts); err != nil {
+			return nil, err
+		}
+		if f, files, err = discover.Format(opts.Context, path, files, o.Format); err != nil {
+			return nil, err
+		}
+	}
+	return cache.Open(opts.Context, path, f, files, o)
+}
+
+// checkShards compares shards with their index.json, which decoding them doesn't.
+func checkShards(path string, found *discover.Found, opts Options) error {
+	if index, err := found.Indexes.Beside(found.Shards[0]); index == nil && !opts.Checksums {
+		return err
+	}
+	rows, err := openRows(path, found, Options{Context: opts.Context, Cache: opts.Cache, Warn: opts.Warn, Checksums: opts.Checksums, Nulls: true})
+	if err != nil {
+		return err
+	}
+	return rows.Close()
+}
