@@ -71,13 +71,6 @@ func sideBySide(arrays []array) (Part, error) {
 		p.Bytes += int64(a.rows) * int64(a.RowBytes())
 		p.Columns = append(p.Columns, a.columns()...)
 	}
-	named := map[string]bool{}
-	for _, c := range p.Columns {
-		if named[c.Name] {
-			return p, fmt.Errorf("%s: two arrays or fields are called %q: rename one", first.file, c.Name)
-		}
-		named[c.Name] = true
-	}
 	p.Read = func(ctx context.Context, write func([]Column) error) (err error) {
 		columns, readers := slices.Clone(p.Columns), make([]io.Reader, len(arrays))
 		bytes := 0

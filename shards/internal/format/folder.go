@@ -19,7 +19,7 @@ type folder struct {
 	zipped  map[string]zipEntry // the files that lie in archives, by name
 	columns []Column            // nil if the rows tell them
 	classes []string
-	// declared has the kinds, units and classes of columns of metadata, which Rows doesn't keep.
+	// declared has what Rows doesn't keep of the columns of metadata, such as their classes.
 	declared map[string]Column
 	flat     bool // whether the files have no classes, though they lie in several archives
 }

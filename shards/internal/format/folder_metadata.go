@@ -61,13 +61,8 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]Part, e
 	d.declared = map[string]Column{}
 	for _, m := range all {
 		for _, c := range m.columns {
-			if c.Kind == ipcfile.Value || c.Kind == ipcfile.Bool || c.Unit != 0 || c.Classes != nil {
-				name := cmp.Or(links.columns[c.Name].name, c.Name)
-				if to, ok := d.declared[name]; ok && (to.Unit != c.Unit || !slices.Equal(to.Classes, c.Classes)) {
-					return nil, fmt.Errorf("%s: column %q has other classes or another unit than in other metadata files: convert it", m.file.Name, name)
-				}
-				d.declared[name] = c.Empty()
-			}
+			c.Name = cmp.Or(links.columns[c.Name].name, c.Name)
+			d.declare(c, m.file.Name)
 		}
 		for row := range m.columns[0].Rows {
 			r := links.row(m, row)
@@ -76,6 +71,19 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]Part, e
 	}
 	warnUnread(ctx, d.Files, read, "no row of "+firstAndMore(tables[0].Name, len(tables))+" names them")
 	return d.parts(rows), nil
+}
+
+// declare adds a column of a metadata file to d.declared.
+func (d *folder) declare(c Column, file string) {
+	to := d.declared[c.Name]
+	to.Index, to.Fault, to.Note = to.Index || c.Index, cmp.Or(to.Fault, c.Fault), cmp.Or(to.Note, c.Note)
+	if c.Kind == ipcfile.Value || c.Kind == ipcfile.Bool && len(c.Shape) > 0 || c.Unit != 0 || c.Classes != nil {
+		if to.Kind != "" && (to.Unit != c.Unit || !slices.Equal(to.Classes, c.Classes)) {
+			to.Fault = fmt.Sprintf("%s: column %q has other classes or another unit than in other metadata files: convert it", file, c.Name)
+		}
+		to.Kind, to.Unit, to.Classes = c.Kind, c.Unit, c.Classes
+	}
+	d.declared[c.Name] = to
 }
 
 // readMetadata reads a metadata file into memory.

@@ -1,6 +1,7 @@
 package format
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -43,7 +45,12 @@ func (d *folder) read(ctx context.Context, all []folderRow, write func([]Column)
 		}
 		for i := range columns {
 			c := &columns[i]
-			if to, ok := d.declared[c.Name]; ok && c.Kind != "" {
+			to := d.declared[c.Name]
+			if c.Index, c.Note = to.Index, cmp.Or(c.Note, to.Note); to.Fault != "" {
+				*c = Faulty(c.Name, c.Rows, errors.New(to.Fault))
+			} else if to.Kind == ipcfile.Value && c.Kind != ipcfile.Bytes && c.Kind != "" {
+				*c = Faulty(c.Name, c.Rows, fmt.Errorf("column %q has different types in the metadata: convert it", c.Name))
+			} else if to.Kind != "" && c.Kind != "" {
 				c.Kind, c.Unit, c.Classes = to.Kind, to.Unit, to.Classes
 			}
 		}

@@ -48,7 +48,8 @@ func (s *mdsShard) read(ctx context.Context, write func([]Column) error) error {
 
 // rows reads the first n rows.
 func (s *mdsShard) rows(ctx context.Context, n int, write func([]Column) error) error {
-	rows := NewRows(s.file.Name, write)
+	bad := faults{}
+	rows := NewRows(s.file.Name, bad.marking(write))
 	objects := newObjects(rows).in(ctx)
 	set := func(c mdsColumn, data []byte) error {
 		if c.encoding == "json" {
@@ -61,7 +62,13 @@ func (s *mdsShard) rows(ctx context.Context, n int, write func([]Column) error) 
 		return rows.Set(c.name, value)
 	}
 	err := s.eachRow(ctx, n, func(row []byte) error {
-		if err := s.eachValue(row, set); err != nil {
+		err := s.eachValue(row, func(c mdsColumn, data []byte) error {
+			if err := set(c, data); err != nil {
+				return bad.add(ctx, rows, c.name, fmt.Errorf("column %q: %w", c.name, err))
+			}
+			return nil
+		})
+		if err != nil {
 			return rows.Err(err)
 		}
 		return rows.End()
@@ -151,7 +158,7 @@ func (s *mdsShard) eachValue(row []byte, use func(c mdsColumn, data []byte) erro
 			return errSize
 		}
 		if err := use(c, row[:size:size]); err != nil {
-			return fmt.Errorf("column %q: %w", c.name, err)
+			return err
 		}
 		row = row[size:]
 	}

@@ -63,7 +63,19 @@ func (c folderCase) read(t *testing.T) (got, said string) {
 		return "", err.Error()
 	}
 	for i, p := range parts {
-		parts[i].Read = func(_ context.Context, write func([]Column) error) error { return p.Read(ctx, write) }
+		parts[i].Read = func(_ context.Context, write func([]Column) error) error {
+			return p.Read(ctx, func(columns []Column) error {
+				columns = slices.Clone(columns)
+				for i, c := range columns {
+					if c.Fault != "" {
+						Warn(ctx, c.Fault)
+						columns[i].Fault = ""
+					}
+				}
+				return write(columns)
+			})
+		}
+
 	}
 	columns, err := readAll(parts)
 	if err != nil {
@@ -219,6 +231,7 @@ func TestTarSamples(t *testing.T) {
 		"two directories":         {files: one("x/0.jpg", "A", "y/0.txt", "a"), want: "__key__=x/0|y/0 jpg=<A>|null txt=null|a", said: "same directory"},
 		"endings of the writer":   {files: one("__meta__/x.json", "{}", "0.class", " -9223372036854775808", "0.img", jpg+"A"), want: "__key__=0 class=-9223372036854775808 img=<A>"},
 		"no integers":             {files: one("0.cls", "cat", "0.id", "18446744073709551615"), want: "__key__=0 cls=cat id=18446744073709551615", said: "come as they are"},
+		"a bad column":            {files: one("0.txt", "\xe9", "0.cls", "1"), want: "__key__=0 txt=null cls=1", said: "row 0: 0.txt: the text isn't UTF-8"},
 		"no ending":               {files: one("0.txt", "a", "labels", ""), want: "__key__=0 txt=a", said: `not read ("labels")`},
 		"ever new endings":        {files: one(dots...), said: "first dot"},
 	})
@@ -263,7 +276,7 @@ func TestRecordsAndMDS(t *testing.T) {
 		"list[png]":         {files: mdsOf("list[png]", littleOf[uint32](0, 1, 1)+"A"), want: `x=["QQ=="]`},
 		"short decimals":    {files: mdsOf("str_decimal", "1.10", "2E+3"), want: "x=1|2000"},
 		"long decimals":     {files: mdsOf("str_decimal", "9007199254740993"), want: "x=9007199254740992", said: "rounded"},
-		"huge integers":     {files: mdsOf("str_int", "9223372036854775808"), said: "no integer of 64 bits"},
+		"huge integers":     {files: mdsOf("str_int", "9223372036854775808"), want: "x=null", said: "no integer of 64 bits"},
 	}
 	for _, size := range []uint16{35615, 0xfeff} { // the first bytes of gzip and of UTF-16
 		text := strings.Repeat("a", int(size)-23)

@@ -79,39 +79,54 @@ func openNPY(ctx context.Context, set *Set) (parts []Part, err error) {
 	return parts, nil
 }
 
-// npyPart returns the part with some arrays. It leaves out those that can't be columns, with a
-// warning, so that the others can be read.
+// npyPart returns the part with some arrays. Those that can't be columns, or have other rows than
+// the largest, get a fault, so that the others can be read.
 func npyPart(ctx context.Context, all []array) (Part, error) {
 	var read []array
-	var unread []string
+	var faulty []Column
+	refuse := func(a array, column, why string) {
+		faulty = append(faulty, Faulty(column, 0, fmt.Errorf("%s: %s, or name other columns (Options.Columns)", a.file, why)))
+	}
+	largest := slices.MaxFunc(all, func(a, b array) int { return cmp.Compare(a.rows*a.RowBytes(), b.rows*b.RowBytes()) })
 	for _, a := range all {
-		if a.fields != nil {
-			a.fields = slices.DeleteFunc(a.fields, func(f npyField) bool {
-				left := f.column("", nil).Kind == ""
-				if left {
-					unread = append(unread, fmt.Sprintf("%s: %s is not read: no column holds its dtype %c%d: convert it, as with x.astype(float)", a.file, dotted(a.Name, f.name), f.code, f.size))
-				}
-				return left
-			})
-			if len(a.fields) == 0 {
-				continue
-			} else if len(all) == 1 && a.fields[0].name != "" { // a table
+		switch {
+		case a.unread == singleValue && largest.unread == "":
+			Warn(ctx, fmt.Sprintf("%s is not read: %s", a.file, a.unread))
+		case a.unread != "":
+			refuse(a, a.Name, a.unread)
+		case a.rows != largest.rows:
+			refuse(a, a.Name, fmt.Sprintf("it has %d rows, and %s has %d: store arrays of another length, such as those for testing, in files of their own", a.rows, largest.file, largest.rows))
+		case a.fields == nil:
+			read = append(read, a)
+		default:
+			if len(all) == 1 && a.fields[0].name != "" { // a table
 				a.Name = ""
 			}
-		}
-		if a.unread == "" {
-			read = append(read, a)
-		} else {
-			unread = append(unread, fmt.Sprintf("%s is not read: %s", a.file, a.unread))
+			a.fields = slices.DeleteFunc(a.fields, func(f npyField) bool {
+				c := f.column(dotted(a.Name, f.name), nil)
+				if c.Kind == "" {
+					refuse(a, c.Name, fmt.Sprintf("no column holds the dtype %c%d of %q: convert it", f.code, f.size, c.Name))
+				}
+				return c.Kind == ""
+			})
+			if len(a.fields) > 0 {
+				read = append(read, a)
+			}
 		}
 	}
 	if len(read) == 0 {
-		return Part{}, errors.New(unread[0])
+		return Part{}, errors.New(faulty[0].Fault)
 	}
-	for _, message := range unread {
-		Warn(ctx, message)
+	part, err := sideBySide(read)
+	part = part.withFaulty(faulty)
+	named := map[string]bool{}
+	for _, c := range part.Columns {
+		if named[c.Name] {
+			return part, fmt.Errorf("%s: two arrays or fields are called %q: rename one", part.Name, c.Name)
+		}
+		named[c.Name] = true
 	}
-	return sideBySide(read)
+	return part, err
 }
 
 func openNPZ(ctx context.Context, in *File, _ Options) ([]Part, error) {

@@ -106,16 +106,18 @@ func npyArray(ctx context.Context, file, name string, open func(context.Context)
 	return a, nil
 }
 
+const singleValue = "it is a single value: arrays have a row for each sample"
+
 // array describes the array as a column, or as a column for each field.
 func (h npyHeader) array(file, name string) array {
-	a := array{file: file, Field: batch.Field{Name: name}}
+	a := array{file: file, Field: batch.Field{Name: name, Type: batch.Uint8}}
 	switch {
 	case h.pickled():
 		a.unread = "it has Python objects, which need pickle: save numbers, or text as x.astype(str)"
 	case len(h.shape) == 0:
-		a.unread = "it is a single value: arrays have a row for each sample"
+		a.unread = singleValue
 	case product(h.size, h.shape[1:]) == 0:
-		a.unread = "its rows have no values"
+		a.unread = "its rows have no values: leave it out"
 	case h.plain():
 		c := h.fields[0].column(name, h.shape[1:])
 		a.rows, a.Field, a.kind, a.unit, a.swapped = h.shape[0], c.Field, c.Kind, c.Unit, h.fields[0].swapped

@@ -50,6 +50,7 @@ type tarFile struct {
 // tarReader makes rows of the files of an archive.
 type tarReader struct {
 	*tarFile
+	faults  faults
 	sample  sample
 	joins   bool              // whether the files come grouped by sample
 	key     string            // of the current sample
@@ -60,8 +61,9 @@ type tarReader struct {
 }
 
 func (t *tarFile) read(ctx context.Context, write func([]Column) error) error {
-	rows := NewRows(t.Name, write)
-	r := &tarReader{tarFile: t, joins: t.unsorted.Load(), numbers: map[string]int{}, before: map[string]uint64{}}
+	bad := faults{}
+	rows := NewRows(t.Name, bad.marking(write))
+	r := &tarReader{tarFile: t, faults: bad, joins: t.unsorted.Load(), numbers: map[string]int{}, before: map[string]uint64{}}
 	r.sample = sample{rows: rows, objects: newObjects(rows).in(ctx), tarColumns: t.columns, has: map[string]bool{}}
 	if t.refs.Load() {
 		r.sample.refs = map[string]bool{}
@@ -113,9 +115,12 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 	if r.widest = max(r.widest, len(s.has)+1); len(r.numbers) > min(r.widest+maxAbsent, maxEndings) {
 		return s.rows.Err(fmt.Errorf("%s: the files have more than %d endings, and each would be a column: %s", m.name, len(r.numbers)-1, firstDot))
 	}
-	if err := s.add(m); err != nil {
-		r.bad = true
-		return s.rows.Skip(ctx, s.rows.Err(fmt.Errorf("%s: %w", m.name, err)))
+	err := s.add(m)
+	if err != nil {
+		err = r.faults.add(ctx, s.rows, m.column, s.rows.Err(fmt.Errorf("%s: %w", m.name, err)))
+	}
+	if r.bad = err != nil; r.bad {
+		return s.rows.Skip(ctx, err)
 	}
 	return nil
 }

@@ -1,0 +1,56 @@
+package format
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+)
+
+// faults has the first error of each column with a value that can't be read. Only a user who asks
+// for the column gets it.
+type faults map[string]error
+
+// add notes an error in the current row, and returns nil. It returns the error if that isn't
+// about one column, or if bad rows are left out instead.
+func (f faults) add(ctx context.Context, rows *Rows, column string, err error) error {
+	if err == nil || ctx.Value(skipKey{}) != nil || errors.Is(err, ErrAgain) || errors.Is(err, errSize) || rows.bytes > maxBlock {
+		return err
+	}
+	if f[column] == nil {
+		f[column] = rows.Err(err)
+		rows.column(column)
+	}
+	return nil
+}
+
+// marking returns a function that passes rows to write, with the faults. The fault of a column of
+// JSON also holds for its fields.
+func (f faults) marking(write func([]Column) error) func([]Column) error {
+	return func(columns []Column) error {
+		for name, err := range f {
+			for i, c := range columns {
+				if c.Name == name || f[c.Name] == nil && strings.HasPrefix(c.Name, name+".") {
+					columns[i] = Faulty(c.Name, c.Rows, err)
+				}
+			}
+		}
+		return write(columns)
+	}
+}
+
+// withFaulty returns the part with more columns, which can't be read.
+func (p Part) withFaulty(faulty []Column) Part {
+	read := p.Read
+	p.Columns = slices.Concat(p.Columns, faulty)
+	p.Read = func(ctx context.Context, write func([]Column) error) error {
+		return read(ctx, func(columns []Column) error {
+			columns = slices.Clip(columns)
+			for _, c := range faulty {
+				columns = append(columns, Faulty(c.Name, columns[0].Rows, errors.New(c.Fault)))
+			}
+			return write(columns)
+		})
+	}
+	return p
+}
