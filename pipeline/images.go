@@ -73,7 +73,7 @@ func (p *Pipeline) addImages(alloc func() batch.Allocator) error {
 		}
 		d.Column, d.Alloc = c.Name, alloc()
 		d.Warn = func(loss string) {
-			warn(fmt.Sprintf("column %q: %s: to keep the values, use a transform, whose images keep their mode", c.Name, loss))
+			warn(fmt.Sprintf("column %q: %s: to keep the values, use a transform, whose images keep their mode (a folder of classes needs a metadata.csv for that)", c.Name, loss))
 		}
 		layout, err := batch.NewLayout([]batch.Field{c.Field}, 0)
 		if err == nil {

@@ -29,6 +29,9 @@ func Choose(ctx context.Context, files []source.File, opts Options) (*Format, []
 			return f, withCaptions(files, found), nil
 		}
 	}
+	if f == &tables && mostlyProse(ctx, read) {
+		err = ErrUnknown
+	}
 	// If only the content told the format, a known ending counts more.
 	if err == nil && (f.named(read[0].Name) || !slices.ContainsFunc(Fallbacks, func(f *Format) bool { return f != &texts && f.named(read[0].Name) })) {
 		return f, read, nil
@@ -52,6 +55,18 @@ func Choose(ctx context.Context, files []source.File, opts Options) (*Format, []
 		}
 	}
 	return nil, nil, ErrUnknown
+}
+
+// mostlyProse reports whether most of the first files are text, and no tables. Among many short
+// texts, one may look like a table.
+func mostlyProse(ctx context.Context, files []source.File) bool {
+	files, prose := files[:min(len(files), 10)], 0
+	for _, f := range files {
+		if head, err := Head(ctx, f); err == nil && len(head) > 0 && texts.named(f.Name) && !tables.Is(head) {
+			prose++
+		}
+	}
+	return 2*prose > len(files)
 }
 
 // describedFolder returns the format and the files of a folder with metadata files. The format

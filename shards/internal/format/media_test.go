@@ -207,10 +207,11 @@ func TestMediaFolders(t *testing.T) {
 
 func TestPlainText(t *testing.T) {
 	checkFolders(t, map[string]folderCase{
-		"prose":     {files: []string{"a.txt", "Slowly, it came.\nOne\u2029part, too.\n\"Wait, she said.\n"}, want: "text=Slowly, it came.|One\u2029part, too.|\"Wait, she said."},
-		"line ends": {files: []string{"a.txt", "\ufeffa \r\n\nb\rc", "b.txt.gz", packed(gzip.NewWriter, "d\n"), "README.txt", "no"}, want: "text=a ||b|c|d"},
-		"like zlib": {files: []string{"a.txt", "x^2\n"}, want: "text=x^2"},
-		"no UTF-8":  {files: []string{"a.txt", "café\ncaf\xe9\n"}, said: "line 2: the text isn't UTF-8"},
+		"prose":            {files: []string{"a.txt", "Slowly, it came.\nOne\u2029part, too.\n\"Wait, she said.\n"}, want: "text=Slowly, it came.|One\u2029part, too.|\"Wait, she said."},
+		"line ends":        {files: []string{"a.txt", "\ufeffa \r\n\nb\rc", "b.txt.gz", packed(gzip.NewWriter, "d\n"), "README.txt", "no"}, want: "text=a ||b|c|d"},
+		"one like a table": {files: []string{"a.txt", "1,000 ships", "b.txt", "Rain.", "c.txt", "Sun."}, want: "text=1,000 ships|Rain.|Sun."},
+		"like zlib":        {files: []string{"a.txt", "x^2\n"}, want: "text=x^2"},
+		"no UTF-8":         {files: []string{"a.txt", "café\ncaf\xe9\n"}, said: "line 2: the text isn't UTF-8"},
 	})
 }
 
