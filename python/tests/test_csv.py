@@ -75,3 +75,9 @@ def test_settings_are_those_of_pandas(tmp_path):
     path.write_text('Ernte\nOrt;Menge\n;kg\n"Köln;1.200,5\nUlm;7\nSumme;1.207,5\n', "cp1252")
     settings = {"sep": ";", "skiprows": [0, 2], "skipfooter": 1, "decimal": ",", "thousands": ".", "encoding": "cp1252", "quoting": csv.QUOTE_NONE}
     assert read(path, csv=settings) == pandas.read_csv(path, engine="python", **settings).to_dict("list")
+
+
+def test_index_is_no_feature(tmp_path):
+    pandas.DataFrame({"a": [0.5, 1.5], "y": [0, 1]}, index=[7, 9]).to_csv(tmp_path / "a.csv")
+    assert read(tmp_path)["f0"] == [7, 9]
+    assert read(tmp_path, columns=["x", "y"], matrices={"x": None})["x"] == [[0.5], [1.5]]
