@@ -12,9 +12,10 @@ import (
 type faults map[string]error
 
 // add notes an error in the current row, and returns nil. It returns the error if that isn't
-// about one column, or if bad rows are left out instead.
+// about one column, if another pass avoids it, or if bad rows are left out instead.
 func (f faults) add(ctx context.Context, rows *Rows, column string, err error) error {
-	if err == nil || ctx.Value(skipKey{}) != nil || errors.Is(err, ErrAgain) || errors.Is(err, errSize) || rows.bytes > maxBlock {
+	again := errors.Is(err, ErrAgain) || errors.Is(err, ErrIrregular) || errors.Is(err, ErrInColumn)
+	if err == nil || ctx.Value(skipKey{}) != nil || again || errors.Is(err, errSize) || rows.bytes > maxBlock {
 		return err
 	}
 	if f[column] == nil {
