@@ -100,12 +100,20 @@ func decode(ctx context.Context, part format.Part, dir string, types []format.Co
 	if part.Rows > 0 {
 		d.rowsPerShard = part.Rows // its shards must be known before it is decoded
 	}
-	for {
+	for widened := 0; ; {
 		before := rows.Load()
 		err := d.decode(ctx, part, rows)
 		switch {
 		case errors.Is(err, errWider):
 			rows.Add(before - rows.Load())
+			if widened++; widened == 2 { // don't start again for each further column
+				quiet, _ := format.Collect(ctx)
+				all, _, err := Survey(quiet, part, nil)
+				if err != nil {
+					return err
+				}
+				d.types = merge(types, all, format.Merge, part.Name)
+			}
 		case errors.Is(err, format.ErrAgain):
 			rows.Add(before - rows.Load())
 			d.types = types
@@ -202,11 +210,9 @@ func (d *decoder) write(columns []format.Column) (err error) {
 		}
 	}
 	data, null := make([]batch.Column, len(types)), make([]ipcfile.Null, len(types))
+	find := finder(columns)
 	for i, to := range types {
-		k := i
-		if k >= len(columns) || columns[k].Name != to.Name {
-			k = slices.IndexFunc(columns, func(c format.Column) bool { return c.Name == to.Name })
-		}
+		k := find(to.Name, i)
 		var c format.Column
 		if k >= 0 {
 			c = columns[k]

@@ -24,12 +24,9 @@ func mergerOf(p format.Part) merger {
 // merge returns types that hold the rows of both tables. New columns of b follow those
 // of a. A column whose types clash gets a Fault, which begins with where.
 func merge(a, b []format.Column, one merger, where string) []format.Column {
-	types := slices.Clone(a)
+	types, find := slices.Clone(a), finder(a)
 	for i, c := range b {
-		k := i
-		if k >= len(a) || a[k].Name != c.Name {
-			k = slices.IndexFunc(a, func(a format.Column) bool { return a.Name == c.Name })
-		}
+		k := find(c.Name, i)
 		if k < 0 {
 			types = append(types, c.Empty())
 			continue
@@ -53,6 +50,23 @@ func (one merger) column(a, b format.Column, where string) format.Column {
 	mayChange := a.Kind == b.Kind && (a.Unit != b.Unit || to.Type == batch.Float64 && (wide(a) || wide(b)))
 	to.Index, to.Unsure = a.Index || b.Index, a.Unsure || b.Unsure || mayChange
 	return to
+}
+
+// finder returns a function that returns the index of a column, or -1. It tries a guess first.
+func finder(columns []format.Column) func(name string, guess int) int {
+	var after map[string]int // the index plus 1
+	return func(name string, guess int) int {
+		if guess < len(columns) && columns[guess].Name == name {
+			return guess
+		}
+		if after == nil {
+			after = make(map[string]int, len(columns))
+			for i, c := range slices.Backward(columns) {
+				after[c.Name] = i + 1
+			}
+		}
+		return after[name] - 1
+	}
 }
 
 func sameTypes(a, b []format.Column) bool {

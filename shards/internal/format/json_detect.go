@@ -23,6 +23,8 @@ type outline struct {
 // indexKey matches the numbers, dates and tuples that pandas writes for an index.
 var indexKey = regexp.MustCompile(`^(-?\d+(\.\d+)?$|\d{4}-\d\d-\d\d|\(.*,.*\)$)`)
 
+var numberList = regexp.MustCompile(`^\[\s*[-\d]`)
+
 // outlines reads an object, and describes its first members. It sets what they say about the
 // columns in l.
 func (s *jsonStream) outlines(l *jsonLayout) (all []outline) {
@@ -30,12 +32,16 @@ func (s *jsonStream) outlines(l *jsonLayout) (all []outline) {
 		m := outline{key: key, kind: s.peek(), indexed: true}
 		if m.kind != '{' && m.kind != '[' || len(all) > maxNames {
 			s.value()
+		} else if key != "columns" && numberList.Match(s.text[:min(len(s.text), 100)]) { // much faster as a whole
+			m.entries = bytes.Count(s.value(), []byte(",")) + 1
 		} else {
 			for inner := range s.entries {
 				if m.entries++; m.entries == 1 {
 					m.item = s.peek()
 				}
-				m.keys = crc32.Update(m.keys+1, crc32.IEEETable, []byte(inner))
+				if m.kind == '{' {
+					m.keys = crc32.Update(m.keys+1, crc32.IEEETable, []byte(inner))
+				}
 				m.indexed = m.indexed && (m.entries > 100 || indexKey.MatchString(inner))
 				switch text := s.value(); {
 				case key == "columns" && m.kind == '[' && m.entries <= maxNames+1:

@@ -156,5 +156,10 @@ func valueLength(text []byte) int {
 		}
 		return -1
 	}
-	return bytes.IndexAny(text, ",]} \t\r\n")
+	for i, c := range text {
+		if c == ',' || c == ']' || c == '}' || c <= ' ' && i > 0 {
+			return i
+		}
+	}
+	return -1
 }

@@ -3,6 +3,7 @@ package mapped
 import (
 	"cmp"
 	"slices"
+	"sort"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/cpucache"
@@ -85,7 +86,7 @@ func (t *Table) plan() (alone []int, g gather) {
 	g.add(part{})
 	g.size, g.parts = g.parts[len(g.parts)-1].at, g.parts[:len(g.parts)-1]
 	for i, members := range t.members {
-		if !slices.Contains(alone, i) {
+		if _, isAlone := slices.BinarySearch(alone, i); !isAlone {
 			g.addMoves(i, t.fields[i], t.columns, members)
 		}
 	}
@@ -108,7 +109,7 @@ func (g *gather) addMoves(i int, f batch.Field, columns []ipcfile.Column, member
 	for _, k := range members {
 		c := columns[k].Field
 		next := move{fields: []int{i}, at: at, size: c.RowBytes()}
-		next.part = slices.IndexFunc(g.parts, func(p part) bool { return g.places[k] < p.at+p.size })
+		next.part = sort.Search(len(g.parts), func(p int) bool { return g.places[k] < g.parts[p].at+g.parts[p].size })
 		next.from = g.places[k] - g.parts[next.part].at
 		if c.Type != f.Type {
 			next.typ = c.Type

@@ -46,9 +46,10 @@ func (o Selection) Names(index []string, all func() ([]batch.Field, error)) (nam
 			return nil, nil, err
 		}
 		chosen := slices.Concat(append(slices.Collect(maps.Values(matrices)), names)...)
+		slices.Sort(chosen)
 		var others []string
 		for _, c := range columns {
-			if !slices.Contains(chosen, c.Name) {
+			if _, is := slices.BinarySearch(chosen, c.Name); !is {
 				others = append(others, c.Name)
 			}
 		}
