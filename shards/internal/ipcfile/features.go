@@ -15,8 +15,24 @@ import (
 // features is what Python's datasets writes about its columns into a schema, as
 // JSON.
 type features struct {
-	text []byte // in the mapping
-	all  json.RawMessage
+	text   []byte // in the mapping
+	all    *parsedFeatures
+	levels map[string][]level // of each column, once Hints has needed them
+}
+
+// parsedFeatures parses each object of the features only once, however many columns there are.
+type parsedFeatures struct {
+	root    json.RawMessage
+	objects map[*byte]map[string]json.RawMessage // by the address of their text
+}
+
+// members returns the members of an object, or nil for another value.
+func (p *parsedFeatures) members(text json.RawMessage) map[string]json.RawMessage {
+	members, known := p.objects[&text[0]]
+	if !known && json.Unmarshal(text, &members) == nil {
+		p.objects[&text[0]] = members
+	}
+	return members
 }
 
 // feature describes a column.
@@ -87,9 +103,11 @@ func (f *features) find(column string) (found feature, err error) {
 		if err := json.Unmarshal(f.text, &all); err != nil {
 			return found, fmt.Errorf("its metadata for datasets: %w", err)
 		}
-		f.all = all.Info.Features
+		f.all = &parsedFeatures{all.Info.Features, map[*byte]map[string]json.RawMessage{}}
+	} else if f.all == nil {
+		return found, nil
 	}
-	at := f.all
+	at := f.all.root
 	for len(at) > 0 {
 		if list := []json.RawMessage(nil); at[0] == '[' { // an old form of lists
 			if json.Unmarshal(at, &list) != nil || len(list) != 1 {
@@ -98,10 +116,7 @@ func (f *features) find(column string) (found feature, err error) {
 			at = list[0]
 			continue
 		}
-		var members map[string]json.RawMessage
-		if json.Unmarshal(at, &members) != nil {
-			return found, nil
-		}
+		members := f.all.members(at)
 		if kind := members["_type"]; len(kind) > 0 && kind[0] == '"' {
 			if of := members["feature"]; of != nil { // of lists
 				at = of
@@ -114,11 +129,9 @@ func (f *features) find(column string) (found feature, err error) {
 			return found, err
 		}
 		// The names of columns can contain dots: the longest one counts.
-		name := ""
-		for n := range members {
-			if rest, ok := strings.CutPrefix(column, n); ok && (rest == "" || rest[0] == '.') && len(n) > len(name) {
-				name = n
-			}
+		name := column
+		for name != "" && members[name] == nil {
+			name = name[:max(0, strings.LastIndexByte(name, '.'))]
 		}
 		at, column = members[name], strings.TrimPrefix(column[len(name):], ".")
 	}
@@ -300,12 +313,17 @@ func (f *File) Hints(column string) (h Hints, err error) {
 	err = Guard(func() error {
 		feature, err := f.features.find(column)
 		h = Hints{feature.kind(), feature.Names, feature.Shape}
-		for _, c := range f.fields {
-			if c.name != column || len(c.column.levels) == 0 {
-				continue
+		if f.features.levels == nil {
+			f.features.levels = map[string][]level{}
+			for _, c := range f.fields {
+				if len(c.column.levels) > 0 {
+					f.features.levels[c.name] = c.column.levels
+				}
 			}
+		}
+		if levels := f.features.levels[column]; levels != nil {
 			h.Sizes = nil
-			for _, l := range c.column.levels[:len(c.column.levels)-1] {
+			for _, l := range levels[:len(levels)-1] {
 				if l.kind != structOf {
 					h.Sizes = append(h.Sizes, l.size)
 				}
