@@ -152,7 +152,7 @@ def test_two_lightning_ranks_train_on_each_row_once(hub):
 
     requests = hub.requests()
     resolves = collections.Counter((r["Client"], r["File"]) for r in requests if r["Kind"] == "resolve")
-    assert len(resolves) == 2 * len(FILES)
+    assert len(resolves) == 2 * (len(FILES) + 1)  # with the data set card
     assert max(resolves.values()) <= 2  # with those that were refused
     assert {r["Kind"] for r in requests if r["Limited"]} == {"api", "resolve"}
     assert "rate limit" in done.stderr
