@@ -101,6 +101,10 @@ func (t *Table) Columns() []Column { return t.columns }
 // a matrix. The caller must not change them.
 func (t *Table) Categories() map[string][]string { return cache.Categories(t.rows) }
 
+// Paths says where the columns lay that are fields of structs in Arrow or Parquet. A path has the
+// names down to the field, and "" for each list between them: {"messages", "", "role"}.
+func (t *Table) Paths() map[string][]string { return t.rows.Paths() }
+
 // Nulls returns the number of nulls in each column, if Options.Nulls is set. It returns
 // nil if some rows aren't decoded yet.
 func (t *Table) Nulls() []int { return t.rows.Nulls() }

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from functools import cache
+from itertools import zip_longest
 from typing import Any, NoReturn
 from zoneinfo import ZoneInfo
 
@@ -80,6 +81,24 @@ def _timestamp(count: int, nanoseconds: int, zone: str = "") -> datetime:
     return moment.astimezone(datetime.strptime(zone, "%z").tzinfo if zone[0] in "+-" else ZoneInfo(zone))
 
 
+def _struct(*fields: tuple[Any, ...]) -> Any:
+    """Put flat columns together. Each field has its path, with "" for a list, and then its value."""
+    whole = None
+    for *path, value in fields:
+        whole = _with(whole, path, value)
+    return whole
+
+
+def _with(whole: Any, path: list[str], value: Any) -> Any:
+    if not path:
+        return value.item() if isinstance(value, numpy.generic) else value
+    if path[0]:
+        whole = whole or {}
+        whole[path[0]] = _with(whole.get(path[0]), path[1:], value)
+        return whole
+    return whole if value is None else [_with(old, path[1:], item) for old, item in zip_longest(whole or (), value)]
+
+
 @cache
 def _pillow() -> Any:
     try:
@@ -129,6 +148,7 @@ _OBJECTS: dict[str, Callable[..., Any]] = {
     "pixels": lambda data, size: _pillow().Image.frombytes("RGB", size, data),
     "file": _file,
     "tensor": lambda dtype, data, *shape: numpy.frombuffer(data, dtype).reshape(shape).copy(),
+    "struct": _struct,
     "decimal": Decimal,
     "integer": int,
     "timestamp": _timestamp,

@@ -159,3 +159,14 @@ def test_types_of_duckdb():
     pytest.importorskip("duckdb").sql(query).write_parquet("a.parquet")
     want = parquet.read_table("a.parquet").to_pydict()
     assert read(fill=0) == {**want, "n": [0], "u": [want["u"][0].bytes]}
+
+
+@pytest.mark.parametrize("names", [["s"], ["s", "chat", "a.b"]])
+def test_written_rows_stay_nested(names):
+    chats = [[{"role": "user", "n": 1}, {"role": "bot", "n": 2}], [], None]
+    table = pa.table({"s": [{"x": 1, "in": {"t": "a"}}] * 3, "chat": chats, "a.b": [1, 2, 3]}).select(names)
+    shardfeed.write("out", table)
+    assert list(Dataset("out", max_length=1 if "chat" in names else None)) == table.to_pylist()
+    assert Dataset("out").column("s") == table["s"].to_pylist()
+    assert Dataset("out", columns=["s.x"])[0] == {"s.x": 1}
+    assert read("out", columns=["s.in.t"]) == {"s.in.t": ["a"] * 3}

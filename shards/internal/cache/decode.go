@@ -35,8 +35,9 @@ type decoded struct {
 type storedColumn struct {
 	schema.Column
 	Unit        time.Duration
-	Index       bool   `json:",omitempty"`
-	Fault, Note string `json:",omitempty"`
+	Index       bool     `json:",omitempty"`
+	Path        []string `json:",omitempty"`
+	Fault, Note string   `json:",omitempty"`
 }
 
 // readDecoded describes the shards that decode has written to dir.
@@ -63,7 +64,7 @@ func readColumns(dir string) (types []format.Column, err error) {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, columnsFile), err)
 	}
 	for _, c := range columns {
-		types = append(types, format.Column{Column: batch.Column{Field: c.Field}, Kind: ipcfile.Kind(c.Kind), Unit: c.Unit, Classes: c.Classes, Index: c.Index, Fault: c.Fault, Note: c.Note})
+		types = append(types, format.Column{Column: batch.Column{Field: c.Field}, Kind: ipcfile.Kind(c.Kind), Unit: c.Unit, Classes: c.Classes, Index: c.Index, Path: c.Path, Fault: c.Fault, Note: c.Note})
 	}
 	return types, nil
 }
@@ -195,9 +196,10 @@ func (d *decoder) write(columns []format.Column) (err error) {
 		}
 	}
 	if d.w == nil {
-		cfg := mapped.WriterConfig{Volatile: true, Pack: true, RowsPerShard: d.rowsPerShard, Kinds: map[string]string{}, Classes: map[string][]string{}}
+		cfg := mapped.WriterConfig{Volatile: true, Pack: true, Paths: ipcfile.Paths{}, RowsPerShard: d.rowsPerShard, Kinds: map[string]string{}, Classes: map[string][]string{}}
 		for _, c := range types {
 			cfg.Kinds[c.Name], cfg.Classes[c.Name] = string(c.Kind), c.Classes
+			cfg.Paths.Add(c.Name, c.Path)
 			if c.Index {
 				cfg.Index = append(cfg.Index, c.Name)
 			}
@@ -255,7 +257,7 @@ func writeColumns(dir string, types []format.Column) error {
 		} else if c.Refs() {
 			c.Field.Type, c.Shape = batch.Uint8, []int{-1}
 		}
-		columns[i] = storedColumn{schema.Column{Field: c.Field, Kind: string(c.Kind), Classes: c.Classes}, c.Unit, c.Index, c.Fault, c.Note}
+		columns[i] = storedColumn{schema.Column{Field: c.Field, Kind: string(c.Kind), Classes: c.Classes}, c.Unit, c.Index, c.Path, c.Fault, c.Note}
 	}
 	text, err := json.Marshal(columns)
 	if err != nil {

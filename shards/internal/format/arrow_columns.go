@@ -28,6 +28,9 @@ func (n *arrowParts) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns
 	names, index := map[string]int{}, hints.Index()
 	keep := func(c flat) {
 		top := c.path[0]
+		if c.Path = hints.Paths()[c.Name]; c.Path == nil && len(c.path) > 1 {
+			c.Path = namesOf(schema.Field(top), c.path[1:])
+		}
 		c.Index = slices.Contains(index, schema.Field(top).Name)
 		c.Unsure = c.Unsure || c.Unit != 0 && n.int96
 		if name := n.unsupported[top]; name != "" {

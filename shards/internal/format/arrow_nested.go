@@ -24,6 +24,19 @@ func fieldsOf(t arrow.DataType) []arrow.Field {
 	return nil
 }
 
+// namesOf returns the path to a field in structs, as ipcfile.Paths has it.
+func namesOf(field arrow.Field, path []int) []string {
+	names := []string{field.Name}
+	for t := field.Type; len(path) > 0; {
+		if s, ok := t.(*arrow.StructType); ok {
+			names, t, path = append(names, s.Field(path[0]).Name), s.Field(path[0]).Type, path[1:]
+		} else {
+			names, t = append(names, ""), t.(arrow.ListLikeType).Elem()
+		}
+	}
+	return names
+}
+
 // listLike returns the type of lists that are like those of another type, with other items.
 func listLike(t, items arrow.DataType) arrow.DataType {
 	switch t := t.(type) {

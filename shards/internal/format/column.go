@@ -24,7 +24,8 @@ type Column struct {
 	// NullValues says which values in lists are null, and zero. It is nil if none is.
 	NullValues []bool
 
-	Index bool // whether it is the index of a pandas DataFrame
+	Path  []string // see ipcfile.Paths
+	Index bool     // whether it is the index of a pandas DataFrame
 	// Unsure is set in Part.Columns if some rows may need another type.
 	Unsure bool
 	// Fault says why the column can't be read, and Note how its values were changed. Only a
@@ -70,7 +71,7 @@ func (c Column) Refs() bool {
 
 // Empty returns the column without its rows.
 func (c Column) Empty() Column {
-	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Index: c.Index, Unsure: c.Unsure, Fault: c.Fault, exact: c.exact}
+	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Path: c.Path, Index: c.Index, Unsure: c.Unsure, Fault: c.Fault, exact: c.exact}
 }
 
 // Merge returns a type that holds the values of both columns: a wider number, lists of

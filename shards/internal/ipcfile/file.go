@@ -50,6 +50,7 @@ type File struct {
 	features features
 	fields   []field
 	index    []string // see Index
+	paths    Paths
 	tops     []top
 	total    counts // of all columns, if unknown is nil
 	blocks   []block

@@ -94,6 +94,7 @@ func (f *File) readSchema(t table) error {
 		f.features.text = text
 	}
 	f.readIndex(t)
+	f.readPaths(t)
 	for i := range n {
 		f.tops = append(f.tops, top{len(f.fields), s.counts})
 		if err := s.add(fieldAt(i), partial{}); err != nil {
@@ -114,6 +115,7 @@ func (f *File) readSchema(t table) error {
 // partial is a column whose outer types have been read.
 type partial struct {
 	name   string
+	path   []string // see Paths
 	shape  []int
 	levels []level
 	sizes  []int // of the next lists, from the metadata; 0 if a size varies
@@ -133,7 +135,10 @@ func (s *schema) add(t table, p partial) error {
 		p.name = string(name)
 	case !inList: // the items of a list have a name, too, which says nothing
 		p.name += "." + string(name)
+	default:
+		name = nil
 	}
+	p.path = append(slices.Clip(p.path), string(name))
 	s.fieldsLeft--
 	if s.levelsLeft -= len(p.levels); s.fieldsLeft < 0 || s.levelsLeft < 0 || len(p.levels) > maxDepth {
 		return fmt.Errorf("column %q: its type is nested too deeply", p.name)
@@ -246,6 +251,7 @@ func (s *schema) append(p partial, c Column, err error) {
 	p.fail(err)
 	p.fail(s.unknown)
 	c.Field.Name = p.name
+	s.paths.Add(p.name, p.path)
 	if p.err == nil && len(c.Field.Shape) > 0 && !c.measured() {
 		_, p.err = batch.NewLayout([]batch.Field{c.Field}, 1)
 	}
@@ -275,6 +281,7 @@ func (s *schema) addStruct(p partial, n int, child func(i int) table) error {
 		}
 	}
 	if kind != "" {
+		s.paths.Add(p.name, p.path)
 		f := s.fields[first]
 		f.name, f.extra = p.name, false
 		f.column.Field.Name, f.column.Kind = p.name, kind

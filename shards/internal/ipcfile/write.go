@@ -68,6 +68,7 @@ type Options struct {
 	Kinds   map[string]Kind // of columns that don't have numbers or bytes
 	Classes map[string][]string
 	Index   []string // see File.Index
+	Paths   Paths
 	// Volatile files can be made again: Close doesn't sync them to disk.
 	Volatile bool
 	// Pack stores small columns side by side.
@@ -128,7 +129,7 @@ func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
 		columns = append(columns, rowsField(w.rowSize))
 	}
 	metadata, err := describe(opts)
-	metadata = withIndex(metadata, opts.Index)
+	metadata = withPaths(withIndex(metadata, opts.Index), opts.Paths)
 	w.schema = arrow.NewSchema(columns, &metadata)
 	return err
 }

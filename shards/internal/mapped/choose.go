@@ -13,7 +13,7 @@ import (
 // these, or a matrix that begins with it. The other columns of matrices follow, and then
 // the rows of packed columns. The first file sets the table's columns.
 func (t *Table) choose(file *ipcfile.File, files Files) ([]ipcfile.Column, error) {
-	names, matrices, err := t.opts.Names(t.Index(), func() ([]batch.Field, error) {
+	names, matrices, err := t.selection(file).Names(t.Index(), func() ([]batch.Field, error) {
 		columns, err := file.Columns(nil)
 		return fieldsOf(columns), err
 	})
@@ -82,6 +82,7 @@ func (t *Table) choose(file *ipcfile.File, files Files) ([]ipcfile.Column, error
 	if t.lists, err = t.opts.Lists(t.about); err != nil {
 		return nil, err
 	}
+	t.keepListsOfStructs()
 	t.sizes, t.ragged = schema.Sizes(t.fields)
 	t.columns, t.members, t.nulls = withRows(columns), members, make([]int, len(names))
 	t.alone, t.gather = t.plan()

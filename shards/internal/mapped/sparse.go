@@ -64,6 +64,9 @@ func (s *Sparse) Columns() []schema.Column { return s.head.about }
 // Index is like Reader.Index.
 func (s *Sparse) Index() []string { return s.head.Index() }
 
+// Paths is like Reader.Paths.
+func (s *Sparse) Paths() ipcfile.Paths { return s.head.Paths() }
+
 // Verify checks the shard that has the columns.
 func (s *Sparse) Verify(ctx context.Context) error { return s.head.Verify(ctx) }
 

@@ -3,12 +3,14 @@ package mapped
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
 // WholeColumns returns the columns that Options.Whole keeps whole.
@@ -28,6 +30,45 @@ func (o Options) WholeColumns() (w ipcfile.Whole) {
 		}
 	}
 	return w
+}
+
+// Paths implements Reader.
+func (t *Table) Paths() ipcfile.Paths {
+	paths, whole, file := ipcfile.Paths{}, t.opts.WholeColumns(), t.shards[0].File
+	for _, f := range t.fields {
+		if path := file.Paths()[f.Name]; path != nil && (!t.opts.Whole || whole.Keeps(path[0])) {
+			paths[f.Name] = path
+		}
+	}
+	return paths
+}
+
+// selection returns the user's selection. With Whole, a struct that is stored flat stands for its fields.
+func (t *Table) selection(file *ipcfile.File) schema.Selection {
+	s := t.opts.Selection
+	if !s.Whole || len(file.Paths()) == 0 {
+		return s
+	}
+	s.Columns = nil
+	for _, name := range t.opts.Columns {
+		_, matrix := s.Matrices[name]
+		if fields := file.Fields(name); fields != nil && !matrix && !file.Has(name) {
+			s.Columns = append(s.Columns, fields...)
+		} else {
+			s.Columns = append(s.Columns, name)
+		}
+	}
+	return s
+}
+
+// keepListsOfStructs exempts their fields from MaxLength if rows put them together again.
+func (t *Table) keepListsOfStructs() {
+	paths := t.Paths()
+	for i, f := range t.fields {
+		if t.opts.Whole && slices.Contains(paths[f.Name], "") {
+			t.lists[i].Most = math.MaxInt / 2
+		}
+	}
 }
 
 // encode returns a copy of a batch as shards.Options.Whole describes it.

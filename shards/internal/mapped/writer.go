@@ -28,6 +28,7 @@ type WriterConfig struct {
 	Pack     bool     // whether small columns are stored side by side
 	Refs     []string // columns of references: see format.Ref
 	Index    []string // see Reader.Index
+	Paths    ipcfile.Paths
 }
 
 // Writer writes a table to a directory: see shards.Writer.
@@ -158,7 +159,7 @@ func (w *Writer) Copy(ctx context.Context, from Reader, step batch.Step) error {
 	defer b.Release()
 	if w.index.Schema == nil {
 		w.Config.Kinds, w.Config.Classes = map[string]string{}, map[string][]string{}
-		w.Config.Index = from.Index()
+		w.Config.Index, w.Config.Paths = from.Index(), from.Paths()
 		for _, c := range from.Columns() {
 			w.Config.Kinds[c.Name], w.Config.Classes[c.Name] = c.Kind, c.Classes
 		}
@@ -295,7 +296,7 @@ func appendRows(dst, src *batch.Column, size, first, n int) int {
 // flush writes the pending record batch to the current shard.
 func (w *Writer) flush() (err error) {
 	if w.file == nil {
-		opts := ipcfile.Options{Kinds: map[string]ipcfile.Kind{}, Classes: w.Config.Classes, Volatile: w.Config.Volatile, Pack: w.Config.Pack, Refs: w.Config.Refs, Index: w.Config.Index}
+		opts := ipcfile.Options{Kinds: map[string]ipcfile.Kind{}, Classes: w.Config.Classes, Volatile: w.Config.Volatile, Pack: w.Config.Pack, Refs: w.Config.Refs, Index: w.Config.Index, Paths: w.Config.Paths}
 		for name, kind := range w.Config.Kinds {
 			opts.Kinds[name] = ipcfile.Kind(kind)
 		}

@@ -25,6 +25,7 @@ import (
 type Reader struct {
 	*pipeline.Pipeline
 	cfg      pipeline.Config
+	keys     []key
 	decoder  images.Decoder
 	decoding atomic.Int64 // nanoseconds
 }
@@ -45,6 +46,7 @@ func Open(ctx context.Context, path string, cfg pipeline.Config) (*Reader, error
 	if err := r.check(); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
+	r.keys = keysOf(r.Columns(), r.Table().Paths())
 	return r, nil
 }
 
@@ -64,8 +66,8 @@ func (r *Reader) check() error {
 
 // Names returns the keys of a row.
 func (r *Reader) Names() (names []string) {
-	for _, c := range r.Columns() {
-		names = append(names, c.Name)
+	for _, k := range r.keys {
+		names = append(names, k.name)
 	}
 	return names
 }
@@ -149,10 +151,9 @@ func (e *encoder) dict() error {
 		return errors.New("the row can't be read")
 	}
 	e.op(opMark)
-	for _, c := range e.columns {
-		e.text(c.Name)
-		if _, err := e.value(c.Row(e.k).Data, place{name: c.Name, most: e.cfg.MaxLength}); err != nil {
-			return fmt.Errorf("%s: %w", e.where(c.Name), err)
+	for _, k := range e.keys {
+		if err := e.key(k); err != nil {
+			return err
 		}
 	}
 	e.op(opDict)

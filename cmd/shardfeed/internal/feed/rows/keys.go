@@ -1,0 +1,68 @@
+package rows
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// key is a key of a row: one column, or a struct whose fields are stored as columns.
+type key struct {
+	name    string
+	columns []int
+	paths   [][]string // of the fields below the key, or nil for one column
+}
+
+// keysOf returns the keys of a row. paths are those of shards.Table.
+func keysOf(columns []shards.Column, paths map[string][]string) (keys []key) {
+	taken, structs := map[string]bool{}, map[string]int{}
+	for _, c := range columns {
+		taken[c.Name] = true
+	}
+	for i, c := range columns {
+		path := paths[c.Name]
+		if path == nil || taken[path[0]] {
+			keys = append(keys, key{name: c.Name, columns: []int{i}})
+			continue
+		}
+		if _, ok := structs[path[0]]; !ok {
+			structs[path[0]], keys = len(keys), append(keys, key{name: path[0]})
+		}
+		k := &keys[structs[path[0]]]
+		k.columns, k.paths = append(k.columns, i), append(k.paths, path[1:])
+	}
+	return keys
+}
+
+// key adds a key and its value in the current row. _rows.py puts structs together.
+func (e *encoder) key(k key) error {
+	if e.text(k.name); k.paths == nil {
+		return e.column(k.columns[0], e.cfg.MaxLength)
+	}
+	e.object("struct")
+	for i, path := range k.paths {
+		most := e.cfg.MaxLength
+		if slices.Contains(path, "") {
+			most = 0
+		}
+		e.op(opMark)
+		for _, name := range path {
+			e.text(name)
+		}
+		if err := e.column(k.columns[i], most); err != nil {
+			return err
+		}
+		e.op(opTuple)
+	}
+	e.endObject()
+	return nil
+}
+
+func (e *encoder) column(i, most int) error {
+	c := &e.columns[i]
+	if _, err := e.value(c.Row(e.k).Data, place{name: c.Name, most: most}); err != nil {
+		return fmt.Errorf("%s: %w", e.where(c.Name), err)
+	}
+	return nil
+}

@@ -1,0 +1,88 @@
+package shards_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/parquet-go/parquet-go"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+)
+
+// writeValues writes a Parquet file with the columns ID and V, and a row group for each value.
+func writeValues[T any](t *testing.T, name string, values ...T) {
+	t.Helper()
+	type row struct {
+		ID int64
+		V  T
+	}
+	var rows []row
+	for i, v := range values {
+		rows = append(rows, row{int64(i), v})
+	}
+	if err := parquet.WriteFile(name, rows, parquet.MaxRowsPerRowGroup(1)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func integersIn(t *testing.T, table *shards.Table, column string, rows ...int) []int64 {
+	t.Helper()
+	b, err := table.Read(t.Context(), batch.Step{Samples: rows})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Release()
+	return batch.Append[int64](nil, b.Column(column))
+}
+
+// Data that is decoded while it is read can't change its types.
+func TestLateFault(t *testing.T) {
+	defer shards.SetSmall(0)()
+	defer func(old int64) { cache.MaxSettled = old }(cache.MaxSettled)
+	cache.MaxSettled = 0
+	type item struct{ X []int64 }
+	name, dir := filepath.Join(t.TempDir(), "a.parquet"), t.TempDir()
+	writeValues(t, name, []item{{[]int64{1, 2}}}, []item{{[]int64{3}}})
+	table := open(t, name, shards.Options{Cache: dir, Columns: []string{"ID"}})
+	if got := integersIn(t, table, "ID", 1, 0); !slices.Equal(got, []int64{1, 0}) || !slices.Equal(table.Rows(), []int{1, 1}) {
+		t.Errorf("rows %v in shards of %v", got, table.Rows())
+	}
+	if _, err := shards.Open(name, shards.Options{Cache: dir}); err == nil || !strings.Contains(err.Error(), `row group 1: column "V.X"`) {
+		t.Errorf("with all columns: %v", err)
+	}
+	if entries, _ := filepath.Glob(filepath.Join(dir, "parquet-*")); len(entries) != 1 {
+		t.Errorf("the cache has %v, want one entry", entries)
+	}
+}
+
+func TestCategoriesOfSplits(t *testing.T) {
+	defer shards.SetSmall(0)()
+	for _, c := range []struct{ train, other, path, split string }{
+		{"train.parquet", "test.parquet", "", "test"},
+		{"train/0.parquet", "val/0.parquet", "val", ""},
+		{"train/a_train.parquet", "dev/a_dev.parquet", "dev/a_dev.parquet", ""},
+		{"train-00000-of-00001-ab.parquet", "test-00000-of-00001-cd.parquet", "test-00000-of-00001-cd.parquet", ""},
+	} {
+		dir := t.TempDir()
+		for name, values := range map[string][]string{c.train: {"c", "a", "b"}, c.other: {"c", "b"}} {
+			name = filepath.Join(dir, name)
+			if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
+				t.Fatal(err)
+			}
+			writeValues(t, name, values...)
+		}
+		opts := shards.Options{Cache: t.TempDir(), Split: c.split, Types: map[string]string{"V": "category"}, Warn: func(s string) { t.Error(s) }}
+		for range 2 { // the second time from the cache
+			table := open(t, filepath.Join(dir, c.path), opts)
+			if got := fmt.Sprint(integersIn(t, table, "V", 0, 1), table.Columns()[1].Classes); got != "[2 1] [a b c]" {
+				t.Errorf("%s: %s", c.other, got)
+			}
+		}
+	}
+}
