@@ -139,7 +139,7 @@ func addDataFlags(f *pflag.FlagSet) {
 	}
 	f.StringVar(&dataFlags.Split, split, "", "split to read, such as train, train+test or all")
 	f.StringVar(&dataFlags.Config, config, "", "subset to read, among the configs of the data set card")
-	f.Var(&columnsFlag{kind: "VALUE", set: setFill, all: true}, "fill", "values for nulls, as in age=0,city=unknown, or one for all columns")
+	f.Var(&columnsFlag{kind: "NUMBER", set: setFill, all: true}, "fill", "numbers or text for nulls, as in age=0,city=unknown, or one for all columns")
 	f.IntVar(&dataFlags.SkipBad, "skip-bad", 0, "leave out up to this many samples that can't be read")
 	f.Var(cacheSize{}, "cache-size", "disk space for decoded data, such as 500GB (default: all but a tenth of the disk)")
 	f.StringVar(&dataFlags.Field, "field", "", "for JSON: the `KEY` that has the rows, as in data or result.rows")

@@ -159,6 +159,8 @@ def test_types_of_duckdb():
     pytest.importorskip("duckdb").sql(query).write_parquet("a.parquet")
     want = parquet.read_table("a.parquet").to_pydict()
     assert read(fill=0) == {**want, "n": [0], "u": [want["u"][0].bytes]}
+    feather.write_feather(pa.table({"i": pa.array([(1, 2, 3)], pa.month_day_nano_interval())}), "a.arrow")
+    assert Dataset("a.arrow")[0] == {"i": {"months": 1, "days": 2, "nanoseconds": 3}}
 
 
 @pytest.mark.parametrize("names", [["s"], ["s", "chat", "a.b"]])

@@ -2,6 +2,7 @@ package format
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"time"
 
@@ -228,8 +229,12 @@ func (e *encoder) addNumber(to *value.Buffer, a arrow.Array, i int) {
 		if to.Int(int64(cmp.Or(unitOf(a.DataType()), e.unit))); e.tag == value.Timestamp {
 			to.Text(e.zone)
 		}
-	default:
-		to.Add(value.Bad, fmt.Appendf(nil, "type %v is unsupported: convert it, or choose other columns", a.DataType()))
+	default: // an interval
+		if text, err := json.Marshal(a.GetOneForMarshal(i)); err == nil {
+			to.Add(value.JSON, text)
+		} else {
+			to.Add(value.Bad, []byte(err.Error()))
+		}
 	}
 }
 
