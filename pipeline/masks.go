@@ -24,7 +24,7 @@ func onceEach(warn func(string)) func(string) {
 	return func(message string) {
 		mutex.Lock()
 		defer mutex.Unlock()
-		if warn != nil && !said[message] {
+		if !said[message] {
 			said[message] = true
 			warn(message)
 		}

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"log/slog"
 	"runtime"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -104,6 +105,9 @@ const maxPrefetch = 4096
 func (c *Config) prepare() error {
 	if c.Workers == 0 {
 		c.Workers = runtime.GOMAXPROCS(0)
+	}
+	if c.Warn == nil {
+		c.Warn = func(message string) { slog.Warn(message) }
 	}
 	if c.Alloc == nil {
 		c.Alloc = batch.Heap

@@ -71,3 +71,10 @@ def test_damaged_image(photos):
         assert Dataset(photos, skip_bad=1)[2]["label"] == 1
     with pytest.warns(UserWarning, match="row 2.*2.jpg"):
         assert next(iter(Loader(photos, 3, shuffle=False, transform=dict, skip_bad=1))).samples.tolist() == [0, 1, 3]
+
+
+@pytest.mark.parametrize("side", [4, 1100])
+def test_clipped_image_warns(photos, side):
+    Image.fromarray(numpy.full((side, side), 300, "uint16")).save(photos / "dog" / "9.png")
+    with pytest.warns(UserWarning, match="16.bit"):
+        assert Dataset(photos)[-1]["image"].mode == "RGB"

@@ -16,6 +16,11 @@ const maxPixels = 1 << 20
 
 func isJPEG(file []byte) bool { return bytes.HasPrefix(file, []byte("\xff\xd8")) }
 
+// has8Bits reports whether a file is a JPEG, or a PNG with up to 8 bits a channel.
+func has8Bits(file []byte) bool {
+	return isJPEG(file) || bytes.HasPrefix(file, []byte("\x89PNG")) && len(file) > 24 && file[24] <= 8
+}
+
 // image adds an image: its RGB pixels, or the file if it keeps its mode.
 func (e *encoder) image(file []byte, column string, rgb bool) error {
 	if len(file) == 0 {
@@ -31,7 +36,7 @@ func (e *encoder) image(file []byte, column string, rgb bool) error {
 		if err != nil {
 			return err
 		}
-		if size.X*size.Y > maxPixels {
+		if size.X*size.Y > maxPixels && has8Bits(file) { // Pillow would clip others without a warning
 			return e.file(file, column, true)
 		}
 		d.Width, d.Height = size.X, size.Y

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -37,6 +38,12 @@ func Open(ctx context.Context, path string, cfg pipeline.Config) (*Reader, error
 	decoder, err := cfg.Images.Decoder(cfg.Seed)
 	if err != nil {
 		return nil, err
+	}
+	if cfg.Warn != nil {
+		var once sync.Once
+		decoder.Warn = func(loss string) {
+			once.Do(func() { cfg.Warn(loss + ": images of class folders are RGB; list them in a metadata.csv to keep their mode") })
+		}
 	}
 	r := &Reader{cfg: cfg, decoder: decoder}
 	cfg.Images = pipeline.Images{Encoded: true} // Rows applies them, also in nested values
