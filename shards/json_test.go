@@ -128,6 +128,25 @@ func TestJSONMaps(t *testing.T) {
 	}
 }
 
+// Short blocks of wide rows are joined in the cache.
+func TestJSONWideRows(t *testing.T) {
+	row := "{" + strings.ReplaceAll(strings.Join(numberedRows(1000, `"n#":?,"s#":"row number ?"`), ","), "?", "#") + "}"
+	table, err := shards.Open(jsonFolder(t, ".jsonl", strings.Join(numberedRows(150, row), "\n")), shards.Options{Cache: t.TempDir(), Columns: []string{"n999", "s999"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer table.Close()
+	for i := range 150 {
+		b, err := table.Read(t.Context(), batch.Step{Samples: []int{i}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if n, s := batch.View[int64](b.Column("n999"))[0], string(b.Column("s999").Data); n != int64(i) || s != fmt.Sprint("row number ", i) {
+			t.Fatalf("row %d has %d and %q", i, n, s)
+		}
+	}
+}
+
 func TestJSONInTar(t *testing.T) {
 	var file bytes.Buffer
 	w := tar.NewWriter(&file)

@@ -50,6 +50,14 @@ type member struct {
 	next           int // the member after the last one
 }
 
+// forget forgets the values that a member and those in it have had.
+func (m *member) forget() {
+	m.numbers, m.empty, m.value = 0, false, false
+	for _, child := range m.members {
+		child.forget()
+	}
+}
+
 const pathEnd = "\x00"
 
 // memberColumn returns the column for a member of an object. The column of a row is "".

@@ -24,7 +24,6 @@ type Plan struct {
 	Only     map[string]bool // the columns to read (true) and the objects around them; nil for all
 	First    string          // a column for rows without any value
 	Nulls    bool            // whether all values are null, and still make columns
-	Wide     bool            // whether there are more than manyColumns columns
 }
 
 var (
@@ -93,7 +92,7 @@ func Regularity(ctx context.Context) func([]Column) error {
 		}
 		many, differ := len(all.columns) > manyColumns, before > 0 && min(before, len(columns)) < len(all.columns)
 		for _, c := range columns {
-			if many && (differ || c.Null != nil) || changesIn(c, all.columns[c.Name]) {
+			if many && (differ || slices.Contains(c.Null, true)) || changesIn(c, all.columns[c.Name]) {
 				return errPlan
 			}
 		}

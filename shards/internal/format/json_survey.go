@@ -256,7 +256,7 @@ func (s *survey) plan() (*Plan, error) {
 		return nil, tooManyNames(fmt.Sprintf("%d different keys, and each row has only a few", len(s.root.members)))
 	}
 	s.separate()
-	p := &Plan{JSON: map[string]bool{}, Unsigned: map[string]bool{}, Only: s.only, Wide: columns > manyColumns}
+	p := &Plan{JSON: map[string]bool{}, Unsigned: map[string]bool{}, Only: s.only}
 	s.root.walk("", func(_, m *usage, path string) {
 		p.First = cmp.Or(p.First, m.column)
 		if m.json || m.numbers.fitNoType() {

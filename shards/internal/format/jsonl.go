@@ -169,8 +169,7 @@ func (f *jsonFile) read(ctx context.Context, write func([]Column) error) error {
 }
 
 func (f *jsonFile) rows(ctx context.Context, passages func(context.Context) (*passage, error), write func([]Column) error) error {
-	// The nulls of many columns would take too much memory in a whole passage.
-	if plan, _ := ctx.Value(planKey{}).(*Plan); f.together.Load() || plan != nil && plan.Wide {
+	if f.together.Load() {
 		o := newObjects(NewRows(f.Name, write)).in(ctx)
 		for {
 			p, err := passages(ctx)
@@ -185,10 +184,21 @@ func (f *jsonFile) rows(ctx context.Context, passages func(context.Context) (*pa
 		}
 	}
 	all := names{columns: map[string]Column{}, objects: map[string]bool{}}
+	idle := make(chan *objects, cap(workers)) // a passage of wide rows is too short to learn their names
 	err := inParallel(ctx, f.Name, passages, func(ctx context.Context, p *passage, rows *Rows) error {
-		o := newObjects(rows).in(ctx)
-		o.apart = true
-		return o.read(ctx, p)
+		var o *objects
+		select {
+		case o = <-idle:
+			o.root.forget()
+		default:
+			o = newObjects(rows).in(ctx)
+		}
+		o.rows, o.apart = rows, true
+		err := o.read(ctx, p)
+		if err == nil && len(rows.columns) > manyColumns {
+			idle <- o // there are no more of them than workers
+		}
+		return err
 	}, func(columns []Column) error {
 		if !all.add(columns) {
 			return errMisfit
@@ -213,8 +223,8 @@ func (o *objects) read(ctx context.Context, p *passage) error {
 			if o.plan != nil && o.plan.First != "" && len(o.rows.columns) == 0 && (i == len(p.ends)-1 || o.rows.rows >= block/16) {
 				o.rows.column(o.plan.First) // before the rows are written
 			}
-			if o.plan == nil && o.names > manyColumns && o.rows.rows*o.names > 4*block {
-				return errPlan // nearly all nulls
+			if o.apart && o.rows.rows*len(o.rows.columns) > 8*block {
+				return errMisfit // the nulls of the whole passage would take too much memory
 			}
 			err = o.rows.End()
 		} else if o.apart && o.plan == nil && err != errPlan && newObjects(NewRows("", nil)).in(ctx).set(text) == nil {

@@ -108,7 +108,8 @@ func (f *parquetFile) read(in io.ReaderAt, group, buffer int) (blocks iter.Seq2[
 	}
 	return func(yield func([]arrow.Array, error) bool) {
 		left := f.rows(group)
-		for rows := min(left, 1024, max(1, int(float64(left)*block/size))); left > 0; {
+		limit := max(block, len(chunks)<<10) // each block takes time for each column
+		for rows := min(left, 1024, max(1, int(float64(left)*float64(limit)/size))); left > 0; {
 			arrays, size, err := f.readRows(chunks, rows, cores)
 			if err != nil {
 				yield(nil, fmt.Errorf("row group %d: %w", group, err))
@@ -118,7 +119,7 @@ func (f *parquetFile) read(in io.ReaderAt, group, buffer int) (blocks iter.Seq2[
 				return
 			}
 			left -= rows
-			rows = min(left, 8*rows, max(1, rows*block/max(size, 1)))
+			rows = min(left, 8*rows, max(1, rows*limit/max(size, 1)))
 		}
 	}, release
 }

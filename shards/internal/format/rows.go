@@ -192,10 +192,12 @@ func (r *Rows) column(name string) *building {
 	}
 	b := r.byName[name]
 	if b == nil {
-		b = &building{Column: Nulls(name, 0), at: len(r.columns), since: r.row + r.rows}
-		if b.at < len(r.old) {
-			b.data, b.offsets = r.old[b.at].Data, r.old[b.at].Offsets
+		if at := len(r.columns); at < len(r.old) && r.old[at] != nil {
+			b, r.old[at] = r.old[at], nil
+		} else {
+			b = new(building)
 		}
+		*b = building{Column: Nulls(name, 0), at: len(r.columns), since: r.row + r.rows, data: b.Data, offsets: b.Offsets}
 		r.byName[name], r.columns = b, append(r.columns, b)
 	}
 	r.next = b.at + 1

@@ -113,13 +113,17 @@ func (w *Writer) Write(columns []batch.Column, null []ipcfile.Null) error {
 	for _, c := range columns {
 		all.bytes += len(c.Data)
 	}
-	if w.Config.Volatile && (256<<10 <= all.bytes && all.bytes <= 8<<20 || withValues) {
+	// Such rows stay in one shard. They are their own record batch, unless their columns are short.
+	together := w.Config.Volatile && (256<<10 <= all.bytes && all.bytes <= 8<<20 || withValues)
+	if together && (withValues || all.bytes >= len(columns)*columnBytes/4) {
 		w.err = w.writeBatch(columns, null, all)
 		return w.err
 	}
 	for done, rows := 0, columns[0].Rows; done < rows; {
 		n := min(rows-done, w.recordLimit.rows-w.record.rows, w.shardLimit.rows-w.shard.rows)
-		if w.ragged {
+		if together {
+			n = rows
+		} else if w.ragged {
 			n = 1 // any row may reach a limit in bytes
 		}
 		added := size{rows: n}
@@ -183,6 +187,10 @@ func (w *Writer) writeBatch(columns []batch.Column, null []ipcfile.Null, added s
 	}
 	return w.finish()
 }
+
+// columnBytes is the size that a column should have in a record batch of the cache. Each batch
+// takes time for each column.
+const columnBytes = 1 << 10
 
 // maxBytes limits record batches with ragged columns, and ragged rows: Arrow counts
 // their items by an int32.
@@ -273,20 +281,25 @@ func (w *Writer) setFields(fields []batch.Field) {
 		}
 		return size{max(1, bytes/row), math.MaxInt}
 	}
-	w.shardLimit, w.recordLimit = limit(w.Config.RowsPerShard, 128<<20), limit(w.Config.RowsPerBatch, 1<<20)
+	record := 1 << 20
+	if w.Config.Volatile {
+		record = max(record, len(fields)*columnBytes)
+	}
+	w.shardLimit, w.recordLimit = limit(w.Config.RowsPerShard, 128<<20), limit(w.Config.RowsPerBatch, record)
 	if w.ragged {
 		w.recordLimit.bytes = min(w.recordLimit.bytes, maxBytes)
 	}
 }
 
 // appendRows appends n rows of src, from row first on, to dst, and returns their
-// size in bytes. Rows or items have the given size. If the column is ragged, n must
-// be 1.
+// size in bytes. Rows or items have the given size.
 func appendRows(dst, src *batch.Column, size, first, n int) int {
 	begin, end := first, first+n
 	if dst.Ragged() {
-		begin, end = int(src.Offsets[first]), int(src.Offsets[first+1])
-		dst.Offsets = append(dst.Offsets, dst.Offsets[dst.Rows]+int32(end-begin))
+		begin, end = int(src.Offsets[first]), int(src.Offsets[first+n])
+		for _, offset := range src.Offsets[first+1 : first+n+1] {
+			dst.Offsets = append(dst.Offsets, dst.Offsets[dst.Rows]+offset-int32(begin))
+		}
 	}
 	data := src.Data[begin*size : end*size]
 	dst.Rows, dst.Data = dst.Rows+n, append(dst.Data, data...)
