@@ -42,9 +42,10 @@ var cases = []struct {
 }
 
 var (
-	only = flag.String("only", "", "run the cases whose name has this text, such as csv/ or /keys")
-	runs = flag.Int("runs", 5, "how often to read each table; the lowest cost counts")
-	step = flag.String("step", "", "internal: write or read one table")
+	only   = flag.String("only", "", "run the cases whose name has this text, such as csv/ or /keys")
+	runs   = flag.Int("runs", 5, "how often to read each table; the lowest cost counts")
+	python = flag.String("python", "python3", "a Python with pyarrow, which writes the Parquet files")
+	step   = flag.String("step", "", "internal: write or read one table")
 )
 
 func main() {
@@ -102,7 +103,7 @@ func measure(format string, s size) (seconds, megabytes float64, err error) {
 	}
 	defer os.RemoveAll(dir)
 	run := func(step string) (*os.ProcessState, error) {
-		cmd := exec.Command(self, "-step", step, dir, format, fmt.Sprint(s.rows, s.columns, s.keys, s.files))
+		cmd := exec.Command(self, "-python", *python, "-step", step, dir, format, fmt.Sprint(s.rows, s.columns, s.keys, s.files))
 		cmd.Stderr = os.Stderr
 		err := cmd.Run()
 		return cmd.ProcessState, err

@@ -10,10 +10,9 @@ import (
 	"io"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
-
-	"github.com/parquet-go/parquet-go"
 )
 
 var writers = map[string]func(io.Writer, size) error{"jsonl": writeJSON, "csv": writeCSV, "parquet": writeParquet}
@@ -72,23 +71,25 @@ func writeCSV(to io.Writer, s size) error {
 	return w.Error()
 }
 
+// toParquet converts JSON lines.
+const toParquet = `
+import json, sys
+import pyarrow as pa, pyarrow.parquet as pq
+rows = [json.loads(line) for line in sys.stdin]
+types = {"scores": pa.map_(pa.string(), pa.int64())}
+table = pa.table({name: pa.array([row[name] for row in rows], types.get(name)) for name in rows[0]})
+pq.write_table(table, sys.stdout.buffer)
+`
+
 func writeParquet(to io.Writer, s size) error {
-	columns := parquet.Group{}
-	for name, value := range s.row(0) {
-		switch value.(type) {
-		case int64:
-			columns[name] = parquet.Int(64)
-		case string:
-			columns[name] = parquet.String()
-		default:
-			columns[name] = parquet.Map(parquet.String(), parquet.Int(64))
-		}
+	var rows bytes.Buffer
+	if err := writeJSON(&rows, s); err != nil {
+		return err
 	}
-	w := parquet.NewWriter(to, parquet.NewSchema("table", columns), parquet.PageBufferSize(16<<10))
-	for i := range s.rows {
-		if err := w.Write(s.row(i)); err != nil {
-			return err
-		}
+	cmd := exec.Command(*python, "-c", toParquet)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = &rows, to, os.Stderr
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("writing Parquet: %w: name a Python with pyarrow in -python", err)
 	}
-	return w.Close()
+	return nil
 }
