@@ -184,7 +184,10 @@ func (d *decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 // write writes some rows. If they need wider types, it fails with errWider, unless they
 // are the first ones.
 func (d *decoder) write(columns []format.Column) (err error) {
-	types := merge(d.types, columns, format.Merge, d.name)
+	types := d.types
+	if d.w == nil || !sameTypes(types, columns) {
+		types = merge(types, columns, format.Merge, d.name)
+	}
 	switch {
 	case d.fixed && len(types) > len(d.types):
 		return fmt.Errorf("%s: only some rows have column %q", d.name, types[len(d.types)].Name)

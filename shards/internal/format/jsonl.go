@@ -243,13 +243,20 @@ func (o *objects) read(ctx context.Context, p *passage) error {
 type names struct {
 	columns map[string]Column
 	objects map[string]bool
+	last    []Column // the types of the last call of add, which rarely change
 }
 
 // add adds columns. It returns false if they don't fit to those before.
 func (n *names) add(columns []Column) bool {
-	for _, c := range columns {
+	n.last = append(n.last, make([]Column, max(0, len(columns)-len(n.last)))...)
+	for i := range columns {
+		c, last := &columns[i], &n.last[i]
+		if c.Kind == last.Kind && c.Field.Equal(last.Field) {
+			continue
+		}
+		*last = c.Empty()
 		old, known := n.columns[c.Name]
-		to, err := Merge(old, c)
+		to, err := Merge(old, *c)
 		if n.columns[c.Name] = to; known && err == nil {
 			continue
 		}

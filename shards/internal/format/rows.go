@@ -197,7 +197,8 @@ func (r *Rows) column(name string) *building {
 		} else {
 			b = new(building)
 		}
-		*b = building{Column: Nulls(name, 0), at: len(r.columns), since: r.row + r.rows, data: b.Data, offsets: b.Offsets}
+		*b = building{at: len(r.columns), since: r.row + r.rows, data: b.Data, offsets: b.Offsets}
+		b.Name = name
 		r.byName[name], r.columns = b, append(r.columns, b)
 	}
 	r.next = b.at + 1
@@ -227,7 +228,12 @@ func (b *building) addNulls(n int) {
 
 // add adds a row with a value.
 func (b *building) add(kind ipcfile.Kind, field batch.Field, data []byte) error {
-	if fits := kind == b.Kind && field.Type == b.Field.Type && len(field.Shape) == len(b.Shape); !fits || !b.Ragged() && !slices.Equal(field.Shape, b.Shape) || len(b.Shape) > 1 && !slices.Equal(field.Shape[1:], b.Shape[1:]) {
+	if b.Kind == "" && b.Rows == 0 { // wide rows begin many columns, so this has to be fast
+		b.Field, b.Kind, b.Data, b.data = field, kind, b.data[:0], nil
+		if b.Ragged() {
+			b.Offsets, b.offsets = append(b.offsets[:0], 0), nil
+		}
+	} else if fits := kind == b.Kind && field.Type == b.Field.Type && len(field.Shape) == len(b.Shape); !fits || !b.Ragged() && !slices.Equal(field.Shape, b.Shape) || len(b.Shape) > 1 && !slices.Equal(field.Shape[1:], b.Shape[1:]) {
 		value := Column{Column: batch.Column{Field: field, Rows: 1, Data: data}, Kind: kind}
 		if value.Ragged() {
 			value.Offsets = []int32{0, int32(len(data) / field.Item().RowBytes())}
