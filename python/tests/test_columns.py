@@ -172,3 +172,9 @@ def test_written_rows_stay_nested(names):
     assert Dataset("out").column("s") == table["s"].to_pylist()
     assert Dataset("out", columns=["s.x"])[0] == {"s.x": 1}
     assert read("out", columns=["s.in.t"]) == {"s.in.t": ["a"] * 3}
+
+
+def test_lists_of_times_in_a_dictionary():
+    times = pa.array([5, 5], pa.timestamp("s")).dictionary_encode()
+    feather.write_feather(pa.table({"v": pa.ListArray.from_arrays([0, 2], times)}), "a.arrow")
+    assert read(pad={"v": 0}) == {"v": [[5, 5]]}

@@ -153,7 +153,7 @@ func readWords(c Column, from arrow.Array, index func(i int) int) (Column, error
 	if err != nil {
 		return c, err
 	}
-	if c.Type, c.Note = words.Type, words.Note; c.Ragged() {
+	if c.Type, c.Unit, c.Note = words.Type, words.Unit, words.Note; c.Ragged() {
 		c.Offsets = make([]int32, 1, c.Rows+1)
 	}
 	for i := range c.Rows {
