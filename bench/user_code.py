@@ -32,7 +32,7 @@ from torchvision import datasets, transforms
 
 import shardfeed
 
-BATCH, WORKERS, PHOTOS = 64, 2, 768
+BATCH, WORKERS, PHOTOS = 64, 2, 512
 WORK = {"small": "784 floats", "large": "3×224×224 floats", "folder": "ImageFolder", "augment": "photos, RandAugment and ColorJitter"}
 CROP = [transforms.RandomResizedCrop(224), transforms.RandomHorizontalFlip()]
 AUGMENT = [transforms.RandAugment(), transforms.ColorJitter(0.4, 0.4, 0.4, 0.1)]
@@ -67,7 +67,7 @@ def write_photos(folder: Path) -> None:
 
 def dataset(work: str, photos: str) -> Any:
     if work in ("small", "large"):
-        return Ready(64000, 784) if work == "small" else Ready(3200, 3, 224, 224)
+        return Ready(32000, 784) if work == "small" else Ready(3200, 3, 224, 224)
     return datasets.ImageFolder(photos, transforms.Compose(CROP + (AUGMENT if work == "augment" else []) + FINISH))
 
 
@@ -80,8 +80,8 @@ def of_shardfeed(work: str, photos: str) -> Epoch:
     if work != "augment":
         loader = shardfeed.Loader(dataset(work, photos), BATCH, num_workers=WORKERS)
         return lambda: loader
-    data = shardfeed.Dataset(photos, image_size=224, image_crop="random", image_flip=True)
-    loader = shardfeed.Loader(data, BATCH, num_workers=WORKERS, transform={"image": transforms.Compose(AUGMENT + FINISH)})
+    transform = {"image": transforms.Compose(AUGMENT + FINISH)}
+    loader = shardfeed.Loader(photos, BATCH, num_workers=WORKERS, image_size=224, image_crop="random", image_flip=True, transform=transform)
     return lambda: ((batch["image"], batch["label"]) for batch in loader)
 
 

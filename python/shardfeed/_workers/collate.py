@@ -26,7 +26,12 @@ def like_torch(samples: Sequence[Any], stacker: Stacker) -> Any:
             return torch.from_numpy(stacker.stack(values))
         return default_collate_fn_map[numpy.ndarray](values, collate_fn_map=collate_fn_map)
 
-    return collate(samples, collate_fn_map={**default_collate_fn_map, torch.Tensor: stacker.stack, numpy.ndarray: arrays})
+    def integers(values: Sequence[Any], collate_fn_map: Any) -> Any:
+        array = numpy.array(values)  # which is several times faster than torch.tensor
+        return torch.from_numpy(array) if array.dtype == numpy.int64 else torch.tensor(values)
+
+    functions: Any = {**default_collate_fn_map, torch.Tensor: stacker.stack, numpy.ndarray: arrays, int: integers}
+    return collate(samples, collate_fn_map=functions)
 
 
 def like_torch_in_numpy(samples: Sequence[Any], stacker: Stacker) -> Any:

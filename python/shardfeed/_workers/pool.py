@@ -132,6 +132,9 @@ class Pool:
             worker, began = self._worker(step), time.monotonic()
             if ticket in self._results:
                 self._receive(0)  # to notice a dead worker
+            elif worker.inbox.largest >= 1 << 22 and (returned := worker.inbox.returned()):  # or its next batch takes new memory
+                worker.channel.post((None, None, returned))
+                self._watch(worker)
             while ticket not in self._results:
                 if self._timeout and time.monotonic() - began > self._timeout:
                     raise RuntimeError(

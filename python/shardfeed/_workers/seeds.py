@@ -31,13 +31,16 @@ def seeder(*key: object) -> Callable[[int], None]:
     Resumed runs rely on these seeds, so the derivation must not change.
     """
     template = " ".join(map(str, key)).encode() + b" %d"
-    modules, seed_random, seed_numpy = sys.modules, random.seed, numpy.random.seed
+    modules, seed_numpy = sys.modules, numpy.random.seed
+    generator: Any = random.seed.__self__  # type: ignore[attr-defined]
+    seed_random = super(random.Random, generator).seed  # random.seed, without its checks of the type
 
     def seed(number: int) -> None:
         global _current
         # Each generator gets other bits: with one seed, numpy and torch draw the same numbers.
         for_random, for_torch, for_numpy, _current = _split(blake2b(template % number, digest_size=24).digest())
         seed_random(for_random)
+        generator.gauss_next = None
         seed_numpy(for_numpy)
         torch = modules.get("torch")
         if torch is not None:  # torch.manual_seed also seeds all GPUs, which is slow

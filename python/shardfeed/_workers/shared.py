@@ -139,6 +139,7 @@ class Inbox(_Files):
 
     def __init__(self) -> None:
         super().__init__()
+        self.largest = 0  # loan, in bytes
         self._forks: list[tuple[Any, list[Any]]] = []
 
     def add_files(self, descriptors: deque[int]) -> None:
@@ -150,6 +151,7 @@ class Inbox(_Files):
     def borrow(self, loan: Loan) -> memoryview:
         """Return the bytes of a loan, which lasts while anything refers to them."""
         number, block, size = loan
+        self.largest = max(self.largest, size)
         return memoryview(self._buffer(block, number)).cast("B")[:size]
 
     def unpack(self, data: bytes, loans: list[Loan]) -> Any:

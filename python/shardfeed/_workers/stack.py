@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
 import numpy
@@ -12,13 +13,35 @@ from .shared import LARGE
 from .tensors import is_dense
 
 
+class _Staged:
+    """A stacked tensor or array that is being filled."""
+
+    def __init__(self, whole: Any) -> None:
+        self._array = numpy.asarray(whole)  # which copies faster than torch
+        self.whole, self.rows, self.filled = whole, list(whole), 0
+        self._kind, self._row = type(whole), (self._array.dtype, self._array.shape[1:])
+
+    def put(self, row: int, value: Any) -> Any:
+        """Copy a value to its row and return that. Return the value itself if it doesn't fit."""
+        if type(value) is not self._kind:
+            return value
+        try:
+            array = value if self._kind is numpy.ndarray else value.numpy()
+        except (TypeError, RuntimeError):
+            return value
+        if (array.dtype, array.shape) != self._row:
+            return value
+        self._array[row] = array
+        self.filled += 1
+        return self.rows[row]
+
+
 class Stacker:
     """Stacks tensors and numpy arrays, in the arrays of bytes that allocate returns."""
 
     def __init__(self, allocate: Callable[[int], Any]) -> None:
         self._allocate = allocate
-        # For each place in a sample: the stacked array, and the rows of it that are filled.
-        self.staged: dict[tuple[Any, ...], tuple[Any, list[Any]]] = {}
+        self.staged: dict[tuple[Any, ...], _Staged] = {}  # by the place in a sample
 
     def stage(self, value: Any, row: int, rows: int, path: tuple[Any, ...] = ()) -> Any:
         """Return a sample whose large arrays have moved to their row of the batch.
@@ -30,22 +53,17 @@ class Stacker:
             return {key: self.stage(item, row, rows, (*path, key)) for key, item in value.items()}
         if kind in (tuple, list) and len(value) <= 32:
             return kind([self.stage(item, row, rows, (*path, i)) for i, item in enumerate(value)])
-        if not _is_plain(value):
-            return value
-        if row == 0 and value.nbytes >= 2 * LARGE:
-            self.staged[path] = self._empty(rows, value), []
-        whole, filled = self.staged.get(path, (value, None))
-        if filled is None or len(filled) != row or type(whole) is not kind or (whole.dtype, whole.shape[1:]) != (value.dtype, value.shape):
-            return value
-        whole[row] = value
-        filled.append(whole[row])
-        return filled[-1]
+        if row == 0 and _is_plain(value) and value.nbytes >= 2 * LARGE:
+            with suppress(TypeError):  # numpy has no bfloat16
+                self.staged[path] = _Staged(self._empty(rows, value))
+        staged = self.staged.get(path)
+        return value if staged is None else staged.put(row, value)
 
     def stack(self, values: Sequence[Any], collate_fn_map: Any = None) -> Any:
         """Stack tensors, or arrays. It has the signature of the functions in torch's collate_fn_map."""
-        for whole, filled in self.staged.values():
-            if filled[0] is values[0] and len(filled) == len(values):
-                return whole
+        for staged in self.staged.values():
+            if staged.rows[0] is values[0] and staged.filled == len(values):
+                return staged.whole
         first = values[0]
         library = numpy if isinstance(first, numpy.ndarray) else sys.modules["torch"]
         if _is_plain(first) and first.nbytes >= LARGE and all(type(v) is type(first) and v.dtype == first.dtype for v in values):
