@@ -16,7 +16,7 @@ import (
 // spatialName matches the names of columns that usually refer to the pixels of a photo.
 var spatialName = regexp.MustCompile(`(?i)mask|(^|[._])seg|annotation|label.?map|trimap|depth|box|keypoint|landmark`)
 
-// onceEach returns a function that passes each message to warn once, unless that is nil. Several
+// onceEach returns a function that passes each message to warn once. Several
 // goroutines may call it at once.
 func onceEach(warn func(string)) func(string) {
 	var mutex sync.Mutex
@@ -68,7 +68,7 @@ func (p *Pipeline) maskChecks(warn func(string)) func(files *batch.Batch) {
 		change += " and resized with interpolation"
 	}
 	return func(files *batch.Batch) {
-		if p.cfg.Warn == nil || len(names) < 2 || len(files.Samples) == 0 {
+		if len(names) < 2 || len(files.Samples) == 0 {
 			return
 		}
 		single := make([]bool, len(names))

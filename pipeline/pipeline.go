@@ -76,9 +76,7 @@ func (p *Pipeline) follow() error {
 	if err == nil || p.cfg.Select == nil && p.cfg.Order != "sequential" {
 		return err
 	}
-	if p.cfg.Warn != nil {
-		p.cfg.Warn(fmt.Sprintf("reading will be slow: %v", err))
-	}
+	p.cfg.Warn(fmt.Sprintf("reading will be slow: %v", err))
 	return nil
 }
 

@@ -57,6 +57,7 @@ func TestConvertDigests(t *testing.T) {
 			mustRun(t, append([]string{"convert", source, "--out", out, "--rows", "7"}, flags...)...)
 			want := mustRun(t, append([]string{"inspect", "--json", "--digest", source}, flags...)...)
 			got := mustRun(t, "inspect", "--json", "--digest", out)
+			want = want[strings.Index(want, `{"`):] // after warnings about the source
 			counts := regexp.MustCompile(`"rows":(\d+),"shards":(\d+),`)
 			n := counts.FindStringSubmatch(got)
 			if rows, _ := strconv.Atoi(n[1]); n[2] != strconv.Itoa((rows+6)/7) {

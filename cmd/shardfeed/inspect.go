@@ -101,7 +101,7 @@ func inspect(ctx context.Context, path string, columns []string, asJSON, digest 
 		}
 	}
 	for i, n := range table.Nulls() {
-		if _, filled := dataFlags.Fill[all.Columns[i].Name]; !filled && n > 0 {
+		if !filled(table.Columns()[i]) && n > 0 {
 			all.Columns[i].Nulls = &n
 		}
 	}
@@ -275,7 +275,7 @@ func printInspected(ctx context.Context, table *shards.Table, all inspected) err
 			line = append(line, nulls)
 		}
 		for row := range rows {
-			if _, filled := dataFlags.Fill[c.Name]; !filled && table.Null(i, row) {
+			if !filled(c) && table.Null(i, row) {
 				line = append(line, "null")
 				continue
 			}
@@ -390,4 +390,13 @@ func half(bits uint16) float64 {
 		return math.Inf(int(sign))
 	}
 	return sign * math.Ldexp(1024+fraction, exponent-25)
+}
+
+// filled reports whether --fill has a value for the nulls of a column.
+func filled(c shards.Column) bool {
+	_, number := dataFlags.Fill[c.Name]
+	_, text := dataFlags.FillText[c.Name]
+	_, all := dataFlags.Fill["*"]
+	_, allText := dataFlags.FillText["*"]
+	return number || text || all || allText && (c.Kind == "string" || c.Kind == "binary")
 }

@@ -42,7 +42,9 @@ func Open(ctx context.Context, path string, cfg pipeline.Config) (*Reader, error
 	if cfg.Warn != nil {
 		var once sync.Once
 		decoder.Warn = func(loss string) {
-			once.Do(func() { cfg.Warn(loss + ": images of class folders are RGB; list them in a metadata.csv to keep their mode") })
+			once.Do(func() {
+				cfg.Warn(loss + ": images of class folders are RGB; list them in a metadata.csv to keep their mode")
+			})
 		}
 	}
 	r := &Reader{cfg: cfg, decoder: decoder}
