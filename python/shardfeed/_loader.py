@@ -80,16 +80,18 @@ class Loader:
             of each image, as torchvision's RandomResizedCrop does.
         image_flip: Mirror half of the images, left to right. Which half, and the random
             parts, depend only on seed, epoch and row.
-        fill: Values for nulls: {"age": 0, "name": "unknown"}. Without it, nulls are an
-            error. Null lists become empty.
+        fill: Values for nulls: {"age": 0, "name": "unknown"}, or one for all. Without
+            it, nulls are an error. Null lists become empty.
         skip_bad: Leave out up to this many rows that can't be read. In place of an image
             that can't be decoded comes the next good row.
         types: For CSV files, the types of columns: {"zip": "string"}. Others have the
             type that fits all their values.
+            In any format, "category" gives codes.
         tokens: For files that have only tokens: how many a row has. The default is 1024.
         token_type: The type of the tokens, such as "uint16", if the file doesn't say it.
         documents: End rows where documents end. An index of Megatron says where. In
             other files, documents end with the token end_of_text.
+        **options: More options for reading files, such as split, config and csv.
     """
 
     # As on the loaders of Accelerate.
@@ -123,7 +125,7 @@ class Loader:
         collate_fn: Optional[Callable[[Any], Any]] = None,
         image_crop: str = "center",
         image_flip: bool = False,
-        fill: Optional[Mapping[str, Union[float, str]]] = None,
+        fill: Union[Mapping[str, Union[float, str]], float, str, None] = None,
         skip_bad: int = 0,
         types: Optional[Mapping[str, str]] = None,
         tokens: Optional[int] = None,

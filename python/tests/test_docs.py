@@ -20,7 +20,7 @@ def run(page, names):
         exec(program, names)
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/python.md", "docs/transforms.md", "docs/pytorch.md"])
+@pytest.mark.parametrize("page", ["docs/python.md", "docs/transforms.md", "docs/pytorch.md"])
 def test_docs(page, table, tmp_path, monkeypatch):
     torch = pytest.importorskip("torch")
     pytest.importorskip("torchvision")
@@ -47,12 +47,13 @@ def test_docs(page, table, tmp_path, monkeypatch):
     names.clear()  # ends its Loaders
 
 
-def test_readme_of_the_package_needs_no_data(tmp_path, monkeypatch):
+@pytest.mark.parametrize("page, batches", [("README.md", 16), ("python/README.md", 2)])
+def test_readme_needs_no_data(page, batches, tmp_path, monkeypatch):
     pytest.importorskip("torch")
     monkeypatch.chdir(tmp_path)
     names = {}
-    run("python/README.md", names)
-    assert names["state"]["batch"] == 2
+    run(page, names)
+    assert names["state"]["batch"] == batches
     names.clear()
 
 
