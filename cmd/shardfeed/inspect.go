@@ -275,7 +275,7 @@ func printInspected(ctx context.Context, table *shards.Table, all inspected) err
 			line = append(line, nulls)
 		}
 		for row := range rows {
-			if !filled(c) && table.Null(i, row) {
+			if !filled(table.Columns()[i]) && table.Null(i, row) {
 				line = append(line, "null")
 				continue
 			}
