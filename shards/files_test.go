@@ -1,6 +1,7 @@
 package shards_test
 
 import (
+	"archive/tar"
 	"bytes"
 	"errors"
 	"fmt"
@@ -126,6 +127,10 @@ func TestFilesOfSplits(t *testing.T) {
 	checkTrees(t, []tree{
 		{files: imdb, said: `"test" "train" "unsupervised".*'/train\*'.*Options.Split`},
 		{files: imdb, split: "unsupervised+train", rows: "2 0"},
+		{files: "TrainingSet.csv TestSet.csv", rows: "1 0", said: "TrainingSet.csv and TestSet.csv are read together"},
+		{files: "trainset/a.csv valset/a.csv", rows: "0 1", said: "may be splits"},
+		{files: "trainset.csv testset.csv", split: "*", rows: "1 0"},
+		{files: "strain.csv latest.csv", rows: "1 0"},
 		{files: imdb, split: "all", rows: "0 1 2"},
 		{files: imdb, split: "*", rows: "1 0 2"},
 		{files: imdb, split: "val", said: `no split "val"`},
@@ -259,4 +264,26 @@ func TestTableLogs(t *testing.T) {
 		{files: "a_0-1_100.parquet a_0-2_200.parquet", texts: hudi, said: "Hudi.*several versions"},
 		{files: "a_0-1_300.parquet", texts: hudi, said: "Hudi.*no commit"},
 	})
+}
+
+func TestOldRowsOfFormats(t *testing.T) {
+	var archive bytes.Buffer
+	w := tar.NewWriter(&archive)
+	if err := errors.Join(w.WriteHeader(&tar.Header{Name: "1.txt"}), w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	for want, dir := range map[string]string{
+		"header=0":       jsonFolder(t, ".csv", "a\n1\n"),
+		"Options.Orient": jsonFolder(t, ".json", `{"data": [{"a": 1}]}`),
+		"lie apart":      jsonFolder(t, ".tar", archive.String()),
+	} {
+		table, err := shards.Open(dir, shards.Options{Cache: t.TempDir()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer table.Close()
+		if got := table.OldRows(); strings.Count(got, want) != 1 {
+			t.Errorf("got %q, want %q once", got, want)
+		}
+	}
 }

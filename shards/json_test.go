@@ -166,7 +166,9 @@ func TestJSONLayouts(t *testing.T) {
 	const rows, want = `[{"a":1,"b":"x"},{"a":2,"b":"y"}]`, "a=[1 2] b=string|x|y"
 	for _, c := range []struct{ text, field, orient, want, say string }{
 		{`{"a":{"0":1,"7":2},"b":{"0":"x","7":"y"}}`, "", "", want, ""},
-		{`{"0":{"a":1,"b":"x"},"7":{"a":2,"b":"y"}}`, "", "", want, ""},
+		{`{"0":{"a":1,"b":"x"},"7":{"a":2,"b":"y"}}`, "", "", want, `keys such as "7" are left out`},
+		{`{"0":{"a":1,"b":"x"},"7":{"a":2,"b":"y"}}`, "", "index", want, ""},
+		{`{"0":{"a":1,"b":"x"},"1":{"a":2,"b":"y"}}`, "", "", want, ""},
 		{`{"data":[[1,"x"],[2,"y"]],"columns":["a","b"]}`, "", "", want, ""},
 		{`{"columns":["a","b"],"data":[[1]]}`, "", "", "", "1 values for 2 columns"},
 		{`[[1,"x"],[2,"y"]]`, "", "", "0=[1 2] 1=string|x|y", ""},

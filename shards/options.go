@@ -3,6 +3,9 @@ package shards
 import (
 	"context"
 	"log/slog"
+	"maps"
+	"slices"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
@@ -149,7 +152,20 @@ func (o Options) finding() discover.Options {
 func (o Options) decodingOf(found *discover.Found) cache.Options {
 	opts := o.decoding()
 	opts.Format.Classes, opts.Format.EveryIndex = found.Classes, o.Split == discover.EveryFile
+	if found.Format != nil && found.Format.Name == "csv" && o.namesSpaces() {
+		opts.Format.CSV = map[string]string{"skipinitialspace": "false"}
+		maps.Copy(opts.Format.CSV, o.CSV)
+	}
 	return opts
+}
+
+// namesSpaces reports whether an option names a column with the spaces around it, as in " age".
+func (o Options) namesSpaces() bool {
+	names := slices.Concat(o.Columns, slices.Collect(maps.Keys(o.Types)), slices.Collect(maps.Keys(o.Fill)), slices.Collect(maps.Keys(o.FillText)))
+	for _, of := range o.Matrices {
+		names = append(names, of...)
+	}
+	return slices.ContainsFunc(names, func(name string) bool { return strings.Trim(name, " ") != name })
 }
 
 // reading returns the options that say how to read shards.

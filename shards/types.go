@@ -2,6 +2,7 @@ package shards
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -21,6 +22,7 @@ func openTyped(path string, found *discover.Found, opts Options) (mapped.Reader,
 	rows, err := openRetyped(path, found, opts, r)
 	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
 		r.Floats = need.Columns
+		opts.Warn(fmt.Sprintf("Options.Fill: the columns %q become float64, since their types don't hold the value for their nulls", r.Floats))
 		return openRetyped(path, found, opts, r)
 	}
 	return rows, err

@@ -129,8 +129,13 @@ func (t retyper) part(p format.Part) format.Part {
 	}
 	if typed != nil {
 		p.Typed = func(columns []format.Column) format.Part {
-			changed := func(c format.Column) bool { return t.codes[c.Name] != nil || slices.Contains(t.Floats, c.Name) }
-			return t.part(typed(slices.DeleteFunc(slices.Clone(columns), changed)))
+			columns = slices.Clone(columns)
+			for i, c := range columns {
+				if t.codes[c.Name] != nil { // the file has their names
+					columns[i].Kind, columns[i].Type, columns[i].Shape = ipcfile.Text, batch.Uint8, []int{-1}
+				}
+			}
+			return t.part(typed(columns))
 		}
 	}
 	return p

@@ -147,9 +147,6 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 		warnOfOrder(ctx, d.Files)
 	}
 	d.OldRows = s.oldRows(kind, complete)
-	if kind == "jsonl" && s.Format.Orient == "" && strings.Contains(d.Files[0].Name+".", ".json.") {
-		d.OldRows = append(d.OldRows, `set Options.Orient to "row" if a file is one JSON object`)
-	}
 	if s.Split == EveryFile {
 		return &d, nil
 	} else if folder {
@@ -182,7 +179,9 @@ func (s *search) oldRows(kind string, complete bool) (ways []string) {
 	}
 	switch {
 	case kind == "csv":
-		ways = append(ways, "if a warning names skipped lines or quotes, set header=0, skip_blank_lines=false and quoting=0 in Options.CSV")
+		ways = append(ways, "give the csv option header=0 for a title or Spark's files, skip_blank_lines=false for rows of separators, or quoting=0 for bare quotes")
+	case kind == "webdataset":
+		ways = append(ways, "use that version if the files of a sample lie apart in their archive: they were several rows, and are now one")
 	case kind == "jsonl" && s.Format.Orient != "row" && slices.ContainsFunc(s.files, func(f source.File) bool { return isData(f) && !strings.HasPrefix(endingOf(f.Name), ".jsonl") }):
 		ways = append(ways, `if a whole file was one row, set Options.Orient to "row"`)
 	case kind == "tokens" && s.Format.Documents && s.Format.Marker != "last":

@@ -98,6 +98,9 @@ func (s *search) infer(ctx context.Context, files []source.File, dir string) (la
 		r, names = byFolder(nil), nil // a class, or the metadata says which files are samples
 	}
 	chosen := s.Split != "" && s.Split != allSplits
+	if len(names) == 0 && s.Split == "" && s.dir {
+		s.warnOfCompounds(ctx, rels)
+	}
 	switch {
 	case len(names) > 0 && !clear && !chosen:
 		if !samples && s.dir {
@@ -128,6 +131,27 @@ func (s *search) infer(ctx context.Context, files []source.File, dir string) (la
 		return whole, nil
 	}
 	return l, nil
+}
+
+// warnOfCompounds warns of names such as trainset.csv beside testset.csv, which have no keyword.
+func (s *search) warnOfCompounds(ctx context.Context, rels []string) {
+	dir, names := commonDir(rels), map[string]string{}
+	for _, rel := range rels {
+		name, _, _ := strings.Cut(rel[len(dir):], "/")
+		names[strings.ToLower(name)] = name
+	}
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		before, after, ok := strings.Cut(strings.Replace(name, "training", "train", 1), "train")
+		if !ok {
+			continue
+		}
+		for _, word := range slices.Sorted(maps.Keys(keywords)) {
+			if other := names[before+word+after]; other != "" && keywords[word] != "train" {
+				format.Warn(ctx, fmt.Sprintf("%s: %s and %s are read together, though they may be splits: open one of them, or set Options.Split to %q", s.path, names[name], other, EveryFile))
+				return
+			}
+		}
+	}
 }
 
 // byWord returns the rule for a split that only the user names, such as holdout.

@@ -85,7 +85,7 @@ func openCSVs(ctx context.Context, set *Set) ([]Part, error) {
 	for column, name := range set.Types {
 		t := fieldType(slices.Index(fieldTypes, name))
 		if t < 0 {
-			return nil, fmt.Errorf("column %q can't have the type %q: use one of %s (Options.Types)", column, name, strings.Join(fieldTypes[isBool:isUint], ", "))
+			return nil, fmt.Errorf("column %q can't have the type %q: use one of %s (Options.Types), or uint64 or category", column, name, strings.Join(fieldTypes[isBool:isUint], ", "))
 		}
 		s.types[column] = csvColumn{typ: t, holds: t.holds()}
 	}
@@ -202,8 +202,12 @@ func (s *csvSet) typesOf(columns []Column) map[string]csvColumn {
 	types := map[string]csvColumn{}
 	for _, column := range columns {
 		c := csvColumn{typ: fieldTypeOf(column), warn: hasZeros}
+		if column.Fault != "" {
+			c.typ = isText
+		}
 		if c.holds = c.typ.holds(); c.typ == isFloat {
 			c.warn |= hasInexact
+			c.holds |= hasBool // the value for their nulls may need float64
 		}
 		types[column.Name] = c
 	}

@@ -126,6 +126,9 @@ func (rows headRows) shape() (n, width int) {
 // metadata are narrower than the table, and a header follows them.
 func (rows headRows) start(separator byte) int {
 	n, width := rows.shape()
+	if k := rows.belowPairs(); k > 0 {
+		return k
+	}
 	remarks, titles := true, true // whether all rows so far are such
 	for k, row := range rows {
 		sparse := row.width < width && row.filled <= max(2, width/2)
@@ -137,13 +140,42 @@ func (rows headRows) start(separator byte) int {
 			return k
 		}
 		words, numbers := rows[k:].aboveNumbers()
-		plain := titles && (width > 2 && (separator == ',' || separator == '\t') || len(rows[0].fields) == n)
+		plain := titles && (width > 2 && (separator == ',' || separator == '\t') || len(rows[0].fields) == n) && !rows[k:].repeatFirst()
 		if len(rows) > k+1 && areNames(row.fields[:row.width]) && (words+numbers > 0 || row.gap || plain) {
 			return k
 		}
 		break
 	}
 	return -1
+}
+
+// belowPairs returns the index of the header in a table of two columns that is below pairs such as
+// "Station,Oslo" and an empty row, or 0. Such a table begins its rows with a number or a date.
+func (rows headRows) belowPairs() int {
+	numbered := func(r headRow) bool { return len(r.fields[0]) > 0 && r.fields[0][0]-'0' <= 9 }
+	k := slices.IndexFunc(rows, numbered) - 1
+	if k < 1 || !rows[k].gap || rows[k:].with(2) < len(rows)-k || slices.ContainsFunc(rows[k+1:], func(r headRow) bool { return r.gap || !numbered(r) }) {
+		return 0
+	}
+	if words, _ := rows[k:].aboveNumbers(); words == 0 || !areNames(rows[k].fields) {
+		return 0
+	}
+	return k
+}
+
+// repeatFirst reports whether a value of the first row comes again in its column, as data does.
+func (rows headRows) repeatFirst() bool {
+	for _, row := range rows[1:] {
+		if slices.EqualFunc(row.fields, rows[0].fields, bytes.Equal) { // a header may be on each page
+			continue
+		}
+		for i, field := range row.fields[:min(len(row.fields), rows[0].width)] {
+			if len(field) > 0 && bytes.Equal(field, rows[0].fields[i]) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func (rows headRows) hasHeaderBelowRemarks() bool {

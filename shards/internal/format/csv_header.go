@@ -159,15 +159,20 @@ func (t *table) readHeader(ctx context.Context) error {
 
 // isHeader reports whether the first row has the names of the columns.
 func (t *table) isHeader(fields [][]byte) bool {
+	const doubt = "it is read as the header, but looks like a row of data: set header=none or header=0 in the csv option"
 	switch set := t.csv.set; {
 	case t.opts.has("header"):
 		return t.opts.header >= 0
 	case set.headless:
 		return false
 	case !hasText(fields):
-		return !set.differ && countUp(fields)
+		header := !set.differ && countUp(fields)
+		if header && !set.agree && string(fields[0]) != "0" && len(fields[0]) != 4 { // neither from pandas, nor years
+			t.notes.add(t.line, "", doubt)
+		}
+		return header
 	case t.words == 0 && len(fields[0]) > 0 && !set.agree && (t.numbers > 0 && !areNames(fields) || sparkFile.MatchString(t.file.Name)):
-		t.notes.add(t.line, "", "it is read as the header, but looks like a row of data: set header=none or header=0 in the csv option")
+		t.notes.add(t.line, "", doubt)
 	}
 	return true
 }

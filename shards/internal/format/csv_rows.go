@@ -33,9 +33,9 @@ func (f *csvFile) rows(ctx context.Context, types map[string]csvColumn, write fu
 	f.noteFindings(t, columns)
 	dialect := t.dialect // t.next changes it
 	err = inParallel(ctx, f.Name, t.passages(t.next), func(ctx context.Context, p *passage, rows *Rows) error {
-		d := csvDecoder{t, splitter{dialect: dialect}, rows, slices.Clone(columns), make([]*building, len(columns))}
+		d := csvDecoder{t, splitter{dialect: dialect}, rows, slices.Clone(columns), make([]*building, len(columns)), faults{}}
 		for i := range p.ends {
-			err := d.row(p.record(i), p.lines[i], p.row+i == 0)
+			err := d.row(ctx, p.record(i), p.lines[i], p.row+i == 0)
 			if err == nil {
 				err = rows.End()
 			} else {
@@ -45,6 +45,9 @@ func (f *csvFile) rows(ctx context.Context, types map[string]csvColumn, write fu
 			if err != nil {
 				return err
 			}
+		}
+		for name, err := range d.faults {
+			rows.byName[name].Column = Faulty(name, rows.rows, err)
 		}
 		return nil
 	}, func(columns []Column) error {
@@ -67,9 +70,10 @@ type csvDecoder struct {
 	rows    *Rows
 	columns []csvColumn
 	built   []*building // the columns of rows that have their type: values are appended to them
+	faults  faults
 }
 
-func (d *csvDecoder) row(text []byte, line int, first bool) error {
+func (d *csvDecoder) row(ctx context.Context, text []byte, line int, first bool) error {
 	if err := d.split.row(text); err != nil {
 		return err
 	}
@@ -82,7 +86,10 @@ func (d *csvDecoder) row(text []byte, line int, first bool) error {
 		case len(field) == 0 && d.t.unnamed[i]: // Excel may end all lines with a separator
 			d.built[i] = nil // Set adds the nulls
 		case d.columns[i].typ == isText:
-			err = d.text(i, field)
+			if err = d.text(i, field); err == errCSVEncoding {
+				d.built[i] = nil
+				err = d.faults.add(ctx, d.rows, d.t.names[i], d.rows.ErrAt(line, err))
+			}
 		default:
 			err = d.number(i, field, line)
 		}

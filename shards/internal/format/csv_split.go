@@ -174,12 +174,14 @@ func (s *splitter) quotingOf(row []byte, closed bool, n int) quoting {
 }
 
 // linesAreRows reports whether all lines have n fields between tabs, with numbers in the same
-// columns.
+// columns. Blank lines don't count.
 func linesAreRows(text []byte, n int) bool {
 	var first [][]byte
 	for line := range bytes.Lines(text) {
 		fields := bytes.SplitN(line, []byte{'\t'}, n+1)
-		if len(fields) != n {
+		if isBlankLine(line) {
+			continue
+		} else if len(fields) != n {
 			return false
 		} else if first == nil {
 			first = fields

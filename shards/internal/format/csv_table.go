@@ -162,6 +162,8 @@ func (t *table) misfit(fields int, text []byte, first bool) error {
 		return errors.New("it is a code fence of Markdown: remove it")
 	case multiline(text):
 		cause = "a quote joins several lines; if quotes are text, set quoting=none"
+	case first && fields == len(t.names)+1 && bytes.HasSuffix(bytes.TrimRight(text, "\r\n"), []byte{t.separator}):
+		cause = "it ends with a separator; add one to the header, or set skiprows=1 and header=none"
 	case first:
 		cause = "if the first line is a title, or the separator is another one, set skiprows or sep"
 	case fields > len(t.names):

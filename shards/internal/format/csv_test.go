@@ -52,7 +52,7 @@ func TestCSV(t *testing.T) {
 		{"a;b\n1;2\n3;4;5\n", "row 1: line 3: it has 3 fields, and the first line has 2"},
 		{"a,b\n1,2\n1,\"x\n", "row 1: line 3: a quote isn't closed"},
 		{"a,b\n1,2\n1,\"x\n3,4", "row 1: line 3: a quote isn't closed, and all lines behind it belong to it"},
-		{"a\nx\n\xe4\n", "row 1: line 3: the text isn't UTF-8: convert the file"},
+		{"\xe4\nx\n", "row 0: line 1: the text isn't UTF-8: convert the file"},
 	} {
 		columns, err := readText(t, "a.csv", c.text)
 		var got []string

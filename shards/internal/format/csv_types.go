@@ -165,7 +165,7 @@ func (n *notation) parseAny(field []byte) (t facts, integer uint64, float float6
 	case "", "NA", "N/A", "NaN", "nan", "NAN", "null", "NULL", "None", "#N/A", "n/a", "-nan", "-NaN", "<NA>":
 		return 0, 0, 0
 	case "true", "True", "TRUE":
-		return hasBool, 1, 0
+		return hasBool, 1, 1
 	case "false", "False", "FALSE":
 		return hasBool, 0, 0
 	}

@@ -7,6 +7,7 @@ import (
 	"hash/crc32"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -105,6 +106,11 @@ func (l *jsonLayout) detect(members []outline, alone bool) (warning string) {
 		}
 	case objects && numbered:
 		l.orient = "index"
+		for i, m := range members {
+			if n, err := strconv.Atoi(m.key); err == nil && n != i {
+				return fmt.Sprintf(`each key is read as a row, and keys such as %q are left out: set Options.Orient to "index" if that is right, or store them in the rows`, m.key)
+			}
+		}
 	case l.lines:
 	case columns && l.field != "":
 		l.orient = "columns"

@@ -1,0 +1,53 @@
+package shards_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func TestCSVHeadersAndQuotes(t *testing.T) {
+	for _, c := range []struct{ text, want, say string }{
+		{"Station,Oslo\nYear,2020\n\nday,temp\n1,2.5\n2,3.5\n", "day=[1 2] temp=float[2.5 3.5]", "starts in line 4"},
+		{"k,n\n\na,1\n2b,2\n", "k=string|a|2b n=[1 2]", ""},
+		{"name,,\nann,x,y\nbob,x,w\n", "name=string|ann|bob f1=string|x|x f2=string|y|w", ""},
+		{"word\ttag\n\"\tO\n\nno\tB\n\"\tO\n", `word=string|"|no|" tag=string|O|B|O`, "quotes are read as text"},
+		{"1,2\n4,5\n", "1=[4] 2=[5]", "looks like a row of data"},
+		{"0,1\n4,5\n", "0=[4] 1=[5]", ""},
+		{"a,b\nx,y,\nz,w,\n", "", "it ends with a separator"},
+	} {
+		checkJSON(t, jsonFolder(t, ".csv", c.text), shards.Options{}, c.want, c.say)
+	}
+}
+
+func TestCSVNamesWithSpaces(t *testing.T) {
+	dir := jsonFolder(t, ".csv", "a, b\n1, x\n")
+	checkJSON(t, dir, shards.Options{Columns: []string{"b"}}, "b=string|x", "")
+	checkJSON(t, dir, shards.Options{Columns: []string{" b"}}, " b=string| x", "")
+}
+
+func TestCSVEncodingOfOtherColumns(t *testing.T) {
+	for line, texts := range map[string][]string{
+		"line 3":    {"n,c\n1,x\n1,K\xf6ln\n1,y\n"},
+		"line 2":    {"n,c\n1,5\n", "n,c\n1,\xf6\n1,\n", "n,c\n1,x\n"},
+		"line 2002": {"n,c\n" + strings.Repeat("1,"+strings.Repeat("x", 600)+"\n", 2000) + "1,\xf6\n"},
+	} {
+		dir := jsonFolder(t, ".csv", texts...)
+		if got, said := jsonHead(t, dir, shards.Options{Cache: t.TempDir(), Columns: []string{"n"}}); got != "n=[1 1 1]" {
+			t.Errorf("%s: got %s (%s)", line, got, said)
+		}
+		checkJSON(t, dir, shards.Options{}, "", line+": the text isn't UTF-8")
+	}
+}
+
+// Column c makes the first file be read again, with the types of both.
+func TestCSVFillNeedsFloat(t *testing.T) {
+	dir := jsonFolder(t, ".csv", "a,b,c\n1,true,1\n,,2\n", "a,b,c\n3,false,0.5\n")
+	checkJSON(t, dir, shards.Options{Fill: map[string]float64{"*": 0.5}},
+		"a=float[1 0.5 3] b=float[1 0.5 0] c=float[1 2 0.5]", `["a" "b"] become float64`)
+}
+
+func TestCSVUnknownType(t *testing.T) {
+	checkJSON(t, jsonFolder(t, ".csv", "a\n1\n"), shards.Options{Types: map[string]string{"a": "u8"}}, "", "uint64 or category")
+}
