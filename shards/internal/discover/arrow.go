@@ -97,7 +97,7 @@ func (d *Found) shardsIn(ctx context.Context, files []source.File, complete bool
 			d.Indexes.Whole[filepath.Dir(f.Name)] = true
 		}
 	}
-	if len(names) < len(files) && names != nil { // the others may have rows, too
+	if len(names) < len(files) && names != nil && d.Indexes.ByDir[root] == nil { // the others may have rows, too
 		if _, _, err = format.Find(ctx, files, false); errors.Is(err, format.ErrUnknown) {
 			err = nil // opening the shards says more
 		} else if err != nil {

@@ -99,7 +99,9 @@ func (s *search) splitsOfConfig(ctx context.Context, c config) (layout, error) {
 		return whole, nil
 	case c.splits != nil:
 		return c.splits, nil
-	case s.dir && s.Split == "" && c.Dir == "" && !source.IsRemote(root) && s.common.Indexes.ByDir[root] == nil:
+	case s.dir && s.Split == "" && s.common.Indexes.ByDir[root] != nil: // it lists one table
+		return whole, nil
+	case s.dir && s.Split == "" && c.Dir == "" && !source.IsRemote(root):
 		if names, err := savedByDatasets(root); names != nil || err != nil {
 			return whole, err
 		}

@@ -66,7 +66,7 @@ func readIndexes(ctx context.Context, files []source.File) (map[string]*manifest
 		if filepath.Base(f.Name) != manifest.Name || f.Root == f.Name || shards[filepath.Dir(f.Name)] == nil {
 			continue
 		}
-		group.Go(func() error {
+		read := func() error {
 			dir := filepath.Dir(f.Name)
 			index, err := readIndex(ctx, f, shards[dir])
 			if index != nil {
@@ -75,7 +75,12 @@ func readIndexes(ctx context.Context, files []source.File) (map[string]*manifest
 				indexes[dir] = index
 			}
 			return err
-		})
+		}
+		if source.IsRemote(f.Name) {
+			group.Go(read)
+		} else {
+			_ = read() // only remote ones fail; a goroutine would take longer than the read
+		}
 	}
 	return indexes, group.Wait()
 }

@@ -112,6 +112,9 @@ func (f *File) readSchema(t table) error {
 	return nil
 }
 
+// ForgetSchema frees the description of the columns. Values that were returned stay valid.
+func (f *File) ForgetSchema() { f.fields, f.tops, f.paths, f.index = nil, nil, nil, nil }
+
 // partial is a column whose outer types have been read.
 type partial struct {
 	name   string

@@ -109,6 +109,9 @@ func (t *Table) add(name string, files Files) error {
 	}
 	t.shards = append(t.shards, shard{File: file}) // now Close closes it
 	s := &t.shards[len(t.shards)-1]
+	if len(t.shards) > 1 { // the first shard describes all
+		defer file.ForgetSchema()
+	}
 	if files.Prepare != nil {
 		if err := files.Prepare(file); err != nil {
 			return err

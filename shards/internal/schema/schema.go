@@ -38,6 +38,9 @@ func Sizes(fields []batch.Field) (sizes []int, ragged bool) {
 // SameFields returns an error that shows the first difference between the columns
 // of two files.
 func SameFields(first string, want []batch.Field, name string, got []batch.Field) error {
+	if slices.EqualFunc(want, got, batch.Field.Equal) {
+		return nil
+	}
 	for i := range max(len(want), len(got)) {
 		a, b := "missing", "missing"
 		if i < len(want) {
