@@ -133,6 +133,8 @@ type decoder struct {
 	fixed         bool // whether other parts rely on these types
 	rowsPerShard  int
 	w             *mapped.Writer
+	data          []batch.Column // for w, like null
+	null          []ipcfile.Null
 	faults, notes map[string]string // of the rows so far, by column
 }
 
@@ -214,9 +216,16 @@ func (d *decoder) write(columns []format.Column) (err error) {
 			return err
 		}
 	}
-	data, null := make([]batch.Column, len(types)), make([]ipcfile.Null, len(types))
-	find := finder(columns)
-	for i, to := range types {
+	if len(d.data) != len(types) {
+		d.data, d.null = make([]batch.Column, len(types)), make([]ipcfile.Null, len(types))
+	}
+	data, null, find := d.data, d.null, finder(columns)
+	for i := range types {
+		if i < len(columns) && ready(&columns[i], &types[i]) {
+			data[i], null[i] = columns[i].Column, ipcfile.Null{Rows: columns[i].Null, Values: columns[i].NullValues}
+			continue
+		}
+		to := types[i]
 		k := find(to.Name, i)
 		var c format.Column
 		if k >= 0 {
@@ -228,6 +237,12 @@ func (d *decoder) write(columns []format.Column) (err error) {
 		data[i], null[i] = c.Column, ipcfile.Null{Rows: c.Null, Values: c.NullValues}
 	}
 	return d.w.Write(data, null)
+}
+
+// ready reports whether single numbers need no conversion. A wide table comes a few rows at a
+// time, so the work for each column must be small.
+func ready(c, to *format.Column) bool {
+	return c.Kind == ipcfile.Number && len(c.Shape) == 0 && c.Fault == "" && c.Note == "" && sameType(c, to)
 }
 
 // convert returns some rows with the type of their column. If they can't have it, they become

@@ -70,9 +70,15 @@ func finder(columns []format.Column) func(name string, guess int) int {
 }
 
 func sameTypes(a, b []format.Column) bool {
-	return slices.EqualFunc(a, b, func(a, b format.Column) bool {
-		return a.Name == b.Name && a.Kind == b.Kind && a.Unit == b.Unit && (a.Fault == "") == (b.Fault == "") && (a.Kind == "" || a.Field.Equal(b.Field))
-	})
+	same := len(a) == len(b)
+	for i := 0; same && i < len(a); i++ {
+		same = sameType(&a[i], &b[i])
+	}
+	return same
+}
+
+func sameType(a, b *format.Column) bool {
+	return a.Name == b.Name && a.Kind == b.Kind && a.Unit == b.Unit && (a.Fault == "") == (b.Fault == "") && (a.Kind == "" || a.Field.Equal(b.Field))
 }
 
 // known returns the type in which a column is written. If all rows are null, it has
