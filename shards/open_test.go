@@ -200,7 +200,7 @@ func TestNullRow(t *testing.T) {
 	if err := errors.Join(w.WriteNulls([][]bool{null}, batch.Values("x", make([]int64, 200))), w.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := shards.Open(dir, shards.Options{}); err == nil || !strings.Contains(err.Error(), `part-00000.arrow: column "x": unsupported: it has 1 null, the first in row 170`) {
+	if _, err := shards.Open(dir, shards.Options{}); err == nil || !strings.Contains(err.Error(), `part-00000.arrow: column "x": it has 1 null, the first in row 170`) {
 		t.Errorf("a null in row 170: %v", err)
 	}
 }

@@ -71,8 +71,10 @@ def test_nulls():
     assert read(fill=-1) == {"a": [1, -1, 2], "b": [-1, 0.5, 0.5], "t": ["x", "", ""], "y": [0, 1, 1]}
     assert Dataset(".", fill={"*": 0, "t": "?"}).column("t") == ["x", "", "?"]
     medians = table.to_pandas().median(numeric_only=True)
-    assert read(columns=["a"], fill=medians) == {"a": [1, 1.5, 2]}
-    assert Dataset(".", fill=medians).column("a").tolist() == [1, 1.5, 2]
+    with pytest.warns(UserWarning, match="become float64"):
+        assert read(columns=["a"], fill=medians) == {"a": [1, 1.5, 2]}
+    with pytest.warns(UserWarning, match="become float64"):
+        assert Dataset(".", fill=medians).column("a").tolist() == [1, 1.5, 2]
 
 
 @pytest.mark.parametrize(

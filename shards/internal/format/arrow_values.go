@@ -285,7 +285,12 @@ func writeValue(to *bytes.Buffer, v any) error {
 		v = float64(f)
 	}
 	if f, ok := v.(float64); ok && (math.IsNaN(f) || math.IsInf(f, 0)) {
-		v = nil
+		to.WriteString(strings.Replace(strings.TrimPrefix(fmt.Sprint(f), "+"), "Inf", "Infinity", 1)) // as Python's json does
+		return nil
+	}
+	if v == nil { // a few bytes of a file can stand for millions
+		to.WriteString("null")
+		return nil
 	}
 	if b, ok := v.([]byte); ok && len(b) == 0 {
 		v = ""

@@ -1,11 +1,22 @@
 package format
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 )
+
+// firstFault returns the error that a user gets who asks for all columns.
+func firstFault(columns []Column) error {
+	for _, c := range columns {
+		if c.Fault != "" {
+			return errors.New(c.Fault)
+		}
+	}
+	return nil
+}
 
 // The formats' public test files are read to their end. See CONTRIBUTING.md.
 func TestCorpus(t *testing.T) {
@@ -18,8 +29,8 @@ func TestCorpus(t *testing.T) {
 		"corrupt-checksum":       "wrong checksum",
 		"duplicate_fieldnames":   "two columns have the name",
 		"endian/generated_union": "two columns have the name",
-		"generated_decimal32":    "could not decode schema", // newer than Arrow v15
-		"generated_decimal64":    "could not decode schema",
+		"generated_decimal32":    "decimal", // newer than Arrow v15
+		"generated_decimal64":    "decimal",
 	}
 	for _, pattern := range []string{"arrow-ipc/valid/*/*", "parquet/valid/*.parquet", "webdataset/*.t*", "tfrecord/*.tfrecord", "mds/*"} {
 		t.Run(pattern, func(t *testing.T) {
@@ -40,6 +51,9 @@ func TestCorpus(t *testing.T) {
 				_, parts, err := open(name, Options{})
 				if err == nil {
 					_, err = readAll(parts)
+				}
+				for i := 0; err == nil && i < len(parts); i++ {
+					err = parts[i].Read(t.Context(), firstFault)
 				}
 				if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 					t.Errorf("%s: the error is %v, want %q", name, err, want)

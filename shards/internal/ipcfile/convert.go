@@ -198,7 +198,7 @@ func (e *NullError) Error() string {
 		}
 		cure = "values are missing in " + columns + ": " + cure
 	}
-	return fmt.Sprintf("%v: it has %d null%s%s: %s", ErrUnsupported, e.Nulls, plural, where, cure)
+	return fmt.Sprintf("it has %d null%s%s: %s", e.Nulls, plural, where, cure)
 }
 
 // Unwrap returns ErrUnsupported.

@@ -440,7 +440,7 @@ func TestRefused(t *testing.T) {
 	}{
 		{"big-endian", func(f *forged) { f.big = true }, true, "unsupported: the byte order"},
 		{"compressed", func(f *forged) { f.compressed = true }, true, "record batch 0: unsupported: its buffers are compressed"},
-		{"nulls", func(f *forged) { f.nodes[0][1] = 1 }, true, `record batch 0: column "x": unsupported: it has 1 null`},
+		{"nulls", func(f *forged) { f.nodes[0][1] = 1 }, true, `record batch 0: column "x": it has 1 null`},
 		{"negative nulls", func(f *forged) { f.nodes[0][1] = -1 }, false, `column "x": malformed: 2 values and -1 nulls`},
 		{"24 bits", func(f *forged) { f.fields[0] = intOf("x", 24, false) }, true, `column "x": type uint24 is unsupported: columns are numbers`},
 		{"float of no precision", func(f *forged) {
@@ -490,8 +490,8 @@ func TestRefused(t *testing.T) {
 		{"a view of many buffers", func(f *forged) {
 			f.fields, f.variadic = []fieldOf{{name: "v", kind: utf8View}, f.fields[0]}, []int64{-1}
 		}, false, "a view of 18446744073709551615 buffers"},
-		{"nulls among lists", func(f *forged) { *f = ragged(); f.nodes[0][1] = 1 }, true, `column "x": unsupported: it has 1 null`},
-		{"nulls in lists", func(f *forged) { *f = ragged(); f.nodes[1][1] = 1 }, true, `column "x": unsupported: it has 1 null`},
+		{"nulls among lists", func(f *forged) { *f = ragged(); f.nodes[0][1] = 1 }, true, `column "x": it has 1 null`},
+		{"nulls in lists", func(f *forged) { *f = ragged(); f.nodes[1][1] = 1 }, true, `column "x": it has 1 null`},
 		{"fewer lists", func(f *forged) { *f = ragged(); f.nodes[0][0] = 2 }, false, "malformed: 2 values and 0 nulls, expected 3"},
 		{"a negative number of items", func(f *forged) { *f = ragged(); f.nodes[1][0] = -1 }, false, "malformed: -1 values"},
 		{"too few offsets", func(f *forged) { *f = ragged(); f.buffers[1][1] = 15 }, false, "malformed: 15 bytes for 4 offsets of 4 bytes"},
