@@ -9,10 +9,10 @@ from copy import copy
 from functools import partial
 from typing import Any
 
+from . import _collate
 from ._dataset import Dataset, is_plain
 from ._options import one_split
 from ._reading import Files, config_of
-from ._workers import collate
 
 
 class Source:
@@ -31,7 +31,7 @@ class Source:
         self.transform, self.collator = transform, collate_rows
         self._collate_fn: Any = None  # for files, the loop calls it: workers need no copy
         self._collate_rows, self._batched, self._tensors = collate_rows, batched, tensors
-        self.join: Any = collate.like_torch if tensors else collate.like_torch_in_numpy
+        self.join: Any = _collate.like_torch if tensors else _collate.like_torch_in_numpy
         if self.dataset is not None and _is_map_style(data):
             self._of_dataset(data, options, collate_fn)
         elif not batched:
@@ -44,7 +44,7 @@ class Source:
         self.skip_bad = int(options.get("skip_bad", 0))
         self.has_code = self.files is None or transform is not None or self.collator is not None
         if self.has_code and self.collator is None and (self.files or "pad" in options):
-            self.join = collate.Columns(options.get("pad", {}), options.get("max_length"), {}, tensors)
+            self.join = _collate.Columns(options.get("pad", {}), options.get("max_length"), {}, tensors)
             self.files = self.files and self.files.changed(pad=None, max_length=None)  # they apply after the transform
 
     def _of_dataset(self, data: Any, options: dict[str, Any], collate_fn: Any) -> None:

@@ -197,6 +197,7 @@ def test_dataset_that_grows():
 WITHOUT_TORCH = """
 import sys
 sys.modules["torch"] = None
+vars(sys.modules["os"]).pop("memfd_create", None)  # as in conda's Python
 import numpy, shardfeed
 
 def noisy(row):

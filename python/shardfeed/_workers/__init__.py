@@ -1,5 +1,5 @@
 """Run the user's Dataset, transforms and collators.
 
 A step goes from runner through pool and channel to process, where recipe seeds and reads each sample and
-collate joins them. The batch returns through shared, and an exception through errors.
+stack joins them. The batch returns through shared, and an exception through errors.
 """

@@ -60,7 +60,7 @@ class Maker:
             samples = self._samples(step, rows)
             self._current[0] = NO_ROW
             seeder("collate", recipe.seed, step.epoch, recipe.rank)(step.number)
-            batch = self._source.join(samples, self._stacker) if self._source.collator is None else self._source.collator(samples)
+            batch = self._source.join(samples, self._stacker.stack) if self._source.collator is None else self._source.collator(samples)
         except Failure:
             raise
         except Exception as error:

@@ -32,7 +32,7 @@ def seeder(*key: object) -> Callable[[int], None]:
     """
     template = " ".join(map(str, key)).encode() + b" %d"
     modules, seed_numpy = sys.modules, numpy.random.seed
-    generator: Any = random.seed.__self__  # type: ignore[attr-defined]
+    generator = vars(random)["_inst"]
     seed_random = super(random.Random, generator).seed  # random.seed, without its checks of the type
 
     def seed(number: int) -> None:

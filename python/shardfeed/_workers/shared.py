@@ -13,6 +13,7 @@ import mmap
 import os
 import pickle
 import select
+import tempfile
 import weakref
 from collections import defaultdict, deque
 from typing import Any
@@ -31,6 +32,15 @@ Loan = tuple[int, Block, int]  # its number, the block, bytes used
 @functools.cache
 def _buffer_type(size: int) -> Any:
     return type("Block", (ctypes.c_char * size,), {})  # plain arrays of ctypes can't have weak references
+
+
+def _memory_file() -> int:
+    """Return the descriptor of a file without a name. Conda's Python has no os.memfd_create."""
+    create = getattr(ctypes.CDLL(None), "memfd_create", None)  # since glibc 2.27
+    if create is not None and (descriptor := int(create(b"shardfeed-worker", 1))) >= 0:  # MFD_CLOEXEC
+        return descriptor
+    with tempfile.TemporaryFile() as file:
+        return os.dup(file.fileno())
 
 
 class _Files:
@@ -125,7 +135,7 @@ class Outbox(_Files):
     def _grow(self, size: int) -> Block:
         last = len(self._maps[-1]) if self._maps else 0
         if self._end + size > last:  # files double, so that many kept batches need few descriptors
-            file = os.memfd_create("shardfeed-worker")
+            file = _memory_file()
             os.ftruncate(file, max(size, 2 * last, 1 << 26))
             self._maps.append(mmap.mmap(file, 0))
             self.new_files.append(file)

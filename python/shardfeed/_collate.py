@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 import numpy
 
-from .._batch import Batch
-from .stack import Stacker
+from ._batch import Batch
+
+Stack = Callable[..., Any]  # stacks tensors or arrays
 
 _NUMBERS = (int, float, numpy.number, numpy.bool_)
 
 
-def like_torch(samples: Sequence[Any], stacker: Stacker) -> Any:
+def like_torch(samples: Sequence[Any], stack: Stack) -> Any:
     """Return what torch's default_collate returns."""
     import torch
     from torch.utils.data._utils.collate import collate, default_collate_fn_map
@@ -23,31 +24,31 @@ def like_torch(samples: Sequence[Any], stacker: Stacker) -> Any:
     def arrays(values: Sequence[Any], collate_fn_map: Any) -> Any:
         first = values[0]
         if first.dtype.kind in "biufc" and all(type(v) is numpy.ndarray and (v.dtype, v.shape) == (first.dtype, first.shape) for v in values):
-            return torch.from_numpy(stacker.stack(values))
+            return torch.from_numpy(stack(values))
         return default_collate_fn_map[numpy.ndarray](values, collate_fn_map=collate_fn_map)
 
     def integers(values: Sequence[Any], collate_fn_map: Any) -> Any:
         array = numpy.array(values)  # which is several times faster than torch.tensor
         return torch.from_numpy(array) if array.dtype == numpy.int64 else torch.tensor(values)
 
-    functions: Any = {**default_collate_fn_map, torch.Tensor: stacker.stack, numpy.ndarray: arrays, int: integers}
+    functions: Any = {**default_collate_fn_map, torch.Tensor: stack, numpy.ndarray: arrays, int: integers}
     return collate(samples, collate_fn_map=functions)
 
 
-def like_torch_in_numpy(samples: Sequence[Any], stacker: Stacker) -> Any:
+def like_torch_in_numpy(samples: Sequence[Any], stack: Stack) -> Any:
     """Return the structure that default_collate returns, with numpy arrays. It needs no torch."""
     first = samples[0]
     if isinstance(first, (str, bytes)):
         return samples
     if isinstance(first, Mapping):
-        return {key: like_torch_in_numpy([sample[key] for sample in samples], stacker) for key in first}
+        return {key: like_torch_in_numpy([sample[key] for sample in samples], stack) for key in first}
     if isinstance(first, Sequence):
         if any(len(sample) != len(first) for sample in samples):
             raise ValueError("the samples have lists of different lengths: give the Loader a collate_fn that pads them")
-        fields = [like_torch_in_numpy(values, stacker) for values in zip(*samples)]
+        fields = [like_torch_in_numpy(values, stack) for values in zip(*samples)]
         return type(first)(*fields) if hasattr(first, "_fields") else fields
     if _is_array(first):
-        return numpy.asarray(stacker.stack(samples))
+        return numpy.asarray(stack(samples))
     array = _numbers(samples)
     if array is None:
         raise TypeError(f"values of type {type(first).__name__} can't be stacked: return arrays or numbers, or give the Loader a collate_fn")
@@ -63,7 +64,7 @@ class Columns:
     types: Mapping[str, str]  # of the stored columns that no transform touches
     tensors: bool
 
-    def __call__(self, rows: Sequence[Any], stacker: Stacker) -> Batch:
+    def __call__(self, rows: Sequence[Any], stack: Stack) -> Batch:
         for row in rows:
             if not isinstance(row, Mapping):
                 raise TypeError(f"transform has returned a {type(row).__name__}: return the row as a dict, or use collate_rows")
@@ -78,14 +79,14 @@ class Columns:
             if name in self.pad:
                 batch.update(self._padded(name, values))
             else:
-                batch[name] = self._stacked(name, values, stacker)
+                batch[name] = self._stacked(name, values, stack)
         return batch
 
-    def _stacked(self, name: str, values: list[Any], stacker: Stacker) -> Any:
+    def _stacked(self, name: str, values: list[Any], stack: Stack) -> Any:
         first = values[0]
         if _is_array(first):
             if all(type(value) is type(first) and value.shape == first.shape for value in values):
-                return self._convert(stacker.stack(values))
+                return self._convert(stack(values))
             return [self._convert(value) if _is_array(value) else value for value in values]
         if self.max_length:
             values = [v[: self.max_length] if isinstance(v, list) and _begins_with_number(v) else v for v in values]
