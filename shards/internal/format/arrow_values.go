@@ -254,6 +254,9 @@ func writeJSON(to *bytes.Buffer, a arrow.Array, i int) error {
 			break
 		}
 		begin, end := a.ValueOffsets(i)
+		if n := a.ListValues().Len(); begin < 0 || end > int64(n) { // an array of nulls has no bounds of its own
+			return fmt.Errorf("malformed: a list has the values %d to %d of %d", begin, end, n)
+		}
 		to.WriteByte('[')
 		for k := begin; k < end; k++ {
 			if k > begin {
