@@ -12,7 +12,7 @@ def check(rank, resumed):
     train, test = Loader("data/train", 64), Loader("data/test", 64, shuffle=False)
     torch.distributed.init_process_group("gloo", Path("store").resolve().as_uri(), rank=rank, world_size=2)
     assert len(train) == 8
-    assert train._options["local_ranks"] == 2
+    assert train._reader.request["LocalRanks"] == 2
     assert rows(train) + rows(train) == share(rank, 2)
     assert rows(resumed) + rows(resumed) == share(rank, 2)[1:]
 
