@@ -41,7 +41,7 @@ def _types(types: Any) -> dict[str, Any]:
     for column, of in types.items():
         names = of if isinstance(of, (list, tuple)) else getattr(of, "categories", None)  # of pandas
         if names is None:
-            plain[column] = {str: "string", int: "int64", float: "float64"}.get(of, of.__name__) if isinstance(of, type) else str(of)
+            plain[column] = str(of)
         else:
             categories[column] = [str(name) for name in names]
     return {"Types": plain, "Categories": categories}

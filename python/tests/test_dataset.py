@@ -80,11 +80,6 @@ def test_clipped_image_warns(photos, side):
         assert Dataset(photos)[-1]["image"].mode == "RGB"
 
 
-def test_python_types_name_columns(tmp_path):
-    (tmp_path / "a.csv").write_text("a,b\n07,1\n")
-    same(Dataset(tmp_path, types={"a": str, "b": float})[0], {"a": "07", "b": 1.0})
-
-
 def test_nested_lists_keep_nan_and_infinity(tmp_path):
     rows = [[[numpy.nan], [numpy.inf, -numpy.inf, None]], [[1.5]]]
     pytest.importorskip("pyarrow.parquet").write_table(pytest.importorskip("pyarrow").table({"x": rows}), tmp_path / "a.parquet")

@@ -16,7 +16,7 @@ def check(rank, address):
     jax.config.update("jax_cpu_collectives_implementation", None)  # gloo would use the host's address
     jax.distributed.initialize(address, 2, rank, coordinator_bind_address=address, cluster_detection_method="deactivate")
     assert rows(train) + rows(train) == share(rank, 2)
-    assert train._options["local_ranks"] == 2
+    assert train._reader.request["LocalRanks"] == 2
     assert rows(resumed) == share(rank, 2)[11:]
     seen = [row for batch in test for row in batch["image"][: len(batch.samples) - batch.padded, 27, 27].tolist()]
     assert seen == list(range(rank, 151, 2))
