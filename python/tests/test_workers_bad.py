@@ -2,6 +2,7 @@
 
 import faulthandler
 import json
+import multiprocessing
 import os
 import select
 import signal
@@ -120,6 +121,20 @@ def test_nothing_is_left(table):
         assert left() == before
     for _ in Loader(path, 50, collate_fn=dict):
         assert len(children()) == before[0] + 1  # no worker
+
+
+def test_ended_workers_keep_no_lock():
+    lock, inside = multiprocessing.Lock(), multiprocessing.Semaphore(0)
+
+    def locked(row):
+        with lock:  # as tqdm does within datasets
+            inside.release()
+            return sum(range(2_000_000))
+
+    for _ in Loader(range(100), transform=locked, num_workers=1):
+        inside.acquire(), inside.acquire()
+        break
+    assert lock.acquire(block=False)
 
 
 STUCK = """

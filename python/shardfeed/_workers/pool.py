@@ -96,6 +96,10 @@ class Pool:
         self._poll.register(ours, select.POLLIN)
         self._by_socket[ours.fileno()] = worker
 
+    def abort(self) -> None:
+        """Close the pool after a dead or hung worker, without keeping the loop waiting."""
+        _stop(self.workers, 0.3)
+
     def map(self, steps: Iterator[Step], ahead: int) -> Generator[tuple[Step, Result], None, None]:
         """Yield the result of each step in order, or raise its Failure. Each worker is some steps ahead."""
         waiting: deque[tuple[int, Step]] = deque()
@@ -106,6 +110,9 @@ class Pool:
                 self._submit(steps, 1, waiting.append)
                 yield waiting.popleft()[1], result
                 del result
+        except RuntimeError:
+            self.abort()
+            raise
         finally:
             with self._lock:
                 for ticket, step in waiting:
@@ -175,9 +182,16 @@ class Pool:
         self._poll.modify(worker.channel.socket, select.POLLIN | (select.POLLOUT if worker.channel.unsent else 0))
 
 
-def _stop(workers: list[_Worker]) -> None:
+def _stop(workers: list[_Worker], patience: float = 3) -> None:
+    # Workers may finish their samples. One that is killed may keep a lock of the loop's, such as tqdm's.
     for worker in workers:
         worker.channel.socket.close()
+        if worker.process is not None and worker.current is not None:
+            worker.current[1] = 1
+    deadline = time.monotonic() + patience
+    for worker in workers:
+        if worker.process is not None:
+            worker.process.join(max(0, deadline - time.monotonic()))
         worker.lifeline.close()
         if worker.watched is not None:
             worker.watched.close()

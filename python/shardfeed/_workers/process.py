@@ -44,7 +44,7 @@ def main(
             os.close(outbox.new_files.pop())
 
     with suppress(EOFError, ConnectionError):
-        shared = outbox.allocate(8)
+        shared = outbox.allocate(16)
         current = memoryview(shared).cast("q")
         current[0] = NO_ROW
         send(outbox.lend(shared))
@@ -67,6 +67,7 @@ def main(
             if tasks:
                 ticket, step = tasks.popleft()
                 send((ticket, outbox.pack(failure) if failure else _answer(maker, outbox, step)))
+    os._exit(0)  # the loop waits, and unloading torch is slow
 
 
 def _answer(maker: Maker, outbox: Outbox, step: Step) -> Any:

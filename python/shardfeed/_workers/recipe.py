@@ -43,7 +43,7 @@ class Result(NamedTuple):
 
 
 class Maker:
-    """Follows a recipe in this process. current[0] is the row that it works on, or NO_ROW."""
+    """Follows a recipe in this process. current[0] is the row that it works on, or NO_ROW. current[1] tells it to exit."""
 
     def __init__(self, recipe: Recipe, calls: Calls | None, stacker: Stacker, current: Any) -> None:
         self._recipe, self._calls, self._stacker, self._current = recipe, calls, stacker, current
@@ -81,6 +81,8 @@ class Maker:
         seed = seeder("sample", recipe.seed, step.epoch, recipe.rank if recipe.own_sampler else "all")
         samples, staging = [], self._source.collator is None
         for k, (row, position) in enumerate(zip(rows, step.positions)):
+            if current[1]:
+                raise SystemExit
             current[0] = row if type(row) is int and 0 <= row < 2**63 else NO_ROW
             seed(position)
             try:

@@ -99,7 +99,7 @@ class Runner:
 
 
 def _here(recipe: Recipe, feed: Feed, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:
-    maker = Maker(recipe, feed.calls() if recipe.source.files else None, Stacker(lambda size: numpy.empty(size, "uint8")), [NO_ROW])
+    maker = Maker(recipe, feed.calls() if recipe.source.files else None, Stacker(lambda size: numpy.empty(size, "uint8")), [NO_ROW, 0])
     for step in steps:
         with like_a_worker():
             result = maker.make(step)
