@@ -55,7 +55,8 @@ func (im Images) Decoder(seed uint64) (images.Decoder, error) {
 }
 
 // addImages adds a stage for each column of image files, and describes the resulting columns.
-func (p *Pipeline) addImages(alloc func() batch.Allocator) error {
+// last is the table's allocator.
+func (p *Pipeline) addImages(last *allocator) error {
 	if p.cfg.Images.changesPixels() && !slices.ContainsFunc(p.table.Columns(), func(c shards.Column) bool { return c.Kind == "image" }) {
 		return errors.New("pipeline: no column has images: leave out Images.Height and Images.Flip, or choose other columns")
 	}
@@ -71,7 +72,10 @@ func (p *Pipeline) addImages(alloc func() batch.Allocator) error {
 			p.columns = append(p.columns, c)
 			continue
 		}
-		d.Column, d.Alloc = c.Name, alloc()
+		// Only the last stage writes to the program's memory, which may be pinned or shared.
+		last.Allocator = batch.Heap
+		last = &allocator{p.cfg.Alloc}
+		d.Column, d.Alloc = c.Name, last
 		d.Warn = func(loss string) {
 			warn(fmt.Sprintf("column %q: %s: to keep the values, use a transform, whose images keep their mode (a folder of classes needs a metadata.csv for that)", c.Name, loss))
 		}

@@ -56,7 +56,7 @@ func Open(ctx context.Context, path string, cfg Config) (*Pipeline, error) {
 		return nil, err
 	}
 	p.data, p.table = table, table
-	if err = p.addStages(first); err == nil {
+	if err = p.addImages(first); err == nil {
 		err = p.assemble(table.Rows())
 	}
 	if err == nil && p.Steps() > 0 {
@@ -157,16 +157,18 @@ func (p *Pipeline) rowBytes() int {
 	if p.table == nil {
 		return unknown
 	}
-	bytes, stored := 8, 0
+	bytes, ragged := 8, false
 	for _, c := range p.columns {
-		if bytes += c.RowBytes(); c.Ragged() {
-			stored = int(p.table.Bytes()) / max(1, p.table.Len())
-		}
+		bytes += c.RowBytes()
+		ragged = ragged || c.Ragged()
 		if c.Kind == "size" {
 			bytes += unknown
 		}
 	}
-	return bytes + stored
+	if ragged {
+		bytes += int(p.table.Bytes()) / max(1, p.table.Len())
+	}
+	return bytes
 }
 
 // Epoch yields the batches of one epoch without the first skip: see [Pipeline.Epochs].

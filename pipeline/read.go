@@ -20,17 +20,6 @@ type stage struct {
 // allocator is an allocator that can be exchanged until the first batch is read.
 type allocator struct{ batch.Allocator }
 
-// addStages adds the stages that the table's columns need. last is the table's allocator.
-func (p *Pipeline) addStages(last *allocator) error {
-	// Only the last stage writes to the program's memory, which may be pinned or shared.
-	next := func() batch.Allocator {
-		last.Allocator = batch.Heap
-		last = &allocator{p.cfg.Alloc}
-		return last
-	}
-	return p.addImages(next)
-}
-
 // Read returns the batch of any step, without prefetching. The caller releases it. If a sample
 // can't be read, the error is a *batch.SampleError.
 func (p *Pipeline) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
