@@ -41,6 +41,7 @@ func Open(path string, opts Options) (*Table, error) {
 		return nil, err
 	}
 	t := &Table{rows: rows, unpin: unpin, oldRows: strings.Join(found.OldRows, ", and ")}
+	t.version, t.maxLength = versionOf(rows, found.Files, opts), opts.MaxLength
 	for _, c := range rows.Columns() {
 		t.columns = append(t.columns, Column(c))
 	}

@@ -44,6 +44,9 @@ type Table struct {
 	columns []Column
 	unpin   func() // see cachedir.Pin
 	oldRows string
+
+	version   string
+	maxLength int
 }
 
 // Read returns a batch with the rows step.Samples, in that order. The caller
@@ -117,7 +120,7 @@ func (t *Table) Null(column, row int) bool {
 }
 
 // Lengths returns the length of each row in a ragged column, such as the number
-// of tokens. It doesn't read the values. Calls of Read wait until it is done.
+// of tokens. It doesn't read the values.
 func (t *Table) Lengths(column string) ([]int, error) { return t.rows.Lengths(column) }
 
 // Verify compares all shards with the checksums in index.json. It returns an error

@@ -1,6 +1,7 @@
 package mapped
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -15,40 +16,67 @@ func (t *Table) Lengths(column string) ([]int, error) {
 	if err != nil {
 		return nil, err
 	}
-	lengths := make([]int, 0, t.rows)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.closed {
-		return nil, ErrClosed
-	}
-	for _, r := range t.records {
-		err := r.file.Load()
-		if errors.Is(err, mmap.ErrFull) {
-			err = errors.Join(t.space.Clear(), r.file.Load())
-		}
-		if err == nil {
-			err = ipcfile.Guard(func() error {
-				lengths, err = appendLengths(lengths, &r.values[i], r.end-r.first)
-				if err == nil && !r.file.Intact() {
-					err = mmap.ErrChanged
-				}
-				return err
-			})
-		}
-		if err != nil {
-			return nil, r.file.BatchErr(r.batch, fmt.Errorf("column %q: %w", column, err))
-		}
+	lengths := make([]int, t.rows)
+	if err := t.ReadLengths(context.Background(), i, 0, lengths); err != nil {
+		return nil, err
 	}
 	return lengths, nil
 }
 
-func appendLengths(lengths []int, values *ipcfile.Values, rows int) ([]int, error) {
-	for row := range rows {
-		begin, end, ok := values.Row(row)
-		if !ok {
-			return nil, values.RowErr(row)
-		}
-		lengths = append(lengths, end-begin)
+// ReadLengths implements Reader.
+func (t *Table) ReadLengths(ctx context.Context, column, first int, lengths []int) error {
+	t.mu.RLock()
+	err := t.readLengths(ctx, column, first, lengths, false)
+	t.mu.RUnlock()
+	if errors.Is(err, mmap.ErrFull) {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		err = t.readLengths(ctx, column, first, lengths, true)
 	}
-	return lengths, nil
+	return err
+}
+
+// readLengths needs t.mu. If the caller holds it alone, shards are unmapped to make room.
+func (t *Table) readLengths(ctx context.Context, column, first int, lengths []int, alone bool) error {
+	if t.closed {
+		return ErrClosed
+	}
+	for len(lengths) > 0 {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		r := &t.records[t.recordOf(first)]
+		n := min(len(lengths), r.end-first)
+		err := r.file.Load()
+		if alone && errors.Is(err, mmap.ErrFull) {
+			err = errors.Join(t.space.Clear(), r.file.Load())
+		}
+		if err == nil {
+			err = ipcfile.Guard(func() error { return r.lengths(column, first-r.first, lengths[:n]) })
+		}
+		if err != nil {
+			return r.file.BatchErr(r.batch, fmt.Errorf("column %q: %w", t.fields[column].Name, err))
+		}
+		first, lengths = first+n, lengths[n:]
+	}
+	return nil
+}
+
+// lengths reads the lengths from a row of the record on.
+func (r *record) lengths(column, row int, lengths []int) error {
+	values := &r.values[column]
+	if len(lengths) >= 1024 { // their offsets span several pages
+		values.WillNeed(row, len(lengths))
+	}
+	for i := range lengths {
+		begin, end, ok := values.Row(row + i)
+		if !ok {
+			return values.RowErr(row + i)
+		}
+		lengths[i] = end - begin
+	}
+	if !r.file.Intact() {
+		return mmap.ErrChanged
+	}
+	return nil
 }

@@ -28,6 +28,8 @@ type Reader interface {
 	// Null reports whether a column is null in a row, or only some values in the row are.
 	Null(column, row int) (null, within bool, err error)
 	Lengths(column string) ([]int, error)
+	// ReadLengths fills lengths with those of a ragged column as stored, from the row first on.
+	ReadLengths(ctx context.Context, column, first int, lengths []int) error
 	Verify(ctx context.Context) error
 	Close() error
 }

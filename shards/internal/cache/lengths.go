@@ -1,0 +1,40 @@
+package cache
+
+import (
+	"context"
+	"path/filepath"
+
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+// ReadLengths implements mapped.Reader. It holds one part at a time.
+func (t *Lazy) ReadLengths(ctx context.Context, column, first int, lengths []int) error {
+	for len(lengths) > 0 {
+		i := t.pieces.parts.At(first)
+		release, err := t.pieces.hold(ctx, []int{i})
+		if err != nil {
+			return err
+		}
+		part := &t.pieces.parts[i]
+		n := min(len(lengths), part.End-first)
+		err = part.Table.ReadLengths(ctx, column, first-part.First, lengths[:n])
+		release()
+		if err != nil {
+			return err
+		}
+		first, lengths = first+n, lengths[n:]
+	}
+	return nil
+}
+
+// Key returns the hash of the files and the options that r was decoded from, or "" if r reads
+// files in place.
+func Key(r mapped.Reader) string {
+	switch r := r.(type) {
+	case complete:
+		return filepath.Base(r.set.dir)
+	case *Lazy:
+		return filepath.Base(r.pieces.set.dir)
+	}
+	return ""
+}

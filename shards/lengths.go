@@ -1,0 +1,67 @@
+package shards
+
+import (
+	"context"
+	"fmt"
+	"slices"
+)
+
+// LengthsIn returns the lengths of the rows first to end-1 in a column of lists, after
+// Options.MaxLength and before padding. It needs only the shards that have these rows, and
+// may run while others call Read.
+func (t *Table) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {
+	i, err := t.listColumn(column)
+	if err != nil {
+		return nil, err
+	}
+	if first < 0 || end < first || end > t.Len() {
+		return nil, fmt.Errorf("shards: rows %d to %d are out of range: there are %d rows", first, end, t.Len())
+	}
+	if c := t.columns[i]; !c.Ragged() {
+		return slices.Repeat(c.Shape[:1], end-first), nil
+	}
+	lengths := make([]int, end-first)
+	if err := t.rows.ReadLengths(ctx, i, first, lengths); err != nil {
+		return nil, err
+	}
+	if t.maxLength > 0 {
+		for k, n := range lengths {
+			lengths[k] = min(n, t.maxLength)
+		}
+	}
+	return lengths, nil
+}
+
+// StoredLengths returns a function that says how many rows of a shard have each length in a
+// column of lists. Shards are those of Rows, and lengths those of LengthsIn. Neither function
+// reads a data file: counts is nil if the lengths weren't stored. Several goroutines may call it.
+func (t *Table) StoredLengths(ctx context.Context, column string) (counts func(shard int) (map[int]int, error), err error) {
+	i, err := t.listColumn(column)
+	if err != nil || t.columns[i].Ragged() {
+		return nil, err
+	}
+	rows := t.Rows()
+	return func(shard int) (map[int]int, error) {
+		if rows[shard] == 0 {
+			return map[int]int{}, nil
+		}
+		return map[int]int{t.columns[i].Shape[0]: rows[shard]}, nil
+	}, nil
+}
+
+// listColumn returns the index of a column that has lists of numbers or booleans.
+func (t *Table) listColumn(name string) (int, error) {
+	var lists []string
+	for i, c := range t.columns {
+		if len(c.Shape) == 0 || c.Kind != "number" && c.Kind != "bool" {
+			continue
+		} else if c.Name == name {
+			return i, nil
+		}
+		lists = append(lists, c.Name)
+	}
+	if lists == nil {
+		return 0, fmt.Errorf("shards: neither %q nor another column has lists of numbers: tokenize text first", name)
+	}
+	return 0, fmt.Errorf("shards: there is no column %q with lists of numbers: choose one of %q", name, lists)
+}

@@ -1,0 +1,32 @@
+package shards
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Version returns a hash of the files' absolute names, sizes and versions, and of the options
+// that decide the rows. It is the same in all processes of a machine, so it is a key for caching
+// what was computed from the rows. It may change when the rows don't.
+func (t *Table) Version() string { return t.version }
+
+func versionOf(rows mapped.Reader, files []source.File, opts Options) string {
+	hash, key := sha256.New(), cache.Key(rows)
+	fmt.Fprintf(hash, "%q %d %v %q %q\n", key, opts.MaxLength, opts.Fill, opts.FillText, opts.Matrices)
+	if key == "" {
+		dir, _ := os.Getwd() // without one, no relative name could be opened
+		for _, f := range files {
+			if !filepath.IsAbs(f.Name) {
+				f.Name = filepath.Join(dir, f.Name)
+			}
+			fmt.Fprintf(hash, "%q %d %q\n", filepath.Clean(f.Name), f.Size, f.Version())
+		}
+	}
+	return fmt.Sprintf("%.16x", hash.Sum(nil))
+}
