@@ -15,7 +15,7 @@ func (t *Lazy) ReadLengths(ctx context.Context, column, first int, lengths []int
 		if err != nil {
 			return err
 		}
-		part := &t.pieces.parts[i]
+		part := &t.pieces.parts.All[i]
 		n := min(len(lengths), part.End-first)
 		err = part.Table.ReadLengths(ctx, column, first-part.First, lengths[:n])
 		release()

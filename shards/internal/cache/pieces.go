@@ -32,9 +32,9 @@ type pieces struct {
 	budget int64 // bytes on disk
 	spare  int64 // bytes to leave free on the disk, which others fill, too
 	all    []piece
-	parts  mapped.Parts // the rows and tables of all
-	future *future      // nil if nobody has called Follow
-	once   bool         // whether the order of Follow ends, and with it the need for a piece
+	parts  *mapped.Parts // the rows and tables of all
+	future *future       // nil if nobody has called Follow
+	once   bool          // whether the order of Follow ends, and with it the need for a piece
 
 	loaded atomic.Bool                  // whether all pieces are loaded, and stay
 	whole  atomic.Pointer[mapped.Table] // has all pieces then, or is nil: it is faster
@@ -73,15 +73,15 @@ func newPieces(ctx context.Context, set *dataset, types []format.Column, opts ma
 	p := &pieces{set: set, types: types, opts: opts, cores: make(chan struct{}, Workers(set.path, len(set.about.Parts), set.bytes()))}
 	p.ctx, p.cancel = context.WithCancel(ctx)
 	p.moved = sync.NewCond(&p.mu)
-	p.parts = make(mapped.Parts, len(set.about.Parts))
-	row := 0
+	rows := make([]int, len(set.about.Parts))
 	for i, part := range set.about.Parts {
-		x := piece{Part: &p.parts[i], bytes: part.Bytes}
-		x.First = row
 		for _, n := range part.Rows {
-			row += n
+			rows[i] += n
 		}
-		x.End = row
+	}
+	p.parts = mapped.NewParts(rows)
+	for i, part := range set.about.Parts {
+		x := piece{Part: &p.parts.All[i], bytes: part.Bytes}
 		if size := cachedir.PartSize(set.partDir(i)); size > 0 {
 			x.onDisk, x.bytes = true, size
 			p.disk += size

@@ -86,7 +86,7 @@ func (t *Lazy) Null(column, row int) (null, within bool, err error) {
 		return false, false, err
 	}
 	defer release()
-	part := &t.pieces.parts[i]
+	part := &t.pieces.parts.All[i]
 	return part.Table.Null(column, row-part.First)
 }
 

@@ -60,7 +60,7 @@ func (t *Table) ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, [
 	return t.readNulls(ctx, step, nil)
 }
 
-func (t *Table) readNulls(ctx context.Context, step batch.Step, parts Parts) (*batch.Batch, []ipcfile.Null, error) {
+func (t *Table) readNulls(ctx context.Context, step batch.Step, parts *Parts) (*batch.Batch, []ipcfile.Null, error) {
 	if t.opts.Whole {
 		return nil, nil, errors.New("shards: a table with Options.Whole can't be copied: leave it out")
 	}
@@ -78,12 +78,12 @@ func (t *Table) readNulls(ctx context.Context, step batch.Step, parts Parts) (*b
 
 // nullRows says for each column which rows of a batch are null, and which values in lists. A
 // column without nulls has no entry.
-func (t *Table) nullRows(b *batch.Batch, rows []int, parts Parts) ([]ipcfile.Null, error) {
+func (t *Table) nullRows(b *batch.Batch, rows []int, parts *Parts) ([]ipcfile.Null, error) {
 	null := make([]ipcfile.Null, len(t.fields))
 	for i, row := range rows {
 		from, at := t, row
 		if parts != nil {
-			p := &parts[parts.At(row)]
+			p := parts.Of(row)
 			from, at = p.Table, row-p.First
 		}
 		for column, n := range from.nulls {

@@ -21,7 +21,7 @@ func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 }
 
 // readFrom reads a batch from the parts, or from the table's own shards if parts is nil.
-func (t *Table) readFrom(ctx context.Context, step batch.Step, parts Parts) (*batch.Batch, error) {
+func (t *Table) readFrom(ctx context.Context, step batch.Step, parts *Parts) (*batch.Batch, error) {
 	b, err := t.readShared(ctx, step, parts)
 	if errors.Is(err, mmap.ErrFull) {
 		b, err = t.readAlone(ctx, step, parts)
@@ -30,14 +30,14 @@ func (t *Table) readFrom(ctx context.Context, step batch.Step, parts Parts) (*ba
 }
 
 // readShared reads a batch while other calls may do the same.
-func (t *Table) readShared(ctx context.Context, step batch.Step, parts Parts) (*batch.Batch, error) {
+func (t *Table) readShared(ctx context.Context, step batch.Step, parts *Parts) (*batch.Batch, error) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.read(ctx, step, parts)
 }
 
 // readAlone waits for other calls, unmaps all shards to make room, and reads a batch.
-func (t *Table) readAlone(ctx context.Context, step batch.Step, parts Parts) (*batch.Batch, error) {
+func (t *Table) readAlone(ctx context.Context, step batch.Step, parts *Parts) (*batch.Batch, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed {
@@ -50,7 +50,7 @@ func (t *Table) readAlone(ctx context.Context, step batch.Step, parts Parts) (*b
 }
 
 // read reads a batch. The caller holds t.mu.
-func (t *Table) read(ctx context.Context, step batch.Step, parts Parts) (b *batch.Batch, err error) {
+func (t *Table) read(ctx context.Context, step batch.Step, parts *Parts) (b *batch.Batch, err error) {
 	if t.closed {
 		return nil, ErrClosed
 	}
@@ -119,9 +119,9 @@ func (r *reader) wasReading(addr uintptr, samples []int) bool {
 // reader reads one batch.
 type reader struct {
 	*Table
-	place       // that is being read, for errors
-	ask   bool  // whether to ask the system for the rows
-	parts Parts // nil if the table has the rows itself
+	place        // that is being read, for errors
+	ask   bool   // whether to ask the system for the rows
+	parts *Parts // nil if the table has the rows itself
 }
 
 // place is a row.
@@ -144,7 +144,7 @@ func (r *reader) at(sample int, p *place) error {
 	}
 	t := r.Table
 	if p.before = 0; r.parts != nil {
-		part := &r.parts[r.parts.At(sample)]
+		part := r.parts.Of(sample)
 		t, p.before = part.Table, part.First
 	}
 	p.record = &t.records[t.recordOf(sample-p.before)]

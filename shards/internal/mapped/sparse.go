@@ -3,7 +3,6 @@ package mapped
 import (
 	"context"
 	"math"
-	"sort"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -17,24 +16,65 @@ type Part struct {
 }
 
 // Parts are ranges of rows that follow each other.
-type Parts []Part
+type Parts struct {
+	All []Part
 
-// At returns the index of the part that has the row.
-func (p Parts) At(row int) int {
-	return sort.Search(len(p), func(i int) bool { return p[i].End > row })
+	// The part of a row is one of buckets[row>>shift] to buckets[row>>shift+1].
+	buckets []int32
+	shift   uint8
 }
+
+// NewParts returns one or more parts with these numbers of rows.
+func NewParts(rows []int) *Parts {
+	p, end := &Parts{All: make([]Part, len(rows))}, 0
+	for i, n := range rows {
+		p.All[i] = Part{First: end, End: end + n}
+		end += n
+	}
+	for end>>p.shift > 32*len(rows) { // if a bucket has one part, At is fast
+		p.shift++
+	}
+	p.buckets = make([]int32, 0, end>>p.shift+2)
+	for i, part := range p.All {
+		for len(p.buckets) <= (part.End-1)>>p.shift {
+			p.buckets = append(p.buckets, int32(i))
+		}
+	}
+	p.buckets = append(p.buckets, int32(len(rows)-1))
+	return p
+}
+
+// Len returns the number of rows.
+func (p *Parts) Len() int { return p.All[len(p.All)-1].End }
+
+// At returns the index of the part that has the row, which must exist.
+func (p *Parts) At(row int) int {
+	b := p.buckets[row>>(p.shift&63):]
+	i, last := b[0], b[1]
+	for i < last {
+		if mid := (i + last) >> 1; p.All[mid].End > row {
+			last = mid
+		} else {
+			i = mid + 1
+		}
+	}
+	return int(i)
+}
+
+// Of returns the part that has the row, which must exist.
+func (p *Parts) Of(row int) *Part { return &p.All[p.At(row)] }
 
 // Sparse reads batches across tables of which only some are open. The caller opens and
 // closes them, and keeps those that a step needs open while it is read.
 type Sparse struct {
 	head  *Table // has the columns, and no rows
-	parts Parts
+	parts *Parts
 }
 
 // NewSparse returns a table over the parts, which have about size bytes. It takes over
 // head, a table without rows that has the same columns and options.
-func NewSparse(head *Table, parts Parts, size int64) *Sparse {
-	head.rows = parts[len(parts)-1].End
+func NewSparse(head *Table, parts *Parts, size int64) *Sparse {
+	head.rows = parts.Len()
 	// Parts come and go, so rows may always be on disk.
 	if head.onDisk = true; size > Memory() || size/int64(max(head.rows, 1)) >= long {
 		head.cold.Store(math.MaxInt64)
