@@ -53,7 +53,8 @@ type Entry struct {
 	Used     time.Time
 	Complete bool // whether it has an about.json
 
-	list func(dir string) owned.Contents // finds our files
+	list  func(dir string) owned.Contents // finds our files
+	files []string                        // that list has found
 }
 
 // List returns the entries of the cache, least recently used first. It leaves out
@@ -91,7 +92,7 @@ func entryAt(dir string) (e Entry, ok bool) {
 		e.Used, e.Complete = info.ModTime(), true
 	}
 	c := e.list(dir)
-	e.Bytes = c.Bytes
+	e.Bytes, e.files = c.Bytes, c.Files
 	return e, string(readRegular(dir, tagName)) == tagText || slices.Contains(untaggedKinds, name[1]) && untagged(dir, c)
 }
 

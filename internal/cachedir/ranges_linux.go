@@ -1,0 +1,52 @@
+package cachedir
+
+import (
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// The kinds of locks on a byte.
+const (
+	unlocked  = unix.F_UNLCK
+	shared    = unix.F_RDLCK
+	exclusive = unix.F_WRLCK
+)
+
+// lockByte changes the lock that f has on a byte, which may lie beyond its end. It returns false if
+// another lock is in the way. The lock belongs to the open file, not to the process.
+func lockByte(f *os.File, at int64, kind int16) bool {
+	return unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: kind, Start: at, Len: 1}) == nil
+}
+
+// byteLocked reports whether another open file has a lock on a byte.
+func byteLocked(f *os.File, at int64) bool {
+	lock := unix.Flock_t{Type: exclusive, Start: at, Len: 1}
+	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unlocked
+}
+
+// openLockable opens or creates a file. It returns nil if that fails, or its bytes can't be locked.
+func openLockable(name string) *os.File {
+	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0o666)
+	if err != nil {
+		return nil
+	}
+	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() || !lockByte(f, 0, unlocked) {
+		f.Close()
+		return nil
+	}
+	return f
+}
+
+// PinPart protects a decoded part from eviction until release is called. Removing a mapped part
+// would free no space. The lock lasts as long as a mapping of its file, so it takes no descriptor.
+func PinPart(dir string) (release func()) {
+	fd, err := unix.Open(pinFile(dir), unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return func() {}
+	}
+	defer unix.Close(fd)
+	_ = unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB) // rows stay readable without it
+	page, _ := unix.Mmap(fd, 0, 1, unix.PROT_NONE, unix.MAP_SHARED)
+	return func() { _ = unix.Munmap(page) }
+}

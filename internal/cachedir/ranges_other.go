@@ -1,0 +1,19 @@
+//go:build !linux
+
+package cachedir
+
+import "os"
+
+// Without locks on bytes, each account has a ledger of its own.
+const (
+	unlocked = iota
+	shared
+	exclusive
+)
+
+func lockByte(*os.File, int64, int16) bool { return false }
+func byteLocked(*os.File, int64) bool      { return false }
+func openLockable(string) *os.File         { return nil }
+
+// PinPart does nothing. A part that is evicted stays readable while it is mapped.
+func PinPart(string) (release func()) { return func() {} }
