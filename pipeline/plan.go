@@ -32,7 +32,7 @@ func newPlan(c Config, shards []int) (p plan, err error) {
 	if c.Sampler != nil {
 		d.Order, err = c.Sampler(shards)
 	} else {
-		d.Order, err = sampler.ByName(cmp.Or(c.Order, "shuffled"), shards, 0)
+		d.Order, err = sampler.ForBatch(cmp.Or(c.Order, "shuffled"), shards, d.Global, 0)
 	}
 	if err == nil {
 		err = d.Validate()

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/bits"
+	"regexp"
 	"strings"
 )
 
@@ -16,7 +17,7 @@ import (
 // In JSON the seed is a number of up to 64 bits. Go reads it exactly;
 // JavaScript and other programs that use float64 do not.
 type Cursor struct {
-	Order  string `json:"order"` // the String of the order
+	Order  string `json:"order"` // the String of the order, then " over " and Distributed.Data if there is any
 	Seed   uint64 `json:"seed"`
 	Tail   Tail   `json:"tail"`
 	Global int    `json:"global"` // size of the global batch
@@ -28,8 +29,19 @@ type Cursor struct {
 // panics if Global is 0.
 func (d Distributed) Cursor(epoch, step int) Cursor {
 	d.checkGlobal()
-	return Cursor{d.Order.String(), d.Seed, d.Tail, d.Global, epoch, step}
+	return Cursor{d.name(), d.Seed, d.Tail, d.Global, epoch, step}
 }
+
+// name returns Cursor.Order.
+func (d Distributed) name() string {
+	if d.Data == "" {
+		return d.Order.String()
+	}
+	return d.Order.String() + " over " + d.Data
+}
+
+// ofBatch matches the part of an order's name that depends on the global batch.
+var ofBatch = regexp.MustCompile(`(, \d+ lanes)?, global batch \d+`)
 
 // Resume returns the position from which d continues a run that was saved at c,
 // so that every sample of the epoch is read once. If c is at the end of an
@@ -38,7 +50,9 @@ func (d Distributed) Cursor(epoch, step int) Cursor {
 // The number of ranks and Global may have changed since c. If Global has
 // changed, the saved position in the order must be a multiple of the new
 // Global. Otherwise the error names the nearest steps and global batches that
-// fit. Resume also fails if the order, the seed or the tail has changed.
+// fit. Resume also fails if the order, the seed or the tail has changed. An
+// order that depends on Global, such as Streaming, allows another only between
+// epochs.
 func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	if err := d.Validate(); err != nil {
 		return Cursor{}, err
@@ -55,7 +69,9 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 			differ = append(differ, fmt.Sprintf("%s %v, now %v", field, then, now))
 		}
 	}
-	compare("order", c.Order, d.Order.String())
+	if ofBatch.ReplaceAllString(c.Order, "") != ofBatch.ReplaceAllString(d.name(), "") || c.Global == d.Global && c.Step > 0 {
+		compare("order", c.Order, d.name())
+	}
 	compare("seed", c.Seed, d.Seed)
 	compare("tail", c.Tail, d.Tail)
 	if differ != nil {
@@ -64,6 +80,9 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	end := min(d.total(), d.Order.Len()) // of the epoch, without padding
 	if c.Step >= steps(end, c.Global) {
 		return d.Cursor(c.Epoch+1, 0), nil
+	}
+	if c.Step > 0 && c.Order != d.name() {
+		return Cursor{}, fmt.Errorf("sampler: the cursor is at step %d of epoch %d with a global batch of %d, and now that is %d: this order depends on the global batch, so keep it until the epoch ends", c.Step, c.Epoch, c.Global, d.Global)
 	}
 	if position := c.Step * c.Global; position%d.Global == 0 {
 		return d.Cursor(c.Epoch, position/d.Global), nil

@@ -1,8 +1,6 @@
 package sampler
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
 	"fmt"
 	"math/bits"
 	"math/rand/v2"
@@ -34,18 +32,7 @@ func Interleaved(rows []int, lanes int) Order {
 	if lanes < 0 {
 		panic(fmt.Sprintf("sampler: %d lanes: the number must not be negative", lanes))
 	}
-	o := &interleaved{first: make([]int, 1, len(rows)+1)}
-	digest := sha256.New()
-	for shard, n := range rows {
-		if n < 0 {
-			panic(fmt.Sprintf("sampler: shard %d has %d rows", shard, n))
-		}
-		if n > 0 { // empty shards don't change the order
-			o.first = append(o.first, checkLength(o.Len()+n))
-			digest.Write(binary.BigEndian.AppendUint64(nil, uint64(n)))
-		}
-	}
-	o.digest = binary.BigEndian.Uint64(digest.Sum(nil))
+	o := &interleaved{shardList: newShardList(rows)}
 	if lanes == 0 {
 		lanes = 128
 	}
@@ -59,13 +46,10 @@ func Interleaved(rows []int, lanes int) Order {
 // interleaved is the order that Interleaved returns. A place is an index into
 // the shuffled shards, laid end to end.
 type interleaved struct {
-	first           []int  // first sample of each shard, then the number of samples
-	digest          uint64 // hash of the shards' rows
-	laneLen, longer int    // number of places in a lane, and of lanes that have one more
-	start           []int  // place at which each lane starts
+	shardList
+	laneLen, longer int   // number of places in a lane, and of lanes that have one more
+	start           []int // place at which each lane starts
 }
-
-func (o *interleaved) shards() int { return len(o.first) - 1 }
 
 // lane returns the places of a lane: first to end-1.
 func (o *interleaved) lane(lane int) (first, end int) {
@@ -102,8 +86,6 @@ func (o *interleaved) laneStarts(lanes int) []int {
 	}
 	return start
 }
-
-func (o *interleaved) Len() int { return o.first[len(o.first)-1] }
 
 func (o *interleaved) String() string {
 	return fmt.Sprintf("lanes/1(%d in %d shards %016x, %d lanes)", o.Len(), o.shards(), o.digest, len(o.start))

@@ -37,11 +37,17 @@ const maxWeights = 1 << 16
 // goes on from there: a data set starts its next order after it was read to the
 // end.
 //
+// If the orders are [Streaming], each slot of the global batch mixes by itself, so
+// that a rank keeps its shards. The shares then hold to within a part of a batch.
+//
 // Mixture fails if a number is negative, if a data set with a weight is empty,
 // or if the weights have a sum of 0 or, without their common divisor, above
 // 65,536. Starting an epoch takes about 0.5 ms, and more if that sum is above
 // 4,096 or if there are many data sets.
-func Mixture(datasets ...Dataset) (Order, error) {
+func Mixture(datasets ...Dataset) (Order, error) { return MixtureN(0, datasets...) }
+
+// MixtureN is [Mixture] with n samples in an epoch, unless n is 0. It panics if n is negative.
+func MixtureN(n int, datasets ...Dataset) (Order, error) {
 	o := &mixture{}
 	var names []string
 	divisor, offset := 0, 0
@@ -76,6 +82,9 @@ func Mixture(datasets ...Dataset) (Order, error) {
 		}
 		o.sum += p.Weight
 	}
+	if checkLength(n) > 0 {
+		o.n, names = n, append(names, fmt.Sprintf("%d samples", n))
+	}
 	o.name = fmt.Sprintf("mixture/1(%s)", strings.Join(names, ", "))
 	o.round = (4096 + o.sum - 1) / o.sum * o.sum // long enough that the same mix doesn't come again soon
 	for _, p := range o.parts {
@@ -84,7 +93,7 @@ func Mixture(datasets ...Dataset) (Order, error) {
 	for _, pick := range o.deal(o.n%o.round, func(p *part) int { return p.round }, nil) {
 		o.parts[pick.part].rest++
 	}
-	return o, nil
+	return o.inSlots()
 }
 
 // mixture is the order that Mixture returns. An epoch consists of equal rounds
@@ -106,6 +115,20 @@ type part struct {
 	rest   int    // number of its samples in the last, incomplete round
 }
 
+// seed returns the seed of the data set's own order.
+func (p *part) seed(ofMixture uint64) uint64 {
+	own := stream("mixture/1 part", p.index, ofMixture, 0)
+	return own.Uint64()
+}
+
+// inMixture returns the number that a sample of the data set has in the mixture.
+func (p *part) inMixture(sample int) int {
+	if uint(sample) >= uint(p.Rows) {
+		panic(fmt.Sprintf("sampler: data set %d of the mixture reads its sample %d, but has %d rows: use an order of its own samples", p.index, sample, p.Rows))
+	}
+	return p.offset + sample
+}
+
 func (o *mixture) Len() int       { return o.n }
 func (o *mixture) String() string { return o.name }
 
@@ -119,8 +142,7 @@ func (o *mixture) Epoch(seed uint64, epoch int) func(pos int) int {
 	rest := o.deal(o.n%o.round, func(p *part) int { return p.rest }, random)
 	readers := make([]reader, len(o.parts))
 	for i, p := range o.parts {
-		own := stream("mixture/1 part", p.index, seed, 0)
-		readers[i] = reader{part: p, seed: own.Uint64(), first: uint64(epoch) * uint64(o.n/o.round*p.round+p.rest)}
+		readers[i] = reader{part: p, seed: p.seed(seed), first: uint64(epoch) * uint64(o.n/o.round*p.round+p.rest)}
 	}
 	return func(pos int) int {
 		checkPosition(pos, o.n)
@@ -137,9 +159,9 @@ func (o *mixture) Epoch(seed uint64, epoch int) func(pos int) int {
 // reader reads a data set epoch after epoch.
 type reader struct {
 	*part
-	seed    uint64
-	first   uint64                    // number of samples that were read in earlier epochs of the mixture
-	current atomic.Pointer[partEpoch] // the epoch of the data set that was used last
+	seed   uint64
+	first  uint64                       // number of samples that were read in earlier epochs of the mixture
+	recent [8]atomic.Pointer[partEpoch] // epochs of the data set: positions may be read in any order
 }
 
 type partEpoch struct {
@@ -150,16 +172,13 @@ type partEpoch struct {
 // sample returns sample number k since the start of training.
 func (r *reader) sample(k uint64) int {
 	n := uint64(r.Order.Len())
-	epoch := r.current.Load()
+	recent := &r.recent[k/n%uint64(len(r.recent))]
+	epoch := recent.Load()
 	if epoch == nil || epoch.epoch != k/n {
 		epoch = &partEpoch{k / n, r.Order.Epoch(r.seed, int(k/n))}
-		r.current.Store(epoch)
+		recent.Store(epoch)
 	}
-	sample := epoch.at(int(k % n))
-	if uint(sample) >= uint(r.Rows) {
-		panic(fmt.Sprintf("sampler: data set %d of the mixture reads its sample %d, but has %d rows: use an order of its own samples", r.index, sample, r.Rows))
-	}
-	return r.offset + sample
+	return r.inMixture(epoch.at(int(k % n)))
 }
 
 // pick says what is read at a position: sample number item of a part, counted

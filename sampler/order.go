@@ -1,8 +1,11 @@
 package sampler
 
 import (
+	"errors"
 	"fmt"
 	"math"
+	"strconv"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/sampler/internal/torchrand"
 )
@@ -31,10 +34,21 @@ type Invertible interface {
 	Inverse(seed uint64, epoch int) (pos func(sample int) int)
 }
 
-// ByName returns the order called "shuffled" or "keyed", "interleaved" or "lanes",
-// "torch" or "sequential". rows holds the number of rows of each shard. lanes
-// is the parameter of Interleaved, and must be 0 for other orders.
+// ByName is [ForBatch] for the orders that don't depend on the global batch.
 func ByName(name string, rows []int, lanes int) (Order, error) {
+	return ForBatch(name, rows, 0, lanes)
+}
+
+// ForBatch returns the order called "shuffled" or "keyed", "interleaved" or "lanes",
+// "streaming", "torch" or "sequential". rows holds the number of rows of each shard, and global
+// is the size of the global batch. lanes is the parameter of Interleaved and Streaming, and must
+// be 0 for other orders. The name may have it instead, as in "streaming:64".
+func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
+	if before, after, _ := strings.Cut(name, ":"); lanes == 0 {
+		if n, err := strconv.Atoi(after); err == nil {
+			name, lanes = before, n
+		}
+	}
 	n := 0
 	for shard, r := range rows {
 		if n += r; r < 0 || n < 0 {
@@ -50,6 +64,10 @@ func ByName(name string, rows []int, lanes int) (Order, error) {
 	switch {
 	case lanes < 0:
 		return nil, fmt.Errorf("sampler: %d lanes: use 1 or more, or 0 for the default", lanes)
+	case name == "streaming" && global < 1:
+		return nil, errors.New("sampler: the order streaming depends on the global batch: give its size to ForBatch or Streaming")
+	case name == "streaming":
+		return Streaming(rows, global, lanes), nil
 	case lanes > 0 && name != "lanes":
 		return nil, fmt.Errorf("sampler: the order %s has no lanes: use the order lanes, or leave out their number", name)
 	}
@@ -63,7 +81,11 @@ func ByName(name string, rows []int, lanes int) (Order, error) {
 	case "torch":
 		return Torch(n), nil
 	}
-	return nil, fmt.Errorf("sampler: unknown order %q: use shuffled, interleaved, torch or sequential", name)
+	known := "shuffled, interleaved, torch or sequential"
+	if global > 0 {
+		known += ", or streaming if several machines download the data"
+	}
+	return nil, fmt.Errorf("sampler: unknown order %q: use %s", name, known)
 }
 
 // Sequential returns the order 0, 1, …, n-1. It panics if n is negative.

@@ -18,7 +18,8 @@ import (
 )
 
 // Distributed deals the positions of an order to the ranks in turn: rank r of W
-// gets positions r, r+W, r+2W, …, as PyTorch's DistributedSampler does.
+// gets positions r, r+W, r+2W, …, as PyTorch's DistributedSampler does. With
+// [Streaming], a rank gets neighbouring positions of each step instead.
 //
 // Methods panic with the error of Validate if a field is wrong. Resume returns
 // that error.
@@ -41,6 +42,9 @@ type Distributed struct {
 	// Batches, Steps, Cursor and Resume need it. If Global is 0, the ranks take
 	// turns until the end of the epoch, as in PyTorch.
 	Global int
+	// Data describes what the samples are, such as a selection of rows. It may be
+	// empty. Cursors have it, so that Resume refuses one of other data.
+	Data string
 }
 
 // Validate returns an error that names every wrong field, or nil.
@@ -65,6 +69,8 @@ func (d Distributed) Validate() error {
 		add("Order is nil: use an order, such as Shuffled(n)")
 	case d.Order.Len() < 0:
 		add("Order %v has the length %d", d.Order, d.Order.Len())
+	case slotsOf(d.Order) > 0 && slotsOf(d.Order) != d.Global:
+		add("Global is %d, and the order streams for a global batch of %d: use the same", d.Global, slotsOf(d.Order))
 	case wrong == nil && d.total() < 0: // the sum has overflowed
 		add("Order %v is too long to be padded: use Drop or Uneven", d.Order)
 	}
@@ -90,14 +96,15 @@ func (d Distributed) checkGlobal() {
 // padding. For the orders Bucketed and Packed, it counts batches or rows.
 func (d Distributed) Len() int {
 	d.check()
-	return d.dealt(d.total())
+	h := d.hand()
+	return h.len()
 }
 
 // Padded returns how many of the rank's last samples in an epoch are padding: 0
 // or 1. It counts as Len does.
 func (d Distributed) Padded() int {
 	d.check()
-	return d.dealt(d.total()) - d.dealt(min(d.total(), d.Order.Len()))
+	return d.hand().padded
 }
 
 // Epoch yields the samples that this rank reads in the epoch, including
@@ -126,25 +133,15 @@ func (d Distributed) Epoch(epoch, skip int) iter.Seq[int] {
 // deal yields the samples or groups that the order gives this rank.
 func (d Distributed) deal(epoch, skip int) iter.Seq[int] {
 	return func(yield func(int) bool) {
-		n, left := d.Order.Len(), d.dealt(d.total())-skip
+		h := d.hand()
+		left := h.len() - skip
 		if left <= 0 {
 			return
 		}
 		samples := samplesOf(d.Order, d.Seed, epoch)
-		block, world := d.block(), d.world()
-		share := PerRank(block, world, d.Rank)
-		// first is the rank's first position in the block, k counts its positions there.
-		first, k := skip/share*block+d.Rank, skip%share
 		for next := make([]int, min(left, 32)); left > 0; left -= len(next) { // some at a time, which is faster
 			next = next[:min(left, len(next))]
-			for i := range next {
-				if next[i] = first + k*world; next[i] >= n {
-					next[i] %= n
-				}
-				if k++; k == share {
-					first, k = first+block, 0
-				}
-			}
+			h.positions(next, h.len()-left)
 			samples(next)
 			for _, sample := range next {
 				if !yield(sample) {
@@ -209,10 +206,4 @@ func (d Distributed) total() int {
 		return n - extra
 	}
 	return n + min(d.world()-extra, d.block()-rest)
-}
-
-// dealt returns how many of the first total positions this rank gets.
-func (d Distributed) dealt(total int) int {
-	b, w := d.block(), d.world()
-	return total/b*PerRank(b, w, d.Rank) + PerRank(total%b, w, d.Rank)
 }

@@ -41,18 +41,25 @@ func (o *subset) Epoch(seed uint64, epoch int) func(pos int) int {
 	return func(pos int) int { return o.samples[at(pos)] }
 }
 
+func (o *subset) slots() int { return slotsOf(o.order) }
+
+func (o *subset) endless(seed uint64) func(slot, k int) int {
+	at := o.order.(slotted).endless(seed)
+	return func(slot, k int) int { return o.samples[at(slot, k)] }
+}
+
 // Exclude returns the order without some samples, such as damaged rows. The
 // others keep their order.
 //
 // The order must be Invertible, as Shuffled, Interleaved, Torch and Sequential
-// are. For others, leave the samples out of the subset, or give them the weight
+// are, and not Streaming. For others, leave the samples out of the subset, or give them the weight
 // 0. Exclude also fails if a sample is out of range.
 func Exclude(order Order, samples []int) (Order, error) {
 	if err := checkSamples(order); err != nil {
 		return nil, err
 	}
 	all, ok := order.(Invertible)
-	if !ok {
+	if !ok || slotsOf(order) > 0 { // closing the gaps would move samples to other slots
 		return nil, fmt.Errorf("sampler: samples can't be excluded from the order %v: exclude them from the orders in it, leave them out of the subset, or give them the weight 0", order)
 	}
 	sorted := slices.Compact(slices.Sorted(slices.Values(samples)))

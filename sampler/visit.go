@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"sort"
 )
 
 // Visit is a place in an epoch: row Row in the batch that rank Rank reads in
@@ -44,6 +45,10 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 	}
 	n, total, block := d.Order.Len(), d.total(), d.block()
 	visit := func(pos int) {
+		if slotsOf(d.Order) > 0 {
+			visits = append(visits, d.slotVisits(pos)...)
+			return
+		}
 		for pos < total {
 			visits = append(visits, Visit{pos / block, pos % block % d.world(), pos % block / d.world()})
 			if total-pos <= n {
@@ -65,6 +70,21 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 		}
 	}
 	return visits
+}
+
+// slotVisits returns the place of a position in a slotted order, and those where it is padding.
+func (d Distributed) slotVisits(pos int) (visits []Visit) {
+	var again []Visit
+	for d.Rank = range d.world() {
+		h := d.hand()
+		if i, found := sort.Find(h.real, func(i int) int { return pos - h.position(i) }); found {
+			visits = append(visits, Visit{i / h.share, d.Rank, i % h.share})
+		}
+		if h.padded > 0 && h.padding == pos {
+			again = append(again, Visit{h.real / h.share, d.Rank, h.real % h.share})
+		}
+	}
+	return append(visits, again...)
 }
 
 // search returns the places of a sample if the order has groups.

@@ -1,0 +1,64 @@
+package sampler
+
+import "math/bits"
+
+// slotted is an order that ties its shards to the slots of a global batch.
+type slotted interface {
+	// slots returns the size of that batch, or 0 if the order has none after all.
+	slots() int
+	// endless returns sample k of a slot that reads epoch after epoch.
+	endless(seed uint64) func(slot, k int) int
+}
+
+// slotsOf returns the global batch of a slotted order, and 0 for others.
+func slotsOf(o Order) int {
+	if s, ok := o.(slotted); ok {
+		return s.slots()
+	}
+	return 0
+}
+
+// grid divides n samples among slots. The slots that get one more are evenly spread, so that all
+// ranks have their share of the last step. Each turn moves them by one slot: over many turns, no
+// slot gets ahead of the others.
+type grid struct{ n, slots, turn int }
+
+// before returns the number of samples in the slots before one.
+func (g grid) before(slot int) int { return g.edge(slot+g.turn) - g.edge(g.turn) }
+
+// earlier returns the number of samples that a slot had in the turns before this one.
+func (g grid) earlier(slot int) int { return g.edge(slot+g.turn) - g.edge(slot) }
+
+func (g grid) edge(i int) int { return mulAddDiv(i, g.n, g.slots-1, g.slots) }
+
+// last returns the grid of the last step, which is short or empty.
+func (g grid) last() grid { return grid{g.n % g.slots, g.slots, g.turn} }
+
+// slot returns the slot of a position.
+func (g grid) slot(pos int) int {
+	i := pos % g.slots
+	if g.n-(pos-i) >= g.slots {
+		return i
+	}
+	last := g.last()
+	return mulDiv(last.edge(g.turn)+i, g.slots, last.n) - g.turn
+}
+
+// after returns the turn and the step in which a slot is after k samples.
+func (g grid) after(slot, k int) (_ grid, step int) {
+	g.turn = mulDiv(g.edge(slot)+k, g.slots, g.n) - slot
+	return g, k - g.earlier(slot)
+}
+
+func mulDiv(a, b, d int) int { return mulAddDiv(a, b, 0, d) }
+
+// mulAddDiv returns (a·b+c)/d. The product may exceed an int.
+func mulAddDiv(a, b, c, d int) int {
+	high, low := bits.Mul64(uint64(a), uint64(b))
+	low, carry := bits.Add64(low, uint64(c), 0)
+	if high += carry; high >= uint64(d) {
+		high %= uint64(d)
+	}
+	q, _ := bits.Div64(high, low, uint64(d))
+	return int(q)
+}

@@ -1,0 +1,158 @@
+package sampler
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+)
+
+// Streaming returns an order in which each of N ranks reads about 1/N of the shards, and the same
+// ones in every epoch. Use it if several machines download the data. rows holds the number of
+// rows of each shard. global is the size of the global batch, and must be Distributed.Global.
+//
+// The seed shuffles the shards once. They are laid end to end, and cut into a lane for each slot
+// of the global batch. [Distributed] gives a rank neighbouring slots. In each epoch, a lane reads
+// its shards one after the other in a new order, and shuffles their rows.
+//
+// All ranks together read at most lanes shards at a time; 0 means 1,024. In a larger batch, 2, 4,
+// 8 or more slots share a lane. If the slots of a lane go to two ranks, both read its shards.
+//
+// Streaming panics if a number is negative or global is 0.
+func Streaming(rows []int, global, lanes int) Order {
+	if global < 1 || lanes < 0 {
+		panic(fmt.Sprintf("sampler: a global batch of %d in %d lanes: the batch must be at least 1, and lanes must not be negative", global, lanes))
+	}
+	o := &streaming{shardList: newShardList(rows), global: global, width: 1}
+	for o.lanes() > cmp.Or(lanes, 1024) {
+		o.width *= 2 // most batch sizes are multiples of a power of 2
+	}
+	return o
+}
+
+// streaming is the order that Streaming returns. A place is an index into the shuffled shards,
+// laid end to end.
+type streaming struct {
+	shardList
+	global int
+	width  int // slots in a lane
+}
+
+func (o *streaming) slots() int { return o.global }
+func (o *streaming) lanes() int { return steps(o.global, o.width) }
+func (o *streaming) grid() grid { return grid{n: o.Len(), slots: o.global} }
+
+func (o *streaming) String() string {
+	return fmt.Sprintf("streaming/1(%d in %d shards %016x, %d lanes, global batch %d)", o.Len(), o.shards(), o.digest, o.lanes(), o.global)
+}
+
+func (o *streaming) Epoch(seed uint64, epoch int) func(pos int) int {
+	l, g := o.line(seed), o.grid()
+	return func(pos int) int {
+		checkPosition(pos, g.n)
+		return l.sample(epoch, g, g.slot(pos), pos/g.slots)
+	}
+}
+
+func (o *streaming) Inverse(seed uint64, epoch int) func(sample int) int {
+	l, g := o.line(seed), o.grid()
+	return func(sample int) int {
+		checkSample(sample, g.n)
+		shard := interval(o.first, sample)
+		w := newNetwork(o.first[shard+1] - o.first[shard])
+		row := w.backward(&l.rows.keys, l.tweak(epoch, shard), sample-o.first[shard])
+		a := l.lane(epoch, g, mulDiv(l.places[l.order.inverse(shard)]+row, g.slots, g.n))
+		i := slices.IndexFunc(a.spans, func(s span) bool { return s.shard == shard })
+		k, whole := a.starts[i]+row-a.spans[i].row, g.n/g.slots
+		if k < whole*a.width {
+			return k/a.width*g.slots + a.slot + k%a.width
+		}
+		return whole*g.slots + g.last().before(a.slot) + k - whole*a.width
+	}
+}
+
+func (o *streaming) endless(seed uint64) func(slot, k int) int {
+	l := o.line(seed)
+	return func(slot, k int) int {
+		g, step := o.grid().after(slot, k)
+		return l.sample(g.turn, g, slot, step)
+	}
+}
+
+// line is the shards in the order of a seed.
+type line struct {
+	*streaming
+	rows   rowKeys
+	order  *permutation
+	places []int                  // the first place of each shard in this order, then the end
+	recent []atomic.Pointer[lane] // each lane in the epoch that was read last
+}
+
+func (o *streaming) line(seed uint64) *line {
+	random := stream("streaming/1", o.digest, seed, 0)
+	l := &line{streaming: o, rows: newRowKeys(&random), order: newPermutation(o.shards(), &random)}
+	l.places, l.recent = make([]int, o.shards()+1), make([]atomic.Pointer[lane], o.lanes())
+	for i := range o.shards() {
+		shard := l.order.at(i)
+		l.places[i+1] = l.places[i] + o.first[shard+1] - o.first[shard]
+	}
+	return l
+}
+
+func (l *line) tweak(epoch, i int) uint64 { return l.rows.tweak(int(l.rows.tweak(epoch)) + i) }
+
+// sample returns what a slot reads in a step.
+func (l *line) sample(epoch int, g grid, slot, step int) int {
+	a := l.lane(epoch, g, slot)
+	k := step*a.width + slot - a.slot
+	if g.n-step*g.slots < g.slots {
+		k = step*a.width + g.last().before(slot) - g.last().before(a.slot)
+	}
+	i := interval(a.starts, k)
+	s := &a.spans[i]
+	return l.first[s.shard] + s.forward(&l.rows.keys, s.tweak, s.row+k-a.starts[i])
+}
+
+// lane is what some neighbouring slots read in an epoch.
+type lane struct {
+	epoch       int
+	slot, width int // the first slot, and their number
+	spans       []span
+	starts      []int // the number of samples before each span
+}
+
+// span is the shuffled rows of a shard, from one row on.
+type span struct {
+	shard, row int
+	network
+	tweak uint64
+}
+
+// lane returns the lane of a slot that has samples.
+func (l *line) lane(epoch int, g grid, slot int) *lane {
+	number := slot / l.width
+	if a := l.recent[number].Load(); a != nil && a.epoch == epoch {
+		return a
+	}
+	a := &lane{epoch: epoch, slot: number * l.width, width: min(l.width, l.global-number*l.width)}
+	begin, end := g.before(a.slot), g.before(a.slot+a.width)
+	first := interval(l.places, begin)
+	n := interval(l.places, end-1) + 1 - first
+	order, start := newPermutation(n, rand.NewPCG(l.tweak(epoch, ^number), l.digest)), 0
+	for k := range n {
+		i := first + order.at(k)
+		shard, from := l.order.at(i), max(begin, l.places[i])
+		a.spans = append(a.spans, span{shard, from - l.places[i], newNetwork(l.places[i+1] - l.places[i]), l.tweak(epoch, shard)})
+		a.starts = append(a.starts, start)
+		start += min(end, l.places[i+1]) - from
+	}
+	l.recent[number].Store(a)
+	return a
+}
+
+// interval returns the index of the last start that is at most x.
+func interval(starts []int, x int) int {
+	next, _ := slices.BinarySearch(starts, x+1)
+	return next - 1
+}
