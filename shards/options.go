@@ -76,6 +76,9 @@ type Options struct {
 	// CacheSize limits the bytes of decoded data on disk. The default is
 	// $SHARDFEED_CACHE_SIZE, such as 500GB, or to leave a tenth of the disk free.
 	CacheSize int64
+	// CopyFiles copies the images, audio and video of a local folder into the cache, which pays on
+	// a network file system. By default they are read in place, and must not change until Close.
+	CopyFiles bool
 	// Tokens is the number of tokens in a row, for files that only have tokens. 0 means
 	// 1024.
 	Tokens int
@@ -186,13 +189,14 @@ func (o Options) reading() mapped.Options {
 // decoding returns the options that say how to decode other files.
 func (o Options) decoding() cache.Options {
 	return cache.Options{
-		Dir:     o.Cache,
-		Size:    o.CacheSize,
-		Format:  format.Options{Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Marker: o.Marker, Types: o.Types, CSV: o.CSV, Field: o.Field, Orient: o.Orient},
-		Read:    o.reading(),
-		SkipBad: o.SkipBad,
-		Skipped: o.Skipped,
-		Warn:    o.Warn,
+		Dir:       o.Cache,
+		Size:      o.CacheSize,
+		Format:    format.Options{Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Marker: o.Marker, Types: o.Types, CSV: o.CSV, Field: o.Field, Orient: o.Orient},
+		Read:      o.reading(),
+		SkipBad:   o.SkipBad,
+		CopyFiles: o.CopyFiles,
+		Skipped:   o.Skipped,
+		Warn:      o.Warn,
 		Progress: func(p cache.Progress) {
 			if o.Progress != nil {
 				o.Progress(Progress(p))

@@ -53,7 +53,7 @@ type Table struct {
 // releases it. Pass Read to loader.New to read many steps.
 //
 // If a row can't be read, the error is a *batch.SampleError: the row doesn't exist,
-// or its file was truncated after Open.
+// or its file was truncated, changed or removed after Open.
 func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	return t.rows.Read(ctx, step)
 }

@@ -142,6 +142,7 @@ func addDataFlags(f *pflag.FlagSet) {
 	f.Var(&columnsFlag{kind: "NUMBER", set: setFill, all: true}, "fill", "numbers or text for nulls, as in age=0,city=unknown, or one for all columns")
 	f.IntVar(&dataFlags.SkipBad, "skip-bad", 0, "leave out up to this many samples that can't be read")
 	f.Var(cacheSize{}, "cache-size", "disk space for decoded data, such as 500GB (default: all but a tenth of the disk)")
+	f.BoolVar(&dataFlags.CopyFiles, "copy-files", false, "for folders on a network file system: copy their images, audio or video to the cache")
 	f.StringVar(&dataFlags.Field, "field", "", "for JSON: the `KEY` that has the rows, as in data or result.rows")
 	f.StringVar(&dataFlags.Orient, "orient", "", "for JSON: the `LAYOUT`: records, columns, index, split, table, values or row (default: detected)")
 	f.Var(&columnsFlag{kind: "TYPE", set: setType}, "types", "types of columns: city=category, and for CSV also zip=string and others")

@@ -40,7 +40,7 @@ The exit status is 1 if a file is bad.`,
 	data := new(pflag.FlagSet)
 	addDataFlags(data)
 	data.VisitAll(func(f *pflag.Flag) {
-		if f.Name != "fill" && f.Name != "skip-bad" && f.Name != "cache-size" {
+		if f.Name != "fill" && f.Name != "skip-bad" && f.Name != "cache-size" && f.Name != "copy-files" {
 			cmd.Flags().AddFlag(f)
 		}
 	})

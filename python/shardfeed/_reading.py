@@ -67,6 +67,7 @@ OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
     "image_crop": lambda v: {"Images": {"Crop": v}},
     "image_flip": lambda v: {"Images": {"Flip": bool(v)}},
     "skip_bad": lambda v: {"SkipBad": integer("skip_bad", v, 0)},
+    "copy_files": lambda v: {"CopyFiles": bool(v)},
     "types": _types,
     "csv": _csv,
     "field": lambda v: {"Field": str(v)},

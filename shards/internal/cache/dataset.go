@@ -3,11 +3,9 @@ package cache
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -42,8 +40,9 @@ type dataset struct {
 	parts    func() ([]format.Part, error)
 	progress func(Progress)
 	warn     func(messages []string)
-	warnings []string     // of the call of parts
-	claim    func() error // creates dir, and records the source there
+	warnings []string       // of the call of parts
+	claim    func() error   // creates dir, and records the source there
+	folder   *source.Folder // nil unless its files are read in place
 }
 
 // about is the content of about.json.
@@ -73,8 +72,13 @@ func newDataset(ctx context.Context, path string, f *format.Format, files []sour
 	}
 	set := &format.Set{Files: files, Options: opts.Format}
 	set.Refs = len(files) <= mapped.MaxFiles()/2 // they are mapped beside their shards
-	hash, listing := sha256.New(), sha256.New()
-	both := io.MultiWriter(hash, listing)
+	var folder *source.Folder
+	if f.IsFolder() {
+		if set.Refs = !opts.CopyFiles && f.InPlace(files); set.Refs {
+			folder = source.NewFolder(files)
+		}
+	}
+	hash := sha256.New()
 	fmt.Fprintln(hash, cachedir.Version, f.Name, set.Options, opts.SkipBad)
 	if opts.Read.Whole && !f.Flat(files) {
 		fmt.Fprintf(hash, "%#v\n", opts.Read.WholeColumns())
@@ -85,21 +89,17 @@ func newDataset(ctx context.Context, path string, f *format.Format, files []sour
 	if opts.Retype.Any() {
 		fmt.Fprintf(hash, "%q\n", opts.Retype)
 	}
-	var local []string
-	for _, file := range files {
-		below := file.Below() // which may be a class
-		if !source.IsRemote(file.Name) {
-			if file.Name, err = filepath.Abs(file.Name); err != nil {
-				return nil, fmt.Errorf("shards: %w", err)
-			}
-			local = append(local, file.Name)
-		}
-		fmt.Fprintf(both, "%q %q %d %q\n", file.Name, below, file.Size, file.Version())
+	listing, local, err := digest(files)
+	if err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
 	}
-	d := &dataset{path: path, progress: opts.Progress, warn: limited(opts.Warn)}
+	if fmt.Fprintln(hash, listing); folder != nil {
+		local = local[:min(len(local), 8)] // more names could take more room than the rows
+	}
+	d := &dataset{path: path, progress: opts.Progress, warn: limited(opts.Warn), folder: folder}
 	d.dir = filepath.Join(root, fmt.Sprintf("%s-%.8x", f.Name, hash.Sum(nil)))
 	absolute := cachedir.Absolute(path)
-	d.claim = func() error { return cachedir.Record(d.dir, absolute, hex.EncodeToString(listing.Sum(nil)), local) }
+	d.claim = func() error { return cachedir.Record(d.dir, absolute, listing, local) }
 	d.parts = sync.OnceValues(func() ([]format.Part, error) {
 		ctx, warnings := format.Collect(ctx)
 		parts, err := f.Parts(ctx, set)
@@ -121,7 +121,9 @@ func (d *dataset) load(ctx context.Context, files []source.File, limit int64) (e
 	}
 	size := int64(0)
 	for _, f := range files {
-		size += f.Size
+		if d.folder == nil || !format.IsSample(f.Name) {
+			size += f.Size
+		}
 	}
 	if _, err := cachedir.Room(d.dir, size, limit); err != nil {
 		return err
@@ -259,7 +261,7 @@ func (d *dataset) openAll(opts mapped.Options) (mapped.Reader, error) {
 
 // open opens decoded parts as one table.
 func (d *dataset) open(parts []partInfo, opts mapped.Options) (*mapped.Table, error) {
-	files := mapped.Files{Indexes: manifest.NewSet(), Originals: map[string]source.File{}, Check: d.check}
+	files := mapped.Files{Indexes: manifest.NewSet(), Originals: map[string]source.File{}, Folder: d.folder, Check: d.check}
 	for _, p := range parts {
 		dir := filepath.Join(d.dir, p.Dir)
 		warnings, _ := readWarnings(dir) // intact has checked them

@@ -20,15 +20,16 @@ import (
 
 // Options say how to decode and read a data set. shards.Options describes them.
 type Options struct {
-	Dir      string
-	Size     int64
-	Format   format.Options
-	Read     mapped.Options
-	Retype   Retype
-	SkipBad  int
-	Skipped  func(error)
-	Progress func(Progress) // must not be nil
-	Warn     func(string)   // must not be nil
+	Dir       string
+	Size      int64
+	Format    format.Options
+	Read      mapped.Options
+	Retype    Retype
+	CopyFiles bool
+	SkipBad   int
+	Skipped   func(error)
+	Progress  func(Progress) // must not be nil
+	Warn      func(string)   // must not be nil
 }
 
 // Progress is shards.Progress.

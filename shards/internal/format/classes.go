@@ -14,6 +14,11 @@ import (
 // IsFolder reports whether each file of the format is one sample.
 func (f *Format) IsFolder() bool { return f.Name == "images" || f.Name == "audio" || f.Name == "video" }
 
+// InPlace reports whether the rows of some files can refer to them by number: see Ref.
+func (f *Format) InPlace(files []source.File) bool {
+	return f.IsFolder() && !slices.ContainsFunc(files, func(f source.File) bool { return source.IsRemote(f.Name) })
+}
+
 // IsSample reports whether a name is that of an image, audio or video file.
 func IsSample(name string) bool { return mediumOf(name) != nil }
 
@@ -102,4 +107,16 @@ func ClassesBelow(files []source.File) []string {
 		classes[i] = path.Base(folder)
 	}
 	return classes
+}
+
+// ByDir returns a function that calls f with the directory of a path, as path.Split gives it. It
+// remembers the last result, since many files in a row have the same directory.
+func ByDir[T any](f func(dir string) T) func(name string) T {
+	last, result := "", f("")
+	return func(name string) T {
+		if dir, _ := path.Split(name); dir != last {
+			last, result = dir, f(dir)
+		}
+		return result
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -26,7 +27,8 @@ type folder struct {
 
 // folderRow is a row of a folder.
 type folderRow struct {
-	files []source.File
+	files   []source.File // that are copied
+	inPlace int64         // the size of the others
 	// main is the file that errors name. Only its size decides where parts end, so that captions
 	// and masks don't change the shards.
 	main *source.File
@@ -40,11 +42,17 @@ func (d *folder) open(ctx context.Context) ([]Part, error) {
 	if tables := filesWith(d.Files, isMetadata); len(tables) > 0 {
 		return d.described(ctx, tables)
 	}
-	files := d.Files
-	if mainMedium(files) != nil { // else their content has told that they are images
+	files, m := d.Files, mainMedium(d.Files)
+	if m != nil { // else their content has told that they are images
 		files = filesWith(files, func(name string) bool { return !isCaption(name) })
 	}
-	m, captions := cmp.Or(mainMedium(files), imageMedium), captionsOf(d.Files, files)
+	m, captions := cmp.Or(m, imageMedium), captionsOf(d.Files, files)
+	numbers := make([]int, 0, len(files)) // in d.Files
+	for i := range d.Files {
+		if n := len(numbers); n < len(files) && d.Files[i].Name == files[n].Name {
+			numbers = append(numbers, i)
+		}
+	}
 	of := make([]string, len(files))
 	if !d.flat {
 		of, d.classes = d.classesOf(files)
@@ -63,18 +71,26 @@ func (d *folder) open(ctx context.Context) ([]Part, error) {
 	all := make([]folderRow, len(files))
 	for row, i := range byClass(files, of) {
 		r := folderRow{files: files[i : i+1 : i+1], main: &files[i]}
+		if d.Refs {
+			r.files, r.inPlace = nil, files[i].Size
+		}
 		caption := captions[files[i].Name]
 		if caption != nil {
 			r.files = append(r.files, *caption)
 		}
 		r.set = func(ctx context.Context, rows *Rows, contents [][]byte) error {
-			err := cmp.Or(rows.Set(m.column, m.value(contents[0])), d.setLabel(rows, of[i]))
-			if err != nil || len(captions) == 0 {
+			var err error
+			if d.Refs {
+				err = rows.Set(m.column, m.ref(d.Files, numbers[i]))
+			} else {
+				err = rows.Set(m.column, m.value(contents[0]))
+			}
+			if err = cmp.Or(err, d.setLabel(rows, of[i])); err != nil || len(captions) == 0 {
 				return err
 			} else if caption == nil {
 				return rows.Set("text", "")
 			}
-			return rows.Set("text", captionText(ctx, caption, contents[1]))
+			return rows.Set("text", captionText(ctx, caption, contents[len(contents)-1]))
 		}
 		all[row] = r
 	}
@@ -93,16 +109,15 @@ func (d *folder) setLabel(rows *Rows, class string) error {
 // byClass returns the indices of files in the order of torchvision's ImageFolder. Files without a
 // class come last.
 func byClass(files []source.File, class []string) []int {
-	order := make([]int, len(files))
+	order, dirs, dirOf := make([]int, len(files)), make([]string, len(files)), ByDir(path.Clean)
 	for i := range order {
-		order[i] = i
+		order[i], dirs[i] = i, dirOf(files[i].Name)
 	}
 	slices.SortStableFunc(order, func(i, k int) int {
 		if class[i] == "" || class[k] == "" {
 			return -cmp.Compare(class[i], class[k])
 		}
-		a, b := files[i].Name, files[k].Name
-		return cmp.Or(cmp.Compare(class[i], class[k]), cmp.Compare(path.Dir(a), path.Dir(b)), cmp.Compare(a, b))
+		return cmp.Or(strings.Compare(class[i], class[k]), strings.Compare(dirs[i], dirs[k]), strings.Compare(files[i].Name, files[k].Name))
 	})
 	return order
 }

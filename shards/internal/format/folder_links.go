@@ -30,7 +30,10 @@ func (m *medium) fileColumn(name string) string {
 
 // links connects metadata with the files that it names.
 type links struct {
-	files   map[string]*source.File
+	files   []source.File
+	numbers map[string]int  // in files, by name
+	named   []bool          // whether a row names each file
+	inPlace map[string]bool // the columns that become references
 	columns map[string]link // those whose paths become files
 }
 
@@ -43,13 +46,15 @@ type link struct {
 
 // findLinks finds the columns whose paths all name files. The others stay text.
 func findLinks(ctx context.Context, files []source.File, all []*metadata) (*links, error) {
-	l := &links{map[string]*source.File{}, map[string]link{}}
+	l := &links{files, make(map[string]int, len(files)), make([]bool, len(files)), map[string]bool{}, map[string]link{}}
 	for i, f := range files {
 		if mediumOf(f.Name) == nil {
 			continue
 		}
-		if l.files[f.Name] = &files[i]; l.files[norm.NFC.String(f.Name)] == nil { // macOS stores accents apart
-			l.files[norm.NFC.String(f.Name)] = &files[i]
+		l.numbers[f.Name] = i
+		composed := norm.NFC.String(f.Name) // macOS stores accents apart
+		if _, ok := l.numbers[composed]; !ok {
+			l.numbers[composed] = i
 		}
 	}
 	names, missing := map[string]bool{}, map[string]error{}
@@ -59,11 +64,12 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata) (*link
 			paths := pathColumn.MatchString(c.Name)
 			for row := 0; row < c.Rows && (paths || c.Kind == ipcfile.JSON || c.Kind == ipcfile.Value); row++ {
 				link{imageMedium, "", paths}.replace(c.value(row), func(name string) []byte {
-					if f := l.find(m, name); f == nil && missing[c.Name] == nil {
+					if i, ok := l.find(m, name); !ok && missing[c.Name] == nil {
 						what := cmp.Or(mediumOf(name), mainMedium(files), imageMedium).column
 						missing[c.Name] = &RowError{m.file.Name, m.first + row, fmt.Errorf("there is no %s %q beside it", what, name)}
-					} else if f != nil && l.columns[c.Name].medium == nil {
-						l.columns[c.Name] = link{mediumOf(f.Name), mediumOf(f.Name).fileColumn(c.Name), paths}
+					} else if ok && l.columns[c.Name].medium == nil {
+						of := mediumOf(files[i].Name)
+						l.columns[c.Name] = link{of, of.fileColumn(c.Name), paths}
 					}
 					return nil
 				})
@@ -85,13 +91,27 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata) (*link
 	return l, nil
 }
 
-// find returns the file with a path from the directory of the metadata, or nil.
-func (l *links) find(m *metadata, name string) *source.File {
+// find returns the number of the file with a path from the directory of the metadata.
+func (l *links) find(m *metadata, name string) (number int, ok bool) {
 	dir, _ := path.Split(m.file.Name)
-	if f := l.files[dir+path.Clean(name)]; f != nil {
-		return f
+	if number, ok = l.numbers[dir+path.Clean(name)]; !ok {
+		number, ok = l.numbers[norm.NFC.String(dir+path.Clean(strings.ReplaceAll(name, `\`, "/")))]
 	}
-	return l.files[norm.NFC.String(dir+path.Clean(strings.ReplaceAll(name, `\`, "/")))]
+	return number, ok
+}
+
+// keepInPlace makes references of the columns with one file a row. Lists and records have copies.
+func (l *links) keepInPlace(all []*metadata) {
+	for name := range l.columns {
+		l.inPlace[name] = true
+	}
+	for _, m := range all {
+		for _, c := range m.columns {
+			if c.Kind != ipcfile.Text && c.Kind != "" {
+				delete(l.inPlace, c.Name)
+			}
+		}
+	}
 }
 
 // keepNested gives linked lists and records the kind Value, in which files need no base64.
@@ -107,28 +127,36 @@ func (l *links) keepNested(all []*metadata) {
 
 // row returns a row of metadata.
 func (l *links) row(m *metadata, row int) (r folderRow) {
-	var main *source.File
+	var first *source.File
+	var refs []Ref
 	for _, c := range m.columns {
 		if to, ok := l.columns[c.Name]; ok {
 			to.replace(c.value(row), func(name string) []byte {
-				f := l.find(m, name)
-				if r.files = append(r.files, *f); c.Name == "file_name" {
-					main = f
+				i, _ := l.find(m, name)
+				f := &l.files[i]
+				if first, l.named[i] = cmp.Or(first, f), true; c.Name == "file_name" {
+					r.main = f
+				}
+				if l.inPlace[c.Name] {
+					refs, r.inPlace = append(refs, to.ref(l.files, i)), r.inPlace+f.Size
+				} else {
+					r.files = append(r.files, *f)
 				}
 				return nil
 			})
 		}
 	}
-	if r.main = main; main == nil {
-		r.main = &source.File{Name: m.file.Name, Size: r.size()}
-		if len(r.files) > 0 {
-			r.main.Name = r.files[0].Name
-		}
+	if r.main == nil {
+		r.main = &source.File{Name: cmp.Or(first, &m.file).Name, Size: r.size() + r.inPlace}
 	}
 	r.set = func(_ context.Context, rows *Rows, contents [][]byte) error {
+		refs := refs
 		for _, c := range m.columns {
 			name, value := c.Name, c.value(row)
-			if to, ok := l.columns[name]; ok {
+			to, linked := l.columns[name]
+			if text, _ := value.(Text); len(text) > 0 && l.inPlace[name] {
+				name, value, refs = to.name, refs[0], refs[1:]
+			} else if linked {
 				name, value = to.name, to.replace(value, func(string) (content []byte) {
 					content, contents = contents[0], contents[1:]
 					return content

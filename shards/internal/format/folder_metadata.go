@@ -56,8 +56,10 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]Part, e
 	if wholeIn(ctx).All {
 		links.keepNested(all)
 	}
+	if d.Refs {
+		links.keepInPlace(all)
+	}
 	var rows []folderRow
-	read := slices.Clone(tables)
 	d.declared = map[string]Column{}
 	for _, m := range all {
 		for _, c := range m.columns {
@@ -65,11 +67,16 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]Part, e
 			d.declare(c, m.file.Name)
 		}
 		for row := range m.columns[0].Rows {
-			r := links.row(m, row)
-			rows, read = append(rows, r), append(read, r.files...)
+			rows = append(rows, links.row(m, row))
 		}
 	}
-	warnUnread(ctx, d.Files, read, "no row of "+firstAndMore(tables[0].Name, len(tables))+" names them")
+	var unnamed []source.File
+	for i, named := range links.named {
+		if !named {
+			unnamed = append(unnamed, d.Files[i])
+		}
+	}
+	warnUnread(ctx, unnamed, tables, "no row of "+firstAndMore(tables[0].Name, len(tables))+" names them")
 	return d.parts(rows), nil
 }
 

@@ -13,6 +13,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
+// refBytes is about the size of a row in the cache, without the files that are copied.
+const refBytes = 32
+
+// size returns the size of the files that are copied.
 func (r folderRow) size() (n int64) {
 	for _, f := range r.files {
 		n += min(f.Size, maxBlock+1)
@@ -23,17 +27,20 @@ func (r folderRow) size() (n int64) {
 // parts returns parts with about 128 MiB of files.
 func (d *folder) parts(all []folderRow) (parts []Part) {
 	for len(all) > 0 {
-		n, main, size := 0, int64(0), int64(0)
+		n, main, size, inPlace := 0, int64(0), int64(0), int64(0)
 		for ; n < len(all) && main < 128<<20; n++ {
-			main, size = main+all[n].main.Size, size+all[n].size()
+			main, size, inPlace = main+all[n].main.Size, size+all[n].size(), inPlace+all[n].inPlace
 		}
 		some := all[:n]
-		parts = append(parts, Part{
+		p := Part{
 			Name: some[0].main.Name, Rows: n, Bytes: max(size, 1), Columns: d.columns,
 			Read:   func(ctx context.Context, write func([]Column) error) error { return d.read(ctx, some, write) },
 			FileOf: func(row int) (string, int) { return some[row].main.Name, row },
-		})
-		all = all[n:]
+		}
+		if d.Refs { // the rows tell which columns have references
+			p.Columns, p.Bytes, p.File = nil, size+int64(n)*refBytes, source.File{Name: p.Name, Size: inPlace}
+		}
+		parts, all = append(parts, p), all[n:]
 	}
 	return parts
 }
@@ -63,7 +70,7 @@ func (d *folder) read(ctx context.Context, all []folderRow, write func([]Column)
 		var files []source.File
 		n, size := 0, 0
 		for ; n < min(len(all), 32) && size < 32*block; n++ { // together, since they may lie far away
-			if all[n].size() > maxBlock {
+			if all[n].size()+all[n].inPlace > maxBlock {
 				return fmt.Errorf("%s is larger than 1 GiB, the limit of a row: cut it into pieces", all[n].main.Name)
 			}
 			files, size = append(files, all[n].files...), size+int(all[n].size())
@@ -89,6 +96,9 @@ func (d *folder) read(ctx context.Context, all []folderRow, write func([]Column)
 
 // contents reads files into memory, which has the sum of their sizes.
 func (d *folder) contents(ctx context.Context, open archives, files []source.File, memory []byte) ([][]byte, error) {
+	if len(files) == 0 {
+		return nil, context.Cause(ctx)
+	}
 	contents := make([][]byte, len(files))
 	group, running := errgroup.WithContext(ctx)
 	group.SetLimit(64)

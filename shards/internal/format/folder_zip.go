@@ -31,6 +31,7 @@ var (
 
 func openZips(ctx context.Context, set *Set) ([]Part, error) {
 	inner := *set
+	inner.Refs = false
 	d := &folder{Set: &inner, zipped: map[string]zipEntry{}}
 	var all []source.File
 	for _, f := range set.Files {

@@ -93,3 +93,8 @@ func (m *medium) value(content []byte) any {
 	}
 	return content
 }
+
+// ref returns a reference to a file for Rows.Set.
+func (m *medium) ref(files []source.File, number int) Ref {
+	return Ref{m.kind, int64(number), int64(number) + files[number].Size}
+}

@@ -51,6 +51,8 @@ type (
 
 // Ref refers to bytes that stay in Part.File, which isn't compressed. If a column has a
 // reference, all its values must be references of that kind: ipcfile.Image or Bytes.
+//
+// In a folder, it refers to a whole file: Begin is its index in Set.Files, and End-Begin its size.
 type Ref struct {
 	Kind       ipcfile.Kind
 	Begin, End int64

@@ -23,7 +23,8 @@ type Converted struct {
 	nulls  []mask // of values, or of lists of them
 	absent []mask // of the rows of a ragged column
 
-	whole AddRow // see Values.AddWhole
+	inFolder bool   // see Values.InFolder
+	whole    AddRow // see Values.AddWhole
 }
 
 // mask is a validity bitmap: a bit is 0 if a value is null.
@@ -121,6 +122,8 @@ func (v *Values) Stored(begin, end, size int) []byte {
 		return v.Data[(c.first+begin*size)/8 : (c.first+end*size+7)/8]
 	} else if c != nil && c.stride > 0 {
 		return v.Data[begin*c.stride : end*c.stride]
+	} else if v.InFolder() {
+		return nil
 	}
 	return v.Data[begin*size : end*size]
 }

@@ -45,8 +45,9 @@ type File struct {
 	Original source.File
 
 	file     *mmap.File
-	original *mmap.File // nil if there is none
-	end      string     // the last bytes of the file
+	original *mmap.File     // nil if there is none
+	folder   *source.Folder // see SetFolder
+	end      string         // the last bytes of the file
 	features features
 	fields   []field
 	index    []string // see Index

@@ -106,7 +106,7 @@ type record struct {
 	buffers  []byte // the offset in body and the length of each
 	variadic []byte // for each view, the number of additional buffers
 	body     []byte
-	original []byte
+	file     *File
 }
 
 func (s *File) record(b block) (r record, err error) {
@@ -121,7 +121,7 @@ func (s *File) record(b block) (r record, err error) {
 	if n := m.int64(10); n != int64(b.body) {
 		return r, fmt.Errorf("malformed: a body of %d bytes, but %d in the footer", n, b.body)
 	}
-	r.original, r.body = s.original.Bytes(), s.Data[b.offset+b.meta:b.offset+b.meta+b.body]
+	r.file, r.body = s, s.Data[b.offset+b.meta:b.offset+b.meta+b.body]
 	header := m.table(8)
 	if compression := header.has(10); compression {
 		return r, fmt.Errorf("%w: its buffers are compressed: write them uncompressed", ErrEncoding)
@@ -258,7 +258,7 @@ func (c Column) values(r record) (v Values, err error) {
 			}
 			v.Data = v.Data[first*size : (first+n)*size : (first+n)*size]
 			if c.refs {
-				v.refer(r.original)
+				v.refer(r.file)
 			}
 			return v, nil
 		}

@@ -3,6 +3,7 @@ package ipcfile
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -12,6 +13,7 @@ import (
 
 // A column of bytes can have references instead of bytes. Then a row is int64[2]: where it
 // begins and ends in another file, the original. Metadata has the kind of the column.
+// If the rows are the files of a folder, a row begins at the number of its file, and has its length.
 
 const (
 	refsKey = "shardfeed.refs" // in the metadata of fields
@@ -48,6 +50,15 @@ func (s *File) SetOriginal(from source.File) error {
 	return nil
 }
 
+// SetFolder is SetOriginal for references to the files of a folder, which have size bytes.
+func (s *File) SetFolder(folder *source.Folder, size int64) { s.folder, s.Original.Size = folder, size }
+
+// Folder returns the folder of SetFolder.
+func (s *File) Folder() *source.Folder { return s.folder }
+
+// InFolder reports whether the rows are files of File.Folder. Then there is no Data.
+func (v *Values) InFolder() bool { return v.Converted != nil && v.Converted.inFolder }
+
 // CheckOriginal fails if there is an original and it has changed since it was decoded.
 func (s *File) CheckOriginal() error {
 	if s.Original.Name == "" {
@@ -59,10 +70,14 @@ func (s *File) CheckOriginal() error {
 	return nil
 }
 
-// refer makes v, which has references, the values in the original.
-func (v *Values) refer(original []byte) {
+// refer makes v, which has references, the values in the original or the folder of s.
+func (v *Values) refer(s *File) {
+	original := s.original.Bytes()
 	v.offsets, v.width, v.Data, v.items = v.Data, refSize, original, uint64(len(original))
 	if v.Converted != nil {
 		v.Converted = &Converted{absent: v.Converted.nulls}
+	}
+	if s.folder != nil {
+		v.convert().inFolder, v.items = true, math.MaxInt
 	}
 }

@@ -38,6 +38,8 @@ type Files struct {
 	// Originals are the files that decoded shards may refer to, by the shards' directory.
 	// It is nil for other shards.
 	Originals map[string]source.File
+	// Folder has the files that the shards refer to instead, if it isn't nil.
+	Folder *source.Folder
 	// Prepare may change the columns of each file before they are chosen. It may be nil.
 	Prepare func(*ipcfile.File) error
 	// Check may refuse the columns that are chosen from a file. It may be nil.
@@ -63,6 +65,9 @@ func Open(files Files, opts Options) (t *Table, err error) {
 	}
 	t.fillBuckets()
 	size := t.Bytes()
+	if files.Folder != nil { // its files aren't mapped
+		size = t.ShardBytes()
+	}
 	// The system's read-ahead pays if the rows around a row stay in memory until they are
 	// used. If rows are long, it delays the first ones by those around them: until each row
 	// was read once, Read asks for exactly what it needs.
@@ -121,7 +126,9 @@ func (t *Table) add(name string, files Files) error {
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(columns, ipcfile.Column.Refs) {
+	if files.Folder != nil {
+		file.SetFolder(files.Folder, files.Originals[filepath.Dir(name)].Size)
+	} else if slices.ContainsFunc(columns, ipcfile.Column.Refs) {
 		if err := file.SetOriginal(files.Originals[filepath.Dir(name)]); err != nil {
 			return err
 		}

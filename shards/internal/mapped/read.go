@@ -122,6 +122,8 @@ type reader struct {
 	place        // that is being read, for errors
 	ask   bool   // whether to ask the system for the rows
 	parts *Parts // nil if the table has the rows itself
+
+	reads []fileRead // that copyRun leaves to readFiles
 }
 
 // place is a row.
@@ -346,6 +348,9 @@ func (r *reader) copyRows(b *batch.Batch) error {
 			return r.changed() // the rows are shorter than layout found
 		}
 	}
+	if r.reads != nil {
+		return readFiles(r.reads)
+	}
 	return nil
 }
 
@@ -432,7 +437,11 @@ func (r *reader) copyRun(targets []target, k int, n *run) error {
 			if n > len(dst) {
 				return r.changed() // the rows are longer than layout found
 			}
-			if values.Converted != nil {
+			if values.InFolder() {
+				if n > 0 {
+					r.reads = append(r.reads, fileRead{folder: r.record.file.Folder(), number: begin, to: dst[:n], sample: r.before + r.record.first + r.row})
+				}
+			} else if values.Converted != nil {
 				values.Copy(dst, begin, end, size)
 			} else {
 				copy(dst, values.Data[begin*size:end*size])

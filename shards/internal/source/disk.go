@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 )
 
@@ -32,7 +31,7 @@ func (disk) find(ctx context.Context, _ *listing, name string) ([]File, error) {
 	default:
 		return nil, err
 	}
-	files, err := walk(ctx, p, "", nil)
+	files, err := walk(ctx, p)
 	if err == nil && len(files) == 0 {
 		err = none(name)
 	}
@@ -54,60 +53,6 @@ func (f File) changed(info fs.FileInfo) error {
 		return changed(f.Name)
 	}
 	return nil
-}
-
-// walk lists the files that p selects in the directory that lies at rel below
-// p.base. It follows symbolic links. above are the directories on the way there.
-func walk(ctx context.Context, p pattern, rel string, above []fs.FileInfo) (files []File, err error) {
-	if ctx.Err() != nil {
-		return nil, context.Cause(ctx)
-	}
-	dir := p.base + rel
-	if dir == "" {
-		dir = "."
-	}
-	info, err := os.Stat(dir)
-	if err != nil {
-		return nil, err
-	}
-	if slices.ContainsFunc(above, func(a fs.FileInfo) bool { return os.SameFile(a, info) }) {
-		return nil, nil // a link to a directory above it
-	}
-	above = append(above, info)
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return nil, err
-	}
-	for _, e := range entries {
-		rel := rel + e.Name()
-		file, below := p.selects(rel), p.reaches(rel)
-		if !below && p.hides(rel+"/") {
-			more, _ := walk(ctx, pattern{base: p.base + rel + "/"}, "", above) // they aren't data, and may be unreadable
-			files = append(files, hiddenIf(true, more...)...)
-		}
-		if !file && !below {
-			continue
-		}
-		name := filepath.Join(p.base, rel)
-		info, err := os.Stat(name)
-		switch {
-		case errors.Is(err, fs.ErrNotExist) && e.Type()&fs.ModeSymlink == 0:
-			// It was removed a moment ago.
-		case err != nil:
-			return nil, err
-		case info.IsDir() && below:
-			more, err := walk(ctx, p, rel+"/", above)
-			if err != nil {
-				return nil, err
-			}
-			files = append(files, more...)
-		case info.Mode().IsRegular() && file:
-			file := describe(name, info)
-			file.Root = filepath.Clean(p.root(rel))
-			files = append(files, file)
-		}
-	}
-	return files, nil
 }
 
 // Check fails if a file of this machine isn't what List saw.

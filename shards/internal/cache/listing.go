@@ -1,0 +1,46 @@
+package cache
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"path/filepath"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// sampledFiles is how many names digest returns at most.
+const sampledFiles = 1000
+
+// digest returns a hash of the names, classes and versions of files, and the absolute names of
+// a sample of the local ones.
+func digest(files []source.File) (sum string, local []string, err error) {
+	hash, step := sha256.New(), (len(files)+sampledFiles-1)/sampledFiles
+	var text []byte
+	var lastDir, absolute string
+	for i := range files {
+		f := &files[i]
+		dir, name := "", f.Name
+		if !source.IsRemote(name) {
+			if dir, name = filepath.Split(name); dir != lastDir || absolute == "" {
+				if absolute, err = filepath.Abs(dir + "x"); err != nil {
+					return "", nil, err
+				}
+				lastDir, absolute = dir, strings.TrimSuffix(absolute, "x")
+			}
+			if dir = absolute; i%step == 0 {
+				local = append(local, dir+name)
+			}
+		}
+		text = binary.AppendVarint(text, f.Size)
+		for _, field := range [...]string{dir, name, f.Below(), f.Version()} {
+			text = append(binary.AppendUvarint(text, uint64(len(field))), field...)
+		}
+		if len(text) > 16<<10 || i == len(files)-1 {
+			hash.Write(text)
+			text = text[:0]
+		}
+	}
+	return hex.EncodeToString(hash.Sum(nil)), local, nil
+}

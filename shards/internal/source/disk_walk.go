@@ -1,0 +1,140 @@
+package source
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// walker lists the files that a pattern selects on this machine. It follows symbolic links.
+type walker struct {
+	pattern
+	busy chan struct{} // has an item for each additional goroutine
+}
+
+const (
+	walkers    = 16  // goroutines; they also hide the latency of disks and network file systems
+	walkedOnce = 512 // names that a goroutine takes at a time
+)
+
+// walk lists the files that p selects.
+func walk(ctx context.Context, p pattern) ([]File, error) {
+	runs, err := walker{p, make(chan struct{}, walkers)}.dir(ctx, "", nil)
+	return slices.Concat(runs...), err
+}
+
+// each calls list for the numbers from 0 to n-1, on idle goroutines or on this one. It returns
+// their runs of files in order, and the first error.
+func (w walker) each(n int, list func(i int) ([][]File, error)) ([][]File, error) {
+	runs, errs := make([][][]File, n), make([]error, n)
+	var group sync.WaitGroup
+	for i := range n {
+		busy := w.busy
+		if i == n-1 { // this goroutine has nothing else to do
+			busy = nil
+		}
+		select {
+		case busy <- struct{}{}:
+			group.Go(func() {
+				runs[i], errs[i] = list(i)
+				<-w.busy
+			})
+		default:
+			runs[i], errs[i] = list(i)
+		}
+	}
+	group.Wait()
+	return slices.Concat(runs...), cmp.Or(errs...)
+}
+
+// dir lists the directory that lies at rel below w.base. above are the directories on the way there.
+func (w walker) dir(ctx context.Context, rel string, above []fs.FileInfo) ([][]File, error) {
+	info, err := os.Stat(cmp.Or(w.base+rel, "."))
+	if err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(above, func(a fs.FileInfo) bool { return os.SameFile(a, info) }) {
+		return nil, nil // a link to a directory above it
+	}
+	above = append(slices.Clip(above), info)
+	files, others, err := w.regular(ctx, rel)
+	if err != nil {
+		return nil, err
+	}
+	below, err := w.each(len(others), func(i int) ([][]File, error) { return w.entry(ctx, others[i], above) })
+	return append(files, below...), err
+}
+
+// regular returns the selected files in a directory that statRegular knows, and the paths of the
+// other entries that may matter.
+func (w walker) regular(ctx context.Context, rel string) (runs [][]File, others []string, err error) {
+	dir, err := os.Open(cmp.Or(w.base+rel, "."))
+	if err != nil {
+		return nil, nil, err
+	}
+	defer dir.Close()
+	names, err := dir.Readdirnames(0)
+	if err != nil {
+		return nil, nil, err
+	}
+	slices.Sort(names)
+	prefix, root := strings.TrimSuffix(filepath.Join(w.base, rel, "x"), "x"), filepath.Clean(w.root(rel+"x"))
+	whole := w.elems == nil || w.selects(strings.TrimSuffix(rel, "/")) // then all files have that root
+	chunks := slices.Collect(slices.Chunk(names, walkedOnce))
+	left := make([][]string, len(chunks))
+	runs, err = w.each(len(chunks), func(i int) ([][]File, error) {
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+		files := make([]File, 0, len(chunks[i]))
+		for _, name := range chunks[i] {
+			f, ok := File{Name: prefix + name, Root: root}, false
+			selected := whole && name[0] != '.' && name[0] != '_' || w.selects(rel+name)
+			if selected {
+				f.Size, f.Tag, ok = statRegular(dir, name)
+			}
+			if !whole {
+				f.Root = f.Name
+			}
+			if ok {
+				files = append(files, f)
+			} else if selected || w.reaches(rel+name) || w.hides(rel+name+"/") {
+				left[i] = append(left[i], rel+name)
+			}
+		}
+		return [][]File{files}, nil
+	})
+	return runs, slices.Concat(left...), err
+}
+
+// entry lists an entry of any kind.
+func (w walker) entry(ctx context.Context, rel string, above []fs.FileInfo) ([][]File, error) {
+	file, below := w.selects(rel), w.reaches(rel)
+	if !below { // it is hidden
+		runs, err := walker{pattern{base: w.base + rel + "/"}, w.busy}.dir(ctx, "", above)
+		if err != nil { // they aren't data, and may be unreadable
+			return nil, nil
+		}
+		return [][]File{hiddenIf(true, slices.Concat(runs...)...)}, nil
+	}
+	name := filepath.Join(w.base, rel)
+	switch info, err := os.Stat(name); {
+	case err != nil:
+		if _, gone := os.Lstat(name); !errors.Is(gone, fs.ErrNotExist) { // else it was removed a moment ago
+			return nil, err
+		}
+	case info.IsDir():
+		return w.dir(ctx, rel+"/", above)
+	case info.Mode().IsRegular() && file:
+		f := describe(name, info)
+		f.Root = filepath.Clean(w.root(rel))
+		return [][]File{{f}}, nil
+	}
+	return nil, nil
+}

@@ -1,0 +1,35 @@
+package source
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+)
+
+// Folder reads listed files of this machine by their numbers. It keeps none of them open.
+type Folder struct {
+	files []File
+	dir   string // where relative names start, with a separator at the end
+}
+
+// NewFolder returns a Folder, which keeps the slice. The process may change its working
+// directory afterwards.
+func NewFolder(files []File) *Folder {
+	dir, err := os.Getwd()
+	if err != nil { // it was removed, so all names are absolute
+		return &Folder{files: files}
+	}
+	return &Folder{files, dir + string(filepath.Separator)}
+}
+
+// Read fills content from the start of a file. It fails if the file isn't what List saw.
+func (d *Folder) Read(number int, content []byte) error {
+	if uint(number) >= uint(len(d.files)) || int64(len(content)) > d.files[number].Size {
+		return fmt.Errorf("the cache is damaged, since there is no file %d with %d bytes: clear it with shardfeed cache", number, len(content))
+	}
+	f := d.files[number]
+	if !filepath.IsAbs(f.Name) && !os.IsPathSeparator(f.Name[0]) {
+		f.Name = d.dir + f.Name
+	}
+	return readStart(f, content)
+}
