@@ -53,11 +53,8 @@ func TestLateFault(t *testing.T) {
 	if got := integersIn(t, table, "ID", 1, 0); !slices.Equal(got, []int64{1, 0}) || !slices.Equal(table.Rows(), []int{1, 1}) {
 		t.Errorf("rows %v in shards of %v", got, table.Rows())
 	}
-	if _, err := shards.Open(name, shards.Options{Cache: dir}); err == nil || !strings.Contains(err.Error(), `row group 1: column "V.X"`) {
+	if _, err := open(t, name, shards.Options{Cache: dir}).Read(t.Context(), batch.Step{Samples: []int{1}}); err == nil || !strings.Contains(err.Error(), `row group 1: column "V.X"`) {
 		t.Errorf("with all columns: %v", err)
-	}
-	if entries, _ := filepath.Glob(filepath.Join(dir, "parquet-*")); len(entries) != 1 {
-		t.Errorf("the cache has %v, want one entry", entries)
 	}
 }
 

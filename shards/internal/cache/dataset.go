@@ -32,9 +32,10 @@ import (
 // Several processes may decode a data set at the same time. They share the work. Every
 // directory appears when it is complete, and may vanish at any time.
 type dataset struct {
-	path  string // that the user has named
-	dir   string
-	about about
+	path   string // that the user has named
+	dir    string
+	about  about
+	wanted format.Wanted // the columns that its shards have
 	// parts returns the parts of the data set. It reads the files' headers when it is
 	// called first.
 	parts    func() ([]format.Part, error)
@@ -96,7 +97,7 @@ func newDataset(ctx context.Context, path string, f *format.Format, files []sour
 	if fmt.Fprintln(hash, listing); folder != nil {
 		local = local[:min(len(local), 8)] // more names could take more room than the rows
 	}
-	d := &dataset{path: path, progress: opts.Progress, warn: limited(opts.Warn), folder: folder}
+	d := &dataset{path: path, wanted: set.Wanted, progress: opts.Progress, warn: limited(opts.Warn), folder: folder}
 	d.dir = filepath.Join(root, fmt.Sprintf("%s-%.8x", f.Name, hash.Sum(nil)))
 	absolute := cachedir.Absolute(path)
 	d.claim = func() error { return cachedir.Record(d.dir, absolute, listing, local) }
@@ -226,7 +227,7 @@ func (d *dataset) describe(ctx context.Context, types []format.Column) error {
 		}
 	}
 	empty := format.Part{Read: func(context.Context, func([]format.Column) error) error { return nil }}
-	if err := decode(ctx, empty, d.columnsDir(), types, new(atomic.Int64)); err != nil {
+	if err := decode(ctx, empty, d.columnsDir(), types, d.wanted, new(atomic.Int64)); err != nil {
 		return err
 	}
 	return cachedir.WriteJSON(d.aboutFile(), d.about)
@@ -261,7 +262,7 @@ func (d *dataset) openAll(opts mapped.Options) (mapped.Reader, error) {
 
 // open opens decoded parts as one table.
 func (d *dataset) open(parts []partInfo, opts mapped.Options) (*mapped.Table, error) {
-	files := mapped.Files{Indexes: manifest.NewSet(), Originals: map[string]source.File{}, Folder: d.folder, Check: d.check}
+	files := mapped.Files{Indexes: manifest.NewSet(), Originals: map[string]source.File{}, Folder: d.folder, Prepare: nameAll, Check: d.check}
 	for _, p := range parts {
 		dir := filepath.Join(d.dir, p.Dir)
 		warnings, _ := readWarnings(dir) // intact has checked them

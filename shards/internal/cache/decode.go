@@ -93,11 +93,11 @@ var errWider = errors.New("a column has a wider type")
 // decode writes the rows of a part to dir, as shards of about 128 MiB. The columns
 // have these types, or wider ones if a row needs them. If another process has written
 // dir meanwhile, decode does nothing. It adds to rows as it reads.
-func decode(ctx context.Context, part format.Part, dir string, types []format.Column, rows *atomic.Int64) error {
+func decode(ctx context.Context, part format.Part, dir string, types []format.Column, wanted format.Wanted, rows *atomic.Int64) error {
 	if part.Typed != nil && len(types) > 0 {
 		part = part.Typed(types)
 	}
-	d := decoder{name: part.Name, dir: dir, types: types, fixed: part.Columns != nil && len(types) > 0}
+	d := decoder{name: part.Name, dir: dir, types: types, wanted: wanted, fixed: part.Columns != nil && len(types) > 0}
 	if part.Rows > 0 {
 		d.rowsPerShard = part.Rows // its shards must be known before it is decoded
 	}
@@ -130,6 +130,7 @@ func decode(ctx context.Context, part format.Part, dir string, types []format.Co
 type decoder struct {
 	name, dir     string
 	types         []format.Column
+	wanted        format.Wanted
 	fixed         bool // whether other parts rely on these types
 	rowsPerShard  int
 	w             *mapped.Writer
@@ -200,8 +201,11 @@ func (d *decoder) write(columns []format.Column) (err error) {
 			return errWider
 		}
 	}
+	if d.rowsPerShard > 0 { // or else the other columns tell where shards end
+		types = d.wanted.Of(types)
+	}
 	if d.w == nil {
-		cfg := mapped.WriterConfig{Volatile: true, Pack: true, Paths: ipcfile.Paths{}, RowsPerShard: d.rowsPerShard, Kinds: map[string]string{}, Classes: map[string][]string{}}
+		cfg := mapped.WriterConfig{Stores: d.wanted.Has, Volatile: true, Pack: true, Paths: ipcfile.Paths{}, RowsPerShard: d.rowsPerShard, Kinds: map[string]string{}, Classes: map[string][]string{}}
 		for _, c := range types {
 			cfg.Kinds[c.Name], cfg.Classes[c.Name] = string(c.Kind), c.Classes
 			cfg.Paths.Add(c.Name, c.Path)

@@ -47,6 +47,7 @@ var Small = int64(256 << 20)
 // parts aren't decoded yet.
 func Open(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (mapped.Reader, error) {
 	ctx = format.KeepingWhole(ctx, opts.Read.WholeColumns())
+	opts.Format.Wanted = opts.wanted()
 	a := planner{path, f, files, opts}.open(ctx)
 	a.keep()
 	ctx, d, err := a.ctx, a.dataset, a.err

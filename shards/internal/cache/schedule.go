@@ -102,5 +102,5 @@ func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows
 	if err := cachedir.RemovePart(dir); err != nil { // if it is damaged
 		return err
 	}
-	return decode(ctx, parts[i], dir, types, rows)
+	return decode(ctx, parts[i], dir, types, d.wanted, rows)
 }

@@ -23,7 +23,7 @@ var MaxSettled = int64(256 << 20)
 func (d *dataset) settle(ctx context.Context, parts []format.Part, types []format.Column) error {
 	unsure := map[string]*needs{}
 	for _, c := range types {
-		if c.Unsure {
+		if c.Unsure && d.wanted.Has(c.Name) {
 			unsure[c.Name] = &needs{types: []batch.Type{batch.Float64, batch.Int64, batch.Uint64}}
 		}
 	}
@@ -41,7 +41,7 @@ func (d *dataset) settle(ctx context.Context, parts []format.Part, types []forma
 		}
 	})
 	for i, c := range types {
-		if c.Unsure {
+		if unsure[c.Name] != nil {
 			unsure[c.Name].apply(&types[i])
 		}
 	}

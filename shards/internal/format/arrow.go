@@ -25,7 +25,7 @@ var arrowIPC = Format{
 	Open: eachFile(openArrow),
 }
 
-func openArrow(ctx context.Context, in *File, _ Options) ([]Part, error) {
+func openArrow(ctx context.Context, in *File, opts Options) ([]Part, error) {
 	r, size, err := in.Open(ctx)
 	if err != nil {
 		return nil, err
@@ -44,7 +44,7 @@ func openArrow(ctx context.Context, in *File, _ Options) ([]Part, error) {
 	if err != nil {
 		return nil, in.wrong(err)
 	}
-	n := arrowParts{File: in, names: []string{in.Name}, rows: []int{m.rows}, bytes: []int64{size}}
+	n := arrowParts{File: in, wanted: opts.Wanted, names: []string{in.Name}, rows: []int{m.rows}, bytes: []int64{size}}
 	if m.schema, n.unsupported, err = ipcfile.WithOldTypes(m.schema); err != nil {
 		return nil, in.wrong(err)
 	}

@@ -153,11 +153,14 @@ func valueType(t arrow.DataType) (batch.Type, ipcfile.Kind) {
 }
 
 // columnsOf returns the columns of some rows.
-func columnsOf(flats []flat, arrays []arrow.Array) (columns []Column, err error) {
+func columnsOf(flats []flat, arrays []arrow.Array, wanted Wanted) (columns []Column, err error) {
 	columns = make([]Column, len(flats))
 	err = ipcfile.Guard(func() (err error) {
+		skip := skipped(arrays[0].Len())
 		for i, f := range flats {
-			if columns[i], err = f.read(arrays); err != nil {
+			if !wanted.Has(f.Name) {
+				columns[i] = skip(f.Name)
+			} else if columns[i], err = f.read(arrays); err != nil {
 				return err
 			}
 		}

@@ -19,6 +19,7 @@ type arrowParts struct {
 	// read calls use with some rows of a part at a time, of which row is the first.
 	read    func(ctx context.Context, part int, use func(arrays []arrow.Array, row int) error) error
 	columns []flat
+	wanted  Wanted
 	whole   ipcfile.Whole
 	written *arrow.Schema // before the file was written as Parquet, or nil
 
@@ -50,7 +51,7 @@ func (n *arrowParts) parts(ctx context.Context, schema *arrow.Schema, hints *ipc
 				if ctx.Err() != nil {
 					return context.Cause(ctx)
 				}
-				columns, err := columnsOf(n.columns, arrays)
+				columns, err := columnsOf(n.columns, arrays, n.wanted)
 				if err != nil {
 					return n.wrongRow(err, row)
 				}

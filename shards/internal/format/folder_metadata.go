@@ -96,6 +96,7 @@ func (d *folder) declare(c Column, file string) {
 // readMetadata reads a metadata file into memory.
 func (d *folder) readMetadata(ctx context.Context, f source.File) (all []*metadata, err error) {
 	set := &Set{Files: []source.File{f}, Options: d.Options}
+	set.Wanted = nil // the folder needs the names of its files
 	if d.zipped != nil {
 		dir, failed := os.MkdirTemp("", "shardfeed-*")
 		if failed != nil {

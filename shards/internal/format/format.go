@@ -92,6 +92,8 @@ type Options struct {
 	Classes []string `json:"classes,omitempty"`
 	// EveryIndex also reads the MDS indexes that another one has merged.
 	EveryIndex bool `json:"every_index,omitempty"`
+	// Wanted has the columns that are read.
+	Wanted Wanted `json:"-"`
 }
 
 // Part is a part of a data set, such as a file. Parts can be read at the same time,
@@ -104,6 +106,8 @@ type Part struct {
 	Rows int
 	// Bytes is about how much memory the rows take, or 0 if that is unknown.
 	Bytes int64
+	// Skipped is how many of Bytes belong to columns that Read skips: see Wanted.
+	Skipped int64
 	// File is the file that references refer to: see Ref.
 	File source.File
 	// Columns has the columns, without rows. It is nil if they are unknown before the

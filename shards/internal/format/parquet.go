@@ -21,7 +21,7 @@ var parquets = Format{
 	Open:     eachFile(openParquet),
 }
 
-func openParquet(ctx context.Context, in *File, _ Options) ([]Part, error) {
+func openParquet(ctx context.Context, in *File, opts Options) ([]Part, error) {
 	r, size, err := in.Open(ctx)
 	if err != nil {
 		return nil, err
@@ -31,7 +31,7 @@ func openParquet(ctx context.Context, in *File, _ Options) ([]Part, error) {
 	if err != nil {
 		return nil, in.wrong(short(err))
 	}
-	t := arrowParts{File: in, read: func(ctx context.Context, part int, use func(arrays []arrow.Array, row int) error) error {
+	t := arrowParts{File: in, wanted: opts.Wanted, read: func(ctx context.Context, part int, use func(arrays []arrow.Array, row int) error) error {
 		r, _, err := in.Open(ctx)
 		if err != nil {
 			return err

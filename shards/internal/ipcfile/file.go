@@ -43,6 +43,8 @@ type File struct {
 	Data []byte // valid until Close
 	// Original is the file that SetOriginal has mapped.
 	Original source.File
+	// AllNames returns the columns of the data that the file has some of, for errors. It may be nil.
+	AllNames func() []string
 
 	file     *mmap.File
 	original *mmap.File     // nil if there is none

@@ -318,6 +318,9 @@ func (f *File) Columns(names []string) ([]Column, error) {
 	chosen := map[string]bool{}
 	for _, name := range names {
 		c, ok := byName[name]
+		if !ok && f.AllNames != nil {
+			all = f.AllNames()
+		}
 		switch {
 		case !ok && slices.ContainsFunc(all, func(s string) bool { return strings.HasPrefix(s, name+".") }):
 			return nil, f.Err(fmt.Errorf("column %q: %w: it is a struct: name its fields, such as %q", name, ErrUnsupported, all[slices.IndexFunc(all, func(s string) bool { return strings.HasPrefix(s, name+".") })]))

@@ -29,6 +29,8 @@ type WriterConfig struct {
 	Refs     []string // columns of references: see format.Ref
 	Index    []string // see Reader.Index
 	Paths    ipcfile.Paths
+	// Stores chooses the columns to store, unless it is nil. Shards end where they would with all.
+	Stores func(column string) bool
 }
 
 // Writer writes a table to a directory: see shards.Writer.
@@ -42,10 +44,10 @@ type Writer struct {
 	ragged bool              // whether any column is
 	err    error
 
-	file                    *ipcfile.Writer // the current shard, or nil between shards
-	pending                 []batch.Column  // the current record batch
-	null                    []ipcfile.Null  // for each column
-	shard, record           size            // of both, including pending rows
+	file                    *shardFile     // the current shard, or nil between shards
+	pending                 []batch.Column // the current record batch
+	null                    []ipcfile.Null // for each column
+	shard, record           size           // of both, including pending rows
 	shardLimit, recordLimit size
 }
 
@@ -313,7 +315,7 @@ func (w *Writer) flush() (err error) {
 		for name, kind := range w.Config.Kinds {
 			opts.Kinds[name] = ipcfile.Kind(kind)
 		}
-		if w.file, err = ipcfile.Create(filepath.Join(w.temp.Name, ShardName(len(w.index.Shards))), w.index.Schema, opts); err != nil {
+		if w.file, err = w.createShard(filepath.Join(w.temp.Name, ShardName(len(w.index.Shards))), opts); err != nil {
 			return err
 		}
 	}
@@ -372,6 +374,7 @@ func (w *Writer) Close() error {
 	if w.err != nil {
 		return w.err
 	}
+	w.index.Schema = elementsAt(w.index.Schema, w.stored())
 	err := w.index.Write(w.temp.Name, !w.Config.Volatile)
 	if err == nil {
 		err = w.temp.Rename(w.dir)
