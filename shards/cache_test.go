@@ -42,7 +42,7 @@ func matches(t *testing.T, pattern ...string) []string {
 func newEntry(t *testing.T) (data, cache, entry string) {
 	t.Helper()
 	data, cache = writeParts(t, 3), t.TempDir()
-	open(t, data, shards.Options{Cache: cache})
+	open(t, data, shards.Options{Cache: cache}).Close()
 	return data, cache, matches(t, cache, "idx-*")[0]
 }
 

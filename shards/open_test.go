@@ -219,7 +219,7 @@ func TestCacheRemovesRemains(t *testing.T) {
 		}
 	}
 	open(t, writeParts(t, 3), shards.Options{Cache: cache, CacheSize: 1})
-	got, err := filepath.Glob(filepath.Join(cache, "[^i]*"))
+	got, err := filepath.Glob(filepath.Join(cache, "[^i.]*"))
 	if err != nil || len(got) != 3 || slices.Contains(got, filepath.Join(cache, "csv-0123456789abcdef")) {
 		t.Errorf("the cache has %q, %v", got, err)
 	}
@@ -254,7 +254,7 @@ func TestSmallCache(t *testing.T) {
 	}
 	order.Order = sampler.Shuffled(60_000)
 	err := open(t, dir, opts).Follow(order.Batches().Epoch)
-	if err == nil || !strings.Contains(err.Error(), "or the order interleaved") {
+	if err == nil || !strings.Contains(err.Error(), "or the order streaming") {
 		t.Errorf("a shuffled order needs more than the cache has room for: %v", err)
 	}
 }

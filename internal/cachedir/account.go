@@ -122,7 +122,7 @@ func (a *Account) Reserve(parts []Claim, urgency Urgency) (lacking int64) {
 				lacking = a.reserve(parts, urgency)
 			}
 		})
-		if known && (lacking == 0 || counted || !a.stock.stale(urgency)) {
+		if known && (lacking == 0 || counted || a.ledger.Counted && !a.stock.stale(urgency)) {
 			return lacking
 		}
 		a.count()

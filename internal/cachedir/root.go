@@ -106,8 +106,8 @@ func Limit(option int64) (int64, error) {
 	return limit, nil
 }
 
-// Room evicts the least recently used entries until the entry in the directory keep
-// has room for need bytes. It returns how many bytes that entry may take. limit is
+// Room evicts the least recently used entries that aren't open, until the entry in the directory
+// keep has room for need bytes. It returns how many bytes that entry may take. limit is
 // shards.Options.CacheSize.
 func Room(keep string, need, limit int64) (int64, error) {
 	limit, err := Limit(limit)
@@ -122,11 +122,19 @@ func Room(keep string, need, limit int64) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+	account, err := OpenAccount(keep, limit)
+	if err != nil {
+		return 0, err
+	}
+	defer account.Close()
+	defer account.Recount()
 	var others []Entry
 	total, own := int64(0), int64(0)
 	for _, e := range entries {
 		if e.Dir == keep {
 			own = e.Bytes
+		} else if account.inUse(e.Dir) {
+			total += e.Bytes
 		} else if e.Complete || e.abandoned() {
 			others = append(others, e)
 			total += e.Bytes

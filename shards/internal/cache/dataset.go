@@ -247,19 +247,6 @@ func (d *dataset) partDir(i int) string { return filepath.Join(d.dir, d.about.Pa
 func (d *dataset) aboutFile() string    { return filepath.Join(d.dir, "about.json") }
 func (d *dataset) columnsDir() string   { return filepath.Join(d.dir, "columns") }
 
-// openAll opens the whole table if all parts are decoded. Otherwise the error is
-// fs.ErrNotExist.
-func (d *dataset) openAll(opts mapped.Options) (mapped.Reader, error) {
-	if len(d.missing()) > 0 {
-		return nil, fs.ErrNotExist
-	}
-	t, err := d.open(d.about.Parts, opts)
-	if err != nil {
-		return nil, err
-	}
-	return complete{t, d}, nil
-}
-
 // open opens decoded parts as one table.
 func (d *dataset) open(parts []partInfo, opts mapped.Options) (*mapped.Table, error) {
 	files := mapped.Files{Indexes: manifest.NewSet(), Originals: map[string]source.File{}, Folder: d.folder, Prepare: nameAll, Check: d.check}

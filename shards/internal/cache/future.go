@@ -1,100 +1,128 @@
 package cache
 
 import (
+	"cmp"
 	"iter"
 	"math"
-	"sync"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 )
 
 // future knows when each piece of a table is needed next. An order is a function of the
-// epoch, so the steps to come can be computed.
+// epoch, so the steps to come can be computed. Steps are counted from the first one that was read.
 type future struct {
 	epoch  func(epoch, skip int) iter.Seq[batch.Step]
-	pieces func(samples []int) []int // that a step needs
+	pieces func(samples []int, visit func(piece int))
 
-	mu     sync.Mutex
-	next   func() (batch.Step, bool) // the step after the last one in uses
+	at   place // of the last step that was read
+	now  int   // its number
+	lag  int   // steps before now that may still be read
+	read int   // steps so far
+
+	next   func() (batch.Step, bool) // the step after the known ones
 	stop   func()
-	steps  int         // the number of steps in uses, since the first one that was read
-	starts map[int]int // for each epoch, the position that its step 0 has in uses
-	now    int         // the last step that was read
-	uses   [][]span    // for each piece, from now on
-	coming []need      // the beginnings of uses, from now on
+	steps  int            // that are known
+	rows   int            // of those
+	starts map[int]int    // for each epoch, the number of its step 0
+	uses   map[int][]span // for each piece
+	coming []need         // the beginnings of uses, from now on
+	passed int            // how many of these missing has found ready
 }
 
-// span is a run of steps that all need a piece.
+// span is a run of steps that need a piece, with short gaps.
 type span struct{ first, last int }
 
-// need says that a step needs a piece, and the step before it doesn't.
+// need says that a span of a piece begins in a step.
 type need struct{ piece, step int }
 
 const (
-	never   = math.MaxInt
-	horizon = 4096 // steps that missing looks ahead
-	atOnce  = 8    // steps that a loader may read at once
-	late    = 64   // steps that a reader may be behind others; if it is more, the loop went back
+	never  = math.MaxInt
+	atOnce = 8  // steps that a loader may read at once
+	late   = 64 // steps that a reader may be behind others; if it is more, the loop went back
+
+	// These bound the time and memory for looking ahead.
+	maxSteps = 1 << 17
+	maxRows  = 1 << 24
+	maxNeeds = 1 << 19
 )
 
-// newFuture returns the future of n pieces.
-func newFuture(epoch func(epoch, skip int) iter.Seq[batch.Step], n int, pieces func(samples []int) []int) *future {
-	return &future{epoch: epoch, pieces: pieces, uses: make([][]span, n)}
+func newFuture(epoch func(epoch, skip int) iter.Seq[batch.Step], pieces func([]int, func(int))) *future {
+	return &future{epoch: epoch, pieces: pieces}
 }
 
-// reach moves now to a step that is being read. If the loop has jumped there, it starts
-// anew.
-func (f *future) reach(step batch.Step) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	start, known := f.starts[step.Epoch]
-	at := start + step.Index
-	if !known || at < f.now-late || at > f.steps+1000 {
-		f.close()
-		f.starts, f.coming = map[int]int{step.Epoch: -step.Index}, nil
-		f.steps, f.now = 0, 0
-		clear(f.uses)
-		f.next, f.stop = iter.Pull(func(yield func(batch.Step) bool) {
-			for epoch, skip := step.Epoch, step.Index; ; epoch, skip = epoch+1, 0 {
-				empty := true
-				for s := range f.epoch(epoch, skip) {
-					if empty = false; !yield(s) {
-						return
-					}
-				}
-				if empty && skip == 0 {
+// begun reports whether there is an order, and a step of it was read.
+func (f *future) begun() bool { return f != nil && f.next != nil }
+
+// reach moves now to a step that is being read. If the loop has jumped there, it starts anew.
+func (f *future) reach(to place) (jumped bool) {
+	start, known := f.starts[to.epoch]
+	now := start + to.index
+	if f.at = to; known && now >= f.now && now <= f.steps+1000 {
+		f.read, f.now = f.read+now-f.now, now
+		for len(f.coming) > 0 && f.coming[0].step < now {
+			f.coming, f.passed = f.coming[1:], max(0, f.passed-1)
+		}
+		return false
+	}
+	if known && now > f.now { // the loop is fast, or few of its steps read this table
+		f.read += min(now-f.now, f.read+late)
+	}
+	f.close()
+	f.starts, f.uses = map[int]int{to.epoch: -to.index}, map[int][]span{}
+	f.now, f.steps, f.rows, f.coming, f.passed = 0, 0, 0, nil, 0
+	f.next, f.stop = iter.Pull(func(yield func(batch.Step) bool) {
+		for epoch, skip := to.epoch, to.index; ; epoch, skip = epoch+1, 0 {
+			empty := true
+			for s := range f.epoch(epoch, skip) {
+				if empty, s.Epoch = false, epoch; !yield(s) {
 					return
 				}
 			}
-		})
-		return
-	}
-	f.now = max(f.now, at)
+			if empty && skip == 0 {
+				return
+			}
+		}
+	})
+	return true
 }
 
 // look adds a step to uses. It returns false if no step follows.
 func (f *future) look() bool {
-	if f.next == nil {
-		return false
-	}
 	step, ok := f.next()
 	if !ok {
 		return false
 	}
-	if _, known := f.starts[step.Epoch]; !known {
-		f.starts[step.Epoch] = f.steps - step.Index
+	start, known := f.starts[step.Epoch]
+	if !known {
+		start, f.starts[step.Epoch] = f.steps, f.steps
 	}
-	for _, i := range f.pieces(step.Samples) {
+	f.pieces(step.Samples, func(i int) {
 		spans := f.uses[i]
-		if n := len(spans); n > 0 && spans[n-1].last == f.steps-1 {
-			spans[n-1].last++
-			continue
+		if n := len(spans); n > 0 && spans[n-1].last >= max(start, f.steps-atOnce) {
+			spans[n-1].last = f.steps
+			return
 		}
-		f.uses[i] = append(spans, span{f.steps, f.steps})
+		f.uses[i] = append(f.pending(spans), span{f.steps, f.steps})
 		f.coming = append(f.coming, need{i, f.steps})
-	}
-	f.steps++
+	})
+	f.steps, f.rows = f.steps+1, f.rows+len(step.Samples)
 	return true
+}
+
+// lookWithin is like look, but stays within some steps and epochs from now, and within the bounds.
+func (f *future) lookWithin(steps, epochs int) bool {
+	ahead := f.steps - f.now
+	_, beyond := f.starts[f.at.epoch+epochs]
+	return !beyond && ahead <= steps && ahead*(f.rows/max(1, f.steps)) < maxRows && len(f.coming) < maxNeeds && f.look()
+}
+
+// pending returns the spans that aren't over.
+func (f *future) pending(spans []span) []span {
+	for len(spans) > 0 && spans[0].last < f.now-f.lag {
+		spans = spans[1:]
+	}
+	return spans
 }
 
 // soon returns the last of the steps that a loader may be reading now.
@@ -102,82 +130,90 @@ func (f *future) soon() int {
 	if f == nil {
 		return 0
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	return f.now + atOnce
 }
 
-// use returns the step in which a piece is needed next, or never if that isn't in uses.
+// use returns the step in which a piece is needed next, or never if that isn't known.
 func (f *future) use(i int) int {
-	for len(f.uses[i]) > 0 && f.uses[i][0].last < f.now {
-		f.uses[i] = f.uses[i][1:]
-	}
-	if len(f.uses[i]) == 0 {
-		return never
-	}
-	return max(f.uses[i][0].first, f.now)
-}
-
-// last returns the one of some pieces that is needed last, and the step that needs it. It
-// looks ahead to the end of the next epoch.
-func (f *future) last(candidates []int) (piece, step int) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	piece, step = -1, -1
-	epochs := len(f.starts) + 2
-	for _, i := range candidates {
-		next := f.use(i)
-		for next == never && len(f.starts) < epochs && f.look() {
-			next = f.use(i)
-		}
-		if next > step {
-			piece, step = i, next
+	if f.begun() {
+		if spans := f.pending(f.uses[i]); len(spans) > 0 {
+			return max(spans[0].first, f.now)
 		}
 	}
-	return piece, step
+	return never
 }
 
-// done reports whether no step after the current one needs a piece.
+// reading reports whether the loop is in the middle of a piece.
+func (f *future) reading(i int) bool {
+	return f.begun() && slices.ContainsFunc(f.uses[i], func(s span) bool { return s.first < f.now && f.soon() < s.last })
+}
+
+// rank sorts pieces so that those come first that are needed last. It looks ahead to the end of
+// the next epoch. If that is too far, a piece that was just finished is probably needed last.
+func (f *future) rank(pieces []int) {
+	keys := make(map[int]span, len(pieces))
+	for _, i := range pieces {
+		for f.use(i) == never && f.lookWithin(maxSteps, 2) {
+		}
+		key := span{first: f.use(i)}
+		if spans := f.uses[i]; len(spans) > 0 {
+			key.last = spans[len(spans)-1].last
+		}
+		keys[i] = key
+	}
+	slices.SortFunc(pieces, func(i, j int) int {
+		a, b := keys[i], keys[j]
+		return cmp.Or(cmp.Compare(b.first, a.first), b.last-a.last, i-j)
+	})
+}
+
+// done reports whether no step after the current one needs a piece. The order must end.
 func (f *future) done(i int) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.next == nil {
-		return false
-	}
-	for {
-		if n := len(f.uses[i]); n > 0 && f.uses[i][n-1].last > f.now {
+	for f.begun() {
+		if spans := f.uses[i]; len(spans) > 0 && spans[len(spans)-1].last > f.now-f.lag {
 			return false
 		}
 		if !f.look() {
 			return true
 		}
 	}
+	return false
 }
 
-// missing returns the piece that is needed first of those that aren't ready, and the
-// step that needs it. It returns -1 if all are ready that are needed in the next steps.
-func (f *future) missing(ready func(i int) bool) (piece, step int) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for len(f.coming) > 0 && f.coming[0].step < f.now {
-		f.coming = f.coming[1:]
-	}
-	for k := 0; ; k++ {
-		for k >= len(f.coming) {
-			if f.steps > f.now+horizon || !f.look() {
-				return -1, never
+// horizon returns how many steps missing looks ahead. It grows with the steps that were read, so
+// that little is fetched for a loop that has only begun.
+func (f *future) horizon() int { return min(2+2*f.read, maxSteps/8) }
+
+// missing returns the first need within the horizon whose piece isn't ready. It stays in the
+// current epoch, since the loop may not run another.
+func (f *future) missing(ready func(i int) bool) (n need, ok bool) {
+	for ; ; f.passed++ {
+		for f.passed == len(f.coming) {
+			if !f.lookWithin(f.horizon(), 1) {
+				return n, false
 			}
 		}
-		n := f.coming[k]
-		if step := f.use(n.piece); step <= max(n.step, f.now) && !ready(n.piece) { // it isn't over
-			return n.piece, step
+		n = f.coming[f.passed]
+		if end, known := f.starts[f.at.epoch+1]; known && n.step >= end || n.step > f.now+f.horizon() {
+			return n, false
 		}
+		if n.step >= f.now && !ready(n.piece) {
+			return n, true
+		}
+	}
+}
+
+// lose says that a piece is no longer ready.
+func (f *future) lose(i int) {
+	if f.begun() {
+		first, _ := slices.BinarySearchFunc(f.coming, f.use(i), func(n need, step int) int { return cmp.Compare(n.step, step) })
+		f.passed = min(f.passed, first)
 	}
 }
 
 // close ends the iterator over the steps.
 func (f *future) close() {
-	if f.stop != nil {
+	if f.begun() {
 		f.stop()
 		f.next, f.stop = nil, nil
 	}

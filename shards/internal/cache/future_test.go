@@ -71,11 +71,15 @@ func TestEviction(t *testing.T) {
 		best := fetches(parts/c.share, func(now int, free []int) int {
 			return slices.MaxFunc(free, func(a, b int) int { return next(now, a) - next(now, b) })
 		})
-		f := newFuture(plan.Epoch, parts, piecesOf)
+		f := newFuture(plan.Epoch, func(samples []int, visit func(int)) {
+			for _, i := range piecesOf(samples) {
+				visit(i)
+			}
+		})
 		ours := fetches(parts/c.share, func(now int, free []int) int {
-			f.reach(steps[now])
-			i, _ := f.last(free)
-			return i
+			f.reach(place{steps[now].Epoch, steps[now].Index})
+			f.rank(free)
+			return free[0]
 		})
 		f.close()
 		t.Logf("room for 1/%d: LRU fetches %d pieces, we %.3f of it, the optimum %.3f", c.share, lru, float64(ours)/float64(lru), float64(best)/float64(lru))
@@ -88,13 +92,13 @@ func TestEviction(t *testing.T) {
 // If a loop jumps ahead or starts again, missing returns the piece that it needs next.
 func TestJumps(t *testing.T) {
 	order := sampler.Distributed{Order: sampler.Sequential(1000), Global: 1}
-	f := newFuture(order.Batches().Epoch, 100, func(samples []int) []int { return []int{samples[0] / 10} })
+	f := newFuture(order.Batches().Epoch, func(samples []int, visit func(int)) { visit(samples[0] / 10) })
 	defer f.close()
-	f.reach(batch.Step{Index: 0})
+	f.reach(place{index: 0})
 	for _, step := range []int{500, 0, 990} {
-		f.reach(batch.Step{Index: step})
-		if piece, at := f.missing(func(int) bool { return false }); piece != step/10 || at != step {
-			t.Errorf("at step %d, piece %d is needed next, in step %d", step, piece, at)
+		f.reach(place{index: step})
+		if n, _ := f.missing(func(int) bool { return false }); n != (need{step / 10, step}) {
+			t.Errorf("at step %d, piece %d is needed next, in step %d", step, n.piece, n.step)
 		}
 	}
 }

@@ -4,15 +4,10 @@ package cache
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
-	"path/filepath"
 	"slices"
 	"sync"
-	"syscall"
 
-	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -62,38 +57,7 @@ func Open(ctx context.Context, path string, f *format.Format, files []source.Fil
 		}
 		opts.Read.ClassFolders = slices.ContainsFunc(columns.types, func(c format.Column) bool { return len(c.Classes) > 0 })
 	}
-	t, err := d.openAll(opts.Read)
-	if !errors.Is(err, fs.ErrNotExist) {
-		return t, d.explain(err)
-	}
-	budget, err := cachedir.Room(d.dir, d.bytes(), opts.Size)
-	if err != nil {
-		return nil, err
-	}
-	columns, err := readDecoded(d.columnsDir())
-	if err != nil {
-		return nil, fmt.Errorf("shards: %w", err)
-	}
-	if d.bytes() <= min(Small, budget) {
-		err := d.decodeAll(ctx, d.missing(), columns.types)
-		if err != nil && !errors.Is(err, syscall.ENOSPC) { // the data is larger than it seemed
-			return nil, fmt.Errorf("shards: %w", err)
-		}
-		if t, err = d.openAll(opts.Read); !errors.Is(err, fs.ErrNotExist) { // another process may remove some
-			return t, d.explain(err)
-		}
-	}
-	head, err := d.open([]partInfo{{Dir: "columns", Rows: []int{0}}}, opts.Read)
-	if err != nil {
-		return nil, d.explain(err)
-	}
-	p := newPieces(ctx, d, columns.types, opts.Read)
-	p.budget, p.spare = budget, budget/10
-	if limit, _ := cachedir.Limit(opts.Size); limit == 0 {
-		_, size := cachedir.DiskFree(filepath.Dir(d.dir))
-		p.spare = size / 10
-	}
-	return &Lazy{Sparse: mapped.NewSparse(head, p.parts, d.size()), pieces: p}, nil
+	return d.reader(ctx, opts, true)
 }
 
 // skipping returns a function that allows to leave out Options.SkipBad rows.

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
@@ -15,7 +17,8 @@ import (
 // complete reads a data set of which all parts are decoded.
 type complete struct {
 	*mapped.Table
-	set *dataset
+	set     *dataset
+	account *cachedir.Account
 }
 
 // Categories returns the names that Options.Retype has found, by column.
@@ -31,39 +34,55 @@ func Categories(r mapped.Reader) map[string][]string {
 
 func (c complete) File(row int) string { return c.set.file(row) }
 
-// Lazy is a mapped.Reader that decodes the parts of a data set while it is read.
+func (c complete) Close() error {
+	defer c.account.Close()
+	return c.Table.Close()
+}
+
+// Lazy is a mapped.Reader that decodes and evicts the parts of a data set while it is read.
 type Lazy struct {
 	*mapped.Sparse
 	pieces  *pieces
-	closing sync.Mutex
+	account *cachedir.Account
+	close   func() error
 }
 
 // Read loads the parts that a step needs, and reads its rows.
-func (t *Lazy) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+func (t *Lazy) Read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
 	if whole := t.pieces.whole.Load(); whole != nil {
-		return whole.Read(ctx, step)
+		if b, err = whole.Read(ctx, step); !errors.Is(err, mapped.ErrClosed) { // eviction closes it
+			return b, err
+		}
 	}
-	release, err := t.pieces.acquire(ctx, step)
-	if err != nil {
-		return nil, err
-	}
-	defer release()
-	return t.Sparse.Read(ctx, step)
+	err = t.pieces.read(ctx, step, func() error {
+		b, err = t.Sparse.Read(ctx, step)
+		return err
+	})
+	return b, err
 }
 
 // ReadNulls implements mapped.Reader.
-func (t *Lazy) ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, []ipcfile.Null, error) {
-	release, err := t.pieces.acquire(ctx, step)
-	if err != nil {
-		return nil, nil, err
+func (t *Lazy) ReadNulls(ctx context.Context, step batch.Step) (b *batch.Batch, nulls []ipcfile.Null, err error) {
+	err = t.pieces.read(ctx, step, func() error {
+		b, nulls, err = t.Sparse.ReadNulls(ctx, step)
+		return err
+	})
+	return b, nulls, err
+}
+
+// Verify implements mapped.Reader. It checks the rows only if all are decoded.
+func (t *Lazy) Verify(ctx context.Context) error {
+	if whole := t.pieces.whole.Load(); whole != nil {
+		if err := whole.Verify(ctx); t.pieces.whole.Load() == whole {
+			return err
+		}
 	}
-	defer release()
-	return t.Sparse.ReadNulls(ctx, step)
+	return t.Sparse.Verify(ctx)
 }
 
 // Follow implements shards.Table.Follow.
 func (t *Lazy) Follow(epoch func(epoch, skip int) iter.Seq[batch.Step]) error {
-	return t.pieces.follow(epoch)
+	return t.pieces.follow(epoch, t.account)
 }
 
 // Bytes implements mapped.Reader.
@@ -76,7 +95,13 @@ func (t *Lazy) Rows() []int { return t.pieces.set.rows() }
 func (t *Lazy) File(row int) string { return t.pieces.set.file(row) }
 
 // Nulls implements mapped.Reader.
-func (t *Lazy) Nulls() []int { return t.pieces.nulls(len(t.Fields())) }
+func (t *Lazy) Nulls() (nulls []int) {
+	if whole := t.pieces.whole.Load(); whole != nil {
+		return whole.Nulls()
+	}
+	_ = t.pieces.call(func(k *keeper) { nulls = k.nulls() }) // a closed table has none
+	return nulls
+}
 
 // Null implements mapped.Reader.
 func (t *Lazy) Null(column, row int) (null, within bool, err error) {
@@ -92,22 +117,22 @@ func (t *Lazy) Null(column, row int) (null, within bool, err error) {
 
 // Lengths implements mapped.Reader. It decodes all parts.
 func (t *Lazy) Lengths(column string) ([]int, error) {
-	if _, err := schema.Ragged(t.Fields(), column); err != nil {
+	index, err := schema.Ragged(t.Fields(), column)
+	if err != nil {
 		return nil, err
 	}
-	lengths := make([]int, 0, t.Len())
-	err := t.pieces.each(func(part *mapped.Table) error {
-		more, err := part.Lengths(column)
-		lengths = append(lengths, more...)
-		return err
-	})
-	return lengths, err
+	d, lengths := t.pieces.set, make([]int, t.Len())
+	group, ctx := errgroup.WithContext(t.pieces.ctx)
+	group.SetLimit(Workers(d.path, len(d.about.Parts), d.bytes()))
+	for i := range t.pieces.parts.All {
+		part := &t.pieces.parts.All[i]
+		group.Go(func() error { return t.ReadLengths(ctx, index, part.First, lengths[part.First:part.End]) })
+	}
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+	return lengths, nil
 }
 
 // Close implements mapped.Reader.
-func (t *Lazy) Close() error {
-	t.closing.Lock()
-	defer t.closing.Unlock()
-	t.pieces.cancel() // calls of Read may wait for a piece
-	return errors.Join(t.Sparse.Close(), t.pieces.close())
-}
+func (t *Lazy) Close() error { return t.close() }

@@ -67,19 +67,30 @@ func (p *Parts) Of(row int) *Part { return &p.All[p.At(row)] }
 // Sparse reads batches across tables of which only some are open. The caller opens and
 // closes them, and keeps those that a step needs open while it is read.
 type Sparse struct {
-	head  *Table // has the columns, and no rows
-	parts *Parts
+	head   *Table // has the columns, and no rows
+	parts  *Parts
+	memory int64
 }
 
-// NewSparse returns a table over the parts, which have about size bytes. It takes over
-// head, a table without rows that has the same columns and options.
-func NewSparse(head *Table, parts *Parts, size int64) *Sparse {
-	head.rows = parts.Len()
-	// Parts come and go, so rows may always be on disk.
-	if head.onDisk = true; size > Memory() || size/int64(max(head.rows, 1)) >= long {
-		head.cold.Store(math.MaxInt64)
+// NewSparse returns a table over the parts. It takes over head, a table without rows that has the
+// same columns and options.
+func NewSparse(head *Table, parts *Parts) *Sparse {
+	head.rows, head.onDisk = parts.Len(), false
+	head.cold.Store(0)
+	return &Sparse{head, parts, Memory()}
+}
+
+// Opened says that a part was opened, and how many bytes all open parts have. A part that was just
+// written is in memory. Like Open, it decides for how long Read asks the system for each row.
+func (s *Sparse) Opened(part *Table, written bool, all int64) {
+	const always = math.MaxInt64 / 2
+	if cold := s.head.cold.Load(); all > s.memory {
+		s.head.cold.Store(always)
+	} else if part.cold.Load() > 0 && (!written || part.Bytes() > part.ShardBytes()) {
+		s.head.cold.Store(min(always, max(0, cold)+int64(part.rows)))
+	} else {
+		part.readAhead(true)
 	}
-	return &Sparse{head, parts}
 }
 
 // Read is like Reader.Read.

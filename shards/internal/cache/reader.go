@@ -1,0 +1,130 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"sync"
+	"sync/atomic"
+	"syscall"
+
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+// reader returns the table of a loaded data set. If eager is set, it first decodes all parts,
+// provided that they are small and have room.
+func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mapped.Reader, err error) {
+	account, err := cachedir.OpenAccount(d.dir, opts.Size)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			account.Close()
+		}
+	}()
+	columns, err := readDecoded(d.columnsDir())
+	if err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
+	}
+	whole, err := d.openWhole(opts.Read)
+	over := false
+	if whole == nil && err == nil && eager && d.bytes() <= Small {
+		err = d.fill(ctx, account, columns.types)
+		if over = account.Reserve(nil, cachedir.Idle) > 0; err == nil && !over {
+			whole, err = d.openWhole(opts.Read)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if whole != nil {
+		// A complete table never gives room to others, so all of them get only a part of the budget.
+		if all := account.KeepWhole(whole.ShardBytes()); all <= account.Budget(8*all)/8 {
+			return complete{whole, d, account}, nil
+		}
+	}
+	head, err := d.open([]partInfo{{Dir: "columns", Rows: []int{0}}}, opts.Read)
+	if err != nil {
+		if whole != nil {
+			whole.Close()
+		}
+		return nil, d.explain(err)
+	}
+	if whole != nil { // like a complete table, it outlasts the context
+		ctx = context.WithoutCancel(ctx)
+	}
+	k := newKeeper(ctx, d, head, account)
+	k.types, k.opts, k.over = columns.types, opts.Read, over
+	if whole != nil {
+		k.whole.Store(whole)
+		k.wholeBytes = whole.ShardBytes()
+		account.Hold(k.wholeBytes)
+	}
+	var running sync.WaitGroup
+	running.Go(k.run)
+	return &Lazy{Sparse: k.sparse, pieces: k.pieces, account: account, close: sync.OnceValue(func() error {
+		k.cancel() // calls of Read may wait for a piece
+		err := k.sparse.Close()
+		running.Wait()
+		return errors.Join(err, k.close())
+	})}, nil
+}
+
+// openWhole opens all parts as one table. It returns nil if one isn't decoded.
+func (d *dataset) openWhole(opts mapped.Options) (*mapped.Table, error) {
+	for i := range d.about.Parts {
+		if !intact(d.partDir(i)) {
+			return nil, nil
+		}
+	}
+	t, err := d.open(d.about.Parts, opts)
+	if errors.Is(err, fs.ErrNotExist) { // another process has removed one
+		return nil, nil
+	}
+	return t, d.explain(err)
+}
+
+// fill decodes the missing parts, if all have room.
+func (d *dataset) fill(ctx context.Context, account *cachedir.Account, types []format.Column) error {
+	missing, all := d.missing(), cachedir.Claim{Dir: d.dir}
+	for _, i := range missing {
+		all.Bytes += d.about.Parts[i].Bytes
+	}
+	if account.Reserve([]cachedir.Claim{all}, cachedir.Idle) > 0 {
+		return nil
+	}
+	err := d.decodeAll(ctx, missing, types)
+	account.Recount()
+	account.Settle(all.Dir, 0, false)
+	if err != nil && !errors.Is(err, syscall.ENOSPC) { // the data is larger than it seemed
+		return fmt.Errorf("shards: %w", err)
+	}
+	return nil
+}
+
+// newKeeper returns a keeper without open pieces. head is a table without rows that has the columns.
+func newKeeper(ctx context.Context, d *dataset, head *mapped.Table, account *cachedir.Account) *keeper {
+	rows := make([]int, len(d.about.Parts))
+	for i := range rows {
+		for _, n := range d.about.Parts[i].Rows {
+			rows[i] += n
+		}
+	}
+	p := &pieces{set: d, parts: mapped.NewParts(rows), users: make([]atomic.Int32, len(rows)), moved: make(chan struct{}, 1), calls: make(chan func(*keeper))}
+	p.ctx, p.cancel = context.WithCancel(ctx)
+	return &keeper{
+		pieces:    p,
+		sparse:    mapped.NewSparse(head, p.parts),
+		account:   account,
+		workers:   Workers(d.path, len(rows), d.bytes()),
+		open:      map[int]*piece{},
+		loading:   map[int][]*request{},
+		finished:  make(chan func()),
+		lookahead: lookahead{failed: map[int]bool{}},
+		eviction:  eviction{maxMappings: int64(mapped.MaxFiles()) / 4 * 3},
+	}
+}
