@@ -43,6 +43,9 @@ func SetJoinedParts(n int64) (restore func()) {
 	return func() { cache.JoinedParts = before }
 }
 
+// AwaitCopy waits for the row-wise copy of Arrow files, and reports whether it is read.
+func (t *Table) AwaitCopy() bool { return t.rows.(*mapped.Table).AwaitCopy() }
+
 // WritePacked writes rows like Write, but stores small columns side by side, as decoded
 // data is stored. null says which rows are null, for each column.
 func (w *Writer) WritePacked(null [][]bool, columns ...batch.Column) error {

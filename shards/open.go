@@ -85,6 +85,9 @@ func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, 
 		}
 	}
 	t, err := mapped.Open(local, opts.reading())
+	if err == nil {
+		t.AllowCopy(opts.Context, cachedir.Rows{Cache: opts.Cache, Limit: opts.CacheSize, Source: cachedir.Absolute(path)})
+	}
 	if !errors.Is(err, ipcfile.ErrEncoding) || opts.Checksums {
 		return t, err
 	}

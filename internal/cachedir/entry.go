@@ -87,6 +87,8 @@ func entryAt(dir string) (e Entry, ok bool) {
 	untagged := isDecoded
 	if name[1] == copyKind {
 		e.list, untagged = copyLayout.List, isCopy
+	} else if name[1] == rowsKind {
+		e.list = rowsLayout.List
 	}
 	if info, err := os.Lstat(filepath.Join(dir, aboutName)); err == nil {
 		e.Used, e.Complete = info.ModTime(), true

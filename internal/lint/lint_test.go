@@ -172,7 +172,7 @@ const layers = `
 source    <
 schema    <
 cpucache  <
-strips    <
+strips    < cpucache
 ipcfile   < source schema strips
 manifest  < ipcfile
 format    < source schema ipcfile

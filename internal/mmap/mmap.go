@@ -18,11 +18,11 @@ const hugePage = 2 << 20
 type File struct {
 	mu    sync.Mutex
 	bytes []byte
+	info  os.FileInfo
 
 	// For files in a Space:
 	space  *Space
 	name   string
-	info   os.FileInfo
 	loaded atomic.Bool
 }
 
@@ -38,7 +38,7 @@ func Map(f *os.File) (*File, error) {
 	case !info.Mode().IsRegular():
 		return nil, fmt.Errorf("mmap: %s is not a regular file", f.Name())
 	case size == 0:
-		return &File{}, nil
+		return &File{info: info}, nil
 	case size > math.MaxInt:
 		return nil, fmt.Errorf("mmap: %s is too large: it has %d bytes", f.Name(), size)
 	default:
@@ -46,7 +46,7 @@ func Map(f *os.File) (*File, error) {
 		if err != nil {
 			return nil, fmt.Errorf("mmap: %s, %d bytes: %w", f.Name(), size, explain(err))
 		}
-		return &File{bytes: b}, nil
+		return &File{bytes: b, info: info}, nil
 	}
 }
 
@@ -60,6 +60,9 @@ func (m *File) Bytes() []byte {
 	defer m.mu.Unlock()
 	return m.bytes
 }
+
+// Info describes the file at the time when it was mapped.
+func (m *File) Info() os.FileInfo { return m.info }
 
 // Close unmaps the file. Its bytes must not be used afterwards. Close may be
 // called twice, and on a nil File.
@@ -86,7 +89,8 @@ func Contains(b []byte, addr uintptr) bool {
 }
 
 // Huge asks for huge pages for memory that was allocated and not used yet. They make the first
-// access about fifty times faster. Less than 4 MiB may have none.
+// access about fifty times faster. Less than 4 MiB may have none. For a mapped file, it applies to
+// the pages that are read from the disk later.
 func Huge(b []byte) {
 	if len(b) >= 2*hugePage {
 		adviseHuge(b)

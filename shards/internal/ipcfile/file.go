@@ -113,6 +113,9 @@ func (s *File) ReadAhead(on bool) {
 // Load maps the file again if its Space has unmapped it: see mmap.File.Load.
 func (s *File) Load() error { return s.file.Load() }
 
+// Info describes the file at the time when it was opened.
+func (s *File) Info() os.FileInfo { return s.file.Info() }
+
 // Batches returns the number of record batches.
 func (s *File) Batches() int { return len(s.blocks) }
 

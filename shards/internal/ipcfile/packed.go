@@ -32,11 +32,18 @@ type packed struct {
 	Offset int        `json:"offset"` // in a row, in bytes
 }
 
-// pack returns how columns are packed, and the size of a row. Those that aren't packed are
-// nil. It packs none if there would be only one. groups has the columns of each strip, and
-// single ones.
-func pack(fields []batch.Field, opts Options) (all []*packed, groups [][]int, size int) {
-	all = make([]*packed, len(fields))
+// Packing says where small columns lie in packed rows.
+type Packing struct {
+	Size int // of a row; 0 if no column is packed
+
+	packed []*packed // for each column, nil if it isn't packed
+	groups [][]int   // the columns of each strip, and single ones, in the order of a row
+}
+
+// NewPacking packs the small columns, unless there is only one.
+func NewPacking(fields []batch.Field, opts Options) Packing {
+	all, size := make([]*packed, len(fields)), 0
+	var groups [][]int
 	var order []int
 	for i, f := range fields {
 		if n := f.RowBytes(); 0 < n && n <= packedSize && !slices.Contains(opts.Refs, f.Name) {
@@ -49,7 +56,7 @@ func pack(fields []batch.Field, opts Options) (all []*packed, groups [][]int, si
 		}
 	}
 	if len(order) < 2 {
-		return make([]*packed, len(fields)), nil, 0
+		return Packing{packed: make([]*packed, len(fields))}
 	}
 	// Large values come first, so that all are aligned. Columns of the same type lie
 	// together, so that a matrix of them is one copy.
@@ -70,7 +77,15 @@ func pack(fields []batch.Field, opts Options) (all []*packed, groups [][]int, si
 		groups = append(groups, order[:n:n])
 		order = order[n:]
 	}
-	return all, groups, (size + packedUnit - 1) / packedUnit * packedUnit
+	return Packing{(size + packedUnit - 1) / packedUnit * packedUnit, all, groups}
+}
+
+// Offset returns the place of a column in a row, or -1 if it isn't packed.
+func (p *Packing) Offset(column int) int {
+	if p.packed[column] == nil {
+		return -1
+	}
+	return p.packed[column].Offset
 }
 
 func (p *packed) field() batch.Field { return batch.Field{Type: p.Type, Shape: p.Shape} }
@@ -100,26 +115,32 @@ func rowsField(size int) arrow.Field {
 // packRows returns the rows of the packed columns.
 func (w *Writer) packRows(columns []batch.Column) batch.Column {
 	rows := columns[0].Rows
-	w.rows = slices.Grow(w.rows[:0], rows*w.rowSize)[:rows*w.rowSize]
+	w.rows = slices.Grow(w.rows[:0], rows*w.packing.Size)[:rows*w.packing.Size]
+	w.packing.Pack(w.rows, columns)
+	return batch.Column{Rows: rows, Data: w.rows}
+}
+
+// Pack fills dst with rows of the packed columns. It doesn't write their padding.
+func (p *Packing) Pack(dst []byte, columns []batch.Column) {
+	rows := len(dst) / p.Size
 	const block = 64 // so that the rows stay in the CPU cache
 	for first := 0; first < rows; first += block {
 		n := min(block, rows-first)
-		to := w.rows[first*w.rowSize : (first+n)*w.rowSize]
-		for _, group := range w.groups {
+		to := dst[first*p.Size : (first+n)*p.Size]
+		for _, group := range p.groups {
 			i := group[0]
-			size, at := columns[i].RowBytes(), w.packed[i].Offset
+			size, at := columns[i].RowBytes(), p.packed[i].Offset
 			if len(group) > 1 {
 				var from [strips.Size / 4][]byte
 				for i, k := range group {
 					from[i] = columns[k].Data[first*size : (first+n)*size]
 				}
-				strips.Join(to[at:], w.rowSize, from[:len(group)], size)
+				strips.Join(to[at:], p.Size, from[:len(group)], size)
 				continue
 			}
-			strips.Spread(to[at:], w.rowSize, columns[i].Data[first*size:(first+n)*size], size)
+			strips.Spread(to[at:], p.Size, columns[i].Data[first*size:(first+n)*size], size)
 		}
 	}
-	return batch.Column{Rows: rows, Data: w.rows}
 }
 
 // addPacked adds a packed column. text is its metadata.

@@ -29,10 +29,8 @@ type Writer struct {
 	crc    uint32
 	sync   func() error
 
-	packed  []*packed // for each column, nil if it isn't packed
-	groups  [][]int   // the packed columns that are copied together, in the order of a row
-	rows    []byte    // the packed columns of a record batch
-	rowSize int       // 0 if no column is packed
+	packing Packing
+	rows    []byte // the packed columns of a record batch
 }
 
 // hugePage is how much is written at once. Linux can then keep it in one huge page, from
@@ -99,16 +97,16 @@ func Create(name string, fields []batch.Field, opts Options) (*Writer, error) {
 }
 
 func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
-	w.packed = make([]*packed, len(fields))
+	w.packing.packed = make([]*packed, len(fields))
 	if opts.Pack {
-		w.packed, w.groups, w.rowSize = pack(fields, opts)
+		w.packing = NewPacking(fields, opts)
 	}
 	var columns []arrow.Field
 	for i, f := range fields {
 		column := arrow.Field{Name: f.Name, Type: arrowType(f), Nullable: true}
 		switch kind := opts.Kinds[f.Name]; {
-		case w.packed[i] != nil:
-			column = w.packed[i].column(f.Name)
+		case w.packing.packed[i] != nil:
+			column = w.packing.packed[i].column(f.Name)
 		case slices.Contains(opts.Refs, f.Name):
 			column.Metadata = arrow.NewMetadata([]string{refsKey}, []string{string(kind)})
 		case kind == Bool && f.Type == batch.Uint8:
@@ -125,8 +123,8 @@ func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
 		}
 		columns = append(columns, column)
 	}
-	if w.rowSize > 0 {
-		columns = append(columns, rowsField(w.rowSize))
+	if w.packing.Size > 0 {
+		columns = append(columns, rowsField(w.packing.Size))
 	}
 	metadata, err := describe(opts)
 	metadata = withPaths(withIndex(metadata, opts.Index), opts.Paths)
@@ -143,7 +141,7 @@ type Null struct {
 // Write writes a record batch. null may have no entry for a column. Write doesn't keep the
 // columns' memory.
 func (w *Writer) Write(columns []batch.Column, null []Null) error {
-	if w.rowSize > 0 {
+	if w.packing.Size > 0 {
 		columns = append(slices.Clip(columns), w.packRows(columns))
 	}
 	arrays := make([]arrow.Array, len(columns))

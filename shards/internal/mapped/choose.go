@@ -85,7 +85,7 @@ func (t *Table) choose(file *ipcfile.File, files Files) ([]ipcfile.Column, error
 	t.keepListsOfStructs()
 	t.sizes, t.ragged = schema.Sizes(t.fields)
 	t.columns, t.members, t.nulls = withRows(columns), members, make([]int, len(names))
-	t.alone, t.gather = t.plan()
+	t.alone, t.gather = t.plan(nil)
 	return t.columns, nil
 }
 

@@ -17,12 +17,20 @@ import (
 
 // Read implements Reader.
 func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	return t.readFrom(ctx, step, nil)
+	b, err := t.readFrom(ctx, step, nil)
+	if err == nil {
+		t.copier.count(step.Samples)
+	}
+	return b, err
 }
 
 // readFrom reads a batch from the parts, or from the table's own shards if parts is nil.
 func (t *Table) readFrom(ctx context.Context, step batch.Step, parts *Parts) (*batch.Batch, error) {
 	b, err := t.readShared(ctx, step, parts)
+	if err == errCopyLost {
+		t.copier.ready.Store(nil)
+		b, err = t.readShared(ctx, step, parts)
+	}
 	if errors.Is(err, mmap.ErrFull) {
 		b, err = t.readAlone(ctx, step, parts)
 	}
@@ -57,16 +65,24 @@ func (t *Table) read(ctx context.Context, step batch.Step, parts *Parts) (b *bat
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	r := reader{Table: t, parts: parts}
+	r := reader{Table: t, parts: parts, alone: t.alone, gather: &t.gather}
+	copied := t.copier.suited(step.Samples)
+	if copied != nil {
+		r.alone, r.gather = copied.alone, &copied.gather
+	}
 	// If a mapped file is truncated, reading the lost bytes is a fault.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
 			fault, ok := p.(interface{ Addr() uintptr })
-			if !ok || !r.wasReading(fault.Addr(), step.Samples) {
+			switch {
+			case ok && copied != nil && mmap.Contains(copied.data, fault.Addr()):
+				err = errCopyLost
+			case ok && r.wasReading(fault.Addr(), step.Samples):
+				err = r.changed()
+			default:
 				panic(p)
 			}
-			err = r.changed()
 		}
 		if err != nil && b != nil {
 			b.Release()
@@ -88,7 +104,10 @@ func (t *Table) read(ctx context.Context, step batch.Step, parts *Parts) (b *bat
 	if b, err = batch.New(step, layout, t.opts.Alloc); err != nil {
 		return nil, err
 	}
-	if err = r.copyRows(b); err != nil || !t.opts.Whole {
+	if err = r.copyRows(b); err == nil && copied != nil && !copied.intact() {
+		err = errCopyLost
+	}
+	if err != nil || !t.opts.Whole {
 		return b, err
 	}
 	defer b.Release()
@@ -124,6 +143,10 @@ type reader struct {
 	parts *Parts // nil if the table has the rows itself
 
 	reads []fileRead // that copyRun leaves to readFiles
+
+	// The plan of the table, or of its row-wise copy.
+	alone  []int
+	gather *gather
 }
 
 // place is a row.
@@ -195,7 +218,9 @@ func (r *reader) willNeed(samples []int) error {
 			}
 		}
 		for _, p := range r.gather.parts {
-			mmap.WillNeed(n.record.values[p.column].Stored(n.row, n.row+n.rows, p.stride))
+			if p.copied == nil { // a copy fits in memory
+				mmap.WillNeed(n.record.values[p.column].Stored(n.row, n.row+n.rows, p.stride))
+			}
 		}
 	}
 	return nil

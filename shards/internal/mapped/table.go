@@ -40,6 +40,8 @@ type Table struct {
 	cold   atomic.Int64 // how many more rows Read asks the system for before it copies them
 	space  *mmap.Space  // nil if all shards can be mapped at once
 
+	copier *copier // nil unless the table may get a row-wise copy
+
 	last atomic.Pointer[batch.Layout] // of the last batch: most have the same
 
 	mu     sync.RWMutex // read-locked by Read
@@ -72,7 +74,7 @@ type origin struct {
 
 // fillBuckets prepares for recordOf.
 func (t *Table) fillBuckets() {
-	for t.rows>>t.shift > max(1024, len(t.records)) { // if a bucket has one record, recordOf is fast
+	for t.rows>>t.shift > max(4096, 8*len(t.records)) { // if a bucket has one record, recordOf is fast
 		t.shift++
 	}
 	for i, r := range t.records {
@@ -146,6 +148,7 @@ func (t *Table) Index() []string { return t.shards[0].Index() }
 
 // Close implements Reader.
 func (t *Table) Close() error {
+	t.copier.stop()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.closed = true
@@ -153,5 +156,5 @@ func (t *Table) Close() error {
 	for _, s := range t.shards {
 		errs = append(errs, s.Close())
 	}
-	return errors.Join(append(errs, t.space.Close())...)
+	return errors.Join(append(errs, t.space.Close(), t.copier.close())...)
 }

@@ -29,19 +29,30 @@ type Row struct{ at unsafe.Pointer }
 // At returns the row that b begins with.
 func At(b []byte) Row { return Row{unsafe.Pointer(unsafe.SliceData(b))} }
 
+// Add returns the row that begins n bytes later.
+func (r Row) Add(n int) Row { return Row{unsafe.Add(r.at, n)} }
+
 // Bytes returns some bytes of the row.
 func (r Row) Bytes(from, size int) []byte { return values[byte](r, from, size) }
 
 // Split copies a strip from some rows to its columns, whose values have 4 or 8 bytes. It
-// begins at byte from of each row.
-func Split(columns [][]byte, rows []Row, from, size int) {
+// begins at byte from of each row. With stream, the writes may bypass the CPU's caches: call
+// Fence after the last ones.
+func Split(columns [][]byte, rows []Row, from, size int, stream bool, ahead Ahead) {
 	var to [Size / 4]unsafe.Pointer
-	for i := range Size / size {
-		to[i] = unsafe.Pointer(unsafe.SliceData(columns[i][:len(rows)*size]))
+	for i, c := range columns {
+		to[i] = unsafe.Pointer(unsafe.SliceData(c[:len(rows)*size]))
+		stream = stream && uintptr(to[i])%line == 0
 	}
-	done := split(&to, rows, from, size)
-	for i := range Size / size {
-		Copy(columns[i][done*size:], size, rows[done:], from+i*size, size)
+	done := split(&to, rows, from, size, stream, ahead)
+	if done == len(rows) {
+		return
+	}
+	if done == 0 {
+		Prefetch(ahead.Rows, ahead.Size)
+	}
+	for i, c := range columns {
+		copyPlain(c[done*size:], size, rows[done:], from+i*size, size)
 	}
 }
 
@@ -91,17 +102,23 @@ func spreadValues[T uint8 | uint16 | uint32 | uint64](dst []byte, stride int, co
 
 // Copy copies size bytes from each row, from byte from on. In dst they begin stride bytes
 // apart.
-func Copy(dst []byte, stride int, rows []Row, from, size int) {
+func Copy(dst []byte, stride int, rows []Row, from, size int, ahead Ahead) {
+	if !copyVectors(dst, stride, rows, from, size, ahead) {
+		ahead.during(len(rows), func(begin, end int) { copyPlain(dst[begin*stride:], stride, rows[begin:end], from, size) })
+	}
+}
+
+func copyPlain(dst []byte, stride int, rows []Row, from, size int) {
 	switch {
 	case len(rows) == 0:
-	case stride == size && size == 1:
-		copyValues[uint8](dst, rows, from)
-	case stride == size && size == 2:
-		copyValues[uint16](dst, rows, from)
-	case stride == size && size == 4:
-		copyValues[uint32](dst, rows, from)
-	case stride == size && size == 8:
-		copyValues[uint64](dst, rows, from)
+	case size == 1:
+		copyValues[uint8](dst, stride, rows, from)
+	case size == 2:
+		copyValues[uint16](dst, stride, rows, from)
+	case size == 4:
+		copyValues[uint32](dst, stride, rows, from)
+	case size == 8:
+		copyValues[uint64](dst, stride, rows, from)
 	default:
 		for i, row := range rows {
 			copy(dst[i*stride:][:size], values[byte](row, from, size))
@@ -109,11 +126,10 @@ func Copy(dst []byte, stride int, rows []Row, from, size int) {
 	}
 }
 
-func copyValues[T uint8 | uint16 | uint32 | uint64](dst []byte, rows []Row, from int) {
-	_ = dst[:len(rows)*int(unsafe.Sizeof(*new(T)))]
-	to := unsafe.Slice((*T)(unsafe.Pointer(unsafe.SliceData(dst))), len(rows))
+func copyValues[T uint8 | uint16 | uint32 | uint64](dst []byte, stride int, rows []Row, from int) {
+	to := At(dst[:(len(rows)-1)*stride+int(unsafe.Sizeof(*new(T)))])
 	for i, row := range rows {
-		to[i] = *(*T)(unsafe.Add(row.at, from))
+		*(*T)(to.Add(i * stride).at) = *(*T)(row.Add(from).at)
 	}
 }
 
@@ -123,8 +139,14 @@ func values[T any](row Row, from, size int) []T {
 }
 
 // Floats is Copy for numbers of a type, which it converts to float32. In dst, they begin
-// stride numbers apart. Calling batch.Append for each row would take a third longer.
-func Floats(dst []float32, stride int, rows []Row, from, size int, typ batch.Type) {
+// stride numbers apart.
+func Floats(dst []float32, stride int, rows []Row, from, size int, typ batch.Type, ahead Ahead) {
+	if !convertVectors(dst, stride, rows, from, size, typ, ahead) {
+		ahead.during(len(rows), func(begin, end int) { convertPlain(dst[begin*stride:], stride, rows[begin:end], from, size, typ) })
+	}
+}
+
+func convertPlain(dst []float32, stride int, rows []Row, from, size int, typ batch.Type) {
 	switch typ {
 	case batch.Int8:
 		convert[int8](dst, stride, rows, from, size)

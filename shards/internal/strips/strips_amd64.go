@@ -4,20 +4,59 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/cpu"
+
+	"github.com/shardfeed/shardfeed/batch"
 )
 
-// split splits as many rows as fit into registers, and returns how many those are.
-func split(columns *[4]unsafe.Pointer, rows []Row, from, size int) int {
-	n := len(rows) &^ 7
+// Prefetch starts loading the first bytes of some rows into the CPU's cache.
+//
+//go:noescape
+func Prefetch(rows []Row, size int)
+
+// Fence makes the streaming writes of Split visible to other cores.
+func Fence()
+
+// split splits as many rows as fill cache lines, and returns how many those are.
+func split(columns *[4]unsafe.Pointer, rows []Row, from, size int, stream bool, ahead Ahead) int {
+	n := len(rows) &^ 15
 	if !cpu.X86.HasAVX || n == 0 {
 		return 0
 	}
 	if size == 4 {
-		split4(columns, &rows[0], n, from)
+		split4(columns, stream, rows, from, n, ahead, ahead.pace(n/16))
 	} else {
-		split8(columns, &rows[0], n, from)
+		split8(columns, stream, rows, from, n, ahead, ahead.pace(n/8))
 	}
 	return n
+}
+
+// copyVectors is Copy. It returns false if it doesn't suit the rows or the CPU.
+func copyVectors(dst []byte, stride int, rows []Row, from, size int, ahead Ahead) bool {
+	if !cpu.X86.HasAVX || len(rows) == 0 || size < 32 {
+		return false
+	}
+	copy32(At(dst[:(len(rows)-1)*stride+size]).at, stride, rows, from, size, ahead, ahead.pace(len(rows)))
+	return true
+}
+
+// convertVectors is Floats. It returns false if it doesn't suit the rows or the CPU.
+func convertVectors(dst []float32, stride int, rows []Row, from, size int, typ batch.Type, ahead Ahead) bool {
+	n := size / typ.Size()
+	if !cpu.X86.HasAVX || len(rows) == 0 || n < 4 {
+		return false
+	}
+	to, pace := unsafe.Pointer(unsafe.SliceData(dst[:(len(rows)-1)*stride+n])), ahead.pace(len(rows))
+	switch {
+	case typ == batch.Int32:
+		fromInt32(to, 4*stride, rows, from, n, ahead, pace)
+	case typ == batch.Int64 && cpu.X86.HasAVX512DQ && cpu.X86.HasAVX512VL:
+		fromInt64(to, 4*stride, rows, from, n, ahead, pace)
+	case typ == batch.Float64:
+		fromFloat64(to, 4*stride, rows, from, n, ahead, pace)
+	default:
+		return false
+	}
+	return true
 }
 
 // join joins as many rows as fit into registers, and returns how many those are.
@@ -34,13 +73,27 @@ func join(strip unsafe.Pointer, stride int, columns *[4]unsafe.Pointer, n, size 
 	return n
 }
 
-// In these functions, n is a multiple of 8, and not 0.
+// These functions copy n values of each row, at least one vector. There is at least one row.
 
 //go:noescape
-func split4(columns *[4]unsafe.Pointer, rows *Row, n, from int)
+func copy32(dst unsafe.Pointer, stride int, rows []Row, from, n int, ahead Ahead, pace int)
 
 //go:noescape
-func split8(columns *[4]unsafe.Pointer, rows *Row, n, from int)
+func fromInt32(dst unsafe.Pointer, stride int, rows []Row, from, n int, ahead Ahead, pace int)
+
+//go:noescape
+func fromInt64(dst unsafe.Pointer, stride int, rows []Row, from, n int, ahead Ahead, pace int)
+
+//go:noescape
+func fromFloat64(dst unsafe.Pointer, stride int, rows []Row, from, n int, ahead Ahead, pace int)
+
+// These functions copy n rows: a multiple of 16 to split and of 8 to join, and not 0.
+
+//go:noescape
+func split4(columns *[4]unsafe.Pointer, stream bool, rows []Row, from, n int, ahead Ahead, pace int)
+
+//go:noescape
+func split8(columns *[4]unsafe.Pointer, stream bool, rows []Row, from, n int, ahead Ahead, pace int)
 
 //go:noescape
 func join4(strip unsafe.Pointer, stride int, columns *[4]unsafe.Pointer, n int)

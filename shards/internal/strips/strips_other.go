@@ -2,8 +2,27 @@
 
 package strips
 
-import "unsafe"
+import (
+	"unsafe"
 
-func split(*[4]unsafe.Pointer, []Row, int, int) int { return 0 }
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/cpucache"
+)
+
+// Prefetch starts loading the first bytes of some rows into the CPU's cache.
+func Prefetch(rows []Row, size int) {
+	for _, row := range rows {
+		cpucache.Prefetch(row.Bytes(0, size))
+	}
+}
+
+// Fence makes the streaming writes of Split visible to other cores.
+func Fence() {}
+
+func split(*[4]unsafe.Pointer, []Row, int, int, bool, Ahead) int { return 0 }
 
 func join(unsafe.Pointer, int, *[4]unsafe.Pointer, int, int) int { return 0 }
+
+func copyVectors([]byte, int, []Row, int, int, Ahead) bool { return false }
+
+func convertVectors([]float32, int, []Row, int, int, batch.Type, Ahead) bool { return false }

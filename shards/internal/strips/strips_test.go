@@ -5,7 +5,38 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
 )
+
+// Copy and Floats give the same as copying each value, and change nothing between the rows.
+func TestCopyAndFloats(t *testing.T) {
+	const rowSize, from, stride = 200, 8, 190
+	all := make([]byte, 37*rowSize)
+	rand.NewChaCha8([32]byte{}).Read(all)
+	var rows []Row
+	for at := 0; at < len(all); at += rowSize {
+		rows = append(rows, At(all[at:]))
+	}
+	for size := 1; size < stride; size++ {
+		ahead := Ahead{rows[:size%len(rows)], rowSize}
+		got, want := make([]byte, len(rows)*stride), make([]byte, len(rows)*stride)
+		for i, row := range rows {
+			copy(want[i*stride:], row.Bytes(from, size))
+		}
+		if Copy(got, stride, rows, from, size, ahead); !bytes.Equal(got, want) {
+			t.Errorf("Copy of %d bytes differs", size)
+		}
+		for _, typ := range []batch.Type{batch.Int16, batch.Int32, batch.Int64, batch.Float64} {
+			got, want := make([]float32, len(got)), make([]float32, len(got))
+			Floats(got, stride, rows, from, size&^7, typ, ahead)
+			convertPlain(want, stride, rows, from, size&^7, typ)
+			if !bytes.Equal(batch.Values("", got).Data, batch.Values("", want).Data) {
+				t.Errorf("Floats of %d bytes of %v differs", size&^7, typ)
+			}
+		}
+	}
+}
 
 // Split and Join move every value to its place, and change nothing else.
 func TestStrips(t *testing.T) {
@@ -27,7 +58,8 @@ func TestStrips(t *testing.T) {
 				for range Size / size {
 					columns = append(columns, make([]byte, (n+1)*size))
 				}
-				Split(columns, rows, begin, size)
+				Split(columns, rows, begin, size, n%2 == 1, Ahead{rows, stride})
+				Fence()
 				for i, c := range columns {
 					column := make([]byte, len(c))
 					for row := range n {

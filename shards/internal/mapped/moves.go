@@ -1,0 +1,174 @@
+package mapped
+
+import (
+	"cmp"
+	"slices"
+	"sort"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/strips"
+)
+
+// gather says how to copy packed columns and matrices. Each column is copied from some rows
+// at a time, which come from memory while the rows before them are copied. So a row costs
+// one cache miss if it is stored in one piece, and columns are written in whole cache lines.
+type gather struct {
+	parts  []part
+	size   int   // of all parts
+	places []int // among all parts, of each of Table.columns
+	moves  []move
+}
+
+// part is a part of a row that is stored in one piece.
+type part struct {
+	column      int // one of Table.columns
+	stride      int // the size of its rows
+	begin, size int // in its row
+	at          int // among all parts
+	packed      bool
+	copied      []byte // all packed rows, if they are in a rowCopy
+}
+
+// move copies some bytes of each row to a column of the batch, or a strip to its columns.
+type move struct {
+	fields     []int
+	at         int // in a row of the column
+	part, from int
+	size       int
+	typ        batch.Type // if it isn't 0, values of this type become float32
+	// The move prefetches its part of the next rows from begin to end, of together rows.
+	begin, end int
+}
+
+const (
+	together = 128       // rows whose columns are copied together, or fewer if they are large
+	buffer   = 24 << 10  // the size of these rows, which should stay in the fastest cache
+	streamed = 256 << 10 // the size of a batch from which on strips bypass the caches
+	line     = 64        // the size of a cache line
+	word     = 8         // the alignment of parts, which suits all types
+)
+
+// plan returns which columns of a batch are copied alone, and how to copy the others.
+// from is nil for the table's own files.
+func (t *Table) plan(from *rowCopy) (alone []int, g gather) {
+	offsets := make([]int, len(t.columns)) // in packed rows, or -1
+	whole := part{column: len(t.columns) - 1, packed: true}
+	for k, c := range t.columns {
+		offsets[k] = -1
+		if rows, offset := c.Packed(); rows != nil {
+			offsets[k], whole.stride = offset, rows.Field.RowBytes()
+		} else if from != nil {
+			offsets[k], whole.stride, whole.copied = from.packing.Offset(k), from.packing.Size, from.data
+		}
+	}
+	g.places = make([]int, len(t.columns))
+	var packed []int
+	for i, members := range t.members {
+		_, matrix := t.opts.Matrices[t.fields[i].Name]
+		if offsets[i] < 0 && !matrix {
+			alone = append(alone, i)
+			continue
+		}
+		for _, k := range members {
+			if offsets[k] >= 0 {
+				packed = append(packed, k)
+				continue
+			}
+			size := t.columns[k].Field.RowBytes()
+			g.add(part{column: k, stride: size, size: size})
+			g.places[k] = g.parts[len(g.parts)-1].at
+		}
+	}
+	slices.SortFunc(packed, func(a, b int) int { return offsets[a] - offsets[b] })
+	for i, k := range packed {
+		offset := offsets[k]
+		end := offset + t.columns[k].Field.RowBytes()
+		if i == 0 || offset > g.parts[len(g.parts)-1].begin+g.parts[len(g.parts)-1].size+line {
+			whole.begin = offset / word * word
+			g.add(whole)
+		}
+		last := &g.parts[len(g.parts)-1]
+		last.size = end - last.begin
+		g.places[k] = last.at + offset - last.begin
+	}
+	g.add(part{})
+	g.size, g.parts = g.parts[len(g.parts)-1].at, g.parts[:len(g.parts)-1]
+	for i, members := range t.members {
+		if _, isAlone := slices.BinarySearch(alone, i); !isAlone {
+			g.addMoves(i, t.fields[i], t.columns, members)
+		}
+	}
+	g.joinMoves(t.sizes)
+	g.sharePrefetches()
+	return alone, g
+}
+
+// add adds a part.
+func (g *gather) add(p part) {
+	if n := len(g.parts); n > 0 {
+		last := g.parts[n-1]
+		p.at = (last.at + last.size + word - 1) / word * word
+	}
+	g.parts = append(g.parts, p)
+}
+
+// addMoves adds the moves to field i of the batch, which has some columns.
+func (g *gather) addMoves(i int, f batch.Field, columns []ipcfile.Column, members []int) {
+	at := 0
+	for _, k := range members {
+		c := columns[k].Field
+		next := move{fields: []int{i}, at: at, size: c.RowBytes()}
+		next.part = sort.Search(len(g.parts), func(p int) bool { return g.places[k] < g.parts[p].at+g.parts[p].size })
+		next.from = g.places[k] - g.parts[next.part].at
+		if c.Type != f.Type {
+			next.typ = c.Type
+		}
+		at += c.Values() * f.Type.Size()
+		if n := len(g.moves); n > 0 {
+			last := &g.moves[n-1]
+			if last.fields[0] == i && last.typ == next.typ && last.part == next.part && last.from+last.size == next.from {
+				last.size += next.size
+				continue
+			}
+		}
+		g.moves = append(g.moves, next)
+	}
+}
+
+// joinMoves makes strips of columns that lie side by side. sizes has those of all fields.
+func (g *gather) joinMoves(sizes []int) {
+	slices.SortStableFunc(g.moves, func(a, b move) int { return cmp.Or(a.part-b.part, a.from-b.from) })
+	moves := g.moves
+	for g.moves = nil; len(moves) > 0; {
+		first := moves[0]
+		beside := func(i int, m move) bool {
+			return m.part == first.part && m.from == first.from+i*first.size && m.size == first.size && m.size == sizes[m.fields[0]] && m.typ == 0
+		}
+		n := 0
+		for n < min(strips.Columns(first.size), len(moves)) && beside(n, moves[n]) {
+			n++
+		}
+		if n > 1 && n == strips.Columns(first.size) {
+			for _, m := range moves[1:n] {
+				first.fields = append(first.fields, m.fields...)
+			}
+			first.size = strips.Size
+		}
+		g.moves, moves = append(g.moves, first), moves[len(first.fields):]
+	}
+}
+
+// sharePrefetches divides the next rows among the moves of each part, by their sizes.
+func (g *gather) sharePrefetches() {
+	total, done := make([]int, len(g.parts)), make([]int, len(g.parts))
+	for _, m := range g.moves {
+		total[m.part] += m.size
+	}
+	for i := range g.moves {
+		m := &g.moves[i]
+		m.begin = together * done[m.part] / total[m.part]
+		done[m.part] += m.size
+		m.end = together * done[m.part] / total[m.part]
+	}
+}

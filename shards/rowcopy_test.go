@@ -1,0 +1,171 @@
+package shards_test
+
+import (
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"runtime"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+// rowCache is a cache in which even small tables get a row-wise copy.
+type rowCache struct {
+	*testing.T
+	dir string
+}
+
+func newRowCache(t *testing.T) rowCache {
+	after, least := mapped.CopyAfter, mapped.MinCopy
+	mapped.CopyAfter, mapped.MinCopy = 1, 1
+	t.Cleanup(func() { mapped.CopyAfter, mapped.MinCopy = after, least })
+	return rowCache{t, t.TempDir()}
+}
+
+func (c rowCache) ok(err error) {
+	if c.Helper(); err != nil {
+		c.Fatal(err)
+	}
+}
+
+// open returns a table that must read a copy or not, and a function that compares it with its files.
+func (c rowCache) open(path string, opts shards.Options, copied bool) (_ *shards.Table, compare func()) {
+	c.Helper()
+	opts.Cache = c.dir
+	table := open(c, path, opts)
+	opts.Cache, opts.CacheSize = c.TempDir(), 1
+	plain := open(c, path, opts)
+	compare = func() { sameRows(c.T, table, plain, rand.New(rand.NewPCG(1, 2)).Perm(table.Len())) }
+	compare()
+	if got := table.AwaitCopy(); got != copied || plain.AwaitCopy() {
+		c.Fatalf("a copy is read: %v, want %v", got, copied)
+	}
+	compare()
+	return table, compare
+}
+
+// file returns the file of the only copy.
+func (c rowCache) file() string {
+	c.Helper()
+	files, _ := filepath.Glob(filepath.Join(c.dir, "*", "*rows*"))
+	if len(files) != 1 {
+		c.Fatalf("the cache has %q, want one copy", files)
+	}
+	return files[0]
+}
+
+func narrowTable(rows int) table {
+	var fields []batch.Field
+	for _, name := range "abcde" {
+		fields = append(fields, batch.Field{Name: string(name), Type: batch.Int32})
+	}
+	return newTable(rows, append(fields, batch.Field{Name: "v", Type: batch.Int32, Shape: []int{16}})...)
+}
+
+func TestRowCopyHasTheSameRows(t *testing.T) {
+	c := newRowCache(t)
+	packed, plain := writeTwins(t, mixed(300), true)
+	for _, opts := range []shards.Options{
+		{Nulls: true},
+		{Nulls: true, Fill: map[string]float64{"int8": 7}},
+		{Nulls: true, Columns: []string{"text", "int8", "pair", "large"}},
+		{Nulls: true, Columns: []string{"uint8"}, Matrices: map[string][]string{"x": {"int8", "large", "vector", "int64"}}},
+	} {
+		c.open(plain, opts, true)
+	}
+	c.open(plain, shards.Options{Nulls: true, Columns: []string{"int8", "large", "text"}}, false)
+	c.open(packed, shards.Options{Nulls: true}, false)
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(8))
+	c.open(narrowTable(25_000).write(t, 11_000, 1000), shards.Options{}, true) // a row spans two blocks
+}
+
+func TestRowCopyIsMadeOnce(t *testing.T) {
+	c, dir := newRowCache(t), narrowTable(500).write(t, 200, 50)
+	first := open(t, dir, shards.Options{Cache: c.dir})
+	if sameRows(t, first, first, []int{1, 2, 3}); first.AwaitCopy() {
+		t.Error("reading in order made a copy")
+	}
+	var ranks sync.WaitGroup
+	var files [4]os.FileInfo
+	for i := range files {
+		table := open(t, dir, shards.Options{Cache: c.dir})
+		ranks.Go(func() {
+			if sameRows(t, table, table, []int{9, 1}); table.AwaitCopy() {
+				files[i], _ = os.Stat(c.file())
+			}
+		})
+	}
+	ranks.Wait()
+	_, compare := c.open(dir, shards.Options{CacheSize: 1}, true)
+	for i, info := range files {
+		if now, _ := os.Stat(c.file()); !os.SameFile(info, now) {
+			t.Errorf("table %d had another copy, or none", i)
+		}
+	}
+	entries, err := cachedir.Describe(c.dir)
+	if err != nil || len(entries) != 1 || entries[0].Source != dir || entries[0].Stale != "" || entries[0].Bytes < 500*84 {
+		t.Fatalf("the cache has %+v, %v", entries, err)
+	}
+	c.ok(entries[0].Remove())
+	if left, _ := os.ReadDir(c.dir); len(left) > 0 {
+		t.Errorf("%v is left", left)
+	}
+	compare()
+}
+
+func TestRowCopyIsNeverStale(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("it needs the change time of files")
+	}
+	c, dir := newRowCache(t), narrowTable(500).write(t, 500, 500)
+	flip := func(name string) {
+		info, err := os.Stat(name)
+		c.ok(err)
+		data, err := os.ReadFile(name)
+		c.ok(err)
+		data[len(data)/2] ^= 1
+		c.ok(os.WriteFile(name, data, 0o666))
+		c.ok(os.Chtimes(name, info.ModTime(), info.ModTime()))
+	}
+	for _, change := range []func(){
+		func() {},
+		func() { flip(c.file()) },
+		func() { c.ok(os.Truncate(c.file(), 100)) },
+		func() { c.ok(os.Rename(c.file(), filepath.Join(filepath.Dir(c.file()), ".rows-1"))) }, // as after a kill
+		func() { flip(filepath.Join(dir, "part-00000.arrow")) },
+	} {
+		change()
+		c.open(dir, shards.Options{}, true)
+		c.file()
+	}
+	for _, size := range []int64{0, 500*88 - 100} {
+		table, compare := c.open(dir, shards.Options{}, true)
+		c.ok(os.Truncate(c.file(), size))
+		if compare(); table.AwaitCopy() {
+			t.Errorf("a copy of %d bytes is still read", size)
+		}
+	}
+}
+
+func TestRowCopyKeepsTheBudget(t *testing.T) {
+	c, rows := newRowCache(t), narrowTable(500)
+	a, b, one := rows.write(t, 0, 0), rows.write(t, 0, 0), shards.Options{CacheSize: 60_000}
+	c.open(a, one, true)
+	c.open(b, one, false)
+	c.ok(os.Chtimes(filepath.Join(filepath.Dir(c.file()), "about.json"), time.Unix(1, 0), time.Unix(1, 0)))
+	c.open(b, shards.Options{CacheSize: 1000}, false)
+	c.file() // evicting it wouldn't have helped
+	c.open(b, one, true)
+	c.ok(os.RemoveAll(b))
+	c.open(a, one, true)
+
+	rowCache{t, filepath.Join(c.file(), "unwritable")}.open(a, shards.Options{}, false)
+	defer shards.SetDiskFree(func(string) (free, size int64) { return 1e6, 1e7 })()
+	rowCache{t, t.TempDir()}.open(a, shards.Options{}, false)
+}
