@@ -154,6 +154,7 @@ func (f Field) validate() error {
 // item of each row, then the number of items.
 type Layout struct {
 	fields []Field
+	names  map[string]int // the index of each column, if there are many; few are compared faster
 	places []place
 	rows   int
 	size   int
@@ -176,19 +177,18 @@ func NewLayout(fields []Field, rows int, items ...int) (Layout, error) {
 	if rows < 0 {
 		return Layout{}, fmt.Errorf("batch: a layout of %d rows", rows)
 	}
-	var names map[string]bool // of many columns; few are compared faster
 	if len(fields) > 32 {
-		names = make(map[string]bool, len(fields))
+		l.names = make(map[string]int, len(fields))
 	}
 	for i, f := range fields {
 		if err := f.validate(); err != nil {
 			return Layout{}, err
 		}
-		if names[f.Name] || names == nil && slices.ContainsFunc(fields[:i], func(g Field) bool { return g.Name == f.Name }) {
+		if _, twice := l.names[f.Name]; twice || l.names == nil && slices.ContainsFunc(fields[:i], func(g Field) bool { return g.Name == f.Name }) {
 			return Layout{}, fmt.Errorf("batch: two columns are named %s", f.Name)
 		}
-		if names != nil {
-			names[f.Name] = true
+		if l.names != nil {
+			l.names[f.Name] = i
 		}
 		n, what, fits := rows, "rows", true
 		l.places[i].offsets = l.size
@@ -268,6 +268,9 @@ func (l Layout) Offsets(name string) (offset, items int) {
 func (l Layout) Column(slab []byte, name string) Column { return l.At(slab, l.index(name)) }
 
 func (l Layout) index(name string) int {
+	if i, ok := l.names[name]; ok {
+		return i
+	}
 	for i, f := range l.fields {
 		if f.Name == name {
 			return i

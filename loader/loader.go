@@ -135,12 +135,14 @@ type run[T any] struct {
 // slot holds a step from its planning until the loop is done with its batch.
 type slot[T any] struct {
 	step batch.Step
-	done chan result[T] // has room for one result
+	at   func(index int) batch.Step // computes the whole step, if it isn't nil
+	done chan result[T]             // has room for one result
 }
 
 type result[T any] struct {
 	value T
 	err   error
+	rows  int
 	took  time.Duration
 }
 
@@ -184,11 +186,12 @@ func (r *run[T]) plan(ctx context.Context, first, skip, end int) {
 	for epoch := first; epoch < end; epoch, skip = epoch+1, 0 {
 		at.Epoch, at.Step = epoch, skip
 		empty := skip == 0
-		for step := range r.loader.plan.Epoch(epoch, skip) {
+		steps, stepAt := stepsOf(r.loader.plan, epoch, skip)
+		for step := range steps {
 			at.Epoch, at.Step, empty = step.Epoch, step.Index, false
 			select {
 			case s := <-r.free:
-				s.step = step
+				s.step, s.at = step, stepAt
 				r.queue <- s
 				r.todo <- s
 			case <-ctx.Done():
@@ -235,7 +238,12 @@ func (r *run[T]) fetch(ctx context.Context, s *slot[T], idle time.Duration, bega
 		r.ready.Add(1)
 		s.done <- res
 	}()
-	res.value, res.err = r.loader.fetch(ctx, s.step)
+	step := s.step
+	if s.at != nil {
+		step = s.at(step.Index)
+	}
+	res.rows = step.Rows()
+	res.value, res.err = r.loader.fetch(ctx, step)
 	return res.err == nil
 }
 
@@ -254,7 +262,7 @@ func (r *run[T]) deliver(ctx context.Context, yield func(T, error) bool) error {
 			return &Error{s.step.Epoch, s.step.Index, res.err}
 		}
 		began := time.Now()
-		r.loader.delivered(s.step, res.value, ready, began.Sub(asked))
+		r.loader.delivered(res.rows, res.value, ready, began.Sub(asked))
 		if !r.body(res.value, began, yield) {
 			return nil
 		}

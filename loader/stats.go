@@ -1,10 +1,6 @@
 package loader
 
-import (
-	"time"
-
-	"github.com/shardfeed/shardfeed/batch"
-)
+import "time"
 
 // Stats describes all loops over a Loader so far.
 type Stats struct {
@@ -54,7 +50,7 @@ func (l *Loader[T]) fetched(idle, fetch time.Duration) {
 	l.stats.Fetch += fetch
 }
 
-func (l *Loader[T]) delivered(step batch.Step, value any, ready int64, wait time.Duration) {
+func (l *Loader[T]) delivered(rows int, value any, ready int64, wait time.Duration) {
 	bytes := 0
 	if b, ok := value.(interface{ Bytes() int }); ok && !isNil(value) {
 		bytes = b.Bytes()
@@ -62,7 +58,7 @@ func (l *Loader[T]) delivered(step batch.Step, value any, ready int64, wait time
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.stats.Steps++
-	l.stats.Samples += step.Rows()
+	l.stats.Samples += rows
 	l.stats.Bytes += int64(bytes)
 	l.stats.Ready += float64(ready)
 	l.stats.Wait += wait

@@ -64,6 +64,14 @@ func (p plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	}
 }
 
+// Indexed lets the loader's workers compute the steps of Epoch.
+func (p plan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
+	if p.steps == 0 {
+		return 0, nil
+	}
+	return p.steps, p.sampler.StepAt(epoch)
+}
+
 // Plan returns the steps of this rank, without reading them.
 func (p *Pipeline) Plan() loader.Plan { return p.plan }
 

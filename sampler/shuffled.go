@@ -81,9 +81,10 @@ func (p *permutation) samples(positions []int) {
 	low, mask := p.low&63, uint64(1)<<(p.low&63)-1
 	for i := range p.keys[:p.pairs] {
 		a, b := p.keys[i][0], p.keys[i][1]
-		for k, x := range positions {
+		rest := p.roundVectors(positions, a, b)
+		for k, x := range rest {
 			l, r := p.round(a, b, uint64(x)>>low, uint64(x)&mask, -low&63, mask)
-			positions[k] = int(l<<low | r)
+			rest[k] = int(l<<low | r)
 		}
 	}
 	for i, x := range positions {

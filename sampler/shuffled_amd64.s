@@ -1,0 +1,61 @@
+#include "textflag.h"
+
+// HASH sets Z2 to hash(x ^ key). It changes Z3.
+#define HASH(x, key) \
+	VPXORQ  key, x, Z2  \
+	VPMULLQ Z8, Z2, Z2  \
+	VPSRLQ  $32, Z2, Z3 \
+	VPXORQ  Z3, Z2, Z2  \
+	VPMULLQ Z9, Z2, Z2
+
+// func round8(numbers *int, n int, a, b, radix uint64, low uint)
+TEXT ·round8(SB), NOSPLIT, $0-48
+	MOVQ         numbers+0(FP), SI
+	MOVQ         n+8(FP), DX
+	VPBROADCASTQ a+16(FP), Z4
+	VPBROADCASTQ b+24(FP), Z5
+	VPBROADCASTQ radix+32(FP), Z6
+	MOVQ         low+40(FP), CX
+	VPBROADCASTQ CX, Z7
+	MOVQ         $0x9e3779b97f4a7c15, AX
+	VPBROADCASTQ AX, Z8
+	MOVQ         $0xd6e8feb86659fd93, AX
+	VPBROADCASTQ AX, Z9
+	MOVQ         $1, AX
+	SHLQ         CX, AX
+	DECQ         AX
+	VPBROADCASTQ AX, Z10                 // the mask of r
+	MOVQ         $64, AX
+	SUBQ         CX, AX
+	VPBROADCASTQ AX, Z11
+
+vector:
+	VMOVDQU64 (SI), Z1
+	VPSRLVQ   Z7, Z1, Z0  // l
+	HASH(Z0, Z4)
+	VPSRLVQ   Z11, Z2, Z2
+	VPADDQ    Z2, Z1, Z1
+	VPANDQ    Z10, Z1, Z1 // r
+	HASH(Z1, Z5)
+
+	// The high 64 bits of the product with the radix, which has 32 bits.
+	VPSRLQ   $32, Z2, Z3
+	VPMULUDQ Z6, Z2, Z2
+	VPMULUDQ Z6, Z3, Z3
+	VPSRLQ   $32, Z2, Z2
+	VPADDQ   Z3, Z2, Z2
+	VPSRLQ   $32, Z2, Z2
+
+	// Add them to l, modulo the radix.
+	VPADDQ  Z2, Z0, Z0
+	VPSUBQ  Z6, Z0, Z2
+	VPMINUQ Z2, Z0, Z0
+
+	VPSLLVQ   Z7, Z0, Z0
+	VPORQ     Z1, Z0, Z0
+	VMOVDQU64 Z0, (SI)
+	ADDQ      $64, SI
+	SUBQ      $8, DX
+	JNZ       vector
+	VZEROUPPER
+	RET

@@ -1,0 +1,48 @@
+package sampler
+
+import (
+	"math"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"testing"
+)
+
+func TestStepAtGivesTheStepsOfBatches(t *testing.T) {
+	for _, name := range []string{"shuffled", "interleaved", "streaming", "torch", "sequential"} {
+		for _, global := range []int{7, 600, 2000, 3300} {
+			order, err := ForBatch(name, []int{1500, 1, 2500}, global, 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, tail := range []Tail{Pad, Drop, Uneven} {
+				for rank := range 3 {
+					d := Distributed{Order: order, Rank: rank, World: 3, Seed: 5, Tail: tail, Global: global}
+					at := d.StepAt(2)
+					for want := range d.Batches().Epoch(2, 0) {
+						if got := at(want.Index); !reflect.DeepEqual(got, want) {
+							t.Fatalf("%+v: got %v, want %v", d, got, want)
+						}
+					}
+				}
+			}
+		}
+	}
+}
+
+func TestShuffledIsTheSameInVectors(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for most := math.MaxInt; most > 0; most >>= 1 {
+		for _, n := range []int{most, most/2 + 1, most - random.IntN(most/2+1)} {
+			p, positions := shuffled(n).permutation(3, 4), make([]int, 203)
+			for i := range positions {
+				positions[i] = random.IntN(n)
+			}
+			samples := slices.Clone(positions)
+			p.samples(samples)
+			if !slices.EqualFunc(positions, samples, func(pos, sample int) bool { return p.at(pos) == sample }) {
+				t.Errorf("the order of %d samples differs", n)
+			}
+		}
+	}
+}
