@@ -3,19 +3,15 @@ package main
 import (
 	"bufio"
 	"context"
-	"encoding/binary"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
 
 	"github.com/spf13/cobra"
 
-	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/writing"
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -24,12 +20,11 @@ import (
 // the blocks of rows on standard input to a directory of shards.
 //
 // The first line of the input is a JSON object with options for the writer. Then
-// come blocks: a line with a JSON object, which is a blockHeader, and the data of
-// its columns. A block without rows ends the input. If the input ends earlier,
-// because Python has died, the directory doesn't appear.
+// come blocks: see writing.Block. A block without rows ends the input. If the input ends
+// earlier, because Python has died, the directory doesn't appear.
 //
-// If the first line has arrow_rows, an Arrow IPC stream with that many rows follows
-// instead of blocks.
+// If the first line has arrow, an Arrow IPC stream follows instead of blocks. If it has a
+// job, writing.Job.Run reads the rest.
 func newWrite() *cobra.Command {
 	var rows int
 	cmd := &cobra.Command{
@@ -41,31 +36,36 @@ func newWrite() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return writeBlocks(cmd.Context(), bufio.NewReaderSize(cmd.InOrStdin(), 1<<20), dir, rows)
+			return writeBlocks(cmd.Context(), bufio.NewReaderSize(cmd.InOrStdin(), 1<<20), cmd.OutOrStdout(), dir, rows)
 		},
 	}
 	cmd.Flags().IntVar(&rows, "rows", 0, "rows in a shard (0 means about 128 MiB)")
 	return cmd
 }
 
-// blockHeader describes a block. In a ragged column, the offsets come before the
-// values, as in a batch.Column.
-type blockHeader struct {
-	Rows    int           `json:"rows"`
-	Columns []batch.Field `json:"columns"`
-}
-
 // writeBlocks writes all blocks to a new directory.
-func writeBlocks(ctx context.Context, in *bufio.Reader, dir string, rowsPerShard int) error {
+func writeBlocks(ctx context.Context, in *bufio.Reader, answer io.Writer, dir string, rowsPerShard int) error {
 	var options struct {
-		Kinds     map[string]string `json:"kinds"`
-		ArrowRows int               `json:"arrow_rows"`
+		Kinds map[string]string `json:"kinds"`
+		Arrow *arrowRows        `json:"arrow"`
+		Job   *writing.Job      `json:"job"`
 	}
-	if err := readLine(in, &options); err != nil {
+	if err := writing.ReadLine(in, &options); err != nil {
 		return err
 	}
-	if options.ArrowRows > 0 {
-		return writeArrow(ctx, in, options.ArrowRows, dir, rowsPerShard)
+	if job := options.Job; job != nil {
+		job.RowsPerShard = rowsPerShard
+		if a := options.Arrow; a != nil {
+			job.Table = func(dir string) (int, error) { return a.End - a.First, writeArrow(ctx, in, *a, dir, rowsPerShard) }
+		}
+		err := job.Run(ctx, dir, in, answer)
+		if _, refused := errors.AsType[writing.Refusal](err); refused {
+			return usageError{err}
+		}
+		return err
+	}
+	if options.Arrow != nil {
+		return writeArrow(ctx, in, *options.Arrow, dir, rowsPerShard)
 	}
 	temp, err := atomicdir.New(dir)
 	if err != nil {
@@ -94,20 +94,12 @@ func moveUp(dir string) error {
 	return errors.Join(err, os.Remove(dir))
 }
 
-func readLine(in *bufio.Reader, v any) error {
-	line, err := in.ReadBytes('\n')
-	if err != nil {
-		return fmt.Errorf("the input is incomplete: %w", err)
-	}
-	return json.Unmarshal(line, v)
-}
-
 // rewritable writes a table whose columns may become ragged: only the last row
 // tells whether all have the same length.
 type rewritable struct {
 	dir    string
 	cfg    shards.WriterConfig
-	fields []batch.Field
+	fields []writing.Column
 	w      *shards.Writer
 }
 
@@ -118,55 +110,26 @@ func (t *rewritable) writeAll(ctx context.Context, in *bufio.Reader) (err error)
 		}
 	}()
 	for {
-		var b blockHeader
-		if err := readLine(in, &b); err != nil {
+		b, err := writing.ReadBlock(in)
+		if err != nil {
 			return err
 		}
 		if b.Rows == 0 && t.w != nil {
 			return t.w.Close()
 		}
-		columns, err := readColumns(in, b)
-		if err != nil {
-			return err
-		}
 		if err := t.setFields(ctx, b.Columns); err != nil {
 			return err
 		}
-		if err := t.w.Write(columns...); err != nil {
+		if err := t.w.Write(b.Data...); err != nil {
 			return err
 		}
 	}
-}
-
-// readColumns reads the data of a block.
-func readColumns(in io.Reader, b blockHeader) ([]batch.Column, error) {
-	var columns []batch.Column
-	for _, f := range b.Columns {
-		c := batch.Column{Field: f, Rows: b.Rows}
-		size := b.Rows * f.RowBytes()
-		if f.Ragged() {
-			c.Offsets = make([]int32, b.Rows+1)
-			if err := binary.Read(in, binary.NativeEndian, c.Offsets); err != nil {
-				return nil, fmt.Errorf("the input is incomplete: %w", err)
-			}
-			size = int(c.Offsets[b.Rows]) * f.Item().RowBytes()
-		}
-		if size < 0 || size > math.MaxInt32 {
-			return nil, fmt.Errorf("column %s has %d bytes in a block of %d rows: rows can have 1 GiB", f.Name, size, b.Rows)
-		}
-		c.Data = make([]byte, size)
-		if _, err := io.ReadFull(in, c.Data); err != nil {
-			return nil, fmt.Errorf("the input is incomplete: %w", err)
-		}
-		columns = append(columns, c)
-	}
-	return columns, nil
 }
 
 // setFields sets the columns of the next rows. If they have changed, some are
 // ragged now, and the rows written before are written again.
-func (t *rewritable) setFields(ctx context.Context, fields []batch.Field) error {
-	if slices.EqualFunc(t.fields, fields, batch.Field.Equal) {
+func (t *rewritable) setFields(ctx context.Context, fields []writing.Column) error {
+	if slices.EqualFunc(t.fields, fields, writing.Column.Equal) {
 		return nil
 	}
 	old, before := t.dir, t.w
@@ -182,46 +145,8 @@ func (t *rewritable) setFields(ctx context.Context, fields []batch.Field) error 
 	if err := before.Close(); err != nil {
 		return err
 	}
-	if err := copyRagged(ctx, w, old, fields); err != nil {
+	if err := writing.Copy(ctx, w, old, fields); err != nil {
 		return err
 	}
 	return os.RemoveAll(old)
-}
-
-// copyRagged writes the rows of a table to w, whose columns are the fields.
-func copyRagged(ctx context.Context, w *shards.Writer, dir string, fields []batch.Field) error {
-	table, err := shards.Open(dir, shards.Options{})
-	if err != nil {
-		return err
-	}
-	defer table.Close()
-	const rows = 64
-	for first := 0; first < table.Len(); first += rows {
-		b, err := readRows(ctx, table, first, min(rows, table.Len()-first))
-		if err != nil {
-			return err
-		}
-		var columns []batch.Column
-		for i, f := range fields {
-			columns = append(columns, ragged(b.Layout.At(b.Slab, i), f))
-		}
-		err = w.Write(columns...)
-		b.Release()
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// ragged returns the column as field f, which may be ragged.
-func ragged(c batch.Column, f batch.Field) batch.Column {
-	if f.Ragged() && !c.Ragged() {
-		c.Offsets = make([]int32, c.Rows+1)
-		for i := range c.Offsets {
-			c.Offsets[i] = int32(i * c.Shape[0])
-		}
-	}
-	c.Field = f
-	return c
 }

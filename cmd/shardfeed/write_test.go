@@ -27,7 +27,7 @@ func TestWriteBlocks(t *testing.T) {
 	parent := t.TempDir()
 	dir := filepath.Join(parent, "out")
 	write := func(input string) error {
-		return writeBlocks(context.Background(), bufio.NewReader(strings.NewReader(input)), dir, 0)
+		return writeBlocks(context.Background(), bufio.NewReader(strings.NewReader(input)), nil, dir, 0)
 	}
 
 	for end := range input {

@@ -15,10 +15,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// writeArrow writes an Arrow IPC stream with this number of rows to a new directory.
+// arrowRows says how many rows a stream has, and which of them to write.
+type arrowRows struct{ Rows, First, End int }
+
+// writeArrow writes rows of an Arrow IPC stream to a new directory.
 // It saves the stream beside the directory and opens it, so it takes the same
 // types as shards.Open. Data that can't be stored is a usageError.
-func writeArrow(ctx context.Context, in io.Reader, rows int, dir string, rowsPerShard int) (err error) {
+func writeArrow(ctx context.Context, in io.Reader, a arrowRows, dir string, rowsPerShard int) (err error) {
 	temp, err := atomicdir.New(dir)
 	if err != nil {
 		return err
@@ -43,8 +46,8 @@ func writeArrow(ctx context.Context, in io.Reader, rows int, dir string, rowsPer
 		return err
 	}
 	defer closing(&err, table.Close)
-	if table.Len() != rows {
-		return fmt.Errorf("the input is incomplete: it has %d of %d rows", table.Len(), rows)
+	if table.Len() != a.Rows {
+		return fmt.Errorf("the input is incomplete: it has %d of %d rows", table.Len(), a.Rows)
 	}
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: rowsPerShard})
 	if err != nil {
@@ -52,9 +55,9 @@ func writeArrow(ctx context.Context, in io.Reader, rows int, dir string, rowsPer
 	}
 	defer w.Abort() // does nothing after Close
 
-	most := int(min(max(1, 4<<20*int64(rows)/size), 4096)) // rows in about 4 MiB
-	for first := 0; first < rows; first += most {
-		step := batch.Step{Samples: make([]int, min(most, rows-first))}
+	most := int(min(max(1, 4<<20*int64(a.Rows)/size), 4096)) // rows in about 4 MiB
+	for first := a.First; first < a.End; first += most {
+		step := batch.Step{Samples: make([]int, min(most, a.End-first))}
 		for i := range step.Samples {
 			step.Samples[i] = first + i
 		}

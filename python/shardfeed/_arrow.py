@@ -35,11 +35,21 @@ class Stream:
         most = 256 if "path: string" in str(self.schema.types) else 1 << 16  # the size of files isn't known yet
         self.step = max(1, min(most, BLOCK_BYTES * stored.num_rows // max(1, stored.nbytes)))
 
-    def send(self, output: IO[bytes], progress: Callable[[int], None]) -> None:
-        """Write an Arrow IPC stream."""
+    def describe(self, rows: range) -> dict[str, int]:
+        """Return Go's arrowRows for what send writes."""
+        sent = self._needed(rows)
+        return {"Rows": len(sent), "First": rows.start - sent.start, "End": rows.stop - sent.start}
+
+    def _needed(self, rows: range) -> range:
+        """Return the rows to send. Only all rows tell whether lists in lists are tensors."""
+        return range(self.rows) if any(map(_nests_lists, self.schema.types)) else rows
+
+    def send(self, rows: range, output: IO[bytes], progress: Callable[[int], None]) -> None:
+        """Write an Arrow IPC stream that has these rows."""
+        sent = self._needed(rows)
         casts = [self._stored_type(field) for field in self.schema]
-        metadata, writer, done = self._metadata(), None, 0
-        for block in self._blocks(self.data):
+        metadata, writer, done = self._metadata(), None, sent.start
+        for block in self._blocks(self.data, sent):
             for i, (field, cast) in enumerate(zip(self.schema, casts)):
                 if field.name in self.files:
                     block = block.set_column(i, field.name, _embedded(field.name, block[i], done))
@@ -53,13 +63,13 @@ class Stream:
             writer = writer or pa.ipc.new_stream(output, block.schema)
             writer.write_table(block)
             done += len(block)
-            progress(done)
+            progress((done - sent.start) * len(rows) // len(sent))
         if writer:
             writer.close()
 
-    def _blocks(self, data: Any) -> Iterator[Any]:
-        for first in range(0, self.rows, self.step):
-            yield data[first : first + self.step].combine_chunks()
+    def _blocks(self, data: Any, rows: range) -> Iterator[Any]:
+        for first in rows[:: self.step]:
+            yield data[first : min(first + self.step, rows.stop)].combine_chunks()
 
     def _metadata(self) -> dict[str, str]:
         """Return the features of datasets. A file without one is an image."""
@@ -78,7 +88,7 @@ class Stream:
             return None
         select = self.data.select if isinstance(self.data, pa.Table) else self.data.select_columns
         lengths: set[int] = set()
-        for block in self._blocks(select([field.name])):
+        for block in self._blocks(select([field.name]), range(self.rows)):
             column = values = _plain(block[0])
             while not values.null_count and _is_list(values.type):
                 values = _plain(pc.list_flatten(values))
@@ -93,6 +103,14 @@ class Stream:
 
 def _is_list(kind: Any) -> bool:
     return bool(types.is_list(kind) or types.is_large_list(kind) or types.is_fixed_size_list(kind))
+
+
+def _nests_lists(kind: Any, within: bool = False) -> bool:
+    """Report whether a type has lists of any length within lists."""
+    kind = getattr(kind, "storage_type", kind)
+    if within and _is_list(kind) and not types.is_fixed_size_list(kind):
+        return True
+    return any(_nests_lists(kind.field(i).type, within or _is_list(kind)) for i in range(kind.num_fields))
 
 
 def _is_file(kind: Any) -> bool:

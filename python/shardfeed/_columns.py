@@ -204,20 +204,20 @@ def is_arrow(data: Any) -> bool:
     return hasattr(data, "__arrow_c_stream__") and not hasattr(type(data), "dtype")  # a Series is an array
 
 
-def from_arrays(data: Mapping[str, Any], few: int) -> Iterator[list[Column]]:
+def from_arrays(data: Mapping[str, Any], few: int, start: int = 0, end: Optional[int] = None) -> Iterator[list[Column]]:
     """Yield the rows of a dict of arrays or lists, few at a time if they aren't arrays."""
     lengths = {name: len(values) for name, values in data.items()}
     if len(set(lengths.values())) > 1:
         raise ValueError(f"the columns differ in length: {lengths}")
     arrays = {name: values for name, values in data.items() if hasattr(values, "dtype")}
-    rows, step = max(lengths.values(), default=0), few
+    rows, step = max(lengths.values(), default=0) if end is None else end, few
     if len(arrays) == len(data):
         size = sum(a.dtype.itemsize * int(np.prod(a.shape[1:])) for a in arrays.values())
         step = max(1, min(1 << 16, (4 << 20) // max(size, 1)))
-    for first in range(0, rows, step):
+    for first in range(start, rows, step):
         block = []
         for name, values in data.items():
-            part = values[first : first + step]
+            part = values[first : min(first + step, rows)]
             try:
                 if name in arrays and 0 not in part.shape:
                     part = numbers(part)

@@ -7,10 +7,13 @@ import os
 import subprocess
 import sys
 import time
+from contextlib import suppress
+from datetime import timedelta
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Any, Iterator, Optional, Sequence, Union
+from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping, Optional, Sequence, Union
 
 from . import _command
+from ._dataset import is_plain
 from ._options import one_split
 
 if TYPE_CHECKING:
@@ -26,12 +29,15 @@ def write(
     names: Optional[Sequence[str]] = None,
     rows_per_shard: Optional[int] = None,
     num_workers: Optional[int] = None,
+    transform: Union[Callable[[Any], Any], Mapping[str, Callable[[Any], Any]], None] = None,
+    part: Optional[tuple[int, int]] = None,
+    resume: bool = False,
 ) -> int:
     """Write data to a new folder of shards, and return the number of rows.
 
     data is one of these:
 
-    - a map-style Dataset of PyTorch. Worker processes read each row once;
+    - a shardfeed.Dataset, or a map-style Dataset of PyTorch. Worker processes read each row once;
     - an iterable of rows. A row is a dict, or a tuple;
     - a dict of arrays or lists, one for each column, or a tuple of arrays;
     - a pyarrow.Table, a datasets.Dataset, or anything else that exports Arrow.
@@ -45,27 +51,42 @@ def write(
     uint8, pyarrow.json_ becomes text, and lists of numbers of one length become tensors.
     Until write returns, up to two temporary copies of the data lie beside the folder.
 
-    The folder appears when it is complete. If anything fails, nothing is left.
+    The folder appears when it is complete. If anything fails, nothing is left, unless
+    resume is set.
 
     Args:
         path: The folder, which must be empty or not exist.
         data: The rows.
         names: The names of columns if rows are tuples. The default is "0", "1", ...
         rows_per_shard: By default, shards have about 128 MiB.
-        num_workers: Processes that read a map-style Dataset; 0 reads it in this
-            process. The default is one for each core.
+        num_workers: Processes that read a map-style Dataset and run the transform; 0
+            uses this process. The default is one for each core.
+        transform: A function from a row to the row to store, or to None to drop it. Or a
+            dict of functions by column. The global generators of random, numpy and torch
+            are seeded with the number of the row.
+        part: (i, n) writes part i of n, and returns its number of rows. The folder appears
+            when the last part is done.
+        resume: Go on where an earlier call was killed or has failed. The source and the
+            options must be the same.
 
     Raises:
         FileExistsError: The folder has files already.
         ValueError: A row can't be stored. The message names the row and the column.
+            Or an earlier call or another part had another source or other options.
     """
     from . import _columns  # imports numpy, which the command shardfeed doesn't need
 
     one_split(data)
-    if os.path.lexists(path) and not (os.path.isdir(path) and not os.listdir(path)):
+    again = (resume or part is not None) and os.path.exists(os.path.join(path, ".written"))
+    if not again and os.path.lexists(path) and not (os.path.isdir(path) and not os.listdir(path)):
         raise FileExistsError(f"{os.fspath(path)} exists already: name another folder, or remove it")
     if rows_per_shard is not None and rows_per_shard < 1:
         raise ValueError(f"rows_per_shard is {rows_per_shard}: it must be at least 1")
+    if transform is not None or part is not None or resume or is_plain(data):
+        from ._writing.job import run
+        from ._writing.rows import Rows
+
+        return run(os.path.abspath(path), Rows(data, names, transform, num_workers), rows_per_shard or 0, part, bool(resume))
     if _columns.is_arrow(data) and not names and not isinstance(data, dict):
         return _write_arrow(path, data, rows_per_shard or 0)
     total = len(data) if hasattr(data, "__len__") and not isinstance(data, (dict, tuple)) else None
@@ -99,8 +120,8 @@ def _write_arrow(path: Union[str, os.PathLike[str]], data: Any, rows_per_shard: 
     progress = _Progress(stream.rows)
     try:
         with _Program(path, rows_per_shard) as program:
-            program.line({"arrow_rows": stream.rows})
-            stream.send(program.input, progress.show)
+            program.line({"arrow": stream.describe(range(stream.rows))})
+            stream.send(range(stream.rows), program.input, progress.show)
     finally:
         progress.clear()
     return stream.rows
@@ -145,21 +166,35 @@ def _read_by_workers(data: Any, convert: Any, num_workers: Optional[int]) -> Ite
 class _Program:
     """The Go program that writes the shards. cmd/shardfeed/write.go describes its input.
 
-    If its input ends early, it removes what it has written.
+    If its input ends early, it removes what it has written, unless it runs a job.
     """
 
     def __init__(self, path: Union[str, os.PathLike[str]], rows_per_shard: int) -> None:
         self.process = subprocess.Popen(
             [_command.path(), "write", os.path.abspath(path), f"--rows={rows_per_shard}"],
             stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             start_new_session=True,  # Ctrl-C interrupts Python alone
         )
-        assert self.process.stdin and self.process.stderr
-        self.input, self.errors = self.process.stdin, self.process.stderr
+        assert self.process.stdin and self.process.stdout and self.process.stderr
+        self.input, self.answers, self.errors = self.process.stdin, self.process.stdout, self.process.stderr
+        if sys.platform == "linux":
+            import fcntl
+
+            with suppress(OSError):  # with room for several blocks, the processes take turns less often
+                fcntl.fcntl(self.input, 1031, 1 << 20)  # F_SETPIPE_SZ, which Python 3.9 doesn't name
 
     def line(self, value: dict[str, Any]) -> None:
         self.input.write(json.dumps(value).encode() + b"\n")
+
+    def ask(self, value: dict[str, Any]) -> Any:
+        self.line(value)
+        self.input.flush()
+        answer = self.answers.readline()
+        if not answer:
+            raise BrokenPipeError  # the program says why
+        return json.loads(answer)
 
     def start(self, columns: list[Column]) -> None:
         """Say what the columns hold, if it isn't numbers or bytes."""
@@ -193,6 +228,7 @@ class _Program:
             raise
         finally:
             self.errors.close()
+            self.answers.close()
         if self.process.wait() != 0 and (kind is None or issubclass(kind, BrokenPipeError)):
             if self.process.returncode == 2 and message.startswith("shardfeed: "):  # it refuses the data
                 raise ValueError(message.splitlines()[0].removeprefix("shardfeed: ")) from None
@@ -200,20 +236,25 @@ class _Program:
 
 
 class _Progress:
-    """A line with the number of rows, if standard error is a terminal."""
+    """A line with the number of rows. If standard error is no terminal, it gets one now and then."""
 
-    def __init__(self, total: Optional[int]) -> None:
-        self.total = total
+    def __init__(self, total: Optional[int], before: int = 0) -> None:
+        self.total, self.before = total, before
         self.began = self.shown = time.monotonic()
         self.visible = False
+        self.terminal = sys.stderr is not None and sys.stderr.isatty()
 
-    def show(self, done: int) -> None:
+    def show(self, done: int, dropped: int = 0) -> None:
         now = time.monotonic()
-        if now - self.shown < 0.1 or not sys.stderr.isatty():
+        if now - self.shown < (0.1 if self.terminal else min(max(10, self.shown - self.began), 300)):
             return
-        self.shown, self.visible = now, True
+        self.shown, self.visible = now, self.terminal
+        rate = (done - self.before) / (now - self.began)
         of = f" / {self.total:,}" if self.total else ""
-        print(f"\r{done:,}{of} rows, {done / (now - self.began):,.0f} a second\x1b[K", end="", file=sys.stderr, flush=True)
+        line = f"{done:,}{of} rows, " + (f"{dropped:,} dropped, " if dropped else "") + f"{rate:,.0f} a second"
+        if self.total and rate and done < self.total:
+            line += f", {timedelta(seconds=round((self.total - done) / rate))} left"
+        print(f"\r{line}\x1b[K" if self.terminal else f"shardfeed.write: {line}\n", end="", file=sys.stderr, flush=True)
 
     def clear(self) -> None:
         if self.visible:

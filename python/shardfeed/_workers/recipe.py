@@ -30,6 +30,7 @@ class Recipe:
     rank: int
     own_sampler: bool
     tensors: bool
+    drops: bool = False  # whether the collator gets None for bad rows, and for those that the transform drops
 
 
 class Result(NamedTuple):
@@ -48,7 +49,7 @@ class Maker:
     def __init__(self, recipe: Recipe, calls: Calls | None, stacker: Stacker, current: Any) -> None:
         self._recipe, self._calls, self._stacker, self._current = recipe, calls, stacker, current
         self._source = recipe.source
-        self._in_batches = _reads_batches(self._source.data)
+        self._in_batches = _reads_batches(self._source.data) and not recipe.drops  # write seeds by row
         self._skipped: dict[int, Failure] = {}
         self._waited = self._decoded = 0.0
 
@@ -88,7 +89,7 @@ class Maker:
             try:
                 sample = data[row] if together is None else self._item(together, k)
                 if transform is not None:
-                    sample = _transformed(transform, sample)
+                    sample = _transformed(transform, sample, recipe.drops)
             except Exception as error:
                 rows[k], sample = self._replace(step, row, error, lambda: seed(position))  # noqa: B023
             if staging:
@@ -145,6 +146,9 @@ class Maker:
         if not self._source.skip_bad or not isinstance(row, numbers.Integral):
             raise failure
         other = int(row)
+        if recipe.drops:
+            self._skipped[other] = failure
+            return other, None
         for _ in range(recipe.length - 1):
             self._skipped[other] = failure
             if len(self._skipped) > self._source.skip_bad:
@@ -166,10 +170,10 @@ def too_many(skip_bad: int) -> str:
     return f": more than {skip_bad} rows can't be read (skip_bad)"
 
 
-def _transformed(transform: Any, row: Any) -> Any:
+def _transformed(transform: Any, row: Any, drops: bool = False) -> Any:
     if callable(transform):
         row = transform(row)
-        if row is None:
+        if row is None and not drops:
             raise TypeError("transform has returned None: return the row")
         return row
     if not isinstance(row, Mapping):

@@ -26,6 +26,8 @@ from .stack import Stacker
 class Runner:
     """Owns the workers of a Loader. They start with the first pass. A copy starts its own."""
 
+    drops = False  # see Recipe
+
     def __init__(
         self, workers: int | None, ahead: int, timeout: float, method: str | None, init: Callable[[int], Any] | None, persistent: bool
     ) -> None:
@@ -40,7 +42,7 @@ class Runner:
     def batches(self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times) -> Generator[tuple[Step, Any], None, None]:
         """Yield the batch of each step."""
         feed, source, request = reader.ready(), reader.source, reader.request
-        recipe = Recipe(source, reader.table["rows"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors)
+        recipe = Recipe(source, reader.table["rows"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors, self.drops)
         steps = reader.checked(steps)
         here = self._workers == 0 or (self._workers is None and multiprocessing.current_process().daemon)  # which can't have children
         try:

@@ -85,6 +85,7 @@ func (s *server) open(ctx context.Context) error {
 	t.Classes = map[string][]string{}
 	if p.Table() != nil {
 		maps.Copy(t.Classes, p.Table().Categories())
+		t.Version = p.Table().Version()
 	}
 	for _, c := range p.Columns() {
 		t.Stored = append(t.Stored, Column{Field: c.Field, Kind: c.Kind})

@@ -72,6 +72,7 @@ type Table struct {
 	Stored   []Column            `json:"stored"`  // of the pipeline, even if the batches have none
 	Names    []string            `json:"names"`   // of the values in a row, after AsRows
 	Classes  map[string][]string `json:"classes"` // by column
+	Version  string              `json:"version"` // changes with the rows, for shardfeed.write
 	Rows     int                 `json:"rows"`
 	Batches  int                 `json:"batches"` // of this rank in an epoch
 	Order    string              `json:"order"`   // the String of the sampler.Order

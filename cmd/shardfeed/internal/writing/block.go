@@ -1,0 +1,131 @@
+// Package writing stores the rows that Python's shardfeed.write sends.
+package writing
+
+import (
+	"bufio"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// Block is some rows. It is sent as a line of JSON, and then the data of its columns. In a
+// ragged column the offsets come before the values, as in a batch.Column.
+type Block struct {
+	Rows    int      `json:"rows"`
+	Columns []Column `json:"columns"`
+	// Dropped has the rows of the source that gave no row, counted from the block's first.
+	Dropped []int `json:"dropped,omitempty"`
+	// Probe replaces that of the part: see Status.Probes.
+	Probe json.RawMessage `json:"probe,omitempty"`
+
+	Data []batch.Column `json:"-"`
+}
+
+// ReadLine reads a line of JSON.
+func ReadLine(in *bufio.Reader, v any) error {
+	line, err := in.ReadBytes('\n')
+	if err != nil {
+		return fmt.Errorf("the input is incomplete: %w", err)
+	}
+	return json.Unmarshal(line, v)
+}
+
+// ReadBlock reads the next block.
+func ReadBlock(in *bufio.Reader) (b Block, err error) {
+	if err := ReadLine(in, &b); err != nil {
+		return b, err
+	}
+	for i, f := range b.Columns {
+		c := batch.Column{Field: f.Field, Rows: b.Rows}
+		size := b.Rows * f.RowBytes()
+		if f.Ragged() {
+			c.Offsets = make([]int32, b.Rows+1)
+			if err := binary.Read(in, binary.NativeEndian, c.Offsets); err != nil {
+				return b, fmt.Errorf("the input is incomplete: %w", err)
+			}
+			size = int(c.Offsets[b.Rows]) * f.Item().RowBytes()
+		}
+		if size < 0 || size > math.MaxInt32 {
+			return b, fmt.Errorf("column %s has %d bytes in a block of %d rows: rows can have 1 GiB", f.Name, size, b.Rows)
+		}
+		c.Data = make([]byte, size)
+		if _, err := io.ReadFull(in, c.Data); err != nil {
+			return b, fmt.Errorf("the input is incomplete: %w", err)
+		}
+		b.Data, b.Columns[i].Empty = append(b.Data, c), size == 0 && f.Kind == ""
+	}
+	return b, nil
+}
+
+// appendTo appends what ReadBlock reads.
+func (b Block) appendTo(out []byte) ([]byte, error) {
+	line, err := json.Marshal(b)
+	out = append(append(out, line...), '\n')
+	for _, c := range b.Data {
+		for _, offset := range c.Offsets {
+			out = binary.NativeEndian.AppendUint32(out, uint32(offset))
+		}
+		out = append(out, c.Data...)
+	}
+	return out, err
+}
+
+// used returns how many rows of the source the block stands for.
+func (b Block) used() int { return b.Rows + len(b.Dropped) }
+
+// sourceRow returns the row of the source that gave a row, counted from the block's first.
+func (b Block) sourceRow(row int) int {
+	for _, dropped := range b.Dropped {
+		if dropped <= row {
+			row++
+		}
+	}
+	return row
+}
+
+// bytes returns the size of the values in the first rows.
+func (b Block) bytes(rows int) (n int) {
+	for _, c := range b.Data {
+		n += bytesBefore(c, rows)
+	}
+	return n
+}
+
+func bytesBefore(c batch.Column, row int) int {
+	if c.Ragged() {
+		return int(c.Offsets[row]) * c.Item().RowBytes()
+	}
+	return row * c.RowBytes()
+}
+
+// cut returns the first n rows, and the others.
+func (b Block) cut(n int) (head, tail Block) {
+	if n == b.Rows {
+		return b, Block{}
+	}
+	used := b.sourceRow(n)
+	head = Block{Rows: n, Columns: b.Columns, Dropped: b.Dropped[:used-n]}
+	tail = Block{Rows: b.Rows - n, Columns: b.Columns, Dropped: minus(b.Dropped[used-n:], used)}
+	for _, c := range b.Data {
+		at := bytesBefore(c, n)
+		h, t := batch.Column{Field: c.Field, Rows: n, Data: c.Data[:at]}, batch.Column{Field: c.Field, Rows: tail.Rows, Data: c.Data[at:]}
+		if c.Ragged() {
+			h.Offsets, t.Offsets = c.Offsets[:n+1], minus(c.Offsets[n:], c.Offsets[n])
+		}
+		head.Data, tail.Data = append(head.Data, h), append(tail.Data, t)
+	}
+	return head, tail
+}
+
+func minus[T int | int32](values []T, n T) []T {
+	values = slices.Clone(values)
+	for i := range values {
+		values[i] -= n
+	}
+	return values
+}

@@ -1,0 +1,117 @@
+package writing
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Column describes a column of some rows.
+type Column struct {
+	batch.Field
+	Kind  string `json:"kind,omitempty"`  // as in shards.Column, but "" for numbers
+	Empty bool   `json:"empty,omitempty"` // whether all rows are empty lists, which fit any type
+}
+
+// Equal reports whether both columns are stored alike.
+func (c Column) Equal(d Column) bool { return c.Field.Equal(d.Field) && c.Kind == d.Kind }
+
+func (c Column) holds() string {
+	return cmp.Or(map[string]string{"string": "text", "binary": "bytes", "image": "an image"}[c.Kind], c.Type.String())
+}
+
+func names(columns []Column) (all []string) {
+	for _, c := range columns {
+		all = append(all, c.Name)
+	}
+	return all
+}
+
+// merge returns the columns that hold the rows of both, in the order of before. Lists become
+// ragged if their lengths differ.
+func merge(before, now []Column) ([]Column, error) {
+	if len(before) == 0 {
+		return now, nil
+	} else if len(now) == 0 {
+		return before, nil
+	}
+	merged := slices.Clone(before)
+	for i, old := range before {
+		k := i
+		if len(now) != len(before) {
+			k = -1
+		} else if now[k].Name != old.Name {
+			k = slices.Index(names(now), old.Name)
+		}
+		if k < 0 {
+			return nil, fmt.Errorf("its columns are %q, and %q before: give all rows the same columns", names(now), names(before))
+		}
+		c := now[k]
+		typed := !old.Empty && !c.Empty
+		switch {
+		case typed && c.holds() != old.holds():
+			return nil, fmt.Errorf("column %q is %s, and %s before: convert one of them", c.Name, c.holds(), old.holds())
+		case typed && slices.Equal(c.Shape, old.Shape):
+			continue
+		case len(c.Shape) == 0 || len(old.Shape) == 0 || typed && !slices.Equal(c.Shape[1:], old.Shape[1:]):
+			return nil, fmt.Errorf("column %q has the shape %v, and %v before: only the first dimension may differ. Make the others equal, or return PIL images", c.Name, c.Shape, old.Shape)
+		case old.Empty && !c.Empty:
+			merged[i] = c
+		}
+		merged[i].Shape = append([]int{-1}, merged[i].Shape[1:]...)
+	}
+	return merged, nil
+}
+
+// fit returns data with the columns that merge has made of its own and others.
+func fit(data []batch.Column, columns []Column) (fitted []batch.Column) {
+	for i, want := range columns {
+		if data[i].Name != want.Name {
+			i = slices.IndexFunc(data, func(c batch.Column) bool { return c.Name == want.Name })
+		}
+		c := data[i]
+		if want.Ragged() && !c.Ragged() {
+			c.Offsets = make([]int32, c.Rows+1)
+			for i := range c.Offsets {
+				c.Offsets[i] = int32(i * c.Shape[0])
+			}
+		}
+		c.Field = want.Field
+		fitted = append(fitted, c)
+	}
+	return fitted
+}
+
+// Copy writes the table in dir to w with these columns, of which more may be ragged.
+func Copy(ctx context.Context, w *shards.Writer, dir string, columns []Column) error {
+	table, err := shards.Open(dir, shards.Options{})
+	if err != nil {
+		return err
+	}
+	defer table.Close()
+	const rows = 64
+	for first := 0; first < table.Len(); first += rows {
+		step := batch.Step{Samples: make([]int, min(rows, table.Len()-first))}
+		for i := range step.Samples {
+			step.Samples[i] = first + i
+		}
+		b, err := table.Read(ctx, step)
+		if err != nil {
+			return err
+		}
+		var data []batch.Column
+		for i := range columns {
+			data = append(data, b.Layout.At(b.Slab, i))
+		}
+		err = w.Write(fit(data, columns)...)
+		b.Release()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

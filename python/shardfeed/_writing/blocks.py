@@ -1,0 +1,47 @@
+"""Encode rows for the Go program, so that the process that calls write only passes bytes on."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+import numpy
+
+from .._columns import Column, FromRows, RowError
+
+
+class Block(NamedTuple):
+    """A writing.Block of Go."""
+
+    rows: int
+    used: int  # rows of the source
+    data: Any  # an array of bytes
+
+
+def encode(columns: list[Column], dropped: Sequence[int] = ()) -> Block:
+    """Return columns as a Block. dropped says where among their rows the source had others."""
+    rows = columns[0].rows if columns else 0
+    fields = [{"name": c.name, "type": c.data.dtype.name, "shape": c.shape, "kind": c.feature and c.feature.get("dtype", "image")} for c in columns]
+    line = json.dumps({"rows": rows, "columns": fields, "dropped": dropped}).encode() + b"\n"
+    arrays = [numpy.ravel(array).data for c in columns for array in (c.offsets, c.data) if array is not None]
+    return Block(rows, rows + len(dropped), numpy.frombuffer(b"".join([line, *arrays]), numpy.uint8))
+
+
+class Encoder:
+    """The collator of write."""
+
+    def __init__(self, names: Sequence[str] | None, drops: bool) -> None:
+        self._convert, self._drops = FromRows(names), drops
+        self.types: dict[str, str] = {}  # of columns whose numbers were stored with another type than Python's
+
+    def __call__(self, rows: list[Any]) -> Block | RowError:
+        """Return the rows as a Block."""
+        kept = [k for k, row in enumerate(rows) if row is not None or not self._drops]
+        columns = self._convert([rows[k] for k in kept])
+        if isinstance(columns, RowError):
+            return RowError(kept[columns.row], columns.problem)
+        if kept and not columns:
+            return RowError(kept[0], "it has no columns: a transform returns None to drop a row")
+        columns = [c._replace(data=c.data.astype(self.types[c.name])) if c.name in self.types else c for c in columns]
+        return encode(columns, sorted(set(range(len(rows))).difference(kept)))

@@ -1,0 +1,178 @@
+"""Tests of shardfeed.write with transform, part and resume. Arrow reads the values back."""
+
+import json
+import os
+import random
+import signal
+import subprocess
+import sys
+from itertools import count
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+
+import shardfeed
+from shardfeed import _write
+
+pa = pytest.importorskip("pyarrow")
+ROWS = 300
+
+
+def read(path):
+    return pa.concat_tables(pa.ipc.open_file(str(name)).read_all() for name in sorted(path.glob("*.arrow")))
+
+
+def files(path):
+    return {name.name: name.read_bytes() for name in path.iterdir() if name.name != ".written"}
+
+
+def dicts(rows=ROWS):
+    return [{"n": n} for n in range(rows)]
+
+
+def tokenize(row):
+    """Lists are empty at first, and then have equal lengths. The second third of the rows is dropped."""
+    n = int(row["n"])
+    if 100 <= n < 200 or n % 7 == 3:
+        return None
+    return {"n": n, "ids": [n] * (0 if n < 64 else 3 if n < 280 else n % 5), "text": "ä" * (n % 3)}
+
+
+WANT = [row for row in map(tokenize, dicts()) if row]
+
+
+def shards_of(path):
+    shardfeed.write(path / "raw", dicts(), rows_per_shard=70)
+    return shardfeed.Dataset(path / "raw")
+
+
+SOURCES = {
+    "shards": shards_of,
+    "list": lambda _: dicts(),
+    "generator": lambda _: iter(dicts()),
+    "arrays": lambda _: {"n": np.arange(ROWS)},
+    "table": lambda _: pa.Table.from_pylist(dicts()),
+    "datasets": lambda _: pytest.importorskip("datasets").Dataset.from_list(dicts()[::-1]).select(range(ROWS)[::-1]),
+}
+
+
+@pytest.mark.parametrize("source", SOURCES)
+def test_sources(tmp_path, source):
+    assert shardfeed.write(tmp_path / "a", SOURCES[source](tmp_path), transform=tokenize, rows_per_shard=50, num_workers=2) == len(WANT)
+    assert read(tmp_path / "a").to_pylist() == WANT
+    assert read(tmp_path / "a")["ids"].type.value_type == pa.int64()
+
+
+def test_parts_are_seeded_by_row(tmp_path):
+    def noisy(row):
+        return tokenize(row) and {**tokenize(row), "noise": random.random() + np.random.random()}
+
+    shardfeed.write(tmp_path / "whole", dicts(), transform=noisy, num_workers=2)
+    assert len(set(read(tmp_path / "whole")["noise"].to_pylist())) == len(WANT)
+    for part, rows, done in (2, 86, False), (2, 86, False), (0, 86, False), (1, 0, True), (0, 86, True):
+        assert shardfeed.write(tmp_path / "a", dicts(), transform=noisy, part=(part, 3), num_workers=0) == rows
+        assert (tmp_path / "a").exists() == done
+    assert read(tmp_path / "a") == read(tmp_path / "whole")
+    assert sorted(os.listdir(tmp_path)) == ["a", "whole"]
+
+
+@pytest.mark.parametrize(
+    "data", [{"x": np.arange(5)}, pa.table({"x": [1, 2, None, 4, 5]}), pa.table({"x": [[[1, 2]]] * 4 + [[[1], [2, 3]]]}), dict.fromkeys("abcde").keys()]
+)
+def test_parts_without_a_transform(tmp_path, data):
+    shardfeed.write(tmp_path / "whole", data, rows_per_shard=2)
+    assert [shardfeed.write(tmp_path / "a", data, rows_per_shard=2, part=(i, 2)) for i in (1, 0)] == [3, 2]
+    assert files(tmp_path / "a") == files(tmp_path / "whole")
+
+
+def test_untouched_columns_keep_their_types(tmp_path):
+    shardfeed.write(tmp_path / "raw", [{"x": np.ones(n, np.float32), "kind": "ab"[n % 2], "n": np.int8(n)} for n in range(3)])
+    raw = shardfeed.Dataset(tmp_path / "raw", types={"kind": "category"})
+    shardfeed.write(tmp_path / "a", raw, transform={"n": lambda n: n / 2}, num_workers=0)
+    assert read(tmp_path / "a").to_pylist()[1] == {"x": [1], "kind": 1, "n": 0.5}
+    assert read(tmp_path / "a")["x"].type.value_type == pa.float32()
+    assert shardfeed.Dataset(tmp_path / "a").categories == {"kind": ["a", "b"]}
+
+
+def test_bad_rows_are_dropped_and_not_replaced(tmp_path):
+    shardfeed.write(tmp_path / "raw", dicts(3))
+    with pytest.warns(UserWarning, match="skipping row 1"):
+        shardfeed.write(tmp_path / "a", shardfeed.Dataset(tmp_path / "raw", skip_bad=1), transform=lambda row: 1 // (row["n"] - 1), num_workers=0)
+    assert read(tmp_path / "a").to_pydict() == {"0": [-1, 1]}
+
+
+KILLED = """
+import os, random, sys, shardfeed
+
+def transform(n):
+    if n == 1500 and sys.argv[2] == "kill":
+        os.kill(os.getppid(), 9)
+    assert n > 500 or sys.argv[2] != "resume"
+    return {"ids": [n] * random.randrange(9)} if n % 3 else None
+
+print(shardfeed.write(sys.argv[1], range(2000), transform=transform, rows_per_shard=450, num_workers=2, resume=sys.argv[2] == "resume"))
+"""
+
+
+def test_resume_after_a_kill(tmp_path):
+    def run(name, mode):
+        return subprocess.run([sys.executable, "-Werror", "-c", KILLED, tmp_path / name, mode], stdout=subprocess.PIPE, check=False)
+
+    assert run("a", "kill").returncode == -signal.SIGKILL
+    assert not (tmp_path / "a").exists()
+    assert json.loads(run("a", "resume").stdout) == json.loads(run("whole", "once").stdout) == 1333
+    assert files(tmp_path / "a") == files(tmp_path / "whole")
+    assert sorted(os.listdir(tmp_path)) == ["a", "whole"]
+
+
+@pytest.mark.parametrize("kind", [list, iter])
+@pytest.mark.filterwarnings("ignore:the transform or the source")
+def test_resume_says_what_has_changed(tmp_path, kind):
+    def write(data=None, transform=tokenize, **options):
+        return shardfeed.write(tmp_path / "a", kind(data or dicts()), transform=transform, resume=True, num_workers=0, **options)
+
+    with pytest.raises(KeyError, match="row 250"):
+        write(transform=lambda row: tokenize({} if row["n"] == 250 else row))
+    for change, said in [
+        ({"rows_per_shard": 5}, "rows_per_shard was None, and is 5 now"),
+        ({"data": dicts()[::-1]}, "the source's data was"),
+        ({"data": dicts(100)}, "rows was 300, and is 100 now|the source has 100 rows"),
+        ({"transform": dict}, "the transform or the source has changed"),
+        ({"part": (1, 2)}, "parts was 1, and is 2 now|part needs data with a len"),
+    ]:
+        with pytest.raises(ValueError, match=said):
+            write(**change)
+    with pytest.warns(UserWarning, match="keeps the 86 rows"):
+        assert write() == len(WANT)
+    assert read(tmp_path / "a").to_pylist() == WANT
+
+
+@pytest.mark.parametrize(
+    "options, problem",
+    [
+        ({"transform": lambda n: None}, "None for all"),
+        ({"transform": lambda n: {}}, "row 0: it has no columns"),
+        ({"transform": lambda n: {"x": None if n == 71 else n} if n % 2 else None}, "row 71: column 'x': it is None"),
+        ({"transform": lambda n: n if n < 64 else None if n < 70 else "a"}, 'row 70: column "0" is text, and int64 before'),
+        ({"part": (2, 2)}, "the part is 2"),
+    ],
+)
+def test_a_failure_leaves_nothing(tmp_path, options, problem):
+    with pytest.raises(ValueError, match=problem):
+        shardfeed.write(tmp_path / "a", range(100), num_workers=0, **options)
+    assert os.listdir(tmp_path) == []
+
+
+def test_parts_need_the_same_files(tmp_path):
+    shardfeed.write(tmp_path / "a", shards_of(tmp_path), part=(0, 2), num_workers=0)
+    os.utime(tmp_path / "raw/part-00003.arrow", (1, 1))
+    with pytest.raises(ValueError, match="the source's files and selection was"):
+        shardfeed.write(tmp_path / "a", tmp_path / "raw", part=(1, 2), num_workers=0)
+    assert os.listdir(tmp_path / ".a.writing") == ["0"]
+
+
+def test_progress_in_a_log(tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(_write, "time", SimpleNamespace(monotonic=count(0, 8).__next__))
+    shardfeed.write(tmp_path / "a", range(192), transform=lambda n: n or None, num_workers=0)
+    assert capsys.readouterr().err == "shardfeed.write: 128 / 192 rows, 1 dropped, 8 a second, 0:00:08 left\n"
