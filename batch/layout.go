@@ -29,6 +29,10 @@ const (
 	Float64
 )
 
+// BFloat16 is the upper half of a float32. Decoded images can have this type. It stands apart
+// from the others, because shards can't store it.
+const BFloat16 Type = 16
+
 var types = [...]struct {
 	name string
 	size int
@@ -36,6 +40,7 @@ var types = [...]struct {
 	Int8: {"int8", 1}, Int16: {"int16", 2}, Int32: {"int32", 4}, Int64: {"int64", 8},
 	Uint8: {"uint8", 1}, Uint16: {"uint16", 2}, Uint32: {"uint32", 4}, Uint64: {"uint64", 8},
 	Float16: {"float16", 2}, Float32: {"float32", 4}, Float64: {"float64", 8},
+	BFloat16: {"bfloat16", 2},
 }
 
 // Size returns the size of a value in bytes, or 0 if t is invalid.
@@ -66,7 +71,7 @@ func (t Type) MarshalText() ([]byte, error) {
 // UnmarshalText sets t to the type with the given name.
 func (t *Type) UnmarshalText(text []byte) error {
 	for k := range types {
-		if k > 0 && types[k].name == string(text) {
+		if types[k].size > 0 && types[k].name == string(text) {
 			*t = Type(k)
 			return nil
 		}
@@ -306,7 +311,7 @@ func (c Column) Row(i int) Column {
 	return row
 }
 
-// Element is a Go type of values. Go has no float16: view such columns as
+// Element is a Go type of values. Go has no float16 or bfloat16: view such columns as
 // uint16.
 type Element interface {
 	int8 | int16 | int32 | int64 | uint8 | uint16 | uint32 | uint64 | float32 | float64
@@ -344,7 +349,7 @@ func bytesOf[T Element](values []T) []byte {
 
 // Append appends the values of a column to dst, converted to T. For example, it
 // reads labels as []int from a column of any type. It panics if the column has
-// type Float16.
+// type Float16 or BFloat16.
 func Append[T Element | int](dst []T, c Column) []T {
 	switch c.Type {
 	case Int8:
@@ -384,7 +389,7 @@ func convert[F Element, T Element | int](dst []T, c Column) []T {
 func View[T Element](c Column) []T {
 	var zero T
 	want := TypeOf[T]()
-	if c.Type != want && !(c.Type == Float16 && want == Uint16) {
+	if c.Type != want && !((c.Type == Float16 || c.Type == BFloat16) && want == Uint16) {
 		panic(fmt.Sprintf("batch: can't view column %v as %v", c.Field, want))
 	}
 	if len(c.Data) == 0 {

@@ -4,90 +4,58 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// Images says how to decode image files. They become RGB pixels of type uint8, turned upright as
-// their EXIF data says. Random choices depend only on the seed, the epoch and the sample.
-type Images struct {
-	// Height and Width are the size of all images. If they are 0, each keeps its size: the column
-	// is ragged, and a column such as "image:size" has each height and width.
-	Height, Width int
-	// Crop chooses the part that is resized: "center" (the default), or "random" as torchvision's
-	// RandomResizedCrop. With "none", an image of another size is an error.
-	Crop string
-	// Flip flips half of the images horizontally.
-	Flip bool
-	// Planar gives images the shape 3×Height×Width instead of Height×Width×3.
-	Planar bool
-	// Encoded leaves the files in the batches, for a program that decodes them itself.
-	Encoded bool
-}
-
-func (im Images) changesPixels() bool { return im.Height > 0 || im.Flip }
-
-// Decoder returns the decoder that a pipeline with this seed uses.
-func (im Images) Decoder(seed uint64) (images.Decoder, error) {
-	d := images.Decoder{Height: im.Height, Width: im.Width, Planar: im.Planar, Upright: true}
-	random := func(epoch, sample int) *rand.Rand { return sampler.Rand(seed, epoch, sample) }
-	if im.Flip {
-		d.Flip = random
-	}
-	switch {
-	case im.Height < 0 || im.Width < 0 || (im.Height == 0) != (im.Width == 0):
-		return d, fmt.Errorf("pipeline: Images.Height is %d and Images.Width is %d: set both, or neither", im.Height, im.Width)
-	case !slices.Contains([]string{"", "center", "random", "none"}, im.Crop):
-		return d, fmt.Errorf("pipeline: Images.Crop is %q: use center or random, or none", im.Crop)
-	case im.Crop == "random" && im.Height == 0:
-		return d, fmt.Errorf("pipeline: Images.Crop is %q, and Images.Height isn't set: set a size, which all crops get", im.Crop)
-	case im.Crop == "random":
-		d.Crop = images.Random(random)
-	case im.Crop != "none" && im.Height > 0:
-		d.Crop = images.Center(0)
-	}
-	return d, nil
-}
-
-// addImages adds a stage for each column of image files, and describes the resulting columns.
+// addImages adds a stage for each column of images or masks, and describes the resulting columns.
 // last is the table's allocator.
 func (p *Pipeline) addImages(last *allocator) error {
-	if p.cfg.Images.changesPixels() && !slices.ContainsFunc(p.table.Columns(), func(c shards.Column) bool { return c.Kind == "image" }) {
-		return errors.New("pipeline: no column has images: leave out Images.Height and Images.Flip, or choose other columns")
-	}
-	d, err := p.cfg.Images.Decoder(p.cfg.Seed)
+	columns := p.table.Columns()
+	decoders, err := p.cfg.Images.Decoders(p.cfg.Seed, columns)
 	if err != nil {
 		return err
 	}
-	warn := onceEach(p.cfg.Warn)
-	p.warnOfArrays(warn)
-	check := p.maskChecks(warn)
-	for _, c := range p.table.Columns() {
-		if c.Kind != "image" || p.cfg.Images.Encoded {
+	var masks, photos []images.Decoder
+	for _, c := range columns {
+		d, ok := decoders[c.Name]
+		if !ok || c.Kind == "value" {
 			p.columns = append(p.columns, c)
 			continue
 		}
-		// Only the last stage writes to the program's memory, which may be pinned or shared.
-		last.Allocator = batch.Heap
-		last = &allocator{p.cfg.Alloc}
-		d.Column, d.Alloc = c.Name, last
-		d.Warn = func(loss string) {
-			warn(fmt.Sprintf("column %q: %s: to keep the values, use a transform, whose images keep their mode (a folder of classes needs a metadata.csv for that)", c.Name, loss))
+		if _, ok := p.cfg.Pad[c.Name]; ok && d.Mode == images.Labels {
+			return fmt.Errorf("pipeline: Options.Pad names column %q, whose masks must have the size of their photos: leave it out", c.Name)
 		}
-		layout, err := batch.NewLayout([]batch.Field{c.Field}, 0)
-		if err == nil {
-			layout, err = d.Layout(layout)
-		}
+		fields, err := decodedFields(d, c.Field)
 		if err != nil {
 			return err
 		}
-		for i, f := range layout.Fields() {
-			p.columns = append(p.columns, shards.Column{Field: f, Kind: []string{"image", "size"}[i]})
+		kinds := []string{"image", "size"}
+		if c.Kind == "bool" && d.Type == 0 && len(fields) == 1 {
+			kinds[0] = c.Kind
+		}
+		for i, f := range fields {
+			p.columns = append(p.columns, shards.Column{Field: f, Kind: kinds[i]})
+		}
+		if d.Mode == images.Labels {
+			masks = append(masks, d)
+		} else {
+			photos = append(photos, d)
+		}
+	}
+	warn := onceEach(p.cfg.Warn)
+	warnOfArrays(columns, decoders, warn)
+	check := maskChecks(photos, p.cfg.Images.Columns, warn)
+	for _, d := range slices.Concat(masks, photos) { // masks need the files of their photos
+		// Only the last stage writes to the program's memory, which may be pinned or shared.
+		last.Allocator = batch.Heap
+		last = &allocator{p.cfg.Alloc}
+		d.Alloc = last
+		d.Warn = func(loss string) {
+			warn(fmt.Sprintf("column %q: %s: to keep the values, set Images.Type to uint16 or float32 in Config.Images", d.Column, loss))
 		}
 		p.stages = append(p.stages, p.decoding(d, check))
 		check = nil // only the first stage sees all files

@@ -2,15 +2,18 @@ package pipeline
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"image"
 	"image/color"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/images"
 )
 
 // spatialName matches the names of columns that usually refer to the pixels of a photo.
@@ -31,14 +34,20 @@ func onceEach(warn func(string)) func(string) {
 	}
 }
 
-// warnOfArrays warns of masks and boxes that are numbers, since they don't follow their images.
-func (p *Pipeline) warnOfArrays(warn func(string)) {
-	if im := p.cfg.Images; !im.Flip && (im.Height == 0 || im.Crop == "none") {
+func resizes(d images.Decoder) bool { return d.Crop != nil || d.Resize > 0 }
+
+// asLabels is the advice for a column of masks.
+const asLabels = `give the column mode="labels" in Config.Images`
+
+// warnOfArrays warns of masks and boxes that are numbers, and don't follow their images.
+func warnOfArrays(columns []shards.Column, decoders map[string]images.Decoder, warn func(string)) {
+	moves := func(c shards.Column) bool { return resizes(decoders[c.Name]) || decoders[c.Name].Flip != nil }
+	if !slices.ContainsFunc(columns, moves) {
 		return
 	}
-	for _, c := range p.table.Columns() {
-		if isSpatial(c) {
-			warn(fmt.Sprintf("column %q looks like masks or coordinates, but only the images beside it are cropped and flipped: leave out Images.Height and Images.Flip, and change both in a transform", c.Name))
+	for _, c := range columns {
+		if isSpatial(c) && decoders[c.Name].Mode != images.Labels {
+			warn(fmt.Sprintf("column %q looks like masks or coordinates, but only the images beside it are cropped and flipped: for masks, %s; for coordinates, crop and flip both in a transform", c.Name, asLabels))
 		}
 	}
 }
@@ -55,17 +64,12 @@ func isSpatial(c shards.Column) bool {
 }
 
 // maskChecks returns a function for batches of files. It warns if a column of images looks like
-// the masks of another one, judging by the first row of each batch.
-func (p *Pipeline) maskChecks(warn func(string)) func(files *batch.Batch) {
+// the masks of another one, judging by the first row of each batch. A column with a mode of its own
+// is as the user wants it.
+func maskChecks(decoders []images.Decoder, own map[string]Images, warn func(string)) func(files *batch.Batch) {
 	var names []string
-	for _, c := range p.table.Columns() {
-		if c.Kind == "image" {
-			names = append(names, c.Name)
-		}
-	}
-	resized, change := p.cfg.Images.Height > 0 && p.cfg.Images.Crop != "none", "turned to RGB"
-	if resized {
-		change += " and resized with interpolation"
+	for _, d := range decoders {
+		names = append(names, d.Column)
 	}
 	return func(files *batch.Batch) {
 		if len(names) < 2 || len(files.Samples) == 0 {
@@ -77,9 +81,16 @@ func (p *Pipeline) maskChecks(warn func(string)) func(files *batch.Batch) {
 		}
 		anyNamed := slices.ContainsFunc(names, spatialName.MatchString)
 		for i, name := range names {
+			if own[name].Mode != "" {
+				continue
+			}
+			resized, change := resizes(decoders[i]) && decoders[i].Interpolation != images.Nearest, "turned to "+strings.ToUpper(string(cmp.Or(decoders[i].Mode, images.RGB)))
+			if resized {
+				change += " and resized with interpolation"
+			}
 			besidePhoto := slices.Contains(single, false) || i > 0 && !anyNamed
 			if single[i] && besidePhoto || spatialName.MatchString(name) && (single[i] || resized) {
-				warn(fmt.Sprintf("column %q looks like masks, and is %s, which can change class numbers: use a transform, whose images keep their mode", name, change))
+				warn(fmt.Sprintf("column %q looks like masks, and is %s, which can change class numbers: %s", name, change, asLabels))
 			}
 		}
 	}

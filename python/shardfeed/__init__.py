@@ -2,8 +2,9 @@
 
 from ._batch import Batch
 from ._dataset import Dataset
+from ._images import Images
 from ._loader import Loader
 from ._workers.seeds import sample_seed
 from ._write import write
 
-__all__ = ["Batch", "Dataset", "Loader", "sample_seed", "write"]
+__all__ = ["Batch", "Dataset", "Images", "Loader", "sample_seed", "write"]

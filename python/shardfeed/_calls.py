@@ -17,6 +17,7 @@ _ERRORS = {"missing": FileNotFoundError, "value": ValueError, "data": OSError}
 
 # Options whose names in Python aren't their names in Go, in snake case.
 _NAMES = {"workers": "num_workers", "prefetch": "prefetch_factor", "fill_text": "fill", "image_height": "image_size"}
+_NAMES.update({"image_" + name: name for name in ("scale", "ratio", "resize", "interpolation", "mode", "mean", "std")}, image_type="dtype")
 
 
 class Ended(RuntimeError):

@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy
 
-from . import _rows
+from . import _images, _rows
 from ._calls import Ended
 from ._feed import Feed
 from ._layout import Layout
@@ -74,7 +74,7 @@ class Dataset:
             raise KeyError(f"there is no column {name!r}: there are {self.columns}")
         stored = [c for c in self._table["stored"] if _within(c["name"], name)]
         files = _only(self._files, name, stored)
-        if [(c["name"], _is_number(c), _is_list(c)) for c in stored] == [(name, True, False)]:
+        if [(c["name"], _is_number(c), _is_list(c)) for c in stored] == [(name, True, False)] and "images" not in files.options:
             with suppress(ValueError, OSError):  # it has nulls
                 return _array(files, name)
         rows, numbers = Dataset._of(files, self._table), range(self._table["rows"])
@@ -102,7 +102,7 @@ class Dataset:
     def _fetch(self, numbers: list[int]) -> Any:
         options = self._files.options
         # There is no epoch here, so random crops and flips follow the generator that loaders seed.
-        epoch = random.getrandbits(31) if options.get("image_flip") or options.get("image_crop") == "random" else 0
+        epoch = random.getrandbits(31) if _images.is_random(options) else 0
         try:
             return _rows.decode(self._open().calls().rows(epoch, 0, numbers))
         except Ended:
@@ -146,6 +146,11 @@ def _only(files: Files, name: str, stored: list[dict[str, Any]]) -> Files:
     """Return the files with one column, and without the options that are for others."""
     if name in files.options.get("matrices", {}):  # it may be made of all other columns
         return files
+    images = files.options.get("images")
+    if isinstance(images, Mapping):
+        if any(_within(column, name) for column in images):  # a mask needs its photo
+            return files
+        files = files.changed(images=None)
     fill = files.options.get("fill")
     if isinstance(fill, Mapping):  # a Series may name any columns
         fill = {column: value for column, value in fill_of(fill).items() if column == "*" or _within(column, name)}
@@ -153,7 +158,7 @@ def _only(files: Files, name: str, stored: list[dict[str, Any]]) -> Files:
     if not any(_is_list(column) or column["kind"] in ("value", "json") for column in stored):
         files = files.changed(max_length=None)
     if not any(column["kind"] in ("image", "value") for column in stored):
-        files = files.changed(image_size=None, image_crop=None, image_flip=None)
+        files = files.changed(images=None, image_size=None, image_crop=None, image_flip=None)
     return files
 
 

@@ -7,13 +7,16 @@ from typing import Any, Callable, Dict, List, Sequence
 
 from numpy import dtype, ndarray
 
+from . import _images
 from ._batch import Batch
 
 
 class Layout:
     """The columns of the batches. The message of a batch says where each begins."""
 
-    def __init__(self, columns: Sequence[Dict[str, Any]], convert: Callable[[ndarray], Any], tensors: bool) -> None:
+    def __init__(self, columns: Sequence[Dict[str, Any]], convert: Callable[[ndarray], Any], tensors: bool, options: Any = None) -> None:
+        self.images = {c["name"]: _images.of(options or {}, c["name"]) for c in columns if c["kind"] == "image"}
+        self.bfloat16 = [c["name"] for c in columns if c["type"] == "bfloat16"]
         self.convert = convert
         self.tensors = tensors
         self.columns: List[Any] = []
@@ -24,7 +27,7 @@ class Layout:
                 shape = shape[1:]
             elif kind == "size":  # of the images in the column before it
                 how = kind
-            same = [dtype("bool" if kind == "bool" else c["type"]), shape, how]
+            same = [dtype("bool" if kind == "bool" else c["type"].replace("bfloat16", "int16")), shape, how]
             if how == "fixed" and not shape and self.columns and self.columns[-1][2:] == same:
                 self.columns[-1][1].append(c["name"])
             else:
@@ -60,19 +63,22 @@ class Layout:
                 batch[name + "_offsets"] = convert(starts)
             elif how == "image":
                 sizes = ndarray((rows, 2), "int32", buffer, message[at + 1])
-                batch[name] = self._images(buffer, begin, starts.tolist(), sizes.tolist())
+                batch[name] = self._images(name, kind, buffer, begin, starts.tolist(), sizes.tolist())
             else:
                 batch[name] = _texts(buffer, begin, starts.tolist(), how)
+        for name in self.bfloat16:
+            batch[name] = _images.bfloat16(batch[name], self.tensors)
         batch._samples = ndarray((rows,), "int64", buffer, message[4]).copy()
         batch._tensors = self.tensors
         batch.padded = message[3]
         return batch
 
-    def _images(self, buffer: Any, begin: int, starts: List[int], sizes: List[List[int]]) -> Any:
+    def _images(self, name: str, kind: Any, buffer: Any, begin: int, starts: List[int], sizes: List[List[int]]) -> Any:
         """Return one array if all images have the same size, else a list."""
+        shapes = [_images.pixel_shape(self.images[name], size) for size in sizes]
         if all(size == sizes[0] for size in sizes):
-            return self.convert(ndarray((len(sizes), *sizes[0], 3), "uint8", buffer, begin))
-        return [self.convert(ndarray((*size, 3), "uint8", buffer, begin + start)) for size, start in zip(sizes, starts)]
+            return self.convert(ndarray((len(sizes), *shapes[0]), kind, buffer, begin))
+        return [self.convert(ndarray(shape, kind, buffer, begin + start * kind.itemsize)) for shape, start in zip(shapes, starts)]
 
 
 def _texts(buffer: Any, at: int, starts: List[int], kind: str) -> List[Any]:

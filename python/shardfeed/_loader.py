@@ -10,6 +10,7 @@ from typing import Any, Callable, Dict, Iterable, Iterator, List, Mapping, NoRet
 
 from . import _arguments, _frameworks
 from ._device import each, mover
+from ._images import Images
 from ._options import integer
 from ._position import Position
 from ._ranks import Ranks, warn_if_launched
@@ -91,6 +92,8 @@ class Loader:
         token_type: The type of the tokens, such as "uint16", if the file doesn't say it.
         documents: End rows where documents end. An index of Megatron says where. In
             other files, documents end with the token end_of_text.
+        images: A shardfeed.Images, or a dict of them by column: crop, layout, dtype,
+            normalization and masks. image_size, image_crop and image_flip are shorthand.
         **options: More options for reading files, such as split, config and csv.
     """
 
@@ -140,6 +143,7 @@ class Loader:
         timeout: float = 0,
         multiprocessing_context: Any = None,
         persistent_workers: bool = True,
+        images: Union[Images, Mapping[str, Images], None] = None,
         **options: Any,
     ) -> None:
         options = _arguments.reading(locals(), _DEFAULTS, options)

@@ -138,7 +138,7 @@ class Reader:
             import torch
 
             convert = torch.from_numpy
-        self._layout = Layout(feed.table["columns"], convert, self.tensors)
+        self._layout = Layout(feed.table["columns"], convert, self.tensors, files.options if files else None)
         return feed
 
 

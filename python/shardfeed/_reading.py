@@ -9,6 +9,7 @@ from typing import Any
 
 import numpy
 
+from . import _images
 from ._options import by_column, height_and_width, integer, number, path_of
 
 
@@ -63,6 +64,7 @@ OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
     "fill": _fill,
     "pad": lambda v: {"Pad": {name: None if x is None else number("pad", name, x) for name, x in by_column("pad", v).items()}},
     "max_length": lambda v: {"MaxLength": integer("max_length", v, 1)},
+    "images": _images.config,
     "image_size": lambda v: {"Images": dict(zip(("Height", "Width"), height_and_width(v)))},
     "image_crop": lambda v: {"Images": {"Crop": v}},
     "image_flip": lambda v: {"Images": {"Flip": bool(v)}},
@@ -82,6 +84,7 @@ OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
 
 def config_of(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the fields of Go's pipeline.Config for some options. None means the default."""
+    _images.check_shorthand(options)
     config: dict[str, Any] = {}
     for name, value in options.items():
         if name not in OPTIONS:

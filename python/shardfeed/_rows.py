@@ -15,6 +15,8 @@ from zoneinfo import ZoneInfo
 
 import numpy
 
+from . import _images
+
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
 
@@ -54,7 +56,7 @@ class _Unpickler(pickle.Unpickler):
 
     def persistent_load(self, pid: Any) -> Any:
         kind, first, *others = pid
-        if kind in ("pixels", "file"):
+        if kind in ("pixels", "file", "array"):
             first = self.payload[first[0] : first[1]]
         try:
             return _OBJECTS[kind](first, *others)
@@ -117,8 +119,13 @@ def _file(
     frame: tuple[int, int],
     box: tuple[int, int, int, int],
     size: tuple[int, int],
+    shorter: int,
+    interpolation: str,
 ) -> Any:
-    """Decode an image. Unless size is zero, resize the part that box is of an image of the size frame."""
+    """Decode an image. Unless size is zero, resize the part that box is of an image of the size frame.
+
+    If shorter is set, resize the shorter side to it instead, and cut out the center.
+    """
     pil = _pillow()
     try:
         image = pil.Image.open(io.BytesIO(data))
@@ -136,7 +143,12 @@ def _file(
     if size != (0, 0):
         # Interpolation would invent class numbers.
         resample = pil.Image.NEAREST if len(image.getbands()) == 1 or image.mode == "PA" else pil.Image.BILINEAR
-        if image.size == frame:
+        resample = getattr(pil.Image, interpolation.upper()) if interpolation else resample
+        if shorter:
+            scaled = [side * shorter // min(frame) for side in frame]
+            left, top = (round((whole - part) / 2) for whole, part in zip(scaled, size))
+            image = image.resize(scaled, resample).crop((left, top, left + size[0], top + size[1]))
+        elif image.size == frame:
             image = image.crop(box).resize(size, resample)
         else:
             image = image.resize(size, resample, tuple(at * image.size[i % 2] / frame[i % 2] for i, at in enumerate(box)))
@@ -145,7 +157,8 @@ def _file(
 
 _OBJECTS: dict[str, Callable[..., Any]] = {
     "error": _error,
-    "pixels": lambda data, size: _pillow().Image.frombytes("RGB", size, data),
+    "pixels": lambda data, mode, size: _pillow().Image.frombytes(mode, size, data),
+    "array": _images.array,
     "file": _file,
     "tensor": lambda dtype, data, *shape: numpy.frombuffer(data, dtype).reshape(shape).copy(),
     "struct": _struct,

@@ -9,7 +9,7 @@ from copy import copy
 from functools import partial
 from typing import Any
 
-from . import _collate
+from . import _collate, _images
 from ._dataset import Dataset, is_plain
 from ._options import one_split
 from ._reading import Files, config_of
@@ -76,6 +76,7 @@ class Source:
             return
         if self.dataset is None:
             self.dataset = Dataset._of(self.files, table)
+        _images.check_code(self.files.options, table["stored"], self.transform, self.has_code, self._tensors)
         if isinstance(self.transform, Mapping):
             for name in self.transform.keys() - set(table["names"]):
                 raise ValueError(f"transform names column {name!r}, and the rows have {table['names']}")

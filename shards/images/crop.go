@@ -1,20 +1,20 @@
 package images
 
 import (
+	"cmp"
 	"image"
 	"math"
 	"math/rand/v2"
 )
 
-// Crop returns the part of an image to use. The Decoder scales it like Pillow's
-// resize with BILINEAR, which torchvision's Resize uses.
+// Crop returns the part of an image to use. The Decoder resizes it.
 //
 // The size of the file's image is from, and the size of the result is to, both in
 // pixels. Crop may be called by several goroutines at once.
 type Crop func(epoch, sample int, from, to image.Point) image.Rectangle
 
 // Center returns a Crop that chooses the middle of an image, as torchvision's
-// Resize(shorter) and CenterCrop do, to the nearest pixel. For images of 224×224
+// Resize(shorter) and CenterCrop do, to the nearest pixel: Decoder.Resize is exact. For images of 224×224
 // pixels, shorter is usually 256. If shorter is 0, or if the result doesn't fit into
 // the resized image, Center chooses the largest part with the right aspect ratio.
 func Center(shorter int) Crop {
@@ -33,11 +33,20 @@ func Center(shorter int) Crop {
 // aspect ratio from 3:4 to 4:3. Use sampler.Rand as the source to get the same parts
 // in every run, with any number of ranks and workers.
 func Random(source func(epoch, sample int) *rand.Rand) Crop {
+	return RandomWithin(source, [2]float64{}, [2]float64{})
+}
+
+// RandomWithin is like [Random] with other limits. scale has the least and the largest share of
+// the area, and ratio those of width/height. A zero array means the limits of Random.
+func RandomWithin(source func(epoch, sample int) *rand.Rand, scale, ratio [2]float64) Crop {
+	scale, ratio = cmp.Or(scale, [2]float64{0.08, 1}), cmp.Or(ratio, [2]float64{3. / 4, 4. / 3})
+	center := math.Sqrt(ratio[0] * ratio[1])
+	spread := math.Log(ratio[1] / center)
 	return func(epoch, sample int, from, _ image.Point) image.Rectangle {
 		r := source(epoch, sample)
 		for range 10 {
-			area := float64(from.X*from.Y) * (0.08 + 0.92*r.Float64())
-			shape := math.Exp((2*r.Float64() - 1) * math.Log(4./3))
+			area := float64(from.X*from.Y) * (scale[0] + (scale[1]-scale[0])*r.Float64())
+			shape := center * math.Exp((2*r.Float64()-1)*spread)
 			width, height := int(math.Round(math.Sqrt(area*shape))), int(math.Round(math.Sqrt(area/shape)))
 			if 0 < width && width <= from.X && 0 < height && height <= from.Y {
 				at := image.Pt(r.IntN(from.X-width+1), r.IntN(from.Y-height+1))
@@ -45,7 +54,7 @@ func Random(source func(epoch, sample int) *rand.Rand) Crop {
 			}
 		}
 		// The image is narrow: use the largest part with an allowed aspect ratio.
-		return middle(from, min(float64(from.X), float64(from.Y)*4/3), min(float64(from.Y), float64(from.X)*4/3))
+		return middle(from, min(float64(from.X), float64(from.Y)*ratio[1]), min(float64(from.Y), float64(from.X)/ratio[0]))
 	}
 }
 

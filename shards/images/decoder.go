@@ -2,13 +2,13 @@
 // PGM and PBM. Animations give their first image.
 //
 // Wrap the function that reads batches of files in [Decoder.Fetch]. The result
-// returns batches of images for training: cropped, scaled to one size, and flipped.
+// returns batches of images for training: cropped, scaled to one size, flipped and normalized.
 //
 // libjpeg-turbo decodes JPEG files if it is installed (Debian package libturbojpeg0).
 // It is found when the program runs. Otherwise the standard library decodes them,
 // several times more slowly. [Library] tells which it is.
 //
-// The pixels are the same as those of Image.open(file).convert("RGB") in Pillow. With
+// By default, the pixels are the same as those of Image.open(file).convert("RGB") in Pillow. With
 // the standard library, values differ by up to 3 of 255, because it rounds
 // differently. If images become at least 20 times smaller, libjpeg-turbo decodes them
 // in a lower resolution, and values differ by up to 2. Gray images get three equal
@@ -29,7 +29,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
 )
@@ -37,14 +36,15 @@ import (
 // Decoder decodes a column of image files.
 type Decoder struct {
 	// Column is the name of the column. It must be ragged, of uint8, with a file in
-	// each row.
+	// each row. In the mode Labels it may also have arrays, whose first dimensions are
+	// height and width (with Planar: the last), or lists of lists in JSON.
 	Column string
 	// Height and Width are the size of the decoded images in pixels.
 	Height, Width int
-	// Planar makes images of shape 3×Height×Width. The default is Height×Width×3.
+	// Planar makes images of shape channels×Height×Width. The default is Height×Width×channels.
 	Planar bool
 	// Crop chooses the part of each image to use. That part is scaled to Width×Height.
-	// If Crop is nil, all files must have Width×Height pixels.
+	// Without Crop and Resize, all files must have Width×Height pixels.
 	Crop Crop
 	// Flip mirrors half of the images, left to right. Like [Random], it uses the numbers
 	// of a source, such as sampler.Rand. If Flip is nil, no image is mirrored.
@@ -61,17 +61,40 @@ type Decoder struct {
 	// Warn, if set, is called for each 16-bit gray image whose values are clipped. Several
 	// goroutines may call it at once.
 	Warn func(message string)
+
+	// Resize resizes the shorter side of each image to this length, and then cuts out the
+	// center, as torchvision's Resize and CenterCrop do. Set it instead of Crop.
+	Resize int
+	// Interpolation is the filter for resizing. The default is Bilinear.
+	Interpolation Interpolation
+	// Mode says what a pixel has. The default is RGB.
+	Mode Mode
+	// Type is Uint8 (the default), Uint16, Float16, BFloat16 or Float32. White is 255, 65535 or 1.
+	// All but Uint8 use the 16 bits of files that have them.
+	//
+	// Labels are Int64 by default, and arrays keep their type. They can also be Uint8, Uint16,
+	// Int16, Int32 or Float32.
+	Type batch.Type
+	// Mean and Std make each floating-point value (value-Mean)/Std. They have a number for each
+	// channel, or one for all.
+	Mean, Std []float64
+	// Photo names a column of image files. If it is set, Fetch and Batches refuse a row whose
+	// mask has another size than its photo. Equal sizes get equal random crops.
+	Photo string
 }
 
-// Decode decodes a file into dst, which must have 3×Height×Width bytes. It passes
+// Decode decodes a file into dst, which must have exactly the bytes of one image. It passes
 // epoch and sample to Crop and Flip. After an error the content of dst is undefined. Decode
 // may be called by several goroutines.
 func (d Decoder) Decode(dst, file []byte, epoch, sample int) error {
 	if d.Height < 1 || d.Width < 1 {
 		return fmt.Errorf("images: Width is %d and Height is %d: set both", d.Width, d.Height)
 	}
-	if len(dst)%(3*d.Width) != 0 || len(dst)/(3*d.Width) != d.Height {
-		return fmt.Errorf("images: dst has %d bytes, and the image %d×%d×3", len(dst), d.Height, d.Width)
+	if err := d.validate(); err != nil {
+		return err
+	}
+	if pixel := d.Mode.channels() * d.valueType().Size(); len(dst)%(pixel*d.Width) != 0 || len(dst)/(pixel*d.Width) != d.Height {
+		return fmt.Errorf("images: dst has %d bytes, and the image %d×%d×%d", len(dst), d.Height, d.Width, pixel)
 	}
 	c := codecs.Get().(*codec)
 	defer codecs.Put(c)
@@ -79,11 +102,10 @@ func (d Decoder) Decode(dst, file []byte, epoch, sample int) error {
 	if err != nil {
 		return err
 	}
-	part, flip, err := d.Part(f.turn.size(f.size), epoch, sample)
+	part, to, err := d.target(f.turn.size(f.size), epoch, sample)
 	if err != nil {
 		return err
 	}
-	to := target{d.Width, d.Height, d.Planar, flip}
 	if err := c.decode(dst, f, part, to); err != nil {
 		return wrong(err)
 	}
@@ -91,7 +113,7 @@ func (d Decoder) Decode(dst, file []byte, epoch, sample int) error {
 }
 
 // Part returns the part that Decode uses of an image of this size, and whether it flips it. Use
-// it to crop masks or boxes in the same way.
+// it to crop masks or boxes in the same way. With Resize, the part is rounded to whole pixels.
 func (d Decoder) Part(size image.Point, epoch, sample int) (part image.Rectangle, flip bool, err error) {
 	part = image.Rectangle{Max: size}
 	if d.Crop != nil {
@@ -99,6 +121,8 @@ func (d Decoder) Part(size image.Point, epoch, sample int) (part image.Rectangle
 		if part.Empty() || !part.In(image.Rectangle{Max: size}) {
 			return part, false, fmt.Errorf("images: Crop chose %v of an image of %d×%d pixels", part, size.X, size.Y)
 		}
+	} else if d.Resize > 0 {
+		part = Center(d.Resize)(epoch, sample, size, image.Pt(d.Width, d.Height))
 	} else if size != image.Pt(d.Width, d.Height) {
 		return part, false, fmt.Errorf("images: the image has %d×%d pixels, expected %d×%d: set Crop to scale images", size.X, size.Y, d.Width, d.Height)
 	}
@@ -158,45 +182,6 @@ func open(file []byte) (s source, err error) {
 	c, err := s.header(file)
 	s.size = image.Pt(c.Width, c.Height)
 	return s, err
-}
-
-// codec decodes images. It reuses its memory.
-type codec struct {
-	scaler
-	sums []uint64 // chroma samples of a line
-	line []uint64 // the YCbCr pixels of a line
-	pix  []byte   // the pixels from libjpeg-turbo
-}
-
-var codecs = sync.Pool{New: func() any { return new(codec) }}
-
-// decode decodes a part of an image and scales it.
-func (c *codec) decode(dst []byte, s source, part image.Rectangle, to target) error {
-	if s.turn > 1 {
-		return c.decodeTurned(dst, s, part, to)
-	}
-	var read readLine
-	reduced := 1
-	if s.turbo != nil {
-		var err error
-		reduced = s.reduction(part, to)
-		if read, err = c.decodeTurbo(s, reduced); err != nil {
-			return err
-		}
-	} else {
-		m, err := s.format.decode(s.file)
-		if err != nil {
-			return err
-		}
-		if s.warn != nil && clipped(m) {
-			s.warn("16-bit images have values above 255, which are clipped to 255")
-		}
-		if read, err = c.lines(m); err != nil {
-			return err
-		}
-	}
-	c.scale(dst, read, part, reduced, to)
-	return nil
 }
 
 // wrong returns the error for a file that can't be decoded.

@@ -82,30 +82,46 @@ func (j *job) taken() bool { return int(j.next.Load()) >= len(j.errs) }
 
 // work decodes rows until none is left or one fails.
 func (j *job) work(ctx context.Context) {
-	d, row := j.decoder, 0
+	row := 0
 	defer func() {
 		if p := recover(); p != nil {
 			j.errs[row] = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
 		}
 		j.next.Store(int64(len(j.errs))) // stops the others after a failure
 	}()
-	files, pixels := j.in.Column(d.Column), j.out.Column(d.Column)
-	var sizes []int32
-	if d.keepsSize() {
-		sizes = batch.View[int32](j.out.Column(d.Column + SizeSuffix))
-	}
+	files, pixels := j.in.Column(j.decoder.Column), j.out.Column(j.decoder.Column)
 	for ctx.Err() == nil {
 		if row = int(j.next.Add(1)) - 1; row >= len(j.errs) {
 			return
 		}
-		if sizes != nil {
-			d.Height, d.Width = int(sizes[2*row]), int(sizes[2*row+1])
-		}
 		j.errs[row] = errExit // stays if Decode calls runtime.Goexit
-		if j.errs[row] = d.Decode(pixels.Row(row).Data, files.Row(row).Data, j.in.Epoch, j.in.Samples[row]); j.errs[row] != nil {
+		if j.errs[row] = j.decode(pixels.Row(row), files, row); j.errs[row] != nil {
 			return
 		}
 	}
+}
+
+// decode decodes a row into dst.
+func (j *job) decode(dst, files batch.Column, row int) error {
+	d, epoch, sample := j.decoder, j.in.Epoch, j.in.Samples[row]
+	if d.Mode == Labels || d.Photo != "" || d.keepsSize() {
+		array, size, err := d.row(files, row)
+		if err != nil {
+			return err
+		}
+		if d.Photo != "" { // if the photo is damaged, its own decoder says so
+			if photo, err := d.Size(j.in.Column(d.Photo).Row(row).Data); err == nil && photo != size {
+				return fmt.Errorf("images: the mask has %d×%d pixels, and its photo in column %q has %d×%d: store both in the same size", size.X, size.Y, d.Photo, photo.X, photo.Y)
+			}
+		}
+		if d.keepsSize() {
+			d.Width, d.Height = size.X, size.Y
+		}
+		if array.Data != nil {
+			return d.resizeArray(dst, array, size, epoch, sample)
+		}
+	}
+	return d.Decode(dst.Data, files.Row(row).Data, epoch, sample)
 }
 
 // err returns the error of the first row that failed, or the cause of ctx.

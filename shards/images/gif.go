@@ -16,6 +16,7 @@ type gifFrame struct {
 	canvas     image.Point
 	place      image.Rectangle // of the image, on the canvas
 	around     byte            // the color of the canvas
+	clear      bool            // whether that color is transparent
 	colors     []byte
 	interlaced bool
 	bits       int    // of a pixel
@@ -50,7 +51,7 @@ func openGIF(file []byte) (f gifFrame, err error) {
 			kind := next(1)[0]
 			for b := block(); len(b) > 0; b = block() {
 				if kind == graphicControl && len(b) >= 4 && b[0]&1 != 0 {
-					f.around = b[3] // the transparent color
+					f.around, f.clear = b[3], true
 				}
 			}
 		case ',':
@@ -90,6 +91,9 @@ func decodeGIF(file []byte) (image.Image, error) {
 		default:
 			m.Palette[i] = color.RGBA{A: 255}
 		}
+	}
+	if c := m.Palette[f.around].(color.RGBA); f.clear {
+		m.Palette[f.around] = color.NRGBA{c.R, c.G, c.B, 0}
 	}
 	for i := range m.Pix {
 		m.Pix[i] = f.around

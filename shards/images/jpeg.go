@@ -5,6 +5,15 @@ import (
 	"image"
 )
 
+// A pixel is packed into a uint64 with 21 bits for each channel, so that one
+// multiplication applies a weight to all three.
+const (
+	lane = 21
+	ones = 1 | 1<<lane | 1<<(2*lane)
+)
+
+func pack(a, b, c byte) uint64 { return uint64(a) | uint64(b)<<lane | uint64(c)<<(2*lane) }
+
 func clamp(i, n int) int { return min(max(i, 0), n-1) }
 
 // ycbcr reads n pixels of a YCbCr image and packs them. It interpolates the chroma
@@ -78,7 +87,7 @@ func toRGB(rgb []byte, line []uint64) []byte {
 		if uint32(r|g|b) > 255 {
 			r, g, b = min(max(r, 0), 255), min(max(g, 0), 255), min(max(b, 0), 255)
 		}
-		binary.LittleEndian.PutUint32(rgb[4*x:], uint32(r|g<<8|b<<16))
+		binary.LittleEndian.PutUint32(rgb[4*x:], uint32(r|g<<8|b<<16)|255<<24)
 	}
 	return rgb
 }

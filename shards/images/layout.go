@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -16,36 +17,57 @@ func (d Decoder) keepsSize() bool { return d.Height == 0 && d.Width == 0 && d.Cr
 
 // Layout returns the layout of a decoded batch. It is the layout of the batch with
 // the files, with images instead of the files. If images keep their size, it has no room
-// for their pixels. Layout fails if Column doesn't hold files.
+// for their pixels. Layout fails if Column doesn't hold files, or an option is wrong.
 func (d Decoder) Layout(files batch.Layout) (batch.Layout, error) { return d.layout(files, 0) }
 
-// layout is Layout with room for some bytes of images that keep their size.
-func (d Decoder) layout(files batch.Layout, bytes int) (batch.Layout, error) {
-	if !slices.ContainsFunc(files.Fields(), func(f batch.Field) bool { return f.Name == d.Column }) {
-		return batch.Layout{}, fmt.Errorf("images: no column is named %q: there are %v", d.Column, files.Fields())
+// layout is Layout with room for some values of images that keep their size.
+func (d Decoder) layout(files batch.Layout, values int) (batch.Layout, error) {
+	if err := d.validate(); err != nil {
+		return batch.Layout{}, err
+	}
+	for _, name := range []string{d.Column, cmp.Or(d.Photo, d.Column)} {
+		if !slices.ContainsFunc(files.Fields(), func(f batch.Field) bool { return f.Name == name }) {
+			return batch.Layout{}, fmt.Errorf("images: no column is named %q: there are %v", name, files.Fields())
+		}
 	}
 	var fields []batch.Field
 	var items []int
 	for _, f := range files.Fields() {
-		switch {
-		case f.Name != d.Column:
-			if f.Ragged() {
+		if f.Name != d.Column {
+			if fields = append(fields, f); f.Ragged() {
 				_, n := files.Offsets(f.Name)
 				items = append(items, n)
 			}
-		case !f.Ragged() || f.Type != batch.Uint8 || len(f.Shape) != 1:
-			return batch.Layout{}, fmt.Errorf("images: column %v has no files, which would be %s uint8[-1]", f, f.Name)
-		case d.keepsSize():
-			fields, items = append(fields, f), append(items, bytes)
-			f = batch.Field{Name: f.Name + SizeSuffix, Type: batch.Int32, Shape: []int{2}}
-		case d.Planar:
-			f.Shape = []int{3, d.Height, d.Width}
-		default:
-			f.Shape = []int{d.Height, d.Width, 3}
+			continue
 		}
-		fields = append(fields, f)
+		f, err := d.field(f)
+		if err != nil {
+			return batch.Layout{}, err
+		}
+		if fields = append(fields, f); f.Ragged() {
+			fields, items = append(fields, batch.Field{Name: f.Name + SizeSuffix, Type: batch.Int32, Shape: []int{2}}), append(items, values)
+		}
 	}
 	return batch.NewLayout(fields, files.Rows(), items...)
+}
+
+// field returns the field that the column becomes.
+func (d Decoder) field(f batch.Field) (batch.Field, error) {
+	switch {
+	case d.hasArrays(f):
+		return d.arrayField(f)
+	case !f.Ragged() || f.Type != batch.Uint8 || len(f.Shape) != 1:
+		return f, fmt.Errorf("images: column %v has no files, which would be %s uint8[-1]", f, f.Name)
+	case d.keepsSize():
+	case d.Mode == Labels:
+		f.Shape = []int{d.Height, d.Width}
+	case d.Planar:
+		f.Shape = []int{d.Mode.channels(), d.Height, d.Width}
+	default:
+		f.Shape = []int{d.Height, d.Width, d.Mode.channels()}
+	}
+	f.Type = d.valueType()
+	return f, nil
 }
 
 // newBatch returns the decoded batch for a batch of files, complete but for the pixels.
@@ -56,17 +78,18 @@ func (d Decoder) newBatch(in *batch.Batch) (*batch.Batch, error) {
 	}
 	var sizes []int32
 	offsets := []int32{0}
-	if d.keepsSize() {
-		files, bytes := in.Column(d.Column), 0
+	ragged := len(layout.Fields()) > len(in.Layout.Fields())
+	if ragged {
+		files, values := in.Column(d.Column), 0
 		for i, sample := range in.Samples {
-			size, err := d.Size(files.Row(i).Data)
+			_, size, err := d.row(files, i)
 			if err != nil {
 				return nil, &batch.SampleError{Sample: sample, Err: err}
 			}
-			bytes += 3 * size.X * size.Y
-			sizes, offsets = append(sizes, int32(size.Y), int32(size.X)), append(offsets, int32(bytes))
+			values += d.Mode.channels() * size.X * size.Y
+			sizes, offsets = append(sizes, int32(size.Y), int32(size.X)), append(offsets, int32(values))
 		}
-		if layout, err = d.layout(in.Layout, bytes); err != nil {
+		if layout, err = d.layout(in.Layout, values); err != nil {
 			return nil, err
 		}
 	}
@@ -81,7 +104,7 @@ func (d Decoder) newBatch(in *batch.Batch) (*batch.Batch, error) {
 			copy(to.Offsets, from.Offsets)
 		}
 	}
-	if d.keepsSize() {
+	if ragged {
 		copy(out.Column(d.Column).Offsets, offsets)
 		copy(batch.View[int32](out.Column(d.Column+SizeSuffix)), sizes)
 	}

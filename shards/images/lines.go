@@ -6,7 +6,7 @@ import (
 	"image/color"
 )
 
-// lines returns a function that reads the lines of an image. It ignores alpha. Of 16 bits
+// lines returns a function that reads the lines of an image. Of 16 bits
 // it uses the upper 8, but not in gray images: there, Pillow limits the values to 255.
 func (c *codec) lines(m image.Image) (readLine, error) {
 	switch m := m.(type) {
@@ -63,6 +63,9 @@ func clipped(m image.Image) bool {
 func (p placed) line(read readLine) readLine {
 	return func(line []byte, x, y int) []byte {
 		clear(line)
+		for i := 3; p.opaque && i < len(line); i += 4 {
+			line[i] = 255
+		}
 		first, end := max(x, p.place.Min.X), min(x+len(line)/4, p.place.Max.X)
 		if p.place.Min.Y <= y && y < p.place.Max.Y && first < end {
 			part := line[4*(first-x) : 4*(end-x)]
@@ -77,11 +80,11 @@ func palettedLine(m *image.Paletted) readLine {
 	for i, c := range m.Palette {
 		switch c := c.(type) {
 		case color.RGBA:
-			colors[i] = [4]byte{c.R, c.G, c.B}
+			colors[i] = [4]byte{c.R, c.G, c.B, c.A}
 		case color.NRGBA:
-			colors[i] = [4]byte{c.R, c.G, c.B}
+			colors[i] = [4]byte{c.R, c.G, c.B, c.A}
 		case color.RGBA64:
-			colors[i] = [4]byte{byte(c.R >> 8), byte(c.G >> 8), byte(c.B >> 8)}
+			colors[i] = [4]byte{byte(c.R >> 8), byte(c.G >> 8), byte(c.B >> 8), byte(c.A >> 8)}
 		}
 	}
 	return func(line []byte, x, y int) []byte {
@@ -118,4 +121,4 @@ func grayLine(m *image.Gray) readLine {
 }
 
 // fill makes a pixel gray.
-func fill(pixel []byte, v byte) { pixel[0], pixel[1], pixel[2] = v, v, v }
+func fill(pixel []byte, v byte) { pixel[0], pixel[1], pixel[2], pixel[3] = v, v, v, 255 }

@@ -78,7 +78,7 @@ func decodeNetpbm(file []byte) (image.Image, error) {
 	}
 	for i := 0; i < len(m.Pix); i += 4 {
 		pixel := pixels[i/4*colors:][:colors]
-		m.Pix[i], m.Pix[i+1], m.Pix[i+2] = scaled[pixel[0]], scaled[pixel[colors/2]], scaled[pixel[colors-1]]
+		m.Pix[i], m.Pix[i+1], m.Pix[i+2], m.Pix[i+3] = scaled[pixel[0]], scaled[pixel[colors/2]], scaled[pixel[colors-1]], 255
 	}
 	return m, nil
 }

@@ -9,9 +9,10 @@ func (a *axis) widen() {
 	for i := range a.first {
 		for k := 0; k < a.n; k += 2 {
 			w := a.weights[i*a.n+k:]
-			pair := uint32(w[0]) | uint32(w[1])<<16
+			pair := uint32(uint16(w[0])) | uint32(w[1])<<16
 			vector := 4*(i/4*a.n/4+k/4) + 2*(i%2) + k/2%2
-			copy(a.wide[8*vector+4*(i/2%2):], []uint32{pair, pair, pair, pair})
+			to := (*[4]uint32)(a.wide[8*vector+4*(i/2%2):])
+			to[0], to[1], to[2], to[3] = pair, pair, pair, pair
 		}
 	}
 }

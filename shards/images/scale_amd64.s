@@ -66,8 +66,8 @@ sources:
 	SUBQ        $4, AX
 	JNE         sources
 
-	VPSRLD    $13, Y0, Y0
-	VPSRLD    $13, Y1, Y1
+	VPSRAD    $13, Y0, Y0
+	VPSRAD    $13, Y1, Y1
 	VPACKSSDW Y1, Y0, Y0
 	VPACKUSWB Y0, Y0, Y0
 	VPERMQ    $0x08, Y0, Y0
@@ -123,10 +123,10 @@ two:
 	CMPQ         AX, R9
 	JLT          two
 
-	VPSRLD    $13, Y0, Y0
-	VPSRLD    $13, Y1, Y1
-	VPSRLD    $13, Y2, Y2
-	VPSRLD    $13, Y3, Y3
+	VPSRAD    $13, Y0, Y0
+	VPSRAD    $13, Y1, Y1
+	VPSRAD    $13, Y2, Y2
+	VPSRAD    $13, Y3, Y3
 	VPACKSSDW Y1, Y0, Y0
 	VPACKSSDW Y3, Y2, Y2
 	VPACKUSWB Y2, Y0, Y0

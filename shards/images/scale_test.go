@@ -12,16 +12,15 @@ func TestScaleSlowly(t *testing.T) {
 	pixels := func(n int) []byte {
 		line := make([]byte, 4*n)
 		for i := range line {
-			if i%4 < 3 {
-				line[i] = byte(min(max(r.IntN(400)-70, 0), 255)) // often black or white
-			}
+			line[i] = byte(min(max(r.IntN(400)-70, 0), 255)) // often black or white
 		}
 		return line
 	}
 	for range 500 {
 		from, to := 1+r.IntN(300), 1+r.IntN(60)
 		var a axis
-		a.set(r.Float64(), float64(from)-r.Float64()/2, to, r.IntN(2) == 0)
+		kind := []Interpolation{Bilinear, Bicubic}[r.IntN(2)]
+		a.set(filter{kind: kind, margin: r.Float64(), size: float64(from) - r.Float64()/2, scaled: to, count: to}, r.IntN(2) == 0)
 		a.widen()
 		line := pixels(from + 1 + a.n)
 		got, want := make([]byte, 4*(to+3)), make([]byte, 4*(to+3))

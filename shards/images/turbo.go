@@ -12,8 +12,8 @@ type turbo struct {
 	name string // of the file
 	// header returns the size of a JPEG image, and whether its pixels are CMYK.
 	header func(file []byte) (size image.Point, cmyk bool, err error)
-	// decode decodes an image into dst. Each pixel has 4 bytes: CMYK, or RGB and one that
-	// means nothing. The size may be a half, a quarter or an eighth of the image's,
+	// decode decodes an image into dst. Each pixel has 4 bytes: CMYK or RGBA.
+	// The size may be a half, a quarter or an eighth of the image's,
 	// rounded up. decode returns whether the library gave a warning.
 	decode func(dst, file []byte, size image.Point, cmyk bool) (warned bool, err error)
 }
@@ -37,6 +37,9 @@ func Library() (string, error) {
 // pixels are left for each pixel of the result, values differ by up to 2 of 255. With 5
 // it would be up to 8 in sharp images.
 func (s source) reduction(part image.Rectangle, to target) int {
+	if s.turbo == nil || to.scaled.X > 0 || to.interpolation == Bicubic || to.interpolation == Nearest {
+		return 1
+	}
 	factor := 1
 	for !s.cmyk && factor < 8 && min(part.Dx()/to.width, part.Dy()/to.height) >= 10*2*factor {
 		factor *= 2

@@ -19,7 +19,7 @@ import (
 
 // Constants of turbojpeg.h. Versions 2 and 3 of the library have the same.
 const (
-	pixelsRGBX = 2  // TJPF_RGBX
+	pixelsRGBA = 7  // TJPF_RGBA
 	pixelsCMYK = 11 // TJPF_CMYK
 	spaceCMYK  = 3  // TJCS_CMYK
 	spaceYCCK  = 4  // TJCS_YCCK
@@ -99,7 +99,7 @@ func openTurbo(name string) (*turbo, error) {
 		return image.Pt(int(width), int(height)), space == spaceCMYK || space == spaceYCCK, err
 	}
 	t.decode = func(dst, file []byte, size image.Point, cmyk bool) (bool, error) {
-		format := uintptr(pixelsRGBX)
+		format := uintptr(pixelsRGBA)
 		if cmyk {
 			format = pixelsCMYK
 		}

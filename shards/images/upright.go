@@ -30,32 +30,40 @@ func (o orientation) stored(p, size image.Point) image.Point {
 	return p
 }
 
-// decodeTurned decodes a part of the upright image. It scales before it turns, because
-// that leaves fewer pixels to turn.
-func (c *codec) decodeTurned(dst []byte, s source, part image.Rectangle, to target) error {
-	turn, one := s.turn, image.Pt(1, 1)
-	a, b := turn.stored(part.Min, s.size), turn.stored(part.Max.Sub(one), s.size)
-	part = image.Rectangle{a, b}.Canon()
-	part.Max = part.Max.Add(one)
-	small := turn.size(image.Pt(to.width, to.height))
-	pixels := make([]byte, 3*small.X*small.Y)
-	s.turn = 1
-	if err := c.decode(pixels, s, part, target{width: small.X, height: small.Y}); err != nil {
-		return err
+// storedPart is stored for a rectangle.
+func (o orientation) storedPart(r image.Rectangle, size image.Point) image.Rectangle {
+	one := image.Pt(1, 1)
+	r = image.Rectangle{o.stored(r.Min, size), o.stored(r.Max.Sub(one), size)}.Canon()
+	r.Max = r.Max.Add(one)
+	return r
+}
+
+// storedTarget returns the target of scaling an image before it is turned, which leaves fewer
+// pixels to turn.
+func (o orientation) storedTarget(to target) target {
+	if o <= 1 {
+		return to
 	}
+	r := o.storedPart(image.Rect(0, 0, to.width, to.height).Add(to.offset), o.size(to.resizedTo()))
+	return target{width: r.Dx(), height: r.Dy(), scaled: o.size(to.scaled), offset: r.Min, interpolation: to.interpolation, mode: to.mode, turn: o}
+}
+
+// turn stores the pixels of small, which is the storedTarget of to, upright in dst.
+func (s *scaler) turn(dst, pixels []byte, small, to target) {
+	n := to.mode.channels()
 	at := func(x, y int) int {
-		p := turn.stored(image.Pt(x, y), small)
-		return 3 * (p.Y*small.X + p.X)
+		p := small.turn.stored(image.Pt(x, y), image.Pt(small.width, small.height))
+		return n * (p.Y*small.width + p.X)
 	}
-	c.scale(dst, func(line []byte, x, y int) []byte {
+	to.scaled, to.offset = image.Point{}, image.Point{}
+	s.scale(dst, func(line []byte, x, y int) []byte {
 		from, step := at(x, y), at(x+1, y)-at(x, y)
 		for i := 0; i < len(line); i += 4 {
-			copy(line[i:i+3], pixels[from:])
+			copy(line[i:i+n], pixels[from:])
 			from += step
 		}
 		return line
 	}, image.Rect(0, 0, to.width, to.height), 1, to)
-	return nil
 }
 
 const exifPrefix = "Exif\x00\x00"

@@ -9,17 +9,22 @@ import (
 
 	"golang.org/x/image/vp8"
 	"golang.org/x/image/vp8l"
+	xwebp "golang.org/x/image/webp"
 )
 
-// webp is the first image of a WebP file. Package golang.org/x/image/webp isn't used,
-// because it fails on animations, and spends time on alpha.
+// webp is the first image of a WebP file. Package golang.org/x/image/webp only decodes its
+// alpha, because it fails on animations, and can't skip alpha.
 type webp struct {
 	canvas   image.Point
 	place    image.Rectangle // of the image, on the canvas
 	lossless bool
+	opaque   bool // the header says that there is no alpha
 	data     []byte
+	alpha    []byte // of a lossy image
 	exif     []byte
 }
+
+const hasAlpha = 0x10 // a flag of the header
 
 // splitWebP finds the parts of a file.
 func splitWebP(file []byte) (w webp) {
@@ -35,9 +40,12 @@ func splitWebP(file []byte) (w webp) {
 		data = data[:min(size, uint64(len(data)))]
 		switch {
 		case kind == "VP8X" && len(data) >= 10:
+			w.opaque = data[0]&hasAlpha == 0
 			w.canvas = image.Pt(number(data[4:])+1, number(data[7:])+1)
 		case (kind == "VP8 " || kind == "VP8L") && w.data == nil:
 			w.lossless, w.data = kind == "VP8L", data
+		case kind == "ALPH" && w.data == nil:
+			w.alpha = data
 		case kind == "EXIF":
 			w.exif = bytes.TrimPrefix(data, []byte(exifPrefix))
 		}
@@ -92,7 +100,8 @@ type lossyWebP struct{ *image.YCbCr }
 // placed is an image on a black canvas.
 type placed struct {
 	image.Image
-	place image.Rectangle
+	place  image.Rectangle
+	opaque bool
 }
 
 func decodeWebP(file []byte) (image.Image, error) {
@@ -109,9 +118,35 @@ func decodeWebP(file []byte) (image.Image, error) {
 		m = lossyWebP{lossy}
 	}
 	if w.place.Max != w.canvas || w.place.Min != (image.Point{}) {
-		m = placed{m, w.place}
+		m = placed{m, w.place, w.opaque}
 	}
 	return m, err
+}
+
+// webpAlpha adds the alpha of a lossy image to its lines. The header of the file must be good.
+func webpAlpha(file []byte, read readLine) (readLine, error) {
+	w, _, err := openWebP(file)
+	if err != nil || w.lossless || w.alpha == nil {
+		return read, err
+	}
+	chunk := func(to []byte, kind string, data []byte) []byte {
+		to = binary.LittleEndian.AppendUint32(append(to, kind...), uint32(len(data)))
+		return append(append(to, data...), make([]byte, len(data)%2)...)
+	}
+	x, y := w.place.Dx()-1, w.place.Dy()-1
+	still := chunk([]byte("WEBP"), "VP8X", []byte{hasAlpha, 0, 0, 0, byte(x), byte(x >> 8), 0, byte(y), byte(y >> 8), 0})
+	decoded, err := xwebp.Decode(bytes.NewReader(chunk(nil, "RIFF", chunk(chunk(still, "ALPH", w.alpha), "VP8 ", w.data))))
+	m, ok := decoded.(*image.NYCbCrA)
+	if err != nil || !ok {
+		return read, err
+	}
+	return func(line []byte, x, y int) []byte {
+		copy(line, read(line, x, y))
+		for i := 0; i < len(line); i += 4 {
+			line[i+3] = m.NYCbCrAAt(x+i/4-w.place.Min.X, y-w.place.Min.Y).A
+		}
+		return line
+	}, nil
 }
 
 // videoToRGB converts packed YCbCr pixels to RGB, as libwebp does in src/dsp/yuv.h.
@@ -124,7 +159,7 @@ func videoToRGB(rgb []byte, line []uint64) []byte {
 		if uint32(r|g|b) > 255 {
 			r, g, b = min(max(r, 0), 255), min(max(g, 0), 255), min(max(b, 0), 255)
 		}
-		binary.LittleEndian.PutUint32(rgb[4*x:], uint32(r|g<<8|b<<16))
+		binary.LittleEndian.PutUint32(rgb[4*x:], uint32(r|g<<8|b<<16)|255<<24)
 	}
 	return rgb
 }

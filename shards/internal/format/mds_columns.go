@@ -43,7 +43,7 @@ func (c *mdsColumn) parse(text string) error {
 			}
 		}
 	}
-	if c.Type.UnmarshalText([]byte(typ)) != nil && c.encoding == "ndarray" {
+	if (typ == "bfloat16" || c.Type.UnmarshalText([]byte(typ)) != nil) && c.encoding == "ndarray" {
 		c.encoding = text // unknown
 	}
 	return nil

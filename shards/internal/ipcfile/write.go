@@ -77,6 +77,11 @@ type Options struct {
 
 // Create creates a file with the columns. The caller calls Close or Abort.
 func Create(name string, fields []batch.Field, opts Options) (*Writer, error) {
+	for _, f := range fields {
+		if f.Type == batch.BFloat16 {
+			return nil, fmt.Errorf("shards: column %v can't be stored, since Arrow has no bfloat16: use float16 or float32", f)
+		}
+	}
 	f, err := os.Create(name)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)

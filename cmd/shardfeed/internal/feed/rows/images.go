@@ -5,9 +5,12 @@ import (
 	"errors"
 	"image"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards/images"
 )
 
 // maxPixels is the size above which an image that isn't resized travels as a file. The pixels of
@@ -21,31 +24,73 @@ func has8Bits(file []byte) bool {
 	return isJPEG(file) || bytes.HasPrefix(file, []byte("\x89PNG")) && len(file) > 24 && file[24] <= 8
 }
 
-// image adds an image: its RGB pixels, or the file if it keeps its mode.
+// setDecoders makes the decoders of the columns.
+func (r *Reader) setDecoders() (err error) {
+	r.decoders, err = r.cfg.Images.Decoders(r.cfg.Seed, r.Columns())
+	for name, d := range r.decoders {
+		var once sync.Once
+		if r.cfg.Warn != nil {
+			d.Warn = func(loss string) {
+				once.Do(func() {
+					r.cfg.Warn(loss + ": to keep the values, set Images.Type to uint16 or float32 in Config.Images")
+				})
+			}
+		}
+		r.decoders[name] = d
+	}
+	return err
+}
+
+// withImages adds the value of a column in a table that has images.
+func (e *encoder) withImages(v []byte, at place) error {
+	e.decoder = e.decoders[at.name]
+	own, named := e.cfg.Images.Columns[at.name]
+	if tag, file, _, _ := value.Next(v); named && tag == value.Bytes {
+		return e.image(file, at.name, isJPEG(file))
+	}
+	if own.Mode == images.Labels && isArray(v) {
+		return e.mask(v)
+	}
+	_, err := e.value(v, at)
+	return err
+}
+
+// pillowModes has Pillow's names, which have a letter for each channel.
+var pillowModes = map[images.Mode]string{"": "RGB", images.RGB: "RGB", images.RGBA: "RGBA", images.Gray: "L"}
+
+// image adds an image: its pixels, or the file if it keeps its mode. Pixels that Pillow can't hold
+// become an array.
 func (e *encoder) image(file []byte, column string, rgb bool) error {
 	if len(file) == 0 {
 		return errors.New("the image has no bytes: if it lies in a file of its own, call save_to_disk, which copies it")
 	}
-	if !rgb {
+	d := e.decoder
+	if d.Mode == images.Labels || d.Planar || d.Type.Size() > 1 {
+		return e.array(batch.Ragged(d.Column, [][]byte{file}))
+	}
+	if !rgb && d.Mode == "" {
 		return e.file(file, column, false)
 	}
-	defer func(began time.Time) { e.decoding.Add(int64(time.Since(began))) }(time.Now())
-	d := e.decoder
+	defer e.addDecoding(time.Now())
+	mode := pillowModes[d.Mode]
 	if d.Height == 0 {
 		size, err := d.Size(file)
 		if err != nil {
 			return err
 		}
-		if size.X*size.Y > maxPixels && has8Bits(file) { // Pillow would clip others without a warning
+		if size.X*size.Y > maxPixels && mode == "RGB" && has8Bits(file) { // Pillow would clip others without a warning
 			return e.file(file, column, true)
 		}
 		d.Width, d.Height = size.X, size.Y
 	}
-	pixels := e.attach("pixels", 3*d.Width*d.Height)
+	pixels := e.attach("pixels", len(mode)*d.Width*d.Height)
+	e.text(mode)
 	e.ints(d.Width, d.Height)
 	e.endObject()
 	return d.Decode(pixels, file, e.batch.Epoch, e.sample())
 }
+
+func (e *encoder) addDecoding(began time.Time) { e.decoding.Add(int64(time.Since(began))) }
 
 // attach begins an object whose first argument is the place of n bytes, and returns these.
 func (e *encoder) attach(kind string, n int) []byte {
@@ -75,6 +120,8 @@ func (e *encoder) file(file []byte, column string, rgb bool) (err error) {
 	e.ints(frame.X, frame.Y)
 	e.ints(part.Min.X, part.Min.Y, part.Max.X, part.Max.Y)
 	e.ints(d.Width, d.Height)
+	e.int(int64(d.Resize))
+	e.text(string(d.Interpolation))
 	e.endObject()
 	return nil
 }
@@ -86,7 +133,7 @@ func (e *encoder) frame(file []byte) (image.Point, error) {
 	own, err := e.decoder.Size(file)
 	photo := e.photo()
 	skew := own.X*photo.Y - own.Y*photo.X // rounding may have changed each side by a pixel
-	if e.decoder.Crop != nil && photo.X > 0 && (err != nil || max(skew, -skew) < max(photo.X, photo.Y, own.X, own.Y)) {
+	if (e.decoder.Crop != nil || e.decoder.Resize > 0) && photo.X > 0 && (err != nil || max(skew, -skew) < max(photo.X, photo.Y, own.X, own.Y)) {
 		return photo, nil
 	}
 	return own, err

@@ -59,9 +59,14 @@ func (e *encoder) key(k key) error {
 	return nil
 }
 
-func (e *encoder) column(i, most int) error {
+func (e *encoder) column(i, most int) (err error) {
 	c := &e.columns[i]
-	if _, err := e.value(c.Row(e.k).Data, place{name: c.Name, most: most}); err != nil {
+	if v, at := c.Row(e.k).Data, (place{name: c.Name, most: most}); len(e.decoders) > 0 {
+		err = e.withImages(v, at)
+	} else {
+		_, err = e.value(v, at)
+	}
+	if err != nil {
 		return fmt.Errorf("%s: %w", e.where(c.Name), err)
 	}
 	return nil

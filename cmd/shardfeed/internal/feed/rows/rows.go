@@ -6,19 +6,18 @@
 package rows
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline"
-	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
@@ -27,32 +26,23 @@ type Reader struct {
 	*pipeline.Pipeline
 	cfg      pipeline.Config
 	keys     []key
-	decoder  images.Decoder
-	decoding atomic.Int64 // nanoseconds
+	decoders map[string]images.Decoder // by column
+	decoding atomic.Int64              // nanoseconds
 }
 
 // Open opens a data set like pipeline.Open. It allows nulls, and ignores Pad and Alloc.
 func Open(ctx context.Context, path string, cfg pipeline.Config) (*Reader, error) {
-	cfg.Images.Planar = false
 	cfg.Whole, cfg.Nulls, cfg.Pad, cfg.Alloc = true, true, nil, nil
-	decoder, err := cfg.Images.Decoder(cfg.Seed)
+	_, err := cfg.Images.Decoder(cfg.Seed)
 	if err != nil {
 		return nil, err
 	}
-	if cfg.Warn != nil {
-		var once sync.Once
-		decoder.Warn = func(loss string) {
-			once.Do(func() {
-				cfg.Warn(loss + ": images of class folders are RGB; list them in a metadata.csv to keep their mode")
-			})
-		}
-	}
-	r := &Reader{cfg: cfg, decoder: decoder}
+	r := &Reader{cfg: cfg}
 	cfg.Images = pipeline.Images{Encoded: true} // Rows applies them, also in nested values
 	if r.Pipeline, err = pipeline.Open(ctx, path, cfg); err != nil {
 		return nil, err
 	}
-	if err := r.check(); err != nil {
+	if err := cmp.Or(r.setDecoders(), r.check()); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
 	r.keys = keysOf(r.Columns(), r.Table().Paths())
@@ -61,10 +51,6 @@ func Open(ctx context.Context, path string, cfg pipeline.Config) (*Reader, error
 
 // check refuses options that can't have an effect.
 func (r *Reader) check() error {
-	mayHaveImages := func(c shards.Column) bool { return c.Kind == "image" || c.Kind == "value" }
-	if im := r.cfg.Images; (im.Height > 0 || im.Flip) && !slices.ContainsFunc(r.Columns(), mayHaveImages) {
-		return errors.New("no column has images: leave out image_size and image_flip, or choose other columns")
-	}
 	for _, c := range r.Columns() {
 		if _, ok := r.cfg.Fill[c.Name]; ok && (c.Kind == "string" || c.Kind == "binary") {
 			return fmt.Errorf("fill has a number for column %q, which has text: use text", c.Name)
@@ -127,6 +113,7 @@ type encoder struct {
 	step    batch.Step
 	batch   *batch.Batch
 	columns []batch.Column // of values
+	decoder images.Decoder // of the current column
 	k       int            // the current row of the batch
 }
 

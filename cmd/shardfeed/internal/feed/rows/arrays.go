@@ -1,0 +1,62 @@
+package rows
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
+)
+
+// isArray reports whether a mask is a tensor or has lists of numbers.
+func isArray(v []byte) bool {
+	tag, _, _, _ := value.Next(v)
+	return tag == value.Tensor || tag == value.JSON || tag != value.Null && numeric(v, 0)
+}
+
+// mask adds a mask that is an array.
+func (e *encoder) mask(v []byte) error {
+	c, err := value.Array(v)
+	if err != nil {
+		return err
+	}
+	if len(c.Shape) < 2 {
+		return fmt.Errorf("the mask has the shape %v: store it with a height and a width", c.Shape)
+	}
+	c.Name = e.decoder.Column
+	return e.array(c)
+}
+
+// array adds the only file or mask of a column, as a batch would have it.
+func (e *encoder) array(c batch.Column) error {
+	defer e.addDecoding(time.Now())
+	d, columns := e.decoder, []batch.Column{c}
+	if d.Height == 0 && c.Ragged() { // gives the result a shape
+		size, err := d.Size(c.Data)
+		if err != nil {
+			return err
+		}
+		d.Width, d.Height = size.X, size.Y
+	}
+	if d.Photo != "" {
+		_, file, _, _ := value.Next(e.batch.Column(d.Photo).Row(e.k).Data)
+		columns = append(columns, batch.Ragged(d.Photo, [][]byte{file}))
+	}
+	in, err := batch.From(batch.Step{Epoch: e.batch.Epoch, Samples: []int{e.sample()}}, columns...)
+	if err != nil {
+		return err
+	}
+	defer in.Release()
+	out, err := d.Batches(1)(context.Background(), in)
+	if err != nil {
+		return err
+	}
+	defer out.Release()
+	c = out.Column(d.Column)
+	copy(e.attach("array", len(c.Data)), c.Data)
+	e.text(c.Type.String())
+	e.ints(c.Shape...)
+	e.endObject()
+	return nil
+}

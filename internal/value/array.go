@@ -1,0 +1,112 @@
+package value
+
+import (
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+var errNoArray = errors.New("the value is no array: it must have only numbers, in lists of equal length")
+
+// Array returns a tensor, or nested lists of numbers, as a column with one row. Booleans become
+// uint8, and numbers of several types float64.
+func Array(v []byte) (batch.Column, error) {
+	a := array{Column: batch.Column{Rows: 1}}
+	if _, err := a.add(v, 0); err != nil {
+		return a.Column, err
+	}
+	if a.Type == 0 || len(a.Data) != a.RowBytes() {
+		return a.Column, errNoArray
+	}
+	return a.Column, nil
+}
+
+type array struct{ batch.Column }
+
+// add adds the first of some values, which lies in depth lists, and returns the others.
+func (a *array) add(values []byte, depth int) ([]byte, error) {
+	tag, body, rest, err := Next(values)
+	for tag == Fixed {
+		tag, body, _, err = Next(body)
+	}
+	if err != nil || depth > MaxDepth {
+		return nil, ErrMalformed
+	}
+	if (tag == List || tag == Numbers) && depth == len(a.Shape) {
+		a.Shape = append(a.Shape, -1)
+	}
+	n := 0
+	switch {
+	case tag == Tensor && depth == 0:
+		return rest, a.tensor(body)
+	case tag == JSON:
+		var parsed Buffer
+		if err = parsed.Parse(body); err == nil {
+			_, err = a.add(parsed, depth)
+		}
+		return rest, err
+	case tag == Number && depth == len(a.Shape):
+		_, err = a.numbers(body)
+		return rest, err
+	case tag == Numbers:
+		n, err = a.numbers(body)
+	case tag == List:
+		for ; len(body) > 0 && err == nil; n++ {
+			body, err = a.add(body, depth+1)
+		}
+	default:
+		return nil, errNoArray
+	}
+	if err == nil && a.Shape[depth] >= 0 && a.Shape[depth] != n {
+		err = errNoArray
+	}
+	a.Shape[depth] = n
+	return rest, err
+}
+
+// numbers adds the body of a Number or Numbers, and counts them.
+func (a *array) numbers(body []byte) (int, error) {
+	if len(body) == 0 || batch.Type(body[0]) > batch.Float64 {
+		return 0, ErrMalformed
+	}
+	t, data := batch.Type(body[0]), body[1:]
+	if t == Bool {
+		t = batch.Uint8
+	}
+	n := len(data) / t.Size()
+	if a.Type != 0 && a.Type != t {
+		if a.Type == batch.Float16 || t == batch.Float16 {
+			return 0, errNoArray
+		}
+		a.Data, data, t = asFloat64(a.Type, a.Data), asFloat64(t, data), batch.Float64
+	}
+	a.Type, a.Data = t, append(a.Data, data...)
+	return n, nil
+}
+
+func asFloat64(t batch.Type, data []byte) []byte {
+	if t == batch.Float64 {
+		return data
+	}
+	aligned := batch.Column{Field: batch.Field{Type: t}, Data: slices.Clone(data)}
+	return batch.Values("", batch.Append[float64](nil, aligned)).Data
+}
+
+// tensor takes the body of a Tensor.
+func (a *array) tensor(body []byte) error {
+	_, name, body, _ := Next(body)
+	_, a.Data, body, _ = Next(body)
+	for len(body) > 0 {
+		var n []byte
+		if _, n, body, _ = Next(body); len(n) != 1+8 {
+			return ErrMalformed
+		}
+		a.Shape = append(a.Shape, int(binary.NativeEndian.Uint64(n[1:])))
+	}
+	if a.Type = batch.Uint8; string(name) == "bool" {
+		return nil
+	}
+	return a.Type.UnmarshalText(name)
+}

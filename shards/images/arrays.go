@@ -1,0 +1,105 @@
+package images
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"image"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
+)
+
+// hasArrays reports whether a column has masks as arrays of numbers.
+func (d Decoder) hasArrays(f batch.Field) bool { return d.Mode == Labels && len(f.Shape) > 1 }
+
+// heightAxis returns the place of the height in the shape of an array. The width follows it.
+func (d Decoder) heightAxis(shape []int) int {
+	if d.Planar {
+		return len(shape) - 2
+	}
+	return 0
+}
+
+// arrayField returns the field that a column of arrays becomes.
+func (d Decoder) arrayField(f batch.Field) (batch.Field, error) {
+	out := batch.Field{Name: f.Name, Type: cmp.Or(d.Type, f.Type), Shape: slices.Clone(f.Shape)}
+	switch {
+	case out.Type != f.Type && isFloat(f.Type) && f.Type.Size() == 2:
+		return f, fmt.Errorf("images: the masks of column %v can't be converted to %v: keep their type", f, out.Type)
+	case !d.keepsSize():
+		copy(out.Shape[d.heightAxis(f.Shape):], []int{d.Height, d.Width})
+	case f.Ragged() && len(f.Shape) == 2:
+		out.Shape = []int{-1}
+	}
+	if out.Ragged() && len(out.Shape) > 1 {
+		return f, fmt.Errorf("images: the masks of column %v have channels, and would differ in shape: set a size, or change them in a transform", f)
+	}
+	return out, nil
+}
+
+// row returns the size of the image in a row. Unless it is a file, a is a column with its array.
+func (d Decoder) row(c batch.Column, row int) (a batch.Column, size image.Point, err error) {
+	switch a = c.Row(row); {
+	case d.hasArrays(c.Field):
+		a.Shape, a.Rows = append([]int{a.Rows}, a.Shape...), 1
+	case d.Mode == Labels && bytes.HasPrefix(a.Data, []byte("[")):
+		var lists value.Buffer
+		if err = lists.Parse(a.Data); err == nil {
+			a, err = value.Array(lists)
+		}
+		if err == nil && len(a.Shape) != 2 {
+			err = fmt.Errorf("the mask has the shape %v: masks of different shapes must have only a height and a width", a.Shape)
+		}
+	default:
+		size, err = d.Size(a.Data)
+		return batch.Column{}, size, err
+	}
+	if err == nil && len(a.Data) == 0 {
+		err = fmt.Errorf("the mask has the shape %v, and so no pixels", a.Shape)
+	}
+	if err != nil {
+		return a, size, wrong(err)
+	}
+	sides := a.Shape[d.heightAxis(a.Shape):]
+	return a, image.Pt(sides[1], sides[0]), nil
+}
+
+// resizeArray crops, resizes and flips an array into dst.
+func (d Decoder) resizeArray(dst, a batch.Column, size image.Point, epoch, sample int) error {
+	part, to, err := d.target(size, epoch, sample)
+	if err != nil {
+		return err
+	}
+	planes, pixel := 1, len(a.Data)/(size.X*size.Y) // in bytes
+	if d.Planar {
+		planes, pixel = pixel/a.Type.Size(), a.Type.Size()
+	}
+	picked := dst.Data[:0]
+	if dst.Type != a.Type {
+		picked = make([]byte, 0, planes*pixel*d.Width*d.Height)
+	}
+	columns, lines := to.nearest(part)
+	for plane := range planes {
+		for _, y := range lines {
+			line := a.Data[((plane*size.Y+part.Min.Y+y)*size.X+part.Min.X)*pixel:]
+			for _, x := range columns {
+				picked = append(picked, line[x*pixel:][:pixel]...)
+			}
+		}
+	}
+	switch a.Data = picked; {
+	case dst.Type == a.Type:
+	case isFloat(a.Type):
+		err = putLabels(dst.Data, batch.Append[float64](nil, a), dst.Type)
+	case a.Type == batch.Uint64:
+		err = putLabels(dst.Data, batch.View[uint64](a), dst.Type)
+	default:
+		err = putLabels(dst.Data, batch.Append[int64](nil, a), dst.Type)
+	}
+	if err != nil {
+		return wrong(err)
+	}
+	return nil
+}

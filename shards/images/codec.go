@@ -1,0 +1,65 @@
+package images
+
+import (
+	"image"
+	"strings"
+	"sync"
+)
+
+// codec decodes images. It reuses its memory.
+type codec struct {
+	scaler
+	sums  []uint64 // chroma samples of a line
+	line  []uint64 // the YCbCr pixels of a line
+	pix   []byte   // the pixels from libjpeg-turbo
+	small []byte   // the scaled image before it is turned
+}
+
+var codecs = sync.Pool{New: func() any { return new(codec) }}
+
+// decode decodes a part of the upright image into dst.
+func (c *codec) decode(dst []byte, s source, part image.Rectangle, to target) error {
+	if to.mode == Labels {
+		return c.decodeLabels(dst, s, part, to)
+	}
+	stored, small := s.turn.storedPart(part, s.size), s.turn.storedTarget(to)
+	reduced := s.reduction(stored, small)
+	m, read, err := c.pixels(s, small.sources(stored, reduced), reduced, to.mode == RGBA)
+	if err != nil {
+		return err
+	}
+	if deep := deepPixels(m); deep != nil && to.typ.Size() > 1 {
+		scaleDeep(dst, deep, s, part, to)
+		return nil
+	}
+	if s.warn != nil && clipped(m) {
+		s.warn("16-bit images have values above 255, which are clipped to 255")
+	}
+	if to.mode == Gray {
+		read = inGray(read)
+	}
+	if s.turn <= 1 {
+		c.scale(dst, read, part, reduced, to)
+		return nil
+	}
+	c.small = resized(c.small, to.mode.channels()*to.width*to.height)
+	c.scale(c.small, read, stored, reduced, small)
+	c.turn(dst, c.small, small, to)
+	return nil
+}
+
+// pixels decodes a file, smaller by the factor reduced. read is valid inside used, and its alpha
+// only if that is asked for. m may be nil for a JPEG file.
+func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) (m image.Image, read readLine, err error) {
+	if s.turbo != nil {
+		read, err = c.decodeTurbo(s, reduced)
+		return nil, read, err
+	}
+	if m, err = s.format.decode(s.file); err != nil {
+		return nil, nil, err
+	}
+	if read, err = c.lines(m); err == nil && alpha && strings.HasSuffix(s.magic, "WEBP") {
+		read, err = webpAlpha(s.file, read)
+	}
+	return m, read, err
+}

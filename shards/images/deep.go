@@ -1,0 +1,106 @@
+package images
+
+import (
+	"encoding/binary"
+	"image"
+	"math"
+)
+
+// readDeep returns red, green, blue and alpha of a pixel, with 16 bits each.
+type readDeep func(image.Point) [4]uint32
+
+// deepPixels returns a function that reads an image, or nil unless it has 16 bits a channel.
+func deepPixels(m image.Image) readDeep {
+	colors := func(pix []byte, stride int) readDeep {
+		return func(p image.Point) [4]uint32 {
+			v := binary.BigEndian.Uint64(pix[p.Y*stride+8*p.X:])
+			return [4]uint32{uint32(v >> 48), uint32(v >> 32 & 0xffff), uint32(v >> 16 & 0xffff), uint32(v & 0xffff)}
+		}
+	}
+	switch m := m.(type) {
+	case *image.Gray16:
+		return func(p image.Point) [4]uint32 {
+			v := uint32(binary.BigEndian.Uint16(m.Pix[p.Y*m.Stride+2*p.X:]))
+			return [4]uint32{v, v, v, math.MaxUint16}
+		}
+	case *image.RGBA64:
+		return colors(m.Pix, m.Stride)
+	case *image.NRGBA64:
+		return colors(m.Pix, m.Stride)
+	}
+	return nil
+}
+
+// scaleDeep scales a part of the upright image, and keeps all 16 bits. Like Pillow, it rounds
+// after each dimension.
+func scaleDeep(dst []byte, read readDeep, s source, part image.Rectangle, to target) {
+	const white = math.MaxUint16
+	across, down := to.filters(part, 1)
+	used, channels, blend := to.sources(part, 1), to.mode.channels(), to.blendsAlpha(part)
+	// The image is transposed, so that both passes add up whole lines.
+	columns := make([]uint16, 0, used.Dx()*used.Dy()*channels)
+	for x := used.Min.X; x < used.Max.X; x++ {
+		for y := used.Min.Y; y < used.Max.Y; y++ {
+			p := read(s.turn.stored(image.Pt(x, y), s.size))
+			if channels == 1 {
+				p[0] = luma(p[0], p[1], p[2])
+			}
+			for c, v := range p[:channels] {
+				if blend && c < 3 {
+					v = (v*p[3] + white/2) / white
+				}
+				columns = append(columns, uint16(v))
+			}
+		}
+	}
+	narrow := transposed(sumDeep(columns, used.Dy()*channels, across), used.Dy(), channels)
+	pixels := sumDeep(narrow, to.width*channels, down)
+	for c := range channels {
+		factor, addend := to.norm(c, white)
+		for i := range to.width * to.height {
+			p := pixels[i*channels:]
+			v := uint32(p[c])
+			if blend && c < 3 && p[3] > 0 {
+				v = min(v*white/uint32(p[3]), white)
+			}
+			if to.flip {
+				i += to.width - 1 - i%to.width*2
+			}
+			at := i*channels + c
+			if to.planar {
+				at = c*to.width*to.height + i
+			}
+			putValue(dst, at, float32(float32(v)*factor)+addend, to.typ)
+		}
+	}
+}
+
+// sumDeep applies a filter to lines of n values. They begin with the first of its sources.
+func sumDeep(lines []uint16, n int, f filter) []uint16 {
+	out, sums := make([]uint16, 0, n*f.count), make([]float64, n)
+	begin, _ := f.sources()
+	f.weights(func(_, first int, weights []float64, sum float64) {
+		clear(sums)
+		for k, w := range weights {
+			w /= sum
+			for i, v := range lines[(first-begin+k)*n:][:n] {
+				sums[i] += w * float64(v)
+			}
+		}
+		for _, v := range sums {
+			out = append(out, uint16(clamp(int(v+0.5), 1<<16)))
+		}
+	})
+	return out
+}
+
+// transposed swaps the rows and columns of an image.
+func transposed(values []uint16, width, channels int) []uint16 {
+	out := make([]uint16, 0, len(values))
+	for x := range width {
+		for at := x * channels; at < len(values); at += width * channels {
+			out = append(out, values[at:at+channels]...)
+		}
+	}
+	return out
+}

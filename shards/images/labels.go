@@ -1,0 +1,123 @@
+package images
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"image"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// nearest returns the column of the upright image for each column of the result, and the line for
+// each line. Both count from the corner of the part.
+func (t target) nearest(part image.Rectangle) (columns, lines []int) {
+	x, y := t.filters(part, 1)
+	if columns = x.nearest(); t.flip {
+		slices.Reverse(columns)
+	}
+	return columns, y.nearest()
+}
+
+// decodeLabels decodes a part of the upright image of a mask.
+func (c *codec) decodeLabels(dst []byte, s source, part image.Rectangle, to target) error {
+	label, err := c.labels(s)
+	if err != nil {
+		return err
+	}
+	columns, lines := to.nearest(part)
+	values := make([]int64, to.width)
+	for i, y := range lines {
+		for k, x := range columns {
+			values[k] = label(s.turn.stored(part.Min.Add(image.Pt(x, y)), s.size))
+		}
+		if err := putLabels(dst[i*to.width*to.typ.Size():], values, to.typ); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// labels decodes a mask, and returns a function that reads a pixel.
+func (c *codec) labels(s source) (func(image.Point) int64, error) {
+	m, read, err := c.pixels(s, image.Rectangle{Max: s.size}, 1, false)
+	if err != nil {
+		return nil, err
+	}
+	most := byte(255)
+	if s.bilevel() {
+		most = 1
+	}
+	switch m := m.(type) {
+	case *image.Paletted:
+		return func(p image.Point) int64 { return int64(m.Pix[p.Y*m.Stride+p.X]) }, nil
+	case *image.Gray:
+		return func(p image.Point) int64 { return int64(min(m.Pix[p.Y*m.Stride+p.X], most)) }, nil
+	}
+	// Look at all pixels, so that an error doesn't depend on the crop.
+	deep, buffer := deepPixels(m), make([]byte, 4*s.size.X)
+	values := make([]uint16, 0, s.size.X*s.size.Y)
+	for y := range s.size.Y {
+		line := read(buffer, 0, y)
+		for x := range s.size.X {
+			p := [4]uint32{uint32(line[4*x]), uint32(line[4*x+1]), uint32(line[4*x+2])}
+			if deep != nil {
+				p = deep(image.Pt(x, y))
+			}
+			if p[0] != p[1] || p[0] != p[2] {
+				return nil, fmt.Errorf("the mask has colors such as %v, which are no labels: store it with a palette or in gray, or read it in the mode rgb with nearest interpolation", p[:3])
+			}
+			if most == 1 {
+				p[0] = min(p[0], 1)
+			}
+			values = append(values, uint16(p[0]))
+		}
+	}
+	return func(p image.Point) int64 { return int64(values[p.Y*s.size.X+p.X]) }, nil
+}
+
+// bilevel reports whether a file has one bit for each pixel. Its labels are 0 and 1.
+func (s source) bilevel() bool {
+	switch s.magic[:2] {
+	case "\x89P":
+		return bytes.HasPrefix(s.file[24:], []byte{1, 0})
+	case "II", "MM":
+		return tiffTag(s.file, tagBits) <= 1 && tiffTag(s.file, tagSamples) <= 1
+	}
+	return s.magic == "P4"
+}
+
+// putLabels stores values as one of the labelTypes. It fails for a value that would change, unless
+// it is a fraction that is rounded to float32.
+func putLabels[T int64 | uint64 | float64](dst []byte, values []T, t batch.Type) error {
+	for i, v := range values {
+		var stored T
+		switch order := binary.NativeEndian; t {
+		case batch.Uint8:
+			dst[i], stored = uint8(v), T(uint8(v))
+		case batch.Uint16:
+			order.PutUint16(dst[2*i:], uint16(v))
+			stored = T(uint16(v))
+		case batch.Int16:
+			order.PutUint16(dst[2*i:], uint16(int16(v)))
+			stored = T(int16(v))
+		case batch.Int32:
+			order.PutUint32(dst[4*i:], uint32(int32(v)))
+			stored = T(int32(v))
+		case batch.Int64:
+			order.PutUint64(dst[8*i:], uint64(int64(v)))
+			stored = T(int64(v))
+		default:
+			order.PutUint32(dst[4*i:], math.Float32bits(float32(v)))
+			if stored = T(float32(v)); T(int64(v)) != v {
+				continue
+			}
+		}
+		if stored != v {
+			return fmt.Errorf("the mask has the label %v, which %v can't hold: ask for another type", v, t)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,101 @@
+package images
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// Mode says what the values of a pixel are.
+type Mode string
+
+// The modes. The first three convert images as Pillow does.
+const (
+	RGB  Mode = "rgb"
+	RGBA Mode = "rgba"
+	Gray Mode = "gray" // one channel
+	// Labels is for masks. A pixel is its gray value or its index in the palette, and is never
+	// interpolated or scaled. The result has no axis for channels.
+	Labels Mode = "labels"
+)
+
+func (m Mode) channels() int {
+	switch m {
+	case Gray, Labels:
+		return 1
+	case RGBA:
+		return 4
+	}
+	return 3
+}
+
+// Interpolation names a filter for resizing.
+type Interpolation string
+
+// The filters are those of Pillow, which torchvision uses. The first two antialias.
+const (
+	Bilinear Interpolation = "bilinear"
+	Bicubic  Interpolation = "bicubic"
+	Nearest  Interpolation = "nearest"
+)
+
+var (
+	pixelTypes = []batch.Type{batch.Uint8, batch.Uint16, batch.Float16, batch.BFloat16, batch.Float32}
+	labelTypes = []batch.Type{batch.Uint8, batch.Uint16, batch.Int16, batch.Int32, batch.Int64, batch.Float32}
+)
+
+func isFloat(t batch.Type) bool { return t >= batch.Float16 }
+
+// valueType returns the type of the values that a file is decoded to.
+func (d Decoder) valueType() batch.Type {
+	if d.Mode == Labels {
+		return cmp.Or(d.Type, batch.Int64)
+	}
+	return cmp.Or(d.Type, batch.Uint8)
+}
+
+// validate returns an error for options that are wrong, or contradict each other.
+func (d Decoder) validate() error {
+	types := pixelTypes
+	if d.Mode == Labels {
+		types = labelTypes
+	}
+	switch {
+	case !slices.Contains([]Mode{"", RGB, RGBA, Gray, Labels}, d.Mode):
+		return fmt.Errorf("images: Decoder.Mode is %q: use rgb, rgba, gray or labels", d.Mode)
+	case !slices.Contains([]Interpolation{"", Bilinear, Bicubic, Nearest}, d.Interpolation):
+		return fmt.Errorf("images: Decoder.Interpolation is %q: use bilinear, bicubic or nearest", d.Interpolation)
+	case d.Mode == Labels && cmp.Or(d.Interpolation, Nearest) != Nearest:
+		return fmt.Errorf("images: Decoder.Interpolation is %q, which would blend labels: leave it out", d.Interpolation)
+	case !slices.Contains(types, d.valueType()):
+		return fmt.Errorf("images: Decoder.Type is %v: for the mode %s, use one of %v", d.Type, cmp.Or(d.Mode, RGB), types)
+	case d.Resize != 0 && (d.Crop != nil || d.Height < 1):
+		return errors.New("images: Decoder.Resize comes before a center crop: set a size, and no other Decoder.Crop")
+	case d.Resize != 0 && (d.Resize < max(d.Height, d.Width) || d.Resize > 1<<16):
+		return fmt.Errorf("images: Decoder.Resize is %d: for a crop of %d×%d pixels, use %d to %d", d.Resize, d.Width, d.Height, max(d.Height, d.Width), 1<<16)
+	}
+	return cmp.Or(d.validateNorm("Mean", d.Mean), d.validateNorm("Std", d.Std))
+}
+
+// validateNorm checks Mean or Std.
+func (d Decoder) validateNorm(name string, values []float64) error {
+	switch channels := d.Mode.channels(); {
+	case values == nil:
+		return nil
+	case d.Mode == Labels:
+		return fmt.Errorf("images: Decoder.%s would change labels: leave it out", name)
+	case len(values) != channels && len(values) != 1:
+		return fmt.Errorf("images: Decoder.%s has %d values, and a pixel of the mode %s has %d: give one for each channel", name, len(values), cmp.Or(d.Mode, RGB), channels)
+	case slices.ContainsFunc(values, func(v float64) bool { return !(math.Abs(v) <= math.MaxFloat32) }):
+		return fmt.Errorf("images: Decoder.%s is %v: use finite numbers", name, values)
+	case name == "Std" && float32(slices.Min(values)) <= 0:
+		return fmt.Errorf("images: Decoder.Std is %v, and values are divided by it: use numbers above 0", values)
+	case !isFloat(d.valueType()):
+		return fmt.Errorf("images: normalizing with Decoder.Mean and Decoder.Std gives fractions, which %v can't hold: set Decoder.Type to float32, float16 or bfloat16", d.valueType())
+	}
+	return nil
+}

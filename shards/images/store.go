@@ -1,0 +1,123 @@
+package images
+
+import (
+	"encoding/binary"
+	"math"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// period is a multiple of all numbers of channels, and of the values in a vector.
+const period = 24
+
+// norm makes value i of a line factor[i%period]*value + addend[i%period].
+type norm struct{ factor, addend [period]float32 }
+
+// storer writes lines of pixels to the result, in its layout and type. It reuses its memory.
+type storer struct {
+	typ           batch.Type
+	planes, depth int // the number of planes, and the channels in each
+	width, height int
+	norms         [4]norm // by plane
+	values        []byte  // of a line in a plane
+}
+
+// begin prepares for an image.
+func (s *storer) begin(to target) {
+	s.typ, s.width, s.height = to.typ, to.width, to.height
+	if s.planes, s.depth = 1, to.mode.channels(); to.planar {
+		s.planes, s.depth = s.depth, 1
+	}
+	if s.typ.Size() < 2 {
+		return
+	}
+	s.values = resized(s.values, s.width*s.depth)
+	for plane := range s.planes {
+		n := &s.norms[plane]
+		for i := range period {
+			n.factor[i], n.addend[i] = to.norm(plane+i%s.depth, 255)
+		}
+	}
+}
+
+// store writes line y to dst.
+func (s *storer) store(dst []byte, y int, line []byte) {
+	size := max(1, s.typ.Size())
+	n := s.width * s.depth * size
+	for plane := range s.planes {
+		dst := dst[(plane*s.height+y)*n:][:n]
+		values := dst
+		if size > 1 {
+			values = s.values
+		}
+		switch s.depth {
+		case 1:
+			pickChannel(values, line[:4*s.width], plane)
+		case 3:
+			dropAlpha(values, line[:4*s.width])
+		default:
+			copy(values, line)
+		}
+		if size > 1 {
+			normalize(dst, values, &s.norms[plane], s.typ)
+		}
+	}
+}
+
+// pickChannelSlowly is pickChannel without vector instructions.
+func pickChannelSlowly(dst, line []byte, channel int) {
+	for x := range dst {
+		dst[x] = line[4*x+channel]
+	}
+}
+
+// dropAlphaSlowly is dropAlpha without vector instructions.
+func dropAlphaSlowly(dst, line []byte) {
+	for len(dst) >= 8 && len(line) >= 8 { // two pixels; the next ones replace the last two bytes
+		v := binary.LittleEndian.Uint64(line)
+		binary.LittleEndian.PutUint64(dst, v&0xffffff|v>>8&0xffffff000000)
+		dst, line = dst[6:], line[8:]
+	}
+	for ; len(dst) > 0; dst, line = dst[3:], line[4:] {
+		copy(dst[:3], line)
+	}
+}
+
+// normalizeSlowly is normalize without vector instructions, for the values from first on.
+func normalizeSlowly(dst, values []byte, n *norm, t batch.Type, first int) {
+	for i, k := first, first%period; i < len(values); i++ {
+		v := float32(float32(values[i])*n.factor[k]) + n.addend[k] // the conversion forbids a fused operation
+		if t == batch.Float32 {
+			binary.NativeEndian.PutUint32(dst[4*i:], math.Float32bits(v))
+		} else {
+			putValue(dst, i, v, t)
+		}
+		if k++; k == period {
+			k = 0
+		}
+	}
+}
+
+// putValue sets value i of dst, which has one of the wide pixelTypes.
+func putValue(dst []byte, i int, v float32, t batch.Type) {
+	switch bits := math.Float32bits(v); t {
+	case batch.Float32:
+		binary.NativeEndian.PutUint32(dst[4*i:], bits)
+	case batch.BFloat16: // ties round to even
+		binary.NativeEndian.PutUint16(dst[2*i:], uint16((bits+0x7fff+bits>>16&1)>>16))
+	case batch.Float16:
+		binary.NativeEndian.PutUint16(dst[2*i:], toFloat16(bits))
+	default:
+		binary.NativeEndian.PutUint16(dst[2*i:], uint16(v))
+	}
+}
+
+// toFloat16 rounds the bits of a float32 to the nearest float16.
+func toFloat16(bits uint32) uint16 {
+	const infinity = 0x7c00
+	sign, abs := uint16(bits>>16&0x8000), bits&^(1<<31)
+	if v := math.Float32frombits(abs); v < 0x1p-14 { // subnormal
+		return sign | uint16(math.RoundToEven(float64(v)*0x1p24))
+	}
+	return sign | uint16(min((abs+0xfff+abs>>13&1)>>13-(127-15)<<10, infinity))
+}
