@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -19,7 +20,10 @@ import (
 // findShards sets d.Shards if all rows are in local Arrow files. complete is false if a split
 // or a config has chosen the files.
 func (d *Found) findShards(ctx context.Context, complete bool) error {
-	if partitioned(d.Files) {
+	mayBeShard := func(f source.File) bool {
+		return f.Root == f.Name || strings.HasSuffix(f.Name, ".arrow") || strings.HasSuffix(f.Name, "state.json")
+	}
+	if !slices.ContainsFunc(d.Files, mayBeShard) || partitioned(d.Files) {
 		return nil
 	}
 	saved := map[string]bool{} // the directories of Dataset.save_to_disk

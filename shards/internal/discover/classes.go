@@ -33,6 +33,7 @@ func (s *search) classify(ctx context.Context, d *Found, l layout, dir string) {
 	for split, files := range l {
 		samples[split] = d.Format.RowFiles(files)
 	}
+	samples, standIn := s.standIns(samples)
 	train, others := map[string]bool{}, map[string]bool{}
 	add := func(split string, files []source.File, classes map[string]class) {
 		into := others
@@ -44,12 +45,13 @@ func (s *search) classify(ctx context.Context, d *Found, l layout, dir string) {
 		}
 	}
 	var siblings layout
-	if len(l) == 1 && slices.ContainsFunc(format.ClassesBelow(d.Files), func(name string) bool { return name != "" }) {
+	if len(l) == 1 && s.siblingPath("train") != "" && slices.ContainsFunc(format.ClassesBelow(d.Files), func(name string) bool { return name != "" }) {
 		siblings = s.siblings(ctx, d.Format)
 	}
 	for _, split := range siblings.names() {
-		files := siblings[split]
-		add(split, files, newSearch(s.siblingPath(split), files).classesIn(layout{"train": files}, "", maps.Clone(train)))
+		sibling := newSearch(s.siblingPath(split), siblings[split])
+		some, _ := sibling.standIns(layout{"train": sibling.files})
+		add(split, some["train"], sibling.classesIn(some, "", maps.Clone(train)))
 	}
 	classes := s.classesIn(samples, dir, maps.Clone(train))
 	for split, files := range samples {
@@ -58,17 +60,43 @@ func (s *search) classify(ctx context.Context, d *Found, l layout, dir string) {
 		}
 		add(split, files, classes)
 	}
-	own := map[string]bool{}
-	d.Files = slices.Clone(d.Files)
-	for i, f := range d.Files {
-		if c, ok := classes[f.Name]; ok {
-			d.Files[i].Root, own[c.name] = c.root, true
+	own, shared := map[string]bool{}, true
+	for i := range d.Files {
+		c, ok := classes[standIn(d.Files[i].Name)]
+		if own[c.name] = true; ok && d.Files[i].Root != c.root {
+			if shared {
+				d.Files, shared = slices.Clone(d.Files), false
+			}
+			d.Files[i].Root = c.root
 		}
 	}
 	d.Classes = []string{}
 	if delete(own, ""); len(own) > 0 {
 		d.Classes = s.number(ctx, own, train, others)
 	}
+}
+
+// standIns returns one sample of each directory, since its files have the same class, and a function
+// that names the stand-in of a file. If splits share a directory, each file stands for itself.
+func (s *search) standIns(samples layout) (some layout, of func(name string) string) {
+	itself := func(name string) string { return name }
+	if !s.dir {
+		return samples, itself
+	}
+	some = layout{}
+	names, splits, dirOf := map[string]string{}, map[string]string{}, format.ByDir(itself)
+	for split, files := range samples {
+		for i := range files {
+			dir := dirOf(filepath.ToSlash(files[i].Name))
+			if other, ok := splits[dir]; !ok {
+				names[dir], splits[dir], some[split] = files[i].Name, split, append(some[split], files[i])
+			} else if other != split {
+				return samples, itself
+			}
+		}
+	}
+	inDir := format.ByDir(func(dir string) string { return names[dir] })
+	return some, func(name string) string { return inDir(filepath.ToSlash(name)) }
 }
 
 // number returns the classes of the training split, and then those of the others.

@@ -65,8 +65,15 @@ func find(ctx context.Context, name string, opts Options, each bool) (all []*Fou
 			return nil, err
 		}
 	}
-	for _, c := range configs {
-		addNames(s.explained, c.files)
+	s.unread = append(slices.Clip(s.files), s.hidden...)
+	if len(configs) == 1 {
+		s.unread = minus(s.unread, configs[0].files)
+	} else {
+		inConfig := map[string]bool{}
+		for _, c := range configs {
+			addNames(inConfig, c.files)
+		}
+		s.unread = without(s.unread, inConfig)
 	}
 	if !each || s.Config != "" || s.Split != "" {
 		c, err := s.choose(configs)
@@ -78,7 +85,10 @@ func find(ctx context.Context, name string, opts Options, each bool) (all []*Fou
 	if each && s.Split == "" {
 		s.Split = allSplits
 	}
-	seen := map[string]bool{}
+	var seen map[string]bool
+	if len(configs) > 1 {
+		seen = map[string]bool{}
+	}
 	for _, c := range configs {
 		d, err := s.open(ctx, c, seen)
 		if err != nil {
@@ -120,7 +130,9 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 	if chosen = without(chosen, seen); err != nil || len(seen) > 0 && !slices.ContainsFunc(chosen, isData) {
 		return nil, err
 	}
-	addNames(seen, chosen)
+	if seen != nil {
+		addNames(seen, chosen)
+	}
 	d := s.common
 	d.Files, d.Indexes.Whole = chosen, map[string]bool{}
 	complete := len(chosen) == len(s.files)
@@ -160,11 +172,13 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 // account records which files of a config need no warning: those that are read, and those of
 // the other splits.
 func (s *search) account(c config, splits layout, chosen, read []source.File) {
-	others := addNames(nil, without(splits.join(splits.names()), addNames(nil, chosen)))
-	for _, f := range c.files {
-		s.explained[f.Name] = others[f.Name]
+	unread := minus(c.files, read)
+	for _, files := range splits {
+		if len(unread) > 0 {
+			unread = minus(unread, minus(files, chosen))
+		}
 	}
-	addNames(s.explained, read)
+	s.unread = slices.Concat(minus(s.unread, c.files), unread)
 }
 
 // oldRows returns Found.OldRows for a format. complete says whether all files were chosen.

@@ -102,6 +102,8 @@ func (s *search) infer(ctx context.Context, files []source.File, dir string) (la
 		s.warnOfCompounds(ctx, rels)
 	}
 	switch {
+	case len(names) == 0 && !chosen:
+		return whole, nil
 	case len(names) > 0 && !clear && !chosen:
 		if !samples && s.dir {
 			format.Warn(ctx, fmt.Sprintf("%s: all files are read together, though some names suggest the splits %q: set Options.Split to one of them, or to %q", s.path, names, EveryFile))
@@ -123,6 +125,9 @@ func (s *search) infer(ctx context.Context, files []source.File, dir string) (la
 			if counts[split] == len(rels) { // so it also has the files that describe them
 				l[split] = files
 			} else if counts[split] > 0 {
+				if l[split] == nil {
+					l[split] = make([]source.File, 0, counts[split])
+				}
 				l[split] = append(l[split], f)
 			}
 		}
@@ -138,7 +143,9 @@ func (s *search) warnOfCompounds(ctx context.Context, rels []string) {
 	dir, names := commonDir(rels), map[string]string{}
 	for _, rel := range rels {
 		name, _, _ := strings.Cut(rel[len(dir):], "/")
-		names[strings.ToLower(name)] = name
+		if mayHaveKeyword(name) {
+			names[strings.ToLower(name)] = name
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		before, after, ok := strings.Cut(strings.Replace(name, "training", "train", 1), "train")

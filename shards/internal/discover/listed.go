@@ -58,6 +58,9 @@ func readIndexes(ctx context.Context, files []source.File) (map[string]*manifest
 			shards[filepath.Dir(f.Name)] = append(shards[filepath.Dir(f.Name)], f.Name)
 		}
 	}
+	if len(shards) == 0 {
+		return nil, nil
+	}
 	var mu sync.Mutex
 	indexes := map[string]*manifest.Manifest{}
 	group, ctx := errgroup.WithContext(ctx)

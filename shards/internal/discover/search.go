@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"path"
 	"path/filepath"
-	"slices"
 	"sort"
 	"strings"
 
@@ -25,8 +24,8 @@ type search struct {
 
 	files, hidden []source.File // sorted by name
 	tables        []*loggedTable
-	common        Found           // what all configs share
-	explained     map[string]bool // files that are read, or belong to another split or config
+	common        Found         // what all configs share
+	unread        []source.File // neither read, nor in another split or config
 }
 
 // list lists the files of a path.
@@ -42,14 +41,8 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 	for _, t := range tables {
 		addNames(logs, t.log)
 	}
-	var files, hidden []source.File
-	for _, f := range all {
-		if !f.Hidden {
-			files = append(files, f)
-		} else if !logs[f.Name] {
-			hidden = append(hidden, f)
-		}
-	}
+	files := source.Filter(all, func(f *source.File) bool { return !f.Hidden })
+	hidden := source.Filter(all, func(f *source.File) bool { return f.Hidden && !logs[f.Name] })
 	if data := without(files, logs); len(data) > 0 {
 		files = data
 	} else if !strings.Contains(name, "metadata") { // else the user wants to read the log
@@ -66,7 +59,7 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 
 // newSearch returns the search for a path and its files, of which there is at least one.
 func newSearch(name string, files []source.File) *search {
-	s := &search{path: name, files: files, explained: map[string]bool{}}
+	s := &search{path: name, files: files}
 	slashed, root := filepath.ToSlash(name), clean(files[0].Root)
 	if i := strings.IndexAny(slashed, "*?[{"); i >= 0 && root != strings.TrimSuffix(clean(name), "/") {
 		s.pattern = slashed[strings.LastIndexByte(slashed[:i], '/')+1:]
@@ -92,7 +85,12 @@ func clean(name string) string {
 }
 
 // rel returns the path of a file below s.base.
-func (s *search) rel(f source.File) string { return strings.TrimPrefix(clean(f.Name), s.base) }
+func (s *search) rel(f source.File) string {
+	if s.dir && s.base != "" && strings.HasPrefix(f.Name, s.base) { // the listing has cleaned it
+		return f.Name[len(s.base):]
+	}
+	return strings.TrimPrefix(clean(f.Name), s.base)
+}
 
 // file returns a file below the directory that the path names.
 func (s *search) file(rel string) (source.File, bool) {
@@ -130,5 +128,20 @@ func without(files []source.File, set map[string]bool) []source.File {
 	if len(set) == 0 {
 		return files
 	}
-	return slices.DeleteFunc(slices.Clone(files), func(f source.File) bool { return set[f.Name] })
+	return source.Filter(files, func(f *source.File) bool { return !set[f.Name] })
+}
+
+// minus returns the files whose names aren't among others. The result may share their memory.
+func minus(files, others []source.File) []source.File {
+	if len(files) == 0 || len(files) == len(others) && &files[0] == &others[0] {
+		return nil
+	} else if !source.Ascending(files) || !source.Ascending(others) {
+		return without(files, addNames(nil, others))
+	}
+	return source.Filter(files, func(f *source.File) bool {
+		for len(others) > 0 && others[0].Name < f.Name {
+			others = others[1:]
+		}
+		return len(others) == 0 || others[0].Name != f.Name
+	})
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
 // keywords are the words that name a split. All but t10k are those of Python's datasets.
@@ -25,8 +27,23 @@ func words(name string) []string {
 	return strings.FieldsFunc(name, func(r rune) bool { return !unicode.IsLetter(r) })
 }
 
+// mayHaveKeyword quickly rules out most names without a keyword.
+func mayHaveKeyword(name string) bool {
+	last := uint32(0) // three letters, in lower case
+	for i := range len(name) {
+		switch last = last&0xffff<<8 | uint32(name[i]|0x20); last {
+		case 't'<<16 | 'r'<<8 | 'a', 'v'<<16 | 'a'<<8 | 'l', 'd'<<16 | 'e'<<8 | 'v', 't'<<16 | 'e'<<8 | 's', 't'<<16 | '1'<<8 | '0':
+			return true
+		}
+	}
+	return false
+}
+
 // splitsOf returns the splits that one element of a path names.
 func splitsOf(name string) (splits []string) {
+	if !mayHaveKeyword(name) {
+		return nil
+	}
 	for _, word := range words(name) {
 		if split := keywords[word]; split != "" && !slices.Contains(splits, split) {
 			splits = append(splits, split)
@@ -38,26 +55,38 @@ func splitsOf(name string) (splits []string) {
 // rule returns the splits of a file, and the element of its path that names them.
 type rule func(rel string) (splits []string, element string)
 
-// byDirectory is the rule for train/0.csv. The outermost directory with a keyword decides.
-func byDirectory(rel string) ([]string, string) {
-	dir, _ := path.Split(rel)
-	for name := range strings.SplitSeq(dir, "/") {
-		if splits := splitsOf(name); splits != nil {
-			return splits, name
-		}
+// byDirectory returns the rule for train/0.csv. The outermost directory with a keyword decides.
+func byDirectory() rule {
+	type element struct {
+		name   string
+		splits []string
 	}
-	return nil, ""
+	outermost := format.ByDir(func(dir string) element {
+		for name := range strings.SplitSeq(dir, "/") {
+			if splits := splitsOf(name); splits != nil {
+				return element{name, splits}
+			}
+		}
+		return element{}
+	})
+	return func(rel string) ([]string, string) {
+		e := outermost(rel)
+		return e.splits, e.name
+	}
 }
 
 // byName is the rule for train.csv.
-func byName(rel string) ([]string, string) { return splitsOf(path.Base(rel)), path.Base(rel) }
+func byName(rel string) ([]string, string) {
+	name := path.Base(rel)
+	return splitsOf(name), name
+}
 
 var shardName = regexp.MustCompile(`^([\pL\w]+(?:\.[\pL\w]+)*)-\d{5}-of-\d{5}[^/]*\.[^/]*$`)
 
 // byShard returns the rule for any_name-00000-of-00001.csv in a directory.
 func byShard(dir string) rule {
 	return func(rel string) ([]string, string) {
-		if name, ok := strings.CutPrefix(rel, dir); ok {
+		if name, ok := strings.CutPrefix(rel, dir); ok && strings.Contains(name, "-of-") {
 			if m := shardName.FindStringSubmatch(name); m != nil {
 				return m[1:], name
 			}
@@ -100,7 +129,9 @@ func (r rule) or(other rule, taken map[string]int) rule {
 
 // count returns the number of files in each split, and the files without one.
 func (r rule) count(rels []string) (counts map[string]int, others []string) {
-	counts = map[string]int{}
+	if counts = map[string]int{}; len(rels) > 0 && !r.matches(rels) {
+		return counts, rels
+	}
 	for _, rel := range rels {
 		splits, _ := r(rel)
 		for _, split := range splits {
@@ -113,8 +144,19 @@ func (r rule) count(rels []string) (counts map[string]int, others []string) {
 	return counts, others
 }
 
+// matches reports whether any file has a split.
+func (r rule) matches(rels []string) bool {
+	return slices.ContainsFunc(rels, func(rel string) bool {
+		splits, _ := r(rel)
+		return len(splits) > 0
+	})
+}
+
 // divides reports whether every file has a split, and not all have the same.
 func (r rule) divides(rels []string) bool {
+	if splits, _ := r(rels[0]); len(splits) == 0 {
+		return false
+	}
 	counts, others := r.count(rels)
 	return others == nil && len(counts) > 1 && slices.Min(slices.Collect(maps.Values(counts))) < len(rels)
 }
@@ -122,17 +164,20 @@ func (r rule) divides(rels []string) bool {
 // ruleOf returns the rule for some data files. It also reports whether the names are clearly
 // meant as splits. samples says that each file is one sample.
 func ruleOf(rels []string, samples bool) (r rule, clear bool) {
-	if counts, _ := byShard("data/").count(rels); len(counts) > 0 {
-		return byShard("data/"), true
+	if r = byShard("data/"); r.matches(rels) {
+		return r, true
+	}
+	if len(rels) > 0 && !slices.ContainsFunc(rels, mayHaveKeyword) {
+		return byFolder(nil), false
 	}
 	if dir := commonDir(rels); dir != "" { // training_data/ may have train.csv and test.csv
-		for _, r := range []rule{byDirectory, byName} {
+		for _, r := range []rule{byDirectory(), byName} {
 			if r.below(dir).divides(rels) {
 				return r.below(dir), true
 			}
 		}
 	}
-	r = byDirectory
+	r = byDirectory()
 	switch counts, _ := r.count(rels); {
 	case len(counts) == 0:
 		r = byName
@@ -162,8 +207,8 @@ func topic(name string) string {
 // they may mean a train station or a blood test.
 func (r rule) clear(rels []string, samples bool) bool {
 	_, others := r.count(rels)
-	if others == nil {
-		return true
+	if others == nil || len(others) == len(rels) {
+		return others == nil
 	}
 	topics := map[string]string{} // the split of each; "" for the files without one
 	for _, rel := range others {
@@ -201,7 +246,9 @@ func (r rule) clear(rels []string, samples bool) bool {
 // commonDir returns the deepest directory that has all paths. It is "" or ends in a slash.
 func commonDir(paths []string) (dir string) {
 	for i, p := range paths {
-		if i > 0 {
+		if i > 0 && strings.HasPrefix(p, dir) {
+			continue
+		} else if i > 0 {
 			p = p[:commonLength(dir, p)]
 		}
 		dir, _ = path.Split(p)

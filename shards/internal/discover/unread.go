@@ -45,7 +45,9 @@ func endingOf(name string) string {
 func (s *search) reportUnread(ctx context.Context) {
 	var names []string
 	counts := map[string]int{}
-	for _, f := range without(slices.Concat(s.files, s.hidden), s.explained) {
+	unread := addNames(nil, s.unread)
+	isUnread := func(f *source.File) bool { return unread[f.Name] }
+	for _, f := range slices.Concat(source.Filter(s.files, isUnread), source.Filter(s.hidden, isUnread)) {
 		if isData(f) && path.Ext(f.Name) != ".idx" { // the index of tokens or of a tar file
 			names = append(names, f.Name)
 			counts[endingOf(f.Name)]++

@@ -25,7 +25,7 @@ func Choose(ctx context.Context, files []source.File, opts Options) (*Format, []
 		return nil, nil, err
 	}
 	if f == &images {
-		if found := filesWith(files, isCommonImage); len(found) > 0 && isCommonImage(read[0].Name) {
+		if found := filesWith(files, byEnding(isCommonImage)); len(found) > 0 && isCommonImage(read[0].Name) {
 			return f, withCaptions(files, found), nil
 		}
 	}
@@ -44,8 +44,8 @@ func Choose(ctx context.Context, files []source.File, opts Options) (*Format, []
 		}
 	}
 	if m := mainMedium(files); m != nil {
-		read = withCaptions(files, filesWith(files, m.has))
-		if 2*len(read) > len(filesWith(files, texts.named)) { // else they illustrate a corpus
+		read = withCaptions(files, filesWith(files, byEnding(m.has)))
+		if 2*len(read) > len(filesWith(files, byEnding(texts.named))) { // else they illustrate a corpus
 			return m.format(), read, nil
 		}
 	}
@@ -79,7 +79,7 @@ func describedFolder(ctx context.Context, files []source.File) (*Format, []sourc
 	if m == nil {
 		return nil, nil
 	}
-	belongs := func(name string) bool { return isMetadata(name) || mediumOf(name) != nil }
+	belongs := byEnding(func(name string) bool { return isMetadata(name) || mediumOf(name) != nil })
 	f, read, err := Find(ctx, files, false)
 	if err != nil { // Find doesn't take metadata.parquet for a part of a folder
 		f, read, err = Find(ctx, filesWith(files, func(name string) bool { return !isMetadata(name) }), false)
@@ -93,12 +93,7 @@ func describedFolder(ctx context.Context, files []source.File) (*Format, []sourc
 	return f, filesWith(files, belongs)
 }
 
-// filesWith returns the files whose names pass a test.
-func filesWith(files []source.File, test func(name string) bool) (some []source.File) {
-	for _, f := range files {
-		if test(f.Name) {
-			some = append(some, f)
-		}
-	}
-	return some
+// filesWith returns the files whose names pass a test. The result may share their memory.
+func filesWith(files []source.File, test func(name string) bool) []source.File {
+	return source.Filter(files, func(f *source.File) bool { return test(f.Name) })
 }

@@ -27,12 +27,12 @@ func HasMetadata(files []source.File) bool { return filesWith(files, isMetadata)
 
 // RowFiles returns the files without those that describe others: captions, metadata and indexes.
 func (f *Format) RowFiles(files []source.File) []source.File {
-	rows := filesWith(files, func(name string) bool {
+	rows := filesWith(files, byEnding(func(name string) bool {
 		if f.IsFolder() {
 			return f.named(name) || f.Name == "images" && isCommonImage(name) || f.Name == "audio" && audioMedium.has(name)
 		}
 		return f.Name != "mds" || !isMDSIndex(name)
-	})
+	}))
 	if rows == nil { // their content has told the format
 		return files
 	}
@@ -46,7 +46,7 @@ func (s *Set) classesOf(files []source.File) (of, names []string) {
 		return make([]string, len(files)), nil
 	}
 	of = ClassesBelow(files)
-	names = slices.Compact(slices.Sorted(slices.Values(slices.Concat(of, s.Classes))))
+	names = slices.Compact(slices.Sorted(slices.Values(slices.Compact(slices.Concat(of, s.Classes)))))
 	return of, slices.DeleteFunc(names, func(class string) bool { return class == "" })
 }
 
@@ -88,13 +88,15 @@ func (f *Format) Parts(ctx context.Context, set *Set) ([]Part, error) {
 // ClassesBelow returns the class of each file, or "" if it has none.
 func ClassesBelow(files []source.File) []string {
 	classes, folders := make([]string, len(files)), map[string]bool{}
-	deeper := false
+	deeper, dirOf := false, ByDir(path.Clean)
 	for i, f := range files {
 		class, _, ok := strings.Cut(f.Below(), "/")
 		if ok {
 			classes[i], deeper = class, true
 		}
-		folders[path.Dir(f.Name)] = true
+		if !deeper {
+			folders[dirOf(f.Name)] = true
+		}
 	}
 	if deeper || len(folders) < 2 {
 		return classes
@@ -114,8 +116,9 @@ func ClassesBelow(files []source.File) []string {
 func ByDir[T any](f func(dir string) T) func(name string) T {
 	last, result := "", f("")
 	return func(name string) T {
-		if dir, _ := path.Split(name); dir != last {
-			last, result = dir, f(dir)
+		if rest, ok := strings.CutPrefix(name, last); !ok || strings.IndexByte(rest, '/') >= 0 {
+			last, _ = path.Split(name)
+			result = f(last)
 		}
 		return result
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"path"
-	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -16,7 +15,8 @@ import (
 )
 
 func isCaption(name string) bool {
-	return slices.Contains([]string{".txt", ".caption"}, strings.ToLower(path.Ext(name)))
+	ending := path.Ext(name)
+	return strings.EqualFold(ending, ".txt") || strings.EqualFold(ending, ".caption")
 }
 
 func withoutEnding(name string) string { return strings.TrimSuffix(name, path.Ext(name)) }
@@ -29,6 +29,9 @@ func captionsOf(all, samples []source.File) map[string]*source.File {
 		if isCaption(f.Name) {
 			byStem[withoutEnding(f.Name)] = &all[i]
 		}
+	}
+	if len(byStem) == 0 {
+		return nil
 	}
 	for _, f := range samples {
 		for _, stem := range []string{withoutEnding(f.Name), f.Name} {

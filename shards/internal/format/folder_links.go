@@ -47,8 +47,9 @@ type link struct {
 // findLinks finds the columns whose paths all name files. The others stay text.
 func findLinks(ctx context.Context, files []source.File, all []*metadata) (*links, error) {
 	l := &links{files, make(map[string]int, len(files)), make([]bool, len(files)), map[string]bool{}, map[string]link{}}
+	isSample := byEnding(IsSample)
 	for i, f := range files {
-		if mediumOf(f.Name) == nil {
+		if !isSample(f.Name) {
 			continue
 		}
 		l.numbers[f.Name] = i

@@ -19,7 +19,9 @@ import (
 // the paths of files: see fileColumn.
 var metadataFiles = map[string]*Format{"metadata.csv": &csvs, "metadata.jsonl": &jsonl, "metadata.parquet": &parquets}
 
-func isMetadata(name string) bool { return metadataFiles[path.Base(name)] != nil }
+func isMetadata(name string) bool {
+	return strings.HasSuffix(withoutEnding(name), "metadata") && metadataFiles[path.Base(name)] != nil
+}
 
 // metadata is some rows of a metadata file.
 type metadata struct {

@@ -153,17 +153,22 @@ var ErrUnknown = errors.New("no known format")
 // Find leaves out files that describe the data. If others have rows in several formats, it
 // fails, since some would be missing.
 func Find(ctx context.Context, files []source.File, one bool) (*Format, []source.File, error) {
-	readme := slices.ContainsFunc(files, func(file source.File) bool { return path.Base(file.Name) == "README.md" })
-	if !one {
-		files = slices.DeleteFunc(slices.Clone(files), func(file source.File) bool { return isNote(file.Name) })
+	others := filesWith(files, byEnding(func(name string) bool { return !IsSample(name) }))
+	readme := slices.ContainsFunc(others, func(file source.File) bool { return path.Base(file.Name) == "README.md" })
+	if data := func(name string) bool { return !isNote(name) }; !one && len(others) > 0 {
+		files, others = filesWith(files, data), filesWith(others, data)
 	}
 	var found *Format
 	var read []source.File
 	sure := false // whether these have rows
 	for _, f := range All {
-		named := slices.DeleteFunc(slices.Clone(files), func(file source.File) bool {
-			return !f.named(file.Name) || found != nil && slices.Contains(found.With, path.Base(file.Name))
-		})
+		named := others
+		if f.IsFolder() {
+			named = files
+		}
+		named = filesWith(named, byEnding(func(name string) bool {
+			return f.named(name) && (found == nil || !slices.Contains(found.With, path.Base(name)))
+		}))
 		fits, aside, err := f.fits(ctx, named, readme)
 		if err != nil {
 			return nil, nil, err
@@ -176,9 +181,7 @@ func Find(ctx context.Context, files []source.File, one bool) (*Format, []source
 			return nil, nil, apart(found, read[0].Name, f, named[0].Name)
 		}
 		found, sure = f, !aside
-		read = slices.DeleteFunc(slices.Clone(files), func(file source.File) bool {
-			return !f.named(file.Name) && !slices.Contains(f.With, path.Base(file.Name))
-		})
+		read = filesWith(files, byEnding(func(name string) bool { return f.named(name) || slices.Contains(f.With, path.Base(name)) }))
 	}
 	if found != nil {
 		return found, read, nil
@@ -200,12 +203,12 @@ func Find(ctx context.Context, files []source.File, one bool) (*Format, []source
 // fits reports whether files with the names of a format have it, and whether they may only
 // describe others.
 func (f *Format) fits(ctx context.Context, named []source.File, readme bool) (fits, aside bool, err error) {
-	some := slices.DeleteFunc(slices.Clone(named), func(file source.File) bool { return file.Size == 0 })
+	some := source.Filter(named, func(file *source.File) bool { return file.Size != 0 })
 	if len(some) == 0 || f.Is == nil {
 		return len(named) > 0, len(some) == 0, nil
 	}
-	if i := slices.IndexFunc(some, func(file source.File) bool { return isMDSIndex(file.Name) }); i > 0 && f.Name == "mds" {
-		some = some[i:] // only the index tells
+	if f.Name == "mds" { // only the index tells
+		some = some[max(0, slices.IndexFunc(some, func(file source.File) bool { return isMDSIndex(file.Name) })):]
 	}
 	for _, file := range some[:min(len(some), 10)] { // the first ones may be damaged
 		head, err := Head(ctx, file)
@@ -235,7 +238,7 @@ func IsNote(name string) bool { return isNote(name) }
 // some.
 func isNote(name string) bool {
 	name = path.Base(name)
-	copied, _ := path.Match("cache-*.arrow", name) // by Python's datasets
+	copied := strings.HasPrefix(name, "cache-") && strings.HasSuffix(name, ".arrow") // by Python's datasets
 	return copied || slices.Contains(notes, name)
 }
 

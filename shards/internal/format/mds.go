@@ -47,7 +47,7 @@ func isMDSIndex(name string) bool { return path.Base(uncompressed(name)) == "ind
 // readIndexes returns the shards of each index, by its name. Streaming's merge_index leaves the
 // indexes of the subdirectories in place: these are left out.
 func readIndexes(ctx context.Context, set *Set) (map[string][]*mdsShard, error) {
-	files := filesWith(set.Files, isMDSIndex)
+	files := slices.Clone(filesWith(set.Files, isMDSIndex))
 	slices.SortStableFunc(files, func(a, b source.File) int { return strings.Count(a.Name, "/") - strings.Count(b.Name, "/") })
 	indexes, merged := map[string][]*mdsShard{}, map[string]bool{}
 	for _, f := range files {

@@ -63,12 +63,31 @@ func isCommonImage(name string) bool {
 	return slices.Contains(imageEndings, ending) || slices.Contains(imageAliases, ending)
 }
 
+// byEnding returns a faster f for one goroutine. For media files and captions, the result of f
+// must depend only on the ending, and f is called once for each ending.
+func byEnding[T any](f func(name string) T) func(name string) T {
+	var endings []string
+	var results []T
+	return func(name string) T {
+		for i, ending := range endings {
+			if strings.HasSuffix(name, ending) {
+				return results[i]
+			}
+		}
+		result := f(name)
+		if ending := path.Ext(name); len(endings) < 8 && (IsSample(ending) || isCaption(ending)) {
+			endings, results = append(endings, ending), append(results, result)
+		}
+		return result
+	}
+}
+
 // mainMedium returns the medium with the most files, or nil if none has any.
 func mainMedium(files []source.File) (most *medium) {
-	counts := map[*medium]int{}
-	for _, f := range files {
-		if m := mediumOf(f.Name); m != nil {
-			if counts[m]++; counts[m] > counts[most] {
+	counts, of := map[*medium]int{}, byEnding(mediumOf)
+	for i := range files {
+		if m := of(files[i].Name); m != nil {
+			if counts[m]++; m != most && counts[m] > counts[most] {
 				most = m
 			}
 		}

@@ -23,7 +23,7 @@ const (
 	walkedOnce = 512 // names that a goroutine takes at a time
 )
 
-// walk lists the files that p selects.
+// walk lists the files that p selects, sorted by name.
 func walk(ctx context.Context, p pattern) ([]File, error) {
 	runs, err := walker{p, make(chan struct{}, walkers)}.dir(ctx, "", nil)
 	return slices.Concat(runs...), err
@@ -68,7 +68,21 @@ func (w walker) dir(ctx context.Context, rel string, above []fs.FileInfo) ([][]F
 		return nil, err
 	}
 	below, err := w.each(len(others), func(i int) ([][]File, error) { return w.entry(ctx, others[i], above) })
-	return append(files, below...), err
+	return mergeRuns(files, below), err
+}
+
+// mergeRuns sorts the runs of a directory's files and those of its other entries by name.
+func mergeRuns(files, below [][]File) (runs [][]File) {
+	below = slices.DeleteFunc(below, func(run []File) bool { return len(run) == 0 })
+	slices.SortFunc(below, func(a, b []File) int { return strings.Compare(a[0].Name, b[0].Name) })
+	for _, run := range files {
+		for ; len(run) > 0 && len(below) > 0 && below[0][0].Name < run[len(run)-1].Name; below = below[1:] {
+			n := slices.IndexFunc(run, func(f File) bool { return f.Name > below[0][0].Name })
+			runs, run = append(runs, run[:n], below[0]), run[n:]
+		}
+		runs = append(runs, run)
+	}
+	return append(runs, below...)
 }
 
 // regular returns the selected files in a directory that statRegular knows, and the paths of the

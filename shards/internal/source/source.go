@@ -120,6 +120,9 @@ func ListAll(ctx context.Context, path string) ([]File, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(found) == 1 && !IsRemote(path) && Ascending(found[0]) {
+		return found[0], nil
+	}
 	// URLs that differ only in their queries have the same name, and may be different files.
 	order := func(a, b File) int { return cmp.Compare(cmp.Or(a.address, a.Name), cmp.Or(b.address, b.Name)) }
 	files := slices.Concat(found...)

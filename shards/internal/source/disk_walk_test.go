@@ -1,0 +1,36 @@
+package source
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestWalkIsSortedAndAgreesWithStat(t *testing.T) {
+	dir, names := t.TempDir(), []string{"1/a", "1/a-/b", "1/b", "1-x/a", "z/a"}
+	for i := range walkedOnce + 10 {
+		if names = append(names, fmt.Sprint(i, ".jpg")); i%10 == 0 {
+			names = append(names, fmt.Sprint(i, "/a"))
+		}
+	}
+	var want []File
+	for _, name := range names {
+		name = filepath.Join(dir, name)
+		made := errors.Join(os.MkdirAll(filepath.Dir(name), 0o777), os.WriteFile(name, []byte(name), 0o666))
+		info, err := os.Stat(name)
+		if made != nil || err != nil {
+			t.Fatal(made, err)
+		}
+		f := describe(name, info)
+		f.Root = dir
+		want = append(want, f)
+	}
+	slices.SortFunc(want, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
+	if got, err := walk(t.Context(), pattern{base: dir + "/"}); err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %v, %v\nwant %v", got, err, want)
+	}
+}
