@@ -8,6 +8,8 @@ import (
 	"math/rand/v2"
 	"os"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
 )
 
 // photo returns a JPEG file like those of ImageNet: 500×375 pixels, 4:2:0, about
@@ -63,6 +65,7 @@ func BenchmarkDecode(b *testing.B) {
 
 func benchmarkDecode(b *testing.B) {
 	file := photo(b)
+	random := func(_, sample int) *rand.Rand { return rand.New(rand.NewPCG(1, uint64(sample))) }
 	for _, c := range []struct {
 		name string
 		d    Decoder
@@ -70,13 +73,15 @@ func benchmarkDecode(b *testing.B) {
 		{"whole", Decoder{Width: 500, Height: 375}},
 		{"planar", Decoder{Width: 500, Height: 375, Planar: true}},
 		{"center224", Decoder{Width: 224, Height: 224, Crop: Center(256)}},
+		{"bicubic224", Decoder{Width: 224, Height: 224, Resize: 256, Interpolation: Bicubic}},
+		{"training", Decoder{Width: 224, Height: 224, Crop: Random(random), Flip: random, Planar: true, Type: batch.Float32, Std: []float64{0.25}}},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			dst := make([]byte, 3*c.d.Width*c.d.Height)
+			dst := make([]byte, 3*c.d.Width*c.d.Height*c.d.valueType().Size())
 			b.SetBytes(int64(len(file)))
 			b.ReportAllocs()
-			for b.Loop() {
-				if err := c.d.Decode(dst, file, 0, 0); err != nil {
+			for sample := 0; b.Loop(); sample++ {
+				if err := c.d.Decode(dst, file, 0, sample); err != nil {
 					b.Fatal(err)
 				}
 			}

@@ -4,11 +4,14 @@ import (
 	"image"
 	"strings"
 	"sync"
+
+	"github.com/shardfeed/shardfeed/shards/images/internal/baseline"
 )
 
 // codec decodes images. It reuses its memory.
 type codec struct {
 	scaler
+	fast  baseline.Decoder
 	sums  []uint64 // chroma samples of a line
 	line  []uint64 // the YCbCr pixels of a line
 	pix   []byte   // the pixels from libjpeg-turbo
@@ -52,6 +55,9 @@ func (c *codec) decode(dst []byte, s source, part image.Rectangle, to target) er
 // only if that is asked for. m may be nil for a JPEG file.
 func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) (m image.Image, read readLine, err error) {
 	if s.turbo != nil {
+		if reduced == 1 && c.fast.Decode(s.file, used) {
+			return nil, func(line []byte, x, y int) []byte { return c.fast.Line(x, y, len(line)/4) }, nil
+		}
 		read, err = c.decodeTurbo(s, reduced)
 		return nil, read, err
 	}

@@ -1,0 +1,165 @@
+package baseline
+
+import (
+	"image"
+	"slices"
+
+	"golang.org/x/sys/cpu"
+)
+
+// margin is the number of bytes before and after each line of a plane. Vectors reach into it.
+const margin = 32
+
+// plane has the samples of a component in the decoded units.
+type plane struct {
+	samples []byte
+	stride  int
+	unit    image.Point // in samples
+	corner  image.Point // the first sample
+}
+
+// from returns the samples from (x, y) on.
+func (p *plane) from(x, y int) []byte {
+	return p.samples[(y-p.corner.Y)*p.stride+margin+x-p.corner.X:]
+}
+
+// Decoder decodes files, and reuses its memory. The zero Decoder is ready to use.
+type Decoder struct {
+	buffers  *buffers
+	scan     scan
+	planes   [3]plane
+	gray     bool
+	sampling image.Point
+	chroma   image.Point // the size of the chroma planes of the whole image
+	line     []byte
+}
+
+// buffers are allocated on their own, which aligns them for vectors.
+type buffers struct {
+	blocks, skipped [maxBlocks]pair
+	quant           [3]pair
+}
+
+// Decode decodes a part of an image, and reports whether it could. It keeps no reference to file.
+func (d *Decoder) Decode(file []byte, part image.Rectangle) bool {
+	var h header
+	rest, ok := h.parse(file)
+	defer func() { d.scan.rest = nil }()
+	if !ok || !cpu.X86.HasAVX2 || !cpu.X86.HasBMI2 || part.Empty() || !part.In(image.Rectangle{Max: h.size}) || !d.scan.begin(&h, rest) {
+		return false
+	}
+	unit := h.sampling.Mul(8)
+	all := covering(image.Rectangle{Max: h.size}, unit)
+	used := covering(part.Inset(-1), unit).Intersect(all) // chroma is interpolated from neighbors
+	d.prepare(&h, used)
+	for y := range all.Max.Y {
+		for x := range all.Max.X {
+			inside, half, to := image.Pt(x, y).In(used), (x-used.Min.X)&1, &d.buffers.skipped
+			if inside {
+				to = &d.buffers.blocks
+			}
+			if !d.scan.next(to, half) {
+				return false
+			}
+			if inside && (half == 1 || x == used.Max.X-1) {
+				d.transform(h.components(), x-half, y)
+			}
+		}
+	}
+	for i := 1; i < h.components(); i++ {
+		d.planes[i].repeatEdges(used.Min.X == 0, used.Max.X == all.Max.X, d.chroma.X)
+	}
+	return d.scan.endsWith(eoi)
+}
+
+// covering returns the cells of a grid that a rectangle touches.
+func covering(r image.Rectangle, cell image.Point) image.Rectangle {
+	return image.Rect(r.Min.X/cell.X, r.Min.Y/cell.Y, (r.Max.X+cell.X-1)/cell.X, (r.Max.Y+cell.Y-1)/cell.Y)
+}
+
+// prepare makes room for the used units.
+func (d *Decoder) prepare(h *header, used image.Rectangle) {
+	if d.buffers == nil {
+		d.buffers = new(buffers)
+	}
+	clear(d.buffers.blocks[:])
+	d.gray, d.sampling, d.chroma = h.components() == 1, h.sampling, covering(image.Rectangle{Max: h.size}, h.sampling).Max
+	for i := range h.components() {
+		p, quant := &d.planes[i], &d.buffers.quant[i]
+		if p.unit = image.Pt(8, 8); i == 0 {
+			p.unit = h.sampling.Mul(8)
+		}
+		p.corner, p.stride = image.Pt(used.Min.X*p.unit.X, used.Min.Y*p.unit.Y), used.Dx()*p.unit.X+2*margin
+		p.samples = resized(p.samples, p.stride*used.Dy()*p.unit.Y)
+		for k, q := range h.quant[h.frame[3*i+2]] {
+			quant[places[k]], quant[places[k]+8] = int16(q), int16(q)
+		}
+	}
+}
+
+// transform computes the samples of the unit (x, y) and the next, which may lie in the margin.
+func (d *Decoder) transform(components, x, y int) {
+	blocks := d.buffers.blocks[:]
+	for i := range components {
+		p := &d.planes[i]
+		samples := p.from(x*p.unit.X, y*p.unit.Y)
+		for top := 0; top < p.unit.Y; top += 8 {
+			for left := 0; left < p.unit.X; left += 8 {
+				idct(samples[top*p.stride+left:][:7*p.stride+p.unit.X+8], p.unit.X, p.stride, &blocks[0], &d.buffers.quant[i], idctWeights)
+				blocks = blocks[1:]
+			}
+		}
+	}
+}
+
+// repeatEdges gives the samples at the edges of the image a neighbor.
+func (p *plane) repeatEdges(left, right bool, width int) {
+	for line := range slices.Chunk(p.samples, p.stride) {
+		if left {
+			line[margin-1] = line[margin]
+		}
+		if end := margin + width - p.corner.X; right {
+			line[end] = line[end-1]
+		}
+	}
+}
+
+// Line returns n pixels of the part from (x, y) on, as RGBA. They are valid until the next call.
+func (d *Decoder) Line(x, y, n int) []byte {
+	odd := x % 2
+	x, n = x-odd, n+odd
+	whole := (n + 31) &^ 31
+	d.line = resized(d.line, 4*whole)
+	luma, cb, cr := d.planes[0].from(x, y)[:whole], &d.planes[1], &d.planes[2]
+	switch {
+	case d.gray:
+		convertGray(d.line, luma)
+	case d.sampling.X == 1:
+		convert(d.line, luma, cb.from(x, y)[:whole], cr.from(x, y)[:whole])
+	case d.sampling.Y == 1:
+		convertHalved(d.line, luma, cb.from(x/2-1, y), cr.from(x/2-1, y), 0, 4, 8)
+	default:
+		near := y / 2
+		far := min(max(near-1+y%2*2, 0), d.chroma.Y-1)
+		_ = cb.from(x/2-1, far)[whole/2+1]
+		convertHalved(d.line, luma, cb.from(x/2-1, near), cr.from(x/2-1, near), (far-near)*cb.stride, 8, 7)
+	}
+	return d.line[4*odd : 4*n]
+}
+
+func resized(s []byte, n int) []byte { return slices.Grow(s[:0], n)[:n] }
+
+// convert converts a multiple of 32 pixels to RGBA.
+//
+//go:noescape
+func convert(dst, luma, cb, cr []byte)
+
+//go:noescape
+func convertGray(dst, luma []byte)
+
+// convertHalved is convert with a chroma sample for two pixels. cb and cr begin one sample early.
+// In each direction, the nearest sample weighs 3/4 and the next 1/4. The next line is far bytes away.
+// Even and odd pixels are rounded by adding so many sixteenths.
+//
+//go:noescape
+func convertHalved(dst, luma, cb, cr []byte, far int, even, odd int16)

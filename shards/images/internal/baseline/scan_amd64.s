@@ -1,0 +1,151 @@
+#include "go_asm.h"
+#include "textflag.h"
+
+#define INDEX AX   // of an entry
+#define BITS BX    // the next bits, from the highest on
+#define LENGTH CX
+#define COUNT DX   // how many of BITS lie before NEXT
+#define NEXT SI
+#define BLOCK DI
+#define TABLE R8
+#define K R9       // the last coefficient, in zigzag order
+#define PLACES R10
+#define CODER R11
+#define FIRST R12  // K after the first coefficient of an entry
+
+// REFILL makes all BITS valid, and COUNT at least 56.
+#define REFILL \
+	MOVBEQ (NEXT), R13     \
+	SHRXQ  COUNT, R13, R13 \
+	ORQ    R13, BITS       \
+	MOVL   $63, R13        \
+	SUBL   COUNT, R13      \
+	SHRL   $3, R13         \
+	ADDQ   R13, NEXT       \
+	ORL    $56, COUNT
+
+#define PEEK(n) \
+	MOVL  $(64-n), INDEX \
+	SHRXQ INDEX, BITS, INDEX
+
+#define CONSUME \
+	SHLXQ LENGTH, BITS, BITS \
+	SUBL  LENGTH, COUNT
+
+// VALUE sets R14 to the last value of the entry.
+#define VALUE \
+	XORL  R14, R14       \
+	SUBL  LENGTH, R14    \
+	SHRXQ R14, BITS, R14 \
+	ADDW  6(TABLE)(INDEX*8), R14
+
+// LONG follows an entry for codes that are longer than an index of n bits.
+#define LONG(n) \
+	MOVWLZX 6(TABLE)(INDEX*8), R13              \
+	TESTL   R13, R13                            \
+	JEQ     bad                                 \
+	PEEK(const_longBits)                        \
+	ANDL    $((1<<(const_longBits-n))-1), INDEX \
+	ADDL    R13, INDEX
+
+// STORE stores the coefficients of the entry. It consumes them, unless they reach the block's end.
+#define STORE \
+	MOVBLZX (TABLE)(INDEX*8), LENGTH \
+	MOVBLZX 2(TABLE)(INDEX*8), FIRST \
+	ADDL    K, FIRST                 \
+	MOVBLZX 3(TABLE)(INDEX*8), K     \
+	ADDL    FIRST, K                 \
+	MOVBLZX (PLACES)(FIRST*1), R13   \
+	MOVWLZX 4(TABLE)(INDEX*8), R14   \
+	MOVW    R14, (BLOCK)(R13*2)      \
+	MOVBLZX (PLACES)(K*1), R13       \
+	VALUE                            \
+	MOVW    R14, (BLOCK)(R13*2)      \
+	CMPL    K, $63                   \
+	JCC     end                      \
+	CONSUME
+
+// func readUnit(to *int16, coders []coder, data []byte, position int, places *[256]byte) int
+//
+// Each lookup waits for the one before, so as little as possible lies between them. Two entries
+// consume at most 27+21 bits. The next index is thus known before a refill.
+TEXT ·readUnit(SB), NOSPLIT, $0-80
+	MOVQ to+0(FP), BLOCK
+	MOVQ coders_base+8(FP), CODER
+	MOVQ coders_len+16(FP), R15
+	MOVQ places+64(FP), PLACES
+	MOVQ position+56(FP), NEXT
+	MOVL NEXT, LENGTH
+	ANDL $7, LENGTH
+	SHRQ $3, NEXT
+	ADDQ data_base+32(FP), NEXT
+	XORL BITS, BITS
+	XORL COUNT, COUNT
+	REFILL
+	CONSUME
+
+block:
+	MOVQ coder_dc(CODER), TABLE
+	PEEK(const_dcBits)
+	REFILL
+
+dc:
+	MOVBLZX (TABLE)(INDEX*8), LENGTH
+	TESTL   LENGTH, LENGTH
+	JEQ     longDC
+	VALUE
+	CONSUME
+	MOVQ    coder_last(CODER), R13
+	ADDW    (R13), R14
+	MOVW    R14, (R13)
+	MOVW    R14, (BLOCK)
+	MOVQ    coder_ac(CODER), TABLE
+	XORL    K, K
+	PCALIGN $32
+
+two:
+	PEEK(const_acBits)
+	REFILL
+
+ac:
+	STORE
+	PEEK(const_acBits)
+	STORE
+	JMP two
+
+end:
+	TESTL LENGTH, LENGTH
+	JEQ   longAC
+
+	// If the first coefficient ends the block, the other bits belong to the next one.
+	MOVBLZX 1(TABLE)(INDEX*8), R13
+	CMPL    FIRST, $63
+	CMOVLCC R13, LENGTH
+	CMOVLCC FIRST, K
+	CONSUME
+	TESTL   $64, K // a run of zeros has left the block
+	JNE     bad
+
+	ADDQ $(2*const_pairValues), BLOCK
+	ADDQ $coder__size, CODER
+	DECQ R15
+	JNE  block
+	SUBQ data_base+32(FP), NEXT
+	SHLQ $3, NEXT
+	SUBQ COUNT, NEXT
+	MOVQ NEXT, ret+72(FP)
+	RET
+
+longDC:
+	LONG(const_dcBits)
+	JMP dc
+
+longAC:
+	SUBL $const_endOfBlock, K
+	REFILL
+	LONG(const_acBits)
+	JMP  ac
+
+bad:
+	MOVQ $-1, ret+72(FP)
+	RET
