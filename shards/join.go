@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
@@ -19,7 +20,7 @@ import (
 // the error wraps fs.ErrExist.
 //
 // If Join is interrupted, call it again. Several processes may do so at the same time. The
-// caller removes the directories of the tables, which are empty but for index.json.
+// caller removes the directories of the tables, which then have no shards.
 func Join(dir string, tables ...string) error {
 	if err := join(dir, tables); err != nil {
 		return fmt.Errorf("shards: %w", err)
@@ -35,6 +36,7 @@ func join(dir string, tables []string) error {
 		return err
 	}
 	all := manifest.Manifest{}
+	var lengths []histogram.Shard
 	for i, table := range tables {
 		index, err := manifest.Read(table)
 		if err != nil {
@@ -45,6 +47,11 @@ func join(dir string, tables []string) error {
 		} else if err := schema.SameFields(tables[0], all.Schema, table, index.Schema); err != nil {
 			return err
 		}
+		stored, err := histogramsIn(table, index)
+		if err != nil {
+			return err
+		}
+		lengths = append(lengths, stored...)
 		for _, s := range index.Shards {
 			from := filepath.Join(table, s.Name)
 			s.Name = mapped.ShardName(len(all.Shards))
@@ -71,10 +78,25 @@ func join(dir string, tables []string) error {
 		return err
 	}
 	defer os.RemoveAll(temp)
-	if err := all.Write(temp, true); err != nil {
+	if err := errors.Join(all.Write(temp, true), histogram.Write(temp, lengths)); err != nil {
+		return err
+	}
+	if err := os.Rename(filepath.Join(temp, histogram.FileName), filepath.Join(dir, histogram.FileName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return os.Rename(filepath.Join(temp, manifest.Name), filepath.Join(dir, manifest.Name))
+}
+
+// histogramsIn returns the stored lengths of each shard of a table. They may have no columns.
+func histogramsIn(table string, index *manifest.Manifest) ([]histogram.Shard, error) {
+	stored, err := histogram.Read(table, len(index.Shards))
+	if stored != nil || err != nil {
+		return stored, err
+	}
+	for _, s := range index.Shards {
+		stored = append(stored, histogram.Shard{Rows: s.Rows, Sum: s.CRC32C})
+	}
+	return stored, nil
 }
 
 // checkVacant returns an error if joining the tables would overwrite a file in dir.
@@ -84,6 +106,9 @@ func checkVacant(dir string, tables []string) error {
 	}
 	if _, err := manifest.Read(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return taken(manifest.Name)
+	}
+	if _, err := histogram.Read(dir, 0); err != nil {
+		return taken(histogram.FileName)
 	}
 	n := 0
 	for _, table := range tables {

@@ -1,9 +1,14 @@
 package shards
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
+
+	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 )
 
 // LengthsIn returns the lengths of the rows first to end-1 in a column of lists, after
@@ -37,16 +42,47 @@ func (t *Table) LengthsIn(ctx context.Context, column string, first, end int) ([
 // reads a data file: counts is nil if the lengths weren't stored. Several goroutines may call it.
 func (t *Table) StoredLengths(ctx context.Context, column string) (counts func(shard int) (map[int]int, error), err error) {
 	i, err := t.listColumn(column)
-	if err != nil || t.columns[i].Ragged() {
+	if err != nil {
 		return nil, err
 	}
-	rows := t.Rows()
-	return func(shard int) (map[int]int, error) {
-		if rows[shard] == 0 {
-			return map[int]int{}, nil
+	c, rows := t.columns[i], t.Rows()
+	var groups [][]histogram.Shard
+	if c.Ragged() {
+		stored, err := t.histograms(ctx)
+		lacks := func(s histogram.Shard) bool { return s.Rows > 0 && s.Columns[column] == nil }
+		if groups = histogram.Group(stored, rows); err != nil || groups == nil || slices.ContainsFunc(stored, lacks) {
+			return nil, err
 		}
-		return map[int]int{t.columns[i].Shape[0]: rows[shard]}, nil
+	}
+	return func(shard int) (map[int]int, error) {
+		switch {
+		case shard < 0 || shard >= len(rows):
+			return nil, fmt.Errorf("shards: shard %d is out of range: there are %d", shard, len(rows))
+		case rows[shard] == 0:
+			return map[int]int{}, nil
+		case !c.Ragged():
+			return map[int]int{c.Shape[0]: rows[shard]}, nil
+		}
+		counts, err := histogram.Sum(groups[shard], column, cmp.Or(t.maxLength, math.MaxInt))
+		if err != nil {
+			return nil, fmt.Errorf("shards: column %q of shard %d: %w: write or index the data again", column, shard, err)
+		}
+		return counts, nil
 	}, nil
+}
+
+// histograms reads the stored lengths of a table. They are nil if it has none.
+type histograms func(context.Context) ([]histogram.Shard, error)
+
+// histogramsOf reads nothing yet. opened has the settings for remote files.
+func histogramsOf(opened context.Context, found *discover.Found) histograms {
+	files := found.ArrowFiles()
+	return func(caller context.Context) ([]histogram.Shard, error) {
+		ctx, cancel := context.WithCancelCause(context.WithoutCancel(opened))
+		defer cancel(nil)
+		defer context.AfterFunc(caller, func() { cancel(context.Cause(caller)) })()
+		return discover.Histograms(ctx, files)
+	}
 }
 
 // listColumn returns the index of a column that has lists of numbers or booleans.

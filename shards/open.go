@@ -42,6 +42,7 @@ func Open(path string, opts Options) (*Table, error) {
 	}
 	t := &Table{rows: rows, unpin: unpin, oldRows: strings.Join(found.OldRows, ", and ")}
 	t.version, t.maxLength = versionOf(rows, found.Files, opts), opts.MaxLength
+	t.histograms = histogramsOf(opts.Context, found)
 	for _, c := range rows.Columns() {
 		t.columns = append(t.columns, Column(c))
 	}

@@ -45,8 +45,9 @@ type Table struct {
 	unpin   func() // see cachedir.Pin
 	oldRows string
 
-	version   string
-	maxLength int
+	version    string
+	maxLength  int
+	histograms histograms
 }
 
 // Read returns a batch with the rows step.Samples, in that order. The caller

@@ -54,6 +54,10 @@ func VerifyWith(path string, opts Options, decode func(image []byte) error, repo
 	all, err := discover.FindAll(ctx, path, opts.finding())
 	for _, found := range all {
 		v := verifyFound(ctx, redact.Path(path), found, opts.decodingOf(found).Format, decode, report)
+		if _, err := histogramsOf(ctx, found)(ctx); err != nil {
+			v.Files, v.Bad = v.Files+1, v.Bad+1
+			report(problemOf(path, err))
+		}
 		sum = Verified{sum.Files + v.Files, sum.Bad + v.Bad, sum.Rows + v.Rows}
 	}
 	for _, message := range warnings() {

@@ -19,7 +19,8 @@ type WriterConfig struct {
 }
 
 // Writer writes a table to a directory: shards part-00000.arrow, part-00001.arrow
-// and so on, and an index.json with their checksums. The directory appears when
+// and so on, and an index.json with their checksums. For lists of integers it also
+// stores what [Table.StoredLengths] returns. The directory appears when
 // Close succeeds. A Writer must not be used by several goroutines at once.
 type Writer struct{ shards *mapped.Writer }
 

@@ -172,12 +172,13 @@ const layers = `
 source    <
 schema    <
 cpucache  <
+histogram <
 strips    < cpucache
 ipcfile   < source schema strips
 manifest  < ipcfile
 format    < source schema ipcfile
-discover  < source ipcfile manifest format
-mapped    < source schema ipcfile manifest cpucache strips
+discover  < histogram source ipcfile manifest format
+mapped    < histogram source schema ipcfile manifest cpucache strips
 cache     < source schema ipcfile manifest format mapped
 `
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
@@ -43,6 +44,8 @@ type Writer struct {
 	sizes  []int             // of rows or items: see schema.Sizes
 	ragged bool              // whether any column is
 	err    error
+
+	lengths histograms // has none if the table is volatile
 
 	file                    *shardFile     // the current shard, or nil between shards
 	pending                 []batch.Column // the current record batch
@@ -330,6 +333,9 @@ func (w *Writer) flush() (err error) {
 			w.null[i].Values = extend(null.Values, valuesBefore(&w.pending[i], w.record.rows))
 		}
 	}
+	if !w.Config.Volatile {
+		w.lengths.add(w.pending, w.Config.Kinds)
+	}
 	err = w.file.Write(w.pending, w.null)
 	clear(w.null)
 	for i := range w.pending {
@@ -353,6 +359,7 @@ func (w *Writer) finish() error {
 		return err
 	}
 	w.index.Shards = append(w.index.Shards, manifest.Shard{Name: ShardName(len(w.index.Shards)), Rows: w.shard.rows, Bytes: bytes, CRC32C: manifest.Checksum(crc)})
+	w.lengths.finish(w.index.Shards[len(w.index.Shards)-1])
 	w.file, w.shard = nil, size{}
 	return nil
 }
@@ -375,7 +382,7 @@ func (w *Writer) Close() error {
 		return w.err
 	}
 	w.index.Schema = elementsAt(w.index.Schema, w.stored())
-	err := w.index.Write(w.temp.Name, !w.Config.Volatile)
+	err := errors.Join(w.index.Write(w.temp.Name, !w.Config.Volatile), histogram.Write(w.temp.Name, w.lengths.done))
 	if err == nil {
 		err = w.temp.Rename(w.dir)
 	}

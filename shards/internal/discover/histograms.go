@@ -1,0 +1,121 @@
+package discover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/histogram"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// ArrowFiles returns the files in the order of their rows, or nil if they have another format.
+func (d *Found) ArrowFiles() (files []source.File) {
+	if d.Format != nil && d.Format.Name == "arrow" {
+		return d.Files
+	} else if d.Shards == nil {
+		return nil
+	}
+	at := make(map[string]int, len(d.Files))
+	for i, f := range d.Files {
+		at[f.Name] = i
+	}
+	for _, name := range d.Shards {
+		i, ok := at[name]
+		if !ok {
+			return nil
+		}
+		files = append(files, d.Files[i])
+	}
+	return files
+}
+
+// Histograms returns the lengths that are stored beside shards, or nil unless all have some.
+func Histograms(ctx context.Context, shards []source.File) (all []histogram.Shard, err error) {
+	dirs := map[string]map[sized]histogram.Shard{}
+	for _, f := range shards {
+		dir, name := filepath.Split(f.Name)
+		if dirs[dir] == nil {
+			if dirs[dir], err = histogramsBeside(ctx, f); err != nil {
+				return nil, err
+			}
+		}
+		s, ok := dirs[dir][sized{name, f.Size}]
+		if !ok {
+			return nil, nil
+		}
+		all = append(all, s)
+	}
+	return all, nil
+}
+
+type sized struct {
+	name string
+	size int64
+}
+
+// histogramsBeside returns the histograms in a shard's directory that agree with its index.json.
+func histogramsBeside(ctx context.Context, shard source.File) (map[sized]histogram.Shard, error) {
+	name, data, err := readBeside(ctx, shard, histogram.FileName)
+	var text []byte
+	if err == nil {
+		_, text, err = readBeside(ctx, shard, manifest.Name)
+	}
+	damaged := &ipcfile.Error{File: name, Batch: -1, Err: fmt.Errorf("%w: copy the file again, or remove it", histogram.ErrDamaged)}
+	if errors.Is(err, histogram.ErrDamaged) {
+		return nil, damaged
+	} else if err != nil { // the rows have the lengths, too, and may be in the cache
+		if !errors.Is(err, fs.ErrNotExist) && ctx.Err() == nil {
+			format.Warn(ctx, fmt.Sprintf("stored lengths aren't used: %v", err))
+		}
+		return nil, context.Cause(ctx)
+	}
+	index, err := manifest.Parse(manifest.Name, text)
+	if err != nil { // it isn't ours
+		return nil, nil
+	}
+	stored, err := histogram.Parse(data, len(index.Shards))
+	if errors.Is(err, histogram.ErrDamaged) {
+		return nil, damaged
+	}
+	found := map[sized]histogram.Shard{}
+	for i, s := range stored {
+		if listed := index.Shards[i]; listed.CRC32C == s.Sum && listed.Rows == s.Rows {
+			found[sized{listed.Name, listed.Bytes}] = s
+		}
+	}
+	if len(found) < len(index.Shards) {
+		format.Warn(ctx, name+": not used, since it was written for other shards")
+		return nil, nil
+	}
+	return found, nil
+}
+
+// readBeside is like download for a file beside another, of any size.
+func readBeside(ctx context.Context, other source.File, name string) (path string, data []byte, err error) {
+	f, err := source.Beside(ctx, other, name)
+	if err != nil {
+		return "", nil, err
+	}
+	key := f
+	key.Name += "#whole"
+	data, err = source.Head(ctx, key, func() ([]byte, error) {
+		r, err := source.Stream(ctx, f)
+		if err != nil {
+			return nil, err
+		}
+		defer r.Close()
+		data, err := io.ReadAll(r)
+		if err == nil && name == histogram.FileName { // so that a damaged one isn't stored
+			_, err = histogram.Parse(data, 0)
+		}
+		return data, err
+	})
+	return f.Name, data, err
+}

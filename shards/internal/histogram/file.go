@@ -1,0 +1,39 @@
+package histogram
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// Read parses the file in dir. It returns nil if there is none.
+func Read(dir string, count int) ([]Shard, error) {
+	name := filepath.Join(dir, FileName)
+	data, err := os.ReadFile(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	shards, err := Parse(data, count)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w: remove the file", name, err)
+	}
+	return shards, nil
+}
+
+// Write writes the file into dir and syncs it, unless no shard has a histogram.
+func Write(dir string, shards []Shard) error {
+	data := Format(shards)
+	if data == nil {
+		return nil
+	}
+	f, err := os.Create(filepath.Join(dir, FileName))
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(data)
+	return errors.Join(err, f.Sync(), f.Close())
+}

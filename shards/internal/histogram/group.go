@@ -1,0 +1,35 @@
+package histogram
+
+// Group returns the pieces that make up each shard of a table, whose shards have these rows. It
+// leaves out pieces without rows, and returns nil if a shard ends within a piece.
+func Group(pieces []Shard, rows []int) [][]Shard {
+	groups, i, have := make([][]Shard, len(rows)), 0, 0
+	skipFull := func() {
+		for i < len(rows) && have == rows[i] {
+			i, have = i+1, 0
+		}
+	}
+	for _, p := range pieces {
+		if skipFull(); p.Rows == 0 {
+			continue
+		} else if i == len(rows) || p.Rows > rows[i]-have {
+			return nil
+		}
+		groups[i], have = append(groups[i], p), have+p.Rows
+	}
+	if skipFull(); i < len(rows) {
+		return nil
+	}
+	return groups
+}
+
+// Sum returns the histogram of a column in some pieces. Lengths are cut at most.
+func Sum(pieces []Shard, column string, most int) (map[int]int, error) {
+	rows := map[int]int{}
+	for _, p := range pieces {
+		if n, err := p.Columns[column].AddTo(rows, most); err != nil || n != p.Rows {
+			return nil, ErrDamaged
+		}
+	}
+	return rows, nil
+}

@@ -1,0 +1,41 @@
+package mapped
+
+import (
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/histogram"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+)
+
+// histograms counts the lengths of the lists of integers that a Writer writes.
+type histograms struct {
+	done []histogram.Shard
+	open map[string]map[int]int // of the current shard, by column
+}
+
+func (h *histograms) add(columns []batch.Column, kinds map[string]string) {
+	for _, c := range columns {
+		bytes := c.Type == batch.Uint8 && len(c.Shape) == 1 && kinds[c.Name] != "number"
+		if !c.Ragged() || c.Type >= batch.Float16 || bytes {
+			continue
+		}
+		if h.open == nil {
+			h.open = map[string]map[int]int{}
+		}
+		rows := h.open[c.Name]
+		if rows == nil {
+			rows = map[int]int{}
+			h.open[c.Name] = rows
+		}
+		for i := range c.Rows {
+			rows[int(c.Offsets[i+1]-c.Offsets[i])]++
+		}
+	}
+}
+
+func (h *histograms) finish(s manifest.Shard) {
+	columns := map[string]histogram.Counts{}
+	for name, rows := range h.open {
+		columns[name] = histogram.Encode(rows)
+	}
+	h.done, h.open = append(h.done, histogram.Shard{Rows: s.Rows, Sum: s.CRC32C, Columns: columns}), nil
+}

@@ -1,0 +1,101 @@
+package shards_test
+
+import (
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// checkStored compares the stored lengths of a column with those of its rows.
+func checkStored(t *testing.T, s *shards.Table, column string) {
+	t.Helper()
+	counts, err := s.StoredLengths(t.Context(), column)
+	if counts == nil {
+		t.Fatalf("no stored lengths: %v", err)
+	}
+	first := 0
+	for shard, rows := range s.Rows() {
+		lengths, err := s.LengthsIn(t.Context(), column, first, first+rows)
+		if err != nil {
+			t.Fatal(err)
+		}
+		want := map[int]int{}
+		for _, n := range lengths {
+			want[n]++
+		}
+		if got, err := counts(shard); err != nil || !maps.Equal(got, want) {
+			t.Fatalf("shard %d: got %v, %v, want %v", shard, got, err, want)
+		}
+		first += rows
+	}
+}
+
+func TestStoredLengths(t *testing.T) {
+	dir := t.TempDir()
+	if err := shards.Join(dir, ragged(50).write(t, 20, 3), ragged(0).write(t, 0, 0), ragged(31).write(t, 9, 0)); err != nil {
+		t.Fatal(err)
+	}
+	checkStored(t, open(t, dir, shards.Options{}), "tokens")
+	checkStored(t, open(t, dir+"/*[15].arrow", shards.Options{MaxLength: 2}), "tokens")
+	checkStored(t, open(t, small(9).write(t, 5, 0), shards.Options{}), "image")
+	if counts, err := open(t, dir, shards.Options{}).StoredLengths(t.Context(), "boxes"); counts != nil || err != nil {
+		t.Errorf("floats have stored lengths, or %v", err)
+	}
+
+	defer shards.SetSmall(0)()
+	defer shards.SetJoinedParts(2)()
+	var ofShards, ofLengths atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, ".arrow") {
+			ofShards.Add(1)
+		} else if r.URL.Path == "/.lengths" {
+			ofLengths.Add(1)
+		}
+		http.FileServer(http.Dir(dir)).ServeHTTP(w, r)
+	}))
+	defer server.Close()
+	s := open(t, server.URL+"/part-0000{0..7}.arrow", shards.Options{Cache: t.TempDir()})
+	if ofShards.Store(0); ofLengths.Load() > 0 || len(s.Rows()) >= 7 {
+		t.Errorf("Open has asked %d times for the lengths, and joined the files to %v", ofLengths.Load(), s.Rows())
+	}
+	if _, err := s.StoredLengths(t.Context(), "tokens"); err != nil || ofShards.Load() > 0 {
+		t.Errorf("%d requests for shards, and %v", ofShards.Load(), err)
+	}
+	checkStored(t, s, "tokens")
+}
+
+func TestWrongStoredLengths(t *testing.T) {
+	dir, said := ragged(50).write(t, 20, 0), ""
+	s, name := open(t, dir, shards.Options{Warn: func(text string) { said = text }}), filepath.Join(dir, ".lengths")
+	for _, c := range []struct {
+		change func() error
+		want   string
+		bad    int
+	}{
+		{func() error { return copyFile(filepath.Join(ragged(51).write(t, 20, 0), ".lengths"), name) }, name + ": not used", 0},
+		{func() error { return os.Truncate(name, 40) }, name + ": the stored lengths are damaged", 1},
+		{func() error { return os.Remove(name) }, "", 0},
+	} {
+		if err := c.change(); err != nil {
+			t.Fatal(err)
+		}
+		said = ""
+		counts, err := s.StoredLengths(t.Context(), "tokens")
+		if err != nil {
+			said = err.Error()
+		}
+		if counts != nil || !strings.Contains(said, c.want) || c.want == "" && said != "" {
+			t.Errorf("got counts, or %q instead of %q", said, c.want)
+		}
+		if v, err := shards.VerifyWith(dir, shards.Options{Warn: func(string) {}}, nil, func(shards.Problem) {}); err != nil || v.Bad != c.bad {
+			t.Errorf("%q: Verify gives %+v, %v", c.want, v, err)
+		}
+	}
+}
