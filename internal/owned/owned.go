@@ -15,7 +15,7 @@ import (
 )
 
 // Table matches the files of a shards.Writer.
-const Table = `part-\d{5,}\.arrow|index\.json`
+const Table = `part-\d{5,}\.arrow|index\.json|\.lengths`
 
 // Layout describes the files that shardfeed writes to a directory.
 type Layout struct{ paths *regexp.Regexp }
