@@ -26,6 +26,14 @@ const (
 	mostShards       = 1 << 24
 )
 
+const lanesHelp = "most shards that all ranks read at the same time (0 means 128 for --order interleaved, 1024 for streaming)"
+
+// followsShards reports whether an order depends on the shards.
+func followsShards(order string) bool {
+	name, _, _ := strings.Cut(order, ":")
+	return name == "interleaved" || name == "lanes" || name == "streaming"
+}
+
 // sampleOptions are the options of sample.
 type sampleOptions struct {
 	d           sampler.Distributed
@@ -60,7 +68,7 @@ global batch STEP. --when SAMPLE does the reverse, for all ranks. Both count
 from 0 and need the --global of the run.
 
 --report shows how well the order mixes the shards, and how many shards a rank
-reads at the same time.`,
+reads, beside the other orders.`,
 		Example: `  shardfeed sample --n 10
   shardfeed sample --n 60000 --world 4 --rank 1 --epoch 3 --limit 5
   shardfeed sample --n 1000000000 --world 8 --rank 3 --skip 100000000 --limit 5
@@ -93,8 +101,8 @@ reads at the same time.`,
 	f.IntVar(&o.d.Rank, "rank", 0, "rank, starting at 0")
 	f.Uint64Var(&o.d.Seed, "seed", 0, "seed of the order")
 	f.IntVar(&o.epoch, "epoch", 0, "epoch, starting at 0")
-	f.StringVar(&o.order, "order", "keyed", "order: shuffled (or keyed), interleaved (or lanes), torch or sequential")
-	f.IntVar(&o.lanes, "lanes", 0, "shards that --order lanes reads at the same time (0 means 128)")
+	f.StringVar(&o.order, "order", "keyed", "order: shuffled (or keyed), interleaved (or lanes), streaming, torch or sequential")
+	f.IntVar(&o.lanes, "lanes", 0, lanesHelp)
 	f.StringVar(&o.tail, "tail", "pad", "what to do if the ranks can't share the samples equally: pad (repeat samples), drop (leave some out) or uneven (some ranks visit one more)")
 	f.IntVar(&o.d.Global, "global", 0, "size of the global batch (0 means 128 for --report, else one sample for each rank)")
 	f.IntVar(&o.skip, "skip", 0, "skip this many of the rank's samples")
@@ -137,14 +145,16 @@ func (o *sampleOptions) prepare() (err error) {
 	if o.order == "torch" && int64(o.n) > mostTorch {
 		return usagef("--order torch keeps the permutation of an epoch in memory, %d GiB for --n %d: use --order keyed, which computes it", o.n>>27, o.n)
 	}
-	if o.d.Order, err = sampler.ByName(o.order, o.rows, o.lanes); err != nil {
+	if o.report && o.d.Global == 0 {
+		o.d.Global = max(128, o.d.World)
+	} else if o.d.Global == 0 && strings.HasPrefix(o.order, "streaming") {
+		o.d.Global = o.d.World
+	}
+	if o.d.Order, err = sampler.ForBatch(o.order, o.rows, max(1, o.d.Global), o.lanes); err != nil {
 		return usageError{err}
 	}
 	if o.d.Tail, err = sampler.ParseTail(o.tail); err != nil {
 		return usageError{err}
-	}
-	if o.report && o.d.Global == 0 {
-		o.d.Global = max(128, o.d.World)
 	}
 	if err := o.d.Validate(); err != nil {
 		return usageError{err}
@@ -178,6 +188,13 @@ func (o *sampleOptions) printReport() error {
 	}
 	bar := progressBar{format: "%d / %d samples"}
 	q := measure(o.d, o.epoch, o.rows, bar.set)
+	for _, name := range []string{"shuffled", "interleaved", "streaming", "sequential"} {
+		d, other := o.d, q
+		if d.Order, _ = sampler.ForBatch(name, o.rows, d.Global, 0); d.Order.String() != q.Order {
+			other = measure(d, o.epoch, o.rows, bar.set)
+		}
+		q.Orders = append(q.Orders, orderSummary{name, other.Distinct.Mean, other.OfRank, other.Open, other.Share})
+	}
 	bar.close()
 	if o.json {
 		return json.NewEncoder(os.Stdout).Encode(q)

@@ -38,6 +38,21 @@ type quality struct {
 	World int `json:"world"`
 	Open  int `json:"shards_open"`
 	Loads int `json:"shard_loads"`
+	// OfRank is the mean number of shards in the rank's batch.
+	OfRank float64 `json:"shards_per_rank_batch"`
+	// Share is the share of all rows that lie in the rank's shards.
+	Share float64 `json:"share_fetched"`
+
+	Orders []orderSummary `json:"orders"`
+}
+
+// orderSummary has the main figures of a quality, to compare orders.
+type orderSummary struct {
+	Name     string  `json:"name"`
+	Distinct float64 `json:"shards_per_batch"`
+	OfRank   float64 `json:"shards_per_rank_batch"`
+	Open     int     `json:"shards_open"`
+	Share    float64 `json:"share_fetched"`
 }
 
 // measure goes through an epoch of d, for shards with these numbers of rows.
@@ -51,7 +66,6 @@ func measure(d sampler.Distributed, epoch int, rows []int, progress func(done, t
 		q.Distinct.Expected += 1 - math.Pow(1-float64(r)/float64(n), float64(d.Global))
 	}
 	at := d.Order.Epoch(d.Seed, epoch)
-	reader := openings{idle: n / 20, last: make([]int, len(rows))}
 	near := neighbours{rows: rows, last: make([]int, len(rows)), spread: rand.New(rand.NewPCG(0, 0))}
 	batch := make([]int, len(rows)) // rows from each shard in the current batch
 	var distinct, most, sumDistinct, sumMost, batches int
@@ -61,9 +75,6 @@ func measure(d sampler.Distributed, epoch int, rows []int, progress func(done, t
 		next, _ := slices.BinarySearch(first, sample+1)
 		shard := next - 1
 		near.add(shard, sample-first[shard])
-		if pos%d.Global%d.World == d.Rank {
-			reader.read(shard, pos)
-		}
 		if batch[shard]++; batch[shard] == 1 {
 			distinct++
 		}
@@ -81,8 +92,31 @@ func measure(d sampler.Distributed, epoch int, rows []int, progress func(done, t
 	}
 	q.Distinct.Mean, q.Most.Mean = float64(sumDistinct)/float64(batches), float64(sumMost)/float64(batches)
 	q.Neighbours = near.chiSquare()
-	q.Open, q.Loads = reader.most(), len(reader.opened)
+	q.measureRank(d, epoch, first)
 	return q
+}
+
+// measureRank goes through the steps of one rank. first has the first sample of each shard.
+func (q *quality) measureRank(d sampler.Distributed, epoch int, first []int) {
+	reader := openings{idle: q.Samples / 20, last: make([]int, q.Shards)}
+	complete, distinct, fetched := q.Samples/d.Global, 0, 0
+	d.Tail = sampler.Uneven
+	for step := range d.Batches().Epoch(epoch, 0) {
+		begin := step.Index * d.Global
+		for row, sample := range step.Samples {
+			next, _ := slices.BinarySearch(first, sample+1)
+			shard := next - 1
+			if reader.last[shard] == 0 {
+				fetched += first[next] - first[shard]
+			}
+			if reader.last[shard] <= begin && step.Index < complete {
+				distinct++
+			}
+			reader.read(shard, begin+row*d.World+d.Rank)
+		}
+	}
+	q.Open, q.Loads = reader.most(), len(reader.opened)
+	q.OfRank, q.Share = float64(distinct)/float64(complete), float64(fetched)/float64(q.Samples)
 }
 
 // neighbours is a histogram of the distances between consecutive rows from the
@@ -164,6 +198,10 @@ func (q quality) print(w io.Writer) error {
 	if q.Neighbours != nil {
 		random = fmt.Sprintf("%.2f (about 1 is random, above 2 is not)", *q.Neighbours)
 	}
+	orders := ""
+	for _, o := range q.Orders {
+		orders += fmt.Sprintf("%-12s %17.1f %18.1f %7d %16.1f %%\n", o.Name, o.Distinct, o.OfRank, o.Open, 100*o.Share)
+	}
 	_, err := fmt.Fprintf(w, `%s in %s
 order %s
 
@@ -171,13 +209,17 @@ Mixing: a batch of %d samples should come from many shards.
   shards in a batch        %.1f on average, at least %d (full shuffle: %.1f)
   samples from one shard   %.1f on average, at most %d
   order within a shard     %s
+  shards in a rank's batch %.1f on average
 
 Reading: rank %d of %d needs memory or downloads for each open shard.
   open at the same time    %d
   opened in the epoch      %d
+  share of the data        %.1f %%
 A shard is closed if it isn't read for a twentieth of the epoch.
-`, count(q.Samples, "sample"), count(q.Shards, "shard"), q.Order,
-		q.Batch, q.Distinct.Mean, q.Distinct.Min, q.Distinct.Expected, q.Most.Mean, q.Most.Max, random,
-		q.Rank, q.World, q.Open, q.Loads)
+
+order        shards in a batch  in a rank's batch    open  share of the data
+%s`, count(q.Samples, "sample"), count(q.Shards, "shard"), q.Order,
+		q.Batch, q.Distinct.Mean, q.Distinct.Min, q.Distinct.Expected, q.Most.Mean, q.Most.Max, random, q.OfRank,
+		q.Rank, q.World, q.Open, q.Loads, 100*q.Share, orders)
 	return err
 }

@@ -37,14 +37,16 @@ func (o *trainOptions) openData(ctx context.Context, rank, world int, alloc batc
 	testCfg := cfg
 	testCfg.Order, testCfg.BatchSize, testCfg.Tail = "sequential", testBatch, sampler.Uneven
 	cfg.GlobalBatch, cfg.Seed = o.globalBatch, o.seed
-	cfg.Sampler = func(shards []int) (sampler.Order, error) { return sampler.ByName(o.order, shards, o.lanes) }
+	if cfg.Order = o.order; o.lanes > 0 {
+		cfg.Order = fmt.Sprintf("%s:%d", o.order, o.lanes)
+	}
 	if cfg.Tail, err = sampler.ParseTail(o.tail); err != nil {
 		return nil, nil, err
 	}
 	if o.sets.holdout() {
 		cfg.Select, testCfg.Select = holdoutRows(o.sets.train.rows)
-		testCfg.Warn = quiet                                                 // both have the same files
-		if (o.order == "interleaved" || o.order == "lanes") && !o.version1 { // it must see the shards
+		testCfg.Warn = quiet // both have the same files
+		if followsShards(o.order) && !o.version1 {
 			slices.Sort(cfg.Select)
 			slices.Sort(testCfg.Select)
 		}

@@ -133,8 +133,8 @@ func (o *trainOptions) dataFlags(f *pflag.FlagSet) {
 	f.IntVar(&o.imageSize, "image-size", 0, "scale image files to this height and width, and cut off edges (default: all have the size of the first)")
 	f.IntVar(&o.globalBatch, "global-batch", 128, "samples of a step, on all ranks together")
 	f.Uint64Var(&o.seed, "seed", 0, "seed of the sample order, the initial weights and dropout")
-	f.StringVar(&o.order, "order", "keyed", "order of the samples: shuffled (or keyed), interleaved (or lanes), torch or sequential")
-	f.IntVar(&o.lanes, "lanes", 0, "shards that --order interleaved reads at the same time (0 means 128)")
+	f.StringVar(&o.order, "order", "keyed", "order of the samples: shuffled (or keyed), interleaved (or lanes), streaming, torch or sequential")
+	f.IntVar(&o.lanes, "lanes", 0, lanesHelp)
 	f.StringVar(&o.tail, "tail", "pad", "what to do if the ranks can't share the last samples of an epoch equally: pad, drop, or uneven (some ranks get fewer)")
 	f.StringVar(&o.cache, "cache", "", "directory for the converted MNIST (default shardfeed in the user's cache directory)")
 }
@@ -261,7 +261,7 @@ func (o *trainOptions) validate() error {
 	check("first-bucket-mb", o.firstBucket, o.firstBucket > 0 && !math.IsInf(o.firstBucket, 0), "a number above 0")
 	check("bucket-mb", o.bucket, o.bucket > 0 && !math.IsInf(o.bucket, 0), "a number above 0")
 	check("timeout", o.timeout, o.timeout >= 0, "a duration such as 30s, or 0")
-	_, err := sampler.ByName(o.order, nil, o.lanes)
+	_, err := sampler.ForBatch(o.order, nil, 1, o.lanes)
 	if err != nil {
 		errs = append(errs, fmt.Errorf("--order is %q: %w", o.order, err))
 	}
