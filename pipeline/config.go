@@ -19,7 +19,8 @@ type Config struct {
 	Rank, World int
 
 	// Order names the sampler: "shuffled" (the default), "interleaved" for data that is larger
-	// than memory or the cache, "torch" or "sequential".
+	// than memory or the cache, "streaming" if several machines download it, "torch" or
+	// "sequential". See sampler.ForBatch.
 	Order string
 	// Sampler returns any other order, such as sampler.Weighted. It gets the number of samples
 	// in each shard. Set it instead of Order.
@@ -31,7 +32,7 @@ type Config struct {
 	// DropLast omits the last step of an epoch on all ranks if it is short on any.
 	DropLast bool
 	// Select restricts the data to some rows: sample i is row Select[i]. nil means all rows.
-	// Keep it ascending for the order "interleaved", which otherwise sees one shard.
+	// Unlike [Dataset.Select], it isn't part of a cursor, and may be empty.
 	Select []int
 
 	// Options say how to read the files. Open sets their Context.

@@ -14,7 +14,7 @@ import (
 // addImages adds a stage for each column of images or masks, and describes the resulting columns.
 // last is the table's allocator.
 func (p *Pipeline) addImages(last *allocator) error {
-	columns := p.table.Columns()
+	columns := p.reader.Columns
 	decoders, err := p.cfg.Images.Decoders(p.cfg.Seed, columns)
 	if err != nil {
 		return err
@@ -46,7 +46,7 @@ func (p *Pipeline) addImages(last *allocator) error {
 			photos = append(photos, d)
 		}
 	}
-	warn := onceEach(p.cfg.Warn)
+	warn := p.cfg.Warn
 	warnOfArrays(columns, decoders, warn)
 	check := maskChecks(photos, p.cfg.Images.Columns, warn)
 	for _, d := range slices.Concat(masks, photos) { // masks need the files of their photos
@@ -72,7 +72,7 @@ func (p *Pipeline) decoding(d images.Decoder, check func(files *batch.Batch)) st
 		}
 		b, err := decode(ctx, files)
 		if bad, ok := errors.AsType[*batch.SampleError](err); ok {
-			bad.Err = fmt.Errorf("%s: column %q: %w", p.table.File(p.row(bad.Sample)), d.Column, bad.Err)
+			bad.Err = fmt.Errorf("%s: column %q: %w", p.File(bad.Sample), d.Column, bad.Err)
 		}
 		return b, err
 	}, &p.times.images}

@@ -4,6 +4,8 @@
 // [Open] a data set, and range over [Pipeline.Epochs]. Remote data is fetched ahead of the loop.
 // If the cache is too small for all of it, it keeps the shards that are needed next.
 //
+// A [Dataset] selects, mixes and packs samples first.
+//
 // To copy batches to a GPU, pass the method Epochs to pinned.NewFeeder. To train with
 // trainer/loop, use the Pipeline as Run.Data and its Sampler as Run.Order.
 package pipeline
@@ -15,10 +17,12 @@ import (
 	"iter"
 	"log/slog"
 	"runtime"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/timing"
 	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -32,8 +36,8 @@ type Data interface {
 // Pipeline reads the batches of one rank. Several goroutines and loops may use it at once.
 type Pipeline struct {
 	cfg     Config
-	data    Data
-	table   *shards.Table // the same as data, or nil after New
+	set     *view.Set
+	reader  *view.Reader
 	columns []shards.Column
 	plan    plan
 	stages  []stage
@@ -45,52 +49,64 @@ type Pipeline struct {
 // Open returns a pipeline for a file, directory, pattern or URL: see shards.Open. The caller
 // closes it. ctx must last until then, since it also ends the work in the background.
 func Open(ctx context.Context, path string, cfg Config) (*Pipeline, error) {
+	return Files(path, shards.Options{}).Open(ctx, cfg)
+}
+
+// Open returns a pipeline for the data set, as the function [Open] does.
+func (d Dataset) Open(ctx context.Context, cfg Config) (_ *Pipeline, err error) {
 	if err := cfg.prepare(); err != nil {
 		return nil, err
 	}
 	p := &Pipeline{cfg: cfg}
 	opts, first := cfg.Options, &allocator{cfg.Alloc}
 	opts.Context, opts.Alloc = timing.With(ctx, &p.times.below), first
-	table, err := shards.Open(path, opts)
-	if err != nil {
+	if p.set, err = d.then(view.Direct, cfg.restrict).open(opts, view.Direct); err != nil {
 		return nil, err
 	}
-	p.data, p.table = table, table
-	if err = p.addImages(first); err == nil {
-		err = p.assemble(table.Rows())
+	if p.reader, err = view.NewReader(p.set, first); err == nil {
+		err = p.addImages(first)
+	}
+	if err == nil {
+		err = p.assemble()
 	}
 	if err == nil && p.Steps() > 0 {
 		err = p.follow()
 	}
 	if err != nil {
-		return nil, errors.Join(err, table.Close())
+		return nil, errors.Join(err, p.Close())
 	}
 	return p, nil
 }
 
-// follow makes the cache follow the plan. A cache that is too small for the first steps is an
-// error if all rows are shuffled. A selection or a sequential pass, such as a test set, goes on
-// without looking ahead.
-func (p *Pipeline) follow() error {
-	err := p.table.Follow(p.rowSteps)
-	if err == nil || p.cfg.Select == nil && p.cfg.Order != "sequential" {
-		return err
+// restrict applies Config.Select. A Config.Sampler gets the same samples in each epoch.
+func (c Config) restrict(s *view.Set) (*view.Set, error) {
+	if i := slices.IndexFunc(c.Select, func(row int) bool { return row < 0 || row >= s.Len() }); i >= 0 {
+		return nil, fmt.Errorf("pipeline: Config.Select has row %d, and the data has %d rows", c.Select[i], s.Len())
+	} else if c.Select != nil {
+		return s.Pick(c.Select), nil
+	} else if c.Sampler != nil {
+		return s.Fixed(), nil
 	}
-	p.cfg.Warn(fmt.Sprintf("reading will be slow: %v", err))
-	return nil
+	return s, nil
 }
 
 // New returns a pipeline for the program's own data. It refuses FillText and Images. Of
 // Config.Options, it uses only SkipBad and Skipped.
-func New(data Data, cfg Config) (*Pipeline, error) {
+func New(data Data, cfg Config) (_ *Pipeline, err error) {
 	if err := cfg.prepare(); err != nil {
 		return nil, err
 	}
 	if len(cfg.FillText) > 0 || cfg.Images.changesPixels() {
 		return nil, errors.New("pipeline: Config.FillText and Config.Images are for files: leave them out, or use Open")
 	}
-	p := &Pipeline{cfg: cfg, data: data}
-	if err := p.assemble([]int{data.Len()}); err != nil {
+	p := &Pipeline{cfg: cfg}
+	if p.set, err = cfg.restrict(view.Own(data)); err != nil {
+		return nil, err
+	}
+	if p.reader, err = view.NewReader(p.set, nil); err == nil {
+		err = p.assemble()
+	}
+	if err != nil {
 		return nil, err
 	}
 	return p, nil
@@ -107,6 +123,7 @@ func (c *Config) prepare() error {
 	if c.Warn == nil {
 		c.Warn = func(message string) { slog.Warn(message) }
 	}
+	c.Warn = onceEach(c.Warn) // a table may be opened twice
 	if c.Alloc == nil {
 		c.Alloc = batch.Heap
 	}
@@ -124,17 +141,13 @@ func (c *Config) prepare() error {
 		return errors.New("pipeline: Config.Order and Config.Sampler are both set: leave out one")
 	}
 	empty.Sampler = nil
-	_, err := newPlan(empty, nil)
+	_, err := newPlan(empty, new(view.Set))
 	return err
 }
 
-// assemble makes the plan and the loader for shards with these numbers of rows.
-func (p *Pipeline) assemble(rows []int) error {
-	samples, err := selected(rows, p.cfg.Select)
-	if err != nil {
-		return err
-	}
-	if p.plan, err = newPlan(p.cfg, samples); err != nil {
+// assemble makes the plan and the loader.
+func (p *Pipeline) assemble() (err error) {
+	if p.plan, err = newPlan(p.cfg, p.set); err != nil {
 		return err
 	}
 	if p.cfg.Transform != nil {
@@ -145,16 +158,17 @@ func (p *Pipeline) assemble(rows []int) error {
 		p.cfg.Prefetch = max(2*p.cfg.Workers, min(32, 8<<20/p.rowBytes()/p.plan.batches.Size))
 	}
 	if p.fetch = p.read; p.cfg.SkipBad > 0 {
-		p.fetch = batch.ReplaceBad(p.read, p.Len(), p.allowBad())
+		p.fetch = batch.ReplaceBad(p.read, p.Samples(), p.allowBad())
 	}
-	p.loader = loader.New(p.plan, p.fetch, p.Prefetch())
+	p.loader = loader.New(p.plan, p.Read, p.Prefetch())
 	return nil
 }
 
 // rowBytes estimates the size of a row in a batch.
 func (p *Pipeline) rowBytes() int {
 	const unknown = 1 << 19 // about a photo
-	if p.table == nil {
+	table := p.Table()
+	if table == nil || p.Buckets() != "" {
 		return unknown
 	}
 	bytes, ragged := 8, false
@@ -166,7 +180,7 @@ func (p *Pipeline) rowBytes() int {
 		}
 	}
 	if ragged {
-		bytes += int(p.table.Bytes()) / max(1, p.table.Len())
+		bytes += int(table.Bytes()) / max(1, table.Len())
 	}
 	return bytes
 }
@@ -189,17 +203,34 @@ func (p *Pipeline) Prefetch() loader.Config {
 }
 
 // Columns describes the columns of the batches before Config.Transform. Images that keep their
-// size are followed by a column of the kind "size". The caller must not change the result, which
+// size are followed by a column of the kind "size". Packed batches have the kind "offsets" for one
+// list of the whole batch, and "scalar" for one number. The caller must not change the result, which
 // is nil after New.
 func (p *Pipeline) Columns() []shards.Column { return p.columns }
 
-// Table returns the table that Open has opened, or nil after New. The pipeline closes it.
-func (p *Pipeline) Table() *shards.Table { return p.table }
+// Len returns the number of samples that all ranks together read in an epoch.
+func (p *Pipeline) Len() int { return p.set.Len() }
+
+// Samples returns how many different numbers the samples of batches can have. That is Len, except
+// after Weighted, Mix and Bucket.
+func (p *Pipeline) Samples() int { return p.reader.Rows() }
+
+// Buckets returns the column that [Dataset.Bucket] has sorted by, or "".
+func (p *Pipeline) Buckets() string { return p.reader.Tokens }
+
+// File returns the name of the file that has a sample of a batch, for errors.
+func (p *Pipeline) File(sample int) string { return p.reader.File(sample) }
+
+// Version returns a hash that changes if the samples may have: see shards.Table.Version.
+func (p *Pipeline) Version() string { return p.set.Version() }
+
+// Table returns the first table that Open has opened, or nil after New. The pipeline closes it.
+func (p *Pipeline) Table() *shards.Table {
+	if tables := p.set.Tables(); len(tables) > 0 {
+		return tables[0]
+	}
+	return nil
+}
 
 // Close ends the work in the background and closes the files. It may be called twice.
-func (p *Pipeline) Close() error {
-	if p.table == nil {
-		return nil
-	}
-	return p.table.Close()
-}
+func (p *Pipeline) Close() error { return p.set.Close() }

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -19,8 +21,8 @@ type plan struct {
 	steps   int // of an epoch: DropLast may omit the last of batches
 }
 
-// newPlan returns the plan for shards with these numbers of samples.
-func newPlan(c Config, shards []int) (p plan, err error) {
+// newPlan returns the plan for a set.
+func newPlan(c Config, s *view.Set) (p plan, err error) {
 	world := max(1, c.World)
 	switch {
 	case c.BatchSize != 0 && c.GlobalBatch != 0:
@@ -29,12 +31,8 @@ func newPlan(c Config, shards []int) (p plan, err error) {
 		return p, fmt.Errorf("pipeline: Config.BatchSize is %d: use 1 or more, and at most 2 billion samples for all ranks together", c.BatchSize)
 	}
 	d := sampler.Distributed{Rank: c.Rank, World: c.World, Seed: c.Seed, Tail: c.Tail, Global: cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*world)}
-	if c.Sampler != nil {
-		d.Order, err = c.Sampler(shards)
-	} else {
-		d.Order, err = sampler.ForBatch(cmp.Or(c.Order, "shuffled"), shards, d.Global, 0)
-	}
-	if err == nil {
+	d.Data = s.Describe()
+	if d.Order, err = c.order(s, d.Global); err == nil {
 		err = d.Validate()
 	}
 	if err != nil {
@@ -45,6 +43,18 @@ func newPlan(c Config, shards []int) (p plan, err error) {
 		p.steps = wholeSteps(d)
 	}
 	return p, nil
+}
+
+func (c Config) order(s *view.Set, global int) (sampler.Order, error) {
+	if c.Sampler != nil {
+		return s.Order(c.Sampler)
+	}
+	if _, sorted := s.Sorted(); sorted && c.Order != "sequential" {
+		return view.Neighbours{N: s.Len(), Global: global}, nil
+	}
+	return s.Order(func(shards []int) (sampler.Order, error) {
+		return sampler.ForBatch(cmp.Or(c.Order, "shuffled"), shards, global, 0)
+	})
 }
 
 // wholeSteps returns the number of steps that are short on no rank.
@@ -97,9 +107,15 @@ func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 	if p.cfg.DropLast && c.Step > 0 && c.Global > 0 && c.Global != d.Global && c.Step >= d.Order.Len()/c.Global {
 		c.Epoch, c.Step = c.Epoch+1, 0 // the old run had dropped the rest
 	}
-	otherRows := c.Order != d.Order.String() && p.table != nil && p.table.OldRows() != ""
+	if order, data, ok := strings.Cut(c.Order, " over "); d.Data != "" || ok && p.cfg.Sampler == nil {
+		if err := p.set.Compare(data, p.cfg.Warn); err != nil {
+			return 0, 0, err
+		}
+		c.Order, d.Data = order, ""
+	}
+	otherRows := c.Order != d.Order.String() && p.Table() != nil && p.Table().OldRows() != ""
 	if c, err = d.Resume(c); err != nil && otherRows {
-		err = fmt.Errorf("%w: %s", err, p.table.OldRows())
+		err = fmt.Errorf("%w: %s", err, p.Table().OldRows())
 	}
 	return c.Epoch, c.Step, err
 }

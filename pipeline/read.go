@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -22,8 +21,19 @@ type allocator struct{ batch.Allocator }
 
 // Read returns the batch of any step, without prefetching. The caller releases it. If a sample
 // can't be read, the error is a *batch.SampleError.
-func (p *Pipeline) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+func (p *Pipeline) Read(ctx context.Context, step batch.Step) (_ *batch.Batch, err error) {
+	if p.Buckets() != "" { // bad rows are replaced, not their buckets
+		if step, err = p.Resolve(ctx, step); err != nil {
+			return nil, err
+		}
+	}
 	return p.fetch(ctx, step)
+}
+
+// Resolve returns a step of the plan as its batch will have it: with Sources, and with rows and
+// Groups in place of buckets. Read takes both forms.
+func (p *Pipeline) Resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
+	return p.reader.Resolve(ctx, step)
 }
 
 // read is Read without replacing bad samples.
@@ -41,16 +51,7 @@ func (p *Pipeline) read(ctx context.Context, step batch.Step) (*batch.Batch, err
 // gather reads the rows of a step.
 func (p *Pipeline) gather(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	defer addSince(&p.times.gather, time.Now())
-	rows := p.rowStep(step)
-	b, err := p.data.Read(ctx, rows)
-	if err == nil {
-		b.Samples = step.Samples
-	} else if bad, ok := errors.AsType[*batch.SampleError](err); ok && p.cfg.Select != nil {
-		if i := slices.Index(rows.Samples, bad.Sample); i >= 0 {
-			err = &batch.SampleError{Sample: step.Samples[i], Err: bad.Err}
-		}
-	}
-	return b, err
+	return p.reader.Read(ctx, step)
 }
 
 // run applies the stage. It releases in, unless it returns it.

@@ -15,7 +15,7 @@ type hand struct {
 func (d Distributed) hand() hand {
 	n, block, world := d.Order.Len(), d.block(), d.world()
 	h := hand{block: block, stride: world, first: d.Rank, share: PerRank(block, world, d.Rank)}
-	short, slotted := n%block, slotsOf(d.Order) > 0
+	short, slotted := n%block, d.Contiguous()
 	from, count := d.Rank, PerRank(short, world, d.Rank) // in the short step
 	if slotted {
 		h.stride, h.first, from = 1, d.cut(block, d.Rank), d.cut(short, d.Rank)

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"iter"
 	"math"
-	"math/bits"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/bestfit"
 )
 
 // Bucketed returns an order for samples of different lengths, such as texts. It
@@ -137,53 +137,25 @@ func newGroups(name string, lengths []int, tokens int) (*groups, error) {
 // that has room.
 func (o *groups) pack(lengths []int) {
 	rowOf := make([]int, len(o.samples))
-	below := []int(nil)                // for each row, the one below it in its stack
-	top := make([]int, o.row+1)        // a stack of rows for each number of free tokens, or 0
-	some := make([]uint64, o.row/64+1) // a bit for each stack that is not empty
-	place := 0
+	rows, place := bestfit.NewRows(o.row), 0
 	for _, end := range o.classes {
-		n := max(1, lengths[o.samples[place]])
-		for ; place < end; place++ {
-			free := findBit(some, n)
-			if free < 0 {
-				free, below = o.row, append(below, 0)
-				top[free] = len(below) // rows count from 1 here
-			}
-			row := top[free]
-			if top[free] = below[row-1]; top[free] == 0 {
-				some[free/64] &^= 1 << (free % 64)
-			}
-			rowOf[place] = row - 1
-			free -= n
-			below[row-1], top[free] = top[free], row
-			some[free/64] |= 1 << (free % 64)
+		for n := max(1, lengths[o.samples[place]]); place < end; place++ {
+			rowOf[place] = rows.Add(n)
 		}
 	}
-	o.first = make([]int, len(below)+1)
+	next := make([]int, rows.Len())
+	o.first = make([]int, len(next)+1)
 	for _, row := range rowOf {
 		o.first[row+1]++
 	}
-	for row := range below {
+	for row := range next {
 		o.first[row+1] += o.first[row]
-		below[row] = o.first[row] // where its next sample goes
+		next[row] = o.first[row] // where its next sample goes
 	}
 	o.places = make([]int, len(rowOf))
 	for place, row := range rowOf {
-		o.places[below[row]] = place
-		below[row]++
-	}
-}
-
-// findBit returns the first bit that is set, from bit i on, or -1.
-func findBit(set []uint64, i int) int {
-	word := i / 64
-	for rest := set[word] >> (i % 64) << (i % 64); ; rest = set[word] {
-		if rest != 0 {
-			return word*64 + bits.TrailingZeros64(rest)
-		}
-		if word++; word == len(set) {
-			return -1
-		}
+		o.places[next[row]] = place
+		next[row]++
 	}
 }
 

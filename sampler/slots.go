@@ -18,6 +18,9 @@ func slotsOf(o Order) int {
 	return 0
 }
 
+// Contiguous reports whether a rank gets neighbouring positions of a step, as with [Streaming].
+func (d Distributed) Contiguous() bool { return slotsOf(d.Order) > 0 }
+
 // grid divides n samples among slots. The slots that get one more are evenly spread, so that all
 // ranks have their share of the last step. Each turn moves them by one slot: over many turns, no
 // slot gets ahead of the others.

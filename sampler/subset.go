@@ -101,7 +101,7 @@ func (o *without) Epoch(seed uint64, epoch int) func(pos int) int {
 // checkSamples returns an error if the order is one of groups.
 func checkSamples(order Order) error {
 	if _, ok := order.(*groups); ok {
-		return fmt.Errorf("sampler: the order %v can't be a part of another one: to leave samples out of it, give them the length -1", order)
+		return fmt.Errorf("sampler: the order %v can't be a part of another one: to leave samples out of it, give them the length -1; to mix packed data, use pipeline.Mix", order)
 	}
 	return nil
 }

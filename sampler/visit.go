@@ -45,7 +45,7 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 	}
 	n, total, block := d.Order.Len(), d.total(), d.block()
 	visit := func(pos int) {
-		if slotsOf(d.Order) > 0 {
+		if d.Contiguous() {
 			visits = append(visits, d.slotVisits(pos)...)
 			return
 		}

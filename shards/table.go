@@ -44,6 +44,7 @@ type Table struct {
 	columns []Column
 	unpin   func() // see cachedir.Pin
 	oldRows string
+	remote  bool
 
 	version    string
 	maxLength  int
@@ -67,6 +68,9 @@ func (t *Table) Bytes() (n int64) { return t.rows.Bytes() }
 
 // Rows returns the number of rows of each shard.
 func (t *Table) Rows() []int { return t.rows.Rows() }
+
+// Remote reports whether the files have to be downloaded.
+func (t *Table) Remote() bool { return t.remote }
 
 // File returns the name of the file that has a row, for errors. It is "" if there is no such
 // row.

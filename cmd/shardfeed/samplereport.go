@@ -33,17 +33,18 @@ type quality struct {
 	// random order. It is null if there are too few rows.
 	Neighbours *float64 `json:"neighbours_chi_square"`
 
-	// Shards that one rank reads.
-	Rank  int `json:"rank"`
-	World int `json:"world"`
-	Open  int `json:"shards_open"`
-	Loads int `json:"shard_loads"`
 	// OfRank is the mean number of shards in the rank's batch.
 	OfRank float64 `json:"shards_per_rank_batch"`
 	// Share is the share of all rows that lie in the rank's shards.
 	Share float64 `json:"share_fetched"`
 
 	Orders []orderSummary `json:"orders"`
+
+	// Shards that one rank reads.
+	Rank  int `json:"rank"`
+	World int `json:"world"`
+	Open  int `json:"shards_open"`
+	Loads int `json:"shard_loads"`
 }
 
 // orderSummary has the main figures of a quality, to compare orders.

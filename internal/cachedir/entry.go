@@ -25,7 +25,7 @@ const (
 	// copyKind begins the names of the copies that Python makes of a datasets.Dataset.
 	copyKind = "datasets"
 
-	entryFiles = `about\.json|source\.json|plan-[0-9a-f]{16}\.json|\.about-\d+|CACHEDIR\.TAG`
+	entryFiles = `about\.json|source\.json|plan-[0-9a-f]{16}\.json|window-\d+|\.about-\d+|CACHEDIR\.TAG`
 	partFiles  = owned.Table + `|columns\.json|warnings\.json|\.lock`
 	partDirs   = `columns|\.columns\.tmp-\w{8}|\d{5,}/(shards(-again)?|\.shards(-again)?\.tmp-\w{8})`
 	copyFiles  = `data-\d{5,}-of-\d{5,}\.arrow|state\.json|dataset_info\.json`

@@ -56,12 +56,17 @@ func Record(dir, source, digest string, local []string) error {
 	return WriteJSON(filepath.Join(dir, originName), o)
 }
 
-// WriteJSON replaces a file at the top of an entry atomically.
+// WriteJSON is WriteFile for a value.
 func WriteJSON(name string, value any) error {
 	text, err := json.Marshal(value)
 	if err != nil {
 		return err
 	}
+	return WriteFile(name, text)
+}
+
+// WriteFile replaces a file at the top of an entry atomically.
+func WriteFile(name string, text []byte) (err error) {
 	temp := filepath.Join(filepath.Dir(name), fmt.Sprintf(".about-%d", rand.Uint64()))
 	if err = os.WriteFile(temp, text, 0o666); err == nil {
 		err = os.Rename(temp, name)

@@ -32,7 +32,7 @@ const module = "github.com/shardfeed/shardfeed/"
 // wrong place.
 const policy = `
 internal < github.com/ebitengine/purego
-internal/value < batch
+internal/value < batch github.com/apache/arrow/go/v15
 batch    <
 sampler  <
 shards   < github.com/apache/arrow/go/v15 github.com/google/flatbuffers github.com/ebitengine/purego

@@ -15,6 +15,8 @@ class Batch(Dict[str, Any]):
     padded: int = 0
     """The number of rows at the end that repeat others, so that all ranks have
     equally many. Leave them out of an evaluation."""
+    sources: Any = None
+    """After mix or concat, the number of the data set that each row is from, as int64."""
 
     _samples: Any = None
     _tensors = False  # whether samples has yet to make a tensor of _samples

@@ -46,6 +46,11 @@ class Calls:
         """Return the rows of a step, for _rows.decode."""
         return self._exchange({"Rows": {"Epoch": epoch, "Index": index, "Samples": samples}})
 
+    def resolve(self, samples: Sequence[int]) -> tuple[list[int], list[int] | None]:
+        """Return the rows of some samples, which may be buckets, and their sources."""
+        step = self.call({"Resolve": {"Samples": samples}})
+        return step["Samples"] or [], step["Sources"]
+
     def _exchange(self, request: dict[str, Any]) -> bytearray:
         text = json.dumps(request).encode()
         with self._lock:

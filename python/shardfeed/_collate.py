@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy
@@ -114,6 +114,27 @@ class Columns:
         if not self.tensors:
             return numpy.asarray(array)
         return sys.modules["torch"].from_numpy(numpy.require(array, None, ["C", "W"])) if isinstance(array, numpy.ndarray) else array
+
+
+def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Batch:
+    """Join the transformed rows of buckets. Pad what has a value for each token, and add attention_mask."""
+    if not all(isinstance(row, Mapping) and column in row for row in rows):
+        return join(rows, stack)
+    rows = [{**row, "attention_mask": row.get("attention_mask", [1] * len(row[column]))} for row in rows]
+    lists = [name for name, value in rows[0].items() if numpy.ndim(_numbers(value)) and (isinstance(value, list) or len(value) == len(rows[0][column]))]
+    return replace(join, pad={**{name: -100 if name == "labels" else 0 for name in lists}, **join.pad}, types={})(rows, stack)
+
+
+def packed(join: Columns, rows: Sequence[Any], stack: Stack) -> Batch:
+    """Join transformed packed rows. A document starts wherever its positions don't count on."""
+    batch = join(rows, stack)
+    if _is_array(batch.get("position_ids")):
+        positions = numpy.asarray(batch["position_ids"])
+        starts = numpy.flatnonzero(numpy.diff(positions, prepend=positions[:, :1]) != 1)
+        ends = numpy.append(starts, positions.size).astype("int32")
+        batch["cu_seq_lens_q"] = batch["cu_seq_lens_k"] = join._convert(ends)
+        batch["max_length_q"] = batch["max_length_k"] = int(numpy.diff(ends).max())
+    return batch
 
 
 def _is_array(value: Any) -> bool:

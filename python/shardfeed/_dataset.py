@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import random
+import re
 import warnings
 import weakref
 from collections.abc import Iterable, Mapping
@@ -11,10 +13,12 @@ from typing import Any
 
 import numpy
 
-from . import _images, _rows
+from . import _images, _operations, _rows
 from ._calls import Ended
 from ._feed import Feed
 from ._layout import Layout
+from ._operations import Operation
+from ._options import integer
 from ._reading import Files, fill_of
 from ._steps import row_numbers
 
@@ -24,10 +28,11 @@ class Dataset:
 
     It takes the options of Loader that say how to read, such as columns, fill and image_size.
     A Loader reads it as fast as its path. It can be pickled, and works in torch's DataLoader.
+    select, split, weighted, pack and bucket return another Dataset, and copy no data.
     """
 
     def __init__(self, path: Any, **options: Any) -> None:
-        self._describe(Files(path, options), None)
+        self._describe(path._files.changed(**options) if is_plain(path) else _operations.describe(path, options), None)
         self._open()
 
     @classmethod
@@ -62,7 +67,7 @@ class Dataset:
         """The names for the codes in each column of categories or classes, also of those in a matrix."""
         return {column: list(names or ()) for column, names in self._table["classes"].items()}
 
-    def __getitem__(self, index: int) -> dict[str, Any]:
+    def __getitem__(self, index: int) -> Any:
         return self._read([index])[0]
 
     def __getitems__(self, indices: Iterable[int]) -> list[Any]:
@@ -72,6 +77,8 @@ class Dataset:
         """Return all values of a column: numbers of one shape without nulls as a numpy array, others as a list."""
         if name not in self.columns:
             raise KeyError(f"there is no column {name!r}: there are {self.columns}")
+        if self._files.groups:
+            raise ValueError(f"column is for the rows of files: call it before {self._files.groups}")
         stored = [c for c in self._table["stored"] if _within(c["name"], name)]
         files = _only(self._files, name, stored)
         if [(c["name"], _is_number(c), _is_list(c)) for c in stored] == [(name, True, False)] and "images" not in files.options:
@@ -80,6 +87,38 @@ class Dataset:
         rows, numbers = Dataset._of(files, self._table), range(self._table["rows"])
         return [row[name] for at in numbers[::1024] for row in rows._read(numbers[at : at + 1024])]
 
+    def select(self, indices: Any) -> Dataset:
+        """Return the rows with these numbers, in this order, or those for which a mask is true."""
+        source = re.sub(r"(?<=://)([^/]*@)?([^?]*).*", r"\2", self._files.path)  # without secrets
+        return _apply("select", [self], Integers=_operations.selection(indices, len(self), source))
+
+    def split(self, fraction: float, seed: int = 0, stratify: Any = None) -> tuple[Dataset, Dataset]:
+        """Return a random fraction of the rows, and the rest.
+
+        stratify is the name of a column, or has a value for each row. The rows of each value are
+        then split by the fraction.
+        """
+        arguments = {"Floats": _operations.floats("fraction", [fraction]), "Seed": integer("seed", seed, 0, 2**64 - 1)}
+        if stratify is not None:
+            arguments["Integers"] = _operations.class_numbers(self.column(stratify) if isinstance(stratify, str) else stratify)
+        return _apply("split", [self], **arguments), _apply("split", [self], Rest=True, **arguments)
+
+    def weighted(self, weights: Any, length: int | None = None) -> Dataset:
+        """Draw length rows in each epoch, with replacement. weights has one for each row."""
+        return _apply("weighted", [self], Floats=_operations.floats("weights", weights), Length=_epoch_length(length))
+
+    def pack(self, length: int, column: str | None = None, strategy: str = "best_fit", *, pad: int = 0) -> Dataset:
+        """Pack the documents of a column into rows of length tokens, as transformers takes them.
+
+        "best_fit" splits only documents that are longer than a row. "concat" lays all end to end
+        and cuts rows. Call the model with use_cache=False, or documents attend to each other.
+        """
+        return _apply("pack", [self], Length=integer("length", length, 1), Column=column, Strategy=strategy, Pad=integer("pad", pad, -(2**53), 2**53))
+
+    def bucket(self, tokens: int, column: str | None = None) -> Dataset:
+        """Group rows of similar length, with up to this many tokens after padding. batch_size counts the groups."""
+        return _apply("bucket", [self], Length=integer("tokens", tokens, 1), Column=column)
+
     def __getstate__(self) -> dict[str, Any]:
         return {**vars(self), "_feed": None}
 
@@ -87,15 +126,20 @@ class Dataset:
         """Return the process. Forks share it."""
         feed = self._feed
         if feed is None:
-            feed = Feed({**self._files.request(), "AsRows": True, "OwnSampler": True}, self._files.folder)
+            feed = _row_feed(self._files)
             weakref.finalize(self, feed.close)
             if self._table and feed.table["rows"] != self._table["rows"]:
                 raise OSError(f"the data had {self._table['rows']} rows, and now it has {feed.table['rows']}: make the Dataset again")
             self._feed, self._table = feed, feed.table
         return feed
 
-    def _read(self, indices: Iterable[int]) -> list[dict[str, Any]]:
+    def _read(self, indices: Iterable[int]) -> list[Any]:
         numbers = row_numbers(indices, self._table["rows"])
+        if self._table["buckets"]:
+            return [self._rows(self._open().calls().resolve([bucket])[0]) for bucket in numbers]
+        return self._rows(numbers)
+
+    def _rows(self, numbers: list[int]) -> list[dict[str, Any]]:
         rows = self._fetch(numbers)
         return [self._good(rows, k, number) for k, number in enumerate(numbers)]
 
@@ -116,12 +160,50 @@ class Dataset:
                 return rows[k]
             except OSError as error:
                 if number not in self._skipped:
-                    if len(self._skipped) >= min(self._files.options.get("skip_bad", 0), len(self) - 1):
+                    if len(self._skipped) >= min(self._files.options.get("skip_bad", 0), self._table["samples"] - 1):
                         raise
                     self._skipped.add(number)
                     warnings.warn(f"skipping row {number}: {error}", stacklevel=1)
-            number = (number + 1) % len(self)
+            number = (number + 1) % self._table["samples"]
             rows, k = self._fetch([number]), 0
+
+
+def concat(sets: Iterable[Any]) -> Dataset:
+    """Return the rows of several Datasets, in the order given."""
+    return _apply("concat", sets)
+
+
+def mix(sets: Iterable[Any], weights: Any, length: int | None = None) -> Dataset:
+    """Draw length rows in each epoch from several Datasets, by weight. The default is all their rows.
+
+    The weights of packed Datasets are shares of tokens. batch.sources says where each row is from.
+    """
+    return _apply("mix", sets, Floats=_operations.floats("weights", weights), Length=_epoch_length(length))
+
+
+def _epoch_length(length: int | None) -> int:
+    return 0 if length is None else integer("length", length, 1)
+
+
+def _apply(name: str, sets: Iterable[Any], **arguments: Any) -> Dataset:
+    """Return the result of an operation. Go checks it, and finds its length."""
+    if isinstance(sets, (str, bytes, Mapping, set)) or hasattr(sets, "select"):
+        raise TypeError(f"{name} got a {type(sets).__name__}: give it a list of Datasets")
+    parts = []
+    for i, data in enumerate(sets):
+        if not (is_plain(data) or isinstance(data, (str, bytes, os.PathLike)) or type(data).__module__.startswith("datasets.")):
+            raise TypeError(
+                f"{name} reads files, and source {i} is a {type(data).__name__} with code of its own: use shardfeed.Dataset, and give "
+                "that code to the Loader as transform, or store its rows with shardfeed.write"
+            )
+        parts.append(data._files if is_plain(data) else _operations.describe(data, {}))
+    files = Operation(name, parts, **arguments)
+    with closing(_row_feed(files)) as feed:
+        return Dataset._of(files, feed.table)
+
+
+def _row_feed(files: Files) -> Feed:
+    return Feed({**files.request(), "AsRows": True, "OwnSampler": True}, files.folder)
 
 
 def is_plain(data: Any) -> bool:

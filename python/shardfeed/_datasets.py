@@ -25,8 +25,8 @@ def files_of(dataset: Any, columns: Sequence[str], matrices: bool) -> Tuple[str,
     """
     if dataset._format_kwargs:
         raise ValueError(
-            f"the format of the dataset has {list(dataset._format_kwargs)}, which Loader doesn't apply: "
-            "use dataset.with_format(None), and a collate_fn that changes whole batches"
+            f"the format of the dataset has {list(dataset._format_kwargs)}, which shardfeed.Dataset doesn't apply: "
+            "use dataset.with_format(None), and give the Loader a transform"
         )
     dataset = formatted(dataset)
     outside = [

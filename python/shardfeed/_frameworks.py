@@ -18,6 +18,7 @@ import numpy
 
 from ._batch import apply
 from ._reader import Reader
+from ._steps import slots
 
 
 def install() -> None:
@@ -133,7 +134,8 @@ class Pass:
 
     def __init__(self, reader: Reader) -> None:
         rows, world_size, tail = reader.table["rows"], reader.place.world_size, reader.request["Tail"]
-        self.world_size = 0 if reader.request["OwnSampler"] else world_size  # the padding of the user's sampler is unknown
+        self.world_size = 0 if reader.request["OwnSampler"] or reader.table["buckets"] else world_size  # their padding is unknown
+        self._slots = reader.table["slots"]
         self._global_batch = reader.request["BatchSize"] * world_size
         self._rows = rows - rows % world_size if tail == "drop" else rows
         self._padding = -rows % world_size if tail == "pad" else 0
@@ -150,7 +152,7 @@ class Pass:
     def true_rows(self, gathered: Any) -> Any:
         """Put a tensor or list with the rows of all ranks into the epoch's order, without padding.
 
-        Ranks get rows in turn, so padding isn't only at the end. Values that don't
+        Each rank pads its own rows, so padding isn't only at the end. Values that don't
         have an item for each row are returned unchanged.
         """
         left = self._rows - self.index * self._global_batch
@@ -160,8 +162,11 @@ class Pass:
             return gathered
         if self.world_size == 1:
             return gathered[:left]
-        positions = numpy.argsort(numpy.arange(len(gathered)) % self.world_size, kind="stable")
-        order = numpy.argsort(positions)[:left].tolist()
+        world, size = self.world_size, len(gathered)
+        if self._slots:
+            order = [rank * size // world + k for rank in range(world) for k in range(len(slots(min(left, size), rank, world)))]
+        else:
+            order = numpy.argsort(numpy.argsort(numpy.arange(size) % world, kind="stable"))[:left].tolist()
         return [gathered[i] for i in order] if isinstance(gathered, list) else gathered[order]
 
 

@@ -14,7 +14,8 @@ from ._batch import Batch
 class Layout:
     """The columns of the batches. The message of a batch says where each begins."""
 
-    def __init__(self, columns: Sequence[Dict[str, Any]], convert: Callable[[ndarray], Any], tensors: bool, options: Any = None) -> None:
+    def __init__(self, columns: Sequence[Dict[str, Any]], convert: Callable[[ndarray], Any], tensors: bool, options: Any = None, sources: bool = False) -> None:
+        self.sources = sources
         self.images = {c["name"]: _images.of(options or {}, c["name"]) for c in columns if c["kind"] == "image"}
         self.bfloat16 = [c["name"] for c in columns if c["type"] == "bfloat16"]
         self.convert = convert
@@ -26,6 +27,8 @@ class Layout:
                 how = "pad" if c["pad"] else "pack" if kind in ("number", "bool") else kind
                 shape = shape[1:]
             elif kind == "size":  # of the images in the column before it
+                how = kind
+            elif kind == "scalar":
                 how = kind
             same = [dtype("bool" if kind == "bool" else c["type"].replace("bfloat16", "int16")), shape, how]
             if how == "fixed" and not shape and self.columns and self.columns[-1][2:] == same:
@@ -53,7 +56,13 @@ class Layout:
                 continue
             if how == "size":
                 continue
+            if how == "scalar":
+                batch[name] = ndarray((), kind, buffer, begin).item()
+                continue
             offsets, items = next(more), next(more)
+            if how == "offsets":
+                batch[name] = convert(ndarray((items,), kind, buffer, begin))
+                continue
             if how == "pad":
                 batch[name] = convert(ndarray((rows, items, *shape), kind, buffer, begin))
                 continue
@@ -69,6 +78,8 @@ class Layout:
         for name in self.bfloat16:
             batch[name] = _images.bfloat16(batch[name], self.tensors)
         batch._samples = ndarray((rows,), "int64", buffer, message[4]).copy()
+        if self.sources:
+            batch.sources = convert(ndarray((rows,), "int64", buffer, message[4] + 8 * rows).copy())
         batch._tensors = self.tensors
         batch.padded = message[3]
         return batch

@@ -48,8 +48,9 @@ class Loader:
             epoch. The default comes from torch.distributed, JAX or torchrun, and is
             looked up again at each pass. With tensor parallelism, give those of the
             data-parallel group.
-        order: "shuffled", "torch" (as DistributedSampler), or "interleaved"
-            (reads a few shards at a time, for data larger than memory).
+        order: "shuffled", "torch" (as DistributedSampler), "interleaved"
+            (reads a few shards at a time, for data larger than memory), or "streaming"
+            (each machine downloads only its share).
         tail: What to do if the ranks can't share an epoch equally: "pad" repeats
             rows, "drop" leaves some out, "uneven" gives some ranks one row more.
         pad: How to get columns whose rows differ in length. {"input_ids": 0} fills
@@ -167,7 +168,7 @@ class Loader:
         if as_ == "jax":
             self._mover = partial(each, _frameworks.to_jax)
         ranks = Ranks(rank, world_size)
-        source = Source(data, options, transform, collate_rows, collate_fn, batch_size is not None, self._tensors)
+        source = Source(data, options, transform, collate_rows, collate_fn, batch_size is not None, self._tensors, order if shuffle else "")
         request = {
             "BatchSize": self.batch_size or 1,
             "Order": order if shuffle else "sequential",

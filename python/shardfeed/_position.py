@@ -100,6 +100,9 @@ def _resume(state: dict[str, Any], reader: Reader, ranks_may_follow: bool = Fals
     then = {**now, **state}
     if now["order"] == _OWN:
         return _resume_own(then, now, ranks_may_follow)
+    files, (_, over, data) = reader.source.files, now["order"].partition(" over ")
+    if files and files.was_copied and over not in str(then["order"]):
+        then["order"] = f"{then['order']}{over}{data}"
     cursor = {"global": then["global_batch"], "step": then["batch"], **{name: then[name] for name in ("epoch", "order", "seed", "tail")}}
     try:
         epoch, skip = reader.calls().call({"Resume": cursor})

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import weakref
 from collections import deque
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Sequence
 from contextlib import closing
 from typing import Any
 
@@ -15,7 +15,7 @@ from ._feed import FORKED, Feed, Stream
 from ._layout import Layout
 from ._ranks import Ranks, local_ranks
 from ._source import Source
-from ._steps import Step, row_numbers
+from ._steps import Step, row_numbers, slots
 
 _NO_END = 2**62
 
@@ -79,7 +79,7 @@ class Reader:
             for number in range(skip, end):
                 batch = make(*take(stream))
                 batch.epoch, batch.index = epoch, number
-                yield new(Step, (epoch, number, batch._samples, batch.padded, number == end - 1, none, "")), batch  # faster than Step()
+                yield new(Step, (epoch, number, batch._samples, batch.padded, number == end - 1, none, "", None)), batch  # faster than Step()
                 del batch  # so that its memory is used again
             if go_on and self._ahead is None and self.feed is feed:
                 self._ahead, stream = (stream, epoch + 1), None
@@ -92,8 +92,28 @@ class Reader:
         rank, world, _ = self.place
         size = self.request["BatchSize"] * world
         with closing(self.batches(epoch, skip, go_on)) as batches:
-            for (_, number, samples, padded, last, _, _), _ in batches:
-                yield Step(epoch, number, samples.tolist(), padded, last, range(number * size + rank, (number + 1) * size, world))
+            for step, batch in batches:
+                first, samples = step.number * size, step.samples.tolist()
+                positions: Sequence[int] = range(first + rank, first + size, world)
+                if self.table["buckets"]:
+                    positions = self._in_buckets(step.number, samples)
+                elif self.table["slots"]:
+                    positions = range(first + slots(min(size, self.table["rows"] - first), rank, world).start, first + size + 1)
+                sources = batch.sources if batch.sources is None else batch.sources.tolist()
+                yield Step(epoch, step.number, samples, step.padded, step.last, positions, "", sources)
+
+    def resolved(self, steps: Iterator[Step]) -> Iterator[Step]:
+        """Check the steps of the user's sampler, and give them the rows and sources that those of Go's have."""
+        for step in self.checked(steps):
+            if self.request["OwnSampler"] and (self.table["sources"] or self.table["buckets"]):
+                samples, sources = self.calls().resolve(step.samples)
+                positions = self._in_buckets(step.number, samples) if self.table["buckets"] else step.positions
+                step = step._replace(samples=samples, positions=positions, sources=sources)
+            yield step
+
+    def _in_buckets(self, step: int, samples: list[int]) -> list[int]:
+        """Return positions for the rows of buckets, which are the same on any rank."""
+        return [step * self.table["samples"] + sample for sample in samples]
 
     def checked(self, steps: Iterator[Step]) -> Iterator[Step]:
         """Check the indices of the user's sampler, if Go is to read them."""
@@ -138,7 +158,7 @@ class Reader:
             import torch
 
             convert = torch.from_numpy
-        self._layout = Layout(feed.table["columns"], convert, self.tensors, files.options if files else None)
+        self._layout = Layout(feed.table["columns"], convert, self.tensors, files.options if files else None, feed.table["sources"])
         return feed
 
 

@@ -98,6 +98,9 @@ def config_of(options: Mapping[str, Any]) -> dict[str, Any]:
 class Files:
     """Files, and the options that say how to read them."""
 
+    groups = ""  # "pack" or "bucket" after these operations
+    was_copied = False  # whether the first release read a copy of this selection, which its states don't name
+
     def __init__(self, data: Any, options: Mapping[str, Any], folder: str = "") -> None:
         config_of(options)  # so that a mistake shows before a datasets.Dataset is copied
         self.options = {name: value for name, value in options.items() if value is not None}

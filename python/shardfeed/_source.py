@@ -11,6 +11,7 @@ from typing import Any
 
 from . import _collate, _images
 from ._dataset import Dataset, is_plain
+from ._operations import describe
 from ._options import one_split
 from ._reading import Files, config_of
 
@@ -19,7 +20,7 @@ class Source:
     """The data and the user's code. Either files or data is set."""
 
     def __init__(
-        self, data: Any, options: dict[str, Any], transform: Any, collate_rows: Any, collate_fn: Any, batched: bool, tensors: bool
+        self, data: Any, options: dict[str, Any], transform: Any, collate_rows: Any, collate_fn: Any, batched: bool, tensors: bool, order: str
     ) -> None:
         for function in [*(transform.values() if isinstance(transform, Mapping) else [transform]), collate_rows, collate_fn]:
             if function is not None and not callable(function):
@@ -37,13 +38,16 @@ class Source:
         elif not batched:
             raise ValueError("batch_size is None: for single rows of files, loop over shardfeed.Dataset(path), or write batch_size=1")
         else:
-            self.files = data._files.changed(**options) if is_plain(data) else Files(data, options)
+            # Saved positions of the order "interleaved" depend on the shards of the copy.
+            self.files = data._files.changed(**options) if is_plain(data) else describe(data, options, order in ("interleaved", "lanes"))
         if self.collator is not None and options.get("pad"):
             raise ValueError("pad has no effect, since the collator makes the batch: pad there, or leave out the collator")
         options = self.files.options if self.files else options
         self.skip_bad = int(options.get("skip_bad", 0))
         self.has_code = self.files is None or transform is not None or self.collator is not None
-        if self.has_code and self.collator is None and (self.files or "pad" in options):
+        if self.files and self.files.groups:
+            self.join = _collate.Columns(options.get("pad", {}) if self.files.groups == "bucket" else {}, None, {}, tensors)
+        elif self.has_code and self.collator is None and (self.files or "pad" in options):
             self.join = _collate.Columns(options.get("pad", {}), options.get("max_length"), {}, tensors)
             self.files = self.files and self.files.changed(pad=None, max_length=None)  # they apply after the transform
 
@@ -82,6 +86,8 @@ class Source:
                 raise ValueError(f"transform names column {name!r}, and the rows have {table['names']}")
             if self.collator is None:
                 self.join.types = {c["name"]: c["type"] for c in table["stored"] if c["kind"] == "number" and c["name"] not in self.transform}
+        if self.files.groups:
+            self.join = partial(_collate.bucket, self.join, table["buckets"]) if table["buckets"] else partial(_collate.packed, self.join)
 
 
 def _single(collate_fn: Any, tensors: bool, samples: Sequence[Any]) -> Any:

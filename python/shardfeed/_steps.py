@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import operator
-from collections.abc import Iterable, Iterator, Sized
+from collections.abc import Iterable, Iterator, Sequence, Sized
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
@@ -17,13 +17,19 @@ class Step(NamedTuple):
     samples: Any
     padded: int
     last: bool  # of the epoch
-    positions: range = range(0)  # of the samples, for their seeds
+    positions: Sequence[int] = range(0)  # of the samples, for their seeds
     digest: str = ""  # of all indices of the user's sampler up to here
+    sources: Any = None  # of the samples, in a mixture or concatenation
 
     def describe(self) -> str:
         """Name the step and its rows, for an error."""
         rows = ", ".join(map(repr, self.samples[:64])) + (", …" if len(self.samples) > 64 else "")
         return f"batch {self.number} of epoch {self.epoch}, with the rows {rows}"
+
+
+def slots(rows: int, rank: int, world: int) -> range:
+    """Return the positions of a rank in a step of so many rows, if Go gives it neighbouring ones."""
+    return range(-(-rank * rows // world), -(-(rank + 1) * rows // world))
 
 
 class OwnSampler:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import multiprocessing
+import sys
 import warnings
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, suppress
@@ -42,8 +43,8 @@ class Runner:
     def batches(self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times) -> Generator[tuple[Step, Any], None, None]:
         """Yield the batch of each step."""
         feed, source, request = reader.ready(), reader.source, reader.request
-        recipe = Recipe(source, reader.table["rows"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors, self.drops)
-        steps = reader.checked(steps)
+        recipe = Recipe(source, reader.table["samples"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors, self.drops)
+        steps = reader.resolved(steps)
         here = self._workers == 0 or (self._workers is None and multiprocessing.current_process().daemon)  # which can't have children
         try:
             with closing(_here(recipe, feed, steps) if here else self._in_workers(recipe, feed, epoch, steps)) as results:
@@ -111,3 +112,5 @@ def _here(recipe: Recipe, feed: Feed, steps: Iterator[Step]) -> Generator[tuple[
 def _label(batch: Batch, step: Step, tensors: bool) -> None:
     batch.epoch, batch.index, batch.padded = step.epoch, step.number, step.padded
     batch._samples, batch._tensors = numpy.array(step.samples), tensors
+    if step.sources is not None:
+        batch.sources = sys.modules["torch"].tensor(step.sources) if tensors else numpy.array(step.sources)

@@ -5,7 +5,10 @@ import (
 	"math"
 	"strconv"
 
+	"github.com/apache/arrow/go/v15/arrow/float16"
+
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
 )
 
 // Others is the name in Fill and FillText for all columns that they don't name.
@@ -42,7 +45,7 @@ func (o Selection) Filling(c Column) (f Filling, err error) {
 	case !isNumber && !named:
 		return Filling{Value: []byte{0}}, nil
 	}
-	if f.Value = Number(c.Type, v); f.Value == nil || c.Kind == "bool" && v > 1 && !named {
+	if f.Value = value.Of(c.Type, v); f.Value == nil || c.Kind == "bool" && v > 1 && !named {
 		err := fmt.Errorf("Options.Fill: column %s can't have the value %v: its type is %v", c.Name, v, c.Type)
 		if named && !o.LooseFill {
 			return f, fmt.Errorf("shards: %w", err)
@@ -58,7 +61,10 @@ func (o Selection) Filling(c Column) (f Filling, err error) {
 // rounded returns a warning if a column changes the value of an option. float32 may lose the last
 // digits of a fraction.
 func rounded(option string, c Column, v float64) string {
-	got := batch.Append[float64](nil, batch.Column{Field: batch.Field{Type: c.Type}, Rows: 1, Data: Number(c.Type, v)})[0]
+	got := float64(float16.New(float32(v)).Float32())
+	if c.Type != batch.Float16 {
+		got = batch.Append[float64](nil, batch.Column{Field: batch.Field{Type: c.Type}, Rows: 1, Data: value.Of(c.Type, v)})[0]
+	}
 	printed, _ := strconv.ParseFloat(strconv.FormatFloat(got, 'g', -1, 32), 64)
 	if got == v || printed == v || math.IsNaN(v) || v != math.Trunc(v) && math.Abs(got/v-1) < 1e-7 {
 		return ""

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
 )
 
 // Selection says which columns batches have, and how their rows are filled, padded and
@@ -120,7 +121,7 @@ func (o Selection) Lists(columns []Column) ([]List, error) {
 		case !columns[i].isList():
 			return nil, fmt.Errorf("shards: Options.Pad names column %q, whose rows are not lists of different lengths: leave it out", name)
 		}
-		if lists[i].Pad = Number(columns[i].Type, o.Pad[name]); lists[i].Pad == nil {
+		if lists[i].Pad = value.Of(columns[i].Type, o.Pad[name]); lists[i].Pad == nil {
 			return nil, fmt.Errorf("shards: Options.Pad: column %q can't have the value %v: its type is %v", name, o.Pad[name], columns[i].Type)
 		}
 		lists[i].Warning = rounded("Pad", columns[i], o.Pad[name])

@@ -71,6 +71,12 @@ func (s *server) call(ctx context.Context, text []byte) ([]byte, error) {
 			return nil, optionError{err}
 		}
 		return json.Marshal([]int{epoch, skip})
+	case c.Resolve != nil:
+		step, err := s.pipeline.Resolve(ctx, *c.Resolve)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(step)
 	case c.Stats != nil:
 		return s.stats(*c.Stats)
 	case c.Rows != nil && s.rows != nil:

@@ -58,25 +58,36 @@ func (s *server) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	data := pipeline.Files(r.Path, shards.Options{})
 	s.arena = &arena{Share: s.share, Extra: 8*r.BatchSize + batch.Align}
+	if r.Operation != nil {
+		if data, err = r.dataset(); err != nil {
+			return err
+		}
+		s.arena.Extra += 8 * r.BatchSize // for the sources
+	}
 	switch {
 	case r.Length != nil:
 		s.pipeline, err = pipeline.New(noColumns{*r.Length, s.arena}, cfg)
 	case r.AsRows:
-		if s.rows, err = rows.Open(ctx, r.Path, cfg); err == nil {
+		if s.rows, err = rows.Open(ctx, data, cfg); err == nil {
 			s.pipeline, t.Names = s.rows.Pipeline, s.rows.Names()
 		}
 	default:
 		cfg.Alloc = s.arena
-		if s.pipeline, err = pipeline.Open(ctx, r.Path, cfg); err == nil {
-			t.Columns, err = r.describe(s.pipeline.Columns())
+		if s.pipeline, err = data.Open(ctx, cfg); err == nil {
+			t.Columns, err = r.describe(s.pipeline)
 		}
 	}
 	if err != nil {
 		return err
 	}
 	p := s.pipeline
-	t.Rows, t.Batches, t.Order = p.Len(), p.Steps(), p.Sampler().Order.String()
+	t.Rows, t.Batches, t.Order = p.Len(), p.Steps(), p.Cursor(batch.Step{}).Order
+	t.Samples, t.Sources, t.Slots, t.Buckets = p.Samples(), r.hasSources(), p.Sampler().Contiguous(), p.Buckets()
+	if r.AsRows {
+		t.Version = p.Version()
+	}
 	t.Workers, t.Prefetch = p.Prefetch().Workers, p.Prefetch().Prefetch
 	if t.Window = max(2, t.Prefetch/2); t.Columns == nil {
 		t.Window = 64 // steps take hardly any memory
@@ -85,7 +96,6 @@ func (s *server) open(ctx context.Context) error {
 	t.Classes = map[string][]string{}
 	if p.Table() != nil {
 		maps.Copy(t.Classes, p.Table().Categories())
-		t.Version = p.Table().Version()
 	}
 	for _, c := range p.Columns() {
 		t.Stored = append(t.Stored, Column{Field: c.Field, Kind: c.Kind})
@@ -112,6 +122,9 @@ func (r Request) config() (cfg pipeline.Config, err error) {
 }
 
 func numbers(texts map[string]*string) (values map[string]float64, err error) {
+	if len(texts) == 0 {
+		return nil, nil
+	}
 	values = map[string]float64{}
 	for name, text := range texts {
 		if text == nil {
@@ -126,8 +139,11 @@ func numbers(texts map[string]*string) (values map[string]float64, err error) {
 
 // describe returns the columns of the batches. Python has no ragged arrays, so the user must say
 // what becomes of each column of lists.
-func (r Request) describe(columns []shards.Column) (all []Column, err error) {
-	for _, c := range columns {
+func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
+	if p.Buckets() != "" || slices.ContainsFunc(p.Columns(), func(c shards.Column) bool { return c.Kind == "offsets" }) {
+		return r.describeGroups(p.Columns())
+	}
+	for _, c := range p.Columns() {
 		value, named := r.Pad[c.Name]
 		switch list := c.Ragged() && (c.Kind == "number" || c.Kind == "bool"); {
 		case named && !list:
@@ -143,6 +159,19 @@ func (r Request) describe(columns []shards.Column) (all []Column, err error) {
 		if !slices.ContainsFunc(all, func(c Column) bool { return c.Name == name }) {
 			return nil, fmt.Errorf("pad names column %q, which the batches don't have", name)
 		}
+	}
+	return all, nil
+}
+
+// describeGroups is describe for buckets and packed rows, whose lists are all padded.
+func (r Request) describeGroups(columns []shards.Column) (all []Column, err error) {
+	for name, value := range r.Pad {
+		if value == nil {
+			return nil, fmt.Errorf("pad has None for column %q, but buckets and packed rows are always padded: use a number", name)
+		}
+	}
+	for _, c := range columns {
+		all = append(all, Column{c.Field, c.Kind, c.Ragged() && (c.Kind == "number" || c.Kind == "bool")})
 	}
 	return all, nil
 }

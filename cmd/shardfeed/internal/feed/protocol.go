@@ -17,7 +17,8 @@
 //	-2, stream, JSON                                     a stream has failed: a Failure
 //	-3, 0, text                                          a warning
 //
-// Positions count bytes from the start of the slot. The numbers of the samples are int64. After
+// Positions count bytes from the start of the slot. The numbers of the samples are int64. If the
+// data is a mixture or concatenation, as many follow with the source of each. After
 // the positions come two more numbers for each column that is ragged in the data: the position of
 // its offsets and its number of items, or, if it is padded, 0 and the length of its rows.
 //
@@ -54,6 +55,8 @@ type Request struct {
 	Fill, Pad map[string]*string
 
 	Path string
+	// Operation is set instead of Path for data that is made of other data.
+	Operation *Operation
 	// Length is set instead of Path if Python has the data. Batches then have no columns.
 	Length *int
 	// AsRows is set if Python asks for rows with calls. Batches then have no columns either.
@@ -75,7 +78,11 @@ type Table struct {
 	Version  string              `json:"version"` // changes with the rows, for shardfeed.write
 	Rows     int                 `json:"rows"`
 	Batches  int                 `json:"batches"` // of this rank in an epoch
-	Order    string              `json:"order"`   // the String of the sampler.Order
+	Order    string              `json:"order"`   // as in a sampler.Cursor
+	Samples  int                 `json:"samples"` // pipeline.Pipeline.Samples
+	Sources  bool                `json:"sources"` // whether batches have them
+	Slots    bool                `json:"slots"`   // whether a rank gets neighbouring positions
+	Buckets  string              `json:"buckets"` // pipeline.Pipeline.Buckets
 	Workers  int                 `json:"workers"`
 	Prefetch int                 `json:"prefetch"`
 	Window   int                 `json:"window"`
@@ -97,6 +104,8 @@ type Call struct {
 	Stats *pipeline.Stats
 	// Rows asks for the rows of a step, in the encoding of package rows.
 	Rows *batch.Step
+	// Resolve asks for a step with its sources, and with rows in place of buckets.
+	Resolve *batch.Step
 }
 
 // Failure is an error for the other process.

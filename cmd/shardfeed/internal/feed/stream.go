@@ -134,15 +134,15 @@ func (s *server) fail(st *stream, err error) {
 
 // read reads a batch and puts the numbers of its samples behind the columns.
 func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
-	if s.table.Columns == nil {
-		b, err = noColumns{alloc: s.arena}.Read(ctx, step)
-	} else {
+	if s.table.Columns != nil {
 		b, err = s.pipeline.Read(ctx, step)
+	} else if step, err = s.pipeline.Resolve(ctx, step); err == nil {
+		b, err = noColumns{alloc: s.arena}.Read(ctx, step)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if size := len(b.Slab) + 8*len(b.Samples); size > cap(b.Slab) { // a step of Python's sampler has any size
+	if size := len(b.Slab) + 8*len(b.Samples) + 8*len(b.Sources); size > cap(b.Slab) { // a bucket or a step of Python's sampler has any size
 		larger, err := s.arena.Get(size)
 		if err != nil {
 			b.Release()
@@ -155,6 +155,9 @@ func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err
 	to := b.Slab[len(b.Slab):cap(b.Slab)]
 	for i, sample := range b.Samples {
 		binary.NativeEndian.PutUint64(to[8*i:], uint64(sample))
+	}
+	for i, source := range b.Sources {
+		binary.NativeEndian.PutUint64(to[8*(len(b.Samples)+i):], uint64(source))
 	}
 	return b, nil
 }

@@ -30,8 +30,8 @@ type Reader struct {
 	decoding atomic.Int64              // nanoseconds
 }
 
-// Open opens a data set like pipeline.Open. It allows nulls, and ignores Pad and Alloc.
-func Open(ctx context.Context, path string, cfg pipeline.Config) (*Reader, error) {
+// Open opens a data set for its rows. It allows nulls, and ignores Pad and Alloc.
+func Open(ctx context.Context, data pipeline.Dataset, cfg pipeline.Config) (*Reader, error) {
 	cfg.Whole, cfg.Nulls, cfg.Pad, cfg.Alloc = true, true, nil, nil
 	_, err := cfg.Images.Decoder(cfg.Seed)
 	if err != nil {
@@ -39,7 +39,7 @@ func Open(ctx context.Context, path string, cfg pipeline.Config) (*Reader, error
 	}
 	r := &Reader{cfg: cfg}
 	cfg.Images = pipeline.Images{Encoded: true} // Rows applies them, also in nested values
-	if r.Pipeline, err = pipeline.Open(ctx, path, cfg); err != nil {
+	if r.Pipeline, err = data.Open(ctx, cfg); err != nil {
 		return nil, err
 	}
 	if err := cmp.Or(r.setDecoders(), r.check()); err != nil {
@@ -77,6 +77,9 @@ func (r *Reader) Stats() pipeline.Stats {
 // Rows returns the payload with the rows of a step. A row with a bad value, such as a damaged
 // image, is no error here: it raises one in Python.
 func (r *Reader) Rows(ctx context.Context, step batch.Step) ([]byte, error) {
+	if r.Buckets() != "" {
+		step.Groups = []int{0, len(step.Samples)} // it has rows already
+	}
 	b, err := r.Read(ctx, step)
 	if err != nil {
 		return nil, err
@@ -121,11 +124,7 @@ func (e *encoder) sample() int { return e.step.Samples[e.k] }
 
 // where names the file of the current row, and a column.
 func (e *encoder) where(column string) string {
-	row := e.sample()
-	if e.cfg.Select != nil {
-		row = e.cfg.Select[row]
-	}
-	return fmt.Sprintf("%s: column %q", strings.ToValidUTF8(e.Table().File(row), "?"), column)
+	return fmt.Sprintf("%s: column %q", strings.ToValidUTF8(e.File(e.sample()), "?"), column)
 }
 
 // row adds the pickle of the current row, or of its error.

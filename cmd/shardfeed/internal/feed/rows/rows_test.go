@@ -44,7 +44,7 @@ func TestPixelsAreThoseOfBatches(t *testing.T) {
 	p, err := pipeline.Open(t.Context(), dir, cfg)
 	must(t, err)
 	defer p.Close()
-	r, err := Open(t.Context(), dir, cfg)
+	r, err := Open(t.Context(), pipeline.Files(dir, shards.Options{}), cfg)
 	must(t, err)
 	defer r.Close()
 	before := r.Stats().Decode
@@ -84,7 +84,7 @@ func TestDamagedFiles(t *testing.T) {
 	path, content := chats(t)
 	cfg := pipeline.Config{Options: shards.Options{Cache: t.TempDir()}}
 	read := func(opened func()) ([]byte, error) {
-		r, err := Open(t.Context(), path, cfg)
+		r, err := Open(t.Context(), pipeline.Files(path, shards.Options{}), cfg)
 		if err != nil {
 			return nil, err
 		}
@@ -117,7 +117,7 @@ func TestOptionsWithoutEffect(t *testing.T) {
 		"aren't text":          {Options: shards.Options{FillText: map[string]string{"id": "?"}}},
 		"are not read":         {Options: shards.Options{Fill: map[string]float64{"chats": 0}}},
 	} {
-		if _, err := Open(t.Context(), path, cfg); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Open(t.Context(), pipeline.Files(path, shards.Options{}), cfg); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}

@@ -1,0 +1,19 @@
+package main
+
+import (
+	"os"
+	"testing"
+)
+
+func TestMain(m *testing.M) {
+	if os.Getenv("MIXTURE_JOB") != "" { // the test has started itself as a rank
+		main()
+		return
+	}
+	m.Run()
+}
+
+func Example() {
+	main()
+	// Output: killed 2 ranks after step 17, resumed on 3: all 614400 tokens are the same
+}

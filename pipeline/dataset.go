@@ -1,0 +1,125 @@
+package pipeline
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Dataset describes samples: [Files], and operations on them. Operations compose, and copy no
+// data. Nothing is read until [Dataset.Open], which also reports wrong arguments.
+//
+// Weighted and Mix draw other samples in each epoch. Call them last: Select, Split and Weighted
+// after them see one draw, and so do Pack and Bucket after Weighted.
+type Dataset struct {
+	open func(common shards.Options, use view.Use) (*view.Set, error)
+}
+
+// Files returns the rows of a file, directory, pattern or URL: see shards.Open. Config.Options has
+// the defaults for the options that are zero.
+func Files(path string, opts shards.Options) Dataset {
+	return Dataset{func(common shards.Options, use view.Use) (*view.Set, error) {
+		all := opts
+		for field, v := range reflect.ValueOf(&all).Elem().Fields() {
+			if field.IsExported() && v.IsZero() {
+				v.Set(reflect.ValueOf(common).FieldByIndex(field.Index))
+			}
+		}
+		all.Context, all.Alloc = common.Context, common.Alloc
+		return view.Files(path, all, use)
+	}}
+}
+
+// Select returns the samples with these numbers, in this order. Keep them ascending for the
+// orders "streaming" and "interleaved". The caller must not change rows afterwards.
+func (d Dataset) Select(rows []int) Dataset {
+	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Select(rows) })
+}
+
+// Split returns a random fraction of the samples, and the rest. Both keep their order. If classes
+// isn't nil, it has the class of each sample, and each class is split by the fraction.
+func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest Dataset) {
+	side := func(rest bool) Dataset {
+		return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Split(fraction, seed, classes, rest) })
+	}
+	return side(false), side(true)
+}
+
+// Weighted draws length samples in each epoch, with replacement, as sampler.Weighted does. A length
+// of 0 means as many as d has. The samples of a batch keep the numbers that they have in d.
+func (d Dataset) Weighted(weights []float64, length int) Dataset {
+	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Weighted(weights, length) })
+}
+
+// Concat returns the samples of several data sets, in the order given. They need the same columns.
+// The Sources of a batch say where each row is from.
+func Concat(sets ...Dataset) Dataset { return compose(sets, view.Copied, view.Concat) }
+
+// Mix draws length samples in each epoch from several data sets, by weight, as sampler.Mixture
+// does. A length of 0 means as many as they have together. For packed data sets, the weights are
+// shares of tokens. The samples of a batch are numbered as in [Concat].
+func Mix(sets []Dataset, weights []float64, length int) Dataset {
+	return compose(sets, view.Copied, func(parts []*view.Set) (*view.Set, error) { return view.Mix(parts, weights, length) })
+}
+
+// Packing says how to pack documents into rows.
+type Packing struct {
+	// Length is the number of tokens in a row.
+	Length int
+	// Column has the tokens. The default is input_ids, tokens, or the only list of integers.
+	Column string
+	// Strategy is "best_fit" (the default), which splits only documents that are longer than a
+	// row, or "concat", which lays all end to end and cuts rows from them.
+	Strategy string
+	// Pad is the token that fills the end of a row.
+	Pad int
+}
+
+// Pack returns rows of several documents. Batches have the columns input_ids, labels and
+// position_ids (int64), and those of the data with a value for each token. The values of
+// cu_seq_lens_q and cu_seq_lens_k (int32, ragged) are the offsets of all documents in the batch,
+// and each row of max_length_q and max_length_k (int32) has the length of the longest. The
+// padding of a row counts as a document. See docs/datasets.md.
+func (d Dataset) Pack(p Packing) Dataset {
+	return d.then(view.Packed, func(s *view.Set) (*view.Set, error) { return s.Pack(view.Packing(p)) })
+}
+
+// Bucket returns groups of rows that have similar lengths in a column, and at most this many tokens
+// after padding. column has the default of Packing.Column. Config.BatchSize counts these groups.
+// A batch has their rows, padded, and the column attention_mask.
+func (d Dataset) Bucket(tokens int, column string) Dataset {
+	return d.then(view.Copied, func(s *view.Set) (*view.Set, error) { return s.Bucket(tokens, column) })
+}
+
+func (d Dataset) then(need view.Use, operation func(*view.Set) (*view.Set, error)) Dataset {
+	return compose([]Dataset{d}, need, func(parts []*view.Set) (*view.Set, error) { return operation(parts[0]) })
+}
+
+// compose returns the result of an operation on some data sets.
+func compose(sets []Dataset, need view.Use, operation func([]*view.Set) (*view.Set, error)) Dataset {
+	sets = slices.Clone(sets)
+	return Dataset{func(common shards.Options, use view.Use) (_ *view.Set, err error) {
+		var parts []*view.Set
+		defer func() {
+			for _, part := range parts {
+				if err != nil {
+					part.Close()
+				}
+			}
+		}()
+		for _, d := range sets {
+			if d.open == nil {
+				return nil, errors.New("pipeline: a Dataset is zero: start with Files")
+			}
+			part, err := d.open(common, max(use, need))
+			if err != nil {
+				return nil, err
+			}
+			parts = append(parts, part)
+		}
+		return operation(parts)
+	}}
+}

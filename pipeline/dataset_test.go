@@ -1,0 +1,231 @@
+package pipeline_test
+
+import (
+	"fmt"
+	"hash/crc32"
+	"math"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Document d has the tokens 100d, 100d+1, and so on.
+func lengthOf(document int) int { return 1 + document*document*7%23 }
+
+// model is a data set and what it should give.
+type model struct {
+	pipeline.Dataset
+	name      string
+	documents []int
+	drawn     bool // whether an epoch may repeat and omit them
+}
+
+func documents(t *testing.T, first, n int) model {
+	m, rows := model{name: fmt.Sprint(n)}, make([][]int32, n)
+	for i := range rows {
+		m.documents = append(m.documents, first+i)
+		for k := range lengthOf(first + i) {
+			rows[i] = append(rows[i], int32(100*(first+i)+k))
+		}
+	}
+	m.Dataset = pipeline.Files(write(t, batch.Ragged("input_ids", rows)), shards.Options{})
+	return m
+}
+
+func openSet(t *testing.T, d pipeline.Dataset, cfg pipeline.Config) *pipeline.Pipeline {
+	t.Helper()
+	if cfg.Warn == nil {
+		cfg.Warn = func(string) {}
+	}
+	p, err := d.Open(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { p.Close() })
+	return p
+}
+
+// tokenRows returns the rows of each step on all ranks, sorted and without padding. A row has its
+// source, and then its tokens.
+func tokenRows(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, from sampler.Cursor) (steps [][][]int) {
+	t.Helper()
+	for cfg.Rank = range max(1, cfg.World) {
+		p := openSet(t, d, cfg)
+		epoch, skip, err := p.Resume(from)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if cfg.Rank == 0 {
+			steps = make([][][]int, p.Steps()-skip)
+		} else if len(steps) != p.Steps()-skip {
+			t.Fatalf("rank %d has %d steps left, and rank 0 %d", cfg.Rank, p.Steps()-skip, len(steps))
+		}
+		for b, err := range p.Epoch(t.Context(), epoch, skip) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			for k := range b.Rows() {
+				row := []int{0}
+				if b.Sources != nil {
+					row[0] = b.Sources[k]
+				}
+				tokens := slices.DeleteFunc(batch.Append[int](nil, b.Column("input_ids").Row(k)), func(token int) bool { return token == 0 })
+				steps[b.Index-skip] = append(steps[b.Index-skip], append(row, tokens...))
+			}
+			slices.SortFunc(steps[b.Index-skip], slices.Compare)
+		}
+		p.Close()
+	}
+	return steps
+}
+
+func randomModel(random *rand.Rand, files []model, depth int) model {
+	if depth == 0 {
+		return files[random.IntN(len(files))]
+	}
+	a, b := randomModel(random, files, depth-1), randomModel(random, files, random.IntN(depth))
+	both, op := slices.Concat(a.documents, b.documents), random.IntN(7)
+	switch op {
+	case 0, 1:
+		rows := random.Perm(len(a.documents))[:len(a.documents)/2+1]
+		if op == 0 {
+			slices.Sort(rows)
+		}
+		if a.drawn { // keep the length, which the model takes from the documents
+			return model{a.Select(random.Perm(len(a.documents))), a.name + ".select", a.documents, true}
+		}
+		m := model{Dataset: a.Select(rows), name: a.name + ".select"}
+		for _, row := range rows {
+			m.documents = append(m.documents, a.documents[row])
+		}
+		return m
+	case 2:
+		return model{a.Weighted(slices.Repeat([]float64{1}, len(a.documents)), 0), a.name + ".weighted", a.documents, true}
+	case 3:
+		return model{pipeline.Mix([]pipeline.Dataset{a.Dataset, b.Dataset}, []float64{random.Float64(), 1}, 0), "mix(" + a.name + ", " + b.name + ")", both, true}
+	}
+	return model{pipeline.Concat(a.Dataset, b.Dataset), "concat(" + a.name + ", " + b.name + ")", both, a.drawn || b.drawn}
+}
+
+func TestRandomCompositions(t *testing.T) {
+	random, cache := rand.New(rand.NewPCG(2, 8)), t.TempDir()
+	files := []model{documents(t, 1, 37), documents(t, 100, 18), documents(t, 200, 25)}
+	for round := range 48 {
+		if testing.Short() && round == 12 {
+			break
+		}
+		group := []func(pipeline.Dataset) pipeline.Dataset{
+			func(d pipeline.Dataset) pipeline.Dataset { return d },
+			func(d pipeline.Dataset) pipeline.Dataset { return d.Pack(pipeline.Packing{Length: 16}) },
+			func(d pipeline.Dataset) pipeline.Dataset {
+				return d.Pack(pipeline.Packing{Length: 9, Strategy: "concat"})
+			},
+			func(d pipeline.Dataset) pipeline.Dataset { return d.Bucket(30, "") },
+		}[round%4]
+		m, share := randomModel(random, files, random.IntN(3)), 0.0
+		switch m.Dataset = group(m.Dataset); round % 3 {
+		case 1:
+			m.Dataset = pipeline.Concat(m.Split(0.4, random.Uint64(), nil))
+		case 2:
+			share, m.drawn, m.documents = float64(1+random.IntN(9))/10, true, slices.Concat(m.documents, files[1].documents)
+			m.Dataset = pipeline.Mix([]pipeline.Dataset{m.Dataset, group(files[1].Dataset)}, []float64{1 - share, share}, 500)
+		}
+		cfg := pipeline.Config{GlobalBatch: 3 + random.IntN(5), Seed: random.Uint64(), Order: []string{"shuffled", "streaming", "interleaved", "sequential", "streaming"}[random.IntN(5)]}
+		cfg.Cache = cache
+		t.Run(fmt.Sprint(round, " ", m.name, " ", cfg.Order), func(t *testing.T) {
+			p, epoch := openSet(t, m.Dataset, cfg), round%5
+			whole := tokenRows(t, m.Dataset, cfg, p.Cursor(batch.Step{Epoch: epoch, Index: -1}))
+			done := round % len(whole)
+			cfg.World = 3
+			if rest := tokenRows(t, m.Dataset, cfg, p.Cursor(batch.Step{Epoch: epoch, Index: done - 1})); !reflect.DeepEqual(rest, whole[done:]) {
+				t.Errorf("3 ranks go on with %v, want %v", rest, whole[done:])
+			}
+			left := map[int]int{}
+			for _, d := range m.documents {
+				for k := range lengthOf(d) {
+					left[100*d+k]++
+				}
+			}
+			var rows, tokens [2]float64
+			for _, step := range whole {
+				for _, row := range step {
+					rows[row[0]]++
+					for _, token := range row[1:] {
+						if _, ok := left[token]; !ok {
+							t.Fatalf("token %d isn't in the data set", token)
+						}
+						left[token]--
+						tokens[row[0]]++
+					}
+				}
+				if share > 0 && round%4 == 0 && math.Abs(rows[1]-share*(rows[0]+rows[1])) > 2 {
+					t.Fatalf("the rows of the sources are %v, want a share of %v", rows, share)
+				}
+			}
+			if got := tokens[1] / (tokens[0] + tokens[1]); share > 0 && (round%4 == 1 || round%4 == 2) && math.Abs(got-share) > 0.015 {
+				t.Errorf("the share of tokens is %v, want %v", got, share)
+			}
+			for token, n := range left {
+				if n != 0 && !m.drawn {
+					t.Fatalf("token %d lacks %d times", token, n)
+				}
+			}
+		})
+	}
+}
+
+func TestPlanIsMadeAgain(t *testing.T) {
+	d, cfg := documents(t, 1, 30).Pack(pipeline.Packing{Length: 32}), pipeline.Config{BatchSize: 2}
+	cfg.Cache = t.TempDir()
+	want := tokenRows(t, d, cfg, sampler.Cursor{})
+	files, _ := filepath.Glob(filepath.Join(cfg.Cache, "groups-*", "[aw]*"))
+	if len(files) != 4 {
+		t.Fatalf("the plan of 3 shards has the files %q", files)
+	}
+	for _, name := range files[:2] {
+		good, _ := os.ReadFile(name)
+		for at := 0; at < len(good); at += 7 {
+			flipped := slices.Clone(good)
+			flipped[at] ^= 1
+			for _, bad := range [][]byte{flipped, good[:at]} {
+				if err := os.WriteFile(name, bad, 0o666); err != nil {
+					t.Fatal(err)
+				}
+				if got := tokenRows(t, d, cfg, sampler.Cursor{}); !reflect.DeepEqual(got, want) {
+					t.Fatalf("damage at %d of %s gives other rows", at, name)
+				}
+			}
+		}
+	}
+	if cfg.Cache = files[0]; !reflect.DeepEqual(tokenRows(t, d, cfg, sampler.Cursor{}), want) {
+		t.Error("a cache that can't be written gives other rows")
+	}
+}
+
+// Saved positions rely on these rows. A change needs a new name for the order or the strategy.
+func TestCompositionsKeepTheirRows(t *testing.T) {
+	a, b := documents(t, 1, 57), documents(t, 100, 38)
+	some, _ := a.Split(0.8, 3, nil)
+	mixed := pipeline.Mix([]pipeline.Dataset{some.Pack(pipeline.Packing{Length: 16}), b.Pack(pipeline.Packing{Length: 16, Strategy: "concat"})}, []float64{0.7, 0.3}, 0)
+	var got []string
+	for _, order := range []string{"shuffled", "streaming"} {
+		for _, d := range []pipeline.Dataset{a.Dataset, mixed, b.Bucket(40, "")} {
+			cfg := pipeline.Config{BatchSize: 4, Order: order, Seed: 5, Options: shards.Options{Cache: t.TempDir()}}
+			c := openSet(t, d, cfg).Cursor(batch.Step{Epoch: 2})
+			name, _, _ := strings.Cut(c.Order, "; the sources")
+			got = append(got, fmt.Sprintf("%08x", crc32.ChecksumIEEE(fmt.Append(nil, name, tokenRows(t, d, cfg, c)))))
+		}
+	}
+	if want := "GOLDEN"; strings.Join(got, " ") != want {
+		t.Errorf("the checksums are %v, want %s", got, want)
+	}
+}

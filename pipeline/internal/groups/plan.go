@@ -1,0 +1,220 @@
+// Package groups plans which documents make a packed row or a bucket.
+//
+// Documents are grouped within windows of neighbouring shards, so a machine that reads some shards
+// needs only their windows. A process holds the number of groups of each window. The groups
+// themselves lie in the cache, and are planned again if they are missing or damaged.
+package groups
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"runtime"
+	"sort"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Config describes the documents, and how to group them.
+type Config struct {
+	Strategy Strategy
+	Size     int // the most tokens in a group
+
+	Name    string // of the data, for messages
+	Version string // changes if the documents do
+	Shards  []int  // the number of documents in each
+	// Lengths returns the lengths of the documents from first to end-1.
+	Lengths func(ctx context.Context, first, end int) ([]int, error)
+	// Stored is called if the plan isn't cached. If it returns counts, as
+	// shards.Table.StoredLengths does, each window is planned when it is read.
+	Stored func() (counts func(shard int) (map[int]int, error), err error)
+
+	Options shards.Options // for Cache, CacheSize and Progress
+}
+
+// Piece is the tokens of a document from an offset on, as far as they fit into their group.
+type Piece struct{ Document, Offset int }
+
+// Plan is the groups of all documents. Several goroutines may use it at once.
+type Plan struct {
+	Counts
+	cfg     Config
+	windows []*window
+	store   *store
+}
+
+// Counts has the number of groups and of tokens in each window.
+type Counts struct{ Groups, Tokens []int }
+
+// window is some documents that are grouped together.
+type window struct {
+	first, end int   // its documents
+	shards     []int // that it has whole
+	starts     []int // its first document in each shard
+	group      int   // its first
+	planning   sync.Mutex
+}
+
+// Open loads a plan from the cache, or makes it. The caller closes it.
+func Open(ctx context.Context, cfg Config) (_ *Plan, err error) {
+	p := &Plan{cfg: cfg, windows: cfg.windows()}
+	if p.store, err = openStore(cfg, len(p.windows)); err != nil {
+		return nil, err
+	}
+	if !p.store.loadCounts(&p.Counts) {
+		if err := p.count(ctx); err != nil {
+			p.Close()
+			return nil, err
+		}
+		p.store.saveCounts(p.Counts)
+	}
+	for i := 1; i < len(p.windows); i++ {
+		p.windows[i].group = p.windows[i-1].group + p.Groups[i-1]
+	}
+	return p, nil
+}
+
+// windows joins small shards, since each window ends with a row that isn't full. It leaves enough
+// windows to share among machines. It splits huge shards, which would take much memory.
+func (c Config) windows() (all []*window) {
+	documents := 0
+	for _, n := range c.Shards {
+		documents += n
+	}
+	largest := 1 << 21
+	joined := min(4*c.Size, documents/512, largest)
+	if c.Strategy == Buckets {
+		joined, largest = math.MaxInt32, math.MaxInt32
+	}
+	at := 0
+	for shard, n := range c.Shards {
+		for end := at + n; at < end; {
+			taken := min(largest, end-at)
+			if len(all) == 0 || at+taken-all[len(all)-1].first > joined {
+				all = append(all, &window{first: at})
+			}
+			w := all[len(all)-1]
+			if w.starts = append(w.starts, at); taken == n {
+				w.shards = append(w.shards, shard)
+			}
+			at += taken
+			w.end = at
+		}
+	}
+	return all
+}
+
+// count finds the Counts.
+func (p *Plan) count(ctx context.Context) error {
+	stored, err := p.cfg.Stored()
+	if err != nil {
+		return err
+	}
+	p.Counts = Counts{make([]int, len(p.windows)), make([]int, len(p.windows))}
+	var done, documents atomic.Int64
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(min(8, 2*runtime.GOMAXPROCS(0)))
+	for i, w := range p.windows {
+		group.Go(func() (err error) {
+			if ctx.Err() != nil {
+				return context.Cause(ctx)
+			}
+			if stored != nil && len(w.shards) == len(w.starts) {
+				p.Groups[i], p.Tokens[i], err = p.countStored(w, stored)
+			} else {
+				_, p.Groups[i], p.Tokens[i], err = p.plan(ctx, i)
+			}
+			if show := p.cfg.Options.Progress; show != nil {
+				show(shards.Progress{Source: "the lengths of " + p.cfg.Name, Done: int(done.Add(1)), Parts: len(p.windows), Rows: int(documents.Add(int64(w.end - w.first)))})
+			}
+			return err
+		})
+	}
+	return group.Wait()
+}
+
+func (p *Plan) countStored(w *window, stored func(shard int) (map[int]int, error)) (groups, tokens int, err error) {
+	all := map[int]int{}
+	for _, shard := range w.shards {
+		documents, err := stored(shard)
+		if err != nil {
+			return 0, 0, err
+		}
+		for n, count := range documents {
+			all[n] += count
+		}
+	}
+	groups, tokens = p.cfg.Strategy.count(all, p.cfg.Size)
+	return groups, tokens, nil
+}
+
+// plan groups the documents of a window, and stores the result.
+func (p *Plan) plan(ctx context.Context, i int) (g grouping, groups, tokens int, err error) {
+	w := p.windows[i]
+	lengths, err := p.cfg.Lengths(ctx, w.first, w.end)
+	if err != nil {
+		return g, 0, 0, err
+	}
+	if g, err = p.cfg.Strategy.group(lengths, p.cfg.Size, w.first); err != nil {
+		return g, 0, 0, fmt.Errorf("pipeline: %s: %w", p.cfg.Name, err)
+	}
+	for _, n := range lengths {
+		tokens += n
+	}
+	if p.Groups[i] > 0 && (len(g.ends) != p.Groups[i] || tokens != p.Tokens[i]) {
+		return g, 0, 0, fmt.Errorf("pipeline: %s: rows %d to %d don't have their stored lengths: write or index the data again", p.cfg.Name, w.first, w.end-1)
+	}
+	p.store.save(i, g)
+	return g, len(g.ends), tokens, nil
+}
+
+func (p *Plan) windowOf(group int) int {
+	return sort.Search(len(p.windows), func(i int) bool { return p.windows[i].group > group }) - 1
+}
+
+// Near returns a document of each shard that a group may need. It reads nothing.
+func (p *Plan) Near(group int) []int { return p.windows[p.windowOf(group)].starts }
+
+// Planned returns the pieces of a group, or none if its window has to be planned first.
+func (p *Plan) Planned(group int) []Piece {
+	i := p.windowOf(group)
+	return p.windows[i].numbered(p.store.load(i, group-p.windows[i].group))
+}
+
+// Group returns the pieces of a group.
+func (p *Plan) Group(ctx context.Context, group int) ([]Piece, error) {
+	if pieces := p.Planned(group); len(pieces) > 0 {
+		return pieces, nil
+	}
+	i := p.windowOf(group)
+	w := p.windows[i]
+	w.planning.Lock()
+	defer w.planning.Unlock()
+	if pieces := p.Planned(group); len(pieces) > 0 { // by another goroutine
+		return pieces, nil
+	}
+	g, _, _, err := p.plan(ctx, i)
+	if err != nil {
+		return nil, err
+	}
+	first, k := 0, group-w.group
+	if k > 0 {
+		first = g.ends[k-1]
+	}
+	return w.numbered(g.pieces[first:g.ends[k]]), nil
+}
+
+func (w *window) numbered(pieces []piece) []Piece {
+	all := make([]Piece, len(pieces))
+	for k, x := range pieces {
+		all[k] = Piece{w.first + int(x.document), int(x.offset)}
+	}
+	return all
+}
+
+// Close closes the files of the plan.
+func (p *Plan) Close() { p.store.close() }

@@ -1,0 +1,164 @@
+package groups
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+)
+
+// store keeps a plan in an entry of the cache, or in memory if that can't be written.
+//
+// about.json has the counts. The file of a window has a header for each group: the position of its
+// pieces (uint64), their number and a checksum (uint32). A piece is a document and an offset
+// (uint32). Numbers are little-endian.
+type store struct {
+	dir, source string
+	account     *cachedir.Account
+	windows     []atomic.Pointer[io.ReaderAt] // that are open, or in memory
+	open        atomic.Int64                  // number of files
+}
+
+const (
+	headerBytes, pieceBytes = 16, 8
+	maxOpen                 = 64 // further files are opened for each group
+	// MaxSize is the largest Config.Size.
+	MaxSize = 1 << 24
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func openStore(cfg Config, windows int) (*store, error) {
+	root, err := cachedir.Root(cfg.Options.Cache)
+	if err != nil {
+		return nil, err
+	}
+	key := sha256.Sum256(fmt.Appendln(nil, cachedir.Version, cfg.Strategy, cfg.Size, cfg.Version, cfg.Shards))
+	s := &store{dir: filepath.Join(root, fmt.Sprintf("groups-%.8x", key[:])), source: cachedir.Absolute(cfg.Name), windows: make([]atomic.Pointer[io.ReaderAt], windows)}
+	s.account, err = cachedir.OpenAccount(s.dir, cfg.Options.CacheSize)
+	return s, err
+}
+
+// about is the content of about.json.
+type about struct {
+	Counts
+	Checksum uint32
+}
+
+// Checksum returns a hash of the counts.
+func (c Counts) Checksum() uint32 {
+	return crc32.Checksum(fmt.Append(nil, c.Groups, c.Tokens), castagnoli)
+}
+
+func (s *store) aboutFile() string { return filepath.Join(s.dir, "about.json") }
+func (s *store) file(i int) string { return filepath.Join(s.dir, fmt.Sprintf("window-%d", i)) }
+
+// loadCounts reports whether the cache has the counts.
+func (s *store) loadCounts(to *Counts) bool {
+	var a about
+	text, err := os.ReadFile(s.aboutFile())
+	if err != nil || json.Unmarshal(text, &a) != nil || a.Checksum != a.Counts.Checksum() || len(a.Groups) != len(s.windows) {
+		return false
+	}
+	_ = os.Chtimes(s.aboutFile(), time.Now(), time.Now()) // so that eviction removes others first
+	*to = a.Counts
+	return true
+}
+
+func (s *store) saveCounts(c Counts) {
+	if cachedir.Record(s.dir, s.source, "", nil) == nil {
+		_ = cachedir.WriteJSON(s.aboutFile(), about{c, c.Checksum()}) // it only saves time
+	}
+}
+
+// save stores the groups of a window.
+func (s *store) save(i int, g grouping) {
+	data := g.encode()
+	size := int64(len(data))
+	if claim := []cachedir.Claim{{Dir: s.file(i), Bytes: size}}; s.account.Reserve(claim, cachedir.Idle) > 0 {
+		s.account.Reserve(claim, cachedir.Forced) // the tables then keep fewer shards
+	}
+	var memory *io.ReaderAt
+	if cachedir.Record(s.dir, s.source, "", nil) != nil || cachedir.WriteFile(s.file(i), data) != nil {
+		memory, size = new(io.ReaderAt(bytes.NewReader(data))), 0
+	}
+	s.account.Settle(s.file(i), size, false)
+	s.replace(i, memory)
+}
+
+// load returns the pieces of group k in a window, or nil if they are missing or damaged.
+func (s *store) load(i, k int) []piece {
+	if r := s.windows[i].Load(); r != nil {
+		return decode(*r, k)
+	}
+	f, err := os.Open(s.file(i))
+	if err != nil {
+		return nil
+	}
+	if s.open.Load() < maxOpen && s.windows[i].CompareAndSwap(nil, new(io.ReaderAt(f))) {
+		s.open.Add(1)
+	} else {
+		defer f.Close()
+	}
+	return decode(f, k)
+}
+
+func (s *store) replace(i int, r *io.ReaderAt) {
+	if old := s.windows[i].Swap(r); old != nil {
+		if f, ok := (*old).(*os.File); ok {
+			f.Close()
+			s.open.Add(-1)
+		}
+	}
+}
+
+func (s *store) close() {
+	for i := range s.windows {
+		s.replace(i, nil)
+	}
+	s.account.Close()
+}
+
+func (g grouping) encode() []byte {
+	data := make([]byte, headerBytes*len(g.ends), headerBytes*len(g.ends)+pieceBytes*len(g.pieces))
+	first, le := 0, binary.LittleEndian
+	for k, end := range g.ends {
+		header, at := data[headerBytes*k:], len(data)
+		for _, p := range g.pieces[first:end] {
+			data = le.AppendUint32(le.AppendUint32(data, p.document), p.offset)
+		}
+		le.PutUint64(header, uint64(at))
+		le.PutUint32(header[8:], uint32(end-first))
+		le.PutUint32(header[12:], crc32.Update(uint32(k), castagnoli, data[at:]))
+		first = end
+	}
+	return data
+}
+
+// decode reads group k from what encode has returned. It returns nil if that is damaged.
+func decode(r io.ReaderAt, k int) []piece {
+	header, le := make([]byte, headerBytes), binary.LittleEndian
+	_, err := r.ReadAt(header, int64(headerBytes*k))
+	n := le.Uint32(header[8:])
+	if err != nil || n == 0 || n > MaxSize {
+		return nil
+	}
+	data := make([]byte, pieceBytes*n)
+	if _, err := r.ReadAt(data, int64(le.Uint64(header))); err != nil || crc32.Update(uint32(k), castagnoli, data) != le.Uint32(header[12:]) {
+		return nil
+	}
+	pieces := make([]piece, n)
+	for i := range pieces {
+		pieces[i] = piece{le.Uint32(data[pieceBytes*i:]), le.Uint32(data[pieceBytes*i+4:])}
+	}
+	return pieces
+}

@@ -1,0 +1,108 @@
+package view
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Bucket returns groups of rows of similar length, with up to this many tokens after padding.
+func (s *Set) Bucket(tokens int, column string) (*Set, error) {
+	switch {
+	case s.unit() != "rows":
+		return nil, s.errorf("bucket needs rows, and the data has %s: pack or bucket only once", s.unit())
+	case tokens < 1 || tokens > groups.MaxSize:
+		return nil, s.errorf("a bucket has room for %d tokens: allow 1 to %d", tokens, groups.MaxSize)
+	case s.Len() == 0:
+		return nil, s.errorf("there are no rows to put into buckets")
+	case s.parts != nil && s.draw != nil:
+		return s.eachPart(func(part *Set) (*Set, error) { return part.Bucket(tokens, column) })
+	}
+	for _, t := range s.tables() {
+		if err := t.openLengths(column); err != nil {
+			return nil, err
+		}
+	}
+	buckets, err := s.fixedFor("bucket").group(groups.Buckets, tokens)
+	if err != nil {
+		return nil, err
+	}
+	buckets.traits = buckets.with("%d buckets of %d tokens (%08x)", buckets.n, tokens, buckets.plan.Checksum())
+	buckets.buckets, buckets.sorted, buckets.scattered = true, true, "bucket"
+	return buckets, nil
+}
+
+// openLengths chooses the column that buckets are sorted by.
+func (t *table) openLengths(column string) error {
+	fits := isList
+	if column == "" && slices.ContainsFunc(t.Columns(), isRagged) {
+		fits = isRagged
+	}
+	err := t.chooseTokens(column, fits)
+	if err != nil && t.opts.Whole && column != "" { // it may be a list only in batches
+		var flat *shards.Table
+		if flat, err = t.openLists(column); err == nil {
+			t.lengths = flat
+		}
+	}
+	return err
+}
+
+func isRagged(c shards.Column) bool { return isList(c) && c.Ragged() }
+
+// Sorted reports whether the set has buckets, and whether neighbours have similar lengths.
+func (s *Set) Sorted() (buckets, sorted bool) { return s.buckets, s.sorted }
+
+// Neighbours is an order that shuffles whole steps of neighbouring samples. The buckets of a
+// step then need little padding together, and take equally long on all ranks.
+type Neighbours struct{ N, Global int }
+
+// Len implements sampler.Order.
+func (o Neighbours) Len() int { return o.N }
+
+// String implements sampler.Order.
+func (o Neighbours) String() string {
+	return fmt.Sprintf("neighbours/1(%d, global batch %d)", o.N, o.Global)
+}
+
+// Epoch implements sampler.Order.
+func (o Neighbours) Epoch(seed uint64, epoch int) func(pos int) int {
+	whole := o.N / o.Global
+	at, short := sampler.Shuffled(whole).Epoch(seed, epoch), sampler.Rand(seed, epoch, o.N).IntN(whole+1)
+	return func(pos int) int {
+		step, slot := pos/o.Global, pos%o.Global
+		if step == whole {
+			return short*o.Global + slot
+		} else if step = at(step); step >= short {
+			slot += o.N % o.Global
+		}
+		return step*o.Global + slot
+	}
+}
+
+// expand replaces the buckets of a step by their rows.
+func (r *Reader) expand(ctx context.Context, step batch.Step) (batch.Step, error) {
+	rows := batch.Step{Epoch: step.Epoch, Index: step.Index, Groups: []int{0}}
+	for k, sample := range step.Samples {
+		leaf, group := r.set.find(sample)
+		pieces, err := leaf.plan.Group(ctx, group)
+		if err != nil {
+			return step, err
+		}
+		first := r.rows.first[slices.Index(r.rows.parts, leaf.of)]
+		for _, p := range pieces {
+			if rows.Samples = append(rows.Samples, first+p.Document); r.hasSources {
+				rows.Sources = append(rows.Sources, r.source(sample, leaf, p.Document))
+			}
+		}
+		if rows.Groups = append(rows.Groups, len(rows.Samples)); k >= step.Rows() {
+			rows.Padded += len(pieces)
+		}
+	}
+	return rows, nil
+}

@@ -1,0 +1,108 @@
+package view
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func describe(c shards.Column) string {
+	if c.Kind == "number" {
+		return c.Field.String()
+	}
+	return c.Name + " " + c.Kind
+}
+
+func index(columns []shards.Column, name string) int {
+	return slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == name })
+}
+
+// match adds the columns that all tables have, and fails if they differ. It leaves out those for
+// which skip is true.
+func (r *Reader) match(skip func(t *table, name string) bool) error {
+	head := r.tables[0]
+	differ := func(a *table, has string, b *table, other string) error {
+		return fmt.Errorf("pipeline: the columns of the sources differ: source %d (%s) has %s, and source %d (%s) has %s: choose the same with Options.Columns, or convert one", a.number, a.name, has, b.number, b.name, other)
+	}
+	for _, t := range r.tables {
+		others := map[string]int{}
+		for i, c := range t.Columns() {
+			if !skip(t, c.Name) {
+				others[c.Name] = i
+			}
+		}
+		for _, want := range head.Columns() {
+			if skip(head, want.Name) {
+				continue
+			}
+			i, ok := others[want.Name]
+			if !ok {
+				return differ(t, fmt.Sprintf("no column %q among %q", want.Name, names(t.Columns())), head, "one")
+			} else if c := t.Columns()[i]; !r.alike(c, want) {
+				return differ(t, describe(c), head, describe(want))
+			} else if c.Classes != nil && want.Classes != nil && !slices.Equal(c.Classes, want.Classes) {
+				return differ(t, fmt.Sprintf("the classes %q in %q", c.Classes[:min(20, len(c.Classes))], c.Name), head, fmt.Sprintf("%q", want.Classes[:min(20, len(want.Classes))]))
+			}
+			if t.columns = append(t.columns, i); t == head {
+				r.Columns = append(r.Columns, want)
+			}
+			delete(others, want.Name)
+		}
+		if len(others) > 0 {
+			return differ(t, fmt.Sprintf("the columns %q", slices.Sorted(maps.Keys(others))), head, "none of them")
+		}
+		if r.set.packing == nil && !maps.EqualFunc(t.Categories(), head.Categories(), slices.Equal) {
+			return fmt.Errorf("pipeline: source %d (%s) has other categories than source 0 (%s): give both the same list in Options.Types", t.number, t.name, head.name)
+		}
+	}
+	return nil
+}
+
+func names(columns []shards.Column) (all []string) {
+	for _, c := range columns {
+		all = append(all, c.Name)
+	}
+	return all
+}
+
+// alike reports whether one column of a batch can hold the rows of two.
+func (r *Reader) alike(a, b shards.Column) bool {
+	nested := func(c shards.Column) bool { return c.Kind == "value" || c.Kind == "json" }
+	if r.set.packing != nil {
+		return a.Kind == b.Kind && a.Item().Equal(b.Item())
+	} else if r.whole && (nested(a) && nested(b) || hasTokens(a) && hasTokens(b)) { // each value has its own type
+		return true
+	}
+	return a.Kind == b.Kind && a.Equal(b.Field)
+}
+
+// padding adds the tables' Options.Pad to some defaults, and sets r.pads. Columns need to fit.
+func (r *Reader) padding(pad map[string]float64, fits func(shards.Column) bool) error {
+	given := map[string]float64{}
+	for _, t := range r.tables {
+		for name, v := range t.opts.Pad {
+			if r.set.packing != nil && name == t.tokens {
+				name = inputIDs
+			}
+			if other, ok := given[name]; ok && math.Float64bits(other) != math.Float64bits(v) {
+				return fmt.Errorf("pipeline: source %d (%s) pads column %q with %v, and another with %v: use the same", t.number, t.name, name, v, other)
+			}
+			given[name], pad[name] = v, v
+		}
+	}
+	r.pads = make([][]byte, len(r.Columns))
+	for _, name := range slices.Sorted(maps.Keys(pad)) {
+		i := index(r.Columns, name)
+		if i < 0 || !fits(r.Columns[i]) {
+			return fmt.Errorf("pipeline: Options.Pad names column %q, which is no column of lists in the batches: leave it out", name)
+		}
+		if r.pads[i] = value.Of(r.Columns[i].Type, pad[name]); r.pads[i] == nil {
+			return fmt.Errorf("pipeline: Options.Pad: column %q can't have the value %v: its type is %v", name, pad[name], r.Columns[i].Type)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,83 @@
+package view
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+const namesFact = "; the sources "
+
+// Describe returns sampler.Distributed.Data. It is "" for plain files.
+func (s *Set) Describe() string {
+	if len(s.facts) < 2 {
+		return ""
+	}
+	var names []string
+	for _, t := range s.tables() {
+		names = append(names, shortName(t.name))
+	}
+	if len(names) == 1 {
+		return strings.Join(s.facts, "; ")
+	}
+	return strings.Join(s.facts, "; ") + namesFact + strings.Join(names, ", ")
+}
+
+// generic matches the parts of a path that don't tell one source from another.
+var generic = regexp.MustCompile(`^(|data|train|index(\..*)?)$|[*?\[{]|[0-9a-f]{16}`)
+
+// shortName returns a name that stays if the data moves to another directory or bucket.
+func shortName(path string) string {
+	for _, name := range slices.Backward(strings.Split(strings.ToValidUTF8(path, "_"), "/")) {
+		if !generic.MatchString(name) {
+			return name
+		}
+	}
+	return "data"
+}
+
+// Compare returns an error that says how the set differs from an earlier result of Describe.
+// Sources that have only other names give a warning, since data may move.
+func (s *Set) Compare(saved string, warn func(string)) error {
+	then, thenNames, _ := strings.Cut(saved, namesFact)
+	now, nowNames, _ := strings.Cut(s.Describe(), namesFact)
+	sorted := func(names string) []string { return slices.Sorted(strings.SplitSeq(names, ", ")) }
+	switch {
+	case thenNames != nowNames && slices.Equal(sorted(thenNames), sorted(nowNames)):
+		then, now = "the sources "+thenNames, "them in the order "+nowNames
+	case then != now:
+		if then, now = without(then, now), without(now, then); thenNames != nowNames && thenNames != "" && nowNames != "" {
+			then, now = then+namesFact+thenNames, now+namesFact+nowNames
+		}
+	case thenNames != nowNames:
+		warn(fmt.Sprintf("the position was saved with the sources %s, and goes on with %s, which have the same sizes", thenNames, nowNames))
+		fallthrough
+	default:
+		return nil
+	}
+	return fmt.Errorf("sampler: the cursor is from another data set: that had [%s], and this one has [%s]: make it as before, or start a new run", then, now)
+}
+
+// without returns the facts that other lacks, or all if it lacks none.
+func without(facts, other string) string {
+	if facts == "" {
+		return "all rows of one source"
+	}
+	others := strings.Split(other, "; ")
+	own := slices.DeleteFunc(strings.Split(facts, "; "), func(fact string) bool { return slices.Contains(others, fact) })
+	if len(own) == 0 {
+		return facts
+	}
+	return strings.Join(own[:min(8, len(own))], "; ")
+}
+
+// Version returns a hash that changes if the samples do: see shards.Table.Version.
+func (s *Set) Version() string {
+	text := s.Describe()
+	for _, t := range s.Tables() {
+		text += t.Version()
+	}
+	return fmt.Sprintf("%.16x", sha256.Sum256([]byte(text)))
+}

@@ -1,0 +1,110 @@
+package view
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Data is pipeline.Data.
+type Data interface {
+	Len() int
+	Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
+}
+
+// Use says what a table is opened for.
+type Use int
+
+// The uses of a table.
+const (
+	Direct Use = iota // it makes the batches
+	Copied            // a Reader copies its rows into the batches
+	Packed            // only its lists of tokens are read
+)
+
+// table is the files of one source.
+type table struct {
+	*shards.Table      // nil for the program's own data
+	own           Data // that data
+	path, name    string
+	opts          shards.Options // as the user has given them
+	use           Use
+	started       atomic.Bool // whether it was read
+
+	tokens  string        // the column that is packed or bucketed
+	lengths *shards.Table // has that column as lists; often the same as Table
+
+	number  int   // among those of the Reader
+	columns []int // the index of each column of the Reader, or -1
+}
+
+// Files opens a table. The caller closes the topmost set.
+func Files(path string, opts shards.Options, use Use) (_ *Set, err error) {
+	t := &table{path: path, name: redact.Path(path), opts: opts, use: use}
+	if opts.Whole && use != Packed { // single rows aren't padded
+		t.opts.Pad, opts.Pad = nil, nil
+	}
+	if use != Direct {
+		opts.Pad, opts.Alloc = nil, nil
+	}
+	if use == Packed {
+		opts.Whole, opts.Nulls = false, true // Pack opens it again, with fewer columns
+	}
+	if t.Table, err = shards.Open(path, opts); err != nil {
+		return nil, err
+	}
+	t.lengths = t.Table
+	return &Set{table: t, n: t.Len(), shards: t.Rows(), traits: traits{name: t.name}.with("%d rows", t.Len())}, nil
+}
+
+// Own returns a set of the program's own data.
+func Own(data Data) *Set {
+	return &Set{table: &table{own: data}, n: data.Len(), shards: []int{data.Len()}, traits: traits{name: "the data"}}
+}
+
+func (t *table) read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	if t.own != nil {
+		return t.own.Read(ctx, step)
+	}
+	return t.Read(ctx, step)
+}
+
+// openLists opens the files again, with only some columns of lists.
+func (t *table) openLists(columns ...string) (*shards.Table, error) {
+	opts := t.opts
+	opts.Columns, opts.Whole, opts.Pad, opts.Alloc, opts.Matrices, opts.FillText = columns, false, nil, nil, nil, nil
+	opts.Fill = maps.Clone(opts.Fill)
+	maps.DeleteFunc(opts.Fill, func(name string, _ float64) bool { return name != "*" && !slices.Contains(columns, name) })
+	return shards.Open(t.path, opts)
+}
+
+// Close closes the tables and plans of the set. It may be called twice.
+func (s *Set) Close() (err error) {
+	for _, grouped := range s.below(hasPlan) {
+		grouped.plan.Close()
+	}
+	for _, t := range s.tables() {
+		if t.Table != nil {
+			err = errors.Join(err, t.Table.Close(), t.lengths.Close())
+		}
+	}
+	return err
+}
+
+func hasPlan(s *Set) bool { return s.plan != nil }
+
+// Tables returns the tables of the set.
+func (s *Set) Tables() (tables []*shards.Table) {
+	for _, t := range s.tables() {
+		if t.Table != nil {
+			tables = append(tables, t.Table)
+		}
+	}
+	return tables
+}

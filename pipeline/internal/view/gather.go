@@ -1,0 +1,112 @@
+package view
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// gather reads rows from several tables.
+type gather struct {
+	tables  []*table
+	places  []place
+	rows    [][]int // by table, like batches
+	batches []*batch.Batch
+}
+
+// place is row k of the batch of a table, which a sample needs.
+type place struct{ table, k, sample int }
+
+func (r *Reader) newGather(rows int) *gather {
+	g := &gather{r.tables, make([]place, 0, rows), make([][]int, len(r.tables)), make([]*batch.Batch, len(r.tables))}
+	g.rows[0] = make([]int, 0, rows)
+	return g
+}
+
+// add asks for a row of a set.
+func (g *gather) add(s *Set, row, sample int) {
+	leaf, row := s.find(row)
+	i := leaf.table.number
+	g.places = append(g.places, place{i, len(g.rows[i]), sample})
+	g.rows[i] = append(g.rows[i], row)
+}
+
+func (g *gather) read(ctx context.Context, step batch.Step) (err error) {
+	var first errgroup.Group // a table's first read may wait for downloads
+	for i, t := range g.tables {
+		switch {
+		case len(g.tables) == 1:
+			return g.readTable(ctx, step, i)
+		case len(g.rows[i]) == 0 || err != nil:
+		case t.started.Load():
+			err = g.readTable(ctx, step, i)
+		default:
+			first.Go(func() error {
+				defer t.started.Store(true)
+				return g.readTable(ctx, step, i)
+			})
+		}
+	}
+	if other := first.Wait(); err == nil {
+		err = other
+	}
+	return err
+}
+
+func (g *gather) readTable(ctx context.Context, step batch.Step, i int) (err error) {
+	if step.Samples = g.rows[i]; g.tables[i].use != Direct {
+		step.Padded, step.Groups, step.Sources = 0, nil, nil
+	}
+	g.batches[i], err = g.tables[i].read(ctx, step)
+	if bad, ok := errors.AsType[*batch.SampleError](err); ok {
+		if at := slices.IndexFunc(g.places, func(p place) bool { return p.table == i && g.rows[i][p.k] == bad.Sample }); at >= 0 {
+			err = &batch.SampleError{Sample: g.places[at].sample, Err: bad.Err}
+		}
+	}
+	return err
+}
+
+// column returns column i of the Reader in the batch of each table. It is zero where there is none.
+func (g *gather) column(i int) []cells {
+	columns := make([]cells, len(g.tables))
+	for k, b := range g.batches {
+		if at := g.tables[k].columns[i]; b != nil && at >= 0 {
+			columns[k] = cellsOf(b.Layout.At(b.Slab, at))
+		}
+	}
+	return columns
+}
+
+func (g *gather) release() {
+	for _, b := range g.batches {
+		if b != nil {
+			b.Release()
+		}
+	}
+}
+
+// cells is a column with quick access to its rows.
+type cells struct {
+	batch.Column
+	item, items int // bytes in an item of a row, and items in a row that isn't ragged
+}
+
+func cellsOf(c batch.Column) cells {
+	if len(c.Shape) == 0 {
+		return cells{c, c.Type.Size(), 1}
+	}
+	return cells{c, c.Item().RowBytes(), c.Shape[0]}
+}
+
+// row returns the values of a row, and the number of its items.
+func (c *cells) row(k int) ([]byte, int) {
+	first, end := k*c.items, (k+1)*c.items
+	if c.Offsets != nil {
+		first, end = int(c.Offsets[k]), int(c.Offsets[k+1])
+	}
+	return c.Data[first*c.item : end*c.item], end - first
+}

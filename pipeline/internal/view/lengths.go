@@ -1,0 +1,129 @@
+package view
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// eachPart applies pack or bucket to the parts of a mixture or concatenation.
+func (s *Set) eachPart(operation func(*Set) (*Set, error)) (_ *Set, err error) {
+	parts := make([]*Set, 0, len(s.parts))
+	for _, part := range s.parts {
+		if part, err = operation(part); err != nil {
+			_ = (&Set{parts: parts}).Close()
+			return nil, err
+		}
+		parts = append(parts, part)
+	}
+	if s.shares != nil {
+		return s.remix(parts)
+	}
+	return Concat(parts)
+}
+
+// group returns the groups of the set's rows. Its tables must know their column of tokens.
+func (s *Set) group(strategy groups.Strategy, size int) (*Set, error) {
+	tables, version := s.tables(), fmt.Sprint(s.facts)
+	for _, t := range tables {
+		version += fmt.Sprintf(" %s %q %d", t.lengths.Version(), t.tokens, t.opts.MaxLength)
+	}
+	opts := tables[0].opts
+	plan, err := groups.Open(opts.Context, groups.Config{
+		Strategy: strategy, Size: size, Name: tables[0].name, Version: version, Shards: s.shards, Options: opts, Lengths: s.lengths,
+		Stored: func() (func(int) (map[int]int, error), error) { return s.stored(strategy) },
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &Set{of: s, plan: plan, n: starts(plan.Groups)[len(plan.Groups)], shards: plan.Groups, traits: s.traits}, nil
+}
+
+// stored returns the stored lengths if a plan should be made from them. Local data is quickly read.
+func (s *Set) stored(strategy groups.Strategy) (counts func(shard int) (map[int]int, error), err error) {
+	const many = 1 << 27
+	t, remote := s.tables()[0], slices.ContainsFunc(s.Tables(), (*shards.Table).Remote)
+	advice := "to avoid that, pack first and select afterwards, or write the selected rows once"
+	if strategy == groups.Buckets {
+		advice = "pack can avoid that, and bucket can't"
+	} else if s.table != nil && (remote || s.n > many) {
+		counts, err = t.lengths.StoredLengths(t.opts.Context, t.tokens)
+		advice = fmt.Sprintf("to avoid that, read an index from shardfeed index --lengths %q", t.tokens)
+	}
+	if counts == nil && err == nil && remote {
+		t.opts.Warn(fmt.Sprintf("%s: each machine downloads all of column %q once, to find the lengths of %d rows: %s", s.name, t.tokens, s.n, advice))
+	}
+	return counts, err
+}
+
+// lengths returns the number of tokens in the rows from first to end-1.
+func (s *Set) lengths(ctx context.Context, first, end int) ([]int, error) {
+	if t := s.table; t != nil {
+		return t.lengths.LengthsIn(ctx, t.tokens, first, end)
+	}
+	type wanted struct{ row, at int }
+	byTable, lengths := map[*Set][]wanted{}, make([]int, end-first)
+	for at := range lengths {
+		leaf, row := s.find(first + at)
+		byTable[leaf] = append(byTable[leaf], wanted{row, at})
+	}
+	for leaf, rows := range byTable {
+		slices.SortFunc(rows, func(a, b wanted) int { return a.row - b.row })
+		for len(rows) > 0 {
+			n, from := 1, rows[0].row
+			for n < len(rows) && rows[n].row-rows[n-1].row < 256 && rows[n].row-from < 1<<20 {
+				n++
+			}
+			run, err := leaf.lengths(ctx, from, rows[n-1].row+1)
+			if err != nil {
+				return nil, err
+			}
+			for _, w := range rows[:n] {
+				lengths[w.at] = run[w.row-from]
+			}
+			rows = rows[n:]
+		}
+	}
+	return lengths, nil
+}
+
+func isList(c shards.Column) bool {
+	return len(c.Shape) > 0 && (c.Kind == "number" || c.Kind == "bool")
+}
+
+func hasTokens(c shards.Column) bool {
+	return len(c.Shape) == 1 && c.Kind == "number" && c.Type < batch.Float16
+}
+
+// chooseTokens sets t.tokens to the named column, or guesses it among those that fit.
+func (t *table) chooseTokens(name string, fits func(shards.Column) bool) error {
+	var lists, likely, all []string
+	for _, c := range t.Columns() {
+		if all = append(all, describe(c)); fits(c) {
+			lists = append(lists, c.Name)
+			if c.Name != labels && c.Name != attentionMask && c.Name != positionIDs {
+				likely = append(likely, c.Name)
+			}
+		}
+	}
+	switch t.tokens = name; {
+	case slices.Contains(lists, name):
+	case name != "":
+		return fmt.Errorf("pipeline: %s has no column %q with lists of tokens: its columns are %q", t.name, name, all)
+	case slices.Contains(lists, inputIDs):
+		t.tokens = inputIDs
+	case slices.Contains(lists, "tokens"):
+		t.tokens = "tokens"
+	case len(likely) == 1:
+		t.tokens = likely[0]
+	case len(lists) == 0:
+		return fmt.Errorf("pipeline: %s has no column with lists of tokens, only %q: tokenize it first", t.name, all)
+	default:
+		return fmt.Errorf("pipeline: %s has lists in the columns %q: name the column with the tokens", t.name, lists)
+	}
+	return nil
+}

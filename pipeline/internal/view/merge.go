@@ -1,0 +1,134 @@
+package view
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// ignored is the label that the loss leaves out.
+const ignored = -100
+
+// describeRows sets the columns of batches that merge makes.
+func (r *Reader) describeRows() error {
+	if err := r.match(func(*table, string) bool { return false }); err != nil {
+		return err
+	}
+	pad := map[string]float64{}
+	for _, t := range r.tables {
+		if t.tokens != r.Tokens {
+			return fmt.Errorf("pipeline: source %d (%s) has buckets of column %q, and source 0 of %q: use the same", t.number, t.name, t.tokens, r.Tokens)
+		}
+	}
+	if r.set.buckets && !r.whole {
+		r.describeBuckets(pad)
+	}
+	return r.padding(pad, isRagged)
+}
+
+// describeBuckets gives the batches what a model of transformers takes, and adds to pad.
+func (r *Reader) describeBuckets(pad map[string]float64) {
+	if index(r.Columns, attentionMask) < 0 {
+		r.Columns = append(r.Columns, shards.Column{Field: batch.Field{Name: attentionMask, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"})
+		for _, t := range r.tables {
+			t.columns = append(t.columns, index(t.Columns(), r.Tokens))
+		}
+		r.masks = true
+	}
+	for i, c := range r.Columns {
+		if hasTokens(c) && slices.Contains([]string{inputIDs, "tokens", labels, attentionMask}, c.Name) {
+			r.Columns[i].Type = batch.Int64
+		}
+		if isRagged(c) {
+			if pad[c.Name] = 0; c.Name == labels && hasTokens(c) {
+				pad[labels] = ignored
+			}
+		}
+	}
+}
+
+// merge copies the rows of several tables into one batch, and pads them.
+func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
+	fields, from := make([]batch.Field, len(r.Columns)), make([][]cells, len(r.Columns))
+	var items []int
+	for i, c := range r.Columns {
+		if fields[i], from[i] = c.Field, g.column(i); r.whole {
+			fields[i] = encodedField(c.Name)
+		}
+		if !fields[i].Ragged() {
+			continue
+		}
+		sum, longest := 0, 1
+		for _, p := range g.places {
+			_, n := from[i][p.table].row(p.k)
+			sum, longest = sum+n, max(longest, n)
+		}
+		if r.pads[i] == nil {
+			items = append(items, sum)
+		} else {
+			fields[i].Shape = append([]int{longest}, c.Shape[1:]...)
+		}
+	}
+	b, err := newBatch(step, fields, items, r.alloc)
+	if err != nil {
+		return nil, err
+	}
+	for i := range fields {
+		copyRows(cellsOf(b.Layout.At(b.Slab, i)), from[i], g.places, r.pads[i], r.masks && i == len(fields)-1)
+	}
+	return b, nil
+}
+
+// copyRows fills a column. A mask gets a 1 for each item of the rows.
+func copyRows(to cells, from []cells, places []place, pad []byte, mask bool) {
+	if to.Offsets != nil {
+		to.Offsets[0] = 0
+	}
+	for k, p := range places {
+		values, n := from[p.table].row(p.k)
+		if to.Offsets != nil {
+			to.Offsets[k+1] = to.Offsets[k] + int32(n)
+		}
+		row, _ := to.row(k)
+		if mask {
+			repeat(row[:n*to.item], one)
+		} else {
+			convert(row[:n*to.item], to.Type, values, from[p.table].Type)
+		}
+		repeat(row[n*to.item:], pad)
+	}
+}
+
+var one = batch.Values("", []int64{1}).Data
+
+// encodedField is a column as shards.Options.Whole describes it.
+func encodedField(name string) batch.Field {
+	return batch.Field{Name: name, Type: batch.Uint8, Shape: []int{-1}}
+}
+
+func newBatch(step batch.Step, fields []batch.Field, items []int, alloc batch.Allocator) (*batch.Batch, error) {
+	layout, err := batch.NewLayout(fields, len(step.Samples), items...)
+	if err != nil {
+		return nil, err
+	}
+	return batch.New(step, layout, alloc)
+}
+
+// convert copies values. If the types differ, the new one is int64.
+func convert(to []byte, as batch.Type, values []byte, of batch.Type) {
+	if as == of || len(to) == 0 {
+		copy(to, values)
+		return
+	}
+	wide := batch.View[int64](batch.Column{Field: batch.Field{Type: batch.Int64}, Rows: len(to) / 8, Data: to})
+	batch.Append(wide[:0], batch.Column{Field: batch.Field{Type: of}, Rows: len(wide), Data: values})
+}
+
+// repeat fills memory with copies of a value.
+func repeat(to, value []byte) {
+	for n := copy(to, value); n < len(to); n *= 2 {
+		copy(to[n:], to[:n])
+	}
+}

@@ -1,0 +1,123 @@
+package view
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+)
+
+// Packing is pipeline.Packing.
+type Packing struct {
+	Length           int
+	Column, Strategy string
+	Pad              int
+}
+
+// The names of columns in transformers.
+const inputIDs, labels, positionIDs, attentionMask = "input_ids", "labels", "position_ids", "attention_mask"
+
+// Pack returns rows that are packed from the documents of the set.
+func (s *Set) Pack(p Packing) (*Set, error) {
+	strategy := cmp.Or(groups.Strategy(p.Strategy), groups.BestFit)
+	switch {
+	case s.unit() != "rows":
+		return nil, s.errorf("pack needs rows, and the data has %s: pack or bucket only once", s.unit())
+	case p.Length < 1 || p.Length > groups.MaxSize:
+		return nil, s.errorf("the length of packed rows is %d: use 1 to %d", p.Length, groups.MaxSize)
+	case strategy != groups.BestFit && strategy != groups.Concat:
+		return nil, s.errorf("the strategy of packing is %q: use %q or %q", p.Strategy, groups.BestFit, groups.Concat)
+	case s.parts != nil:
+		return s.eachPart(func(part *Set) (*Set, error) { return part.Pack(p) })
+	}
+	for _, t := range s.tables() {
+		if err := t.keepTokens(p.Column); err != nil {
+			return nil, err
+		}
+	}
+	packed, err := s.fixedFor("pack").group(strategy, p.Length)
+	if err != nil {
+		return nil, err
+	}
+	if packed.n == 0 {
+		packed.plan.Close()
+		return nil, s.errorf("there are no tokens to pack: all %d rows are empty", s.Len())
+	}
+	tokens := starts(packed.plan.Tokens)[len(packed.shards)]
+	packed.traits = packed.with("packing to length %d by %s", p.Length, strategy).with("%d tokens in %d packed rows (%08x)", tokens, packed.n, packed.plan.Checksum())
+	packed.packing, packed.tokens = &p, float64(tokens)/float64(packed.n)
+	return packed, nil
+}
+
+// keepTokens opens the table again, with the tokens and the columns that have a value for each.
+func (t *table) keepTokens(column string) error {
+	if err := t.chooseTokens(column, hasTokens); err != nil {
+		return err
+	}
+	lists, kept := []string{t.tokens}, []string{t.tokens}
+	for _, c := range t.Columns() {
+		_, matrix := t.opts.Matrices[c.Name]
+		if isList(c) && !matrix && !slices.Contains([]string{t.tokens, inputIDs, attentionMask, positionIDs}, c.Name) {
+			lists = append(lists, c.Name)
+		}
+	}
+	nulls := t.opts.Nulls
+	t.opts.Nulls = nulls || len(lists) > 1 // they do no harm in a column that is left out
+	if err := t.narrow(lists); err != nil || len(lists) == 1 {
+		return err
+	}
+	for _, name := range lists[1:] {
+		if alike, err := t.likeTokens(name); err != nil {
+			return err
+		} else if alike {
+			kept = append(kept, name)
+		}
+	}
+	t.opts.Nulls = nulls
+	return t.narrow(kept)
+}
+
+func (t *table) narrow(columns []string) error {
+	fewer, err := t.openLists(columns...)
+	if err == nil {
+		err = t.Table.Close()
+		t.Table, t.lengths = fewer, fewer
+	}
+	return err
+}
+
+// likeTokens reports whether a column has the lengths of the tokens in most of the first rows.
+// A row in which it hasn't is an error when it is read.
+func (t *table) likeTokens(column string) (bool, error) {
+	ctx, rows := t.opts.Context, t.Rows()
+	shard := slices.IndexFunc(rows, func(n int) bool { return n > 0 })
+	stored := func(column string) (counts map[int]int) { // without them, the rows tell
+		if of, _ := t.StoredLengths(ctx, column); of != nil {
+			counts, _ = of(shard)
+		}
+		return counts
+	}
+	if shard < 0 {
+		return true, nil
+	} else if t.Remote() {
+		if counts := stored(column); counts != nil && maps.Equal(counts, stored(t.tokens)) {
+			return true, nil
+		}
+	}
+	n := min(t.Len(), max(16, min(rows[shard], 1024)))
+	tokens, err := t.LengthsIn(ctx, t.tokens, 0, n)
+	if err != nil {
+		return false, err
+	}
+	lengths, err := t.LengthsIn(ctx, column, 0, n)
+	votes := 0
+	for i, length := range lengths {
+		if length != tokens[i] {
+			votes--
+		} else if length > 0 {
+			votes++
+		}
+	}
+	return votes >= 0, err
+}

@@ -1,0 +1,204 @@
+package view
+
+import (
+	"context"
+	"fmt"
+	"math"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// The first columns of a packed batch. Those of the tables follow, and then those for attention.
+const (
+	idsColumn = iota
+	labelsColumn
+	positionsColumn
+)
+
+var attentionColumns = []shards.Column{
+	{Field: batch.Field{Name: "cu_seq_lens_q", Type: batch.Int32, Shape: []int{-1}}, Kind: "offsets"},
+	{Field: batch.Field{Name: "cu_seq_lens_k", Type: batch.Int32, Shape: []int{-1}}, Kind: "offsets"},
+	{Field: batch.Field{Name: "max_length_q", Type: batch.Int32}, Kind: "scalar"},
+	{Field: batch.Field{Name: "max_length_k", Type: batch.Int32}, Kind: "scalar"},
+}
+
+// describePacked sets the columns of packed batches.
+func (r *Reader) describePacked() error {
+	for _, name := range []string{inputIDs, labels, positionIDs} {
+		r.Columns = append(r.Columns, shards.Column{Field: batch.Field{Name: name, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"})
+	}
+	for _, t := range r.tables {
+		given := index(t.Columns(), labels)
+		if given >= 0 && !hasTokens(t.Columns()[given]) {
+			return fmt.Errorf("pipeline: %s has the column %s, and packed labels are integers: give it another name, or leave it out with Options.Columns", t.name, describe(t.Columns()[given]))
+		}
+		t.columns = []int{0, max(0, given), -1} // the tokens come first
+	}
+	if err := r.match(func(t *table, name string) bool { return name == t.tokens || name == labels }); err != nil {
+		return err
+	}
+	pad := map[string]float64{}
+	for i, c := range r.Columns {
+		r.Columns[i].Shape, pad[c.Name] = append([]int{r.set.packing.Length}, c.Shape[1:]...), 0
+	}
+	pad[inputIDs], pad[labels] = float64(r.set.packing.Pad), ignored
+	for _, s := range r.set.below(hasPlan) {
+		if s.packing.Pad != r.set.packing.Pad {
+			return s.errorf("its rows are padded with %d, and those of source 0 with %d: use the same", s.packing.Pad, r.set.packing.Pad)
+		}
+	}
+	err := r.padding(pad, isList)
+	if !r.whole {
+		r.Columns = append(r.Columns, attentionColumns...)
+	}
+	return err
+}
+
+// segment is a part of a packed row: some tokens of a document, or padding.
+type segment struct {
+	*place         // nil for padding
+	offset, length int
+	of             int // the length of the document
+}
+
+// readPacked returns a batch of packed rows.
+func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	if tokens := len(step.Samples) * r.set.packing.Length; tokens > math.MaxInt32 {
+		return nil, fmt.Errorf("pipeline: a batch has %d tokens, and cu_seq_lens_q has 32 bits: use a smaller batch", tokens)
+	}
+	g := r.newGather(16 * len(step.Samples))
+	defer g.release()
+	segments, err := r.segments(ctx, step, g)
+	if err != nil {
+		return nil, err
+	}
+	fields, items := make([]batch.Field, len(r.Columns)), []int{}
+	for i, c := range r.Columns {
+		if fields[i] = c.Field; c.Ragged() {
+			items = append(items, len(segments)+1)
+		}
+	}
+	b, err := newBatch(step, fields, items, r.alloc)
+	if err != nil {
+		return nil, err
+	}
+	for i, pad := range r.pads {
+		if i == positionsColumn {
+			continue
+		} else if err := copySegments(cellsOf(b.Layout.At(b.Slab, i)), g, i, segments, pad); err != nil {
+			b.Release()
+			return nil, err
+		}
+	}
+	if r.markDocuments(b, segments); r.whole {
+		defer b.Release()
+		return r.encode(b)
+	}
+	return b, nil
+}
+
+// segments reads the documents of a step, and returns all its rows end to end.
+func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]segment, error) {
+	offsets, ends := make([]int, 0, cap(g.places)), make([]int, len(step.Samples))
+	for k, sample := range step.Samples {
+		leaf, group := r.set.find(sample)
+		pieces, err := leaf.plan.Group(ctx, group)
+		if err != nil {
+			return nil, err
+		}
+		for _, p := range pieces {
+			g.add(leaf.of, p.Document, sample)
+			offsets = append(offsets, p.Offset)
+		}
+		ends[k] = len(offsets)
+	}
+	if err := g.read(ctx, step); err != nil {
+		return nil, err
+	}
+	segments, tokens, i := make([]segment, 0, len(offsets)+len(ends)), g.column(idsColumn), 0
+	for _, end := range ends {
+		free := r.set.packing.Length
+		for ; i < end; i++ {
+			p := &g.places[i]
+			_, n := tokens[p.table].row(p.k)
+			s := segment{p, offsets[i], min(free, n-offsets[i]), n}
+			if s.length <= 0 {
+				return nil, g.errorAt(p, "its length has changed since it was packed: open the data again")
+			}
+			segments, free = append(segments, s), free-s.length
+		}
+		if free > 0 {
+			segments = append(segments, segment{length: free})
+		}
+	}
+	return segments, nil
+}
+
+func (g *gather) errorAt(p *place, format string, args ...any) error {
+	t, row := g.tables[p.table], g.rows[p.table][p.k]
+	return &batch.SampleError{Sample: p.sample, Err: fmt.Errorf("%s: row %d of %s: %s", t.File(row), row, t.name, fmt.Sprintf(format, args...))}
+}
+
+// copySegments fills column i.
+func copySegments(to cells, g *gather, i int, segments []segment, pad []byte) error {
+	from, rest := g.column(i), to.Data
+	for _, s := range segments {
+		part := rest[:s.length*to.item]
+		if rest = rest[len(part):]; s.place == nil {
+			repeat(part, pad)
+			continue
+		}
+		c := &from[s.table]
+		values, n := c.row(s.k)
+		if n != s.of {
+			return g.errorAt(s.place, "column %q has %d values for %d tokens: mend the row, or leave the column out with Options.Columns", c.Name, n, s.of)
+		}
+		convert(part, to.Type, values[s.offset*c.item:][:s.length*c.item], c.Type)
+	}
+	return nil
+}
+
+// markDocuments writes where each segment starts: in the positions, the labels and the columns
+// for attention.
+func (r *Reader) markDocuments(b *batch.Batch, segments []segment) {
+	column := func(i int) batch.Column { return b.Layout.At(b.Slab, i) }
+	positions, targets := batch.View[int64](column(positionsColumn)), batch.View[int64](column(labelsColumn))
+	ends, rows := make([]int32, 1, len(segments)+1), make([]int32, len(b.Samples)+1)
+	var longest []int64 // the positions of a segment
+	at := 0
+	for _, s := range segments {
+		own := positions[at:][:s.length]
+		for k := copy(own, longest); k < len(own); k++ {
+			own[k] = int64(k)
+		}
+		if len(own) > len(longest) {
+			longest = own
+		}
+		ends = append(ends, int32(at+s.length))
+		targets[at], rows[1+at/r.set.packing.Length] = ignored, int32(len(ends))
+		at += s.length
+	}
+	for i := len(r.pads); i < len(r.Columns); i++ {
+		if c := column(i); c.Ragged() {
+			copy(c.Offsets, rows)
+			copy(batch.View[int32](c), ends)
+		} else {
+			repeat(c.Data, value.Of(batch.Int32, float64(len(longest))))
+		}
+	}
+}
+
+// encode returns a copy of a batch as shards.Options.Whole describes it.
+func (r *Reader) encode(b *batch.Batch) (*batch.Batch, error) {
+	columns := make([]batch.Column, len(r.Columns))
+	for i, c := range r.Columns {
+		rows := make([][]byte, len(b.Samples))
+		for k := range rows {
+			(*value.Buffer)(&rows[k]).Row(b.Layout.At(b.Slab, i), c.Kind, k, nil)
+		}
+		columns[i] = batch.Ragged(c.Name, rows)
+	}
+	return batch.From(b.Step, columns...)
+}

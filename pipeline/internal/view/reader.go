@@ -1,0 +1,137 @@
+package view
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Reader makes the batches of a set. Several goroutines may use it at once.
+type Reader struct {
+	Columns []shards.Column // of the batches
+	Tokens  string          // the column that buckets are sorted by, or ""
+
+	set        *Set
+	rows       *Set // numbers the rows of batches: the same as set, unless that has buckets
+	tables     []*table
+	alloc      batch.Allocator
+	hasSources bool
+	whole      bool     // shards.Options.Whole
+	pads       [][]byte // one value for each column, or nil
+	masks      bool     // whether the last column is an attention mask that no table has
+}
+
+// NewReader checks that the tables of a set fit together.
+func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
+	r := &Reader{set: s, rows: s, tables: s.tables(), alloc: alloc}
+	r.hasSources = s.below(func(s *Set) bool { return s.parts != nil }) != nil
+	for i, t := range r.tables {
+		t.number = i
+	}
+	head := r.tables[0]
+	if r.whole = head.opts.Whole; s.buckets {
+		var parts []*Set
+		for _, buckets := range s.below(hasPlan) {
+			parts = append(parts, buckets.of)
+		}
+		r.rows, _ = join(parts) // all have rows
+		r.Tokens = head.tokens
+	}
+	switch {
+	case head.own != nil:
+		return r, nil
+	case head.use == Direct:
+		r.Columns = head.Columns()
+		return r, nil
+	case s.packing != nil:
+		return r, r.describePacked()
+	}
+	return r, r.describeRows()
+}
+
+// Rows returns the end of the numbers that the rows of batches have.
+func (r *Reader) Rows() int { return r.rows.n }
+
+// File returns the name of the file that has a row of a batch.
+func (r *Reader) File(sample int) string {
+	if sample < 0 || sample >= r.rows.n {
+		return ""
+	}
+	leaf, row := r.rows.find(sample)
+	if leaf.table == nil || leaf.table.own != nil {
+		return leaf.name
+	}
+	return leaf.table.File(row)
+}
+
+func (s *Set) check(samples []int) error {
+	for _, sample := range samples {
+		if sample < 0 || sample >= s.n {
+			return &batch.SampleError{Sample: sample, Err: fmt.Errorf("out of range: there are %d %s", s.n, s.unit())}
+		}
+	}
+	return nil
+}
+
+// Resolve returns a step with its Sources, and with rows in place of buckets. A step with Groups
+// has rows already.
+func (r *Reader) Resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
+	if r.set.buckets && step.Groups != nil || !r.set.buckets && !r.hasSources {
+		return step, nil
+	} else if err := r.set.check(step.Samples); err != nil {
+		return step, err
+	} else if r.set.buckets {
+		return r.expand(ctx, step)
+	}
+	step.Sources = make([]int, len(step.Samples))
+	for k, sample := range step.Samples {
+		if step.Sources[k] = r.set.source(sample); step.Sources[k] < 0 { // its first document decides
+			leaf, group := r.set.find(sample)
+			pieces, err := leaf.plan.Group(ctx, group)
+			if err != nil {
+				return step, err
+			}
+			step.Sources[k] = leaf.of.source(pieces[0].Document)
+		}
+	}
+	return step, nil
+}
+
+// source returns the source of a document in a bucket.
+func (r *Reader) source(sample int, leaf *Set, document int) int {
+	if source := r.set.source(sample); source >= 0 {
+		return source
+	}
+	return leaf.of.source(document)
+}
+
+// Read returns the batch of a step.
+func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	if t := r.set.table; t != nil {
+		return t.read(ctx, step)
+	}
+	step, err := r.Resolve(ctx, step)
+	if err == nil {
+		err = r.rows.check(step.Samples)
+	}
+	if err != nil {
+		return nil, err
+	} else if r.set.packing != nil {
+		return r.readPacked(ctx, step)
+	}
+	g := r.newGather(len(step.Samples))
+	for _, sample := range step.Samples {
+		g.add(r.rows, sample, sample)
+	}
+	defer g.release()
+	if err := g.read(ctx, step); err != nil {
+		return nil, err
+	} else if r.tables[0].use != Direct {
+		return r.merge(step, g)
+	}
+	b := g.batches[0]
+	b.Step, g.batches = step, nil
+	return b, nil
+}

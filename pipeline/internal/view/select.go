@@ -1,0 +1,59 @@
+package view
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// Select returns the samples with these numbers, in this order. It keeps rows.
+func (s *Set) Select(rows []int) (*Set, error) {
+	if len(rows) == 0 {
+		return nil, s.errorf("the selection is empty: select at least one of the %d %s", s.Len(), s.unit())
+	}
+	if i := slices.IndexFunc(rows, func(row int) bool { return row < 0 || row >= s.Len() }); i >= 0 {
+		return nil, s.errorf("index %d of the selection is out of range: there are %d %s", rows[i], s.Len(), s.unit())
+	}
+	some := s.fixedFor("select").Pick(rows)
+	some.traits = some.with("a selection of %d (%s)", len(rows), digest(rows))
+	return some, nil
+}
+
+// Pick is Select for rows that the caller has checked. Saved positions don't know of it.
+func (s *Set) Pick(rows []int) *Set {
+	s = s.Fixed()
+	some := &Set{of: s, pick: func(i int) int { return rows[i] }, n: len(rows), traits: s.traits}
+	if !slices.IsSorted(rows) {
+		some.shards, some.sorted, some.scattered = []int{len(rows)}, false, "a selection that isn't ascending"
+		return some
+	}
+	before := 0
+	for _, end := range starts(s.shards)[1:] {
+		below, _ := slices.BinarySearch(rows, end)
+		some.shards, before = append(some.shards, below-before), below
+	}
+	return some
+}
+
+// Fixed returns a set that has the same samples in each epoch. If this one draws them, they are
+// those of its first epoch, without shuffling and with the seed 0.
+func (s *Set) Fixed() *Set {
+	if s.draw == nil {
+		return s
+	}
+	order, _ := s.draw(sequential) // the operation has tried it
+	fixed := &Set{of: s, pick: order.Epoch(0, 0), n: s.length, shards: []int{s.length}, traits: s.traits}
+	fixed.scattered = "an operation after weighted or mix"
+	return fixed
+}
+
+func sequential(shards []int) (sampler.Order, error) { return sampler.ByName("sequential", shards, 0) }
+
+// fixedFor is Fixed with a warning.
+func (s *Set) fixedFor(operation string) *Set {
+	if s.draw != nil {
+		s.tables()[0].opts.Warn(fmt.Sprintf("%s: %s after weighted or mix sees one draw, which may repeat some rows and lack others in every epoch: call %[2]s first to avoid that", s.name, operation))
+	}
+	return s.Fixed()
+}

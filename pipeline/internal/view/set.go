@@ -1,0 +1,158 @@
+// Package view composes tables into one data set without copying them.
+//
+// A [Set] numbers samples, and says where each one lies. Each operation has a file, and returns a
+// Set on top of others. A [Reader] makes the batches of the topmost one.
+package view
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// Set is samples that are numbered from 0. Exactly one of table, plan, pick and parts is set.
+type Set struct {
+	table *table
+	plan  *groups.Plan  // groups the rows of another set
+	pick  func(int) int // selects samples of another set
+	of    *Set          // that other set
+	parts []*Set        // lie end to end
+	first []int         // the first sample of each part
+
+	n      int
+	shards []int // the number of samples in each
+
+	// If draw is set, an epoch doesn't read each sample once: it draws length of them.
+	draw   func(Orderer) (sampler.Order, error)
+	length int
+	shares []float64 // of the parts in a mixture
+
+	traits
+}
+
+// traits pass from a set to those on top of it.
+type traits struct {
+	name      string   // for messages
+	facts     []string // tell it from other sets in a saved position, so their words must not change
+	packing   *Packing // is set if samples are packed rows
+	tokens    float64  // in a packed row, on average
+	buckets   bool     // whether samples are buckets
+	sorted    bool     // whether neighbouring buckets have similar lengths
+	scattered string   // names an operation that ignores the shards
+}
+
+func (t traits) with(fact string, args ...any) traits {
+	t.facts = append(slices.Clip(t.facts), fmt.Sprintf(fact, args...))
+	return t
+}
+
+// unit says what the samples are.
+func (t traits) unit() string {
+	if t.packing != nil {
+		return fmt.Sprintf("packed rows of %d tokens", t.packing.Length)
+	} else if t.buckets {
+		return "buckets"
+	}
+	return "rows"
+}
+
+func (t traits) errorf(format string, args ...any) error {
+	return fmt.Errorf("pipeline: %s: %w", t.name, fmt.Errorf(format, args...))
+}
+
+// Orderer returns the user's order for shards with these numbers of samples.
+type Orderer func(shards []int) (sampler.Order, error)
+
+// Len returns the number of samples in an epoch.
+func (s *Set) Len() int {
+	if s.draw != nil {
+		return s.length
+	}
+	return s.n
+}
+
+// Order returns the order of an epoch.
+func (s *Set) Order(by Orderer) (sampler.Order, error) {
+	if s.draw != nil {
+		return s.draw(by)
+	}
+	return by(s.shards)
+}
+
+// Scattered names an operation that makes a rank read from all shards, or is "".
+func (s *Set) Scattered() string { return s.scattered }
+
+// find returns the set with the table or plan that has a sample, and its number there.
+func (s *Set) find(sample int) (*Set, int) {
+	for {
+		switch {
+		case s.pick != nil:
+			s, sample = s.of, s.pick(sample)
+		case s.parts != nil:
+			i := interval(s.first, sample)
+			s, sample = s.parts[i], sample-s.first[i]
+		default:
+			return s, sample
+		}
+	}
+}
+
+// source returns the part that has a sample, in the topmost set with parts. It returns -1 if
+// there is none above the table or plan.
+func (s *Set) source(sample int) int {
+	for s.pick != nil {
+		s, sample = s.of, s.pick(sample)
+	}
+	return interval(s.first, sample)
+}
+
+// below returns the sets that keep reports, among this one and those below it.
+func (s *Set) below(keep func(*Set) bool) (sets []*Set) {
+	if keep(s) {
+		return []*Set{s}
+	} else if s.of != nil {
+		return s.of.below(keep)
+	}
+	for _, part := range s.parts {
+		sets = append(sets, part.below(keep)...)
+	}
+	return sets
+}
+
+func (s *Set) tables() (tables []*table) {
+	for _, leaf := range s.below(func(s *Set) bool { return s.table != nil }) {
+		tables = append(tables, leaf.table)
+	}
+	return tables
+}
+
+// interval returns the index of the last start that is at most x, or -1.
+func interval(starts []int, x int) int {
+	next, _ := slices.BinarySearch(starts, x+1)
+	return next - 1
+}
+
+// starts returns the sum before each count, and then the sum of all.
+func starts(counts []int) []int {
+	sums := make([]int, len(counts)+1)
+	for i, n := range counts {
+		sums[i+1] = sums[i] + n
+	}
+	return sums
+}
+
+// digest returns a hash of numbers.
+func digest[T int | float64](numbers []T) string {
+	hash, block := sha256.New(), make([]float64, 512)
+	for some := range slices.Chunk(numbers, len(block)) {
+		for i, x := range some {
+			block[i] = float64(x)
+		}
+		hash.Write(batch.Values("", block[:len(some)]).Data)
+	}
+	return fmt.Sprintf("%.8x", hash.Sum(nil))
+}

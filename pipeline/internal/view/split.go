@@ -1,0 +1,65 @@
+package view
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// Split returns a random fraction of the samples, or else the rest. If classes isn't nil, it has
+// the class of each sample, and each class is split alike.
+func (s *Set) Split(fraction float64, seed uint64, classes []int, rest bool) (*Set, error) {
+	n := s.Len()
+	want := int(math.Round(fraction * float64(n)))
+	switch {
+	case !(fraction > 0 && fraction < 1):
+		return nil, s.errorf("the fraction of the split is %v: use a number between 0 and 1", fraction)
+	case want == 0 || want == n:
+		return nil, s.errorf("the fraction %v of %d %s leaves one side of the split empty: use another", fraction, n, s.unit())
+	case classes != nil && len(classes) != n:
+		return nil, s.errorf("the split is stratified by %d values, and there are %d %s: give one for each", len(classes), n, s.unit())
+	}
+	chosen, quota, left := make([]bool, n), quotas(classes, want), want
+	for sample := range (sampler.Distributed{Order: sampler.Shuffled(n), Seed: seed}).Epoch(math.MaxInt32, 0) { // unlike any epoch of training
+		if classes != nil {
+			if quota[classes[sample]]--; quota[classes[sample]] < 0 {
+				continue
+			}
+		}
+		if chosen[sample], left = true, left-1; left == 0 {
+			break
+		}
+	}
+	if rest {
+		want = n - want
+	}
+	rows := make([]int, 0, want)
+	for sample, first := range chosen {
+		if first != rest {
+			rows = append(rows, sample)
+		}
+	}
+	some := s.fixedFor("split").Pick(rows)
+	some.traits = some.with("a selection of %d by a split with seed %d (%s)", want, seed, digest(rows))
+	return some, nil
+}
+
+// quotas divides want among the classes by their sizes. The largest remainders are rounded up.
+func quotas(classes []int, want int) map[int]int {
+	sizes, quota, n, left := map[int]int{}, map[int]int{}, len(classes), want
+	for _, class := range classes {
+		sizes[class]++
+	}
+	for class, size := range sizes {
+		quota[class] = size * want / n
+		left -= quota[class]
+	}
+	byRemainder := slices.SortedFunc(maps.Keys(sizes), func(a, b int) int { return cmp.Or(sizes[b]*want%n-sizes[a]*want%n, cmp.Compare(a, b)) })
+	for _, class := range byRemainder[:min(left, len(byRemainder))] {
+		quota[class]++
+	}
+	return quota
+}

@@ -1,0 +1,28 @@
+package view
+
+import (
+	"cmp"
+	"math"
+
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// Weighted returns a set that draws length samples by weight in each epoch.
+func (s *Set) Weighted(weights []float64, length int) (*Set, error) {
+	if len(weights) != s.Len() {
+		return nil, s.errorf("there are %d weights for %d %s: give one for each", len(weights), s.Len(), s.unit())
+	}
+	if length = cmp.Or(length, s.Len()); length < 0 || length > math.MaxInt32 {
+		return nil, s.errorf("the length of weighted is %d: use 1 to %d", length, math.MaxInt32)
+	}
+	order, err := sampler.Weighted(weights, length)
+	if err != nil {
+		return nil, s.errorf("%w", err)
+	}
+	s = s.fixedFor("weighted")
+	drawn := Set{of: s, pick: func(i int) int { return i }, n: s.n, shards: s.shards, traits: s.traits}
+	drawn.draw = func(Orderer) (sampler.Order, error) { return order, nil }
+	drawn.traits = drawn.with("row weights (%s)", digest(weights)).with("an epoch length of %d", length)
+	drawn.length, drawn.sorted, drawn.scattered = length, false, "weighted"
+	return &drawn, nil
+}

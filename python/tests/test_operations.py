@@ -1,0 +1,182 @@
+"""select, split, weighted, concat, mix, pack and bucket."""
+
+import json
+import pickle
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+import shardfeed
+from shardfeed import Dataset, Loader, concat, mix
+
+
+@pytest.fixture(scope="module")
+def data(tmp_path_factory):
+    """Return web as Parquet, code as JSON lines, and the rows of both. A document starts with its id."""
+    folder, random = tmp_path_factory.mktemp("operations"), np.random.default_rng(0)
+    rows = []
+    for i in range(200):
+        ids = [i + 1, *random.integers(1, 256, random.integers(2, 30)).tolist()]
+        rows.append({"id": i, "kind": "abbb"[i % 4], "input_ids": ids, "labels": [-100, -100, *ids[2:]]})
+    pq.write_table(pa.Table.from_pylist(rows[:100]), folder / "web.parquet", row_group_size=25)
+    (folder / "code.jsonl").write_text("\n".join(json.dumps(dict(reversed(row.items()))) for row in rows[100:]))
+    return Dataset(folder / "web.parquet"), Dataset(folder / "code.jsonl"), rows
+
+
+def ids(dataset, **options):
+    return [i for batch in Loader(dataset, 7, columns=["id"], as_="numpy", **options) for i in batch["id"].tolist()]
+
+
+def same(row):
+    return row
+
+
+def test_select_concat_and_split(data):
+    web, code, rows = data
+    both = concat([code.select([5, 3, 3]), web.select(web.column("id") < 2)])
+    assert list(pickle.loads(pickle.dumps(both))) == [rows[i] for i in (105, 103, 103, 0, 1)]
+    assert ids(both, shuffle=False) == both.column("id").tolist() == [105, 103, 103, 0, 1]
+    for code_of_user in {}, {"transform": same, "num_workers": 0}, {"transform": same, "sampler": range(5)}:
+        [batch] = Loader(both, 5, shuffle=False, pad={"input_ids": 0, "labels": -1}, as_="numpy", **code_of_user)
+        assert batch.sources.tolist() == [0, 0, 0, 1, 1] and batch["kind"] == list("bbbab")
+        assert [row[row != -1].tolist() for row in batch["labels"]] == [row["labels"] for row in both]
+    train, test = web.split(0.8, seed=1, stratify="kind")
+    assert sorted(ids(train) + ids(test)) == list(range(100)) and sorted(test.column("kind")) == ["a"] * 5 + ["b"] * 15
+    assert sorted(ids(web.split(0.8, seed=2, stratify="kind")[1])) != sorted(ids(test))
+
+
+def test_weighted_is_torchs(data):
+    torch = pytest.importorskip("torch")
+    weights = torch.arange(100.0)
+    assert ids(data[0].weighted(weights, 30), seed=4) == list(torch.utils.data.WeightedRandomSampler(weights, 30, generator=torch.Generator().manual_seed(4)))
+
+
+def test_mix(data):
+    web, code, _ = data
+    mixed = mix([web, code.select(range(10))], [0.7, 0.3], 100)
+    got = np.array(ids(mixed))
+    assert abs(np.cumsum(got >= 100) - 0.3 * np.arange(1, 101)).max() < 1 and len(set(got[got < 100])) == 70
+    passes = got[got >= 100].reshape(3, 10)
+    assert (np.sort(passes) == range(100, 110)).all() and len(set(map(tuple, passes))) == 3
+    assert [row["id"] for row in mixed] == ids(mixed, shuffle=False)
+
+
+@pytest.mark.parametrize("options", [{}, {"columns": ["input_ids"]}, {"transform": same, "num_workers": 1}])
+def test_pack_is_what_transformers_takes(data, options):
+    torch, transformers = pytest.importorskip("torch"), pytest.importorskip("transformers")
+    web, code, rows = data
+    collate = transformers.DataCollatorWithFlattening(return_flash_attn_kwargs=True)
+    seen = []
+    for batch in Loader(concat([web, code]).pack(64), 3, **options):
+        flat, ends = batch["input_ids"].flatten().tolist(), batch["cu_seq_lens_q"].tolist()
+        found = [rows[flat[a] - 1] if flat[a] else {"input_ids": [0] * (b - a), "labels": [-100] * (b - a)} for a, b in zip(ends, ends[1:])]
+        found = [{**row, "labels": row["input_ids"]} if "columns" in options and "id" in row else row for row in found]
+        want = collate(found)
+        assert batch.keys() == want.keys() and batch["labels"].shape[1] == 64
+        for key, value in want.items():
+            if isinstance(value, int):
+                assert type(batch[key]) is int and batch[key] == value
+            else:
+                torch.testing.assert_close(batch[key].flatten(), value.flatten())
+        seen += [row["id"] for row in found if "id" in row]
+    assert sorted(seen) == list(range(200))
+    torch.manual_seed(0)
+    config = transformers.LlamaConfig(vocab_size=256, hidden_size=16, intermediate_size=16, num_hidden_layers=1, num_attention_heads=2, initializer_range=0.5)
+    model, found = transformers.LlamaForCausalLM(config), [row for row in found if "id" in row]
+    losses = [model(input_ids=torch.tensor([row["input_ids"]]), labels=torch.tensor([row["labels"]])).loss.item() for row in found]
+    alone = np.average(losses, weights=[sum(label != -100 for label in row["labels"][1:]) for row in found])
+    assert model(**batch, use_cache=False).loss.item() == pytest.approx(alone, rel=1e-5)
+    assert model(**batch, use_cache=True).loss.item() != pytest.approx(alone, rel=1e-5)  # as the docs warn
+
+
+def test_pack_columns(tmp_path):
+    tokens = pa.array([[1, 2, 3, 4, 65535], [], [6, 7]], pa.list_(pa.uint16()))
+    columns = {"tokens": tokens, "weight": [[0.5] * 5, [], [2.0] * 2], "tags": [[1], None, [1]], "text": ["a", None, "c"]}
+    pq.write_table(pa.table(columns), tmp_path / "a.parquet")
+    packed = Dataset(tmp_path).pack(4, strategy="concat", pad=-1)
+    [batch] = Loader(packed, 2, shuffle=False, as_="numpy")
+    assert {key: np.ravel(value).tolist() for key, value in batch.items() if not key.endswith("_k")} == {
+        "input_ids": [1, 2, 3, 4, 65535, 6, 7, -1],
+        "labels": [-100, 2, 3, 4, -100, -100, 7, -100],
+        "position_ids": [0, 1, 2, 3, 0, 0, 1, 0],
+        "weight": [0.5] * 5 + [2, 2, 0],
+        "cu_seq_lens_q": [0, 4, 5, 7, 8],
+        "max_length_q": [4],
+    }
+    assert packed[1]["input_ids"].tolist() == [65535, 6, 7, -1]
+    assert next(iter(Loader(packed, 2, shuffle=False, pad={"input_ids": 9}, as_="numpy")))["input_ids"][1, 3] == 9
+
+
+@pytest.mark.parametrize("options", [{}, {"transform": same, "num_workers": 0}])
+def test_bucket(data, options):
+    web, code, rows = data
+    buckets, seen = concat([web, code]).bucket(100), []
+    assert [len(row["input_ids"]) for row in buckets[0]] == [30] * 3
+    for rank in range(3):
+        batches = list(Loader(buckets, 2, rank=rank, world_size=3, as_="numpy", **options))
+        assert len(batches) == -(-len(buckets) // 6)
+        for batch in batches:
+            mask = batch["attention_mask"] == 1
+            assert [row[real].tolist() for row, real in zip(batch["input_ids"], mask)] == [rows[i]["input_ids"] for i in batch.samples]
+            assert (batch["labels"][~mask] == -100).all() and (batch.sources == batch["id"] // 100).all()
+            assert mask.size <= 200
+            seen += batch["id"][: len(mask) - batch.padded].tolist()
+    assert sorted(seen) == list(range(200))
+
+
+def test_streaming_seeds_dont_depend_on_ranks(data):
+    def run(world):
+        options = {"order": "streaming", "columns": ["id", "kind"], "transform": {"kind": lambda _: shardfeed.sample_seed()}, "num_workers": 0}
+        batches = [batch for rank in range(world) for batch in Loader(data[0], 12 // world, rank=rank, world_size=world, as_="numpy", **options)]
+        return sorted((b.index, b["id"][k], b["kind"][k]) for b in batches for k in range(len(b["id"]) - b.padded))
+
+    assert run(1) == run(3) and len(run(6)) == 100
+
+
+def test_bad_input(data):
+    web, code, _ = data
+    for make, words in [
+        (lambda: web.select([]), "web.parquet.*empty"),
+        (lambda: web.select([3, 100]), "web.parquet.*index 100"),
+        (lambda: web.select([True]), "web.parquet.*1 values.*100 rows"),
+        (lambda: web.split(1.5), "web.parquet.*1.5"),
+        (lambda: web.weighted([1] * 99 + [np.nan]), "web.parquet.*99.*NaN"),
+        (lambda: mix([web, code], [1, -2]), "source 1.*code.jsonl.*-2"),
+        (lambda: mix([web, code], [1]), "2 sources and 1 weights"),
+        (lambda: mix([web.pack(8), code], [1, 1]), "code.jsonl.*rows.*packed rows of 8"),
+        (lambda: concat([web, Dataset(code, columns=["id"])]), 'source 1.*code.jsonl.*no column "kind"'),
+        (lambda: web.pack(8, "kind"), 'web.parquet has no column "kind" with lists'),
+        (lambda: web.bucket(8), r"web.parquet: row 0 has \d+ tokens.*max_length"),
+    ]:
+        with pytest.raises(ValueError, match=words):
+            make()
+    with pytest.warns(UserWarning, match="weighted ignores the shards"):
+        ids(web.weighted([1] * 100), order="streaming")
+
+
+def test_state_of_other_data(data):
+    web, code, _ = data
+    for then, now, words in [
+        (mix([web, code], [7, 3]), mix([web, code], [1, 1]), r"weights \[0.7 0.3\].*weights \[0.5 0.5\]"),
+        (mix([web, code], [7, 3]), mix([code, web], [7, 3]), "order code.jsonl, web.parquet"),
+        (web.select([1, 2]), web.select([1, 3]), "a selection of 2"),
+        (web, web.select(range(99, -1, -1)), "all rows.*a selection of 100"),
+        (web.pack(32), web.pack(64), "length 32.*length 64"),
+    ]:
+        then, now = (Loader(d, columns=["input_ids"], pad={"input_ids": 0}, as_="numpy") for d in (then, now))
+        with pytest.raises(ValueError, match="the state is from another data set.*" + words):
+            now.load_state_dict(then.state_dict())
+
+
+def test_selections_of_datasets_arent_copied(tmp_path, monkeypatch):
+    datasets = pytest.importorskip("datasets")
+    monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
+    datasets.Dataset.from_dict({"id": range(60), "x": [None, 1] * 30}).save_to_disk(tmp_path / "d", num_shards=4)
+    whole = datasets.load_from_disk(tmp_path / "d")
+    odd, middle = whole.filter(lambda row: row["x"] == 1), whole.select(range(20, 40))
+    for some in odd, middle, middle.select(range(3, 7)), middle.shuffle(0).remove_columns("x"), whole.select(range(30)), whole.train_test_split(0.2)["test"]:
+        assert ids(some, shuffle=False) == list(some["id"])
+    assert not list(tmp_path.glob("cache/datasets-*"))
+    assert next(iter(Loader(odd, 30, as_="numpy")))["x"].tolist() == [1] * 30  # the nulls are in other rows
