@@ -39,6 +39,7 @@ func useTrainingCodes(categories map[string][]string, path string, opts Options)
 	}
 	for _, other := range paths {
 		found, err := find(other, &train)
+		defer source.Release(train.Context)
 		if err != nil {
 			continue
 		}

@@ -30,9 +30,10 @@ import (
 // Open doesn't read the rows of Arrow files, unless Options.Checksums is set. It reads the
 // lengths of lists in lists, which must be the same.
 func Open(path string, opts Options) (*Table, error) {
-	unpin := cachedir.Pin(path)
+	pinned := cachedir.Pin(path)
 	var rows mapped.Reader
 	found, err := find(path, &opts)
+	unpin := func() { pinned(); source.Release(opts.Context) }
 	if err == nil {
 		rows, err = openTyped(path, found, opts)
 	}

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // A data set can have a million small files. They are decoded together, since each part takes
@@ -151,7 +152,7 @@ func fileOf(p format.Part, row int) (string, int) {
 func Survey(ctx context.Context, p format.Part, look func(columns []format.Column, first int)) (types []format.Column, rows int, err error) {
 	for again := true; again; again = errors.Is(err, format.ErrAgain) {
 		types, rows = nil, 0
-		attempt, warnings := format.Collect(ctx)
+		attempt, warnings := format.Collect(source.Scanning(ctx))
 		err = p.Read(attempt, func(columns []format.Column) error {
 			if look != nil {
 				look(columns, rows)

@@ -24,8 +24,9 @@ type array struct {
 	unit    time.Duration // of times
 	// fields are the columns if the items aren't numbers. Field then describes their bytes: its last
 	// dimension is the size of an item.
-	fields []npyField
-	unread string // why the array can't be a column, or ""
+	fields  []npyField
+	unread  string // why the array can't be a column, or ""
+	skipped bool   // whether none of its columns is wanted
 	// open returns a reader of its values, row by row. Nothing may follow them.
 	open func(ctx context.Context) (io.ReadCloser, error)
 }
@@ -41,8 +42,23 @@ func (a array) columns() (all []Column) {
 	return all
 }
 
+// readBytes returns how many bytes are read for a row.
+func (a array) readBytes() int {
+	if a.skipped {
+		return 0
+	}
+	return a.RowBytes()
+}
+
 // fill sets the array's columns from the bytes of some rows. It returns the columns after them.
 func (a array) fill(columns []Column, data []byte, rows int) []Column {
+	if a.skipped {
+		n, skip := max(1, len(a.fields)), skipped(rows)
+		for i := range n {
+			columns[i] = skip(columns[i].Name)
+		}
+		return columns[n:]
+	}
 	if a.fields == nil {
 		if columns[0].Rows, columns[0].Data = rows, data; a.swapped {
 			swap(data, a.Type.Size())
@@ -69,12 +85,16 @@ func sideBySide(arrays []array) (Part, error) {
 			return p, fmt.Errorf("%s: a row has the shape %v: it must have 1 byte to 1 GiB", a.file, a.Shape)
 		}
 		p.Bytes += int64(a.rows) * int64(a.RowBytes())
+		p.Skipped += int64(a.rows) * int64(a.RowBytes()-a.readBytes())
 		p.Columns = append(p.Columns, a.columns()...)
 	}
 	p.Read = func(ctx context.Context, write func([]Column) error) (err error) {
 		columns, readers := slices.Clone(p.Columns), make([]io.Reader, len(arrays))
 		bytes := 0
 		for i, a := range arrays {
+			if readers[i] = io.MultiReader(); a.skipped {
+				continue
+			}
 			r, err := a.open(ctx)
 			if err != nil {
 				return err
@@ -83,10 +103,10 @@ func sideBySide(arrays []array) (Part, error) {
 			readers[i] = r
 			bytes += a.RowBytes()
 		}
-		step := min(max(1, block/bytes), max(p.Rows, 1))
+		step := min(max(1, block/max(1, bytes)), max(p.Rows, 1))
 		memory := make([][]byte, len(arrays))
 		for i, a := range arrays {
-			memory[i] = make([]byte, step*a.RowBytes())
+			memory[i] = make([]byte, step*a.readBytes())
 		}
 		for done := 0; done < p.Rows; done += step {
 			if ctx.Err() != nil {
@@ -94,7 +114,7 @@ func sideBySide(arrays []array) (Part, error) {
 			}
 			n, rest := min(step, p.Rows-done), columns
 			for i, a := range arrays {
-				data := memory[i][:n*a.RowBytes()]
+				data := memory[i][:n*a.readBytes()]
 				if read, err := io.ReadFull(readers[i], data); err != nil {
 					return &RowError{a.file, done + read/a.RowBytes(), short(err)}
 				}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/apache/arrow/go/v15/arrow"
 	arrays "github.com/apache/arrow/go/v15/arrow/array"
@@ -36,7 +37,7 @@ func openArrow(ctx context.Context, in *File, opts Options) ([]Part, error) {
 		return nil, in.wrong(short(err))
 	}
 	stream := io.NewSectionReader(r, begin, end-begin)
-	m, err := scanMessages(first, stream, begin > 0)
+	m, err := scanMessages(first, stream, begin > 0, opts.Wanted != nil)
 	if err != nil {
 		return nil, in.wrong(short(err))
 	}
@@ -55,13 +56,28 @@ func openArrow(ctx context.Context, in *File, opts Options) ([]Part, error) {
 	if err != nil {
 		return nil, in.wrong(err)
 	}
-	n.read = func(ctx context.Context, _ int, use func([]arrow.Array, int) error) error {
+	n.cost = func(_ int, chosen ipcfile.Choice) (input, values int64) {
+		if some, err := m.only(chosen); chosen != nil && err == nil {
+			return some.size(), some.size()
+		}
+		return in.Size, size
+	}
+	n.read = func(ctx context.Context, _ int, chosen ipcfile.Choice, use func([]arrow.Array, int) error) error {
+		if slices.ContainsFunc(n.columns, flat.unknown) {
+			chosen = nil // the first rows tell some types, which must not depend on the choice
+		}
+		some, err := m.only(chosen)
+		if err != nil {
+			return in.wrong(err)
+		}
 		r, _, err := in.Open(ctx)
 		if err != nil {
 			return err
 		}
 		defer r.Close()
-		return n.readRecords(m.stream(r, begin), use)
+		stream := some.stream(r, begin)
+		defer stream.Close()
+		return n.readRecords(stream, use)
 	}
 	return n.parts(ctx, schema, hints)
 }

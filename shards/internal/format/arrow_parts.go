@@ -16,8 +16,11 @@ type arrowParts struct {
 	names []string // of its parts
 	rows  []int
 	bytes []int64 // at least
-	// read calls use with some rows of a part at a time, of which row is the first.
-	read    func(ctx context.Context, part int, use func(arrays []arrow.Array, row int) error) error
+	// read calls use with some rows of a part at a time, of which row is the first. Fields that
+	// aren't chosen may be null.
+	read func(ctx context.Context, part int, chosen ipcfile.Choice, use func(arrays []arrow.Array, row int) error) error
+	// cost returns how many bytes some fields of a part have in the file, and at least in memory.
+	cost    func(part int, chosen ipcfile.Choice) (input, values int64)
 	columns []flat
 	wanted  Wanted
 	whole   ipcfile.Whole
@@ -36,18 +39,28 @@ func (n *arrowParts) parts(ctx context.Context, schema *arrow.Schema, hints *ipc
 	if err := n.measure(ctx); err != nil {
 		return nil, err
 	}
+	var chosen ipcfile.Choice
+	if n.wanted != nil {
+		chosen = n.choose(func(c flat) bool { return n.wanted.Has(c.Name) })
+	}
 	for i, rows := range n.rows {
 		if rows == 0 {
 			continue
 		}
 		p := Part{Name: n.names[i], Rows: rows}
+		var fixed, values int64 // bytes of the wanted columns
 		for _, c := range n.columns {
 			p.Columns = append(p.Columns, c.Empty())
-			p.Bytes += int64(rows) * int64(max(c.RowBytes(), 0))
+			size := int64(rows) * int64(max(c.RowBytes(), 0))
+			if p.Bytes += size; n.wanted.Has(c.Name) {
+				fixed += size
+			}
 		}
 		p.Bytes = max(p.Bytes, n.bytes[i])
+		p.Input, values = n.cost(i, chosen)
+		p.Skipped = max(0, p.Bytes-max(fixed, values))
 		p.Read = func(ctx context.Context, write func([]Column) error) error {
-			return n.read(ctx, i, func(arrays []arrow.Array, row int) error {
+			return n.read(ctx, i, chosen, func(arrays []arrow.Array, row int) error {
 				if ctx.Err() != nil {
 					return context.Cause(ctx)
 				}
@@ -63,12 +76,28 @@ func (n *arrowParts) parts(ctx context.Context, schema *arrow.Schema, hints *ipc
 	return parts, nil
 }
 
+// choose returns the fields of the columns that pass a test, or nil if all do.
+func (n *arrowParts) choose(test func(flat) bool) ipcfile.Choice {
+	chosen, all := ipcfile.Choice{}, true
+	for _, c := range n.columns {
+		if test(c) {
+			chosen.Add(c.path)
+		} else {
+			all = false
+		}
+	}
+	if all {
+		return nil
+	}
+	return chosen
+}
+
 // measure finds the lengths of lists in lists, which only their values say. It looks at
 // the first rows that have some.
 func (n *arrowParts) measure(ctx context.Context) error {
 	known := errors.New("known")
 	for i := 0; i < len(n.rows) && slices.ContainsFunc(n.columns, flat.unknown); i++ {
-		err := n.read(ctx, i, func(arrays []arrow.Array, row int) error {
+		err := n.read(ctx, i, n.choose(flat.unknown), func(arrays []arrow.Array, row int) error {
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}

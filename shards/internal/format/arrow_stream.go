@@ -13,6 +13,7 @@ import (
 	"github.com/apache/arrow/go/v15/arrow/memory"
 
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // arrowStream returns where the messages begin and end. In a file, a magic is before them
@@ -56,22 +57,71 @@ type messages struct {
 	schema []byte
 	rows   int
 	views  ipcfile.Views // that all of them describe, at least
-	// These are the offsets and sizes of the dictionaries that are read first, and of the rest.
-	dictionaries, others [][2]int64
+	// The dictionaries are read first.
+	dictionaries, others []arrowMessage
+}
+
+// arrowMessage is some metadata in memory, followed by spans of the file.
+type arrowMessage struct {
+	metadata []byte // nil if the spans have it
+	spans    []source.Span
+}
+
+// only returns messages in which the fields that aren't chosen are null. It needs their metadata.
+func (m messages) only(chosen ipcfile.Choice) (messages, error) {
+	if chosen == nil {
+		return m, nil
+	}
+	p, err := ipcfile.Project(m.schema, chosen)
+	m.schema, m.others = p.Schema, slices.Clone(m.others)
+	for i := 0; i < len(m.others) && err == nil; i++ {
+		to, body := &m.others[i], m.others[i].spans[0].Begin
+		to.metadata, to.spans, err = p.Rewrite(to.metadata)
+		to.spans = shifted(to.spans, body)
+	}
+	return m, err
+}
+
+func shifted(spans []source.Span, by int64) (all []source.Span) {
+	for _, s := range spans {
+		all = append(all, source.Span{Begin: s.Begin + by, End: s.End + by})
+	}
+	return all
+}
+
+// size returns the number of bytes in the spans.
+func (m arrowMessage) size() (n int64) {
+	for _, s := range m.spans {
+		n += s.End - s.Begin
+	}
+	return n
+}
+
+func (m messages) size() (n int64) {
+	for _, one := range slices.Concat(m.dictionaries, m.others) {
+		n += one.size()
+	}
+	return n
 }
 
 // stream returns the messages as a stream. Their offsets count from begin.
-func (m messages) stream(r io.ReaderAt, begin int64) io.Reader {
-	all := []io.Reader{bytes.NewReader(m.schema)}
-	for _, at := range slices.Concat(m.dictionaries, m.others) {
-		all = append(all, io.NewSectionReader(r, begin+at[0], at[1]))
+func (m messages) stream(r io.ReaderAt, begin int64) io.ReadCloser {
+	all := slices.Concat(m.dictionaries, m.others)
+	var spans []source.Span
+	for _, one := range all {
+		spans = append(spans, shifted(one.spans, begin)...)
 	}
-	return io.MultiReader(all...)
+	stored, readers := source.Concat(r, spans...), []io.Reader{bytes.NewReader(m.schema)}
+	for _, one := range all {
+		readers = append(readers, bytes.NewReader(one.metadata), io.LimitReader(stored, one.size()))
+	}
+	return &stream{Reader: io.MultiReader(readers...), close: []func() error{stored.Close}}
 }
 
 // scanMessages finds the messages. The first is the schema, unless that is known. In a file,
-// dictionaries may follow the rows that use them, as Polars writes them.
-func scanMessages(known []byte, in *io.SectionReader, file bool) (m messages, err error) {
+// dictionaries may follow the rows that use them, as Polars writes them. If keep is true, their
+// metadata stays in memory.
+func scanMessages(known []byte, in *io.SectionReader, file, keep bool) (m messages, err error) {
 	m = messages{schema: known, views: ipcfile.Views{Records: math.MaxInt, Dictionaries: math.MaxInt}}
 	for at := int64(0); at < in.Size(); {
 		head := make([]byte, 8)
@@ -96,7 +146,11 @@ func scanMessages(known []byte, in *io.SectionReader, file bool) (m messages, er
 		if at += int64(len(message)); body < 0 || body > in.Size()-at || n < 0 || n > math.MaxInt32 {
 			return m, fmt.Errorf("a message at byte %d has %d rows and %d bytes, and the file has %d more: copy or write it again", at-int64(len(message)), n, body, in.Size()-at)
 		}
-		switch place := [2]int64{at - int64(len(message)), int64(len(message)) + body}; {
+		place := arrowMessage{nil, []source.Span{{Begin: at - int64(len(message)), End: at + body}}}
+		if keep {
+			place.metadata, place.spans[0].Begin = message, at
+		}
+		switch {
 		case m.schema == nil:
 			m.schema = message
 		case dictionary && (file || m.others == nil):

@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"regexp"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -21,6 +22,9 @@ type File struct{ source.File }
 // Stream returns a reader of the whole file from its start. It is an io.Seeker, which skips
 // bytes if the file lies on this machine and isn't compressed.
 func (f *File) Stream(ctx context.Context) (io.ReadCloser, error) {
+	if guessed.MatchString(bare(f.Name)) {
+		ctx = source.Scanning(ctx)
+	}
 	raw, err := source.Stream(ctx, f.File)
 	if err != nil {
 		return nil, err
@@ -53,6 +57,9 @@ func (f *File) Stream(ctx context.Context) (io.ReadCloser, error) {
 	s.Reader, s.close = z, append(s.close, func() error { z.Close(); return nil }) // Read has returned its error
 	return s, nil
 }
+
+// guessed matches the names of files that are read again if a late row needs another type.
+var guessed = regexp.MustCompile(`\.([ct]sv|jsonl?|ndjson)$`)
 
 type stream struct {
 	io.Reader
@@ -94,7 +101,7 @@ func (f *File) Open(ctx context.Context) (source.Reader, int64, error) {
 	if err := r.Close(); err != nil {
 		return nil, 0, err
 	}
-	in, err := f.Stream(ctx)
+	in, err := f.Stream(source.Scanning(ctx)) // each part of the file opens it
 	if err != nil {
 		return nil, 0, err
 	}
@@ -145,7 +152,7 @@ func (f *File) wrongRow(err error, row int) error {
 
 // Head returns the first bytes of a file, at most 4 KiB. Text is in UTF-8.
 func Head(ctx context.Context, file source.File) ([]byte, error) {
-	return source.Head(ctx, file, func() ([]byte, error) { return readHead(ctx, &File{file}) })
+	return source.Head(ctx, file, func() ([]byte, error) { return readHead(source.Peeking(ctx), &File{file}) })
 }
 
 func readHead(ctx context.Context, f *File) ([]byte, error) {
@@ -165,6 +172,14 @@ func readHead(ctx context.Context, f *File) ([]byte, error) {
 	return head[:n], nil
 }
 
+// unexpected returns the error of a read that had to succeed.
+func unexpected(err error) error {
+	if err == io.EOF {
+		return io.ErrUnexpectedEOF
+	}
+	return err
+}
+
 // readMost appends n bytes to b. It doesn't allocate much more than there is to read.
 func readMost(in io.Reader, b []byte, n int) ([]byte, error) {
 	for want := n; want > 0; {
@@ -172,7 +187,7 @@ func readMost(in io.Reader, b []byte, n int) ([]byte, error) {
 		begin := len(b)
 		b = slices.Grow(b, step)[:begin+step]
 		if _, err := io.ReadFull(in, b[begin:]); err != nil {
-			return b, io.ErrUnexpectedEOF
+			return b, unexpected(err)
 		}
 		want -= step
 	}

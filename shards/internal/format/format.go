@@ -108,6 +108,8 @@ type Part struct {
 	Bytes int64
 	// Skipped is how many of Bytes belong to columns that Read skips: see Wanted.
 	Skipped int64
+	// Input is about how many bytes Read takes from the files, or 0 if that is Bytes-Skipped.
+	Input int64
 	// File is the file that references refer to: see Ref.
 	File source.File
 	// Columns has the columns, without rows. It is nil if they are unknown before the

@@ -69,7 +69,7 @@ func openNPY(ctx context.Context, set *Set) (parts []Part, err error) {
 		if columns[key] == nil { // it was the key of a file before
 			continue
 		}
-		part, err := npyPart(ctx, columns[key])
+		part, err := npyPart(ctx, columns[key], set.Wanted)
 		if err != nil {
 			return nil, err
 		}
@@ -81,7 +81,7 @@ func openNPY(ctx context.Context, set *Set) (parts []Part, err error) {
 
 // npyPart returns the part with some arrays. Those that can't be columns, or have other rows than
 // the largest, get a fault, so that the others can be read.
-func npyPart(ctx context.Context, all []array) (Part, error) {
+func npyPart(ctx context.Context, all []array, wanted Wanted) (Part, error) {
 	var read []array
 	var faulty []Column
 	refuse := func(a array, column, why string) {
@@ -117,6 +117,9 @@ func npyPart(ctx context.Context, all []array) (Part, error) {
 	if len(read) == 0 {
 		return Part{}, errors.New(faulty[0].Fault)
 	}
+	for i, a := range read {
+		read[i].skipped = !slices.ContainsFunc(a.columns(), func(c Column) bool { return wanted.Has(c.Name) })
+	}
 	part, err := sideBySide(read)
 	part = part.withFaulty(faulty)
 	named := map[string]bool{}
@@ -129,7 +132,7 @@ func npyPart(ctx context.Context, all []array) (Part, error) {
 	return part, err
 }
 
-func openNPZ(ctx context.Context, in *File, _ Options) ([]Part, error) {
+func openNPZ(ctx context.Context, in *File, opts Options) ([]Part, error) {
 	z, err := openZip(ctx, in)
 	if err != nil {
 		return nil, err
@@ -154,7 +157,7 @@ func openNPZ(ctx context.Context, in *File, _ Options) ([]Part, error) {
 			if err != nil {
 				return nil, errors.Join(in.wrong(err), r.Close())
 			}
-			return &stream{data, []func() error{r.Close}, nil}, nil
+			return &stream{data, []func() error{data.Close, r.Close}, nil}, nil
 		})
 		if err != nil {
 			return nil, err
@@ -164,6 +167,6 @@ func openNPZ(ctx context.Context, in *File, _ Options) ([]Part, error) {
 	if len(columns) == 0 {
 		return nil, in.wrong(errors.New("it has no arrays"))
 	}
-	part, err := npyPart(ctx, columns)
+	part, err := npyPart(ctx, columns, opts.Wanted)
 	return []Part{part}, err
 }

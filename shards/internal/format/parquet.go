@@ -17,50 +17,51 @@ import (
 var parquets = Format{
 	Name:     "parquet",
 	Suffixes: []string{".parquet", ".parq", ".pq"},
-	Is:       func(head []byte) bool { return bytes.HasPrefix(head, []byte("PAR1")) },
+	Is:       func(head []byte) bool { return bytes.HasPrefix(head, []byte(parquetMagic)) },
 	Open:     eachFile(openParquet),
 }
 
 func openParquet(ctx context.Context, in *File, opts Options) ([]Part, error) {
-	r, size, err := in.Open(ctx)
+	footer, plain, err := readFooter(ctx, in)
 	if err != nil {
 		return nil, err
 	}
-	defer r.Close()
-	footer, err := openParquetFile(r, size)
-	if err != nil {
-		return nil, in.wrong(short(err))
-	}
-	t := arrowParts{File: in, wanted: opts.Wanted, read: func(ctx context.Context, part int, use func(arrays []arrow.Array, row int) error) error {
-		r, _, err := in.Open(ctx)
+	t := arrowParts{File: in, wanted: opts.Wanted, cost: footer.cost}
+	t.read = func(ctx context.Context, part int, chosen ipcfile.Choice, use func(arrays []arrow.Array, row int) error) (err error) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		var r source.Reader
+		if plain {
+			r, err = source.Open(ctx, in.File)
+		} else {
+			r, _, err = in.Open(ctx)
+		}
 		if err != nil {
 			return err
 		}
 		defer r.Close()
-		buffer := 1 << 16
-		if source.IsRemote(in.Name) {
-			buffer = 32 << 20 // several requests at the same time
-		}
 		row := 0 // of the file
 		for i := range part {
 			row += footer.rows(i)
 		}
-		blocks, release := footer.read(r, part, buffer)
+		blocks, release := footer.read(r, part, chosen)
 		defer release()
 		for arrays, err := range ahead(blocks) {
 			if err != nil {
 				return in.wrongRow(short(err), row)
 			}
 			if err := use(arrays, row); err != nil {
+				cancel() // the next rows may wait for the network
 				return err
 			}
 			row += arrays[0].Len()
 		}
 		return nil
-	}}
+	}
+	_, all := footer.choose(nil)
 	for i := range footer.meta.RowGroups {
 		t.names = append(t.names, fmt.Sprintf("%s, row group %d", in.Name, i))
-		t.rows, t.bytes = append(t.rows, footer.rows(i)), append(t.bytes, footer.bytes(i))
+		t.rows, t.bytes = append(t.rows, footer.rows(i)), append(t.bytes, footer.bytes(i, all))
 	}
 	hints, stored, err := parquetHints(footer.schema.Metadata())
 	if err != nil {

@@ -71,46 +71,66 @@ func (f *parquetFile) keepWhole(w ipcfile.Whole) (some bool) {
 // rows returns the number of rows in a row group.
 func (f *parquetFile) rows(group int) int { return int(f.meta.RowGroups[group].NumRows) }
 
-// bytes returns about how many bytes the values of a row group have.
-func (f *parquetFile) bytes(group int) (n int64) {
-	for i, l := range f.leaves {
+// bytes returns about how many bytes the values of some columns have in a row group.
+func (f *parquetFile) bytes(group int, leaves []int) (n int64) {
+	for _, i := range leaves {
 		meta := &f.meta.RowGroups[group].Columns[i].MetaData
-		n += max(meta.TotalUncompressedSize, meta.NumValues*int64(l.size), meta.SizeStatistics.UnencodedByteArrayDataBytes)
+		n += max(meta.TotalUncompressedSize, meta.NumValues*int64(f.leaves[i].size), meta.SizeStatistics.UnencodedByteArrayDataBytes)
 	}
 	return n
 }
 
+// cost implements arrowParts.cost.
+func (f *parquetFile) cost(group int, chosen ipcfile.Choice) (input, values int64) {
+	_, leaves := f.choose(chosen)
+	for _, i := range leaves {
+		input += f.meta.RowGroups[group].Columns[i].MetaData.TotalCompressedSize
+	}
+	return input, f.bytes(group, leaves)
+}
+
+// choose returns the top-level fields as node.only does, and the leaves that they need.
+func (f *parquetFile) choose(chosen ipcfile.Choice) (fields []*node, leaves []int) {
+	root := (&node{below: f.fields}).only(chosen, &leaves)
+	return root.below, leaves
+}
+
 // read returns the columns of a row group, about 1 MiB at a time. They are valid until the
-// second next ones, or until release is called. buffer is the number of bytes that are read
-// together for a column.
-func (f *parquetFile) read(in io.ReaderAt, group, buffer int) (blocks iter.Seq2[[]arrow.Array, error], release func()) {
+// second next ones, or until release is called. Those that aren't chosen are null.
+func (f *parquetFile) read(in io.ReaderAt, group int, chosen ipcfile.Choice) (blocks iter.Seq2[[]arrow.Array, error], release func()) {
+	fields, leaves := f.choose(chosen)
 	cores := 1
 	if all := runtime.GOMAXPROCS(0); len(f.meta.RowGroups) < all { // others may be idle
-		cores = min(all, len(f.leaves))
+		cores = min(all, len(leaves))
 	}
-	chunks, bodies, size := make([]*chunk, len(f.leaves)), make([]*[]byte, cores), 1.0
+	chunks, bodies, size := make([]*chunk, len(leaves)), make([]*[]byte, cores), 1.0
 	for i := range bodies {
 		bodies[i] = bodyPool.Get().(*[]byte)
 	}
-	for i, l := range f.leaves {
-		meta := &f.meta.RowGroups[group].Columns[i].MetaData
+	stored := f.meta.RowGroups[group].Columns
+	pages, done := f.pagesOf(in, group, leaves)
+	for i, leaf := range leaves {
 		chunks[i] = chunkPool.Get().(*chunk)
-		chunks[i].start(l, in, f.size, meta, buffer, bodies[i%cores])
-		size += float64(max(meta.TotalUncompressedSize, 0))
+		chunks[i].start(f.leaves[leaf], &pages[i], &stored[leaf].MetaData, bodies[i%cores])
+	}
+	for i := range f.leaves { // the first rows tell some types, which must not depend on the choice
+		size += float64(max(stored[i].MetaData.TotalUncompressedSize, 0))
 	}
 	release = func() {
+		done()
 		for _, b := range bodies {
 			bodyPool.Put(b)
 		}
 		for _, c := range chunks {
+			c.in.Reset(nil)
 			chunkPool.Put(c)
 		}
 	}
 	return func(yield func([]arrow.Array, error) bool) {
 		left := f.rows(group)
-		limit := max(block, len(chunks)<<10) // each block takes time for each column
+		limit := max(block, len(f.leaves)<<10) // each block takes time for each column
 		for rows := min(left, 1024, max(1, int(float64(left)*float64(limit)/size))); left > 0; {
-			arrays, size, err := f.readRows(chunks, rows, cores)
+			arrays, size, err := readFields(fields, chunks, rows, cores)
 			if err != nil {
 				yield(nil, fmt.Errorf("row group %d: %w", group, err))
 				return
@@ -119,13 +139,13 @@ func (f *parquetFile) read(in io.ReaderAt, group, buffer int) (blocks iter.Seq2[
 				return
 			}
 			left -= rows
-			rows = min(left, 8*rows, max(1, rows*limit/max(size, 1)))
+			rows = min(left, 8*rows, max(1, rows*limit/max(size, rows)))
 		}
 	}, release
 }
 
-// readRows reads some rows on some cores, and returns their size in bytes.
-func (f *parquetFile) readRows(chunks []*chunk, rows, cores int) (arrays []arrow.Array, size int, err error) {
+// readFields reads some rows on some cores, and returns their size in bytes.
+func readFields(fields []*node, chunks []*chunk, rows, cores int) (arrays []arrow.Array, size int, err error) {
 	var group errgroup.Group
 	for core := range cores {
 		group.Go(func() error {
@@ -145,7 +165,11 @@ func (f *parquetFile) readRows(chunks []*chunk, rows, cores int) (arrays []arrow
 		size += len(c.rows.data)
 	}
 	err = ipcfile.Guard(func() error {
-		for _, n := range f.fields {
+		for _, n := range fields {
+			if n == nil {
+				arrays = append(arrays, nullArray(rows))
+				continue
+			}
 			a := n.array(chunks)
 			if a.Len() != rows {
 				return fmt.Errorf("malformed: column %q has %d rows, expected %d", n.Name, a.Len(), rows)

@@ -89,24 +89,19 @@ var unzstd = sync.OnceValue(func() *zstd.Decoder {
 // plainDictionary is what old writers call RLEDictionary.
 const plainDictionary format.Encoding = 2
 
-// start begins with the pages of a column in a row group of a file with this size.
+// start begins with the pages of a column in a row group.
 // Columns that are read one after the other share the memory of body.
-func (p *pages) start(l *leaf, in io.ReaderAt, file int64, meta *format.ColumnMetaData, buffer int, body *[]byte) {
-	begin := meta.DataPageOffset
-	if meta.DictionaryPageOffset != 0 {
-		begin = meta.DictionaryPageOffset
-	}
-	size := min(meta.TotalCompressedSize+100, file-begin) // old writers forgot the header of the dictionary
-	section, most := io.NewSectionReader(in, begin, size), int(min(int64(buffer), max(size, 0)))
+func (p *pages) start(l *leaf, in *io.LimitedReader, meta *format.ColumnMetaData, body *[]byte) {
+	most := int(min(1<<16, max(in.N, 0)))
 	if p.in == nil || p.in.Size() < most {
 		p.in = bufio.NewReaderSize(nil, most)
 	}
-	p.in.Reset(section)
+	p.in.Reset(in)
 	if p.dictionary.data != nil { // so that the next one gets its memory
 		p.used, p.scratch = p.scratch, p.used
 	}
 	*p = pages{
-		leaf: l, left: meta.NumValues, most: size, in: p.in, body: body, scratch: p.scratch, used: p.used, codec: parquet.LookupCompressionCodec(meta.Codec),
+		leaf: l, left: meta.NumValues, most: in.N, in: p.in, body: body, scratch: p.scratch, used: p.used, codec: parquet.LookupCompressionCodec(meta.Codec),
 	}
 	if meta.Codec == format.Uncompressed {
 		p.body = &p.text
@@ -139,7 +134,7 @@ func (p *pages) readPage() (found bool, err error) {
 	}
 	body := sized(*p.body, int(header.CompressedPageSize))
 	if _, err := io.ReadFull(p.in, body); err != nil {
-		return false, io.ErrUnexpectedEOF
+		return false, unexpected(err)
 	}
 	*p.body = body
 	if sum := uint32(header.CRC); sum != 0 && crc32.ChecksumIEEE(body) != sum {

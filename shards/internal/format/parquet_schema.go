@@ -95,6 +95,25 @@ func (n *node) exact(leaves []*leaf) arrow.Field {
 	return n.Field
 }
 
+// only returns a copy of the node whose fields are nil unless they are chosen. It appends the
+// leaves of the others, and the copy refers to them by their index there.
+func (n *node) only(chosen ipcfile.Choice, leaves *[]int) *node {
+	c := *n
+	if c.leaf, c.below = len(*leaves), make([]*node, len(n.below)); len(n.below) == 0 {
+		*leaves = append(*leaves, n.leaf)
+	}
+	for i, b := range n.below {
+		if n.item > 0 {
+			c.below[i] = b.only(chosen, leaves)
+		} else if below, ok := chosen.Field(i); ok {
+			c.below[i] = b.only(below, leaves)
+		}
+	}
+	return &c
+}
+
+func nullArray(rows int) arrow.Array { return arrays.NewNull(rows) }
+
 // array returns the values of the node in the rows that were read last.
 func (n *node) array(chunks []*chunk) arrow.Array {
 	c := chunks[n.leaf]
@@ -102,8 +121,17 @@ func (n *node) array(chunks []*chunk) arrow.Array {
 		return c.array(n.outer)
 	}
 	below := make([]arrow.ArrayData, len(n.below))
+	items := 0
 	for i, b := range n.below {
-		below[i] = b.array(chunks).Data()
+		if b != nil {
+			below[i] = b.array(chunks).Data()
+			items = below[i].Len()
+		}
+	}
+	for i, b := range n.below {
+		if b == nil {
+			below[i] = nullArray(items).Data()
+		}
 	}
 	var valid []byte
 	length, nulls := 0, 0

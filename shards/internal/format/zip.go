@@ -7,6 +7,8 @@ import (
 	"errors"
 	"hash/crc32"
 	"io"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // zipReader is an open archive.
@@ -29,15 +31,16 @@ func openZip(ctx context.Context, in *File) (zipReader, error) {
 
 // openEntry returns a reader of an entry whose data lies at begin in r. Unlike zip.File.Open, it
 // works after the archive was closed, so that its directory is parsed only once.
-func openEntry(r io.ReaderAt, entry *zip.File, begin int64) (io.Reader, error) {
-	stored := io.NewSectionReader(r, begin, int64(entry.CompressedSize64))
-	switch entry.Method {
-	case zip.Store:
-		return &summed{Reader: stored, want: entry.CRC32}, nil
-	case zip.Deflate:
-		return &summed{Reader: flate.NewReader(stored), want: entry.CRC32}, nil
+func openEntry(r io.ReaderAt, entry *zip.File, begin int64) (io.ReadCloser, error) {
+	if entry.Method != zip.Store && entry.Method != zip.Deflate {
+		return nil, zip.ErrAlgorithm
 	}
-	return nil, zip.ErrAlgorithm
+	stored := source.Concat(r, source.Span{Begin: begin, End: begin + int64(entry.CompressedSize64)})
+	data := &summed{Reader: stored, want: entry.CRC32}
+	if entry.Method == zip.Deflate {
+		data.Reader = flate.NewReader(stored)
+	}
+	return &stream{Reader: data, close: []func() error{stored.Close}}, nil
 }
 
 // summed fails at the end of its data if that has another checksum.

@@ -1,58 +1,44 @@
 package source
 
-import "sync"
+import "context"
 
+// Reads of less than blockSize bytes fetch more than they need.
 const (
-	blockSize = 256 << 10 // bytes; smaller reads are served from blocks
-	maxBlocks = 64
+	minBlock  = 2 << 10
+	blockSize = 256 << 10
+	maxBlock  = 1 << 20
 )
 
-// blocks are the parts of a remote file that small reads used last. Decoders read
-// many small pieces beside each other, and each request takes long.
-type blocks struct {
-	mu     sync.Mutex
-	recent []*block // the last one was used last
-}
-
+// block is the part of a remote file that a small read has fetched last. Decoders read many small
+// pieces, and each request takes long. Blocks grow while the reads follow each other closely.
 type block struct {
+	turn
 	off  int64
-	done chan struct{} // closed when data and err are set
 	data []byte
-	err  error
 }
 
-// read fills b with what lies at off. It gets missing blocks with fetch.
-func (s *blocks) read(b []byte, off, size int64, fetch func(b []byte, off int64) error) error {
+// read fills b with what lies at off in a file of a size.
+func (k *block) read(ctx context.Context, b []byte, off, size int64, fetch func(b []byte, off int64) error) error {
+	if err := k.lock(ctx); err != nil {
+		return err
+	}
+	defer k.unlock()
 	for len(b) > 0 {
-		at := off % blockSize
-		k := s.get(off-at, min(blockSize, size-off+at), fetch)
-		if k.err != nil {
-			return k.err
+		if end := k.off + int64(len(k.data)); off < k.off || off >= end {
+			begin, n := off, minBlock
+			if size <= 8*minBlock {
+				begin, n = 0, int(size)
+			} else if k.data != nil && off >= end && off-end < 8*minBlock {
+				begin, n = end, min(2*len(k.data), maxBlock)
+			}
+			data := make([]byte, min(size, max(begin+int64(n), off+int64(max(len(b), minBlock))))-begin)
+			if err := fetch(data, begin); err != nil {
+				return err
+			}
+			k.off, k.data = begin, data
 		}
-		n := copy(b, k.data[at:])
+		n := copy(b, k.data[off-k.off:])
 		b, off = b[n:], off+int64(n)
 	}
 	return nil
-}
-
-// get returns the block at off after it has been fetched.
-func (s *blocks) get(off, n int64, fetch func(b []byte, off int64) error) *block {
-	s.mu.Lock()
-	for i, k := range s.recent {
-		if k.off == off {
-			s.recent = append(append(s.recent[:i], s.recent[i+1:]...), k)
-			s.mu.Unlock()
-			<-k.done
-			return k
-		}
-	}
-	k := &block{off: off, done: make(chan struct{}), data: make([]byte, n)}
-	if len(s.recent) == maxBlocks {
-		s.recent = s.recent[1:]
-	}
-	s.recent = append(s.recent, k)
-	s.mu.Unlock()
-	k.err = fetch(k.data, off)
-	close(k.done)
-	return k
 }

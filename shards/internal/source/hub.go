@@ -98,7 +98,7 @@ var nextPage = regexp.MustCompile(`<([^>]+)>; *rel="?next\b`)
 
 // ask decodes the answer to a request, and returns the URL of the next page if there is one.
 func (h *hub) ask(ctx context.Context, address string, into any) (next string, err error) {
-	err = try(ctx, fewTries, deadline, func(ctx context.Context) error {
+	err = try(ctx, "hf://datasets", fewTries, func(ctx context.Context) error {
 		resp, err := h.get(ctx, h.client, address, http.Header{})
 		if err != nil {
 			return err

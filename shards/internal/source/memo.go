@@ -9,21 +9,19 @@ import (
 type memo[V any] struct{ slots sync.Map }
 
 type slot[V any] struct {
-	lock  chan struct{} // has an element while it is held; a wait for it can be canceled
+	turn
 	value *V
 }
 
 // get returns the value for a key. It calls fetch if there is none, or if the value is stale.
 // Other calls with this key wait for that.
 func (m *memo[V]) get(ctx context.Context, key string, stale *V, fetch func() (*V, error)) (*V, error) {
-	stored, _ := m.slots.LoadOrStore(key, &slot[V]{lock: make(chan struct{}, 1)})
+	stored, _ := m.slots.LoadOrStore(key, new(slot[V]))
 	s := stored.(*slot[V])
-	select {
-	case s.lock <- struct{}{}:
-		defer func() { <-s.lock }()
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+	if err := s.lock(ctx); err != nil {
+		return nil, err
 	}
+	defer s.unlock()
 	if s.value == nil || s.value == stale {
 		s.value = nil
 		value, err := fetch()

@@ -4,21 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"strings"
-	"time"
 
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
-	"golang.org/x/sync/errgroup"
-
-	"github.com/shardfeed/shardfeed/internal/timing"
 )
 
 const (
 	partSize = 8 << 20 // bytes; larger reads are several requests
 	parallel = 4       // requests at once for one reader
+
+	smallParallel = 16 // the same for small requests
 )
 
 // network has the places beyond this machine, with their connections.
@@ -78,156 +75,12 @@ func send(c *http.Client, req *http.Request, advice func(*http.Response) string)
 	return nil, &refusal{status: resp.StatusCode, code: resp.Header.Get("X-Error-Code"), text: answered(resp.StatusCode) + advice(resp), after: retryAfter(resp)}
 }
 
-// remoteFile reads a file from a server that sends ranges.
-type remoteFile struct {
-	ctx    context.Context
-	cancel context.CancelFunc
-	server server
-	file   File
-	pace   *pace
-	blocks blocks
-}
-
-func openRemote(ctx context.Context, s server, f File, p *pace) *remoteFile {
-	ctx, cancel := context.WithCancel(ctx)
-	return &remoteFile{ctx: ctx, cancel: cancel, server: s, file: f, pace: p}
-}
-
-func (r *remoteFile) Close() error {
-	r.cancel()
-	return nil
-}
-
-func (r *remoteFile) ReadAt(b []byte, off int64) (int, error) {
-	defer timing.Add(r.ctx, timing.Downloading, time.Now())
-	return r.readAt(b, off)
-}
-
-func (r *remoteFile) readAt(b []byte, off int64) (int, error) {
-	switch {
-	case off < 0:
-		return 0, fmt.Errorf("%s: read at %d", r.file.Name, off)
-	case r.ctx.Err() != nil:
-		return 0, context.Cause(r.ctx)
-	case len(b) == 0:
-		return 0, nil
-	case off >= r.file.Size:
-		return 0, io.EOF
-	}
-	want := b[:min(int64(len(b)), r.file.Size-off)]
-	read := r.parts
-	if len(want) < blockSize {
-		read = func(b []byte, off int64) error { return r.blocks.read(b, off, r.file.Size, r.parts) }
-	}
-	if err := read(want, off); err != nil {
-		return 0, fmt.Errorf("%s: %w", r.file.Name, err)
-	}
-	if len(want) < len(b) {
-		return len(want), io.EOF
-	}
-	return len(want), nil
-}
-
-// parts fills b with parallel requests.
-func (r *remoteFile) parts(b []byte, off int64) error {
-	group, ctx := errgroup.WithContext(r.ctx)
-	group.SetLimit(parallel)
-	for done := 0; done < len(b); done += partSize {
-		group.Go(func() error {
-			return r.hedged(ctx, b[done:min(done+partSize, len(b))], off+int64(done))
-		})
-	}
-	return group.Wait()
-}
-
-// hedged fills b. If that takes much longer than usual, it asks a second time and
-// takes what arrives first.
-func (r *remoteFile) hedged(ctx context.Context, b []byte, off int64) error {
-	start := time.Now()
-	defer func() { r.pace.add(len(b), time.Since(start)) }()
-	fill := func(b []byte) (done chan error, cancel context.CancelFunc) {
-		ctx, cancel := context.WithCancel(ctx)
-		done = make(chan error, 1)
-		go func() { done <- r.fill(ctx, b, off) }()
-		return done, cancel
-	}
-	first, cancel := fill(b)
-	defer cancel()
-	select {
-	case err := <-first:
-		return err
-	case <-r.pace.late(len(b)):
-	}
-	if !r.pace.hedging.CompareAndSwap(false, true) { // all are slow
-		return <-first
-	}
-	defer r.pace.hedging.Store(false)
-	other := make([]byte, len(b))
-	second, cancelSecond := fill(other)
-	defer cancelSecond()
-	select {
-	case err := <-first:
-		cancelSecond()
-		if <-second == nil && err != nil {
-			copy(b, other)
-			return nil
-		}
-		return err
-	case err := <-second:
-		if err != nil {
-			return <-first
-		}
-		cancel()
-		<-first // which has written to b
-		copy(b, other)
-		return nil
-	}
-}
-
-// fill reads len(b) bytes at off. If a response breaks off, it asks for the rest.
-func (r *remoteFile) fill(ctx context.Context, b []byte, off int64) error {
-	done := 0
-	var sum *checksum
-	return try(ctx, tries, deadline, func(ctx context.Context) error {
-		from := off + int64(done)
-		end := off + int64(len(b))
-		if from == 0 && end == r.file.Size {
-			end = 0 // servers send checksums of whole files only
-		}
-		resp, err := r.server.request(ctx, http.MethodGet, r.file, from, end)
-		if err != nil {
-			return err
-		}
-		defer resp.Body.Close()
-		if err := r.file.check(resp, from, off+int64(len(b))); err != nil {
-			return err
-		}
-		if end == 0 {
-			sum = checksumOf(resp.Header)
-		}
-		n, err := io.ReadFull(resp.Body, b[done:])
-		done += n
-		if err != nil {
-			return fmt.Errorf("the connection broke off after %d of %d bytes: %w", done, len(b), err)
-		}
-		if sum != nil {
-			sum.Reset()
-			sum.Write(b)
-			if err := sum.check(); err != nil {
-				done = 0
-				return err
-			}
-		}
-		return nil
-	})
-}
-
 // check returns an error if a response isn't the bytes of f from off to end.
 func (f File) check(resp *http.Response, off, end int64) error {
 	size := resp.ContentLength
 	if resp.StatusCode == http.StatusPartialContent {
 		var first, last int64
-		if _, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size); err != nil || first != off || last != end-1 {
+		if _, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size); err != nil || first != off || last != min(end, size)-1 {
 			return fmt.Errorf("the server sent %q instead of the bytes from %d to %d", resp.Header.Get("Content-Range"), off, end-1)
 		}
 	} else if off != 0 || end != f.Size {

@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"net/http"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -157,12 +157,12 @@ func TestRefuses(t *testing.T) {
 		says   string
 		atMost time.Duration
 	}{
-		"error":   {answer(500, "InternalError"), nil, "500 Internal Server Error", 2 * time.Minute},
+		"error":   {answer(500, "InternalError"), nil, "500 Internal Server Error", patience + maxWait},
 		"denied":  {answer(403, "AccessDenied"), fs.ErrPermission, "", 0},
 		"gone":    {answer(404, "NoSuchKey"), fs.ErrNotExist, "", 0},
-		"cut":     {cut(0), io.ErrUnexpectedEOF, "broke off after", 2 * time.Minute},
+		"cut":     {cut(0), errBroken, "broke off after", patience + maxWait},
 		"damaged": {damage(50), nil, "damaged on its way", 2 * time.Minute},
-		"hanging": {hang, nil, "no answer in time", 3 * time.Minute},
+		"hanging": {hang, nil, "no answer in time", patience + time.Minute},
 		"too long": {func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			w.Header().Set("Content-Range", "bytes 5-9/2000")
 			w.WriteHeader(http.StatusPartialContent)
@@ -244,37 +244,26 @@ func TestHedge(t *testing.T) {
 	})
 }
 
-// Small reads beside each other are one request.
+// Small reads take few requests if they follow each other, and few bytes if they don't.
 func TestSmallReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, want := newStore(t), content("x", maxBlocks*blockSize+100)
+		s, want := newStore(t), content("x", 4<<20)
 		s.put("x", want)
-		r, err := Open(t.Context(), list(t, "s3://bkt/x"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer r.Close()
-		s.failing(nil)
-		at := func(off int) {
-			b := make([]byte, 50)
-			if _, err := r.ReadAt(b, int64(off)); err != nil || !bytes.Equal(b, want[off:off+50]) {
-				t.Errorf("at %d: a wrong answer, or %v", off, err)
+		for step, most := range map[int]int64{1000: 4 << 20, 1 << 19: 8 * minBlock} {
+			var fetched atomic.Int64
+			r, err := Open(Counting(t.Context(), &fetched), list(t, "s3://bkt/x"))
+			if err != nil {
+				t.Fatal(err)
 			}
-		}
-		var wg sync.WaitGroup
-		for i := range 100 {
-			wg.Go(func() { at(blockSize - 75 + i) })
-		}
-		wg.Wait()
-		if got := s.requests(); len(got) != 2 {
-			t.Errorf("%q", got)
-		}
-		for i := range maxBlocks {
-			at((i + 1) * blockSize)
-		}
-		at(0) // which is the oldest block, and no longer there
-		if got := s.requests(); len(got) != 2+maxBlocks {
-			t.Errorf("%d requests", len(got))
+			s.failing(nil)
+			for off, b := 0, make([]byte, 50); off < len(want); off += step {
+				if _, err := r.ReadAt(b, int64(off)); err != nil || !bytes.Equal(b, want[off:off+50]) {
+					t.Fatalf("at %d: a wrong answer, or %v", off, err)
+				}
+			}
+			if r.Close(); len(s.requests()) > 16 || fetched.Load() > most {
+				t.Errorf("every %d bytes: %d bytes in %q", step, fetched.Load(), s.requests())
+			}
 		}
 	})
 }

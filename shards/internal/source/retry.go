@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"math/rand/v2"
 	"net"
@@ -17,11 +18,13 @@ import (
 )
 
 const (
-	deadline = 30 * time.Second // of a request; what has arrived by then is kept
-	minWait  = 100 * time.Millisecond
-	maxWait  = 10 * time.Second
-	tries    = 14 // a minute of waiting
-	fewTries = 4  // before anything has been read, when a typing error is likely
+	deadline      = 30 * time.Second // for the answer to a request, and then for each leastProgress
+	leastProgress = 16 << 10         // bytes
+	minWait       = 100 * time.Millisecond
+	maxWait       = 10 * time.Second
+	tries         = 14              // a minute of waiting
+	fewTries      = 4               // for a listing, when a typing error is likely
+	patience      = 5 * time.Minute // with a server that is down
 
 	// A server may say how long to wait. The Hub's rate limits last 5 minutes.
 	maxToldWait = 10 * time.Minute
@@ -31,6 +34,7 @@ const (
 var (
 	errNoAnswer = errors.New("no answer")
 	errNoHost   = errors.New("no such host")
+	errBroken   = errors.New("the connection broke off")
 )
 
 // limitReached matches a quota without remaining requests, as in "api";r=0;t=55.
@@ -120,48 +124,73 @@ func unreachable(err error) bool {
 // server that is down.
 type fallbackKey struct{}
 
-// try calls do up to n times, until it succeeds or another try is in vain. Each
-// call has a deadline, and all together have four. The waits between them grow,
-// and are random, so that many processes don't come back at once.
+// brokeOff returns the error for a response that ends early. It isn't io.ErrUnexpectedEOF, which
+// decoders take for a truncated file.
+func brokeOff(done, all int64, err error) error {
+	return fmt.Errorf("%w after %d of %d bytes: %v", errBroken, done, all, err)
+}
+
+// broken reports whether a response has ended early.
+func broken(err error) bool {
+	_, reset := errors.AsType[*net.OpError](err)
+	return reset || errors.Is(err, errBroken) || errors.Is(err, io.ErrUnexpectedEOF)
+}
+
+// advanced is the error of a try that has brought some bytes. The count of tries starts again.
+type advanced struct{ error }
+
+// try calls do up to n times, until it succeeds or another try is in vain. The waits between the
+// calls grow, and are random, so that many processes don't come back at once.
 //
-// A busy server gets all tries. Waits that it asks for are counted separately.
-func try(ctx context.Context, n int, deadline time.Duration, do func(ctx context.Context) error) error {
-	patience, fallback := 4*deadline-maxWait, ctx.Value(fallbackKey{}) != nil
+// If the server of the URL name is down, try goes on until patience ends. With fewTries, it needs a
+// sign that the address is right. Waits that the server asks for are counted separately.
+func try(ctx context.Context, name string, n int, do func(ctx context.Context) error) error {
+	h, fallback := settingsOf(ctx).host(name), ctx.Value(fallbackKey{}) != nil
 	start, wait, failed, told := time.Now(), minWait, 0, 0
 	for {
-		once, cancel := context.WithTimeout(ctx, deadline)
-		err := do(once)
-		late := once.Err() != nil
-		cancel()
+		late, err := once(ctx, do)
+		if a, ok := err.(advanced); ok {
+			err, start, wait, failed = a.error, time.Now(), minWait, 0
+		}
 		switch {
 		case err == nil:
+			h.works(ctx)
 			return nil
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case late:
 			err = fmt.Errorf("%w in time after %v", errNoAnswer, deadline)
 		}
-		if !temporary(err) || late && fallback {
+		known := h.answered.Load() && !fallback
+		if !temporary(err) && !(known && errors.Is(err, errNoHost)) || late && fallback {
 			return err
 		}
 		r, refused := errors.AsType[*refusal](err)
 		busy := refused && (r.status == http.StatusTooManyRequests || r.status == http.StatusServiceUnavailable && !fallback)
-		if busy {
+		if busy || known {
 			n = tries
 		}
-		var pause time.Duration
-		if busy && r.after > 0 {
-			if told++; told > toldWaits {
+		pause := wait/2 + rand.N(wait/2)
+		wait = min(2*wait, maxWait)
+		switch down := time.Since(start); {
+		case busy && r.after > 0:
+			if told++; told > toldWaits && down > patience {
 				return err
 			}
 			warnWait(ctx, r)
-			pause = r.after + time.Second + rand.N(minWait) // servers round to seconds
-			start = time.Now().Add(pause)
-		} else {
-			if failed++; failed >= n || time.Since(start) > patience {
+			pause, wait = r.after+time.Second+rand.N(minWait), minWait // servers round to seconds
+			if r.after > maxWait && told < toldWaits {
+				start = start.Add(pause)
+			}
+		case n == tries && (unreachable(err) || broken(err)):
+			if down > patience {
+				return fmt.Errorf("%w (tried for %v)", err, patience)
+			}
+			h.fails(ctx, down, err)
+		default:
+			if failed++; failed >= n || down > 2*deadline && late {
 				return err
 			}
-			pause, wait = wait/2+rand.N(wait/2), min(2*wait, maxWait)
 		}
 		select {
 		case <-ctx.Done():
@@ -169,6 +198,40 @@ func try(ctx context.Context, n int, deadline time.Duration, do func(ctx context
 		case <-time.After(pause):
 		}
 	}
+}
+
+type deadlineKey struct{}
+
+// once calls do with a deadline, and reports whether that has passed.
+func once(ctx context.Context, do func(ctx context.Context) error) (late bool, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	timer := time.AfterFunc(deadline, cancel)
+	defer timer.Stop()
+	err = do(context.WithValue(ctx, deadlineKey{}, timer))
+	return ctx.Err() != nil, err
+}
+
+// watched returns a body that counts its bytes, and moves the deadline of once while they arrive.
+func watched(ctx context.Context, body io.Reader) io.Reader {
+	return &watcher{body: body, counter: counterOf(ctx), timer: ctx.Value(deadlineKey{}).(*time.Timer)}
+}
+
+type watcher struct {
+	body    io.Reader
+	counter *counter
+	timer   *time.Timer
+	bytes   int // since the timer was set
+}
+
+func (w *watcher) Read(b []byte) (int, error) {
+	n, err := w.body.Read(b)
+	w.counter.add(int64(n))
+	if w.bytes += n; w.bytes >= leastProgress {
+		w.bytes = 0
+		w.timer.Reset(deadline)
+	}
+	return n, err
 }
 
 // unanswered says why there is no response to a request.
@@ -188,7 +251,7 @@ func unanswered(err error) error {
 	if strings.Contains(err.Error(), "Location header") { // it quotes the signed URL
 		return errBadRedirect
 	}
-	return fmt.Errorf("%w: %w", errNoAnswer, err)
+	return fmt.Errorf("%w: %v", errNoAnswer, err) // it may be io.EOF, and the file isn't truncated
 }
 
 var errBadRedirect = errors.New("the server redirects to a malformed URL, or in a loop")

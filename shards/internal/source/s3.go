@@ -163,7 +163,7 @@ func (s *buckets) beside(ctx context.Context, f File, name string) (File, error)
 
 func (s *buckets) stat(ctx context.Context, name string) (File, error) {
 	f := File{Name: name, Root: name}
-	err := try(ctx, fewTries, deadline, func(ctx context.Context) error {
+	err := try(ctx, name, fewTries, func(ctx context.Context) error {
 		resp, err := s.request(ctx, http.MethodHead, f, 0, 0)
 		if err == nil {
 			resp.Body.Close()
@@ -186,7 +186,7 @@ func (s *buckets) list(ctx context.Context, p pattern) (files []File, err error)
 	}
 	for {
 		var out *s3.ListObjectsV2Output
-		err := try(ctx, fewTries, deadline, func(ctx context.Context) error {
+		err := try(ctx, p.base, fewTries, func(ctx context.Context) error {
 			return s.call(ctx, bucket, func(c *s3.Client, region func(*s3.Options)) (err error) {
 				out, err = c.ListObjectsV2(ctx, in, region)
 				return err

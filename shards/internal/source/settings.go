@@ -7,10 +7,15 @@ import (
 	"time"
 )
 
-// settings are what the caller provides for remote files.
+// settings are what the caller provides for remote files, and what the files of a data set share.
 type settings struct {
 	cache string
 	warn  func(string)
+
+	kept    kept
+	copies  copies
+	footers footers
+	hosts   sync.Map // of *host, by name
 
 	mu    sync.Mutex
 	quiet time.Time // the end of the wait that was reported last
@@ -20,9 +25,16 @@ type settingsKey struct{}
 
 // With returns a context for the functions of this package. They store listings of remote
 // files below the directory cache, unless it is "". They call warn with messages for the
-// user, unless it is nil.
+// user, unless it is nil. Call Release after the last read.
 func With(ctx context.Context, cache string, warn func(string)) context.Context {
 	return context.WithValue(ctx, settingsKey{}, &settings{cache: cache, warn: warn})
+}
+
+// Release frees the memory and the temporary files that reads with a context of With have left.
+func Release(ctx context.Context) {
+	s := settingsOf(ctx)
+	s.kept.clear()
+	s.copies.clear()
 }
 
 func settingsOf(ctx context.Context) *settings {
@@ -44,7 +56,7 @@ func warnWait(ctx context.Context, r *refusal) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if now := time.Now(); !now.Before(s.quiet) {
-		s.quiet = now.Add(r.after)
+		s.quiet = now.Add(max(r.after, maxWait))
 		warnf(ctx, "waiting %v for a rate limit: %v", r.after.Round(time.Second), r)
 	}
 }

@@ -211,7 +211,7 @@ func Stream(ctx context.Context, f File) (io.ReadCloser, error) {
 		return nil, err
 	}
 	if r, ok := r.(*remoteFile); ok {
-		return newStream(r), nil
+		return newStream(r, extend(nil, Span{0, f.Size})...), nil
 	}
 	return struct {
 		io.ReadSeeker

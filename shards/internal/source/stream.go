@@ -6,46 +6,95 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/timing"
 )
 
-// stream reads a remote file from its start, a few parts ahead.
+// firstPeek is the size of the first request of a stream that is peeking.
+const firstPeek = 4 << 10
+
+// stream reads some spans of a remote file one after the other, a few requests ahead.
 type stream struct {
 	file    *remoteFile
-	off     int64        // where the next request begins
-	pending []chan error // of the requests under way, in order
-	bufs    [][]byte     // of these requests
-	sum     *checksum    // nil if the server has none, or if there is only one part
+	spans   []Span      // that aren't requested yet
+	asked   int64       // bytes
+	pending []*transfer // in order
+	current *transfer
+	part    []byte // what is left of current
+	err     error
 
-	part []byte // the rest of what has arrived
-	buf  []byte // the memory of part, for another request
+	whole bool // whether it reads all of the file
+	// sum is the file's checksum. It is nil if there is none, or if it comes with the only request.
+	sum    *checksum
+	sumErr error
+	asking sync.WaitGroup // for sum
+}
+
+// transfer is a span that is being fetched.
+type transfer struct {
+	data *[]byte
+	done chan struct{} // closed when data and err are set
 	err  error
 }
 
-func newStream(file *remoteFile) *stream {
-	s := &stream{file: file}
+// start fetches a span. If slots isn't nil, it has an element for each running transfer.
+func (r *remoteFile) start(s Span, slots chan struct{}) *transfer {
+	t := &transfer{data: newBuffer(s.size()), done: make(chan struct{})}
+	go func() {
+		defer close(t.done)
+		if slots != nil {
+			slots <- struct{}{}
+			defer func() { <-slots }()
+		}
+		t.err = r.exactly(*t.data, s.Begin)
+	}()
+	return t
+}
+
+func (t *transfer) wait(ctx context.Context) error {
+	defer timing.Add(ctx, timing.Downloading, time.Now())
+	<-t.done
+	return t.err
+}
+
+func (t *transfer) free() {
+	if t != nil {
+		<-t.done
+		freeBuffer(t.data)
+	}
+}
+
+// newStream returns a stream of spans that aren't empty. It closes the file.
+func newStream(file *remoteFile, spans ...Span) *stream {
+	size := file.file.Size
+	s := &stream{file: file, spans: spans, whole: len(spans) == 1 && spans[0] == Span{0, size}}
+	if s.whole && file.purpose != peeking && (size > partSize || file.hasKept()) {
+		s.asking.Go(func() { s.sum, s.sumErr = file.checksum() })
+	}
 	s.ask()
 	return s
 }
 
 // ask sends requests until enough are under way.
 func (s *stream) ask() {
-	for size := s.file.file.Size; s.off < size && len(s.pending) < parallel; {
-		n := min(partSize, size-s.off)
-		buf, done, off := s.buf, make(chan error, 1), s.off
-		s.buf = nil
-		if int64(cap(buf)) < n {
-			buf = make([]byte, n)
+	for len(s.spans) > 0 {
+		next, size, ahead := &s.spans[0], int64(partSize), parallel
+		if s.file.purpose == peeking && s.asked < 2*partSize {
+			size, ahead = min(max(firstPeek, 7*s.asked), partSize/4), 1
+		} else if next.size() < maxBlock {
+			ahead = smallParallel
 		}
-		buf = buf[:n]
-		go func() {
-			_, err := s.file.readAt(buf, off)
-			done <- err
-		}()
-		s.pending, s.bufs = append(s.pending, done), append(s.bufs, buf)
-		s.off += n
+		if len(s.pending) >= ahead {
+			return
+		}
+		size = min(size, next.size())
+		s.pending = append(s.pending, s.file.start(Span{next.Begin, next.Begin + size}, nil))
+		s.asked += size
+		if next.Begin += size; next.size() == 0 {
+			s.spans = s.spans[1:]
+		}
 	}
 }
 
@@ -65,50 +114,49 @@ func (s *stream) Read(b []byte) (int, error) {
 }
 
 // next waits for the next part.
-func (s *stream) next() (err error) {
-	f := s.file
-	defer timing.Add(f.ctx, timing.Downloading, time.Now())
-	if s.part == nil && f.file.Size > partSize { // the first part
-		if s.sum, err = f.checksum(); err != nil {
-			return err
+func (s *stream) next() error {
+	s.current.free()
+	s.current = nil
+	if s.ask(); len(s.pending) == 0 {
+		if s.whole && s.file.purpose == using {
+			s.file.settings.copies.forget(s.file.file.key())
 		}
-	}
-	s.ask()
-	if len(s.pending) == 0 {
 		return io.EOF
 	}
-	err = <-s.pending[0]
-	s.buf = s.bufs[0]
-	s.pending, s.bufs = s.pending[1:], s.bufs[1:]
-	if err != nil {
+	s.current, s.pending = s.pending[0], s.pending[1:]
+	if err := s.current.wait(s.file.ctx); err != nil {
 		return err
 	}
-	if s.sum != nil {
-		s.sum.Write(s.buf)
-		if len(s.pending) == 0 {
-			if err := s.sum.check(); err != nil {
-				return fmt.Errorf("%s: %w", f.file.Name, err)
-			}
+	s.part = *s.current.data
+	s.asking.Wait()
+	sum, err := s.sum, s.sumErr
+	if sum != nil && err == nil {
+		if sum.Write(s.part); len(s.pending)+len(s.spans) == 0 {
+			err = sum.check()
 		}
 	}
-	s.part = s.buf
+	if err != nil {
+		s.file.settings.kept.clear() // it may have the damage
+		return fmt.Errorf("%s: %w", s.file.file.Name, err)
+	}
 	return nil
 }
 
 // Close stops what is under way.
 func (s *stream) Close() error {
 	s.file.Close()
-	for _, done := range s.pending {
-		<-done
+	for _, t := range append(s.pending, s.current) {
+		t.free()
 	}
-	s.pending, s.part, s.err = nil, nil, errors.New("read after Close")
+	s.asking.Wait()
+	s.pending, s.current, s.part, s.err = nil, nil, nil, errors.New("read after Close")
 	return nil
 }
 
 // checksum asks the server for the checksum of the whole file. It returns nil if
 // there is none.
 func (r *remoteFile) checksum() (sum *checksum, err error) {
-	err = try(r.ctx, tries, deadline, func(ctx context.Context) error {
+	err = try(r.ctx, r.file.Name, tries, func(ctx context.Context) error {
 		resp, err := r.server.request(ctx, http.MethodHead, r.file, 0, 0)
 		if err != nil {
 			return err
@@ -119,9 +167,6 @@ func (r *remoteFile) checksum() (sum *checksum, err error) {
 	})
 	if rejected(err) && !errors.Is(err, errChanged) {
 		return nil, nil // some servers allow no HEAD
-	}
-	if err != nil {
-		err = fmt.Errorf("%s: %w", r.file.Name, err)
 	}
 	return sum, err
 }

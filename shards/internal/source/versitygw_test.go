@@ -42,7 +42,7 @@ func startS3(t *testing.T) (endpoint, dir string, put func(name string, content 
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = try(t.Context(), tries, deadline, func(ctx context.Context) error { // until it listens
+	err = try(t.Context(), "s3://bkt", tries, func(ctx context.Context) error { // until it listens
 		_, err := client.CreateBucket(ctx, &s3.CreateBucketInput{Bucket: aws.String("bkt")})
 		return err
 	})

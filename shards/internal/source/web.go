@@ -4,15 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net/http"
 	"net/url"
-	"os"
 	"path"
 	"slices"
 	"strings"
-	"time"
 )
 
 // web is all servers of HTTP. They don't list their files.
@@ -36,17 +33,25 @@ func (w *web) find(ctx context.Context, _ *listing, address string) ([]File, err
 		return nil, fmt.Errorf("%s: a web server doesn't list its files: name them, as in https://host/train-{000..099}.tar", name)
 	}
 	f := File{Name: name, Root: name, address: address}
-	err = try(ctx, fewTries, deadline, func(ctx context.Context) error {
+	err = try(ctx, name, fewTries, func(ctx context.Context) error {
 		resp, err := w.request(ctx, http.MethodHead, f, 0, 0)
 		if rejected(err) && !errors.Is(err, fs.ErrNotExist) {
 			// Some servers, and URLs that are signed, allow no HEAD.
-			resp, err = w.request(ctx, http.MethodGet, f, 0, 0)
+			resp, err = w.request(ctx, http.MethodGet, f, 0, 1)
+			if errors.Is(err, errChanged) { // an empty file has no ranges
+				resp, err = w.request(ctx, http.MethodGet, f, 0, 0)
+			}
 		}
 		if err != nil {
 			return err
 		}
 		resp.Body.Close()
 		f.Size, f.Tag = resp.ContentLength, tagOf(resp.Header)
+		if resp.StatusCode == http.StatusPartialContent {
+			if _, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes 0-0/%d", &f.Size); err != nil {
+				f.Size = -1
+			}
+		}
 		return nil
 	})
 	if err != nil {
@@ -99,66 +104,5 @@ func (w *web) request(ctx context.Context, method string, f File, off, end int64
 }
 
 func (w *web) open(ctx context.Context, f File) (Reader, error) {
-	r := openRemote(ctx, w, f, &w.pace)
-	if f.Size <= blockSize { // one request reads all of it
-		return r, nil
-	}
-	err := try(ctx, tries, deadline, func(ctx context.Context) error {
-		resp, err := w.request(ctx, http.MethodGet, f, 0, 1)
-		if err != nil {
-			return err
-		}
-		resp.Body.Close()
-		if resp.StatusCode == http.StatusOK && f.Size > 1 {
-			return errNoRanges
-		}
-		return f.check(resp, 0, 1)
-	})
-	if err == nil {
-		return r, nil
-	}
-	r.Close()
-	if errors.Is(err, errNoRanges) {
-		return w.download(ctx, f)
-	}
-	return nil, fmt.Errorf("%s: %w", f.Name, err)
-}
-
-// download reads a whole file into a temporary one, since the server sends no
-// parts.
-func (w *web) download(ctx context.Context, f File) (Reader, error) {
-	file, err := os.CreateTemp("", "shardfeed-")
-	if err != nil {
-		return nil, err
-	}
-	defer os.Remove(file.Name())                             // it stays until it is closed
-	slow := deadline + time.Duration(f.Size>>18)*time.Second // at 256 KiB a second
-	err = try(ctx, tries, slow, func(ctx context.Context) error {
-		resp, err := w.request(ctx, http.MethodGet, f, 0, 0)
-		if err != nil {
-			return err
-		}
-		defer resp.Body.Close()
-		if err := f.check(resp, 0, f.Size); err != nil {
-			return err
-		}
-		to := io.Writer(io.NewOffsetWriter(file, 0))
-		sum := checksumOf(resp.Header)
-		if sum != nil {
-			to = io.MultiWriter(to, sum)
-		}
-		if n, err := io.Copy(to, resp.Body); err != nil {
-			return fmt.Errorf("the connection broke off after %d of %d bytes: %w", n, f.Size, err)
-		}
-		if sum != nil {
-			return sum.check()
-		}
-		return nil
-	})
-	info, statErr := file.Stat()
-	if err := errors.Join(err, statErr); err != nil {
-		file.Close()
-		return nil, fmt.Errorf("%s: %w", f.Name, err)
-	}
-	return &diskFile{ctx, file, describe(f.Name, info)}, nil
+	return openRemote(ctx, w, f, &w.pace), nil
 }

@@ -1,0 +1,156 @@
+package shards_test
+
+import (
+	"archive/tar"
+	"archive/zip"
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/apache/arrow/go/v15/arrow"
+	"github.com/apache/arrow/go/v15/arrow/array"
+	"github.com/apache/arrow/go/v15/arrow/ipc"
+	"github.com/apache/arrow/go/v15/arrow/memory"
+	"github.com/parquet-go/parquet-go"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+const photoRows, photoBytes = 64, 16 << 10
+
+// photoFile returns a file with the columns id, which counts the rows, and photo.
+func photoFile(t *testing.T, format string) []byte {
+	var out bytes.Buffer
+	photos := make([]byte, photoRows*photoBytes)
+	rand.NewChaCha8([32]byte{}).Read(photos)
+	type row struct {
+		ID    int64  `parquet:"id"`
+		Photo []byte `parquet:"photo"`
+	}
+	var rows []row
+	var ids []byte
+	for photo := range slices.Chunk(photos, photoBytes) {
+		ids = binary.LittleEndian.AppendUint64(ids, uint64(len(rows)))
+		rows = append(rows, row{int64(len(rows)), photo})
+	}
+	var err error
+	switch format {
+	case "parquet":
+		err = parquet.Write(&out, rows, parquet.MaxRowsPerRowGroup(16), parquet.SkipPageBounds("photo"), parquet.DataPageStatistics(false))
+	case "arrow":
+		schema := arrow.NewSchema([]arrow.Field{{Name: "photo", Type: arrow.BinaryTypes.Binary}, {Name: "id", Type: arrow.PrimitiveTypes.Int64}}, nil)
+		w, b := ipc.NewWriter(&out, ipc.WithSchema(schema)), array.NewRecordBuilder(memory.DefaultAllocator, schema)
+		for _, r := range rows {
+			b.Field(0).(*array.BinaryBuilder).Append(r.Photo)
+			if b.Field(1).(*array.Int64Builder).Append(r.ID); r.ID%16 == 15 {
+				w.Write(b.NewRecord())
+			}
+		}
+		err = w.Close()
+	case "npz":
+		w := zip.NewWriter(&out)
+		add := func(name, typ, shape string, data []byte) {
+			entry, _ := w.CreateHeader(&zip.FileHeader{Name: name})
+			header := fmt.Sprintf("{'descr': '%s', 'fortran_order': False, 'shape': (%d, %s)}\n", typ, photoRows, shape)
+			fmt.Fprintf(entry, "\x93NUMPY\x01\x00%c\x00%s%s", len(header), header, data)
+		}
+		add("id.npy", "<i8", "", ids)
+		add("photo.npy", "|u1", fmt.Sprint(photoBytes), photos)
+		err = w.Close()
+	case "tar":
+		w := tar.NewWriter(&out)
+		for _, r := range rows {
+			for i, content := range [][]byte{fmt.Append(nil, r.ID), r.Photo} {
+				w.WriteHeader(&tar.Header{Name: fmt.Sprint(r.ID, []string{".id", ".photo"}[i]), Size: int64(len(content))})
+				w.Write(content)
+			}
+		}
+		err = w.Close()
+	case "jsonl":
+		for _, r := range rows {
+			fmt.Fprintf(&out, `{"id": %d, "photo": "%x"}`+"\n", r.ID, r.Photo[:photoBytes/2])
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return out.Bytes()
+}
+
+// meteredServer serves one file under all names with its ending.
+type meteredServer struct {
+	url             string // of three files
+	requests, bytes atomic.Int64
+}
+
+type meteredWriter struct {
+	http.ResponseWriter
+	bytes *atomic.Int64
+}
+
+func (w meteredWriter) Write(b []byte) (int, error) {
+	w.bytes.Add(int64(len(b)))
+	return w.ResponseWriter.Write(b)
+}
+
+func serveMetered(t *testing.T, format string, file []byte, ranges bool) *meteredServer {
+	s := new(meteredServer)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasSuffix(r.URL.Path, format) {
+			http.NotFound(w, r)
+			return
+		}
+		if s.requests.Add(1); !ranges {
+			r.Header.Del("Range")
+		}
+		http.ServeContent(meteredWriter{w, &s.bytes}, r, "", time.Time{}, bytes.NewReader(file))
+	}))
+	t.Cleanup(server.Close)
+	s.url = server.URL + "/{0..2}." + format
+	return s
+}
+
+func TestFetchedBytes(t *testing.T) {
+	for format, alone := range map[string]float64{"parquet": 0.02, "arrow": 0.02, "npz": 0.02, "tar": 1, "jsonl": 1} {
+		file := photoFile(t, format)
+		for _, c := range []struct {
+			columns []string
+			ranges  bool
+			most    float64
+		}{{nil, true, 1.01}, {nil, false, 1}, {[]string{"id"}, true, alone}} {
+			s := serveMetered(t, format, file, c.ranges)
+			table := open(t, s.url, shards.Options{Cache: t.TempDir(), Columns: c.columns})
+			var rows []int
+			var want []int64
+			for i := range 3 * photoRows {
+				rows, want = append(rows, i), append(want, int64(i%photoRows))
+			}
+			got := integersIn(t, table, "id", rows...)
+			if share := float64(s.bytes.Load()) / float64(3*len(file)); share > c.most || !slices.Equal(got, want) {
+				t.Errorf("%s, %+v: %.4f of the bytes, and the rows %v", format, c, share, got)
+			}
+		}
+		_, err := shards.Open(serveMetered(t, format, file, true).url, shards.Options{Cache: t.TempDir(), Columns: []string{"typo"}})
+		if err == nil || !strings.Contains(err.Error(), `"id"`) || !strings.Contains(err.Error(), `"photo"`) {
+			t.Errorf("%s, a wrong name: %v", format, err)
+		}
+	}
+}
+
+func TestFooterRequests(t *testing.T) {
+	defer shards.SetSmall(0)()
+	file := photoFile(t, "parquet")
+	s := serveMetered(t, "parquet", file, true)
+	open(t, s.url, shards.Options{Cache: t.TempDir()})
+	if s.requests.Load() > 2*3+1 || s.bytes.Load() > int64(3*len(file)/50) { // one tells the format
+		t.Errorf("%d requests with %d bytes", s.requests.Load(), s.bytes.Load())
+	}
+}

@@ -1,0 +1,128 @@
+package source
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+)
+
+// These limit the copies that no reader has open. They also leave most of their disk free.
+const (
+	maxCopies    = 2048
+	maxCopyBytes = 16 << 30
+)
+
+// copies has the files of servers that ignore Range, in temporary files.
+type copies struct {
+	mu    sync.Mutex
+	files map[fileKey]*fileCopy
+	idle  []*fileCopy // the oldest first
+	bytes int64       // of idle
+}
+
+// fileCopy is the place for the copy of a file.
+type fileCopy struct {
+	key   fileKey
+	users int
+	turn           // for file
+	file  *os.File // nil before the download
+}
+
+// acquire returns the place for a file. Call release with it.
+func (s *copies) acquire(key fileKey) *fileCopy {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.files == nil {
+		s.files = map[fileKey]*fileCopy{}
+	}
+	c := s.files[key]
+	if c == nil {
+		c = &fileCopy{key: key}
+		s.files[key] = c
+	}
+	s.wake(c)
+	c.users++
+	return c
+}
+
+// release keeps the copy for later readers, and removes older ones if there are too many.
+func (s *copies) release(c *fileCopy) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c.users--; c.users > 0 {
+		return
+	} else if c.file == nil || s.files[c.key] != c {
+		s.remove(c)
+		return
+	}
+	s.idle, s.bytes = append(s.idle, c), s.bytes+c.key.size
+	free, _ := cachedir.DiskFree(os.TempDir())
+	for limit := min(maxCopyBytes, free/4+s.bytes/4); len(s.idle) > maxCopies || len(s.idle) > 1 && s.bytes > limit; {
+		s.remove(s.idle[0])
+	}
+}
+
+func (s *copies) wake(c *fileCopy) {
+	if i := slices.Index(s.idle, c); i >= 0 {
+		s.idle, s.bytes = slices.Delete(s.idle, i, i+1), s.bytes-c.key.size
+	}
+}
+
+// remove closes a copy, or leaves that to its last user.
+func (s *copies) remove(c *fileCopy) {
+	if s.wake(c); s.files[c.key] == c {
+		delete(s.files, c.key)
+	}
+	if c.users == 0 && c.file != nil {
+		c.file.Close()
+	}
+}
+
+func (s *copies) forget(key fileKey) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c := s.files[key]; c != nil {
+		s.remove(c)
+	}
+}
+
+func (s *copies) clear() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.files {
+		s.remove(c)
+	}
+}
+
+// download makes the copy from a response with the whole file.
+func (c *fileCopy) download(ctx context.Context, resp *http.Response) error {
+	file, err := os.CreateTemp("", "shardfeed-")
+	if err != nil {
+		return err
+	}
+	os.Remove(file.Name()) // it stays until it is closed
+	to, sum := io.Writer(file), checksumOf(resp.Header)
+	if sum != nil {
+		to = io.MultiWriter(to, sum)
+	}
+	n, err := io.CopyN(to, watched(ctx, resp.Body), c.key.size)
+	if _, local := err.(*os.PathError); local {
+		err = fmt.Errorf("%w, and its temporary copy failed: set TMPDIR to a disk with room: %w", errNoRanges, err)
+	} else if err != nil {
+		err = brokeOff(n, c.key.size, err)
+	} else if sum != nil {
+		err = sum.check()
+	}
+	if err != nil {
+		file.Close()
+		return err
+	}
+	c.file = file
+	return nil
+}

@@ -1,0 +1,152 @@
+package source
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/hubtest"
+)
+
+// outage starts the server of a URL, with the file. While down is set, it has a fault, or else new
+// connections fail with an error.
+func outage(t *testing.T, url string, file []byte, f fault, dialing error) (down *atomic.Bool) {
+	s, hub := &store{t: t, objects: map[string]object{}}, &hubtest.Hub{CDN: "http://store.test:81"}
+	s.put("x.tar", file)
+	hub.Put("x.tar", file)
+	down, h := new(atomic.Bool), http.Handler(s)
+	if strings.HasPrefix(url, "hf:") {
+		h = hub
+	}
+	dial := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if w.Header().Set("Connection", "close"); down.Load() && f != nil {
+			w = f(0, w, r)
+		}
+		if w != nil {
+			h.ServeHTTP(w, r)
+		}
+	}))
+	connect(t, "http://store.test", func(ctx context.Context, network, address string) (net.Conn, error) {
+		if down.Load() && dialing != nil {
+			return nil, dialing
+		}
+		return dial(ctx, network, address)
+	})
+	useHub(t, "http://store.test/")
+	return down
+}
+
+func streamed(ctx context.Context, f File) ([]byte, error) {
+	r, err := Stream(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return io.ReadAll(r)
+}
+
+var stores = []string{"http://store.test/bkt/x.tar", "s3://bkt/x.tar", set + "/x.tar"}
+
+func TestOutage(t *testing.T) {
+	const lasts = 130 * time.Second
+	for name, c := range map[string]struct {
+		fault   fault
+		dialing error
+	}{
+		"refused": {nil, syscall.ECONNREFUSED},
+		"no DNS":  {nil, &net.DNSError{IsNotFound: true}},
+		"502":     {answer(502, ""), nil},
+		"hangs":   {hang, nil},
+		"stalls":  {stall(10), nil},
+		"resets":  {cut(10), nil},
+		"says to wait": {func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+			w.Header().Set("Retry-After", "1")
+			return answer(503, "")(i, w, r)
+		}, nil},
+	} {
+		for _, url := range stores {
+			synctest.Test(t, func(t *testing.T) {
+				want := content("x", 5000)
+				down := outage(t, url, want, c.fault, c.dialing)
+				ctx, said := warned(t)
+				files, err := List(ctx, url)
+				if err != nil {
+					t.Fatal(err)
+				}
+				down.Store(true)
+				start := time.Now()
+				time.AfterFunc(lasts, func() { down.Store(false) })
+				got, err := streamed(ctx, files[0])
+				took, lines := time.Since(start), strings.Count(said.String(), "\n")
+				if err != nil || !bytes.Equal(got, want) || took < lasts || took > lasts+deadline+maxWait || lines < 2 || lines > 14 {
+					t.Errorf("%s, %s: %v after %v, with the warnings %q", url, name, err, took, said)
+				}
+			})
+		}
+	}
+}
+
+func TestWrongAddress(t *testing.T) {
+	for _, url := range stores {
+		synctest.Test(t, func(t *testing.T) {
+			outage(t, url, nil, nil, syscall.ECONNREFUSED).Store(true)
+			ctx, _ := warned(t)
+			start := time.Now()
+			if _, err := List(ctx, url); err == nil || time.Since(start) > 2*time.Second {
+				t.Errorf("%s: %v after %v", url, err, time.Since(start))
+			}
+		})
+	}
+}
+
+// A server without ranges can't go on where it broke off.
+func TestResetWithoutRanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, want := newStore(t), content("x", 100_000)
+		s.put("x", want)
+		f := list(t, "http://store.test/bkt/x")
+		s.failing(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+			r.Header.Del("Range")
+			return first(4, cut(50_000))(i, w, r)
+		})
+		if got, err := streamed(t.Context(), f); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%d bytes, %v", len(got), err)
+		}
+	})
+}
+
+func TestChangedBeforeUse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore(t)
+		for _, ranges := range []bool{true, false} {
+			s.failing(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+				if !ranges {
+					r.Header.Del("Range")
+				}
+				return w
+			})
+			for _, size := range []int{10, 49_990, 50_000, 60_000} {
+				s.put("x", content("old", 50_000))
+				f := list(t, "http://store.test/bkt/x")
+				s.put("x", content("new", size))
+				start := time.Now()
+				tail, tailErr := Footer(t.Context(), f, func([]byte) int64 { return 0 })
+				all, allErr := streamed(t.Context(), f)
+				for _, err := range []error{tailErr, allErr} {
+					if len(tail)+len(all) > 0 || !errors.Is(err, errChanged) || !strings.HasPrefix(err.Error(), f.Name) || time.Since(start) > 0 {
+						t.Errorf("now %d bytes, ranges %v: %v after %v", size, ranges, err, time.Since(start))
+					}
+				}
+			}
+		}
+	})
+}

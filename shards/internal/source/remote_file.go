@@ -1,0 +1,240 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/internal/timing"
+)
+
+// remoteFile reads a file from a server.
+type remoteFile struct {
+	ctx      context.Context
+	close    func()
+	settings *settings
+	purpose  purpose
+	server   server
+	file     File
+	host     *host
+	pace     *pace
+	block    block
+}
+
+func openRemote(ctx context.Context, s server, f File, p *pace) *remoteFile {
+	alone := ctx.Value(settingsKey{}) == nil
+	if alone {
+		ctx = With(ctx, "", nil)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	all := settingsOf(ctx)
+	pinned := all.copies.acquire(f.key())
+	r := &remoteFile{ctx: ctx, settings: all, purpose: purposeOf(ctx), server: s, file: f, host: all.host(f.Name), pace: p}
+	r.close = sync.OnceFunc(func() {
+		cancel()
+		if all.copies.release(pinned); alone {
+			Release(ctx)
+		}
+	})
+	return r
+}
+
+// again returns another reader of the file, which works until one of both is closed.
+func (r *remoteFile) again() *remoteFile { return openRemote(r.ctx, r.server, r.file, r.pace) }
+
+func (r *remoteFile) Close() error {
+	r.close()
+	return nil
+}
+
+func (r *remoteFile) ReadAt(b []byte, off int64) (n int, err error) {
+	defer timing.Add(r.ctx, timing.Downloading, time.Now())
+	switch {
+	case off < 0:
+		return 0, fmt.Errorf("%s: read at %d", r.file.Name, off)
+	case r.ctx.Err() != nil:
+		return 0, context.Cause(r.ctx)
+	case len(b) == 0:
+		return 0, nil
+	case off >= r.file.Size:
+		return 0, io.EOF
+	}
+	n = int(min(int64(len(b)), r.file.Size-off))
+	if n < blockSize && int64(n) < r.file.Size {
+		err = r.block.read(r.ctx, b[:n], off, r.file.Size, r.exactly)
+	} else {
+		err = r.exactly(b[:n], off)
+	}
+	if err != nil {
+		return 0, err
+	} else if n < len(b) {
+		return n, io.EOF
+	}
+	return n, nil
+}
+
+// hasKept reports whether some bytes of the file needn't be fetched.
+func (r *remoteFile) hasKept() bool {
+	k := &r.settings.kept
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return len(k.pieces[r.file.key()]) > 0
+}
+
+// exactly fills b. It fetches the bytes that aren't kept, with parallel requests.
+func (r *remoteFile) exactly(b []byte, off int64) error {
+	if len(b) == 0 {
+		return nil
+	}
+	kept, key := &r.settings.kept, r.file.key()
+	keep := r.purpose == peeking || r.purpose == scanning && r.file.Size < maxKept
+	group, ctx := errgroup.WithContext(r.ctx)
+	group.SetLimit(parallel)
+	for _, s := range kept.read(key, b, off, r.purpose == using) {
+		for at := s.Begin; at < s.End; at += partSize {
+			group.Go(func() error {
+				part := b[at-off : min(at+partSize, s.End)-off]
+				err := r.fetch(ctx, part, at)
+				if err == nil && keep {
+					kept.add(key, part, at, r.purpose == peeking)
+				}
+				return err
+			})
+		}
+	}
+	if err := group.Wait(); err != nil {
+		return fmt.Errorf("%s: %w", r.file.Name, err)
+	}
+	return nil
+}
+
+// fetch fills b. Until the server has sent a range, a file gets one request at a time, since the
+// answer may be all of it.
+func (r *remoteFile) fetch(ctx context.Context, b []byte, off int64) error {
+	c := r.settings.copies.acquire(r.file.key())
+	defer r.settings.copies.release(c)
+	for refused := false; ; refused = true {
+		if err := c.lock(ctx); err != nil {
+			return err
+		}
+		if refused || c.file != nil || isWeb(r.file.Name) && !r.host.ranges.Load() && int64(len(b)) < r.file.Size {
+			break
+		}
+		c.unlock()
+		if err := r.hedged(ctx, b, off); !errors.Is(err, errNoRanges) {
+			return err
+		}
+	}
+	defer c.unlock()
+	if c.file == nil {
+		if err := r.fill(ctx, b, off, c); c.file == nil {
+			return err
+		}
+	}
+	_, err := c.file.ReadAt(b, off)
+	return err
+}
+
+// hedged fills b. If nothing arrives for much longer than a request usually takes, it asks a
+// second time and takes what arrives first.
+func (r *remoteFile) hedged(ctx context.Context, b []byte, off int64) error {
+	start := time.Now()
+	defer func() { r.pace.add(len(b), time.Since(start)) }()
+	var arrived atomic.Int64
+	fill := func(b []byte) (done chan error, cancel context.CancelFunc) {
+		ctx, cancel := context.WithCancel(ctx)
+		done = make(chan error, 1)
+		go func() { done <- r.fill(Counting(ctx, &arrived), b, off, nil) }()
+		return done, cancel
+	}
+	first, cancel := fill(b)
+	defer cancel()
+	for before := int64(-1); arrived.Load() > before; {
+		before = arrived.Load()
+		select {
+		case err := <-first:
+			return err
+		case <-r.pace.late(len(b)):
+		}
+	}
+	if !r.pace.hedging.CompareAndSwap(false, true) { // all are slow
+		return <-first
+	}
+	defer r.pace.hedging.Store(false)
+	other := make([]byte, len(b))
+	second, cancelSecond := fill(other)
+	defer cancelSecond()
+	select {
+	case err := <-first:
+		cancelSecond()
+		if <-second == nil && err != nil {
+			copy(b, other)
+			return nil
+		}
+		return err
+	case err := <-second:
+		if err != nil {
+			return <-first
+		}
+		cancel()
+		<-first // which has written to b
+		copy(b, other)
+		return nil
+	}
+}
+
+// fill reads len(b) bytes at off. If a response breaks off, it asks for the rest. If the server
+// ignores the range, it downloads the file to whole instead, unless that is nil.
+func (r *remoteFile) fill(ctx context.Context, b []byte, off int64, whole *fileCopy) error {
+	done, most := 0, 0
+	var sum *checksum
+	return try(ctx, r.file.Name, tries, func(ctx context.Context) error {
+		from := off + int64(done)
+		end := off + int64(len(b))
+		if from == 0 && end == r.file.Size {
+			end = 0 // servers send checksums of whole files only
+		}
+		resp, err := r.server.request(ctx, http.MethodGet, r.file, from, end)
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		if end == 0 {
+			sum = checksumOf(resp.Header)
+		} else {
+			r.host.ranges.Store(resp.StatusCode == http.StatusPartialContent)
+		}
+		err = r.file.check(resp, from, off+int64(len(b)))
+		if errors.Is(err, errNoRanges) && whole != nil {
+			if err = r.file.check(resp, 0, r.file.Size); err == nil {
+				return whole.download(ctx, resp)
+			}
+		}
+		if err != nil {
+			return err
+		}
+		n, err := io.ReadFull(watched(ctx, resp.Body), b[done:])
+		if done += n; err != nil {
+			if err = brokeOff(int64(done), int64(len(b)), err); done >= most+leastProgress {
+				most, err = done, advanced{err}
+			}
+			return err
+		}
+		if sum != nil {
+			sum.Reset()
+			sum.Write(b)
+			if err := sum.check(); err != nil {
+				done = 0
+				return err
+			}
+		}
+		return nil
+	})
+}

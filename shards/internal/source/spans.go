@@ -1,0 +1,106 @@
+package source
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"slices"
+)
+
+// Span is the bytes of a file from Begin to before End.
+type Span struct{ Begin, End int64 }
+
+func (s Span) size() int64 { return s.End - s.Begin }
+
+// in returns the part of the span that lies in a file of a size.
+func (s Span) in(size int64) Span {
+	if s.Begin < 0 || s.Begin >= min(s.End, size) {
+		return Span{}
+	}
+	return Span{s.Begin, min(s.End, size)}
+}
+
+// maxGap is the number of bytes between two spans that are fetched to save a request.
+const maxGap = 1 << 10
+
+// Concat returns a reader of some spans of a file, one after the other. If r is a remote file from
+// Open, it fetches only these, and reads ahead. Closing it doesn't close r.
+func Concat(r io.ReaderAt, spans ...Span) io.ReadCloser {
+	if remote, ok := r.(*remoteFile); ok {
+		var joined []Span
+		for _, s := range spans {
+			joined = extend(joined, s.in(remote.file.Size))
+		}
+		return newStream(remote.again(), joined...)
+	}
+	readers, _ := Sections(r, spans)
+	return io.NopCloser(io.MultiReader(readers...))
+}
+
+// Sections is Concat with a reader for each span. They can be read at the same time, until release
+// is called. Small spans that lie together share a request.
+func Sections(r io.ReaderAt, spans []Span) (readers []io.Reader, release func()) {
+	if remote, ok := r.(*remoteFile); ok {
+		return remote.again().sections(slices.Clone(spans))
+	}
+	for _, s := range spans {
+		readers = append(readers, io.NewSectionReader(r, s.Begin, max(0, s.size())))
+	}
+	return readers, func() {}
+}
+
+func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
+	readers := make([]io.Reader, len(spans))
+	var small []int
+	var streams []*stream
+	for i := range spans {
+		spans[i] = spans[i].in(r.file.Size)
+		if n := spans[i].size(); n == 0 || n > partSize || r.purpose == peeking {
+			s := newStream(r, extend(nil, spans[i])...)
+			readers[i], streams = s, append(streams, s)
+		} else {
+			small = append(small, i)
+		}
+	}
+	slices.SortFunc(small, func(a, b int) int { return cmp.Compare(spans[a].Begin, spans[b].Begin) })
+	var transfers []*transfer
+	slots := make(chan struct{}, smallParallel)
+	for len(small) > 0 {
+		all, n := spans[small[0]], 1
+		for ; n < len(small) && spans[small[n]].Begin <= all.End+maxGap && spans[small[n]].End <= all.Begin+partSize; n++ {
+			all.End = max(all.End, spans[small[n]].End)
+		}
+		t := r.start(all, slots)
+		for _, i := range small[:n] {
+			readers[i] = &section{r.ctx, t, (*t.data)[spans[i].Begin-all.Begin : spans[i].End-all.Begin]}
+		}
+		transfers, small = append(transfers, t), small[n:]
+	}
+	return readers, func() {
+		r.Close()
+		for _, s := range streams {
+			s.Close()
+		}
+		for _, t := range transfers {
+			t.free()
+		}
+	}
+}
+
+// section reads a part of a transfer.
+type section struct {
+	ctx  context.Context
+	from *transfer
+	rest []byte
+}
+
+func (s *section) Read(b []byte) (int, error) {
+	if err := s.from.wait(s.ctx); err != nil {
+		return 0, err
+	} else if len(s.rest) == 0 {
+		return 0, io.EOF
+	}
+	n := copy(b, s.rest)
+	s.rest = s.rest[n:]
+	return n, nil
+}
