@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"os/signal"
+	"runtime"
 	"strconv"
 	"syscall"
 
@@ -26,6 +27,9 @@ func newFeed() *cobra.Command {
 			// These signals are meant for Python, which may want to save its state
 			// first. This process ends with Python.
 			signal.Ignore(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+			// With a tiny heap, the samples of the steps would start a garbage collection every
+			// few milliseconds. The pages of this ballast are never touched.
+			defer runtime.KeepAlive(make([]byte, 24<<20))
 			return feed.Serve(socket, showProgress)
 		},
 	}

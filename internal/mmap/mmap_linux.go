@@ -44,6 +44,9 @@ func explain(err error) error {
 	return err
 }
 
+// Collapse moves a part of a mapped file into huge pages, if the kernel can.
+func Collapse(b []byte) { advise(b, unix.MADV_COLLAPSE) }
+
 // adviseHuge asks for huge pages. If they are switched off, memory is only
 // slower to touch.
 func adviseHuge(b []byte) { advise(b, unix.MADV_HUGEPAGE) }

@@ -13,3 +13,6 @@ func MaxFiles() int { return math.MaxInt }
 func explain(err error) error { return err }
 
 func adviseHuge([]byte) {}
+
+// Collapse does nothing: only Linux moves files into huge pages.
+func Collapse([]byte) {}

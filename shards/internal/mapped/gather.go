@@ -101,13 +101,20 @@ func (r *reader) locate(s *scratch, to *sources, samples []int) error {
 // locatePacked is locate for the common case: rows in one piece, in files that stay mapped.
 func (r *reader) locatePacked(s *scratch, to *sources, samples []int) error {
 	t, p, rows := r.Table, &r.gather.parts[0], to.parts[0][:len(samples)]
-	for k, sample := range samples {
-		if uint(sample) >= uint(r.rows) {
-			return r.outOfRange(sample)
+	n, stride, begin := uint(r.rows), p.stride, p.begin
+	if p.copied != nil {
+		first := strips.At(p.copied[begin:])
+		for k, sample := range samples {
+			if uint(sample) >= n {
+				return r.outOfRange(sample)
+			}
+			rows[k] = first.Add(sample * stride)
 		}
-		if p.copied != nil {
-			rows[k] = strips.At(p.copied).Add(sample*p.stride + p.begin)
-			continue
+		return nil
+	}
+	for k, sample := range samples {
+		if uint(sample) >= n {
+			return r.outOfRange(sample)
 		}
 		before := 0
 		if r.parts != nil {
@@ -115,7 +122,7 @@ func (r *reader) locatePacked(s *scratch, to *sources, samples []int) error {
 			t, before, sample = part.Table, part.First, sample-part.First
 		}
 		in := &t.records[t.recordOf(sample)]
-		rows[k] = in.packed.Add((sample-in.first)*p.stride + p.begin)
+		rows[k] = in.packed.Add((sample-in.first)*stride + begin)
 		if in.apart || s.seen[in.number%seen] != in.number {
 			s.note(to, place{in, before, sample - in.first}, k)
 		}

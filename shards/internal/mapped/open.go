@@ -84,6 +84,7 @@ func Open(files Files, opts Options) (t *Table, err error) {
 		return t, nil
 	}
 	t.readAhead(t.cold.Load() == 0)
+	t.allowHugePages()
 	return t, nil
 }
 

@@ -19,7 +19,7 @@ import (
 func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, err := t.readFrom(ctx, step, nil)
 	if err == nil {
-		t.copier.count(step.Samples)
+		t.tuner.count(step.Samples)
 	}
 	return b, err
 }
@@ -28,7 +28,7 @@ func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 func (t *Table) readFrom(ctx context.Context, step batch.Step, parts *Parts) (*batch.Batch, error) {
 	b, err := t.readShared(ctx, step, parts)
 	if err == errCopyLost {
-		t.copier.ready.Store(nil)
+		t.tuner.ready.Store(nil)
 		b, err = t.readShared(ctx, step, parts)
 	}
 	if errors.Is(err, mmap.ErrFull) {
@@ -66,7 +66,7 @@ func (t *Table) read(ctx context.Context, step batch.Step, parts *Parts) (b *bat
 		return nil, context.Cause(ctx)
 	}
 	r := reader{Table: t, parts: parts, alone: t.alone, gather: &t.gather}
-	copied := t.copier.suited(step.Samples)
+	copied := t.tuner.suited(step.Samples)
 	if copied != nil {
 		r.alone, r.gather = copied.alone, &copied.gather
 	}

@@ -55,9 +55,6 @@ func newRowCopy(t *Table) *rowCopy {
 	var layout []byte
 	var others int64 // bytes of the other columns
 	for k, column := range t.columns {
-		if rows, _ := column.Packed(); rows != nil {
-			return nil
-		}
 		if at := c.packing.Offset(k); at >= 0 {
 			c.columns = append(c.columns, k)
 			layout = fmt.Appendf(layout, "%q %v %v %d %x\n", column.Field.Name, column.Field.Type, column.Field.Shape, at, column.Fill)

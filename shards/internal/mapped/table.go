@@ -40,7 +40,7 @@ type Table struct {
 	cold   atomic.Int64 // how many more rows Read asks the system for before it copies them
 	space  *mmap.Space  // nil if all shards can be mapped at once
 
-	copier *copier // nil unless the table may get a row-wise copy
+	tuner *tuner // may be nil
 
 	last atomic.Pointer[batch.Layout] // of the last batch: most have the same
 
@@ -87,7 +87,8 @@ func (t *Table) fillBuckets() {
 
 // recordOf returns the index of the record that has the row.
 func (t *Table) recordOf(row int) int {
-	i, last := int(t.buckets[row>>t.shift]), int(t.buckets[row>>t.shift+1])
+	bucket := row >> (t.shift & 63)
+	i, last := int(t.buckets[bucket]), int(t.buckets[bucket+1])
 	for i < last {
 		if mid := (i + last) / 2; t.records[mid].end > row {
 			last = mid
@@ -148,7 +149,7 @@ func (t *Table) Index() []string { return t.shards[0].Index() }
 
 // Close implements Reader.
 func (t *Table) Close() error {
-	t.copier.stop()
+	t.tuner.stop()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.closed = true
@@ -156,5 +157,5 @@ func (t *Table) Close() error {
 	for _, s := range t.shards {
 		errs = append(errs, s.Close())
 	}
-	return errors.Join(append(errs, t.space.Close(), t.copier.close())...)
+	return errors.Join(append(errs, t.space.Close(), t.tuner.close())...)
 }

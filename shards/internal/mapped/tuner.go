@@ -2,15 +2,17 @@ package mapped
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/mmap"
 )
 
-// copier gets a table its rowCopy in the background, once the table is read in random order.
-// If that fails, the table keeps reading its files. A nil copier does nothing.
-type copier struct {
+// tuner speeds up a table in the background, once it is read in random order: it gets a rowCopy, or
+// moves packed rows into huge pages. If that fails, the table reads as before. A nil tuner does nothing.
+type tuner struct {
 	table *Table
 	left  atomic.Int64            // scattered rows to read before it starts
 	ready atomic.Pointer[rowCopy] // nil while the table reads its files
@@ -29,40 +31,75 @@ var CopyAfter, MinCopy = 8192, int64(1 << 20)
 // AllowCopy lets the table keep a row-wise copy of its narrow columns in the cache. Call it before
 // the first Read. It doesn't access the cache.
 func (t *Table) AllowCopy(ctx context.Context, entry cachedir.Rows) {
-	if t.opts.Whole || t.space != nil {
+	if t.opts.Whole || t.space != nil || t.packedSize() > 0 {
 		return
 	}
-	c := &copier{table: t}
-	c.left.Store(int64(max(CopyAfter, t.rows/1024)))
-	ctx, c.cancel = context.WithCancel(ctx)
-	c.run = func() {
+	t.tuneAfter(ctx, t.rows/1024, func(ctx context.Context) {
 		if made := newRowCopy(t); made != nil && made.load(ctx, entry) == nil {
-			c.made = made
-			c.ready.Store(made)
+			t.tuner.made = made
+			t.tuner.ready.Store(made)
+		}
+	})
+}
+
+// allowHugePages prepares to move shards into huge pages, if they mostly have packed rows. They are
+// written in such pages, but come back from the disk in small ones, where a row takes twice as long.
+func (t *Table) allowHugePages() {
+	size := t.ShardBytes()
+	if size < 8*block || int64(t.rows)*int64(t.packedSize()) < size/2 {
+		return
+	}
+	t.tuneAfter(context.Background(), t.rows/8, func(ctx context.Context) {
+		if size > Memory()/2 {
+			return
+		}
+		for _, s := range t.shards {
+			for some := range slices.Chunk(s.Data, 8*block) {
+				if ctx.Err() != nil {
+					return
+				}
+				mmap.Collapse(some)
+			}
+		}
+	})
+}
+
+// packedSize returns the size of the packed rows that are read from the shards, or 0.
+func (t *Table) packedSize() int {
+	for _, p := range t.gather.parts {
+		if p.packed {
+			return p.stride
 		}
 	}
-	t.copier = c
+	return 0
+}
+
+// tuneAfter sets the work that starts after some scattered rows were read.
+func (t *Table) tuneAfter(ctx context.Context, rows int, work func(context.Context)) {
+	ctx, cancel := context.WithCancel(ctx)
+	t.tuner = &tuner{table: t, cancel: cancel, run: func() { work(ctx) }}
+	t.tuner.left.Store(int64(max(CopyAfter, rows)))
 }
 
 // AwaitCopy waits for the background work that earlier calls of Read have started. It reports
 // whether the table reads a row-wise copy.
 func (t *Table) AwaitCopy() bool {
-	if t.copier == nil {
+	if t.tuner == nil {
 		return false
 	}
-	t.copier.running.Wait()
-	return t.copier.ready.Load() != nil
+	t.tuner.running.Wait()
+	return t.tuner.ready.Load() != nil
 }
 
 // count counts rows that were read, and starts the work after enough scattered ones.
-func (c *copier) count(samples []int) {
+func (c *tuner) count(samples []int) {
 	if c != nil && c.left.Load() > 0 && scattered(samples) && c.left.Add(-int64(len(samples))) <= 0 {
 		c.start.Do(func() { c.running.Go(c.run) })
 	}
 }
 
 // suited returns the copy if it is ready and is the faster way to read the samples, or else nil.
-func (c *copier) suited(samples []int) *rowCopy {
+func (c *tuner) suited(samples []int) *rowCopy {
 	if c == nil {
 		return nil
 	}
@@ -84,7 +121,7 @@ func scattered(samples []int) bool {
 }
 
 // stop ends the background work for good, and waits for it.
-func (c *copier) stop() {
+func (c *tuner) stop() {
 	if c != nil {
 		c.cancel()
 		c.start.Do(func() {})
@@ -93,7 +130,7 @@ func (c *copier) stop() {
 }
 
 // close unmaps the copy. The caller has called stop, and holds the table's lock.
-func (c *copier) close() error {
+func (c *tuner) close() error {
 	if c == nil || c.made == nil {
 		return nil
 	}
