@@ -62,7 +62,7 @@ func TestManySmallFiles(t *testing.T) {
 			if name, end := got.File(257), "257"+c.suffix; !strings.HasSuffix(name, end) {
 				t.Errorf("row 257 is in %s, want %s", name, end)
 			}
-			parts, err := filepath.Glob(filepath.Join(opts.Cache, "*", "0001*"))
+			parts, err := filepath.Glob(filepath.Join(opts.Cache, "*", "00[12]*"))
 			if err != nil || len(parts) < 10 {
 				t.Fatal(parts, err)
 			}

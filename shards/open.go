@@ -27,6 +27,8 @@ import (
 // other processes use these. If the numbers of rows are known before, as in Parquet files,
 // Open returns at once, and Read decodes what it needs first.
 //
+// path may also name a file that WriteIndex has made.
+//
 // Open doesn't read the rows of Arrow files, unless Options.Checksums is set. It reads the
 // lengths of lists in lists, which must be the same.
 func Open(path string, opts Options) (*Table, error) {
@@ -52,21 +54,35 @@ func Open(path string, opts Options) (*Table, error) {
 }
 
 // find finds the files at path, and completes the options.
-func find(path string, opts *Options) (*discover.Found, error) {
+func find(path string, opts *Options) (*discover.Found, error) { return findFor(path, opts, false) }
+
+func findFor(path string, opts *Options, indexing bool) (*discover.Found, error) {
 	*opts = opts.withDefaults()
 	if source.IsRemote(path) {
-		root, err := cachedir.Root(opts.Cache)
-		if err != nil {
+		if err := opts.connect(); err != nil {
 			return nil, err
 		}
-		_ = cachedir.Create(root) // so that it gets its tag; decoding reports the error
-		opts.Context = source.With(opts.Context, root, opts.Warn)
 	}
-	found, err := discover.Find(opts.Context, path, opts.finding())
+	finding := opts.finding()
+	finding.Indexing = indexing
+	found, err := discover.Find(opts.Context, path, finding)
+	if err == nil && found.Index != nil && !source.IsRemote(path) && source.IsRemote(found.Index.Files.Base) {
+		err = opts.connect()
+	}
 	if split, ok := errors.AsType[*discover.SplitError](err); ok {
 		err = (*SplitError)(split)
 	}
 	return found, err
+}
+
+// connect prepares the context for remote files.
+func (o *Options) connect() error {
+	root, err := cachedir.Root(o.Cache)
+	if err == nil {
+		_ = cachedir.Create(root) // so that it gets its tag; decoding reports the error
+		o.Context = source.With(o.Context, root, o.Warn)
+	}
+	return err
 }
 
 // openRows maps the files, or decodes them if they can't be mapped. path is only printed and stored.

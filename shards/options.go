@@ -154,6 +154,7 @@ func (o Options) finding() discover.Options {
 // decodingOf is decoding for the files that were found.
 func (o Options) decodingOf(found *discover.Found) cache.Options {
 	opts := o.decoding()
+	opts.Counts = found.Counts
 	opts.Format.Classes, opts.Format.EveryIndex = found.Classes, o.Split == discover.EveryFile
 	if found.Format != nil && found.Format.Name == "csv" && o.namesSpaces() {
 		opts.Format.CSV = map[string]string{"skipinitialspace": "false"}
@@ -193,6 +194,8 @@ func (o Options) decoding() cache.Options {
 		Size:      o.CacheSize,
 		Format:    format.Options{Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Marker: o.Marker, Types: o.Types, CSV: o.CSV, Field: o.Field, Orient: o.Orient},
 		Read:      o.reading(),
+		Split:     o.Split,
+		Config:    o.Config,
 		SkipBad:   o.SkipBad,
 		CopyFiles: o.CopyFiles,
 		Skipped:   o.Skipped,

@@ -18,6 +18,9 @@ import (
 // openTyped is openRows with categories, and with float64 for columns whose fill value needs it.
 func openTyped(path string, found *discover.Found, opts Options) (mapped.Reader, error) {
 	r := opts.retyping()
+	if found.Index != nil {
+		r = opts.retypingOf(found.Index)
+	}
 	useTrainingCodes(r.Categories, path, opts)
 	rows, err := openRetyped(path, found, opts, r)
 	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
@@ -50,9 +53,26 @@ func (o Options) retyping() cache.Retype {
 
 // openRetyped is openRows with other types. Even Arrow files are decoded for that.
 func openRetyped(path string, found *discover.Found, opts Options, r cache.Retype) (_ mapped.Reader, err error) {
-	if path = redact.Path(path); !r.Any() {
+	if path = redact.Path(path); found.Index != nil {
+		return openIndex(path, found.Index, opts, r)
+	} else if !r.Any() {
 		return openRows(path, found, opts)
 	}
+	o := retypedOptions(found, opts, r)
+	f, files := found.Format, found.Files
+	if found.Shards != nil {
+		if err := checkShards(path, found, opts); err != nil {
+			return nil, err
+		}
+		if f, files, err = discover.Format(opts.Context, path, files, o.Format); err != nil {
+			return nil, err
+		}
+	}
+	return cache.Open(opts.Context, path, f, files, o)
+}
+
+// retypedOptions returns the options that decode the files with other types.
+func retypedOptions(found *discover.Found, opts Options, r cache.Retype) cache.Options {
 	o := opts.decodingOf(found)
 	o.Retype, o.Read.Categories = r, slices.Sorted(maps.Keys(r.Categories))
 	o.Read.Types, o.Read.FillText, o.Format.Types = maps.Clone(opts.Types), maps.Clone(opts.FillText), map[string]string{}
@@ -65,16 +85,7 @@ func openRetyped(path string, found *discover.Found, opts Options, r cache.Retyp
 			delete(o.Format.Types, name) // it comes from the directories
 		}
 	}
-	f, files := found.Format, found.Files
-	if found.Shards != nil {
-		if err := checkShards(path, found, opts); err != nil {
-			return nil, err
-		}
-		if f, files, err = discover.Format(opts.Context, path, files, o.Format); err != nil {
-			return nil, err
-		}
-	}
-	return cache.Open(opts.Context, path, f, files, o)
+	return o
 }
 
 // checkShards compares shards with their index.json, which decoding them doesn't.

@@ -53,6 +53,10 @@ func VerifyWith(path string, opts Options, decode func(image []byte) error, repo
 	ctx, warnings := format.Collect(source.With(opts.Context, "", opts.Warn))
 	all, err := discover.FindAll(ctx, path, opts.finding())
 	for _, found := range all {
+		if found.Index != nil {
+			sum, err = verifyIndex(ctx, redact.Path(path), found.Index, opts, decode, report)
+			break
+		}
 		v := verifyFound(ctx, redact.Path(path), found, opts.decodingOf(found).Format, decode, report)
 		if _, err := histogramsOf(ctx, found)(ctx); err != nil {
 			v.Files, v.Bad = v.Files+1, v.Bad+1

@@ -36,17 +36,29 @@ func verifyPlanned(ctx context.Context, path string, f *format.Format, set *form
 	return verifyDecoded(ctx, path, f, set, decode, report)
 }
 
+// verifier counts files and rows, and reports each problem once.
+type verifier struct {
+	Verified
+	report func(Problem)
+	seen   map[string]bool
+}
+
+func newVerifier(files int, report func(Problem)) *verifier {
+	return &verifier{Verified{Files: files}, report, map[string]bool{}}
+}
+
+func (v *verifier) bad(name string, err error) {
+	if !v.seen[err.Error()] { // files that belong together have the same error
+		v.seen[err.Error()] = true
+		v.Bad++
+		v.report(problemIn(name, err))
+	}
+}
+
 // verifyDecoded reads all rows of files that aren't Arrow files, for Verify.
 func verifyDecoded(ctx context.Context, path string, f *format.Format, set *format.Set, decode func([]byte) error, report func(Problem)) Verified {
 	files := set.Files
-	v, seen := Verified{Files: len(files)}, map[string]bool{}
-	bad := func(name string, err error) {
-		if !seen[err.Error()] { // files that belong together have the same error
-			seen[err.Error()] = true
-			v.Bad++
-			report(problemIn(name, err))
-		}
-	}
+	v := newVerifier(len(files), report)
 	open := func(files ...source.File) ([]format.Part, error) {
 		return f.Open(ctx, &format.Set{Files: files, Options: set.Options})
 	}
@@ -55,7 +67,7 @@ func verifyDecoded(ctx context.Context, path string, f *format.Format, set *form
 		var good []source.File
 		for _, file := range files {
 			if _, err := open(file); err != nil {
-				bad(file.Name, err)
+				v.bad(file.Name, err)
 			} else {
 				good = append(good, file)
 			}
@@ -64,9 +76,15 @@ func verifyDecoded(ctx context.Context, path string, f *format.Format, set *form
 			parts, err = open(good...)
 		}
 		if err != nil && v.Bad == 0 {
-			bad(path, err)
+			v.bad(path, err)
 		}
 	}
+	v.read(ctx, path, parts, decode)
+	return v.Verified
+}
+
+// read reads all rows of the parts at path.
+func (v *verifier) read(ctx context.Context, path string, parts []format.Part, decode func([]byte) error) {
 	type result struct {
 		types  []format.Column
 		rows   int
@@ -76,8 +94,8 @@ func verifyDecoded(ctx context.Context, path string, f *format.Format, set *form
 	results := make([]result, len(parts))
 	var group errgroup.Group
 	size := int64(0)
-	for _, f := range files {
-		size += f.Size
+	for _, p := range parts {
+		size += p.Bytes
 	}
 	group.SetLimit(cache.Workers(path, len(parts), size))
 	for i, p := range parts {
@@ -113,18 +131,17 @@ func verifyDecoded(ctx context.Context, path string, f *format.Format, set *form
 		}
 		switch {
 		case r.err != nil:
-			bad(parts[i].Name, r.err)
+			v.bad(parts[i].Name, r.err)
 		case parts[i].FileOf != nil: // each image is a file
 			for _, image := range r.images {
 				v.Bad++
 				file, _ := parts[i].FileOf(image.Row)
-				report(Problem{file, -1, image.Err})
+				v.report(Problem{file, -1, image.Err})
 			}
 		case r.images != nil:
-			bad(parts[i].Name, r.images.Sum())
+			v.bad(parts[i].Name, r.images.Sum())
 		}
 	}
-	return v
 }
 
 // problemIn returns the problem of a file. The error may name the file as well.

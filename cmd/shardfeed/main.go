@@ -83,7 +83,7 @@ func newRoot() *cobra.Command {
 	train := newTrain()
 	train.RunE = interruptible(train.RunE, schedulerSignals...)
 	root.AddCommand(train)
-	for _, c := range []*cobra.Command{newLaunch(), newConvert(), newInspect(), newBench()} {
+	for _, c := range []*cobra.Command{newLaunch(), newConvert(), newIndex(), newInspect(), newBench()} {
 		c.RunE = interruptible(c.RunE, syscall.SIGTERM)
 		root.AddCommand(c)
 	}

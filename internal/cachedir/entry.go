@@ -25,16 +25,16 @@ const (
 	// copyKind begins the names of the copies that Python makes of a datasets.Dataset.
 	copyKind = "datasets"
 
-	entryFiles = `about\.json|source\.json|plan-[0-9a-f]{16}\.json|window-\d+|\.about-\d+|CACHEDIR\.TAG`
-	partFiles  = owned.Table + `|columns\.json|warnings\.json|\.lock`
-	partDirs   = `columns|\.columns\.tmp-\w{8}|\d{5,}/(shards(-again)?|\.shards(-again)?\.tmp-\w{8})`
+	entryFiles = `about\.json|source\.json|notes\.log|plan-[0-9a-f]{16}\.json|window-\d+|\.about-\d+|CACHEDIR\.TAG`
+	partFiles  = owned.Table + `|columns\.json|warnings\.json|key|\.lock`
+	partDirs   = `columns|\.columns\.tmp-\w{8}|\d{5,}(-\d+)?/(shards(-again)?|\.shards(-again)?\.tmp-\w{8})`
 	copyFiles  = `data-\d{5,}-of-\d{5,}\.arrow|state\.json|dataset_info\.json`
 )
 
 // Eviction removes only the files of these layouts. Add every new kind of file here.
 var (
 	partLayout    = owned.Match(partFiles)
-	decodedLayout = owned.Match(entryFiles + `|\d{5,}/|lock-\d{5,}/(\.lock)?|(` + partDirs + `)/(` + partFiles + `)?`)
+	decodedLayout = owned.Match(entryFiles + `|\d{5,}(-\d+)?/|lock-(scan|\d{5,}(-\d+)?)/(\.lock)?|(` + partDirs + `)/(` + partFiles + `)?`)
 	copyLayout    = owned.Match(entryFiles + `|((data|\.data\.tmp-\w{8})/)?(\.lock|` + copyFiles + `)?`)
 )
 
@@ -155,6 +155,15 @@ func (e Entry) Remove() error {
 	return c.Remove()
 }
 
+// Retire removes an entry that a newer one replaces, unless it is open.
+func (a *Account) Retire(dir string) {
+	a.update(func(l *ledger) {
+		if e, ok := entryAt(dir); ok && !a.inUse(dir) && e.Remove() == nil {
+			l.Counted = false
+		}
+	})
+}
+
 // claim creates the directory of an entry, unless it exists, and tags it as ours.
 func claim(dir string) error {
 	if string(readRegular(dir, tagName)) == tagText {
@@ -186,6 +195,9 @@ func writeTag(dir string) error {
 
 // PartSize returns the size of a decoded part in bytes.
 func PartSize(dir string) int64 { return partLayout.List(dir).Bytes }
+
+// PartFiles returns the files of a decoded part.
+func PartFiles(dir string) []string { return partLayout.List(dir).Files }
 
 // RemovePart removes a decoded part, so that it can be decoded again.
 func RemovePart(dir string) error {

@@ -177,9 +177,10 @@ strips    < cpucache
 ipcfile   < source schema strips
 manifest  < ipcfile
 format    < source schema ipcfile
-discover  < histogram source ipcfile manifest format
+index     < source ipcfile format
+discover  < histogram source ipcfile manifest format index
 mapped    < histogram source schema ipcfile manifest cpucache strips
-cache     < source schema ipcfile manifest format mapped
+cache     < source schema ipcfile manifest format index mapped
 `
 
 func TestLayersOfShards(t *testing.T) {

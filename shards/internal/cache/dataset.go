@@ -2,7 +2,6 @@ package cache
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,6 +16,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/index"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -26,114 +27,169 @@ import (
 // into shards once, in a directory of the cache:
 //
 //	about.json        the rows of each part
+//	notes.log         what is known of each file
 //	columns/          a table without rows, which has the columns
-//	00000/shards/     the shards of part 0, alone since their writer looks at all names beside them
+//	00000/shards/     the shards of member 0, alone since their writer looks at all names beside them
+//	00001-9/shards/   those of the next 9, which are small
 //
 // Several processes may decode a data set at the same time. They share the work. Every
 // directory appears when it is complete, and may vanish at any time.
 type dataset struct {
-	path   string // that the user has named
+	input
+	ctx    context.Context // for decoding
+	opts   Options
 	dir    string
 	about  about
 	wanted format.Wanted // the columns that its shards have
-	// parts returns the parts of the data set. It reads the files' headers when it is
-	// called first.
-	parts    func() ([]format.Part, error)
+
+	root    string // of the cache
+	family  string // a hash of the options and of the directory of the files
+	listing string // a hash of the files
+	opened  opened
+	retyper func() retyper
+	view    index.View // if there is an index, like salt
+	salt    string     // of the keys of its parts
+
 	progress func(Progress)
 	warn     func(messages []string)
-	warnings []string       // of the call of parts
 	claim    func() error   // creates dir, and records the source there
 	folder   *source.Folder // nil unless its files are read in place
 }
 
+const aboutName = "about.json"
+
 // about is the content of about.json.
 type about struct {
-	Source string     `json:"source"`
-	Parts  []partInfo `json:"parts"`
+	Source  string        `json:"source"`
+	Family  string        `json:"family"`
+	Listing string        `json:"listing"`
+	Choice  string        `json:"choice"`
+	Wanted  format.Wanted `json:"wanted,omitempty"`
 	// Warnings are those of format.Format.Open. Each part stores its own.
 	Warnings []string `json:"warnings,omitempty"`
 	// Categories has the names that Retype has found, by column.
 	Categories map[string][]string `json:"categories,omitempty"`
+	division
+}
+
+// division is what about.json leaves out if an index has it.
+type division struct {
+	Groups format.Groups `json:"groups"`
+	Parts  []partInfo    `json:"parts"`
+	Shards []int         `json:"shards"` // the rows of each; they needn't end where parts end
+	Bytes  int64         `json:"bytes"`  // of all columns, decoded
 }
 
 type partInfo struct {
 	Name  string `json:"name"` // for errors
 	Dir   string `json:"dir"`
-	Rows  []int  `json:"rows"`  // of each shard
+	Rows  []int  `json:"rows"`  // of each of its files
 	Bytes int64  `json:"bytes"` // on disk; an estimate before it is decoded
 	// File may have the rows of some columns: see format.Ref.
-	File source.File `json:"file,omitzero"`
+	File  *source.File `json:"file,omitempty"`
+	First address      `json:"first"` // of its members
+	Last  address      `json:"last"`
+	Key   string       `json:"key"` // is the same in each entry that has these rows
 }
 
-// newDataset returns the data set of the files at path. Call load next.
-func newDataset(ctx context.Context, path string, f *format.Format, files []source.File, opts Options, plan *format.Plan) (*dataset, error) {
-	root, err := cachedir.Root(opts.Dir)
-	if err != nil {
+// newDataset returns the data set of some files. Call load next.
+func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) (_ *dataset, err error) {
+	d := &dataset{input: in, ctx: ctx, opts: opts, wanted: opts.Format.Wanted, progress: opts.Progress, warn: limited(opts.Warn)}
+	if d.root, err = cachedir.Root(opts.Dir); err != nil {
 		return nil, err
 	}
-	set := &format.Set{Files: files, Options: opts.Format}
-	set.Refs = len(files) <= mapped.MaxFiles()/2 // they are mapped beside their shards
-	var folder *source.Folder
-	if f.IsFolder() {
-		if set.Refs = !opts.CopyFiles && f.InPlace(files); set.Refs {
-			folder = source.NewFolder(files)
-		}
+	listed, where := in.files, cachedir.Absolute(in.where())
+	if in.index != nil { // it gets no rows from the entries of other places, whatever it claims
+		listed, where = []source.File{in.index.File}, "index "+cachedir.Absolute(dirOf(in.index.File.Name))
 	}
-	hash := sha256.New()
-	fmt.Fprintln(hash, cachedir.Version, f.Name, set.Options, opts.SkipBad)
-	if opts.Read.Whole && !f.Flat(files) {
-		fmt.Fprintf(hash, "%#v\n", opts.Read.WholeColumns())
+	var local []string
+	if d.listing, local, err = digest(listed); err == nil {
+		err = d.chooseRefs(ctx)
 	}
-	if plan != nil {
-		fmt.Fprintf(hash, "%#v\n", *plan)
-	}
-	if opts.Retype.Any() {
-		fmt.Fprintf(hash, "%q\n", opts.Retype)
-	}
-	listing, local, err := digest(files)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
-	}
-	if fmt.Fprintln(hash, listing); folder != nil {
+	} else if in.index != nil {
+		d.listing = in.index.Sum
+	} else if d.folder != nil {
 		local = local[:min(len(local), 8)] // more names could take more room than the rows
 	}
-	d := &dataset{path: path, wanted: set.Wanted, progress: opts.Progress, warn: limited(opts.Warn), folder: folder}
-	d.dir = filepath.Join(root, fmt.Sprintf("%s-%.8x", f.Name, hash.Sum(nil)))
-	absolute := cachedir.Absolute(path)
-	d.claim = func() error { return cachedir.Record(d.dir, absolute, listing, local) }
-	d.parts = sync.OnceValues(func() ([]format.Part, error) {
-		ctx, warnings := format.Collect(ctx)
-		parts, err := f.Parts(ctx, set)
-		if err == nil && opts.Retype.Any() {
-			parts, err = d.retype(ctx, parts, opts.Retype)
-		}
-		d.warnings = warnings()
-		return joinSmall(ctx, parts), err
-	})
+	options, whole := d.opts.Format, opts.Read.WholeColumns()
+	if options.Wanted = nil; opts.Read.Whole && in.format.Flat(in.files) && (in.index == nil || in.index.Whole == nil) {
+		whole = ipcfile.Whole{}
+	}
+	planned, _ := json.Marshal(plan) // it has only text and booleans
+	d.family = keyOf(fmt.Sprintln(cachedir.Version, in.format.Name, options, options.Classes == nil, opts.SkipBad), fmt.Sprintf("%#v %s %q", whole, planned, opts.Retype), where)
+	d.dir = d.entry(d.wanted)
+	absolute := cachedir.Absolute(in.path)
+	d.claim = func() error { return cachedir.Record(d.dir, absolute, d.listing, local) }
+	d.retyper = sync.OnceValue(func() retyper { return newRetyper(opts.Retype, d.about.Categories) })
 	return d, nil
 }
 
+// chooseRefs decides whether large values stay in their files.
+func (d *dataset) chooseRefs(ctx context.Context) (err error) {
+	refs, files := &d.opts.Format.Refs, d.files
+	switch {
+	case !d.format.IsFolder():
+		*refs = d.isTar() && d.len() <= mapped.MaxFiles()/2 // they are mapped beside their shards
+	case d.opts.indexer != nil: // so that it reads no image
+		*refs = true
+	case d.opts.CopyFiles:
+		*refs = false
+	case d.index != nil:
+		if *refs = !d.remote() && d.where() == d.index.Files.Base; *refs { // copies have other times
+			files, err = d.index.Located.Files(ctx, d.index.Groups.Of(0, d.len()))
+		}
+	default:
+		*refs = d.format.InPlace(files)
+	}
+	if *refs && d.format.IsFolder() {
+		d.folder = source.NewFolder(files)
+	}
+	return err
+}
+
+// entry returns the directory for some columns of the data set.
+func (d *dataset) entry(wanted format.Wanted) string {
+	return filepath.Join(d.root, d.format.Name+"-"+d.family[:familyDigits]+keyOf(d.family, d.listing, wanted.String())[:ownDigits])
+}
+
+// choice is what the user has asked for. A newer entry with the same replaces an older one.
+func (d *dataset) choice() string {
+	return keyOf(cachedir.Absolute(d.path), d.opts.Split, d.opts.Config)
+}
+
+// dirOf returns a path or URL without its last element.
+func dirOf(name string) string {
+	dir, _ := filepath.Split(name)
+	return strings.TrimSuffix(dir, "/")
+}
+
 // load finds the columns of the files, and their numbers of rows. If only the rows tell these, it
-// decodes all files. limit is Options.Size.
-func (d *dataset) load(ctx context.Context, files []source.File, limit int64) (err error) {
-	if d.read() {
-		_ = d.claim() // an old entry has no record; the cache may be read-only
+// reads all new files. One process of a machine does that, and the others wait.
+func (d *dataset) load(ctx context.Context) (err error) {
+	if x := d.opts.indexer; x != nil {
+		x.last = &scan{dataset: d, notes: x.notes}
+		return x.last.run(ctx)
+	} else if d.read() {
 		return nil
 	}
-	size := int64(0)
-	for _, f := range files {
-		if d.folder == nil || !format.IsSample(f.Name) {
-			size += f.Size
-		}
-	}
-	if _, err := cachedir.Room(d.dir, size, limit); err != nil {
+	account, err := cachedir.OpenAccount(d.dir, d.opts.Size)
+	if err != nil {
 		return err
 	}
+	defer account.Close()
+	unlock, err := lock(ctx, filepath.Join(d.dir, "lock-scan"), d.claim, func(why string) { d.progress(Progress{Source: d.path, Waiting: why}) })
+	if err != nil {
+		return fmt.Errorf("shards: %w", d.advise(err))
+	}
+	defer unlock()
 	for range 3 { // another process may remove what this one needs
-		if err = d.prepare(ctx); err == nil || d.read() {
+		if d.read() {
 			return nil
-		}
-		if !errors.Is(err, fs.ErrNotExist) {
+		} else if err = d.prepare(ctx, account); err == nil {
+			return nil
+		} else if !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
 	}
@@ -143,77 +199,50 @@ func (d *dataset) load(ctx context.Context, files []source.File, limit int64) (e
 // read reads about.json. It returns false if that or the columns aren't there: another process may
 // have removed some.
 func (d *dataset) read() bool {
-	name := d.aboutFile()
-	text, err := os.ReadFile(name)
-	if err != nil || json.Unmarshal(text, &d.about) != nil || !intact(d.columnsDir()) {
+	a, ok := readAbout(d.dir)
+	if !ok || a.Family != d.family || a.Listing != d.listing || !intact(d.columnsDir()) {
 		return false
+	} else if d.index != nil {
+		a.division = d.about.division
 	}
+	d.about = a
 	now := time.Now()
-	_ = os.Chtimes(name, now, now) // so that eviction removes others first
+	_ = os.Chtimes(d.aboutFile(), now, now) // so that eviction removes others first
 	return true
 }
 
-// prepare finds the columns and the rows of each part, and writes them to the cache.
-func (d *dataset) prepare(ctx context.Context) error {
-	parts, err := d.parts()
+// prepare finds the columns and the rows of each part, and writes them to the cache. It takes
+// what it can from the entry's kin.
+func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error {
+	if err := d.claim(); err != nil {
+		return err
+	}
+	kin := d.kin()
+	var known []string
+	for _, dir := range slices.Backward(kin) {
+		known = append(known, filepath.Join(dir, notesFile))
+	}
+	notes, err := openNotes(filepath.Join(d.dir, notesFile), known...)
 	if err != nil {
 		return err
 	}
-	if len(parts) == 0 {
-		return fmt.Errorf("%s has no rows", d.path)
+	defer notes.close() // they only save time
+	s, release := &scan{dataset: d, notes: notes, account: account}, func() {}
+	s.reuses = sync.OnceFunc(func() { release = protect(kin, d.opts.Size) })
+	d.about.Source, d.about.Family, d.about.Listing, d.about.Choice, d.about.Wanted = d.path, d.family, d.listing, d.choice(), d.wanted
+	if d.index != nil {
+		err = s.fromIndex(ctx)
+	} else {
+		err = s.run(ctx)
 	}
-	d.about = about{Source: d.path, Warnings: d.warnings, Categories: d.about.Categories}
-	var types []format.Column
-	var unknown []int // parts whose rows tell their number, or the columns
-	for i, p := range parts {
-		if p.Rows < 0 || p.Columns == nil {
-			unknown = append(unknown, i)
-		} else {
-			types = merge(types, p.Columns, format.Merge, p.Name)
-		}
-		if p.File.Name != "" && !source.IsRemote(p.File.Name) {
-			if p.File.Name, err = filepath.Abs(p.File.Name); err != nil {
-				return err
-			}
-		}
-		d.about.Parts = append(d.about.Parts, partInfo{Name: p.Name, Dir: fmt.Sprintf("%05d/shards", i), Rows: []int{p.Rows}, Bytes: p.Bytes, File: p.File})
-	}
-	if len(unknown) == 0 {
-		if err := d.settle(ctx, parts, types); err != nil {
-			return err
-		}
-	}
-	if err := d.decodeAll(ctx, unknown, types); err != nil {
+	if release(); err != nil {
 		return err
 	}
-	found, regular := make([]decoded, len(parts)), format.Regularity(ctx)
-	for _, i := range unknown { // in order, so that every process finds the same columns
-		if found[i], err = readDecoded(d.partDir(i)); err != nil {
-			return err
-		} else if err := regular(found[i].types); err != nil {
-			return err
-		}
-		types = merge(types, found[i].types, mergerOf(parts[i]), parts[i].Name)
-		d.about.Parts[i].Rows, d.about.Parts[i].Bytes = found[i].rows, found[i].bytes
+	for _, dir := range d.inherit(kin, s.types) {
+		account.Retire(dir)
 	}
-	if len(types) == 0 {
-		return fmt.Errorf("%s has no rows", d.path)
-	}
-	// Some parts may have narrower types than the whole.
-	unknown = slices.DeleteFunc(unknown, func(i int) bool { return sameTypes(found[i].types, types) })
-	for _, i := range unknown {
-		d.about.Parts[i].Dir += "-again"
-	}
-	if err := d.decodeAll(ctx, unknown, types); err != nil {
-		return err
-	}
-	if err := d.describe(ctx, types); err != nil {
-		return err
-	}
-	for _, i := range unknown {
-		cachedir.RemovePart(strings.TrimSuffix(d.partDir(i), "-again"))
-	}
-	return nil
+	account.Recount()
+	return d.describe(ctx, s.types)
 }
 
 // describe writes the columns and about.json.
@@ -227,10 +256,14 @@ func (d *dataset) describe(ctx context.Context, types []format.Column) error {
 		}
 	}
 	empty := format.Part{Read: func(context.Context, func([]format.Column) error) error { return nil }}
-	if err := decode(ctx, empty, d.columnsDir(), types, d.wanted, new(atomic.Int64)); err != nil {
+	if err := (&decoder{dir: d.columnsDir(), types: types, wanted: d.wanted}).run(ctx, empty, new(atomic.Int64)); err != nil {
 		return err
 	}
-	return cachedir.WriteJSON(d.aboutFile(), d.about)
+	a := d.about
+	if d.index != nil {
+		a.division = division{}
+	}
+	return cachedir.WriteJSON(d.aboutFile(), a)
 }
 
 // missing returns the parts that aren't decoded.
@@ -243,8 +276,13 @@ func (d *dataset) missing() (parts []int) {
 	return parts
 }
 
+// allIntact reports whether an entry has all of some parts.
+func allIntact(entry string, parts []partInfo) bool {
+	return !slices.ContainsFunc(parts, func(p partInfo) bool { return !intact(filepath.Join(entry, p.Dir)) })
+}
+
 func (d *dataset) partDir(i int) string { return filepath.Join(d.dir, d.about.Parts[i].Dir) }
-func (d *dataset) aboutFile() string    { return filepath.Join(d.dir, "about.json") }
+func (d *dataset) aboutFile() string    { return filepath.Join(d.dir, aboutName) }
 func (d *dataset) columnsDir() string   { return filepath.Join(d.dir, "columns") }
 
 // open opens decoded parts as one table.
@@ -254,10 +292,17 @@ func (d *dataset) open(parts []partInfo, opts mapped.Options) (*mapped.Table, er
 		dir := filepath.Join(d.dir, p.Dir)
 		warnings, _ := readWarnings(dir) // intact has checked them
 		d.warn(warnings)
-		if p.File.Name != "" {
-			files.Originals[dir] = p.File
+		if file, err := d.original(p); err != nil {
+			return nil, fmt.Errorf("shards: %v", err) // a missing file is no missing part
+		} else if file != nil {
+			files.Originals[dir] = *file
 		}
-		for k := range p.Rows {
+		written, err := manifest.Read(dir)
+		if err != nil {
+			return nil, err
+		}
+		files.Indexes.ByDir[dir] = written
+		for k := range written.Shards {
 			files.Names = append(files.Names, filepath.Join(dir, mapped.ShardName(k)))
 		}
 	}
@@ -266,12 +311,10 @@ func (d *dataset) open(parts []partInfo, opts mapped.Options) (*mapped.Table, er
 }
 
 // rows returns the number of rows of each shard.
-func (d *dataset) rows() (rows []int) {
-	for _, p := range d.about.Parts {
-		rows = append(rows, p.Rows...)
-	}
-	return rows
-}
+func (d *dataset) rows() []int { return slices.Clone(d.about.Shards) }
+
+// Rows implements mapped.Reader.
+func (c complete) Rows() []int { return c.set.rows() }
 
 // bytes returns about how many bytes all decoded parts have.
 func (d *dataset) bytes() (n int64) {
@@ -281,11 +324,13 @@ func (d *dataset) bytes() (n int64) {
 	return n
 }
 
-// size returns bytes with those of the files that references refer to.
+// size returns the bytes of all columns, with those of the files that references refer to.
 func (d *dataset) size() int64 {
-	n := d.bytes()
+	n := d.about.Bytes
 	for _, p := range d.about.Parts {
-		n += p.File.Size
+		if p.File != nil {
+			n += p.File.Size
+		}
 	}
 	return n
 }

@@ -11,14 +11,12 @@ import (
 	"path/filepath"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
-	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
 // columnsFile has the types of the columns in a directory of decoded shards.
@@ -29,15 +27,6 @@ type decoded struct {
 	types []format.Column
 	rows  []int // of each shard
 	bytes int64
-}
-
-// storedColumn is a column in columnsFile: see format.Column.
-type storedColumn struct {
-	schema.Column
-	Unit        time.Duration
-	Index       bool     `json:",omitempty"`
-	Path        []string `json:",omitempty"`
-	Fault, Note string   `json:",omitempty"`
 }
 
 // readDecoded describes the shards that decode has written to dir.
@@ -59,14 +48,11 @@ func readColumns(dir string) (types []format.Column, err error) {
 	if err != nil {
 		return nil, err
 	}
-	var columns []storedColumn
+	var columns []format.Stored
 	if err := json.Unmarshal(text, &columns); err != nil {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, columnsFile), err)
 	}
-	for _, c := range columns {
-		types = append(types, format.Column{Column: batch.Column{Field: c.Field}, Kind: ipcfile.Kind(c.Kind), Unit: c.Unit, Classes: c.Classes, Index: c.Index, Path: c.Path, Fault: c.Fault, Note: c.Note})
-	}
-	return types, nil
+	return format.Restore(columns), nil
 }
 
 // intact reports whether dir has all that decode has written there. Its files aren't synced
@@ -90,14 +76,20 @@ func intact(dir string) bool {
 // errWider means that a row needs a wider type than the rows that were written.
 var errWider = errors.New("a column has a wider type")
 
-// decode writes the rows of a part to dir, as shards of about 128 MiB. The columns
-// have these types, or wider ones if a row needs them. If another process has written
-// dir meanwhile, decode does nothing. It adds to rows as it reads.
-func decode(ctx context.Context, part format.Part, dir string, types []format.Column, wanted format.Wanted, rows *atomic.Int64) error {
+// decoder returns the decoder of part i.
+func (d *dataset) decoder(i int, types []format.Column) *decoder {
+	return &decoder{dir: d.partDir(i), key: d.partKey(i), types: types, wanted: d.wanted}
+}
+
+// run writes the rows of a part to dir, as shards of about 128 MiB. The columns have the decoder's
+// types, or wider ones if a row needs them. If another process has written dir meanwhile, that
+// stays. run adds to rows as it reads.
+func (d *decoder) run(ctx context.Context, part format.Part, rows *atomic.Int64) error {
+	types := d.types
 	if part.Typed != nil && len(types) > 0 {
 		part = part.Typed(types)
 	}
-	d := decoder{name: part.Name, dir: dir, types: types, wanted: wanted, fixed: part.Columns != nil && len(types) > 0}
+	d.name, d.fixed = part.Name, part.Columns != nil && len(types) > 0
 	if part.Rows > 0 {
 		d.rowsPerShard = part.Rows // its shards must be known before it is decoded
 	}
@@ -118,6 +110,8 @@ func decode(ctx context.Context, part format.Part, dir string, types []format.Co
 		case errors.Is(err, format.ErrAgain):
 			rows.Add(before - rows.Load())
 			d.types = types
+		case errors.Is(err, fs.ErrExist) && d.shards == nil && d.accept == nil && d.key != "": // the caller needs the counts
+			d.dir, d.types = "", types
 		case errors.Is(err, fs.ErrExist):
 			return nil
 		default:
@@ -128,7 +122,10 @@ func decode(ctx context.Context, part format.Part, dir string, types []format.Co
 
 // decoder writes a part to shards.
 type decoder struct {
-	name, dir     string
+	name          string
+	dir           string               // or "" to only count the rows
+	key           string               // see partInfo.Key
+	accept        func(*decoder) error // may refuse the rows before others can see them; or nil
 	types         []format.Column
 	wanted        format.Wanted
 	fixed         bool // whether other parts rely on these types
@@ -137,12 +134,18 @@ type decoder struct {
 	data          []batch.Column // for w, like null
 	null          []ipcfile.Null
 	faults, notes map[string]string // of the rows so far, by column
+
+	newRows  int // since the caller has last cleared it, like newBytes
+	newBytes int64
+	found    []format.Column // the types of all rows
+	shards   []int           // the rows of each
 }
 
 func (d *decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int64) (err error) {
 	d.w, d.faults, d.notes = nil, map[string]string{}, map[string]string{}
+	d.newRows, d.newBytes = 0, 0
 	defer func() {
-		if d.w != nil {
+		if d.w != nil && d.dir != "" {
 			d.w.Abort() // does nothing after Close
 		}
 	}()
@@ -178,7 +181,15 @@ func (d *decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 	for i, c := range types {
 		types[i].Fault, types[i].Note = cmp.Or(c.Fault, d.faults[c.Name]), cmp.Or(c.Note, d.notes[c.Name])
 	}
-	if err := errors.Join(writeColumns(d.w.Dir(), types), writeWarnings(d.w.Dir(), warnings())); err != nil {
+	if d.found, d.shards = types, d.w.Rows(); d.dir == "" {
+		return nil
+	} else if d.accept != nil {
+		if err := d.accept(d); err != nil {
+			return err
+		}
+	}
+	key := os.WriteFile(filepath.Join(d.w.Dir(), keyFile), []byte(d.key), 0o666)
+	if err := errors.Join(key, writeColumns(d.w.Dir(), types), writeWarnings(d.w.Dir(), warnings())); err != nil {
 		return err
 	}
 	return d.w.Close()
@@ -216,7 +227,9 @@ func (d *decoder) write(columns []format.Column) (err error) {
 				cfg.Refs = append(cfg.Refs, c.Name)
 			}
 		}
-		if d.w, err = mapped.Create(d.dir, cfg); err != nil {
+		if d.dir == "" {
+			d.w = mapped.Counter(cfg)
+		} else if d.w, err = mapped.Create(d.dir, cfg); err != nil {
 			return err
 		}
 	}
@@ -239,6 +252,10 @@ func (d *decoder) write(columns []format.Column) (err error) {
 		}
 		c = d.convert(c, to)
 		data[i], null[i] = c.Column, ipcfile.Null{Rows: c.Null, Values: c.NullValues}
+	}
+	d.newRows += data[0].Rows
+	for i := range data {
+		d.newBytes += int64(len(data[i].Data) + 4*len(data[i].Offsets))
 	}
 	return d.w.Write(data, null)
 }
@@ -272,16 +289,7 @@ func (d *decoder) convert(c, to format.Column) format.Column {
 
 // writeColumns writes the types of the columns, for readDecoded.
 func writeColumns(dir string, types []format.Column) error {
-	columns := make([]storedColumn, len(types))
-	for i, c := range types {
-		if c.Kind == "" {
-			c.Field.Type = batch.Float64 // JSON needs one
-		} else if c.Refs() {
-			c.Field.Type, c.Shape = batch.Uint8, []int{-1}
-		}
-		columns[i] = storedColumn{schema.Column{Field: c.Field, Kind: string(c.Kind), Classes: c.Classes}, c.Unit, c.Index, c.Path, c.Fault, c.Note}
-	}
-	text, err := json.Marshal(columns)
+	text, err := json.Marshal(format.Store(types))
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -52,8 +53,8 @@ func (d *dataset) file(row int) string {
 
 // fileIn returns the name of the file that has a row of part i, and the number of the row there.
 func (d *dataset) fileIn(i, row int) (string, int) {
-	if parts, err := d.parts(); err == nil {
-		return fileOf(parts[i], row)
+	if members, err := d.membersOf(d.ctx, i); err == nil {
+		return members.fileOf(format.WithWarn(d.ctx, func(string) {}), row)
 	}
 	return d.about.Parts[i].Name, row
 }
@@ -76,9 +77,8 @@ func (d *dataset) explain(err error) error {
 	if null, ok := errors.AsType[*ipcfile.NullError](at.Err); ok && null.Row >= 0 {
 		var shard int
 		fmt.Sscanf(filepath.Base(at.File), "part-%d.arrow", &shard)
-		for _, n := range d.about.Parts[i].Rows[:shard] {
-			null.Row += n
-		}
+		written, _ := readDecoded(d.partDir(i)) // it was just open
+		null.Row += sum(written.rows[:min(shard, len(written.rows))])
 		name, null.Row = d.fileIn(i, null.Row)
 	}
 	at.File, at.Batch = name, -1

@@ -20,27 +20,24 @@ const joinedBytes = 16 << 20 // of a joined part, at most
 // the cache may have no room for more. Tests change it.
 var JoinedParts = int64(1000)
 
-// joinSmall joins small parts that follow each other.
-func joinSmall(ctx context.Context, parts []format.Part) (joined []format.Part) {
-	all := int64(0)
-	for _, p := range parts {
-		all += p.Bytes
+// joinSmall joins small members that follow each other. That also decides where shards end, so the
+// rule must not change. earlier, unless it is nil, returns the length of a stretch to keep, or 0.
+func joinSmall(members []member, earlier func(first int) int) (joined []stretch) {
+	if earlier == nil {
+		earlier = func(int) int { return 0 }
 	}
-	limit := min(joinedBytes, all/JoinedParts)
-	for len(parts) > 0 {
-		first, n, size := parts[0], 1, parts[0].Bytes
-		fits := func(p format.Part) bool {
+	limit := min(joinedBytes, bytesOf(members)/JoinedParts)
+	for r := (stretch{}); r.first < len(members); r.first = r.end {
+		first, size := &members[r.first], members[r.first].Bytes
+		fits := func(p *member) bool {
 			return size+p.Bytes <= limit && first.File.Name == "" && p.File.Name == "" && (first.Rows < 0) == (p.Rows < 0) && sameTypes(first.Columns, p.Columns)
 		}
-		for n < len(parts) && fits(parts[n]) {
-			size += parts[n].Bytes
-			n++
+		if r.end += earlier(r.first); r.end == r.first {
+			for r.end++; r.end < len(members) && fits(&members[r.end]) && earlier(r.end) == 0; r.end++ {
+				size += members[r.end].Bytes
+			}
 		}
-		if n > 1 {
-			first = several(parts[:n]).join(ctx, size)
-		}
-		joined = append(joined, first)
-		parts = parts[n:]
+		joined = append(joined, r)
 	}
 	return joined
 }
@@ -48,15 +45,37 @@ func joinSmall(ctx context.Context, parts []format.Part) (joined []format.Part) 
 // several are parts that are decoded as one.
 type several []format.Part
 
-// join returns one part with all their rows. size is the sum of their sizes.
-func (s several) join(ctx context.Context, size int64) format.Part {
-	all := s[0]
-	all.Name, all.Bytes, all.Read = fmt.Sprintf("%s and %d more", all.Name, len(s)-1), size, s.read
-	all.FileOf = func(row int) (string, int) { return s.fileOf(ctx, row) }
-	if all.Rows >= 0 {
-		for _, p := range s[1:] {
-			all.Rows += p.Rows
+// inOrder returns one part with all their rows. Its Read calls ended after each.
+func (s several) inOrder(ended func(k int)) format.Part {
+	all := format.Part{Name: s[0].Name, Columns: s[0].Columns}
+	if len(s) > 1 {
+		all.Name = fmt.Sprintf("%s and %d more", all.Name, len(s)-1)
+	}
+	for _, p := range s {
+		if all.Rows += p.Rows; p.Rows < 0 {
+			all.Rows = -1
+			break
 		}
+	}
+	all.Read = func(ctx context.Context, write func([]format.Column) error) error {
+		for k, p := range s {
+			if err := p.Read(ctx, write); err != nil {
+				return err
+			}
+			ended(k)
+		}
+		return nil
+	}
+	return all
+}
+
+// join is inOrder for parts whose columns may be unknown.
+func (s several) join(ended func(k int)) format.Part {
+	all := s.inOrder(ended)
+	if s[0].Typed != nil {
+		all.Typed = func(columns []format.Column) format.Part { return s.typed(columns).inOrder(ended) }
+	}
+	if all.Rows >= 0 || len(s) == 1 {
 		return all
 	}
 	all.Read = func(ctx context.Context, write func([]format.Column) error) error {
@@ -67,25 +86,9 @@ func (s several) join(ctx context.Context, size int64) format.Part {
 		if err := write(types); err != nil { // so that those of later files don't change what is written
 			return err
 		}
-		return s.typed(types).read(ctx, write)
-	}
-	if all.Typed != nil {
-		all.Typed = func(columns []format.Column) format.Part {
-			p := all
-			p.Read, p.Typed = s.typed(columns).read, nil
-			return p
-		}
+		return s.typed(types).inOrder(ended).Read(ctx, write)
 	}
 	return all
-}
-
-func (s several) read(ctx context.Context, write func([]format.Column) error) error {
-	for _, p := range s {
-		if err := p.Read(ctx, write); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // columns reads all rows to find their columns.
@@ -125,7 +128,7 @@ func (s several) typed(columns []format.Column) several {
 
 // fileOf returns the file that has a row, and the number of the row there.
 func (s several) fileOf(ctx context.Context, row int) (string, int) {
-	for _, p := range s {
+	for _, p := range s[:len(s)-1] {
 		rows := p.Rows
 		if rows < 0 { // read it again, since errors are rare
 			_, rows, _ = Survey(ctx, p, nil)
@@ -135,7 +138,7 @@ func (s several) fileOf(ctx context.Context, row int) (string, int) {
 		}
 		row -= rows
 	}
-	return s[0].Name, row
+	return fileOf(s[len(s)-1], row)
 }
 
 // fileOf returns the file that has a row of a part, and the number of the row there.

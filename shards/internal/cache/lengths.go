@@ -2,7 +2,6 @@ package cache
 
 import (
 	"context"
-	"path/filepath"
 
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
@@ -32,9 +31,9 @@ func (t *Lazy) ReadLengths(ctx context.Context, column, first int, lengths []int
 func Key(r mapped.Reader) string {
 	switch r := r.(type) {
 	case complete:
-		return filepath.Base(r.set.dir)
+		return r.set.family + r.set.listing
 	case *Lazy:
-		return filepath.Base(r.pieces.set.dir)
+		return r.pieces.set.family + r.pieces.set.listing
 	}
 	return ""
 }

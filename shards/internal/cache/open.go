@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -25,6 +26,11 @@ type Options struct {
 	Skipped   func(error)
 	Progress  func(Progress) // must not be nil
 	Warn      func(string)   // must not be nil
+
+	Split, Config string
+	Counts        []int // the rows of each file, or nil; then all files have the same columns
+
+	indexer *indexer // nil unless an index is being made
 }
 
 // Progress is shards.Progress.
@@ -43,21 +49,37 @@ var Small = int64(256 << 20)
 func Open(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (mapped.Reader, error) {
 	ctx = format.KeepingWhole(ctx, opts.Read.WholeColumns())
 	opts.Format.Wanted = opts.wanted()
-	a := planner{path, f, files, opts}.open(ctx)
-	a.keep()
-	ctx, d, err := a.ctx, a.dataset, a.err
-	if err != nil {
-		return nil, err
+	a := planner{input{path: path, format: f, files: files}, opts}.open(ctx)
+	if a.keep(); a.err != nil {
+		return nil, a.err
 	}
+	return a.table(a.ctx, opts)
+}
+
+// eager reports whether Open decodes all rows. Of remote or indexed data a rank may need only a
+// share, unless the nulls decide a type or are to be counted.
+func (d *dataset) eager(types []format.Column) bool {
+	read := d.opts.Read
+	mayNeedFloat := slices.ContainsFunc(d.wanted.Of(types), func(c format.Column) bool {
+		c = known(c)
+		fill, _ := read.Filling(schema.Column{Field: c.Field, Kind: string(c.Kind)}) // opening returns the error
+		return fill.Misfit != nil
+	})
+	whole := !d.remote() || len(d.about.Parts) == 1 || read.Nulls && !read.Whole
+	return d.about.Bytes <= Small && (mayNeedFloat || d.index == nil && whole)
+}
+
+// table returns the reader of a data set that is loaded.
+func (d *dataset) table(ctx context.Context, opts Options) (mapped.Reader, error) {
 	d.warn(d.about.Warnings)
-	if opts.Read.Whole && f.Name == "images" {
-		columns, err := readDecoded(d.columnsDir())
-		if err != nil {
-			return nil, fmt.Errorf("shards: %w", err)
-		}
-		opts.Read.ClassFolders = slices.ContainsFunc(columns.types, func(c format.Column) bool { return len(c.Classes) > 0 })
+	types, err := readColumns(d.columnsDir())
+	if err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
 	}
-	return d.reader(ctx, opts, true)
+	if opts.Read.Whole && d.format.Name == "images" {
+		opts.Read.ClassFolders = slices.ContainsFunc(types, func(c format.Column) bool { return len(c.Classes) > 0 })
+	}
+	return d.reader(ctx, opts, d.eager(types))
 }
 
 // skipping returns a function that allows to leave out Options.SkipBad rows.

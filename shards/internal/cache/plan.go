@@ -2,7 +2,6 @@ package cache
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,22 +14,18 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
-	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // planner opens a data set, with a format.Plan if its JSON needs one. The rows of each plan have
 // their own entry in the cache. The plans are stored in the entry that has none.
 type planner struct {
-	path   string
-	format *format.Format
-	files  []source.File
-	opts   Options
+	input
+	opts Options
 }
 
 // attempt is a data set that was opened with a plan, or without one.
 type attempt struct {
 	*dataset
-	ctx  context.Context // for decoding its parts
 	plan *format.Plan
 	err  error
 	keep func() // starts to report skipped rows
@@ -43,14 +38,15 @@ func (p planner) open(ctx context.Context) attempt {
 		return plain
 	}
 	a := plain
-	hasPlan := func() bool { // another process may write it at any time
-		_, err := os.Stat(planFile(plain.dir, nil))
-		return err == nil
-	}
+	hasJSON := p.format.HasJSON(p.files)
+	hasPlan := func() bool { return hasJSON && plain.storedPlan(nil) != nil } // another process may write it at any time
 	if !hasPlan() {
-		a.err = a.load(a.ctx, p.files, p.opts.Size)
+		a.err = a.load(a.ctx)
 	}
-	if !p.format.HasJSON(p.files) {
+	if !hasJSON {
+		return a
+	} else if x := p.opts.indexer; x != nil && x.parts > 1 && errors.Is(a.err, format.ErrIrregular) {
+		a.err = errShare // a plan needs all files
 		return a
 	}
 	if hasPlan() || errors.Is(a.err, format.ErrIrregular) {
@@ -84,40 +80,63 @@ func (p planner) attempt(ctx context.Context, plan *format.Plan) attempt {
 	if opts.SkipBad > 0 {
 		ctx = format.Skipping(ctx, skipping(opts))
 	}
-	a.ctx = ctx
-	a.dataset, a.err = newDataset(ctx, p.path, p.format, p.files, opts, plan)
+	if a.dataset, a.err = newDataset(ctx, p.input, opts, plan); a.err == nil {
+		a.borrow()
+	}
 	return a
 }
 
 // planned opens the data set with the plan for some columns, or for all.
 func (p planner) planned(ctx context.Context, plain *dataset, names []string) attempt {
-	file, plan := planFile(plain.dir, names), new(format.Plan)
-	if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, plan) != nil {
+	plan := plain.storedPlan(names)
+	if plan == nil {
+		var err error
 		survey := format.Skipping(ctx, func(*format.RowError) error { return nil }) // decoding reports them
 		if plan, err = format.NewPlan(survey, p.format, &format.Set{Files: p.files, Options: p.opts.Format}, names); err != nil {
 			return attempt{err: fmt.Errorf("shards: %w", err), keep: func() {}}
 		}
-		if plain.claim() == nil {
-			_ = cachedir.WriteJSON(file, plan) // it only saves time
-		}
+		plain.storePlan(names, plan)
 	}
-	if names == nil {
+	if names == nil && p.opts.indexer == nil {
 		for i := range plain.about.Parts {
 			_ = cachedir.RemovePart(plain.partDir(i)) // or else eviction does
 		}
 	}
 	a := p.attempt(ctx, plan)
 	if a.err == nil {
-		a.err = a.load(a.ctx, p.files, p.opts.Size)
+		a.err = a.load(a.ctx)
 	}
 	if errors.Is(a.err, format.ErrIrregular) {
-		_ = os.Remove(file) // a failed download may have left it incomplete
+		plain.storePlan(names, nil) // a failed download may have left it incomplete
 	}
 	return a
 }
 
-func planFile(dir string, names []string) string {
-	return filepath.Join(dir, fmt.Sprintf("plan-%.8x.json", sha256.Sum256(fmt.Appendf(nil, "%q", names))))
+func (d *dataset) planFile(names []string) string {
+	return "plan-" + keyOf(d.family, d.listing, fmt.Sprintf("%q", names))[:16] + ".json"
+}
+
+// storedPlan returns the plan for some columns of the files, or nil.
+func (d *dataset) storedPlan(names []string) (plan *format.Plan) {
+	if x := d.opts.indexer; x != nil {
+		x.notes.get(d.planFile(names), &plan)
+		return plan
+	}
+	for _, dir := range append([]string{d.dir}, d.kin()...) {
+		if text, err := os.ReadFile(filepath.Join(dir, d.planFile(names))); err == nil && json.Unmarshal(text, &plan) == nil {
+			return plan
+		}
+	}
+	return nil
+}
+
+// storePlan stores a plan, or that there is none. That only saves time.
+func (d *dataset) storePlan(names []string, plan *format.Plan) {
+	if x := d.opts.indexer; x != nil {
+		x.notes.put(d.planFile(names), plan)
+	} else if d.claim() == nil {
+		_ = cachedir.WriteJSON(filepath.Join(d.dir, d.planFile(names)), plan)
+	}
 }
 
 // names returns the columns of the files that are read, or nil for all.

@@ -76,10 +76,8 @@ func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mappe
 
 // openWhole opens all parts as one table. It returns nil if one isn't decoded.
 func (d *dataset) openWhole(opts mapped.Options) (*mapped.Table, error) {
-	for i := range d.about.Parts {
-		if !intact(d.partDir(i)) {
-			return nil, nil
-		}
+	if !allIntact(d.dir, d.about.Parts) {
+		return nil, nil
 	}
 	t, err := d.open(d.about.Parts, opts)
 	if errors.Is(err, fs.ErrNotExist) { // another process has removed one
@@ -120,7 +118,7 @@ func newKeeper(ctx context.Context, d *dataset, head *mapped.Table, account *cac
 		pieces:    p,
 		sparse:    mapped.NewSparse(head, p.parts),
 		account:   account,
-		workers:   Workers(d.path, len(rows), d.bytes()),
+		workers:   d.workers(),
 		open:      map[int]*piece{},
 		loading:   map[int][]*request{},
 		finished:  make(chan func()),

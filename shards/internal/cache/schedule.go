@@ -2,20 +2,14 @@ package cache
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
-	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/timing"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -34,73 +28,72 @@ func Workers(path string, parts int, bytes int64) int {
 	return max(cores, int(min(32, 256<<20/size)))
 }
 
+func (d *dataset) workers() int { return Workers(d.where(), len(d.about.Parts), d.bytes()) }
+
 // decodeAll decodes some parts on all cores.
 func (d *dataset) decodeAll(ctx context.Context, parts []int, types []format.Column) error {
+	first := rand.IntN(len(parts) + 1) // so that several processes decode different parts
+	return d.each(ctx, slices.Concat(parts[first:], parts[:first]), func(ctx context.Context, i int, rows *atomic.Int64, report func(string)) error {
+		return d.decode(ctx, i, types, rows, report)
+	})
+}
+
+// each calls read for some parts on all cores, and reports the progress.
+func (d *dataset) each(ctx context.Context, parts []int, read func(ctx context.Context, i int, rows *atomic.Int64, report func(waiting string)) error) error {
 	if len(parts) == 0 {
 		return nil
 	}
 	defer timing.Add(ctx, timing.Opening, time.Now())
 	var rows, done atomic.Int64
 	report := func(waiting string) {
-		d.progress(Progress{d.path, int(done.Load()), len(parts), int(rows.Load()), waiting})
+		d.progress(Progress{Source: d.path, Done: int(done.Load()), Parts: len(parts), Rows: int(rows.Load()), Waiting: waiting})
 	}
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(Workers(d.path, len(d.about.Parts), d.bytes()))
-	first := rand.IntN(len(parts) + 1) // so that several processes decode different parts
-	for _, i := range slices.Concat(parts[first:], parts[:first]) {
-		group.Go(func() error {
-			err := d.decode(ctx, i, types, &rows, report)
-			done.Add(1)
-			report("")
-			return err
-		})
-	}
-	return group.Wait()
+	return together(ctx, len(parts), d.workers(), func(ctx context.Context, k int) error {
+		err := read(ctx, parts[k], &rows, report)
+		done.Add(1)
+		report("")
+		return err
+	})
 }
 
-// decode decodes a part, unless it was decoded before. If another process is decoding
-// it, decode waits for that. It calls report from time to time.
+// decode decodes a part, unless it was decoded before. If another table or process is decoding
+// it, decode waits for that, and calls report from time to time.
 func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows *atomic.Int64, report func(waiting string)) error {
 	defer timing.Add(ctx, timing.Filling, time.Now())
-	if intact(d.partDir(i)) { // d.parts may need the network
+	dir := d.partDir(i)
+	if intact(dir) {
 		return nil
 	}
-	parts, err := d.parts()
+	unlock, err := lock(ctx, filepath.Join(d.dir, "lock-"+filepath.Dir(d.about.Parts[i].Dir)), d.claim, report)
 	if err != nil {
 		return err
 	}
-	dir, busy := d.partDir(i), filepath.Join(d.dir, fmt.Sprintf("lock-%05d", i))
-	for {
-		if intact(dir) {
-			return nil
-		}
-		err := d.claim()
-		if err == nil {
-			err = os.MkdirAll(busy, 0o777)
-		}
-		if err == nil {
-			err = atomicdir.TryLock(busy)
-		}
-		if err == nil || errors.Is(err, errors.ErrUnsupported) { // without locks, several processes may decode it
-			break
-		}
-		if errors.Is(err, atomicdir.ErrBusy) {
-			report(err.Error())
-		} else if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrExist) { // the other process has just removed it
-			return err
-		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
-	defer atomicdir.RemoveLocked(busy)
+	defer unlock()
 	if intact(dir) { // another process has just finished
 		return nil
-	}
-	if err := cachedir.RemovePart(dir); err != nil { // if it is damaged
+	} else if err := cachedir.RemovePart(dir); err != nil { // if it is damaged
 		return err
 	}
-	return decode(ctx, parts[i], dir, types, d.wanted, rows)
+	members, err := d.membersOf(ctx, i)
+	if err != nil {
+		return err
+	}
+	decoder := d.decoder(i, types)
+	decoder.accept = d.expect(sum(d.about.Parts[i].Rows), types)
+	return decoder.run(ctx, members.typed(types).inOrder(func(int) {}), rows)
+}
+
+// expect returns a function that refuses a part that has other rows or columns.
+func (d *dataset) expect(rows int, types []format.Column) func(*decoder) error {
+	return func(got *decoder) error {
+		if sum(got.shards) != rows {
+			return d.differs(got.name, fmt.Sprintf("%d rows instead of %d", sum(got.shards), rows))
+		}
+		for k, c := range format.Restore(format.Store(got.types)) {
+			if d.wanted.Has(c.Name) && (k >= len(types) || !sameType(&c, &types[k])) {
+				return d.differs(got.name, fmt.Sprintf("a column %q of the type %v", c.Name, c))
+			}
+		}
+		return nil
+	}
 }

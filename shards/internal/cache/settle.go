@@ -8,8 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -20,18 +18,18 @@ var MaxSettled = int64(256 << 20)
 
 // settle reads all rows if only they tell which type holds a column exactly, and changes types.
 // Larger data keeps its types, and gets a note or a fault when a row doesn't fit.
-func (d *dataset) settle(ctx context.Context, parts []format.Part, types []format.Column) error {
-	unsure := map[string]*needs{}
+func (s *scan) settle(ctx context.Context) error {
+	types, unsure := s.types, map[string]*needs{}
 	for _, c := range types {
-		if c.Unsure && d.wanted.Has(c.Name) {
+		if c.Unsure && s.wanted.Has(c.Name) {
 			unsure[c.Name] = &needs{types: []batch.Type{batch.Float64, batch.Int64, batch.Uint64}}
 		}
 	}
-	if len(unsure) == 0 || d.bytes() > MaxSettled {
+	if len(unsure) == 0 || bytesOf(s.members) > MaxSettled {
 		return nil
 	}
 	var mu sync.Mutex
-	err := d.surveyAll(ctx, parts, func(_ int, columns []format.Column) {
+	err := s.surveyAll(ctx, s.members, func(int) {}, func(_ int, columns []format.Column) {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, c := range columns {
@@ -79,21 +77,16 @@ func (n *needs) apply(c *format.Column) {
 	}
 }
 
-// surveyAll calls Survey for several parts at a time. Their warnings are left to decode.
-func (d *dataset) surveyAll(ctx context.Context, parts []format.Part, look func(part int, columns []format.Column)) error {
-	group, ctx := errgroup.WithContext(format.WithWarn(ctx, func(string) {}))
-	size := int64(0)
-	for _, p := range parts {
-		size += p.Bytes
-	}
-	group.SetLimit(Workers(d.path, len(parts), size))
+// surveyAll calls Survey for several members at a time, and ended after each. Their warnings are
+// left to decode.
+func (s *scan) surveyAll(ctx context.Context, members []member, ended func(i int), look func(i int, columns []format.Column)) error {
 	var done, rows atomic.Int64
-	for i, p := range parts {
-		group.Go(func() error {
-			_, n, err := Survey(ctx, p, func(columns []format.Column, _ int) { look(i, columns) })
-			d.progress(Progress{Source: d.path, Done: int(done.Add(1)), Parts: len(parts), Rows: int(rows.Add(int64(n)))})
-			return err
-		})
-	}
-	return group.Wait()
+	return together(format.WithWarn(ctx, func(string) {}), len(members), Workers(s.where(), len(members), bytesOf(members)), func(ctx context.Context, i int) error {
+		_, n, err := Survey(ctx, members[i].Part, func(columns []format.Column, _ int) { look(i, columns) })
+		if err == nil {
+			ended(i)
+		}
+		s.progress(Progress{Source: s.path, Done: int(done.Add(1)), Parts: len(members), Rows: int(rows.Add(int64(n)))})
+		return err
+	})
 }

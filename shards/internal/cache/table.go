@@ -123,7 +123,7 @@ func (t *Lazy) Lengths(column string) ([]int, error) {
 	}
 	d, lengths := t.pieces.set, make([]int, t.Len())
 	group, ctx := errgroup.WithContext(t.pieces.ctx)
-	group.SetLimit(Workers(d.path, len(d.about.Parts), d.bytes()))
+	group.SetLimit(d.workers())
 	for i := range t.pieces.parts.All {
 		part := &t.pieces.parts.All[i]
 		group.Go(func() error { return t.ReadLengths(ctx, index, part.First, lengths[part.First:part.End]) })

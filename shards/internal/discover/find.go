@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -24,6 +25,7 @@ type Options struct {
 	Split, Config string
 	Format        format.Options
 	Unread        func(file string) // must not be nil
+	Indexing      bool              // whether an index is being made, which trusts the lists of wids
 }
 
 // Found is the files of a data set.
@@ -38,6 +40,10 @@ type Found struct {
 	Unlisted []Unlisted
 	// OldRows says how to get the rows that the first release read, if they may differ.
 	OldRows []string
+	// Index is set if the path names an index. Then nothing else is.
+	Index *index.Index
+	// Counts has the rows of each file, if a list beside them tells. They have the same columns.
+	Counts []int
 }
 
 // Find lists the files of a data set.
@@ -58,6 +64,11 @@ func find(ctx context.Context, name string, opts Options, each bool) (all []*Fou
 	s, err := list(ctx, name, opts)
 	if err != nil {
 		return nil, err
+	}
+	if found, err := s.asIndex(ctx); err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
+	} else if found != nil {
+		return []*Found{found}, nil
 	}
 	configs := []config{{Name: "default", files: s.files}}
 	if s.Split != EveryFile || s.Config != "" {
@@ -160,6 +171,7 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 	if !folder && kind != "mds" {
 		warnOfOrder(ctx, d.Files)
 	}
+	d.Counts = s.counts(ctx, &d, kind)
 	d.OldRows = s.oldRows(kind, complete)
 	if s.Split == EveryFile {
 		return &d, nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"path"
 	"slices"
+	"sync/atomic"
 
 	"github.com/apache/arrow/go/v15/arrow"
 
@@ -24,6 +25,14 @@ func KeepingWhole(ctx context.Context, w ipcfile.Whole) context.Context {
 func wholeIn(ctx context.Context) ipcfile.Whole {
 	w, _ := ctx.Value(wholeKey{}).(ipcfile.Whole)
 	return w
+}
+
+type nestedKey struct{}
+
+// WatchNested returns a context in which seen is set if JSON has a value whose column may change
+// with KeepingWhole: an object or a null.
+func WatchNested(ctx context.Context, seen *atomic.Bool) context.Context {
+	return context.WithValue(ctx, nestedKey{}, seen)
 }
 
 // Flat reports whether KeepingWhole is sure to have no effect on some files of the format.

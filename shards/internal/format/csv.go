@@ -89,7 +89,7 @@ func openCSVs(ctx context.Context, set *Set) ([]Part, error) {
 		}
 		s.types[column] = csvColumn{typ: t, holds: t.holds()}
 	}
-	if err := s.compare(ctx, set); err != nil {
+	if err := set.compareCSV(ctx, s); err != nil {
 		return nil, err
 	}
 	return eachFile(func(_ context.Context, file *File, _ Options) ([]Part, error) {

@@ -62,6 +62,10 @@ type Format struct {
 type Set struct {
 	Files []source.File
 	Options
+	// Shared is set if Files is only one of the Groups.
+	Shared *Shared
+
+	learned *Shared // that Divide fills
 }
 
 // Options say how to read formats that don't say it themselves.

@@ -25,7 +25,7 @@ const null = "__HIVE_DEFAULT_PARTITION__"
 // pairs returns the columns in the directories of a file: those below the directory that the
 // user has named, and those just above. So year=2026 gives the same alone as with others.
 func pairs(f source.File) (all []pair) {
-	dirs := strings.Split(path.Dir(f.Name), "/")
+	dirs := strings.Split(path.Dir(f.FirstName()), "/")
 	first := len(dirs) - strings.Count(f.Below(), "/")
 	for first > 0 && isPair(dirs[first-1]) {
 		first--
@@ -50,9 +50,11 @@ func isPair(dir string) bool {
 	return ok && column != "" && !strings.Contains(column, "?")
 }
 
-// addPairs adds the columns in directories to the parts of each file. They are numbers if all
-// their values are.
-func (s *Set) addPairs(parts [][]Part) {
+// hiveTexts says which columns in directories are text. They are numbers if all their values are.
+func (s *Set) hiveTexts() map[string]bool {
+	if s.Shared != nil {
+		return s.Shared.HiveTexts
+	}
 	texts := map[string]bool{}
 	for _, f := range s.Files {
 		for _, p := range pairs(f) {
@@ -60,6 +62,12 @@ func (s *Set) addPairs(parts [][]Part) {
 			texts[p.column] = texts[p.column] || err != nil && p.value != null
 		}
 	}
+	return texts
+}
+
+// addPairs adds the columns in directories to the parts of each file.
+func (s *Set) addPairs(parts [][]Part) {
+	texts := s.hiveTexts()
 	for i, f := range s.Files {
 		var same []Column
 		for _, p := range pairs(f) {

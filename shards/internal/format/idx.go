@@ -30,8 +30,10 @@ func isIDX(head []byte) bool {
 	return len(head) >= 8 && head[0]|head[1] == 0 && idxTypes[head[2]] != 0 && head[3] > 0 && len(head) >= 4+4*int(head[3])
 }
 
+// labelsOf turns the name of a file of images into that of their labels.
+var labelsOf = strings.NewReplacer("images", "labels", "idx3", "idx1")
+
 func openIDX(ctx context.Context, set *Set) (parts []Part, err error) {
-	labelsOf := strings.NewReplacer("images", "labels", "idx3", "idx1")
 	beside := map[string]bool{} // files of labels that lie beside images
 	for _, f := range set.Files {
 		dir, name := path.Split(uncompressed(f.Name))

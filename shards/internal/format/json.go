@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -19,8 +20,9 @@ type objects struct {
 	root member
 	scanner
 	whole  ipcfile.Whole
-	plan   *Plan   // or nil
-	survey *survey // if it isn't nil, it gets the values instead of rows
+	nested *atomic.Bool // see WatchNested; nil once it is set
+	plan   *Plan        // or nil
+	survey *survey      // if it isn't nil, it gets the values instead of rows
 	warn   func(string)
 	visits int  // the number of objects that were read
 	names  int  // the number of members
@@ -78,6 +80,7 @@ func newObjects(rows *Rows) *objects {
 // in applies KeepingWhole and WithPlan, and returns o.
 func (o *objects) in(ctx context.Context) *objects {
 	o.whole = wholeIn(ctx)
+	o.nested, _ = ctx.Value(nestedKey{}).(*atomic.Bool)
 	o.plan, _ = ctx.Value(planKey{}).(*Plan)
 	o.survey, _ = ctx.Value(surveyKey{}).(*survey)
 	o.lenient = o.plan != nil
@@ -206,7 +209,12 @@ var errNames = tooManyNames(fmt.Sprintf("more than %d different keys, which is t
 
 // value reads the value of a member.
 func (o *objects) value(m *member, depth int) (err error) {
-	switch c := o.peek(); {
+	c := o.peek()
+	if (c == '{' || c == 'n') && o.nested != nil {
+		o.nested.Store(true)
+		o.nested = nil
+	}
+	switch {
 	case m.around && c != '{':
 		return o.pass()
 	case c == 'n':

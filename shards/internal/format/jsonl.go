@@ -52,7 +52,7 @@ func openJSON(ctx context.Context, set *Set) ([]Part, error) {
 	return eachFile(func(_ context.Context, in *File, opts Options) ([]Part, error) {
 		name := bare(in.Name)
 		lines := opts.Field == "" && (strings.HasSuffix(name, ".jsonl") || strings.HasSuffix(name, ".ndjson"))
-		f := &jsonFile{File: in, given: jsonLayout{field: opts.Field, orient: opts.Orient, lines: lines}, alone: len(set.Files) == 1}
+		f := &jsonFile{File: in, given: jsonLayout{field: opts.Field, orient: opts.Orient, lines: lines}, alone: set.alone()}
 		return []Part{{Name: in.Name, Rows: -1, Read: f.read}}, nil
 	})(ctx, set)
 }

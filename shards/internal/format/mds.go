@@ -77,6 +77,7 @@ func openMDS(ctx context.Context, set *Set) (parts []Part, err error) {
 	for _, f := range slices.Backward(set.Files) {
 		byName[f.Name] = f
 	}
+	nth := 0 // of the indexes with rows
 	for _, f := range set.Files {
 		index, shards := &File{f}, indexes[f.Name]
 		dir, _ := path.Split(f.Name)
@@ -87,9 +88,10 @@ func openMDS(ctx context.Context, set *Set) (parts []Part, err error) {
 				return nil, err
 			}
 			if first == nil && s.Samples > 0 {
-				if first, err = s.first(ctx); err != nil {
+				if first, err = set.firstOfMDS(ctx, nth, s); err != nil {
 					return nil, err
 				}
+				nth++
 			}
 			for i := range s.columns {
 				s.columns[i].image = slices.ContainsFunc(first, func(c Column) bool { return c.Name == s.columns[i].name && c.Kind == ipcfile.Image })

@@ -38,22 +38,28 @@ const npyMagic = "\x93NUMPY"
 
 var numbered = regexp.MustCompile(`^(?:(.*)[-_.])?([0-9]+)$`)
 
+// npyKey returns what the files of the same rows have in common, and the column of a file.
+func npyKey(file string) (key, column string) {
+	dir, name := path.Split(strings.TrimSuffix(uncompressed(file), ".npy"))
+	if m := numbered.FindStringSubmatch(name); m != nil {
+		return dir + m[2], cmp.Or(m[1], "value")
+	}
+	return dir, name
+}
+
 func openNPY(ctx context.Context, set *Set) (parts []Part, err error) {
 	arrays, keys := make([]array, len(set.Files)), make([]string, len(set.Files))
 	err = together(ctx, len(set.Files), func(ctx context.Context, i int) (err error) {
 		f := &File{set.Files[i]}
-		dir, name := path.Split(strings.TrimSuffix(uncompressed(f.Name), ".npy"))
-		keys[i] = dir
-		if m := numbered.FindStringSubmatch(name); m != nil {
-			name, keys[i] = cmp.Or(m[1], "value"), dir+m[2]
-		}
+		var name string
+		keys[i], name = npyKey(f.Name)
 		arrays[i], err = npyArray(ctx, f.Name, name, f.Stream)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	if set.Tokens != 0 || set.Documents {
+	if (set.Tokens != 0 || set.Documents) && (set.Shared == nil || set.Shared.Tokens) {
 		if files := flatTokens(ctx, set, arrays, keys); files != nil {
 			return tokenParts(ctx, set, files)
 		}

@@ -14,6 +14,18 @@ func Skipping(ctx context.Context, bad func(*RowError) error) context.Context {
 	return context.WithValue(ctx, skipKey{}, bad)
 }
 
+// WatchSkipped returns a context that also passes the rows that are left out to see.
+func WatchSkipped(ctx context.Context, see func(*RowError)) context.Context {
+	bad, ok := ctx.Value(skipKey{}).(func(*RowError) error)
+	if !ok {
+		return ctx
+	}
+	return Skipping(ctx, func(row *RowError) error {
+		see(row)
+		return bad(row)
+	})
+}
+
 // skip returns nil if a row with an error is left out, or else the error.
 func skip(ctx context.Context, err error) error {
 	bad, ok := ctx.Value(skipKey{}).(func(*RowError) error)

@@ -103,7 +103,7 @@ func tokenParts(ctx context.Context, set *Set, files []*tokenFile) ([]Part, erro
 	if err := set.checkTokens(ctx, files); err != nil {
 		return nil, err
 	}
-	mark, err := set.marker(ctx, files)
+	mark, err := set.sharedMarker(ctx, files)
 	if err != nil {
 		return nil, err
 	}

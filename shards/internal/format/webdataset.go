@@ -28,7 +28,7 @@ func isTar(head []byte) bool {
 }
 
 func openWebDataset(ctx context.Context, set *Set) ([]Part, error) {
-	columns, err := firstColumns(ctx, set.Files)
+	columns, err := set.tarColumns(ctx)
 	if err != nil {
 		return nil, err
 	}

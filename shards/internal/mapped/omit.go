@@ -28,6 +28,9 @@ func (w *Writer) stored() (columns []int) {
 }
 
 func (w *Writer) createShard(name string, opts ipcfile.Options) (*shardFile, error) {
+	if w.counts() {
+		return &shardFile{}, nil
+	}
 	columns := w.stored()
 	file, err := ipcfile.Create(name, elementsAt(w.index.Schema, columns), opts)
 	if err != nil {
@@ -37,6 +40,9 @@ func (w *Writer) createShard(name string, opts ipcfile.Options) (*shardFile, err
 }
 
 func (f *shardFile) Write(columns []batch.Column, null []ipcfile.Null) error {
+	if f.Writer == nil { // see Counter
+		return nil
+	}
 	return f.Writer.Write(elementsAt(columns, f.columns), elementsAt(null, f.columns))
 }
 

@@ -102,7 +102,7 @@ func loadListing(file string, names []string) [][]File {
 // Head returns the first bytes of a file, which read reads. It stores those of a remote file,
 // and doesn't call read again until the file changes.
 func Head(ctx context.Context, f File, read func() ([]byte, error)) ([]byte, error) {
-	if !IsRemote(f.Name) {
+	if !IsRemote(f.Name) || f.uploaded() { // whose tag is unknown
 		return read()
 	}
 	file := storedAt(ctx, digest(f.Name, fmt.Sprint(f.Size), f.Version())+".head")

@@ -86,7 +86,9 @@ func (f File) check(resp *http.Response, off, end int64) error {
 	} else if off != 0 || end != f.Size {
 		return errNoRanges
 	}
-	if tag := tagOf(resp.Header); size != f.Size || tag != f.Tag {
+	if tag := tagOf(resp.Header); f.pin != nil {
+		return f.checkIndexed(size, tag)
+	} else if size != f.Size || tag != f.Tag {
 		return fmt.Errorf("%w: it had %d bytes and the tag %q, and has %d bytes and %q", errChanged, f.Size, f.Tag, size, tag)
 	}
 	return nil

@@ -109,7 +109,11 @@ func (r *remoteFile) exactly(b []byte, off int64) error {
 			})
 		}
 	}
-	if err := group.Wait(); err != nil {
+	err := group.Wait()
+	if err == nil {
+		err = r.file.saw(b, off)
+	}
+	if err != nil {
 		return fmt.Errorf("%s: %w", r.file.Name, err)
 	}
 	return nil

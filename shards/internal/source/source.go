@@ -32,6 +32,7 @@ type File struct {
 	address string   // the URL of a file on a web server, with its secrets
 	commit  string   // of a file on the Hub
 	listing *listing // that found a remote file
+	pin     *pin     // if an index lists it
 }
 
 // Below returns the path of the file from Root. If that is the file itself, it is the last
@@ -174,13 +175,16 @@ func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error)
 // Beside returns the file with a name in the directory of f, and at the same commit. If there
 // is none, the error wraps fs.ErrNotExist.
 func Beside(ctx context.Context, f File, name string) (File, error) {
+	if f.pin != nil {
+		return f.pin.beside(name)
+	}
 	p, err := placeOf(f.Name)
 	if err != nil {
 		return File{}, err
 	}
 	g, err := p.beside(ctx, f, name)
 	g.listing = f.listing
-	return g, err
+	return foundBeside(ctx, g, err)
 }
 
 // only returns the file that find has found for the name of a file.
@@ -196,6 +200,9 @@ func only(files []File, err error) (File, error) {
 func Open(ctx context.Context, f File) (Reader, error) {
 	p, err := placeOf(f.Name)
 	if err != nil {
+		return nil, err
+	}
+	if f, err = Current(ctx, f); err != nil {
 		return nil, err
 	}
 	return p.open(ctx, f)

@@ -1,0 +1,75 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// indexOptions are the flags of index.
+type indexOptions struct {
+	shards.IndexOptions
+	out, part string
+	json      bool
+}
+
+func newIndex() *cobra.Command {
+	var o indexOptions
+	cmd := &cobra.Command{
+		Use:   "index DATA… --out FILE",
+		Short: "Index a data set, so that training starts at once",
+		Long: `Write the names, sizes, versions, columns and row counts of a data set's files
+to an index. Open FILE in place of DATA: no data file is touched until its rows
+are needed. You can upload FILE beside the data.
+
+The index stores the flags that decide the rows, such as --split and --tokens.
+If the command is killed, run it again: it goes on where it was.
+
+With --part i/n, each of n processes reads a part of the files, for example
+those of a Slurm array: i is from 0 to n-1. They share the directory of FILE.
+The last one that ends writes it.`,
+		Example: `  shardfeed index s3://bucket/train/ --out train.index
+  shardfeed index data --out data/train.index --part $SLURM_ARRAY_TASK_ID/100`,
+		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd.Context(), args) },
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.out, "out", "", "local `FILE` to write, such as train.index")
+	f.StringVar(&o.part, "part", "0/1", "read a part of the files, as in 3/100")
+	f.BoolVar(&o.json, "json", false, "print a JSON object that says whether the index is complete")
+	addDataFlags(f)
+	cmd.MarkFlagRequired("out")
+	return cmd
+}
+
+func (o *indexOptions) run(ctx context.Context, sources []string) error {
+	if fmt.Sscanf(o.part, "%d/%d", &o.Part, &o.Parts); o.part != fmt.Sprintf("%d/%d", o.Part, o.Parts) || o.Part < 0 || o.Part >= o.Parts {
+		return usagef("--part %s: give a number and how many parts there are, from 0/8 to 7/8", o.part)
+	} else if len(sources) == 0 {
+		return usagef("give the data to index")
+	}
+	path, err := joinPaths(sources)
+	if err != nil {
+		return err
+	}
+	o.Options = dataFlags
+	o.Context = ctx
+	done := showProgress(&o.Options)
+	complete, err := shards.WriteIndex(path, o.out, o.IndexOptions)
+	done()
+	switch {
+	case err != nil:
+		return err
+	case o.json:
+		return json.NewEncoder(os.Stdout).Encode(map[string]any{"index": o.out, "complete": complete})
+	case complete:
+		say("%s is complete", o.out)
+	default:
+		say("part %s is done: the last part that ends writes %s", o.part, o.out)
+	}
+	return nil
+}

@@ -1,0 +1,76 @@
+package shards_test
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func TestOneNewFileDecodesLittle(t *testing.T) {
+	defer shards.SetJoinedParts(5)() // 3 files in a shard
+	for _, ending := range []string{".jsonl", ".parquet"} {
+		files, warm := numberedFiles(t, ending, 16), shards.Options{Cache: t.TempDir()}
+		dir := putFiles(t, t.TempDir(), files)
+		store := newWatchedStore(t, dir)
+		sameContent(t, dir, shards.Options{}, warm, store.url+braced(files))
+		for _, name := range []string{"09" + ending, "20" + ending} { // a new one, and a changed one
+			files[name] = numberedFile(t, ending, 77)
+			if err := os.Chtimes(filepath.Join(putFiles(t, dir, map[string]string{name: files[name]}), name), time.Time{}, time.Unix(1e9, 0)); err != nil {
+				t.Fatal(err)
+			}
+			store.touched()
+			sameContent(t, dir, shards.Options{}, warm, store.url+braced(files))
+			if got := store.touched(); len(got) > 4 || !slices.Contains(got, name) {
+				t.Errorf("after writing %s, it has read %q", name, got)
+			}
+		}
+		if got := matches(t, warm.Cache, "*", "about.json"); len(got) != 2 { // one for each path
+			t.Errorf("the cache has %q", got)
+		}
+		warm.Columns = []string{"id"}
+		if sameContent(t, dir, shards.Options{Columns: warm.Columns}, warm, store.url+braced(files)); store.touched() != nil {
+			t.Error("a complete entry doesn't serve for one of its columns")
+		}
+	}
+}
+
+func TestNewFileChangesTypes(t *testing.T) {
+	dir := putFiles(t, t.TempDir(), map[string]string{"k=1/a.csv": "x,c\n1,m\n", "k=2/a.csv": "x,c\n2,n\n"})
+	cold := shards.Options{Types: map[string]string{"c": "category"}}
+	warm := quietly(t, cold)
+	for _, file := range [][2]string{{"k=3", "3,n"}, {"k=4", "4,a"}, {"k=5", "0.5,a"}, {"k=5", "five,a"}, {"k=5", "5,z"}, {"k=x", "6,z"}} {
+		putFiles(t, dir, map[string]string{file[0] + "/a.csv": "x,c\n" + file[1] + "\n"})
+		sameContent(t, dir, cold, warm, dir)
+	}
+}
+
+func TestCountingKeepsToTheBudget(t *testing.T) {
+	defer shards.SetSmall(0)()
+	files := numberedFiles(t, ".jsonl", 30)
+	store, opts := newWatchedStore(t, putFiles(t, t.TempDir(), files)), shards.Options{Cache: t.TempDir(), CacheSize: 100_000}
+	var mu sync.Mutex
+	var said []string
+	opts.Warn = func(message string) {
+		mu.Lock()
+		defer mu.Unlock()
+		said = append(said, message)
+	}
+	table := open(t, store.url+braced(files), opts)
+	if kept := matches(t, opts.Cache, "*", "*", "shards"); len(kept) == 0 || len(kept) > 10 {
+		t.Errorf("it has kept %d files of 10 kB", len(kept))
+	}
+	if len(said) != 1 || !strings.Contains(said[0], "downloading 30") || !strings.Contains(said[0], "shardfeed index") {
+		t.Errorf("it has said %q", said)
+	}
+	for row := range 30 {
+		if got := integersIn(t, table, "id", row); got[0] != int64(100+2*row) {
+			t.Errorf("row %d is %v", row, got)
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package shards
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// IndexOptions configure WriteIndex.
+type IndexOptions struct {
+	// Options say how to read the data. The index stores those that decide the rows, such as
+	// Split, Tokens and Types. It has all columns.
+	Options
+	// Part and Parts divide the work among processes, which share the directory of the index.
+	// Part is from 0 to Parts-1. If Parts is 0, one process does all.
+	Part, Parts int
+}
+
+// WriteIndex writes an index of the data set at path to a local file. Open takes that file, or an
+// upload of it, in place of path, and touches no data file until its rows are read.
+//
+// WriteIndex stores no rows. If it is interrupted, the next call goes on where it was. It replaces
+// an older index, and no other file. With several parts, the last one that ends writes the file,
+// and complete is false for the others.
+func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error) {
+	job := cache.Job{Path: redact.Path(path), Out: file, Part: opts.Part, Parts: cmp.Or(opts.Parts, 1)}
+	if job.Part < 0 || job.Part >= job.Parts {
+		return false, fmt.Errorf("shards: there is no part %d of %d: they are counted from 0", job.Part, job.Parts)
+	} else if source.IsRemote(file) || file == "" || strings.HasSuffix(file, "/") {
+		return false, fmt.Errorf("shards: can't write the index to %q: name a local file, and upload it if you like", redact.Path(file))
+	}
+	o := opts.Options
+	o.Columns, o.Matrices, o.Whole = nil, nil, false
+	found, err := findFor(path, &o, true)
+	defer source.Release(o.Context)
+	if err != nil {
+		return false, err
+	} else if found.Index != nil {
+		return false, fmt.Errorf("shards: %s is an index already: name its data", job.Path)
+	} else if slices.ContainsFunc(found.Files, source.File.HasSecret) {
+		o.Warn(job.Path + ": an index stores no password or query: upload it to the same host, and put these into its URL")
+	}
+	r := o.retyping()
+	useTrainingCodes(r.Categories, path, o)
+	job.Format, job.Files, job.Options = found.Format, found.Files, retypedOptions(found, o, r)
+	if found.Shards != nil {
+		if err := describeShards(&job, found); err != nil {
+			return false, err
+		}
+	}
+	if complete, err = job.Run(o.Context); err != nil && !strings.HasPrefix(err.Error(), "shards: ") {
+		err = fmt.Errorf("shards: %w", err)
+	}
+	return complete, err
+}
+
+// describeShards gives local Arrow files the order and the boundaries that they have when they
+// are mapped.
+func describeShards(job *cache.Job, found *discover.Found) error {
+	job.Format = format.Named("arrow")
+	if err := errors.Join(found.Indexes.Missing(found.Shards)...); err != nil {
+		return err
+	}
+	t, err := mapped.Open(mapped.Files{Names: found.Shards, Indexes: found.Indexes}, mapped.Options{Selection: schema.Selection{Nulls: true}})
+	if errors.Is(err, ipcfile.ErrEncoding) || errors.Is(err, ErrUnsupported) {
+		return nil
+	} else if err != nil {
+		return err
+	} else if job.Options.Retype.Any() { // then Open decodes them, too
+		return t.Close()
+	}
+	byName := map[string]source.File{}
+	for _, f := range found.Files {
+		byName[f.Name] = f
+	}
+	if job.Files, job.Shards = nil, t.Rows(); found.Counts != nil {
+		job.Options.Counts = job.Shards
+	}
+	for _, name := range found.Shards {
+		if byName[name].Name == "" {
+			return errors.Join(fmt.Errorf("shards: %s is hidden, so it can't be indexed: rename it", name), t.Close())
+		} else if job.Files = append(job.Files, byName[name]); found.Counts != nil {
+			sum, _ := strconv.ParseUint(found.Indexes.ByDir[filepath.Dir(name)].Find(name).CRC32C, 16, 32) // it was checked
+			job.Sums = append(job.Sums, uint32(sum))
+		}
+	}
+	return t.Close()
+}

@@ -1,0 +1,316 @@
+package shards_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// watchedStore serves a directory, and counts the downloads of each file.
+type watchedStore struct {
+	url  string
+	mu   sync.Mutex
+	gets map[string]int
+}
+
+func newWatchedStore(t *testing.T, dir string) *watchedStore {
+	s := &watchedStore{gets: map[string]int{}}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet && !strings.HasSuffix(r.URL.Path, ".index") {
+			s.mu.Lock()
+			s.gets[r.URL.Path[1:]]++
+			s.mu.Unlock()
+		}
+		http.FileServer(http.Dir(dir)).ServeHTTP(w, r)
+	}))
+	t.Cleanup(server.Close)
+	s.url = server.URL + "/"
+	return s
+}
+
+// touched returns the data files that were read since the last call.
+func (s *watchedStore) touched() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer clear(s.gets)
+	return slices.Sorted(maps.Keys(s.gets))
+}
+
+func putFiles(t *testing.T, dir string, files map[string]string) string {
+	t.Helper()
+	for name, text := range files {
+		name = filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o777), os.WriteFile(name, []byte(text), 0o666)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+func copyOfDir(t *testing.T, dir string) string {
+	t.Helper()
+	to := t.TempDir()
+	if err := os.CopyFS(to, os.DirFS(dir)); err != nil {
+		t.Fatal(err)
+	}
+	return to
+}
+
+func quietly(t *testing.T, opts shards.Options) shards.Options {
+	if opts.Warn = func(string) {}; opts.Cache == "" {
+		opts.Cache = t.TempDir()
+	}
+	return opts
+}
+
+func writeIndex(t *testing.T, path, file string, opts shards.Options) string {
+	t.Helper()
+	if complete, err := shards.WriteIndex(path, file, shards.IndexOptions{Options: quietly(t, opts)}); err != nil || !complete {
+		t.Fatalf("WriteIndex(%s) = %v, %v", path, complete, err)
+	}
+	return file
+}
+
+// contentOf returns the shards, the columns and all rows of a data set.
+func contentOf(t *testing.T, path string, opts shards.Options) (string, error) {
+	table, err := shards.Open(path, quietly(t, opts))
+	if err != nil {
+		return "", err
+	}
+	defer table.Close()
+	b, err := table.Read(t.Context(), all(table))
+	if err != nil {
+		return "", err
+	}
+	defer b.Release()
+	text := fmt.Sprint(table.Rows(), table.Categories(), table.Paths())
+	for i, c := range table.Columns() {
+		values := b.Layout.At(b.Slab, i)
+		text += fmt.Sprintf("\n%v %s %q %v %x", c.Field, c.Kind, c.Classes, values.Offsets, values.Data)
+	}
+	return text, nil
+}
+
+func sameContent(t *testing.T, data string, of shards.Options, with shards.Options, others ...string) {
+	t.Helper()
+	want, err := contentOf(t, data, of)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range others {
+		if got, err := contentOf(t, path, with); err != nil || got != want {
+			t.Errorf("%s, whole %v: got %v\n%.600s\nwant\n%.600s", path, with.Whole, err, got, want)
+		}
+	}
+}
+
+type idRow struct {
+	ID   int64  `parquet:"id"`
+	Text string `parquet:"text"`
+}
+
+// numberedFiles returns files with the even numbers below 2n in their names, and one row each.
+func numberedFiles(t *testing.T, ending string, n int) map[string]string {
+	files := map[string]string{}
+	for i := 0; i < 2*n; i += 2 {
+		files[fmt.Sprintf("%02d%s", i, ending)] = numberedFile(t, ending, i)
+	}
+	return files
+}
+
+func numberedFile(t *testing.T, ending string, i int) string {
+	row := idRow{int64(100 + i), strings.Repeat("a", 10_000)}
+	if ending == ".parquet" {
+		return parquetOf(t, row)
+	}
+	return fmt.Sprintf("{\"id\":%d,\"text\":%q}\n", row.ID, row.Text)
+}
+
+func braced(files map[string]string) string {
+	return "{" + strings.Join(slices.Sorted(maps.Keys(files)), ",") + "}"
+}
+
+func TestIndexOfEveryFormat(t *testing.T) {
+	dir := putFiles(t, copyOfDir(t, "internal/format/testdata"), map[string]string{
+		"hive/year=1/a b#.csv": "x,city\n1,Rome\n", "hive/year=new/b.csv": "x,city\n1.5,Bern\n2,\n",
+		"nested/a.jsonl": `{"a":{"b":1},"c":{"d":2},"n":null}`, "nested/b.jsonl": `{"a":{"b":2.5},"e":"x"}`, "nested/c.jsonl": "",
+		"mixed/a.jsonl": `{"a":1}`, "mixed/b.jsonl": `{"a":"x"}`,
+		"bad/a.jsonl":               "{\"a\":1}\n{\n{\"a\":2}\n",
+		"spark/part-00000-c000.csv": "a,1\nb,2\n", "spark/part-00001-c000.csv": "c,3\n",
+		"splits/train.csv": "c\nx\ny\n", "splits/test.csv": "c\ny\n",
+		"marked/0.bin": "\x07\x01\x02\x07", "marked/1.bin": "\x03\x07\x04", "text/a.txt": "one\ntwo\n",
+	})
+	if err := os.CopyFS(filepath.Join(dir, "ours"), os.DirFS(ragged(20).write(t, 7, 3))); err != nil {
+		t.Fatal(err)
+	}
+	store := newWatchedStore(t, dir)
+	for path, opts := range map[string]shards.Options{
+		"datasets.parquet": {}, "table.feather": {}, "arrays.npz": {}, "npy": {}, "idx": {}, "images": {}, "described/jsonl": {},
+		"mds/zstd": {}, "tfrecord": {}, "webdataset": {}, "ours": {}, "nested": {}, "mixed": {}, "spark": {}, "text": {}, "hive/year=1": {},
+		"tokens/megatron.bin": {Tokens: 4, Documents: true},
+		"marked":              {TokenType: batch.Uint8, Documents: true, EndOfText: 7},
+		"hive":                {Types: map[string]string{"city": "category"}},
+		"splits":              {Split: "test", Types: map[string]string{"c": "category"}},
+		"bad":                 {SkipBad: 1},
+	} {
+		t.Run(path, func(t *testing.T) {
+			data, name := filepath.Join(dir, path), strings.ReplaceAll(path, "/", "-")+".index"
+			file := writeIndex(t, data, filepath.Join(dir, name), opts)
+			store.touched()
+			table := open(t, store.url+name, quietly(t, shards.Options{Nulls: true}))
+			if got := store.touched(); got != nil {
+				t.Errorf("Open has read %q", got)
+			}
+			opts.Nulls = true
+			sameContent(t, data, opts, shards.Options{Nulls: true}, file, store.url+name)
+			opts.Whole = true
+			sameContent(t, data, opts, opts, file)
+			if v, err := shards.VerifyWith(file, quietly(t, shards.Options{}), nil, func(p shards.Problem) { t.Error(p) }); err != nil || v.Rows != table.Len() {
+				t.Errorf("Verify = %+v, %v", v, err)
+			}
+		})
+	}
+	for path, opts := range map[string]shards.Options{
+		"nested": {Whole: true, Nulls: true, Columns: []string{"a.b", "c"}},
+		"spark":  {Types: map[string]string{"f0": "category"}},
+	} {
+		sameContent(t, filepath.Join(dir, path), opts, opts, filepath.Join(dir, path+".index"))
+	}
+	if _, err := contentOf(t, filepath.Join(dir, "splits.index"), shards.Options{Split: "train"}); err == nil || !strings.Contains(err.Error(), "Options.Split differs") {
+		t.Errorf("another split: %v", err)
+	}
+}
+
+func TestIndexReadsOnlyWhatIsNeeded(t *testing.T) {
+	files := numberedFiles(t, ".parquet", 5)
+	store := newWatchedStore(t, putFiles(t, t.TempDir(), files))
+	data := store.url + braced(files)
+	table := open(t, writeIndex(t, data, filepath.Join(t.TempDir(), "any name"), shards.Options{}), quietly(t, shards.Options{}))
+	store.touched()
+	if ids, got := integersIn(t, table, "id", 3), store.touched(); ids[0] != 106 || !slices.Equal(got, []string{"06.parquet"}) {
+		t.Errorf("row 3 is %v, from %q", ids, got)
+	}
+	cache := t.TempDir()
+	if open(t, data, shards.Options{Cache: cache}); matches(t, cache, "*", "*", "shards") != nil {
+		t.Error("Open has decoded remote rows")
+	}
+	store.touched()
+	if open(t, data, shards.Options{Cache: cache, Columns: []string{"id"}}); store.touched() != nil {
+		t.Error("another table has read footers again")
+	}
+}
+
+func TestFileDiffersFromIndex(t *testing.T) {
+	for _, ending := range []string{".jsonl", ".parquet"} {
+		files, name := numberedFiles(t, ending, 2), "02"+ending
+		dir := putFiles(t, t.TempDir(), files)
+		store := newWatchedStore(t, dir)
+		local := writeIndex(t, dir, filepath.Join(dir, "a.index"), shards.Options{})
+		remote := writeIndex(t, store.url+braced(files), filepath.Join(t.TempDir(), "b.index"), shards.Options{})
+		sameContent(t, dir, shards.Options{}, shards.Options{}, remote, filepath.Join(copyOfDir(t, dir), "a.index"))
+		for _, text := range []string{strings.Replace(files[name], "aaaa", "aaab", 1), files[name] + "\n", ""} {
+			putFiles(t, dir, map[string]string{name: text})
+			err := os.Chtimes(filepath.Join(dir, name), time.Time{}, time.Unix(1e9, 0))
+			if text == "" {
+				err = os.Remove(filepath.Join(dir, name))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, path := range []string{local, remote, store.url + "a.index"} {
+				table := open(t, path, quietly(t, shards.Options{}))
+				integersIn(t, table, "id", 0)
+				if _, err := table.Read(t.Context(), batch.Step{Samples: []int{1}}); err == nil || !strings.Contains(err.Error(), name) {
+					t.Errorf("%s, with %d bytes in %s: %v", path, len(text), name, err)
+				}
+			}
+		}
+	}
+}
+
+func TestRemoteIndexStaysOnItsHost(t *testing.T) {
+	files, public := numberedFiles(t, ".jsonl", 2), t.TempDir()
+	private := putFiles(t, t.TempDir(), files)
+	other, host := newWatchedStore(t, private), newWatchedStore(t, public)
+	for _, data := range []string{private, other.url + braced(files)} {
+		opts := shards.Options{Cache: t.TempDir()}
+		sameContent(t, data, opts, opts, writeIndex(t, data, filepath.Join(public, "a.index"), opts)) // the cache has the rows now
+		other.touched()
+		if _, err := contentOf(t, host.url+"a.index", opts); err == nil || !strings.Contains(err.Error(), "only from its own host") || other.touched() != nil {
+			t.Errorf("an index of %s: %v", data, err)
+		}
+	}
+}
+
+func TestIndexInPartsAndAfterAnInterruption(t *testing.T) {
+	for _, ending := range []string{".jsonl", ".parquet"} {
+		files, out := numberedFiles(t, ending, 6), t.TempDir()
+		store, file := newWatchedStore(t, putFiles(t, t.TempDir(), files)), filepath.Join(out, "a.index")
+		data, opts := store.url+braced(files), quietly(t, shards.Options{})
+		want, _ := os.ReadFile(writeIndex(t, data, filepath.Join(t.TempDir(), "a.index"), opts))
+		store.touched()
+		for k, run := range []struct{ part, reads int }{{2, 2}, {0, 2}, {2, 0}, {1, 2}, {0, 0}} {
+			complete, err := shards.WriteIndex(data, file, shards.IndexOptions{Options: opts, Part: run.part, Parts: 3})
+			if got := store.touched(); err != nil || complete != (k >= 3) || len(got) != run.reads {
+				t.Fatalf("run %d: got %v, %v, and has read %q", k, complete, err, got)
+			}
+		}
+		if got, _ := os.ReadFile(file); string(got) != string(want) || len(list(t, out)) != 1 || matches(t, opts.Cache, "*", "*", "shards") != nil {
+			t.Errorf("the parts have made another index, or left files: %q", list(t, out))
+		}
+		if ending == ".parquet" {
+			continue
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		stopping := opts
+		stopping.Context, stopping.Progress = ctx, func(p shards.Progress) {
+			if p.Done == len(files) {
+				cancel()
+			}
+		}
+		_, err := shards.WriteIndex(data, file, shards.IndexOptions{Options: stopping})
+		cancel()
+		store.touched()
+		if writeIndex(t, data, file, opts); !errors.Is(err, context.Canceled) || store.touched() != nil {
+			t.Errorf("after %v, files were read again", err)
+		}
+		plant(t, out, "mine")
+		if _, err := shards.WriteIndex(data, filepath.Join(out, "mine"), shards.IndexOptions{Options: opts}); !errors.Is(err, fs.ErrExist) {
+			t.Errorf("over another file: %v", err)
+		}
+	}
+}
+
+func TestIndexUsesTheCountsOfWids(t *testing.T) {
+	dir := t.TempDir()
+	store := newWatchedStore(t, dir)
+	writeArchive(t, filepath.Join(dir, "0.tar"), randomImages(2, 100))
+	writeArchive(t, filepath.Join(dir, "1.tar"), randomImages(3, 100))
+	for _, rows := range []int{3, 4} {
+		putFiles(t, dir, map[string]string{"wids.json": fmt.Sprintf(`{"wids_version":1,"shardlist":[{"url":"0.tar","nsamples":2},{"url":"1.tar","nsamples":%d}]}`, rows)})
+		store.touched()
+		file := writeIndex(t, store.url+"wids.json", filepath.Join(dir, "a.index"), shards.Options{})
+		if got := store.touched(); slices.Contains(got, "1.tar") {
+			t.Errorf("it has read %q", got)
+		}
+		if rows == 3 {
+			sameContent(t, store.url+"{0,1}.tar", shards.Options{Nulls: true}, shards.Options{Nulls: true}, file)
+		} else if _, err := contentOf(t, file, shards.Options{Nulls: true}); err == nil || !strings.Contains(err.Error(), "1.tar differs from the index") {
+			t.Errorf("a wrong count: %v", err)
+		}
+	}
+}

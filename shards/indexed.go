@@ -1,0 +1,111 @@
+package shards
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/index"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// openIndex opens the data set of an index.
+func openIndex(path string, x *index.Index, opts Options, r cache.Retype) (mapped.Reader, error) {
+	o, err := indexedOptions(path, x, opts, r)
+	if err != nil {
+		return nil, err
+	}
+	return cache.OpenIndex(opts.Context, path, x, o)
+}
+
+// retypingOf is retyping with the categories of an index.
+func (o Options) retypingOf(x *index.Index) cache.Retype {
+	given := o.Categories
+	o.Categories = map[string][]string{}
+	maps.Copy(o.Categories, x.Options.Categories)
+	for column, names := range given {
+		if has, ok := o.Categories[column]; !ok || !slices.Equal(names, has[:min(len(has), len(names))]) {
+			o.Categories[column] = names
+		}
+	}
+	r := o.retyping()
+	for column, name := range x.Options.Missing {
+		_, number := o.Fill[column]
+		if _, text := r.Missing[column]; !text && !number {
+			r.Missing[column] = name
+		}
+	}
+	return r
+}
+
+// indexedOptions returns the options with those that an index has stored.
+func indexedOptions(path string, x *index.Index, opts Options, r cache.Retype) (cache.Options, error) {
+	if name, stored := opts.conflict(x); name != "" {
+		return cache.Options{}, fmt.Errorf("shards: %s: Options.%s differs from the index, which has %q: leave it out, or give it to shardfeed index", path, name, fmt.Sprint(stored))
+	}
+	o := retypedOptions(&discover.Found{Files: []source.File{{Name: x.Files.Base + x.Files.Names[0]}}}, opts, r)
+	types := o.Format.Types
+	maps.Copy(types, x.Options.Types)
+	o.Format, o.SkipBad = x.Options.Options, x.Options.SkipBad
+	if o.Format.Types = types; x.Options.NoClasses {
+		o.Format.Classes = []string{}
+	}
+	return o, nil
+}
+
+// conflict returns an option that asks for other rows than an index has, and its value there.
+func (o Options) conflict(x *index.Index) (name string, stored any) {
+	s := x.Options
+	contradicts := func(given, stored map[string]string) bool {
+		for key, value := range given {
+			if value != stored[key] && value != "category" {
+				return x.Format == "csv"
+			}
+		}
+		return false
+	}
+	for _, c := range []struct {
+		name    string
+		differs bool
+		stored  any
+	}{
+		{"Split", differs(o.Split, s.Split) && (s.Split != "" || !slices.Contains([]string{"train", "all", discover.EveryFile}, o.Split)), s.Split},
+		{"Config", differs(o.Config, s.Config), s.Config},
+		{"Tokens", differs(o.Tokens, s.Tokens) && (s.Tokens != 0 || o.Tokens != 1024 || x.Format != "tokens"), s.Tokens},
+		{"TokenType", differs(o.TokenType, s.TokenType) && o.TokenType != x.Flat.Columns[0].Type, x.Flat.Columns[0].Type},
+		{"Documents", differs(o.Documents, s.Documents), s.Documents},
+		{"EndOfText", differs(o.EndOfText, s.EndOfText), s.EndOfText},
+		{"Marker", differs(o.Marker, s.Marker), s.Marker},
+		{"Field", differs(o.Field, s.Field), s.Field},
+		{"Orient", differs(o.Orient, s.Orient), s.Orient},
+		{"CSV", contradicts(o.CSV, s.CSV), s.CSV},
+		{"Types", contradicts(o.Types, s.Types), s.Types},
+	} {
+		if c.differs {
+			return c.name, c.stored
+		}
+	}
+	return "", nil
+}
+
+// differs reports whether an option is set, and not to the stored value.
+func differs[T comparable](given, stored T) bool { return given != *new(T) && given != stored }
+
+// verifyIndex reads all files of an index, and compares them with it.
+func verifyIndex(ctx context.Context, path string, x *index.Index, opts Options, decode func([]byte) error, report func(Problem)) (Verified, error) {
+	o, err := indexedOptions(path, x, opts, cache.Retype{})
+	if err != nil {
+		return Verified{}, err
+	}
+	ctx, parts, err := cache.IndexedParts(ctx, path, x, o)
+	if err != nil {
+		return Verified{}, err
+	}
+	v := newVerifier(len(x.Files.Names), report)
+	v.read(ctx, x.Located.Dir(), parts, decode)
+	return v.Verified, nil
+}

@@ -1,0 +1,218 @@
+package cache
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/index"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// OpenIndex is Open for the files of an index. It touches none of them.
+func OpenIndex(ctx context.Context, path string, x *index.Index, opts Options) (mapped.Reader, error) {
+	d, err := newIndexed(ctx, path, x, opts)
+	if err != nil {
+		return nil, err
+	}
+	d.borrow()
+	if err := d.load(d.ctx); err != nil {
+		return nil, err
+	}
+	return d.table(d.ctx, opts)
+}
+
+func newIndexed(ctx context.Context, path string, x *index.Index, opts Options) (*dataset, error) {
+	whole := opts.Read.WholeColumns()
+	view := viewOf(x, whole)
+	if ctx = format.KeepingWhole(ctx, whole); view.Plan != nil {
+		ctx = format.WithPlan(ctx, view.Plan)
+	}
+	if opts.SkipBad > 0 {
+		ctx = format.Skipping(ctx, skipping(opts))
+	}
+	opts.Format.Wanted = opts.wanted()
+	d, err := newDataset(ctx, input{path: path, format: format.Named(x.Format), index: x}, opts, view.Plan)
+	if err != nil {
+		return nil, err
+	}
+	d.view = view
+	d.about.Groups, d.about.Shards, d.about.Bytes = x.Groups, view.Shards, sum(view.Parts.Bytes)
+	d.divide()
+	d.salt = keyOf(d.family, fmt.Sprintf("%#v", x.Groups.Shared))
+	if x.Groups.All || x.Files.Beside > 0 { // it is unknown which files a part depends on
+		d.salt += x.Sum
+	}
+	return d, nil
+}
+
+// viewOf returns the table of an index in which some columns stay whole.
+func viewOf(x *index.Index, whole ipcfile.Whole) index.View {
+	if x.Whole == nil || !whole.All && len(whole.Only) == 0 {
+		return x.Flat
+	}
+	view := *x.Whole
+	view.Columns = nil
+	top := map[string]bool{}
+	for _, c := range x.Whole.Columns {
+		top[c.Name] = true
+	}
+	for _, c := range x.Whole.Columns {
+		if whole.Keeps(c.Name) {
+			view.Columns = append(view.Columns, c)
+			continue
+		}
+		for _, flat := range x.Flat.Columns {
+			if flat.Name == c.Name || !top[flat.Name] && strings.HasPrefix(flat.Name, c.Name+".") {
+				view.Columns, view.Plan = append(view.Columns, flat), cmp.Or(view.Plan, x.Flat.Plan)
+			}
+		}
+	}
+	return view
+}
+
+// tinyPart is the size up to which the members of one shard are decoded together.
+const tinyPart = 256 << 10
+
+// addresses returns the address of each member of an index.
+func (d *dataset) addresses() []address {
+	all := make([]address, len(d.view.Parts.Groups))
+	for i, group := range d.view.Parts.Groups {
+		if all[i].Group = group; i > 0 && all[i-1].Group == group {
+			all[i].Nth = all[i-1].Nth + 1
+		}
+	}
+	return all
+}
+
+// divide sets the parts of an index. Most are single files or row groups, even if a shard has
+// several, so that the first batch needs little.
+func (d *dataset) divide() {
+	m, addresses, shards := d.view.Parts, d.addresses(), d.view.Shards
+	stored := estimator(format.Restore(d.view.Columns), d.wanted)
+	d.about.Parts = make([]partInfo, 0, len(m.Rows))
+	left := 0 // the rows to the end of the shard
+	for r := (stretch{}); r.first < len(m.Rows); r.first = r.end {
+		for ; left <= 0 && len(shards) > 0; shards = shards[1:] {
+			left += shards[0]
+		}
+		rows, bytes := m.Rows[r.first], m.Bytes[r.first]
+		for r.end++; r.end < len(m.Rows) && rows < left && bytes+m.Bytes[r.end] <= tinyPart && !d.isTar(); r.end++ {
+			rows, bytes = rows+m.Rows[r.end], bytes+m.Bytes[r.end]
+		}
+		p := newPart(d.nameOf(m.Groups[r.first]), r)
+		p.First, p.Last, p.Rows[0], p.Bytes = addresses[r.first], addresses[r.end-1], rows, stored(rows, bytes)
+		if d.folder != nil {
+			p.Bytes = min(p.Bytes, 256*int64(rows))
+		}
+		d.about.Parts, left = append(d.about.Parts, p), left-rows
+	}
+}
+
+func (in input) isTar() bool { return in.format.Name == "webdataset" }
+
+// fromIndex is run for an index. It reads rows only for categories that the index lacks.
+func (s *scan) fromIndex(ctx context.Context) error {
+	x, r := s.index, s.opts.Retype
+	s.about.Categories, r.Categories = maps.Clone(r.Categories), maps.Clone(r.Categories)
+	maps.DeleteFunc(r.Categories, func(column string, names []string) bool {
+		has, ok := x.Options.Categories[column]
+		missing, filled := r.Missing[column]
+		before, same := x.Options.Missing[column]
+		return ok && slices.Equal(has, names) && (!filled || same && before == missing || slices.Contains(has, missing))
+	})
+	ctx, warnings := format.Collect(ctx)
+	if len(r.Categories) > 0 {
+		for i, at := range s.addresses() {
+			p := format.Part{Name: s.nameOf(at.Group), Bytes: s.view.Parts.Bytes[i], Read: s.reading(at)}
+			s.members = append(s.members, member{p, at, s.indexKey(at, at)})
+		}
+		found, err := s.findCategories(ctx, r)
+		if err != nil {
+			return err
+		}
+		maps.Copy(s.about.Categories, found)
+	}
+	s.about.Warnings = slices.Concat(x.Warnings, warnings())
+	s.types = s.retyper().columns(format.Restore(s.view.Columns))
+	return nil
+}
+
+// partKey returns partInfo.Key. Those of an index are computed when they are needed.
+func (d *dataset) partKey(i int) string {
+	if p := d.about.Parts[i]; d.index != nil {
+		return keyOf(d.indexKey(p.First, p.Last), strconv.Itoa(p.Rows[0]))
+	}
+	return d.about.Parts[i].Key
+}
+
+func (d *dataset) indexKey(first, last address) string {
+	v, texts := &d.index.Files, []string{d.salt, d.index.Files.Base, strconv.Itoa(first.Nth), strconv.Itoa(last.Nth)}
+	for g := first.Group; g <= last.Group && !d.about.Groups.All; g++ {
+		for _, i := range d.about.Groups.Of(g, d.len()) {
+			if texts = append(texts, v.Names[i], v.Versions[i], fmt.Sprint(v.Sizes[i], v.Depths[i])); len(v.Sums) > 0 {
+				texts = append(texts, fmt.Sprint(v.Sums[i]))
+			}
+		}
+	}
+	return keyOf(texts...)
+}
+
+// original returns the file that the references of a part may refer to, or nil.
+func (d *dataset) original(p partInfo) (*source.File, error) {
+	if d.index == nil || !d.isTar() || d.remote() || sum(p.Rows) == 0 {
+		return p.File, nil
+	}
+	ctx := context.WithoutCancel(d.ctx)
+	files, err := d.filesOf(ctx, p.First.Group)
+	if err != nil {
+		return nil, err
+	}
+	f, err := source.Current(ctx, files[0])
+	return &f, err
+}
+
+// IndexedParts returns the parts of an index, and the context to read them in. Their Read fails if
+// they differ from the index.
+func IndexedParts(ctx context.Context, path string, x *index.Index, opts Options) (context.Context, []format.Part, error) {
+	opts.Read, opts.CopyFiles = mapped.Options{}, true
+	d, err := newIndexed(ctx, path, x, opts)
+	if err != nil {
+		return nil, nil, err
+	}
+	d.opts.Format.Refs = false
+	types := format.Restore(d.view.Columns)
+	for i, c := range types {
+		if _, ok := x.Options.Categories[c.Name]; ok {
+			types[i] = asNames(c)
+		}
+	}
+	var parts []format.Part
+	for i, at := range d.addresses() {
+		p := format.Part{Name: d.nameOf(at.Group), Rows: d.view.Parts.Rows[i], Bytes: d.view.Parts.Bytes[i]}
+		p.Read = func(ctx context.Context, write func([]format.Column) error) error {
+			opened, err := d.between(ctx, at, at)
+			if err != nil {
+				return err
+			}
+			rows := 0
+			err = several(opened).typed(types)[0].Read(ctx, func(columns []format.Column) error {
+				rows += columns[0].Rows
+				return write(columns)
+			})
+			if err == nil && rows != p.Rows {
+				err = d.differs(p.Name, fmt.Sprintf("%d rows instead of %d", rows, p.Rows))
+			}
+			return err
+		}
+		parts = append(parts, p)
+	}
+	return d.ctx, parts, nil
+}

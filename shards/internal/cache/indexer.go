@@ -1,0 +1,127 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/index"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// indexer makes an index, or a share of the notes for one. It stores no rows.
+type indexer struct {
+	*Job
+	notes       *notes
+	part, parts int
+	last        *scan
+}
+
+func (x *indexer) mine(i int) bool { return i%x.parts == x.part }
+
+// build returns the index, or nil if it has done only a share.
+func (x *indexer) build(ctx context.Context) (*index.Index, error) {
+	var mu sync.Mutex
+	beside := map[string]source.File{}
+	ctx = source.WatchBeside(ctx, func(f source.File) {
+		mu.Lock()
+		defer mu.Unlock()
+		beside[f.Name] = f
+	})
+	flat, err := x.view(ctx, false)
+	if err != nil {
+		return nil, err
+	}
+	about, o := x.last.about, x.Options
+	all := &index.Index{Format: x.Format.Name, Groups: about.Groups, Flat: flat, Warnings: about.Warnings}
+	all.Options = index.Options{Options: o.Format, Split: o.Split, Config: o.Config, SkipBad: o.SkipBad, Categories: about.Categories, Missing: o.Retype.Missing}
+	all.Options.NoClasses = o.Format.Classes != nil && len(o.Format.Classes) == 0
+	if x.wholeMayDiffer() {
+		whole, err := x.view(ctx, true)
+		if err != nil {
+			return nil, err
+		} else if !reflect.DeepEqual(whole, flat) {
+			all.Whole = &whole
+		}
+	}
+	for _, f := range x.Files {
+		delete(beside, f.Name)
+	}
+	files := slices.Clip(x.Files)
+	for _, name := range slices.Sorted(maps.Keys(beside)) {
+		files = append(files, beside[name])
+	}
+	if all.Files, err = source.NewInventory(files, filepath.Dir(x.Out)); err == nil && !source.IsRemote(all.Files.Base) {
+		err = x.sum(ctx, files, &all.Files)
+	}
+	if all.Files.Beside = len(beside); err != nil || x.parts > 1 {
+		return nil, err
+	}
+	limited(o.Warn)(all.Warnings)
+	return all, nil
+}
+
+// view scans the data with flat columns, or with whole values.
+func (x *indexer) view(ctx context.Context, whole bool) (v index.View, err error) {
+	opts := x.Options
+	if opts.indexer, opts.Read.Whole = x, whole; whole {
+		opts.Skipped = nil // they were reported
+	}
+	ctx = format.KeepingWhole(ctx, opts.Read.WholeColumns())
+	a := planner{input{path: x.Path, format: x.Format, files: x.Files}, opts}.open(ctx)
+	if a.keep(); errors.Is(a.err, errShare) {
+		return v, nil
+	} else if a.err != nil {
+		return v, a.err
+	}
+	s := x.last
+	v = index.View{Columns: format.Store(s.types), Plan: a.plan, Shards: s.about.Shards}
+	v.Parts.Rows, v.Parts.Bytes = s.sizes()
+	for i := range s.members {
+		v.Parts.Groups = append(v.Parts.Groups, s.members[i].at.Group)
+		v.Parts.Bytes[i] = max(v.Parts.Bytes[i], s.members[i].File.Size) // elsewhere, the rows may be copied
+	}
+	if x.Shards != nil {
+		v.Shards = x.Shards
+	}
+	return v, nil
+}
+
+// wholeMayDiffer reports whether whole values need a scan of their own.
+func (x *indexer) wholeMayDiffer() bool {
+	switch x.Format.Name {
+	case "jsonl", "webdataset", "mds", "text":
+		return x.last.nested.Load()
+	}
+	return !x.Format.Flat(x.Files)
+}
+
+// sum adds the checksums of local files.
+func (x *indexer) sum(ctx context.Context, files []source.File, v *source.Inventory) error {
+	v.Sums, v.Tails = make([]uint32, len(files)), make([]uint32, len(files))
+	identity, rows := identities(), sum(x.last.about.Shards)
+	var done atomic.Int64
+	return together(ctx, len(files), 8, func(ctx context.Context, i int) (err error) {
+		var sums [2]uint32
+		if key := keyOf(identity(files[i])); x.mine(i) && !x.notes.get(key, &sums) {
+			if i < len(x.Sums) {
+				sums[0] = x.Sums[i]
+			} else if sums[0], err = source.Sum(ctx, files[i]); err != nil {
+				return err
+			}
+			if sums[1], err = source.TailSum(ctx, files[i]); err != nil {
+				return err
+			}
+			x.notes.put(key, sums)
+		}
+		v.Sums[i], v.Tails[i] = sums[0], sums[1]
+		x.Options.Progress(Progress{Source: x.Path, Done: int(done.Add(1)), Parts: len(files), Rows: rows})
+		return nil
+	})
+}

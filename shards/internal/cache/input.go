@@ -1,0 +1,216 @@
+package cache
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/index"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// input is the files of a data set: a listing, or an index.
+type input struct {
+	path   string // that the user has named
+	format *format.Format
+	files  []source.File
+	index  *index.Index
+}
+
+func (in input) len() int {
+	if in.index != nil {
+		return in.index.Listed()
+	}
+	return len(in.files)
+}
+
+// where returns the path or URL of the directory that was listed.
+func (in input) where() string {
+	if in.index != nil {
+		return in.index.Located.Dir()
+	} else if f := in.files[0]; f.Root != f.Name {
+		return f.Root
+	}
+	return dirOf(in.files[0].Name)
+}
+
+func (in input) remote() bool { return source.IsRemote(in.where()) }
+
+// address is the group of a format.Part, and its number there.
+type address struct{ Group, Nth int }
+
+// group is a group of files that has been opened.
+type group struct {
+	mu    sync.Mutex
+	files []source.File // nil until it is open
+	parts []format.Part
+}
+
+// opened has the groups that were opened last.
+type opened struct {
+	all    [][]format.Part // if Format.Divide has returned them
+	mu     sync.Mutex
+	groups map[int]*group
+	order  []int
+}
+
+// get returns a group, which may not be open yet. It keeps at most so many.
+func (o *opened) get(i, most int) *group {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.groups == nil {
+		o.groups = map[int]*group{}
+	}
+	if o.groups[i] == nil {
+		if o.groups[i], o.order = new(group), append(o.order, i); len(o.order) > most {
+			delete(o.groups, o.order[0])
+			o.order = o.order[1:]
+		}
+	}
+	return o.groups[i]
+}
+
+// filesOf returns the files of a group.
+func (d *dataset) filesOf(ctx context.Context, i int) (files []source.File, err error) {
+	if d.index != nil {
+		return d.index.Located.Files(ctx, d.about.Groups.Of(i, d.len()))
+	} else if d.about.Groups.All {
+		return d.files, nil
+	}
+	for _, k := range d.about.Groups.Of(i, d.len()) {
+		files = append(files, d.files[k])
+	}
+	return files, nil
+}
+
+// openGroup returns the parts of a group, before Options.Retype. It touches no other files.
+func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
+	if d.opened.all != nil {
+		return d.opened.all[i], nil
+	}
+	most := 16384 // so that the footers of a scan serve for decoding
+	if d.index != nil || d.opts.indexer != nil {
+		most = 512
+	}
+	g := d.opened.get(i, most)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.files != nil {
+		return g.parts, nil
+	}
+	files, err := d.filesOf(ctx, i)
+	if err != nil {
+		return nil, err
+	}
+	if g.parts, err = d.format.Parts(ctx, &format.Set{Files: files, Options: d.opts.Format, Shared: d.about.Groups.Shared}); err != nil {
+		return nil, err
+	}
+	if g.files = files; d.index != nil && !d.format.IsFolder() { // these read whole files, which compares them
+		for k, p := range g.parts {
+			g.parts[k] = confirmed(p, files, d.format.Name == "mds")
+		}
+	}
+	return g.parts, nil
+}
+
+// confirmed returns a part whose Read ends by comparing files with their index: all, or the one
+// that it is named after.
+func confirmed(p format.Part, files []source.File, named bool) format.Part {
+	read, typed := p.Read, p.Typed
+	p.Read = func(ctx context.Context, write func([]format.Column) error) error {
+		err := read(ctx, write)
+		for i := 0; i < len(files) && err == nil; i++ {
+			if !named || files[i].Name == p.Name {
+				err = source.Confirm(ctx, files[i])
+			}
+		}
+		return err
+	}
+	if typed != nil {
+		p.Typed = func(columns []format.Column) format.Part { return confirmed(typed(columns), files, named) }
+	}
+	return p
+}
+
+// between opens the parts from one address to another, both included.
+func (d *dataset) between(ctx context.Context, first, last address) ([]format.Part, error) {
+	groups := make([][]format.Part, last.Group-first.Group+1)
+	quiet := format.WithWarn(ctx, func(string) {}) // about.Warnings has these
+	err := together(quiet, len(groups), requests, func(ctx context.Context, k int) (err error) {
+		groups[k], err = d.openGroup(ctx, first.Group+k)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	end := len(groups) - 1
+	if first.Nth >= len(groups[0]) {
+		return nil, d.differs(d.nameOf(first.Group), "fewer parts")
+	} else if last.Nth >= len(groups[end]) {
+		return nil, d.differs(d.nameOf(last.Group), "fewer parts")
+	}
+	groups[end] = groups[end][:last.Nth+1]
+	groups[0] = groups[0][first.Nth:]
+	return slices.Concat(groups...), nil
+}
+
+// nameOf returns the name of the first file in a group.
+func (d *dataset) nameOf(i int) string {
+	if lists := d.about.Groups.Lists; lists != nil {
+		i = lists[i][0]
+	}
+	if d.index != nil {
+		return d.where() + d.index.Files.Names[i]
+	}
+	return d.files[i].Name
+}
+
+// reading returns a Part.Read that opens the files first.
+func (d *dataset) reading(at address) func(context.Context, func([]format.Column) error) error {
+	return func(ctx context.Context, write func([]format.Column) error) error {
+		parts, err := d.between(ctx, at, at)
+		if err != nil {
+			return err
+		}
+		return parts[0].Read(ctx, write)
+	}
+}
+
+// membersOf opens what part i of the cache is made of.
+func (d *dataset) membersOf(ctx context.Context, i int) (several, error) {
+	parts, err := d.between(ctx, d.about.Parts[i].First, d.about.Parts[i].Last)
+	if d.opts.Retype.Any() {
+		for k, p := range parts {
+			parts[k] = d.retyper().part(p)
+		}
+	}
+	return parts, err
+}
+
+// differs returns the error for a file that has something unexpected.
+func (d *dataset) differs(name, has string) error {
+	if d.index != nil {
+		return fmt.Errorf("%s differs from the index %s: it has %s: run shardfeed index again, with a pattern that names only the data files", name, d.path, has)
+	}
+	return fmt.Errorf("%s has %s: it was changed after its rows were counted", name, has)
+}
+
+// requests is how many files are opened at a time, since remote places take long to answer.
+const requests = 32
+
+// together calls f for the numbers from 0 to n-1, several at a time, until one call fails.
+func together(ctx context.Context, n, atOnce int, f func(ctx context.Context, i int) error) error {
+	group, running := errgroup.WithContext(ctx)
+	group.SetLimit(atOnce)
+	for i := 0; i < n && running.Err() == nil; i++ {
+		group.Go(func() error { return f(running, i) })
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	return context.Cause(ctx)
+}

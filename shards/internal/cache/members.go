@@ -1,0 +1,222 @@
+package cache
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// member is a format.Part during a scan. A part of the cache has one, or several small ones.
+type member struct {
+	format.Part
+	at  address
+	key string // changes with its files and the options, and not with other files
+}
+
+// counted reports whether only its rows tell their number, or the columns.
+func (m *member) counted() bool { return m.Rows < 0 || m.Columns == nil }
+
+func bytesOf(members []member) (n int64) {
+	for i := range members {
+		n += members[i].Bytes
+	}
+	return n
+}
+
+// identities returns a function that describes a file, whatever the working directory is.
+func identities() func(source.File) string {
+	dir, _ := os.Getwd() // without one, no relative name could be listed
+	return func(f source.File) string {
+		name := f.Name
+		if !source.IsRemote(name) && !filepath.IsAbs(name) {
+			name = filepath.Join(dir, name)
+		}
+		return strings.Join([]string{name, f.Below(), strconv.FormatInt(f.Size, 10), f.Version()}, "\x00")
+	}
+}
+
+// list finds the members.
+func (s *scan) list(ctx context.Context) (err error) {
+	if s.about.Groups, s.opened.all, err = s.format.Divide(ctx, format.Set{Files: s.files, Options: s.opts.Format}); err != nil {
+		return err
+	}
+	salt, identity := keyOf(s.family, fmt.Sprintf("%#v", s.about.Groups.Shared)), identities()
+	if s.about.Groups.All {
+		s.listOneGroup(salt, identity)
+		return nil
+	}
+	keys := make([]string, s.about.Groups.Len(s.len()))
+	for i := range keys {
+		keys[i] = salt
+		for _, k := range s.about.Groups.Of(i, s.len()) {
+			keys[i] = keyOf(keys[i], identity(s.files[k]))
+		}
+	}
+	groups := s.opened.all
+	if s.opts.Counts != nil {
+		groups, err = s.fromCounts(ctx)
+	} else if groups == nil {
+		groups, err = s.readFooters(ctx, keys)
+	}
+	for i, parts := range groups {
+		for k, p := range parts {
+			s.members = append(s.members, member{p, address{i, k}, keys[i] + strconv.Itoa(k)})
+		}
+	}
+	return err
+}
+
+// listOneGroup is list for folders and MDS. A member depends on the files that have its rows, and
+// in a folder on those that have none, such as metadata.
+func (s *scan) listOneGroup(salt string, identity func(source.File) string) {
+	for k, p := range s.opened.all[0] {
+		s.members = append(s.members, member{p, address{0, k}, keyOf(salt, s.listing, strconv.Itoa(k))})
+	}
+	if s.format.IsFolder() && s.opts.Format.Refs { // they refer to files by their numbers
+		return
+	}
+	of, used := map[string]string{}, map[string]bool{}
+	for _, f := range s.files {
+		of[f.Name] += identity(f)
+	}
+	for k := range s.members {
+		m := &s.members[k]
+		if m.FileOf == nil {
+			if of[m.Name] != "" {
+				m.key = keyOf(salt, of[m.Name], strconv.Itoa(m.Rows))
+			}
+			continue
+		}
+		texts := []string{salt, strconv.Itoa(k)}
+		for row := range m.Rows {
+			name, _ := m.FileOf(row)
+			texts, used[name] = append(texts, of[name]), true
+		}
+		m.key = keyOf(texts...)
+	}
+	others := ""
+	for _, f := range s.files {
+		if len(used) > 0 && (!used[f.Name] || s.members[0].counted()) { // metadata may link any file
+			others = keyOf(others, of[f.Name])
+		}
+	}
+	for k := range s.members {
+		s.members[k].key += others
+	}
+}
+
+// footer is a note on the parts of a file.
+type footer struct {
+	Parts    []footerPart
+	Columns  string
+	Wanted   format.Wanted `json:",omitempty"` // when Skipped was found
+	Warnings []string      `json:",omitempty"`
+}
+
+type footerPart struct {
+	Name           string // behind that of the file
+	Rows           int
+	Bytes, Skipped int64
+}
+
+// manyFooters is the number of remote footers that are worth a warning.
+const manyFooters = 2000
+
+// readFooters returns the parts of each file. It opens only those that have no note.
+func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part, error) {
+	groups := make([][]format.Part, len(keys))
+	recall := func(i int) bool {
+		var f footer
+		s.notes.get(keys[i], &f)
+		columns, ok := s.notes.getColumns(f.Columns)
+		if !ok {
+			return false
+		}
+		for k, p := range f.Parts {
+			if !slices.Equal(f.Wanted, s.wanted) {
+				p.Skipped = p.Bytes - estimator(columns, s.wanted)(p.Rows, p.Bytes)
+			}
+			groups[i] = append(groups[i], format.Part{Name: s.files[i].Name + p.Name, Rows: p.Rows, Bytes: p.Bytes, Skipped: p.Skipped, Columns: columns, Read: s.reading(address{i, k})})
+		}
+		for _, message := range f.Warnings {
+			format.Warn(ctx, message)
+		}
+		return true
+	}
+	var missing []int
+	for i := range keys {
+		if s.mine(i) && !recall(i) {
+			missing = append(missing, i)
+		}
+	}
+	if len(missing) >= manyFooters {
+		s.announce(fmt.Sprintf("reading the footers of %d files", len(missing)))
+	}
+	var done, rows atomic.Int64
+	return groups, together(ctx, len(missing), requests, func(ctx context.Context, k int) error {
+		i := missing[k]
+		ctx, warnings := format.Collect(ctx)
+		parts, err := s.openGroup(ctx, i)
+		if err != nil {
+			return err
+		}
+		f := footer{Wanted: s.wanted, Warnings: warnings()}
+		var columns []format.Column // which are the same in all
+		for _, p := range parts {
+			f.Parts, columns = append(f.Parts, footerPart{strings.TrimPrefix(p.Name, s.files[i].Name), p.Rows, p.Bytes, p.Skipped}), p.Columns
+			rows.Add(int64(p.Rows))
+		}
+		if f.Columns, err = s.notes.putColumns(columns); err != nil {
+			return fmt.Errorf("%s: %w", s.files[i].Name, err)
+		} else if s.notes.put(keys[i], f); !recall(i) {
+			return fmt.Errorf("%s: its columns %v can't be stored", s.files[i].Name, columns)
+		}
+		if len(missing) > requests {
+			s.progress(Progress{Source: s.path, Done: int(done.Add(1)), Parts: len(missing), Rows: int(rows.Load())})
+		}
+		return nil
+	})
+}
+
+// fromCounts returns the parts of files whose rows Options.Counts has. The first file with rows
+// tells the columns of all.
+func (s *scan) fromCounts(ctx context.Context) ([][]format.Part, error) {
+	first := address{Group: slices.IndexFunc(s.opts.Counts, func(rows int) bool { return rows > 0 })}
+	if first.Group < 0 {
+		return nil, nil
+	}
+	parts, err := s.between(ctx, first, first)
+	if err != nil {
+		return nil, err
+	}
+	model := parts[0]
+	if model.Columns == nil {
+		if model.Columns, model.Rows, err = Survey(format.WatchNested(ctx, &s.nested), model, nil); err != nil {
+			return nil, err
+		}
+	}
+	if want := s.opts.Counts[first.Group]; model.Rows != want {
+		return nil, fmt.Errorf("%s has %d rows, and %d by the list beside it: name the data files with a pattern", model.Name, model.Rows, want)
+	}
+	groups, columns := make([][]format.Part, len(s.files)), format.Restore(format.Store(model.Columns))
+	row, stored := fixedBytes(columns), estimator(columns, s.wanted)
+	for i, f := range s.files {
+		p := format.Part{Name: f.Name, Rows: s.opts.Counts[i], Columns: columns, Read: s.reading(address{i, 0})}
+		p.Bytes = max(f.Size, int64(p.Rows)*row)
+		if p.Skipped = p.Bytes - stored(p.Rows, p.Bytes); model.File.Name != "" {
+			p.File = f
+		}
+		if p.Rows > 0 || p.File.Name != "" {
+			groups[i] = []format.Part{p}
+		}
+	}
+	return groups, nil
+}

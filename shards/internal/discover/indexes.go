@@ -1,0 +1,163 @@
+package discover
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/index"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// asIndex returns the data set of a path that names an index, or nil.
+func (s *search) asIndex(ctx context.Context) (*Found, error) {
+	f := s.files[0]
+	if len(s.files) > 1 {
+		if !slices.ContainsFunc(s.files, func(f source.File) bool { return path.Ext(f.Name) != ".index" }) && isIndex(ctx, f) {
+			return nil, fmt.Errorf("%s has several indexes: open one, such as %s, or make one of all their files", s.path, f.Name)
+		}
+		return nil, nil
+	}
+	head, err := format.Head(ctx, f)
+	if err != nil && source.IsRemote(f.Name) { // or else the format reports it
+		return nil, err
+	} else if index.Is(head) || path.Ext(f.Name) == ".index" && len(head) < 16 {
+		x, err := index.Read(ctx, f)
+		return &Found{Index: x}, err
+	} else if s.Indexing {
+		return fromWids(ctx, f)
+	}
+	return nil, nil
+}
+
+func isIndex(ctx context.Context, f source.File) bool {
+	head, _ := format.Head(ctx, f) // reading the file reports it
+	return index.Is(head)
+}
+
+// fewFiles is how many files are opened to see whether they are indexes.
+const fewFiles = 16
+
+// withoutIndexes leaves out the indexes that lie among the data, if they have that word in their name.
+func withoutIndexes(ctx context.Context, files []source.File) []source.File {
+	indexes, looked := map[string]bool{}, 0
+	for i := 0; i < len(files) && looked < fewFiles && len(files) > 1; i++ {
+		name := files[i].Name
+		if name = name[strings.LastIndexByte(name, '/')+1:]; !strings.Contains(name, "index") || format.IsSample(name) {
+			continue
+		}
+		looked++
+		if next := path.Ext(files[(i+1)%len(files)].Name); (name != manifest.Name || next != ".arrow") && isIndex(ctx, files[i]) {
+			indexes[files[i].Name] = true
+		}
+	}
+	if len(indexes) == len(files) {
+		return files
+	}
+	return without(files, indexes)
+}
+
+// counts returns Found.Counts.
+func (s *search) counts(ctx context.Context, d *Found, kind string) (rows []int) {
+	if len(d.Files) == 0 { // a state.json lists others
+		return nil
+	}
+	remote := source.IsRemote(d.Files[0].Name)
+	if dir := filepath.Dir(d.Files[0].Name); kind == "arrow" && (remote || s.Indexing) {
+		for _, f := range d.Files {
+			shard := d.Indexes.ByDir[dir].Find(f.Name)
+			if shard == nil || shard.Bytes != f.Size || filepath.Dir(f.Name) != dir {
+				return nil
+			}
+			rows = append(rows, shard.Rows)
+		}
+	}
+	if kind == "webdataset" && remote && s.Indexing {
+		lists := slices.DeleteFunc(slices.Clone(s.files), func(f source.File) bool { return !strings.HasPrefix(endingOf(f.Name), ".json") })
+		for i := 0; i < min(len(lists), fewFiles) && rows == nil; i++ {
+			rows = widsCounts(readWids(ctx, lists[i]), lists[i], d.Files)
+		}
+	}
+	return rows
+}
+
+// widsShard is an archive in the list that widsindex of WebDataset writes.
+type widsShard struct {
+	URL   string `json:"url"`
+	Rows  int    `json:"nsamples"`
+	Bytes int64  `json:"filesize"` // may be missing
+}
+
+// readWids returns the archives in a list, or nil if the file is none.
+func readWids(ctx context.Context, f source.File) []widsShard {
+	if head, _ := format.Head(ctx, f); !bytes.Contains(head, []byte(`"shardlist"`)) {
+		return nil
+	}
+	in, err := (&format.File{File: f}).Stream(ctx)
+	if err != nil {
+		return nil
+	}
+	defer in.Close()
+	var list struct{ Shardlist []widsShard }
+	if json.NewDecoder(in).Decode(&list) != nil {
+		return nil
+	}
+	return list.Shardlist
+}
+
+// below returns the path of the archive from the directory of its list.
+func (w widsShard) below(list source.File) string {
+	dir, _ := path.Split(list.Name)
+	if name := strings.TrimPrefix(w.URL, dir); !source.IsRemote(name) && filepath.IsLocal(name) {
+		return path.Clean(name)
+	}
+	return path.Base(w.URL)
+}
+
+// widsCounts returns the rows of each file, or nil if the list doesn't fit the files.
+func widsCounts(shards []widsShard, list source.File, files []source.File) (rows []int) {
+	dir, _ := path.Split(list.Name)
+	byName := map[string]widsShard{}
+	for _, w := range shards {
+		byName[dir+w.below(list)] = w
+	}
+	for _, f := range files {
+		w := byName[f.Name]
+		if w.Rows <= 0 || w.Bytes != 0 && w.Bytes != f.Size {
+			return nil
+		}
+		rows = append(rows, w.Rows)
+	}
+	return rows
+}
+
+// fromWids returns the archives beside a list of wids, or nil if the file is none.
+func fromWids(ctx context.Context, list source.File) (*Found, error) {
+	shards := readWids(ctx, list)
+	if len(shards) == 0 {
+		return nil, nil
+	}
+	d := &Found{Files: make([]source.File, len(shards)), Format: format.Named("webdataset")}
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(32) // for the latency of remote storage
+	for i, w := range shards {
+		group.Go(func() (err error) {
+			d.Files[i], err = source.Beside(ctx, list, w.below(list))
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return nil, fmt.Errorf("%s: its archives must lie beside it: %w", list.Name, err)
+	}
+	d.Counts = widsCounts(shards, list, d.Files)
+	return d, nil
+}

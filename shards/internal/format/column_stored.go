@@ -1,0 +1,46 @@
+package format
+
+import (
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// Stored is the type of a Column in the cache and in indexes.
+type Stored struct {
+	Name    string        `json:"name"`
+	Type    batch.Type    `json:"type"`
+	Shape   []int         `json:"shape,omitempty"`
+	Kind    ipcfile.Kind  `json:"kind"`
+	Classes []string      `json:"classes,omitempty"`
+	Unit    time.Duration `json:"unit,omitempty"`
+	Index   bool          `json:"index,omitempty"`
+	Path    []string      `json:"path,omitempty"`
+	Unsure  bool          `json:"unsure,omitempty"`
+	Fault   string        `json:"fault,omitempty"`
+	Note    string        `json:"note,omitempty"`
+}
+
+// Store returns the types of columns. References get the type of their values.
+func Store(columns []Column) (types []Stored) {
+	for _, c := range columns {
+		if c.Kind == "" {
+			c.Type = batch.Float64 // JSON needs one
+		} else if c.Refs() {
+			c.Type, c.Shape = batch.Uint8, ragged
+		}
+		types = append(types, Stored{c.Name, c.Type, c.Shape, c.Kind, c.Classes, c.Unit, c.Index, c.Path, c.Unsure, c.Fault, c.Note})
+	}
+	return types
+}
+
+// Restore returns columns without rows.
+func Restore(types []Stored) (columns []Column) {
+	for _, t := range types {
+		c := Column{Kind: t.Kind, Classes: t.Classes, Unit: t.Unit, Index: t.Index, Path: t.Path, Unsure: t.Unsure, Fault: t.Fault, Note: t.Note}
+		c.Field = batch.Field{Name: t.Name, Type: t.Type, Shape: t.Shape}
+		columns = append(columns, c)
+	}
+	return columns
+}

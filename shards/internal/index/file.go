@@ -1,0 +1,133 @@
+package index
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+const (
+	magic   = "shardfeed-index "
+	version = "1"
+	maxSize = 1 << 30 // of the JSON
+)
+
+// damagedStart matches the start of an index whose magic is damaged.
+var damagedStart = regexp.MustCompile(`^(?s:.{0,20}) sha256:[0-9a-f]{64}\n\x1f`)
+
+// Is reports whether a file is an index, by its first bytes. It may be damaged.
+func Is(head []byte) bool { return bytes.HasPrefix(head, []byte(magic)) || damagedStart.Match(head) }
+
+// Encode returns the content of the file.
+func (x *Index) Encode() ([]byte, error) {
+	text, err := json.Marshal(x)
+	if err = errors.Join(err, x.check()); err != nil {
+		return nil, err
+	} else if len(text) > maxSize {
+		return nil, fmt.Errorf("%d files are too many for an index: run shardfeed convert", len(x.Files.Names))
+	}
+	return seal(text), nil
+}
+
+// seal compresses the JSON, and puts the first line before it.
+func seal(text []byte) []byte {
+	var body bytes.Buffer
+	z := gzip.NewWriter(&body)
+	z.Write(text) // a Buffer doesn't fail
+	z.Close()
+	return fmt.Appendf(nil, "%s%s sha256:%x\n%s", magic, version, sha256.Sum256(body.Bytes()), body.Bytes())
+}
+
+// Read reads an index. A remote one is stored, for the other ranks and for offline use.
+func Read(ctx context.Context, f source.File) (*Index, error) {
+	key := f
+	key.Name += "#whole" // format.Head stores the first bytes under the plain name
+	var x *Index
+	content, err := source.Head(ctx, key, func() ([]byte, error) {
+		r, err := source.Stream(ctx, f)
+		if err != nil {
+			return nil, err
+		}
+		defer r.Close()
+		content, err := io.ReadAll(io.LimitReader(r, maxSize))
+		if err == nil { // so that a damaged one isn't stored
+			x, err = decode(f.Name, content)
+		}
+		return content, err
+	})
+	if err == nil && x == nil {
+		x, err = decode(f.Name, content)
+	}
+	if err != nil {
+		return nil, err
+	}
+	x.File = f
+	x.Located, err = source.Locate(&x.Files, f)
+	return x, err
+}
+
+// ErrOther is the error of ReadFile for a file that isn't known to be an index.
+var ErrOther = errors.New("no index")
+
+// ReadFile reads a local index, without locating its files.
+func ReadFile(name string) (*Index, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, ErrOther
+	}
+	defer f.Close()
+	if head, _ := io.ReadAll(io.NewSectionReader(f, 0, 256)); !Is(head) {
+		return nil, ErrOther
+	}
+	content, err := io.ReadAll(io.LimitReader(f, maxSize))
+	if err != nil {
+		return nil, err
+	}
+	return decode(name, content)
+}
+
+var firstLine = regexp.MustCompile(`^` + magic + `(\d{1,9}) `)
+
+func decode(name string, content []byte) (*Index, error) {
+	line, body, _ := bytes.Cut(content, []byte("\n"))
+	if m := firstLine.FindSubmatch(line); m != nil && string(m[1]) != version {
+		return nil, fmt.Errorf("%s: the index has version %s, and this shardfeed reads version %s: upgrade, or run shardfeed index again", name, m[1], version)
+	}
+	x := &Index{Sum: fmt.Sprintf("%x", sha256.Sum256(body))}
+	err := errors.New("its checksum is wrong")
+	if string(line) == magic+version+" sha256:"+x.Sum {
+		err = x.parse(body)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: the index is damaged: %v: copy it again, or run shardfeed index again", name, err)
+	}
+	return x, nil
+}
+
+func (x *Index) parse(body []byte) error {
+	z, err := gzip.NewReader(bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	size := int64(binary.LittleEndian.Uint32(body[len(body)-4:])) // gzip ends with it
+	if size > min(maxSize, 1100*int64(len(body))) {
+		return fmt.Errorf("it claims to have %d bytes", size)
+	}
+	text := make([]byte, size)
+	if _, err := io.ReadFull(z, text); err != nil {
+		return err
+	} else if err := json.Unmarshal(text, x); err != nil {
+		return err
+	}
+	return x.check()
+}

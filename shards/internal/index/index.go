@@ -1,0 +1,116 @@
+// Package index reads and writes the file that shardfeed index makes. docs/stored-formats.md
+// describes its fields.
+package index
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Index describes a data set, so that it opens without touching its files.
+type Index struct {
+	Format   string           `json:"format"`
+	Made     string           `json:"made"` // a hash of the listing and the options
+	Options  Options          `json:"options"`
+	Files    source.Inventory `json:"files"`
+	Groups   format.Groups    `json:"groups"`
+	Flat     View             `json:"flat"`
+	Whole    *View            `json:"whole,omitempty"` // nil if it is the same
+	Warnings []string         `json:"warnings,omitempty"`
+
+	// Read sets these.
+	File    source.File     `json:"-"` // the index itself
+	Sum     string          `json:"-"` // its SHA-256
+	Located *source.Located `json:"-"`
+}
+
+// Options are those that decide the rows.
+type Options struct {
+	format.Options
+	NoClasses  bool                `json:"no_classes,omitempty"` // whether Classes is empty, and not nil
+	Split      string              `json:"split,omitempty"`
+	Config     string              `json:"config,omitempty"`
+	SkipBad    int                 `json:"skip_bad,omitempty"`
+	Categories map[string][]string `json:"categories,omitempty"`
+	Missing    map[string]string   `json:"missing,omitempty"`
+}
+
+// View is the table that the files make, with flat columns or with whole values.
+type View struct {
+	Columns []format.Stored `json:"columns"`
+	Plan    *format.Plan    `json:"plan,omitempty"`
+	Shards  []int           `json:"shards"`
+	Parts   Parts           `json:"parts"`
+}
+
+// Parts has an element in each list for each format.Part.
+type Parts struct {
+	Groups []int   `json:"groups"`
+	Rows   []int   `json:"rows"`
+	Bytes  []int64 `json:"bytes"`
+}
+
+// Listed returns the number of files without those that were found beside them.
+func (x *Index) Listed() int { return len(x.Files.Names) - x.Files.Beside }
+
+// check fails if the index contradicts itself.
+func (x *Index) check() error {
+	f := format.Named(x.Format)
+	if f == nil {
+		return fmt.Errorf("its format %q is unknown", x.Format)
+	} else if err := x.Files.Check(); err != nil {
+		return err
+	} else if f.IsFolder() && !x.Groups.All || x.Groups.All && x.Groups.Lists != nil {
+		return errors.New("its groups don't fit its format")
+	}
+	for _, list := range x.Groups.Lists {
+		if len(list) == 0 || slices.Min(list) < 0 || slices.Max(list) >= x.Listed() {
+			return errors.New("a group has a file that isn't listed")
+		}
+	}
+	err := x.Flat.check(x.Groups.Len(x.Listed()))
+	if err == nil && x.Whole != nil {
+		err = x.Whole.check(x.Groups.Len(x.Listed()))
+	}
+	return err
+}
+
+func (v *View) check(groups int) error {
+	p, n := v.Parts, len(v.Parts.Groups)
+	switch {
+	case n == 0 || len(v.Columns) == 0 || len(v.Shards) == 0:
+		return errors.New("it has no table")
+	case len(p.Rows) != n || len(p.Bytes) != n:
+		return errors.New("its lists of parts differ in length")
+	case !slices.IsSorted(p.Groups) || p.Groups[0] < 0 || p.Groups[n-1] >= groups:
+		return errors.New("a part has a group that isn't listed")
+	case total(p.Rows) < 0 || total(p.Bytes) < 0 || total(p.Rows) != total(v.Shards):
+		return errors.New("its counts don't add up")
+	}
+	fields := make([]batch.Field, len(v.Columns))
+	for i, c := range v.Columns {
+		fields[i] = batch.Field{Name: fmt.Sprint(i), Type: c.Type, Shape: c.Shape}
+		bytes := slices.Contains([]ipcfile.Kind{ipcfile.Text, ipcfile.Bytes, ipcfile.Image, ipcfile.JSON, ipcfile.Value}, c.Kind) && len(c.Shape) > 0
+		if c.Unit < 0 || c.Kind != "" && c.Kind != ipcfile.Number && (c.Type != batch.Uint8 || c.Kind != ipcfile.Bool && !bytes) {
+			return fmt.Errorf("column %q has an unknown type", c.Name)
+		}
+	}
+	_, err := batch.NewLayout(fields, 1)
+	return err
+}
+
+// total returns the sum of counts, or -1 if one is negative or the sum is too large.
+func total[T int | int64](counts []T) (sum T) {
+	for _, n := range counts {
+		if sum += n; n < 0 || sum < 0 || int64(sum) > 1<<60 {
+			return -1
+		}
+	}
+	return sum
+}

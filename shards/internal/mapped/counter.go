@@ -1,0 +1,28 @@
+package mapped
+
+import "github.com/shardfeed/shardfeed/internal/atomicdir"
+
+// Counter returns a Writer that stores nothing: Rows tells where its shards would end. Call neither
+// Close nor Abort.
+func Counter(cfg WriterConfig) *Writer { return &Writer{Config: cfg, temp: new(atomicdir.Dir)} }
+
+func (w *Writer) counts() bool { return w.dir == "" }
+
+// Rows returns the number of rows in each shard so far.
+func (w *Writer) Rows() (rows []int) {
+	for _, s := range w.index.Shards {
+		rows = append(rows, s.Rows)
+	}
+	if w.shard.rows > 0 || rows == nil {
+		rows = append(rows, w.shard.rows)
+	}
+	return rows
+}
+
+// Close closes the file. A Counter has none.
+func (f *shardFile) Close() (bytes int64, crc uint32, err error) {
+	if f.Writer == nil {
+		return 0, 0, nil
+	}
+	return f.Writer.Close()
+}

@@ -1,0 +1,122 @@
+package source
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+// Inventory lists the files of an index. docs/stored-formats.md describes the fields.
+type Inventory struct {
+	Base     string   `json:"base"`
+	Relative string   `json:"relative,omitempty"`
+	Commit   string   `json:"commit,omitempty"`
+	Names    []string `json:"names"`
+	Sizes    []int64  `json:"sizes"`
+	Versions []string `json:"versions"`
+	Depths   []int    `json:"depths"`
+	Sums     []uint32 `json:"crc32c,omitempty"`
+	Tails    []uint32 `json:"tail_crc32c,omitempty"`
+	Beside   int      `json:"beside,omitempty"`
+}
+
+// NewInventory lists files for an index in the local directory dir. The caller adds the checksums.
+func NewInventory(files []File, dir string) (v Inventory, err error) {
+	cwd, err := filepath.Abs(".")
+	if err != nil {
+		return v, err
+	}
+	absolute := func(name string) string {
+		if IsRemote(name) {
+			return name
+		} else if !filepath.IsAbs(name) {
+			name = filepath.Join(cwd, name)
+		}
+		return filepath.ToSlash(filepath.Clean(name))
+	}
+	for i, f := range files {
+		name, depth := absolute(f.Name), 0
+		switch {
+		case storeOf(name) != storeOf(files[0].Name):
+			return v, fmt.Errorf("%s and %s are in different stores: make an index for each", files[0].Name, f.Name)
+		case !utf8.ValidString(name):
+			return v, fmt.Errorf("the name %q isn't UTF-8: rename the file", name)
+		case len(selectors(f.address)) > 0 && (path.Ext(name) == "" || strings.Contains(name, "?") || i > 0 && f.Name == files[i-1].Name):
+			return v, fmt.Errorf("%s: an index stores no query of a URL: download the files, and index the copies", name)
+		case f.Root != f.Name:
+			depth = strings.Count(filepath.ToSlash(f.Below()), "/") + 1
+		}
+		root := above(name, max(1, depth)) + "/"
+		if i == 0 {
+			v.Base, v.Commit = root, f.commit
+		}
+		for !strings.HasPrefix(root, v.Base) && v.Base != "/" {
+			v.Base = above(v.Base, 2) + "/"
+		}
+		v.Names, v.Sizes, v.Versions, v.Depths = append(v.Names, name), append(v.Sizes, f.Size), append(v.Versions, f.Tag), append(v.Depths, depth)
+	}
+	for i, name := range v.Names {
+		v.Names[i] = strings.TrimPrefix(name, v.Base)
+	}
+	if rel, err := filepath.Rel(absolute(dir), v.Base); err == nil && !IsRemote(v.Base) {
+		v.Relative = filepath.ToSlash(rel)
+	}
+	return v, v.checkNames()
+}
+
+// HasSecret reports whether the URL of the file has more than its name.
+func (f File) HasSecret() bool { return f.address != "" && f.address != f.Name }
+
+// above returns a name without its last n elements.
+func above(name string, n int) string {
+	for range n {
+		name = name[:max(0, strings.LastIndexByte(name, '/'))]
+	}
+	return name
+}
+
+// storeOf returns the start of a URL that names its host, bucket or repository, or "" for a path.
+func storeOf(name string) string {
+	if !IsRemote(name) {
+		return ""
+	} else if _, file, err := parseHub(name); err == nil {
+		return strings.TrimSuffix(name, file)
+	}
+	scheme, rest, _ := strings.Cut(name, "://")
+	host, _, _ := strings.Cut(rest, "/")
+	return scheme + "://" + host + "/"
+}
+
+// Check fails if the inventory is malformed.
+func (v *Inventory) Check() error {
+	n, sums := len(v.Names), len(v.Names)
+	if IsRemote(v.Base) {
+		sums = 0
+	}
+	switch {
+	case v.Beside < 0 || v.Beside >= n:
+		return errors.New("it lists no files")
+	case len(v.Sizes) != n || len(v.Versions) != n || len(v.Depths) != n || len(v.Sums) != sums || len(v.Tails) != sums:
+		return errors.New("its lists of files differ in length")
+	case slices.Min(v.Sizes) < 0 || slices.Max(v.Sizes) > 1<<50:
+		return errors.New("the size of a file is out of range")
+	}
+	return v.checkNames()
+}
+
+func (v *Inventory) checkNames() error {
+	if !strings.HasSuffix(v.Base, "/") || !strings.HasPrefix(v.Base, storeOf(v.Base)) || strings.Contains(v.Base, "/../") || isWeb(v.Base) && webName(v.Base) != v.Base {
+		return fmt.Errorf("%q is not a directory", webName(v.Base))
+	}
+	for i, name := range v.Names {
+		if !fs.ValidPath(name) || !filepath.IsLocal(name) || v.Depths[i] < 0 || v.Depths[i] > strings.Count(name, "/")+1 {
+			return fmt.Errorf("the file %q is outside the directory of the data", name)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,187 @@
+package source
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// Located finds the files of an index, which may have been moved or uploaded with them. Those of a
+// remote index are always on its own host, or in its own bucket or repository.
+type Located struct {
+	*Inventory
+	index  File
+	homes  []home // where the files may be, the most likely first
+	home   memo[home]
+	byName func() map[string]int
+	same   sync.Map // by number, the new tags of local files whose content is unchanged
+}
+
+// home is a directory, with a slash at the end.
+type home struct {
+	dir   string
+	query string // that signs the URLs, with its question mark
+}
+
+// Locate returns the files of a checked inventory, which was read from index. It touches none.
+func Locate(v *Inventory, index File) (_ *Located, err error) {
+	if !IsRemote(index.Name) {
+		if index.Name, err = filepath.Abs(index.Name); err != nil {
+			return nil, err
+		}
+	}
+	l := &Located{Inventory: v, index: index}
+	l.byName = sync.OnceValue(func() map[string]int {
+		numbers := make(map[string]int, len(v.Names))
+		for i, name := range v.Names {
+			numbers[name] = i
+		}
+		return numbers
+	})
+	for _, dir := range l.directories() {
+		if _, query, signed := strings.Cut(index.address, "?"); signed {
+			l.homes = append(l.homes, home{dir, "?" + query}) // some signatures hold for a directory
+		}
+		l.homes = append(l.homes, home{dir: dir})
+	}
+	return l, nil
+}
+
+// directories returns where the files may be.
+func (l *Located) directories() (dirs []string) {
+	store, here := storeOf(l.index.Name), above(filepath.ToSlash(l.index.Name), 1)+"/"
+	if IsRemote(l.Base) && (store == "" || store == storeOf(l.Base)) {
+		return []string{l.Base}
+	}
+	steps := []string{cmp.Or(l.Relative, "."), "."}
+	if l.Relative != "." {
+		steps = append(steps, path.Base(l.Base))
+	}
+	for _, step := range steps {
+		if isWeb(store) {
+			step = escaped(step)
+		}
+		dir := path.Join(here, step)
+		if store != "" {
+			dir = store + path.Join("/", strings.TrimPrefix(here, store), step)[1:]
+		}
+		if dir = strings.TrimSuffix(dir, "/") + "/"; !slices.Contains(dirs, dir) {
+			dirs = append(dirs, dir)
+		}
+	}
+	if dirs[0] == l.Base {
+		return dirs[:1]
+	} else if store == "" {
+		dirs = append(dirs, l.Base)
+	}
+	return dirs
+}
+
+func escaped(name string) string { return (&url.URL{Path: name}).EscapedPath() }
+
+// Dir returns the directory that most likely has the files.
+func (l *Located) Dir() string { return l.homes[0].dir }
+
+// Files returns some files by their numbers. Reading one fails if it differs from the index: see
+// also Confirm.
+func (l *Located) Files(ctx context.Context, numbers []int) ([]File, error) {
+	h, err := l.home.get(ctx, "", nil, func() (*home, error) { return l.probe(ctx, numbers[0]) })
+	if err != nil {
+		return nil, err
+	}
+	files := make([]File, len(numbers))
+	for k, i := range numbers {
+		files[k] = l.file(h, i)
+	}
+	return files, nil
+}
+
+// probe returns the first home that has file i, and prefers one where it has the right size.
+func (l *Located) probe(ctx context.Context, i int) (other *home, err error) {
+	if len(l.homes) == 1 {
+		return &l.homes[0], nil
+	}
+	for k := range l.homes {
+		f := l.file(&l.homes[k], i)
+		var found File
+		if f.pin = nil; isWeb(f.Name) {
+			found, err = only(network.web.find(ctx, nil, f.address))
+		} else {
+			found, err = Beside(ctx, f, path.Base(f.Name))
+		}
+		switch {
+		case err == nil && found.Size == f.Size:
+			return &l.homes[k], nil
+		case err == nil:
+			other = cmp.Or(other, &l.homes[k])
+		case IsRemote(f.Name) && !errors.Is(err, fs.ErrNotExist) && !rejected(err):
+			return nil, err
+		}
+	}
+	if other != nil {
+		return other, nil
+	}
+	advice := "keep the index beside its files, or make it again"
+	if IsRemote(l.index.Name) {
+		advice = "a remote index reads only from its own host or bucket: put it beside its files, or open a local copy of it"
+	}
+	return nil, fmt.Errorf("the index %s lists %s%s, which isn't beside it (%v): %s", l.index.Name, l.Base, l.Names[i], err, advice)
+}
+
+func (l *Located) file(h *home, i int) File {
+	name, inURL := l.Names[i], l.Names[i]
+	if !isWeb(l.Base) {
+		inURL = escaped(name)
+	} else if plain, err := url.PathUnescape(name); err == nil && fs.ValidPath(plain) && !isWeb(h.dir) {
+		name = plain
+	}
+	f := File{Name: h.dir + name, Size: l.Sizes[i], Tag: l.Versions[i], commit: cmp.Or(l.index.commit, l.Commit), listing: l.index.listing}
+	f.Root, f.pin = above(f.Name, l.Depths[i]), &pin{Located: l, number: i, at: h}
+	if isWeb(h.dir) {
+		f.address = h.dir + inURL + h.query
+		if u, err := url.Parse(l.index.address); err == nil && u.User != nil {
+			f.address = strings.Replace(f.address, "://", "://"+u.User.String()+"@", 1)
+		}
+	}
+	return f
+}
+
+// beside implements Beside for a file of an index, which also lists the files beside it.
+func (p *pin) beside(name string) (File, error) {
+	name = path.Join(path.Dir(p.Names[p.number]), name)
+	i, ok := p.byName()[name]
+	if !ok {
+		return File{}, none(p.at.dir + name)
+	}
+	return p.file(p.at, i), nil
+}
+
+// FirstName returns the name that the file had when it was listed or indexed.
+func (f File) FirstName() string {
+	if f.pin == nil {
+		return f.Name
+	}
+	return f.pin.Base + f.pin.Names[f.pin.number]
+}
+
+type besideKey struct{}
+
+// WatchBeside returns a context in which Beside passes each file that it finds to found.
+func WatchBeside(ctx context.Context, found func(File)) context.Context {
+	return context.WithValue(ctx, besideKey{}, found)
+}
+
+func foundBeside(ctx context.Context, f File, err error) (File, error) {
+	if found, ok := ctx.Value(besideKey{}).(func(File)); ok && err == nil {
+		found(f)
+	}
+	return f, err
+}

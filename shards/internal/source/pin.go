@@ -1,0 +1,181 @@
+package source
+
+import (
+	"context"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"slices"
+	"sync"
+)
+
+// A file that was copied or uploaded has another tag than its index knows. Its checksums then tell
+// whether it is the same.
+
+// tailBytes is how much of the end of a file has a checksum of its own. Indexes depend on it.
+const tailBytes = 4096
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// pin ties a file to its entry in an index, and sums up the bytes that were downloaded.
+type pin struct {
+	*Located
+	number int
+	at     *home
+
+	mu     sync.Mutex
+	begun  bool
+	unseen [][2]int64 // the start and the end of each gap
+	sum    uint32     // of the bytes outside the gaps
+	tail   bool       // whether the end has matched
+	wrong  bool
+}
+
+// uploaded reports whether f is remote, and was local when it was indexed.
+func (f File) uploaded() bool { return f.pin != nil && IsRemote(f.Name) && !IsRemote(f.pin.Base) }
+
+func (p *pin) differs(why string) error {
+	return fmt.Errorf("%w in the index %s: %s: restore the file, or run shardfeed index again", errChanged, p.index.Name, why)
+}
+
+// checkIndexed compares what a server says about a file with the index.
+func (f File) checkIndexed(size int64, tag string) error {
+	if size != f.Size {
+		return f.pin.differs(fmt.Sprintf("it had %d bytes, and has %d", f.Size, size))
+	} else if tag != f.Tag && !f.uploaded() {
+		return f.pin.differs(fmt.Sprintf("it had the tag %q, and has %q", f.Tag, tag))
+	}
+	return nil
+}
+
+// Sum returns the CRC-32C of a file.
+func Sum(ctx context.Context, f File) (uint32, error) { return sumFrom(ctx, f, 0) }
+
+// TailSum returns the CRC-32C of the end of a file.
+func TailSum(ctx context.Context, f File) (uint32, error) {
+	return sumFrom(ctx, f, max(0, f.Size-tailBytes))
+}
+
+func sumFrom(ctx context.Context, f File, off int64) (uint32, error) {
+	r, err := Open(ctx, f)
+	if err != nil {
+		return 0, err
+	}
+	defer r.Close()
+	sum := crc32.New(castagnoli)
+	_, err = io.CopyBuffer(sum, io.NewSectionReader(r, off, f.Size-off), make([]byte, min(f.Size-off+1, 256<<10)))
+	return sum.Sum32(), err
+}
+
+// Current compares a local file with its index, and returns it with the tag that it has now. It
+// returns other files as they are.
+func Current(ctx context.Context, f File) (File, error) {
+	p := f.pin
+	if p == nil || IsRemote(f.Name) {
+		return f, nil
+	}
+	info, err := os.Stat(f.Name)
+	if err != nil {
+		return f, fmt.Errorf("%w: the index %s lists it", err, p.index.Name)
+	} else if !info.Mode().IsRegular() {
+		return f, fmt.Errorf("%s %w", f.Name, p.differs("it is no regular file"))
+	} else if err := f.checkIndexed(info.Size(), f.Tag); err != nil {
+		return f, fmt.Errorf("%s %w", f.Name, err)
+	}
+	now := describe(f.Name, info)
+	if same, _ := p.same.Load(p.number); now.Tag == f.Tag || same == now.Tag {
+		return now, nil
+	}
+	if sum, err := Sum(ctx, now); err != nil {
+		return f, err
+	} else if sum != p.Sums[p.number] {
+		return f, fmt.Errorf("%s %w", f.Name, p.differs("it has another checksum"))
+	}
+	p.same.Store(p.number, now.Tag)
+	return now, nil
+}
+
+// saw takes downloaded bytes, in any order. It fails once they prove that an uploaded file differs.
+func (f File) saw(b []byte, off int64) error {
+	if !f.uploaded() {
+		return nil
+	}
+	p, end := f.pin, off+int64(len(b))
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.begun {
+		p.begun, p.unseen = true, [][2]int64{{0, f.Size}}
+	}
+	var left [][2]int64
+	for _, gap := range p.unseen {
+		from, to := max(gap[0], off), min(gap[1], end)
+		if from >= to {
+			left = append(left, gap)
+			continue
+		}
+		p.sum ^= shifted(crc32.Checksum(b[from-off:to-off], castagnoli), f.Size-to)
+		left = append(left, [2]int64{gap[0], from}, [2]int64{to, gap[1]})
+	}
+	p.unseen = slices.DeleteFunc(left, func(gap [2]int64) bool { return gap[0] == gap[1] })
+	if tail := max(0, f.Size-tailBytes); off <= tail && end == f.Size {
+		p.tail, p.wrong = true, p.wrong || crc32.Checksum(b[tail-off:], castagnoli) != p.Tails[p.number]
+	}
+	if p.wrong || len(p.unseen) == 0 && p.sum != p.Sums[p.number] {
+		return p.differs("it has another checksum")
+	}
+	return nil
+}
+
+// shifted returns what a range with this CRC adds to the CRC of its file, if n bytes follow it:
+// the product with x^(8n) modulo the polynomial. The highest bit stands for x^0.
+func shifted(crc uint32, n int64) uint32 {
+	times := func(a, b uint32) (product uint32) {
+		for ; a != 0; a, b = a<<1, b>>1^(b&1)*crc32.Castagnoli {
+			product ^= (a >> 31) * b
+		}
+		return product
+	}
+	for power := uint32(1 << (31 - 8)); n > 0; n, power = n>>1, times(power, power) {
+		if n&1 == 1 {
+			crc = times(crc, power)
+		}
+	}
+	return crc
+}
+
+// Confirm compares an uploaded file with its index after some of it was read. If that was nearly
+// all, it reads the rest and compares all. Otherwise it compares the end.
+func Confirm(ctx context.Context, f File) error {
+	if !f.uploaded() {
+		return nil
+	} else if err := f.saw(nil, 0); err != nil {
+		return fmt.Errorf("%s: %w", f.Name, err)
+	}
+	f.pin.mu.Lock()
+	gaps, tail, size := f.pin.unseen, f.pin.tail, int64(0)
+	f.pin.mu.Unlock()
+	for _, gap := range gaps {
+		size += gap[1] - gap[0]
+	}
+	much := size > min(f.Size/50+tailBytes, 1<<20) || len(gaps) > 16
+	if size == 0 || much && tail {
+		return nil
+	} else if much {
+		gaps = [][2]int64{{max(0, f.Size-tailBytes), f.Size}}
+	}
+	r, err := Open(ctx, f)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	for _, gap := range gaps {
+		b := make([]byte, gap[1]-gap[0])
+		if n, err := r.ReadAt(b, gap[0]); n < len(b) {
+			return err
+		} else if err := f.saw(b, gap[0]); err != nil {
+			return fmt.Errorf("%s: %w", f.Name, err)
+		}
+	}
+	return nil
+}
