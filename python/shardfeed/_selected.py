@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 import numpy
-from pyarrow import types
+from pyarrow import types  # type: ignore[import-untyped]
 
 from ._datasets import _outside, _own_files, formatted
 
@@ -17,8 +17,8 @@ def selected(dataset: Any, options: Mapping[str, Any]) -> tuple[list[Any], Any] 
     Return None if nothing is selected, or if the rows have to be copied. They have to if the
     other rows could change how they are read: with nulls, categories or lists in lists.
     """
-    from datasets import Dataset
-    from datasets.table import MemoryMappedTable, concat_tables
+    from datasets import Dataset  # type: ignore[import-untyped]
+    from datasets.table import MemoryMappedTable, concat_tables  # type: ignore[import-untyped]
 
     if dataset._format_kwargs or not len(dataset) or options.get("types"):
         return None
@@ -31,7 +31,7 @@ def selected(dataset: Any, options: Mapping[str, Any]) -> tuple[list[Any], Any] 
         tables.append(table)
         ranges.append((start, start + len(block)))
         first += len(table)
-    if dataset._indices is None and first == len(dataset):
+    if dataset._indices is None and first == len(dataset) and _own_files(dataset)[0]:
         return None
     names = [name for name in dataset.column_names if options.get("matrices") or _is_read(name, options.get("columns"))]
     if not all(_is_plain(chunk) for table in tables for name in names for chunk in table.column(name).chunks):

@@ -4,6 +4,7 @@ import inspect
 import json
 import re
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -45,6 +46,18 @@ def test_docs(page, table, tmp_path, monkeypatch):
     if page == "docs/python.md":
         assert names["right"] == 100
     names.clear()  # ends its Loaders
+
+
+def test_datasets_page(tmp_path, monkeypatch):
+    pandas = pytest.importorskip("pandas")
+    monkeypatch.chdir(tmp_path)
+    Path("raw").mkdir()
+    pandas.DataFrame({"text": ["a" * n for n in range(1, 101)], "score": [0, 1] * 50, "label": [0] * 80 + [1] * 20}).to_parquet("raw/a.parquet")
+    shardfeed.write("code", [{"input_ids": [1] * n} for n in range(1, 21)])
+    names = {"tokenize": lambda row: {"input_ids": list(row["text"].encode())}, "model": lambda labels, **_: SimpleNamespace(loss=labels.shape)}
+    run("docs/datasets.md", names)
+    assert names["loss"] == (3, 4096) and len(names["balanced"]) == 45
+    names.clear()
 
 
 @pytest.mark.parametrize("page, batches", [("README.md", 16), ("python/README.md", 2)])

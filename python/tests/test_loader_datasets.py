@@ -68,7 +68,7 @@ def test_changed(saved, copies):
     ]:
         for _ in range(2):
             assert rows(changed) == list(changed["x"])
-    assert len(copies()) == 8  # map has written files that are read in place
+    assert len(copies()) == 3  # of the renamed and added columns, and of the rows in memory
 
 
 def test_columns(saved):
@@ -100,11 +100,16 @@ def test_format_that_changes_values(tmp_path, saved, options):
     assert next(iter(make(tmp_path / "written", shuffle=False)))["x"].tolist() == [data[0]["x"]]
 
 
+def renamed(saved, indices):
+    """Return rows that have to be copied."""
+    return saved.select(indices).rename_column("y", "z")
+
+
 def test_ranks_share_a_copy(saved, copies, monkeypatch):
     calls = []
     save = datasets.Dataset.save_to_disk
     monkeypatch.setattr(datasets.Dataset, "save_to_disk", lambda *args: (calls.append(args), save(*args)))
-    data = saved.select([5, 3, 9])
+    data = renamed(saved, [5, 3, 9])
     with ThreadPoolExecutor(4) as pool:
         assert list(pool.map(rows, [data] * 4)) == [[5, 3, 9]] * 4
     assert len(calls) == len(copies()) == 1
@@ -115,21 +120,21 @@ def size_of(folder):
 
 
 def test_copies_make_room(tmp_path, saved, copies, monkeypatch):
-    rows(saved.select([1]))
+    rows(renamed(saved, [1]))
     (old,) = copies()
     os.utime(old / "about.json", (0, 0))
-    rows(saved.select([2]))
+    rows(renamed(saved, [2]))
     assert old in copies() and len(copies()) == 2
     monkeypatch.setenv("SHARDFEED_CACHE_SIZE", str(size_of(old) * 3 // 2))
-    rows(saved.select([3]))
+    rows(renamed(saved, [3]))
     assert old not in copies() and len(copies()) == 2
 
 
 def test_copies_make_room_for_others(tmp_path, saved, copies, monkeypatch):
-    rows(saved.select([1]))
+    rows(renamed(saved, [1]))
     (old,) = copies()
     os.utime(old / "about.json", (0, 0))
-    rows(saved.select([2]))
+    rows(renamed(saved, [2]))
     size = size_of(old)
     (tmp_path / "new.jsonl").write_text('{"x": 3}\n' + "\n" * 5000)
     monkeypatch.setenv("SHARDFEED_CACHE_SIZE", str(5009 + size * 3 // 2))
@@ -138,17 +143,17 @@ def test_copies_make_room_for_others(tmp_path, saved, copies, monkeypatch):
 
 
 def test_copy_in_use_stays(saved, copies, monkeypatch):
-    loader = make(saved.select([4]))
+    loader = make(renamed(saved, [4]))
     (used,) = copies()
     monkeypatch.setenv("SHARDFEED_CACHE_SIZE", "1B")
     with pytest.warns(UserWarning, match="has room for 1 B"):
-        assert rows(saved.select([2])) == [2]
+        assert rows(renamed(saved, [2])) == [2]
     assert used in copies()
     assert next(iter(loader))["x"].tolist() == [4]
 
 
 def test_failed_and_damaged_copies(saved, copies, monkeypatch):
-    data = saved.select([5, 3])
+    data = renamed(saved, [5, 3])
     with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
         patch.setattr(datasets.Dataset, "save_to_disk", lambda *_: 1 / 0)
         rows(data)

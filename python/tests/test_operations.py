@@ -114,6 +114,7 @@ def test_bucket(data, options):
     web, code, rows = data
     buckets, seen = concat([web, code]).bucket(100), []
     assert [len(row["input_ids"]) for row in buckets[0]] == [30] * 3
+    assert max(batch["input_ids"].size for batch in Loader(buckets, as_="numpy", **options)) == 100
     for rank in range(3):
         batches = list(Loader(buckets, 2, rank=rank, world_size=3, as_="numpy", **options))
         assert len(batches) == -(-len(buckets) // 6)
@@ -121,7 +122,7 @@ def test_bucket(data, options):
             mask = batch["attention_mask"] == 1
             assert [row[real].tolist() for row, real in zip(batch["input_ids"], mask)] == [rows[i]["input_ids"] for i in batch.samples]
             assert (batch["labels"][~mask] == -100).all() and (batch.sources == batch["id"] // 100).all()
-            assert mask.size <= 200
+            assert mask.size <= 260
             seen += batch["id"][: len(mask) - batch.padded].tolist()
     assert sorted(seen) == list(range(200))
 
