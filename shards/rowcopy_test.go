@@ -153,6 +153,22 @@ func TestRowCopyIsNeverStale(t *testing.T) {
 	}
 }
 
+func TestCloseEndsRowCopy(t *testing.T) {
+	c, dir := newRowCache(t), narrowTable(500).write(t, 0, 0)
+	now := time.Now().Round(time.Second) // the copy waits for such a timestamp to pass
+	c.ok(os.Chtimes(filepath.Join(dir, "part-00000.arrow"), now, now))
+	table := open(t, dir, shards.Options{Cache: c.dir})
+	for files := []string(nil); files == nil; files, _ = filepath.Glob(filepath.Join(c.dir, "*", "*rows*")) {
+		if sameRows(t, table, table, []int{9, 1}); time.Since(now) > time.Minute {
+			t.Fatal("no copy was started")
+		}
+	}
+	c.ok(table.Close())
+	if left, _ := os.ReadDir(c.dir); len(left) > 0 && time.Since(now) < 2*time.Second {
+		t.Errorf("%v is left", left)
+	}
+}
+
 func TestRowCopyKeepsTheBudget(t *testing.T) {
 	c, rows := newRowCache(t), narrowTable(500)
 	a, b, one := rows.write(t, 0, 0), rows.write(t, 0, 0), shards.Options{CacheSize: 60_000}

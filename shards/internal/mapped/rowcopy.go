@@ -10,6 +10,7 @@ import (
 	"os"
 	"runtime"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -99,6 +100,19 @@ func (c *rowCopy) checkShards() error {
 	return nil
 }
 
+// unsettled returns for how long a new shard could still be written without getting another
+// timestamp. Some file systems store only seconds.
+func (c *rowCopy) unsettled() (wait time.Duration) {
+	for _, s := range c.table.shards {
+		modified, tick := s.Info().ModTime(), 10*time.Millisecond
+		if modified.Nanosecond() == 0 {
+			tick = 2 * time.Second
+		}
+		wait = max(wait, tick-time.Since(modified).Abs())
+	}
+	return wait
+}
+
 // open maps a file, if it has the right seal.
 func (c *rowCopy) open(ctx context.Context, f *os.File) (err error) {
 	if c.file, err = mmap.Map(f); err != nil {
@@ -120,6 +134,10 @@ func (c *rowCopy) intact() bool { return bytes.Equal(c.data[c.size:], c.seal) }
 
 // write writes the rows and the seal.
 func (c *rowCopy) write(ctx context.Context, f *os.File) error {
+	select {
+	case <-time.After(c.unsettled()):
+	case <-ctx.Done():
+	}
 	size := c.packing.Size
 	seal, err := c.sealOf(ctx, func(begin, end int, buffer *[]byte) ([]byte, error) {
 		if *buffer == nil {
