@@ -78,26 +78,9 @@ def compare_parquet() -> None:
                 print(f"{name} in Parquet: the first epoch takes {first / scan:.2f} times as long as pyarrow's scan, later ones {later / from_arrow:.2f} times as long as from Arrow")
 
 
-def compare_take() -> None:
-    """Read a table in random order, beside np.take on the same numbers in one matrix."""
-    numbers = rng.random((2_000_000, 40), np.float32)
-    rows = rng.permutation(len(numbers))
-    with tempfile.TemporaryDirectory() as folder:
-        os.environ["SHARDFEED_CACHE"] = folder
-        pq.write_table(pa.table({f"c{i}": column for i, column in enumerate(numbers.T)}), f"{folder}/data.parquet")
-        columns = Loader(f"{folder}/data.parquet", batch_size=2048)
-        matrix = Loader(f"{folder}/data.parquet", batch_size=2048, matrices={"x": None})
-        for loader in columns, matrix:
-            seconds(loader)  # which decodes the data, or maps it
-        for _ in range(3):
-            take = seconds(np.take(numbers, rows[i : i + 2048], axis=0) for i in range(0, len(rows), 2048))
-            print(f"a table of 40 columns: {take / seconds(columns):.2f} times as fast as np.take, {take / seconds(matrix):.2f} times as one matrix")
-
-
 def main() -> None:
     datasets.disable_progress_bars()
     compare_parquet()
-    compare_take()
     for name, columns in SETS.items():
         with tempfile.TemporaryDirectory() as folder:
             features = datasets.Features({column: kind for column, (_, kind) in columns.items()})

@@ -25,6 +25,7 @@ type benchOptions struct {
 	against string // file with results of an earlier run
 	plot    string // directory for pictures
 	draw    string // file with results to draw
+	recipes recipeOptions
 
 	earlier []bench.Result // from against
 }
@@ -44,15 +45,26 @@ The first run writes test data below the user's cache directory, or --dir.
 Every byte of an epoch is verified before its speed is measured.
 
 With --against the exit status is 1 if a ratio is worse than in an earlier run,
-beyond noise.`,
+beyond noise.
+
+With --recipes it measures whole recipes in a Python loop beside other loaders,
+which bench/peers/setup installs, and prints Markdown tables. Then --list,
+--clean, --json, --plot and --draw apply to the recipes, and --time is 1.2s by
+default.`,
 		Example: `  shardfeed bench --list
   shardfeed bench --workload image --measure load
   shardfeed bench --json >today.jsonl
   shardfeed bench --against today.jsonl --plot pictures
-  shardfeed bench --draw today.jsonl --plot pictures`,
+  shardfeed bench --draw today.jsonl --plot pictures
+  shardfeed bench --recipes --plot pictures`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := b.recipes.check(cmd.Flags()); err != nil {
+				return usageError{err}
+			}
 			switch {
+			case cmd.Flags().Changed("recipes"):
+				return b.runRecipes(cmd.Context(), cmd.Flags(), list, clean)
 			case rank:
 				return bench.Rank(cmd.Context())
 			case list:
@@ -81,6 +93,7 @@ beyond noise.`,
 	f.Uint64Var(&b.Seed, "seed", 1, "seed of the data and the sample order")
 	f.StringVar(&b.Dir, "dir", "", "directory for the data (default shardfeed/bench in the user's cache directory)")
 	addPeers(f, &b.Config)
+	b.recipes.add(f)
 	f.BoolVar(&b.json, "json", false, "print a JSON object for each result")
 	f.StringVar(&b.against, "against", "", "compare with earlier results, from a file written with --json")
 	f.StringVar(&b.plot, "plot", "", "directory for pictures of the results, as PNG and SVG")

@@ -35,15 +35,19 @@ func drawBench(dir string, results []bench.Result) (err error) {
 		if len(some) == 0 {
 			continue
 		}
-		panels, height := p.panels(some), 0.0
-		for _, panel := range panels {
-			height = max(height, panel.Height())
-		}
-		png, svg, drawn := chart.Draw(panels, p.columns, p.width, height)
-		name := filepath.Join(dir, p.name)
-		err = errors.Join(err, drawn, replace(name+".png", png), replace(name+".svg", svg))
+		err = errors.Join(err, drawPanels(filepath.Join(dir, p.name), p.panels(some), p.columns, p.width))
 	}
 	return err
+}
+
+// drawPanels writes NAME.png and NAME.svg.
+func drawPanels(name string, panels []chart.Panel, columns int, width float64) error {
+	height := 0.0
+	for _, panel := range panels {
+		height = max(height, panel.Height())
+	}
+	png, svg, err := chart.Draw(panels, columns, width, height)
+	return errors.Join(err, replace(name+".png", png), replace(name+".svg", svg))
 }
 
 // isPeer reports whether r compares shardfeed with another system. In the results

@@ -1,0 +1,106 @@
+"""The program behind `shardfeed bench --recipes`, which documents and passes the arguments."""
+
+from __future__ import annotations
+
+import argparse
+import importlib
+import json
+import os
+import shutil
+import signal
+import sys
+import tempfile
+import time
+from pathlib import Path
+from typing import Any
+
+from . import contest, images, remote, report, store, tables, tokens, user_code
+from .recipe import Job
+
+RECIPES = {recipe.name: recipe for module in (images, remote, tokens, tables, user_code) for recipe in module.RECIPES}
+INCOMPLETE = 3  # the exit status if shardfeed itself has no result in a recipe
+OFFLINE = {
+    "AWS_EC2_METADATA_DISABLED": "true",
+    "ENABLE_PYGRAIN_PROMETHEUS_TELEMETRY": "false",
+    "HF_HUB_DISABLE_TELEMETRY": "1",
+    "HF_HUB_OFFLINE": "1",
+    "LITDATA_DISABLE_VERSION_CHECK": "1",
+}
+
+
+def load(file: Path) -> dict[str, Any]:
+    try:
+        results = json.loads(file.read_text())["recipes"]
+        report.markdown(results)  # which needs all fields
+        return {result["name"]: result for result in results}
+    except (OSError, ValueError, KeyError, TypeError) as error:
+        sys.exit(f"{file} has no results of recipes: name another file ({error!r})")
+
+
+def in_order(results: dict[str, Any]) -> list[Any]:
+    return [results[name] for name in {**RECIPES, **results} if name in results]
+
+
+def save(file: Path, results: dict[str, Any]) -> None:
+    draft = file.with_name(f"{file.name}.{os.getpid()}")
+    draft.write_text(json.dumps({"recipes": in_order(results)}, indent=1) + "\n")
+    draft.replace(file)
+
+
+def run(args: argparse.Namespace) -> None:
+    results = load(args.results) if args.results.exists() else {}
+    args.root.mkdir(parents=True, exist_ok=True)
+    save(args.results, results)  # fail now if it can't be written
+    (args.root / "log.txt").write_text("")
+    os.environ.update(OFFLINE)
+    for module in "torch", "torchvision.transforms.v2":  # once, for all forked processes
+        importlib.import_module(module)
+    for name in args.names or RECIPES:
+        contest.say(f"{name}: {RECIPES[name].title}")
+        job, began = Job(args.root, Path(tempfile.mkdtemp(dir=args.root)), args.seconds, args.tiny), time.monotonic()
+        try:
+            results[name] = contest.measure(RECIPES[name], job, args.rounds, results.get(name, {}))
+        finally:
+            shutil.rmtree(job.scratch)
+        save(args.results, results)
+        for system, why in results[name]["missing"].items():
+            contest.say(f"  left out: {system}: {why}; see {args.root / 'log.txt'}")
+        contest.say(f"  saved in {args.results} after {time.monotonic() - began:.0f} s")
+    if any("shardfeed" in results[name]["missing"] for name in args.names or RECIPES):
+        sys.exit(INCOMPLETE)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("action", choices=["run", "print", "list", "clean"])
+    parser.add_argument("names", nargs="*")
+    for option, kind in ("--root", Path), ("--results", Path), ("--rounds", int), ("--seconds", float):
+        parser.add_argument(option, type=kind, required=True)
+    parser.add_argument("--tiny", action="store_true")
+    args = parser.parse_args()
+    for name in set(args.names) - set(RECIPES):
+        sys.exit(f'no recipe is called "{name}": there are {", ".join(RECIPES)}')
+    if args.action == "list":
+        for recipe in RECIPES.values():
+            print(f"{recipe.name:12}{recipe.title} ({', '.join(system.name for system in recipe.systems)})")
+    elif args.action == "clean":
+        print(f"{store.clean(args.root) // 10**6} MB removed from {args.root}")
+    elif args.action == "print":
+        print(report.markdown(in_order(load(args.results))))
+    else:
+        run(args)
+
+
+def interrupt(number: int, frame: object) -> None:
+    for other in signal.SIGINT, signal.SIGTERM:  # a second signal must not leave processes suspended
+        signal.signal(other, signal.SIG_IGN)
+    sys.exit(128 + number)
+
+
+if __name__ == "__main__":
+    for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
+        signal.signal(number, interrupt)
+    try:
+        main()
+    except OSError as error:
+        sys.exit(str(error))

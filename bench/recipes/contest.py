@@ -1,0 +1,108 @@
+"""Finds each system's best setting, lets the systems take turns, and pairs their results."""
+
+from __future__ import annotations
+
+import importlib
+import importlib.metadata
+import sys
+from contextlib import ExitStack
+from statistics import median
+from typing import Any
+
+from .recipe import CORES, Job, Recipe, Setting, System, Turn
+from .runner import Failure, Runner
+
+
+def say(text: str) -> None:
+    print(text, file=sys.stderr, flush=True)
+
+
+def describe(setting: Setting) -> str:
+    return ", ".join(f"{key}={value}" for key, value in setting.items())
+
+
+def cost(turn: Turn) -> float:
+    """Return what the best setting minimizes: the time a sample, or else the first figure."""
+    return sum(1 / figure.value for figure in turn.values() if figure.unit.endswith("/s")) or next(iter(turn.values())).value
+
+
+def take_turn(recipe: Recipe, runner: Runner) -> Turn:
+    turn = runner.turn()
+    if recipe.cold:
+        runner.close()
+    return turn
+
+
+def enter(recipe: Recipe, system: System, job: Job, earlier: dict[str, Any], stack: ExitStack) -> tuple[Runner, dict[str, Any]]:
+    """Return a runner with the system's best setting, and a record of the search. An earlier record saves the search."""
+    try:
+        version = "" if system.package == "shardfeed" else importlib.metadata.version(system.package)
+        if system.module:
+            importlib.import_module(system.module)
+    except (ImportError, OSError) as error:
+        raise Failure(f"not installed; run bench/peers/setup ({error})") from error
+    runners = {describe(setting): Runner(system.run, job, setting, recipe.spawn) for setting in system.settings}
+    for runner in runners.values():
+        stack.callback(runner.close)
+    if (earlier.get("version"), earlier.get("cores"), set(earlier.get("costs", ()))) == (version, CORES, set(runners)):
+        return runners[earlier["setting"]], earlier
+    costs: dict[str, float] = {}
+    failed: dict[str, str] = {}
+    best = next(iter(runners))
+    if len(runners) > 1:
+        for name, runner in runners.items():
+            try:
+                costs[name] = cost(take_turn(recipe, runner))
+            except Failure as failure:
+                failed[name] = str(failure)
+        if not costs:
+            raise Failure(failed[best])
+        best = min(costs, key=costs.__getitem__)
+        for name in runners.keys() - {best}:
+            runners[name].close()
+    return runners[best], {"version": version, "cores": CORES, "setting": best, "costs": costs, "failed": failed}
+
+
+def pair(turns: dict[str, list[Turn]]) -> list[dict[str, Any]]:
+    """Return a row for each figure. A ratio says how many times as good shardfeed was in the same round."""
+    rows: dict[str, dict[str, Any]] = {}
+    for system, own in turns.items():
+        for name, first in own[0].items():
+            figures = [turn[name] for turn in own]
+            values = [figure.value for figure in figures]
+            entry: dict[str, Any] = {"name": system, "median": median(values), "values": values}
+            if first.cpu is not None:
+                entry.update({key: median(getattr(figure, key) for figure in figures) for key in ("cpu", "serial")})
+            base = [turn[name].value for turn in turns.get("shardfeed", ()) if name in turn]
+            if system != "shardfeed" and base and all(base + values) and first.unit != "%":
+                entry["ratios"] = [a / b if first.unit.endswith("/s") else b / a for a, b in zip(base, values)]
+            rows.setdefault(name, {"figure": name, "unit": first.unit, "systems": []})["systems"].append(entry)
+    return list(rows.values())
+
+
+def measure(recipe: Recipe, job: Job, rounds: int, earlier: dict[str, Any]) -> dict[str, Any]:
+    """Run a recipe and return its result. earlier is its last result, or empty."""
+    runners, searches, missing = {}, {}, {}
+    with ExitStack() as stack:
+        systems = recipe.systems
+        try:
+            recipe.data(job)
+            stack.enter_context(recipe.around(job))
+        except Failure as failure:
+            systems, missing = [], {system.name: str(failure) for system in systems}
+        for system in systems:
+            try:
+                known = earlier.get("searches", {}).get(system.name, {})
+                runners[system.name], searches[system.name] = enter(recipe, system, job, known, stack)
+            except Failure as failure:
+                missing[system.name] = str(failure)
+        turns: dict[str, list[Turn]] = {name: [] for name in runners}
+        for number in range(rounds):
+            say(f"  round {number + 1} of {rounds}")
+            for name in list(turns)[:: -1 if number % 2 else 1]:
+                try:
+                    turns[name].append(take_turn(recipe, runners[name]))
+                except Failure as failure:
+                    missing[name] = str(failure)
+                    del turns[name]
+    return {"name": recipe.name, "title": recipe.title, "rows": pair(turns), "searches": searches, "missing": missing}

@@ -1,0 +1,82 @@
+"""Measures the time and memory of this process and its descendants."""
+
+from __future__ import annotations
+
+import itertools
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import psutil
+
+from .recipe import CORES, Figure, Job, Turn
+
+
+def family(pid: int | None = None) -> list[Any]:
+    process = psutil.Process(pid)
+    return [process, *process.children(recursive=True)]
+
+
+def cpu_seconds() -> float:
+    total = 0.0
+    for process in family():
+        with suppress(psutil.NoSuchProcess):
+            total += sum(process.cpu_times()[:4])  # user and system, also of children that have ended
+    return total
+
+
+def memory() -> Figure:
+    """Return the anonymous and shared memory, with each page counted once. Mapped files don't count."""
+    kib = 0
+    for process in family():
+        with suppress(FileNotFoundError, ProcessLookupError):
+            lines = Path(f"/proc/{process.pid}/smaps_rollup").read_text().splitlines()
+            kib += sum(int(line.split()[1]) for line in lines if line.startswith(("Pss_Anon:", "Pss_Shmem:")))
+    return Figure(kib * 1024 / 1e6, "MB")
+
+
+class Meter:
+    """A stopwatch that starts when it is created."""
+
+    def __init__(self) -> None:
+        self.cpu, self.loop, self.began = cpu_seconds(), time.thread_time(), time.perf_counter()
+
+    def seconds(self) -> float:
+        return time.perf_counter() - self.began
+
+    def rate(self, samples: float, noun: str) -> Figure:
+        seconds, loop = self.seconds(), time.thread_time() - self.loop
+        cpu = max(loop, cpu_seconds() - self.cpu)  # which has steps of 10 ms
+        return Figure(samples / seconds, f"{noun}/s", cpu / samples, loop / cpu)
+
+
+def epochs(loader: Iterable[Any]) -> Iterator[Any]:
+    while True:
+        yield from loader
+
+
+def consume(batches: Iterator[Any], seconds: float, burst: int = 1) -> int:
+    """Take batches for some time, and return their number, which is a multiple of burst."""
+    end, count = time.perf_counter() + seconds, 0
+    while not count or count % burst or time.perf_counter() < end:
+        next(batches)
+        count += 1
+    return count
+
+
+def stretches(job: Job, batches: Iterator[Any], size: float, noun: str) -> Iterator[Turn]:
+    """Yield the speed of endless batches of a size, for one stretch after another."""
+    consume(batches, job.seconds / 3)  # batches that are ready already don't count
+    while True:
+        consume(batches, job.seconds / 10)
+        meter = Meter()
+        count = consume(batches, job.seconds, 2 * CORES)  # up to that many workers finish at about the same time
+        yield {"": meter.rate(size * count, noun)}
+
+
+def steady(job: Job, batches: Iterator[Any], size: int, noun: str, check: Callable[[Iterable[Any]], None]) -> Iterator[Turn]:
+    """Check the first batches, and measure the rest."""
+    check(itertools.islice(batches, 4))
+    return stretches(job, batches, size, noun)

@@ -1,0 +1,78 @@
+"""Generated photos whose pixels show what a loader has done to them.
+
+Red rises from left to right, green from top to bottom, and blue with the class.
+All three have the same texture, which cancels in their differences.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from PIL import Image
+
+from .recipe import Job, require
+from .store import kept
+
+BATCH, SIZE, WIDTH, HEIGHT, CLASSES = 64, 224, 500, 375, 8
+MEAN, STD = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
+LOW, RISE = 64, 128
+
+
+def photo(rng: np.random.Generator, label: int) -> Image.Image:
+    coarse = Image.fromarray(rng.integers(0, 61, (HEIGHT // 5, WIDTH // 5), "uint8")).resize((WIDTH, HEIGHT), Image.Resampling.BICUBIC)
+    texture = np.asarray(coarse) + rng.integers(-28, 29, (HEIGHT, WIDTH), "int16") + (LOW - 30)
+    levels = np.arange(WIDTH) * RISE // WIDTH, np.arange(HEIGHT)[:, None] * RISE // HEIGHT, label * RISE // CLASSES
+    return Image.fromarray(np.stack([(texture + level).clip(0, 255).astype("uint8") for level in levels], -1))
+
+
+@kept
+def photos(job: Job, folder: Path) -> None:
+    """Write JPEG files of about 100 KB, as ImageNet has, into a folder for each class."""
+    rng = np.random.default_rng(0)
+    for i in range(job.size(4096, 256)):
+        (folder / str(i % CLASSES)).mkdir(exist_ok=True)
+        photo(rng, i % CLASSES).save(folder / str(i % CLASSES) / f"{i:05}.jpg", quality=90)
+
+
+def listing(job: Job) -> list[tuple[Path, int]]:
+    """Return the files and their labels, with the classes mixed."""
+    return [(file, int(file.parent.name)) for file in sorted(photos(job).glob("*/*.jpg"), key=lambda file: file.name)]
+
+
+def pixels(images: Any, normalized: bool) -> Any:
+    """Check the form of a batch, and return every fourth row and column as NHWC from 0 to 255."""
+    images = np.asarray(images)
+    form = ((BATCH, 3, SIZE, SIZE), "float32") if normalized else ((BATCH, SIZE, SIZE, 3), "uint8")
+    require((images.shape, images.dtype) == form and images.flags.c_contiguous, f"{images.shape} {images.dtype} is not a contiguous {form}")
+    values = (images.transpose(0, 2, 3, 1)[:, ::4, ::4] * STD + MEAN) * 255 if normalized else images[:, ::4, ::4].astype(float)
+    require(-1 < values.min() < LOW and values.max() < 256, f"pixels range from {values.min():.0f} to {values.max():.0f}")
+    return values
+
+
+def crops(batches: Iterable[Any], normalized: bool) -> Any:
+    """Return the widths (negative if flipped), heights and horizontal centers of the crops, as shares of a photo."""
+    found = []
+    for images, labels in batches:
+        red, green, blue = np.moveaxis((pixels(images, normalized) - LOW) / RISE, -1, 0)
+        labels = np.asarray(labels).reshape(-1)
+        require(np.array_equal(np.rint(blue.mean((1, 2)) * CLASSES), labels), "the images don't match their labels")
+        require(len(set(labels)) > CLASSES // 2, "the images are not shuffled")
+        along = np.arange(0, SIZE, 4) / SIZE
+        width, height = (np.polyfit(along, ramp.T, 1)[0] for ramp in ((red - blue).mean(1), (green - blue).mean(2)))
+        found.append([width, height, red.mean((1, 2))])
+    return np.concatenate(found, axis=1)
+
+
+def check_training(batches: Iterable[Any]) -> None:
+    """Check about 256 images for torchvision's random resized crop, a random flip and normalization."""
+    width, height, _ = crops(batches, True)
+    area, flipped = abs(width) * height, (width < 0).mean()
+    require(0.35 < area.mean() < 0.55 and area.std() > 0.15, f"crops cover {area.mean():.2f} ± {area.std():.2f} of a photo")
+    require(0.3 < flipped < 0.7, f"{flipped:.0%} of the images are flipped")
+
+
+def check_center(batches: Iterable[Any]) -> None:
+    require(np.allclose(crops(batches, False).T, [HEIGHT / WIDTH, 1, 0.5], atol=0.04), "the crop is not the central square")

@@ -1,0 +1,73 @@
+"""What a recipe consists of."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+CORES = len(os.sched_getaffinity(0))
+
+
+@dataclass
+class Figure:
+    """A measured value. Higher is better if the unit ends in /s, and else lower."""
+
+    value: float
+    unit: str
+    cpu: float | None = None  # seconds a sample, in all processes
+    serial: float | None = None  # the share of cpu that the loop's thread spent
+
+
+Turn = dict[str, Figure]  # by name; a recipe's main figure may have the name ""
+Setting = dict[str, Any]
+
+
+@dataclass
+class Job:
+    """What a system gets for its work."""
+
+    root: Path  # of all data sets
+    scratch: Path  # is empty at the start of a recipe, and removed at its end
+    seconds: float  # of a timed stretch
+    tiny: bool
+
+    def size(self, full: int, tiny: int) -> int:
+        return tiny if self.tiny else full
+
+
+@dataclass
+class System:
+    """One way to run a recipe. run(job, **setting) yields a Turn for each round."""
+
+    name: str
+    package: str  # as pip knows it
+    run: Callable[..., Iterator[Turn]]
+    settings: list[Setting] = field(default_factory=lambda: [{}])
+    module: str = ""  # is imported once, before the processes are forked
+
+
+@dataclass
+class Recipe:
+    """Work that several systems do. The first is shardfeed."""
+
+    name: str
+    title: str
+    systems: list[System]
+    data: Callable[[Job], object] = lambda job: None  # writes what all systems read
+    around: Callable[[Job], AbstractContextManager[object]] = nullcontext  # is active during all rounds
+    cold: bool = False  # each turn has a new process with an empty cache
+    spawn: bool = False  # processes inherit no memory, so that theirs can be measured
+
+
+def ours(run: Callable[..., Iterator[Turn]]) -> System:
+    return System("shardfeed", "shardfeed", run, module="shardfeed")
+
+
+def require(holds: object, otherwise: str) -> None:
+    """Reject a system that doesn't do the recipe's work."""
+    if not holds:
+        raise ValueError(f"not the same work: {otherwise}")

@@ -1,0 +1,167 @@
+"""The training recipe on photos from S3. Each system reads its own format, and starts with an empty cache."""
+
+from __future__ import annotations
+
+import io
+import itertools
+import os
+import shutil
+import subprocess
+import tarfile
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+from . import s3
+from .images import training_loader, training_transform
+from .meter import Meter
+from .photos import BATCH, check_training, listing, photos
+from .recipe import CORES, Figure, Job, Recipe, System, Turn, ours, require
+from .store import kept
+
+
+def shards(job: Job) -> list[list[tuple[Path, int]]]:
+    files, each = listing(job)[:2048], job.size(128, 64)
+    return [files[i : i + each] for i in range(0, len(files), each)]
+
+
+@kept
+def tars(job: Job, folder: Path) -> None:
+    for i, shard in enumerate(shards(job)):
+        with tarfile.open(folder / f"{i:03}.tar", "w") as archive:
+            for file, label in shard:
+                for ending, content in ("jpg", file.read_bytes()), ("cls", b"%d" % label):
+                    member = tarfile.TarInfo(f"{file.stem}.{ending}")
+                    member.size = len(content)
+                    archive.addfile(member, io.BytesIO(content))
+
+
+@kept
+def chunks(job: Job, folder: Path) -> None:
+    from litdata.streaming import Cache
+
+    parts = shards(job)
+    writer = Cache(str(folder), chunk_size=len(parts[0]))
+    for i, (file, label) in enumerate(sample for part in parts for sample in part):
+        writer[i] = {"jpg": file.read_bytes(), "cls": label}
+    writer.done()
+    writer.merge()
+
+
+@kept
+def mds(job: Job, folder: Path) -> None:
+    from streaming import MDSWriter
+
+    parts = shards(job)
+    limit = max(sum(file.stat().st_size + 64 for file, _ in part) for part in parts)
+    with MDSWriter(out=str(folder), columns={"jpg": "bytes", "cls": "int"}, size_limit=limit) as writer:
+        for file, label in (sample for part in parts for sample in part):
+            writer.write({"jpg": file.read_bytes(), "cls": label})
+
+
+def bucket(job: Job, folder: Path) -> str:
+    """Link the files of a folder into a bucket, and return its URL."""
+    if not (job.scratch / folder.name).exists():
+        shutil.copytree(folder, job.scratch / folder.name / "train", copy_function=os.link)
+    return f"s3://{folder.name}/train"
+
+
+def two_epochs(job: Job, start: Callable[[], Iterable[Any]]) -> Iterator[Turn]:
+    """Measure from the call of start, which returns a loader, to the end of the second epoch."""
+    want = Counter(label for shard in shards(job) for _, label in shard)
+    turn: Turn = {}
+    before, meter = s3.sent.value, Meter()
+    loader = start()
+    for epoch in "first epoch", "second epoch":
+        labels: list[int] = []
+        for batch in loader:
+            turn.setdefault("first batch", Figure(meter.seconds(), "s"))
+            labels += batch["cls"].tolist()
+        turn[epoch] = meter.rate(len(labels), "images")
+        require(Counter(labels) == want, f"the {epoch} has {len(labels)} photos, and not each of the {sum(want.values())} once")
+        meter = Meter()
+    turn["fetched in both epochs"] = Figure((s3.sent.value - before) / 1e6, "MB")
+    check_training((batch["jpg"], batch["cls"]) for batch in itertools.islice(loader, 4))
+    yield turn
+
+
+def decoder() -> Callable[[Any], Any]:
+    transform = training_transform()
+    return lambda sample: {"jpg": transform(sample["jpg"]), "cls": int(sample["cls"])}
+
+
+def of_shardfeed(job: Job) -> Iterator[Turn]:
+    url, index = bucket(job, tars(job)), job.scratch / "tars" / "train.index"
+    if not index.exists():
+        env = {**os.environ, "SHARDFEED_CACHE": str(job.scratch / "indexing")}
+        subprocess.run([os.environ["SHARDFEED_COMMAND"], "index", f"{url}/", "--out", index], env=env, check=True)
+    return two_epochs(job, lambda: training_loader(f"{url}.index", order="streaming", columns=["jpg", "cls"]))
+
+
+def of_webdataset(job: Job, workers: int, cache: bool) -> Iterator[Turn]:
+    import boto3
+    import webdataset
+    from botocore.config import Config
+    from torch.utils.data import DataLoader
+
+    bucket(job, tars(job))
+    sign = boto3.client("s3", config=Config(signature_version="s3v4")).generate_presigned_url  # so that curl can fetch them
+    urls = [sign("get_object", {"Bucket": "tars", "Key": f"train/{file.name}"}) for file in sorted(tars(job).iterdir())]
+
+    def start() -> Any:
+        folder = os.environ["SHARDFEED_CACHE"] if cache else None
+        data = webdataset.WebDataset(urls, shardshuffle=len(urls), cache_dir=folder, empty_check=False).shuffle(256).map(decoder())
+        return DataLoader(data, BATCH, num_workers=workers, persistent_workers=True)
+
+    return two_epochs(job, start)
+
+
+def of_litdata(job: Job, workers: int) -> Iterator[Turn]:
+    import litdata
+
+    url = bucket(job, chunks(job))
+    options = {"endpoint_url": os.environ["AWS_ENDPOINT_URL"]}
+
+    def start() -> Any:
+        data = litdata.StreamingDataset(url, os.environ["SHARDFEED_CACHE"], shuffle=True, storage_options=options, transform=decoder())
+        return litdata.StreamingDataLoader(data, batch_size=BATCH, num_workers=workers, persistent_workers=True)
+
+    return two_epochs(job, start)
+
+
+def of_streaming(job: Job, workers: int) -> Iterator[Turn]:
+    from streaming import StreamingDataset
+    from torch.utils.data import DataLoader, default_collate
+
+    url, decode = bucket(job, mds(job)), decoder()
+    # If this process fetched the index, the forked workers would share its connection and mix up their shards.
+    shutil.copy(mds(job) / "index.json", os.environ["SHARDFEED_CACHE"])
+
+    def collate(samples: list[Any]) -> Any:
+        return default_collate([decode(sample) for sample in samples])
+
+    def start() -> Any:
+        data = StreamingDataset(remote=url, local=os.environ["SHARDFEED_CACHE"], shuffle=True, shuffle_block_size=512, batch_size=BATCH)
+        return DataLoader(data, BATCH, num_workers=workers, collate_fn=collate, persistent_workers=True)
+
+    return two_epochs(job, start)
+
+
+WORKERS = [{"workers": CORES}, {"workers": 2 * CORES}]
+WEBDATASET = [{"workers": n, "cache": cache} for n, cache in ((CORES, True), (CORES, False), (2 * CORES, True))]
+RECIPES = [
+    Recipe(
+        "s3",
+        "photos from S3",
+        [
+            ours(of_shardfeed),
+            System("webdataset", "webdataset", of_webdataset, WEBDATASET, "webdataset"),
+            System("LitData", "litdata", of_litdata, WORKERS, "litdata"),
+            System("Streaming", "mosaicml-streaming", of_streaming, WORKERS, "streaming"),
+        ],
+        photos,
+        lambda job: s3.serve(job.scratch),
+        cold=True,
+    )
+]

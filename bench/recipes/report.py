@@ -1,0 +1,65 @@
+"""Formats results as Markdown."""
+
+from __future__ import annotations
+
+from statistics import median
+from typing import Any
+
+# Samples a second that one B200 takes in MLPerf Storage 3.0, by our nearest recipe.
+MLPERF = {"train": ("RetinaNet", 505), "matrix": ("DLRM", 43.7e6)}
+
+
+def number(value: float) -> str:
+    """Format a value with three significant digits."""
+    value = float(f"{value:.3g}")
+    return f"{value / 1e6:,g} million" if value >= 1e6 else f"{value:,g}"
+
+
+def spread(values: list[float], unit: str) -> str:
+    low, high = number(min(values)), number(max(values))
+    return f"{number(median(values))} {unit}" + (f" ({low} to {high})" if low != high else "")
+
+
+def duration(seconds: float) -> str:
+    factor, unit = (1e3, "ms") if seconds >= 1e-3 else (1e6, "µs") if seconds >= 1e-6 else (1e9, "ns")
+    return f"{number(seconds * factor)} {unit}"
+
+
+def table(head: list[str], rows: list[list[str]]) -> str:
+    lines = [f"| {' | '.join(row)} |" for row in [head, *rows]]
+    return "\n".join([lines[0], "|---" * len(head) + "|", *lines[1:]]) if rows else ""
+
+
+def markdown(results: list[dict[str, Any]]) -> str:
+    speeds, others, projections, notes, versions = [], [], [], [], set()
+    for result in results:
+        recipe = f"`{result['name']}`"
+        for row in result["rows"]:
+            work, unit = ", ".join(filter(None, [f"{recipe}: {result['title']}", row["figure"]])), row["unit"]
+            for entry in row["systems"]:
+                name, search = entry["name"], result["searches"][entry["name"]]
+                system = f"{name} ({search['setting']})" if search["setting"] else name
+                ratio = spread(entry["ratios"], "×") if "ratios" in entry else ""
+                if "cpu" in entry:
+                    serial = f"{100 * entry['serial']:.1f} %"
+                    speeds.append([work, system, f"{number(entry['median'])} {unit}", ratio, duration(entry["cpu"]), serial])
+                else:
+                    others.append([work, system, spread(entry["values"], unit), ratio])
+                work = ""
+                if result["name"] in MLPERF:
+                    model, rate = MLPERF[result["name"]]
+                    cores = rate * entry["cpu"]
+                    projections.append([f"{model}, {number(rate)} {unit}", recipe, name, number(cores), number(cores * entry["serial"])])
+        notes += [f"- {recipe} lacks {name}: {why}" for name, why in result["missing"].items()]
+        for name, search in result["searches"].items():
+            notes += [f"- {recipe} lacks {name} with {setting}: {why}" for setting, why in search["failed"].items()]
+            if search["version"]:
+                versions.add(f"{name} {search['version']}")
+    parts = [
+        table(["recipe", "system", "speed", "shardfeed's speed over it", "CPU time a sample", "serial share"], speeds),
+        table(["recipe", "system", "lower is better", "over shardfeed's"], others),
+        table(["projection: one B200 in MLPerf Storage", "from", "system", "cores", "of these, in the loop's thread"], projections),
+        f"Versions: {', '.join(sorted(versions, key=str.lower))}." if versions else "",
+        "\n".join(notes),
+    ]
+    return "\n\n".join(filter(None, parts))

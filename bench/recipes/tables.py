@@ -1,0 +1,167 @@
+"""Recipes for a table of 40 numbers a row."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from .meter import Meter, epochs, steady
+from .recipe import CORES, Job, Recipe, System, Turn, ours, require
+from .store import kept
+
+BATCH, NAMES = 4096, [f"c{i}" for i in range(40)]
+Groups = dict[str, list[str]]  # the columns of each matrix
+
+
+def length(job: Job) -> int:
+    return BATCH * job.size(512, 8)
+
+
+def values(rows: Any) -> dict[str, Any]:
+    """Return the columns of rows: the row number, 13 floats and 26 integers."""
+    columns = {"c0": rows.astype("int32")}
+    for i, name in enumerate(NAMES[1:], 1):
+        mixed = rows * (2654435761 + 81006 * i) % 1000003
+        columns[name] = (mixed / 1000).astype("float32") if i < 14 else (mixed % 2000).astype("int32")
+    return columns
+
+
+@kept
+def table(job: Job, folder: Path) -> None:
+    """Write the table as Arrow files, as Parquet with float32 only, and its first half as CSV."""
+    import pyarrow as pa
+    from pyarrow import csv, parquet
+
+    whole = pa.table(values(np.arange(length(job))))
+    (folder / "arrow").mkdir()
+    for i in range(4):
+        with pa.ipc.new_file(folder / "arrow" / f"{i}.arrow", whole.schema) as file:
+            file.write_table(whole.slice(i * len(whole) // 4, len(whole) // 4), 65536)
+    parquet.write_table(whole.cast(pa.schema((name, pa.float32()) for name in NAMES)), folder / "table.parquet", 131072)
+    csv.write_csv(whole.slice(0, len(whole) // 2), folder / "table.csv")
+
+
+def check(groups: Groups, batches: Iterable[Any]) -> None:
+    for batch in batches:
+        for group, names in groups.items():
+            batch = {**batch, **dict(zip(names, np.asarray(batch[group]).T))}
+        rows = np.asarray(batch["c0"]).astype("int64")
+        require(len(set(rows)) == BATCH and np.median(abs(np.diff(rows))) > BATCH / 2, "the rows are not shuffled")
+        for name, column in values(rows).items():
+            require(np.array_equal(np.asarray(batch[name]).astype(column.dtype), column), f"column {name} is wrong")
+
+
+def gathered(groups: Groups, job: Job, batches: Iterator[Any]) -> Iterator[Turn]:
+    return steady(job, batches, BATCH, "rows", partial(check, groups))
+
+
+def in_memory(groups: Groups, job: Job) -> tuple[dict[str, Any], Any]:
+    """Return what peers get for free: the columns and matrices in memory, and the rows of each batch."""
+    import pyarrow as pa
+
+    whole = pa.concat_tables(pa.ipc.open_file(file).read_all() for file in sorted(table(job).glob("arrow/*")))
+    arrays = {name: np.array(whole[name]) for name in NAMES}
+    for group, names in groups.items():
+        arrays[group] = np.array([arrays.pop(name) for name in names], "float32" if "c1" in names else "int32").T.copy()
+    return arrays, np.random.default_rng(0).permutation(length(job)).reshape(-1, BATCH)
+
+
+def later_epochs(data: Path, **options: Any) -> Iterator[Any]:
+    import shardfeed
+
+    loader = shardfeed.Loader(data, BATCH, **options)
+    return itertools.islice(epochs(loader), len(loader), None)
+
+
+def columns_shardfeed(groups: Groups, job: Job) -> Iterator[Turn]:
+    return gathered(groups, job, later_epochs(table(job) / "arrow", matrices=groups or None))
+
+
+def columns_grain(groups: Groups, job: Job, threads: int) -> Iterator[Turn]:
+    import grain
+
+    columns, order = in_memory(groups, job)
+    batches = grain.MapDataset.source(order).map(lambda rows: {name: column.take(rows, 0) for name, column in columns.items()})
+    return gathered(groups, job, iter(batches.repeat().to_iter_dataset(grain.ReadOptions(threads, 2 * threads))))
+
+
+def columns_torch(groups: Groups, job: Job, workers: int, threads: int) -> Iterator[Turn]:
+    import torch
+
+    torch.set_num_threads(threads)
+    columns, order = in_memory(groups, job)
+    tensors = {name: torch.from_numpy(column) for name, column in columns.items()}
+
+    class Batched(torch.utils.data.Dataset[Any]):
+        def __getitems__(self, rows: Any) -> Any:
+            rows = torch.from_numpy(rows)
+            return {name: column.index_select(0, rows) for name, column in tensors.items()}
+
+    loader = torch.utils.data.DataLoader(Batched(), batch_sampler=itertools.cycle(order), collate_fn=lambda b: b, num_workers=workers)
+    return gathered(groups, job, iter(loader))
+
+
+def matrix_shardfeed(job: Job) -> Iterator[Turn]:
+    return gathered({"x": NAMES}, job, later_epochs(table(job) / "table.parquet", matrices={"x": None}, as_="numpy"))
+
+
+def matrix_numpy(job: Job, output: str) -> Iterator[Turn]:
+    arrays, order = in_memory({"x": NAMES}, job)
+    matrix = arrays["x"]
+    options: dict[str, Any] = {"out": matrix[:BATCH].copy(), "mode": "clip"} if output == "reused" else {}  # "raise" would copy twice
+    return gathered({"x": NAMES}, job, ({"x": np.take(matrix, rows, 0, **options)} for rows in itertools.cycle(order)))
+
+
+def csv_shardfeed(job: Job) -> Iterator[Turn]:
+    import shardfeed
+
+    meter = Meter()
+    batches = iter(shardfeed.Loader(table(job) / "table.csv", BATCH, as_="numpy"))
+    first = next(batches)  # is shuffled, and so needs all parts of the file
+    figure = meter.rate(length(job) // 2, "rows")
+    check({}, [first])
+    require(np.ptp(first["c0"]) > 0.49 * length(job), "the batch is from a part of the file")
+    yield {"": figure}
+
+
+def csv_pyarrow(job: Job, block_mib: int) -> Iterator[Turn]:
+    from pyarrow import csv
+
+    meter = Meter()
+    whole = csv.read_csv(table(job) / "table.csv", csv.ReadOptions(block_size=block_mib << 20))
+    figure = meter.rate(len(whole), "rows")
+    check({}, [whole.take(np.random.default_rng(0).choice(length(job) // 2, BATCH, replace=False))])
+    yield {"": figure}
+
+
+def from_arrow(groups: Groups) -> list[System]:
+    settings = [{"workers": workers, "threads": threads} for workers, threads in ((0, 1), (0, CORES), (CORES, 1))]
+    return [
+        ours(partial(columns_shardfeed, groups)),
+        System("Grain", "grain", partial(columns_grain, groups), [{"threads": 0}, {"threads": CORES}]),
+        System("DataLoader", "torch", partial(columns_torch, groups), settings),
+    ]
+
+
+RECIPES = [
+    Recipe("columns", "40 Arrow columns as 40 arrays", from_arrow({}), table),
+    Recipe("grouped", "40 Arrow columns as 3 arrays", from_arrow({"floats": NAMES[1:14], "integers": NAMES[14:]}), table),
+    Recipe(
+        "matrix",
+        "40 columns as one matrix",
+        [ours(matrix_shardfeed), System("np.take", "numpy", matrix_numpy, [{"output": "new"}, {"output": "reused"}])],
+        table,
+    ),
+    Recipe(
+        "csv",
+        "decoding CSV",
+        [ours(csv_shardfeed), System("pyarrow", "pyarrow", csv_pyarrow, [{"block_mib": 1}, {"block_mib": 8}], "pyarrow.csv")],
+        table,
+        cold=True,
+    ),
+]

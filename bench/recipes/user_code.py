@@ -1,0 +1,158 @@
+"""Recipes in which all loaders run the same Dataset and transforms."""
+
+from __future__ import annotations
+
+import multiprocessing
+import statistics
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ProcessPoolExecutor
+from functools import partial
+from typing import Any
+
+import numpy as np
+
+from .images import pairs, spdl_batches
+from .meter import consume, epochs, memory, steady
+from .photos import BATCH, MEAN, SIZE, STD, check_training, photos, pixels
+from .recipe import CORES, Figure, Job, Recipe, Setting, System, Turn, ours, require
+
+SHAPES = {"small": (784,), "large": (3, SIZE, SIZE)}
+
+
+class Ready:
+    """Samples that cost next to nothing."""
+
+    def __init__(self, length: int, shape: tuple[int, ...]) -> None:
+        import torch
+
+        self.length, self.values = length, torch.stack([torch.full(shape, float(i)) for i in range(64)])
+
+    def __len__(self) -> int:
+        return self.length
+
+    def __getitem__(self, i: int) -> tuple[Any, int]:
+        return self.values[i % 64] * 2, i
+
+
+def transform(crop: bool, augment: bool) -> Any:
+    from torchvision import transforms as t
+
+    steps = [t.RandomResizedCrop(SIZE), t.RandomHorizontalFlip()] if crop else []
+    steps += [t.RandAugment(), t.ColorJitter(0.4, 0.4, 0.4, 0.1)] if augment else []
+    return t.Compose([*steps, t.ToTensor(), t.Normalize(MEAN, STD)])
+
+
+def dataset(job: Job, work: str) -> Any:
+    if work in SHAPES:
+        return Ready(32000 if work == "small" else job.size(3200, 256), SHAPES[work])
+    from torchvision.datasets import ImageFolder
+
+    return ImageFolder(photos(job), transform(True, work == "augment"))
+
+
+def check(work: str, batches: Iterable[Any]) -> None:
+    if work == "imagefolder":
+        return check_training(batches)
+    for inputs, labels in batches:
+        inputs, labels = np.asarray(inputs), np.asarray(labels)
+        require((np.diff(labels) < 0).any(), "the samples are not shuffled")
+        if work == "augment":  # which hides the crop and the class
+            pixels(inputs, True)
+        else:
+            require(inputs.shape == (BATCH, *SHAPES[work]) and (inputs.T == labels % 64 * 2).all(), "the samples are wrong")
+
+
+def of_shardfeed(job: Job, work: str, workers: int = CORES) -> Iterator[Any]:
+    from shardfeed import Loader
+
+    if work != "augment":
+        return epochs(Loader(dataset(job, work), BATCH, num_workers=workers))
+    rest = {"image": transform(False, True)}
+    loader = Loader(photos(job), BATCH, num_workers=workers, image_size=SIZE, image_crop="random", image_flip=True, transform=rest)
+    return pairs(epochs(loader))
+
+
+def of_torch(job: Job, work: str, workers: int) -> Iterator[Any]:
+    from torch.utils.data import DataLoader
+
+    return epochs(DataLoader(dataset(job, work), BATCH, True, num_workers=workers, persistent_workers=workers > 0))
+
+
+def as_numpy(sample: Any) -> Any:
+    return sample[0].numpy(), sample[1]
+
+
+def one_thread(*_: int) -> None:
+    """Keep torch from starting threads in a worker, as DataLoader does."""
+    import torch
+
+    torch.set_num_threads(1)
+
+
+def of_grain(job: Job, work: str, workers: int) -> Iterator[Any]:
+    import grain
+    from absl import flags
+
+    flags.FLAGS.mark_as_parsed()
+    samples = grain.MapDataset.source(dataset(job, work)).shuffle(0).repeat().map(as_numpy).to_iter_dataset(grain.ReadOptions(0, 0))
+    yield from samples.batch(BATCH).mp_prefetch(grain.MultiprocessingOptions(workers, 2), worker_init_fn=one_thread)
+
+
+inherited: Any = None  # the Dataset of SPDL's forked workers
+
+
+def read(rows: list[int]) -> Any:
+    from torch.utils.data import default_collate
+
+    return default_collate([inherited[row] for row in rows])
+
+
+def of_spdl(job: Job, work: str, threads: int = 0, workers: int = 0) -> Iterator[Any]:
+    global inherited
+    inherited = dataset(job, work)
+    executor = ProcessPoolExecutor(workers, multiprocessing.get_context("fork")) if workers else None
+    return spdl_batches(len(inherited), read, threads or 2 * workers, executor)
+
+
+def speed(batches: Callable[..., Iterator[Any]], work: str, job: Job, **setting: int) -> Iterator[Turn]:
+    one_thread()
+    return steady(job, batches(job, work, **setting), BATCH, "samples", partial(check, work))
+
+
+def footprint(batches: Callable[..., Iterator[Any]], job: Job, **setting: int) -> Iterator[Turn]:
+    """Yield the mean memory of a loop that reads its batches. A leak shows as growth from round to round."""
+    one_thread()
+    sums = (inputs.sum() for inputs, _ in batches(job, "large", **setting))
+    while True:
+        sizes = []
+        for _ in range(8):
+            consume(sums, job.seconds / 8)
+            sizes.append(memory().value)
+        yield {"": Figure(statistics.mean(sizes), "MB")}
+
+
+def recipe(work: str, title: str) -> Recipe:
+    cheap = work in SHAPES  # only then can one thread win
+    workers: list[Setting] = [{"workers": n} for n in ((0, CORES) if cheap else (CORES,))]
+    threads: list[Setting] = [{"threads": n} for n in ((1, CORES) if cheap else (CORES,))]
+    systems = [
+        System("shardfeed", "shardfeed", partial(speed, of_shardfeed, work), workers, "shardfeed"),
+        System("DataLoader", "torch", partial(speed, of_torch, work), workers),
+        System("Grain", "grain", partial(speed, of_grain, work), workers),
+        System("SPDL", "spdl-core", partial(speed, of_spdl, work), [*threads, {"workers": CORES}]),
+    ]
+    return Recipe(work, title, systems) if cheap else Recipe(work, title, systems, photos)
+
+
+RECIPES = [
+    recipe("small", "your Dataset of 784 floats"),
+    recipe("large", "your Dataset of 3×224×224 floats"),
+    recipe("imagefolder", "your ImageFolder and transforms"),
+    recipe("augment", "JPEG with RandAugment, ColorJitter"),
+    Recipe(
+        "memory",
+        "memory for 3×224×224 floats",
+        [ours(partial(footprint, of_shardfeed)), System("DataLoader", "torch", partial(footprint, of_torch), [{"workers": CORES}])],
+        spawn=True,
+    ),
+]
