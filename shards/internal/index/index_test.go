@@ -1,0 +1,81 @@
+package index
+
+import (
+	"bytes"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// documented returns the JSON of the example in the manual.
+func documented(tb testing.TB) string {
+	page, err := os.ReadFile("../../../docs/stored-formats.md")
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return string(regexp.MustCompile("(?s)## Index.*?```json\n(.*?)```").FindSubmatch(page)[1])
+}
+
+func TestDamageIsRefused(t *testing.T) {
+	good := seal([]byte(documented(t)))
+	if _, err := decode("a.index", good); err != nil {
+		t.Fatal(err)
+	}
+	for i := range good {
+		flipped := bytes.Clone(good)
+		if flipped[i] ^= 1 << (i % 8); !Is(flipped) {
+			t.Errorf("with another byte %d, it is taken for data", i)
+		}
+		for _, bad := range [][]byte{flipped, good[:i], append(bytes.Clone(good), good[i])} {
+			if _, err := decode("a.index", bad); err == nil || !strings.HasPrefix(err.Error(), "a.index: the index") {
+				t.Fatalf("at byte %d: %v", i, err)
+			}
+		}
+	}
+	if _, err := decode("a.index", bytes.Replace(good, []byte(" 1 "), []byte(" 2 "), 1)); err == nil || !strings.Contains(err.Error(), "version 2") {
+		t.Errorf("a newer version: %v", err)
+	}
+}
+
+var contradictions = [][2]string{
+	{`"0.parquet"`, `"../0.parquet"`}, {`"0.parquet"`, `"/0.parquet"`}, {`"0.parquet"`, `"s3://other/0.parquet"`},
+	{`/train/`, `/../other/`}, {`bucket/train/`, `bucket`}, {`9120`, `-1`}, {`9120, `, ``}, {`[1, 1]`, `[1, 5]`},
+	{`[0, 0, 1]`, `[0, 0, 2]`}, {`[500, 500, 400]`, `[500]`}, {`4000`, `9223372036854775807`},
+	{`"shared": {}`, `"lists": [[0], [2]]`}, {`"parquet"`, `"other"`}, {`"number"`, `"string"`}, {`"type": "int64", `, ``},
+}
+
+func TestContradictionsAreRefused(t *testing.T) {
+	for _, c := range contradictions {
+		if _, err := decode("a.index", seal([]byte(strings.Replace(documented(t), c[0], c[1], 1)))); err == nil {
+			t.Errorf("it accepts %s in place of %s", c[1], c[0])
+		}
+	}
+}
+
+// Whatever a remote index says, its files are in its own bucket.
+func FuzzIndex(f *testing.F) {
+	for _, c := range append(contradictions, [2]string{`"s3://bucket/train/"`, `"/data/", "relative": "../../..", "crc32c": [1, 2], "tail_crc32c": [1, 2]`}, [2]string{"bucket", "bucket2"}, [2]string{}) {
+		f.Add([]byte(strings.Replace(documented(f), c[0], c[1], 1)))
+	}
+	f.Fuzz(func(t *testing.T, text []byte) {
+		_, _ = decode("a.index", text) // it must not panic
+		x, err := decode("a.index", seal(text))
+		if err != nil {
+			return
+		}
+		files, err := source.Locate(&x.Files, source.File{Name: "s3://bucket/a/a.index"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, group := range x.Flat.Parts.Groups {
+			for _, i := range x.Groups.Of(group, x.Listed()) {
+				if name := files.Dir() + x.Files.Names[i]; !strings.HasPrefix(name, "s3://bucket/") || strings.Contains(name, "/../") {
+					t.Fatalf("it reads %s", name)
+				}
+			}
+		}
+	})
+}
