@@ -201,7 +201,7 @@ func TestIndexReadsOnlyWhatIsNeeded(t *testing.T) {
 	data := store.url + braced(files)
 	table := open(t, writeIndex(t, data, filepath.Join(t.TempDir(), "any name"), shards.Options{}), quietly(t, shards.Options{}))
 	store.touched()
-	if ids, got := integersIn(t, table, "id", 3), store.touched(); ids[0] != 106 || !slices.Equal(got, []string{"06.parquet"}) {
+	if ids, got := integersIn(t, table, "id", 3), store.touched(); ids[0] != 106 || !table.Remote() || !slices.Equal(got, []string{"06.parquet"}) {
 		t.Errorf("row 3 is %v, from %q", ids, got)
 	}
 	cache := t.TempDir()

@@ -46,7 +46,7 @@ func Open(path string, opts Options) (*Table, error) {
 	t := &Table{rows: rows, unpin: unpin, oldRows: strings.Join(found.OldRows, ", and ")}
 	t.version, t.maxLength = versionOf(rows, found.Files, opts), opts.MaxLength
 	t.histograms = histogramsOf(opts.Context, found)
-	t.remote = len(found.Files) > 0 && source.IsRemote(found.Files[0].Name)
+	t.remote = len(found.Files) > 0 && source.IsRemote(found.Files[0].Name) || found.Index != nil && source.IsRemote(found.Index.Located.Dir())
 	for _, c := range rows.Columns() {
 		t.columns = append(t.columns, Column(c))
 	}
