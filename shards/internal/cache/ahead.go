@@ -129,6 +129,15 @@ func (k *keeper) fetchAhead() (enough bool) {
 	return enough
 }
 
+// edge returns the last step that is being read, or for which a piece was fetched ahead.
+func (k *keeper) edge() int {
+	step := k.future.soon()
+	for _, n := range k.early {
+		step = max(step, n.step)
+	}
+	return step
+}
+
 // mayFetch reports whether piece i may be fetched ahead after n others.
 func (k *keeper) mayFetch(n, i int) bool {
 	bytes := 2 * int64(n+1) * k.estimate(i) * int64(1+k.active)

@@ -104,8 +104,9 @@ func (k *keeper) reserve(pieces []int, urgency cachedir.Urgency, keep int) bool 
 	}
 }
 
-// yield evicts pieces if another table lacks room.
+// yield evicts pieces if another table lacks room. It also leaves the others some mappings.
 func (k *keeper) yield() {
+	k.limitMappings(k.maxMappings-k.maxMappings/8, k.edge())
 	for {
 		d, keep := k.account.Demand(), k.future.soon()
 		k.active = d.Active
@@ -113,9 +114,7 @@ func (k *keeper) yield() {
 		case cachedir.Idle:
 			return
 		case cachedir.Ahead:
-			for _, n := range k.early {
-				keep = max(keep, n.step)
-			}
+			keep = k.edge()
 		case cachedir.Starved:
 			keep = -1
 		}
@@ -136,11 +135,18 @@ func (k *keeper) trim() {
 	if k.over {
 		k.over = !k.reserve(nil, cachedir.Ahead, k.future.soon()) && k.busy()
 	}
-	if mappings.Load() > k.maxMappings {
-		for i := range k.unneeded(-1) {
-			if k.drop(i, false); mappings.Load() <= k.maxMappings {
-				break
-			}
+	k.limitMappings(k.maxMappings, -1)
+}
+
+// limitMappings closes pieces that aren't needed up to step keep, until all tables have few enough
+// mappings. The pieces stay in the cache.
+func (k *keeper) limitMappings(most int64, keep int) {
+	if mappings.Load() <= most {
+		return
+	}
+	for i := range k.unneeded(keep) {
+		if k.drop(i, false); mappings.Load() <= most {
+			return
 		}
 	}
 }

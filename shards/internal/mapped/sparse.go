@@ -80,9 +80,16 @@ func NewSparse(head *Table, parts *Parts) *Sparse {
 	return &Sparse{head, parts, Memory()}
 }
 
-// Opened says that a part was opened, and how many bytes all open parts have. A part that was just
-// written is in memory. Like Open, it decides for how long Read asks the system for each row.
+// Opened prepares a part before it is read. all is the size of all open parts. Like Open, it decides
+// for how long Read asks the system for each row. A part that was just written is in memory.
 func (s *Sparse) Opened(part *Table, written bool, all int64) {
+	// The buckets of many parts must fit into the CPU's cache together.
+	for part.rows>>part.shift > 16*max(0, len(part.records)-1) {
+		part.shift++
+	}
+	part.buckets = nil
+	part.fillBuckets()
+
 	const always = math.MaxInt64 / 2
 	if cold := s.head.cold.Load(); all > s.memory {
 		s.head.cold.Store(always)
