@@ -74,13 +74,20 @@ func (k *keeper) roomNow(absent []int, n int) bool {
 	}
 	k.starved = now
 	k.gaveUp = k.gaveUp || now.Sub(k.stalled) > patience || waited > longPatience
-	hopeless := others.Active == 0 && k.account.Demand().Active == 0 && len(k.open)+len(absent) == n
+	hopeless := others.Active == 0 && len(k.open)+len(absent) == n
 	if k.jobs > 0 || len(k.queue) > 0 || !hopeless && !k.gaveUp {
 		return false
 	}
-	k.warnSmall("the cache exceeds its budget, since it has no room for the shards of one batch")
+	k.account.Recount() // a table that was just closed may have left parts
+	if !k.reserve(absent, urgency, keep) {
+		if !k.gaveUp && k.account.Demand().Active > 0 {
+			return false
+		}
+		k.warnSmall("the cache exceeds its budget, since it has no room for the shards of one batch")
+		k.reserve(absent, cachedir.Forced, never)
+	}
 	k.waiting = time.Time{}
-	return k.reserve(absent, cachedir.Forced, never)
+	return true
 }
 
 func (k *keeper) warnSmall(what string) {
