@@ -48,13 +48,15 @@ type Images struct {
 	// bytes that are image files.
 	//
 	// A column in the mode images.Labels may have files or arrays. It gets the crop and the flip of
-	// the row's photo, and its size unless it has one. The photo is the first other column of images
-	// that Columns names, or else the first of the table.
+	// the row's photo, and its size unless it has one. Of several other columns of images, the photo
+	// is the first that is resized or flipped. Names such as "depth" come last.
 	Columns map[string]Images
 }
 
+func (im Images) moves() bool { return im.Height > 0 || im.Flip }
+
 func (im Images) changesPixels() bool {
-	return im.Height > 0 || im.Flip || im.Mode != "" || im.Type != 0 || len(im.Columns) > 0
+	return im.moves() || im.Mode != "" || im.Type != 0 || len(im.Columns) > 0
 }
 
 // of returns the options of a column.
@@ -83,14 +85,17 @@ func (im Images) Decoders(seed uint64, columns []shards.Column) (map[string]imag
 		return nil, err
 	}
 	all, photo := map[string]images.Decoder{}, im.photo(columns)
+	followed, _ := im.of(photo)
+	if _, err := followed.decoder(seed); err != nil { // before a mask gets the blame
+		return nil, fmt.Errorf("pipeline: column %q: %w", photo, err)
+	}
 	for _, c := range columns {
 		own, named := im.of(c.Name)
 		if own.Encoded || !named && !mayHaveImages(c) {
 			continue
 		}
 		d, err := own.decoder(seed)
-		if own.Mode == images.Labels && photo != "" {
-			followed, _ := im.of(photo)
+		if own.Mode == images.Labels && (photo != "" || followed.moves()) {
 			d, err = own.following(followed, seed)
 			d.Photo = photo
 		}
@@ -124,15 +129,22 @@ func (im Images) checkColumns(columns []shards.Column) error {
 }
 
 // photo returns the name of the column that masks follow, or "".
-func (im Images) photo(columns []shards.Column) (first string) {
+func (im Images) photo(columns []shards.Column) (name string) {
+	best := 0
 	for _, c := range columns {
-		if own, named := im.of(c.Name); (c.Kind == "image" || named && c.Kind == "binary") && own.Mode != images.Labels && !own.Encoded {
-			if first = cmp.Or(first, c.Name); named {
-				return c.Name
-			}
+		own, named := im.of(c.Name)
+		rank := 1
+		if own.moves() {
+			rank += 2
+		}
+		if !spatialName.MatchString(c.Name) {
+			rank++
+		}
+		if files := c.Kind == "image" || named && c.Kind == "binary"; files && own.Mode != images.Labels && !own.Encoded && rank > best {
+			name, best = c.Name, rank
 		}
 	}
-	return first
+	return name
 }
 
 // following returns the decoder of a mask that gets the crop and flip of a photo.

@@ -19,10 +19,17 @@ func (p *Pipeline) addImages(last *allocator) error {
 	if err != nil {
 		return err
 	}
+	warn := p.cfg.Warn
+	warnOfArrays(columns, decoders, warn)
+	if p.cfg.Whole { // the program decodes them
+		warnOfRows(columns, decoders, p.cfg.Images.Columns, warn)
+		p.columns = append(p.columns, columns...)
+		return nil
+	}
 	var masks, photos []images.Decoder
 	for _, c := range columns {
 		d, ok := decoders[c.Name]
-		if !ok || c.Kind == "value" {
+		if !ok {
 			p.columns = append(p.columns, c)
 			continue
 		}
@@ -46,8 +53,6 @@ func (p *Pipeline) addImages(last *allocator) error {
 			photos = append(photos, d)
 		}
 	}
-	warn := p.cfg.Warn
-	warnOfArrays(columns, decoders, warn)
 	check := maskChecks(photos, p.cfg.Images.Columns, warn)
 	for _, d := range slices.Concat(masks, photos) { // masks need the files of their photos
 		// Only the last stage writes to the program's memory, which may be pinned or shared.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"image"
 	"image/color"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -36,13 +37,14 @@ func onceEach(warn func(string)) func(string) {
 
 func resizes(d images.Decoder) bool { return d.Crop != nil || d.Resize > 0 }
 
+func moves(d images.Decoder) bool { return resizes(d) || d.Flip != nil }
+
 // asLabels is the advice for a column of masks.
 const asLabels = `give the column mode="labels" in Config.Images`
 
 // warnOfArrays warns of masks and boxes that are numbers, and don't follow their images.
 func warnOfArrays(columns []shards.Column, decoders map[string]images.Decoder, warn func(string)) {
-	moves := func(c shards.Column) bool { return resizes(decoders[c.Name]) || decoders[c.Name].Flip != nil }
-	if !slices.ContainsFunc(columns, moves) {
+	if !slices.ContainsFunc(slices.Collect(maps.Values(decoders)), moves) {
 		return
 	}
 	for _, c := range columns {
@@ -51,6 +53,26 @@ func warnOfArrays(columns []shards.Column, decoders map[string]images.Decoder, w
 		}
 	}
 }
+
+// warnOfRows warns of mask files in whole rows. They keep their mode and follow their photo only if
+// both have the same options, and these just crop and flip.
+func warnOfRows(columns []shards.Column, decoders map[string]images.Decoder, own map[string]Images, warn func(string)) {
+	for _, c := range columns {
+		d := decoders[c.Name]
+		changed := len(own) > 0 || d.Mode != "" || d.Planar || d.Type.Size() > 1 || d.Interpolation != ""
+		if c.Kind == "image" && changed && spatialName.MatchString(c.Name) && d.Mode != images.Labels && !intended(d, own) {
+			warn(fmt.Sprintf("column %q looks like masks, which can lose their class numbers or the crop of their photo: %s", c.Name, asLabels))
+		}
+	}
+}
+
+// intended reports whether the user has chosen a mode for a column, and it blends no classes.
+func intended(d images.Decoder, own map[string]Images) bool {
+	classes := spatialName.MatchString(d.Column) && !strings.Contains(strings.ToLower(d.Column), "depth")
+	return own[d.Column].Mode != "" && !(classes && blends(d))
+}
+
+func blends(d images.Decoder) bool { return resizes(d) && d.Interpolation != images.Nearest }
 
 func isSpatial(c shards.Column) bool {
 	named := spatialName.MatchString(c.Name) && c.Name != "attention_mask"
@@ -64,8 +86,7 @@ func isSpatial(c shards.Column) bool {
 }
 
 // maskChecks returns a function for batches of files. It warns if a column of images looks like
-// the masks of another one, judging by the first row of each batch. A column with a mode of its own
-// is as the user wants it.
+// the masks of another one, judging by the first row of each batch.
 func maskChecks(decoders []images.Decoder, own map[string]Images, warn func(string)) func(files *batch.Batch) {
 	var names []string
 	for _, d := range decoders {
@@ -81,15 +102,15 @@ func maskChecks(decoders []images.Decoder, own map[string]Images, warn func(stri
 		}
 		anyNamed := slices.ContainsFunc(names, spatialName.MatchString)
 		for i, name := range names {
-			if own[name].Mode != "" {
+			if intended(decoders[i], own) {
 				continue
 			}
-			resized, change := resizes(decoders[i]) && decoders[i].Interpolation != images.Nearest, "turned to "+strings.ToUpper(string(cmp.Or(decoders[i].Mode, images.RGB)))
+			resized, change := blends(decoders[i]), "turned to "+strings.ToUpper(string(cmp.Or(decoders[i].Mode, images.RGB)))
 			if resized {
 				change += " and resized with interpolation"
 			}
 			besidePhoto := slices.Contains(single, false) || i > 0 && !anyNamed
-			if single[i] && besidePhoto || spatialName.MatchString(name) && (single[i] || resized) {
+			if single[i] && besidePhoto || spatialName.MatchString(name) && (single[i] || resized || len(own) > 0) {
 				warn(fmt.Sprintf("column %q looks like masks, and is %s, which can change class numbers: %s", name, change, asLabels))
 			}
 		}

@@ -10,7 +10,49 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
 )
+
+type byColumn = map[string]pipeline.Images
+
+var labels = pipeline.Images{Mode: "labels"}
+
+func TestBadImageOptions(t *testing.T) {
+	path := write(t, batch.Ragged("mask", pictures(t, 2)), batch.Ragged("photo", pictures(t, 2)), ids(2))
+	for want, columns := range map[string]byColumn{
+		`"photo": Images.Scale is [1 0.5]`: {"mask": labels, "photo": {Height: 2, Width: 2, Crop: "random", Scale: []float64{1, 0.5}}},
+		"Images.Ratio is [2]":              {"photo": {Height: 2, Width: 2, Crop: "random", Ratio: []float64{2}}},
+		"limit a random crop":              {"photo": {Scale: []float64{0.5, 1}}},
+		"Images.Resize is 3":               {"photo": {Height: 2, Width: 4, Resize: 3}},
+		"no other Images.Crop":             {"photo": {Height: 2, Width: 2, Resize: 3, Crop: "random"}},
+		`Images.Mode is "hsv"`:             {"photo": {Mode: "hsv"}},
+		`Images.Interpolation is "box"`:    {"photo": {Interpolation: "box"}},
+		"Images.Type is int64":             {"photo": {Type: batch.Int64}},
+		"would blend labels":               {"mask": {Mode: "labels", Interpolation: "bicubic"}},
+		"Images.Mean would change labels":  {"mask": {Mode: "labels", Mean: []float64{1}}},
+		"another Images.Flip":              {"mask": {Mode: "labels", Flip: true}},
+		`"id", which has no image files`:   {"id": labels},
+		`"masks", which isn't read`:        {"masks": labels},
+	} {
+		if _, err := pipeline.Open(t.Context(), path, pipeline.Config{Images: pipeline.Images{Columns: columns}}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %s", err, want)
+		}
+	}
+}
+
+// A mask with a size of its own shows the same part as the photo, among other images.
+func TestMaskFindsPhoto(t *testing.T) {
+	var columns []shards.Column
+	for _, name := range []string{"preview", "depth", "mask", "photo"} {
+		columns = append(columns, shards.Column{Field: batch.Field{Name: name}, Kind: "image"})
+	}
+	im := pipeline.Images{Height: 10, Width: 20, Columns: byColumn{"preview": {}, "depth": {Flip: true}, "mask": {Height: 5, Width: 5, Mode: "labels"}}}
+	all, err := im.Decoders(0, columns)
+	part, _, _ := all["mask"].Part(image.Pt(40, 40), 0, 0)
+	if err != nil || all["mask"].Photo != "photo" || part != image.Rect(0, 10, 40, 30) {
+		t.Errorf("the mask has the part %v of %q: %v", part, all["mask"].Photo, err)
+	}
+}
 
 func TestImageWarnings(t *testing.T) {
 	size := image.Rect(0, 0, 1, 1)
@@ -34,10 +76,17 @@ func TestImageWarnings(t *testing.T) {
 		"resized":        {photo, twice("mask", image.NewGray(size)), pipeline.Images{Height: 2, Width: 2}, `"mask" looks like masks, and is turned to RGB and resized`},
 		"not decoded":    {photo, twice("mask", image.NewGray(size)), pipeline.Images{Encoded: true}, ""},
 		"array, flipped": {photo, array, pipeline.Images{Flip: true}, `column "y"`},
+		"labels":         {photo, array, pipeline.Images{Flip: true, Columns: byColumn{"y": labels}}, ""},
+		"gray, resized":  {photo, twice("mask", image.NewGray(size)), pipeline.Images{Columns: byColumn{"mask": {Height: 2, Width: 2, Mode: "gray"}}}, `mode="labels"`},
+		"left out":       {photo, twice("mask", image.NewRGBA(size)), pipeline.Images{Columns: byColumn{"photo": {Flip: true}}}, `"mask"`},
+		"rows, left out": {photo, twice("mask", image.NewGray(size)), pipeline.Images{Columns: byColumn{"photo": {Flip: true}}}, `"mask"`},
+		"rows, file":     {photo, twice("mask", image.NewGray(size)), pipeline.Images{Flip: true}, ""},
+		"rows, array":    {photo, array, pipeline.Images{Flip: true}, `column "y"`},
 		"array":          {photo, array, pipeline.Images{}, ""},
 	} {
 		var said []string
 		cfg := pipeline.Config{Images: c.images}
+		cfg.Whole = strings.HasPrefix(name, "rows")
 		cfg.Warn = func(message string) { said = append(said, message) }
 		p, err := pipeline.Open(t.Context(), write(t, c.a, c.b), cfg)
 		if err != nil {

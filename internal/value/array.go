@@ -35,6 +35,9 @@ func (a *array) add(values []byte, depth int) ([]byte, error) {
 		return nil, ErrMalformed
 	}
 	if (tag == List || tag == Numbers) && depth == len(a.Shape) {
+		if len(a.Data) > 0 { // numbers have come at this depth
+			return nil, errNoArray
+		}
 		a.Shape = append(a.Shape, -1)
 	}
 	n := 0

@@ -21,7 +21,7 @@ def run(page, names):
         exec(program, names)
 
 
-@pytest.mark.parametrize("page", ["docs/python.md", "docs/transforms.md", "docs/pytorch.md"])
+@pytest.mark.parametrize("page", ["docs/python.md", "docs/images.md", "docs/transforms.md", "docs/pytorch.md"])
 def test_docs(page, table, tmp_path, monkeypatch):
     torch = pytest.importorskip("torch")
     pytest.importorskip("torchvision")

@@ -86,7 +86,8 @@ def test_modes(tmp_path, mode, pillows):
     for k, name in enumerate(names):
         want = opened(files[k]).convert(pillows)
         assert off(batch["a"][k].squeeze(), want).max() <= (3 if name.suffix == ".jpeg" else 0), name
-        assert off(batch["b"][k].squeeze(), want.resize((40, 9), Image.BILINEAR)).mean() < 0.4, name
+        wide = want.convert(pillows.replace("A", "a")).resize((40, want.height), Image.BILINEAR)  # Pillow may begin with either side
+        assert off(batch["b"][k].squeeze(), wide.resize((40, 9), Image.BILINEAR).convert(pillows)).mean() < 0.4, name
 
 
 def test_16_bits(tmp_path):
@@ -94,7 +95,8 @@ def test_16_bits(tmp_path):
     images = {"a": Images(mode="gray", dtype="uint16"), "b": Images(16, resize=20, dtype="float32", layout="chw"), "c": Images(mode="labels")}
     batch = first(table(tmp_path, a=files, b=files, c=files), images)
     for k, want in enumerate(map(opened, files)):
-        assert off(batch["a"][k][..., 0], want).max() == off(batch["c"][k], want).max() == 0
+        assert off(batch["a"][k][..., 0], want).max() == 0
+        assert off(batch["c"][k], T.CenterCrop(16)(T.Resize(20, T.InterpolationMode.NEAREST)(want.convert("I")))).max() == 0
         assert off(batch["b"][k][2] * 65535, T.CenterCrop(16)(T.Resize(20)(want.convert("F")))).max() < 1.1
 
 

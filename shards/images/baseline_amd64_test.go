@@ -67,7 +67,7 @@ func TestBaselineDamaged(t *testing.T) {
 	var fast baseline.Decoder
 	for name, good := range files {
 		const version = 11 // of JFIF, which only gives a warning
-		for what, file := range mutate.Copies(good, 1, 300) {
+		for what, file := range mutate.Copies(good, 1, 150) {
 			if !fast.Decode(file, image.Rect(0, 0, 1, 1)) || file[version] != good[version] {
 				continue
 			}

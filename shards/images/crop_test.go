@@ -1,9 +1,11 @@
 package images
 
 import (
+	"fmt"
 	"image"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"testing"
 )
 
@@ -59,5 +61,21 @@ func TestRandom(t *testing.T) {
 	}
 	if got, want := crop(0, 0, image.Pt(1000, 30), image.Pt(224, 224)), image.Rect(480, 0, 520, 30); got != want {
 		t.Errorf("of a narrow image: %v, want %v", got, want)
+	}
+}
+
+func TestRandomWithin(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	crop := RandomWithin(func(_, _ int) *rand.Rand { return r }, [2]float64{0.2, 0.3}, [2]float64{2, 3})
+	var areas, ratios []float64
+	for range 2000 {
+		size := crop(0, 0, image.Pt(10000, 10000), image.Point{}).Size()
+		areas, ratios = append(areas, float64(size.X*size.Y)/1e8), append(ratios, float64(size.X)/float64(size.Y))
+	}
+	if got := fmt.Sprintf("%.2f", []float64{slices.Min(areas), slices.Max(areas), slices.Min(ratios), slices.Max(ratios)}); got != "[0.20 0.30 2.00 3.00]" {
+		t.Errorf("the limits are %s", got)
+	}
+	if got := crop(0, 0, image.Pt(10, 1000), image.Point{}).Size(); got != image.Pt(10, 5) {
+		t.Errorf("the part of a narrow image has %v pixels", got)
 	}
 }

@@ -6,7 +6,8 @@
 //
 // libjpeg-turbo decodes JPEG files if it is installed (Debian package libturbojpeg0).
 // It is found when the program runs. Otherwise the standard library decodes them,
-// several times more slowly. [Library] tells which it is.
+// several times more slowly. [Library] tells which it is. With libjpeg-turbo and AVX2,
+// ordinary JPEG files take a faster path that computes the same pixels, but only for the crop.
 //
 // By default, the pixels are the same as those of Image.open(file).convert("RGB") in Pillow. With
 // the standard library, values differ by up to 3 of 255, because it rounds

@@ -33,15 +33,11 @@ type Reader struct {
 // Open opens a data set for its rows. It allows nulls, and ignores Pad and Alloc.
 func Open(ctx context.Context, data pipeline.Dataset, cfg pipeline.Config) (*Reader, error) {
 	cfg.Whole, cfg.Nulls, cfg.Pad, cfg.Alloc = true, true, nil, nil
-	_, err := cfg.Images.Decoder(cfg.Seed)
+	p, err := data.Open(ctx, cfg) // leaves images to Rows, which finds them in nested values too
 	if err != nil {
 		return nil, err
 	}
-	r := &Reader{cfg: cfg}
-	cfg.Images = pipeline.Images{Encoded: true} // Rows applies them, also in nested values
-	if r.Pipeline, err = data.Open(ctx, cfg); err != nil {
-		return nil, err
-	}
+	r := &Reader{Pipeline: p, cfg: cfg}
 	if err := cmp.Or(r.setDecoders(), r.check()); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
