@@ -99,6 +99,7 @@ func (f *parquetFile) choose(chosen ipcfile.Choice) (fields []*node, leaves []in
 // second next ones, or until release is called. Those that aren't chosen are null.
 func (f *parquetFile) read(in io.ReaderAt, group int, chosen ipcfile.Choice) (blocks iter.Seq2[[]arrow.Array, error], release func()) {
 	fields, leaves := f.choose(chosen)
+	pages, done := f.pagesOf(in, group, leaves) // this may wait, so memory is taken after it
 	cores := 1
 	if all := runtime.GOMAXPROCS(0); len(f.meta.RowGroups) < all { // others may be idle
 		cores = min(all, len(leaves))
@@ -108,7 +109,6 @@ func (f *parquetFile) read(in io.ReaderAt, group int, chosen ipcfile.Choice) (bl
 		bodies[i] = bodyPool.Get().(*[]byte)
 	}
 	stored := f.meta.RowGroups[group].Columns
-	pages, done := f.pagesOf(in, group, leaves)
 	for i, leaf := range leaves {
 		chunks[i] = chunkPool.Get().(*chunk)
 		chunks[i].start(f.leaves[leaf], &pages[i], &stored[leaf].MetaData, bodies[i%cores])
@@ -117,7 +117,7 @@ func (f *parquetFile) read(in io.ReaderAt, group int, chosen ipcfile.Choice) (bl
 		size += float64(max(stored[i].MetaData.TotalUncompressedSize, 0))
 	}
 	release = func() {
-		done()
+		defer done()
 		for _, b := range bodies {
 			bodyPool.Put(b)
 		}

@@ -56,7 +56,7 @@ func sized[T any](b []T, n int) []T {
 	if n <= cap(b) {
 		return b[:n]
 	}
-	b = make([]T, n)
+	b = make([]T, n, n+n/8) // the next page may be a little larger
 	if bytes, ok := any(b).([]byte); ok {
 		mmap.Huge(bytes)
 	}

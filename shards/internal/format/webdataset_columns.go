@@ -84,7 +84,7 @@ func firstColumns(ctx context.Context, files []source.File) (*tarColumns, error)
 	}
 	for i := 0; i < len(files) && count == 0; i++ {
 		// Reading the rows reports damage. A failed download must not change the columns.
-		if err := eachMember(ctx, &File{files[i]}, look); err != nil && err != enough && source.IsRemote(files[i].Name) {
+		if err := eachMember(source.Peeking(ctx), &File{files[i]}, look); err != nil && err != enough && source.IsRemote(files[i].Name) {
 			return nil, (&File{files[i]}).wrong(err)
 		}
 	}

@@ -89,6 +89,7 @@ func (s *sample) set(m tarMember) error {
 		kind, file = path.Ext("."+strings.TrimSuffix(column, kind)), in
 	}
 	s.content.Reset()
+	s.content.Grow(int(min(m.size, block)) + bytes.MinRead)
 	if _, err := s.content.ReadFrom(io.LimitReader(file, maxBlock+1)); err != nil { // Set refuses more
 		return short(err)
 	}

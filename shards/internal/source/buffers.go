@@ -3,6 +3,8 @@ package source
 import (
 	"math/bits"
 	"sync"
+
+	"github.com/shardfeed/shardfeed/internal/mmap"
 )
 
 // buffers has memory for requests, by the power of two of its size. New memory costs as much as
@@ -15,6 +17,7 @@ func newBuffer(n int64) *[]byte {
 	b, ok := buffers[power].Get().(*[]byte)
 	if !ok {
 		b = new(make([]byte, 1<<power))
+		mmap.Huge(*b)
 	}
 	*b = (*b)[:n]
 	return b

@@ -3,6 +3,7 @@ package source
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"sync"
 	"time"
 )
@@ -15,7 +16,8 @@ type settings struct {
 	kept    kept
 	copies  copies
 	footers footers
-	hosts   sync.Map // of *host, by name
+	cores   chan struct{} // see awaitCore
+	hosts   sync.Map      // of *host, by name
 
 	mu    sync.Mutex
 	quiet time.Time // the end of the wait that was reported last
@@ -27,7 +29,7 @@ type settingsKey struct{}
 // files below the directory cache, unless it is "". They call warn with messages for the
 // user, unless it is nil. Call Release after the last read.
 func With(ctx context.Context, cache string, warn func(string)) context.Context {
-	return context.WithValue(ctx, settingsKey{}, &settings{cache: cache, warn: warn})
+	return context.WithValue(ctx, settingsKey{}, &settings{cache: cache, warn: warn, cores: make(chan struct{}, runtime.GOMAXPROCS(0)+1)})
 }
 
 // Release frees the memory and the temporary files that reads with a context of With have left.

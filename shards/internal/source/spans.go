@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"slices"
+	"time"
 )
 
 // Span is the bytes of a file from Begin to before End.
@@ -22,6 +23,9 @@ func (s Span) in(size int64) Span {
 
 // maxGap is the number of bytes between two spans that are fetched to save a request.
 const maxGap = 1 << 10
+
+// maxSection is the size of the largest span that Sections fetches at once.
+const maxSection = parallel * partSize
 
 // Concat returns a reader of some spans of a file, one after the other. If r is a remote file from
 // Open, it fetches only these, and reads ahead. Closing it doesn't close r.
@@ -55,7 +59,7 @@ func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
 	var streams []*stream
 	for i := range spans {
 		spans[i] = spans[i].in(r.file.Size)
-		if n := spans[i].size(); n == 0 || n > partSize || r.purpose == peeking {
+		if n := spans[i].size(); n == 0 || n > maxSection || r.purpose == peeking {
 			s := newStream(r, extend(nil, spans[i])...)
 			readers[i], streams = s, append(streams, s)
 		} else {
@@ -67,7 +71,7 @@ func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
 	slots := make(chan struct{}, smallParallel)
 	for len(small) > 0 {
 		all, n := spans[small[0]], 1
-		for ; n < len(small) && spans[small[n]].Begin <= all.End+maxGap && spans[small[n]].End <= all.Begin+partSize; n++ {
+		for ; n < len(small) && spans[small[n]].Begin <= all.End+maxGap && spans[small[n]].End <= all.Begin+maxSection; n++ {
 			all.End = max(all.End, spans[small[n]].End)
 		}
 		t := r.start(all, slots)
@@ -76,7 +80,12 @@ func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
 		}
 		transfers, small = append(transfers, t), small[n:]
 	}
+	leave := func() {}
+	if streams == nil && !slices.ContainsFunc(transfers, func(t *transfer) bool { return t.wait(r.ctx) != nil }) {
+		leave = r.awaitCore()
+	}
 	return readers, func() {
+		leave()
 		r.Close()
 		for _, s := range streams {
 			s.Close()
@@ -85,6 +94,18 @@ func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
 			t.free()
 		}
 	}
+}
+
+// awaitCore lets about as many readers decode as there are cores. Many more download, and each that
+// decodes needs a multiple of its bytes in memory. The wait is limited, since the others may be stuck.
+func (r *remoteFile) awaitCore() (leave func()) {
+	select {
+	case r.settings.cores <- struct{}{}:
+		return func() { <-r.settings.cores }
+	case <-time.After(10 * time.Second):
+	case <-r.ctx.Done():
+	}
+	return func() {}
 }
 
 // section reads a part of a transfer.
