@@ -43,6 +43,7 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 		return false, fmt.Errorf("shards: can't write the index to %q: name a local file, and upload it if you like", redact.Path(file))
 	}
 	o := opts.Options
+	defer o.monitor(path)()
 	o.Columns, o.Matrices, o.Whole = nil, nil, false
 	found, err := findFor(path, &o, true)
 	defer source.Release(o.Context)

@@ -32,6 +32,7 @@ import (
 // Open doesn't read the rows of Arrow files, unless Options.Checksums is set. It reads the
 // lengths of lists in lists, which must be the same.
 func Open(path string, opts Options) (*Table, error) {
+	defer opts.monitor(path)()
 	pinned := cachedir.Pin(path)
 	var rows mapped.Reader
 	found, err := find(path, &opts)

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
@@ -117,6 +118,9 @@ type Options struct {
 	Context context.Context
 	// Progress is called while Open decodes data. Several goroutines may call it.
 	Progress func(Progress)
+	// Stalled is called from time to time while reads have waited for a download or for decoding
+	// for more than a second, and once when that wait is over.
+	Stalled func(p Progress, over bool)
 	// Warn is called with messages for the user, such as files that aren't read. Several
 	// goroutines may call it, until the table is closed. The default is slog.Warn.
 	Warn func(string)
@@ -129,6 +133,10 @@ type Progress struct {
 	Rows        int // that were decoded
 	// Waiting says for which process this one waits, if it does.
 	Waiting string
+	// Bytes were read from the files in the time Elapsed, of about TotalBytes, which is 0 if it is
+	// unknown. They start again with each pass over the data, and with each wait.
+	Bytes, TotalBytes int64
+	Elapsed           time.Duration
 }
 
 // withDefaults sets the context and the hooks that are nil. The context carries Warn.

@@ -10,7 +10,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 
 	"github.com/spf13/pflag"
 
@@ -168,39 +167,6 @@ func openShowing(ctx context.Context, path string, opts shards.Options) (*shards
 	defer showProgress(&opts)()
 	opts.Context = ctx
 	return shards.Open(path, opts)
-}
-
-// showProgress sets the hooks that print progress and skipped rows, and warnings unless
-// opts.Warn is set. Call done when the data set is open.
-func showProgress(opts *shards.Options) (done func()) {
-	var mu sync.Mutex
-	var bar progressBar
-	opts.Skipped = func(err error) { say("skipping %v", err) }
-	if opts.Warn == nil {
-		opts.Warn = func(message string) {
-			mu.Lock()
-			defer mu.Unlock()
-			bar.close()
-			warn(message)
-		}
-	}
-	opts.Progress = func(p shards.Progress) {
-		mu.Lock()
-		defer mu.Unlock()
-		line := fmt.Sprintf("decoding %s: %d rows", p.Source, p.Rows)
-		if p.Parts > 1 {
-			line += fmt.Sprintf(", %d of %d parts", p.Done, p.Parts)
-		}
-		if p.Waiting != "" {
-			line = "waiting: " + p.Waiting
-		}
-		bar.show(line)
-	}
-	return func() {
-		mu.Lock()
-		defer mu.Unlock()
-		bar.close()
-	}
 }
 
 // inRow adds the row to an error about a value, and the name of its file if the error and the

@@ -3,21 +3,29 @@ package main
 import (
 	"fmt"
 	"os"
+	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/term"
 
+	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/printable"
+	"github.com/shardfeed/shardfeed/shards"
 )
 
+// A log gets a line when work has taken this long, and then at this interval.
+const firstLogLine, logInterval = 10 * time.Second, 30 * time.Second
+
 // progressBar shows progress on the last line of standard error, if that is a
-// terminal.
+// terminal. Otherwise it prints a line now and then.
 type progressBar struct {
 	format string // for the numbers done and total
 
 	began time.Time
 	first int       // done at the first set, by an earlier run
 	shown time.Time // zero if the line is clear
+	due   time.Time // of the next line in a log
 }
 
 func (b *progressBar) set(done, total int) {
@@ -33,18 +41,92 @@ func (b *progressBar) set(done, total int) {
 
 // show replaces the line, at most ten times a second.
 func (b *progressBar) show(line string) {
-	if time.Since(b.shown) < 100*time.Millisecond || !term.IsTerminal(int(os.Stderr.Fd())) {
+	if time.Since(b.shown) < 100*time.Millisecond {
+		return
+	} else if !term.IsTerminal(int(os.Stderr.Fd())) {
+		b.log(line)
 		return
 	}
 	b.shown = time.Now()
 	fmt.Fprint(os.Stderr, "\r", fit(printable.Line(line), screen-1), "\x1b[K")
 }
 
+func (b *progressBar) log(line string) {
+	if now := time.Now(); b.due.IsZero() {
+		b.due = now.Add(firstLogLine)
+	} else if !now.Before(b.due) {
+		b.due = now.Add(logInterval)
+		say("%s", printable.Line(line))
+	}
+}
+
 // close clears the line, so that others can be printed. The next set shows the
 // progress again.
 func (b *progressBar) close() {
+	b.due = time.Time{}
 	if !b.shown.IsZero() {
 		fmt.Fprint(os.Stderr, "\r\x1b[K")
 		b.shown = time.Time{}
 	}
+}
+
+// showProgress sets the hooks that print progress and skipped rows, and warnings unless
+// opts.Warn is set. Call done when the data set is open.
+func showProgress(opts *shards.Options) (done func()) {
+	var mu sync.Mutex
+	var bar progressBar
+	locked := func(f func()) {
+		mu.Lock()
+		defer mu.Unlock()
+		f()
+	}
+	opts.Skipped = func(err error) { say("skipping %v", err) }
+	if opts.Warn == nil {
+		opts.Warn = func(message string) {
+			locked(func() {
+				bar.close()
+				warn(message)
+			})
+		}
+	}
+	opts.Progress = func(p shards.Progress) { locked(func() { bar.show(progressLine("reading", p)) }) }
+	opts.Stalled = func(p shards.Progress, over bool) {
+		if over {
+			locked(bar.close)
+		} else {
+			locked(func() { bar.show(progressLine("waiting for data", p)) })
+		}
+	}
+	return func() { locked(bar.close) }
+}
+
+// progressLine has the source last, since a terminal cuts the line.
+func progressLine(doing string, p shards.Progress) string {
+	if p.Waiting != "" && p.Bytes == 0 {
+		return "waiting: " + p.Waiting
+	}
+	var facts []string
+	add := func(format string, args ...any) { facts = append(facts, fmt.Sprintf(format, args...)) }
+	share := float64(p.Done) / float64(max(p.Parts, 1))
+	if p.TotalBytes > 0 {
+		share = float64(p.Bytes) / float64(p.TotalBytes)
+		add("%s of %s", disk.FormatSize(p.Bytes), disk.FormatSize(p.TotalBytes))
+	} else if p.Bytes > 0 {
+		add("%s", disk.FormatSize(p.Bytes))
+	}
+	if p.Bytes > 0 && p.Elapsed > 0 {
+		add("%s/s", disk.FormatSize(int64(float64(p.Bytes)/p.Elapsed.Seconds())))
+	}
+	if left := p.Elapsed.Seconds() * (1 - share) / share; left > 0 && left < 1e8 {
+		add("%v left", time.Duration(max(1, left+0.5))*time.Second)
+	} else if p.Elapsed > 0 {
+		add("%v so far", p.Elapsed.Round(time.Second))
+	}
+	if p.Parts > 1 {
+		add("%d of %d parts", p.Done, p.Parts)
+	}
+	if p.Rows > 0 {
+		add("%d rows", p.Rows)
+	}
+	return doing + ": " + strings.Join(append(facts, p.Source), ", ")
 }

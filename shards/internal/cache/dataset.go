@@ -83,8 +83,9 @@ type division struct {
 type partInfo struct {
 	Name  string `json:"name"` // for errors
 	Dir   string `json:"dir"`
-	Rows  []int  `json:"rows"`  // of each of its files
-	Bytes int64  `json:"bytes"` // on disk; an estimate before it is decoded
+	Rows  []int  `json:"rows"`            // of each of its files
+	Bytes int64  `json:"bytes"`           // on disk; an estimate before it is decoded
+	Input int64  `json:"input,omitempty"` // bytes that are read for it, if that is known
 	// File may have the rows of some columns: see format.Ref.
 	File  *source.File `json:"file,omitempty"`
 	First address      `json:"first"` // of its members

@@ -107,7 +107,7 @@ func (x *indexer) sum(ctx context.Context, files []source.File, v *source.Invent
 	v.Sums, v.Tails = make([]uint32, len(files)), make([]uint32, len(files))
 	identity, rows := identities(), sum(x.last.about.Shards)
 	var done atomic.Int64
-	return together(ctx, len(files), 8, func(ctx context.Context, i int) (err error) {
+	return pass(ctx, len(files), 8, func(i int) int64 { return files[i].Size }, func(ctx context.Context, i int) (err error) {
 		var sums [2]uint32
 		if key := keyOf(identity(files[i])); x.mine(i) && !x.notes.get(key, &sums) {
 			if i < len(x.Sums) {

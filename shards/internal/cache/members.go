@@ -125,6 +125,7 @@ type footerPart struct {
 	Name           string // behind that of the file
 	Rows           int
 	Bytes, Skipped int64
+	Input          int64
 }
 
 // manyFooters is the number of remote footers that are worth a warning.
@@ -143,8 +144,9 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 		for k, p := range f.Parts {
 			if !slices.Equal(f.Wanted, s.wanted) {
 				p.Skipped = p.Bytes - estimator(columns, s.wanted)(p.Rows, p.Bytes)
+				p.Input = 0
 			}
-			groups[i] = append(groups[i], format.Part{Name: s.files[i].Name + p.Name, Rows: p.Rows, Bytes: p.Bytes, Skipped: p.Skipped, Columns: columns, Read: s.reading(address{i, k})})
+			groups[i] = append(groups[i], format.Part{Name: s.files[i].Name + p.Name, Rows: p.Rows, Bytes: p.Bytes, Skipped: p.Skipped, Input: p.Input, Columns: columns, Read: s.reading(address{i, k})})
 		}
 		for _, message := range f.Warnings {
 			format.Warn(ctx, message)
@@ -171,7 +173,7 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 		f := footer{Wanted: s.wanted, Warnings: warnings()}
 		var columns []format.Column // which are the same in all
 		for _, p := range parts {
-			f.Parts, columns = append(f.Parts, footerPart{strings.TrimPrefix(p.Name, s.files[i].Name), p.Rows, p.Bytes, p.Skipped}), p.Columns
+			f.Parts, columns = append(f.Parts, footerPart{strings.TrimPrefix(p.Name, s.files[i].Name), p.Rows, p.Bytes, p.Skipped, p.Input}), p.Columns
 			rows.Add(int64(p.Rows))
 		}
 		if f.Columns, err = s.notes.putColumns(columns); err != nil {

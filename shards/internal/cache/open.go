@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
@@ -39,6 +40,9 @@ type Progress struct {
 	Done, Parts int
 	Rows        int
 	Waiting     string
+
+	Bytes, TotalBytes int64
+	Elapsed           time.Duration
 }
 
 // Small is the size of data that Open decodes at once. Tests change it.

@@ -120,6 +120,7 @@ func (p *pieces) release(needed []int) {
 // await is like take, but waits until the pieces are open. If the disk is full, it waits a while
 // for other programs to make room. step may be nil.
 func (p *pieces) await(ctx context.Context, needed []int, step *place) (err error) {
+	defer startWait(p.ctx)()
 	var full time.Time
 	for ctx.Err() == nil {
 		r := &request{pieces: needed, step: step, done: make(chan error, 1)}

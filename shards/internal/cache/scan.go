@@ -133,6 +133,7 @@ func (s *scan) setParts(stretches []stretch) {
 		p.First, p.Last, p.Key = members[0].at, members[len(members)-1].at, keyOf(key, categories)
 		for i := range members {
 			p.Rows[0], p.Bytes = p.Rows[0]+members[i].Rows, p.Bytes+members[i].Bytes-members[i].Skipped
+			p.Input += inputOf(members[i].Part)
 		}
 		if file := members[0].File; file.Name != "" {
 			file.Name = cachedir.Absolute(file.Name)

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -48,7 +49,8 @@ func (d *dataset) each(ctx context.Context, parts []int, read func(ctx context.C
 	report := func(waiting string) {
 		d.progress(Progress{Source: d.path, Done: int(done.Load()), Parts: len(parts), Rows: int(rows.Load()), Waiting: waiting})
 	}
-	return together(ctx, len(parts), d.workers(), func(ctx context.Context, k int) error {
+	size := func(k int) int64 { return cmp.Or(d.about.Parts[parts[k]].Input, d.about.Parts[parts[k]].Bytes) }
+	return pass(ctx, len(parts), d.workers(), size, func(ctx context.Context, k int) error {
 		err := read(ctx, parts[k], &rows, report)
 		done.Add(1)
 		report("")
@@ -78,6 +80,8 @@ func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows
 	if err != nil {
 		return err
 	}
+	ctx, end := startTask(ctx, inputOf(members...))
+	defer end()
 	decoder := d.decoder(i, types)
 	decoder.accept = d.expect(sum(d.about.Parts[i].Rows), types)
 	return decoder.run(ctx, members.typed(types).inOrder(func(int) {}), rows)

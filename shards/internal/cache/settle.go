@@ -81,7 +81,8 @@ func (n *needs) apply(c *format.Column) {
 // left to decode.
 func (s *scan) surveyAll(ctx context.Context, members []member, ended func(i int), look func(i int, columns []format.Column)) error {
 	var done, rows atomic.Int64
-	return together(format.WithWarn(ctx, func(string) {}), len(members), Workers(s.where(), len(members), bytesOf(members)), func(ctx context.Context, i int) error {
+	size := func(i int) int64 { return inputOf(members[i].Part) }
+	return pass(format.WithWarn(ctx, func(string) {}), len(members), Workers(s.where(), len(members), bytesOf(members)), size, func(ctx context.Context, i int) error {
 		_, n, err := Survey(ctx, members[i].Part, func(columns []format.Column, _ int) { look(i, columns) })
 		if err == nil {
 			ended(i)

@@ -2,6 +2,7 @@ package source
 
 import (
 	"context"
+	"io"
 	"sync/atomic"
 )
 
@@ -26,4 +27,18 @@ func (c *counter) add(n int64) {
 	for ; c != nil; c = c.outer {
 		c.bytes.Add(n)
 	}
+}
+
+// skipper also counts the bytes of a local file that its reader skips.
+type skipper struct {
+	io.ReadSeeker
+	io.Closer
+	counter *counter
+}
+
+func (s skipper) Seek(offset int64, whence int) (int64, error) {
+	if whence == io.SeekCurrent {
+		s.counter.add(offset)
+	}
+	return s.ReadSeeker.Seek(offset, whence)
 }

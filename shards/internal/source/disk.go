@@ -86,6 +86,7 @@ func (f *diskFile) ReadAt(b []byte, off int64) (int, error) {
 		return 0, context.Cause(f.ctx)
 	}
 	n, err := f.File.ReadAt(b, off)
+	counterOf(f.ctx).add(int64(n))
 	if err != nil && err != io.EOF {
 		return n, err
 	}

@@ -220,10 +220,7 @@ func Stream(ctx context.Context, f File) (io.ReadCloser, error) {
 	if r, ok := r.(*remoteFile); ok {
 		return newStream(r, extend(nil, Span{0, f.Size})...), nil
 	}
-	return struct {
-		io.ReadSeeker
-		io.Closer
-	}{io.NewSectionReader(r, 0, f.Size), r}, nil
+	return skipper{io.NewSectionReader(r, 0, f.Size), r, counterOf(ctx)}, nil
 }
 
 var errChanged = errors.New("changed since it was listed")

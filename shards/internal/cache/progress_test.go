@@ -1,0 +1,60 @@
+package cache
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Bytes are reported within one file, for the table and then for a read that waits.
+func TestMonitor(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "a")
+	if err := os.WriteFile(name, make([]byte, 4000), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	files, _ := source.List(t.Context(), name)
+	slowly := func(ctx context.Context, _ int) error {
+		in, err := source.Stream(ctx, files[0])
+		if err != nil {
+			return err
+		}
+		for range 4 {
+			io.CopyN(io.Discard, in, 1000)
+			time.Sleep(1100 * time.Millisecond)
+		}
+		return in.Close()
+	}
+	synctest.Test(t, func(t *testing.T) {
+		var opening, reading []int64 // the bytes that are left
+		ends := 0
+		ctx, m := NewMonitor(t.Context(), name, func(p Progress) { opening = append(opening, p.TotalBytes-p.Bytes) }, func(p Progress, over bool) {
+			if over {
+				ends++
+			} else {
+				reading = append(reading, p.TotalBytes-p.Bytes)
+			}
+		})
+		if err := pass(ctx, 1, 1, func(int) int64 { return 4000 }, slowly); err != nil {
+			t.Fatal(err)
+		}
+		m.Opened()
+		startWait(ctx)() // too short
+		endWait := startWait(ctx)
+		ctx, end := startTask(ctx, 4000)
+		slowly(ctx, 0)
+		end()
+		endWait()
+		time.Sleep(time.Minute)
+		opening, reading = slices.Compact(opening), slices.Compact(reading)
+		if want := []int64{3000, 2000, 1000, 0}; !slices.Equal(opening, want) || !slices.Equal(reading, want) || ends != 1 {
+			t.Errorf("opening %v, reading %v, and %d ends", opening, reading, ends)
+		}
+	})
+}
