@@ -16,9 +16,10 @@ import (
 // Config selects what to measure. The zero Config measures everything except
 // large sizes, separate processes and other systems.
 type Config struct {
-	// Workloads and Measures are names from List. nil means all. The name scale
-	// selects all measures that start with scale/. If Workloads is set,
-	// measures without a workload are left out.
+	// Workloads and Measures are names from List. nil means all but the
+	// measures shares and many-shards. The name scale selects all measures
+	// that start with scale/. If Workloads is set, measures without a
+	// workload are left out.
 	Workloads, Measures []string
 	// Time is about how long each comparison takes. 0 means 600 ms.
 	Time time.Duration
@@ -81,7 +82,7 @@ func List() (workloads, kinds []Entry) {
 	for _, w := range workload.All() {
 		workloads = append(workloads, Entry{w.Name, w.About})
 	}
-	for _, m := range measures {
+	for _, m := range slices.Concat(measures, largeMeasures) {
 		kinds = append(kinds, Entry{m.name, m.about})
 	}
 	return workloads, kinds
@@ -181,6 +182,9 @@ func (c Config) plan() (work []job, err error) {
 	}
 	var wanted []measure
 	possible := measures
+	if c.Measures != nil {
+		possible = slices.Concat(measures, largeMeasures)
+	}
 	if c.Peers != nil {
 		possible = peerMeasures
 		if err := c.Peers.prepare(); err != nil {

@@ -20,6 +20,8 @@ type comparison struct {
 	// noun names, such as 10 shards.
 	size int
 	noun string
+
+	result *Result // replaces all other fields, if it was measured only once
 }
 
 // op repeats an operation n times and returns the total cost. It may leave out
@@ -85,6 +87,10 @@ const rounds = 25
 //
 // Without a baseline, Ratio is 0, and Spread is the variation of the value.
 func (c comparison) run(ctx context.Context, budget time.Duration) (Result, error) {
+	if c.result != nil {
+		c.result.compare()
+		return *c.result, nil
+	}
 	switch c.size {
 	case 0:
 	case 1:

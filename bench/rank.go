@@ -21,7 +21,8 @@ const taskVariable = "SHARDFEED_BENCH"
 // in all-reduces with another rank, which it finds through that file.
 // Otherwise, it loads one batch.
 type task struct {
-	File string `json:",omitempty"`
+	File  string      `json:",omitempty"`
+	First *firstBatch `json:",omitempty"` // replaces the workload
 
 	Workload, Dir string `json:",omitempty"`
 	Seed          uint64
@@ -44,6 +45,9 @@ func Rank(ctx context.Context) error {
 	var t task
 	if err := json.Unmarshal([]byte(os.Getenv(taskVariable)), &t); err != nil {
 		return fmt.Errorf("bench: no valid task in %s: %w: only a benchmark can start this command", taskVariable, err)
+	}
+	if t.First != nil {
+		return t.First.run(ctx, t.Seed)
 	}
 	if t.File != "" {
 		return joinPair(ctx, t.File, 1, func(ctx context.Context, g *local.Group) error {

@@ -1,0 +1,118 @@
+package bench
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/bench/workload"
+	pipe "github.com/shardfeed/shardfeed/pipeline"
+)
+
+// largeMeasures run only if Config.Measures names them.
+var largeMeasures = []measure{
+	{"shares", "what one machine of 6 to 256 downloads of 1,024 indexed shards of 2 MB (only if named)", noWorkload, measureShares},
+	{"many-shards", "the first batch of one rank of 1,000, from 100,000 indexed shards with 10 billion rows (only if named)", noWorkload, measureManyShards},
+}
+
+func measureShares(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
+	for _, shard := range []func(rows, size int) (shardFile, error){parquetShard, tarShard} {
+		file, err := shard(100, 20_000)
+		if err != nil {
+			return err
+		}
+		s, err := newStore(ctx, c.Dir, file, 1024)
+		if err != nil {
+			return err
+		}
+		results, err := s.shares(ctx, pipe.Config{BatchSize: 16, Seed: c.Seed}, 6, 7, 8, 24, 256)
+		if s.close(); err != nil {
+			return err
+		}
+		for _, r := range results {
+			if err := compare(comparison{result: &r}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// shares measures what one machine downloads, beside the most that it should.
+func (s *store) shares(ctx context.Context, cfg pipe.Config, machines ...int) (results []Result, err error) {
+	add := func(what string, percent, target float64) {
+		r := Result{Workload: fmt.Sprintf("%s, 1 of %d, %s", s.suffix, cfg.World, what), Measure: "shares", Value: percent, Unit: "percent"}
+		if target > 0 {
+			r.Against, r.AgainstValue = "the target", target
+		}
+		results = append(results, r)
+	}
+	for _, n := range machines {
+		cfg.Rank, cfg.World = n/2, n
+		d, err := s.download(ctx, cfg, 0, 2)
+		if err != nil {
+			return nil, err
+		}
+		target := 115 / float64(n)
+		if len(s.sent)/n < 14 { // the shards at both ends of a share count for more
+			target = 200 / float64(n)
+		}
+		add("before the first batch", d.first, 5)
+		add("first epoch", d.epochs[0], target)
+		add("second epoch", d.epochs[1]-d.epochs[0], 0)
+		if d, err = s.download(ctx, cfg, d.steps/2, 1); err != nil {
+			return nil, err
+		}
+		add("finished shards after a resume", d.unread, 0)
+	}
+	if s.suffix == "parquet" {
+		cfg.Rank, cfg.World, cfg.Columns = 0, 1, []string{"id"}
+		d, err := s.download(ctx, cfg, 0, 1)
+		if err != nil {
+			return nil, err
+		}
+		add("one small column", d.epochs[0], 5)
+	}
+	return results, nil
+}
+
+// downloads says what a rank has fetched, in percent of all shards.
+type downloads struct {
+	first  float64   // until the first batch
+	epochs []float64 // until the end of each epoch
+	unread float64   // of the shards that no batch came from
+	steps  int       // in an epoch
+}
+
+// download reads some epochs into an empty cache, each without its first skip batches.
+func (s *store) download(ctx context.Context, cfg pipe.Config, skip, epochs int) (d downloads, err error) {
+	if err := s.reset(); err != nil {
+		return d, err
+	}
+	cfg.Order, cfg.Cache = "streaming", s.cache()
+	p, err := pipe.Open(ctx, s.index(), cfg)
+	if err != nil {
+		return d, err
+	}
+	defer p.Close()
+	read := map[int]bool{}
+	for epoch := range epochs {
+		for b, err := range p.Epoch(ctx, epoch, skip) {
+			if err == nil {
+				err = checkIDs(b, s.rows)
+			}
+			if err != nil {
+				return d, err
+			}
+			if len(read) == 0 {
+				d.first = s.percent(nil)
+			}
+			for _, sample := range b.Samples {
+				read[sample/s.rows] = true
+			}
+		}
+		d.epochs = append(d.epochs, s.percent(nil))
+	}
+	err = p.Close()
+	d.unread, d.steps = s.percent(read), p.Steps()
+	return d, err
+}

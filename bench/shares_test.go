@@ -1,0 +1,31 @@
+package bench
+
+import (
+	"testing"
+
+	pipe "github.com/shardfeed/shardfeed/pipeline"
+)
+
+// TestShares holds the targets of the measure shares on less data.
+func TestShares(t *testing.T) {
+	for _, shard := range []func(rows, size int) (shardFile, error){parquetShard, tarShard} {
+		file, err := shard(64, 5000)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, err := newStore(t.Context(), t.TempDir(), file, 128)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.close()
+		results, err := s.shares(t.Context(), pipe.Config{BatchSize: 2, Workers: 2, Prefetch: 4}, 7, 32)
+		if err != nil || len(results) < 8 {
+			t.Fatal(results, err)
+		}
+		for _, r := range results {
+			if r.Value > r.AgainstValue || r.Value == 0 && r.AgainstValue > 0 {
+				t.Errorf("%s: %.2f %% of all bytes, the target is %.2f %%", r.Workload, r.Value, r.AgainstValue)
+			}
+		}
+	}
+}
