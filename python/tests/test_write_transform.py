@@ -172,6 +172,23 @@ def test_parts_need_the_same_files(tmp_path):
     assert os.listdir(tmp_path / ".a.writing") == ["0"]
 
 
+def test_mixture(tmp_path):
+    raw = shards_of(tmp_path)
+    sets = [raw.select([7, 5, 6]), shardfeed.concat([raw.select(range(250, 300)), raw])]
+    mixed = shardfeed.mix(sets, [0.3, 0.7], length=150)
+    shardfeed.write(tmp_path / "a", mixed, part=(1, 2), num_workers=0)
+    with pytest.raises(ValueError, match="selection was"):
+        shardfeed.write(tmp_path / "a", shardfeed.mix(sets, [0.4, 0.6], length=150), part=(0, 2))
+    shardfeed.write(tmp_path / "a", mixed, part=(0, 2), num_workers=0)
+    assert read(tmp_path / "a")["n"].to_pylist() == [n for batch in shardfeed.Loader(mixed, 9, shuffle=False, as_="numpy") for n in batch["n"]]
+
+
+def test_buckets_are_refused(tmp_path):
+    shardfeed.write(tmp_path / "raw", [[1], [2, 3]])
+    with pytest.raises(ValueError, match="before bucket"):
+        shardfeed.write(tmp_path / "a", shardfeed.Dataset(tmp_path / "raw").bucket(4))
+
+
 def test_progress_in_a_log(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(_write, "time", SimpleNamespace(monotonic=count(0, 8).__next__))
     shardfeed.write(tmp_path / "a", range(192), transform=lambda n: n or None, num_workers=0)

@@ -53,6 +53,8 @@ class Rows:
 
     def _of_files(self, data: Dataset) -> Any:
         reader, transform = self._loader._reader, self._transform
+        if reader.table["buckets"]:
+            raise ValueError("write stores rows, and this Dataset has buckets of rows: write it before bucket")
         self.length = len(data)
         options = reader.source.files.options if reader.source.files else {}
         self.plan.update({f"the source's option {name}": repr(value) for name, value in options.items()})
@@ -128,7 +130,7 @@ class Rows:
     def _steps(self, first: int, end: int) -> Generator[Step, None, None]:
         """Yield the Loader's own steps, for which Go reads ahead, without the rows outside a range."""
         for step in islice(self._loader._reader.steps(0, first // BLOCK, False), -(-end // BLOCK) - first // BLOCK):
-            within = slice(max(0, first - step.positions.start), end - step.positions.start)
+            within = slice(max(0, first - step.positions[0]), end - step.positions[0])
             if step.samples[within]:
                 yield step._replace(samples=step.samples[within], positions=step.positions[within])
 
