@@ -27,6 +27,9 @@ type IndexOptions struct {
 	// Part and Parts divide the work among processes, which share the directory of the index.
 	// Part is from 0 to Parts-1. If Parts is 0, one process does all.
 	Part, Parts int
+	// Lengths names columns of lists, which are read to store what Table.StoredLengths returns.
+	// What a Writer has stored is kept in any case.
+	Lengths []string
 }
 
 // WriteIndex writes an index of the data set at path to a local file. Open takes that file, or an
@@ -36,7 +39,7 @@ type IndexOptions struct {
 // an older index, and no other file. With several parts, the last one that ends writes the file,
 // and complete is false for the others.
 func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error) {
-	job := cache.Job{Path: redact.Path(path), Out: file, Part: opts.Part, Parts: cmp.Or(opts.Parts, 1)}
+	job := cache.Job{Path: redact.Path(path), Out: file, Part: opts.Part, Parts: cmp.Or(opts.Parts, 1), Lengths: opts.Lengths}
 	if job.Part < 0 || job.Part >= job.Parts {
 		return false, fmt.Errorf("shards: there is no part %d of %d: they are counted from 0", job.Part, job.Parts)
 	} else if source.IsRemote(file) || file == "" || strings.HasSuffix(file, "/") {
@@ -61,6 +64,9 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 		if err := describeShards(&job, found); err != nil {
 			return false, err
 		}
+	}
+	if job.Stored, err = discover.Histograms(o.Context, found.ArrowFiles()); err != nil {
+		return false, err
 	}
 	if complete, err = job.Run(o.Context); err != nil && !strings.HasPrefix(err.Error(), "shards: ") {
 		err = fmt.Errorf("shards: %w", err)

@@ -49,8 +49,7 @@ func (t *Table) StoredLengths(ctx context.Context, column string) (counts func(s
 	var groups [][]histogram.Shard
 	if c.Ragged() {
 		stored, err := t.histograms(ctx)
-		lacks := func(s histogram.Shard) bool { return s.Rows > 0 && s.Columns[column] == nil }
-		if groups = histogram.Group(stored, rows); err != nil || groups == nil || slices.ContainsFunc(stored, lacks) {
+		if groups = histogram.Group(stored, rows); err != nil || groups == nil || !slices.Contains(histogram.Columns(stored), column) {
 			return nil, err
 		}
 	}
@@ -76,11 +75,14 @@ type histograms func(context.Context) ([]histogram.Shard, error)
 
 // histogramsOf reads nothing yet. opened has the settings for remote files.
 func histogramsOf(opened context.Context, found *discover.Found) histograms {
-	files := found.ArrowFiles()
+	files, index := found.ArrowFiles(), found.Index
 	return func(caller context.Context) ([]histogram.Shard, error) {
 		ctx, cancel := context.WithCancelCause(context.WithoutCancel(opened))
 		defer cancel(nil)
 		defer context.AfterFunc(caller, func() { cancel(context.Cause(caller)) })()
+		if index != nil {
+			return index.ReadLengths(ctx)
+		}
 		return discover.Histograms(ctx, files)
 	}
 }

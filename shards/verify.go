@@ -54,7 +54,9 @@ func VerifyWith(path string, opts Options, decode func(image []byte) error, repo
 	all, err := discover.FindAll(ctx, path, opts.finding())
 	for _, found := range all {
 		if found.Index != nil {
-			sum, err = verifyIndex(ctx, redact.Path(path), found.Index, opts, decode, report)
+			if _, err = found.Index.ReadLengths(ctx); err == nil {
+				sum, err = verifyIndex(ctx, redact.Path(path), found.Index, opts, decode, report)
+			}
 			break
 		}
 		v := verifyFound(ctx, redact.Path(path), found, opts.decodingOf(found).Format, decode, report)

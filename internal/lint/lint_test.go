@@ -177,10 +177,10 @@ strips    < cpucache
 ipcfile   < source schema strips
 manifest  < ipcfile
 format    < source schema ipcfile
-index     < source ipcfile format
+index     < histogram source ipcfile format
 discover  < histogram source ipcfile manifest format index
 mapped    < histogram source schema ipcfile manifest cpucache strips
-cache     < source schema ipcfile manifest format index mapped
+cache     < histogram source schema ipcfile manifest format index mapped
 `
 
 func TestLayersOfShards(t *testing.T) {

@@ -42,6 +42,9 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 	all := &index.Index{Format: x.Format.Name, Groups: about.Groups, Flat: flat, Warnings: about.Warnings}
 	all.Options = index.Options{Options: o.Format, Split: o.Split, Config: o.Config, SkipBad: o.SkipBad, Categories: about.Categories, Missing: o.Retype.Missing}
 	all.Options.NoClasses = o.Format.Classes != nil && len(o.Format.Classes) == 0
+	if all.Lengths, err = x.histograms(flat.Shards); err != nil {
+		return nil, err
+	}
 	if x.wholeMayDiffer() {
 		whole, err := x.view(ctx, true)
 		if err != nil {

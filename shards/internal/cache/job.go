@@ -14,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/owned"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -27,6 +28,9 @@ type Job struct {
 	Options     Options
 	Shards      []int    // the rows of each shard, if the files are mapped without an index
 	Sums        []uint32 // of the files, if they are known
+
+	Lengths []string          // see shards.IndexOptions
+	Stored  []histogram.Shard // the lengths beside the files, or nil
 }
 
 var workLayout = owned.Match(`\d+-of-\d+\.(notes|done)|index-\d+`)
@@ -49,7 +53,7 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	made := keyOf(listing, fmt.Sprintf("%#v %#v %d", j.Options.Format, j.Options.Retype, j.Options.SkipBad))
+	made := keyOf(listing, fmt.Sprintf("%#v %#v %d %q", j.Options.Format, j.Options.Retype, j.Options.SkipBad, j.Lengths))
 	if current, err := j.current(ctx, made); current || err != nil {
 		return current, err
 	}

@@ -1,5 +1,20 @@
 package histogram
 
+import (
+	"maps"
+	"slices"
+)
+
+// Columns returns the columns that have a histogram in all pieces with rows.
+func Columns(pieces []Shard) (names []string) {
+	if i := slices.IndexFunc(pieces, func(p Shard) bool { return p.Rows > 0 }); i >= 0 {
+		names = slices.Sorted(maps.Keys(pieces[i].Columns))
+	}
+	return slices.DeleteFunc(names, func(name string) bool {
+		return slices.ContainsFunc(pieces, func(p Shard) bool { return p.Rows > 0 && p.Columns[name] == nil })
+	})
+}
+
 // Group returns the pieces that make up each shard of a table, whose shards have these rows. It
 // leaves out pieces without rows, and returns nil if a shard ends within a piece.
 func Group(pieces []Shard, rows []int) [][]Shard {

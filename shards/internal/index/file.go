@@ -13,6 +13,7 @@ import (
 	"os"
 	"regexp"
 
+	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -23,7 +24,7 @@ const (
 )
 
 // damagedStart matches the start of an index whose magic is damaged.
-var damagedStart = regexp.MustCompile(`^(?s:.{0,20}) sha256:[0-9a-f]{64}\n\x1f`)
+var damagedStart = regexp.MustCompile(`^(?s:.{0,20}) sha256:[0-9a-f]{64}( lengths:\d+)?\n\x1f`)
 
 // Is reports whether a file is an index, by its first bytes. It may be damaged.
 func Is(head []byte) bool { return bytes.HasPrefix(head, []byte(magic)) || damagedStart.Match(head) }
@@ -36,7 +37,11 @@ func (x *Index) Encode() ([]byte, error) {
 	} else if len(text) > maxSize {
 		return nil, fmt.Errorf("%d files are too many for an index: run shardfeed convert", len(x.Files.Names))
 	}
-	return seal(text), nil
+	content := seal(text)
+	if lengths := histogram.Format(x.Lengths); lengths != nil {
+		content = append(bytes.Replace(content, []byte("\n"), fmt.Appendf(nil, " lengths:%d\n", len(lengths)), 1), lengths...)
+	}
+	return content, nil
 }
 
 // seal compresses the JSON, and puts the first line before it.
@@ -59,7 +64,7 @@ func Read(ctx context.Context, f source.File) (*Index, error) {
 			return nil, err
 		}
 		defer r.Close()
-		content, err := io.ReadAll(io.LimitReader(r, maxSize))
+		content, err := readFront(r, f.Name, f.Size)
 		if err == nil { // so that a damaged one isn't stored
 			x, err = decode(f.Name, content)
 		}
@@ -89,7 +94,11 @@ func ReadFile(name string) (*Index, error) {
 	if head, _ := io.ReadAll(io.NewSectionReader(f, 0, 256)); !Is(head) {
 		return nil, ErrOther
 	}
-	content, err := io.ReadAll(io.LimitReader(f, maxSize))
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	content, err := readFront(f, name, info.Size())
 	if err != nil {
 		return nil, err
 	}
@@ -104,6 +113,7 @@ func decode(name string, content []byte) (*Index, error) {
 		return nil, fmt.Errorf("%s: the index has version %s, and this shardfeed reads version %s: upgrade, or run shardfeed index again", name, m[1], version)
 	}
 	x := &Index{Sum: fmt.Sprintf("%x", sha256.Sum256(body))}
+	line, x.lengthsSize = cutLengths(line)
 	err := errors.New("its checksum is wrong")
 	if string(line) == magic+version+" sha256:"+x.Sum {
 		err = x.parse(body)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -23,6 +24,10 @@ type Index struct {
 	Flat     View             `json:"flat"`
 	Whole    *View            `json:"whole,omitempty"` // nil if it is the same
 	Warnings []string         `json:"warnings,omitempty"`
+
+	// Lengths has the histograms of Flat.Shards for Encode, or is nil: see ReadLengths.
+	Lengths     []histogram.Shard `json:"-"`
+	lengthsSize int64
 
 	// Read sets these.
 	File    source.File     `json:"-"` // the index itself

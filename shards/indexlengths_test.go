@@ -1,0 +1,70 @@
+package shards_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func TestIndexStoresLengths(t *testing.T) {
+	defer shards.SetJoinedParts(2)()
+	defer shards.SetSmall(0)()
+	lines := jsonFolder(t, ".jsonl", "{\"tokens\":[1,2]}\n{\"tokens\":[3,4]}\n", "{\"tokens\":[]}\n", "{\"x\":1}\n", "{\"tokens\":null}\n{\"tokens\":[5,6,7]}\n", "{\"tokens\":[8]}\n")
+	tokens := putFiles(t, t.TempDir(), map[string]string{"train.bin": "\x01\x01\x02\x01\x07\x00\x03\x01\x07\x00"})
+	own := ragged(50).write(t, 20, 0)
+	for _, c := range []struct {
+		data    string
+		lengths []string
+		opts    shards.Options
+	}{
+		{data: tokenFiles(t), lengths: []string{"tokens"}},
+		{data: lines, lengths: []string{"tokens"}},
+		{tokens, []string{"tokens"}, shards.Options{Documents: true, EndOfText: 7}},
+		{data: own},
+		{data: own, lengths: []string{"boxes"}},
+	} {
+		for _, parts := range []int{1, 2} {
+			file := filepath.Join(t.TempDir(), "index")
+			for part := range parts {
+				if _, err := shards.WriteIndex(c.data, file, shards.IndexOptions{Options: quietly(t, c.opts), Part: part, Parts: parts, Lengths: c.lengths}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			s := open(t, file, quietly(t, shards.Options{Nulls: true}))
+			for _, column := range append(c.lengths, "tokens") {
+				checkStored(t, s, column)
+			}
+		}
+	}
+	_, err := shards.WriteIndex(lines, filepath.Join(t.TempDir(), "index"), shards.IndexOptions{Options: quietly(t, shards.Options{}), Lengths: []string{"x"}})
+	if err == nil || !strings.Contains(err.Error(), `one of ["tokens"]`) {
+		t.Errorf("lengths of numbers: got %v", err)
+	}
+}
+
+func TestVersionAndLengthsOfAnIndex(t *testing.T) {
+	defer shards.SetSmall(0)()
+	dir, file := ragged(50).write(t, 20, 0), filepath.Join(t.TempDir(), "index")
+	opened := func() *shards.Table { return open(t, file, quietly(t, shards.Options{})) }
+	writeIndex(t, dir, file, shards.Options{})
+	before := opened().Version()
+	if err := os.RemoveAll(dir); err != nil {
+		t.Fatal(err)
+	}
+	if counts, err := opened().StoredLengths(t.Context(), "tokens"); counts == nil || opened().Version() != before {
+		t.Errorf("without the data files, there is another version or no counts: %v", err)
+	}
+	if err := os.Rename(ragged(51).write(t, 20, 0), dir); err != nil {
+		t.Fatal(err)
+	}
+	if writeIndex(t, dir, file, shards.Options{}); opened().Version() == before {
+		t.Error("other rows have the same version")
+	}
+	damage(t, file, []byte("lengths 1\n\x14"), []byte("lengths 1\n\x15"))
+	if _, err := shards.Open(file, quietly(t, shards.Options{})); err == nil || !strings.Contains(err.Error(), "the index is damaged") {
+		t.Errorf("damaged lengths: got %v", err)
+	}
+}
