@@ -14,9 +14,10 @@ import (
 type Crop func(epoch, sample int, from, to image.Point) image.Rectangle
 
 // Center returns a Crop that chooses the middle of an image, as torchvision's
-// Resize(shorter) and CenterCrop do, to the nearest pixel: Decoder.Resize is exact. For images of 224×224
+// Resize(shorter) and CenterCrop do, to the nearest pixel. For images of 224×224
 // pixels, shorter is usually 256. If shorter is 0, or if the result doesn't fit into
 // the resized image, Center chooses the largest part with the right aspect ratio.
+// Decoder.Resize gives the exact pixels of that recipe.
 func Center(shorter int) Crop {
 	return func(_, _ int, from, to image.Point) image.Rectangle {
 		x, y := float64(from.X)/float64(to.X), float64(from.Y)/float64(to.Y)

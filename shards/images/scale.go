@@ -26,7 +26,8 @@ type axis struct {
 	first   []int32
 	weights []int16 // n for each pixel; their sum is whole
 
-	wide []uint32 // the weights for vector instructions
+	pixels []pixel  // the line that scaleLineSlowly scales
+	wide   []uint32 // the weights for vector instructions
 }
 
 // set computes the weights of a filter. The pixels in first count from the first of its sources.
@@ -113,60 +114,63 @@ func (s *scaler) scale(dst []byte, read readLine, part image.Rectangle, reduced 
 	}
 }
 
-// A sum is a weighted sum of pixels. Each number has two channels of 32 bits, so that one
-// multiplication applies a weight to both.
-type sum struct{ redBlue, greenAlpha int64 }
-
+// Without vector instructions, a number holds two values of 32 bits, so that one multiplication
+// applies a weight to both.
 const (
-	pair    = 1 | 1<<32
-	lowBits = 255 * pair
+	pair     = 1 | 1<<32
+	lowBits  = 255 * pair
+	rounding = whole / 2 * pair
+	overflow = ^((256*whole - 1) * pair) // the bits of a sum that is no byte
 )
 
-// plus adds the first pixel of a line.
-func (s sum) plus(weight int16, line []byte) sum {
-	v := int64(binary.LittleEndian.Uint32(line))
-	v |= v << 16
-	return sum{s.redBlue + int64(weight)*(v&lowBits), s.greenAlpha + int64(weight)*(v>>8&lowBits)}
-}
+type pixel struct{ redBlue, greenAlpha int64 }
 
-// put stores the pixel.
-func (s sum) put(line []byte) {
-	v := rounded(s.redBlue) | rounded(s.greenAlpha)<<8
-	binary.LittleEndian.PutUint32(line, uint32(v|v>>16))
-}
-
-// rounded divides two channels by whole, and limits them to 8 bits.
-func rounded(v int64) int64 {
-	if v += whole / 2 * pair; v&^((256*whole-1)*pair) == 0 {
-		return v >> shift & lowBits
-	}
+// limited limits two sums, so that they are bytes once they are divided by whole.
+func limited(v int64) int64 {
 	low := int64(int32(v))
-	return min(max(low>>shift, 0), 255) | min(max((v-low)>>(32+shift), 0), 255)<<32
+	return min(max(low, 0), 255*whole) | min(max((v-low)>>32, 0), 255*whole)<<32
 }
 
 // scaleLineSlowly is scaleLine without vector instructions.
 func scaleLineSlowly(dst, src []byte, a *axis) {
-	weights := a.weights
+	a.pixels = resized(a.pixels, len(src)/4)
+	pixels, weights, n := a.pixels, a.weights, a.n
+	for i := range pixels {
+		v := int64(binary.LittleEndian.Uint32(src[4*i : 4*i+4 : 4*i+4]))
+		v |= v << 16
+		pixels[i] = pixel{v & lowBits, v >> 8 & lowBits}
+	}
 	for i, first := range a.first {
-		s, src := sum{}, src[4*first:]
-		for k := 0; k < a.n; k += 4 {
-			w, v := (*[4]int16)(weights), (*[16]byte)(src[4*k:])
-			s = s.plus(w[0], v[:]).plus(w[1], v[4:]).plus(w[2], v[8:]).plus(w[3], v[12:])
-			weights = weights[4:]
+		var rb, ga int64 = rounding, rounding
+		for k, at := i*n, int(first); k < (i+1)*n; k, at = k+4, at+4 {
+			w, p := weights[k:k+4:k+4], pixels[at:at+4:at+4]
+			rb, ga = rb+int64(w[0])*p[0].redBlue, ga+int64(w[0])*p[0].greenAlpha
+			rb, ga = rb+int64(w[1])*p[1].redBlue, ga+int64(w[1])*p[1].greenAlpha
+			rb, ga = rb+int64(w[2])*p[2].redBlue, ga+int64(w[2])*p[2].greenAlpha
+			rb, ga = rb+int64(w[3])*p[3].redBlue, ga+int64(w[3])*p[3].greenAlpha
 		}
-		s.put(dst[4*i:])
+		if (rb|ga)&overflow != 0 {
+			rb, ga = limited(rb), limited(ga)
+		}
+		v := rb>>shift&lowBits | ga>>shift&lowBits<<8
+		binary.LittleEndian.PutUint32(dst[4*i:4*i+4:4*i+4], uint32(v|v>>16))
 	}
 }
 
-// sumLinesSlowly is sumLines without vector instructions.
+// sumLinesSlowly is sumLines without vector instructions. It computes two pixels at a time.
 func sumLinesSlowly(dst, lines []byte, weights []int16) {
-	stride := len(dst)
-	for x := 0; x < stride; x += 4 {
-		var s sum
-		for k, w := range weights {
-			s = s.plus(w, lines[k*stride+x:])
+	for x := 0; x < len(dst); x += 8 {
+		var r, g, b, a int64 = rounding, rounding, rounding, rounding
+		at := x
+		for _, weight := range weights {
+			w, v := int64(weight), int64(binary.LittleEndian.Uint64(lines[at:at+8:at+8]))
+			r, g, b, a = r+w*(v&lowBits), g+w*(v>>8&lowBits), b+w*(v>>16&lowBits), a+w*(v>>24&lowBits)
+			at += len(dst)
 		}
-		s.put(dst[x:])
+		if (r|g|b|a)&overflow != 0 {
+			r, g, b, a = limited(r), limited(g), limited(b), limited(a)
+		}
+		binary.LittleEndian.PutUint64(dst[x:], uint64(r>>shift&lowBits|g>>shift&lowBits<<8|b>>shift&lowBits<<16|a>>shift&lowBits<<24))
 	}
 }
 
