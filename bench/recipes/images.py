@@ -34,7 +34,7 @@ def training_transform(decoder: str = "torchvision") -> Callable[[bytes], Any]:
     from torchvision.io import decode_jpeg
     from torchvision.transforms import v2
 
-    crop = v2.Compose([v2.RandomResizedCrop(SIZE), v2.RandomHorizontalFlip()])
+    crop, flip = v2.RandomResizedCrop(SIZE), v2.RandomHorizontalFlip()
     mean, std = (255 * torch.tensor(values).view(3, 1, 1) for values in (MEAN, STD))
 
     def transform(file: bytes) -> Any:
@@ -42,7 +42,7 @@ def training_transform(decoder: str = "torchvision") -> Callable[[bytes], Any]:
             image = v2.functional.pil_to_tensor(crop(Image.open(io.BytesIO(file))))
         else:
             image = crop(decode_jpeg(torch.frombuffer(file, dtype=torch.uint8)))
-        return image.to(torch.float32, memory_format=torch.contiguous_format).sub_(mean).div_(std)
+        return flip(image.contiguous()).float().sub_(mean).div_(std)
 
     return transform
 

@@ -79,7 +79,7 @@ def two_epochs(job: Job, start: Callable[[], Iterable[Any]]) -> Iterator[Turn]:
             turn.setdefault("first batch", Figure(meter.seconds(), "s"))
             labels += batch["cls"].tolist()
         turn[epoch] = meter.rate(len(labels), "images")
-        require(Counter(labels) == want, f"the {epoch} has {len(labels)} photos, and not each of the {sum(want.values())} once")
+        require(Counter(labels) == want, f"the {epoch} has other labels than the data: {len(labels)} for {sum(want.values())} photos")
         meter = Meter()
     turn["fetched in both epochs"] = Figure((s3.sent.value - before) / 1e6, "MB")
     check_training((batch["jpg"], batch["cls"]) for batch in itertools.islice(loader, 4))

@@ -49,7 +49,7 @@ beyond noise.
 
 With --recipes it measures whole recipes in a Python loop beside other loaders,
 which bench/peers/setup installs, and prints Markdown tables. Then --list,
---clean, --json, --plot and --draw apply to the recipes, and --time is 1.2s by
+--clean, --json, --plot and --draw apply to the recipes, and --time is 1s by
 default.`,
 		Example: `  shardfeed bench --list
   shardfeed bench --workload image --measure load

@@ -58,7 +58,7 @@ func (b *benchOptions) runRecipes(ctx context.Context, f *pflag.FlagSet, list, c
 		return usageError{err}
 	}
 	if !f.Changed("time") {
-		b.Time = 1200 * time.Millisecond
+		b.Time = time.Second
 	}
 	if b.Dir == "" {
 		if b.Dir, err = workload.Dir(); err != nil {
