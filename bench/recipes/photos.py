@@ -30,7 +30,7 @@ def photo(rng: np.random.Generator, label: int) -> Image.Image:
 
 @kept
 def photos(job: Job, folder: Path) -> None:
-    """Write JPEG files of about 100 KB, as ImageNet has, into a folder for each class."""
+    """Write JPEG files of about 90 KB, near the size in ImageNet, into a folder for each class."""
     rng = np.random.default_rng(0)
     for i in range(job.size(4096, 256)):
         (folder / str(i % CLASSES)).mkdir(exist_ok=True)
