@@ -14,11 +14,11 @@ func (a Ahead) pace(steps int) int { return (len(a.Rows) + steps - 1) / steps }
 func (a Ahead) during(n int, f func(begin, end int)) {
 	const lines = 32 // that are prefetched at once
 	steps := max(1, min(n, len(a.Rows)*(a.Size/line+1)/lines))
-	rows, pace := (n+steps-1)/steps, a.pace(steps)
+	rows, pace, left := (n+steps-1)/steps, a.pace(steps), a.Rows
 	for begin := 0; begin < n; begin += rows {
-		some := min(pace, len(a.Rows))
-		Prefetch(a.Rows[:some], a.Size)
-		a.Rows = a.Rows[some:]
+		some := min(pace, len(left))
+		Prefetch(left[:some], a.Size)
+		left = left[some:]
 		f(begin, min(n, begin+rows))
 	}
 }
