@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"maps"
 	"regexp"
 	"slices"
@@ -141,29 +140,6 @@ func (s *csvSet) compare(ctx context.Context, set *Set) error {
 	}
 	maps.DeleteFunc(s.large, func(_ string, t facts) bool { return t&hasLarge == 0 || t&hasWord != 0 })
 	return err
-}
-
-// survey describes the columns in about the next limit bytes. first is the line of the first row.
-func (t *table) survey(ctx context.Context, limit int) (columns []columnSurvey, first int, err error) {
-	columns = make([]columnSurvey, len(t.names))
-	s := splitter{dialect: t.dialect, raw: true}
-	for read := 0; read < limit; {
-		text, err := t.next(ctx)
-		if err == io.EOF {
-			break
-		} else if err != nil {
-			return nil, 0, err
-		} else if read == 0 {
-			first = t.line
-		}
-		if read += len(text); s.row(text) != nil || len(s.fields) != len(t.names) {
-			continue // reading the row returns the error
-		}
-		for i, field := range s.fields {
-			columns[i].add(&t.notation, field, t.line)
-		}
-	}
-	return columns, first, nil
 }
 
 // look returns the types of the columns, by about the first limit bytes of the file.

@@ -94,44 +94,6 @@ func thousandsOf(field []byte) string {
 	return noBreakSpaces.Replace(string(bytes.Join(m[2:], nil)))
 }
 
-// columnSurvey describes the values of a column.
-type columnSurvey struct {
-	facts          facts
-	numbers, words int
-	prose          bool // whether a word isn't a formatted number
-	various        bool // whether the words differ
-	fractions      bool // whether a decimal mark can't be a thousands separator
-
-	word, large, marked heldRow // the first such values
-}
-
-func (c *columnSurvey) add(n *notation, field []byte, line int) {
-	if c.words > 100 && c.words > c.numbers {
-		return
-	}
-	keep := func(first *heldRow) {
-		if first.line == 0 {
-			*first = heldRow{bytes.Clone(field[:min(len(field), 64)]), line}
-		}
-	}
-	t, _, _ := n.parse(field)
-	if c.facts |= t; t == hasWord {
-		keep(&c.word)
-		c.words++
-		c.various = c.various || !bytes.Equal(field, c.word.text)
-		c.prose = c.prose || thousandsOf(field) == "" && !formattedNumber.Match(bytes.TrimSpace(field))
-	} else if t&hasNumber != 0 {
-		c.numbers++
-	}
-	if t&hasLarge != 0 {
-		keep(&c.large)
-	}
-	if t&(hasPoint|hasComma) != 0 && !c.fractions {
-		keep(&c.marked)
-		c.fractions = n.decimal != 0 || thousandsOf(field) == ""
-	}
-}
-
 // noteColumns warns of columns that look like numbers and are text, and of numbers with two
 // readings. first is the line of the first row.
 func (t *table) noteColumns(columns []columnSurvey, first int) {

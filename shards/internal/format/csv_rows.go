@@ -32,24 +32,10 @@ func (f *csvFile) rows(ctx context.Context, types map[string]csvColumn, write fu
 	}
 	f.noteFindings(t, columns)
 	dialect := t.dialect // t.next changes it
+	t.more = t.regularRows
 	err = inParallel(ctx, f.Name, t.passages(t.next), func(ctx context.Context, p *passage, rows *Rows) error {
 		d := csvDecoder{t, splitter{dialect: dialect}, rows, slices.Clone(columns), make([]*building, len(columns)), faults{}}
-		for i := range p.ends {
-			err := d.row(ctx, p.record(i), p.lines[i], p.row+i == 0)
-			if err == nil {
-				err = rows.End()
-			} else {
-				err = rows.Skip(ctx, rows.ErrAt(p.lines[i], err))
-				clear(d.built) // Skip may remove columns
-			}
-			if err != nil {
-				return err
-			}
-		}
-		for name, err := range d.faults {
-			rows.byName[name].Column = Faulty(name, rows.rows, err)
-		}
-		return nil
+		return d.read(ctx, p)
 	}, func(columns []Column) error {
 		for i := range columns {
 			columns[i].Index = t.index && columns[i].Name == t.names[0]
@@ -71,6 +57,44 @@ type csvDecoder struct {
 	columns []csvColumn
 	built   []*building // the columns of rows that have their type: values are appended to them
 	faults  faults
+}
+
+// read reads a passage in runs, and the rows between them one by one.
+func (d *csvDecoder) read(ctx context.Context, p *passage) error {
+	run := oldRuns.Get().(*csvRun)
+	run.csvDecoder = d
+	defer oldRuns.Put(run)
+	longest := max(runRows, runBytes/(len(p.text)/len(p.ends)))
+	// A run that stops early wastes work. The next one is shorter, and comes later.
+	for i, length, pause := 0, longest, 1; i < len(p.ends); {
+		most := min(length, len(p.ends)-i)
+		n := run.read(p, i, most)
+		if i += n; n == most {
+			length, pause = min(2*length, longest), 1
+			continue
+		}
+		for end := min(i+pause, len(p.ends)); i < end; i++ {
+			if err := d.rowOrSkip(ctx, p, i); err != nil {
+				return err
+			}
+		}
+		if length = max(runRows, n); n < runRows {
+			pause = min(2*pause, 8*runRows)
+		}
+	}
+	for name, err := range d.faults {
+		d.rows.byName[name].Column = Faulty(name, d.rows.rows, err)
+	}
+	return nil
+}
+
+func (d *csvDecoder) rowOrSkip(ctx context.Context, p *passage, i int) error {
+	err := d.row(ctx, p.record(i), p.lines[i], p.row+i == 0)
+	if err == nil {
+		return d.rows.End()
+	}
+	clear(d.built) // Skip may remove columns
+	return d.rows.Skip(ctx, d.rows.ErrAt(p.lines[i], err))
 }
 
 func (d *csvDecoder) row(ctx context.Context, text []byte, line int, first bool) error {
@@ -100,9 +124,13 @@ func (d *csvDecoder) row(ctx context.Context, text []byte, line int, first bool)
 	return nil
 }
 
-func (d *csvDecoder) text(i int, field []byte) error {
+func (d *csvDecoder) isNullText(field []byte) bool {
 	// Polars, DuckDB and Spark write "" for empty text. Pandas writes it for a null in a single column.
-	if len(field) == 0 && (field == nil || d.t.quoteAll || len(d.columns) == 1) || d.t.notation.isNull(field) {
+	return len(field) == 0 && (field == nil || d.t.quoteAll || len(d.columns) == 1) || d.t.notation.isNull(field)
+}
+
+func (d *csvDecoder) text(i int, field []byte) error {
+	if d.isNullText(field) {
 		return d.null(i)
 	} else if !utf8.Valid(field) {
 		return errCSVEncoding

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/shardfeed/shardfeed/shards/internal/csvscan"
 )
 
 // table reads the rows of a CSV file as text. Fields in quotes may have several lines.
@@ -15,6 +17,8 @@ type table struct {
 	opts     *csvOptions
 	notation notation
 	notes    csvNotes
+	scanner  csvscan.Scanner
+	reach    int // how many bytes regularRows scans next
 
 	names          []string // of the columns
 	unnamed        []bool   // which of them have no name in the file
@@ -51,8 +55,12 @@ func (t *table) next(ctx context.Context) (text []byte, err error) {
 	if len(t.held) > 0 {
 		text, t.line, t.held = t.held[0].text, t.held[0].line, t.held[1:]
 	}
-	t.last = heldRow{append(t.last.text[:0], text[:min(len(text), 256)]...), t.line}
+	t.keepLast(text)
 	return text, nil
+}
+
+func (t *table) keepLast(row []byte) {
+	t.last = heldRow{append(t.last.text[:0], row[:min(len(row), 256)]...), t.line}
 }
 
 // nextRow returns the next row that isn't empty or skipped, or io.EOF.

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/csvscan"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -128,7 +129,12 @@ func (n *notation) parse(text []byte) (t facts, integer uint64, float float64) {
 	case len(digits) > 19 || mark == 0 || mark == len(digits)-1:
 		return n.parseAny(text)
 	case integer > 1<<53 && mark > 0 && mark < 16 && digits[mark] == '.':
-		float, _ = strconv.ParseFloat(string(text), 64) // the loop has checked it
+		float, ok := csvscan.Scale(integer, mark+1-len(digits))
+		if !ok {
+			return n.parseAny(text)
+		} else if text[0] == '-' {
+			float = -float
+		}
 		return hasFloat | hasPoint, 0, float
 	case integer > 1<<53:
 		return n.parseAny(text)
@@ -164,10 +170,9 @@ func (n *notation) parseAny(field []byte) (t facts, integer uint64, float float6
 	switch string(field) {
 	case "", "NA", "N/A", "NaN", "nan", "NAN", "null", "NULL", "None", "#N/A", "n/a", "-nan", "-NaN", "<NA>":
 		return 0, 0, 0
-	case "true", "True", "TRUE":
-		return hasBool, 1, 1
-	case "false", "False", "FALSE":
-		return hasBool, 0, 0
+	}
+	if value, ok := boolOf(field); ok {
+		return hasBool, value, float64(value)
 	}
 	if c := field[0]; c > '9' && c|0x20 != 'i' || c == ',' || field[len(field)-1] == ',' {
 		return hasWord, 0, 0
@@ -212,6 +217,16 @@ func (n *notation) parseAny(field []byte) (t facts, integer uint64, float float6
 		}
 	}
 	return t, 0, float
+}
+
+func boolOf(field []byte) (value uint64, ok bool) {
+	switch string(field) {
+	case "true", "True", "TRUE":
+		return 1, true
+	case "false", "False", "FALSE":
+		return 0, true
+	}
+	return 0, false
 }
 
 // integerOf is parse for digits with a sign. It returns hasHuge for all that doesn't fit 64 bits.

@@ -24,6 +24,8 @@ type lines struct {
 	eof   bool
 	line  int // of the start of the last record, counted from 1
 	next  int // of the start of the next one
+
+	more func(p *passage, size int) // adds any number of records, while p is smaller than size; may be nil
 }
 
 // openLines returns lines for a file.

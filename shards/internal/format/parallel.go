@@ -25,6 +25,9 @@ func (p *passage) record(i int) []byte {
 	return p.text[begin:p.ends[i]:p.ends[i]]
 }
 
+// passageBytes is the size at which a passage is full. Shards end where passages do.
+const passageBytes = block / 2
+
 // passages returns a function that returns the next passage of about half a MiB. next
 // returns the next record.
 func (l *lines) passages(next func(context.Context) ([]byte, error)) func(context.Context) (*passage, error) {
@@ -32,7 +35,7 @@ func (l *lines) passages(next func(context.Context) ([]byte, error)) func(contex
 	return func(ctx context.Context) (*passage, error) {
 		p := oldPassages.Get().(*passage)
 		*p = passage{p.text[:0], p.ends[:0], p.lines[:0], row}
-		for len(p.text) < block/2 {
+		for len(p.text) < passageBytes {
 			text, err := next(ctx)
 			if err == io.EOF && len(p.ends) > 0 {
 				break
@@ -41,6 +44,9 @@ func (l *lines) passages(next func(context.Context) ([]byte, error)) func(contex
 			}
 			p.text = append(p.text, text...)
 			p.ends, p.lines = append(p.ends, len(p.text)), append(p.lines, l.line)
+			if l.more != nil && len(p.text) < passageBytes {
+				l.more(p, passageBytes)
+			}
 		}
 		row += len(p.ends)
 		return p, nil

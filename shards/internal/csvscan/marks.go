@@ -1,0 +1,32 @@
+package csvscan
+
+import "encoding/binary"
+
+// width is how many bytes are looked at together: one for each bit of a word.
+const width = 64
+
+// marks has a bit for each byte of a block that is a certain character.
+type marks struct{ separator, quote, newline, cr, backslash uint64 }
+
+// findPortable is find without vector instructions.
+func findPortable(m *marks, block *[width]byte, separator byte) {
+	*m = marks{}
+	for i := 0; i < width; i += 8 {
+		word := binary.LittleEndian.Uint64(block[i:])
+		m.separator |= equal(word, separator) << i
+		m.quote |= equal(word, '"') << i
+		m.newline |= equal(word, '\n') << i
+		m.cr |= equal(word, '\r') << i
+		m.backslash |= equal(word, '\\') << i
+	}
+}
+
+// ones has 1 in each byte.
+const ones = 0x0101010101010101
+
+// equal returns a bit for each byte of a word that is c.
+func equal(word uint64, c byte) uint64 {
+	word ^= ones * uint64(c)
+	zero := ^(word&(0x7f*ones) + 0x7f*ones | word) >> 7 & ones
+	return zero * 0x0102040810204080 >> 56
+}

@@ -1,0 +1,144 @@
+package csvscan
+
+import (
+	"encoding/binary"
+	"math"
+	"math/bits"
+)
+
+// Window is how many bytes a number's parser may read from its start.
+const Window = 80
+
+// Number is text that starts with a number.
+type Number [Window]byte
+
+var tens = [16]uint64{1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8}
+
+// word returns 8 bytes, in which digits have their values.
+func (t *Number) word(at uint) uint64 { return binary.LittleEndian.Uint64(t[at%64:]) ^ '0'*ones }
+
+// others returns 0 if a word has only digits. Otherwise, its lowest bit is in the first other byte.
+func others(word uint64) uint64 { return (word + (0x80-10)*ones | word) & (0x80 * ones) }
+
+// count returns the number of digits at the start of a word.
+func count(word uint64) uint { return uint(bits.TrailingZeros64(others(word))) / 8 }
+
+// value returns the number that the first n digits of a word spell.
+func value(word uint64, n uint) uint64 {
+	word <<= 64 - 8*n
+	word = word * (10<<8 + 1) >> 8 & 0x00ff00ff00ff00ff
+	word = word * (100<<16 + 1) >> 16 & 0x0000ffff0000ffff
+	return word * (10000<<32 + 1) >> 32
+}
+
+// minus returns 1 if there is a minus sign at an offset, or else 0.
+func (t *Number) minus(at uint) uint {
+	if t[at%64] == '-' {
+		return 1
+	}
+	return 0
+}
+
+// Int returns the bits of the int64 in the first size bytes. It only accepts a minus and digits
+// without leading zeros.
+func (t *Number) Int(size uint) (n uint64, ok bool) {
+	minus := t.minus(0)
+	digits, word := size-minus, t.word(minus)
+	if digits-1 >= 19 || byte(word) == 0 && digits > 1 {
+		return 0, false
+	}
+	first := (digits-1)%8 + 1
+	word <<= (64 - 8*first) % 64
+	n, wrong := value(word, 8), others(word)
+	for at := minus + first; at < size; at += 8 {
+		word = t.word(at)
+		n, wrong = n*1e8+value(word, 8), wrong|others(word)
+	}
+	return n ^ -uint64(minus) + uint64(minus), wrong|n>>63 == 0
+}
+
+// Float returns the bits of the float64 in the first size bytes, as strconv.ParseFloat rounds it.
+// It accepts most numbers with 1 to 15 digits before the decimal mark, no leading zeros, and up to
+// 19 significant digits. If mark is a digit, it accepts no fractions.
+func (t *Number) Float(size uint, mark byte) (float uint64, ok bool) {
+	minus := t.minus(0)
+	word := t.word(minus)
+	digits := count(word)
+	if digits == 0 || uint(byte(word))|(digits-2)>>8 == 0 { // a leading zero, without a branch on the first digit
+		return 0, false
+	}
+	n, at, exponent := value(word, digits), minus+digits, 0
+	if digits == 8 {
+		word = t.word(at)
+		k := count(word)
+		if n, at, digits = n*tens[k%16]+value(word, k), at+k, digits+k; k == 8 {
+			return 0, false
+		}
+	}
+	if at < size && t[at%64] == mark {
+		first := at + 1
+		for at = first; ; at += 8 {
+			word = t.word(at)
+			if others(word) != 0 || at+8 >= size || at > 24 {
+				break
+			}
+			n = n*1e8 + value(word, 8)
+		}
+		k := count(word)
+		n, at = n*tens[k%16]+value(word, k), at+k
+		if exponent = -int(at - first); at == first || digits+at-first > 19 && !t.onlyZeros(minus, at-19, mark) {
+			return 0, false
+		}
+	}
+	if at < size {
+		negative, sign := t.minus(at+1), uint(0)
+		if (t[(at+1)%64]-'+')&^2 == 0 { // + or -
+			sign = 1
+		}
+		word = t.word(at + 1 + sign)
+		k := count(word)
+		if t[at%64]|0x20 != 'e' || k == 0 {
+			return 0, false
+		}
+		exponent, at = exponent+int(value(word, k))*(1-2*int(negative)), at+1+sign+k
+	}
+	f, ok := Scale(n, exponent)
+	return math.Float64bits(f) | uint64(minus)<<63, ok && at == size
+}
+
+// onlyZeros reports whether a part of the text has only zeros and the mark.
+func (t *Number) onlyZeros(from, to uint, mark byte) bool {
+	for _, c := range t[from:to] {
+		if c != '0' && c != mark {
+			return false
+		}
+	}
+	return true
+}
+
+// Ints sets values to the integers in every stride-th field, as far as Number.Int accepts them,
+// and returns how many those are. Window bytes must follow the fields in text.
+func Ints(values []uint64, text []byte, starts []uint32, stride int) int {
+	for i := range values {
+		end, begin := starts[i*stride+1]-1, starts[i*stride]
+		n, ok := (*Number)(text[begin:]).Int(uint(end - begin))
+		if !ok {
+			return i
+		}
+		values[i] = n
+	}
+	return len(values)
+}
+
+// Floats is Ints for Number.Float.
+func Floats(values []uint64, text []byte, starts []uint32, stride int, mark byte) int {
+	for i := range values {
+		end, begin := starts[i*stride+1]-1, starts[i*stride]
+		n, ok := (*Number)(text[begin:]).Float(uint(end-begin), mark)
+		if !ok {
+			return i
+		}
+		values[i] = n
+	}
+	return len(values)
+}

@@ -1,0 +1,48 @@
+package csvscan
+
+import (
+	"math"
+	"math/big"
+	"math/bits"
+)
+
+// maxPower is the largest exponent that Scale accepts. It covers all of float32.
+const maxPower = 64
+
+// power is a power of ten: at least mantissa × 2^(exponent-64), and less than with mantissa+1.
+type power struct {
+	mantissa uint64
+	exponent int
+}
+
+var powers = func() (all [2*maxPower + 1]power) {
+	one, exact := big.NewFloat(1), big.NewFloat(1).SetPrec(4*maxPower)
+	cut := func(a, b *big.Float) (p power) {
+		f := new(big.Float).SetPrec(64).SetMode(big.ToZero).Quo(a, b)
+		p.exponent = f.MantExp(f)
+		p.mantissa, _ = f.SetMantExp(f, 64).Uint64()
+		return p
+	}
+	for i := range maxPower + 1 {
+		all[maxPower+i], all[maxPower-i] = cut(exact, one), cut(one, exact)
+		exact.Mul(exact, big.NewFloat(10))
+	}
+	return all
+}()
+
+// Scale returns the float64 nearest to n × 10^exponent. It returns false for large exponents, and
+// for about 1 in 500 numbers, which lie close to the middle between two floats.
+func Scale(n uint64, exponent int) (float64, bool) {
+	i := uint(exponent + maxPower)
+	if n == 0 || i >= uint(len(powers)) {
+		return 0, n == 0
+	}
+	zeros := bits.LeadingZeros64(n)
+	// The exact product is at least high, and less than high+2. It has 63 or 64 bits, of which 53 stay.
+	high, _ := bits.Mul64(n<<(zeros&63), powers[i].mantissa)
+	cut := 10 + high>>63
+	half := uint64(1) << ((cut - 1) % 64)
+	rounded := (high>>((cut-1)%64) + 1) >> 1
+	biased := uint64(powers[i].exponent-zeros+52+1023) + cut
+	return math.Float64frombits((biased-1)<<52 + rounded), (high+1-half)&(2*half-1) > 1 // the top bit of rounded adds 1
+}

@@ -1,0 +1,70 @@
+package format
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/shards/internal/csvscan"
+)
+
+// csvGrid has the fields of some regular rows.
+type csvGrid struct {
+	dialect
+	width   int      // the number of columns
+	content []byte   // the rows, and at least csvscan.Window bytes behind them
+	starts  []uint32 // of the fields
+	values  []uint64 // of one column
+}
+
+// locate sets the rows to those that s has found. They lie at an offset in a passage.
+func (g *csvGrid) locate(s *csvscan.Scanner, d dialect, p *passage, offset int) {
+	p.text = slices.Grow(p.text, csvscan.Window)
+	*g = csvGrid{d, s.Fields, p.text[offset:cap(p.text)], s.Starts(g.starts), slices.Grow(g.values[:0], len(s.Ends))[:len(s.Ends)]}
+}
+
+// field returns a field as the splitter does, except that its quotes stay doubled.
+func (g *csvGrid) field(column, row int) (field []byte, quoted bool) {
+	at := row*g.width + column
+	field = g.content[g.starts[at] : g.starts[at+1]-1]
+	if n := len(field); column == g.width-1 && n > 0 && field[n-1] == '\r' {
+		field = field[:n-1]
+	}
+	if len(field) > 0 && field[0] == '"' {
+		return field[1 : len(field)-1], true
+	}
+	if g.skipSpace {
+		field = bytes.TrimLeft(field, " ")
+	}
+	if g.padded {
+		field = bytes.TrimRight(field, " ")
+	}
+	if len(field) == 0 {
+		return nil, false
+	}
+	return field, false
+}
+
+// plainNumbers sets the values from a row to end, as far as a column has plain numbers there, and
+// returns how many those are.
+func (g *csvGrid) plainNumbers(column, row, end int, plain fieldType, mark byte) int {
+	switch starts := g.starts[row*g.width+column:]; plain {
+	case isInt:
+		return csvscan.Ints(g.values[row:end], g.content, starts, g.width)
+	case isFloat:
+		return csvscan.Floats(g.values[row:end], g.content, starts, g.width, mark)
+	}
+	return 0
+}
+
+// plain returns the type as which package csvscan may parse a column, and its decimal mark.
+func (n *notation) plain(typ fieldType, marks facts) (fieldType, byte) {
+	switch {
+	case n.nulls != nil || n.thousands != "":
+		return isNull, 0
+	case n.markOf('.')&marks != 0:
+		return typ, '.'
+	case n.markOf(',')&marks != 0:
+		return typ, ','
+	}
+	return typ, '0'
+}
