@@ -14,7 +14,7 @@ func TestMarks(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
 	for range 1000 {
 		var block [width]byte
-		var want, fast, portable marks
+		var want, portable marks
 		fields := map[byte]*uint64{';': &want.separator, '"': &want.quote, '\n': &want.newline, '\r': &want.cr, '\\': &want.backslash}
 		for i := range block {
 			block[i] = ";\"\n\r\\"[random.IntN(5)] ^ 1<<random.IntN(16)
@@ -22,7 +22,7 @@ func TestMarks(t *testing.T) {
 				*field |= 1 << i
 			}
 		}
-		find(&fast, &block, ';')
+		fast := find(make([]marks, 1), block[:], ';')[0]
 		if findPortable(&portable, &block, ';'); fast != want || portable != want {
 			t.Fatalf("%q: got %x and %x, want %x", block, fast, portable, want)
 		}
@@ -57,19 +57,26 @@ func TestScan(t *testing.T) {
 	}
 }
 
-// checkNumber compares the parsers with strconv, and reports whether one has accepted the text.
-func checkNumber(t *testing.T, text, behind string) bool {
-	var number Number
-	copy(number[:], text+behind)
-	integer, isInt := number.Int(uint(len(text)))
-	if want, err := strconv.ParseInt(text, 10, 64); isInt && (err != nil || int64(integer) != want) {
-		t.Fatalf("%q is the integer %d", text, integer)
+// checkNumber compares the parsers with strconv, with and without vector instructions. It reports
+// whether the portable ones have accepted the text.
+func checkNumber(t *testing.T, text, behind string) (accepted bool) {
+	if strings.ContainsAny(text, "\"\r") {
+		return false
 	}
-	float, isFloat := number.Float(uint(len(text)), '.')
-	if want, err := strconv.ParseFloat(text, 64); isFloat && (err != nil || float != math.Float64bits(want)) {
-		t.Fatalf("%q is %v, want %v", text, math.Float64frombits(float), want)
+	defer func(had bool) { vector = had }(vector)
+	c := Column{[]byte(strings.Repeat("1", 40) + text + behind + strings.Repeat("1", Window+1)), []uint32{40, uint32(41 + len(text))}, 1}
+	for _, vector = range []bool{vector, false} {
+		got := make([]uint64, 2)
+		isInt, isFloat := c.Ints(got[:1]) == 1, c.Floats(got[1:], '.') == 1
+		if want, err := strconv.ParseInt(text, 10, 64); isInt && (err != nil || int64(got[0]) != want) {
+			t.Fatalf("vector %v: %q is the integer %d", vector, text, got[0])
+		}
+		if want, err := strconv.ParseFloat(text, 64); isFloat && (err != nil || got[1] != math.Float64bits(want)) {
+			t.Fatalf("vector %v: %q is %v, want %v", vector, text, math.Float64frombits(got[1]), want)
+		}
+		accepted = isInt || isFloat
 	}
-	return isInt || isFloat
+	return accepted
 }
 
 func TestNumbers(t *testing.T) {

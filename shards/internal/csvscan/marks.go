@@ -8,7 +8,21 @@ const width = 64
 // marks has a bit for each byte of a block that is a certain character.
 type marks struct{ separator, quote, newline, cr, backslash uint64 }
 
-// findPortable is find without vector instructions.
+// find returns the marks of the first blocks of text, at least one, in the memory of m.
+func find(m []marks, text []byte, separator byte) []marks {
+	if len(text) < width {
+		var last [width]byte
+		copy(last[:], text)
+		text = last[:]
+	}
+	if m = m[:min(len(m), len(text)/width)]; vector {
+		findVector(m, &text[0], separator)
+		return m
+	}
+	findPortable(&m[0], (*[width]byte)(text), separator)
+	return m[:1]
+}
+
 func findPortable(m *marks, block *[width]byte, separator byte) {
 	*m = marks{}
 	for i := 0; i < width; i += 8 {

@@ -115,30 +115,3 @@ func (t *Number) onlyZeros(from, to uint, mark byte) bool {
 	}
 	return true
 }
-
-// Ints sets values to the integers in every stride-th field, as far as Number.Int accepts them,
-// and returns how many those are. Window bytes must follow the fields in text.
-func Ints(values []uint64, text []byte, starts []uint32, stride int) int {
-	for i := range values {
-		end, begin := starts[i*stride+1]-1, starts[i*stride]
-		n, ok := (*Number)(text[begin:]).Int(uint(end - begin))
-		if !ok {
-			return i
-		}
-		values[i] = n
-	}
-	return len(values)
-}
-
-// Floats is Ints for Number.Float.
-func Floats(values []uint64, text []byte, starts []uint32, stride int, mark byte) int {
-	for i := range values {
-		end, begin := starts[i*stride+1]-1, starts[i*stride]
-		n, ok := (*Number)(text[begin:]).Float(uint(end-begin), mark)
-		if !ok {
-			return i
-		}
-		values[i] = n
-	}
-	return len(values)
-}

@@ -30,26 +30,24 @@ type Scanner struct {
 	// Multiline is false if each of these rows is one line.
 	Multiline bool
 
+	marks      [16]marks
 	delimiters []uint64 // for each block, the separators and newlines outside of quotes
 }
 
 // Scan finds the regular rows at the start of text, up to the first one that reaches limit bytes.
 func (s *Scanner) Scan(text []byte, limit int) {
 	s.Ends, s.delimiters, s.Multiline = s.Ends[:0], s.delimiters[:0], false
-	var m marks
+	var next, found int // in s.marks
 	var q quotes
 	fields, before := 0, uint64(1)<<63 // the delimiters of the block before
 	for at := 0; at < len(text); at += width {
-		if len(text)-at >= width {
-			find(&m, (*[width]byte)(text[at:]), s.Separator)
-		} else {
-			var last [width]byte
-			copy(last[:], text[at:])
-			find(&m, &last, s.Separator)
+		if next++; next >= found {
+			next, found = 0, len(find(s.marks[:], text[at:], s.Separator))
 		}
+		m := &s.marks[next]
 		delimiters, odd := m.separator|m.newline, uint64(0)
 		if m.quote|(q.inside|q.closing|q.cr)>>63 != 0 {
-			delimiters, odd = s.quoted(&q, &m, before)
+			delimiters, odd = s.quoted(&q, m, before)
 		}
 		if s.Allowed&Empty == 0 {
 			odd |= behind(delimiters, before) & (delimiters | m.cr)

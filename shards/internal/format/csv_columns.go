@@ -96,7 +96,15 @@ func (r *csvRun) onlyNulls(column, n int) int {
 func (r *csvRun) texts(column, n int, valid bool) (row int) {
 	b, unnamed := r.built[column], r.t.unnamed[column]
 	data, offsets := b.Data, b.Offsets
+	plain := valid && r.t.notation.nulls == nil && !r.skipSpace && !r.padded
 	for ; row < n; row++ {
+		if plain {
+			c := r.column(column, row)
+			data, offsets = c.Texts(data, offsets, n-row)
+			if row = len(offsets) - len(b.Offsets); row == n {
+				break
+			}
+		}
 		field, quoted := r.field(column, row)
 		if !valid && !utf8.Valid(field) {
 			break
@@ -126,6 +134,13 @@ func (r *csvRun) numbers(column, n int) (row int) {
 	b, c := r.built[column], &r.columns[column]
 	plain, mark := r.t.notation.plain(c.typ, c.holds)
 	for ; row < n; row++ {
+		if plain == isBool {
+			field, _ := r.field(column, row)
+			if value, ok := boolOf(field); ok {
+				r.values[row] = value
+				continue
+			}
+		}
 		if row += r.plainNumbers(column, row, n, plain, mark); row == n || !r.number(column, row, plain, mark) {
 			break
 		}
@@ -150,8 +165,6 @@ func (r *csvRun) number(column, row int, plain fieldType, mark byte) (ok bool) {
 		r.values[row], ok = (*csvscan.Number)(field[:csvscan.Window]).Int(uint(len(field)))
 	case plain == isFloat:
 		r.values[row], ok = (*csvscan.Number)(field[:csvscan.Window]).Float(uint(len(field)), mark)
-	case plain == isBool:
-		r.values[row], ok = boolOf(field)
 	}
 	if ok || quoted && bytes.IndexByte(field, '"') >= 0 {
 		return ok

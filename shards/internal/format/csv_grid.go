@@ -44,14 +44,19 @@ func (g *csvGrid) field(column, row int) (field []byte, quoted bool) {
 	return field, false
 }
 
+// column returns a column from a row on.
+func (g *csvGrid) column(column, row int) csvscan.Column {
+	return csvscan.Column{Text: g.content, Starts: g.starts[row*g.width+column:], Stride: g.width}
+}
+
 // plainNumbers sets the values from a row to end, as far as a column has plain numbers there, and
 // returns how many those are.
 func (g *csvGrid) plainNumbers(column, row, end int, plain fieldType, mark byte) int {
-	switch starts := g.starts[row*g.width+column:]; plain {
+	switch c := g.column(column, row); plain {
 	case isInt:
-		return csvscan.Ints(g.values[row:end], g.content, starts, g.width)
+		return c.Ints(g.values[row:end])
 	case isFloat:
-		return csvscan.Floats(g.values[row:end], g.content, starts, g.width, mark)
+		return c.Floats(g.values[row:end], mark)
 	}
 	return 0
 }

@@ -83,8 +83,8 @@ func randomCSV(seed uint64, clean, size int) (text, settings string) {
 		return all[random.IntN(len(all))]
 	}
 	kinds := []string{
-		`0|7|-12|123456789|-9223372036854775807`, `1||NA|"5"|-0`, `0.5|-0.0|3|1e-7|0.30000000000000004|"2.5"|`, `"1,5"|"-0,25"|2`, `1e3|5`,
-		`True|false|`, `a|é|"b,c"|""|`, `"a""b"|"x` + "\n" + `y"|z|""""`, `"a\"b"|"c"|"\\"`, `"q"|"r"|""`, `|||||||||||||||||||||1`, ``,
+		`0|7|-12|123456789|-9223372036854775807`, `1||NA|"5"|-0`, `0.5|-0.0|3|1e-7|-2.5E+12|0.30000000000000004|"2.5"|`, `"1,5"|"-0,25"|2`, `1e3|5`,
+		`True|false|`, `"` + strings.Repeat("a", 63) + `""b"|` + strings.Repeat("c", 130) + `|"` + strings.Repeat(`d""`, 30) + `"`, `a|é|"b,c"|""|`, `"a""b"|"x` + "\n" + `y"|z|""""`, `"a\"b"|"c"|"\\"`, `"q"|"r"|""`, `|||||||||||||||||||||1`, ``,
 	}
 	const odd = `007|1.|+1| 7 |1.5|2,5|9007199254740993|18446744073709551615|1e999|x|5"|"a"b|"a" | "a"|"|"a""b"|"a\"b"|total|` + "\xff|\r|\"a\"\r|\n|\"a\nb\"|"
 	separator, end := pick(",|,|,|;|\t| |, | , "), pick("\n|\n|\r\n")
@@ -128,4 +128,20 @@ func FuzzCSVRuns(f *testing.F) {
 	}
 	name := filepath.Join(f.TempDir(), "a.csv")
 	f.Fuzz(func(t *testing.T, text, settings string, skipBad bool) { compareCSV(t, name, text, settings, skipBad) })
+}
+
+func TestBoolOf(t *testing.T) {
+	words := map[string]uint64{"true": 1, "True": 1, "TRUE": 1, "false": 0, "False": 0, "FALSE": 0}
+	for word := range words {
+		for bit := range 8 * len(word) {
+			flipped := []byte(word)
+			flipped[bit/8] ^= 1 << (bit % 8)
+			for _, text := range []string{word, word + "e", word[:bit/8], string(flipped)} {
+				want, is := words[text]
+				if got, ok := boolOf([]byte(text)); got != want || ok != is {
+					t.Errorf("%q: got %d, %v", text, got, ok)
+				}
+			}
+		}
+	}
 }

@@ -2,6 +2,7 @@ package format
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"math"
 	"slices"
@@ -219,12 +220,16 @@ func (n *notation) parseAny(field []byte) (t facts, integer uint64, float float6
 	return t, 0, float
 }
 
+// boolOf returns 1 for true, True or TRUE, and 0 for false. It has no branch that depends on
+// which of the two it is, since the processor couldn't predict that.
 func boolOf(field []byte) (value uint64, ok bool) {
-	switch string(field) {
-	case "true", "True", "TRUE":
-		return 1, true
-	case "false", "False", "FALSE":
-		return 0, true
+	if value = uint64(5 - len(field)); value > 1 {
+		return 0, false
+	}
+	word := binary.BigEndian.Uint32(field)
+	switch uint64(word)<<8 | uint64(field[len(field)-1]) ^ [2]uint64{0x66616c7365, 0x7472756565}[value] { // "false" and "truee"
+	case 0, 0x20 << 32, 0x2020202020:
+		return value, true
 	}
 	return 0, false
 }

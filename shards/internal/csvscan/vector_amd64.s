@@ -1,0 +1,315 @@
+#include "go_asm.h"
+#include "textflag.h"
+
+// SPREAD repeats 4 bytes in a vector register, which has the names x and y.
+#define SPREAD(bytes, x, y) \
+	MOVL         $bytes, AX \
+	VMOVD        AX, x      \
+	VPBROADCASTD x, y
+
+// MARK compares the block in Y0 and Y1 with a character, and stores the bits in a field of marks.
+#define MARK(character, field) \
+	VPCMPEQB  Y0, character, Y2 \
+	VPCMPEQB  Y1, character, Y3 \
+	VPMOVMSKB Y2, AX            \
+	VPMOVMSKB Y3, BX            \
+	MOVL      AX, field(DI)     \
+	MOVL      BX, (field+4)(DI)
+
+// func findVector(m []marks, text *byte, separator byte)
+TEXT ·findVector(SB), NOSPLIT, $0-33
+	MOVQ         m_base+0(FP), DI
+	MOVQ         m_len+8(FP), CX
+	MOVQ         text+24(FP), SI
+	VPBROADCASTB separator+32(FP), Y4
+	SPREAD(0x22222222, X5, Y5)
+	SPREAD(0x0a0a0a0a, X6, Y6)
+	SPREAD(0x0d0d0d0d, X7, Y7)
+	SPREAD(0x5c5c5c5c, X8, Y8)
+
+block:
+	PREFETCHT0 2048(SI)
+	VMOVDQU    (SI), Y0
+	VMOVDQU    32(SI), Y1
+	MARK(Y4, marks_separator)
+	MARK(Y5, marks_quote)
+	MARK(Y6, marks_newline)
+	MARK(Y7, marks_cr)
+	MARK(Y8, marks_backslash)
+	ADDQ       $const_width, SI
+	ADDQ       $marks__size, DI
+	DECQ       CX
+	JNZ        block
+	VZEROUPPER
+	RET
+
+// The 32 bytes at offset n are a mask for the last n bytes of a register.
+DATA  tail<>+32(SB)/8, $-1
+DATA  tail<>+40(SB)/8, $-1
+DATA  tail<>+48(SB)/8, $-1
+DATA  tail<>+56(SB)/8, $-1
+GLOBL tail<>(SB), RODATA|NOPTR, $64
+
+// The other functions have their results in DI, the text in SI, the start of the next field at
+// R8, the stride in R9, and the number of results so far in R10.
+
+// FIELD sets AX and BX to the start and the end of the next field, without quotes around it or
+// the \r of a line end. It leaves an empty field to the caller.
+#define FIELD \
+	MOVL (R8), AX              \
+	MOVL 4(R8), BX             \
+	LEAQ (R8)(R9*4), R8        \
+	DECQ BX                    \
+	CMPQ AX, BX                \
+	JEQ  done                  \
+	CMPW -1(SI)(BX*1), $0x0a0d \
+	JNE  2(PC)                 \
+	DECQ BX                    \
+	XORL CX, CX                \
+	CMPB (SI)(AX*1), $0x22     \
+	SETEQ CX                   \
+	ADDQ CX, AX                \
+	SUBQ CX, BX
+
+// SIGN moves AX behind a minus, and sets R12 to 1 if there is one, or else to 0.
+#define SIGN \
+	XORL  R12, R12          \
+	CMPB  (SI)(AX*1), $0x2d \
+	SETEQ R12               \
+	ADDQ  R12, AX
+
+// WHOLE checks that the n digits at AX are from 1 to 15, and have no leading zero.
+#define WHOLE(n) \
+	LEAQ    -1(n), R13     \
+	CMPQ    R13, $15       \
+	JAE     done           \
+	MOVBLZX (SI)(AX*1), AX \
+	SHLL    $4, AX         \
+	LEAL    -0x301(AX)(R13*1), AX \
+	CMPL    AX, $15        \
+	JB      done
+
+// DIGITS loads the zeros, a number that makes all but digits negative, and the factors that join
+// 2, 4 and 8 digits.
+#define DIGITS \
+	LEAQ tail<>(SB), R11       \
+	SPREAD(0x30303030, X4, Y4) \
+	SPREAD(0x76767676, X5, Y5) \
+	SPREAD(0x010a010a, X6, Y6) \
+	SPREAD(0x00010064, X7, Y7) \
+	SPREAD(0x00012710, X8, Y8)
+
+// func intsVector(values []uint64, text *byte, starts *uint32, stride int) int
+TEXT ·intsVector(SB), NOSPLIT, $0-56
+	MOVQ values_base+0(FP), DI
+	MOVQ text+24(FP), SI
+	MOVQ starts+32(FP), R8
+	MOVQ stride+40(FP), R9
+	XORL R10, R10
+	DIGITS
+
+next:
+	FIELD
+	SIGN
+	MOVQ       BX, CX
+	SUBQ       AX, CX
+	WHOLE(CX)
+	VPXOR      -16(SI)(BX*1), X4, X0
+	VPAND      16(R11)(CX*1), X0, X0
+	VPADDUSB   X5, X0, X1
+	VPMOVMSKB  X1, AX
+	TESTL      AX, AX
+	JNZ        done
+	VPMADDUBSW X6, X0, X0
+	VPMADDWD   X7, X0, X0
+	VPACKUSDW  X0, X0, X0
+	VPMADDWD   X8, X0, X0
+	VMOVD      X0, AX
+	VPEXTRD    $1, X0, BX
+	IMULQ      $100000000, AX
+	ADDQ       BX, AX
+	NEGQ       R12
+	XORQ       R12, AX
+	SUBQ       R12, AX
+	MOVQ       AX, (DI)(R10*8)
+	INCQ       R10
+	CMPQ       R10, values_len+8(FP)
+	JLT        next
+
+done:
+	MOVQ R10, ret+48(FP)
+	VZEROUPPER
+	RET
+
+// func floatsVector(values []uint64, text *byte, starts *uint32, stride int, mark byte) int
+TEXT ·floatsVector(SB), NOSPLIT, $0-64
+	MOVQ values_base+0(FP), DI
+	MOVQ text+24(FP), SI
+	MOVQ starts+32(FP), R8
+	MOVQ stride+40(FP), R9
+	XORL R10, R10
+	DIGITS
+
+next:
+	FIELD
+	SIGN
+
+	// R14 is the index in powers. An exponent has a sign and two digits.
+	MOVL    $const_maxPower, R14
+	MOVL    -4(SI)(BX*1), CX
+	SUBL    $0x30302b45, CX  // E+00
+	TESTL   $0xf0f0fddf, CX
+	JNZ     mantissa
+	LEAL    0x06060000(CX), DX
+	TESTL   $0xf0f00000, DX
+	JNZ     done
+	MOVL    CX, DX
+	SHRL    $16, DX
+	IMULL   $0x0a01, DX
+	SHRL    $8, DX
+	MOVBLZX DX, DX
+	ADDQ    DX, R14
+	SHRL    $8, CX
+	ANDL    $2, CX           // if the sign is a minus
+	IMULL   CX, DX
+	SUBQ    DX, R14
+	SUBQ    $4, BX
+
+mantissa:
+	// CX becomes the number of digits, and DX the number of those before the mark.
+	MOVQ      BX, CX
+	SUBQ      AX, CX
+	CMPQ      CX, $25
+	JAE       done
+	VPXOR     (SI)(AX*1), Y4, Y0
+	VPADDUSB  Y5, Y0, Y0
+	VPMOVMSKB Y0, R13
+	VMOVDQU   -32(SI)(BX*1), Y0
+	MOVQ      CX, DX
+	BZHIL     CX, R13, R13
+	JZ        join
+	TZCNTL    R13, DX
+	BLSRL     R13, R13
+	JNZ       done
+	LEAQ      (AX)(DX*1), R13
+	MOVBLZX   (SI)(R13*1), R13
+	CMPB      R13, mark+48(FP)
+	JNE       done
+	DECQ      CX
+	MOVQ      CX, R13
+	SUBQ      DX, R13
+	JZ        done
+	SUBQ      R13, R14
+	VMOVDQU   (R11)(R13*1), Y2
+	VMOVDQU   -33(SI)(BX*1), Y1
+	VPBLENDVB Y2, Y0, Y1, Y0   // the digits before the mark move over it
+
+join:
+	WHOLE(DX)
+	VPXOR        Y4, Y0, Y0
+	VPAND        (R11)(CX*1), Y0, Y0
+	VPMADDUBSW   Y6, Y0, Y0
+	VPMADDWD     Y7, Y0, Y0
+	VEXTRACTI128 $1, Y0, X1
+	VPACKUSDW    X1, X0, X0
+	VPMADDWD     X8, X0, X0
+	VPEXTRD      $1, X0, AX
+	VPEXTRD      $2, X0, BX
+	VPEXTRD      $3, X0, CX
+	CMPL         AX, $1000     // more than 19 digits
+	JAE          done
+	IMULQ        $100000000, AX
+	ADDQ         BX, AX
+	IMULQ        $100000000, AX
+	ADDQ         CX, AX
+	JZ           store
+
+	// This is Scale.
+	CMPQ  R14, $(2*const_maxPower)
+	JA    done
+	SHLQ  $4, R14
+	LEAQ  ·powers(SB), R13
+	BSRQ  AX, BX
+	MOVL  BX, CX
+	NOTL  CX
+	SHLXQ CX, AX, AX
+	MULQ  power_mantissa(R13)(R14*1)
+	ADDQ  power_exponent(R13)(R14*1), BX
+	MOVQ  DX, CX
+	SHRQ  $63, CX
+	LEAQ  (10+52+1023-63-1)(BX)(CX*1), BX
+	SHRXQ CX, DX, AX           // has 63 bits
+	ADDQ  $512, AX
+	LEAL  1(AX), DX
+	TESTL $1022, DX
+	JZ    done
+	SHRQ  $10, AX
+	SHLQ  $52, BX
+	ADDQ  BX, AX
+
+store:
+	SHLQ $63, R12
+	ORQ  R12, AX
+	MOVQ AX, (DI)(R10*8)
+	INCQ R10
+	CMPQ R10, values_len+8(FP)
+	JLT  next
+
+done:
+	MOVQ R10, ret+56(FP)
+	VZEROUPPER
+	RET
+
+// func textsVector(ends []int32, text *byte, starts *uint32, stride int, data []byte) int
+TEXT ·textsVector(SB), NOSPLIT, $0-80
+	MOVQ ends_base+0(FP), DI
+	MOVQ text+24(FP), SI
+	MOVQ starts+32(FP), R8
+	MOVQ stride+40(FP), R9
+	MOVQ data_base+48(FP), R11
+	MOVQ data_len+56(FP), R12
+	XORL R10, R10
+	SPREAD(0x22222222, X4, Y4)
+
+next:
+	FIELD
+	SUBQ AX, BX                // the bytes that are left
+	JLE  done
+	LEAQ 64(R12)(BX*1), CX
+	CMPQ CX, data_cap+64(FP)
+	JGT  done
+
+copy:
+	VMOVDQU   (SI)(AX*1), Y0
+	VMOVDQU   32(SI)(AX*1), Y1
+	VMOVDQU   Y0, (R11)(R12*1)
+	VMOVDQU   Y1, 32(R11)(R12*1)
+	VPCMPEQB  Y4, Y0, Y0
+	VPCMPEQB  Y4, Y1, Y1
+	VPMOVMSKB Y0, CX
+	VPMOVMSKB Y1, DX
+	SHLQ      $32, DX
+	ORQ       DX, CX
+	XORL      DX, DX
+	TZCNTQ    CX, CX
+	SETCC     DX               // if there is a quote, it stays, and the next one is dropped
+	CMPQ      CX, BX
+	JGE       end
+	ADDQ      DX, CX
+	ADDQ      CX, R12
+	ADDQ      DX, CX
+	ADDQ      CX, AX
+	SUBQ      CX, BX
+	JMP       copy
+
+end:
+	ADDQ BX, R12
+	MOVL R12, (DI)(R10*4)
+	INCQ R10
+	CMPQ R10, ends_len+8(FP)
+	JLT  next
+
+done:
+	MOVQ R10, ret+72(FP)
+	VZEROUPPER
+	RET
