@@ -18,6 +18,7 @@ const sampledFiles = 1000
 func digest(files []source.File) (sum string, local []string, err error) {
 	hash, step := sha256.New(), (len(files)+sampledFiles-1)/sampledFiles
 	var text []byte
+	var last [4]string
 	var lastDir, absolute string
 	for i := range files {
 		f := &files[i]
@@ -34,8 +35,12 @@ func digest(files []source.File) (sum string, local []string, err error) {
 			}
 		}
 		text = binary.AppendVarint(text, f.Size)
-		for _, field := range [...]string{dir, name, f.Below(), f.Version()} {
-			text = append(binary.AppendUvarint(text, uint64(len(field))), field...)
+		for k, field := range [...]string{dir, name, strings.TrimSuffix(f.Below(), name), f.Version()} {
+			if field == last[k] { // directories can be long
+				text = append(text, 0)
+			} else {
+				text, last[k] = append(binary.AppendUvarint(text, uint64(len(field))+1), field...), field
+			}
 		}
 		if len(text) > 16<<10 || i == len(files)-1 {
 			hash.Write(text)

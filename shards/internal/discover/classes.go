@@ -61,9 +61,13 @@ func (s *search) classify(ctx context.Context, d *Found, l layout, dir string) {
 		add(split, files, classes)
 	}
 	own, shared := map[string]bool{}, true
+	last, c, ok := "", class{}, false
 	for i := range d.Files {
-		c, ok := classes[standIn(d.Files[i].Name)]
-		if own[c.name] = true; ok && d.Files[i].Root != c.root {
+		if name := standIn(d.Files[i].Name); name != last {
+			c, ok = classes[name]
+			last, own[c.name] = name, true
+		}
+		if ok && d.Files[i].Root != c.root {
 			if shared {
 				d.Files, shared = slices.Clone(d.Files), false
 			}
@@ -86,8 +90,12 @@ func (s *search) standIns(samples layout) (some layout, of func(name string) str
 	some = layout{}
 	names, splits, dirOf := map[string]string{}, map[string]string{}, format.ByDir(itself)
 	for split, files := range samples {
+		dir := ""
 		for i := range files {
-			dir := dirOf(filepath.ToSlash(files[i].Name))
+			last := dir
+			if dir = dirOf(filepath.ToSlash(files[i].Name)); dir == last && i > 0 {
+				continue
+			}
 			if other, ok := splits[dir]; !ok {
 				names[dir], splits[dir], some[split] = files[i].Name, split, append(some[split], files[i])
 			} else if other != split {

@@ -74,6 +74,9 @@ func (e *SplitError) Error() string {
 // infer finds the splits of the files below a directory by their names.
 func (s *search) infer(ctx context.Context, files []source.File, dir string) (layout, error) {
 	whole := layout{"train": files}
+	if s.Split == "" && !s.mayHaveSplits(files, dir) {
+		return whole, nil
+	}
 	f, data, err := format.Choose(ctx, files, s.Format)
 	if err != nil && s.Split == "" {
 		return whole, nil // reading them reports it
@@ -136,6 +139,17 @@ func (s *search) infer(ctx context.Context, files []source.File, dir string) (la
 		return whole, nil
 	}
 	return l, nil
+}
+
+// mayHaveSplits quickly rules out most directories in which infer finds nothing.
+func (s *search) mayHaveSplits(files []source.File, dir string) bool {
+	_, found := s.file(dir + "dataset_dict.json")
+	for i, last := 0, ""; i < len(files) && !found; i++ {
+		rel := s.rel(files[i])
+		changed := rel[max(0, commonLength(last, rel)-3):]
+		found, last = mayHaveKeyword(changed) || strings.Contains(changed, "-of-"), rel
+	}
+	return found
 }
 
 // warnOfCompounds warns of names such as trainset.csv beside testset.csv, which have no keyword.

@@ -45,13 +45,14 @@ var (
 func loggedTables(files []source.File) (tables []*loggedTable) {
 	for _, kind := range logKinds {
 		logs := map[string][]source.File{}
-		for _, f := range files {
+		for k := range files {
+			f := &files[k]
 			name := filepath.ToSlash(f.Name)
-			if !strings.Contains(name, kind.dir) {
+			if f.Hidden != (kind != iceberg) || !strings.Contains(name, kind.dir) {
 				continue
 			}
-			if i := strings.LastIndex("/"+name, "/"+kind.dir); i >= 0 && f.Hidden == (kind != iceberg) {
-				logs[name[:i]] = append(logs[name[:i]], f)
+			if i := strings.LastIndex("/"+name, "/"+kind.dir); i >= 0 {
+				logs[name[:i]] = append(logs[name[:i]], *f)
 			}
 		}
 		for _, dir := range slices.Sorted(maps.Keys(logs)) {

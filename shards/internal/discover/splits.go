@@ -167,9 +167,6 @@ func ruleOf(rels []string, samples bool) (r rule, clear bool) {
 	if r = byShard("data/"); r.matches(rels) {
 		return r, true
 	}
-	if len(rels) > 0 && !slices.ContainsFunc(rels, mayHaveKeyword) {
-		return byFolder(nil), false
-	}
 	if dir := commonDir(rels); dir != "" { // training_data/ may have train.csv and test.csv
 		for _, r := range []rule{byDirectory(), byName} {
 			if r.below(dir).divides(rels) {
@@ -257,6 +254,9 @@ func commonDir(paths []string) (dir string) {
 }
 
 func commonLength(a, b string) (n int) {
+	for n+8 <= min(len(a), len(b)) && a[n:][:8] == b[n:][:8] {
+		n += 8
+	}
 	for n < min(len(a), len(b)) && a[n] == b[n] {
 		n++
 	}

@@ -46,8 +46,14 @@ func (s *Set) classesOf(files []source.File) (of, names []string) {
 		return make([]string, len(files)), nil
 	}
 	of = ClassesBelow(files)
-	names = slices.Compact(slices.Sorted(slices.Values(slices.Compact(slices.Concat(of, s.Classes)))))
-	return of, slices.DeleteFunc(names, func(class string) bool { return class == "" })
+	names = slices.Clone(s.Classes)
+	for i, class := range of {
+		if i == 0 || class != of[i-1] {
+			names = append(names, class)
+		}
+	}
+	slices.Sort(names)
+	return of, slices.DeleteFunc(slices.Compact(names), func(class string) bool { return class == "" })
 }
 
 // Parts is f.Open, with the class numbers of Options.Classes.

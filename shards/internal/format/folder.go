@@ -20,6 +20,7 @@ type folder struct {
 	zipped  map[string]zipEntry // the files that lie in archives, by name
 	columns []Column            // nil if the rows tell them
 	classes []string
+	labels  map[string]int64 // by class
 	// declared has what Rows doesn't keep of the columns of metadata, such as their classes.
 	declared map[string]Column
 	flat     bool // whether the files have no classes, though they lie in several archives
@@ -33,7 +34,8 @@ type folderRow struct {
 	// and masks don't change the shards.
 	main *source.File
 	// set sets the columns from the contents of the files.
-	set func(ctx context.Context, rows *Rows, contents [][]byte) error
+	set    func(ctx context.Context, number int, rows *Rows, contents [][]byte) error
+	number int // for set
 }
 
 func openFolder(ctx context.Context, set *Set) ([]Part, error) { return (&folder{Set: set}).open(ctx) }
@@ -44,7 +46,7 @@ func (d *folder) open(ctx context.Context) ([]Part, error) {
 	}
 	files, m := d.Files, mainMedium(d.Files)
 	if m != nil { // else their content has told that they are images
-		files = filesWith(files, func(name string) bool { return !isCaption(name) })
+		files = filesWith(files, byEnding(func(name string) bool { return !isCaption(name) }))
 	}
 	m, captions := cmp.Or(m, imageMedium), captionsOf(d.Files, files)
 	numbers := make([]int, 0, len(files)) // in d.Files
@@ -53,9 +55,15 @@ func (d *folder) open(ctx context.Context) ([]Part, error) {
 			numbers = append(numbers, i)
 		}
 	}
-	of := make([]string, len(files))
-	if !d.flat {
+	var of []string
+	if d.flat {
+		of = make([]string, len(files))
+	} else {
 		of, d.classes = d.classesOf(files)
+	}
+	d.labels = map[string]int64{}
+	for number, class := range d.classes {
+		d.labels[class] = int64(number)
 	}
 	d.columns = []Column{bytesColumn(m.column, m.kind)}
 	if len(d.classes) > 0 {
@@ -68,40 +76,38 @@ func (d *folder) open(ctx context.Context) ([]Part, error) {
 		}
 	}
 	warnOfMasks(ctx, d.classes)
-	all := make([]folderRow, len(files))
-	for row, i := range byClass(files, of) {
-		r := folderRow{files: files[i : i+1 : i+1], main: &files[i]}
+	set := func(ctx context.Context, i int, rows *Rows, contents [][]byte) (err error) {
+		if d.Refs {
+			err = rows.Set(m.column, m.ref(d.Files, numbers[i]))
+		} else {
+			err = rows.Set(m.column, m.value(contents[0]))
+		}
+		if err = cmp.Or(err, d.setLabel(rows, of[i])); err != nil || len(captions) == 0 {
+			return err
+		} else if caption := captions[files[i].Name]; caption != nil {
+			return rows.Set("text", captionText(ctx, caption, contents[len(contents)-1]))
+		}
+		return rows.Set("text", "")
+	}
+	order := byClass(files, of)
+	return d.parts(len(files), func(row int) folderRow {
+		i := order[row]
+		r := folderRow{files: files[i : i+1 : i+1], main: &files[i], number: i, set: set}
 		if d.Refs {
 			r.files, r.inPlace = nil, files[i].Size
 		}
-		caption := captions[files[i].Name]
-		if caption != nil {
+		if caption := captions[files[i].Name]; caption != nil {
 			r.files = append(r.files, *caption)
 		}
-		r.set = func(ctx context.Context, rows *Rows, contents [][]byte) error {
-			var err error
-			if d.Refs {
-				err = rows.Set(m.column, m.ref(d.Files, numbers[i]))
-			} else {
-				err = rows.Set(m.column, m.value(contents[0]))
-			}
-			if err = cmp.Or(err, d.setLabel(rows, of[i])); err != nil || len(captions) == 0 {
-				return err
-			} else if caption == nil {
-				return rows.Set("text", "")
-			}
-			return rows.Set("text", captionText(ctx, caption, contents[len(contents)-1]))
-		}
-		all[row] = r
-	}
-	return d.parts(all), nil
+		return r
+	}), nil
 }
 
 func (d *folder) setLabel(rows *Rows, class string) error {
 	if len(d.classes) == 0 {
 		return nil
-	} else if number, ok := slices.BinarySearch(d.classes, class); ok {
-		return rows.Set("label", int64(number))
+	} else if number, ok := d.labels[class]; ok {
+		return rows.Set("label", number)
 	}
 	return rows.Set("label", nil)
 }
@@ -109,16 +115,32 @@ func (d *folder) setLabel(rows *Rows, class string) error {
 // byClass returns the indices of files in the order of torchvision's ImageFolder. Files without a
 // class come last.
 func byClass(files []source.File, class []string) []int {
-	order, dirs, dirOf := make([]int, len(files)), make([]string, len(files)), ByDir(path.Clean)
-	for i := range order {
-		order[i], dirs[i] = i, dirOf(files[i].Name)
+	type run struct { // of files that follow each other in one directory
+		dir        string
+		first, end int
 	}
-	slices.SortStableFunc(order, func(i, k int) int {
+	var runs []run
+	dirOf, ascending := ByDir(path.Clean), source.Ascending(files)
+	for i := range files {
+		if dir, n := dirOf(files[i].Name), len(runs); ascending && n > 0 && runs[n-1].dir == dir && class[i-1] == class[i] {
+			runs[n-1].end++
+		} else {
+			runs = append(runs, run{dir, i, i + 1})
+		}
+	}
+	slices.SortStableFunc(runs, func(a, b run) int {
+		i, k := a.first, b.first
 		if class[i] == "" || class[k] == "" {
 			return -cmp.Compare(class[i], class[k])
 		}
-		return cmp.Or(strings.Compare(class[i], class[k]), strings.Compare(dirs[i], dirs[k]), strings.Compare(files[i].Name, files[k].Name))
+		return cmp.Or(strings.Compare(class[i], class[k]), strings.Compare(a.dir, b.dir), strings.Compare(files[i].Name, files[k].Name))
 	})
+	order := make([]int, 0, len(files))
+	for _, r := range runs {
+		for i := r.first; i < r.end; i++ {
+			order = append(order, i)
+		}
+	}
 	return order
 }
 

@@ -25,8 +25,9 @@ func withoutEnding(name string) string { return strings.TrimSuffix(name, path.Ex
 // caption of a.jpg is a.jpg.txt or a.txt. The result is nil if fewer than half have one.
 func captionsOf(all, samples []source.File) map[string]*source.File {
 	byStem, captions := map[string]*source.File{}, map[string]*source.File{}
-	for i, f := range all {
-		if isCaption(f.Name) {
+	is := byEnding(isCaption)
+	for i := range all {
+		if f := &all[i]; is(f.Name) {
 			byStem[withoutEnding(f.Name)] = &all[i]
 		}
 	}

@@ -150,7 +150,7 @@ func (l *links) row(m *metadata, row int) (r folderRow) {
 	if r.main == nil {
 		r.main = &source.File{Name: cmp.Or(first, &m.file).Name, Size: r.size() + r.inPlace}
 	}
-	r.set = func(_ context.Context, rows *Rows, contents [][]byte) error {
+	r.set = func(_ context.Context, _ int, rows *Rows, contents [][]byte) error {
 		refs := refs
 		for _, c := range m.columns {
 			name, value := c.Name, c.value(row)

@@ -20,7 +20,7 @@ import (
 var metadataFiles = map[string]*Format{"metadata.csv": &csvs, "metadata.jsonl": &jsonl, "metadata.parquet": &parquets}
 
 func isMetadata(name string) bool {
-	return strings.HasSuffix(withoutEnding(name), "metadata") && metadataFiles[path.Base(name)] != nil
+	return (strings.HasSuffix(name, ".csv") || strings.HasSuffix(name, ".jsonl") || strings.HasSuffix(name, ".parquet")) && metadataFiles[path.Base(name)] != nil
 }
 
 // metadata is some rows of a metadata file.
@@ -79,7 +79,7 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]Part, e
 		}
 	}
 	warnUnread(ctx, unnamed, tables, "no row of "+firstAndMore(tables[0].Name, len(tables))+" names them")
-	return d.parts(rows), nil
+	return d.parts(len(rows), func(i int) folderRow { return rows[i] }), nil
 }
 
 // declare adds a column of a metadata file to d.declared.

@@ -24,29 +24,30 @@ func (r folderRow) size() (n int64) {
 	return n
 }
 
-// parts returns parts with about 128 MiB of files.
-func (d *folder) parts(all []folderRow) (parts []Part) {
-	for len(all) > 0 {
-		n, main, size, inPlace := 0, int64(0), int64(0), int64(0)
-		for ; n < len(all) && main < 128<<20; n++ {
-			main, size, inPlace = main+all[n].main.Size, size+all[n].size(), inPlace+all[n].inPlace
+// parts divides some rows into parts with about 128 MiB of files.
+func (d *folder) parts(rows int, row func(int) folderRow) (parts []Part) {
+	for done := 0; done < rows; {
+		first, n, main, size, inPlace := done, 0, int64(0), int64(0), int64(0)
+		own := func(i int) folderRow { return row(first + i) }
+		for ; first+n < rows && main < 128<<20; n++ {
+			r := own(n)
+			main, size, inPlace = main+r.main.Size, size+r.size(), inPlace+r.inPlace
 		}
-		some := all[:n]
 		p := Part{
-			Name: some[0].main.Name, Rows: n, Bytes: max(size, 1), Columns: d.columns,
-			Read:   func(ctx context.Context, write func([]Column) error) error { return d.read(ctx, some, write) },
-			FileOf: func(row int) (string, int) { return some[row].main.Name, row },
+			Name: own(0).main.Name, Rows: n, Bytes: max(size, 1), Columns: d.columns,
+			Read:   func(ctx context.Context, write func([]Column) error) error { return d.read(ctx, n, own, write) },
+			FileOf: func(row int) (string, int) { return own(row).main.Name, row },
 		}
 		if d.Refs { // the rows tell which columns have references
 			p.Columns, p.Bytes, p.File = nil, size+int64(n)*refBytes, source.File{Name: p.Name, Size: inPlace}
 		}
-		parts, all = append(parts, p), all[n:]
+		parts, done = append(parts, p), done+n
 	}
 	return parts
 }
 
-func (d *folder) read(ctx context.Context, all []folderRow, write func([]Column) error) error {
-	rows := NewRows(all[0].main.Name, func(columns []Column) error {
+func (d *folder) read(ctx context.Context, n int, row func(int) folderRow, write func([]Column) error) error {
+	rows := NewRows(row(0).main.Name, func(columns []Column) error {
 		if len(d.classes) > 0 {
 			columns[1].Classes = d.classes // of the label
 		}
@@ -66,22 +67,24 @@ func (d *folder) read(ctx context.Context, all []folderRow, write func([]Column)
 	var memory []byte
 	open := archives{}
 	defer open.close()
-	for len(all) > 0 {
+	var some []folderRow
+	for done := 0; done < n; done += len(some) {
 		var files []source.File
-		n, size := 0, 0
-		for ; n < min(len(all), 32) && size < 32*block; n++ { // together, since they may lie far away
-			if all[n].size()+all[n].inPlace > maxBlock {
-				return fmt.Errorf("%s is larger than 1 GiB, the limit of a row: cut it into pieces", all[n].main.Name)
+		size := 0
+		for some = some[:0]; len(some) < min(n-done, 32) && size < 32*block; { // together, since they may lie far away
+			r := row(done + len(some))
+			if r.size()+r.inPlace > maxBlock {
+				return fmt.Errorf("%s is larger than 1 GiB, the limit of a row: cut it into pieces", r.main.Name)
 			}
-			files, size = append(files, all[n].files...), size+int(all[n].size())
+			some, files, size = append(some, r), append(files, r.files...), size+int(r.size())
 		}
 		memory = sized(memory, size)
 		contents, err := d.contents(ctx, open, files, memory)
 		if err != nil {
 			return err
 		}
-		for _, r := range all[:n] {
-			if err := r.set(ctx, rows, contents[:len(r.files)]); err != nil {
+		for _, r := range some {
+			if err := r.set(ctx, r.number, rows, contents[:len(r.files)]); err != nil {
 				return err
 			}
 			if err := rows.End(); err != nil {
@@ -89,7 +92,6 @@ func (d *folder) read(ctx context.Context, all []folderRow, write func([]Column)
 			}
 			contents = contents[len(r.files):]
 		}
-		all = all[n:]
 	}
 	return rows.Flush()
 }

@@ -32,12 +32,13 @@ var (
 type medium struct {
 	column string
 	kind   ipcfile.Kind
+	number int
 }
 
 var (
-	imageMedium = &medium{"image", ipcfile.Image}
-	audioMedium = &medium{"audio", ipcfile.Bytes}
-	videoMedium = &medium{"video", ipcfile.Bytes}
+	imageMedium = &medium{"image", ipcfile.Image, 0}
+	audioMedium = &medium{"audio", ipcfile.Bytes, 1}
+	videoMedium = &medium{"video", ipcfile.Bytes, 2}
 )
 
 var mediaByEnding = func() map[string]*medium {
@@ -84,10 +85,11 @@ func byEnding[T any](f func(name string) T) func(name string) T {
 
 // mainMedium returns the medium with the most files, or nil if none has any.
 func mainMedium(files []source.File) (most *medium) {
-	counts, of := map[*medium]int{}, byEnding(mediumOf)
+	var counts [3]int
+	of := byEnding(mediumOf)
 	for i := range files {
 		if m := of(files[i].Name); m != nil {
-			if counts[m]++; m != most && counts[m] > counts[most] {
+			if counts[m.number]++; most == nil || counts[m.number] > counts[most.number] {
 				most = m
 			}
 		}
