@@ -51,6 +51,7 @@ func Verify(path string, decode func(image []byte) error, report func(Problem)) 
 func VerifyWith(path string, opts Options, decode func(image []byte) error, report func(Problem)) (sum Verified, err error) {
 	opts = opts.withDefaults()
 	ctx, warnings := format.Collect(source.With(opts.Context, "", opts.Warn))
+	defer source.Release(ctx)
 	all, err := discover.FindAll(ctx, path, opts.finding())
 	for _, found := range all {
 		if found.Index != nil {

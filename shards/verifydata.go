@@ -60,7 +60,7 @@ func verifyDecoded(ctx context.Context, path string, f *format.Format, set *form
 	files := set.Files
 	v := newVerifier(len(files), report)
 	open := func(files ...source.File) ([]format.Part, error) {
-		return f.Open(ctx, &format.Set{Files: files, Options: set.Options})
+		return f.Open(source.Peeking(ctx), &format.Set{Files: files, Options: set.Options})
 	}
 	parts, err := open(files...)
 	if err != nil { // because of one file or more: find them, and verify the others

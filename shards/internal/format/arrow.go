@@ -108,7 +108,7 @@ func (n *arrowParts) readRecords(in io.Reader, use func([]arrow.Array, int) erro
 		for _, c := range record.Columns() {
 			size += sizeOf(c.Data())
 		}
-		step := max(1, int(float64(rows)*block/float64(size+1)))
+		step := max(1, int(float64(rows)*block/float64(max(size, rows)+1)))
 		for first := 0; first < rows; first += step {
 			columns := make([]arrow.Array, record.NumCols())
 			for i, c := range record.Columns() {

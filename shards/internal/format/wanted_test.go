@@ -2,6 +2,8 @@ package format
 
 import (
 	"fmt"
+	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"testing"
 )
@@ -36,5 +38,33 @@ func TestWanted(t *testing.T) {
 	}
 	if compared < 150 {
 		t.Errorf("only %d columns were compared", compared)
+	}
+}
+
+// Choosing columns rewrites Arrow's metadata, which may be damaged.
+func TestWantedOfDamagedFiles(t *testing.T) {
+	random, refused := rand.New(rand.NewPCG(1, 2)), 0
+	for _, base := range []string{"views.arrow", "table.feather", "table.parquet"} {
+		good, _ := os.ReadFile(filepath.Join("testdata", base))
+		_, intact, err := open(filepath.Join("testdata", base), Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		name, columns := filepath.Join(t.TempDir(), base), intact[0].Columns
+		for i := range 150 {
+			if err := os.WriteFile(name, flip(good, -1-random.IntN(len(good))), 0o666); err != nil {
+				t.Fatal(err)
+			}
+			_, parts, err := open(name, Options{Wanted: Wanted{columns[i%len(columns)].Name}})
+			if err == nil {
+				_, err = readAll(parts)
+			}
+			if err != nil {
+				refused++
+			}
+		}
+	}
+	if refused < 10 {
+		t.Errorf("only %d files were refused", refused)
 	}
 }

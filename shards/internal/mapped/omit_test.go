@@ -1,0 +1,26 @@
+package mapped
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+)
+
+// Columns that aren't stored still count toward the 128 MiB of a shard.
+func TestOmittedColumnsEndShards(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "out")
+	w, err := Create(dir, WriterConfig{Volatile: true, Stores: func(name string) bool { return name == "id" }})
+	row := []batch.Column{batch.Ragged("photo", [][]byte{make([]byte, 4<<20)}), batch.Values("id", []int64{7})}
+	for i := 0; i < 40 && err == nil; i++ {
+		err = w.Write(row, nil)
+	}
+	if err != nil || w.Close() != nil {
+		t.Fatal("the shards weren't written:", err)
+	}
+	index, err := manifest.Read(dir)
+	if err != nil || len(index.Shards) != 2 || index.Shards[0].Rows != 32 || index.Shards[0].Bytes > 100_000 {
+		t.Errorf("%+v, %v", index, err)
+	}
+}
