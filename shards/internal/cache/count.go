@@ -124,10 +124,8 @@ func (s *scan) countAndKeep(ctx context.Context, i int, rows *atomic.Int64) (*co
 	}
 	if settle, ok := s.account.Try(dir, bytes*max(1, s.growth.Load())); ok {
 		c, err := s.countInto(ctx, i, dir, rows)
-		if settle(); err == nil {
-			s.growth.Store(sum(c.Bytes) / max(1, bytes))
-		}
-		if !errors.Is(err, syscall.ENOSPC) {
+		s.growth.Store(cachedir.PartSize(dir) / max(bytes, 64<<10)) // tiny parts are mostly metadata
+		if settle(); !errors.Is(err, syscall.ENOSPC) {
 			return c, err
 		}
 	}

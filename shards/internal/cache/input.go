@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
@@ -140,7 +141,11 @@ func confirmed(p format.Part, files []source.File, named bool) format.Part {
 func (d *dataset) between(ctx context.Context, first, last address) ([]format.Part, error) {
 	groups := make([][]format.Part, last.Group-first.Group+1)
 	quiet := format.WithWarn(ctx, func(string) {}) // about.Warnings has these
-	err := together(quiet, len(groups), requests, func(ctx context.Context, k int) (err error) {
+	atOnce := 2
+	if d.remote() {
+		atOnce = requests
+	}
+	err := together(quiet, len(groups), atOnce, func(ctx context.Context, k int) (err error) {
 		groups[k], err = d.openGroup(ctx, first.Group+k)
 		return err
 	})
@@ -205,9 +210,14 @@ const requests = 32
 // together calls f for the numbers from 0 to n-1, several at a time, until one call fails.
 func together(ctx context.Context, n, atOnce int, f func(ctx context.Context, i int) error) error {
 	group, running := errgroup.WithContext(ctx)
-	group.SetLimit(atOnce)
-	for i := 0; i < n && running.Err() == nil; i++ {
-		group.Go(func() error { return f(running, i) })
+	var next atomic.Int64
+	for range min(n, atOnce) { // a goroutine for each call would grow a new stack
+		group.Go(func() (err error) {
+			for i := int(next.Add(1)); i <= n && err == nil && running.Err() == nil; i = int(next.Add(1)) {
+				err = f(running, i-1)
+			}
+			return err
+		})
 	}
 	if err := group.Wait(); err != nil {
 		return err

@@ -293,6 +293,9 @@ func eachFile(open func(ctx context.Context, in *File, opts Options) ([]Part, er
 // together calls f for the numbers from 0 to n-1, and for many of them at the same time, since
 // remote places take long to answer.
 func together(ctx context.Context, n int, f func(ctx context.Context, i int) error) error {
+	if n == 1 {
+		return f(ctx, 0)
+	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(32)
 	for i := range n {

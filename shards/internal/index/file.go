@@ -136,8 +136,18 @@ func (x *Index) parse(body []byte) error {
 	text := make([]byte, size)
 	if _, err := io.ReadFull(z, text); err != nil {
 		return err
-	} else if err := json.Unmarshal(text, x); err != nil {
+	}
+	x.reserve(min(bytes.Count(text, []byte(`","`))/2+2, 1<<22)) // a file has a name and a version
+	if err := json.Unmarshal(text, x); err != nil {
 		return err
 	}
 	return x.check()
+}
+
+// reserve makes room for about so many files. Lists that grow take five times their memory.
+func (x *Index) reserve(n int) {
+	v, t := &x.Files, &x.Flat
+	v.Names, v.Versions, v.Sizes, v.Depths = make([]string, 0, n), make([]string, 0, n), make([]int64, 0, n), make([]int, 0, n)
+	v.Sums, v.Tails, t.Shards = make([]uint32, 0, n), make([]uint32, 0, n), make([]int, 0, n)
+	t.Parts = Parts{make([]int, 0, n), make([]int, 0, n), make([]int64, 0, n)}
 }
