@@ -1,6 +1,7 @@
 package shards_test
 
 import (
+	"iter"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -67,6 +69,9 @@ func TestCountingKeepsToTheBudget(t *testing.T) {
 	}
 	if len(said) != 1 || !strings.Contains(said[0], "downloading 30") || !strings.Contains(said[0], "shardfeed index") {
 		t.Errorf("it has said %q", said)
+	}
+	if err := table.Follow(func(int, int) iter.Seq[batch.Step] { return slices.Values([]batch.Step{all(table)}) }); err != nil {
+		t.Errorf("an order that needs all files: %v", err)
 	}
 	for row := range 30 {
 		if got := integersIn(t, table, "id", row); got[0] != int64(100+2*row) {

@@ -69,6 +69,9 @@ type about struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// Categories has the names that Retype has found, by column.
 	Categories map[string][]string `json:"categories,omitempty"`
+	// Counted says that rows had to be counted. Programs read such data in any order whatever the
+	// budget is, so a small cache gets a warning instead of an error.
+	Counted bool `json:"counted,omitempty"`
 	division
 }
 

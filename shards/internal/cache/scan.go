@@ -79,7 +79,7 @@ func (s *scan) run(ctx context.Context) (err error) {
 			s.types = merge(s.types, m.Columns, format.Merge, m.Name)
 		}
 	}
-	if !counted && s.partial() {
+	if s.about.Counted = counted; !counted && s.partial() {
 		return errShare
 	} else if !counted {
 		if err := s.settle(ctx); err != nil {
