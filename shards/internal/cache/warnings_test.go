@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // A warm cache gives the warnings of a cold one, also if parts are decoded on demand.
@@ -35,7 +36,7 @@ func TestWarnings(t *testing.T) {
 		dir := t.TempDir()
 		for range 2 {
 			var got []string
-			table, err := Open(t.Context(), "data", f, nil, Options{Dir: dir, Progress: func(Progress) {}, Warn: func(s string) { got = append(got, s) }})
+			table, err := Open(t.Context(), "data", f, []source.File{{Name: "data"}}, Options{Dir: dir, Progress: func(Progress) {}, Warn: func(s string) { got = append(got, s) }})
 			if err != nil {
 				t.Fatal(err)
 			}
