@@ -18,7 +18,7 @@ def copies(tmp_path, monkeypatch):
     """Return a function that lists the copies in the cache."""
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     datasets.disable_progress_bars()
-    return lambda: list((tmp_path / "cache").glob("*-*"))
+    return lambda: list((tmp_path / "cache").glob("[!.]*-*"))
 
 
 @pytest.fixture(params=[1, 3])

@@ -1,0 +1,72 @@
+package pipeline_test
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func TestPackedMixtureFetchesItsShare(t *testing.T) {
+	const files, world = 32, 4
+	dir, rows := t.TempDir(), make([][]int32, 20*files)
+	for i := range rows {
+		rows[i] = slices.Repeat([]int32{int32(i)}, lengthOf(i))
+	}
+	for _, name := range []string{"web", "code"} {
+		name = filepath.Join(dir, name)
+		w, err := shards.Create(name, shards.WriterConfig{RowsPerShard: 20})
+		if err == nil {
+			err = errors.Join(w.Write(batch.Ragged("input_ids", rows), batch.Ragged("labels", rows)), w.Close())
+		}
+		if err == nil {
+			_, err = shards.WriteIndex(name, name+".index", shards.IndexOptions{Options: shards.Options{Cache: t.TempDir()}})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	var mu sync.Mutex
+	fetched := map[string]bool{}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if mu.Lock(); strings.HasSuffix(r.URL.Path, ".arrow") {
+			fetched[r.URL.Path] = true
+		}
+		mu.Unlock()
+		http.FileServer(http.Dir(dir)).ServeHTTP(w, r)
+	}))
+	defer server.Close()
+	run := func(prefix, suffix, order string) (tokens [][]int, warnings []string) {
+		packed := func(name, strategy string) pipeline.Dataset {
+			return pipeline.Files(prefix+"/"+name+suffix, shards.Options{}).Pack(pipeline.Packing{Length: 16, Strategy: strategy})
+		}
+		cfg := pipeline.Config{BatchSize: 2, Rank: 1, World: world, Order: order}
+		cfg.Cache, cfg.Warn = t.TempDir(), func(message string) { warnings = append(warnings, message) }
+		p := openSet(t, pipeline.Mix([]pipeline.Dataset{packed("web", "best_fit"), packed("code", "concat")}, []float64{0.7, 0.3}, 0), cfg)
+		defer p.Close()
+		for b, err := range p.Epochs(t.Context(), 0, 0, 2) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			tokens = append(tokens, batch.Append[int](nil, b.Column("labels")))
+		}
+		return tokens, warnings
+	}
+	want, _ := run(dir, "", "streaming")
+	got, warnings := run(server.URL, ".index", "streaming")
+	if !reflect.DeepEqual(got, want) || len(fetched) > 2*(files/world+2) || warnings != nil {
+		t.Errorf("%d of %d files were fetched, with the warnings %q; same tokens: %t", len(fetched), 2*files, warnings, reflect.DeepEqual(got, want))
+	}
+	if _, warnings := run(server.URL, ".index", ""); len(warnings) != 1 || !strings.Contains(warnings[0], `"streaming"`) {
+		t.Errorf("the default order gives the warnings %q", warnings)
+	}
+}
