@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 import numpy
-from pyarrow import types  # type: ignore[import-untyped]
+from pyarrow import types
 
 from ._datasets import _outside, _own_files, formatted
 
@@ -17,8 +17,8 @@ def selected(dataset: Any, options: Mapping[str, Any]) -> tuple[list[Any], Any] 
     Return None if nothing is selected, or if the rows have to be copied. They have to if the
     other rows could change how they are read: with nulls, categories or lists in lists.
     """
-    from datasets import Dataset  # type: ignore[import-untyped]
-    from datasets.table import MemoryMappedTable, concat_tables  # type: ignore[import-untyped]
+    from datasets import Dataset
+    from datasets.table import MemoryMappedTable, concat_tables
 
     if dataset._format_kwargs or not len(dataset) or options.get("types"):
         return None
