@@ -172,11 +172,12 @@ const layers = `
 source    <
 schema    <
 cpucache  <
+csvscan   <
 histogram <
 strips    < cpucache
 ipcfile   < source schema strips
 manifest  < ipcfile
-format    < source schema ipcfile
+format    < source schema ipcfile csvscan
 index     < histogram source ipcfile format
 discover  < histogram source ipcfile manifest format index
 mapped    < histogram source schema ipcfile manifest cpucache strips
