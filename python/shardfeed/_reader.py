@@ -73,6 +73,7 @@ class Reader:
             if (epoch, skip) != (expected, 0):
                 feed.end(stream)
                 stream = None
+        go_on = go_on and skip == 0  # after a resume, the next epoch would download finished shards
         stream = stream or feed.start(epoch, skip, _NO_END if go_on else epoch + 1)
         make, take, new, none = self._layout.batch, feed.take, tuple.__new__, range(0)
         try:
