@@ -50,6 +50,6 @@ type Config struct {
 	// Workers is the number of batches that are read at once. 0 means GOMAXPROCS.
 	Workers int
 	// Prefetch is the number of batches that are read ahead of the loop. 0 means two for each
-	// worker, or up to 32 small ones.
+	// worker, or up to 32 small ones. Beyond 4 batches, images get at most 1 GiB.
 	Prefetch int
 }

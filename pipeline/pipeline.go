@@ -156,6 +156,9 @@ func (p *Pipeline) assemble() (err error) {
 	if p.cfg.Prefetch == 0 {
 		// With many small batches ahead, the loop and the workers seldom wait for each other.
 		p.cfg.Prefetch = max(2*p.cfg.Workers, min(32, 8<<20/p.rowBytes()/p.plan.batches.Size))
+		if len(p.stages) > 0 && p.cfg.Transform == nil { // the images of one batch keep all cores busy
+			p.cfg.Prefetch = min(p.cfg.Prefetch, max(4, 1<<30/p.rowBytes()/p.plan.batches.Size))
+		}
 	}
 	if p.fetch = p.read; p.cfg.SkipBad > 0 {
 		p.fetch = batch.ReplaceBad(p.read, p.Samples(), p.allowBad())

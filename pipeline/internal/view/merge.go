@@ -116,16 +116,6 @@ func newBatch(step batch.Step, fields []batch.Field, items []int, alloc batch.Al
 	return batch.New(step, layout, alloc)
 }
 
-// convert copies values. If the types differ, the new one is int64.
-func convert(to []byte, as batch.Type, values []byte, of batch.Type) {
-	if as == of || len(to) == 0 {
-		copy(to, values)
-		return
-	}
-	wide := batch.View[int64](batch.Column{Field: batch.Field{Type: batch.Int64}, Rows: len(to) / 8, Data: to})
-	batch.Append(wide[:0], batch.Column{Field: batch.Field{Type: of}, Rows: len(wide), Data: values})
-}
-
 // repeat fills memory with copies of a value.
 func repeat(to, value []byte) {
 	for n := copy(to, value); n < len(to); n *= 2 {

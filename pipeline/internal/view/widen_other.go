@@ -1,0 +1,7 @@
+//go:build !amd64
+
+package view
+
+import "github.com/shardfeed/shardfeed/batch"
+
+func widenVectors(_, _ []byte, _ batch.Type) bool { return false }
