@@ -61,7 +61,7 @@ func open(path string, opts Options) (*Format, []Part, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	parts, err := f.Open(context.Background(), &Set{files, opts})
+	parts, err := f.Open(context.Background(), &Set{Files: files, Options: opts})
 	return f, parts, err
 }
 
@@ -295,7 +295,7 @@ func fuzz(f *testing.F, format *Format) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		parts, err := format.Open(context.Background(), &Set{files, Options{}})
+		parts, err := format.Open(context.Background(), &Set{Files: files, Options: Options{}})
 		if err == nil {
 			_, err = readAll(parts)
 		}
