@@ -1,6 +1,8 @@
 package source
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -31,5 +33,11 @@ func (d *Folder) Read(number int, content []byte) error {
 	if !filepath.IsAbs(f.Name) && !os.IsPathSeparator(f.Name[0]) {
 		f.Name = d.dir + f.Name
 	}
-	return readStart(f, content)
+	err := readStart(f, content)
+	if f.pin != nil && errors.Is(err, errChanged) { // the checksum in its index decides
+		if f, err = Current(context.Background(), f); err == nil {
+			err = readStart(f, content)
+		}
+	}
+	return err
 }

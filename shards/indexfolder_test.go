@@ -1,0 +1,30 @@
+package shards_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func TestIndexComparesTouchedFilesOfAFolder(t *testing.T) {
+	var none shards.Options
+	const sound = "RIFF\x04\x00\x00\x00WAVE"
+	dir := putFiles(t, t.TempDir(), map[string]string{"a/0.wav": sound + "0", "b/1.wav": sound + "1"})
+	file := writeIndex(t, dir, filepath.Join(t.TempDir(), "a.index"), none)
+	rewrite := func(text string) {
+		putFiles(t, dir, map[string]string{"b/1.wav": text})
+		if err := os.Chtimes(filepath.Join(dir, "b/1.wav"), time.Time{}, time.Unix(1e9, 0)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	rewrite(sound + "1")
+	sameContent(t, dir, none, none, file)
+	rewrite(sound + "2")
+	if _, err := contentOf(t, file, none); err == nil || !strings.Contains(err.Error(), "1.wav") || !strings.Contains(err.Error(), "run shardfeed index again") {
+		t.Errorf("another content: %v", err)
+	}
+}
