@@ -308,7 +308,7 @@ func TestIndexUsesTheCountsOfWids(t *testing.T) {
 			t.Errorf("it has read %q", got)
 		}
 		if rows == 3 {
-			sameContent(t, store.url+"{0,1}.tar", shards.Options{Nulls: true}, shards.Options{Nulls: true}, file)
+			sameContent(t, store.url+"{0,1}.tar", shards.Options{Nulls: true}, shards.Options{Nulls: true}, file, store.url+"wids.json", filepath.Join(dir, "wids.json"))
 		} else if _, err := contentOf(t, file, shards.Options{Nulls: true}); err == nil || !strings.Contains(err.Error(), "1.tar differs from the index") {
 			t.Errorf("a wrong count: %v", err)
 		}

@@ -33,7 +33,7 @@ func (s *search) asIndex(ctx context.Context) (*Found, error) {
 	} else if index.Is(head) || path.Ext(f.Name) == ".index" && len(head) < 16 {
 		x, err := index.Read(ctx, f)
 		return &Found{Index: x}, err
-	} else if s.Indexing {
+	} else if s.Format.Field+s.Format.Orient == "" && (s.Indexing || bytes.Contains(head, []byte(`"wids_version"`))) {
 		return fromWids(ctx, f)
 	}
 	return nil, nil

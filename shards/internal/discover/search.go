@@ -33,7 +33,7 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 	if name == "" {
 		return nil, errors.New("shards: no path: name a data set")
 	}
-	all, err := source.ListAll(ctx, name)
+	all, err := listNamed(ctx, name, opts)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}

@@ -1,0 +1,69 @@
+package discover
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// listNamed is source.ListAll, but a path that names our index.json stands for its directory,
+// which a web server can't list.
+func listNamed(ctx context.Context, name string, opts Options) ([]source.File, error) {
+	files, err := source.ListAll(ctx, name)
+	if err != nil || len(files) != 1 || opts.Format.Field+opts.Format.Orient != "" {
+		return files, err
+	}
+	f := files[0]
+	dir, base := filepath.Split(f.Name)
+	if base != manifest.Name || f.Root != f.Name {
+		return files, nil
+	}
+	shards, err := shardsOf(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	if len(shards) == 0 {
+		return files, nil
+	}
+	files = append(make([]source.File, len(shards)), f)
+	group, running := errgroup.WithContext(ctx)
+	group.SetLimit(32) // for the latency of remote storage
+	for i, shard := range shards {
+		group.Go(func() (err error) {
+			files[i], err = source.Beside(running, f, shard.Name)
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return nil, fmt.Errorf("%s: its shards must lie beside it: %w", f.Name, err)
+	}
+	for i := range files {
+		files[i].Name, files[i].Root = clean(files[i].Name), strings.TrimSuffix(clean(dir), "/")
+	}
+	slices.SortFunc(files, func(a, b source.File) int { return strings.Compare(a.Name, b.Name) })
+	return files, nil
+}
+
+// shardsOf returns the shards that an index.json lists, or nil if it isn't ours.
+func shardsOf(ctx context.Context, f source.File) ([]manifest.Shard, error) {
+	if head, err := format.Head(ctx, f); err != nil || !bytes.Contains(head, []byte(`"schema"`)) {
+		return nil, err
+	}
+	text, err := download(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	if m, err := manifest.Parse(f.Name, text); err == nil {
+		return m.Shards, nil
+	}
+	return nil, nil
+}
