@@ -57,6 +57,9 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	} else if slices.ContainsFunc(found.Files, source.File.HasSecret) {
 		o.Warn(job.Path + ": an index stores no password or query: upload it to the same host, and put these into its URL")
 	}
+	if slices.ContainsFunc(found.Files, func(f source.File) bool { return f.Tag == "" }) {
+		o.Warn(job.Path + ": the server sends no ETag or Last-Modified, so a changed file of the same size may go unnoticed: for checksums, index a local copy, and upload that index")
+	}
 	r := o.retyping()
 	useTrainingCodes(r.Categories, path, o)
 	job.Format, job.Files, job.Options = found.Format, found.Files, retypedOptions(found, o, r)

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -240,6 +241,24 @@ func TestFileDiffersFromIndex(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestIndexOfAServerWithoutVersions(t *testing.T) {
+	var tagged atomic.Bool
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if tagged.Load() {
+			w.Header().Set("ETag", `"1"`)
+		}
+		http.ServeContent(w, r, "", time.Time{}, strings.NewReader("x\n1\n"))
+	}))
+	defer server.Close()
+	data, file, warnings := server.URL+"/a.csv", filepath.Join(t.TempDir(), "a.index"), ""
+	opts := shards.Options{Cache: t.TempDir(), Warn: func(message string) { warnings += message }}
+	if _, err := shards.WriteIndex(data, file, shards.IndexOptions{Options: opts}); err != nil || !strings.Contains(warnings, "no ETag") {
+		t.Fatalf("%v, with the warnings %q", err, warnings)
+	}
+	tagged.Store(true)
+	sameContent(t, data, shards.Options{}, shards.Options{}, file)
 }
 
 func TestRemoteIndexStaysOnItsHost(t *testing.T) {

@@ -43,7 +43,7 @@ func (p *pin) differs(why string) error {
 func (f File) checkIndexed(size int64, tag string) error {
 	if size != f.Size {
 		return f.pin.differs(fmt.Sprintf("it had %d bytes, and has %d", f.Size, size))
-	} else if tag != f.Tag && !f.uploaded() {
+	} else if tag != f.Tag && f.Tag != "" && !f.uploaded() {
 		return f.pin.differs(fmt.Sprintf("it had the tag %q, and has %q", f.Tag, tag))
 	}
 	return nil
