@@ -18,7 +18,7 @@ import numpy
 
 from ._batch import apply
 from ._reader import Reader
-from ._steps import slots
+from ._steps import Step, slots
 
 
 def install() -> None:
@@ -128,14 +128,14 @@ def _gathering(original: Any) -> Any:
 class Pass:
     """A pass over a Loader. Within a with statement, it is Accelerate's active dataloader."""
 
-    index = 0  # of the batch that the loop has
+    step: Step  # of the batch that the loop has
     end_of_dataloader = False  # Accelerator.accumulate steps after the last batch
     remainder = 0  # true_rows leaves nothing for Accelerate to cut off
 
     def __init__(self, reader: Reader) -> None:
         rows, world_size, tail = reader.table["rows"], reader.place.world_size, reader.request["Tail"]
-        self.world_size = 0 if reader.request["OwnSampler"] or reader.table["buckets"] else world_size  # their padding is unknown
-        self._slots = reader.table["slots"]
+        self.world_size = 0 if reader.request["OwnSampler"] else world_size  # its padding is unknown
+        self._slots, self._buckets = reader.table["slots"], reader.table["buckets"]
         self._global_batch = reader.request["BatchSize"] * world_size
         self._rows = rows - rows % world_size if tail == "drop" else rows
         self._padding = -rows % world_size if tail == "pad" else 0
@@ -155,7 +155,9 @@ class Pass:
         Each rank pads its own rows, so padding isn't only at the end. Values that don't
         have an item for each row are returned unchanged.
         """
-        left = self._rows - self.index * self._global_batch
+        if self._buckets:
+            return self._without_repeated_buckets(gathered) if self._padding and self.step.last else gathered
+        left = self._rows - self.step.number * self._global_batch
         # Trainer repeats the loss batch_size times, even for a short batch.
         lengths = min(left + self._padding, self._global_batch), self._global_batch
         if getattr(gathered, "ndim", 1) == 0 or len(gathered) not in lengths:
@@ -167,7 +169,18 @@ class Pass:
             order = [rank * size // world + k for rank in range(world) for k in range(len(slots(min(left, size), rank, world)))]
         else:
             order = numpy.argsort(numpy.argsort(numpy.arange(size) % world, kind="stable"))[:left].tolist()
-        return [gathered[i] for i in order] if isinstance(gathered, list) else gathered[order]
+        return _take(gathered, order)
+
+    def _without_repeated_buckets(self, gathered: Any) -> Any:
+        rows = len(self.step.samples)  # only this rank knows
+        true = sys.modules["accelerate"].utils.gather_object([k < rows - self.step.padded for k in range(rows)])
+        if getattr(gathered, "ndim", 1) == 0 or len(gathered) != len(true):
+            return gathered
+        return _take(gathered, numpy.flatnonzero(true).tolist())
+
+
+def _take(rows: Any, order: list[int]) -> Any:
+    return [rows[i] for i in order] if isinstance(rows, list) else rows[order]
 
 
 def _gradient_state() -> Any:

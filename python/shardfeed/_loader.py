@@ -232,7 +232,7 @@ class Loader:
                     except Exception as error:
                         _arguments.advise_collate_rows(error)
                         raise
-                self._step, this.index = step, step.number
+                self._step = this.step = step
                 if not named:
                     self.end_of_dataloader = this.end_of_dataloader = step.last
                     if position.owner is this:

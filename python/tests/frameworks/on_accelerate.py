@@ -8,7 +8,7 @@ import torch._dynamo  # an optimizer would import it in each fork
 from accelerate import Accelerator, skip_first_batches
 
 from common import fork, rows, share
-from shardfeed import Loader
+from shardfeed import Dataset, Loader
 
 
 def evaluates(accelerator, world):
@@ -23,6 +23,9 @@ def evaluates(accelerator, world):
         if tail != "uneven":
             tensors = [row for batch in loader for row in accelerator.gather_for_metrics({"a": (batch.samples,)})["a"][0]]
             assert tensors == want, (count, size, tail, drop_last, tensors)
+
+    buckets = Loader(Dataset("data/7").bucket(2 * 28, "image"), 1)  # 4 of them
+    assert sorted(row for batch in buckets for row in accelerator.gather_for_metrics(batch.samples.tolist())) == list(range(7))
 
     for batch in Loader("data/7", 8):
         assert len(accelerator.gather(batch.samples)) == len(batch.samples) * world
