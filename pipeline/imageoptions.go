@@ -19,7 +19,7 @@ import (
 
 // Images says how to decode image files. By default they become RGB pixels of type uint8. They are
 // turned upright as their EXIF data says. Random choices depend only on the seed, the epoch and
-// the sample.
+// the sample, and after Weighted or Mix on the step.
 type Images struct {
 	// Height and Width are the size of all images. If they are 0, each keeps its size: the column
 	// is ragged, and a column such as "image:size" has each height and width.
@@ -121,6 +121,9 @@ func (im Images) checkColumns(columns []shards.Column) error {
 			return fmt.Errorf("pipeline: Config.Images names column %q, which isn't read: there are %v", name, columns)
 		}
 		c := columns[i]
+		if c.Kind == "number" && len(c.Shape) == 1 && im.Columns[name].Mode == images.Labels {
+			return fmt.Errorf("pipeline: the masks of column %v are flat lists, without a height and a width: store them as lists of lists or as PNG files, not as a fixed_shape_tensor", c.Field)
+		}
 		if arrays := len(c.Shape) > 1 || c.Kind == "json"; !mayHaveImages(c) && c.Kind != "binary" && !(arrays && im.Columns[name].Mode == images.Labels) {
 			return fmt.Errorf("pipeline: Config.Images names column %q, which has no image files: only the mode labels also takes arrays, if they have a height and a width", name)
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
@@ -68,6 +69,15 @@ func (p *Pipeline) addImages(last *allocator) error {
 	return nil
 }
 
+// ImageEpoch returns the epoch that seeds the crops and flips of a step, for a program that uses
+// [Images.Decoders]. After Weighted and Mix it differs in each step, since they repeat samples.
+func (p *Pipeline) ImageEpoch(step batch.Step) int {
+	if !p.reader.Draws() {
+		return step.Epoch
+	}
+	return int(sampler.Rand(p.cfg.Seed, step.Epoch, step.Index).Int32())
+}
+
 // decoding returns the stage of a decoder. Its errors name the file and the column.
 func (p *Pipeline) decoding(d images.Decoder, check func(files *batch.Batch)) stage {
 	decode := d.Batches(p.cfg.Workers)
@@ -75,7 +85,12 @@ func (p *Pipeline) decoding(d images.Decoder, check func(files *batch.Batch)) st
 		if check != nil {
 			check(files)
 		}
+		epoch := files.Epoch
+		files.Epoch = p.ImageEpoch(files.Step)
 		b, err := decode(ctx, files)
+		if files.Epoch = epoch; err == nil {
+			b.Epoch = epoch
+		}
 		if bad, ok := errors.AsType[*batch.SampleError](err); ok {
 			bad.Err = fmt.Errorf("%s: column %q: %w", p.File(bad.Sample), d.Column, bad.Err)
 		}

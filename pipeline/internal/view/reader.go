@@ -54,6 +54,9 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 // Rows returns the end of the numbers that the rows of batches have.
 func (r *Reader) Rows() int { return r.rows.n }
 
+// Draws reports whether an epoch may read a sample many times.
+func (r *Reader) Draws() bool { return r.set.draw != nil }
+
 // File returns the name of the file that has a row of a batch.
 func (r *Reader) File(sample int) string {
 	if sample < 0 || sample >= r.rows.n {
