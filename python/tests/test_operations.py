@@ -136,6 +136,51 @@ def test_streaming_seeds_dont_depend_on_ranks(data):
     assert run(1) == run(3) and len(run(6)) == 100
 
 
+def test_sources_with_integers_of_different_widths(tmp_path):
+    shardfeed.write(tmp_path / "narrow", {"id": np.int8([-1]), "input_ids": np.uint16([[1, 65535]])})
+    (tmp_path / "wide.jsonl").write_text('{"id": 300, "input_ids": [100000]}')
+    both = concat([tmp_path / "narrow", tmp_path / "wide.jsonl"])
+    pq.write_table(pa.table({"id": np.int8([-1]), "input_ids": [np.uint16([1, 65535])]}), tmp_path / "lists.parquet")
+    shardfeed.write(tmp_path / "copy", concat([tmp_path / "lists.parquet", tmp_path / "wide.jsonl"]), num_workers=0)
+    for dataset in both, both.bucket(4), tmp_path / "copy":
+        for options in {}, {"transform": same, "num_workers": 0}:
+            [batch] = Loader(dataset, 2, shuffle=False, pad={"input_ids": 0}, as_="numpy", **options)
+            assert batch["id"].tolist() == [-1, 300] and batch["input_ids"].tolist() == [[1, 65535], [100000, 0]]
+    for name, values in {"float64": np.ones(1), "uint64": np.uint64([2**63])}.items():
+        shardfeed.write(tmp_path / name, {"id": values})
+        with pytest.raises(ValueError, match=f"source 2.*has id {name}"):
+            concat([Dataset(both, columns=["id"]), tmp_path / name])
+
+
+def test_pack_loses_no_mask_silently(tmp_path):
+    rows = [{"input_ids": [5, 6], "completion_mask": [False, True]}, {"input_ids": [7], "completion_mask": [True]}]
+    shardfeed.write(tmp_path / "written", rows, num_workers=0)
+    pq.write_table(pa.Table.from_pylist(rows), tmp_path / "rows.parquet")
+    written = Dataset(tmp_path / "written").pack(4)
+    for packed in written, concat([written, Dataset(tmp_path / "rows.parquet").pack(4)]):
+        [batch] = Loader(packed, 2, as_="numpy")
+        assert batch["completion_mask"].tolist() == [row["completion_mask"].tolist() for row in packed] == [[0, 1, 1, 0]] * len(packed)
+    (tmp_path / "rows.jsonl").write_text("\n".join(json.dumps({**row, "labels": [1, 2, 3]}) for row in rows))
+    for lost in "completion_mask", "labels":
+        with pytest.warns(UserWarning, match=f'leaves out column "{lost}"'):
+            Dataset(tmp_path / "rows.jsonl", columns=["input_ids", lost]).pack(4)
+
+
+def test_repeated_rows_get_other_crops(tmp_path):
+    image = pytest.importorskip("PIL.Image")
+    mask = np.arange(256, dtype="uint8").reshape(16, 16)
+    shardfeed.write(tmp_path / "d", [{"image": image.fromarray(mask), "mask": mask, "flat": mask.ravel()}], num_workers=0)
+    images = {"image": shardfeed.Images(8, crop="random", interpolation="nearest", layout="chw"), "mask": shardfeed.Images(mode="labels")}
+    repeated, crops = Dataset(tmp_path / "d").weighted([1], 4), []
+    for size, options in (2, {}), (1, {"rank": 1, "world_size": 2}), (2, {"transform": same, "num_workers": 0}):
+        batches = list(Loader(repeated, size, images=images, as_="numpy", **options))
+        assert all((batch["image"][:, 0] == batch["mask"]).all() and batch.epoch == 0 for batch in batches)
+        crops.append([batch["mask"][-1].tolist() for batch in batches])
+    assert crops[0][0] != crops[0][1] and crops[0] == crops[1] == crops[2]
+    with pytest.raises(ValueError, match="flat.*lists of lists"):
+        Loader(repeated, images={"flat": images["mask"]}, as_="numpy")
+
+
 def test_bad_input(data):
     web, code, _ = data
     for make, words in [

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -42,13 +43,18 @@ func (r *Reader) match(skip func(t *table, name string) bool) error {
 			i, ok := others[want.Name]
 			if !ok {
 				return differ(t, fmt.Sprintf("no column %q among %q", want.Name, names(t.Columns())), head, "one")
-			} else if c := t.Columns()[i]; !r.alike(c, want) {
+			}
+			c, at := t.Columns()[i], len(t.columns)
+			if r.set.packing != nil {
+				c = asNumbers(c)
+			}
+			if t.columns = append(t.columns, i); t == head {
+				r.Columns = append(r.Columns, c)
+			}
+			if r.Columns[at], ok = r.common(r.Columns[at], c); !ok {
 				return differ(t, describe(c), head, describe(want))
 			} else if c.Classes != nil && want.Classes != nil && !slices.Equal(c.Classes, want.Classes) {
 				return differ(t, fmt.Sprintf("the classes %q in %q", c.Classes[:min(20, len(c.Classes))], c.Name), head, fmt.Sprintf("%q", want.Classes[:min(20, len(want.Classes))]))
-			}
-			if t.columns = append(t.columns, i); t == head {
-				r.Columns = append(r.Columns, want)
 			}
 			delete(others, want.Name)
 		}
@@ -69,15 +75,26 @@ func names(columns []shards.Column) (all []string) {
 	return all
 }
 
-// alike reports whether one column of a batch can hold the rows of two.
-func (r *Reader) alike(a, b shards.Column) bool {
+// common returns a column that can hold the rows of two. Formats store integers in different
+// widths, and some fix the length of lists.
+func (r *Reader) common(a, b shards.Column) (_ shards.Column, ok bool) {
 	nested := func(c shards.Column) bool { return c.Kind == "value" || c.Kind == "json" }
-	if r.set.packing != nil {
-		return a.Kind == b.Kind && a.Item().Equal(b.Item())
-	} else if r.whole && (nested(a) && nested(b) || hasTokens(a) && hasTokens(b)) { // each value has its own type
-		return true
+	if r.whole && nested(a) && nested(b) { // each value has its own type
+		return a, true
 	}
-	return a.Kind == b.Kind && a.Equal(b.Field)
+	packed := r.set.packing != nil
+	fitsInt64 := func(c shards.Column) bool { return (packed || c.Kind == "number") && c.Type < batch.Uint64 }
+	if len(a.Shape) < 2 && fitsInt64(a) && fitsInt64(b) && (a.Type != b.Type || a.Kind != b.Kind) {
+		a.Type, b.Type, a.Kind, b.Kind = batch.Int64, batch.Int64, "number", "number"
+	}
+	if a.Kind != b.Kind || a.Equal(b.Field) {
+		return a, a.Kind == b.Kind
+	} else if !isList(a) || !isList(b) || !a.Item().Equal(b.Item()) {
+		return a, false
+	}
+	ok = a.Ragged() || b.Ragged() || packed || r.set.buckets || r.whole && hasTokens(a)
+	a.Shape = append([]int{-1}, a.Shape[1:]...)
+	return a, ok
 }
 
 // padding adds the tables' Options.Pad to some defaults, and sets r.pads. Columns need to fit.

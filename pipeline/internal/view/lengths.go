@@ -95,6 +95,15 @@ func isList(c shards.Column) bool {
 	return len(c.Shape) > 0 && (c.Kind == "number" || c.Kind == "bool")
 }
 
+// asNumbers describes bytes as a list of uint8. Shards store such lists as bytes, also those that
+// were booleans.
+func asNumbers(c shards.Column) shards.Column {
+	if c.Kind == "binary" {
+		c.Kind = "number"
+	}
+	return c
+}
+
 func hasTokens(c shards.Column) bool {
 	return len(c.Shape) == 1 && c.Kind == "number" && c.Type < batch.Float16
 }

@@ -2,9 +2,12 @@ package view
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 )
 
@@ -58,8 +61,12 @@ func (t *table) keepTokens(column string) error {
 	lists, kept := []string{t.tokens}, []string{t.tokens}
 	for _, c := range t.Columns() {
 		_, matrix := t.opts.Matrices[c.Name]
-		if isList(c) && !matrix && !slices.Contains([]string{t.tokens, inputIDs, attentionMask, positionIDs}, c.Name) {
+		switch {
+		case matrix || slices.Contains([]string{t.tokens, inputIDs, attentionMask, positionIDs}, c.Name):
+		case isList(asNumbers(c)):
 			lists = append(lists, c.Name)
+		case c.Kind == "json" && strings.Contains(c.Name, "mask"):
+			t.warnOfMask(c.Name, "is JSON: store lists of 0 and 1, not of true and false")
 		}
 	}
 	nulls := t.opts.Nulls
@@ -72,10 +79,17 @@ func (t *table) keepTokens(column string) error {
 			return err
 		} else if alike {
 			kept = append(kept, name)
+		} else if name == labels || strings.Contains(name, "mask") {
+			t.warnOfMask(name, "has other lengths than the tokens: store a value for each")
 		}
 	}
 	t.opts.Nulls = nulls
 	return t.narrow(kept)
+}
+
+// warnOfMask tells of a lost column that probably says which tokens count for the loss.
+func (t *table) warnOfMask(column, why string) {
+	t.opts.Warn(fmt.Sprintf("%s: pack leaves out column %q, which %s", t.name, column, why))
 }
 
 func (t *table) narrow(columns []string) error {
@@ -110,7 +124,7 @@ func (t *table) likeTokens(column string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	lengths, err := t.LengthsIn(ctx, column, 0, n)
+	lengths, err := t.firstLengths(column, n)
 	votes := 0
 	for i, length := range lengths {
 		if length != tokens[i] {
@@ -120,4 +134,21 @@ func (t *table) likeTokens(column string) (bool, error) {
 		}
 	}
 	return votes >= 0, err
+}
+
+// firstLengths returns the lengths of the first n rows. Bytes have to be read, so it takes fewer.
+func (t *table) firstLengths(column string, n int) ([]int, error) {
+	if isList(t.Columns()[index(t.Columns(), column)]) {
+		return t.LengthsIn(t.opts.Context, column, 0, n)
+	}
+	lengths := make([]int, min(n, 16))
+	for row := range lengths {
+		b, err := t.Read(t.opts.Context, batch.Step{Samples: []int{row}})
+		if err != nil {
+			return nil, err
+		}
+		lengths[row] = len(b.Column(column).Row(0).Data)
+		b.Release()
+	}
+	return lengths, nil
 }
