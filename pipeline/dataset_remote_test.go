@@ -2,19 +2,33 @@ package pipeline_test
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
 )
+
+func listAsS3(w http.ResponseWriter, dir, prefix string) {
+	fmt.Fprint(w, "<ListBucketResult>")
+	entries, _ := os.ReadDir(filepath.Join(dir, prefix))
+	for _, entry := range entries {
+		if info, err := entry.Info(); err == nil {
+			fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size><LastModified>%s</LastModified></Contents>", prefix+entry.Name(), info.Size(), info.ModTime().UTC().Format(time.RFC3339))
+		}
+	}
+	fmt.Fprint(w, "</ListBucketResult>")
+}
 
 func TestPackedMixtureFetchesItsShare(t *testing.T) {
 	const files, world = 32, 4
@@ -38,6 +52,15 @@ func TestPackedMixtureFetchesItsShare(t *testing.T) {
 	var mu sync.Mutex
 	fetched := map[string]bool{}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if prefix := r.URL.Query().Get("prefix"); prefix != "" {
+			listAsS3(w, dir, prefix)
+			return
+		}
+		r.URL.Path = strings.TrimPrefix(r.URL.Path, "/bucket")
+		if info, err := os.Stat(filepath.Join(dir, r.URL.Path)); err == nil && info.IsDir() {
+			http.NotFound(w, r)
+			return
+		}
 		if mu.Lock(); strings.HasSuffix(r.URL.Path, ".arrow") {
 			fetched[r.URL.Path] = true
 		}
@@ -62,9 +85,17 @@ func TestPackedMixtureFetchesItsShare(t *testing.T) {
 		return tokens, warnings
 	}
 	want, _ := run(dir, "", "streaming")
-	got, warnings := run(server.URL, ".index", "streaming")
-	if !reflect.DeepEqual(got, want) || len(fetched) > 2*(files/world+2) || warnings != nil {
-		t.Errorf("%d of %d files were fetched, with the warnings %q; same tokens: %t", len(fetched), 2*files, warnings, reflect.DeepEqual(got, want))
+	for name, value := range map[string]string{"ENDPOINT_URL": server.URL, "ENDPOINT_URL_S3": "", "PROFILE": "", "REGION": "us-east-1", "ACCESS_KEY_ID": "key", "SECRET_ACCESS_KEY": "secret", "EC2_METADATA_DISABLED": "true"} {
+		t.Setenv("AWS_"+name, value)
+	}
+	for prefix, suffix := range map[string]string{server.URL: ".index", "s3://bucket": "/"} {
+		got, warnings := run(prefix, suffix, "streaming")
+		mu.Lock()
+		if !reflect.DeepEqual(got, want) || len(fetched) > 2*(files/world+2) || warnings != nil {
+			t.Errorf("%s: %d of %d files were fetched, with the warnings %q; same tokens: %t", prefix, len(fetched), 2*files, warnings, reflect.DeepEqual(got, want))
+		}
+		clear(fetched)
+		mu.Unlock()
 	}
 	if _, warnings := run(server.URL, ".index", ""); len(warnings) != 1 || !strings.Contains(warnings[0], `"streaming"`) {
 		t.Errorf("the default order gives the warnings %q", warnings)

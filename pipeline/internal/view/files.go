@@ -53,10 +53,11 @@ func Files(path string, opts shards.Options, use Use) (_ *Set, err error) {
 	if use != Direct {
 		opts.Pad, opts.Alloc = nil, nil
 	}
+	open := shards.Open
 	if use == Packed {
-		opts.Whole, opts.Nulls = false, true // Pack opens it again, with fewer columns
+		open, opts.Whole, opts.Nulls = openLazily, false, true // Pack opens it again, with fewer columns
 	}
-	if t.Table, err = shards.Open(path, opts); err != nil {
+	if t.Table, err = open(path, opts); err != nil {
 		return nil, err
 	}
 	t.lengths = t.Table
@@ -81,7 +82,20 @@ func (t *table) openLists(columns ...string) (*shards.Table, error) {
 	opts.Columns, opts.Whole, opts.Pad, opts.Alloc, opts.Matrices, opts.FillText = columns, false, nil, nil, nil, nil
 	opts.Fill = maps.Clone(opts.Fill)
 	maps.DeleteFunc(opts.Fill, func(name string, _ float64) bool { return name != "*" && !slices.Contains(columns, name) })
-	return shards.Open(t.path, opts)
+	return openLazily(t.path, opts)
+}
+
+// openLazily is shards.Open, but fills nulls in place of Options.Nulls, which downloads all of a
+// small data set to count them.
+func openLazily(path string, opts shards.Options) (*shards.Table, error) {
+	if filled := opts; opts.Nulls {
+		filled.Nulls, filled.Fill = false, map[string]float64{"*": 0}
+		maps.Copy(filled.Fill, opts.Fill)
+		if t, err := shards.Open(path, filled); err == nil { // nothing fills a missing image
+			return t, nil
+		}
+	}
+	return shards.Open(path, opts)
 }
 
 // Close closes the tables and plans of the set. It may be called twice.
