@@ -166,6 +166,18 @@ def test_pack_loses_no_mask_silently(tmp_path):
             Dataset(tmp_path / "rows.jsonl", columns=["input_ids", lost]).pack(4)
 
 
+def test_pack_keeps_the_documents_of_token_files_whole(tmp_path):
+    np.uint16([5] * 1499 + [9, 6, 9]).tofile(tmp_path / "train.bin")
+    documents = Dataset(tmp_path / "train.bin", documents=True, end_of_text=9)
+    [batch] = Loader(documents.pack(2048), as_="numpy")
+    assert batch["cu_seq_lens_q"].tolist() == [0, 1500, 1502, 2048]
+    with pytest.warns(UserWarning, match="set tokens to 2048"):
+        documents.select([0, 1]).pack(2048)
+    shardfeed.write(tmp_path / "bytes", [{"input_ids": np.ones(n, "uint8")} for n in (1, 2)], num_workers=0)
+    with pytest.raises(ValueError, match="uint16 or wider"):
+        Dataset(tmp_path / "bytes").pack(4)
+
+
 def test_repeated_rows_get_other_crops(tmp_path):
     image = pytest.importorskip("PIL.Image")
     mask = np.arange(256, dtype="uint8").reshape(16, 16)

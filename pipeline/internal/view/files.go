@@ -61,7 +61,11 @@ func Files(path string, opts shards.Options, use Use) (_ *Set, err error) {
 		return nil, err
 	}
 	t.lengths = t.Table
-	return &Set{table: t, n: t.Len(), shards: t.Rows(), traits: traits{name: t.name}.with("%d rows", t.Len())}, nil
+	return t.set(), nil
+}
+
+func (t *table) set() *Set {
+	return &Set{table: t, n: t.Len(), shards: t.Rows(), traits: traits{name: t.name}.with("%d rows", t.Len())}
 }
 
 // Own returns a set of the program's own data.

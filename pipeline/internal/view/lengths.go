@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -121,6 +122,8 @@ func (t *table) chooseTokens(name string, fits func(shards.Column) bool) error {
 	}
 	switch t.tokens = name; {
 	case slices.Contains(lists, name):
+	case slices.Contains(all, cmp.Or(name, inputIDs)+" binary"):
+		return fmt.Errorf("pipeline: %s has bytes in column %q, which is how shards store lists of uint8: store tokens as uint16 or wider", t.name, cmp.Or(name, inputIDs))
 	case name != "":
 		return fmt.Errorf("pipeline: %s has no column %q with lists of tokens: its columns are %q", t.name, name, all)
 	case slices.Contains(lists, inputIDs):

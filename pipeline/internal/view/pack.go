@@ -35,7 +35,11 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 		return s.eachPart(func(part *Set) (*Set, error) { return part.Pack(p) })
 	}
 	for _, t := range s.tables() {
-		if err := t.keepTokens(p.Column); err != nil {
+		err := t.keepTokens(p.Column)
+		if err == nil && t.opts.Documents && t.opts.Tokens == 0 && t.tokens == "tokens" {
+			s, err = s.cutAt(t, p.Length)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -51,6 +55,18 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 	packed.traits = packed.with("packing to length %d by %s", p.Length, strategy).with("%d tokens in %d packed rows (%08x)", tokens, packed.n, packed.plan.Checksum())
 	packed.packing, packed.tokens = &p, float64(tokens)/float64(packed.n)
 	return packed, nil
+}
+
+// cutAt makes a table of token files cut long documents at the packed length, not at its default.
+// That changes its rows, which a selection forbids.
+func (s *Set) cutAt(t *table, length int) (*Set, error) {
+	if s.table == t {
+		t.opts.Tokens = length
+		err := t.narrow(names(t.Columns()))
+		return t.set(), err
+	}
+	t.opts.Warn(fmt.Sprintf("%s: long documents are cut into rows before they are packed: set Options.Tokens to %d", t.name, length))
+	return s, nil
 }
 
 // keepTokens opens the table again, with the tokens and the columns that have a value for each.
