@@ -34,6 +34,9 @@ type Batch struct {
 	Layout Layout
 	Slab   []byte  // Layout.Size() bytes; nil after the last Release, and if the host can't access the memory
 	Addr   uintptr // address of the slab in device memory, or 0
+	// Sources is set if a pipeline mixes or concatenates data sets. It has the
+	// number of the data set for each sample.
+	Sources []int
 
 	alloc Allocator
 	refs  atomic.Int32

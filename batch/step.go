@@ -21,9 +21,6 @@ type Step struct {
 	// Groups is set if the plan has groups, such as packed rows. Group g has the
 	// samples from Groups[g] to Groups[g+1]-1.
 	Groups []int
-	// Sources is set if a pipeline mixes or concatenates data sets. It has the
-	// number of the data set for each sample.
-	Sources []int
 }
 
 // Rows returns the number of samples without padding.

@@ -22,18 +22,21 @@ type allocator struct{ batch.Allocator }
 // Read returns the batch of any step, without prefetching. The caller releases it. If a sample
 // can't be read, the error is a *batch.SampleError.
 func (p *Pipeline) Read(ctx context.Context, step batch.Step) (_ *batch.Batch, err error) {
-	if p.Buckets() != "" { // bad rows are replaced, not their buckets
-		if step, err = p.Resolve(ctx, step); err != nil {
-			return nil, err
-		}
+	if step, err = p.Resolve(ctx, step); err != nil { // bad rows are replaced, not their buckets
+		return nil, err
 	}
 	return p.fetch(ctx, step)
 }
 
-// Resolve returns a step of the plan as its batch will have it: with Sources, and with rows and
-// Groups in place of buckets. Read takes both forms.
+// Resolve returns a step of the plan as its batch will have it: with rows and Groups in place of
+// buckets. Read takes both forms.
 func (p *Pipeline) Resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
 	return p.reader.Resolve(ctx, step)
+}
+
+// Sources returns the Sources that the batch of a resolved step will have.
+func (p *Pipeline) Sources(ctx context.Context, step batch.Step) ([]int, error) {
+	return p.reader.Sources(ctx, step.Samples)
 }
 
 // read is Read without replacing bad samples.
@@ -51,7 +54,15 @@ func (p *Pipeline) read(ctx context.Context, step batch.Step) (*batch.Batch, err
 // gather reads the rows of a step.
 func (p *Pipeline) gather(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	defer addSince(&p.times.gather, time.Now())
-	return p.reader.Read(ctx, step)
+	sources, err := p.Sources(ctx, step)
+	if err != nil {
+		return nil, err
+	}
+	b, err := p.reader.Read(ctx, step)
+	if err == nil && sources != nil {
+		b.Sources = sources
+	}
+	return b, err
 }
 
 // run applies the stage. It releases in, unless it returns it.
@@ -67,6 +78,9 @@ func (s stage) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, err 
 	}
 	if out == nil {
 		return nil, errors.New("pipeline: Config.Transform returned no batch and no error")
+	}
+	if out.Sources == nil && len(out.Samples) == len(in.Sources) {
+		out.Sources = in.Sources
 	}
 	return out, nil
 }

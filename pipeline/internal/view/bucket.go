@@ -96,9 +96,7 @@ func (r *Reader) expand(ctx context.Context, step batch.Step) (batch.Step, error
 		}
 		first := r.rows.first[slices.Index(r.rows.parts, leaf.of)]
 		for _, p := range pieces {
-			if rows.Samples = append(rows.Samples, first+p.Document); r.hasSources {
-				rows.Sources = append(rows.Sources, r.source(sample, leaf, p.Document))
-			}
+			rows.Samples = append(rows.Samples, first+p.Document)
 		}
 		if rows.Groups = append(rows.Groups, len(rows.Samples)); k >= step.Rows() {
 			rows.Padded += len(pieces)

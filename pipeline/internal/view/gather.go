@@ -59,7 +59,7 @@ func (g *gather) read(ctx context.Context, step batch.Step) (err error) {
 
 func (g *gather) readTable(ctx context.Context, step batch.Step, i int) (err error) {
 	if step.Samples = g.rows[i]; g.tables[i].use != Direct {
-		step.Padded, step.Groups, step.Sources = 0, nil, nil
+		step.Padded, step.Groups = 0, nil
 	}
 	g.batches[i], err = g.tables[i].read(ctx, step)
 	if bad, ok := errors.AsType[*batch.SampleError](err); ok {

@@ -26,7 +26,7 @@ type Reader struct {
 // NewReader checks that the tables of a set fit together.
 func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	r := &Reader{set: s, rows: s, tables: s.tables(), alloc: alloc}
-	r.hasSources = s.below(func(s *Set) bool { return s.parts != nil }) != nil
+	r.hasSources = s.markSources(-1)
 	for i, t := range r.tables {
 		t.number = i
 	}
@@ -78,48 +78,45 @@ func (s *Set) check(samples []int) error {
 	return nil
 }
 
-// Resolve returns a step with its Sources, and with rows in place of buckets. A step with Groups
-// has rows already.
+// Resolve returns a step with rows in place of buckets. A step with Groups has rows already.
 func (r *Reader) Resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
-	if r.set.buckets && step.Groups != nil || !r.set.buckets && !r.hasSources {
+	if !r.set.buckets || step.Groups != nil {
 		return step, nil
 	} else if err := r.set.check(step.Samples); err != nil {
 		return step, err
-	} else if r.set.buckets {
-		return r.expand(ctx, step)
 	}
-	step.Sources = make([]int, len(step.Samples))
-	for k, sample := range step.Samples {
-		if step.Sources[k] = r.set.source(sample); step.Sources[k] < 0 { // its first document decides
-			leaf, group := r.set.find(sample)
-			pieces, err := leaf.plan.Group(ctx, group)
+	return r.expand(ctx, step)
+}
+
+// Sources returns the source of each row in the topmost mixture or concatenation, or nil if there
+// is none.
+func (r *Reader) Sources(ctx context.Context, samples []int) ([]int, error) {
+	if !r.hasSources {
+		return nil, nil
+	} else if err := r.rows.check(samples); err != nil {
+		return nil, err
+	}
+	sources := make([]int, len(samples))
+	for k, sample := range samples {
+		leaf, i := r.rows.find(sample)
+		if leaf.plan != nil && leaf.source < 0 { // its first document decides
+			pieces, err := leaf.plan.Group(ctx, i)
 			if err != nil {
-				return step, err
+				return nil, err
 			}
-			step.Sources[k] = leaf.of.source(pieces[0].Document)
+			leaf, _ = leaf.of.find(pieces[0].Document)
 		}
+		sources[k] = leaf.source
 	}
-	return step, nil
+	return sources, nil
 }
 
-// source returns the source of a document in a bucket.
-func (r *Reader) source(sample int, leaf *Set, document int) int {
-	if source := r.set.source(sample); source >= 0 {
-		return source
-	}
-	return leaf.of.source(document)
-}
-
-// Read returns the batch of a step.
+// Read returns the batch of a resolved step.
 func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	if t := r.set.table; t != nil {
 		return t.read(ctx, step)
 	}
-	step, err := r.Resolve(ctx, step)
-	if err == nil {
-		err = r.rows.check(step.Samples)
-	}
-	if err != nil {
+	if err := r.rows.check(step.Samples); err != nil {
 		return nil, err
 	} else if r.set.packing != nil {
 		return r.readPacked(ctx, step)

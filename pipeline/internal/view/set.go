@@ -23,6 +23,8 @@ type Set struct {
 	parts []*Set        // lie end to end
 	first []int         // the first sample of each part
 
+	source int // the part of the topmost set with parts that this one lies in, or -1
+
 	n      int
 	shards []int // the number of samples in each
 
@@ -101,13 +103,16 @@ func (s *Set) find(sample int) (*Set, int) {
 	}
 }
 
-// source returns the part that has a sample, in the topmost set with parts. It returns -1 if
-// there is none above the table or plan.
-func (s *Set) source(sample int) int {
-	for s.pick != nil {
-		s, sample = s.of, s.pick(sample)
+// markSources sets source in this set and those below it. It reports whether any has parts.
+func (s *Set) markSources(source int) bool {
+	s.source = source
+	for i, part := range s.parts {
+		if source >= 0 {
+			i = source
+		}
+		part.markSources(i)
 	}
-	return interval(s.first, sample)
+	return s.parts != nil || s.of != nil && s.of.markSources(source)
 }
 
 // below returns the sets that keep reports, among this one and those below it.

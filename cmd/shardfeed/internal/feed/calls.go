@@ -72,11 +72,12 @@ func (s *server) call(ctx context.Context, text []byte) ([]byte, error) {
 		}
 		return json.Marshal([]int{epoch, skip})
 	case c.Resolve != nil:
-		step, err := s.pipeline.Resolve(ctx, *c.Resolve)
+		b, err := s.resolve(ctx, *c.Resolve, nil)
 		if err != nil {
 			return nil, err
 		}
-		return json.Marshal(step)
+		defer b.Release()
+		return json.Marshal(map[string][]int{"Samples": b.Samples, "Sources": b.Sources})
 	case c.Stats != nil:
 		return s.stats(*c.Stats)
 	case c.Rows != nil && s.rows != nil:

@@ -136,8 +136,8 @@ func (s *server) fail(st *stream, err error) {
 func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
 	if s.table.Columns != nil {
 		b, err = s.pipeline.Read(ctx, step)
-	} else if step, err = s.pipeline.Resolve(ctx, step); err == nil {
-		b, err = noColumns{alloc: s.arena}.Read(ctx, step)
+	} else {
+		b, err = s.resolve(ctx, step, s.arena)
 	}
 	if err != nil {
 		return nil, err
@@ -160,6 +160,23 @@ func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err
 		binary.NativeEndian.PutUint64(to[8*(len(b.Samples)+i):], uint64(source))
 	}
 	return b, nil
+}
+
+// resolve returns the batch of a step without its columns.
+func (s *server) resolve(ctx context.Context, step batch.Step, alloc batch.Allocator) (*batch.Batch, error) {
+	step, err := s.pipeline.Resolve(ctx, step)
+	if err != nil {
+		return nil, err
+	}
+	sources, err := s.pipeline.Sources(ctx, step)
+	if err != nil {
+		return nil, err
+	}
+	b, err := noColumns{alloc: alloc}.Read(ctx, step)
+	if err == nil {
+		b.Sources = sources
+	}
+	return b, err
 }
 
 // give keeps a batch until Python frees its slot, and appends its message.
