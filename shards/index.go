@@ -54,6 +54,8 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 		return false, err
 	} else if found.Index != nil {
 		return false, fmt.Errorf("shards: %s is an index already: name its data", job.Path)
+	} else if found.WouldRead(file) {
+		return false, fmt.Errorf("shards: %s would be taken for a data file of %s: end its name in .index, or put it elsewhere", file, job.Path)
 	} else if slices.ContainsFunc(found.Files, source.File.HasSecret) {
 		o.Warn(job.Path + ": an index stores no password or query: upload it to the same host, and put these into its URL")
 	}

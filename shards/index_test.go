@@ -261,6 +261,16 @@ func TestIndexOfAServerWithoutVersions(t *testing.T) {
 	sameContent(t, data, shards.Options{}, shards.Options{}, file)
 }
 
+func TestIndexDoesNotSpoilItsFolder(t *testing.T) {
+	dir := putFiles(t, t.TempDir(), map[string]string{"a.json": `[{"x":1},{"x":2}]`})
+	if _, err := shards.WriteIndex(dir, filepath.Join(dir, "idx.json"), shards.IndexOptions{Options: quietly(t, shards.Options{})}); err == nil || !strings.Contains(err.Error(), "end its name in .index") {
+		t.Errorf("a name like those of the data: %v", err)
+	}
+	for _, file := range []string{filepath.Join(dir, "index.json"), dir + "-idx.json"} {
+		sameContent(t, dir, shards.Options{}, shards.Options{}, writeIndex(t, dir, file, shards.Options{}))
+	}
+}
+
 func TestRemoteIndexStaysOnItsHost(t *testing.T) {
 	files, public := numberedFiles(t, ".jsonl", 2), t.TempDir()
 	private := putFiles(t, t.TempDir(), files)
