@@ -252,6 +252,10 @@ func TestSmallCache(t *testing.T) {
 	if size := sizeOf(opts.Cache); size > 300_000 {
 		t.Errorf("the cache keeps %d bytes", size)
 	}
+	large := sampler.Distributed{Order: order.Order, Global: 6000}
+	if err := open(t, dir, opts).Follow(large.Batches().Epoch); err != nil {
+		t.Errorf("each step finishes its two parts: %v", err)
+	}
 	order.Order = sampler.Shuffled(60_000)
 	err := open(t, dir, opts).Follow(order.Batches().Epoch)
 	if err == nil || !strings.Contains(err.Error(), "or the order streaming") {

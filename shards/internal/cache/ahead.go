@@ -33,20 +33,9 @@ func (p *pieces) follow(epoch func(epoch, skip int) iter.Seq[batch.Step], accoun
 			visit(i)
 		}
 	}
-	total, steps, seen := int64(0), 0, map[int]bool{}
-	for step := range epoch(0, 0) {
-		piecesOf(step.Samples, func(i int) {
-			if !seen[i] {
-				seen[i] = true
-				total += p.set.about.Parts[i].Bytes
-			}
-		})
-		if steps++; steps == atOnce {
-			break
-		}
-	}
+	total, steps := p.workingSet(epoch(0, 0), piecesOf)
 	if budget := account.Budget(total); total > budget && p.whole.Load() == nil && !p.set.about.Counted {
-		return fmt.Errorf("shards: %s takes about %s when it is decoded, the cache has room for %s, and %d steps need %s of it: use a larger cache (SHARDFEED_CACHE_SIZE, or SHARDFEED_CACHE on another disk), or the order streaming, which reads a few of the %d shards at a time",
+		return fmt.Errorf("shards: %s takes about %s when it is decoded, the cache has room for %s, and %d steps need %s of it: use a larger cache (SHARDFEED_CACHE_SIZE, or SHARDFEED_CACHE on another disk), or the order streaming, which reads a few of the %d shards at a time (streaming:N reads N on all ranks together)",
 			p.set.path, gigabytes(p.set.bytes()), gigabytes(max(0, budget)), steps, gigabytes(total), len(p.set.rows()))
 	}
 	once := true
@@ -60,6 +49,33 @@ func (p *pieces) follow(epoch func(epoch, skip int) iter.Seq[batch.Step], accoun
 		k.future, k.once, k.resting, k.early, k.victims = newFuture(epoch, piecesOf), once, false, nil, nil
 		k.eager.Store(once)
 	})
+}
+
+// workingSet returns the most bytes that are needed at a time in the first steps: those of the
+// pieces that were begun and aren't finished.
+func (p *pieces) workingSet(epoch iter.Seq[batch.Step], piecesOf func([]int, func(int))) (most int64, steps int) {
+	var begun, finished int64
+	read := map[int]int{}
+	count := func(i int) {
+		part := &p.set.about.Parts[i]
+		if read[i]++; read[i] == 1 {
+			begun += part.Bytes
+		}
+		if read[i] == sum(part.Rows) {
+			finished += part.Bytes
+		}
+	}
+	for step := range epoch {
+		before := finished
+		for row := range slices.Chunk(step.Samples, 1) {
+			piecesOf(row, count)
+		}
+		most = max(most, begun-before)
+		if steps++; steps == atOnce {
+			break
+		}
+	}
+	return most, steps
 }
 
 func gigabytes(n int64) string { return fmt.Sprintf("%.3g GB", math.Ceil(float64(n)/1e6)/1e3) }

@@ -91,7 +91,7 @@ func (k *keeper) roomNow(absent []int, n int) bool {
 }
 
 func (k *keeper) warnSmall(what string) {
-	k.set.warn([]string{fmt.Sprintf("%s: %s: use a larger cache (SHARDFEED_CACHE_SIZE, or SHARDFEED_CACHE on another disk), smaller shards, or the order streaming", k.set.path, what)})
+	k.set.warn([]string{fmt.Sprintf("%s: %s: use a larger cache (SHARDFEED_CACHE_SIZE, or SHARDFEED_CACHE on another disk), smaller shards, or the order streaming (streaming:N reads N shards at a time on all ranks together)", k.set.path, what)})
 }
 
 // reserve takes room for some pieces. For that, it evicts those that aren't needed up to step keep.
