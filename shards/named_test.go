@@ -1,6 +1,8 @@
 package shards_test
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -33,5 +35,14 @@ func TestIndexJSONStandsForItsShards(t *testing.T) {
 		if _, err := contentOf(t, path, none); err == nil || !strings.Contains(err.Error(), last) {
 			t.Errorf("%s without a shard: %v", path, err)
 		}
+	}
+}
+
+func TestIndexJSONOpensOffline(t *testing.T) {
+	dir, opts := ragged(20).write(t, 7, 3), shards.Options{Cache: t.TempDir()}
+	server := httptest.NewServer(http.FileServer(http.Dir(dir)))
+	for range 2 {
+		sameContent(t, dir, opts, opts, server.URL+"/index.json")
+		server.Close()
 	}
 }

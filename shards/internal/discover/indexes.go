@@ -11,8 +11,6 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -161,18 +159,13 @@ func fromWids(ctx context.Context, list source.File) (*Found, error) {
 	if len(shards) == 0 {
 		return nil, nil
 	}
-	d := &Found{Files: make([]source.File, len(shards)), Format: format.Named("webdataset")}
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(32) // for the latency of remote storage
+	names := make([]string, len(shards))
 	for i, w := range shards {
-		group.Go(func() (err error) {
-			d.Files[i], err = source.Beside(ctx, list, w.below(list))
-			return err
-		})
+		names[i] = w.below(list)
 	}
-	if err := group.Wait(); err != nil {
+	files, err := source.BesideAll(ctx, list, names)
+	if err != nil {
 		return nil, fmt.Errorf("%s: its archives must lie beside it: %w", list.Name, err)
 	}
-	d.Counts = widsCounts(shards, list, d.Files)
-	return d, nil
+	return &Found{Files: files, Format: format.Named("webdataset"), Counts: widsCounts(shards, list, files)}, nil
 }

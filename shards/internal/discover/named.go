@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -34,18 +32,14 @@ func listNamed(ctx context.Context, name string, opts Options) ([]source.File, e
 	if len(shards) == 0 {
 		return files, nil
 	}
-	files = append(make([]source.File, len(shards)), f)
-	group, running := errgroup.WithContext(ctx)
-	group.SetLimit(32) // for the latency of remote storage
+	names := make([]string, len(shards))
 	for i, shard := range shards {
-		group.Go(func() (err error) {
-			files[i], err = source.Beside(running, f, shard.Name)
-			return err
-		})
+		names[i] = shard.Name
 	}
-	if err := group.Wait(); err != nil {
+	if files, err = source.BesideAll(ctx, f, names); err != nil {
 		return nil, fmt.Errorf("%s: its shards must lie beside it: %w", f.Name, err)
 	}
+	files = append(files, f)
 	for i := range files {
 		files[i].Name, files[i].Root = clean(files[i].Name), strings.TrimSuffix(clean(dir), "/")
 	}

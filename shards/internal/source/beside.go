@@ -1,0 +1,48 @@
+package source
+
+import (
+	"context"
+	"path"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// BesideAll is Beside for the names that the file list has. Like List, it stores remote results,
+// and returns them if the server can't be reached.
+func BesideAll(ctx context.Context, list File, names []string) ([]File, error) {
+	stored := ""
+	if IsRemote(list.Name) {
+		stored = storedAt(ctx, digest(identity(list.Name), list.Version(), digest(names...))+".list")
+	}
+	before := loadListing(stored, []string{list.Name})
+	if before != nil {
+		ctx = context.WithValue(ctx, fallbackKey{}, true)
+	}
+	files := make([]File, len(names))
+	group, running := errgroup.WithContext(ctx)
+	group.SetLimit(32) // for the latency of remote storage
+	for i, name := range names {
+		group.Go(func() (err error) {
+			files[i], err = Beside(running, list, name)
+			return err
+		})
+	}
+	err := group.Wait()
+	if err == nil {
+		storeListing(stored, [][]File{files})
+		return files, nil
+	}
+	if before == nil || len(before[0]) != len(names) || !unreachable(err) {
+		return nil, err
+	}
+	unsigned, _, _ := strings.Cut(list.address, "?")
+	dir, _ := path.Split(unsigned)
+	for i, f := range before[0] {
+		if f.listing = list.listing; isWeb(f.Name) {
+			f.address = dir + names[i] + list.address[len(unsigned):]
+		}
+		files[i] = f
+	}
+	return files, nil
+}
