@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 )
 
@@ -17,11 +16,18 @@ import (
 type Account struct {
 	root string
 
-	mu     sync.Mutex
+	mu     mutex
 	ledger ledger
 	claims map[string]int64 // reserved bytes by directory; 0 if the part needs no room
 	stock  stock
 }
+
+// mutex may be held during a sleep. Waiting for a sync.Mutex would stop the clock of
+// testing/synctest, so that the sleep never ends.
+type mutex chan struct{}
+
+func (m mutex) Lock()   { m <- struct{}{} }
+func (m mutex) Unlock() { <-m }
 
 // Claim is a part that is about to be opened, with an estimate of its size.
 type Claim struct {
@@ -48,7 +54,7 @@ func OpenAccount(entry string, limit int64) (*Account, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := &Account{root: filepath.Dir(entry), claims: map[string]int64{}}
+	a := &Account{root: filepath.Dir(entry), mu: make(mutex, 1), claims: map[string]int64{}}
 	_ = Create(a.root) // decoding reports the error
 	a.ledger = ledger{name: filepath.Join(a.root, ledgerName), own: slot{Entry: a.key(entry), Limit: limit}}
 	a.Recount()
