@@ -43,7 +43,7 @@ func (a *Account) count() {
 	entries, _ := List(a.root) // decoding reports the error
 	a.stock = stock{}
 	for _, e := range entries {
-		used += e.Bytes - a.addParts(e)
+		used += a.addParts(e)
 		if e.files = nil; e.Complete || e.abandoned() {
 			a.stock.entries = append(a.stock.entries, e)
 		}
@@ -53,10 +53,10 @@ func (a *Account) count() {
 	a.stock.at, a.stock.took = time.Now(), time.Since(began)
 }
 
-// addParts adds the parts of an entry to the stock. It returns the size of those that are being
+// addParts adds the parts of an entry to the stock. It returns its size without those that are being
 // written, since these have reserved their room.
-func (a *Account) addParts(e Entry) (reserved int64) {
-	key := a.key(e.Dir)
+func (a *Account) addParts(e Entry) (bytes int64) {
+	key, growing := a.key(e.Dir), map[string]bool{}
 	for _, name := range e.files {
 		dir := filepath.Dir(name)
 		target, _, temporary := strings.Cut(filepath.Base(dir), ".tmp-")
@@ -68,10 +68,18 @@ func (a *Account) addParts(e Entry) (reserved int64) {
 		} else if !temporary {
 			a.stock.parts = append(a.stock.parts, stored{key, dir, info.ModTime()})
 		} else if a.claimed(filepath.Join(filepath.Dir(dir), strings.TrimPrefix(target, "."))) {
-			reserved += info.Size()
+			growing[name] = true
 		}
 	}
-	return reserved
+	if len(growing) == 0 {
+		return e.Bytes
+	}
+	for _, name := range e.files { // it is unknown how much of the growing files e.Bytes has
+		if info, err := os.Lstat(name); err == nil && !growing[name] {
+			bytes += info.Size()
+		}
+	}
+	return bytes
 }
 
 // claimed reports whether any account has claimed a part.
