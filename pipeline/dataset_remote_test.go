@@ -16,6 +16,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -45,7 +46,7 @@ func TestPackedMixtureFetchesItsShare(t *testing.T) {
 		if err == nil {
 			_, err = shards.WriteIndex(name, name+".index", shards.IndexOptions{Options: shards.Options{Cache: t.TempDir()}})
 		}
-		if err != nil {
+		if err = errors.Join(err, os.Remove(filepath.Join(name, ".lengths"))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -84,7 +85,7 @@ func TestPackedMixtureFetchesItsShare(t *testing.T) {
 		}
 		return tokens, warnings
 	}
-	want, _ := run(dir, "", "streaming")
+	want, _ := run(dir, "", "streaming") // without stored lengths
 	for name, value := range map[string]string{"ENDPOINT_URL": server.URL, "ENDPOINT_URL_S3": "", "PROFILE": "", "REGION": "us-east-1", "ACCESS_KEY_ID": "key", "SECRET_ACCESS_KEY": "secret", "EC2_METADATA_DISABLED": "true"} {
 		t.Setenv("AWS_"+name, value)
 	}
@@ -99,5 +100,20 @@ func TestPackedMixtureFetchesItsShare(t *testing.T) {
 	}
 	if _, warnings := run(server.URL, ".index", ""); len(warnings) != 1 || !strings.Contains(warnings[0], `"streaming"`) {
 		t.Errorf("the default order gives the warnings %q", warnings)
+	}
+}
+
+func TestPackIndexedTokens(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "train.bin")
+	opts := shards.Options{Documents: true, EndOfText: 9, Cache: t.TempDir()}
+	if err := os.WriteFile(name, batch.Values("", []uint16{1, 2, 9, 3, 9}).Data, 0o666); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := shards.WriteIndex(name, name+".index", shards.IndexOptions{Options: opts}); err != nil {
+		t.Fatal(err)
+	}
+	got := tokenRows(t, pipeline.Files(name+".index", opts).Pack(pipeline.Packing{Length: 8}), pipeline.Config{}, sampler.Cursor{})
+	if want := [][][]int{{{0, 1, 2, 9, 3, 9}}}; !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -44,14 +44,15 @@ func (s *Set) group(strategy groups.Strategy, size int) (*Set, error) {
 	return &Set{of: s, plan: plan, n: starts(plan.Groups)[len(plan.Groups)], shards: plan.Groups, traits: s.traits}, nil
 }
 
-// stored returns the stored lengths if a plan should be made from them. Local data is quickly read.
+// stored returns the stored lengths if a plan should be made from them. A few large local shards are
+// better planned at once, than by the first batches of each run.
 func (s *Set) stored(strategy groups.Strategy) (counts func(shard int) (map[int]int, error), err error) {
-	const many = 1 << 27
+	const many, large = 1 << 27, 1 << 17
 	t, remote := s.tables()[0], slices.ContainsFunc(s.Tables(), (*shards.Table).Remote)
 	advice := "to avoid that, pack first and select afterwards, or write the selected rows once"
 	if strategy == groups.Buckets {
 		advice = "pack can avoid that, and bucket can't"
-	} else if s.table != nil && (remote || s.n > many) {
+	} else if s.table != nil && (remote || s.n > many || s.n < large*len(s.shards)) {
 		counts, err = t.lengths.StoredLengths(t.opts.Context, t.tokens)
 		advice = fmt.Sprintf("to avoid that, read an index from shardfeed index --lengths %q", t.tokens)
 	}

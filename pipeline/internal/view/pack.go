@@ -35,12 +35,11 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 		return s.eachPart(func(part *Set) (*Set, error) { return part.Pack(p) })
 	}
 	for _, t := range s.tables() {
-		err := t.keepTokens(p.Column)
-		if err == nil && t.opts.Documents && t.opts.Tokens == 0 && t.tokens == "tokens" {
-			s, err = s.cutAt(t, p.Length)
-		}
-		if err != nil {
+		if err := t.keepTokens(p.Column); err != nil {
 			return nil, err
+		}
+		if t.opts.Documents && t.opts.Tokens == 0 && t.tokens == "tokens" {
+			s = s.cutAt(t, p.Length)
 		}
 	}
 	packed, err := s.fixedFor("pack").group(strategy, p.Length)
@@ -58,15 +57,14 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 }
 
 // cutAt makes a table of token files cut long documents at the packed length, not at its default.
-// That changes its rows, which a selection forbids.
-func (s *Set) cutAt(t *table, length int) (*Set, error) {
-	if s.table == t {
-		t.opts.Tokens = length
-		err := t.narrow(names(t.Columns()))
-		return t.set(), err
+// That changes its rows, which a selection or an index forbids.
+func (s *Set) cutAt(t *table, length int) *Set {
+	if t.opts.Tokens = length; s.table == t && t.narrow(names(t.Columns())) == nil {
+		return t.set()
 	}
-	t.opts.Warn(fmt.Sprintf("%s: long documents are cut into rows before they are packed: set Options.Tokens to %d", t.name, length))
-	return s, nil
+	t.opts.Tokens = 0
+	t.opts.Warn(fmt.Sprintf("%s: long documents are cut into rows before they are packed: set Options.Tokens to %d, also for shardfeed index", t.name, length))
+	return s
 }
 
 // keepTokens opens the table again, with the tokens and the columns that have a value for each.
