@@ -46,7 +46,7 @@ func TestPackedMixtureFetchesItsShare(t *testing.T) {
 		if err == nil {
 			_, err = shards.WriteIndex(name, name+".index", shards.IndexOptions{Options: shards.Options{Cache: t.TempDir()}})
 		}
-		if err = errors.Join(err, os.Remove(filepath.Join(name, ".lengths"))); err != nil {
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -85,7 +85,11 @@ func TestPackedMixtureFetchesItsShare(t *testing.T) {
 		}
 		return tokens, warnings
 	}
-	want, _ := run(dir, "", "streaming") // without stored lengths
+	plain := t.TempDir()
+	if err := errors.Join(os.CopyFS(plain, os.DirFS(dir)), os.Remove(plain+"/web/.lengths"), os.Remove(plain+"/code/.lengths")); err != nil {
+		t.Fatal(err)
+	}
+	want, _ := run(plain, "", "streaming")
 	for name, value := range map[string]string{"ENDPOINT_URL": server.URL, "ENDPOINT_URL_S3": "", "PROFILE": "", "REGION": "us-east-1", "ACCESS_KEY_ID": "key", "SECRET_ACCESS_KEY": "secret", "EC2_METADATA_DISABLED": "true"} {
 		t.Setenv("AWS_"+name, value)
 	}
@@ -105,7 +109,7 @@ func TestPackedMixtureFetchesItsShare(t *testing.T) {
 
 func TestPackIndexedTokens(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "train.bin")
-	opts := shards.Options{Documents: true, EndOfText: 9, Cache: t.TempDir()}
+	opts := shards.Options{Documents: true, EndOfText: 9, TokenType: batch.Uint16, Cache: t.TempDir()}
 	if err := os.WriteFile(name, batch.Values("", []uint16{1, 2, 9, 3, 9}).Data, 0o666); err != nil {
 		t.Fatal(err)
 	}

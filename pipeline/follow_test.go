@@ -41,7 +41,7 @@ func TestCacheSmallerThanFirstSteps(t *testing.T) {
 			}
 			got += b.Rows()
 		}
-		if got != want || !warned {
+		if got != want || warned != (cfg.Select != nil) { // a sequential pass needs one file at a time
 			t.Errorf("%d rows, want %d; warned: %t", got, want, warned)
 		}
 	}

@@ -154,17 +154,27 @@ func (p *Pipeline) assemble() (err error) {
 		p.stages = append(p.stages, stage{p.cfg.Transform, &p.times.transform})
 	}
 	if p.cfg.Prefetch == 0 {
-		// With many small batches ahead, the loop and the workers seldom wait for each other.
-		p.cfg.Prefetch = max(2*p.cfg.Workers, min(32, 8<<20/p.rowBytes()/p.plan.batches.Size))
-		if len(p.stages) > 0 && p.cfg.Transform == nil { // the images of one batch keep all cores busy
-			p.cfg.Prefetch = min(p.cfg.Prefetch, max(4, 1<<30/p.rowBytes()/p.plan.batches.Size))
-		}
+		p.cfg.Prefetch = p.defaultPrefetch()
 	}
 	if p.fetch = p.read; p.cfg.SkipBad > 0 {
 		p.fetch = batch.ReplaceBad(p.read, p.Samples(), p.allowBad())
 	}
 	p.loader = loader.New(p.plan, p.Read, p.Prefetch())
 	return nil
+}
+
+func (p *Pipeline) defaultPrefetch() int {
+	fit := func(bytes int) int { return bytes / p.rowBytes() / p.plan.batches.Size }
+	// With many small batches ahead, the loop and the workers seldom wait for each other.
+	small := 8 << 20
+	if p.set.Packed() { // its batches are large, but quickly made
+		small = 32 << 20
+	}
+	n := max(2*p.cfg.Workers, min(32, fit(small)))
+	if len(p.stages) > 0 && p.cfg.Transform == nil { // the images of one batch keep all cores busy
+		n = min(n, max(4, fit(1<<30)))
+	}
+	return n
 }
 
 // rowBytes estimates the size of a row in a batch.

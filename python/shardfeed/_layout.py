@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from json import loads
+from struct import unpack_from
 from typing import Any, Callable, Dict, List, Sequence
 
 from numpy import dtype, ndarray
@@ -57,11 +58,11 @@ class Layout:
             if how == "size":
                 continue
             if how == "scalar":
-                batch[name] = ndarray((), kind, buffer, begin).item()
+                batch[name] = unpack_from(kind.char, buffer, begin)[0]
                 continue
             offsets, items = next(more), next(more)
             if how == "offsets":
-                batch[name] = convert(ndarray((items,), kind, buffer, begin))
+                batch[name] = batch["cu_seq_lens_q"] if name == "cu_seq_lens_k" else convert(ndarray((items,), kind, buffer, begin))
                 continue
             if how == "pad":
                 batch[name] = convert(ndarray((rows, items, *shape), kind, buffer, begin))

@@ -22,15 +22,16 @@ type gather struct {
 type place struct{ table, k, sample int }
 
 func (r *Reader) newGather(rows int) *gather {
-	g := &gather{r.tables, make([]place, 0, rows), make([][]int, len(r.tables)), make([]*batch.Batch, len(r.tables))}
-	g.rows[0] = make([]int, 0, rows)
-	return g
+	return &gather{r.tables, make([]place, 0, rows), make([][]int, len(r.tables)), make([]*batch.Batch, len(r.tables))}
 }
 
 // add asks for a row of a set.
 func (g *gather) add(s *Set, row, sample int) {
 	leaf, row := s.find(row)
 	i := leaf.table.number
+	if g.rows[i] == nil {
+		g.rows[i] = make([]int, 0, cap(g.places)/len(g.tables))
+	}
 	g.places = append(g.places, place{i, len(g.rows[i]), sample})
 	g.rows[i] = append(g.rows[i], row)
 }

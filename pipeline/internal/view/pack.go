@@ -56,6 +56,9 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 	return packed, nil
 }
 
+// Packed reports whether the samples are packed rows.
+func (s *Set) Packed() bool { return s.packing != nil }
+
 // cutAt makes a table of token files cut long documents at the packed length, not at its default.
 // That changes its rows, which a selection or an index forbids.
 func (s *Set) cutAt(t *table, length int) *Set {

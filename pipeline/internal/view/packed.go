@@ -68,7 +68,7 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 	if tokens := len(step.Samples) * r.set.packing.Length; tokens > math.MaxInt32 {
 		return nil, fmt.Errorf("pipeline: a batch has %d tokens, and cu_seq_lens_q has 32 bits: use a smaller batch", tokens)
 	}
-	g := r.newGather(16 * len(step.Samples))
+	g := r.newGather(32 * len(step.Samples))
 	defer g.release()
 	segments, err := r.segments(ctx, step, g)
 	if err != nil {

@@ -41,6 +41,9 @@ func (v *Values) Row(i int) (begin, end int, ok bool) {
 	return int(from), int(to), from <= to && to <= v.items
 }
 
+// Offset returns the first byte that Row reads.
+func (v *Values) Offset(i int) []byte { return v.offsets[i*v.width:][:1] }
+
 // RowErr returns the error for a row with wrong offsets.
 func (v *Values) RowErr(i int) error {
 	begin, end, _ := v.Row(i)

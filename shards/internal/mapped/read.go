@@ -244,6 +244,7 @@ func (r *reader) layout(samples []int) (batch.Layout, error) {
 		if !f.Ragged() {
 			continue
 		}
+		r.prefetchOffsets(samples, i)
 		total, longest := int64(0), 0
 		for k, n := 0, (run{}); k < len(samples); k += n.rows {
 			if err := r.find(samples[k:], &n); err != nil {
@@ -505,5 +506,13 @@ func (r *reader) fail(err error) error {
 func repeat(data, value []byte) {
 	for n := copy(data, value); n < len(data); n *= 2 {
 		copy(data[n:], data[:n])
+	}
+}
+
+// prefetchOffsets asks for the offsets of the first runs in a ragged column, so that their cache
+// misses overlap.
+func (r *reader) prefetchOffsets(samples []int, column int) {
+	for k, n := 0, (run{}); k < min(len(samples), 512) && r.find(samples[k:], &n) == nil; k += n.rows {
+		cpucache.Prefetch(n.record.values[column].Offset(n.row))
 	}
 }
