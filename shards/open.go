@@ -2,6 +2,7 @@ package shards
 
 import (
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
@@ -10,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -46,7 +48,9 @@ func Open(path string, opts Options) (*Table, error) {
 	}
 	t := &Table{rows: rows, unpin: unpin, oldRows: strings.Join(found.OldRows, ", and ")}
 	t.version, t.maxLength = versionOf(rows, found.Files, opts), opts.MaxLength
-	t.histograms = histogramsOf(opts.Context, found)
+	if slices.ContainsFunc(rows.Columns(), schema.Column.Ragged) { // it keeps the list of files
+		t.histograms = histogramsOf(opts.Context, found)
+	}
 	t.remote = len(found.Files) > 0 && source.IsRemote(found.Files[0].Name) || found.Index != nil && source.IsRemote(found.Index.Located.Dir())
 	for _, c := range rows.Columns() {
 		t.columns = append(t.columns, Column(c))

@@ -1,14 +1,12 @@
 package disk
 
 import (
-	"fmt"
 	"io/fs"
 	"syscall"
 )
 
-// Version returns a text that changes if a file is written or replaced, even if its size and
-// modification time are kept.
-func Version(info fs.FileInfo) string {
+// VersionOf returns the version of a file.
+func VersionOf(info fs.FileInfo) Version {
 	stat := info.Sys().(*syscall.Stat_t)
-	return fmt.Sprint(stat.Size, stat.Mtim, stat.Ctim, stat.Ino)
+	return Version{stat.Size, stat.Mtim.Nano(), stat.Ctim.Nano(), stat.Ino}
 }

@@ -2,10 +2,9 @@
 
 package disk
 
-import (
-	"fmt"
-	"io/fs"
-)
+import "io/fs"
 
-// Version returns a text that changes with a file's size or modification time.
-func Version(info fs.FileInfo) string { return fmt.Sprint(info.Size(), info.ModTime().UnixNano()) }
+// VersionOf returns the version of a file.
+func VersionOf(info fs.FileInfo) Version {
+	return Version{Size: info.Size(), Modified: info.ModTime().UnixNano()}
+}

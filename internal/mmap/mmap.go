@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"unsafe"
+
+	"github.com/shardfeed/shardfeed/internal/disk"
 )
 
 // hugePage is the size of a huge page. Smaller allocations don't use them.
@@ -16,12 +18,13 @@ const hugePage = 2 << 20
 
 // File is a file mapped into memory, for reading only.
 type File struct {
-	mu    sync.Mutex
-	bytes []byte
-	info  os.FileInfo
+	mu      sync.Mutex
+	bytes   []byte
+	version disk.Version
 
 	// For files in a Space:
 	space  *Space
+	info   os.FileInfo
 	name   string
 	loaded atomic.Bool
 }
@@ -38,7 +41,7 @@ func Map(f *os.File) (*File, error) {
 	case !info.Mode().IsRegular():
 		return nil, fmt.Errorf("mmap: %s is not a regular file", f.Name())
 	case size == 0:
-		return &File{info: info}, nil
+		return &File{version: disk.VersionOf(info)}, nil
 	case size > math.MaxInt:
 		return nil, fmt.Errorf("mmap: %s is too large: it has %d bytes", f.Name(), size)
 	default:
@@ -46,7 +49,7 @@ func Map(f *os.File) (*File, error) {
 		if err != nil {
 			return nil, fmt.Errorf("mmap: %s, %d bytes: %w", f.Name(), size, explain(err))
 		}
-		return &File{bytes: b, info: info}, nil
+		return &File{bytes: b, version: disk.VersionOf(info)}, nil
 	}
 }
 
@@ -61,8 +64,8 @@ func (m *File) Bytes() []byte {
 	return m.bytes
 }
 
-// Info describes the file at the time when it was mapped.
-func (m *File) Info() os.FileInfo { return m.info }
+// Version describes the file at the time when it was mapped.
+func (m *File) Version() disk.Version { return m.version }
 
 // Close unmaps the file. Its bytes must not be used afterwards. Close may be
 // called twice, and on a nil File.

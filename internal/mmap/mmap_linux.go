@@ -7,6 +7,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 
 	"golang.org/x/sys/unix"
 )
@@ -19,8 +20,11 @@ func Memory() int64 {
 	if unix.Sysinfo(&info) == nil {
 		least = int64(uint64(info.Totalram) * uint64(info.Unit))
 	}
-	return min(least, cgroupLimit(os.DirFS("/")))
+	return min(least, ownLimit())
 }
+
+// ownLimit is read once, since that takes longer than opening a shard.
+var ownLimit = sync.OnceValue(func() int64 { return cgroupLimit(os.DirFS("/")) })
 
 // MaxFiles returns how many files a process can map. It leaves some mappings for
 // memory.

@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+
+	"github.com/shardfeed/shardfeed/internal/disk"
 )
 
 // Space holds more files than a process can map at once. Each file keeps its
@@ -64,7 +66,7 @@ func (s *Space) Map(f *os.File) (*File, error) {
 	if n > len(s.all)-s.used {
 		return nil, fmt.Errorf("mmap: %s: %w", name, ErrChanged)
 	}
-	m := &File{bytes: s.all[s.used : s.used+n : s.used+n], space: s, name: name, info: info}
+	m := &File{bytes: s.all[s.used : s.used+n : s.used+n], space: s, name: name, info: info, version: disk.VersionOf(info)}
 	s.used += pages(n)
 	err = m.Load()
 	if err == ErrFull {

@@ -14,6 +14,7 @@ import (
 	"runtime/debug"
 	"sync/atomic"
 
+	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/mmap"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -41,13 +42,14 @@ var errShrunk = errors.New("truncated while it was read")
 type File struct {
 	Name string
 	Data []byte // valid until Close
-	// Original is the file that SetOriginal has mapped.
-	Original source.File
+	// Referred is the size of the files of SetOriginal or SetFolder.
+	Referred int64
 	// AllNames returns the columns of the data that the file has some of, for errors. It may be nil.
 	AllNames func() []string
 
 	file     *mmap.File
 	original *mmap.File     // nil if there is none
+	from     *source.File   // that original maps
 	folder   *source.Folder // see SetFolder
 	end      string         // the last bytes of the file
 	features features
@@ -113,8 +115,8 @@ func (s *File) ReadAhead(on bool) {
 // Load maps the file again if its Space has unmapped it: see mmap.File.Load.
 func (s *File) Load() error { return s.file.Load() }
 
-// Info describes the file at the time when it was opened.
-func (s *File) Info() os.FileInfo { return s.file.Info() }
+// Version describes the file at the time when it was opened.
+func (s *File) Version() disk.Version { return s.file.Version() }
 
 // Batches returns the number of record batches.
 func (s *File) Batches() int { return len(s.blocks) }

@@ -35,7 +35,7 @@ func (s *File) SetOriginal(from source.File) error {
 	if from.Name == "" {
 		return s.Err(errors.New("it has references to another file, which only the cache knows: open the data that was decoded"))
 	}
-	s.Original = from
+	s.from, s.Referred = &from, from.Size
 	if err := s.CheckOriginal(); err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func (s *File) SetOriginal(from source.File) error {
 }
 
 // SetFolder is SetOriginal for references to the files of a folder, which have size bytes.
-func (s *File) SetFolder(folder *source.Folder, size int64) { s.folder, s.Original.Size = folder, size }
+func (s *File) SetFolder(folder *source.Folder, size int64) { s.folder, s.Referred = folder, size }
 
 // Folder returns the folder of SetFolder.
 func (s *File) Folder() *source.Folder { return s.folder }
@@ -61,10 +61,10 @@ func (v *Values) InFolder() bool { return v.Converted != nil && v.Converted.inFo
 
 // CheckOriginal fails if there is an original and it has changed since it was decoded.
 func (s *File) CheckOriginal() error {
-	if s.Original.Name == "" {
+	if s.from == nil {
 		return nil
 	}
-	if err := source.Check(s.Original); err != nil {
+	if err := source.Check(*s.from); err != nil {
 		return fmt.Errorf("shards: the cache refers to this file, so keep it: %w", err)
 	}
 	return nil

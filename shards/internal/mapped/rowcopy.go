@@ -93,7 +93,7 @@ func (c *rowCopy) load(ctx context.Context, entry cachedir.Rows) error {
 // checkShards fails if a shard has changed since the table opened it.
 func (c *rowCopy) checkShards() error {
 	for _, s := range c.table.shards {
-		if now, err := os.Stat(s.Name); err != nil || disk.Version(now) != disk.Version(s.Info()) {
+		if now, err := os.Stat(s.Name); err != nil || disk.VersionOf(now) != s.Version() {
 			return s.Err(mmap.ErrChanged)
 		}
 	}
@@ -104,7 +104,7 @@ func (c *rowCopy) checkShards() error {
 // timestamp. Some file systems store only seconds.
 func (c *rowCopy) unsettled() (wait time.Duration) {
 	for _, s := range c.table.shards {
-		modified, tick := s.Info().ModTime(), 10*time.Millisecond
+		modified, tick := time.Unix(0, s.Version().Modified), 10*time.Millisecond
 		if modified.Nanosecond() == 0 {
 			tick = 2 * time.Second
 		}
@@ -180,7 +180,7 @@ func (c *rowCopy) sealOf(ctx context.Context, get func(begin, end int, buffer *[
 	hash := sha256.New()
 	fmt.Fprintln(hash, c.layout, sums)
 	for _, s := range c.table.shards {
-		fmt.Fprintln(hash, disk.Version(s.Info()))
+		fmt.Fprintln(hash, s.Version())
 	}
 	return append(hash.Sum(nil), sealEnd...), nil
 }

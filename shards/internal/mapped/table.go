@@ -74,7 +74,7 @@ type origin struct {
 
 // fillBuckets prepares for recordOf.
 func (t *Table) fillBuckets() {
-	for t.rows>>t.shift > max(4096, 8*len(t.records)) { // if a bucket has one record, recordOf is fast
+	for t.rows>>t.shift > max(min(4096, 64*len(t.records)), 8*len(t.records)) { // if a bucket has one record, recordOf is fast
 		t.shift++
 	}
 	for i, r := range t.records {
@@ -105,7 +105,7 @@ func (t *Table) Len() int { return t.rows }
 // Bytes implements Reader.
 func (t *Table) Bytes() (n int64) {
 	for _, s := range t.shards {
-		n += int64(len(s.Data)) + s.Original.Size
+		n += int64(len(s.Data)) + s.Referred
 	}
 	return n
 }
