@@ -142,3 +142,14 @@ func TestWorse(t *testing.T) {
 		t.Errorf("worse: %s, of %d", got, compared)
 	}
 }
+
+func TestWorseBesideOwnCode(t *testing.T) {
+	result := func(ms, ratio float64) []Result {
+		return []Result{{Measure: "open", Unit: "ms", Value: ms, Ratio: ratio, Against: "the smallest"}}
+	}
+	for ms, want := range map[float64]int{9: 0, 20: 1} {
+		if worse, _ := Worse(result(10, 1), result(ms, 0.5)); len(worse) != want {
+			t.Errorf("%v ms after 10: %v", ms, worse)
+		}
+	}
+}

@@ -15,7 +15,8 @@ type Change struct {
 // rates.
 //
 // If both results have a ratio, Worse compares the ratios, because the machine
-// may have been faster or less busy before.
+// may have been faster or less busy before. A ratio to our own code also falls
+// if that code gets faster, so then the value must be worse, too.
 func Worse(before, after []Result) (worse []Change, compared int) {
 	earlier := map[Result]Result{}
 	for _, r := range before {
@@ -28,10 +29,11 @@ func Worse(before, after []Result) (worse []Change, compared int) {
 		}
 		compared++
 		c := Change{was, now, now.Ratio / was.Ratio}
-		if now.Ratio == 0 || was.Ratio == 0 {
-			pair := Result{Value: now.Value, AgainstValue: was.Value, Unit: now.Unit, Against: "before"}
-			pair.compare()
-			c.Factor = pair.Ratio
+		values := Result{Value: now.Value, AgainstValue: was.Value, Unit: now.Unit, Against: "before"}
+		if values.compare(); now.Ratio == 0 || was.Ratio == 0 {
+			c.Factor = values.Ratio
+		} else if now.Against == "the smallest" || now.Against == "decoding alone" {
+			c.Factor = max(c.Factor, values.Ratio)
 		}
 		if c.Factor*(1+max(minNoise, 2*now.Spread)) < 1 {
 			worse = append(worse, c)
