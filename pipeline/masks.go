@@ -10,7 +10,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards"
@@ -19,21 +18,6 @@ import (
 
 // spatialName matches the names of columns that usually refer to the pixels of a photo.
 var spatialName = regexp.MustCompile(`(?i)mask|(^|[._])seg|annotation|label.?map|trimap|depth|box|keypoint|landmark`)
-
-// onceEach returns a function that passes each message to warn once. Several
-// goroutines may call it at once.
-func onceEach(warn func(string)) func(string) {
-	var mutex sync.Mutex
-	said := map[string]bool{}
-	return func(message string) {
-		mutex.Lock()
-		defer mutex.Unlock()
-		if !said[message] {
-			said[message] = true
-			warn(message)
-		}
-	}
-}
 
 func resizes(d images.Decoder) bool { return d.Crop != nil || d.Resize > 0 }
 

@@ -2,24 +2,18 @@
 
 from __future__ import annotations
 
-import json
 import os
-import subprocess
 import sys
-import time
-from contextlib import suppress
-from datetime import timedelta
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping, Optional, Sequence, Union
 
-from . import _command
 from ._dataset import is_plain
 from ._options import one_split
+from ._writing.program import BLOCK, _Program
+from ._writing.progress import _Progress
 
 if TYPE_CHECKING:
     from ._columns import Column, RowError
-
-BLOCK = 64  # rows that are converted together
 
 
 def write(
@@ -161,101 +155,3 @@ def _read_by_workers(data: Any, convert: Any, num_workers: Optional[int]) -> Ite
         num_workers = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     num_workers = min(num_workers, -(-len(data) // BLOCK))
     return iter(DataLoader(data, batch_size=BLOCK, num_workers=num_workers, collate_fn=convert))
-
-
-class _Program:
-    """The Go program that writes the shards. cmd/shardfeed/write.go describes its input.
-
-    If its input ends early, it removes what it has written, unless it runs a job.
-    """
-
-    def __init__(self, path: Union[str, os.PathLike[str]], rows_per_shard: int) -> None:
-        self.process = subprocess.Popen(
-            [_command.path(), "write", os.path.abspath(path), f"--rows={rows_per_shard}"],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            start_new_session=True,  # Ctrl-C interrupts Python alone
-        )
-        assert self.process.stdin and self.process.stdout and self.process.stderr
-        self.input, self.answers, self.errors = self.process.stdin, self.process.stdout, self.process.stderr
-        if sys.platform == "linux":
-            import fcntl
-
-            with suppress(OSError):  # with room for several blocks, the processes take turns less often
-                fcntl.fcntl(self.input, 1031, 1 << 20)  # F_SETPIPE_SZ, which Python 3.9 doesn't name
-
-    def line(self, value: dict[str, Any]) -> None:
-        self.input.write(json.dumps(value).encode() + b"\n")
-
-    def ask(self, value: dict[str, Any]) -> Any:
-        self.line(value)
-        self.input.flush()
-        answer = self.answers.readline()
-        if not answer:
-            raise BrokenPipeError  # the program says why
-        return json.loads(answer)
-
-    def start(self, columns: list[Column]) -> None:
-        """Say what the columns hold, if it isn't numbers or bytes."""
-        self.line({"kinds": {c.name: c.feature.get("dtype", "image") for c in columns if c.feature}})
-
-    def send(self, columns: list[Column]) -> None:
-        self.line({"rows": columns[0].rows, "columns": [{"name": c.name, "type": c.data.dtype.name, "shape": c.shape} for c in columns]})
-        for c in columns:
-            if c.offsets is not None:
-                self.input.write(c.offsets.data)
-            self.input.write(c.data.reshape(-1).data)
-
-    def end(self) -> None:
-        self.line({"rows": 0})
-        self.input.flush()
-
-    def __enter__(self) -> _Program:
-        return self
-
-    def __exit__(self, kind: Optional[type[BaseException]], *_: object) -> None:
-        try:
-            self.input.close()
-        except BrokenPipeError:
-            pass  # the program says why
-        try:
-            message = self.errors.read().decode(errors="replace").strip()
-        except KeyboardInterrupt:  # the program may have all its input, and would finish the folder
-            self.process.terminate()
-            self.errors.read()
-            self.process.wait()
-            raise
-        finally:
-            self.errors.close()
-            self.answers.close()
-        if self.process.wait() != 0 and (kind is None or issubclass(kind, BrokenPipeError)):
-            if self.process.returncode == 2 and message.startswith("shardfeed: "):  # it refuses the data
-                raise ValueError(message.splitlines()[0].removeprefix("shardfeed: ")) from None
-            raise OSError(message or f"the program that writes the shards ended with status {self.process.returncode}") from None
-
-
-class _Progress:
-    """A line with the number of rows. If standard error is no terminal, it gets one now and then."""
-
-    def __init__(self, total: Optional[int], before: int = 0) -> None:
-        self.total, self.before = total, before
-        self.began = self.shown = time.monotonic()
-        self.visible = False
-        self.terminal = sys.stderr is not None and sys.stderr.isatty()
-
-    def show(self, done: int, dropped: int = 0) -> None:
-        now = time.monotonic()
-        if now - self.shown < (0.1 if self.terminal else min(max(10, self.shown - self.began), 300)):
-            return
-        self.shown, self.visible = now, self.terminal
-        rate = (done - self.before) / (now - self.began)
-        of = f" / {self.total:,}" if self.total else ""
-        line = f"{done:,}{of} rows, " + (f"{dropped:,} dropped, " if dropped else "") + f"{rate:,.0f} a second"
-        if self.total and rate and done < self.total:
-            line += f", {timedelta(seconds=round((self.total - done) / rate))} left"
-        print(f"\r{line}\x1b[K" if self.terminal else f"shardfeed.write: {line}\n", end="", file=sys.stderr, flush=True)
-
-    def clear(self) -> None:
-        if self.visible:
-            print("\r\x1b[K", end="", file=sys.stderr, flush=True)

@@ -9,8 +9,9 @@ from hashlib import blake2b
 from typing import Any
 
 from .._options import integer
-from .._write import _Program, _Progress
 from .blocks import Block
+from .program import _Program
+from .progress import _Progress
 from .rows import Rows
 
 

@@ -14,9 +14,9 @@ from .. import _columns
 from .._dataset import Dataset, is_plain
 from .._loader import Loader
 from .._steps import Step
-from .._write import BLOCK
 from . import fingerprint
 from .blocks import Block, Encoder, encode
+from .program import BLOCK
 
 
 class Rows:

@@ -1,0 +1,48 @@
+package pipeline
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+)
+
+// onceEach returns a function that passes each message to warn once. Several
+// goroutines may call it at once.
+func onceEach(warn func(string)) func(string) {
+	var mutex sync.Mutex
+	said := map[string]bool{}
+	return func(message string) {
+		mutex.Lock()
+		defer mutex.Unlock()
+		if !said[message] {
+			said[message] = true
+			warn(message)
+		}
+	}
+}
+
+// warnOfOrder warns if the order wastes downloads or padding.
+func (p *Pipeline) warnOfOrder() {
+	c := p.cfg
+	name, _, _ := strings.Cut(cmp.Or(c.Order, "shuffled"), ":")
+	if buckets, sorted := p.set.Sorted(); buckets && !sorted && p.plan.batches.Size > 1 {
+		c.Warn("a batch has buckets of very different lengths, and pads all to the longest: set Config.BatchSize to 1, and accumulate gradients")
+	}
+	if cause := p.set.Scattered(); cause != "" && (name == "streaming" || name == "interleaved") {
+		c.Warn(fmt.Sprintf("%s ignores the shards, so each machine reads or downloads most of them despite the order %s: for data that a machine can't hold, use only ascending selections, split, concat and pack, and then mix", cause, name))
+		return
+	}
+	remote := 0
+	for _, t := range p.set.Tables() {
+		if t.Remote() {
+			remote += len(t.Rows())
+		}
+	}
+	oneMachine := c.World < 2 || os.Getenv("LOCAL_WORLD_SIZE") == strconv.Itoa(c.World)
+	if remote > 1 && !oneMachine && c.Sampler == nil && name != "streaming" && name != "sequential" {
+		c.Warn(fmt.Sprintf(`with the order %s, each machine downloads far more than its share of the %d shards: if the ranks run on several machines, use Config.Order="streaming"`, name, remote))
+	}
+}
