@@ -41,8 +41,13 @@ func (v *Values) Row(i int) (begin, end int, ok bool) {
 	return int(from), int(to), from <= to && to <= v.items
 }
 
-// Offset returns the first byte that Row reads.
-func (v *Values) Offset(i int) []byte { return v.offsets[i*v.width:][:1] }
+// Offset returns the first byte that Row reads. It is empty if the column has no offsets.
+func (v *Values) Offset(i int) []byte {
+	if at := i * v.width; at < len(v.offsets) {
+		return v.offsets[at : at+1]
+	}
+	return nil
+}
 
 // RowErr returns the error for a row with wrong offsets.
 func (v *Values) RowErr(i int) error {
