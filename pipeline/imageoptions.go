@@ -222,11 +222,8 @@ func (im Images) decoder(seed uint64) (images.Decoder, error) {
 
 // decodedFields returns the fields that a decoder makes of one.
 func decodedFields(d images.Decoder, f batch.Field) ([]batch.Field, error) {
-	var items []int
-	if d.Column, d.Photo = f.Name, ""; f.Ragged() {
-		items = []int{0}
-	}
-	layout, err := batch.NewLayout([]batch.Field{f}, 0, items...)
+	d.Column, d.Photo = f.Name, ""
+	layout, err := batch.NewLayout([]batch.Field{f}, 0)
 	if err == nil {
 		layout, err = d.Layout(layout)
 	}

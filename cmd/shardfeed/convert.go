@@ -79,10 +79,22 @@ func (o *convertOptions) parse() (err error) {
 	if o.Size, err = disk.ParseSize(o.size); err != nil {
 		return fmt.Errorf("--size: %w", err)
 	}
-	if n, _ := fmt.Sscanf(o.part, "%d/%d", &o.Part, &o.Parts); n < 2 || o.part != fmt.Sprintf("%d/%d", o.Part, o.Parts) || o.Parts == 0 {
-		return fmt.Errorf("--part %s: give a number and how many parts there are, from 0/8 to 7/8", o.part)
+	if o.Part, o.Parts, err = parsePart(o.part); err != nil {
+		return err
 	}
 	return o.Validate()
+}
+
+// parsePart parses the flag --part. The caller checks the range.
+func parsePart(text string) (part, parts int, err error) {
+	if n, _ := fmt.Sscanf(text, "%d/%d", &part, &parts); n < 2 || text != fmt.Sprintf("%d/%d", part, parts) || parts == 0 {
+		return 0, 0, wrongPart(text)
+	}
+	return part, parts, nil
+}
+
+func wrongPart(text string) error {
+	return fmt.Errorf("--part %s: give a number and how many parts there are, from 0/8 to 7/8", text)
 }
 
 func (o *convertOptions) run(ctx context.Context, sources []string) (err error) {

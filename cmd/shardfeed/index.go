@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -28,7 +27,7 @@ to an index. Open FILE in place of DATA: no data file is touched until its rows
 are needed. You can upload FILE beside the data.
 
 The index stores the flags that decide the rows, such as --split and --tokens.
-If the command is killed, run it again: it goes on where it was.
+If the command is killed, run it again: it skips the finished files.
 
 With --part i/n, each of n processes reads a part of the files, for example
 those of a Slurm array: i is from 0 to n-1. They share the directory of FILE.
@@ -47,9 +46,9 @@ The last one that ends writes it.`,
 	return cmd
 }
 
-func (o *indexOptions) run(ctx context.Context, sources []string) error {
-	if fmt.Sscanf(o.part, "%d/%d", &o.Part, &o.Parts); o.part != fmt.Sprintf("%d/%d", o.Part, o.Parts) || o.Part < 0 || o.Part >= o.Parts {
-		return usagef("--part %s: give a number and how many parts there are, from 0/8 to 7/8", o.part)
+func (o *indexOptions) run(ctx context.Context, sources []string) (err error) {
+	if o.Part, o.Parts, err = parsePart(o.part); err != nil || o.Part < 0 || o.Part >= o.Parts {
+		return usageError{wrongPart(o.part)}
 	} else if len(sources) == 0 {
 		return usagef("give the data to index")
 	}

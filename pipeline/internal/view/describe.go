@@ -53,7 +53,7 @@ func (s *Set) Compare(saved string, warn func(string)) error {
 		}
 	case thenNames != nowNames:
 		warn(fmt.Sprintf("the position was saved with the sources %s, and goes on with %s, which have the same sizes", thenNames, nowNames))
-		fallthrough
+		return nil
 	default:
 		return nil
 	}

@@ -71,12 +71,12 @@ func (g *gather) readTable(ctx context.Context, step batch.Step, i int) (err err
 	return err
 }
 
-// column returns column i of the Reader in the batch of each table. It is zero where there is none.
+// column returns column i of the Reader in the batch of each table. It is zero for an unread table.
 func (g *gather) column(i int) []cells {
 	columns := make([]cells, len(g.tables))
 	for k, b := range g.batches {
-		if at := g.tables[k].columns[i]; b != nil && at >= 0 {
-			columns[k] = cellsOf(b.Layout.At(b.Slab, at))
+		if b != nil {
+			columns[k] = cellsOf(b.Layout.At(b.Slab, g.tables[k].columns[i]))
 		}
 	}
 	return columns

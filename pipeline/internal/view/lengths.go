@@ -31,7 +31,7 @@ func (s *Set) eachPart(operation func(*Set) (*Set, error)) (_ *Set, err error) {
 func (s *Set) group(strategy groups.Strategy, size int) (*Set, error) {
 	tables, version := s.tables(), fmt.Sprint(s.facts)
 	for _, t := range tables {
-		version += fmt.Sprintf(" %s %q %d", t.lengths.Version(), t.tokens, t.opts.MaxLength)
+		version += fmt.Sprintf(" %s %q", t.lengths.Version(), t.tokens)
 	}
 	opts := tables[0].opts
 	plan, err := groups.Open(opts.Context, groups.Config{

@@ -29,11 +29,8 @@ func (t *Lazy) ReadLengths(ctx context.Context, column, first int, lengths []int
 // Key returns the hash of the files and the options that r was decoded from, or "" if r reads
 // files in place.
 func Key(r mapped.Reader) string {
-	switch r := r.(type) {
-	case complete:
-		return r.set.family + r.set.listing
-	case *Lazy:
-		return r.pieces.set.family + r.pieces.set.listing
+	if d := datasetOf(r); d != nil {
+		return d.family + d.listing
 	}
 	return ""
 }

@@ -23,11 +23,19 @@ type complete struct {
 
 // Categories returns the names that Options.Retype has found, by column.
 func Categories(r mapped.Reader) map[string][]string {
+	if d := datasetOf(r); d != nil {
+		return d.about.Categories
+	}
+	return nil
+}
+
+// datasetOf returns the data set behind a reader, or nil if it reads files in place.
+func datasetOf(r mapped.Reader) *dataset {
 	switch r := r.(type) {
 	case complete:
-		return r.set.about.Categories
+		return r.set
 	case *Lazy:
-		return r.pieces.set.about.Categories
+		return r.pieces.set
 	}
 	return nil
 }
