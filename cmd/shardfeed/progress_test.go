@@ -24,7 +24,7 @@ func TestProgressInLog(t *testing.T) {
 		for _, seconds := range []int64{5, 5, 50} {
 			for s := range seconds {
 				opts.Stalled(shards.Progress{Source: "s3://b/x", Bytes: s * 2e6, TotalBytes: 2e8, Elapsed: time.Duration(s) * time.Second}, s == seconds-1)
-				time.Sleep(time.Second)
+				time.Sleep(time.Second) // on synctest's fake clock
 			}
 		}
 	})

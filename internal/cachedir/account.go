@@ -74,7 +74,7 @@ func (a *Account) update(f func(*ledger)) {
 	a.ledger.update(func() { f(&a.ledger) })
 }
 
-// key returns a number for a directory in the cache. It is larger than that of any slot.
+// key returns a number for a directory in the cache. It is larger than any slot number.
 func (a *Account) key(dir string) int64 {
 	rel, _ := filepath.Rel(a.root, dir) // processes may have other paths to the cache
 	hash := fnv.New64a()
@@ -173,7 +173,7 @@ func (a *Account) reserve(parts []Claim, urgency Urgency) (lacking int64) {
 	return 0
 }
 
-// before reports whether s has a reader that has waited longer than that of other.
+// before reports whether s's reader has waited longer than other's.
 func (s slot) before(other slot) bool {
 	return s.Since != 0 && (other.Since == 0 || s.Since < other.Since)
 }
@@ -260,7 +260,7 @@ type Demand struct {
 	Loading bool // whether any has reserved room
 }
 
-// Demand returns what the others need. It takes no lock, so it is cheap to call often.
+// Demand returns what the others need. It doesn't lock the ledger, so it is cheap to call often.
 func (a *Account) Demand() (d Demand) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -28,7 +28,7 @@ type ledger struct {
 	totals
 	own    slot
 	others []slot
-	stuck  bool // whether the last wait for byte 0 was in vain
+	stuck  bool // whether the last wait for byte 0 timed out
 }
 
 type totals struct {

@@ -27,7 +27,7 @@ func TestMonitor(t *testing.T) {
 		}
 		for range 4 {
 			io.CopyN(io.Discard, in, 1000)
-			time.Sleep(1100 * time.Millisecond)
+			time.Sleep(1100 * time.Millisecond) // on synctest's fake clock
 		}
 		return in.Close()
 	}

@@ -20,7 +20,7 @@ type Block struct {
 	Columns []Column `json:"columns"`
 	// Dropped has the rows of the source that gave no row, counted from the block's first.
 	Dropped []int `json:"dropped,omitempty"`
-	// Probe replaces that of the part: see Status.Probes.
+	// Probe replaces the part's probe: see Status.Probes.
 	Probe json.RawMessage `json:"probe,omitempty"`
 
 	Data []batch.Column `json:"-"`

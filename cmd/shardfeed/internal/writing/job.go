@@ -47,12 +47,12 @@ type Job struct {
 	Table func(dir string) (rows int, err error) `json:"-"`
 }
 
-// Status says where a part goes on.
+// Status describes the progress of a part.
 type Status struct {
 	Rows int  `json:"rows"` // that are written
 	Used int  `json:"used"` // rows of the source that gave them
 	Done bool `json:"done"`
-	// Probes has the last Block.Probe of this part, and that of another. With them, Python
+	// Probes has the last Block.Probe of this part and of one other part. With them, Python
 	// checks that its code still gives the same rows.
 	Probes []json.RawMessage `json:"probes,omitempty"`
 	Dir    string            `json:"dir"` // that has the rows
@@ -144,7 +144,7 @@ func (p *part) write(ctx context.Context, in *bufio.Reader, agree func(Status) e
 	return p.save()
 }
 
-// begin checks the work that is there, and keeps or removes that of this part.
+// begin checks the existing work, and keeps or removes this part's files.
 func (p *part) begin(ctx context.Context) (Status, error) {
 	err := readJSON(filepath.Join(p.partDir(p.Part), partName), &p.state)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -22,7 +22,7 @@ func logRecord(buffer []byte, b Block) ([]byte, error) {
 	return record, err
 }
 
-// replay calls f for the blocks of a log up to the first damaged one, and returns where that is.
+// replay calls f for the blocks of a log up to the first damaged one, and returns its offset.
 func replay(name string, f func(Block) error) (end int64, err error) {
 	file, err := os.Open(name)
 	if err != nil {

@@ -41,7 +41,7 @@ func (p *part) shardDir(part, shard int) string {
 	return filepath.Join(p.partDir(part), strconv.Itoa(shard))
 }
 
-// full reports whether a shard of this size takes no more rows. Where blocks end doesn't matter,
+// full reports whether a shard of this size takes no more rows. Block boundaries don't matter,
 // so a resumed run has the same shards.
 func (j Job) full(rows, bytes int) bool {
 	if j.RowsPerShard > 0 {
@@ -169,7 +169,7 @@ func (p *part) closeLog() (err error) {
 // seal replaces the log in dir by a table of one shard.
 func (j Job) seal(ctx context.Context, dir string, t tally) error {
 	log, table := filepath.Join(dir, logName), filepath.Join(dir, tableName)
-	if err := os.RemoveAll(table); err != nil { // that of a killed run
+	if err := os.RemoveAll(table); err != nil { // left by a killed run
 		return err
 	}
 	err := j.writeTable(table, t.Rows, t.Columns, func(w *shards.Writer) error {

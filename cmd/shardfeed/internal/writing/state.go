@@ -15,7 +15,7 @@ import (
 	"strings"
 )
 
-// version is that of the unfinished files.
+// version is the format version of the unfinished files.
 const version = 1
 
 // state is the content of part.json.
