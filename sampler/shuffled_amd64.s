@@ -59,3 +59,25 @@ vector:
 	JNZ       vector
 	VZEROUPPER
 	RET
+
+// func hasAVX512DQ() bool
+TEXT ·hasAVX512DQ(SB), NOSPLIT, $0-1
+	MOVB $0, ret+0(FP)
+	MOVL $1, AX
+	CPUID
+	BTL  $27, CX       // XGETBV is enabled
+	JCC  no
+
+	XORL  CX, CX
+	XGETBV
+	NOTL  AX
+	TESTL $0xe6, AX // the system saves all vector and mask registers
+	JNE   no
+
+	MOVL  $7, AX
+	CPUID
+	BTL   $17, BX
+	SETCS ret+0(FP)
+
+no:
+	RET

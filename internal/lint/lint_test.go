@@ -12,6 +12,7 @@ import (
 	"go/token"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -163,6 +164,19 @@ func TestImports(t *testing.T) {
 			if !slices.ContainsFunc(trees, func(tree string) bool { return p == tree || strings.HasPrefix(p, tree+"/") }) {
 				t.Errorf("%s imports %s <- data flows shards, sampler, batch, loader, pinned, pipeline, trainer: move the code instead", s.path, p)
 			}
+		}
+	}
+}
+
+// Another module would break the builds of programs that use only these packages.
+func TestCoreModules(t *testing.T) {
+	out, err := exec.Command("go", "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}}{{end}}{{end}}", module+"sampler", module+"batch", module+"loader").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name := range strings.FieldsSeq(string(out)) {
+		if name != "golang.org/x/sync" {
+			t.Errorf("sampler, batch or loader needs %s <- use only the standard library and golang.org/x/sync there", name)
 		}
 	}
 }

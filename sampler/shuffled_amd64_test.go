@@ -1,0 +1,15 @@
+package sampler
+
+import (
+	"runtime"
+	"testing"
+
+	"golang.org/x/sys/cpu"
+)
+
+func TestVectorsAreDetected(t *testing.T) {
+	// macOS enables the registers at their first use, which only the library knows.
+	if want := cpu.X86.HasAVX512DQ; vectors != want && (vectors || runtime.GOOS != "darwin") {
+		t.Errorf("AVX-512: got %t, want %t", vectors, want)
+	}
+}
