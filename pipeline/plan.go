@@ -47,14 +47,23 @@ func newPlan(c Config, s *view.Set) (p plan, err error) {
 
 func (c Config) order(s *view.Set, global int) (sampler.Order, error) {
 	if c.Sampler != nil {
-		return s.Order(c.Sampler)
+		return s.Order(func(sizes view.Sizes) (sampler.Order, error) { return c.Sampler(sizes.Shards) })
 	}
 	if _, sorted := s.Sorted(); sorted && c.Order != "sequential" {
 		return view.Neighbours{N: s.Len(), Global: global}, nil
 	}
-	return s.Order(func(shards []int) (sampler.Order, error) {
-		return sampler.ForBatch(cmp.Or(c.Order, "shuffled"), shards, global, 0)
+	return s.Order(func(sizes view.Sizes) (sampler.Order, error) {
+		if c.orderName() == "streaming" {
+			return sampler.ForBatch(c.Order, sizes.Units, global, 0)
+		}
+		return sampler.ForBatch(cmp.Or(c.Order, "shuffled"), sizes.Shards, global, 0)
 	})
+}
+
+// orderName returns Order without its number of lanes.
+func (c Config) orderName() string {
+	name, _, _ := strings.Cut(cmp.Or(c.Order, "shuffled"), ":")
+	return name
 }
 
 // wholeSteps returns the number of steps that are short on no rank.

@@ -1,11 +1,10 @@
 package pipeline
 
 import (
-	"cmp"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
-	"strings"
 	"sync"
 )
 
@@ -26,8 +25,7 @@ func onceEach(warn func(string)) func(string) {
 
 // warnOfOrder warns if the order wastes downloads or padding.
 func (p *Pipeline) warnOfOrder() {
-	c := p.cfg
-	name, _, _ := strings.Cut(cmp.Or(c.Order, "shuffled"), ":")
+	c, name := p.cfg, p.cfg.orderName()
 	if buckets, sorted := p.set.Sorted(); buckets && !sorted && p.plan.batches.Size > 1 {
 		c.Warn("a batch has buckets of very different lengths, and pads all to the longest: set Config.BatchSize to 1, and accumulate gradients")
 	}
@@ -35,14 +33,22 @@ func (p *Pipeline) warnOfOrder() {
 		c.Warn(fmt.Sprintf("%s ignores the shards, so each machine reads or downloads most of them despite the order %s: for data that a machine can't hold, use only ascending selections, split, concat and pack, and then mix", cause, name))
 		return
 	}
+	perMachine, _ := strconv.Atoi(os.Getenv("LOCAL_WORLD_SIZE"))
+	machines := c.World / max(1, perMachine) // or fewer
+	if machines < 2 || c.Sampler != nil || name == "sequential" {
+		return
+	}
 	remote := 0
 	for _, t := range p.set.Tables() {
-		if t.Remote() {
-			remote += len(t.Rows())
+		if !t.Remote() {
+			continue
+		}
+		units := t.Units()
+		if remote += len(t.Rows()); name == "streaming" && len(units) < len(t.Rows()) && slices.Max(units) > t.Len()/machines {
+			c.Warn(fmt.Sprintf("%s: files of this format are downloaded whole, and the largest has more than one machine's share of the rows: if the ranks run on several machines, make smaller shards with shardfeed convert", t.File(0)))
 		}
 	}
-	oneMachine := c.World < 2 || os.Getenv("LOCAL_WORLD_SIZE") == strconv.Itoa(c.World)
-	if remote > 1 && !oneMachine && c.Sampler == nil && name != "streaming" && name != "sequential" {
+	if remote > 1 && name != "streaming" {
 		c.Warn(fmt.Sprintf(`with the order %s, each machine downloads far more than its share of the %d shards: if the ranks run on several machines, use Config.Order="streaming"`, name, remote))
 	}
 }

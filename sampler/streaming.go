@@ -10,7 +10,8 @@ import (
 
 // Streaming returns an order in which each of N ranks reads about 1/N of the shards, and the same
 // ones in every epoch. Use it if several machines download the data. rows holds the number of
-// rows of each shard. global is the size of the global batch, and must be Distributed.Global.
+// rows of each shard, from shards.Table.Units. global is the size of the global batch, and must be
+// Distributed.Global.
 //
 // The seed shuffles the shards once. They are laid end to end, and cut into a lane for each slot
 // of the global batch. [Distributed] gives a rank neighbouring slots. In each epoch, a lane reads

@@ -35,7 +35,7 @@ type follower struct {
 func stream(t *testing.T, path string, opts shards.Options, rank, world int) follower {
 	t.Helper()
 	table, global := open(t, path, opts), 1024*world
-	order := sampler.Distributed{Order: sampler.Streaming(table.Rows(), global, 2*world), Global: global, Rank: rank, World: world}
+	order := sampler.Distributed{Order: sampler.Streaming(table.Units(), global, 2*world), Global: global, Rank: rank, World: world}
 	if err := table.Follow(order.Batches().Epoch); err != nil {
 		t.Fatal(err)
 	}
@@ -247,7 +247,7 @@ func BenchmarkShare(b *testing.B) {
 		}
 		defer table.Close()
 		for _, size := range []int{16, 4096} {
-			order := sampler.Distributed{Order: sampler.Streaming(table.Rows(), 2*size, 0), Global: 2 * size, World: 2}
+			order := sampler.Distributed{Order: sampler.Streaming(table.Units(), 2*size, 0), Global: 2 * size, World: 2}
 			steps := slices.Collect(order.Batches().Epoch(0, 0))
 			read := func(n int) {
 				for i := range n {

@@ -69,6 +69,10 @@ func (t *Table) Bytes() (n int64) { return t.rows.Bytes() }
 // Rows returns the number of rows of each shard.
 func (t *Table) Rows() []int { return t.rows.Rows() }
 
+// Units is like Rows, but joins shards that can only be fetched together, such as those of a large
+// tar, CSV or JSON file. Pass it to sampler.Streaming.
+func (t *Table) Units() []int { return cache.Units(t.rows) }
+
 // Remote reports whether the files have to be downloaded.
 func (t *Table) Remote() bool { return t.remote }
 

@@ -48,6 +48,7 @@ type sampleOptions struct {
 	when        int
 	json        bool
 	rows        []int // in each shard
+	units       []int // see shards.Table.Units
 	changed     func(flag string) bool
 	ctx         context.Context
 }
@@ -139,7 +140,7 @@ func (o *sampleOptions) prepare() (err error) {
 	case o.order == "lanes" && o.data == "" && !o.changed("shards"):
 		return usagef("--order lanes depends on the shards: give --data DIR, or --shards N for equal ones")
 	}
-	if o.rows, err = o.shardRows(); err != nil {
+	if err := o.countRows(); err != nil {
 		return err
 	}
 	if o.order == "torch" && int64(o.n) > mostTorch {
@@ -150,7 +151,7 @@ func (o *sampleOptions) prepare() (err error) {
 	} else if o.d.Global == 0 && strings.HasPrefix(o.order, "streaming") {
 		o.d.Global = o.d.World
 	}
-	if o.d.Order, err = sampler.ForBatch(o.order, o.rows, max(1, o.d.Global), o.lanes); err != nil {
+	if o.d.Order, err = sampler.ForBatch(o.order, o.rowsFor(o.order), max(1, o.d.Global), o.lanes); err != nil {
 		return usageError{err}
 	}
 	if o.d.Tail, err = sampler.ParseTail(o.tail); err != nil {
@@ -162,24 +163,33 @@ func (o *sampleOptions) prepare() (err error) {
 	return nil
 }
 
-// shardRows returns the number of rows in each shard, and sets o.n to their sum.
-func (o *sampleOptions) shardRows() ([]int, error) {
+// countRows sets rows and units, and sets n to their sum.
+func (o *sampleOptions) countRows() error {
 	if o.data == "" {
 		if o.shards > mostShards {
-			return nil, usagef("--shards is %d: give at most %d", o.shards, mostShards)
+			return usagef("--shards is %d: give at most %d", o.shards, mostShards)
 		}
-		rows := make([]int, o.shards)
-		for i := range rows {
-			rows[i] = sampler.PerRank(o.n, o.shards, i)
+		o.rows = make([]int, o.shards)
+		for i := range o.rows {
+			o.rows[i] = sampler.PerRank(o.n, o.shards, i)
 		}
-		return rows, nil
+		o.units = o.rows
+		return nil
 	}
 	set, err := openTable(o.ctx, o.data, shards.Options{Nulls: true})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	o.n = set.Len()
-	return set.Rows(), set.Close()
+	o.n, o.rows, o.units = set.Len(), set.Rows(), set.Units()
+	return set.Close()
+}
+
+// rowsFor returns the sizes that a pipeline gives an order.
+func (o *sampleOptions) rowsFor(order string) []int {
+	if strings.HasPrefix(order, "streaming") {
+		return o.units
+	}
+	return o.rows
 }
 
 func (o *sampleOptions) printReport() error {
@@ -190,7 +200,7 @@ func (o *sampleOptions) printReport() error {
 	q := measure(o.d, o.epoch, o.rows, bar.set)
 	for _, name := range []string{"shuffled", "interleaved", "streaming", "sequential"} {
 		d, other := o.d, q
-		if d.Order, _ = sampler.ForBatch(name, o.rows, d.Global, 0); d.Order.String() != q.Order {
+		if d.Order, _ = sampler.ForBatch(name, o.rowsFor(name), d.Global, 0); d.Order.String() != q.Order {
 			other = measure(d, o.epoch, o.rows, bar.set)
 		}
 		q.Orders = append(q.Orders, orderSummary{name, other.Distinct.Mean, other.OfRank, other.Open, other.Share})

@@ -16,7 +16,7 @@ import (
 )
 
 // Version must change if the same files are decoded in another way.
-const Version = 12
+const Version = 13
 
 const (
 	originName = "source.json"

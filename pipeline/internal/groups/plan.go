@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shardfeed/shardfeed/internal/runs"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -126,7 +127,9 @@ func (p *Plan) count(ctx context.Context) error {
 			if stored != nil && len(w.shards) == len(w.starts) {
 				p.Groups[i], p.Tokens[i], err = p.countStored(w, stored)
 			} else {
-				_, p.Groups[i], p.Tokens[i], err = p.plan(ctx, i)
+				var g grouping
+				g, p.Tokens[i], err = p.plan(ctx, i)
+				p.Groups[i] = len(g.ends)
 			}
 			if show := p.cfg.Options.Progress; show != nil {
 				show(shards.Progress{Source: "the lengths of " + p.cfg.Name, Done: int(done.Add(1)), Parts: len(p.windows), Rows: int(documents.Add(int64(w.end - w.first)))})
@@ -153,23 +156,33 @@ func (p *Plan) countStored(w *window, stored func(shard int) (map[int]int, error
 }
 
 // plan groups the documents of a window, and stores the result.
-func (p *Plan) plan(ctx context.Context, i int) (g grouping, groups, tokens int, err error) {
+func (p *Plan) plan(ctx context.Context, i int) (g grouping, tokens int, err error) {
 	w := p.windows[i]
 	lengths, err := p.cfg.Lengths(ctx, w.first, w.end)
 	if err != nil {
-		return g, 0, 0, err
+		return g, 0, err
 	}
 	if g, err = p.cfg.Strategy.group(lengths, p.cfg.Size, w.first); err != nil {
-		return g, 0, 0, fmt.Errorf("pipeline: %s: %w", p.cfg.Name, err)
+		return g, 0, fmt.Errorf("pipeline: %s: %w", p.cfg.Name, err)
 	}
 	for _, n := range lengths {
 		tokens += n
 	}
 	if p.Groups[i] > 0 && (len(g.ends) != p.Groups[i] || tokens != p.Tokens[i]) {
-		return g, 0, 0, fmt.Errorf("pipeline: %s: rows %d to %d don't have their stored lengths: write or index the data again", p.cfg.Name, w.first, w.end-1)
+		return g, 0, fmt.Errorf("pipeline: %s: rows %d to %d don't have their stored lengths: write or index the data again", p.cfg.Name, w.first, w.end-1)
 	}
 	p.store.save(i, g)
-	return g, len(g.ends), tokens, nil
+	return g, tokens, nil
+}
+
+// Units returns the number of groups in each run of windows that are fetched together. units has
+// the number of documents in each unit: see shards.Table.Units.
+func (p *Plan) Units(units []int) []int {
+	documents := make([]int, len(p.windows))
+	for i, w := range p.windows {
+		documents[i] = w.end - w.first
+	}
+	return runs.Join(p.Groups, documents, units)
 }
 
 func (p *Plan) windowOf(group int) int {
@@ -197,7 +210,7 @@ func (p *Plan) Group(ctx context.Context, group int) ([]Piece, error) {
 	if pieces := p.Planned(group); len(pieces) > 0 { // by another goroutine
 		return pieces, nil
 	}
-	g, _, _, err := p.plan(ctx, i)
+	g, _, err := p.plan(ctx, i)
 	if err != nil {
 		return nil, err
 	}

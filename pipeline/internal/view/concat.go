@@ -40,7 +40,8 @@ func join(parts []*Set) (*Set, error) {
 		if part.unit() != head.unit() {
 			return nil, fmt.Errorf("pipeline: source %d (%s) has %s, and source 0 (%s) has %s: pack or bucket all sources alike", i, part.name, part.unit(), head.name, head.unit())
 		}
-		s.first, s.n, s.shards = append(s.first, s.n), s.n+part.n, append(s.shards, part.shards...)
+		s.first, s.n = append(s.first, s.n), s.n+part.n
+		s.sizes = Sizes{append(s.sizes.Shards, part.sizes.Shards...), append(s.sizes.Units, part.sizes.Units...)}
 		s.scattered = cmp.Or(s.scattered, part.scattered)
 		for _, fact := range part.facts {
 			s.facts = append(s.facts, fmt.Sprintf("source %d: %s", i, fact))
@@ -67,7 +68,7 @@ func (s *Set) chain(by Orderer) (_ sampler.Order, err error) {
 		}
 	}
 	c.starts = starts(lengths)
-	c.Order, err = by([]int{s.length})
+	c.Order, err = by(oneShard(s.length))
 	return c, err
 }
 

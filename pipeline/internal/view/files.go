@@ -65,12 +65,12 @@ func Files(path string, opts shards.Options, use Use) (_ *Set, err error) {
 }
 
 func (t *table) set() *Set {
-	return &Set{table: t, n: t.Len(), shards: t.Rows(), traits: traits{name: t.name}.with("%d rows", t.Len())}
+	return &Set{table: t, n: t.Len(), sizes: Sizes{t.Rows(), t.Units()}, traits: traits{name: t.name}.with("%d rows", t.Len())}
 }
 
 // Own returns a set of the program's own data.
 func Own(data Data) *Set {
-	return &Set{table: &table{own: data}, n: data.Len(), shards: []int{data.Len()}, traits: traits{name: "the data"}}
+	return &Set{table: &table{own: data}, n: data.Len(), sizes: oneShard(data.Len()), traits: traits{name: "the data"}}
 }
 
 func (t *table) read(ctx context.Context, step batch.Step) (*batch.Batch, error) {

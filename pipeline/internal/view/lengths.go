@@ -35,13 +35,13 @@ func (s *Set) group(strategy groups.Strategy, size int) (*Set, error) {
 	}
 	opts := tables[0].opts
 	plan, err := groups.Open(opts.Context, groups.Config{
-		Strategy: strategy, Size: size, Name: tables[0].name, Version: version, Shards: s.shards, Options: opts, Lengths: s.lengths,
+		Strategy: strategy, Size: size, Name: tables[0].name, Version: version, Shards: s.sizes.Shards, Options: opts, Lengths: s.lengths,
 		Stored: func() (func(int) (map[int]int, error), error) { return s.stored(strategy) },
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &Set{of: s, plan: plan, n: starts(plan.Groups)[len(plan.Groups)], shards: plan.Groups, traits: s.traits}, nil
+	return &Set{of: s, plan: plan, n: starts(plan.Groups)[len(plan.Groups)], sizes: Sizes{plan.Groups, plan.Units(s.sizes.Units)}, traits: s.traits}, nil
 }
 
 // stored returns the stored lengths if a plan should be made from them. A few large local shards are
@@ -52,7 +52,7 @@ func (s *Set) stored(strategy groups.Strategy) (counts func(shard int) (map[int]
 	advice := "to avoid that, pack first and select afterwards, or write the selected rows once"
 	if strategy == groups.Buckets {
 		advice = "pack can avoid that, and bucket can't"
-	} else if s.table != nil && (remote || s.n > many || s.n < large*len(s.shards)) {
+	} else if s.table != nil && (remote || s.n > many || s.n < large*len(s.sizes.Shards)) {
 		counts, err = t.lengths.StoredLengths(t.opts.Context, t.tokens)
 		advice = fmt.Sprintf("to avoid that, read an index from shardfeed index --lengths %q", t.tokens)
 	}

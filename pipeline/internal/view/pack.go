@@ -50,7 +50,7 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 		packed.plan.Close()
 		return nil, s.errorf("there are no tokens to pack: all %d rows are empty", s.Len())
 	}
-	tokens := starts(packed.plan.Tokens)[len(packed.shards)]
+	tokens := starts(packed.plan.Tokens)[len(packed.plan.Tokens)]
 	packed.traits = packed.with("packing to length %d by %s", p.Length, strategy).with("%d tokens in %d packed rows (%08x)", tokens, packed.n, packed.plan.Checksum())
 	packed.packing, packed.tokens = &p, float64(tokens)/float64(packed.n)
 	return packed, nil

@@ -25,15 +25,20 @@ func (s *Set) Pick(rows []int) *Set {
 	s = s.Fixed()
 	some := &Set{of: s, pick: func(i int) int { return rows[i] }, n: len(rows), traits: s.traits}
 	if !slices.IsSorted(rows) {
-		some.shards, some.sorted, some.scattered = []int{len(rows)}, false, "a selection that isn't ascending"
+		some.sizes, some.sorted, some.scattered = oneShard(len(rows)), false, "a selection that isn't ascending"
 		return some
 	}
-	before := 0
-	for _, end := range starts(s.shards)[1:] {
-		below, _ := slices.BinarySearch(rows, end)
-		some.shards, before = append(some.shards, below-before), below
-	}
+	some.sizes = Sizes{countIn(s.sizes.Shards, rows), countIn(s.sizes.Units, rows)}
 	return some
+}
+
+// countIn returns how many of the ascending rows lie in each shard.
+func countIn(shards, rows []int) (counts []int) {
+	for _, end := range starts(shards)[1:] {
+		n, _ := slices.BinarySearch(rows, end)
+		counts, rows = append(counts, n), rows[n:]
+	}
+	return counts
 }
 
 // Fixed returns a set that has the same samples in each epoch. If this one draws them, they are
@@ -43,12 +48,12 @@ func (s *Set) Fixed() *Set {
 		return s
 	}
 	order, _ := s.draw(sequential) // the operation has tried it
-	fixed := &Set{of: s, pick: order.Epoch(0, 0), n: s.length, shards: []int{s.length}, traits: s.traits}
+	fixed := &Set{of: s, pick: order.Epoch(0, 0), n: s.length, sizes: oneShard(s.length), traits: s.traits}
 	fixed.scattered = "an operation after weighted or mix"
 	return fixed
 }
 
-func sequential(shards []int) (sampler.Order, error) { return sampler.ByName("sequential", shards, 0) }
+func sequential(s Sizes) (sampler.Order, error) { return sampler.ByName("sequential", s.Shards, 0) }
 
 // fixedFor is Fixed with a warning.
 func (s *Set) fixedFor(operation string) *Set {

@@ -25,8 +25,8 @@ type Set struct {
 
 	source int // the part of the topmost set with parts that this one lies in, or -1
 
-	n      int
-	shards []int // the number of samples in each
+	n     int
+	sizes Sizes
 
 	// If draw is set, an epoch doesn't read each sample once: it draws length of them.
 	draw   func(Orderer) (sampler.Order, error)
@@ -35,6 +35,11 @@ type Set struct {
 
 	traits
 }
+
+// Sizes has the number of samples in each shard and in each unit: see shards.Table.Units.
+type Sizes struct{ Shards, Units []int }
+
+func oneShard(n int) Sizes { return Sizes{[]int{n}, []int{n}} }
 
 // traits pass from a set to those on top of it.
 type traits struct {
@@ -66,8 +71,8 @@ func (t traits) errorf(format string, args ...any) error {
 	return fmt.Errorf("pipeline: %s: %w", t.name, fmt.Errorf(format, args...))
 }
 
-// Orderer returns the user's order for shards with these numbers of samples.
-type Orderer func(shards []int) (sampler.Order, error)
+// Orderer returns the user's order for a set with these sizes.
+type Orderer func(Sizes) (sampler.Order, error)
 
 // Len returns the number of samples in an epoch.
 func (s *Set) Len() int {
@@ -82,7 +87,7 @@ func (s *Set) Order(by Orderer) (sampler.Order, error) {
 	if s.draw != nil {
 		return s.draw(by)
 	}
-	return by(s.shards)
+	return by(s.sizes)
 }
 
 // Scattered names an operation that makes a rank read from all shards, or is "".

@@ -20,7 +20,7 @@ func (s *Set) Weighted(weights []float64, length int) (*Set, error) {
 		return nil, s.errorf("%w", err)
 	}
 	s = s.fixedFor("weighted")
-	drawn := Set{of: s, pick: func(i int) int { return i }, n: s.n, shards: s.shards, traits: s.traits}
+	drawn := Set{of: s, pick: func(i int) int { return i }, n: s.n, sizes: s.sizes, traits: s.traits}
 	drawn.draw = func(Orderer) (sampler.Order, error) { return order, nil }
 	drawn.traits = drawn.with("row weights (%s)", digest(weights)).with("an epoch length of %d", length)
 	drawn.length, drawn.sorted, drawn.scattered = length, false, "weighted"

@@ -80,6 +80,7 @@ type division struct {
 	Groups format.Groups `json:"groups"`
 	Parts  []partInfo    `json:"parts"`
 	Shards []int         `json:"shards"` // the rows of each; they needn't end where parts end
+	Units  []int         `json:"units"`  // see shards.Table.Units
 	Bytes  int64         `json:"bytes"`  // of all columns, decoded
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/runs"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
@@ -186,6 +187,7 @@ func (s *scan) setShards(stretches []stretch) bool {
 			return false
 		}
 	}
+	s.about.Units = runs.Join(s.about.Shards, s.about.Shards, rows)
 	return true
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -27,6 +28,14 @@ func Categories(r mapped.Reader) map[string][]string {
 		return d.about.Categories
 	}
 	return nil
+}
+
+// Units implements shards.Table.Units.
+func Units(r mapped.Reader) []int {
+	if d := datasetOf(r); d != nil {
+		return slices.Clone(d.about.Units)
+	}
+	return r.Rows()
 }
 
 // datasetOf returns the data set behind a reader, or nil if it reads files in place.

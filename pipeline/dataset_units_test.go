@@ -1,0 +1,69 @@
+package pipeline_test
+
+import (
+	"bytes"
+	"compress/gzip"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func TestStreamingKeepsALargeFileOnOneRank(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it decodes files of more than one shard")
+	}
+	const rows = 140
+	var line bytes.Buffer
+	w := gzip.NewWriter(&line)
+	fmt.Fprintf(w, "{\"input_ids\": [1, 2], \"text\": %q}\n", strings.Repeat("a", 1<<20))
+	w.Close()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasSuffix(r.URL.Path, ".gz") {
+			http.NotFound(w, r)
+			return
+		}
+		http.ServeContent(w, r, "", time.Unix(1e9, 0), bytes.NewReader(bytes.Repeat(line.Bytes(), rows)))
+	}))
+	defer server.Close()
+	var warnings []string
+	url, index := server.URL+"/{a,b}.jsonl.gz", filepath.Join(t.TempDir(), "train.index")
+	opts := shards.Options{Cache: t.TempDir(), Warn: func(message string) { warnings = append(warnings, message) }}
+	if _, err := shards.WriteIndex(url, index, shards.IndexOptions{Options: opts}); err != nil {
+		t.Fatal(err)
+	}
+	opts.Columns = []string{"input_ids"}
+	files := pipeline.Files(url, opts)
+	for name, set := range map[string]pipeline.Dataset{
+		"files":  files,
+		"index":  pipeline.Files(index, opts),
+		"select": files.Select([]int{0, rows - 1, rows, 2*rows - 1}),
+		"pack":   pipeline.Concat(files.Pack(pipeline.Packing{Length: 2})),
+	} {
+		for seed := range uint64(6) {
+			p := openSet(t, set, pipeline.Config{World: 2, Order: "streaming", Seed: seed})
+			d, read := p.Sampler(), map[int]bool{}
+			for step := range d.Batches().Epoch(0, 0) {
+				read[2*step.Samples[0]/d.Order.Len()] = true
+			}
+			if p.Close(); len(read) != 1 {
+				t.Errorf("%s, seed %d: one of two ranks reads both files", name, seed)
+			}
+		}
+	}
+	t.Setenv("LOCAL_WORLD_SIZE", "2")
+	for world, want := range map[int]bool{4: false, 6: true} {
+		warnings = nil
+		openSet(t, files, pipeline.Config{World: world, Order: "streaming", Options: shards.Options{Warn: opts.Warn}}).Close()
+		if slices.ContainsFunc(warnings, func(w string) bool { return strings.Contains(w, "shardfeed convert") }) != want {
+			t.Errorf("%d machines and 2 files give the warnings %q", world/2, warnings)
+		}
+	}
+}
