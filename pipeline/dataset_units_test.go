@@ -59,9 +59,9 @@ func TestStreamingKeepsALargeFileOnOneRank(t *testing.T) {
 		}
 	}
 	t.Setenv("LOCAL_WORLD_SIZE", "2")
-	for world, want := range map[int]bool{4: false, 6: true} {
+	for world, want := range map[int]bool{4: false, 128: true} {
 		warnings = nil
-		openSet(t, files, pipeline.Config{World: world, Order: "streaming", Options: shards.Options{Warn: opts.Warn}}).Close()
+		openSet(t, pipeline.Files(index, opts), pipeline.Config{World: world, Order: "streaming", Options: shards.Options{Warn: opts.Warn}}).Close()
 		if slices.ContainsFunc(warnings, func(w string) bool { return strings.Contains(w, "shardfeed convert") }) != want {
 			t.Errorf("%d machines and 2 files give the warnings %q", world/2, warnings)
 		}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+
+	"github.com/shardfeed/shardfeed/shards"
 )
 
 // onceEach returns a function that passes each message to warn once. Several
@@ -43,12 +45,17 @@ func (p *Pipeline) warnOfOrder() {
 		if !t.Remote() {
 			continue
 		}
-		units := t.Units()
-		if remote += len(t.Rows()); name == "streaming" && len(units) < len(t.Rows()) && slices.Max(units) > t.Len()/machines {
-			c.Warn(fmt.Sprintf("%s: files of this format are downloaded whole, and the largest has more than one machine's share of the rows: if the ranks run on several machines, make smaller shards with shardfeed convert", t.File(0)))
+		if remote += len(t.Units()); name == "streaming" && t.Len() > 0 && tooCoarse(t, machines) {
+			c.Warn(fmt.Sprintf("%s: a file or row group is downloaded whole, and the largest has more than one machine's share of the rows: if the ranks run on several machines, make smaller shards with shardfeed convert", t.File(0)))
 		}
 	}
 	if remote > 1 && name != "streaming" {
 		c.Warn(fmt.Sprintf(`with the order %s, each machine downloads far more than its share of the %d shards: if the ranks run on several machines, use Config.Order="streaming"`, name, remote))
 	}
+}
+
+// tooCoarse reports whether a unit exceeds one machine's share by more than a small shard.
+func tooCoarse(t *shards.Table, machines int) bool {
+	excess := float64(slices.Max(t.Units()))/float64(t.Len()) - 1/float64(machines)
+	return excess*float64(t.Bytes()) > 128<<20
 }

@@ -69,8 +69,8 @@ func (t *Table) Bytes() (n int64) { return t.rows.Bytes() }
 // Rows returns the number of rows of each shard.
 func (t *Table) Rows() []int { return t.rows.Rows() }
 
-// Units is like Rows, but joins shards that can only be fetched together, such as those of a large
-// tar, CSV or JSON file. Pass it to sampler.Streaming.
+// Units is like Rows, but follows what can be fetched alone: it joins the shards of a large tar, CSV
+// or JSON file, and cuts a large array into slices. Pass it to sampler.Streaming.
 func (t *Table) Units() []int { return cache.Units(t.rows) }
 
 // Remote reports whether the files have to be downloaded.

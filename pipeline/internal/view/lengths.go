@@ -34,10 +34,14 @@ func (s *Set) group(strategy groups.Strategy, size int) (*Set, error) {
 		version += fmt.Sprintf(" %s %q", t.lengths.Version(), t.tokens)
 	}
 	opts := tables[0].opts
-	plan, err := groups.Open(opts.Context, groups.Config{
+	cfg := groups.Config{
 		Strategy: strategy, Size: size, Name: tables[0].name, Version: version, Shards: s.sizes.Shards, Options: opts, Lengths: s.lengths,
 		Stored: func() (func(int) (map[int]int, error), error) { return s.stored(strategy) },
-	})
+	}
+	if len(s.sizes.Units) > len(cfg.Shards) && len(tables) == 1 { // slices of arrays, whose rows have one length
+		cfg.Shards, cfg.Stored = s.sizes.Units, func() (func(int) (map[int]int, error), error) { return nil, nil }
+	}
+	plan, err := groups.Open(opts.Context, cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/runs"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -46,7 +45,9 @@ func newIndexed(ctx context.Context, path string, x *index.Index, opts Options) 
 	}
 	d.view = view
 	d.about.Groups, d.about.Shards, d.about.Bytes = x.Groups, view.Shards, sum(view.Parts.Bytes)
-	d.about.Units = runs.Join(view.Shards, view.Shards, view.Parts.Rows)
+	if d.about.Units = view.Units; view.Units == nil {
+		d.about.Units = view.Shards
+	}
 	d.divide()
 	d.salt = keyOf(d.family, fmt.Sprintf("%#v", x.Groups.Shared))
 	if x.Groups.All || x.Files.Beside > 0 { // it is unknown which files a part depends on

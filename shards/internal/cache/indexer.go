@@ -92,6 +92,8 @@ func (x *indexer) view(ctx context.Context, whole bool) (v index.View, err error
 	}
 	if x.Shards != nil {
 		v.Shards = x.Shards
+	} else if !slices.Equal(s.about.Units, v.Shards) {
+		v.Units = s.about.Units
 	}
 	return v, nil
 }

@@ -188,7 +188,22 @@ func (s *scan) setShards(stretches []stretch) bool {
 		}
 	}
 	s.about.Units = runs.Join(s.about.Shards, s.about.Shards, rows)
+	s.joinSlices(rows)
 	return true
+}
+
+// joinSlices leaves one shard for the slices of an array. rows has the rows of each member.
+func (s *scan) joinSlices(rows []int) {
+	var wholes []int
+	for i, n := range rows {
+		if !s.members[i].Continues {
+			wholes = append(wholes, 0)
+		}
+		wholes[len(wholes)-1] += n
+	}
+	if len(wholes) < len(rows) {
+		s.about.Shards = runs.Join(s.about.Shards, s.about.Shards, wholes)
+	}
 }
 
 func sum[T int | int64](all []T) (n T) {

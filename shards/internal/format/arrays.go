@@ -20,7 +20,10 @@ type array struct {
 	file    string
 	rows    int
 	swapped bool          // whether its byte order isn't this machine's
-	begin   int           // of the values in a file of numpy
+	begin   int           // of the values in the file
+	fortran bool          // whether they are stored column by column
+	plain   *File         // that file, if any range of rows can be read from it
+	first   int           // the row at which a slice begins
 	unit    time.Duration // of times
 	// fields are the columns if the items aren't numbers. Field then describes their bytes: its last
 	// dimension is the size of an item.
@@ -116,7 +119,7 @@ func sideBySide(arrays []array) (Part, error) {
 			for i, a := range arrays {
 				data := memory[i][:n*a.readBytes()]
 				if read, err := io.ReadFull(readers[i], data); err != nil {
-					return &RowError{a.file, done + read/a.RowBytes(), short(err)}
+					return &RowError{a.file, a.first + done + read/a.RowBytes(), short(err)}
 				}
 				rest = a.fill(rest, data, n)
 			}

@@ -108,6 +108,8 @@ type Part struct {
 	Name string
 	// Rows is the number of rows, or -1 if it is unknown before they are read.
 	Rows int
+	// Continues says that it has the next rows of the part before it, and belongs to the same shard.
+	Continues bool
 	// Bytes is about how much memory the rows take, or 0 if that is unknown.
 	Bytes int64
 	// Skipped is how many of Bytes belong to columns that Read skips: see Wanted.

@@ -99,7 +99,13 @@ func (f *Format) Divide(ctx context.Context, set Set) (g Groups, parts [][]Part,
 	case f == &idx:
 		g.Lists = set.withLabels(all)
 	}
-	return g, slices.Collect(slices.Chunk(all, 1)), nil
+	for _, p := range all {
+		if !p.Continues {
+			parts = append(parts, nil)
+		}
+		parts[len(parts)-1] = append(parts[len(parts)-1], p)
+	}
+	return g, parts, nil
 }
 
 // byKey groups the files whose names have the same key.

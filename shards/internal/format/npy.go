@@ -53,7 +53,10 @@ func openNPY(ctx context.Context, set *Set) (parts []Part, err error) {
 		f := &File{set.Files[i]}
 		var name string
 		keys[i], name = npyKey(f.Name)
-		arrays[i], err = npyArray(ctx, f.Name, name, f.Stream)
+		a := &arrays[i]
+		if *a, err = npyArray(ctx, f.Name, name, f.Stream); err == nil {
+			a.storedIn(f, a.begin+a.rows*a.RowBytes())
+		}
 		return err
 	})
 	if err != nil {
@@ -75,19 +78,19 @@ func openNPY(ctx context.Context, set *Set) (parts []Part, err error) {
 		if columns[key] == nil { // it was the key of a file before
 			continue
 		}
-		part, err := npyPart(ctx, columns[key], set.Wanted)
+		some, err := npyParts(ctx, set, columns[key])
 		if err != nil {
 			return nil, err
 		}
-		parts = append(parts, part)
+		parts = append(parts, some...)
 		columns[key] = nil
 	}
 	return parts, nil
 }
 
-// npyPart returns the part with some arrays. Those that can't be columns, or have other rows than
+// npyParts returns the parts with some arrays. Those that can't be columns, or have other rows than
 // the largest, get a fault, so that the others can be read.
-func npyPart(ctx context.Context, all []array, wanted Wanted) (Part, error) {
+func npyParts(ctx context.Context, set *Set, all []array) ([]Part, error) {
 	var read []array
 	var faulty []Column
 	refuse := func(a array, column, why string) {
@@ -121,21 +124,26 @@ func npyPart(ctx context.Context, all []array, wanted Wanted) (Part, error) {
 		}
 	}
 	if len(read) == 0 {
-		return Part{}, errors.New(faulty[0].Fault)
+		return nil, errors.New(faulty[0].Fault)
 	}
 	for i, a := range read {
-		read[i].skipped = !slices.ContainsFunc(a.columns(), func(c Column) bool { return wanted.Has(c.Name) })
+		read[i].skipped = !slices.ContainsFunc(a.columns(), func(c Column) bool { return set.Wanted.Has(c.Name) })
 	}
-	part, err := sideBySide(read)
-	part = part.withFaulty(faulty)
+	parts, err := set.sliced(read)
+	if err != nil {
+		return nil, err
+	}
+	for i, p := range parts {
+		parts[i] = p.withFaulty(faulty)
+	}
 	named := map[string]bool{}
-	for _, c := range part.Columns {
+	for _, c := range parts[0].Columns {
 		if named[c.Name] {
-			return part, fmt.Errorf("%s: two arrays or fields are called %q: rename one", part.Name, c.Name)
+			return nil, fmt.Errorf("%s: two arrays or fields are called %q: rename one", parts[0].Name, c.Name)
 		}
 		named[c.Name] = true
 	}
-	return part, err
+	return parts, nil
 }
 
 func openNPZ(ctx context.Context, in *File, opts Options) ([]Part, error) {
@@ -173,6 +181,5 @@ func openNPZ(ctx context.Context, in *File, opts Options) ([]Part, error) {
 	if len(columns) == 0 {
 		return nil, in.wrong(errors.New("it has no arrays"))
 	}
-	part, err := npyPart(ctx, columns, opts.Wanted)
-	return []Part{part}, err
+	return npyParts(ctx, &Set{Options: opts}, columns)
 }

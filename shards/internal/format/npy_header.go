@@ -87,7 +87,7 @@ func npyArray(ctx context.Context, file, name string, open func(context.Context)
 	if _, err := batch.NewLayout([]batch.Field{a.Field}, a.rows); err != nil {
 		return wrong(err)
 	}
-	a.begin = begin + size
+	a.begin, a.fortran = begin+size, h.fortran
 	a.open = func(ctx context.Context) (io.ReadCloser, error) {
 		in, err := open(ctx)
 		if err != nil {

@@ -98,7 +98,7 @@ func (f *tokenFile) measure(ctx context.Context, typ batch.Type) error {
 	return nil
 }
 
-// tokenParts returns a part for each file.
+// tokenParts returns the parts of all files.
 func tokenParts(ctx context.Context, set *Set, files []*tokenFile) ([]Part, error) {
 	if err := set.checkTokens(ctx, files); err != nil {
 		return nil, err
@@ -112,7 +112,7 @@ func tokenParts(ctx context.Context, set *Set, files []*tokenFile) ([]Part, erro
 		if files[i].row = row; set.Documents {
 			parts[i], err = files[i].documents(ctx, mark)
 		} else {
-			parts[i], err = files[i].rows()
+			parts[i], err = files[i].rows(set)
 		}
 		return err
 	})
@@ -130,14 +130,14 @@ func tokenParts(ctx context.Context, set *Set, files []*tokenFile) ([]Part, erro
 	return slices.Concat(parts...), nil
 }
 
-// rows returns a part whose rows have the same length.
-func (f *tokenFile) rows() ([]Part, error) {
+// rows returns parts whose rows have the same length.
+func (f *tokenFile) rows(set *Set) ([]Part, error) {
 	if f.count < f.row {
 		return nil, f.wrong(fmt.Errorf("it has %d tokens, fewer than a row of %d: choose shorter rows (Options.Tokens)", f.count, f.row))
 	}
 	rows := f.count / f.row
-	part, err := sideBySide([]array{{
-		Field: batch.Field{Name: "tokens", Type: f.typ, Shape: []int{f.row}}, file: f.Name, rows: rows, swapped: f.swapped,
+	a := array{
+		Field: batch.Field{Name: "tokens", Type: f.typ, Shape: []int{f.row}}, file: f.Name, rows: rows, swapped: f.swapped, begin: f.begin,
 		open: func(ctx context.Context) (io.ReadCloser, error) {
 			in, err := f.stream(ctx)
 			if err != nil {
@@ -145,8 +145,9 @@ func (f *tokenFile) rows() ([]Part, error) {
 			}
 			return &stream{io.LimitReader(in, int64(rows*f.row*f.typ.Size())), []func() error{in.Close}, nil}, nil
 		},
-	}})
-	return []Part{part}, err
+	}
+	a.storedIn(f.File, f.begin+f.count*f.typ.Size())
+	return set.sliced([]array{a})
 }
 
 // bigEndian says whether this machine has the other byte order than token files.

@@ -51,6 +51,7 @@ type View struct {
 	Columns []format.Stored `json:"columns"`
 	Plan    *format.Plan    `json:"plan,omitempty"`
 	Shards  []int           `json:"shards"`
+	Units   []int           `json:"units,omitempty"` // nil if they are the shards
 	Parts   Parts           `json:"parts"`
 }
 
@@ -95,7 +96,7 @@ func (v *View) check(groups int) error {
 		return errors.New("its lists of parts differ in length")
 	case !slices.IsSorted(p.Groups) || p.Groups[0] < 0 || p.Groups[n-1] >= groups:
 		return errors.New("a part has a group that isn't listed")
-	case total(p.Rows) < 0 || total(p.Bytes) < 0 || total(p.Rows) != total(v.Shards):
+	case total(p.Rows) < 0 || total(p.Bytes) < 0 || total(p.Rows) != total(v.Shards), v.Units != nil && total(v.Units) != total(v.Shards):
 		return errors.New("its counts don't add up")
 	}
 	fields := make([]batch.Field, len(v.Columns))

@@ -1,0 +1,78 @@
+package shards_test
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+type meteredResponse struct {
+	http.ResponseWriter
+	bytes *atomic.Int64
+}
+
+func (w meteredResponse) Write(b []byte) (int, error) {
+	w.bytes.Add(int64(len(b)))
+	return w.ResponseWriter.Write(b)
+}
+
+func TestLargeArraysAreFetchedInSlices(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it needs files of 64 MiB")
+	}
+	const rows, width = 16385, 1024
+	values := make([]uint32, rows*width)
+	for i := range values {
+		values[i] = uint32(i)
+	}
+	npy := func(fortran string, rows int) string {
+		header := fmt.Sprintf("{'descr': '<u4', 'fortran_order': %s, 'shape': (%d, %d), }", fortran, rows, width)
+		return fmt.Sprintf("\x93NUMPY\x01\x00\x76\x00%-117s\n%s", header, batch.Values("", values[:rows*width]).Data)
+	}
+	dir := putFiles(t, t.TempDir(), map[string]string{
+		"x_0.npy": npy("False", rows), "x_1.npy": npy("False", 3), "fortran.npy": npy("True", rows),
+		"x.bin": string(batch.Values("", values).Data) + "rest",
+	})
+	var fetched atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		http.FileServer(http.Dir(dir)).ServeHTTP(meteredResponse{w, &fetched}, r)
+	}))
+	defer server.Close()
+	for _, c := range []struct {
+		name          string
+		opts          shards.Options
+		shards, units []int // saved positions depend on both
+	}{
+		{"x_{0,1}.npy", shards.Options{}, []int{rows, 3}, []int{8192, 8193, 3}},
+		{"x.bin", shards.Options{TokenType: batch.Uint32}, []int{rows}, []int{8192, 8193}},
+		{"fortran.npy", shards.Options{}, []int{rows}, []int{rows}},
+	} {
+		url := server.URL + "/" + c.name
+		for _, path := range []string{url, writeIndex(t, url, filepath.Join(t.TempDir(), "index"), c.opts)} {
+			table := open(t, path, quietly(t, c.opts))
+			if !slices.Equal(table.Rows(), c.shards) || !slices.Equal(table.Units(), c.units) {
+				t.Errorf("%s: got the shards %v and the units %v", path, table.Rows(), table.Units())
+			} else if len(c.units) == 1 {
+				continue
+			}
+			for _, row := range []int{8192, rows - 1, 8191} {
+				fetched.Store(0)
+				b, err := table.Read(t.Context(), batch.Step{Samples: []int{row}})
+				if err != nil {
+					t.Fatal(err)
+				}
+				if got := batch.View[uint32](b.Layout.At(b.Slab, 0)); !slices.Equal(got, values[row*width:][:width]) || fetched.Load() > 33<<20 {
+					t.Errorf("%s: row %d begins with %d, and took %d bytes", path, row, got[0], fetched.Load())
+				}
+				b.Release()
+			}
+		}
+	}
+}
