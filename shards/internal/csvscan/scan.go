@@ -46,6 +46,10 @@ func (s *Scanner) Scan(text []byte, limit int) {
 		}
 		m := &s.marks[next]
 		delimiters, odd := m.separator|m.newline, uint64(0)
+		if delimiters|m.quote|m.cr|m.backslash|(q.closing|q.cr)>>63 == 0 { // the middle of a long field
+			s.delimiters, before = append(s.delimiters, 0), 0
+			continue
+		}
 		if m.quote|(q.inside|q.closing|q.cr)>>63 != 0 {
 			delimiters, odd = s.quoted(&q, m, before)
 		}

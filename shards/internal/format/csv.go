@@ -38,13 +38,13 @@ func isTable(head []byte) bool {
 	if len(head) < 4096 { // it is the whole file, and the last line may lack its end
 		head = ended(head)
 	}
-	if separator, all := separatorOf(head); all {
+	if separator, all := separatorOf(newCSVHead(head)); all {
 		return !bytes.Contains(head, []byte{separator, ' '}) // as in prose
 	}
 	if !bytes.Contains(head, newline) { // a wide matrix
 		head = ended(head[:bytes.LastIndexByte(head, ' ')+1])
 	}
-	columns, _ := findMatrix(head)
+	columns, _ := findMatrix(newCSVHead(head))
 	return columns > 0
 }
 
@@ -66,6 +66,7 @@ type csvFile struct {
 	*File
 	set     *csvSet
 	quoting atomic.Int32 // that a row behind the head has shown
+	layout  atomic.Pointer[csvLayout]
 	own     atomic.Pointer[csvFindings]
 }
 

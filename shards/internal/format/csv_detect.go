@@ -10,46 +10,6 @@ import (
 // they come last.
 const separators = "\t|;,"
 
-// headRow is one of the first rows of a file.
-type headRow struct {
-	fields [][]byte
-	at     int  // its offset in the text
-	gap    bool // whether an empty row is above it
-	quoted bool // whether all fields are quoted
-	filled int  // the number of fields that aren't blank
-	width  int  // the number of fields up to the last such one
-}
-
-// headRows are the first rows of a file that aren't empty.
-type headRows []headRow
-
-// rowsOf returns the first rows of a text.
-func rowsOf(head []byte, d dialect) (rows headRows) {
-	s, gap := splitter{dialect: d, raw: true}, false
-	for at := 0; len(rows) < 500; {
-		n := s.split(head[at:])
-		if n < 0 || s.stray && multiline(head[at:at+n]) { // a bare quote must not hide the next rows
-			s.quoting = bareQuotes
-			n, s.quoting = s.split(head[at:]), d.quoting
-		}
-		if n < 0 {
-			break
-		}
-		row := headRow{at: at, gap: gap, quoted: s.enclosed == len(s.fields)}
-		for i, field := range s.fields {
-			if len(bytes.TrimSpace(field)) > 0 {
-				row.filled, row.width = row.filled+1, i+1
-			}
-		}
-		if gap = row.filled == 0; !gap {
-			row.fields = slices.Clone(s.fields)
-			rows = append(rows, row)
-		}
-		at += n
-	}
-	return rows
-}
-
 // with returns the number of rows that have n fields.
 func (rows headRows) with(n int) (count int) {
 	for _, row := range rows {
@@ -62,13 +22,13 @@ func (rows headRows) with(n int) (count int) {
 
 // separatorOf returns the separator that gives the most lines as many fields as the
 // first one, and reports whether these are all. It returns 0 if the first line has one field.
-func separatorOf(head []byte) (best byte, all bool) {
+func separatorOf(head csvHead) (best byte, all bool) {
 	most := 0
 	for _, separator := range []byte(separators) {
-		if bytes.IndexByte(head, separator) < 0 {
+		if bytes.IndexByte(head.text, separator) < 0 {
 			continue
 		}
-		rows := rowsOf(head, dialect{separator: separator})
+		rows := head.rows(dialect{separator: separator})
 		if len(rows) == 0 || len(rows[0].fields) == 1 {
 			continue
 		}
@@ -81,13 +41,13 @@ func separatorOf(head []byte) (best byte, all bool) {
 
 // findTable returns the separator and the offset of a table that may be below a title. first
 // is the separator of the first line. If sure is true, no other is tried.
-func findTable(head []byte, first byte, sure bool) (separator byte, at int) {
+func findTable(head csvHead, first byte, sure bool) (separator byte, at int) {
 	separator, most := first, 0
 	for i, c := range append([]byte{first}, separators...) {
 		if c == 0 || i > 0 && (sure || c == first) {
 			continue
 		}
-		rows := rowsOf(head, dialect{separator: c, skipSpace: true})
+		rows := head.rows(dialect{separator: c, skipSpace: true})
 		k := rows.start(c)
 		if k == 0 && c == first && rows[:min(2, len(rows))].with(len(rows[0].fields)) == 2 {
 			break
@@ -242,8 +202,8 @@ func countUp(fields [][]byte) bool {
 
 // findMatrix finds numbers between spaces below any comments, as numpy.savetxt writes them. It
 // returns the number of columns, or 0, and the offset of their names or else of the first row.
-func findMatrix(head []byte) (columns, at int) {
-	rows := rowsOf(head, dialect{separator: ' ', quoting: bareQuotes})
+func findMatrix(head csvHead) (columns, at int) {
+	rows := head.rows(dialect{separator: ' ', quoting: bareQuotes})
 	k := slices.IndexFunc(rows, func(r headRow) bool { return string(r.fields[0]) != "#" })
 	if k < 0 {
 		return 0, 0
@@ -257,10 +217,10 @@ func findMatrix(head []byte) (columns, at int) {
 		}
 	}
 	switch {
-	case columns == 1 && !bytes.ContainsRune(head[rows[k].at:], 'e'): // an ordinary CSV file
+	case columns == 1 && !bytes.ContainsRune(head.text[rows[k].at:], 'e'): // an ordinary CSV file
 		return 0, 0
 	case k > 0 && len(rows[k-1].fields) == columns+1:
-		return columns, rows[k-1].at + bytes.IndexByte(head[rows[k-1].at:], '#') + 1
+		return columns, rows[k-1].at + bytes.IndexByte(head.text[rows[k-1].at:], '#') + 1
 	}
 	return columns, rows[k].at
 }
@@ -288,25 +248,25 @@ func spacing(head []byte, separator byte) (after, before bool) {
 }
 
 // detectQuoting returns the quoting that most rows show. whole says that head is all of the file.
-func detectQuoting(head []byte, d dialect, whole bool) quoting {
-	if bytes.IndexByte(head, '"') < 0 {
+func detectQuoting(head csvHead, d dialect, whole bool) quoting {
+	if bytes.IndexByte(head.text, '"') < 0 {
 		return unknownQuotes
 	}
-	rows := rowsOf(head, d)
+	rows := head.rows(d)
 	if len(rows) == 0 {
 		return unknownQuotes
 	}
 	s, votes := splitter{dialect: d, raw: true}, make([]int, bareQuotes+1)
-	for len(head) > 0 {
-		n := s.split(head)
+	for rest := head.text; len(rest) > 0; {
+		n := s.split(rest)
 		if n < 0 {
 			if whole {
-				votes[s.quotingOf(head, false, len(rows[0].fields))]++
+				votes[s.quotingOf(rest, false, len(rows[0].fields))]++
 			}
 			break
 		}
-		votes[s.quotingOf(head[:n], true, len(rows[0].fields))]++
-		head = head[n:]
+		votes[s.quotingOf(rest[:n], true, len(rows[0].fields))]++
+		rest = rest[n:]
 	}
 	votes[unknownQuotes] = 0
 	return quoting(slices.Index(votes, slices.Max(votes)))

@@ -60,30 +60,51 @@ func (t *table) findHeader(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if at := t.detectSeparator(head); at > 0 {
+	l := t.csv.layout.Load()
+	if l == nil || l.size != len(head) || t.csv.quoting.Load() != 0 {
+		l = t.detect(newCSVHead(head), whole)
+		t.csv.layout.Store(l)
+	}
+	t.dialect, t.words, t.numbers, t.quoteAll = l.dialect, l.words, l.numbers, l.quoteAll
+	if l.at > 0 {
 		line, title := t.lines.next, bytes.TrimSpace(head[:endOfLine(head)])
-		if t.drop(at); t.separator != ' ' {
+		if t.drop(l.at); t.separator != ' ' {
 			t.notes.add(line, "", "%.40q is skipped as a title or metadata, and the table starts in line %d: confirm that with skiprows=%d in the csv option, or keep all lines with header=0", title, t.lines.next, t.lines.next-1)
 		}
-		head = head[at:]
-	}
-	if t.skipSpace = t.opts.skipSpace; !t.opts.has("skipinitialspace") {
-		t.skipSpace, t.padded = spacing(head, t.separator)
-	}
-	if t.quoting = cmp.Or(t.opts.quoting, quoting(t.csv.quoting.Load())); t.quoting == unknownQuotes {
-		t.quoting = detectQuoting(head, t.dialect, whole)
 	}
 	if t.notation = t.opts.notation; t.separator != ';' {
 		t.notation.decimal = cmp.Or(t.notation.decimal, '.')
 	}
-	rows := rowsOf(head, t.dialect)
-	t.words, t.numbers = rows.aboveNumbers()
-	t.quoteAll = !slices.ContainsFunc(rows, func(r headRow) bool { return !r.quoted })
 	return nil
 }
 
+// csvLayout is what the head of a file shows. It serves each pass over the file.
+type csvLayout struct {
+	dialect
+	size, at       int // of the head, and the offset of the table there
+	words, numbers int
+	quoteAll       bool
+}
+
+func (t *table) detect(head csvHead, whole bool) *csvLayout {
+	l := &csvLayout{size: len(head.text), at: t.detectSeparator(head)}
+	if l.separator = t.separator; l.at > 0 {
+		head = newCSVHead(head.text[l.at:])
+	}
+	if l.skipSpace = t.opts.skipSpace; !t.opts.has("skipinitialspace") {
+		l.skipSpace, l.padded = spacing(head.text, l.separator)
+	}
+	if l.quoting = cmp.Or(t.opts.quoting, quoting(t.csv.quoting.Load())); l.quoting == unknownQuotes {
+		l.quoting = detectQuoting(head, l.dialect, whole)
+	}
+	rows := head.rows(l.dialect)
+	l.words, l.numbers = rows.aboveNumbers()
+	l.quoteAll = !slices.ContainsFunc(rows, func(r headRow) bool { return !r.quoted })
+	return l
+}
+
 // detectSeparator sets the separator if it is unknown, and returns the offset of the table.
-func (t *table) detectSeparator(head []byte) (at int) {
+func (t *table) detectSeparator(head csvHead) (at int) {
 	given := t.separator != 0
 	sure, placed := given, t.opts.has("header") || t.opts.has("skiprows") && len(t.opts.skipLines) == 0
 	if !given {

@@ -128,7 +128,7 @@ func (w *Writer) Write(columns []batch.Column, null []ipcfile.Null) error {
 		n := min(rows-done, w.recordLimit.rows-w.record.rows, w.shardLimit.rows-w.shard.rows)
 		if together {
 			n = rows
-		} else if w.ragged {
+		} else if w.ragged && (w.record.add(all).reaches(w.recordLimit) || w.shard.add(all).reaches(w.shardLimit)) {
 			n = 1 // any row may reach a limit in bytes
 		}
 		added := size{rows: n}
@@ -255,8 +255,8 @@ func checkRagged(c *batch.Column, item int) error {
 	if len(c.Offsets) != c.Rows+1 || c.Offsets[0] != 0 || int(c.Offsets[c.Rows])*item != len(c.Data) || !slices.IsSorted(c.Offsets) {
 		return fmt.Errorf("shards: column %s has wrong offsets: they must be %d numbers that increase from 0 to the number of items, which have %d bytes each", c.Name, c.Rows+1, item)
 	}
-	for i, begin := range c.Offsets[:c.Rows] {
-		if n := int(c.Offsets[i+1]-begin) * item; n > maxBytes {
+	for i := 0; i < c.Rows && len(c.Data) > maxBytes; i++ {
+		if n := int(c.Offsets[i+1]-c.Offsets[i]) * item; n > maxBytes {
 			return fmt.Errorf("shards: column %s: row %d has %d bytes: a row can have 1 GiB", c.Name, i, n)
 		}
 	}
