@@ -63,6 +63,34 @@ func checkBudget(t *testing.T, opts shards.Options) {
 	}
 }
 
+// The first steps fit, so the order isn't refused.
+func TestShuffleThatRefetchesWarns(t *testing.T) {
+	defer shards.SetSmall(0)()
+	var warned atomic.Bool
+	table := open(t, writeEqualParts(t, 24), shards.Options{Cache: t.TempDir(), CacheSize: 10 * partBytes, Warn: func(message string) {
+		warned.CompareAndSwap(false, strings.Contains(message, "reading is slow"))
+	}})
+	epoch := func(epoch, skip int) iter.Seq[batch.Step] {
+		return func(yield func(batch.Step) bool) {
+			for i := skip; i < 240 && yield(batch.Step{Epoch: epoch, Index: i, Samples: []int{i%24*partRows + i}}); i++ {
+			}
+		}
+	}
+	if err := table.Follow(epoch); err != nil {
+		t.Fatal(err)
+	}
+	for step := range epoch(0, 0) {
+		b, err := table.Read(t.Context(), step)
+		if err != nil {
+			t.Fatal(err)
+		}
+		b.Release()
+	}
+	if !warned.Load() {
+		t.Error("no warning")
+	}
+}
+
 // Tables take turns, as ranks do that wait for each other. Some are slower, or stand still.
 func TestOneBudgetForAll(t *testing.T) {
 	defer shards.SetSmall(0)()

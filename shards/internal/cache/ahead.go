@@ -36,7 +36,7 @@ func (p *pieces) follow(epoch func(epoch, skip int) iter.Seq[batch.Step], accoun
 	total, steps := p.workingSet(epoch(0, 0), piecesOf)
 	if budget := account.Budget(total); total > budget && p.whole.Load() == nil && !p.set.about.Counted {
 		return fmt.Errorf("shards: %s takes about %s when it is decoded, the cache has room for %s, and %d steps need %s of it: use a larger cache (SHARDFEED_CACHE_SIZE, or SHARDFEED_CACHE on another disk), or the order streaming, which reads a few of the %d shards at a time (streaming:N reads N on all ranks together)",
-			p.set.path, gigabytes(p.set.bytes()), gigabytes(max(0, budget)), steps, gigabytes(total), len(p.set.rows()))
+			p.set.path, gigabytes(p.set.bytes()), gigabytes(max(0, budget)), steps, gigabytes(total), len(p.set.about.Units))
 	}
 	once := true
 	for range epoch(1, 0) {
@@ -89,7 +89,7 @@ func (k *keeper) advance() {
 	}
 	if f.begun() && at.epoch != f.at.epoch {
 		// Computing the order twice slows down small rows, and the last epoch has probably left all open.
-		k.resting, k.dropped, k.victims = !k.dropped, false, nil
+		k.resting, k.dropped, k.victims = k.dropped == 0, 0, nil
 	}
 	if f.lag = lag; f.reach(at) {
 		k.early, k.victims = nil, nil

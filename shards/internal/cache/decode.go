@@ -22,26 +22,6 @@ import (
 // columnsFile has the types of the columns in a directory of decoded shards.
 const columnsFile = "columns.json"
 
-// decoded describes a directory of decoded shards.
-type decoded struct {
-	types []format.Column
-	rows  []int // of each shard
-	bytes int64
-}
-
-// readDecoded describes the shards that decode has written to dir.
-func readDecoded(dir string) (d decoded, err error) {
-	index, err := manifest.Read(dir)
-	if err != nil {
-		return d, err
-	}
-	for _, s := range index.Shards {
-		d.rows, d.bytes = append(d.rows, s.Rows), d.bytes+s.Bytes
-	}
-	d.types, err = readColumns(dir)
-	return d, err
-}
-
 // readColumns reads what writeColumns has written.
 func readColumns(dir string) (types []format.Column, err error) {
 	text, err := os.ReadFile(filepath.Join(dir, columnsFile))
@@ -67,7 +47,7 @@ func intact(dir string) bool {
 			return false
 		}
 	}
-	if _, err = readDecoded(dir); err == nil {
+	if _, err = readColumns(dir); err == nil {
 		_, err = readWarnings(dir)
 	}
 	return err == nil
@@ -287,7 +267,7 @@ func (d *decoder) convert(c, to format.Column) format.Column {
 	return format.Nulls(c.Name, c.Rows).As(known(to))
 }
 
-// writeColumns writes the types of the columns, for readDecoded.
+// writeColumns writes the types of the columns, for readColumns.
 func writeColumns(dir string, types []format.Column) error {
 	text, err := json.Marshal(format.Store(types))
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 )
 
 // advise returns an error with what to do if the disk is full.
@@ -77,8 +78,11 @@ func (d *dataset) explain(err error) error {
 	if null, ok := errors.AsType[*ipcfile.NullError](at.Err); ok && null.Row >= 0 {
 		var shard int
 		fmt.Sscanf(filepath.Base(at.File), "part-%d.arrow", &shard)
-		written, _ := readDecoded(d.partDir(i)) // it was just open
-		null.Row += sum(written.rows[:min(shard, len(written.rows))])
+		if written, err := manifest.Read(d.partDir(i)); err == nil {
+			for _, before := range written.Shards[:min(shard, len(written.Shards))] {
+				null.Row += before.Rows
+			}
+		}
 		name, null.Row = d.fileIn(i, null.Row)
 	}
 	at.File, at.Batch = name, -1

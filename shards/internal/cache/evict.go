@@ -16,7 +16,7 @@ import (
 // eviction is what the keeper knows about room.
 type eviction struct {
 	victims []need // open pieces, those first that are needed last
-	dropped bool   // whether a piece was closed in this epoch
+	dropped int    // how often a piece was closed in this epoch
 	over    bool   // whether the cache may exceed the budget
 	active  int    // other tables that take room
 
@@ -233,10 +233,10 @@ func (k *keeper) drop(i int, remove bool) bool {
 	_ = k.unmap(i) // nothing was written
 	k.parts.All[i].Table = nil
 	k.account.Release(k.set.partDir(i), bytes, remove)
-	k.dropped, k.resting = true, false
+	k.dropped, k.resting = k.dropped+1, false
 	k.early = slices.DeleteFunc(k.early, func(n need) bool { return n.piece == i })
 	k.future.lose(i)
-	if remove && k.future.reading(i) {
+	if remove && (k.future.reading(i) || k.future.begun() && k.dropped > 3*len(k.users)) {
 		k.warnSmall("reading is slow, since the cache has no room for the shards that this machine reads at the same time")
 	}
 	return true

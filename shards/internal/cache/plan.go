@@ -154,9 +154,9 @@ func (p planner) names() []string {
 
 // absent returns the names that are neither columns nor objects with columns.
 func (d *dataset) absent(names []string) []string {
-	columns, _ := readDecoded(d.columnsDir()) // load has checked them
+	columns, _ := readColumns(d.columnsDir()) // load has checked them
 	has := map[string]bool{}
-	for _, c := range columns.types {
+	for _, c := range columns {
 		for name := c.Name; name != ""; name = name[:max(0, strings.LastIndexByte(name, '.'))] {
 			has[name] = true
 		}

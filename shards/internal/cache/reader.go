@@ -26,14 +26,14 @@ func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mappe
 			account.Close()
 		}
 	}()
-	columns, err := readDecoded(d.columnsDir())
+	types, err := readColumns(d.columnsDir())
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
 	whole, err := d.openWhole(opts.Read)
 	over := false
 	if whole == nil && err == nil && eager && d.bytes() <= Small {
-		err = d.fill(ctx, account, columns.types)
+		err = d.fill(ctx, account, types)
 		if over = account.Reserve(nil, cachedir.Idle) > 0; err == nil && !over {
 			whole, err = d.openWhole(opts.Read)
 		}
@@ -58,7 +58,7 @@ func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mappe
 		ctx = context.WithoutCancel(ctx)
 	}
 	k := newKeeper(ctx, d, head, account)
-	k.types, k.opts, k.over = columns.types, opts.Read, over
+	k.types, k.opts, k.over = types, opts.Read, over
 	if whole != nil {
 		k.whole.Store(whole)
 		k.wholeBytes = whole.ShardBytes()
