@@ -17,7 +17,7 @@ import (
 
 // baselineFiles returns files that the fast path must accept. SHARDFEED_PHOTOS can name others,
 // with a pattern.
-func baselineFiles(t *testing.T) (*turbo, map[string][]byte) {
+func baselineFiles(t testing.TB) (*turbo, map[string][]byte) {
 	library, err := findTurbo()
 	if err != nil || !cpu.X86.HasAVX2 {
 		t.Skip("needs AVX2 and libjpeg-turbo")
@@ -77,4 +77,32 @@ func TestBaselineDamaged(t *testing.T) {
 			}
 		}
 	}
+}
+
+// An accepted file is one that libjpeg-turbo decodes, and a part has the pixels of the whole.
+func FuzzBaseline(f *testing.F) {
+	library, files := baselineFiles(f)
+	for _, file := range files {
+		f.Add(file, byte(len(file)), byte(9))
+	}
+	var used baseline.Decoder // it has the memory of earlier files
+	f.Fuzz(func(t *testing.T, file []byte, x, y byte) {
+		var fresh baseline.Decoder
+		if !used.Decode(file, image.Rect(0, 0, 1, 1)) {
+			return
+		}
+		size, _, _ := library.header(file)
+		if _, err := library.decode(make([]byte, 4*size.X*size.Y+1), file, size, false); err != nil {
+			t.Fatal("accepted, but libjpeg-turbo fails:", err)
+		}
+		part := image.Rect(int(x)%size.X, int(y)%size.Y, size.X, size.Y)
+		if !used.Decode(file, part) || !fresh.Decode(file, image.Rectangle{Max: size}) {
+			t.Fatal("only some parts are accepted")
+		}
+		for y := part.Min.Y; y < size.Y; y++ {
+			if !bytes.Equal(used.Line(part.Min.X, y, part.Dx()), fresh.Line(0, y, size.X)[4*part.Min.X:]) {
+				t.Fatalf("line %d of %v differs from that of the whole image", y, part)
+			}
+		}
+	})
 }
