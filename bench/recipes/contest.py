@@ -6,11 +6,14 @@ import importlib
 import importlib.metadata
 import sys
 from contextlib import ExitStack
+from math import inf
 from statistics import median
 from typing import Any
 
 from .recipe import CORES, Job, Recipe, Setting, System, Turn
 from .runner import Failure, Runner
+
+TRIALS = 3  # turns for each setting, since one may fall into a slow moment
 
 
 def say(text: str) -> None:
@@ -50,10 +53,13 @@ def enter(recipe: Recipe, system: System, job: Job, earlier: dict[str, Any], sta
     failed: dict[str, str] = {}
     best = next(iter(runners))
     if len(runners) > 1:
-        for name, runner in runners.items():
+        for name in list(runners) * TRIALS:
+            if name in failed:
+                continue
             try:
-                costs[name] = cost(take_turn(recipe, runner))
+                costs[name] = min(cost(take_turn(recipe, runners[name])), costs.get(name, inf))
             except Failure as failure:
+                costs.pop(name, None)
                 failed[name] = str(failure)
         if not costs:
             raise Failure(failed[best])

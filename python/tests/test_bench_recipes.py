@@ -28,7 +28,7 @@ def speeds(*values):
 def test_settings_pairs_and_failures(job):
     systems = [
         ours(speeds(10, 40, 30)),
-        System("peer", "numpy", speeds(1, 10, 10, 50), [{"factor": 1}, {"factor": 2}]),
+        System("peer", "numpy", speeds(1, 1, 1, 10, 10, 50), [{"factor": 1}, {"factor": 2}]),
         System("absent", "no such package", speeds()),
         System("dying", "numpy", lambda job: os._exit(1)),
     ]
@@ -39,6 +39,14 @@ def test_settings_pairs_and_failures(job):
     assert "| `train` | shardfeed | 1.01 |" in text
     assert "lacks absent: not installed" in text and "lacks dying: its process has died" in text
     assert contest.measure(recipe, job, 1, result)["rows"][0]["systems"][1]["values"] == [2]  # no turn went to a search
+
+
+def test_a_slow_turn_does_not_choose_the_setting(job):
+    def run(job, kind):
+        return speeds(*{"steady": (5, 5, 5, 5), "disturbed": (1, 9, 1, 9)}[kind])(job)
+
+    recipe = Recipe("train", "title", [System("peer", "numpy", run, [{"kind": "steady"}, {"kind": "disturbed"}])])
+    assert contest.measure(recipe, job, 1, {})["searches"]["peer"]["setting"] == "kind=disturbed"
 
 
 def test_a_hanging_system_is_ended(job, monkeypatch):
