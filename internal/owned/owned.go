@@ -12,17 +12,21 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"sync"
 )
 
 // Table matches the files of a shards.Writer.
 const Table = `part-\d{5,}\.arrow|index\.json|\.lengths`
 
 // Layout describes the files that shardfeed writes to a directory.
-type Layout struct{ paths *regexp.Regexp }
+type Layout struct{ paths func() *regexp.Regexp }
 
 // Match returns the layout whose relative paths match a regular expression. The
 // paths of subdirectories end in a slash, and must match, too.
-func Match(expr string) Layout { return Layout{regexp.MustCompile(`^(?:` + expr + `)$`)} }
+func Match(expr string) Layout {
+	// Compiling all layouts would delay the start of each process.
+	return Layout{sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(?:` + expr + `)$`) })}
+}
 
 // Contents lists the part of a directory that belongs to a Layout.
 type Contents struct {
@@ -42,9 +46,9 @@ func (l Layout) List(dir string) (c Contents) {
 		}
 		rel, _ := filepath.Rel(dir, path) // path is below dir
 		switch rel = filepath.ToSlash(rel); {
-		case e.IsDir() && (rel == "." || l.paths.MatchString(rel+"/")):
+		case e.IsDir() && (rel == "." || l.paths().MatchString(rel+"/")):
 			c.dirs = append(c.dirs, path)
-		case e.Type().IsRegular() && l.paths.MatchString(rel):
+		case e.Type().IsRegular() && l.paths().MatchString(rel):
 			if info, err := e.Info(); err == nil {
 				c.Files, c.Bytes = append(c.Files, path), c.Bytes+info.Size()
 			}
