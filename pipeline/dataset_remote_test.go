@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -30,6 +31,16 @@ func listAsS3(w http.ResponseWriter, dir, prefix string) {
 	}
 	fmt.Fprint(w, "</ListBucketResult>")
 }
+
+// A process reads the endpoint of S3 once, so repeated tests need the same server.
+var (
+	lastingHandler atomic.Value
+	lastingServer  = sync.OnceValue(func() *httptest.Server {
+		return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			lastingHandler.Load().(http.Handler).ServeHTTP(w, r)
+		}))
+	})
+)
 
 func TestPackedMixtureFetchesItsShare(t *testing.T) {
 	const files, world = 32, 4
@@ -52,7 +63,8 @@ func TestPackedMixtureFetchesItsShare(t *testing.T) {
 	}
 	var mu sync.Mutex
 	fetched := map[string]bool{}
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := lastingServer()
+	lastingHandler.Store(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if prefix := r.URL.Query().Get("prefix"); prefix != "" {
 			listAsS3(w, dir, prefix)
 			return
@@ -68,7 +80,6 @@ func TestPackedMixtureFetchesItsShare(t *testing.T) {
 		mu.Unlock()
 		http.FileServer(http.Dir(dir)).ServeHTTP(w, r)
 	}))
-	defer server.Close()
 	run := func(prefix, suffix, order string) (tokens [][]int, warnings []string) {
 		packed := func(name, strategy string) pipeline.Dataset {
 			return pipeline.Files(prefix+"/"+name+suffix, shards.Options{}).Pack(pipeline.Packing{Length: 16, Strategy: strategy})

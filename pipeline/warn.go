@@ -36,17 +36,17 @@ func (p *Pipeline) warnOfOrder() {
 		return
 	}
 	perMachine, _ := strconv.Atoi(os.Getenv("LOCAL_WORLD_SIZE"))
-	machines := c.World / max(1, perMachine) // or fewer
+	machines := 1 + (c.World-1)/max(1, perMachine) // or fewer
 	if machines < 2 || c.Sampler != nil || name == "sequential" {
 		return
 	}
 	remote := 0
-	for _, t := range p.set.Tables() {
+	for i, t := range p.set.Tables() {
 		if !t.Remote() {
 			continue
 		}
 		if remote += len(t.Units()); name == "streaming" && t.Len() > 0 && tooCoarse(t, machines) {
-			c.Warn(fmt.Sprintf("%s: a file or row group is downloaded whole, and the largest has more than one machine's share of the rows: if the ranks run on several machines, make smaller shards with shardfeed convert", t.File(0)))
+			c.Warn(fmt.Sprintf("source %d: a file or row group is downloaded whole, and the largest has more than one machine's share of the rows: if the ranks run on several machines, make smaller shards with shardfeed convert", i))
 		}
 	}
 	if remote > 1 && name != "streaming" {

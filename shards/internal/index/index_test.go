@@ -41,6 +41,7 @@ func TestDamageIsRefused(t *testing.T) {
 }
 
 var contradictions = [][2]string{
+	{`"shards":`, `"units": [1401], "shards":`},
 	{`"0.parquet"`, `"../0.parquet"`}, {`"0.parquet"`, `"/0.parquet"`}, {`"0.parquet"`, `"s3://other/0.parquet"`},
 	{`/train/`, `/../other/`}, {`bucket/train/`, `bucket`}, {`9120`, `-1`}, {`9120, `, ``}, {`[1, 1]`, `[1, 5]`},
 	{`[0, 0, 1]`, `[0, 0, 2]`}, {`[500, 500, 400]`, `[500]`}, {`4000`, `9223372036854775807`},
