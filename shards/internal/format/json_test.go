@@ -79,6 +79,8 @@ func nested(open string, n int) string { return strings.Repeat(open, n) + "}" }
 // encoding/json reads the same values.
 func FuzzJSON(f *testing.F) {
 	f.Add(`{"a":[1,-2.5e3,"x\n\u00e4\ud83d\ude00",null,true,{"b":[[],{}]}]}`)
+	f.Add(strings.Repeat("7", 309))
+	f.Add("[1e999]")
 	f.Fuzz(func(t *testing.T, text string) {
 		o := newObjects(NewRows("", nil))
 		o.text = []byte(text)
@@ -86,8 +88,7 @@ func FuzzJSON(f *testing.F) {
 		if err == nil {
 			err = o.end()
 		}
-		var want, value any
-		if json.Unmarshal([]byte(text), &want) != nil {
+		if !json.Valid([]byte(text)) {
 			if err == nil && !strings.Contains(text, "NaN") && !strings.Contains(text, "Infinity") {
 				t.Errorf("%q became %q", text, got)
 			}
@@ -99,7 +100,12 @@ func FuzzJSON(f *testing.F) {
 			}
 			return
 		}
-		if json.Unmarshal(got, &value) != nil || !reflect.DeepEqual(value, want) {
+		var want, value any
+		if json.Unmarshal([]byte(text), &want) != nil { // a number is beyond float64
+			if strings.Trim(text, "-0123456789") == "" && string(got) != text {
+				t.Errorf("the integer %q became %q", text, got)
+			}
+		} else if json.Unmarshal(got, &value) != nil || !reflect.DeepEqual(value, want) {
 			t.Errorf("%q became %q", text, got)
 		}
 	})
