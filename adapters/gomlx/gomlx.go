@@ -58,6 +58,7 @@ var types = map[batch.Type]dtypes.DType{
 	batch.Int8: dtypes.Int8, batch.Int16: dtypes.Int16, batch.Int32: dtypes.Int32, batch.Int64: dtypes.Int64,
 	batch.Uint8: dtypes.Uint8, batch.Uint16: dtypes.Uint16, batch.Uint32: dtypes.Uint32, batch.Uint64: dtypes.Uint64,
 	batch.Float16: dtypes.Float16, batch.Float32: dtypes.Float32, batch.Float64: dtypes.Float64,
+	batch.BFloat16: dtypes.BFloat16,
 }
 
 // copies copies columns to tensors, which GoMLX frees.
