@@ -66,4 +66,9 @@ func TestStreamingKeepsALargeFileOnOneRank(t *testing.T) {
 			t.Errorf("%d machines and 2 files give the warnings %q", world/2, warnings)
 		}
 	}
+	warnings, opts.Cache = nil, t.TempDir()
+	openSet(t, pipeline.Files(server.URL+"/a.jsonl.gz", opts), pipeline.Config{World: 4, Options: shards.Options{Warn: opts.Warn}}).Close()
+	if len(warnings) != 1 || !strings.Contains(warnings[0], "more than its share") {
+		t.Errorf("one large file in the default order gives the warnings %q", warnings)
+	}
 }

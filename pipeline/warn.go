@@ -45,7 +45,8 @@ func (p *Pipeline) warnOfOrder() {
 		if !t.Remote() {
 			continue
 		}
-		if remote += len(t.Units()); name == "streaming" && t.Len() > 0 && tooCoarse(t, machines) {
+		remote += max(len(t.Rows()), len(t.Units()))
+		if name == "streaming" && t.Len() > 0 && tooCoarse(t, machines) {
 			c.Warn(fmt.Sprintf("source %d: a file or row group is downloaded whole, and the largest has more than one machine's share of the rows: if the ranks run on several machines, make smaller shards with shardfeed convert", i))
 		}
 	}
