@@ -13,16 +13,6 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-type meteredResponse struct {
-	http.ResponseWriter
-	bytes *atomic.Int64
-}
-
-func (w meteredResponse) Write(b []byte) (int, error) {
-	w.bytes.Add(int64(len(b)))
-	return w.ResponseWriter.Write(b)
-}
-
 func TestLargeArraysAreFetchedInSlices(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it needs files of 64 MiB")
@@ -42,7 +32,7 @@ func TestLargeArraysAreFetchedInSlices(t *testing.T) {
 	})
 	var fetched atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		http.FileServer(http.Dir(dir)).ServeHTTP(meteredResponse{w, &fetched}, r)
+		http.FileServer(http.Dir(dir)).ServeHTTP(meteredWriter{w, &fetched}, r)
 	}))
 	defer server.Close()
 	for _, c := range []struct {
