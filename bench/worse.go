@@ -16,7 +16,7 @@ type Change struct {
 //
 // If both results have a ratio, Worse compares the ratios, because the machine
 // may have been faster or less busy before. A ratio to our own code also falls
-// if that code gets faster. Such a result is worse only if its value is, too.
+// if that code gets faster. Then both the ratio and the value must be worse.
 func Worse(before, after []Result) (worse []Change, compared int) {
 	earlier := map[Result]Result{}
 	for _, r := range before {
