@@ -25,33 +25,39 @@ const (
 	root   = "../../"
 )
 
-// The exported API has no incompatible change since the release, with and without build tags.
+// The exported API has no incompatible change since any release, with and without build tags.
 func TestAPI(t *testing.T) {
 	standard := newImporter(nil)
-	for name, tags := range map[string][]string{"default": nil, "tagged": {"cuda", "mpi"}} {
-		t.Run(name, func(t *testing.T) {
-			source, file := newImporter(standard, tags...), "testdata/api-"+name+".zip"
-			folders := publicFolders(t, source.context)
-			if *record {
-				writeAPI(t, file, source, folders)
-			}
-			before := readAPI(t, file)
-			var now []*types.Package
-			for _, old := range before {
-				current, err := source.Import(old.Path())
-				check(t, err)
-				now = append(now, current)
-			}
-			adoptAliases(before, before)
-			adoptAliases(now, before)
-			for i, old := range before {
-				for _, change := range apidiff.Changes(old, now[i]).Changes {
-					if !change.Compatible {
-						t.Errorf("%s: %s", old.Path(), change.Message)
-					}
+	forEachRelease(t, func(t *testing.T, r release) {
+		for name, tags := range map[string][]string{"default": nil, "tagged": {"cuda", "mpi"}} {
+			t.Run(name, func(t *testing.T) {
+				source := newImporter(standard, tags...)
+				file := r.path("api-" + name + ".zip")
+				folders := publicFolders(t, source.context)
+				if r.recording() {
+					writeAPI(t, file, source, folders)
 				}
+				compareAPI(t, readAPI(t, file), source)
+			})
+		}
+	})
+}
+
+func compareAPI(t *testing.T, before []*types.Package, source *importer) {
+	var now []*types.Package
+	for _, old := range before {
+		current, err := source.Import(old.Path())
+		check(t, err)
+		now = append(now, current)
+	}
+	adoptAliases(before, before)
+	adoptAliases(now, before)
+	for i, old := range before {
+		for _, change := range apidiff.Changes(old, now[i]).Changes {
+			if !change.Compatible {
+				t.Errorf("%s: %s", old.Path(), change.Message)
 			}
-		})
+		}
 	}
 }
 

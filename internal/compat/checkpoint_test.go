@@ -19,8 +19,10 @@ import (
 
 // A run resumes from a stored checkpoint with the same rows. Its losses show that the
 // weights and the optimizer's state were restored.
-func TestCheckpoint(t *testing.T) {
-	table, err := shards.Open("testdata/shards", shards.Options{Columns: []string{"image", "label"}})
+func TestCheckpoint(t *testing.T) { forEachRelease(t, testCheckpoint) }
+
+func testCheckpoint(t *testing.T, r release) {
+	table, err := shards.Open(r.path("shards"), shards.Options{Columns: []string{"image", "label"}})
 	check(t, err)
 	defer table.Close()
 	train := func(dir string, updates int) (steps, losses []string) {
@@ -48,18 +50,18 @@ func TestCheckpoint(t *testing.T) {
 		}).Wait())
 		return steps, losses
 	}
-	if *record {
-		train("testdata/checkpoint", 8)
+	if r.recording() {
+		train(r.path("checkpoint"), 8)
 	}
-	steps, losses := train(copyOf(t, "checkpoint"), 0)
-	same(t, "checkpoint-rows.txt", steps)
-	sameLosses(t, "checkpoint-losses.txt", losses)
+	steps, losses := train(r.copyOf(t, "checkpoint"), 0)
+	r.same(t, "checkpoint-rows.txt", steps)
+	r.sameLosses(t, "checkpoint-losses.txt", losses)
 }
 
 // sameLosses compares numbers with a fixture. Their last digits depend on the processor.
-func sameLosses(t *testing.T, name string, got []string) {
+func (r release) sameLosses(t *testing.T, name string, got []string) {
 	t.Helper()
-	want := released(t, name, got)
+	want := r.lines(t, name, got)
 	if !slices.EqualFunc(got, want, func(a, b string) bool {
 		x, errA := strconv.ParseFloat(a, 64)
 		y, errB := strconv.ParseFloat(b, 64)

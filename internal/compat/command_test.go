@@ -18,8 +18,10 @@ func TestCommand(t *testing.T) {
 	command := filepath.Join(t.TempDir(), "shardfeed.exe")
 	run(t, "go", "build", "-buildvcs=false", "-ldflags=-s", "-o", command, "../../cmd/shardfeed")
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
-	t.Run("flags", func(t *testing.T) { testFlags(t, command) })
-	t.Run("resume", func(t *testing.T) { testResume(t, command) })
+	forEachRelease(t, func(t *testing.T, r release) {
+		t.Run("flags", func(t *testing.T) { testFlags(t, r, command) })
+		t.Run("resume", func(t *testing.T) { testResume(t, r, command) })
+	})
 }
 
 // run returns the standard output of a program that must succeed.
@@ -43,9 +45,13 @@ var (
 )
 
 // Each released flag has the same name, shorthand, type and default. Flags may be added.
-func testFlags(t *testing.T, command string) {
+func testFlags(t *testing.T, r release, command string) {
 	var got []string
-	for _, name := range []string{"bench", "convert", "doctor", "inspect", "launch", "sample", "train", "verify"} {
+	names := []string{"bench", "convert", "doctor", "inspect", "launch", "sample", "train", "verify"}
+	if r != first {
+		names = append(names, "cache", "index")
+	}
+	for _, name := range names {
 		for _, m := range flagHelp.FindAllStringSubmatch(run(t, command, name, "--help"), -1) {
 			line := name + " " + m[2]
 			if value := flagDefault.FindStringSubmatch(strings.Join(strings.Fields(m[3]), " ")); value != nil && value[1] != "none" {
@@ -56,7 +62,7 @@ func testFlags(t *testing.T, command string) {
 			}
 		}
 	}
-	for _, want := range released(t, "flags.txt", got) {
+	for _, want := range r.lines(t, "flags.txt", got) {
 		if !slices.Contains(got, want) {
 			t.Errorf("a released flag was removed or changed: shardfeed %s", want)
 		}
@@ -68,13 +74,13 @@ func testFlags(t *testing.T, command string) {
 }
 
 // The command resumes from a checkpoint that its release wrote.
-func testResume(t *testing.T, command string) {
-	train := strings.Fields("train --data testdata/shards --device cpu --nproc 1 --order lanes --global-batch 4 --epochs 2 --lr 0.01 --keep 1 --json")
-	if *record {
-		run(t, command, append(train, "--checkpoint", "testdata/train", "--steps", "3", "--cache=")...) // options are stored
+func testResume(t *testing.T, r release, command string) {
+	train := strings.Fields("train --data " + r.path("shards") + " --device cpu --nproc 1 --order lanes --global-batch 4 --epochs 2 --lr 0.01 --keep 1 --json")
+	if r.recording() {
+		run(t, command, append(train, "--checkpoint", r.path("train"), "--steps", "3", "--cache=")...) // options are stored
 	}
 	var losses []string
-	for line := range strings.Lines(run(t, command, append(train, "--checkpoint", copyOf(t, "train"), "--resume")...)) {
+	for line := range strings.Lines(run(t, command, append(train, "--checkpoint", r.copyOf(t, "train"), "--resume")...)) {
 		var event struct {
 			Step *int
 			Loss float64
@@ -84,5 +90,5 @@ func testResume(t *testing.T, command string) {
 			losses = append(losses, fmt.Sprintf("%.6f", event.Loss))
 		}
 	}
-	sameLosses(t, "train-losses.txt", losses)
+	r.sameLosses(t, "train-losses.txt", losses)
 }

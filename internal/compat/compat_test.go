@@ -1,6 +1,6 @@
-// Package compat tests that programs and files made for the released version keep working.
+// Package compat tests that programs and files made for the released versions keep working.
 //
-// The tests use public interfaces only. The release wrote the files in testdata: see
+// The tests use public interfaces only. The releases wrote the files in testdata: see
 // testdata/record. If a test fails, change the code, not the files.
 package compat
 
@@ -12,7 +12,28 @@ import (
 	"testing"
 )
 
-var record = flag.Bool("record", false, "write the fixtures; only for testdata/record")
+var record = flag.String("record", "", "write the fixtures of this release; only for testdata/record")
+
+// release is a released commit, and the folder of its fixtures.
+type release struct{ commit, dir string }
+
+var (
+	first  = release{"082d2ce", "testdata"}
+	second = release{"462510b", "testdata/462510b"}
+)
+
+// forEachRelease runs a test for each release, or only for the one that is recorded.
+func forEachRelease(t *testing.T, test func(*testing.T, release)) {
+	for _, r := range []release{first, second} {
+		if *record == "" || r.recording() {
+			t.Run(r.commit, func(t *testing.T) { test(t, r) })
+		}
+	}
+}
+
+func (r release) recording() bool { return *record == r.commit }
+
+func (r release) path(name string) string { return filepath.Join(r.dir, name) }
 
 func check(t *testing.T, err error) {
 	t.Helper()
@@ -21,22 +42,21 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// released returns the lines of a fixture. With -record, it writes the current ones first.
-func released(t *testing.T, name string, current []string) []string {
+// lines returns the lines of a fixture. With -record, it writes the current ones first.
+func (r release) lines(t *testing.T, name string, current []string) []string {
 	t.Helper()
-	name = filepath.Join("testdata", name)
-	if *record {
-		check(t, os.WriteFile(name, []byte(strings.Join(current, "\n")+"\n"), 0o666))
+	if r.recording() {
+		check(t, os.WriteFile(r.path(name), []byte(strings.Join(current, "\n")+"\n"), 0o666))
 	}
-	text, err := os.ReadFile(name)
+	text, err := os.ReadFile(r.path(name))
 	check(t, err)
 	return strings.Split(strings.TrimSuffix(string(text), "\n"), "\n")
 }
 
 // same compares lines with a fixture.
-func same(t *testing.T, name string, got []string) {
+func (r release) same(t *testing.T, name string, got []string) {
 	t.Helper()
-	want := released(t, name, got)
+	want := r.lines(t, name, got)
 	if len(got) != len(want) {
 		t.Errorf("%s: %d lines, and the release has %d", name, len(got), len(want))
 	}
@@ -47,10 +67,10 @@ func same(t *testing.T, name string, got []string) {
 	}
 }
 
-// copyOf returns a copy of a folder in testdata, which the test may change.
-func copyOf(t *testing.T, name string) string {
+// copyOf returns a copy of a folder of fixtures, which the test may change.
+func (r release) copyOf(t *testing.T, name string) string {
 	t.Helper()
 	dir := t.TempDir()
-	check(t, os.CopyFS(dir, os.DirFS(filepath.Join("testdata", name))))
+	check(t, os.CopyFS(dir, os.DirFS(r.path(name))))
 	return dir
 }

@@ -39,7 +39,9 @@ func orders(t *testing.T) []sampler.Order {
 }
 
 // A saved cursor goes on with the same rows, on one rank and on two.
-func TestCursors(t *testing.T) {
+func TestCursors(t *testing.T) { forEachRelease(t, testCursors) }
+
+func testCursors(t *testing.T, r release) {
 	var runs []sampler.Distributed
 	var cursors []string
 	for _, order := range orders(t) {
@@ -54,7 +56,7 @@ func TestCursors(t *testing.T) {
 		}
 	}
 	var got []string
-	for i, text := range released(t, "cursors.jsonl", cursors) {
+	for i, text := range r.lines(t, "cursors.jsonl", cursors) {
 		var saved sampler.Cursor
 		check(t, json.Unmarshal([]byte(text), &saved))
 		d := runs[i]
@@ -76,5 +78,5 @@ func TestCursors(t *testing.T) {
 			}
 		}
 	}
-	same(t, "cursors.txt", got)
+	r.same(t, "cursors.txt", got)
 }

@@ -31,9 +31,11 @@ func writeShards(t *testing.T, dir string) {
 }
 
 // Stored shards pass verification, and have the same columns, boundaries and values.
-func TestShards(t *testing.T) {
-	const dir = "testdata/shards"
-	if *record {
+func TestShards(t *testing.T) { forEachRelease(t, testShards) }
+
+func testShards(t *testing.T, r release) {
+	dir := r.path("shards")
+	if r.recording() {
 		writeShards(t, dir)
 	}
 	_, err := shards.Verify(dir, nil, func(p shards.Problem) { t.Error(p) })
@@ -55,5 +57,5 @@ func TestShards(t *testing.T) {
 		b.Release()
 		got = append(got, line)
 	}
-	same(t, "shards.txt", got)
+	r.same(t, "shards.txt", got)
 }

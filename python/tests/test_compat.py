@@ -1,6 +1,6 @@
-"""Programs and states made for the released version keep working.
+"""Programs and states made for the released versions keep working.
 
-The tests use public interfaces only. The release wrote the fixtures: see
+The tests use public interfaces only. The releases wrote the fixtures: see
 internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
 """
 
@@ -10,6 +10,7 @@ import itertools
 import json
 import operator
 import pathlib
+import sys
 import tempfile
 
 import pytest
@@ -18,6 +19,7 @@ from compat_data import DATA
 import shardfeed
 
 FIXTURES = pathlib.Path(__file__).parents[2] / "internal/compat/testdata"
+RELEASES = {"082d2ce": FIXTURES, "462510b": FIXTURES / "462510b"}
 ORDERS = {
     "default": {},
     "sequential": {"shuffle": False},
@@ -27,13 +29,17 @@ ORDERS = {
 }
 
 
-def released(name):
-    return [json.loads(line) for line in (FIXTURES / f"python-{name}.jsonl").read_text().splitlines()]
+def released(name, release="082d2ce"):
+    return [json.loads(line) for line in (RELEASES[release] / f"python-{name}.jsonl").read_text().splitlines()]
 
 
-def stored(options):
-    """Return a Loader of the shards that the release wrote."""
-    return shardfeed.Loader(FIXTURES / "shards", as_="numpy", columns=["image"], **options)
+def record(name, release, cases):
+    (RELEASES[release] / f"python-{name}.jsonl").write_text("".join(json.dumps(case) + "\n" for case in cases))
+
+
+def stored(options, release="082d2ce"):
+    """Return a Loader of the shards that a release wrote."""
+    return shardfeed.Loader(RELEASES[release] / "shards", as_="numpy", columns=["image"], **options)
 
 
 def two_passes(loader, state):
@@ -86,22 +92,26 @@ def parameters(function):
     }
 
 
-def test_signatures():
-    for case in released("signatures"):
+@pytest.mark.parametrize("release", RELEASES)
+def test_signatures(release):
+    for case in released("signatures", release):
         now = parameters(operator.attrgetter(case["name"])(shardfeed))
         assert {name: now.pop(name, None) for name in case["parameters"]} == case["parameters"], case["name"]
         required = [name for name, (kind, _, default) in now.items() if default is None and not kind.startswith("VAR_")]
         assert not required, f"the new parameters of {case['name']} need defaults"
 
 
-def public_names():
-    loader = stored({})
+def public_names(release):
+    loader = stored({}, release)
     owners = {"Loader": dir(loader), "Batch": dir(next(iter(loader))), "shardfeed": shardfeed.__all__}
+    if release != "082d2ce":
+        owners |= {"Dataset": dir(loader.dataset), "Images": dir(shardfeed.Images()), "stats": list(loader.stats())}
     return [f"{owner}.{name}" for owner, names in owners.items() for name in names if not name.startswith("_")]
 
 
-def test_names():
-    assert set(released("names")) <= set(public_names())
+@pytest.mark.parametrize("release", RELEASES)
+def test_names(release):
+    assert set(released("names", release)) <= set(public_names(release))
 
 
 def record_states():
@@ -133,18 +143,19 @@ def record_boundaries():
 
 
 def record_signatures():
-    names = ["Loader", "Loader.__iter__", "Loader.__len__", "write"]
-    for owner in shardfeed.Loader, shardfeed.Batch:
-        methods = inspect.getmembers(owner, inspect.isfunction)
-        names += [f"{owner.__name__}.{name}" for name, _ in methods if not name.startswith("_")]
+    names = ["Loader.__iter__", "Loader.__len__"]
+    for owner in shardfeed.__all__:
+        if owner != "Batch":  # a dict has no signature
+            names.append(owner)
+        methods = inspect.getmembers(getattr(shardfeed, owner), inspect.isfunction)
+        names += [f"{owner}.{name}" for name, _ in methods if not name.startswith("_") or name == "__getitems__"]
     return [{"name": name, "parameters": parameters(operator.attrgetter(name)(shardfeed))} for name in names]
 
 
 if __name__ == "__main__":
-    for fixture, record in {
-        "states": record_states,
-        "boundaries": record_boundaries,
-        "signatures": record_signatures,
-        "names": public_names,
-    }.items():
-        (FIXTURES / f"python-{fixture}.jsonl").write_text("".join(json.dumps(case) + "\n" for case in record()))
+    release = sys.argv[1]
+    record("signatures", release, record_signatures())
+    record("names", release, public_names(release))
+    if release == "082d2ce":
+        record("states", release, record_states())
+        record("boundaries", release, record_boundaries())

@@ -1,0 +1,97 @@
+package index
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"reflect"
+	"testing"
+)
+
+// Readers ignore unknown fields, so a renamed one would be lost without an error. Each field of a
+// released index must be read.
+func TestReleasedFields(t *testing.T) {
+	files, _ := filepath.Glob("../../../internal/compat/testdata/*/indexes/*.index")
+	if len(files) == 0 {
+		t.Fatal("the released indexes are missing")
+	}
+	for _, file := range files {
+		x, err := ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		checkRead(t, filepath.Base(file), storedJSON(t, file), x)
+	}
+	var x Index
+	if err := json.Unmarshal([]byte(rareFields), &x); err != nil {
+		t.Fatal(err)
+	}
+	checkRead(t, "rare fields", []byte(rareFields), &x)
+}
+
+// rareFields has the released fields that those indexes lack. Some need the Hub, or large files.
+const rareFields = `{
+	"options": {"refs": true, "every_index": true},
+	"files": {"commit": "0a1b"},
+	"groups": {"shared": {"tar": {"images": {"jpg": true}, "raw": {"json": true}}}},
+	"flat": {"columns": [{"type": "uint8", "fault": "a", "note": "b"}], "units": [3], "plan": {"only": {"a": true}, "nulls": true}}
+}`
+
+// checkRead reports the values of an index's JSON that x lacks.
+func checkRead(t *testing.T, name string, text []byte, x *Index) {
+	again, err := json.Marshal(x)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var stored, read any
+	if err := errors.Join(json.Unmarshal(text, &stored), json.Unmarshal(again, &read)); err != nil {
+		t.Fatal(err)
+	}
+	checkKept(t, name, stored, read)
+}
+
+func storedJSON(t *testing.T, file string) []byte {
+	content, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, body, _ := bytes.Cut(content, []byte("\n"))
+	z, err := gzip.NewReader(bytes.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	z.Multistream(false) // the lengths follow
+	text, err := io.ReadAll(z)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return text
+}
+
+// checkKept reports the values of stored that read lacks. read may have more fields.
+func checkKept(t *testing.T, path string, stored, read any) {
+	switch stored := stored.(type) {
+	case map[string]any:
+		fields, _ := read.(map[string]any)
+		for name, value := range stored {
+			checkKept(t, path+" "+name, value, fields[name])
+		}
+	case []any:
+		elements, _ := read.([]any)
+		if len(elements) != len(stored) {
+			t.Errorf("%s: %d elements are stored, and %d are read", path, len(stored), len(elements))
+			return
+		}
+		for i := range stored {
+			checkKept(t, path, stored[i], elements[i])
+		}
+	default:
+		if !reflect.DeepEqual(stored, read) {
+			t.Errorf("%s: %v is stored, and %v is read", path, stored, read)
+		}
+	}
+}
