@@ -4,23 +4,24 @@ import (
 	"bytes"
 	"cmp"
 	"image"
+	"image/png"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
-	"golang.org/x/sys/cpu"
-
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/mutate"
 	"github.com/shardfeed/shardfeed/shards/images/internal/baseline"
 )
 
 // baselineFiles returns files that the fast path must accept. SHARDFEED_PHOTOS can name others,
 // with a pattern.
-func baselineFiles(t testing.TB) (*turbo, map[string][]byte) {
-	library, err := findTurbo()
-	if err != nil || !cpu.X86.HasAVX2 {
-		t.Skip("needs AVX2 and libjpeg-turbo")
+func baselineFiles(t testing.TB) map[string][]byte {
+	if !FastBaseline() {
+		t.Skip("needs AVX2")
 	}
 	names, err := filepath.Glob(cmp.Or(os.Getenv("SHARDFEED_PHOTOS"), "testdata/baseline/*.jpeg"))
 	if len(names) == 0 {
@@ -32,71 +33,187 @@ func baselineFiles(t testing.TB) (*turbo, map[string][]byte) {
 			t.Fatal(err)
 		}
 	}
-	return library, files
+	for _, name := range []string{"q50.410", "q50.411", "q50.440"} {
+		files[name] = read(t, "good/"+name+".jpeg")
+	}
+	maps.Copy(files, quirks(t))
+	return files
 }
 
-// Any part has exactly the pixels of libjpeg-turbo.
+// quirks returns files as some cameras and editors write them.
+func quirks(t testing.TB) map[string][]byte {
+	file := read(t, "baseline/420.q90.jpeg") // it has 20 units, and a restart marker after every two
+	gray := read(t, "baseline/gray.q90.jpeg")
+	frame := bytes.Index(file, []byte{0xff, 0xc0})
+	tables := bytes.Index(file, []byte{0xff, 0xc4})
+	interval := bytes.Index(file, []byte{0xff, 0xdd})
+	scan := bytes.Index(file, []byte{0xff, 0xda})
+	end := len(file) - 2
+	const afterJFIF = 20
+
+	fromZero := bytes.Clone(file)
+	for i := range 3 {
+		fromZero[frame+10+3*i] = byte(i)
+		fromZero[scan+5+2*i] = byte(i)
+	}
+	noRange := bytes.Clone(file)
+	noRange[scan+12] = 0
+	return map[string][]byte{
+		"padding at the end":   slices.Concat(file[:end], make([]byte, 30), file[end:]),
+		"restart at the end":   slices.Concat(file[:end], []byte{0xff, 0xd1}, file[end:]),
+		"fill bytes":           slices.Concat(file[:frame], []byte{0xff}, file[frame:end], []byte{0xff, 0xff}, file[end:]),
+		"no Huffman tables":    slices.Concat(file[:tables], file[interval:]),
+		"ids from 0, no JFIF":  slices.Concat(file[:2], fromZero[afterJFIF:]),
+		"no range in the scan": noRange,
+		"gray from Photoshop":  slices.Concat(gray[:2], []byte("\xff\xee\x00\x0eAdobe\x00\x64\x00\x00\x00\x00\x00"), gray[afterJFIF:]),
+	}
+}
+
+func needTurbo(t *testing.T) *turbo {
+	library, err := findTurbo()
+	if err != nil {
+		t.Skip(err)
+	}
+	return library
+}
+
+func reducedSize(size image.Point, reduced int) image.Point {
+	return size.Add(image.Pt(reduced-1, reduced-1)).Div(reduced)
+}
+
+// Any part has exactly the pixels of libjpeg-turbo, in each resolution.
 func TestBaseline(t *testing.T) {
-	library, files := baselineFiles(t)
+	library := needTurbo(t)
 	var fast baseline.Decoder
-	for name, file := range files {
-		size, _, _ := library.header(file)
-		want := make([]byte, 4*size.X*size.Y)
-		if _, err := library.decode(want, file, size, false); err != nil {
-			t.Fatal(name, err)
-		}
-		r, part := rand.New(rand.NewPCG(1, uint64(len(file)))), image.Rectangle{Max: size}
-		for range 50 {
-			if fast.Decode(file[:r.IntN(len(file))], part) || !fast.Decode(file, part) {
-				t.Fatalf("%s is declined, or accepted without its end", name)
+	for name, file := range baselineFiles(t) {
+		full, _, _ := library.header(file)
+		for _, reduced := range []int{1, 2, 4, 8} {
+			if reduced > 1 && min(full.X, full.Y) < 16 { // the library finds the factor from the size
+				continue
 			}
-			for y := part.Min.Y; y < part.Max.Y; y++ {
-				if got, want := fast.Line(part.Min.X, y, part.Dx()), want[4*(y*size.X+part.Min.X):][:4*part.Dx()]; !bytes.Equal(got, want) {
-					t.Fatalf("%s: line %d of %v is\n%v, want\n%v", name, y, part, got, want)
+			size := reducedSize(full, reduced)
+			want := make([]byte, 4*size.X*size.Y)
+			if _, err := library.decode(want, file, size, false); err != nil {
+				t.Fatal(name, err)
+			}
+			r, part := rand.New(rand.NewPCG(1, uint64(len(file)))), image.Rectangle{Max: size}
+			for range 50 {
+				if fast.Decode(file[:r.IntN(len(file))], part, reduced) || !fast.Decode(file, part, reduced) {
+					t.Fatalf("%s is declined, or accepted without its end", name)
 				}
+				for y := part.Min.Y; y < part.Max.Y; y++ {
+					if got, want := fast.Line(part.Min.X, y, part.Dx()), want[4*(y*size.X+part.Min.X):][:4*part.Dx()]; !bytes.Equal(got, want) {
+						t.Fatalf("%s, reduced by %d: line %d of %v is\n%v, want\n%v", name, reduced, y, part, got, want)
+					}
+				}
+				part = image.Rect(r.IntN(size.X), r.IntN(size.Y), r.IntN(size.X), r.IntN(size.Y))
+				part.Max = part.Max.Add(image.Pt(1, 1))
 			}
-			part = image.Rect(r.IntN(size.X), r.IntN(size.Y), r.IntN(size.X), r.IntN(size.Y))
-			part.Max = part.Max.Add(image.Pt(1, 1))
 		}
 	}
 }
 
-// Damage that libjpeg-turbo notices is declined, also if it lies outside the part.
+// Each recipe gives the same pixels with and without libjpeg-turbo.
+func TestSameWithoutLibrary(t *testing.T) {
+	needTurbo(t)
+	random := func(_, sample int) *rand.Rand { return rand.New(rand.NewPCG(1, uint64(sample))) }
+	recipes := map[string]Decoder{
+		"training":   {Width: 24, Height: 24, Crop: Random(random), Flip: random, Planar: true, Type: batch.Float32},
+		"evaluation": {Width: 14, Height: 14, Resize: 16},
+		"gray":       {Width: 9, Height: 9, Crop: Center(0), Mode: Gray},
+		"reduced":    {Width: 2, Height: 2, Crop: Center(0)},
+		"own size":   {},
+	}
+	const turned = "\xff\xe1\x00\x1eExif\x00\x00II*\x00\x08\x00\x00\x00\x01\x00\x12\x01\x03\x00\x01\x00\x00\x00\x06\x00\x00\x00"
+	var files [][]byte
+	for _, file := range baselineFiles(t) {
+		files = append(files, file, slices.Concat(file[:2], []byte(turned), file[2:]))
+	}
+	in, err := batch.From(batch.Step{Samples: make([]int, len(files))}, batch.Ragged("image", files))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, d := range recipes {
+		t.Run(name, func(t *testing.T) {
+			d.Column, d.Upright = "image", true
+			want, err := d.Batches(1)(t.Context(), in)
+			if err != nil {
+				t.Fatal(err)
+			}
+			withoutTurbo(t)
+			got, err := d.Batches(1)(t.Context(), in)
+			if err != nil || !bytes.Equal(got.Column("image").Data, want.Column("image").Data) {
+				t.Errorf("the pixels differ; error: %v", err)
+			}
+		})
+	}
+}
+
+// Without libjpeg-turbo, a photo has exactly Pillow's pixels. The standard library's would differ.
+func TestPillowWithoutLibrary(t *testing.T) {
+	if !FastBaseline() {
+		t.Skip("needs AVX2")
+	}
+	withoutTurbo(t)
+	for _, name := range []string{"gray", "q50.410", "q50.411", "q50.420", "q50.422", "q50.440", "q50.444"} {
+		want, err := png.Decode(bytes.NewReader(read(t, "pillow/"+name+",99,70,150,103,51,33.png")))
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := image.NewRGBA(want.Bounds())
+		d := Decoder{Width: 51, Height: 33, Crop: only(image.Rect(99, 70, 150, 103)), Mode: RGBA}
+		err = d.Decode(got.Pix, read(t, "good/"+name+".jpeg"), 0, 0)
+		if err != nil || !bytes.Equal(got.Pix, want.(*image.RGBA).Pix) {
+			t.Errorf("%s: the pixels differ; error: %v", name, err)
+		}
+	}
+}
+
+// Damage that is an error with libjpeg-turbo is declined, also if it lies outside the part.
 func TestBaselineDamaged(t *testing.T) {
-	library, files := baselineFiles(t)
-	var fast baseline.Decoder
-	for name, good := range files {
-		const version = 11 // of JFIF, which only gives a warning
+	library := needTurbo(t)
+	var c codec
+	for name, good := range baselineFiles(t) {
+		if name == "no Huffman tables" { // after a warning of the library, only the fast path can read it
+			continue
+		}
 		for what, file := range mutate.Copies(good, 1, 150) {
-			if !fast.Decode(file, image.Rect(0, 0, 1, 1)) || file[version] != good[version] {
+			if !c.fast.Decode(file, image.Rect(0, 0, 1, 1), 1) {
 				continue
 			}
 			size, _, _ := library.header(file)
-			if warned, err := library.decode(make([]byte, 4*size.X*size.Y+1), file, size, false); warned || err != nil {
-				t.Errorf("%s, %s: accepted, but libjpeg-turbo warns or fails: %v", name, what, err)
+			if _, err := c.decodeTurbo(source{file: file, size: size, turbo: library}, 1); err != nil {
+				t.Errorf("%s, %s: accepted, but it fails with libjpeg-turbo: %v", name, what, err)
 			}
 		}
 	}
 }
 
-// An accepted file is one that libjpeg-turbo decodes, and a part has the pixels of the whole.
+// A part has the pixels of the whole. If libjpeg-turbo is installed, it decodes each accepted file.
 func FuzzBaseline(f *testing.F) {
-	library, files := baselineFiles(f)
-	for _, file := range files {
-		f.Add(file, byte(len(file)), byte(9))
+	for _, file := range baselineFiles(f) {
+		f.Add(file, byte(len(file)), byte(9), byte(len(file)/2))
 	}
 	var used baseline.Decoder // it has the memory of earlier files
-	f.Fuzz(func(t *testing.T, file []byte, x, y byte) {
+	f.Fuzz(func(t *testing.T, file []byte, x, y, scale byte) {
 		var fresh baseline.Decoder
-		if !used.Decode(file, image.Rect(0, 0, 1, 1)) {
+		reduced := 1 << (scale % 4)
+		if !used.Decode(file, image.Rect(0, 0, 1, 1), reduced) {
 			return
 		}
-		size, _, _ := library.header(file)
-		if _, err := library.decode(make([]byte, 4*size.X*size.Y+1), file, size, false); err != nil {
+		s, err := open(file)
+		if err == nil && s.turbo != nil {
+			_, err = s.turbo.decode(make([]byte, 4*s.size.X*s.size.Y+1), file, s.size, false)
+		}
+		if err != nil && s.turbo != nil {
 			t.Fatal("accepted, but libjpeg-turbo fails:", err)
 		}
+		if err != nil { // the standard library refuses a few rare headers
+			return
+		}
+		size := reducedSize(s.size, reduced)
 		part := image.Rect(int(x)%size.X, int(y)%size.Y, size.X, size.Y)
-		if !used.Decode(file, part) || !fresh.Decode(file, image.Rectangle{Max: size}) {
+		if !used.Decode(file, part, reduced) || !fresh.Decode(file, image.Rectangle{Max: size}, reduced) {
 			t.Fatal("only some parts are accepted")
 		}
 		for y := part.Min.Y; y < size.Y; y++ {

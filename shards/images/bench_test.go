@@ -57,7 +57,7 @@ func BenchmarkDecode(b *testing.B) {
 		}
 		benchmarkDecode(b)
 	})
-	b.Run("standard", func(b *testing.B) {
+	b.Run("without", func(b *testing.B) {
 		withoutTurbo(b)
 		benchmarkDecode(b)
 	})

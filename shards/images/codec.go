@@ -27,7 +27,7 @@ func (c *codec) decode(dst []byte, s source, part image.Rectangle, to target) er
 	}
 	stored, small := s.turn.storedPart(part, s.size), s.turn.storedTarget(to)
 	reduced := s.reduction(stored, small)
-	m, read, err := c.pixels(s, small.sources(stored, reduced), reduced, to.mode == RGBA)
+	m, read, reduced, err := c.pixels(s, small.sources(stored, reduced), reduced, to.mode == RGBA)
 	if err != nil {
 		return err
 	}
@@ -51,21 +51,28 @@ func (c *codec) decode(dst []byte, s source, part image.Rectangle, to target) er
 	return nil
 }
 
-// pixels decodes a file, smaller by the factor reduced. read is valid inside used, and its alpha
-// only if that is asked for. m may be nil for a JPEG file.
-func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) (m image.Image, read readLine, err error) {
+// pixels decodes a file, smaller by the factor reduced, or else by 1. It returns that factor. read is
+// valid inside used, and its alpha only if that is asked for. m may be nil for a JPEG file.
+func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) (m image.Image, read readLine, factor int, err error) {
+	if s.format == jpegFormat && c.fast.Decode(s.file, used, reduced) {
+		return nil, c.fastLine, reduced, nil
+	}
 	if s.turbo != nil {
-		if reduced == 1 && c.fast.Decode(s.file, used) {
-			return nil, func(line []byte, x, y int) []byte { return c.fast.Line(x, y, len(line)/4) }, nil
-		}
 		read, err = c.decodeTurbo(s, reduced)
-		return nil, read, err
+		return nil, read, reduced, err
 	}
 	if m, err = s.format.decode(s.file); err != nil {
-		return nil, nil, err
+		return nil, nil, 1, err
 	}
 	if read, err = c.lines(m); err == nil && alpha && strings.HasSuffix(s.magic, "WEBP") {
 		read, err = webpAlpha(s.file, read)
 	}
-	return m, read, err
+	return m, read, 1, err
 }
+
+// fastLine is the readLine of a baseline JPEG file.
+func (c *codec) fastLine(line []byte, x, y int) []byte { return c.fast.Line(x, y, len(line)/4) }
+
+// FastBaseline reports whether the package's own decoder for baseline JPEG files runs on this
+// processor. It needs x86-64 with AVX2, and no library.
+func FastBaseline() bool { return baseline.Available() }

@@ -4,14 +4,15 @@
 // Wrap the function that reads batches of files in [Decoder.Fetch]. The result
 // returns batches of images for training: cropped, scaled to one size, flipped and normalized.
 //
-// libjpeg-turbo decodes JPEG files if it is installed (Debian package libturbojpeg0).
+// On x86-64 with AVX2, the package's own decoder reads baseline JPEG files, which most photos
+// are: see [FastBaseline]. It gives the pixels of libjpeg-turbo, but computes only the crop.
+// libjpeg-turbo decodes all other JPEG files if it is installed (Debian package libturbojpeg0).
 // It is found when the program runs. Otherwise the standard library decodes them,
-// several times more slowly. [Library] tells which it is. With libjpeg-turbo and AVX2,
-// ordinary JPEG files take a faster path that computes the same pixels, but only for the crop.
+// several times more slowly. [Library] tells which it is.
 //
 // By default, the pixels are the same as those of Image.open(file).convert("RGB") in Pillow. With
 // the standard library, values differ by up to 3 of 255, because it rounds
-// differently. If images become at least 20 times smaller, libjpeg-turbo decodes them
+// differently. If JPEG images become at least 20 times smaller, they may be decoded
 // in a lower resolution, and values differ by up to 2. Gray images get three equal
 // channels. Alpha and color profiles are ignored, and so is the orientation in EXIF
 // unless Upright is set or it is a TIFF file. In gray images of 16 bits, values above 255

@@ -34,7 +34,7 @@ func only(part image.Rectangle) Crop {
 	return func(_, _ int, _, _ image.Point) image.Rectangle { return part }
 }
 
-// withoutTurbo makes the standard library decode JPEG files.
+// withoutTurbo hides libjpeg-turbo.
 func withoutTurbo(tb testing.TB) {
 	found := findTurbo
 	tb.Cleanup(func() { findTurbo = found })

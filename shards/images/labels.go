@@ -42,7 +42,7 @@ func (c *codec) decodeLabels(dst []byte, s source, part image.Rectangle, to targ
 
 // labels decodes a mask, and returns a function that reads a pixel.
 func (c *codec) labels(s source) (func(image.Point) int64, error) {
-	m, read, err := c.pixels(s, image.Rectangle{Max: s.size}, 1, false)
+	m, read, _, err := c.pixels(s, image.Rectangle{Max: s.size}, 1, false)
 	if err != nil {
 		return nil, err
 	}

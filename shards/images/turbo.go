@@ -21,9 +21,9 @@ type turbo struct {
 // findTurbo loads libjpeg-turbo when it is called first. Tests replace it.
 var findTurbo = sync.OnceValues(loadTurbo)
 
-// Library returns the file name of the library that decodes JPEG files. If
-// libjpeg-turbo can't be loaded, the error says what to install. The standard library
-// decodes them then.
+// Library returns the file name of the library that decodes the JPEG files that
+// [FastBaseline] doesn't cover. If libjpeg-turbo can't be loaded, the error says what to
+// install. The standard library decodes them then.
 func Library() (string, error) {
 	t, err := findTurbo()
 	if err != nil {
@@ -32,12 +32,12 @@ func Library() (string, error) {
 	return t.name, nil
 }
 
-// reduction returns the factor by which libjpeg-turbo reduces an image while decoding
-// it: 1, 2, 4 or 8. That saves time, but is less accurate than Pillow's scaling. If 10
+// reduction returns the factor by which a JPEG image may be reduced while it is
+// decoded: 1, 2, 4 or 8. That saves time, but is less accurate than Pillow's scaling. If 10
 // pixels are left for each pixel of the result, values differ by up to 2 of 255. With 5
 // it would be up to 8 in sharp images.
 func (s source) reduction(part image.Rectangle, to target) int {
-	if s.turbo == nil || to.scaled.X > 0 || to.interpolation == Bicubic || to.interpolation == Nearest {
+	if s.format != jpegFormat || to.scaled.X > 0 || to.interpolation == Bicubic || to.interpolation == Nearest {
 		return 1
 	}
 	factor := 1

@@ -2,6 +2,7 @@ package baseline
 
 import (
 	"image"
+	"math/bits"
 	"slices"
 
 	"golang.org/x/sys/cpu"
@@ -14,6 +15,7 @@ const margin = 32
 type plane struct {
 	samples []byte
 	stride  int
+	side    int         // of a block, in samples
 	unit    image.Point // in samples
 	corner  image.Point // the first sample
 }
@@ -29,9 +31,11 @@ type Decoder struct {
 	scan     scan
 	planes   [3]plane
 	gray     bool
-	sampling image.Point
+	sampling image.Point // the pixels that share a chroma sample
+	smooth   bool        // whether chroma is interpolated, or else repeated
 	chroma   image.Point // the size of the chroma planes of the whole image
 	line     []byte
+	cb, cr   []byte // a line with a sample for each pixel
 }
 
 // buffers are allocated on their own, which aligns them for vectors.
@@ -40,18 +44,23 @@ type buffers struct {
 	quant           [3]pair
 }
 
-// Decode decodes a part of an image, and reports whether it could. It keeps no reference to file.
-func (d *Decoder) Decode(file []byte, part image.Rectangle) bool {
+// Available reports whether the processor has the instructions that a Decoder needs.
+func Available() bool { return cpu.X86.HasAVX2 && cpu.X86.HasBMI2 }
+
+// Decode decodes a part of an image, and reports whether it could. The image is first made smaller by
+// the factor reduced, which is 1, 2, 4 or 8. Decode keeps no reference to file.
+func (d *Decoder) Decode(file []byte, part image.Rectangle, reduced int) bool {
 	var h header
 	rest, ok := h.parse(file)
 	defer func() { d.scan.rest = nil }()
-	if !ok || !cpu.X86.HasAVX2 || !cpu.X86.HasBMI2 || part.Empty() || !part.In(image.Rectangle{Max: h.size}) || !d.scan.begin(&h, rest) {
+	whole := covering(image.Rectangle{Max: h.size}, image.Pt(reduced, reduced))
+	if !ok || !Available() || part.Empty() || !part.In(whole) || !d.scan.begin(&h, rest) {
 		return false
 	}
-	unit := h.sampling.Mul(8)
-	all := covering(image.Rectangle{Max: h.size}, unit)
+	unit := h.blocks[0].Mul(8 / reduced)
+	all := covering(whole, unit)
 	used := covering(part.Inset(-1), unit).Intersect(all) // chroma is interpolated from neighbors
-	d.prepare(&h, used)
+	d.prepare(&h, used, reduced)
 	for y := range all.Max.Y {
 		for x := range all.Max.X {
 			inside, half, to := image.Pt(x, y).In(used), (x-used.Min.X)&1, &d.buffers.skipped
@@ -69,7 +78,7 @@ func (d *Decoder) Decode(file []byte, part image.Rectangle) bool {
 	for i := 1; i < h.components(); i++ {
 		d.planes[i].repeatEdges(used.Min.X == 0, used.Max.X == all.Max.X, d.chroma.X)
 	}
-	return d.scan.endsWith(eoi)
+	return d.scan.endsImage()
 }
 
 // covering returns the cells of a grid that a rectangle touches.
@@ -78,23 +87,36 @@ func covering(r image.Rectangle, cell image.Point) image.Rectangle {
 }
 
 // prepare makes room for the used units.
-func (d *Decoder) prepare(h *header, used image.Rectangle) {
+func (d *Decoder) prepare(h *header, used image.Rectangle, reduced int) {
 	if d.buffers == nil {
 		d.buffers = new(buffers)
 	}
 	clear(d.buffers.blocks[:])
-	d.gray, d.sampling, d.chroma = h.components() == 1, h.sampling, covering(image.Rectangle{Max: h.size}, h.sampling).Max
 	for i := range h.components() {
 		p, quant := &d.planes[i], &d.buffers.quant[i]
-		if p.unit = image.Pt(8, 8); i == 0 {
-			p.unit = h.sampling.Mul(8)
-		}
+		p.side = blockSide(h.blocks[0], h.blocks[i], reduced)
+		p.unit = h.blocks[i].Mul(p.side)
 		p.corner, p.stride = image.Pt(used.Min.X*p.unit.X, used.Min.Y*p.unit.Y), used.Dx()*p.unit.X+2*margin
 		p.samples = resized(p.samples, p.stride*used.Dy()*p.unit.Y)
 		for k, q := range h.quant[h.frame[3*i+2]] {
 			quant[places[k]], quant[places[k]+8] = int16(q), int16(q)
 		}
 	}
+	d.gray = h.components() == 1
+	if d.gray {
+		return
+	}
+	luma, chroma := d.planes[0].unit, d.planes[1].unit
+	d.sampling = image.Pt(luma.X/chroma.X, luma.Y/chroma.Y)
+	d.chroma = covering(image.Rectangle{Max: h.size}, d.sampling.Mul(reduced)).Max
+	// These are the cases in which libjpeg-turbo interpolates.
+	d.smooth = reduced < 8 && d.sampling.Y <= 2 && (d.sampling.X == 1 || d.sampling.X == 2 && d.chroma.X > 2)
+}
+
+// blockSide returns the width and height to which the blocks of a component are transformed. As in
+// libjpeg-turbo, chroma that is subsampled in both directions is reduced less than luma.
+func blockSide(luma, blocks image.Point, reduced int) int {
+	return min(8, 8/reduced*min(luma.X/blocks.X, luma.Y/blocks.Y))
 }
 
 // transform computes the samples of the unit (x, y) and the next, which may lie in the margin.
@@ -103,9 +125,15 @@ func (d *Decoder) transform(components, x, y int) {
 	for i := range components {
 		p := &d.planes[i]
 		samples := p.from(x*p.unit.X, y*p.unit.Y)
-		for top := 0; top < p.unit.Y; top += 8 {
-			for left := 0; left < p.unit.X; left += 8 {
-				idct(samples[top*p.stride+left:][:7*p.stride+p.unit.X+8], p.unit.X, p.stride, &blocks[0], &d.buffers.quant[i], idctWeights)
+		quant := &d.buffers.quant[i]
+		for top := 0; top < p.unit.Y; top += p.side {
+			for left := 0; left < p.unit.X; left += p.side {
+				dst := samples[top*p.stride+left:]
+				if p.side == 8 {
+					idct(dst[:7*p.stride+p.unit.X+8], p.unit.X, p.stride, &blocks[0], quant, idctWeights)
+				} else {
+					idctReduced(dst, p.unit.X, p.stride, &blocks[0], quant, p.side)
+				}
 				blocks = blocks[1:]
 			}
 		}
@@ -134,17 +162,47 @@ func (d *Decoder) Line(x, y, n int) []byte {
 	switch {
 	case d.gray:
 		convertGray(d.line, luma)
-	case d.sampling.X == 1:
+	case d.sampling == image.Pt(1, 1):
 		convert(d.line, luma, cb.from(x, y)[:whole], cr.from(x, y)[:whole])
+	case d.sampling.X == 1 || !d.smooth:
+		d.cb = resized(d.cb, whole)
+		d.cr = resized(d.cr, whole)
+		d.upsample(d.cb[:n], cb, x, y)
+		d.upsample(d.cr[:n], cr, x, y)
+		convert(d.line, luma, d.cb, d.cr)
 	case d.sampling.Y == 1:
 		convertHalved(d.line, luma, cb.from(x/2-1, y), cr.from(x/2-1, y), 0, 4, 8)
 	default:
-		near := y / 2
-		far := min(max(near-1+y%2*2, 0), d.chroma.Y-1)
+		near, far := d.chromaLines(y)
 		_ = cb.from(x/2-1, far)[whole/2+1]
 		convertHalved(d.line, luma, cb.from(x/2-1, near), cr.from(x/2-1, near), (far-near)*cb.stride, 8, 7)
 	}
 	return d.line[4*odd : 4*n]
+}
+
+// chromaLines returns the two nearest lines of chroma, if each stands for two lines of pixels.
+func (d *Decoder) chromaLines(y int) (near, far int) {
+	near = y / 2
+	return near, min(max(near-1+y%2*2, 0), d.chroma.Y-1)
+}
+
+// upsample computes the chroma of the pixels from (x, y) on, for the rarer kinds of subsampling.
+func (d *Decoder) upsample(dst []byte, p *plane, x, y int) {
+	if !d.smooth {
+		shift := bits.TrailingZeros(uint(d.sampling.X))
+		line := p.from(x>>shift, y/d.sampling.Y)
+		skip := x % d.sampling.X
+		for i := range dst {
+			dst[i] = line[(skip+i)>>shift]
+		}
+		return
+	}
+	near, far := d.chromaLines(y)
+	nearLine, farLine := p.from(x, near)[:len(dst)], p.from(x, far)[:len(dst)]
+	round := 1 + y%2
+	for i := range dst {
+		dst[i] = byte((3*int(nearLine[i]) + int(farLine[i]) + round) >> 2)
+	}
 }
 
 func resized(s []byte, n int) []byte { return slices.Grow(s[:0], n)[:n] }

@@ -7,8 +7,11 @@ import "image"
 // Decoder declines all files on this processor.
 type Decoder struct{}
 
+// Available returns false.
+func Available() bool { return false }
+
 // Decode returns false.
-func (*Decoder) Decode([]byte, image.Rectangle) bool { return false }
+func (*Decoder) Decode([]byte, image.Rectangle, int) bool { return false }
 
 // Line returns nil.
 func (*Decoder) Line(x, y, n int) []byte { return nil }

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 	"image"
+	"image/jpeg"
+	"sync"
 )
 
 // The markers of ITU-T T.81, table B.1.
@@ -18,13 +20,13 @@ const (
 // header is what a file says before its scan. The slices point into the file.
 type header struct {
 	size     image.Point
-	sampling image.Point  // the luma blocks of a unit (MCU), which has one block of each chroma
-	frame    []byte       // for each component: its id, sampling and quantization table
-	scan     []byte       // for each component: its id and Huffman tables
-	quant    [4][]byte    // in zigzag order
-	huffman  [2][4][]byte // DC and AC: the number of codes of each length, and their symbols
-	interval int          // the units between restart markers, or 0
-	jfif     bool
+	blocks   [3]image.Point // of each component in a unit (MCU)
+	frame    []byte         // for each component: its id, sampling and quantization table
+	scan     []byte         // for each component: its id and Huffman tables
+	quant    [4][]byte      // in zigzag order
+	huffman  [2][4][]byte   // DC and AC: the number of codes of each length, and their symbols
+	interval int            // the units between restart markers, or 0
+	adobe    []byte         // the segment that says whether the colors are YCbCr
 }
 
 func (h *header) components() int { return len(h.frame) / 3 }
@@ -35,6 +37,10 @@ func number(b []byte) int { return int(binary.BigEndian.Uint16(b)) }
 func (h *header) parse(file []byte) (rest []byte, ok bool) {
 	rest, ok = bytes.CutPrefix(file, []byte{0xff, soi})
 	for ok && len(rest) >= 4 && rest[0] == 0xff {
+		if rest[1] == 0xff { // a fill byte
+			rest = rest[1:]
+			continue
+		}
 		marker, end := rest[1], 2+number(rest[2:])
 		if end < 4 || end > len(rest) {
 			break
@@ -73,45 +79,82 @@ func (h *header) parseSegment(marker byte, b []byte) bool {
 			h.interval = number(b)
 		}
 		return len(b) == 2
-	case app0:
-		h.jfif = h.jfif || len(b) >= 14 && bytes.HasPrefix(b, []byte("JFIF\x00"))
 	case app14:
-		const ycbcr = 1
-		return len(b) < 12 || !bytes.HasPrefix(b, []byte("Adobe")) || b[11] == ycbcr
+		if len(b) >= 12 && bytes.HasPrefix(b, []byte("Adobe")) {
+			h.adobe = b
+		}
 	}
 	return app0 <= marker && marker <= app15 || marker == com
 }
 
-// parseFrame accepts gray, 4:4:4, 4:2:2 and 4:2:0.
+// parseFrame accepts gray, and colors whose chroma components have the same sampling.
 func (h *header) parseFrame(b []byte) bool {
 	if h.frame != nil || len(b) < 9 || b[0] != 8 || len(b) != 6+3*int(b[5]) {
 		return false
 	}
 	f := b[6:]
-	h.size, h.frame, h.sampling = image.Pt(number(b[3:]), number(b[1:])), f, image.Pt(1, 1)
-	// libjpeg doesn't interpolate the chroma of very narrow images, and refuses very large ones.
-	if h.size.X < 5 || max(h.size.X, h.size.Y) > 65500 || f[1] != 0x11 && f[1] != 0x21 && f[1] != 0x22 {
+	h.frame = f
+	h.size = image.Pt(number(b[3:]), number(b[1:]))
+	const longest = 65500 // libjpeg refuses larger images
+	if max(h.size.X, h.size.Y) > longest || h.components() != 1 && h.components() != 3 {
 		return false
 	}
-	if h.components() != 3 {
-		return h.components() == 1
+	total := 0
+	for i := range h.components() {
+		blocks := image.Pt(int(f[3*i+1]>>4), int(f[3*i+1]&15))
+		if !isFactor(blocks.X) || !isFactor(blocks.Y) {
+			return false
+		}
+		h.blocks[i] = blocks
+		total += blocks.X * blocks.Y
 	}
-	h.sampling = image.Pt(int(f[1]>>4), int(f[1]&15))
-	return f[4] == 0x11 && f[7] == 0x11 && f[0] < f[3] && f[3] < f[6]
+	if h.components() == 1 { // a scan of one component ignores the sampling
+		h.blocks[0] = image.Pt(1, 1)
+		return true
+	}
+	luma, chroma := h.blocks[0], h.blocks[1]
+	if total > maxBlocks || chroma != h.blocks[2] || chroma.X > luma.X || chroma.Y > luma.Y {
+		return false
+	}
+	return f[0] < f[3] && f[3] < f[6]
 }
 
-// parseScan accepts a scan with all coefficients of all components.
+func isFactor(n int) bool { return n == 1 || n == 2 || n == 4 }
+
+// parseScan accepts a scan of all components. Like other decoders, it ignores the range of
+// coefficients, which some cameras leave zero.
 func (h *header) parseScan(b []byte) bool {
 	n := h.components()
-	if n == 0 || len(b) != 4+2*n || int(b[0]) != n || !bytes.HasSuffix(b, []byte{0, 63, 0}) {
+	if n == 0 || len(b) != 4+2*n || int(b[0]) != n {
 		return false
 	}
 	h.scan = b[1:]
 	for i := range n {
 		id, quant := h.frame[3*i], h.frame[3*i+2]
-		if h.scan[2*i] != id || h.scan[2*i+1]&^0x33 != 0 || quant > 3 || h.quant[quant] == nil || !h.jfif && int(id) != i+1 {
+		if h.scan[2*i] != id || h.scan[2*i+1]&^0x33 != 0 || quant > 3 || h.quant[quant] == nil {
 			return false
 		}
 	}
-	return true
+	// A file that has Adobe's segment is YCbCr only if that says so. Components with the
+	// ids R, G and B are RGB, but their ids don't ascend.
+	const ycbcr = 1
+	return n == 1 || h.adobe == nil || h.adobe[11] == ycbcr
 }
+
+// table returns a Huffman table of a class, or nil. Frames of Motion JPEG have no tables, and mean
+// the standard ones.
+func (h *header) table(class, number byte) []byte {
+	if h.huffman[class][number] == nil {
+		return standardTables()[class][number]
+	}
+	return h.huffman[class][number]
+}
+
+// standardTables returns the Huffman tables of T.81, annex K.3, which package jpeg writes.
+var standardTables = sync.OnceValue(func() [2][4][]byte {
+	var file bytes.Buffer
+	_ = jpeg.Encode(&file, image.NewRGBA(image.Rect(0, 0, 1, 1)), nil) // a Buffer never fails
+	var h header
+	h.parse(file.Bytes())
+	return h.huffman
+})

@@ -42,7 +42,19 @@ type weights struct {
 	across [4][16]int16    // with all four samples
 }
 
-var idctWeights = func() *weights {
+var (
+	idctWeights = newWeights(cosines)
+	// A block that is reduced to 4, 2 or 1 samples has them in the middle of its 8. The weights are
+	// those of libjpeg's reduced transforms, which average neighboring samples.
+	weights4 = newWeights([4][8]int16{
+		2: {8192, 20995, 15137, 7373, 0, -4926, -6270, -4176},
+		3: {8192, 8697, -15137, -17799, 0, 11893, 6270, -1730},
+	})
+	weights2 = newWeights([4][8]int16{3: {8192, 29692, 0, -10426, 0, 6967, 0, -5906}})
+	weights1 = newWeights([4][8]int16{3: {8192}})
+)
+
+func newWeights(cosines [4][8]int16) *weights {
 	w := new(weights)
 	for k, two := range [4][2]int{{0, 4}, {2, 6}, {1, 3}, {5, 7}} {
 		for i := range 16 {
@@ -53,10 +65,42 @@ var idctWeights = func() *weights {
 		}
 	}
 	return w
-}()
+}
 
 // idct dequantizes two blocks, transforms them to 8×8 samples each, and clears them. The samples of
 // the second begin at dst[second].
 //
 //go:noescape
 func idct(dst []byte, second, stride int, blocks, quant *pair, w *weights)
+
+// idct4 is idct for 4 rows, each with its 4 samples in the middle of 8 bytes.
+//
+//go:noescape
+func idct4(dst []byte, second, stride int, blocks, quant *pair, w *weights)
+
+// idct2 is idct4 for 2 rows of 2 samples.
+//
+//go:noescape
+func idct2(dst []byte, second, stride int, blocks, quant *pair, w *weights)
+
+// idctReduced is idct for blocks that become side×side samples. side is 4, 2 or 1.
+func idctReduced(dst []byte, second, stride int, blocks, quant *pair, side int) {
+	var rows [4 * 16]byte
+	switch side {
+	case 4:
+		idct4(rows[:], 8, 16, blocks, quant, weights4)
+		for y := range 4 {
+			copy(dst[y*stride:][:4], rows[16*y+2:][:4])
+			copy(dst[y*stride+second:][:4], rows[16*y+10:][:4])
+		}
+	case 2:
+		idct2(rows[:], 8, 16, blocks, quant, weights2)
+		for y := range 2 {
+			copy(dst[y*stride:][:2], rows[16*y+3:][:2])
+			copy(dst[y*stride+second:][:2], rows[16*y+11:][:2])
+		}
+	default:
+		idct2(rows[:], 8, 16, blocks, quant, weights1)
+		dst[0], dst[second] = rows[3], rows[11]
+	}
+}

@@ -1,14 +1,15 @@
 #include "go_asm.h"
 #include "textflag.h"
 
-DATA round<>+0(SB)/4, $0x400     // for the first pass
-DATA round<>+4(SB)/4, $0x2020000 // for the second, with the level shift of 128
-GLOBL round<>(SB), RODATA|NOPTR, $8
-
 // mirror reverses the second four samples of two rows.
 DATA mirror<>+0(SB)/8, $0x0405060703020100
 DATA mirror<>+8(SB)/8, $0x0c0d0e0f0b0a0908
 GLOBL mirror<>(SB), RODATA|NOPTR, $16
+
+// The transforms to fewer samples have SCALE more bits in their sums. WIDEN adds them to the first
+// frequency, whose weight would not fit into 16 bits.
+#define SCALE 0
+#define WIDEN(sum)
 
 #define LOAD(i, Y) \
 	VMOVDQU (32*i)(SI), Y    \
@@ -22,13 +23,14 @@ GLOBL mirror<>(SB), RODATA|NOPTR, $16
 	VPMADDWD (w+32)(AX), b, difference   \
 	VPMADDWD (w+64)(AX), c, Y12          \
 	VPMADDWD (w+96)(AX), d, Y13          \
+	WIDEN(sum)                           \
 	VPADDD   round, sum, sum             \
 	VPADDD   Y13, Y12, Y12               \
 	VPADDD   sum, difference, difference \
 	VPADDD   Y12, difference, sum        \
 	VPSUBD   Y12, difference, difference \
-	VPSRAD   $shift, sum, sum            \
-	VPSRAD   $shift, difference, difference
+	VPSRAD   $(shift+SCALE), sum, sum    \
+	VPSRAD   $(shift+SCALE), difference, difference
 
 // ACROSS transforms a row.
 #define ACROSS(row) \
@@ -58,30 +60,65 @@ GLOBL mirror<>(SB), RODATA|NOPTR, $16
 	ADDQ           DX, DI           \
 	SUBQ           DX, R8
 
+#define BROADCAST(value, X, Y) \
+	MOVL         $(value), R9 \
+	VMOVD        R9, X        \
+	VPBROADCASTD X, Y
+
+// BEGIN loads the arguments. Y14 rounds the first pass, and Y15 the second, with the level shift of 128.
+#define BEGIN \
+	MOVQ  dst_base+0(FP), DI \
+	MOVQ  second+24(FP), CX  \
+	MOVQ  stride+32(FP), DX  \
+	MOVQ  blocks+40(FP), SI  \
+	MOVQ  quant+48(FP), BX   \
+	MOVQ  w+56(FP), AX       \
+	BROADCAST(0x400<<SCALE, X14, Y14)     \
+	BROADCAST(0x2020000<<SCALE, X15, Y15) \
+	VPXOR Y8, Y8, Y8         \
+	LOAD(0, Y0)              \
+	LOAD(1, Y1)              \
+	LOAD(2, Y2)              \
+	LOAD(3, Y3)              \
+	LOAD(4, Y4)              \
+	LOAD(5, Y5)              \
+	LOAD(6, Y6)              \
+	LOAD(7, Y7)
+
 // func idct(dst []byte, second, stride int, blocks, quant *pair, w *weights)
 TEXT ·idct(SB), NOSPLIT, $0-64
-	MOVQ         dst_base+0(FP), DI
-	MOVQ         second+24(FP), CX
-	MOVQ         stride+32(FP), DX
-	MOVQ         blocks+40(FP), SI
-	MOVQ         quant+48(FP), BX
-	MOVQ         w+56(FP), AX
-	LEAQ         (DI)(DX*8), R8
-	SUBQ         DX, R8
-	VPBROADCASTD round<>+0(SB), Y14
-	VPBROADCASTD round<>+4(SB), Y15
-	VPXOR        Y8, Y8, Y8
-	LOAD(0, Y0)
-	LOAD(1, Y1)
-	LOAD(2, Y2)
-	LOAD(3, Y3)
-	LOAD(4, Y4)
-	LOAD(5, Y5)
-	LOAD(6, Y6)
-	LOAD(7, Y7)
+	BEGIN
+	LEAQ (DI)(DX*8), R8
+	SUBQ DX, R8
 	ROWS(0)
 	ROWS(1)
 	ROWS(2)
+	ROWS(3)
+	VZEROUPPER
+	RET
+
+#undef SCALE
+#undef WIDEN
+#define SCALE 1
+#define WIDEN(sum) VPSLLD $SCALE, sum, sum
+
+// func idct4(dst []byte, second, stride int, blocks, quant *pair, w *weights)
+TEXT ·idct4(SB), NOSPLIT, $0-64
+	BEGIN
+	LEAQ (DI)(DX*2), R8
+	ADDQ DX, R8
+	ROWS(2)
+	ROWS(3)
+	VZEROUPPER
+	RET
+
+#undef SCALE
+#define SCALE 2
+
+// func idct2(dst []byte, second, stride int, blocks, quant *pair, w *weights)
+TEXT ·idct2(SB), NOSPLIT, $0-64
+	BEGIN
+	LEAQ (DI)(DX*1), R8
 	ROWS(3)
 	VZEROUPPER
 	RET

@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	maxBlocks = 6 // of a unit
+	maxBlocks = 10 // of a unit
 	// overrun is more than the bytes that readUnit reads: a coefficient has up to 27 bits.
 	overrun = maxBlocks * 64 * 4
 )
@@ -36,10 +36,10 @@ func (s *scan) begin(h *header, rest []byte) bool {
 	for i := range h.components() {
 		d, a := h.scan[2*i+1]>>4, h.scan[2*i+1]&15
 		dc, ac := &s.tables[0][d], &s.tables[1][a]
-		if !dc.set(h.huffman[0][d], false) || !ac.set(h.huffman[1][a], true) {
+		if !dc.set(h.table(0, d), false) || !ac.set(h.table(1, a), true) {
 			return false
 		}
-		for len(s.coders) < h.sampling.X*h.sampling.Y+i {
+		for range h.blocks[i].X * h.blocks[i].Y {
 			s.coders = append(s.coders, coder{&dc.entries[0], &ac.entries[0], &s.last[i]})
 		}
 	}
@@ -55,11 +55,29 @@ func (s *scan) restart(rest []byte) bool {
 			return false
 		}
 		if data = append(data, rest[:i+1]...); rest[i+1] != 0 {
-			s.data, s.rest = slices.Grow(data[:len(data)-1], overrun), rest[i:]
+			s.data, s.rest = slices.Grow(data[:len(data)-1], overrun), withoutFill(rest[i:])
 			return true
 		}
 		rest = rest[i+2:]
 	}
+}
+
+// withoutFill skips the fill bytes before a marker.
+func withoutFill(rest []byte) []byte {
+	for len(rest) > 2 && rest[0] == 0xff && rest[1] == 0xff {
+		rest = rest[1:]
+	}
+	return rest
+}
+
+// endsImage reports whether the end of the image follows the last unit. Before it, cameras may
+// write padding or one more restart marker, which other decoders skip too.
+func (s *scan) endsImage() bool {
+	rest := s.rest
+	if s.interval > 0 && s.endsWith(rst0+s.restarts%8) {
+		rest = withoutFill(rest[2:])
+	}
+	return bytes.HasPrefix(rest, []byte{0xff, eoi})
 }
 
 // endsWith reports whether all data has been read, and this marker follows.
