@@ -159,13 +159,14 @@ func wrap(text string, width int) (lines []string) {
 // machine is what the report is about. Tests make their own.
 type machine struct {
 	place
-	root    fs.FS // /
-	environ []string
-	tagged  bool // the program was built with -tags cuda
-	build   string
-	cpus    int
-	probe   func(library string) (finding, error)
-	gpus    func() ([]string, error) // a description of each GPU
+	root     fs.FS // /
+	environ  []string
+	tagged   bool // the program was built with -tags cuda
+	build    string
+	cpus     int
+	fastJPEG bool // see images.FastBaseline
+	probe    func(library string) (finding, error)
+	gpus     func() ([]string, error) // a description of each GPU
 }
 
 // finding is what a library reports about itself.
@@ -180,7 +181,7 @@ func thisMachine() machine {
 	return machine{
 		place: thisPlace(),
 		root:  os.DirFS("/"), environ: os.Environ(), tagged: !errors.Is(err, errNoTag),
-		build: buildInfo(), cpus: launch.CPUs(), probe: probe, gpus: inventoryLines,
+		build: buildInfo(), cpus: launch.CPUs(), fastJPEG: photos.FastBaseline(), probe: probe, gpus: inventoryLines,
 	}
 }
 
@@ -206,12 +207,23 @@ func (m machine) examine() (checks []check) {
 	add("processors", "cores", ok, fmt.Sprintf("%d of %d for this process", m.cpus, runtime.NumCPU()), "")
 	m.library(add, "processors", "products", "to use no system library, set SHARDFEED_BLAS to vek or go")
 	m.library(add, "processors", "openblas", "it makes training on CPUs twice as fast")
-	m.library(add, "processors", "turbojpeg", "it decodes JPEG files several times as fast")
+	m.jpeg(add)
 
 	m.memory(add)
 	m.gpu(add)
 	m.cluster(add)
 	return checks
+}
+
+// jpeg adds the checks of the decoders for JPEG files.
+func (m machine) jpeg(add adder) {
+	if !m.fastJPEG {
+		add("processors", "jpeg", missing, "the built-in fast decoder needs x86-64 with AVX2", "libjpeg-turbo takes its place")
+		m.library(add, "processors", "turbojpeg", "it decodes JPEG files several times as fast")
+		return
+	}
+	add("processors", "jpeg", ok, "the built-in fast decoder reads baseline files, which most photos are", "")
+	m.library(add, "processors", "turbojpeg", "only progressive and CMYK JPEG files need it: it decodes them several times as fast")
 }
 
 // library adds a check that loads a library.

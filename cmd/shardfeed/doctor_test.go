@@ -45,6 +45,8 @@ func TestDoctorExamines(t *testing.T) {
 		return map[string]string{"proc/self/limits": "Limit                     Soft Limit           Hard Limit           Units     \n" +
 			"Max locked memory         " + soft + "              unlimited            bytes     \nMax address space         1    1     bytes\n"}
 	}
+	withAVX2 := fakeMachine(nil, nil, false)
+	withAVX2.fastJPEG = true
 	module := map[string]string{"proc/driver/nvidia/version": "NVRM version: 470.1\nGCC", "dev/nvidia0": "", "proc/meminfo": "MemTotal:  16 kB\nMemAvailable: 8 kB\n"}
 	for _, c := range []struct {
 		name string
@@ -52,11 +54,12 @@ func TestDoctorExamines(t *testing.T) {
 		want []string
 	}{
 		{"a laptop", fakeMachine(nil, nil, false), []string{
-			"missing openblas openblas is not installed", "twice as fast", "missing turbojpeg turbojpeg is not installed", "decodes JPEG files",
+			"missing openblas openblas is not installed", "twice as fast", "missing turbojpeg turbojpeg is not installed", "decodes JPEG files", "missing jpeg",
 			"missing driver cuda is not installed", "only needed for NVIDIA GPUs",
 			"missing program this program was built without GPU support", "go build -tags cuda ./cmd/shardfeed", "missing gpu this process sees none", "missing nccl", "nvidia-nccl-cu12", "missing cublas", "SHARDFEED_CUBLAS",
 			"ok cores 2 of",
 		}},
+		{"AVX2 without libjpeg-turbo", withAVX2, []string{"ok jpeg the built-in fast decoder", "only progressive and CMYK JPEG files need it"}},
 		{"a GPU, and the default build", fakeMachine(module, map[string]finding{"cuda": h200, "products": {Version: "openblas 0.3.21 (Zen)"}, "openblas": {Version: "OpenBLAS 0.3.21"}}, false), []string{
 			"ok products openblas 0.3.21 (Zen)", "ok openblas OpenBLAS 0.3.21", "ok size 16 kB, 8 kB available",
 			"ok driver CUDA 12.4", "missing gpu NVIDIA H200", "built without GPU support", "go build -tags cuda ./cmd/shardfeed",
