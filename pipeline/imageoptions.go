@@ -19,7 +19,8 @@ import (
 
 // Images says how to decode image files. By default they become RGB pixels of type uint8. They are
 // turned upright as their EXIF data says. Random choices depend only on the seed, the epoch and
-// the sample, and after Weighted or Mix on the step.
+// the sample, and after Weighted or Mix on the step. The images of a row that have the same random
+// crop and aspect ratio show the same part, in any resolution.
 type Images struct {
 	// Height and Width are the size of all images. If they are 0, each keeps its size: the column
 	// is ragged, and a column such as "image:size" has each height and width.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"image"
+	"regexp"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -12,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// addImages adds a stage for each column of images or masks, and describes the resulting columns.
+// addImages adds the stage that decodes images and masks, and describes the resulting columns.
 // last is the table's allocator.
 func (p *Pipeline) addImages(last *allocator) error {
 	columns := p.reader.Columns
@@ -21,9 +23,14 @@ func (p *Pipeline) addImages(last *allocator) error {
 		return err
 	}
 	warn := p.cfg.Warn
-	warnOfArrays(columns, decoders, warn)
+	warnOfScale(columns, decoders, warn)
+	warnings := &columnWarnings{to: warn}
+	p.aligner = newAligner(p.cfg, columns, decoders, warnings)
+	if p.aligner != nil {
+		p.aligner.warnOfColumns(columns)
+	}
 	if p.cfg.Whole { // the program decodes them
-		warnOfRows(columns, decoders, p.cfg.Images.Columns, warn)
+		warnOfRows(columns, decoders, p.cfg.Images.Columns, warnings)
 		p.columns = append(p.columns, columns...)
 		return nil
 	}
@@ -54,19 +61,37 @@ func (p *Pipeline) addImages(last *allocator) error {
 			photos = append(photos, d)
 		}
 	}
-	check := maskChecks(photos, p.cfg.Images.Columns, warn)
+	all := decoding{pipeline: p, check: maskChecks(photos, p.cfg.Images.Columns, warnings)}
 	for _, d := range slices.Concat(masks, photos) { // masks need the files of their photos
-		// Only the last stage writes to the program's memory, which may be pinned or shared.
+		// Only the last decoder writes to the program's memory, which may be pinned or shared.
 		last.Allocator = batch.Heap
 		last = &allocator{p.cfg.Alloc}
 		d.Alloc = last
 		d.Warn = func(loss string) {
 			warn(fmt.Sprintf("column %q: %s: to keep the values, set Images.Type to uint16 or float32 in Config.Images", d.Column, loss))
 		}
-		p.stages = append(p.stages, p.decoding(d, check))
-		check = nil // only the first stage sees all files
+		all.columns = append(all.columns, imageColumn{d.Column, d.FramedBatches(p.cfg.Workers)})
+	}
+	if len(all.columns) > 0 {
+		p.stages = append(p.stages, stage{all.decode, &p.times.images})
 	}
 	return nil
+}
+
+// warnOfScale warns of a mean or a standard deviation for values up to 255, as some libraries take them.
+func warnOfScale(columns []shards.Column, decoders map[string]images.Decoder, warn func(string)) {
+	for _, c := range columns {
+		mean, std := decoders[c.Name].Mean, decoders[c.Name].Std
+		if len(mean) == 0 {
+			mean = []float64{0}
+		}
+		if len(std) == 0 {
+			std = []float64{1}
+		}
+		if slices.Max(mean) > 1 || slices.Max(std) > 2 { // a std of 2 just halves the values
+			warn(fmt.Sprintf("Images.Mean is %v and Images.Std is %v, but they apply to values from 0 to 1: divide both by 255, or by 65535 if they are for 16 bits", mean, std))
+		}
+	}
 }
 
 // ImageEpoch returns the epoch that seeds the crops and flips of a step, for a program that uses
@@ -78,22 +103,62 @@ func (p *Pipeline) ImageEpoch(step batch.Step) int {
 	return int(sampler.Rand(p.cfg.Seed, step.Epoch, step.Index).Int32())
 }
 
-// decoding returns the stage of a decoder. Its errors name the file and the column.
-func (p *Pipeline) decoding(d images.Decoder, check func(files *batch.Batch)) stage {
-	decode := d.Batches(p.cfg.Workers)
-	return stage{func(ctx context.Context, files *batch.Batch) (*batch.Batch, error) {
-		if check != nil {
-			check(files)
+// imageFileName matches the names of image files.
+var imageFileName = regexp.MustCompile(`(?i)\.(jpe?g|png|webp|gif|bmp|tiff?|p[bgp]m)$`)
+
+// FileOf is like [Pipeline.File] for one column. In a media folder, a row may have a file for each.
+func (p *Pipeline) FileOf(sample int, column string) string {
+	name := p.reader.ValueFile(column, sample)
+	if name != "" {
+		return name
+	}
+	name = p.File(sample)
+	if column != "image" && imageFileName.MatchString(name) { // it may be the file of another column
+		return "the row of " + name
+	}
+	return name
+}
+
+// decoding is the stage that decodes all columns of images, one after the other.
+type decoding struct {
+	pipeline *Pipeline
+	check    func(files *batch.Batch)
+	columns  []imageColumn
+}
+
+type imageColumn struct {
+	name   string
+	decode func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error)
+}
+
+// decode returns the batch with the images of some files. Its errors name the file and the column.
+func (d decoding) decode(ctx context.Context, files *batch.Batch) (*batch.Batch, error) {
+	d.check(files)
+	rows := make([]Frames, len(files.Samples))
+	for row := range rows {
+		rows[row] = d.pipeline.Frames(files, row)
+	}
+	epoch := files.Epoch
+	files.Epoch = d.pipeline.ImageEpoch(files.Step)
+	defer func() { files.Epoch = epoch }()
+	in := files
+	frames := make([]image.Point, len(rows))
+	for _, c := range d.columns {
+		for row := range rows {
+			frames[row] = rows[row].Of(c.name, nil)
 		}
-		epoch := files.Epoch
-		files.Epoch = p.ImageEpoch(files.Step)
-		b, err := decode(ctx, files)
-		if files.Epoch = epoch; err == nil {
-			b.Epoch = epoch
+		out, err := c.decode(ctx, in, frames)
+		if in != files {
+			in.Release()
 		}
 		if bad, ok := errors.AsType[*batch.SampleError](err); ok {
-			bad.Err = fmt.Errorf("%s: column %q: %w", p.File(bad.Sample), d.Column, bad.Err)
+			bad.Err = fmt.Errorf("%s: column %q: %w", d.pipeline.FileOf(bad.Sample, c.name), c.name, bad.Err)
 		}
-		return b, err
-	}, &p.times.images}
+		if err != nil {
+			return nil, err
+		}
+		in = out
+	}
+	in.Epoch = epoch
+	return in, nil
 }

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards"
@@ -26,26 +27,36 @@ func moves(d images.Decoder) bool { return resizes(d) || d.Flip != nil }
 // asLabels is the advice for a column of masks.
 const asLabels = `give the column mode="labels" in Config.Images`
 
-// warnOfArrays warns of masks and boxes that are numbers, and don't follow their images.
-func warnOfArrays(columns []shards.Column, decoders map[string]images.Decoder, warn func(string)) {
-	if !slices.ContainsFunc(slices.Collect(maps.Values(decoders)), moves) {
-		return
+func anyMoves(decoders map[string]images.Decoder) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(decoders)), moves)
+}
+
+// columnWarnings gives at most one warning for each column. Several goroutines may use it at once.
+type columnWarnings struct {
+	to      func(string)
+	columns sync.Map
+}
+
+func (w *columnWarnings) warn(column, message string) {
+	_, said := w.columns.LoadOrStore(column, true)
+	if !said {
+		w.to(message)
 	}
-	for _, c := range columns {
-		if isSpatial(c) && decoders[c.Name].Mode != images.Labels {
-			warn(fmt.Sprintf("column %q looks like masks or coordinates, but only the images beside it are cropped and flipped: for masks, %s; for coordinates, crop and flip both in a transform", c.Name, asLabels))
-		}
-	}
+}
+
+func (w *columnWarnings) said(column string) bool {
+	_, said := w.columns.Load(column)
+	return said
 }
 
 // warnOfRows warns of mask files in whole rows. They keep their mode and follow their photo only if
 // both have the same options, and these just crop and flip.
-func warnOfRows(columns []shards.Column, decoders map[string]images.Decoder, own map[string]Images, warn func(string)) {
+func warnOfRows(columns []shards.Column, decoders map[string]images.Decoder, own map[string]Images, warnings *columnWarnings) {
 	for _, c := range columns {
 		d := decoders[c.Name]
 		changed := len(own) > 0 || d.Mode != "" || d.Planar || d.Type.Size() > 1 || d.Interpolation != ""
 		if c.Kind == "image" && changed && spatialName.MatchString(c.Name) && d.Mode != images.Labels && !intended(d, own) {
-			warn(fmt.Sprintf("column %q looks like masks, which can lose their class numbers or the crop of their photo: %s", c.Name, asLabels))
+			warnings.warn(c.Name, fmt.Sprintf("column %q looks like masks, which can lose their class numbers or the crop of their photo: %s", c.Name, asLabels))
 		}
 	}
 }
@@ -58,20 +69,9 @@ func intended(d images.Decoder, own map[string]Images) bool {
 
 func blends(d images.Decoder) bool { return resizes(d) && d.Interpolation != images.Nearest }
 
-func isSpatial(c shards.Column) bool {
-	named := spatialName.MatchString(c.Name) && c.Name != "attention_mask"
-	switch c.Kind {
-	case "number", "bool":
-		return named && len(c.Shape) > 0 || len(c.Shape) > 1 && c.Type < batch.Float16
-	case "json", "value":
-		return named
-	}
-	return false
-}
-
 // maskChecks returns a function for batches of files. It warns if a column of images looks like
 // the masks of another one, judging by the first row of each batch.
-func maskChecks(decoders []images.Decoder, own map[string]Images, warn func(string)) func(files *batch.Batch) {
+func maskChecks(decoders []images.Decoder, own map[string]Images, warnings *columnWarnings) func(files *batch.Batch) {
 	var names []string
 	for _, d := range decoders {
 		names = append(names, d.Column)
@@ -95,7 +95,7 @@ func maskChecks(decoders []images.Decoder, own map[string]Images, warn func(stri
 			}
 			besidePhoto := slices.Contains(single, false) || i > 0 && !anyNamed
 			if single[i] && besidePhoto || spatialName.MatchString(name) && (single[i] || resized || len(own) > 0) {
-				warn(fmt.Sprintf("column %q looks like masks, and is %s, which can change class numbers: %s", name, change, asLabels))
+				warnings.warn(name, fmt.Sprintf("column %q looks like masks, and is %s, which can change class numbers: %s", name, change, asLabels))
 			}
 		}
 	}

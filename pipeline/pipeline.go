@@ -41,6 +41,7 @@ type Pipeline struct {
 	columns []shards.Column
 	plan    plan
 	stages  []stage
+	aligner *aligner // nil unless images are cropped or flipped
 	fetch   loader.Fetch[*batch.Batch]
 	loader  *loader.Loader[*batch.Batch]
 	times   times

@@ -158,3 +158,130 @@ def test_mask_of_another_size(tmp_path, transform):
 def test_bad_options(tmp_path, images, options, message):
     with pytest.raises(ValueError, match=message):
         Loader(table(tmp_path, image=[encoded(noise(2, 2))]), images=Images(4, **images), **options)
+
+
+def ramp(width, height, kind="PNG"):
+    """Return the file of an image whose red is x and whose green is y, as shares of the sides."""
+    rows, columns = numpy.indices((height, width)) + 0.5
+    file = io.BytesIO()
+    colors = numpy.stack([columns / width, rows / height, numpy.zeros_like(rows)], -1)
+    Image.fromarray((256 * colors).astype("uint8")).save(file, kind, quality=100, subsampling=0)
+    return file.getvalue()
+
+
+def media(folder, *rows):
+    """Write a media folder. Bytes in the rows become files."""
+    written = []
+
+    def store(file):
+        ending = Image.open(io.BytesIO(file)).format.lower()
+        written.append(f"{len(written)}.{ending}")
+        (folder / written[-1]).write_bytes(file)
+        return written[-1]
+
+    (folder / "metadata.jsonl").write_text("".join(json.dumps(row, default=store) + "\n" for row in rows))
+    return folder
+
+
+def warned(path, images, **options):
+    """Return the first batch and the warnings."""
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        batch = first(path, images, **options)
+    return batch, [str(each.message) for each in caught if each.category is UserWarning]
+
+
+TRAINING = Images(16, crop="random", flip=True)
+ROWS = dict(collate_rows=lambda rows: {name: [row[name] for row in rows] for name in rows[0]})
+BATCHES_AND_ROWS = pytest.mark.parametrize("options", [{}, ROWS], ids=["batches", "rows"])
+
+
+@BATCHES_AND_ROWS
+@pytest.mark.parametrize("large, small", [("PNG", "PNG"), ("JPEG", "JPEG"), ("JPEG", "PNG"), ("PNG", "JPEG")])
+def test_two_resolutions(tmp_path, large, small, options):
+    mask = encoded(opened(ramp(64, 48)).getchannel("R"))
+    path = table(tmp_path, small=[ramp(64, 48, small)] * 100, large=[ramp(256, 192, large)] * 100, mask=[mask] * 100)
+    batch, said = warned(path, {"small": TRAINING, "large": TRAINING, "mask": LABELS}, **options)
+    assert said == []
+    assert off(batch["small"], batch["large"]).max() <= 5
+    assert off(batch["mask"], numpy.asarray(batch["large"])[..., 0]).max() <= 5
+    leader = "small" if options and (large, small) == ("PNG", "JPEG") else "large"
+    assert off(batch[leader], first(path, TRAINING, columns=[leader], **options)[leader]).max() == 0
+
+
+def test_two_resolutions_in_a_list(tmp_path):
+    path = media(tmp_path, *[{"file_names": [ramp(64, 48, "JPEG"), ramp(256, 192, "JPEG")]}] * 60)
+    for small, large in first(path, TRAINING, **ROWS)["images"]:
+        assert off(small, large).max() <= 5
+
+
+@BATCHES_AND_ROWS
+@pytest.mark.parametrize(
+    "size, depth, message",
+    [
+        ((32, 24), dict(), 'column "depth" doesn\'t follow the crop and flip of column "image"'),
+        ((32, 24), dict(crop="random"), 'column "depth" doesn\'t follow'),
+        ((20, 20), dict(crop="random", flip=True), 'column "depth" has an image of 20×20 pixels beside one of 32×24'),
+        ((16, 12), dict(crop="random", flip=True), None),
+    ],
+)
+def test_depth_follows_or_warns(tmp_path, size, depth, message, options):
+    values = numpy.asarray(opened(ramp(*size)))[..., 0].astype("uint16") * 200
+    path = media(tmp_path, *[{"file_name": ramp(32, 24), "depth_file_name": encoded(Image.fromarray(values))}] * 20)
+    batch, said = warned(path, {"image": TRAINING, "depth": Images(16, mode="gray", dtype="uint16", **depth)}, **options)
+    if message:
+        assert len(said) == 1 and message in said[0]
+    else:
+        assert said == []
+        assert off(numpy.asarray(batch["depth"])[..., 0] / 200, numpy.asarray(batch["image"])[..., 0]).mean() < 1.5
+
+
+@pytest.mark.parametrize("options", [{}, dict(transform={"image": numpy.array}), ROWS], ids=["batches", "transform", "rows"])
+@pytest.mark.parametrize(
+    "fields, name",
+    [
+        ({"objects": {"bbox": [[1, 2, 3, 4]], "category": [7]}}, "objects.bbox"),
+        ({"objects": [{"name": "cat", "bbox": [1.5, 2, 3, 4]}]}, "objects.bbox"),
+        ({"objects": [{"name": "cat", "xmin": 1, "ymin": 2}]}, "objects.xmin"),
+        ({"people": [{"face": {"keypoints": [[1, 2]]}}]}, "people.face.keypoints"),
+        ({"shapes": [{"label": "cat", "points": [[1, 2], [3, 4]]}]}, "shapes.points"),
+        ({"truth": json.dumps({"words": [{"polygon": [1, 2, 3, 4]}]})}, "truth.words.polygon"),
+        ({"bbox": "1 2 3 4"}, "bbox"),
+        ({"xml": "<annotation><object><bndbox></bndbox></object></annotation>"}, "xml"),
+        ({"chat": [{"role": "user", "content": "What is in the box?"}], "meta": {"boxes_seen": 3, "tags": [1, 2]}}, None),
+        ({"tokens": {"attention_mask": [1, 1]}, "mask_source": "001.png"}, None),
+    ],
+)
+def test_coordinates_warn(tmp_path, fields, name, options):
+    path = media(tmp_path, *[{"file_name": ramp(8, 6), **fields}] * 2)
+    if not options:  # a batch has the lists of a struct as columns
+        structs = {key: value for key, value in fields.items() if isinstance(value, dict)}
+        options = dict(pad={f"{key}.{field}": 0 for key in structs for field, value in structs[key].items() if isinstance(value, list)})
+    said = warned(path, TRAINING, **options)[1]
+    assert [f'"{name}" looks like masks or coordinates' in message for message in said] == [True] * bool(name)
+    assert warned(path, None, **options)[1] == []
+
+
+def test_boxes_after_rows_without_any(tmp_path):
+    objects = [[]] * 5 + [[{"name": "cat", "bbox": [1, 2, 3, 4]}]]
+    path = media(tmp_path, *({"file_name": ramp(8, 6), "objects": each} for each in objects))
+    with pytest.warns(UserWarning, match="objects.bbox"):
+        Dataset(path, images=TRAINING)[5]
+
+
+@pytest.mark.parametrize("options", [{}, ROWS, dict(copy_files=True)], ids=["batches", "rows", "copies"])
+@pytest.mark.parametrize("dtype", ["float32", "int32"])
+def test_tiff_of_32_bits(tmp_path, dtype, options):
+    depth = (numpy.arange(48).reshape(6, 8) * 7000.25).astype(dtype)
+    files = [encoded(noise(6, 8, dtype="uint16")), encoded(Image.fromarray(depth), "TIFF")]
+    path = media(tmp_path, *({"file_name": ramp(8, 6), "depth_file_name": file} for file in files))
+    file = r"the row of \S*2.png" if "copy_files" in options else "3.tiff"
+    with pytest.raises(OSError, match=file + ': column "depth".* floats.* in a transform'):
+        first(path, {"depth": Images(mode="gray", dtype="float32")}, **options)
+    assert off(Dataset(path)[1]["depth"], depth).max() == 0
+
+
+def test_mean_of_255(tmp_path):
+    path = table(tmp_path, image=[ramp(8, 6)])
+    with pytest.warns(UserWarning, match=r"mean is \[124 116 104\] and std is \[58 57 57\].* divide both by 255"):
+        first(path, Images(dtype="float32", mean=(124, 116, 104), std=(58, 57, 57)))

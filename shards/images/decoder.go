@@ -83,6 +83,10 @@ type Decoder struct {
 	// Photo names a column of image files. If it is set, Fetch and Batches refuse a row whose
 	// mask has another size than its photo. Equal sizes get equal random crops.
 	Photo string
+	// Frame, unless it is zero, is the size for which Crop chooses its part. The same share of the
+	// image is used, to a fraction of a pixel. So a copy of a photo in another resolution shows the
+	// same part if Frame is the photo's size.
+	Frame image.Point
 }
 
 // Decode decodes a file into dst, which must have exactly the bytes of one image. It passes
@@ -115,18 +119,24 @@ func (d Decoder) Decode(dst, file []byte, epoch, sample int) error {
 }
 
 // Part returns the part that Decode uses of an image of this size, and whether it flips it. Use
-// it to crop masks or boxes in the same way. With Resize, the part is rounded to whole pixels.
+// it to crop masks or boxes in the same way. With Resize or Frame, the part is rounded to whole pixels.
 func (d Decoder) Part(size image.Point, epoch, sample int) (part image.Rectangle, flip bool, err error) {
-	part = image.Rectangle{Max: size}
+	exact, flip, err := d.exactPart(size, epoch, sample)
+	return touched(exact), flip, err
+}
+
+// exactPart is Part in fine steps.
+func (d Decoder) exactPart(size image.Point, epoch, sample int) (part image.Rectangle, flip bool, err error) {
+	part = scaled(image.Rectangle{Max: size}, fine)
 	if d.Crop != nil {
-		part = d.Crop(epoch, sample, size, image.Pt(d.Width, d.Height))
-		if part.Empty() || !part.In(image.Rectangle{Max: size}) {
-			return part, false, fmt.Errorf("images: Crop chose %v of an image of %d×%d pixels", part, size.X, size.Y)
-		}
+		part, err = d.cropped(size, epoch, sample)
 	} else if d.Resize > 0 {
-		part = Center(d.Resize)(epoch, sample, size, image.Pt(d.Width, d.Height))
+		part = scaled(Center(d.Resize)(epoch, sample, size, image.Pt(d.Width, d.Height)), fine)
 	} else if size != image.Pt(d.Width, d.Height) {
-		return part, false, fmt.Errorf("images: the image has %d×%d pixels, expected %d×%d: set Crop to scale images", size.X, size.Y, d.Width, d.Height)
+		err = fmt.Errorf("images: the image has %d×%d pixels, expected %d×%d: set Crop to scale images", size.X, size.Y, d.Width, d.Height)
+	}
+	if err != nil {
+		return part, false, err
 	}
 	return part, d.Flip != nil && heads(d.Flip(epoch, sample)), nil
 }
@@ -190,6 +200,9 @@ func open(file []byte) (s source, err error) {
 func wrong(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("images: the file is cut short")
+	}
+	if errors.Is(err, errWideTIFF) {
+		return fmt.Errorf("images: %w: read the column in a transform, which gets the exact values if the column has no mode, type or layout", err)
 	}
 	if strings.Contains(err.Error(), "unsupported") {
 		return fmt.Errorf("images: %w: convert the image to PNG", err)

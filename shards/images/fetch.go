@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"image"
 	"runtime"
 	"runtime/debug"
 	"sync"
@@ -40,14 +41,23 @@ func (d Decoder) Fetch(files func(context.Context, batch.Step) (*batch.Batch, er
 // If a file can't be decoded or Crop panics, the error is a *batch.SampleError for the first
 // such row.
 func (d Decoder) Batches(limit int) func(context.Context, *batch.Batch) (*batch.Batch, error) {
+	decode := d.FramedBatches(limit)
+	return func(ctx context.Context, in *batch.Batch) (*batch.Batch, error) { return decode(ctx, in, nil) }
+}
+
+// FramedBatches is like [Decoder.Batches]. Its function also takes the Frame of each row, or nil.
+func (d Decoder) FramedBatches(limit int) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error) {
 	// Only the batch that holds turn takes free decoders, so earlier batches finish first.
 	turn, decoders := make(semaphore, 1), make(semaphore, max(1, limit))
-	return func(ctx context.Context, in *batch.Batch) (*batch.Batch, error) {
+	return func(ctx context.Context, in *batch.Batch, frames []image.Point) (*batch.Batch, error) {
+		if frames != nil && len(frames) != len(in.Samples) {
+			return nil, fmt.Errorf("images: there are %d frames for %d rows: give one for each", len(frames), len(in.Samples))
+		}
 		out, err := d.newBatch(in)
 		if err != nil {
 			return nil, err
 		}
-		j := &job{decoder: d, in: in, out: out, errs: make([]error, len(in.Samples))}
+		j := &job{decoder: d, in: in, out: out, frames: frames, errs: make([]error, len(in.Samples))}
 		var running sync.WaitGroup
 		if turn.acquire(ctx) {
 			for n := 0; n < min(cap(decoders), len(in.Samples)) && !j.taken() && decoders.acquire(ctx); n++ {
@@ -71,8 +81,9 @@ func (d Decoder) Batches(limit int) func(context.Context, *batch.Batch) (*batch.
 type job struct {
 	decoder Decoder
 	in, out *batch.Batch
-	next    atomic.Int64 // the first row that no goroutine has taken
-	errs    []error      // by row
+	frames  []image.Point // by row, or nil
+	next    atomic.Int64  // the first row that no goroutine has taken
+	errs    []error       // by row
 }
 
 var errExit = errors.New("Crop called runtime.Goexit")
@@ -104,6 +115,9 @@ func (j *job) work(ctx context.Context) {
 // decode decodes a row into dst.
 func (j *job) decode(dst, files batch.Column, row int) error {
 	d, epoch, sample := j.decoder, j.in.Epoch, j.in.Samples[row]
+	if j.frames != nil {
+		d.Frame = j.frames[row]
+	}
 	if d.Mode == Labels || d.Photo != "" || d.keepsSize() {
 		array, size, err := d.row(files, row)
 		if err != nil {

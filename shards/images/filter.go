@@ -76,13 +76,14 @@ func cubic(x float64) float64 {
 // nearest returns the nearest source pixel for each pixel of the result. It adds up the steps,
 // so that ties round as in Pillow.
 func (f filter) nearest() []int {
-	step, last := f.size/float64(f.scaled), int(f.size)-1
-	skip := f.offset
+	step, last := f.size/float64(f.scaled), int(math.Ceil(f.margin+f.size))-1
+	skip, margin := f.offset, f.margin
 	if f.reversed {
+		margin = float64(last+1) - f.margin - f.size
 		skip = f.scaled - f.offset - f.count
 	}
 	added := min(skip, 1<<16) // a very narrow image must not take long
-	at := step/2 + float64(skip-added)*step
+	at := margin + step/2 + float64(skip-added)*step
 	for range added {
 		at += step
 	}

@@ -67,7 +67,7 @@ type scaler struct {
 // smaller than the one that has the part, by the factor reduced.
 func (s *scaler) scale(dst []byte, read readLine, part image.Rectangle, reduced int, to target) {
 	s.begin(to)
-	if part.Size() == to.resizedTo() && !to.flip {
+	if !to.resamples(part) && !to.flip {
 		s.in = resized(s.in, 4*to.width)
 		for y := range to.height {
 			s.store(dst, y, read(s.in, part.Min.X+to.offset.X, part.Min.Y+to.offset.Y+y))

@@ -13,9 +13,12 @@ type target struct {
 	width, height int
 	// Unless scaled is zero, the image is resized to it, and the result is cut out at offset.
 	scaled, offset image.Point
-	interpolation  Interpolation
-	turn           orientation // by which the result will be turned
-	flip           bool        // left to right
+	// box is the exact part, in fine steps from the corner of its first pixel. It is zero if the
+	// part has whole pixels.
+	box           image.Rectangle
+	interpolation Interpolation
+	turn          orientation // by which the result will be turned
+	flip          bool        // left to right
 
 	mode      Mode
 	planar    bool
@@ -29,7 +32,12 @@ func (d Decoder) target(size image.Point, epoch, sample int) (part image.Rectang
 		width: d.Width, height: d.Height, interpolation: d.Interpolation,
 		mode: d.Mode, planar: d.Planar, typ: d.valueType(), mean: d.Mean, std: d.Std,
 	}
-	if part, to.flip, err = d.Part(size, epoch, sample); d.Resize > 0 {
+	exact, flip, err := d.exactPart(size, epoch, sample)
+	part, to.flip = touched(exact), flip
+	if exact != scaled(part, fine) {
+		to.box = exact.Sub(part.Min.Mul(fine))
+	}
+	if d.Resize > 0 {
 		part = image.Rectangle{Max: size}
 		to.scaled, to.offset = d.centered(size)
 	}
@@ -49,10 +57,12 @@ func (t target) resizedTo() image.Point { return cmp.Or(t.scaled, image.Pt(t.wid
 
 // filters returns the filters for a part of an image that is decoded smaller by the factor reduced.
 func (t target) filters(part image.Rectangle, reduced int) (x, y filter) {
-	by, scaled := float64(reduced), t.resizedTo()
+	box := cmp.Or(t.box, image.Rectangle{Max: part.Size().Mul(fine)})
+	margin := image.Pt(part.Min.X%reduced, part.Min.Y%reduced).Mul(fine).Add(box.Min)
+	by, scaled := float64(reduced*fine), t.resizedTo()
 	corner := t.turn.stored(image.Point{}, image.Pt(2, 2))
-	return filter{t.interpolation, float64(part.Min.X%reduced) / by, float64(part.Dx()) / by, scaled.X, t.offset.X, t.width, corner.X > 0},
-		filter{t.interpolation, float64(part.Min.Y%reduced) / by, float64(part.Dy()) / by, scaled.Y, t.offset.Y, t.height, corner.Y > 0}
+	return filter{t.interpolation, float64(margin.X) / by, float64(box.Dx()) / by, scaled.X, t.offset.X, t.width, corner.X > 0},
+		filter{t.interpolation, float64(margin.Y) / by, float64(box.Dy()) / by, scaled.Y, t.offset.Y, t.height, corner.Y > 0}
 }
 
 // sources returns the pixels of the decoded image that the result can depend on.
@@ -66,7 +76,12 @@ func (t target) sources(part image.Rectangle, reduced int) (r image.Rectangle) {
 // blendsAlpha reports whether colors are multiplied by alpha while a part is resized. Otherwise,
 // the colors of transparent pixels would show.
 func (t target) blendsAlpha(part image.Rectangle) bool {
-	return t.mode == RGBA && t.interpolation != Nearest && part.Size() != t.resizedTo()
+	return t.mode == RGBA && t.interpolation != Nearest && t.resamples(part)
+}
+
+// resamples reports whether the pixels of the result differ from those of a part in size or place.
+func (t target) resamples(part image.Rectangle) bool {
+	return part.Size() != t.resizedTo() || !t.box.Empty()
 }
 
 // norm returns the factor and the addend that make a value of a channel, from 0 to white, a value

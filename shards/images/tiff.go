@@ -3,10 +3,12 @@ package images
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"image"
 	"io"
 	"math"
+	"slices"
 
 	"golang.org/x/image/tiff"
 )
@@ -57,8 +59,15 @@ var expansions = map[uint16]int{0: 1, 1: 1, 3: math.MaxInt, 4: math.MaxInt, 5: 4
 
 func isFax(file []byte) bool { return expansions[tiffTag(file, tagCompression)] == math.MaxInt }
 
+// errWideTIFF is the error for values that PNG files can't hold either.
+var errWideTIFF = errors.New("the TIFF file has floats, signed integers or more than 16 bits, which aren't supported")
+
 func tiffHeader(file []byte) (image.Config, error) {
 	c, err := tiff.DecodeConfig(bytes.NewReader(file))
+	unsupported, _ := errors.AsType[tiff.UnsupportedError](err)
+	if slices.Contains([]tiff.UnsupportedError{"sample format", "BitsPerSample of 32", "BitsPerSample of 64"}, unsupported) {
+		return c, errWideTIFF
+	}
 	if err != nil {
 		return c, err
 	}

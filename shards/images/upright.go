@@ -45,7 +45,11 @@ func (o orientation) storedTarget(to target) target {
 		return to
 	}
 	r := o.storedPart(image.Rect(0, 0, to.width, to.height).Add(to.offset), o.size(to.resizedTo()))
-	return target{width: r.Dx(), height: r.Dy(), scaled: o.size(to.scaled), offset: r.Min, interpolation: to.interpolation, mode: to.mode, turn: o}
+	stored := target{width: r.Dx(), height: r.Dy(), scaled: o.size(to.scaled), offset: r.Min, interpolation: to.interpolation, mode: to.mode, turn: o}
+	if !to.box.Empty() {
+		stored.box = o.storedPart(to.box, o.size(touched(to.box).Size().Mul(fine)))
+	}
+	return stored
 }
 
 // turn stores the pixels of small, which is the storedTarget of to, upright in dst.
@@ -56,6 +60,7 @@ func (s *scaler) turn(dst, pixels []byte, small, to target) {
 		return n * (p.Y*small.width + p.X)
 	}
 	to.scaled, to.offset = image.Point{}, image.Point{}
+	to.box = image.Rectangle{}
 	s.scale(dst, func(line []byte, x, y int) []byte {
 		from, step := at(x, y), at(x+1, y)-at(x, y)
 		for i := 0; i < len(line); i += 4 {

@@ -25,6 +25,7 @@ func (e *encoder) mask(v []byte) error {
 		return fmt.Errorf("the mask has the shape %v: store it with a height and a width", c.Shape)
 	}
 	c.Name = e.decoder.Column
+	e.decoder.Frame = e.frames.Of(c.Name, nil)
 	return e.array(c)
 }
 

@@ -64,6 +64,7 @@ func (e *encoder) image(file []byte, column string, rgb bool) error {
 	if len(file) == 0 {
 		return errors.New("the image has no bytes: if it lies in a file of its own, call save_to_disk, which copies it")
 	}
+	e.decoder.Frame = e.frames.Of(e.decoder.Column, file)
 	d := e.decoder
 	if d.Mode == images.Labels || d.Planar || d.Type.Size() > 1 {
 		return e.array(batch.Ragged(d.Column, [][]byte{file}))
@@ -103,8 +104,8 @@ func (e *encoder) attach(kind string, n int) []byte {
 
 // file adds an image that Pillow decodes, crops and flips.
 func (e *encoder) file(file []byte, column string, rgb bool) (err error) {
-	d, frame := e.decoder, image.Point{}
-	if d.Height > 0 {
+	d, frame := e.decoder, e.decoder.Frame
+	if d.Height > 0 && frame.X == 0 {
 		if frame, err = e.frame(file); err != nil {
 			return err
 		}
@@ -126,9 +127,9 @@ func (e *encoder) file(file []byte, column string, rgb bool) (err error) {
 	return nil
 }
 
-// frame returns the size for which the crop of a file is chosen. That is the size of the row's
-// photo if both have the same aspect ratio, so that a mask of another resolution stays aligned,
-// or if only Pillow can read the file.
+// frame returns the size for which the crop of a file is chosen, unless it shares a random crop. That
+// is the size of the row's photo if both have the same aspect ratio, so that a mask of another
+// resolution stays aligned, or if only Pillow can read the file.
 func (e *encoder) frame(file []byte) (image.Point, error) {
 	own, err := e.decoder.Size(file)
 	photo := e.photo()

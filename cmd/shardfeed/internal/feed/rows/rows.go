@@ -111,16 +111,17 @@ type encoder struct {
 	payload []byte // the images so far
 	step    batch.Step
 	batch   *batch.Batch
-	columns []batch.Column // of values
-	decoder images.Decoder // of the current column
-	k       int            // the current row of the batch
+	columns []batch.Column  // of values
+	decoder images.Decoder  // of the current column
+	frames  pipeline.Frames // of the current row
+	k       int             // the current row of the batch
 }
 
 func (e *encoder) sample() int { return e.step.Samples[e.k] }
 
 // where names the file of the current row, and a column.
 func (e *encoder) where(column string) string {
-	return fmt.Sprintf("%s: column %q", strings.ToValidUTF8(e.File(e.sample()), "?"), column)
+	return fmt.Sprintf("%s: column %q", strings.ToValidUTF8(e.FileOf(e.sample(), column), "?"), column)
 }
 
 // row adds the pickle of the current row, or of its error.
@@ -141,6 +142,7 @@ func (e *encoder) dict() error {
 	if e.batch.Samples[e.k] != e.sample() { // Options.SkipBad has replaced it, and Options.Skipped says why
 		return errors.New("the row can't be read")
 	}
+	e.frames = e.Frames(e.batch, e.k)
 	e.op(opMark)
 	for _, k := range e.keys {
 		if err := e.key(k); err != nil {

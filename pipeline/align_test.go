@@ -1,0 +1,140 @@
+package pipeline_test
+
+import (
+	"bytes"
+	"image"
+	"image/color"
+	"image/png"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+)
+
+// ramps returns a column of n images whose red is x and whose green is y, as shares of the sides.
+func ramps(t *testing.T, name string, n, width, height int) batch.Column {
+	m := image.NewRGBA(image.Rect(0, 0, width, height))
+	for y := range height {
+		for x := range width {
+			m.Set(x, y, color.RGBA{byte((256*x + 128) / width), byte((256*y + 128) / height), 0, 255})
+		}
+	}
+	var file bytes.Buffer
+	if err := png.Encode(&file, m); err != nil {
+		t.Fatal(err)
+	}
+	return batch.Ragged(name, slices.Repeat([][]byte{file.Bytes()}, n))
+}
+
+// decoded returns the bytes of each column in an epoch, and the warnings.
+func decoded(t *testing.T, images pipeline.Images, columns ...batch.Column) (data map[string][]byte, said []string) {
+	cfg := pipeline.Config{Images: images, BatchSize: 7, Order: "sequential"}
+	cfg.Warn = func(message string) { said = append(said, message) }
+	data = map[string][]byte{}
+	for b, err := range open(t, write(t, columns...), cfg).Epoch(t.Context(), 0, 0) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range columns {
+			data[c.Name] = append(data[c.Name], b.Column(c.Name).Data...)
+		}
+	}
+	return data, said
+}
+
+var training = pipeline.Images{Height: 16, Width: 16, Crop: "random", Flip: true}
+
+// A smaller copy shows the part of the large image, which keeps the crops that it has alone.
+func TestTwoResolutions(t *testing.T) {
+	large, small := ramps(t, "photo", 200, 256, 192), ramps(t, "small", 200, 64, 48)
+	alone, _ := decoded(t, training, large)
+	for _, columns := range [][]batch.Column{{large, small}, {small, large}} {
+		got, said := decoded(t, pipeline.Images{Columns: byColumn{"photo": training, "small": training}}, columns...)
+		if said != nil || !bytes.Equal(got["photo"], alone["photo"]) {
+			t.Errorf("the crops of the photo have changed, or there are warnings: %q", said)
+		}
+		for i, v := range got["photo"] {
+			if off := int(v) - int(got["small"][i]); max(off, -off) > 3 {
+				t.Fatalf("row %d: the images show places that are %d/256 of a side apart", i/(16*16*3), off)
+			}
+		}
+	}
+}
+
+func TestImagesThatDontFollow(t *testing.T) {
+	type options = pipeline.Images
+	center := options{Height: 16, Width: 16}
+	const left, aspect = `doesn't follow the crop and flip of column "photo"`, `has an image of 30×30 pixels beside one of 64×48`
+	for name, c := range map[string]struct {
+		column        string
+		width, height int
+		photo, other  options
+		want          string
+	}{
+		"not flipped":        {"depth", 64, 48, options{Flip: true}, options{Mode: "gray", Type: batch.Uint16}, left},
+		"not cropped":        {"clean", 64, 48, center, options{}, left},
+		"only it is flipped": {"clean", 64, 48, center, options{Height: 16, Width: 16, Flip: true}, left},
+		"center for random":  {"clean", 32, 24, training, options{Height: 16, Width: 16, Flip: true}, left},
+		"other scale":        {"clean", 64, 48, training, options{Height: 16, Width: 16, Crop: "random", Flip: true, Scale: []float64{0.9, 1}}, left},
+		"no resize":          {"clean", 64, 48, options{Height: 16, Width: 16, Resize: 20}, center, left},
+		"other shape":        {"clean", 64, 48, center, options{Height: 8, Width: 16}, left},
+		"encoded":            {"clean", 64, 48, center, options{Encoded: true}, left},
+		"random, stretched":  {"clean", 30, 30, training, training, aspect},
+		"center, stretched":  {"normals", 30, 30, center, center, aspect},
+
+		"same options":      {"depth", 64, 48, training, options{Height: 4, Width: 4, Crop: "random", Flip: true, Mode: "gray"}, ""},
+		"half of each size": {"clean", 32, 24, options{Height: 16, Width: 16, Resize: 20}, options{Height: 8, Width: 8, Resize: 10}, ""},
+		"rounded size":      {"clean", 21, 16, training, training, ""},
+		"whole":             {"normals", 30, 30, options{Height: 16, Width: 16, Crop: "whole"}, options{}, ""},
+		"unrelated":         {"style", 30, 30, center, center, ""},
+		"unrelated, as is":  {"style", 30, 30, training, options{}, ""},
+	} {
+		images := options{Columns: byColumn{"photo": c.photo, c.column: c.other}}
+		_, said := decoded(t, images, ramps(t, "photo", 20, 64, 48), ramps(t, c.column, 20, c.width, c.height))
+		if len(said) != min(1, len(c.want)) || c.want != "" && !strings.Contains(said[0], `"`+c.column+`" `+c.want) {
+			t.Errorf("%s: the warnings are %q, want %q", name, said, c.want)
+		}
+	}
+}
+
+func TestArraysThatDontFollow(t *testing.T) {
+	floats := func(name string, shape ...int) batch.Column {
+		n := 1
+		for _, side := range shape {
+			n *= side
+		}
+		return batch.Values(name, make([]float32, n), shape...)
+	}
+	check := func(want bool, columns ...batch.Column) {
+		for _, c := range columns {
+			_, said := decoded(t, training, ramps(t, "photo", 1, 8, 6), c)
+			if want != (len(said) == 1) || want && !strings.Contains(said[0], c.Name) {
+				t.Errorf("%v: the warnings are %q", c.Field, said)
+			}
+		}
+	}
+	check(true, floats("polygon", 8), floats("joints", 3, 2), floats("xmin"), floats("nose_x"), floats("height_map", 6, 8))
+	check(true, batch.Ragged("depth", [][]byte{[]byte("\x93NUMPY")}))
+	check(false, floats("joints", 7), floats("box_office"), floats("x1"), floats("features", 5, 9), floats("loss_mask", 4))
+}
+
+func TestMeanOf255(t *testing.T) {
+	for _, c := range []struct {
+		mean, std []float64
+		warnings  int
+	}{
+		{[]float64{124, 116, 104}, []float64{58, 57, 57}, 1},
+		{[]float64{127.5}, nil, 1},
+		{nil, []float64{255}, 1},
+		{[]float64{0.485, 0.456, 0.406}, []float64{0.229, 0.224, 0.225}, 0},
+		{[]float64{1}, []float64{2}, 0},
+	} {
+		each := pipeline.Images{Type: batch.Float32, Mean: c.mean, Std: c.std}
+		_, said := decoded(t, pipeline.Images{Columns: byColumn{"photo": each, "clean": each}}, ramps(t, "photo", 1, 2, 2), ramps(t, "clean", 1, 2, 2))
+		if len(said) != c.warnings || said != nil && !strings.Contains(said[0], "divide both by 255") {
+			t.Errorf("mean %v, std %v: the warnings are %q", c.mean, c.std, said)
+		}
+	}
+}

@@ -1,0 +1,100 @@
+package images
+
+import (
+	"bytes"
+	"encoding/binary"
+	"image"
+	"image/color"
+	"image/png"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// With a Frame, each pixel comes from the place that it has in the frame's crop, to a fraction of a
+// pixel. That holds in each orientation, and with 8 and 16 bits.
+func TestFrame(t *testing.T) {
+	const step, side = 10, 8 // the values rise by step from pixel to pixel
+	stored := image.Pt(24, 18)
+	shallow, deep := image.NewRGBA(image.Rectangle{Max: stored}), image.NewRGBA64(image.Rectangle{Max: stored})
+	for y := range stored.Y {
+		for x := range stored.X {
+			shallow.Set(x, y, color.RGBA{byte(step * x), byte(step * y), 0, 255})
+			deep.Set(x, y, shallow.At(x, y))
+		}
+	}
+	random := func(_, sample int) *rand.Rand { return rand.New(rand.NewPCG(1, uint64(sample))) }
+	for _, m := range []image.Image{shallow, deep} {
+		var file bytes.Buffer
+		if err := png.Encode(&file, m); err != nil {
+			t.Fatal(err)
+		}
+		s, err := open(file.Bytes())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for sample := range 160 {
+			s.turn = orientation(1 + sample%8)
+			size := s.turn.size(stored)
+			d := Decoder{Width: side, Height: side, Crop: Random(random), Type: batch.Uint16, Frame: size.Mul(7)}
+			tolerance := 0.15
+			if sample >= 80 {
+				d.Interpolation, tolerance = Nearest, 0.51
+			}
+			part, to, err := d.target(size, 0, sample)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got := make([]byte, side*side*3*2)
+			if err := new(codec).decode(got, s, part, to); err != nil {
+				t.Fatal(err)
+			}
+			want := s.turn.storedPart(d.Crop(0, sample, d.Frame, image.Point{}), stored.Mul(7))
+			for y := 1; y < side-1; y++ { // filters are one-sided at the edges
+				for x := 1; x < side-1; x++ {
+					at := s.turn.stored(image.Pt(x, y), image.Pt(side, side))
+					wantX := (float64(want.Min.X)+(float64(at.X)+0.5)*float64(want.Dx())/side)/7 - 0.5
+					wantY := (float64(want.Min.Y)+(float64(at.Y)+0.5)*float64(want.Dy())/side)/7 - 0.5
+					pixel := got[(y*side+x)*6:]
+					gotX := float64(binary.NativeEndian.Uint16(pixel)) / 257 / step
+					gotY := float64(binary.NativeEndian.Uint16(pixel[2:])) / 257 / step
+					if max(math.Abs(gotX-wantX), math.Abs(gotY-wantY)) > tolerance {
+						t.Fatalf("%T, sample %d: pixel (%d, %d) comes from (%.2f, %.2f), want (%.2f, %.2f)", m, sample, x, y, gotX, gotY, wantX, wantY)
+					}
+				}
+			}
+		}
+	}
+}
+
+// Any frame gives a part inside the image, also if it is less than a pixel or decoded in a lower resolution.
+func TestAnyFrame(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	random := func(_, _ int) *rand.Rand { return r }
+	for _, name := range []string{"good/q50.420.jpeg", "good/turned.png", "baseline/444.q75.jpeg"} {
+		file := read(t, name)
+		for i := range 600 {
+			d := Decoder{Width: 1 + r.IntN(4), Height: 1 + r.IntN(4), Crop: Random(random), Flip: random, Upright: true}
+			d.Frame = image.Pt(1+r.IntN(3000), 1+r.IntN(3000))
+			d.Interpolation = []Interpolation{Bilinear, Bicubic, Nearest}[i%3]
+			if err := odd(t, d, file); err != nil {
+				t.Fatalf("%s in a frame of %v: %v", name, d.Frame, err)
+			}
+		}
+	}
+}
+
+func TestFramesForOtherRows(t *testing.T) {
+	in, err := batch.From(batch.Step{Samples: []int{0}}, batch.Ragged("image", [][]byte{read(t, "good/rgb8.png")}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = Decoder{Column: "image"}.FramedBatches(1)(t.Context(), in, slices.Repeat([]image.Point{{4, 4}}, 2))
+	if err == nil || !strings.Contains(err.Error(), "2 frames for 1 rows") {
+		t.Error(err)
+	}
+}
