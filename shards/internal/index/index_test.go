@@ -6,8 +6,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-
-	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // documented returns the JSON of the example in the manual.
@@ -54,29 +52,4 @@ func TestContradictionsAreRefused(t *testing.T) {
 			t.Errorf("it accepts %s in place of %s", c[1], c[0])
 		}
 	}
-}
-
-// Whatever a remote index says, its files are in its own bucket.
-func FuzzIndex(f *testing.F) {
-	for _, c := range append(contradictions, [2]string{`"s3://bucket/train/"`, `"/data/", "relative": "../../..", "crc32c": [1, 2], "tail_crc32c": [1, 2]`}, [2]string{"bucket", "bucket2"}, [2]string{}) {
-		f.Add([]byte(strings.Replace(documented(f), c[0], c[1], 1)))
-	}
-	f.Fuzz(func(t *testing.T, text []byte) {
-		_, _ = decode("a.index", text) // it must not panic
-		x, err := decode("a.index", seal(text))
-		if err != nil {
-			return
-		}
-		files, err := source.Locate(&x.Files, source.File{Name: "s3://bucket/a/a.index"})
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, group := range x.Flat.Parts.Groups {
-			for _, i := range x.Groups.Of(group, x.Listed()) {
-				if name := files.Dir() + x.Files.Names[i]; !strings.HasPrefix(name, "s3://bucket/") || strings.Contains(name, "/../") {
-					t.Fatalf("it reads %s", name)
-				}
-			}
-		}
-	})
 }

@@ -21,7 +21,6 @@ import (
 	flatbuffers "github.com/google/flatbuffers/go"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/mutate"
 )
 
 func open(t testing.TB, name string) *File {
@@ -777,61 +776,4 @@ func TestGuard(t *testing.T) {
 	if err := Guard(func() error { panic("boom") }); err == nil || err.Error() != "malformed: boom" {
 		t.Error(err)
 	}
-}
-
-// Reading any bytes fails or finds values within them.
-func FuzzRead(f *testing.F) {
-	f.Add(sample().bytes())
-	f.Add(ragged().bytes())
-	f.Add(packedFile(f))
-	for _, pattern := range []string{"../../testdata/valid/*", "../../testdata/huggingface/*/*.arrow"} {
-		names, err := filepath.Glob(pattern)
-		if err != nil || len(names) == 0 {
-			f.Fatal(pattern, err)
-		}
-		for _, name := range names {
-			content, err := os.ReadFile(name)
-			if err != nil {
-				f.Fatal(err)
-			}
-			for _, damaged := range mutate.Copies(content, 1, 40) {
-				f.Add(damaged)
-			}
-			f.Add(content)
-		}
-	}
-	f.Fuzz(func(t *testing.T, content []byte) {
-		file := &File{Data: content}
-		if Guard(file.parse) != nil {
-			return
-		}
-		for _, fill := range [][]byte{nil, make([]byte, 8)} {
-			for _, field := range file.fields {
-				if field.err != nil {
-					continue
-				}
-				columns, err := file.Columns([]string{field.name})
-				if err != nil {
-					continue
-				}
-				c := columns[0]
-				if fill != nil {
-					c.Fill = fill[:c.Field.Type.Size()]
-				}
-				for k := range file.Batches() {
-					values, rows, err := file.Values(k, []Column{c})
-					if err != nil || c.Field.Ragged() && values[0].CheckRows(rows) != nil {
-						continue
-					}
-					// Converted rows of a small file could take a lot of memory.
-					if n := min(rows, 1000); len(rowsOf(values[0], c.Field, n)) != n {
-						t.Errorf("some of the %d rows of %v are missing", rows, c.Field)
-					}
-					if f := c.Field; !f.Ragged() && rows > 0 {
-						values[0].Copy(make([]byte, f.RowBytes()), rows-1, rows, f.RowBytes())
-					}
-				}
-			}
-		}
-	})
 }

@@ -1,0 +1,80 @@
+package index
+
+import (
+	"bytes"
+	"math"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/histogram"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+func parseFile(content []byte) (*Index, error) {
+	front, err := readFront(bytes.NewReader(content), "a.index", int64(len(content)))
+	if err != nil {
+		return nil, err
+	}
+	return decode("a.index", front)
+}
+
+// The files of a remote index are in its own bucket, and its lengths add up to the rows of its shards.
+func FuzzIndex(f *testing.F) {
+	var shards []histogram.Shard
+	for _, rows := range []int{500, 500, 400} {
+		counts := histogram.Encode(map[int]int{0: 1, 7: rows - 2, 300: 1})
+		shards = append(shards, histogram.Shard{Rows: rows, Columns: map[string]histogram.Counts{"ids": counts, "labels": counts}})
+	}
+	lengths := histogram.Format(shards)
+	lengths = lengths[:len(lengths)-4]
+	local := [2]string{`"s3://bucket/train/"`, `"/data/", "relative": "../../..", "crc32c": [1, 2], "tail_crc32c": [1, 2]`}
+	for _, c := range append(contradictions, local, [2]string{"bucket", "bucket2"}, [2]string{}) {
+		f.Add([]byte(strings.Replace(documented(f), c[0], c[1], 1)), lengths)
+	}
+	f.Add(Forge([]byte(documented(f)), lengths), []byte{})
+	f.Fuzz(func(t *testing.T, text, lengths []byte) {
+		_, _ = parseFile(text) // it must not panic
+		content := Forge(text, lengths)
+		x, err := parseFile(content)
+		if err != nil {
+			return
+		}
+		checkBucket(t, x)
+		if x.lengthsSize > 0 {
+			checkLengths(t, x, content[len(content)-int(x.lengthsSize):])
+		}
+	})
+}
+
+func checkBucket(t *testing.T, x *Index) {
+	files, err := source.Locate(&x.Files, source.File{Name: "s3://bucket/a/a.index"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, group := range x.Flat.Parts.Groups {
+		for _, i := range x.Groups.Of(group, x.Listed()) {
+			if name := files.Dir() + x.Files.Names[i]; !strings.HasPrefix(name, "s3://bucket/") || strings.Contains(name, "/../") {
+				t.Fatalf("it reads %s", name)
+			}
+		}
+	}
+}
+
+func checkLengths(t *testing.T, x *Index, data []byte) {
+	stored, err := parseLengths("a.index", data, len(x.Flat.Shards))
+	if err != nil {
+		return
+	}
+	for shard, pieces := range histogram.Group(stored, x.Flat.Shards) {
+		for _, column := range histogram.Columns(stored) {
+			counts, err := histogram.Sum(pieces, column, math.MaxInt)
+			rows := 0
+			for _, n := range counts {
+				rows += n
+			}
+			if err == nil && rows != x.Flat.Shards[shard] {
+				t.Fatalf("shard %d has %d rows, and %d lengths", shard, x.Flat.Shards[shard], rows)
+			}
+		}
+	}
+}

@@ -1,0 +1,127 @@
+package ipcfile
+
+import (
+	"bytes"
+	"math"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/mutate"
+)
+
+// Reading any bytes fails or finds values within them.
+func FuzzRead(f *testing.F) {
+	f.Add(sample().bytes())
+	f.Add(ragged().bytes())
+	f.Add(packedFile(f))
+	for _, pattern := range []string{"../../testdata/valid/*", "../../testdata/huggingface/*/*.arrow"} {
+		names, err := filepath.Glob(pattern)
+		if err != nil || len(names) == 0 {
+			f.Fatal(pattern, err)
+		}
+		for _, name := range names {
+			content, err := os.ReadFile(name)
+			if err != nil {
+				f.Fatal(err)
+			}
+			for _, damaged := range mutate.Copies(content, 1, 40) {
+				f.Add(damaged)
+			}
+			f.Add(content)
+		}
+	}
+	f.Fuzz(func(t *testing.T, content []byte) {
+		before := bytes.Clone(content)
+		file := &File{Data: content}
+		if Guard(file.parse) == nil {
+			for _, field := range file.fields {
+				if field.err == nil {
+					checkColumn(t, file, field.name, nil)
+					checkColumn(t, file, field.name, make([]byte, 8))
+				}
+			}
+		}
+		checkMessages(t, bytes.TrimPrefix(content, []byte(magic+"\x00\x00")))
+		if !bytes.Equal(content, before) {
+			t.Error("reading has changed the file")
+		}
+	})
+}
+
+// checkColumn reads a column as a table does. fill replaces its nulls, unless it is nil.
+func checkColumn(t *testing.T, file *File, name string, fill []byte) {
+	_, _ = file.Classes(name) // they must not panic
+	_, _ = file.Hints(name)
+	columns, err := file.Columns([]string{name})
+	if err != nil {
+		return
+	}
+	c := columns[0]
+	if fill != nil {
+		c.Fill = fill[:c.Field.Type.Size()]
+	}
+	for k := range file.Batches() {
+		values, rows, err := file.Values(k, []Column{c})
+		if err != nil || c.Field.Ragged() && values[0].CheckRows(rows) != nil {
+			continue
+		}
+		// Converted rows of a small file could take a lot of memory.
+		if n := min(rows, 1000); len(rowsOf(values[0], c.Field, n)) != n {
+			t.Errorf("some of the %d rows of %v are missing", rows, c.Field)
+		}
+		if f := c.Field; !f.Ragged() && rows > 0 {
+			values[0].Copy(make([]byte, f.RowBytes()), rows-1, rows, f.RowBytes())
+		}
+	}
+}
+
+// checkMessages reads a stream as the decoder of compressed and remote files does. The spans that
+// it would fetch for a message must be within the body of that message.
+func checkMessages(t *testing.T, stream []byte) {
+	var projection *Projection
+	views := Views{math.MaxInt, math.MaxInt}
+	for bytes.HasPrefix(stream, []byte(marker)) {
+		_, size, _, err := Message(stream, &views)
+		if err != nil {
+			return
+		}
+		meta, _ := metadata(stream) // Message has checked it
+		message := stream[:len(endOfStream)+len(meta)]
+		if size < 0 || size > int64(len(stream)-len(message)) {
+			return
+		}
+		stream = stream[len(message)+int(size):]
+		if projection == nil {
+			if projection = project(message); projection == nil {
+				return
+			}
+			continue
+		}
+		_, spans, err := projection.Rewrite(message)
+		if err != nil {
+			return
+		}
+		for _, span := range spans {
+			if span.Begin < 0 || span.End < span.Begin || span.End > size {
+				t.Fatalf("it fetches %v of a body of %d bytes", span, size)
+			}
+		}
+	}
+}
+
+// project chooses some fields of a schema message. It returns nil if that is malformed.
+func project(schema []byte) *Projection {
+	if _, err := ReadSchema(schema, nil); err != nil {
+		return nil
+	}
+	schema, _, err := WithOldTypes(schema)
+	if err != nil {
+		return nil
+	}
+	projection, err := Project(schema, Choice{1: nil, 2: {0: nil}})
+	if err != nil {
+		return nil
+	}
+	return projection
+}
