@@ -186,14 +186,14 @@ func newCacheCopy() *cobra.Command {
 				saved <- in.Decode(&struct{}{})
 				cancel()
 			}()
-			dir, warning, err := c.Store(ctx, func(dir string) error {
+			dir, warnings, err := c.Store(ctx, func(dir string) error {
 				fmt.Println("save", url.PathEscape(dir))
 				return <-saved
 			})
 			if err != nil {
 				return err
 			}
-			if warning != "" {
+			for _, warning := range warnings {
 				fmt.Println("warn", url.PathEscape(warning))
 			}
 			_, err = fmt.Println("ready", url.PathEscape(dir))

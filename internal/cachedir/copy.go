@@ -3,7 +3,6 @@ package cachedir
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -28,43 +27,48 @@ type Copy struct {
 // Store returns the directory of the copy. If there is none, it makes room and calls save,
 // which fills a directory. Other processes wait for that, or until their ctx ends.
 //
-// The warning is "" unless the new copy exceeds the budget: it is stored anyway,
-// since it can't be read in parts.
-func (c Copy) Store(ctx context.Context, save func(dir string) error) (data, warning string, err error) {
+// It warns if it replaces a damaged copy, or if the new copy exceeds the budget: that is stored
+// anyway, since it can't be read in parts.
+func (c Copy) Store(ctx context.Context, save func(dir string) error) (data string, warnings []string, err error) {
 	root, err := Root("")
 	if err == nil {
 		root, err = filepath.Abs(root)
 	}
 	if err != nil {
-		return "", "", err
+		return "", nil, err
 	}
 	dir := filepath.Join(root, fmt.Sprintf("%s-%.8x", copyKind, sha256.Sum256(fmt.Appendln(nil, Version, c.Key))))
 	data = filepath.Join(dir, "data")
-	if useCopy(dir) {
-		return data, "", nil
+	if useCopy(ctx, dir) == nil {
+		return data, nil, nil
 	}
 	if err := Record(dir, c.Source, "", c.Files); err != nil {
-		return "", "", err
+		return "", nil, err
 	}
 	defer Pin(data)()
 	for err = atomicdir.ErrBusy; errors.Is(err, atomicdir.ErrBusy) && ctx.Err() == nil; {
 		err = atomicdir.Lock(dir)
 	}
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) { // without locks, the first copy stays
-		return "", "", err
+		return "", nil, err
 	}
 	defer atomicdir.Unlock(dir)
-	if useCopy(dir) {
-		return data, "", nil
+	switch err := useCopy(ctx, dir); {
+	case err == nil:
+		return data, nil, nil
+	case ctx.Err() != nil: // the copy may be whole
+		return "", nil, context.Cause(ctx)
+	case errors.Is(err, ErrDamaged):
+		warnings = append(warnings, fmt.Sprintf("the cached file %v, so the dataset is copied again: if the machine hasn't crashed, check that disk", err))
 	}
 	room, err := Room(dir, c.Bytes, 0)
 	if err != nil {
-		return "", "", err
+		return "", nil, err
 	}
 	if room < c.Bytes {
-		warning = fmt.Sprintf("the copy of the dataset takes about %s, but the cache %s has room for %s: raise SHARDFEED_CACHE_SIZE, or set SHARDFEED_CACHE to a larger disk", disk.FormatSize(c.Bytes), root, disk.FormatSize(max(0, room)))
+		warnings = append(warnings, fmt.Sprintf("the copy of the dataset takes about %s, but the cache %s has room for %s: raise SHARDFEED_CACHE_SIZE, or set SHARDFEED_CACHE to a larger disk", disk.FormatSize(c.Bytes), root, disk.FormatSize(max(0, room))))
 	}
-	return data, warning, writeCopy(data, save)
+	return data, warnings, writeCopy(data, save)
 }
 
 var savedLayout = owned.Match(copyFiles)
@@ -74,15 +78,17 @@ type aboutCopy struct {
 	Bytes int64 `json:"bytes"`
 }
 
-// useCopy reports whether an entry has a whole copy, and marks it as used.
-func useCopy(dir string) bool {
-	var a aboutCopy
-	if json.Unmarshal(readRegular(dir, aboutName), &a) != nil || a.Bytes != savedLayout.List(filepath.Join(dir, "data")).Bytes {
-		return false
+// useCopy fails unless an entry has a whole copy, and marks it as used.
+func useCopy(ctx context.Context, dir string) error {
+	if _, err := os.Lstat(filepath.Join(dir, aboutName)); err != nil {
+		return err
+	}
+	if err := Check(ctx, filepath.Join(dir, "data")); err != nil {
+		return err
 	}
 	now := time.Now()
 	_ = os.Chtimes(filepath.Join(dir, aboutName), now, now) // it may belong to another user
-	return true
+	return nil
 }
 
 func writeCopy(data string, save func(dir string) error) error {
@@ -96,6 +102,9 @@ func writeCopy(data string, save func(dir string) error) error {
 	defer temp.Remove() // it is gone after Rename
 	temp.Volatile = true
 	if err := save(temp.Name); err != nil {
+		return err
+	}
+	if err := Seal(temp.Name, nil); err != nil {
 		return err
 	}
 	if err := temp.Rename(data); err != nil && !errors.Is(err, fs.ErrExist) {

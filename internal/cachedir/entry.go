@@ -26,9 +26,9 @@ const (
 	copyKind = "datasets"
 
 	entryFiles = `about\.json|source\.json|notes\.log|plan-[0-9a-f]{16}\.json|window-\d+|\.about-\d+|CACHEDIR\.TAG`
-	partFiles  = owned.Table + `|columns\.json|warnings\.json|key|\.lock`
+	partFiles  = owned.Table + `|columns\.json|warnings\.json|key|\.seal|\.lock`
 	partDirs   = `columns|\.columns\.tmp-\w{8}|\d{5,}(-\d+)?/(shards(-again)?|\.shards(-again)?\.tmp-\w{8})`
-	copyFiles  = `data-\d{5,}-of-\d{5,}\.arrow|state\.json|dataset_info\.json`
+	copyFiles  = `data-\d{5,}-of-\d{5,}\.arrow|state\.json|dataset_info\.json|\.seal`
 )
 
 // Eviction removes only the files of these layouts. Add every new kind of file here.
@@ -120,16 +120,6 @@ func isCopy(dir string, _ owned.Contents) bool {
 		Files []any `json:"_data_files"`
 	}
 	return string(readRegular(dir, aboutName)) == "{}" && json.Unmarshal(readRegular(dir, "state.json"), &state) == nil && state.Files != nil
-}
-
-// readRegular returns the content of a file, or nil. It doesn't read links, pipes and huge files.
-func readRegular(dir, name string) []byte {
-	name = filepath.Join(dir, name)
-	if info, err := os.Lstat(name); err != nil || !info.Mode().IsRegular() || info.Size() > 256<<20 {
-		return nil
-	}
-	text, _ := os.ReadFile(name)
-	return text
 }
 
 // abandoned reports whether the entry is incomplete, and nothing was added to it for a day.

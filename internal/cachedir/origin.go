@@ -3,9 +3,7 @@ package cachedir
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,7 +14,7 @@ import (
 )
 
 // Version must change if the same files are decoded in another way.
-const Version = 13
+const Version = 14
 
 const (
 	originName = "source.json"
@@ -54,27 +52,6 @@ func Record(dir, source, digest string, local []string) error {
 		}
 	}
 	return WriteJSON(filepath.Join(dir, originName), o)
-}
-
-// WriteJSON is WriteFile for a value.
-func WriteJSON(name string, value any) error {
-	text, err := json.Marshal(value)
-	if err != nil {
-		return err
-	}
-	return WriteFile(name, text)
-}
-
-// WriteFile replaces a file at the top of an entry atomically.
-func WriteFile(name string, text []byte) (err error) {
-	temp := filepath.Join(filepath.Dir(name), fmt.Sprintf(".about-%d", rand.Uint64()))
-	if err = os.WriteFile(temp, text, 0o666); err == nil {
-		err = os.Rename(temp, name)
-	}
-	if err != nil {
-		os.Remove(temp)
-	}
-	return err
 }
 
 // Described is an entry with its source.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/json"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -48,12 +47,6 @@ func openStore(cfg Config, windows int) (*store, error) {
 	return s, err
 }
 
-// about is the content of about.json.
-type about struct {
-	Counts
-	Checksum uint32
-}
-
 // Checksum returns a hash of the counts.
 func (c Counts) Checksum() uint32 {
 	return crc32.Checksum(fmt.Append(nil, c.Groups, c.Tokens), castagnoli)
@@ -64,19 +57,18 @@ func (s *store) file(i int) string { return filepath.Join(s.dir, fmt.Sprintf("wi
 
 // loadCounts reports whether the cache has the counts.
 func (s *store) loadCounts(to *Counts) bool {
-	var a about
-	text, err := os.ReadFile(s.aboutFile())
-	if err != nil || json.Unmarshal(text, &a) != nil || a.Checksum != a.Counts.Checksum() || len(a.Groups) != len(s.windows) {
+	var c Counts
+	if cachedir.ReadJSON(s.aboutFile(), &c) != nil || len(c.Groups) != len(s.windows) {
 		return false
 	}
 	_ = os.Chtimes(s.aboutFile(), time.Now(), time.Now()) // so that eviction removes others first
-	*to = a.Counts
+	*to = c
 	return true
 }
 
 func (s *store) saveCounts(c Counts) {
 	if cachedir.Record(s.dir, s.source, "", nil) == nil {
-		_ = cachedir.WriteJSON(s.aboutFile(), about{c, c.Checksum()}) // it only saves time
+		_ = cachedir.WriteJSON(s.aboutFile(), c) // it only saves time
 	}
 }
 

@@ -34,7 +34,7 @@ func (p *pieces) follow(epoch func(epoch, skip int) iter.Seq[batch.Step], accoun
 		}
 	}
 	total, steps := p.workingSet(epoch(0, 0), piecesOf)
-	if budget := account.Budget(total); total > budget && p.whole.Load() == nil && !p.set.about.Counted {
+	if budget := account.Budget(total); total > budget && p.whole.Load() == nil && !p.cached && !p.set.about.Counted {
 		return fmt.Errorf("shards: %s takes about %s when it is decoded, the cache has room for %s, and %d steps need %s of it: use a larger cache (SHARDFEED_CACHE_SIZE, or SHARDFEED_CACHE on another disk), or the order streaming, which reads a few of the %d shards at a time (streaming:N reads N on all ranks together)",
 			p.set.path, gigabytes(p.set.bytes()), gigabytes(max(0, budget)), steps, gigabytes(total), len(p.set.about.Units))
 	}

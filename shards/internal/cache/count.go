@@ -117,9 +117,9 @@ func (s *scan) countAll(ctx context.Context, parts []int, counts []*count) error
 // countAndKeep reads a part, and keeps its rows if the cache has room.
 func (s *scan) countAndKeep(ctx context.Context, i int, rows *atomic.Int64) (*count, error) {
 	dir, bytes := s.partDir(i), s.about.Parts[i].Bytes
-	if s.account == nil || intact(dir) {
+	if s.account == nil || cachedir.Exists(dir) {
 		return s.countInto(ctx, i, "", rows)
-	} else if err := cachedir.RemovePart(dir); err != nil { // if it is damaged
+	} else if err := cachedir.RemovePart(dir); err != nil { // if some of it is left
 		return nil, err
 	}
 	if settle, ok := s.account.Try(dir, bytes*max(1, s.growth.Load())); ok {

@@ -33,7 +33,8 @@ import (
 //	00001-9/shards/   those of the next 9, which are small
 //
 // Several processes may decode a data set at the same time. They share the work. Every
-// directory appears when it is complete, and may vanish at any time.
+// directory appears when it is complete, and may vanish at any time. Its seal is checked before
+// it is opened.
 type dataset struct {
 	input
 	ctx    context.Context // for decoding
@@ -54,6 +55,7 @@ type dataset struct {
 	warn     func(messages []string)
 	claim    func() error   // creates dir, and records the source there
 	folder   *source.Folder // nil unless its files are read in place
+	damaged  sync.Map       // the error of each part that was found damaged, until it is decoded again
 }
 
 const aboutName = "about.json"
@@ -172,11 +174,13 @@ func dirOf(name string) string {
 
 // load finds the columns of the files, and their numbers of rows. If only the rows tell these, it
 // reads all new files. One process of a machine does that, and the others wait.
-func (d *dataset) load(ctx context.Context) (err error) {
+func (d *dataset) load(ctx context.Context) error {
 	if x := d.opts.indexer; x != nil {
 		x.last = &scan{dataset: d, notes: x.notes}
 		return x.last.run(ctx)
-	} else if d.read() {
+	}
+	unread := d.read(ctx)
+	if unread == nil {
 		return nil
 	}
 	account, err := cachedir.OpenAccount(d.dir, d.opts.Size)
@@ -184,36 +188,55 @@ func (d *dataset) load(ctx context.Context) (err error) {
 		return err
 	}
 	defer account.Close()
-	unlock, err := lock(ctx, filepath.Join(d.dir, "lock-scan"), d.claim, func(why string) { d.progress(Progress{Source: d.path, Waiting: why}) })
+	err = d.loadLocked(ctx, account)
+	if err != nil && errors.Is(unread, cachedir.ErrDamaged) {
+		err = d.unrepaired(unread, err)
+	}
 	if err != nil {
 		return fmt.Errorf("shards: %w", d.advise(err))
 	}
+	return nil
+}
+
+// loadLocked takes the lock of the scan, and prepares the entry unless another process has just done so.
+func (d *dataset) loadLocked(ctx context.Context, account *cachedir.Account) error {
+	unlock, err := lock(ctx, filepath.Join(d.dir, "lock-scan"), d.claim, func(why string) { d.progress(Progress{Source: d.path, Waiting: why}) })
+	if err != nil {
+		return err
+	}
 	defer unlock()
 	for range 3 { // another process may remove what this one needs
-		if d.read() {
+		unread := d.read(ctx)
+		if unread == nil {
 			return nil
-		} else if err = d.prepare(ctx, account); err == nil {
+		}
+		d.warnDamaged(unread)
+		if err = d.prepare(ctx, account); err == nil {
 			return nil
 		} else if !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
 	}
-	return fmt.Errorf("shards: %w", d.advise(err))
+	return err
 }
 
-// read reads about.json. It returns false if that or the columns aren't there: another process may
-// have removed some.
-func (d *dataset) read() bool {
-	a, ok := readAbout(d.dir)
-	if !ok || a.Family != d.family || a.Listing != d.listing || !intact(d.columnsDir()) {
-		return false
+// read reads about.json. It fails if that or the columns are damaged or missing: another process
+// may have removed some.
+func (d *dataset) read(ctx context.Context) error {
+	a, err := readAbout(d.dir)
+	if err != nil {
+		return err
+	} else if a.Family != d.family || a.Listing != d.listing {
+		return fs.ErrNotExist
+	} else if err := cachedir.Check(ctx, d.columnsDir()); err != nil {
+		return err
 	} else if d.index != nil {
 		a.division = d.about.division
 	}
 	d.about = a
 	now := time.Now()
 	_ = os.Chtimes(d.aboutFile(), now, now) // so that eviction removes others first
-	return true
+	return nil
 }
 
 // prepare finds the columns and the rows of each part, and writes them to the cache. It takes
@@ -255,8 +278,11 @@ func (d *dataset) describe(ctx context.Context, types []format.Column) error {
 	if err := d.claim(); err != nil {
 		return err
 	}
-	if _, err := os.Lstat(d.columnsDir()); err == nil && !intact(d.columnsDir()) {
-		if err := cachedir.RemovePart(d.columnsDir()); err != nil {
+	if _, err := os.Lstat(d.columnsDir()); err == nil {
+		if err = cachedir.Check(ctx, d.columnsDir()); err != nil {
+			err = d.discard(ctx, d.columnsDir(), err)
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -271,21 +297,6 @@ func (d *dataset) describe(ctx context.Context, types []format.Column) error {
 	return cachedir.WriteJSON(d.aboutFile(), a)
 }
 
-// missing returns the parts that aren't decoded.
-func (d *dataset) missing() (parts []int) {
-	for i := range d.about.Parts {
-		if !intact(d.partDir(i)) {
-			parts = append(parts, i)
-		}
-	}
-	return parts
-}
-
-// allIntact reports whether an entry has all of some parts.
-func allIntact(entry string, parts []partInfo) bool {
-	return !slices.ContainsFunc(parts, func(p partInfo) bool { return !intact(filepath.Join(entry, p.Dir)) })
-}
-
 func (d *dataset) partDir(i int) string { return filepath.Join(d.dir, d.about.Parts[i].Dir) }
 func (d *dataset) aboutFile() string    { return filepath.Join(d.dir, aboutName) }
 func (d *dataset) columnsDir() string   { return filepath.Join(d.dir, "columns") }
@@ -295,7 +306,7 @@ func (d *dataset) open(parts []partInfo, opts mapped.Options) (*mapped.Table, er
 	files := mapped.Files{Indexes: manifest.NewSet(), Originals: map[string]source.File{}, Folder: d.folder, Prepare: nameAll, Check: d.check}
 	for _, p := range parts {
 		dir := filepath.Join(d.dir, p.Dir)
-		warnings, _ := readWarnings(dir) // intact has checked them
+		warnings, _ := readWarnings(dir) // its seal was checked
 		d.warn(warnings)
 		if file, err := d.original(p); err != nil {
 			return nil, fmt.Errorf("shards: %v", err) // a missing file is no missing part

@@ -15,7 +15,6 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
-	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
@@ -33,24 +32,6 @@ func readColumns(dir string) (types []format.Column, err error) {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, columnsFile), err)
 	}
 	return format.Restore(columns), nil
-}
-
-// intact reports whether dir has all that decode has written there. Its files aren't synced
-// to disk, so they may be cut short if the machine has crashed.
-func intact(dir string) bool {
-	index, err := manifest.Read(dir)
-	if err != nil {
-		return false
-	}
-	for _, s := range index.Shards {
-		if info, err := os.Stat(filepath.Join(dir, s.Name)); err != nil || info.Size() != s.Bytes {
-			return false
-		}
-	}
-	if _, err = readColumns(dir); err == nil {
-		_, err = readWarnings(dir)
-	}
-	return err == nil
 }
 
 // errWider means that a row needs a wider type than the rows that were written.
@@ -196,7 +177,7 @@ func (d *decoder) write(columns []format.Column) (err error) {
 		types = d.wanted.Of(types)
 	}
 	if d.w == nil {
-		cfg := mapped.WriterConfig{Stores: d.wanted.Has, Volatile: true, Pack: true, Paths: ipcfile.Paths{}, RowsPerShard: d.rowsPerShard, Kinds: map[string]string{}, Classes: map[string][]string{}}
+		cfg := mapped.WriterConfig{Stores: d.wanted.Has, Finish: seal, Volatile: true, Pack: true, Paths: ipcfile.Paths{}, RowsPerShard: d.rowsPerShard, Kinds: map[string]string{}, Classes: map[string][]string{}}
 		for _, c := range types {
 			cfg.Kinds[c.Name], cfg.Classes[c.Name] = string(c.Kind), c.Classes
 			cfg.Paths.Add(c.Name, c.Path)

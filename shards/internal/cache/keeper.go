@@ -237,7 +237,7 @@ func (k *keeper) load(i int) {
 func (k *keeper) decodeAndOpen(i int, estimate int64) (t *mapped.Table, err error) {
 	d := k.set
 	for range 3 { // the user may remove it
-		if free, _ := cachedir.DiskFree(filepath.Dir(d.dir)); free < estimate && !intact(d.partDir(i)) {
+		if free, _ := cachedir.DiskFree(filepath.Dir(d.dir)); free < estimate && !cachedir.Exists(d.partDir(i)) {
 			err = fmt.Errorf("shards: %w", d.advise(syscall.ENOSPC))
 		} else if err = d.decode(k.ctx, i, k.types, new(atomic.Int64), func(string) {}); err != nil {
 			err = fmt.Errorf("shards: %w", d.advise(err))

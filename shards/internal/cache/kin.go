@@ -1,7 +1,6 @@
 package cache
 
 import (
-	"encoding/json"
 	"os"
 	"path/filepath"
 	"slices"
@@ -40,10 +39,9 @@ func (d *dataset) kin() (dirs []string) {
 }
 
 // readAbout reads the about.json of an entry.
-func readAbout(dir string) (a about, ok bool) {
-	text, err := os.ReadFile(filepath.Join(dir, aboutName))
-	ok = err == nil && json.Unmarshal(text, &a) == nil
-	return a, ok
+func readAbout(dir string) (a about, err error) {
+	err = cachedir.ReadJSON(filepath.Join(dir, aboutName), &a)
+	return a, err
 }
 
 // borrow switches to a complete entry of the same files that has more columns, if there is one and
@@ -53,12 +51,12 @@ func (d *dataset) borrow() {
 		return
 	}
 	complete := func(dir string) (format.Wanted, bool) {
-		a, ok := readAbout(dir)
+		a, err := readAbout(dir)
 		if d.index != nil {
 			a.Parts = d.about.Parts
 		}
-		return a.Wanted, ok && a.Family == d.family && a.Listing == d.listing &&
-			!slices.ContainsFunc(d.wanted, func(name string) bool { return !a.Wanted.Has(name) }) && allIntact(dir, a.Parts)
+		return a.Wanted, err == nil && a.Family == d.family && a.Listing == d.listing &&
+			!slices.ContainsFunc(d.wanted, func(name string) bool { return !a.Wanted.Has(name) }) && allParts(dir, a.Parts, cachedir.Exists)
 	}
 	for _, dir := range append([]string{d.entry(nil)}, d.kin()...) {
 		if wanted, ok := complete(dir); ok {
@@ -75,8 +73,8 @@ func (d *dataset) borrow() {
 func (d *dataset) inherit(kin []string, types []format.Column) (replaced []string) {
 	var wanted map[string]int
 	for _, dir := range kin {
-		a, ok := readAbout(dir)
-		if !ok || a.Family != d.family || !slices.Equal(a.Wanted, d.wanted) {
+		a, err := readAbout(dir)
+		if err != nil || a.Family != d.family || !slices.Equal(a.Wanted, d.wanted) {
 			continue
 		}
 		if wanted == nil {
@@ -110,7 +108,7 @@ func hasTypes(dir string, types []format.Column) bool {
 	})
 }
 
-// link gives the files of a decoded part a second name. If there are no hard links, it moves them.
+// link gives the files of a decoded part a second name, with their seal. If there are no hard links, it moves them.
 func link(from, to string) error {
 	temp, err := atomicdir.New(to)
 	if err != nil {
@@ -119,7 +117,7 @@ func link(from, to string) error {
 	defer temp.Remove() // it is gone after Rename
 	temp.Volatile = true
 	for _, file := range cachedir.PartFiles(from) {
-		if name := filepath.Base(file); name[0] != '.' && os.Link(file, filepath.Join(temp.Name, name)) != nil {
+		if name := filepath.Base(file); name != ".lock" && os.Link(file, filepath.Join(temp.Name, name)) != nil {
 			return os.Rename(from, to)
 		}
 	}

@@ -16,11 +16,12 @@ import (
 // pieces are the parts of a table as its readers see them. A reader takes open pieces by counting
 // itself as their user. It asks the keeper for the others.
 type pieces struct {
-	set   *dataset
-	parts *mapped.Parts
-	users []atomic.Int32               // of each piece, plus isOpen
-	whole atomic.Pointer[mapped.Table] // has all pieces, or is nil: it is faster
-	sets  sync.Pool                    // of *pieceSet
+	set    *dataset
+	cached bool // whether all were in the cache when the table was opened
+	parts  *mapped.Parts
+	users  []atomic.Int32               // of each piece, plus isOpen
+	whole  atomic.Pointer[mapped.Table] // has all pieces, or is nil: it is faster
+	sets   sync.Pool                    // of *pieceSet
 
 	at    position
 	moved chan struct{}      // wakes the keeper

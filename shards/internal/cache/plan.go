@@ -2,11 +2,9 @@ package cache
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -112,6 +110,11 @@ func (p planner) planned(ctx context.Context, plain *dataset, names []string) at
 	return a
 }
 
+// planNote is the content of the file of a plan.
+type planNote struct {
+	Plan *format.Plan `json:"plan"`
+}
+
 func (d *dataset) planFile(names []string) string {
 	return "plan-" + keyOf(d.family, d.listing, fmt.Sprintf("%q", names))[:16] + ".json"
 }
@@ -123,8 +126,12 @@ func (d *dataset) storedPlan(names []string) (plan *format.Plan) {
 		return plan
 	}
 	for _, dir := range append([]string{d.dir}, d.kin()...) {
-		if text, err := os.ReadFile(filepath.Join(dir, d.planFile(names))); err == nil && json.Unmarshal(text, &plan) == nil {
-			return plan
+		var stored planNote
+		err := cachedir.ReadJSON(filepath.Join(dir, d.planFile(names)), &stored)
+		if err == nil {
+			return stored.Plan
+		} else if dir == d.dir {
+			d.warnDamaged(err)
 		}
 	}
 	return nil
@@ -135,7 +142,7 @@ func (d *dataset) storePlan(names []string, plan *format.Plan) {
 	if x := d.opts.indexer; x != nil {
 		x.notes.put(d.planFile(names), plan)
 	} else if d.claim() == nil {
-		_ = cachedir.WriteJSON(filepath.Join(d.dir, d.planFile(names)), plan)
+		_ = cachedir.WriteJSON(filepath.Join(d.dir, d.planFile(names)), planNote{plan})
 	}
 }
 

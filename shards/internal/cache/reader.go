@@ -15,7 +15,8 @@ import (
 )
 
 // reader returns the table of a loaded data set. If eager is set, it first decodes all parts,
-// provided that they are small and have room.
+// provided that they are small and have room. Otherwise, parts that must be checked again, as after
+// a reboot, are checked when they are first needed.
 func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mapped.Reader, err error) {
 	account, err := cachedir.OpenAccount(d.dir, opts.Size)
 	if err != nil {
@@ -30,12 +31,14 @@ func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mappe
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	whole, err := d.openWhole(opts.Read)
+	whole, err := d.openWhole(opts.Read, cachedir.Checked)
+	cached := whole != nil || allParts(d.dir, d.about.Parts, cachedir.Exists)
 	over := false
 	if whole == nil && err == nil && eager && d.bytes() <= Small {
 		err = d.fill(ctx, account, types)
-		if over = account.Reserve(nil, cachedir.Idle) > 0; err == nil && !over {
-			whole, err = d.openWhole(opts.Read)
+		over = !cached && account.Reserve(nil, cachedir.Idle) > 0
+		if err == nil && !over {
+			whole, err = d.openWhole(opts.Read, func(dir string) bool { return cachedir.Check(ctx, dir) == nil })
 		}
 	}
 	if err != nil {
@@ -54,11 +57,12 @@ func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mappe
 		}
 		return nil, d.explain(err)
 	}
-	if whole != nil { // like a complete table, it outlasts the context
+	if cached || whole != nil { // like a complete table, it outlasts the context
 		ctx = context.WithoutCancel(ctx)
 	}
 	k := newKeeper(ctx, d, head, account)
 	k.types, k.opts, k.over = types, opts.Read, over
+	k.cached = cached
 	if whole != nil {
 		k.whole.Store(whole)
 		k.wholeBytes = whole.ShardBytes()
@@ -74,9 +78,9 @@ func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mappe
 	})}, nil
 }
 
-// openWhole opens all parts as one table. It returns nil if one isn't decoded.
-func (d *dataset) openWhole(opts mapped.Options) (*mapped.Table, error) {
-	if !allIntact(d.dir, d.about.Parts) {
+// openWhole opens all parts as one table. It returns nil unless intact is true of each.
+func (d *dataset) openWhole(opts mapped.Options, intact func(dir string) bool) (*mapped.Table, error) {
+	if !allParts(d.dir, d.about.Parts, intact) {
 		return nil, nil
 	}
 	t, err := d.open(d.about.Parts, opts)
@@ -86,13 +90,17 @@ func (d *dataset) openWhole(opts mapped.Options) (*mapped.Table, error) {
 	return t, d.explain(err)
 }
 
-// fill decodes the missing parts, if all have room.
+// fill checks the parts, and decodes the missing and damaged ones, if all have room.
 func (d *dataset) fill(ctx context.Context, account *cachedir.Account, types []format.Column) error {
-	missing, all := d.missing(), cachedir.Claim{Dir: d.dir}
-	for _, i := range missing {
-		all.Bytes += d.about.Parts[i].Bytes
+	var missing []int
+	all := cachedir.Claim{Dir: d.dir}
+	for i, p := range d.about.Parts {
+		if cachedir.Check(ctx, d.partDir(i)) != nil {
+			missing = append(missing, i)
+			all.Bytes += p.Bytes
+		}
 	}
-	if account.Reserve([]cachedir.Claim{all}, cachedir.Idle) > 0 {
+	if len(missing) == 0 || account.Reserve([]cachedir.Claim{all}, cachedir.Idle) > 0 {
 		return nil
 	}
 	err := d.decodeAll(ctx, missing, types)

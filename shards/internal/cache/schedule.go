@@ -3,6 +3,7 @@ package cache
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
@@ -58,22 +59,37 @@ func (d *dataset) each(ctx context.Context, parts []int, read func(ctx context.C
 	})
 }
 
-// decode decodes a part, unless it was decoded before. If another table or process is decoding
+// decode decodes a part, unless the cache has it whole. If another table or process is decoding
 // it, decode waits for that, and calls report from time to time.
 func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows *atomic.Int64, report func(waiting string)) error {
 	defer timing.Add(ctx, timing.Filling, time.Now())
-	dir := d.partDir(i)
-	if intact(dir) {
-		return nil
+	err := cachedir.Check(ctx, d.partDir(i))
+	if errors.Is(err, cachedir.ErrDamaged) {
+		d.damaged.Store(i, err)
 	}
+	if err != nil {
+		err = d.decodeLocked(ctx, i, types, rows, report)
+	}
+	if err == nil {
+		d.damaged.Delete(i)
+	} else if damage, ok := d.damaged.Load(i); ok && ctx.Err() == nil { // an earlier call may have removed the part
+		err = d.unrepaired(damage.(error), err)
+	}
+	return err
+}
+
+// decodeLocked takes the lock of a part, and decodes it unless another process has just done so.
+func (d *dataset) decodeLocked(ctx context.Context, i int, types []format.Column, rows *atomic.Int64, report func(waiting string)) error {
 	unlock, err := lock(ctx, filepath.Join(d.dir, "lock-"+filepath.Dir(d.about.Parts[i].Dir)), d.claim, report)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	if intact(dir) { // another process has just finished
+	refusal := cachedir.Check(ctx, d.partDir(i))
+	if refusal == nil {
 		return nil
-	} else if err := cachedir.RemovePart(dir); err != nil { // if it is damaged
+	}
+	if err := d.discard(ctx, d.partDir(i), refusal); err != nil {
 		return err
 	}
 	members, err := d.membersOf(ctx, i)

@@ -32,6 +32,8 @@ type WriterConfig struct {
 	Paths    ipcfile.Paths
 	// Stores chooses the columns to store, unless it is nil. Shards end where they would with all.
 	Stores func(column string) bool
+	// Finish is called with the complete files before they get their place, unless it is nil.
+	Finish func(dir string, shards []manifest.Shard) error
 }
 
 // Writer writes a table to a directory: see shards.Writer.
@@ -383,6 +385,9 @@ func (w *Writer) Close() error {
 	}
 	w.index.Schema = elementsAt(w.index.Schema, w.stored())
 	err := errors.Join(w.index.Write(w.temp.Name, !w.Config.Volatile), histogram.Write(w.temp.Name, w.lengths.done))
+	if err == nil && w.Config.Finish != nil {
+		err = w.Config.Finish(w.temp.Name, w.index.Shards)
+	}
 	if err == nil {
 		err = w.temp.Rename(w.dir)
 	}

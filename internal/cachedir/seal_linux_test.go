@@ -1,0 +1,142 @@
+package cachedir
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+func must(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// sealed is a directory with one file, on a machine that can be rebooted.
+type sealed struct {
+	dir, file   string
+	boot, reads int
+}
+
+func newSealed(t *testing.T) *sealed {
+	s := &sealed{dir: t.TempDir()}
+	s.file = filepath.Join(s.dir, "rows")
+	bootID := BootID
+	BootID = func() string { return fmt.Sprint(s.boot) }
+	t.Cleanup(func() {
+		BootID = bootID
+		OpenToCheck = os.Open
+	})
+	must(t, os.WriteFile(s.file, []byte("rows"), 0o666), Seal(s.dir, nil))
+	OpenToCheck = func(name string) (*os.File, error) {
+		s.reads++
+		return os.Open(name)
+	}
+	return s
+}
+
+func (s *sealed) check(t *testing.T, when string, reads int, want error) {
+	t.Helper()
+	s.reads = 0
+	if err := Check(t.Context(), s.dir); !errors.Is(err, want) || s.reads != reads {
+		t.Errorf("%s: %d reads and the error %v, want %d and %v", when, s.reads, err, reads, want)
+	}
+}
+
+func TestSeal(t *testing.T) {
+	s := newSealed(t)
+	s.check(t, "new", 0, nil)
+	s.boot++
+	s.check(t, "after a reboot", 1, nil)
+	s.check(t, "again", 0, nil)
+	s.boot--
+	s.check(t, "on another machine that has checked it", 0, nil)
+	info, err := os.Stat(s.file)
+	must(t, err, os.WriteFile(s.file, []byte("r0ws"), 0o666))
+	s.check(t, "with another time", 1, ErrDamaged)
+	s.check(t, "again", 1, ErrDamaged)
+	must(t, os.Truncate(s.file, 3), os.Chtimes(s.file, time.Time{}, info.ModTime()))
+	s.check(t, "with another size", 1, ErrDamaged)
+	must(t, os.Remove(s.file))
+	s.check(t, "evicted", 0, fs.ErrNotExist)
+}
+
+func TestSealStaysSmall(t *testing.T) {
+	s := newSealed(t)
+	for range maxStamps + 10 {
+		s.boot++
+		s.check(t, "after a reboot", 1, nil)
+		s.check(t, "again", 0, nil)
+	}
+	if stamps := bytes.Count(readRegular(s.dir, sealName), []byte("\n")); stamps > maxStamps {
+		t.Errorf("it has %d stamps", stamps)
+	}
+}
+
+func TestReadOnlySeal(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	s := newSealed(t)
+	before := readRegular(s.dir, sealName)
+	must(t, os.Chmod(filepath.Join(s.dir, sealName), 0o444))
+	runtime.LockOSThread() // the thread ends with the test, since it loses the rights of root
+	must(t, unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &new([2]unix.CapUserData)[0]))
+	s.boot++
+	s.check(t, "after a reboot", 1, nil)
+	s.check(t, "again", 0, nil)
+	if !bytes.Equal(readRegular(s.dir, sealName), before) {
+		t.Error("the seal could be written")
+	}
+	t.Setenv("TMPDIR", s.file)
+	s.check(t, "without a temp directory", 1, nil)
+}
+
+func TestCheckOutwaitsStoppedProcess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSealed(t)
+		s.boot++
+		release, _ := hold(filepath.Join(s.dir, sealName), false)
+		defer release()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := Check(ctx, s.dir); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("while another process checks: %v", err)
+		}
+		began := time.Now()
+		s.check(t, "in the end", 1, nil)
+		if waited := time.Since(began); waited > 11*time.Second {
+			t.Errorf("it has waited for %v", waited)
+		}
+	})
+}
+
+func TestDamagedCopyIsSavedAgain(t *testing.T) {
+	t.Setenv("SHARDFEED_CACHE", t.TempDir())
+	const name = "data-00000-of-00001.arrow"
+	store := func(wantSaves, wantWarnings int) (file string) {
+		t.Helper()
+		saves := 0
+		dir, warnings, err := Copy{Key: "key"}.Store(t.Context(), func(dir string) error {
+			saves++
+			return os.WriteFile(filepath.Join(dir, name), []byte("rows"), 0o666)
+		})
+		if got := string(readRegular(dir, name)); err != nil || got != "rows" || saves != wantSaves || len(warnings) != wantWarnings {
+			t.Fatalf("the copy has %q after %d saves, with the warnings %q and the error %v", got, saves, warnings, err)
+		}
+		return filepath.Join(dir, name)
+	}
+	store(1, 0)
+	must(t, os.WriteFile(store(0, 0), []byte("r0ws"), 0o666))
+	store(1, 1)
+	store(0, 0)
+}

@@ -1,0 +1,77 @@
+package cachedir
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+const partBytes = 10_000
+
+// addPart writes a part, some hours ago.
+func addPart(t *testing.T, entry string, number, age int) (dir string) {
+	dir = filepath.Join(entry, fmt.Sprintf("%05d", number), "shards")
+	written := time.Now().Add(-time.Duration(age) * time.Hour)
+	must(t, claim(entry), os.MkdirAll(dir, 0o777), os.WriteFile(pinFile(dir), make([]byte, partBytes), 0o666), os.Chtimes(pinFile(dir), written, written))
+	return dir
+}
+
+// evictions fills the budget with new parts, and returns the indexes of the old ones as they vanish.
+func evictions(t *testing.T, entry string, parts []string) (order []int) {
+	a, err := OpenAccount(entry, int64(len(parts))*partBytes+partBytes/2)
+	must(t, err)
+	defer a.Close()
+	for n := range parts {
+		if lacking := a.Reserve([]Claim{{filepath.Join(entry, fmt.Sprint("new", n)), partBytes}}, Waiting); lacking > 0 {
+			t.Fatalf("after the evictions %v, %d bytes are lacking", order, lacking)
+		}
+		for i, dir := range parts {
+			if PartSize(dir) == 0 && !slices.Contains(order, i) {
+				order = append(order, i)
+			}
+		}
+		if len(order) != n+1 {
+			t.Fatalf("%d new parts have evicted %v", n+1, order)
+		}
+	}
+	return order
+}
+
+// Entries go by their last use, whatever the age of their parts. Parts of open entries follow, by age.
+func TestOrderOfEviction(t *testing.T) {
+	root := t.TempDir()
+	own := filepath.Join(root, "csv-0123456789abcdef")
+	var parts []string
+	for i, age := range []int{2, 3, 1} {
+		entry := filepath.Join(root, fmt.Sprintf("csv-%016x", i))
+		about := filepath.Join(entry, aboutName)
+		used := time.Now().Add(-time.Duration(age) * time.Hour)
+		parts = append(parts, addPart(t, entry, 0, 10-age))
+		must(t, os.WriteFile(about, nil, 0o666), os.Chtimes(about, used, used))
+	}
+	for i, age := range []int{20, 10, 30} {
+		parts = append(parts, addPart(t, own, i, age))
+	}
+	if got, want := evictions(t, own, parts), []int{1, 0, 2, 5, 3, 4}; !slices.Equal(got, want) {
+		t.Errorf("the order is %v, want %v", got, want)
+	}
+}
+
+// A process that is stopped while it has locked the ledger delays the others once, by 10 seconds.
+func TestLedgerOutwaitsStoppedProcess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stopped, other := accounts(t, t.TempDir())
+		stopped.ledger.lock()
+		began := time.Now()
+		other.Hold(1)
+		other.Hold(1)
+		if waited := time.Since(began); waited < 10*time.Second || waited > 11*time.Second {
+			t.Errorf("it has waited for %v", waited)
+		}
+		stopped.ledger.mark(0, unlocked)
+	})
+}

@@ -1,0 +1,47 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+)
+
+// seal records the checksums of a part that is about to be published. Those of its shards are known.
+func seal(dir string, shards []manifest.Shard) error {
+	known := map[string]string{}
+	for _, s := range shards {
+		known[s.Name] = s.CRC32C
+	}
+	return cachedir.Seal(dir, known)
+}
+
+// allParts reports whether test is true of the directories of some parts of an entry.
+func allParts(entry string, parts []partInfo, test func(dir string) bool) bool {
+	return !slices.ContainsFunc(parts, func(p partInfo) bool { return !test(filepath.Join(entry, p.Dir)) })
+}
+
+// warnDamaged warns if err says that a file of the entry is damaged. The warning is the same for all files.
+func (d *dataset) warnDamaged(err error) {
+	if errors.Is(err, cachedir.ErrDamaged) {
+		d.warn([]string{fmt.Sprintf("%s: its cache entry %s has damaged files, which are made again from the source: if the machine hasn't crashed, check that disk", d.path, d.dir)})
+	}
+}
+
+// discard removes what is left of a directory that cachedir.Check has refused with an error.
+func (d *dataset) discard(ctx context.Context, dir string, refusal error) error {
+	if ctx.Err() != nil { // the check may have been cut short
+		return context.Cause(ctx)
+	}
+	d.warnDamaged(refusal)
+	return cachedir.RemovePart(dir)
+}
+
+// unrepaired returns the error for damage that is followed by a failure to decode the rows again.
+func (d *dataset) unrepaired(damage, err error) error {
+	return fmt.Errorf("%s: the cached file %v, and making it again needs the source and a writable cache: %w", d.path, damage, err)
+}
