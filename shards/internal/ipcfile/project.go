@@ -118,8 +118,9 @@ func (p *Projection) Rewrite(old []byte) (message []byte, body []source.Span, er
 			return err
 		}
 		m := rootOf(meta)
+		oldSize := m.int64(10) // in a malformed message, the lists that are changed below may overlap it
 		if m.byte(6) != headerRecordBatch {
-			body = []source.Span{{End: m.int64(10)}}
+			body = []source.Span{{End: oldSize}}
 			return nil
 		}
 		batch := m.table(8)
@@ -139,7 +140,7 @@ func (p *Projection) Rewrite(old []byte) (message []byte, body []source.Span, er
 		batch.shorten(8, len(r.buffers)/16)
 		batch.shorten(12, len(r.variadic)/8)
 		var size int64
-		body, size, err = compact(r.buffers, m.int64(10))
+		body, size, err = compact(r.buffers, oldSize)
 		m.MutateInt64Slot(10, size)
 		return err
 	})
