@@ -3,11 +3,11 @@ package cache
 import (
 	"fmt"
 	"iter"
-	"math"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/disk"
 )
 
 // lookahead is what the keeper knows about the steps to come.
@@ -36,7 +36,7 @@ func (p *pieces) follow(epoch func(epoch, skip int) iter.Seq[batch.Step], accoun
 	total, steps := p.workingSet(epoch(0, 0), piecesOf)
 	if budget := account.Budget(total); total > budget && p.whole.Load() == nil && !p.cached && !p.set.about.Counted {
 		return fmt.Errorf("shards: %s takes about %s when it is decoded, the cache has room for %s, and %d steps need %s of it: use a larger cache (SHARDFEED_CACHE_SIZE, or SHARDFEED_CACHE on another disk), or the order streaming, which reads a few of the %d shards at a time (streaming:N reads N on all ranks together)",
-			p.set.path, gigabytes(p.set.bytes()), gigabytes(max(0, budget)), steps, gigabytes(total), len(p.set.about.Units))
+			p.set.path, disk.FormatSize(p.set.bytes()), disk.FormatSize(max(0, budget)), steps, disk.FormatSize(total), len(p.set.about.Units))
 	}
 	once := true
 	for range epoch(1, 0) {
@@ -77,8 +77,6 @@ func (p *pieces) workingSet(epoch iter.Seq[batch.Step], piecesOf func([]int, fun
 	}
 	return most, steps
 }
-
-func gigabytes(n int64) string { return fmt.Sprintf("%.3g GB", math.Ceil(float64(n)/1e6)/1e3) }
 
 // advance moves the future to the readers' position.
 func (k *keeper) advance() {
