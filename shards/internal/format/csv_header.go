@@ -66,6 +66,7 @@ func (t *table) findHeader(ctx context.Context) error {
 		t.csv.layout.Store(l)
 	}
 	t.dialect, t.words, t.numbers, t.quoteAll = l.dialect, l.words, l.numbers, l.quoteAll
+	t.likeData = l.likeData
 	if l.at > 0 {
 		line, title := t.lines.next, bytes.TrimSpace(head[:endOfLine(head)])
 		if t.drop(l.at); t.separator != ' ' {
@@ -84,6 +85,7 @@ type csvLayout struct {
 	size, at       int // of the head, and the offset of the table there
 	words, numbers int
 	quoteAll       bool
+	likeData       bool // see firstIsData
 }
 
 func (t *table) detect(head csvHead, whole bool) *csvLayout {
@@ -99,6 +101,7 @@ func (t *table) detect(head csvHead, whole bool) *csvLayout {
 	}
 	rows := head.rows(l.dialect)
 	l.words, l.numbers = rows.aboveNumbers()
+	l.likeData = !t.opts.has("header") && !t.csv.set.agree && rows.firstIsData()
 	l.quoteAll = !slices.ContainsFunc(rows, func(r headRow) bool { return !r.quoted })
 	return l
 }
@@ -192,7 +195,7 @@ func (t *table) isHeader(fields [][]byte) bool {
 			t.notes.add(t.line, "", doubt)
 		}
 		return header
-	case t.words == 0 && len(fields[0]) > 0 && !set.agree && (t.numbers > 0 && !areNames(fields) || sparkFile.MatchString(t.file.Name)):
+	case t.likeData, t.words == 0 && len(fields[0]) > 0 && !set.agree && (t.numbers > 0 && !areNames(fields) || sparkFile.MatchString(t.file.Name)):
 		t.notes.add(t.line, "", doubt)
 	}
 	return true

@@ -26,6 +26,7 @@ type table struct {
 	quoteAll       bool     // whether all fields are quoted, so that "" may be a null
 	firstLine      string   // the fields of the first row
 	words, numbers int      // see aboveNumbers
+	likeData       bool     // see firstIsData
 
 	held    []heldRow // read, and not returned yet
 	last    heldRow   // the start of the last row that was returned
