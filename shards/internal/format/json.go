@@ -24,6 +24,7 @@ type objects struct {
 	plan   *Plan        // or nil
 	survey *survey      // if it isn't nil, it gets the values instead of rows
 	warn   func(string)
+	line   int  // of the start of the text in its file, or 0
 	visits int  // the number of objects that were read
 	names  int  // the number of members
 	apart  bool // whether other objects read the rows before these
@@ -47,6 +48,7 @@ type member struct {
 	null           bool        // whether a null makes a column
 	value          bool        // whether the last value wasn't an object
 	whole          bool        // whether an object stays JSON
+	note           string      // see Plan.Notes
 	members        []*member
 	byName         map[string]int
 	next           int // the member after the last one
@@ -193,6 +195,7 @@ func (o *objects) newMember(parent *member, name string) (*member, error) {
 			return nil, nil
 		}
 		m.json, m.unsigned, m.around = p.JSON[m.path], p.Unsigned[m.path], wanted && !named
+		m.note = p.Notes[m.path]
 		m.null = m.null || named || p.Nulls
 	case name == "" && parent == &o.root:
 		return nil, mark(errors.New("a value has no name: give it one"), ErrIrregular)
@@ -312,6 +315,9 @@ func (o *objects) asJSON(m *member, depth int) (err error) {
 // setNested sets the column of a member to a list or to JSON.
 func (o *objects) setNested(m *member, value any) error {
 	err := o.put(m, value)
+	if m.note != "" {
+		o.rows.byName[m.column].Note = m.note
+	}
 	if m.whole {
 		o.rows.byName[m.column].exact = true
 	}

@@ -19,11 +19,23 @@ import (
 // mixed types, objects used as maps, or numbers that it would round. NewPlan then looks at the
 // whole data set, so the columns don't depend on how the rows are divided among files.
 type Plan struct {
-	JSON     map[string]bool `json:"json,omitempty"`     // the paths of the members that stay JSON: see member.path
-	Unsigned map[string]bool `json:"unsigned,omitempty"` // the paths of the members that are uint64
-	Only     map[string]bool `json:"only,omitempty"`     // the columns to read (true) and the objects around them; nil for all
-	First    string          `json:"first,omitempty"`    // a column for rows without any value
-	Nulls    bool            `json:"nulls,omitempty"`    // whether all values are null, and still make columns
+	JSON     map[string]bool   `json:"json,omitempty"`     // the paths of the members that stay JSON: see member.path
+	Unsigned map[string]bool   `json:"unsigned,omitempty"` // the paths of the members that are uint64
+	Only     map[string]bool   `json:"only,omitempty"`     // the columns to read (true) and the objects around them; nil for all
+	First    string            `json:"first,omitempty"`    // a column for rows without any value
+	Nulls    bool              `json:"nulls,omitempty"`    // whether all values are null, and still make columns
+	Notes    map[string]string `json:"notes,omitempty"`    // warnings for those who read a member, by path
+}
+
+// addNote adds a note, unless it is "".
+func (p *Plan) addNote(path, note string) {
+	if note == "" {
+		return
+	}
+	if p.Notes == nil {
+		p.Notes = map[string]string{}
+	}
+	p.Notes[path] = note
 }
 
 var (

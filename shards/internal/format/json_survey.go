@@ -35,6 +35,7 @@ type usage struct {
 	json         bool  // whether it stays JSON
 	values       int   // how often it was there; empty objects don't count
 	members      map[string]*usage
+	strays       strays
 }
 
 // NewPlan reads a data set and returns its plan. If columns are given, the plan leaves out all
@@ -159,10 +160,21 @@ func (s *survey) value(o *objects, u *usage, top bool, depth int) (err error) {
 	if u.kind != 0 && u.kind != kind || u.kind == 0 && kind == '{' && (s.only[u.column] || top && o.whole.Keeps(u.column)) {
 		s.keep(u)
 	}
+	u.strays.others = u.strays.others || kind == '{'
 	if u.kind = kind; kind == '{' && !u.json {
 		return s.object(o, u, depth)
 	}
 	u.values++
+	begin := o.at
+	err = u.add(o, kind)
+	if err == nil {
+		u.strays.add(o, begin)
+	}
+	return err
+}
+
+// add adds a value that doesn't become several columns. kind is as in usage.
+func (u *usage) add(o *objects, kind byte) (err error) {
 	o.numbers = 0
 	switch begin := o.at; {
 	case u.json || kind == '"' || kind == 't':
@@ -261,6 +273,7 @@ func (s *survey) plan() (*Plan, error) {
 		p.First = cmp.Or(p.First, m.column)
 		if m.json || m.numbers.fitNoType() {
 			p.JSON[path] = true
+			p.addNote(path, m.strays.note(m.column))
 		} else if m.numbers&^noFloat == aboveInt64 {
 			p.Unsigned[path] = true
 		}

@@ -218,6 +218,7 @@ var errMisfit = errors.New("some rows don't fit together")
 func (o *objects) read(ctx context.Context, p *passage) error {
 	for i := range p.ends {
 		text := bytes.TrimRight(p.record(i), "\r\n") // so that errors at its end name its line
+		o.line = p.lines[i]
 		err := o.set(text)
 		if err == nil {
 			if o.plan != nil && o.plan.First != "" && len(o.rows.columns) == 0 && (i == len(p.ends)-1 || o.rows.rows >= block/16) {
