@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/internal/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -63,9 +64,15 @@ func useTrainingCodes(categories map[string][]string, path string, opts Options)
 
 var (
 	errNoTraining = errors.New("no training split was found")
-	heldOut       = regexp.MustCompile(`(?i)(?:^|[^a-z])(test|testing|val|valid|validation|dev|eval|evaluation)(?:$|[^a-z])`)
+	heldOut       = regexp.MustCompile(`(?i)(?:^|[^a-z])(` + strings.Join(heldOutWords(), "|") + `)(?:$|[^a-z])`)
 	partNumbers   = regexp.MustCompile(`-\d+-of-\d+[^./]*`)
 )
+
+// heldOutWords returns the keywords of all splits but train.
+func heldOutWords() []string {
+	words := slices.Sorted(maps.Keys(splitname.Keywords))
+	return slices.DeleteFunc(words, func(word string) bool { return splitname.Keywords[word] == "train" })
+}
 
 // trainingPaths returns where the training split may be, if one of the last two names in path has
 // the word for another split. sure is true if that word is all of a name, but for its ending.

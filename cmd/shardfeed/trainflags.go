@@ -73,7 +73,8 @@ type trainOptions struct {
 	why      string    // reason for the device
 	began    time.Time // start of the user's command
 	sets     trainSets
-	version1 bool              // see dataVersion
+	version1 bool // see dataVersion
+	version2 bool
 	entries  []entry           // of compare
 	values   map[string]string // the options by name, for ranks and checkpoints
 }
@@ -466,7 +467,8 @@ func (o *trainOptions) prepare(ctx context.Context, f *pflag.FlagSet) (err error
 			return err
 		}
 	}
-	o.version1 = isVersion1(o.checkpoint)
+	version := oldVersion(o.checkpoint)
+	o.version1, o.version2 = version == 1, version == 2
 	if o.sets, err = o.findSets(ctx); err != nil {
 		return err
 	}

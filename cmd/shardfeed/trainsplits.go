@@ -8,10 +8,10 @@ import (
 	"image"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/splitname"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
@@ -39,9 +39,11 @@ func holdoutRows(n int) (train, test []int) {
 // quiet drops the warnings about a data set, which its pipeline gives.
 func quiet(string) {}
 
-// testFolders are the names of the folder with test data, by precedence. Data version 1 has
-// only the first two.
-var testFolders = []string{"test", "validation", "val", "valid", "dev"}
+// testSplits are the splits with test data, by precedence.
+var testSplits = []string{"test", "validation"}
+
+// oldTestFolders are the folders with test data in data version 2. Version 1 has only the first two.
+var oldTestFolders = []string{"test", "validation", "val", "valid", "dev"}
 
 // dataSplit is a path, and the split to read there.
 type dataSplit struct{ path, split string }
@@ -57,37 +59,86 @@ func (d dataSplit) String() string {
 func (o *trainOptions) splitPaths(ctx context.Context) (train dataSplit, tests []dataSplit, err error) {
 	chosen := dataFlags.Split
 	if dir := filepath.Join(o.data, "train"); exists(dir) && dataFlags.Config == "" && (chosen == "" || chosen == "*") {
-		for i, name := range testFolders {
-			if test := filepath.Join(o.data, name); exists(test) && (i < 2 || !o.version1) {
-				tests = append(tests, dataSplit{test, chosen})
-			}
-		}
-		return dataSplit{dir, chosen}, tests, nil
+		return dataSplit{dir, chosen}, o.testsBeside(ctx, chosen), nil
 	}
 	if train = (dataSplit{o.data, chosen}); chosen == "*" || chosen == "all" {
 		return train, nil, nil
 	}
-	opts := dataFlags
-	opts.Split, opts.Nulls, opts.Warn = "", true, quiet
-	table, err := openShowing(ctx, o.data, opts)
+	err = openUnsplit(ctx, o.data)
 	if err == nil {
-		return train, nil, table.Close()
+		return train, nil, nil
 	}
 	found, ok := errors.AsType[*shards.SplitError](err)
 	if chosen == "" && (!ok || found.Splits["train"] == "") {
 		return train, nil, err
 	}
 	train.split = cmp.Or(chosen, "train")
-	for _, name := range testFolders[:2] {
-		if ok && found.Splits[name] != "" && !splitNames[name].MatchString(train.split) {
+	for _, name := range testSplits {
+		if ok && found.Splits[name] != "" && !splitname.Has(train.split, name) { // else it trains on that split
 			tests = append(tests, dataSplit{o.data, name})
 		}
 	}
 	return train, tests, nil
 }
 
-// splitNames match the values of --split that train on a split, which then can't be the test data.
-var splitNames = map[string]*regexp.Regexp{"test": regexp.MustCompile(`\b(test|eval|t10k)`), "validation": regexp.MustCompile(`\b(val|dev)`)}
+// openUnsplit opens data without choosing a split. If it has several, the error names them.
+func openUnsplit(ctx context.Context, path string) error {
+	opts := dataFlags
+	opts.Split, opts.Nulls, opts.Warn = "", true, quiet
+	table, err := openShowing(ctx, path, opts)
+	if err != nil {
+		return err
+	}
+	return table.Close()
+}
+
+// testsBeside returns the possible test data beside the folder train. split is the value of --split.
+func (o *trainOptions) testsBeside(ctx context.Context, split string) (tests []dataSplit) {
+	if o.version1 || o.version2 {
+		for i, name := range oldTestFolders {
+			folder := filepath.Join(o.data, name)
+			if exists(folder) && (i < 2 || o.version2) {
+				tests = append(tests, dataSplit{folder, split})
+			}
+		}
+		return tests
+	}
+	entries, _ := os.ReadDir(o.data) // opening the folder train reports it
+	for _, name := range testSplits {
+		var folders []string
+		others := false // whether names such as test2017 or test.csv may have the split
+		for _, entry := range entries {
+			if splitname.Keywords[entry.Name()] == name {
+				folders = append(folders, entry.Name())
+			} else if splitname.Has(entry.Name(), name) {
+				others = true
+			}
+		}
+		slices.SortStableFunc(folders, func(a, b string) int { return folderRank(a) - folderRank(b) })
+		for _, folder := range folders {
+			tests = append(tests, dataSplit{filepath.Join(o.data, folder), split})
+		}
+		if folders == nil && others && hasSplit(ctx, o.data, name) {
+			tests = append(tests, dataSplit{o.data, name})
+		}
+	}
+	return tests
+}
+
+// folderRank orders the folders of one split as earlier data versions do, and others after these.
+func folderRank(name string) int {
+	i := slices.Index(oldTestFolders, name)
+	if i < 0 {
+		return len(oldTestFolders)
+	}
+	return i
+}
+
+// hasSplit reports whether the data at path has a split beside others.
+func hasSplit(ctx context.Context, path, name string) bool {
+	found, ok := errors.AsType[*shards.SplitError](openUnsplit(ctx, path))
+	return ok && found.Splits[name] != ""
+}
 
 // findSets finds the data for training and for testing, and checks its columns.
 func (o *trainOptions) findSets(ctx context.Context) (s trainSets, err error) {
@@ -123,8 +174,8 @@ func (o *trainOptions) findSets(ctx context.Context) (s trainSets, err error) {
 func unlabeled(ctx context.Context, data dataSplit, classes []string) string {
 	path := data.path
 	table, err := openTable(ctx, path, shards.Options{Split: data.split, Nulls: true, Warn: quiet})
-	if err != nil && ctx.Err() == nil && exists(path) && slices.Contains(testFolders[2:], filepath.Base(path)) {
-		return err.Error() // a folder such as dev may hold anything
+	if err != nil && ctx.Err() == nil && exists(path) && mayHoldAnything(path) {
+		return err.Error()
 	} else if err != nil {
 		return "" // describe reports it
 	}
@@ -141,6 +192,12 @@ func unlabeled(ctx context.Context, data dataSplit, classes []string) string {
 		return ""
 	}
 	return "it has no labels"
+}
+
+// mayHoldAnything reports whether a folder has a name such as dev or eval, which needn't mean data.
+func mayHoldAnything(folder string) bool {
+	name := filepath.Base(folder)
+	return splitname.Keywords[name] != "" && !slices.Contains(testSplits, name)
 }
 
 // imageSet describes a data set with the columns image and label.

@@ -10,11 +10,13 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
 
@@ -95,6 +97,17 @@ func TestHoldoutInterleaved(t *testing.T) {
 
 // A run of data version 1 keeps its holdout beside a folder val, however often it resumes.
 func TestResumeVersion1(t *testing.T) {
+	testKeepsHoldout(t, "val", func(state map[string]json.RawMessage) { delete(state, "options") })
+}
+
+func TestResumeVersion2(t *testing.T) {
+	testKeepsHoldout(t, "testing", func(state map[string]json.RawMessage) {
+		state["options"] = regexp.MustCompile(`("data-version":\s*)"3"`).ReplaceAll(state["options"], []byte(`$1"2"`))
+	})
+}
+
+// testKeepsHoldout resumes a run beside a new folder. age gives its state an earlier data version.
+func testKeepsHoldout(t *testing.T, folder string, age func(state map[string]json.RawMessage)) {
 	data, first, second := t.TempDir(), t.TempDir(), t.TempDir()
 	writeImages(t, filepath.Join(data, "train"), trainRows, batch.Int32)
 	train(t, data, "--nproc", "1", "--steps", "1", "--checkpoint", first)
@@ -103,7 +116,7 @@ func TestResumeVersion1(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	delete(state, "options")
+	age(state)
 	saved.State = state
 	if err := errors.Join(checkpoint.Save(second, saved, 0), checkpoint.Unlock(second)); err != nil {
 		t.Fatal(err)
@@ -116,7 +129,7 @@ func TestResumeVersion1(t *testing.T) {
 		return losses
 	}
 	want := resume(first)
-	writeImages(t, filepath.Join(data, "val"), testRows, batch.Int32)
+	writeImages(t, filepath.Join(data, folder), testRows, batch.Int32)
 	if got := resume(second); len(got) != 2 || !maps.Equal(got, want) {
 		t.Errorf("losses %v, want %v", got, want)
 	}
@@ -133,5 +146,30 @@ func TestResumeJoinedSplits(t *testing.T) {
 	}
 	if _, stderr, status := shardfeed(t, nil, args...); status != 1 || !strings.Contains(stderr, `set --split to "*"`) {
 		t.Errorf("status %d: %s", status, stderr)
+	}
+}
+
+func TestTrainFindsEveryTestSplit(t *testing.T) {
+	t.Setenv("SHARDFEED_CACHE", t.TempDir())
+	for folders, want := range map[string]string{
+		"testing": "testing", "eval": "eval", "Test": "Test", "test2017": "test2017", "val2017": "val2017",
+		"val testing": "testing", "eval test": "test", "dev val": "val", "contest": "train",
+	} {
+		o := trainOptions{data: t.TempDir()}
+		for folder := range strings.FieldsSeq("train " + folders) {
+			writeClass(t, filepath.Join(o.data, folder, "white"), 255, false)
+		}
+		sets, err := o.findSets(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		table, err := openTable(t.Context(), sets.test.path, shards.Options{Split: sets.test.split, Warn: quiet})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if table.Len() != 10 || !strings.HasPrefix(table.File(0), filepath.Join(o.data, want, "white")) {
+			t.Errorf("beside %s, it tests on %d images such as %s", folders, table.Len(), table.File(0))
+		}
+		table.Close()
 	}
 }

@@ -31,26 +31,34 @@ func (o *trainOptions) find(train *images) (loop.Start, error) {
 //
 // Checkpoints of version 1 lack the option. That version ignores EXIF orientation, the class
 // names of test data, and the folders val, valid and dev. It treats the rows that a holdout
-// leaves as one shard.
+// leaves as one shard. Beside a folder train, versions 1 and 2 look only for oldTestFolders.
 const dataVersion = "data-version"
 
-// isVersion1 reports whether the directory has a checkpoint of data version 1.
-func isVersion1(dir string) bool {
+// oldVersion returns the data version of the checkpoint in a directory if that is 1 or 2, or else 0.
+func oldVersion(dir string) int {
 	if dir == "" {
-		return false
+		return 0
 	}
 	var saved map[string]any
 	_, err := checkpoint.Peek(dir, checkpoint.Latest, &saved) // find reports errors
 	options, _ := saved["options"].(map[string]any)
-	return err == nil && options[dataVersion] == nil
+	switch {
+	case err == nil && options[dataVersion] == nil:
+		return 1
+	case err == nil && options[dataVersion] == "2":
+		return 2
+	}
+	return 0
 }
 
 // savedOptions returns the options for checkpoints, without passwords and signatures.
 func (o *trainOptions) savedOptions() map[string]string {
 	options := maps.Clone(o.values)
 	options["data"] = redact.Path(o.data)
-	if !o.version1 {
+	if o.version2 {
 		options[dataVersion] = "2"
+	} else if !o.version1 {
+		options[dataVersion] = "3"
 	}
 	return options
 }

@@ -6,26 +6,12 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode"
 
+	"github.com/shardfeed/shardfeed/internal/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// keywords are the words that name a split. All but t10k are those of Python's datasets.
-var keywords = map[string]string{
-	"train": "train", "training": "train",
-	"validation": "validation", "valid": "validation", "val": "validation", "dev": "validation",
-	"test": "test", "testing": "test", "eval": "test", "evaluation": "test", "t10k": "test",
-}
-
-// words returns the runs of letters in a name, in lower case.
-func words(name string) []string {
-	name = strings.ToLower(name)
-	if strings.Contains(name, "t10k") {
-		name = strings.ReplaceAll(name, "t10k", "test")
-	}
-	return strings.FieldsFunc(name, func(r rune) bool { return !unicode.IsLetter(r) })
-}
+var keywords = splitname.Keywords
 
 // mayHaveKeyword quickly rules out most names without a keyword.
 func mayHaveKeyword(name string) bool {
@@ -44,7 +30,7 @@ func splitsOf(name string) (splits []string) {
 	if !mayHaveKeyword(name) {
 		return nil
 	}
-	for _, word := range words(name) {
+	for _, word := range splitname.Words(name) {
 		if split := keywords[word]; split != "" && !slices.Contains(splits, split) {
 			splits = append(splits, split)
 		}
@@ -197,7 +183,7 @@ var fillers = strings.Fields("batch chunk data dataset image images of part set 
 // topic returns the words of a name without its ending, keywords and fillers.
 func topic(name string) string {
 	name, _, _ = strings.Cut(name, ".")
-	return strings.Join(slices.DeleteFunc(words(name), func(w string) bool { return keywords[w] != "" || slices.Contains(fillers, w) }), " ")
+	return strings.Join(slices.DeleteFunc(splitname.Words(name), func(w string) bool { return keywords[w] != "" || slices.Contains(fillers, w) }), " ")
 }
 
 // clear reports whether the keywords in some names mean splits. If some names have no keyword,
