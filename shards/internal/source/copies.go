@@ -108,14 +108,19 @@ func (c *fileCopy) download(ctx context.Context, resp *http.Response) error {
 	}
 	os.Remove(file.Name()) // it stays until it is closed
 	to, sum := io.Writer(file), checksumOf(resp.Header)
+	if unsized(resp) { // a checksum may cover the stored bytes
+		sum = nil
+	}
 	if sum != nil {
 		to = io.MultiWriter(to, sum)
 	}
-	n, err := io.CopyN(to, watched(ctx, resp.Body), c.key.size)
+	n, err := io.Copy(to, io.LimitReader(watched(ctx, resp.Body), c.key.size+1))
 	if _, local := err.(*os.PathError); local {
 		err = fmt.Errorf("%w, and its temporary copy failed: set TMPDIR to a disk with room: %w", errNoRanges, err)
 	} else if err != nil {
 		err = brokeOff(n, c.key.size, err)
+	} else if n != c.key.size {
+		err = fmt.Errorf("%w, or its download was cut short: the server doesn't send the %d bytes that it had", errChanged, c.key.size)
 	} else if sum != nil {
 		err = sum.check()
 	}

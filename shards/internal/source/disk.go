@@ -72,6 +72,10 @@ func (disk) open(ctx context.Context, f File) (Reader, error) {
 	if err != nil {
 		return nil, err
 	}
+	err = checkOpened(file, f)
+	if err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
 	return &diskFile{ctx, file, f}, nil
 }
 

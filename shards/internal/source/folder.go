@@ -39,5 +39,8 @@ func (d *Folder) Read(number int, content []byte) error {
 			err = readStart(f, content)
 		}
 	}
+	if err == nil && CheckContent(content) != nil {
+		return fmt.Errorf("%s: %w", f.Name, ErrPointer)
+	}
 	return err
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/redact"
 )
 
@@ -105,7 +106,7 @@ func Head(ctx context.Context, f File, read func() ([]byte, error)) ([]byte, err
 	if !IsRemote(f.Name) || f.uploaded() { // whose tag is unknown
 		return read()
 	}
-	file := storedAt(ctx, digest(f.Name, fmt.Sprint(f.Size), f.Version())+".head")
+	file := storedAt(ctx, digest(f.Name, fmt.Sprint(f.Size), f.Version(), fmt.Sprint(cachedir.Version))+".head") // another version may decompress other files
 	if head, ok := load(file); ok {
 		return head, nil
 	}

@@ -53,8 +53,8 @@ type server interface {
 
 // headerFor returns the header of a request for the bytes of a file from off to end, or
 // for all if end is 0.
-func headerFor(off, end int64) http.Header {
-	h := http.Header{"Accept-Encoding": {"identity"}} // so that lengths are those of the file
+func headerFor(ctx context.Context, off, end int64) http.Header {
+	h := http.Header{"Accept-Encoding": {acceptedEncoding(ctx)}} // if it is set, Go decompresses nothing
 	if end > 0 {
 		h.Set("Range", fmt.Sprintf("bytes=%d-%d", off, end-1))
 	}
@@ -86,7 +86,12 @@ func (f File) check(resp *http.Response, off, end int64) error {
 	} else if off != 0 || end != f.Size {
 		return errNoRanges
 	}
-	if tag := tagOf(resp.Header); f.pin != nil {
+	return f.compare(size, tagOf(resp.Header))
+}
+
+// compare returns an error if f has another size or tag than a server says.
+func (f File) compare(size int64, tag string) error {
+	if f.pin != nil {
 		return f.checkIndexed(size, tag)
 	} else if size != f.Size || tag != f.Tag {
 		return fmt.Errorf("%w: it had %d bytes and the tag %q, and has %d bytes and %q", errChanged, f.Size, f.Tag, size, tag)

@@ -26,6 +26,7 @@ type remoteFile struct {
 	host     *host
 	pace     *pace
 	block    block
+	gzipped  atomic.Bool // whether requests must accept gzip
 }
 
 func openRemote(ctx context.Context, s server, f File, p *pace) *remoteFile {
@@ -110,6 +111,9 @@ func (r *remoteFile) exactly(b []byte, off int64) error {
 		}
 	}
 	err := group.Wait()
+	if err == nil && int64(len(b)) == r.file.Size { // small files are always fetched whole
+		err = CheckContent(b)
+	}
 	if err == nil {
 		err = r.file.saw(b, off)
 	}
@@ -205,11 +209,14 @@ func (r *remoteFile) fill(ctx context.Context, b []byte, off int64, whole *fileC
 		if from == 0 && end == r.file.Size {
 			end = 0 // servers send checksums of whole files only
 		}
-		resp, err := r.server.request(ctx, http.MethodGet, r.file, from, end)
+		resp, err := r.request(ctx, http.MethodGet, from, end)
 		if err != nil {
 			return err
 		}
 		defer resp.Body.Close()
+		if unsized(resp) {
+			return r.file.fillUnsized(ctx, resp, whole)
+		}
 		if end == 0 {
 			sum = checksumOf(resp.Header)
 		} else {

@@ -316,10 +316,6 @@ func TestConfiguration(t *testing.T) {
 		"no host":              {"http:///x", nil, nil, nil, "is not a URL"},
 		"no bucket":            {"s3://*/x", nil, nil, nil, "the name of a bucket"},
 		"another store":        {"gs://b/x", nil, nil, nil, "known are s3, hf, http and https"},
-		"no length": {"http://store.test/bkt/x", nil, func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-			http.NewResponseController(w).Flush()
-			return nil
-		}, nil, "doesn't say how long it is"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

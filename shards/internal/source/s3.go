@@ -163,18 +163,9 @@ func (s *buckets) beside(ctx context.Context, f File, name string) (File, error)
 
 func (s *buckets) stat(ctx context.Context, name string) (File, error) {
 	f := File{Name: name, Root: name}
-	err := try(ctx, name, fewTries, func(ctx context.Context) error {
-		resp, err := s.request(ctx, http.MethodHead, f, 0, 0)
-		if err == nil {
-			resp.Body.Close()
-			f.Size, f.Tag = resp.ContentLength, tagOf(resp.Header)
-		}
-		return err
+	return stat(ctx, s, f, func(ctx context.Context) (*http.Response, error) {
+		return s.request(ctx, http.MethodHead, f, 0, 0)
 	})
-	if err != nil {
-		err = fmt.Errorf("%s: %w", name, err)
-	}
-	return f, err
 }
 
 // list lists the objects that p selects.

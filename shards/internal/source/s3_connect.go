@@ -119,20 +119,22 @@ func requesterPays() bool {
 // signPortably keeps Accept-Encoding out of the signature, since Google Cloud Storage rewrites
 // it before it checks. It also removes the parameter x-id, which S3 doesn't need.
 func signPortably(stack *middleware.Stack) error {
-	edit := func(id string, at middleware.RelativePosition, change func(*smithyhttp.Request)) error {
+	edit := func(id string, at middleware.RelativePosition, change func(context.Context, *smithyhttp.Request)) error {
 		return stack.Finalize.Insert(middleware.FinalizeMiddlewareFunc(id,
 			func(ctx context.Context, in middleware.FinalizeInput, next middleware.FinalizeHandler) (middleware.FinalizeOutput, middleware.Metadata, error) {
-				change(in.Request.(*smithyhttp.Request))
+				change(ctx, in.Request.(*smithyhttp.Request))
 				return next.HandleFinalize(ctx, in)
 			}), "Signing", at)
 	}
 	return errors.Join(
-		edit("HideFromSignature", middleware.Before, func(r *smithyhttp.Request) {
+		edit("HideFromSignature", middleware.Before, func(_ context.Context, r *smithyhttp.Request) {
 			r.Header.Del("Accept-Encoding")
 			if r.URL.RawQuery == "x-id=GetObject" {
 				r.URL.RawQuery = ""
 			}
 		}),
-		edit("AcceptIdentity", middleware.After, func(r *smithyhttp.Request) { r.Header.Set("Accept-Encoding", "identity") }),
+		edit("AcceptEncoding", middleware.After, func(ctx context.Context, r *smithyhttp.Request) {
+			r.Header.Set("Accept-Encoding", acceptedEncoding(ctx))
+		}),
 	)
 }

@@ -13,11 +13,12 @@ type settings struct {
 	cache string
 	warn  func(string)
 
-	kept    kept
-	copies  copies
-	footers footers
-	cores   chan struct{} // see awaitCore
-	hosts   sync.Map      // of *host, by name
+	kept     kept
+	copies   copies
+	footers  footers
+	measured memo[File]    // see Measure
+	cores    chan struct{} // see awaitCore
+	hosts    sync.Map      // of *host, by name
 
 	mu    sync.Mutex
 	quiet time.Time // the end of the wait that was reported last

@@ -157,11 +157,14 @@ func (s *stream) Close() error {
 // there is none.
 func (r *remoteFile) checksum() (sum *checksum, err error) {
 	err = try(r.ctx, r.file.Name, tries, func(ctx context.Context) error {
-		resp, err := r.server.request(ctx, http.MethodHead, r.file, 0, 0)
+		resp, err := r.request(ctx, http.MethodHead, 0, 0)
 		if err != nil {
 			return err
 		}
 		resp.Body.Close()
+		if sizeOf(resp) < 0 { // a checksum may cover the stored bytes
+			return nil
+		}
 		sum = checksumOf(resp.Header)
 		return r.file.check(resp, 0, r.file.Size)
 	})

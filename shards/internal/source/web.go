@@ -33,7 +33,7 @@ func (w *web) find(ctx context.Context, _ *listing, address string) ([]File, err
 		return nil, fmt.Errorf("%s: a web server doesn't list its files: name them, as in https://host/train-{000..099}.tar", name)
 	}
 	f := File{Name: name, Root: name, address: address}
-	err = try(ctx, name, fewTries, func(ctx context.Context) error {
+	f, err = stat(ctx, w, f, func(ctx context.Context) (*http.Response, error) {
 		resp, err := w.request(ctx, http.MethodHead, f, 0, 0)
 		if rejected(err) && !errors.Is(err, fs.ErrNotExist) {
 			// Some servers, and URLs that are signed, allow no HEAD.
@@ -42,22 +42,10 @@ func (w *web) find(ctx context.Context, _ *listing, address string) ([]File, err
 				resp, err = w.request(ctx, http.MethodGet, f, 0, 0)
 			}
 		}
-		if err != nil {
-			return err
-		}
-		resp.Body.Close()
-		f.Size, f.Tag = resp.ContentLength, tagOf(resp.Header)
-		if resp.StatusCode == http.StatusPartialContent {
-			if _, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes 0-0/%d", &f.Size); err != nil {
-				f.Size = -1
-			}
-		}
-		return nil
+		return resp, err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
-	} else if f.Size < 0 {
-		return nil, fmt.Errorf("%s: the server doesn't say how long it is: download it, and read the copy", name)
+		return nil, err
 	}
 	return []File{f}, nil
 }
@@ -88,7 +76,7 @@ func (w *web) request(ctx context.Context, method string, f File, off, end int64
 	if err != nil {
 		return nil, err
 	}
-	req.Header = headerFor(off, end)
+	req.Header = headerFor(ctx, off, end)
 	return send(w.client, req, func(resp *http.Response) string {
 		switch resp.StatusCode {
 		case http.StatusUnauthorized, http.StatusForbidden:

@@ -1,0 +1,171 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+)
+
+// Some stores decompress an object with Content-Encoding: gzip unless the client accepts gzip.
+// They then send no length, and ignore Range. Other servers compress any file if the client accepts
+// gzip, with the same effect. So a request accepts gzip only if the plain answer doesn't fit.
+
+// ErrDecoded marks the error for a file that has its listed tag, but arrives with another size.
+// Read the result of Measure instead.
+var ErrDecoded = errors.New("the server may have decompressed it")
+
+type gzipKey struct{}
+
+// acceptingGzip returns a context whose requests ask for the stored bytes of a gzipped object.
+func acceptingGzip(ctx context.Context) context.Context {
+	return context.WithValue(ctx, gzipKey{}, true)
+}
+
+// acceptedEncoding returns the header Accept-Encoding for a request.
+func acceptedEncoding(ctx context.Context) string {
+	if ctx.Value(gzipKey{}) != nil {
+		return "gzip"
+	}
+	return "identity"
+}
+
+func isGzipped(resp *http.Response) bool {
+	return strings.Contains(strings.ToLower(resp.Header.Get("Content-Encoding")), "gzip")
+}
+
+// sizeOf returns the size of the whole file in a response, or -1 if it is unknown.
+func sizeOf(resp *http.Response) int64 {
+	if resp.StatusCode == http.StatusPartialContent {
+		var first, last, size int64
+		_, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size)
+		if err != nil {
+			return -1
+		}
+		return size
+	}
+	if resp.ContentLength == 0 && isGzipped(resp) { // no gzip file is empty
+		return -1
+	}
+	return resp.ContentLength
+}
+
+// stat returns f with its size and tag. ask sends a request whose answer has them.
+func stat(ctx context.Context, s server, f File, ask func(context.Context) (*http.Response, error)) (File, error) {
+	err := try(ctx, f.Name, fewTries, func(ctx context.Context) error {
+		resp, err := ask(ctx)
+		if err != nil {
+			return err
+		}
+		resp.Body.Close()
+		if sizeOf(resp) < 0 {
+			resp, err = ask(acceptingGzip(ctx))
+			if err != nil {
+				return err
+			}
+			resp.Body.Close()
+		}
+		f.Size, f.Tag = sizeOf(resp), tagOf(resp.Header)
+		return nil
+	})
+	if err != nil {
+		return f, fmt.Errorf("%s: %w", f.Name, err)
+	}
+	if f.Size < 0 {
+		return measure(ctx, s, f)
+	}
+	return f, nil
+}
+
+// measure downloads f to find its size and tag.
+func measure(ctx context.Context, s server, f File) (File, error) {
+	err := try(ctx, f.Name, fewTries, func(ctx context.Context) error {
+		resp, err := s.request(ctx, http.MethodGet, f, 0, 0)
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		f.Tag = tagOf(resp.Header)
+		f.Size = resp.ContentLength
+		if f.Size >= 0 {
+			return nil
+		}
+		f.Size, err = io.Copy(io.Discard, watched(ctx, resp.Body))
+		if err != nil {
+			return fmt.Errorf("%w after %d bytes: %v", errBroken, f.Size, err)
+		}
+		return nil
+	})
+	if err != nil {
+		return f, fmt.Errorf("%s: %w", f.Name, err)
+	}
+	return f, nil
+}
+
+// Measure returns a file with the size that it has when it arrives. Call it after ErrDecoded.
+func Measure(ctx context.Context, f File) (File, error) {
+	p, err := placeOf(f.Name)
+	if err != nil {
+		return f, err
+	}
+	sent, err := settingsOf(ctx).measured.get(ctx, fmt.Sprint(f.key()), nil, func() (*File, error) {
+		sent, err := measure(ctx, p.(server), f)
+		return &sent, err
+	})
+	if err != nil {
+		return f, err
+	}
+	f.Size = sent.Size
+	f.pin = nil // its index has the stored size
+	return f, nil
+}
+
+// request is server.request, and asks for the stored bytes if the server has decompressed them.
+func (r *remoteFile) request(ctx context.Context, method string, off, end int64) (*http.Response, error) {
+	if r.gzipped.Load() {
+		return r.server.request(acceptingGzip(ctx), method, r.file, off, end)
+	}
+	plain, err := r.server.request(ctx, method, r.file, off, end)
+	if err != nil || sizeOf(plain) == r.file.Size {
+		return plain, err
+	}
+	stored, err := r.server.request(acceptingGzip(ctx), method, r.file, off, end)
+	if err != nil {
+		plain.Body.Close()
+		return nil, err
+	}
+	if sizeOf(stored) != r.file.Size {
+		stored.Body.Close()
+		return plain, nil
+	}
+	plain.Body.Close()
+	r.gzipped.Store(true)
+	return stored, nil
+}
+
+// unsized reports whether a response has a whole file, and doesn't say how long that is.
+func unsized(resp *http.Response) bool {
+	return resp.StatusCode == http.StatusOK && resp.ContentLength < 0
+}
+
+// fillUnsized downloads an unsized response to whole. Only its end shows whether it is the file.
+func (f File) fillUnsized(ctx context.Context, resp *http.Response, whole *fileCopy) error {
+	tag := tagOf(resp.Header)
+	if strings.TrimPrefix(tag, `W/"`) == f.Tag { // decompressing makes a tag weak
+		tag = f.Tag
+	}
+	err := f.compare(f.Size, tag)
+	if err != nil {
+		return err
+	}
+	if whole == nil {
+		return errNoRanges
+	}
+	err = whole.download(ctx, resp)
+	if errors.Is(err, errChanged) && f.Tag != "" && !f.uploaded() {
+		return fmt.Errorf("%w: %w", err, ErrDecoded)
+	}
+	return err
+}
