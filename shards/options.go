@@ -20,6 +20,7 @@ import (
 type Options struct {
 	// Columns are the names of the columns to read, in the order that batches
 	// have. If it is empty, batches have all columns, in the order of the files.
+	// A folder of images, audio or video also has "file_name", if it is named here.
 	Columns []string
 	// Matrices are columns made of others, by name: {"x": {"age", "income"}} gives batches
 	// a column x whose rows have two numbers. Without names, a matrix has all columns that

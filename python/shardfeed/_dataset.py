@@ -75,8 +75,16 @@ class Dataset:
 
     def column(self, name: str) -> Any:
         """Return all values of a column: numbers of one shape without nulls as a numpy array, others as a list."""
+        if name == "file_name" and name not in self.columns and not self._files.groups:  # media folders have it on request
+            names = Dataset._of(_only(self._files, name, []), self._table)
+            try:
+                names._open()
+            except ValueError as error:
+                raise KeyError(f"there is no column {name!r}: there are {self.columns}") from error
+            return names.column(name)
         if name not in self.columns:
-            raise KeyError(f"there is no column {name!r}: there are {self.columns}")
+            media = not {"image", "audio", "video"}.isdisjoint(self.columns)
+            raise KeyError(f"there is no column {name!r}: there are {self.columns}" + (", and 'file_name' in a media folder" if media else ""))
         if self._files.groups:
             raise ValueError(f"column is for the rows of files: call it before {self._files.groups}")
         stored = [c for c in self._table["stored"] if _within(c["name"], name)]

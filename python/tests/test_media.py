@@ -109,3 +109,23 @@ def test_times_get_the_finest_unit(tmp_path):
     for i, array in enumerate(times):
         numpy.save(tmp_path / f"time_{i}.npy", array)
     assert batch_of(tmp_path)["time"].tolist() == numpy.concatenate(times).view("i8").tolist()
+
+
+def test_file_names_on_request(tmp_path):
+    names = ["no/3_bob.wav", "yes/7_ann.wav"]
+    for name in names:
+        (tmp_path / "clips" / name).parent.mkdir(parents=True)
+        (tmp_path / "clips" / name).write_bytes(name.encode())
+    clips = Dataset(tmp_path / "clips")
+    assert clips.column("file_name") == names
+    assert clips.select([1]).column("file_name") == names[1:]
+    assert clips.columns == ["audio", "label"]
+    assert Dataset(tmp_path / "clips", columns=["audio", "file_name"])[1] == {"audio": names[1].encode(), "file_name": names[1]}
+    assert list(next(iter(Loader(tmp_path / "clips", 2, shuffle=False, columns=["file_name", "label"])))["file_name"]) == names
+    with pytest.raises(KeyError, match="'file_name' in a media folder"):
+        clips.column("name")
+    with pytest.raises(ValueError, match='"file_name" if columns names it'):
+        Dataset(tmp_path / "clips", columns=["name"])
+    (tmp_path / "table.csv").write_text("x\n1\n")
+    with pytest.raises(KeyError, match="no column 'file_name'"):
+        Dataset(tmp_path / "table.csv").column("file_name")

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -86,5 +87,22 @@ func (d *dataset) explain(err error) error {
 		name, null.Row = d.fileIn(i, null.Row)
 	}
 	at.File, at.Batch = name, -1
+	if _, null := errors.AsType[*ipcfile.NullError](at.Err); null && d.isTar() {
+		return d.blameDot(err)
+	}
+	return err
+}
+
+// blameDot adds the likely cause to an error about nulls in tar files: a file whose dot has cut its
+// key short.
+func (d *dataset) blameDot(err error) error {
+	for i := range d.about.Parts {
+		warnings, _ := readWarnings(d.partDir(i)) // the part may not be decoded
+		for _, message := range warnings {
+			if strings.HasSuffix(message, format.FirstDot) {
+				return fmt.Errorf("%w; the cause may be: %s", err, message)
+			}
+		}
+	}
 	return err
 }

@@ -39,6 +39,10 @@ func newIndexed(ctx context.Context, path string, x *index.Index, opts Options) 
 		ctx = format.Skipping(ctx, skipping(opts))
 	}
 	opts.Format.Wanted = opts.wanted()
+	opts.Format.FileNames = opts.wantsFileNames(format.Named(x.Format))
+	if opts.Format.FileNames {
+		view.Columns = format.WithFileName(view.Columns)
+	}
 	d, err := newDataset(ctx, input{path: path, format: format.Named(x.Format), index: x}, opts, view.Plan)
 	if err != nil {
 		return nil, err

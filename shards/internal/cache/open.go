@@ -53,6 +53,7 @@ var Small = int64(256 << 20)
 func Open(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (mapped.Reader, error) {
 	ctx = format.KeepingWhole(ctx, opts.Read.WholeColumns())
 	opts.Format.Wanted = opts.wanted()
+	opts.Format.FileNames = opts.wantsFileNames(f)
 	a := planner{input{path: path, format: f, files: files}, opts}.open(ctx)
 	if a.keep(); a.err != nil {
 		return nil, a.err
@@ -83,7 +84,8 @@ func (d *dataset) table(ctx context.Context, opts Options) (mapped.Reader, error
 	if opts.Read.Whole && d.format.Name == "images" {
 		opts.Read.ClassFolders = slices.ContainsFunc(types, func(c format.Column) bool { return len(c.Classes) > 0 })
 	}
-	return d.reader(ctx, opts, d.eager(types))
+	r, err := d.reader(ctx, opts, d.eager(types))
+	return r, d.offerFileNames(err)
 }
 
 // skipping returns a function that allows to leave out Options.SkipBad rows.

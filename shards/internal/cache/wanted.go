@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -18,6 +19,19 @@ func (o Options) wanted() format.Wanted {
 	names = slices.AppendSeq(slices.AppendSeq(names, maps.Keys(o.Retype.Categories)), maps.Keys(o.Read.Types))
 	slices.Sort(names)
 	return slices.Compact(names)
+}
+
+// wantsFileNames reports whether the user asks for the column that folders have only on request.
+func (o Options) wantsFileNames(f *format.Format) bool {
+	return f.HasFileNames() && slices.Contains(planner{opts: o}.names(), format.FileName)
+}
+
+// offerFileNames adds the column that folders have only on request to an error about an unknown one.
+func (d *dataset) offerFileNames(err error) error {
+	if err == nil || !d.format.HasFileNames() || d.opts.Format.FileNames || len(d.absent(planner{opts: d.opts}.names())) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w, and %q if Options.Columns names it", err, format.FileName)
 }
 
 // nameAll lets the errors about a decoded shard name the columns that it omits.

@@ -26,6 +26,14 @@ func (d *Found) findShards(ctx context.Context, complete bool) error {
 	if !slices.ContainsFunc(d.Files, mayBeShard) || partitioned(d.Files) {
 		return nil
 	}
+	// Local shards and their index.json are opened without package source.
+	mapped := source.Filter(d.Files, func(f *source.File) bool {
+		return !source.IsRemote(f.Name) && (strings.HasSuffix(f.Name, ".arrow") || filepath.Base(f.Name) == manifest.Name)
+	})
+	err := source.FindPointer(ctx, mapped)
+	if err != nil {
+		return fmt.Errorf("shards: %w", err)
+	}
 	saved := map[string]bool{} // the directories of Dataset.save_to_disk
 	for _, f := range d.Files {
 		if !complete && filepath.Base(f.Name) == "state.json" && !source.IsRemote(f.Name) {

@@ -170,6 +170,7 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 	s.Format.WarnOfTokens(kind, func(message string) { format.Warn(ctx, message) })
 	if !folder && kind != "mds" {
 		warnOfOrder(ctx, d.Files)
+		s.warnOfMeta(ctx, d.Files)
 	}
 	d.Counts = s.counts(ctx, &d, kind)
 	d.OldRows = s.oldRows(kind, complete)

@@ -106,7 +106,7 @@ func readBeside(ctx context.Context, other source.File, name string) (path strin
 	key := f
 	key.Name += "#whole"
 	data, err = source.Head(ctx, key, func() ([]byte, error) {
-		r, err := source.Stream(ctx, f)
+		r, err := (&format.File{File: f}).Stream(ctx)
 		if err != nil {
 			return nil, err
 		}

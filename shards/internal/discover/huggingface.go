@@ -1,6 +1,7 @@
 package discover
 
 import (
+	"bufio"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/jsonstream"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // savedByDatasets lists the shards in a folder of Python's datasets, in order. It
@@ -120,7 +122,12 @@ func readMembers(file string, member func(in *jsonstream.Reader, name string) er
 		return fmt.Errorf("shards: %w", err)
 	}
 	defer f.Close()
-	in := jsonstream.New(f)
+	text := bufio.NewReader(f)
+	head, _ := text.Peek(text.Size()) // Read returns the error
+	if source.CheckContent(head) != nil {
+		return fmt.Errorf("shards: %s: %w", file, source.ErrPointer)
+	}
+	in := jsonstream.New(text)
 	err = in.Object(func(name string) error { return member(in, name) })
 	if err == nil {
 		err = in.End()

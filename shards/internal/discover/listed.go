@@ -118,7 +118,7 @@ func download(ctx context.Context, f source.File) ([]byte, error) {
 	key := f
 	key.Name += "#whole" // format.Find stores the first bytes under the plain name
 	return source.Head(ctx, key, func() ([]byte, error) {
-		r, err := source.Stream(ctx, f)
+		r, err := (&format.File{File: f}).Stream(ctx) // it may be stored with Content-Encoding: gzip
 		if err != nil {
 			return nil, err
 		}

@@ -40,16 +40,30 @@ func endingOf(name string) string {
 	return cmp.Or(ending, "without an ending")
 }
 
+// warnOfMeta warns if the tables in meta/ of a LeRobot folder are read with its data.
+func (s *search) warnOfMeta(ctx context.Context, read []source.File) {
+	_, described := s.file("meta/info.json")
+	if !described {
+		return
+	}
+	meta := source.Filter(read, func(f *source.File) bool { return format.InMetaDir(*f) })
+	if len(meta) > 0 && len(meta) < len(read) {
+		format.Warn(ctx, fmt.Sprintf("%s is read as rows, though it may only describe them: to leave it out, open '%s'", meta[0].Name, format.PatternOf(read)))
+	}
+}
+
 // reportUnread reports the files that look like data, and are neither read nor in another split
 // or config.
 func (s *search) reportUnread(ctx context.Context) {
 	var names []string
+	var files []source.File
 	counts := map[string]int{}
 	unread := addNames(nil, s.unread)
 	isUnread := func(f *source.File) bool { return unread[f.Name] }
 	for _, f := range slices.Concat(source.Filter(s.files, isUnread), source.Filter(s.hidden, isUnread)) {
 		if isData(f) && path.Ext(f.Name) != ".idx" { // the index of tokens or of a tar file
 			names = append(names, f.Name)
+			files = append(files, f)
 			counts[endingOf(f.Name)]++
 		}
 	}
@@ -61,7 +75,13 @@ func (s *search) reportUnread(ctx context.Context) {
 		if len(endings) > 20 {
 			endings = append(endings[:20], "others")
 		}
-		format.Warn(ctx, fmt.Sprintf("%s: some files are not read (%s), such as %s: shardfeed inspect lists them; name them in the path to read them", s.path, strings.Join(endings, ", "), names[0]))
+		message := fmt.Sprintf("%s: some files are not read (%s), such as %s: shardfeed inspect lists them; name them in the path to read them", s.path, strings.Join(endings, ", "), names[0])
+		local := source.Filter(files, func(f *source.File) bool { return !source.IsRemote(f.Name) })
+		pointer := source.FindPointer(ctx, local)
+		if pointer != nil {
+			message += "; " + pointer.Error()
+		}
+		format.Warn(ctx, message)
 	}
 	s.common.warnUnlisted(ctx)
 	for _, u := range s.common.Unlisted {

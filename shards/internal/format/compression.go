@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"compress/zlib"
+	"encoding/binary"
 	"errors"
 	"io"
 	"regexp"
@@ -18,20 +19,48 @@ type decompressor func(io.Reader) (io.ReadCloser, error)
 // decompressorOf returns the decompressor that the first 4 bytes of a file suggest, or nil.
 func decompressorOf(head []byte) decompressor {
 	switch {
-	case bytes.HasPrefix(head, []byte{0x1f, 0x8b}):
+	case isGzip(head):
 		return func(in io.Reader) (io.ReadCloser, error) { return gzip.NewReader(in) }
 	case len(head) > 1 && head[0] == 0x78 && bytes.IndexByte([]byte{0x01, 0x5e, 0x9c, 0xda}, head[1]) >= 0:
 		return zlib.NewReader
-	case bytes.HasPrefix(head, []byte{0x28, 0xb5, 0x2f, 0xfd}):
+	case isZstd(head):
 		return func(in io.Reader) (io.ReadCloser, error) {
-			z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(1<<30))
+			z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow), zstd.WithDecoderMaxMemory(maxWindow))
 			if err != nil {
 				return nil, err
 			}
-			return z.IOReadCloser(), nil
+			return zstdReader{z.IOReadCloser()}, nil
 		}
 	}
 	return nil
+}
+
+func isGzip(head []byte) bool { return bytes.HasPrefix(head, []byte{0x1f, 0x8b}) }
+
+// isZstd reports whether a file begins with a frame of zstd. That may be a skippable one, as in
+// the files of pzstd.
+func isZstd(head []byte) bool {
+	if len(head) < 4 {
+		return false
+	}
+	magic := binary.LittleEndian.Uint32(head)
+	return magic == 0xfd2fb528 || magic&^0xf == 0x184d2a50
+}
+
+// maxWindow limits the memory for each zstd file that is being read.
+const maxWindow = 1 << 30
+
+var errWindow = errors.New("its zstd window is larger than 1 GiB, as with --long=31: compress it again, as in zstd -dc --long=31 old.zst | zstd -o new.zst")
+
+// zstdReader explains the error for a large window.
+type zstdReader struct{ io.ReadCloser }
+
+func (z zstdReader) Read(b []byte) (int, error) {
+	n, err := z.ReadCloser.Read(b)
+	if errors.Is(err, zstd.ErrWindowSizeExceeded) || errors.Is(err, zstd.ErrDecoderSizeExceeded) {
+		err = errWindow
+	}
+	return n, err
 }
 
 // needsTrial reports whether a file may begin with a magic number by chance. Text may begin

@@ -22,6 +22,19 @@ type File struct{ source.File }
 // Stream returns a reader of the whole file from its start. It is an io.Seeker, which skips
 // bytes if the file lies on this machine and isn't compressed.
 func (f *File) Stream(ctx context.Context) (io.ReadCloser, error) {
+	in, err := f.streamListed(ctx)
+	if !errors.Is(err, source.ErrDecoded) {
+		return in, err
+	}
+	sent, err := source.Measure(ctx, f.File)
+	if err != nil {
+		return nil, err
+	}
+	return (&File{sent}).streamListed(ctx)
+}
+
+// streamListed is Stream for a file that arrives with its listed size.
+func (f *File) streamListed(ctx context.Context) (io.ReadCloser, error) {
 	if guessed.MatchString(bare(f.Name)) {
 		ctx = source.Scanning(ctx)
 	}
@@ -35,27 +48,48 @@ func (f *File) Stream(ctx context.Context) (io.ReadCloser, error) {
 		return nil, errors.Join(err, raw.Close())
 	}
 	s := &stream{Reader: in, close: []func() error{raw.Close}}
-	decompress := decompressorOf(head)
-	if decompress == nil {
+	if decompressorOf(head) == nil {
 		s.file, _ = raw.(io.Seeker)
 		return s, nil
 	}
-	if needsTrial(f.Name, head) {
+	encoded := source.IsRemote(f.Name) && isGzip(head)
+	err = f.decompress(s, needsTrial(f.Name, head))
+	if err == nil && encoded { // Content-Encoding may lie around the file's own compression
+		err = f.decompress(s, true)
+	}
+	if err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+// decompress removes a layer of compression from s, if it has one. See needsTrial for trial.
+func (f *File) decompress(s *stream, trial bool) error {
+	in := bufio.NewReader(s.Reader)
+	s.Reader = in
+	head, _ := in.Peek(4) // Read returns the error again
+	decompress := decompressorOf(head)
+	if decompress == nil {
+		return nil
+	}
+	if trial {
 		in = bufio.NewReaderSize(in, trialBytes)
+		s.Reader = in
 		start, err := in.Peek(trialBytes)
 		if err != nil && !errors.Is(err, io.EOF) {
-			return nil, errors.Join(err, raw.Close())
+			return f.wrong(err)
 		}
-		if s.Reader = in; !decompress.accepts(start) {
-			return s, nil
+		if !decompress.accepts(start) {
+			return nil
 		}
 	}
 	z, err := decompress(in)
 	if err != nil {
-		return nil, errors.Join(f.wrong(err), raw.Close())
+		return f.wrong(err)
 	}
-	s.Reader, s.close = z, append(s.close, func() error { z.Close(); return nil }) // Read has returned its error
-	return s, nil
+	s.Reader = z
+	s.close = append(s.close, func() error { z.Close(); return nil }) // Read has returned its error
+	return nil
 }
 
 // guessed matches the names of files that are read again if a late row needs another type.
@@ -93,9 +127,12 @@ func (f *File) Open(ctx context.Context) (source.Reader, int64, error) {
 		return nil, 0, err
 	}
 	head := make([]byte, 4)
-	if n, err := r.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
+	n, err := r.ReadAt(head, 0)
+	switch {
+	case errors.Is(err, source.ErrDecoded): // Stream reads it
+	case err != nil && !errors.Is(err, io.EOF):
 		return nil, 0, errors.Join(err, r.Close())
-	} else if decompressorOf(head[:n]) == nil {
+	case decompressorOf(head[:n]) == nil:
 		return r, f.Size, nil
 	}
 	if err := r.Close(); err != nil {

@@ -75,8 +75,15 @@ func (d *folder) open(ctx context.Context) ([]Part, error) {
 			Warn(ctx, fmt.Sprintf(`%s: no caption in a .txt file of the same name, so column "text" is empty there`, firstAndMore(without[0].Name, len(without))))
 		}
 	}
+	if d.FileNames {
+		d.columns = append(d.columns, bytesColumn(FileName, ipcfile.Text))
+	}
+	err := d.findPointer(ctx, files)
+	if err != nil {
+		return nil, err
+	}
 	warnOfMasks(ctx, d.classes)
-	set := func(ctx context.Context, i int, rows *Rows, contents [][]byte) (err error) {
+	setSample := func(ctx context.Context, i int, rows *Rows, contents [][]byte) (err error) {
 		if d.Refs {
 			err = rows.Set(m.column, m.ref(d.Files, numbers[i]))
 		} else {
@@ -88,6 +95,13 @@ func (d *folder) open(ctx context.Context) ([]Part, error) {
 			return rows.Set("text", captionText(ctx, caption, contents[len(contents)-1]))
 		}
 		return rows.Set("text", "")
+	}
+	set := func(ctx context.Context, i int, rows *Rows, contents [][]byte) error {
+		err := setSample(ctx, i, rows, contents)
+		if err != nil || !d.FileNames {
+			return err
+		}
+		return setFileName(rows, fileName(files[i], of[i]))
 	}
 	order := byClass(files, of)
 	return d.parts(len(files), func(row int) folderRow {
@@ -101,6 +115,15 @@ func (d *folder) open(ctx context.Context) ([]Part, error) {
 		}
 		return r
 	}), nil
+}
+
+// findPointer fails early if Git LFS hasn't downloaded files that stay in place. Other files are
+// checked when they are copied.
+func (d *folder) findPointer(ctx context.Context, files []source.File) error {
+	if !d.Refs {
+		return nil
+	}
+	return source.FindPointer(ctx, files)
 }
 
 func (d *folder) setLabel(rows *Rows, class string) error {

@@ -35,6 +35,8 @@ type links struct {
 	named   []bool          // whether a row names each file
 	inPlace map[string]bool // the columns that become references
 	columns map[string]link // those whose paths become files
+
+	keepsPaths bool // whether the metadata's own column FileName stays text
 }
 
 // link is a column of files.
@@ -46,7 +48,7 @@ type link struct {
 
 // findLinks finds the columns whose paths all name files. The others stay text.
 func findLinks(ctx context.Context, files []source.File, all []*metadata) (*links, error) {
-	l := &links{files, make(map[string]int, len(files)), make([]bool, len(files)), map[string]bool{}, map[string]link{}}
+	l := &links{files: files, numbers: make(map[string]int, len(files)), named: make([]bool, len(files)), inPlace: map[string]bool{}, columns: map[string]link{}}
 	isSample := byEnding(IsSample)
 	for i, f := range files {
 		if !isSample(f.Name) {
@@ -89,6 +91,7 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata) (*link
 			delete(l.columns, name)
 		}
 	}
+	l.keepsPaths = names[FileName] && l.columns[FileName].medium == nil
 	return l, nil
 }
 
@@ -126,15 +129,19 @@ func (l *links) keepNested(all []*metadata) {
 	}
 }
 
-// row returns a row of metadata.
-func (l *links) row(m *metadata, row int) (r folderRow) {
+// row returns a row of metadata. If named is set, it keeps the path of its main file as FileName.
+func (l *links) row(m *metadata, row int, named bool) (r folderRow) {
 	var first *source.File
+	var fileName string
 	var refs []Ref
 	for _, c := range m.columns {
 		if to, ok := l.columns[c.Name]; ok {
 			to.replace(c.value(row), func(name string) []byte {
 				i, _ := l.find(m, name)
 				f := &l.files[i]
+				if first == nil || c.Name == FileName {
+					fileName = name
+				}
 				if first, l.named[i] = cmp.Or(first, f), true; c.Name == "file_name" {
 					r.main = f
 				}
@@ -170,7 +177,10 @@ func (l *links) row(m *metadata, row int) (r folderRow) {
 				return err
 			}
 		}
-		return nil
+		if !named || l.keepsPaths {
+			return nil
+		}
+		return setFileName(rows, fileName)
 	}
 	return r
 }

@@ -69,14 +69,20 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]Part, e
 			d.declare(c, m.file.Name)
 		}
 		for row := range m.columns[0].Rows {
-			rows = append(rows, links.row(m, row))
+			rows = append(rows, links.row(m, row, d.FileNames))
 		}
 	}
-	var unnamed []source.File
-	for i, named := range links.named {
-		if !named {
-			unnamed = append(unnamed, d.Files[i])
+	var named, unnamed []source.File
+	for i, f := range d.Files {
+		if links.named[i] {
+			named = append(named, f)
+		} else {
+			unnamed = append(unnamed, f)
 		}
+	}
+	err = d.findPointer(ctx, named)
+	if err != nil {
+		return nil, err
 	}
 	warnUnread(ctx, unnamed, tables, "no row of "+firstAndMore(tables[0].Name, len(tables))+" names them")
 	return d.parts(len(rows), func(i int) folderRow { return rows[i] }), nil

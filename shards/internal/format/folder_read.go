@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 
 	"golang.org/x/sync/errgroup"
 
@@ -106,26 +105,21 @@ func (d *folder) contents(ctx context.Context, open archives, files []source.Fil
 	group.SetLimit(64)
 	for i, f := range files {
 		contents[i], memory = memory[:f.Size:f.Size], memory[f.Size:]
-		if entry, ok := d.zipped[f.Name]; !ok {
-			group.Go(func() error { return readWhole(running, f, contents[i]) })
-		} else if err := open.read(ctx, entry, contents[i]); err != nil {
+		entry, ok := d.zipped[f.Name]
+		if !ok {
+			group.Go(func() (err error) {
+				contents[i], err = readWhole(running, f, contents[i])
+				return err
+			})
+			continue
+		}
+		err := open.read(ctx, entry, contents[i])
+		if err == nil {
+			err = source.CheckContent(contents[i])
+		}
+		if err != nil {
 			return nil, errors.Join((&File{f}).wrong(err), group.Wait())
 		}
 	}
 	return contents, group.Wait()
-}
-
-// readWhole reads a file into content, which has its size.
-func readWhole(ctx context.Context, f source.File, content []byte) error {
-	r, err := source.Open(ctx, f)
-	if err != nil {
-		return err
-	}
-	defer r.Close()
-	if n, err := r.ReadAt(content, 0); n < len(content) {
-		return (&File{f}).wrong(short(err))
-	} else if err != nil && !errors.Is(err, io.EOF) {
-		return err
-	}
-	return nil
 }

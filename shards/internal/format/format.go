@@ -6,6 +6,7 @@
 package format
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -96,6 +97,8 @@ type Options struct {
 	Classes []string `json:"classes,omitempty"`
 	// EveryIndex also reads the MDS indexes that another one has merged.
 	EveryIndex bool `json:"every_index,omitempty"`
+	// FileNames gives folders the column FileName.
+	FileNames bool `json:"-"`
 	// Wanted has the columns that are read.
 	Wanted Wanted `json:"-"`
 }
@@ -168,7 +171,8 @@ func Find(ctx context.Context, files []source.File, one bool) (*Format, []source
 	}
 	var found *Format
 	var read []source.File
-	sure := false // whether these have rows
+	var pointer, jsonPointer error // of files that Git LFS hasn't downloaded
+	sure := false                  // whether these have rows
 	for _, f := range All {
 		named := others
 		if f.IsFolder() {
@@ -178,7 +182,13 @@ func Find(ctx context.Context, files []source.File, one bool) (*Format, []source
 			return f.named(name) && (found == nil || !slices.Contains(found.With, path.Base(name)))
 		}))
 		fits, aside, err := f.fits(ctx, named, readme)
-		if err != nil {
+		if errors.Is(err, source.ErrPointer) { // the user may have pulled only the files of another format
+			pointer = cmp.Or(pointer, err)
+			if f == &jsonl || f == &jsons {
+				jsonPointer = err
+			}
+			continue
+		} else if err != nil {
 			return nil, nil, err
 		} else if !fits || aside && found != nil {
 			continue
@@ -186,10 +196,16 @@ func Find(ctx context.Context, files []source.File, one bool) (*Format, []source
 			read = slices.DeleteFunc(slices.Clone(files), func(file source.File) bool { return !found.named(file.Name) && !f.named(file.Name) })
 			continue
 		} else if sure {
-			return nil, nil, apart(found, read[0].Name, f, named[0].Name)
+			return nil, nil, apart(found, read, f, named)
 		}
 		found, sure = f, !aside
 		read = filesWith(files, byEnding(func(name string) bool { return f.named(name) || slices.Contains(f.With, path.Base(name)) }))
+	}
+	if pointer != nil && !sure {
+		return nil, nil, pointer
+	}
+	if jsonPointer != nil && found.Name == "jsonl" { // .json and .jsonl files are read together
+		return nil, nil, jsonPointer
 	}
 	if found != nil {
 		return found, read, nil
@@ -227,16 +243,6 @@ func (f *Format) fits(ctx context.Context, named []source.File, readme bool) (fi
 		}
 	}
 	return false, false, nil
-}
-
-// apart returns the error for files of two formats.
-func apart(a *Format, nameA string, b *Format, nameB string) error {
-	dir, base := path.Split(nameB)
-	err := fmt.Errorf("%s (%s) and %s (%s) can't be read together: name the files to read, as in '%s*%s'", nameA, a.Name, nameB, b.Name, dir, path.Ext(base))
-	if table := "metadata" + path.Ext(base); a == &images && metadataFiles[table] != nil {
-		err = fmt.Errorf("%w; if it has a row for each image, call it %s, with the names of the images in a column file_name", err, table)
-	}
-	return err
 }
 
 // IsNote is isNote, for other packages.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"io"
 
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -16,7 +17,7 @@ const parquetMagic = "PAR1"
 func readFooter(ctx context.Context, in *File) (footer *parquetFile, plain bool, err error) {
 	if source.IsRemote(in.Name) && uncompressed(in.Name) == in.Name {
 		tail, err := source.Footer(ctx, in.File, footerLength)
-		if err != nil {
+		if err != nil && !errors.Is(err, source.ErrDecoded) { // Open reads such a file
 			return nil, false, err
 		}
 		alone := bytes.NewReader(append([]byte(parquetMagic), tail...))

@@ -58,12 +58,14 @@ type tarReader struct {
 	numbers map[string]int    // of the columns
 	before  map[string]uint64 // a bit for each column of earlier samples, by key
 	widest  int               // the most files in a sample
+	dots    dots
 }
 
 func (t *tarFile) read(ctx context.Context, write func([]Column) error) error {
 	bad := faults{}
 	rows := NewRows(t.Name, bad.marking(write))
 	r := &tarReader{tarFile: t, faults: bad, joins: t.unsorted.Load(), numbers: map[string]int{}, before: map[string]uint64{}}
+	r.dots.counts = map[string]int{}
 	r.sample = sample{rows: rows, objects: newObjects(rows).in(ctx), tarColumns: t.columns, has: map[string]bool{}}
 	if t.refs.Load() {
 		r.sample.refs = map[string]bool{}
@@ -111,9 +113,10 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 	}
 	if _, ok := r.numbers[m.column]; !ok {
 		r.numbers[m.column] = len(r.numbers)
+		r.dots.addFile(m)
 	}
 	if r.widest = max(r.widest, len(s.has)+1); len(r.numbers) > min(r.widest+maxAbsent, maxEndings) {
-		return s.rows.Err(fmt.Errorf("%s: the files have more than %d endings, and each would be a column: %s", m.name, len(r.numbers)-1, firstDot))
+		return s.rows.Err(fmt.Errorf("%s: the files have more than %d endings, and each would be a column: %s", m.name, len(r.numbers)-1, FirstDot))
 	}
 	err := s.add(m)
 	if err != nil {
@@ -127,7 +130,8 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 
 const (
 	maxEndings = 10_000
-	firstDot   = "the name of a sample ends at its first dot, so rename files that have a dot in it"
+	// FirstDot ends the messages about files whose dot has cut their key short.
+	FirstDot = "the name of a sample ends at its first dot, so rename files that have a dot in it"
 )
 
 // end ends the current sample. It fails with ErrAgain if that completes an earlier one.
@@ -144,16 +148,20 @@ func (r *tarReader) end(ctx context.Context) error {
 		return ErrAgain
 	}
 	r.before[r.key] = columns
+	r.dots.endSample(r.sample.has)
 	return r.sample.end(ctx)
 }
 
 // explain warns if the names of the files have probably made other samples than were meant.
 func (r *tarReader) explain(ctx context.Context) {
+	cut := r.dots.warning(r.columns.usual)
 	switch columns := len(r.numbers); {
+	case !r.joins && columns > 16 && (len(r.before) == 1 || columns > 4*r.widest):
+		Warn(ctx, "the files of an archive have many endings, and each is a column: "+FirstDot)
+	case cut != "":
+		Warn(ctx, r.Name+": "+cut)
 	case r.joins:
 		Warn(ctx, "the files of some samples lie apart in their archive, and are joined: sorted archives are faster (tar --sort=name)")
-	case columns > 16 && (len(r.before) == 1 || columns > 4*r.widest):
-		Warn(ctx, "the files of an archive have many endings, and each is a column: "+firstDot)
 	case r.widest == 1 && columns > 1 && len(r.sample.rows.columns) > 2:
 		Warn(ctx, "each file of an archive is a row of its own: files belong together only if they have the same directory, and the same name up to the first dot")
 	}
