@@ -83,9 +83,9 @@ type Decoder struct {
 	// Photo names a column of image files. If it is set, Fetch and Batches refuse a row whose
 	// mask has another size than its photo. Equal sizes get equal random crops.
 	Photo string
-	// Frame, unless it is zero, is the size for which Crop chooses its part. The same share of the
-	// image is used, to a fraction of a pixel. So a copy of a photo in another resolution shows the
-	// same part if Frame is the photo's size.
+	// Frame is the size that Crop gets instead of the image's, unless it is zero. The same share
+	// of the image is used, to a fraction of a pixel. So a copy of a photo in another resolution
+	// shows the same part if Frame is the photo's size.
 	Frame image.Point
 }
 

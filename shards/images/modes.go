@@ -6,12 +6,16 @@ func luma(r, g, b uint32) uint32 { return (19595*r + 38470*g + 7471*b + 1<<15) >
 // inGray reads lines whose first channel is the gray value.
 func inGray(read readLine) readLine {
 	return func(line []byte, x, y int) []byte {
-		from := read(line, x, y)
-		for i := 0; i < len(line); i += 4 {
-			p := (*[4]byte)(from[i:])
-			line[i] = byte(luma(uint32(p[0]), uint32(p[1]), uint32(p[2])))
-		}
+		grayPixels(line, read(line, x, y))
 		return line
+	}
+}
+
+// grayPixelsSlowly is grayPixels without vector instructions.
+func grayPixelsSlowly(dst, src []byte) {
+	for i := 0; i < len(dst); i += 4 {
+		p := (*[4]byte)(src[i:])
+		dst[i] = byte(luma(uint32(p[0]), uint32(p[1]), uint32(p[2])))
 	}
 }
 

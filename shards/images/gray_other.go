@@ -1,0 +1,5 @@
+//go:build !amd64
+
+package images
+
+func grayPixels(dst, src []byte) { grayPixelsSlowly(dst, src) }

@@ -1,0 +1,22 @@
+package images
+
+import (
+	"math/rand/v2"
+	"testing"
+)
+
+// Vector instructions give the same gray values as plain Go, also in place.
+func TestGraySlowly(t *testing.T) {
+	random := rand.NewChaCha8([32]byte{})
+	for n := range 200 {
+		line, want := make([]byte, 4*n), make([]byte, 4*n)
+		random.Read(line)
+		grayPixelsSlowly(want, line)
+		grayPixels(line, line)
+		for i := 0; i < len(line); i += 4 {
+			if line[i] != want[i] {
+				t.Fatalf("pixel %d of %d is %d, want %d", i/4, n, line[i], want[i])
+			}
+		}
+	}
+}
