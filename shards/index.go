@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
@@ -39,11 +40,14 @@ type IndexOptions struct {
 // an older index, and no other file. With several parts, the last one that ends writes the file,
 // and complete is false for the others.
 func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error) {
+	if err := disk.CheckOutput(file); err != nil {
+		return false, fmt.Errorf("shards: %w", err)
+	}
 	job := cache.Job{Path: redact.Path(path), Out: file, Part: opts.Part, Parts: cmp.Or(opts.Parts, 1), Lengths: opts.Lengths}
 	if job.Part < 0 || job.Part >= job.Parts {
 		return false, fmt.Errorf("shards: there is no part %d of %d: they are counted from 0", job.Part, job.Parts)
-	} else if source.IsRemote(file) || file == "" || strings.HasSuffix(file, "/") {
-		return false, fmt.Errorf("shards: can't write the index to %q: name a local file, and upload it if you like", redact.Path(file))
+	} else if file == "" || strings.HasSuffix(file, "/") {
+		return false, fmt.Errorf("shards: can't write the index to %q: name a local file", file)
 	}
 	o := opts.Options
 	defer o.monitor(path)()

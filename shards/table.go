@@ -47,6 +47,7 @@ type Table struct {
 	remote  bool
 
 	version    string
+	origin     func() Origin
 	maxLength  int
 	histograms histograms
 }

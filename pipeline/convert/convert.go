@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -57,9 +58,12 @@ func (o Options) Validate() error {
 	return nil
 }
 
-// Check returns the errors of [Write] that don't depend on the table: invalid options, or a
+// Check returns the errors of [Write] that don't depend on the table: invalid options, a URL, or a
 // directory that has files. Call it first if opening the table takes long.
 func Check(dir string, opts Options) error {
+	if err := disk.CheckOutput(dir); err != nil {
+		return fmt.Errorf("convert: %w", err)
+	}
 	if dir == "" {
 		return errors.New("convert: name the output directory")
 	}
@@ -81,7 +85,8 @@ func Check(dir string, opts Options) error {
 //
 // With several parts, Write returns no directories while other parts are missing. The last
 // process completes dir, with the same shards that one process writes. After an error, or if
-// ctx ends, only finished parts are left: run the failed part again.
+// ctx ends, only finished parts are left: run the failed part again. A part is refused if its
+// files or options differ from those of the first. For that, local files are read once more.
 func Write(ctx context.Context, table *shards.Table, dir string, opts Options) (dirs []string, err error) {
 	if err := Check(dir, opts); err != nil {
 		return nil, err
@@ -98,6 +103,11 @@ func Write(ctx context.Context, table *shards.Table, dir string, opts Options) (
 	}
 	if err := c.measure(ctx, opts.Rows, cmp.Or(opts.Size, 128e6)); err != nil {
 		return nil, err
+	}
+	if c.parts > 1 {
+		if err := c.identify(ctx, opts); err != nil {
+			return nil, err
+		}
 	}
 	if complete, err := c.run(ctx); err != nil || !complete {
 		return nil, err

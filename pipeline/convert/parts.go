@@ -20,7 +20,7 @@ import (
 // Each process writes tables into a hidden directory. The last one moves their shards
 // together, and renames the directory:
 //
-//	.out.parts/.plan            a hash of the source and the options, which must be the same
+//	.out.parts/.plan            the identity of the conversion, which must be the same
 //	.out.parts/.tables/train/0  what process 0 writes for the split train
 type conversion struct {
 	out         string
@@ -29,18 +29,23 @@ type conversion struct {
 	part, parts int
 	rows        int // of a shard
 	step        int // rows that are copied at once
-	plan        string
+	plan        identity
 	progress    func(done, total int)
 }
 
 // planName is the name of the file with a conversion's plan.
 const planName = ".plan"
 
+// partsDir returns the hidden directory of a conversion with several parts.
+func (c *conversion) partsDir() string {
+	parent, name := filepath.Split(c.out)
+	return filepath.Join(parent, "."+name+".parts")
+}
+
 // run writes the part of the shards that is this process's. It returns true if all are
 // written, and the output directory is complete.
 func (c *conversion) run(ctx context.Context) (complete bool, err error) {
-	parent, name := filepath.Split(c.out)
-	hidden := &atomicdir.Dir{Name: filepath.Join(parent, "."+name+".parts")}
+	hidden := &atomicdir.Dir{Name: c.partsDir()}
 	if c.parts == 1 {
 		if hidden, err = atomicdir.New(c.out); err != nil {
 			return false, err
@@ -52,12 +57,13 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 		}()
 	} else if c.finished() {
 		return true, os.RemoveAll(hidden.Name)
-	} else if err := checkFree(c.out); err != nil {
-		return false, err
-	} else if err := c.agree(hidden.Name); err != nil {
-		return false, err
+	} else {
+		err = c.agree(hidden.Name)
 	}
-	if err = c.write(ctx, hidden.Name); err == nil {
+	if err == nil {
+		err = c.write(ctx, hidden.Name)
+	}
+	if err == nil {
 		complete, err = c.assemble(hidden)
 	}
 	if c.parts > 1 && !complete && c.finished() { // another process was faster
@@ -68,32 +74,40 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 
 // finished reports whether the processes of this conversion have finished it.
 func (c *conversion) finished() bool {
-	plan, err := os.ReadFile(filepath.Join(c.out, planName))
-	if err != nil || string(plan) != c.plan {
+	if c.plan.check(c.out) != nil {
 		return false
 	}
 	return os.RemoveAll(filepath.Join(c.out, ".tables")) == nil
 }
 
-// agree fails if other processes have written something else to the hidden directory.
+// checkFree returns an error if the output directory has the result of another conversion, or
+// other files.
+func (c *conversion) checkFree() error {
+	err := c.plan.check(c.out)
+	if errors.Is(err, fs.ErrNotExist) {
+		return checkFree(c.out)
+	}
+	if err != nil {
+		return fmt.Errorf("the output exists already: %w", err)
+	}
+	return nil // another process has just finished it
+}
+
+// agree stores the plan in the hidden directory. It fails if the output directory is taken, or if
+// another process has stored a different plan.
 func (c *conversion) agree(dir string) error {
+	if err := c.checkFree(); err != nil {
+		return err
+	}
 	if err := os.MkdirAll(filepath.Join(dir, ".tables"), 0o777); err != nil {
 		return err
 	}
-	name := filepath.Join(dir, planName)
-	plan, err := os.ReadFile(name)
-	if errors.Is(err, fs.ErrNotExist) {
-		temp, err := os.CreateTemp(dir, ".plan-*")
-		if err != nil {
+	if !exists(filepath.Join(dir, planName)) {
+		if err := c.plan.store(dir); err != nil {
 			return err
 		}
-		_, err = temp.WriteString(c.plan)
-		return errors.Join(err, temp.Sync(), temp.Close(), os.Rename(temp.Name(), name))
 	}
-	if err == nil && string(plan) != c.plan {
-		err = fmt.Errorf("%s has parts of another conversion: give all parts the same source and options, or remove it", dir)
-	}
-	return err
+	return c.plan.check(dir)
 }
 
 // write writes the tables of this process, unless an earlier run has done so.
@@ -166,6 +180,11 @@ func (c *conversion) assemble(hidden *atomicdir.Dir) (complete bool, err error) 
 				return false, nil
 			}
 			tables[t.split.name] = append(tables[t.split.name], dir)
+		}
+	}
+	if c.parts > 1 { // someone may have removed the directory, and begun another conversion
+		if err := c.plan.check(hidden.Name); err != nil {
+			return false, err
 		}
 	}
 	for split, dirs := range tables {

@@ -11,8 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// measure sets the sizes of shards and steps, and the plan. It reads some rows to learn how
-// large they are.
+// measure sets the sizes of shards and steps, and the plan's layout. It reads some rows to learn
+// how large they are.
 func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShard int64) error {
 	const places, most = 4, 64
 	var rows []int
@@ -55,7 +55,7 @@ func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShar
 	for _, s := range c.splits {
 		fmt.Fprintln(sum, s.name, s.rows, s.at(0), s.at(s.rows/2))
 	}
-	c.plan = fmt.Sprintf("%x\n", sum.Sum(nil))
+	c.plan.Layout = fmt.Sprintf("%.16x", sum.Sum(nil))
 	return nil
 }
 

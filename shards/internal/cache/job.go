@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/owned"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
@@ -31,9 +32,12 @@ type Job struct {
 
 	Lengths []string          // see shards.IndexOptions
 	Stored  []histogram.Shard // the lengths beside the files, or nil
+
+	listing string // the digest of Files
+	stamp   string // the disk.Stamp of those that are local
 }
 
-var workLayout = owned.Match(`\d+-of-\d+\.(notes|done)|index-\d+`)
+var workLayout = owned.Match(`\d+-of-\d+\.(notes|stamp|done)|index-\d+`)
 
 func (j *Job) work() string {
 	return filepath.Join(filepath.Dir(j.Out), "."+filepath.Base(j.Out)+".parts")
@@ -50,6 +54,11 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 		return false, err
 	}
 	listing, _, err := digest(j.Files)
+	if err != nil {
+		return false, err
+	}
+	j.listing = listing
+	j.stamp, err = disk.Stamp(j.localFiles()...)
 	if err != nil {
 		return false, err
 	}
@@ -76,6 +85,15 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 		}
 	}
 	return true, workLayout.List(j.work()).Remove()
+}
+
+func (j *Job) localFiles() (names []string) {
+	for _, f := range j.Files {
+		if !source.IsRemote(f.Name) {
+			names = append(names, f.Name)
+		}
+	}
+	return names
 }
 
 func (j *Job) create() error { return os.MkdirAll(j.work(), 0o777) }
@@ -118,9 +136,18 @@ func (j *Job) build(ctx context.Context, part, parts int) (*index.Index, error) 
 	if err := j.create(); err != nil {
 		return nil, err
 	}
+	if err := j.dropStaleNotes(j.file(j.Part, ".notes")); err != nil {
+		return nil, err
+	}
 	var others []string
 	if parts == 1 {
 		others = slices.DeleteFunc(workLayout.List(j.work()).Files, func(name string) bool { return !strings.HasSuffix(name, ".notes") })
+	}
+	if err := j.dropStaleNotes(others...); err != nil {
+		return nil, err
+	}
+	if err := os.WriteFile(j.file(j.Part, ".stamp"), []byte(j.listing+" "+j.stamp), 0o666); err != nil {
+		return nil, err
 	}
 	notes, err := openNotes(j.file(j.Part, ".notes"), others...)
 	if err != nil {
@@ -129,8 +156,25 @@ func (j *Job) build(ctx context.Context, part, parts int) (*index.Index, error) 
 	x, err := (&indexer{Job: j, notes: notes, part: part, parts: parts}).build(ctx)
 	if err = cmp.Or(err, notes.close()); len(notes.values) == 0 {
 		os.Remove(j.file(j.Part, ".notes"))
+		os.Remove(j.file(j.Part, ".stamp"))
 	}
 	return x, err
+}
+
+// dropStaleNotes removes files of notes if a data file was replaced by one of the same size and
+// modification time. The keys of notes don't show that.
+func (j *Job) dropStaleNotes(names ...string) error {
+	for _, name := range names {
+		text, _ := os.ReadFile(strings.TrimSuffix(name, ".notes") + ".stamp") // earlier versions wrote none
+		listing, stamp, _ := strings.Cut(string(text), " ")
+		if listing != j.listing || stamp == j.stamp {
+			continue
+		}
+		if err := os.RemoveAll(name); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // write makes the index of all notes, and reads what they lack.

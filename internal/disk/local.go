@@ -1,0 +1,52 @@
+package disk
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/redact"
+)
+
+var (
+	// cleanedURL matches a URL that a path library has cleaned, as in s3:/bucket. A single
+	// letter is a drive of Windows.
+	cleanedURL = regexp.MustCompile(`^([a-zA-Z][a-zA-Z0-9+.:-]*[a-zA-Z0-9]):(/|$)`)
+	// joinedURL matches a URL of a common store below a directory, as in /home/me/s3:/bucket.
+	joinedURL = regexp.MustCompile(`(?i)/(s3[an]?|gs|gcs|az|abfss?|wasbs?|hf|hdfs|https?|r2|oss):(/|$)`)
+)
+
+// CheckOutput returns an error if the name of a file or directory to write is a URL. The system
+// would take s3://bucket for a local directory called "s3:".
+func CheckOutput(name string) error {
+	url := urlIn(filepath.ToSlash(name))
+	if url == "" {
+		return nil
+	}
+	advice := "name a local path or a mounted file system, and upload the result afterwards"
+	if strings.HasPrefix(strings.ToLower(url), "file:") {
+		advice = "give the path without file://"
+	}
+	return fmt.Errorf("can't write to the URL %s: %s", redact.Path(url), advice)
+}
+
+// urlIn returns the URL that a name is or was made from, or "".
+func urlIn(name string) string {
+	if strings.Contains(name, "://") {
+		return name
+	}
+	if cleanedURL.MatchString(name) {
+		return cleanedURL.ReplaceAllString(name, "$1://")
+	}
+	at := joinedURL.FindStringIndex(name)
+	if at == nil {
+		return ""
+	}
+	_, err := os.Stat(name[:at[1]])
+	if err == nil { // a local directory has that name
+		return ""
+	}
+	return urlIn(name[at[0]+1:])
+}

@@ -1,0 +1,139 @@
+package convert
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// pieceBytes is the size of the pieces in which processes share the work of checksum. Tests
+// change it.
+var pieceBytes int64 = 256 << 20
+
+// fileBytes is what opening a file counts for in a piece.
+const fileBytes = 64 << 10
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// section is a range of bytes in a local file.
+type section struct {
+	file         shards.OriginFile
+	offset, size int64
+}
+
+func hashOf(values ...any) string {
+	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%#v", values)))
+}
+
+// listingOf returns a hash of files that is the same for their copies.
+func listingOf(files []shards.OriginFile) string {
+	hash := sha256.New()
+	for _, f := range files {
+		fmt.Fprintf(hash, "%q %d %q\n", f.Name, f.Size, f.Version)
+	}
+	return fmt.Sprintf("%.16x", hash.Sum(nil))
+}
+
+// checksum returns a hash of the contents of the local files. Times wouldn't do: copies on
+// several machines have different ones, and a changed file may have the same.
+//
+// Parts that start together share the work. Each begins at another piece, and leaves its sums in
+// the directory notes, unless that is "".
+func checksum(ctx context.Context, files []shards.OriginFile, notes string, part, parts int) (string, error) {
+	pieces := piecesOf(files)
+	if len(pieces) < 2 {
+		notes = ""
+	}
+	sums := make([]string, len(pieces))
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(4)
+	for k := range pieces {
+		i := (k + len(pieces)*part/parts) % len(pieces)
+		group.Go(func() (err error) {
+			sums[i], err = sharedSum(ctx, pieces[i], notes)
+			return err
+		})
+	}
+	err := group.Wait()
+	return hashOf(sums), err
+}
+
+// piecesOf cuts large local files and groups small ones.
+func piecesOf(files []shards.OriginFile) (pieces [][]section) {
+	room := int64(0)
+	for _, f := range files {
+		for offset := int64(0); f.Path != "" && offset < f.Size; {
+			if room <= 0 {
+				pieces = append(pieces, nil)
+				room = pieceBytes
+			}
+			size := min(room, f.Size-offset)
+			last := len(pieces) - 1
+			pieces[last] = append(pieces[last], section{f, offset, size})
+			offset += size
+			room -= max(size, fileBytes)
+		}
+	}
+	return pieces
+}
+
+// sharedSum returns the sum of a piece from the notes, or computes it and adds it to them.
+func sharedSum(ctx context.Context, piece []section, notes string) (string, error) {
+	if err := context.Cause(ctx); err != nil {
+		return "", err
+	}
+	if notes == "" {
+		return sumOf(ctx, piece)
+	}
+	key := ""
+	for _, s := range piece {
+		stamp, err := disk.Stamp(s.file.Path)
+		if err != nil {
+			return "", err
+		}
+		key = hashOf(key, s.file.Name, s.offset, s.size, stamp)
+	}
+	name := filepath.Join(notes, key)
+	noted, _ := os.ReadFile(name)
+	if len(noted) == 2*crc32.Size { // or else it is missing, or being written
+		return string(noted), nil
+	}
+	sum, err := sumOf(ctx, piece)
+	if err != nil {
+		return "", err
+	}
+	if os.MkdirAll(notes, 0o777) == nil {
+		_ = os.WriteFile(name, []byte(sum), 0o666) // it only saves work
+	}
+	return sum, nil
+}
+
+// sumOf returns the CRC-32C of a piece.
+func sumOf(ctx context.Context, piece []section) (string, error) {
+	hash := crc32.New(castagnoli)
+	buffer := make([]byte, 1<<20)
+	for _, s := range piece {
+		if err := context.Cause(ctx); err != nil {
+			return "", err
+		}
+		file, err := os.Open(s.file.Path)
+		if err != nil {
+			return "", err
+		}
+		_, err = io.CopyBuffer(hash, io.NewSectionReader(file, s.offset, s.size), buffer)
+		file.Close()
+		if err != nil {
+			return "", err
+		}
+	}
+	return fmt.Sprintf("%08x", hash.Sum32()), nil
+}

@@ -1,0 +1,119 @@
+package convert
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+)
+
+// identity is what all parts of a conversion must have in common. It is stored as the plan.
+type identity struct {
+	Options string `json:"options"` // for reading, and for the order of the rows
+	Files   string `json:"files"`   // a hash of their names, and of their contents or versions
+	Layout  string `json:"layout"`  // a hash of the columns, the shards and some rows
+	// Stamp may differ. A process whose files have this shards.Origin.Stamp needn't read them.
+	Stamp string `json:"stamp"`
+	// Listing is a hash of the names and sizes that go with Stamp, and of remote files' versions.
+	Listing string `json:"listing"`
+}
+
+// identify completes the plan.
+func (c *conversion) identify(ctx context.Context, opts Options) (err error) {
+	origin := c.table.Origin()
+	c.plan.Options = origin.Options
+	if opts.Shuffle || len(opts.Split) > 0 {
+		c.plan.Options += fmt.Sprintf(" Shuffle=%t Split=%v Seed=%d", opts.Shuffle, opts.Split, opts.Seed)
+	}
+	c.plan.Layout = hashOf(c.plan.Layout, c.table.Categories())
+	c.plan.Listing = listingOf(origin.Files)
+	c.plan.Stamp, err = origin.Stamp()
+	if err != nil {
+		return err
+	}
+
+	notes := filepath.Join(c.partsDir(), ".tables", ".sums")
+	for _, dir := range []string{c.out, c.partsDir()} {
+		first, err := readIdentity(dir)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if first.Listing != c.plan.Listing {
+			return nil // without Files, the plan is refused
+		}
+		if first.Stamp == c.plan.Stamp {
+			c.plan.Files = first.Files
+			return nil
+		}
+		if dir == c.out {
+			notes = ""
+		}
+		break
+	}
+	contents, err := checksum(ctx, origin.Files, notes, c.part, c.parts)
+	c.plan.Files = hashOf(c.plan.Listing, contents)
+	return err
+}
+
+func readIdentity(dir string) (id identity, err error) {
+	text, err := os.ReadFile(filepath.Join(dir, planName))
+	if err != nil {
+		return id, err
+	}
+	if json.Unmarshal(text, &id) != nil {
+		return id, fmt.Errorf("%s has parts that an earlier version of shardfeed wrote, without a record of their files and options: finish them with that version, or remove it and run all parts again", dir)
+	}
+	return id, nil
+}
+
+// check returns an error unless dir has the plan of the same conversion. If it has none, the
+// error wraps fs.ErrNotExist.
+func (id identity) check(dir string) error {
+	first, err := readIdentity(dir)
+	if err != nil {
+		return err
+	}
+	var change string
+	switch {
+	case first.Options != id.Options:
+		change = fmt.Sprintf("the options were %s, and are %s now", cmp.Or(first.Options, "none"), cmp.Or(id.Options, "none"))
+	case first.Files != id.Files:
+		change = "the source's files have changed, or are others"
+	case first.Layout != id.Layout:
+		change = "the rows, the size of shards or the number of parts differ"
+	default:
+		return nil
+	}
+	return fmt.Errorf("%s has parts of another conversion: %s: give all parts the same source and options, or remove it and run all parts again", dir, change)
+}
+
+// store writes the plan to dir, unless another process is faster.
+func (id identity) store(dir string) error {
+	text, err := json.Marshal(id)
+	if err != nil {
+		return err
+	}
+	temp, err := os.Create(filepath.Join(dir, ".tables", fmt.Sprintf(".plan-%x", rand.Uint64())))
+	if err != nil {
+		return err
+	}
+	defer os.Remove(temp.Name())
+	_, err = temp.Write(text)
+	if err := errors.Join(err, temp.Sync(), temp.Close()); err != nil {
+		return err
+	}
+	name := filepath.Join(dir, planName)
+	err = os.Link(temp.Name(), name) // unlike Rename, it replaces no file
+	if err == nil || exists(name) {
+		return nil
+	}
+	return os.Rename(temp.Name(), name) // the file system has no hard links
+}

@@ -1,0 +1,158 @@
+package convert
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// writeLines writes 1,000 rows of equal size and returns their values. Rows 100 and 900, which
+// measure doesn't read, get the value changed. Every version has the same modification time.
+func writeLines(t *testing.T, dir string, changed int64) (values []int64) {
+	t.Helper()
+	text := ""
+	for i := range int64(1000) {
+		if i == 100 || i == 900 {
+			i = changed
+		}
+		values = append(values, i)
+		text += fmt.Sprintf("{\"i\": %4d}\n", i)
+	}
+	name := filepath.Join(dir, "a.jsonl")
+	if err := os.WriteFile(name, []byte(strings.ReplaceAll(text, "-999", "null")), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Chtimes(name, time.Unix(1, 0), time.Unix(1, 0)); err != nil {
+		t.Fatal(err)
+	}
+	return values
+}
+
+// convertPart converts a part on a machine with an empty cache.
+func convertPart(t *testing.T, source, out string, reading shards.Options, opts Options) error {
+	reading.Cache = t.TempDir()
+	table, err := shards.Open(source, reading)
+	if err != nil {
+		return err
+	}
+	defer table.Close()
+	opts.Rows = 100
+	_, err = Write(t.Context(), table, out, opts)
+	return err
+}
+
+func wantError(t *testing.T, err error, want string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want an error with %q", err, want)
+	}
+}
+
+func TestPartsOfAChangedFile(t *testing.T) {
+	defer func(n int64) { pieceBytes = n }(pieceBytes)
+	for _, pieceBytes = range []int64{1 << 20, 1000} {
+		source, out := t.TempDir(), filepath.Join(t.TempDir(), "out")
+		want := writeLines(t, source, -1)
+		if err := convertPart(t, source, out, shards.Options{}, Options{Parts: 2}); err != nil {
+			t.Fatal(err)
+		}
+		writeLines(t, source, -2)
+		last := Options{Part: 1, Parts: 2}
+		wantError(t, convertPart(t, source, out, shards.Options{}, last), "files have changed")
+		if exists(out) {
+			t.Fatal("the parts were joined")
+		}
+
+		// Another machine has a copy of the first version, with a time and a path of its own.
+		t.Chdir(t.TempDir())
+		writeLines(t, ".", -1)
+		if err := os.Chtimes("a.jsonl", time.Now(), time.Now()); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 {
+			if err := convertPart(t, "a.jsonl", out, shards.Options{CacheSize: 1 << 30}, last); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := valuesIn(t, out); !slices.Equal(got, want) {
+			t.Errorf("rows 100 and 900 are %d and %d", got[100], got[900])
+		}
+		wantError(t, convertPart(t, source, out, shards.Options{}, last), "exists already")
+		if left, _ := os.ReadDir(filepath.Dir(out)); len(left) != 1 {
+			t.Errorf("%v are left", left)
+		}
+	}
+}
+
+func TestPartsWithOtherOptions(t *testing.T) {
+	source, out := t.TempDir(), filepath.Join(t.TempDir(), "out")
+	writeLines(t, source, -999)
+	fill := func(v float64) shards.Options { return shards.Options{Fill: map[string]float64{"i": v}} }
+	if err := convertPart(t, source, out, fill(-1), Options{Parts: 2}); err != nil {
+		t.Fatal(err)
+	}
+	last := Options{Part: 1, Parts: 2}
+	wantError(t, convertPart(t, source, out, fill(-2), last), `were Fill={"i":-1}, and are Fill={"i":-2} now`)
+	wantError(t, convertPart(t, source, out, shards.Options{Nulls: true}, last), "are Nulls=true now")
+	wantError(t, convertPart(t, source, out, fill(-1), Options{Part: 1, Parts: 2, Shuffle: true}), "Shuffle=true")
+	wantError(t, convertPart(t, source, out, fill(-1), Options{Part: 1, Parts: 3}), "number of parts")
+
+	if err := os.WriteFile(filepath.Join(filepath.Dir(out), ".out.parts", planName), []byte(strings.Repeat("0f", 32)+"\n"), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	wantError(t, convertPart(t, source, out, fill(-1), last), "an earlier version of shardfeed")
+}
+
+// Of parts that start together, only those with equal options may write.
+func TestPartsThatStartTogether(t *testing.T) {
+	defer func(n int64) { pieceBytes = n }(pieceBytes)
+	pieceBytes = 1000
+	source := t.TempDir()
+	writeLines(t, source, -999)
+	for _, fills := range [][]float64{{1, 2, 1, 2}, {1, 1, 1, 1}} {
+		out := filepath.Join(t.TempDir(), "out")
+		errs := make([]error, len(fills))
+		var group sync.WaitGroup
+		for part, v := range fills {
+			group.Go(func() {
+				errs[part] = convertPart(t, source, out, shards.Options{Fill: map[string]float64{"i": v}}, Options{Part: part, Parts: len(fills)})
+			})
+		}
+		group.Wait()
+		equal := fills[0] == fills[1]
+		failed := slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+		if exists(out) != equal || equal && len(failed) != 0 || !equal && len(failed) != 2 {
+			t.Errorf("fills %v: the output exists: %t, errors %v", fills, exists(out), failed)
+		}
+	}
+}
+
+// The path names only the images, and their labels lie beside them.
+func TestPartsWithChangedLabels(t *testing.T) {
+	dir, out := t.TempDir(), filepath.Join(t.TempDir(), "out")
+	images := filepath.Join(dir, "images-idx3-ubyte")
+	pixels := append([]byte{0, 0, 8, 3, 0, 0, 4, 0, 0, 0, 0, 1, 0, 0, 0, 1}, make([]byte, 1024)...)
+	labels := append([]byte{0, 0, 8, 1, 0, 0, 4, 0}, make([]byte, 1024)...)
+	if err := os.WriteFile(images, pixels, 0o666); err != nil {
+		t.Fatal(err)
+	}
+	var errs [2]error
+	for part := range errs {
+		labels[200] = byte(part)
+		if err := os.WriteFile(filepath.Join(dir, "labels-idx1-ubyte"), labels, 0o666); err != nil {
+			t.Fatal(err)
+		}
+		errs[part] = convertPart(t, images, out, shards.Options{}, Options{Part: part, Parts: 2})
+	}
+	if errs[0] != nil {
+		t.Fatal(errs[0])
+	}
+	wantError(t, errs[1], "files have changed")
+}

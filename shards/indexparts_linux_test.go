@@ -1,0 +1,39 @@
+package shards_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Between two parts, each file is replaced by one with the same size and time, and fewer rows.
+func TestIndexPartsOfReplacedFiles(t *testing.T) {
+	data, file := t.TempDir(), filepath.Join(t.TempDir(), "a.index")
+	for part, text := range []string{"n\n1\n2\n3\n4\n", "n\n100\n200\n"} {
+		for _, name := range []string{"a.csv", "b.csv"} {
+			name = filepath.Join(data, name)
+			if err := os.WriteFile(name, []byte(text), 0o666); err != nil {
+				t.Fatal(err)
+			}
+			if err := os.Chtimes(name, time.Unix(1, 0), time.Unix(1, 0)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		opts := shards.IndexOptions{Options: shards.Options{Cache: t.TempDir()}, Part: part, Parts: 2}
+		complete, err := shards.WriteIndex(data, file, opts)
+		if err != nil || complete != (part == 1) {
+			t.Fatalf("part %d: complete %t, error %v", part, complete, err)
+		}
+	}
+	table, err := shards.Open(file, shards.Options{Cache: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer table.Close()
+	if table.Len() != 4 {
+		t.Errorf("the index has %d rows, and the files have 4", table.Len())
+	}
+}

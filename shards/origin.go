@@ -1,0 +1,126 @@
+package shards
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Origin describes the files and options that give the rows of a table. Only the paths in it
+// depend on the machine, so processes can compare it before they share work.
+type Origin struct {
+	// Options lists the options that are set and decide the rows.
+	Options string
+	// Files has the data files, or only the index if the table was opened by one.
+	Files []OriginFile
+}
+
+// OriginFile is a file of an Origin.
+type OriginFile struct {
+	Name    string // below the directory or prefix of the data set
+	Size    int64
+	Path    string // of a local data file; otherwise ""
+	Version string // of other files, such as an ETag
+}
+
+// Origin returns the files and options that the table was opened with.
+func (t *Table) Origin() Origin { return t.origin() }
+
+// Stamp returns a hash that changes if one of the local files is written or replaced. On Linux it
+// does so even if the file's size and modification time are kept. Copies have another stamp.
+func (o Origin) Stamp() (string, error) {
+	var paths []string
+	for _, f := range o.Files {
+		if f.Path != "" {
+			paths = append(paths, f.Path)
+		}
+	}
+	return disk.Stamp(paths...)
+}
+
+// originOf returns a function that makes the Origin. Few tables need one, and it can be large.
+func originOf(found *discover.Found, opts Options) func() Origin {
+	options := opts.describe()
+	if found.Index != nil {
+		index := OriginFile{Name: "index", Version: found.Index.Sum}
+		return func() Origin { return Origin{options, []OriginFile{index}} }
+	}
+	set := format.Set{Files: found.Files, Options: opts.decodingOf(found).Format}
+	kind := found.Format
+	dir, _ := os.Getwd() // without one, no relative name could be opened
+	return func() Origin {
+		o := Origin{Options: options}
+		for _, f := range slices.Concat(set.Files, sidecars(opts.Context, kind, set)) {
+			file := OriginFile{Name: f.Below(), Size: f.Size}
+			switch {
+			case source.IsRemote(f.Name):
+				file.Version = f.Version()
+			case filepath.IsAbs(f.Name):
+				file.Path = f.Name
+			default:
+				file.Path = dir + string(filepath.Separator) + f.Name // Join would be wrong for link/..
+			}
+			o.Files = append(o.Files, file)
+		}
+		return o
+	}
+}
+
+// sidecars returns the files that a format reads beside those of the set, such as labels.
+func sidecars(ctx context.Context, f *format.Format, set format.Set) (files []source.File) {
+	if f == nil || !slices.Contains([]string{"idx", "tokens", "mds"}, f.Name) {
+		return nil
+	}
+	var mu sync.Mutex
+	byName := map[string]source.File{}
+	ctx = source.WatchBeside(format.WithWarn(ctx, func(string) {}), func(file source.File) {
+		mu.Lock()
+		defer mu.Unlock()
+		byName[file.Name] = file
+	})
+	_, _, _ = f.Divide(ctx, set) // reading the rows reports errors
+	for _, file := range set.Files {
+		delete(byName, file.Name)
+	}
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		file := byName[name]
+		file.Root = file.Name
+		files = append(files, file)
+	}
+	return files
+}
+
+// describe lists the options that are set and decide the rows. A new field counts, unless it is
+// cleared here.
+func (o Options) describe() string {
+	o.Cache = ""
+	o.CacheSize = 0
+	o.CopyFiles = false
+	o.Checksums = false
+	var set []string
+	for field, value := range reflect.ValueOf(o).Fields() {
+		switch value.Kind() {
+		case reflect.Func, reflect.Interface, reflect.Pointer:
+			continue
+		case reflect.Map, reflect.Slice:
+			if value.Len() == 0 {
+				continue
+			}
+		}
+		if field.IsExported() && !value.IsZero() {
+			set = append(set, field.Name+"="+strings.TrimPrefix(fmt.Sprintf("%#v", value), field.Type.String()))
+		}
+	}
+	return strings.Join(set, " ")
+}
