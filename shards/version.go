@@ -17,7 +17,7 @@ import (
 func (t *Table) Version() string { return t.version }
 
 func versionOf(rows mapped.Reader, files []source.File, opts Options) string {
-	hash, key := sha256.New(), cache.Key(rows)
+	hash, key := sha256.New(), cache.Identity(rows)
 	fmt.Fprintf(hash, "%q %d %v %q %q\n", key, opts.MaxLength, opts.Fill, opts.FillText, opts.Matrices)
 	if key == "" {
 		dir, _ := os.Getwd() // without one, no relative name could be opened

@@ -1,0 +1,59 @@
+package cache
+
+import (
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+// identityVersion is part of every Identity. Increasing it makes all unfinished writes start again.
+const identityVersion = 13
+
+// firstOptions are the fields of format.Options that count in an Identity even if they aren't set.
+var firstOptions = strings.Fields("Tokens TokenType Documents EndOfText Marker Types CSV Field Orient Refs Classes EveryIndex Wanted")
+
+// Identity returns a hash of the files and options of a decoded table, or "" for other tables.
+// Unfinished writes store it, so it stays the same if the cache gets another version, or if
+// options are added.
+func Identity(r mapped.Reader) string {
+	d := datasetOf(r)
+	if d == nil {
+		return ""
+	}
+	return d.identity() + d.listing
+}
+
+// identity hashes the options and the place of the files.
+func (d *dataset) identity() string {
+	where := cachedir.Absolute(d.where())
+	if d.index != nil {
+		where = "index " + cachedir.Absolute(dirOf(d.index.File.Name))
+	}
+	whole := d.opts.Read.WholeColumns()
+	if d.opts.Read.Whole && d.format.Flat(d.files) && (d.index == nil || d.index.Whole == nil) {
+		whole = ipcfile.Whole{}
+	}
+	return identityOf(d.format.Name, d.opts, whole, d.view.Plan, where)
+}
+
+func identityOf(name string, opts Options, whole ipcfile.Whole, plan *format.Plan, where string) string {
+	opts.Format.Wanted = nil
+	var values []string
+	for field, value := range reflect.ValueOf(opts.Format).Fields() {
+		if slices.Contains(firstOptions, field.Name) {
+			values = append(values, fmt.Sprint(value))
+		} else if !value.IsZero() {
+			values = append(values, fmt.Sprint(field.Name, ":", value))
+		}
+	}
+	options := "{" + strings.Join(values, " ") + "}"
+	planned, _ := json.Marshal(plan) // it has only text and booleans
+	return keyOf(fmt.Sprintln(identityVersion, name, options, opts.Format.Classes == nil, opts.SkipBad), fmt.Sprintf("%#v %s %q", whole, planned, opts.Retype), where)
+}

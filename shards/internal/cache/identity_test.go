@@ -1,0 +1,17 @@
+package cache
+
+import (
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// If this hash changes, the writes that a release has begun can't be resumed.
+func TestIdentityIsThatOfTheRelease(t *testing.T) {
+	opts := Options{Format: format.Options{Tokens: 8, CSV: map[string]string{"sep": ";"}}, SkipBad: 2}
+	const want = "781fffb10a6d6b5a70b2bc1a9b6c51dd"
+	if got := identityOf("csv", opts, ipcfile.Whole{}, nil, "/data"); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
