@@ -9,6 +9,8 @@ from typing import Any, Iterator, NamedTuple, Optional, Sequence, Union
 
 import numpy as np
 
+from ._widening import check_exact, may_be_rounded, widened, wider
+
 # What columns of bytes hold, in the words of Hugging Face's datasets.
 TEXT = {"dtype": "string", "_type": "Value"}
 BINARY = {"dtype": "binary", "_type": "Value"}
@@ -42,6 +44,9 @@ class FromRows:
 
     def __call__(self, rows: list[Any]) -> Union[list[Column], RowError]:
         try:
+            if set(map(type, rows)) == {tuple} and len(set(map(len, rows))) == 1:  # the loop below is slower
+                by_name = self.named(0, tuple(zip(*rows)))
+                return [from_values(str(name), values) for name, values in by_name.items()]
             columns: dict[Any, list[Any]] = {}
             for i, row in enumerate(rows):
                 named = self.named(i, row)
@@ -56,7 +61,7 @@ class FromRows:
             return error
 
     def named(self, i: int, row: Any) -> Mapping[Any, Any]:
-        if isinstance(row, Mapping):
+        if type(row) is dict or isinstance(row, Mapping):
             if self.names:
                 raise RowError(i, "names are for tuples, and this row is a dict, which names its columns itself")
             return row
@@ -76,6 +81,9 @@ def from_values(name: str, values: Sequence[Any]) -> Column:
             return Column(name, len(values), (), np.array(values, np.int64 if kind is int else np.float64))
         except OverflowError:
             pass  # the loop below finds the row
+    if kind in (int, float) and {int, float}.issuperset(map(type, values)) and float in map(type, values):
+        if not any(type(v) is int and abs(v) > 2**53 for v in values):  # or the loop below checks them
+            return Column(name, len(values), (), np.array(values, np.float64))
     equal = stack(values)
     if equal is not None:
         return Column(name, len(values), equal.shape[1:], equal)
@@ -83,23 +91,34 @@ def from_values(name: str, values: Sequence[Any]) -> Column:
     arrays: list[np.ndarray] = []
     feature: Optional[dict[str, Any]] = None
     like: Optional[np.ndarray] = None  # the first value, which the others must match
+    dtype: Any = None  # that holds the values so far
     for i, value in enumerate(values):
         try:
             array, meaning = to_array(value)
         except (TypeError, ValueError, OverflowError, OSError) as error:
             raise RowError(i, f"column {name!r}: {error}") from None
-        if isinstance(value, (list, tuple)) and not value:  # it has no type
-            arrays.append(array)
+        arrays.append(array)
+        if meaning is None and array.shape[:1] == (0,):  # an empty list has no type
             continue
         if like is None:
-            like, feature = array, meaning
-        elif meaning != feature or array.dtype != like.dtype:
+            like, feature, dtype = array, meaning, array.dtype
+            continue
+        both = dtype if array.dtype == dtype else wider(dtype, array.dtype)
+        if meaning != feature or both is None:
             raise RowError(i, f"column {name!r} is {describe(array, meaning)}, and {describe(like, feature)} before: convert one of them")
-        elif array.shape != like.shape and (array.ndim == 0 or array.ndim != like.ndim or array.shape[1:] != like.shape[1:]):
+        if array.shape != like.shape and (array.ndim == 0 or array.ndim != like.ndim or array.shape[1:] != like.shape[1:]):
             raise RowError(i, different_shapes(name, array.shape, like.shape))
-        arrays.append(array)
+        dtype = both
     if like is None:
-        like = arrays[0]
+        like = next((a for a, value in zip(arrays, values) if not isinstance(value, (list, tuple))), arrays[0])
+        dtype = like.dtype
+    for i, array in enumerate(arrays):
+        if array.ndim and not like.ndim:
+            raise RowError(i, f"column {name!r} is an empty list, and a single number in other rows: make all rows lists")
+        try:
+            arrays[i] = array if array.dtype == dtype else widened(array, dtype)
+        except ValueError as error:
+            raise RowError(i, f"column {name!r}: {error}") from None
     if feature is None and like.size > 0 and all(a.shape == like.shape for a in arrays):
         return Column(name, len(arrays), like.shape, np.stack(arrays))
     lengths = [len(a) for a in arrays]
@@ -156,6 +175,9 @@ def numbers(value: Any) -> np.ndarray:
     if array.dtype.kind not in "iuf" or array.dtype.itemsize > 8:
         what = f"an array of {array.dtype}" if isinstance(value, np.ndarray) else f"a {type(value).__name__}"
         raise TypeError(f"it is {what}: convert it to numbers, text, bytes or a PIL image. If its parts are columns, return a tuple or a dict")
+    if array.dtype.kind == "f" and array.ndim and not hasattr(value, "dtype"):  # numpy has chosen the type
+        if not {float}.issuperset(map(type, value)) and may_be_rounded(array):
+            check_exact(value)
     return array.astype(array.dtype.newbyteorder("="), copy=False)
 
 
@@ -230,47 +252,6 @@ def from_arrays(data: Mapping[str, Any], few: int, start: int = 0, end: Optional
             except RowError as error:
                 raise ValueError(f"row {first + error.row}: {error.problem}") from None
         yield block
-
-
-class Table:
-    """The columns of all rows so far."""
-
-    def __init__(self) -> None:
-        self.columns: list[Column] = []
-
-    def fit(self, block: Union[list[Column], RowError], first: int) -> list[Column]:
-        """Return the block with the columns of the table. first is the number of its first row.
-
-        If the rows of a column had the same length until now, and no longer have it,
-        the column changes for good.
-        """
-        if isinstance(block, RowError):
-            raise ValueError(f"row {first + block.row}: {block.problem}")
-        if not self.columns:
-            self.columns = block
-        new = {c.name: c for c in block}
-        names = [c.name for c in self.columns]
-        if new.keys() != set(names):
-            raise ValueError(f"row {first}: its columns are {list(new)}, and {names} before: give all rows the same columns")
-        fitted = [fit(new[old.name], old, first) for old in self.columns]
-        self.columns = [c._replace(data=c.data[:0], offsets=None) for c in fitted]
-        return fitted
-
-
-def fit(new: Column, old: Column, first: int) -> Column:
-    """Return the new column with the type and shape of the old one."""
-    if new.shape[:1] == (-1,) and not len(new.data):  # lists without values have no type
-        new = new._replace(data=new.data.astype(old.data.dtype), shape=(-1, *old.shape[1:]), feature=old.feature)
-    if new.feature != old.feature or new.data.dtype != old.data.dtype:
-        now, before = describe(new.data, new.feature), describe(old.data, old.feature)
-        raise ValueError(f"row {first}: column {new.name!r} is {now}, and {before} before: convert one of them")
-    if new.shape == old.shape:
-        return new
-    if not new.shape or not old.shape or new.shape[1:] != old.shape[1:]:
-        raise ValueError(f"row {first}: {different_shapes(new.name, new.shape, old.shape)}")
-    if new.offsets is None:
-        new = new._replace(shape=(-1, *new.shape[1:]), offsets=np.arange(new.rows + 1, dtype=np.int32) * np.int32(new.shape[0]))
-    return new
 
 
 def describe(array: np.ndarray, feature: Optional[dict[str, Any]]) -> str:

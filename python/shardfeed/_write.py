@@ -3,17 +3,9 @@
 from __future__ import annotations
 
 import os
-import sys
-from itertools import chain, islice
-from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping, Optional, Sequence, Union
+from typing import Any, Callable, Mapping, Optional, Sequence, Union
 
-from ._dataset import is_plain
 from ._options import one_split
-from ._writing.program import BLOCK, _Program
-from ._writing.progress import _Progress
-
-if TYPE_CHECKING:
-    from ._columns import Column, RowError
 
 
 def write(
@@ -31,13 +23,15 @@ def write(
 
     data is one of these:
 
+    - a path or URL that shardfeed.Dataset reads, or a list of the paths of tables;
     - a shardfeed.Dataset, or a map-style Dataset of PyTorch. Worker processes read each row once;
     - an iterable of rows. A row is a dict, or a tuple;
     - a dict of arrays or lists, one for each column, or a tuple of arrays;
     - a pyarrow.Table, a datasets.Dataset, or anything else that exports Arrow.
 
     Tensors, arrays and numbers keep their type and shape; booleans become uint8.
-    The first dimension may differ between rows. A PIL image is stored as PNG, or
+    Integers beside floats become float64, and integers of several types int64. The
+    first dimension may differ between rows. A PIL image is stored as PNG, or
     as the JPEG file it was read from.
 
     Arrow data may have every type that Loader reads in an Arrow file, and nulls. It
@@ -49,7 +43,7 @@ def write(
     resume is set.
 
     Args:
-        path: The folder, which must be empty or not exist.
+        path: The local folder, which must be empty or not exist.
         data: The rows.
         names: The names of columns if rows are tuples. The default is "0", "1", ...
         rows_per_shard: By default, shards have about 128 MiB.
@@ -57,7 +51,7 @@ def write(
             uses this process. The default is one for each core.
         transform: A function from a row to the row to store, or to None to drop it. Or a
             dict of functions by column. The global generators of random, numpy and torch
-            are seeded with the number of the row.
+            are seeded with the number of the row, as they are for a map-style Dataset.
         part: (i, n) writes part i of n, and returns its number of rows. The folder appears
             when the last part is done.
         resume: Go on where an earlier call was killed or has failed. The source and the
@@ -66,92 +60,23 @@ def write(
     Raises:
         FileExistsError: The folder has files already.
         ValueError: A row can't be stored. The message names the row and the column.
-            Or an earlier call or another part had another source or other options.
+            Or path is a URL. Or an earlier call or another part had another source, other
+            options or a transform that gave other rows.
     """
-    from . import _columns  # imports numpy, which the command shardfeed doesn't need
+    # These import numpy, which the command shardfeed doesn't need.
+    from ._writing import job, once
+    from ._writing.program import check_path
+    from ._writing.rows import Rows
 
+    path = os.fsdecode(path)
+    check_path(path)
     one_split(data)
     again = (resume or part is not None) and os.path.exists(os.path.join(path, ".written"))
     if not again and os.path.lexists(path) and not (os.path.isdir(path) and not os.listdir(path)):
         raise FileExistsError(f"{os.fspath(path)} exists already: name another folder, or remove it")
     if rows_per_shard is not None and rows_per_shard < 1:
         raise ValueError(f"rows_per_shard is {rows_per_shard}: it must be at least 1")
-    if transform is not None or part is not None or resume or is_plain(data):
-        from ._writing.job import run
-        from ._writing.rows import Rows
-
-        return run(os.path.abspath(path), Rows(data, names, transform, num_workers), rows_per_shard or 0, part, bool(resume))
-    if _columns.is_arrow(data) and not names and not isinstance(data, dict):
-        return _write_arrow(path, data, rows_per_shard or 0)
-    total = len(data) if hasattr(data, "__len__") and not isinstance(data, (dict, tuple)) else None
-    blocks = _blocks(data, names, num_workers)
-    first = next(blocks, None)  # starts the workers, which must not inherit the program's input
-    if first is None:
-        raise ValueError("the data has no rows: there is nothing to write")
-    table = _columns.Table()
-    done, progress = 0, _Progress(total)
-    with _Program(path, rows_per_shard or 0) as program:
-        try:
-            for block in chain([first], blocks):
-                columns = table.fit(block, done)
-                if done == 0:
-                    program.start(columns)
-                program.send(columns)
-                done += columns[0].rows
-                progress.show(done)
-        finally:
-            progress.clear()
-        program.end()
-    return done
-
-
-def _write_arrow(path: Union[str, os.PathLike[str]], data: Any, rows_per_shard: int) -> int:
-    from ._arrow import Stream
-
-    stream = Stream(data)
-    if not stream.rows:
-        raise ValueError("the data has no rows: there is nothing to write")
-    progress = _Progress(stream.rows)
-    try:
-        with _Program(path, rows_per_shard) as program:
-            program.line({"arrow": stream.describe(range(stream.rows))})
-            stream.send(range(stream.rows), program.input, progress.show)
-    finally:
-        progress.clear()
-    return stream.rows
-
-
-def _blocks(data: Any, names: Optional[Sequence[str]], num_workers: Optional[int]) -> Iterator[Union[list[Column], RowError]]:
-    """Return the data as columns, some rows at a time."""
-    from . import _columns
-
-    if type(data).__name__ == "TensorDataset":
-        data = data.tensors
-    if isinstance(data, tuple) and data and all(hasattr(column, "dtype") for column in data):
-        data = dict(zip(names or map(str, range(len(data))), data))
-    elif hasattr(data, "dtype") and hasattr(data, "shape"):
-        data = {names[0] if names else "0": data}
-    elif names and (isinstance(data, dict) or _columns.is_arrow(data)):
-        raise ValueError("names are for rows that are tuples: this data names its columns itself")
-    if isinstance(data, dict):
-        return _columns.from_arrays(data, BLOCK)
-
-    convert = _columns.FromRows(names)
-    if hasattr(data, "__iter__"):
-        rows = iter(data)
-    elif hasattr(data, "__getitem__") and hasattr(data, "__len__"):
-        if "torch" in sys.modules:
-            return _read_by_workers(data, convert, num_workers)
-        rows = map(data.__getitem__, range(len(data)))
-    else:
-        raise TypeError(f"can't write a {type(data).__name__}: give a Dataset, an iterable of dicts or tuples, a dict of arrays, or a pyarrow.Table")
-    return map(convert, iter(lambda: list(islice(rows, BLOCK)), []))
-
-
-def _read_by_workers(data: Any, convert: Any, num_workers: Optional[int]) -> Iterator[Any]:
-    from torch.utils.data import DataLoader
-
-    if num_workers is None:
-        num_workers = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    num_workers = min(num_workers, -(-len(data) // BLOCK))
-    return iter(DataLoader(data, batch_size=BLOCK, num_workers=num_workers, collate_fn=convert))
+    rows = Rows(data, names, transform, num_workers, transform is not None or part is not None or bool(resume))
+    if rows.needs_job:
+        return job.run(os.path.abspath(path), rows, rows_per_shard or 0, part, bool(resume))
+    return once.run(os.path.abspath(path), rows, rows_per_shard or 0)

@@ -15,6 +15,7 @@ from .._source import Source
 from .._steps import Step
 from .errors import Failure
 from .seeds import seeder
+from .snapshot import snapshot
 from .stack import Stacker
 
 NO_ROW = -1
@@ -90,6 +91,8 @@ class Maker:
                 sample = data[row] if together is None else self._item(together, k)
                 if transform is not None:
                     sample = _transformed(transform, sample, recipe.drops)
+                if recipe.drops and (transform is not None or data is not None):
+                    sample = snapshot(sample)
             except Exception as error:
                 rows[k], sample = self._replace(step, row, error, lambda: seed(position))  # noqa: B023
             if staging:

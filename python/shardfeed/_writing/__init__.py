@@ -1,1 +1,1 @@
-"""Write with a transform, in parts, and resumably. Go's side is cmd/shardfeed/internal/writing."""
+"""Read the data of write, and send it to the Go program. Go's side is cmd/shardfeed/internal/writing."""

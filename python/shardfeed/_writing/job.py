@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import warnings
-from collections.abc import Iterable
+import json
 from contextlib import closing, suppress
-from hashlib import blake2b
 from typing import Any
 
 from .._options import integer
-from .blocks import Block
-from .program import _Program
+from .probes import Record, check_other_parts, check_own, warn
+from .program import NO_ROWS, _Program
 from .progress import _Progress
 from .rows import Rows
+from .stream import NO_END
 
 
 def run(path: str, rows: Rows, rows_per_shard: int, part: Any, resume: bool) -> int:
@@ -20,8 +19,9 @@ def run(path: str, rows: Rows, rows_per_shard: int, part: Any, resume: bool) -> 
     with closing(rows):
         number, parts = _checked(part)
         first, end = _bounds(number, parts, rows.length, rows_per_shard)
+        rows.identify()
         plan = {**rows.plan, "rows_per_shard": str(rows_per_shard or None)}
-        job = {"Part": number, "Parts": parts, "First": first, "Resume": resume, "Plan": plan, "Classes": rows.classes}
+        job = {"Part": number, "Parts": parts, "First": first, "Resume": resume, "Plan": plan, "Checks": rows.checks, "Classes": rows.classes}
         stream, span, begun = None, range(first, rows.length or 0)[: None if end is None else end - first], False
         if rows.arrow is not None and span:
             from .._arrow import Stream  # imports pyarrow
@@ -30,14 +30,18 @@ def run(path: str, rows: Rows, rows_per_shard: int, part: Any, resume: bool) -> 
         try:
             with _Program(path, rows_per_shard) as program:
                 status = program.ask({"job": job, "arrow": stream and stream.describe(span)})
-                _check_code(rows, status)
+                checker = _Checker(rows)
+                record = checker.at_start(status, first)
                 program.line({})
                 if status["done"]:
+                    checker.before_join(program)
                     return int(status["rows"])
                 begun, progress = True, _Progress(len(span), status["used"])
                 try:
                     if stream is None:
-                        return _send(program, rows, first, end, status, progress)
+                        written = _send(program, rows, range(first, NO_END if end is None else end), status, record, progress)
+                        checker.before_join(program)
+                        return written
                     stream.send(span, program.input, progress.show)
                     return len(span)
                 finally:
@@ -61,7 +65,7 @@ def _checked(part: Any) -> tuple[int, int]:
 def _bounds(number: int, parts: int, length: int | None, rows_per_shard: int) -> tuple[int, int | None]:
     """Return the first row of a part and its end. The last has none, since an iterable's len may be an estimate."""
     if length == 0:
-        raise ValueError("the data has no rows: there is nothing to write")
+        raise ValueError(NO_ROWS)
     if length is None:
         if parts > 1:
             raise ValueError("part needs data with a len(), to divide its rows: give a Dataset or a list")
@@ -71,39 +75,51 @@ def _bounds(number: int, parts: int, length: int | None, rows_per_shard: int) ->
     return first, end if number + 1 < parts else None
 
 
-def _send(program: _Program, rows: Rows, first: int, end: int | None, status: dict[str, Any], progress: _Progress) -> int:
+class _Checker:
+    """Compares the rows that exist already with those of this process. It warns at most once."""
+
+    def __init__(self, rows: Rows) -> None:
+        self._rows = rows
+        self._warned = False
+
+    def at_start(self, status: dict[str, Any], first: int) -> Record:
+        """Check this part and another, and return the record of this one."""
+        own, *others = map(Record, status["probes"])
+        stored = range(first, first + status["used"])
+        if not status["done"]:
+            own.truncate(stored.stop)
+        doubts = check_own(self._rows, own, stored, status)
+        kept = f"the {status['rows']} rows" if doubts else "the other parts"
+        doubts |= check_other_parts(self._rows, others, status["dir"])
+        if doubts:
+            self._warned = True
+            warn(doubts, f"{kept} in {status['dir']}")
+        own.fingerprints = self._rows.fingerprints
+        return own
+
+    def before_join(self, program: _Program) -> None:
+        """Check all other parts if this one is the last. Otherwise the program ends without asking."""
+        program.input.flush()
+        question = program.answers.readline()
+        if not question:
+            return
+        status = json.loads(question)
+        doubts = check_other_parts(self._rows, [Record(probe) for probe in status["probes"]], status["dir"])
+        if doubts and not self._warned:
+            warn(doubts, f"the other parts in {status['dir']}")
+        program.line({})
+
+
+def _send(program: _Program, rows: Rows, span: range, status: dict[str, Any], record: Record, progress: _Progress) -> int:
     written: int = status["rows"]
     used: int = status["used"]
-    with closing(rows.blocks(first + used, end)) as blocks:
+    with closing(rows.blocks([span[used:]])) as blocks:
         for block in blocks:
-            if not used or (block.rows and not written):
-                program.line({"probe": {"code": rows.code, "first": first + used, "rows": block.used, "hash": _hash([block])}})
+            if record.add(span.start + used, block, bool(block.rows and not written)):
+                program.line({"probe": record.stored()})
             program.input.write(block.data)
             program.input.flush()
             written, used = written + block.rows, used + block.used
             progress.show(used, used - written)
     program.end()
     return written
-
-
-def _hash(blocks: Iterable[Block]) -> str:
-    return blake2b(b"".join(block.data for block in blocks), digest_size=8).hexdigest()
-
-
-def _check_code(rows: Rows, status: dict[str, Any]) -> None:
-    """If the code looks different, compute some stored rows again. So a fix for one bad row is no reason to start over."""
-    for probe, when in zip(status["probes"], ("before", "in another part")):
-        if probe is None or probe["code"] == rows.code:
-            continue
-        first, end = probe["first"], probe["first"] + probe["rows"]
-        if _hash(rows.blocks(first, end)) != probe["hash"]:
-            raise ValueError(
-                f"{status['dir']} has rows of a different write: the transform or the source has changed, and rows {first} to {end - 1} "
-                f"give other values than {when}: use the same source and transform, or remove it to start again"
-            )
-        if when == "before":
-            warnings.warn(
-                f"the transform or the source may have changed. Rows {first} to {end - 1} give the same values, so write keeps the "
-                f"{status['rows']} rows in {status['dir']}: remove it to start again",
-                stacklevel=4,
-            )

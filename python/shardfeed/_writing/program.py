@@ -10,9 +10,18 @@ from contextlib import suppress
 from typing import Any
 
 from .. import _command
-from .._columns import Column
 
 BLOCK = 64  # rows that are converted together
+NO_ROWS = "the data has no rows: there is nothing to write"
+
+
+def check_path(path: str) -> None:
+    """Raise ValueError if the path is a URL. The Go program decides that."""
+    if ":" not in path:
+        return
+    answer = subprocess.run([_command.path(), "write", "--check", "--", path], capture_output=True, errors="replace", check=False)
+    if answer.returncode != 0:
+        raise ValueError(answer.stderr.partition("\n")[0].removeprefix("shardfeed: "))
 
 
 class _Program:
@@ -47,17 +56,6 @@ class _Program:
         if not answer:
             raise BrokenPipeError  # the program says why
         return json.loads(answer)
-
-    def start(self, columns: list[Column]) -> None:
-        """Say what the columns hold, if it isn't numbers or bytes."""
-        self.line({"kinds": {c.name: c.feature.get("dtype", "image") for c in columns if c.feature}})
-
-    def send(self, columns: list[Column]) -> None:
-        self.line({"rows": columns[0].rows, "columns": [{"name": c.name, "type": c.data.dtype.name, "shape": c.shape} for c in columns]})
-        for c in columns:
-            if c.offsets is not None:
-                self.input.write(c.offsets.data)
-            self.input.write(c.data.reshape(-1).data)
 
     def end(self) -> None:
         self.line({"rows": 0})

@@ -1,109 +1,158 @@
-"""Read any range of the rows that write has got, and run the transform on the Loader's workers."""
+"""Decide what the data of write is, read any range of its rows, and run the transform on the Loader's workers."""
 
 from __future__ import annotations
 
+import glob
 import os
+import re
 import sys
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import closing
 from functools import cached_property, partial
-from itertools import chain, count, islice
+from itertools import islice
 from typing import Any
 
 from .. import _columns
-from .._dataset import Dataset, is_plain
+from .._dataset import Dataset, concat, is_plain
 from .._loader import Loader
 from .._steps import Step
-from . import fingerprint
+from .._workers.snapshot import snapshot
+from . import fingerprint, portable
 from .blocks import Block, Encoder, encode
+from .digest import CodeDigest, DataDigest
 from .program import BLOCK
+from .stream import Stream
+
+_HAS_LOADER = sys.platform == "linux"
+_TABLE_FILE = re.compile(r"[^\n?]*\.(csv|tsv|json|jsonl|ndjson|parquet|arrow|feather|tar|tfrecords?)(\.(gz|zst|bz2))?(\?.*)?", re.IGNORECASE)
 
 
 class Rows:
-    """The source of write, and the user's code."""
+    """The source of write, and the user's code. for_job says that the write has parts, can be resumed, or has a transform."""
 
-    def __init__(self, data: Any, names: Sequence[str] | None, transform: Any, workers: int | None) -> None:
-        if isinstance(data, (str, os.PathLike)):
-            data = Dataset(data)
-        elif type(data).__name__ == "TensorDataset":
-            data = data.tensors
-        self._transform, self._workers = transform, workers
+    def __init__(self, data: Any, names: Sequence[str] | None, transform: Any, workers: int | None, for_job: bool) -> None:
+        data = _unwrapped(data, transform is None and not names)
+        self._source, self._names, self._transform, self._workers = data, names, transform, workers
         self._encoder = Encoder(names, transform is not None or is_plain(data))
-        self.plan = {"names": repr(list(names)) if names else "", "transform": "" if transform is None else "given"}
-        self.code = fingerprint.of_code(transform)
+        self.needs_job = for_job or is_plain(data)
         self.classes: dict[str, list[str]] = {}
         self.length: int | None = None
         self.arrow: Any = None  # the data, if Go can copy it
         self._arrays: dict[Any, Any] | None = None  # the columns, if they needn't become rows
-        self._stream: _Stream | None = None
+        self._stream: Stream | None = None
         self._data = data  # for the Loader
+        self._options: dict[str, str] = {}  # of files
+        self._sample: Callable[[], Any] = lambda: self._source  # returns what identifies the data in the plan
+        self._in_memory = True  # whether the source holds its rows, and has no code
 
         if is_plain(data):
-            content = self._of_files(data)
-        elif isinstance(data, dict) or _is_array(data) or (isinstance(data, tuple) and data and all(map(_is_array, data))):
-            content = self._of_arrays(data, names)
+            self._of_files(data)
+        elif isinstance(data, dict) or _is_array(data) or _is_tuple_of_arrays(data):
+            self._of_arrays(data, names)
         elif _columns.is_arrow(data) or _is_of_datasets(data):
-            content = self._of_arrow(data, names)
+            self._of_arrow(data, names)
         else:
-            content = self._of_objects(data)
-        self.plan["the source's number of rows"] = str(self.length)
-        self.plan["the hash of the source's " + ("files and selection" if is_plain(data) else "data")] = fingerprint.of_data(content)
+            self._of_objects(data)
 
-    # Each of these methods prepares to read one kind of data, and returns what identifies it.
+    # Each of these methods prepares to read one kind of data.
 
-    def _of_files(self, data: Dataset) -> Any:
+    def _of_files(self, data: Dataset) -> None:
         reader, transform = self._loader._reader, self._transform
         if reader.table["buckets"]:
             raise ValueError("write stores rows, and this Dataset has buckets of rows: write it before bucket")
         self.length = len(data)
         options = reader.source.files.options if reader.source.files else {}
-        self.plan.update({f"the source's option {name}": repr(value) for name, value in options.items()})
+        self._options = {f"the source's option {name}": repr(value) for name, value in options.items()}
         if not callable(transform):  # so it is known which columns stay as they are
             kept = [c for c in reader.table["stored"] if c["kind"] == "number" and c["name"] not in (transform or ())]
             self._encoder.types = {c["name"]: c["type"] for c in kept if c["type"] != "bfloat16"}
             self.classes = {name: classes for name, classes in data.categories.items() if name in self._encoder.types}
-        return reader.table["version"], reader.table["order"]
+        self._sample = lambda: (reader.table["version"], reader.table["order"])
+        self._in_memory = False
 
-    def _of_arrays(self, data: Any, names: Sequence[str] | None) -> Any:
+    def _of_arrays(self, data: Any, names: Sequence[str] | None) -> None:
         columns = data if isinstance(data, dict) else dict(enumerate(data if isinstance(data, tuple) else [data]))
+        for name, values in columns.items():
+            if isinstance(values, (str, bytes, Mapping)) or not isinstance(values, Sized):
+                raise TypeError(f"column {name!r} is a {type(values).__name__}: give a dict of lists or arrays, or a list of rows, or one path")
         lengths = {name: len(values) for name, values in columns.items()}
         if len(set(lengths.values())) > 1:
             raise ValueError(f"the columns differ in length: {lengths}")
         self.length = max(lengths.values(), default=0)
         self._data = _Indexed(partial(_row_of_arrays, data), self.length)
-        if self._transform is None and not (names and (columns is data or len(names) != len(columns))):  # or a row shows the mistake
+        if names and columns is data and self._transform is None:
+            raise ValueError("names are for rows that are tuples: this data names its columns itself")
+        if self._transform is None and not (names and len(names) != len(columns)):  # or a row shows the mistake
             self._arrays = dict(zip(names or columns, columns.values()))
-        return data
 
-    def _of_arrow(self, data: Any, names: Sequence[str] | None) -> Any:
+    def _of_arrow(self, data: Any, names: Sequence[str] | None) -> None:
         import pyarrow  # type: ignore[import-untyped, unused-ignore]
 
+        if names and self._transform is None:
+            raise ValueError("names are for rows that are tuples: this data names its columns itself")
         if _is_of_datasets(data):
-            get, content = data.__getitem__, data._fingerprint
+            get = data.__getitem__
+            self._sample = lambda: data._fingerprint
+            self._in_memory = False
         else:
-            data = pyarrow.table(data)
+            data = self._source = pyarrow.table(data)
             get = partial(_row_of_table, data)
-            content = [get(row) for row in fingerprint.spread(len(data), 256)]
+            self._sample = lambda: [get(row) for row in fingerprint.spread(len(data), 256)]
         self.length, self._data = len(data), _Indexed(get, len(data))
-        if self._transform is None and not names and _columns.is_arrow(data):
+        if self._transform is None and _columns.is_arrow(data):
             self.arrow = data
-        return content
+        self._prefer_this_process()
 
-    def _of_objects(self, data: Any) -> Any:
-        self.code += fingerprint.of_code(data)
+    def _of_objects(self, data: Any) -> None:
         streams = (Loader, *(getattr(sys.modules.get(module), "IterableDataset", ()) for module in ("torch.utils.data", "datasets")))
+        self._in_memory = isinstance(data, (list, tuple, range))
         if isinstance(data, Sized) and not isinstance(data, Iterator):
             self.length = len(data)
-        if self.length is not None and hasattr(data, "__getitem__") and not isinstance(data, streams):
-            if isinstance(data, (list, tuple)):
-                self._data = _Indexed(data.__getitem__, self.length)
-            return data
-        if not isinstance(data, Iterable):
+        indexed = self.length is not None and not isinstance(data, streams)
+        if indexed and self._in_memory:
+            self._data = _Indexed(data.__getitem__, len(data))
+        elif indexed and _has_getitem(data):
+            self._prefer_this_process()
+        elif indexed and hasattr(data, "__getitems__"):
+            self._data = _Indexed(partial(_row_of_batch, data), len(data))
+        elif isinstance(data, Iterable):
+            stream = self._stream = Stream(data, self.length)
+            self._data = _Indexed(_Sent.unpack, 1)
+            self._sample = lambda: stream.head
+        else:
             raise TypeError(f"can't write a {type(data).__name__}: give a Dataset, an iterable of dicts or tuples, a dict of arrays, or a table")
-        self._stream, self._data = _Stream(data), _Indexed(_Sent.unpack, 1)
-        if self._transform is None:
+
+    def _prefer_this_process(self) -> None:
+        """Start no workers by default, unless the data looks made for those of torch. It may hold an open file, which they would share."""
+        if self._workers is None and not self.needs_job and (isinstance(self._source, Iterable) or "torch" not in sys.modules):
             self._workers = 0
-        return self._stream.head
+
+    @property
+    def is_stream(self) -> bool:
+        return self._stream is not None
+
+    @property
+    def workers(self) -> int:
+        """The number of processes that run the user's code."""
+        return self._loader.num_workers if "_loader" in vars(self) else 0
+
+    def identify(self) -> None:
+        """Set what a job compares with other parts and runs. Call it before any rows are read."""
+        data, files = self._source, is_plain(self._source)
+        whole = DataDigest(data if self._in_memory else None)
+        program = CodeDigest([self._transform, whole.objects if self._in_memory or files else data])
+        # If the plan or a check differs, the job is refused. If a fingerprint does, more rows are compared.
+        self.checks = {"the source's data": whole.hash}
+        self.fingerprints = {"code": program.code, "settings": program.hash}
+        if files:
+            self.fingerprints["files"] = self._loader._reader.calls().call({"Stamp": True})
+        self.plan = {
+            "names": repr(list(self._names)) if self._names else "",
+            "transform": "" if self._transform is None else "given",
+            "the source's number of rows": str(self.length),
+            "the hash of the source's " + ("files and selection" if files else "data"): fingerprint.of_data(self._sample()),
+            **self._options,
+        }
 
     @cached_property
     def _loader(self) -> Loader:
@@ -112,22 +161,56 @@ class Rows:
             num_workers=self._workers, prefetch_factor=4, worker_init_fn=_one_thread, persistent_workers=False,
         )
 
-    def blocks(self, first: int, end: int | None) -> Generator[Block, None, None]:
-        """Yield the rows from first to end, or to the last."""
+    def blocks(self, spans: Sequence[range]) -> Generator[Block, None, None]:
+        """Yield the rows of some ranges. A range may end beyond the last row."""
+        if self._stream is None:
+            spans = [range(self.length or 0)[span.start : span.stop] for span in spans]
         if self._arrays is not None:
-            yield from map(encode, _columns.from_arrays(self._arrays, BLOCK, first, end))
+            for span in spans:
+                for columns in _columns.from_arrays(self._arrays, BLOCK, span.start, span.stop):
+                    yield encode(columns)
             return
-        loader, runner = self._loader, self._loader._runner
-        assert runner is not None
-        runner.drops = True
-        source = self._stream.steps(first, end) if self._stream else self._steps(first, len(self._data) if end is None else end)
-        with closing(source) as steps, closing(runner.batches(loader._reader, 0, steps, loader._times)) as blocks:
-            for step, block in blocks:
+        with closing(self._encoded(spans)) as blocks:
+            for positions, block in blocks:
                 if isinstance(block, _columns.RowError):
-                    raise ValueError(f"row {step.positions[block.row]}: {block.problem}")
+                    raise ValueError(f"row {positions[block.row]}: {block.problem}")
                 yield block
 
-    def _steps(self, first: int, end: int) -> Generator[Step, None, None]:
+    def _encoded(self, spans: Sequence[range]) -> Generator[tuple[Sequence[int], Any], None, None]:
+        """Yield the numbers of some rows at a time, with what the encoder makes of them."""
+        if self._transform is None and self._stream is not None:
+            for span in spans:
+                for positions, rows in self._stream.read(span):
+                    yield positions, self._encoder(rows)
+        elif self._transform is None and type(self._source) in (list, tuple, range) and not _is_tuple_of_arrays(self._source):
+            for span in spans:
+                for first in span[::BLOCK]:
+                    positions = range(first, min(first + BLOCK, span.stop))
+                    yield positions, self._encoder(list(self._source[first : positions.stop]))
+        elif not self.needs_job and not _HAS_LOADER:
+            yield from portable.blocks(self._data, self._encoder, self._workers)
+        else:
+            loader, runner = self._loader, self._loader._runner
+            assert runner is not None
+            runner.drops = True
+            with closing(self._steps(spans)) as steps, closing(runner.batches(loader._reader, 0, steps, loader._times)) as blocks:
+                try:
+                    for step, block in blocks:
+                        yield step.positions, block
+                except RuntimeError as error:
+                    if isinstance(error.__cause__, StopIteration):  # Python's own message doesn't name the row
+                        raise RuntimeError(f"your code has raised StopIteration, as next() does without a default: {error.__cause__}") from error.__cause__
+                    raise
+
+    def _steps(self, spans: Sequence[range]) -> Generator[Step, None, None]:
+        for span in spans:
+            if self._stream is None:
+                yield from self._own_steps(span.start, span.stop)
+                continue
+            for number, (positions, rows) in enumerate(self._stream.read(span)):
+                yield Step(0, number, list(map(_Sent, positions, rows)), 0, False, positions)
+
+    def _own_steps(self, first: int, end: int) -> Generator[Step, None, None]:
         """Yield the Loader's own steps, for which Go reads ahead, without the rows outside a range."""
         for step in islice(self._loader._reader.steps(0, first // BLOCK, False), -(-end // BLOCK) - first // BLOCK):
             within = slice(max(0, first - step.positions[0]), end - step.positions[0])
@@ -140,12 +223,43 @@ class Rows:
             self._loader._reader._close()
 
 
+def _unwrapped(data: Any, may_list_files: bool) -> Any:
+    """Return paths as a Dataset, and other kinds of columns as a dict or tuple."""
+    if isinstance(data, (str, bytes, os.PathLike)):
+        return Dataset(data)
+    if may_list_files and isinstance(data, (list, tuple)) and data and _are_data_paths(data):
+        return concat(data) if len(data) > 1 else Dataset(data[0])
+    if type(data).__name__ == "TensorDataset":
+        return data.tensors
+    if isinstance(data, Mapping) and not isinstance(data, dict) and all(isinstance(name, str) for name in data):
+        return dict(data)
+    return data
+
+
+def _are_data_paths(items: Sequence[Any]) -> bool:
+    """Report whether a list names tables. Other text is rows, even if it has the names of photos."""
+    if not all(isinstance(item, os.PathLike) or (isinstance(item, str) and _TABLE_FILE.fullmatch(item)) for item in items):
+        return False
+    return any(not isinstance(item, str) or "://" in item or os.path.exists(item) or glob.glob(item) for item in items)
+
+
+def _has_getitem(data: Any) -> bool:
+    """Report whether the data has a __getitem__, other than that of torch's base class, which only fails."""
+    base = getattr(sys.modules.get("torch.utils.data"), "Dataset", None)
+    method = getattr(type(data), "__getitem__", None)
+    return method is not None and method is not getattr(base, "__getitem__", None)
+
+
 def _one_thread(worker: int) -> None:
     os.environ.setdefault("TOKENIZERS_PARALLELISM", "false")  # the workers use all cores already
 
 
 def _is_array(data: Any) -> bool:
     return hasattr(type(data), "dtype") and hasattr(data, "shape")
+
+
+def _is_tuple_of_arrays(data: Any) -> bool:
+    return isinstance(data, tuple) and bool(data) and all(map(_is_array, data))
 
 
 def _is_of_datasets(data: Any) -> bool:
@@ -156,13 +270,19 @@ def _row_of_table(table: Any, row: int) -> Any:
     return table.slice(row, 1).to_pylist()[0]
 
 
+def _row_of_batch(data: Any, row: int) -> Any:
+    for item in data.__getitems__([row]):
+        return item
+    raise IndexError("__getitems__ has returned no row: its code may have raised StopIteration")
+
+
 def _row_of_arrays(data: Any, row: int) -> Any:
     def of(values: Any) -> Any:
         return getattr(values, "iloc", values)[row]
 
     if isinstance(data, Mapping):
         return {name: of(values) for name, values in data.items()}
-    return tuple(map(of, data)) if isinstance(data, tuple) else of(data)
+    return tuple([of(values) for values in data]) if isinstance(data, tuple) else of(data)
 
 
 class _Indexed:
@@ -175,8 +295,7 @@ class _Indexed:
         return self._length
 
     def __getitem__(self, index: Any) -> Any:
-        row = self._get(index)
-        return row.copy() if type(row) is dict else row
+        return snapshot(self._get(index))
 
 
 class _Sent:
@@ -190,30 +309,3 @@ class _Sent:
 
     def unpack(self) -> Any:
         return self._row
-
-
-class _Stream:
-    """An iterable, which this process reads."""
-
-    def __init__(self, data: Iterable[Any]) -> None:
-        self._data, rows = data, iter(data)
-        self.head = list(islice(rows, BLOCK))
-        self._rows: Iterator[Any] = chain(self.head, rows)
-        self._next = 0
-        self._last: list[Any] = []  # the rows before it, since a probe may read beyond the position
-
-    def steps(self, first: int, end: int | None) -> Generator[Step, None, None]:
-        if first < self._next - len(self._last):  # only for parts, whose data is no iterator
-            self._rows, self._next = iter(self._data), 0
-        elif first < self._next:
-            self._rows, self._next = chain(self._last[first - self._next :], self._rows), first
-        self._next += sum(1 for _ in islice(self._rows, first - self._next))
-        if self._next < first:
-            raise ValueError(f"the source has {self._next} rows, and should have at least {first}: use the same source as before")
-        for number in count():
-            rows = list(islice(self._rows, BLOCK if end is None else min(BLOCK, end - self._next)))
-            if not rows:
-                return
-            positions = range(self._next, self._next + len(rows))
-            self._next, self._last = positions.stop, rows
-            yield Step(0, number, list(map(_Sent, positions, rows)), 0, False, positions)

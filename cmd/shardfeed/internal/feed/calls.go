@@ -78,6 +78,12 @@ func (s *server) call(ctx context.Context, text []byte) ([]byte, error) {
 		}
 		defer b.Release()
 		return json.Marshal(map[string][]int{"Samples": b.Samples, "Sources": b.Sources})
+	case c.Stamp:
+		stamp, err := s.pipeline.Stamp()
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(stamp)
 	case c.Stats != nil:
 		return s.stats(*c.Stats)
 	case c.Rows != nil && s.rows != nil:

@@ -106,6 +106,8 @@ type Call struct {
 	Rows *batch.Step
 	// Resolve asks for a step with its sources, and with rows in place of buckets.
 	Resolve *batch.Step
+	// Stamp asks for pipeline.Pipeline.Stamp.
+	Stamp bool
 }
 
 // Failure is an error for the other process.

@@ -57,7 +57,9 @@ func ReadBlock(in *bufio.Reader) (b Block, err error) {
 		if _, err := io.ReadFull(in, c.Data); err != nil {
 			return b, fmt.Errorf("the input is incomplete: %w", err)
 		}
-		b.Data, b.Columns[i].Empty = append(b.Data, c), size == 0 && f.Kind == ""
+		b.Data = append(b.Data, c)
+		b.Columns[i].Empty = size == 0 && f.Kind == ""
+		b.Columns[i].Large = firstLarge(c)
 	}
 	return b, nil
 }

@@ -15,6 +15,8 @@ type Column struct {
 	batch.Field
 	Kind  string `json:"kind,omitempty"`  // as in shards.Column, but "" for numbers
 	Empty bool   `json:"empty,omitempty"` // whether all rows are empty lists, which fit any type
+	// Large is an integer of these rows that float64 would round, or "".
+	Large string `json:"large,omitempty"`
 }
 
 // Equal reports whether both columns are stored alike.
@@ -32,7 +34,7 @@ func names(columns []Column) (all []string) {
 }
 
 // merge returns the columns that hold the rows of both, in the order of before. Lists become
-// ragged if their lengths differ.
+// ragged if their lengths differ, and numbers of different types are widened.
 func merge(before, now []Column) ([]Column, error) {
 	if len(before) == 0 {
 		return now, nil
@@ -52,9 +54,14 @@ func merge(before, now []Column) ([]Column, error) {
 		}
 		c := now[k]
 		typed := !old.Empty && !c.Empty
+		if typed {
+			var err error
+			merged[i], err = widen(old, c)
+			if err != nil {
+				return nil, err
+			}
+		}
 		switch {
-		case typed && c.holds() != old.holds():
-			return nil, fmt.Errorf("column %q is %s, and %s before: convert one of them", c.Name, c.holds(), old.holds())
 		case typed && slices.Equal(c.Shape, old.Shape):
 			continue
 		case len(c.Shape) == 0 || len(old.Shape) == 0 || typed && !slices.Equal(c.Shape[1:], old.Shape[1:]):
@@ -68,7 +75,7 @@ func merge(before, now []Column) ([]Column, error) {
 }
 
 // fit returns data with the columns that merge has made of its own and others.
-func fit(data []batch.Column, columns []Column) (fitted []batch.Column) {
+func fit(data []batch.Column, columns []Column) (fitted []batch.Column, err error) {
 	for i, want := range columns {
 		if data[i].Name != want.Name {
 			i = slices.IndexFunc(data, func(c batch.Column) bool { return c.Name == want.Name })
@@ -80,14 +87,38 @@ func fit(data []batch.Column, columns []Column) (fitted []batch.Column) {
 				c.Offsets[i] = int32(i * c.Shape[0])
 			}
 		}
+		c.Data, err = valuesAs(c, want.Type)
+		if err != nil {
+			return nil, err
+		}
 		c.Field = want.Field
 		fitted = append(fitted, c)
 	}
-	return fitted
+	return fitted, nil
 }
 
-// Copy writes the table in dir to w with these columns, of which more may be ragged.
-func Copy(ctx context.Context, w *shards.Writer, dir string, columns []Column) error {
+// writeFitted writes data to w with these columns.
+func writeFitted(w *shards.Writer, data []batch.Column, columns []Column) error {
+	fitted, err := fit(data, columns)
+	if err != nil {
+		return err
+	}
+	return w.Write(fitted...)
+}
+
+// writerConfig returns the configuration for a table with these columns.
+func writerConfig(rowsPerShard int, columns []Column) shards.WriterConfig {
+	cfg := shards.WriterConfig{RowsPerShard: rowsPerShard, Kinds: map[string]string{}}
+	for _, c := range columns {
+		if c.Kind != "" {
+			cfg.Kinds[c.Name] = c.Kind
+		}
+	}
+	return cfg
+}
+
+// copyTable writes the table in dir to w with these columns, which may be ragged or wider.
+func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []Column) error {
 	table, err := shards.Open(dir, shards.Options{})
 	if err != nil {
 		return err
@@ -107,7 +138,7 @@ func Copy(ctx context.Context, w *shards.Writer, dir string, columns []Column) e
 		for i := range columns {
 			data = append(data, b.Layout.At(b.Slab, i))
 		}
-		err = w.Write(fit(data, columns)...)
+		err = writeFitted(w, data, columns)
 		b.Release()
 		if err != nil {
 			return err

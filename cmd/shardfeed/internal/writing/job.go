@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"time"
 
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
 )
@@ -43,6 +44,8 @@ type Job struct {
 	Classes      map[string][]string
 	// Plan must be the same in all parts and runs. Its keys are words for the user.
 	Plan map[string]string
+	// Checks is like Plan, but a key counts only if both have it: earlier versions stored none.
+	Checks map[string]string
 	// Table, if not nil, writes all rows of the part at once, and no blocks are read.
 	Table func(dir string) (rows int, err error) `json:"-"`
 }
@@ -52,7 +55,7 @@ type Status struct {
 	Rows int  `json:"rows"` // that are written
 	Used int  `json:"used"` // rows of the source that gave them
 	Done bool `json:"done"`
-	// Probes has the last Block.Probe of this part and of one other part. With them, Python
+	// Probes has the last Block.Probe of this part, and then of other parts. With them, Python
 	// checks that its code still gives the same rows.
 	Probes []json.RawMessage `json:"probes,omitempty"`
 	Dir    string            `json:"dir"` // that has the rows
@@ -68,17 +71,19 @@ type part struct {
 	Job
 	out, work string
 	state     state
-	agreed    bool     // whether Python has consented to the Status
-	all, open tally    // of all rows, and of those in the log
-	log       *os.File // nil until the next block
-	record    []byte   // memory for logRecord
+	agreed    bool      // whether Python has consented to the Status
+	all, open tally     // of all rows, and of those in the log
+	log       *os.File  // nil until the next block
+	saved     time.Time // when the state was
+	record    []byte    // memory for logRecord
 }
 
 func (p *part) partDir(i int) string { return filepath.Join(p.work, strconv.Itoa(i)) }
 
 // Run writes the part to the directory out, which appears when the last part is done. It answers
 // with a line that has the Status, and reads a line of consent. Unless the part is done, blocks
-// follow, up to one that stands for no rows.
+// follow, up to one that stands for no rows. Before it joins several parts, it asks for consent
+// again, with the probes of all others.
 func (j Job) Run(ctx context.Context, out string, in *bufio.Reader, answer io.Writer) error {
 	parent, name := filepath.Split(out)
 	p := &part{Job: j, out: out, work: filepath.Join(parent, "."+name+".writing")}
@@ -93,7 +98,7 @@ func (j Job) Run(ctx context.Context, out string, in *bufio.Reader, answer io.Wr
 		if err = p.write(ctx, in, agree); err != nil && !p.agreed {
 			return err
 		} else if err == nil {
-			err = p.join(ctx)
+			err = p.join(ctx, agree)
 		}
 		if _, unfinished := p.written(); unfinished != nil {
 			return err
@@ -172,7 +177,7 @@ func (p *part) begin(ctx context.Context) (Status, error) {
 
 // reset starts the part again. Its state goes first and comes last, in case of a kill.
 func (p *part) reset() error {
-	p.state = state{Version: version, Parts: p.Parts, Plan: p.Plan}
+	p.state = state{Version: version, Parts: p.Parts, Plan: p.Plan, Checks: p.Checks}
 	err := errors.Join(os.RemoveAll(filepath.Join(p.partDir(p.Part), partName)), p.removeShards(0))
 	if p.Parts == 1 {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(p.work, joinedName)))

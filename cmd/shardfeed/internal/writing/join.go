@@ -2,6 +2,7 @@ package writing
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
@@ -14,7 +15,7 @@ import (
 
 // join makes the output directory if all parts are done. It may be repeated after a kill, and
 // run in several processes at once, of which one succeeds.
-func (p *part) join(ctx context.Context) error {
+func (p *part) join(ctx context.Context, agree func(Status) error) error {
 	states := make([]state, p.Parts)
 	for i := range states {
 		err := readJSON(filepath.Join(p.partDir(i), partName), &states[i])
@@ -26,6 +27,9 @@ func (p *part) join(ctx context.Context) error {
 		if err != nil || !states[i].Done {
 			return err
 		}
+	}
+	if err := p.compare(states, agree); err != nil {
+		return err
 	}
 	tables, err := p.tables(ctx, states)
 	if err != nil {
@@ -41,6 +45,21 @@ func (p *part) join(ctx context.Context) error {
 		return err
 	}
 	return joined.Rename(p.out)
+}
+
+// compare lets Python check the probes of the other parts. Parts that began together had none to
+// compare then.
+func (p *part) compare(states []state, agree func(Status) error) error {
+	probes := []json.RawMessage{nil}
+	for i, s := range states {
+		if i != p.Part && s.Probe != nil {
+			probes = append(probes, s.Probe)
+		}
+	}
+	if len(probes) == 1 || p.Table != nil {
+		return nil
+	}
+	return agree(Status{Done: true, Probes: probes, Dir: p.work})
 }
 
 // tables gives the shards of all parts the same columns, and returns their directories.
@@ -65,7 +84,7 @@ func (p *part) tables(ctx context.Context, states []state) (dirs []string, err e
 			continue
 		}
 		dirs[i] = filepath.Join(dir, fittedName)
-		err := p.writeTable(dirs[i], each[i].Rows, all.Columns, func(w *shards.Writer) error { return Copy(ctx, w, table, all.Columns) })
+		err := p.writeTable(dirs[i], each[i].Rows, all.Columns, func(w *shards.Writer) error { return copyTable(ctx, w, table, all.Columns) })
 		if err != nil && !exists(dirs[i]) { // or else another run has written it
 			return nil, err
 		}

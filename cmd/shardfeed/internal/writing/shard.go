@@ -37,6 +37,15 @@ func (t *tally) addBlock(b Block) error {
 	return t.add(tally{b.Rows, b.used(), b.bytes(b.Rows), b.Columns})
 }
 
+// accept is addBlock for new rows, which may be refused. The tally begins at row first of the source.
+func (t *tally) accept(b Block, first int) error {
+	row := first + t.Used + b.sourceRow(0)
+	if err := t.addBlock(b); err != nil {
+		return refuse("row %d: %v", row, err)
+	}
+	return nil
+}
+
 func (p *part) shardDir(part, shard int) string {
 	return filepath.Join(p.partDir(part), strconv.Itoa(shard))
 }
@@ -104,8 +113,7 @@ func (p *part) receive(ctx context.Context, in *bufio.Reader) (err error) {
 	for err == nil {
 		var b Block
 		if b, err = ReadBlock(in); err == nil && b.Probe != nil {
-			p.state.Probe = b.Probe
-			err = p.save()
+			err = p.setProbe(b.Probe)
 		} else if err != nil || b.used() == 0 {
 			break
 		} else if err = context.Cause(ctx); err == nil {
@@ -116,6 +124,9 @@ func (p *part) receive(ctx context.Context, in *bufio.Reader) (err error) {
 		err = next()
 	}
 	if err = errors.Join(err, p.closeLog()); err != nil {
+		if p.state.Probe != nil {
+			_ = p.save() // an older probe would do
+		}
 		cancel(err)
 		_ = sealing.Wait() // its log stays
 		return err
@@ -125,9 +136,8 @@ func (p *part) receive(ctx context.Context, in *bufio.Reader) (err error) {
 
 // append logs a block, and calls next whenever a shard is full.
 func (p *part) append(b Block, next func() error) error {
-	first := p.First + p.all.Used
-	if err := p.all.addBlock(b); err != nil {
-		return refuse("row %d: %v", first+b.sourceRow(0), err)
+	if err := p.all.accept(b, p.First); err != nil {
+		return err
 	}
 	for b.used() > 0 {
 		head, tail := b.cut(sort.Search(b.Rows, func(n int) bool { return p.full(p.open.Rows+n, p.open.Bytes+b.bytes(n)) }))
@@ -178,7 +188,7 @@ func (j Job) seal(ctx context.Context, dir string, t tally) error {
 			if rows += b.Rows; b.Rows == 0 || ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
-			return w.Write(fit(b.Data, t.Columns)...)
+			return writeFitted(w, b.Data, t.Columns)
 		})
 		if err == nil && rows != t.Rows {
 			err = fmt.Errorf("%s is damaged after %d of %d rows: check the disk, and write again", log, rows, t.Rows)
@@ -196,12 +206,8 @@ func (j Job) seal(ctx context.Context, dir string, t tally) error {
 
 // writeTable creates a table of one shard.
 func (j Job) writeTable(dir string, rows int, columns []Column, fill func(*shards.Writer) error) error {
-	cfg := shards.WriterConfig{RowsPerShard: rows, Kinds: map[string]string{}, Classes: j.Classes}
-	for _, c := range columns {
-		if c.Kind != "" {
-			cfg.Kinds[c.Name] = c.Kind
-		}
-	}
+	cfg := writerConfig(rows, columns)
+	cfg.Classes = j.Classes
 	w, err := shards.Create(dir, cfg)
 	if err != nil {
 		return err

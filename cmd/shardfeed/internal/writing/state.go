@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // version is the format version of the unfinished files.
@@ -23,6 +24,7 @@ type state struct {
 	Version int               `json:"version"`
 	Parts   int               `json:"parts"`
 	Plan    map[string]string `json:"plan"`
+	Checks  map[string]string `json:"checks,omitempty"`
 	Probe   json.RawMessage   `json:"probe,omitempty"`
 
 	Done   bool `json:"done"` // Rows and Shards count only if it is set
@@ -32,7 +34,17 @@ type state struct {
 
 func (p *part) save() error {
 	dir := p.partDir(p.Part)
+	p.saved = time.Now()
 	return writeJSON(filepath.Join(dir, partName), dir, p.state)
+}
+
+// setProbe replaces the probe. Saving it takes a sync, so a later probe may have to wait.
+func (p *part) setProbe(probe json.RawMessage) error {
+	p.state.Probe = probe
+	if p.all.Rows > 0 && time.Since(p.saved) < time.Second {
+		return nil
+	}
+	return p.save()
 }
 
 // check refuses a state from dir that belongs to another job.
@@ -49,6 +61,12 @@ func (j Job) check(s state, dir string) error {
 	for _, key := range slices.Compact(keys) {
 		if s.Plan[key] != j.Plan[key] {
 			changes = append(changes, fmt.Sprintf("%s was %s, and is %s now", key, cmp.Or(s.Plan[key], "None"), cmp.Or(j.Plan[key], "None")))
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(j.Checks)) {
+		before, stored := s.Checks[key]
+		if changes == nil && stored && before != j.Checks[key] {
+			changes = append(changes, key+" has changed")
 		}
 	}
 	if changes == nil {

@@ -1,0 +1,104 @@
+package writing
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"math/bits"
+	"strconv"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// widen returns old with a type that also holds the values of now. Numbers of different types
+// become float64 if one is a float, and int64 otherwise, so the order of rows doesn't matter.
+// Python's _widening.py has the same rule for the rows of one block.
+func widen(old, now Column) (Column, error) {
+	old.Large = cmp.Or(old.Large, now.Large)
+	numbers := old.Kind == "" && now.Kind == ""
+	switch {
+	case old.holds() == now.holds():
+	case numbers && (isFloat(old.Type) || isFloat(now.Type)):
+		old.Type = batch.Float64
+	case numbers && old.Type != batch.Uint64 && now.Type != batch.Uint64:
+		old.Type = batch.Int64
+	default:
+		return old, fmt.Errorf("column %q is %s, and %s before: convert one of them", now.Name, now.holds(), old.holds())
+	}
+	if old.Type == batch.Float64 && old.Large != "" {
+		return old, tooLarge(old.Name, old.Large)
+	}
+	return old, nil
+}
+
+func isFloat(t batch.Type) bool {
+	return t == batch.Float16 || t == batch.Float32 || t == batch.Float64
+}
+
+func tooLarge(column, integer string) error {
+	return refuse("column %q has floats, and the integer %s, which float64 would round: use only integers, or convert it with float()", column, integer)
+}
+
+// firstLarge returns the first integer of a column that float64 would round, or "".
+func firstLarge(c batch.Column) string {
+	rounded := func(v uint64) bool { return bits.Len64(v)-bits.TrailingZeros64(v) > 53 }
+	switch c.Type {
+	case batch.Int64:
+		for _, v := range batch.View[int64](c) {
+			if rounded(uint64(max(v, -v))) {
+				return strconv.FormatInt(v, 10)
+			}
+		}
+	case batch.Uint64:
+		for _, v := range batch.View[uint64](c) {
+			if rounded(v) {
+				return strconv.FormatUint(v, 10)
+			}
+		}
+	}
+	return ""
+}
+
+// valuesAs returns the data of a column with a type that widen has chosen.
+func valuesAs(c batch.Column, t batch.Type) ([]byte, error) {
+	if c.Type == t || len(c.Data) == 0 {
+		return c.Data, nil
+	}
+	if t == batch.Int64 {
+		return batch.Values(c.Name, batch.Append([]int64(nil), c)).Data, nil
+	}
+	large := firstLarge(c) // the tallies of earlier versions don't tell
+	if large != "" {
+		return nil, tooLarge(c.Name, large)
+	}
+	if c.Type != batch.Float16 {
+		return batch.Values(c.Name, batch.Append([]float64(nil), c)).Data, nil
+	}
+	c.Type = batch.Uint16
+	var values []float64
+	for _, half := range batch.View[uint16](c) {
+		values = append(values, fromHalf(half))
+	}
+	return batch.Values(c.Name, values).Data, nil
+}
+
+// fromHalf returns the value of a float16.
+func fromHalf(half uint16) float64 {
+	exponent := int(half >> 10 & 31)
+	fraction := float64(half & 1023)
+	var value float64
+	switch {
+	case exponent == 0:
+		value = math.Ldexp(fraction, -24)
+	case exponent < 31:
+		value = math.Ldexp(1024+fraction, exponent-25)
+	case fraction == 0:
+		value = math.Inf(1)
+	default:
+		value = math.NaN()
+	}
+	if half>>15 == 1 {
+		return -value
+	}
+	return value
+}

@@ -1,0 +1,251 @@
+"""Hash the user's data, code and settings whole, to notice that they have changed."""
+
+from __future__ import annotations
+
+import functools
+import os
+import re
+import sys
+import sysconfig
+from collections import deque
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from hashlib import sha256
+from itertools import chain, islice
+from types import CodeType, FunctionType, GeneratorType, MemberDescriptorType, MethodType, ModuleType
+from typing import Any
+
+import numpy
+
+from .fingerprint import spread
+
+# These bound the time to a few seconds. What lies beyond is sampled or left out.
+_MAX_VALUES = 500_000  # a container of numbers or text counts as one
+_MAX_BYTES = 1 << 30
+
+_PLAIN = frozenset({int, float, complex, bool, str, bytes, type(None)})
+# The methods that run without being named.
+_IMPLICIT = {"__call__", "__getitem__", "__getitems__", "__getattr__", "__iter__", "__next__", "__len__", "__init__", "forward"}
+# Objects of these modules are no settings, and differ between runs of one program.
+_VOLATILE = re.compile(
+    r"_?(logging|thread|threading|multiprocessing|concurrent|queue|asyncio|random|socket|ssl|subprocess|io|os|tempfile|weakref|tqdm|numpy\.random)(\.|$)"
+)
+_STANDARD = os.path.join(sysconfig.get_path("stdlib"), "")
+
+
+class DataDigest:
+    """A hash of numbers, text, arrays, tables and their containers. Equal data has the same in every process."""
+
+    def __init__(self, root: Any) -> None:
+        self.objects: list[Any] = []  # that it has met, and doesn't look into
+        self._sum = sha256()
+        self._values_left = _MAX_VALUES
+        self._bytes_left = _MAX_BYTES
+        self._walk([root])
+
+    @property
+    def hash(self) -> str:
+        return self._sum.hexdigest()[:16]
+
+    def _walk(self, values: Iterable[Any]) -> None:
+        queue = deque(values)
+        while queue:  # breadth first, so that one large value doesn't hide the others
+            with suppress(Exception):  # such as a sparse tensor: its type has to do
+                inner = list(islice(self._visit(queue.popleft()), self._values_left))
+                self._values_left -= len(inner)
+                queue += inner
+
+    def _add(self, *values: Any) -> None:
+        text = ascii(values).encode()
+        self._sum.update(text)
+        self._bytes_left -= 8 * len(text)  # making text is slow
+
+    def _visit(self, value: Any) -> Iterable[Any]:
+        """Hash what a value has itself, and return the values in it."""
+        kind = type(value)
+        if isinstance(value, (str, bytes, bytearray)):
+            self._add(kind.__name__, len(value))
+            self._add_bytes(numpy.frombuffer(value.encode(errors="surrogatepass") if isinstance(value, str) else value, numpy.uint8))
+        elif kind in _PLAIN or kind is range or isinstance(value, os.PathLike):
+            self._add(os.fspath(value) if isinstance(value, os.PathLike) else value)
+        elif isinstance(value, (list, tuple, deque)):
+            return self._sequence(value)
+        elif isinstance(value, dict):
+            return self._dict(value)
+        elif isinstance(value, (set, frozenset)):
+            return [sorted(value, key=lambda item: ascii(item) if type(item) in _PLAIN or type(item) is tuple else "")]
+        elif hasattr(kind, "dtype") and hasattr(kind, "shape"):
+            return self._array(value)
+        elif kind.__module__.startswith("pyarrow") and hasattr(value, "column_names"):
+            return self._table(value)
+        else:
+            self._add(kind.__qualname__)
+            return self._object(value)
+        return ()
+
+    def _sequence(self, values: Sequence[Any]) -> Iterable[Any]:
+        self._add(len(values))
+        if self._bytes_left < 16 * len(values):
+            values = [values[k] for k in spread(len(values), 64)]
+        kinds = set(map(type, values))
+        words = kinds == {str} and sum(map(len, values)) < 1 << 24
+        if not (words or kinds <= {int, float, bool}):
+            return values
+        self._add(list(values))
+        return ()
+
+    def _dict(self, mapping: dict[Any, Any]) -> Iterable[Any]:
+        # A vocabulary may have another order in each process.
+        keys = sorted(mapping, key=ascii) if _PLAIN.issuperset(map(type, mapping)) else list(mapping)
+        return chain(self._sequence(keys), self._sequence([mapping[key] for key in keys]))
+
+    def _array(self, value: Any) -> Iterable[Any]:
+        self._add(str(value.dtype), tuple(value.shape))
+        if hasattr(value, "detach"):
+            value = value.detach().cpu()
+            value = (value.float() if str(value.dtype) == "torch.bfloat16" else value).numpy()
+        elif hasattr(value, "to_numpy"):
+            value = value.to_numpy()
+        elif not isinstance(value, (numpy.ndarray, numpy.generic)):
+            return ()  # it may be far away, or have to be computed
+        if value.dtype.kind in "OT":
+            return [value.ravel().tolist()]
+        self._add_bytes(value)
+        return ()
+
+    def _add_bytes(self, array: Any) -> None:
+        if array.nbytes > self._bytes_left:
+            array = array.flat[:: array.size // 4096 + 1]
+        self._sum.update(numpy.ascontiguousarray(array).reshape(-1).view(numpy.uint8).data)
+        self._bytes_left -= array.nbytes
+
+    def _table(self, table: Any) -> Iterable[Any]:
+        """Hash values, and not buffers, which differ between equal tables."""
+        from pyarrow import types  # type: ignore[import-untyped, unused-ignore]
+
+        self._add(table.column_names, table.num_rows)
+        for first in range(0, table.num_rows, 4096):
+            for column in table.slice(first, 4096).columns:
+                if self._bytes_left <= 0:
+                    return ()
+                if not column.null_count and (types.is_integer(column.type) or types.is_floating(column.type)):
+                    self._add_bytes(column.to_numpy())
+                else:
+                    self._add(column.to_pylist())
+        return ()
+
+    def _object(self, value: Any) -> Iterable[Any]:
+        self.objects.append(value)
+        return ()
+
+
+class CodeDigest(DataDigest):
+    """Hashes of the user's functions, and of all values that they can reach.
+
+    Either may change while the rows stay the same, so a change is only a reason to compare rows.
+    Of a module or class, those attributes count whose names occur in the user's code.
+    """
+
+    def __init__(self, root: Any) -> None:
+        self._functions: set[bytes] = set()
+        self._seen: dict[int, Any] = {}
+        self._names = set(_IMPLICIT)
+        self._namespaces: list[tuple[Mapping[str, Any], set[str]]] = []  # and the names that were hashed
+        super().__init__(root)
+        while attributes := self._new_attributes():
+            self._walk(attributes)
+
+    @property
+    def code(self) -> str:
+        """The hash of the functions alone."""
+        return sha256(b"".join(sorted(self._functions))).hexdigest()[:16]
+
+    def _new_attributes(self) -> list[Any]:
+        attributes = []
+        for namespace, hashed in self._namespaces:
+            names = sorted(self._names.intersection(namespace) - hashed)
+            hashed.update(names)
+            attributes += [(name, namespace[name]) for name in names]
+        return attributes
+
+    def _object(self, value: Any) -> Iterable[Any]:
+        if id(value) in self._seen:
+            return ()
+        self._seen[id(value)] = value
+        if isinstance(value, (ModuleType, type)):
+            return self._namespace(value)
+        if isinstance(value, FunctionType):
+            cells = [_content(cell) for cell in value.__closure__ or ()]
+            if _origin(value.__code__.co_filename) != "user":
+                return [value.__qualname__, value.__defaults__, *cells]
+            return [value.__defaults__, value.__kwdefaults__, vars(value), *cells, *self._code(value.__code__, value.__globals__)]
+        if isinstance(value, GeneratorType) and value.gi_frame is not None:
+            return [dict(value.gi_frame.f_locals), *self._code(value.gi_code, value.gi_frame.f_globals)]
+        if isinstance(value, MethodType):
+            return [value.__func__, value.__self__]
+        if isinstance(value, (staticmethod, classmethod)):
+            return [value.__func__]
+        if isinstance(value, property):
+            return [value.fget]
+        if isinstance(value, functools.partial):
+            return [value.func, value.args, value.keywords]
+        return self._instance(value)
+
+    def _code(self, code: CodeType, variables: dict[str, Any]) -> list[Any]:
+        """Hash the instructions of a function, and return its constants and the global variables that it names."""
+        if _origin(code.co_filename) != "user":
+            return [code.co_name]
+        constants = [constant for constant in code.co_consts if not isinstance(constant, CodeType)]
+        instructions = code.co_code + DataDigest([code.co_names, constants]).hash.encode()
+        self._functions.add(sha256(instructions).digest())
+        self._sum.update(instructions)
+        self._names.update(code.co_names, (text for text in constants if isinstance(text, str)))  # text is for getattr
+        inner = [self._code(constant, variables) for constant in code.co_consts if isinstance(constant, CodeType)]
+        return [*(variables.get(name) for name in code.co_names), *chain.from_iterable(inner)]
+
+    def _namespace(self, value: ModuleType | type) -> list[Any]:
+        if isinstance(value, type):
+            self._namespaces += [(vars(base), set()) for base in value.__mro__ if _origin_of(sys.modules.get(base.__module__)) != "standard"]
+        elif _origin_of(value) != "standard":  # sys.argv and os.environ differ between runs
+            self._namespaces.append((vars(value), set()))
+        return [value.__name__.replace("__mp_main__", "__main__")]
+
+    def _instance(self, value: Any) -> list[Any]:
+        kind = type(value)
+        module = kind.__module__
+        if (_VOLATILE.match(module) and _origin_of(sys.modules.get(module)) != "user") or kind.__name__ == "Generator":
+            return []
+        if module == "datasets.arrow_dataset":
+            return [value._fingerprint, value._format_kwargs]
+        attributes = dict(getattr(value, "__dict__", None) or {})
+        for base in kind.__mro__:
+            if "__slots__" in vars(base):
+                attributes.update({name: getattr(value, name, None) for name, slot in vars(base).items() if isinstance(slot, MemberDescriptorType)})
+        if isinstance(value, sys.modules["shardfeed"].Dataset):
+            return [kind, value._table["version"], {name: item for name, item in attributes.items() if not name.startswith("_")}]
+        if attributes or _origin_of(sys.modules.get(module)) == "user":
+            return [kind, attributes]
+        with suppress(Exception):  # an object of an extension, such as a tokenizer, whose repr may be cut short
+            state = value.__reduce_ex__(2)
+            return [state if isinstance(state, str) else state[1:3], getattr(value, "__self__", None)]
+        return [re.sub("0x[0-9a-f]+", "", repr(value))]
+
+
+def _content(cell: Any) -> Any:
+    try:
+        return cell.cell_contents
+    except ValueError:  # the variable has no value yet
+        return None
+
+
+def _origin(file: str) -> str:
+    """Say whose a file is: "standard" for the standard library, "package" for an installed one, or "user"."""
+    if re.search(r"[/\\](site|dist)-packages[/\\]", file) or file.startswith(os.path.dirname(os.path.dirname(__file__)) + os.sep):
+        return "package"
+    return "standard" if file.startswith((_STANDARD, "<frozen")) else "user"
+
+
+def _origin_of(module: ModuleType | None) -> str:
+    if getattr(module, "__name__", "") in sys.builtin_module_names:
+        return "standard"
+    return _origin(getattr(module, "__file__", None) or "")

@@ -1,0 +1,54 @@
+"""Read a map-style Dataset without a Loader, which needs Linux. The rows get the same seeds."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from .._workers.errors import Failure
+from .._workers.seeds import like_a_worker, seeder
+from .._workers.snapshot import snapshot
+from .blocks import Encoder
+from .program import BLOCK
+
+
+def blocks(data: Any, encoder: Encoder, workers: int | None) -> Iterator[tuple[range, Any]]:
+    """Return the numbers of some rows at a time, with what the encoder makes of them. Workers need torch."""
+    reader = _Blocks(data, encoder)
+    if workers == 0 or "torch" not in sys.modules:
+        return (reader[number] for number in range(len(reader)))
+    count = min(workers or os.cpu_count() or 1, len(reader))
+    loader: Iterable[tuple[range, Any]] = sys.modules["torch"].utils.data.DataLoader(reader, None, num_workers=count, collate_fn=_itself)
+    return iter(loader)
+
+
+def _itself(block: Any) -> Any:
+    return block
+
+
+class _Blocks:
+    """A map-style Dataset of blocks."""
+
+    def __init__(self, data: Any, encoder: Encoder) -> None:
+        self._data = data
+        self._encoder = encoder
+
+    def __len__(self) -> int:
+        return -(-len(self._data) // BLOCK)
+
+    def __getitem__(self, number: int) -> tuple[range, Any]:
+        positions = range(len(self._data))[number * BLOCK : (number + 1) * BLOCK]
+        seed = seeder("sample", 0, 0, "all")
+        rows = []
+        with like_a_worker():
+            for position in positions:
+                seed(position)
+                try:
+                    rows.append(snapshot(self._data[position]))
+                except StopIteration as error:  # it would end the loop
+                    raise RuntimeError(f"the Dataset has raised StopIteration in row {position}") from error
+                except Exception as error:
+                    raise Failure(error, f"row {position}").explained() from None
+        return positions, self._encoder(rows)

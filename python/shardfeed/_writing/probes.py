@@ -1,0 +1,149 @@
+"""Compute some stored rows again, to check that the transform and the source still give them."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Sequence
+from hashlib import blake2b
+from typing import Any, NamedTuple
+
+from .blocks import Block
+from .fingerprint import spread
+from .program import BLOCK
+from .rows import Rows
+
+_MOST = 128  # probes of a part
+
+
+class Probe(NamedTuple):
+    """The hash of the block that some rows of the source gave."""
+
+    first: int
+    rows: int
+    hash: str
+
+    @property
+    def span(self) -> range:
+        return range(self.first, self.first + self.rows)
+
+
+class Record:
+    """The probes of a part, and the fingerprints of the program that computed them. Go stores it as the part's probe."""
+
+    def __init__(self, stored: dict[str, Any] | None) -> None:
+        stored = stored or {}
+        self.fingerprints: dict[str, str] = stored.get("fingerprints", {})  # earlier versions have none
+        # main is the first block that has rows. The others are spread over the part, at least gap rows apart.
+        self.main = Probe(stored["first"], stored["rows"], stored["hash"]) if stored else None
+        self.others = [Probe(*probe) for probe in stored.get("others", ())]
+        self.gap: int = stored.get("gap", 0)
+
+    def stored(self) -> dict[str, Any]:
+        assert self.main is not None
+        return {**self.main._asdict(), "code": "", "fingerprints": self.fingerprints, "others": self.others, "gap": self.gap}
+
+    def truncate(self, end: int) -> None:
+        """Forget the probes from a row on. They were sent ahead of rows that were lost."""
+        self.others = [probe for probe in self.others if probe.first < end]
+        if self.main is not None and self.main.first >= end:
+            self.main = None
+
+    def add(self, first: int, block: Block, is_main: bool) -> bool:
+        """Take a block as a probe if one is due, and report whether it was."""
+        due = not self.others or first >= self.others[-1].first + self.gap
+        if not (due or is_main):
+            return False
+        probe = Probe(first, block.used, _hash(block))
+        if is_main or self.main is None:
+            self.main = probe
+        if due:
+            self.others.append(probe)
+        if len(self.others) > _MOST:
+            self.others = self.others[::2]
+            self.gap = 2 * max(self.gap, BLOCK)
+        return True
+
+    def covers(self, span: range) -> bool:
+        """Report whether each of these rows is in a probe."""
+        end = span.start
+        for probe in self.others:
+            if probe.first <= end:
+                end = max(end, probe.span.stop)
+        return end >= span.stop
+
+    def changes(self, rows: Rows) -> set[str]:
+        """Return the names of the fingerprints that differ now."""
+        return {name for name, value in self.fingerprints.items() if rows.fingerprints.get(name) != value}
+
+
+def check_own(rows: Rows, record: Record, stored: range, status: dict[str, Any]) -> set[str]:
+    """Check the stored rows of this part, and return the changes that leave a doubt.
+
+    Other code may give the same rows, so a fix for one bad row is no reason to start over.
+    """
+    if record.main is None:
+        return set()
+    changes = record.changes(rows)
+    others = record.others if changes else []
+    if rows.is_stream and not changes and not status["done"]:
+        others = record.others[-1:]  # it shows whether the iterable has gained or lost rows
+    _compare(rows, record.main, others, bool(changes), status["dir"], "before")
+    complete = bool(record.others) and not record.gap and record.covers(stored)
+    return changes - {"settings"} if complete else changes
+
+
+def check_other_parts(rows: Rows, records: Sequence[Record], folder: str) -> set[str]:
+    """Check that this process gives the rows that other parts have stored, and return the changes that leave a doubt."""
+    changed = [record for record in records if record.changes(rows)]
+    most = max(2, _MOST // max(1, len(changed)))
+    doubts: set[str] = set()
+    for record in records:
+        if record.main is None:
+            continue
+        changes = record.changes(rows)
+        others = [record.others[k] for k in spread(len(record.others), most)] if changes else []
+        _compare(rows, record.main, others, bool(changes), folder, "in another part")
+        if "files" in changes or record.gap or len(others) < len(record.others):
+            doubts |= changes
+    return doubts
+
+
+def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, folder: str, when: str) -> None:
+    """Raise ValueError unless the probes have their hashes."""
+    try:
+        equal = _hashes(rows, [main]) == [main.hash]
+    except Exception:
+        if changed:
+            raise
+        return  # nothing suggests a change, and the input of finished rows may have been removed
+    if not equal and not changed and len(set(_hashes(rows, [main] * (max(1, rows.workers) + 1)))) > 1:
+        return  # the rows differ in each call, so they tell nothing. One worker has computed them twice.
+    different = main
+    if equal:
+        others = [probe for probe in others if probe.first > main.first or (probe != main and not rows.is_stream)]
+        hashes = _hashes(rows, others) if others else []
+        wrong = [probe for k, probe in enumerate(others) if hashes[k : k + 1] != [probe.hash]]
+        if not wrong:
+            return
+        different = wrong[0]
+    raise ValueError(
+        f"{folder} has rows of a different write: the transform or the source has changed, and rows {different.first} to "
+        f"{different.span[-1]} give other values than {when}: use the same source, transform and settings, or remove it to start again"
+    )
+
+
+def warn(doubts: set[str], kept: str) -> None:
+    """Warn the caller of write."""
+    if "files" in doubts:
+        what = "a file of the source was replaced or touched, and has the same size and time. If it has other rows now,"
+    else:
+        what = "the transform or the source may have changed. The rows that were computed again are the same. If others would differ,"
+    warnings.warn(f"{what} remove the folder and start again: write keeps {kept}", stacklevel=5)
+
+
+def _hashes(rows: Rows, probes: Sequence[Probe]) -> list[str]:
+    return [_hash(block) for block in rows.blocks([probe.span for probe in probes])]
+
+
+def _hash(block: Block) -> str:
+    return blake2b(block.data.data, digest_size=8).hexdigest()

@@ -1,0 +1,65 @@
+"""Read ranges of the rows of an iterable."""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from collections.abc import Generator, Iterable, Iterator
+from functools import cached_property
+from itertools import chain, islice
+from typing import Any
+
+from .._workers.snapshot import snapshot
+from .program import BLOCK
+
+NO_END = sys.maxsize  # the end of a range that goes to the last row
+
+
+class Stream:
+    """An iterable, which this process reads."""
+
+    def __init__(self, data: Iterable[Any], length: int | None) -> None:
+        self._data = data
+        self._length = length
+        self._rows = self._read()
+        self._next = 0
+        self._last: list[Any] = []  # the rows before it, since a probe may read beyond the position
+
+    @cached_property
+    def head(self) -> list[Any]:
+        """The first rows. It can't be asked for after a call of read."""
+        head = list(islice(self._rows, BLOCK))
+        self._rows = chain(head, self._rows)
+        return head
+
+    def read(self, span: range) -> Generator[tuple[range, list[Any]], None, None]:
+        """Yield some rows at a time, with their numbers."""
+        first = span.start
+        if first < self._next - len(self._last):  # only for parts, whose data is no iterator
+            self._rows, self._next = self._read(), 0
+        elif first < self._next:
+            self._rows, self._next = chain(self._last[first - self._next :], self._rows), first
+        self._last = []
+        self._next += sum(1 for _ in islice(self._rows, first - self._next))
+        if self._next < first:
+            raise ValueError(f"the source has {self._next} rows, and should have at least {first}: use the same source as before")
+        while rows := list(islice(self._rows, min(BLOCK, span.stop - self._next))):
+            positions = range(self._next, self._next + len(rows))
+            self._next, self._last = positions.stop, rows
+            yield positions, rows
+
+    def _read(self) -> Iterator[Any]:
+        """Yield copies of the rows. A StopIteration that escapes from the user's code looks like the end, so look for signs of one."""
+        rows = iter(self._data)
+        count = 0
+        for row in rows:
+            count += 1
+            yield snapshot(row)
+        if isinstance(rows, (map, filter, zip, enumerate)) and any(True for _ in rows):
+            raise RuntimeError(f"the data ended after {count} rows, and then had more: its code has raised StopIteration. Give next() a default")
+        if self._length is not None and count < self._length:
+            warnings.warn(
+                f"the data ended after {count} rows, and its len() is {self._length}: check that its code raises no StopIteration or "
+                "IndexError by mistake, or correct its __len__",
+                stacklevel=1,
+            )

@@ -1,0 +1,233 @@
+"""A resume or another part notices a changed setting, and goes on if nothing has changed."""
+
+import os
+import subprocess
+import sys
+import types
+import warnings
+
+import numpy as np
+import pytest
+
+import shardfeed
+
+pa = pytest.importorskip("pyarrow")
+pytestmark = pytest.mark.filterwarnings("error::UserWarning")
+
+CHANGED = "the transform or the source has changed"
+
+
+def read(path):
+    return pa.concat_tables(pa.ipc.open_file(str(name)).read_all() for name in sorted(path.glob("*.arrow"))).to_pydict()
+
+
+def fail_at(n):
+    """Fail in a row, if the environment says so. write doesn't take that for a setting."""
+    if os.environ.get("FAIL_AT") == str(n):
+        raise OSError("the disk went away")
+
+
+def class_attribute():
+    class Base:
+        end = 1
+
+    class Config(Base):
+        pass
+
+    return lambda: Config.end, lambda: setattr(Base, "end", 2)
+
+
+def module_attribute():
+    config = types.ModuleType("config")
+    config.MAX = 1
+    return lambda: config.MAX, lambda: setattr(config, "MAX", 2)
+
+
+def long_template():
+    chat = types.SimpleNamespace(template="a" * 5000 + "1")
+    return lambda: int(chat.template[-1]), lambda: setattr(chat, "template", "a" * 5000 + "2")
+
+
+def large_vocabulary():
+    words = {f"w{n}": 1 for n in range(20_000)}
+    return lambda: words["w15001"], lambda: words.update(w15001=2)
+
+
+def large_array():
+    table = np.ones(100_000, np.int64)
+    return lambda: int(table[777]), lambda: table.put(777, 2)
+
+
+def slots():
+    class Config:
+        __slots__ = ["end"]
+
+    config = Config()
+    config.end = 1
+    return lambda: config.end, lambda: setattr(config, "end", 2)
+
+
+def tokenizer():
+    tokenizers = pytest.importorskip("tokenizers")
+
+    def make(first, second):
+        return tokenizers.Tokenizer(tokenizers.models.WordLevel({**{f"w{n}": n for n in range(900)}, first: 900, second: 901}, "w0"))
+
+    made = [make("a", "b")]
+    return lambda: made[0].token_to_id("a") - 899, lambda: made.__setitem__(0, make("b", "a"))
+
+
+# Each returns a function that reads a setting, and one that changes it from 1 to 2.
+@pytest.mark.parametrize("setting", [class_attribute, module_attribute, long_template, large_vocabulary, large_array, slots, tokenizer])
+def test_a_setting_that_changes_one_late_row(tmp_path, monkeypatch, setting):
+    get, change = setting()
+
+    def write(name, **options):
+        def transform(n):
+            fail_at(n)
+            return get() if n == 150 else 0
+
+        return shardfeed.write(tmp_path / name, range(400), transform=transform, num_workers=0, resume=True, **options)
+
+    assert write("finished") == write("finished") == 400
+    write("parts", part=(0, 2))
+    monkeypatch.setenv("FAIL_AT", "250")
+    with pytest.raises(OSError, match="went away"):
+        write("failed")
+    monkeypatch.delenv("FAIL_AT")
+    change()
+    for name, options in ("finished", {}), ("failed", {}), ("parts", {"part": (1, 2)}):
+        with pytest.raises(ValueError, match=f"{CHANGED}, and rows 128 to 191"):
+            write(name, **options)
+
+
+def test_a_setting_that_no_hash_sees(tmp_path, monkeypatch):
+    def write():
+        return shardfeed.write(tmp_path / "a", range(100), transform=lambda n: os.environ["END"], num_workers=0, resume=True)
+
+    monkeypatch.setenv("END", "a")
+    write()
+    monkeypatch.setenv("END", "b")
+    with pytest.raises(ValueError, match=CHANGED):
+        write()
+
+
+@pytest.mark.parametrize("kind", [list, iter])
+@pytest.mark.parametrize("probes, warns", [(128, False), (2, True)])
+def test_a_setting_that_changes_no_row(tmp_path, monkeypatch, kind, probes, warns):
+    """write warns only if it can't compare all stored rows."""
+    monkeypatch.setattr("shardfeed._writing.probes._MOST", probes)
+    bad = [350]
+
+    def write():
+        return shardfeed.write(tmp_path / "a", kind(range(400)), transform=lambda n: n + 0 // (n not in bad), num_workers=2, resume=True)
+
+    with pytest.raises(ZeroDivisionError):
+        write()
+    bad.clear()
+    with warnings.catch_warnings(record=True) as said:
+        warnings.simplefilter("always", UserWarning)
+        write()
+    assert [w.filename for w in said if "write keeps the 320 rows" in str(w.message)] == [__file__] * warns
+    assert read(tmp_path / "a") == {"0": list(range(400))}
+
+
+@pytest.mark.parametrize("kind", [list, iter])
+@pytest.mark.parametrize("workers", [0, 2])
+def test_a_transform_with_its_own_generator(tmp_path, kind, workers):
+    for _ in range(2):
+        generator = np.random.default_rng()
+        noise = lambda n: generator.random()  # noqa: B023, E731
+        assert shardfeed.write(tmp_path / "a", kind(range(100)), transform=noise, num_workers=workers, resume=True) == 100
+
+
+def test_an_iterable_that_has_lost_a_row(tmp_path, monkeypatch):
+    def rows():
+        for n in map(int, (tmp_path / "lines").read_text().split()):
+            fail_at(n)
+            yield n
+
+    (tmp_path / "lines").write_text(" ".join(map(str, range(400))))
+    monkeypatch.setenv("FAIL_AT", "300")
+    with pytest.raises(OSError, match="went away"):
+        shardfeed.write(tmp_path / "a", rows(), resume=True)
+    monkeypatch.delenv("FAIL_AT")
+    (tmp_path / "lines").write_text(" ".join(str(n) for n in range(400) if n != 100))
+    with pytest.raises(ValueError, match=CHANGED):
+        shardfeed.write(tmp_path / "a", rows(), resume=True)
+
+
+@pytest.mark.parametrize("kind", [np.array, list, lambda values: pa.table({"x": values}), lambda values: [{"x": str(v)} for v in values]])
+def test_parts_of_data_that_differs_in_one_row(tmp_path, kind):
+    values = list(range(20_000))
+    shardfeed.write(tmp_path / "a", kind(values), part=(0, 2))
+    with pytest.raises(ValueError, match="the source's data has changed"):
+        shardfeed.write(tmp_path / "a", kind([*values[:101], -1, *values[102:]]), part=(1, 2))
+    assert shardfeed.write(tmp_path / "a", kind(values), part=(1, 2)) == 10_000
+
+
+def test_parts_that_begin_together(tmp_path):
+    """Part 0 runs while part 1 computes its first row, so neither finds rows of the other at its start."""
+    first = "import shardfeed, sys; shardfeed.write(sys.argv[1], range(2), transform=lambda n: 1, part=(0, 2), num_workers=0)"
+
+    def transform(n):
+        if n == 1:
+            subprocess.run([sys.executable, "-c", first, tmp_path / "a"], check=True)
+        return 2
+
+    with pytest.raises(ValueError, match=CHANGED):
+        shardfeed.write(tmp_path / "a", range(2), transform=transform, part=(1, 2), num_workers=0)
+    assert not (tmp_path / "a").exists()
+
+
+def test_a_file_with_the_same_size_and_time(tmp_path):
+    def part(number, last):
+        with pa.ipc.new_file(str(tmp_path / "a.arrow"), pa.schema({"n": pa.int64()})) as file:
+            file.write_table(pa.table({"n": [*range(299), last]}))
+        os.utime(tmp_path / "a.arrow", (1, 1))
+        shardfeed.write(tmp_path / "a", tmp_path / "a.arrow", part=(number, 2), num_workers=0)
+
+    part(1, 0)
+    with pytest.raises(ValueError, match=CHANGED):
+        part(0, 1)
+    with pytest.warns(UserWarning, match="replaced or touched") as said:
+        part(0, 0)
+    assert len(said) == 1
+
+
+PROGRAM = """
+import logging, os, random, re, sys, time, numpy, shardfeed
+from tokenizers import Tokenizer, models
+
+log = logging.getLogger(str(os.getpid()))
+tokenizer = Tokenizer(models.WordLevel({f"w{n}": n for n in range(50)}, "w0"))
+vocabulary = tokenizer.get_vocab()
+STOP = {"a", "b", "c", "d"}
+PATTERN = re.compile("w")
+
+class Config:
+    end = 7
+    started = time.time()
+
+def transform(n):
+    if n == 700 and sys.argv[2] == "fail":
+        raise OSError
+    log.debug("row")
+    word = f"w{n % 50}"
+    return [tokenizer.token_to_id(word), vocabulary[word], word in STOP, len(PATTERN.findall(word)), Config.end, random.randrange(99)]
+
+shardfeed._writing.probes._MOST = 2  # so a changed fingerprint gives a warning
+shardfeed.write(sys.argv[1], range(1000), transform=transform, num_workers=2, resume=True)
+"""
+
+
+def test_an_unchanged_program_resumes(tmp_path):
+    pytest.importorskip("tokenizers")
+    program = "import shardfeed._writing.probes" + PROGRAM
+
+    def run(name, mode):
+        return subprocess.run([sys.executable, "-Werror::UserWarning", "-c", program, tmp_path / name, mode], capture_output=True, text=True)
+
+    assert "OSError" in run("a", "fail").stderr
+    assert [run(name, "go").stderr for name in ("a", "a", "whole")] == ["", "", ""]
+    assert read(tmp_path / "a") == read(tmp_path / "whole")

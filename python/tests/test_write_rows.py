@@ -1,0 +1,283 @@
+"""write stores the right rows or refuses, in the same way with and without resume, transform and part."""
+
+import array
+import collections
+import dataclasses
+import io
+import os
+import random
+import sys
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import shardfeed
+
+pa = pytest.importorskip("pyarrow")
+pytestmark = pytest.mark.filterwarnings("error::UserWarning")
+
+MODES = ["once", "resume", "transform", "parts"]
+
+
+def read(path):
+    return pa.concat_tables(pa.ipc.open_file(str(name)).read_all() for name in sorted(path.glob("*.arrow")))
+
+
+def write(path, data, mode, **options):
+    """Write in one of the MODES, and return the table."""
+    options.setdefault("num_workers", 0)
+    if mode == "parts":
+        for part in 1, 0:
+            shardfeed.write(path, data, part=(part, 2), **options)
+    else:
+        shardfeed.write(path, data, resume=mode == "resume", transform=(lambda row: row) if mode == "transform" else None, **options)
+    return read(path)
+
+
+@pytest.mark.parametrize("path", ["s3://bucket/x", "GS://bucket", Path("s3://bucket/x"), b"hf://datasets/a/b", "file:///x", "new+store://x"])
+def test_urls_are_refused(tmp_path, monkeypatch, path):
+    monkeypatch.chdir(tmp_path)
+    rows = iter([{"n": 1}])
+    for options in {}, {"resume": True}:
+        with pytest.raises(ValueError, match="^can't write to the URL .*://.*: (name a local path|give the path)"):
+            shardfeed.write(path, rows, **options)
+    assert next(rows) == {"n": 1}
+    assert os.listdir() == []
+
+
+def test_a_colon_makes_no_url(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    assert shardfeed.write("-run:1/out", [1, 2]) == 2
+    with pytest.raises(ValueError, match="the URL s3://bucket"):
+        shardfeed.write(Path("s3://bucket").resolve(), [1, 2])
+
+
+@pytest.mark.parametrize("mode", ["once", "resume"])
+def test_paths_are_read(tmp_path, monkeypatch, mode):
+    monkeypatch.chdir(tmp_path)
+    Path("a.csv").write_text("n\n1\n2\n")
+    Path("b.csv").write_text("n\n3\n")
+    Path("a.jpg").touch()
+    for k, (data, want) in enumerate([
+        ("a.csv", {"n": [1, 2]}),
+        (b"a.csv", {"n": [1, 2]}),
+        (Path("a.csv"), {"n": [1, 2]}),
+        ("*.csv", {"n": [1, 2, 3]}),
+        (["b.csv", "a.csv"], {"n": [3, 1, 2]}),
+        ((Path("a.csv"),), {"n": [1, 2]}),
+        (["a.jpg", "http://127.0.0.1/a.jpg"], {"0": ["a.jpg", "http://127.0.0.1/a.jpg"]}),
+        (["a.csv", "a word"], {"0": ["a.csv", "a word"]}),
+        (collections.UserDict(n=[4, 5]), {"n": [4, 5]}),
+    ]):
+        assert write(tmp_path / str(k), data, mode).to_pydict() == want
+    assert write(tmp_path / "names", ["a.csv"], mode, names=["file"]).to_pydict() == {"file": ["a.csv"]}
+    with pytest.raises((OSError, ValueError), match="missing.csv"):
+        write(tmp_path / "out", "missing.csv", mode)
+    with pytest.raises((OSError, ValueError), match="missing.csv"):
+        write(tmp_path / "out", ["a.csv", "missing.csv"], mode)
+    with pytest.raises(TypeError, match="column 'train' is a str"):
+        write(tmp_path / "out", {"train": "a.csv"}, mode)
+    assert not list(tmp_path.glob("*out*"))
+
+
+# Two kinds of values, and the type of their numbers.
+MIXED = {
+    "scalars": (0, 0.5, "double"),
+    "largest": (-(2**63), 0.5, "double"),
+    "boxes": ([1, 2, 3, 4], [1.5, 2, 3, 4], "double"),
+    "nested": ([[1, 2]], [[1.5, 2], [3, 4]], "double"),
+    "arrays": (np.array([2**24 + 1, 2], np.int32), np.array([0.1], np.float32), "double"),
+    "halves": (np.array([-6e-8, 65504, np.inf, 0.1], np.float16), [1, 2, 3, 70001], "double"),
+    "integers": (np.array([-1], np.int8), np.array([2**32 - 1], np.uint32), "int64"),
+    "empty": ([], [1, 2], "int64"),
+    "empty array": (np.array([]), np.array([[1, 2]], np.int16), "int16"),
+}
+
+
+def both_orders(change, rows):
+    """Return rows whose columns change their kind of value at a row."""
+    before = {**{name: pair[0] for name, pair in MIXED.items()}, **{name + " back": pair[1] for name, pair in MIXED.items()}}
+    after = {**{name: pair[1] for name, pair in MIXED.items()}, **{name + " back": pair[0] for name, pair in MIXED.items()}}
+    return [before] * change + [after] * (rows - change)
+
+
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("change", [1, 128, 200, 399])
+def test_types_are_widened(tmp_path, mode, change):
+    rows = both_orders(change, 400)
+    table = write(tmp_path / "a", rows, mode, rows_per_shard=100)
+    assert table.to_pylist() == [{name: np.asarray(value).tolist() for name, value in row.items()} for row in rows]
+    for field in table.schema:
+        kind = field.type
+        while kind.num_fields:
+            kind = kind.value_type
+        assert str(kind) == MIXED[field.name.removesuffix(" back")][2], field.name
+    assert shardfeed.Dataset(tmp_path / "a")[399]["scalars"] == 0.5
+
+
+def test_a_transform_gives_ints_and_floats(tmp_path):
+    shardfeed.write(tmp_path / "raw", {"x": [0.5, -1.5, 2.25]})
+    shardfeed.write(tmp_path / "a", tmp_path / "raw", transform={"x": lambda x: max(0, x)}, num_workers=0)
+    assert read(tmp_path / "a").to_pydict() == {"x": [0.5, 0, 2.25]}
+
+
+@pytest.mark.parametrize("mode", ["once", "resume", "parts"])
+@pytest.mark.parametrize("values", [[2**53 + 1, 0.5], [0.5] * 128 + [2**53 + 1] * 128, [2**53 + 1] + [0] * 127 + [0.5] * 128])
+def test_no_integer_is_rounded(tmp_path, mode, values):
+    with pytest.raises(ValueError, match="column .x.*integer 9007199254740993"):
+        write(tmp_path / "a", {"x": values}, mode)
+    assert not (tmp_path / "a").exists()
+
+
+@pytest.mark.parametrize(
+    "values, problem",
+    [
+        ([[[0.5], [2**53 + 1]]], "row 0.*round the integer 9007199254740993"),
+        ([[-1, 2**63 + 1]], "round the integer 9223372036854775809"),
+        ([np.array([2**64 - 1], np.uint64), [0.5]], "row 0.*round the integer 18446744073709551615"),
+        ([np.uint64(1), -1], "int64, and uint64 before"),
+        ([np.uint64(1)] * 64 + [-1], "int64, and uint64 before"),
+        ([[], 1], "row 0: column 'x' is an empty list"),
+    ],
+)
+def test_values_without_a_common_type(tmp_path, values, problem):
+    with pytest.raises(ValueError, match=problem):
+        shardfeed.write(tmp_path / "a", {"x": values})
+    assert os.listdir(tmp_path) == []
+
+
+class Noise:
+    def __len__(self):
+        return 150
+
+    def __getitem__(self, i):
+        return {"noise": random.random() + np.random.random() + sys.modules["torch"].rand(()).item()}
+
+
+def test_a_random_dataset_is_seeded_by_row(tmp_path, monkeypatch):
+    pytest.importorskip("torch")
+    want = write(tmp_path / "want", Noise(), "resume")
+    assert len(set(want["noise"].to_pylist())) == 150
+    for mode in MODES:
+        assert write(tmp_path / mode, Noise(), mode, num_workers=2) == want
+    monkeypatch.setattr("shardfeed._writing.rows._HAS_LOADER", False)
+    for workers in 0, 2:
+        assert write(tmp_path / str(workers), Noise(), "once", num_workers=workers) == want
+
+
+class Failing:
+    def __init__(self, error):
+        self.error = error
+
+    def __len__(self):
+        return 200
+
+    def row(self, i):
+        if i == 150:
+            raise self.error
+        return {"n": i}
+
+
+class ByRow(Failing):
+    __getitem__ = Failing.row
+
+
+class ByBatch(Failing):
+    def __getitems__(self, rows):
+        return list(map(self.row, rows))
+
+
+class Sequence(ByRow, collections.abc.Sequence):
+    """Its __iter__ ends at an IndexError."""
+
+
+@pytest.mark.parametrize("error", [StopIteration, IndexError])
+@pytest.mark.parametrize("workers", [0, 2])
+@pytest.mark.parametrize("system", ["linux", "other", "other without torch"])
+def test_errors_that_end_loops(tmp_path, monkeypatch, error, workers, system):
+    pytest.importorskip("torch")
+    calls = [(kind(error), {}) for kind in (ByRow, ByBatch, Sequence)]
+    if system == "linux":
+        calls += [(ByRow(error), {"resume": False, "part": (0, 1)}), (iter(range(200)), {"transform": Failing(error).row})]
+    else:
+        monkeypatch.setattr("shardfeed._writing.rows._HAS_LOADER", False)
+    if system.endswith("torch"):
+        monkeypatch.delitem(sys.modules, "torch")
+    for data, options in calls:
+        with pytest.raises((IndexError, RuntimeError), match="row 150"):
+            shardfeed.write(tmp_path / "a", data, num_workers=workers, **options)
+        assert os.listdir(tmp_path) == []
+
+
+def test_a_batched_transform_raises_stop_iteration(tmp_path):
+    datasets = pytest.importorskip("datasets")
+    data = datasets.Dataset.from_dict({"n": range(200)}).with_transform(lambda rows: {"n": [next(n for n in rows["n"] if n != 150)]})
+    with pytest.raises(RuntimeError, match="row 150"):
+        shardfeed.write(tmp_path / "a", data)
+    assert os.listdir(tmp_path) == []
+
+
+def test_iterables_that_end_early(tmp_path):
+    with pytest.raises(RuntimeError, match="after 150 rows.*StopIteration"):
+        shardfeed.write(tmp_path / "a", map(Failing(StopIteration).row, range(200)))
+
+    class Rows(Failing):
+        def __iter__(self):
+            return iter(ByRow(self.error))
+
+    with pytest.warns(UserWarning, match=r"after 150 rows, and its len\(\) is 200"):
+        shardfeed.write(tmp_path / "a", Rows(IndexError))
+    assert shardfeed.write(tmp_path / "b", map(Failing(StopIteration).row, range(100))) == 100
+
+
+class Reusing:
+    """Fills the same objects for each row."""
+
+    def __init__(self):
+        self.row = {"array": np.zeros(1), "list": [[0]], "bytes": bytearray(1), "ints": array.array("i", [0])}
+        self.row["tensor"] = pytest.importorskip("torch").zeros(1)
+        self.row["image"] = pytest.importorskip("PIL.Image").new("L", (1, 1))
+
+    def __len__(self):
+        return 100
+
+    def __getitem__(self, n):
+        row = self.row
+        row["n"] = row["array"][0] = row["list"][0][0] = row["bytes"][0] = row["ints"][0] = row["tensor"][0] = n
+        row["image"].putpixel((0, 0), n)
+        return row
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_reused_objects(tmp_path, workers):
+    source = Reusing()
+    calls = [(source, {}), (range(100), {"transform": source.__getitem__})]
+    calls += [((source[n] for n in range(100)), options) for options in ({}, {"resume": True}, {"transform": dict})]
+    for k, (data, options) in enumerate(calls):
+        shardfeed.write(tmp_path / str(k), data, num_workers=workers, **options)
+        rows = read(tmp_path / str(k)).to_pylist()
+        pixels = [sys.modules["PIL.Image"].open(io.BytesIO(row.pop("image")["bytes"])).getpixel((0, 0)) for row in rows]
+        assert pixels == list(range(100))
+        assert rows == [{"array": [n], "list": [[n]], "bytes": bytes([n]), "ints": [n], "tensor": [n], "n": n} for n in range(100)]
+
+
+def test_a_reused_dataclass(tmp_path):
+    row = dataclasses.make_dataclass("Row", ["n"])(0)
+
+    def rows():
+        for row.n in range(70):
+            yield row
+
+    shardfeed.write(tmp_path / "a", rows(), transform=dataclasses.asdict, num_workers=0)
+    assert read(tmp_path / "a").to_pydict() == {"n": list(range(70))}
+
+
+def test_an_iterable_keeps_the_files_of_images(tmp_path):
+    image = pytest.importorskip("PIL.Image")
+    image.new("RGB", (8, 8), "red").save(tmp_path / "a.jpg")
+    loaded = image.open(tmp_path / "a.jpg")
+    loaded.load()
+    with image.open(tmp_path / "a.jpg") as unread:
+        shardfeed.write(tmp_path / "a", iter([loaded, unread]))
+    assert [file["bytes"] for file in read(tmp_path / "a")["0"].to_pylist()] == [(tmp_path / "a.jpg").read_bytes()] * 2
