@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/bench/workload"
+	"github.com/shardfeed/shardfeed/internal/disk"
 )
 
 // Config selects what to measure. The zero Config measures everything except
@@ -168,6 +169,9 @@ func (j job) String() string {
 
 // plan returns the selected jobs, grouped by workload.
 func (c Config) plan() (work []job, err error) {
+	if err := disk.CheckOutput(c.Dir); err != nil {
+		return nil, fmt.Errorf("bench: %w", err)
+	}
 	known, _ := List()
 	for _, name := range c.Workloads {
 		if !slices.ContainsFunc(known, func(e Entry) bool { return e.Name == name }) {

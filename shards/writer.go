@@ -25,7 +25,7 @@ type WriterConfig struct {
 type Writer struct{ shards *mapped.Writer }
 
 // Create returns a Writer of a new table. The directory dir must not exist, or be
-// empty. The caller calls Write for the rows and then Close, or Abort.
+// empty. It can't be a URL. The caller calls Write for the rows and then Close, or Abort.
 //
 // Until Close, the shards are in a hidden directory beside dir. If the process is
 // killed, the next Create of the same table removes it.

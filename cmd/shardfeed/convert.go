@@ -51,7 +51,7 @@ again.`,
 		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd.Context(), args) },
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.out, "out", "", "output directory, which must be empty or not exist")
+	outputVar(f, &o.out, "out", "output directory, which must be empty or not exist")
 	f.IntVar(&o.Rows, "rows", 0, "rows in a shard")
 	f.StringVar(&o.size, "size", "128MB", "about the size of a shard, if --rows isn't set")
 	f.StringToStringVar(&o.split, "split", nil, "random shares of the rows for other directories, as in test=0.1; the others go to train")

@@ -37,7 +37,7 @@ The last one that ends writes it.`,
 		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd.Context(), args) },
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.out, "out", "", "local `FILE` to write, such as train.index")
+	outputVar(f, &o.out, "out", "local `FILE` to write, such as train.index")
 	f.StringVar(&o.part, "part", "0/1", "read a part of the files, as in 3/100")
 	f.StringSliceVar(&o.Lengths, "lengths", nil, "store the lengths of the lists in `COLUMN`, so that packing needn't download all rows")
 	f.BoolVar(&o.json, "json", false, "print a JSON object that says whether the index is complete")

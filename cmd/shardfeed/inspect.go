@@ -57,7 +57,7 @@ images RGB pixels.`,
 	f := cmd.Flags()
 	f.StringSliceVar(&columns, "columns", nil, "names of the columns to read (default all)")
 	f.BoolVar(&digest, "digest", false, "read all rows, and print a SHA-256 for each column")
-	f.StringVar(&sheet, "png", "", "write a picture with up to 64 images and their labels to this file")
+	outputVar(f, &sheet, "png", "write a picture with up to 64 images and their labels to this file")
 	f.BoolVar(&asJSON, "json", false, "print a JSON object")
 	addDataFlags(f)
 	return cmd

@@ -93,7 +93,7 @@ func (o *launchOptions) flags(f *pflag.FlagSet) {
 	f.StringVar(&o.masterAddr, "master-addr", "", "address of this machine, at which ranks connect to rank 0 (default 127.0.0.1)")
 	f.Uint16Var(&o.masterPort, "master-port", 0, "port at which ranks connect to rank 0 (0 means any free port)")
 	f.Uint16Var(&o.maxRestarts, "max-restarts", 0, "how often to restart all ranks after a failure")
-	f.StringVar(&o.logDir, "log-dir", "", "directory for the output of each rank, as in attempt-0/rank-3/stdout.log (default none)")
+	outputVar(f, &o.logDir, "log-dir", "directory for the output of each rank, as in attempt-0/rank-3/stdout.log (default none)")
 	f.BoolVar(&o.prefix, "prefix", false, "start each line of output with [RANK]")
 	f.Uint16Var(&o.nodes, "nnodes", 1, "number of machines; start a launcher on each of them, where only --node-rank and --nproc may differ")
 	f.Uint16Var(&o.node, "node-rank", 0, "number of this machine, starting at 0")

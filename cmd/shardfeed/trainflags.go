@@ -137,7 +137,7 @@ func (o *trainOptions) dataFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.order, "order", "keyed", "order of the samples: shuffled (or keyed), interleaved (or lanes), streaming, torch or sequential")
 	f.IntVar(&o.lanes, "lanes", 0, lanesHelp)
 	f.StringVar(&o.tail, "tail", "pad", "what to do if the ranks can't share the last samples of an epoch equally: pad, drop, or uneven (some ranks get fewer)")
-	f.StringVar(&o.cache, "cache", "", "directory for the converted MNIST (default shardfeed in the user's cache directory)")
+	outputVar(f, &o.cache, "cache", "directory for the converted MNIST (default shardfeed in the user's cache directory)")
 }
 
 func (o *trainOptions) trainingFlags(f *pflag.FlagSet) {
@@ -161,7 +161,7 @@ func (o *trainOptions) trainingFlags(f *pflag.FlagSet) {
 }
 
 func (o *trainOptions) checkpointFlags(f *pflag.FlagSet) {
-	f.StringVar(&o.checkpoint, "checkpoint", "", "directory for checkpoints (default none)")
+	outputVar(f, &o.checkpoint, "checkpoint", "directory for checkpoints (default none)")
 	f.IntVar(&o.checkpointEvery, "checkpoint-every", 0, "updates between checkpoints (0 means one at the end of each epoch)")
 	f.IntVar(&o.keep, "keep", 2, "number of checkpoints to keep, besides the one with the best test accuracy (0 means all)")
 	f.BoolVar(&o.resume, "resume", false, "continue from the newest checkpoint in --checkpoint, if there is one")
@@ -169,9 +169,9 @@ func (o *trainOptions) checkpointFlags(f *pflag.FlagSet) {
 
 func (o *trainOptions) outputFlags(f *pflag.FlagSet) {
 	f.BoolVar(&o.json, "json", false, "print a JSON object for each update, for each epoch, and at the end")
-	f.StringVar(&o.samplesLog, "samples-log", "", "directory for a log of the samples that each rank trained on")
+	outputVar(f, &o.samplesLog, "samples-log", "directory for a log of the samples that each rank trained on")
 	f.StringVar(&o.compare, "compare", "", "train once with each of these numbers of ranks and compare the runs: 1,2,4,4+syncbn")
-	f.StringVar(&o.out, "out", "", "directory for the results of --compare: compare.png, compare.svg and compare.json")
+	outputVar(f, &o.out, "out", "directory for the results of --compare: compare.png, compare.svg and compare.json")
 	f.StringVar(&o.config, "config", "", "TOML file with values for these options")
 }
 

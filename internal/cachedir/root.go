@@ -22,6 +22,9 @@ var (
 // Root returns the directory of the cache. option is shards.Options.Cache.
 func Root(option string) (string, error) {
 	if dir := cmp.Or(option, os.Getenv("SHARDFEED_CACHE")); dir != "" {
+		if err := disk.CheckOutput(dir); err != nil {
+			return "", fmt.Errorf("shards: the directory of the cache, as in SHARDFEED_CACHE: %w", err)
+		}
 		return dir, nil
 	}
 	user, err := os.UserCacheDir()

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/owned"
 	"github.com/shardfeed/shardfeed/trainer"
 )
@@ -46,6 +47,9 @@ func Lock(dir string) error {
 }
 
 func lock(dir string) error {
+	if err := disk.CheckOutput(dir); err != nil {
+		return err
+	}
 	if err := (saver{}).mkdirAll(dir); err != nil {
 		return err
 	}

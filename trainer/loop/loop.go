@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -210,6 +211,9 @@ func (t *training) close(err *error) {
 
 // begin initializes the model on all ranks, or restores it from the checkpoint.
 func (t *training) begin(ctx context.Context) error {
+	if err := disk.CheckOutput(t.Checkpoint); err != nil {
+		return fmt.Errorf("loop: Run.Checkpoint: %w", err)
+	}
 	if t.group.Rank() == 0 {
 		if err := t.lock(); err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -65,6 +66,9 @@ func (s size) reaches(limit size) bool { return s.rows >= limit.rows || s.bytes 
 
 // Create returns a Writer of a new table. The directory dir must not exist, or be empty.
 func Create(dir string, cfg WriterConfig) (*Writer, error) {
+	if err := disk.CheckOutput(dir); err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
+	}
 	if cfg.RowsPerShard < 0 || cfg.RowsPerBatch < 0 {
 		return nil, fmt.Errorf("shards: RowsPerShard is %d and RowsPerBatch is %d: they must not be negative", cfg.RowsPerShard, cfg.RowsPerBatch)
 	}

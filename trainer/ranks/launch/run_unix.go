@@ -22,6 +22,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch/internal/process"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch/internal/relay"
 )
@@ -64,6 +65,9 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	if err := cfg.checkNodes(); err != nil {
 		return err
+	}
+	if err := disk.CheckOutput(cfg.LogDir); err != nil {
+		return fmt.Errorf("launch: %w", err)
 	}
 	program, err := exec.LookPath(cfg.Args[0])
 	if err != nil {
