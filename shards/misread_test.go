@@ -115,6 +115,17 @@ func TestMissingHeader(t *testing.T) {
 	checkWarning(t, list, shards.Options{CSV: map[string]string{"header": "0"}}, 29, "")
 }
 
+// Making the index is the time to give another setting.
+func TestIndexingWarnsOfMissingHeader(t *testing.T) {
+	dir := putFiles(t, t.TempDir(), map[string]string{"list.csv": lines("wavs/#.wav|It rang # times.")})
+	var warnings []string
+	opts := shards.Options{Cache: t.TempDir(), Warn: func(message string) { warnings = append(warnings, message) }}
+	_, err := shards.WriteIndex(dir, filepath.Join(t.TempDir(), "list.index"), shards.IndexOptions{Options: opts})
+	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "looks like a row of data") {
+		t.Errorf("%q, %v", warnings, err)
+	}
+}
+
 func TestHeadersThatResembleData(t *testing.T) {
 	for header, row := range map[string]string{
 		"text,spam":                   "call me at #,{spam/ham}",

@@ -21,6 +21,30 @@ type indexer struct {
 	notes       *notes
 	part, parts int
 	last        *scan
+
+	mu sync.Mutex
+	// warnings are about the rows. The index doesn't store them, since decoding gives them again.
+	warnings []string
+}
+
+// listening returns a part that adds the warnings about its rows to x.warnings.
+func (x *indexer) listening(p format.Part) format.Part {
+	read, typed := p.Read, p.Typed
+	p.Read = func(ctx context.Context, write func([]format.Column) error) error {
+		ctx, warnings := format.Collect(ctx)
+		err := read(ctx, write)
+		if err != nil {
+			return err
+		}
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		x.warnings = append(x.warnings, warnings()...)
+		return nil
+	}
+	if typed != nil {
+		p.Typed = func(columns []format.Column) format.Part { return x.listening(typed(columns)) }
+	}
+	return p
 }
 
 func (x *indexer) mine(i int) bool { return i%x.parts == x.part }
@@ -63,6 +87,8 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 	if all.Files, err = source.NewInventory(files, filepath.Dir(x.Out)); err == nil && !source.IsRemote(all.Files.Base) {
 		err = x.sum(ctx, files, &all.Files)
 	}
+	slices.Sort(x.warnings)
+	limited(o.Warn)(x.warnings)
 	if all.Files.Beside = len(beside); err != nil || x.parts > 1 {
 		return nil, err
 	}

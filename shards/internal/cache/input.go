@@ -193,6 +193,11 @@ func (d *dataset) membersOf(ctx context.Context, i int) (several, error) {
 			parts[k] = d.retyper().part(p)
 		}
 	}
+	if d.opts.indexer != nil {
+		for k, p := range parts {
+			parts[k] = d.opts.indexer.listening(p)
+		}
+	}
 	return parts, err
 }
 
