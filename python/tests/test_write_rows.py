@@ -281,3 +281,18 @@ def test_an_iterable_keeps_the_files_of_images(tmp_path):
     with image.open(tmp_path / "a.jpg") as unread:
         shardfeed.write(tmp_path / "a", iter([loaded, unread]))
     assert [file["bytes"] for file in read(tmp_path / "a")["0"].to_pylist()] == [(tmp_path / "a.jpg").read_bytes()] * 2
+
+
+def test_a_failure_ends_the_iterator(tmp_path):
+    ended = []
+
+    class Rows:
+        def __iter__(self):
+            try:
+                yield from [None] * 1000
+            finally:
+                ended.append(True)
+
+    with pytest.raises(ValueError, match="row 0: column '0': it is None"):
+        shardfeed.write(tmp_path / "a", Rows())
+    assert ended

@@ -88,9 +88,10 @@ class DataDigest:
         if self._bytes_left < 16 * len(values):
             values = [values[k] for k in spread(len(values), 64)]
         kinds = set(map(type, values))
-        words = kinds == {str} and sum(map(len, values)) < 1 << 24
-        if not (words or kinds <= {int, float, bool}):
+        if not kinds <= _PLAIN:
             return values
+        if kinds & {str, bytes} and sum(len(value) for value in values if isinstance(value, (str, bytes))) > 1 << 22:
+            return values  # long text is faster without ascii
         self._add(list(values))
         return ()
 
@@ -102,6 +103,8 @@ class DataDigest:
     def _array(self, value: Any) -> Iterable[Any]:
         self._add(str(value.dtype), tuple(value.shape))
         if hasattr(value, "detach"):
+            if value.numel() * value.element_size() > self._bytes_left:  # such as a model on a GPU
+                value = value.flatten()[:: value.numel() // 4096 + 1]
             value = value.detach().cpu()
             value = (value.float() if str(value.dtype) == "torch.bfloat16" else value).numpy()
         elif hasattr(value, "to_numpy"):

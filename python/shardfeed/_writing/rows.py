@@ -42,7 +42,7 @@ class Rows:
         self._stream: Stream | None = None
         self._data = data  # for the Loader
         self._options: dict[str, str] = {}  # of files
-        self._sample: Callable[[], Any] = lambda: self._source  # returns what identifies the data in the plan
+        self._sample: Callable[[], Any] = lambda: data  # returns what identifies the data in the plan
         self._in_memory = True  # whether the source holds its rows, and has no code
 
         if is_plain(data):
@@ -73,7 +73,7 @@ class Rows:
     def _of_arrays(self, data: Any, names: Sequence[str] | None) -> None:
         columns = data if isinstance(data, dict) else dict(enumerate(data if isinstance(data, tuple) else [data]))
         for name, values in columns.items():
-            if isinstance(values, (str, bytes, Mapping)) or not isinstance(values, Sized):
+            if isinstance(values, (str, bytes)) or not isinstance(values, Sized):
                 raise TypeError(f"column {name!r} is a {type(values).__name__}: give a dict of lists or arrays, or a list of rows, or one path")
         lengths = {name: len(values) for name, values in columns.items()}
         if len(set(lengths.values())) > 1:
@@ -115,6 +115,7 @@ class Rows:
             self._prefer_this_process()
         elif indexed and hasattr(data, "__getitems__"):
             self._data = _Indexed(partial(_row_of_batch, data), len(data))
+            self._prefer_this_process()
         elif isinstance(data, Iterable):
             stream = self._stream = Stream(data, self.length)
             self._data = _Indexed(_Sent.unpack, 1)
@@ -218,7 +219,9 @@ class Rows:
                 yield step._replace(samples=step.samples[within], positions=step.positions[within])
 
     def close(self) -> None:
-        """End the Loader's process."""
+        """End the Loader's process, and let go of an iterable."""
+        if self._stream is not None:
+            self._stream.close()
         if "_loader" in vars(self):
             self._loader._reader._close()
 

@@ -21,7 +21,7 @@ class Stream:
     def __init__(self, data: Iterable[Any], length: int | None) -> None:
         self._data = data
         self._length = length
-        self._rows = self._read()
+        self._rows: Iterator[Any] = self._read()
         self._next = 0
         self._last: list[Any] = []  # the rows before it, since a probe may read beyond the position
 
@@ -47,6 +47,10 @@ class Stream:
             positions = range(self._next, self._next + len(rows))
             self._next, self._last = positions.stop, rows
             yield positions, rows
+
+    def close(self) -> None:
+        """Drop the iterator, so that a generator ends now, and not when garbage is collected."""
+        self._rows = iter(())
 
     def _read(self) -> Iterator[Any]:
         """Yield copies of the rows. A StopIteration that escapes from the user's code looks like the end, so look for signs of one."""
