@@ -58,6 +58,11 @@ def large_array():
     return lambda: int(table[777]), lambda: table.put(777, 2)
 
 
+def data_frame():
+    frame = pytest.importorskip("pandas").DataFrame({"end": ["1"]})
+    return lambda: int(frame.end[0]), lambda: frame.update({"end": ["2"]})
+
+
 def slots():
     class Config:
         __slots__ = ["end"]
@@ -78,7 +83,10 @@ def tokenizer():
 
 
 # Each returns a function that reads a setting, and one that changes it from 1 to 2.
-@pytest.mark.parametrize("setting", [class_attribute, module_attribute, long_template, large_vocabulary, large_array, slots, tokenizer])
+SETTINGS = [class_attribute, module_attribute, long_template, large_vocabulary, large_array, data_frame, slots, tokenizer]
+
+
+@pytest.mark.parametrize("setting", SETTINGS)
 def test_a_setting_that_changes_one_late_row(tmp_path, monkeypatch, setting):
     get, change = setting()
 

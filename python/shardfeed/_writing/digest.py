@@ -226,6 +226,8 @@ class CodeDigest(DataDigest):
                 attributes.update({name: getattr(value, name, None) for name, slot in vars(base).items() if isinstance(slot, MemberDescriptorType)})
         if isinstance(value, sys.modules["shardfeed"].Dataset):
             return [kind, value._table["version"], {name: item for name, item in attributes.items() if not name.startswith("_")}]
+        if kind.__name__ == "DataFrame":
+            return [{str(name): value[name] for name in value.columns}]
         if attributes or _origin_of(sys.modules.get(module)) == "user":
             return [kind, attributes]
         with suppress(Exception):  # an object of an extension, such as a tokenizer, whose repr may be cut short
