@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dis
 import functools
 import os
 import re
@@ -204,7 +205,8 @@ class CodeDigest(DataDigest):
         self._sum.update(instructions)
         self._names.update(code.co_names, (text for text in constants if isinstance(text, str)))  # text is for getattr
         inner = [self._code(constant, variables) for constant in code.co_consts if isinstance(constant, CodeType)]
-        return [*(variables.get(name) for name in code.co_names), *chain.from_iterable(inner)]
+        loaded = {step.argval for step in dis.get_instructions(code) if step.opname in ("LOAD_GLOBAL", "LOAD_NAME")}
+        return [*(variables.get(name) for name in sorted(loaded)), *chain.from_iterable(inner)]
 
     def _namespace(self, value: ModuleType | type) -> list[Any]:
         if isinstance(value, type):
