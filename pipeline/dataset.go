@@ -2,7 +2,6 @@ package pipeline
 
 import (
 	"errors"
-	"reflect"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
@@ -14,34 +13,25 @@ import (
 //
 // Weighted and Mix draw other samples in each epoch. Call them last: Select, Split and Weighted
 // after them see one draw, and so do Pack and Bucket after Weighted.
+//
+// Select, Split and Weighted depend on the numbers of rows, so their results always read the same
+// files: those that the Dataset had at its last Open, or else those of their own first Open. Files
+// that are added later are left out with a warning. A changed or removed file is an error.
 type Dataset struct {
-	open func(common shards.Options, use view.Use) (*view.Set, error)
-}
-
-// Files returns the rows of a file, directory, pattern or URL: see shards.Open. Config.Options has
-// the defaults for the options that are zero.
-func Files(path string, opts shards.Options) Dataset {
-	return Dataset{func(common shards.Options, use view.Use) (*view.Set, error) {
-		all := opts
-		for field, v := range reflect.ValueOf(&all).Elem().Fields() {
-			if field.IsExported() && v.IsZero() {
-				v.Set(reflect.ValueOf(common).FieldByIndex(field.Index))
-			}
-		}
-		all.Context, all.Alloc = common.Context, common.Alloc
-		return view.Files(path, all, use)
-	}}
+	open   func(common shards.Options, use view.Use) (*view.Set, error)
+	frozen func() Dataset // returns a Dataset that always reads the same files
 }
 
 // Select returns the samples with these numbers, in this order. Keep them ascending for the
 // orders "streaming" and "interleaved". The caller must not change rows afterwards.
 func (d Dataset) Select(rows []int) Dataset {
-	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Select(rows) })
+	return freeze(d).then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Select(rows) })
 }
 
 // Split returns a random fraction of the samples, and the rest. Both keep their order. If classes
 // isn't nil, it has the class of each sample, and each class is split by the fraction.
 func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest Dataset) {
+	d = freeze(d) // once, for both sides
 	side := func(rest bool) Dataset {
 		return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Split(fraction, seed, classes, rest) })
 	}
@@ -51,7 +41,7 @@ func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest
 // Weighted draws length samples in each epoch, with replacement, as sampler.Weighted does. A length
 // of 0 means as many as d has. The samples of a batch keep the numbers that they have in d.
 func (d Dataset) Weighted(weights []float64, length int) Dataset {
-	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Weighted(weights, length) })
+	return freeze(d).then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Weighted(weights, length) })
 }
 
 // Concat returns the samples of several data sets, in the order given. They need the same columns.
@@ -94,6 +84,13 @@ func (d Dataset) Bucket(tokens int, column string) Dataset {
 	return d.then(view.Copied, func(s *view.Set) (*view.Set, error) { return s.Bucket(tokens, column) })
 }
 
+func freeze(d Dataset) Dataset {
+	if d.frozen == nil { // Open reports it
+		return d
+	}
+	return d.frozen()
+}
+
 func (d Dataset) then(need view.Use, operation func(*view.Set) (*view.Set, error)) Dataset {
 	return compose([]Dataset{d}, need, func(parts []*view.Set) (*view.Set, error) { return operation(parts[0]) })
 }
@@ -101,7 +98,14 @@ func (d Dataset) then(need view.Use, operation func(*view.Set) (*view.Set, error
 // compose returns the result of an operation on some data sets.
 func compose(sets []Dataset, need view.Use, operation func([]*view.Set) (*view.Set, error)) Dataset {
 	sets = slices.Clone(sets)
-	return Dataset{func(common shards.Options, use view.Use) (_ *view.Set, err error) {
+	frozen := func() Dataset {
+		parts := make([]Dataset, len(sets))
+		for i, d := range sets {
+			parts[i] = freeze(d)
+		}
+		return compose(parts, need, operation)
+	}
+	open := func(common shards.Options, use view.Use) (_ *view.Set, err error) {
 		var parts []*view.Set
 		defer func() {
 			for _, part := range parts {
@@ -121,5 +125,6 @@ func compose(sets []Dataset, need view.Use, operation func([]*view.Set) (*view.S
 			parts = append(parts, part)
 		}
 		return operation(parts)
-	}}
+	}
+	return Dataset{open, frozen}
 }

@@ -35,6 +35,7 @@ func useTrainingCodes(categories map[string][]string, path string, opts Options)
 		return
 	case "":
 		paths, sure = trainingPaths(path)
+		train.Snapshot = nil
 	default:
 		train.Split = "train"
 	}

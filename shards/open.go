@@ -46,7 +46,7 @@ func Open(path string, opts Options) (*Table, error) {
 		unpin()
 		return nil, err
 	}
-	t := &Table{rows: rows, unpin: unpin, oldRows: strings.Join(found.OldRows, ", and ")}
+	t := &Table{rows: rows, unpin: unpin, oldRows: strings.Join(found.OldRows, ", and "), snapshot: found.Snapshot}
 	t.version, t.maxLength = versionOf(rows, found.Files, opts), opts.MaxLength
 	t.origin = originOf(found, opts)
 	if slices.ContainsFunc(rows.Columns(), schema.Column.Ragged) { // it keeps the list of files

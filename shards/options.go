@@ -69,6 +69,9 @@ type Options struct {
 	// Unread is called for each file that looks like data and isn't read, if it isn't nil.
 	// Files of other splits and configs don't count.
 	Unread func(file string)
+	// Snapshot is nil, or a result of Table.Snapshot for the same path. Open then reads the same
+	// files again. It leaves out newer files with a warning, and fails if one was changed or removed.
+	Snapshot []byte
 
 	// The other fields are for data that has to be decoded first: see Open.
 
@@ -157,7 +160,7 @@ func (o Options) withDefaults() Options {
 
 // finding returns the options that say which files to read.
 func (o Options) finding() discover.Options {
-	return discover.Options{Split: o.Split, Config: o.Config, Format: o.decoding().Format, Unread: o.Unread}
+	return discover.Options{Split: o.Split, Config: o.Config, Format: o.decoding().Format, Unread: o.Unread, Snapshot: o.Snapshot}
 }
 
 // decodingOf is decoding for the files that were found.

@@ -48,6 +48,7 @@ type Table struct {
 
 	version    string
 	origin     func() Origin
+	snapshot   []byte
 	maxLength  int
 	histograms histograms
 }

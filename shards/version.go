@@ -16,6 +16,10 @@ import (
 // what was computed from the rows. It may change when the rows don't.
 func (t *Table) Version() string { return t.version }
 
+// Snapshot records which files the path had, in 8 bytes a file: see Options.Snapshot. Its format
+// may change between releases. The caller must not change it.
+func (t *Table) Snapshot() []byte { return t.snapshot }
+
 func versionOf(rows mapped.Reader, files []source.File, opts Options) string {
 	hash, key := sha256.New(), cache.Identity(rows)
 	fmt.Fprintf(hash, "%q %d %v %q %q\n", key, opts.MaxLength, opts.Fill, opts.FillText, opts.Matrices)

@@ -29,6 +29,7 @@ class Dataset:
     It takes the options of Loader that say how to read, such as columns, fill and image_size.
     A Loader reads it as fast as its path. It can be pickled, and works in torch's DataLoader.
     select, split, weighted, pack and bucket return another Dataset, and copy no data.
+    It keeps to the files that it saw first: newer ones aren't read, and a changed one is an error.
     """
 
     def __init__(self, path: Any, **options: Any) -> None:
@@ -211,7 +212,9 @@ def _apply(name: str, sets: Iterable[Any], **arguments: Any) -> Dataset:
 
 
 def _row_feed(files: Files) -> Feed:
-    return Feed({**files.request(), "AsRows": True, "OwnSampler": True}, files.folder)
+    feed = Feed({**files.request(), "AsRows": True, "OwnSampler": True}, files.folder)
+    files.remember(iter(feed.table.pop("snapshots")))
+    return feed
 
 
 def is_plain(data: Any) -> bool:

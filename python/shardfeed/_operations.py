@@ -30,6 +30,11 @@ class Operation(Files):
         other.options = _common(other._of)
         return other
 
+    def remember(self, snapshots: Iterator[str]) -> None:
+        """Take a snapshot for each path from those of a Go process."""
+        for part in self._of:
+            part.remember(snapshots)
+
     def request(self) -> dict[str, Any]:
         """Return its fields of the request to the Go process."""
         return {**config_of(self.options), **self._nested(self.folder)}

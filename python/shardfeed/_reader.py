@@ -152,6 +152,8 @@ class Reader:
         self.request = {**self.request, "Rank": self.place.rank, "World": self.place.world_size, "LocalRanks": local_ranks()}
         files = self.source.files
         feed = Feed({**self.source.request(), **self.request}, files.folder if files else "", self._timeout)
+        if files:
+            files.remember(iter(feed.table.pop("snapshots")))
         self.feed, self.table, self._ahead = feed, feed.table, None
         self._close = weakref.finalize(self, feed.close)
         convert: Any = _itself

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -100,6 +100,7 @@ class Files:
 
     groups = ""  # "pack" or "bucket" after these operations
     was_copied = False  # whether the first release read a copy of this selection, which its states don't name
+    _snapshot: str | None = None  # of the files that were seen first: see Go's shards.Options.Snapshot
 
     def __init__(self, data: Any, options: Mapping[str, Any], folder: str = "") -> None:
         config_of(options)  # so that a mistake shows before a datasets.Dataset is copied
@@ -117,8 +118,14 @@ class Files:
 
     def changed(self, **options: Any) -> Files:
         """Return the same files with other options."""
-        return Files(self.path, {**self.options, **options}, self.folder)
+        other = Files(self.path, {**self.options, **options}, self.folder)
+        other._snapshot = self._snapshot
+        return other
+
+    def remember(self, snapshots: Iterator[str]) -> None:
+        """Take a snapshot for each path from those of a Go process. Later processes then read the same files."""
+        self._snapshot = next(snapshots)
 
     def request(self) -> dict[str, Any]:
         """Return their fields of the request to the Go process."""
-        return {"Path": self.path, **config_of(self.options)}
+        return {"Path": self.path, "Snapshot": self._snapshot, **config_of(self.options)}

@@ -61,6 +61,7 @@ func Files(path string, opts shards.Options, use Use) (_ *Set, err error) {
 		return nil, err
 	}
 	t.lengths = t.Table
+	t.opts.Snapshot = t.Snapshot() // for openLists
 	return t.set(), nil
 }
 

@@ -26,6 +26,7 @@ type Options struct {
 	Format        format.Options
 	Unread        func(file string) // must not be nil
 	Indexing      bool              // whether an index is being made, which trusts the lists of wids
+	Snapshot      []byte            // of an earlier search, or nil
 }
 
 // Found is the files of a data set.
@@ -40,7 +41,9 @@ type Found struct {
 	Unlisted []Unlisted
 	// OldRows says how to get the rows that the first release read, if they may differ.
 	OldRows []string
-	// Index is set if the path names an index. Then nothing else is.
+	// Snapshot lets a later search find the same files.
+	Snapshot []byte
+	// Index is set if the path names an index. Then only Snapshot is set, too.
 	Index *index.Index
 	// Counts has the rows of each file, if a list beside them tells. They have the same columns.
 	Counts []int
@@ -48,8 +51,15 @@ type Found struct {
 
 // Find lists the files of a data set.
 func Find(ctx context.Context, name string, opts Options) (*Found, error) {
-	all, err := find(ctx, name, opts, false)
+	s, err := list(ctx, name, opts)
 	if err != nil {
+		return nil, err
+	}
+	all, err := s.find(ctx, false)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.recorder.found(all[0], opts); err != nil {
 		return nil, err
 	}
 	return all[0], nil
@@ -57,14 +67,14 @@ func Find(ctx context.Context, name string, opts Options) (*Found, error) {
 
 // FindAll is Find for each config and all splits, unless the options choose. No file comes twice.
 func FindAll(ctx context.Context, name string, opts Options) ([]*Found, error) {
-	return find(ctx, name, opts, true)
-}
-
-func find(ctx context.Context, name string, opts Options, each bool) (all []*Found, err error) {
 	s, err := list(ctx, name, opts)
 	if err != nil {
 		return nil, err
 	}
+	return s.find(ctx, true)
+}
+
+func (s *search) find(ctx context.Context, each bool) (all []*Found, err error) {
 	if found, err := s.asIndex(ctx); err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	} else if found != nil {

@@ -26,6 +26,7 @@ type search struct {
 	tables        []*loggedTable
 	common        Found         // what all configs share
 	unread        []source.File // neither read, nor in another split or config
+	recorder      *recorder
 }
 
 // list lists the files of a path.
@@ -36,6 +37,14 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 	all, err := listNamed(ctx, name, opts)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
+	}
+	recorder, err := newRecorder(name, opts.Snapshot)
+	if err != nil {
+		return nil, err
+	}
+	all, err = recorder.listed(ctx, all)
+	if err != nil {
+		return nil, err
 	}
 	tables, logs := loggedTables(all), map[string]bool{}
 	for _, t := range tables {
@@ -54,6 +63,7 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 	}
 	s := newSearch(redact.Path(name), files)
 	s.Options, s.hidden, s.tables, s.common = opts, hidden, tables, common
+	s.recorder = recorder
 	return s, nil
 }
 

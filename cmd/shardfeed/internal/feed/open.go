@@ -85,6 +85,7 @@ func (s *server) open(ctx context.Context) error {
 	p := s.pipeline
 	t.Rows, t.Batches, t.Order = p.Len(), p.Steps(), p.Cursor(batch.Step{}).Order
 	t.Samples, t.Sources, t.Slots, t.Buckets = p.Samples(), r.hasSources(), p.Sampler().Contiguous(), p.Buckets()
+	t.Snapshots = p.Snapshots()
 	if r.AsRows {
 		t.Version = p.Version()
 	}

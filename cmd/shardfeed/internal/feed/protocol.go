@@ -86,6 +86,9 @@ type Table struct {
 	Workers  int                 `json:"workers"`
 	Prefetch int                 `json:"prefetch"`
 	Window   int                 `json:"window"`
+
+	// Snapshots are those of pipeline.Pipeline.Snapshots. Python sends them back in later requests.
+	Snapshots [][]byte `json:"snapshots"`
 }
 
 // Column describes a column of the batches.

@@ -1,0 +1,201 @@
+package discover
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/zeebo/xxh3"
+
+	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// ErrChanged is wrapped by the error for files that differ from Options.Snapshot.
+var ErrChanged = errors.New("restore the files, or make the Dataset again, and every split or selection of it")
+
+// snapshot records the files of a path, so that a later search finds the same. It has hashes in
+// place of names, since a data set may have millions of files.
+type snapshot struct {
+	summary
+	// entries has 8 bytes for each listed file: a hash of its name, and in the lowest 16 bits a
+	// hash of its size and version. These bits only serve to name a changed file.
+	entries []byte
+}
+
+// summary has hashes of the files that are read.
+type summary struct {
+	Choice uint64 // of Options.Split and Options.Config
+	Files  uint64 // of their names and sizes, and of the versions of remote ones
+	Times  uint64 // of the modification times of local ones
+	Host   uint64 // a copy on another machine has other times
+}
+
+const (
+	entrySize   = 8
+	versionBits = 1<<16 - 1
+)
+
+func parseSnapshot(data []byte) (s snapshot, err error) {
+	n, err := binary.Decode(data, binary.LittleEndian, &s.summary)
+	if err != nil || (len(data)-n)%entrySize != 0 {
+		return s, errors.New("shards: Options.Snapshot is damaged: use the result of Table.Snapshot")
+	}
+	s.entries = data[n:]
+	return s, nil
+}
+
+func (s snapshot) encode() []byte {
+	data, _ := binary.Append(nil, binary.LittleEndian, s.summary) // it has only numbers
+	return append(data, s.entries...)
+}
+
+// versions returns the version bits of each entry, by its other bits.
+func (s snapshot) versions() map[uint64]uint64 {
+	versions := make(map[uint64]uint64, len(s.entries)/entrySize)
+	for rest := s.entries; len(rest) > 0; rest = rest[entrySize:] {
+		entry := binary.LittleEndian.Uint64(rest)
+		versions[entry&^versionBits] = entry & versionBits
+	}
+	return versions
+}
+
+// recorder makes the snapshot of a search, and holds the search to an earlier snapshot.
+type recorder struct {
+	path     string    // without secrets
+	dir      string    // the directory that the path starts from, as the user has written it
+	cleanDir string    // the same, as listings write it
+	earlier  *snapshot // or nil
+	entries  []byte
+}
+
+func newRecorder(path string, earlier []byte) (*recorder, error) {
+	r := &recorder{path: redact.Path(path)}
+	if !source.IsRemote(path) {
+		literal := path
+		if wildcard := strings.IndexAny(path, "*?[{"); wildcard >= 0 {
+			literal = path[:wildcard]
+		}
+		r.dir, _ = filepath.Split(literal)
+		r.cleanDir = strings.TrimSuffix(filepath.Clean(r.dir+"x"), "x")
+	}
+	if earlier == nil {
+		return r, nil
+	}
+	s, err := parseSnapshot(earlier)
+	r.earlier = &s
+	return r, err
+}
+
+// name returns a hash of a file's name that is the same for a relative and an absolute path.
+func (r *recorder) name(f *source.File) uint64 {
+	name, ok := strings.CutPrefix(f.Name, r.dir)
+	if !ok {
+		name = strings.TrimPrefix(f.Name, r.cleanDir)
+	}
+	return xxh3.HashString(name)
+}
+
+func (r *recorder) entry(f *source.File) uint64 {
+	version := xxh3.HashString(f.Version()) + uint64(f.Size)
+	return r.name(f)&^versionBits | version&versionBits
+}
+
+func (r *recorder) entriesOf(files []source.File) []byte {
+	entries := make([]byte, 0, len(files)*entrySize)
+	for i := range files {
+		entries = binary.LittleEndian.AppendUint64(entries, r.entry(&files[i]))
+	}
+	return entries
+}
+
+// listed records the files of the path, and returns them without those that the earlier snapshot
+// lacks. Even a file that isn't read could change the splits or the classes.
+func (r *recorder) listed(ctx context.Context, files []source.File) ([]source.File, error) {
+	r.entries = r.entriesOf(files)
+	if r.earlier == nil || bytes.Equal(r.entries, r.earlier.entries) {
+		return files, nil
+	}
+	known := r.earlier.versions()
+	added := ""
+	files = source.Filter(files, func(f *source.File) bool {
+		_, ok := known[r.name(f)&^versionBits]
+		if !ok && added == "" && !f.Hidden && isData(*f) {
+			added = f.Name
+		}
+		return ok
+	})
+	if len(files) == 0 {
+		return nil, r.removed()
+	}
+	if added != "" {
+		format.Warn(ctx, fmt.Sprintf("%s: files that were added after the Dataset was first opened are not read, such as %s: to read them, make the Dataset again from its path", r.path, added))
+	}
+	r.entries = r.entriesOf(files)
+	return files, nil
+}
+
+// found sets Found.Snapshot. It fails if the files that are read differ from the earlier snapshot.
+func (r *recorder) found(d *Found, opts Options) error {
+	read := d.Files
+	if x := d.Index; x != nil { // it checks its files itself
+		read = []source.File{{Name: x.File.Name + " " + x.Sum}}
+	}
+	now := snapshot{r.summarize(read, opts), r.entries}
+	d.Snapshot = now.encode()
+	then := r.earlier
+	if then == nil || then.Choice != now.Choice {
+		return nil
+	}
+	if then.Files == now.Files && (then.Times == now.Times || then.Host != now.Host) {
+		return nil
+	}
+	if d.Index != nil {
+		return r.changed(d.Index.File.Name)
+	}
+	versions := then.versions()
+	for i := range read {
+		entry := r.entry(&read[i])
+		if versions[entry&^versionBits] != entry&versionBits {
+			return r.changed(read[i].Name)
+		}
+	}
+	return r.removed()
+}
+
+func (r *recorder) summarize(read []source.File, opts Options) summary {
+	files, times := xxh3.New(), xxh3.New()
+	var record []byte
+	for i := range read {
+		f := &read[i]
+		record = binary.LittleEndian.AppendUint64(record[:0], r.name(f))
+		record = binary.LittleEndian.AppendUint64(record, uint64(f.Size))
+		files.Write(record)
+		if source.IsRemote(f.Name) {
+			files.WriteString(f.Version())
+		} else {
+			times.WriteString(f.Tag)
+		}
+	}
+	host, _ := os.Hostname() // without a name, all machines count as one
+	return summary{
+		Choice: xxh3.HashString(opts.Split + "\x00" + opts.Config),
+		Files:  files.Sum64(),
+		Times:  times.Sum64(),
+		Host:   xxh3.HashString(host),
+	}
+}
+
+func (r *recorder) changed(file string) error {
+	return fmt.Errorf("shards: %s has changed since the Dataset was first opened: %w", file, ErrChanged)
+}
+
+func (r *recorder) removed() error {
+	return fmt.Errorf("shards: %s lacks files that it had when the Dataset was first opened: %w", r.path, ErrChanged)
+}
