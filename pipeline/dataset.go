@@ -66,6 +66,9 @@ type Packing struct {
 	Strategy string
 	// Pad is the token that fills the end of a row.
 	Pad int
+	// LossMask names a column with a number for each token, such as completion_mask. The labels of
+	// the tokens for which it is 0 become -100.
+	LossMask string
 }
 
 // Pack returns rows of several documents. Batches have the columns input_ids, labels and

@@ -238,3 +238,31 @@ def test_selections_of_datasets_arent_copied(tmp_path, monkeypatch):
         assert ids(some, shuffle=False) == list(some["id"])
     assert not list(tmp_path.glob("cache/datasets-*"))
     assert next(iter(Loader(odd, 30, as_="numpy")))["x"].tolist() == [1] * 30  # the nulls are in other rows
+
+
+@pytest.mark.parametrize("value, pad", [(["a", "b"], None), ([{"role": "user"}], None), ([0.5], {"history": None}), ([[1, 2]], {"history": None})])
+def test_lists_that_are_always_empty_in_one_source(tmp_path, value, pad):
+    def source(name, values):
+        (tmp_path / name).write_text("".join(json.dumps({"history": each}) + "\n" for each in values))
+        return Dataset(tmp_path / name)
+
+    empty, full = source("empty.jsonl", [[]] * 3), source("full.jsonl", [value] * 2)
+    for sets in [empty, full], [full, empty], [empty, empty, full]:
+        want = [each for data in sets for each in ([[]] * 3 if data is empty else [value] * 2)]
+        assert [list(np.array(row["history"], object).tolist()) for row in concat(sets)] == want
+        [batch] = Loader(concat(sets), 8, shuffle=False, pad=pad, as_="numpy")
+        if pad:
+            assert [each.tolist() for each in np.split(batch["history"], batch["history_offsets"][1:-1])] == want
+        else:
+            assert batch["history"] == want
+    assert len(mix([empty, full], [1, 1])) == 5
+
+
+def test_a_list_that_is_only_empty_at_first(tmp_path):
+    (tmp_path / "late.jsonl").write_text('{"history": []}\n' * 2000 + '{"history": [7]}\n')
+    (tmp_path / "text.jsonl").write_text('{"history": ["a"]}\n')
+    with pytest.raises(OSError, match='row 2000.*"history" has a list of another type'):
+        list(Loader(concat([tmp_path / "late.jsonl", tmp_path / "text.jsonl"]), 500, as_="numpy"))
+    (tmp_path / "early.jsonl").write_text('{"history": []}\n{"history": [7]}\n')
+    with pytest.raises(ValueError, match="columns of the sources differ"):
+        concat([tmp_path / "early.jsonl", tmp_path / "text.jsonl"])

@@ -51,9 +51,15 @@ func (r *Reader) match(skip func(t *table, name string) bool) error {
 			if t.columns = append(t.columns, i); t == head {
 				r.Columns = append(r.Columns, c)
 			}
-			if r.Columns[at], ok = r.common(r.Columns[at], c); !ok {
+			both, ok := r.common(r.Columns[at], c)
+			if !ok {
+				both, ok = r.adoptType(t, c, at)
+			}
+			if !ok {
 				return differ(t, describe(c), head, describe(want))
-			} else if c.Classes != nil && want.Classes != nil && !slices.Equal(c.Classes, want.Classes) {
+			}
+			r.Columns[at] = both
+			if c.Classes != nil && want.Classes != nil && !slices.Equal(c.Classes, want.Classes) {
 				return differ(t, fmt.Sprintf("the classes %q in %q", c.Classes[:min(20, len(c.Classes))], c.Name), head, fmt.Sprintf("%q", want.Classes[:min(20, len(want.Classes))]))
 			}
 			delete(others, want.Name)

@@ -76,8 +76,10 @@ func without(facts, other string) string {
 // Version returns a hash that changes if the samples do: see shards.Table.Version.
 func (s *Set) Version() string {
 	text := s.Describe()
-	for _, t := range s.Tables() {
-		text += t.Version()
+	for _, t := range s.tables() {
+		if t.Table != nil {
+			text += t.Version() + t.lossMask
+		}
 	}
 	return fmt.Sprintf("%.16x", sha256.Sum256([]byte(text)))
 }

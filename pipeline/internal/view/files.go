@@ -40,8 +40,13 @@ type table struct {
 	tokens  string        // the column that is packed or bucketed
 	lengths *shards.Table // has that column as lists; often the same as Table
 
+	lossMask string        // Packing.LossMask
+	masks    []lossMask    // that packing folds into the labels, or warns of
+	padding  *paddingCheck // or nil
+
 	number  int   // among those of the Reader
 	columns []int // the index of each column of the Reader, or -1
+	empty   []int // the columns of the Reader in which it has only empty lists
 }
 
 // Files opens a table. The caller closes the topmost set.

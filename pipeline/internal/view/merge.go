@@ -60,6 +60,9 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 		if !fields[i].Ragged() {
 			continue
 		}
+		if err := r.retypeEmpty(g, i, from[i]); err != nil {
+			return nil, err
+		}
 		sum, longest := 0, 1
 		for _, p := range g.places {
 			_, n := from[i][p.table].row(p.k)

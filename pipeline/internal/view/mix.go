@@ -40,6 +40,7 @@ func Mix(parts []*Set, weights []float64, length int) (*Set, error) {
 // mix makes the set draw these shares of its parts.
 func (s *Set) mix(shares []float64, length int) error {
 	weights := wholeNumbers(shares)
+	s.warnOfRounding(shares, weights)
 	s.draw = func(by Orderer) (sampler.Order, error) {
 		sets := make([]sampler.Dataset, len(s.parts))
 		for i, part := range s.parts {
@@ -61,6 +62,18 @@ func (s *Set) mix(shares []float64, length int) error {
 		s.tokens += float64(shares[i] * part.tokens) // the conversion forbids a fused operation, which some CPUs lack
 	}
 	return nil
+}
+
+// warnOfRounding warns if the whole weights miss the share of a source by more than a tenth.
+func (s *Set) warnOfRounding(shares []float64, weights []int) {
+	sum := float64(starts(weights)[len(weights)])
+	for i, share := range shares {
+		drawn := float64(weights[i]) / sum
+		if math.Abs(drawn-share) > share/10 {
+			s.warn(fmt.Sprintf("the weight of source %d (%s) is rounded from %.3g to %.3g of the mixture: for so small a share, mix it with a small source first, and then mix the result with the others", i, s.parts[i].name, share, drawn))
+			return
+		}
+	}
 }
 
 // remix returns the mixture with packed or bucketed parts. Documents keep their shares.

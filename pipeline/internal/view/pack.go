@@ -16,6 +16,7 @@ type Packing struct {
 	Length           int
 	Column, Strategy string
 	Pad              int
+	LossMask         string
 }
 
 // The names of columns in transformers.
@@ -35,6 +36,7 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 		return s.eachPart(func(part *Set) (*Set, error) { return part.Pack(p) })
 	}
 	for _, t := range s.tables() {
+		t.lossMask = p.LossMask
 		if err := t.keepTokens(p.Column); err != nil {
 			return nil, err
 		}
@@ -75,11 +77,19 @@ func (t *table) keepTokens(column string) error {
 	if err := t.chooseTokens(column, hasTokens); err != nil {
 		return err
 	}
-	lists, kept := []string{t.tokens}, []string{t.tokens}
+	t.padding = newPaddingCheck(t)
+	kept := []string{t.tokens}
+	if t.lossMask != "" {
+		if err := t.checkLossMask(t.lossMask); err != nil {
+			return err
+		}
+		kept = append(kept, t.lossMask)
+	}
+	lists := slices.Clone(kept)
 	for _, c := range t.Columns() {
 		_, matrix := t.opts.Matrices[c.Name]
 		switch {
-		case matrix || slices.Contains([]string{t.tokens, inputIDs, attentionMask, positionIDs}, c.Name):
+		case matrix || slices.Contains([]string{t.tokens, t.lossMask, inputIDs, attentionMask, positionIDs}, c.Name):
 		case isList(asNumbers(c)):
 			lists = append(lists, c.Name)
 		case c.Kind == "json" && strings.Contains(c.Name, "mask"):
@@ -87,11 +97,12 @@ func (t *table) keepTokens(column string) error {
 		}
 	}
 	nulls := t.opts.Nulls
-	t.opts.Nulls = nulls || len(lists) > 1 // they do no harm in a column that is left out
-	if err := t.narrow(lists); err != nil || len(lists) == 1 {
+	others := lists[len(kept):]
+	t.opts.Nulls = nulls || len(others) > 0 // they do no harm in a column that is left out
+	if err := t.narrow(lists); err != nil || len(others) == 0 {
 		return err
 	}
-	for _, name := range lists[1:] {
+	for _, name := range others {
 		if alike, err := t.likeTokens(name); err != nil {
 			return err
 		} else if alike {

@@ -35,8 +35,10 @@ func (r *Reader) describePacked() error {
 			return fmt.Errorf("pipeline: %s has the column %s, and packed labels are integers: give it another name, or leave it out with Options.Columns", t.name, describe(t.Columns()[given]))
 		}
 		t.columns = []int{0, max(0, given), -1} // the tokens come first
+		t.findLossMasks()
 	}
-	if err := r.match(func(t *table, name string) bool { return name == t.tokens || name == labels }); err != nil {
+	skip := func(t *table, name string) bool { return name == t.tokens || name == labels || r.onlyFolded(t, name) }
+	if err := r.match(skip); err != nil {
 		return err
 	}
 	pad := map[string]float64{}
@@ -92,7 +94,13 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 			return nil, err
 		}
 	}
-	if r.markDocuments(b, segments); r.whole {
+	r.markDocuments(b, segments)
+	if err := r.maskLabels(batch.View[int64](b.Layout.At(b.Slab, labelsColumn)), g, segments); err != nil {
+		b.Release()
+		return nil, err
+	}
+	r.warnOfPadding(ctx, g)
+	if r.whole {
 		defer b.Release()
 		return r.encode(b)
 	}
@@ -151,13 +159,22 @@ func copySegments(to cells, g *gather, i int, segments []segment, pad []byte) er
 			continue
 		}
 		c := &from[s.table]
-		values, n := c.row(s.k)
-		if n != s.of {
-			return g.errorAt(s.place, "column %q has %d values for %d tokens: mend the row, or leave the column out with Options.Columns", c.Name, n, s.of)
+		values, err := g.valuesOf(c, s)
+		if err != nil {
+			return err
 		}
-		convert(part, to.Type, values[s.offset*c.item:][:s.length*c.item], c.Type)
+		convert(part, to.Type, values, c.Type)
 	}
 	return nil
+}
+
+// valuesOf returns the values that a column has for the tokens of a segment.
+func (g *gather) valuesOf(c *cells, s segment) ([]byte, error) {
+	values, n := c.row(s.k)
+	if n != s.of {
+		return nil, g.errorAt(s.place, "column %q has %d values for %d tokens: mend the row, or leave the column out with Options.Columns", c.Name, n, s.of)
+	}
+	return values[s.offset*c.item:][:s.length*c.item], nil
 }
 
 // markDocuments writes where each segment starts: in the positions, the labels and the columns

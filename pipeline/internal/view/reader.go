@@ -3,6 +3,7 @@ package view
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards"
@@ -21,6 +22,8 @@ type Reader struct {
 	whole      bool     // shards.Options.Whole
 	pads       [][]byte // one value for each column, or nil
 	masks      bool     // whether the last column is an attention mask that no table has
+
+	warnedOfMask, warnedOfPadding atomic.Bool // once is enough for all sources
 }
 
 // NewReader checks that the tables of a set fit together.

@@ -58,7 +58,7 @@ func sequential(s Sizes) (sampler.Order, error) { return sampler.ByName("sequent
 // fixedFor is Fixed with a warning.
 func (s *Set) fixedFor(operation string) *Set {
 	if s.draw != nil {
-		s.tables()[0].opts.Warn(fmt.Sprintf("%s: %s after weighted or mix sees one draw, which may repeat some rows and lack others in every epoch: call %[2]s first to avoid that", s.name, operation))
+		s.warn(fmt.Sprintf("%s: %s after weighted or mix sees one draw, which may repeat some rows and lack others in every epoch: call %[2]s first to avoid that", s.name, operation))
 	}
 	return s.Fixed()
 }

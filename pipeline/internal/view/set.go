@@ -140,6 +140,9 @@ func (s *Set) tables() (tables []*table) {
 	return tables
 }
 
+// warn passes a message to the user. The set must have files.
+func (s *Set) warn(message string) { s.tables()[0].opts.Warn(message) }
+
 // interval returns the index of the last start that is at most x, or -1.
 func interval(starts []int, x int) int {
 	next, _ := slices.BinarySearch(starts, x+1)

@@ -2,6 +2,7 @@ package view
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -42,9 +43,35 @@ func (s *Set) Split(fraction float64, seed uint64, classes []int, rest bool) (*S
 			rows = append(rows, sample)
 		}
 	}
+	s.warnOfLostClasses(classes, rows, rest)
 	some := s.fixedFor("split").Pick(rows)
 	some.traits = some.with("a selection of %d by a split with seed %d (%s)", want, seed, digest(rows))
 	return some, nil
+}
+
+// warnOfLostClasses warns if the rows of one side of a split lack some classes.
+func (s *Set) warnOfLostClasses(classes, rows []int, rest bool) {
+	if classes == nil {
+		return
+	}
+	present, lost := map[int]bool{}, map[int]bool{}
+	for _, row := range rows {
+		present[classes[row]] = true
+	}
+	example := 0
+	for row, class := range slices.Backward(classes) {
+		if !present[class] {
+			lost[class] = true
+			example = row
+		}
+	}
+	side := "first"
+	if rest {
+		side = "second"
+	}
+	if len(lost) > 0 {
+		s.warn(fmt.Sprintf("%s: the %s part of the stratified split has no row of %d of the %d classes, such as the class of row %d, and other seeds lack the same: make that part larger, join rare classes, or split without stratifying", s.name, side, len(lost), len(lost)+len(present), example))
+	}
 }
 
 // quotas divides want among the classes by their sizes. The largest remainders are rounded up.

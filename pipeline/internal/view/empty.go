@@ -1,0 +1,88 @@
+package view
+
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// A list that is empty in all rows of a source says nothing about its elements. It has a
+// placeholder type there, int64 or JSON, and takes the type that the other sources have.
+
+const emptyJSON = "[]"
+
+// adoptType returns the column that can hold c of table t and column at of the tables before it,
+// if one of the two has only empty lists.
+func (r *Reader) adoptType(t *table, c shards.Column, at int) (_ shards.Column, ok bool) {
+	before := r.tables[:t.number]
+	switch {
+	case r.set.packing != nil:
+		return c, false
+	case holdsLists(r.Columns[at]) && t.startsEmpty(c.Name):
+		t.empty = append(t.empty, at)
+		c = r.Columns[at]
+	case holdsLists(c) && !slices.ContainsFunc(before, func(t *table) bool { return !t.startsEmpty(c.Name) }):
+		for _, t := range before {
+			t.empty = append(t.empty, at)
+		}
+	default:
+		return c, false
+	}
+	c.Shape = append([]int{-1}, c.Shape[1:]...)
+	return c, true
+}
+
+func holdsLists(c shards.Column) bool { return isList(c) || c.Kind == "json" || c.Kind == "value" }
+
+// startsEmpty reports whether the first rows of a column are all empty lists. To look at all rows
+// would download them, so the others are checked when they are read.
+func (t *table) startsEmpty(column string) bool {
+	flat, err := t.openLists(column)
+	if err != nil {
+		return false
+	}
+	defer flat.Close()
+	if index(flat.Columns(), column) != 0 || !holdsLists(flat.Columns()[0]) {
+		return false
+	}
+	rows := make([]int, min(flat.Len(), 1024))
+	for i := range rows {
+		rows[i] = i
+	}
+	b, err := flat.Read(t.opts.Context, batch.Step{Samples: rows})
+	if err != nil {
+		return false
+	}
+	defer b.Release()
+	lists := cellsOf(b.Column(column))
+	return !slices.ContainsFunc(rows, func(k int) bool { return !isEmptyList(&lists, flat.Columns()[0], k) })
+}
+
+func isEmptyList(lists *cells, c shards.Column, k int) bool {
+	values, n := lists.row(k)
+	return n == 0 || c.Kind == "json" && string(values) == emptyJSON
+}
+
+// retypeEmpty replaces the empty lists in column i of the tables by those of the Reader's type.
+func (r *Reader) retypeEmpty(g *gather, i int, from []cells) error {
+	for _, t := range r.tables {
+		if r.whole || !slices.Contains(t.empty, i) { // whole values have their own types
+			continue
+		}
+		for _, p := range g.places {
+			if p.table == t.number && !isEmptyList(&from[p.table], t.Columns()[t.columns[i]], p.k) {
+				return g.errorAt(&p, "column %q has a list of another type than the other sources: convert one, or leave the column out with Options.Columns", r.Columns[i].Name)
+			}
+		}
+		from[t.number] = emptyLists(r.Columns[i], len(g.rows[t.number]))
+	}
+	return nil
+}
+
+func emptyLists(c shards.Column, rows int) cells {
+	if c.Kind == "json" {
+		return cellsOf(batch.Ragged(c.Name, slices.Repeat([][]byte{[]byte(emptyJSON)}, rows)))
+	}
+	return cellsOf(batch.Column{Field: c.Field, Offsets: make([]int32, rows+1)})
+}

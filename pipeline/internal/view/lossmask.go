@@ -1,0 +1,118 @@
+package view
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// lossMask is a column of a table that has 0 for the tokens that shouldn't count for the loss.
+type lossMask struct {
+	column int
+	folded bool // whether Packing.LossMask names it; otherwise only its name suggests it
+}
+
+// checkLossMask fails if a column can't be Packing.LossMask.
+func (t *table) checkLossMask(name string) error {
+	i := index(t.Columns(), name)
+	if i < 0 {
+		return fmt.Errorf("pipeline: Packing.LossMask names column %q, and %s has %q: name one of these", name, t.name, names(t.Columns()))
+	}
+	c := asNumbers(t.Columns()[i])
+	if !isList(c) || len(c.Shape) != 1 || slices.Contains([]string{t.tokens, inputIDs, labels, positionIDs}, name) {
+		return fmt.Errorf("pipeline: Packing.LossMask names the column %s of %s: it needs a list with 0 or 1 for each token, in JSON not true or false", describe(c), t.name)
+	}
+	return nil
+}
+
+// findLossMasks sets t.masks.
+func (t *table) findLossMasks() {
+	for i, c := range t.Columns() {
+		folded := c.Name == t.lossMask
+		if folded || t.lossMask == "" && c.Name != t.tokens && looksLikeLossMask(c) {
+			t.masks = append(t.masks, lossMask{column: i, folded: folded})
+		}
+	}
+}
+
+func looksLikeLossMask(c shards.Column) bool {
+	name := strings.ToLower(c.Name)
+	other := strings.Contains(name, "attention") || strings.Contains(name, "special") || strings.Contains(name, "masked")
+	return strings.Contains(name, "mask") && !other && len(c.Shape) == 1
+}
+
+// onlyFolded reports whether a table's column serves the labels, and isn't in the batches. A model
+// must not get an attention mask, and a batch can't have a column that some sources lack.
+func (r *Reader) onlyFolded(t *table, name string) bool {
+	lacks := func(other *table) bool { return index(other.Columns(), name) < 0 }
+	return name == t.lossMask && (name == attentionMask || slices.ContainsFunc(r.tables, lacks))
+}
+
+// maskLabels ignores the labels that a folded mask excludes, and warns of those that another does.
+func (r *Reader) maskLabels(targets []int64, g *gather, segments []segment) error {
+	for _, s := range segments {
+		own := targets[:s.length]
+		targets = targets[s.length:]
+		if s.place == nil {
+			continue
+		}
+		for _, mask := range g.tables[s.table].masks {
+			if err := r.applyMask(mask, own, g, s); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (r *Reader) applyMask(m lossMask, targets []int64, g *gather, s segment) error {
+	if !m.folded && r.warnedOfMask.Load() {
+		return nil
+	}
+	b := g.batches[s.table]
+	column := cellsOf(b.Layout.At(b.Slab, m.column))
+	values, err := g.valuesOf(&column, s)
+	if err != nil {
+		return err
+	}
+	for k, target := range targets {
+		if target == ignored || !isZero(values[k*column.item:][:column.item]) {
+			continue
+		}
+		if !m.folded {
+			r.warnOfCountedTokens(g.tables[s.table], column.Name)
+			return nil
+		}
+		targets[k] = ignored
+	}
+	return nil
+}
+
+func (r *Reader) warnOfCountedTokens(t *table, column string) {
+	if r.warnedOfMask.Swap(true) {
+		return
+	}
+	t.opts.Warn(fmt.Sprintf("%s: the packed labels include tokens for which column %q is 0, so the loss counts them: to leave them out, set Packing.LossMask to %[2]q", t.name, column))
+}
+
+func isZero(value []byte) bool {
+	for _, x := range value {
+		if x != 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// hasZero reports whether a column of numbers has a 0.
+func hasZero(c batch.Column) bool {
+	for value := range slices.Chunk(c.Data, c.Type.Size()) {
+		if isZero(value) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,98 @@
+package view
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// paddingCheck finds documents that a tokenizer has padded. Only their attention mask tells, and
+// packing doesn't read that column. So the mask is read for a few documents that begin or end with
+// a run of one token, once for each such token.
+type paddingCheck struct {
+	run int // the least number of equal tokens
+
+	mu    sync.Mutex
+	tried []string // these tokens
+}
+
+const maxPaddingTokens = 8
+
+// newPaddingCheck returns nil if the table has no attention mask.
+func newPaddingCheck(t *table) *paddingCheck {
+	i := index(t.Columns(), attentionMask)
+	switch {
+	case i < 0 || !isList(asNumbers(t.Columns()[i])) || t.lossMask == attentionMask:
+		return nil
+	case t.Remote(): // a false alarm may download a shard again
+		return &paddingCheck{run: 8}
+	}
+	return &paddingCheck{run: 2}
+}
+
+// warnOfPadding warns if the documents of a step are padded.
+func (r *Reader) warnOfPadding(ctx context.Context, g *gather) {
+	if r.warnedOfPadding.Load() || !slices.ContainsFunc(g.tables, func(t *table) bool { return t.padding != nil }) {
+		return
+	}
+	tokens := g.column(idsColumn)
+	for _, p := range g.places {
+		t := g.tables[p.table]
+		if t.padding == nil {
+			continue
+		}
+		document, _ := tokens[p.table].row(p.k)
+		row := g.rows[p.table][p.k]
+		if !t.padding.suspects(document, tokens[p.table].item) || !t.isPadded(ctx, row) {
+			continue
+		}
+		if !r.warnedOfPadding.Swap(true) {
+			t.opts.Warn(fmt.Sprintf("%s: rows such as %d are padded, as the zeros in their attention_mask show, and pack takes the padding for tokens and labels: tokenize without padding, or set Packing.LossMask to %q", t.name, row, attentionMask))
+		}
+		return
+	}
+}
+
+// suspects reports whether a document begins or ends with a run of a token that wasn't tried.
+func (c *paddingCheck) suspects(document []byte, tokenSize int) bool {
+	size := c.run * tokenSize
+	if len(document) < size {
+		return false
+	}
+	for _, run := range [2][]byte{document[len(document)-size:], document[:size]} {
+		if bytes.Equal(run[tokenSize:], run[:size-tokenSize]) && c.try(string(run[:tokenSize])) {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *paddingCheck) try(token string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.tried) == maxPaddingTokens || slices.Contains(c.tried, token) {
+		return false
+	}
+	c.tried = append(c.tried, token)
+	return true
+}
+
+// isPadded reports whether the attention mask of a row has a 0. A mask that can't be read doesn't
+// keep the tokens from being packed.
+func (t *table) isPadded(ctx context.Context, row int) bool {
+	masks, err := t.openLists(attentionMask)
+	if err != nil {
+		return false
+	}
+	defer masks.Close()
+	b, err := masks.Read(ctx, batch.Step{Samples: []int{row}})
+	if err != nil {
+		return false
+	}
+	defer b.Release()
+	return hasZero(b.Column(attentionMask))
+}
