@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/optionname"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -98,15 +99,21 @@ func (f *csvFlag) Set(text string) error {
 // withFlags returns the text of an error. Package shards names its options, such as
 // Options.SkipBad. If the command has a flag for one, the text names that.
 func withFlags(err error, f *pflag.FlagSet) string {
-	options, words := regexp.MustCompile(`\bOptions\.[A-Z]\w+`), regexp.MustCompile(`\B[A-Z]`)
-	return options.ReplaceAllStringFunc(redactArguments(err.Error()), func(option string) string {
-		name := strings.ToLower(words.ReplaceAllString(strings.TrimPrefix(option, "Options."), "-$0"))
-		if f.Lookup("data-"+name) != nil && !strings.HasPrefix(err.Error(), "convert: ") { // that package has its own Options.Split
+	var arguments []string
+	for _, arg := range os.Args[1:] {
+		arguments = append(arguments, strings.TrimPrefix(arg, "--data="))
+	}
+	return optionname.Replace(redactArguments(err.Error()), arguments, func(owner, field string) string {
+		name := optionname.Words(field, "-")
+		switch {
+		case owner != "Options":
+			return ""
+		case f.Lookup("data-"+name) != nil && !strings.HasPrefix(err.Error(), "convert: "): // that package has its own Options.Split
 			return "--data-" + name
-		} else if f.Lookup(name) == nil {
-			return option
+		case f.Lookup(name) != nil:
+			return "--" + name
 		}
-		return "--" + name
+		return ""
 	})
 }
 

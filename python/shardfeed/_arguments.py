@@ -2,29 +2,42 @@
 
 from __future__ import annotations
 
+import functools
 import importlib
 import multiprocessing
 import numbers
 import re
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar, cast
 
+from ._reading import OPTIONS
 from ._steps import OwnSampler
 
 _INSTEAD = {
     "generator": "write seed=generator.initial_seed(), the same on all ranks, or give the generator to a sampler",
     "pin_memory_device": "write pin_memory=True, or device=",
 }
+_Function = TypeVar("_Function", bound=Callable[..., None])
 
 
-def reading(arguments: Mapping[str, Any], defaults: Mapping[str, Any], more: dict[str, Any]) -> dict[str, Any]:
-    """Return the options for reading: the arguments that differ from their defaults, and more keywords."""
+def noting_keywords(init: _Function) -> _Function:
+    """Make a constructor tell reading which keywords it got. Its parameters can't tell those that equal their defaults."""
+
+    @functools.wraps(init)
+    def noting(*arguments: Any, **keywords: Any) -> None:
+        init(*arguments, **keywords, _keywords=list(keywords))
+
+    return cast(_Function, noting)
+
+
+def reading(arguments: Mapping[str, Any], more: dict[str, Any]) -> dict[str, Any]:
+    """Return the options for reading that the user has written: among the arguments, and as more keywords."""
+    keywords = more.pop("_keywords")
     more.pop("in_order", None)  # batches always are
     for name, advice in _INSTEAD.items():
         if more.pop(name, None):
             raise TypeError(f"Loader has no {name}: {advice}")
-    given = {name: arguments[name] for name in defaults if arguments[name] is not None}
-    return {**{name: value for name, value in given.items() if defaults[name] is None or value != defaults[name]}, **more}
+    return {**{name: value for name, value in arguments.items() if name in OPTIONS and name in keywords}, **more}
 
 
 def own_sampler(sampler: Any, batch_sampler: Any, batch_size: int | None, drop_last: bool) -> OwnSampler | None:

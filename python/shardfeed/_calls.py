@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import socket
 import struct
 import threading
@@ -15,10 +14,6 @@ from typing import Any
 _RESULT, _FAILURE, _WARNING = 0, 1, 2
 _ERRORS = {"missing": FileNotFoundError, "value": ValueError, "data": OSError}
 
-# Options whose names in Python aren't their names in Go, in snake case.
-_NAMES = {"workers": "num_workers", "prefetch": "prefetch_factor", "fill_text": "fill", "image_height": "image_size"}
-_NAMES.update({"image_" + name: name for name in ("scale", "ratio", "resize", "interpolation", "mode", "mean", "std")}, image_type="dtype")
-
 
 class Ended(RuntimeError):
     """The Go process has ended."""
@@ -27,12 +22,13 @@ class Ended(RuntimeError):
 class Calls:
     """A socket for calls. Threads may share it, and processes may not."""
 
-    def __init__(self, end: socket.socket) -> None:
+    def __init__(self, end: socket.socket, warned: set[str]) -> None:
+        self._warned = warned
         end.settimeout(None)  # the program may have set a default
         self.socket, self._pid, self._lock = end, os.getpid(), threading.Lock()
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Calls, (self.socket,)
+        return Calls, (self.socket, self._warned)
 
     def usable(self) -> bool:
         """Report whether this process has made the socket, and no call was interrupted."""
@@ -61,7 +57,7 @@ class Calls:
                     data = self._receive(size)
                     if kind != _WARNING:
                         break
-                    warnings.warn(in_python(data.decode(errors="replace")), stacklevel=1)
+                    warn_once(data.decode(errors="replace"), self._warned, 1)
             except BaseException as error:
                 self.socket.close()  # the rest of the answer would be taken for the next one
                 if isinstance(error, ConnectionError):
@@ -83,15 +79,12 @@ class Calls:
 
 def error_of(failure: dict[str, str]) -> Exception:
     """Return the exception for a Failure of the Go process."""
-    error: Exception = _ERRORS[failure["kind"]](in_python(failure["error"]))
+    error: Exception = _ERRORS[failure["kind"]](failure["error"])
     return error
 
 
-def in_python(text: str) -> str:
-    """Replace Go's names of options, such as Options.TokenType, by Python's."""
-
-    def name(match: re.Match[str]) -> str:
-        snake = ("image_" if match[1] == "Images" else "") + re.sub(r"\B([A-Z])", r"_\1", match[2]).lower()
-        return _NAMES.get(snake, snake)
-
-    return re.sub(r"""(?<![\w/"'.-])(Options|Config|Images)\.((?:[A-Z][a-z]+)+)\b""", name, text)
+def warn_once(message: str, warned: set[str], stacklevel: int) -> None:
+    """Give a warning of the Go process, unless it is among those that were given."""
+    if message not in warned:
+        warnings.warn(message, stacklevel=stacklevel + 1)
+        warned.add(message)

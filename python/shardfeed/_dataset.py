@@ -116,13 +116,18 @@ class Dataset:
         """Draw length rows in each epoch, with replacement. weights has one for each row."""
         return _apply("weighted", [self], Floats=_operations.floats("weights", weights), Length=_epoch_length(length))
 
-    def pack(self, length: int, column: str | None = None, strategy: str = "best_fit", *, pad: int = 0) -> Dataset:
+    def pack(self, length: int, column: str | None = None, strategy: str = "best_fit", *, pad: int = 0, loss_mask: str | None = None) -> Dataset:
         """Pack the documents of a column into rows of length tokens, as transformers takes them.
 
         "best_fit" splits only documents that are longer than a row. "concat" lays all end to end
         and cuts rows. Call the model with use_cache=False, or documents attend to each other.
+        loss_mask names a column such as "completion_mask": the labels are -100 where it is 0.
         """
-        return _apply("pack", [self], Length=integer("length", length, 1), Column=column, Strategy=strategy, Pad=integer("pad", pad, -(2**53), 2**53))
+        if loss_mask is not None and not isinstance(loss_mask, str):
+            raise TypeError(f'loss_mask is {loss_mask!r}: use the name of a column, such as "completion_mask"')
+        length = integer("length", length, 1)
+        pad = integer("pad", pad, -(2**53), 2**53)
+        return _apply("pack", [self], Length=length, Column=column, Strategy=strategy, Pad=pad, LossMask=loss_mask)
 
     def bucket(self, tokens: int, column: str | None = None) -> Dataset:
         """Group rows of similar length, with up to this many tokens after padding. batch_size counts the groups."""
@@ -212,7 +217,7 @@ def _apply(name: str, sets: Iterable[Any], **arguments: Any) -> Dataset:
 
 
 def _row_feed(files: Files) -> Feed:
-    feed = Feed({**files.request(), "AsRows": True, "OwnSampler": True}, files.folder)
+    feed = Feed({**files.request(), "AsRows": True, "OwnSampler": True}, files.folder, warned=files.warned)
     files.remember(iter(feed.table.pop("snapshots")))
     return feed
 
@@ -257,6 +262,6 @@ def _only(files: Files, name: str, stored: list[dict[str, Any]]) -> Files:
 
 def _array(files: Files, name: str) -> Any:
     """Read a column of numbers of one shape."""
-    with closing(Feed({**files.request(), "Order": "sequential", "BatchSize": 4096}, files.folder)) as feed:
+    with closing(Feed({**files.request(), "Order": "sequential", "BatchSize": 4096}, files.folder, warned=files.warned)) as feed:
         layout, stream = Layout(feed.table["columns"], numpy.array, False), feed.start(0, 0, 1)
         return numpy.concatenate([layout.batch(*feed.take(stream))[name] for _ in range(feed.table["batches"])])

@@ -13,13 +13,12 @@ import struct
 import subprocess
 import threading
 import time
-import warnings
 import weakref
 from contextlib import suppress
-from typing import Any, Deque, Dict, List, Optional, Tuple
+from typing import Any, Deque, Dict, List, Optional, Set, Tuple
 
 from . import _command
-from ._calls import Calls, Ended, error_of, in_python
+from ._calls import Calls, Ended, error_of, warn_once
 
 _START, _END, _TAKEN, _SOCKET, _STEP = range(5)  # the messages to the process
 _MEMORY, _FAILED, _WARNING = -1, -2, -3  # the messages from it, instead of a stream
@@ -71,7 +70,8 @@ class Stream:
 class Feed:
     """A shardfeed process that reads one table."""
 
-    def __init__(self, options: Dict[str, Any], folder: str = "", timeout: float = 0) -> None:
+    def __init__(self, options: Dict[str, Any], folder: str = "", timeout: float = 0, warned: Optional[Set[str]] = None) -> None:
+        self.warned = set() if warned is None else warned
         self.pid = os.getpid()
         self.forked = False  # whether this is a copy, in a fork
         self.lock = threading.Lock()
@@ -122,7 +122,7 @@ class Feed:
         ours, theirs = socket.socketpair()
         with theirs, suppress(OSError):  # the first call reports that the process has ended
             socket.send_fds(self.socket, [array.array("q", [_SOCKET])], [theirs.fileno()])
-        return Calls(ours)
+        return Calls(ours, self.warned)
 
     def calls(self) -> Calls:
         """Return this process's socket for calls."""
@@ -236,7 +236,7 @@ class Feed:
                 elif kind == _MEMORY:
                     self._map(other, array.array("q", message)[2])
                 elif kind == _WARNING:
-                    warnings.warn(in_python(message[16:].decode()), stacklevel=5)
+                    warn_once(message[16:].decode(), self.warned, 5)
                 elif kind == _FAILED:
                     if other in self.streams:
                         self.streams[other].failure = json.loads(message[16:])

@@ -11,7 +11,7 @@ import numpy
 
 from ._options import integer
 
-_SHORTHAND = ("image_size", "image_crop", "image_flip")
+SHORTHAND = ("image_size", "image_crop", "image_flip")
 _TYPES = ("uint8", "uint16", "float16", "bfloat16", "float32", "int16", "int32", "int64")
 
 
@@ -103,7 +103,7 @@ def config(images: Any) -> dict[str, Any]:
 
 def check_shorthand(options: Mapping[str, Any]) -> None:
     """Refuse two settings for the same columns."""
-    for name in _SHORTHAND:
+    for name in SHORTHAND:
         if options.get(name) and isinstance(options.get("images"), Images):
             raise ValueError(f"images and {name} are both set: write Images({name.removeprefix('image_')}=...), and leave out {name}")
 

@@ -15,7 +15,6 @@ from ._options import integer
 from ._position import Position
 from ._ranks import Ranks, warn_if_launched
 from ._reader import Reader
-from ._reading import OPTIONS
 from ._source import Source
 from ._stats import Stats, Times
 from ._steps import Step
@@ -104,6 +103,7 @@ class Loader:
 
     batch_sampler: Any = None  # Lightning reads it
 
+    @_arguments.noting_keywords
     def __init__(
         self,
         data: Any,
@@ -147,7 +147,7 @@ class Loader:
         images: Union[Images, Mapping[str, Images], None] = None,
         **options: Any,
     ) -> None:
-        options = _arguments.reading(locals(), _DEFAULTS, options)
+        options = _arguments.reading(locals(), options)
         if not sys.platform.startswith("linux"):
             raise NotImplementedError("Loader needs Linux")
         if as_ not in ("torch", "numpy", "jax"):
@@ -346,6 +346,3 @@ class Loader:
         """Return the options and the position. The copy starts its processes when it is used."""
         copies = {"_reader": copy(self._reader), "_runner": copy(self._runner), "_position": self._position.copy(self._reader)}
         return {**vars(self), **copies, "_times": Times()}
-
-
-_DEFAULTS = {name: default for name, default in Loader.__init__.__kwdefaults__.items() if name in OPTIONS}

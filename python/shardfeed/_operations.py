@@ -22,6 +22,8 @@ class Operation(Files):
         self._name, self._of, self._arguments = name, list(of), arguments
         self.path, self.folder, self.options = of[0].path, of[0].folder, _common(of)
         self.groups = name if name in ("pack", "bucket") else of[0].groups
+        self.warned = of[0].warned
+        self.warned.update(*(part.warned for part in of[1:]))
 
     def changed(self, **options: Any) -> Files:
         """Return the same data with other options for all its files."""

@@ -151,7 +151,7 @@ class Reader:
     def _open(self) -> Feed:
         self.request = {**self.request, "Rank": self.place.rank, "World": self.place.world_size, "LocalRanks": local_ranks()}
         files = self.source.files
-        feed = Feed({**self.source.request(), **self.request}, files.folder if files else "", self._timeout)
+        feed = Feed({**self.source.request(), **self.request}, files.folder if files else "", self._timeout, files.warned if files else None)
         if files:
             files.remember(iter(feed.table.pop("snapshots")))
         self.feed, self.table, self._ahead = feed, feed.table, None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -10,6 +11,7 @@ from typing import Any
 import numpy
 
 from . import _images
+from ._images import Images
 from ._options import by_column, height_and_width, integer, number, path_of
 
 
@@ -95,6 +97,40 @@ def config_of(options: Mapping[str, Any]) -> dict[str, Any]:
     return config
 
 
+# The defaults that aren't None.
+_DEFAULTS = {"image_crop": "center", "image_flip": False, "skip_bad": 0, "documents": False}
+
+
+def without_defaults(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options that differ from their defaults."""
+    return {name: value for name, value in options.items() if value is not None and (name not in _DEFAULTS or value != _DEFAULTS[name])}
+
+
+def _overridden(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return options with those that were given later. The option images and its shorthand also override each other."""
+    replaced = {*given, *_images.SHORTHAND} if isinstance(given.get("images"), Images) else set(given)
+    merged = {name: value for name, value in options.items() if name not in replaced}
+    merged.update(without_defaults(given))
+    images = merged.get("images")
+    fields = {name.removeprefix("image_"): given[name] for name in _images.SHORTHAND if given.get(name) is not None}
+    if "images" in given or not fields:
+        return merged
+    if isinstance(images, Images):
+        merged = {name: value for name, value in merged.items() if name not in _images.SHORTHAND}
+        merged["images"] = _replaced(images, fields)
+    elif images is not None:  # the shorthand is for the other columns, but it ends the augmentation of all
+        off = {name: value for name, value in fields.items() if name != "size" and value == _DEFAULTS["image_" + name]}
+        merged["images"] = {column: _replaced(each, off) for column, each in images.items()}
+    return merged
+
+
+def _replaced(images: Images, fields: Mapping[str, Any]) -> Images:
+    """Return Images with other fields, and without those that only served the old crop."""
+    if fields.get("crop", images.crop) != images.crop:
+        fields = {**fields, "scale": None, "ratio": None, "resize": None}
+    return dataclasses.replace(images, **fields)
+
+
 class Files:
     """Files, and the options that say how to read them."""
 
@@ -112,14 +148,16 @@ class Files:
             if columns:
                 self.options["columns"] = columns
         self.path = path_of(data)
+        self.warned: set[str] = set()  # each Go process for these files repeats the warnings
         self.folder = folder  # of a relative path, also for a process that starts later
         with suppress(FileNotFoundError):
             self.folder = folder or os.getcwd()
 
     def changed(self, **options: Any) -> Files:
         """Return the same files with other options."""
-        other = Files(self.path, {**self.options, **options}, self.folder)
+        other = Files(self.path, _overridden(self.options, options), self.folder)
         other._snapshot = self._snapshot
+        other.warned = self.warned
         return other
 
     def remember(self, snapshots: Iterator[str]) -> None:

@@ -13,19 +13,20 @@ from . import _collate, _images
 from ._dataset import Dataset, is_plain
 from ._operations import describe
 from ._options import one_split
-from ._reading import Files, config_of
+from ._reading import Files, config_of, without_defaults
 
 
 class Source:
     """The data and the user's code. Either files or data is set."""
 
     def __init__(
-        self, data: Any, options: dict[str, Any], transform: Any, collate_rows: Any, collate_fn: Any, batched: bool, tensors: bool, order: str
+        self, data: Any, given: dict[str, Any], transform: Any, collate_rows: Any, collate_fn: Any, batched: bool, tensors: bool, order: str
     ) -> None:
         for function in [*(transform.values() if isinstance(transform, Mapping) else [transform]), collate_rows, collate_fn]:
             if function is not None and not callable(function):
                 raise TypeError(f"{function!r} isn't a function: transform takes one, or a dict of them by column, and a collator is one")
-        config_of(options)
+        options = without_defaults(given)
+        config_of({**dict.fromkeys(given), **options})
         self.dataset: Any = None if isinstance(data, (str, bytes, os.PathLike)) else data
         self.files: Files | None = None
         self.data: Any = None
@@ -39,7 +40,7 @@ class Source:
             raise ValueError("batch_size is None: for single rows of files, loop over shardfeed.Dataset(path), or write batch_size=1")
         else:
             # Saved positions of the order "interleaved" depend on the shards of the copy.
-            self.files = data._files.changed(**options) if is_plain(data) else describe(data, options, order in ("interleaved", "lanes"))
+            self.files = data._files.changed(**given) if is_plain(data) else describe(data, options, order in ("interleaved", "lanes"))
         if self.collator is not None and options.get("pad"):
             raise ValueError("pad has no effect, since the collator makes the batch: pad there, or leave out the collator")
         options = self.files.options if self.files else options

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from time import perf_counter
 from typing import Any
 
-from ._calls import Calls, in_python
+from ._calls import Calls
 
 
 class Stats(dict[str, Any]):
@@ -41,6 +41,4 @@ class Times:
     def stats(self, calls: Calls) -> Stats:
         """Add the times of the Go process, which also finds the bottleneck."""
         seconds = {"Wait": self.wait, "Work": self.work, "Transform": self.user, "Decode": self.decode}
-        stats = Stats(calls.call({"Stats": {"Steps": self.batches, **{name: int(1e9 * s) for name, s in seconds.items()}}}))
-        stats["advice"] = in_python(stats["advice"])
-        return stats
+        return Stats(calls.call({"Stats": {"Steps": self.batches, **{name: int(1e9 * s) for name, s in seconds.items()}}}))

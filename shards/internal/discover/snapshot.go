@@ -13,12 +13,13 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/internal/unreadable"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // ErrChanged is wrapped by the error for files that differ from Options.Snapshot.
-var ErrChanged = errors.New("restore the files, or make the Dataset again, and every split or selection of it")
+var ErrChanged = unreadable.Mark(errors.New("restore the files, or make the Dataset again, and every split or selection of it"))
 
 // snapshot records the files of a path, so that a later search finds the same. It has hashes in
 // place of names, since a data set may have millions of files.

@@ -58,7 +58,7 @@ func (s *Set) classesOf(files []source.File) (of, names []string) {
 
 // Parts is f.Open, with the class numbers of Options.Classes.
 func (f *Format) Parts(ctx context.Context, set *Set) ([]Part, error) {
-	parts, err := f.Open(source.Peeking(ctx), set)
+	parts, err := markUnreadable(f.Open(source.Peeking(ctx), set))
 	if slices.IsSorted(set.Classes) {
 		return parts, err
 	}

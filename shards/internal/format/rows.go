@@ -183,8 +183,17 @@ func (r *Rows) ErrAt(line int, err error) error {
 	if e, ok := errors.AsType[*RowError](err); ok {
 		err = e.Err
 	}
-	return r.Err(fmt.Errorf("line %d: %w", line, err))
+	return r.Err(&lineError{line, err})
 }
+
+// lineError is an error in a line of text.
+type lineError struct {
+	line int
+	err  error
+}
+
+func (e *lineError) Error() string { return fmt.Sprintf("line %d: %v", e.line, e.err) }
+func (e *lineError) Unwrap() error { return e.err }
 
 // column returns the column with the name. It adds a new one if there is none.
 func (r *Rows) column(name string) *building {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/mmap"
+	"github.com/shardfeed/shardfeed/internal/unreadable"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -93,6 +94,9 @@ func Open(name string, space *mmap.Space) (*File, error) {
 	s := &File{Name: name, Data: m.Bytes(), file: m}
 	mmap.ReadAhead(s.Data, false)
 	if err := Guard(s.parse); err != nil {
+		if !errors.Is(err, ErrUnsupported) {
+			err = unreadable.Mark(err)
+		}
 		return nil, errors.Join(s.Err(err), s.Close())
 	}
 	return s, nil

@@ -15,6 +15,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/unreadable"
 )
 
 const (
@@ -144,7 +146,8 @@ type advanced struct{ error }
 //
 // If the server of the URL name is down, try goes on until patience ends. With fewTries, it needs a
 // sign that the address is right. Waits that the server asks for are counted separately.
-func try(ctx context.Context, name string, n int, do func(ctx context.Context) error) error {
+func try(ctx context.Context, name string, n int, do func(ctx context.Context) error) (err error) {
+	defer func() { err = unreadable.Mark(err) }()
 	h, fallback := settingsOf(ctx).host(name), ctx.Value(fallbackKey{}) != nil
 	start, wait, failed, told := time.Now(), minWait, 0, 0
 	for {

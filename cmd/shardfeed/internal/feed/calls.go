@@ -29,9 +29,9 @@ func newCaller(rights []byte) (c caller, err error) {
 }
 
 // answer sends the result of a call, or its error.
-func (c caller) answer(result []byte, err error) {
+func (s *server) answer(c caller, result []byte, err error) {
 	if err != nil {
-		text, _ := json.Marshal(failure(err))
+		text, _ := json.Marshal(s.request.failure(err))
 		c.send(failureAnswer, text)
 	} else {
 		c.send(resultAnswer, result)
@@ -56,7 +56,7 @@ func (s *server) answerCalls(ctx context.Context, c caller) {
 		}
 		result, err := s.call(ctx, text)
 		s.warnings.flush(c.warn)
-		c.answer(result, err)
+		s.answer(c, result, err)
 	}
 }
 
@@ -103,7 +103,7 @@ func (s *server) stats(python pipeline.Stats) ([]byte, error) {
 	all.Decode += python.Decode
 	stage, advice := all.Bottleneck()
 	return json.Marshal(map[string]any{
-		"batches": all.Steps, "wait_share": all.WaitShare(), "bottleneck": stage, "advice": advice,
+		"batches": all.Steps, "wait_share": all.WaitShare(), "bottleneck": stage, "advice": s.request.inPython(advice),
 		"download": all.Download.Seconds(), "decode": all.Decode.Seconds(), "gather": all.Gather.Seconds(), "user_code": all.Transform.Seconds(),
 	})
 }

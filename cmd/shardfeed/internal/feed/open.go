@@ -3,7 +3,6 @@ package feed
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -11,7 +10,6 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
-	"syscall"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
@@ -24,7 +22,7 @@ import (
 func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 	r := &s.request
 	if err := c.calls.Decode(r); err != nil {
-		c.answer(nil, optionError{err})
+		s.answer(c, nil, optionError{err})
 		return false
 	}
 	if r.Parent != 0 {
@@ -35,19 +33,18 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 	}
 	shown := show(&r.Options)
 	s.warnings.sendTo(c.warn)
-	r.Warn = s.warnings.add
+	r.Warn = func(message string) { s.warnings.add(r.inPython(message)) }
 	err := s.open(ctx)
 	if s.warnings.sendTo(nil); s.table.Columns != nil { // Python reads them with the batches
 		s.warnings.sendTo(func(text string) { _ = s.write(append(encode(nil, warningMessage, 0), short(text)...)) })
 	}
 	shown()
-	if err == nil {
-		c.answer(json.Marshal(s.table))
-	} else if _, ok := errors.AsType[syscall.Errno](err); ok {
-		c.answer(nil, err)
-	} else {
-		c.answer(nil, optionError{err}) // such as a column that isn't there
+	if err != nil {
+		s.answer(c, nil, r.openingError(err))
+		return false
 	}
+	table, err := json.Marshal(s.table)
+	s.answer(c, table, err)
 	return err == nil
 }
 

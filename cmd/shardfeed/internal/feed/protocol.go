@@ -29,12 +29,8 @@ package feed
 
 import (
 	"encoding/binary"
-	"errors"
-	"io/fs"
-	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -120,22 +116,6 @@ type Failure struct {
 	// and "data" if the data can't be read.
 	Kind string `json:"kind"`
 }
-
-// optionError says that a Request or a Call is wrong, or doesn't fit the data.
-type optionError struct{ error }
-
-func failure(err error) Failure {
-	f := Failure{Error: short(redact.Text(err.Error())), Kind: "data"}
-	if _, ok := errors.AsType[optionError](err); ok {
-		f.Kind = "value"
-	} else if errors.Is(err, fs.ErrNotExist) {
-		f.Kind = "missing"
-	}
-	return f
-}
-
-// short truncates a text. With escapes, a message may have 16 KiB.
-func short(text string) string { return strings.ToValidUTF8(text[:min(len(text), 2<<10)], "") }
 
 func encode(to []byte, values ...int64) []byte {
 	for _, v := range values {

@@ -128,7 +128,7 @@ func (s *server) fail(st *stream, err error) {
 	if _, bad := errors.AsType[*batch.SampleError](err); bad {
 		err = fmt.Errorf("%w (Options.SkipBad allows some bad rows)", err)
 	}
-	text, _ := json.Marshal(failure(err))
+	text, _ := json.Marshal(s.request.failure(err))
 	_ = s.write(append(encode(nil, failureMessage, st.id), text...)) // Python has gone if it fails
 }
 

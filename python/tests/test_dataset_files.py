@@ -1,0 +1,128 @@
+"""A Dataset means the files that it saw."""
+
+import functools
+import http.server
+import os
+import pickle
+import subprocess
+import threading
+import warnings
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from PIL import Image
+
+from shardfeed import Dataset, Loader, concat, mix
+
+
+def put(path, first, end):
+    """Write the ids from first to end-1, in the format of the file's extension."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    table = pa.table({"id": range(first, end)})
+    if path.suffix == ".parquet":
+        pq.write_table(table, path)
+    elif path.suffix == ".arrow":
+        with pa.ipc.new_file(path, table.schema) as writer:
+            writer.write_table(table)
+    else:
+        path.write_text("id\n" + "".join(f"{i}\n" for i in range(first, end)))
+    return path
+
+
+def ids(data, **options):
+    return [i for batch in Loader(data, 64, shuffle=False, as_="numpy", **options) for i in batch["id"].tolist()]
+
+
+@pytest.mark.parametrize("extension", ["parquet", "arrow", "csv"])
+@pytest.mark.parametrize("pattern", ["", "*/part.*"])
+def test_a_new_file_is_left_out(tmp_path, extension, pattern):
+    put(tmp_path / f"a/part.{extension}", 0, 50)
+    put(tmp_path / f"c/part.{extension}", 50, 100)
+    data = Dataset(tmp_path / pattern)
+    train, test = data.split(0.9)
+    even = data.select(data.column("id") % 2 == 0)
+    joined = concat([tmp_path / pattern, tmp_path / f"a/part.{extension}"])
+    loader = Loader(tmp_path / pattern, 200, as_="numpy")
+    trained = ids(train)
+
+    put(tmp_path / f"b/part.{extension}", 100, 110)
+    with pytest.warns(UserWarning, match=f"added after the Dataset.*b/part.{extension}"):
+        assert sorted(trained + ids(test)) == list(range(100))
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")
+        assert ids(even) == ids(even, transform=dict, num_workers=0) == even.column("id").tolist() == list(range(0, 100, 2))
+        assert ids(joined) == [*range(100), *range(50)]
+        assert pickle.loads(pickle.dumps(data))[50] == loader.dataset[50] == {"id": 50}
+        assert len(next(iter(pickle.loads(pickle.dumps(loader))))["id"]) == 100
+        assert len(mix([data, data], [1, 1])) == 200
+    assert len(Dataset(tmp_path / pattern)) == 110
+
+
+@pytest.mark.filterwarnings("ignore:.*added after")
+def test_a_new_class_or_split_changes_nothing(tmp_path):
+    def photo(name):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        Image.new("RGB", (2, 2)).save(tmp_path / name)
+
+    photo("cat/0.png")
+    photo("dog/0.png")
+    data = Dataset(tmp_path)
+    photo("ant/0.png")
+    photo("test/0.png")
+    loader = Loader(data, 4, shuffle=False, as_="numpy")
+    assert next(iter(loader))["label"].tolist() == [0, 1] and data.classes == ["cat", "dog"]
+
+
+@pytest.mark.filterwarnings("error")
+def test_other_files_may_change(tmp_path, monkeypatch):
+    put(tmp_path / "data/train.parquet", 0, 5)
+    put(tmp_path / "data/test.parquet", 5, 8)
+    (tmp_path / "data/README.md").write_text("one")
+    monkeypatch.chdir(tmp_path)
+    data = Dataset("./data", split="train")
+    (tmp_path / "data/README.md").write_text("another")
+    (tmp_path / "data/run.log").write_text("a log")
+    put(tmp_path / "data/test.parquet", 5, 9)
+    monkeypatch.chdir(tmp_path / "data")
+    assert ids(concat([Dataset("test.parquet"), data])) == [5, 6, 7, 8, 0, 1, 2, 3, 4]
+    assert ids(data, split="test") == [5, 6, 7, 8]
+
+
+def test_a_changed_or_removed_file_is_an_error(tmp_path):
+    put(tmp_path / "a.csv", 10, 50)
+    file = put(tmp_path / "b.csv", 50, 70)
+    _, test = Dataset(tmp_path).split(0.5)
+    os.utime(put(file, 70, 90), (1, 1))  # of the same size
+    with pytest.raises(OSError, match="b.csv has changed.*make the Dataset again"):
+        Loader(test)
+    file.unlink()
+    with pytest.raises(OSError, match="lacks files"):
+        test[0]
+
+
+def test_another_index_is_an_error(tmp_path, command):
+    def index():
+        subprocess.run([command, "index", tmp_path / "data", "--out", tmp_path / "data.index"], check=True)
+
+    put(tmp_path / "data/b.csv", 0, 20)
+    index()
+    _, test = Dataset(tmp_path / "data.index").split(0.5)
+    before = ids(test)
+    put(tmp_path / "data/a.csv", 20, 30)
+    assert ids(test) == before
+    index()
+    with pytest.raises(OSError, match="data.index has changed"):
+        ids(test)
+
+
+def test_a_replaced_remote_file_is_an_error(tmp_path):
+    file = put(tmp_path / "a.csv", 10, 50)
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(http.server.SimpleHTTPRequestHandler, directory=tmp_path)) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        data = Dataset(f"http://127.0.0.1:{server.server_port}/a.csv").select([0])
+        assert ids(data) == [10]
+        os.utime(put(file, 50, 90), (1, 1))
+        with pytest.raises(OSError, match="a.csv has changed"):
+            ids(data)
+        server.shutdown()
