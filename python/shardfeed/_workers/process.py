@@ -16,6 +16,7 @@ from .._calls import Calls
 from .._steps import Step
 from .channel import Channel
 from .errors import Failure
+from .generators import Generators
 from .recipe import NO_ROW, Maker, Recipe
 from .seeds import sample_seed, seeder
 from .shared import Outbox
@@ -49,13 +50,15 @@ def main(
         current[0] = NO_ROW
         send(outbox.lend(shared))
         stacker, failure = Stacker(outbox.allocate), None
+        generators = Generators(recipe.source)
         try:
             _prepare(recipe, number, count, epoch, stacker)
             if init is not None:
                 init(number)
+                generators.forget_changed()
         except Exception as error:
             failure = Failure(error, f"the worker_init_fn of worker {number}")
-        maker = Maker(recipe, calls, stacker, current)
+        maker = Maker(recipe, calls, stacker, current, generators)
         tasks: deque[tuple[int, Step]] = deque()
         while True:
             for ticket, step, returned in channel.receive(wait=not tasks):

@@ -14,6 +14,7 @@ from .._calls import Calls
 from .._source import Source
 from .._steps import Step
 from .errors import Failure
+from .generators import Generators
 from .seeds import seeder
 from .snapshot import snapshot
 from .stack import Stacker
@@ -42,12 +43,14 @@ class Result(NamedTuple):
     samples: list[Any] | None  # that the batch has, if some were skipped
     user_seconds: float
     decode_seconds: float
+    unseeded: str  # see Generators
 
 
 class Maker:
     """Follows a recipe in this process. current[0] is the row that it works on, or NO_ROW. current[1] tells it to exit."""
 
-    def __init__(self, recipe: Recipe, calls: Calls | None, stacker: Stacker, current: Any) -> None:
+    def __init__(self, recipe: Recipe, calls: Calls | None, stacker: Stacker, current: Any, generators: Generators) -> None:
+        self._generators = generators
         self._recipe, self._calls, self._stacker, self._current = recipe, calls, stacker, current
         self._source = recipe.source
         self._in_batches = _reads_batches(self._source.data) and not recipe.drops  # write seeds by row
@@ -58,6 +61,7 @@ class Maker:
         """Return the batch of a step, or raise a Failure."""
         recipe, began, rows = self._recipe, perf_counter(), list(step.samples)
         self._skipped, self._waited, self._decoded = {}, 0.0, 0.0
+        self._generators.begin_batch()
         try:
             samples = self._samples(step, rows)
             self._current[0] = NO_ROW
@@ -70,8 +74,9 @@ class Maker:
         finally:
             self._current[0] = NO_ROW
             self._stacker.staged.clear()
+        self._generators.look()
         user = perf_counter() - began - self._waited - self._decoded
-        return Result(batch, self._skipped, rows if self._skipped else None, user, self._decoded)
+        return Result(batch, self._skipped, rows if self._skipped else None, user, self._decoded, self._generators.unseeded)
 
     def _samples(self, step: Step, rows: list[Any]) -> Any:
         """Return the transformed samples. Replacements take the place of bad rows in rows."""
@@ -95,6 +100,8 @@ class Maker:
                     sample = snapshot(sample)
             except Exception as error:
                 rows[k], sample = self._replace(step, row, error, lambda: seed(position))  # noqa: B023
+            if k == 0:  # a whole batch may draw too many numbers to follow
+                self._generators.look()
             if staging:
                 sample = stacker.stage(sample, k, len(rows))
                 staging = bool(stacker.staged)

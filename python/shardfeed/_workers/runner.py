@@ -17,6 +17,7 @@ from .._reader import Reader
 from .._source import Source
 from .._stats import Times
 from .._steps import Step
+from . import epochs, generators
 from .errors import Failure
 from .pool import Pool
 from .recipe import NO_ROW, Maker, Recipe, Result, too_many
@@ -36,9 +37,11 @@ class Runner:
         self._method, self._init, self._persistent = method, init, persistent
         self._running: tuple[Pool, Feed, Source] | None = None  # the workers, and what they were started for
         self._skipped: set[int] = set()
+        self._epochs: epochs.Epochs | None = None  # as the workers have copied them
+        self._warned: set[str] = set()
 
     def __getstate__(self) -> dict[str, Any]:
-        return {**vars(self), "_running": None, "_skipped": set()}
+        return {**vars(self), "_running": None, "_epochs": None, "_skipped": set()}
 
     def batches(self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times) -> Generator[tuple[Step, Any], None, None]:
         """Yield the batch of each step."""
@@ -51,6 +54,8 @@ class Runner:
                 for step, result in results:
                     times.user += result.user_seconds
                     times.decode += result.decode_seconds
+                    if result.unseeded:
+                        self._warn_once(generators.WARNING, result.unseeded)
                     if result.skipped:
                         self._count(result.skipped, source.skip_bad)
                         step = step._replace(samples=result.samples)
@@ -66,10 +71,13 @@ class Runner:
     def _in_workers(self, recipe: Recipe, feed: Feed, epoch: int, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:
         pool = self._running[0] if self._running and self._running[1:] == (feed, recipe.source) else None
         keep = False
+        if pool is not None and pool.workers and self._epochs is not None and (changed := self._epochs.changed()):
+            self._warn_once(epochs.WARNING, changed)
         try:
             if pool is None or not pool.workers:
                 pool, count = Pool(self._timeout), feed.table["workers"]
                 self._running = (pool, feed, recipe.source) if self._persistent else None
+                self._epochs = epochs.Epochs(recipe.source) if self._persistent else None
                 method = self._method or multiprocessing.get_start_method(allow_none=True) or multiprocessing.get_all_start_methods()[0]
                 try:
                     for number in range(count):
@@ -91,6 +99,11 @@ class Runner:
             if pool is not None and not keep:
                 pool.close()
 
+    def _warn_once(self, warning: str, subject: str) -> None:
+        if warning not in self._warned:
+            self._warned.add(warning)
+            warnings.warn(warning % subject, stacklevel=4)
+
     def _count(self, skipped: dict[int, Failure], limit: int) -> None:
         """Report each bad row once, and fail if all workers together have found too many."""
         for row, failure in skipped.items():
@@ -102,7 +115,8 @@ class Runner:
 
 
 def _here(recipe: Recipe, feed: Feed, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:
-    maker = Maker(recipe, feed.calls() if recipe.source.files else None, Stacker(lambda size: numpy.empty(size, "uint8")), [NO_ROW, 0])
+    stacker = Stacker(lambda size: numpy.empty(size, "uint8"))
+    maker = Maker(recipe, feed.calls() if recipe.source.files else None, stacker, [NO_ROW, 0], generators.Generators(recipe.source))
     for step in steps:
         with like_a_worker():
             result = maker.make(step)

@@ -1,0 +1,54 @@
+"""Notice if set_epoch has changed the user's Dataset, while persistent workers have an older copy."""
+
+from __future__ import annotations
+
+import inspect
+from typing import Any
+
+import numpy
+
+from .._source import Source
+from .reach import reachable
+
+WARNING = (
+    "%s.set_epoch has no effect on the workers, which keep their copy from an earlier pass: "
+    "give the Loader persistent_workers=False, so that each pass starts new ones"
+)
+
+
+class Epochs:
+    """Remembers the attributes of the objects that have a method set_epoch."""
+
+    def __init__(self, source: Source) -> None:
+        self._copied = [(each, _attributes(each)) for each in reachable(source) if _has_set_epoch(each)]
+
+    def changed(self) -> str:
+        """Return the type of an object that has other attributes now, or ""."""
+        for each, before in self._copied:
+            for name, value in _attributes(each).items():
+                # An attribute that was None or missing is probably made at its first use, such as an open file.
+                if value != before.get(name) and (before.get(name) is not None or "epoch" in name.lower()):
+                    return type(each).__name__
+        return ""
+
+
+def _has_set_epoch(value: Any) -> bool:
+    kind = type(value)
+    return not str(kind.__module__).startswith("shardfeed.") and inspect.getattr_static(kind, "set_epoch", None) is not None
+
+
+def _attributes(value: Any) -> dict[str, Any]:
+    return {name: _summary(each) for name, each in getattr(value, "__dict__", {}).items()}
+
+
+def _summary(value: Any) -> Any:
+    """Return something that changes with a value, unless that is in shared memory, which workers see."""
+    if value is None:
+        return None
+    if isinstance(value, (int, float, numpy.number)):
+        return repr(value)
+    if isinstance(value, list):
+        return [id(item) for item in value[:64]]
+    if isinstance(value, numpy.ndarray) and value.base is None:
+        return value.flat[:64].tobytes()
+    return id(value)

@@ -1,0 +1,69 @@
+"""Find the objects that the user's code can use, without running it."""
+
+from __future__ import annotations
+
+import gc
+import itertools
+import sys
+import sysconfig
+from collections import deque
+from collections.abc import Iterable, Iterator
+from types import CodeType, FunctionType, ModuleType
+from typing import Any
+
+from .._source import Source
+
+_MOST_OBJECTS = 5000
+_MOST_ITEMS = 64  # of a container: a long one has data
+_PLAIN = (str, bytes, int, float, bool, type(None), ModuleType)
+_LIBRARIES = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
+
+
+def reachable(source: Source) -> Iterator[Any]:
+    """Yield the Dataset, transform and collator, and what they refer to, the nearest first."""
+    waiting = deque([source.data, source.transform, source.collator])
+    seen: dict[int, Any] = {}  # it keeps the objects, so that their ids stay theirs
+    while waiting and len(seen) < _MOST_OBJECTS:
+        value = waiting.popleft()
+        if type(value) not in _PLAIN and id(value) not in seen:
+            seen[id(value)] = value
+            yield value
+            waiting.extend(_referents(value))
+
+
+def _referents(value: Any) -> Iterable[Any]:
+    kind = type(value)  # isinstance would ask the object for its __class__
+    if kind is FunctionType:
+        return [value.__closure__, value.__defaults__, value.__kwdefaults__, *_globals_of(value)]
+    if issubclass(kind, type):
+        return [member for base in value.__mro__ if _is_of_user(base.__module__) for member in vars(base).values()]
+    if kind is dict:
+        return itertools.islice(value.values(), 4 * _MOST_ITEMS)  # it may be an object's attributes
+    if kind in (list, tuple, set, frozenset, deque):
+        return itertools.islice(value, _MOST_ITEMS)
+    if issubclass(kind, ModuleType) or str(kind.__module__).startswith("shardfeed."):
+        return ()
+    return gc.get_referents(value)[: 4 * _MOST_ITEMS]
+
+
+def _is_of_user(module: Any) -> bool:
+    """Report whether the module with a name is part of the program. Following the code of libraries would never end."""
+    file = getattr(sys.modules.get(module), "__file__", None)
+    return module not in sys.builtin_module_names and not str(file).startswith(_LIBRARIES)
+
+
+def _globals_of(function: FunctionType) -> list[Any]:
+    """Return the globals that a function of the user's names, also those of the modules that it names."""
+    if not _is_of_user(function.__globals__.get("__name__")):
+        return []
+    names = list(_names(function.__code__))
+    values = [function.__globals__.get(name) for name in names]
+    modules = [vars(value) for value in values if type(value) is ModuleType]
+    return values + [module.get(name) for module in modules for name in names]
+
+
+def _names(code: CodeType) -> Iterator[str]:
+    yield from code.co_names
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _names(constant)
