@@ -54,7 +54,7 @@ class GoBuildHook(BuildHookInterface):
                 text += f"\n=== libjpeg-turbo, which is based in part on the work of the Independent JPEG Group\n\n{license}\n"
                 glibc = max(glibc, *(int(v) for v in re.findall(rb"\0GLIBC_2\.(\d+)", library.read_bytes())))
             except OSError as error:
-                self.app.display_warning(f"The wheel has no libjpeg-turbo, so JPEG files are decoded slowly where it isn't installed: {error}")
+                self.app.display_warning(f"The wheel has no libjpeg-turbo, so some JPEG files, such as progressive ones, are decoded slowly where it isn't installed: {error}")
         (folder / "LICENSES").write_text(text, encoding="utf-8")
 
         build_data["tag"] = f"py3-none-{PLATFORMS[system].format(glibc)}_{MACHINES[system, machine]}"

@@ -108,6 +108,7 @@ func (o Options) describe() string {
 	o.CacheSize = 0
 	o.CopyFiles = false
 	o.Checksums = false
+	o.Snapshot = nil
 	var set []string
 	for field, value := range reflect.ValueOf(o).Fields() {
 		switch value.Kind() {

@@ -37,7 +37,8 @@ def reading(arguments: Mapping[str, Any], more: dict[str, Any]) -> dict[str, Any
     for name, advice in _INSTEAD.items():
         if more.pop(name, None):
             raise TypeError(f"Loader has no {name}: {advice}")
-    return {**{name: value for name, value in arguments.items() if name in OPTIONS and name in keywords}, **more}
+    given = {name: value for name, value in arguments.items() if name in OPTIONS and name in keywords}
+    return {**{name: value for name, value in given.items() if value is not None}, **more}  # programs pass on None for "not set"
 
 
 def own_sampler(sampler: Any, batch_sampler: Any, batch_size: int | None, drop_last: bool) -> OwnSampler | None:

@@ -34,8 +34,10 @@ def test_center_crops(photos, own):
     assert not np.array_equal(pixels(data, image_flip=False), center)
 
 
-def test_none_is_the_default(photos):
-    assert pixels(Dataset(photos, image_size=8), image_size=None).shape == (16, 20, 30, 3)
+def test_sizes(photos):
+    data = Dataset(photos, image_size=8)
+    assert pixels(data, image_size=None).shape == (16, 8, 8, 3)
+    assert pixels(Dataset(data, image_size=None)).shape == (16, 20, 30, 3)
     assert pixels(Dataset(photos, images=AUGMENT), image_size=4).shape == (16, 4, 4, 3)
 
 
@@ -48,7 +50,7 @@ def test_skip_bad_and_documents(tmp_path):
     np.array([1, 9, 2, 9, 3, 9, 4, 9], "<u2").tofile(tmp_path / "train.bin")
     data = Dataset(tmp_path / "train.bin", tokens=4, documents=True, end_of_text=9)
     assert len(data) == 4
-    assert len(Loader(data, documents=False, end_of_text=None, as_="numpy")) == 2
+    assert len(Loader(data, documents=False, as_="numpy")) == 2
 
 
 def test_defaults_suit_any_data(photos):
