@@ -108,7 +108,11 @@ def without_defaults(options: Mapping[str, Any]) -> dict[str, Any]:
 
 def _overridden(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
     """Return options with those that were given later. The option images and its shorthand also override each other."""
-    replaced = {*given, *_images.SHORTHAND} if isinstance(given.get("images"), Images) else set(given)
+    replaced = set(given)
+    if isinstance(given.get("images"), Images):
+        replaced.update(_images.SHORTHAND)
+    if not given.get("documents", True):
+        replaced.update(["end_of_text", "marker"])
     merged = {name: value for name, value in options.items() if name not in replaced}
     merged.update(without_defaults(given))
     images = merged.get("images")

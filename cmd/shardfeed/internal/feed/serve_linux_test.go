@@ -282,7 +282,7 @@ func TestServeBadImages(t *testing.T) {
 			o["SkipBad"], o["Workers"] = limit, 1 // so that the first bad ones are found first
 			c := connect(t, o)
 			c.send(0, 1, 0, 0, 1)
-			if m := string(c.receive()); !strings.Contains(m, text) || !strings.Contains(m, "(Options.SkipBad allows") {
+			if m := string(c.receive()); !strings.Contains(m, text) || !strings.Contains(m, "(skip_bad allows") {
 				t.Errorf("%d bad images allowed: %q, want %q", limit, m, text)
 			}
 			c.hangUp()
@@ -299,8 +299,8 @@ func TestServeFailures(t *testing.T) {
 	}{
 		{fields{"Path": data + "x"}, "missing", "datax"},
 		{fields{"Columns": []string{"word"}}, "value", `no column "word"`},
-		{fields{"BatchSize": math.MaxInt}, "value", "BatchSize"},
-		{fields{"Workers": 1 << 20}, "value", "Workers is 1048576"},
+		{fields{"BatchSize": math.MaxInt}, "value", "batch_size"},
+		{fields{"Workers": 1 << 20}, "value", "num_workers is 1048576"},
 		{fields{"Workers": 64, "PrefetchFactor": math.MaxInt}, "value", "at most 4096 batches ahead"},
 		{fields{"Order": "any"}, "value", `order "any"`},
 		{fields{"Tail": "any"}, "value", "any"},
