@@ -43,13 +43,14 @@ type dataset struct {
 	about  about
 	wanted format.Wanted // the columns that its shards have
 
-	root    string // of the cache
-	family  string // a hash of the options and of the directory of the files
-	listing string // a hash of the files
-	opened  opened
-	retyper func() retyper
-	view    index.View // if there is an index, like salt
-	salt    string     // of the keys of its parts
+	root     string // of the cache
+	identity string // a hash of the options and of the directory of the files
+	family   string // the same, for this version of the cache
+	listing  string // a hash of the files
+	opened   opened
+	retyper  func() retyper
+	view     index.View // if there is an index, like salt
+	salt     string     // of the keys of its parts
 
 	progress func(Progress)
 	warn     func(messages []string)
@@ -120,12 +121,13 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 	} else if d.folder != nil {
 		local = local[:min(len(local), 8)] // more names could take more room than the rows
 	}
-	options, whole := d.opts.Format, opts.Read.WholeColumns()
-	if options.Wanted = nil; opts.Read.Whole && in.format.Flat(in.files) && (in.index == nil || in.index.Whole == nil) {
+	whole := opts.Read.WholeColumns()
+	if opts.Read.Whole && in.format.Flat(in.files) && (in.index == nil || in.index.Whole == nil) {
 		whole = ipcfile.Whole{}
 	}
-	planned, _ := json.Marshal(plan) // it has only text and booleans
-	d.family = keyOf(fmt.Sprintln(cachedir.Version, in.format.Name, options, options.Classes == nil, opts.SkipBad), fmt.Sprintf("%#v %s %q", whole, planned, opts.Retype), where)
+	d.identity = identityOf(in.format.Name, d.opts, whole, plan, where)
+	planned, _ := json.Marshal(plan) // with its notes, which the entry stores
+	d.family = keyOf(fmt.Sprint(cachedir.Version), d.identity, string(planned))
 	d.dir = d.entry(d.wanted)
 	absolute := cachedir.Absolute(in.path)
 	d.claim = func() error { return cachedir.Record(d.dir, absolute, d.listing, local) }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
@@ -27,22 +26,10 @@ func Identity(r mapped.Reader) string {
 	if d == nil {
 		return ""
 	}
-	return d.identity() + d.listing
+	return d.identity + d.listing
 }
 
-// identity hashes the options and the place of the files.
-func (d *dataset) identity() string {
-	where := cachedir.Absolute(d.where())
-	if d.index != nil {
-		where = "index " + cachedir.Absolute(dirOf(d.index.File.Name))
-	}
-	whole := d.opts.Read.WholeColumns()
-	if d.opts.Read.Whole && d.format.Flat(d.files) && (d.index == nil || d.index.Whole == nil) {
-		whole = ipcfile.Whole{}
-	}
-	return identityOf(d.format.Name, d.opts, whole, d.view.Plan, where)
-}
-
+// identityOf hashes the options that decide the rows, and the place of the files.
 func identityOf(name string, opts Options, whole ipcfile.Whole, plan *format.Plan, where string) string {
 	opts.Format.Wanted = nil
 	var values []string
@@ -54,6 +41,11 @@ func identityOf(name string, opts Options, whole ipcfile.Whole, plan *format.Pla
 		}
 	}
 	options := "{" + strings.Join(values, " ") + "}"
+	if plan != nil {
+		rows := *plan
+		rows.Notes = nil
+		plan = &rows
+	}
 	planned, _ := json.Marshal(plan) // it has only text and booleans
 	return keyOf(fmt.Sprintln(identityVersion, name, options, opts.Format.Classes == nil, opts.SkipBad), fmt.Sprintf("%#v %s %q", whole, planned, opts.Retype), where)
 }

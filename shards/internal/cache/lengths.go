@@ -25,12 +25,3 @@ func (t *Lazy) ReadLengths(ctx context.Context, column, first int, lengths []int
 	}
 	return nil
 }
-
-// Key returns the hash of the files and the options that r was decoded from, or "" if r reads
-// files in place.
-func Key(r mapped.Reader) string {
-	if d := datasetOf(r); d != nil {
-		return d.family + d.listing
-	}
-	return ""
-}
