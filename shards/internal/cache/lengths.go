@@ -2,8 +2,6 @@ package cache
 
 import (
 	"context"
-
-	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
 // ReadLengths implements mapped.Reader. It holds one part at a time.
