@@ -43,5 +43,5 @@ func (d *dataset) discard(ctx context.Context, dir string, refusal error) error 
 
 // unrepaired returns the error for damage that is followed by a failure to decode the rows again.
 func (d *dataset) unrepaired(damage, err error) error {
-	return fmt.Errorf("%s: the cached file %v, and making it again needs the source and a writable cache: %w", d.path, damage, err)
+	return fmt.Errorf("%s: the cached file %v, and making it again needs the source and a writable cache (SHARDFEED_CACHE): %w", d.path, damage, err)
 }
