@@ -10,43 +10,57 @@ import (
 	"github.com/shardfeed/shardfeed/internal/mutate"
 )
 
-// Reading any bytes fails or finds values within them.
-func FuzzRead(f *testing.F) {
-	f.Add(sample().bytes())
-	f.Add(ragged().bytes())
-	f.Add(packedFile(f))
+// seeds returns valid files and streams.
+func seeds(tb testing.TB) [][]byte {
+	all := [][]byte{sample().bytes(), ragged().bytes(), packedFile(tb)}
 	for _, pattern := range []string{"../../testdata/valid/*", "../../testdata/huggingface/*/*.arrow"} {
 		names, err := filepath.Glob(pattern)
 		if err != nil || len(names) == 0 {
-			f.Fatal(pattern, err)
+			tb.Fatal(pattern, err)
 		}
 		for _, name := range names {
 			content, err := os.ReadFile(name)
 			if err != nil {
-				f.Fatal(err)
+				tb.Fatal(err)
 			}
-			for _, damaged := range mutate.Copies(content, 1, 40) {
-				f.Add(damaged)
-			}
-			f.Add(content)
+			all = append(all, content)
 		}
 	}
-	f.Fuzz(func(t *testing.T, content []byte) {
-		before := bytes.Clone(content)
-		file := &File{Data: content}
-		if Guard(file.parse) == nil {
-			for _, field := range file.fields {
-				if field.err == nil {
-					checkColumn(t, file, field.name, nil)
-					checkColumn(t, file, field.name, make([]byte, 8))
-				}
+	return all
+}
+
+func FuzzRead(f *testing.F) {
+	for _, content := range seeds(f) {
+		f.Add(content)
+	}
+	f.Fuzz(checkFile)
+}
+
+// As seeds, these copies would use up a short run of the fuzzer.
+func TestDamagedCopies(t *testing.T) {
+	for _, content := range seeds(t) {
+		for _, damaged := range mutate.Copies(content, 1, 40) {
+			checkFile(t, damaged)
+		}
+	}
+}
+
+// checkFile checks that reading any bytes fails or finds values within them.
+func checkFile(t *testing.T, content []byte) {
+	before := bytes.Clone(content)
+	file := &File{Data: content}
+	if Guard(file.parse) == nil {
+		for _, field := range file.fields {
+			if field.err == nil {
+				checkColumn(t, file, field.name, nil)
+				checkColumn(t, file, field.name, make([]byte, 8))
 			}
 		}
-		checkMessages(t, bytes.TrimPrefix(content, []byte(magic+"\x00\x00")))
-		if !bytes.Equal(content, before) {
-			t.Error("reading has changed the file")
-		}
-	})
+	}
+	checkMessages(t, bytes.TrimPrefix(content, []byte(magic+"\x00\x00")))
+	if !bytes.Equal(content, before) {
+		t.Error("reading has changed the file")
+	}
 }
 
 // checkColumn reads a column as a table does. fill replaces its nulls, unless it is nil.
