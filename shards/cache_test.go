@@ -115,3 +115,17 @@ func TestJoinKeepsFiles(t *testing.T) {
 		open(t, table, shards.Options{Checksums: true}) // it still has all shards
 	}
 }
+
+// The parts of a conversion compare the categories, and only the first one finds the cache empty.
+func TestCategoriesAreTheSameFromTheCache(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "data.index")
+	opts := shards.Options{Cache: t.TempDir()}
+	if _, err := shards.WriteIndex(writeParts(t, 3), file, shards.IndexOptions{Options: opts}); err != nil {
+		t.Fatal(err)
+	}
+	for _, cache := range []string{"cold", "warm"} {
+		if got := open(t, file, opts).Categories(); got != nil {
+			t.Errorf("with a %s cache, they are %#v", cache, got)
+		}
+	}
+}

@@ -22,9 +22,9 @@ type complete struct {
 	account *cachedir.Account
 }
 
-// Categories returns the names that Options.Retype has found, by column.
+// Categories returns the names that Options.Retype has found, by column, or nil if there are none.
 func Categories(r mapped.Reader) map[string][]string {
-	if d := datasetOf(r); d != nil {
+	if d := datasetOf(r); d != nil && len(d.about.Categories) > 0 {
 		return d.about.Categories
 	}
 	return nil
