@@ -41,7 +41,7 @@ func evictions(t *testing.T, entry string, parts []string) (order []int) {
 	return order
 }
 
-// Entries go by their last use, whatever the age of their parts. Parts of open entries follow, by age.
+// Closed entries are evicted first, by their last use. The parts of open entries follow, by their age.
 func TestOrderOfEviction(t *testing.T) {
 	root := t.TempDir()
 	own := filepath.Join(root, "csv-0123456789abcdef")
