@@ -75,6 +75,7 @@ func (p picture) isJPEG() bool { return bytes.HasPrefix(p.file, []byte("\xff\xd8
 func (p picture) pixels() int { return p.size.X * p.size.Y }
 
 // Frames says how the images of one row share a random crop. The zero Frames shares nothing.
+// Only a program that decodes the files itself needs it.
 type Frames struct {
 	aligner  *aligner
 	pictures []picture
@@ -209,7 +210,7 @@ func appendPictures(all []picture, column string, values []byte, depth int) []pi
 }
 
 // compare warns if an image seems to belong to the photo, and shows another part or isn't flipped
-// with it. It seems so if it has the same aspect ratio, the same random crop, or the name of a target.
+// with it. It seems so if it has the same aspect ratio, or if one has the name of a target.
 func (a *aligner) compare(photo, other picture, sample int) {
 	if photo.pixels() == 0 || other.column == photo.column || a.warnings.said(other.column) {
 		return
@@ -217,7 +218,7 @@ func (a *aligner) compare(photo, other picture, sample int) {
 	size := cmp.Or(other.size, photo.size)
 	alike := sameAspect(photo.size, size)
 	shared := a.crops[other.column] != "" && a.crops[other.column] == a.crops[photo.column]
-	if !alike && !shared && !isTargetImage(other.column) && !isTargetImage(photo.column) {
+	if !alike && !isTargetImage(other.column) && !isTargetImage(photo.column) {
 		return
 	}
 	first, second := a.decoders[photo.column], a.decoders[other.column]
@@ -232,7 +233,7 @@ func (a *aligner) compare(photo, other picture, sample int) {
 		return
 	}
 	a.warnings.warn(other.column, fmt.Sprintf(
-		`column %q doesn't follow the crop and flip of column %q, so their pixels don't line up: if they belong together, give both the same size, crop and flip in Config.Images; for masks, use mode="labels"`,
+		`column %q doesn't follow the crop and flip of column %q, so their pixels don't line up: if they belong together, give both a size, and the same crop and flip, in Config.Images; for masks, use mode="labels"`,
 		other.column, photo.column))
 }
 

@@ -81,7 +81,8 @@ func TestImagesThatDontFollow(t *testing.T) {
 		"no resize":          {"clean", 64, 48, options{Height: 16, Width: 16, Resize: 20}, center, left},
 		"other shape":        {"clean", 64, 48, center, options{Height: 8, Width: 16}, left},
 		"encoded":            {"clean", 64, 48, center, options{Encoded: true}, left},
-		"random, stretched":  {"clean", 30, 30, training, training, aspect},
+		"random, unrelated":  {"positive", 30, 30, training, training, ""},
+		"random, stretched":  {"target", 30, 30, training, training, aspect},
 		"center, stretched":  {"normals", 30, 30, center, center, aspect},
 
 		"same options":      {"depth", 64, 48, training, options{Height: 4, Width: 4, Crop: "random", Flip: true, Mode: "gray"}, ""},

@@ -24,6 +24,8 @@ var (
 	gridName = regexp.MustCompile(`(?i)(^|[._])(joints|coords|coordinates|vertices|normals?|flow)($|[._])`)
 	// Images that a model is to predict.
 	targetName = regexp.MustCompile(`(?i)(^|[._])(targets?|labels?|gt|alpha|matte)($|[._])`)
+	// What tokenizers give, also for several texts.
+	tokensName = regexp.MustCompile(`(?i)(input|type|position|token)_ids$|tokens$|attention_mask$`)
 	// Parts of names that say nothing about pixels: the lists of tokenizers, and the parent of any labels.
 	neutralName = regexp.MustCompile(`(?i)(attention|loss|completion|assistant|tokens?|padding)_masks?$|segment_ids$|annotations?\.`)
 )
@@ -47,15 +49,21 @@ func isTargetImage(name string) bool { return isCoordinates(name, 2) || targetNa
 func isSpatial(c shards.Column) bool {
 	switch c.Kind {
 	case "number", "bool":
-		return isCoordinates(c.Name, len(c.Shape)) || len(c.Shape) > 1 && c.Type < batch.Float16
+		return isCoordinates(c.Name, len(c.Shape)) || isIntegerGrid(c)
 	case "json", "value":
 		return spatialName.MatchString(neutralName.ReplaceAllString(c.Name, ""))
 	}
 	return false
 }
 
+// isIntegerGrid reports whether a column may have a class for each pixel, whatever its name.
+func isIntegerGrid(c shards.Column) bool {
+	oneList := len(c.Shape) == 2 && c.Shape[0] == 1 && c.Shape[1] != 1
+	return len(c.Shape) > 1 && !oneList && c.Type < batch.Float16 && !tokensName.MatchString(c.Name)
+}
+
 func staysBehind(name string) string {
-	return fmt.Sprintf("column %q looks like masks or coordinates, but only the images beside it are cropped and flipped: for masks, %s; for coordinates, crop and flip both in a transform", name, asLabels)
+	return fmt.Sprintf("column %q looks like masks or coordinates, but only the images beside it are cropped and flipped: for masks in the size of their photo, %s; for other arrays and for coordinates, crop and flip both in a transform", name, asLabels)
 }
 
 // warnOfColumns warns of masks and boxes that isSpatial finds, and that don't follow their images.

@@ -210,3 +210,22 @@ func TestUnsizedFileThatChanges(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// Other content of the same size has another ETag.
+func TestUnsizedFileThatIsReplaced(t *testing.T) {
+	gets := 0
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet {
+			gets++
+		}
+		version := min(max(gets, 1), 2)
+		w.Header().Set("ETag", fmt.Sprintf(`"%d"`, version))
+		http.NewResponseController(w).Flush()
+		fmt.Fprintf(w, "{\"x\":%d}\n", version)
+	}))
+	defer server.Close()
+	_, _, err := readAndListen(t, server.URL+"/a.jsonl", shards.Options{})
+	if err == nil || !strings.Contains(err.Error(), "changed") {
+		t.Error(err)
+	}
+}

@@ -82,6 +82,7 @@ func TestMissingHeader(t *testing.T) {
 		{"photo,mask", "images/" + names + ".jpg,masks/" + names + ".png"},
 		{"kind\tsms", "{ham/spam}\tcall " + names},
 		{"en\tde", names + " is at home.\t" + names + " ist zu Hause."},
+		{"eng\tfra", "{Go./Run!/I saw him there./We left.}\t{Va !/Cours !/Je l'ai vu.}"},
 		{"Q,A", "Who is " + names + "?," + names},
 		{"cap,odor,edible", "{x/b/s},{n/a},{e/p/p}"},
 		{"day,city", "2020-01-#," + names},
@@ -141,6 +142,8 @@ func TestHeadersThatResembleData(t *testing.T) {
 		"user.name,user.city":         "{ann/bob}#,{Oslo/Rome}",
 		"Sepal.Kind,Petal.Kind":       "{wide/slim},{long/short}",
 		"What do you like best?,Why?": "I like # of them.,They are # years old.",
+		"gene,Na":                     "g#,#.5",
+		"Unknown,b":                   "#,#.5",
 		"smoker,age":                  "{smoker/never},#",
 		"Timestamp,Please tell us what you think of our new shop": "2020-01-# 10:00,the shop is fine and has # doors",
 	} {
@@ -446,6 +449,7 @@ func TestStrayWordInJSON(t *testing.T) {
 	for text, want := range map[string]string{
 		`[{"a":{"b":1}},{"a":{"b":2}},` + "\n" + `{"a":{"b":"?"}}]`: `column "a.b": "?" in line 2 `,
 		`[{"a":[1,2]},{"a":[3]},{"a":"-"}]`:                         `column "a": "-" in line 1 `,
+		`[{"a":[1,2]},{"a":[3]},{"a":[4,"N/A"]}]`:                   `column "a": "N/A" among lists of numbers`,
 		`[{"a":"3"},{"a":1},{"a":2}]`:                               `column "a": "3" in line 1 `,
 		`[{"a":"one"},{"a":"two"},{"a":3}]`:                         "",
 		`[{"a":[]},{"a":[]},{"a":["x"]}]`:                           "",

@@ -11,7 +11,6 @@ import (
 	"image"
 	_ "image/gif" // for image.DecodeConfig, as webp below
 	"io"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,6 +21,7 @@ import (
 	_ "golang.org/x/image/webp"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/float16"
 	"github.com/shardfeed/shardfeed/internal/printable"
 	"github.com/shardfeed/shardfeed/shards"
 	photos "github.com/shardfeed/shardfeed/shards/images"
@@ -353,7 +353,7 @@ func cell(row batch.Column, c inspectedColumn) string {
 	switch row.Type {
 	case batch.Float16:
 		for _, v := range batch.View[uint16](row) {
-			values = append(values, fmt.Sprintf("%.4g", half(v)))
+			values = append(values, fmt.Sprintf("%.4g", float64(float16.Float32(v))))
 		}
 	case batch.Float32, batch.Float64:
 		for _, v := range batch.Append[float64](nil, row) {
@@ -374,22 +374,6 @@ func cell(row batch.Column, c inspectedColumn) string {
 		}
 	}
 	return strings.Join(values, " ")
-}
-
-// half returns the value of a float16.
-func half(bits uint16) float64 {
-	sign := 1 - 2*float64(bits>>15)
-	exponent, fraction := int(bits>>10&31), float64(bits&1023)
-	switch exponent {
-	case 0:
-		return sign * math.Ldexp(fraction, -24)
-	case 31:
-		if fraction > 0 {
-			return math.NaN()
-		}
-		return math.Inf(int(sign))
-	}
-	return sign * math.Ldexp(1024+fraction, exponent-25)
 }
 
 // filled reports whether --fill has a value for the nulls of a column.

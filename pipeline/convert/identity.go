@@ -69,6 +69,9 @@ func readIdentity(dir string) (id identity, err error) {
 		return id, err
 	}
 	if json.Unmarshal(text, &id) != nil {
+		if !exists(filepath.Join(dir, ".tables")) {
+			return id, fmt.Errorf("%s is complete, but an earlier version of shardfeed wrote it without a record of its files and options: use it as it is, or name another directory", dir)
+		}
 		return id, fmt.Errorf("%s has parts that an earlier version of shardfeed wrote, without a record of their files and options: finish them with that version, or remove it and run all parts again", dir)
 	}
 	return id, nil

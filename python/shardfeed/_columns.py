@@ -66,6 +66,8 @@ class FromRows:
                 raise RowError(i, "names are for tuples, and this row is a dict, which names its columns itself")
             return row
         if not isinstance(row, tuple):
+            if not self.names and type(row).__name__ in ("DataFrame", "Table", "RecordBatch") and hasattr(row, "columns"):
+                raise RowError(i, f"it is a {type(row).__name__}, which has many rows: give write their file, or one table, or yield each row")
             row = (row,)
         names = self.names or getattr(row, "_fields", None) or [str(k) for k in range(len(row))]
         if len(names) != len(row):
@@ -132,6 +134,8 @@ def stack(values: Sequence[Any]) -> Optional[np.ndarray]:
     torch: Any = sys.modules.get("torch")
     if not isinstance(first, np.ndarray) and not (torch and isinstance(first, torch.Tensor)):
         return None
+    if hasattr(first, "_mask"):  # np.stack drops the masks of numpy.ma
+        return None
     kind, dtype, shape = type(first), first.dtype, first.shape
     if 0 in shape or not all(type(v) is kind and v.dtype == dtype and v.shape == shape for v in values):
         return None
@@ -166,6 +170,8 @@ def numbers(value: Any) -> np.ndarray:
         if str(value.dtype) == "torch.bfloat16":
             raise TypeError("numpy has no bfloat16: convert the tensor with .float() or .half()")
         value = value.detach().cpu().numpy()
+    if getattr(value, "_mask", None) is not None and np.ma.is_masked(value):
+        raise TypeError("it has masked values, and shards can't store the mask: replace them with .filled(value)")
     try:
         array = np.asarray(value)
     except ValueError:

@@ -17,11 +17,16 @@ def height_and_width(size: Any) -> List[int]:
 def path_of(data: Any) -> str:
     one_split(data)
     try:
-        return os.fsdecode(data)
+        return with_home(os.fsdecode(data))
     except TypeError:
         raise TypeError(
             f"data is of type {type(data).__name__}: use a path or a Dataset with __len__ and __getitem__, or store the data with shardfeed.write first"
         ) from None
+
+
+def with_home(path: str) -> str:
+    """Replace a leading ~ by the home directory, unless a file or folder has that name."""
+    return path if os.path.lexists(path.partition(os.sep)[0]) else os.path.expanduser(path)
 
 
 def one_split(data: Any) -> None:

@@ -6,6 +6,7 @@ import dataclasses
 import os
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from functools import cached_property
 from typing import Any
 
 import numpy
@@ -152,10 +153,14 @@ class Files:
             if columns:
                 self.options["columns"] = columns
         self.path = path_of(data)
-        self.warned: set[str] = set()  # each Go process for these files repeats the warnings
         self.folder = folder  # of a relative path, also for a process that starts later
         with suppress(FileNotFoundError):
             self.folder = folder or os.getcwd()
+
+    @cached_property
+    def warned(self) -> set[str]:
+        """The warnings that were given. Each Go process for these files repeats them."""
+        return set()
 
     def changed(self, **options: Any) -> Files:
         """Return the same files with other options."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import Any, Callable, Mapping, Optional, Sequence, Union
 
-from ._options import one_split
+from ._options import integer, one_split, with_home
 
 
 def write(
@@ -18,6 +18,7 @@ def write(
     transform: Union[Callable[[Any], Any], Mapping[str, Callable[[Any], Any]], None] = None,
     part: Optional[tuple[int, int]] = None,
     resume: bool = False,
+    seed: Optional[int] = None,
 ) -> int:
     """Write data to a new folder of shards, and return the number of rows.
 
@@ -56,6 +57,7 @@ def write(
             when the last part is done.
         resume: Go on where an earlier call was killed or has failed. The source and the
             options must be the same.
+        seed: Selects the random numbers of the rows. The default is 0.
 
     Raises:
         FileExistsError: The folder has files already.
@@ -68,7 +70,7 @@ def write(
     from ._writing.program import check_path
     from ._writing.rows import Rows
 
-    path = os.fsdecode(path)
+    path = with_home(os.fsdecode(path))
     check_path(path)
     one_split(data)
     again = (resume or part is not None) and os.path.exists(os.path.join(path, ".written"))
@@ -76,7 +78,9 @@ def write(
         raise FileExistsError(f"{os.fspath(path)} exists already: name another folder, or remove it")
     if rows_per_shard is not None and rows_per_shard < 1:
         raise ValueError(f"rows_per_shard is {rows_per_shard}: it must be at least 1")
-    rows = Rows(data, names, transform, num_workers, transform is not None or part is not None or bool(resume))
+    if seed is not None:
+        seed = integer("seed", seed, 0, 2**64 - 1)
+    rows = Rows(data, names, transform, num_workers, seed, transform is not None or part is not None or bool(resume))
     if rows.needs_job:
         return job.run(os.path.abspath(path), rows, rows_per_shard or 0, part, bool(resume))
     return once.run(os.path.abspath(path), rows, rows_per_shard or 0)

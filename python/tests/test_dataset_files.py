@@ -2,6 +2,7 @@
 
 import functools
 import http.server
+import io
 import os
 import pickle
 import subprocess
@@ -126,3 +127,20 @@ def test_a_replaced_remote_file_is_an_error(tmp_path):
         with pytest.raises(OSError, match="a.csv has changed"):
             ids(data)
         server.shutdown()
+
+
+def test_pickles_without_the_newer_attributes(tmp_path):
+    """Release 462510b pickled neither snapshots nor the warnings that were given."""
+
+    class Earlier(pickle.Unpickler):
+        def load(self):
+            loader = super().load()
+            files = loader._reader.source.files
+            for each in loader._runner, files, *files._of:
+                for name in "_snapshot", "warned", "_warned", "_epochs":
+                    vars(each).pop(name, None)
+            return loader
+
+    data = Dataset(put(tmp_path / "a.csv", 0, 4)).select([3, 1])
+    loader = Earlier(io.BytesIO(pickle.dumps(Loader(data, 2, shuffle=False, transform=dict, as_="numpy")))).load()
+    assert [batch["id"].tolist() for batch in loader] == [[3, 1]]

@@ -8,6 +8,7 @@ from pathlib import Path
 import numpy
 import pytest
 
+import shardfeed
 from shardfeed import Dataset, Images, Loader
 
 torch = pytest.importorskip("torch")
@@ -207,6 +208,20 @@ def test_two_resolutions(tmp_path, large, small, options):
     assert off(batch["mask"], numpy.asarray(batch["large"])[..., 0]).max() <= 5
     leader = "small" if options and (large, small) == ("PNG", "JPEG") else "large"
     assert off(batch[leader], first(path, TRAINING, columns=[leader], **options)[leader]).max() == 0
+
+
+@BATCHES_AND_ROWS
+def test_two_resolutions_with_an_array(tmp_path, options):
+    mask = numpy.asarray(opened(ramp(64, 48)))[..., 0]
+    shardfeed.write(tmp_path / "a", [{"small": opened(ramp(64, 48)), "large": opened(ramp(256, 192)), "mask": mask}] * 100)
+    batch, said = warned(tmp_path / "a", {"small": TRAINING, "large": TRAINING, "mask": LABELS}, **options)
+    assert said == [] and off(batch["mask"], numpy.asarray(batch["large"])[..., 0]).max() <= 5
+
+
+def test_tokens_beside_photos(tmp_path):
+    row = {"image": opened(ramp(64, 48)), "input_ids": numpy.ones((5, 77), "int64"), "words": numpy.ones((1, 77), "int64")}
+    shardfeed.write(tmp_path / "a", [row] * 4)
+    assert warned(tmp_path / "a", TRAINING)[1] == []
 
 
 def test_two_resolutions_in_a_list(tmp_path):

@@ -1,5 +1,6 @@
 """What spoils training warns once, when it happens, and correct programs get no warning."""
 
+import argparse
 import contextlib
 import functools
 import multiprocessing
@@ -89,6 +90,9 @@ def test_masks_that_change_nothing(tmp_path):
     with warns_once():
         epochs(parquet(tmp_path / "a.parquet", input_ids=DOCUMENTS, labels=labels, completion_mask=PROMPT).pack(32))
         epochs(parquet(tmp_path / "b.parquet", input_ids=repeated, loss_mask=ones, attention_mask=ones, special_tokens_mask=PROMPT).pack(32))
+        inverse = [[1 - x for x in row] for row in PROMPT]
+        epochs(parquet(tmp_path / "c.parquet", input_ids=DOCUMENTS, labels=labels, question_mask=inverse).pack(32))
+        epochs(parquet(tmp_path / "d.parquet", input_ids=DOCUMENTS, prompt_mask=inverse, image_mask=inverse).pack(32))
 
 
 @pytest.mark.parametrize("left", [False, True])
@@ -178,10 +182,32 @@ def test_a_generator_of_a_function():
     for transform in (
         lambda _: SHARED.random(),
         lambda _: own.normal(size=200_000)[0],
-        functools.partial(lambda generator, i: generator.random() if i == 15 else 0, random.Random()),
+        functools.partial(lambda generator, i: generator.random() if i % 2 else 0, random.Random()),
     ):
         with warns_once("generator of its own"):
             list(Loader(range(16), 8, transform=transform, collate_rows=list, num_workers=0, as_="numpy"))
+
+
+class Lazy:
+    generator = None
+
+    def seed(self, seed):
+        self.generator = np.random.default_rng(seed)
+
+    def __call__(self, i):
+        if self.generator is None:
+            self.seed(0)
+        return self.generator.random()
+
+
+def test_a_generator_that_is_made_or_used_late():
+    for transform in Lazy(), lambda i: i == 9 and SHARED.random():
+        with warns_once("generator of its own"):
+            list(Loader(range(16), 4, shuffle=False, transform=transform, collate_rows=list, num_workers=1, as_="numpy"))
+    with warns_once():
+        lazy = Lazy()
+        epochs(range(16), transform=lazy, collate_rows=list, num_workers=2, worker_init_fn=lazy.seed)
+        epochs(range(16), transform=lambda i: lazy.seed(sample_seed()) or lazy(i), collate_rows=list, num_workers=2)
 
 
 def test_generators_that_do_no_harm():
@@ -228,3 +254,134 @@ def test_set_epoch_of_the_dataset():
         assert epochs_seen(Frames(), num_workers=0) == [0, 1, 2]
         assert epochs_seen(Frames(shared=True)) == [0, 1, 2]
         assert epochs_seen(Frames(), calls=False) == [0, 0, 0]
+
+
+def test_set_epoch_that_changes_a_transform_or_the_class():
+    class OfChild(Frames):
+        def __init__(self):
+            self.epoch = Frames()
+
+        def set_epoch(self, epoch):
+            self.epoch.value = epoch
+
+    class OfClass(Frames):
+        epoch = 0
+
+        def __init__(self):
+            pass
+
+        def set_epoch(self, epoch):
+            OfClass.epoch = epoch
+
+    for kind in OfChild, OfClass:
+        with warns_once("persistent_workers=False"):
+            epochs_seen(kind())
+
+
+@pytest.mark.parametrize("collect", [list, iter, set, np.array])
+def test_names_of_files_as_rows(tmp_path, collect):
+    (tmp_path / "a.txt").write_text("one\ntwo\n")
+    paths = [str(tmp_path / "a.txt")]
+    with warns_once("write stores names", "shardfeed.concat"):
+        assert write(tmp_path / "names", collect(paths)) == 1
+    with warns_once():
+        assert write(tmp_path / "rows", concat(list(collect(paths)))) == 2
+        assert write(tmp_path / "meant", collect(paths), names=["path"]) == 1
+
+
+def test_tables_and_masked_arrays_as_rows(tmp_path):
+    frame = pytest.importorskip("pandas").DataFrame({"a": range(10)})
+    with pytest.raises(ValueError, match="row 0.*DataFrame, which has many rows"):
+        write(tmp_path / "out", iter([frame, frame]))
+    masked = np.ma.array([[1.0, 2], [-9999, 3]], mask=[[0, 0], [1, 0]])
+    for data in {"a": masked}, {"a": masked[:, 0]}, [{"a": row} for row in masked]:
+        with pytest.raises(ValueError, match="row 1.*masked values"):
+            write(tmp_path / "out", data)
+
+
+def test_the_home_directory(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / "work").mkdir()
+    monkeypatch.chdir(tmp_path / "work")
+    write("~/out", {"a": np.arange(3)})
+    assert len(Dataset(tmp_path / "out")) == len(Dataset("~/out")) == 3 and not list((tmp_path / "work").iterdir())
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_resuming_a_transform_that_remembers_rows(tmp_path, workers):
+    def run():
+        seen = set()
+
+        def first_of_its_kind(row):
+            if row["n"] == 300 and not (tmp_path / "mended").exists():
+                raise OSError("the disk went away")
+            return None if row["n"] % 350 in seen else seen.add(row["n"] % 350) or row
+
+        write(tmp_path / "out", [{"n": n} for n in range(400)], transform=first_of_its_kind, resume=True, num_workers=workers)
+
+    with pytest.raises(OSError, match="went away"):
+        run()
+    (tmp_path / "mended").touch()
+    with warns_once("remembers earlier rows", "start again"):
+        run()
+
+
+class Synthetic:
+    def __len__(self):
+        return 100
+
+    def __getitem__(self, i):
+        return {"x": np.random.random()}
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_two_writes_of_a_random_dataset(tmp_path, workers):
+    def values(name, **options):
+        write(tmp_path / name, Synthetic(), num_workers=workers, **options)
+        return set(Dataset(tmp_path / name).column("x"))
+
+    with warns_once("its own seed"):
+        default = values("a")
+    with warns_once():
+        assert values("b", seed=0) == default
+        assert values("c", seed=1).isdisjoint(default) and values("d", seed=1, resume=True) == set(Dataset(tmp_path / "c").column("x"))
+        write(tmp_path / "e", Frames(), num_workers=workers)
+    for other in None, 2:
+        with pytest.raises(ValueError, match="seed"):
+            values("d", seed=other, resume=True)
+
+
+def test_write_follows_an_own_iter(tmp_path):
+    class Even(Synthetic):
+        def __iter__(self):
+            return ({"x": i} for i in range(0, 200, 2))
+
+    write(tmp_path / "a", Even())
+    assert Dataset(tmp_path / "a").column("x").tolist() == list(range(0, 200, 2))
+
+
+def test_parts_whose_arguments_have_their_number(tmp_path):
+    def run(name, part, scale):
+        args = argparse.Namespace(part=part, scale=scale)
+        write(tmp_path / name, range(20_000), transform=lambda n: n * args.scale if n == 5000 else n, part=(part, 2), num_workers=0)
+
+    with warns_once():
+        run("a", 0, 2), run("a", 1, 2), run("b", 0, 2)
+    with pytest.raises(ValueError, match="has changed"):
+        run("b", 1, 3)
+
+
+def test_a_sampler_or_a_seed_that_only_looks_like_a_trap():
+    class Trainer:
+        sampler = pytest.importorskip("torch.utils.data").DistributedSampler(range(8), 1, 0)
+
+        def collate(self, rows):
+            return rows
+
+    trainer = Trainer()
+    with warns_once():
+        loader = Loader(range(8), 2, sampler=trainer.sampler, collate_fn=trainer.collate, num_workers=1, as_="numpy")
+        for epoch in range(2):
+            trainer.sampler.set_epoch(epoch)
+            list(loader)
+        epochs(Noise(np.random.RandomState(0), seeded=True), collate_fn=list, shuffle=False, num_workers=0)

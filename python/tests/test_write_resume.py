@@ -146,7 +146,8 @@ def test_a_transform_with_its_own_generator(tmp_path, kind, workers):
     for _ in range(2):
         generator = np.random.default_rng()
         noise = lambda n: generator.random()  # noqa: B023, E731
-        assert shardfeed.write(tmp_path / "a", kind(range(100)), transform=noise, num_workers=workers, resume=True) == 100
+        with pytest.warns(UserWarning, match="generator of its own"):
+            assert shardfeed.write(tmp_path / "a", kind(range(100)), transform=noise, num_workers=workers, resume=True) == 100
 
 
 def test_an_iterable_that_has_lost_a_row(tmp_path, monkeypatch):

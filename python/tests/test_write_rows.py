@@ -160,7 +160,7 @@ def test_a_random_dataset_is_seeded_by_row(tmp_path, monkeypatch):
     want = write(tmp_path / "want", Noise(), "resume")
     assert len(set(want["noise"].to_pylist())) == 150
     for mode in MODES:
-        assert write(tmp_path / mode, Noise(), mode, num_workers=2) == want
+        assert write(tmp_path / mode, Noise(), mode, num_workers=2, seed=0) == want
     monkeypatch.setattr("shardfeed._writing.rows._HAS_LOADER", False)
     for workers in 0, 2:
         assert write(tmp_path / str(workers), Noise(), "once", num_workers=workers) == want

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/shardfeed/shardfeed/internal/float16"
 	"github.com/shardfeed/shardfeed/internal/jsonstream"
 	"github.com/shardfeed/shardfeed/trainer"
 )
@@ -258,7 +259,7 @@ var types = map[string]struct {
 }{
 	"F32": {4, func(b []byte) (float32, any) { return math.Float32frombits(binary.LittleEndian.Uint32(b)), nil }},
 	"F64": {8, func(b []byte) (float32, any) { return narrow(math.Float64frombits(binary.LittleEndian.Uint64(b))) }},
-	"F16": {2, func(b []byte) (float32, any) { return half(binary.LittleEndian.Uint16(b)), nil }},
+	"F16": {2, func(b []byte) (float32, any) { return float16.Float32(binary.LittleEndian.Uint16(b)), nil }},
 	// The upper half of a float32.
 	"BF16": {2, func(b []byte) (float32, any) {
 		return math.Float32frombits(uint32(binary.LittleEndian.Uint16(b)) << 16), nil
@@ -271,18 +272,6 @@ var types = map[string]struct {
 	"U32": {4, func(b []byte) (float32, any) { return integer(int64(binary.LittleEndian.Uint32(b))) }},
 	"I64": {8, func(b []byte) (float32, any) { return integer(int64(binary.LittleEndian.Uint64(b))) }},
 	"U64": {8, func(b []byte) (float32, any) { return integer(binary.LittleEndian.Uint64(b)) }},
-}
-
-// half converts a float16: 1 sign bit, 5 exponent bits and 10 fraction bits.
-// float32 can represent all of them.
-func half(h uint16) float32 {
-	b := uint32(h&0x7fff) << 13
-	if h&0x7c00 == 0x7c00 { // an infinity or NaN
-		b |= 0x7f800000
-	} else {
-		b = math.Float32bits(math.Float32frombits(b) * 0x1p112) // adjust the exponent's bias from 15 to 127
-	}
-	return math.Float32frombits(b | uint32(h&0x8000)<<16)
 }
 
 // narrow converts x to float32. A NaN may have other bits afterwards.

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/float16"
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
@@ -138,7 +139,7 @@ func TestHalf(t *testing.T) {
 		if sign == 1 {
 			want = math.Copysign(want, -1)
 		}
-		got := half(uint16(h))
+		got := float16.Float32(uint16(h))
 		if float64(got) != want && !(math.IsNaN(want) && math.IsNaN(float64(got))) || math.Signbit(want) != math.Signbit(float64(got)) {
 			t.Fatalf("%04x is %v, want %v", h, got, want)
 		}

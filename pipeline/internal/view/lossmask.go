@@ -2,6 +2,7 @@ package view
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -38,10 +39,12 @@ func (t *table) findLossMasks() {
 	}
 }
 
+// otherMask matches the names of masks that mark something else than the tokens to train on.
+var otherMask = regexp.MustCompile(`attention|special|masked|prompt|instruction|pad|image|vision|video|audio`)
+
 func looksLikeLossMask(c shards.Column) bool {
 	name := strings.ToLower(c.Name)
-	other := strings.Contains(name, "attention") || strings.Contains(name, "special") || strings.Contains(name, "masked")
-	return strings.Contains(name, "mask") && !other && len(c.Shape) == 1
+	return strings.Contains(name, "mask") && !otherMask.MatchString(name) && len(c.Shape) == 1
 }
 
 // onlyFolded reports whether a table's column serves the labels, and isn't in the batches. A model
@@ -78,15 +81,21 @@ func (r *Reader) applyMask(m lossMask, targets []int64, g *gather, s segment) er
 	if err != nil {
 		return err
 	}
+	included, excluded := false, false // whether it has such a label
 	for k, target := range targets {
-		if target == ignored || !isZero(values[k*column.item:][:column.item]) {
-			continue
+		switch {
+		case target == ignored:
+		case !isZero(values[k*column.item:][:column.item]):
+			included = true
+		case m.folded:
+			targets[k] = ignored
+		default:
+			excluded = true
 		}
-		if !m.folded {
-			r.warnOfCountedTokens(g.tables[s.table], column.Name)
-			return nil
-		}
-		targets[k] = ignored
+	}
+	// A mask that excludes all stored labels has another meaning.
+	if t := g.tables[s.table]; excluded && (included || index(t.Columns(), labels) < 0) {
+		r.warnOfCountedTokens(t, column.Name)
 	}
 	return nil
 }

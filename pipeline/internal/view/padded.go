@@ -51,7 +51,7 @@ func (r *Reader) warnOfPadding(ctx context.Context, g *gather) {
 			continue
 		}
 		if !r.warnedOfPadding.Swap(true) {
-			t.opts.Warn(fmt.Sprintf("%s: rows such as %d are padded, as the zeros in their attention_mask show, and pack takes the padding for tokens and labels: tokenize without padding, or set Packing.LossMask to %q", t.name, row, attentionMask))
+			t.opts.Warn(fmt.Sprintf("%s: rows such as %d are padded, as the zeros in their attention_mask show, and pack takes the padding for tokens: tokenize without padding, or keep it out of the labels by setting Packing.LossMask to %q", t.name, row, attentionMask))
 		}
 		return
 	}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+from types import ModuleType
 from typing import Any
 
 import numpy
@@ -34,11 +35,18 @@ class Epochs:
 
 def _has_set_epoch(value: Any) -> bool:
     kind = type(value)
-    return not str(kind.__module__).startswith("shardfeed.") and inspect.getattr_static(kind, "set_epoch", None) is not None
+    if inspect.getattr_static(kind, "set_epoch", None) is None or str(kind.__module__).startswith("shardfeed."):
+        return False
+    return not any("Sampler" in base.__name__ for base in kind.__mro__)  # samplers run in the loop's process
 
 
 def _attributes(value: Any) -> dict[str, Any]:
-    return {name: _summary(each) for name, each in getattr(value, "__dict__", {}).items()}
+    """Summarize the attributes of an object, of its class, and of the objects that it holds, such as a transform."""
+    attributes = {**vars(type(value)), **getattr(value, "__dict__", {})}
+    for name, child in list(attributes.items()):
+        if type(child).__dictoffset__ and not isinstance(child, (type, ModuleType)):
+            attributes.update({f"{name}.{key}": each for key, each in getattr(child, "__dict__", {}).items()})
+    return {name: _summary(each) for name, each in attributes.items()}
 
 
 def _summary(value: Any) -> Any:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import copy
 import random
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import numpy
@@ -13,7 +15,7 @@ from .._source import Source
 from .reach import reachable
 
 WARNING = (
-    "your Dataset, transform or collator draws from a random generator of its own (%s), which the Loader doesn't seed: "
+    "your Dataset, transform or collator draws from a random generator of its own (%s), which shardfeed doesn't seed: "
     "workers repeat each other's numbers, and a resumed run draws others. Seed it for each sample from shardfeed.sample_seed(), "
     "as in numpy.random.default_rng(sample_seed()), or with albumentations, transform.set_random_seed(sample_seed())"
 )
@@ -21,33 +23,62 @@ _NEAR = 1 << 22  # bytes of output within which a generator has gone on, and was
 
 
 class Generators:
-    """Watches the generators that the user's code can reach, during the batches 1, 2, 4, 8 and so on."""
+    """Watches the generators that the user's code can reach. It looks during the batches 1, 2, 4, 8 and so on.
 
-    def __init__(self, source: Source) -> None:
+    in_loop says that the code runs in the loop's process, which may use the same generators between batches.
+    """
+
+    def __init__(self, source: Source, in_loop: bool) -> None:
         self.unseeded = ""  # the type of a generator that has gone on from its earlier state
-        self._watched = [(each, _copy(each)) for each in reachable(source) if _is_own(each)]
+        self._source, self._in_loop = source, in_loop
+        self._watched: list[tuple[Any, Any]] = []  # generators, each with a copy of its earlier state
+        self._known: dict[int, Any] = {}  # all that were found, by their ids
+        self._suspects: set[int] = set()
         self._batches = 0
-        self._watching = False
+        self._looking = False
 
-    def forget_changed(self) -> None:
-        """Stop watching the generators that worker_init_fn has seeded."""
-        self._watched = [(each, before) for each, before in self._watched if _output(each, 16) == _output(before, 16)]
+    @contextmanager
+    def seeding(self) -> Iterator[None]:
+        """Don't watch the generators that worker_init_fn seeds or makes within this context."""
+        self._find()
+        before = self._watched
+        yield
+        self._find()
+        self._watched = _unchanged(before)
 
     def begin_batch(self) -> None:
-        """Note their states. Without workers, the loop may have used them since the last batch."""
+        """Count a batch, and find the generators that are new."""
         self._batches += 1
-        self._watching = self._batches & (self._batches - 1) == 0
-        if self._watching:
+        self._looking = self._batches & (self._batches - 1) == 0 and not self.unseeded
+        if not self._looking:
+            return
+        if self._in_loop:
             self._watched = [(each, _copy(each)) for each, _ in self._watched]
+        self._find()
 
     def look(self) -> None:
-        """Compare their states with those at the start of the batch."""
-        if not self._watching:
+        """Compare the generators with their earlier states."""
+        if not self._looking:
             return
+        watched = _unchanged(self._watched)
         for each, before in self._watched:
-            if _output(each, 16) != _output(before, 16) and _has_gone_on(each, before):
+            if _output(each, 16) == _output(before, 16) or not _has_gone_on(each, before):
+                continue
+            if hasattr(each, "bit_generator") or id(each) in self._suspects:
                 self.unseeded = f"{type(each).__module__.split('._')[0]}.{type(each).__name__}"
-        self.forget_changed()
+            else:  # the code may have given it the seed that it had, so look once more
+                self._suspects.add(id(each))
+                watched.append((each, _copy(each)))
+        self._watched = watched
+
+    def _find(self) -> None:
+        found = {id(each): each for each in reachable(self._source) if _is_own(each) and id(each) not in self._known}
+        self._known.update(found)
+        self._watched = self._watched + [(each, _copy(each)) for each in found.values()]
+
+
+def _unchanged(watched: list[tuple[Any, Any]]) -> list[tuple[Any, Any]]:
+    return [(each, before) for each, before in watched if _output(each, 16) == _output(before, 16)]
 
 
 def _is_own(value: Any) -> bool:
@@ -63,7 +94,7 @@ def _is_own(value: Any) -> bool:
 def _copy(generator: Any) -> Any:
     if hasattr(generator, "initial_seed"):
         return type(generator)().set_state(generator.get_state())
-    return copy.deepcopy(generator)
+    return copy.copy(generator) if isinstance(generator, random.Random) else copy.deepcopy(generator)
 
 
 def _output(generator: Any, size: int) -> bytes:

@@ -50,12 +50,12 @@ def main(
         current[0] = NO_ROW
         send(outbox.lend(shared))
         stacker, failure = Stacker(outbox.allocate), None
-        generators = Generators(recipe.source)
+        generators = Generators(recipe.source, in_loop=False)
         try:
             _prepare(recipe, number, count, epoch, stacker)
             if init is not None:
-                init(number)
-                generators.forget_changed()
+                with generators.seeding():
+                    init(number)
         except Exception as error:
             failure = Failure(error, f"the worker_init_fn of worker {number}")
         maker = Maker(recipe, calls, stacker, current, generators)

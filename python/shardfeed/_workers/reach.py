@@ -5,18 +5,17 @@ from __future__ import annotations
 import gc
 import itertools
 import sys
-import sysconfig
 from collections import deque
 from collections.abc import Iterable, Iterator
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
+from .._origin import origin, origin_of
 from .._source import Source
 
 _MOST_OBJECTS = 5000
 _MOST_ITEMS = 64  # of a container: a long one has data
 _PLAIN = (str, bytes, int, float, bool, type(None), ModuleType)
-_LIBRARIES = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
 
 
 def reachable(source: Source) -> Iterator[Any]:
@@ -36,7 +35,7 @@ def _referents(value: Any) -> Iterable[Any]:
     if kind is FunctionType:
         return [value.__closure__, value.__defaults__, value.__kwdefaults__, *_globals_of(value)]
     if issubclass(kind, type):
-        return [member for base in value.__mro__ if _is_of_user(base.__module__) for member in vars(base).values()]
+        return [member for base in value.__mro__ if origin_of(sys.modules.get(base.__module__)) == "user" for member in vars(base).values()]
     if kind is dict:
         return itertools.islice(value.values(), 4 * _MOST_ITEMS)  # it may be an object's attributes
     if kind in (list, tuple, set, frozenset, deque):
@@ -46,15 +45,9 @@ def _referents(value: Any) -> Iterable[Any]:
     return gc.get_referents(value)[: 4 * _MOST_ITEMS]
 
 
-def _is_of_user(module: Any) -> bool:
-    """Report whether the module with a name is part of the program. Following the code of libraries would never end."""
-    file = getattr(sys.modules.get(module), "__file__", None)
-    return module not in sys.builtin_module_names and not str(file).startswith(_LIBRARIES)
-
-
 def _globals_of(function: FunctionType) -> list[Any]:
     """Return the globals that a function of the user's names, also those of the modules that it names."""
-    if not _is_of_user(function.__globals__.get("__name__")):
+    if origin(function.__code__.co_filename) != "user":  # following the code of libraries would never end
         return []
     names = list(_names(function.__code__))
     values = [function.__globals__.get(name) for name in names]

@@ -15,8 +15,8 @@ from .._source import Source
 from .._steps import Step
 from .errors import Failure
 from .generators import Generators
-from .seeds import seeder
-from .snapshot import snapshot
+from .seeds import seeder, states
+from .copying import copy_row
 from .stack import Stacker
 
 NO_ROW = -1
@@ -33,6 +33,7 @@ class Recipe:
     own_sampler: bool
     tensors: bool
     drops: bool = False  # whether the collator gets None for bad rows, and for those that the transform drops
+    notes_draws: bool = False  # whether to set Result.drew
 
 
 class Result(NamedTuple):
@@ -44,6 +45,7 @@ class Result(NamedTuple):
     user_seconds: float
     decode_seconds: float
     unseeded: str  # see Generators
+    drew: bool  # whether the first sample of the epoch has drawn from a global generator
 
 
 class Maker:
@@ -56,11 +58,13 @@ class Maker:
         self._in_batches = _reads_batches(self._source.data) and not recipe.drops  # write seeds by row
         self._skipped: dict[int, Failure] = {}
         self._waited = self._decoded = 0.0
+        self._drew = False
 
     def make(self, step: Step) -> Result:
         """Return the batch of a step, or raise a Failure."""
         recipe, began, rows = self._recipe, perf_counter(), list(step.samples)
         self._skipped, self._waited, self._decoded = {}, 0.0, 0.0
+        self._drew = False
         self._generators.begin_batch()
         try:
             samples = self._samples(step, rows)
@@ -76,7 +80,7 @@ class Maker:
             self._stacker.staged.clear()
         self._generators.look()
         user = perf_counter() - began - self._waited - self._decoded
-        return Result(batch, self._skipped, rows if self._skipped else None, user, self._decoded, self._generators.unseeded)
+        return Result(batch, self._skipped, rows if self._skipped else None, user, self._decoded, self._generators.unseeded, self._drew)
 
     def _samples(self, step: Step, rows: list[Any]) -> Any:
         """Return the transformed samples. Replacements take the place of bad rows in rows."""
@@ -92,15 +96,18 @@ class Maker:
                 raise SystemExit
             current[0] = row if type(row) is int and 0 <= row < 2**63 else NO_ROW
             seed(position)
+            before = states() if recipe.notes_draws and position == 0 else None
             try:
                 sample = data[row] if together is None else self._item(together, k)
                 if transform is not None:
                     sample = _transformed(transform, sample, recipe.drops)
                 if recipe.drops and (transform is not None or data is not None):
-                    sample = snapshot(sample)
+                    sample = copy_row(sample)
             except Exception as error:
                 rows[k], sample = self._replace(step, row, error, lambda: seed(position))  # noqa: B023
-            if k == 0:  # a whole batch may draw too many numbers to follow
+            if before is not None:
+                self._drew = before != states()
+            if k < 2:  # a whole batch may draw too many numbers to follow
                 self._generators.look()
             if staging:
                 sample = stacker.stage(sample, k, len(rows))

@@ -29,6 +29,9 @@ class Runner:
     """Owns the workers of a Loader. They start with the first pass. A copy starts its own."""
 
     drops = False  # see Recipe
+    seed_warning = ""  # is given if the first row draws random numbers
+    _epochs: epochs.Epochs | None = None  # as the workers have copied them
+    _warned: frozenset[str] = frozenset()
 
     def __init__(
         self, workers: int | None, ahead: int, timeout: float, method: str | None, init: Callable[[int], Any] | None, persistent: bool
@@ -37,8 +40,6 @@ class Runner:
         self._method, self._init, self._persistent = method, init, persistent
         self._running: tuple[Pool, Feed, Source] | None = None  # the workers, and what they were started for
         self._skipped: set[int] = set()
-        self._epochs: epochs.Epochs | None = None  # as the workers have copied them
-        self._warned: set[str] = set()
 
     def __getstate__(self) -> dict[str, Any]:
         return {**vars(self), "_running": None, "_epochs": None, "_skipped": set()}
@@ -47,6 +48,7 @@ class Runner:
         """Yield the batch of each step."""
         feed, source, request = reader.ready(), reader.source, reader.request
         recipe = Recipe(source, reader.table["samples"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors, self.drops)
+        recipe.notes_draws = bool(self.seed_warning)
         steps = reader.resolved(steps)
         here = self._workers == 0 or (self._workers is None and multiprocessing.current_process().daemon)  # which can't have children
         try:
@@ -56,6 +58,8 @@ class Runner:
                     times.decode += result.decode_seconds
                     if result.unseeded:
                         self._warn_once(generators.WARNING, result.unseeded)
+                    if result.drew:
+                        warnings.warn(self.seed_warning, stacklevel=4)
                     if result.skipped:
                         self._count(result.skipped, source.skip_bad)
                         step = step._replace(samples=result.samples)
@@ -101,7 +105,7 @@ class Runner:
 
     def _warn_once(self, warning: str, subject: str) -> None:
         if warning not in self._warned:
-            self._warned.add(warning)
+            self._warned |= {warning}
             warnings.warn(warning % subject, stacklevel=4)
 
     def _count(self, skipped: dict[int, Failure], limit: int) -> None:
@@ -116,7 +120,7 @@ class Runner:
 
 def _here(recipe: Recipe, feed: Feed, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:
     stacker = Stacker(lambda size: numpy.empty(size, "uint8"))
-    maker = Maker(recipe, feed.calls() if recipe.source.files else None, stacker, [NO_ROW, 0], generators.Generators(recipe.source))
+    maker = Maker(recipe, feed.calls() if recipe.source.files else None, stacker, [NO_ROW, 0], generators.Generators(recipe.source, in_loop=True))
     for step in steps:
         with like_a_worker():
             result = maker.make(step)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 import random
 import struct
 import sys
@@ -47,6 +48,12 @@ def seeder(*key: object) -> Callable[[int], None]:
             torch.default_generator.manual_seed(for_torch)
 
     return seed
+
+
+def states() -> list[object]:
+    """Return a value that changes if one of the global generators draws a number."""
+    torch = sys.modules.get("torch")
+    return [random.getstate(), pickle.dumps(numpy.random.get_state()), None if torch is None else torch.get_rng_state().tolist()]
 
 
 @contextmanager

@@ -7,17 +7,18 @@ import functools
 import os
 import re
 import sys
-import sysconfig
+from argparse import Namespace
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from itertools import chain, islice
-from types import CodeType, FunctionType, GeneratorType, MemberDescriptorType, MethodType, ModuleType
+from types import CodeType, FunctionType, GeneratorType, MemberDescriptorType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
 import numpy
 
+from .._origin import origin, origin_of
 from .fingerprint import spread
 
 # These bound the time to a few seconds. What lies beyond is sampled or left out.
@@ -31,7 +32,6 @@ _IMPLICIT = {"__call__", "__getitem__", "__getitems__", "__getattr__", "__iter__
 _VOLATILE = re.compile(
     r"_?(logging|thread|threading|multiprocessing|concurrent|queue|asyncio|random|socket|ssl|subprocess|io|os|tempfile|weakref|tqdm|numpy\.random)(\.|$)"
 )
-_STANDARD = os.path.join(sysconfig.get_path("stdlib"), "")
 
 
 class DataDigest:
@@ -147,7 +147,7 @@ class CodeDigest(DataDigest):
     """Hashes of the user's functions, and of all values that they can reach.
 
     Either may change while the rows stay the same, so a change is only a reason to compare rows.
-    Of a module or class, those attributes count whose names occur in the user's code.
+    Of a module, a class or a Namespace, those attributes count whose names occur in the user's code.
     """
 
     def __init__(self, root: Any) -> None:
@@ -178,9 +178,12 @@ class CodeDigest(DataDigest):
         self._seen[id(value)] = value
         if isinstance(value, (ModuleType, type)):
             return self._namespace(value)
+        if type(value) in (Namespace, SimpleNamespace):  # a program's arguments also have the number of its part
+            self._namespaces.append((vars(value), set()))
+            return ()
         if isinstance(value, FunctionType):
             cells = [_content(cell) for cell in value.__closure__ or ()]
-            if _origin(value.__code__.co_filename) != "user":
+            if origin(value.__code__.co_filename) != "user":
                 return [value.__qualname__, value.__defaults__, *cells]
             return [value.__defaults__, value.__kwdefaults__, vars(value), *cells, *self._code(value.__code__, value.__globals__)]
         if isinstance(value, GeneratorType) and value.gi_frame is not None:
@@ -197,7 +200,7 @@ class CodeDigest(DataDigest):
 
     def _code(self, code: CodeType, variables: dict[str, Any]) -> list[Any]:
         """Hash the instructions of a function, and return its constants and the global variables that it names."""
-        if _origin(code.co_filename) != "user":
+        if origin(code.co_filename) != "user":
             return [code.co_name]
         constants = [constant for constant in code.co_consts if not isinstance(constant, CodeType)]
         instructions = code.co_code + DataDigest([code.co_names, constants]).hash.encode()
@@ -210,15 +213,15 @@ class CodeDigest(DataDigest):
 
     def _namespace(self, value: ModuleType | type) -> list[Any]:
         if isinstance(value, type):
-            self._namespaces += [(vars(base), set()) for base in value.__mro__ if _origin_of(sys.modules.get(base.__module__)) != "standard"]
-        elif _origin_of(value) != "standard":  # sys.argv and os.environ differ between runs
+            self._namespaces += [(vars(base), set()) for base in value.__mro__ if origin_of(sys.modules.get(base.__module__)) != "standard"]
+        elif origin_of(value) != "standard":  # sys.argv and os.environ differ between runs
             self._namespaces.append((vars(value), set()))
         return [value.__name__.replace("__mp_main__", "__main__")]
 
     def _instance(self, value: Any) -> list[Any]:
         kind = type(value)
         module = kind.__module__
-        if (_VOLATILE.match(module) and _origin_of(sys.modules.get(module)) != "user") or kind.__name__ == "Generator":
+        if (_VOLATILE.match(module) and origin_of(sys.modules.get(module)) != "user") or kind.__name__ == "Generator":
             return []
         if module == "datasets.arrow_dataset":
             return [value._fingerprint, value._format_kwargs]
@@ -230,7 +233,7 @@ class CodeDigest(DataDigest):
             return [kind, value._table["version"], {name: item for name, item in attributes.items() if not name.startswith("_")}]
         if kind.__name__ == "DataFrame":
             return [{str(name): value[name] for name in value.columns}]
-        if attributes or _origin_of(sys.modules.get(module)) == "user":
+        if attributes or origin_of(sys.modules.get(module)) == "user":
             return [kind, attributes]
         with suppress(Exception):  # an object of an extension, such as a tokenizer, whose repr may be cut short
             state = value.__reduce_ex__(2)
@@ -243,16 +246,3 @@ def _content(cell: Any) -> Any:
         return cell.cell_contents
     except ValueError:  # the variable has no value yet
         return None
-
-
-def _origin(file: str) -> str:
-    """Say whose a file is: "standard" for the standard library, "package" for an installed one, or "user"."""
-    if re.search(r"[/\\](site|dist)-packages[/\\]", file) or file.startswith(os.path.dirname(os.path.dirname(__file__)) + os.sep):
-        return "package"
-    return "standard" if file.startswith((_STANDARD, "<frozen")) else "user"
-
-
-def _origin_of(module: ModuleType | None) -> str:
-    if getattr(module, "__name__", "") in sys.builtin_module_names:
-        return "standard"
-    return _origin(getattr(module, "__file__", None) or "")

@@ -38,7 +38,7 @@ class _Walk:
 
     def _visit(self, value: Any) -> Iterable[Any]:
         """Hash what a value has itself, and return the values in it."""
-        kind = getattr(value, "copy_of", type(value)) if type(value).__module__ == "PIL.Image" else type(value)  # see snapshot
+        kind = getattr(value, "copy_of", type(value)) if type(value).__module__ == "PIL.Image" else type(value)  # see copy_row
         self._add(kind.__qualname__)
         if isinstance(value, (str, bytes)):
             self._add(len(value), value[:_SAMPLE])

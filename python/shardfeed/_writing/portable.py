@@ -9,14 +9,14 @@ from typing import Any
 
 from .._workers.errors import Failure
 from .._workers.seeds import like_a_worker, seeder
-from .._workers.snapshot import snapshot
+from .._workers.copying import copy_row
 from .blocks import Encoder
 from .program import BLOCK
 
 
-def blocks(data: Any, encoder: Encoder, workers: int | None) -> Iterator[tuple[range, Any]]:
+def blocks(data: Any, encoder: Encoder, workers: int | None, seed: int) -> Iterator[tuple[range, Any]]:
     """Return the numbers of some rows at a time, with what the encoder makes of them. Workers need torch."""
-    reader = _Blocks(data, encoder)
+    reader = _Blocks(data, encoder, seed)
     if workers == 0 or "torch" not in sys.modules:
         return (reader[number] for number in range(len(reader)))
     count = min(workers or os.cpu_count() or 1, len(reader))
@@ -31,7 +31,8 @@ def _itself(block: Any) -> Any:
 class _Blocks:
     """A map-style Dataset of blocks."""
 
-    def __init__(self, data: Any, encoder: Encoder) -> None:
+    def __init__(self, data: Any, encoder: Encoder, seed: int) -> None:
+        self._seed = seed
         self._data = data
         self._encoder = encoder
 
@@ -40,13 +41,13 @@ class _Blocks:
 
     def __getitem__(self, number: int) -> tuple[range, Any]:
         positions = range(len(self._data))[number * BLOCK : (number + 1) * BLOCK]
-        seed = seeder("sample", 0, 0, "all")
+        seed = seeder("sample", self._seed, 0, "all")
         rows = []
         with like_a_worker():
             for position in positions:
                 seed(position)
                 try:
-                    rows.append(snapshot(self._data[position]))
+                    rows.append(copy_row(self._data[position]))
                 except StopIteration as error:  # it would end the loop
                     raise RuntimeError(f"the Dataset has raised StopIteration in row {position}") from error
                 except Exception as error:

@@ -87,7 +87,11 @@ def check_own(rows: Rows, record: Record, stored: range, status: dict[str, Any])
     others = record.others if changes else []
     if rows.is_stream and not changes and not status["done"]:
         others = record.others[-1:]  # it shows whether the iterable has gained or lost rows
-    _compare(rows, record.main, others, bool(changes), status["dir"], "before")
+    goes_on = rows.has_transform and not status["done"]
+    if not _compare(rows, record.main, others, bool(changes), status["dir"], "before", goes_on) and goes_on:
+        return {"state"}
+    if goes_on and not record.fingerprints:
+        return {"code"}
     complete = bool(record.others) and not record.gap and record.covers(stored)
     return changes - {"settings"} if complete else changes
 
@@ -108,23 +112,30 @@ def check_other_parts(rows: Rows, records: Sequence[Record], folder: str) -> set
     return doubts
 
 
-def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, folder: str, when: str) -> None:
-    """Raise ValueError unless the probes have their hashes."""
+def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, folder: str, when: str, twice: bool = False) -> bool:
+    """Raise ValueError unless the probes have their hashes. Return False if the rows are seen to differ in each call.
+
+    With twice, it looks for that even if the first call gives the stored rows.
+    """
+    repeated = [main] * (max(1, rows.workers) + 1)  # one worker computes it twice
     try:
-        equal = _hashes(rows, [main]) == [main.hash]
+        hashes = _hashes(rows, repeated if twice else [main])
     except Exception:
         if changed:
             raise
-        return  # nothing suggests a change, and the input of finished rows may have been removed
-    if not equal and not changed and len(set(_hashes(rows, [main] * (max(1, rows.workers) + 1)))) > 1:
-        return  # the rows differ in each call, so they tell nothing. One worker has computed them twice.
+        return True  # nothing suggests a change, and the input of finished rows may have been removed
+    equal = hashes[:1] == [main.hash]
+    if not equal and not changed and not twice:
+        hashes = _hashes(rows, repeated)
+    if len(set(hashes)) > 1 and (equal or not changed):
+        return False  # so they tell nothing
     different = main
     if equal:
         others = [probe for probe in others if probe.first > main.first or (probe != main and not rows.is_stream)]
         hashes = _hashes(rows, others) if others else []
         wrong = [probe for k, probe in enumerate(others) if hashes[k : k + 1] != [probe.hash]]
         if not wrong:
-            return
+            return True
         different = wrong[0]
     raise ValueError(
         f"{folder} has rows of a different write: the transform or the source has changed, and rows {different.first} to "
@@ -136,6 +147,8 @@ def warn(doubts: set[str], kept: str) -> None:
     """Warn the caller of write."""
     if "files" in doubts:
         what = "a file of the source was replaced or touched, and has the same size and time. If it has other rows now,"
+    elif "state" in doubts:
+        what = "the transform gives other rows when it is called again. If it remembers earlier rows, as to drop duplicates, it has lost them, so"
     else:
         what = "the transform or the source may have changed. The rows that were computed again are the same. If others would differ,"
     warnings.warn(f"{what} remove the folder and start again: write keeps {kept}", stacklevel=5)

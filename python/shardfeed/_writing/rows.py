@@ -6,6 +6,7 @@ import glob
 import os
 import re
 import sys
+import warnings
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import closing
 from functools import cached_property, partial
@@ -16,7 +17,7 @@ from .. import _columns
 from .._dataset import Dataset, concat, is_plain
 from .._loader import Loader
 from .._steps import Step
-from .._workers.snapshot import snapshot
+from .._workers.copying import copy_row
 from . import fingerprint, portable
 from .blocks import Block, Encoder, encode
 from .digest import CodeDigest, DataDigest
@@ -25,12 +26,17 @@ from .stream import Stream
 
 _HAS_LOADER = sys.platform == "linux"
 _TABLE_FILE = re.compile(r"[^\n?]*\.(csv|tsv|json|jsonl|ndjson|parquet|arrow|feather|tar|tfrecords?)(\.(gz|zst|bz2))?(\?.*)?", re.IGNORECASE)
+_SEED_WARNING = (
+    "the Dataset draws random numbers, and write seeds each row by its number, whatever torch.manual_seed or numpy.random.seed "
+    "say: another write gets the same numbers. Give each write its own seed, as in write(..., seed=1)"
+)
 
 
 class Rows:
     """The source of write, and the user's code. for_job says that the write has parts, can be resumed, or has a transform."""
 
-    def __init__(self, data: Any, names: Sequence[str] | None, transform: Any, workers: int | None, for_job: bool) -> None:
+    def __init__(self, data: Any, names: Sequence[str] | None, transform: Any, workers: int | None, seed: int | None, for_job: bool) -> None:
+        self._seed = seed
         data = _unwrapped(data, transform is None and not names)
         self._source, self._names, self._transform, self._workers = data, names, transform, workers
         self._encoder = Encoder(names, transform is not None or is_plain(data))
@@ -53,6 +59,8 @@ class Rows:
             self._of_arrow(data, names)
         else:
             self._of_objects(data)
+        if transform is None and not names:
+            self._warn_of_paths()
 
     # Each of these methods prepares to read one kind of data.
 
@@ -109,6 +117,8 @@ class Rows:
         if isinstance(data, Sized) and not isinstance(data, Iterator):
             self.length = len(data)
         indexed = self.length is not None and not isinstance(data, streams)
+        if not self.needs_job and not self._in_memory and _has_own_iter(data):
+            indexed = False
         if indexed and self._in_memory:
             self._data = _Indexed(data.__getitem__, len(data))
         elif indexed and _has_getitem(data):
@@ -123,6 +133,21 @@ class Rows:
         else:
             raise TypeError(f"can't write a {type(data).__name__}: give a Dataset, an iterable of dicts or tuples, a dict of arrays, or a table")
 
+    def _warn_of_paths(self) -> None:
+        """Warn if the rows are only the names of files, whose rows the user may have meant."""
+        data = self._source
+        first: Sequence[Any] = ()
+        if self._stream is not None:
+            first = self._stream.head
+        elif isinstance(data, (list, tuple)) or (_is_array(data) and len(data.shape) == 1):
+            first = list(islice(data, BLOCK))
+        if first and all(isinstance(row, str) and os.path.exists(row) for row in first):
+            warnings.warn(
+                f"write stores names such as {str(first[0])!r}, not what these files have: for their rows, give it "
+                'shardfeed.concat(list(paths)); to store the names, set names=["path"]',
+                stacklevel=4,
+            )
+
     def _prefer_this_process(self) -> None:
         """Start no workers by default, unless the data looks made for those of torch. It may hold an open file, which they would share."""
         if self._workers is None and not self.needs_job and (isinstance(self._source, Iterable) or "torch" not in sys.modules):
@@ -131,6 +156,10 @@ class Rows:
     @property
     def is_stream(self) -> bool:
         return self._stream is not None
+
+    @property
+    def has_transform(self) -> bool:
+        return self._transform is not None
 
     @property
     def workers(self) -> int:
@@ -153,12 +182,13 @@ class Rows:
             "the source's number of rows": str(self.length),
             "the hash of the source's " + ("files and selection" if files else "data"): fingerprint.of_data(self._sample()),
             **self._options,
+            **({"seed": str(self._seed)} if self._seed else {}),
         }
 
     @cached_property
     def _loader(self) -> Loader:
         return Loader(
-            self._data, BLOCK, shuffle=False, rank=0, world_size=1, as_="numpy", transform=self._transform, collate_rows=self._encoder,
+            self._data, BLOCK, shuffle=False, seed=self._seed or 0, rank=0, world_size=1, as_="numpy", transform=self._transform, collate_rows=self._encoder,
             num_workers=self._workers, prefetch_factor=4, worker_init_fn=_one_thread, persistent_workers=False,
         )
 
@@ -189,11 +219,13 @@ class Rows:
                     positions = range(first, min(first + BLOCK, span.stop))
                     yield positions, self._encoder(list(self._source[first : positions.stop]))
         elif not self.needs_job and not _HAS_LOADER:
-            yield from portable.blocks(self._data, self._encoder, self._workers)
+            yield from portable.blocks(self._data, self._encoder, self._workers, self._seed or 0)
         else:
             loader, runner = self._loader, self._loader._runner
             assert runner is not None
             runner.drops = True
+            if self._seed is None and not self.needs_job:
+                runner.seed_warning = _SEED_WARNING
             with closing(self._steps(spans)) as steps, closing(runner.batches(loader._reader, 0, steps, loader._times)) as blocks:
                 try:
                     for step, block in blocks:
@@ -244,6 +276,12 @@ def _are_data_paths(items: Sequence[Any]) -> bool:
     if not all(isinstance(item, os.PathLike) or (isinstance(item, str) and _TABLE_FILE.fullmatch(item)) for item in items):
         return False
     return any(not isinstance(item, str) or "://" in item or os.path.exists(item) or glob.glob(item) for item in items)
+
+
+def _has_own_iter(data: Any) -> bool:
+    """Report whether the data has an __iter__ that may give other rows than its __getitem__."""
+    method = getattr(type(data), "__iter__", None)
+    return method is not None and method is not Sequence.__iter__
 
 
 def _has_getitem(data: Any) -> bool:
@@ -298,7 +336,7 @@ class _Indexed:
         return self._length
 
     def __getitem__(self, index: Any) -> Any:
-        return snapshot(self._get(index))
+        return copy_row(self._get(index))
 
 
 class _Sent:

@@ -9,7 +9,7 @@ from functools import cached_property
 from itertools import chain, islice
 from typing import Any
 
-from .._workers.snapshot import snapshot
+from .._workers.copying import copy_row
 from .program import BLOCK
 
 NO_END = sys.maxsize  # the end of a range that goes to the last row
@@ -58,7 +58,7 @@ class Stream:
         count = 0
         for row in rows:
             count += 1
-            yield snapshot(row)
+            yield copy_row(row)
         if isinstance(rows, (map, filter, zip, enumerate)) and any(True for _ in rows):
             raise RuntimeError(f"the data ended after {count} rows, and then had more: its code has raised StopIteration. Give next() a default")
         if self._length is not None and count < self._length:

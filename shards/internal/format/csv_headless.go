@@ -59,6 +59,9 @@ func (rows headRows) firstIsData() bool {
 // missingMark matches what tables have in place of a missing value.
 var missingMark = regexp.MustCompile(`^(?i:\?+|[-–—.*]+|\\N|#?n[./]?[ad]\.?|<na>|nan|null|nil|none|missing|unknown)$`)
 
+// wordLike matches the marks that may also be names, such as Na for sodium.
+var wordLike = regexp.MustCompile(`^[A-Z][a-z]+$`)
+
 // judge compares the first field of a column with the values below it, which aren't empty. alone
 // says that there is no other column.
 func judge(first string, values []string, alone bool) evidence {
@@ -67,6 +70,8 @@ func judge(first string, values []string, alone bool) evidence {
 	words := countIf(known, func(value string) bool { return isWord([]byte(value)) })
 	switch {
 	case first == "" || len(values) == 0:
+		return ofNothing
+	case missingMark.MatchString(first) && repeats == 0 && wordLike.MatchString(first):
 		return ofNothing
 	case missingMark.MatchString(first) && (repeats > 0 || 2*words < len(known)):
 		return ofData
@@ -160,12 +165,15 @@ func formOfNumbered(text string) string {
 	return form
 }
 
+// abbreviation matches names that are often cut short.
+var abbreviation = regexp.MustCompile(`(?i)\b(no|nr|abbr|desc|descr|def|ref|qty|amt|dept|addr|cat|pos|num|max|min|avg|temp|lang)\.$`)
+
 // formOfSentence tells statements from questions, since a survey has questions above statements.
 func formOfSentence(text string) string {
 	last, _ := utf8.DecodeLastRuneInString(strings.TrimRight(text, `"'”’`))
 	switch last {
 	case '.', '!', '。', '！':
-		if wordsIn(text) > 2 { // else it may be short for a name
+		if wordsIn(text) > 2 || last != '.' || !abbreviation.MatchString(text) {
 			return "."
 		}
 	case '?', '？':

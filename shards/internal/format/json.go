@@ -264,7 +264,7 @@ func (o *objects) plain(m *member, c byte, depth int) error {
 		list, ok := o.list()
 		if !ok {
 			o.at = begin
-			return o.asJSON(m, depth)
+			return o.otherList(m, depth)
 		} else if o.wouldRound(m) {
 			return errPlan
 		} else if m.unsigned {

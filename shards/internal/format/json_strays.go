@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
 // strays finds a few words among the numbers of a member, which make it stay JSON.
@@ -61,4 +63,19 @@ func (s *strays) note(column string) string {
 	}
 	word := bytes.ToValidUTF8([]byte(s.first.text), nil)
 	return fmt.Sprintf("column %q: %s in %s of %s makes it JSON, though most values are numbers: write a number without quotes there, or null if it is missing; if the column is text, quote all values", column, word, place, s.first.file)
+}
+
+// otherList reads a list that doesn't have only numbers. It warns if the earlier lists had, and this
+// one has a single word.
+func (o *objects) otherList(m *member, depth int) error {
+	before := o.rows.byName[m.column]
+	wereNumbers := before != nil && before.Kind == ipcfile.Number && before.Ragged()
+	if err := o.asJSON(m, depth); err != nil || !wereNumbers {
+		return err
+	}
+	around := bytes.Split(o.scratch, []byte(`"`))
+	if len(around) == 3 && !bytes.Contains(around[0], []byte("{")) {
+		o.warn(fmt.Sprintf("column %q: %.40q among lists of numbers makes it JSON: write a number without quotes there, or leave it out", m.column, around[1]))
+	}
+	return nil
 }

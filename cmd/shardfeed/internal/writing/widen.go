@@ -3,11 +3,11 @@ package writing
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"math/bits"
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/float16"
 )
 
 // widen returns old with a type that also holds the values of now. Numbers of different types
@@ -77,28 +77,7 @@ func valuesAs(c batch.Column, t batch.Type) ([]byte, error) {
 	c.Type = batch.Uint16
 	var values []float64
 	for _, half := range batch.View[uint16](c) {
-		values = append(values, fromHalf(half))
+		values = append(values, float64(float16.Float32(half)))
 	}
 	return batch.Values(c.Name, values).Data, nil
-}
-
-// fromHalf returns the value of a float16.
-func fromHalf(half uint16) float64 {
-	exponent := int(half >> 10 & 31)
-	fraction := float64(half & 1023)
-	var value float64
-	switch {
-	case exponent == 0:
-		value = math.Ldexp(fraction, -24)
-	case exponent < 31:
-		value = math.Ldexp(1024+fraction, exponent-25)
-	case fraction == 0:
-		value = math.Inf(1)
-	default:
-		value = math.NaN()
-	}
-	if half>>15 == 1 {
-		return -value
-	}
-	return value
 }

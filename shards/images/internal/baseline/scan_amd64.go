@@ -71,13 +71,15 @@ func withoutFill(rest []byte) []byte {
 }
 
 // endsImage reports whether the end of the image follows the last unit. Before it, cameras may
-// write padding or one more restart marker, which other decoders skip too.
+// write padding or one more restart marker, which other decoders skip too. Other leftover bytes are
+// a sign of damage.
 func (s *scan) endsImage() bool {
 	rest := s.rest
 	if s.interval > 0 && s.endsWith(rst0+s.restarts%8) {
 		rest = withoutFill(rest[2:])
 	}
-	return bytes.HasPrefix(rest, []byte{0xff, eoi})
+	left := s.data[min(len(s.data), (s.position+7)/8):]
+	return bytes.HasPrefix(rest, []byte{0xff, eoi}) && len(bytes.Trim(left, "\x00")) == 0
 }
 
 // endsWith reports whether all data has been read, and this marker follows.

@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/float16"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
@@ -97,24 +98,10 @@ func (p *pickle) number(t batch.Type, data []byte) {
 	case batch.Uint64: // a ninth byte has the sign
 		*p = append(binary.LittleEndian.AppendUint64(append(*p, opLong, 9), order.Uint64(data)), 0)
 	case batch.Float16:
-		p.float(half(order.Uint16(data)))
+		p.float(float64(float16.Float32(order.Uint16(data))))
 	case batch.Float32:
 		p.float(float64(math.Float32frombits(order.Uint32(data))))
 	case batch.Float64:
 		p.float(math.Float64frombits(order.Uint64(data)))
 	}
-}
-
-// half returns the value of a float16.
-func half(bits uint16) float64 {
-	sign, exponent, fraction := 1-2*float64(bits>>15), int(bits>>10&31), float64(bits&1023)
-	switch {
-	case exponent == 0:
-		return sign * math.Ldexp(fraction, -24)
-	case exponent < 31:
-		return sign * math.Ldexp(1024+fraction, exponent-25)
-	case fraction == 0:
-		return math.Inf(int(sign))
-	}
-	return math.NaN()
 }

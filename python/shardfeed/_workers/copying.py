@@ -14,19 +14,19 @@ import numpy
 _IMMUTABLE = frozenset({int, float, bool, str, bytes, type(None)})
 
 
-def snapshot(value: Any) -> Any:
+def copy_row(value: Any) -> Any:
     """Return a copy of containers, arrays, tensors and images. Other objects stay the same."""
     kind = type(value)
     if kind in _IMMUTABLE:
         return value
     if kind is dict:
-        return {name: item if type(item) in _IMMUTABLE else snapshot(item) for name, item in value.items()}
+        return {name: item if type(item) in _IMMUTABLE else copy_row(item) for name, item in value.items()}
     if isinstance(value, numpy.ndarray):
         return value.copy()
     if kind is list:
-        return value.copy() if _IMMUTABLE.issuperset(map(type, value)) else [snapshot(item) for item in value]
+        return value.copy() if _IMMUTABLE.issuperset(map(type, value)) else [copy_row(item) for item in value]
     if kind is tuple:
-        return tuple([snapshot(item) for item in value])
+        return tuple([copy_row(item) for item in value])
     return _of_other(value)
 
 
@@ -38,7 +38,7 @@ def _of_other(value: Any) -> Any:
     if _is_instance(value, "PIL.Image", "Image"):
         return _of_image(value)
     if isinstance(value, tuple) and hasattr(value, "_make"):
-        return value._make([snapshot(item) for item in value])
+        return value._make([copy_row(item) for item in value])
     if isinstance(value, memoryview):
         return bytes(value)
     if isinstance(value, (list, bytearray)) or type(value).__module__ == "array":
@@ -46,11 +46,11 @@ def _of_other(value: Any) -> Any:
     if isinstance(value, dict) or (isinstance(value, MutableMapping) and isinstance(getattr(value, "data", None), dict)):  # such as a UserDict
         other = copy.copy(value)
         for name, item in value.items():
-            other[name] = snapshot(item)
+            other[name] = copy_row(item)
         return other
     if (is_dataclass(value) or isinstance(value, SimpleNamespace)) and hasattr(value, "__dict__") and not isinstance(value, type):
         record = copy.copy(value)
-        vars(record).update(snapshot(vars(value)))
+        vars(record).update(copy_row(vars(value)))
         return record
     return value
 

@@ -1,0 +1,16 @@
+// Package float16 converts numbers of half precision. Arrow's conversion is wrong for subnormal ones.
+package float16
+
+import "math"
+
+// Float32 returns the value of a float16: 1 sign bit, 5 exponent bits and 10 fraction bits.
+// float32 can represent all of them.
+func Float32(half uint16) float32 {
+	b := uint32(half&0x7fff) << 13
+	if half&0x7c00 == 0x7c00 { // an infinity or NaN
+		b |= 0x7f800000
+	} else {
+		b = math.Float32bits(math.Float32frombits(b) * 0x1p112) // adjust the exponent's bias from 15 to 127
+	}
+	return math.Float32frombits(b | uint32(half&0x8000)<<16)
+}
