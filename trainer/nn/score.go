@@ -1,6 +1,7 @@
 package nn
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -11,8 +12,11 @@ import (
 
 // Score is the result of an evaluation. The zero Score is empty.
 type Score struct {
-	Classes []Tally // by label
-	Loss    float64 // sum of the cross-entropy of all rows
+	Classes []Tally // by label; empty for a model without classes
+	Loss    float64 // sum of the loss of all rows
+	// Rows counts the rows in Loss for a model without classes, such as a
+	// regression. If it is 0, the rows in Classes count.
+	Rows int
 }
 
 // Tally counts rows, and how many of them were classified correctly.
@@ -30,13 +34,16 @@ func (s *Score) All() (all Tally) {
 	return all
 }
 
-// MeanLoss returns the mean cross-entropy of a row, or 0 if there are no rows.
-func (s *Score) MeanLoss() float64 { return s.Loss / float64(max(s.All().Rows, 1)) }
+// MeanLoss returns the mean loss of a row, or 0 for an empty Score.
+func (s *Score) MeanLoss() float64 { return s.Loss / float64(cmp.Or(s.Rows, s.All().Rows, 1)) }
 
 // Sum returns the sum of the scores of all ranks of g. All ranks must call it,
 // even those that have evaluated nothing.
 func (s *Score) Sum(ctx context.Context, g trainer.AllGatherer) (Score, error) {
+	const header = 24 // bytes of Loss, Rows and the number of classes
 	mine := binary.LittleEndian.AppendUint64(nil, math.Float64bits(s.Loss))
+	mine = binary.LittleEndian.AppendUint64(mine, uint64(s.Rows))
+	mine = binary.LittleEndian.AppendUint64(mine, uint64(len(s.Classes)))
 	for _, t := range s.Classes {
 		mine = binary.LittleEndian.AppendUint64(mine, uint64(t.Rows))
 		mine = binary.LittleEndian.AppendUint64(mine, uint64(t.Correct))
@@ -47,14 +54,16 @@ func (s *Score) Sum(ctx context.Context, g trainer.AllGatherer) (Score, error) {
 	}
 	var sum Score
 	for rank, theirs := range all {
-		if len(theirs)%16 != 8 {
+		if len(theirs) < header || uint64(len(theirs)-header) != 16*binary.LittleEndian.Uint64(theirs[16:]) {
 			return Score{}, fmt.Errorf("nn: rank %d sent %d bytes that are not a Score: do all ranks call Sum?", rank, len(theirs))
 		}
 		sum.Loss += math.Float64frombits(binary.LittleEndian.Uint64(theirs))
-		for class := range len(theirs) / 16 {
+		sum.Rows += int(binary.LittleEndian.Uint64(theirs[8:]))
+		tallies := theirs[header:]
+		for class := range len(tallies) / 16 {
 			t := sum.class(class)
-			t.Rows += int(binary.LittleEndian.Uint64(theirs[8+16*class:]))
-			t.Correct += int(binary.LittleEndian.Uint64(theirs[16+16*class:]))
+			t.Rows += int(binary.LittleEndian.Uint64(tallies[16*class:]))
+			t.Correct += int(binary.LittleEndian.Uint64(tallies[16*class+8:]))
 		}
 	}
 	return sum, nil
