@@ -1,6 +1,7 @@
 package nn
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -85,18 +86,31 @@ func (l *BatchNorm) Init(*rand.Rand) {
 	}
 }
 
+func (l *BatchNorm) name() string { return cmp.Or(l.Name, "BatchNorm") }
+
+func (l *BatchNorm) output(in shape) (shape, error) {
+	if l.Channels < 1 || in.known() && (in.values == 0 || in.values%l.Channels != 0) {
+		return shape{}, fmt.Errorf("layer %s takes rows of %d equal channels, got rows of %d values", l.name(), l.Channels, in.values)
+	}
+	if !in.hasChannels(l.Channels) {
+		return shape{}, fmt.Errorf("layer %s takes %d channels, got the shape %v%s", l.name(), l.Channels, in, in.advice(l.Channels))
+	}
+	return in, nil
+}
+
 // Forward normalizes x. In training, it returns an error if a channel has only
 // one value.
 func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
-	if l.Channels < 1 || x.Rows > 0 && (x.Cols == 0 || x.Cols%l.Channels != 0) {
-		return Matrix{}, fmt.Errorf("layer %s takes rows of %d equal channels, got rows of %d values", l.Name, l.Channels, x.Cols)
+	out, err := p.enter(l, x)
+	if err != nil {
+		return Matrix{}, err
 	}
 	if l.mean == nil {
 		l.mean, l.m2, l.invstd = make([]float64, l.Channels), make([]float64, l.Channels), make([]float64, l.Channels)
 		l.both = make([]float64, 2*l.Channels)
 		l.sumDy, l.sumDyXmu = l.both[:l.Channels], l.both[l.Channels:]
 	}
-	l.x, l.y = x, l.y.Resize(x.Rows, x.Cols)
+	l.x, l.y = x, p.result(l.y, x.Rows, out)
 	l.normalized = p.Train && !l.Frozen
 	if l.normalized {
 		l.moments()

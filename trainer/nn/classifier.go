@@ -5,8 +5,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"math/rand/v2"
-	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/trainer"
@@ -34,45 +32,24 @@ type Classifier struct {
 	// Net has one output for each class.
 	Net []Layer
 	// Image is the column with the input: float32, or uint8, which is divided by
-	// 255. "" means image.
+	// 255. "" means image. Convolutions need the channels first: set
+	// Images.Planar in the pipeline.
 	Image string
 	// Label is the column with the number of the class, from 0. It can have any
 	// integer type. "" means label.
 	Label string
 
-	params []*trainer.Param
-	seed   uint64
+	passes passes
 	labels []int
-	x      Matrix // the input, if it is converted from pixels
 	dy     Matrix // gradient with respect to the outputs
-	pass   Pass
 }
 
 // Params returns the parameters of all layers in order of use.
-func (c *Classifier) Params() []*trainer.Param {
-	if c.params == nil {
-		for _, l := range c.Net {
-			c.params = append(c.params, l.Params()...)
-		}
-	}
-	return c.params
-}
+func (c *Classifier) Params() []*trainer.Param { return c.passes.parameters(c.Net) }
 
 // Init sets the first values of all parameters. Dropout uses the same seed.
 // trainer.New calls Init after it has allocated the parameters.
-func (c *Classifier) Init(seed uint64) error {
-	for _, p := range c.Params() {
-		if p.Value.Len() != p.Len() {
-			return fmt.Errorf("nn: parameter %s of shape %v has memory for %d values: trainer.New allocates it", p.Name, p.Shape, p.Value.Len())
-		}
-	}
-	c.seed = seed
-	r := rand.New(rand.NewPCG(seed, 0x6e6e)) // "nn" keeps this stream apart from others with the same seed
-	for _, l := range c.Net {
-		l.Init(r)
-	}
-	return nil
-}
+func (c *Classifier) Init(seed uint64) error { return c.passes.init(c.Net, seed) }
 
 // Step returns the mean cross-entropy of the batch and adds its gradient, as
 // described at [trainer.Model]. It calls ready from the last trained parameter
@@ -89,21 +66,13 @@ func (c *Classifier) Step(ctx context.Context, b *batch.Batch, scale float64, re
 	if loss, err = c.compare(scores, labels, scale, nil); err != nil {
 		return 0, err
 	}
-	return loss, c.backward(c.dy, ready)
+	return loss, c.passes.backward(c.Net, c.dy, ready)
 }
 
 // StepEmpty takes part in the communication of a Step without any rows, as
 // described at [trainer.Model]. No gradient changes.
 func (c *Classifier) StepEmpty(ctx context.Context, ready func(param int)) error {
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	c.pass = Pass{Context: ctx, Train: true, Seed: c.seed}
-	y, err := c.forward(Matrix{})
-	if err != nil {
-		return err
-	}
-	return c.backward(Matrix{Cols: y.Cols}, ready)
+	return c.passes.empty(ctx, c.Net, ready)
 }
 
 // Evaluate adds the results for a batch to score. Padding doesn't count. If it
@@ -143,42 +112,8 @@ func (c *Classifier) scores(ctx context.Context, b *batch.Batch, train bool) (Ma
 
 // run returns the outputs of the net, without padding.
 func (c *Classifier) run(ctx context.Context, b *batch.Batch, train bool) (Matrix, error) {
-	if ctx.Err() != nil {
-		return Matrix{}, context.Cause(ctx)
-	}
-	x, err := c.input(b)
-	if err != nil {
-		return Matrix{}, err
-	}
-	c.pass = Pass{Context: ctx, Train: train, Seed: c.seed, Epoch: b.Epoch, Samples: b.Samples}
-	return c.forward(x)
+	return c.passes.run(ctx, c.Net, b, cmp.Or(c.Image, "image"), train)
 }
-
-// input returns the input of the first layer, without padding.
-func (c *Classifier) input(b *batch.Batch) (Matrix, error) {
-	column := b.Column(cmp.Or(c.Image, "image"))
-	rows, width := b.Rows(), column.Values()
-	switch {
-	case column.Ragged():
-	case column.Type == batch.Float32:
-		return Matrix{Rows: rows, Cols: width, Data: batch.View[float32](column)[:rows*width]}, nil
-	case column.Type == batch.Uint8:
-		c.x = c.x.Resize(rows, width)
-		for i, p := range column.Data[:len(c.x.Data)] {
-			c.x.Data[i] = pixelValue[p]
-		}
-		return c.x, nil
-	}
-	return Matrix{}, fmt.Errorf("nn: the column %v can't be the image: it must have the same number of uint8 or float32 values in each row", column.Field)
-}
-
-// pixelValue[p] is p/255.
-var pixelValue = func() (s [256]float32) {
-	for p := range s {
-		s[p] = float32(p) / 255
-	}
-	return s
-}()
 
 // compare returns the mean loss of the scores, and sets dy to its gradient
 // times scale. If score is not nil, compare adds the results to it.
@@ -205,46 +140,6 @@ func (c *Classifier) compare(scores Matrix, labels []int, scale float64, score *
 	}
 	return loss / float64(max(scores.Rows, 1)), nil
 }
-
-// forward runs all layers.
-func (c *Classifier) forward(y Matrix) (Matrix, error) {
-	var err error
-	for i, l := range c.Net {
-		c.pass.Layer = i
-		if y, err = l.Forward(&c.pass, y); err != nil {
-			return Matrix{}, err
-		}
-	}
-	return y, nil
-}
-
-// backward adds the gradients of all trained parameters, and calls ready from
-// the last to the first. It stops at the first trained parameter.
-func (c *Classifier) backward(dy Matrix, ready func(param int)) error {
-	params := c.Params()
-	first := slices.IndexFunc(params, trained)
-	next := len(params)
-	for i := len(c.Net) - 1; i >= 0 && first >= 0; i-- {
-		l := c.Net[i]
-		l.Gradient(dy)
-		for range l.Params() {
-			if next--; trained(params[next]) {
-				ready(next)
-			}
-		}
-		if next <= first {
-			break
-		}
-		var err error
-		c.pass.Layer = i
-		if dy, err = l.Backward(&c.pass, dy); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func trained(p *trainer.Param) bool { return p.Role == trainer.Trained }
 
 // crossEntropy returns -log softmax(scores)[label]. It sets d to the gradient
 // with respect to the scores, softmax(scores) - onehot(label), times scale.

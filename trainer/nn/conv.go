@@ -1,8 +1,8 @@
 package nn
 
 import (
+	"cmp"
 	"fmt"
-	"math"
 	"math/rand/v2"
 
 	"github.com/viterin/vek/vek32"
@@ -13,14 +13,15 @@ import (
 
 // Conv2D is a two-dimensional convolution, as PyTorch's nn.Conv2d. Its
 // parameters are Name.weight, of shape [Out In Kernel Kernel], and Name.bias,
-// of shape [Out].
+// of shape [Out], unless NoBias is set.
 type Conv2D struct {
 	Name          string
-	In, Out       int // channels of the input and the output
-	Height, Width int // of an input image
-	Kernel        int // height and width of the kernel
-	Stride        int // distance between positions of the kernel; 0 means 1
-	Padding       int // number of zeros at each edge of the image
+	In, Out       int  // channels of the input and the output
+	Height, Width int  // of an input image
+	Kernel        int  // height and width of the kernel
+	Stride        int  // distance between positions of the kernel; 0 means 1
+	Padding       int  // number of zeros at each edge of the image
+	NoBias        bool // leaves out the bias, as is usual before a BatchNorm
 
 	affine
 	x, y, dx   Matrix
@@ -31,8 +32,12 @@ type Conv2D struct {
 // Size returns the height and width of an output image. Both are 0 if the
 // kernel is larger than the padded input.
 func (l *Conv2D) Size() (height, width int) {
-	places := func(n int) int { return (n + 2*l.Padding - l.Kernel + l.stride()) / l.stride() }
-	return max(0, places(l.Height)), max(0, places(l.Width))
+	return places(l.Height, l.Kernel, l.stride(), l.Padding), places(l.Width, l.Kernel, l.stride(), l.Padding)
+}
+
+// places returns the number of positions of a kernel in a line of n values.
+func places(n, kernel, stride, padding int) int {
+	return max(0, (n+2*padding-kernel+stride)/stride)
 }
 
 func (l *Conv2D) stride() int { return max(l.Stride, 1) }
@@ -42,10 +47,13 @@ func (l *Conv2D) stride() int { return max(l.Stride, 1) }
 func (l *Conv2D) area() int   { h, w := l.Size(); return h * w }
 func (l *Conv2D) inputs() int { return l.In * l.Kernel * l.Kernel }
 
-// Params returns the weight and the bias.
+// Params returns the weight and, unless NoBias is set, the bias.
 func (l *Conv2D) Params() []*trainer.Param {
 	if l.params == nil {
 		l.params = weightAndBias(l.Name, l.Out, l.In, l.Kernel, l.Kernel)
+		if l.NoBias {
+			l.params = l.params[:1]
+		}
 	}
 	return l.params
 }
@@ -54,22 +62,30 @@ func (l *Conv2D) Params() []*trainer.Param {
 // PyTorch does.
 func (l *Conv2D) Init(r *rand.Rand) { uniform(r, l.Params(), l.inputs()) }
 
-// Forward returns the convolution of x. It returns an error if the kernel is
-// larger than the padded input.
-func (l *Conv2D) Forward(_ *Pass, x Matrix) (Matrix, error) {
+func (l *Conv2D) name() string { return cmp.Or(l.Name, "Conv2D") }
+
+func (l *Conv2D) output(in shape) (shape, error) {
 	if min(l.In, l.Out, l.Kernel) < 1 {
-		return Matrix{}, fmt.Errorf("layer %s: In is %d, Out %d, Kernel %d: each must be 1 or more", l.Name, l.In, l.Out, l.Kernel)
+		return shape{}, fmt.Errorf("layer %s: In is %d, Out %d, Kernel %d: each must be 1 or more", l.Name, l.In, l.Out, l.Kernel)
 	}
 	if l.area() == 0 {
-		return Matrix{}, fmt.Errorf("layer %s: the kernel of %d×%d is larger than images of %d×%d with a padding of %d",
+		return shape{}, fmt.Errorf("layer %s: the kernel of %d×%d is larger than images of %d×%d with a padding of %d",
 			l.Name, l.Kernel, l.Kernel, l.Height, l.Width, l.Padding)
 	}
-	if err := x.check(l.Name, l.In*l.Height*l.Width); err != nil {
+	height, width := l.Size()
+	return planar(l.Out, height, width), in.check(l.name(), planar(l.In, l.Height, l.Width))
+}
+
+// Forward returns the convolution of x. It returns an error if the kernel is
+// larger than the padded input.
+func (l *Conv2D) Forward(p *Pass, x Matrix) (Matrix, error) {
+	out, err := p.enter(l, x)
+	if err != nil {
 		return Matrix{}, err
 	}
 	area := l.area()
-	l.x, l.y = x, l.y.Resize(x.Rows, l.Out*area)
-	weight, bias := l.Params()[0].Value.Host, l.Params()[1].Value.Host
+	l.x, l.y = x, p.result(l.y, x.Rows, out)
+	weight := l.Params()[0].Value.Host
 	for from := 0; from < x.Rows; from += l.rowsPerProduct() {
 		to := min(from+l.rowsPerProduct(), x.Rows)
 		width := (to - from) * area
@@ -78,7 +94,13 @@ func (l *Conv2D) Forward(_ *Pass, x Matrix) (Matrix, error) {
 		l.product().NN(l.side, weight, l.cols, l.Out, width, l.inputs())
 		for row := from; row < to; row++ {
 			for o := range l.Out {
-				vek32.AddNumber_Into(l.y.Row(row)[o*area:], l.side[o*width+(row-from)*area:][:area], bias[o])
+				dst := l.y.Row(row)[o*area:]
+				src := l.side[o*width+(row-from)*area:][:area]
+				if l.NoBias {
+					copy(dst, src)
+				} else {
+					vek32.AddNumber_Into(dst, src, l.params[1].Value.Host[o])
+				}
 			}
 		}
 	}
@@ -87,8 +109,9 @@ func (l *Conv2D) Forward(_ *Pass, x Matrix) (Matrix, error) {
 
 // Gradient adds the gradients of weight and bias.
 func (l *Conv2D) Gradient(dy Matrix) {
-	weight, bias, area := l.params[0], l.params[1], l.area()
-	if bias.Role == trainer.Trained {
+	weight, area := l.params[0], l.area()
+	if !l.NoBias && trained(l.params[1]) {
+		bias := l.params[1]
 		for o := range l.Out {
 			total := 0.0
 			for row := range dy.Rows {
@@ -212,88 +235,3 @@ func (l *Conv2D) unpadded(k, n, places int) (from, to int) {
 	}
 	return from, to
 }
-
-// MaxPool2D returns the maximum of each square of Size×Size values, as
-// PyTorch's nn.MaxPool2d. It ignores incomplete squares at the right and at the
-// bottom.
-type MaxPool2D struct {
-	noParams
-	Height, Width, Size int
-
-	x, y, dx Matrix
-	at       []int // scratch: indexes in x.Data of the maxima in a line of y
-}
-
-// Forward returns the maxima. The maximum of a square with a NaN is NaN.
-// Forward returns an error if a square is larger than the image.
-func (l *MaxPool2D) Forward(_ *Pass, x Matrix) (Matrix, error) {
-	if l.Size < 1 || l.Size > min(l.Height, l.Width) {
-		return Matrix{}, fmt.Errorf("layer: MaxPool2D can't take squares of %d×%d from images of %d×%d: Size must be at least 1, and fit", l.Size, l.Size, l.Height, l.Width)
-	}
-	plane := l.Height * l.Width
-	if x.Rows > 0 && x.Cols%plane != 0 {
-		return Matrix{}, fmt.Errorf("layer: MaxPool2D takes images of %d×%d values, got rows of %d", l.Height, l.Width, x.Cols)
-	}
-	l.x, l.y = x, l.y.Resize(x.Rows, x.Cols/plane*(l.Height/l.Size)*(l.Width/l.Size))
-	l.lines(func(y []float32, first int) {
-		for j := range y {
-			y[j] = float32(math.Inf(-1))
-		}
-		for k := range l.Size * l.Size {
-			src := x.Data[l.index(first, k):]
-			for j, v := range y {
-				y[j] = max(v, src[j*l.Size])
-			}
-		}
-	}, l.y.Data)
-	return l.y, nil
-}
-
-// Backward returns dy at the indexes of the maxima, and 0 elsewhere. If a
-// square has equal maxima, the first one counts.
-func (l *MaxPool2D) Backward(_ *Pass, dy Matrix) (Matrix, error) {
-	l.dx = l.dx.Resize(l.x.Rows, l.x.Cols)
-	clear(l.dx.Data)
-	if l.at == nil {
-		l.at = make([]int, l.Width/l.Size)
-	}
-	y := l.y.Data
-	l.lines(func(dy []float32, first int) {
-		at := l.at[:len(dy)]
-		for j := range at {
-			at[j] = first + j*l.Size
-		}
-		for k := l.Size*l.Size - 1; k >= 0; k-- {
-			i := l.index(first, k)
-			src := l.x.Data[i:]
-			for j, v := range y[:len(dy)] {
-				a := at[j]
-				if src[j*l.Size] == v {
-					a = i + j*l.Size
-				}
-				at[j] = a
-			}
-		}
-		for j, v := range dy {
-			l.dx.Data[at[j]] = v
-		}
-		y = y[len(dy):]
-	}, dy.Data)
-	return l.dx, nil
-}
-
-// lines calls f for each line of the output images in data. first is the index
-// in x.Data of the line's first square.
-func (l *MaxPool2D) lines(f func(line []float32, first int), data []float32) {
-	width := l.Width / l.Size
-	for plane := 0; plane < len(l.x.Data); plane += l.Height * l.Width {
-		for i := range l.Height / l.Size {
-			f(data[:width:width], plane+i*l.Size*l.Width)
-			data = data[width:]
-		}
-	}
-}
-
-// index returns the index in x.Data of value k of the square that starts at
-// first.
-func (l *MaxPool2D) index(first, k int) int { return first + k/l.Size*l.Width + k%l.Size }

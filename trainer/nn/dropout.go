@@ -24,15 +24,25 @@ type Dropout struct {
 	hash  [8 + 4*8]byte
 }
 
+func (l *Dropout) name() string { return "Dropout" }
+
+func (l *Dropout) output(in shape) (shape, error) {
+	if !(l.P >= 0 && l.P <= 1) {
+		return shape{}, fmt.Errorf("layer: Dropout.P is %v: it must be between 0 and 1", l.P)
+	}
+	return in, nil
+}
+
 // Forward returns x with some values set to 0.
 func (l *Dropout) Forward(p *Pass, x Matrix) (Matrix, error) {
-	if !(l.P >= 0 && l.P <= 1) {
-		return Matrix{}, fmt.Errorf("layer: Dropout.P is %v: it must be between 0 and 1", l.P)
+	out, err := p.enter(l, x)
+	if err != nil {
+		return Matrix{}, err
 	}
 	if !p.Train {
 		return x, nil
 	}
-	l.mask, l.y = l.mask.Resize(x.Rows, x.Cols), l.y.Resize(x.Rows, x.Cols)
+	l.mask, l.y = l.mask.Resize(x.Rows, x.Cols), p.result(l.y, x.Rows, out)
 	for row := range x.Rows {
 		l.Mask(p, row, l.mask.Row(row))
 	}

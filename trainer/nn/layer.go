@@ -2,7 +2,6 @@ package nn
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
 
 	"github.com/shardfeed/shardfeed/trainer"
@@ -25,28 +24,24 @@ func (m Matrix) Resize(rows, cols int) Matrix {
 	return Matrix{rows, cols, gemm.Grow(m.Data, rows*cols)}
 }
 
-// check returns an error if the rows of m don't have cols values. A matrix
-// without rows is always valid.
-func (m Matrix) check(layer string, cols int) error {
-	if m.Rows > 0 && m.Cols != cols {
-		return fmt.Errorf("layer %s takes rows of %d values, got rows of %d", layer, cols, m.Cols)
-	}
-	return nil
-}
-
-// Pass tells layers about the current run of a batch through the net.
+// Pass tells layers about the current run of a batch through the net. Each batch
+// has a new Pass.
 type Pass struct {
 	Context context.Context // ends the communication with other ranks
 	Train   bool            // gradients follow; otherwise layers must not change their state
-	Layer   int             // index of the layer in the net
+	Layer   int             // index of the layer in the net; inside a Sequential or Residual -1, -2, … in the order of running
 	Seed    uint64          // of the run
 	Epoch   int
 	Samples []int // of each row; nil means the rows are numbered from 0
+
+	inner int    // number of layers inside others that have run
+	trace *trace // nil unless a model of this package runs the pass
 }
 
 // Layer is a differentiable function with parameters. The matrices that its
 // methods return are valid until the next call of the same method. A Layer is
-// not safe for concurrent use.
+// not safe for concurrent use. It remembers its last input, so it can be used
+// only once in a net.
 //
 // Batches may have no rows. Layers that communicate with other ranks do so for
 // these batches as well.
@@ -65,6 +60,33 @@ type Layer interface {
 	// Backward returns the gradient with respect to the input of the last Forward.
 	// It is called after Gradient, with the same dy, if another layer needs it.
 	Backward(p *Pass, dy Matrix) (dx Matrix, err error)
+}
+
+// Container is a layer with layers inside it. It lets [SyncBatchNorm] and
+// [Check] reach them.
+//
+// To write one, put each chain of inner layers into a [Sequential]. Then each
+// method only calls the same method of the chains; see the example.
+type Container interface {
+	Layer
+	// Layers returns the layers directly inside this one.
+	Layers() []Layer
+}
+
+// walk calls f for each layer of net, and for all layers inside them. It stops at
+// the first error.
+func walk(net []Layer, f func(Layer) error) error {
+	for _, l := range net {
+		err := f(l)
+		c, ok := l.(Container)
+		if ok && err == nil {
+			err = walk(c.Layers(), f)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // noParams implements the methods that only matter to layers with parameters.

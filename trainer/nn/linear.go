@@ -1,6 +1,7 @@
 package nn
 
 import (
+	"cmp"
 	"math"
 	"math/rand/v2"
 
@@ -32,12 +33,19 @@ func (l *Linear) Params() []*trainer.Param {
 // Init sets weight and bias to random values between ±1/√In, as PyTorch does.
 func (l *Linear) Init(r *rand.Rand) { uniform(r, l.Params(), l.In) }
 
+func (l *Linear) name() string { return cmp.Or(l.Name, "Linear") }
+
+func (l *Linear) output(in shape) (shape, error) {
+	return flat(l.Out), in.check(l.name(), flat(l.In))
+}
+
 // Forward returns x·Wᵀ + b.
-func (l *Linear) Forward(_ *Pass, x Matrix) (Matrix, error) {
-	if err := x.check(l.Name, l.In); err != nil {
+func (l *Linear) Forward(p *Pass, x Matrix) (Matrix, error) {
+	out, err := p.enter(l, x)
+	if err != nil {
 		return Matrix{}, err
 	}
-	l.x, l.y = x, l.y.Resize(x.Rows, l.Out)
+	l.x, l.y = x, p.result(l.y, x.Rows, out)
 	if x.Rows == 0 {
 		return l.y, nil
 	}
@@ -113,9 +121,17 @@ type ReLU struct {
 	y, dx Matrix
 }
 
+func (l *ReLU) name() string { return "ReLU" }
+
+func (l *ReLU) output(in shape) (shape, error) { return in, nil }
+
 // Forward returns max(x, 0).
-func (l *ReLU) Forward(_ *Pass, x Matrix) (Matrix, error) {
-	l.y = l.y.Resize(x.Rows, x.Cols)
+func (l *ReLU) Forward(p *Pass, x Matrix) (Matrix, error) {
+	out, err := p.enter(l, x)
+	if err != nil {
+		return Matrix{}, err
+	}
+	l.y = p.result(l.y, x.Rows, out)
 	for i, v := range x.Data[:len(l.y.Data)] {
 		l.y.Data[i] = max(v, 0)
 	}

@@ -94,8 +94,8 @@ func TestChance(t *testing.T) {
 // both.
 func TestChanceIsOfTheLayer(t *testing.T) {
 	c := model(t, []Layer{&Dropout{P: 0.5}, &Dropout{P: 0.5}})
-	c.pass = Pass{Train: true}
-	y, err := c.forward(Matrix{Rows: 1, Cols: 1000, Data: slices.Repeat([]float32{1}, 1000)})
+	c.passes.pass = Pass{Train: true}
+	y, err := c.passes.forward(c.Net, Matrix{Rows: 1, Cols: 1000, Data: slices.Repeat([]float32{1}, 1000)}, shape{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,5 +1,6 @@
-// Package nn provides small neural networks on the CPU: layers, a classifier
-// that trainer.DDP can train, and its evaluation.
+// Package nn provides small neural networks on the CPU: layers, nets up to a
+// ResNet, a classifier and a regressor that trainer.DDP can train, and their
+// evaluation.
 //
 // Formulas, parameters and their names are those of PyTorch, so checkpoints can
 // be exchanged. Layers process a whole batch at once, one example per row.
@@ -12,8 +13,6 @@ package nn
 import (
 	"fmt"
 	"slices"
-
-	"github.com/shardfeed/shardfeed/trainer"
 )
 
 // MLP returns a multi-layer perceptron: linear layers named fc1, fc2, …, with a
@@ -57,15 +56,4 @@ func CNN(channels, height, width, classes int) []Layer {
 		conv2, &MaxPool2D{Height: h2, Width: w2, Size: 2}, &BatchNorm{Name: "bn2", Channels: broad}, new(ReLU),
 		&Linear{Name: "fc", In: broad * (h2 / 2) * (w2 / 2), Out: classes},
 	}
-}
-
-// SyncBatchNorm sets the Group of every BatchNorm in net, so that they use the
-// statistics of all ranks. It returns net.
-func SyncBatchNorm(net []Layer, g trainer.AllGatherer) []Layer {
-	for _, l := range net {
-		if bn, ok := l.(*BatchNorm); ok {
-			bn.Group = g
-		}
-	}
-	return net
 }

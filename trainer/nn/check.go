@@ -1,0 +1,171 @@
+package nn
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/trainer"
+)
+
+// Check returns an error if net uses a layer or parameter twice, or if a layer
+// can't take the shape that it gets. input is the shape of a row, such as
+// [3 32 32]. The shapes after a layer from another package are not checked.
+//
+// [Classifier] and [Regressor] make these checks themselves. Check is for models
+// that run the layers in another way, as on a GPU.
+func Check(net []Layer, input []int) error {
+	err := checkLayers(net)
+	if err != nil {
+		return err
+	}
+	_, err = outputOf(net, shapeOf(input))
+	return err
+}
+
+// shaped is a layer of this package.
+type shaped interface {
+	// name returns the name for errors.
+	name() string
+	// output returns the shape of the output. It returns an error if the layer
+	// can't take in, or if its fields are invalid.
+	output(in shape) (shape, error)
+}
+
+// outputOf returns the shape of the output of net.
+func outputOf(net []Layer, in shape) (shape, error) {
+	for _, l := range net {
+		out, err := outputOfLayer(l, in)
+		if err != nil {
+			return shape{}, err
+		}
+		if out.values == 0 {
+			out = shape{} // it depends on an unknown shape
+		}
+		in = out
+	}
+	return in, nil
+}
+
+// outputOfLayer names the types, since a layer that embeds one is shaped too, but
+// may have another output.
+func outputOfLayer(l Layer, in shape) (shape, error) {
+	switch l := l.(type) {
+	case *Linear, *Conv2D, *BatchNorm, *ReLU, *Dropout, *MaxPool2D, *GlobalAvgPool:
+		return l.(shaped).output(in)
+	case *Sequential:
+		return outputOf(l.Net, in)
+	case *Residual:
+		return l.output(in)
+	}
+	return shape{}, nil
+}
+
+// checkLayers returns an error if net uses a layer or a parameter twice.
+func checkLayers(net []Layer) error {
+	seen := map[Layer]bool{}
+	err := walk(net, func(l Layer) error {
+		if l == nil {
+			return errors.New("nn: a layer of the net is nil: leave it out")
+		}
+		t := reflect.TypeOf(l)
+		if t.Kind() != reflect.Pointer || t.Elem().Size() == 0 {
+			return nil // it has no state of its own
+		}
+		if seen[l] {
+			return usedTwice(nameOf(l))
+		}
+		seen[l] = true
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	used := map[*trainer.Param]bool{}
+	for _, p := range paramsOf(net) {
+		if used[p] {
+			return fmt.Errorf("nn: the parameter %s is used twice: layers can't share parameters, so give each its own", p.Name)
+		}
+		used[p] = true
+	}
+	return nil
+}
+
+func nameOf(l Layer) string {
+	s, ok := l.(shaped)
+	if ok {
+		return s.name()
+	}
+	return fmt.Sprintf("%T", l)
+}
+
+func usedTwice(layer string) error {
+	return fmt.Errorf("nn: the layer %s is used twice, but remembers only its last input: make a new layer for each use", layer)
+}
+
+// trace records what the layers of this package do in a forward pass. So they
+// are checked even inside a layer that doesn't name them.
+type trace struct {
+	active bool               // whether the forward pass is running
+	layers []shaped           // those that have run
+	shapes map[*float32]shape // of the matrices, by their first value
+	err    error              // the first error in a Gradient, which can't return it
+}
+
+func (t *trace) begin() {
+	if t.shapes == nil {
+		t.shapes = map[*float32]shape{}
+	}
+	clear(t.shapes)
+	t.layers = t.layers[:0]
+	t.err = nil
+	t.active = true
+}
+
+func (t *trace) end() { t.active = false }
+
+func (p *Pass) traced() bool { return p != nil && p.trace != nil && p.trace.active }
+
+// enter checks that l can take x, and returns the shape of its output.
+func (p *Pass) enter(l shaped, x Matrix) (shape, error) {
+	if p.traced() && p.Train {
+		if slices.Contains(p.trace.layers, l) {
+			return shape{}, usedTwice(l.name())
+		}
+		p.trace.layers = append(p.trace.layers, l)
+	}
+	if len(x.Data) < x.Rows*x.Cols {
+		return shape{}, fmt.Errorf("layer %s got a Matrix of %d×%d with only %d values", l.name(), x.Rows, x.Cols, len(x.Data))
+	}
+	return l.output(p.shapeOf(x))
+}
+
+// shapeOf returns the shape of the rows of x. Rows that a layer from another
+// package has made are flat. A matrix without rows fits every layer.
+func (p *Pass) shapeOf(x Matrix) shape {
+	if x.Rows == 0 {
+		return shape{values: x.Cols}
+	}
+	if p.traced() && len(x.Data) > 0 {
+		s := p.trace.shapes[&x.Data[0]]
+		if s.values == x.Cols {
+			return s
+		}
+	}
+	return flat(x.Cols)
+}
+
+// note records that the rows of x have the shape s.
+func (p *Pass) note(x Matrix, s shape) {
+	if p.traced() && len(x.Data) > 0 {
+		p.trace.shapes[&x.Data[0]] = s
+	}
+}
+
+// result resizes y for the output of a layer, and records its shape.
+func (p *Pass) result(y Matrix, rows int, s shape) Matrix {
+	y = y.Resize(rows, s.values)
+	p.note(y, s)
+	return y
+}

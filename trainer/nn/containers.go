@@ -1,0 +1,218 @@
+package nn
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/trainer"
+)
+
+// Sequential runs layers one after the other, as PyTorch's nn.Sequential.
+// Without layers it returns its input. It doesn't change the names of
+// parameters.
+type Sequential struct {
+	Net []Layer
+
+	params  []*trainer.Param
+	pass    *Pass  // of the last Forward
+	numbers []int  // Pass.Layer of each layer
+	reached int    // the last layer whose Gradient was called; len(Net) if none
+	dy      Matrix // gradient with respect to its output
+	err     error  // of Gradient
+}
+
+// Layers returns Net.
+func (l *Sequential) Layers() []Layer { return l.Net }
+
+// Params returns the parameters of all layers in order of use.
+func (l *Sequential) Params() []*trainer.Param {
+	if l.params == nil {
+		l.params = paramsOf(l.Net)
+	}
+	return l.params
+}
+
+// Init calls Init of all layers.
+func (l *Sequential) Init(r *rand.Rand) {
+	for _, inner := range l.Net {
+		inner.Init(r)
+	}
+}
+
+// Forward returns the output of the last layer.
+func (l *Sequential) Forward(p *Pass, x Matrix) (Matrix, error) {
+	outer := p.Layer
+	defer func() { p.Layer = outer }()
+	l.pass = p
+	l.numbers = l.numbers[:0]
+	for _, inner := range l.Net {
+		p.inner++
+		p.Layer = -p.inner
+		l.numbers = append(l.numbers, p.Layer)
+		y, err := inner.Forward(p, x)
+		if err != nil {
+			return Matrix{}, err
+		}
+		x = y
+	}
+	return x, nil
+}
+
+// Gradient makes the backward pass down to the first layer with trained
+// parameters. If that fails, Backward and the model's Step return the error.
+func (l *Sequential) Gradient(dy Matrix) {
+	l.reached = len(l.Net)
+	l.dy = dy
+	l.err = nil
+	first := slices.IndexFunc(l.Net, func(inner Layer) bool { return slices.ContainsFunc(inner.Params(), trained) })
+	if first < 0 {
+		return
+	}
+	l.err = l.descend(l.pass, first)
+	if l.err != nil && l.pass.trace != nil && l.pass.trace.err == nil {
+		l.pass.trace.err = l.err
+	}
+}
+
+// Backward makes the rest of the backward pass.
+func (l *Sequential) Backward(p *Pass, _ Matrix) (Matrix, error) {
+	if l.err == nil {
+		l.err = l.descend(p, 0)
+	}
+	if l.err != nil {
+		return Matrix{}, l.err
+	}
+	return l.below(p)
+}
+
+// descend goes on with the backward pass until it has called Gradient of layer
+// to.
+func (l *Sequential) descend(p *Pass, to int) error {
+	for l.reached > to {
+		dy, err := l.below(p)
+		if err != nil {
+			return err
+		}
+		l.reached--
+		l.dy = dy
+		l.Net[l.reached].Gradient(dy)
+	}
+	return nil
+}
+
+// below returns the gradient with respect to the input of the layer reached.
+func (l *Sequential) below(p *Pass) (Matrix, error) {
+	if l.reached == len(l.Net) {
+		return l.dy, nil
+	}
+	outer := p.Layer
+	p.Layer = l.numbers[l.reached]
+	dx, err := l.Net[l.reached].Backward(p, l.dy)
+	p.Layer = outer
+	return dx, err
+}
+
+// Residual computes y = Main(x) + Shortcut(x). In a ResNet, a ReLU follows it.
+type Residual struct {
+	Main     []Layer
+	Shortcut []Layer // nil means x itself
+
+	params         []*trainer.Param
+	main, shortcut Sequential
+	y, dx          Matrix
+}
+
+// Layers returns the layers of Main, then those of Shortcut.
+func (l *Residual) Layers() []Layer { return slices.Concat(l.Main, l.Shortcut) }
+
+// Params returns the parameters of Main, then those of Shortcut.
+func (l *Residual) Params() []*trainer.Param {
+	if l.params == nil {
+		l.params = append(paramsOf(l.Main), paramsOf(l.Shortcut)...)
+	}
+	return l.params
+}
+
+// Init calls Init of all layers.
+func (l *Residual) Init(r *rand.Rand) {
+	for _, inner := range l.Layers() {
+		inner.Init(r)
+	}
+}
+
+func (l *Residual) output(in shape) (shape, error) {
+	main, err := outputOf(l.Main, in)
+	if err != nil {
+		return shape{}, err
+	}
+	shortcut, err := outputOf(l.Shortcut, in)
+	if err != nil {
+		return shape{}, err
+	}
+	return l.sumOf(main, shortcut)
+}
+
+// sumOf returns the shape of the sum of both paths.
+func (l *Residual) sumOf(main, shortcut shape) (shape, error) {
+	if main.known() && shortcut.known() && (main.values != shortcut.values || !main.fits(shortcut)) {
+		name := "Residual"
+		if len(l.Main) > 0 {
+			name += " that starts with " + nameOf(l.Main[0])
+		}
+		return shape{}, fmt.Errorf("layer %s: Main gives the shape %v, Shortcut %v: they must be equal, so add a Shortcut that changes the shape, or correct it", name, main, shortcut)
+	}
+	if shortcut.n > main.n {
+		return shortcut, nil
+	}
+	return main, nil
+}
+
+// Forward returns the sum of both paths. It returns an error if their shapes
+// differ.
+func (l *Residual) Forward(p *Pass, x Matrix) (Matrix, error) {
+	l.main.Net, l.shortcut.Net = l.Main, l.Shortcut
+	main, err := l.main.Forward(p, x)
+	if err != nil {
+		return Matrix{}, err
+	}
+	shortcut, err := l.shortcut.Forward(p, x)
+	if err != nil {
+		return Matrix{}, err
+	}
+	out, err := l.sumOf(p.shapeOf(main), p.shapeOf(shortcut))
+	if err != nil {
+		return Matrix{}, err
+	}
+	l.y = p.result(l.y, x.Rows, out)
+	add(l.y, main, shortcut)
+	return l.y, nil
+}
+
+// Gradient adds the gradients of both paths.
+func (l *Residual) Gradient(dy Matrix) {
+	l.main.Gradient(dy)
+	l.shortcut.Gradient(dy)
+}
+
+// Backward returns the sum of what both paths return.
+func (l *Residual) Backward(p *Pass, dy Matrix) (Matrix, error) {
+	main, err := l.main.Backward(p, dy)
+	if err != nil {
+		return Matrix{}, err
+	}
+	shortcut, err := l.shortcut.Backward(p, dy)
+	if err != nil {
+		return Matrix{}, err
+	}
+	l.dx = l.dx.Resize(main.Rows, main.Cols)
+	add(l.dx, main, shortcut)
+	return l.dx, nil
+}
+
+// add sets sum to a + b.
+func add(sum, a, b Matrix) {
+	for i := range sum.Data {
+		sum.Data[i] = a.Data[i] + b.Data[i]
+	}
+}

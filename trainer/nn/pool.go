@@ -1,0 +1,193 @@
+package nn
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+)
+
+// MaxPool2D returns the maximum of each square of Size×Size values, as
+// PyTorch's nn.MaxPool2d. It ignores incomplete squares at the right and at the
+// bottom.
+type MaxPool2D struct {
+	noParams
+	Height, Width, Size int
+	Stride              int // distance between squares; 0 means Size
+	Padding             int // how far squares reach over each edge; at most Size/2
+
+	x, y, dx Matrix
+	at       []int // indexes in x.Data of the maxima: of a line of y if tiled, or else of all
+}
+
+// OutputSize returns the height and width of an output image. One is 0 if a
+// square is larger than the padded input.
+func (l *MaxPool2D) OutputSize() (height, width int) {
+	return places(l.Height, l.Size, l.stride(), l.Padding), places(l.Width, l.Size, l.stride(), l.Padding)
+}
+
+func (l *MaxPool2D) stride() int { return max(cmp.Or(l.Stride, l.Size), 1) }
+
+// tiled reports whether the squares lie side by side. That case has faster code.
+func (l *MaxPool2D) tiled() bool { return l.stride() == l.Size && l.Padding == 0 }
+
+func (l *MaxPool2D) name() string { return "MaxPool2D" }
+
+func (l *MaxPool2D) output(in shape) (shape, error) {
+	height, width := l.OutputSize()
+	if l.Size < 1 || height*width == 0 {
+		return shape{}, fmt.Errorf("layer: MaxPool2D can't take squares of %d×%d from images of %d×%d: Size must be at least 1, and fit", l.Size, l.Size, l.Height, l.Width)
+	}
+	if l.Stride < 0 || l.Padding < 0 || l.Padding > l.Size/2 {
+		return shape{}, fmt.Errorf("layer: MaxPool2D has Stride %d and Padding %d: neither can be negative, and Padding is at most half of the Size %d", l.Stride, l.Padding, l.Size)
+	}
+	channels, err := in.channels(l.name(), l.Height, l.Width)
+	return planar(channels, height, width), err
+}
+
+// Forward returns the maxima. The maximum of a square with a NaN is NaN.
+// Forward returns an error if a square is larger than the image.
+func (l *MaxPool2D) Forward(p *Pass, x Matrix) (Matrix, error) {
+	out, err := p.enter(l, x)
+	if err != nil {
+		return Matrix{}, err
+	}
+	l.x, l.y = x, p.result(l.y, x.Rows, out)
+	if !l.tiled() {
+		l.search()
+		return l.y, nil
+	}
+	l.lines(func(y []float32, first int) {
+		for j := range y {
+			y[j] = float32(math.Inf(-1))
+		}
+		for k := range l.Size * l.Size {
+			src := x.Data[l.index(first, k):]
+			for j, v := range y {
+				y[j] = max(v, src[j*l.Size])
+			}
+		}
+	}, l.y.Data)
+	return l.y, nil
+}
+
+// search sets y and at, for any stride and padding.
+func (l *MaxPool2D) search() {
+	height, width := l.OutputSize()
+	l.at = l.at[:0]
+	for i := range l.y.Data {
+		plane := i / (height * width) * l.Height * l.Width
+		top := i/width%height*l.stride() - l.Padding
+		left := i%width*l.stride() - l.Padding
+		best := -1
+		for y := max(top, 0); y < min(top+l.Size, l.Height); y++ {
+			for x := max(left, 0); x < min(left+l.Size, l.Width); x++ {
+				at := plane + y*l.Width + x
+				v := l.x.Data[at]
+				if best < 0 || v > l.x.Data[best] || math.IsNaN(float64(v)) {
+					best = at
+				}
+			}
+		}
+		l.y.Data[i] = l.x.Data[best]
+		l.at = append(l.at, best)
+	}
+}
+
+// Backward returns dy at the indexes of the maxima, and 0 elsewhere. If a
+// square has equal maxima, the first one counts.
+func (l *MaxPool2D) Backward(_ *Pass, dy Matrix) (Matrix, error) {
+	l.dx = l.dx.Resize(l.x.Rows, l.x.Cols)
+	clear(l.dx.Data)
+	if !l.tiled() {
+		for i, at := range l.at {
+			l.dx.Data[at] += dy.Data[i]
+		}
+		return l.dx, nil
+	}
+	if l.at == nil {
+		l.at = make([]int, l.Width/l.Size)
+	}
+	y := l.y.Data
+	l.lines(func(dy []float32, first int) {
+		at := l.at[:len(dy)]
+		for j := range at {
+			at[j] = first + j*l.Size
+		}
+		for k := l.Size*l.Size - 1; k >= 0; k-- {
+			i := l.index(first, k)
+			src := l.x.Data[i:]
+			for j, v := range y[:len(dy)] {
+				a := at[j]
+				if src[j*l.Size] == v {
+					a = i + j*l.Size
+				}
+				at[j] = a
+			}
+		}
+		for j, v := range dy {
+			l.dx.Data[at[j]] = v
+		}
+		y = y[len(dy):]
+	}, dy.Data)
+	return l.dx, nil
+}
+
+// lines calls f for each line of the output images in data. first is the index
+// in x.Data of the line's first square.
+func (l *MaxPool2D) lines(f func(line []float32, first int), data []float32) {
+	width := l.Width / l.Size
+	for plane := 0; plane < len(l.x.Data); plane += l.Height * l.Width {
+		for i := range l.Height / l.Size {
+			f(data[:width:width], plane+i*l.Size*l.Width)
+			data = data[width:]
+		}
+	}
+}
+
+// index returns the index in x.Data of value k of the square that starts at
+// first.
+func (l *MaxPool2D) index(first, k int) int { return first + k/l.Size*l.Width + k%l.Size }
+
+// GlobalAvgPool returns the mean of each channel, as PyTorch's
+// nn.AdaptiveAvgPool2d(1) and nn.Flatten.
+type GlobalAvgPool struct {
+	Height, Width int // of an input image
+
+	noParams
+	y, dx Matrix
+}
+
+func (l *GlobalAvgPool) name() string { return "GlobalAvgPool" }
+
+func (l *GlobalAvgPool) output(in shape) (shape, error) {
+	channels, err := in.channels(l.name(), l.Height, l.Width)
+	return flat(channels), err
+}
+
+// Forward returns one value for each channel.
+func (l *GlobalAvgPool) Forward(p *Pass, x Matrix) (Matrix, error) {
+	out, err := p.enter(l, x)
+	if err != nil {
+		return Matrix{}, err
+	}
+	l.y = p.result(l.y, x.Rows, out)
+	plane := l.Height * l.Width
+	for i := range l.y.Data {
+		l.y.Data[i] = float32(sum(x.Data[i*plane:][:plane]) / float64(plane))
+	}
+	return l.y, nil
+}
+
+// Backward spreads each value of dy evenly over its channel.
+func (l *GlobalAvgPool) Backward(_ *Pass, dy Matrix) (Matrix, error) {
+	plane := l.Height * l.Width
+	l.dx = l.dx.Resize(dy.Rows, dy.Cols*plane)
+	for i, v := range dy.Data[:dy.Rows*dy.Cols] {
+		share := v / float32(plane)
+		dx := l.dx.Data[i*plane:][:plane]
+		for j := range dx {
+			dx[j] = share
+		}
+	}
+	return l.dx, nil
+}

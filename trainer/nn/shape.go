@@ -1,0 +1,111 @@
+package nn
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// shape is the shape of a row. The zero shape is unknown, and fits every layer.
+// It is a value, so that checking it allocates nothing.
+type shape struct {
+	values int
+	n      int    // number of dimensions
+	dims   [6]int // the first n
+}
+
+func flat(values int) shape { return shape{values, 1, [6]int{values}} }
+
+func planar(channels, height, width int) shape {
+	return shape{channels * height * width, 3, [6]int{channels, height, width}}
+}
+
+// shapeOf returns the shape of a column's rows.
+func shapeOf(dims []int) shape {
+	s := flat(batch.Field{Shape: dims}.Values())
+	if len(dims) > 1 && len(dims) <= len(s.dims) {
+		s.n = copy(s.dims[:], dims)
+	}
+	return s
+}
+
+func (s shape) known() bool { return s.n > 0 }
+
+// String returns the dimensions, as in [3 32 32].
+func (s shape) String() string { return fmt.Sprint(s.dims[:s.n]) }
+
+// check returns an error unless a layer that takes the shape want can take s.
+func (s shape) check(layer string, want shape) error {
+	switch {
+	case !s.known():
+	case s.values != want.values:
+		return fmt.Errorf("layer %s takes rows of %d values, got rows of %d", layer, want.values, s.values)
+	case !s.fits(want):
+		return fmt.Errorf("layer %s takes images of shape %v (channels, height, width), got %v%s", layer, want, s, s.advice(want.dims[0]))
+	}
+	return nil
+}
+
+// channels returns the number of channels for a layer that takes any number of
+// them, each of height×width values.
+func (s shape) channels(layer string, height, width int) (int, error) {
+	if min(height, width) < 1 {
+		return 0, fmt.Errorf("layer %s: Height is %d, Width %d: each must be 1 or more", layer, height, width)
+	}
+	if s.values%(height*width) != 0 {
+		return 0, fmt.Errorf("layer: %s takes images of %d×%d values, got rows of %d", layer, height, width, s.values)
+	}
+	channels := s.values / (height * width)
+	return channels, s.check(layer, planar(channels, height, width))
+}
+
+// hasChannels reports whether a row consists of that many channels, one after
+// the other. Each value may be a channel of its own.
+func (s shape) hasChannels(channels int) bool {
+	switch {
+	case s.n <= 1, channels == s.values:
+		return true
+	case s.n == 3:
+		return channels == s.dims[0] || channels == 1 && s.dims[2] == 1
+	}
+	return shape{s.values, 2, [6]int{channels, s.values / channels}}.merges(s)
+}
+
+// fits reports whether two shapes with the same number of values describe the
+// same layout. [3 32 32] fits [3072] and [3 1024], and [1 28 28] fits [28 28 1].
+// [32 32 3] doesn't fit [3 32 32].
+func (s shape) fits(t shape) bool {
+	if s.n == t.n {
+		return s.merges(t) && t.merges(s)
+	}
+	return s.merges(t) || t.merges(s)
+}
+
+// merges reports whether s is t with some neighboring dimensions merged.
+// Dimensions of 1 don't count.
+func (s shape) merges(t shape) bool {
+	ours, theirs := s.products(), t.products()
+	for _, product := range ours[:s.n] {
+		if product > 1 && !slices.Contains(theirs[:t.n], product) {
+			return false
+		}
+	}
+	return true
+}
+
+// products returns the products of the first 1, 2, … dimensions.
+func (s shape) products() [6]int {
+	for i := 1; i < s.n; i++ {
+		s.dims[i] *= s.dims[i-1]
+	}
+	return s.dims
+}
+
+// advice returns the end of an error for a layer that can't take s.
+func (s shape) advice(channels int) string {
+	if s.n > 1 && s.dims[s.n-1] == channels {
+		return ": the channels must come first: set Images.Planar in the pipeline, or transpose the arrays"
+	}
+	return ": correct the sizes of the layer"
+}

@@ -1,0 +1,78 @@
+package nn
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/trainer"
+)
+
+// SyncBatchNorm sets the Group of every BatchNorm in net, so that they use the
+// statistics of all ranks. It reaches those inside a [Container]. It returns
+// net.
+//
+// If a layer has a parameter running_mean of a BatchNorm that SyncBatchNorm
+// can't reach, it is replaced in net by one that fails in training, unless the
+// program sets that Group itself.
+func SyncBatchNorm(net []Layer, g trainer.AllGatherer) []Layer {
+	reached := map[*trainer.Param]bool{}
+	_ = walk(net, func(l Layer) error { // it never fails
+		bn, ok := l.(interface{ batchNorm() *BatchNorm })
+		if ok {
+			bn.batchNorm().Group = g
+			reached[bn.batchNorm().Params()[bnMean]] = true
+		}
+		return nil
+	})
+	for i, l := range net {
+		var hidden []*trainer.Param
+		for _, p := range l.Params() {
+			if strings.HasSuffix(p.Name, "running_mean") && !reached[p] {
+				hidden = append(hidden, p)
+			}
+		}
+		if len(hidden) > 0 && g != nil {
+			net[i] = &unreached{l, hidden}
+		}
+	}
+	return net
+}
+
+// batchNorm returns l. A layer that embeds a BatchNorm has this method too.
+func (l *BatchNorm) batchNorm() *BatchNorm { return l }
+
+// unreached is a layer with statistics that SyncBatchNorm could not reach.
+type unreached struct {
+	Layer
+	means []*trainer.Param
+}
+
+// Layers returns the layer that l has replaced.
+func (l *unreached) Layers() []Layer { return []Layer{l.Layer} }
+
+// Forward fails in training if the statistics are those of one rank.
+func (l *unreached) Forward(p *Pass, x Matrix) (Matrix, error) {
+	if !p.Train {
+		return l.Layer.Forward(p, x)
+	}
+	if !p.traced() { // the program's own model runs the pass
+		p.trace = new(trace)
+		p.trace.begin()
+		defer p.trace.end()
+	}
+	y, err := l.Layer.Forward(p, x)
+	if err != nil {
+		return Matrix{}, err
+	}
+	for _, mean := range l.means {
+		synced := slices.ContainsFunc(p.trace.layers, func(ran shaped) bool {
+			bn, ok := ran.(*BatchNorm)
+			return ok && bn.Params()[bnMean] == mean && (bn.Group != nil || bn.Frozen)
+		})
+		if !synced {
+			return Matrix{}, fmt.Errorf("nn: SyncBatchNorm can't reach the statistics %s in the layer %T: give the layer that holds them a method Layers() []nn.Layer that returns its nn.BatchNorm (see nn.Container)", mean.Name, l.Layer)
+		}
+	}
+	return y, nil
+}
