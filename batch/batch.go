@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"runtime/debug"
 	"slices"
 	"sync"
@@ -37,6 +38,9 @@ type Batch struct {
 	// Sources is set if a pipeline mixes or concatenates data sets. It has the
 	// number of the data set for each sample.
 	Sources []int
+	// Nulls has an element for each row of the columns that had nulls in this batch. A table or
+	// pipeline sets it if shards.Options.Nulls is set, except for packed rows. See [Batch.Null].
+	Nulls map[string][]Null
 
 	alloc Allocator
 	refs  atomic.Int32
@@ -51,6 +55,10 @@ func New(step Step, layout Layout, alloc Allocator) (*Batch, error) {
 	if alloc == nil {
 		alloc = Heap
 	}
+	return allocate(step, layout, alloc)
+}
+
+func allocate(step Step, layout Layout, alloc Allocator) (*Batch, error) {
 	slab, err := alloc.Get(layout.Size())
 	if err != nil {
 		return nil, fmt.Errorf("batch: allocate %d bytes for %d rows: %w", layout.Size(), layout.Rows(), err)
@@ -89,14 +97,43 @@ func From(step Step, columns ...Column) (*Batch, error) {
 	return b, nil
 }
 
-// Column returns the named column. It panics if there is none, or if the host
-// can't access the memory.
+// Column returns the named column. It panics if there is none, if the batch was
+// released, or if the host can't access the memory.
 func (b *Batch) Column(name string) Column {
 	if b.Slab == nil && b.Addr != 0 {
 		panic(fmt.Sprintf("batch: column %q is in device memory, which the host can't access", name))
 	}
 	return b.Layout.Column(b.Slab, name)
 }
+
+// Move returns a batch with the same content, in memory from alloc, that only the caller refers
+// to. If alloc is nil, any memory will do. The result is b if that is such a batch. Otherwise
+// Move copies b and releases it, even if it fails.
+//
+// A pipeline calls it for the batches of the program's own code.
+func (b *Batch) Move(alloc Allocator) (*Batch, error) {
+	refs := b.refs.Load()
+	if refs < 1 {
+		return nil, errors.New("batch: it was released, or doesn't come from New or From")
+	}
+	if refs == 1 && (alloc == nil || sameAllocator(alloc, b.alloc)) {
+		return b, nil
+	}
+	defer b.Release()
+	if alloc == nil {
+		alloc = b.alloc
+	}
+	moved, err := allocate(b.Step, b.Layout, alloc)
+	if err != nil {
+		return nil, err
+	}
+	copy(moved.Slab, b.Slab)
+	moved.Sources = b.Sources
+	moved.Nulls = b.Nulls
+	return moved, nil
+}
+
+func sameAllocator(a, b Allocator) bool { return reflect.ValueOf(a).Comparable() && a == b }
 
 // Bytes returns the size of the slab.
 func (b *Batch) Bytes() int { return b.Layout.Size() }
@@ -158,7 +195,8 @@ func (e *SampleError) Unwrap() error { return e.Err }
 //
 // get is called from several goroutines: up to limit samples are read at once,
 // or 64 if limit is 0. If get fails or panics, the function waits for the other
-// reads and returns a *[SampleError].
+// reads and returns a *[SampleError]. A cancelled read is no bad sample: its error
+// is returned as it is.
 func Collate[S, T any](get func(ctx context.Context, epoch, sample int) (S, error), join func(step Step, samples []S) (T, error), limit int) func(context.Context, Step) (T, error) {
 	if limit <= 0 {
 		limit = 64 // enough for a slow disk
@@ -177,7 +215,11 @@ func Collate[S, T any](get func(ctx context.Context, epoch, sample int) (S, erro
 						err = &SampleError{sample, fmt.Errorf("panic: %v\n%s", p, debug.Stack())}
 					}
 				}()
-				if samples[k], err = get(ctx, step.Epoch, sample); err != nil {
+				samples[k], err = get(ctx, step.Epoch, sample)
+				if err != nil && cancelled(ctx, err) {
+					return fmt.Errorf("sample %d: %w", sample, err)
+				}
+				if err != nil {
 					return &SampleError{sample, err}
 				}
 				read[k] = true

@@ -72,7 +72,7 @@ func TestBatch(t *testing.T) {
 	if slabs.out.Load() != 0 || &slabs.put[0] != &slab[0] || len(slabs.put) != len(slab) || b.Slab != nil {
 		t.Error("the last Release didn't free the slab")
 	}
-	panics(t, "out of range", func() { b.Column("label") })
+	panics(t, "after the batch was released", func() { b.Column("label") })
 	panics(t, "batch: Retain after the last Release", b.Retain)
 }
 

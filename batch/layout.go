@@ -242,6 +242,9 @@ func (l Layout) Size() int { return l.size }
 // At returns column i of a slab, without a copy.
 func (l Layout) At(slab []byte, i int) Column {
 	p := l.places[i]
+	if slab == nil && l.Size() > 0 {
+		panic(fmt.Sprintf("batch: column %q is used after the batch was released: a batch is valid until the loop's body returns; to keep it, copy it or call Retain", l.fields[i].Name))
+	}
 	c := Column{Field: l.fields[i], Rows: l.rows, Data: slab[p.begin:p.end:p.end]}
 	if c.Ragged() {
 		c.Offsets = View[int32](Column{Field: Field{Name: c.Name, Type: Int32}, Data: slab[p.offsets:][:4*(l.rows+1)]})

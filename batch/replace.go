@@ -16,6 +16,9 @@ import (
 // read must return a *[SampleError] that names the sample. report is called once for each
 // bad one, by one goroutine at a time. If it returns an error, so does the function: use it
 // to limit how many are replaced.
+//
+// A read that was cancelled says nothing about its samples, so its error is returned. So is an
+// error that names a sample outside the step.
 func ReplaceBad[T any](read func(context.Context, Step) (T, error), n int, report func(*SampleError) error) func(context.Context, Step) (T, error) {
 	var mu sync.Mutex
 	bad := map[int]bool{}
@@ -54,12 +57,21 @@ func ReplaceBad[T any](read func(context.Context, Step) (T, error), n int, repor
 			step.Samples = good(step.Samples)
 			t, err := read(ctx, step)
 			e, ok := errors.AsType[*SampleError](err)
-			if !ok || e.Sample < 0 || e.Sample >= n {
+			if !ok || e.Sample < 0 || e.Sample >= n || cancelled(ctx, err) {
 				return t, err
+			}
+			if !slices.Contains(step.Samples, e.Sample) {
+				return t, fmt.Errorf("batch: the error names a sample that isn't in the step: give a number from Step.Samples, not a row of the batch: %w", err)
 			}
 			if err := add(e); err != nil {
 				return t, err
 			}
 		}
 	}
+}
+
+// cancelled reports whether a read may have failed only because it was told to stop. Not every
+// reader wraps the error of its context.
+func cancelled(ctx context.Context, err error) bool {
+	return ctx.Err() != nil || errors.Is(err, context.Canceled)
 }

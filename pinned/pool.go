@@ -14,7 +14,7 @@ import (
 )
 
 // Pool allocates slabs of page-locked host memory and reuses them, because
-// locking memory is slow. It frees them in Close. Its methods may be called
+// locking memory is slow. It frees them in Close, or if it needs room for larger ones. Its methods may be called
 // from several goroutines.
 type Pool struct {
 	dev Device
@@ -61,7 +61,8 @@ func NewPool(dev Device, cfg PoolConfig) *Pool {
 
 // Get returns a slab of n bytes, aligned to batch.Align and not zeroed. The
 // caller returns it with Put. Get never blocks: it takes a free slab or
-// allocates one. If that fails, it uses a larger free slab.
+// allocates one. If that fails, it uses a larger free slab, or else frees smaller
+// ones to make room.
 func (p *Pool) Get(n int) ([]byte, error) {
 	if n < 0 || n > math.MaxInt/2 {
 		return nil, fmt.Errorf("pinned: can't allocate a slab of %d bytes", n)
@@ -77,6 +78,9 @@ func (p *Pool) Get(n int) ([]byte, error) {
 		var err error
 		if s, err = p.grow(size); err != nil {
 			s = p.take(p.larger(size))
+		}
+		for s == nil && p.makeRoom(size) {
+			s, err = p.grow(size)
 		}
 		if s == nil {
 			return nil, err
@@ -134,14 +138,9 @@ func (p *Pool) Close() error {
 	var errs []error
 	for size, slabs := range p.free {
 		p.free[size] = slices.DeleteFunc(slabs, func(s *slab) bool {
-			if err := p.dev.FreeHost(s.mem); err != nil {
-				errs = append(errs, fmt.Errorf("pinned: free a slab of %d bytes: %w", size, err))
-				return false
-			}
-			delete(p.slabs, unsafe.SliceData(s.mem))
-			p.stats.Slabs--
-			p.stats.SlabBytes -= size
-			return true
+			err := p.release(s)
+			errs = append(errs, err)
+			return err == nil
 		})
 	}
 	if p.stats.InUse > 0 {
@@ -170,6 +169,35 @@ func (p *Pool) larger(size int) (least int) {
 		}
 	}
 	return least
+}
+
+// makeRoom frees the smallest free slab for one of this size, and reports whether it has. It frees
+// none if the slabs in use leave too little of the limit.
+func (p *Pool) makeRoom(size int) bool {
+	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.InUseBytes {
+		return false
+	}
+	s := p.take(p.larger(0))
+	if s == nil {
+		return false
+	}
+	if p.release(s) != nil { // Close tries again, and returns the error
+		p.free[len(s.mem)] = append(p.free[len(s.mem)], s)
+		return false
+	}
+	return true
+}
+
+// release gives a slab back to the device.
+func (p *Pool) release(s *slab) error {
+	first := unsafe.SliceData(s.mem)
+	if err := p.dev.FreeHost(s.mem); err != nil {
+		return fmt.Errorf("pinned: free a slab of %d bytes: %w", len(s.mem), err)
+	}
+	delete(p.slabs, first)
+	p.stats.Slabs--
+	p.stats.SlabBytes -= len(s.mem)
+	return nil
 }
 
 // grow allocates a slab.

@@ -247,3 +247,21 @@ func FuzzPool(f *testing.F) {
 		}
 	})
 }
+
+func TestPoolReusesItsLimitIfBatchesGrow(t *testing.T) {
+	h := pinned.NewHost()
+	p := pinned.NewPool(h, pinned.PoolConfig{Limit: 1 << 16})
+	defer closeAll(t, p, h)
+	for n := 1000; n <= 1<<15; n += 1000 {
+		a, b := get(t, p, n), get(t, p, n)
+		p.Put(a)
+		p.Put(b)
+		if p.Stats().SlabBytes > 1<<16 {
+			t.Fatalf("%+v exceeds the limit", p.Stats())
+		}
+	}
+	before := p.Stats()
+	if _, err := p.Get(1 << 17); err == nil || p.Stats() != before {
+		t.Errorf("a slab beyond the limit gives %v, and leaves %+v of %+v", err, p.Stats(), before)
+	}
+}

@@ -103,6 +103,7 @@ type Device struct {
 	copies, compute Stream
 	own             []Stream     // copies and compute, until they are destroyed
 	fences          []*fence     // of copies that may still run, oldest first
+	spare           [][]byte     // staging buffers that no copy uses
 	lent            lent         // what the caller must free
 	params          launchParams // scratch memory of Launch
 
@@ -290,7 +291,8 @@ func (d *Device) Close() error {
 // an error that lists what the caller has not freed.
 func (d *Device) leave() error {
 	lost := d.do(true, func(t *Thread) error {
-		err := d.lent.err()
+		err := t.freeSpare()
+		err = errors.Join(err, d.lent.err())
 		for s := range d.lent.streams {
 			t.CloseStream(s)
 		}

@@ -3,6 +3,7 @@
 package cuda_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"strings"
@@ -81,5 +82,32 @@ func TestSelfTest(t *testing.T) {
 	devicetest.Suite{New: func(t *testing.T) devicetest.Device { return harness{open(t)} }, Reported: reported}.SelfTest(t)
 	if races == 0 {
 		t.Error("no race was reported")
+	}
+}
+
+// Copies from ordinary memory share one staging buffer, also if they differ a little in size.
+func TestStagingIsReused(t *testing.T) {
+	if !cudasim.Present() {
+		t.Skip("only the simulated driver counts memory")
+	}
+	d, before := harness{open(t)}, cudasim.Now().PinnedBytes
+	m, err := d.Alloc(1100)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for n := 1000; n < 1100; n += 10 {
+		src := bytes.Repeat([]byte{byte(n)}, n)
+		fence, err := d.Copy(m, src)
+		if err == nil {
+			err = fence.Wait(t.Context())
+		}
+		held := cudasim.Now().PinnedBytes - before
+		got, failed := d.Read(m.Slice(0, n))
+		if err != nil || failed != nil || !bytes.Equal(got, src) || held != 1250 {
+			t.Fatalf("%d bytes: %d bytes are page-locked, errors %v and %v", n, held, err, failed)
+		}
+	}
+	if err := errors.Join(d.Free(m), d.Close()); err != nil || cudasim.Now().PinnedBytes != before {
+		t.Errorf("%d bytes are left after Close, error %v", cudasim.Now().PinnedBytes-before, err)
 	}
 }

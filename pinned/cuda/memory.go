@@ -21,6 +21,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 	"unsafe"
 
@@ -163,7 +164,8 @@ func (d *Device) giveBack(f func(t *Thread) error) error {
 }
 
 // Copy starts a copy of src to the beginning of dst; see pinned.Device. If src
-// isn't memory from AllocHost, it is copied to such memory first.
+// isn't memory from AllocHost, it is copied to such memory first, which the Device
+// keeps for later copies until Close.
 func (d *Device) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 	if len(src) > dst.Len {
 		return nil, fmt.Errorf("cuda: a copy of %d bytes to device memory of %d", len(src), dst.Len)
@@ -177,12 +179,12 @@ func (d *Device) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 			return err
 		}
 		if len(src) > 0 && !d.lent.locked(src) {
-			own, err := t.allocHost(len(src))
+			own, err := t.staging(len(src))
 			if err != nil {
 				return err
 			}
-			copy(own, src)
-			src, f.own = own, own
+			src = own[:copy(own, src)]
+			f.own = own
 		}
 		err := t.CopyIn(d.copies, dst.Addr, src)
 		if err == nil {
@@ -232,7 +234,7 @@ type fence struct {
 	d       *Device
 	end     *Event // nil when the copy has landed, with err
 	err     error
-	own     []byte // a copy of the source, to be freed
+	own     []byte // a staging buffer with a copy of the source
 	waiting int    // calls of Wait that use end
 }
 
@@ -295,12 +297,37 @@ func (t *Thread) land(ended bool) (unheard error) {
 		}
 		t.d.fences = t.d.fences[1:]
 		if f.own != nil {
-			if err := t.freeHost(f.own); err != nil {
-				return err
-			}
+			t.d.spare = append(t.d.spare, f.own)
 		}
 	}
 	return unheard
+}
+
+// staging returns at least n bytes of page-locked memory. It reuses the buffers of ended copies,
+// because locking memory is slow and waits for the GPU.
+func (t *Thread) staging(n int) ([]byte, error) {
+	d := t.d
+	fits := slices.IndexFunc(d.spare, func(b []byte) bool { return len(b) >= n })
+	if fits >= 0 {
+		b := d.spare[fits]
+		d.spare = slices.Delete(d.spare, fits, fits+1)
+		return b, nil
+	}
+	if err := t.freeSpare(); err != nil { // batches have grown
+		return nil, err
+	}
+	return t.allocHost(n + n/4) // ragged batches differ in size
+}
+
+// freeSpare frees the staging buffers that no copy uses.
+func (t *Thread) freeSpare() error {
+	for len(t.d.spare) > 0 {
+		if err := t.freeHost(t.d.spare[0]); err != nil {
+			return err
+		}
+		t.d.spare = t.d.spare[1:]
+	}
+	return nil
 }
 
 // Pause keeps a stream busy for the duration d. It is for tests and

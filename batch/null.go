@@ -1,0 +1,40 @@
+package batch
+
+import "slices"
+
+// Null says what was null in one row of a column. The batch has a fill value or zero there.
+type Null struct {
+	// Row is set if the row as a whole was null.
+	Row bool
+	// Values is set if only some values were null: items of a list, or columns of a matrix. It
+	// has an element for each value of the row as it is stored, before cutting or padding.
+	Values []bool
+}
+
+// Any reports whether the row or one of its values was null.
+func (n Null) Any() bool { return n.Row || slices.Contains(n.Values, true) }
+
+// Null returns what was null in a row of a column, as far as [Batch.Nulls] tells. It panics if
+// there is no such column.
+func (b *Batch) Null(column string, row int) Null {
+	b.Layout.index(column)
+	rows := b.Nulls[column]
+	if rows == nil {
+		return Null{}
+	}
+	return rows[row]
+}
+
+// SetNull records what was null in a row of a column.
+func (b *Batch) SetNull(column string, row int, null Null) {
+	if !null.Any() && b.Nulls[column] == nil {
+		return
+	}
+	if b.Nulls == nil {
+		b.Nulls = map[string][]Null{}
+	}
+	if b.Nulls[column] == nil {
+		b.Nulls[column] = make([]Null, len(b.Samples))
+	}
+	b.Nulls[column][row] = null
+}
