@@ -5,10 +5,10 @@
 // batches. Batches always come in the order of the plan:
 //
 //	for b, err := range l.Epoch(ctx, epoch, skip) {
-//	if err != nil {
-//	return err // an error ends the loop
-//	}
-//	// Use b. It is released when the body returns.
+//		if err != nil {
+//			return err // an error ends the loop
+//		}
+//		// Use b. It is released when the body returns.
 //	}
 //
 // A Loader needs no Close. Its goroutines start with the range loop and end

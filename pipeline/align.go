@@ -83,7 +83,7 @@ type Frames struct {
 
 // Frames compares the images in a row of a batch of files, for a program that uses
 // [Images.Decoders]. It also warns of columns that don't follow their photo. The result is valid as
-// long as the batch.
+// long as the batch. It is plumbing.
 func (p *Pipeline) Frames(files *batch.Batch, row int) Frames {
 	a := p.aligner
 	if a == nil {

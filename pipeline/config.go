@@ -32,7 +32,8 @@ type Config struct {
 	// DropLast omits the last step of an epoch on all ranks if it is short on any.
 	DropLast bool
 	// Select restricts the data to some rows: sample i is row Select[i]. nil means all rows.
-	// Unlike [Dataset.Select], it isn't part of a cursor, and may be empty.
+	// Unlike [Dataset.Select], it isn't part of a cursor, so a resume doesn't notice another
+	// selection. Use it only for [New], or if the selection may be empty.
 	Select []int
 
 	// Options say how to read the files. Open sets their Context.
@@ -44,7 +45,11 @@ type Config struct {
 	Images Images
 	// Transform changes each batch before the loop gets it. Several goroutines call it at once.
 	// It returns b or a new batch, and releases neither. To mark a sample as bad, it returns a
-	// *batch.SampleError.
+	// *batch.SampleError with a number from b.Samples.
+	//
+	// It may drop rows. The result keeps the position of b, and the sources and nulls of its
+	// samples, and their padding if they stay in order. A new batch is copied to the memory of Options.Alloc, unless
+	// batch.New has made it there.
 	Transform func(ctx context.Context, b *batch.Batch) (*batch.Batch, error)
 
 	// Workers is the number of batches that are read at once. 0 means GOMAXPROCS.

@@ -71,8 +71,8 @@ func (f files) options(common shards.Options) shards.Options {
 }
 
 // Snapshots returns shards.Table.Snapshot for each [Files] of the Dataset, from left to right. With
-// these in their options, another process reads the same files. Python needs that; a Go program's
-// Dataset does it by itself.
+// these in their options, another process reads the same files. It is plumbing: a Go program's
+// Dataset does that by itself.
 func (p *Pipeline) Snapshots() (all [][]byte) {
 	for _, t := range p.set.Tables() {
 		all = append(all, t.Snapshot())

@@ -96,6 +96,7 @@ func warnOfScale(columns []shards.Column, decoders map[string]images.Decoder, wa
 
 // ImageEpoch returns the epoch that seeds the crops and flips of a step, for a program that uses
 // [Images.Decoders]. After Weighted and Mix it differs in each step, since they repeat samples.
+// It is plumbing.
 func (p *Pipeline) ImageEpoch(step batch.Step) int {
 	if !p.reader.Draws() {
 		return step.Epoch
@@ -107,6 +108,7 @@ func (p *Pipeline) ImageEpoch(step batch.Step) int {
 var imageFileName = regexp.MustCompile(`(?i)\.(jpe?g|png|webp|gif|bmp|tiff?|p[bgp]m)$`)
 
 // FileOf is like [Pipeline.File] for one column. In a media folder, a row may have a file for each.
+// It is plumbing.
 func (p *Pipeline) FileOf(sample int, column string) string {
 	name := p.reader.ValueFile(column, sample)
 	if name != "" {
@@ -160,5 +162,7 @@ func (d decoding) decode(ctx context.Context, files *batch.Batch) (*batch.Batch,
 		in = out
 	}
 	in.Epoch = epoch
+	in.Sources = files.Sources
+	in.Nulls = files.Nulls
 	return in, nil
 }

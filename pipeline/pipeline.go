@@ -7,7 +7,13 @@
 // A [Dataset] selects, mixes and packs samples first.
 //
 // To copy batches to a GPU, pass the method Epochs to pinned.NewFeeder. To train with
-// trainer/loop, use the Pipeline as Run.Data and its Sampler as Run.Order.
+// trainer/loop, use the Pipeline as Run.Data, and leave out Run.Order.
+//
+// [New] takes the program's own data. If that is all you read, the packages sampler, batch and loader
+// do the same job in a tenth of the binary's size: see the examples of package loader.
+//
+// Most programs need only the methods Epochs, Cursor, Resume, Stats and Close. Those that say that
+// they are plumbing serve Python's Loader and trainer/loop.
 package pipeline
 
 import (
@@ -26,10 +32,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Data is a set of samples, numbered from 0.
+// Data is a set of samples, numbered from 0: the program's own data for [New]. loop.Data is the
+// same interface, for programs that train without this package.
 type Data interface {
 	Len() int
-	// Read returns a batch with the samples of the step. Several goroutines call it at once.
+	// Read returns a batch with the samples of the step, such as one from batch.From. Several
+	// goroutines call it at once. The pipeline sets the batch's position and padding, and releases
+	// it. To mark a sample as bad, Read returns a *batch.SampleError with a number from step.Samples.
 	Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 }
 
@@ -45,6 +54,7 @@ type Pipeline struct {
 	fetch   loader.Fetch[*batch.Batch]
 	loader  *loader.Loader[*batch.Batch]
 	times   times
+	own     bool // whether New has made it
 }
 
 // Open returns a pipeline for a file, directory, pattern or URL: see shards.Open. The caller
@@ -92,7 +102,7 @@ func (c Config) restrict(s *view.Set) (*view.Set, error) {
 }
 
 // New returns a pipeline for the program's own data. It refuses FillText and Images. Of
-// Config.Options, it uses only SkipBad and Skipped.
+// Config.Options, it uses only SkipBad, Skipped and Alloc.
 func New(data Data, cfg Config) (_ *Pipeline, err error) {
 	if err := cfg.prepare(); err != nil {
 		return nil, err
@@ -100,8 +110,8 @@ func New(data Data, cfg Config) (_ *Pipeline, err error) {
 	if len(cfg.FillText) > 0 || cfg.Images.changesPixels() {
 		return nil, errors.New("pipeline: Config.FillText and Config.Images are for files: leave them out, or use Open")
 	}
-	p := &Pipeline{cfg: cfg}
-	if p.set, err = cfg.restrict(view.Own(data)); err != nil {
+	p := &Pipeline{cfg: cfg, own: true}
+	if p.set, err = cfg.restrict(view.Own(ownData{data, cfg.Alloc})); err != nil {
 		return nil, err
 	}
 	if p.reader, err = view.NewReader(p.set, nil); err == nil {
@@ -152,7 +162,7 @@ func (p *Pipeline) assemble() (err error) {
 		return err
 	}
 	if p.cfg.Transform != nil {
-		p.stages = append(p.stages, stage{p.cfg.Transform, &p.times.transform})
+		p.stages = append(p.stages, stage{p.transform, &p.times.transform})
 	}
 	if p.cfg.Prefetch == 0 {
 		p.cfg.Prefetch = p.defaultPrefetch()
@@ -229,7 +239,7 @@ func (p *Pipeline) Len() int { return p.set.Len() }
 // after Weighted, Mix and Bucket.
 func (p *Pipeline) Samples() int { return p.reader.Rows() }
 
-// Buckets returns the column that [Dataset.Bucket] has sorted by, or "".
+// Buckets returns the column that [Dataset.Bucket] has sorted by, or "". It is plumbing.
 func (p *Pipeline) Buckets() string { return p.reader.Tokens }
 
 // File returns the name of the file that has a sample of a batch, for errors.

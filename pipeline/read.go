@@ -2,7 +2,6 @@ package pipeline
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -29,12 +28,12 @@ func (p *Pipeline) Read(ctx context.Context, step batch.Step) (_ *batch.Batch, e
 }
 
 // Resolve returns a step of the plan as its batch will have it: with rows and Groups in place of
-// buckets. Read takes both forms.
+// buckets. Read takes both forms. It is plumbing.
 func (p *Pipeline) Resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
 	return p.reader.Resolve(ctx, step)
 }
 
-// Sources returns the Sources that the batch of a resolved step will have.
+// Sources returns the Sources that the batch of a resolved step will have. It is plumbing.
 func (p *Pipeline) Sources(ctx context.Context, step batch.Step) ([]int, error) {
 	return p.reader.Sources(ctx, step.Samples)
 }
@@ -53,7 +52,11 @@ func (p *Pipeline) read(ctx context.Context, step batch.Step) (*batch.Batch, err
 
 // gather reads the rows of a step.
 func (p *Pipeline) gather(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	defer addSince(&p.times.gather, time.Now())
+	spent := &p.times.gather
+	if p.own {
+		spent = &p.times.transform
+	}
+	defer addSince(spent, time.Now())
 	sources, err := p.Sources(ctx, step)
 	if err != nil {
 		return nil, err
@@ -73,16 +76,7 @@ func (s stage) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, err 
 			in.Release()
 		}
 	}()
-	if out, err = s.apply(ctx, in); err != nil {
-		return nil, err
-	}
-	if out == nil {
-		return nil, errors.New("pipeline: Config.Transform returned no batch and no error")
-	}
-	if out.Sources == nil && len(out.Samples) == len(in.Sources) {
-		out.Sources = in.Sources
-	}
-	return out, nil
+	return s.apply(ctx, in)
 }
 
 // allowBad returns a function for batch.ReplaceBad that allows Options.SkipBad samples.

@@ -1,7 +1,7 @@
 package pipeline
 
 // Stamp returns a text that changes if one of the local files is written or replaced: see
-// shards.Origin.Stamp. Unlike Version, it looks at each file again.
+// shards.Origin.Stamp. Unlike Version, it looks at each file again. It is plumbing.
 func (p *Pipeline) Stamp() (string, error) {
 	all := ""
 	for _, table := range p.set.Tables() {

@@ -19,7 +19,7 @@ type Stats struct {
 	Download  time.Duration // fetching remote files
 	Decode    time.Duration // decoding files into the cache, and decoding images
 	Gather    time.Duration // copying rows into batches, from memory or the disk
-	Transform time.Duration // the program's own code
+	Transform time.Duration // the program's own code: Config.Transform and Data.Read
 }
 
 // Bottleneck returns the stage that the loop waits for, and a sentence that says what would help.

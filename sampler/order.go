@@ -34,7 +34,8 @@ type Invertible interface {
 	Inverse(seed uint64, epoch int) (pos func(sample int) int)
 }
 
-// ByName is [ForBatch] for the orders that don't depend on the global batch.
+// ByName is [ForBatch] for the orders that don't depend on the global batch. Prefer ForBatch,
+// which knows all orders.
 func ByName(name string, rows []int, lanes int) (Order, error) {
 	return ForBatch(name, rows, 0, lanes)
 }

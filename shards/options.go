@@ -52,7 +52,8 @@ type Options struct {
 	Alloc batch.Allocator
 
 	// Nulls makes Open accept nulls that have no value in Fill. They become zero, or an
-	// empty row. Table.Nulls counts them.
+	// empty row. Table.Nulls counts them. Each batch then says which of its values were null,
+	// also of filled ones: see batch.Batch.Null.
 	Nulls bool
 	// Whole is for the Python package, which needs the exact values of single rows. Structs, lists
 	// in lists, times and decimals stay one column of the kind "value" or "json", unless Columns or

@@ -3,6 +3,7 @@ package view
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
@@ -66,6 +67,8 @@ func (g *gather) readTable(ctx context.Context, step batch.Step, i int) (err err
 	if bad, ok := errors.AsType[*batch.SampleError](err); ok {
 		if at := slices.IndexFunc(g.places, func(p place) bool { return p.table == i && g.rows[i][p.k] == bad.Sample }); at >= 0 {
 			err = &batch.SampleError{Sample: g.places[at].sample, Err: bad.Err}
+		} else { // its number would be taken for that of another sample
+			err = fmt.Errorf("the error names a sample that wasn't asked for: %v", err)
 		}
 	}
 	return err

@@ -81,6 +81,11 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 	for i := range fields {
 		copyRows(cellsOf(b.Layout.At(b.Slab, i)), from[i], g.places, r.pads[i], r.masks && i == len(fields)-1)
 	}
+	for k, p := range g.places {
+		for column, nulls := range g.batches[p.table].Nulls {
+			b.SetNull(column, k, nulls[p.k])
+		}
+	}
 	return b, nil
 }
 

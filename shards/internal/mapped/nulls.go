@@ -19,28 +19,9 @@ func (t *Table) Null(column, row int) (null, within bool, err error) {
 
 // null is Null. It also marks which values of the row are null, if the row itself isn't.
 func (t *Table) null(column, row int, values []bool) (null, within bool, err error) {
-	if t.space == nil {
-		t.mu.RLock()
-		defer t.mu.RUnlock()
-	} else { // other shards may have to make room
-		t.mu.Lock()
-		defer t.mu.Unlock()
-	}
-	if t.closed {
-		return false, false, ErrClosed
-	}
-	i := t.recordOf(row)
-	file := t.records[i].file
-	if err = file.Load(); errors.Is(err, mmap.ErrFull) {
-		err = errors.Join(t.space.Clear(), file.Load())
-	}
-	if err != nil {
-		return false, false, file.Err(err)
-	}
-	row -= t.records[i].first
-	err = ipcfile.Guard(func() error { // the file may be truncated
+	err = t.inRecord(row, func(r *record, row int) {
 		for _, k := range t.members[column] {
-			v, f := &t.records[i].values[k], t.columns[k].Field
+			v, f := &r.values[k], t.columns[k].Field
 			null = null || v.Null(row, f.Values())
 			if f.Ragged() {
 				f = f.Item()
@@ -50,9 +31,43 @@ func (t *Table) null(column, row int, values []bool) (null, within bool, err err
 				v.MarkNulls(row, f.Values(), values)
 			}
 		}
-		return nil
 	})
 	return null, within, err
+}
+
+// inRecord calls read with the record that has a row, and the number of the row there.
+func (t *Table) inRecord(row int, read func(r *record, row int)) error {
+	if t.space == nil {
+		t.mu.RLock()
+		defer t.mu.RUnlock()
+	} else { // other shards may have to make room
+		t.mu.Lock()
+		defer t.mu.Unlock()
+	}
+	if t.closed {
+		return ErrClosed
+	}
+	r := &t.records[t.recordOf(row)]
+	err := r.file.Load()
+	if errors.Is(err, mmap.ErrFull) {
+		err = errors.Join(t.space.Clear(), r.file.Load())
+	}
+	if err != nil {
+		return r.file.Err(err)
+	}
+	return ipcfile.Guard(func() error { // the file may be truncated
+		read(r, row-r.first)
+		return nil
+	})
+}
+
+// locate returns the table that has a row, and the number of the row there.
+func (t *Table) locate(row int, parts *Parts) (*Table, int) {
+	if parts == nil {
+		return t, row
+	}
+	p := parts.Of(row)
+	return p.Table, row - p.First
 }
 
 // ReadNulls implements Reader.
@@ -81,11 +96,7 @@ func (t *Table) readNulls(ctx context.Context, step batch.Step, parts *Parts) (*
 func (t *Table) nullRows(b *batch.Batch, rows []int, parts *Parts) ([]ipcfile.Null, error) {
 	null := make([]ipcfile.Null, len(t.fields))
 	for i, row := range rows {
-		from, at := t, row
-		if parts != nil {
-			p := parts.Of(row)
-			from, at = p.Table, row-p.First
-		}
+		from, at := t.locate(row, parts)
 		for column, n := range from.nulls {
 			if n == 0 || t.filled(column) {
 				continue

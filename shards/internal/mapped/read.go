@@ -17,7 +17,7 @@ import (
 
 // Read implements Reader.
 func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	b, err := t.readFrom(ctx, step, nil)
+	b, err := t.readMasked(ctx, step, nil)
 	if err == nil {
 		t.tuner.count(step.Samples)
 	}

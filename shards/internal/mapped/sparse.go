@@ -102,7 +102,7 @@ func (s *Sparse) Opened(part *Table, written bool, all int64) {
 
 // Read is like Reader.Read.
 func (s *Sparse) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	return s.head.readFrom(ctx, step, s.parts)
+	return s.head.readMasked(ctx, step, s.parts)
 }
 
 // ReadNulls is like Reader.ReadNulls.

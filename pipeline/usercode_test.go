@@ -1,0 +1,240 @@
+package pipeline_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// own is data that a function reads.
+type own struct {
+	n    int
+	read func(context.Context, batch.Step) (*batch.Batch, error)
+}
+
+func (o own) Len() int { return o.n }
+func (o own) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	return o.read(ctx, step)
+}
+
+func openOwn(t *testing.T, data pipeline.Data, cfg pipeline.Config) *pipeline.Pipeline {
+	t.Helper()
+	p, err := pipeline.New(data, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+// firstError returns the error that ends epoch 0.
+func firstError(t *testing.T, p *pipeline.Pipeline) error {
+	for _, err := range p.Epoch(t.Context(), 0, 0) {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func TestBreakMarksNoSampleAsBad(t *testing.T) {
+	var slow atomic.Bool
+	get := func(ctx context.Context, _, sample int) (int64, error) {
+		if slow.Load() && sample >= 4 {
+			<-ctx.Done()
+			return 0, errors.New("the query was interrupted") // without the context's error
+		}
+		return int64(sample), nil
+	}
+	join := func(step batch.Step, ids []int64) (*batch.Batch, error) {
+		return batch.From(step, batch.Values("id", ids))
+	}
+	byHand := func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+		if _, err := get(ctx, 0, step.Samples[0]); err != nil {
+			return nil, &batch.SampleError{Sample: step.Samples[0], Err: err}
+		}
+		return numbers(0).Read(ctx, step)
+	}
+	for _, reader := range []own{{12, batch.Collate(get, join, 0)}, {12, byHand}} {
+		synctest.Test(t, func(t *testing.T) {
+			slow.Store(true)
+			cfg := pipeline.Config{BatchSize: 4, Order: "sequential", Workers: 2}
+			cfg.SkipBad = 100
+			p := openOwn(t, reader, cfg)
+			for range p.Epoch(t.Context(), 0, 0) {
+				synctest.Wait()
+				break
+			}
+			slow.Store(false)
+			if got := fmt.Sprint(read(t, p, 1, 0)); got != "[[0 1 2 3] [4 5 6 7] [8 9 10 11]]" {
+				t.Errorf("after a break, the epoch is %s", got)
+			}
+		})
+	}
+}
+
+func TestMistakesOfOwnData(t *testing.T) {
+	for want, result := range map[string]func(batch.Step) (*batch.Batch, error){
+		"no batch and no error": func(batch.Step) (*batch.Batch, error) { return nil, nil },
+		"sample that":           func(batch.Step) (*batch.Batch, error) { return nil, &batch.SampleError{Sample: 0, Err: os.ErrInvalid} },
+		"it was released": func(step batch.Step) (*batch.Batch, error) {
+			b, err := numbers(0).Read(t.Context(), step)
+			b.Release()
+			return b, err
+		},
+	} {
+		later := func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+			if step.Index == 0 {
+				return numbers(0).Read(ctx, step)
+			}
+			return result(step)
+		}
+		cfg := pipeline.Config{BatchSize: 2, Order: "sequential"}
+		cfg.SkipBad = 5
+		selected, transformed := cfg, cfg
+		selected.Select = []int{4, 5, 6, 7}
+		transformed.Transform = func(ctx context.Context, b *batch.Batch) (*batch.Batch, error) { return later(ctx, b.Step) }
+		for _, p := range []*pipeline.Pipeline{openOwn(t, own{8, later}, cfg), openOwn(t, own{8, later}, selected), openOwn(t, numbers(8), transformed)} {
+			if err := firstError(t, p); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("the error is %v, want %q", err, want)
+			}
+		}
+	}
+}
+
+// Rank 1 of 2 reads 1 3 5, and then 7 and the padding 0.
+func TestThePipelineOwnsThePosition(t *testing.T) {
+	fresh := func(ctx context.Context, samples []int) (*batch.Batch, error) {
+		return numbers(0).Read(ctx, batch.Step{Samples: samples})
+	}
+	without := func(dropped int) func(context.Context, *batch.Batch) (*batch.Batch, error) {
+		return func(ctx context.Context, b *batch.Batch) (*batch.Batch, error) {
+			return fresh(ctx, slices.DeleteFunc(b.Samples, func(sample int) bool { return sample == dropped }))
+		}
+	}
+	cached, _ := fresh(t.Context(), []int{42})
+	for want, c := range map[string]struct {
+		data      pipeline.Data
+		transform func(context.Context, *batch.Batch) (*batch.Batch, error)
+	}{
+		"3 0 [1 3 5] 0; 3 1 [7 0] 1; ": {own{9, func(ctx context.Context, step batch.Step) (*batch.Batch, error) { return fresh(ctx, step.Samples) }}, nil},
+		"3 0 [1 3 5] 0; 3 1 [0] 1; ":   {numbers(9), without(7)},
+		"3 0 [1 3 5] 0; 3 1 [7] 0; ":   {numbers(9), without(0)},
+		"3 0 [42] 0; 3 1 [42] 0; ":     {own{9, func(context.Context, batch.Step) (*batch.Batch, error) { cached.Retain(); return cached, nil }}, nil},
+	} {
+		p := openOwn(t, c.data, pipeline.Config{BatchSize: 3, Rank: 1, World: 2, Order: "sequential", Transform: c.transform})
+		got := ""
+		for b, err := range p.Epoch(t.Context(), 3, 0) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			got += fmt.Sprint(b.Epoch, b.Index, b.Samples, b.Padded, "; ")
+		}
+		if got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+	if cached.Epoch != 0 {
+		t.Error("the program's batch was changed")
+	}
+}
+
+func TestOwnBatchesReachTheAllocator(t *testing.T) {
+	alloc := &slabs{}
+	cfg := pipeline.Config{BatchSize: 4, Order: "sequential", Options: shards.Options{Alloc: alloc}}
+	copying, same := cfg, cfg
+	copying.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+		return batch.From(b.Step, b.Column("id"))
+	}
+	same.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) { return b, nil }
+	inPlace := own{4, func(_ context.Context, step batch.Step) (*batch.Batch, error) {
+		layout, _ := batch.NewLayout([]batch.Field{{Name: "id", Type: batch.Int64}}, 4)
+		b, err := batch.New(step, layout, alloc)
+		copy(b.Column("id").Data, ids(4).Data)
+		return b, err
+	}}
+	for i, c := range []struct {
+		*pipeline.Pipeline
+		slabs int64
+	}{{openOwn(t, numbers(4), cfg), 1}, {openOwn(t, inPlace, cfg), 1}, {open(t, write(t, ids(4)), same), 1}, {open(t, write(t, ids(4)), copying), 2}} {
+		alloc.taken.Store(0)
+		for b, err := range c.Epoch(t.Context(), 0, 0) {
+			if err != nil || alloc.out.Load() != 1 || !slices.Equal(b.Column("id").Data, ids(4).Data) {
+				t.Errorf("case %d: %d slabs are in use, error %v", i, alloc.out.Load(), err)
+			}
+		}
+		if alloc.taken.Load() != c.slabs || alloc.out.Load() != 0 {
+			t.Errorf("case %d took %d slabs, and kept %d", i, alloc.taken.Load(), alloc.out.Load())
+		}
+	}
+}
+
+func TestOwnReadIsUserCode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := openOwn(t, own{4, func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+			time.Sleep(time.Second)
+			return numbers(0).Read(ctx, step)
+		}}, pipeline.Config{})
+		read(t, p, 0, 0)
+		if stage, advice := p.Stats().Bottleneck(); stage != "user code" {
+			t.Error(advice)
+		}
+	})
+}
+
+func TestNullsOfBatches(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "a.jsonl")
+	rows := `{"id": 0, "a": 1.5, "c": 1, "b": 2.5, "name": "x", "list": [1]}
+{"id": 1, "a": null, "c": null, "b": 2.5, "name": null, "list": [1, 2]}
+{"id": 2, "a": 0, "c": 0, "b": null, "name": "", "list": null}`
+	if err := os.WriteFile(file, []byte(rows), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	want := []string{
+		"{false []} {false []} {false []} {false []}",
+		"{true []} {true []} {false []} {false [true false]}",
+		"{false []} {false []} {true []} {false [false true]}",
+	}
+	opts := shards.Options{Nulls: true, Fill: map[string]float64{"a": 7}, Columns: []string{"id", "a", "name", "list"}, Matrices: map[string][]string{"x": {"c", "b"}}}
+	all := pipeline.Files(file, opts)
+	reverse := func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+		step := b.Step
+		step.Samples = slices.Clone(step.Samples)
+		slices.Reverse(step.Samples)
+		values := batch.Append([]int64{}, b.Column("id"))
+		slices.Reverse(values)
+		columns := []batch.Column{}
+		for _, name := range []string{"id", "a", "name", "list", "x"} {
+			columns = append(columns, batch.Values(name, values))
+		}
+		return batch.From(step, columns...)
+	}
+	for _, d := range []pipeline.Dataset{all, all.Select([]int{2, 1}), pipeline.Concat(all, all.Select([]int{1}))} {
+		for _, cfg := range []pipeline.Config{{BatchSize: 4}, {BatchSize: 4, Transform: reverse}} {
+			for b, err := range openSet(t, d, cfg).Epoch(t.Context(), 0, 0) {
+				if err != nil {
+					t.Fatal(err)
+				}
+				for row, id := range batch.View[int64](b.Column("id")) {
+					if got := fmt.Sprint(b.Null("a", row), b.Null("name", row), b.Null("list", row), b.Null("x", row)); got != want[id] {
+						t.Errorf("id %d has the nulls %s, want %s", id, got, want[id])
+					}
+					if b.Sources != nil && b.Sources[row] != b.Samples[row]/3 {
+						t.Errorf("the samples %v have the sources %v", b.Samples, b.Sources)
+					}
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,65 @@
+package mapped
+
+import (
+	"context"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// readMasked is readFrom, and with Options.Nulls it also sets batch.Batch.Nulls.
+func (t *Table) readMasked(ctx context.Context, step batch.Step, parts *Parts) (*batch.Batch, error) {
+	b, err := t.readFrom(ctx, step, parts)
+	if err != nil || !t.opts.Nulls || t.opts.Whole {
+		return b, err
+	}
+	for i, row := range step.Samples {
+		from, at := t.locate(row, parts)
+		for column, n := range from.nulls {
+			if n == 0 {
+				continue
+			}
+			null, err := from.nullIn(column, at)
+			if err != nil {
+				b.Release()
+				return nil, err
+			}
+			b.SetNull(t.fields[column].Name, i, null)
+		}
+	}
+	return b, nil
+}
+
+// nullIn returns what is null in a row of a column. A matrix has the values of all its members.
+func (t *Table) nullIn(column, row int) (null batch.Null, err error) {
+	members := t.members[column]
+	err = t.inRecord(row, func(r *record, row int) {
+		for _, k := range members {
+			v, f := &r.values[k], t.columns[k].Field
+			whole := v.Null(row, f.Values())
+			if whole && len(members) == 1 {
+				null.Row = true
+				return
+			}
+			items := 1
+			if f.Ragged() {
+				begin, end, _ := v.Row(row)
+				items = end - begin
+				f = f.Item()
+			}
+			within := !whole && v.NullWithin(row, f.Values())
+			if !within && len(members) == 1 {
+				return
+			}
+			marks := slices.Repeat([]bool{whole}, items*f.Values())
+			if within {
+				v.MarkNulls(row, f.Values(), marks)
+			}
+			null.Values = append(null.Values, marks...)
+		}
+	})
+	if !null.Any() {
+		return batch.Null{}, err
+	}
+	return null, err
+}
