@@ -10,7 +10,7 @@
 // trainer/loop, use the Pipeline as Run.Data, and leave out Run.Order.
 //
 // [New] takes the program's own data. If that is all you read, the packages sampler, batch and loader
-// do the same job in a tenth of the binary's size: see the examples of package loader.
+// do the same job in a far smaller binary: see the examples of package loader.
 //
 // Most programs need only the methods Epochs, Cursor, Resume, Stats and Close. Those that say that
 // they are plumbing serve Python's Loader and trainer/loop.
