@@ -5,7 +5,6 @@ package gpu
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"math"
 
 	"github.com/shardfeed/shardfeed/pinned"
@@ -58,10 +57,6 @@ func (l *batchNorm) value(i int) uintptr { return l.Params()[i].Value.Addr() }
 func (l *batchNorm) planes() (n, area int) { return l.x.rows * l.Channels, l.x.cols / l.Channels }
 
 func (l *batchNorm) forward(n *network, x matrix) matrix {
-	if l.Channels < 1 || x.rows > 0 && (x.cols == 0 || x.cols%l.Channels != 0) {
-		n.fail(fmt.Errorf("it takes rows of %d channels of equal size, got rows of %d values", l.Channels, x.cols))
-		return x
-	}
 	l.x = x
 	y := n.matrix(&l.y, x.rows, x.cols)
 	n.memory(&l.stats, 8*lists*l.Channels)

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/trainer"
@@ -23,7 +22,8 @@ type Classifier struct {
 	// classes. Only layers of package nn run on a GPU.
 	Net []nn.Layer
 	// Image is the name of the column for the first layer: uint8, which is
-	// divided by 255, or float32. "" means image.
+	// divided by 255, or float32. "" means image. Convolutions need the channels
+	// first: set Images.Planar in the pipeline.
 	Image string
 	// Label is the name of the column with the classes: one whole number a row,
 	// from 0. "" means label.
@@ -86,7 +86,7 @@ func (c *Classifier) Step(ctx context.Context, b *batch.Batch, scale float64, re
 	if err != nil {
 		return 0, err
 	}
-	if err := c.backward(r.dy, ready); err != nil {
+	if err := c.net.backward(r.dy, c.Params(), ready); err != nil {
 		return 0, err
 	}
 	if _, err := c.labels(ctx, r); err != nil {
@@ -104,11 +104,11 @@ func (c *Classifier) StepEmpty(ctx context.Context, ready func(param int)) error
 	if err := c.begin(nn.Pass{Context: ctx, Train: true}); err != nil {
 		return err
 	}
-	scores := c.net.forward(matrix{})
+	scores := c.net.forward(matrix{}, nil)
 	if err := c.net.flush(); err != nil {
 		return err
 	}
-	return c.backward(matrix{cols: scores.cols}, ready)
+	return c.net.backward(matrix{cols: scores.cols}, c.Params(), ready)
 }
 
 // Evaluate adds the batch to score, as nn.Classifier does. If it fails, score
@@ -162,7 +162,8 @@ func (c *Classifier) begin(p nn.Pass) error {
 		return errors.New("gpu: the model has no values yet: trainer.New or Init sets them")
 	}
 	p.Seed = c.seed
-	c.net.Pass, c.net.name, c.net.err = p, "", nil
+	c.net.Pass = p
+	c.net.err = nil
 	return nil
 }
 
@@ -181,8 +182,9 @@ func (c *Classifier) run(ctx context.Context, b *batch.Batch, train, labeled boo
 			return result{}, fmt.Errorf("gpu: the column %v can't be labels: they are one whole number a row", labels.Field)
 		}
 	}
-	x := c.net.image(b, cmp.Or(c.Image, "image"))
-	return c.net.judge(c.net.forward(x), labels, scale)
+	images := columnOf(b, cmp.Or(c.Image, "image"))
+	x := c.net.image(images, b.Rows())
+	return c.net.judge(c.net.forward(x, images.Shape), labels, scale)
 }
 
 // labels waits for the result of a batch and checks the labels.
@@ -197,32 +199,6 @@ func (c *Classifier) labels(ctx context.Context, r result) ([]int, error) {
 		}
 	}
 	return labels, nil
-}
-
-// backward queues the gradients of all trained parameters, and calls ready from
-// the last to the first. Below the first one nothing is computed.
-func (c *Classifier) backward(dy matrix, ready func(param int)) error {
-	params := c.Params()
-	first, next := slices.IndexFunc(params, trained), len(params)
-	for i := len(c.Net) - 1; i >= 0 && first >= 0; i-- {
-		l := c.net.enter(i)
-		l.gradient(c.net, dy)
-		if len(c.Net[i].Params()) > 0 {
-			if err := c.net.flush(); err != nil {
-				return err
-			}
-		}
-		for range c.Net[i].Params() {
-			if next--; trained(params[next]) {
-				ready(next)
-			}
-		}
-		if next <= first {
-			break
-		}
-		dy = l.backward(c.net, dy)
-	}
-	return c.net.flush()
 }
 
 func trained(p *trainer.Param) bool { return p.Role == trainer.Trained }

@@ -106,14 +106,49 @@ func small() []nn.Layer {
 	}
 }
 
+// resnet returns the small ResNet, for planes of 12×12.
+func resnet() []nn.Layer { return nn.SmallResNet(1, 12, 12, 4) }
+
+// nested returns a net for planes of 9×16, with layers inside layers in all
+// positions, and with squares of pooling that overlap or leave gaps.
+func nested() []nn.Layer {
+	conv := func(name string, in, height, width, kernel, stride int) nn.Layer {
+		return &nn.Conv2D{Name: name, In: in, Out: 3, Height: height, Width: width, Kernel: kernel, Stride: stride, Padding: kernel / 2, NoBias: true}
+	}
+	return []nn.Layer{
+		&nn.Residual{
+			Main:     []nn.Layer{conv("conv.main", 1, 9, 16, 3, 1), &nn.Dropout{P: 0.2}},
+			Shortcut: []nn.Layer{conv("shortcut", 1, 9, 16, 1, 1), &nn.Dropout{P: 0.2}},
+		},
+		&nn.MaxPool2D{Height: 9, Width: 16, Size: 3, Stride: 2, Padding: 1},
+		&nn.Sequential{Net: []nn.Layer{
+			&nn.Residual{Main: []nn.Layer{
+				&nn.Sequential{Net: []nn.Layer{conv("conv.inner", 3, 5, 8, 3, 1), &nn.BatchNorm{Name: "bn", Channels: 3}}},
+				&nn.Dropout{P: 0.3},
+				&nn.MaxPool2D{Height: 5, Width: 8, Size: 3, Stride: 1, Padding: 1},
+			}},
+			new(nn.Sequential),
+			new(nn.Residual),
+			&nn.MaxPool2D{Height: 5, Width: 8, Size: 2, Stride: 3},
+			&nn.Dropout{P: 0.1},
+		}},
+		&nn.GlobalAvgPool{Height: 2, Width: 3},
+		&nn.Dropout{P: 0.1},
+		&nn.Linear{Name: "fc2", In: 3, Out: 4},
+	}
+}
+
 func mlp() []nn.Layer { return nn.MLP(144, 32, 4) }
 
 // A classifier on a GPU has the first values of one on the host, and then the
 // same losses, gradients, buffers and dropout but for rounding: with frozen
 // parameters, with padding, and with labels of any type.
 func TestStepsAreTheHosts(t *testing.T) {
-	for name, net := range map[string]func() []nn.Layer{"mlp": mlp, "cnn": small} {
+	for name, net := range map[string]func() []nn.Layer{"mlp": mlp, "cnn": small, "nested": nested, "resnet": resnet} {
 		for _, frozen := range []string{"", "conv", "fc2", "weight", "bn"} {
+			if name == "resnet" && frozen != "" {
+				continue // it is slow, and nested has the same layers
+			}
 			t.Run(name+"/without "+frozen, func(t *testing.T) {
 				e := open(t)
 				p := newPair(t, e, net, func(name string, role *trainer.Role) {
@@ -157,7 +192,7 @@ func TestStepsAreTheHosts(t *testing.T) {
 				if err := errors.Join(p.device.Evaluate(t.Context(), on(t, e, b), &got), p.host.Evaluate(t.Context(), b, &want)); err != nil {
 					t.Fatal(err)
 				}
-				if !slices.Equal(got.Classes, want.Classes) || math.Abs(got.Loss-want.Loss) > 1e-4*want.Loss {
+				if !slices.Equal(got.Classes, want.Classes) || got.Rows != want.Rows || math.Abs(got.Loss-want.Loss) > 1e-4*want.Loss {
 					t.Errorf("Evaluate gives %+v, want %+v", got, want)
 				}
 				b = from(t, b.Step, b.Column("image")) // without labels
@@ -177,7 +212,7 @@ func TestWithoutBLAS(t *testing.T) {
 	if os.Getenv("SHARDFEED_CUBLAS") == "none" {
 		return
 	}
-	cmd := exec.Command(os.Args[0], "-test.run", "StepsAreTheHosts/.*/without_$")
+	cmd := exec.Command(os.Args[0], "-test.run", "StepsAreTheHosts/(mlp|cnn|nested)/without_$")
 	cmd.Env = append(os.Environ(), "SHARDFEED_CUBLAS=none")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
@@ -260,7 +295,7 @@ func TestErrors(t *testing.T) {
 		{"no parameters", (&gpu.Classifier{Net: []nn.Layer{new(nn.ReLU)}}).Init(1), "the net has no parameters"},
 		{"without Init", step(&gpu.Classifier{Net: mlp()}, on(t, e, good)), "the model has no values yet"},
 		{"a batch on the host", step(p.device, good), "take batches from a pinned.Feeder"},
-		{"rows of another width", step(p.device, on(t, e, wide)), "layer fc1: it takes rows of 100 values, got rows of 144"},
+		{"rows of another width", step(p.device, on(t, e, wide)), "layer fc1 takes rows of 100 values, got rows of 144"},
 		{"a batch of one row", step(newPair(t, e, small, nil).device, on(t, e, examples[uint8](t, 1, 1, 144, 4, 0))), "layer bn1: expected more than 1 value per channel"},
 		{"images of another type", step(p.device, on(t, e, from(t, good.Step, batch.Values("image", make([]int16, 300), 100), good.Column("label")))), "image int16[100] can't be images"},
 		{"labels of another type", step(p.device, on(t, e, from(t, good.Step, good.Column("image"), batch.Values("label", make([]float32, 3))))), "label float32 can't be labels"},
@@ -281,71 +316,135 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// SyncBatchNorm on two ranks gives what one rank with all rows gives, even if
-// one of the two has no rows or is idle.
-func TestSyncBatchNorm(t *testing.T) {
-	all := examples[int64](t, 2, 9, 144, 4, 0)
-	part := func(from_, to int) *batch.Batch {
-		image, label := all.Column("image"), all.Column("label")
-		return from(t, batch.Step{Epoch: all.Epoch, Samples: all.Samples[from_:to]},
-			batch.Values("image", image.Data[144*from_:144*to], 144), batch.Values("label", batch.View[int64](label)[from_:to]))
+// The GPU refuses what the host refuses, with the same words.
+func TestRefusesAsTheHost(t *testing.T) {
+	e := open(t)
+	labels := batch.Values("label", make([]int64, 2))
+	image := func(shape ...int) *batch.Batch {
+		pixels := make([]uint8, 2*batch.Field{Shape: shape}.Values())
+		return from(t, batch.Step{Samples: []int{0, 1}}, batch.Values("image", pixels, shape...), labels)
 	}
-	// train returns the buffers of rank 0, and the gradients of all ranks
-	// together.
-	train := func(size int, mine func(rank int) *batch.Batch) (lists [][]float32) {
-		ranks := make([][][]float32, size)
-		err := local.Spawn(t.Context(), size, func(ctx context.Context, g *local.Group) error {
-			e := open(t)
-			p := newPair(t, e, func() []nn.Layer { return nn.SyncBatchNorm(small(), g) }, nil)
-			var err error
-			if b := mine(g.Rank()); b == nil {
-				err = p.device.StepEmpty(ctx, func(int) {})
-			} else {
-				_, err = p.device.Step(ctx, on(t, e, b), float64(b.Rows())/9, func(int) {})
-			}
-			for _, q := range p.device.Params() {
-				list := read(t, q.Grad)
-				if q.Role == trainer.Buffer {
-					list = read(t, q.Value)
-					if g.Rank() > 0 {
-						clear(list)
-					}
-				}
-				ranks[g.Rank()] = append(ranks[g.Rank()], list)
-			}
-			return err
-		}).Wait()
+	color := func() []nn.Layer { return nn.SmallResNet(3, 8, 6, 2) }
+	before := func(layer func() nn.Layer) func() []nn.Layer {
+		return func() []nn.Layer { return append([]nn.Layer{layer()}, mlp()...) }
+	}
+	for _, c := range []struct {
+		name  string
+		net   func() []nn.Layer
+		batch *batch.Batch // nil means StepEmpty
+		want  string
+	}{
+		{"channels first", color, image(3, 8, 6), ""},
+		{"flat rows", color, image(144), ""},
+		{"channels last", color, image(8, 6, 3), "Images.Planar"},
+		{"height and width swapped", color, image(3, 6, 8), "got [3 6 8]"},
+		{"paths of two sizes", before(func() nn.Layer { return &nn.Residual{Main: nn.MLP(144, 5)} }), image(144), "Shortcut"},
+		{"too much padding", before(func() nn.Layer { return &nn.MaxPool2D{Height: 12, Width: 12, Size: 2, Padding: 2} }), image(144), "Padding"},
+		{"pooling without a size", before(func() nn.Layer { return new(nn.GlobalAvgPool) }), image(144), "Height"},
+		{"the same on an idle rank", before(func() nn.Layer { return new(nn.GlobalAvgPool) }), nil, "Height"},
+		{"dropout above 1", before(func() nn.Layer { return &nn.Dropout{P: 2} }), image(144), "between 0 and 1"},
+	} {
+		p := newPair(t, e, c.net, nil)
+		var got, want error
+		if c.batch == nil {
+			got = p.device.StepEmpty(t.Context(), func(int) {})
+			want = p.host.StepEmpty(t.Context(), func(int) {})
+		} else {
+			_, got = p.device.Step(t.Context(), on(t, e, c.batch), 1, func(int) {})
+			_, want = p.host.Step(t.Context(), c.batch, 1, func(int) {})
+		}
+		if fmt.Sprint(got) != fmt.Sprint(want) || (got == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(got), c.want) {
+			t.Errorf("%s: %v, on the host %v, want %q", c.name, got, want, c.want)
+		}
+	}
+}
+
+// hiding has a BatchNorm that SyncBatchNorm can't reach.
+type hiding struct{ nn.Layer }
+
+// block is a program's own layer with layers inside it.
+type block struct{ nn.Sequential }
+
+func TestInitRefuses(t *testing.T) {
+	e := open(t)
+	relu := new(nn.ReLU)
+	norm := func() nn.Layer { return &nn.BatchNorm{Name: "bn", Channels: 2} }
+	for want, net := range map[string][]nn.Layer{
+		"ReLU is used twice": {relu, &nn.Residual{Main: []nn.Layer{norm(), relu}}},
+		"hiding doesn't run": nn.SyncBatchNorm([]nn.Layer{&nn.Residual{Shortcut: []nn.Layer{hiding{norm()}}}}, new(local.Group)),
+		"block doesn't run":  {&block{nn.Sequential{Net: []nn.Layer{norm()}}}},
+	} {
+		model := &gpu.Classifier{Net: net}
+		for _, q := range model.Params() {
+			q.Value = alloc(t, e, make([]float32, q.Len()))
+		}
+		err := model.Init(1)
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	}
+}
+
+// With SyncBatchNorm, any number of ranks give what the host gives with all
+// rows, even if a rank has no rows or is idle.
+func TestSyncBatchNorm(t *testing.T) {
+	const rows, idle = 9, -1
+	all := examples[int64](t, 2, rows, 144, 4, 0)
+	// part returns the rows of a rank.
+	part := func(shares []int, rank int) *batch.Batch {
+		start := 0
+		for _, share := range shares[:rank] {
+			start += max(share, 0)
+		}
+		end := start + shares[rank]
+		image := batch.Values("image", all.Column("image").Data[144*start:144*end], 144)
+		label := batch.Values("label", batch.View[int64](all.Column("label"))[start:end])
+		return from(t, batch.Step{Epoch: all.Epoch, Samples: all.Samples[start:end]}, image, label)
+	}
+	for name, net := range map[string]func() []nn.Layer{"cnn": small, "resnet": resnet} {
+		host := newPair(t, open(t), net, nil).host
+		want, err := host.Step(t.Context(), all, 1, func(int) {})
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i, list := range ranks[0] {
-			for _, other := range ranks[1:] {
-				for k, v := range other[i] {
-					list[k] += v
+		for _, shares := range [][]int{{9}, {0, 9}, {1, 8}, {4, 2, 3}, {5, idle, 4}} {
+			t.Run(fmt.Sprint(name, shares), func(t *testing.T) {
+				models := make([]*gpu.Classifier, len(shares))
+				losses := make([]float64, len(shares))
+				err := local.Spawn(t.Context(), len(shares), func(ctx context.Context, g *local.Group) error {
+					e := open(t)
+					rank := g.Rank()
+					models[rank] = newPair(t, e, func() []nn.Layer { return nn.SyncBatchNorm(net(), g) }, nil).device
+					if shares[rank] == idle {
+						return models[rank].StepEmpty(ctx, func(int) {})
+					}
+					scale := float64(shares[rank]) / rows
+					loss, err := models[rank].Step(ctx, on(t, e, part(shares, rank)), scale, func(int) {})
+					losses[rank] = scale * loss
+					return err
+				}).Wait()
+				if err != nil {
+					t.Fatal(err)
 				}
-			}
-			lists = append(lists, list)
+				got := 0.0
+				for _, loss := range losses {
+					got += loss
+				}
+				if !(math.Abs(got-want) <= 1e-5*want) {
+					t.Errorf("loss %v, want %v", got, want)
+				}
+				for i, h := range host.Params() {
+					sum := make([]float32, h.Len())
+					for rank, model := range models {
+						q := model.Params()[i]
+						near(t, fmt.Sprintf("rank %d: values of %s", rank, h.Name), read(t, q.Value), h.Value.Host, 1e-5)
+						for k, v := range read(t, q.Grad) {
+							sum[k] += v
+						}
+					}
+					near(t, "gradient of "+h.Name, sum, h.Grad.Host, 1e-4)
+				}
+			})
 		}
-		return lists
 	}
-	one := train(1, func(int) *batch.Batch { return all })
-	compare := func(what string, two [][]float32) {
-		for i := range one {
-			near(t, fmt.Sprintf("%s: parameter %d", what, i), two[i], one[i], 1e-4)
-		}
-	}
-	for _, cut := range []int{0, 1, 4} {
-		compare(fmt.Sprint("cut at ", cut), train(2, func(rank int) *batch.Batch {
-			if rank == 0 {
-				return part(0, cut)
-			}
-			return part(cut, 9)
-		}))
-	}
-	compare("with an idle rank", train(2, func(rank int) *batch.Batch {
-		if rank == 1 {
-			return nil
-		}
-		return all
-	}))
 }

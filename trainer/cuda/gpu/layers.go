@@ -14,7 +14,7 @@ import (
 
 // onGPU returns a layer for the GPU that does the same, and its name for
 // errors. Both have the same parameters.
-func onGPU(l nn.Layer) (on layer, name string, err error) {
+func (b *builder) onGPU(l nn.Layer) (on layer, name string, err error) {
 	switch l := l.(type) {
 	case *nn.Linear:
 		return &linear{Linear: l, affine: affineOf(l)}, l.Name, nil
@@ -26,13 +26,28 @@ func onGPU(l nn.Layer) (on layer, name string, err error) {
 		return new(relu), "ReLU", nil
 	case *nn.MaxPool2D:
 		return &maxPool{MaxPool2D: l}, "MaxPool2D", nil
+	case *nn.GlobalAvgPool:
+		return &globalAvgPool{GlobalAvgPool: l}, "GlobalAvgPool", nil
 	case *nn.Dropout:
 		return &dropout{Dropout: l}, "Dropout", nil
+	case *nn.Sequential:
+		on, err = b.sequential(l.Net, true)
+		return on, "Sequential", err
+	case *nn.Residual:
+		on, err = b.residual(l)
+		return on, "Residual", err
+	case nn.Container:
+		// nn.SyncBatchNorm wraps some layers. Name the one that the program made.
+		_, err = b.sequential(l.Layers(), true)
+		if err != nil {
+			return nil, "", err
+		}
 	}
 	return nil, "", fmt.Errorf("gpu: a layer %T doesn't run on a GPU: use those of package nn", l)
 }
 
-// fits fails if the rows of x don't have cols values.
+// fits fails if the rows of x don't have cols values. It keeps kernels within
+// their memory if nn.Check can't tell the shape.
 func (n *network) fits(x matrix, cols int) bool {
 	if x.rows > 0 && x.cols != cols {
 		n.fail(fmt.Errorf("it takes rows of %d values, got rows of %d", cols, x.cols))
@@ -42,18 +57,32 @@ func (n *network) fits(x matrix, cols int) bool {
 
 // affine is the part of a layer that multiplies by a weight and adds a bias.
 type affine struct {
-	weight, bias *trainer.Param
+	weight, bias *trainer.Param // bias may be nil
 	partial      pinned.Mem
 }
 
-func affineOf(l nn.Layer) affine { return affine{weight: l.Params()[0], bias: l.Params()[1]} }
+func affineOf(l nn.Layer) affine {
+	params := l.Params()
+	if len(params) == 1 {
+		return affine{weight: params[0]}
+	}
+	return affine{weight: params[0], bias: params[1]}
+}
+
+// biasAddr returns the address of the bias, or 0 if there is none.
+func (a *affine) biasAddr() uintptr {
+	if a.bias == nil {
+		return 0
+	}
+	return a.bias.Value.Addr()
+}
 
 // rowsPerSum is how many rows column_sums adds up in a thread.
 const rowsPerSum = 256
 
 // addBias adds the sums of dy's columns to the gradient of the bias.
 func (a *affine) addBias(n *network, dy matrix) {
-	if dy.rows == 0 || !trained(a.bias) {
+	if dy.rows == 0 || a.bias == nil || !trained(a.bias) {
 		return
 	}
 	sums := (dy.rows + rowsPerSum - 1) / rowsPerSum
@@ -101,9 +130,8 @@ func (l *linear) backward(n *network, dy matrix) matrix {
 type conv struct {
 	*nn.Conv2D
 	affine
-	x            matrix
-	y, dx        pinned.Mem
-	lines, sides pinned.Mem
+	x     matrix
+	y, dx pinned.Mem
 }
 
 // mostLines is the number of values in lines, unless a single image has more:
@@ -118,7 +146,8 @@ func (l *conv) area() int   { h, w := l.Size(); return h * w }
 func (l *conv) groups(n *network, rows int, f func(from int, lines, side matrix)) {
 	area := l.area()
 	most := min(rows, max(1, mostLines/(area*l.inputs())))
-	lines, side := n.matrix(&l.lines, most*area, l.inputs()), n.matrix(&l.sides, most*area, l.Out)
+	lines := n.matrix(&n.lines, most*area, l.inputs())
+	side := n.matrix(&n.sides, most*area, l.Out)
 	for from := 0; from < rows; from += most {
 		lines.rows = min(most, rows-from) * area
 		side.rows = lines.rows
@@ -132,11 +161,6 @@ func (l *conv) unfold(n *network, lines matrix, from int) {
 }
 
 func (l *conv) forward(n *network, x matrix) matrix {
-	if min(l.In, l.Out, l.Kernel) < 1 {
-		n.fail(fmt.Errorf("it has In %d, Out %d and Kernel %d: each must be 1 or more", l.In, l.Out, l.Kernel))
-	} else if l.area() == 0 {
-		n.fail(fmt.Errorf("a kernel of %d×%d doesn't fit into planes of %d×%d with padding %d", l.Kernel, l.Kernel, l.Height, l.Width, l.Padding))
-	}
 	if !n.fits(x, l.In*l.Height*l.Width) {
 		return x
 	}
@@ -145,7 +169,7 @@ func (l *conv) forward(n *network, x matrix) matrix {
 	l.groups(n, x.rows, func(from int, lines, side matrix) {
 		l.unfold(n, lines, from)
 		n.multiply((*kernels.Set).NT, side.addr, lines.addr, l.weight.Value.Addr(), lines.rows, l.Out, l.inputs())
-		n.launch("to_planes", side.len(), y.row(from), side.addr, l.bias.Value.Addr(), l.Out, l.area())
+		n.launch("to_planes", side.len(), y.row(from), side.addr, l.biasAddr(), l.Out, l.area())
 	})
 	return y
 }
@@ -172,7 +196,7 @@ func (l *conv) backward(n *network, dy matrix) matrix {
 	return dx
 }
 
-// bare is the part of a layer that has no parameters.
+// bare is the part of a layer that has no parameters of its own.
 type bare struct{}
 
 func (bare) gradient(*network, matrix) {}
@@ -194,36 +218,6 @@ func (l *relu) backward(n *network, dy matrix) matrix {
 	return dx
 }
 
-type maxPool struct {
-	bare
-	*nn.MaxPool2D
-	x            matrix
-	y, dx, index pinned.Mem
-}
-
-func (l *maxPool) forward(n *network, x matrix) matrix {
-	plane := l.Height * l.Width
-	if l.Size < 1 || l.Size > min(l.Height, l.Width) {
-		n.fail(fmt.Errorf("squares of %d×%d don't fit into planes of %d×%d", l.Size, l.Size, l.Height, l.Width))
-		return x
-	}
-	if x.rows > 0 && x.cols%plane != 0 {
-		n.fail(fmt.Errorf("it takes planes of %d×%d values, got rows of %d", l.Height, l.Width, x.cols))
-		return x
-	}
-	l.x = x
-	y := n.matrix(&l.y, x.rows, x.cols/plane*(l.Height/l.Size)*(l.Width/l.Size))
-	n.launch("max_pool", y.len(), y.addr, n.memory(&l.index, 4*y.len()), x.addr, l.Height, l.Width, l.Size)
-	return y
-}
-
-func (l *maxPool) backward(n *network, dy matrix) matrix {
-	dx := n.matrix(&l.dx, l.x.rows, l.x.cols)
-	n.add(func(t *cuda.Thread) error { return t.Fill(t.Compute(), dx.addr, 0, 4*dx.len()) })
-	n.launch("max_pool_back", dy.len(), dx.addr, dy.addr, l.index.Addr, dx.len())
-	return dx
-}
-
 // dropout gets its masks from the host, which draws them as it does for its own
 // layers.
 type dropout struct {
@@ -234,10 +228,7 @@ type dropout struct {
 }
 
 func (l *dropout) forward(n *network, x matrix) matrix {
-	if !(l.P >= 0 && l.P <= 1) {
-		n.fail(fmt.Errorf("its P is %v: it must be between 0 and 1", l.P))
-	}
-	if !n.Train || n.err != nil {
+	if !n.Train {
 		return x
 	}
 	host, mask, y := n.hostMemory(&l.host, 4*x.len()), n.memory(&l.mask, 4*x.len()), n.matrix(&l.y, x.rows, x.cols)

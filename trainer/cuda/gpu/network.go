@@ -4,10 +4,12 @@ package gpu
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
+	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/cuda/internal/kernels"
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
@@ -20,17 +22,24 @@ import (
 type network struct {
 	nn.Pass // the running one
 	e       *Engine
-	layers  []layer
-	names   []string // of the layers, for errors
-	name    string   // of the running one
+	net     []nn.Layer
+	layers  *sequential // net on the GPU
+	running node
 	work    []task
 	err     error
 
+	// The backward pass.
+	pending []*trainer.Param // those that it hasn't reached
+	first   int              // the index of the first trained parameter
+	ready   func(param int)
+
 	pixels, losses, dy pinned.Mem
+	lines, sides       pinned.Mem // scratch memory of all convolutions
 	answer             pinned.Mem // page-locked
 }
 
-// layer is a layer of package nn on a GPU; see nn.Layer.
+// layer is a layer of package nn on a GPU; see nn.Layer. nn.Check has accepted
+// its fields and the shape of x.
 type layer interface {
 	forward(n *network, x matrix) matrix
 	gradient(n *network, dy matrix)
@@ -55,38 +64,69 @@ type task struct {
 }
 
 func newNetwork(e *Engine, net []nn.Layer) (*network, error) {
-	n := &network{e: e}
-	for _, l := range net {
-		on, name, err := onGPU(l)
-		if err != nil {
-			return nil, err
-		}
-		n.layers, n.names = append(n.layers, on), append(n.names, name)
+	layers, err := new(builder).sequential(net, false)
+	if err != nil {
+		return nil, err
 	}
-	return n, nil
+	return &network{e: e, net: slices.Clone(net), layers: layers}, nil
 }
 
-// enter makes layer i the running one.
-func (n *network) enter(i int) layer {
-	n.Layer, n.name = i, n.names[i]
-	return n.layers[i]
+// anyShape stands for an input of unknown shape: nn.Check knows nothing about
+// the output of a layer from another package.
+type anyShape struct{ nn.ReLU }
+
+// forward runs x through all layers. shape is the shape of a row. Without rows,
+// any shape fits.
+func (n *network) forward(x matrix, shape []int) matrix {
+	net := n.net
+	if x.rows == 0 {
+		net = append([]nn.Layer{new(anyShape)}, net...)
+	}
+	n.fail(nn.Check(net, shape))
+	return n.layers.forward(n, x)
 }
 
-// forward runs x through all layers.
-func (n *network) forward(x matrix) matrix {
-	for i := range n.layers {
-		if n.err == nil {
-			x = n.enter(i).forward(n, x)
-		}
+// backward queues the gradients of all trained parameters, and calls ready from
+// the last to the first. Below the first one nothing is computed.
+func (n *network) backward(dy matrix, params []*trainer.Param, ready func(param int)) error {
+	n.pending = params
+	n.first = slices.IndexFunc(params, trained)
+	n.ready = ready
+	n.layers.backward(n, dy)
+	return n.flush()
+}
+
+// report queues the list, which has the gradients of the last count pending
+// parameters, and calls ready for the trained ones.
+func (n *network) report(count int) {
+	if count == 0 || n.flush() != nil {
+		return
 	}
-	n.name = ""
-	return x
+	for range count {
+		last := len(n.pending) - 1
+		if trained(n.pending[last]) {
+			n.ready(last)
+		}
+		n.pending = n.pending[:last]
+	}
+}
+
+// finished reports whether the backward pass has failed, or has no trained
+// parameter left.
+func (n *network) finished() bool {
+	return n.err != nil || n.first < 0 || len(n.pending) <= n.first
+}
+
+// enter makes l the running layer.
+func (n *network) enter(l node) {
+	n.running = l
+	n.Layer = l.number
 }
 
 // fail keeps the first error.
 func (n *network) fail(err error) {
 	if n.err == nil && err != nil {
-		n.err = named(n.name, err)
+		n.err = named(n.running.name, err)
 	}
 }
 
@@ -99,7 +139,7 @@ func named(layer string, err error) error {
 
 // add adds work to the list.
 func (n *network) add(queue func(t *cuda.Thread) error) {
-	n.work = append(n.work, task{n.name, queue})
+	n.work = append(n.work, task{n.running.name, queue})
 }
 
 // launch adds a kernel; see kernels.Set.Launch.
@@ -145,6 +185,9 @@ func (n *network) queue(t *cuda.Thread) error {
 
 // memory returns the address of m, which it makes large enough.
 func (n *network) memory(m *pinned.Mem, bytes int) uintptr {
+	if 0 < m.Len && m.Len < bytes {
+		n.flush() // work in the list may use the memory that Grow frees
+	}
 	if n.err == nil {
 		n.fail(n.e.Grow(m, bytes))
 	}
@@ -179,10 +222,9 @@ func columnOf(b *batch.Batch, name string) column {
 	return column{f, b.Addr + uintptr(offset)}
 }
 
-// image returns the rows that count, for the first layer.
-func (n *network) image(b *batch.Batch, name string) matrix {
-	c := columnOf(b, name)
-	x := matrix{b.Rows(), c.Values(), c.addr}
+// image returns the first rows of c, for the first layer.
+func (n *network) image(c column, rows int) matrix {
+	x := matrix{rows, c.Values(), c.addr}
 	switch {
 	case !c.Ragged() && c.Type == batch.Float32:
 	case !c.Ragged() && c.Type == batch.Uint8:

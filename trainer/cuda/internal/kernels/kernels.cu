@@ -193,6 +193,12 @@ extern "C" __global__ void multiply(float *y, const float *x, const float *mask,
 }
 KERNEL(multiply, (float *y, const float *x, const float *mask, int n), WRITES(y, n) READS(x, n) READS(mask, n))
 
+extern "C" __global__ void add(float *y, const float *a, const float *b, int n) {
+	FOR(i, n);
+	y[i] = a[i] + b[i];
+}
+KERNEL(add, (float *y, const float *a, const float *b, int n), WRITES(y, n) READS(a, n) READS(b, n))
+
 // add_bias adds a bias to each column of y, whose rows have width values.
 extern "C" __global__ void add_bias(float *y, const float *bias, int width, int n) {
 	FOR(i, n);
@@ -249,12 +255,13 @@ extern "C" __global__ void fold(float *dx, const float *lines, int in, int heigh
 KERNEL(fold, (float *dx, const float *lines, int in, int height, int width, int k, int, int, int places_y, int places_x, int n), WRITES(dx, n) READS(lines, (int64)(n / (in * height * width)) * places_y * places_x * in * k * k))
 
 // to_planes turns lines, one for each position of the filter, into planes of
-// area positions, and adds a bias to each plane. to_lines turns planes into
-// lines.
+// area positions, and adds a bias to each plane, unless its address is 0.
+// to_lines turns planes into lines.
 extern "C" __global__ void to_planes(float *y, const float *lines, const float *bias, int planes, int area, int n) {
 	FOR(i, n);
 	const int place = i % area, o = i / area % planes, row = i / (area * planes);
-	y[i] = lines[((int64)row * area + place) * planes + o] + bias[o];
+	y[i] = lines[((int64)row * area + place) * planes + o];
+	if (bias) y[i] += bias[o];
 }
 KERNEL(to_planes, (float *y, const float *lines, const float *bias, int planes, int, int n), WRITES(y, n) READS(lines, n) READS(bias, planes))
 
@@ -265,30 +272,60 @@ extern "C" __global__ void to_lines(float *lines, const float *y, int planes, in
 }
 KERNEL(to_lines, (float *lines, const float *y, int, int, int n), WRITES(lines, n) READS(y, n))
 
-// max_pool finds the highest value of each square, and its index in x. The
-// first of equal values wins, and a NaN wins over all.
-extern "C" __global__ void max_pool(float *y, int *at, const float *x, int height, int width, int size, int n) {
+// max_pool finds the highest value of each square, and its index in the plane.
+// The first of equal values wins, and a NaN wins over all. Padding never wins,
+// so each square must have a value of x.
+extern "C" __global__ void max_pool(float *y, int *at, const float *x, int height, int width, int size, int stride, int padding, int places_y, int places_x, int n) {
 	FOR(i, n);
-	const int w = width / size, h = height / size;
-	const int ox = i % w, oy = i / w % h, plane = i / (w * h);
-	const int first = (plane * height + oy * size) * width + ox * size;
-	int best = first;
-	for (int k = 0; k < size * size; k++) {
-		const int place = first + k / size * width + k % size;
-		if (x[place] > x[best] || (x[place] != x[place] && x[best] == x[best])) best = place;
-	}
-	y[i] = x[best];
+	const float *plane = x + (int64)(i / (places_y * places_x)) * height * width;
+	const int top = i / places_x % places_y * stride - padding;
+	const int left = i % places_x * stride - padding;
+	int best = -1;
+	for (int row = top < 0 ? 0 : top; row < top + size && row < height; row++)
+		for (int column = left < 0 ? 0 : left; column < left + size && column < width; column++) {
+			const int place = row * width + column;
+			const float v = plane[place];
+			if (best < 0 || v > plane[best] || (v != v && plane[best] == plane[best])) best = place;
+		}
+	y[i] = plane[best];
 	at[i] = best;
 }
-KERNEL(max_pool, (float *y, int *at, const float *x, int height, int width, int size, int n), WRITES(y, n) WRITES(at, n) READS(x, (int64)(n / ((width / size) * (height / size))) * height * width))
+KERNEL(max_pool, (float *y, int *at, const float *x, int height, int width, int, int, int, int places_y, int places_x, int n), WRITES(y, n) WRITES(at, n) READS(x, (int64)(n / (places_y * places_x)) * height * width))
 
-// max_pool_back copies gradients to the places of the highest values. dx must
-// be 0 before.
-extern "C" __global__ void max_pool_back(float *dx, const float *dy, const int *at, int count, int n) {
+// max_pool_back sets a value of dx to the sum of dy over the squares in which
+// it was the highest. Squares may overlap.
+extern "C" __global__ void max_pool_back(float *dx, const float *dy, const int *at, int height, int width, int size, int stride, int padding, int places_y, int places_x, int n) {
 	FOR(i, n);
-	if (at[i] < count) dx[at[i]] = dy[i];
+	const int plane = i / (height * width);
+	const int place = i % (height * width);
+	const int row = place / width + padding;
+	const int column = place % width + padding;
+	const int first_y = row < size ? 0 : (row - size) / stride + 1;
+	const int first_x = column < size ? 0 : (column - size) / stride + 1;
+	float sum = 0;
+	for (int oy = first_y; oy <= row / stride && oy < places_y; oy++)
+		for (int ox = first_x; ox <= column / stride && ox < places_x; ox++) {
+			const int64 square = ((int64)plane * places_y + oy) * places_x + ox;
+			if (at[square] == place) sum += dy[square];
+		}
+	dx[i] = sum;
 }
-KERNEL(max_pool_back, (float *dx, const float *dy, const int *at, int count, int n), WRITES(dx, count) READS(dy, n) READS(at, n))
+KERNEL(max_pool_back, (float *dx, const float *dy, const int *at, int height, int width, int, int, int, int places_y, int places_x, int n), WRITES(dx, n) READS(dy, (int64)(n / (height * width)) * places_y * places_x) READS(at, (int64)(n / (height * width)) * places_y * places_x))
+
+// average_pool computes the mean of each plane.
+extern "C" __global__ void average_pool(float *y, const float *x, int area, int n) {
+	FOR(i, n);
+	double sum = 0;
+	for (int j = 0; j < area; j++) sum += x[(int64)i * area + j];
+	y[i] = (float)(sum / area);
+}
+KERNEL(average_pool, (float *y, const float *x, int area, int n), WRITES(y, n) READS(x, (int64)n * area))
+
+extern "C" __global__ void average_pool_back(float *dx, const float *dy, int area, int n) {
+	FOR(i, n);
+	dx[i] = dy[i / area] / (float)area;
+}
+KERNEL(average_pool_back, (float *dx, const float *dy, int area, int n), WRITES(dx, n) READS(dy, n / area))
 
 // plane_sums sums the values of each plane, or their squared differences from
 // the mean of the channel, if mean is given.
