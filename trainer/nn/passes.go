@@ -17,6 +17,7 @@ type passes struct {
 	seed    uint64
 	checked bool   // whether checkLayers has accepted the net
 	x       Matrix // the input, if it is converted from pixels
+	output  shape  // of the last forward pass
 	pass    Pass
 	trace   trace
 }
@@ -121,6 +122,7 @@ func (m *passes) forward(net []Layer, x Matrix, in shape) (Matrix, error) {
 		}
 		x = y
 	}
+	m.output = m.pass.shapeOf(x)
 	return x, nil
 }
 

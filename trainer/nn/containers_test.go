@@ -1,0 +1,191 @@
+package nn
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/ranks/local"
+)
+
+// hiding is a layer that doesn't name the one inside it. naming does.
+type (
+	hiding struct{ Layer }
+	naming struct{ Layer }
+)
+
+func (l naming) Layers() []Layer { return []Layer{l.Layer} }
+
+// wantError fails the test unless err has the text want. "" means no error.
+func wantError(t *testing.T, what string, err error, want string) {
+	t.Helper()
+	if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		t.Errorf("%s: got the error %v, want %q", what, err, want)
+	}
+}
+
+func TestSyncBatchNormInsideLayers(t *testing.T) {
+	type wrapper func(bn *BatchNorm, g *local.Group) Layer
+	with := func(wrap wrapper) func(g *local.Group) trainer.Model[*batch.Batch] {
+		return func(g *local.Group) trainer.Model[*batch.Batch] {
+			net := []Layer{wrap(&BatchNorm{Name: "bn", Channels: 5}, g), &Linear{Name: "fc", In: 5, Out: 4}}
+			SyncBatchNorm(net, g)
+			return &Classifier{Net: net}
+		}
+	}
+	for name, wrap := range map[string]wrapper{
+		"named":    func(bn *BatchNorm, _ *local.Group) Layer { return naming{naming{bn}} },
+		"embedded": func(bn *BatchNorm, _ *local.Group) Layer { return struct{ *BatchNorm }{bn} },
+		"by hand":  func(bn *BatchNorm, g *local.Group) Layer { bn.Group = g; return hiding{bn} },
+		"frozen":   func(bn *BatchNorm, _ *local.Group) Layer { bn.Frozen = true; return hiding{bn} },
+	} {
+		t.Run(name, func(t *testing.T) { ranksAgree(t, []int{5}, with(wrap)) })
+	}
+	for name, wrap := range map[string]wrapper{
+		"hidden":      func(bn *BatchNorm, _ *local.Group) Layer { return hiding{bn} },
+		"hidden deep": func(bn *BatchNorm, _ *local.Group) Layer { return &Residual{Main: []Layer{hiding{naming{bn}}}} },
+	} {
+		_, err := trainSplit(t, []int{0, 4, 9}, []int{5}, with(wrap))
+		wantError(t, name, err, "can't reach the statistics bn.running_mean")
+
+		net := with(wrap)(new(local.Group)).(*Classifier).Net
+		allocate(paramsOf(net))
+		_, err = net[0].Forward(&Pass{Train: true}, Matrix{2, 5, noise(0, 10)})
+		wantError(t, name+" in another model", err, "can't reach the statistics bn.running_mean")
+	}
+}
+
+// firstStep returns the error of Init or of a step on noise.
+func firstStep(t *testing.T, net []Layer, shape ...int) error {
+	c := &Classifier{Net: net}
+	allocate(c.Params())
+	if err := c.Init(1); err != nil {
+		return err
+	}
+	_, err := c.Step(t.Context(), noisy(0, 2, shape...), 1, func(int) {})
+	return err
+}
+
+// identity is a layer without state.
+type identity struct{ noParams }
+
+func (identity) Forward(_ *Pass, x Matrix) (Matrix, error)   { return x, nil }
+func (identity) Backward(_ *Pass, dy Matrix) (Matrix, error) { return dy, nil }
+
+func TestLayerUsedTwice(t *testing.T) {
+	relu, fc, own := new(ReLU), &Linear{Name: "fc", In: 4, Out: 4}, &hiding{identity{}}
+	fc.Params()
+	twin := *fc
+	for name, c := range map[string]struct {
+		net  []Layer
+		want string
+	}{
+		"flat":       {[]Layer{relu, fc, relu}, "layer ReLU is used twice"},
+		"nested":     {[]Layer{relu, &Residual{Main: []Layer{fc, relu}}}, "layer ReLU is used twice"},
+		"hidden":     {[]Layer{hiding{relu}, fc, hiding{relu}}, "layer ReLU is used twice"},
+		"weights":    {[]Layer{fc, fc}, "layer fc is used twice"},
+		"own":        {[]Layer{own, fc, own}, "layer *nn.hiding is used twice"},
+		"parameters": {[]Layer{fc, &twin}, "parameter fc.weight is used twice"},
+		"no state":   {[]Layer{identity{}, new(identity), fc, identity{}, new(identity)}, ""},
+	} {
+		wantError(t, name, firstStep(t, c.net, 4), c.want)
+	}
+}
+
+func TestShapes(t *testing.T) {
+	conv := func(in, height, width int) Layer {
+		return &Conv2D{Name: "conv", In: in, Out: 4, Height: height, Width: width, Kernel: 1}
+	}
+	const planar = "Images.Planar"
+	for name, c := range map[string]struct {
+		net   []Layer
+		shape []int
+		want  string
+	}{
+		"channels first":         {CNN(3, 16, 16, 2), []int{3, 16, 16}, ""},
+		"channels last":          {CNN(3, 16, 16, 2), []int{16, 16, 3}, planar},
+		"resnet, channels last":  {SmallResNet(3, 8, 8, 2), []int{8, 8, 3}, planar},
+		"pixels in a list":       {CNN(3, 16, 16, 2), []int{256, 3}, planar},
+		"flat":                   {CNN(3, 16, 16, 2), []int{768}, ""},
+		"flat channels":          {CNN(3, 16, 16, 2), []int{3, 256}, ""},
+		"gray":                   {CNN(1, 16, 20, 2), []int{16, 20}, ""},
+		"gray, channels last":    {CNN(1, 16, 20, 2), []int{16, 20, 1}, ""},
+		"turned":                 {CNN(1, 16, 20, 2), []int{20, 16}, "[1 16 20]"},
+		"frames":                 {[]Layer{conv(6, 4, 5)}, []int{2, 3, 4, 5}, ""},
+		"mlp":                    {MLP(48, 2), []int{4, 4, 3}, ""},
+		"after other layers":     {[]Layer{new(ReLU), &Dropout{P: 0.1}, conv(3, 4, 4)}, []int{4, 4, 3}, planar},
+		"norm":                   {[]Layer{&BatchNorm{Channels: 3}}, []int{4, 4, 3}, planar},
+		"norm of each value":     {[]Layer{&BatchNorm{Channels: 48}}, []int{4, 4, 3}, ""},
+		"norm of gray":           {[]Layer{&BatchNorm{Channels: 1}}, []int{4, 4}, ""},
+		"norm of a series":       {[]Layer{&BatchNorm{Channels: 3}}, []int{3, 8}, ""},
+		"norm, fewer channels":   {[]Layer{conv(1, 4, 4), &BatchNorm{Channels: 2}}, []int{16}, "takes 2 channels, got the shape [4 4 4]"},
+		"norm, more channels":    {[]Layer{conv(1, 4, 4), &BatchNorm{Channels: 16}}, []int{16}, "takes 16 channels"},
+		"pool":                   {[]Layer{&MaxPool2D{Height: 4, Width: 4, Size: 2}}, []int{4, 4, 3}, planar},
+		"pool of smaller images": {[]Layer{conv(1, 4, 4), &MaxPool2D{Height: 2, Width: 2, Size: 2}}, []int{16}, "got [4 4 4]"},
+		"pool, much padding":     {[]Layer{&MaxPool2D{Height: 4, Width: 4, Size: 2, Padding: 2}}, []int{16}, "at most half"},
+		"mean":                   {[]Layer{&GlobalAvgPool{Height: 4, Width: 4}}, []int{4, 4, 3}, planar},
+		"mean without a size":    {[]Layer{new(GlobalAvgPool)}, []int{16}, "1 or more"},
+		"conv after conv":        {[]Layer{conv(1, 4, 4), conv(4, 2, 8)}, []int{16}, "got [4 4 4]"},
+		"conv after linear":      {[]Layer{&Linear{In: 3, Out: 16}, conv(4, 2, 2)}, []int{3}, ""},
+		"residual":               {[]Layer{&Residual{Main: []Layer{conv(3, 2, 2)}}}, []int{3, 2, 2}, "Main gives the shape [4 2 2], Shortcut [3 2 2]"},
+		"after a residual":       {[]Layer{&Residual{Main: []Layer{conv(4, 2, 2)}}, conv(2, 4, 2)}, []int{16}, "got [4 2 2]"},
+	} {
+		wantError(t, name, firstStep(t, c.net, c.shape...), c.want)
+		wantError(t, name+", Check", Check(c.net, c.shape), c.want)
+		wantError(t, name+", hidden", firstStep(t, []Layer{hiding{&Sequential{Net: c.net}}}, c.shape...), c.want)
+	}
+}
+
+// failing is a layer whose Backward fails.
+type failing struct{ identity }
+
+func (failing) Backward(*Pass, Matrix) (Matrix, error) { return Matrix{}, errors.New("no way back") }
+
+// Nothing calls Backward of the first layer, but its error must not get lost.
+func TestErrorInsideTheFirstLayer(t *testing.T) {
+	fc := &Linear{Name: "fc", In: 4, Out: 4}
+	wantError(t, "after the parameters", firstStep(t, []Layer{hiding{&Sequential{Net: []Layer{fc, failing{}}}}}, 4), "no way back")
+	wantError(t, "before the parameters", firstStep(t, []Layer{&Residual{Main: []Layer{failing{}, fc}}}, 4), "")
+}
+
+// Freezing some parameters doesn't change the gradients of the others.
+func TestPartlyFrozenResNet(t *testing.T) {
+	run := func(frozen ...string) []*trainer.Param {
+		net := tinyResNet()
+		params := paramsOf(net)
+		for _, p := range params {
+			if trained(p) && slices.ContainsFunc(frozen, func(prefix string) bool { return strings.HasPrefix(p.Name, prefix) }) {
+				p.Role = trainer.Frozen
+			}
+		}
+		if err := firstStep(t, net, 3, 19, 14); err != nil {
+			t.Fatal(err)
+		}
+		return params
+	}
+	want := run()
+	for _, frozen := range [][]string{{"layer"}, {"conv1", "bn1", "layer1.0.conv1"}, {"layer2.0.conv1", "layer2.0.bn1", "layer2.0.down"}} {
+		for i, p := range run(frozen...) {
+			if trained(p) {
+				near(t, p.Name, p.Grad.Host, want[i].Grad.Host, 0)
+			}
+		}
+	}
+}
+
+// Three nested Dropouts have different masks: an eighth of the values passes.
+func TestNestedDropouts(t *testing.T) {
+	nested := func() Layer { return &Sequential{Net: []Layer{&Dropout{P: 0.5}}} }
+	c := model(t, []Layer{&Dropout{P: 0.5}, &Sequential{Net: []Layer{nested(), nested()}}})
+	y, err := c.run(t.Context(), noisy(0, 1, 4000), true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	passed := len(slices.DeleteFunc(y.Data, func(v float32) bool { return v == 0 }))
+	if passed < 400 || passed > 600 { // 500 ± five standard deviations
+		t.Errorf("%d of 4000 values pass", passed)
+	}
+}

@@ -1,0 +1,105 @@
+package nn
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/trainer"
+)
+
+// Regressor is a neural network that is trained with the mean squared error, as
+// PyTorch's nn.MSELoss: the loss of a row is the mean over its outputs. It is a
+// trainer.Model, and works like a [Classifier]. It is not safe for concurrent
+// use.
+type Regressor struct {
+	// Net has one output for each value in a row of Target.
+	Net []Layer
+	// Input is the column with the input: float32, or uint8 pixels, which are
+	// divided by 255. "" means input.
+	Input string
+	// Target is the column with the right outputs: integers, float32 or float64.
+	// They are not scaled, unless Target is the column Input. "" means target.
+	Target string
+
+	passes  passes
+	targets []float64
+	dy      Matrix // gradient with respect to the outputs
+}
+
+// Params returns the parameters of all layers in order of use.
+func (r *Regressor) Params() []*trainer.Param { return r.passes.parameters(r.Net) }
+
+// Init sets the first values of all parameters, as [Classifier.Init] does.
+func (r *Regressor) Init(seed uint64) error { return r.passes.init(r.Net, seed) }
+
+// Step returns the mean squared error of the batch and adds its gradient, as
+// described at [trainer.Model].
+func (r *Regressor) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(param int)) (loss float64, err error) {
+	total, err := r.compare(ctx, b, true, scale)
+	if err != nil {
+		return 0, err
+	}
+	return total / float64(max(b.Rows(), 1)), r.passes.backward(r.Net, r.dy, ready)
+}
+
+// StepEmpty takes part in the communication of a Step without any rows, as
+// described at [trainer.Model]. No gradient changes.
+func (r *Regressor) StepEmpty(ctx context.Context, ready func(param int)) error {
+	return r.passes.empty(ctx, r.Net, ready)
+}
+
+// Evaluate adds the loss and the rows of a batch to score. Padding doesn't
+// count. If it fails, score has not changed.
+func (r *Regressor) Evaluate(ctx context.Context, b *batch.Batch, score *Score) error {
+	total, err := r.compare(ctx, b, false, 0)
+	if err != nil {
+		return err
+	}
+	score.Loss += total
+	score.Rows += b.Rows()
+	return nil
+}
+
+// Predict appends the outputs of each row to values. It leaves out padding. The
+// batch needs no targets.
+func (r *Regressor) Predict(ctx context.Context, b *batch.Batch, values []float32) ([]float32, error) {
+	y, err := r.passes.run(ctx, r.Net, b, r.input(), false)
+	if err != nil {
+		return values, err
+	}
+	return append(values, y.Data[:y.Rows*y.Cols]...), nil
+}
+
+func (r *Regressor) input() string { return cmp.Or(r.Input, "input") }
+
+// compare runs the net and returns the sum of the losses of all rows. It sets dy
+// to the gradient of their mean, times scale.
+func (r *Regressor) compare(ctx context.Context, b *batch.Batch, train bool, scale float64) (total float64, err error) {
+	column := b.Column(cmp.Or(r.Target, "target"))
+	if column.Values() == 0 || column.Type == batch.Float16 || column.Type == batch.BFloat16 {
+		return 0, fmt.Errorf("nn: the column %v can't be the target: it must have the same number of integers, float32 or float64 values in each row", column.Field)
+	}
+	y, err := r.passes.run(ctx, r.Net, b, r.input(), train)
+	if err != nil {
+		return 0, err
+	}
+	got, want := r.passes.output, shapeOf(column.Shape)
+	if got.known() && (got.values != want.values || !got.fits(want)) {
+		return 0, fmt.Errorf("nn: the net gives rows of shape %v, but the target is the column %v: they must have the same shape", got, column.Field)
+	}
+	r.targets = batch.Append(r.targets[:0], column)
+	r.dy = r.dy.Resize(y.Rows, y.Cols)
+	pixels := column.Name == r.input() && column.Type == batch.Uint8
+	for i := range r.dy.Data {
+		target := r.targets[i]
+		if pixels {
+			target /= 255
+		}
+		diff := float64(y.Data[i]) - target
+		total += diff * diff
+		r.dy.Data[i] = float32(2 * diff * scale / float64(len(r.dy.Data)))
+	}
+	return total / float64(want.values), nil
+}

@@ -1,0 +1,65 @@
+package nn
+
+import (
+	"math"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// rowsWith returns three rows, of which the last is padding.
+func rowsWith(t *testing.T, columns ...batch.Column) *batch.Batch {
+	t.Helper()
+	b, err := batch.From(batch.Step{Samples: []int{0, 1, 0}, Padded: 1}, columns...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func TestRegressorLeavesOutPadding(t *testing.T) {
+	b := rowsWith(t, batch.Values("input", []float32{1, 2, 3, 4, 50, 60}, 2), batch.Values("target", []uint8{0, 0, 0, 8, 0, 0}, 2))
+	m := new(Regressor) // its output is its input
+	const want = (1 + 4 + 9 + 16) / 4.0
+	var score Score
+	for range 2 {
+		if err := m.Evaluate(t.Context(), b, &score); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if score.Rows != 4 || score.MeanLoss() != want {
+		t.Errorf("%d rows with a mean loss of %v, want 4 with %v", score.Rows, score.MeanLoss(), want)
+	}
+	loss, err := m.Step(t.Context(), b, 3, func(int) {})
+	if err != nil || loss != want || !slices.Equal(m.dy.Data, []float32{1.5, 3, 4.5, -6}) {
+		t.Errorf("loss %v, gradient %v, error %v", loss, m.dy.Data, err)
+	}
+	y, err := m.Predict(t.Context(), b, nil)
+	if err != nil || !slices.Equal(y, []float32{1, 2, 3, 4}) {
+		t.Errorf("predicted %v, error %v", y, err)
+	}
+}
+
+// An autoencoder's target is scaled as its input is.
+func TestRegressorOfItsInput(t *testing.T) {
+	m := &Regressor{Target: "input"}
+	loss, err := m.Step(t.Context(), rowsWith(t, batch.Values("input", []uint8{255, 100, 0})), 1, func(int) {})
+	if err != nil || math.Abs(loss) > 1e-12 {
+		t.Errorf("loss %v, error %v", loss, err)
+	}
+}
+
+func TestBadTargets(t *testing.T) {
+	input := batch.Values("input", make([]float32, 3*12), 3, 2, 2)
+	half := batch.Values("target", make([]uint16, 3*12), 12)
+	half.Type = batch.Float16
+	for want, target := range map[string]batch.Column{
+		"":                    batch.Values("target", make([]float64, 3*12), 12),
+		"shape [3 2 2], but":  batch.Values("target", make([]float32, 3)),
+		"have the same shape": batch.Values("target", make([]float32, 3*12), 2, 2, 3),
+		"can't be the target": half,
+	} {
+		wantError(t, target.Field.String(), new(Regressor).Evaluate(t.Context(), rowsWith(t, input, target), new(Score)), want)
+	}
+}
