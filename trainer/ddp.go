@@ -167,8 +167,9 @@ func (d *DDP[B]) layout() (trained, unchanged, size int, err error) {
 	return trained, unchanged, size, nil
 }
 
-// Steps returns the number of updates so far. It includes skipped updates, and
-// those before the checkpoint that was restored.
+// Steps returns the number of updates so far, not of calls to Step: with
+// Config.Accumulate, several calls make one update. It includes skipped updates,
+// and those before the checkpoint that was restored.
 func (d *DDP[B]) Steps() int { return d.steps }
 
 // Pending returns the number of steps since the last update.

@@ -11,8 +11,9 @@
 // disk and renamed. If the process is killed or the power fails, Load finds the
 // last checkpoint that was saved.
 //
-// The first Save locks the directory until the process ends. Save doesn't touch
-// other files in it.
+// The first Save locks the directory until the process ends. A run that calls
+// [Claim] first also keeps out other runs of its process, and releases the lock
+// when it ends. Save doesn't touch other files in the directory.
 package checkpoint
 
 import (
@@ -41,9 +42,16 @@ type Checkpoint struct {
 	Metric *float64
 	// State is the program's own state. It is stored as JSON.
 	State any
+	// MetricName says what Metric measures; it may be empty. Metrics with
+	// different names are never compared: see Best.
+	MetricName string
+	// Notes are stored beside State. Unlike a new field of State, a new note
+	// doesn't make Load fail in programs that don't know it.
+	Notes map[string]string
 }
 
-// Load and Peek accept these names, and names such as step-500.
+// Load and Peek accept these names, and names such as step-500. If metrics have
+// several names, Best considers only the name of the newest metric.
 const (
 	Latest = "latest" // the last one saved
 	Best   = "best"   // the one with the highest metric; the earliest if there are several
@@ -59,6 +67,9 @@ type stateFile struct {
 	Step   int             `json:"step"`
 	Metric *float64        `json:"metric,omitempty"`
 	State  json.RawMessage `json:"state"`
+
+	MetricName string            `json:"metric_name,omitempty"`
+	Notes      map[string]string `json:"notes,omitempty"`
 }
 
 const (
@@ -260,12 +271,23 @@ func best(dir string, steps []int) (step int, err error) {
 	return bestOf(all), nil
 }
 
-// bestOf returns the step with the highest metric, the lowest if there are
-// several.
+// bestOf returns the best step by the newest metric, or none. all is in
+// ascending order.
 func bestOf(all []stateFile) int {
+	for _, c := range slices.Backward(all) {
+		if c.Metric != nil {
+			return bestBy(all, c.MetricName)
+		}
+	}
+	return none
+}
+
+// bestBy returns the step with the highest metric of a name, the lowest if
+// there are several.
+func bestBy(all []stateFile, name string) int {
 	step, most := none, math.Inf(-1)
 	for _, c := range all {
-		if c.Metric != nil && *c.Metric > most {
+		if c.Metric != nil && c.MetricName == name && *c.Metric > most {
 			step, most = c.Step, *c.Metric
 		}
 	}
@@ -288,7 +310,7 @@ func peek(dir, name string, state any) (c Checkpoint, path string, err error) {
 			return Checkpoint{}, "", fmt.Errorf("%s has the state of another program: %w", filepath.Join(path, stateName), err)
 		}
 	}
-	return Checkpoint{Step: step, Metric: file.Metric, State: state}, path, nil
+	return Checkpoint{Step: step, Metric: file.Metric, State: state, MetricName: file.MetricName, Notes: file.Notes}, path, nil
 }
 
 // open opens a regular file and returns its size. It rejects other files:

@@ -19,7 +19,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-// ErrCleanup is wrapped by errors of Save and SetMetric if the checkpoint is
+// ErrCleanup is wrapped by errors of Save, SetMetric and Amend if the checkpoint is
 // saved, but the file best was not updated or an old checkpoint not removed.
 // The run can continue.
 var ErrCleanup = errors.New("cleaning up failed")
@@ -46,14 +46,39 @@ func Lock(dir string) error {
 	return nil
 }
 
-func lock(dir string) error {
-	if err := disk.CheckOutput(dir); err != nil {
-		return err
+// Claim locks dir for one run. It is like Lock, but also fails if this process
+// has claimed the directory already, by any path. The run calls release when it
+// ends. That unlocks dir, unless the process had locked it before.
+//
+// If the error is errors.ErrUnsupported, the claim holds only within this
+// process, and must be released too. After other errors, release is nil.
+func Claim(dir string) (release func() error, err error) {
+	if err := create(dir); err != nil {
+		return nil, fmt.Errorf("checkpoint: %w", err)
 	}
-	if err := (saver{}).mkdirAll(dir); err != nil {
+	release, err = atomicdir.Reserve(dir)
+	if err != nil {
+		return nil, fmt.Errorf("checkpoint: %w", err)
+	}
+	err = Lock(dir)
+	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
+		return nil, errors.Join(err, release())
+	}
+	return release, err
+}
+
+func lock(dir string) error {
+	if err := create(dir); err != nil {
 		return err
 	}
 	return atomicdir.Lock(dir)
+}
+
+func create(dir string) error {
+	if err := disk.CheckOutput(dir); err != nil {
+		return err
+	}
+	return saver{}.mkdirAll(dir)
 }
 
 // Unlock releases the lock of dir.
@@ -68,7 +93,9 @@ func Unlock(dir string) error {
 // files latest and best. It replaces a checkpoint of the same step.
 //
 // Then Save removes old checkpoints. It keeps this one and the newest others,
-// up to keep in total, and also the best one. If keep is 0, it removes none.
+// up to keep in total, and also the best one of each MetricName. If keep is 0,
+// it removes none.
+//
 // Damaged checkpoints don't count, and are never removed. Files that others
 // have added to a checkpoint stay in its directory.
 //
@@ -89,6 +116,19 @@ func SetMetric(dir string, step int, metric float64, keep int) error {
 		return fmt.Errorf("checkpoint: saving the metric of step %d: %w", step, err)
 	}
 	return saver{}.setMetric(dir, step, metric, keep)
+}
+
+// Amend is like SetMetric, but replaces the Metric, MetricName and Notes of the
+// saved checkpoint c.Step. Its tensors and state stay as they are.
+func Amend(dir string, c Checkpoint, keep int) error {
+	if err := lock(dir); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+		return fmt.Errorf("checkpoint: saving the metric of step %d: %w", c.Step, err)
+	}
+	return saver{}.amend(dir, c.Step, keep, func(file *stateFile) {
+		file.Metric = c.Metric
+		file.MetricName = c.MetricName
+		file.Notes = c.Notes
+	})
 }
 
 // saver does the file operations of Save. Tests use it to inject faults.
@@ -121,10 +161,16 @@ func (s saver) save(dir string, c Checkpoint, keep int) error {
 }
 
 func (s saver) setMetric(dir string, step int, metric float64, keep int) error {
+	return s.amend(dir, step, keep, func(file *stateFile) { file.Metric = &metric })
+}
+
+// amend changes the state.json of a step.
+func (s saver) amend(dir string, step, keep int, change func(*stateFile)) error {
 	path := pathOf(dir, step)
 	file, err := readState(filepath.Join(path, stateName), step)
 	if err == nil {
-		err = s.replaceState(dir, path, Checkpoint{Step: step, Metric: &metric, State: file.State})
+		change(&file)
+		err = s.replaceState(dir, path, file)
 	}
 	if err != nil {
 		return fmt.Errorf("checkpoint: saving the metric of step %d: %w", step, err)
@@ -136,8 +182,8 @@ func (s saver) setMetric(dir string, step int, metric float64, keep int) error {
 }
 
 // replaceState replaces the state.json in the directory path.
-func (s saver) replaceState(dir, path string, c Checkpoint) error {
-	text, err := stateText(c)
+func (s saver) replaceState(dir, path string, file stateFile) error {
+	text, err := file.text()
 	if err != nil {
 		return err
 	}
@@ -157,8 +203,11 @@ func stateText(c Checkpoint) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	file := stateFile{format, c.Step, c.Metric, own}
-	if m := c.Metric; m != nil && (math.IsNaN(*m) || math.IsInf(*m, 0)) {
+	return stateFile{format, c.Step, c.Metric, own, c.MetricName, c.Notes}.text()
+}
+
+func (file stateFile) text() ([]byte, error) {
+	if m := file.Metric; m != nil && (math.IsNaN(*m) || math.IsInf(*m, 0)) {
 		file.Metric = nil
 	}
 	text, err := json.MarshalIndent(file, "", "  ")
@@ -348,14 +397,19 @@ func (s saver) prune(dir string, keep, saved int) error {
 	if err != nil {
 		return err
 	}
-	best := bestOf(all)
-	if err := s.markBest(dir, best); err != nil {
+	if err := s.markBest(dir, bestOf(all)); err != nil {
 		return err
+	}
+	best := map[string]int{} // by the name of the metric
+	for _, c := range all {
+		if _, known := best[c.MetricName]; !known {
+			best[c.MetricName] = bestBy(all, c.MetricName)
+		}
 	}
 	all = slices.DeleteFunc(all, func(c stateFile) bool { return c.Step == saved })
 	if keep > 0 {
 		for _, c := range all[:max(0, len(all)-(keep-1))] {
-			if c.Step == best {
+			if c.Step == best[c.MetricName] {
 				continue
 			}
 			name := stepName(c.Step)

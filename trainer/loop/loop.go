@@ -5,18 +5,18 @@
 package loop
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
 	"log/slog"
 	"math"
-	"sync"
+	"strconv"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/disk"
-	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer"
@@ -29,8 +29,14 @@ import (
 //
 // A pipeline brings its own order, batch size and prefetching, and fetches remote
 // data ahead. Open it with the rank and size of the group, and without DropLast.
+//
+// Data has the same methods as pipeline.Data, so one type serves as both. Pass it
+// to Run directly to keep the file formats out of the program. Pass it to
+// pipeline.New first if you need a Transform, SkipBad or Stats.
 type Data interface {
 	Len() int
+	// Read returns a batch with the samples of the step. Several goroutines call it
+	// at once. It may leave out samples. Train sets the batch's Epoch and Index.
 	Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 }
 
@@ -38,6 +44,11 @@ type Data interface {
 type Model interface {
 	trainer.Model[*batch.Batch]
 	// Evaluate adds the results for a batch to score. It doesn't change the model.
+	// It adds the loss of each row to score.Loss, and a classifier counts the rows
+	// in score.Classes. If the model counts no rows, Train does.
+	//
+	// Train keeps padding out of the score, so Evaluate needs no mask. In a loop of
+	// your own, only the first b.Rows() rows count.
 	Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error
 }
 
@@ -46,23 +57,35 @@ type Model interface {
 type Run struct {
 	Data Data
 	// Order says which samples make a step. Order.Global is the size of the global
-	// batch. Without an Order.Order, the samples are shuffled. Train sets Rank and
-	// World. If Data is a pipeline, leave Order out: Train uses its sampler.
+	// batch. Without an Order.Order, the samples are shuffled. Leave out Rank and
+	// World: they are those of the group, and other values are an error.
+	//
+	// If Data is a pipeline, Train uses its sampler, so Order is not needed. It is
+	// an error if Order differs from that sampler.
 	Order  sampler.Distributed
 	Epochs int
 
 	Model     Model
 	Optimizer trainer.Optimizer
-	DDP       trainer.Config // Train sets Seed and GlobalBatch from Order
+	// DDP configures the updates. If its Seed or GlobalBatch is 0, Train takes it
+	// from Order. Its Stop works as Run.Stop does.
+	DDP trainer.Config
 
 	// Test is evaluated after each epoch and at the end of the run. Each sample
 	// counts once. nil means no evaluation.
 	Test Data
+	// Best says which checkpoint is the best one. It needs Test. The zero Metric
+	// means Accuracy, or Loss as long as the model has classified no row correctly,
+	// as is the case for a regression.
+	//
+	// If a run resumes with another metric, it warns, keeps the former best
+	// checkpoint, and compares only the new ones.
+	Best Metric
 
 	// Checkpoint is the directory for checkpoints; "" means none. A checkpoint is
 	// saved after each epoch, and after every SaveEvery updates if SaveEvery is
-	// above 0. The newest Keep checkpoints are kept, and the one with the best
-	// accuracy. 0 keeps all.
+	// above 0. The newest Keep checkpoints are kept, and the best one. 0 keeps
+	// all. Train locks the directory against other runs until it returns.
 	Checkpoint      string
 	SaveEvery, Keep int
 	// Resume continues from the newest checkpoint, if there is one. Without
@@ -87,6 +110,9 @@ type Run struct {
 
 	// OnStep, if not nil, is called on every rank after each step, and OnEpoch
 	// after each epoch and its evaluation. An error ends the run.
+	//
+	// A resumed run calls OnEpoch for the epoch before its checkpoint only if that
+	// call was not made, failed on rank 0, or was cut short by a kill.
 	OnStep  func(Step) error
 	OnEpoch func(Epoch) error
 }
@@ -101,7 +127,7 @@ type Step struct {
 // Epoch describes a finished epoch.
 type Epoch struct {
 	Epoch int
-	Loss  float64  // mean over the updates; after a resume, only over those since then
+	Loss  float64  // mean over the updates; after a resume within the epoch, only over those since then
 	Score nn.Score // of Test, over all ranks
 }
 
@@ -120,9 +146,6 @@ type Result struct {
 
 // ErrStopped is the error of Train after [Run.Stop].
 var ErrStopped = errors.New("the run was told to stop")
-
-// testBatch is the batch size of the evaluation on each rank.
-const testBatch = 250
 
 // Train trains to the end of the last epoch. Every rank of g calls it with an
 // equal Run. Call it in [trainer.Run] or local.Spawn: they end the other ranks
@@ -148,6 +171,15 @@ func (r *Run) prepare(g trainer.Group) error {
 	if r.Epochs < 1 {
 		return fmt.Errorf("loop: Run.Epochs is %d: set it to at least 1", r.Epochs)
 	}
+	if r.Log == nil {
+		r.Log = slog.Default()
+	}
+	if err := r.checkBest(); err != nil {
+		return err
+	}
+	if err := r.checkRanks(g); err != nil {
+		return err
+	}
 	if err := r.adoptPipelines(g); err != nil {
 		return err
 	}
@@ -157,11 +189,24 @@ func (r *Run) prepare(g trainer.Group) error {
 	if r.Order.Order == nil {
 		r.Order.Order = sampler.Shuffled(r.Data.Len())
 	}
-	if r.Log == nil {
-		r.Log = slog.Default()
-	}
 	r.Order.Rank, r.Order.World = g.Rank(), g.Size()
 	return r.Order.Validate()
+}
+
+// checkRanks compares Order with the group. A Rank or World of 0 was left out.
+func (r *Run) checkRanks(g trainer.Group) error {
+	rank := cmp.Or(r.Order.Rank, g.Rank())
+	world := cmp.Or(r.Order.World, g.Size())
+	switch {
+	case rank == g.Rank() && world == g.Size():
+	case r.Order.Rank == 0 && world == 1: // to a sampler, that is the same as leaving both out
+		if g.Rank() == 0 {
+			r.Log.Warn("Run.Order.World is 1, but the samples are split among all ranks: leave it out", "ranks", g.Size())
+		}
+	default:
+		return fmt.Errorf("loop: Run.Order has Rank %d and World %d, but this is rank %d of %d: leave both out", r.Order.Rank, r.Order.World, g.Rank(), g.Size())
+	}
+	return nil
 }
 
 // training is a run in progress.
@@ -170,8 +215,10 @@ type training struct {
 	group    trainer.Group
 	perEpoch int // number of steps
 	ddp      *trainer.DDP[*batch.Batch]
-	tests    source
-	feeders  []*pinned.Feeder
+	tests    pinned.Source
+	closers  []func() error // of the feeders and the checkpoint directory
+	stopper  stopper
+	ranking  ranking
 
 	at     sampler.Cursor // after the last step
 	stop   int            // number of updates at which the run ends
@@ -180,30 +227,10 @@ type training struct {
 	result Result
 }
 
-// source yields the batches of some epochs, in the memory in which the model
-// reads them.
-type source func(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error]
-
-// feed returns the batches of data. A pipeline has a plan of its own, which its cache
-// follows.
-func (t *training) feed(plan loader.Plan, data Data) source {
-	var prefetch loader.Config
-	if p, ok := data.(pipeline); ok {
-		plan, prefetch = p.Plan(), p.Prefetch()
-	}
-	batches := loader.New(plan, data.Read, prefetch)
-	if t.Device == nil {
-		return batches.Epochs
-	}
-	feeder := pinned.NewFeeder(batches.Epochs, t.Device, pinned.FeederConfig{})
-	t.feeders = append(t.feeders, feeder)
-	return feeder.Epochs
-}
-
-// close closes the feeders.
+// close releases what the run holds.
 func (t *training) close(err *error) {
-	for _, f := range t.feeders {
-		if e := f.Close(); *err == nil {
+	for _, close := range t.closers {
+		if e := close(); *err == nil {
 			*err = e
 		}
 	}
@@ -219,6 +246,10 @@ func (t *training) begin(ctx context.Context) error {
 			return err
 		}
 	}
+	// Rank 0 may still have been saving the end of an earlier run of this group.
+	if err := trainer.Barrier(ctx, t.group); err != nil {
+		return err
+	}
 	start, err := FindStart(t.Checkpoint, t.Order)
 	if err != nil {
 		return err
@@ -231,34 +262,42 @@ func (t *training) begin(ctx context.Context) error {
 		t.stop = min(t.stop, t.MaxUpdates)
 	}
 	cfg := t.DDP
-	cfg.Stop = t.Stop
-	cfg.Seed, cfg.GlobalBatch = t.Order.Seed, t.Order.Global*max(1, cfg.Accumulate)
+	t.stopper = newStopper(t.Stop, cfg.Stop)
+	cfg.Stop = t.stopper.either
+	cfg.Seed = cmp.Or(cfg.Seed, t.Order.Seed)
+	cfg.GlobalBatch = cmp.Or(cfg.GlobalBatch, t.Order.Global*max(1, cfg.Accumulate))
+	unfinished := start.end == pending || start.end == unknown && t.Test != nil
 	found := "no checkpoint"
 	if start.Resumed {
-		found = fmt.Sprintf("a checkpoint after update %d (evaluated: %t)", start.Updates, !start.untested)
+		found = fmt.Sprintf("a checkpoint after update %d (evaluated: %t)", start.Updates, !unfinished)
 	}
 	cfg.MustMatch = append([]string{fmt.Sprintf("order %v with fingerprint %016x", t.Order.Order, t.Order.Fingerprint(0)), found}, cfg.MustMatch...)
 	if t.ddp, err = trainer.New(ctx, t.group, t.Model, t.Optimizer, cfg); err != nil {
 		return err
 	}
 	if !start.Resumed {
-		return t.save()
+		return t.save(nil)
 	}
 	if err := t.restore(ctx, start.Updates); err != nil {
 		return fmt.Errorf("checkpoint %s: %w", t.Checkpoint, err)
 	}
 	t.note("resumed", "checkpoint", t.Checkpoint, "update", start.Updates, "epoch", t.at.Epoch, "step", t.at.Step)
-	if start.untested {
-		return t.endEpoch(ctx, start.Saved.Epoch-1)
+	t.result.Epoch.Epoch = max(0, t.at.Epoch-1)
+	if !unfinished {
+		return nil
 	}
-	return nil
+	loss, err := strconv.ParseFloat(start.loss, 64)
+	if err == nil { // old checkpoints lack it
+		t.losses.add(loss)
+	}
+	return t.endEpoch(ctx, t.at.Epoch-1)
 }
 
 // run makes the remaining steps.
 func (t *training) run(ctx context.Context) error {
 	begun, aside := time.Now(), time.Duration(0)
 	if t.ddp.Steps() < t.stop {
-		batches := t.feed(t.Order.Batches(), t.Data)(ctx, t.at.Epoch, t.at.Step, t.Epochs)
+		batches := t.feed(t.Order.Batches(), t.Data, nil)(ctx, t.at.Epoch, t.at.Step, t.Epochs)
 		asked := time.Now()
 		for b, err := range t.steps(batches) {
 			t.result.Wait += time.Since(asked)
@@ -322,6 +361,7 @@ func (t *training) steps(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[*batc
 
 // step trains on a batch.
 func (t *training) step(ctx context.Context, b *batch.Batch) (err error) {
+	t.stopper.poll()
 	before, skipped, loss := t.ddp.Steps(), t.ddp.Stats().Skipped, 0.0
 	if len(b.Samples) > 0 {
 		loss, err = t.ddp.Step(ctx, b)
@@ -363,12 +403,14 @@ func (t *training) note(message string, args ...any) {
 // step. It saves first, so that nothing is lost if the evaluation fails.
 func (t *training) afterStep(ctx context.Context, epoch int) error {
 	ended := t.at.Step == t.perEpoch
+	var notes map[string]string
 	if ended {
 		t.at = t.Order.Cursor(epoch+1, 0)
+		notes = pendingNotes(t.losses.mean())
 	}
 	updates, stopping := t.ddp.Steps(), t.ddp.Stopping() && t.ddp.Pending() == 0
 	if t.ddp.Pending() == 0 && (ended || stopping || updates == t.stop || t.SaveEvery > 0 && updates%t.SaveEvery == 0) {
-		if err := t.save(); err != nil {
+		if err := t.save(notes); err != nil {
 			return err
 		}
 	}
@@ -382,16 +424,10 @@ func (t *training) afterStep(ctx context.Context, epoch int) error {
 	if !ended {
 		return nil
 	}
-	if err := t.endEpoch(ctx, epoch); err != nil {
-		return err
-	}
-	if updates < t.stop {
-		t.losses = mean{}
-	}
-	return nil
+	return t.endEpoch(ctx, epoch)
 }
 
-// endEpoch evaluates the model and adds the accuracy to the checkpoint.
+// endEpoch evaluates the model, calls OnEpoch, and records both in the checkpoint.
 func (t *training) endEpoch(ctx context.Context, epoch int) error {
 	t.result.Epoch = Epoch{Epoch: epoch, Loss: t.losses.mean()}
 	if t.Test != nil {
@@ -404,40 +440,10 @@ func (t *training) endEpoch(ctx context.Context, epoch int) error {
 			return err
 		}
 	}
-	return t.saveMetric()
-}
-
-// evaluate computes the score of the model on Test. It ends at once if the run is
-// told to stop, since a resumed run does it again.
-func (t *training) evaluate(ctx context.Context) (err error) {
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	stopped := fmt.Errorf("%w, after update %d", ErrStopped, t.ddp.Steps())
-	watching.Go(func() {
-		select {
-		case <-t.Stop:
-			cancel(stopped)
-		case <-ctx.Done():
-		}
-	})
-	if t.tests == nil {
-		order := sampler.Distributed{Order: sampler.Sequential(t.Test.Len()), Rank: t.group.Rank(), World: t.group.Size(), Tail: sampler.Uneven}
-		t.tests = t.feed(batch.Plan{Samples: order.Epoch, Size: testBatch}, t.Test)
+	if t.ddp.Steps() < t.stop {
+		t.losses = mean{}
 	}
-	var mine nn.Score
-	for b, err := range t.tests(ctx, 0, 0, 1) {
-		if err == nil {
-			err = t.Model.Evaluate(ctx, b, &mine)
-		}
-		if err != nil {
-			return fmt.Errorf("evaluation: %w", err)
-		}
-	}
-	t.result.Score, err = mine.Sum(ctx, t.group)
-	t.tested = t.ddp.Steps()
-	return err
+	return t.saveEnd()
 }
 
 // mean is the mean of finite numbers, or NaN if there are none.
@@ -446,8 +452,10 @@ type mean struct {
 	n   int
 }
 
+func finite(x float64) bool { return !math.IsNaN(x) && !math.IsInf(x, 0) }
+
 func (m *mean) add(x float64) {
-	if !math.IsNaN(x) && !math.IsInf(x, 0) {
+	if finite(x) {
 		m.sum, m.n = m.sum+x, m.n+1
 	}
 }

@@ -26,7 +26,8 @@ func (r *Run) adoptPipelines(g trainer.Group) error {
 		}
 		own, given := p.Sampler(), r.Order
 		if given.Order != nil && fmt.Sprint(given.Order) != fmt.Sprint(own.Order) || given.Global != 0 && given.Global != own.Global ||
-			given.Seed != 0 && given.Seed != own.Seed || given.Tail != sampler.Pad && given.Tail != own.Tail {
+			given.Seed != 0 && given.Seed != own.Seed || given.Tail != sampler.Pad && given.Tail != own.Tail ||
+			given.Data != "" && given.Data != own.Data {
 			return errors.New("loop: Run.Order differs from the sampler of the pipeline in Run.Data: leave it out")
 		}
 		r.Order = own

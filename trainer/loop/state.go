@@ -1,20 +1,40 @@
 package loop
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"strconv"
 
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
 
-// state is stored in checkpoints besides the tensors.
+// state is stored in checkpoints besides the tensors. Programs decode it strictly,
+// so it can't gain a field: use notes.
 type state struct {
 	Cursor  sampler.Cursor    `json:"cursor"`
 	World   int               `json:"world"`
 	Options map[string]string `json:"options"`
+}
+
+// The notes of a checkpoint at the end of an epoch.
+const (
+	endNote  = "epoch_end"  // pending or finished; a metric also means finished
+	lossNote = "epoch_loss" // Epoch.Loss, while the end is pending
+)
+
+// The end of an epoch is its evaluation and OnEpoch. They follow the checkpoint.
+const (
+	pending  = "pending"
+	finished = "finished"
+	unknown  = "unknown" // an old checkpoint without a metric: pending if the run has Test
+)
+
+func pendingNotes(loss float64) map[string]string {
+	return map[string]string{endNote: pending, lossNote: strconv.FormatFloat(loss, 'g', -1, 64)}
 }
 
 // Start is the starting point of a run: the beginning, or a checkpoint. Most
@@ -25,7 +45,8 @@ type Start struct {
 	At      sampler.Cursor // the next step
 	Saved   sampler.Cursor // the same, in steps of the global batch that the checkpoint has
 
-	untested bool // the run ended before it evaluated the last epoch
+	end  string // of the epoch before At: pending, unknown, or else finished
+	loss string // of that epoch, if its end is pending
 }
 
 // TotalUpdates returns the number of updates at the end of the last epoch,
@@ -56,22 +77,28 @@ func FindStart(dir string, order sampler.Distributed) (Start, error) {
 	if err != nil {
 		return Start{}, fmt.Errorf("checkpoint %s: %w", dir, err)
 	}
-	untested := c.Metric == nil && saved.Cursor.Epoch > 0 && saved.Cursor.Step == 0
-	return Start{Resumed: true, Updates: c.Step, At: at, Saved: saved.Cursor, untested: untested}, nil
+	start := Start{Resumed: true, Updates: c.Step, At: at, Saved: saved.Cursor}
+	if at.Epoch == 0 || at.Step > 0 || c.Metric != nil {
+		return start, nil
+	}
+	start.end = cmp.Or(c.Notes[endNote], unknown)
+	start.loss = c.Notes[lossNote]
+	return start, nil
 }
 
-// lock keeps other runs out of the checkpoint directory until this process
-// ends.
+// lock keeps other runs out of the checkpoint directory until this one ends.
 func (t *training) lock() error {
 	if t.Checkpoint == "" {
 		return nil
 	}
-	err := checkpoint.Lock(t.Checkpoint)
+	release, err := checkpoint.Claim(t.Checkpoint)
 	if errors.Is(err, errors.ErrUnsupported) {
 		t.Log.Warn("can't lock the checkpoint directory: don't start another run in it", "error", err)
-		return nil
+	} else if err != nil {
+		return err
 	}
-	return err
+	t.closers = append(t.closers, release)
+	return nil
 }
 
 func (t *training) restore(ctx context.Context, updates int) error {
@@ -79,11 +106,16 @@ func (t *training) restore(ctx context.Context, updates int) error {
 	if err != nil {
 		return err
 	}
+	if t.group.Rank() == 0 && t.Test != nil {
+		if t.ranking, err = readRanking(t.Checkpoint); err != nil {
+			return err
+		}
+	}
 	return t.ddp.Restore(ctx, updates, c.Tensors)
 }
 
 // save saves a checkpoint, on rank 0.
-func (t *training) save() error {
+func (t *training) save(notes map[string]string) error {
 	if t.Checkpoint == "" || t.group.Rank() != 0 {
 		return nil
 	}
@@ -92,16 +124,24 @@ func (t *training) save() error {
 		return err
 	}
 	return t.ignoreCleanup(checkpoint.Save(t.Checkpoint, checkpoint.Checkpoint{
-		Step: t.ddp.Steps(), Tensors: tensors, State: state{t.at, t.group.Size(), t.Options},
+		Step: t.ddp.Steps(), Tensors: tensors, State: state{t.at, t.group.Size(), t.Options}, Notes: notes,
 	}, t.Keep))
 }
 
-// saveMetric adds the accuracy to the checkpoint of this step, on rank 0.
-func (t *training) saveMetric() error {
-	if t.Checkpoint == "" || t.Test == nil || t.group.Rank() != 0 {
+// saveEnd records in the checkpoint of this step that its epoch is finished, and
+// adds the metric, on rank 0.
+func (t *training) saveEnd() error {
+	if t.Checkpoint == "" || t.group.Rank() != 0 {
 		return nil
 	}
-	return t.ignoreCleanup(checkpoint.SetMetric(t.Checkpoint, t.ddp.Steps(), t.result.Score.All().Accuracy(), t.Keep))
+	c := checkpoint.Checkpoint{Step: t.ddp.Steps()}
+	if t.Test != nil {
+		c.Metric, c.MetricName = t.measure()
+	}
+	if c.Metric == nil {
+		c.Notes = map[string]string{endNote: finished}
+	}
+	return t.ignoreCleanup(checkpoint.Amend(t.Checkpoint, c, t.Keep))
 }
 
 // ignoreCleanup logs that old checkpoints couldn't be removed. The run

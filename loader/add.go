@@ -1,0 +1,15 @@
+package loader
+
+// Add adds the statistics of a loop that fetched the same data without l.
+func (l *Loader[T]) Add(s Stats) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.stats.Steps += s.Steps
+	l.stats.Samples += s.Samples
+	l.stats.Bytes += s.Bytes
+	l.stats.Fetch += s.Fetch
+	l.stats.Idle += s.Idle
+	l.stats.Wait += s.Wait
+	l.stats.Work += s.Work
+	l.stats.Ready += s.Ready * float64(s.Steps)
+}

@@ -1,0 +1,144 @@
+package loop
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/pinned"
+)
+
+// feed returns the batches of data, in the memory in which the model reads them.
+// A pipeline has a plan of its own, which its cache follows. change, if not nil,
+// changes each step before it is read.
+//
+// It doesn't use the pipeline's Epochs, since that would miss the Read of a type
+// that embeds the pipeline.
+func (t *training) feed(plan loader.Plan, data Data, change func(batch.Step) batch.Step) pinned.Source {
+	var prefetch loader.Config
+	if p, ok := data.(pipeline); ok {
+		plan, prefetch = p.Plan(), p.Prefetch()
+	}
+	batches := loader.New(plan, fetch(data, change), prefetch)
+	source := placed(batches)
+	if t.Device != nil {
+		feeder := pinned.NewFeeder(source, t.Device, pinned.FeederConfig{})
+		t.closers = append(t.closers, feeder.Close)
+		source = feeder.Epochs
+	}
+	if p, ok := data.(interface{ AddStats(loader.Stats) }); ok {
+		source = counted(source, batches.Stats, p.AddStats)
+	}
+	return source
+}
+
+// fetched is a batch with the step that it was read for.
+type fetched struct {
+	*batch.Batch
+	asked batch.Step
+}
+
+func fetch(data Data, change func(batch.Step) batch.Step) loader.Fetch[fetched] {
+	return func(ctx context.Context, step batch.Step) (fetched, error) {
+		if change != nil {
+			step = change(step)
+		}
+		asked := step
+		if step.Padded > 0 {
+			asked.Samples = slices.Clone(step.Samples) // Read may filter them in place
+		}
+		b, err := data.Read(ctx, step)
+		if err != nil {
+			return fetched{}, err
+		}
+		if b == nil {
+			return fetched{}, errors.New("loop: Read returned no batch and no error: return one of them")
+		}
+		if b.Rows() < 0 {
+			defer b.Release()
+			return fetched{}, fmt.Errorf("loop: Read returned a batch with %d samples, of which %d are padding: correct Step.Padded", len(b.Samples), b.Padded)
+		}
+		return fetched{b, asked}, nil
+	}
+}
+
+// placed yields the batches of l with the position and padding of their steps.
+// It sets them just before the use, since Read may return one batch for many steps.
+func placed(l *loader.Loader[fetched]) pinned.Source {
+	return func(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error] {
+		return func(yield func(*batch.Batch, error) bool) {
+			for f, err := range l.Epochs(ctx, first, skip, end) {
+				if err == nil {
+					f.place()
+				}
+				if !yield(f.Batch, err) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (f fetched) place() {
+	if f.Epoch != f.asked.Epoch || f.Index != f.asked.Index {
+		f.Epoch = f.asked.Epoch
+		f.Index = f.asked.Index
+	}
+	if f.asked.Padded == 0 || f.Padded > 0 && len(f.Samples) >= len(f.asked.Samples) {
+		return
+	}
+	// Read may have made a new Step, with some of the samples.
+	kept, padded := 0, 0
+	for row, sample := range f.asked.Samples {
+		if kept == len(f.Samples) || f.Samples[kept] != sample {
+			continue
+		}
+		kept++
+		if row >= f.asked.Rows() {
+			padded++
+		}
+	}
+	if kept == len(f.Samples) {
+		f.Padded = padded
+	}
+}
+
+// counted passes the statistics of each step of source to add. The times Wait and
+// Work are those of the loop, which include the copies to a device. The workers'
+// statistics come from total.
+func counted(source pinned.Source, total func() loader.Stats, add func(loader.Stats)) pinned.Source {
+	var before loader.Stats
+	addWithWorkers := func(s loader.Stats) {
+		now := total()
+		s.Fetch = now.Fetch - before.Fetch
+		s.Idle = now.Idle - before.Idle
+		s.Ready = now.Ready*float64(now.Steps) - before.Ready*float64(before.Steps)
+		before = now
+		add(s)
+	}
+	return func(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error] {
+		return func(yield func(*batch.Batch, error) bool) {
+			defer addWithWorkers(loader.Stats{}) // fetches that the loop didn't use
+			asked := time.Now()
+			for b, err := range source(ctx, first, skip, end) {
+				if err != nil {
+					yield(nil, err)
+					return
+				}
+				began := time.Now()
+				addWithWorkers(loader.Stats{Steps: 1, Samples: b.Rows(), Bytes: int64(b.Bytes()), Wait: began.Sub(asked)})
+				more := yield(b, nil)
+				asked = time.Now()
+				add(loader.Stats{Work: asked.Sub(began)})
+				if !more {
+					return
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,104 @@
+package loop_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pinned"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/trainer/loop"
+	"github.com/shardfeed/shardfeed/trainer/nn"
+)
+
+// reading is a data set that a function reads.
+type reading func(context.Context, batch.Step) (*batch.Batch, error)
+
+func (reading) Len() int { return samples }
+
+func (r reading) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	return r(ctx, step)
+}
+
+// A Read that makes a new Step loses neither the position nor the padding.
+func TestReadWithANewStep(t *testing.T) {
+	for _, dropped := range []int{0, 20} { // samples below it are left out
+		var data reading = func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+			kept := slices.DeleteFunc(step.Samples, func(sample int) bool { return sample < dropped })
+			return points(samples).Read(ctx, batch.Step{Samples: kept})
+		}
+		want := mustTrain(t, 1, func(_ int, r *loop.Run) { r.Data = data })
+		got := mustTrain(t, 3, func(_ int, r *loop.Run) { r.Data = data })
+		if got.Epochs != 3 || got.Updates != perRun || want.Rows != 3*(samples-dropped) || !near(got.losses, want.losses) {
+			t.Errorf("%d dropped: %+v\nwant %+v", dropped, got, want)
+		}
+	}
+}
+
+// On a rank with padding, only the real rows count.
+func TestNewStepKeepsThePadding(t *testing.T) {
+	var data reading = func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+		return points(samples).Read(ctx, batch.Step{Samples: step.Samples})
+	}
+	rows := make([]int, 3)
+	mustTrain(t, 3, func(rank int, r *loop.Run) {
+		r.Data, r.Epochs = data, 1
+		r.OnStep = func(s loop.Step) error { rows[rank] += s.Rows(); return nil }
+	})
+	if rows[0]+rows[1]+rows[2] != samples {
+		t.Errorf("the ranks trained on %v rows, want %d in all", rows, samples)
+	}
+}
+
+func TestReadWithoutABatch(t *testing.T) {
+	var none reading = func(context.Context, batch.Step) (*batch.Batch, error) { return nil, nil }
+	for _, change := range []func(int, *loop.Run){
+		func(_ int, r *loop.Run) { r.Data = none },
+		func(_ int, r *loop.Run) { r.Test = none },
+	} {
+		_, err := train(t.Context(), 1, change)
+		if err == nil || !strings.Contains(err.Error(), "step 0: loop: Read returned no batch") {
+			t.Error(err)
+		}
+	}
+}
+
+// slowly embeds a pipeline and overrides its Read.
+type slowly struct{ *pipeline.Pipeline }
+
+func (p slowly) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	time.Sleep(3 * time.Second)
+	return p.Pipeline.Read(ctx, step)
+}
+
+func TestStatsOfPipelines(t *testing.T) {
+	for _, device := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			data := piped(t, points(samples), pipeline.Config{GlobalBatch: global, Seed: 5, Workers: 1})
+			test := piped(t, points(37), pipeline.Config{BatchSize: 20})
+			got := mustTrain(t, 1, func(_ int, r *loop.Run) {
+				r.Data, r.Test = slowly{data}, test
+				r.OnStep = func(loop.Step) error { time.Sleep(time.Second); return nil }
+				if device {
+					host := pinned.NewHost()
+					t.Cleanup(func() { host.Close() })
+					r.Device, r.Model = host, onHost{r.Model.(*nn.Classifier), host}
+				}
+			})
+			s := data.Stats()
+			if s.Steps != perRun || s.Samples != 3*samples || s.Wait != got.Wait || s.Work != perRun*time.Second || s.Fetch != 3*perRun*time.Second {
+				t.Errorf("device %t: %+v, the loop waited %v", device, s, got.Wait)
+			}
+			if stage, advice := s.Bottleneck(); stage == "none" {
+				t.Error(advice)
+			}
+			if s := test.Stats(); s.Steps != 3*2 || s.Samples != 3*37 {
+				t.Errorf("device %t: Test has %+v", device, s)
+			}
+		})
+	}
+}

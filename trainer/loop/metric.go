@@ -1,0 +1,104 @@
+package loop
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/trainer/checkpoint"
+	"github.com/shardfeed/shardfeed/trainer/nn"
+)
+
+// Metric says how good a model is, to find the best checkpoint. Checkpoints store
+// its value, negated if Lower is set.
+type Metric struct {
+	// Name is stored in checkpoints. Values with different names are not compared.
+	Name string
+	// Value computes the metric from the score of Run.Test. Rank 0 calls it after
+	// Run.OnEpoch, if the run has checkpoints. NaN and infinity are never best.
+	Value func(nn.Score) float64
+	// Lower says that lower values are better, as with a loss.
+	Lower bool
+}
+
+// The usual metrics for [Run.Best].
+var (
+	Accuracy = Metric{Name: accuracyName, Value: func(s nn.Score) float64 { return s.All().Accuracy() }}
+	Loss     = Metric{Name: "loss", Value: func(s nn.Score) float64 { return s.MeanLoss() }, Lower: true}
+)
+
+// accuracyName is stored as "", since old checkpoints have an accuracy and no name.
+const accuracyName = "accuracy"
+
+func (r *Run) checkBest() error {
+	switch m := r.Best; {
+	case m.Name == "" && m.Value == nil && !m.Lower:
+	case m.Name == "" || m.Value == nil:
+		return errors.New("loop: Run.Best is incomplete: set its Name and Value, or use loop.Accuracy or loop.Loss")
+	case r.Test == nil:
+		return errors.New("loop: Run.Best has nothing to measure: set Run.Test")
+	}
+	return nil
+}
+
+// ranking is what rank 0 knows of the metrics so far.
+type ranking struct {
+	classifies bool   // a row was classified correctly
+	resumedBy  string // the newest metric before the resume, until there is a newer one
+}
+
+// readRanking returns the ranking of the checkpoints in dir.
+func readRanking(dir string) (r ranking, err error) {
+	steps, err := checkpoint.Steps(dir)
+	if err != nil {
+		return r, err
+	}
+	for _, step := range steps {
+		c, err := checkpoint.Peek(dir, fmt.Sprintf("step-%d", step), nil)
+		if err != nil {
+			return r, err
+		}
+		// An accuracy of 0 ranks nothing. Old checkpoints of regressions have it.
+		if c.Metric == nil || c.MetricName == "" && *c.Metric == 0 {
+			continue
+		}
+		r.classifies = r.classifies || c.MetricName == ""
+		r.resumedBy = cmp.Or(c.MetricName, accuracyName)
+	}
+	return r, nil
+}
+
+// metric returns Run.Best or its default.
+func (t *training) metric() Metric {
+	if t.Best.Value != nil {
+		return t.Best
+	}
+	if t.ranking.classifies || t.result.Score.All().Correct > 0 {
+		t.ranking.classifies = true
+		return Accuracy
+	}
+	return Loss
+}
+
+// measure returns the metric of the last evaluation and its name, as checkpoints
+// store them. The metric is nil if it is not finite.
+func (t *training) measure() (*float64, string) {
+	m := t.metric()
+	value := m.Value(t.result.Score)
+	if !finite(value) {
+		return nil, ""
+	}
+	name := m.Name
+	if m.Lower {
+		value = -value
+		name = "-" + name
+	}
+	if before := t.ranking.resumedBy; before != "" && before != name {
+		t.Log.Warn("the metric has changed, so the best checkpoint is chosen among the new ones: to compare all, set Run.Best as before", "before", before, "now", name)
+	}
+	t.ranking.resumedBy = ""
+	if name == accuracyName {
+		name = ""
+	}
+	return &value, name
+}

@@ -1,0 +1,134 @@
+package loop_test
+
+import (
+	"context"
+	"log/slog"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/checkpoint"
+	"github.com/shardfeed/shardfeed/trainer/loop"
+	"github.com/shardfeed/shardfeed/trainer/nn"
+)
+
+// scoring trains a classifier, but evaluates with a function.
+type scoring struct {
+	trainer.Model[*batch.Batch]
+	evaluate func(*batch.Batch, *nn.Score)
+}
+
+func (m scoring) Evaluate(_ context.Context, b *batch.Batch, score *nn.Score) error {
+	m.evaluate(b, score)
+	return nil
+}
+
+// scripted trains to the end of an epoch, with the given score after each epoch
+// since the resume. It returns the warnings.
+func scripted(t *testing.T, dir string, epochs int, best loop.Metric, scores ...nn.Score) string {
+	t.Helper()
+	var log strings.Builder
+	mustTrain(t, 1, func(_ int, r *loop.Run) {
+		r.Checkpoint, r.Resume, r.Keep = dir, true, 1
+		r.Epochs, r.Best = epochs, best
+		r.Log = warnings(&log)
+		r.Model = scoring{r.Model, func(_ *batch.Batch, s *nn.Score) { *s, scores = scores[0], scores[1:] }}
+	})
+	return log.String()
+}
+
+func warnings(to *strings.Builder) *slog.Logger {
+	return slog.New(slog.NewTextHandler(to, &slog.HandlerOptions{Level: slog.LevelWarn}))
+}
+
+func wantBest(t *testing.T, dir string, epochs int, metric float64) {
+	t.Helper()
+	c, err := checkpoint.Peek(dir, checkpoint.Best, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c.Step != 11*epochs || *c.Metric != metric {
+		t.Errorf("the best is step %d with %v, want %d with %v", c.Step, *c.Metric, 11*epochs, metric)
+	}
+}
+
+func tallied(loss float64, correct int) nn.Score {
+	return nn.Score{Loss: loss, Classes: []nn.Tally{{Rows: 10, Correct: correct}}}
+}
+
+func TestBest(t *testing.T) {
+	nan := math.NaN()
+	correct := loop.Metric{Name: "correct", Value: func(s nn.Score) float64 { return float64(s.All().Correct) }, Lower: true}
+	for name, c := range map[string]struct {
+		best   loop.Metric
+		scores []nn.Score
+		want   float64 // after the second epoch
+	}{
+		"classifier":      {scores: []nn.Score{tallied(1, 2), tallied(3, 5), tallied(2, 4)}, want: 0.5},
+		"no correct rows": {scores: []nn.Score{tallied(1, 0), tallied(3, 5), tallied(0, 0)}, want: 0.5},
+		"invented class":  {scores: []nn.Score{tallied(30, 0), tallied(10, 0), tallied(20, 0)}, want: -1},
+		"rows":            {scores: []nn.Score{{Loss: 9, Rows: 2}, {Loss: 4, Rows: 2}, {Loss: 5, Rows: 2}}, want: -2},
+		"only a loss":     {scores: []nn.Score{{Loss: 99}, {Loss: 74}, {Loss: 75}}, want: -2},
+		"not finite":      {scores: []nn.Score{{Loss: nan}, {Loss: 74}, {Loss: math.Inf(-1)}}, want: -2},
+		"chosen loss":     {loop.Loss, []nn.Score{tallied(30, 9), tallied(10, 1), tallied(20, 5)}, -1},
+		"own":             {correct, []nn.Score{tallied(1, 9), tallied(3, 2), tallied(2, 5)}, -2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			warned := scripted(t, dir, 2, c.best, c.scores[:2]...) + scripted(t, dir, 3, c.best, c.scores[2])
+			wantBest(t, dir, 2, c.want)
+			if warned != "" {
+				t.Error(warned)
+			}
+		})
+	}
+}
+
+func TestResumeWithAnotherMetric(t *testing.T) {
+	dir := t.TempDir()
+	scripted(t, dir, 2, loop.Metric{}, tallied(1, 9), tallied(1, 1))
+	warned := scripted(t, dir, 5, loop.Loss, tallied(30, 1), tallied(20, 1), tallied(40, 1))
+	if strings.Count(warned, "Run.Best") != 1 || !strings.Contains(warned, "before=accuracy now=-loss") {
+		t.Errorf("warnings %q, want one with both metrics", warned)
+	}
+	wantBest(t, dir, 4, -2)
+	steps, err := checkpoint.Steps(dir)
+	if err != nil || !slices.Equal(steps, []int{11, 44, 55}) {
+		t.Errorf("steps %v, %v, want the best by each metric and the last", steps, err)
+	}
+}
+
+// Old checkpoints of a regression have an accuracy of 0, which is above any negated loss.
+func TestResumeOfAnOldRegression(t *testing.T) {
+	dir := t.TempDir()
+	scripted(t, dir, 1, loop.Accuracy, tallied(30, 0))
+	warned := scripted(t, dir, 3, loop.Metric{}, tallied(10, 0), tallied(20, 0))
+	wantBest(t, dir, 2, -1)
+	if warned != "" {
+		t.Error(warned)
+	}
+}
+
+// The mean loss is true for a model that counts no rows and knows nothing of padding.
+func TestEachSampleCountsOnce(t *testing.T) {
+	for _, cfg := range []pipeline.Config{{}, {BatchSize: 1}, {BatchSize: 4}, {BatchSize: 5}} {
+		got := mustTrain(t, 3, func(rank int, r *loop.Run) {
+			r.Epochs = 1
+			if cfg.BatchSize > 0 {
+				r.Test = piped(t, r.Test, pipeline.Config{BatchSize: cfg.BatchSize, Rank: rank, World: 3})
+			}
+			r.Model = scoring{r.Model, func(b *batch.Batch, s *nn.Score) {
+				for _, sample := range b.Samples {
+					s.Loss += float64(sample + 1)
+				}
+			}}
+		})
+		if got.Score.Rows != 37 || got.Score.MeanLoss() != 19 {
+			t.Errorf("batch size %d: %+v, want 37 rows with a mean of 19", cfg.BatchSize, got.Score)
+		}
+	}
+}

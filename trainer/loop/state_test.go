@@ -1,0 +1,184 @@
+package loop_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/trainer/checkpoint"
+	"github.com/shardfeed/shardfeed/trainer/loop"
+	"github.com/shardfeed/shardfeed/trainer/nn"
+	"github.com/shardfeed/shardfeed/trainer/ranks/local"
+)
+
+// However a run ends after its first epoch, OnEpoch gets each epoch once, with its loss.
+func TestOnEpochOnce(t *testing.T) {
+	record := func(to *[]string) func(loop.Epoch) error {
+		return func(e loop.Epoch) error {
+			*to = append(*to, fmt.Sprint(e.Epoch, e.Loss))
+			return nil
+		}
+	}
+	var want []string
+	mustTrain(t, 1, func(_ int, r *loop.Run) { r.OnEpoch = record(&want) })
+	for name, end := range map[string]func(*loop.Run){
+		"Epochs":     func(r *loop.Run) { r.Epochs = 1 },
+		"MaxUpdates": func(r *loop.Run) { r.MaxUpdates = 11 },
+		"Stop":       func(r *loop.Run) { r.Stop = stopAfter(r, 11) },
+		"OnEpoch":    func(r *loop.Run) { r.OnEpoch = func(loop.Epoch) error { return errors.New("failed") } },
+		"evaluation": func(r *loop.Run) { r.Test = unlabeled{} },
+		"no Test":    func(r *loop.Run) { r.Epochs, r.Test = 1, nil },
+		"NaN": func(r *loop.Run) {
+			r.Epochs = 1
+			r.Model = scoring{r.Model, func(_ *batch.Batch, s *nn.Score) { s.Loss = math.NaN() }}
+		},
+	} {
+		for _, test := range []loop.Data{nil, points(37)} {
+			dir := t.TempDir()
+			var got []string
+			resume := func(_ int, r *loop.Run) {
+				r.Checkpoint, r.Resume = dir, true
+				r.Test, r.OnEpoch = test, record(&got)
+			}
+			first, _ := train(t.Context(), 1, func(rank int, r *loop.Run) { resume(rank, r); end(r) })
+			mustTrain(t, 1, resume)
+			last := mustTrain(t, 1, resume) // nothing is left to do
+			if len(first.losses) != 11 || !slices.Equal(got, want) || last.Epoch.Epoch != 2 {
+				t.Errorf("%s, Test %v: ended after %d updates, last epoch %d, OnEpoch got %q, want %q", name, test, len(first.losses), last.Epoch.Epoch, got, want)
+			}
+		}
+	}
+}
+
+// stopAfter returns a channel that is closed just before an update of the first epoch.
+func stopAfter(r *loop.Run, update int) <-chan struct{} {
+	stop := make(chan struct{})
+	r.OnStep = func(s loop.Step) error {
+		if s.Epoch == 0 && s.Index == update-2 {
+			close(stop)
+		}
+		return nil
+	}
+	return stop
+}
+
+// An old checkpoint has no notes. Without a metric, it needs an evaluation if there is a Test.
+func TestOnEpochAfterAnOldCheckpoint(t *testing.T) {
+	for test, want := range map[loop.Data][]int{nil: {1, 2}, points(37): {0, 1, 2}} {
+		dir := t.TempDir()
+		mustTrain(t, 1, func(_ int, r *loop.Run) { r.Checkpoint, r.Epochs = dir, 1 })
+		if err := errors.Join(checkpoint.Amend(dir, checkpoint.Checkpoint{Step: 11}, 0), checkpoint.Unlock(dir)); err != nil {
+			t.Fatal(err)
+		}
+		var got []int
+		mustTrain(t, 1, func(_ int, r *loop.Run) {
+			r.Checkpoint, r.Resume, r.Test = dir, true, test
+			r.OnEpoch = func(e loop.Epoch) error { got = append(got, e.Epoch); return nil }
+		})
+		if !slices.Equal(got, want) {
+			t.Errorf("Test %v: epochs %v, want %v", test, got, want)
+		}
+	}
+}
+
+// Programs read the options of a checkpoint with a struct of their own.
+func TestStateKeepsItsFields(t *testing.T) {
+	dir := t.TempDir()
+	mustTrain(t, 1, func(_ int, r *loop.Run) { r.Checkpoint, r.Test = dir, nil })
+	var state struct {
+		Cursor  sampler.Cursor
+		World   int
+		Options map[string]string
+	}
+	if _, err := checkpoint.Peek(dir, checkpoint.Latest, &state); err != nil {
+		t.Error(err)
+	}
+}
+
+// A group can resume at once: the other ranks wait until rank 0 has ended the run before.
+func TestTwoRunsOfOneGroup(t *testing.T) {
+	dir := t.TempDir()
+	err := local.Spawn(t.Context(), 3, func(ctx context.Context, g *local.Group) error {
+		for epochs := 1; epochs <= 3; epochs++ {
+			r := newRun()
+			r.Checkpoint, r.Resume, r.Epochs = dir, true, epochs
+			if _, err := r.Train(ctx, g); err != nil {
+				return err
+			}
+		}
+		return nil
+	}).Wait()
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+func TestOneRunInADirectory(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "run")
+	link := filepath.Join(t.TempDir(), "link")
+	if err := os.Symlink(dir, link); err != nil {
+		t.Skip(err)
+	}
+	mustTrain(t, 2, func(rank int, r *loop.Run) {
+		r.Checkpoint, r.Epochs = dir, 1
+		r.OnEpoch = func(loop.Epoch) error {
+			if rank != 0 {
+				return nil
+			}
+			for _, path := range []string{dir, dir + "/../run/", link} {
+				_, err := train(t.Context(), 2, func(_ int, r *loop.Run) { r.Checkpoint, r.Resume = path, true })
+				if err == nil || !strings.Contains(err.Error(), path+" is in use by another run") {
+					t.Errorf("a second run in %s: %v", path, err)
+				}
+			}
+			return nil
+		}
+	})
+	mustTrain(t, 1, func(_ int, r *loop.Run) { r.Checkpoint, r.Resume = link, true })
+}
+
+// Train leaves the lock as it found it, also after an error.
+func TestLockIsReleased(t *testing.T) {
+	dir := t.TempDir()
+	open := func() (n int) {
+		lock, err := os.Stat(filepath.Join(dir, ".lock"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		files, _ := filepath.Glob("/proc/self/fd/*")
+		if len(files) == 0 {
+			t.Skip("this system doesn't list open files")
+		}
+		for _, file := range files {
+			info, err := os.Stat(file)
+			if err == nil && os.SameFile(info, lock) {
+				n++
+			}
+		}
+		return n
+	}
+	run := func(resume bool, wantOpen int) {
+		t.Helper()
+		_, err := train(t.Context(), 1, func(_ int, r *loop.Run) { r.Checkpoint, r.Resume = dir, resume })
+		if (err == nil) != resume || open() != wantOpen {
+			t.Errorf("error %v, the lock is open %d times, want %d", err, open(), wantOpen)
+		}
+	}
+	run(true, 0)
+	run(false, 0)
+	if err := checkpoint.Lock(dir); err != nil {
+		t.Fatal(err)
+	}
+	run(true, 1)
+	if err := checkpoint.Unlock(dir); err != nil || open() != 0 {
+		t.Errorf("Unlock: %v, the lock is open %d times", err, open())
+	}
+}
