@@ -25,7 +25,7 @@ func (t *training) feed(plan loader.Plan, data Data, change func(batch.Step) bat
 		plan, prefetch = p.Plan(), p.Prefetch()
 	}
 	batches := loader.New(plan, fetch(data, change), prefetch)
-	source := placed(batches)
+	source := pinned.Source(batches.Epochs)
 	if t.Device != nil {
 		feeder := pinned.NewFeeder(source, t.Device, pinned.FeederConfig{})
 		t.closers = append(t.closers, feeder.Close)
@@ -37,14 +37,9 @@ func (t *training) feed(plan loader.Plan, data Data, change func(batch.Step) bat
 	return source
 }
 
-// fetched is a batch with the step that it was read for.
-type fetched struct {
-	*batch.Batch
-	asked batch.Step
-}
-
-func fetch(data Data, change func(batch.Step) batch.Step) loader.Fetch[fetched] {
-	return func(ctx context.Context, step batch.Step) (fetched, error) {
+// fetch reads steps of data, and gives each batch the position of its step.
+func fetch(data Data, change func(batch.Step) batch.Step) loader.Fetch[*batch.Batch] {
+	return func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 		if change != nil {
 			step = change(step)
 		}
@@ -54,57 +49,40 @@ func fetch(data Data, change func(batch.Step) batch.Step) loader.Fetch[fetched] 
 		}
 		b, err := data.Read(ctx, step)
 		if err != nil {
-			return fetched{}, err
+			return nil, err
 		}
 		if b == nil {
-			return fetched{}, errors.New("loop: Read returned no batch and no error: return one of them")
+			return nil, errors.New("loop: Read returned no batch and no error: return one of them")
 		}
-		if b.Rows() < 0 {
-			defer b.Release()
-			return fetched{}, fmt.Errorf("loop: Read returned a batch with %d samples, of which %d are padding: correct Step.Padded", len(b.Samples), b.Padded)
+		b, err = b.Move(nil) // this copies a batch that serves several steps
+		if err != nil {
+			return nil, fmt.Errorf("loop: the batch from Read: %w", err)
 		}
-		return fetched{b, asked}, nil
+		setPosition(b, asked)
+		return b, nil
 	}
 }
 
-// placed yields the batches of l with the position and padding of their steps.
-// It sets them just before the use, since Read may return one batch for many steps.
-func placed(l *loader.Loader[fetched]) pinned.Source {
-	return func(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error] {
-		return func(yield func(*batch.Batch, error) bool) {
-			for f, err := range l.Epochs(ctx, first, skip, end) {
-				if err == nil {
-					f.place()
-				}
-				if !yield(f.Batch, err) {
-					return
-				}
-			}
-		}
-	}
-}
-
-func (f fetched) place() {
-	if f.Epoch != f.asked.Epoch || f.Index != f.asked.Index {
-		f.Epoch = f.asked.Epoch
-		f.Index = f.asked.Index
-	}
-	if f.asked.Padded == 0 || f.Padded > 0 && len(f.Samples) >= len(f.asked.Samples) {
+// setPosition gives a batch the position of a step. If it has the step's samples or
+// some of them, it also gets their padding.
+func setPosition(b *batch.Batch, step batch.Step) {
+	b.Epoch = step.Epoch
+	b.Index = step.Index
+	if step.Padded == 0 || b.Padded > 0 && len(b.Samples) >= len(step.Samples) {
 		return
 	}
-	// Read may have made a new Step, with some of the samples.
 	kept, padded := 0, 0
-	for row, sample := range f.asked.Samples {
-		if kept == len(f.Samples) || f.Samples[kept] != sample {
+	for row, sample := range step.Samples {
+		if kept == len(b.Samples) || b.Samples[kept] != sample {
 			continue
 		}
 		kept++
-		if row >= f.asked.Rows() {
+		if row >= step.Rows() {
 			padded++
 		}
 	}
-	if kept == len(f.Samples) {
-		f.Padded = padded
+	if kept == len(b.Samples) {
+		b.Padded = padded
 	}
 }
 

@@ -54,6 +54,21 @@ func TestNewStepKeepsThePadding(t *testing.T) {
 	}
 }
 
+func TestOneBatchForAllSteps(t *testing.T) {
+	b, err := points(samples).Read(t.Context(), batch.Step{Samples: []int{1, 2}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var same reading = func(context.Context, batch.Step) (*batch.Batch, error) {
+		b.Retain()
+		return b, nil
+	}
+	got := mustTrain(t, 2, func(_ int, r *loop.Run) { r.Data = same })
+	if got.Epochs != 3 || got.Updates != perRun || got.Rows != 2*perRun || b.Epoch != 0 || b.Index != 0 {
+		t.Errorf("%+v, and the shared batch is at %+v", got.Result, b.Step)
+	}
+}
+
 func TestReadWithoutABatch(t *testing.T) {
 	var none reading = func(context.Context, batch.Step) (*batch.Batch, error) { return nil, nil }
 	for _, change := range []func(int, *loop.Run){
