@@ -1,6 +1,14 @@
-// Package bench measures the speed of each stage of the pipeline and compares
-// it with a baseline, such as memcpy of the same bytes, or training on one fixed
-// batch.
+// Package bench measures the speed of a program's pipeline, and of shardfeed itself.
+//
+// # Your pipeline
+//
+// [Measure] gives the speed of any pipeline, its bottleneck, and the workers and
+// prefetch to use. The command shardfeed bench --data calls it for files.
+//
+// # shardfeed itself
+//
+// [Config.Run] measures each stage on generated data and compares it with a
+// baseline, such as memcpy of the same bytes, or training on one fixed batch.
 //
 // A measurement and its baseline take turns, so a busy machine slows both.
 // Their ratio is more reliable than the absolute values. The samples come from

@@ -22,7 +22,7 @@ import (
 
 // pipeline loads the samples of one rank, from the shards of a workload to a
 // simulated device.
-type pipeline struct {
+type stages struct {
 	data     *workload.Data
 	dev      *pinned.Host
 	pool     *pinned.Pool
@@ -32,9 +32,9 @@ type pipeline struct {
 	cleanups []func() error             // for close, which calls the last one first
 }
 
-// openPipeline opens the pipeline of a rank. The caller closes it.
-func openPipeline(c Config, d *workload.Data, rank, world int) (*pipeline, error) {
-	p := &pipeline{data: d, dev: pinned.NewHost()}
+// openStages opens the pipeline of a rank. The caller closes it.
+func openStages(c Config, d *workload.Data, rank, world int) (*stages, error) {
+	p := &stages{data: d, dev: pinned.NewHost()}
 	p.pool = pinned.NewPool(p.dev, pinned.PoolConfig{})
 	p.cleanups = []func() error{p.dev.Close, p.pool.Close}
 	var err error
@@ -53,7 +53,7 @@ func openPipeline(c Config, d *workload.Data, rank, world int) (*pipeline, error
 	return p, nil
 }
 
-func (p *pipeline) close() error {
+func (p *stages) close() error {
 	var errs []error
 	for _, end := range slices.Backward(p.cleanups) {
 		errs = append(errs, end())
@@ -62,24 +62,24 @@ func (p *pipeline) close() error {
 }
 
 // all returns a source of all steps, including short ones.
-func (p *pipeline) all() pinned.Source { return loader.New(p.plan, p.fetch, loader.Config{}).Epochs }
+func (p *stages) all() pinned.Source { return loader.New(p.plan, p.fetch, loader.Config{}).Epochs }
 
 // full returns a source of the full steps.
-func (p *pipeline) full() pinned.Source {
+func (p *stages) full() pinned.Source {
 	plan := p.plan
 	plan.DropLast = true
 	return loader.New(plan, p.fetch, loader.Config{}).Epochs
 }
 
 // steps returns the full steps of epoch 0.
-func (p *pipeline) steps() []batch.Step {
+func (p *stages) steps() []batch.Step {
 	plan := p.plan
 	plan.DropLast = true
 	return slices.Collect(plan.Epoch(0, 0))
 }
 
 // fixed returns a source that repeats the first batch forever.
-func (p *pipeline) fixed(ctx context.Context) (pinned.Source, error) {
+func (p *stages) fixed(ctx context.Context) (pinned.Source, error) {
 	one, err := p.fetch(ctx, p.steps()[0])
 	if err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func (p *pipeline) fixed(ctx context.Context) (pinned.Source, error) {
 }
 
 // device returns a source that copies the batches of another one to the device.
-func (p *pipeline) device(source pinned.Source) pinned.Source {
+func (p *stages) device(source pinned.Source) pinned.Source {
 	feeder := pinned.NewFeeder(source, p.dev, pinned.FeederConfig{})
 	p.cleanups = append(p.cleanups, feeder.Close)
 	return feeder.Epochs
@@ -102,7 +102,7 @@ func (p *pipeline) device(source pinned.Source) pinned.Source {
 
 // pull returns a function that returns the next batch of a source. It must not
 // be called concurrently.
-func (p *pipeline) pull(ctx context.Context, source pinned.Source) (next func() (*batch.Batch, error)) {
+func (p *stages) pull(ctx context.Context, source pinned.Source) (next func() (*batch.Batch, error)) {
 	pull, stop := iter.Pull2(source(ctx, 0, 0, math.MaxInt))
 	p.cleanups = append(p.cleanups, func() error { stop(); return nil })
 	return func() (*batch.Batch, error) {
@@ -114,7 +114,7 @@ func (p *pipeline) pull(ctx context.Context, source pinned.Source) (next func() 
 // verify passes one epoch through all stages. It checks every byte that reaches
 // the device, and that each sample arrives once.
 func verify(ctx context.Context, c Config, d *workload.Data) (err error) {
-	p, err := openPipeline(c, d, 0, 1)
+	p, err := openStages(c, d, 0, 1)
 	if err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func verify(ctx context.Context, c Config, d *workload.Data) (err error) {
 
 // touch reads the full steps of epoch 0, so that measurements don't include the
 // page faults of the first read.
-func (p *pipeline) touch(ctx context.Context) error {
+func (p *stages) touch(ctx context.Context) error {
 	for _, step := range p.steps() {
 		b, err := p.table.Read(ctx, step)
 		if err != nil {
@@ -153,9 +153,9 @@ func (p *pipeline) touch(ctx context.Context) error {
 
 // measureLoad returns a measure of the samples per second that a stage
 // delivers. The baseline is memcpy, or decoding if the samples are files.
-func measureLoad(measure string, stage func(ctx context.Context, p *pipeline) (op, error)) func(context.Context, Config, *workload.Data, func(comparison) error) error {
+func measureLoad(measure string, stage func(ctx context.Context, p *stages) (op, error)) func(context.Context, Config, *workload.Data, func(comparison) error) error {
 	return func(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
-		p, err := openPipeline(c, d, 0, 1)
+		p, err := openStages(c, d, 0, 1)
 		if err != nil {
 			return err
 		}
@@ -182,7 +182,7 @@ func measureLoad(measure string, stage func(ctx context.Context, p *pipeline) (o
 
 // fromShards returns an op that reads batches from the shards, in one
 // goroutine.
-func fromShards(ctx context.Context, p *pipeline) (op, error) {
+func fromShards(ctx context.Context, p *stages) (op, error) {
 	steps, next := p.steps(), 0
 	return timed(func(n int) error {
 		for range n {
@@ -197,15 +197,15 @@ func fromShards(ctx context.Context, p *pipeline) (op, error) {
 	}), nil
 }
 
-func fromLoader(ctx context.Context, p *pipeline) (op, error) { return drain(ctx, p.full()), nil }
+func fromLoader(ctx context.Context, p *stages) (op, error) { return drain(ctx, p.full()), nil }
 
-func fromDevice(ctx context.Context, p *pipeline) (op, error) {
+func fromDevice(ctx context.Context, p *stages) (op, error) {
 	return drain(ctx, p.device(p.full())), nil
 }
 
 // memcpy returns an op that copies the samples of a step, one by one, from
 // ordinary memory to page-locked memory.
-func memcpy(p *pipeline) (op, error) {
+func memcpy(p *stages) (op, error) {
 	steps, next, largest := p.steps(), 0, 0
 	for _, step := range steps {
 		size := 0
@@ -232,7 +232,7 @@ func memcpy(p *pipeline) (op, error) {
 }
 
 // decode returns an op that decodes the files of a step, on all CPUs.
-func decode(p *pipeline) op {
+func decode(p *stages) op {
 	steps, next := p.steps(), 0
 	cpus := runtime.GOMAXPROCS(0)
 	return timed(func(n int) error {
@@ -283,7 +283,7 @@ func drain[T any](ctx context.Context, source func(ctx context.Context, first, s
 // measureWait measures the share of time that a device waits for data. The
 // device only simulates compute: it sleeps. The baseline uses one fixed batch.
 func measureWait(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
-	p, err := openPipeline(c, d, 0, 1)
+	p, err := openStages(c, d, 0, 1)
 	if err != nil {
 		return err
 	}

@@ -125,7 +125,7 @@ func digest(d *workload.Data, steps []batch.Step) string {
 
 // peerArgs returns the arguments that tell a peer which samples to deliver. It
 // writes their order to a file, which is removed when p is closed.
-func peerArgs(p *pipeline) (args []string, err error) {
+func peerArgs(p *stages) (args []string, err error) {
 	dir, err := os.MkdirTemp("", "shardfeed-bench-")
 	if err != nil {
 		return nil, err
@@ -156,7 +156,7 @@ func photoArgs(d *workload.Data) ([]string, error) {
 }
 
 func comparePeerLoaders(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
-	p, err := openPipeline(c, d, 0, 1)
+	p, err := openStages(c, d, 0, 1)
 	if err != nil {
 		return err
 	}
@@ -189,7 +189,7 @@ func comparePeerLoaders(ctx context.Context, c Config, d *workload.Data, compare
 // comparePeerDDP compares training, once with a loader and once on a fixed
 // batch.
 func comparePeerDDP(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
-	p, err := openPipeline(c, d, 0, 1)
+	p, err := openStages(c, d, 0, 1)
 	if err != nil {
 		return err
 	}
@@ -201,7 +201,7 @@ func comparePeerDDP(ctx context.Context, c Config, d *workload.Data, compare fun
 	defer nn.SetBLAS("", 1)
 	for world, name := range []string{"1 rank", "2 ranks"} {
 		world++
-		rank0, err := openPipeline(c, d, 0, world)
+		rank0, err := openStages(c, d, 0, world)
 		if err != nil {
 			return err
 		}

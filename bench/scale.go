@@ -120,7 +120,7 @@ func (c Config) upTo(limit int, sizes []int) []int {
 // measureScaleShards measures the same rows in few large files and in many
 // small ones.
 func measureScaleShards(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
-	pipelines, gathers := map[int]*pipeline{}, map[int]op{}
+	pipelines, gathers := map[int]*stages{}, map[int]op{}
 	defer func() {
 		for _, p := range pipelines {
 			err = errors.Join(err, p.close())
@@ -137,7 +137,7 @@ func measureScaleShards(ctx context.Context, c Config, d *workload.Data, compare
 		if err != nil {
 			return err
 		}
-		p, err := openPipeline(c, data, 0, 1)
+		p, err := openStages(c, data, 0, 1)
 		if err != nil {
 			return err
 		}
@@ -230,7 +230,7 @@ func measureScaleRanks(ctx context.Context, c Config, d *workload.Data, compare 
 // prepareLoadAndReduce prepares two operations: loading a batch, and an
 // all-reduce of 1 MiB.
 func prepareLoadAndReduce(ctx context.Context, c Config, d *workload.Data, g *local.Group) (work []func(int) error, free func() error, err error) {
-	p, err := openPipeline(c, d, g.Rank(), g.Size())
+	p, err := openStages(c, d, g.Rank(), g.Size())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -281,7 +281,7 @@ func measureScaleCold(ctx context.Context, c Config, d *workload.Data, compare f
 }
 
 func readEpoch(ctx context.Context, c Config, d *workload.Data) (err error) {
-	p, err := openPipeline(c, d, 0, 1)
+	p, err := openStages(c, d, 0, 1)
 	if err != nil {
 		return err
 	}

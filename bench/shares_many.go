@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"strings"
 	"time"
 
 	"github.com/shardfeed/shardfeed/bench/workload"
@@ -87,13 +86,4 @@ func (f *firstBatch) run(ctx context.Context, seed uint64) error {
 		return checkIDs(b, f.Rows)
 	}
 	return errors.New("bench: the epoch has no batches")
-}
-
-// peakMemory returns the most bytes of this process that were resident, or 0 if that is unknown.
-func peakMemory() int64 {
-	status, _ := os.ReadFile("/proc/self/status")
-	_, rest, _ := strings.Cut(string(status), "VmHWM:")
-	var kilobytes int64
-	_, _ = fmt.Sscan(rest, &kilobytes)
-	return kilobytes << 10
 }

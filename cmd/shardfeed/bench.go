@@ -26,6 +26,7 @@ type benchOptions struct {
 	plot    string // directory for pictures
 	draw    string // file with results to draw
 	recipes recipeOptions
+	data    dataOptions
 
 	earlier []bench.Result // from against
 }
@@ -50,8 +51,14 @@ beyond noise.
 With --recipes it measures whole recipes in a Python loop beside other loaders,
 which bench/peers/setup installs, and prints Markdown tables. Then --list,
 --clean, --json, --plot and --draw apply to the recipes, and --time is 1s by
-default.`,
-		Example: `  shardfeed bench --list
+default.
+
+With --data it measures your own data instead: the time to the first batch, the
+speed with a few settings of workers and prefetch, and the bottleneck. Then
+--json, --plot and --seed apply to that, and --time limits the whole run, to 50s
+by default.`,
+		Example: `  shardfeed bench --data photos --image-size 224 --step-time 50ms
+  shardfeed bench --list
   shardfeed bench --workload image --measure load
   shardfeed bench --json >today.jsonl
   shardfeed bench --against today.jsonl --plot pictures
@@ -59,10 +66,16 @@ default.`,
   shardfeed bench --recipes --plot pictures`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			err := b.data.check(cmd.Flags())
+			if err != nil {
+				return usageError{err}
+			}
 			if err := b.recipes.check(cmd.Flags()); err != nil {
 				return usageError{err}
 			}
 			switch {
+			case cmd.Flags().Changed("data"):
+				return b.runData(cmd.Context(), cmd.Flags())
 			case cmd.Flags().Changed("recipes"):
 				return b.runRecipes(cmd.Context(), cmd.Flags(), list, clean)
 			case rank:
@@ -102,6 +115,7 @@ default.`,
 	f.BoolVar(&clean, "clean", false, "only remove the data of earlier runs")
 	f.BoolVar(&rank, "rank", false, "") // for processes that bench starts
 	f.MarkHidden("rank")
+	b.data.add(f)
 	return cmd
 }
 

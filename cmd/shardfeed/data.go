@@ -106,6 +106,8 @@ func withFlags(err error, f *pflag.FlagSet) string {
 	return optionname.Replace(redactArguments(err.Error()), arguments, func(owner, field string) string {
 		name := optionname.Words(field, "-")
 		switch {
+		case owner != "Options" && f.Name() == "bench":
+			return benchFlag(owner, field)
 		case owner != "Options":
 			return ""
 		case f.Lookup("data-"+name) != nil && !strings.HasPrefix(err.Error(), "convert: "): // that package has its own Options.Split

@@ -171,7 +171,7 @@ func (f *frame) bars(p Panel) {
 	f.title(p.Title)
 	f.text(p.X.Label, f.left, f.top+textSize/2, textSize, start, gray)
 	f.top += lineSpace + 4
-	names, values, longest := 0.0, 0.0, 0.0
+	names, values, longest := 0.0, 0.0, math.SmallestNonzeroFloat64 // all values may be 0
 	for _, b := range p.Bars {
 		names = max(names, textWidth(b.Name, textSize))
 		values = max(values, textWidth(Number(b.Value), textSize))
@@ -273,12 +273,12 @@ func logTicks(low, high float64) (ticks []Tick) {
 func Number(v float64) string {
 	unit := ""
 	for _, next := range []string{"k", "M", "G", "T"} {
-		if v < 1000 || unit == "" && v < 1e4 {
+		if v < 999.5 || unit == "" && v < 1e4 {
 			break
 		}
 		v, unit = v/1000, next
 	}
-	if v >= 1000 {
+	if v >= 999.5 { // which would be rounded to 1e+03
 		return strconv.FormatFloat(v, 'f', 0, 64)
 	}
 	return strconv.FormatFloat(v, 'g', 3, 64) + unit

@@ -1,0 +1,305 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/pipeline"
+)
+
+// Options configure [Measure]. The zero Options read as fast as possible.
+type Options struct {
+	// Time limits the whole measurement. 0 means 50 s. Data that is read quickly takes a
+	// third of it.
+	Time time.Duration
+	// StepTime is how long the loop holds each batch, as a training step on an accelerator does.
+	StepTime time.Duration
+	// Progress is called with a short description of each part of the work, if it isn't nil.
+	Progress func(doing string)
+}
+
+// Report is the result of [Measure].
+type Report struct {
+	// FirstBatch is the time from the call of open to the first batch, or 0 if none came.
+	FirstBatch time.Duration
+	// FirstPass is the start of the first epoch, or all of it. It includes opening the data and
+	// filling the cache, so it can't be compared with Settings.
+	FirstPass Speed
+	// Settings were measured after FirstPass. The first is that of the given Config. Some or all
+	// are missing if the time was too short.
+	Settings []Speed
+	// Best is the setting to use: the first of Settings, unless another was clearly faster.
+	// Without Settings, it is FirstPass.
+	Best Speed
+	// Note says why settings are missing and what would help, or is "".
+	Note string
+}
+
+// Speed describes a loop with one setting of workers and prefetch.
+type Speed struct {
+	Workers, Prefetch int // as in pipeline.Config
+
+	SamplesPerSecond float64 // without padding
+	BytesPerSecond   float64 // of the batches that the loop gets
+	// MedianWait and P99Wait are the median and the 99th percentile of the wait for a batch.
+	MedianWait, P99Wait time.Duration
+	// Busy is the share of the time that the loop spent in Options.StepTime, from 0 to 1.
+	Busy float64
+	// PeakMemory is the most bytes that the process had in memory, without mapped files.
+	PeakMemory int64
+	// Stats covers the measured batches. Its method Bottleneck names the stage to improve.
+	Stats pipeline.Stats
+}
+
+// Measure measures a pipeline with the workers and prefetch of cfg, and with a few other settings.
+// It calls open several times, with cfg and each setting, and closes the pipelines. The method Open
+// of a pipeline.Dataset is such a function.
+//
+// A first pass fills the caches. Then each setting has two turns, in opposite orders. Each turn
+// reads on from where the last one ended, and uses up the batches that were read ahead before it
+// starts its clock. Small data is read for many epochs.
+//
+// If no batch comes in time, if reading fails, or if ctx ends, Measure returns an error, and a
+// Report of what it has reached. If open, Read or Transform ignore the end of their context,
+// Measure returns two seconds later, and their pipeline is closed when they return.
+func Measure(ctx context.Context, open func(context.Context, pipeline.Config) (*pipeline.Pipeline, error), cfg pipeline.Config, opts Options) (Report, error) {
+	if opts.Time < 0 {
+		return Report{}, fmt.Errorf("bench: Options.Time is %v: give a duration such as 30s", opts.Time)
+	}
+	opts.Time = cmp.Or(opts.Time, 50*time.Second)
+	if opts.StepTime < 0 || opts.StepTime >= opts.Time {
+		return Report{}, fmt.Errorf("bench: Options.StepTime is %v: give a duration such as 50ms, below the %v of Options.Time", opts.StepTime, opts.Time)
+	}
+	if opts.Progress == nil {
+		opts.Progress = func(string) {}
+	}
+	limited, cancel := context.WithTimeout(ctx, opts.Time)
+	defer cancel()
+	m := &measurement{Options: opts, open: open, cfg: withoutRepeats(cfg)}
+	done := make(chan error, 1)
+	go func() { done <- m.run(limited) }()
+	var err error
+	select {
+	case err = <-done:
+	case <-limited.Done():
+		select {
+		case err = <-done:
+		case <-time.After(2 * time.Second):
+		}
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch {
+	case ctx.Err() != nil:
+		return m.report, fmt.Errorf("bench: %w", context.Cause(ctx))
+	case limited.Err() == nil:
+		return m.report, err
+	case m.report.FirstBatch == 0:
+		return m.report, m.noBatch()
+	}
+	m.report.Note = shortOfTime
+	stage, _ := m.report.FirstPass.Stats.Bottleneck()
+	if stage == "download" && !m.warm && m.report.Settings == nil {
+		m.report.Note = downloading
+	}
+	return m.report, nil
+}
+
+// The values of Report.Note.
+const (
+	shortOfTime = "There was no time to compare all settings: raise Options.Time."
+	downloading = "The settings weren't compared, since the loop waited for the download until the time was up. To measure later epochs, raise Options.Time."
+	warmingUp   = "The settings weren't compared, since the speed still rose as the caches filled: measure again, or raise Options.Time."
+)
+
+// Parts of Options.Time.
+const (
+	firstPassPart = 5  // for the first pass, after its first batch
+	turnPart      = 36 // for a turn
+)
+
+// If a setting is faster in its second turn, a cache may have filled in between.
+const (
+	slightRise = 1.1 // its first turn is left out
+	clearRise  = 1.3 // more than noise: the comparison is repeated
+)
+
+// measurement is a call of Measure.
+type measurement struct {
+	Options
+	open func(context.Context, pipeline.Config) (*pipeline.Pipeline, error)
+	cfg  pipeline.Config
+	next int // the step at which the next turn starts, counted over all epochs
+
+	mu     sync.Mutex
+	warm   bool   // whether the first pass has read a whole epoch
+	report Report // what has been reached
+}
+
+// update changes the report.
+func (m *measurement) update(change func(*Report)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	change(&m.report)
+}
+
+// noBatch returns the error for a measurement whose time ended before the first batch.
+func (m *measurement) noBatch() error {
+	first := m.report.FirstPass
+	if first.Workers == 0 {
+		return fmt.Errorf("bench: opening the data took more than %v: raise Options.Time, or run shardfeed index or shardfeed convert once", m.Time)
+	}
+	message := fmt.Sprintf("bench: the data was opened, but no batch came within %v: raise Options.Time, or lower Config.BatchSize", m.Time)
+	if first.Stats.Wait > 0 {
+		_, advice := first.Stats.Bottleneck()
+		message += ". " + advice
+	}
+	if m.cfg.Sampler == nil && slices.Contains([]string{"", "shuffled", "keyed", "torch"}, m.cfg.Order) && first.Stats.Transform == 0 {
+		message += ` A shuffled batch needs most files: set Config.Order to "interleaved" or "streaming" to start with a few`
+	}
+	return errors.New(message)
+}
+
+// run makes the first pass, and compares the settings.
+func (m *measurement) run(ctx context.Context) error {
+	m.Progress("reading the first epoch")
+	first, err := m.firstPass(ctx)
+	if err != nil {
+		return err
+	}
+	all := settingsAround(first.setting, first.stats.Bytes/int64(first.stats.Steps))
+	began := time.Now()
+	steady, err := m.compare(ctx, all)
+	if err != nil || steady || timeLeft(ctx) < time.Since(began)*5/4 {
+		return err
+	}
+	_, err = m.compare(ctx, all)
+	return err
+}
+
+// compare gives each setting two turns: the first setting has the first and the last. It
+// leaves out the settings for which there is no time, and reports whether the speed was steady.
+func (m *measurement) compare(ctx context.Context, all []loader.Config) (steady bool, err error) {
+	turns := make([][]turn, len(all))
+	n := len(all)
+	for k := 0; k < 2*n; k++ {
+		i := min(k, 2*n-1-k)
+		m.Progress(fmt.Sprintf("turn %d of %d: workers %d, prefetch %d", k+1, 2*n, all[i].Workers, all[i].Prefetch))
+		began := time.Now()
+		t, err := m.turn(ctx, all[i])
+		if err != nil {
+			return false, err
+		}
+		turns[i] = append(turns[i], t)
+		if k == 0 {
+			fit := 1 + 0.8*float64(timeLeft(ctx))/float64(time.Since(began)) // other settings may be slower
+			n = max(1, min(n, int(fit/2)))
+		}
+		m.update(func(r *Report) {
+			r.Note = ""
+			if n < len(all) {
+				r.Note = shortOfTime
+			}
+			r.setSettings(fairTurns(turns, m.warm))
+			if !m.warm && rise(turns[0]) >= clearRise {
+				r.Note = warmingUp
+			}
+		})
+	}
+	return rise(turns[0]) < clearRise, nil
+}
+
+// rise returns the speed of the last turn divided by the speed of the first.
+func rise(turns []turn) float64 { return turns[len(turns)-1].rate() / turns[0].rate() }
+
+// fairTurns returns the turns of each setting, without those that make the first setting look
+// worse than it is because the caches were colder. warm says that they were full from the start.
+func fairTurns(turns [][]turn, warm bool) [][]turn {
+	first := turns[0]
+	latest := [][]turn{first[len(first)-1:]}
+	switch {
+	case warm:
+		return turns
+	case len(first) == 1, rise(first) >= clearRise:
+		return latest
+	case rise(first) >= slightRise:
+		return append(latest, turns[1:]...)
+	}
+	return turns
+}
+
+// setSettings sets Settings and Best from the turns of each setting.
+func (r *Report) setSettings(settings [][]turn) {
+	r.Settings = nil
+	toBeat := 0.0
+	for i, turns := range settings {
+		if len(turns) == 0 {
+			break
+		}
+		r.Settings = append(r.Settings, speedOf(turns...))
+		one, other := turns[0].rate(), turns[len(turns)-1].rate()
+		if i == 0 || min(one, other) > toBeat { // in both turns, so it is hardly noise
+			r.Best = r.Settings[i]
+			toBeat = 1.05 * max(one, other)
+		}
+	}
+}
+
+// settingsAround returns the given setting and those to compare it with, the most promising first.
+func settingsAround(given loader.Config, batchBytes int64) []loader.Config {
+	const mostBatches, mostBytes = 4096, 2 << 30 // that are read ahead
+	workers, prefetch := given.Workers, given.Prefetch
+	all := []loader.Config{given}
+	for _, other := range []loader.Config{
+		{Workers: 2 * workers, Prefetch: max(prefetch, 4*workers)},
+		{Workers: 4 * workers, Prefetch: max(prefetch, 8*workers)},
+		{Workers: workers, Prefetch: 4 * prefetch},
+		{Workers: workers / 2, Prefetch: prefetch},
+	} {
+		fits := other.Prefetch <= mostBatches && int64(other.Prefetch)*batchBytes <= mostBytes
+		if other.Workers > 0 && other.Workers <= mostBatches && (fits || other.Prefetch == prefetch) {
+			all = append(all, other)
+		}
+	}
+	return all
+}
+
+func timeLeft(ctx context.Context) time.Duration {
+	end, _ := ctx.Deadline()
+	return time.Until(end)
+}
+
+// withoutRepeats returns a Config whose hooks get each message once, although each turn opens the
+// data again.
+func withoutRepeats(cfg pipeline.Config) pipeline.Config {
+	var said sync.Map
+	isNew := func(message string) bool {
+		_, seen := said.LoadOrStore(message, true)
+		return !seen
+	}
+	warn, skipped := cfg.Warn, cfg.Skipped
+	if warn == nil {
+		warn = func(message string) { slog.Warn(message) }
+	}
+	cfg.Warn = func(message string) {
+		if isNew(message) {
+			warn(message)
+		}
+	}
+	if skipped != nil {
+		cfg.Skipped = func(err error) {
+			if isNew(err.Error()) {
+				skipped(err)
+			}
+		}
+	}
+	return cfg
+}

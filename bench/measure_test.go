@@ -1,0 +1,322 @@
+package bench_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"image"
+	"image/png"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+type opener = func(context.Context, pipeline.Config) (*pipeline.Pipeline, error)
+
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// costly returns data whose batches take as long as cost says.
+func costly(samples int, cost func(batch.Step) time.Duration) opener {
+	return func(_ context.Context, cfg pipeline.Config) (*pipeline.Pipeline, error) {
+		cfg.Transform = func(ctx context.Context, b *batch.Batch) (*batch.Batch, error) {
+			return b, pause(ctx, cost(b.Step))
+		}
+		return pipeline.New(numbers(samples), cfg)
+	}
+}
+
+func always(d time.Duration) func(batch.Step) time.Duration {
+	return func(batch.Step) time.Duration { return d }
+}
+
+const huge = 1 << 30
+
+var twoWorkers = pipeline.Config{BatchSize: 10, Workers: 2, Prefetch: 4}
+
+// measure calls Measure, and checks that it ends within a minute.
+func measure(t *testing.T, open opener, cfg pipeline.Config, opts bench.Options) (bench.Report, error) {
+	t.Helper()
+	began := time.Now()
+	report, err := bench.Measure(t.Context(), open, cfg, opts)
+	if time.Since(began) >= time.Minute {
+		t.Errorf("Measure took %v", time.Since(began))
+	}
+	return report, err
+}
+
+func mustMeasure(t *testing.T, open opener, cfg pipeline.Config, opts bench.Options) bench.Report {
+	t.Helper()
+	report, err := measure(t, open, cfg, opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return report
+}
+
+func within(got, want float64) bool { return math.Abs(got-want) <= 0.01*want }
+
+func TestMeasureRates(t *testing.T) {
+	for _, samples := range []int{10, 1000, huge} {
+		synctest.Test(t, func(t *testing.T) {
+			r := mustMeasure(t, costly(samples, always(300*time.Millisecond)), twoWorkers, bench.Options{})
+			if r.FirstBatch != 300*time.Millisecond || len(r.Settings) != 5 || r.Best.Workers != 8 || r.Note != "" {
+				t.Fatalf("%d samples: %+v", samples, r)
+			}
+			for _, s := range r.Settings {
+				want := 10 * float64(s.Workers) / 0.3
+				if !within(s.SamplesPerSecond, want) || s.BytesPerSecond < 8*s.SamplesPerSecond || s.P99Wait != 300*time.Millisecond || s.PeakMemory == 0 || s.Busy != 0 {
+					t.Errorf("%d samples: %+v, want %.1f samples/s", samples, s, want)
+				}
+			}
+			if r.Best.MedianWait != 0 { // eight batches come at once
+				t.Errorf("the median wait is %v", r.Best.MedianWait)
+			}
+		})
+	}
+}
+
+func TestMeasureZeroConfig(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := mustMeasure(t, costly(3, always(200*time.Millisecond)), pipeline.Config{}, bench.Options{})
+		if !within(r.Settings[0].SamplesPerSecond, 5*float64(r.Settings[0].Workers)) {
+			t.Errorf("%+v", r)
+		}
+	})
+}
+
+func TestMeasureBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := mustMeasure(t, costly(huge, always(400*time.Millisecond)), twoWorkers, bench.Options{StepTime: 100 * time.Millisecond})
+		for _, s := range r.Settings {
+			if !within(s.Busy, min(1, float64(s.Workers)/4)) {
+				t.Errorf("%d workers keep the loop busy %.3f of the time", s.Workers, s.Busy)
+			}
+		}
+		if r.Best.Workers != 4 { // 8 are no faster
+			t.Errorf("the best is %+v", r.Best)
+		}
+	})
+}
+
+// While the loop waits for a slow batch at the start, the other worker fills the queue.
+func TestMeasureLeavesOutPrefetched(t *testing.T) {
+	for slow := range int64(6) {
+		synctest.Test(t, func(t *testing.T) {
+			open := func(ctx context.Context, cfg pipeline.Config) (*pipeline.Pipeline, error) {
+				var calls atomic.Int64
+				cost := func(batch.Step) time.Duration {
+					if calls.Add(1) == slow+1 {
+						return 2 * time.Second
+					}
+					return 100 * time.Millisecond
+				}
+				return costly(huge, cost)(ctx, cfg)
+			}
+			r := mustMeasure(t, open, pipeline.Config{BatchSize: 10, Workers: 2, Prefetch: 16}, bench.Options{})
+			rate := r.Settings[0].SamplesPerSecond
+			if rate > 201 || slow < 2 && rate < 199 { // a later one may be measured
+				t.Errorf("batch %d is slow: %+v, want 200 samples/s", slow, r.Settings[0])
+			}
+		})
+	}
+}
+
+// oneAtATime returns data that no setting reads faster than another.
+func oneAtATime(samples int, cost func(batch.Step) time.Duration) opener {
+	disk := make(chan struct{}, 1)
+	return costly(samples, func(step batch.Step) time.Duration {
+		disk <- struct{}{}
+		time.Sleep(cost(step))
+		<-disk
+		return 0
+	})
+}
+
+func TestMeasureIsFair(t *testing.T) {
+	check := func(t *testing.T, r bench.Report) {
+		t.Helper()
+		for _, s := range r.Settings {
+			if s.SamplesPerSecond > 1.05*r.Settings[0].SamplesPerSecond {
+				t.Errorf("%.0f samples/s with %d workers, and %.0f with the first setting", s.SamplesPerSecond, s.Workers, r.Settings[0].SamplesPerSecond)
+			}
+		}
+		if r.Best != r.Settings[0] || len(r.Settings) < 5 && r.Note == "" {
+			t.Errorf("%+v", r)
+		}
+	}
+	// Rows are slow when they are read for the first time.
+	for _, samples := range []int{1000, 3000, 4000, 5000, 6000, huge} {
+		synctest.Test(t, func(t *testing.T) {
+			seen := map[int]bool{}
+			cost := func(step batch.Step) time.Duration {
+				if seen[step.Samples[0]] {
+					return 10 * time.Millisecond
+				}
+				seen[step.Samples[0]] = true
+				return 50 * time.Millisecond
+			}
+			cfg := twoWorkers
+			cfg.Order = "sequential"
+			check(t, mustMeasure(t, oneAtATime(samples, cost), cfg, bench.Options{}))
+		})
+	}
+	// A cache is full at some time.
+	for full := 5 * time.Second; full < 50*time.Second; full += 4 * time.Second {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			cost := func(batch.Step) time.Duration {
+				if time.Since(began) > full {
+					return 10 * time.Millisecond
+				}
+				return 50 * time.Millisecond
+			}
+			check(t, mustMeasure(t, oneAtATime(huge, cost), twoWorkers, bench.Options{}))
+		})
+	}
+}
+
+// slowMemory takes time in the last stage that copies rows.
+type slowMemory struct{ batch.Allocator }
+
+func (m slowMemory) Get(n int) ([]byte, error) {
+	time.Sleep(200 * time.Millisecond)
+	return m.Allocator.Get(n)
+}
+
+// The command's tests add a slow server.
+func TestMeasureBottleneck(t *testing.T) {
+	var file bytes.Buffer
+	err := png.Encode(&file, image.NewGray(image.Rect(0, 0, 2, 2)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := filepath.Join(t.TempDir(), "data")
+	w, err := shards.Create(dir, shards.WriterConfig{Kinds: map[string]string{"photo": "image"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = w.Write(batch.Ragged("photo", slices.Repeat([][]byte{file.Bytes()}, 4)), batch.Values("id", make([]int64, 4)))
+	if errors.Join(err, w.Close()) != nil {
+		t.Fatal("the shards weren't written:", err)
+	}
+	slow := slowMemory{batch.Heap}
+	transform := func(ctx context.Context, b *batch.Batch) (*batch.Batch, error) {
+		return b, pause(ctx, 200*time.Millisecond)
+	}
+	for _, c := range []struct {
+		want string
+		cfg  pipeline.Config
+		step time.Duration
+	}{
+		{"gather", pipeline.Config{Options: shards.Options{Alloc: slow, Columns: []string{"id"}}}, 0},
+		{"decode", pipeline.Config{Options: shards.Options{Alloc: slow}}, 0},
+		{"user code", pipeline.Config{Transform: transform}, 0},
+		{"none", pipeline.Config{Transform: transform}, time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c.cfg.Workers = 2
+			r := mustMeasure(t, pipeline.Files(dir, shards.Options{}).Open, c.cfg, bench.Options{StepTime: c.step})
+			stage, advice := r.Best.Stats.Bottleneck()
+			if stage != c.want || len(r.Settings) < 2 {
+				t.Errorf("%s: %s, want %s: %+v", stage, advice, c.want, r)
+			}
+		})
+	}
+}
+
+func TestMeasureEndsInTime(t *testing.T) {
+	opening := func(d time.Duration) opener {
+		return func(ctx context.Context, cfg pipeline.Config) (*pipeline.Pipeline, error) {
+			err := pause(ctx, d)
+			if err != nil {
+				return nil, err
+			}
+			return costly(100, always(time.Second))(ctx, cfg)
+		}
+	}
+	deaf := func(batch.Step) time.Duration {
+		time.Sleep(2 * time.Minute)
+		return 0
+	}
+	for name, c := range map[string]struct {
+		open opener
+		want string // in the error
+	}{
+		"endless open":  {opening(time.Hour), "opening the data took more than 50s: raise Options.Time"},
+		"endless batch": {costly(100, always(time.Hour)), "mostly for user code"},
+		"deaf batch":    {costly(100, deaf), "no batch came within 50s"},
+		"no samples":    {costly(0, always(0)), "no batches"},
+		"slow open":     {opening(20 * time.Second), ""},
+		"slow batch":    {costly(huge, always(20*time.Second)), ""},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, err := measure(t, c.open, twoWorkers, bench.Options{})
+			if c.want == "" && (err != nil || r.Best.SamplesPerSecond == 0 || !strings.Contains(r.Note, "raise Options.Time")) {
+				t.Errorf("%s: %+v, %v", name, r, err)
+			}
+			if c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
+				t.Errorf("%s: %v, want %q", name, err, c.want)
+			}
+			time.Sleep(2 * time.Minute) // for the deaf batch
+		})
+	}
+}
+
+func TestMeasureCancelled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		began := time.Now()
+		r, err := bench.Measure(ctx, costly(huge, always(100*time.Millisecond)), twoWorkers, bench.Options{})
+		if !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != 3*time.Second || r.Best.SamplesPerSecond < 190 {
+			t.Errorf("after %v: %+v, %v", time.Since(began), r, err)
+		}
+	})
+}
+
+func TestMeasureRefusesIgnoredSetting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		open := func(ctx context.Context, _ pipeline.Config) (*pipeline.Pipeline, error) {
+			return costly(100, always(100*time.Millisecond))(ctx, twoWorkers)
+		}
+		_, err := measure(t, open, twoWorkers, bench.Options{})
+		if err == nil || !strings.Contains(err.Error(), "pass on the Config") {
+			t.Error(err)
+		}
+	})
+}
+
+func TestMeasureWarnsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var said []string
+		cfg := twoWorkers
+		cfg.Warn = func(message string) { said = append(said, message) }
+		cfg.Skipped = func(err error) { said = append(said, err.Error()) }
+		open := func(ctx context.Context, cfg pipeline.Config) (*pipeline.Pipeline, error) {
+			cfg.Warn("a file isn't read")
+			cfg.Skipped(errors.New("a bad row"))
+			return costly(100, always(100*time.Millisecond))(ctx, cfg)
+		}
+		mustMeasure(t, open, cfg, bench.Options{})
+		if !slices.Equal(said, []string{"a file isn't read", "a bad row"}) {
+			t.Errorf("%q", said)
+		}
+	})
+}

@@ -1,0 +1,238 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"math"
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/pipeline"
+)
+
+// turn is what one loop over a pipeline has measured.
+type turn struct {
+	setting loader.Config
+	stats   pipeline.Stats
+	elapsed time.Duration
+	due     time.Duration // what the training steps should have taken
+	stepped time.Duration // what they took
+	batches int
+	waits   []float64 // in nanoseconds; a random sample if there are many
+	memory  int64
+}
+
+func (t *turn) rate() float64 { return float64(t.stats.Samples) / t.elapsed.Seconds() }
+
+// addWait counts a batch. Reservoir sampling keeps the waits out of the measured memory.
+func (t *turn) addWait(wait time.Duration) {
+	const most = 20_000
+	t.batches++
+	if len(t.waits) < most {
+		t.waits = append(t.waits, float64(wait))
+		return
+	}
+	i := rand.IntN(t.batches)
+	if i < most {
+		t.waits[i] = float64(wait)
+	}
+}
+
+// step takes as long as a training step, unless ctx ends. Timers are late, most of all if the
+// cores are busy, so the next steps make up for that.
+func (t *turn) step(ctx context.Context, length time.Duration) {
+	t.due += length
+	if t.due <= t.stepped {
+		return
+	}
+	began := time.Now()
+	select {
+	case <-time.After(t.due - t.stepped):
+	case <-ctx.Done():
+	}
+	t.stepped += time.Since(began)
+}
+
+// firstPass opens the data and reads the first epoch, or a part of it. It reports what it has
+// reached, also if it fails.
+func (m *measurement) firstPass(ctx context.Context) (t turn, err error) {
+	peak := watchMemory()
+	began := time.Now()
+	p, err := m.open(ctx, m.cfg)
+	if err != nil {
+		peak()
+		return t, err
+	}
+	t.setting = p.Prefetch()
+	m.update(func(r *Report) { r.FirstPass = speedOf(t) })
+	err = m.readFirst(ctx, p, &t, began)
+	t.elapsed = time.Since(began)
+	t.memory = peak()
+	err = errors.Join(err, p.Close())
+	t.stats = p.Stats()                     // work in the background counts once it has ended
+	t.stats.Wait = t.elapsed - t.stats.Work // with all of open, and a wait that was cut short
+	m.next = t.batches + t.setting.Prefetch
+	m.update(func(r *Report) {
+		m.warm = t.batches == p.Steps()
+		r.FirstPass = speedOf(t)
+		r.Best = r.FirstPass
+	})
+	return t, err
+}
+
+// readFirst is the loop of the first pass.
+func (m *measurement) readFirst(ctx context.Context, p *pipeline.Pipeline, t *turn, began time.Time) error {
+	if p.Steps() == 0 {
+		return errors.New("bench: an epoch has no batches: the data has no samples, or too few for a step")
+	}
+	var end time.Time
+	var started pipeline.Stats
+	asked := time.Now()
+	for _, err := range p.Epoch(ctx, 0, 0) {
+		if err != nil {
+			return err
+		}
+		now := time.Now()
+		t.addWait(now.Sub(asked))
+		if t.batches == 1 {
+			end = now.Add(m.Time / firstPassPart)
+			t.elapsed = max(1, now.Sub(began))
+			t.stats = p.Stats()
+			m.update(func(r *Report) { // in case the loop never ends
+				r.FirstBatch = t.elapsed
+				r.FirstPass = speedOf(*t)
+				r.Best = r.FirstPass
+			})
+		}
+		if t.batches <= t.setting.Workers { // these have all waited for the first files
+			started = p.Stats()
+		}
+		t.step(ctx, m.StepTime)
+		if now.After(end) {
+			// Files arrive in bursts, so short turns would say nothing about a download.
+			stage, _ := addStats(p.Stats(), started, -1).Bottleneck()
+			if stage != "download" {
+				break
+			}
+		}
+		asked = time.Now()
+	}
+	return nil
+}
+
+// turn opens the data with a setting, and measures it for a part of the time.
+func (m *measurement) turn(ctx context.Context, setting loader.Config) (t turn, err error) {
+	peak := watchMemory()
+	defer func() { t.memory = peak() }()
+	cfg := m.cfg
+	cfg.Workers, cfg.Prefetch = setting.Workers, setting.Prefetch
+	p, err := m.open(ctx, cfg)
+	if err != nil {
+		return t, err
+	}
+	defer func() { err = errors.Join(err, p.Close()) }()
+	t.setting = p.Prefetch()
+	if t.setting != setting {
+		return t, errors.New("bench: open has changed or ignored Config.Workers or Config.Prefetch: pass on the Config that it gets")
+	}
+	err = m.read(ctx, p, &t)
+	return t, err
+}
+
+// read is the loop of a turn. Its clock starts when the workers have settled, and the batches that
+// they read ahead meanwhile are used up. Workers tend to finish together, so the clock starts and
+// stops at the same place in such a group.
+func (m *measurement) read(ctx context.Context, p *pipeline.Pipeline, t *turn) error {
+	var fetched atomic.Int64
+	fetch := func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+		defer fetched.Add(1)
+		return p.Read(ctx, step)
+	}
+	batches := loader.New(p.Plan(), fetch, t.setting)
+	stats := func() pipeline.Stats {
+		s := p.Stats()
+		s.Stats = batches.Stats()
+		return s
+	}
+	slots := t.setting.Prefetch + 1
+	group := min(t.setting.Workers, slots)
+	length := m.Time / turnPart
+	steps := max(1, p.Steps())
+
+	var began, asked time.Time
+	var before pipeline.Stats
+	taken := 0
+	for _, err := range batches.Epochs(ctx, m.next/steps, m.next%steps, math.MaxInt) {
+		if err != nil {
+			return err
+		}
+		now := time.Now()
+		taken++
+		if began.IsZero() {
+			ready := int(fetched.Load()) - taken
+			drained := ready < group || taken > 4*slots // or the workers outrun even an empty loop
+			if taken <= group || !drained {
+				continue
+			}
+			began = now
+			before = stats()
+		} else {
+			t.addWait(now.Sub(asked))
+			t.elapsed = now.Sub(began)
+		}
+		wholeGroups := t.batches%group == 0 || t.due > 2*length // long steps don't allow them
+		if t.elapsed > length && wholeGroups {
+			t.stats = addStats(stats(), before, -1)
+			m.next += taken + slots // the rows that were read ahead are in the caches
+			return nil
+		}
+		t.step(ctx, m.StepTime)
+		asked = time.Now()
+	}
+	return errors.New("bench: an epoch has no batches any more: open must return the same data each time")
+}
+
+// speedOf sums up turns with the same setting.
+func speedOf(turns ...turn) Speed {
+	s := Speed{Workers: turns[0].setting.Workers, Prefetch: turns[0].setting.Prefetch}
+	var elapsed, stepped time.Duration
+	var waits []float64
+	for _, t := range turns {
+		s.Stats = addStats(s.Stats, t.stats, 1)
+		s.PeakMemory = max(s.PeakMemory, t.memory)
+		elapsed += t.elapsed
+		stepped += min(t.stepped, t.due)
+		waits = append(waits, t.waits...)
+	}
+	if len(waits) == 0 || elapsed == 0 {
+		return s
+	}
+	s.SamplesPerSecond = float64(s.Stats.Samples) / elapsed.Seconds()
+	s.BytesPerSecond = float64(s.Stats.Bytes) / elapsed.Seconds()
+	s.MedianWait = time.Duration(median(waits))
+	s.P99Wait = time.Duration(quantile(waits, 0.99))
+	s.Busy = float64(stepped) / float64(elapsed)
+	return s
+}
+
+// addStats returns a+b if sign is 1, and a-b if it is -1.
+func addStats(a, b pipeline.Stats, sign int) pipeline.Stats {
+	ready := a.Ready*float64(a.Steps) + b.Ready*float64(sign*b.Steps)
+	a.Steps += sign * b.Steps
+	a.Samples += sign * b.Samples
+	a.Bytes += int64(sign) * b.Bytes
+	a.Ready = ready / float64(max(1, a.Steps))
+	factor := time.Duration(sign)
+	a.Fetch += factor * b.Fetch
+	a.Idle += factor * b.Idle
+	a.Wait += factor * b.Wait
+	a.Work += factor * b.Work
+	a.Download += factor * b.Download
+	a.Decode += factor * b.Decode
+	a.Gather += factor * b.Gather
+	a.Transform += factor * b.Transform
+	return a
+}

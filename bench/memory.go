@@ -1,0 +1,62 @@
+package bench
+
+import (
+	"fmt"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"strings"
+	"time"
+)
+
+// peakMemory returns the most bytes of this process that were resident, or 0 if that is unknown.
+func peakMemory() int64 { return statusBytes("VmHWM") }
+
+// statusBytes returns the sum of some sizes that Linux reports for this process, or 0.
+func statusBytes(names ...string) (sum int64) {
+	status, _ := os.ReadFile("/proc/self/status")
+	for _, name := range names {
+		_, rest, _ := strings.Cut(string(status), name+":")
+		var kilobytes int64
+		_, _ = fmt.Sscan(rest, &kilobytes)
+		sum += kilobytes << 10
+	}
+	return sum
+}
+
+// ownMemory returns the resident bytes of this process without mapped files, which the system
+// can drop at any time. Other systems than Linux give the memory of the Go runtime.
+func ownMemory() int64 {
+	resident := statusBytes("RssAnon")
+	if resident > 0 {
+		return resident
+	}
+	samples := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
+	metrics.Read(samples)
+	return int64(samples[0].Value.Uint64() - samples[1].Value.Uint64())
+}
+
+// watchMemory frees the memory of earlier work, and samples ownMemory until peak is called.
+func watchMemory() (peak func() int64) {
+	runtime.GC() // a sync.Pool keeps its slabs for one collection
+	debug.FreeOSMemory()
+	stop := make(chan struct{})
+	result := make(chan int64)
+	go func() {
+		var most int64
+		for {
+			select {
+			case <-time.After(100 * time.Millisecond):
+				most = max(most, ownMemory())
+			case <-stop:
+				result <- max(most, ownMemory())
+				return
+			}
+		}
+	}()
+	return func() int64 {
+		close(stop)
+		return <-result
+	}
+}

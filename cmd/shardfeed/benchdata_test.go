@@ -1,0 +1,96 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/shardfeed/shardfeed/bench"
+)
+
+// The server never sends the rows of the second file, so the loop waits until the time is up.
+func TestBenchDataNamesDownload(t *testing.T) {
+	t.Parallel()
+	env := []string{"SHARDFEED_CACHE=" + t.TempDir()}
+	dir := t.TempDir()
+	for i := range 2 {
+		err := os.WriteFile(filepath.Join(dir, fmt.Sprint(i, ".csv")), []byte("x\n"+strings.Repeat("1\n", 100)), 0o666)
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, stderr, status := shardfeed(t, env, "index", dir, "--out", filepath.Join(dir, "train.index"))
+	if status != 0 {
+		t.Fatal(stderr)
+	}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet && r.URL.Path == "/1.csv" {
+			w.Header().Set("Content-Length", "202")
+			http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+			return
+		}
+		http.FileServer(http.Dir(dir)).ServeHTTP(w, r)
+	}))
+	t.Cleanup(server.Close)
+
+	measure := func(t *testing.T, order string) (stdout, stderr string, status int) {
+		t.Parallel()
+		env := []string{"SHARDFEED_CACHE=" + t.TempDir()}
+		return shardfeed(t, env, "bench", "--data", server.URL+"/train.index", "--order", order, "--batch-size", "20", "--time", "5s", "--json")
+	}
+	t.Run("some batches", func(t *testing.T) {
+		stdout, stderr, status := measure(t, "sequential")
+		var r dataResult
+		err := json.Unmarshal([]byte(stdout), &r)
+		if err != nil || status != 0 {
+			t.Fatalf("status %d: %v: %s", status, err, stderr)
+		}
+		if r.Bottleneck != "download" || r.FirstPass.Samples != 100 || !strings.Contains(r.Best.Advice, `--order to "streaming"`) || !strings.Contains(r.Note, "raise --time") {
+			t.Error(stdout)
+		}
+	})
+	t.Run("no batch", func(t *testing.T) {
+		stdout, stderr, status := measure(t, "shuffled")
+		if status != 1 || stdout != "" || !strings.Contains(stderr, "no batch came within 5s") || !strings.Contains(stderr, "mostly for download") {
+			t.Errorf("status %d: %s%s", status, stdout, stderr)
+		}
+	})
+}
+
+func TestBenchDataNamesSetting(t *testing.T) {
+	given := bench.Speed{Workers: 2, Prefetch: 32, SamplesPerSecond: 1000}
+	best := bench.Speed{Workers: 4, Prefetch: 32, SamplesPerSecond: 1500, MedianWait: 1250 * time.Microsecond}
+	best.Stats.Wait = time.Second
+	best.Stats.Decode = time.Second
+	first := given
+	first.Stats.Wait = time.Second
+	first.Stats.Download = time.Second
+	report := bench.Report{FirstBatch: 2 * time.Second, FirstPass: first, Settings: []bench.Speed{given, best}, Best: best}
+	var out bytes.Buffer
+	err := newDataResult("photos\x1b", 64, 0, report).write(&out, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	text := strings.Join(strings.Fields(out.String()), " ")
+	for _, want := range []string{
+		`photos\x1b, in batches of 64 First batch after 2 s`,
+		"use this 4 32 1500 0 B 1.25 ms",
+		"Bottleneck of the first pass: download.",
+		"Bottleneck after it: decode.",
+		"Use --workers 4 --prefetch 32: 1.50 times as fast",
+		"pipeline.Config{Workers: 4, Prefetch: 32}",
+		"num_workers=4, prefetch_factor=8",
+	} {
+		if !strings.Contains(text, want) {
+			t.Errorf("no %q in:\n%s", want, &out)
+		}
+	}
+}
