@@ -151,6 +151,7 @@ func TestTrainOptionsTrain(t *testing.T) {
 	for _, options := range []string{
 		"--model cnn",
 		"--model cnn --syncbn --dropout 0.3",
+		"--model resnet --syncbn --dropout 0.1",
 		"--optimizer adamw --lr 0.002 --weight-decay 0.01 --schedule cosine --warmup 5",
 		"--nesterov --weight-decay 0.001 --schedule step --clip-norm 1",
 		"--clip-value 0.01 --schedule constant --first-bucket-mb 0.01 --bucket-mb 0.05",
@@ -194,6 +195,20 @@ func TestTrainSyncBatchNorm(t *testing.T) {
 			if math.Abs(got.losses[at]-loss) > 1e-2*loss {
 				t.Errorf("world %d: the loss at %v is %v, %v on one rank", world, at, got.losses[at], loss)
 			}
+		}
+	}
+}
+
+// Arrays with the channels last are refused, unless there is only one channel.
+func TestTrainWithChannelsLast(t *testing.T) {
+	gray, color := t.TempDir(), t.TempDir()
+	writeShaped(t, gray, 50, batch.Uint8, 16, 16, 1)
+	writeShaped(t, color, 50, batch.Uint8, 16, 16, 3)
+	for _, model := range []string{"cnn", "resnet"} {
+		train(t, gray, "--model", model, "--steps", "1")
+		_, stderr, status := shardfeed(t, nil, small(color, "--model", model)...)
+		if status != 1 || !strings.Contains(stderr, "[16 16 3] have the channels last") {
+			t.Errorf("--model %s: status %d: %s", model, status, stderr)
 		}
 	}
 }

@@ -19,7 +19,7 @@ const (
 // Values of --model, --optimizer, --schedule, --non-finite and --grad-dtype. The
 // first is the default.
 var (
-	models     = []string{"mlp", "cnn"}
+	models     = []string{"mlp", "cnn", "resnet"}
 	optimizers = []string{"sgd", "adamw"}
 	schedules  = []string{"linear", "cosine", "step", "constant"}
 	policies   = []string{"fail", "skip"}
@@ -33,7 +33,7 @@ func (o *trainOptions) net(set *images, group trainer.AllGatherer) (net []nn.Lay
 	case "mlp":
 		net = nn.MLP(batch.Field{Shape: set.shape}.Values(), hidden, o.classes)
 	case "cnn":
-		channels, height, width, err := planes(set.shape)
+		channels, height, width, err := o.planes(set.shape)
 		if err == nil && min(height, width) < smallest {
 			err = fmt.Errorf("images of %d×%d: --model cnn needs at least %d×%d; use --model mlp", height, width, smallest, smallest)
 		}
@@ -41,6 +41,12 @@ func (o *trainOptions) net(set *images, group trainer.AllGatherer) (net []nn.Lay
 			return nil, fmt.Errorf("%s: %w", set.path, err)
 		}
 		net = nn.CNN(channels, height, width, o.classes)
+	case "resnet":
+		channels, height, width, err := o.planes(set.shape)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", set.path, err)
+		}
+		net = nn.SmallResNet(channels, height, width, o.classes)
 	}
 	if o.dropout > 0 { // before the last layer
 		net = slices.Insert(net, len(net)-1, nn.Layer(&nn.Dropout{P: o.dropout}))
@@ -52,14 +58,17 @@ func (o *trainOptions) net(set *images, group trainer.AllGatherer) (net []nn.Lay
 }
 
 // planes returns the channels, height and width of images with a shape.
-func planes(shape []int) (channels, height, width int, err error) {
-	switch len(shape) {
-	case 2:
+func (o *trainOptions) planes(shape []int) (channels, height, width int, err error) {
+	const most = 4 // channels of an image with the channels last
+	switch {
+	case len(shape) == 2, len(shape) == 3 && shape[2] == 1:
 		return 1, shape[0], shape[1], nil
-	case 3:
+	case len(shape) == 3 && shape[2] <= most && shape[0] > most:
+		return 0, 0, 0, fmt.Errorf("images of shape %v have the channels last: --model %s needs [channels, height, width]; transpose the arrays, or store image files", shape, o.model)
+	case len(shape) == 3:
 		return shape[0], shape[1], shape[2], nil
 	}
-	return 0, 0, 0, fmt.Errorf("images of shape %v: --model cnn needs [height, width] or [channels, height, width]; use --model mlp, or convert the images", shape)
+	return 0, 0, 0, fmt.Errorf("images of shape %v: --model %s needs [height, width] or [channels, height, width]; use --model mlp, or convert the images", shape, o.model)
 }
 
 // freezeParams freezes the parameters whose names have a prefix in --freeze.
