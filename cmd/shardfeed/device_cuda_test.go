@@ -74,6 +74,7 @@ func TestGPUs(t *testing.T) {
 		{2, 2, 1e-3, nil},
 		{3, 4, 1e-3, []string{"--optimizer", "adamw", "--clip-norm", "1", "--accumulate", "2"}},
 		{2, 2, 1e-3, []string{"--model", "cnn", "--syncbn", "--dropout", "0.3", "--lr", "0.01"}},
+		{3, 3, 1e-3, []string{"--model", "resnet", "--syncbn", "--lr", "0.01"}},
 		{2, 2, 2e-2, []string{"--grad-dtype", "bfloat16"}},
 	} {
 		t.Run(fmt.Sprint(c.nproc, c.args), func(t *testing.T) {

@@ -21,7 +21,7 @@ type node struct {
 	layer
 	name   string // for errors
 	number int    // its Pass.Layer
-	params int    // the number of its parameters, without those of layers inside it
+	params int    // the number of its own parameters; 0 for a container
 }
 
 // builder makes the layers of a net for the GPU.
