@@ -36,7 +36,7 @@ func (s Stats) Bottleneck() (stage, advice string) {
 	case s.Download:
 		stage, advice = "download", `set Config.Order to "streaming", and raise SHARDFEED_CACHE_SIZE until the data fits`
 	case s.Decode:
-		stage, advice = "decode", "raise Config.Workers if cores are idle, store smaller images, or run shardfeed convert once"
+		stage, advice = "decode", "raise Config.Workers if cores are idle, run shardfeed convert once, or for photos store smaller ones"
 	default:
 		stage, advice = "user code", "raise Config.Workers if cores are idle, or store the result of the steps that aren't random"
 	}

@@ -31,7 +31,7 @@ func (p *Pipeline) transform(ctx context.Context, in *batch.Batch) (*batch.Batch
 		return nil, err
 	}
 	if out == in {
-		setPosition(out, step)
+		out.Place(step)
 		return out, nil
 	}
 	out, err = placed(out, step, p.cfg.Alloc, "Config.Transform")
@@ -55,42 +55,8 @@ func placed(b *batch.Batch, step batch.Step, alloc batch.Allocator, from string)
 	if err != nil {
 		return nil, fmt.Errorf("pipeline: the batch from %s: %w", from, err)
 	}
-	setPosition(b, step)
+	b.Place(step)
 	return b, nil
-}
-
-// setPosition gives a batch the position of a step. If it has the step's samples or some of them, it
-// also gets their padding.
-func setPosition(b *batch.Batch, step batch.Step) {
-	b.Epoch = step.Epoch
-	b.Index = step.Index
-	if slices.Equal(b.Samples, step.Samples) {
-		b.Padded = step.Padded
-		if b.Groups == nil {
-			b.Groups = step.Groups
-		}
-		return
-	}
-	rows := keptRows(b.Samples, step.Samples)
-	if rows != nil {
-		unpadded, _ := slices.BinarySearch(rows, step.Rows())
-		b.Padded = len(rows) - unpadded
-	}
-}
-
-// keptRows returns the index in all of each kept sample. It returns nil unless kept is all
-// without some samples.
-func keptRows(kept, all []int) []int {
-	rows := make([]int, 0, len(kept))
-	for row, sample := range all {
-		if len(rows) < len(kept) && kept[len(rows)] == sample {
-			rows = append(rows, row)
-		}
-	}
-	if len(rows) < len(kept) {
-		return nil
-	}
-	return rows
 }
 
 // inherit gives a new batch the sources and nulls that its samples have in another, unless it has its

@@ -34,7 +34,7 @@ class Reader:
         self._read = False
 
     def __getstate__(self) -> dict[str, Any]:
-        return {**vars(self), "feed": None, "_ahead": None, "_read": False, "_close": None, "_layout": None}
+        return {**vars(self), "source": self.source.for_copy(), "feed": None, "_ahead": None, "_read": False, "_close": None, "_layout": None}
 
     def locate(self) -> None:
         """Start another process if the rank or the length of the user's Dataset has changed."""

@@ -19,6 +19,8 @@ from ._reading import Files, config_of, without_defaults
 class Source:
     """The data and the user's code. Either files or data is set."""
 
+    _of_path = False
+
     def __init__(
         self, data: Any, given: dict[str, Any], transform: Any, collate_rows: Any, collate_fn: Any, batched: bool, tensors: bool, order: str
     ) -> None:
@@ -28,6 +30,7 @@ class Source:
         options = without_defaults(given)
         config_of({**dict.fromkeys(given), **options})
         self.dataset: Any = None if isinstance(data, (str, bytes, os.PathLike)) else data
+        self._of_path = self.dataset is None
         self.files: Files | None = None
         self.data: Any = None
         self.transform, self.collator = transform, collate_rows
@@ -69,6 +72,14 @@ class Source:
             return self
         other = copy(self)
         other._collate_fn, other.collator = collate_fn, self._collator(collate_fn)
+        return other
+
+    def for_copy(self) -> Source:
+        """Return the source of a Loader's copy. That of a path lists the files anew, and its state tells whether they fit."""
+        if self.files is None or not self._of_path:
+            return self
+        other = copy(self)
+        other.files = Files(self.files.path, self.files.options, self.files.folder)
         return other
 
     def request(self) -> dict[str, Any]:

@@ -55,7 +55,7 @@ def test_a_new_file_is_left_out(tmp_path, extension, pattern):
         assert ids(even) == ids(even, transform=dict, num_workers=0) == even.column("id").tolist() == list(range(0, 100, 2))
         assert ids(joined) == [*range(100), *range(50)]
         assert pickle.loads(pickle.dumps(data))[50] == loader.dataset[50] == {"id": 50}
-        assert len(next(iter(pickle.loads(pickle.dumps(loader))))["id"]) == 100
+        assert len(next(iter(pickle.loads(pickle.dumps(Loader(data, 200, as_="numpy")))))["id"]) == 100
         assert len(mix([data, data], [1, 1])) == 200
     assert len(Dataset(tmp_path / pattern)) == 110
 

@@ -58,31 +58,8 @@ func fetch(data Data, change func(batch.Step) batch.Step) loader.Fetch[*batch.Ba
 		if err != nil {
 			return nil, fmt.Errorf("loop: the batch from Read: %w", err)
 		}
-		setPosition(b, asked)
+		b.Place(asked)
 		return b, nil
-	}
-}
-
-// setPosition gives a batch the position of a step. If it has the step's samples or
-// some of them, it also gets their padding.
-func setPosition(b *batch.Batch, step batch.Step) {
-	b.Epoch = step.Epoch
-	b.Index = step.Index
-	if step.Padded == 0 || b.Padded > 0 && len(b.Samples) >= len(step.Samples) {
-		return
-	}
-	kept, padded := 0, 0
-	for row, sample := range step.Samples {
-		if kept == len(b.Samples) || b.Samples[kept] != sample {
-			continue
-		}
-		kept++
-		if row >= step.Rows() {
-			padded++
-		}
-	}
-	if kept == len(b.Samples) {
-		b.Padded = padded
 	}
 }
 
