@@ -100,6 +100,16 @@ func Load(dir, name string, state any) (Checkpoint, error) {
 	return c, nil
 }
 
+// ReadFile returns the tensors of a safetensors file, such as pretrained weights. Pass them to
+// trainer.DDP.Restore.
+func ReadFile(name string) ([]trainer.Tensor, error) {
+	tensors, err := readModel(name, readTensors)
+	if err != nil {
+		return nil, fmt.Errorf("checkpoint: %w", err)
+	}
+	return tensors, nil
+}
+
 // Peek reads a checkpoint as Load does, but without the tensors.
 func Peek(dir, name string, state any) (Checkpoint, error) {
 	c, _, err := peek(dir, name, state)

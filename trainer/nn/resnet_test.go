@@ -194,18 +194,7 @@ func TestTrainedResNet18(t *testing.T) {
 	if from == "" {
 		t.Skip("SHARDFEED_RESNET18 is not set")
 	}
-	weights, err := os.ReadFile(filepath.Join(from, "model.safetensors"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	if err := checkpoint.Save(dir, checkpoint.Checkpoint{Step: 1}, 0); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(dir, "step-1", "model.safetensors"), weights, 0o666); err != nil {
-		t.Fatal(err)
-	}
-	saved, err := checkpoint.Load(dir, checkpoint.Latest, nil)
+	weights, err := checkpoint.ReadFile(filepath.Join(from, "model.safetensors"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -214,7 +203,7 @@ func TestTrainedResNet18(t *testing.T) {
 	err = local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
 		ddp, err := trainer.New(ctx, g, m, descent(0), trainer.Config{GlobalBatch: 2})
 		if err == nil {
-			err = ddp.Restore(ctx, 0, saved.Tensors)
+			err = ddp.Restore(ctx, 0, weights)
 		}
 		if err == nil {
 			logits, err = m.Predict(ctx, noisy(0, 2, 3, 224, 224), nil)
