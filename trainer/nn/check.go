@@ -3,6 +3,7 @@ package nn
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"reflect"
 	"slices"
 
@@ -70,7 +71,7 @@ func checkLayers(net []Layer) error {
 			return errors.New("nn: a layer of the net is nil: leave it out")
 		}
 		t := reflect.TypeOf(l)
-		if t.Kind() != reflect.Pointer || t.Elem().Size() == 0 {
+		if t.Kind() != reflect.Pointer || !canRemember(t.Elem()) {
 			return nil // it has no state of its own
 		}
 		if seen[l] {
@@ -92,6 +93,19 @@ func checkLayers(net []Layer) error {
 	return nil
 }
 
+// canRemember reports whether a type has room for a layer's input: it has more than single numbers.
+func canRemember(t reflect.Type) bool {
+	if t.Kind() != reflect.Struct {
+		return t.Kind() > reflect.Complex128 && t.Kind() != reflect.String
+	}
+	for field := range t.Fields() {
+		if canRemember(field.Type) {
+			return true
+		}
+	}
+	return false
+}
+
 func nameOf(l Layer) string {
 	s, ok := l.(shaped)
 	if ok {
@@ -101,8 +115,11 @@ func nameOf(l Layer) string {
 }
 
 func usedTwice(layer string) error {
-	return fmt.Errorf("nn: the layer %s is used twice, but remembers only its last input: make a new layer for each use", layer)
+	return fmt.Errorf("nn: the layer %s %w", layer, errUsedTwice)
 }
+
+// errUsedTwice does no harm without gradients.
+var errUsedTwice = errors.New("is used twice, but remembers only its last input: make a new layer for each use")
 
 // trace records what the layers of this package do in a forward pass. So they
 // are checked even inside a layer that doesn't name them.
@@ -111,15 +128,18 @@ type trace struct {
 	layers []shaped           // those that have run
 	shapes map[*float32]shape // of the matrices, by their first value
 	err    error              // the first error in a Gradient, which can't return it
+	input  shape              // of the net, until the first Conv2D has run
+	warned bool               // of the layout of the input
 }
 
-func (t *trace) begin() {
+func (t *trace) begin(input shape) {
 	if t.shapes == nil {
 		t.shapes = map[*float32]shape{}
 	}
 	clear(t.shapes)
 	t.layers = t.layers[:0]
 	t.err = nil
+	t.input = input
 	t.active = true
 }
 
@@ -139,6 +159,26 @@ func (p *Pass) enter(l shaped, x Matrix) (shape, error) {
 		return shape{}, fmt.Errorf("layer %s got a Matrix of %d×%d with only %d values", l.name(), x.Rows, x.Cols, len(x.Data))
 	}
 	return l.output(p.shapeOf(x))
+}
+
+// warnOfLayout warns once if the first convolution can't take the input of the
+// net, but gets as many values from a layer of another package. That layer may
+// have moved the channels, so it is no error.
+func (p *Pass) warnOfLayout(l *Conv2D, x Matrix) {
+	if !p.traced() {
+		return
+	}
+	t := p.trace
+	input := t.input
+	t.input = shape{}
+	if t.warned || input.values != x.Cols || p.shapeOf(x).n != 1 {
+		return
+	}
+	err := input.check(l.name(), planar(l.In, l.Height, l.Width))
+	if err != nil {
+		t.warned = true
+		slog.Warn("nn: unless your own layer before it changes the layout, " + err.Error())
+	}
 }
 
 // shapeOf returns the shape of the rows of x. Rows that a layer from another

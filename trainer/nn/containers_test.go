@@ -2,6 +2,7 @@ package nn
 
 import (
 	"errors"
+	"log"
 	"slices"
 	"strings"
 	"testing"
@@ -187,5 +188,103 @@ func TestNestedDropouts(t *testing.T) {
 	passed := len(slices.DeleteFunc(y.Data, func(v float32) bool { return v == 0 }))
 	if passed < 400 || passed > 600 { // 500 ± five standard deviations
 		t.Errorf("%d of 4000 values pass", passed)
+	}
+}
+
+// doubling has no memory, so it may be used twice.
+type doubling struct {
+	noParams
+	factor float32
+}
+
+func (l *doubling) Forward(_ *Pass, x Matrix) (Matrix, error) {
+	y := Matrix{}.Resize(x.Rows, x.Cols)
+	for i := range y.Data {
+		y.Data[i] = l.factor * x.Data[i]
+	}
+	return y, nil
+}
+
+func (l *doubling) Backward(p *Pass, dy Matrix) (Matrix, error) { return l.Forward(p, dy) }
+
+func TestHarmlessSecondUse(t *testing.T) {
+	twice := &doubling{factor: 2}
+	if err := firstStep(t, []Layer{twice, &Linear{Name: "fc", In: 4, Out: 4}, twice}, 4); err != nil {
+		t.Error(err)
+	}
+	relu := new(ReLU)
+	evaluated := &Regressor{Net: []Layer{relu, relu}, Input: "image"}
+	if err := evaluated.Init(1); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := evaluated.Predict(t.Context(), noisy(0, 2, 4), nil); err != nil {
+		t.Error(err)
+	}
+}
+
+// A model of the program's own runs the layers without any check of the net.
+func TestReLUTwiceInAnotherModel(t *testing.T) {
+	relu, p, x := new(ReLU), &Pass{Train: true}, Matrix{Rows: 1, Cols: 1, Data: []float32{1}}
+	passes := func(forward, backward int) (err error) {
+		for range forward {
+			_, err = relu.Forward(p, x)
+		}
+		for range backward {
+			_, err = relu.Backward(p, x)
+		}
+		return err
+	}
+	if err := errors.Join(passes(1, 2), passes(2, 1), passes(1, 1)); err != nil {
+		t.Error(err)
+	}
+	wantError(t, "two uses", passes(2, 2), "ReLU is used twice")
+}
+
+// both runs two layers in a row, without a Sequential.
+type both struct {
+	noParams
+	a, b Layer
+	y    Matrix
+}
+
+func (l *both) Forward(p *Pass, x Matrix) (y Matrix, err error) {
+	if y, err = l.a.Forward(p, x); err == nil {
+		l.y, err = l.b.Forward(p, y)
+	}
+	return l.y, err
+}
+
+func (l *both) Backward(_ *Pass, dy Matrix) (Matrix, error) { return dy, nil }
+
+func TestDropoutsInOneOwnLayerDiffer(t *testing.T) {
+	own, x := &both{a: &Dropout{P: 0.5}, b: &Dropout{P: 0.5}}, Matrix{Rows: 1, Cols: 4000, Data: slices.Repeat([]float32{1}, 4000)}
+	m := passes{pass: Pass{Train: true}}
+	y, err := m.forward([]Layer{own}, x, flat(4000))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if passed := len(slices.DeleteFunc(y.Data, func(v float32) bool { return v == 0 })); passed < 850 || passed > 1150 {
+		t.Errorf("%d of 4000 values pass", passed)
+	}
+}
+
+func TestChannelsLastBehindAnOwnLayer(t *testing.T) {
+	defer log.SetOutput(log.Writer())
+	for want, input := range [][]int{{3, 4, 4}, {4, 4, 3}} {
+		var said strings.Builder
+		log.SetOutput(&said)
+		net := []Layer{&doubling{factor: 2}, &Conv2D{Name: "conv", In: 3, Out: 1, Kernel: 3, Height: 4, Width: 4}}
+		var m passes
+		for _, p := range paramsOf(net) {
+			p.Value.Host = make([]float32, p.Len())
+		}
+		for range 2 {
+			if _, err := m.forward(net, Matrix{}.Resize(1, 48), shapeOf(input)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := strings.Count(said.String(), "Images.Planar"); got != want {
+			t.Errorf("the shape %v gives %d warnings", input, got)
+		}
 	}
 }

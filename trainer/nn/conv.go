@@ -83,6 +83,7 @@ func (l *Conv2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 	if err != nil {
 		return Matrix{}, err
 	}
+	p.warnOfLayout(l, x)
 	area := l.area()
 	l.x, l.y = x, p.result(l.y, x.Rows, out)
 	weight := l.Params()[0].Value.Host

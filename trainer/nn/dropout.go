@@ -22,6 +22,8 @@ type Dropout struct {
 	mask  Matrix // the factor of each value
 	y, dx Matrix
 	hash  [8 + 4*8]byte
+	layer int    // Pass.Layer in the last Forward
+	twins uint64 // number of earlier Dropouts with the same, inside a layer from another package
 }
 
 func (l *Dropout) name() string { return "Dropout" }
@@ -42,12 +44,27 @@ func (l *Dropout) Forward(p *Pass, x Matrix) (Matrix, error) {
 	if !p.Train {
 		return x, nil
 	}
+	l.layer = p.Layer
+	l.twins = l.countTwins(p)
 	l.mask, l.y = l.mask.Resize(x.Rows, x.Cols), p.result(l.y, x.Rows, out)
 	for row := range x.Rows {
 		l.Mask(p, row, l.mask.Row(row))
 	}
 	vek32.Mul_Into(l.y.Data, x.Data, l.mask.Data)
 	return l.y, nil
+}
+
+func (l *Dropout) countTwins(p *Pass) (twins uint64) {
+	if !p.traced() {
+		return 0
+	}
+	for _, earlier := range p.trace.layers {
+		d, ok := earlier.(*Dropout)
+		if ok && d != l && d.layer == p.Layer {
+			twins++
+		}
+	}
+	return twins
 }
 
 // Mask sets mask to the factors of a row's values in training.
@@ -57,7 +74,7 @@ func (l *Dropout) Mask(p *Pass, row int, mask []float32) {
 		sample = p.Samples[row]
 	}
 	copy(l.hash[:8], "dropout1")
-	for i, v := range [...]uint64{p.Seed, uint64(p.Layer), uint64(p.Epoch), uint64(sample)} {
+	for i, v := range [...]uint64{p.Seed, uint64(p.Layer) + l.twins<<32, uint64(p.Epoch), uint64(sample)} {
 		binary.BigEndian.PutUint64(l.hash[8+8*i:], v)
 	}
 	sum := sha256.Sum256(l.hash[:])

@@ -41,7 +41,7 @@ type Pass struct {
 // Layer is a differentiable function with parameters. The matrices that its
 // methods return are valid until the next call of the same method. A Layer is
 // not safe for concurrent use. It remembers its last input, so it can be used
-// only once in a net.
+// only once in a net. It must not change x or dy, since other layers read them too.
 //
 // Batches may have no rows. Layers that communicate with other ranks do so for
 // these batches as well.

@@ -119,6 +119,9 @@ func uniform(r *rand.Rand, params []*trainer.Param, inputs int) {
 type ReLU struct {
 	noParams
 	y, dx Matrix
+	// These find a second use in a model that doesn't check its net.
+	forwards int  // in training, since the last Backward
+	lost     bool // several came before the last Backward, so only one y is left
 }
 
 func (l *ReLU) name() string { return "ReLU" }
@@ -131,6 +134,10 @@ func (l *ReLU) Forward(p *Pass, x Matrix) (Matrix, error) {
 	if err != nil {
 		return Matrix{}, err
 	}
+	if p != nil && p.Train {
+		l.forwards++
+	}
+	l.lost = false
 	l.y = p.result(l.y, x.Rows, out)
 	for i, v := range x.Data[:len(l.y.Data)] {
 		l.y.Data[i] = max(v, 0)
@@ -140,6 +147,11 @@ func (l *ReLU) Forward(p *Pass, x Matrix) (Matrix, error) {
 
 // Backward returns dy, with 0 wherever y is 0.
 func (l *ReLU) Backward(_ *Pass, dy Matrix) (Matrix, error) {
+	if l.lost {
+		return Matrix{}, usedTwice(l.name())
+	}
+	l.lost = l.forwards > 1
+	l.forwards = 0
 	l.dx = l.dx.Resize(dy.Rows, dy.Cols)
 	y := l.y.Data[:len(l.dx.Data)]
 	for i, v := range dy.Data[:len(y)] {

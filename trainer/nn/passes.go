@@ -2,6 +2,7 @@ package nn
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -33,7 +34,7 @@ func (m *passes) parameters(net []Layer) []*trainer.Param {
 // init sets the first values of all parameters.
 func (m *passes) init(net []Layer, seed uint64) error {
 	err := checkLayers(net)
-	if err != nil {
+	if err != nil && !errors.Is(err, errUsedTwice) {
 		return err
 	}
 	for _, p := range m.parameters(net) {
@@ -90,7 +91,7 @@ func (m *passes) input(column batch.Column, rows int) (Matrix, error) {
 		}
 		return m.x, nil
 	}
-	return Matrix{}, fmt.Errorf("nn: the column %v can't be the image or input: it must have the same number of uint8 or float32 values in each row", column.Field)
+	return Matrix{}, fmt.Errorf("nn: the column %v can't be the image or input: it must have the same number of uint8 or float32 values in each row: convert it with pipeline.Config.Transform", column.Field)
 }
 
 // pixelValue[p] is p/255.
@@ -105,12 +106,12 @@ var pixelValue = func() (s [256]float32) {
 func (m *passes) forward(net []Layer, x Matrix, in shape) (Matrix, error) {
 	if !m.checked {
 		err := checkLayers(net)
-		if err != nil {
+		if err != nil && (m.pass.Train || !errors.Is(err, errUsedTwice)) {
 			return Matrix{}, err
 		}
-		m.checked = true
+		m.checked = err == nil
 	}
-	m.trace.begin()
+	m.trace.begin(in)
 	defer m.trace.end()
 	m.pass.trace = &m.trace
 	m.pass.note(x, in)

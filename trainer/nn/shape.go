@@ -104,7 +104,8 @@ func (s shape) products() [6]int {
 
 // advice returns the end of an error for a layer that can't take s.
 func (s shape) advice(channels int) string {
-	if s.n > 1 && s.dims[s.n-1] == channels {
+	squares := s.n == 3 && s.dims[1] == s.dims[2] && s.dims[0] != s.dims[1] // so the channels are first
+	if s.n > 1 && s.dims[s.n-1] == channels && !squares {
 		return ": the channels must come first: set Images.Planar in the pipeline, or transpose the arrays"
 	}
 	return ": correct the sizes of the layer"

@@ -58,7 +58,7 @@ func (l *unreached) Forward(p *Pass, x Matrix) (Matrix, error) {
 	}
 	if !p.traced() { // the program's own model runs the pass
 		p.trace = new(trace)
-		p.trace.begin()
+		p.trace.begin(shape{})
 		defer p.trace.end()
 	}
 	y, err := l.Layer.Forward(p, x)
