@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 	"github.com/shardfeed/shardfeed/trainer/nn"
@@ -23,9 +24,23 @@ type Metric struct {
 
 // The usual metrics for [Run.Best].
 var (
-	Accuracy = Metric{Name: accuracyName, Value: func(s nn.Score) float64 { return s.All().Accuracy() }}
-	Loss     = Metric{Name: "loss", Value: func(s nn.Score) float64 { return s.MeanLoss() }, Lower: true}
+	Accuracy = Metric{Name: accuracyName, Value: accuracy}
+	Loss     = Metric{Name: "loss", Value: meanLoss, Lower: true}
 )
+
+// accuracy is NaN if no row has a class.
+func accuracy(s nn.Score) float64 {
+	all := s.All()
+	return float64(all.Correct) / float64(all.Rows)
+}
+
+// meanLoss is NaN for an empty score, since 0 would be the best loss.
+func meanLoss(s nn.Score) float64 {
+	if s.Rows == 0 && s.All().Rows == 0 && s.Loss == 0 {
+		return math.NaN()
+	}
+	return s.MeanLoss()
+}
 
 // accuracyName is stored as "", since old checkpoints have an accuracy and no name.
 const accuracyName = "accuracy"
@@ -86,6 +101,7 @@ func (t *training) measure() (*float64, string) {
 	m := t.metric()
 	value := m.Value(t.result.Score)
 	if !finite(value) {
+		t.Log.Warn("the metric is not finite, so this checkpoint can't be the best", "metric", m.Name, "value", value)
 		return nil, ""
 	}
 	name := m.Name

@@ -74,6 +74,7 @@ func TestBest(t *testing.T) {
 		"rows":            {scores: []nn.Score{{Loss: 9, Rows: 2}, {Loss: 4, Rows: 2}, {Loss: 5, Rows: 2}}, want: -2},
 		"only a loss":     {scores: []nn.Score{{Loss: 99}, {Loss: 74}, {Loss: 75}}, want: -2},
 		"not finite":      {scores: []nn.Score{{Loss: nan}, {Loss: 74}, {Loss: math.Inf(-1)}}, want: -2},
+		"no classes":      {loop.Accuracy, []nn.Score{tallied(1, 0), tallied(1, 5), {Loss: 1, Rows: 2}}, 0.5},
 		"chosen loss":     {loop.Loss, []nn.Score{tallied(30, 9), tallied(10, 1), tallied(20, 5)}, -1},
 		"own":             {correct, []nn.Score{tallied(1, 9), tallied(3, 2), tallied(2, 5)}, -2},
 	} {
@@ -81,8 +82,9 @@ func TestBest(t *testing.T) {
 			dir := t.TempDir()
 			warned := scripted(t, dir, 2, c.best, c.scores[:2]...) + scripted(t, dir, 3, c.best, c.scores[2])
 			wantBest(t, dir, 2, c.want)
-			if warned != "" {
-				t.Error(warned)
+			unranked := map[string]int{"not finite": 2, "no classes": 1}[name]
+			if strings.Count(warned, "\n") != unranked || strings.Count(warned, "can't be the best") != unranked {
+				t.Errorf("want %d warnings, got %q", unranked, warned)
 			}
 		})
 	}
@@ -130,5 +132,11 @@ func TestEachSampleCountsOnce(t *testing.T) {
 		if got.Score.Rows != 37 || got.Score.MeanLoss() != 19 {
 			t.Errorf("batch size %d: %+v, want 37 rows with a mean of 19", cfg.BatchSize, got.Score)
 		}
+	}
+}
+
+func TestNoRowsAreNotTheBestLoss(t *testing.T) {
+	if value := loop.Loss.Value(nn.Score{}); !math.IsNaN(value) {
+		t.Errorf("the loss of no rows is %v", value)
 	}
 }
