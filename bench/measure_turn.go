@@ -214,7 +214,7 @@ func speedOf(turns ...turn) Speed {
 	s.BytesPerSecond = float64(s.Stats.Bytes) / elapsed.Seconds()
 	s.MedianWait = time.Duration(median(waits))
 	s.P99Wait = time.Duration(quantile(waits, 0.99))
-	s.Busy = float64(stepped) / float64(elapsed)
+	s.Busy = float64(stepped) / float64(max(1, stepped+s.Stats.Wait)) // elapsed would count late timers as idle time
 	return s
 }
 
