@@ -243,7 +243,7 @@ func (l Layout) Size() int { return l.size }
 func (l Layout) At(slab []byte, i int) Column {
 	p := l.places[i]
 	if slab == nil && l.Size() > 0 {
-		panic(fmt.Sprintf("batch: column %q is used after the batch was released: a batch is valid until the loop's body returns; to keep it, copy it or call Retain", l.fields[i].Name))
+		panic(fmt.Sprintf("batch: column %q is used after the batch was released, or in device memory: a batch is valid until the loop's body returns; to keep it, copy it or call Retain", l.fields[i].Name))
 	}
 	c := Column{Field: l.fields[i], Rows: l.rows, Data: slab[p.begin:p.end:p.end]}
 	if c.Ragged() {

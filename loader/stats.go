@@ -1,6 +1,10 @@
 package loader
 
-import "time"
+import (
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
 
 // Stats describes all loops over a Loader so far.
 type Stats struct {
@@ -54,6 +58,9 @@ func (l *Loader[T]) delivered(rows int, value any, ready int64, wait time.Durati
 	bytes := 0
 	if b, ok := value.(interface{ Bytes() int }); ok && !isNil(value) {
 		bytes = b.Bytes()
+	}
+	if b, ok := value.(*batch.Batch); ok && b != nil && b.Samples != nil {
+		rows = b.Rows() // the fetch may have dropped some
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -47,9 +47,9 @@ type Config struct {
 	// It returns b or a new batch, and releases neither. To mark a sample as bad, it returns a
 	// *batch.SampleError with a number from b.Samples.
 	//
-	// It may drop rows. The result keeps the position of b, and the sources and nulls of its
-	// samples, and their padding if they stay in order. A new batch is copied to the memory of Options.Alloc, unless
-	// batch.New has made it there.
+	// It may drop, repeat and reorder rows. The result keeps the position of b, and the sources and
+	// nulls of its samples. Padding must stay last, or it counts as data, with a warning. A new batch
+	// is copied to the memory of Options.Alloc, unless batch.New has made it there.
 	Transform func(ctx context.Context, b *batch.Batch) (*batch.Batch, error)
 
 	// Workers is the number of batches that are read at once. 0 means GOMAXPROCS.

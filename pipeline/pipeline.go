@@ -111,7 +111,7 @@ func New(data Data, cfg Config) (_ *Pipeline, err error) {
 		return nil, errors.New("pipeline: Config.FillText and Config.Images are for files: leave them out, or use Open")
 	}
 	p := &Pipeline{cfg: cfg, own: true}
-	if p.set, err = cfg.restrict(view.Own(ownData{data, cfg.Alloc})); err != nil {
+	if p.set, err = cfg.restrict(view.Own(ownData{data, cfg})); err != nil {
 		return nil, err
 	}
 	if p.reader, err = view.NewReader(p.set, nil); err == nil {

@@ -3,6 +3,8 @@ package pipeline
 import (
 	"context"
 	"fmt"
+	"maps"
+	"reflect"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -11,43 +13,51 @@ import (
 // ownData is the program's Data. Its batches get the position of their steps.
 type ownData struct {
 	Data
-	alloc batch.Allocator
+	cfg Config
 }
 
 func (d ownData) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	b, err := d.Data.Read(ctx, step)
+	given := step
+	given.Samples = slices.Clone(step.Samples) // Read may change them in place
+	b, err := d.Data.Read(ctx, given)
 	if err != nil {
 		return nil, err
 	}
-	return placed(b, step, d.alloc, "Data.Read")
+	return d.cfg.placed(b, step, "Data.Read")
 }
 
 // transform runs Config.Transform.
 func (p *Pipeline) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, error) {
 	step := in.Step
 	step.Samples = slices.Clone(in.Samples) // Transform may change them in place
+	before := labelsOf(in)
 	out, err := p.cfg.Transform(ctx, in)
 	if err != nil {
 		return nil, err
 	}
 	if out == in {
-		out.Place(step)
+		p.cfg.place(out, step, "Config.Transform")
+		if !slices.Equal(out.Samples, step.Samples) && reflect.DeepEqual(labelsOf(out), before) { // they are still in the old order
+			out.Sources, out.Nulls = nil, nil
+			inherit(out, before, step.Samples)
+		}
 		return out, nil
 	}
-	out, err = placed(out, step, p.cfg.Alloc, "Config.Transform")
+	out, err = p.cfg.placed(out, step, "Config.Transform")
 	if err != nil {
 		return nil, err
 	}
-	inherit(out, in, step.Samples)
+	inherit(out, before, step.Samples)
 	return out, nil
 }
 
-// placed returns a batch of the program's in memory from alloc, with the position of a step. It takes
+// placed returns a batch of the program's in memory from Alloc, with the position of a step. It takes
 // the reference of b.
-func placed(b *batch.Batch, step batch.Step, alloc batch.Allocator, from string) (*batch.Batch, error) {
+func (c Config) placed(b *batch.Batch, step batch.Step, from string) (*batch.Batch, error) {
 	if b == nil {
 		return nil, fmt.Errorf("pipeline: %s returned no batch and no error", from)
 	}
+	alloc := c.Alloc
 	if alloc == batch.Heap { // the program may have chosen better memory
 		alloc = nil
 	}
@@ -55,13 +65,33 @@ func placed(b *batch.Batch, step batch.Step, alloc batch.Allocator, from string)
 	if err != nil {
 		return nil, fmt.Errorf("pipeline: the batch from %s: %w", from, err)
 	}
-	b.Place(step)
+	c.place(b, step, from)
 	return b, nil
 }
 
-// inherit gives a new batch the sources and nulls that its samples have in another, unless it has its
+func (c Config) place(b *batch.Batch, step batch.Step, from string) {
+	if !b.Place(step) {
+		c.Warn(from + " has moved padding among the other rows, so it counts as data: keep the last Padded rows last, or drop them")
+	}
+}
+
+// rowLabels is a copy of what a batch says about its rows, besides their values.
+type rowLabels struct {
+	Sources []int
+	Nulls   map[string][]batch.Null
+}
+
+func labelsOf(b *batch.Batch) rowLabels {
+	labels := rowLabels{slices.Clone(b.Sources), maps.Clone(b.Nulls)}
+	for column, nulls := range labels.Nulls {
+		labels.Nulls[column] = slices.Clone(nulls)
+	}
+	return labels
+}
+
+// inherit gives a batch the sources and nulls that its samples have in another, unless it has its
 // own. samples are those of the other batch.
-func inherit(out, in *batch.Batch, samples []int) {
+func inherit(out *batch.Batch, in rowLabels, samples []int) {
 	if in.Sources == nil && in.Nulls == nil {
 		return
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -129,9 +130,19 @@ func TestThePipelineOwnsThePosition(t *testing.T) {
 		transform func(context.Context, *batch.Batch) (*batch.Batch, error)
 	}{
 		"3 0 [1 3 5] 0; 3 1 [7 0] 1; ": {own{9, func(ctx context.Context, step batch.Step) (*batch.Batch, error) { return fresh(ctx, step.Samples) }}, nil},
-		"3 0 [1 3 5] 0; 3 1 [0] 1; ":   {numbers(9), without(7)},
-		"3 0 [1 3 5] 0; 3 1 [7] 0; ":   {numbers(9), without(0)},
-		"3 0 [42] 0; 3 1 [42] 0; ":     {own{9, func(context.Context, batch.Step) (*batch.Batch, error) { cached.Retain(); return cached, nil }}, nil},
+		"3 0 [1 5] 0; 3 1 [0] 1; ": {own{9, func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+			return fresh(ctx, slices.DeleteFunc(step.Samples, func(sample int) bool { return sample%4 == 3 }))
+		}}, nil},
+		"3 0 [1 1 3 3 5 5] 0; 3 1 [7 7 0 0] 2; ": {numbers(9), func(ctx context.Context, b *batch.Batch) (*batch.Batch, error) {
+			var views []int
+			for _, sample := range b.Samples {
+				views = append(views, sample, sample)
+			}
+			return fresh(ctx, views)
+		}},
+		"3 0 [1 3 5] 0; 3 1 [0] 1; ": {numbers(9), without(7)},
+		"3 0 [1 3 5] 0; 3 1 [7] 0; ": {numbers(9), without(0)},
+		"3 0 [42] 0; 3 1 [42] 0; ":   {own{9, func(context.Context, batch.Step) (*batch.Batch, error) { cached.Retain(); return cached, nil }}, nil},
 	} {
 		p := openOwn(t, c.data, pipeline.Config{BatchSize: 3, Rank: 1, World: 2, Order: "sequential", Transform: c.transform})
 		got := ""
@@ -220,8 +231,13 @@ func TestNullsOfBatches(t *testing.T) {
 		}
 		return batch.From(step, columns...)
 	}
+	inPlace := func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+		slices.Reverse(b.Samples)
+		slices.Reverse(batch.View[int64](b.Column("id")))
+		return b, nil
+	}
 	for _, d := range []pipeline.Dataset{all, all.Select([]int{2, 1}), pipeline.Concat(all, all.Select([]int{1}))} {
-		for _, cfg := range []pipeline.Config{{BatchSize: 4}, {BatchSize: 4, Transform: reverse}} {
+		for _, cfg := range []pipeline.Config{{BatchSize: 4}, {BatchSize: 4, Transform: reverse}, {BatchSize: 4, Transform: inPlace}} {
 			for b, err := range openSet(t, d, cfg).Epoch(t.Context(), 0, 0) {
 				if err != nil {
 					t.Fatal(err)
@@ -236,5 +252,75 @@ func TestNullsOfBatches(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+func TestMovedPaddingAndDroppedRowsAreCounted(t *testing.T) {
+	var said []string
+	cfg := pipeline.Config{BatchSize: 3, Order: "sequential", Rank: 1, World: 2}
+	cfg.Warn = func(message string) { said = append(said, message) }
+	cfg.Transform = func(ctx context.Context, b *batch.Batch) (*batch.Batch, error) {
+		samples := slices.DeleteFunc(slices.Clone(b.Samples), func(sample int) bool { return sample == 3 })
+		slices.Reverse(samples)
+		return numbers(0).Read(ctx, batch.Step{Samples: samples})
+	}
+	p, got := openOwn(t, numbers(9), cfg), ""
+	for b, err := range p.Epoch(t.Context(), 0, 0) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		got += fmt.Sprint(b.Samples, b.Padded, "; ")
+	}
+	if got != "[5 1] 0; [0 7] 0; " || p.Stats().Samples != 4 || len(said) != 1 || !strings.Contains(said[0], "padding") {
+		t.Errorf("the batches are %s with %d samples and the warnings %q", got, p.Stats().Samples, said)
+	}
+}
+
+func TestSelectionOfDataThatDropsRows(t *testing.T) {
+	drop := own{10, func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+		step.Samples = slices.DeleteFunc(step.Samples, func(sample int) bool { return sample == 4 })
+		return numbers(0).Read(ctx, step)
+	}}
+	p := openOwn(t, drop, pipeline.Config{BatchSize: 4, Order: "sequential", Select: []int{2, 4, 6, 8}})
+	b, err := p.Read(t.Context(), batch.Step{Samples: []int{0, 1, 2, 3}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Release()
+	if got := fmt.Sprint(b.Samples, batch.View[int64](b.Column("id"))); got != "[0 2 3] [2 6 8]" {
+		t.Errorf("the samples and ids are %s", got)
+	}
+}
+
+// Nulls pass the lazy decoding of an index, the decoder of images, a move and the copy to a device.
+func TestNullsOnEveryWay(t *testing.T) {
+	dir, files := t.TempDir(), pictures(t, 2)
+	index := filepath.Join(t.TempDir(), "a.index")
+	metadata := `{"file_name": "0.png", "x": 1}` + "\n" + `{"file_name": "1.png", "x": null}`
+	for name, content := range map[string][]byte{"0.png": files[0], "1.png": files[1], "metadata.jsonl": []byte(metadata)} {
+		if err := os.WriteFile(filepath.Join(dir, name), content, 0o666); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := shards.WriteIndex(dir, index, shards.IndexOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	cfg := pipeline.Config{BatchSize: 2, Order: "sequential", Options: shards.Options{Nulls: true, Cache: t.TempDir()}}
+	photos := open(t, index, cfg)
+	cfg.Alloc = &slabs{}
+	moved := openOwn(t, own{2, photos.Read}, cfg)
+	host := pinned.NewHost()
+	defer host.Close()
+	feeder := pinned.NewFeeder(moved.Epochs, host, pinned.FeederConfig{})
+	defer feeder.Close()
+	got := ""
+	for b, err := range feeder.Epoch(t.Context(), 0, 0) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		got += fmt.Sprint(b.Null("x", 0).Any(), b.Null("x", 1).Any())
+	}
+	if got != "false true" {
+		t.Errorf("the nulls are %q", got)
 	}
 }

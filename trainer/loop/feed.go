@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -24,7 +25,7 @@ func (t *training) feed(plan loader.Plan, data Data, change func(batch.Step) bat
 	if p, ok := data.(pipeline); ok {
 		plan, prefetch = p.Plan(), p.Prefetch()
 	}
-	batches := loader.New(plan, fetch(data, change), prefetch)
+	batches := loader.New(plan, t.fetch(data, change), prefetch)
 	source := pinned.Source(batches.Epochs)
 	if t.Device != nil {
 		feeder := pinned.NewFeeder(source, t.Device, pinned.FeederConfig{})
@@ -38,7 +39,8 @@ func (t *training) feed(plan loader.Plan, data Data, change func(batch.Step) bat
 }
 
 // fetch reads steps of data, and gives each batch the position of its step.
-func fetch(data Data, change func(batch.Step) batch.Step) loader.Fetch[*batch.Batch] {
+func (t *training) fetch(data Data, change func(batch.Step) batch.Step) loader.Fetch[*batch.Batch] {
+	var warned atomic.Bool
 	return func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 		if change != nil {
 			step = change(step)
@@ -58,7 +60,9 @@ func fetch(data Data, change func(batch.Step) batch.Step) loader.Fetch[*batch.Ba
 		if err != nil {
 			return nil, fmt.Errorf("loop: the batch from Read: %w", err)
 		}
-		b.Place(asked)
+		if !b.Place(asked) && !warned.Swap(true) {
+			t.Log.Warn("a batch has padding among its other rows, so it counts as data: keep the last Padded rows last, or drop them")
+		}
 		return b, nil
 	}
 }

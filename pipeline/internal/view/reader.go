@@ -3,6 +3,7 @@ package view
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -135,6 +136,28 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 		return r.merge(step, g)
 	}
 	b := g.batches[0]
+	if !slices.Equal(b.Samples, g.rows[0]) { // the program's Read has dropped or moved rows
+		samples := renumber(b.Samples, g.rows[0], step.Samples)
+		switch {
+		case samples != nil:
+			step.Samples, step.Padded = samples, b.Padded
+		case len(b.Samples) != len(step.Samples):
+			return nil, fmt.Errorf("pipeline: Data.Read has returned the samples %v for %v: return only samples of the step", b.Samples, g.rows[0])
+		}
+	}
 	b.Step, g.batches = step, nil
 	return b, nil
+}
+
+// renumber returns the sample of each of some rows, or nil if one wasn't asked for.
+func renumber(some, rows, samples []int) []int {
+	renumbered := make([]int, len(some))
+	for i, row := range some {
+		k := slices.Index(rows, row)
+		if k < 0 {
+			return nil
+		}
+		renumbered[i] = samples[k]
+	}
+	return renumbered
 }

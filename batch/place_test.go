@@ -1,0 +1,26 @@
+package batch
+
+import "testing"
+
+func TestPlaceFindsThePadding(t *testing.T) {
+	for _, c := range []struct {
+		step, samples []int // the last of the step is padding
+		padded        int
+		ok            bool
+	}{
+		{[]int{5, 7, 0}, []int{7, 5, 0}, 1, true},
+		{[]int{5, 7, 0}, []int{7, 5}, 0, true},
+		{[]int{5, 7, 0}, []int{5, 5, 0, 0}, 2, true},
+		{[]int{5, 7, 0}, nil, 0, true},
+		{[]int{5, 7, 0}, []int{0, 7, 5}, 0, false},
+		{[]int{5, 7, 0}, []int{5, 7, 0, 5, 7, 0}, 0, false},
+		{[]int{5, 7, 0}, []int{10, 11, 12}, 1, true},
+		{[]int{0, 7, 0}, []int{7, 0, 0}, 1, true},
+	} {
+		b := &Batch{Step: Step{Samples: c.samples, Padded: 1}}
+		ok := b.Place(Step{Samples: c.step, Padded: 1})
+		if b.Padded != c.padded || ok != c.ok {
+			t.Errorf("%v of %v: %d rows are padding, and ok is %v", c.samples, c.step, b.Padded, ok)
+		}
+	}
+}
