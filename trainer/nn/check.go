@@ -90,6 +90,36 @@ func checkLayers(net []Layer) error {
 		}
 		used[p] = true
 	}
+	return walk(net, func(l Layer) error {
+		for _, p := range innerParams(l) {
+			if !used[p] {
+				return fmt.Errorf("nn: Params of the layer %s leaves out %s: return the parameters of all its Layers", nameOf(l), p.Name)
+			}
+		}
+		return nil
+	})
+}
+
+// innerParams returns the parameters of the layers inside l.
+func innerParams(l Layer) []*trainer.Param {
+	c, ok := l.(Container)
+	if !ok {
+		return nil
+	}
+	return paramsOf(c.Layers())
+}
+
+// warnOfZeros warns of a container whose Init seems to skip its layers.
+func warnOfZeros(l Layer) error {
+	params := innerParams(l)
+	for _, p := range params {
+		if slices.ContainsFunc(p.Value.Host, func(v float32) bool { return v != 0 }) {
+			return nil
+		}
+	}
+	if len(params) > 0 {
+		slog.Warn("nn: all parameters inside a layer are 0 after Init: unless you want that, call Init of its Layers", "layer", nameOf(l), "first", params[0].Name)
+	}
 	return nil
 }
 

@@ -3,6 +3,7 @@ package nn
 import (
 	"errors"
 	"log"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -286,5 +287,27 @@ func TestChannelsLastBehindAnOwnLayer(t *testing.T) {
 		if got := strings.Count(said.String(), "Images.Planar"); got != want {
 			t.Errorf("the shape %v gives %d warnings", input, got)
 		}
+	}
+}
+
+// These containers forget the layer inside them in one method.
+type (
+	withoutInit   struct{ naming }
+	withoutParams struct{ naming }
+)
+
+func (withoutInit) Init(*rand.Rand)            {}
+func (withoutParams) Params() []*trainer.Param { return nil }
+
+func TestContainersThatForgetTheirLayers(t *testing.T) {
+	defer log.SetOutput(log.Writer())
+	var said strings.Builder
+	log.SetOutput(&said)
+	inner := func() naming { return naming{&Linear{Name: "fc", In: 4, Out: 4}} }
+	wantError(t, "Params", firstStep(t, []Layer{withoutParams{inner()}}, 4), "leaves out fc.weight")
+	wantError(t, "neither", firstStep(t, []Layer{inner()}, 4), "")
+	wantError(t, "Init", firstStep(t, []Layer{withoutInit{inner()}}, 4), "")
+	if strings.Count(said.String(), "call Init") != 1 || !strings.Contains(said.String(), "withoutInit") {
+		t.Errorf("the warnings are %q", said.String())
 	}
 }

@@ -47,7 +47,7 @@ func (m *passes) init(net []Layer, seed uint64) error {
 	for _, l := range net {
 		l.Init(r)
 	}
-	return nil
+	return walk(net, warnOfZeros)
 }
 
 // run returns the outputs of the net for a column of b, without padding.
