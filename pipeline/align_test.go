@@ -48,6 +48,9 @@ var training = pipeline.Images{Height: 16, Width: 16, Crop: "random", Flip: true
 
 // A smaller copy shows the part of the large image, which keeps the crops that it has alone.
 func TestTwoResolutions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it takes long with the race detector")
+	}
 	large, small := ramps(t, "photo", 200, 256, 192), ramps(t, "small", 200, 64, 48)
 	alone, _ := decoded(t, training, large)
 	for _, columns := range [][]batch.Column{{large, small}, {small, large}} {

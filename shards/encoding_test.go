@@ -140,6 +140,9 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func TestContentEncoding(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it takes long with the race detector")
+	}
 	const testdata = "internal/format/testdata/"
 	var large strings.Builder
 	for i := range 2000 {

@@ -12,6 +12,9 @@ import (
 // With the tag noopenblas the command is a static binary, which needs no C
 // library.
 func TestStatic(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it builds a program, in which the race detector sees nothing")
+	}
 	t.Parallel()
 	program := filepath.Join(t.TempDir(), "shardfeed")
 	build := exec.Command("go", "build", "-tags", "noopenblas", "-o", program, ".")

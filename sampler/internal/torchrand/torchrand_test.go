@@ -92,6 +92,9 @@ func TestWords(t *testing.T) {
 }
 
 func TestPerm(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it takes long with the race detector")
+	}
 	for _, g := range golden.Perm {
 		checkPerm(t, g)
 	}
