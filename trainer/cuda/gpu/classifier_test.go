@@ -342,6 +342,10 @@ func TestRefusesAsTheHost(t *testing.T) {
 		{"too much padding", before(func() nn.Layer { return &nn.MaxPool2D{Height: 12, Width: 12, Size: 2, Padding: 2} }), image(144), "Padding"},
 		{"pooling without a size", before(func() nn.Layer { return new(nn.GlobalAvgPool) }), image(144), "Height"},
 		{"the same on an idle rank", before(func() nn.Layer { return new(nn.GlobalAvgPool) }), nil, "Height"},
+		{"a layer twice", before(func() nn.Layer {
+			relu := new(nn.ReLU)
+			return &nn.Residual{Main: []nn.Layer{relu, relu}}
+		}), image(144), "ReLU is used twice"},
 		{"dropout above 1", before(func() nn.Layer { return &nn.Dropout{P: 2} }), image(144), "between 0 and 1"},
 	} {
 		p := newPair(t, e, c.net, nil)
@@ -367,10 +371,8 @@ type block struct{ nn.Sequential }
 
 func TestInitRefuses(t *testing.T) {
 	e := open(t)
-	relu := new(nn.ReLU)
 	norm := func() nn.Layer { return &nn.BatchNorm{Name: "bn", Channels: 2} }
 	for want, net := range map[string][]nn.Layer{
-		"ReLU is used twice": {relu, &nn.Residual{Main: []nn.Layer{norm(), relu}}},
 		"hiding doesn't run": nn.SyncBatchNorm([]nn.Layer{&nn.Residual{Shortcut: []nn.Layer{hiding{norm()}}}}, new(local.Group)),
 		"block doesn't run":  {&block{nn.Sequential{Net: []nn.Layer{norm()}}}},
 	} {

@@ -68,10 +68,6 @@ func newNetwork(e *Engine, net []nn.Layer) (*network, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = nn.Check(withAnyInput(net), nil)
-	if err != nil {
-		return nil, err
-	}
 	return &network{e: e, net: slices.Clone(net), layers: layers}, nil
 }
 
@@ -79,14 +75,12 @@ func newNetwork(e *Engine, net []nn.Layer) (*network, error) {
 // the output of a layer from another package.
 type anyShape struct{ nn.ReLU }
 
-func withAnyInput(net []nn.Layer) []nn.Layer { return append([]nn.Layer{new(anyShape)}, net...) }
-
 // forward runs x through all layers. shape is the shape of a row. Without rows,
 // any shape fits.
 func (n *network) forward(x matrix, shape []int) matrix {
 	net := n.net
 	if x.rows == 0 {
-		net = withAnyInput(net)
+		net = append([]nn.Layer{new(anyShape)}, net...)
 	}
 	n.fail(nn.Check(net, shape))
 	return n.layers.forward(n, x)
