@@ -2,7 +2,7 @@
 
 A seed makes a table, and cases that combine the values of DIMENSIONS at random. To try other seeds:
 
-    SHARDFEED_SEEDS="$(seq 2 50)" python -m pytest python/tests/test_metamorphic.py
+    SHARDFEED_CASES=36 SHARDFEED_SEEDS="$(seq 2 50)" python -m pytest python/tests/test_metamorphic.py
 """
 
 import glob
@@ -40,7 +40,7 @@ DIMENSIONS = {
     "reading": ["batches", "padded batches", "rows", "dataset"],
     "resume": ["no", "on the same ranks", "on other ranks"],
 }
-CASES = 2 * len(FORMATS)
+CASES = int(os.environ.get("SHARDFEED_CASES", "28"))  # with these, seed 1 reaches every value and event within a minute
 GLOBAL_BATCH = 12
 PAD = -(2**30)  # which no list has
 
@@ -69,7 +69,7 @@ def random_files(rng):
 
 
 def random_cases(rng):
-    """Return cases that have each value of each dimension several times."""
+    """Return cases that have each value of each dimension at least once."""
     columns = [rng.sample(list(itertools.islice(itertools.cycle(values), CASES)), CASES) for values in DIMENSIONS.values()]
     return [SimpleNamespace(**dict(zip(DIMENSIONS, values))) for values in zip(*columns)]
 
