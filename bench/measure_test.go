@@ -143,7 +143,7 @@ func oneAtATime(samples int, cost func(batch.Step) time.Duration) opener {
 	disk := make(chan struct{}, 1)
 	return costly(samples, func(step batch.Step) time.Duration {
 		disk <- struct{}{}
-		time.Sleep(cost(step))
+		time.Sleep(cost(step)) // on the fake clock of synctest, as all sleeps in this file
 		<-disk
 		return 0
 	})

@@ -56,7 +56,7 @@ func isSpatial(c shards.Column) bool {
 	return false
 }
 
-// isIntegerGrid reports whether a column may have a class for each pixel, whatever its name.
+// isIntegerGrid reports whether a column may have a class for each pixel. It ignores the name.
 func isIntegerGrid(c shards.Column) bool {
 	oneList := len(c.Shape) == 2 && c.Shape[0] == 1 && c.Shape[1] != 1
 	return len(c.Shape) > 1 && !oneList && c.Type < batch.Float16 && !tokensName.MatchString(c.Name)

@@ -67,7 +67,7 @@ func (g *gather) readTable(ctx context.Context, step batch.Step, i int) (err err
 	if bad, ok := errors.AsType[*batch.SampleError](err); ok {
 		if at := slices.IndexFunc(g.places, func(p place) bool { return p.table == i && g.rows[i][p.k] == bad.Sample }); at >= 0 {
 			err = &batch.SampleError{Sample: g.places[at].sample, Err: bad.Err}
-		} else { // its number would be taken for that of another sample
+		} else { // as a SampleError, it would mark the wrong sample as bad
 			err = fmt.Errorf("the error names a sample that wasn't asked for: %v", err)
 		}
 	}
