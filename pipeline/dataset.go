@@ -75,7 +75,7 @@ type Packing struct {
 // position_ids (int64), and those of the data with a value for each token. The values of
 // cu_seq_lens_q and cu_seq_lens_k (int32, ragged) are the offsets of all documents in the batch,
 // and each row of max_length_q and max_length_k (int32) has the length of the longest. The
-// padding of a row counts as a document. See docs/datasets.md.
+// padding of a row counts as a document. See docs/guides/datasets.md.
 func (d Dataset) Pack(p Packing) Dataset {
 	return d.then(view.Packed, func(s *view.Set) (*view.Set, error) { return s.Pack(view.Packing(p)) })
 }

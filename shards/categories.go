@@ -27,7 +27,7 @@ func useTrainingCodes(categories map[string][]string, path string, opts Options)
 	train.Columns, train.Matrices, train.Fill, train.FillText, train.Pad = slices.Sorted(maps.Keys(categories)), nil, nil, nil, nil
 	train.MaxLength, train.Nulls, train.Checksums = 0, true, false
 	warn := func(err error) {
-		opts.Warn(fmt.Sprintf("%s: its categories may have other codes than those of other splits: give their names as docs/columns.md shows: %v", redact.Path(path), err))
+		opts.Warn(fmt.Sprintf("%s: its categories may have other codes than those of other splits: give their names as docs/formats/columns.md shows: %v", redact.Path(path), err))
 	}
 	paths, sure := []string{path}, true
 	switch opts.Split {

@@ -63,7 +63,7 @@ type Options struct {
 
 	// Split chooses a split, such as "train". "train+test" joins two, and "all" joins all.
 	// Without it, a directory with several splits is a *SplitError. "*" reads every file,
-	// whatever splits, data set cards and table logs say. See docs/files.md.
+	// whatever splits, data set cards and table logs say. See docs/formats/files.md.
 	Split string
 	// Config chooses a subset among the configs of the data set card, README.md.
 	Config string
@@ -109,11 +109,11 @@ type Options struct {
 	Categories map[string][]string
 	// CSV has settings for CSV files, with the names of pandas.read_csv: sep, header,
 	// skiprows, skipfooter, skip_blank_lines, skipinitialspace, decimal, thousands, na_values,
-	// quoting, escapechar and encoding. Most files need none. See docs/csv.md.
+	// quoting, escapechar and encoding. Most files need none. See docs/formats/csv.md.
 	CSV map[string]string
 	// Field is the key that has the rows of JSON files, such as "data" or "result.rows". Orient
 	// is their layout: records, columns, index, split, table or values, as in pandas, or row if
-	// each object is one row. Most files need neither. See docs/json.md.
+	// each object is one row. Most files need neither. See docs/formats/json.md.
 	Field, Orient string
 	// SkipBad is how many rows may be left out because they can't be decoded, such as
 	// lines that aren't JSON. Skipped is called for each, if it isn't nil.

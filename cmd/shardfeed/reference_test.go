@@ -8,11 +8,11 @@ import (
 	"testing"
 )
 
-var updateReference = flag.Bool("update", false, "write docs/command.md")
+var updateReference = flag.Bool("update", false, "write docs/reference/command.md")
 
-// docs/command.md is the help of all commands.
+// docs/reference/command.md is the help of all commands.
 func TestReference(t *testing.T) {
-	const name, update = "../../docs/command.md", "go test ./cmd/shardfeed -run TestReference -update"
+	const name, update = "../../docs/reference/command.md", "go test ./cmd/shardfeed -run TestReference -update"
 	t.Setenv(cacheVariable, "") // the help would show it
 	var table, sections strings.Builder
 	for _, c := range newRoot().Commands() {
@@ -37,6 +37,6 @@ func TestReference(t *testing.T) {
 		}
 	}
 	if got, err := os.ReadFile(name); err != nil || string(got) != want {
-		t.Errorf("docs/command.md differs from the help (%v) <- %s", err, update)
+		t.Errorf("docs/reference/command.md differs from the help (%v) <- %s", err, update)
 	}
 }

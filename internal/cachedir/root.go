@@ -1,5 +1,5 @@
 // Package cachedir manages the directory of the cache: its place, its budget, its
-// entries and their eviction. docs/cache.md describes them.
+// entries and their eviction. docs/concepts/cache.md describes them.
 package cachedir
 
 import (

@@ -21,7 +21,7 @@ def run(page, names):
         exec(program, names)
 
 
-@pytest.mark.parametrize("page", ["docs/python.md", "docs/images.md", "docs/transforms.md", "docs/pytorch.md"])
+@pytest.mark.parametrize("page", ["docs/start/python.md", "docs/guides/images.md", "docs/guides/transforms.md", "docs/start/pytorch.md"])
 def test_docs(page, table, tmp_path, monkeypatch):
     torch = pytest.importorskip("torch")
     pytest.importorskip("torchvision")
@@ -43,7 +43,7 @@ def test_docs(page, table, tmp_path, monkeypatch):
         "world_size": 2,
     }
     run(page, names)
-    if page == "docs/python.md":
+    if page == "docs/start/python.md":
         assert names["right"] == 100
     names.clear()  # ends its Loaders
 
@@ -55,7 +55,7 @@ def test_datasets_page(tmp_path, monkeypatch):
     pandas.DataFrame({"text": ["a" * n for n in range(1, 101)], "score": [0, 1] * 50, "label": [0] * 80 + [1] * 20}).to_parquet("raw/a.parquet")
     shardfeed.write("code", [{"input_ids": [1] * n} for n in range(1, 21)])
     names = {"tokenize": lambda row: {"input_ids": list(row["text"].encode())}, "model": lambda labels, **_: SimpleNamespace(loss=labels.shape)}
-    run("docs/datasets.md", names)
+    run("docs/guides/datasets.md", names)
     assert names["loss"] == (3, 4096) and len(names["balanced"]) == 45
     names.clear()
 
@@ -71,7 +71,7 @@ def test_readme_needs_no_data(page, batches, tmp_path, monkeypatch):
 
 
 def test_reference():
-    text = (ROOT / "docs/python-reference.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/reference/python.md").read_text(encoding="utf-8")
     loader = shardfeed.Loader([1], as_="numpy")
     names = [*shardfeed.__all__, *OPTIONS, *dir(loader), *loader.stats(), *vars(shardfeed.Dataset), *vars(shardfeed.Batch)]
     assert [name for name in names if not name.startswith("_") and not re.search(f"`{name}[`(]", text)] == []

@@ -1,6 +1,6 @@
 """Compare the files, splits and labels of generated directories with those of datasets.
 
-SHARDFEED_LAYOUTS sets the number of layouts. docs/files.md lists the intended differences.
+SHARDFEED_LAYOUTS sets the number of layouts. docs/formats/files.md lists the intended differences.
 """
 
 import json

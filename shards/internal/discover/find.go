@@ -1,5 +1,5 @@
 // Package discover finds the files of a data set, their format and their splits. Its warnings
-// go to format.Warn. docs/files.md describes the rules.
+// go to format.Warn. docs/formats/files.md describes the rules.
 package discover
 
 import (

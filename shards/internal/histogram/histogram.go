@@ -1,4 +1,4 @@
-// Package histogram stores how many rows of each shard have each length. docs/stored-formats.md
+// Package histogram stores how many rows of each shard have each length. docs/reference/stored-formats.md
 // describes the bytes.
 package histogram
 

@@ -1,4 +1,4 @@
-// Package index reads and writes the file that shardfeed index makes. docs/stored-formats.md
+// Package index reads and writes the file that shardfeed index makes. docs/reference/stored-formats.md
 // describes its fields.
 package index
 

@@ -10,7 +10,7 @@ import (
 
 // documented returns the JSON of the example in the manual.
 func documented(tb testing.TB) string {
-	page, err := os.ReadFile("../../../docs/stored-formats.md")
+	page, err := os.ReadFile("../../../docs/reference/stored-formats.md")
 	if err != nil {
 		tb.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 )
 
-// Inventory lists the files of an index. docs/stored-formats.md describes the fields.
+// Inventory lists the files of an index. docs/reference/stored-formats.md describes the fields.
 type Inventory struct {
 	Base     string   `json:"base"`
 	Relative string   `json:"relative,omitempty"`
