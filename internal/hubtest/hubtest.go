@@ -9,22 +9,22 @@ import (
 	"cmp"
 	"crypto/sha1"
 	"crypto/sha256"
-	"crypto/tls"
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
-	"log/slog"
 	"maps"
 	"math"
 	"net/http"
-	"net/http/httptest"
 	"net/url"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"testing"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/testserver"
 )
 
 const (
@@ -95,17 +95,27 @@ func (h *Hub) Requests() []Request {
 	return slices.Clone(h.log)
 }
 
-// StartTLS starts a loopback server that prefers HTTP/2. All have the same certificate.
-func StartTLS(h http.Handler) *httptest.Server {
-	s := httptest.NewUnstartedServer(h)
-	s.EnableHTTP2, s.TLS = true, &tls.Config{NextProtos: []string{"h2", "http/1.1"}}
-	s.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // clients cancel handshakes
-	s.StartTLS()
-	return s
+// Start starts an empty Hub and its CDN, and sets the environment to use them until the test ends.
+func Start(t testing.TB) *Hub {
+	h := new(Hub)
+	url := testserver.Start(t, h).URL
+	h.CDN = strings.Replace(url, "127.0.0.1", "localhost", 1)
+	Use(t, url)
+	return h
+}
+
+// Use sets the environment to use the Hub at endpoint until the test ends. It hides the user's token.
+func Use(t testing.TB, endpoint string) {
+	for name, value := range map[string]string{
+		"HF_ENDPOINT": endpoint, "HF_TOKEN": Token, "HF_HOME": t.TempDir(),
+		"HF_TOKEN_PATH": "", "HUGGING_FACE_HUB_TOKEN": "", "HF_HUB_OFFLINE": "", "HF_DATASETS_OFFLINE": "",
+	} {
+		t.Setenv(name, value)
+	}
 }
 
 // Certificate returns the certificate of a server, for a file that SSL_CERT_FILE names.
-func Certificate(s *httptest.Server) []byte {
+func Certificate(s *testserver.Server) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw})
 }
 
@@ -127,7 +137,8 @@ func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !known {
 		refuse(w, http.StatusUnauthorized, "RepoNotFound", "Repository not found")
 		return
-	} else if !found {
+	}
+	if !found {
 		refuse(w, http.StatusNotFound, "RepoNotFound", "Repository not found")
 		return
 	}

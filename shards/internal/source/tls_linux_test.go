@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/hubtest"
+	"github.com/shardfeed/shardfeed/internal/testserver"
 )
 
 // The conformance suite passes over TLS with servers that prefer HTTP/2.
@@ -14,8 +15,7 @@ func TestTLS(t *testing.T) {
 	certificate := filepath.Join(t.TempDir(), "certificate.pem")
 	t.Setenv("SSL_CERT_FILE", certificate)
 	start := func(t *testing.T, h http.Handler) string {
-		server := hubtest.StartTLS(h)
-		t.Cleanup(server.Close)
+		server := testserver.StartTLS(t, h)
 		if err := os.WriteFile(certificate, hubtest.Certificate(server), 0o666); err != nil {
 			t.Fatal(err)
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/hubtest"
+	"github.com/shardfeed/shardfeed/internal/testserver"
 )
 
 func main() {
@@ -28,8 +29,8 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	hub.CDN = hubtest.StartTLS(hub).URL
-	server, out := hubtest.StartTLS(hub), json.NewEncoder(os.Stdout)
+	hub.CDN = testserver.StartTLS(nil, hub).URL
+	server, out := testserver.StartTLS(nil, hub), json.NewEncoder(os.Stdout)
 	out.Encode(map[string]string{
 		"url": server.URL, "certificate": string(hubtest.Certificate(server)), "token": hubtest.Token, "signature": hubtest.Signature,
 	})

@@ -1,0 +1,153 @@
+package testserver
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/md5"
+	"encoding/base64"
+	"encoding/xml"
+	"fmt"
+	"hash/crc64"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Bucket is a handler that serves objects below /Name/, to clients of S3 and of plain HTTP.
+// It has GetObject, HeadObject and ListObjectsV2, and checks no signatures.
+type Bucket struct {
+	Name     string
+	PageSize int // the entries in a page of a listing; 0 means 1000
+
+	mu      sync.Mutex
+	objects map[string]object
+}
+
+type object struct {
+	content, md5, crc64 []byte
+}
+
+func (o object) etag() string { return fmt.Sprintf(`"%x"`, o.md5) }
+
+var nvme = sync.OnceValue(func() *crc64.Table { return crc64.MakeTable(0x9a6c9329ac4bc9b5) })
+
+// Put stores a copy of content.
+func (b *Bucket) Put(key string, content []byte) {
+	m, c := md5.Sum(content), crc64.New(nvme())
+	c.Write(content)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.objects == nil {
+		b.objects = map[string]object{}
+	}
+	b.objects[key] = object{bytes.Clone(content), m[:], c.Sum(nil)}
+}
+
+// ServeHTTP implements http.Handler.
+func (b *Bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	name, key, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+	b.mu.Lock()
+	o, ok := b.objects[key]
+	b.mu.Unlock()
+	switch {
+	case name != b.Name:
+		refuse(w, http.StatusNotFound, "NoSuchBucket")
+	case r.URL.Query().Has("list-type"):
+		xml.NewEncoder(w).Encode(b.list(r.FormValue("prefix"), r.FormValue("delimiter"), r.FormValue("continuation-token")))
+	case !ok:
+		refuse(w, http.StatusNotFound, "NoSuchKey")
+	default:
+		w.Header().Set("ETag", cmp.Or(w.Header().Get("ETag"), o.etag()))
+		w.Header().Set("Content-Length", fmt.Sprint(len(o.content))) // ServeContent omits it if there is a Content-Encoding
+		if r.Header.Get("X-Amz-Checksum-Mode") == "" {
+			w.Header().Set("Content-MD5", base64.StdEncoding.EncodeToString(o.md5))
+		} else if r.Header.Get("Range") == "" {
+			w.Header().Set("X-Amz-Checksum-Crc64nvme", base64.StdEncoding.EncodeToString(o.crc64))
+		}
+		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(o.content))
+	}
+}
+
+type listing struct {
+	XMLName               xml.Name `xml:"ListBucketResult"`
+	IsTruncated           bool
+	NextContinuationToken string `xml:",omitempty"`
+	Contents              []entry
+	CommonPrefixes        []struct{ Prefix string }
+}
+
+type entry struct {
+	Key, ETag string
+	Size      int
+}
+
+// list returns the page that follows the key or prefix last.
+func (b *Bucket) list(prefix, delimiter, last string) (page listing) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, key := range slices.Sorted(maps.Keys(b.objects)) {
+		rest, ok := strings.CutPrefix(key, prefix)
+		dir, _, deeper := strings.Cut(rest, delimiter)
+		deeper = deeper && delimiter != ""
+		if deeper {
+			key = prefix + dir + delimiter
+		}
+		if !ok || key <= last {
+			continue
+		}
+		if len(page.Contents)+len(page.CommonPrefixes) == cmp.Or(b.PageSize, 1000) {
+			page.IsTruncated, page.NextContinuationToken = true, last
+			break
+		}
+		last = key
+		if deeper {
+			page.CommonPrefixes = append(page.CommonPrefixes, struct{ Prefix string }{key})
+		} else {
+			page.Contents = append(page.Contents, entry{key, b.objects[key].etag(), len(b.objects[key].content)})
+		}
+	}
+	return page
+}
+
+// S3Env returns the environment that sends all requests of the AWS SDK to endpoint, with test
+// credentials. It hides the user's configuration and the instance metadata service.
+func S3Env(endpoint string) []string {
+	return []string{
+		"AWS_ENDPOINT_URL=" + endpoint, "AWS_ACCESS_KEY_ID=key", "AWS_SECRET_ACCESS_KEY=secret",
+		"AWS_CONFIG_FILE=" + os.DevNull, "AWS_SHARED_CREDENTIALS_FILE=" + os.DevNull,
+		"AWS_EC2_METADATA_DISABLED=true", "AWS_DEFAULTS_MODE=legacy",
+		"AWS_PROFILE=", "AWS_REGION=", "AWS_ENDPOINT_URL_S3=", "AWS_SESSION_TOKEN=",
+	}
+}
+
+// UseS3 sets S3Env until the test ends.
+func UseS3(t T, endpoint string) {
+	for _, variable := range S3Env(endpoint) {
+		name, value, _ := strings.Cut(variable, "=")
+		t.Setenv(name, value)
+	}
+}
+
+// The S3 client of a process keeps its first endpoint, so all buckets of StartS3 share one.
+var (
+	buckets     http.ServeMux
+	bucketCount atomic.Int64
+	endpoint    = sync.OnceValue(func() string { return httptest.NewServer(&buckets).URL })
+)
+
+// StartS3 gives b a new name, and serves it at s3://Name and at the server's URL + "/" + Name.
+// It sets the environment, so the test can't be parallel.
+func StartS3(t T, b *Bucket) *Server {
+	b.Name = fmt.Sprint("bucket", bucketCount.Add(1))
+	s := Start(t, b)
+	buckets.HandleFunc("/"+b.Name, s.serve)
+	buckets.HandleFunc("/"+b.Name+"/", s.serve)
+	UseS3(t, endpoint())
+	return s
+}
