@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/bench"
 	"github.com/shardfeed/shardfeed/bench/workload"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 )
 
 // benchOptions are the options of bench.
@@ -64,18 +65,28 @@ by default.`,
   shardfeed bench --against today.jsonl --plot pictures
   shardfeed bench --draw today.jsonl --plot pictures
   shardfeed bench --recipes --plot pictures`,
+		Annotations: map[string]string{ // see cli.WithFlags
+			"Config.BatchSize": "--batch-size",
+			"Config.Workers":   "--workers",
+			"Config.Prefetch":  "--prefetch",
+			"Config.Order":     "--order",
+			"Config.Images":    "the image flags",
+			"Images.Height":    "--image-size",
+			"Images.Crop":      "--image-crop",
+			"Images.Flip":      "--image-flip",
+		},
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			err := b.data.check(cmd.Flags())
 			if err != nil {
-				return usageError{err}
+				return cli.Usage(err)
 			}
 			if err := b.recipes.check(cmd.Flags()); err != nil {
-				return usageError{err}
+				return cli.Usage(err)
 			}
 			switch {
 			case cmd.Flags().Changed("data"):
-				return b.runData(cmd.Context(), cmd.Flags())
+				return b.runData(cmd)
 			case cmd.Flags().Changed("recipes"):
 				return b.runRecipes(cmd.Context(), cmd.Flags(), list, clean)
 			case rank:
@@ -86,7 +97,7 @@ by default.`,
 				return cleanBenches(b.Dir)
 			}
 			if err := b.prepare(); err != nil {
-				return usageError{err}
+				return cli.Usage(err)
 			}
 			if b.draw != "" {
 				results, err := readResults(b.draw)
@@ -104,19 +115,19 @@ by default.`,
 	f.DurationVar(&b.Time, "time", 600*time.Millisecond, "how long to measure each value")
 	f.BoolVar(&b.Long, "long", false, "add larger sizes to the scale measures, which takes minutes")
 	f.Uint64Var(&b.Seed, "seed", 1, "seed of the data and the sample order")
-	outputVar(f, &b.Dir, "dir", "directory for the data (default shardfeed/bench in the user's cache directory)")
+	cli.OutputVar(f, &b.Dir, "dir", "directory for the data (default shardfeed/bench in the user's cache directory)")
 	addPeers(f, &b.Config)
 	b.recipes.add(f)
 	f.BoolVar(&b.json, "json", false, "print a JSON object for each result")
 	f.StringVar(&b.against, "against", "", "compare with earlier results, from a file written with --json")
-	outputVar(f, &b.plot, "plot", "directory for pictures of the results, as PNG and SVG")
+	cli.OutputVar(f, &b.plot, "plot", "directory for pictures of the results, as PNG and SVG")
 	f.StringVar(&b.draw, "draw", "", "only draw the results in this file, written with --json, into --plot")
 	f.BoolVar(&list, "list", false, "list the workloads and the measures")
 	f.BoolVar(&clean, "clean", false, "only remove the data of earlier runs")
 	f.BoolVar(&rank, "rank", false, "") // for processes that bench starts
 	f.MarkHidden("rank")
-	b.data.add(f)
-	return cmd
+	b.data.add(cmd)
+	return cli.Interruptible(cmd)
 }
 
 // prepare checks the options and reads the earlier results.
@@ -136,7 +147,7 @@ func (b *benchOptions) prepare() (err error) {
 		}
 	}
 	if b.plot != "" {
-		if err := writable(b.plot); err != nil {
+		if err := cli.MakeOutputDir(b.plot); err != nil {
 			return fmt.Errorf("--plot: %w", err)
 		}
 	}
@@ -165,9 +176,9 @@ func (b *benchOptions) run(ctx context.Context) error {
 		return err
 	}
 	b.Program = []string{self, "bench", "--rank"}
-	bar := progressBar{format: "%d of %d measured"}
-	defer bar.close()
-	b.Progress = bar.set
+	bar := cli.ProgressBar{Format: "%d of %d measured"}
+	defer bar.Clear()
+	b.Progress = bar.Set
 	var results []bench.Result
 	for r, err := range b.Config.Run(ctx) {
 		if err != nil {
@@ -175,13 +186,13 @@ func (b *benchOptions) run(ctx context.Context) error {
 		}
 		results = append(results, r)
 		if b.json {
-			bar.close()
+			bar.Clear()
 			if err := json.NewEncoder(os.Stdout).Encode(r); err != nil {
 				return err
 			}
 		}
 	}
-	bar.close()
+	bar.Clear()
 	if !b.json {
 		if err := printResults(os.Stdout, results); err != nil {
 			return err

@@ -1,16 +1,18 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
 	"slices"
 	"time"
 
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -20,6 +22,7 @@ import (
 // dataOptions are the options of bench --data.
 type dataOptions struct {
 	path     string
+	input    *input.Flags
 	cfg      pipeline.Config
 	columns  []string
 	lanes    int
@@ -27,23 +30,23 @@ type dataOptions struct {
 	flags    *pflag.FlagSet // those that need --data
 }
 
-func (d *dataOptions) add(to *pflag.FlagSet) {
-	f := pflag.NewFlagSet(to.Name(), pflag.ContinueOnError)
-	f.SortFlags = false
+func (d *dataOptions) add(cmd *cobra.Command) {
+	f := cli.NewFlagSet()
 	f.StringVar(&d.path, "data", "", "measure this data set: a file, directory, pattern or URL")
-	f.Lookup("data").Annotations = map[string][]string{flagGroup: {"Your own data"}}
+	cli.StartGroup(f, "data", "Your own data")
 	f.DurationVar(&d.stepTime, "step-time", 0, "time of a training step, such as 50ms: shows how busy an accelerator would be")
 	f.IntVar(&d.cfg.BatchSize, "batch-size", 64, "samples in a batch")
 	f.IntVar(&d.cfg.Workers, "workers", 0, "batches that are read at once, in the first setting (0 means one for each core)")
 	f.IntVar(&d.cfg.Prefetch, "prefetch", 0, "batches that are read ahead, in the first setting (0 means two for each worker, or up to 32 small ones)")
 	f.StringVar(&d.cfg.Order, "order", "shuffled", "order of the samples: shuffled (or keyed), interleaved (or lanes), streaming, torch or sequential")
-	f.IntVar(&d.lanes, "lanes", 0, lanesHelp)
+	f.IntVar(&d.lanes, "lanes", 0, input.LanesUsage)
 	f.IntVar(&d.cfg.Images.Height, "image-size", 0, "scale image files to this height and width (default: each keeps its size)")
-	oneOf(f, &d.cfg.Images.Crop, "image-crop", "with --image-size: the part that is scaled", []string{"center", "random", "whole", "none"})
+	cli.OneOfVar(f, &d.cfg.Images.Crop, "image-crop", "with --image-size: the part that is scaled", []string{"center", "random", "whole", "none"})
 	f.BoolVar(&d.cfg.Images.Flip, "image-flip", false, "flip half of the images horizontally")
 	f.StringSliceVar(&d.columns, "columns", nil, "names of the columns to read (default all)")
-	addDataFlags(f)
-	to.AddFlagSet(f)
+	d.input = input.New(cmd)
+	d.input.Define(f)
+	cmd.Flags().AddFlagSet(f)
 	d.flags = f
 }
 
@@ -84,53 +87,39 @@ func (d *dataOptions) check(f *pflag.FlagSet) (err error) {
 }
 
 // runData measures, prints and draws the user's data. After an error it prints what was reached.
-func (b *benchOptions) runData(ctx context.Context, f *pflag.FlagSet) error {
+func (b *benchOptions) runData(cmd *cobra.Command) error {
 	err := b.prepare()
 	if err != nil {
-		return usageError{err}
+		return cli.Usage(err)
 	}
 	d := &b.data
 	cfg := d.cfg
-	cfg.Options = dataFlags
+	cfg.Options = d.input.Options
 	cfg.Columns = d.columns
 	cfg.Seed = b.Seed
 	cfg.Images.Width = cfg.Images.Height
 	if d.lanes > 0 {
 		cfg.Order = fmt.Sprintf("%s:%d", cfg.Order, d.lanes)
 	}
-	clearLine := showProgress(&cfg.Options)
+	clearLine := cli.ShowProgress(cmd, &cfg.Options)
 	opts := bench.Options{StepTime: d.stepTime}
 	opts.Progress = func(doing string) {
 		clearLine()
-		say("%s", doing)
+		cli.Say("%s", doing)
 	}
-	if f.Changed("time") {
+	if cmd.Flags().Changed("time") {
 		opts.Time = b.Time
 	}
-	report, err := bench.Measure(ctx, pipeline.Files(d.path, shards.Options{}).Open, cfg, opts)
+	report, err := bench.Measure(cmd.Context(), pipeline.Files(d.path, shards.Options{}).Open, cfg, opts)
 	clearLine()
 	if report.FirstBatch == 0 {
 		return err
 	}
 
-	result := newDataResult(redact.Path(d.path), cfg.BatchSize, d.stepTime, report)
+	result := newDataResult(cmd, redact.Path(d.path), cfg.BatchSize, d.stepTime, report)
 	err = errors.Join(err, result.write(os.Stdout, b.json))
 	if b.plot != "" {
 		err = errors.Join(err, result.draw(b.plot))
 	}
 	return err
-}
-
-// benchFlag returns the flag of bench for a field of pipeline.Config or pipeline.Images, or "".
-func benchFlag(owner, field string) string {
-	return map[string]string{
-		"Config.BatchSize": "--batch-size",
-		"Config.Workers":   "--workers",
-		"Config.Prefetch":  "--prefetch",
-		"Config.Order":     "--order",
-		"Config.Images":    "the image flags",
-		"Images.Height":    "--image-size",
-		"Images.Crop":      "--image-crop",
-		"Images.Flip":      "--image-flip",
-	}[owner+"."+field]
 }

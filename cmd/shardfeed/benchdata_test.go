@@ -75,7 +75,7 @@ func TestBenchDataNamesSetting(t *testing.T) {
 	first.Stats.Download = time.Second
 	report := bench.Report{FirstBatch: 2 * time.Second, FirstPass: first, Settings: []bench.Speed{given, best}, Best: best}
 	var out bytes.Buffer
-	err := newDataResult("photos\x1b", 64, 0, report).write(&out, false)
+	err := newDataResult(newBench(), "photos\x1b", 64, 0, report).write(&out, false)
 	if err != nil {
 		t.Fatal(err)
 	}

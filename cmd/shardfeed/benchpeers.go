@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 )
 
 // addPeers adds --peers, whose value is optional.
@@ -17,7 +18,7 @@ func addPeers(f *pflag.FlagSet, c *bench.Config) {
 type peersValue struct{ *bench.Config }
 
 func (v peersValue) Set(names string) error {
-	v.Peers = &bench.Peers{LeftOut: func(what string, why error) { say("left out: %s: %v", what, why) }}
+	v.Peers = &bench.Peers{LeftOut: func(what string, why error) { cli.Say("left out: %s: %v", what, why) }}
 	if names != "all" {
 		v.Peers.Names = strings.Split(names, ",")
 	}

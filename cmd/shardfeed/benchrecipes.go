@@ -18,6 +18,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/bench/workload"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 )
 
 // recipeOptions are the options of bench --recipes, which runs the Python
@@ -33,7 +34,7 @@ func (r *recipeOptions) add(f *pflag.FlagSet) {
 	f.StringSliceVar(&r.names, "recipes", nil, "measure whole recipes in a Python loop beside other loaders; select some with --recipes=train,csv")
 	f.Lookup("recipes").NoOptDefVal = "all"
 	f.IntVar(&r.rounds, "rounds", 5, "paired runs of each recipe")
-	outputVar(f, &r.results, "results", "JSON file that collects the results of recipes (default results.json beside their data)")
+	cli.OutputVar(f, &r.results, "results", "JSON file that collects the results of recipes (default results.json beside their data)")
 	f.BoolVar(&r.tiny, "tiny", false, "run recipes on little data, to test the setup")
 }
 
@@ -55,7 +56,7 @@ func (r *recipeOptions) check(f *pflag.FlagSet) error {
 // runRecipes measures, prints and draws the recipes, unless list or clean is set.
 func (b *benchOptions) runRecipes(ctx context.Context, f *pflag.FlagSet, list, clean bool) (err error) {
 	if err := b.prepare(); err != nil {
-		return usageError{err}
+		return cli.Usage(err)
 	}
 	if !f.Changed("time") {
 		b.Time = time.Second

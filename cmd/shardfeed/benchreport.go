@@ -2,15 +2,17 @@ package main
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
 	"text/tabwriter"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/shardfeed/shardfeed/bench"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/printable"
 )
@@ -43,25 +45,25 @@ type dataSpeed struct {
 	Advice           string  `json:"advice"`
 }
 
-func newDataResult(path string, batchSize int, stepTime time.Duration, report bench.Report) dataResult {
+func newDataResult(cmd *cobra.Command, path string, batchSize int, stepTime time.Duration, report bench.Report) dataResult {
 	r := dataResult{
 		Data:       path,
 		BatchSize:  batchSize,
 		StepTime:   stepTime.Seconds(),
 		FirstBatch: report.FirstBatch.Seconds(),
-		FirstPass:  newDataSpeed(report.FirstPass),
+		FirstPass:  newDataSpeed(cmd, report.FirstPass),
 		Settings:   []dataSpeed{},
-		Best:       newDataSpeed(report.Best),
-		Note:       withFlags(errors.New(report.Note), commandFlags),
+		Best:       newDataSpeed(cmd, report.Best),
+		Note:       cli.WithFlags(cmd, report.Note),
 	}
 	r.Bottleneck = r.Best.Bottleneck
 	for _, s := range report.Settings {
-		r.Settings = append(r.Settings, newDataSpeed(s))
+		r.Settings = append(r.Settings, newDataSpeed(cmd, s))
 	}
 	return r
 }
 
-func newDataSpeed(s bench.Speed) dataSpeed {
+func newDataSpeed(cmd *cobra.Command, s bench.Speed) dataSpeed {
 	stage, advice := s.Stats.Bottleneck()
 	return dataSpeed{
 		Workers:          s.Workers,
@@ -74,7 +76,7 @@ func newDataSpeed(s bench.Speed) dataSpeed {
 		Busy:             s.Busy,
 		PeakMemory:       s.PeakMemory,
 		Bottleneck:       stage,
-		Advice:           withFlags(errors.New(advice), commandFlags),
+		Advice:           cli.WithFlags(cmd, advice),
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/printable"
@@ -40,9 +41,9 @@ SHARDFEED_CACHE names the directory of the cache.`,
   shardfeed cache --remove --all`,
 		RunE: func(_ *cobra.Command, names []string) error {
 			if chosen := stale || len(names) > 0; all && chosen {
-				return usagef("--all chooses every entry: leave out --stale and the names")
+				return cli.Usagef("--all chooses every entry: leave out --stale and the names")
 			} else if remove && !all && !chosen {
-				return usagef("--remove: name the entries, or add --stale or --all")
+				return cli.Usagef("--remove: name the entries, or add --stale or --all")
 			}
 			root, err := cachedir.Root("")
 			if err != nil {
@@ -62,7 +63,7 @@ SHARDFEED_CACHE names the directory of the cache.`,
 					failed := e.Remove()
 					err = errors.Join(err, failed)
 					if _, gone := os.Lstat(e.Dir); failed == nil && gone == nil {
-						say("%s stays, with files that others have written", e.Dir)
+						cli.Say("%s stays, with files that others have written", e.Dir)
 					}
 					return failed != nil
 				})
@@ -93,7 +94,7 @@ func chooseEntries(entries []cachedir.Described, names []string, onlyStale bool)
 			}
 		}
 		if !found {
-			return nil, usagef("the cache has no entry with the name or source %q: 'shardfeed cache' lists the entries, and --remove removes them", name)
+			return nil, cli.Usagef("the cache has no entry with the name or source %q: 'shardfeed cache' lists the entries, and --remove removes them", name)
 		}
 	}
 	return slices.DeleteFunc(entries, func(e cachedir.Described) bool {

@@ -18,6 +18,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 )
 
 // comparison is a run of train --compare. It trains once for each entry.
@@ -101,7 +103,7 @@ type accuracyAt struct {
 // run trains once for each entry, prints the results and draws them. If a run
 // fails, it stops and draws nothing.
 func (c *comparison) run(ctx context.Context, stdout io.Writer) error {
-	if err := writable(c.out); err != nil { // report it before training
+	if err := cli.MakeOutputDir(c.out); err != nil { // report it before training
 		return fmt.Errorf("--out: %w", err)
 	}
 	width := len("entry")
@@ -148,10 +150,10 @@ func (c *comparison) trial(ctx context.Context, e entry) (*trial, error) {
 		defer close(ended)
 		in.CloseWithError(c.train(ctx, e, in)) // nil is the reader's io.EOF
 	}()
-	bar := progressBar{format: e.String() + ": step %d / %d"}
-	defer bar.close()
+	bar := cli.ProgressBar{Format: e.String() + ": step %d / %d"}
+	defer bar.Clear()
 	t := &trial{outcome: outcome{Entry: e.String(), Ranks: e.ranks, SyncBN: e.syncBN}}
-	err := t.read(out, func(steps int) { bar.set(steps, c.steps) })
+	err := t.read(out, func(steps int) { bar.Set(steps, c.steps) })
 	if err != nil {
 		cancel()
 		out.CloseWithError(err)
@@ -228,19 +230,6 @@ func (c *comparison) write(trials []*trial) error {
 		}
 	}
 	return nil
-}
-
-// writable creates a directory, unless it exists, and checks that files can be
-// created in it.
-func writable(dir string) error {
-	if err := os.MkdirAll(dir, 0o777); err != nil {
-		return err
-	}
-	f, err := os.CreateTemp(dir, ".compare-*")
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Close(), os.Remove(f.Name()))
 }
 
 // replace replaces the content of a file atomically.

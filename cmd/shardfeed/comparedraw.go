@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 )
 
 // colors is the palette of Okabe and Ito, which color-blind readers can tell
@@ -82,7 +83,7 @@ func runningMean(losses []lossAt, window int) []lossAt {
 }
 
 func (t *trial) label() string {
-	label := count(t.Ranks, "rank")
+	label := cli.Count(t.Ranks, "rank")
 	if t.SyncBN {
 		label += " + SyncBN"
 	}

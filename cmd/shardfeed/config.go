@@ -11,6 +11,8 @@ import (
 
 	"github.com/pelletier/go-toml/v2"
 	"github.com/spf13/pflag"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 )
 
 // overlay sets the options that the command line doesn't. It takes them from the
@@ -36,7 +38,7 @@ func overlay(flags *pflag.FlagSet, getenv func(string) string, file string) erro
 		errs = append(errs, overlayFile(flags, file))
 	}
 	if err := errors.Join(errs...); err != nil {
-		return usageError{err}
+		return cli.Usage(err)
 	}
 	return nil
 }

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/spf13/pflag"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 )
 
 // options returns a flag set with options of all types.
@@ -155,7 +157,7 @@ func TestOverlayErrors(t *testing.T) {
 				t.Errorf("%v %q: the error is %v, want %q", c.env, c.file, err, want)
 			}
 		}
-		if usage := (usageError{}); !errors.As(err, &usage) {
+		if !cli.IsUsage(err) {
 			t.Errorf("%v %q: %v is no usage error", c.env, c.file, err)
 		}
 	}

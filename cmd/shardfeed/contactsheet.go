@@ -16,6 +16,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/printable"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -51,7 +53,7 @@ func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
 	text := font.Drawer{Dst: sheet, Src: image.Black, Face: face}
 	for i := range n {
 		row := i * table.Len() / n
-		b, err := readRows(ctx, table, row, 1)
+		b, err := input.ReadRows(ctx, table, row, 1)
 		if err != nil {
 			return nil, err
 		}
@@ -70,7 +72,7 @@ func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
 		b.Release()
 		label = printable.Line(label)
 		for width := len([]rune(label)); text.MeasureString(label).Ceil() > cellSize-2*cellMargin; width-- {
-			label = fit(label, width)
+			label = cli.Truncate(label, width)
 		}
 		text.Dot = fixed.P(corner.X+(cellSize-text.MeasureString(label).Ceil())/2, corner.Y+cellSize+labelHeight/2)
 		text.DrawString(label)

@@ -12,6 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/pipeline/convert"
 	"github.com/shardfeed/shardfeed/shards"
@@ -20,6 +22,7 @@ import (
 // convertOptions are the flags of convert.
 type convertOptions struct {
 	convert.Options
+	input          *input.Flags
 	out            string
 	size           string
 	split          map[string]string
@@ -51,7 +54,7 @@ again.`,
 		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd.Context(), args) },
 	}
 	f := cmd.Flags()
-	outputVar(f, &o.out, "out", "output directory, which must be empty or not exist")
+	cli.OutputVar(f, &o.out, "out", "output directory, which must be empty or not exist")
 	f.IntVar(&o.Rows, "rows", 0, "rows in a shard")
 	f.StringVar(&o.size, "size", "128MB", "about the size of a shard, if --rows isn't set")
 	f.StringToStringVar(&o.split, "split", nil, "random shares of the rows for other directories, as in test=0.1; the others go to train")
@@ -62,10 +65,11 @@ again.`,
 	f.StringVar(&o.images, "images", "", "IDX file with images, instead of a source")
 	f.StringVar(&o.labels, "labels", "", "IDX file with their labels")
 	f.BoolVar(&o.json, "json", false, "print a JSON object for each directory of shards")
-	addDataFlags(f)
+	o.input = input.New(cmd)
+	o.input.Define(f, "split")
 	cmd.MarkFlagRequired("out")
 	cmd.MarkFlagsRequiredTogether("images", "labels")
-	return cmd
+	return cli.Interruptible(cmd)
 }
 
 // parse sets the options whose flags are text, and checks all.
@@ -99,10 +103,10 @@ func wrongPart(text string) error {
 
 func (o *convertOptions) run(ctx context.Context, sources []string) (err error) {
 	if err := o.parse(); err != nil {
-		return usageError{err}
+		return cli.Usage(err)
 	}
 	if (len(sources) == 0) == (o.images == "") {
-		return usagef("give the data to convert")
+		return cli.Usagef("give the data to convert")
 	}
 	if err := convert.Check(o.out, o.Options); err != nil {
 		return err
@@ -126,17 +130,17 @@ func (o *convertOptions) run(ctx context.Context, sources []string) (err error) 
 		names = []string{path, o.images, filepath.Join(temp, idxLabels), o.labels}
 	}
 	if len(sources) != 1 {
-		defer func() { err = reword(err, names) }()
+		defer func() { err = cli.RenamePaths(err, names...) }()
 	}
-	table, err := openTable(ctx, path, opts)
+	table, err := o.input.Open(ctx, path, opts)
 	if err != nil {
 		return err
 	}
-	defer closing(&err, table.Close)
-	bar := progressBar{format: "%d / %d rows"}
-	o.Progress = bar.set
+	defer cli.Closing(&err, table.Close)
+	bar := cli.ProgressBar{Format: "%d / %d rows"}
+	o.Progress = bar.Set
 	dirs, err := convert.Write(ctx, table, o.out, o.Options)
-	bar.close()
+	bar.Clear()
 	if err != nil || !o.json {
 		return err
 	}
@@ -148,22 +152,6 @@ func (o *convertOptions) run(ctx context.Context, sources []string) (err error) 
 	return nil
 }
 
-// reword replaces names in the text of an error.
-func reword(err error, names []string) error {
-	if err == nil {
-		return nil
-	}
-	return reworded{err, strings.NewReplacer(names...).Replace(err.Error())}
-}
-
-type reworded struct {
-	error
-	text string
-}
-
-func (e reworded) Error() string { return e.text }
-func (e reworded) Unwrap() error { return e.error }
-
 // joinPaths returns one path for several, with braces as in a shell.
 func joinPaths(paths []string) (string, error) {
 	if len(paths) < 2 {
@@ -171,7 +159,7 @@ func joinPaths(paths []string) (string, error) {
 	}
 	for _, p := range paths {
 		if strings.ContainsAny(p, "{,}") {
-			return "", usagef("%s: only a single source can have braces or commas in its name", p)
+			return "", cli.Usagef("%s: only a single source can have braces or commas in its name", p)
 		}
 	}
 	return "{" + strings.Join(paths, ",") + "}", nil

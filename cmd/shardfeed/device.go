@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/loop"
@@ -143,7 +144,7 @@ type classifier interface {
 // joinCPUs joins the group of ranks on CPUs, of this machine or of several.
 func joinCPUs(ctx context.Context, o *trainOptions, world rendezvous.World) (backend, error) {
 	if o.gradDtype != dtypes[0] {
-		return backend{}, usagef("--grad-dtype %s is for GPUs: on CPUs gradients are %s", o.gradDtype, dtypes[0])
+		return backend{}, cli.Usagef("--grad-dtype %s is for GPUs: on CPUs gradients are %s", o.gradDtype, dtypes[0])
 	}
 	threads, _ := strconv.Atoi(os.Getenv("OMP_NUM_THREADS")) // launchers set it to 1 for several ranks
 	if threads < 1 && world.LocalSize == 1 {

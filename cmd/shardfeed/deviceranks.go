@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
@@ -49,7 +50,7 @@ func (o *trainOptions) joinRanks(ctx context.Context, world rendezvous.World) (b
 		return b, err
 	}
 	if world.Rank == 0 && o.device == "auto" && !o.json {
-		say("--device %s: %s", on.kind(), on.why)
+		cli.Say("--device %s: %s", on.kind(), on.why)
 	}
 	return o.joinOn(ctx, store.Handover(), on)
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/internal/printable"
 	photos "github.com/shardfeed/shardfeed/shards/images"
 	"github.com/shardfeed/shardfeed/trainer/nn"
@@ -71,7 +72,7 @@ nccl, cublas, openblas or turbojpeg.`,
 			checks := slices.Concat(m.examine(), met, cacheChecks())
 			for _, name := range need {
 				if !slices.ContainsFunc(checks, func(c check) bool { return c.Name == name }) {
-					return usagef("--need %s: use gpu, nccl, cublas, openblas or turbojpeg", name)
+					return cli.Usagef("--need %s: use gpu, nccl, cublas, openblas or turbojpeg", name)
 				}
 			}
 			if err := report(os.Stdout, checks, asJSON); err != nil {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
@@ -113,7 +114,7 @@ func (p place) meet(ctx context.Context) (found []check, err error) {
 	}
 	w := p.world
 	if w.Size < 2 {
-		return nil, usagef("--ranks: this process is alone: start it as you start the training, such as srun shardfeed doctor --ranks")
+		return nil, cli.Usagef("--ranks: this process is alone: start it as you start the training, such as srun shardfeed doctor --ranks")
 	}
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -122,7 +123,7 @@ func (p place) meet(ctx context.Context) (found []check, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer closing(&err, s.Close)
+	defer cli.Closing(&err, s.Close)
 	if w.Rank > 0 {
 		return nil, p.answer(ctx, s)
 	}

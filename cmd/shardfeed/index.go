@@ -1,18 +1,20 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"os"
 
 	"github.com/spf13/cobra"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
 // indexOptions are the flags of index.
 type indexOptions struct {
 	shards.IndexOptions
+	input     *input.Flags
 	out, part string
 	json      bool
 }
@@ -34,31 +36,32 @@ those of a Slurm array: i is from 0 to n-1. They share the directory of FILE.
 The last one that ends writes it.`,
 		Example: `  shardfeed index s3://bucket/train/ --out train.index
   shardfeed index data --out data/train.index --part $SLURM_ARRAY_TASK_ID/100`,
-		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd.Context(), args) },
+		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd, args) },
 	}
 	f := cmd.Flags()
-	outputVar(f, &o.out, "out", "local `FILE` to write, such as train.index")
+	cli.OutputVar(f, &o.out, "out", "local `FILE` to write, such as train.index")
 	f.StringVar(&o.part, "part", "0/1", "read a part of the files, as in 3/100")
 	f.StringSliceVar(&o.Lengths, "lengths", nil, "store the lengths of the lists in `COLUMN`, so that packing needn't download all rows")
 	f.BoolVar(&o.json, "json", false, "print a JSON object that says whether the index is complete")
-	addDataFlags(f)
+	o.input = input.New(cmd)
+	o.input.Define(f)
 	cmd.MarkFlagRequired("out")
-	return cmd
+	return cli.Interruptible(cmd)
 }
 
-func (o *indexOptions) run(ctx context.Context, sources []string) (err error) {
+func (o *indexOptions) run(cmd *cobra.Command, sources []string) (err error) {
 	if o.Part, o.Parts, err = parsePart(o.part); err != nil || o.Part < 0 || o.Part >= o.Parts {
-		return usageError{wrongPart(o.part)}
+		return cli.Usage(wrongPart(o.part))
 	} else if len(sources) == 0 {
-		return usagef("give the data to index")
+		return cli.Usagef("give the data to index")
 	}
 	path, err := joinPaths(sources)
 	if err != nil {
 		return err
 	}
-	o.Options = dataFlags
-	o.Context = ctx
-	done := showProgress(&o.Options)
+	o.Options = o.input.Options
+	o.Context = cmd.Context()
+	done := cli.ShowProgress(cmd, &o.Options)
 	complete, err := shards.WriteIndex(path, o.out, o.IndexOptions)
 	done()
 	switch {
@@ -67,9 +70,9 @@ func (o *indexOptions) run(ctx context.Context, sources []string) (err error) {
 	case o.json:
 		return json.NewEncoder(os.Stdout).Encode(map[string]any{"index": o.out, "complete": complete})
 	case complete:
-		say("%s is complete", o.out)
+		cli.Say("%s is complete", o.out)
 	default:
-		say("part %s is done: the last part that ends writes %s", o.part, o.out)
+		cli.Say("part %s is done: the last part that ends writes %s", o.part, o.out)
 	}
 	return nil
 }

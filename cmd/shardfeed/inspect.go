@@ -21,18 +21,25 @@ import (
 	_ "golang.org/x/image/webp"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/float16"
 	"github.com/shardfeed/shardfeed/internal/printable"
 	"github.com/shardfeed/shardfeed/shards"
 	photos "github.com/shardfeed/shardfeed/shards/images"
 )
 
+// inspectOptions are the flags of inspect.
+type inspectOptions struct {
+	input   *input.Flags
+	columns []string
+	digest  bool
+	sheet   string // file for a contact sheet
+	json    bool
+}
+
 func newInspect() *cobra.Command {
-	var (
-		asJSON, digest bool
-		sheet          string
-		columns        []string
-	)
+	var o inspectOptions
 	cmd := &cobra.Command{
 		Use:   "inspect PATH",
 		Short: "Show the columns and first rows of a data set",
@@ -49,18 +56,19 @@ images RGB pixels.`,
   shardfeed inspect --png sheet.png photos`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return usagef("give one path to inspect")
+				return cli.Usagef("give one path to inspect")
 			}
-			return inspect(cmd.Context(), args[0], columns, asJSON, digest, sheet)
+			return o.run(cmd.Context(), args[0])
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&columns, "columns", nil, "names of the columns to read (default all)")
-	f.BoolVar(&digest, "digest", false, "read all rows, and print a SHA-256 for each column")
-	outputVar(f, &sheet, "png", "write a picture with up to 64 images and their labels to this file")
-	f.BoolVar(&asJSON, "json", false, "print a JSON object")
-	addDataFlags(f)
-	return cmd
+	f.StringSliceVar(&o.columns, "columns", nil, "names of the columns to read (default all)")
+	f.BoolVar(&o.digest, "digest", false, "read all rows, and print a SHA-256 for each column")
+	cli.OutputVar(f, &o.sheet, "png", "write a picture with up to 64 images and their labels to this file")
+	f.BoolVar(&o.json, "json", false, "print a JSON object")
+	o.input = input.New(cmd)
+	o.input.Define(f)
+	return cli.Interruptible(cmd)
 }
 
 // inspected describes a data set.
@@ -80,9 +88,9 @@ type inspectedColumn struct {
 	SHA256  string   `json:"sha256,omitempty"`
 }
 
-func inspect(ctx context.Context, path string, columns []string, asJSON, digest bool, sheet string) error {
+func (o *inspectOptions) run(ctx context.Context, path string) error {
 	var unread []string
-	table, err := openTable(ctx, path, shards.Options{Columns: columns, Nulls: true, Unread: func(file string) { unread = append(unread, file) }})
+	table, err := o.input.Open(ctx, path, shards.Options{Columns: o.columns, Nulls: true, Unread: func(file string) { unread = append(unread, file) }})
 	if err != nil {
 		return err
 	}
@@ -91,7 +99,7 @@ func inspect(ctx context.Context, path string, columns []string, asJSON, digest 
 	for _, c := range table.Columns() {
 		all.Columns = append(all.Columns, describeColumn(c))
 	}
-	if digest {
+	if o.digest {
 		sums, err := digests(ctx, table, path)
 		if err != nil {
 			return err
@@ -101,23 +109,23 @@ func inspect(ctx context.Context, path string, columns []string, asJSON, digest 
 		}
 	}
 	for i, n := range table.Nulls() {
-		if !filled(table.Columns()[i]) && n > 0 {
+		if !o.input.Fills(table.Columns()[i]) && n > 0 {
 			all.Columns[i].Nulls = &n
 		}
 	}
-	if sheet != "" {
+	if o.sheet != "" {
 		picture, err := contactSheet(ctx, table)
 		if err == nil {
-			err = os.WriteFile(sheet, picture, 0o666)
+			err = os.WriteFile(o.sheet, picture, 0o666)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	if asJSON {
+	if o.json {
 		return json.NewEncoder(os.Stdout).Encode(all)
 	}
-	if err := printInspected(ctx, table, all); err != nil {
+	if err := o.printInspected(ctx, table, all); err != nil {
 		return err
 	}
 	return printUnread(os.Stdout, unread)
@@ -167,18 +175,18 @@ func digests(ctx context.Context, table *shards.Table, path string) (sums []stri
 	for range table.Columns() {
 		hashes = append(hashes, sha256.New())
 	}
-	bar := progressBar{format: "%d / %d rows"}
-	defer bar.close()
+	bar := cli.ProgressBar{Format: "%d / %d rows"}
+	defer bar.Clear()
 	const rows = 256
 	for first := 0; first < table.Len(); first += rows {
-		bar.set(first, table.Len())
-		b, err := readRows(ctx, table, first, min(rows, table.Len()-first))
+		bar.Set(first, table.Len())
+		b, err := input.ReadRows(ctx, table, first, min(rows, table.Len()-first))
 		if err != nil {
 			return nil, err
 		}
 		for i, c := range table.Columns() {
 			if err = hashColumn(hashes[i], b.Layout.At(b.Slab, i), c.Kind, func(row int, err error) error {
-				return inRow(table, path, first+row, err)
+				return input.RowError(table, path, first+row, err)
 			}); err != nil {
 				break
 			}
@@ -192,15 +200,6 @@ func digests(ctx context.Context, table *shards.Table, path string) (sums []stri
 		sums = append(sums, hex.EncodeToString(h.Sum(nil)))
 	}
 	return sums, nil
-}
-
-// readRows reads rows in the order of the table.
-func readRows(ctx context.Context, table *shards.Table, first, rows int) (*batch.Batch, error) {
-	samples := make([]int, rows)
-	for i := range samples {
-		samples[i] = first + i
-	}
-	return table.Read(ctx, batch.Step{Samples: samples})
 }
 
 // hashColumn adds the rows of a batch to a hash. wrong adds the row to an error.
@@ -234,15 +233,13 @@ func rgb(file []byte) (pixels []byte, size image.Point, err error) {
 	return pixels, size, d.Decode(pixels, file, 0, 0)
 }
 
-const (
-	screen    = 80 // columns of a terminal
-	firstRows = 3
-)
+// firstRows is the number of rows that inspect shows.
+const firstRows = 3
 
 // printInspected prints a line for each column, with its values in the first rows.
-func printInspected(ctx context.Context, table *shards.Table, all inspected) error {
+func (o *inspectOptions) printInspected(ctx context.Context, table *shards.Table, all inspected) error {
 	rows := min(firstRows, all.Rows)
-	b, err := readRows(ctx, table, 0, rows)
+	b, err := input.ReadRows(ctx, table, 0, rows)
 	if err != nil {
 		return err
 	}
@@ -259,7 +256,7 @@ func printInspected(ctx context.Context, table *shards.Table, all inspected) err
 		typ := c.Type
 		switch {
 		case len(c.Classes) > 0:
-			typ = count(len(c.Classes), "class")
+			typ = cli.Count(len(c.Classes), "class")
 			if len(c.Classes) != 1 {
 				typ = fmt.Sprint(len(c.Classes), " classes")
 			}
@@ -275,7 +272,7 @@ func printInspected(ctx context.Context, table *shards.Table, all inspected) err
 			line = append(line, nulls)
 		}
 		for row := range rows {
-			if !filled(table.Columns()[i]) && table.Null(i, row) {
+			if !o.input.Fills(table.Columns()[i]) && table.Null(i, row) {
 				line = append(line, "null")
 				continue
 			}
@@ -284,12 +281,12 @@ func printInspected(ctx context.Context, table *shards.Table, all inspected) err
 		lines = append(lines, line)
 	}
 	var out strings.Builder
-	fmt.Fprintf(&out, "%s, %s\n\n", count(all.Rows, "row"), count(all.Shards, "shard"))
+	fmt.Fprintf(&out, "%s, %s\n\n", cli.Count(all.Rows, "row"), cli.Count(all.Shards, "shard"))
 	writeTable(&out, lines)
 	if all.Columns[0].SHA256 != "" {
 		out.WriteString("\nSHA-256\n")
 		for _, c := range all.Columns {
-			fmt.Fprintln(&out, c.SHA256, fit(printable.Line(c.Name), screen-65))
+			fmt.Fprintln(&out, c.SHA256, cli.Truncate(printable.Line(c.Name), cli.ScreenWidth-65))
 		}
 	}
 	_, err = os.Stdout.WriteString(out.String())
@@ -300,7 +297,7 @@ func printInspected(ctx context.Context, table *shards.Table, all inspected) err
 func writeTable(out *strings.Builder, lines [][]string) {
 	const gap = 2
 	widths := make([]int, len(lines[0]))
-	left := screen
+	left := cli.ScreenWidth
 	for i := range widths {
 		for _, line := range lines {
 			line[i] = printable.Line(line[i])
@@ -317,19 +314,11 @@ func writeTable(out *strings.Builder, lines [][]string) {
 	for _, line := range lines {
 		var text strings.Builder
 		for i, cell := range line {
-			cell = fit(cell, widths[i])
+			cell = cli.Truncate(cell, widths[i])
 			text.WriteString(cell + strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell)+gap))
 		}
 		out.WriteString(strings.TrimRight(text.String(), " ") + "\n")
 	}
-}
-
-// fit cuts a text to a width.
-func fit(text string, width int) string {
-	if utf8.RuneCountInString(text) <= width {
-		return text
-	}
-	return string([]rune(text)[:max(width-1, 0)]) + "…"
 }
 
 // cell returns the values of a row as a short text.
@@ -374,13 +363,4 @@ func cell(row batch.Column, c inspectedColumn) string {
 		}
 	}
 	return strings.Join(values, " ")
-}
-
-// filled reports whether --fill has a value for the nulls of a column.
-func filled(c shards.Column) bool {
-	_, number := dataFlags.Fill[c.Name]
-	_, text := dataFlags.FillText[c.Name]
-	_, all := dataFlags.Fill["*"]
-	_, allText := dataFlags.FillText["*"]
-	return number || text || all || allText && (c.Kind == "string" || c.Kind == "binary")
 }

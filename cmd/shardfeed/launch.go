@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
@@ -43,19 +44,19 @@ line.`,
     shardfeed train --device cuda`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return usagef("no program to launch: give it after --, with its arguments")
+				return cli.Usagef("no program to launch: give it after --, with its arguments")
 			}
 			if timeout < 0 {
-				return usagef("--timeout is %v: give a duration such as 30s, or 0", timeout)
+				return cli.Usagef("--timeout is %v: give a duration such as 30s, or 0", timeout)
 			}
 			if err := readPod(cmd.Flags(), os.Getenv); err != nil {
 				return err
 			}
 			if err := o.validate(); err != nil {
-				return usageError{err}
+				return cli.Usage(err)
 			}
 			if several := rendezvous.RankVariable(); several != "" && !strings.HasPrefix(several, "RANK=") && o.nodes == 1 {
-				say("this process is one of several (%s), and each starts its own run: use --nnodes for a single run", several)
+				cli.Say("this process is one of several (%s), and each starts its own run: use --nnodes for a single run", several)
 			}
 			cfg := o.config()
 			cfg.Args = args
@@ -69,7 +70,7 @@ line.`,
 	o.flags(f)
 	f.Lookup("prefix").Usage += " (default if there are several ranks)"
 	f.DurationVar(&timeout, "timeout", 0, "how long the other ranks may run after one has exited with status 0 (0 means forever)")
-	return cmd
+	return cli.Interruptible(cmd)
 }
 
 // launchOptions are the options of commands that start ranks.
@@ -93,7 +94,7 @@ func (o *launchOptions) flags(f *pflag.FlagSet) {
 	f.StringVar(&o.masterAddr, "master-addr", "", "address of this machine, at which ranks connect to rank 0 (default 127.0.0.1)")
 	f.Uint16Var(&o.masterPort, "master-port", 0, "port at which ranks connect to rank 0 (0 means any free port)")
 	f.Uint16Var(&o.maxRestarts, "max-restarts", 0, "how often to restart all ranks after a failure")
-	outputVar(f, &o.logDir, "log-dir", "directory for the output of each rank, as in attempt-0/rank-3/stdout.log (default none)")
+	cli.OutputVar(f, &o.logDir, "log-dir", "directory for the output of each rank, as in attempt-0/rank-3/stdout.log (default none)")
 	f.BoolVar(&o.prefix, "prefix", false, "start each line of output with [RANK]")
 	f.Uint16Var(&o.nodes, "nnodes", 1, "number of machines; start a launcher on each of them, where only --node-rank and --nproc may differ")
 	f.Uint16Var(&o.node, "node-rank", 0, "number of this machine, starting at 0")
@@ -154,8 +155,8 @@ func (o *launchOptions) config() launch.Config {
 		Nodes: int(o.nodes), Node: int(o.node), Rendezvous: o.rendezvous, MeetTimeout: o.meet, Secret: os.Getenv("SHARDFEED_RDZV_SECRET"),
 		LogDir: o.logDir, Prefix: o.prefix, Grace: grace, Signals: userSignals(),
 		Restarted: func(attempt int, err error) {
-			say("%v", err)
-			say("restarting all ranks (%d of %d)", attempt, o.maxRestarts)
+			cli.Say("%v", err)
+			cli.Say("restarting all ranks (%d of %d)", attempt, o.maxRestarts)
 		},
 	}
 }

@@ -13,7 +13,7 @@ var updateReference = flag.Bool("update", false, "write docs/reference/command.m
 // docs/reference/command.md is the help of all commands.
 func TestReference(t *testing.T) {
 	const name, update = "../../docs/reference/command.md", "go test ./cmd/shardfeed -run TestReference -update"
-	t.Setenv(cacheVariable, "") // the help would show it
+	t.Setenv("SHARDFEED_CACHE_SIZE", "") // the help would show it
 	var table, sections strings.Builder
 	for _, c := range newRoot().Commands() {
 		if !c.IsAvailableCommand() {

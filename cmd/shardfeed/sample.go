@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,6 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -25,8 +26,6 @@ const (
 	mostTorch  int64 = 1 << 33
 	mostShards       = 1 << 24
 )
-
-const lanesHelp = "most shards that all ranks read at the same time (0 means 128 for --order interleaved, 1024 for streaming)"
 
 // followsShards reports whether an order depends on the shards.
 func followsShards(order string) bool {
@@ -49,8 +48,7 @@ type sampleOptions struct {
 	json        bool
 	rows        []int // in each shard
 	units       []int // see shards.Table.Units
-	changed     func(flag string) bool
-	ctx         context.Context
+	cmd         *cobra.Command
 }
 
 func newSample() *cobra.Command {
@@ -79,7 +77,7 @@ reads, beside the other orders.`,
   shardfeed sample --n 4000000 --shards 1000 --order lanes --lanes 64 --report`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			o.ctx, o.changed = cmd.Context(), cmd.Flags().Changed
+			o.cmd = cmd
 			if err := o.prepare(); err != nil {
 				return err
 			}
@@ -103,7 +101,7 @@ reads, beside the other orders.`,
 	f.Uint64Var(&o.d.Seed, "seed", 0, "seed of the order")
 	f.IntVar(&o.epoch, "epoch", 0, "epoch, starting at 0")
 	f.StringVar(&o.order, "order", "keyed", "order: shuffled (or keyed), interleaved (or lanes), streaming, torch or sequential")
-	f.IntVar(&o.lanes, "lanes", 0, lanesHelp)
+	f.IntVar(&o.lanes, "lanes", 0, input.LanesUsage)
 	f.StringVar(&o.tail, "tail", "pad", "what to do if the ranks can't share the samples equally: pad (repeat samples), drop (leave some out) or uneven (some ranks visit one more)")
 	f.IntVar(&o.d.Global, "global", 0, "size of the global batch (0 means 128 for --report, else one sample for each rank)")
 	f.IntVar(&o.skip, "skip", 0, "skip this many of the rank's samples")
@@ -119,32 +117,35 @@ reads, beside the other orders.`,
 	return cmd
 }
 
+// changed reports whether the user has given a flag.
+func (o *sampleOptions) changed(flag string) bool { return o.cmd.Flags().Changed(flag) }
+
 // prepare checks the options and creates the order.
 func (o *sampleOptions) prepare() (err error) {
 	asks := o.report || o.where != "" || o.changed("when")
 	switch {
 	case o.n < 0:
-		return usagef("--n is %d: give the number of samples", o.n)
+		return cli.Usagef("--n is %d: give the number of samples", o.n)
 	case o.shards < 1:
-		return usagef("--shards is %d: give the number of shards", o.shards)
+		return cli.Usagef("--shards is %d: give the number of shards", o.shards)
 	case o.d.World < 1:
-		return usagef("--world is %d: give the number of ranks", o.d.World)
+		return cli.Usagef("--world is %d: give the number of ranks", o.d.World)
 	case o.epoch < 0, o.skip < 0:
-		return usagef("--epoch is %d and --skip is %d: neither may be negative", o.epoch, o.skip)
+		return cli.Usagef("--epoch is %d and --skip is %d: neither may be negative", o.epoch, o.skip)
 	case o.limit < -1:
-		return usagef("--limit is %d: give a number of samples, or -1 for all", o.limit)
+		return cli.Usagef("--limit is %d: give a number of samples, or -1 for all", o.limit)
 	case asks && (o.changed("skip") || o.changed("limit")):
-		return usagef("--skip and --limit are for the list of samples: they can't be used with --report, --where and --when")
+		return cli.Usagef("--skip and --limit are for the list of samples: they can't be used with --report, --where and --when")
 	case o.json && !asks:
-		return usagef("--json is for --report, --where and --when: the list of samples has one number per line")
+		return cli.Usagef("--json is for --report, --where and --when: the list of samples has one number per line")
 	case o.order == "lanes" && o.data == "" && !o.changed("shards"):
-		return usagef("--order lanes depends on the shards: give --data DIR, or --shards N for equal ones")
+		return cli.Usagef("--order lanes depends on the shards: give --data DIR, or --shards N for equal ones")
 	}
 	if err := o.countRows(); err != nil {
 		return err
 	}
 	if o.order == "torch" && int64(o.n) > mostTorch {
-		return usagef("--order torch keeps the permutation of an epoch in memory, %d GiB for --n %d: use --order keyed, which computes it", o.n>>27, o.n)
+		return cli.Usagef("--order torch keeps the permutation of an epoch in memory, %d GiB for --n %d: use --order keyed, which computes it", o.n>>27, o.n)
 	}
 	if o.report && o.d.Global == 0 {
 		o.d.Global = max(128, o.d.World)
@@ -152,13 +153,13 @@ func (o *sampleOptions) prepare() (err error) {
 		o.d.Global = o.d.World
 	}
 	if o.d.Order, err = sampler.ForBatch(o.order, o.rowsFor(o.order), max(1, o.d.Global), o.lanes); err != nil {
-		return usageError{err}
+		return cli.Usage(err)
 	}
 	if o.d.Tail, err = sampler.ParseTail(o.tail); err != nil {
-		return usageError{err}
+		return cli.Usage(err)
 	}
 	if err := o.d.Validate(); err != nil {
-		return usageError{err}
+		return cli.Usage(err)
 	}
 	return nil
 }
@@ -167,7 +168,7 @@ func (o *sampleOptions) prepare() (err error) {
 func (o *sampleOptions) countRows() error {
 	if o.data == "" {
 		if o.shards > mostShards {
-			return usagef("--shards is %d: give at most %d", o.shards, mostShards)
+			return cli.Usagef("--shards is %d: give at most %d", o.shards, mostShards)
 		}
 		o.rows = make([]int, o.shards)
 		for i := range o.rows {
@@ -176,7 +177,7 @@ func (o *sampleOptions) countRows() error {
 		o.units = o.rows
 		return nil
 	}
-	set, err := openTable(o.ctx, o.data, shards.Options{Nulls: true})
+	set, err := input.New(o.cmd).Open(o.cmd.Context(), o.data, shards.Options{Nulls: true})
 	if err != nil {
 		return err
 	}
@@ -194,18 +195,18 @@ func (o *sampleOptions) rowsFor(order string) []int {
 
 func (o *sampleOptions) printReport() error {
 	if o.n < o.d.Global {
-		return usagef("--report needs at least one global batch: there are %s, and --global is %d", count(o.n, "sample"), o.d.Global)
+		return cli.Usagef("--report needs at least one global batch: there are %s, and --global is %d", cli.Count(o.n, "sample"), o.d.Global)
 	}
-	bar := progressBar{format: "%d / %d samples"}
-	q := measure(o.d, o.epoch, o.rows, bar.set)
+	bar := cli.ProgressBar{Format: "%d / %d samples"}
+	q := measure(o.d, o.epoch, o.rows, bar.Set)
 	for _, name := range []string{"shuffled", "interleaved", "streaming", "sequential"} {
 		d, other := o.d, q
 		if d.Order, _ = sampler.ForBatch(name, o.rowsFor(name), d.Global, 0); d.Order.String() != q.Order {
-			other = measure(d, o.epoch, o.rows, bar.set)
+			other = measure(d, o.epoch, o.rows, bar.Set)
 		}
 		q.Orders = append(q.Orders, orderSummary{name, other.Distinct.Mean, other.OfRank, other.Open, other.Share})
 	}
-	bar.close()
+	bar.Clear()
 	if o.json {
 		return json.NewEncoder(os.Stdout).Encode(q)
 	}
@@ -230,14 +231,14 @@ func (o *sampleOptions) printWhere() error {
 		v.Row = r
 	}
 	if v.Step < 0 || v.Row < 0 {
-		return usagef("--where is %q: give STEP:ROW, as in 340:17; both count from 0", o.where)
+		return cli.Usagef("--where is %q: give STEP:ROW, as in 340:17; both count from 0", o.where)
 	}
 	var err error
 	if v.Sample, err = o.d.SampleAt(o.epoch, v.Step, v.Row); err != nil {
 		if o.d.Global == 0 {
 			err = fmt.Errorf("%w; without --global a step is one sample of each rank", err)
 		}
-		return usageError{err}
+		return cli.Usage(err)
 	}
 	v.Epoch, v.Rank = o.epoch, o.d.Rank
 	if o.json {
@@ -249,7 +250,7 @@ func (o *sampleOptions) printWhere() error {
 
 func (o *sampleOptions) printWhen() error {
 	if o.when < 0 || o.when >= o.n {
-		return usagef("--when is %d: there are %s, counted from 0", o.when, count(o.n, "sample"))
+		return cli.Usagef("--when is %d: there are %s, counted from 0", o.when, cli.Count(o.n, "sample"))
 	}
 	visits := o.d.Visits(o.epoch, o.when)
 	if visits == nil && !o.json {

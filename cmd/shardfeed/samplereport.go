@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -219,7 +220,7 @@ Reading: rank %d of %d needs memory or downloads for each open shard.
 A shard is closed if it isn't read for a twentieth of the epoch.
 
 order        shards in a batch  in a rank's batch    open  share of the data
-%s`, count(q.Samples, "sample"), count(q.Shards, "shard"), q.Order,
+%s`, cli.Count(q.Samples, "sample"), cli.Count(q.Shards, "shard"), q.Order,
 		q.Batch, q.Distinct.Mean, q.Distinct.Min, q.Distinct.Expected, q.Most.Mean, q.Most.Max, random, q.OfRank,
 		q.Rank, q.World, q.Open, q.Loads, 100*q.Share, orders)
 	return err

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/loop"
@@ -40,7 +41,7 @@ func trainRank(ctx context.Context, o *trainOptions) (err error) {
 	if err != nil {
 		return err
 	}
-	defer closing(&err, b.close)
+	defer cli.Closing(&err, b.close)
 	return trainer.Run(b.group, func() error { return o.train(ctx, world, b) })
 }
 
@@ -55,15 +56,15 @@ func (o *trainOptions) train(ctx context.Context, world rendezvous.World, b back
 	var alloc batch.Allocator
 	if b.device != nil { // it copies batches from page-locked memory
 		pool := pinned.NewPool(b.device, pinned.PoolConfig{})
-		defer closing(&err, pool.Close)
+		defer cli.Closing(&err, pool.Close)
 		alloc = pool
 	}
 	train, test, err := o.openData(ctx, world.Rank, world.Size, alloc)
 	if err != nil {
 		return err
 	}
-	defer closing(&err, train.Close)
-	defer closing(&err, test.Close)
+	defer cli.Closing(&err, train.Close)
+	defer cli.Closing(&err, test.Close)
 	ctx, verified := verifyBeside(ctx, world, train, test)
 	defer verified.stop()
 
@@ -74,7 +75,7 @@ func (o *trainOptions) train(ctx context.Context, world rendezvous.World, b back
 	}
 	updates := begin.TotalUpdates(order, o.epochs, o.accumulate)
 	samples := samplesLog{dir: o.samplesLog, rank: world.Rank}
-	defer closing(&err, samples.Close)
+	defer cli.Closing(&err, samples.Close)
 	if world.Rank == 0 && o.samplesLog != "" {
 		if err := cutSamplesLogs(o.samplesLog, begin.Saved); err != nil {
 			return err
@@ -86,7 +87,7 @@ func (o *trainOptions) train(ctx context.Context, world rendezvous.World, b back
 		return err
 	}
 	report := newReporter(o, world.Rank, begin.Updates, updates)
-	defer report.bar.close()
+	defer report.bar.Clear()
 	failpoint("first step")
 	if o.checkpoint != "" {
 		p.save.Store(true)
@@ -117,7 +118,7 @@ func (o *trainOptions) train(ctx context.Context, world rendezvous.World, b back
 			return nil
 		},
 		OnEpoch: func(e loop.Epoch) error {
-			if err := checkReplaced(ctx, b.group, train, test); err != nil {
+			if err := o.checkReplaced(ctx, b.group, train, test); err != nil {
 				return err
 			}
 			return report.epoch(e.Epoch, e.Loss, e.Score)
@@ -129,7 +130,7 @@ func (o *trainOptions) train(ctx context.Context, world rendezvous.World, b back
 	if err != nil {
 		return o.advise(ctx, err, b)
 	}
-	if err := checkReplaced(ctx, b.group, train, test); err != nil { // again, if the run has ended within an epoch
+	if err := o.checkReplaced(ctx, b.group, train, test); err != nil { // again, if the run has ended within an epoch
 		return err
 	}
 	s, err := o.summary(ctx, result, b)
@@ -258,11 +259,4 @@ type summary struct {
 	Device    string   `json:"device"`             // of rank 0
 	Why       string   `json:"device_reason"`
 	BLAS      string   `json:"blas"`
-}
-
-// closing calls close in a defer statement and keeps the first error.
-func closing(err *error, close func() error) {
-	if e := close(); *err == nil {
-		*err = e
-	}
 }

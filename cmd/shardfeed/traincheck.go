@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
@@ -51,34 +53,34 @@ func (v *verification) stop() {
 // otherwise end the run when it reaches that sample. The ranks of a machine share
 // the work.
 func (o *trainOptions) checkLabels(ctx context.Context, world rendezvous.World) error {
-	err := checkLabels(ctx, o.sets.train.dataSplit, o.classes, world.LocalRank, world.LocalSize)
+	err := o.checkLabelsOf(ctx, o.sets.train.dataSplit, world.LocalRank, world.LocalSize)
 	if err == nil && !o.sets.holdout() {
-		err = checkLabels(ctx, o.sets.test.dataSplit, o.classes, world.LocalRank, world.LocalSize)
+		err = o.checkLabelsOf(ctx, o.sets.test.dataSplit, world.LocalRank, world.LocalSize)
 	}
 	return err
 }
 
-// checkLabels checks one of several equal parts of a data set.
-func checkLabels(ctx context.Context, data dataSplit, classes, part, parts int) (err error) {
+// checkLabelsOf checks the share of a data set that belongs to one of several ranks.
+func (o *trainOptions) checkLabelsOf(ctx context.Context, data dataSplit, rank, ranks int) (err error) {
 	path := data.path
-	set, err := openTable(ctx, path, shards.Options{Split: data.split, Columns: []string{"label"}, Warn: quiet})
+	set, err := o.input.Open(ctx, path, shards.Options{Split: data.split, Columns: []string{"label"}, Warn: quiet})
 	if err != nil {
 		return err
 	}
-	defer closing(&err, set.Close)
+	defer cli.Closing(&err, set.Close)
 	const most = 1 << 16 // rows to read at a time
 	var labels []int
-	end := set.Len() * (part + 1) / parts
-	for first := set.Len() * part / parts; first < end; first += most {
-		b, err := readRows(ctx, set, first, min(most, end-first))
+	end := set.Len() * (rank + 1) / ranks
+	for first := set.Len() * rank / ranks; first < end; first += most {
+		b, err := input.ReadRows(ctx, set, first, min(most, end-first))
 		if err != nil {
 			return err
 		}
 		labels = batch.Append(labels[:0], b.Column("label"))
 		b.Release()
 		for row, label := range labels {
-			if label < 0 || label >= classes {
-				return fmt.Errorf("%s: sample %d has the label %d, outside 0 … %d: correct it, or set --classes to the number of classes", path, first+row, label, classes-1)
+			if label < 0 || label >= o.classes {
+				return fmt.Errorf("%s: sample %d has the label %d, outside 0 … %d: correct it, or set --classes to the number of classes", path, first+row, label, o.classes-1)
 			}
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer"
@@ -21,7 +23,8 @@ type images struct {
 	imageSet
 	selected []int // the row of each sample, or nil for all rows
 	labels   []int // the training data's number for each class, or nil if they are the same
-	upright  bool
+	upright  bool  // whether EXIF orientation is applied
+	skipBad  int   // the value of --skip-bad
 
 	mu  sync.Mutex
 	bad map[int]bool // samples that were replaced
@@ -32,7 +35,7 @@ const testBatch = 250
 
 // openData opens the pipelines of a rank, for training and for testing.
 func (o *trainOptions) openData(ctx context.Context, rank, world int, alloc batch.Allocator) (train, test *images, err error) {
-	cfg := pipeline.Config{Rank: rank, World: world, Options: dataFlags}
+	cfg := pipeline.Config{Rank: rank, World: world, Options: o.input.Options}
 	cfg.Columns, cfg.Alloc = []string{"image", "label"}, alloc
 	testCfg := cfg
 	testCfg.Order, testCfg.BatchSize, testCfg.Tail = "sequential", testBatch, sampler.Uneven
@@ -67,8 +70,8 @@ func (o *trainOptions) openData(ctx context.Context, rank, world int, alloc batc
 }
 
 func (o *trainOptions) openImages(ctx context.Context, set imageSet, cfg pipeline.Config) (_ *images, err error) {
-	i := &images{imageSet: set, selected: cfg.Select, upright: !o.version1, bad: map[int]bool{}}
-	defer showProgress(&cfg.Options)()
+	i := &images{imageSet: set, selected: cfg.Select, upright: !o.version1, skipBad: o.input.SkipBad, bad: map[int]bool{}}
+	defer cli.ShowProgress(o.cmd, &cfg.Options)()
 	cfg.Skipped = func(err error) {
 		if bad, ok := errors.AsType[*batch.SampleError](err); ok {
 			i.mu.Lock()
@@ -76,7 +79,7 @@ func (o *trainOptions) openImages(ctx context.Context, set imageSet, cfg pipelin
 			i.mu.Unlock()
 			err = i.explain(ctx, bad)
 		}
-		say("skipping %v", err)
+		cli.Say("skipping %v", err)
 	}
 	if cfg.Images = set.decoding; !i.upright && cfg.Images.Width > 0 {
 		d, err := cfg.Images.Decoder(0)
@@ -96,8 +99,9 @@ func (o *trainOptions) openImages(ctx context.Context, set imageSet, cfg pipelin
 func (i *images) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, err := i.Pipeline.Read(ctx, step)
 	if bad, ok := errors.AsType[*batch.SampleError](err); ok {
-		if err = i.explain(ctx, bad); dataFlags.SkipBad > 0 && len(i.replaced()) == dataFlags.SkipBad {
-			err = tooManyBad(err)
+		err = i.explain(ctx, bad)
+		if i.skipBad > 0 && len(i.replaced()) == i.skipBad {
+			err = tooManyBad(i.skipBad, err)
 		}
 	}
 	if err != nil || i.labels == nil {
@@ -140,7 +144,7 @@ func (i *images) explain(ctx context.Context, bad *batch.SampleError) error {
 			err = fmt.Errorf("the image has %d×%d pixels, and the first one %d×%d: scale all with --image-size", size.X, size.Y, want.Width, want.Height)
 		}
 	}
-	return inRow(i.Table(), i.path, row, err)
+	return input.RowError(i.Table(), i.path, row, err)
 }
 
 // replaced returns the samples that this rank has replaced.
@@ -152,8 +156,8 @@ func (i *images) replaced() []int {
 
 // checkReplaced fails on all ranks if they have replaced more than --skip-bad samples
 // together. So the result doesn't depend on their number.
-func checkReplaced(ctx context.Context, group trainer.AllGatherer, sets ...*images) error {
-	if dataFlags.SkipBad == 0 {
+func (o *trainOptions) checkReplaced(ctx context.Context, group trainer.AllGatherer, sets ...*images) error {
+	if o.input.SkipBad == 0 {
 		return nil
 	}
 	n := 0
@@ -166,12 +170,12 @@ func checkReplaced(ctx context.Context, group trainer.AllGatherer, sets ...*imag
 		slices.Sort(samples)
 		n += len(slices.Compact(samples))
 	}
-	if n > dataFlags.SkipBad {
-		return tooManyBad(fmt.Errorf("there are %d", n))
+	if n > o.input.SkipBad {
+		return tooManyBad(o.input.SkipBad, fmt.Errorf("there are %d", n))
 	}
 	return nil
 }
 
-func tooManyBad(err error) error {
-	return fmt.Errorf("more than %d samples can't be read (--skip-bad): %w: shardfeed verify names them", dataFlags.SkipBad, err)
+func tooManyBad(limit int, err error) error {
+	return fmt.Errorf("more than %d samples can't be read (--skip-bad): %w: shardfeed verify names them", limit, err)
 }

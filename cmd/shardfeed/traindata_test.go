@@ -12,7 +12,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
+
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -111,14 +114,12 @@ func writePhotos(t *testing.T, bad ...int) (dir string) {
 // A damaged image is replaced by one of the same split: no run trains on test images.
 func TestReplacements(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
-	before := dataFlags.SkipBad
-	dataFlags.SkipBad = 30
-	defer func() { dataFlags.SkipBad = before }()
 	var bad []int
 	for row := 0; row < 60; row += 2 {
 		bad = append(bad, row)
 	}
-	o := trainOptions{data: writePhotos(t, bad...), order: "keyed", tail: "pad"}
+	o := trainOptions{cmd: new(cobra.Command), input: input.New(new(cobra.Command)), data: writePhotos(t, bad...), order: "keyed", tail: "pad"}
+	o.input.SkipBad = 30
 	var err error
 	if o.sets, err = o.findSets(t.Context()); err != nil {
 		t.Fatal(err)

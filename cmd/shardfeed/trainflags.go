@@ -17,6 +17,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/mnist"
 	"github.com/shardfeed/shardfeed/internal/clock"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -28,6 +30,7 @@ import (
 
 // trainOptions are the options of train.
 type trainOptions struct {
+	input       *input.Flags
 	data, cache string
 	classes     int
 	imageSize   int
@@ -70,6 +73,7 @@ type trainOptions struct {
 	gradDtype           string
 
 	// Set by the command, not by flags:
+	cmd      *cobra.Command
 	why      string    // reason for the device
 	began    time.Time // start of the user's command
 	sets     trainSets
@@ -111,42 +115,42 @@ over the environment, and the environment over the file.`,
 			return o.run(cmd.Context(), cmd.Flags())
 		},
 	}
+	o.cmd = cmd
+	o.input = input.New(cmd)
 	f := cmd.Flags()
 	o.dataFlags(f)
 	o.trainingFlags(f)
 	o.checkpointFlags(f)
 	o.outputFlags(f)
 	o.rankFlags(f)
-	for first, title := range map[string]string{
-		"data": "Data", "model": "Model and training", "checkpoint": "Checkpoints", "json": "Output and configuration", "device": "Ranks and devices",
-	} {
-		if err := f.SetAnnotation(first, flagGroup, []string{title}); err != nil {
-			panic(err)
-		}
-	}
-	return cmd
+	cli.StartGroup(f, "data", "Data")
+	cli.StartGroup(f, "model", "Model and training")
+	cli.StartGroup(f, "checkpoint", "Checkpoints")
+	cli.StartGroup(f, "json", "Output and configuration")
+	cli.StartGroup(f, "device", "Ranks and devices")
+	return cli.Interruptible(cmd, schedulerSignals...)
 }
 
 func (o *trainOptions) dataFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.data, "data", "", "data set with the columns image and label, or a folder of images with a folder for each class (default MNIST)")
-	addDataFlags(f)
+	o.input.Define(f, "config")
 	f.IntVar(&o.classes, "classes", 10, "number of classes, if the data doesn't name them; labels start at 0")
 	f.IntVar(&o.imageSize, "image-size", 0, "scale image files to this height and width, and cut off edges (default: all have the size of the first)")
 	f.IntVar(&o.globalBatch, "global-batch", 128, "samples of a step, on all ranks together")
 	f.Uint64Var(&o.seed, "seed", 0, "seed of the sample order, the initial weights and dropout")
 	f.StringVar(&o.order, "order", "keyed", "order of the samples: shuffled (or keyed), interleaved (or lanes), streaming, torch or sequential")
-	f.IntVar(&o.lanes, "lanes", 0, lanesHelp)
+	f.IntVar(&o.lanes, "lanes", 0, input.LanesUsage)
 	f.StringVar(&o.tail, "tail", "pad", "what to do if the ranks can't share the last samples of an epoch equally: pad, drop, or uneven (some ranks get fewer)")
-	outputVar(f, &o.cache, "cache", "directory for the converted MNIST (default shardfeed in the user's cache directory)")
+	cli.OutputVar(f, &o.cache, "cache", "directory for the converted MNIST (default shardfeed in the user's cache directory)")
 }
 
 func (o *trainOptions) trainingFlags(f *pflag.FlagSet) {
-	oneOf(f, &o.model, "model", "model", models)
+	cli.OneOfVar(f, &o.model, "model", "model", models)
 	f.IntVar(&o.epochs, "epochs", 4, "passes over the training data")
 	f.IntVar(&o.steps, "steps", 0, "stop after this many updates, including those before a resume (0 means no limit)")
-	oneOf(f, &o.optimizer, "optimizer", "optimizer", optimizers)
+	cli.OneOfVar(f, &o.optimizer, "optimizer", "optimizer", optimizers)
 	f.Float64Var(&o.lr, "lr", 0, "learning rate (0 means 0.002 for adamw; for sgd 0.04 with the cnn and 0.2 with the others)")
-	oneOf(f, &o.schedule, "schedule", "how the learning rate falls; step divides it by 10 after each third of the run", schedules)
+	cli.OneOfVar(f, &o.schedule, "schedule", "how the learning rate falls; step divides it by 10 after each third of the run", schedules)
 	f.IntVar(&o.warmup, "warmup", 0, "updates during which the learning rate rises, before the schedule")
 	f.Float64Var(&o.momentum, "momentum", 0.9, "momentum of sgd")
 	f.BoolVar(&o.nesterov, "nesterov", false, "use Nesterov momentum")
@@ -154,14 +158,14 @@ func (o *trainOptions) trainingFlags(f *pflag.FlagSet) {
 	f.Float64Var(&o.clipNorm, "clip-norm", 0, "maximum norm of all gradients together (0 means no limit)")
 	f.Float64Var(&o.clipValue, "clip-value", 0, "maximum absolute value of each gradient (0 means no limit)")
 	f.IntVar(&o.accumulate, "accumulate", 1, "steps whose gradients are accumulated for an update")
-	oneOf(f, &o.nonFinite, "non-finite", "what to do if a loss or gradient is infinite or NaN: end the run, or skip the update", policies)
+	cli.OneOfVar(f, &o.nonFinite, "non-finite", "what to do if a loss or gradient is infinite or NaN: end the run, or skip the update", policies)
 	f.Float64Var(&o.dropout, "dropout", 0, "dropout rate before the last layer")
 	f.BoolVar(&o.syncBN, "syncbn", false, "compute the statistics of batch norm over all ranks")
 	f.StringVar(&o.freeze, "freeze", "", "don't train parameters whose names have these prefixes, as in conv1,bn1")
 }
 
 func (o *trainOptions) checkpointFlags(f *pflag.FlagSet) {
-	outputVar(f, &o.checkpoint, "checkpoint", "directory for checkpoints (default none)")
+	cli.OutputVar(f, &o.checkpoint, "checkpoint", "directory for checkpoints (default none)")
 	f.IntVar(&o.checkpointEvery, "checkpoint-every", 0, "updates between checkpoints (0 means one at the end of each epoch)")
 	f.IntVar(&o.keep, "keep", 2, "number of checkpoints to keep, besides the one with the best test accuracy (0 means all)")
 	f.BoolVar(&o.resume, "resume", false, "continue from the newest checkpoint in --checkpoint, if there is one")
@@ -169,9 +173,9 @@ func (o *trainOptions) checkpointFlags(f *pflag.FlagSet) {
 
 func (o *trainOptions) outputFlags(f *pflag.FlagSet) {
 	f.BoolVar(&o.json, "json", false, "print a JSON object for each update, for each epoch, and at the end")
-	outputVar(f, &o.samplesLog, "samples-log", "directory for a log of the samples that each rank trained on")
+	cli.OutputVar(f, &o.samplesLog, "samples-log", "directory for a log of the samples that each rank trained on")
 	f.StringVar(&o.compare, "compare", "", "train once with each of these numbers of ranks and compare the runs: 1,2,4,4+syncbn")
-	outputVar(f, &o.out, "out", "directory for the results of --compare: compare.png, compare.svg and compare.json")
+	cli.OutputVar(f, &o.out, "out", "directory for the results of --compare: compare.png, compare.svg and compare.json")
 	f.StringVar(&o.config, "config", "", "TOML file with values for these options")
 }
 
@@ -184,7 +188,7 @@ func (o *trainOptions) rankFlags(f *pflag.FlagSet) {
 	f.DurationVar(&o.timeout, "timeout", 60*time.Second, "how long a rank waits for another before it reports it as failed (0 means forever)")
 	f.Float64Var(&o.firstBucket, "first-bucket-mb", 1, "size in MiB of the first bucket of gradients to all-reduce")
 	f.Float64Var(&o.bucket, "bucket-mb", 25, "size in MiB of the other buckets")
-	oneOf(f, &o.gradDtype, "grad-dtype", "type of gradients sent between GPUs", dtypes)
+	cli.OneOfVar(f, &o.gradDtype, "grad-dtype", "type of gradients sent between GPUs", dtypes)
 	// Old versions of torchrun pass --local-rank or --local_rank. Package
 	// rendezvous compares it with LOCAL_RANK.
 	f.Int(localRank, 0, "")
@@ -197,35 +201,6 @@ func (o *trainOptions) rankFlags(f *pflag.FlagSet) {
 }
 
 const localRank = "local-rank"
-
-// oneOf adds an option with a fixed set of values. The first is the default.
-func oneOf(f *pflag.FlagSet, p *string, name, usage string, values []string) {
-	*p = values[0]
-	f.Var(&enum{p, values}, name, usage+": "+strings.Join(values, ", "))
-}
-
-// enum is a pflag.Value with a fixed set of values.
-type enum struct {
-	value  *string
-	values []string
-}
-
-func (e *enum) String() string {
-	if e.value == nil {
-		return ""
-	}
-	return *e.value
-}
-
-func (e *enum) Type() string { return "name" }
-
-func (e *enum) Set(value string) error {
-	if !slices.Contains(e.values, value) {
-		return fmt.Errorf("use one of %s", strings.Join(e.values, ", "))
-	}
-	*e.value = value
-	return nil
-}
 
 // validate checks the options and parses --compare.
 func (o *trainOptions) validate() error {
@@ -304,11 +279,11 @@ func (o *trainOptions) run(ctx context.Context, f *pflag.FlagSet) error {
 	}
 	switch err := o.validate(); {
 	case err != nil:
-		return usageError{err}
+		return cli.Usage(err)
 	case starting != "" && o.isRank():
-		return usagef("--%s is for the command that starts the ranks, but %s says that this process is a rank", starting, cmp.Or(rendezvous.RankVariable(), "--init-method"))
+		return cli.Usagef("--%s is for the command that starts the ranks, but %s says that this process is a rank", starting, cmp.Or(rendezvous.RankVariable(), "--init-method"))
 	case starting != "" && o.compare != "":
-		return usagef("--%s can't be used with --compare, which starts its own ranks", starting)
+		return cli.Usagef("--%s can't be used with --compare, which starts its own ranks", starting)
 	}
 	if name := os.Getenv("SHARDFEED_BLAS"); name != "" { // report a mistake before starting ranks
 		if err := nn.SetBLAS(name, 1); err != nil {
@@ -376,7 +351,7 @@ func (o *trainOptions) chooseDevice(f *pflag.FlagSet) error {
 	o.why = on.why
 	// A program built without GPU support has no choice to report.
 	if gpuBuild && o.device == "auto" && !o.json {
-		say("--device %s: %s", on.kind(), on.why)
+		cli.Say("--device %s: %s", on.kind(), on.why)
 	}
 	return f.Set("device", on.kind())
 }
@@ -417,7 +392,7 @@ func (o *trainOptions) runComparison(ctx context.Context) error {
 		each := *o
 		each.compare, each.out, each.syncBN = "", "", e.syncBN
 		if err := each.validate(); err != nil {
-			return usageError{fmt.Errorf("--compare, entry %v: %w", e, err)}
+			return cli.Usagef("--compare, entry %v: %w", e, err)
 		}
 		if err := o.check(ctx, e.ranks); err != nil {
 			return fmt.Errorf("--compare, entry %v: %w", e, err)
@@ -462,7 +437,7 @@ func (o *trainOptions) prepare(ctx context.Context, f *pflag.FlagSet) (err error
 			}
 			cache = filepath.Join(user, "shardfeed")
 		}
-		dir, err := mnist.Prepare(ctx, cache, func(what string) { say("%s", what) })
+		dir, err := mnist.Prepare(ctx, cache, func(what string) { cli.Say("%s", what) })
 		if err != nil {
 			return err
 		}

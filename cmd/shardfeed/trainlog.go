@@ -12,6 +12,7 @@ import (
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer/nn"
@@ -22,7 +23,7 @@ import (
 type reporter struct {
 	quiet       bool
 	json        *json.Encoder // nil for text
-	bar         progressBar
+	bar         cli.ProgressBar
 	done, steps int
 	epochs      int
 }
@@ -32,7 +33,7 @@ func newReporter(o *trainOptions, rank, done, updates int) *reporter {
 	if o.steps > 0 {
 		updates = min(updates, o.steps)
 	}
-	r := &reporter{quiet: rank != 0, done: done, steps: updates, epochs: o.epochs, bar: progressBar{format: "step %d / %d"}}
+	r := &reporter{quiet: rank != 0, done: done, steps: updates, epochs: o.epochs, bar: cli.ProgressBar{Format: "step %d / %d"}}
 	if o.json {
 		r.json = json.NewEncoder(os.Stdout)
 	}
@@ -45,7 +46,7 @@ func (r *reporter) step(epoch, step int, loss float64) error {
 	case r.quiet:
 		return nil
 	case r.json == nil:
-		r.bar.set(r.done, r.steps)
+		r.bar.Set(r.done, r.steps)
 		return nil
 	}
 	return r.json.Encode(struct {
@@ -72,7 +73,7 @@ func (r *reporter) epoch(epoch int, loss float64, score nn.Score) error {
 	case r.quiet:
 		return nil
 	case r.json == nil:
-		r.bar.close()
+		r.bar.Clear()
 		trained := ""
 		if !math.IsNaN(loss) { // it is if a resumed run only had to evaluate the epoch
 			trained = fmt.Sprintf("loss %.4f, ", loss)
@@ -87,7 +88,7 @@ func (r *reporter) epoch(epoch int, loss float64, score nn.Score) error {
 }
 
 func (r *reporter) summary(s summary) error {
-	r.bar.close()
+	r.bar.Clear()
 	switch {
 	case r.quiet:
 		return nil
@@ -106,12 +107,12 @@ func (s summary) String() string {
 			worst = class
 		}
 	}
-	text := fmt.Sprintf("test accuracy  %.2f %% of %s", 100*s.Accuracy, count(s.Samples, "image"))
+	text := fmt.Sprintf("test accuracy  %.2f %% of %s", 100*s.Accuracy, cli.Count(s.Samples, "image"))
 	if worst >= 0 {
 		text += fmt.Sprintf(" (lowest: class %d, %.2f %%)", worst, 100*s.PerClass[worst])
 	}
 	text += fmt.Sprintf("\ntest loss      %.4f\n", s.Loss)
-	text += fmt.Sprintf("training       %s, %s, %s on %s, %.1f s\n", count(s.Epochs, "epoch"), count(s.Steps, "step"), count(s.World, "rank"), s.Device, s.Seconds)
+	text += fmt.Sprintf("training       %s, %s, %s on %s, %.1f s\n", cli.Count(s.Epochs, "epoch"), cli.Count(s.Steps, "step"), cli.Count(s.World, "rank"), s.Device, s.Seconds)
 	text += fmt.Sprintf("speed          %.0f images/s, %.1f %% of the time waiting for data\n", s.Rate, 100*s.Wait)
 	if s.Overflows > 0 {
 		text += fmt.Sprintf("overflows      %d gradients were too large for bfloat16\n", s.Overflows)

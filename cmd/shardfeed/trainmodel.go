@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/nn"
 	"github.com/shardfeed/shardfeed/trainer/optim"
@@ -90,7 +91,7 @@ func (o *trainOptions) freezeParams(net []nn.Layer) error {
 	}
 	for _, prefix := range prefixes {
 		if !used[prefix] {
-			return usageError{fmt.Errorf("--freeze %s: no parameter has a name with this prefix; there are %s", prefix, strings.Join(names, ", "))}
+			return cli.Usagef("--freeze %s: no parameter has a name with this prefix; there are %s", prefix, strings.Join(names, ", "))
 		}
 	}
 	return nil

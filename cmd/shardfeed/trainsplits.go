@@ -11,6 +11,8 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/splitname"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -57,14 +59,14 @@ func (d dataSplit) String() string {
 
 // splitPaths returns the training data in --data, and the possible test data.
 func (o *trainOptions) splitPaths(ctx context.Context) (train dataSplit, tests []dataSplit, err error) {
-	chosen := dataFlags.Split
-	if dir := filepath.Join(o.data, "train"); exists(dir) && dataFlags.Config == "" && (chosen == "" || chosen == "*") {
+	chosen := o.input.Split
+	if dir := filepath.Join(o.data, "train"); exists(dir) && o.input.Config == "" && (chosen == "" || chosen == "*") {
 		return dataSplit{dir, chosen}, o.testsBeside(ctx, chosen), nil
 	}
 	if train = (dataSplit{o.data, chosen}); chosen == "*" || chosen == "all" {
 		return train, nil, nil
 	}
-	err = openUnsplit(ctx, o.data)
+	err = o.openUnsplit(ctx, o.data)
 	if err == nil {
 		return train, nil, nil
 	}
@@ -82,10 +84,10 @@ func (o *trainOptions) splitPaths(ctx context.Context) (train dataSplit, tests [
 }
 
 // openUnsplit opens data without choosing a split. If it has several, the error names them.
-func openUnsplit(ctx context.Context, path string) error {
-	opts := dataFlags
-	opts.Split, opts.Nulls, opts.Warn = "", true, quiet
-	table, err := openShowing(ctx, path, opts)
+func (o *trainOptions) openUnsplit(ctx context.Context, path string) error {
+	unsplit := *o.input
+	unsplit.Split = ""
+	table, err := unsplit.Open(ctx, path, shards.Options{Nulls: true, Warn: quiet})
 	if err != nil {
 		return err
 	}
@@ -118,7 +120,7 @@ func (o *trainOptions) testsBeside(ctx context.Context, split string) (tests []d
 		for _, folder := range folders {
 			tests = append(tests, dataSplit{filepath.Join(o.data, folder), split})
 		}
-		if folders == nil && others && hasSplit(ctx, o.data, name) {
+		if folders == nil && others && o.hasSplit(ctx, o.data, name) {
 			tests = append(tests, dataSplit{o.data, name})
 		}
 	}
@@ -135,8 +137,8 @@ func folderRank(name string) int {
 }
 
 // hasSplit reports whether the data at path has a split beside others.
-func hasSplit(ctx context.Context, path, name string) bool {
-	found, ok := errors.AsType[*shards.SplitError](openUnsplit(ctx, path))
+func (o *trainOptions) hasSplit(ctx context.Context, path, name string) bool {
+	found, ok := errors.AsType[*shards.SplitError](o.openUnsplit(ctx, path))
 	return ok && found.Splits[name] != ""
 }
 
@@ -150,9 +152,9 @@ func (o *trainOptions) findSets(ctx context.Context) (s trainSets, err error) {
 		return s, err
 	}
 	for _, path := range tests {
-		if why := unlabeled(ctx, path, s.train.classes); why != "" && !o.version1 {
+		if why := o.unlabeled(ctx, path, s.train.classes); why != "" && !o.version1 {
 			if os.Getenv(beganVariable) == "" { // else the launcher has said it
-				say("warning: %s is not used for testing: %s", path, why)
+				cli.Say("warning: %s is not used for testing: %s", path, why)
 			}
 			continue
 		}
@@ -171,9 +173,9 @@ func (o *trainOptions) findSets(ctx context.Context) (s trainSets, err error) {
 
 // unlabeled returns why the data has no labels of these classes, or else "". Public data sets
 // often withhold the labels of a split.
-func unlabeled(ctx context.Context, data dataSplit, classes []string) string {
+func (o *trainOptions) unlabeled(ctx context.Context, data dataSplit, classes []string) string {
 	path := data.path
-	table, err := openTable(ctx, path, shards.Options{Split: data.split, Nulls: true, Warn: quiet})
+	table, err := o.input.Open(ctx, path, shards.Options{Split: data.split, Nulls: true, Warn: quiet})
 	if err != nil && ctx.Err() == nil && exists(path) && mayHoldAnything(path) {
 		return err.Error()
 	} else if err != nil {
@@ -212,11 +214,11 @@ type imageSet struct {
 // describe describes the data set at a path, and checks its columns.
 func (o *trainOptions) describe(ctx context.Context, data dataSplit) (s imageSet, err error) {
 	path := data.path
-	table, err := openTable(ctx, path, shards.Options{Split: data.split, Columns: []string{"image", "label"}, Warn: quiet})
+	table, err := o.input.Open(ctx, path, shards.Options{Split: data.split, Columns: []string{"image", "label"}, Warn: quiet})
 	if err != nil {
 		return s, err
 	}
-	defer closing(&err, table.Close)
+	defer cli.Closing(&err, table.Close)
 	pixels, label := table.Columns()[0], table.Columns()[1]
 	s = imageSet{dataSplit: data, rows: table.Len(), shape: pixels.Shape, classes: label.Classes}
 	switch {
@@ -232,11 +234,11 @@ func (o *trainOptions) describe(ctx context.Context, data dataSplit) (s imageSet
 	size, crop := image.Pt(o.imageSize, o.imageSize), "center"
 	if o.imageSize == 0 { // all must have the size of the first that can be read
 		crop = "none"
-		for row := range min(s.rows, dataFlags.SkipBad+1) {
+		for row := range min(s.rows, o.input.SkipBad+1) {
 			if size, err = imageSizeAt(ctx, table, row, !o.version1); err == nil {
 				break
 			}
-			err = inRow(table, path, row, err)
+			err = input.RowError(table, path, row, err)
 		}
 	}
 	s.shape, s.decoding = []int{3, size.Y, size.X}, pipeline.Images{Height: size.Y, Width: size.X, Crop: crop, Planar: true}
@@ -245,10 +247,15 @@ func (o *trainOptions) describe(ctx context.Context, data dataSplit) (s imageSet
 
 // imageSizeAt returns the size of the image file in a row.
 func imageSizeAt(ctx context.Context, table *shards.Table, row int, upright bool) (image.Point, error) {
-	b, err := readRows(ctx, table, row, 1)
+	b, err := input.ReadRows(ctx, table, row, 1)
 	if err != nil {
 		return image.Point{}, err
 	}
 	defer b.Release()
 	return files.Decoder{Upright: upright}.Size(b.Column("image").Data)
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }

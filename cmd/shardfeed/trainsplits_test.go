@@ -15,7 +15,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
+
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
@@ -71,7 +74,7 @@ func TestTrainSplits(t *testing.T) {
 
 // With a holdout, the order interleaved still reads one shard after the other.
 func TestHoldoutInterleaved(t *testing.T) {
-	o := trainOptions{data: filepath.Join(smallData(t), "train"), order: "interleaved", lanes: 1, tail: "pad"}
+	o := trainOptions{cmd: new(cobra.Command), input: input.New(new(cobra.Command)), data: filepath.Join(smallData(t), "train"), order: "interleaved", lanes: 1, tail: "pad"}
 	var err error
 	if o.sets, err = o.findSets(t.Context()); err != nil {
 		t.Fatal(err)
@@ -155,7 +158,7 @@ func TestTrainFindsEveryTestSplit(t *testing.T) {
 		"testing": "testing", "eval": "eval", "Test": "Test", "test2017": "test2017", "val2017": "val2017",
 		"val testing": "testing", "eval test": "test", "dev val": "val", "contest": "train",
 	} {
-		o := trainOptions{data: t.TempDir()}
+		o := trainOptions{cmd: new(cobra.Command), input: input.New(new(cobra.Command)), data: t.TempDir()}
 		for folder := range strings.FieldsSeq("train " + folders) {
 			writeClass(t, filepath.Join(o.data, folder, "white"), 255, false)
 		}
@@ -163,7 +166,7 @@ func TestTrainFindsEveryTestSplit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		table, err := openTable(t.Context(), sets.test.path, shards.Options{Split: sets.test.split, Warn: quiet})
+		table, err := o.input.Open(t.Context(), sets.test.path, shards.Options{Split: sets.test.split, Warn: quiet})
 		if err != nil {
 			t.Fatal(err)
 		}

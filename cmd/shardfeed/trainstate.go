@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 	"github.com/shardfeed/shardfeed/trainer/loop"
@@ -74,7 +75,7 @@ func restarted() bool {
 // so that a mistake is reported once and not by each rank.
 func (o *trainOptions) check(ctx context.Context, nproc int) error {
 	if o.globalBatch < nproc {
-		return usageError{fmt.Errorf("--global-batch is %d, less than --nproc, which is %d: each rank needs at least one sample a step", o.globalBatch, nproc)}
+		return cli.Usagef("--global-batch is %d, less than --nproc, which is %d: each rank needs at least one sample a step", o.globalBatch, nproc)
 	}
 	train, test, err := o.openData(ctx, 0, nproc, nil)
 	if err != nil {

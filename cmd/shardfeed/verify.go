@@ -10,6 +10,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/printable"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/shards"
@@ -17,6 +19,7 @@ import (
 
 func newVerify() *cobra.Command {
 	var asJSON bool
+	var data *input.Flags
 	cmd := &cobra.Command{
 		Use:   "verify PATH…",
 		Short: "Check data for damage",
@@ -29,17 +32,18 @@ The exit status is 1 if a file is bad.`,
 		Example: `  shardfeed verify data/train data/test
   shardfeed verify photos
   shardfeed verify --json data/train/part-00003.arrow`,
-		RunE: func(_ *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return usagef("give the directories or files to verify")
+				return cli.Usagef("give the directories or files to verify")
 			}
-			return verify(args, asJSON)
+			return verify(cmd, args, data.Options, asJSON)
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print a JSON object for each bad file")
-	data := new(pflag.FlagSet)
-	addDataFlags(data)
-	data.VisitAll(func(f *pflag.Flag) {
+	data = input.New(cmd)
+	dataFlags := cli.NewFlagSet()
+	data.Define(dataFlags)
+	dataFlags.VisitAll(func(f *pflag.Flag) {
 		if f.Name != "fill" && f.Name != "skip-bad" && f.Name != "cache-size" && f.Name != "copy-files" {
 			cmd.Flags().AddFlag(f)
 		}
@@ -48,7 +52,7 @@ The exit status is 1 if a file is bad.`,
 }
 
 // verify prints each bad file and returns an error if there is one.
-func verify(paths []string, asJSON bool) error {
+func verify(cmd *cobra.Command, paths []string, opts shards.Options, asJSON bool) error {
 	show, list := printProblem, os.Stdout
 	if asJSON {
 		show, list = encodeProblem, os.Stderr
@@ -56,32 +60,32 @@ func verify(paths []string, asJSON bool) error {
 	var all shards.Verified
 	var failed error
 	var mu sync.Mutex
-	var bar progressBar
-	defer bar.close()
+	var bar cli.ProgressBar
+	defer bar.Clear()
 	images := 0
 	decode := func(file []byte) error {
 		_, _, err := rgb(file)
 		mu.Lock()
 		defer mu.Unlock()
 		images++
-		bar.show(count(images, "image"))
+		bar.Show(cli.Count(images, "image"))
 		return err
 	}
 	report := func(p shards.Problem) {
-		bar.close()
+		bar.Clear()
 		all.Bad++
-		p.Err = errors.New(withFlags(p.Err, commandFlags))
+		p.Err = errors.New(cli.WithFlags(cmd, p.Err.Error()))
 		failed = errors.Join(failed, show(p))
 	}
 	var unread []string
-	opts, warnings := dataFlags, 0
+	warnings := 0
 	opts.Unread = func(file string) { unread = append(unread, file) }
 	opts.Warn = func(message string) {
 		mu.Lock()
 		defer mu.Unlock()
-		bar.close()
+		bar.Clear()
 		warnings++
-		warn(message)
+		cli.Warn(cmd, message)
 	}
 	for _, path := range paths {
 		v, err := shards.VerifyWith(path, opts, decode, report)
@@ -99,22 +103,14 @@ func verify(paths []string, asJSON bool) error {
 	case err != nil:
 		return err
 	case all.Bad > 0:
-		return errors.New(count(all.Bad, "bad file"))
+		return errors.New(cli.Count(all.Bad, "bad file"))
 	case asJSON:
 		return nil
 	case warnings > 0:
-		verdict = "no damage, but " + count(warnings, "warning")
+		verdict = "no damage, but " + cli.Count(warnings, "warning")
 	}
-	_, err := fmt.Printf("%s, %s: %s\n", count(all.Files, "file"), count(all.Rows, "row"), verdict)
+	_, err := fmt.Printf("%s, %s: %s\n", cli.Count(all.Files, "file"), cli.Count(all.Rows, "row"), verdict)
 	return err
-}
-
-// count formats a number of things: 1 file, 2 files.
-func count(n int, what string) string {
-	if n != 1 {
-		what += "s"
-	}
-	return fmt.Sprint(n, " ", what)
 }
 
 func printProblem(p shards.Problem) error {

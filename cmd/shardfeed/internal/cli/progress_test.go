@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"os"
@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -20,7 +22,7 @@ func TestProgressInLog(t *testing.T) {
 	os.Stderr = log
 	synctest.Test(t, func(t *testing.T) {
 		var opts shards.Options
-		showProgress(&opts)()
+		ShowProgress(new(cobra.Command), &opts)()
 		for _, seconds := range []int64{5, 5, 50} {
 			for s := range seconds {
 				opts.Stalled(shards.Progress{Source: "s3://b/x", Bytes: s * 2e6, TotalBytes: 2e8, Elapsed: time.Duration(s) * time.Second}, s == seconds-1)

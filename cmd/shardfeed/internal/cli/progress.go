@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
 	"github.com/shardfeed/shardfeed/internal/disk"
@@ -17,18 +18,19 @@ import (
 // A log gets a line when work has taken this long, and then at this interval.
 const firstLogLine, logInterval = 10 * time.Second, 30 * time.Second
 
-// progressBar shows progress on the last line of standard error, if that is a
-// terminal. Otherwise it prints a line now and then.
-type progressBar struct {
-	format string // for the numbers done and total
+// ProgressBar shows progress on the last line of standard error, if that is a
+// terminal. Otherwise it prints a line now and then. The zero value is ready for Show.
+type ProgressBar struct {
+	Format string // for Set, with verbs for the numbers done and total
 
 	began time.Time
-	first int       // done at the first set, by an earlier run
+	first int       // done at the first call of Set, which an earlier run has done
 	shown time.Time // zero if the line is clear
 	due   time.Time // of the next line in a log
 }
 
-func (b *progressBar) set(done, total int) {
+// Set shows how much of the work is done, and estimates the time that is left.
+func (b *ProgressBar) Set(done, total int) {
 	if b.began.IsZero() {
 		b.began, b.first = time.Now(), done
 	}
@@ -36,33 +38,34 @@ func (b *progressBar) set(done, total int) {
 		return
 	}
 	left := time.Since(b.began).Seconds() * float64(total-done) / float64(done-b.first)
-	b.show(fmt.Sprintf(b.format+", %.0f s left", done, total, left))
+	b.Show(fmt.Sprintf(b.Format+", %.0f s left", done, total, left))
 }
 
-// show replaces the line, at most ten times a second.
-func (b *progressBar) show(line string) {
+// Show replaces the line, at most ten times a second.
+func (b *ProgressBar) Show(line string) {
 	if time.Since(b.shown) < 100*time.Millisecond {
 		return
-	} else if !term.IsTerminal(int(os.Stderr.Fd())) {
+	}
+	if !term.IsTerminal(int(os.Stderr.Fd())) {
 		b.log(line)
 		return
 	}
 	b.shown = time.Now()
-	fmt.Fprint(os.Stderr, "\r", fit(printable.Line(line), screen-1), "\x1b[K")
+	fmt.Fprint(os.Stderr, "\r", Truncate(printable.Line(line), ScreenWidth-1), "\x1b[K")
 }
 
-func (b *progressBar) log(line string) {
+func (b *ProgressBar) log(line string) {
 	if now := time.Now(); b.due.IsZero() {
 		b.due = now.Add(firstLogLine)
 	} else if !now.Before(b.due) {
 		b.due = now.Add(logInterval)
-		say("%s", printable.Line(line))
+		Say("%s", printable.Line(line))
 	}
 }
 
-// close clears the line, so that others can be printed. The next set shows the
+// Clear clears the line, so that others can be printed. The next Set or Show shows the
 // progress again.
-func (b *progressBar) close() {
+func (b *ProgressBar) Clear() {
 	b.due = time.Time{}
 	if !b.shown.IsZero() {
 		fmt.Fprint(os.Stderr, "\r\x1b[K")
@@ -70,34 +73,34 @@ func (b *progressBar) close() {
 	}
 }
 
-// showProgress sets the hooks that print progress and skipped rows, and warnings unless
+// ShowProgress sets the hooks that print progress and skipped rows, and warnings unless
 // opts.Warn is set. Call done when the data set is open.
-func showProgress(opts *shards.Options) (done func()) {
+func ShowProgress(cmd *cobra.Command, opts *shards.Options) (done func()) {
 	var mu sync.Mutex
-	var bar progressBar
+	var bar ProgressBar
 	locked := func(f func()) {
 		mu.Lock()
 		defer mu.Unlock()
 		f()
 	}
-	opts.Skipped = func(err error) { say("skipping %v", err) }
+	opts.Skipped = func(err error) { Say("skipping %v", err) }
 	if opts.Warn == nil {
 		opts.Warn = func(message string) {
 			locked(func() {
-				bar.close()
-				warn(message)
+				bar.Clear()
+				Warn(cmd, message)
 			})
 		}
 	}
-	opts.Progress = func(p shards.Progress) { locked(func() { bar.show(progressLine("reading", p)) }) }
+	opts.Progress = func(p shards.Progress) { locked(func() { bar.Show(progressLine("reading", p)) }) }
 	opts.Stalled = func(p shards.Progress, over bool) {
 		if over {
-			locked(bar.close)
+			locked(bar.Clear)
 		} else {
-			locked(func() { bar.show(progressLine("waiting for data", p)) })
+			locked(func() { bar.Show(progressLine("waiting for data", p)) })
 		}
 	}
-	return func() { locked(bar.close) }
+	return func() { locked(bar.Clear) }
 }
 
 // progressLine has the source last, since a terminal cuts the line.

@@ -1,0 +1,29 @@
+package cli
+
+import (
+	"context"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"github.com/spf13/cobra"
+)
+
+// Interruptible changes cmd so that the first SIGINT, SIGTERM, SIGHUP or other given signal
+// cancels its context. The command can then clean up. A second signal kills it. If SIGHUP
+// is ignored, as under nohup, it stays ignored. Interruptible returns cmd.
+func Interruptible(cmd *cobra.Command, others ...os.Signal) *cobra.Command {
+	signals := append([]os.Signal{os.Interrupt, syscall.SIGTERM}, others...)
+	if !signal.Ignored(syscall.SIGHUP) {
+		signals = append(signals, syscall.SIGHUP)
+	}
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		ctx, stop := signal.NotifyContext(cmd.Context(), signals...)
+		defer stop()
+		context.AfterFunc(ctx, stop)
+		cmd.SetContext(ctx)
+		return run(cmd, args)
+	}
+	return cmd
+}

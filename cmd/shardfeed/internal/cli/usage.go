@@ -1,0 +1,53 @@
+package cli
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// groupTitle is the annotation with which StartGroup marks a flag.
+const groupTitle = "group"
+
+// StartGroup makes the flag with this name the first of a group in the help.
+func StartGroup(f *pflag.FlagSet, name, title string) {
+	if err := f.SetAnnotation(name, groupTitle, []string{title}); err != nil {
+		panic(err)
+	}
+}
+
+// PrintUsage prints the usage of a command, with its flags in the order of their
+// definition. It replaces Cobra's templates, which would add 3 MB to the program.
+func PrintUsage(cmd *cobra.Command) error {
+	w := cmd.OutOrStderr()
+	if cmd.HasSubCommands() {
+		fmt.Fprintf(w, "Usage:\n  %s COMMAND\n\nCommands:\n", cmd.CommandPath())
+		for _, sub := range cmd.Commands() {
+			if sub.IsAvailableCommand() {
+				fmt.Fprintf(w, "  %-11s %s\n", sub.Name(), sub.Short)
+			}
+		}
+		fmt.Fprintf(w, "\nRun '%s COMMAND --help' for the flags of a command.\n", cmd.CommandPath())
+		return nil
+	}
+	fmt.Fprintf(w, "Usage:\n  %s\n\nExamples:\n%s\n", cmd.UseLine(), cmd.Example)
+	title := "Flags"
+	group := NewFlagSet()
+	printGroup := func() {
+		if group.HasAvailableFlags() {
+			fmt.Fprintf(w, "\n%s:\n%s", title, group.FlagUsagesWrapped(ScreenWidth))
+		}
+	}
+	cmd.Flags().SortFlags = false
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if next := f.Annotations[groupTitle]; next != nil {
+			printGroup()
+			title = next[0]
+			group = NewFlagSet()
+		}
+		group.AddFlag(f)
+	})
+	printGroup()
+	return nil
+}

@@ -1,0 +1,152 @@
+// Package input opens the data that a command reads, as its flags say.
+package input
+
+import (
+	"errors"
+	"fmt"
+	"math/big"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// LanesUsage is the help of the flag --lanes.
+const LanesUsage = "most shards that all ranks read at the same time (0 means 128 for --order interleaved, 1024 for streaming)"
+
+// Flags has the values of the flags that say how to read data, such as --split and --fill.
+type Flags struct {
+	shards.Options
+	cmd *cobra.Command // whose flags the warnings name
+}
+
+// New returns the default values for a command. Define lets the user change them.
+func New(cmd *cobra.Command) *Flags {
+	return &Flags{cmd: cmd, Options: shards.Options{
+		Fill:     map[string]float64{},
+		FillText: map[string]string{},
+		Types:    map[string]string{},
+		CSV:      map[string]string{},
+	}}
+}
+
+// Define defines the flags in set. If the command uses the name split or config for
+// something else, it lists that in taken, and the flag becomes --data-split or --data-config.
+func (f *Flags) Define(set *pflag.FlagSet, taken ...string) {
+	free := func(name string) string {
+		if slices.Contains(taken, name) {
+			return "data-" + name
+		}
+		return name
+	}
+	set.StringVar(&f.Split, free("split"), "", "split to read, such as train, train+test or all")
+	set.StringVar(&f.Config, free("config"), "", "subset to read, among the configs of the data set card")
+	set.Var(&columnsValue{kind: "NUMBER", set: f.setFill, allowAll: true}, "fill", "numbers or text for nulls, as in age=0,city=unknown, or one for all columns")
+	set.IntVar(&f.SkipBad, "skip-bad", 0, "leave out up to this many samples that can't be read")
+	set.Var(cacheSizeValue{}, "cache-size", "disk space for decoded data, such as 500GB (default: all but a tenth of the disk)")
+	set.BoolVar(&f.CopyFiles, "copy-files", false, "for folders on a network file system: copy their images, audio or video to the cache")
+	set.StringVar(&f.Field, "field", "", "for JSON: the `KEY` that has the rows, as in data or result.rows")
+	set.StringVar(&f.Orient, "orient", "", "for JSON: the `LAYOUT`: records, columns, index, split, table, values or row (default: detected)")
+	set.Var(&columnsValue{kind: "TYPE", set: f.setType}, "types", "types of columns: city=category, and for CSV also zip=string and others")
+	set.Var(&csvValue{settings: f.CSV}, "csv", "for CSV: settings of pandas.read_csv, as in skiprows=2,encoding=cp1252")
+	set.IntVar(&f.Tokens, "tokens", 0, "for files of tokens: how many a row has (default 1024)")
+	set.TextVar(&f.TokenType, "token-type", batch.Type(0), "for files of tokens that don't say it: uint16, uint32 or another type")
+	set.BoolVar(&f.Documents, "documents", false, "for files of tokens: end rows where documents end")
+	set.IntVar(&f.EndOfText, "end-of-text", 0, "with --documents: the token that ends each, such as 50256")
+	set.StringVar(&f.Marker, "marker", "", "with --documents: whether that token comes first or last in each (default: as the data suggests)")
+}
+
+func (f *Flags) setFill(column, text string) error {
+	value, err := strconv.ParseFloat(text, 64)
+	if errors.Is(err, strconv.ErrSyntax) {
+		f.FillText[column] = text
+		return nil
+	}
+	integer, isInteger := new(big.Int).SetString(text, 10)
+	if err != nil || isInteger && new(big.Float).SetInt(integer).Cmp(big.NewFloat(value)) != 0 {
+		return fmt.Errorf("column %q: %s would be rounded: use a number up to 2^53", column, text)
+	}
+	f.Fill[column] = value
+	return nil
+}
+
+func (f *Flags) setType(column, text string) error {
+	f.Types[column] = text
+	return nil
+}
+
+// Fills reports whether --fill has a value for the nulls of a column.
+func (f *Flags) Fills(c shards.Column) bool {
+	_, number := f.Fill[c.Name]
+	_, text := f.FillText[c.Name]
+	_, all := f.Fill["*"]
+	_, allText := f.FillText["*"]
+	return number || text || all || allText && (c.Kind == "string" || c.Kind == "binary")
+}
+
+// cacheSizeValue is the value of --cache-size. It is stored in the environment, so that
+// the ranks inherit it.
+type cacheSizeValue struct{}
+
+const cacheSizeVariable = "SHARDFEED_CACHE_SIZE"
+
+func (cacheSizeValue) String() string        { return os.Getenv(cacheSizeVariable) }
+func (cacheSizeValue) Set(size string) error { return os.Setenv(cacheSizeVariable, size) }
+func (cacheSizeValue) Type() string          { return "SIZE" }
+
+// columnsValue is a list of columns with a value for each, as in label=-1,age=0.
+type columnsValue struct {
+	kind     string // of the values, for the help
+	set      func(column, value string) error
+	allowAll bool     // a value without a column applies to all columns
+	pairs    []string // those given so far
+}
+
+func (v *columnsValue) String() string { return strings.Join(v.pairs, ",") }
+func (v *columnsValue) Type() string   { return "COLUMN=" + v.kind }
+
+func (v *columnsValue) Set(text string) error {
+	for pair := range strings.SplitSeq(text, ",") {
+		if v.allowAll && pair != "" && !strings.Contains(pair, "=") {
+			pair = "*=" + pair
+		}
+		i := strings.LastIndexByte(pair, '=')
+		if i < 1 {
+			return fmt.Errorf("%q is not a column and its %s", pair, strings.ToLower(v.kind))
+		}
+		if err := v.set(pair[:i], pair[i+1:]); err != nil {
+			return err
+		}
+		v.pairs = append(v.pairs, pair)
+	}
+	return nil
+}
+
+// csvValue is the value of --csv, as in sep=;,skiprows=2. A setting may contain commas.
+type csvValue struct {
+	settings map[string]string
+	pairs    []string // those given so far
+}
+
+func (v *csvValue) String() string { return strings.Join(v.pairs, ",") }
+func (v *csvValue) Type() string   { return "NAME=VALUE" }
+
+func (v *csvValue) Set(text string) error {
+	lines := regexp.MustCompile(`,(\w+=)`).ReplaceAllString(text, "\n$1")
+	for pair := range strings.SplitSeq(lines, "\n") {
+		name, value, ok := strings.Cut(pair, "=")
+		if !ok {
+			return fmt.Errorf("%q is not a setting and its value, as in skiprows=2", pair)
+		}
+		v.settings[name] = value
+		v.pairs = append(v.pairs, pair)
+	}
+	return nil
+}
