@@ -14,7 +14,7 @@ import numpy
 import pytest
 
 import shardfeed
-from shardfeed import _rows
+from shardfeed._feed.rows import _pillow, decode
 
 datasets = pytest.importorskip("datasets")
 pa = pytest.importorskip("pyarrow")
@@ -308,7 +308,7 @@ def test_a_damaged_image_fails_alone(tmp_path):
 def test_without_pillow(tmp_path, monkeypatch):
     path = write_images(tmp_path / "data.parquet", image=[encoded(noise("L"))])
     monkeypatch.setitem(sys.modules, "PIL.Image", None)
-    _rows._pillow.cache_clear()
+    _pillow.cache_clear()
     with pytest.raises(ImportError, match="pip install pillow"):
         read(path)
 
@@ -316,7 +316,7 @@ def test_without_pillow(tmp_path, monkeypatch):
 def test_a_payload_imports_nothing():
     row = pickle.dumps({"x": len})
     with pytest.raises(pickle.UnpicklingError, match=r"builtins\.len"):
-        _rows.decode(bytearray(row + struct.pack("3q", 0, len(row), 1)))[0]
+        decode(bytearray(row + struct.pack("3q", 0, len(row), 1)))[0]
 
 
 def test_json_in_tar_files(tmp_path):

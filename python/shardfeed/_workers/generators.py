@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy
 
-from .._source import Source
+from .._data.source import Source
 from .reach import reachable
 
 WARNING = (

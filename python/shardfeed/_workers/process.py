@@ -12,8 +12,8 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from typing import Any
 
-from .._calls import Calls
-from .._steps import Step
+from .._batches.step import Step
+from .._feed.calls import Calls
 from .channel import Channel
 from .errors import Failure
 from .generators import Generators

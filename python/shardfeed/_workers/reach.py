@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from .._origin import origin, origin_of
-from .._source import Source
+from .._data.source import Source
+from .origin import origin, origin_of
 
 _MOST_OBJECTS = 5000
 _MOST_ITEMS = 64  # of a container: a long one has data

@@ -9,14 +9,14 @@ from dataclasses import dataclass
 from time import perf_counter
 from typing import Any, NamedTuple
 
-from .. import _rows
-from .._calls import Calls
-from .._source import Source
-from .._steps import Step
+from .._batches.step import Step
+from .._data.source import Source
+from .._feed.calls import Calls
+from .._feed.rows import decode
+from .copying import copy_row
 from .errors import Failure
 from .generators import Generators
 from .seeds import seeder, states
-from .copying import copy_row
 from .stack import Stacker
 
 NO_ROW = -1
@@ -145,7 +145,7 @@ class Maker:
         began = perf_counter()
         payload = self._calls.rows(step.epoch, step.number, rows)
         received = perf_counter()
-        decoded = _rows.decode(payload)
+        decoded = decode(payload)
         self._waited += received - began  # Go knows for what
         self._decoded += perf_counter() - received
         return decoded

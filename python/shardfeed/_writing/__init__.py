@@ -1,1 +1,5 @@
-"""Read the data of write, and send it to the Go program. Go's side is cmd/shardfeed/internal/writing."""
+"""The function write. It sends rows to the Go program, whose side is cmd/shardfeed/internal/writing.
+
+rows reads any kind of data, columns and blocks encode it, and job sends it through program. Arrow data
+goes through arrow instead. fingerprint, digest and probes notice if a resumed write has another source.
+"""

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import numpy
 
-from .._columns import Column, FromRows, RowError
+from .columns import Column, FromRows, RowError
 
 
 class Block(NamedTuple):

@@ -6,7 +6,7 @@ import json
 from contextlib import closing, suppress
 from typing import Any
 
-from .._options import integer
+from .._options.checks import integer
 from .probes import Record, check_other_parts, check_own, warn
 from .program import NO_ROWS, _Program
 from .progress import _Progress
@@ -24,7 +24,7 @@ def run(path: str, rows: Rows, rows_per_shard: int, part: Any, resume: bool) -> 
         job = {"Part": number, "Parts": parts, "First": first, "Resume": resume, "Plan": plan, "Checks": rows.checks, "Classes": rows.classes}
         stream, span, begun = None, range(first, rows.length or 0)[: None if end is None else end - first], False
         if rows.arrow is not None and span:
-            from .._arrow import Stream  # imports pyarrow
+            from .arrow import Stream  # imports pyarrow
 
             stream = Stream(rows.arrow)
         try:

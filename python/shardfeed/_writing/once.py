@@ -41,7 +41,7 @@ def _send_blocks(path: str, rows: Rows, rows_per_shard: int, progress: _Progress
 
 
 def _send_arrow(path: str, rows: Rows, rows_per_shard: int, progress: _Progress) -> int:
-    from .._arrow import Stream  # imports pyarrow
+    from .arrow import Stream  # imports pyarrow
 
     stream = Stream(rows.arrow)
     if not stream.rows:

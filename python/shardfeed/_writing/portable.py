@@ -7,9 +7,9 @@ import sys
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from .._workers.copying import copy_row
 from .._workers.errors import Failure
 from .._workers.seeds import like_a_worker, seeder
-from .._workers.copying import copy_row
 from .blocks import Encoder
 from .program import BLOCK
 

@@ -13,13 +13,13 @@ from functools import cached_property, partial
 from itertools import islice
 from typing import Any
 
-from .. import _columns
-from .._dataset import Dataset, concat, is_plain
-from .._loader import Loader
-from .._steps import Step
+from .._batches.step import Step
+from .._data.dataset import Dataset, concat, is_plain
+from .._loading.loader import Loader
 from .._workers.copying import copy_row
 from . import fingerprint, portable
 from .blocks import Block, Encoder, encode
+from .columns import RowError, from_arrays, is_arrow
 from .digest import CodeDigest, DataDigest
 from .program import BLOCK
 from .stream import Stream
@@ -55,7 +55,7 @@ class Rows:
             self._of_files(data)
         elif isinstance(data, dict) or _is_array(data) or _is_tuple_of_arrays(data):
             self._of_arrays(data, names)
-        elif _columns.is_arrow(data) or _is_of_datasets(data):
+        elif is_arrow(data) or _is_of_datasets(data):
             self._of_arrow(data, names)
         else:
             self._of_objects(data)
@@ -107,7 +107,7 @@ class Rows:
             get = partial(_row_of_table, data)
             self._sample = lambda: [get(row) for row in fingerprint.spread(len(data), 256)]
         self.length, self._data = len(data), _Indexed(get, len(data))
-        if self._transform is None and _columns.is_arrow(data):
+        if self._transform is None and is_arrow(data):
             self.arrow = data
         self._prefer_this_process()
 
@@ -198,12 +198,12 @@ class Rows:
             spans = [range(self.length or 0)[span.start : span.stop] for span in spans]
         if self._arrays is not None:
             for span in spans:
-                for columns in _columns.from_arrays(self._arrays, BLOCK, span.start, span.stop):
+                for columns in from_arrays(self._arrays, BLOCK, span.start, span.stop):
                     yield encode(columns)
             return
         with closing(self._encoded(spans)) as blocks:
             for positions, block in blocks:
-                if isinstance(block, _columns.RowError):
+                if isinstance(block, RowError):
                     raise ValueError(f"row {positions[block.row]}: {block.problem}")
                 yield block
 

@@ -35,7 +35,7 @@ func keysOf(columns []shards.Column, paths map[string][]string) (keys []key) {
 	return keys
 }
 
-// key adds a key and its value in the current row. _rows.py puts structs together.
+// key adds a key and its value in the current row. _feed/rows.py puts structs together.
 func (e *encoder) key(k key) error {
 	if e.text(k.name); k.paths == nil {
 		return e.column(k.columns[0], e.cfg.MaxLength)

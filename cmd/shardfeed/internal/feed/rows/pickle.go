@@ -17,7 +17,7 @@ const (
 	opList   = 'l'
 	opDict   = 'd'
 	opTuple  = 't'
-	opObject = 'Q' // passes a tuple to persistent_load in _rows.py
+	opObject = 'Q' // passes a tuple to persistent_load in _feed/rows.py
 	opNone   = 'N'
 	opTrue   = 0x88
 	opFalse  = 0x89
@@ -68,7 +68,7 @@ func (p *pickle) float(f float64) {
 	*p = binary.BigEndian.AppendUint64(append(*p, opFloat), math.Float64bits(f))
 }
 
-// object begins an object that _rows.py makes. Add its arguments, and call endObject.
+// object begins an object that _feed/rows.py makes. Add its arguments, and call endObject.
 func (p *pickle) object(kind string) {
 	p.op(opMark)
 	p.text(kind)

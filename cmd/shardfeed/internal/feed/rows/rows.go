@@ -1,4 +1,4 @@
-// Package rows reads single rows for the user's Python code. python/shardfeed/_rows.py decodes
+// Package rows reads single rows for the user's Python code. python/shardfeed/_feed/rows.py decodes
 // them.
 //
 // The payload of n rows has their images, a pickle for each row, the n+1 offsets of the pickles,

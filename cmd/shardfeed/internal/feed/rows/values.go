@@ -16,7 +16,7 @@ type place struct {
 	most  int // the length to which a list of numbers is truncated; 0 means none
 }
 
-// objects has the names by which _rows.py knows the values that a pickle doesn't have.
+// objects has the names by which _feed/rows.py knows the values that a pickle doesn't have.
 var objects = map[value.Tag]string{
 	value.Tensor: "tensor", value.Decimal: "decimal", value.Integer: "integer",
 	value.Timestamp: "timestamp", value.Date: "date", value.Time: "time", value.Duration: "duration",

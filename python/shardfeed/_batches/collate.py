@@ -1,0 +1,168 @@
+"""Join samples into a batch, if the user has no collator."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+import numpy
+
+from .batch import Batch
+
+Stack = Callable[..., Any]  # stacks tensors or arrays
+
+_NUMBERS = (int, float, numpy.number, numpy.bool_)
+
+
+def like_torch(samples: Sequence[Any], stack: Stack) -> Any:
+    """Return what torch's default_collate returns."""
+    import torch
+    from torch.utils.data._utils.collate import collate, default_collate_fn_map
+
+    def arrays(values: Sequence[Any], collate_fn_map: Any) -> Any:
+        first = values[0]
+        if first.dtype.kind in "biufc" and all(type(v) is numpy.ndarray and (v.dtype, v.shape) == (first.dtype, first.shape) for v in values):
+            return torch.from_numpy(stack(values))
+        return default_collate_fn_map[numpy.ndarray](values, collate_fn_map=collate_fn_map)
+
+    def integers(values: Sequence[Any], collate_fn_map: Any) -> Any:
+        array = numpy.array(values)  # which is several times faster than torch.tensor
+        return torch.from_numpy(array) if array.dtype == numpy.int64 else torch.tensor(values)
+
+    functions: Any = {**default_collate_fn_map, torch.Tensor: stack, numpy.ndarray: arrays, int: integers}
+    return collate(samples, collate_fn_map=functions)
+
+
+def like_torch_in_numpy(samples: Sequence[Any], stack: Stack) -> Any:
+    """Return the structure that default_collate returns, with numpy arrays. It needs no torch."""
+    first = samples[0]
+    if isinstance(first, (str, bytes)):
+        return samples
+    if isinstance(first, Mapping):
+        return {key: like_torch_in_numpy([sample[key] for sample in samples], stack) for key in first}
+    if isinstance(first, Sequence):
+        if any(len(sample) != len(first) for sample in samples):
+            raise ValueError("the samples have lists of different lengths: give the Loader a collate_fn that pads them")
+        fields = [like_torch_in_numpy(values, stack) for values in zip(*samples)]
+        return type(first)(*fields) if hasattr(first, "_fields") else fields
+    if _is_array(first):
+        return numpy.asarray(stack(samples))
+    array = _numbers(samples)
+    if array is None:
+        raise TypeError(f"values of type {type(first).__name__} can't be stacked: return arrays or numbers, or give the Loader a collate_fn")
+    return array
+
+
+@dataclass
+class Columns:
+    """Joins rows into a Batch: what can be stacked is stacked, and the rest come as lists."""
+
+    pad: Mapping[str, Any]
+    max_length: int | None
+    types: Mapping[str, str]  # of the stored columns that no transform touches
+    tensors: bool
+
+    def __call__(self, rows: Sequence[Any], stack: Stack) -> Batch:
+        for row in rows:
+            if not isinstance(row, Mapping):
+                raise TypeError(f"transform has returned a {type(row).__name__}: return the row as a dict, or use collate_rows")
+            if row.keys() != rows[0].keys():
+                raise ValueError(f"one row has the columns {list(rows[0])}, and another {list(row)}: return the same for all")
+        for name in self.pad:
+            if name not in rows[0]:
+                raise ValueError(f"pad names column {name!r}, and the rows have {list(rows[0])}")
+        batch = Batch()
+        for name in rows[0]:
+            values = [row[name] for row in rows]
+            if name in self.pad:
+                batch.update(self._padded(name, values))
+            else:
+                batch[name] = self._stacked(name, values, stack)
+        return batch
+
+    def _stacked(self, name: str, values: list[Any], stack: Stack) -> Any:
+        first = values[0]
+        if _is_array(first):
+            if all(type(value) is type(first) and value.shape == first.shape for value in values):
+                return self._convert(stack(values))
+            return [self._convert(value) if _is_array(value) else value for value in values]
+        if self.max_length:
+            values = [v[: self.max_length] if isinstance(v, list) and _begins_with_number(v) else v for v in values]
+        array = _numbers(values, self.types.get(name)) if _begins_with_number(first) else None
+        return values if array is None else self._convert(array)
+
+    def _padded(self, name: str, values: list[Any]) -> dict[str, Any]:
+        rows = [_numbers([] if value is None else value, self.types.get(name)) for value in values]
+        if any(row is None or row.ndim == 0 for row in rows):
+            raise TypeError(f"pad names column {name!r}, whose rows are not lists of numbers: leave it out")
+        lengths = numpy.array([len(row[: self.max_length]) for row in rows])
+        items = numpy.concatenate([row[: self.max_length] for row in rows if len(row)] or rows[:1])
+        value = self.pad[name]
+        if value is None:
+            offsets = numpy.cumsum([0, *lengths], dtype="int32")
+            return {name: self._convert(items), name + "_offsets": self._convert(offsets)}
+        with numpy.errstate(invalid="ignore"):
+            if items.size and items.dtype.kind in "biu" and numpy.array(value).astype(items.dtype).item() != value:
+                raise ValueError(f"pad: column {name!r} can't have the value {value}: its type is {items.dtype}")
+            padded = numpy.full((len(rows), lengths.max(), *items.shape[1:]), numpy.array(value).astype(items.dtype))
+        padded[numpy.arange(lengths.max()) < lengths[:, None]] = items
+        return {name: self._convert(padded)}
+
+    def _convert(self, array: Any) -> Any:
+        if not self.tensors:
+            return numpy.asarray(array)
+        return sys.modules["torch"].from_numpy(numpy.require(array, None, ["C", "W"])) if isinstance(array, numpy.ndarray) else array
+
+
+def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Batch:
+    """Join the transformed rows of buckets. Pad what has a value for each token, and add attention_mask."""
+    if not all(isinstance(row, Mapping) and column in row for row in rows):
+        return join(rows, stack)
+    rows = [{**row, "attention_mask": row.get("attention_mask", [1] * len(row[column]))} for row in rows]
+    lists = [name for name, value in rows[0].items() if numpy.ndim(_numbers(value)) and (isinstance(value, list) or len(value) == len(rows[0][column]))]
+    return replace(join, pad={**{name: -100 if name == "labels" else 0 for name in lists}, **join.pad}, types={})(rows, stack)
+
+
+def packed(join: Columns, rows: Sequence[Any], stack: Stack) -> Batch:
+    """Join transformed packed rows. A document starts wherever its positions don't count on."""
+    batch = join(rows, stack)
+    if _is_array(batch.get("position_ids")):
+        positions = numpy.asarray(batch["position_ids"])
+        starts = numpy.flatnonzero(numpy.diff(positions, prepend=positions[:, :1]) != 1)
+        ends = numpy.append(starts, positions.size).astype("int32")
+        batch["cu_seq_lens_q"] = batch["cu_seq_lens_k"] = join._convert(ends)
+        batch["max_length_q"] = batch["max_length_k"] = int(numpy.diff(ends).max())
+    return batch
+
+
+def _is_array(value: Any) -> bool:
+    if isinstance(value, numpy.ndarray):
+        return value.dtype.kind in "biufc"
+    return isinstance(value, getattr(sys.modules.get("torch"), "Tensor", ()))
+
+
+def _begins_with_number(value: Any) -> bool:
+    while isinstance(value, (list, tuple)) and value:
+        value = value[0]
+    return isinstance(value, _NUMBERS)
+
+
+def _numbers(values: Any, dtype: str | None = None) -> Any:
+    """Return numbers, or equally long lists of them, as one array. Return None for anything else."""
+    try:
+        array = numpy.asarray(values)
+    except ValueError:
+        return None
+    if array.dtype.kind not in "biufc":
+        return None
+    if _is_array(values):
+        return array
+    if array.size == 0:
+        return array.astype(dtype or "int64")
+    if array.dtype == "float64" and array.max() >= 2**63:  # numpy rounds if only some integers need uint64
+        exact = numpy.array(values, object)
+        if all(isinstance(number, int) for number in exact.flat):
+            return exact.astype("uint64") if array.min() >= 0 else None
+    return array if dtype is None else array.astype(dtype, copy=False)

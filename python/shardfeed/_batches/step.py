@@ -1,0 +1,42 @@
+"""A step names the rows of one batch, before they are read."""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Iterable, Sequence
+from typing import Any, NamedTuple
+
+
+class Step(NamedTuple):
+    """What this rank reads in one step."""
+
+    epoch: int
+    number: int  # in the epoch
+    samples: Any
+    padded: int
+    last: bool  # of the epoch
+    positions: Sequence[int] = range(0)  # of the samples, for their seeds
+    digest: str = ""  # of all indices of the user's sampler up to here
+    sources: Any = None  # of the samples, in a mixture or concatenation
+
+    def describe(self) -> str:
+        """Name the step and its rows, for an error."""
+        rows = ", ".join(map(repr, self.samples[:64])) + (", …" if len(self.samples) > 64 else "")
+        return f"batch {self.number} of epoch {self.epoch}, with the rows {rows}"
+
+
+def slots(rows: int, rank: int, world: int) -> range:
+    """Return the positions of a rank in a step of so many rows, if Go gives it neighbouring ones."""
+    return range(-(-rank * rows // world), -(-(rank + 1) * rows // world))
+
+
+def row_numbers(indices: Iterable[Any], length: int) -> list[int]:
+    """Check indices of a table with this many rows. Negative ones count from the end."""
+    try:
+        rows = list(map(operator.index, indices))
+    except TypeError as error:
+        raise TypeError(f"the rows of files have integers as indices: {error}") from None
+    for row in rows:
+        if not -length <= row < length:
+            raise IndexError(f"index {row} is out of range: the data has {length} rows")
+    return [row % length for row in rows]

@@ -1,0 +1,270 @@
+"""Files as a map-style Dataset."""
+
+from __future__ import annotations
+
+import os
+import random
+import re
+import warnings
+import weakref
+from collections.abc import Iterable, Mapping
+from contextlib import closing, suppress
+from typing import Any
+
+import numpy
+
+from .._batches.step import row_numbers
+from .._feed.calls import Ended
+from .._feed.layout import Layout
+from .._feed.process import Feed
+from .._feed.rows import decode
+from .._options import images as image_options
+from .._options.checks import integer
+from .._options.reading import fill_of
+from . import operations
+from .files import Files
+from .operations import Operation
+
+
+class Dataset:
+    """The rows of a file, a directory, a pattern or a URL, as dicts of Python values.
+
+    It takes the options of Loader that say how to read, such as columns, fill and image_size.
+    A Loader reads it as fast as its path. It can be pickled, and works in torch's DataLoader.
+    select, split, weighted, pack and bucket return another Dataset, and copy no data.
+    It keeps to the files that it saw first: newer ones aren't read, and a changed one is an error.
+    """
+
+    def __init__(self, path: Any, **options: Any) -> None:
+        self._describe(path._files.changed(**options) if is_plain(path) else operations.describe(path, options), None)
+        self._open()
+
+    @classmethod
+    def _of(cls, files: Files, table: dict[str, Any]) -> Dataset:
+        """Return a Dataset for files that a Loader has opened. It starts no process until it needs one."""
+        dataset = cls.__new__(cls)
+        dataset._describe(files, table)
+        return dataset
+
+    def _describe(self, files: Files, table: Any) -> None:
+        self._files, self._table = files, table
+        self._feed: Feed | None = None
+        self._skipped: set[int] = set()
+
+    def __len__(self) -> int:
+        return int(self._table["rows"])
+
+    @property
+    def columns(self) -> list[str]:
+        """The keys of a row."""
+        return list(self._table["names"] or self._open().table["names"])
+
+    @property
+    def classes(self) -> list[str] | None:
+        """The names of the classes in the column "label", or else in the first column that has some."""
+        classes = self.categories
+        first = next((column["name"] for column in self._table["stored"] if column["name"] in classes), "")
+        return classes.get("label") or classes.get(first)
+
+    @property
+    def categories(self) -> dict[str, list[str]]:
+        """The names for the codes in each column of categories or classes, also of those in a matrix."""
+        return {column: list(names or ()) for column, names in self._table["classes"].items()}
+
+    def __getitem__(self, index: int) -> Any:
+        return self._read([index])[0]
+
+    def __getitems__(self, indices: Iterable[int]) -> list[Any]:
+        return self._read(indices) if is_plain(self) else [self[index] for index in indices]
+
+    def column(self, name: str) -> Any:
+        """Return all values of a column: numbers of one shape without nulls as a numpy array, others as a list."""
+        if name == "file_name" and name not in self.columns and not self._files.groups:  # media folders have it on request
+            names = Dataset._of(_only(self._files, name, []), self._table)
+            try:
+                names._open()
+            except ValueError as error:
+                raise KeyError(f"there is no column {name!r}: there are {self.columns}") from error
+            return names.column(name)
+        if name not in self.columns:
+            media = not {"image", "audio", "video"}.isdisjoint(self.columns)
+            raise KeyError(f"there is no column {name!r}: there are {self.columns}" + (", and 'file_name' in a media folder" if media else ""))
+        if self._files.groups:
+            raise ValueError(f"column is for the rows of files: call it before {self._files.groups}")
+        stored = [c for c in self._table["stored"] if _within(c["name"], name)]
+        files = _only(self._files, name, stored)
+        if [(c["name"], _is_number(c), _is_list(c)) for c in stored] == [(name, True, False)] and "images" not in files.options:
+            with suppress(ValueError, OSError):  # it has nulls
+                return _array(files, name)
+        rows, numbers = Dataset._of(files, self._table), range(self._table["rows"])
+        return [row[name] for at in numbers[::1024] for row in rows._read(numbers[at : at + 1024])]
+
+    def select(self, indices: Any) -> Dataset:
+        """Return the rows with these numbers, in this order, or those for which a mask is true."""
+        source = re.sub(r"(?<=://)([^/]*@)?([^?]*).*", r"\2", self._files.path)  # without secrets
+        return _apply("select", [self], Integers=operations.selection(indices, len(self), source))
+
+    def split(self, fraction: float, seed: int = 0, stratify: Any = None) -> tuple[Dataset, Dataset]:
+        """Return a random fraction of the rows, and the rest.
+
+        stratify is the name of a column, or has a value for each row. The rows of each value are
+        then split by the fraction.
+        """
+        arguments = {"Floats": operations.floats("fraction", [fraction]), "Seed": integer("seed", seed, 0, 2**64 - 1)}
+        if stratify is not None:
+            arguments["Integers"] = operations.class_numbers(self.column(stratify) if isinstance(stratify, str) else stratify)
+        return _apply("split", [self], **arguments), _apply("split", [self], Rest=True, **arguments)
+
+    def weighted(self, weights: Any, length: int | None = None) -> Dataset:
+        """Draw length rows in each epoch, with replacement. weights has one for each row."""
+        return _apply("weighted", [self], Floats=operations.floats("weights", weights), Length=_epoch_length(length))
+
+    def pack(self, length: int, column: str | None = None, strategy: str = "best_fit", *, pad: int = 0, loss_mask: str | None = None) -> Dataset:
+        """Pack the documents of a column into rows of length tokens, as transformers takes them.
+
+        "best_fit" splits only documents that are longer than a row. "concat" lays all end to end
+        and cuts rows. Call the model with use_cache=False, or documents attend to each other.
+        loss_mask names a column such as "completion_mask": the labels are -100 where it is 0.
+        """
+        if loss_mask is not None and not isinstance(loss_mask, str):
+            raise TypeError(f'loss_mask is {loss_mask!r}: use the name of a column, such as "completion_mask"')
+        length = integer("length", length, 1)
+        pad = integer("pad", pad, -(2**53), 2**53)
+        return _apply("pack", [self], Length=length, Column=column, Strategy=strategy, Pad=pad, LossMask=loss_mask)
+
+    def bucket(self, tokens: int, column: str | None = None) -> Dataset:
+        """Group rows of similar length, with up to this many tokens after padding. batch_size counts the groups."""
+        return _apply("bucket", [self], Length=integer("tokens", tokens, 1), Column=column)
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "_feed": None}
+
+    def _open(self) -> Feed:
+        """Return the process. Forks share it."""
+        feed = self._feed
+        if feed is None:
+            feed = _row_feed(self._files)
+            weakref.finalize(self, feed.close)
+            if self._table and feed.table["rows"] != self._table["rows"]:
+                raise OSError(f"the data had {self._table['rows']} rows, and now it has {feed.table['rows']}: make the Dataset again")
+            self._feed, self._table = feed, feed.table
+        return feed
+
+    def _read(self, indices: Iterable[int]) -> list[Any]:
+        numbers = row_numbers(indices, self._table["rows"])
+        if self._table["buckets"]:
+            return [self._rows(self._open().calls().resolve([bucket])[0]) for bucket in numbers]
+        return self._rows(numbers)
+
+    def _rows(self, numbers: list[int]) -> list[dict[str, Any]]:
+        rows = self._fetch(numbers)
+        return [self._good(rows, k, number) for k, number in enumerate(numbers)]
+
+    def _fetch(self, numbers: list[int]) -> Any:
+        options = self._files.options
+        # There is no epoch here, so random crops and flips follow the generator that loaders seed.
+        epoch = random.getrandbits(31) if image_options.is_random(options) else 0
+        try:
+            return decode(self._open().calls().rows(epoch, 0, numbers))
+        except Ended:
+            self._feed = None
+        return decode(self._open().calls().rows(epoch, 0, numbers))
+
+    def _good(self, rows: Any, k: int, number: int) -> Any:
+        """Return rows[k], or the next good row as far as skip_bad allows."""
+        while True:
+            try:
+                return rows[k]
+            except OSError as error:
+                if number not in self._skipped:
+                    if len(self._skipped) >= min(self._files.options.get("skip_bad", 0), self._table["samples"] - 1):
+                        raise
+                    self._skipped.add(number)
+                    warnings.warn(f"skipping row {number}: {error}", stacklevel=1)
+            number = (number + 1) % self._table["samples"]
+            rows, k = self._fetch([number]), 0
+
+
+def concat(sets: Iterable[Any]) -> Dataset:
+    """Return the rows of several Datasets, in the order given."""
+    return _apply("concat", sets)
+
+
+def mix(sets: Iterable[Any], weights: Any, length: int | None = None) -> Dataset:
+    """Draw length rows in each epoch from several Datasets, by weight. The default is all their rows.
+
+    The weights of packed Datasets are shares of tokens. batch.sources says where each row is from.
+    """
+    return _apply("mix", sets, Floats=operations.floats("weights", weights), Length=_epoch_length(length))
+
+
+def _epoch_length(length: int | None) -> int:
+    return 0 if length is None else integer("length", length, 1)
+
+
+def _apply(name: str, sets: Iterable[Any], **arguments: Any) -> Dataset:
+    """Return the result of an operation. Go checks it, and finds its length."""
+    if isinstance(sets, (str, bytes, Mapping, set)) or hasattr(sets, "select"):
+        raise TypeError(f"{name} got a {type(sets).__name__}: give it a list of Datasets")
+    parts = []
+    for i, data in enumerate(sets):
+        if not (is_plain(data) or isinstance(data, (str, bytes, os.PathLike)) or type(data).__module__.startswith("datasets.")):
+            raise TypeError(
+                f"{name} reads files, and source {i} is a {type(data).__name__} with code of its own: use shardfeed.Dataset, and give "
+                "that code to the Loader as transform, or store its rows with shardfeed.write"
+            )
+        parts.append(data._files if is_plain(data) else operations.describe(data, {}))
+    files = Operation(name, parts, **arguments)
+    with closing(_row_feed(files)) as feed:
+        return Dataset._of(files, feed.table)
+
+
+def _row_feed(files: Files) -> Feed:
+    feed = Feed({**files.request(), "AsRows": True, "OwnSampler": True}, files.folder, warned=files.warned)
+    files.remember(iter(feed.table.pop("snapshots")))
+    return feed
+
+
+def is_plain(data: Any) -> bool:
+    """Report whether data is a Dataset whose rows no subclass changes."""
+    kind = type(data)
+    return isinstance(data, Dataset) and kind.__getitem__ is Dataset.__getitem__ and kind.__len__ is Dataset.__len__
+
+
+def _within(column: str, name: str) -> bool:
+    return column == name or column.startswith(name + ".")
+
+
+def _is_number(column: dict[str, Any]) -> bool:
+    return column["kind"] in ("number", "bool")
+
+
+def _is_list(column: dict[str, Any]) -> bool:
+    return _is_number(column) and -1 in column.get("shape", ())
+
+
+def _only(files: Files, name: str, stored: list[dict[str, Any]]) -> Files:
+    """Return the files with one column, and without the options that are for others."""
+    if name in files.options.get("matrices", {}):  # it may be made of all other columns
+        return files
+    images = files.options.get("images")
+    if isinstance(images, Mapping):
+        if any(_within(column, name) for column in images):  # a mask needs its photo
+            return files
+        files = files.changed(images=None)
+    fill = files.options.get("fill")
+    if isinstance(fill, Mapping):  # a Series may name any columns
+        fill = {column: value for column, value in fill_of(fill).items() if column == "*" or _within(column, name)}
+    files = files.changed(columns=[name], matrices=None, pad=None, fill=fill)
+    if not any(_is_list(column) or column["kind"] in ("value", "json") for column in stored):
+        files = files.changed(max_length=None)
+    if not any(column["kind"] in ("image", "value") for column in stored):
+        files = files.changed(images=None, image_size=None, image_crop=None, image_flip=None)
+    return files
+
+
+def _array(files: Files, name: str) -> Any:
+    """Read a column of numbers of one shape."""
+    with closing(Feed({**files.request(), "Order": "sequential", "BatchSize": 4096}, files.folder, warned=files.warned)) as feed:
+        layout, stream = Layout(feed.table["columns"], numpy.array, False), feed.start(0, 0, 1)
+        return numpy.concatenate([layout.batch(*feed.take(stream))[name] for _ in range(feed.table["batches"])])

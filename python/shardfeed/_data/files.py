@@ -1,0 +1,54 @@
+"""Name the files of a data set for the Go process."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from functools import cached_property
+from typing import Any
+
+from .._options.checks import path_of
+from .._options.reading import config_of, overridden
+
+
+class Files:
+    """Files, and the options that say how to read them."""
+
+    groups = ""  # "pack" or "bucket" after these operations
+    was_copied = False  # whether the first release read a copy of this selection, which its states don't name
+    _snapshot: str | None = None  # of the files that were seen first: see Go's shards.Options.Snapshot
+
+    def __init__(self, data: Any, options: Mapping[str, Any], folder: str = "") -> None:
+        config_of(options)  # so that a mistake shows before a datasets.Dataset is copied
+        self.options = {name: value for name, value in options.items() if value is not None}
+        if type(data).__module__ == "datasets.arrow_dataset":
+            from .huggingface import files_of  # imports pyarrow
+
+            data, columns = files_of(data, self.options.get("columns", ()), bool(options.get("matrices")))
+            if columns:
+                self.options["columns"] = columns
+        self.path = path_of(data)
+        self.folder = folder  # of a relative path, also for a process that starts later
+        with suppress(FileNotFoundError):
+            self.folder = folder or os.getcwd()
+
+    @cached_property
+    def warned(self) -> set[str]:
+        """The warnings that were given. Each Go process for these files repeats them."""
+        return set()
+
+    def changed(self, **options: Any) -> Files:
+        """Return the same files with other options."""
+        other = Files(self.path, overridden(self.options, options), self.folder)
+        other._snapshot = self._snapshot
+        other.warned = self.warned
+        return other
+
+    def remember(self, snapshots: Iterator[str]) -> None:
+        """Take a snapshot for each path from those of a Go process. Later processes then read the same files."""
+        self._snapshot = next(snapshots)
+
+    def request(self) -> dict[str, Any]:
+        """Return their fields of the request to the Go process."""
+        return {"Path": self.path, "Snapshot": self._snapshot, **config_of(self.options)}

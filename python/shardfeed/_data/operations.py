@@ -1,0 +1,124 @@
+"""Describe a data set that is made of others. Go's package pipeline does the work."""
+
+from __future__ import annotations
+
+import os
+from base64 import b64encode
+from collections.abc import Iterator, Mapping, Sequence
+from copy import copy
+from typing import Any
+
+import numpy
+
+from .._options.reading import config_of
+from .files import Files
+
+
+class Operation(Files):
+    """An operation on files or other operations. arguments are the fields of Go's feed.Operation."""
+
+    def __init__(self, name: str, of: Sequence[Files], **arguments: Any) -> None:
+        if not of:
+            raise ValueError(f"{name} got an empty list: give at least one data set")
+        self._name, self._of, self._arguments = name, list(of), arguments
+        self.path, self.folder, self.options = of[0].path, of[0].folder, _common(of)
+        self.groups = name if name in ("pack", "bucket") else of[0].groups
+        self.warned = of[0].warned
+        self.warned.update(*(part.warned for part in of[1:]))
+
+    def changed(self, **options: Any) -> Files:
+        """Return the same data with other options for all its files."""
+        other = copy(self)
+        other._of = [part.changed(**options) for part in self._of]
+        other.options = _common(other._of)
+        return other
+
+    def remember(self, snapshots: Iterator[str]) -> None:
+        """Take a snapshot for each path from those of a Go process."""
+        for part in self._of:
+            part.remember(snapshots)
+
+    def request(self) -> dict[str, Any]:
+        """Return its fields of the request to the Go process."""
+        return {**config_of(self.options), **self._nested(self.folder)}
+
+    def _nested(self, folder: str) -> dict[str, Any]:
+        parts = []
+        for part in self._of:
+            parts.append(part._nested(folder) if isinstance(part, Operation) else part.request())
+            if "Path" in parts[-1] and part.folder != folder and "://" not in part.path:
+                parts[-1]["Path"] = os.path.join(part.folder, part.path)
+        arguments = {name: b64encode(value.data).decode() if isinstance(value, numpy.ndarray) else value for name, value in self._arguments.items()}
+        return {"Operation": {"Name": self._name, "Of": parts, **arguments}}
+
+
+def _common(parts: Sequence[Files]) -> dict[str, Any]:
+    """Return the options that apply to the batches of several sources."""
+    common: dict[str, Any] = {}
+    for name in dict.fromkeys(name for part in parts for name in part.options):
+        values = [part.options.get(name) for part in parts]
+        other = next((i for i, value in enumerate(values) if config_of({name: value}) != config_of({name: values[0]})), None)
+        if other is None:
+            common[name] = values[0]
+        elif name == "skip_bad":
+            common[name] = max(value or 0 for value in values)
+        elif name == "pad":  # Go refuses two values for a column
+            common[name] = {column: x for value in values for column, x in (value or {}).items()}
+        elif name.startswith("image"):
+            raise ValueError(f"source {other} has {name}={values[other]!r}, and source 0 has {values[0]!r}: give that option to the Loader")
+    return common
+
+
+def vector(name: str, values: Any) -> Any:
+    """Return a list, an array, a tensor or an iterator as a new array of one dimension."""
+    if isinstance(values, range):
+        return numpy.arange(values.start, values.stop, values.step)
+    if isinstance(values, (set, frozenset)):
+        values = sorted(values)
+    array = numpy.asarray(list(values) if isinstance(values, Iterator) else values).copy()
+    if array.ndim != 1 or isinstance(values, Mapping):
+        raise TypeError(f"{name} is of type {type(values).__name__} with the shape {array.shape}: use a list or an array of one dimension")
+    return array
+
+
+def floats(name: str, values: Any) -> Any:
+    """Return numbers as float64."""
+    array = vector(name, values)
+    if array.dtype.kind not in "biuf":
+        raise TypeError(f"{name} has values such as {array[:3].tolist()}: use numbers")
+    return array.astype("float64", copy=False)
+
+
+def selection(indices: Any, length: int, source: str) -> Any:
+    """Return indices, a mask or a slice as int64."""
+    array = vector("the selection", range(length)[indices] if isinstance(indices, slice) else indices)
+    if array.dtype == bool:
+        if len(array) != length:
+            raise ValueError(f"{source}: the mask has {len(array)} values, and there are {length} rows: give one for each")
+        array = numpy.flatnonzero(array)
+    if array.size and (array.dtype.kind not in "iu" or array.max() >= 2**63):
+        raise TypeError(f"{source}: the selection has values such as {array[:3].tolist()}: use row numbers, or a mask of booleans")
+    return array.astype("int64", copy=False)
+
+
+def class_numbers(values: Any) -> Any:
+    """Number the different values in the order in which they first come, as int64."""
+    array = vector("stratify", values)
+    _, first, numbers = numpy.unique(array.astype(str) if array.dtype == object else array, return_index=True, return_inverse=True)
+    return numpy.argsort(numpy.argsort(first))[numbers].astype("int64")
+
+
+def describe(data: Any, options: Mapping[str, Any], copy_selection: bool = False) -> Files:
+    """Return the files of a path or a datasets.Dataset, with the selection that the latter has made."""
+    if type(data).__module__ != "datasets.arrow_dataset" or copy_selection:
+        return Files(data, options)
+    from .selected import selected  # imports pyarrow
+
+    found = selected(data, options)
+    if found is None:
+        return Files(data, options)
+    whole, rows = found
+    parts = [Files(part, options) for part in whole]
+    files = Operation("select", parts if len(parts) == 1 else [Operation("concat", parts)], Integers=rows)
+    files.was_copied = True
+    return files

@@ -1,0 +1,129 @@
+"""Decide who reads the data of a Loader, Go or the user's Dataset, and how rows become a batch."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterable, Mapping, Sequence
+from copy import copy
+from functools import partial
+from typing import Any
+
+from .._batches import collate
+from .._options import images as image_options
+from .._options.checks import one_split
+from .._options.reading import config_of, without_defaults
+from .dataset import Dataset, is_plain
+from .files import Files
+from .operations import describe
+
+
+class Source:
+    """The data and the user's code. Either files or data is set."""
+
+    _of_path = False
+
+    def __init__(
+        self, data: Any, given: dict[str, Any], transform: Any, collate_rows: Any, collate_fn: Any, batched: bool, tensors: bool, order: str
+    ) -> None:
+        for function in [*(transform.values() if isinstance(transform, Mapping) else [transform]), collate_rows, collate_fn]:
+            if function is not None and not callable(function):
+                raise TypeError(f"{function!r} isn't a function: transform takes one, or a dict of them by column, and a collator is one")
+        options = without_defaults(given)
+        config_of({**dict.fromkeys(given), **options})
+        self.dataset: Any = None if isinstance(data, (str, bytes, os.PathLike)) else data
+        self._of_path = self.dataset is None
+        self.files: Files | None = None
+        self.data: Any = None
+        self.transform, self.collator = transform, collate_rows
+        self._collate_fn: Any = None  # for files, the loop calls it: workers need no copy
+        self._collate_rows, self._batched, self._tensors = collate_rows, batched, tensors
+        self.join: Any = collate.like_torch if tensors else collate.like_torch_in_numpy
+        if self.dataset is not None and _is_map_style(data):
+            self._of_dataset(data, options, collate_fn)
+        elif not batched:
+            raise ValueError("batch_size is None: for single rows of files, loop over shardfeed.Dataset(path), or write batch_size=1")
+        else:
+            # Saved positions of the order "interleaved" depend on the shards of the copy.
+            self.files = data._files.changed(**given) if is_plain(data) else describe(data, options, order in ("interleaved", "lanes"))
+        if self.collator is not None and options.get("pad"):
+            raise ValueError("pad has no effect, since the collator makes the batch: pad there, or leave out the collator")
+        options = self.files.options if self.files else options
+        self.skip_bad = int(options.get("skip_bad", 0))
+        self.has_code = self.files is None or transform is not None or self.collator is not None
+        if self.files and self.files.groups:
+            self.join = collate.Columns(options.get("pad", {}) if self.files.groups == "bucket" else {}, None, {}, tensors)
+        elif self.has_code and self.collator is None and (self.files or "pad" in options):
+            self.join = collate.Columns(options.get("pad", {}), options.get("max_length"), {}, tensors)
+            self.files = self.files and self.files.changed(pad=None, max_length=None)  # they apply after the transform
+
+    def _of_dataset(self, data: Any, options: dict[str, Any], collate_fn: Any) -> None:
+        for name in options.keys() - ({"skip_bad", "pad", "max_length"} if "pad" in options else {"skip_bad"}):
+            raise ValueError(f"{name} is for files, and the data is a {type(data).__name__}: do that in its __getitem__, or in a transform")
+        self.data, self._collate_fn, self.collator = data, collate_fn, self._collator(collate_fn)
+
+    def _collator(self, collate_fn: Any) -> Any:
+        if collate_fn is not None and self._collate_rows is not None:
+            raise ValueError("for a map-style Dataset, collate_fn and collate_rows mean the same: leave out one")
+        collator = self._collate_rows if collate_fn is None else collate_fn
+        return collator if self._batched else partial(_single, collator, self._tensors)
+
+    def with_collate_fn(self, collate_fn: Any) -> Source:
+        """Return this source, or a new one if the program has assigned another collator to loader.collate_fn."""
+        if self.files or collate_fn is self._collate_fn:
+            return self
+        other = copy(self)
+        other._collate_fn, other.collator = collate_fn, self._collator(collate_fn)
+        return other
+
+    def for_copy(self) -> Source:
+        """Return the source of a Loader's copy. That of a path lists the files anew, and its state tells whether they fit."""
+        if self.files is None or not self._of_path:
+            return self
+        other = copy(self)
+        other.files = Files(self.files.path, self.files.options, self.files.folder)
+        return other
+
+    def request(self) -> dict[str, Any]:
+        """Return its fields of the request to the Go process."""
+        return {**self.files.request(), "AsRows": self.has_code} if self.files else {"Length": len(self.data)}
+
+    def opened(self, table: dict[str, Any]) -> None:
+        """Check the user's code against the columns that Go has found."""
+        if self.files is None:
+            return
+        if self.dataset is None:
+            self.dataset = Dataset._of(self.files, table)
+        image_options.check_code(self.files.options, table["stored"], self.transform, self.has_code, self._tensors)
+        if isinstance(self.transform, Mapping):
+            for name in self.transform.keys() - set(table["names"]):
+                raise ValueError(f"transform names column {name!r}, and the rows have {table['names']}")
+            if self.collator is None:
+                self.join.types = {c["name"]: c["type"] for c in table["stored"] if c["kind"] == "number" and c["name"] not in self.transform}
+        if self.files.groups:
+            self.join = partial(collate.bucket, self.join, table["buckets"]) if table["buckets"] else partial(collate.packed, self.join)
+
+
+def _single(collate_fn: Any, tensors: bool, samples: Sequence[Any]) -> Any:
+    """Return the only sample, as DataLoader does with batch_size=None."""
+    if collate_fn is None and tensors:
+        collate_fn = sys.modules["torch"].utils.data.default_convert
+    return samples[0] if collate_fn is None else collate_fn(samples[0])
+
+
+def _is_map_style(data: Any) -> bool:
+    """Report whether Python has to read the samples. Refuse data that has no samples by number."""
+    one_split(data)
+    kind = type(data)
+    if kind.__module__ == "datasets.arrow_dataset":
+        return bool(data._format_kwargs)  # which hold a transform
+    streams = tuple(getattr(sys.modules.get(module), "IterableDataset", ()) for module in ("torch.utils.data", "datasets"))
+    indexed = hasattr(kind, "__len__") and hasattr(kind, "__getitem__")
+    if isinstance(data, streams) or (isinstance(data, Iterable) and not indexed):
+        raise TypeError(
+            f"data is a {kind.__name__}, and an IterableDataset or other stream can't be shuffled and resumed exactly: give the Loader "
+            "its files with a transform, or a Dataset with __len__ and __getitem__, or store it once with shardfeed.write"
+        )
+    if (kind is dict and 0 not in data) or (kind.__name__ in ("DataFrame", "Table", "RecordBatch") and hasattr(data, "columns")):
+        raise TypeError(f"data is a {kind.__name__}, whose indices select columns: store the data with shardfeed.write first")
+    return indexed and not is_plain(data)

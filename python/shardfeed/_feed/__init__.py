@@ -1,0 +1,5 @@
+"""Talk to the Go process that reads the data. Go's side is cmd/shardfeed/internal/feed.
+
+process starts it and takes batches from shared memory, and layout turns that memory into arrays.
+calls asks it single questions, such as for some rows, and rows decodes those.
+"""

@@ -1,0 +1,104 @@
+"""Make batches of the memory that the process fills."""
+
+from __future__ import annotations
+
+from json import loads
+from struct import unpack_from
+from typing import Any, Callable, Dict, List, Sequence
+
+from numpy import dtype, ndarray
+
+from .._batches.batch import Batch
+from .._options import images as image_options
+
+
+class Layout:
+    """The columns of the batches. The message of a batch says where each begins."""
+
+    def __init__(self, columns: Sequence[Dict[str, Any]], convert: Callable[[ndarray], Any], tensors: bool, options: Any = None, sources: bool = False) -> None:
+        self.sources = sources
+        self.images = {c["name"]: image_options.of(options or {}, c["name"]) for c in columns if c["kind"] == "image"}
+        self.bfloat16 = [c["name"] for c in columns if c["type"] == "bfloat16"]
+        self.convert = convert
+        self.tensors = tensors
+        self.columns: List[Any] = []
+        for at, c in enumerate(columns, 5):  # the place in the messages
+            kind, shape, how = c["kind"], tuple(c.get("shape") or ()), "fixed"
+            if shape[:1] == (-1,):  # rows differ in length
+                how = "pad" if c["pad"] else "pack" if kind in ("number", "bool") else kind
+                shape = shape[1:]
+            elif kind == "size":  # of the images in the column before it
+                how = kind
+            elif kind == "scalar":
+                how = kind
+            same = [dtype("bool" if kind == "bool" else c["type"].replace("bfloat16", "int16")), shape, how]
+            if how == "fixed" and not shape and self.columns and self.columns[-1][2:] == same:
+                self.columns[-1][1].append(c["name"])
+            else:
+                self.columns.append([at, [c["name"]], *same])
+        self.ragged = 5 + len(columns)
+
+    def batch(self, buffer: Any, message: Sequence[int]) -> Batch:
+        """Return the batch in the buffer."""
+        rows, convert = message[2], self.convert
+        more = iter(message[self.ragged :])  # the offsets and items of columns that are ragged in the data
+        batch = Batch()
+        for at, (name, *others), kind, shape, how in self.columns:
+            begin = message[at]
+            if others:
+                # Numbers of one type lie equally far apart. The rows of one array are made faster
+                # than an array for each column.
+                strides = message[at + 1] - begin, kind.itemsize
+                columns = ndarray((1 + len(others), rows), kind, buffer, begin, strides)
+                batch.update(zip((name, *others), map(convert, columns)))
+                continue
+            if how == "fixed":
+                batch[name] = convert(ndarray((rows, *shape), kind, buffer, begin))
+                continue
+            if how == "size":
+                continue
+            if how == "scalar":
+                batch[name] = unpack_from(kind.char, buffer, begin)[0]
+                continue
+            offsets, items = next(more), next(more)
+            if how == "offsets":
+                batch[name] = batch["cu_seq_lens_q"] if name == "cu_seq_lens_k" else convert(ndarray((items,), kind, buffer, begin))
+                continue
+            if how == "pad":
+                batch[name] = convert(ndarray((rows, items, *shape), kind, buffer, begin))
+                continue
+            starts = ndarray((rows + 1,), "int32", buffer, offsets)
+            if how == "pack":
+                batch[name] = convert(ndarray((items, *shape), kind, buffer, begin))
+                batch[name + "_offsets"] = convert(starts)
+            elif how == "image":
+                sizes = ndarray((rows, 2), "int32", buffer, message[at + 1])
+                batch[name] = self._images(name, kind, buffer, begin, starts.tolist(), sizes.tolist())
+            else:
+                batch[name] = _texts(buffer, begin, starts.tolist(), how)
+        for name in self.bfloat16:
+            batch[name] = image_options.bfloat16(batch[name], self.tensors)
+        batch._samples = ndarray((rows,), "int64", buffer, message[4]).copy()
+        if self.sources:
+            batch.sources = convert(ndarray((rows,), "int64", buffer, message[4] + 8 * rows).copy())
+        batch._tensors = self.tensors
+        batch.padded = message[3]
+        return batch
+
+    def _images(self, name: str, kind: Any, buffer: Any, begin: int, starts: List[int], sizes: List[List[int]]) -> Any:
+        """Return one array if all images have the same size, else a list."""
+        shapes = [image_options.pixel_shape(self.images[name], size) for size in sizes]
+        if all(size == sizes[0] for size in sizes):
+            return self.convert(ndarray((len(sizes), *shapes[0]), kind, buffer, begin))
+        return [self.convert(ndarray(shape, kind, buffer, begin + start * kind.itemsize)) for shape, start in zip(shapes, starts)]
+
+
+def _texts(buffer: Any, at: int, starts: List[int], kind: str) -> List[Any]:
+    data = memoryview(buffer).cast("B")[at : at + starts[-1]].tobytes()
+    if kind == "string" and data.isascii():  # cutting one string is faster than decoding many
+        text = data.decode()
+        return [text[begin:end] for begin, end in zip(starts, starts[1:])]
+    rows = [data[begin:end] for begin, end in zip(starts, starts[1:])]
+    if kind == "json":
+        return [loads(row) if row else None for row in rows]
+    return [row.decode() for row in rows] if kind == "string" else rows

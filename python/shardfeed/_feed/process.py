@@ -1,0 +1,284 @@
+"""The process that reads the data, and the memory that it shares with Python."""
+
+from __future__ import annotations
+
+import array
+import collections
+import ctypes
+import json
+import mmap
+import os
+import socket
+import struct
+import subprocess
+import threading
+import time
+import weakref
+from contextlib import suppress
+from typing import Any, Deque, Dict, List, Optional, Set, Tuple
+
+from .. import _command
+from .calls import Calls, Ended, error_of, warn_once
+
+_START, _END, _TAKEN, _SOCKET, _STEP = range(5)  # the messages to the process
+_MEMORY, _FAILED, _WARNING = -1, -2, -3  # the messages from it, instead of a stream
+
+_two = struct.Struct("=2q").unpack_from
+
+FORKED = (
+    "this process is a fork of process %d, which has already read from this Loader: "
+    "create the Loader in the process that reads it. It needs no DataLoader and no workers of its own"
+)
+
+_feeds: "weakref.WeakSet[Feed]" = weakref.WeakSet()
+
+
+def _before_fork() -> None:
+    # The child sees the batches that are in use now. Without leases, their memory
+    # is never used again.
+    for feed in list(_feeds):
+        feed.leases = {slot: lease for slot, lease in list(feed.leases.items()) if lease() is None}
+
+
+def _after_fork() -> None:
+    for feed in list(_feeds):
+        feed.forked = True
+
+
+os.register_at_fork(before=_before_fork, after_in_child=_after_fork)
+
+
+class _Lease(weakref.ref):  # type: ignore[type-arg]
+    """A reference to the memory of a batch, which knows its slot."""
+
+    __slots__ = ("slot",)
+    slot: int
+
+
+class Stream:
+    """Batches of one or more epochs, in order."""
+
+    __slots__ = ("id", "messages", "taken", "failure")
+
+    def __init__(self, id: int) -> None:
+        self.id = id
+        self.messages: Deque[bytes] = collections.deque()
+        self.taken = 0
+        self.failure: Optional[Dict[str, str]] = None  # after the messages
+
+
+class Feed:
+    """A shardfeed process that reads one table."""
+
+    def __init__(self, options: Dict[str, Any], folder: str = "", timeout: float = 0, warned: Optional[Set[str]] = None) -> None:
+        self.warned = set() if warned is None else warned
+        self.pid = os.getpid()
+        self.forked = False  # whether this is a copy, in a fork
+        self.lock = threading.Lock()
+        self.streams: Dict[int, Stream] = {}
+        self.next_stream = 1
+        self.slots: List[Tuple[mmap.mmap, int, Any]] = []  # memory, position, type
+        # A lease is dropped when the last tensor that uses its slot is gone.
+        self.leases: Dict[int, _Lease] = {}
+        self.free: Deque[_Lease] = collections.deque()
+        self.broken = False
+        self._calls: Optional[Calls] = None
+        self.checked = time.monotonic()
+        program = os.path.abspath(_command.path())
+        self.socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        try:
+            with theirs:
+                self.process = subprocess.Popen(
+                    [program, "feed", str(theirs.fileno())],
+                    stdin=subprocess.DEVNULL,
+                    cwd=folder if os.access(folder, os.X_OK) else None,
+                    pass_fds=[theirs.fileno()],
+                    start_new_session=True,  # Ctrl-C is for Python
+                )
+        except BaseException:
+            self.socket.close()
+            raise
+        try:
+            self.socket.settimeout(timeout or None)
+            self.table = self.calls().call({**options, "Parent": self.pid})
+        except Ended:
+            died = self._died()
+            self.close()
+            raise died from None
+        except BaseException:
+            self.close()
+            raise
+        self.table["columns"] = self.table["columns"] or []
+        self.window: int = self.table["window"]
+        ragged = sum((c.get("shape") or [0])[0] < 0 for c in self.table["columns"])
+        layout = struct.Struct("=%dq" % (5 + len(self.table["columns"]) + 2 * ragged))
+        self.unpack = layout.unpack
+        # The longest message. Memory for 64 KiB would cost more than receiving it.
+        self.longest = max(layout.size, 1 << 14)
+        _feeds.add(self)
+
+    def connect(self) -> Calls:
+        """Return a new socket for calls. Forks can ask for one, too."""
+        ours, theirs = socket.socketpair()
+        with theirs, suppress(OSError):  # the first call reports that the process has ended
+            socket.send_fds(self.socket, [array.array("q", [_SOCKET])], [theirs.fileno()])
+        return Calls(ours, self.warned)
+
+    def calls(self) -> Calls:
+        """Return this process's socket for calls."""
+        if self._calls is None or not self._calls.usable():
+            self._calls = self.connect()
+        return self._calls
+
+    def add_step(self, stream: Stream, samples: List[int]) -> None:
+        """Give a stream the next step of the user's sampler."""
+        self._check()
+        for at in range(0, len(samples) or 1, 4096):  # a message has a limit
+            self._send(_STEP, stream.id, at + 4096 < len(samples), *samples[at : at + 4096])
+
+    def _check(self) -> None:
+        if self.forked:
+            raise RuntimeError(FORKED % self.pid)
+        if self.broken:
+            raise RuntimeError("another loop over this Loader has failed, and ended this one: start it again")
+
+    def start(self, epoch: int, skip: int, end: int) -> Stream:
+        """Start to read the epochs before end."""
+        with self.lock:
+            stream = Stream(self.next_stream)
+            self.next_stream += 1
+            self.streams[stream.id] = stream
+        self._send(_START, stream.id, epoch, skip, end)
+        return stream
+
+    def alive(self) -> bool:
+        """Report whether the process can start another stream."""
+        return not self.broken and self.process.poll() is None
+
+    def end(self, stream: Stream) -> None:
+        """Stop to read a stream."""
+        if self.forked or self.broken or self.streams.pop(stream.id, None) is None:
+            return
+        try:
+            for message in stream.messages:
+                self._discard(message)
+            self._send(_END, stream.id)
+        except RuntimeError:
+            self.close()  # the process has died: the next loop starts another
+
+    def take(self, stream: Stream) -> Tuple[Any, Tuple[int, ...]]:
+        """Return the memory of the next batch and its message.
+
+        The memory is used again when nothing refers to it any more.
+        """
+        if self.forked or self.broken:
+            self._check()
+        try:
+            now = time.monotonic()
+            if now - self.checked > 0.2:
+                # Notice a dead process even if it has left batches.
+                self.checked = now
+                if self.process.poll() is not None:
+                    raise self._died()
+            if not stream.messages:
+                self._wait(stream)
+            message = self.unpack(stream.messages.popleft())
+            slot = message[1]
+            memory, position, kind = self.slots[slot]
+            buffer = kind.from_buffer(memory, position)
+            lease = _Lease(buffer, self.free.append)
+            lease.slot = slot
+            self.leases[slot] = lease
+            stream.taken += 1
+            if stream.taken * 2 >= self.window:
+                taken, stream.taken = stream.taken, 0
+                self._send(_TAKEN, stream.id, taken, *self._freed())
+            return buffer, message
+        except BaseException:
+            # An interrupt may have lost a message. The next loop starts anew.
+            self.close()
+            raise
+
+    def close(self) -> None:
+        """End the process. Batches stay valid."""
+        if self.forked:
+            return
+        self.broken = True
+        self.process.kill()
+        self.process.wait()
+        self.socket.close()
+        if self._calls is not None:
+            self._calls.socket.close()
+        self.slots, self.leases = [], {}
+
+    def _freed(self) -> List[int]:
+        slots: List[int] = []
+        while self.free and len(slots) < 1000:  # a message has a limit
+            lease = self.free.popleft()
+            if self.leases.get(lease.slot) is lease:
+                del self.leases[lease.slot]
+                slots.append(lease.slot)
+        return slots
+
+    def _discard(self, message: bytes) -> None:
+        self._send(_TAKEN, 0, 0, _two(message)[1])
+
+    def _wait(self, stream: Stream) -> None:
+        """Receive messages until there is one for the stream."""
+        with self.lock:
+            while not stream.messages:
+                if stream.failure is not None:
+                    raise error_of(stream.failure)
+                message = self._receive(self.longest)
+                kind, other = _two(message)
+                if kind == stream.id:
+                    stream.messages.append(message)
+                elif kind == _MEMORY:
+                    self._map(other, array.array("q", message)[2])
+                elif kind == _WARNING:
+                    warn_once(message[16:].decode(), self.warned, 5)
+                elif kind == _FAILED:
+                    if other in self.streams:
+                        self.streams[other].failure = json.loads(message[16:])
+                elif kind in self.streams:
+                    self.streams[kind].messages.append(message)
+                else:
+                    self._discard(message)
+
+    def _map(self, size: int, count: int) -> None:
+        """Map new memory, whose descriptor comes with the next message."""
+        _, ancillary, _, _ = self.socket.recvmsg(1, socket.CMSG_SPACE(4))
+        fd = array.array("i", ancillary[0][2])[0]
+        try:
+            memory = mmap.mmap(fd, size * count)
+        finally:
+            os.close(fd)
+        # Plain arrays of ctypes can't have weak references.
+        kind = type("Slot", (ctypes.c_char * size,), {})
+        self.slots.extend((memory, i * size, kind) for i in range(count))
+
+    def _receive(self, size: int) -> bytes:
+        try:
+            message = self.socket.recv(size)
+        except ConnectionResetError:
+            message = b""
+        except socket.timeout:
+            raise RuntimeError(f"the Loader timed out after {self.socket.gettimeout():g} s while it read files: raise timeout") from None
+        if not message:
+            raise self._died()
+        return message
+
+    def _send(self, *values: int) -> None:
+        try:
+            self.socket.send(array.array("q", values))
+        except (BrokenPipeError, ConnectionResetError):
+            raise self._died() from None
+
+    def _died(self) -> RuntimeError:
+        status = self.process.wait()
+        how = "was killed by signal %d" % -status if status < 0 else "ended with status %d" % status
+        return RuntimeError(
+            "the shardfeed process that reads the data (pid %d) %s: start the loop again, from "
+            "state_dict() if it should go on here; if signal 9 comes again, the machine may be out of memory"
+            % (self.process.pid, how)
+        )

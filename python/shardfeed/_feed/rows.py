@@ -1,0 +1,171 @@
+"""Decode the rows that the Go program sends: see cmd/shardfeed/internal/feed/rows."""
+
+from __future__ import annotations
+
+import io
+import pickle
+import warnings
+from collections.abc import Callable, Sequence
+from datetime import datetime, timedelta, timezone
+from decimal import Decimal
+from functools import cache
+from itertools import zip_longest
+from typing import Any, NoReturn
+from zoneinfo import ZoneInfo
+
+import numpy
+
+from .._options import images as image_options
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+
+
+def decode(payload: bytearray) -> Sequence[dict[str, Any]]:
+    """Return the rows of a payload. Each is made when it is asked for, and owns its memory.
+
+    A row with a bad value, such as a damaged image, raises OSError.
+    """
+    return _Rows(memoryview(payload))
+
+
+class _Rows(Sequence[dict[str, Any]]):
+    def __init__(self, payload: memoryview) -> None:
+        self._payload = payload
+        self._rows = range(payload[-8:].cast("q")[0])
+        self._offsets = payload[-8 * (len(self._rows) + 2) : -8].cast("q")
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    def __getitem__(self, index: int | slice) -> Any:
+        if isinstance(index, slice):
+            return [self[k] for k in self._rows[index]]
+        k = self._rows[index]
+        row = _Unpickler(io.BytesIO(self._payload[self._offsets[k] : self._offsets[k + 1]]))
+        row.payload = self._payload
+        return row.load()
+
+
+class _Unpickler(pickle.Unpickler):
+    """Reads plain data, and the objects of this module. It imports nothing."""
+
+    payload: memoryview
+
+    def find_class(self, module: str, name: str) -> NoReturn:
+        raise pickle.UnpicklingError(f"a row can't contain {module}.{name}")
+
+    def persistent_load(self, pid: Any) -> Any:
+        kind, first, *others = pid
+        if kind in ("pixels", "file", "array"):
+            first = self.payload[first[0] : first[1]]
+        try:
+            return _OBJECTS[kind](first, *others)
+        except OverflowError:
+            raise OSError(f"the {kind} {first} is beyond the range of Python's: choose other columns") from None
+
+
+def _error(message: str) -> NoReturn:
+    raise OSError(message)
+
+
+def _duration(count: int, nanoseconds: int) -> timedelta:
+    if count * nanoseconds % 1000:
+        warnings.warn("rows cut nanoseconds to microseconds, as Python's times do: batches without a transform keep them", stacklevel=1)
+    return timedelta(microseconds=count * nanoseconds // 1000)
+
+
+def _timestamp(count: int, nanoseconds: int, zone: str = "") -> datetime:
+    moment = _EPOCH + _duration(count, nanoseconds)
+    if not zone:
+        return moment.replace(tzinfo=None)
+    if zone == "UTC":  # needs no time zone database
+        return moment
+    return moment.astimezone(datetime.strptime(zone, "%z").tzinfo if zone[0] in "+-" else ZoneInfo(zone))
+
+
+def _struct(*fields: tuple[Any, ...]) -> Any:
+    """Put flat columns together. Each field has its path, with "" for a list, and then its value."""
+    whole = None
+    for *path, value in fields:
+        whole = _with(whole, path, value)
+    return whole
+
+
+def _with(whole: Any, path: list[str], value: Any) -> Any:
+    if not path:
+        return value.item() if isinstance(value, numpy.generic) else value
+    if path[0]:
+        whole = whole or {}
+        whole[path[0]] = _with(whole.get(path[0]), path[1:], value)
+        return whole
+    return whole if value is None else [_with(old, path[1:], item) for old, item in zip_longest(whole or (), value)]
+
+
+@cache
+def _pillow() -> Any:
+    try:
+        import PIL.Image
+        import PIL.ImageOps
+    except ImportError as error:
+        raise ImportError("rows with images need Pillow: pip install pillow, or choose other columns") from error
+    return PIL
+
+
+def _file(
+    data: memoryview,
+    where: str,
+    rgb: bool,
+    flip: bool,
+    frame: tuple[int, int],
+    box: tuple[int, int, int, int],
+    size: tuple[int, int],
+    shorter: int,
+    interpolation: str,
+) -> Any:
+    """Decode an image. Unless size is zero, resize the part that box is of an image of the size frame.
+
+    If shorter is set, resize the shorter side to it instead, and cut out the center.
+    """
+    pil = _pillow()
+    try:
+        image = pil.Image.open(io.BytesIO(data))
+        if image.format == "EPS":  # Pillow would run it with Ghostscript
+            raise pil.UnidentifiedImageError
+        image.load()
+        if image.getexif().get(0x112, 1) != 1:  # the orientation
+            image = pil.ImageOps.exif_transpose(image)
+    except pil.UnidentifiedImageError:
+        raise OSError(f"{where}: the file is damaged, or no image of a known format") from None
+    except Exception as error:  # Pillow's decoders raise many types
+        raise OSError(f"{where}: {error}") from error
+    if rgb and image.mode != "RGB":
+        image = image.convert("RGB")
+    if size != (0, 0):
+        # Interpolation would invent class numbers.
+        resample = pil.Image.NEAREST if len(image.getbands()) == 1 or image.mode == "PA" else pil.Image.BILINEAR
+        resample = getattr(pil.Image, interpolation.upper()) if interpolation else resample
+        if shorter:
+            scaled = [side * shorter // min(frame) for side in frame]
+            left, top = (round((whole - part) / 2) for whole, part in zip(scaled, size))
+            image = image.resize(scaled, resample).crop((left, top, left + size[0], top + size[1]))
+        elif image.size == frame:
+            image = image.crop(box).resize(size, resample)
+        else:
+            image = image.resize(size, resample, tuple(at * image.size[i % 2] / frame[i % 2] for i, at in enumerate(box)))
+    return pil.ImageOps.mirror(image) if flip else image
+
+
+_OBJECTS: dict[str, Callable[..., Any]] = {
+    "error": _error,
+    "pixels": lambda data, mode, size: _pillow().Image.frombytes(mode, size, data),
+    "array": image_options.array,
+    "file": _file,
+    "tensor": lambda dtype, data, *shape: numpy.frombuffer(data, dtype).reshape(shape).copy(),
+    "struct": _struct,
+    "decimal": Decimal,
+    "integer": int,
+    "timestamp": _timestamp,
+    "date": lambda count, unit: _timestamp(count, unit).date(),
+    "time": lambda count, unit: _timestamp(count, unit).time(),
+    "duration": _duration,
+}

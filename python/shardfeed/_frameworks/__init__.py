@@ -1,0 +1,18 @@
+"""Make a Loader work with Accelerate, the Trainer of transformers, Lightning and JAX.
+
+A framework can't be told how another loader skips batches, stops shuffling or deals rows to ranks. So
+install wraps the functions that assume a DataLoader. For other loaders, the wrappers
+change nothing. No framework is imported unless the program uses it.
+"""
+
+from . import accelerate, lightning
+from .accelerate import Pass, Rest
+from .jax import to_jax
+
+__all__ = ["Pass", "Rest", "install", "to_jax"]
+
+
+def install() -> None:
+    """Wrap the functions of the frameworks that are imported, each once."""
+    accelerate.install()
+    lightning.install()

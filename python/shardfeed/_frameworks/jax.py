@@ -1,0 +1,35 @@
+"""Convert batches for JAX."""
+
+from __future__ import annotations
+
+import functools
+import warnings
+from typing import Any
+
+import numpy
+
+from .._batches.batch import apply
+
+
+def to_jax(batch: Any) -> Any:
+    """Replace the numpy arrays of a batch by arrays of JAX."""
+    if not isinstance(batch, dict):
+        return apply(functools.partial(_jax_array, "the batch"), batch, "__array__")
+    for name, value in batch.items():
+        batch[name] = apply(functools.partial(_jax_array, f"column {name!r}"), value, "__array__")
+    return batch
+
+
+def _jax_array(name: str, array: Any) -> Any:
+    import jax
+
+    array = numpy.asarray(array)
+    narrow = jax.dtypes.canonicalize_dtype(array.dtype)
+    copy = array.astype(narrow)  # JAX may use the memory that it gets for ever
+    if array.dtype.kind in "iu" and narrow != array.dtype and (copy != array).any():
+        warnings.warn(
+            f"{name} has {array.dtype} values that JAX truncates to {narrow}: "
+            'call jax.config.update("jax_enable_x64", True), or use as_="numpy"',
+            stacklevel=1,
+        )
+    return jax.numpy.asarray(copy)

@@ -1,0 +1,5 @@
+"""The class Loader, and what it is made of.
+
+loader takes steps from reader, which keeps the Go process, or from the user's sampler. If the user's code
+makes the batches, runner has the workers run it. position has the iterator state, and ranks finds the rank.
+"""

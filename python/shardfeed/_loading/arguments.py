@@ -1,0 +1,80 @@
+"""Check the arguments that Loader shares with torch's DataLoader."""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import multiprocessing
+import numbers
+import re
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar, cast
+
+from .._options.reading import OPTIONS
+from .sampler import OwnSampler
+
+_INSTEAD = {
+    "generator": "write seed=generator.initial_seed(), the same on all ranks, or give the generator to a sampler",
+    "pin_memory_device": "write pin_memory=True, or device=",
+}
+_Function = TypeVar("_Function", bound=Callable[..., None])
+
+
+def noting_keywords(init: _Function) -> _Function:
+    """Make a constructor tell reading which keywords it got. Its parameters can't tell those that equal their defaults."""
+
+    @functools.wraps(init)
+    def noting(*arguments: Any, **keywords: Any) -> None:
+        init(*arguments, **keywords, _keywords=list(keywords))
+
+    return cast(_Function, noting)
+
+
+def reading(arguments: Mapping[str, Any], more: dict[str, Any]) -> dict[str, Any]:
+    """Return the options for reading that the user has written: among the arguments, and as more keywords."""
+    keywords = more.pop("_keywords")
+    more.pop("in_order", None)  # batches always are
+    for name, advice in _INSTEAD.items():
+        if more.pop(name, None):
+            raise TypeError(f"Loader has no {name}: {advice}")
+    given = {name: value for name, value in arguments.items() if name in OPTIONS and name in keywords}
+    return {**{name: value for name, value in given.items() if value is not None}, **more}  # programs pass on None for "not set"
+
+
+def own_sampler(sampler: Any, batch_sampler: Any, batch_size: int | None, drop_last: bool) -> OwnSampler | None:
+    """Return the user's sampler, if there is one."""
+    if batch_sampler is None:
+        return None if sampler is None else OwnSampler(sampler, batch_size or 1, drop_last)
+    if sampler is not None or batch_size != 1 or drop_last:
+        raise ValueError("batch_sampler makes the batches alone: leave out sampler, batch_size and drop_last")
+    return OwnSampler(batch_sampler, None, False)
+
+
+def advise_collate_rows(error: Exception) -> None:
+    """Add the way out to the errors that a collator of rows raises for a dict of columns."""
+    signs = {KeyError: "0$", TypeError: "string indices", AttributeError: "'str' object", ValueError: ".* values to unpack"}
+    if any(type(error) is kind and re.match(sign, str(error)) for kind, sign in signs.items()):
+        error.args = (f"{error}: for this data, collate_fn gets a dict of columns. If it takes a list of rows, pass it as collate_rows",)
+
+
+def import_library(as_: str) -> None:
+    """Import the library whose arrays the batches have, so that the constructor fails if it is missing."""
+    try:
+        importlib.import_module(as_)
+    except ImportError as error:
+        raise ImportError(f'Loader needs {as_} for its arrays: install {as_}, or use as_="numpy"') from error
+
+
+def seconds(timeout: Any) -> float:
+    """Check timeout."""
+    if not isinstance(timeout or 0, numbers.Real) or not (timeout or 0) >= 0:
+        raise ValueError(f"timeout is {timeout!r}: use a number of seconds, or 0 for none")
+    return min(float(timeout or 0), 1e6)
+
+
+def context(given: Any) -> str | None:
+    """Return the start method of multiprocessing_context."""
+    method = given.get_start_method() if hasattr(given, "get_start_method") else given
+    if method not in (None, *multiprocessing.get_all_start_methods()):
+        raise ValueError(f'multiprocessing_context is {given!r}: use "fork", "spawn" or "forkserver"')
+    return None if method is None else str(method)

@@ -1,0 +1,349 @@
+from __future__ import annotations
+
+import sys
+import warnings
+from contextlib import closing
+from copy import copy
+from functools import cached_property, partial
+from time import perf_counter
+from typing import Any, Callable, Dict, Iterable, Iterator, List, Mapping, NoReturn, Optional, Sequence, Tuple, Union
+
+from .. import _frameworks
+from .._batches.device import each, mover
+from .._batches.step import Step
+from .._data.source import Source
+from .._options.checks import integer
+from .._options.images import Images
+from . import arguments
+from .position import Position
+from .ranks import Ranks, warn_if_launched
+from .reader import Reader
+from .runner import Runner
+from .stats import Stats, Times
+
+
+class Loader:
+    """Reads batches of a data set, in a process of its own.
+
+    Each pass is the next epoch, shuffled anew::
+
+        loader = Loader("mnist/train", batch_size=64, seed=0)
+        for epoch in range(3):
+            for batch in loader:
+                loss = model(batch["image"], batch["label"])
+
+    Args:
+        data: A file, directory, pattern or URL, a shardfeed.Dataset, a datasets.Dataset, or
+            any map-style Dataset, whose batches are those of default_collate.
+        batch_size: The number of rows in a batch of this rank.
+        shuffle: False reads the rows in their order.
+        seed: Selects the order. It must be the same on all ranks.
+        drop_last: Leave out the last batch of an epoch if it is short.
+        columns: The names of the columns to read. The default is all.
+        matrices: Columns made of others: {"x": ["age", "income"]} gives batches an
+            array x with two numbers in each row, and {"x": None} one with all columns
+            that aren't named elsewhere. Integers of one type keep it. Otherwise, x is
+            float32.
+        rank, world_size: The place of this process among those that share an
+            epoch. The default comes from torch.distributed, JAX or torchrun, and is
+            looked up again at each pass. With tensor parallelism, give those of the
+            data-parallel group.
+        order: "shuffled", "torch" (as DistributedSampler), "interleaved"
+            (reads a few shards at a time, for data larger than memory), or "streaming"
+            (each machine downloads only its share).
+        tail: What to do if the ranks can't share an epoch equally: "pad" repeats
+            rows, "drop" leaves some out, "uneven" gives some ranks one row more.
+        pad: How to get columns whose rows differ in length. {"input_ids": 0} fills
+            them with 0, up to the longest in the batch. {"input_ids": None} gives the
+            values of all rows end to end, and "input_ids_offsets" with the start of
+            each row, then the end. Text and bytes always come as lists.
+        max_length: The most values to take from the start of such a row.
+        image_size: The height and width of images, or one number for both. Edges are
+            cut off and the middle is scaled. Without it, images keep their size, and
+            come as a list if their sizes differ.
+        pin_memory: Put tensors into pinned memory, for copies to a GPU.
+        device: Where the tensors are to be, such as "cuda". The next batch is copied
+            there while the loop uses one.
+        as_: "torch" for tensors, "numpy" for arrays, or "jax".
+        num_workers: The number of batches to read at once. The default is the
+            number of cores divided by the ranks on this machine. The user's code runs in
+            that many processes, or with 0 in this one.
+        prefetch_factor: The number of batches to read ahead for each worker.
+        collate_fn: A function that is called with each batch, on its device. The
+            loop gets its result. For a map-style Dataset it is collate_rows, as in PyTorch.
+        transform: A function from a row to a row, or a dict of functions by column. The
+            global generators of random, numpy and torch are seeded for each sample.
+        collate_rows: A function from a list of rows to a batch.
+        sampler, batch_sampler: The user's own. They alone decide what this rank reads.
+        worker_init_fn, timeout, multiprocessing_context: As in DataLoader.
+        persistent_workers: False starts new workers for each pass, which see changes to
+            the Dataset.
+        image_crop: "center" or "random". With image_size, "random" scales a random part
+            of each image, as torchvision's RandomResizedCrop does.
+        image_flip: Mirror half of the images, left to right. Which half, and the random
+            parts, depend only on seed, epoch and row.
+        fill: Values for nulls: {"age": 0, "name": "unknown"}, or one for all. Without
+            it, nulls are an error. Null lists become empty.
+        skip_bad: Leave out up to this many rows that can't be read. In place of an image
+            that can't be decoded comes the next good row.
+        types: For CSV files, the types of columns: {"zip": "string"}. Others have the
+            type that fits all their values.
+            In any format, "category" gives codes.
+        tokens: For files that have only tokens: how many a row has. The default is 1024.
+        token_type: The type of the tokens, such as "uint16", if the file doesn't say it.
+        documents: End rows where documents end. An index of Megatron says where. In
+            other files, documents end with the token end_of_text.
+        images: A shardfeed.Images, or a dict of them by column: crop, layout, dtype,
+            normalization and masks. image_size, image_crop and image_flip are shorthand.
+        **options: More options for reading files, such as split, config and csv.
+    """
+
+    # As on the loaders of Accelerate.
+    end_of_dataloader = False
+    remainder = -1  # unknown
+
+    batch_sampler: Any = None  # Lightning reads it
+
+    @arguments.noting_keywords
+    def __init__(
+        self,
+        data: Any,
+        batch_size: Optional[int] = 1,
+        *,
+        shuffle: bool = True,
+        seed: int = 0,
+        drop_last: bool = False,
+        columns: Optional[Sequence[str]] = None,
+        matrices: Optional[Mapping[str, Optional[Sequence[str]]]] = None,
+        rank: Optional[int] = None,
+        world_size: Optional[int] = None,
+        order: str = "shuffled",
+        tail: str = "pad",
+        pad: Optional[Mapping[str, Optional[float]]] = None,
+        max_length: Optional[int] = None,
+        image_size: Union[int, Tuple[int, int], None] = None,
+        pin_memory: bool = False,
+        device: Any = None,
+        as_: str = "torch",
+        num_workers: Optional[int] = None,
+        prefetch_factor: Optional[int] = None,
+        collate_fn: Optional[Callable[[Any], Any]] = None,
+        image_crop: str = "center",
+        image_flip: bool = False,
+        fill: Union[Mapping[str, Union[float, str]], float, str, None] = None,
+        skip_bad: int = 0,
+        types: Optional[Mapping[str, str]] = None,
+        tokens: Optional[int] = None,
+        token_type: Any = None,
+        documents: bool = False,
+        end_of_text: Optional[int] = None,
+        transform: Union[Callable[[Any], Any], Mapping[str, Callable[[Any], Any]], None] = None,
+        collate_rows: Optional[Callable[[List[Any]], Any]] = None,
+        sampler: Optional[Iterable[Any]] = None,
+        batch_sampler: Optional[Iterable[Iterable[Any]]] = None,
+        worker_init_fn: Optional[Callable[[int], Any]] = None,
+        timeout: float = 0,
+        multiprocessing_context: Any = None,
+        persistent_workers: bool = True,
+        images: Union[Images, Mapping[str, Images], None] = None,
+        **options: Any,
+    ) -> None:
+        options = arguments.reading(locals(), options)
+        if not sys.platform.startswith("linux"):
+            raise NotImplementedError("Loader needs Linux")
+        if as_ not in ("torch", "numpy", "jax"):
+            raise ValueError(f'as_ is {as_!r}: use "torch", "numpy" or "jax"')
+        if as_ != "torch" and (pin_memory or device is not None):
+            raise ValueError(f'pin_memory and device are for tensors: leave them out with as_="{as_}"')
+        self.batch_size = None if batch_size is None else integer("batch_size", batch_size, 1)
+        self.drop_last = bool(drop_last)
+        self.collate_fn = collate_fn
+        self.pin_memory = bool(pin_memory)
+        if batch_sampler is not None:
+            self.batch_sampler = batch_sampler
+        self._sampler = sampler
+        self._own = arguments.own_sampler(sampler, batch_sampler, self.batch_size, self.drop_last)
+        self._tensors = as_ == "torch"
+        arguments.import_library(as_)
+        self._mover = mover(bool(pin_memory), device) if pin_memory or device is not None else None
+        if as_ == "jax":
+            self._mover = partial(each, _frameworks.to_jax)
+        ranks = Ranks(rank, world_size)
+        source = Source(data, options, transform, collate_rows, collate_fn, batch_size is not None, self._tensors, order if shuffle else "")
+        request = {
+            "BatchSize": self.batch_size or 1,
+            "Order": order if shuffle else "sequential",
+            "Seed": integer("seed", seed, 0, 2**64 - 1),
+            "Tail": tail,
+            "DropLast": self.drop_last,
+            "OwnSampler": self._own is not None,
+            # PyTorch's people write 0 for "no other processes".
+            "Workers": max(1, integer("num_workers", num_workers, 0)) if num_workers is not None else 0,
+            "PrefetchFactor": integer("prefetch_factor", prefetch_factor, 1) if prefetch_factor is not None else 0,
+        }
+        timeout, context = arguments.seconds(timeout), arguments.context(multiprocessing_context)
+        self._reader = Reader(source, request, ranks, self._tensors, timeout)
+        self._times = Times()
+        self._runner = None
+        if source.has_code:
+            self._runner = Runner(num_workers, prefetch_factor or 2, timeout, context, worker_init_fn, bool(persistent_workers))
+        self._position = Position()
+        self._step: Optional[Step] = None  # of the batch that the loop has
+        self._length: Optional[int] = None  # what len returned last
+        self._locate()
+        source.opened(self._reader.table)
+        self.num_workers: int = self._reader.table["workers"] if num_workers is None else num_workers
+
+    def __iter__(self) -> Iterator[Any]:
+        return self._pass(None)
+
+    def epoch(self, epoch: int, skip: int = 0) -> Iterator[Any]:
+        """Return the batches of an epoch without the first skip.
+
+        This changes neither state_dict() nor the epoch of the next pass.
+        """
+        epoch, skip = integer("epoch", epoch, 0), integer("skip", skip, 0)
+        return self._pass((epoch, skip))
+
+    def _pass(self, named: Optional[Tuple[int, int]]) -> Iterator[Any]:
+        """Yield the batches from an epoch and batch, or from the position, which then follows the loop."""
+        asked = perf_counter()
+        self._locate()
+        reader, position, times = self._reader, self._position, self._times
+        if not reader.place.known and self._own is None:
+            warn_if_launched()
+        epoch, skip, digest = (*named, None) if named else position.start(reader)
+        steps = None
+        if self._own is not None:
+            epoch, skip, steps = self._own.resume(epoch, skip, digest)
+        this = _frameworks.Pass(reader.request, reader.table, reader.place.world_size)
+        if not named:
+            position.begin(this, reader, epoch, skip, digest)
+        reader.source = reader.source.with_collate_fn(self.collate_fn)
+        if self._runner is None:
+            batches = reader.batches(epoch, skip, not named) if steps is None else reader.batches_of(steps, epoch, skip)
+        else:
+            batches = self._runner.batches(reader, epoch, steps or reader.steps(epoch, skip, not named), times)
+        collate = self.collate_fn if reader.source.files else None
+        with this, closing(batches):
+            for step, batch in batches if self._mover is None else self._mover(batches):
+                if collate is not None:
+                    try:
+                        batch = times.call(collate, batch)
+                    except Exception as error:
+                        arguments.advise_collate_rows(error)
+                        raise
+                self._step = this.step = step
+                if not named:
+                    self.end_of_dataloader = this.end_of_dataloader = step.last
+                    if position.owner is this:
+                        position.step = step
+                given = perf_counter()
+                times.wait += given - asked
+                times.batches += 1
+                yield batch
+                del batch  # so that its memory is used again
+                asked = perf_counter()
+                times.work += asked - given
+        if position.owner is this:
+            position.set_epoch(position.epoch)
+
+    def __getitem__(self, index: Any) -> NoReturn:
+        raise TypeError(
+            "a Loader gives batches in their order: loop over it, without a DataLoader, since it reads ahead itself. "
+            "For the Trainer of transformers, return it from get_train_dataloader or get_eval_dataloader of a subclass"
+        )
+
+    def __len__(self) -> int:
+        """Return the number of batches that this rank reads in an epoch."""
+        self._locate()
+        if self._own is not None:
+            return self._own.batches()
+        self._length = int(self._reader.table["batches"])
+        return self._length
+
+    def set_epoch(self, epoch: int) -> None:
+        """Name the epoch of the next pass. It is never needed.
+
+        A position that load_state_dict has set in this epoch is kept.
+        """
+        self._position.set_epoch(integer("epoch", epoch, 0))
+        if self._own is not None:
+            self._own.set_epoch(epoch)
+
+    @property
+    def sampler(self) -> Any:
+        """The user's sampler, or else the Loader itself, since Lightning calls sampler.set_epoch."""
+        _frameworks.install()  # this is the first thing that Lightning reads
+        return self if self._sampler is None else self._sampler
+
+    @cached_property
+    def dataset(self) -> Any:
+        """The Dataset that was given, or a shardfeed.Dataset for a path."""
+        return self._reader.source.dataset
+
+    @property
+    def samples(self) -> List[Any]:
+        """The row numbers of the batch that the loop got last."""
+        samples = self._step.samples if self._step else []
+        return list(samples) if isinstance(samples, list) else samples.tolist()
+
+    @property
+    def padded(self) -> int:
+        """The number of padding rows at the end of the batch that the loop got last."""
+        return self._step.padded if self._step else 0
+
+    def stats(self) -> Stats:
+        """Return where the time of all passes has gone, and what would help."""
+        return self._times.stats(self._reader.calls())
+
+    def state_dict(self) -> Dict[str, Any]:
+        """Return the position after the last batch that the loop got, as JSON."""
+        return self._position.state(self._reader)
+
+    def load_state_dict(self, state: Dict[str, Any]) -> None:
+        """Start the next pass at the position of a state.
+
+        The number of ranks and batch_size may have changed, if the rows read so far are a
+        multiple of the new batch_size times world_size. That is checked again when the pass starts.
+        """
+        self._locate()
+        self._position.load(state, self._reader)
+
+    def _skip_to(self, batch: int) -> None:
+        """Start the next pass at a batch, unless a loaded position is after it."""
+        self._locate()
+        epoch, skip, _ = self._position.start(self._reader)
+        if batch > skip:
+            self._position.load({"epoch": epoch, "batch": batch}, self._reader)
+
+    def _in_fixed_order(self) -> Loader:
+        """Return a copy that reads the same batches in each epoch."""
+        other = copy(self)
+        other._position, other._own = Position(), self._own and self._own.frozen()
+        other._reader.request = {**self._reader.request, "Order": "sequential"}
+        return other
+
+    def _locate(self) -> None:
+        """Find the rank again."""
+        _frameworks.install()
+        before, length = self._reader.place, self._length
+        self._reader.locate()
+        place, now = self._reader.place, self._reader.table["batches"]
+        if place != before and length not in (None, now):
+            self._length = None
+            warnings.warn(
+                f"len(loader) was {length}, and has changed to {now} now that this is rank {place.rank} of "
+                f"{place.world_size}: compute what depends on the length, such as a learning rate schedule, after "
+                "the ranks have started, or give the Loader rank and world_size",
+                stacklevel=3,
+            )
+
+    @property
+    def _feed(self) -> Any:
+        return self._reader.feed
+
+    def __getstate__(self) -> Dict[str, Any]:
+        """Return the options and the position. The copy starts its processes when it is used."""
+        copies = {"_reader": copy(self._reader), "_runner": copy(self._runner), "_position": self._position.copy(self._reader)}
+        return {**vars(self), **copies, "_times": Times()}

@@ -1,0 +1,140 @@
+"""Find the rank of this process, and the number of ranks."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+import warnings
+from typing import NamedTuple
+
+from .._options.checks import integer
+
+# The variables of Open MPI, MVAPICH and Hydra: ranks in all, and on this machine.
+_MPI = (
+    ("OMPI_COMM_WORLD_SIZE", "OMPI_COMM_WORLD_LOCAL_SIZE"),
+    ("MV2_COMM_WORLD_SIZE", "MV2_COMM_WORLD_LOCAL_SIZE"),
+    ("PMI_SIZE", "MPI_LOCALNRANKS"),
+)
+
+
+class Place(NamedTuple):
+    """A rank among the ranks that share an epoch."""
+
+    rank: int
+    world_size: int
+    known: bool  # False if the process only seems to be alone: a group may follow
+
+
+class Ranks:
+    """The arguments rank and world_size. What is None is looked up at each call of find."""
+
+    def __init__(self, rank: int | None, world_size: int | None) -> None:
+        self._world_size = None if world_size is None else integer("world_size", world_size, 1)
+        self._rank = None if rank is None else integer("rank", rank, 0)
+        self._last: Place | None = None
+
+    def find(self) -> Place:
+        """Return the place of this process now."""
+        rank, size = self._rank, self._world_size
+        group = None if rank is not None and size is not None else _of_torch() or _of_jax() or _of_torchrun()
+        if group is None and self._last is not None and (rank, size) != (None, None):
+            return self._last  # the group that completed the arguments may have ended
+        known = group is not None or size is not None
+        group = group or (0, 1)
+        size = size or group[1] or 1
+        if rank is None:
+            if size not in (1, group[1]):
+                raise ValueError(f"world_size is {size}: say which rank this is, from 0 to {size - 1}")
+            rank = integer("rank", group[0], 0) if size == group[1] else 0
+        if rank >= size:
+            raise ValueError(f"rank is {rank}: with world_size={size}, ranks are from 0 to {size - 1}")
+        self._last = Place(rank, size, known)
+        return self._last
+
+
+def in_group() -> bool:
+    """Report whether this process has joined a group of torch or JAX."""
+    return bool(_of_torch() or _of_jax())
+
+
+def warn_if_launched() -> None:
+    """Warn if srun or mpirun has started several processes.
+
+    Their variables don't set the rank, because each process may be a run of its own.
+    """
+    names = [size for size, _ in _MPI] + ["SLURM_STEP_NUM_TASKS"]
+    # The script of sbatch is one process, though it has the SLURM_NTASKS of the job.
+    script = "SLURM_JOB_ID" in os.environ and "SLURM_STEP_ID" not in os.environ and not _count("SLURM_PROCID")
+    if not script and "SLURM_STEP_NUM_TASKS" not in os.environ:
+        names.append("SLURM_NTASKS")
+    name = next((name for name in names if _count(name) > 1), "PMIX_RANK")
+    if _count(name):
+        warnings.warn(
+            f"{name} is {_count(name)}, so srun or mpirun has started several processes, but each reads all rows: "
+            "call init_process_group or jax.distributed.initialize before the loop, or give the Loader rank and "
+            "world_size. If each process is a run of its own, use rank=0, world_size=1",
+            stacklevel=4,
+        )
+
+
+def local_ranks() -> int:
+    """Return the number of ranks that share this machine's cores. Without a launcher's variables, it is an estimate."""
+    told = _count("LOCAL_WORLD_SIZE") or _count("LOCAL_SIZE")  # torchrun, DeepSpeed
+    if told:
+        return told
+    torch, jax = _of_torch(), _of_jax()
+    _, size = torch or jax or _of_torchrun() or (0, 1)
+    launchers = [(_count(total), _count(here)) for total, here in _MPI]
+    for total, here in [*launchers, (_count("SLURM_STEP_NUM_TASKS"), _slurm_tasks())]:
+        if here:
+            return here * max(1, size // (total or size or 1))  # a task may start several ranks
+    if torch:  # Lightning and mp.spawn start one rank for each GPU
+        return min(size, int(sys.modules["torch"].cuda.device_count()) or size)
+    if jax:
+        address = sys.modules["jax._src.distributed"].global_state.coordinator_address or ""
+        return size if address.startswith(("localhost:", "127.", "[::1]:")) else 1
+    return 1
+
+
+def _of_torch() -> tuple[int, int] | None:
+    distributed = sys.modules.get("torch.distributed")
+    if distributed is None or not distributed.is_available() or not distributed.is_initialized():
+        return None
+    return distributed.get_rank(), distributed.get_world_size()
+
+
+def _of_jax() -> tuple[int, int] | None:
+    # process_count starts JAX's backend, and jax.distributed.initialize fails after that.
+    state = getattr(sys.modules.get("jax._src.distributed"), "global_state", None)
+    started = getattr(sys.modules.get("jax._src.xla_bridge"), "backends_are_initialized", lambda: False)
+    if getattr(state, "client", None) is None and not started():
+        return None
+    jax = sys.modules["jax"]
+    return (jax.process_index(), jax.process_count()) if jax.process_count() > 1 else None
+
+
+def _of_torchrun() -> tuple[int, int] | None:
+    rank, size = os.environ.get("RANK"), os.environ.get("WORLD_SIZE")
+    if not rank or not size:
+        return None
+    try:
+        return int(rank), int(size)
+    except ValueError:
+        raise ValueError(f"RANK is {rank!r} and WORLD_SIZE is {size!r}: set both variables to integers, or unset them") from None
+
+
+def _slurm_tasks() -> int:
+    """Return the number of srun's tasks on this node, or 0. Slurm writes 4,4,2 as 4(x2),2."""
+    node = _count("SLURM_NODEID")
+    for tasks, nodes in re.findall(r"(\d+)(?:\(x(\d+)\))?", os.environ.get("SLURM_STEP_TASKS_PER_NODE", "")):
+        node -= int(nodes or 1)
+        if node < 0:
+            return int(tasks)
+    return 0
+
+
+def _count(name: str) -> int:
+    """Return the number in an environment variable, or 0."""
+    text = os.environ.get(name, "")
+    return int(text) if text.isdecimal() else 0

@@ -1,0 +1,169 @@
+"""Keep a Go process for the current rank, and take batches or steps from it."""
+
+from __future__ import annotations
+
+import itertools
+import weakref
+from collections import deque
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import closing
+from typing import Any
+
+from .._batches.batch import Batch
+from .._batches.step import Step, row_numbers, slots
+from .._data.source import Source
+from .._feed.calls import Calls
+from .._feed.layout import Layout
+from .._feed.process import FORKED, Feed, Stream
+from .ranks import Ranks, local_ranks
+
+_NO_END = 2**62
+
+
+class Reader:
+    """A pipeline in a Go process. A copy starts its own process."""
+
+    table: dict[str, Any]  # what the process says of the data
+
+    def __init__(self, source: Source, request: dict[str, Any], ranks: Ranks, tensors: bool, timeout: float) -> None:
+        self.source, self.request, self.ranks, self.tensors = source, request, ranks, tensors
+        self.place = ranks.find()
+        self.feed: Feed | None = None
+        self._timeout = timeout
+        self._ahead: tuple[Stream, int] | None = None  # a stream that goes on with this epoch
+        self._read = False
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "source": self.source.for_copy(), "feed": None, "_ahead": None, "_read": False, "_close": None, "_layout": None}
+
+    def locate(self) -> None:
+        """Start another process if the rank or the length of the user's Dataset has changed."""
+        before, self.place = self.place, self.ranks.find()
+        if self.feed is not None:
+            if self.place[:2] == before[:2] and (self.source.files or len(self.source.data) == self.table["rows"]):
+                return
+            if self._ahead is not None:
+                self.feed.end(self._ahead[0])
+            if not self.feed.streams:  # a pass that has begun keeps its process
+                self._close()
+            self.feed = None
+        self._open()
+
+    def calls(self) -> Calls:
+        """Return a socket for calls."""
+        return self._running().calls()
+
+    def ready(self) -> Feed:
+        """Return the process for a pass."""
+        if self.feed is not None and self.feed.forked:
+            if self._read:
+                raise RuntimeError(FORKED % self.feed.pid)
+            self.feed = None
+        self._read = True
+        return self._running()
+
+    def batches(self, epoch: int, skip: int, go_on: bool) -> Generator[tuple[Step, Batch], None, None]:
+        """Yield the batches of an epoch without the first skip. With go_on, read ahead into the next epoch."""
+        end = self.table["batches"]
+        if skip >= end:
+            return
+        feed, stream = self.ready(), None
+        if go_on and self._ahead is not None:
+            (stream, expected), self._ahead = self._ahead, None
+            if (epoch, skip) != (expected, 0):
+                feed.end(stream)
+                stream = None
+        go_on = go_on and skip == 0  # after a resume, the next epoch would download finished shards
+        stream = stream or feed.start(epoch, skip, _NO_END if go_on else epoch + 1)
+        make, take, new, none = self._layout.batch, feed.take, tuple.__new__, range(0)
+        try:
+            for number in range(skip, end):
+                batch = make(*take(stream))
+                batch.epoch, batch.index = epoch, number
+                yield new(Step, (epoch, number, batch._samples, batch.padded, number == end - 1, none, "", None)), batch  # faster than Step()
+                del batch  # so that its memory is used again
+            if go_on and self._ahead is None and self.feed is feed:
+                self._ahead, stream = (stream, epoch + 1), None
+        finally:
+            if stream is not None:
+                feed.end(stream)
+
+    def steps(self, epoch: int, skip: int, go_on: bool) -> Iterator[Step]:
+        """Yield the steps of Go's sampler, with the global position of each sample."""
+        rank, world, _ = self.place
+        size = self.request["BatchSize"] * world
+        with closing(self.batches(epoch, skip, go_on)) as batches:
+            for step, batch in batches:
+                first, samples = step.number * size, step.samples.tolist()
+                positions: Sequence[int] = range(first + rank, first + size, world)
+                if self.table["buckets"]:
+                    positions = self._in_buckets(step.number, samples)
+                elif self.table["slots"]:
+                    positions = range(first + slots(min(size, self.table["rows"] - first), rank, world).start, first + size + 1)
+                sources = batch.sources if batch.sources is None else batch.sources.tolist()
+                yield Step(epoch, step.number, samples, step.padded, step.last, positions, "", sources)
+
+    def resolved(self, steps: Iterator[Step]) -> Iterator[Step]:
+        """Check the steps of the user's sampler, and give them the rows and sources that those of Go's have."""
+        for step in self.checked(steps):
+            if self.request["OwnSampler"] and (self.table["sources"] or self.table["buckets"]):
+                samples, sources = self.calls().resolve(step.samples)
+                positions = self._in_buckets(step.number, samples) if self.table["buckets"] else step.positions
+                step = step._replace(samples=samples, positions=positions, sources=sources)
+            yield step
+
+    def _in_buckets(self, step: int, samples: list[int]) -> list[int]:
+        """Return positions for the rows of buckets, which are the same on any rank."""
+        return [step * self.table["samples"] + sample for sample in samples]
+
+    def checked(self, steps: Iterator[Step]) -> Iterator[Step]:
+        """Check the indices of the user's sampler, if Go is to read them."""
+        if not (self.source.files and self.request["OwnSampler"]):
+            return steps
+        return (step._replace(samples=row_numbers(step.samples, self.table["rows"])) for step in steps)
+
+    def batches_of(self, steps: Iterator[Step], epoch: int, skip: int) -> Generator[tuple[Step, Batch], None, None]:
+        """Yield the batches for the steps of the user's sampler."""
+        feed, steps = self.ready(), self.checked(steps)
+        stream = feed.start(epoch, skip, epoch + 1)
+        waiting: deque[Step] = deque()
+        try:
+            while True:
+                for step in itertools.islice(steps, self.table["prefetch"] + 1 - len(waiting)):
+                    feed.add_step(stream, step.samples)
+                    waiting.append(step)
+                if not waiting:
+                    return
+                step, batch = waiting.popleft(), self._layout.batch(*feed.take(stream))
+                batch.epoch, batch.index = epoch, step.number
+                yield step._replace(samples=batch._samples), batch
+                del batch
+        finally:
+            feed.end(stream)
+
+    def _running(self) -> Feed:
+        """Return the process, or a new one if it has ended."""
+        if self.feed is not None and not self.feed.forked and not self.feed.alive():
+            self._close()
+            self.feed = None
+        return self.feed or self._open()
+
+    def _open(self) -> Feed:
+        self.request = {**self.request, "Rank": self.place.rank, "World": self.place.world_size, "LocalRanks": local_ranks()}
+        files = self.source.files
+        feed = Feed({**self.source.request(), **self.request}, files.folder if files else "", self._timeout, files.warned if files else None)
+        if files:
+            files.remember(iter(feed.table.pop("snapshots")))
+        self.feed, self.table, self._ahead = feed, feed.table, None
+        self._close = weakref.finalize(self, feed.close)
+        convert: Any = _itself
+        if self.tensors:
+            import torch
+
+            convert = torch.from_numpy
+        self._layout = Layout(feed.table["columns"], convert, self.tensors, files.options if files else None, feed.table["sources"])
+        return feed
+
+
+def _itself(array: Any) -> Any:
+    return array

@@ -1,0 +1,134 @@
+"""Run the user's code for the steps of a pass, in workers or in this process."""
+
+from __future__ import annotations
+
+import multiprocessing
+import sys
+import warnings
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing, suppress
+from typing import Any
+
+import numpy
+
+from .._batches.batch import Batch
+from .._batches.step import Step
+from .._data.source import Source
+from .._feed.process import Feed
+from .._workers import epochs, generators
+from .._workers.errors import Failure
+from .._workers.pool import Pool
+from .._workers.recipe import NO_ROW, Maker, Recipe, Result, too_many
+from .._workers.seeds import like_a_worker
+from .._workers.stack import Stacker
+from .reader import Reader
+from .stats import Times
+
+
+class Runner:
+    """Owns the workers of a Loader. They start with the first pass. A copy starts its own."""
+
+    drops = False  # see Recipe
+    seed_warning = ""  # is given if the first row draws random numbers
+    _epochs: epochs.Epochs | None = None  # as the workers have copied them
+    _warned: frozenset[str] = frozenset()
+
+    def __init__(
+        self, workers: int | None, ahead: int, timeout: float, method: str | None, init: Callable[[int], Any] | None, persistent: bool
+    ) -> None:
+        self._workers, self._ahead, self._timeout = workers, ahead, timeout
+        self._method, self._init, self._persistent = method, init, persistent
+        self._running: tuple[Pool, Feed, Source] | None = None  # the workers, and what they were started for
+        self._skipped: set[int] = set()
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "_running": None, "_epochs": None, "_skipped": set()}
+
+    def batches(self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times) -> Generator[tuple[Step, Any], None, None]:
+        """Yield the batch of each step."""
+        feed, source, request = reader.ready(), reader.source, reader.request
+        recipe = Recipe(source, reader.table["samples"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors, self.drops)
+        recipe.notes_draws = bool(self.seed_warning)
+        steps = reader.resolved(steps)
+        here = self._workers == 0 or (self._workers is None and multiprocessing.current_process().daemon)  # which can't have children
+        try:
+            with closing(_here(recipe, feed, steps) if here else self._in_workers(recipe, feed, epoch, steps)) as results:
+                for step, result in results:
+                    times.user += result.user_seconds
+                    times.decode += result.decode_seconds
+                    if result.unseeded:
+                        self._warn_once(generators.WARNING, result.unseeded)
+                    if result.drew:
+                        warnings.warn(self.seed_warning, stacklevel=4)
+                    if result.skipped:
+                        self._count(result.skipped, source.skip_bad)
+                        step = step._replace(samples=result.samples)
+                    if isinstance(result.batch, Batch):
+                        _label(result.batch, step, reader.tensors)
+                    yield step, result.batch
+                    del result  # so that its memory is used again
+            return
+        except Failure as failure:
+            errors = [failure.explained()]
+        raise errors.pop()  # outside the handler and from no variable, so that it has no context and makes no cycle
+
+    def _in_workers(self, recipe: Recipe, feed: Feed, epoch: int, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:
+        pool = self._running[0] if self._running and self._running[1:] == (feed, recipe.source) else None
+        keep = False
+        if pool is not None and pool.workers and self._epochs is not None and (changed := self._epochs.changed()):
+            self._warn_once(epochs.WARNING, changed)
+        try:
+            if pool is None or not pool.workers:
+                pool, count = Pool(self._timeout), feed.table["workers"]
+                self._running = (pool, feed, recipe.source) if self._persistent else None
+                self._epochs = epochs.Epochs(recipe.source) if self._persistent else None
+                method = self._method or multiprocessing.get_start_method(allow_none=True) or multiprocessing.get_all_start_methods()[0]
+                try:
+                    for number in range(count):
+                        calls = feed.connect() if recipe.source.files else None
+                        pool.start(multiprocessing.get_context(method), calls, recipe, number, count, epoch, self._init)
+                except TypeError as error:
+                    if self._workers or self._method:
+                        raise
+                    # The program hasn't asked for workers, so it works with DataLoader.
+                    warnings.warn(f"the Loader runs your code without workers: {error}", stacklevel=4)
+                    self._workers = 0
+            if self._workers == 0:
+                yield from _here(recipe, feed, steps)
+                return
+            with suppress(GeneratorExit):  # a break keeps the workers
+                yield from pool.map(steps, self._ahead)
+            keep = self._persistent
+        finally:
+            if pool is not None and not keep:
+                pool.close()
+
+    def _warn_once(self, warning: str, subject: str) -> None:
+        if warning not in self._warned:
+            self._warned |= {warning}
+            warnings.warn(warning % subject, stacklevel=4)
+
+    def _count(self, skipped: dict[int, Failure], limit: int) -> None:
+        """Report each bad row once, and fail if all workers together have found too many."""
+        for row, failure in skipped.items():
+            if row not in self._skipped:
+                if len(self._skipped) == limit:
+                    raise Failure(failure.error, failure.where + too_many(limit), failure.trace)
+                self._skipped.add(row)
+                warnings.warn(f"skipping {failure}", stacklevel=4)
+
+
+def _here(recipe: Recipe, feed: Feed, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:
+    stacker = Stacker(lambda size: numpy.empty(size, "uint8"))
+    maker = Maker(recipe, feed.calls() if recipe.source.files else None, stacker, [NO_ROW, 0], generators.Generators(recipe.source, in_loop=True))
+    for step in steps:
+        with like_a_worker():
+            result = maker.make(step)
+        yield step, result
+
+
+def _label(batch: Batch, step: Step, tensors: bool) -> None:
+    batch.epoch, batch.index, batch.padded = step.epoch, step.number, step.padded
+    batch._samples, batch._tensors = numpy.array(step.samples), tensors
+    if step.sources is not None:
+        batch.sources = sys.modules["torch"].tensor(step.sources) if tensors else numpy.array(step.sources)

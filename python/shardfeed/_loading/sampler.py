@@ -1,0 +1,83 @@
+"""Make steps of the indices that the user's own sampler yields."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable, Iterator, Sized
+from hashlib import blake2b
+from typing import Any
+
+from .._batches.step import Step
+
+
+class OwnSampler:
+    """The user's sampler, or batch sampler if size is None."""
+
+    def __init__(self, sampler: Any, size: int | None, drop_last: bool) -> None:
+        if not isinstance(sampler, Iterable):
+            raise TypeError(f"the sampler is of type {type(sampler).__name__}: use something that yields indices")
+        self._sampler: Any = sampler
+        self._size, self._drop_last = size, drop_last
+
+    def batches(self) -> int:
+        """Return the number of steps in an epoch."""
+        whole, rest = divmod(len(self._sampler), self._size or 1)
+        return whole + bool(rest and not self._drop_last)
+
+    def frozen(self) -> OwnSampler:
+        """Return a sampler that repeats one epoch of this one, unless that may be endless."""
+        return OwnSampler(list(self._batches()), None, False) if isinstance(self._sampler, Sized) else self
+
+    def set_epoch(self, epoch: int) -> None:
+        """Call set_epoch of the sampler, or of the sampler within a batch sampler."""
+        for sampler in self._sampler, getattr(self._sampler, "sampler", None):
+            if sampler is not None and hasattr(sampler, "set_epoch"):
+                sampler.set_epoch(epoch)
+                return
+
+    def resume(self, epoch: int, skip: int, digest: str | None) -> tuple[int, int, Iterator[Step]]:
+        """Skip steps, which must have the digest. Return the epoch and batch that follow, and their steps."""
+        steps, replayed = self._steps(epoch), None
+        for replayed in itertools.islice(steps, skip):  # noqa: B007
+            pass
+        if not skip or digest is None or (replayed and replayed.digest == digest):
+            return epoch, skip, steps
+        if replayed and replayed.last and replayed.number == skip - 1:  # the epoch was over, and the sampler has moved on
+            return epoch + 1, 0, self._steps(epoch + 1)
+        raise ValueError(
+            f"the sampler's first {skip} batches differ from those before the state was saved, in epoch {epoch}: seed the sampler "
+            f"from the epoch, by sampler.set_epoch({epoch}) or generator.manual_seed(seed + epoch) before each pass, keep the "
+            "batch size, and give each rank its own state"
+        )
+
+    def _steps(self, epoch: int) -> Iterator[Step]:
+        batches, digest, position = self._batches(), blake2b(digest_size=8), 0
+        samples = next(batches, None)
+        for number in itertools.count():
+            if samples is None:
+                return
+            following = next(batches, None)
+            text = repr(samples)
+            if "..." in text:  # a long array prints only its ends
+                text = repr([index.tolist() if hasattr(index, "tolist") else index for index in samples])
+            digest.update(text.encode())
+            yield Step(epoch, number, samples, 0, following is None, range(position, position + len(samples)), digest.hexdigest())
+            position += len(samples)
+            samples = following
+
+    def _batches(self) -> Iterator[list[Any]]:
+        if self._size is None:
+            for given in map(_plain, self._sampler):
+                if not isinstance(given, Iterable):
+                    raise TypeError(f"batch_sampler has yielded {given!r}: yield lists of indices, or pass it as sampler")
+                yield list(map(_plain, given))
+            return
+        indices = map(_plain, self._sampler)
+        while batch := list(itertools.islice(indices, self._size)):
+            if len(batch) == self._size or not self._drop_last:
+                yield batch
+
+
+def _plain(index: Any) -> Any:
+    """Return a number of numpy or torch as one of Python. A Dataset may also have other keys."""
+    return index.item() if getattr(index, "ndim", None) == 0 else index

@@ -1,0 +1,163 @@
+"""The options for images. Go checks how they fit together: see pipeline.Images."""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy
+
+from .checks import integer
+
+SHORTHAND = ("image_size", "image_crop", "image_flip")
+_TYPES = ("uint8", "uint16", "float16", "bfloat16", "float32", "int16", "int32", "int64")
+
+
+@dataclass(frozen=True)
+class Images:
+    """Says what becomes of image files. Pass it, or a dict of them by column, as Loader(images=...).
+
+    Args:
+        size: The height and width, or one number for both. Without it, images keep their size.
+        crop: The part that is resized: "center", "random" as in RandomResizedCrop, or "whole".
+        flip: Flip half of the images horizontally.
+        resize: Resize the shorter side to this length before the center crop, such as 256.
+        scale, ratio: The limits of a random crop: its share of the area, and width / height.
+        interpolation: "bilinear" (the default), "bicubic" or "nearest".
+        mode: "rgb", "rgba", "gray", or "labels" for masks, which get the crop and flip of their
+            photo. By default batches have RGB, and a transform gets images in their own mode.
+        layout: "hwc" or "chw".
+        dtype: "uint8" (the default), "uint16", "float32", "float16" or "bfloat16". Floats run from
+            0 to 1. Labels are int64 by default, and arrays keep their type.
+        mean, std: Normalize floats, with a number for each channel or one for all.
+    """
+
+    size: int | Sequence[int] | None = None
+    crop: str = "center"
+    flip: bool = False
+    resize: int | None = None
+    scale: Sequence[float] | None = None
+    ratio: Sequence[float] | None = None
+    interpolation: str | None = None
+    mode: str | None = None
+    layout: str = "hwc"
+    dtype: Any = None
+    mean: float | Sequence[float] | None = None
+    std: float | Sequence[float] | None = None
+
+    def __post_init__(self) -> None:
+        _fields(self)
+
+
+def _fields(images: Images) -> dict[str, Any]:
+    """Return the fields of Go's pipeline.Images."""
+    if images.layout not in ("hwc", "chw"):
+        raise ValueError(f'layout is {images.layout!r}: use "hwc" or "chw"')
+    if images.flip not in (False, True):
+        raise ValueError(f"flip is {images.flip!r}: use True, which flips half of the images, or False")
+    fields: dict[str, Any] = {"Flip": bool(images.flip), "Planar": images.layout == "chw"}
+    if images.size is not None:
+        sides = images.size if isinstance(images.size, (tuple, list)) and len(images.size) == 2 else [images.size] * 2
+        fields["Height"], fields["Width"] = (integer("size", side, 1, 1 << 14) for side in sides)
+    if images.resize is not None:
+        fields["Resize"] = integer("resize", images.resize, 1)
+    if images.dtype is not None:
+        fields["Type"] = _type(images.dtype)
+    for name in "crop", "interpolation", "mode":
+        value = getattr(images, name)
+        if value is not None and (name, value) != ("crop", "center"):
+            fields[name.title()] = str(getattr(value, "name", value)).lower()  # torchvision and Pillow have enums
+    for name in "scale", "ratio", "mean", "std":
+        if getattr(images, name) is not None:
+            fields[name.title()] = _numbers(name, getattr(images, name))
+    return fields
+
+
+def _type(dtype: Any) -> str:
+    name = str(getattr(dtype, "__name__", dtype)).removeprefix("torch.")
+    if name not in _TYPES:
+        raise ValueError(f"dtype is {dtype!r}: use one of {', '.join(_TYPES)}")
+    return name
+
+
+def _numbers(name: str, given: Any) -> list[float]:
+    try:
+        values = numpy.asarray(given, float).ravel()
+    except (TypeError, ValueError):
+        raise TypeError(f"{name} is {given!r}: use numbers") from None
+    if not numpy.isfinite(values).all():
+        raise ValueError(f"{name} is {given!r}: use finite numbers")
+    return [float(value) for value in values]
+
+
+def config(images: Any) -> dict[str, Any]:
+    """Return the fields of Go's pipeline.Config for the option images."""
+    if isinstance(images, Images):
+        return {"Images": _fields(images)}
+    if not isinstance(images, Mapping) or not all(isinstance(each, Images) for each in images.values()):
+        raise TypeError(f"images is {images!r}: use shardfeed.Images(...), or a dict of them by column")
+    return {"Images": {"Columns": {str(name): _fields(each) for name, each in images.items()}}}
+
+
+def check_shorthand(options: Mapping[str, Any]) -> None:
+    """Refuse two settings for the same columns."""
+    for name in SHORTHAND:
+        if options.get(name) and isinstance(options.get("images"), Images):
+            raise ValueError(f"images and {name} are both set: write Images({name.removeprefix('image_')}=...), and leave out {name}")
+
+
+def of(options: Mapping[str, Any], column: str) -> dict[str, Any]:
+    """Return the fields that the option images sets for a column."""
+    images = options.get("images")
+    own = images.get(column) if isinstance(images, Mapping) else images
+    return {} if own is None else _fields(own)
+
+
+def is_random(options: Mapping[str, Any]) -> bool:
+    """Report whether the pixels depend on the epoch."""
+    images = options.get("images") or {}
+    each = map(_fields, images.values() if isinstance(images, Mapping) else [images])
+    return any(f["Flip"] or f.get("Crop") == "random" for f in each) or bool(options.get("image_flip")) or options.get("image_crop") == "random"
+
+
+def check_code(options: Mapping[str, Any], columns: Sequence[Mapping[str, Any]], transform: Any, has_code: bool, tensors: bool) -> None:
+    """Refuse options that don't suit the user's code, or the library of the arrays."""
+    images = options.get("images")
+    for name in images if isinstance(images, Mapping) else [column["name"] for column in columns if column["kind"] in ("image", "value")]:
+        fields = of(options, name)
+        transformed = not {name, name.split(".")[0]}.isdisjoint(transform) if isinstance(transform, Mapping) else transform is not None
+        if transformed and ("Mean" in fields or "Std" in fields):
+            raise ValueError(
+                f"mean and std would normalize column {name!r} before the transform: normalize at the end of the transform, "
+                "or give transform a dict of functions for other columns"
+            )
+        if fields.get("Type") == "bfloat16" and not tensors:
+            if has_code:
+                raise ValueError('dtype is "bfloat16", which rows have only as tensors: use as_="torch", or another dtype')
+            bfloat16(numpy.zeros(0, "int16"), tensors)
+
+
+def pixel_shape(fields: Mapping[str, Any], size: Sequence[int]) -> tuple[int, ...]:
+    """Return the shape of an image with this height and width."""
+    channels = {"labels": (), "gray": (1,), "rgba": (4,)}.get(fields.get("Mode", ""), (3,))
+    return (*channels, *size) if fields.get("Planar") else (*size, *channels)
+
+
+def bfloat16(bits: Any, tensors: bool) -> Any:
+    """View an array or a tensor of int16 as bfloat16, or each in a list."""
+    if isinstance(bits, list):
+        return [bfloat16(each, tensors) for each in bits]
+    name = "torch" if tensors else "ml_dtypes"
+    try:
+        library = importlib.import_module(name)
+    except ImportError as error:
+        raise ImportError(f'dtype is "bfloat16", which numpy lacks: install {name}, or use "float16"') from error
+    return (library.as_tensor(bits) if tensors else bits).view(library.bfloat16)
+
+
+def array(data: memoryview, dtype: str, shape: tuple[int, ...]) -> Any:
+    """Return a copy of the pixels of a row."""
+    values = numpy.frombuffer(data, "int16" if dtype == "bfloat16" else dtype).reshape(shape).copy()
+    return bfloat16(values, True) if dtype == "bfloat16" else values

@@ -1,0 +1,133 @@
+"""The options that say how to read files. Dataset and Loader take them."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import numpy
+
+from . import images as image_options
+from .checks import by_column, height_and_width, integer, number
+from .images import Images
+
+
+def _columns(names: Any) -> dict[str, Any]:
+    if isinstance(names, str):
+        raise TypeError(f"columns is a string: write columns=[{names!r}]")
+    if not all(isinstance(name, str) for name in names):
+        raise TypeError(f"columns is {names!r}: use the names of columns")
+    if not len(names):
+        raise ValueError("columns is empty: name a column, or leave it out to read all")
+    return {"Columns": list(names)}
+
+
+def fill_of(values: Any) -> Mapping[str, Any]:
+    """Return the option fill by column."""
+    if hasattr(values, "items"):
+        return {str(name): value for name, value in values.items()}
+    return {"*": values} if numpy.isscalar(values) else by_column("fill", values)
+
+
+def _fill(given: Any) -> dict[str, Any]:
+    values = fill_of(given)
+    texts = {name: value for name, value in values.items() if isinstance(value, str)}
+    numbers = {name: number("fill", name, value) for name, value in values.items() if name not in texts}
+    return {"FillText": texts, "Fill": numbers, "LooseFill": not isinstance(given, Mapping)}
+
+
+def _types(types: Any) -> dict[str, Any]:
+    plain, categories = {}, {}
+    for column, of in types.items():
+        names = of if isinstance(of, (list, tuple)) else getattr(of, "categories", None)  # of pandas
+        if names is None:
+            plain[column] = str(of)
+        else:
+            categories[column] = [str(name) for name in names]
+    return {"Types": plain, "Categories": categories}
+
+
+def _csv(settings: Any) -> dict[str, Any]:
+    if not isinstance(settings, Mapping):
+        raise TypeError(f"csv is {settings!r}: use a dict, as in csv={{'skiprows': 2}}")
+    given = {name: value for name, value in settings.items() if value is not None or name == "header"}
+    return {"CSV": {name: str(sorted(map(str, value)) if isinstance(value, (list, tuple, set, range)) else value) for name, value in given.items()}}
+
+
+# Each function checks an option, and returns the fields of Go's pipeline.Config that it sets.
+OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
+    "split": lambda v: {"Split": "+".join(map(str, v)) if isinstance(v, (list, tuple)) else str(v)},
+    "config": lambda v: {"Config": str(v)},
+    "columns": _columns,
+    "matrices": lambda v: {"Matrices": {name: list(of or ()) for name, of in v.items()}},
+    "fill": _fill,
+    "pad": lambda v: {"Pad": {name: None if x is None else number("pad", name, x) for name, x in by_column("pad", v).items()}},
+    "max_length": lambda v: {"MaxLength": integer("max_length", v, 1)},
+    "images": image_options.config,
+    "image_size": lambda v: {"Images": dict(zip(("Height", "Width"), height_and_width(v)))},
+    "image_crop": lambda v: {"Images": {"Crop": v}},
+    "image_flip": lambda v: {"Images": {"Flip": bool(v)}},
+    "skip_bad": lambda v: {"SkipBad": integer("skip_bad", v, 0)},
+    "copy_files": lambda v: {"CopyFiles": bool(v)},
+    "types": _types,
+    "csv": _csv,
+    "field": lambda v: {"Field": str(v)},
+    "orient": lambda v: {"Orient": str(v)},
+    "tokens": lambda v: {"Tokens": integer("tokens", v, 1)},
+    "token_type": lambda v: {"TokenType": numpy.dtype(v).name},
+    "documents": lambda v: {"Documents": bool(v)},
+    "end_of_text": lambda v: {"EndOfText": integer("end_of_text", v, 0)},
+    "marker": lambda v: {"Marker": v},
+}
+
+
+def config_of(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of Go's pipeline.Config for some options. None means the default."""
+    image_options.check_shorthand(options)
+    config: dict[str, Any] = {}
+    for name, value in options.items():
+        if name not in OPTIONS:
+            raise TypeError(f"unexpected keyword argument {name!r}: the options for reading are {', '.join(OPTIONS)}")
+        if value is not None:
+            for field, setting in OPTIONS[name](value).items():
+                config[field] = {**config[field], **setting} if field in config else setting
+    return config
+
+
+# The defaults that aren't None.
+_DEFAULTS = {"image_crop": "center", "image_flip": False, "skip_bad": 0, "documents": False}
+
+
+def without_defaults(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options that differ from their defaults."""
+    return {name: value for name, value in options.items() if value is not None and (name not in _DEFAULTS or value != _DEFAULTS[name])}
+
+
+def overridden(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return options with those that were given later. The option images and its shorthand also override each other."""
+    replaced = set(given)
+    if isinstance(given.get("images"), Images):
+        replaced.update(image_options.SHORTHAND)
+    if not given.get("documents", True):
+        replaced.update(["end_of_text", "marker"])
+    merged = {name: value for name, value in options.items() if name not in replaced}
+    merged.update(without_defaults(given))
+    images = merged.get("images")
+    fields = {name.removeprefix("image_"): given[name] for name in image_options.SHORTHAND if given.get(name) is not None}
+    if "images" in given or not fields:
+        return merged
+    if isinstance(images, Images):
+        merged = {name: value for name, value in merged.items() if name not in image_options.SHORTHAND}
+        merged["images"] = _replaced(images, fields)
+    elif images is not None:  # the shorthand is for the other columns, but it ends the augmentation of all
+        off = {name: value for name, value in fields.items() if name != "size" and value == _DEFAULTS["image_" + name]}
+        merged["images"] = {column: _replaced(each, off) for column, each in images.items()}
+    return merged
+
+
+def _replaced(images: Images, fields: Mapping[str, Any]) -> Images:
+    """Return Images with other fields, and without those that only served the old crop."""
+    if fields.get("crop", images.crop) != images.crop:
+        fields = {**fields, "scale": None, "ratio": None, "resize": None}
+    return dataclasses.replace(images, **fields)

@@ -1,0 +1,117 @@
+"""What a release has pickled still loads, and gives the same rows.
+
+Release 462510b wrote the fixture, by running this file. If a test fails, change the code, not the fixture.
+"""
+
+import functools
+import io
+import os
+import pathlib
+import pickle
+import shutil
+import struct
+import subprocess
+import sys
+import tempfile
+
+import pytest
+
+import shardfeed
+from shardfeed import Dataset, Images, Loader
+
+FIXTURE = pathlib.Path(__file__).parent / "testdata/462510b.pickle"
+MEDIA = pathlib.Path(__file__).parents[2] / "internal/compat/testdata/462510b/data/images"
+NAMES = "dataset images started transform sampler packed buckets list single skipped batch with-jax others".split()
+
+
+def put_data(folder):
+    (folder / "rows.jsonl").write_text("".join(f'{{"id": {i}, "tokens": {[i] * (1 + i % 3)}}}\n' for i in range(12)))
+    shutil.copytree(MEDIA, folder / "images")
+
+
+def started(loader):
+    next(iter(loader))
+    return loader
+
+
+def make():
+    """Return objects that together use every class and function that a pickle may name."""
+    import accelerate
+
+    rows = Dataset("rows.jsonl")
+    padded = functools.partial(Loader, batch_size=4, seed=3, pad={"tokens": 0}, as_="numpy")
+    images = Images(size=2, crop="random", flip=True)
+    return {
+        "dataset": shardfeed.concat([rows.select([5, 1]), rows.split(0.5)[0]]),
+        "images": Loader("images", 2, images=images, as_="numpy"),
+        "started": started(padded("rows.jsonl")),
+        "transform": started(padded(rows, transform=dict, num_workers=0)),
+        "sampler": started(padded("rows.jsonl", sampler=[7, 3, 9, 0, 2, 5])),
+        "packed": Loader(rows.pack(4, "tokens"), 2, transform=dict, as_="numpy", num_workers=0),
+        "buckets": padded(rows.bucket(6, "tokens"), batch_size=1, transform=dict, num_workers=0),
+        "list": started(Loader(list(range(9)), 2, num_workers=0, device="cpu")),
+        "single": Loader([1, 2, 3], None, as_="numpy", num_workers=0),
+        "skipped": accelerate.skip_first_batches(padded("rows.jsonl"), 1),
+        "batch": [next(iter(padded("rows.jsonl")))],
+        "with-jax": padded("rows.jsonl", as_="jax"),
+        "others": [images, padded("rows.jsonl").stats(), shardfeed.write, shardfeed.mix, shardfeed.sample_seed],
+    }
+
+
+def summary(value):
+    """Return rows, batches and other objects as plain values."""
+    if isinstance(value, dict):
+        return [type(value).__name__, getattr(value, "index", None), {name: summary(each) for name, each in value.items()}]
+    if hasattr(value, "tolist"):
+        return value.tolist()
+    return value if isinstance(value, (int, float, str, list)) else getattr(value, "__name__", repr(value))
+
+
+def as_pickled(text):
+    """Return text as it stands in a pickle of protocol 2, which torch.save uses."""
+    return struct.pack("<I", len(os.fsencode(text))) + os.fsencode(text)
+
+
+@pytest.fixture(scope="module")
+def released(tmp_path_factory):
+    """Return the pickle of each object, for data in a new folder, and what the release got from it."""
+    folder = tmp_path_factory.mktemp("pickled")
+    put_data(folder)
+    cases = pickle.loads(FIXTURE.read_bytes())
+    return {name: (pickled.replace(as_pickled("FOLDER"), as_pickled(folder)), want) for name, (pickled, want) in cases.items()}
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_pickle(released, name):
+    for library in {"list": ["torch"], "with-jax": ["jax"]}.get(name, []):
+        pytest.importorskip(library)
+    pickled, want = released[name]
+    assert [summary(item) for item in pickle.loads(pickled)] == want
+
+
+def test_pickle_imports_the_package(released):
+    program = "import pickle, sys; print(len(pickle.load(sys.stdin.buffer)))"
+    assert subprocess.check_output([sys.executable, "-c", program], input=released["transform"][0]).strip() == b"3"
+
+
+def test_weights_only(released):
+    """torch allows a class by the name that it has now, and looks for the stored one."""
+    torch = pytest.importorskip("torch")
+    with torch.serialization.safe_globals([Images]):
+        assert torch.load(io.BytesIO(released["torch"][0]), weights_only=True) == {"images": Images(size=2)}
+
+
+if __name__ == "__main__":
+    import torch
+
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        put_data(pathlib.Path(folder))
+        cases = {}
+        for name, value in make().items():
+            pickled = pickle.dumps(value, 2)
+            cases[name] = pickled.replace(as_pickled(os.getcwd()), as_pickled("FOLDER")), [summary(item) for item in pickle.loads(pickled)]
+    saved = io.BytesIO()
+    torch.save({"images": Images(size=2)}, saved)
+    cases["torch"] = saved.getvalue(), None
+    FIXTURE.write_bytes(pickle.dumps(cases, 2))

@@ -1,0 +1,59 @@
+"""Tests of how the package is put together."""
+
+import ast
+import importlib.util
+import inspect
+import subprocess
+import sys
+from pathlib import Path
+
+import shardfeed
+from shardfeed._workers.origin import origin
+
+ROOT = Path(shardfeed.__file__).parent
+# Each may import only those before it.
+LAYERS = ["_command", "_options", "_batches", "_feed", "_data", "_workers", "_frameworks", "_loading", "_writing", "_pickles", "__init__"]
+
+
+def layer_of(file):
+    return file.relative_to(ROOT).parts[0].removesuffix(".py")
+
+
+def imported_layers(file):
+    """Yield the layers that a file imports, also within functions."""
+    package = ".".join(file.relative_to(ROOT.parent).parts[:-1])
+    for node in ast.walk(ast.parse(file.read_text(encoding="utf-8"))):
+        if isinstance(node, ast.Import):
+            names = [alias.name for alias in node.names]
+        elif isinstance(node, ast.ImportFrom):
+            module = importlib.util.resolve_name("." * node.level + (node.module or ""), package)
+            names = [f"{module}.{alias.name}" for alias in node.names]
+        else:
+            continue
+        for top, *below in (name.split(".") for name in names):
+            if top == "shardfeed":
+                yield below[0] if below and below[0] in LAYERS else "__init__"
+
+
+def test_imports_go_one_way():
+    files = sorted(ROOT.rglob("*.py"))
+    assert {layer_of(file) for file in files} == set(LAYERS)
+    upward = [(str(file), other) for file in files for other in imported_layers(file) if LAYERS.index(other) > LAYERS.index(layer_of(file))]
+    assert not upward
+
+
+def test_each_package_says_what_it_does():
+    for folder in {file.parent for file in ROOT.rglob("*.py")}:
+        assert ast.get_docstring(ast.parse((folder / "__init__.py").read_text(encoding="utf-8"))), folder
+
+
+def test_import_needs_only_numpy():
+    program = "import sys, shardfeed; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    assert "shardfeed" in modules
+    assert not {"torch", "pyarrow", "PIL", "datasets", "jax", "accelerate", "lightning"}.intersection(modules)
+
+
+def test_users_code_is_told_from_ours():
+    assert origin(shardfeed.__file__) == origin(inspect.getfile(shardfeed.Loader)) == "package"
+    assert origin(__file__) == "user"
