@@ -25,7 +25,8 @@ func measureShares(ctx context.Context, c Config, _ *workload.Data, compare func
 			return err
 		}
 		results, err := s.shares(ctx, pipe.Config{BatchSize: 16, Seed: c.Seed}, 6, 7, 8, 24, 256)
-		if s.close(); err != nil {
+		s.close()
+		if err != nil {
 			return err
 		}
 		for _, r := range results {
@@ -53,7 +54,7 @@ func (s *store) shares(ctx context.Context, cfg pipe.Config, machines ...int) (r
 			return nil, err
 		}
 		target := 115 / float64(n)
-		if len(s.sent)/n < 14 { // the shards at both ends of a share count for more
+		if s.copies/n < 14 { // the shards at both ends of a share count for more
 			target = 200 / float64(n)
 		}
 		add("before the first batch", d.first, 5)

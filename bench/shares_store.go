@@ -8,15 +8,14 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"sync/atomic"
 	"time"
 
 	"github.com/parquet-go/parquet-go"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -86,16 +85,16 @@ func checkIDs(b *batch.Batch, rows int) error {
 // store is a loopback server with many copies of a shard, and their index.
 type store struct {
 	shardFile
-	server *httptest.Server
-	dir    string         // for the index and for caches
-	sent   []atomic.Int64 // bytes of each shard
+	server *testserver.Server
+	dir    string // for the index and for caches
+	copies int
 }
 
 const indexName = "data.index"
 
 // newStore starts a store, with a temporary directory below dir. The caller closes it.
 func newStore(ctx context.Context, dir string, file shardFile, copies int) (*store, error) {
-	s := &store{shardFile: file, sent: make([]atomic.Int64, copies)}
+	s := &store{shardFile: file, copies: copies}
 	err := os.MkdirAll(dir, 0o777)
 	if err == nil {
 		s.dir, err = os.MkdirTemp(dir, "shares-")
@@ -103,7 +102,7 @@ func newStore(ctx context.Context, dir string, file shardFile, copies int) (*sto
 	if err != nil {
 		return nil, err
 	}
-	s.server = httptest.NewServer(s)
+	s.server = testserver.Start(nil, s)
 	pattern := fmt.Sprintf("%s/{000000..%06d}.%s", s.server.URL, copies-1, s.suffix)
 	opts := shards.Options{Context: ctx, Cache: s.cache(), Warn: func(string) {}}
 	if _, err := shards.WriteIndex(pattern, filepath.Join(s.dir, indexName), shards.IndexOptions{Options: opts}); err != nil {
@@ -121,44 +120,38 @@ func (s *store) close() {
 	os.RemoveAll(s.dir)
 }
 
+// shardAt returns the number of the shard at a path, if there is one.
+func (s *store) shardAt(path string) (i int, ok bool) {
+	_, err := fmt.Sscanf(path, "/%d."+s.suffix+"\n", &i)
+	return i, err == nil && i >= 0 && i < s.copies
+}
+
 // ServeHTTP implements http.Handler.
 func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var i uint
-	if r.URL.Path == "/"+indexName {
-		http.ServeFile(w, r, filepath.Join(s.dir, indexName))
-	} else if _, err := fmt.Sscanf(r.URL.Path, "/%d."+s.suffix+"\n", &i); err != nil || i >= uint(len(s.sent)) {
-		http.NotFound(w, r)
-	} else {
+	switch i, ok := s.shardAt(r.URL.Path); {
+	case ok:
 		w.Header().Set("ETag", fmt.Sprintf(`"%d"`, i))
-		http.ServeContent(countingWriter{w, &s.sent[i]}, r, "", time.Time{}, bytes.NewReader(s.data))
+		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(s.data))
+	case r.URL.Path == "/"+indexName:
+		http.ServeFile(w, r, filepath.Join(s.dir, indexName))
+	default:
+		http.NotFound(w, r)
 	}
-}
-
-type countingWriter struct {
-	http.ResponseWriter
-	bytes *atomic.Int64
-}
-
-func (w countingWriter) Write(b []byte) (int, error) {
-	w.bytes.Add(int64(len(b)))
-	return w.ResponseWriter.Write(b)
 }
 
 // reset empties the cache, and forgets what was sent.
 func (s *store) reset() error {
-	for i := range s.sent {
-		s.sent[i].Store(0)
-	}
+	s.server.Reset()
 	return os.RemoveAll(s.cache())
 }
 
 // percent returns what was sent, in percent of all shards. It leaves out some shards.
 func (s *store) percent(except map[int]bool) float64 {
 	sum := int64(0)
-	for i := range s.sent {
-		if !except[i] {
-			sum += s.sent[i].Load()
+	for _, r := range s.server.Requests("") {
+		if i, ok := s.shardAt(r.Path); ok && !except[i] {
+			sum += r.Bytes
 		}
 	}
-	return 100 * float64(sum) / float64(len(s.sent)) / float64(len(s.data))
+	return 100 * float64(sum) / float64(s.copies) / float64(len(s.data))
 }

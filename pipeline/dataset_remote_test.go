@@ -2,44 +2,19 @@ package pipeline_test
 
 import (
 	"errors"
-	"fmt"
-	"net/http"
-	"net/http/httptest"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
-)
-
-func listAsS3(w http.ResponseWriter, dir, prefix string) {
-	fmt.Fprint(w, "<ListBucketResult>")
-	entries, _ := os.ReadDir(filepath.Join(dir, prefix))
-	for _, entry := range entries {
-		if info, err := entry.Info(); err == nil {
-			fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size><LastModified>%s</LastModified></Contents>", prefix+entry.Name(), info.Size(), info.ModTime().UTC().Format(time.RFC3339))
-		}
-	}
-	fmt.Fprint(w, "</ListBucketResult>")
-}
-
-// A process reads the endpoint of S3 once, so repeated tests need the same server.
-var (
-	lastingHandler atomic.Value
-	lastingServer  = sync.OnceValue(func() *httptest.Server {
-		return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			lastingHandler.Load().(http.Handler).ServeHTTP(w, r)
-		}))
-	})
 )
 
 func TestPackedMixtureFetchesItsShare(t *testing.T) {
@@ -61,25 +36,20 @@ func TestPackedMixtureFetchesItsShare(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	var mu sync.Mutex
-	fetched := map[string]bool{}
-	server := lastingServer()
-	lastingHandler.Store(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if prefix := r.URL.Query().Get("prefix"); prefix != "" {
-			listAsS3(w, dir, prefix)
-			return
+	bucket := new(testserver.Bucket)
+	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
 		}
-		r.URL.Path = strings.TrimPrefix(r.URL.Path, "/bucket")
-		if info, err := os.Stat(filepath.Join(dir, r.URL.Path)); err == nil && info.IsDir() {
-			http.NotFound(w, r)
-			return
-		}
-		if mu.Lock(); strings.HasSuffix(r.URL.Path, ".arrow") {
-			fetched[r.URL.Path] = true
-		}
-		mu.Unlock()
-		http.FileServer(http.Dir(dir)).ServeHTTP(w, r)
-	}))
+		content, err := os.ReadFile(filepath.Join(dir, name))
+		bucket.Put(name, content)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := testserver.StartS3(t, bucket)
+	web := server.URL + "/" + bucket.Name
 	run := func(prefix, suffix, order string) (tokens [][]int, warnings []string) {
 		packed := func(name, strategy string) pipeline.Dataset {
 			return pipeline.Files(prefix+"/"+name+suffix, shards.Options{}).Pack(pipeline.Packing{Length: 16, Strategy: strategy})
@@ -101,19 +71,18 @@ func TestPackedMixtureFetchesItsShare(t *testing.T) {
 		t.Fatal(err)
 	}
 	want, _ := run(plain, "", "streaming")
-	for name, value := range map[string]string{"ENDPOINT_URL": server.URL, "ENDPOINT_URL_S3": "", "PROFILE": "", "REGION": "us-east-1", "ACCESS_KEY_ID": "key", "SECRET_ACCESS_KEY": "secret", "EC2_METADATA_DISABLED": "true"} {
-		t.Setenv("AWS_"+name, value)
-	}
-	for prefix, suffix := range map[string]string{server.URL: ".index", "s3://bucket": "/"} {
+	for prefix, suffix := range map[string]string{web: ".index", "s3://" + bucket.Name: "/"} {
+		server.Reset()
 		got, warnings := run(prefix, suffix, "streaming")
-		mu.Lock()
+		fetched := map[string]bool{}
+		for _, r := range server.Requests(".arrow") {
+			fetched[r.Path] = true
+		}
 		if !reflect.DeepEqual(got, want) || len(fetched) > 2*(files/world+2) || warnings != nil {
 			t.Errorf("%s: %d of %d files were fetched, with the warnings %q; same tokens: %t", prefix, len(fetched), 2*files, warnings, reflect.DeepEqual(got, want))
 		}
-		clear(fetched)
-		mu.Unlock()
 	}
-	if _, warnings := run(server.URL, ".index", ""); len(warnings) != 1 || !strings.Contains(warnings[0], `"streaming"`) {
+	if _, warnings := run(web, ".index", ""); len(warnings) != 1 || !strings.Contains(warnings[0], `"streaming"`) {
 		t.Errorf("the default order gives the warnings %q", warnings)
 	}
 }

@@ -5,13 +5,13 @@ import (
 	"compress/gzip"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -25,14 +25,13 @@ func TestStreamingKeepsALargeFileOnOneRank(t *testing.T) {
 	w := gzip.NewWriter(&line)
 	fmt.Fprintf(w, "{\"input_ids\": [1, 2], \"text\": %q}\n", strings.Repeat("a", 1<<20))
 	w.Close()
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasSuffix(r.URL.Path, ".gz") {
 			http.NotFound(w, r)
 			return
 		}
 		http.ServeContent(w, r, "", time.Unix(1e9, 0), bytes.NewReader(bytes.Repeat(line.Bytes(), rows)))
 	}))
-	defer server.Close()
 	var warnings []string
 	url, index := server.URL+"/{a,b}.jsonl.gz", filepath.Join(t.TempDir(), "train.index")
 	opts := shards.Options{Cache: t.TempDir(), Warn: func(message string) { warnings = append(warnings, message) }}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,6 +18,7 @@ import (
 	"github.com/parquet-go/parquet-go"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -225,25 +225,18 @@ func TestFetchAheadOverEmptySteps(t *testing.T) {
 // Ranks download a shard once, also if the first one to ask has given up.
 func TestSharedShard(t *testing.T) {
 	defer shards.SetSmall(0)()
-	var opened atomic.Bool
-	var requests atomic.Int64
-	ctx, cancel := context.WithCancel(t.Context())
-	files, resume := http.FileServer(http.Dir(writeParts(t, 50_000, 50_000))), make(chan struct{})
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if opened.Load() {
-			requests.Add(1)
-			cancel()
-			<-resume
-		}
-		files.ServeHTTP(w, r)
-	}))
-	defer server.Close()
+	server := testserver.Dir(t, writeParts(t, 50_000, 50_000))
 	opts := shards.Options{Cache: t.TempDir()}
 	var tables []*shards.Table
 	for range 4 {
 		tables = append(tables, open(t, server.URL+"/{000..001}.idx", opts))
 	}
-	opened.Store(true)
+	ctx, cancel := context.WithCancel(t.Context())
+	resume := make(chan struct{})
+	server.SetFault(testserver.Hook(func(http.ResponseWriter, *http.Request) {
+		cancel()
+		<-resume
+	}))
 	if _, err := tables[0].Read(ctx, batch.Step{Samples: []int{0}}); !errors.Is(err, context.Canceled) {
 		t.Errorf("a cancelled Read: %v", err)
 	}
@@ -253,9 +246,10 @@ func TestSharedShard(t *testing.T) {
 	}
 	close(resume)
 	readers.Wait()
-	together := requests.Swap(0)
-	if checkRows(t, tables[0], batch.Step{Samples: []int{50_000}}); together != requests.Load() {
-		t.Errorf("4 tables take %d requests for a shard, one takes %d", together, requests.Load())
+	together := len(server.Requests(""))
+	checkRows(t, tables[0], batch.Step{Samples: []int{50_000}})
+	if alone := len(server.Requests("")) - together; alone != together {
+		t.Errorf("4 tables take %d requests for a shard, one takes %d", together, alone)
 	}
 }
 

@@ -5,18 +5,16 @@ import (
 	"fmt"
 	"io/fs"
 	"iter"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -153,23 +151,14 @@ func TestChecksAreLazyAndShared(t *testing.T) {
 }
 
 func TestDamageWithoutTheSource(t *testing.T) {
-	var gone atomic.Bool
-	files := http.FileServer(http.Dir(writeParts(t, 2000, 2000)))
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if gone.Load() {
-			http.Error(w, "gone", http.StatusForbidden)
-		} else {
-			files.ServeHTTP(w, r)
-		}
-	}))
-	defer server.Close()
+	server := testserver.Dir(t, writeParts(t, 2000, 2000))
 	url := server.URL + "/{000..001}.idx"
 	opts := shards.Options{Cache: t.TempDir(), Warn: func(string) {}}
 	checkRows(t, open(t, url, opts), stepOf(4000))
 	shard := matches(t, opts.Cache, "*", "00001", "shards", "*.arrow")[0]
 	rewrite(t, shard, false, withHole)
 	table := open(t, url, opts)
-	gone.Store(true)
+	server.SetFault(testserver.Status(403, ""))
 	checkRows(t, table, stepOf(2000))
 	for range 2 {
 		_, err := table.Read(t.Context(), stepOf(4000))
@@ -177,7 +166,7 @@ func TestDamageWithoutTheSource(t *testing.T) {
 			t.Errorf("the error is %v", err)
 		}
 	}
-	gone.Store(false)
+	server.SetFault(nil)
 	checkRows(t, table, stepOf(4000))
 }
 

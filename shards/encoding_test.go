@@ -4,16 +4,14 @@ import (
 	"bytes"
 	"compress/gzip"
 	"crypto/md5"
-	"encoding/xml"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -29,21 +27,11 @@ const (
 	compressing  encoding = "compressing"  // compresses plain objects if the client accepts gzip
 )
 
-// bucket serves the files of a directory by S3 and HTTP. The test's S3 client uses it.
+// bucket serves the files of a directory by S3 and HTTP.
 type bucket struct {
 	url, web string
-	encoding encoding
 	names    []string
-	stored   map[string][]byte
-	plain    map[string][]byte
 }
-
-// The S3 client of a process keeps its first endpoint, so all tests share a server.
-var (
-	buckets      = http.NewServeMux()
-	bucketServer *httptest.Server
-	bucketCount  int
-)
 
 func gzipOf(content []byte) []byte {
 	var packed bytes.Buffer
@@ -53,90 +41,49 @@ func gzipOf(content []byte) []byte {
 	return packed.Bytes()
 }
 
-func newBucket(t *testing.T, dir string, e encoding) *bucket {
-	if bucketServer == nil {
-		bucketServer = httptest.NewServer(buckets)
-	}
-	for name, value := range map[string]string{
-		"AWS_ENDPOINT_URL": bucketServer.URL, "AWS_ENDPOINT_URL_S3": "", "AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "secret",
-		"AWS_CONFIG_FILE": os.DevNull, "AWS_SHARED_CREDENTIALS_FILE": os.DevNull, "AWS_EC2_METADATA_DISABLED": "true", "AWS_PROFILE": "",
-	} {
-		t.Setenv(name, value)
-	}
-	bucketCount++
-	name := fmt.Sprint("bucket", bucketCount)
-	b := &bucket{url: "s3://" + name + "/", web: bucketServer.URL + "/" + name + "/", encoding: e, names: filesBelow(t, dir)}
-	b.stored = map[string][]byte{}
-	b.plain = map[string][]byte{}
-	for _, key := range b.names {
+func newBucket(t *testing.T, dir string, e encoding) bucket {
+	objects := new(testserver.Bucket)
+	server := testserver.StartS3(t, objects)
+	names := filesBelow(t, dir)
+	packed := e != asStored && e != compressing
+	plain, tags := map[string][]byte{}, map[string]string{} // by the path in the URL
+	for _, key := range names {
 		content, err := os.ReadFile(filepath.Join(dir, key))
 		if err != nil {
 			t.Fatal(err)
 		}
-		b.plain[key] = content
-		b.stored[key] = content
-		if e != asStored && e != compressing {
-			b.stored[key] = gzipOf(content)
+		path := "/" + objects.Name + "/" + key
+		plain[path] = content
+		if packed {
+			content = gzipOf(content)
 		}
+		objects.Put(key, content)
+		tags[path] = fmt.Sprintf(`W/"%x"`, md5.Sum(content))
 	}
-	buckets.Handle("/"+name, http.HandlerFunc(b.list))
-	buckets.Handle("/"+name+"/", http.StripPrefix("/"+name+"/", b))
-	return b
-}
-
-func (b *bucket) tag(key string) string { return fmt.Sprintf(`"%x"`, md5.Sum(b.stored[key])) }
-
-func (b *bucket) list(w http.ResponseWriter, r *http.Request) {
-	type object struct {
-		Key, ETag string
-		Size      int
-	}
-	var page struct {
-		XMLName  xml.Name `xml:"ListBucketResult"`
-		Contents []object
-	}
-	for _, key := range b.names {
-		if strings.HasPrefix(key, r.FormValue("prefix")) {
-			page.Contents = append(page.Contents, object{key, b.tag(key), len(b.stored[key])})
+	server.SetFault(func(_ int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+		content, ok := plain[r.URL.Path]
+		accepts := strings.Contains(r.Header.Get("Accept-Encoding"), "gzip")
+		switch {
+		case !ok:
+			return w
+		case e == compressing && accepts:
+			w.Header().Set("Content-Encoding", "gzip")
+			content = gzipOf(content)
+			fallthrough
+		case e == decompressed, !accepts && (e == transcoded || e == rangeless):
+			w.Header().Set("ETag", tags[r.URL.Path])
+			http.NewResponseController(w).Flush() // so that the answer has no Content-Length
+			w.Write(content)
+			return nil
+		case e == rangeless:
+			r.Header.Del("Range")
 		}
-	}
-	xml.NewEncoder(w).Encode(page)
-}
-
-func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	key := r.URL.Path
-	stored, ok := b.stored[key]
-	if r.URL.Query().Has("list-type") {
-		b.list(w, r)
-		return
-	}
-	if !ok {
-		http.NotFound(w, r)
-		return
-	}
-	withoutLength := func(content []byte) {
-		w.Header().Set("ETag", "W/"+b.tag(key))
-		http.NewResponseController(w).Flush()
-		w.Write(content)
-	}
-	accepts := strings.Contains(r.Header.Get("Accept-Encoding"), "gzip")
-	switch e := b.encoding; {
-	case e == compressing && accepts:
-		w.Header().Set("Content-Encoding", "gzip")
-		withoutLength(gzipOf(stored))
-		return
-	case e == decompressed, !accepts && (e == transcoded || e == rangeless):
-		withoutLength(b.plain[key])
-		return
-	case e == rangeless:
-		r.Header.Del("Range")
-	}
-	if b.encoding != asStored && b.encoding != compressing {
-		w.Header().Set("Content-Encoding", "gzip")
-	}
-	w.Header().Set("ETag", b.tag(key))
-	w.Header().Set("Content-Length", fmt.Sprint(len(stored))) // ServeContent leaves it out beside Content-Encoding
-	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(stored))
+		if packed {
+			w.Header().Set("Content-Encoding", "gzip")
+		}
+		return w
+	})
+	return bucket{"s3://" + objects.Name + "/", server.URL + "/" + objects.Name + "/", names}
 }
 
 func TestContentEncoding(t *testing.T) {
@@ -200,14 +147,13 @@ func TestEncodedShards(t *testing.T) {
 // Without a length, only a second download shows that the first was cut short.
 func TestUnsizedFileThatChanges(t *testing.T) {
 	gets := 0
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		http.NewResponseController(w).Flush()
 		if r.Method == http.MethodGet {
 			gets++
 			fmt.Fprint(w, strings.Repeat("{\"x\":1}\n", min(gets, 2)))
 		}
 	}))
-	defer server.Close()
 	_, _, err := readAndListen(t, server.URL+"/a.jsonl", shards.Options{})
 	if err == nil || !strings.Contains(err.Error(), "cut short") {
 		t.Error(err)
@@ -217,7 +163,7 @@ func TestUnsizedFileThatChanges(t *testing.T) {
 // Other content of the same size has another ETag.
 func TestUnsizedFileThatIsReplaced(t *testing.T) {
 	gets := 0
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
 			gets++
 		}
@@ -226,7 +172,6 @@ func TestUnsizedFileThatIsReplaced(t *testing.T) {
 		http.NewResponseController(w).Flush()
 		fmt.Fprintf(w, "{\"x\":%d}\n", version)
 	}))
-	defer server.Close()
 	_, _, err := readAndListen(t, server.URL+"/a.jsonl", shards.Options{})
 	if err == nil || !strings.Contains(err.Error(), "changed") {
 		t.Error(err)

@@ -7,13 +7,9 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/apache/arrow/go/v15/arrow"
 	"github.com/apache/arrow/go/v15/arrow/array"
@@ -21,6 +17,7 @@ import (
 	"github.com/apache/arrow/go/v15/arrow/memory"
 	"github.com/parquet-go/parquet-go"
 
+	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -85,60 +82,37 @@ func photoFile(t *testing.T, format string) []byte {
 	return out.Bytes()
 }
 
-// meteredServer serves one file under all names with its ending.
-type meteredServer struct {
-	url             string // of three files
-	requests, bytes atomic.Int64
-}
-
-type meteredWriter struct {
-	http.ResponseWriter
-	bytes *atomic.Int64
-}
-
-func (w meteredWriter) Write(b []byte) (int, error) {
-	w.bytes.Add(int64(len(b)))
-	return w.ResponseWriter.Write(b)
-}
-
-func serveMetered(t *testing.T, format string, file []byte, ranges bool) *meteredServer {
-	s := new(meteredServer)
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !strings.HasSuffix(r.URL.Path, format) {
-			http.NotFound(w, r)
-			return
-		}
-		if s.requests.Add(1); !ranges {
-			r.Header.Del("Range")
-		}
-		http.ServeContent(meteredWriter{w, &s.bytes}, r, "", time.Time{}, bytes.NewReader(file))
-	}))
-	t.Cleanup(server.Close)
-	s.url = server.URL + "/{0..2}." + format
-	return s
+// serveCopies serves three copies of a file, and returns their URL.
+func serveCopies(t *testing.T, format string, file []byte) (*testserver.Server, string) {
+	s := testserver.Dir(t, putFiles(t, t.TempDir(), map[string]string{"0." + format: string(file), "1." + format: string(file), "2." + format: string(file)}))
+	return s, s.URL + "/{0..2}." + format
 }
 
 func TestFetchedBytes(t *testing.T) {
 	for format, alone := range map[string]float64{"parquet": 0.02, "arrow": 0.02, "npz": 0.02, "tar": 1, "jsonl": 1} {
 		file := photoFile(t, format)
+		s, url := serveCopies(t, format, file)
 		for _, c := range []struct {
 			columns []string
 			ranges  bool
 			most    float64
 		}{{nil, true, 1.01}, {nil, false, 1}, {[]string{"id"}, true, alone}} {
-			s := serveMetered(t, format, file, c.ranges)
-			table := open(t, s.url, shards.Options{Cache: t.TempDir(), Columns: c.columns})
+			s.SetFault(nil)
+			if !c.ranges {
+				s.SetFault(testserver.NoRanges())
+			}
+			table := open(t, url, shards.Options{Cache: t.TempDir(), Columns: c.columns})
 			var rows []int
 			var want []int64
 			for i := range 3 * photoRows {
 				rows, want = append(rows, i), append(want, int64(i%photoRows))
 			}
 			got := integersIn(t, table, "id", rows...)
-			if share := float64(s.bytes.Load()) / float64(3*len(file)); share > c.most || !slices.Equal(got, want) {
+			if share := float64(s.Bytes(format)) / float64(3*len(file)); share > c.most || !slices.Equal(got, want) {
 				t.Errorf("%s, %+v: %.4f of the bytes, and the rows %v", format, c, share, got)
 			}
 		}
-		_, err := shards.Open(serveMetered(t, format, file, true).url, shards.Options{Cache: t.TempDir(), Columns: []string{"typo"}})
+		_, err := shards.Open(url, shards.Options{Cache: t.TempDir(), Columns: []string{"typo"}})
 		if err == nil || !strings.Contains(err.Error(), `"id"`) || !strings.Contains(err.Error(), `"photo"`) {
 			t.Errorf("%s, a wrong name: %v", format, err)
 		}
@@ -148,9 +122,9 @@ func TestFetchedBytes(t *testing.T) {
 func TestFooterRequests(t *testing.T) {
 	defer shards.SetSmall(0)()
 	file := photoFile(t, "parquet")
-	s := serveMetered(t, "parquet", file, true)
-	open(t, s.url, shards.Options{Cache: t.TempDir()})
-	if s.requests.Load() > 2*3+1 || s.bytes.Load() > int64(3*len(file)/50) { // one tells the format
-		t.Errorf("%d requests with %d bytes", s.requests.Load(), s.bytes.Load())
+	s, url := serveCopies(t, "parquet", file)
+	open(t, url, shards.Options{Cache: t.TempDir()})
+	if len(s.Requests("parquet")) > 2*3+1 || s.Bytes("parquet") > int64(3*len(file)/50) { // one tells the format
+		t.Errorf("%d requests with %d bytes", len(s.Requests("parquet")), s.Bytes("parquet"))
 	}
 }

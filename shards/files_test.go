@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"net/http/httptest"
 	"os"
 	"path"
 	"path/filepath"
@@ -40,13 +39,7 @@ func parquetOf[T any](t *testing.T, rows ...T) string {
 
 // roots writes the files to a directory and to a mock of the Hub.
 func (c tree) roots(t *testing.T) []string {
-	dir, hub := filepath.Join(t.TempDir(), "set"), new(hubtest.Hub)
-	server := httptest.NewServer(hub)
-	t.Cleanup(server.Close)
-	hub.CDN = strings.Replace(server.URL, "127.0.0.1", "localhost", 1)
-	t.Setenv("HF_ENDPOINT", server.URL)
-	t.Setenv("HF_TOKEN", hubtest.Token)
-	t.Setenv("HF_HUB_OFFLINE", "")
+	dir, hub := filepath.Join(t.TempDir(), "set"), hubtest.Start(t)
 	put := func(name, text string) {
 		hub.Put(name, []byte(text))
 		name = filepath.Join(dir, name)

@@ -7,48 +7,39 @@ import (
 	"io/fs"
 	"maps"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// watchedStore serves a directory, and counts the downloads of each file.
+// watchedStore serves a directory, and knows which files were downloaded.
 type watchedStore struct {
-	url  string
-	mu   sync.Mutex
-	gets map[string]int
+	*testserver.Server
+	url string // ends in a slash
 }
 
-func newWatchedStore(t *testing.T, dir string) *watchedStore {
-	s := &watchedStore{gets: map[string]int{}}
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodGet && !strings.HasSuffix(r.URL.Path, ".index") {
-			s.mu.Lock()
-			s.gets[r.URL.Path[1:]]++
-			s.mu.Unlock()
-		}
-		http.FileServer(http.Dir(dir)).ServeHTTP(w, r)
-	}))
-	t.Cleanup(server.Close)
-	s.url = server.URL + "/"
-	return s
+func newWatchedStore(t *testing.T, dir string) watchedStore {
+	s := testserver.Dir(t, dir)
+	return watchedStore{s, s.URL + "/"}
 }
 
 // touched returns the data files that were read since the last call.
-func (s *watchedStore) touched() []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	defer clear(s.gets)
-	return slices.Sorted(maps.Keys(s.gets))
+func (s watchedStore) touched() (names []string) {
+	for _, r := range s.Requests("") {
+		if r.Method == http.MethodGet && !strings.HasSuffix(r.Path, ".index") {
+			names = append(names, r.Path[1:])
+		}
+	}
+	s.Reset()
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 func putFiles(t *testing.T, dir string, files map[string]string) string {
@@ -244,20 +235,15 @@ func TestFileDiffersFromIndex(t *testing.T) {
 }
 
 func TestIndexOfAServerWithoutVersions(t *testing.T) {
-	var tagged atomic.Bool
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if tagged.Load() {
-			w.Header().Set("ETag", `"1"`)
-		}
+	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		http.ServeContent(w, r, "", time.Time{}, strings.NewReader("x\n1\n"))
 	}))
-	defer server.Close()
 	data, file, warnings := server.URL+"/a.csv", filepath.Join(t.TempDir(), "a.index"), ""
 	opts := shards.Options{Cache: t.TempDir(), Warn: func(message string) { warnings += message }}
 	if _, err := shards.WriteIndex(data, file, shards.IndexOptions{Options: opts}); err != nil || !strings.Contains(warnings, "no ETag") {
 		t.Fatalf("%v, with the warnings %q", err, warnings)
 	}
-	tagged.Store(true)
+	server.SetFault(testserver.ETag("1"))
 	sameContent(t, data, shards.Options{}, shards.Options{}, file)
 }
 

@@ -3,7 +3,6 @@ package shards_test
 import (
 	"errors"
 	"io/fs"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -56,7 +55,7 @@ func TestUnlistedFilesWarn(t *testing.T) {
 }
 
 func TestRemoteIndexDecides(t *testing.T) {
-	files, hub := os.DirFS(cluttered(t)), &hubtest.Hub{}
+	files, hub := os.DirFS(cluttered(t)), hubtest.Start(t)
 	err := fs.WalkDir(files, ".", func(name string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() || name == "b/part-00001.arrow" {
 			return err
@@ -68,14 +67,6 @@ func TestRemoteIndexDecides(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := httptest.NewServer(hub)
-	defer server.Close()
-	cdn := httptest.NewServer(hub)
-	defer cdn.Close()
-	hub.CDN = cdn.URL
-	t.Setenv("HF_ENDPOINT", server.URL)
-	t.Setenv("HF_TOKEN", hubtest.Token)
-	t.Setenv("HF_HUB_OFFLINE", "0")
 	opts := shards.Options{Cache: t.TempDir()}
 	if _, err := shards.Open("hf://datasets/user/set/b", opts); err == nil || !strings.Contains(err.Error(), "hf://datasets/user/set/b/part-00001.arrow: it is missing") {
 		t.Errorf("a missing shard: %v", err)

@@ -1,14 +1,13 @@
 package shards_test
 
 import (
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -40,7 +39,7 @@ func TestIndexJSONStandsForItsShards(t *testing.T) {
 
 func TestIndexJSONOpensOffline(t *testing.T) {
 	dir, opts := ragged(20).write(t, 7, 3), shards.Options{Cache: t.TempDir()}
-	server := httptest.NewServer(http.FileServer(http.Dir(dir)))
+	server := testserver.Dir(t, dir)
 	for range 2 {
 		sameContent(t, dir, opts, opts, server.URL+"/index.json")
 		server.Close()

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"io/fs"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,12 +11,13 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
 // signedServer serves files by path or by the parameter id. Each needs its own signature.
 func signedServer(t *testing.T, files map[string]string) string {
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, password, _ := r.BasicAuth()
 		if password != "hush" || !strings.HasPrefix(r.FormValue("sig"), "hush"+r.URL.Path[1:]) {
 			w.WriteHeader(http.StatusForbidden)
@@ -25,7 +25,6 @@ func signedServer(t *testing.T, files map[string]string) string {
 		}
 		http.ServeContent(w, r, "", time.Unix(1e9, 0), strings.NewReader(files[cmp.Or(r.FormValue("id"), r.FormValue("file"), r.URL.Path[1:])]))
 	}))
-	t.Cleanup(server.Close)
 	return strings.Replace(server.URL, "//", "//me:hush@", 1) + "/"
 }
 

@@ -2,14 +2,12 @@ package shards_test
 
 import (
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"path/filepath"
 	"slices"
-	"sync/atomic"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -30,11 +28,7 @@ func TestLargeArraysAreFetchedInSlices(t *testing.T) {
 		"x_0.npy": npy("False", rows), "x_1.npy": npy("False", 3), "fortran.npy": npy("True", rows),
 		"x.bin": string(batch.Values("", values).Data) + "rest",
 	})
-	var fetched atomic.Int64
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		http.FileServer(http.Dir(dir)).ServeHTTP(meteredWriter{w, &fetched}, r)
-	}))
-	defer server.Close()
+	server := testserver.Dir(t, dir)
 	for _, c := range []struct {
 		name          string
 		opts          shards.Options
@@ -53,13 +47,13 @@ func TestLargeArraysAreFetchedInSlices(t *testing.T) {
 				continue
 			}
 			for _, row := range []int{8192, rows - 1, 8191} {
-				fetched.Store(0)
+				server.Reset()
 				b, err := table.Read(t.Context(), batch.Step{Samples: []int{row}})
 				if err != nil {
 					t.Fatal(err)
 				}
-				if got := batch.View[uint32](b.Layout.At(b.Slab, 0)); !slices.Equal(got, values[row*width:][:width]) || fetched.Load() > 33<<20 {
-					t.Errorf("%s: row %d begins with %d, and took %d bytes", path, row, got[0], fetched.Load())
+				if got := batch.View[uint32](b.Layout.At(b.Slab, 0)); !slices.Equal(got, values[row*width:][:width]) || server.Bytes("") > 33<<20 {
+					t.Errorf("%s: row %d begins with %d, and took %d bytes", path, row, got[0], server.Bytes(""))
 				}
 				b.Release()
 			}

@@ -2,14 +2,12 @@ package shards_test
 
 import (
 	"maps"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -51,22 +49,14 @@ func TestStoredLengths(t *testing.T) {
 
 	defer shards.SetSmall(0)()
 	defer shards.SetJoinedParts(2)()
-	var ofShards, ofLengths atomic.Int64
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasSuffix(r.URL.Path, ".arrow") {
-			ofShards.Add(1)
-		} else if r.URL.Path == "/.lengths" {
-			ofLengths.Add(1)
-		}
-		http.FileServer(http.Dir(dir)).ServeHTTP(w, r)
-	}))
-	defer server.Close()
+	server := testserver.Dir(t, dir)
 	s := open(t, server.URL+"/part-0000{0..7}.arrow", shards.Options{Cache: t.TempDir()})
-	if ofShards.Store(0); ofLengths.Load() > 0 || len(s.Rows()) >= 7 {
-		t.Errorf("Open has asked %d times for the lengths, and joined the files to %v", ofLengths.Load(), s.Rows())
+	if asked := server.Requests("/.lengths"); asked != nil || len(s.Rows()) >= 7 {
+		t.Errorf("Open has asked %d times for the lengths, and joined the files to %v", len(asked), s.Rows())
 	}
-	if _, err := s.StoredLengths(t.Context(), "tokens"); err != nil || ofShards.Load() > 0 {
-		t.Errorf("%d requests for shards, and %v", ofShards.Load(), err)
+	server.Reset()
+	if _, err := s.StoredLengths(t.Context(), "tokens"); err != nil || server.Requests(".arrow") != nil {
+		t.Errorf("requests for shards: %v, and %v", server.Requests(".arrow"), err)
 	}
 	checkStored(t, s, "tokens")
 }

@@ -3,13 +3,12 @@ package compat
 import (
 	"crypto/sha256"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -64,8 +63,7 @@ func TestIndexes(t *testing.T) {
 	if second.recording() {
 		writeIndexes(t)
 	}
-	server := httptest.NewServer(http.FileServer(http.Dir(second.dir)))
-	defer server.Close()
+	server := testserver.Dir(t, second.dir)
 	for _, place := range []struct{ name, root string }{{"local", second.dir}, {"uploaded", server.URL}} {
 		t.Run(place.name, func(t *testing.T) {
 			var got []string

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/hubtest"
+	"github.com/shardfeed/shardfeed/internal/testserver"
 )
 
 const set = "hf://datasets/user/set"
@@ -23,24 +24,13 @@ const set = "hf://datasets/user/set"
 // newHub starts a Hub in memory. A mirror lacks the endpoints that match a pattern.
 func newHub(t *testing.T, lacks ...string) *hubtest.Hub {
 	s := &hubtest.Hub{CDN: "http://store.test:81"}
-	connect(t, "http://store.test", serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if len(lacks) > 0 && regexp.MustCompile(lacks[0]).MatchString(r.URL.Path) {
-			http.NotFound(w, r)
-		} else {
-			s.ServeHTTP(w, r)
-		}
-	})))
-	useHub(t, "http://store.test/")
-	return s
-}
-
-func useHub(t *testing.T, endpoint string) {
-	for name, value := range map[string]string{
-		"HF_ENDPOINT": endpoint, "HF_TOKEN": hubtest.Token, "HF_HOME": t.TempDir(),
-		"HF_TOKEN_PATH": "", "HUGGING_FACE_HUB_TOKEN": "", "HF_HUB_OFFLINE": "", "HF_DATASETS_OFFLINE": "",
-	} {
-		t.Setenv(name, value)
+	server, _ := serve(t, s)
+	if len(lacks) > 0 {
+		lacking := func(r *http.Request) bool { return regexp.MustCompile(lacks[0]).MatchString(r.URL.Path) }
+		server.SetFault(testserver.If(lacking, testserver.Status(404, "")))
 	}
+	hubtest.Use(t, "http://store.test/")
+	return s
 }
 
 // warned returns a context with a cache, and its warnings.
@@ -142,13 +132,9 @@ func TestHubResolves(t *testing.T) {
 func TestHubBreaksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := new(hubtest.Hub)
-		connect(t, "http://store.test", serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if strings.Contains(r.URL.Path, "/resolve/") {
-				w = cut(15)(0, w, r)
-			}
-			s.ServeHTTP(w, r)
-		})))
-		useHub(t, "http://store.test")
+		server, _ := serve(t, s)
+		server.SetFault(testserver.If(func(r *http.Request) bool { return strings.Contains(r.URL.Path, "/resolve/") }, testserver.Cut(15)))
+		hubtest.Use(t, "http://store.test")
 		s.Put("x", content("x", 40))
 		read(t, list(t, set), content("x", 40))
 	})

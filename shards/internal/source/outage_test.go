@@ -15,33 +15,34 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/hubtest"
+	"github.com/shardfeed/shardfeed/internal/testserver"
 )
 
 // outage starts the server of a URL, with the file. While down is set, it has a fault, or else new
 // connections fail with an error.
-func outage(t *testing.T, url string, file []byte, f fault, dialing error) (down *atomic.Bool) {
-	s, hub := &store{t: t, objects: map[string]object{}}, &hubtest.Hub{CDN: "http://store.test:81"}
-	s.put("x.tar", file)
+func outage(t *testing.T, url string, file []byte, f testserver.Fault, dialing error) (down *atomic.Bool) {
+	bucket, hub := newBucket(), &hubtest.Hub{CDN: "http://store.test:81"}
+	bucket.Put("x.tar", file)
 	hub.Put("x.tar", file)
-	down, h := new(atomic.Bool), http.Handler(s)
+	down, h := new(atomic.Bool), http.Handler(bucket)
 	if strings.HasPrefix(url, "hf:") {
 		h = hub
 	}
-	dial := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if w.Header().Set("Connection", "close"); down.Load() && f != nil {
-			w = f(0, w, r)
+	s, dial := serve(t, h)
+	s.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+		w.Header().Set("Connection", "close")
+		if down.Load() && f != nil {
+			return f(i, w, r)
 		}
-		if w != nil {
-			h.ServeHTTP(w, r)
-		}
-	}))
+		return w
+	})
 	connect(t, "http://store.test", func(ctx context.Context, network, address string) (net.Conn, error) {
 		if down.Load() && dialing != nil {
 			return nil, dialing
 		}
 		return dial(ctx, network, address)
 	})
-	useHub(t, "http://store.test/")
+	hubtest.Use(t, "http://store.test/")
 	return down
 }
 
@@ -59,18 +60,18 @@ var stores = []string{"http://store.test/bkt/x.tar", "s3://bkt/x.tar", set + "/x
 func TestOutage(t *testing.T) {
 	const lasts = 130 * time.Second
 	for name, c := range map[string]struct {
-		fault   fault
+		fault   testserver.Fault
 		dialing error
 	}{
 		"refused": {nil, syscall.ECONNREFUSED},
 		"no DNS":  {nil, &net.DNSError{IsNotFound: true}},
-		"502":     {answer(502, ""), nil},
-		"hangs":   {hang, nil},
-		"stalls":  {stall(10), nil},
-		"resets":  {cut(10), nil},
+		"502":     {testserver.Status(502, ""), nil},
+		"hangs":   {testserver.Hang(), nil},
+		"stalls":  {testserver.Stall(10), nil},
+		"resets":  {testserver.Cut(10), nil},
 		"says to wait": {func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			w.Header().Set("Retry-After", "1")
-			return answer(503, "")(i, w, r)
+			return testserver.Status(503, "")(i, w, r)
 		}, nil},
 	} {
 		for _, url := range stores {
@@ -112,11 +113,11 @@ func TestWrongAddress(t *testing.T) {
 func TestResetWithoutRanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, want := newStore(t), content("x", 100_000)
-		s.put("x", want)
+		s.Put("x", want)
 		f := list(t, "http://store.test/bkt/x")
-		s.failing(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+		s.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			r.Header.Del("Range")
-			return first(4, cut(50_000))(i, w, r)
+			return testserver.First(4, testserver.Cut(50_000))(i, w, r)
 		})
 		if got, err := streamed(t.Context(), f); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%d bytes, %v", len(got), err)
@@ -128,16 +129,13 @@ func TestChangedBeforeUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore(t)
 		for _, ranges := range []bool{true, false} {
-			s.failing(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-				if !ranges {
-					r.Header.Del("Range")
-				}
-				return w
-			})
+			if !ranges {
+				s.SetFault(testserver.NoRanges())
+			}
 			for _, size := range []int{10, 49_990, 50_000, 60_000} {
-				s.put("x", content("old", 50_000))
+				s.Put("x", content("old", 50_000))
 				f := list(t, "http://store.test/bkt/x")
-				s.put("x", content("new", size))
+				s.Put("x", content("new", size))
 				start := time.Now()
 				tail, tailErr := Footer(t.Context(), f, func([]byte) int64 { return 0 })
 				all, allErr := streamed(t.Context(), f)

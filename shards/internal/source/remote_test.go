@@ -11,17 +11,19 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/testserver"
 )
 
 func TestS3(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		testPlace(t, "s3://bkt/", true, newStore(t).put)
+		testPlace(t, "s3://bkt/", true, newStore(t).Put)
 	})
 }
 
 func TestWeb(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		testPlace(t, "http://store.test/bkt/", false, newStore(t).put)
+		testPlace(t, "http://store.test/bkt/", false, newStore(t).Put)
 	})
 }
 
@@ -29,11 +31,8 @@ func TestWeb(t *testing.T) {
 func TestWebWithoutRanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore(t)
-		s.failing(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-			r.Header.Del("Range")
-			return w
-		})
-		testPlace(t, "http://store.test/bkt/", false, s.put)
+		s.SetFault(testserver.NoRanges())
+		testPlace(t, "http://store.test/bkt/", false, s.Put)
 	})
 }
 
@@ -41,13 +40,10 @@ func TestWebWithoutRanges(t *testing.T) {
 func TestWebWithoutHead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore(t)
-		s.put("x", content("x", large))
-		s.failing(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-			if r.Method == http.MethodHead || r.URL.RawQuery != "signature=secret" {
-				return answer(403, "")(i, w, r)
-			}
-			return w
-		})
+		s.Put("x", content("x", large))
+		s.SetFault(unless(403, "", func(r *http.Request) bool {
+			return r.Method != http.MethodHead && r.URL.RawQuery == "signature=secret"
+		}))
 		read(t, list(t, "http://store.test/bkt/x?signature=secret"), content("x", large))
 		_, err := List(t.Context(), "http://me:secret@store.test/bkt/x?signature=secrets")
 		if !errors.Is(err, fs.ErrPermission) || !strings.HasPrefix(err.Error(), "http://store.test/bkt/x: ") || strings.Contains(err.Error(), "secret") {
@@ -56,65 +52,22 @@ func TestWebWithoutHead(t *testing.T) {
 	})
 }
 
-// first has a fault for the first n requests.
-func first(n int, f fault) fault {
-	return func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-		if i >= n {
-			return w
-		}
-		return f(i, w, r)
-	}
-}
-
-func answer(status int, code string) fault {
-	return func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-		refuse(w, status, code)
-		return nil
-	}
-}
-
-func damage(at int) fault {
-	return func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-		return &spoiler{w, at, nil}
-	}
-}
-
-func cut(at int) fault {
-	now := make(chan struct{})
-	close(now)
-	return func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-		return &spoiler{w, at, now}
-	}
-}
-
-// stall sends nothing more until the client gives up.
-func stall(at int) fault {
-	return func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-		return &spoiler{w, at, r.Context().Done()}
-	}
-}
-
-func hang(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-	<-r.Context().Done()
-	return nil
-}
-
 const large = 2*partSize + 1000 // bytes, of three parts
 
 // What a fault spoils is read again.
 func TestRecovers(t *testing.T) {
 	for name, c := range map[string]struct {
-		fault  fault
+		fault  testserver.Fault
 		atMost time.Duration
 	}{
 		"none":     {nil, 0},
-		"error":    {first(3, answer(500, "InternalError")), 2 * time.Second},
-		"busy":     {first(5, answer(503, "SlowDown")), 10 * time.Second},
-		"too many": {first(2, answer(429, "")), time.Second},
-		"cut":      {first(5, cut(700)), 10 * time.Second},
-		"cut soon": {first(2, cut(0)), time.Second},
-		"hanging":  {first(1, hang), deadline + time.Second},
-		"stalling": {first(2, stall(300)), 2*deadline + time.Second},
+		"error":    {testserver.First(3, testserver.Status(500, "InternalError")), 2 * time.Second},
+		"busy":     {testserver.First(5, testserver.Status(503, "SlowDown")), 10 * time.Second},
+		"too many": {testserver.First(2, testserver.Status(429, "")), time.Second},
+		"cut":      {testserver.First(5, testserver.Cut(700)), 10 * time.Second},
+		"cut soon": {testserver.First(2, testserver.Cut(0)), time.Second},
+		"hanging":  {testserver.First(1, testserver.Hang()), deadline + time.Second},
+		"stalling": {testserver.First(2, testserver.Stall(300)), 2*deadline + time.Second},
 	} {
 		for _, size := range []int{1000, large} {
 			for _, root := range []string{"s3://bkt/", "http://store.test/bkt/"} {
@@ -124,13 +77,13 @@ func TestRecovers(t *testing.T) {
 				t.Run(name, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						s, want := newStore(t), content(name, size)
-						s.put("x", want)
+						s.Put("x", want)
 						f := list(t, root+"x")
-						s.failing(c.fault)
+						s.SetFault(c.fault)
 						start := time.Now()
 						read(t, f, want)
 						if took := time.Since(start); took > c.atMost {
-							t.Errorf("%s of %d bytes: %v, more than %v: %q", root, size, took, c.atMost, s.requests())
+							t.Errorf("%s of %d bytes: %v, more than %v: %v", root, size, took, c.atMost, s.Requests(""))
 						}
 					})
 				})
@@ -152,17 +105,17 @@ func list(t *testing.T, path string) File {
 // What can't be read is an error that names the file and says what to do.
 func TestRefuses(t *testing.T) {
 	for name, c := range map[string]struct {
-		fault  fault
+		fault  testserver.Fault
 		is     error
 		says   string
 		atMost time.Duration
 	}{
-		"error":   {answer(500, "InternalError"), nil, "500 Internal Server Error", patience + maxWait},
-		"denied":  {answer(403, "AccessDenied"), fs.ErrPermission, "", 0},
-		"gone":    {answer(404, "NoSuchKey"), fs.ErrNotExist, "", 0},
-		"cut":     {cut(0), errBroken, "broke off after", patience + maxWait},
-		"damaged": {damage(50), nil, "damaged on its way", 2 * time.Minute},
-		"hanging": {hang, nil, "no answer in time", patience + time.Minute},
+		"error":   {testserver.Status(500, "InternalError"), nil, "500 Internal Server Error", patience + maxWait},
+		"denied":  {testserver.Status(403, "AccessDenied"), fs.ErrPermission, "", 0},
+		"gone":    {testserver.Status(404, "NoSuchKey"), fs.ErrNotExist, "", 0},
+		"cut":     {testserver.Cut(0), errBroken, "broke off after", patience + maxWait},
+		"damaged": {testserver.Damage(50), nil, "damaged on its way", 2 * time.Minute},
+		"hanging": {testserver.Hang(), nil, "no answer in time", patience + time.Minute},
 		"too long": {func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			w.Header().Set("Content-Range", "bytes 5-9/2000")
 			w.WriteHeader(http.StatusPartialContent)
@@ -177,9 +130,9 @@ func TestRefuses(t *testing.T) {
 				t.Run(name, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						s := newStore(t)
-						s.put("x", content(name, size))
+						s.Put("x", content(name, size))
 						f := list(t, root+"x")
-						s.failing(c.fault)
+						s.SetFault(c.fault)
 						start := time.Now()
 						r, err := Stream(t.Context(), f)
 						if err == nil {
@@ -187,7 +140,7 @@ func TestRefuses(t *testing.T) {
 							r.Close()
 						}
 						if err == nil {
-							t.Fatalf("%s: no error for %d bytes: %q", root, size, s.requests())
+							t.Fatalf("%s: no error for %d bytes: %v", root, size, s.Requests(""))
 						}
 						if c.is != nil && !errors.Is(err, c.is) || !strings.Contains(err.Error(), c.says) || !strings.HasPrefix(err.Error(), f.Name) {
 							t.Errorf("%d bytes: %v", size, err)
@@ -205,9 +158,9 @@ func TestRefuses(t *testing.T) {
 func TestDamagedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, want := newStore(t), content("x", 1000)
-		s.put("x", want)
+		s.Put("x", want)
 		f := list(t, "s3://bkt/x")
-		s.failing(first(2, damage(50)))
+		s.SetFault(testserver.First(2, testserver.Damage(50)))
 		read(t, f, want)
 	})
 }
@@ -216,7 +169,7 @@ func TestDamagedOnce(t *testing.T) {
 func TestHedge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, want := newStore(t), content("x", 12*blockSize)
-		s.put("x", want)
+		s.Put("x", want)
 		f := list(t, "s3://bkt/x")
 		r, err := Open(t.Context(), f)
 		if err != nil {
@@ -229,15 +182,15 @@ func TestHedge(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		s.failing(first(1, hang))
+		s.SetFault(testserver.First(1, testserver.Hang()))
 		start := time.Now()
 		if _, err := r.ReadAt(b, 300); err != nil || !bytes.Equal(b, want[300:300+blockSize]) {
 			t.Errorf("a wrong answer, or %v", err)
 		}
-		if took := time.Since(start); took > time.Second || len(s.requests()) != 2 {
-			t.Errorf("%v, %q", took, s.requests())
+		if took := time.Since(start); took > time.Second || len(s.Requests("")) != 2 {
+			t.Errorf("%v, %v", took, s.Requests(""))
 		}
-		s.failing(hang)
+		s.SetFault(testserver.Hang())
 		if _, err := r.ReadAt(b, 300); err == nil {
 			t.Error("no error if both hang")
 		}
@@ -248,21 +201,22 @@ func TestHedge(t *testing.T) {
 func TestSmallReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, want := newStore(t), content("x", 4<<20)
-		s.put("x", want)
+		s.Put("x", want)
 		for step, most := range map[int]int64{1000: 4 << 20, 1 << 19: 8 * minBlock} {
 			var fetched atomic.Int64
 			r, err := Open(Counting(t.Context(), &fetched), list(t, "s3://bkt/x"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.failing(nil)
+			s.SetFault(nil)
 			for off, b := 0, make([]byte, 50); off < len(want); off += step {
 				if _, err := r.ReadAt(b, int64(off)); err != nil || !bytes.Equal(b, want[off:off+50]) {
 					t.Fatalf("at %d: a wrong answer, or %v", off, err)
 				}
 			}
-			if r.Close(); len(s.requests()) > 16 || fetched.Load() > most {
-				t.Errorf("every %d bytes: %d bytes in %q", step, fetched.Load(), s.requests())
+			r.Close()
+			if len(s.Requests("")) > 16 || fetched.Load() > most {
+				t.Errorf("every %d bytes: %d bytes in %v", step, fetched.Load(), s.Requests(""))
 			}
 		}
 	})
@@ -271,9 +225,9 @@ func TestSmallReads(t *testing.T) {
 func TestCloseEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // which fails if a goroutine remains
 		s := newStore(t)
-		s.put("x", content("x", large))
+		s.Put("x", content("x", large))
 		f := list(t, "s3://bkt/x")
-		s.failing(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+		s.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			if i > 1 {
 				<-r.Context().Done()
 			}
@@ -298,7 +252,7 @@ func TestConfiguration(t *testing.T) {
 	for name, c := range map[string]struct {
 		path  string
 		env   map[string]string
-		fault fault
+		fault testserver.Fault
 		is    error
 		says  string
 	}{
@@ -307,12 +261,12 @@ func TestConfiguration(t *testing.T) {
 		"no such host":         {"https://typo.test/x", nil, nil, nil, "no such host"},
 		"no such endpoint":     {"s3://bkt/x", map[string]string{"AWS_ENDPOINT_URL": "http://typo.test"}, nil, nil, "no such host: check the URL, and AWS_ENDPOINT_URL"},
 		"AWS":                  {"s3://bkt/x", map[string]string{"AWS_ENDPOINT_URL": "", "AWS_REGION": "eu-north-1"}, nil, nil, "lookup bkt.s3.eu-north-1.amazonaws.com:443"},
-		"may not":              {"s3://bkt/x", nil, answer(403, "AccessDenied"), fs.ErrPermission, "s3://bkt/x: access denied: these credentials"},
-		"nobody":               {"s3://bkt/", map[string]string{"AWS_ACCESS_KEY_ID": ""}, answer(403, "AccessDenied"), fs.ErrPermission, "there are no credentials: set AWS_PROFILE"},
+		"may not":              {"s3://bkt/x", nil, testserver.Status(403, "AccessDenied"), fs.ErrPermission, "s3://bkt/x: access denied: these credentials"},
+		"nobody":               {"s3://bkt/", map[string]string{"AWS_ACCESS_KEY_ID": ""}, testserver.Status(403, "AccessDenied"), fs.ErrPermission, "there are no credentials: set AWS_PROFILE"},
 		"no such profile":      {"s3://bkt/x", map[string]string{"AWS_PROFILE": "typo"}, nil, nil, "typo"},
 		"a directory":          {"http://store.test/bkt/", nil, nil, nil, "a web server doesn't list its files"},
 		"a pattern":            {"http://store.test/bkt/*.tar", nil, nil, nil, "a web server doesn't list its files"},
-		"an archive":           {"s3://bkt/", nil, answer(403, "InvalidObjectState"), nil, "InvalidObjectState: a message"},
+		"an archive":           {"s3://bkt/", nil, testserver.Status(403, "InvalidObjectState"), nil, "InvalidObjectState: a message"},
 		"no host":              {"http:///x", nil, nil, nil, "is not a URL"},
 		"no bucket":            {"s3://*/x", nil, nil, nil, "the name of a bucket"},
 		"another store":        {"gs://b/x", nil, nil, nil, "known are s3, hf, http and https"},
@@ -323,7 +277,7 @@ func TestConfiguration(t *testing.T) {
 				for k, v := range c.env {
 					t.Setenv(k, v)
 				}
-				s.failing(c.fault)
+				s.SetFault(c.fault)
 				start := time.Now()
 				files, err := List(t.Context(), c.path)
 				if err == nil || !strings.Contains(err.Error(), c.says) || c.is != nil && !errors.Is(err, c.is) {
@@ -344,13 +298,12 @@ func TestAnonymous(t *testing.T) {
 		s := newStore(t)
 		t.Setenv("AWS_ACCESS_KEY_ID", "")
 		t.Setenv("AWS_EC2_METADATA_DISABLED", "false")
-		s.put("x", content("x", 10))
-		s.failing(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+		s.Put("x", content("x", 10))
+		s.SetFault(testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("Authorization") != "" {
 				t.Error("a signature without credentials")
 			}
-			return w
-		})
+		}))
 		start := time.Now()
 		read(t, list(t, "s3://bkt/x"), content("x", 10))
 		if took := time.Since(start); took == 0 || took > 2*time.Second {
@@ -363,20 +316,19 @@ func TestAnonymous(t *testing.T) {
 func TestRegion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore(t)
-		s.put("x", content("x", 10))
-		s.failing(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+		s.Put("x", content("x", 10))
+		s.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			if strings.Contains(r.Header.Get("Authorization"), "/eu-north-1/") {
 				return w
 			}
 			w.Header().Set("X-Amz-Bucket-Region", "eu-north-1")
-			refuse(w, http.StatusMovedPermanently, "PermanentRedirect")
-			return nil
+			return testserver.Status(http.StatusMovedPermanently, "PermanentRedirect")(i, w, r)
 		})
 		read(t, list(t, "s3://bkt/x"), content("x", 10))
-		if n := len(s.requests()); n != 4 {
-			t.Errorf("%d requests: %q", n, s.requests())
+		if n := len(s.Requests("")); n != 4 {
+			t.Errorf("%d requests: %v", n, s.Requests(""))
 		}
-		s.failing(answer(http.StatusMovedPermanently, "PermanentRedirect"))
+		s.SetFault(testserver.Status(http.StatusMovedPermanently, "PermanentRedirect"))
 		if _, err := List(t.Context(), "s3://bkt/x"); err == nil || !strings.Contains(err.Error(), "set AWS_REGION") {
 			t.Error(err)
 		}

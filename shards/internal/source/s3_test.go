@@ -12,33 +12,30 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/testserver"
 )
 
 // unless refuses the requests that ok doesn't accept.
-func unless(status int, code string, ok func(*http.Request) bool) fault {
-	return func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-		if ok(r) {
-			return w
-		}
-		return answer(status, code)(i, w, r)
-	}
+func unless(status int, code string, ok func(*http.Request) bool) testserver.Fault {
+	return testserver.If(func(r *http.Request) bool { return !ok(r) }, testserver.Status(status, code))
 }
 
 func TestS3Servers(t *testing.T) {
-	for name, f := range map[string]fault{
+	for name, f := range map[string]testserver.Fault{
 		"Google rewrites Accept-Encoding": unless(403, "SignatureDoesNotMatch", func(r *http.Request) bool {
 			return !strings.Contains(r.Header.Get("Authorization"), "accept-encoding") && r.Header.Get("Accept-Encoding") == "identity"
 		}),
 		"a policy for a prefix": unless(403, "AccessDenied", func(r *http.Request) bool {
 			return r.URL.Path == "/bkt/train/x" || strings.HasPrefix(r.FormValue("prefix"), "train/")
 		}),
-		"a slow listing": first(10, unless(503, "SlowDown", func(r *http.Request) bool { return r.Method == http.MethodHead })),
+		"a slow listing": testserver.First(10, unless(503, "SlowDown", func(r *http.Request) bool { return r.Method == http.MethodHead })),
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newStore(t)
-				s.put("train/x", content("x", 10))
-				s.failing(f)
+				s.Put("train/x", content("x", 10))
+				s.SetFault(f)
 				read(t, list(t, "s3://bkt/train"), content("x", 10))
 				if _, err := Beside(t.Context(), list(t, "s3://bkt/train/*"), "y"); !errors.Is(err, fs.ErrNotExist) {
 					t.Errorf("a missing file: %v", err)
@@ -53,8 +50,8 @@ func TestRequesterPays(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newStore(t)
 			t.Setenv("AWS_REQUEST_PAYER", payer)
-			s.put("x", content("x", 10))
-			s.failing(unless(403, "AccessDenied", func(r *http.Request) bool {
+			s.Put("x", content("x", 10))
+			s.SetFault(unless(403, "AccessDenied", func(r *http.Request) bool {
 				return r.Header.Get("X-Amz-Request-Payer") == "requester" && strings.Contains(r.Header.Get("Authorization"), "request-payer")
 			}))
 			if payer != "" {
@@ -80,10 +77,10 @@ func awsFile(t *testing.T, variable, text string) {
 func TestExpiredToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore(t)
-		s.put("x", content("x", 10))
+		s.Put("x", content("x", 10))
 		rotate := func(token string) {
 			awsFile(t, "AWS_SHARED_CREDENTIALS_FILE", "[default]\naws_access_key_id=k\naws_secret_access_key=s\naws_session_token="+token)
-			s.failing(unless(400, "ExpiredToken", func(r *http.Request) bool { return r.Header.Get("X-Amz-Security-Token") == token }))
+			s.SetFault(unless(400, "ExpiredToken", func(r *http.Request) bool { return r.Header.Get("X-Amz-Security-Token") == token }))
 		}
 		rotate("one")
 		f := list(t, "s3://bkt/x")
@@ -91,7 +88,7 @@ func TestExpiredToken(t *testing.T) {
 		read(t, f, content("x", 10))
 		rotate("message") // which the server's error has
 		list(t, "s3://bkt/x")
-		s.failing(answer(400, "ExpiredToken"))
+		s.SetFault(testserver.Status(400, "ExpiredToken"))
 		if _, err := List(t.Context(), "s3://bkt/"); err == nil || !strings.Contains(err.Error(), "renew them") || strings.Contains(err.Error(), "message") {
 			t.Errorf("nobody renews them: %v", err)
 		}
@@ -102,17 +99,17 @@ func TestExpiredToken(t *testing.T) {
 func TestRole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore(t)
-		s.put("x", content("x", 10))
+		s.Put("x", content("x", 10))
 		awsFile(t, "AWS_WEB_IDENTITY_TOKEN_FILE", "identity")
 		t.Setenv("AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/reader")
 		t.Setenv("AWS_ENDPOINT_URL_STS", "http://store.test")
 		var fetches atomic.Int64
-		s.failing(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+		s.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			switch {
 			case r.Header.Get("Authorization") != "":
 				return w
 			case r.Method != http.MethodPost || fetches.Add(1) == 1:
-				return answer(403, "AccessDenied")(i, w, r)
+				return testserver.Status(403, "AccessDenied")(i, w, r)
 			}
 			fmt.Fprintf(w, `<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>
 				<AccessKeyId>k</AccessKeyId><SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken><Expiration>%s</Expiration>
@@ -130,7 +127,7 @@ func TestRole(t *testing.T) {
 // The SDK's error quotes the output of a credential_process.
 func TestCredentialProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		newStore(t).failing(answer(403, "AccessDenied"))
+		newStore(t).SetFault(testserver.Status(403, "AccessDenied"))
 		awsFile(t, "AWS_CONFIG_FILE", "[default]\ncredential_process = echo hush\n")
 		if _, err := List(t.Context(), "s3://bkt/"); err == nil || !strings.Contains(err.Error(), "credential_process") || strings.Contains(err.Error(), "hush") {
 			t.Error(err)

@@ -4,19 +4,18 @@ import (
 	"bytes"
 	"context"
 	"net/http"
-	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"sync/atomic"
 	"testing"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/shardfeed/shardfeed/internal/freeport"
+	"github.com/shardfeed/shardfeed/internal/testserver"
 )
 
 // startS3 starts a real server of S3 with a bucket bkt, which is the directory
@@ -85,21 +84,18 @@ func TestVersityGWWithFaults(t *testing.T) {
 		r.SetURL(to)
 		r.Out.Host = r.In.Host // which is signed
 	}}
-	faults := []fault{answer(500, "InternalError"), cut(10), answer(503, "SlowDown"), damage(2)}
-	var count atomic.Int64
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if i := int(count.Add(1)); i%3 == 0 {
-			f := faults[i/3%len(faults)]
-			if r.Header.Get("Range") != "" || r.URL.Query().Has("list-type") {
-				f = faults[i/3%3] // nothing shows that a part is damaged
-			}
-			if w = f(i, w, r); w == nil {
-				return
-			}
+	faults := []testserver.Fault{testserver.Status(500, "InternalError"), testserver.Cut(10), testserver.Status(503, "SlowDown"), testserver.Damage(2)}
+	server := testserver.Start(t, proxy)
+	server.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+		switch n := i + 1; {
+		case n%3 != 0:
+			return w
+		case r.Header.Get("Range") != "" || r.URL.Query().Has("list-type"):
+			return faults[n/3%3](i, w, r) // nothing shows that a range or a listing is damaged
+		default:
+			return faults[n/3%len(faults)](i, w, r)
 		}
-		proxy.ServeHTTP(w, r)
-	}))
-	defer server.Close()
+	})
 	connect(t, server.URL, nil)
 	testPlace(t, "s3://bkt/", true, put)
 }
