@@ -4,12 +4,11 @@ import inspect
 import json
 import re
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
 import shardfeed
-from shardfeed._reading import OPTIONS
+from shardfeed._options.reading import OPTIONS
 
 ROOT = Path(__file__).parents[2]
 
@@ -53,10 +52,10 @@ def test_datasets_page(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("raw").mkdir()
     pandas.DataFrame({"text": ["a" * n for n in range(1, 101)], "score": [0, 1] * 50, "label": [0] * 80 + [1] * 20}).to_parquet("raw/a.parquet")
-    shardfeed.write("code", [{"input_ids": [1] * n} for n in range(1, 21)])
-    names = {"tokenize": lambda row: {"input_ids": list(row["text"].encode())}, "model": lambda labels, **_: SimpleNamespace(loss=labels.shape)}
+    shardfeed.write("web", [{"input_ids": [1] * n} for n in range(1, 21)])
+    names = {}
     run("docs/guides/datasets.md", names)
-    assert names["loss"] == (3, 4096) and len(names["balanced"]) == 45
+    assert names["attention_mask"].sum() == 210 and len(names["balanced"]) == 45
     names.clear()
 
 

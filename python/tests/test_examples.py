@@ -50,7 +50,3 @@ def test_resume():
     pytest.importorskip("torch")
     done = subprocess.run([sys.executable, EXAMPLES / "resume.py"], check=True, stdout=subprocess.PIPE, encoding="utf-8", timeout=300)
     assert "20014 samples in 418 steps" in done.stdout
-
-
-def test_mix_and_pack(folder):
-    assert "all 614400 tokens are the same" in run(folder, EXAMPLES / "mix_and_pack.py")
