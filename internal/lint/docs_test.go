@@ -4,40 +4,147 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
 
-// Every Go program in the README and in docs is a part of a compiled file, which
-// a comment above it names.
-func TestDocs(t *testing.T) {
-	root := filepath.Join("..", "..")
-	pages, err := filepath.Glob(filepath.Join(root, "docs", "*", "*.md"))
-	if err != nil || len(pages) == 0 {
-		t.Fatalf("no pages in docs: %v", err)
-	}
-	program := regexp.MustCompile("(?s)(?:<!-- ([^ ]*) -->\n)?```go\n(.*?)```")
-	link := regexp.MustCompile(`\]\(([^)#:]+)(?:#[^)]*)?\)`)
-	for _, page := range append(pages, filepath.Join(root, "README.md"), filepath.Join(root, "CONTRIBUTING.md")) {
-		text, err := os.ReadFile(page)
+var repository = os.DirFS(filepath.Join("..", ".."))
+
+// readFiles returns the text of the repository's files with these extensions, by path.
+// It leaves out test data, virtual environments and hidden folders, except .github.
+func readFiles(t *testing.T, extensions ...string) map[string]string {
+	t.Helper()
+	texts := map[string]string{}
+	err := fs.WalkDir(repository, ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
-			t.Fatal(err)
+			return err
 		}
-		for _, p := range program.FindAllStringSubmatch(string(text), -1) {
-			source, err := os.ReadFile(filepath.Join(root, p[1]))
+		hidden := name != "." && name != ".github" && strings.HasPrefix(d.Name(), ".")
+		if d.IsDir() && (hidden || d.Name() == "testdata" || d.Name() == "site-packages") {
+			return fs.SkipDir
+		}
+		if d.IsDir() || !slices.Contains(extensions, path.Ext(name)) {
+			return nil
+		}
+		text, err := fs.ReadFile(repository, name)
+		texts[name] = string(text)
+		return err
+	})
+	if err != nil || len(texts) == 0 {
+		t.Fatalf("no files with the extensions %q: %v", extensions, err)
+	}
+	return texts
+}
+
+// Every Go program in a page is a part of a compiled file, which a comment above it names.
+func TestGoInDocs(t *testing.T) {
+	program := regexp.MustCompile("(?s)(?:<!-- ([^ ]*) -->\n)?```go\n(.*?)```")
+	for page, text := range readFiles(t, ".md") {
+		for _, p := range program.FindAllStringSubmatch(text, -1) {
+			source, err := fs.ReadFile(repository, p[1])
 			if err != nil {
 				t.Errorf("%s: a program without a source <- put a comment above it that names a compiled file: %v", page, err)
 			} else if !strings.Contains(unindent(string(source)), unindent(p[2])) {
 				t.Errorf("%s: the program differs from %s <- copy it from there:\n%s", page, p[1], p[2])
 			}
 		}
-		for _, l := range link.FindAllStringSubmatch(program.ReplaceAllString(string(text), ""), -1) {
-			if _, err := os.Stat(filepath.Join(filepath.Dir(page), l[1])); err != nil {
+	}
+}
+
+var (
+	fencedCode  = regexp.MustCompile("(?s)```.*?```")
+	inlineCode  = regexp.MustCompile("`[^`\n]*`")
+	linkTarget  = regexp.MustCompile(`\]\(([^)]+)\)`)
+	heading     = regexp.MustCompile(`(?m)^#+ (.*)$`)
+	punctuation = regexp.MustCompile(`[^\pL\pN _-]`)
+)
+
+// link is a link within the repository. anchor may be empty.
+type link struct{ file, anchor string }
+
+func linksOf(page, text string) (links []link) {
+	prose := inlineCode.ReplaceAllString(fencedCode.ReplaceAllString(text, ""), "")
+	for _, match := range linkTarget.FindAllStringSubmatch(prose, -1) {
+		file, anchor, _ := strings.Cut(match[1], "#")
+		switch {
+		case strings.Contains(file, ":"): // a URL
+		case file == "":
+			links = append(links, link{page, anchor})
+		default:
+			links = append(links, link{path.Join(path.Dir(page), file), anchor})
+		}
+	}
+	return links
+}
+
+// anchorsOf returns the anchors that GitHub gives the headings of a page.
+func anchorsOf(text string) (anchors []string) {
+	for _, match := range heading.FindAllStringSubmatch(fencedCode.ReplaceAllString(text, ""), -1) {
+		words := punctuation.ReplaceAllString(strings.ToLower(match[1]), "")
+		anchors = append(anchors, strings.ReplaceAll(words, " ", "-"))
+	}
+	return anchors
+}
+
+func TestLinks(t *testing.T) {
+	pages := readFiles(t, ".md")
+	for page, text := range pages {
+		for _, l := range linksOf(page, text) {
+			if _, err := fs.Stat(repository, l.file); err != nil {
 				t.Errorf("%s: a broken link: %v", page, err)
+			} else if anchors := anchorsOf(pages[l.file]); l.anchor != "" && !slices.Contains(anchors, l.anchor) {
+				t.Errorf("%s: %s has no heading #%s <- use one of %q", page, l.file, l.anchor, anchors)
 			}
+		}
+	}
+}
+
+func TestContentsListEveryPage(t *testing.T) {
+	const contents = "docs/README.md"
+	pages := readFiles(t, ".md")
+	listed := linksOf(contents, pages[contents])
+	for page := range pages {
+		if strings.HasPrefix(page, "docs/") && page != contents && !slices.Contains(listed, link{file: page}) {
+			t.Errorf("%s isn't in the contents <- link to it from %s", page, contents)
+		}
+	}
+}
+
+// Messages and comments name only pages that exist.
+func TestPagesNamedInCode(t *testing.T) {
+	named := regexp.MustCompile(`\bdocs/[\w/-]+\.md`)
+	for file, text := range readFiles(t, ".go", ".py", ".md") {
+		for _, page := range named.FindAllString(text, -1) {
+			if _, err := fs.Stat(repository, page); err != nil {
+				t.Errorf("%s names a page that doesn't exist: %v", file, err)
+			}
+		}
+	}
+}
+
+// Each message in the troubleshooting page is in a string of the product's source.
+func TestQuotedMessages(t *testing.T) {
+	const page = "docs/reference/troubleshooting.md"
+	var source strings.Builder
+	for file, text := range readFiles(t, ".go", ".py") {
+		if !strings.HasSuffix(file, "_test.go") && !strings.HasPrefix(file, "python/tests/") {
+			source.WriteString(text)
+		}
+	}
+	messages := regexp.MustCompile("(?m)^\\| `([^`]+)`").FindAllStringSubmatch(readFiles(t, ".md")[page], -1)
+	if len(messages) == 0 {
+		t.Fatalf("%s quotes no messages", page)
+	}
+	for _, message := range messages {
+		quoted := regexp.MustCompile(regexp.QuoteMeta(message[1]) + `.*"`)
+		if !quoted.MatchString(source.String()) {
+			t.Errorf("%s: no message has the words %q <- quote its new words", page, message[1])
 		}
 	}
 }
