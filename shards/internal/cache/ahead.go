@@ -34,9 +34,9 @@ func (p *pieces) follow(epoch func(epoch, skip int) iter.Seq[batch.Step], accoun
 		}
 	}
 	total, steps := p.workingSet(epoch(0, 0), piecesOf)
-	if budget := account.Budget(total); total > budget && p.whole.Load() == nil && !p.cached && !p.set.about.Counted {
+	if budget := account.Budget(total); total > budget && p.whole.Load() == nil && !p.cached && !p.set.meta.Counted {
 		return fmt.Errorf("shards: %s takes about %s when it is decoded, the cache has room for %s, and %d steps need %s of it: use a larger cache (SHARDFEED_CACHE_SIZE, or SHARDFEED_CACHE on another disk), or the order streaming, which reads a few of the %d shards at a time (streaming:N reads N on all ranks together)",
-			p.set.path, disk.FormatSize(p.set.bytes()), disk.FormatSize(max(0, budget)), steps, disk.FormatSize(total), len(p.set.about.Units))
+			p.set.path, disk.FormatSize(p.set.bytes()), disk.FormatSize(max(0, budget)), steps, disk.FormatSize(total), len(p.set.meta.Units))
 	}
 	once := true
 	for range epoch(1, 0) {
@@ -57,7 +57,7 @@ func (p *pieces) workingSet(epoch iter.Seq[batch.Step], piecesOf func([]int, fun
 	var begun, finished int64
 	read := map[int]int{}
 	count := func(i int) {
-		part := &p.set.about.Parts[i]
+		part := &p.set.meta.Chunks[i]
 		if read[i]++; read[i] == 1 {
 			begun += part.Bytes
 		}

@@ -14,21 +14,21 @@ import (
 
 const (
 	maxCategories = 200_000 // in a column
-	maxNoted      = 1000    // names in a note
+	maxLogged     = 1000    // names in a note
 )
 
-// sighting is a note on the categories of a member, by column.
-type sighting struct {
+// categoriesSeen is a note on the categories of a part, by column.
+type categoriesSeen struct {
 	Names   map[string]map[string]bool
 	Classes map[string][]string // that the file has stored
 }
 
-// noted reports whether it is worth a note, and JSON can hold it.
-func (m sighting) noted() bool {
+// worthLogging reports whether it is worth a note, and JSON can hold it.
+func (m categoriesSeen) worthLogging() bool {
 	n := 0
 	for _, names := range m.Names {
 		for name := range names {
-			if n++; n > maxNoted || strings.ToValidUTF8(name, "") != name {
+			if n++; n > maxLogged || strings.ToValidUTF8(name, "") != name {
 				return false
 			}
 		}
@@ -37,7 +37,7 @@ func (m sighting) noted() bool {
 }
 
 // add adds some rows.
-func (m sighting) add(r Retype, columns []format.Column) error {
+func (m categoriesSeen) add(r Retype, columns []format.Column) error {
 	for _, c := range columns {
 		if _, ok := r.Categories[c.Name]; !ok {
 			continue
@@ -65,9 +65,9 @@ func tooMany(column string, names map[string]bool) error {
 	return nil
 }
 
-// sight passes the categories of each member to use, possibly from several goroutines. It reads
+// visitCategories passes the categories of each part to use, possibly from several goroutines. It reads
 // those that have no note.
-func (s *scan) sight(ctx context.Context, r Retype, use func(address, sighting) error) error {
+func (s *scan) visitCategories(ctx context.Context, r Retype, use func(address, categoriesSeen) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	check := func(err error) {
@@ -75,23 +75,23 @@ func (s *scan) sight(ctx context.Context, r Retype, use func(address, sighting) 
 			cancel(fmt.Errorf("%s: %w", s.path, err))
 		}
 	}
-	var missing []member
-	var sightings []sighting
-	for _, m := range s.members {
-		if seen := (sighting{map[string]map[string]bool{}, map[string][]string{}}); s.notes.get("names-"+m.key, &seen) {
+	var missing []listedPart
+	var found []categoriesSeen
+	for _, m := range s.parts {
+		if seen := (categoriesSeen{map[string]map[string]bool{}, map[string][]string{}}); s.log.get("names-"+m.key, &seen) {
 			check(use(m.at, seen))
-		} else if s.mine(m.at.Group) {
-			missing, sightings = append(missing, m), append(sightings, seen)
+		} else if s.isMine(m.at.Group) {
+			missing, found = append(missing, m), append(found, seen)
 		}
 	}
 	s.announceReading(bytesOf(missing), "find the categories")
 	ended := func(i int) {
-		if check(use(missing[i].at, sightings[i])); ctx.Err() == nil && sightings[i].noted() {
-			s.notes.put("names-"+missing[i].key, sightings[i])
+		if check(use(missing[i].at, found[i])); ctx.Err() == nil && found[i].worthLogging() {
+			s.log.put("names-"+missing[i].key, found[i])
 		}
-		sightings[i] = sighting{}
+		found[i] = categoriesSeen{}
 	}
-	err := s.surveyAll(ctx, missing, ended, func(i int, columns []format.Column) { check(sightings[i].add(r, columns)) })
+	err := s.surveyAll(ctx, missing, ended, func(i int, columns []format.Column) { check(found[i].add(r, columns)) })
 	return cmp.Or(context.Cause(ctx), err)
 }
 
@@ -99,8 +99,8 @@ func (s *scan) sight(ctx context.Context, r Retype, use func(address, sighting) 
 func (s *scan) findCategories(ctx context.Context, r Retype) (map[string][]string, error) {
 	var mu sync.Mutex
 	found, all := map[string]map[string]bool{}, maps.Clone(r.Categories)
-	stored := map[string]address{} // the first member that has the column, which may name its classes
-	err := s.sight(ctx, r, func(at address, seen sighting) (err error) {
+	stored := map[string]address{} // the first part that has the column, which may name its classes
+	err := s.visitCategories(ctx, r, func(at address, seen categoriesSeen) (err error) {
 		mu.Lock()
 		defer mu.Unlock()
 		for column, names := range seen.Names {

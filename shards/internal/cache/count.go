@@ -15,10 +15,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// count is a note on a part whose rows were read.
+// count is a note on a chunk whose rows were read.
 type count struct {
-	Rows    []int   // of each member
-	Bytes   []int64 // of each member, decoded with all columns
+	Rows    []int   // of each part
+	Bytes   []int64 // of each part, decoded with all columns
 	Shards  []int
 	Columns string
 	Bad     int  `json:",omitempty"` // rows that were left out
@@ -27,12 +27,12 @@ type count struct {
 	types []format.Column
 }
 
-// count makes a part of each stretch, and reads those whose rows tell their number or the columns.
-func (s *scan) count(ctx context.Context, stretches []stretch) error {
-	s.setParts(stretches)
+// count makes a chunk of each range, and reads those whose rows tell their number or the columns.
+func (s *scan) count(ctx context.Context, ranges []partRange) error {
+	s.setChunks(ranges)
 	var unknown []int
-	for i, r := range stretches {
-		if s.members[r.first].counted() && s.mine(i) {
+	for i, r := range ranges {
+		if s.parts[r.first].counted() && s.isMine(i) {
 			unknown = append(unknown, i)
 		}
 	}
@@ -41,8 +41,8 @@ func (s *scan) count(ctx context.Context, stretches []stretch) error {
 	}
 	bad := 0
 	for _, i := range unknown {
-		c, p := s.counts[i], &s.about.Parts[i]
-		if p.Rows, p.Bytes, bad = c.Shards, cachedir.PartSize(s.partDir(i)), bad+c.Bad; p.Bytes == 0 {
+		c, p := s.counts[i], &s.meta.Chunks[i]
+		if p.Rows, p.Bytes, bad = c.Shards, cachedir.PartSize(s.chunkDir(i)), bad+c.Bad; p.Bytes == 0 {
 			p.Bytes = estimator(c.types, s.wanted)(sum(c.Rows), sum(c.Bytes))
 		}
 		if c.Nested {
@@ -57,7 +57,7 @@ func (s *scan) count(ctx context.Context, stretches []stretch) error {
 	return nil
 }
 
-// widen merges the columns of the counted parts, and reads those again that have narrower ones.
+// widen merges the columns of the counted chunks, and reads those again that have narrower ones.
 func (s *scan) widen(ctx context.Context) error {
 	regular := format.Regularity(ctx)
 	for i, c := range s.counts {
@@ -66,7 +66,7 @@ func (s *scan) widen(ctx context.Context) error {
 		} else if err := regular(c.types); err != nil {
 			return err
 		}
-		s.types = merge(s.types, c.types, mergerOf(s.members[s.stretches[i].first].Part), s.about.Parts[i].Name)
+		s.types = merge(s.types, c.types, mergerOf(s.parts[s.ranges[i].first].Part), s.meta.Chunks[i].Name)
 	}
 	if len(s.types) == 0 {
 		return fmt.Errorf("%s has no rows", s.path)
@@ -76,28 +76,28 @@ func (s *scan) widen(ctx context.Context) error {
 		if c == nil || sameTypes(c.types, s.types) {
 			continue
 		} else if s.account != nil {
-			s.account.Release(s.partDir(i), 0, true)
+			s.account.Release(s.chunkDir(i), 0, true)
 		}
-		s.about.Parts[i].Dir, again = s.about.Parts[i].Dir+"-again", append(again, i)
+		s.meta.Chunks[i].Dir, again = s.meta.Chunks[i].Dir+"-again", append(again, i)
 	}
 	return s.countAll(ctx, again, make([]*count, len(s.counts))) // their values may not fit
 }
 
-// countAll sets the counts of some parts. It reads those that have no note.
+// countAll sets the counts of some chunks. It reads those that have no note.
 func (s *scan) countAll(ctx context.Context, parts []int, counts []*count) error {
 	if len(parts) == 0 {
 		return nil
 	}
-	given, err := s.notes.putColumns(s.types)
+	given, err := s.log.putColumns(s.types)
 	if err != nil {
 		return err
 	}
 	bytes := int64(0)
 	missing := slices.DeleteFunc(slices.Clone(parts), func(i int) (ok bool) {
 		c := new(count)
-		s.notes.get(keyOf(s.about.Parts[i].Key, given), c)
-		if c.types, ok = s.notes.getColumns(c.Columns); !ok {
-			bytes += s.about.Parts[i].Bytes
+		s.log.get(keyOf(s.meta.Chunks[i].Key, given), c)
+		if c.types, ok = s.log.getColumns(c.Columns); !ok {
+			bytes += s.meta.Chunks[i].Bytes
 		}
 		counts[i] = c
 		return ok
@@ -106,17 +106,17 @@ func (s *scan) countAll(ctx context.Context, parts []int, counts []*count) error
 		s.reuses()
 	}
 	s.announceReading(bytes, "count the rows")
-	return s.each(ctx, missing, func(ctx context.Context, i int, rows *atomic.Int64, _ func(string)) (err error) {
+	return s.forEachChunk(ctx, missing, func(ctx context.Context, i int, rows *atomic.Int64, _ func(string)) (err error) {
 		if counts[i], err = s.countAndKeep(ctx, i, rows); err == nil {
-			s.notes.put(keyOf(s.about.Parts[i].Key, given), counts[i])
+			s.log.put(keyOf(s.meta.Chunks[i].Key, given), counts[i])
 		}
 		return err
 	})
 }
 
-// countAndKeep reads a part, and keeps its rows if the cache has room.
+// countAndKeep reads a chunk, and keeps its rows if the cache has room.
 func (s *scan) countAndKeep(ctx context.Context, i int, rows *atomic.Int64) (*count, error) {
-	dir, bytes := s.partDir(i), s.about.Parts[i].Bytes
+	dir, bytes := s.chunkDir(i), s.meta.Chunks[i].Bytes
 	if s.account == nil || cachedir.Exists(dir) {
 		return s.countInto(ctx, i, "", rows)
 	} else if err := cachedir.RemovePart(dir); err != nil { // if some of it is left
@@ -124,7 +124,7 @@ func (s *scan) countAndKeep(ctx context.Context, i int, rows *atomic.Int64) (*co
 	}
 	if settle, ok := s.account.Try(dir, bytes*max(1, s.growth.Load())); ok {
 		c, err := s.countInto(ctx, i, dir, rows)
-		s.growth.Store(cachedir.PartSize(dir) / max(bytes, 64<<10)) // tiny parts are mostly metadata
+		s.growth.Store(cachedir.PartSize(dir) / max(bytes, 64<<10)) // tiny chunks are mostly metadata
 		if settle(); !errors.Is(err, syscall.ENOSPC) {
 			return c, err
 		}
@@ -132,16 +132,16 @@ func (s *scan) countAndKeep(ctx context.Context, i int, rows *atomic.Int64) (*co
 	return s.countInto(ctx, i, "", rows)
 }
 
-// countInto reads a part, and writes it to dir unless that is "".
+// countInto reads a chunk, and writes it to dir unless that is "".
 func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.Int64) (*count, error) {
 	defer timing.Add(ctx, timing.Filling, time.Now())
-	members, err := s.membersOf(ctx, i)
+	parts, err := s.partsOf(ctx, i)
 	if err != nil {
 		return nil, err
 	}
-	c, d := &count{Rows: make([]int, len(members)), Bytes: make([]int64, len(members))}, s.decoder(i, s.types)
+	c, d := &count{Rows: make([]int, len(parts)), Bytes: make([]int64, len(parts))}, s.decoder(i, s.types)
 	d.dir = dir
-	part := members.join(func(k int) {
+	part := parts.join(func(k int) {
 		c.Rows[k], c.Bytes[k], d.newRows, d.newBytes = d.newRows, d.newBytes, 0, 0
 	})
 	var bad sync.Map
@@ -154,7 +154,7 @@ func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.In
 		c.Bad++
 	}
 	c.Shards, c.Nested = d.shards, nested.Load()
-	c.Columns, err = s.notes.putColumns(d.found)
-	c.types, _ = s.notes.getColumns(c.Columns)
+	c.Columns, err = s.log.putColumns(d.found)
+	c.types, _ = s.log.getColumns(c.Columns)
 	return c, err
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 )
 
-// seal records the checksums of a part that is about to be published. Those of its shards are known.
+// seal records the checksums of a chunk that is about to be published. Those of its shards are known.
 func seal(dir string, shards []manifest.Shard) error {
 	known := map[string]string{}
 	for _, s := range shards {
@@ -20,9 +20,9 @@ func seal(dir string, shards []manifest.Shard) error {
 	return cachedir.Seal(dir, known)
 }
 
-// allParts reports whether test is true of the directories of some parts of an entry.
-func allParts(entry string, parts []partInfo, test func(dir string) bool) bool {
-	return !slices.ContainsFunc(parts, func(p partInfo) bool { return !test(filepath.Join(entry, p.Dir)) })
+// allChunks reports whether test is true of the directories of some chunks of an entry.
+func allChunks(entry string, parts []chunkInfo, test func(dir string) bool) bool {
+	return !slices.ContainsFunc(parts, func(p chunkInfo) bool { return !test(filepath.Join(entry, p.Dir)) })
 }
 
 // warnDamaged warns if err says that a file of the entry is damaged. The warning is the same for all files.

@@ -23,13 +23,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// dataset is a data set that isn't in Arrow files of this machine. Its parts are decoded
+// dataset is a data set that isn't in Arrow files of this machine. Its chunks are decoded
 // into shards once, in a directory of the cache:
 //
-//	about.json        the rows of each part
+//	about.json        the rows of each chunk
 //	notes.log         what is known of each file
 //	columns/          a table without rows, which has the columns
-//	00000/shards/     the shards of member 0, alone since their writer looks at all names beside them
+//	00000/shards/     the shards of part 0, alone since their writer looks at all names beside them
 //	00001-9/shards/   those of the next 9, which are small
 //
 // Several processes may decode a data set at the same time. They share the work. Every
@@ -40,7 +40,7 @@ type dataset struct {
 	ctx    context.Context // for decoding
 	opts   Options
 	dir    string
-	about  about
+	meta   metadata
 	wanted format.Wanted // the columns that its shards have
 
 	root     string // of the cache
@@ -50,25 +50,25 @@ type dataset struct {
 	opened   opened
 	retyper  func() retyper
 	view     index.View // if there is an index, like salt
-	salt     string     // of the keys of its parts
+	salt     string     // of the keys of its chunks
 
 	progress func(Progress)
 	warn     func(messages []string)
 	claim    func() error   // creates dir, and records the source there
 	folder   *source.Folder // nil unless its files are read in place
-	damaged  sync.Map       // the error of each part that was found damaged, until it is decoded again
+	damaged  sync.Map       // the error of each chunk that was found damaged, until it is decoded again
 }
 
-const aboutName = "about.json"
+const metadataName = "about.json"
 
-// about is the content of about.json.
-type about struct {
+// metadata is the content of about.json.
+type metadata struct {
 	Source  string        `json:"source"`
 	Family  string        `json:"family"`
 	Listing string        `json:"listing"`
 	Choice  string        `json:"choice"`
 	Wanted  format.Wanted `json:"wanted,omitempty"`
-	// Warnings are those of format.Format.Open. Each part stores its own.
+	// Warnings are those of format.Format.Open. Each chunk stores its own.
 	Warnings []string `json:"warnings,omitempty"`
 	// Categories has the names that Retype has found, by column.
 	Categories map[string][]string `json:"categories,omitempty"`
@@ -81,13 +81,13 @@ type about struct {
 // division is what about.json leaves out if an index has it.
 type division struct {
 	Groups format.Groups `json:"groups"`
-	Parts  []partInfo    `json:"parts"`
-	Shards []int         `json:"shards"` // the rows of each; they needn't end where parts end
+	Chunks []chunkInfo   `json:"parts"`
+	Shards []int         `json:"shards"` // the rows of each; they needn't end where chunks end
 	Units  []int         `json:"units"`  // see shards.Table.Units
 	Bytes  int64         `json:"bytes"`  // of all columns, decoded
 }
 
-type partInfo struct {
+type chunkInfo struct {
 	Name  string `json:"name"` // for errors
 	Dir   string `json:"dir"`
 	Rows  []int  `json:"rows"`            // of each of its files
@@ -95,7 +95,7 @@ type partInfo struct {
 	Input int64  `json:"input,omitempty"` // bytes that are read for it, if that is known
 	// File may have the rows of some columns: see format.Ref.
 	File  *source.File `json:"file,omitempty"`
-	First address      `json:"first"` // of its members
+	First address      `json:"first"` // of its parts
 	Last  address      `json:"last"`
 	Key   string       `json:"key"` // is the same in each entry that has these rows
 }
@@ -131,7 +131,7 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 	d.dir = d.entry(d.wanted)
 	absolute := cachedir.Absolute(in.path)
 	d.claim = func() error { return cachedir.Record(d.dir, absolute, d.listing, local) }
-	d.retyper = sync.OnceValue(func() retyper { return newRetyper(opts.Retype, d.about.Categories) })
+	d.retyper = sync.OnceValue(func() retyper { return newRetyper(opts.Retype, d.meta.Categories) })
 	return d, nil
 }
 
@@ -178,7 +178,7 @@ func dirOf(name string) string {
 // reads all new files. One process of a machine does that, and the others wait.
 func (d *dataset) load(ctx context.Context) error {
 	if x := d.opts.indexer; x != nil {
-		x.last = &scan{dataset: d, notes: x.notes}
+		x.last = &scan{dataset: d, log: x.log}
 		return x.last.run(ctx)
 	}
 	unread := d.read(ctx)
@@ -225,7 +225,7 @@ func (d *dataset) loadLocked(ctx context.Context, account *cachedir.Account) err
 // read reads about.json. It fails if that or the columns are damaged or missing: another process
 // may have removed some.
 func (d *dataset) read(ctx context.Context) error {
-	a, err := readAbout(d.dir)
+	a, err := readMetadata(d.dir)
 	if err != nil {
 		return err
 	} else if a.Family != d.family || a.Listing != d.listing {
@@ -233,23 +233,23 @@ func (d *dataset) read(ctx context.Context) error {
 	} else if err := cachedir.Check(ctx, d.columnsDir()); err != nil {
 		return err
 	} else if d.index != nil {
-		a.division = d.about.division
+		a.division = d.meta.division
 	}
-	d.about = a
+	d.meta = a
 	now := time.Now()
-	_ = os.Chtimes(d.aboutFile(), now, now) // so that eviction removes others first
+	_ = os.Chtimes(d.metadataFile(), now, now) // so that eviction removes others first
 	return nil
 }
 
-// prepare finds the columns and the rows of each part, and writes them to the cache. It takes
+// prepare finds the columns and the rows of each chunk, and writes them to the cache. It takes
 // what it can from the entry's kin.
 func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error {
 	if err := d.claim(); err != nil {
 		return err
 	}
-	kin := d.kin()
+	related := d.relatedEntries()
 	var known []string
-	for _, dir := range slices.Backward(kin) {
+	for _, dir := range slices.Backward(related) {
 		known = append(known, filepath.Join(dir, notesFile))
 	}
 	notes, err := openNotes(filepath.Join(d.dir, notesFile), known...)
@@ -257,9 +257,9 @@ func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error 
 		return err
 	}
 	defer notes.close() // they only save time
-	s, release := &scan{dataset: d, notes: notes, account: account}, func() {}
-	s.reuses = sync.OnceFunc(func() { release = protect(kin, d.opts.Size) })
-	d.about.Source, d.about.Family, d.about.Listing, d.about.Choice, d.about.Wanted = d.path, d.family, d.listing, d.choice(), d.wanted
+	s, release := &scan{dataset: d, log: notes, account: account}, func() {}
+	s.reuses = sync.OnceFunc(func() { release = protect(related, d.opts.Size) })
+	d.meta.Source, d.meta.Family, d.meta.Listing, d.meta.Choice, d.meta.Wanted = d.path, d.family, d.listing, d.choice(), d.wanted
 	if d.index != nil {
 		err = s.fromIndex(ctx)
 	} else {
@@ -268,7 +268,7 @@ func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error 
 	if release(); err != nil {
 		return err
 	}
-	for _, dir := range d.inherit(kin, s.types) {
+	for _, dir := range d.linkUnchangedChunks(related, s.types) {
 		account.Retire(dir)
 	}
 	account.Recount()
@@ -292,26 +292,26 @@ func (d *dataset) describe(ctx context.Context, types []format.Column) error {
 	if err := (&decoder{dir: d.columnsDir(), types: types, wanted: d.wanted}).run(ctx, empty, new(atomic.Int64)); err != nil {
 		return err
 	}
-	a := d.about
+	a := d.meta
 	if d.index != nil {
 		a.division = division{}
 	}
-	return cachedir.WriteJSON(d.aboutFile(), a)
+	return cachedir.WriteJSON(d.metadataFile(), a)
 }
 
-func (d *dataset) partDir(i int) string { return filepath.Join(d.dir, d.about.Parts[i].Dir) }
-func (d *dataset) aboutFile() string    { return filepath.Join(d.dir, aboutName) }
-func (d *dataset) columnsDir() string   { return filepath.Join(d.dir, "columns") }
+func (d *dataset) chunkDir(i int) string { return filepath.Join(d.dir, d.meta.Chunks[i].Dir) }
+func (d *dataset) metadataFile() string  { return filepath.Join(d.dir, metadataName) }
+func (d *dataset) columnsDir() string    { return filepath.Join(d.dir, "columns") }
 
-// open opens decoded parts as one table.
-func (d *dataset) open(parts []partInfo, opts mapped.Options) (*mapped.Table, error) {
+// open opens decoded chunks as one table.
+func (d *dataset) open(parts []chunkInfo, opts mapped.Options) (*mapped.Table, error) {
 	files := mapped.Files{Indexes: manifest.NewSet(), Originals: map[string]source.File{}, Folder: d.folder, Prepare: nameAll, Check: d.check}
 	for _, p := range parts {
 		dir := filepath.Join(d.dir, p.Dir)
 		warnings, _ := readWarnings(dir) // its seal was checked
 		d.warn(warnings)
 		if file, err := d.original(p); err != nil {
-			return nil, fmt.Errorf("shards: %v", err) // a missing file is no missing part
+			return nil, fmt.Errorf("shards: %v", err) // a missing file is no missing chunk
 		} else if file != nil {
 			files.Originals[dir] = *file
 		}
@@ -329,14 +329,14 @@ func (d *dataset) open(parts []partInfo, opts mapped.Options) (*mapped.Table, er
 }
 
 // rows returns the number of rows of each shard.
-func (d *dataset) rows() []int { return slices.Clone(d.about.Shards) }
+func (d *dataset) rows() []int { return slices.Clone(d.meta.Shards) }
 
 // Rows implements mapped.Reader.
 func (c complete) Rows() []int { return c.set.rows() }
 
-// bytes returns about how many bytes all decoded parts have.
+// bytes returns about how many bytes all decoded chunks have.
 func (d *dataset) bytes() (n int64) {
-	for _, p := range d.about.Parts {
+	for _, p := range d.meta.Chunks {
 		n += p.Bytes
 	}
 	return n
@@ -344,8 +344,8 @@ func (d *dataset) bytes() (n int64) {
 
 // size returns the bytes of all columns, with those of the files that references refer to.
 func (d *dataset) size() int64 {
-	n := d.about.Bytes
-	for _, p := range d.about.Parts {
+	n := d.meta.Bytes
+	for _, p := range d.meta.Chunks {
 		if p.File != nil {
 			n += p.File.Size
 		}

@@ -39,7 +39,7 @@ var errWider = errors.New("a column has a wider type")
 
 // decoder returns the decoder of part i.
 func (d *dataset) decoder(i int, types []format.Column) *decoder {
-	return &decoder{dir: d.partDir(i), key: d.partKey(i), types: types, wanted: d.wanted}
+	return &decoder{dir: d.chunkDir(i), key: d.chunkKey(i), types: types, wanted: d.wanted}
 }
 
 // run writes the rows of a part to dir, as shards of about 128 MiB. The columns have the decoder's
@@ -85,7 +85,7 @@ func (d *decoder) run(ctx context.Context, part format.Part, rows *atomic.Int64)
 type decoder struct {
 	name          string
 	dir           string               // or "" to only count the rows
-	key           string               // see partInfo.Key
+	key           string               // see chunkInfo.Key
 	accept        func(*decoder) error // may refuse the rows before others can see them; or nil
 	types         []format.Column
 	wanted        format.Wanted

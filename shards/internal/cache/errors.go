@@ -38,7 +38,7 @@ func (d *dataset) check(shard string, columns []ipcfile.Column) error {
 
 // file returns the name of the file that has a row, or "".
 func (d *dataset) file(row int) string {
-	for i, p := range d.about.Parts {
+	for i, p := range d.meta.Chunks {
 		rows := 0
 		for _, n := range p.Rows {
 			rows += n
@@ -53,12 +53,12 @@ func (d *dataset) file(row int) string {
 	return ""
 }
 
-// fileIn returns the name of the file that has a row of part i, and the number of the row there.
+// fileIn returns the name of the file that has a row of chunk i, and the number of the row there.
 func (d *dataset) fileIn(i, row int) (string, int) {
-	if members, err := d.membersOf(d.ctx, i); err == nil {
-		return members.fileOf(format.WithWarn(d.ctx, func(string) {}), row)
+	if parts, err := d.partsOf(d.ctx, i); err == nil {
+		return parts.fileOf(format.WithWarn(d.ctx, func(string) {}), row)
 	}
-	return d.about.Parts[i].Name, row
+	return d.meta.Chunks[i].Name, row
 }
 
 // explain names the original file in an error about a decoded one.
@@ -70,16 +70,16 @@ func (d *dataset) explain(err error) error {
 	if !ok {
 		return err
 	}
-	i := slices.IndexFunc(d.about.Parts, func(p partInfo) bool { return filepath.Join(d.dir, p.Dir) == filepath.Dir(at.File) })
+	i := slices.IndexFunc(d.meta.Chunks, func(p chunkInfo) bool { return filepath.Join(d.dir, p.Dir) == filepath.Dir(at.File) })
 	if i < 0 {
 		at.File = d.path
 		return err
 	}
-	name := d.about.Parts[i].Name
+	name := d.meta.Chunks[i].Name
 	if null, ok := errors.AsType[*ipcfile.NullError](at.Err); ok && null.Row >= 0 {
 		var shard int
 		fmt.Sscanf(filepath.Base(at.File), "part-%d.arrow", &shard)
-		if written, err := manifest.Read(d.partDir(i)); err == nil {
+		if written, err := manifest.Read(d.chunkDir(i)); err == nil {
 			for _, before := range written.Shards[:min(shard, len(written.Shards))] {
 				null.Row += before.Rows
 			}
@@ -96,8 +96,8 @@ func (d *dataset) explain(err error) error {
 // blameDot adds the likely cause to an error about nulls in tar files: a file whose dot has cut its
 // key short.
 func (d *dataset) blameDot(err error) error {
-	for i := range d.about.Parts {
-		warnings, _ := readWarnings(d.partDir(i)) // the part may not be decoded
+	for i := range d.meta.Chunks {
+		warnings, _ := readWarnings(d.chunkDir(i)) // the chunk may not be decoded
 		for _, message := range warnings {
 			if strings.HasSuffix(message, format.FirstDot) {
 				return fmt.Errorf("%w; the cause may be: %s", err, message)

@@ -78,7 +78,7 @@ func (k *keeper) roomNow(absent []int, n int) bool {
 	if k.jobs > 0 || len(k.queue) > 0 || !hopeless && !k.gaveUp {
 		return false
 	}
-	k.account.Recount() // a table that was just closed may have left parts
+	k.account.Recount() // a table that was just closed may have left chunks
 	if !k.reserve(absent, urgency, keep) {
 		if !k.gaveUp && k.account.Demand().Active > 0 {
 			return false
@@ -95,10 +95,10 @@ func (k *keeper) warnSmall(what string) {
 }
 
 // reserve takes room for some pieces. For that, it evicts those that aren't needed up to step keep.
-func (k *keeper) reserve(pieces []int, urgency cachedir.Urgency, keep int) bool {
-	claims := make([]cachedir.Claim, len(pieces))
-	for n, i := range pieces {
-		claims[n] = cachedir.Claim{Dir: k.set.partDir(i), Bytes: k.estimate(i)}
+func (k *keeper) reserve(lengths []int, urgency cachedir.Urgency, keep int) bool {
+	claims := make([]cachedir.Claim, len(lengths))
+	for n, i := range lengths {
+		claims[n] = cachedir.Claim{Dir: k.set.chunkDir(i), Bytes: k.estimate(i)}
 	}
 	for {
 		lacking := k.account.Reserve(claims, urgency)
@@ -169,9 +169,9 @@ func (k *keeper) busy() bool {
 }
 
 // released evicts what a reader no longer needs, if it isn't meant to stay.
-func (k *keeper) released(pieces []int) {
+func (k *keeper) released(lengths []int) {
 	k.advance()
-	for _, i := range pieces {
+	for _, i := range lengths {
 		if x := k.open[i]; k.once && x != nil && x.own && k.future.done(i) {
 			k.drop(i, true)
 		}
@@ -232,7 +232,7 @@ func (k *keeper) drop(i int, remove bool) bool {
 	bytes := k.open[i].bytes
 	_ = k.unmap(i) // nothing was written
 	k.parts.All[i].Table = nil
-	k.account.Release(k.set.partDir(i), bytes, remove)
+	k.account.Release(k.set.chunkDir(i), bytes, remove)
 	k.dropped, k.resting = k.dropped+1, false
 	k.early = slices.DeleteFunc(k.early, func(n need) bool { return n.piece == i })
 	k.future.lose(i)
@@ -260,7 +260,7 @@ func (k *keeper) closeWhole() {
 	k.start(func() func() {
 		if t.Close(); bytes > 0 { // Close waits for readers
 			k.account.KeepWhole(0)
-			k.account.Recount() // so that others find the parts
+			k.account.Recount() // so that others find the chunks
 			k.account.Hold(-bytes)
 		}
 		return func() {}

@@ -13,7 +13,7 @@ import (
 // epoch, so the steps to come can be computed. Steps are counted from the first one that was read.
 type future struct {
 	epoch  func(epoch, skip int) iter.Seq[batch.Step]
-	pieces func(samples []int, visit func(piece int))
+	pieces func(samples []int, visit func(shard int))
 
 	at   place // of the last step that was read
 	now  int   // its number
@@ -47,8 +47,8 @@ const (
 	maxNeeds = 1 << 19
 )
 
-func newFuture(epoch func(epoch, skip int) iter.Seq[batch.Step], pieces func([]int, func(int))) *future {
-	return &future{epoch: epoch, pieces: pieces}
+func newFuture(epoch func(epoch, skip int) iter.Seq[batch.Step], lengths func([]int, func(int))) *future {
+	return &future{epoch: epoch, pieces: lengths}
 }
 
 // begun reports whether there is an order, and a step of it was read.
@@ -150,9 +150,9 @@ func (f *future) reading(i int) bool {
 
 // rank sorts pieces so that those come first that are needed last. It looks ahead to the end of
 // the next epoch. If that is too far, a piece that was just finished is probably needed last.
-func (f *future) rank(pieces []int) {
-	keys := make(map[int]span, len(pieces))
-	for _, i := range pieces {
+func (f *future) rank(lengths []int) {
+	keys := make(map[int]span, len(lengths))
+	for _, i := range lengths {
 		for f.use(i) == never && f.lookWithin(maxSteps, 2) {
 		}
 		key := span{first: f.use(i)}
@@ -161,7 +161,7 @@ func (f *future) rank(pieces []int) {
 		}
 		keys[i] = key
 	}
-	slices.SortFunc(pieces, func(i, j int) int {
+	slices.SortFunc(lengths, func(i, j int) int {
 		a, b := keys[i], keys[j]
 		return cmp.Or(cmp.Compare(b.first, a.first), b.last-a.last, i-j)
 	})

@@ -16,13 +16,13 @@ func TestEviction(t *testing.T) {
 	const epochs, parts, rows = 20, 96, 320
 	order := sampler.Distributed{Order: sampler.Interleaved(slices.Repeat([]int{rows}, parts), 4), Seed: 3, Global: 32}
 	plan := order.Batches()
-	piecesOf := func(samples []int) (pieces []int) {
+	piecesOf := func(samples []int) (lengths []int) {
 		for _, s := range samples {
-			if !slices.Contains(pieces, s/rows) {
-				pieces = append(pieces, s/rows)
+			if !slices.Contains(lengths, s/rows) {
+				lengths = append(lengths, s/rows)
 			}
 		}
-		return pieces
+		return lengths
 	}
 	var steps []batch.Step
 	uses := make([][]int, parts) // the steps that need each piece

@@ -22,7 +22,7 @@ func OpenIndex(ctx context.Context, path string, x *index.Index, opts Options) (
 	if err != nil {
 		return nil, err
 	}
-	d.borrow()
+	d.useWiderEntry()
 	if err := d.load(d.ctx); err != nil {
 		return nil, err
 	}
@@ -48,13 +48,13 @@ func newIndexed(ctx context.Context, path string, x *index.Index, opts Options) 
 		return nil, err
 	}
 	d.view = view
-	d.about.Groups, d.about.Shards, d.about.Bytes = x.Groups, view.Shards, sum(view.Parts.Bytes)
-	if d.about.Units = view.Units; view.Units == nil {
-		d.about.Units = view.Shards
+	d.meta.Groups, d.meta.Shards, d.meta.Bytes = x.Groups, view.Shards, sum(view.Parts.Bytes)
+	if d.meta.Units = view.Units; view.Units == nil {
+		d.meta.Units = view.Shards
 	}
 	d.divide()
 	d.salt = keyOf(d.family, fmt.Sprintf("%#v", x.Groups.Shared))
-	if x.Groups.All || x.Files.Beside > 0 { // it is unknown which files a part depends on
+	if x.Groups.All || x.Files.Beside > 0 { // it is unknown which files a chunk depends on
 		d.salt += x.Sum
 	}
 	return d, nil
@@ -85,10 +85,10 @@ func viewOf(x *index.Index, whole ipcfile.Whole) index.View {
 	return view
 }
 
-// tinyPart is the size up to which the members of one shard are decoded together.
-const tinyPart = 256 << 10
+// tinyChunk is the size up to which the parts of one shard are decoded together.
+const tinyChunk = 256 << 10
 
-// addresses returns the address of each member of an index.
+// addresses returns the address of each part of an index.
 func (d *dataset) addresses() []address {
 	all := make([]address, len(d.view.Parts.Groups))
 	for i, group := range d.view.Parts.Groups {
@@ -99,27 +99,27 @@ func (d *dataset) addresses() []address {
 	return all
 }
 
-// divide sets the parts of an index. Most are single files or row groups, even if a shard has
+// divide sets the chunks of an index. Most are single files or row groups, even if a shard has
 // several, so that the first batch needs little.
 func (d *dataset) divide() {
 	m, addresses, shards := d.view.Parts, d.addresses(), d.view.Shards
 	stored := estimator(format.Restore(d.view.Columns), d.wanted)
-	d.about.Parts = make([]partInfo, 0, len(m.Rows))
+	d.meta.Chunks = make([]chunkInfo, 0, len(m.Rows))
 	left := 0 // the rows to the end of the shard
-	for r := (stretch{}); r.first < len(m.Rows); r.first = r.end {
+	for r := (partRange{}); r.first < len(m.Rows); r.first = r.end {
 		for ; left <= 0 && len(shards) > 0; shards = shards[1:] {
 			left += shards[0]
 		}
 		rows, bytes := m.Rows[r.first], m.Bytes[r.first]
-		for r.end++; r.end < len(m.Rows) && rows < left && bytes+m.Bytes[r.end] <= tinyPart && !d.isTar(); r.end++ {
+		for r.end++; r.end < len(m.Rows) && rows < left && bytes+m.Bytes[r.end] <= tinyChunk && !d.isTar(); r.end++ {
 			rows, bytes = rows+m.Rows[r.end], bytes+m.Bytes[r.end]
 		}
-		p := newPart(d.nameOf(m.Groups[r.first]), r)
+		p := newChunk(d.nameOf(m.Groups[r.first]), r)
 		p.First, p.Last, p.Rows[0], p.Bytes = addresses[r.first], addresses[r.end-1], rows, stored(rows, bytes)
 		if d.folder != nil {
 			p.Bytes = min(p.Bytes, 256*int64(rows))
 		}
-		d.about.Parts, left = append(d.about.Parts, p), left-rows
+		d.meta.Chunks, left = append(d.meta.Chunks, p), left-rows
 	}
 }
 
@@ -128,7 +128,7 @@ func (in input) isTar() bool { return in.format.Name == "webdataset" }
 // fromIndex is run for an index. It reads rows only for categories that the index lacks.
 func (s *scan) fromIndex(ctx context.Context) error {
 	x, r := s.index, s.opts.Retype
-	s.about.Categories, r.Categories = maps.Clone(r.Categories), maps.Clone(r.Categories)
+	s.meta.Categories, r.Categories = maps.Clone(r.Categories), maps.Clone(r.Categories)
 	maps.DeleteFunc(r.Categories, func(column string, names []string) bool {
 		has, ok := x.Options.Categories[column]
 		missing, filled := r.Missing[column]
@@ -138,32 +138,32 @@ func (s *scan) fromIndex(ctx context.Context) error {
 	ctx, warnings := format.Collect(ctx)
 	if len(r.Categories) > 0 {
 		for i, at := range s.addresses() {
-			p := format.Part{Name: s.nameOf(at.Group), Bytes: s.view.Parts.Bytes[i], Read: s.reading(at)}
-			s.members = append(s.members, member{p, at, s.indexKey(at, at)})
+			p := format.Part{Name: s.nameOf(at.Group), Bytes: s.view.Parts.Bytes[i], Read: s.readerAt(at)}
+			s.parts = append(s.parts, listedPart{p, at, s.indexKey(at, at)})
 		}
 		found, err := s.findCategories(ctx, r)
 		if err != nil {
 			return err
 		}
-		maps.Copy(s.about.Categories, found)
+		maps.Copy(s.meta.Categories, found)
 	}
-	s.about.Warnings = slices.Concat(x.Warnings, warnings())
+	s.meta.Warnings = slices.Concat(x.Warnings, warnings())
 	s.types = s.retyper().columns(format.Restore(s.view.Columns))
 	return nil
 }
 
-// partKey returns partInfo.Key. Those of an index are computed when they are needed.
-func (d *dataset) partKey(i int) string {
-	if p := d.about.Parts[i]; d.index != nil {
+// chunkKey returns chunkInfo.Key. Those of an index are computed when they are needed.
+func (d *dataset) chunkKey(i int) string {
+	if p := d.meta.Chunks[i]; d.index != nil {
 		return keyOf(d.indexKey(p.First, p.Last), strconv.Itoa(p.Rows[0]))
 	}
-	return d.about.Parts[i].Key
+	return d.meta.Chunks[i].Key
 }
 
 func (d *dataset) indexKey(first, last address) string {
 	v, texts := &d.index.Files, []string{d.salt, d.index.Files.Base, strconv.Itoa(first.Nth), strconv.Itoa(last.Nth)}
-	for g := first.Group; g <= last.Group && !d.about.Groups.All; g++ {
-		for _, i := range d.about.Groups.Of(g, d.len()) {
+	for g := first.Group; g <= last.Group && !d.meta.Groups.All; g++ {
+		for _, i := range d.meta.Groups.Of(g, d.len()) {
 			if texts = append(texts, v.Names[i], v.Versions[i], fmt.Sprint(v.Sizes[i], v.Depths[i])); len(v.Sums) > 0 {
 				texts = append(texts, fmt.Sprint(v.Sums[i]))
 			}
@@ -172,8 +172,8 @@ func (d *dataset) indexKey(first, last address) string {
 	return keyOf(texts...)
 }
 
-// original returns the file that the references of a part may refer to, or nil.
-func (d *dataset) original(p partInfo) (*source.File, error) {
+// original returns the file that the references of a chunk may refer to, or nil.
+func (d *dataset) original(p chunkInfo) (*source.File, error) {
 	if d.index == nil || !d.isTar() || d.remote() || sum(p.Rows) == 0 {
 		return p.File, nil
 	}
@@ -186,7 +186,7 @@ func (d *dataset) original(p partInfo) (*source.File, error) {
 	return &f, err
 }
 
-// IndexedParts returns the parts of an index, and the context to read them in. Their Read fails if
+// IndexedParts returns the chunks of an index, and the context to read them in. Their Read fails if
 // they differ from the index.
 func IndexedParts(ctx context.Context, path string, x *index.Index, opts Options) (context.Context, []format.Part, error) {
 	opts.Read, opts.CopyFiles = mapped.Options{}, true
@@ -205,7 +205,7 @@ func IndexedParts(ctx context.Context, path string, x *index.Index, opts Options
 	for i, at := range d.addresses() {
 		p := format.Part{Name: d.nameOf(at.Group), Rows: d.view.Parts.Rows[i], Bytes: d.view.Parts.Bytes[i]}
 		p.Read = func(ctx context.Context, write func([]format.Column) error) error {
-			opened, err := d.between(ctx, at, at)
+			opened, err := d.partsBetween(ctx, at, at)
 			if err != nil {
 				return err
 			}

@@ -18,7 +18,7 @@ import (
 // indexer makes an index, or a share of the notes for one. It stores no rows.
 type indexer struct {
 	*Job
-	notes       *notes
+	log         *notes
 	part, parts int
 	last        *scan
 
@@ -47,7 +47,7 @@ func (x *indexer) listening(p format.Part) format.Part {
 	return p
 }
 
-func (x *indexer) mine(i int) bool { return i%x.parts == x.part }
+func (x *indexer) isMine(i int) bool { return i%x.parts == x.part }
 
 // build returns the index, or nil if it has done only a share.
 func (x *indexer) build(ctx context.Context) (*index.Index, error) {
@@ -62,7 +62,7 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 	if err != nil {
 		return nil, err
 	}
-	about, o := x.last.about, x.Options
+	about, o := x.last.meta, x.Options
 	all := &index.Index{Format: x.Format.Name, Groups: about.Groups, Flat: flat, Warnings: about.Warnings}
 	all.Options = index.Options{Options: o.Format, Split: o.Split, Config: o.Config, SkipBad: o.SkipBad, Categories: about.Categories, Missing: o.Retype.Missing}
 	all.Options.NoClasses = o.Format.Classes != nil && len(o.Format.Classes) == 0
@@ -110,16 +110,16 @@ func (x *indexer) view(ctx context.Context, whole bool) (v index.View, err error
 		return v, a.err
 	}
 	s := x.last
-	v = index.View{Columns: format.Store(s.types), Plan: a.plan, Shards: s.about.Shards}
+	v = index.View{Columns: format.Store(s.types), Plan: a.plan, Shards: s.meta.Shards}
 	v.Parts.Rows, v.Parts.Bytes = s.sizes()
-	for i := range s.members {
-		v.Parts.Groups = append(v.Parts.Groups, s.members[i].at.Group)
-		v.Parts.Bytes[i] = max(v.Parts.Bytes[i], s.members[i].File.Size) // elsewhere, the rows may be copied
+	for i := range s.parts {
+		v.Parts.Groups = append(v.Parts.Groups, s.parts[i].at.Group)
+		v.Parts.Bytes[i] = max(v.Parts.Bytes[i], s.parts[i].File.Size) // elsewhere, the rows may be copied
 	}
 	if x.Shards != nil {
 		v.Shards = x.Shards
-	} else if !slices.Equal(s.about.Units, v.Shards) {
-		v.Units = s.about.Units
+	} else if !slices.Equal(s.meta.Units, v.Shards) {
+		v.Units = s.meta.Units
 	}
 	return v, nil
 }
@@ -136,11 +136,11 @@ func (x *indexer) wholeMayDiffer() bool {
 // sum adds the checksums of local files.
 func (x *indexer) sum(ctx context.Context, files []source.File, v *source.Inventory) error {
 	v.Sums, v.Tails = make([]uint32, len(files)), make([]uint32, len(files))
-	identity, rows := identities(), sum(x.last.about.Shards)
+	identity, rows := identities(), sum(x.last.meta.Shards)
 	var done atomic.Int64
-	return pass(ctx, len(files), 8, func(i int) int64 { return files[i].Size }, func(ctx context.Context, i int) (err error) {
+	return forEachTask(ctx, len(files), 8, func(i int) int64 { return files[i].Size }, func(ctx context.Context, i int) (err error) {
 		var sums [2]uint32
-		if key := keyOf(identity(files[i])); x.mine(i) && !x.notes.get(key, &sums) {
+		if key := keyOf(identity(files[i])); x.isMine(i) && !x.log.get(key, &sums) {
 			if i < len(x.Sums) {
 				sums[0] = x.Sums[i]
 			} else if sums[0], err = source.Sum(ctx, files[i]); err != nil {
@@ -149,7 +149,7 @@ func (x *indexer) sum(ctx context.Context, files []source.File, v *source.Invent
 			if sums[1], err = source.TailSum(ctx, files[i]); err != nil {
 				return err
 			}
-			x.notes.put(key, sums)
+			x.log.put(key, sums)
 		}
 		v.Sums[i], v.Tails[i] = sums[0], sums[1]
 		x.Options.Progress(Progress{Source: x.Path, Done: int(done.Add(1)), Parts: len(files), Rows: rows})

@@ -44,9 +44,9 @@ func (x *indexer) histograms(shards []int) ([]histogram.Shard, error) {
 	for i, rows := range shards {
 		all[i] = histogram.Shard{Rows: rows, Columns: map[string]histogram.Counts{}}
 	}
-	for _, pieces := range [][]histogram.Shard{x.Stored, measured} {
-		groups := histogram.Group(pieces, shards)
-		for _, name := range histogram.Columns(pieces) {
+	for _, lengths := range [][]histogram.Shard{x.Stored, measured} {
+		groups := histogram.Group(lengths, shards)
+		for _, name := range histogram.Columns(lengths) {
 			if groups == nil {
 				return nil, fmt.Errorf("%s: the lengths of column %q are for other rows than the files have: write the data again", x.Path, name)
 			}
@@ -62,14 +62,14 @@ func (x *indexer) histograms(shards []int) ([]histogram.Shard, error) {
 	return all, nil
 }
 
-// cuts returns the rows that each member has in one shard after another. Members of other
+// rowsByShard returns the rows that each part has in one shard after another. Parts of other
 // shares have none.
-func (s *scan) cuts() [][]int {
-	cuts := make([][]int, len(s.members))
-	ownFooters := s.opts.Counts == nil && s.opened.all == nil // so there are only this share's members
-	for k := range s.members {
-		if m := &s.members[k]; !m.counted() && m.Rows > 0 && (ownFooters || s.mine(k)) {
-			cuts[k] = []int{m.Rows}
+func (s *scan) rowsByShard() [][]int {
+	byShard := make([][]int, len(s.parts))
+	ownFooters := s.opts.Counts == nil && s.opened.all == nil // so there are only this share's parts
+	for k := range s.parts {
+		if m := &s.parts[k]; !m.counted() && m.Rows > 0 && (ownFooters || s.isMine(k)) {
+			byShard[k] = []int{m.Rows}
 		}
 	}
 	for i, c := range s.counts {
@@ -78,18 +78,18 @@ func (s *scan) cuts() [][]int {
 		}
 		shards := slices.Clone(c.Shards)
 		for k, rows := range c.Rows {
-			for k += s.stretches[i].first; rows > 0; {
+			for k += s.ranges[i].first; rows > 0; {
 				n := min(rows, shards[0])
-				if cuts[k], rows, shards[0] = append(cuts[k], n), rows-n, shards[0]-n; shards[0] == 0 {
+				if byShard[k], rows, shards[0] = append(byShard[k], n), rows-n, shards[0]-n; shards[0] == 0 {
 					shards = shards[1:]
 				}
 			}
 		}
 	}
-	return cuts
+	return byShard
 }
 
-// measureAll returns the lengths in each cut. It reads the members that have no note.
+// measureAll returns the lengths in each cut. It reads the parts that have no note.
 func (s *scan) measureAll(columns []string) ([]histogram.Shard, error) {
 	if len(columns) == 0 {
 		return nil, nil
@@ -100,34 +100,34 @@ func (s *scan) measureAll(columns []string) ([]histogram.Shard, error) {
 	if err != nil {
 		return nil, err
 	}
-	narrow.about.Groups, narrow.opened.all = s.about.Groups, s.opened.all
-	cuts, pieces := s.cuts(), make([][]histogram.Shard, len(s.members))
-	key := func(k int) string { return keyOf(s.members[k].key, fmt.Sprintf("lengths %q %d", columns, cuts[k])) }
+	narrow.meta.Groups, narrow.opened.all = s.meta.Groups, s.opened.all
+	byShard, lengths := s.rowsByShard(), make([][]histogram.Shard, len(s.parts))
+	key := func(k int) string { return keyOf(s.parts[k].key, fmt.Sprintf("lengths %q %d", columns, byShard[k])) }
 	var missing []int
-	for k := range cuts {
-		if cuts[k] != nil && !s.notes.get(key(k), &pieces[k]) {
+	for k := range byShard {
+		if byShard[k] != nil && !s.log.get(key(k), &lengths[k]) {
 			missing = append(missing, k)
 		}
 	}
 	var done, rows atomic.Int64
 	quiet := format.WithWarn(s.ctx, func(string) {}) // reading the rows warns
-	err = together(quiet, len(missing), Workers(s.where(), len(s.members), bytesOf(s.members)), func(ctx context.Context, i int) error {
+	err = together(quiet, len(missing), Workers(s.where(), len(s.parts), bytesOf(s.parts)), func(ctx context.Context, i int) error {
 		k := missing[i]
-		parts, err := narrow.between(ctx, s.members[k].at, s.members[k].at)
+		parts, err := narrow.partsBetween(ctx, s.parts[k].at, s.parts[k].at)
 		for again := err == nil; again; again = errors.Is(err, format.ErrAgain) {
-			pieces[k], err = s.measure(ctx, parts[0], columns, cuts[k])
+			lengths[k], err = s.measure(ctx, parts[0], columns, byShard[k])
 		}
 		if err == nil {
-			s.notes.put(key(k), pieces[k])
-			s.progress(Progress{Source: s.path, Done: int(done.Add(1)), Parts: len(missing), Rows: int(rows.Add(int64(sum(cuts[k]))))})
+			s.log.put(key(k), lengths[k])
+			s.progress(Progress{Source: s.path, Done: int(done.Add(1)), Parts: len(missing), Rows: int(rows.Add(int64(sum(byShard[k]))))})
 		}
 		return err
 	})
-	return slices.Concat(pieces...), err
+	return slices.Concat(lengths...), err
 }
 
-// measure reads a member, and returns the lengths in each of its cuts.
-func (s *scan) measure(ctx context.Context, part format.Part, names []string, cuts []int) (pieces []histogram.Shard, err error) {
+// measure reads a part, and returns the lengths in each of its cuts.
+func (s *scan) measure(ctx context.Context, part format.Part, names []string, byShard []int) (lengths []histogram.Shard, err error) {
 	counts, have := make([]map[int]int, len(names)), 0
 	for i := range counts {
 		counts[i] = map[int]int{}
@@ -140,27 +140,27 @@ func (s *scan) measure(ctx context.Context, part format.Part, names []string, cu
 			}
 		}
 		for row := range columns[0].Rows {
-			if len(pieces) == len(cuts) {
+			if len(lengths) == len(byShard) {
 				return s.differs(part.Name, "more rows")
 			}
 			for i := range chosen {
 				counts[i][lengthOf(&chosen[i], row)]++
 			}
-			if have++; have == cuts[len(pieces)] {
-				piece := histogram.Shard{Rows: have, Columns: map[string]histogram.Counts{}}
+			if have++; have == byShard[len(lengths)] {
+				shard := histogram.Shard{Rows: have, Columns: map[string]histogram.Counts{}}
 				for i, name := range names {
-					piece.Columns[name] = histogram.Encode(counts[i])
+					shard.Columns[name] = histogram.Encode(counts[i])
 					clear(counts[i])
 				}
-				pieces, have = append(pieces, piece), 0
+				lengths, have = append(lengths, shard), 0
 			}
 		}
 		return nil
 	})
-	if err == nil && len(pieces) < len(cuts) {
+	if err == nil && len(lengths) < len(byShard) {
 		err = s.differs(part.Name, "fewer rows")
 	}
-	return pieces, err
+	return lengths, err
 }
 
 // lengthOf returns the length that a row has once its column is merged into one of lists.

@@ -78,11 +78,11 @@ func (o *opened) get(i, most int) *group {
 // filesOf returns the files of a group.
 func (d *dataset) filesOf(ctx context.Context, i int) (files []source.File, err error) {
 	if d.index != nil {
-		return d.index.Located.Files(ctx, d.about.Groups.Of(i, d.len()))
-	} else if d.about.Groups.All {
+		return d.index.Located.Files(ctx, d.meta.Groups.Of(i, d.len()))
+	} else if d.meta.Groups.All {
 		return d.files, nil
 	}
-	for _, k := range d.about.Groups.Of(i, d.len()) {
+	for _, k := range d.meta.Groups.Of(i, d.len()) {
 		files = append(files, d.files[k])
 	}
 	return files, nil
@@ -107,7 +107,7 @@ func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
 	if err != nil {
 		return nil, err
 	}
-	if g.parts, err = d.format.Parts(ctx, &format.Set{Files: files, Options: d.opts.Format, Shared: d.about.Groups.Shared}); err != nil {
+	if g.parts, err = d.format.Parts(ctx, &format.Set{Files: files, Options: d.opts.Format, Shared: d.meta.Groups.Shared}); err != nil {
 		return nil, err
 	}
 	if g.files = files; d.index != nil && !d.format.IsFolder() { // these read whole files, which compares them
@@ -137,10 +137,10 @@ func confirmed(p format.Part, files []source.File, named bool) format.Part {
 	return p
 }
 
-// between opens the parts from one address to another, both included.
-func (d *dataset) between(ctx context.Context, first, last address) ([]format.Part, error) {
+// partsBetween opens the parts from one address to another, both included.
+func (d *dataset) partsBetween(ctx context.Context, first, last address) ([]format.Part, error) {
 	groups := make([][]format.Part, last.Group-first.Group+1)
-	quiet := format.WithWarn(ctx, func(string) {}) // about.Warnings has these
+	quiet := format.WithWarn(ctx, func(string) {}) // metadata.Warnings has these
 	atOnce := 2
 	if d.remote() {
 		atOnce = requests
@@ -165,7 +165,7 @@ func (d *dataset) between(ctx context.Context, first, last address) ([]format.Pa
 
 // nameOf returns the name of the first file in a group.
 func (d *dataset) nameOf(i int) string {
-	if lists := d.about.Groups.Lists; lists != nil {
+	if lists := d.meta.Groups.Lists; lists != nil {
 		i = lists[i][0]
 	}
 	if d.index != nil {
@@ -174,10 +174,10 @@ func (d *dataset) nameOf(i int) string {
 	return d.files[i].Name
 }
 
-// reading returns a Part.Read that opens the files first.
-func (d *dataset) reading(at address) func(context.Context, func([]format.Column) error) error {
+// readerAt returns a Part.Read that opens the files first.
+func (d *dataset) readerAt(at address) func(context.Context, func([]format.Column) error) error {
 	return func(ctx context.Context, write func([]format.Column) error) error {
-		parts, err := d.between(ctx, at, at)
+		parts, err := d.partsBetween(ctx, at, at)
 		if err != nil {
 			return err
 		}
@@ -185,9 +185,9 @@ func (d *dataset) reading(at address) func(context.Context, func([]format.Column
 	}
 }
 
-// membersOf opens what part i of the cache is made of.
-func (d *dataset) membersOf(ctx context.Context, i int) (several, error) {
-	parts, err := d.between(ctx, d.about.Parts[i].First, d.about.Parts[i].Last)
+// partsOf opens what part i of the cache is made of.
+func (d *dataset) partsOf(ctx context.Context, i int) (several, error) {
+	parts, err := d.partsBetween(ctx, d.meta.Chunks[i].First, d.meta.Chunks[i].Last)
 	if d.opts.Retype.Any() {
 		for k, p := range parts {
 			parts[k] = d.retyper().part(p)

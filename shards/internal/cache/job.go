@@ -153,7 +153,7 @@ func (j *Job) build(ctx context.Context, part, parts int) (*index.Index, error) 
 	if err != nil {
 		return nil, err
 	}
-	x, err := (&indexer{Job: j, notes: notes, part: part, parts: parts}).build(ctx)
+	x, err := (&indexer{Job: j, log: notes, part: part, parts: parts}).build(ctx)
 	if err = cmp.Or(err, notes.close()); len(notes.values) == 0 {
 		os.Remove(j.file(j.Part, ".notes"))
 		os.Remove(j.file(j.Part, ".stamp"))

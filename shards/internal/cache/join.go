@@ -20,21 +20,21 @@ const joinedBytes = 16 << 20 // of a joined part, at most
 // the cache may have no room for more. Tests change it.
 var JoinedParts = int64(1000)
 
-// joinSmall joins small members that follow each other. That also decides where shards end, so the
-// rule must not change. earlier, unless it is nil, returns the length of a stretch to keep, or 0.
-func joinSmall(members []member, earlier func(first int) int) (joined []stretch) {
+// joinSmall joins small parts that follow each other. That also decides where shards end, so the
+// rule must not change. earlier, unless it is nil, returns the length of a range to keep, or 0.
+func joinSmall(parts []listedPart, earlier func(first int) int) (joined []partRange) {
 	if earlier == nil {
 		earlier = func(int) int { return 0 }
 	}
-	limit := min(joinedBytes, bytesOf(members)/JoinedParts)
-	for r := (stretch{}); r.first < len(members); r.first = r.end {
-		first, size := &members[r.first], members[r.first].Bytes
-		fits := func(p *member) bool {
+	limit := min(joinedBytes, bytesOf(parts)/JoinedParts)
+	for r := (partRange{}); r.first < len(parts); r.first = r.end {
+		first, size := &parts[r.first], parts[r.first].Bytes
+		fits := func(p *listedPart) bool {
 			return size+p.Bytes <= limit && first.File.Name == "" && p.File.Name == "" && (first.Rows < 0) == (p.Rows < 0) && sameTypes(first.Columns, p.Columns)
 		}
 		if r.end += earlier(r.first); r.end == r.first {
-			for r.end++; r.end < len(members) && fits(&members[r.end]) && earlier(r.end) == 0; r.end++ {
-				size += members[r.end].Bytes
+			for r.end++; r.end < len(parts) && fits(&parts[r.end]) && earlier(r.end) == 0; r.end++ {
+				size += parts[r.end].Bytes
 			}
 		}
 		joined = append(joined, r)

@@ -41,7 +41,7 @@ type keeper struct {
 	eviction
 }
 
-// piece is an open part of the table.
+// piece is an open chunk of the table.
 type piece struct {
 	bytes int64 // in the cache
 	own   bool  // whether it wasn't in the cache before
@@ -103,7 +103,7 @@ func (k *keeper) work() {
 			k.load(i)
 		} else { // its readers have left
 			delete(k.loading, i)
-			k.account.Settle(k.set.partDir(i), 0, false)
+			k.account.Settle(k.set.chunkDir(i), 0, false)
 		}
 	}
 	if enough {
@@ -200,12 +200,12 @@ func without(all []*request, r *request) []*request {
 // estimate returns about how many bytes a piece takes in the cache. It learns from those that were
 // loaded, since compressed files don't tell.
 func (k *keeper) estimate(i int) int64 {
-	return int64(float64(k.set.about.Parts[i].Bytes+1) * float64(max(1, k.measured)) / float64(max(1, k.guessed)))
+	return int64(float64(k.set.meta.Chunks[i].Bytes+1) * float64(max(1, k.measured)) / float64(max(1, k.guessed)))
 }
 
 // load starts to load a piece that has room.
 func (k *keeper) load(i int) {
-	dir, estimate := k.set.partDir(i), k.estimate(i)
+	dir, estimate := k.set.chunkDir(i), k.estimate(i)
 	k.start(func() func() {
 		t, err := k.decodeAndOpen(i, estimate)
 		x, over := &piece{bytes: cachedir.PartSize(dir)}, false
@@ -237,15 +237,15 @@ func (k *keeper) load(i int) {
 func (k *keeper) decodeAndOpen(i int, estimate int64) (t *mapped.Table, err error) {
 	d := k.set
 	for range 3 { // the user may remove it
-		if free, _ := cachedir.DiskFree(filepath.Dir(d.dir)); free < estimate && !cachedir.Exists(d.partDir(i)) {
+		if free, _ := cachedir.DiskFree(filepath.Dir(d.dir)); free < estimate && !cachedir.Exists(d.chunkDir(i)) {
 			err = fmt.Errorf("shards: %w", d.advise(syscall.ENOSPC))
 		} else if err = d.decode(k.ctx, i, k.types, new(atomic.Int64), func(string) {}); err != nil {
 			err = fmt.Errorf("shards: %w", d.advise(err))
 		} else {
-			if _, err := os.Stat(d.aboutFile()); err != nil { // all was removed, and later runs must find this part
+			if _, err := os.Stat(d.metadataFile()); err != nil { // all was removed, and later runs must find this chunk
 				_ = d.describe(k.ctx, k.types)
 			}
-			t, err = d.open(d.about.Parts[i:i+1], k.opts)
+			t, err = d.open(d.meta.Chunks[i:i+1], k.opts)
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
 			break
@@ -255,14 +255,14 @@ func (k *keeper) decodeAndOpen(i int, estimate int64) (t *mapped.Table, err erro
 		return nil, d.explain(err)
 	}
 	if want := k.parts.All[i].End - k.parts.All[i].First; t.Len() != want {
-		return nil, errors.Join(fmt.Errorf("shards: %s has %d rows, and had %d before: it was changed", d.about.Parts[i].Name, t.Len(), want), t.Close())
+		return nil, errors.Join(fmt.Errorf("shards: %s has %d rows, and had %d before: it was changed", d.meta.Chunks[i].Name, t.Len(), want), t.Close())
 	}
 	return t, nil
 }
 
 // publish lets readers take a piece.
 func (k *keeper) publish(i int, x *piece, t *mapped.Table) {
-	k.guessed += k.set.about.Parts[i].Bytes + 1
+	k.guessed += k.set.meta.Chunks[i].Bytes + 1
 	k.measured += x.bytes
 	k.bytes += t.Bytes()
 	x.order, k.open[i], k.parts.All[i].Table = k.guessed, x, t
@@ -274,7 +274,7 @@ func (k *keeper) publish(i int, x *piece, t *mapped.Table) {
 		return
 	}
 	k.start(func() func() {
-		whole, err := k.set.open(k.set.about.Parts, k.opts) // it fails if the cache has just vanished
+		whole, err := k.set.open(k.set.meta.Chunks, k.opts) // it fails if the cache has just vanished
 		return func() {
 			if err == nil && (len(k.open) < len(k.users) || !k.whole.CompareAndSwap(nil, whole)) {
 				whole.Close()
@@ -306,7 +306,7 @@ func (k *keeper) close() (err error) {
 	for i, x := range k.open {
 		k.users[i].Add(-isOpen)
 		if err = errors.Join(err, k.unmap(i)); k.once && x.own {
-			k.account.Release(k.set.partDir(i), x.bytes, true)
+			k.account.Release(k.set.chunkDir(i), x.bytes, true)
 		}
 	}
 	k.account.Close()

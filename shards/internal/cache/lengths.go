@@ -4,7 +4,7 @@ import (
 	"context"
 )
 
-// ReadLengths implements mapped.Reader. It holds one part at a time.
+// ReadLengths implements mapped.Reader. It holds one chunk at a time.
 func (t *Lazy) ReadLengths(ctx context.Context, column, first int, lengths []int) error {
 	for len(lengths) > 0 {
 		i := t.pieces.parts.At(first)

@@ -1,5 +1,5 @@
 // Package cache decodes data sets into Arrow shards on the local disk, and keeps the
-// parts that are needed next. Package cachedir manages the directory that has them.
+// chunks that are needed next. Package cachedir manages the directory that has them.
 package cache
 
 import (
@@ -49,7 +49,7 @@ type Progress struct {
 var Small = int64(256 << 20)
 
 // Open opens a data set that has to be decoded first. It returns a *Lazy if some
-// parts aren't decoded yet.
+// chunks aren't decoded yet.
 func Open(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (mapped.Reader, error) {
 	ctx = format.KeepingWhole(ctx, opts.Read.WholeColumns())
 	opts.Format.Wanted = opts.wanted()
@@ -70,13 +70,13 @@ func (d *dataset) eager(types []format.Column) bool {
 		fill, _ := read.Filling(schema.Column{Field: c.Field, Kind: string(c.Kind)}) // opening returns the error
 		return fill.Misfit != nil
 	})
-	whole := !d.remote() || len(d.about.Parts) == 1 || read.Nulls && !read.Whole
-	return d.about.Bytes <= Small && (mayNeedFloat || d.index == nil && whole)
+	whole := !d.remote() || len(d.meta.Chunks) == 1 || read.Nulls && !read.Whole
+	return d.meta.Bytes <= Small && (mayNeedFloat || d.index == nil && whole)
 }
 
 // table returns the reader of a data set that is loaded.
 func (d *dataset) table(ctx context.Context, opts Options) (mapped.Reader, error) {
-	d.warn(d.about.Warnings)
+	d.warn(d.meta.Warnings)
 	types, err := readColumns(d.columnsDir())
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
@@ -95,7 +95,7 @@ func skipping(opts Options) func(*format.RowError) error {
 	return func(bad *format.RowError) error {
 		mu.Lock()
 		defer mu.Unlock()
-		if seen[bad.Error()] { // a part may be read again
+		if seen[bad.Error()] { // a chunk may be read again
 			return nil
 		}
 		if len(seen) == opts.SkipBad {

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// pieces are the parts of a table as its readers see them. A reader takes open pieces by counting
+// pieces are the chunks of a table as its readers see them. A reader takes open pieces by counting
 // itself as their user. It asks the keeper for the others.
 type pieces struct {
 	set    *dataset

@@ -79,7 +79,7 @@ func (p planner) attempt(ctx context.Context, plan *format.Plan) attempt {
 		ctx = format.Skipping(ctx, skipping(opts))
 	}
 	if a.dataset, a.err = newDataset(ctx, p.input, opts, plan); a.err == nil {
-		a.borrow()
+		a.useWiderEntry()
 	}
 	return a
 }
@@ -96,8 +96,8 @@ func (p planner) planned(ctx context.Context, plain *dataset, names []string) at
 		plain.storePlan(names, plan)
 	}
 	if names == nil && p.opts.indexer == nil {
-		for i := range plain.about.Parts {
-			_ = cachedir.RemovePart(plain.partDir(i)) // or else eviction does
+		for i := range plain.meta.Chunks {
+			_ = cachedir.RemovePart(plain.chunkDir(i)) // or else eviction does
 		}
 	}
 	a := p.attempt(ctx, plan)
@@ -122,10 +122,10 @@ func (d *dataset) planFile(names []string) string {
 // storedPlan returns the plan for some columns of the files, or nil.
 func (d *dataset) storedPlan(names []string) (plan *format.Plan) {
 	if x := d.opts.indexer; x != nil {
-		x.notes.get(d.planFile(names), &plan)
+		x.log.get(d.planFile(names), &plan)
 		return plan
 	}
-	for _, dir := range append([]string{d.dir}, d.kin()...) {
+	for _, dir := range append([]string{d.dir}, d.relatedEntries()...) {
 		var stored planNote
 		err := cachedir.ReadJSON(filepath.Join(dir, d.planFile(names)), &stored)
 		if err == nil {
@@ -140,7 +140,7 @@ func (d *dataset) storedPlan(names []string) (plan *format.Plan) {
 // storePlan stores a plan, or that there is none. That only saves time.
 func (d *dataset) storePlan(names []string, plan *format.Plan) {
 	if x := d.opts.indexer; x != nil {
-		x.notes.put(d.planFile(names), plan)
+		x.log.put(d.planFile(names), plan)
 	} else if d.claim() == nil {
 		_ = cachedir.WriteJSON(filepath.Join(d.dir, d.planFile(names)), planNote{plan})
 	}

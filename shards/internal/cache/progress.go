@@ -158,8 +158,8 @@ func startTask(ctx context.Context, size int64) (_ context.Context, end func()) 
 	}
 }
 
-// pass is together for tasks that read about size(i) bytes each.
-func pass(ctx context.Context, n, workers int, size func(i int) int64, f func(ctx context.Context, i int) error) error {
+// forEachTask is together for tasks that read about size(i) bytes each.
+func forEachTask(ctx context.Context, n, workers int, size func(i int) int64, f func(ctx context.Context, i int) error) error {
 	m, total := monitorOf(ctx), int64(0)
 	for i := range n {
 		total += size(i)

@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// reader returns the table of a loaded data set. If eager is set, it first decodes all parts,
-// provided that they are small and have room. Otherwise, parts that must be checked again, as after
+// reader returns the table of a loaded data set. If eager is set, it first decodes all chunks,
+// provided that they are small and have room. Otherwise, chunks that must be checked again, as after
 // a reboot, are checked when they are first needed.
 func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mapped.Reader, err error) {
 	account, err := cachedir.OpenAccount(d.dir, opts.Size)
@@ -32,7 +32,7 @@ func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mappe
 		return nil, fmt.Errorf("shards: %w", err)
 	}
 	whole, err := d.openWhole(opts.Read, cachedir.Checked)
-	cached := whole != nil || allParts(d.dir, d.about.Parts, cachedir.Exists)
+	cached := whole != nil || allChunks(d.dir, d.meta.Chunks, cachedir.Exists)
 	over := false
 	if whole == nil && err == nil && eager && d.bytes() <= Small {
 		err = d.fill(ctx, account, types)
@@ -45,12 +45,12 @@ func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mappe
 		return nil, err
 	}
 	if whole != nil {
-		// A complete table never gives room to others, so all of them get only a part of the budget.
+		// A complete table never gives room to others, so all of them get only a chunk of the budget.
 		if all := account.KeepWhole(whole.ShardBytes()); all <= account.Budget(8*all)/8 {
 			return complete{whole, d, account}, nil
 		}
 	}
-	head, err := d.open([]partInfo{{Dir: "columns", Rows: []int{0}}}, opts.Read)
+	head, err := d.open([]chunkInfo{{Dir: "columns", Rows: []int{0}}}, opts.Read)
 	if err != nil {
 		if whole != nil {
 			whole.Close()
@@ -78,24 +78,24 @@ func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mappe
 	})}, nil
 }
 
-// openWhole opens all parts as one table. It returns nil unless intact is true of each.
+// openWhole opens all chunks as one table. It returns nil unless intact is true of each.
 func (d *dataset) openWhole(opts mapped.Options, intact func(dir string) bool) (*mapped.Table, error) {
-	if !allParts(d.dir, d.about.Parts, intact) {
+	if !allChunks(d.dir, d.meta.Chunks, intact) {
 		return nil, nil
 	}
-	t, err := d.open(d.about.Parts, opts)
+	t, err := d.open(d.meta.Chunks, opts)
 	if errors.Is(err, fs.ErrNotExist) { // another process has removed one
 		return nil, nil
 	}
 	return t, d.explain(err)
 }
 
-// fill checks the parts, and decodes the missing and damaged ones, if all have room.
+// fill checks the chunks, and decodes the missing and damaged ones, if all have room.
 func (d *dataset) fill(ctx context.Context, account *cachedir.Account, types []format.Column) error {
 	var missing []int
 	all := cachedir.Claim{Dir: d.dir}
-	for i, p := range d.about.Parts {
-		if cachedir.Check(ctx, d.partDir(i)) != nil {
+	for i, p := range d.meta.Chunks {
+		if cachedir.Check(ctx, d.chunkDir(i)) != nil {
 			missing = append(missing, i)
 			all.Bytes += p.Bytes
 		}
@@ -114,9 +114,9 @@ func (d *dataset) fill(ctx context.Context, account *cachedir.Account, types []f
 
 // newKeeper returns a keeper without open pieces. head is a table without rows that has the columns.
 func newKeeper(ctx context.Context, d *dataset, head *mapped.Table, account *cachedir.Account) *keeper {
-	rows := make([]int, len(d.about.Parts))
+	rows := make([]int, len(d.meta.Chunks))
 	for i := range rows {
-		for _, n := range d.about.Parts[i].Rows {
+		for _, n := range d.meta.Chunks[i].Rows {
 			rows[i] += n
 		}
 	}

@@ -18,8 +18,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Workers returns how many parts of a data set are read at the same time: one for each core, and
-// more if small parts lie far away, since these take longer to fetch than to decode. bytes is the
+// Workers returns how many chunks of a data set are read at the same time: one for each core, and
+// more if small chunks lie far away, since these take longer to fetch than to decode. bytes is the
 // size of all.
 func Workers(path string, parts int, bytes int64) int {
 	cores := runtime.GOMAXPROCS(0)
@@ -30,18 +30,18 @@ func Workers(path string, parts int, bytes int64) int {
 	return max(cores, int(min(32, 256<<20/size)))
 }
 
-func (d *dataset) workers() int { return Workers(d.where(), len(d.about.Parts), d.bytes()) }
+func (d *dataset) workers() int { return Workers(d.where(), len(d.meta.Chunks), d.bytes()) }
 
-// decodeAll decodes some parts on all cores.
+// decodeAll decodes some chunks on all cores.
 func (d *dataset) decodeAll(ctx context.Context, parts []int, types []format.Column) error {
-	first := rand.IntN(len(parts) + 1) // so that several processes decode different parts
-	return d.each(ctx, slices.Concat(parts[first:], parts[:first]), func(ctx context.Context, i int, rows *atomic.Int64, report func(string)) error {
+	first := rand.IntN(len(parts) + 1) // so that several processes decode different chunks
+	return d.forEachChunk(ctx, slices.Concat(parts[first:], parts[:first]), func(ctx context.Context, i int, rows *atomic.Int64, report func(string)) error {
 		return d.decode(ctx, i, types, rows, report)
 	})
 }
 
-// each calls read for some parts on all cores, and reports the progress.
-func (d *dataset) each(ctx context.Context, parts []int, read func(ctx context.Context, i int, rows *atomic.Int64, report func(waiting string)) error) error {
+// forEachChunk calls read for some chunks on all cores, and reports the progress.
+func (d *dataset) forEachChunk(ctx context.Context, parts []int, read func(ctx context.Context, i int, rows *atomic.Int64, report func(waiting string)) error) error {
 	if len(parts) == 0 {
 		return nil
 	}
@@ -50,8 +50,8 @@ func (d *dataset) each(ctx context.Context, parts []int, read func(ctx context.C
 	report := func(waiting string) {
 		d.progress(Progress{Source: d.path, Done: int(done.Load()), Parts: len(parts), Rows: int(rows.Load()), Waiting: waiting})
 	}
-	size := func(k int) int64 { return cmp.Or(d.about.Parts[parts[k]].Input, d.about.Parts[parts[k]].Bytes) }
-	return pass(ctx, len(parts), d.workers(), size, func(ctx context.Context, k int) error {
+	size := func(k int) int64 { return cmp.Or(d.meta.Chunks[parts[k]].Input, d.meta.Chunks[parts[k]].Bytes) }
+	return forEachTask(ctx, len(parts), d.workers(), size, func(ctx context.Context, k int) error {
 		err := read(ctx, parts[k], &rows, report)
 		done.Add(1)
 		report("")
@@ -59,11 +59,11 @@ func (d *dataset) each(ctx context.Context, parts []int, read func(ctx context.C
 	})
 }
 
-// decode decodes a part, unless the cache has it whole. If another table or process is decoding
+// decode decodes a chunk, unless the cache has it whole. If another table or process is decoding
 // it, decode waits for that, and calls report from time to time.
 func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows *atomic.Int64, report func(waiting string)) error {
 	defer timing.Add(ctx, timing.Filling, time.Now())
-	err := cachedir.Check(ctx, d.partDir(i))
+	err := cachedir.Check(ctx, d.chunkDir(i))
 	if errors.Is(err, cachedir.ErrDamaged) {
 		d.damaged.Store(i, err)
 	}
@@ -72,38 +72,38 @@ func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows
 	}
 	if err == nil {
 		d.damaged.Delete(i)
-	} else if damage, ok := d.damaged.Load(i); ok && ctx.Err() == nil { // an earlier call may have removed the part
+	} else if damage, ok := d.damaged.Load(i); ok && ctx.Err() == nil { // an earlier call may have removed the chunk
 		err = d.unrepaired(damage.(error), err)
 	}
 	return err
 }
 
-// decodeLocked takes the lock of a part, and decodes it unless another process has just done so.
+// decodeLocked takes the lock of a chunk, and decodes it unless another process has just done so.
 func (d *dataset) decodeLocked(ctx context.Context, i int, types []format.Column, rows *atomic.Int64, report func(waiting string)) error {
-	unlock, err := lock(ctx, filepath.Join(d.dir, "lock-"+filepath.Dir(d.about.Parts[i].Dir)), d.claim, report)
+	unlock, err := lock(ctx, filepath.Join(d.dir, "lock-"+filepath.Dir(d.meta.Chunks[i].Dir)), d.claim, report)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	refusal := cachedir.Check(ctx, d.partDir(i))
+	refusal := cachedir.Check(ctx, d.chunkDir(i))
 	if refusal == nil {
 		return nil
 	}
-	if err := d.discard(ctx, d.partDir(i), refusal); err != nil {
+	if err := d.discard(ctx, d.chunkDir(i), refusal); err != nil {
 		return err
 	}
-	members, err := d.membersOf(ctx, i)
+	parts, err := d.partsOf(ctx, i)
 	if err != nil {
 		return err
 	}
-	ctx, end := startTask(ctx, inputOf(members...))
+	ctx, end := startTask(ctx, inputOf(parts...))
 	defer end()
 	decoder := d.decoder(i, types)
-	decoder.accept = d.expect(sum(d.about.Parts[i].Rows), types)
-	return decoder.run(ctx, members.typed(types).inOrder(func(int) {}), rows)
+	decoder.accept = d.expect(sum(d.meta.Chunks[i].Rows), types)
+	return decoder.run(ctx, parts.typed(types).inOrder(func(int) {}), rows)
 }
 
-// expect returns a function that refuses a part that has other rows or columns.
+// expect returns a function that refuses a chunk that has other rows or columns.
 func (d *dataset) expect(rows int, types []format.Column) func(*decoder) error {
 	return func(got *decoder) error {
 		if sum(got.shards) != rows {

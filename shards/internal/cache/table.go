@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// complete reads a data set of which all parts are decoded.
+// complete reads a data set of which all chunks are decoded.
 type complete struct {
 	*mapped.Table
 	set     *dataset
@@ -24,8 +24,8 @@ type complete struct {
 
 // Categories returns the names that Options.Retype has found, by column, or nil if there are none.
 func Categories(r mapped.Reader) map[string][]string {
-	if d := datasetOf(r); d != nil && len(d.about.Categories) > 0 {
-		return d.about.Categories
+	if d := datasetOf(r); d != nil && len(d.meta.Categories) > 0 {
+		return d.meta.Categories
 	}
 	return nil
 }
@@ -33,7 +33,7 @@ func Categories(r mapped.Reader) map[string][]string {
 // Units implements shards.Table.Units.
 func Units(r mapped.Reader) []int {
 	if d := datasetOf(r); d != nil {
-		return slices.Clone(d.about.Units)
+		return slices.Clone(d.meta.Units)
 	}
 	return r.Rows()
 }
@@ -56,7 +56,7 @@ func (c complete) Close() error {
 	return c.Table.Close()
 }
 
-// Lazy is a mapped.Reader that decodes and evicts the parts of a data set while it is read.
+// Lazy is a mapped.Reader that decodes and evicts the chunks of a data set while it is read.
 type Lazy struct {
 	*mapped.Sparse
 	pieces  *pieces
@@ -64,7 +64,7 @@ type Lazy struct {
 	close   func() error
 }
 
-// Read loads the parts that a step needs, and reads its rows.
+// Read loads the chunks that a step needs, and reads its rows.
 func (t *Lazy) Read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
 	if whole := t.pieces.whole.Load(); whole != nil {
 		if b, err = whole.Read(ctx, step); !errors.Is(err, mapped.ErrClosed) { // eviction closes it
@@ -132,7 +132,7 @@ func (t *Lazy) Null(column, row int) (null, within bool, err error) {
 	return part.Table.Null(column, row-part.First)
 }
 
-// Lengths implements mapped.Reader. It decodes all parts.
+// Lengths implements mapped.Reader. It decodes all chunks.
 func (t *Lazy) Lengths(column string) ([]int, error) {
 	index, err := schema.Ragged(t.Fields(), column)
 	if err != nil {

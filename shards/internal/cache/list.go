@@ -14,19 +14,19 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// member is a format.Part during a scan. A part of the cache has one, or several small ones.
-type member struct {
+// listedPart is a format.Part during a scan. A part of the cache has one, or several small ones.
+type listedPart struct {
 	format.Part
 	at  address
 	key string // changes with its files and the options, and not with other files
 }
 
 // counted reports whether only its rows tell their number, or the columns.
-func (m *member) counted() bool { return m.Rows < 0 || m.Columns == nil }
+func (m *listedPart) counted() bool { return m.Rows < 0 || m.Columns == nil }
 
-func bytesOf(members []member) (n int64) {
-	for i := range members {
-		n += members[i].Bytes
+func bytesOf(parts []listedPart) (n int64) {
+	for i := range parts {
+		n += parts[i].Bytes
 	}
 	return n
 }
@@ -43,20 +43,20 @@ func identities() func(source.File) string {
 	}
 }
 
-// list finds the members.
+// list finds the parts.
 func (s *scan) list(ctx context.Context) (err error) {
-	if s.about.Groups, s.opened.all, err = s.format.Divide(ctx, format.Set{Files: s.files, Options: s.opts.Format}); err != nil {
+	if s.meta.Groups, s.opened.all, err = s.format.Divide(ctx, format.Set{Files: s.files, Options: s.opts.Format}); err != nil {
 		return err
 	}
-	salt, identity := keyOf(s.family, fmt.Sprintf("%#v", s.about.Groups.Shared)), identities()
-	if s.about.Groups.All {
+	salt, identity := keyOf(s.family, fmt.Sprintf("%#v", s.meta.Groups.Shared)), identities()
+	if s.meta.Groups.All {
 		s.listOneGroup(salt, identity)
 		return nil
 	}
-	keys := make([]string, s.about.Groups.Len(s.len()))
+	keys := make([]string, s.meta.Groups.Len(s.len()))
 	for i := range keys {
 		keys[i] = salt
-		for _, k := range s.about.Groups.Of(i, s.len()) {
+		for _, k := range s.meta.Groups.Of(i, s.len()) {
 			keys[i] = keyOf(keys[i], identity(s.files[k]))
 		}
 	}
@@ -68,17 +68,17 @@ func (s *scan) list(ctx context.Context) (err error) {
 	}
 	for i, parts := range groups {
 		for k, p := range parts {
-			s.members = append(s.members, member{p, address{i, k}, keys[i] + strconv.Itoa(k)})
+			s.parts = append(s.parts, listedPart{p, address{i, k}, keys[i] + strconv.Itoa(k)})
 		}
 	}
 	return err
 }
 
-// listOneGroup is list for folders and MDS. A member depends on the files that have its rows, and
+// listOneGroup is list for folders and MDS. A part depends on the files that have its rows, and
 // in a folder on those that have none, such as metadata.
 func (s *scan) listOneGroup(salt string, identity func(source.File) string) {
 	for k, p := range s.opened.all[0] {
-		s.members = append(s.members, member{p, address{0, k}, keyOf(salt, s.listing, strconv.Itoa(k))})
+		s.parts = append(s.parts, listedPart{p, address{0, k}, keyOf(salt, s.listing, strconv.Itoa(k))})
 	}
 	if s.format.IsFolder() && s.opts.Format.Refs { // they refer to files by their numbers
 		return
@@ -87,8 +87,8 @@ func (s *scan) listOneGroup(salt string, identity func(source.File) string) {
 	for _, f := range s.files {
 		of[f.Name] += identity(f)
 	}
-	for k := range s.members {
-		m := &s.members[k]
+	for k := range s.parts {
+		m := &s.parts[k]
 		if m.FileOf == nil {
 			if of[m.Name] != "" {
 				m.key = keyOf(salt, of[m.Name], strconv.Itoa(m.Rows))
@@ -104,17 +104,17 @@ func (s *scan) listOneGroup(salt string, identity func(source.File) string) {
 	}
 	others := ""
 	for _, f := range s.files {
-		if len(used) > 0 && (!used[f.Name] || s.members[0].counted()) { // metadata may link any file
+		if len(used) > 0 && (!used[f.Name] || s.parts[0].counted()) { // metadata may link any file
 			others = keyOf(others, of[f.Name])
 		}
 	}
-	for k := range s.members {
-		s.members[k].key += others
+	for k := range s.parts {
+		s.parts[k].key += others
 	}
 }
 
-// footer is a note on the parts of a file.
-type footer struct {
+// footerRecord is a note on the parts of a file.
+type footerRecord struct {
 	Parts    []footerPart
 	Columns  string
 	Wanted   format.Wanted `json:",omitempty"` // when Skipped was found
@@ -135,9 +135,9 @@ const manyFooters = 2000
 func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part, error) {
 	groups := make([][]format.Part, len(keys))
 	recall := func(i int) bool {
-		var f footer
-		s.notes.get(keys[i], &f)
-		columns, ok := s.notes.getColumns(f.Columns)
+		var f footerRecord
+		s.log.get(keys[i], &f)
+		columns, ok := s.log.getColumns(f.Columns)
 		if !ok {
 			return false
 		}
@@ -146,7 +146,7 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 				p.Skipped = p.Bytes - estimator(columns, s.wanted)(p.Rows, p.Bytes)
 				p.Input = 0
 			}
-			groups[i] = append(groups[i], format.Part{Name: s.files[i].Name + p.Name, Rows: p.Rows, Bytes: p.Bytes, Skipped: p.Skipped, Input: p.Input, Columns: columns, Read: s.reading(address{i, k})})
+			groups[i] = append(groups[i], format.Part{Name: s.files[i].Name + p.Name, Rows: p.Rows, Bytes: p.Bytes, Skipped: p.Skipped, Input: p.Input, Columns: columns, Read: s.readerAt(address{i, k})})
 		}
 		for _, message := range f.Warnings {
 			format.Warn(ctx, message)
@@ -155,7 +155,7 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 	}
 	var missing []int
 	for i := range keys {
-		if s.mine(i) && !recall(i) {
+		if s.isMine(i) && !recall(i) {
 			missing = append(missing, i)
 		}
 	}
@@ -170,15 +170,15 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 		if err != nil {
 			return err
 		}
-		f := footer{Wanted: s.wanted, Warnings: warnings()}
+		f := footerRecord{Wanted: s.wanted, Warnings: warnings()}
 		var columns []format.Column // which are the same in all
 		for _, p := range parts {
 			f.Parts, columns = append(f.Parts, footerPart{strings.TrimPrefix(p.Name, s.files[i].Name), p.Rows, p.Bytes, p.Skipped, p.Input}), p.Columns
 			rows.Add(int64(p.Rows))
 		}
-		if f.Columns, err = s.notes.putColumns(columns); err != nil {
+		if f.Columns, err = s.log.putColumns(columns); err != nil {
 			return fmt.Errorf("%s: %w", s.files[i].Name, err)
-		} else if s.notes.put(keys[i], f); !recall(i) {
+		} else if s.log.put(keys[i], f); !recall(i) {
 			return fmt.Errorf("%s: its columns %v can't be stored", s.files[i].Name, columns)
 		}
 		if len(missing) > requests {
@@ -195,7 +195,7 @@ func (s *scan) fromCounts(ctx context.Context) ([][]format.Part, error) {
 	if first.Group < 0 {
 		return nil, nil
 	}
-	parts, err := s.between(ctx, first, first)
+	parts, err := s.partsBetween(ctx, first, first)
 	if err != nil {
 		return nil, err
 	}
@@ -211,7 +211,7 @@ func (s *scan) fromCounts(ctx context.Context) ([][]format.Part, error) {
 	groups, columns := make([][]format.Part, len(s.files)), format.Restore(format.Store(model.Columns))
 	row, stored := fixedBytes(columns), estimator(columns, s.wanted)
 	for i, f := range s.files {
-		p := format.Part{Name: f.Name, Rows: s.opts.Counts[i], Columns: columns, Read: s.reading(address{i, 0})}
+		p := format.Part{Name: f.Name, Rows: s.opts.Counts[i], Columns: columns, Read: s.readerAt(address{i, 0})}
 		p.Bytes = max(f.Size, int64(p.Rows)*row)
 		if p.Skipped = p.Bytes - stored(p.Rows, p.Bytes); model.File.Name != "" {
 			p.File = f

@@ -13,23 +13,23 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// MaxSettled is the size of the largest data set that settle reads. Tests change it.
+// MaxSettled is the size of the largest data set that resolveTypes reads. Tests change it.
 var MaxSettled = int64(256 << 20)
 
-// settle reads all rows if only they tell which type holds a column exactly, and changes types.
+// resolveTypes reads all rows if only they tell which type holds a column exactly, and changes types.
 // Larger data keeps its types, and gets a note or a fault when a row doesn't fit.
-func (s *scan) settle(ctx context.Context) error {
-	types, unsure := s.types, map[string]*needs{}
+func (s *scan) resolveTypes(ctx context.Context) error {
+	types, unsure := s.types, map[string]*typeNeeds{}
 	for _, c := range types {
 		if c.Unsure && s.wanted.Has(c.Name) {
-			unsure[c.Name] = &needs{types: []batch.Type{batch.Float64, batch.Int64, batch.Uint64}}
+			unsure[c.Name] = &typeNeeds{types: []batch.Type{batch.Float64, batch.Int64, batch.Uint64}}
 		}
 	}
-	if len(unsure) == 0 || bytesOf(s.members) > MaxSettled {
+	if len(unsure) == 0 || bytesOf(s.parts) > MaxSettled {
 		return nil
 	}
 	var mu sync.Mutex
-	err := s.surveyAll(ctx, s.members, func(int) {}, func(_ int, columns []format.Column) {
+	err := s.surveyAll(ctx, s.parts, func(int) {}, func(_ int, columns []format.Column) {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, c := range columns {
@@ -46,14 +46,14 @@ func (s *scan) settle(ctx context.Context) error {
 	return err
 }
 
-// needs describes the rows of a column.
-type needs struct {
+// typeNeeds describes the rows of a column.
+type typeNeeds struct {
 	types []batch.Type  // that hold all numbers, the best first
 	unit  time.Duration // the finest that holds all times
 	json  bool          // whether inner lists differ in length
 }
 
-func (n *needs) add(c format.Column) {
+func (n *typeNeeds) add(c format.Column) {
 	switch {
 	case c.Kind == ipcfile.JSON:
 		n.json = true
@@ -64,7 +64,7 @@ func (n *needs) add(c format.Column) {
 	}
 }
 
-func (n *needs) apply(c *format.Column) {
+func (n *typeNeeds) apply(c *format.Column) {
 	switch {
 	case c.Kind != ipcfile.Number:
 	case n.json:
@@ -77,17 +77,17 @@ func (n *needs) apply(c *format.Column) {
 	}
 }
 
-// surveyAll calls Survey for several members at a time, and ended after each. Their warnings are
+// surveyAll calls Survey for several parts at a time, and ended after each. Their warnings are
 // left to decode.
-func (s *scan) surveyAll(ctx context.Context, members []member, ended func(i int), look func(i int, columns []format.Column)) error {
+func (s *scan) surveyAll(ctx context.Context, parts []listedPart, ended func(i int), look func(i int, columns []format.Column)) error {
 	var done, rows atomic.Int64
-	size := func(i int) int64 { return inputOf(members[i].Part) }
-	return pass(format.WithWarn(ctx, func(string) {}), len(members), Workers(s.where(), len(members), bytesOf(members)), size, func(ctx context.Context, i int) error {
-		_, n, err := Survey(ctx, members[i].Part, func(columns []format.Column, _ int) { look(i, columns) })
+	size := func(i int) int64 { return inputOf(parts[i].Part) }
+	return forEachTask(format.WithWarn(ctx, func(string) {}), len(parts), Workers(s.where(), len(parts), bytesOf(parts)), size, func(ctx context.Context, i int) error {
+		_, n, err := Survey(ctx, parts[i].Part, func(columns []format.Column, _ int) { look(i, columns) })
 		if err == nil {
 			ended(i)
 		}
-		s.progress(Progress{Source: s.path, Done: int(done.Add(1)), Parts: len(members), Rows: int(rows.Add(int64(n)))})
+		s.progress(Progress{Source: s.path, Done: int(done.Add(1)), Parts: len(parts), Rows: int(rows.Add(int64(n)))})
 		return err
 	})
 }

@@ -18,12 +18,12 @@ import (
 const (
 	familyDigits = 4
 	ownDigits    = 12
-	maxKin       = 8     // that a new entry looks at
-	keyFile      = "key" // in the directory of a part: see partInfo.Key
+	maxRelated   = 8     // that a new entry looks at
+	keyFile      = "key" // in the directory of a chunk: see chunkInfo.Key
 )
 
-// kin returns the directories of entries that may be kin, the newest first.
-func (d *dataset) kin() (dirs []string) {
+// relatedEntries returns the directories of entries that may be kin, the newest first.
+func (d *dataset) relatedEntries() (dirs []string) {
 	root, own := filepath.Split(d.dir)
 	entries, _ := os.ReadDir(root) // they only save time
 	changed := map[string]time.Time{}
@@ -35,30 +35,30 @@ func (d *dataset) kin() (dirs []string) {
 		}
 	}
 	slices.SortFunc(dirs, func(a, b string) int { return changed[b].Compare(changed[a]) })
-	return dirs[:min(len(dirs), maxKin)]
+	return dirs[:min(len(dirs), maxRelated)]
 }
 
-// readAbout reads the about.json of an entry.
-func readAbout(dir string) (a about, err error) {
-	err = cachedir.ReadJSON(filepath.Join(dir, aboutName), &a)
+// readMetadata reads the about.json of an entry.
+func readMetadata(dir string) (a metadata, err error) {
+	err = cachedir.ReadJSON(filepath.Join(dir, metadataName), &a)
 	return a, err
 }
 
-// borrow switches to a complete entry of the same files that has more columns, if there is one and
+// useWiderEntry switches to a complete entry of the same files that has more columns, if there is one and
 // this entry isn't complete.
-func (d *dataset) borrow() {
+func (d *dataset) useWiderEntry() {
 	if d.wanted == nil {
 		return
 	}
 	complete := func(dir string) (format.Wanted, bool) {
-		a, err := readAbout(dir)
+		a, err := readMetadata(dir)
 		if d.index != nil {
-			a.Parts = d.about.Parts
+			a.Chunks = d.meta.Chunks
 		}
 		return a.Wanted, err == nil && a.Family == d.family && a.Listing == d.listing &&
-			!slices.ContainsFunc(d.wanted, func(name string) bool { return !a.Wanted.Has(name) }) && allParts(dir, a.Parts, cachedir.Exists)
+			!slices.ContainsFunc(d.wanted, func(name string) bool { return !a.Wanted.Has(name) }) && allChunks(dir, a.Chunks, cachedir.Exists)
 	}
-	for _, dir := range append([]string{d.entry(nil)}, d.kin()...) {
+	for _, dir := range append([]string{d.entry(nil)}, d.relatedEntries()...) {
 		if wanted, ok := complete(dir); ok {
 			if _, own := complete(d.dir); !own {
 				d.dir, d.wanted, d.opts.Format.Wanted = dir, wanted, wanted
@@ -68,19 +68,19 @@ func (d *dataset) borrow() {
 	}
 }
 
-// inherit links the parts that kin have decoded from the same files. It returns those of them
+// linkUnchangedChunks links the chunks that kin have decoded from the same files. It returns those of them
 // that this entry replaces.
-func (d *dataset) inherit(kin []string, types []format.Column) (replaced []string) {
+func (d *dataset) linkUnchangedChunks(related []string, types []format.Column) (replaced []string) {
 	var wanted map[string]int
-	for _, dir := range kin {
-		a, err := readAbout(dir)
+	for _, dir := range related {
+		a, err := readMetadata(dir)
 		if err != nil || a.Family != d.family || !slices.Equal(a.Wanted, d.wanted) {
 			continue
 		}
 		if wanted == nil {
 			wanted = map[string]int{}
-			for i := range d.about.Parts {
-				wanted[d.partKey(i)] = i
+			for i := range d.meta.Chunks {
+				wanted[d.chunkKey(i)] = i
 			}
 		}
 		entries, _ := os.ReadDir(dir) // what is missing is decoded
@@ -89,7 +89,7 @@ func (d *dataset) inherit(kin []string, types []format.Column) (replaced []strin
 			for _, name := range []string{"shards", "shards-again"} {
 				from := filepath.Join(dir, e.Name(), name)
 				key, _ := os.ReadFile(filepath.Join(from, keyFile))
-				if i, ok := wanted[string(key)]; ok && hasTypes(from, types) && link(from, d.partDir(i)) == nil {
+				if i, ok := wanted[string(key)]; ok && hasTypes(from, types) && link(from, d.chunkDir(i)) == nil {
 					delete(wanted, string(key))
 				}
 			}
@@ -108,7 +108,7 @@ func hasTypes(dir string, types []format.Column) bool {
 	})
 }
 
-// link gives the files of a decoded part a second name, with their seal. If there are no hard links, it moves them.
+// link gives the files of a decoded chunk a second name, with their seal. If there are no hard links, it moves them.
 func link(from, to string) error {
 	temp, err := atomicdir.New(to)
 	if err != nil {
@@ -125,9 +125,9 @@ func link(from, to string) error {
 }
 
 // protect keeps the newest of some entries from being evicted as a whole, until release is called.
-func protect(kin []string, limit int64) (release func()) {
-	if len(kin) > 0 {
-		if account, err := cachedir.OpenAccount(kin[0], limit); err == nil {
+func protect(related []string, limit int64) (release func()) {
+	if len(related) > 0 {
+		if account, err := cachedir.OpenAccount(related[0], limit); err == nil {
 			return account.Close
 		}
 	}
