@@ -10,7 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"golang.org/x/sync/errgroup"
+	"github.com/shardfeed/shardfeed/internal/parallel"
 )
 
 // Allocator provides the memory of batches, in slabs. pinned.Pool is one. Get
@@ -203,30 +203,24 @@ func Collate[S, T any](get func(ctx context.Context, epoch, sample int) (S, erro
 	}
 	return func(ctx context.Context, step Step) (t T, err error) {
 		samples, read := make([]S, len(step.Samples)), make([]bool, len(step.Samples))
-		reads, ctx := errgroup.WithContext(ctx)
-		reads.SetLimit(limit)
-		for k, sample := range step.Samples {
-			reads.Go(func() (err error) {
-				if ctx.Err() != nil {
-					return context.Cause(ctx)
+		err = parallel.For(ctx, len(samples), limit, func(ctx context.Context, k int) (err error) {
+			sample := step.Samples[k]
+			defer func() {
+				if p := recover(); p != nil {
+					err = &SampleError{sample, fmt.Errorf("panic: %v\n%s", p, debug.Stack())}
 				}
-				defer func() {
-					if p := recover(); p != nil {
-						err = &SampleError{sample, fmt.Errorf("panic: %v\n%s", p, debug.Stack())}
-					}
-				}()
-				samples[k], err = get(ctx, step.Epoch, sample)
-				if err != nil && cancelled(ctx, err) {
-					return fmt.Errorf("sample %d: %w", sample, err)
-				}
-				if err != nil {
-					return &SampleError{sample, err}
-				}
-				read[k] = true
-				return nil
-			})
-		}
-		if err := reads.Wait(); err != nil {
+			}()
+			samples[k], err = get(ctx, step.Epoch, sample)
+			if err != nil && cancelled(ctx, err) {
+				return fmt.Errorf("sample %d: %w", sample, err)
+			}
+			if err != nil {
+				return &SampleError{sample, err}
+			}
+			read[k] = true
+			return nil
+		})
+		if err != nil {
 			return t, err
 		}
 		if k := slices.Index(read, false); k >= 0 {

@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -92,34 +91,30 @@ func (v *verifier) read(ctx context.Context, path string, parts []format.Part, d
 		err    error
 	}
 	results := make([]result, len(parts))
-	var group errgroup.Group
 	size := int64(0)
 	for _, p := range parts {
 		size += p.Bytes
 	}
-	group.SetLimit(cache.Workers(path, len(parts), size))
-	for i, p := range parts {
+	// A cancelled read is a result like any other, so the loop itself must go on.
+	_ = parallel.For(context.WithoutCancel(ctx), len(parts), cache.Workers(path, len(parts), size), func(_ context.Context, i int) error {
 		r := &results[i]
-		group.Go(func() error {
-			r.types, r.rows, r.err = cache.Survey(ctx, p, func(columns []format.Column, first int) {
-				if first == 0 {
-					r.images = nil
+		r.types, r.rows, r.err = cache.Survey(ctx, parts[i], func(columns []format.Column, first int) {
+			if first == 0 {
+				r.images = nil
+			}
+			for _, c := range columns {
+				if decode != nil && c.Kind == ipcfile.Image {
+					r.images.Find(c.Name, first, c.Rows, func(row int) error {
+						if c.Null != nil && c.Null[row] {
+							return nil
+						}
+						return decode(c.Row(row).Data)
+					})
 				}
-				for _, c := range columns {
-					if decode != nil && c.Kind == ipcfile.Image {
-						r.images.Find(c.Name, first, c.Rows, func(row int) error {
-							if c.Null != nil && c.Null[row] {
-								return nil
-							}
-							return decode(c.Row(row).Data)
-						})
-					}
-				}
-			})
-			return nil
+			}
 		})
-	}
-	_ = group.Wait()
+		return nil
+	})
 	var types []format.Column
 	for i, r := range results {
 		v.Rows += r.rows

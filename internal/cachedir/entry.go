@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/owned"
 )
 
@@ -25,7 +26,7 @@ const (
 	// copyKind begins the names of the copies that Python makes of a datasets.Dataset.
 	copyKind = "datasets"
 
-	entryFiles = `about\.json|source\.json|notes\.log|plan-[0-9a-f]{16}\.json|window-\d+|\.about-\d+|CACHEDIR\.TAG`
+	entryFiles = `about\.json|source\.json|notes\.log|plan-[0-9a-f]{16}\.json|window-\d+|\.about-\d+|CACHEDIR\.TAG|` + atomicdir.TempFile
 	partFiles  = owned.Table + `|columns\.json|warnings\.json|key|\.seal|\.lock`
 	partDirs   = `columns|\.columns\.tmp-\w{8}|\d{5,}(-\d+)?/(shards(-again)?|\.shards(-again)?\.tmp-\w{8})`
 	copyFiles  = `data-\d{5,}-of-\d{5,}\.arrow|state\.json|dataset_info\.json|\.seal`

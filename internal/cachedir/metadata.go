@@ -5,9 +5,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash/crc32"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
+
+	"github.com/shardfeed/shardfeed/internal/atomicdir"
 )
 
 // checksumField returns the start of a JSON object, with a checksum of the rest as its first field.
@@ -39,15 +40,8 @@ func ReadJSON(name string, value any) error {
 }
 
 // WriteFile replaces a file at the top of an entry atomically.
-func WriteFile(name string, text []byte) (err error) {
-	temp := filepath.Join(filepath.Dir(name), fmt.Sprintf(".about-%d", rand.Uint64()))
-	if err = os.WriteFile(temp, text, 0o666); err == nil {
-		err = os.Rename(temp, name)
-	}
-	if err != nil {
-		os.Remove(temp)
-	}
-	return err
+func WriteFile(name string, text []byte) error {
+	return atomicdir.WriteFile(name, text, atomicdir.FileOptions{Volatile: true})
 }
 
 // readFile is os.ReadFile, but doesn't read links, pipes and huge files.

@@ -9,9 +9,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -54,16 +53,11 @@ func checksum(ctx context.Context, files []shards.OriginFile, notes string, part
 		notes = ""
 	}
 	sums := make([]string, len(pieces))
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(4)
-	for k := range pieces {
+	err := parallel.For(ctx, len(pieces), 4, func(ctx context.Context, k int) (err error) {
 		i := (k + len(pieces)*part/parts) % len(pieces)
-		group.Go(func() (err error) {
-			sums[i], err = sharedSum(ctx, pieces[i], notes)
-			return err
-		})
-	}
-	err := group.Wait()
+		sums[i], err = sharedSum(ctx, pieces[i], notes)
+		return err
+	})
 	return hashOf(sums), err
 }
 

@@ -1,15 +1,16 @@
 package convert
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
+
+	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/job"
 )
 
 // identity is what all parts of a conversion must have in common. It is stored as the plan.
@@ -84,18 +85,18 @@ func (id identity) check(dir string) error {
 	if err != nil {
 		return err
 	}
-	var change string
-	switch {
-	case first.Options != id.Options:
-		change = fmt.Sprintf("the options were %s, and are %s now", cmp.Or(first.Options, "none"), cmp.Or(id.Options, "none"))
-	case first.Files != id.Files:
-		change = "the source's files have changed, or are others"
-	case first.Layout != id.Layout:
-		change = "the rows, the size of shards or the number of parts differ"
-	default:
+	changes := id.fingerprint().Changes(first.fingerprint(), "empty")
+	if changes == nil {
 		return nil
 	}
-	return fmt.Errorf("%s has parts of another conversion: %s: give all parts the same source and options, or remove it and run all parts again", dir, change)
+	return fmt.Errorf("%s has parts of another conversion: %s: give all parts the same source and options, or remove it and run all parts again", dir, changes[0])
+}
+
+func (id identity) fingerprint() job.Fingerprint {
+	return job.Fingerprint{
+		Plan:   map[string]string{"the list of options": id.Options},
+		Checks: map[string]string{"one of the source's files": id.Files, "the data, the size of shards or the number of parts": id.Layout},
+	}
 }
 
 // store writes the plan to dir, unless another process is faster.
@@ -104,19 +105,5 @@ func (id identity) store(dir string) error {
 	if err != nil {
 		return err
 	}
-	temp, err := os.Create(filepath.Join(dir, ".tables", fmt.Sprintf(".plan-%x", rand.Uint64())))
-	if err != nil {
-		return err
-	}
-	defer os.Remove(temp.Name())
-	_, err = temp.Write(text)
-	if err := errors.Join(err, temp.Sync(), temp.Close()); err != nil {
-		return err
-	}
-	name := filepath.Join(dir, planName)
-	err = os.Link(temp.Name(), name) // unlike Rename, it replaces no file
-	if err == nil || exists(name) {
-		return nil
-	}
-	return os.Rename(temp.Name(), name) // the file system has no hard links
+	return atomicdir.WriteFile(filepath.Join(dir, planName), text, atomicdir.FileOptions{TempDir: filepath.Join(dir, ".tables"), KeepOld: true})
 }

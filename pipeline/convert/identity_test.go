@@ -65,7 +65,7 @@ func TestPartsOfAChangedFile(t *testing.T) {
 		}
 		writeLines(t, source, -2)
 		last := Options{Part: 1, Parts: 2}
-		wantError(t, convertPart(t, source, out, shards.Options{}, last), "files have changed")
+		wantError(t, convertPart(t, source, out, shards.Options{}, last), "files has changed")
 		if exists(out) {
 			t.Fatal("the parts were joined")
 		}
@@ -99,8 +99,8 @@ func TestPartsWithOtherOptions(t *testing.T) {
 		t.Fatal(err)
 	}
 	last := Options{Part: 1, Parts: 2}
-	wantError(t, convertPart(t, source, out, fill(-2), last), `were Fill={"i":-1}, and are Fill={"i":-2} now`)
-	wantError(t, convertPart(t, source, out, shards.Options{Nulls: true}, last), "are Nulls=true now")
+	wantError(t, convertPart(t, source, out, fill(-2), last), `was Fill={"i":-1}, and is Fill={"i":-2} now`)
+	wantError(t, convertPart(t, source, out, shards.Options{Nulls: true}, last), "is Nulls=true now")
 	wantError(t, convertPart(t, source, out, fill(-1), Options{Part: 1, Parts: 2, Shuffle: true}), "Shuffle=true")
 	wantError(t, convertPart(t, source, out, fill(-1), Options{Part: 1, Parts: 3}), "number of parts")
 
@@ -154,5 +154,5 @@ func TestPartsWithChangedLabels(t *testing.T) {
 	if errs[0] != nil {
 		t.Fatal(errs[0])
 	}
-	wantError(t, errs[1], "files have changed")
+	wantError(t, errs[1], "files has changed")
 }

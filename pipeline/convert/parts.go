@@ -11,6 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/job"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -37,47 +38,25 @@ type conversion struct {
 const planName = ".plan"
 
 // partsDir returns the hidden directory of a conversion with several parts.
-func (c *conversion) partsDir() string {
-	parent, name := filepath.Split(c.out)
-	return filepath.Join(parent, "."+name+".parts")
-}
+func (c *conversion) partsDir() string { return job.Dir(c.out, ".parts") }
 
-// run writes the part of the shards that is this process's. It returns true if all are
-// written, and the output directory is complete.
+// run writes this process's share of the shards. It reports whether the output is complete.
 func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 	hidden := &atomicdir.Dir{Name: c.partsDir()}
 	if c.parts == 1 {
 		if hidden, err = atomicdir.New(c.out); err != nil {
 			return false, err
 		}
-		defer func() {
-			if err != nil {
-				err = errors.Join(err, hidden.Remove())
-			}
-		}()
-	} else if c.finished() {
-		return true, os.RemoveAll(hidden.Name)
-	} else {
-		err = c.agree(hidden.Name)
+		defer hidden.Remove() // it is gone after Rename
 	}
-	if err == nil {
-		err = c.write(ctx, hidden.Name)
-	}
-	if err == nil {
-		complete, err = c.assemble(hidden)
-	}
-	if c.parts > 1 && !complete && c.finished() { // another process was faster
-		return true, os.RemoveAll(hidden.Name)
-	}
-	return complete, err
-}
-
-// finished reports whether the processes of this conversion have finished it.
-func (c *conversion) finished() bool {
-	if c.plan.check(c.out) != nil {
-		return false
-	}
-	return os.RemoveAll(filepath.Join(c.out, ".tables")) == nil
+	return job.Run(job.Steps{
+		Finished: func() (bool, error) { return c.parts > 1 && c.plan.check(c.out) == nil, nil },
+		Work:     func() error { return c.write(ctx, hidden.Name) },
+		Join:     func() (bool, error) { return c.assemble(hidden) },
+		Clean: func() error {
+			return errors.Join(os.RemoveAll(filepath.Join(c.out, ".tables")), os.RemoveAll(hidden.Name))
+		},
+	})
 }
 
 // checkFree returns an error if the output directory has the result of another conversion, or
@@ -112,8 +91,13 @@ func (c *conversion) agree(dir string) error {
 
 // write writes the tables of this process, unless an earlier run has done so.
 func (c *conversion) write(ctx context.Context, hidden string) error {
-	tables, total, done := c.targets(c.part), 0, 0
-	tables = slices.DeleteFunc(tables, func(t target) bool { return exists(filepath.Join(hidden, t.dir)) })
+	if c.parts > 1 {
+		if err := c.agree(hidden); err != nil {
+			return err
+		}
+	}
+	total, done := 0, 0
+	tables := slices.DeleteFunc(c.targets(c.part), func(t target) bool { return exists(filepath.Join(hidden, t.dir)) })
 	for _, t := range tables {
 		total += t.end - t.first
 	}
@@ -197,10 +181,7 @@ func (c *conversion) assemble(hidden *atomicdir.Dir) (complete bool, err error) 
 			return false, err
 		}
 	}
-	if err := hidden.Rename(c.out); err != nil {
-		return false, err
-	}
-	return true, os.RemoveAll(filepath.Join(c.out, ".tables"))
+	return true, hidden.Rename(c.out)
 }
 
 func exists(path string) bool {

@@ -14,8 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/internal/runs"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -117,27 +116,20 @@ func (p *Plan) count(ctx context.Context) error {
 	}
 	p.Counts = Counts{make([]int, len(p.windows)), make([]int, len(p.windows))}
 	var done, documents atomic.Int64
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(min(8, 2*runtime.GOMAXPROCS(0)))
-	for i, w := range p.windows {
-		group.Go(func() (err error) {
-			if ctx.Err() != nil {
-				return context.Cause(ctx)
-			}
-			if stored != nil && len(w.shards) == len(w.starts) {
-				p.Groups[i], p.Tokens[i], err = p.countStored(w, stored)
-			} else {
-				var g grouping
-				g, p.Tokens[i], err = p.plan(ctx, i)
-				p.Groups[i] = len(g.ends)
-			}
-			if show := p.cfg.Options.Progress; show != nil {
-				show(shards.Progress{Source: "the lengths of " + p.cfg.Name, Done: int(done.Add(1)), Parts: len(p.windows), Rows: int(documents.Add(int64(w.end - w.first)))})
-			}
-			return err
-		})
-	}
-	return group.Wait()
+	return parallel.For(ctx, len(p.windows), min(8, 2*runtime.GOMAXPROCS(0)), func(ctx context.Context, i int) (err error) {
+		w := p.windows[i]
+		if stored != nil && len(w.shards) == len(w.starts) {
+			p.Groups[i], p.Tokens[i], err = p.countStored(w, stored)
+		} else {
+			var g grouping
+			g, p.Tokens[i], err = p.plan(ctx, i)
+			p.Groups[i] = len(g.ends)
+		}
+		if show := p.cfg.Options.Progress; show != nil {
+			show(shards.Progress{Source: "the lengths of " + p.cfg.Name, Done: int(done.Add(1)), Parts: len(p.windows), Rows: int(documents.Add(int64(w.end - w.first)))})
+		}
+		return err
+	})
 }
 
 func (p *Plan) countStored(w *window, stored func(shard int) (map[int]int, error)) (groups, tokens int, err error) {

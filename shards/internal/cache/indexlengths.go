@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -111,7 +112,7 @@ func (s *scan) measureAll(columns []string) ([]histogram.Shard, error) {
 	}
 	var done, rows atomic.Int64
 	quiet := format.WithWarn(s.ctx, func(string) {}) // reading the rows warns
-	err = together(quiet, len(missing), Workers(s.where(), len(s.parts), bytesOf(s.parts)), func(ctx context.Context, i int) error {
+	err = parallel.For(quiet, len(missing), Workers(s.where(), len(s.parts), bytesOf(s.parts)), func(ctx context.Context, i int) error {
 		k := missing[i]
 		parts, err := narrow.partsBetween(ctx, s.parts[k].at, s.parts[k].at)
 		for again := err == nil; again; again = errors.Is(err, format.ErrAgain) {

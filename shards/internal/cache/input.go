@@ -5,10 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -143,9 +141,9 @@ func (d *dataset) partsBetween(ctx context.Context, first, last address) ([]form
 	quiet := format.WithWarn(ctx, func(string) {}) // metadata.Warnings has these
 	atOnce := 2
 	if d.remote() {
-		atOnce = requests
+		atOnce = parallel.Requests
 	}
-	err := together(quiet, len(groups), atOnce, func(ctx context.Context, k int) (err error) {
+	err := parallel.For(quiet, len(groups), atOnce, func(ctx context.Context, k int) (err error) {
 		groups[k], err = d.openGroup(ctx, first.Group+k)
 		return err
 	})
@@ -207,25 +205,4 @@ func (d *dataset) differs(name, has string) error {
 		return fmt.Errorf("%s differs from the index %s: it has %s: run shardfeed index again, with a pattern that names only the data files", name, d.path, has)
 	}
 	return fmt.Errorf("%s has %s: it was changed after its rows were counted", name, has)
-}
-
-// requests is how many files are opened at a time, since remote places take long to answer.
-const requests = 32
-
-// together calls f for the numbers from 0 to n-1, several at a time, until one call fails.
-func together(ctx context.Context, n, atOnce int, f func(ctx context.Context, i int) error) error {
-	group, running := errgroup.WithContext(ctx)
-	var next atomic.Int64
-	for range min(n, atOnce) { // a goroutine for each call would grow a new stack
-		group.Go(func() (err error) {
-			for i := int(next.Add(1)); i <= n && err == nil && running.Err() == nil; i = int(next.Add(1)) {
-				err = f(running, i-1)
-			}
-			return err
-		})
-	}
-	if err := group.Wait(); err != nil {
-		return err
-	}
-	return context.Cause(ctx)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/job"
 	"github.com/shardfeed/shardfeed/internal/owned"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
@@ -37,14 +38,12 @@ type Job struct {
 	stamp   string // the disk.Stamp of those that are local
 }
 
-var workLayout = owned.Match(`\d+-of-\d+\.(notes|stamp|done)|index-\d+`)
+var workLayout = owned.Match(`\d+-of-\d+\.(notes|stamp|done)|index-\d+|` + atomicdir.TempFile)
 
-func (j *Job) work() string {
-	return filepath.Join(filepath.Dir(j.Out), "."+filepath.Base(j.Out)+".parts")
-}
+func (j *Job) work() string { return job.Dir(j.Out, ".parts") }
 
-func (j *Job) file(part int, ending string) string {
-	return filepath.Join(j.work(), fmt.Sprintf("%d-of-%d%s", part, j.Parts, ending))
+func (j *Job) file(part int, extension string) string {
+	return filepath.Join(j.work(), fmt.Sprintf("%d-of-%d%s", part, j.Parts, extension))
 }
 
 // Run does its share, and writes the index if the other shares are done. It reports whether the
@@ -63,28 +62,13 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 		return false, err
 	}
 	made := keyOf(listing, fmt.Sprintf("%#v %#v %d %q", j.Options.Format, j.Options.Retype, j.Options.SkipBad, j.Lengths))
-	if current, err := j.current(ctx, made); current || err != nil {
-		return current, err
-	}
 	defer os.Remove(j.work()) // if it is empty
-	if j.Parts > 1 {
-		if _, err := j.build(ctx, j.Part, j.Parts); err != nil {
-			return false, err
-		}
-	}
-	unlock, err := lock(ctx, filepath.Join(j.work(), "lock"), j.create, func(why string) { j.Options.Progress(Progress{Source: j.Path, Waiting: why}) })
-	if err != nil {
-		return false, err
-	}
-	defer unlock()
-	if current, _ := j.current(ctx, made); !current { // or else another process was faster
-		if last, err := j.finishShare(made); !last {
-			return false, err
-		} else if err := j.write(ctx, made); err != nil {
-			return false, err
-		}
-	}
-	return true, workLayout.List(j.work()).Remove()
+	return job.Run(job.Steps{
+		Finished: func() (bool, error) { return j.current(ctx, made) },
+		Work:     func() error { return j.scanShare(ctx, made) },
+		Join:     func() (bool, error) { return j.join(ctx, made) },
+		Clean:    func() error { return workLayout.List(j.work()).Remove() },
+	})
 }
 
 func (j *Job) localFiles() (names []string) {
@@ -116,20 +100,30 @@ func (j *Job) current(ctx context.Context, made string) (bool, error) {
 	return false, fmt.Errorf("%s: %w, and it is no index: name another file, or remove it", j.Out, fs.ErrExist)
 }
 
-// finishShare marks the share as done, and reports whether all are.
-func (j *Job) finishShare(made string) (all bool, err error) {
-	if err := os.WriteFile(j.file(j.Part, ".done"), []byte(made), 0o666); err != nil {
-		return false, err
+// scanShare logs what this process's share of the files has, and marks the share as done.
+func (j *Job) scanShare(ctx context.Context, made string) error {
+	if j.Parts == 1 { // join reads all that no log has
+		return nil
 	}
+	if _, err := j.build(ctx, j.Part, j.Parts); err != nil {
+		return err
+	}
+	return atomicdir.WriteFile(j.file(j.Part, ".done"), []byte(made), atomicdir.FileOptions{Volatile: true})
+}
+
+// allDone reports whether all shares are done, for the same files and options.
+func (j *Job) allDone(made string) bool {
 	for part := range j.Parts {
-		if text, err := os.ReadFile(j.file(part, ".done")); err != nil {
-			return false, nil
-		} else if string(text) != made {
+		text, err := os.ReadFile(j.file(part, ".done"))
+		if err != nil {
+			return false
+		}
+		if string(text) != made {
 			j.Options.Warn(fmt.Sprintf("%s: part %d/%d saw other files or options than part %d: run it again", j.Out, part, j.Parts, j.Part))
-			return false, nil
+			return false
 		}
 	}
-	return true, nil
+	return true
 }
 
 func (j *Job) build(ctx context.Context, part, parts int) (*index.Index, error) {
@@ -177,26 +171,27 @@ func (j *Job) dropStaleNotes(names ...string) error {
 	return nil
 }
 
-// write makes the index of all notes, and reads what they lack.
-func (j *Job) write(ctx context.Context, made string) error {
+// join writes the index from the logs of all shares, if they are done. It reads what the logs lack.
+func (j *Job) join(ctx context.Context, made string) (complete bool, err error) {
+	unlock, err := lock(ctx, filepath.Join(j.work(), "lock"), j.create, func(why string) { j.Options.Progress(Progress{Source: j.Path, Waiting: why}) })
+	if err != nil {
+		return false, err
+	}
+	defer unlock()
+	if current, _ := j.current(ctx, made); current || j.Parts > 1 && !j.allDone(made) {
+		return current, nil
+	}
 	x, err := j.build(ctx, 0, 1)
 	if err != nil {
-		return err
+		return false, err
 	}
 	x.Made = made
 	content, err := x.Encode()
 	if err != nil {
-		return fmt.Errorf("%s can't be indexed: %w", j.Path, err)
+		return false, fmt.Errorf("%s can't be indexed: %w", j.Path, err)
 	}
-	temp, err := os.Create(filepath.Join(j.work(), fmt.Sprint("index-", j.Part)))
-	if err != nil {
-		return err
+	if err := atomicdir.WriteFile(j.Out, content, atomicdir.FileOptions{TempDir: j.work()}); err != nil {
+		return false, err
 	}
-	_, err = temp.Write(content)
-	if err := errors.Join(err, temp.Sync(), temp.Close()); err != nil {
-		return err
-	} else if err := os.Rename(temp.Name(), j.Out); err != nil {
-		return err
-	}
-	return atomicdir.SyncDir(filepath.Dir(j.Out))
+	return true, atomicdir.SyncDir(filepath.Dir(j.Out))
 }

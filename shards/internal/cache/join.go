@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -94,15 +93,13 @@ func (s several) join(ended func(k int)) format.Part {
 // columns reads all rows to find their columns.
 func (s several) columns(ctx context.Context) (types []format.Column, err error) {
 	found, errs := make([][]format.Column, len(s)), make([]error, len(s))
-	var group errgroup.Group
-	group.SetLimit(32) // for the latency of remote places
-	for i, p := range s {
-		group.Go(func() error {
-			found[i], _, errs[i] = Survey(ctx, p, nil)
-			return nil
-		})
+	err = parallel.For(ctx, len(s), parallel.Requests, func(ctx context.Context, i int) error {
+		found[i], _, errs[i] = Survey(ctx, s[i], nil)
+		return nil
+	})
+	if err != nil {
+		return nil, err
 	}
-	_ = group.Wait()
 	regular := format.Regularity(ctx)
 	for i, p := range s {
 		if errs[i] != nil {

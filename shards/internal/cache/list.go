@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -163,7 +164,7 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 		s.announce(fmt.Sprintf("reading the footers of %d files", len(missing)))
 	}
 	var done, rows atomic.Int64
-	return groups, together(ctx, len(missing), requests, func(ctx context.Context, k int) error {
+	return groups, parallel.For(ctx, len(missing), parallel.Requests, func(ctx context.Context, k int) error {
 		i := missing[k]
 		ctx, warnings := format.Collect(ctx)
 		parts, err := s.openGroup(ctx, i)
@@ -181,7 +182,7 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 		} else if s.log.put(keys[i], f); !recall(i) {
 			return fmt.Errorf("%s: its columns %v can't be stored", s.files[i].Name, columns)
 		}
-		if len(missing) > requests {
+		if len(missing) > parallel.Requests {
 			s.progress(Progress{Source: s.path, Done: int(done.Add(1)), Parts: len(missing), Rows: int(rows.Load())})
 		}
 		return nil

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -158,7 +159,7 @@ func startTask(ctx context.Context, size int64) (_ context.Context, end func()) 
 	}
 }
 
-// forEachTask is together for tasks that read about size(i) bytes each.
+// forEachTask is parallel.For for tasks that read about size(i) bytes each.
 func forEachTask(ctx context.Context, n, workers int, size func(i int) int64, f func(ctx context.Context, i int) error) error {
 	m, total := monitorOf(ctx), int64(0)
 	for i := range n {
@@ -171,7 +172,7 @@ func forEachTask(ctx context.Context, n, workers int, size func(i int) int64, f 
 		}
 		m.restart(0)
 	})
-	return together(ctx, n, workers, func(ctx context.Context, i int) error {
+	return parallel.For(ctx, n, workers, func(ctx context.Context, i int) error {
 		ctx, end := startTask(ctx, size(i))
 		defer end()
 		return f(ctx, i)

@@ -6,10 +6,9 @@ import (
 	"iter"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
@@ -139,13 +138,11 @@ func (t *Lazy) Lengths(column string) ([]int, error) {
 		return nil, err
 	}
 	d, lengths := t.pieces.set, make([]int, t.Len())
-	group, ctx := errgroup.WithContext(t.pieces.ctx)
-	group.SetLimit(d.workers())
-	for i := range t.pieces.parts.All {
-		part := &t.pieces.parts.All[i]
-		group.Go(func() error { return t.ReadLengths(ctx, index, part.First, lengths[part.First:part.End]) })
-	}
-	if err := group.Wait(); err != nil {
+	chunks := t.pieces.parts.All
+	err = parallel.For(t.pieces.ctx, len(chunks), d.workers(), func(ctx context.Context, i int) error {
+		return t.ReadLengths(ctx, index, chunks[i].First, lengths[chunks[i].First:chunks[i].End])
+	})
+	if err != nil {
 		return nil, err
 	}
 	return lengths, nil

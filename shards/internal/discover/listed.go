@@ -9,8 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/internal/unreadable"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -62,31 +61,22 @@ func readIndexes(ctx context.Context, files []source.File) (map[string]*manifest
 	if len(shards) == 0 {
 		return nil, nil
 	}
+	files = source.Filter(files, func(f *source.File) bool {
+		return filepath.Base(f.Name) == manifest.Name && f.Root != f.Name && shards[filepath.Dir(f.Name)] != nil
+	})
 	var mu sync.Mutex
 	indexes := map[string]*manifest.Manifest{}
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(32) // for the latency of remote storage
-	for _, f := range files {
-		if filepath.Base(f.Name) != manifest.Name || f.Root == f.Name || shards[filepath.Dir(f.Name)] == nil {
-			continue
+	err := parallel.For(ctx, len(files), parallel.Requests, func(ctx context.Context, i int) error {
+		dir := filepath.Dir(files[i].Name)
+		index, err := readIndex(ctx, files[i], shards[dir])
+		if index != nil {
+			mu.Lock()
+			defer mu.Unlock()
+			indexes[dir] = index
 		}
-		read := func() error {
-			dir := filepath.Dir(f.Name)
-			index, err := readIndex(ctx, f, shards[dir])
-			if index != nil {
-				mu.Lock()
-				defer mu.Unlock()
-				indexes[dir] = index
-			}
-			return err
-		}
-		if source.IsRemote(f.Name) {
-			group.Go(read)
-		} else {
-			_ = read() // only remote ones fail; a goroutine would take longer than the read
-		}
-	}
-	return indexes, group.Wait()
+		return err
+	})
+	return indexes, err
 }
 
 // readIndex reads the index.json beside some Arrow files. It returns nil if that isn't ours.

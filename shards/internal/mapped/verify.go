@@ -12,9 +12,8 @@ import (
 	"path/filepath"
 	"runtime"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
@@ -113,15 +112,10 @@ type BadImage struct {
 // the number of the first row in the file.
 func (b *BadImages) Find(column string, first, rows int, decode func(row int) error) {
 	errs := make([]error, rows)
-	var group errgroup.Group
-	group.SetLimit(runtime.GOMAXPROCS(0))
-	for row := range rows {
-		group.Go(func() error {
-			errs[row] = decode(row)
-			return nil
-		})
-	}
-	_ = group.Wait()
+	_ = parallel.For(context.Background(), rows, runtime.GOMAXPROCS(0), func(_ context.Context, row int) error {
+		errs[row] = decode(row)
+		return nil
+	})
 	for row, err := range errs {
 		if err != nil {
 			*b = append(*b, BadImage{column, first + row, err})

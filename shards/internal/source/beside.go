@@ -5,7 +5,7 @@ import (
 	"path"
 	"strings"
 
-	"golang.org/x/sync/errgroup"
+	"github.com/shardfeed/shardfeed/internal/parallel"
 )
 
 // BesideAll is Beside for the names that the file list has. Like List, it stores remote results,
@@ -20,15 +20,10 @@ func BesideAll(ctx context.Context, list File, names []string) ([]File, error) {
 		ctx = context.WithValue(ctx, fallbackKey{}, true)
 	}
 	files := make([]File, len(names))
-	group, running := errgroup.WithContext(ctx)
-	group.SetLimit(32) // for the latency of remote storage
-	for i, name := range names {
-		group.Go(func() (err error) {
-			files[i], err = Beside(running, list, name)
-			return err
-		})
-	}
-	err := group.Wait()
+	err := parallel.For(ctx, len(names), parallel.Requests, func(ctx context.Context, i int) (err error) {
+		files[i], err = Beside(ctx, list, names[i])
+		return err
+	})
 	if err == nil {
 		storeListing(stored, [][]File{files})
 		return files, nil

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/redact"
 )
@@ -131,14 +132,8 @@ func save(file string, content []byte) {
 	if file == "" || os.MkdirAll(filepath.Dir(file), 0o777) != nil {
 		return
 	}
-	temp, err := os.CreateTemp(filepath.Dir(file), ".new-*")
-	if err != nil {
-		return
-	}
-	_, err = fmt.Fprintf(temp, "%s\n%s", sumOf(content), content)
-	if errors.Join(err, temp.Close()) != nil || os.Rename(temp.Name(), file) != nil {
-		os.Remove(temp.Name())
-	}
+	text := fmt.Appendf(nil, "%s\n%s", sumOf(content), content)
+	_ = atomicdir.WriteFile(file, text, atomicdir.FileOptions{Perm: 0o600, Volatile: true})
 }
 
 // load returns what save has written, unless it is missing or damaged.

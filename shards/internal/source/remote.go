@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	partSize = 8 << 20 // bytes; larger reads are several requests
-	parallel = 4       // requests at once for one reader
+	partSize     = 8 << 20 // bytes; larger reads are several requests
+	rangesAtOnce = 4       // requests at once for one reader
 
 	smallParallel = 16 // the same for small requests
 )

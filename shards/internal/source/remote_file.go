@@ -10,8 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/internal/timing"
 )
 
@@ -96,21 +95,24 @@ func (r *remoteFile) exactly(b []byte, off int64) error {
 	}
 	kept, key := &r.settings.kept, r.file.key()
 	keep := r.purpose == peeking || r.purpose == scanning && r.file.Size < maxKept
-	group, ctx := errgroup.WithContext(r.ctx)
-	group.SetLimit(parallel)
+	var requests []Span
 	for _, s := range kept.read(key, b, off, r.purpose == using) {
 		for at := s.Begin; at < s.End; at += partSize {
-			group.Go(func() error {
-				part := b[at-off : min(at+partSize, s.End)-off]
-				err := r.fetch(ctx, part, at)
-				if err == nil && keep {
-					kept.add(key, part, at, r.purpose == peeking)
-				}
-				return err
-			})
+			requests = append(requests, Span{Begin: at, End: min(at+partSize, s.End)})
 		}
 	}
-	err := group.Wait()
+	var err error
+	if len(requests) > 0 {
+		err = parallel.For(r.ctx, len(requests), rangesAtOnce, func(ctx context.Context, i int) error {
+			s := requests[i]
+			bytes := b[s.Begin-off : s.End-off]
+			err := r.fetch(ctx, bytes, s.Begin)
+			if err == nil && keep {
+				kept.add(key, bytes, s.Begin, r.purpose == peeking)
+			}
+			return err
+		})
+	}
 	if err == nil && int64(len(b)) == r.file.Size { // small files are always fetched whole
 		err = CheckContent(b)
 	}

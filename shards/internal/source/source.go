@@ -13,8 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/internal/redact"
 )
 
@@ -152,24 +151,21 @@ type listing struct {
 // findAll returns the files of each name.
 func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error) {
 	found := make([][]File, len(names))
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(32) // for the latency of remote places
-	for i, name := range names {
-		group.Go(func() error {
-			if shown := redact.Path(name); shown != name && !isWeb(name) {
-				return fmt.Errorf("%s: only http:// and https:// URLs can have a password or a query: set the variables of AWS, or HF_TOKEN", shown)
-			}
-			p, err := placeOf(name)
-			if err == nil {
-				found[i], err = p.find(ctx, l, name)
-			}
-			if err == nil && !slices.ContainsFunc(found[i], func(f File) bool { return !f.Hidden }) {
-				err = none(name)
-			}
-			return err
-		})
-	}
-	return found, group.Wait()
+	err := parallel.For(ctx, len(names), parallel.Requests, func(ctx context.Context, i int) error {
+		name := names[i]
+		if shown := redact.Path(name); shown != name && !isWeb(name) {
+			return fmt.Errorf("%s: only http:// and https:// URLs can have a password or a query: set the variables of AWS, or HF_TOKEN", shown)
+		}
+		p, err := placeOf(name)
+		if err == nil {
+			found[i], err = p.find(ctx, l, name)
+		}
+		if err == nil && !slices.ContainsFunc(found[i], func(f File) bool { return !f.Hidden }) {
+			err = none(name)
+		}
+		return err
+	})
+	return found, err
 }
 
 // Beside returns the file with a name in the directory of f, and at the same commit. If there

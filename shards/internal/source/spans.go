@@ -25,7 +25,7 @@ func (s Span) in(size int64) Span {
 const maxGap = 1 << 10
 
 // maxSection is the size of the largest span that Sections fetches at once.
-const maxSection = parallel * partSize
+const maxSection = rangesAtOnce * partSize
 
 // Concat returns a reader of some spans of a file, one after the other. If r is a remote file from
 // Open, it fetches only these, and reads ahead. Closing it doesn't close r.

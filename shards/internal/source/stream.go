@@ -80,7 +80,7 @@ func newStream(file *remoteFile, spans ...Span) *stream {
 // ask sends requests until enough are under way.
 func (s *stream) ask() {
 	for len(s.spans) > 0 {
-		next, size, ahead := &s.spans[0], int64(partSize), parallel
+		next, size, ahead := &s.spans[0], int64(partSize), rangesAtOnce
 		if s.file.purpose == peeking && s.asked < 2*partSize {
 			size, ahead = min(max(firstPeek, 7*s.asked), partSize/4), 1
 		} else if next.size() < maxBlock {

@@ -12,10 +12,11 @@ import (
 	"io/fs"
 	"net"
 	"os"
-	"path/filepath"
 	"strconv"
 	"syscall"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/atomicdir"
 )
 
 // File is the content of the file, one line of JSON. Only its user can read it.
@@ -105,18 +106,7 @@ func (f File) Write(path string) error {
 	if err != nil {
 		return err
 	}
-	temp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-") // with mode 0600
-	if err != nil {
-		return err
-	}
-	_, err = temp.Write(append(text, '\n'))
-	if err = errors.Join(err, temp.Close()); err == nil {
-		err = os.Rename(temp.Name(), path)
-	}
-	if err != nil {
-		os.Remove(temp.Name())
-	}
-	return err
+	return atomicdir.WriteFile(path, append(text, '\n'), atomicdir.FileOptions{Perm: 0o600, Volatile: true})
 }
 
 const pollInterval = 100 * time.Millisecond
