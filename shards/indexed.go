@@ -10,11 +10,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/retype"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // openIndex opens the data set of an index.
-func openIndex(path string, x *index.Index, opts Options, r cache.Retype) (mapped.Reader, error) {
+func openIndex(path string, x *index.Index, opts Options, r retype.Options) (mapped.Reader, error) {
 	o, err := indexedOptions(path, x, opts, r)
 	if err != nil {
 		return nil, err
@@ -23,7 +24,7 @@ func openIndex(path string, x *index.Index, opts Options, r cache.Retype) (mappe
 }
 
 // retypingOf is retyping with the categories of an index.
-func (o Options) retypingOf(x *index.Index) cache.Retype {
+func (o Options) retypingOf(x *index.Index) retype.Options {
 	given := o.Categories
 	o.Categories = map[string][]string{}
 	maps.Copy(o.Categories, x.Options.Categories)
@@ -43,7 +44,7 @@ func (o Options) retypingOf(x *index.Index) cache.Retype {
 }
 
 // indexedOptions returns the options with those that an index has stored.
-func indexedOptions(path string, x *index.Index, opts Options, r cache.Retype) (cache.Options, error) {
+func indexedOptions(path string, x *index.Index, opts Options, r retype.Options) (cache.Options, error) {
 	if name, stored := opts.conflict(x); name != "" {
 		return cache.Options{}, fmt.Errorf("shards: %s: Options.%s differs from the index, which has %q: leave it out, or give it to shardfeed index", path, name, fmt.Sprint(stored))
 	}
@@ -97,7 +98,7 @@ func differs[T comparable](given, stored T) bool { return given != *new(T) && gi
 
 // verifyIndex reads all files of an index, and compares them with it.
 func verifyIndex(ctx context.Context, path string, x *index.Index, opts Options, decode func([]byte) error, report func(Problem)) (Verified, error) {
-	o, err := indexedOptions(path, x, opts, cache.Retype{})
+	o, err := indexedOptions(path, x, opts, retype.Options{})
 	if err != nil {
 		return Verified{}, err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/progress"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
@@ -213,7 +214,7 @@ func (o Options) decoding() cache.Options {
 		CopyFiles: o.CopyFiles,
 		Skipped:   o.Skipped,
 		Warn:      o.Warn,
-		Progress: func(p cache.Progress) {
+		Progress: func(p progress.Report) {
 			if o.Progress != nil {
 				o.Progress(Progress(p))
 			}

@@ -2,24 +2,24 @@ package shards
 
 import (
 	"github.com/shardfeed/shardfeed/internal/redact"
-	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/progress"
 )
 
 // monitor makes the work with these options report its bytes. Progress is called until opened is.
 func (o *Options) monitor(path string) (opened func()) {
-	progress, stalled := o.Progress, o.Stalled
-	if progress == nil && stalled == nil {
+	opening, stalled := o.Progress, o.Stalled
+	if opening == nil && stalled == nil {
 		return func() {}
 	}
-	ctx, m := cache.NewMonitor(o.withDefaults().Context, redact.Path(path), func(p cache.Progress) {
-		if progress != nil {
-			progress(Progress(p))
+	ctx, m := progress.NewMonitor(o.withDefaults().Context, redact.Path(path), func(p progress.Report) {
+		if opening != nil {
+			opening(Progress(p))
 		}
-	}, func(p cache.Progress, over bool) {
+	}, func(p progress.Report, over bool) {
 		if stalled != nil {
 			stalled(Progress(p), over)
 		}
 	})
-	o.Context, o.Progress = ctx, func(p Progress) { m.Report(cache.Progress(p)) }
+	o.Context, o.Progress = ctx, func(p Progress) { m.Update(progress.Report(p)) }
 	return m.Opened
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/retype"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -32,8 +33,8 @@ func openTyped(path string, found *discover.Found, opts Options) (mapped.Reader,
 }
 
 // retyping returns the options about categories.
-func (o Options) retyping() cache.Retype {
-	r := cache.Retype{Categories: map[string][]string{}, Missing: map[string]string{}}
+func (o Options) retyping() retype.Options {
+	r := retype.Options{Categories: map[string][]string{}, Missing: map[string]string{}}
 	for name, typ := range o.Types {
 		if typ == "category" {
 			r.Categories[name] = nil
@@ -52,7 +53,7 @@ func (o Options) retyping() cache.Retype {
 }
 
 // openRetyped is openRows with other types. Even Arrow files are decoded for that.
-func openRetyped(path string, found *discover.Found, opts Options, r cache.Retype) (_ mapped.Reader, err error) {
+func openRetyped(path string, found *discover.Found, opts Options, r retype.Options) (_ mapped.Reader, err error) {
 	if path = redact.Path(path); found.Index != nil {
 		return openIndex(path, found.Index, opts, r)
 	} else if !r.Any() {
@@ -72,7 +73,7 @@ func openRetyped(path string, found *discover.Found, opts Options, r cache.Retyp
 }
 
 // retypedOptions returns the options that decode the files with other types.
-func retypedOptions(found *discover.Found, opts Options, r cache.Retype) cache.Options {
+func retypedOptions(found *discover.Found, opts Options, r retype.Options) cache.Options {
 	o := opts.decodingOf(found)
 	o.Retype, o.Read.Categories = r, slices.Sorted(maps.Keys(r.Categories))
 	o.Read.Types, o.Read.FillText, o.Format.Types = maps.Clone(opts.Types), maps.Clone(opts.FillText), map[string]string{}

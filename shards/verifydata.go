@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
@@ -16,10 +17,10 @@ import (
 
 // verifyPlanned is verifyDecoded. If that finds problems where JSON may be irregular, it looks
 // again with a plan, as Open does.
-func verifyPlanned(ctx context.Context, path string, f *format.Format, set *format.Set, decode func([]byte) error, report func(Problem)) Verified {
+func verifyPlanned(ctx context.Context, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem)) Verified {
 	if f.HasJSON(set.Files) {
 		first, warnings := format.Collect(ctx)
-		if v := verifyDecoded(first, path, f, set, decode, func(Problem) {}); v.Bad == 0 {
+		if v := verifyDecoded(first, path, f, set, decodeImage, func(Problem) {}); v.Bad == 0 {
 			for _, message := range warnings() {
 				format.Warn(ctx, message)
 			}
@@ -32,7 +33,7 @@ func verifyPlanned(ctx context.Context, path string, f *format.Format, set *form
 		}
 		ctx = format.WithPlan(ctx, plan)
 	}
-	return verifyDecoded(ctx, path, f, set, decode, report)
+	return verifyDecoded(ctx, path, f, set, decodeImage, report)
 }
 
 // verifier counts files and rows, and reports each problem once.
@@ -55,7 +56,7 @@ func (v *verifier) bad(name string, err error) {
 }
 
 // verifyDecoded reads all rows of files that aren't Arrow files, for Verify.
-func verifyDecoded(ctx context.Context, path string, f *format.Format, set *format.Set, decode func([]byte) error, report func(Problem)) Verified {
+func verifyDecoded(ctx context.Context, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem)) Verified {
 	files := set.Files
 	v := newVerifier(len(files), report)
 	open := func(files ...source.File) ([]format.Part, error) {
@@ -78,12 +79,12 @@ func verifyDecoded(ctx context.Context, path string, f *format.Format, set *form
 			v.bad(path, err)
 		}
 	}
-	v.read(ctx, path, parts, decode)
+	v.read(ctx, path, parts, decodeImage)
 	return v.Verified
 }
 
 // read reads all rows of the parts at path.
-func (v *verifier) read(ctx context.Context, path string, parts []format.Part, decode func([]byte) error) {
+func (v *verifier) read(ctx context.Context, path string, parts []format.Part, decodeImage func([]byte) error) {
 	type result struct {
 		types  []format.Column
 		rows   int
@@ -98,17 +99,17 @@ func (v *verifier) read(ctx context.Context, path string, parts []format.Part, d
 	// A cancelled read is a result like any other, so the loop itself must go on.
 	_ = parallel.For(context.WithoutCancel(ctx), len(parts), cache.Workers(path, len(parts), size), func(_ context.Context, i int) error {
 		r := &results[i]
-		r.types, r.rows, r.err = cache.Survey(ctx, parts[i], func(columns []format.Column, first int) {
+		r.types, r.rows, r.err = decode.Survey(ctx, parts[i], func(columns []format.Column, first int) {
 			if first == 0 {
 				r.images = nil
 			}
 			for _, c := range columns {
-				if decode != nil && c.Kind == ipcfile.Image {
+				if decodeImage != nil && c.Kind == ipcfile.Image {
 					r.images.Find(c.Name, first, c.Rows, func(row int) error {
 						if c.Null != nil && c.Null[row] {
 							return nil
 						}
-						return decode(c.Row(row).Data)
+						return decodeImage(c.Row(row).Data)
 					})
 				}
 			}
@@ -120,7 +121,7 @@ func (v *verifier) read(ctx context.Context, path string, parts []format.Part, d
 		v.Rows += r.rows
 		if r.err == nil {
 			var all []format.Column
-			if all, r.err = cache.Merge(types, r.types, parts[i]); r.err == nil {
+			if all, r.err = decode.MergeChecked(types, r.types, parts[i]); r.err == nil {
 				types = all
 			}
 		}

@@ -191,13 +191,15 @@ strips    < cpucache
 ipcfile   < source schema strips
 manifest  < ipcfile
 format    < source schema ipcfile csvscan
-residency < source schema ipcfile mapped histogram
+residency < source schema ipcfile mapped histogram progress
 retype    < schema ipcfile format
-scanlog   < source format
+scanlog   < format
+progress  < source
+decode    < source ipcfile manifest format mapped
 index     < histogram source ipcfile format
 discover  < histogram source ipcfile manifest format index
 mapped    < histogram source schema ipcfile manifest cpucache strips
-cache     < histogram source schema ipcfile manifest format index mapped residency retype scanlog
+cache     < histogram source schema ipcfile manifest format index mapped residency retype scanlog progress decode
 `
 
 func TestLayersOfShards(t *testing.T) {

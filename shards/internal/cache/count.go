@@ -12,7 +12,9 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/timing"
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 )
 
 // count is a note on a chunk whose rows were read.
@@ -42,8 +44,11 @@ func (s *scan) count(ctx context.Context, ranges []partRange) error {
 	bad := 0
 	for _, i := range unknown {
 		c, p := s.counts[i], &s.meta.Chunks[i]
-		if p.Rows, p.Bytes, bad = c.Shards, cachedir.PartSize(s.chunkDir(i)), bad+c.Bad; p.Bytes == 0 {
-			p.Bytes = estimator(c.types, s.wanted)(sum(c.Rows), sum(c.Bytes))
+		p.Rows = c.Shards
+		p.Bytes = cachedir.PartSize(s.chunkDir(i))
+		bad = bad + c.Bad
+		if p.Bytes == 0 {
+			p.Bytes = decode.Estimator(c.types, s.wanted)(sum(c.Rows), sum(c.Bytes))
 		}
 		if c.Nested {
 			s.nested.Store(true)
@@ -63,17 +68,18 @@ func (s *scan) widen(ctx context.Context) error {
 	for i, c := range s.counts {
 		if c == nil {
 			continue
-		} else if err := regular(c.types); err != nil {
+		}
+		if err := regular(c.types); err != nil {
 			return err
 		}
-		s.types = merge(s.types, c.types, mergerOf(s.parts[s.ranges[i].first].Part), s.meta.Chunks[i].Name)
+		s.types = decode.Merge(s.types, c.types, decode.MergerOf(s.parts[s.ranges[i].first].Part), s.meta.Chunks[i].Name)
 	}
 	if len(s.types) == 0 {
 		return fmt.Errorf("%s has no rows", s.path)
 	}
 	var again []int
 	for i, c := range s.counts {
-		if c == nil || sameTypes(c.types, s.types) {
+		if c == nil || decode.SameTypes(c.types, s.types) {
 			continue
 		} else if s.account != nil {
 			s.account.Release(s.chunkDir(i), 0, true)
@@ -88,15 +94,15 @@ func (s *scan) countAll(ctx context.Context, parts []int, counts []*count) error
 	if len(parts) == 0 {
 		return nil
 	}
-	given, err := s.log.putColumns(s.types)
+	given, err := s.log.PutColumns(s.types)
 	if err != nil {
 		return err
 	}
 	bytes := int64(0)
 	missing := slices.DeleteFunc(slices.Clone(parts), func(i int) (ok bool) {
 		c := new(count)
-		s.log.get(keyOf(s.meta.Chunks[i].Key, given), c)
-		if c.types, ok = s.log.getColumns(c.Columns); !ok {
+		s.log.Get(scanlog.Key(s.meta.Chunks[i].Key, given), c)
+		if c.types, ok = s.log.GetColumns(c.Columns); !ok {
 			bytes += s.meta.Chunks[i].Bytes
 		}
 		counts[i] = c
@@ -108,7 +114,7 @@ func (s *scan) countAll(ctx context.Context, parts []int, counts []*count) error
 	s.announceReading(bytes, "count the rows")
 	return s.forEachChunk(ctx, missing, func(ctx context.Context, i int, rows *atomic.Int64, _ func(string)) (err error) {
 		if counts[i], err = s.countAndKeep(ctx, i, rows); err == nil {
-			s.log.put(keyOf(s.meta.Chunks[i].Key, given), counts[i])
+			s.log.Put(scanlog.Key(s.meta.Chunks[i].Key, given), counts[i])
 		}
 		return err
 	})
@@ -119,13 +125,15 @@ func (s *scan) countAndKeep(ctx context.Context, i int, rows *atomic.Int64) (*co
 	dir, bytes := s.chunkDir(i), s.meta.Chunks[i].Bytes
 	if s.account == nil || cachedir.Exists(dir) {
 		return s.countInto(ctx, i, "", rows)
-	} else if err := cachedir.RemovePart(dir); err != nil { // if some of it is left
+	}
+	if err := cachedir.RemovePart(dir); err != nil { // if some of it is left
 		return nil, err
 	}
 	if settle, ok := s.account.Try(dir, bytes*max(1, s.growth.Load())); ok {
 		c, err := s.countInto(ctx, i, dir, rows)
 		s.growth.Store(cachedir.PartSize(dir) / max(bytes, 64<<10)) // tiny chunks are mostly metadata
-		if settle(); !errors.Is(err, syscall.ENOSPC) {
+		settle()
+		if !errors.Is(err, syscall.ENOSPC) {
 			return c, err
 		}
 	}
@@ -140,21 +148,24 @@ func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.In
 		return nil, err
 	}
 	c, d := &count{Rows: make([]int, len(parts)), Bytes: make([]int64, len(parts))}, s.decoder(i, s.types)
-	d.dir = dir
-	part := parts.join(func(k int) {
-		c.Rows[k], c.Bytes[k], d.newRows, d.newBytes = d.newRows, d.newBytes, 0, 0
+	d.Dir = dir
+	part := parts.Join(func(k int) {
+		c.Rows[k] = d.NewRows
+		c.Bytes[k] = d.NewBytes
+		d.NewRows = 0
+		d.NewBytes = 0
 	})
 	var bad sync.Map
 	var nested atomic.Bool
 	ctx = format.WatchSkipped(format.WatchNested(ctx, &nested), func(row *format.RowError) { bad.Store(row.Error(), true) })
-	if err := d.run(ctx, part, rows); err != nil {
+	if err := d.Run(ctx, part, rows); err != nil {
 		return nil, err
 	}
 	for range bad.Range {
 		c.Bad++
 	}
-	c.Shards, c.Nested = d.shards, nested.Load()
-	c.Columns, err = s.log.putColumns(d.found)
-	c.types, _ = s.log.getColumns(c.Columns)
+	c.Shards, c.Nested = d.Shards, nested.Load()
+	c.Columns, err = s.log.PutColumns(d.Found)
+	c.types, _ = s.log.GetColumns(c.Columns)
 	return c, err
 }

@@ -8,17 +8,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
-	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 )
-
-// seal records the checksums of a chunk that is about to be published. Those of its shards are known.
-func seal(dir string, shards []manifest.Shard) error {
-	known := map[string]string{}
-	for _, s := range shards {
-		known[s.Name] = s.CRC32C
-	}
-	return cachedir.Seal(dir, known)
-}
 
 // allChunks reports whether test is true of the directories of some chunks of an entry.
 func allChunks(entry string, parts []chunkInfo, test func(dir string) bool) bool {

@@ -14,11 +14,15 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/progress"
+	"github.com/shardfeed/shardfeed/shards/internal/retype"
+	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -47,18 +51,22 @@ type dataset struct {
 	family   string // the same, for this version of the cache
 	listing  string // a hash of the files
 	opened   opened
-	retyper  func() retyper
+	retyper  func() retype.Retyper
 	view     index.View // if there is an index, like salt
 	salt     string     // of the keys of its chunks
 
-	progress func(Progress)
-	warn     func(messages []string)
-	claim    func() error   // creates dir, and records the source there
-	folder   *source.Folder // nil unless its files are read in place
-	damaged  sync.Map       // the error of each chunk that was found damaged, until it is decoded again
+	report  func(progress.Report)
+	warn    func(messages []string)
+	claim   func() error   // creates dir, and records the source there
+	folder  *source.Folder // nil unless its files are read in place
+	damaged sync.Map       // the error of each chunk that was found damaged, until it is decoded again
 }
 
-const metadataName = "about.json"
+// The files of an entry.
+const (
+	metadataName = "about.json"
+	logName      = "notes.log"
+)
 
 // metadata is the content of about.json.
 type metadata struct {
@@ -101,7 +109,7 @@ type chunkInfo struct {
 
 // newDataset returns the data set of some files. Call load next.
 func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) (_ *dataset, err error) {
-	d := &dataset{input: in, ctx: ctx, opts: opts, wanted: opts.Format.Wanted, progress: opts.Progress, warn: limited(opts.Warn)}
+	d := &dataset{input: in, ctx: ctx, opts: opts, wanted: opts.Format.Wanted, report: opts.Progress, warn: limitWarnings(opts.Warn)}
 	if d.root, err = cachedir.Root(opts.Dir); err != nil {
 		return nil, err
 	}
@@ -126,11 +134,11 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 	}
 	d.identity = identityOf(in.format.Name, d.opts, whole, plan, where)
 	planned, _ := json.Marshal(plan) // with its notes, which the entry stores
-	d.family = keyOf(fmt.Sprint(cachedir.Version), d.identity, string(planned))
+	d.family = scanlog.Key(fmt.Sprint(cachedir.Version), d.identity, string(planned))
 	d.dir = d.entry(d.wanted)
 	absolute := cachedir.Absolute(in.path)
 	d.claim = func() error { return cachedir.Record(d.dir, absolute, d.listing, local) }
-	d.retyper = sync.OnceValue(func() retyper { return newRetyper(opts.Retype, d.meta.Categories) })
+	d.retyper = sync.OnceValue(func() retype.Retyper { return retype.New(opts.Retype, d.meta.Categories) })
 	return d, nil
 }
 
@@ -159,12 +167,12 @@ func (d *dataset) chooseRefs(ctx context.Context) (err error) {
 
 // entry returns the directory for some columns of the data set.
 func (d *dataset) entry(wanted format.Wanted) string {
-	return filepath.Join(d.root, d.format.Name+"-"+d.family[:familyDigits]+keyOf(d.family, d.listing, wanted.String())[:ownDigits])
+	return filepath.Join(d.root, d.format.Name+"-"+d.family[:familyDigits]+scanlog.Key(d.family, d.listing, wanted.String())[:ownDigits])
 }
 
 // choice is what the user has asked for. A newer entry with the same replaces an older one.
 func (d *dataset) choice() string {
-	return keyOf(cachedir.Absolute(d.path), d.opts.Split, d.opts.Config)
+	return scanlog.Key(cachedir.Absolute(d.path), d.opts.Split, d.opts.Config)
 }
 
 // dirOf returns a path or URL without its last element.
@@ -179,9 +187,11 @@ func (d *dataset) read(ctx context.Context) error {
 	a, err := readMetadata(d.dir)
 	if err != nil {
 		return err
-	} else if a.Family != d.family || a.Listing != d.listing {
+	}
+	if a.Family != d.family || a.Listing != d.listing {
 		return fs.ErrNotExist
-	} else if err := cachedir.Check(ctx, d.columnsDir()); err != nil {
+	}
+	if err := cachedir.Check(ctx, d.columnsDir()); err != nil {
 		return err
 	} else if d.index != nil {
 		a.division = d.meta.division
@@ -201,22 +211,27 @@ func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error 
 	related := d.relatedEntries()
 	var known []string
 	for _, dir := range slices.Backward(related) {
-		known = append(known, filepath.Join(dir, notesFile))
+		known = append(known, filepath.Join(dir, logName))
 	}
-	notes, err := openNotes(filepath.Join(d.dir, notesFile), known...)
+	notes, err := scanlog.Open(filepath.Join(d.dir, logName), known...)
 	if err != nil {
 		return err
 	}
-	defer notes.close() // they only save time
+	defer notes.Close() // they only save time
 	s, release := &scan{dataset: d, log: notes, account: account}, func() {}
 	s.reuses = sync.OnceFunc(func() { release = protect(related, d.opts.Size) })
-	d.meta.Source, d.meta.Family, d.meta.Listing, d.meta.Choice, d.meta.Wanted = d.path, d.family, d.listing, d.choice(), d.wanted
+	d.meta.Source = d.path
+	d.meta.Family = d.family
+	d.meta.Listing = d.listing
+	d.meta.Choice = d.choice()
+	d.meta.Wanted = d.wanted
 	if d.index != nil {
 		err = s.fromIndex(ctx)
 	} else {
 		err = s.run(ctx)
 	}
-	if release(); err != nil {
+	release()
+	if err != nil {
 		return err
 	}
 	for _, dir := range d.linkUnchangedChunks(related, s.types) {
@@ -240,7 +255,7 @@ func (d *dataset) describe(ctx context.Context, types []format.Column) error {
 		}
 	}
 	empty := format.Part{Read: func(context.Context, func([]format.Column) error) error { return nil }}
-	if err := (&decoder{dir: d.columnsDir(), types: types, wanted: d.wanted}).run(ctx, empty, new(atomic.Int64)); err != nil {
+	if err := (&decode.Decoder{Dir: d.columnsDir(), Types: types, Wanted: d.wanted}).Run(ctx, empty, new(atomic.Int64)); err != nil {
 		return err
 	}
 	a := d.meta
@@ -259,7 +274,7 @@ func (d *dataset) open(parts []chunkInfo, opts mapped.Options) (*mapped.Table, e
 	files := mapped.Files{Indexes: manifest.NewSet(), Originals: map[string]source.File{}, Folder: d.folder, Prepare: nameAll, Check: d.check}
 	for _, p := range parts {
 		dir := filepath.Join(d.dir, p.Dir)
-		warnings, _ := readWarnings(dir) // its seal was checked
+		warnings, _ := decode.ReadWarnings(dir) // its seal was checked
 		d.warn(warnings)
 		if file, err := d.original(p); err != nil {
 			return nil, fmt.Errorf("shards: %v", err) // a missing file is no missing chunk

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -23,7 +24,7 @@ func (d *dataset) advise(err error) error {
 
 // check returns the first fault of some columns in a decoded shard, and warns of their notes.
 func (d *dataset) check(shard string, columns []ipcfile.Column) error {
-	types, err := readColumns(filepath.Dir(shard))
+	types, err := decode.ReadColumns(filepath.Dir(shard))
 	for _, c := range types {
 		if c.Fault+c.Note == "" || !slices.ContainsFunc(columns, func(read ipcfile.Column) bool { return read.Field.Name == c.Name }) {
 			continue
@@ -56,7 +57,7 @@ func (d *dataset) file(row int) string {
 // fileIn returns the name of the file that has a row of chunk i, and the number of the row there.
 func (d *dataset) fileIn(i, row int) (string, int) {
 	if parts, err := d.partsOf(d.ctx, i); err == nil {
-		return parts.fileOf(format.WithWarn(d.ctx, func(string) {}), row)
+		return parts.FileOf(format.WithWarn(d.ctx, func(string) {}), row)
 	}
 	return d.meta.Chunks[i].Name, row
 }
@@ -97,7 +98,7 @@ func (d *dataset) explain(err error) error {
 // key short.
 func (d *dataset) blameDot(err error) error {
 	for i := range d.meta.Chunks {
-		warnings, _ := readWarnings(d.chunkDir(i)) // the chunk may not be decoded
+		warnings, _ := decode.ReadWarnings(d.chunkDir(i)) // the chunk may not be decoded
 		for _, message := range warnings {
 			if strings.HasSuffix(message, format.FirstDot) {
 				return fmt.Errorf("%w; the cause may be: %s", err, message)

@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 )
 
 // identityVersion is part of every Identity. Increasing it makes all unfinished writes start again.
@@ -47,5 +48,5 @@ func identityOf(name string, opts Options, whole ipcfile.Whole, plan *format.Pla
 		plan = &rows
 	}
 	planned, _ := json.Marshal(plan) // it has only text and booleans
-	return keyOf(fmt.Sprintln(identityVersion, name, options, opts.Format.Classes == nil, opts.SkipBad), fmt.Sprintf("%#v %s %q", whole, planned, opts.Retype), where)
+	return scanlog.Key(fmt.Sprintln(identityVersion, name, options, opts.Format.Classes == nil, opts.SkipBad), fmt.Sprintf("%#v %s %q", whole, planned, opts.Retype), where)
 }

@@ -9,10 +9,13 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/retype"
+	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -32,7 +35,8 @@ func OpenIndex(ctx context.Context, path string, x *index.Index, opts Options) (
 func newIndexed(ctx context.Context, path string, x *index.Index, opts Options) (*dataset, error) {
 	whole := opts.Read.WholeColumns()
 	view := viewOf(x, whole)
-	if ctx = format.KeepingWhole(ctx, whole); view.Plan != nil {
+	ctx = format.KeepingWhole(ctx, whole)
+	if view.Plan != nil {
 		ctx = format.WithPlan(ctx, view.Plan)
 	}
 	if opts.SkipBad > 0 {
@@ -48,12 +52,15 @@ func newIndexed(ctx context.Context, path string, x *index.Index, opts Options) 
 		return nil, err
 	}
 	d.view = view
-	d.meta.Groups, d.meta.Shards, d.meta.Bytes = x.Groups, view.Shards, sum(view.Parts.Bytes)
-	if d.meta.Units = view.Units; view.Units == nil {
+	d.meta.Groups = x.Groups
+	d.meta.Shards = view.Shards
+	d.meta.Bytes = sum(view.Parts.Bytes)
+	d.meta.Units = view.Units
+	if view.Units == nil {
 		d.meta.Units = view.Shards
 	}
 	d.divide()
-	d.salt = keyOf(d.family, fmt.Sprintf("%#v", x.Groups.Shared))
+	d.salt = scanlog.Key(d.family, fmt.Sprintf("%#v", x.Groups.Shared))
 	if x.Groups.All || x.Files.Beside > 0 { // it is unknown which files a chunk depends on
 		d.salt += x.Sum
 	}
@@ -92,7 +99,8 @@ const tinyChunk = 256 << 10
 func (d *dataset) addresses() []address {
 	all := make([]address, len(d.view.Parts.Groups))
 	for i, group := range d.view.Parts.Groups {
-		if all[i].Group = group; i > 0 && all[i-1].Group == group {
+		all[i].Group = group
+		if i > 0 && all[i-1].Group == group {
 			all[i].Nth = all[i-1].Nth + 1
 		}
 	}
@@ -102,8 +110,10 @@ func (d *dataset) addresses() []address {
 // divide sets the chunks of an index. Most are single files or row groups, even if a shard has
 // several, so that the first batch needs little.
 func (d *dataset) divide() {
-	m, addresses, shards := d.view.Parts, d.addresses(), d.view.Shards
-	stored := estimator(format.Restore(d.view.Columns), d.wanted)
+	m := d.view.Parts
+	addresses := d.addresses()
+	shards := d.view.Shards
+	stored := decode.Estimator(format.Restore(d.view.Columns), d.wanted)
 	d.meta.Chunks = make([]chunkInfo, 0, len(m.Rows))
 	left := 0 // the rows to the end of the shard
 	for r := (partRange{}); r.first < len(m.Rows); r.first = r.end {
@@ -115,7 +125,10 @@ func (d *dataset) divide() {
 			rows, bytes = rows+m.Rows[r.end], bytes+m.Bytes[r.end]
 		}
 		p := newChunk(d.nameOf(m.Groups[r.first]), r)
-		p.First, p.Last, p.Rows[0], p.Bytes = addresses[r.first], addresses[r.end-1], rows, stored(rows, bytes)
+		p.First = addresses[r.first]
+		p.Last = addresses[r.end-1]
+		p.Rows[0] = rows
+		p.Bytes = stored(rows, bytes)
 		if d.folder != nil {
 			p.Bytes = min(p.Bytes, 256*int64(rows))
 		}
@@ -148,14 +161,15 @@ func (s *scan) fromIndex(ctx context.Context) error {
 		maps.Copy(s.meta.Categories, found)
 	}
 	s.meta.Warnings = slices.Concat(x.Warnings, warnings())
-	s.types = s.retyper().columns(format.Restore(s.view.Columns))
+	s.types = s.retyper().Columns(format.Restore(s.view.Columns))
 	return nil
 }
 
 // chunkKey returns chunkInfo.Key. Those of an index are computed when they are needed.
 func (d *dataset) chunkKey(i int) string {
-	if p := d.meta.Chunks[i]; d.index != nil {
-		return keyOf(d.indexKey(p.First, p.Last), strconv.Itoa(p.Rows[0]))
+	p := d.meta.Chunks[i]
+	if d.index != nil {
+		return scanlog.Key(d.indexKey(p.First, p.Last), strconv.Itoa(p.Rows[0]))
 	}
 	return d.meta.Chunks[i].Key
 }
@@ -164,12 +178,13 @@ func (d *dataset) indexKey(first, last address) string {
 	v, texts := &d.index.Files, []string{d.salt, d.index.Files.Base, strconv.Itoa(first.Nth), strconv.Itoa(last.Nth)}
 	for g := first.Group; g <= last.Group && !d.meta.Groups.All; g++ {
 		for _, i := range d.meta.Groups.Of(g, d.len()) {
-			if texts = append(texts, v.Names[i], v.Versions[i], fmt.Sprint(v.Sizes[i], v.Depths[i])); len(v.Sums) > 0 {
+			texts = append(texts, v.Names[i], v.Versions[i], fmt.Sprint(v.Sizes[i], v.Depths[i]))
+			if len(v.Sums) > 0 {
 				texts = append(texts, fmt.Sprint(v.Sums[i]))
 			}
 		}
 	}
-	return keyOf(texts...)
+	return scanlog.Key(texts...)
 }
 
 // original returns the file that the references of a chunk may refer to, or nil.
@@ -198,7 +213,7 @@ func IndexedParts(ctx context.Context, path string, x *index.Index, opts Options
 	types := format.Restore(d.view.Columns)
 	for i, c := range types {
 		if _, ok := x.Options.Categories[c.Name]; ok {
-			types[i] = asNames(c)
+			types[i] = retype.AsNames(c)
 		}
 	}
 	var parts []format.Part
@@ -210,7 +225,7 @@ func IndexedParts(ctx context.Context, path string, x *index.Index, opts Options
 				return err
 			}
 			rows := 0
-			err = several(opened).typed(types)[0].Read(ctx, func(columns []format.Column) error {
+			err = decode.Parts(opened).Typed(types)[0].Read(ctx, func(columns []format.Column) error {
 				rows += columns[0].Rows
 				return write(columns)
 			})

@@ -12,13 +12,15 @@ import (
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
+	"github.com/shardfeed/shardfeed/shards/internal/progress"
+	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // indexer makes an index, or a share of the notes for one. It stores no rows.
 type indexer struct {
 	*Job
-	log         *notes
+	log         *scanlog.Log
 	part, parts int
 	last        *scan
 
@@ -88,23 +90,26 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 		err = x.sum(ctx, files, &all.Files)
 	}
 	slices.Sort(x.warnings)
-	limited(o.Warn)(x.warnings)
-	if all.Files.Beside = len(beside); err != nil || x.parts > 1 {
+	limitWarnings(o.Warn)(x.warnings)
+	all.Files.Beside = len(beside)
+	if err != nil || x.parts > 1 {
 		return nil, err
 	}
-	limited(o.Warn)(all.Warnings)
+	limitWarnings(o.Warn)(all.Warnings)
 	return all, nil
 }
 
 // view scans the data with flat columns, or with whole values.
 func (x *indexer) view(ctx context.Context, whole bool) (v index.View, err error) {
 	opts := x.Options
-	if opts.indexer, opts.Read.Whole = x, whole; whole {
+	opts.indexer, opts.Read.Whole = x, whole
+	if whole {
 		opts.Skipped = nil // they were reported
 	}
 	ctx = format.KeepingWhole(ctx, opts.Read.WholeColumns())
 	a := planner{input{path: x.Path, format: x.Format, files: x.Files}, opts}.open(ctx)
-	if a.keep(); errors.Is(a.err, errShare) {
+	a.keep()
+	if errors.Is(a.err, errShare) {
 		return v, nil
 	} else if a.err != nil {
 		return v, a.err
@@ -138,9 +143,9 @@ func (x *indexer) sum(ctx context.Context, files []source.File, v *source.Invent
 	v.Sums, v.Tails = make([]uint32, len(files)), make([]uint32, len(files))
 	identity, rows := identities(), sum(x.last.meta.Shards)
 	var done atomic.Int64
-	return forEachTask(ctx, len(files), 8, func(i int) int64 { return files[i].Size }, func(ctx context.Context, i int) (err error) {
+	return progress.ForEach(ctx, len(files), 8, func(i int) int64 { return files[i].Size }, func(ctx context.Context, i int) (err error) {
 		var sums [2]uint32
-		if key := keyOf(identity(files[i])); x.isMine(i) && !x.log.get(key, &sums) {
+		if key := scanlog.Key(identity(files[i])); x.isMine(i) && !x.log.Get(key, &sums) {
 			if i < len(x.Sums) {
 				sums[0] = x.Sums[i]
 			} else if sums[0], err = source.Sum(ctx, files[i]); err != nil {
@@ -149,10 +154,10 @@ func (x *indexer) sum(ctx context.Context, files []source.File, v *source.Invent
 			if sums[1], err = source.TailSum(ctx, files[i]); err != nil {
 				return err
 			}
-			x.log.put(key, sums)
+			x.log.Put(key, sums)
 		}
 		v.Sums[i], v.Tails[i] = sums[0], sums[1]
-		x.Options.Progress(Progress{Source: x.Path, Done: int(done.Add(1)), Parts: len(files), Rows: rows})
+		x.Options.Progress(progress.Report{Source: x.Path, Done: int(done.Add(1)), Parts: len(files), Rows: rows})
 		return nil
 	})
 }

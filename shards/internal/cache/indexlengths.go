@@ -13,6 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/progress"
+	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 )
 
 // histograms returns the lengths in each of the shards that the last scan has found: those of
@@ -81,7 +83,10 @@ func (s *scan) rowsByShard() [][]int {
 		for k, rows := range c.Rows {
 			for k += s.ranges[i].first; rows > 0; {
 				n := min(rows, shards[0])
-				if byShard[k], rows, shards[0] = append(byShard[k], n), rows-n, shards[0]-n; shards[0] == 0 {
+				byShard[k] = append(byShard[k], n)
+				rows = rows - n
+				shards[0] = shards[0] - n
+				if shards[0] == 0 {
 					shards = shards[1:]
 				}
 			}
@@ -103,10 +108,12 @@ func (s *scan) measureAll(columns []string) ([]histogram.Shard, error) {
 	}
 	narrow.meta.Groups, narrow.opened.all = s.meta.Groups, s.opened.all
 	byShard, lengths := s.rowsByShard(), make([][]histogram.Shard, len(s.parts))
-	key := func(k int) string { return keyOf(s.parts[k].key, fmt.Sprintf("lengths %q %d", columns, byShard[k])) }
+	key := func(k int) string {
+		return scanlog.Key(s.parts[k].key, fmt.Sprintf("lengths %q %d", columns, byShard[k]))
+	}
 	var missing []int
 	for k := range byShard {
-		if byShard[k] != nil && !s.log.get(key(k), &lengths[k]) {
+		if byShard[k] != nil && !s.log.Get(key(k), &lengths[k]) {
 			missing = append(missing, k)
 		}
 	}
@@ -119,8 +126,8 @@ func (s *scan) measureAll(columns []string) ([]histogram.Shard, error) {
 			lengths[k], err = s.measure(ctx, parts[0], columns, byShard[k])
 		}
 		if err == nil {
-			s.log.put(key(k), lengths[k])
-			s.progress(Progress{Source: s.path, Done: int(done.Add(1)), Parts: len(missing), Rows: int(rows.Add(int64(sum(byShard[k]))))})
+			s.log.Put(key(k), lengths[k])
+			s.report(progress.Report{Source: s.path, Done: int(done.Add(1)), Parts: len(missing), Rows: int(rows.Add(int64(sum(byShard[k]))))})
 		}
 		return err
 	})
@@ -147,7 +154,8 @@ func (s *scan) measure(ctx context.Context, part format.Part, names []string, by
 			for i := range chosen {
 				counts[i][lengthOf(&chosen[i], row)]++
 			}
-			if have++; have == byShard[len(lengths)] {
+			have++
+			if have == byShard[len(lengths)] {
 				shard := histogram.Shard{Rows: have, Columns: map[string]histogram.Counts{}}
 				for i, name := range names {
 					shard.Columns[name] = histogram.Encode(counts[i])

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -31,7 +32,8 @@ func (in input) len() int {
 func (in input) where() string {
 	if in.index != nil {
 		return in.index.Located.Dir()
-	} else if f := in.files[0]; f.Root != f.Name {
+	}
+	if f := in.files[0]; f.Root != f.Name {
 		return f.Root
 	}
 	return dirOf(in.files[0].Name)
@@ -65,7 +67,8 @@ func (o *opened) get(i, most int) *group {
 		o.groups = map[int]*group{}
 	}
 	if o.groups[i] == nil {
-		if o.groups[i], o.order = new(group), append(o.order, i); len(o.order) > most {
+		o.groups[i], o.order = new(group), append(o.order, i)
+		if len(o.order) > most {
 			delete(o.groups, o.order[0])
 			o.order = o.order[1:]
 		}
@@ -108,7 +111,8 @@ func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
 	if g.parts, err = d.format.Parts(ctx, &format.Set{Files: files, Options: d.opts.Format, Shared: d.meta.Groups.Shared}); err != nil {
 		return nil, err
 	}
-	if g.files = files; d.index != nil && !d.format.IsFolder() { // these read whole files, which compares them
+	g.files = files
+	if d.index != nil && !d.format.IsFolder() { // these read whole files, which compares them
 		for k, p := range g.parts {
 			g.parts[k] = confirmed(p, files, d.format.Name == "mds")
 		}
@@ -184,11 +188,11 @@ func (d *dataset) readerAt(at address) func(context.Context, func([]format.Colum
 }
 
 // partsOf opens what part i of the cache is made of.
-func (d *dataset) partsOf(ctx context.Context, i int) (several, error) {
+func (d *dataset) partsOf(ctx context.Context, i int) (decode.Parts, error) {
 	parts, err := d.partsBetween(ctx, d.meta.Chunks[i].First, d.meta.Chunks[i].Last)
 	if d.opts.Retype.Any() {
 		for k, p := range parts {
-			parts[k] = d.retyper().part(p)
+			parts[k] = d.retyper().Part(p)
 		}
 	}
 	if d.opts.indexer != nil {

@@ -18,6 +18,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
+	"github.com/shardfeed/shardfeed/shards/internal/progress"
+	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -61,7 +63,7 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	made := keyOf(listing, fmt.Sprintf("%#v %#v %d %q", j.Options.Format, j.Options.Retype, j.Options.SkipBad, j.Lengths))
+	made := scanlog.Key(listing, fmt.Sprintf("%#v %#v %d %q", j.Options.Format, j.Options.Retype, j.Options.SkipBad, j.Lengths))
 	defer os.Remove(j.work()) // if it is empty
 	return job.Run(job.Steps{
 		Finished: func() (bool, error) { return j.current(ctx, made) },
@@ -143,12 +145,13 @@ func (j *Job) build(ctx context.Context, part, parts int) (*index.Index, error) 
 	if err := os.WriteFile(j.file(j.Part, ".stamp"), []byte(j.listing+" "+j.stamp), 0o666); err != nil {
 		return nil, err
 	}
-	notes, err := openNotes(j.file(j.Part, ".notes"), others...)
+	notes, err := scanlog.Open(j.file(j.Part, ".notes"), others...)
 	if err != nil {
 		return nil, err
 	}
 	x, err := (&indexer{Job: j, log: notes, part: part, parts: parts}).build(ctx)
-	if err = cmp.Or(err, notes.close()); len(notes.values) == 0 {
+	err = cmp.Or(err, notes.Close())
+	if notes.Len() == 0 {
 		os.Remove(j.file(j.Part, ".notes"))
 		os.Remove(j.file(j.Part, ".stamp"))
 	}
@@ -173,7 +176,7 @@ func (j *Job) dropStaleNotes(names ...string) error {
 
 // join writes the index from the logs of all shares, if they are done. It reads what the logs lack.
 func (j *Job) join(ctx context.Context, made string) (complete bool, err error) {
-	unlock, err := lock(ctx, filepath.Join(j.work(), "lock"), j.create, func(why string) { j.Options.Progress(Progress{Source: j.Path, Waiting: why}) })
+	unlock, err := lock(ctx, filepath.Join(j.work(), "lock"), j.create, func(why string) { j.Options.Progress(progress.Report{Source: j.Path, Waiting: why}) })
 	if err != nil {
 		return false, err
 	}

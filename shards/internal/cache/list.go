@@ -11,7 +11,10 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/progress"
+	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -49,7 +52,7 @@ func (s *scan) list(ctx context.Context) (err error) {
 	if s.meta.Groups, s.opened.all, err = s.format.Divide(ctx, format.Set{Files: s.files, Options: s.opts.Format}); err != nil {
 		return err
 	}
-	salt, identity := keyOf(s.family, fmt.Sprintf("%#v", s.meta.Groups.Shared)), identities()
+	salt, identity := scanlog.Key(s.family, fmt.Sprintf("%#v", s.meta.Groups.Shared)), identities()
 	if s.meta.Groups.All {
 		s.listOneGroup(salt, identity)
 		return nil
@@ -58,7 +61,7 @@ func (s *scan) list(ctx context.Context) (err error) {
 	for i := range keys {
 		keys[i] = salt
 		for _, k := range s.meta.Groups.Of(i, s.len()) {
-			keys[i] = keyOf(keys[i], identity(s.files[k]))
+			keys[i] = scanlog.Key(keys[i], identity(s.files[k]))
 		}
 	}
 	groups := s.opened.all
@@ -79,7 +82,7 @@ func (s *scan) list(ctx context.Context) (err error) {
 // in a folder on those that have none, such as metadata.
 func (s *scan) listOneGroup(salt string, identity func(source.File) string) {
 	for k, p := range s.opened.all[0] {
-		s.parts = append(s.parts, listedPart{p, address{0, k}, keyOf(salt, s.listing, strconv.Itoa(k))})
+		s.parts = append(s.parts, listedPart{p, address{0, k}, scanlog.Key(salt, s.listing, strconv.Itoa(k))})
 	}
 	if s.format.IsFolder() && s.opts.Format.Refs { // they refer to files by their numbers
 		return
@@ -92,7 +95,7 @@ func (s *scan) listOneGroup(salt string, identity func(source.File) string) {
 		m := &s.parts[k]
 		if m.FileOf == nil {
 			if of[m.Name] != "" {
-				m.key = keyOf(salt, of[m.Name], strconv.Itoa(m.Rows))
+				m.key = scanlog.Key(salt, of[m.Name], strconv.Itoa(m.Rows))
 			}
 			continue
 		}
@@ -101,12 +104,12 @@ func (s *scan) listOneGroup(salt string, identity func(source.File) string) {
 			name, _ := m.FileOf(row)
 			texts, used[name] = append(texts, of[name]), true
 		}
-		m.key = keyOf(texts...)
+		m.key = scanlog.Key(texts...)
 	}
 	others := ""
 	for _, f := range s.files {
 		if len(used) > 0 && (!used[f.Name] || s.parts[0].counted()) { // metadata may link any file
-			others = keyOf(others, of[f.Name])
+			others = scanlog.Key(others, of[f.Name])
 		}
 	}
 	for k := range s.parts {
@@ -137,14 +140,14 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 	groups := make([][]format.Part, len(keys))
 	recall := func(i int) bool {
 		var f footerRecord
-		s.log.get(keys[i], &f)
-		columns, ok := s.log.getColumns(f.Columns)
+		s.log.Get(keys[i], &f)
+		columns, ok := s.log.GetColumns(f.Columns)
 		if !ok {
 			return false
 		}
 		for k, p := range f.Parts {
 			if !slices.Equal(f.Wanted, s.wanted) {
-				p.Skipped = p.Bytes - estimator(columns, s.wanted)(p.Rows, p.Bytes)
+				p.Skipped = p.Bytes - decode.Estimator(columns, s.wanted)(p.Rows, p.Bytes)
 				p.Input = 0
 			}
 			groups[i] = append(groups[i], format.Part{Name: s.files[i].Name + p.Name, Rows: p.Rows, Bytes: p.Bytes, Skipped: p.Skipped, Input: p.Input, Columns: columns, Read: s.readerAt(address{i, k})})
@@ -177,13 +180,15 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 			f.Parts, columns = append(f.Parts, footerPart{strings.TrimPrefix(p.Name, s.files[i].Name), p.Rows, p.Bytes, p.Skipped, p.Input}), p.Columns
 			rows.Add(int64(p.Rows))
 		}
-		if f.Columns, err = s.log.putColumns(columns); err != nil {
+		if f.Columns, err = s.log.PutColumns(columns); err != nil {
 			return fmt.Errorf("%s: %w", s.files[i].Name, err)
-		} else if s.log.put(keys[i], f); !recall(i) {
+		}
+		s.log.Put(keys[i], f)
+		if !recall(i) {
 			return fmt.Errorf("%s: its columns %v can't be stored", s.files[i].Name, columns)
 		}
 		if len(missing) > parallel.Requests {
-			s.progress(Progress{Source: s.path, Done: int(done.Add(1)), Parts: len(missing), Rows: int(rows.Load())})
+			s.report(progress.Report{Source: s.path, Done: int(done.Add(1)), Parts: len(missing), Rows: int(rows.Load())})
 		}
 		return nil
 	})
@@ -202,7 +207,7 @@ func (s *scan) fromCounts(ctx context.Context) ([][]format.Part, error) {
 	}
 	model := parts[0]
 	if model.Columns == nil {
-		if model.Columns, model.Rows, err = Survey(format.WatchNested(ctx, &s.nested), model, nil); err != nil {
+		if model.Columns, model.Rows, err = decode.Survey(format.WatchNested(ctx, &s.nested), model, nil); err != nil {
 			return nil, err
 		}
 	}
@@ -210,11 +215,12 @@ func (s *scan) fromCounts(ctx context.Context) ([][]format.Part, error) {
 		return nil, fmt.Errorf("%s has %d rows, and %d by the list beside it: name the data files with a pattern", model.Name, model.Rows, want)
 	}
 	groups, columns := make([][]format.Part, len(s.files)), format.Restore(format.Store(model.Columns))
-	row, stored := fixedBytes(columns), estimator(columns, s.wanted)
+	row, stored := decode.FixedBytes(columns), decode.Estimator(columns, s.wanted)
 	for i, f := range s.files {
 		p := format.Part{Name: f.Name, Rows: s.opts.Counts[i], Columns: columns, Read: s.readerAt(address{i, 0})}
 		p.Bytes = max(f.Size, int64(p.Rows)*row)
-		if p.Skipped = p.Bytes - stored(p.Rows, p.Bytes); model.File.Name != "" {
+		p.Skipped = p.Bytes - stored(p.Rows, p.Bytes)
+		if model.File.Name != "" {
 			p.File = f
 		}
 		if p.Rows > 0 || p.File.Name != "" {

@@ -30,7 +30,8 @@ func digest(files []source.File) (sum string, local []string, err error) {
 				}
 				lastDir, absolute = dir, strings.TrimSuffix(absolute, "x")
 			}
-			if dir = absolute; i%step == 0 {
+			dir = absolute
+			if i%step == 0 {
 				local = append(local, dir+name)
 			}
 		}

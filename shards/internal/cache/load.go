@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards/internal/progress"
 )
 
 // load finds the columns of the files, and their numbers of rows. If only the rows tell these, it
@@ -38,7 +39,7 @@ func (d *dataset) load(ctx context.Context) error {
 
 // loadLocked takes the lock of the scan, and prepares the entry unless another process has just done so.
 func (d *dataset) loadLocked(ctx context.Context, account *cachedir.Account) error {
-	unlock, err := lock(ctx, filepath.Join(d.dir, "lock-scan"), d.claim, func(why string) { d.progress(Progress{Source: d.path, Waiting: why}) })
+	unlock, err := lock(ctx, filepath.Join(d.dir, "lock-scan"), d.claim, func(why string) { d.report(progress.Report{Source: d.path, Waiting: why}) })
 	if err != nil {
 		return err
 	}

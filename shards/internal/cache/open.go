@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/progress"
+	"github.com/shardfeed/shardfeed/shards/internal/retype"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -21,28 +23,17 @@ type Options struct {
 	Size      int64
 	Format    format.Options
 	Read      mapped.Options
-	Retype    Retype
+	Retype    retype.Options
 	CopyFiles bool
 	SkipBad   int
 	Skipped   func(error)
-	Progress  func(Progress) // must not be nil
-	Warn      func(string)   // must not be nil
+	Progress  func(progress.Report) // must not be nil
+	Warn      func(string)          // must not be nil
 
 	Split, Config string
 	Counts        []int // the rows of each file, or nil; then all files have the same columns
 
 	indexer *indexer // nil unless an index is being made
-}
-
-// Progress is shards.Progress.
-type Progress struct {
-	Source      string
-	Done, Parts int
-	Rows        int
-	Waiting     string
-
-	Bytes, TotalBytes int64
-	Elapsed           time.Duration
 }
 
 // Small is the size of data that Open decodes at once. Tests change it.
@@ -55,7 +46,8 @@ func Open(ctx context.Context, path string, f *format.Format, files []source.Fil
 	opts.Format.Wanted = opts.wanted()
 	opts.Format.FileNames = opts.wantsFileNames(f)
 	a := planner{input{path: path, format: f, files: files}, opts}.open(ctx)
-	if a.keep(); a.err != nil {
+	a.keep()
+	if a.err != nil {
 		return nil, a.err
 	}
 	return a.table(a.ctx, opts)
@@ -66,7 +58,7 @@ func Open(ctx context.Context, path string, f *format.Format, files []source.Fil
 func (d *dataset) eager(types []format.Column) bool {
 	read := d.opts.Read
 	mayNeedFloat := slices.ContainsFunc(d.wanted.Of(types), func(c format.Column) bool {
-		c = known(c)
+		c = decode.StoredType(c)
 		fill, _ := read.Filling(schema.Column{Field: c.Field, Kind: string(c.Kind)}) // opening returns the error
 		return fill.Misfit != nil
 	})
@@ -77,7 +69,7 @@ func (d *dataset) eager(types []format.Column) bool {
 // table returns the reader of a data set that is loaded.
 func (d *dataset) table(ctx context.Context, opts Options) (mapped.Reader, error) {
 	d.warn(d.meta.Warnings)
-	types, err := readColumns(d.columnsDir())
+	types, err := decode.ReadColumns(d.columnsDir())
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
@@ -101,7 +93,8 @@ func skipping(opts Options) func(*format.RowError) error {
 		if len(seen) == opts.SkipBad {
 			return fmt.Errorf("more than %d rows can't be read: %w", opts.SkipBad, bad)
 		}
-		if seen[bad.Error()] = true; opts.Skipped != nil {
+		seen[bad.Error()] = true
+		if opts.Skipped != nil {
 			opts.Skipped(bad)
 		}
 		return nil

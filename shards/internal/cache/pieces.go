@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/timing"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/progress"
 )
 
 // pieces are the chunks of a table as its readers see them. A reader takes open pieces by counting
@@ -121,7 +122,7 @@ func (p *pieces) release(needed []int) {
 // await is like take, but waits until the pieces are open. If the disk is full, it waits a while
 // for other programs to make room. step may be nil.
 func (p *pieces) await(ctx context.Context, needed []int, step *place) (err error) {
-	defer startWait(p.ctx)()
+	defer progress.StartWait(p.ctx)()
 	var full time.Time
 	for ctx.Err() == nil {
 		r := &request{pieces: needed, step: step, done: make(chan error, 1)}

@@ -11,7 +11,9 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 )
 
 // planner opens a data set, with a format.Plan if its JSON needs one. The rows of each plan have
@@ -43,7 +45,8 @@ func (p planner) open(ctx context.Context) attempt {
 	}
 	if !hasJSON {
 		return a
-	} else if x := p.opts.indexer; x != nil && x.parts > 1 && errors.Is(a.err, format.ErrIrregular) {
+	}
+	if x := p.opts.indexer; x != nil && x.parts > 1 && errors.Is(a.err, format.ErrIrregular) {
 		a.err = errShare // a plan needs all files
 		return a
 	}
@@ -71,7 +74,8 @@ func (p planner) open(ctx context.Context) attempt {
 func (p planner) attempt(ctx context.Context, plan *format.Plan) attempt {
 	a, opts := attempt{plan: plan, keep: func() {}}, p.opts
 	if p.format.HasJSON(p.files) {
-		if ctx = format.WithPlan(ctx, plan); opts.Skipped != nil {
+		ctx = format.WithPlan(ctx, plan)
+		if opts.Skipped != nil {
 			opts.Skipped, a.keep = heldBack(opts.Skipped)
 		}
 	}
@@ -116,13 +120,13 @@ type planNote struct {
 }
 
 func (d *dataset) planFile(names []string) string {
-	return "plan-" + keyOf(d.family, d.listing, fmt.Sprintf("%q", names))[:16] + ".json"
+	return "plan-" + scanlog.Key(d.family, d.listing, fmt.Sprintf("%q", names))[:16] + ".json"
 }
 
 // storedPlan returns the plan for some columns of the files, or nil.
 func (d *dataset) storedPlan(names []string) (plan *format.Plan) {
 	if x := d.opts.indexer; x != nil {
-		x.log.get(d.planFile(names), &plan)
+		x.log.Get(d.planFile(names), &plan)
 		return plan
 	}
 	for _, dir := range append([]string{d.dir}, d.relatedEntries()...) {
@@ -140,7 +144,7 @@ func (d *dataset) storedPlan(names []string) (plan *format.Plan) {
 // storePlan stores a plan, or that there is none. That only saves time.
 func (d *dataset) storePlan(names []string, plan *format.Plan) {
 	if x := d.opts.indexer; x != nil {
-		x.log.put(d.planFile(names), plan)
+		x.log.Put(d.planFile(names), plan)
 	} else if d.claim() == nil {
 		_ = cachedir.WriteJSON(filepath.Join(d.dir, d.planFile(names)), planNote{plan})
 	}
@@ -161,7 +165,7 @@ func (p planner) names() []string {
 
 // absent returns the names that are neither columns nor objects with columns.
 func (d *dataset) absent(names []string) []string {
-	columns, _ := readColumns(d.columnsDir()) // load has checked them
+	columns, _ := decode.ReadColumns(d.columnsDir()) // load has checked them
 	has := map[string]bool{}
 	for _, c := range columns {
 		for name := c.Name; name != ""; name = name[:max(0, strings.LastIndexByte(name, '.'))] {

@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
@@ -27,7 +28,7 @@ func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mappe
 			account.Close()
 		}
 	}()
-	types, err := readColumns(d.columnsDir())
+	types, err := decode.ReadColumns(d.columnsDir())
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}

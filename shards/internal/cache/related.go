@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
@@ -18,8 +19,7 @@ import (
 const (
 	familyDigits = 4
 	ownDigits    = 12
-	maxRelated   = 8     // that a new entry looks at
-	keyFile      = "key" // in the directory of a chunk: see chunkInfo.Key
+	maxRelated   = 8 // that a new entry looks at
 )
 
 // relatedEntries returns the directories of entries that may be kin, the newest first.
@@ -61,7 +61,9 @@ func (d *dataset) useWiderEntry() {
 	for _, dir := range append([]string{d.entry(nil)}, d.relatedEntries()...) {
 		if wanted, ok := complete(dir); ok {
 			if _, own := complete(d.dir); !own {
-				d.dir, d.wanted, d.opts.Format.Wanted = dir, wanted, wanted
+				d.dir = dir
+				d.wanted = wanted
+				d.opts.Format.Wanted = wanted
 			}
 			return
 		}
@@ -88,7 +90,7 @@ func (d *dataset) linkUnchangedChunks(related []string, types []format.Column) (
 		for _, e := range entries {
 			for _, name := range []string{"shards", "shards-again"} {
 				from := filepath.Join(dir, e.Name(), name)
-				key, _ := os.ReadFile(filepath.Join(from, keyFile))
+				key, _ := os.ReadFile(filepath.Join(from, decode.KeyFile))
 				if i, ok := wanted[string(key)]; ok && hasTypes(from, types) && link(from, d.chunkDir(i)) == nil {
 					delete(wanted, string(key))
 				}
@@ -102,9 +104,9 @@ func (d *dataset) linkUnchangedChunks(related []string, types []format.Column) (
 }
 
 func hasTypes(dir string, types []format.Column) bool {
-	has, _ := readColumns(dir) // then it has none
+	has, _ := decode.ReadColumns(dir) // then it has none
 	return slices.EqualFunc(has, types, func(a, b format.Column) bool {
-		return sameType(&a, &b) && slices.Equal(a.Classes, b.Classes) && slices.Equal(a.Path, b.Path) && a.Index == b.Index
+		return decode.SameType(&a, &b) && slices.Equal(a.Classes, b.Classes) && slices.Equal(a.Path, b.Path) && a.Index == b.Index
 	})
 }
 

@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/progress"
 )
 
 // MaxSettled is the size of the largest data set that resolveTypes reads. Tests change it.
@@ -68,7 +70,9 @@ func (n *typeNeeds) apply(c *format.Column) {
 	switch {
 	case c.Kind != ipcfile.Number:
 	case n.json:
-		c.Type, c.Shape, c.Kind = batch.Uint8, []int{-1}, ipcfile.JSON
+		c.Type = batch.Uint8
+		c.Shape = []int{-1}
+		c.Kind = ipcfile.JSON
 	case n.unit > c.Unit:
 		c.Note = fmt.Sprintf("column %q: its times count units of %v, since some are out of range in units of %v: finer digits are cut", c.Name, n.unit, c.Unit)
 		c.Unit = n.unit
@@ -82,12 +86,12 @@ func (n *typeNeeds) apply(c *format.Column) {
 func (s *scan) surveyAll(ctx context.Context, parts []listedPart, ended func(i int), look func(i int, columns []format.Column)) error {
 	var done, rows atomic.Int64
 	size := func(i int) int64 { return inputOf(parts[i].Part) }
-	return forEachTask(format.WithWarn(ctx, func(string) {}), len(parts), Workers(s.where(), len(parts), bytesOf(parts)), size, func(ctx context.Context, i int) error {
-		_, n, err := Survey(ctx, parts[i].Part, func(columns []format.Column, _ int) { look(i, columns) })
+	return progress.ForEach(format.WithWarn(ctx, func(string) {}), len(parts), Workers(s.where(), len(parts), bytesOf(parts)), size, func(ctx context.Context, i int) error {
+		_, n, err := decode.Survey(ctx, parts[i].Part, func(columns []format.Column, _ int) { look(i, columns) })
 		if err == nil {
 			ended(i)
 		}
-		s.progress(Progress{Source: s.path, Done: int(done.Add(1)), Parts: len(parts), Rows: int(rows.Add(int64(n)))})
+		s.report(progress.Report{Source: s.path, Done: int(done.Add(1)), Parts: len(parts), Rows: int(rows.Add(int64(n)))})
 		return err
 	})
 }

@@ -11,13 +11,15 @@ import (
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/runs"
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 )
 
 // scan finds the columns of a data set, its chunks and its shards.
 type scan struct {
 	*dataset
-	log     *notes
+	log     *scanlog.Log
 	account *cachedir.Account // nil if no rows are kept
 	// reuses is called if notes make some counting needless. It may be nil.
 	reuses func()
@@ -74,13 +76,14 @@ func (s *scan) run(ctx context.Context) (err error) {
 	for i := range s.parts {
 		m := &s.parts[i]
 		if s.opts.Retype.Any() {
-			m.Part = s.retyper().part(m.Part)
+			m.Part = s.retyper().Part(m.Part)
 		}
 		if counted = counted || m.counted(); !m.counted() {
-			s.types = merge(s.types, m.Columns, format.Merge, m.Name)
+			s.types = decode.Merge(s.types, m.Columns, format.Merge, m.Name)
 		}
 	}
-	if s.meta.Counted = counted; !counted && s.partial() {
+	s.meta.Counted = counted
+	if !counted && s.partial() {
 		return errShare
 	} else if !counted {
 		if err := s.resolveTypes(ctx); err != nil {
@@ -110,7 +113,7 @@ type joinRecord struct {
 // again keeps a new file from shifting all chunks behind it.
 func (s *scan) joinedBefore(first int) int {
 	var j joinRecord
-	if s.opts.indexer != nil || !s.log.get("joined-"+s.parts[first].key, &j) || first+j.Parts > len(s.parts) || j.Key != s.keyOf(partRange{first, first + j.Parts}) {
+	if s.opts.indexer != nil || !s.log.Get("joined-"+s.parts[first].key, &j) || first+j.Parts > len(s.parts) || j.Key != s.keyOf(partRange{first, first + j.Parts}) {
 		return 0
 	}
 	return j.Parts
@@ -121,17 +124,21 @@ func (s *scan) keyOf(r partRange) string {
 	for i := r.first; i < r.end; i++ {
 		keys = append(keys, s.parts[i].key)
 	}
-	return keyOf(keys...)
+	return scanlog.Key(keys...)
 }
 
 // setChunks makes a chunk of each range.
 func (s *scan) setChunks(ranges []partRange) {
-	s.ranges, s.counts, s.meta.Chunks = ranges, make([]*count, len(ranges)), nil
-	categories := keyOf(fmt.Sprintf("%q", s.meta.Categories))
+	s.ranges = ranges
+	s.counts = make([]*count, len(ranges))
+	s.meta.Chunks = nil
+	categories := scanlog.Key(fmt.Sprintf("%q", s.meta.Categories))
 	for _, r := range ranges {
 		parts, key := s.parts[r.first:r.end], s.keyOf(r)
 		p := newChunk(parts[0].Name, r)
-		p.First, p.Last, p.Key = parts[0].at, parts[len(parts)-1].at, keyOf(key, categories)
+		p.First = parts[0].at
+		p.Last = parts[len(parts)-1].at
+		p.Key = scanlog.Key(key, categories)
 		for i := range parts {
 			p.Rows[0], p.Bytes = p.Rows[0]+parts[i].Rows, p.Bytes+parts[i].Bytes-parts[i].Skipped
 			p.Input += inputOf(parts[i].Part)
@@ -140,8 +147,9 @@ func (s *scan) setChunks(ranges []partRange) {
 			file.Name = cachedir.Absolute(file.Name)
 			p.File = &file
 		}
-		if s.meta.Chunks = append(s.meta.Chunks, p); len(ranges) < len(s.parts) && s.opts.indexer == nil {
-			s.log.put("joined-"+parts[0].key, joinRecord{len(parts), key})
+		s.meta.Chunks = append(s.meta.Chunks, p)
+		if len(ranges) < len(s.parts) && s.opts.indexer == nil {
+			s.log.Put("joined-"+parts[0].key, joinRecord{len(parts), key})
 		}
 	}
 }

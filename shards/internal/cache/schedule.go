@@ -14,7 +14,9 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/timing"
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/progress"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -48,10 +50,10 @@ func (d *dataset) forEachChunk(ctx context.Context, parts []int, read func(ctx c
 	defer timing.Add(ctx, timing.Opening, time.Now())
 	var rows, done atomic.Int64
 	report := func(waiting string) {
-		d.progress(Progress{Source: d.path, Done: int(done.Load()), Parts: len(parts), Rows: int(rows.Load()), Waiting: waiting})
+		d.report(progress.Report{Source: d.path, Done: int(done.Load()), Parts: len(parts), Rows: int(rows.Load()), Waiting: waiting})
 	}
 	size := func(k int) int64 { return cmp.Or(d.meta.Chunks[parts[k]].Input, d.meta.Chunks[parts[k]].Bytes) }
-	return forEachTask(ctx, len(parts), d.workers(), size, func(ctx context.Context, k int) error {
+	return progress.ForEach(ctx, len(parts), d.workers(), size, func(ctx context.Context, k int) error {
 		err := read(ctx, parts[k], &rows, report)
 		done.Add(1)
 		report("")
@@ -96,24 +98,37 @@ func (d *dataset) decodeLocked(ctx context.Context, i int, types []format.Column
 	if err != nil {
 		return err
 	}
-	ctx, end := startTask(ctx, inputOf(parts...))
+	ctx, end := progress.StartTask(ctx, inputOf(parts...))
 	defer end()
 	decoder := d.decoder(i, types)
-	decoder.accept = d.expect(sum(d.meta.Chunks[i].Rows), types)
-	return decoder.run(ctx, parts.typed(types).inOrder(func(int) {}), rows)
+	decoder.Accept = d.expect(sum(d.meta.Chunks[i].Rows), types)
+	return decoder.Run(ctx, parts.Typed(types).InOrder(func(int) {}), rows)
 }
 
 // expect returns a function that refuses a chunk that has other rows or columns.
-func (d *dataset) expect(rows int, types []format.Column) func(*decoder) error {
-	return func(got *decoder) error {
-		if sum(got.shards) != rows {
-			return d.differs(got.name, fmt.Sprintf("%d rows instead of %d", sum(got.shards), rows))
+func (d *dataset) expect(rows int, types []format.Column) func(*decode.Decoder) error {
+	return func(got *decode.Decoder) error {
+		if sum(got.Shards) != rows {
+			return d.differs(got.Name, fmt.Sprintf("%d rows instead of %d", sum(got.Shards), rows))
 		}
-		for k, c := range format.Restore(format.Store(got.types)) {
-			if d.wanted.Has(c.Name) && (k >= len(types) || !sameType(&c, &types[k])) {
-				return d.differs(got.name, fmt.Sprintf("a column %q of the type %v", c.Name, c))
+		for k, c := range format.Restore(format.Store(got.Types)) {
+			if d.wanted.Has(c.Name) && (k >= len(types) || !decode.SameType(&c, &types[k])) {
+				return d.differs(got.Name, fmt.Sprintf("a column %q of the type %v", c.Name, c))
 			}
 		}
 		return nil
 	}
+}
+
+// decoder returns the decoder of chunk i.
+func (d *dataset) decoder(i int, types []format.Column) *decode.Decoder {
+	return &decode.Decoder{Dir: d.chunkDir(i), Key: d.chunkKey(i), Types: types, Wanted: d.wanted}
+}
+
+// inputOf returns about how many bytes some parts take from their files.
+func inputOf(parts ...format.Part) (n int64) {
+	for _, p := range parts {
+		n += cmp.Or(p.Input, p.Bytes-p.Skipped)
+	}
+	return n
 }

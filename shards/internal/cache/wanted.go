@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
@@ -37,7 +38,7 @@ func (d *dataset) offerFileNames(err error) error {
 // nameAll lets the errors about a decoded shard name the columns that it omits.
 func nameAll(shard *ipcfile.File) error {
 	shard.AllNames = func() (names []string) {
-		types, _ := readColumns(filepath.Dir(shard.Name)) // intact has checked them
+		types, _ := decode.ReadColumns(filepath.Dir(shard.Name)) // intact has checked them
 		for _, c := range types {
 			names = append(names, c.Name)
 		}

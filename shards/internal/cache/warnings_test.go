@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/progress"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -36,7 +37,7 @@ func TestWarnings(t *testing.T) {
 		dir := t.TempDir()
 		for range 2 {
 			var got []string
-			table, err := Open(t.Context(), "data", f, []source.File{{Name: "data"}}, Options{Dir: dir, Progress: func(Progress) {}, Warn: func(s string) { got = append(got, s) }})
+			table, err := Open(t.Context(), "data", f, []source.File{{Name: "data"}}, Options{Dir: dir, Progress: func(progress.Report) {}, Warn: func(s string) { got = append(got, s) }})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -51,7 +52,7 @@ func TestWarnings(t *testing.T) {
 
 func TestSimilarWarnings(t *testing.T) {
 	var got []string
-	warn := limited(func(s string) { got = append(got, s) })
+	warn := limitWarnings(func(s string) { got = append(got, s) })
 	for i := range 26 {
 		warn([]string{fmt.Sprintf("%c.csv: line %d is a title", 'a'+i, i)})
 	}

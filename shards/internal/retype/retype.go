@@ -1,4 +1,5 @@
-package cache
+// Package retype gives columns the types that the user has asked for, in files of any format.
+package retype
 
 import (
 	"context"
@@ -10,8 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Retype changes the types of some columns, in files of any format.
-type Retype struct {
+// Options say which columns change.
+type Options struct {
 	// Categories are the columns that become codes, each with the names that come first.
 	Categories map[string][]string
 	// Missing has the category of nulls, by column. Other nulls stay.
@@ -21,12 +22,12 @@ type Retype struct {
 }
 
 // Any reports whether a column is changed.
-func (r Retype) Any() bool { return len(r.Categories)+len(r.Floats) > 0 }
+func (r Options) Any() bool { return len(r.Categories)+len(r.Floats) > 0 }
 
-// newRetyper returns the retyper for all names of the categories.
-func newRetyper(r Retype, categories map[string][]string) retyper {
+// New returns a Retyper. categories replaces r.Categories, and has all names that the data has.
+func New(r Options, categories map[string][]string) Retyper {
 	r.Categories = categories
-	t := retyper{r, map[string]map[string]int64{}}
+	t := Retyper{r, map[string]map[string]int64{}}
 	for column, names := range r.Categories {
 		t.codes[column] = map[string]int64{}
 		for code, name := range slices.Backward(names) {
@@ -37,7 +38,7 @@ func newRetyper(r Retype, categories map[string][]string) retyper {
 }
 
 // names is Column.Names with the category for nulls.
-func (r Retype) names(c format.Column) ([]string, []bool, error) {
+func (r Options) names(c format.Column) ([]string, []bool, error) {
 	names, null, err := c.Names()
 	if missing, ok := r.Missing[c.Name]; ok {
 		for i, is := range null {
@@ -49,41 +50,45 @@ func (r Retype) names(c format.Column) ([]string, []bool, error) {
 	return names, null, err
 }
 
-// retyper applies a Retype that has all categories.
-type retyper struct {
-	Retype
+// Retyper changes the types of columns.
+type Retyper struct {
+	Options
 	codes map[string]map[string]int64 // by column and name
 }
 
-func (t retyper) part(p format.Part) format.Part {
+// Part returns p with the new types.
+func (t Retyper) Part(p format.Part) format.Part {
 	read, typed := p.Read, p.Typed
-	p.Columns = t.columns(p.Columns)
+	p.Columns = t.Columns(p.Columns)
 	p.Read = func(ctx context.Context, write func([]format.Column) error) error {
-		return read(ctx, func(columns []format.Column) error { return write(t.columns(columns)) })
+		return read(ctx, func(columns []format.Column) error { return write(t.Columns(columns)) })
 	}
 	if typed != nil {
 		p.Typed = func(columns []format.Column) format.Part {
 			columns = slices.Clone(columns)
 			for i, c := range columns {
 				if t.codes[c.Name] != nil {
-					columns[i] = asNames(c)
+					columns[i] = AsNames(c)
 				}
 			}
-			return t.part(typed(columns))
+			return t.Part(typed(columns))
 		}
 	}
 	return p
 }
 
-// asNames returns the type that a column of categories has in its file.
-func asNames(c format.Column) format.Column {
-	c.Kind, c.Type, c.Shape = ipcfile.Text, batch.Uint8, []int{-1}
+// AsNames returns the type that a column of categories has in its file.
+func AsNames(c format.Column) format.Column {
+	c.Kind = ipcfile.Text
+	c.Type = batch.Uint8
+	c.Shape = []int{-1}
 	return c
 }
 
-func (t retyper) columns(columns []format.Column) []format.Column {
-	columns = slices.Clone(columns)
-	for i, c := range columns {
+// Columns returns a block with the new types. A column that can't have its type gets a Fault.
+func (t Retyper) Columns(Columns []format.Column) []format.Column {
+	Columns = slices.Clone(Columns)
+	for i, c := range Columns {
 		var err error
 		if t.codes[c.Name] != nil && c.Fault == "" {
 			c, err = t.encode(c)
@@ -94,15 +99,16 @@ func (t retyper) columns(columns []format.Column) []format.Column {
 			to.Type = batch.Float64
 			c, err = c.Convert(to)
 		}
-		if columns[i] = c; err != nil {
-			columns[i] = format.Faulty(c.Name, c.Rows, err)
+		Columns[i] = c
+		if err != nil {
+			Columns[i] = format.Faulty(c.Name, c.Rows, err)
 		}
 	}
-	return columns
+	return Columns
 }
 
 // encode returns the codes of a column.
-func (t retyper) encode(c format.Column) (format.Column, error) {
+func (t Retyper) encode(c format.Column) (format.Column, error) {
 	names, null, err := t.names(c)
 	codes, of := make([]int64, c.Rows), t.codes[c.Name]
 	for i, name := range names {

@@ -1,18 +1,20 @@
-package cache
+package decode
 
 import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// estimator returns a function that guesses how many of the bytes of some rows are in the wanted
+// Estimator returns a function that guesses how many of the bytes of some rows are in the wanted
 // columns.
-func estimator(all []format.Column, wanted format.Wanted) func(rows int, bytes int64) int64 {
+func Estimator(all []format.Column, wanted format.Wanted) func(rows int, bytes int64) int64 {
 	some := wanted.Of(all)
 	if len(some) == len(all) {
 		return func(_ int, bytes int64) int64 { return bytes }
 	}
-	row, chosen, share := fixedBytes(all), fixedBytes(some), 1.0
+	row := FixedBytes(all)
+	chosen := FixedBytes(some)
+	share := 1.0
 	switch {
 	case largest(some) == 0:
 		share = 0
@@ -24,8 +26,8 @@ func estimator(all []format.Column, wanted format.Wanted) func(rows int, bytes i
 	}
 }
 
-// fixedBytes returns the size of a row without its ragged columns.
-func fixedBytes(columns []format.Column) (n int64) {
+// FixedBytes returns the size of a row without its ragged columns.
+func FixedBytes(columns []format.Column) (n int64) {
 	for _, c := range columns {
 		n += int64(max(c.RowBytes(), 0))
 	}

@@ -1,29 +1,38 @@
-package cache
+// Package progress counts the bytes that work on a data set reads, and reports them during long waits.
+package progress
 
 import (
-	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/parallel"
-	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // A wait is reported from this length on, and then at this interval.
 const longWait, reportInterval = time.Second, 250 * time.Millisecond
 
-// Monitor counts the bytes that the work on a data set reads, and reports them while somebody waits:
-// first for the table, and later for its rows.
+// Report is shards.Progress.
+type Report struct {
+	Source      string
+	Done, Parts int
+	Rows        int
+	Waiting     string
+
+	Bytes, TotalBytes int64
+	Elapsed           time.Duration
+}
+
+// Monitor reports the progress while a caller waits: first for the table, and later for its rows.
 type Monitor struct {
-	opening func(Progress)
-	reading func(p Progress, over bool)
+	opening func(Report)
+	reading func(p Report, over bool)
 	read    atomic.Int64 // all bytes since began
 
 	mu       sync.Mutex
-	last     Progress
+	last     Report
 	open     bool
 	waiters  int
 	reported bool // whether reading knows of this wait
@@ -47,8 +56,8 @@ type (
 
 // NewMonitor returns a monitor for the work that gets the context. Call Opened
 // when the table is open.
-func NewMonitor(ctx context.Context, path string, opening func(Progress), reading func(Progress, bool)) (context.Context, *Monitor) {
-	m := &Monitor{opening: opening, reading: reading, last: Progress{Source: path}, tasks: map[*task]bool{}}
+func NewMonitor(ctx context.Context, path string, opening func(Report), reading func(Report, bool)) (context.Context, *Monitor) {
+	m := &Monitor{opening: opening, reading: reading, last: Report{Source: path}, tasks: map[*task]bool{}}
 	m.addWaiter(1)
 	return context.WithValue(source.Counting(ctx, &m.read), monitorKey{}, m), m
 }
@@ -59,8 +68,8 @@ func (m *Monitor) Opened() {
 	m.locked(func() { m.open = true })
 }
 
-// Report passes on the parts and rows, with the bytes.
-func (m *Monitor) Report(p Progress) {
+// Update passes on the parts and rows, with the bytes.
+func (m *Monitor) Update(p Report) {
 	m.locked(func() {
 		if !m.open {
 			m.last = p
@@ -80,12 +89,14 @@ func (m *Monitor) locked(f func()) {
 
 func (m *Monitor) addWaiter(n int) {
 	m.locked(func() {
-		if m.waiters += n; m.waiters == n {
+		m.waiters += n
+		if m.waiters == n {
 			m.restart(0)
 			m.timer = time.AfterFunc(longWait, m.tick)
 		} else if m.waiters == 0 {
-			if m.timer.Stop(); m.reported {
-				m.reading(m.progress(), true)
+			m.timer.Stop()
+			if m.reported {
+				m.reading(m.current(), true)
 			}
 			m.reported = false
 		}
@@ -103,7 +114,10 @@ func (m *Monitor) tick() {
 
 // restart counts from now on.
 func (m *Monitor) restart(planned int64) {
-	m.began, m.planned, m.ended, m.last = time.Now(), planned, 0, Progress{Source: m.last.Source}
+	m.began = time.Now()
+	m.planned = planned
+	m.ended = 0
+	m.last = Report{Source: m.last.Source}
 	m.read.Store(0)
 	for t := range m.tasks {
 		t.size -= min(t.size, t.read.Swap(0))
@@ -112,20 +126,24 @@ func (m *Monitor) restart(planned int64) {
 
 func (m *Monitor) report() {
 	if !m.open {
-		m.opening(m.progress())
+		m.opening(m.current())
 	} else {
 		m.reported = true
-		m.reading(m.progress(), false)
+		m.reading(m.current(), false)
 	}
 }
 
-func (m *Monitor) progress() Progress {
+func (m *Monitor) current() Report {
 	p := m.last
-	p.Parts, p.Elapsed, p.Bytes, p.TotalBytes = max(p.Parts, 1), time.Since(m.began), m.ended, m.ended
+	p.Parts = max(p.Parts, 1)
+	p.Elapsed = time.Since(m.began)
+	p.Bytes = m.ended
+	p.TotalBytes = m.ended
 	for t := range m.tasks {
 		p.Bytes, p.TotalBytes = p.Bytes+min(t.size, t.read.Load()), p.TotalBytes+t.size
 	}
-	if p.TotalBytes = max(p.TotalBytes, m.planned); m.planned == 0 && len(m.tasks) == 0 {
+	p.TotalBytes = max(p.TotalBytes, m.planned)
+	if m.planned == 0 && len(m.tasks) == 0 {
 		p.Bytes, p.TotalBytes = m.read.Load(), 0
 	}
 	return p
@@ -136,16 +154,16 @@ func monitorOf(ctx context.Context) *Monitor {
 	return m
 }
 
-// startWait notes that a reader waits for parts.
-func startWait(ctx context.Context) (end func()) {
+// StartWait records that a reader waits for rows.
+func StartWait(ctx context.Context) (end func()) {
 	m := monitorOf(ctx)
 	m.addWaiter(1)
 	return func() { m.addWaiter(-1) }
 }
 
-// startTask counts what is read with the context as a task of about size bytes, unless it belongs
+// StartTask counts what is read with the context as a task of about size bytes, unless it belongs
 // to a task already.
-func startTask(ctx context.Context, size int64) (_ context.Context, end func()) {
+func StartTask(ctx context.Context, size int64) (_ context.Context, end func()) {
 	m, t := monitorOf(ctx), &task{size: size}
 	if ctx.Value(taskKey{}) != nil {
 		return ctx, func() {}
@@ -159,8 +177,8 @@ func startTask(ctx context.Context, size int64) (_ context.Context, end func()) 
 	}
 }
 
-// forEachTask is parallel.For for tasks that read about size(i) bytes each.
-func forEachTask(ctx context.Context, n, workers int, size func(i int) int64, f func(ctx context.Context, i int) error) error {
+// ForEach is parallel.For for tasks that read about size(i) bytes each.
+func ForEach(ctx context.Context, n, workers int, size func(i int) int64, f func(ctx context.Context, i int) error) error {
 	m, total := monitorOf(ctx), int64(0)
 	for i := range n {
 		total += size(i)
@@ -173,16 +191,8 @@ func forEachTask(ctx context.Context, n, workers int, size func(i int) int64, f 
 		m.restart(0)
 	})
 	return parallel.For(ctx, n, workers, func(ctx context.Context, i int) error {
-		ctx, end := startTask(ctx, size(i))
+		ctx, end := StartTask(ctx, size(i))
 		defer end()
 		return f(ctx, i)
 	})
-}
-
-// inputOf returns about how many bytes some parts take from their files.
-func inputOf(parts ...format.Part) (n int64) {
-	for _, p := range parts {
-		n += cmp.Or(p.Input, p.Bytes-p.Skipped)
-	}
-	return n
 }

@@ -1,4 +1,4 @@
-package cache
+package progress
 
 import (
 	"context"
@@ -34,20 +34,20 @@ func TestMonitor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var opening, reading []int64 // the bytes that are left
 		ends := 0
-		ctx, m := NewMonitor(t.Context(), name, func(p Progress) { opening = append(opening, p.TotalBytes-p.Bytes) }, func(p Progress, over bool) {
+		ctx, m := NewMonitor(t.Context(), name, func(p Report) { opening = append(opening, p.TotalBytes-p.Bytes) }, func(p Report, over bool) {
 			if over {
 				ends++
 			} else {
 				reading = append(reading, p.TotalBytes-p.Bytes)
 			}
 		})
-		if err := forEachTask(ctx, 1, 1, func(int) int64 { return 4000 }, slowly); err != nil {
+		if err := ForEach(ctx, 1, 1, func(int) int64 { return 4000 }, slowly); err != nil {
 			t.Fatal(err)
 		}
 		m.Opened()
-		startWait(ctx)() // too short
-		endWait := startWait(ctx)
-		ctx, end := startTask(ctx, 4000)
+		StartWait(ctx)() // too short
+		endWait := StartWait(ctx)
+		ctx, end := StartTask(ctx, 4000)
 		slowly(ctx, 0)
 		end()
 		endWait()

@@ -1,4 +1,4 @@
-package cache
+package decode
 
 import (
 	"errors"
@@ -10,20 +10,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// merger merges the types of a column, like format.Merge.
-type merger func(a, b format.Column) (format.Column, error)
+// Merger merges the types of a column, like format.Merge.
+type Merger func(a, b format.Column) (format.Column, error)
 
-// mergerOf returns how the columns of a part are merged with those of other parts.
-func mergerOf(p format.Part) merger {
+// MergerOf returns how the columns of a part are merged with those of other parts.
+func MergerOf(p format.Part) Merger {
 	if p.Typed != nil {
 		return format.MergeGuessed
 	}
 	return format.Merge
 }
 
-// merge returns types that hold the rows of both tables. New columns of b follow those
+// Merge returns types that hold the rows of both tables. New columns of b follow those
 // of a. A column whose types clash gets a Fault, which begins with where.
-func merge(a, b []format.Column, one merger, where string) []format.Column {
+func Merge(a, b []format.Column, one Merger, where string) []format.Column {
 	types, find := slices.Clone(a), finder(a)
 	for i, c := range b {
 		k := find(c.Name, i)
@@ -36,7 +36,7 @@ func merge(a, b []format.Column, one merger, where string) []format.Column {
 	return types
 }
 
-func (one merger) column(a, b format.Column, where string) format.Column {
+func (one Merger) column(a, b format.Column, where string) format.Column {
 	if a.Fault != "" {
 		return a
 	} else if b.Fault != "" {
@@ -69,21 +69,23 @@ func finder(columns []format.Column) func(name string, guess int) int {
 	}
 }
 
-func sameTypes(a, b []format.Column) bool {
+// SameTypes reports whether two tables have the same columns in the same order.
+func SameTypes(a, b []format.Column) bool {
 	same := len(a) == len(b)
 	for i := 0; same && i < len(a); i++ {
-		same = sameType(&a[i], &b[i])
+		same = SameType(&a[i], &b[i])
 	}
 	return same
 }
 
-func sameType(a, b *format.Column) bool {
+// SameType reports whether two columns have the same name and type.
+func SameType(a, b *format.Column) bool {
 	return a.Name == b.Name && a.Kind == b.Kind && a.Unit == b.Unit && (a.Fault == "") == (b.Fault == "") && (a.Kind == "" || a.Field.Equal(b.Field))
 }
 
-// known returns the type in which a column is written. If all rows are null, it has
+// StoredType returns the type in which a column is written. If all rows are null, it has
 // none of its own.
-func known(c format.Column) format.Column {
+func StoredType(c format.Column) format.Column {
 	if c.Kind == "" {
 		c.Kind, c.Field.Type = ipcfile.Number, batch.Float64
 	}
@@ -102,10 +104,10 @@ func misfit(rows, have format.Column) error {
 	return err
 }
 
-// Merge returns types that also hold the columns that Survey has found in a part. It fails if
+// MergeChecked returns types that also hold the columns that Survey has found in a part. It fails if
 // a column can't be read.
-func Merge(types, columns []format.Column, p format.Part) ([]format.Column, error) {
-	types = merge(types, columns, mergerOf(p), p.Name)
+func MergeChecked(types, columns []format.Column, p format.Part) ([]format.Column, error) {
+	types = Merge(types, columns, MergerOf(p), p.Name)
 	for _, c := range types {
 		if c.Fault != "" {
 			return nil, errors.New(c.Fault)

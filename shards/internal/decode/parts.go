@@ -1,0 +1,142 @@
+package decode
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Parts are the parts of a chunk.
+type Parts []format.Part
+
+// InOrder returns one part with all their rows. Its Read calls ended after each.
+func (s Parts) InOrder(ended func(k int)) format.Part {
+	all := format.Part{Name: s[0].Name, Columns: s[0].Columns}
+	if len(s) > 1 {
+		all.Name = fmt.Sprintf("%s and %d more", all.Name, len(s)-1)
+	}
+	for _, p := range s {
+		all.Rows += p.Rows
+		if p.Rows < 0 {
+			all.Rows = -1
+			break
+		}
+	}
+	all.Read = func(ctx context.Context, write func([]format.Column) error) error {
+		for k, p := range s {
+			if err := p.Read(ctx, write); err != nil {
+				return err
+			}
+			ended(k)
+		}
+		return nil
+	}
+	return all
+}
+
+// Join is InOrder for parts whose columns may be unknown.
+func (s Parts) Join(ended func(k int)) format.Part {
+	all := s.InOrder(ended)
+	if s[0].Typed != nil {
+		all.Typed = func(columns []format.Column) format.Part { return s.Typed(columns).InOrder(ended) }
+	}
+	if all.Rows >= 0 || len(s) == 1 {
+		return all
+	}
+	all.Read = func(ctx context.Context, write func([]format.Column) error) error {
+		types, err := s.columns(ctx)
+		if err != nil || len(types) == 0 { // no rows
+			return err
+		}
+		if err := write(types); err != nil { // so that those of later files don't change what is written
+			return err
+		}
+		return s.Typed(types).InOrder(ended).Read(ctx, write)
+	}
+	return all
+}
+
+// columns reads all rows to find their columns.
+func (s Parts) columns(ctx context.Context) (types []format.Column, err error) {
+	found, errs := make([][]format.Column, len(s)), make([]error, len(s))
+	err = parallel.For(ctx, len(s), parallel.Requests, func(ctx context.Context, i int) error {
+		found[i], _, errs[i] = Survey(ctx, s[i], nil)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	regular := format.Regularity(ctx)
+	for i, p := range s {
+		if errs[i] != nil {
+			return nil, errs[i] // the first one in the data
+		}
+		if err := regular(found[i]); err != nil {
+			return nil, err
+		}
+		types = Merge(types, found[i], MergerOf(p), s[max(i-1, 0)].Name+" and "+p.Name)
+	}
+	return types, nil
+}
+
+// Typed returns the parts with these columns, if they guess their types.
+func (s Parts) Typed(columns []format.Column) Parts {
+	s = slices.Clone(s)
+	for i, p := range s {
+		if p.Typed != nil {
+			s[i] = p.Typed(columns)
+		}
+	}
+	return s
+}
+
+// FileOf returns the file that has a row, and the number of the row there.
+func (s Parts) FileOf(ctx context.Context, row int) (string, int) {
+	for _, p := range s[:len(s)-1] {
+		rows := p.Rows
+		if rows < 0 { // read it again, since errors are rare
+			_, rows, _ = Survey(ctx, p, nil)
+		}
+		if row < rows {
+			return fileOf(p, row)
+		}
+		row -= rows
+	}
+	return fileOf(s[len(s)-1], row)
+}
+
+// fileOf returns the file that has a row of a part, and the number of the row there.
+func fileOf(p format.Part, row int) (string, int) {
+	if p.FileOf != nil {
+		return p.FileOf(row)
+	}
+	return p.Name, row
+}
+
+// Survey reads a part, and returns its columns and its number of rows. Unless look is nil, it gets
+// each block and the number of its first row. If the part is read again, the numbers start at 0 again.
+func Survey(ctx context.Context, p format.Part, look func(columns []format.Column, first int)) (types []format.Column, rows int, err error) {
+	for again := true; again; again = errors.Is(err, format.ErrAgain) {
+		types, rows = nil, 0
+		attempt, warnings := format.Collect(source.Scanning(ctx))
+		err = p.Read(attempt, func(columns []format.Column) error {
+			if look != nil {
+				look(columns, rows)
+			}
+			rows += columns[0].Rows
+			types = Merge(types, columns, format.Merge, p.Name)
+			return nil
+		})
+		if err == nil {
+			for _, message := range warnings() {
+				format.Warn(ctx, message)
+			}
+		}
+	}
+	return types, rows, err
+}

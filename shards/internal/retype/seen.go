@@ -1,0 +1,65 @@
+package retype
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+const (
+	maxCategories = 200_000 // in a column
+	maxLogged     = 1000    // names in a record of the scan's log
+)
+
+// Seen has the categories of a part, by column.
+type Seen struct {
+	Names   map[string]map[string]bool
+	Classes map[string][]string // that the file has stored
+}
+
+// WorthLogging reports whether the names are few, and JSON can hold them.
+func (s Seen) WorthLogging() bool {
+	n := 0
+	for _, names := range s.Names {
+		for name := range names {
+			n++
+			if n > maxLogged || strings.ToValidUTF8(name, "") != name {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// Add adds the categories of a block.
+func (s Seen) Add(r Options, columns []format.Column) error {
+	for _, c := range columns {
+		if _, ok := r.Categories[c.Name]; !ok {
+			continue
+		}
+		names, null, err := r.names(c)
+		s.Classes[c.Name] = c.Classes
+		if s.Names[c.Name] == nil {
+			s.Names[c.Name] = map[string]bool{}
+		}
+		for i, name := range names {
+			if !null[i] {
+				s.Names[c.Name][name] = true
+			}
+		}
+		if err = cmp.Or(CheckCount(c.Name, s.Names[c.Name]), err); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// CheckCount returns an error if a column has too many categories.
+func CheckCount(column string, names map[string]bool) error {
+	if len(names) > maxCategories {
+		return fmt.Errorf("column %q has more than %d categories: read it as it is (Options.Types)", column, maxCategories)
+	}
+	return nil
+}
