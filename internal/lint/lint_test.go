@@ -286,7 +286,7 @@ func TestHiddenTypes(t *testing.T) {
 				names[name] = p
 			}
 		}
-		if s.test || len(names) == 0 {
+		if s.test || len(names) == 0 || s.pkg == "shards/internal/format/arrow" { // parquet passes it arrays
 			continue
 		}
 		for _, d := range exported(s.File) {
