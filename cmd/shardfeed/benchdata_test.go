@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -10,9 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
-
-	"github.com/shardfeed/shardfeed/bench"
 )
 
 // The server never sends the rows of the second file, so the loop waits until the time is up.
@@ -48,7 +44,11 @@ func TestBenchDataNamesDownload(t *testing.T) {
 	}
 	t.Run("some batches", func(t *testing.T) {
 		stdout, stderr, status := measure(t, "sequential")
-		var r dataResult
+		var r struct {
+			Bottleneck, Note string
+			FirstPass        struct{ Samples int } `json:"first_pass"`
+			Best             struct{ Advice string }
+		}
 		err := json.Unmarshal([]byte(stdout), &r)
 		if err != nil || status != 0 {
 			t.Fatalf("status %d: %v: %s", status, err, stderr)
@@ -63,34 +63,4 @@ func TestBenchDataNamesDownload(t *testing.T) {
 			t.Errorf("status %d: %s%s", status, stdout, stderr)
 		}
 	})
-}
-
-func TestBenchDataNamesSetting(t *testing.T) {
-	given := bench.Speed{Workers: 2, Prefetch: 32, SamplesPerSecond: 1000}
-	best := bench.Speed{Workers: 4, Prefetch: 32, SamplesPerSecond: 1500, MedianWait: 1250 * time.Microsecond}
-	best.Stats.Wait = time.Second
-	best.Stats.Decode = time.Second
-	first := given
-	first.Stats.Wait = time.Second
-	first.Stats.Download = time.Second
-	report := bench.Report{FirstBatch: 2 * time.Second, FirstPass: first, Settings: []bench.Speed{given, best}, Best: best}
-	var out bytes.Buffer
-	err := newDataResult(newBench(), "photos\x1b", 64, 0, report).write(&out, false)
-	if err != nil {
-		t.Fatal(err)
-	}
-	text := strings.Join(strings.Fields(out.String()), " ")
-	for _, want := range []string{
-		`photos\x1b, in batches of 64 First batch after 2 s`,
-		"use this 4 32 1500 0 B 1.25 ms",
-		"Bottleneck of the first pass: download.",
-		"Bottleneck after it: decode.",
-		"Use --workers 4 --prefetch 32: 1.50 times as fast",
-		"pipeline.Config{Workers: 4, Prefetch: 32}",
-		"num_workers=4, prefetch_factor=8",
-	} {
-		if !strings.Contains(text, want) {
-			t.Errorf("no %q in:\n%s", want, &out)
-		}
-	}
 }

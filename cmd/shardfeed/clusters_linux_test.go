@@ -61,7 +61,7 @@ func TestLaunchers(t *testing.T) {
 		t.Skip("it takes long, above all with the race detector")
 	}
 	data := smallData(t)
-	want := train(t, data, "--nproc", "2", "--epochs", "20")
+	want := mustTrain(t, data, "--nproc", "2", "--epochs", "20")
 	const program = " shardfeed train --data shards --checkpoint runs/a --resume"
 	for _, c := range []struct {
 		name string
@@ -215,7 +215,7 @@ func TestRequeue(t *testing.T) {
 			maps.Copy(got, parse(t, line).losses)
 		}
 	}
-	want := train(t, data, "--nproc", "2", "--epochs", "20", "--samples-log", wantLogs)
+	want := mustTrain(t, data, "--nproc", "2", "--epochs", "20", "--samples-log", wantLogs)
 	if !maps.Equal(got, want.losses) {
 		t.Errorf("%d losses, which are not the %d of an undisturbed run", len(got), len(want.losses))
 	}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -34,16 +33,22 @@ func TestCompare(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var trials []*trial
+	var trials []struct {
+		Ranks   int
+		Summary summary
+		Losses  []struct {
+			Step int
+			Loss float64
+		}
+		Accuracies []any
+	}
 	if err := json.Unmarshal(text, &trials); err != nil || len(trials) != 2 {
 		t.Fatalf("%d trials, %v", len(trials), err)
 	}
 	printed := strings.Split(strings.TrimSpace(stdout), "\n")
-	for i, want := 0, parse(t, alone); i < 2; i++ {
-		tr, s := trials[i], summary{}
-		if err := json.Unmarshal(tr.Summary, &s); err != nil {
-			t.Fatal(err)
-		}
+	want := parse(t, alone)
+	for i, tr := range trials {
+		s := tr.Summary
 		if s.World != i+1 || tr.Ranks != i+1 || len(tr.Losses) != epochs*perEpoch || len(tr.Accuracies) != epochs {
 			t.Errorf("%d ranks: summary %+v, %d losses, accuracies %v", i+1, s, len(tr.Losses), tr.Accuracies)
 		}
@@ -52,7 +57,7 @@ func TestCompare(t *testing.T) {
 				t.Errorf("%d ranks: loss %+v, alone %v", i+1, l, alone)
 			}
 		}
-		var o outcome
+		var o struct{ Ranks int }
 		if err := json.Unmarshal([]byte(printed[i]), &o); err != nil || o.Ranks != i+1 {
 			t.Errorf("printed %q, %v", printed[i], err)
 		}
@@ -107,17 +112,6 @@ func TestCompareKilled(t *testing.T) {
 		if left, _ := os.ReadDir(out); len(left) > 0 {
 			t.Errorf("%v: %v is left", signal, left)
 		}
-	}
-}
-
-// A directory that isn't writable is reported before training.
-func TestCompareChecksItsDirectory(t *testing.T) {
-	c := comparison{entries: []entry{{1, false}}, out: "/proc", train: func(context.Context, entry, io.Writer) error {
-		t.Error("it trains")
-		return nil
-	}}
-	if err := c.run(t.Context(), io.Discard); err == nil || !strings.Contains(err.Error(), "--out: ") || !strings.Contains(err.Error(), "/proc") {
-		t.Errorf("%v", err)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/testimages"
 	"github.com/shardfeed/shardfeed/internal/cudasim"
 	"github.com/shardfeed/shardfeed/internal/freeport"
 )
@@ -63,8 +64,8 @@ func lossesOf(t *testing.T, out string) (losses []float64, s summary) {
 // but for rounding.
 func TestGPUs(t *testing.T) {
 	data := t.TempDir()
-	writeShaped(t, filepath.Join(data, "train"), trainRows, batch.Int32, 16, 16)
-	writeShaped(t, filepath.Join(data, "test"), testRows, batch.Int64, 16, 16)
+	testimages.WriteShards(t, filepath.Join(data, "train"), trainRows, batch.Int32, 16, 16)
+	testimages.WriteShards(t, filepath.Join(data, "test"), testRows, batch.Int64, 16, 16)
 	for _, c := range []struct {
 		nproc, gpus int
 		tolerance   float64

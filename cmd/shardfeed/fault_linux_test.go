@@ -35,21 +35,21 @@ const (
 // no fault.
 const faultVariable = "SHARDFEED_TEST_FAULT"
 
-func init() { prepareFault = haveFault }
-
-func haveFault() {
+// plannedFault returns the failpoint that causes the fault in faultVariable.
+func plannedFault() func(string) {
 	what, rest, _ := strings.Cut(os.Getenv(faultVariable), " at ")
 	where, rest, _ := strings.Cut(rest, " on rank ")
 	victim, file, _ := strings.Cut(rest, " noted in ")
-	if victim == "" || os.Getenv("RANK") != victim || restarted() {
-		return
+	attempt, _ := strconv.Atoi(os.Getenv("TORCHELASTIC_RESTART_COUNT"))
+	if victim == "" || os.Getenv("RANK") != victim || attempt > 0 {
+		return noFailpoint
 	}
 	// The rank leaves a process behind, in its own session.
 	if err := (&exec.Cmd{Path: "/proc/self/exe", Args: []string{"lasting"}, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}).Start(); err != nil {
 		panic(err)
 	}
 	var once sync.Once
-	failpoint = func(place string) {
+	return func(place string) {
 		if place != where {
 			return
 		}

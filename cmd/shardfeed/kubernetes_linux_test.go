@@ -75,7 +75,7 @@ func TestPods(t *testing.T) {
 		t.Errorf("%v, %v: add the example to this test", files, err)
 	}
 	data := smallData(t)
-	want := train(t, data, "--nproc", "2")
+	want := mustTrain(t, data, "--nproc", "2")
 
 	both := manifests(t, "indexed-job.yaml")
 	job, service := both["Job"], both["Service"]

@@ -34,7 +34,7 @@ exec shardfeed "$@"`
 	if err != nil || errs.Len() > 0 {
 		t.Fatalf("%v\n%s", err, errs.String())
 	}
-	got, want := parse(t, string(out)), train(t, data, "--nproc", "4")
+	got, want := parse(t, string(out)), mustTrain(t, data, "--nproc", "4")
 	if got.summary.World != 4 || len(got.losses) != len(want.losses) {
 		t.Fatalf("%d ranks and %d losses, want 4 and %d", got.summary.World, len(got.losses), len(want.losses))
 	}

@@ -1,34 +1,44 @@
 // Command shardfeed trains image classifiers from sharded files on several
 // ranks. It also starts ranks, makes, shows and verifies shards, prints the order of
 // samples, and measures speed.
+//
+// Each group of subcommands has a package below internal. The tests in this folder run the
+// whole program.
 package main
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"os"
 	"runtime"
 	"runtime/debug"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/bench"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cache"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
-	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
-	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/convert"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/doctor"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/inspect"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/launch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/sample"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train"
+	launcher "github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
 func main() {
-	launch.Init()
-	os.Exit(run(os.Args[1:]))
+	launcher.Init()
+	os.Exit(run(os.Args[1:], noFailpoint))
 }
+
+// noFailpoint is the failpoint of train outside of tests.
+func noFailpoint(string) {}
 
 // run runs the command and returns its exit status: 0 for success, 1 for a
 // failure, 2 for wrong usage.
-func run(args []string) int {
-	root := newRoot()
+func run(args []string, failpoint func(name string)) int {
+	root := newRoot(failpoint)
 	running := false
 	for _, c := range root.Commands() {
 		body := c.RunE
@@ -55,7 +65,8 @@ func run(args []string) int {
 	return 2
 }
 
-func newRoot() *cobra.Command {
+// newRoot returns the command with all its subcommands.
+func newRoot(failpoint func(name string)) *cobra.Command {
 	showVersion := false
 	root := &cobra.Command{
 		Use:           "shardfeed",
@@ -72,31 +83,12 @@ func newRoot() *cobra.Command {
 	}
 	root.Flags().BoolVar(&showVersion, "version", false, "print the version")
 	root.SetUsageFunc(cli.PrintUsage)
-	root.AddCommand(newTrain(), newLaunch(), newConvert(), newIndex(), newInspect(), newBench())
-	root.AddCommand(newVerify(), newSample(), newDoctor(), newCache(), newCacheCopy(), newFeed(), newWrite())
+	root.AddCommand(train.Command(failpoint), launch.Command(), bench.Command(), sample.Command(), doctor.Command(version()))
+	root.AddCommand(convert.Commands()...)
+	root.AddCommand(inspect.Commands()...)
+	root.AddCommand(cache.Commands()...)
+	root.AddCommand(newFeed(), newWrite())
 	return root
-}
-
-// signalSuffix ends the causes of signal.NotifyContext.
-const signalSuffix = " signal received"
-
-// interrupted returns the error to report for a rank. If a signal ended all
-// ranks, that is the signal, and not an error that blames the first rank to
-// stop.
-func interrupted(ctx context.Context, err error) error {
-	other, ok := errors.AsType[*rendezvous.RankError](err)
-	if ok && strings.Contains(other.Words, signalSuffix) {
-		select {
-		case <-ctx.Done(): // this rank got the signal, too
-			return context.Cause(ctx)
-		case <-time.After(500 * time.Millisecond): // the launcher ends the other ranks after a second
-			return err
-		}
-	}
-	if cause := context.Cause(ctx); cause != nil && errors.Is(err, cause) {
-		return cause
-	}
-	return err
 }
 
 // release is the version of programs that were not built from a tagged module.

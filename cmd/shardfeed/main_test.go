@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -14,13 +13,11 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
-	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
 func TestMain(m *testing.M) {
@@ -29,14 +26,11 @@ func TestMain(m *testing.M) {
 	// By default, a process built with -race sleeps for a second before it exits.
 	os.Setenv("GORACE", "atexit_sleep_ms=10 "+os.Getenv("GORACE"))
 	testscript.Main(m, map[string]func(){
-		"shardfeed": func() { prepareFault(); main() },
+		"shardfeed": func() { os.Exit(run(os.Args[1:], plannedFault())) },
 		"rank":      rank,
 		"lasting":   func() { <-time.After(time.Minute) },
 	})
 }
-
-// prepareFault makes a rank fail if a test wants it to.
-var prepareFault = func() {}
 
 // rank is a program to launch. It prints its rank, and exits with status 3 if the
 // rank is among its arguments.
@@ -71,7 +65,10 @@ func TestScripts(t *testing.T) {
 func digestsOf(ts *testscript.TestScript, _ bool, args []string) {
 	dir := ts.Getenv("DATASETS")
 	ts.Check(ts.Exec("shardfeed", "inspect", "--json", "--digest", filepath.Join(dir, args[0])))
-	var got inspected
+	var got struct {
+		Rows    int
+		Columns []struct{ Name, SHA256 string }
+	}
 	ts.Check(json.Unmarshal([]byte(ts.ReadFile("stdout")), &got))
 	var sets map[string]struct {
 		Rows    int
@@ -146,39 +143,5 @@ func TestEscaped(t *testing.T) {
 		if err == nil || !strings.Contains(string(out), `\x1b[2J\u202egood`) || strings.ContainsAny(string(out), "\x1b\u202e") {
 			t.Errorf("%q: %v, %q", args, err, out)
 		}
-	}
-}
-
-// On Ctrl-C all ranks get the signal, and the first to stop isn't blamed. A rank
-// that alone got a signal is.
-func TestInterrupted(t *testing.T) {
-	signalled := errors.New("interrupt signal received") // the error of signal.NotifyContext
-	other := func(words string) error {
-		return fmt.Errorf("step 3: %w", &rendezvous.RankError{Rank: 1, Host: "node7", PID: 4711, Words: words})
-	}
-	for _, c := range []struct {
-		name  string
-		err   error
-		after time.Duration // until this rank gets the signal; 0 means never
-		want  string
-	}{
-		{"no error", nil, time.Nanosecond, "<nil>"},
-		{"this rank's own wait", fmt.Errorf("all-reduce: %w; rank 1 has not come", signalled), time.Nanosecond, "interrupt signal received"},
-		{"another rank was faster", other("deliver: interrupt signal received"), 100 * time.Millisecond, "interrupt signal received"},
-		{"another rank alone", other("deliver: terminated signal received"), 0, "step 3: rank 1 (node7, pid 4711) failed: deliver: terminated signal received"},
-		{"another rank has failed, and the launcher ends the others", other("disk full"), time.Nanosecond, "step 3: rank 1 (node7, pid 4711) failed: disk full"},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			ctx, cancel := context.WithCancelCause(t.Context())
-			defer cancel(nil)
-			if c.after > 0 {
-				time.AfterFunc(c.after, func() { cancel(signalled) })
-				time.Sleep(time.Nanosecond)
-				synctest.Wait()
-			}
-			if got := fmt.Sprint(interrupted(ctx, c.err)); got != c.want {
-				t.Errorf("%s:\n got %s\nwant %s", c.name, got, c.want)
-			}
-		})
 	}
 }

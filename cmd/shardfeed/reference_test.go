@@ -15,7 +15,7 @@ func TestReference(t *testing.T) {
 	const name, update = "../../docs/reference/command.md", "go test ./cmd/shardfeed -run TestReference -update"
 	t.Setenv("SHARDFEED_CACHE_SIZE", "") // the help would show it
 	var table, sections strings.Builder
-	for _, c := range newRoot().Commands() {
+	for _, c := range newRoot(noFailpoint).Commands() {
 		if !c.IsAvailableCommand() {
 			continue
 		}

@@ -153,8 +153,8 @@ func resumeAfterKill(t *testing.T, data, dir string, before []string) {
 		t.Fatal(err)
 	}
 	stop := fmt.Sprint(max(at, len(before)) + 20)
-	rest := train(t, data, "--epochs", "100000", "--nproc", "3", "--checkpoint", dir, "--resume", "--steps", stop)
-	want := train(t, data, "--epochs", "100000", "--nproc", "3", "--steps", stop)
+	rest := mustTrain(t, data, "--epochs", "100000", "--nproc", "3", "--checkpoint", dir, "--resume", "--steps", stop)
+	want := mustTrain(t, data, "--epochs", "100000", "--nproc", "3", "--steps", stop)
 	got := maps.Clone(rest.losses)
 	for _, line := range before {
 		var v struct {

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/trainer/optim"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/testimages"
 )
 
 // A run resumed from any step, on any number of ranks, has the same global batches
@@ -20,7 +20,7 @@ import (
 func TestTrainResumesFromEveryStep(t *testing.T) {
 	data, whole, dir := smallData(t), t.TempDir(), t.TempDir()
 	one := func(more ...string) []string { return append([]string{"--epochs", "1"}, more...) }
-	train(t, data, one("--samples-log", whole, "--checkpoint", dir, "--checkpoint-every", "1", "--keep", "0")...)
+	mustTrain(t, data, one("--samples-log", whole, "--checkpoint", dir, "--checkpoint-every", "1", "--keep", "0")...)
 	want := logged(t, whole)
 	for world := 1; world <= 4; world++ {
 		for at := range perEpoch + 1 {
@@ -34,7 +34,7 @@ func TestTrainResumesFromEveryStep(t *testing.T) {
 				if err := os.CopyFS(filepath.Join(from, name), os.DirFS(filepath.Join(dir, name))); err != nil {
 					t.Fatal(err)
 				}
-				rest := train(t, data, one("--nproc", fmt.Sprint(world), "--samples-log", logs, "--checkpoint", from, "--resume")...)
+				rest := mustTrain(t, data, one("--nproc", fmt.Sprint(world), "--samples-log", logs, "--checkpoint", from, "--resume")...)
 				later := maps.Clone(want)
 				maps.DeleteFunc(later, func(step [2]int, _ []int) bool { return step[1] < at })
 				sameSteps(t, "resumed", logged(t, logs), later)
@@ -54,7 +54,7 @@ func TestTrainTails(t *testing.T) {
 		var want trained
 		for _, world := range []int{1, 3, 4} {
 			logs := t.TempDir()
-			got := train(t, data, "--tail", tail, "--nproc", fmt.Sprint(world), "--samples-log", logs, "--global-batch", "36")
+			got := mustTrain(t, data, "--tail", tail, "--nproc", fmt.Sprint(world), "--samples-log", logs, "--global-batch", "36")
 			visited := map[int]int{}
 			for step, samples := range logged(t, logs) {
 				for _, s := range samples {
@@ -84,7 +84,7 @@ func TestTrainTails(t *testing.T) {
 		}
 	}
 	// The last step has one sample, so 3 of 4 ranks have none.
-	got := train(t, data, "--tail", "uneven", "--nproc", "4", "--global-batch", "127")
+	got := mustTrain(t, data, "--tail", "uneven", "--nproc", "4", "--global-batch", "127")
 	if got.summary.Steps != epochs*5 {
 		t.Errorf("%d steps", got.summary.Steps)
 	}
@@ -93,8 +93,8 @@ func TestTrainTails(t *testing.T) {
 // Accumulating over two steps is like training with twice the batch.
 func TestTrainAccumulates(t *testing.T) {
 	data := smallData(t)
-	large := train(t, data, "--global-batch", "64")
-	small := train(t, data, "--global-batch", "32", "--accumulate", "2")
+	large := mustTrain(t, data, "--global-batch", "64")
+	small := mustTrain(t, data, "--global-batch", "32", "--accumulate", "2")
 	if small.summary.Steps != epochs*perEpoch/2 || large.summary.Steps != small.summary.Steps || len(small.losses) != len(large.losses) {
 		t.Fatalf("%d updates, %d of twice the batch", small.summary.Steps, large.summary.Steps)
 	}
@@ -105,13 +105,13 @@ func TestTrainAccumulates(t *testing.T) {
 	}
 	// An epoch has 16 steps, so its last update has one step. The run is also
 	// stopped and resumed.
-	want := train(t, data, "--accumulate", "5")
+	want := mustTrain(t, data, "--accumulate", "5")
 	if want.summary.Steps != epochs*4 {
 		t.Errorf("%d updates of 5 steps, want %d", want.summary.Steps, epochs*4)
 	}
 	dir := t.TempDir()
-	first := train(t, data, "--accumulate", "5", "--checkpoint", dir, "--steps", "3")
-	rest := train(t, data, "--accumulate", "5", "--checkpoint", dir, "--resume")
+	first := mustTrain(t, data, "--accumulate", "5", "--checkpoint", dir, "--steps", "3")
+	rest := mustTrain(t, data, "--accumulate", "5", "--checkpoint", dir, "--resume")
 	maps.Copy(first.losses, rest.losses)
 	if !maps.Equal(first.losses, want.losses) {
 		t.Errorf("stopped and resumed, accumulating: %v, want %v", first.losses, want.losses)
@@ -122,13 +122,13 @@ func TestTrainAccumulates(t *testing.T) {
 // the new batches. Otherwise the error lists checkpoints that do.
 func TestTrainResumesOnAnotherGlobalBatch(t *testing.T) {
 	data, dir, logs := smallData(t), t.TempDir(), t.TempDir()
-	train(t, data, "--samples-log", logs, "--checkpoint", dir, "--steps", "6") // 192 samples
+	mustTrain(t, data, "--samples-log", logs, "--checkpoint", dir, "--steps", "6") // 192 samples
 	_, stderr, status := shardfeed(t, nil, small(data, "--checkpoint", dir, "--resume", "--global-batch", "40")...)
 	if status != 1 || !strings.Contains(stderr, "192") || !strings.Contains(stderr, "40") {
 		t.Errorf("exit status %d: %s", status, stderr)
 	}
 	rest := t.TempDir()
-	got := train(t, data, "--samples-log", rest, "--checkpoint", dir, "--resume", "--global-batch", "48", "--epochs", "1")
+	got := mustTrain(t, data, "--samples-log", rest, "--checkpoint", dir, "--resume", "--global-batch", "48", "--epochs", "1")
 	if got.summary.Steps != 6+7 { // 317 samples are left
 		t.Errorf("%d updates, want %d", got.summary.Steps, 6+7)
 	}
@@ -160,15 +160,15 @@ func TestTrainOptionsTrain(t *testing.T) {
 		t.Run(options, func(t *testing.T) {
 			t.Parallel()
 			dir, more := t.TempDir(), strings.Fields(options)
-			want := train(t, data, more...)
+			want := mustTrain(t, data, more...)
 			if len(want.summary.PerClass) != 10 || want.summary.TrainLoss <= 0 || want.summary.Overlap < 0 || want.summary.Overlap > 1 {
 				t.Errorf("the summary is %+v", want.summary)
 			}
 			if want.summary.Accuracy < 0.5 {
 				t.Errorf("accuracy %v: nothing was learned", want.summary.Accuracy)
 			}
-			first := train(t, data, append(more, "--checkpoint", dir, "--steps", "19")...)
-			rest := train(t, data, append(more, "--checkpoint", dir, "--resume")...)
+			first := mustTrain(t, data, append(more, "--checkpoint", dir, "--steps", "19")...)
+			rest := mustTrain(t, data, append(more, "--checkpoint", dir, "--resume")...)
 			maps.Copy(first.losses, rest.losses)
 			if !maps.Equal(first.losses, want.losses) {
 				for at, loss := range want.losses {
@@ -188,9 +188,9 @@ func TestTrainOptionsTrain(t *testing.T) {
 func TestTrainSyncBatchNorm(t *testing.T) {
 	data := largerData(t)
 	// The losses differ by rounding errors, which grow with each update.
-	want := train(t, data, "--model", "cnn", "--nproc", "1", "--steps", "8")
+	want := mustTrain(t, data, "--model", "cnn", "--nproc", "1", "--steps", "8")
 	for world := 2; world <= 3; world++ {
-		got := train(t, data, "--model", "cnn", "--syncbn", "--nproc", fmt.Sprint(world), "--steps", "8")
+		got := mustTrain(t, data, "--model", "cnn", "--syncbn", "--nproc", fmt.Sprint(world), "--steps", "8")
 		for at, loss := range want.losses {
 			if math.Abs(got.losses[at]-loss) > 1e-2*loss {
 				t.Errorf("world %d: the loss at %v is %v, %v on one rank", world, at, got.losses[at], loss)
@@ -202,10 +202,10 @@ func TestTrainSyncBatchNorm(t *testing.T) {
 // Arrays with the channels last are refused, unless there is only one channel.
 func TestTrainWithChannelsLast(t *testing.T) {
 	gray, color := t.TempDir(), t.TempDir()
-	writeShaped(t, gray, 50, batch.Uint8, 16, 16, 1)
-	writeShaped(t, color, 50, batch.Uint8, 16, 16, 3)
+	testimages.WriteShards(t, gray, 50, batch.Uint8, 16, 16, 1)
+	testimages.WriteShards(t, color, 50, batch.Uint8, 16, 16, 3)
 	for _, model := range []string{"cnn", "resnet"} {
-		train(t, gray, "--model", model, "--steps", "1")
+		mustTrain(t, gray, "--model", model, "--steps", "1")
 		_, stderr, status := shardfeed(t, nil, small(color, "--model", model)...)
 		if status != 1 || !strings.Contains(stderr, "[16 16 3] have the channels last") {
 			t.Errorf("--model %s: status %d: %s", model, status, stderr)
@@ -217,7 +217,7 @@ func TestTrainWithChannelsLast(t *testing.T) {
 func TestTrainKeepsTheBest(t *testing.T) {
 	data, dir := smallData(t), t.TempDir()
 	// With a high learning rate, the last checkpoint isn't always the best.
-	r := train(t, data, "--epochs", "6", "--checkpoint", dir, "--keep", "1", "--lr", "0.3")
+	r := mustTrain(t, data, "--epochs", "6", "--checkpoint", dir, "--keep", "1", "--lr", "0.3")
 	best, accuracy := 0, 0.0
 	for epoch, a := range r.accuracy {
 		if a > accuracy || a == accuracy && epoch < best {
@@ -290,8 +290,8 @@ func TestTrainRefusesMore(t *testing.T) {
 func largerData(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	writeShaped(t, filepath.Join(dir, "train"), trainRows, batch.Uint8, 16, 16)
-	writeShaped(t, filepath.Join(dir, "test"), testRows, batch.Uint8, 16, 16)
+	testimages.WriteShards(t, filepath.Join(dir, "train"), trainRows, batch.Uint8, 16, 16)
+	testimages.WriteShards(t, filepath.Join(dir, "test"), testRows, batch.Uint8, 16, 16)
 	return dir
 }
 
@@ -299,7 +299,7 @@ func largerData(t *testing.T) string {
 func writeFlat(t *testing.T, dir string) {
 	t.Helper()
 	for name, rows := range map[string]int{"train": 50, "test": 20} {
-		writeShaped(t, filepath.Join(dir, name), rows, batch.Uint8, 64)
+		testimages.WriteShards(t, filepath.Join(dir, name), rows, batch.Uint8, 64)
 	}
 }
 
@@ -323,7 +323,7 @@ func TestTrainSkipsNonFinite(t *testing.T) {
 // before the first step.
 func TestTrainRanksByHand(t *testing.T) {
 	data, logs, used := smallData(t), t.TempDir(), t.TempDir()
-	train(t, data, "--checkpoint", used, "--steps", "3")
+	mustTrain(t, data, "--checkpoint", used, "--steps", "3")
 	for _, c := range []struct {
 		second []string // more options for rank 1
 		says   string   // "" means no error
@@ -351,24 +351,10 @@ func TestTrainRanksByHand(t *testing.T) {
 	}
 }
 
-// In a run that is shorter than its warm-up, the learning rate rises towards --lr
-// with each schedule.
-func TestWarmupOfAShortRun(t *testing.T) {
-	for _, schedule := range schedules {
-		o := trainOptions{optimizer: "sgd", lr: 0.5, schedule: schedule, warmup: 10}
-		for _, updates := range []int{4, 10} {
-			sgd := o.newOptimizer(updates).(*optim.SGD)
-			if got := sgd.LR(2); math.Abs(got-0.1) > 1e-12 {
-				t.Errorf("%s, %d updates: the rate after 2 of 10 is %v, want 0.1", schedule, updates, got)
-			}
-		}
-	}
-}
-
 // If a resumed run is already complete, there is no training loss.
 func TestTrainWithoutSteps(t *testing.T) {
 	data, dir := smallData(t), t.TempDir()
-	train(t, data, "--checkpoint", dir, "--steps", "2")
+	mustTrain(t, data, "--checkpoint", dir, "--steps", "2")
 	stdout, stderr, status := shardfeed(t, nil, small(data, "--checkpoint", dir, "--resume", "--steps", "2")...)
 	if status != 0 || !strings.Contains(stdout, `"loss":null`) || strings.Count(stdout, "\n") != 1 {
 		t.Errorf("exit status %d: %s%s", status, stdout, stderr)

@@ -76,7 +76,7 @@ func TestTrainTwoRuns(t *testing.T) {
 // process behind.
 func TestTrainRestarts(t *testing.T) {
 	data, dir := smallData(t), t.TempDir()
-	want := train(t, data)
+	want := mustTrain(t, data)
 	mark := fmt.Sprintf("kill at mid-epoch on rank 0 noted in %s", t.TempDir()+"/noted")
 	stdout, stderr, status := shardfeed(t, []string{faultVariable + "=" + mark}, small(data, "--max-restarts", "1", "--checkpoint", dir, "--checkpoint-every", "3")...)
 	if status != 0 || !strings.Contains(stderr, "restarting all ranks") {
@@ -93,7 +93,7 @@ func TestTrainSavesBeforeEvaluation(t *testing.T) {
 	data := smallData(t)
 	for last := range epochs {
 		more := []string{"--epochs", fmt.Sprint(last + 1)}
-		want, dir := train(t, data, more...), t.TempDir()
+		want, dir := mustTrain(t, data, more...), t.TempDir()
 		mark := fmt.Sprintf("exit 3 at evaluation on rank 0 noted in %s", t.TempDir()+"/noted")
 		args := append(more, "--checkpoint", dir, "--keep", "1")
 		if _, stderr, status := shardfeed(t, []string{faultVariable + "=" + mark}, small(data, args...)...); status != 1 {
@@ -102,7 +102,7 @@ func TestTrainSavesBeforeEvaluation(t *testing.T) {
 		if text, err := os.ReadFile(filepath.Join(dir, "latest")); string(text) != fmt.Sprintf("step-%d\n", perEpoch) || err != nil {
 			t.Fatalf("latest holds %q, %v", text, err)
 		}
-		rest := train(t, data, append(args, "--resume")...)
+		rest := mustTrain(t, data, append(args, "--resume")...)
 		maps.DeleteFunc(want.losses, func(at [2]int, _ float64) bool { return at[0] == 0 })
 		if !maps.Equal(rest.accuracy, want.accuracy) || !maps.Equal(rest.losses, want.losses) || rest.summary.Accuracy != want.summary.Accuracy {
 			t.Errorf("%v: resumed, the accuracies are %v, want %v, and there are %d losses", more, rest.accuracy, want.accuracy, len(rest.losses))
@@ -117,7 +117,7 @@ func TestTrainSavesBeforeEvaluation(t *testing.T) {
 // step.
 func TestTrainReadOnly(t *testing.T) {
 	data, dir := smallData(t), t.TempDir()
-	train(t, data, "--checkpoint", dir, "--steps", "3")
+	mustTrain(t, data, "--checkpoint", dir, "--steps", "3")
 	cmd := exec.Cmd{Path: "/proc/self/exe", Args: append([]string{"shardfeed"}, small(data, "--checkpoint", dir, "--resume", "--nproc", "1")...)}
 	if os.Geteuid() == 0 { // who can write anywhere
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}

@@ -83,7 +83,7 @@ func TestTrainClassWithoutRows(t *testing.T) {
 // Durations are positive even if the clock was set back after the command started.
 func TestTrainClockSetBack(t *testing.T) {
 	later := fmt.Sprint(time.Now().Add(time.Hour).UnixNano())
-	stdout, stderr, status := shardfeed(t, []string{"RANK=0", "WORLD_SIZE=1", beganVariable + "=" + later}, small(smallData(t), "--steps", "2")...)
+	stdout, stderr, status := shardfeed(t, []string{"RANK=0", "WORLD_SIZE=1", "SHARDFEED_TRAIN_BEGAN=" + later}, small(smallData(t), "--steps", "2")...)
 	if status != 0 {
 		t.Fatal(stderr)
 	}
@@ -95,7 +95,7 @@ func TestTrainClockSetBack(t *testing.T) {
 // The log of a rank has a line even for a step without samples.
 func TestSamplesLogOfIdleRanks(t *testing.T) {
 	logs := t.TempDir()
-	train(t, smallData(t), "--tail", "uneven", "--nproc", "4", "--global-batch", "127", "--samples-log", logs) // 509 = 4·127 + 1
+	mustTrain(t, smallData(t), "--tail", "uneven", "--nproc", "4", "--global-batch", "127", "--samples-log", logs) // 509 = 4·127 + 1
 	for rank := range 4 {
 		text, err := os.ReadFile(filepath.Join(logs, fmt.Sprintf("rank-%d.txt", rank)))
 		if err != nil {
@@ -129,7 +129,7 @@ func TestSamplesLogTouchesItsOwn(t *testing.T) {
 	}
 	data := smallData(t)
 	for range 2 { // the second run rewrites its logs
-		train(t, data, "--samples-log", filepath.Join(parent, "exp[12]"), "--steps", "3")
+		mustTrain(t, data, "--samples-log", filepath.Join(parent, "exp[12]"), "--steps", "3")
 	}
 	for name, want := range foreign {
 		if text, err := os.ReadFile(filepath.Join(parent, filepath.FromSlash(name))); string(text) != want || err != nil {
@@ -146,7 +146,7 @@ func TestSamplesLogTouchesItsOwn(t *testing.T) {
 // one, and that works.
 func TestTrainDamagedLatest(t *testing.T) {
 	data := smallData(t)
-	want := train(t, data)
+	want := mustTrain(t, data)
 	for name, damage := range map[string]func(dir string) error{
 		"latest is half":    func(dir string) error { return os.WriteFile(filepath.Join(dir, "latest"), []byte("step"), 0o666) },
 		"step-9 is missing": func(dir string) error { return os.RemoveAll(filepath.Join(dir, "step-9")) },
@@ -156,7 +156,7 @@ func TestTrainDamagedLatest(t *testing.T) {
 		},
 	} {
 		dir := t.TempDir()
-		train(t, data, "--checkpoint", dir, "--checkpoint-every", "3", "--steps", "9", "--keep", "0")
+		mustTrain(t, data, "--checkpoint", dir, "--checkpoint-every", "3", "--steps", "9", "--keep", "0")
 		if err := damage(dir); err != nil {
 			t.Fatal(err)
 		}
@@ -168,7 +168,7 @@ func TestTrainDamagedLatest(t *testing.T) {
 		if err := os.WriteFile(latest, []byte("step-6"), 0o666); err != nil {
 			t.Fatal(err)
 		}
-		rest := train(t, data, "--checkpoint", dir, "--resume", "--checkpoint-every", "3")
+		rest := mustTrain(t, data, "--checkpoint", dir, "--resume", "--checkpoint-every", "3")
 		later := maps.Clone(want.losses)
 		maps.DeleteFunc(later, func(at [2]int, _ float64) bool { return at[0] == 0 && at[1] < 6 })
 		if !maps.Equal(rest.losses, later) || rest.summary.Accuracy != want.summary.Accuracy {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/testimages"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -41,38 +41,7 @@ func smallData(t *testing.T) string {
 
 func writeImages(t *testing.T, dir string, rows int, label batch.Type) {
 	t.Helper()
-	writeShaped(t, dir, rows, label, 8, 8)
-}
-
-func writeShaped(t *testing.T, dir string, rows int, label batch.Type, shape ...int) {
-	t.Helper()
-	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 200, RowsPerBatch: 70})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer w.Abort()
-	values := 1
-	for _, n := range shape {
-		values *= n
-	}
-	r := rand.New(rand.NewPCG(1, uint64(rows)))
-	for range rows {
-		class := r.IntN(10)
-		pattern := rand.New(rand.NewPCG(7, uint64(class)))
-		image := make([]byte, values)
-		for i := range image {
-			image[i] = byte(pattern.IntN(160) + r.IntN(96))
-		}
-		number := make([]byte, label.Size())
-		number[0] = byte(class)
-		labels := batch.Column{Field: batch.Field{Name: "label", Type: label}, Rows: 1, Data: number}
-		if err := w.Write(labels, batch.Values("image", image, shape...)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testimages.WriteShards(t, dir, rows, label, 8, 8)
 }
 
 // small returns the arguments of a short run.
@@ -99,6 +68,28 @@ type trained struct {
 	losses   map[[2]int]float64 // by epoch and step
 	accuracy map[int]float64    // by epoch
 	summary  summary
+}
+
+// summary is the last line of train --json.
+type summary struct {
+	Accuracy  float64   `json:"test_accuracy"`
+	Loss      float64   `json:"test_loss"`
+	Samples   int       `json:"test_samples"`
+	PerClass  []float64 `json:"per_class_accuracy"`
+	TrainLoss float64   `json:"loss"`
+	World     int       `json:"world"`
+	Epochs    int       `json:"epochs"`
+	Steps     int       `json:"steps"`
+	Skipped   int       `json:"skipped"`
+	Rate      float64   `json:"samples_per_second"`
+	Wait      float64   `json:"loader_wait_share"`
+	Overlap   float64   `json:"overlap"`
+	Overflows int       `json:"gradient_overflows"`
+	FirstStep float64   `json:"first_step_seconds"`
+	Seconds   float64   `json:"seconds"`
+	Device    string    `json:"device"`
+	Why       string    `json:"device_reason"`
+	BLAS      string    `json:"blas"`
 }
 
 func parse(t *testing.T, stdout string) trained {
@@ -132,8 +123,8 @@ func parse(t *testing.T, stdout string) trained {
 	return r
 }
 
-// train makes a short run that must succeed.
-func train(t *testing.T, data string, more ...string) trained {
+// mustTrain makes a short run that must succeed.
+func mustTrain(t *testing.T, data string, more ...string) trained {
 	t.Helper()
 	stdout, stderr, status := shardfeed(t, nil, small(data, more...)...)
 	if status != 0 {
@@ -206,7 +197,7 @@ func TestTrainOnAnyWorld(t *testing.T) {
 	for _, order := range []string{"keyed", "torch", "lanes"} {
 		for world := 1; world <= 4; world++ {
 			logs := t.TempDir()
-			got := train(t, data, "--order", order, "--nproc", fmt.Sprint(world), "--samples-log", logs)
+			got := mustTrain(t, data, "--order", order, "--nproc", fmt.Sprint(world), "--samples-log", logs)
 			steps := logged(t, logs)
 			s := got.summary
 			if s.World != world || s.Epochs != epochs || s.Steps != epochs*perEpoch || s.Samples != testRows ||
@@ -245,7 +236,7 @@ func TestTrainOnAnyWorld(t *testing.T) {
 
 func TestTrainGivesTheSameLossesTwice(t *testing.T) {
 	data := smallData(t)
-	a, b := train(t, data), train(t, data)
+	a, b := mustTrain(t, data), mustTrain(t, data)
 	if !maps.Equal(a.losses, b.losses) || !maps.Equal(a.accuracy, b.accuracy) {
 		t.Error("two runs differ")
 	}
@@ -255,7 +246,7 @@ func TestTrainGivesTheSameLossesTwice(t *testing.T) {
 func TestTrainResumes(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
-	want := train(t, data)
+	want := mustTrain(t, data)
 	for _, stops := range [][]int{{0}, {1}, {5}, {perEpoch - 1}, {perEpoch}, {perEpoch + 1}, {3, 7}, {perEpoch, perEpoch, 20}, {epochs * perEpoch}} {
 		dir := t.TempDir()
 		losses, accuracy := map[[2]int]float64{}, map[int]float64{}
@@ -273,7 +264,7 @@ func TestTrainResumes(t *testing.T) {
 			if k > 0 {
 				more = append(more, "--resume")
 			}
-			r := train(t, data, more...)
+			r := mustTrain(t, data, more...)
 			if r.summary.Steps != max(1, stop) || r.summary.Epochs != max(1, stop)/perEpoch {
 				t.Errorf("stopped at %d: the summary says %d steps, %d epochs", stop, r.summary.Steps, r.summary.Epochs)
 			}
@@ -287,7 +278,7 @@ func TestTrainResumes(t *testing.T) {
 				}
 			}
 		}
-		r := train(t, data, "--checkpoint", dir, "--resume")
+		r := mustTrain(t, data, "--checkpoint", dir, "--resume")
 		collect(r)
 		if !maps.Equal(losses, want.losses) || !maps.Equal(accuracy, want.accuracy) {
 			t.Errorf("stops %v: the run differs from the undisturbed one: %d steps, %d epochs", stops, len(losses), len(accuracy))
@@ -301,7 +292,7 @@ func TestTrainResumes(t *testing.T) {
 // With an empty directory, --resume starts a new run.
 func TestTrainResumesFromNothing(t *testing.T) {
 	data, dir := smallData(t), filepath.Join(t.TempDir(), "new", "dir")
-	if r := train(t, data, "--checkpoint", dir, "--resume", "--steps", "2"); len(r.losses) != 2 {
+	if r := mustTrain(t, data, "--checkpoint", dir, "--resume", "--steps", "2"); len(r.losses) != 2 {
 		t.Errorf("%d steps", len(r.losses))
 	}
 }
@@ -310,8 +301,8 @@ func TestTrainResumesFromNothing(t *testing.T) {
 // removes later steps from the logs.
 func TestTrainResumesOnAnotherWorld(t *testing.T) {
 	data, dir, logs, whole := smallData(t), t.TempDir(), t.TempDir(), t.TempDir()
-	train(t, data, "--nproc", "1", "--samples-log", whole)
-	train(t, data, "--nproc", "4", "--samples-log", logs, "--checkpoint", dir, "--steps", "9")
+	mustTrain(t, data, "--nproc", "1", "--samples-log", whole)
+	mustTrain(t, data, "--nproc", "4", "--samples-log", logs, "--checkpoint", dir, "--steps", "9")
 	// A killed run may have logged steps after the checkpoint, and half a line.
 	for _, rank := range []int{1, 3} {
 		f, err := os.OpenFile(filepath.Join(logs, fmt.Sprintf("rank-%d.txt", rank)), os.O_APPEND|os.O_WRONLY, 0)
@@ -323,8 +314,8 @@ func TestTrainResumesOnAnotherWorld(t *testing.T) {
 		}
 		f.Close()
 	}
-	train(t, data, "--nproc", "2", "--samples-log", logs, "--checkpoint", dir, "--resume", "--steps", "21")
-	train(t, data, "--nproc", "3", "--samples-log", logs, "--checkpoint", dir, "--resume")
+	mustTrain(t, data, "--nproc", "2", "--samples-log", logs, "--checkpoint", dir, "--resume", "--steps", "21")
+	mustTrain(t, data, "--nproc", "3", "--samples-log", logs, "--checkpoint", dir, "--resume")
 	sameSteps(t, "4, 2 and 3 ranks", logged(t, logs), logged(t, whole))
 }
 
@@ -336,7 +327,7 @@ func TestTrainRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	used := filepath.Join(temp, "used")
-	train(t, data, "--checkpoint", used, "--steps", "3")
+	mustTrain(t, data, "--checkpoint", used, "--steps", "3")
 	writeImages(t, filepath.Join(other, "train"), 40, batch.Int32)
 	writeImages(t, filepath.Join(other, "test"), 20, batch.Uint8)
 	floats, empty := filepath.Join(temp, "floats"), filepath.Join(temp, "empty")

@@ -3,19 +3,15 @@ package main
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"image"
 	"image/png"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
-	"github.com/spf13/cobra"
-
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/testimages"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -86,68 +82,10 @@ func TestTrainImageFiles(t *testing.T) {
 	}
 }
 
-// writePhotos writes a folder of 60 images in two classes, and returns it. The gray of an
-// image is its row. Those at bad are cut short.
-func writePhotos(t *testing.T, bad ...int) (dir string) {
-	t.Helper()
-	dir = t.TempDir()
-	for row := range 60 {
-		picture := image.NewGray(image.Rect(0, 0, 6, 5))
-		for i := range picture.Pix {
-			picture.Pix[i] = uint8(row)
-		}
-		var file bytes.Buffer
-		if err := png.Encode(&file, picture); err != nil {
-			t.Fatal(err)
-		}
-		if slices.Contains(bad, row) {
-			file.Truncate(file.Len() / 2)
-		}
-		name := filepath.Join(dir, string(rune('a'+row/30)), fmt.Sprintf("%02d.png", row))
-		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o777), os.WriteFile(name, file.Bytes(), 0o666)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return dir
-}
-
-// A damaged image is replaced by one of the same split: no run trains on test images.
-func TestReplacements(t *testing.T) {
-	t.Setenv("SHARDFEED_CACHE", t.TempDir())
-	var bad []int
-	for row := 0; row < 60; row += 2 {
-		bad = append(bad, row)
-	}
-	o := trainOptions{cmd: new(cobra.Command), input: input.New(new(cobra.Command)), data: writePhotos(t, bad...), order: "keyed", tail: "pad"}
-	o.input.SkipBad = 30
-	var err error
-	if o.sets, err = o.findSets(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	train, test, err := o.openData(t.Context(), 0, 1, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer train.Close()
-	defer test.Close()
-	for _, set := range []*images{train, test} {
-		for sample := range set.Len() {
-			b, err := set.Read(t.Context(), batch.Step{Samples: []int{sample}})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if row := int(b.Column("image").Data[0]); row%2 == 0 || !slices.Contains(set.selected, row) {
-				t.Errorf("row %d replaces row %d, and isn't in the same split", row, set.selected[sample])
-			}
-			b.Release()
-		}
-	}
-}
-
 // --skip-bad limits the bad images that all ranks find together.
 func TestSkipBadOnRanks(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
-	data := writePhotos(t, 3, 7, 20, 31, 40, 50)
+	data := testimages.WritePhotos(t, 3, 7, 20, 31, 40, 50)
 	for _, ranks := range []string{"1", "2", "3"} {
 		for limit, want := range map[string]int{"5": 1, "6": 0} {
 			_, stderr, status := shardfeed(t, nil, "train", "--data", data, "--epochs", "1", "--global-batch", "6", "--nproc", ranks, "--skip-bad", limit)
@@ -161,7 +99,7 @@ func TestSkipBadOnRanks(t *testing.T) {
 // Images of several sizes can be scaled. The error names one.
 func TestImageSizes(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
-	data := writePhotos(t)
+	data := testimages.WritePhotos(t)
 	name := filepath.Join(data, "b", "45.png")
 	var file bytes.Buffer
 	if err := errors.Join(png.Encode(&file, image.NewGray(image.Rect(0, 0, 9, 8))), os.WriteFile(name, file.Bytes(), 0o666)); err != nil {

@@ -1,0 +1,172 @@
+// Package bench has the command bench. It measures one of three things: the stages of loading
+// and training, whole recipes in Python (--recipes), or the user's data (--data). This package
+// has the flags, tables and pictures. The measuring is in the module's top folder bench.
+package bench
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+)
+
+// options are the options of bench.
+type options struct {
+	bench.Config
+	json    bool
+	against string // file with results of an earlier run
+	plot    string // directory for pictures
+	draw    string // file with results to draw
+	list    bool
+	clean   bool
+	rank    bool // this process is a rank that bench has started
+	recipes recipeOptions
+	data    dataOptions
+
+	earlier []bench.Result // from against
+}
+
+// Command returns the command bench.
+func Command() *cobra.Command {
+	var o options
+	cmd := &cobra.Command{
+		Use:   "bench",
+		Short: "Measure the speed of loading and training",
+		Long: `Measure each stage of loading and training, and compare it with a limit of this
+machine. For example, it compares copying rows with memcpy, and training with
+the same steps on a fixed batch. A ratio above 1 means better than the limit.
+Ratios depend less on the machine than absolute values.
+
+The first run writes test data below the user's cache directory, or --dir.
+Every byte of an epoch is verified before its speed is measured.
+
+With --against the exit status is 1 if a ratio is worse than in an earlier run,
+beyond noise.
+
+With --recipes it measures whole recipes in a Python loop beside other loaders,
+which bench/peers/setup installs, and prints Markdown tables. Then --list,
+--clean, --json, --plot and --draw apply to the recipes, and --time is 1s by
+default.
+
+With --data it measures your own data instead: the time to the first batch, the
+speed with a few settings of workers and prefetch, and the bottleneck. Then
+--json, --plot and --seed apply to that, and --time limits the whole run, to 50s
+by default.`,
+		Example: `  shardfeed bench --data photos --image-size 224 --step-time 50ms
+  shardfeed bench --list
+  shardfeed bench --workload image --measure load
+  shardfeed bench --json >today.jsonl
+  shardfeed bench --against today.jsonl --plot pictures
+  shardfeed bench --draw today.jsonl --plot pictures
+  shardfeed bench --recipes --plot pictures`,
+		Annotations: map[string]string{ // see cli.WithFlags
+			"Config.BatchSize": "--batch-size",
+			"Config.Workers":   "--workers",
+			"Config.Prefetch":  "--prefetch",
+			"Config.Order":     "--order",
+			"Config.Images":    "the image flags",
+			"Images.Height":    "--image-size",
+			"Images.Crop":      "--image-crop",
+			"Images.Flip":      "--image-flip",
+		},
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd) },
+	}
+	f := cmd.Flags()
+	f.StringSliceVar(&o.Workloads, "workload", nil, "only measure these workloads (see --list)")
+	f.StringSliceVar(&o.Measures, "measure", nil, "only take these measures (see --list); load means all that start with load/")
+	f.DurationVar(&o.Time, "time", 600*time.Millisecond, "how long to measure each value")
+	f.BoolVar(&o.Long, "long", false, "add larger sizes to the scale measures, which takes minutes")
+	f.Uint64Var(&o.Seed, "seed", 1, "seed of the data and the sample order")
+	cli.OutputVar(f, &o.Dir, "dir", "directory for the data (default shardfeed/bench in the user's cache directory)")
+	addPeers(f, &o.Config)
+	o.recipes.add(f)
+	f.BoolVar(&o.json, "json", false, "print a JSON object for each result")
+	f.StringVar(&o.against, "against", "", "compare with earlier results, from a file written with --json")
+	cli.OutputVar(f, &o.plot, "plot", "directory for pictures of the results, as PNG and SVG")
+	f.StringVar(&o.draw, "draw", "", "only draw the results in this file, written with --json, into --plot")
+	f.BoolVar(&o.list, "list", false, "list the workloads and the measures")
+	f.BoolVar(&o.clean, "clean", false, "only remove the data of earlier runs")
+	f.BoolVar(&o.rank, "rank", false, "")
+	f.MarkHidden("rank")
+	o.data.add(cmd)
+	return cli.Interruptible(cmd)
+}
+
+// run does what the flags ask for.
+func (o *options) run(cmd *cobra.Command) error {
+	if err := o.data.check(cmd.Flags()); err != nil {
+		return cli.Usage(err)
+	}
+	if err := o.recipes.check(cmd.Flags()); err != nil {
+		return cli.Usage(err)
+	}
+	switch {
+	case cmd.Flags().Changed("data"):
+		return o.runData(cmd)
+	case cmd.Flags().Changed("recipes"):
+		return o.runRecipes(cmd.Context(), cmd.Flags())
+	case o.rank:
+		return bench.Rank(cmd.Context())
+	case o.list:
+		return printList(os.Stdout)
+	case o.clean:
+		return removeData(o.Dir)
+	}
+	if err := o.prepare(); err != nil {
+		return cli.Usage(err)
+	}
+	if o.draw != "" {
+		results, err := readResults(o.draw)
+		if err != nil {
+			return fmt.Errorf("--draw: %w", err)
+		}
+		return drawResults(o.plot, results)
+	}
+	return o.runStages(cmd.Context())
+}
+
+// prepare checks the options and reads the earlier results.
+func (o *options) prepare() (err error) {
+	if o.Time <= 0 {
+		return fmt.Errorf("--time is %v: give a duration such as 1s", o.Time)
+	}
+	if err := o.Validate(); err != nil {
+		return err
+	}
+	if o.draw != "" && o.plot == "" {
+		return errors.New("--draw needs --plot DIR")
+	}
+	if o.against != "" {
+		if o.earlier, err = readResults(o.against); err != nil {
+			return fmt.Errorf("--against: %w", err)
+		}
+	}
+	if o.plot != "" {
+		if err := cli.MakeOutputDir(o.plot); err != nil {
+			return fmt.Errorf("--plot: %w", err)
+		}
+	}
+	return nil
+}
+
+// readResults reads a file written with --json.
+func readResults(name string) (results []bench.Result, err error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	for r, err := range bench.Read(f) {
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		results = append(results, r)
+	}
+	return results, nil
+}

@@ -1,0 +1,125 @@
+package bench
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// dataOptions are the options of bench --data.
+type dataOptions struct {
+	path     string
+	input    *input.Flags
+	cfg      pipeline.Config
+	columns  []string
+	lanes    int
+	stepTime time.Duration
+	flags    *pflag.FlagSet // those that need --data
+}
+
+func (d *dataOptions) add(cmd *cobra.Command) {
+	f := cli.NewFlagSet()
+	f.StringVar(&d.path, "data", "", "measure this data set: a file, directory, pattern or URL")
+	cli.StartGroup(f, "data", "Your own data")
+	f.DurationVar(&d.stepTime, "step-time", 0, "time of a training step, such as 50ms: shows how busy an accelerator would be")
+	f.IntVar(&d.cfg.BatchSize, "batch-size", 64, "samples in a batch")
+	f.IntVar(&d.cfg.Workers, "workers", 0, "batches that are read at once, in the first setting (0 means one for each core)")
+	f.IntVar(&d.cfg.Prefetch, "prefetch", 0, "batches that are read ahead, in the first setting (0 means two for each worker, or up to 32 small ones)")
+	f.StringVar(&d.cfg.Order, "order", "shuffled", "order of the samples: shuffled (or keyed), interleaved (or lanes), streaming, torch or sequential")
+	f.IntVar(&d.lanes, "lanes", 0, input.LanesUsage)
+	f.IntVar(&d.cfg.Images.Height, "image-size", 0, "scale image files to this height and width (default: each keeps its size)")
+	cli.OneOfVar(f, &d.cfg.Images.Crop, "image-crop", "with --image-size: the part that is scaled", []string{"center", "random", "whole", "none"})
+	f.BoolVar(&d.cfg.Images.Flip, "image-flip", false, "flip half of the images horizontally")
+	f.StringSliceVar(&d.columns, "columns", nil, "names of the columns to read (default all)")
+	d.input = input.New(cmd)
+	d.input.Define(f)
+	cmd.Flags().AddFlagSet(f)
+	d.flags = f
+}
+
+// check refuses flags that would have no effect.
+func (d *dataOptions) check(f *pflag.FlagSet) (err error) {
+	measuring := f.Changed("data")
+	f.Visit(func(flag *pflag.Flag) {
+		own := d.flags.Lookup(flag.Name) != nil
+		shared := slices.Contains([]string{"time", "seed", "json", "plot"}, flag.Name)
+		if own && !measuring {
+			err = fmt.Errorf("--%s needs --data", flag.Name)
+		}
+		if measuring && !own && !shared {
+			err = fmt.Errorf("--%s doesn't work with --data", flag.Name)
+		}
+	})
+	switch {
+	case err != nil, !measuring:
+		return err
+	case d.path == "":
+		return errors.New("--data is empty: give a file, directory, pattern or URL")
+	case d.cfg.BatchSize < 1:
+		return fmt.Errorf("--batch-size is %d: give at least 1", d.cfg.BatchSize)
+	case d.cfg.Workers < 0, d.cfg.Prefetch < 0:
+		return fmt.Errorf("--workers is %d and --prefetch is %d: neither may be negative", d.cfg.Workers, d.cfg.Prefetch)
+	case d.stepTime < 0:
+		return fmt.Errorf("--step-time is %v: give a duration such as 50ms", d.stepTime)
+	case d.cfg.Images.Height < 0:
+		return fmt.Errorf("--image-size is %d: give a number of pixels", d.cfg.Images.Height)
+	case f.Changed("image-crop") && d.cfg.Images.Height == 0:
+		return errors.New("--image-crop needs --image-size")
+	}
+	_, err = sampler.ForBatch(d.cfg.Order, nil, 1, d.lanes)
+	if err != nil {
+		return fmt.Errorf("--order is %q: %w", d.cfg.Order, err)
+	}
+	return nil
+}
+
+// runData measures, prints and draws the user's data. After an error it prints what was reached.
+func (o *options) runData(cmd *cobra.Command) error {
+	err := o.prepare()
+	if err != nil {
+		return cli.Usage(err)
+	}
+	d := &o.data
+	cfg := d.cfg
+	cfg.Options = d.input.Options
+	cfg.Columns = d.columns
+	cfg.Seed = o.Seed
+	cfg.Images.Width = cfg.Images.Height
+	if d.lanes > 0 {
+		cfg.Order = fmt.Sprintf("%s:%d", cfg.Order, d.lanes)
+	}
+	clearLine := cli.ShowProgress(cmd, &cfg.Options)
+	opts := bench.Options{StepTime: d.stepTime}
+	opts.Progress = func(doing string) {
+		clearLine()
+		cli.Say("%s", doing)
+	}
+	if cmd.Flags().Changed("time") {
+		opts.Time = o.Time
+	}
+	report, err := bench.Measure(cmd.Context(), pipeline.Files(d.path, shards.Options{}).Open, cfg, opts)
+	clearLine()
+	if report.FirstBatch == 0 {
+		return err
+	}
+
+	result := newDataResult(cmd, redact.Path(d.path), cfg.BatchSize, d.stepTime, report)
+	err = errors.Join(err, result.write(os.Stdout, o.json))
+	if o.plot != "" {
+		err = errors.Join(err, result.draw(o.plot))
+	}
+	return err
+}

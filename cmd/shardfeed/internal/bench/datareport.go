@@ -1,0 +1,190 @@
+package bench
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"path/filepath"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/printable"
+)
+
+// dataResult is the result of bench --data.
+type dataResult struct {
+	Data       string      `json:"data"`
+	BatchSize  int         `json:"batch_size"`
+	StepTime   float64     `json:"step_seconds,omitempty"`
+	FirstBatch float64     `json:"first_batch_seconds"`
+	FirstPass  dataSpeed   `json:"first_pass"`
+	Settings   []dataSpeed `json:"settings"`
+	Best       dataSpeed   `json:"best"`
+	Bottleneck string      `json:"bottleneck"` // of Best
+	Note       string      `json:"note,omitempty"`
+}
+
+// dataSpeed is a bench.Speed in seconds, with advice that names flags.
+type dataSpeed struct {
+	Workers          int     `json:"workers"`
+	Prefetch         int     `json:"prefetch"`
+	Samples          int     `json:"samples"`
+	SamplesPerSecond float64 `json:"samples_per_second"`
+	BytesPerSecond   float64 `json:"bytes_per_second"`
+	MedianWait       float64 `json:"median_wait_seconds"`
+	P99Wait          float64 `json:"p99_wait_seconds"`
+	Busy             float64 `json:"busy,omitempty"`
+	PeakMemory       int64   `json:"peak_memory_bytes"`
+	Bottleneck       string  `json:"bottleneck"`
+	Advice           string  `json:"advice"`
+}
+
+func newDataResult(cmd *cobra.Command, path string, batchSize int, stepTime time.Duration, report bench.Report) dataResult {
+	r := dataResult{
+		Data:       path,
+		BatchSize:  batchSize,
+		StepTime:   stepTime.Seconds(),
+		FirstBatch: report.FirstBatch.Seconds(),
+		FirstPass:  newDataSpeed(cmd, report.FirstPass),
+		Settings:   []dataSpeed{},
+		Best:       newDataSpeed(cmd, report.Best),
+		Note:       cli.WithFlags(cmd, report.Note),
+	}
+	r.Bottleneck = r.Best.Bottleneck
+	for _, s := range report.Settings {
+		r.Settings = append(r.Settings, newDataSpeed(cmd, s))
+	}
+	return r
+}
+
+func newDataSpeed(cmd *cobra.Command, s bench.Speed) dataSpeed {
+	stage, advice := s.Stats.Bottleneck()
+	return dataSpeed{
+		Workers:          s.Workers,
+		Prefetch:         s.Prefetch,
+		Samples:          s.Stats.Samples,
+		SamplesPerSecond: s.SamplesPerSecond,
+		BytesPerSecond:   s.BytesPerSecond,
+		MedianWait:       s.MedianWait.Seconds(),
+		P99Wait:          s.P99Wait.Seconds(),
+		Busy:             s.Busy,
+		PeakMemory:       s.PeakMemory,
+		Bottleneck:       stage,
+		Advice:           cli.WithFlags(cmd, advice),
+	}
+}
+
+// write prints the result as text, or as a JSON object.
+func (r dataResult) write(w io.Writer, asJSON bool) error {
+	if asJSON {
+		return json.NewEncoder(w).Encode(r)
+	}
+	out := tabwriter.NewWriter(w, 0, 8, 2, ' ', 0)
+	fmt.Fprintf(out, "%s, in batches of %d\n", printable.Line(r.Data), r.BatchSize)
+	fmt.Fprintf(out, "First batch after %s\n\n", inTimeUnit(r.FirstBatch))
+	fmt.Fprint(out, "\tworkers\tprefetch\tsamples/s\tbytes/s\tmedian wait\t99 % wait\tpeak memory")
+	if r.StepTime > 0 {
+		fmt.Fprint(out, "\tbusy")
+	}
+	fmt.Fprintln(out, "\tbottleneck")
+	r.writeRow(out, "first pass", r.FirstPass)
+	for _, s := range r.Settings {
+		name := ""
+		if s == r.Best && len(r.Settings) > 1 {
+			name = "use this"
+		}
+		r.writeRow(out, name, s)
+	}
+	fmt.Fprintln(out)
+	r.writeAdvice(out)
+	return out.Flush()
+}
+
+func (r dataResult) writeRow(w io.Writer, name string, s dataSpeed) {
+	fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s", name, s.Workers, s.Prefetch, chart.Number(s.SamplesPerSecond),
+		disk.FormatSize(int64(s.BytesPerSecond)), inTimeUnit(s.MedianWait), inTimeUnit(s.P99Wait), disk.FormatSize(s.PeakMemory))
+	if r.StepTime > 0 {
+		fmt.Fprintf(w, "\t%.0f %%", 100*s.Busy)
+	}
+	fmt.Fprintf(w, "\t%s\n", s.Bottleneck)
+}
+
+func (r dataResult) writeAdvice(w io.Writer) {
+	first, best := r.FirstPass, r.Best
+	title := "Bottleneck"
+	lasted := float64(first.Samples) / first.SamplesPerSecond
+	slowStart := first.Bottleneck == "download" || first.Bottleneck != "none" && lasted > 1
+	if slowStart && first.Bottleneck != best.Bottleneck {
+		fmt.Fprintf(w, "Bottleneck of the first pass: %s. %s\n", first.Bottleneck, first.Advice)
+		title = "Bottleneck after it"
+	}
+	fmt.Fprintf(w, "%s: %s. %s\n", title, best.Bottleneck, best.Advice)
+	if r.StepTime > 0 {
+		fmt.Fprintf(w, "With steps of %s, an accelerator would be busy %.0f %% of the time.\n", inTimeUnit(r.StepTime), 100*best.Busy)
+	} else {
+		fmt.Fprintln(w, "This loop only waits. Give --step-time to see whether the data keeps up with your training.")
+	}
+	if r.Note != "" {
+		fmt.Fprintln(w, r.Note)
+	}
+	if len(r.Settings) < 2 {
+		return
+	}
+	reason := "no other setting was clearly faster"
+	if best != r.Settings[0] {
+		reason = fmt.Sprintf("%.2f times as fast as the first setting", best.SamplesPerSecond/r.Settings[0].SamplesPerSecond)
+	}
+	fmt.Fprintf(w, "\nUse --workers %d --prefetch %d: %s.\n", best.Workers, best.Prefetch, reason)
+	fmt.Fprintf(w, "  Go:     pipeline.Config{Workers: %d, Prefetch: %d}\n", best.Workers, best.Prefetch)
+	fmt.Fprintf(w, "  Python: num_workers=%d, prefetch_factor=%d\n", best.Workers, (best.Prefetch+best.Workers-1)/best.Workers)
+}
+
+// inTimeUnit formats seconds in three digits, as in 1.25 ms.
+func inTimeUnit(seconds float64) string {
+	switch {
+	case seconds < 0.9995e-3:
+		return chart.Number(1e6*seconds) + " µs"
+	case seconds < 0.9995:
+		return chart.Number(1e3*seconds) + " ms"
+	}
+	return chart.Number(seconds) + " s"
+}
+
+// draw draws the settings into DIR/data.svg and DIR/data.png.
+func (r dataResult) draw(dir string) error {
+	panel := func(title, unit string, value func(dataSpeed) float64) chart.Panel {
+		p := chart.Panel{Title: title, X: chart.Axis{Label: unit}}
+		p.Bars = []chart.Bar{{Name: "first pass", Value: value(r.FirstPass), Color: limits}}
+		for _, s := range r.Settings {
+			bar := chart.Bar{Name: fmt.Sprintf("workers %d, prefetch %d", s.Workers, s.Prefetch), Value: value(s), Color: limits}
+			if s == r.Best {
+				bar.Color = ours
+			}
+			p.Bars = append(p.Bars, bar)
+		}
+		return p
+	}
+	name := []rune(printable.Line(r.Data))
+	if len(name) > 60 {
+		name = append([]rune("…"), name[len(name)-59:]...)
+	}
+	panels := []chart.Panel{
+		panel(string(name), "samples/s; bottleneck: "+r.Bottleneck, func(s dataSpeed) float64 { return s.SamplesPerSecond }),
+		panel("wait for a batch", "ms, 99th percentile", func(s dataSpeed) float64 { return 1e3 * s.P99Wait }),
+		panel("peak memory", "MB", func(s dataSpeed) float64 { return float64(s.PeakMemory) / 1e6 }),
+	}
+	if r.StepTime > 0 {
+		panels = append(panels, panel("busy accelerator", "% of the time, with steps of "+inTimeUnit(r.StepTime), func(s dataSpeed) float64 { return 100 * s.Busy }))
+	}
+	err := drawPanels(filepath.Join(dir, "data"), panels, 1, 640)
+	if err != nil {
+		return fmt.Errorf("--plot: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,202 @@
+package bench
+
+import (
+	"cmp"
+	"errors"
+	"image/color"
+	"math"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+)
+
+// drawResults draws the results into DIR/loading.svg and so on, and as PNG.
+func drawResults(dir string, results []bench.Result) (err error) {
+	for _, p := range []struct {
+		name    string
+		columns int
+		width   float64 // of a panel
+		panels  func([]bench.Result) []chart.Panel
+		of      func(bench.Result) bool
+	}{
+		{"loading", 3, 400, barPanels, func(r bench.Result) bool { return strings.HasPrefix(r.Measure, "load/") && !isPeer(r) }},
+		{"loaders", 3, 400, loaderPanels, func(r bench.Result) bool { return r.Measure == "load/loader" && isPeer(r) }},
+		{"training", 2, 440, barPanels, func(r bench.Result) bool { return strings.HasPrefix(r.Measure, "ddp") }},
+		{"allreduce", 1, 640, linePanels, func(r bench.Result) bool { return r.Measure == "allreduce" }},
+		{"scale", 4, 360, linePanels, func(r bench.Result) bool {
+			return strings.HasPrefix(r.Measure, "scale/") && r.Measure != "scale/cold" && !strings.HasPrefix(r.Unit, "growth")
+		}},
+	} {
+		some := slices.DeleteFunc(slices.Clone(results), func(r bench.Result) bool { return !p.of(r) })
+		if len(some) == 0 {
+			continue
+		}
+		err = errors.Join(err, drawPanels(filepath.Join(dir, p.name), p.panels(some), p.columns, p.width))
+	}
+	return err
+}
+
+// drawPanels writes NAME.png and NAME.svg.
+func drawPanels(name string, panels []chart.Panel, columns int, width float64) error {
+	height := 0.0
+	for _, panel := range panels {
+		height = max(height, panel.Height())
+	}
+	png, svg, err := chart.Draw(panels, columns, width, height)
+	return errors.Join(err, cli.ReplaceFile(name+".png", png), cli.ReplaceFile(name+".svg", svg))
+}
+
+// isPeer reports whether r compares shardfeed with another system. In the results
+// that are drawn, only those have a setting, as in "torch 2.15.0, 0 workers".
+func isPeer(r bench.Result) bool { return strings.Contains(r.Against, ", ") }
+
+var (
+	ours   = chart.Color(0)
+	peers  = chart.Color(1)
+	limits = color.NRGBA{0xB0, 0xB0, 0xB0, 0xFF}
+)
+
+// barPanels returns a panel for each workload, with a bar for each measure and
+// for each limit or peer.
+func barPanels(results []bench.Result) (panels []chart.Panel) {
+	stages := distinct(results, func(r bench.Result) string { return r.Measure })
+	for _, workload := range distinct(results, func(r bench.Result) string { return r.Workload }) {
+		p := chart.Panel{Title: workload}
+		var others []chart.Bar
+		for _, r := range results {
+			if r.Workload != workload {
+				continue
+			}
+			p.X.Label = r.Unit
+			name := "shardfeed"
+			if len(stages) > 1 {
+				_, name, _ = strings.Cut(r.Measure, "/")
+			}
+			p.Bars = addBar(p.Bars, chart.Bar{Name: name, Value: r.Value, Color: ours})
+			other := chart.Bar{Value: r.AgainstValue, Color: limits}
+			if isPeer(r) {
+				other.Color = peers
+			}
+			other.Name, _, _ = strings.Cut(r.Against, ", ")
+			others = addBar(others, other)
+		}
+		slices.SortStableFunc(others, func(a, b chart.Bar) int { return cmp.Compare(b.Value, a.Value) })
+		p.Bars = append(p.Bars, others...)
+		panels = append(panels, p)
+	}
+	return panels
+}
+
+// addBar adds a bar, unless there is one with its name.
+func addBar(bars []chart.Bar, b chart.Bar) []chart.Bar {
+	if slices.ContainsFunc(bars, func(other chart.Bar) bool { return other.Name == b.Name }) {
+		return bars
+	}
+	return append(bars, b)
+}
+
+// loaderPanels returns a panel for each workload, with the speed of other
+// loaders relative to shardfeed's. Each pair was measured in turns, so a ratio
+// says more than an absolute figure.
+func loaderPanels(results []bench.Result) (panels []chart.Panel) {
+	for _, workload := range distinct(results, func(r bench.Result) string { return r.Workload }) {
+		p := chart.Panel{Title: workload, X: chart.Axis{Label: "loaded samples/s, relative to shardfeed"}}
+		p.Bars = []chart.Bar{{Name: "shardfeed", Value: 1, Color: ours}}
+		for _, r := range results {
+			if r.Workload != workload {
+				continue
+			}
+			name, _, _ := strings.Cut(r.Against, ", ")
+			bar := chart.Bar{Name: name, Color: peers}
+			bar.Value, _ = strconv.ParseFloat(strconv.FormatFloat(1/r.Ratio, 'g', 2, 64), 64)
+			if strings.HasPrefix(name, "np.take") {
+				bar.Name, bar.Color = name+" (no loader)", limits
+			}
+			p.Bars = append(p.Bars, bar)
+		}
+		slices.SortStableFunc(p.Bars, func(a, b chart.Bar) int { return cmp.Compare(b.Value, a.Value) })
+		panels = append(panels, p)
+	}
+	return panels
+}
+
+// linePanels returns a panel for each thing that was measured at several sizes,
+// with a line for each kind of it.
+func linePanels(results []bench.Result) (panels []chart.Panel) {
+	for _, title := range distinct(results, func(r bench.Result) string { return sizeOf(r).title }) {
+		p := chart.Panel{Title: title, X: chart.Axis{Log: true}, Y: chart.Axis{Log: true}}
+		add := func(name string, size chart.Tick, y float64) {
+			i := slices.IndexFunc(p.Lines, func(l chart.Line) bool { return l.Name == name })
+			if i < 0 {
+				i = len(p.Lines)
+				line := chart.Line{Name: name, Color: chart.Color(i), Width: 2, Dashes: chart.Dashes(i), Dots: true}
+				if name == "memcpy" {
+					line.Color = limits
+				}
+				p.Lines = append(p.Lines, line)
+			}
+			l := &p.Lines[i]
+			if !slices.ContainsFunc(l.Points, func(at chart.Point) bool { return at.X == size.Value }) {
+				l.Points = append(l.Points, chart.Point{X: size.Value, Y: y})
+			}
+			if !slices.Contains(p.X.Ticks, size) {
+				p.X.Ticks = append(p.X.Ticks, size)
+			}
+		}
+		for _, r := range results {
+			s := sizeOf(r)
+			if s.title != title {
+				continue
+			}
+			p.X.Label, p.Y.Label = s.unit, r.Unit
+			add(s.kind, s.Tick, r.Value)
+			if against, _, _ := strings.Cut(r.Against, ", "); against != "" && against != "the smallest" {
+				add(against, s.Tick, r.AgainstValue)
+			}
+		}
+		panels = append(panels, p)
+	}
+	return panels
+}
+
+// sized is the name of a workload with a size, in its parts. For
+// "new epoch, keyed, 1000 samples" title is "new epoch", kind is "keyed" and
+// unit is "samples".
+type sized struct {
+	title, kind, unit string
+	chart.Tick
+}
+
+func sizeOf(r bench.Result) (s sized) {
+	words := strings.Split(r.Workload, ", ")
+	last := words[len(words)-1]
+	number, unit, _ := strings.Cut(last, " ")
+	s.Value, _ = strconv.ParseFloat(number, 64)
+	s.Label, s.unit = chart.Number(s.Value), strings.TrimSuffix(unit, "s")+"s"
+	if power := slices.Index([]string{"B", "KiB", "MiB", "GiB"}, unit); power >= 0 {
+		s.Value, s.Label, s.unit = math.Ldexp(s.Value, 10*power), last, "size"
+	}
+	s.title = words[0]
+	if len(words) > 2 {
+		s.kind = words[1]
+	}
+	if r.Measure == "allreduce" {
+		s.title, s.kind = "all-reduce", words[0]
+	}
+	return s
+}
+
+// distinct returns the different values of a function, in order.
+func distinct(results []bench.Result, of func(bench.Result) string) (all []string) {
+	for _, r := range results {
+		if v := of(r); !slices.Contains(all, v) {
+			all = append(all, v)
+		}
+	}
+	return all
+}

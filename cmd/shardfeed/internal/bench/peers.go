@@ -1,0 +1,35 @@
+package bench
+
+import (
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+)
+
+// addPeers adds --peers, whose value is optional.
+func addPeers(f *pflag.FlagSet, c *bench.Config) {
+	f.Var(peersValue{c}, "peers", "compare with other systems instead of limits; install them with bench/peers/setup, and select some with --peers=torch,grain")
+	f.Lookup("peers").NoOptDefVal = "all"
+}
+
+type peersValue struct{ *bench.Config }
+
+func (v peersValue) Set(names string) error {
+	v.Peers = &bench.Peers{LeftOut: func(what string, why error) { cli.Say("left out: %s: %v", what, why) }}
+	if names != "all" {
+		v.Peers.Names = strings.Split(names, ",")
+	}
+	return nil
+}
+
+func (v peersValue) String() string {
+	if v.Config == nil || v.Peers == nil {
+		return ""
+	}
+	return strings.Join(v.Peers.Names, ",")
+}
+
+func (v peersValue) Type() string { return "names" }

@@ -1,0 +1,184 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/shardfeed/shardfeed/bench/workload"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+)
+
+// recipeOptions are the options of bench --recipes, which runs the Python
+// package in bench/recipes.
+type recipeOptions struct {
+	names   []string
+	rounds  int
+	results string
+	tiny    bool
+}
+
+func (r *recipeOptions) add(f *pflag.FlagSet) {
+	f.StringSliceVar(&r.names, "recipes", nil, "measure whole recipes in a Python loop beside other loaders; select some with --recipes=train,csv")
+	f.Lookup("recipes").NoOptDefVal = "all"
+	f.IntVar(&r.rounds, "rounds", 5, "paired runs of each recipe")
+	cli.OutputVar(f, &r.results, "results", "JSON file that collects the results of recipes (default results.json beside their data)")
+	f.BoolVar(&r.tiny, "tiny", false, "run recipes on little data, to test the setup")
+}
+
+// check refuses flags that would have no effect.
+func (r *recipeOptions) check(f *pflag.FlagSet) error {
+	unused, problem := []string{"rounds", "results", "tiny"}, "needs"
+	if f.Changed("recipes") {
+		unused, problem = []string{"workload", "measure", "long", "seed", "peers", "against"}, "doesn't work with"
+	}
+	if i := slices.IndexFunc(unused, f.Changed); i >= 0 {
+		return fmt.Errorf("--%s %s --recipes", unused[i], problem)
+	}
+	if r.rounds < 1 {
+		return fmt.Errorf("--rounds is %d: give at least 1", r.rounds)
+	}
+	return nil
+}
+
+// runRecipes measures, prints and draws the recipes, unless --list or --clean is given.
+func (o *options) runRecipes(ctx context.Context, f *pflag.FlagSet) (err error) {
+	if err := o.prepare(); err != nil {
+		return cli.Usage(err)
+	}
+	if !f.Changed("time") {
+		o.Time = time.Second
+	}
+	if o.Dir == "" {
+		if o.Dir, err = workload.Dir(); err != nil {
+			return err
+		}
+	}
+	root, err := filepath.Abs(filepath.Join(o.Dir, "recipes"))
+	if err != nil {
+		return err
+	}
+	r := o.recipes
+	args := slices.DeleteFunc(r.names, func(name string) bool { return name == "all" })
+	if r.tiny {
+		root, args = root+"-tiny", append(args, "--tiny")
+	}
+	results := cmp.Or(o.draw, r.results, filepath.Join(root, "results.json"))
+	args = append(args, "--root="+root, "--results="+results, fmt.Sprint("--rounds=", r.rounds), fmt.Sprint("--seconds=", o.Time.Seconds()))
+	switch {
+	case o.list:
+		return callRecipes(ctx, "list", args)
+	case o.clean:
+		return callRecipes(ctx, "clean", args)
+	case o.draw == "":
+		err = callRecipes(ctx, "run", args)
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == recipesIncomplete {
+			err = errors.New("a recipe has no result for shardfeed: see the reason above")
+		} else if err != nil {
+			return err
+		}
+	}
+	return errors.Join(err, o.showRecipes(ctx, results, args))
+}
+
+// recipesIncomplete is INCOMPLETE of the Python package.
+const recipesIncomplete = 3
+
+// showRecipes prints and draws a file of results.
+func (o *options) showRecipes(ctx context.Context, results string, args []string) error {
+	text, err := os.ReadFile(results)
+	if err != nil {
+		return err
+	}
+	if o.json {
+		_, err = os.Stdout.Write(text)
+	} else {
+		err = callRecipes(ctx, "print", args)
+	}
+	if err != nil || o.plot == "" {
+		return err
+	}
+	if err := drawRecipes(o.plot, text); err != nil {
+		return fmt.Errorf("drawing %s: %w", results, err)
+	}
+	return nil
+}
+
+// callRecipes runs the Python package in the environment of bench/peers/setup.
+// Its Loader uses this build of the command.
+func callRecipes(ctx context.Context, action string, args []string) error {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return err
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	venv := filepath.Join(cache, "shardfeed", "peers")
+	if _, err := os.Stat(filepath.Join(venv, "clone", "bench", "recipes")); err != nil {
+		return fmt.Errorf("the recipes are not installed: run bench/peers/setup in a clone of shardfeed: %w", err)
+	}
+	path := filepath.Join(venv, "clone", "bench") + string(os.PathListSeparator) + filepath.Join(venv, "clone", "python")
+	cmd := exec.CommandContext(ctx, filepath.Join(venv, "bin", "python"), append([]string{"-m", "recipes", action}, args...)...)
+	cmd.Env = append(os.Environ(), "SHARDFEED_COMMAND="+self, "PYTHONPATH="+path, "PYTHONSAFEPATH=1", "PYTHONDONTWRITEBYTECODE=")
+	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // it then ends its processes
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("--recipes: %w", cmp.Or(ctx.Err(), err))
+	}
+	return nil
+}
+
+// drawRecipes draws a panel for each speed into DIR/recipes.svg, and as PNG.
+func drawRecipes(dir string, text []byte) error {
+	var results struct {
+		Recipes []struct {
+			Title string
+			Rows  []struct {
+				Figure, Unit string
+				Systems      []struct {
+					Name   string
+					Median float64
+				}
+			}
+		}
+	}
+	if err := json.Unmarshal(text, &results); err != nil {
+		return err
+	}
+	var panels []chart.Panel
+	for _, recipe := range results.Recipes {
+		for _, row := range recipe.Rows {
+			if !strings.HasSuffix(row.Unit, "/s") {
+				continue
+			}
+			p := chart.Panel{Title: strings.TrimSuffix(recipe.Title+", "+row.Figure, ", "), X: chart.Axis{Label: row.Unit}}
+			for _, s := range row.Systems {
+				bar := chart.Bar{Name: s.Name, Value: s.Median, Color: limits}
+				if s.Name == "shardfeed" {
+					bar.Color = ours
+				}
+				p.Bars = append(p.Bars, bar)
+			}
+			slices.SortStableFunc(p.Bars, func(a, b chart.Bar) int { return cmp.Compare(b.Value, a.Value) })
+			panels = append(panels, p)
+		}
+	}
+	if panels == nil {
+		return errors.New("it has no speeds: measure a recipe such as train")
+	}
+	return drawPanels(filepath.Join(dir, "recipes"), panels, 3, 310)
+}

@@ -1,0 +1,135 @@
+package bench
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/bench/workload"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+)
+
+// runStages measures, prints and draws the stages of loading and training.
+func (o *options) runStages(ctx context.Context) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	o.Program = []string{self, "bench", "--rank"}
+	bar := cli.ProgressBar{Format: "%d of %d measured"}
+	defer bar.Clear()
+	o.Progress = bar.Set
+	var results []bench.Result
+	for r, err := range o.Config.Run(ctx) {
+		if err != nil {
+			return err
+		}
+		results = append(results, r)
+		if o.json {
+			bar.Clear()
+			if err := json.NewEncoder(os.Stdout).Encode(r); err != nil {
+				return err
+			}
+		}
+	}
+	bar.Clear()
+	if !o.json {
+		if err := printResults(os.Stdout, results); err != nil {
+			return err
+		}
+	}
+	warnOfNoise(os.Stderr, results)
+	if o.plot != "" {
+		if err := drawResults(o.plot, results); err != nil {
+			return fmt.Errorf("--plot: %w", err)
+		}
+	}
+	if o.against != "" {
+		return o.compare(results)
+	}
+	return nil
+}
+
+// compare prints which results are worse than earlier.
+func (o *options) compare(results []bench.Result) error {
+	worse, compared := bench.Worse(o.earlier, results)
+	if compared == 0 {
+		return fmt.Errorf("--against %s: it has none of the results of this run", o.against)
+	}
+	for _, c := range worse {
+		fmt.Fprintf(os.Stderr, "worse: %s %s: %s %s, was %s; ratio %s, was %s\n", c.After.Measure, c.After.Workload,
+			chart.Number(c.After.Value), c.After.Unit, chart.Number(c.Before.Value), chart.Number(c.After.Ratio), chart.Number(c.Before.Ratio))
+	}
+	if worse != nil {
+		return fmt.Errorf("%d of %d results are worse than in %s", len(worse), compared, o.against)
+	}
+	fmt.Fprintf(os.Stderr, "none of %d results is worse than in %s\n", compared, o.against)
+	return nil
+}
+
+// noisy is the spread above which a ratio isn't reliable.
+const noisy = 0.2
+
+func warnOfNoise(w io.Writer, results []bench.Result) {
+	wide := 0
+	for _, r := range results {
+		if r.Spread > noisy {
+			wide++
+		}
+	}
+	if wide > 0 {
+		fmt.Fprintf(w, "%d of %d ratios vary by more than %.0f %%, since the machine is busy.\nMeasure again when it is idle, or with a longer --time.\n", wide, len(results), 100*noisy)
+	}
+}
+
+func printList(w io.Writer) error {
+	workloads, measures := bench.List()
+	out := tabwriter.NewWriter(w, 0, 8, 2, ' ', 0)
+	for i, entries := range [][]bench.Entry{workloads, measures} {
+		fmt.Fprintln(out, []string{"workloads", "measures"}[i])
+		for _, e := range entries {
+			fmt.Fprintf(out, "  %s\t%s\n", e.Name, e.About)
+		}
+	}
+	return out.Flush()
+}
+
+func removeData(dir string) (err error) {
+	if dir == "" {
+		if dir, err = workload.Dir(); err != nil {
+			return err
+		}
+	}
+	freed, err := workload.Remove(dir)
+	fmt.Printf("%d MB removed from %s\n", freed/1e6, dir)
+	return err
+}
+
+// printResults prints a table for each measure.
+func printResults(w io.Writer, results []bench.Result) error {
+	out := tabwriter.NewWriter(w, 0, 8, 2, ' ', 0)
+	measure := ""
+	for _, r := range results {
+		if r.Measure != measure {
+			measure = r.Measure
+			fmt.Fprintln(out, measure)
+		}
+		name, _, _ := strings.Cut(r.Workload, "(") // the parameters of an order
+		if unit, ok := strings.CutPrefix(r.Unit, "growth of "); ok {
+			fmt.Fprintf(out, "  %s\t%s^%.2f\n", name, strings.Replace(unit, " with ", " ~ ", 1), r.Value)
+			continue
+		}
+		fmt.Fprintf(out, "  %s\t%s %s", name, chart.Number(r.Value), r.Unit)
+		if r.Against != "" {
+			fmt.Fprintf(out, "\t%s × %s\t±%.0f %%", chart.Number(r.Ratio), r.Against, 100*r.Spread)
+		}
+		fmt.Fprintln(out)
+	}
+	return out.Flush()
+}

@@ -1,0 +1,139 @@
+// Package cache has the command cache, which lists and removes entries of the cache, and the
+// hidden command cache-copy, through which Python adds one.
+package cache
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/printable"
+	"github.com/shardfeed/shardfeed/internal/redact"
+)
+
+// Commands returns the commands cache and cache-copy.
+func Commands() []*cobra.Command { return []*cobra.Command{newCache(), newCacheCopy()} }
+
+func newCache() *cobra.Command {
+	var remove, stale, all, asJSON bool
+	cmd := &cobra.Command{
+		Use:   "cache [NAME | SOURCE]...",
+		Short: "List or remove the data sets in the cache",
+		Long: `List the entries of the cache, with their size, last use and source. Choose
+entries by name, by the path or URL of their source, or with --stale.
+
+With --remove, remove the chosen entries. They are made again when they are
+needed. Files that shardfeed didn't write are never removed.
+
+SHARDFEED_CACHE names the directory of the cache.`,
+		Example: `  shardfeed cache
+  shardfeed cache --remove data/train.csv
+  shardfeed cache --remove --stale
+  shardfeed cache --remove --all`,
+		RunE: func(_ *cobra.Command, names []string) error {
+			if chosen := stale || len(names) > 0; all && chosen {
+				return cli.Usagef("--all chooses every entry: leave out --stale and the names")
+			} else if remove && !all && !chosen {
+				return cli.Usagef("--remove: name the entries, or add --stale or --all")
+			}
+			root, err := cachedir.Root("")
+			if err != nil {
+				return err
+			}
+			entries, err := cachedir.Describe(root)
+			if err == nil {
+				entries, err = chooseEntries(entries, names, stale)
+			}
+			if err != nil {
+				return err
+			}
+			where := "in " + root
+			if remove {
+				where = "removed from " + root
+				entries = slices.DeleteFunc(entries, func(e cachedir.Described) bool {
+					failed := e.Remove()
+					err = errors.Join(err, failed)
+					if _, gone := os.Lstat(e.Dir); failed == nil && gone == nil {
+						cli.Say("%s stays, with files that others have written", e.Dir)
+					}
+					return failed != nil
+				})
+			}
+			if asJSON {
+				return errors.Join(err, printEntriesJSON(entries))
+			}
+			return errors.Join(err, printEntries(entries, where))
+		},
+	}
+	f := cmd.Flags()
+	f.BoolVar(&remove, "remove", false, "remove the chosen entries")
+	f.BoolVar(&stale, "stale", false, "choose entries that are outdated or abandoned")
+	f.BoolVar(&all, "all", false, "choose all entries")
+	f.BoolVar(&asJSON, "json", false, "print a JSON object for each entry")
+	return cmd
+}
+
+// chooseEntries returns the entries with one of the names or sources, or all if there are no names.
+func chooseEntries(entries []cachedir.Described, names []string, onlyStale bool) ([]cachedir.Described, error) {
+	named := map[string]bool{}
+	for _, name := range names {
+		name = redact.Path(name)
+		path, found := cachedir.Absolute(name), false
+		for _, e := range entries {
+			if name != "" && (filepath.Base(e.Dir) == name || cachedir.Absolute(e.Dir) == path || e.Source == name || filepath.Clean(e.Source) == filepath.Clean(path)) {
+				named[e.Dir], found = true, true
+			}
+		}
+		if !found {
+			return nil, cli.Usagef("the cache has no entry with the name or source %q: 'shardfeed cache' lists the entries, and --remove removes them", name)
+		}
+	}
+	return slices.DeleteFunc(entries, func(e cachedir.Described) bool {
+		return len(names) > 0 && !named[e.Dir] || onlyStale && e.Stale == ""
+	}), nil
+}
+
+func printEntries(entries []cachedir.Described, where string) error {
+	w, total := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0), int64(0)
+	if len(entries) > 0 {
+		fmt.Fprintln(w, "NAME\tSIZE\tLAST USE\tSOURCE")
+	}
+	for _, e := range entries {
+		source := printable.Line(cmp.Or(e.Source, "unknown"))
+		if e.Stale != "" {
+			source += " (stale: " + e.Stale + ")"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", filepath.Base(e.Dir), disk.FormatSize(e.Bytes), e.Used.Format("2006-01-02 15:04"), source)
+		total += e.Bytes
+	}
+	fmt.Fprintln(w, disk.FormatSize(total), printable.Line(where))
+	return w.Flush()
+}
+
+func printEntriesJSON(entries []cachedir.Described) error {
+	for _, e := range entries {
+		err := json.NewEncoder(os.Stdout).Encode(struct {
+			Name   string    `json:"name"`
+			Path   string    `json:"path"`
+			Source string    `json:"source"`
+			Bytes  int64     `json:"bytes"`
+			Used   time.Time `json:"last_use"`
+			Stale  string    `json:"stale,omitempty"`
+		}{filepath.Base(e.Dir), cachedir.Absolute(e.Dir), e.Source, e.Bytes, e.Used.Truncate(time.Second), e.Stale})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

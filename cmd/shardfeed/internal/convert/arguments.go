@@ -1,0 +1,33 @@
+package convert
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+)
+
+// parsePart parses the flag --part. The caller checks the range.
+func parsePart(text string) (part, parts int, err error) {
+	if n, _ := fmt.Sscanf(text, "%d/%d", &part, &parts); n < 2 || text != fmt.Sprintf("%d/%d", part, parts) || parts == 0 {
+		return 0, 0, wrongPart(text)
+	}
+	return part, parts, nil
+}
+
+func wrongPart(text string) error {
+	return fmt.Errorf("--part %s: give a number and how many parts there are, from 0/8 to 7/8", text)
+}
+
+// joinPaths returns one path for several, with braces as in a shell.
+func joinPaths(paths []string) (string, error) {
+	if len(paths) < 2 {
+		return strings.Join(paths, ""), nil
+	}
+	for _, p := range paths {
+		if strings.ContainsAny(p, "{,}") {
+			return "", cli.Usagef("%s: only a single source can have braces or commas in its name", p)
+		}
+	}
+	return "{" + strings.Join(paths, ",") + "}", nil
+}

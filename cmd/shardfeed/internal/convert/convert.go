@@ -1,0 +1,196 @@
+// Package convert has the commands that prepare a data set for training: convert writes it as
+// shards, and index lists its files. Both can be shared by several processes, with --part.
+package convert
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/pipeline/convert"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Commands returns the commands convert and index.
+func Commands() []*cobra.Command { return []*cobra.Command{newConvert(), newIndex()} }
+
+// convertOptions are the flags of convert.
+type convertOptions struct {
+	convert.Options
+	input          *input.Flags
+	out            string
+	size           string
+	split          map[string]string
+	columns        []string
+	part           string
+	images, labels string
+	json           bool
+}
+
+func newConvert() *cobra.Command {
+	var o convertOptions
+	cmd := &cobra.Command{
+		Use:   "convert SOURCE… --out DIR",
+		Short: "Convert any data set to shards",
+		Long: `Write a data set to Arrow IPC shards with checksums. A source is a file, a
+directory, a pattern or a URL, as for inspect. Several sources make one data set.
+Its rows are in the order of the files' names, and each file is read once.
+
+The output directory appears when it is complete. A conversion that fails or is
+interrupted leaves nothing behind.
+
+With --part i/n, each of n processes writes a part of the shards, for example
+those of a Slurm array: i is from 0 to n-1. The last one that ends completes the
+output, which is the same as that of one process. If a process was killed, run it
+again.`,
+		Example: `  shardfeed convert s3://bucket/train/*.parquet --out data/train
+  shardfeed convert photos --out data --split test=0.1 --shuffle
+  shardfeed convert big.csv --out data --part $SLURM_ARRAY_TASK_ID/100`,
+		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd.Context(), args) },
+	}
+	f := cmd.Flags()
+	cli.OutputVar(f, &o.out, "out", "output directory, which must be empty or not exist")
+	f.IntVar(&o.Rows, "rows", 0, "rows in a shard")
+	f.StringVar(&o.size, "size", "128MB", "about the size of a shard, if --rows isn't set")
+	f.StringToStringVar(&o.split, "split", nil, "random shares of the rows for other directories, as in test=0.1; the others go to train")
+	f.BoolVar(&o.Shuffle, "shuffle", false, "shuffle the rows")
+	f.Uint64Var(&o.Seed, "seed", 0, "seed of --shuffle and --split")
+	f.StringSliceVar(&o.columns, "columns", nil, "names of the columns to write (default all)")
+	f.StringVar(&o.part, "part", "0/1", "write a part of the shards, as in 3/100")
+	f.StringVar(&o.images, "images", "", "IDX file with images, instead of a source")
+	f.StringVar(&o.labels, "labels", "", "IDX file with their labels")
+	f.BoolVar(&o.json, "json", false, "print a JSON object for each directory of shards")
+	o.input = input.New(cmd)
+	o.input.Define(f, "split")
+	cmd.MarkFlagRequired("out")
+	cmd.MarkFlagsRequiredTogether("images", "labels")
+	return cli.Interruptible(cmd)
+}
+
+// parse sets the options whose flags are text, and checks all.
+func (o *convertOptions) parse() (err error) {
+	o.Split = map[string]float64{}
+	for name, share := range o.split {
+		if o.Split[name], err = strconv.ParseFloat(share, 64); err != nil {
+			return fmt.Errorf("--split %s=%s: give a name and a share of the rows, as in test=0.1", name, share)
+		}
+	}
+	if o.Size, err = disk.ParseSize(o.size); err != nil {
+		return fmt.Errorf("--size: %w", err)
+	}
+	if o.Part, o.Parts, err = parsePart(o.part); err != nil {
+		return err
+	}
+	return o.Validate()
+}
+
+func (o *convertOptions) run(ctx context.Context, sources []string) (err error) {
+	if err := o.parse(); err != nil {
+		return cli.Usage(err)
+	}
+	if (len(sources) == 0) == (o.images == "") {
+		return cli.Usagef("give the data to convert")
+	}
+	if err := convert.Check(o.out, o.Options); err != nil {
+		return err
+	}
+	opts := shards.Options{Columns: o.columns, Nulls: true}
+	path, err := joinPaths(sources)
+	if err != nil {
+		return err
+	}
+	names := []string{path, strings.Join(sources[:min(1, len(sources))], "") + " …"} // for errors: the path can be long
+	if o.images != "" {
+		temp, err := linkIDX(o.images, o.labels)
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(temp)
+		if o.columns == nil {
+			opts.Columns = []string{"image", "label"}
+		}
+		path, opts.Cache = filepath.Join(temp, idxImages), filepath.Join(temp, "cache")
+		names = []string{path, o.images, filepath.Join(temp, idxLabels), o.labels}
+	}
+	if len(sources) != 1 {
+		defer func() { err = cli.RenamePaths(err, names...) }()
+	}
+	table, err := o.input.Open(ctx, path, opts)
+	if err != nil {
+		return err
+	}
+	defer cli.Closing(&err, table.Close)
+	bar := cli.ProgressBar{Format: "%d / %d rows"}
+	o.Progress = bar.Set
+	dirs, err := convert.Write(ctx, table, o.out, o.Options)
+	bar.Clear()
+	if err != nil || !o.json {
+		return err
+	}
+	for _, dir := range dirs {
+		if err := printConverted(dir); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// The names that files need so that the labels are found beside the images.
+const idxImages, idxLabels = "images-idx3-ubyte", "labels-idx1-ubyte"
+
+// linkIDX returns a new directory with links to a file of images and one of labels.
+func linkIDX(images, labels string) (dir string, err error) {
+	if dir, err = os.MkdirTemp("", "shardfeed-*"); err != nil {
+		return "", err
+	}
+	for name, file := range map[string]string{idxImages: images, idxLabels: labels} {
+		path, err := filepath.Abs(file)
+		if err == nil {
+			_, err = os.Stat(path)
+		}
+		if err == nil {
+			err = os.Symlink(path, filepath.Join(dir, name))
+		}
+		if err != nil {
+			return "", errors.Join(err, os.RemoveAll(dir))
+		}
+	}
+	return dir, nil
+}
+
+// printConverted prints the size of a directory of shards, as JSON.
+func printConverted(dir string) error {
+	set, err := shards.Open(dir, shards.Options{Nulls: true})
+	if err != nil {
+		return err
+	}
+	defer set.Close()
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	var bytes int64
+	for _, f := range files {
+		info, err := f.Info()
+		if err != nil {
+			return err
+		}
+		bytes += info.Size()
+	}
+	return json.NewEncoder(os.Stdout).Encode(struct {
+		Rows   int    `json:"rows"`
+		Shards int    `json:"shards"`
+		Bytes  int64  `json:"bytes"`
+		Dir    string `json:"dir"`
+	}{set.Len(), len(set.Rows()), bytes, dir})
+}

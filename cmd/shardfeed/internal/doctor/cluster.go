@@ -1,0 +1,97 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
+)
+
+// cluster is what a scheduler and a launcher say about this process.
+type cluster struct {
+	world    rendezvous.World
+	err      error  // why there is no world
+	variable string // the environment variable with the rank
+	host     string
+	dir      string // the working directory
+	shared   bool   // dir is on a network file system
+	mpirun   string // its version, or "" if it is not installed
+}
+
+func thisCluster() cluster {
+	c := cluster{variable: rendezvous.RankVariable(), mpirun: mpirunVersion()}
+	c.world, c.err = rendezvous.FromEnv()
+	c.host, _ = os.Hostname()
+	c.dir, _ = os.Getwd()
+	c.shared = disk.Shared(c.dir)
+	return c
+}
+
+// mpirunVersion returns a text such as "mpirun (Open MPI) 4.1.4".
+func mpirunVersion() string {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	out, err := exec.CommandContext(ctx, "mpirun", "--version").Output()
+	if err != nil {
+		return ""
+	}
+	first, rest, _ := strings.Cut(strings.TrimSpace(string(out)), "\n")
+	if _, version, found := strings.Cut(rest, "Version:"); found && strings.HasPrefix(first, "HYDRA") {
+		version, _, _ = strings.Cut(version, "\n")
+		return "mpirun (MPICH) " + strings.TrimSpace(version)
+	}
+	return first
+}
+
+// clusterChecks adds what the scheduler and the launcher say.
+func (m machine) clusterChecks(add adder) {
+	value := func(name string) string {
+		text, _ := m.variable(name)
+		return text
+	}
+	if job := value("SLURM_JOB_ID"); job != "" {
+		add("cluster", "scheduler", ok, fmt.Sprintf("Slurm, job %s on %s", job, cmp.Or(value("SLURM_JOB_NODELIST"), "unknown machines")), "")
+	} else if value("KUBERNETES_SERVICE_HOST") != "" {
+		add("cluster", "scheduler", ok, "Kubernetes, pod "+m.host, "")
+	}
+	switch w := m.world; {
+	case m.err != nil:
+		add("cluster", "launcher", missing, m.err.Error(), "")
+	case w.Size < 2:
+		add("cluster", "launcher", ok, "none: train would start ranks on this machine", "")
+	default:
+		add("cluster", "launcher", ok, fmt.Sprintf("this is rank %d of %d (%s); %d of them are on %s", w.Rank, w.Size, m.cluster.variable, w.LocalSize, m.host), "")
+	}
+	if m.mpirun == "" {
+		add("cluster", "mpirun", missing, "it is not installed", "only needed if it is to start the ranks: apt install openmpi-bin (Debian, Ubuntu)")
+	} else {
+		add("cluster", "mpirun", ok, m.mpirun, "")
+	}
+	if m.shared {
+		add("cluster", "directory", ok, m.dir+" is on a network file system", "")
+	} else if m.dir != "" {
+		add("cluster", "directory", ok, m.dir+" is on no known network file system", "")
+	}
+	var names []string
+	for _, v := range m.environ {
+		name, value, _ := strings.Cut(v, "=")
+		known := slices.Contains([]string{"RANK", "WORLD_SIZE", "LOCAL_RANK", "LOCAL_WORLD_SIZE", "MASTER_ADDR", "MASTER_PORT", "JOB_COMPLETION_INDEX"}, name)
+		for _, prefix := range []string{"SLURM_PROCID", "SLURM_NTASKS", "SLURM_STEP_ID", "SLURM_STEP_NUM_TASKS", "OMPI_COMM_WORLD_", "MV2_COMM_WORLD_", "PMI_", "PMIX_RANK", "TORCHELASTIC_", "PET_"} {
+			known = known || strings.HasPrefix(name, prefix)
+		}
+		if known {
+			names = append(names, name+"="+value)
+		}
+	}
+	if names != nil {
+		slices.Sort(names)
+		add("cluster", "variables", note, strings.Join(names, " "), "")
+	}
+}

@@ -1,0 +1,92 @@
+// Package doctor has the command doctor, which reports what a machine and its cluster
+// offer for training.
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/probe"
+)
+
+// options are the flags of doctor.
+type options struct {
+	json  bool
+	need  []string
+	ranks bool
+	probe string
+}
+
+// Command returns the command doctor. Its report starts with the program's version.
+func Command(version string) *cobra.Command {
+	var o options
+	cmd := &cobra.Command{
+		Use:   "doctor",
+		Short: "Show what this machine offers for training",
+		Long: `Show what this machine offers for training, and how to install what is missing:
+CPUs, memory, GPUs with their driver and libraries, what a cluster says about
+this process, and the cache.
+
+With --ranks, start it as you start the training: srun shardfeed doctor --ranks.
+Then the ranks connect as in a run, and compare their clocks and directories. One
+rank on each machine reports.
+
+With --need the exit status is 1 if one of the named checks is missing: gpu,
+nccl, cublas, openblas or turbojpeg.`,
+		Example: `  shardfeed doctor
+  shardfeed doctor --need gpu,nccl --json
+  mpirun -n 2 shardfeed doctor --ranks`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if o.probe != "" {
+				return probe.Answer(os.Stdout, o.probe)
+			}
+			return o.run(cmd.Context(), thisMachine(version))
+		},
+	}
+	f := cmd.Flags()
+	f.BoolVar(&o.json, "json", false, "print a JSON object for each check")
+	f.StringSliceVar(&o.need, "need", nil, "fail if one of these is missing: gpu, nccl, cublas, openblas, turbojpeg")
+	f.BoolVar(&o.ranks, "ranks", false, "check that the ranks that a launcher has started find each other")
+	f.StringVar(&o.probe, "probe", "", "") // for probe.Library
+	f.MarkHidden("probe")
+	return cmd
+}
+
+func (o *options) run(ctx context.Context, m machine) (err error) {
+	var ofRanks []check
+	if o.ranks {
+		ofRanks, err = m.connectRanks(ctx)
+		if err != nil {
+			return err
+		}
+		if m.world.LocalRank > 0 {
+			return nil
+		}
+	}
+	checks := slices.Concat(m.examine(), ofRanks, cacheChecks())
+	for _, name := range o.need {
+		if !slices.ContainsFunc(checks, func(c check) bool { return c.Name == name }) {
+			return cli.Usagef("--need %s: use gpu, nccl, cublas, openblas or turbojpeg", name)
+		}
+	}
+	if err := report(os.Stdout, checks, o.json); err != nil {
+		return err
+	}
+	var lacking []string
+	for _, c := range checks {
+		if c.Status == missing && slices.Contains(o.need, c.Name) {
+			lacking = append(lacking, c.Name)
+		}
+	}
+	if lacking != nil {
+		return fmt.Errorf("this machine lacks %s", strings.Join(lacking, ", "))
+	}
+	return nil
+}

@@ -1,0 +1,131 @@
+package doctor
+
+import (
+	"bytes"
+	"errors"
+	"strings"
+	"testing"
+	"testing/fstest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/probe"
+	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
+)
+
+// finding is the result of probing a library.
+type finding struct {
+	Version string
+	Devices []string
+	Error   string
+}
+
+// fakeMachine returns a machine with these files and libraries.
+func fakeMachine(files map[string]string, libraries map[string]finding, gpuSupport bool, environ ...string) machine {
+	root := fstest.MapFS{}
+	for name, text := range files {
+		root[name] = &fstest.MapFile{Data: []byte(text)}
+	}
+	return machine{
+		root: root, environ: environ, gpuSupport: gpuSupport, build: "v1", cpus: 2,
+		gpus: func() ([]string, error) { return []string{"GPU 0: H200"}, nil },
+		probe: func(name string) (probe.Finding, error) {
+			f, ok := libraries[name]
+			if !ok {
+				f.Error = name + " is not installed"
+			}
+			found := probe.Finding{Version: f.Version, Devices: f.Devices}
+			if f.Error != "" {
+				return found, errors.New(f.Error)
+			}
+			return found, nil
+		},
+	}
+}
+
+// at returns m in another cluster.
+func (m machine) at(p cluster) machine {
+	m.cluster = p
+	return m
+}
+
+func TestDoctorExamines(t *testing.T) {
+	h200 := finding{Version: "CUDA 12.4", Devices: []string{"NVIDIA H200"}}
+	locked := func(soft string) map[string]string {
+		return map[string]string{"proc/self/limits": "Limit                     Soft Limit           Hard Limit           Units     \n" +
+			"Max locked memory         " + soft + "              unlimited            bytes     \nMax address space         1    1     bytes\n"}
+	}
+	withAVX2 := fakeMachine(nil, nil, false)
+	withAVX2.fastJPEG = true
+	module := map[string]string{"proc/driver/nvidia/version": "NVRM version: 470.1\nGCC", "dev/nvidia0": "", "proc/meminfo": "MemTotal:  16 kB\nMemAvailable: 8 kB\n"}
+	for _, c := range []struct {
+		name string
+		machine
+		want []string
+	}{
+		{"a laptop", fakeMachine(nil, nil, false), []string{
+			"missing openblas openblas is not installed", "twice as fast", "missing turbojpeg turbojpeg is not installed", "decodes JPEG files", "missing jpeg",
+			"missing driver cuda is not installed", "only needed for NVIDIA GPUs",
+			"missing program this program was built without GPU support", "go build -tags cuda ./cmd/shardfeed", "missing gpu this process sees none", "missing nccl", "nvidia-nccl-cu12", "missing cublas", "SHARDFEED_CUBLAS",
+			"ok cores 2 of",
+		}},
+		{"AVX2 without libjpeg-turbo", withAVX2, []string{"ok jpeg the built-in fast decoder", "only progressive and CMYK JPEG files need it"}},
+		{"a GPU, and the default build", fakeMachine(module, map[string]finding{"cuda": h200, "products": {Version: "openblas 0.3.21 (Zen)"}, "openblas": {Version: "OpenBLAS 0.3.21"}}, false), []string{
+			"ok products openblas 0.3.21 (Zen)", "ok openblas OpenBLAS 0.3.21", "ok size 16 kB, 8 kB available",
+			"ok driver CUDA 12.4", "missing gpu NVIDIA H200", "built without GPU support", "go build -tags cuda ./cmd/shardfeed",
+		}},
+		{"a GPU machine", fakeMachine(module, map[string]finding{"cuda": h200, "nccl": {Version: "2.21.5"}, "cublas": {Version: "12.4"}}, true, "CUDA_VISIBLE_DEVICES=0"), []string{
+			"ok gpu NVIDIA H200", "note inventory GPU 0: H200", "ok nccl 2.21.5", "ok cublas 12.4", `CUDA_VISIBLE_DEVICES is "0"`,
+		}},
+		{"an old driver", fakeMachine(module, map[string]finding{"cuda": {Version: "CUDA 11.4", Error: "it supports CUDA 11.4, but 11.8 is needed: update the driver"}}, true), []string{
+			"missing driver the kernel has NVRM version: 470.1, device nodes: 1, but libcuda.so.1: it supports CUDA 11.4, but 11.8 is needed", "missing gpu this process sees none",
+		}},
+		{"a container without the toolkit", fakeMachine(map[string]string{"proc/driver/nvidia/version": "NVRM 580"}, nil, true), []string{
+			"missing driver the kernel has NVRM 580, device nodes: 0, but libcuda.so.1: cuda is not installed", "--gpus all",
+		}},
+		{"an old NCCL", fakeMachine(module, map[string]finding{"cuda": h200, "nccl": {Error: "version 2.10.3 is too old"}}, true), []string{"missing nccl version 2.10.3 is too old", "2.19 or later"}},
+		{"a high limit", fakeMachine(locked("1073741824"), nil, false), []string{"ok page-locked 1048576 KiB"}},
+		{"no limit", fakeMachine(locked("unlimited"), nil, false), []string{"ok page-locked no limit"}},
+		{"a low limit", fakeMachine(locked("65536"), nil, false), []string{"note page-locked at most 64 KiB", "LimitMEMLOCK=infinity"}},
+		{"a cluster", fakeMachine(nil, nil, false, "RANK=3", "SLURM_PROCID=3", "HOME=/root"), []string{"note variables RANK=3 SLURM_PROCID=3"}},
+		{"no cluster", fakeMachine(nil, nil, false), []string{"ok launcher none: train would start ranks on this machine", "missing mpirun it is not installed"}},
+		{"Slurm", fakeMachine(nil, nil, false, "SLURM_JOB_ID=7", "SLURM_JOB_NODELIST=n[1-2]").at(cluster{
+			world: rendezvous.World{Rank: 3, Size: 4, LocalRank: 1, LocalSize: 2}, variable: "SLURM_PROCID=3", host: "n2", dir: "/home/a", shared: true, mpirun: "mpirun (Open MPI) 4.1.4",
+		}), []string{"ok scheduler Slurm, job 7 on n[1-2]", "ok launcher this is rank 3 of 4 (SLURM_PROCID=3); 2 of them are on n2", "ok mpirun mpirun (Open MPI) 4.1.4", "ok directory /home/a is on a network file system"}},
+		{"a pod without variables", fakeMachine(nil, nil, false, "KUBERNETES_SERVICE_HOST=10.0.0.1").at(cluster{err: errors.New("WORLD_SIZE is not set"), host: "train-0", dir: "/"}), []string{
+			"ok scheduler Kubernetes, pod train-0", "missing launcher WORLD_SIZE is not set", "ok directory / is on no known network file system",
+		}},
+	} {
+		var b bytes.Buffer
+		if err := report(&b, c.examine(), false); err != nil {
+			t.Error(err)
+		}
+		for _, want := range c.want {
+			if !strings.Contains(strings.Join(strings.Fields(b.String()), " "), want) {
+				t.Errorf("%s: no %q in the report:\n%s", c.name, want, &b)
+			}
+		}
+	}
+}
+
+func TestCompareRanks(t *testing.T) {
+	good := peer{Host: "n1", Sees: true}
+	for _, c := range []struct {
+		other  peer
+		cannot error
+		want   []string
+	}{
+		{peer{Host: "n2", Sees: true, off: time.Millisecond}, nil, []string{"ok connected all 3, on n1, n2; rank 0 listens on n1:7", "ok clocks", "ok files all ranks see what rank 0 writes to /a"}},
+		{peer{Host: "n2", off: 3 * time.Minute}, nil, []string{"note clocks rank 2 (n2) and rank 0 differ by 3m0s", "note files rank 2 (n2) doesn't see what rank 0 writes to /a"}},
+		{peer{Host: "n1"}, errors.New("read-only"), []string{"all 3, on n1;", "note files rank 0 can't write to its working directory: read-only"}},
+	} {
+		var b bytes.Buffer
+		if err := report(&b, compareRanks([]peer{good, good, c.other}, "n1:7", "/a", c.cannot), false); err != nil {
+			t.Error(err)
+		}
+		for _, want := range c.want {
+			if !strings.Contains(strings.Join(strings.Fields(b.String()), " "), want) {
+				t.Errorf("no %q in the report:\n%s", want, &b)
+			}
+		}
+	}
+}

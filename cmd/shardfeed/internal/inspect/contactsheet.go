@@ -1,0 +1,133 @@
+package inspect
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"image"
+	"image/color"
+	"image/png"
+	"slices"
+
+	"golang.org/x/image/draw"
+	"golang.org/x/image/font"
+	"golang.org/x/image/math/fixed"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/internal/printable"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Sizes of a contact sheet, in pixels.
+const (
+	sheetColumns = 8
+	sheetImages  = 64
+	cellSize     = 112 // of an image with its margin
+	cellMargin   = 4
+	labelHeight  = 18
+)
+
+// contactSheet returns a PNG file with images from all over a table, each above its label.
+// If an image can't be decoded, its place is red.
+func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
+	columns := table.Columns()
+	pictures := slices.IndexFunc(columns, func(c shards.Column) bool { return c.Kind == "image" || c.Kind == "number" && strides(c.Field) != nil })
+	if pictures < 0 {
+		return nil, errors.New("--png: no column has images: they are files, or uint8 of the shape H×W, H×W×3 or 3×H×W")
+	}
+	labels := slices.IndexFunc(columns, func(c shards.Column) bool { return len(c.Classes) > 0 })
+	if labels < 0 {
+		labels = slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == "label" })
+	}
+	face, err := chart.Face(12)
+	if err != nil {
+		return nil, err
+	}
+	n := min(table.Len(), sheetImages)
+	sheet := image.NewRGBA(image.Rect(0, 0, min(max(n, 1), sheetColumns)*cellSize, (n+sheetColumns-1)/sheetColumns*(cellSize+labelHeight)))
+	draw.Draw(sheet, sheet.Rect, image.White, image.Point{}, draw.Src)
+	text := font.Drawer{Dst: sheet, Src: image.Black, Face: face}
+	for i := range n {
+		row := i * table.Len() / n
+		b, err := input.ReadRows(ctx, table, row, 1)
+		if err != nil {
+			return nil, err
+		}
+		corner := image.Pt(i%sheetColumns*cellSize, i/sheetColumns*(cellSize+labelHeight))
+		label := fmt.Sprint("row ", row)
+		if labels >= 0 {
+			label = cell(b.Layout.At(b.Slab, labels).Row(0), describeColumn(columns[labels]))
+		}
+		place := image.Rectangle{corner, corner.Add(image.Pt(cellSize, cellSize))}.Inset(cellMargin)
+		if picture, err := pictureOf(b.Layout.At(b.Slab, pictures).Row(0), columns[pictures]); err == nil {
+			drawPicture(sheet, picture, place)
+		} else {
+			draw.Draw(sheet, place, image.NewUniform(color.RGBA{255, 200, 200, 255}), image.Point{}, draw.Src)
+			label = fmt.Sprintf("row %d: bad image", row)
+		}
+		b.Release()
+		label = printable.Line(label)
+		for width := len([]rune(label)); text.MeasureString(label).Ceil() > cellSize-2*cellMargin; width-- {
+			label = cli.Truncate(label, width)
+		}
+		text.Dot = fixed.P(corner.X+(cellSize-text.MeasureString(label).Ceil())/2, corner.Y+cellSize+labelHeight/2)
+		text.DrawString(label)
+	}
+	var file bytes.Buffer
+	err = png.Encode(&file, sheet)
+	return file.Bytes(), err
+}
+
+// strides returns the numbers of values from one pixel to the next, to the one below, and to
+// the next color, and the width and height. It returns nil if the rows are no images.
+func strides(f batch.Field) []int {
+	if f.Type != batch.Uint8 || f.Ragged() {
+		return nil
+	}
+	switch s := f.Shape; {
+	case len(s) == 2:
+		return []int{1, s[1], 0, s[1], s[0]}
+	case len(s) == 3 && (s[2] == 3 || s[2] == 1):
+		return []int{s[2], s[2] * s[1], s[2] / 3, s[1], s[0]}
+	case len(s) == 3 && (s[0] == 3 || s[0] == 1):
+		return []int{1, s[2], s[0] / 3 * s[1] * s[2], s[2], s[1]}
+	}
+	return nil
+}
+
+// pictureOf returns the image in a row.
+func pictureOf(row batch.Column, c shards.Column) (image.Image, error) {
+	p, pixels := strides(c.Field), row.Data
+	if c.Kind == "image" {
+		file, size, err := rgb(row.Data)
+		if err != nil {
+			return nil, err
+		}
+		p, pixels = []int{3, 3 * size.X, 1, size.X, size.Y}, file
+	}
+	picture := image.NewRGBA(image.Rect(0, 0, p[3], p[4]))
+	for y := range p[4] {
+		for x := range p[3] {
+			at := x*p[0] + y*p[1]
+			picture.SetRGBA(x, y, color.RGBA{pixels[at], pixels[at+p[2]], pixels[at+2*p[2]], 255})
+		}
+	}
+	return picture, nil
+}
+
+// drawPicture draws an image as large as fits into a place. Small images get larger pixels.
+func drawPicture(sheet draw.Image, picture image.Image, place image.Rectangle) {
+	size := picture.Bounds().Size()
+	scale := min(float64(place.Dx())/float64(size.X), float64(place.Dy())/float64(size.Y))
+	scaler := draw.Interpolator(draw.BiLinear)
+	if scale > 1 {
+		scaler = draw.NearestNeighbor
+	}
+	width, height := max(1, int(scale*float64(size.X))), max(1, int(scale*float64(size.Y)))
+	corner := place.Min.Add(image.Pt((place.Dx()-width)/2, (place.Dy()-height)/2))
+	scaler.Scale(sheet, image.Rectangle{corner, corner.Add(image.Pt(width, height))}, picture, picture.Bounds(), draw.Src, nil)
+}

@@ -1,0 +1,141 @@
+// Package inspect has the commands that look at a data set: inspect shows its columns and
+// first rows, and verify checks it for damage.
+package inspect
+
+import (
+	"context"
+	"encoding/json"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Commands returns the commands inspect and verify.
+func Commands() []*cobra.Command { return []*cobra.Command{newInspect(), newVerify()} }
+
+// inspectOptions are the flags of inspect.
+type inspectOptions struct {
+	input   *input.Flags
+	columns []string
+	digest  bool
+	sheet   string // file for a contact sheet
+	json    bool
+}
+
+func newInspect() *cobra.Command {
+	var o inspectOptions
+	cmd := &cobra.Command{
+		Use:   "inspect PATH",
+		Short: "Show the columns and first rows of a data set",
+		Long: `Show the columns of a data set and its first rows. PATH is a file, a
+directory, a pattern or a URL. Data that isn't Arrow is decoded first, and kept for
+later runs.
+
+With --digest, print the SHA-256 of each column's values, one row after the other:
+numbers are little-endian, text and bytes as they are, booleans one byte each, and
+images RGB pixels.`,
+		Example: `  shardfeed inspect data/train
+  shardfeed inspect --json --digest mnist/train
+  shardfeed inspect --columns label,image.path mnist/train
+  shardfeed inspect --png sheet.png photos`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return cli.Usagef("give one path to inspect")
+			}
+			return o.run(cmd.Context(), args[0])
+		},
+	}
+	f := cmd.Flags()
+	f.StringSliceVar(&o.columns, "columns", nil, "names of the columns to read (default all)")
+	f.BoolVar(&o.digest, "digest", false, "read all rows, and print a SHA-256 for each column")
+	cli.OutputVar(f, &o.sheet, "png", "write a picture with up to 64 images and their labels to this file")
+	f.BoolVar(&o.json, "json", false, "print a JSON object")
+	o.input = input.New(cmd)
+	o.input.Define(f)
+	return cli.Interruptible(cmd)
+}
+
+// inspected describes a data set.
+type inspected struct {
+	Rows    int               `json:"rows"`
+	Shards  int               `json:"shards"`
+	Columns []inspectedColumn `json:"columns"`
+	Unread  []string          `json:"unread,omitempty"`
+}
+
+type inspectedColumn struct {
+	Name    string   `json:"name"`
+	Type    string   `json:"type"`
+	Shape   []int    `json:"shape"` // of a row; -1 is a size that varies
+	Classes []string `json:"classes"`
+	Nulls   *int     `json:"nulls,omitempty"` // nil if there are none, or if they aren't counted yet
+	SHA256  string   `json:"sha256,omitempty"`
+}
+
+func (o *inspectOptions) run(ctx context.Context, path string) error {
+	var unread []string
+	table, err := o.input.Open(ctx, path, shards.Options{Columns: o.columns, Nulls: true, Unread: func(file string) { unread = append(unread, file) }})
+	if err != nil {
+		return err
+	}
+	defer table.Close()
+	all := inspected{table.Len(), len(table.Rows()), nil, unread}
+	for _, c := range table.Columns() {
+		all.Columns = append(all.Columns, describeColumn(c))
+	}
+	if o.digest {
+		sums, err := digests(ctx, table, path)
+		if err != nil {
+			return err
+		}
+		for i, sum := range sums {
+			all.Columns[i].SHA256 = sum
+		}
+	}
+	for i, n := range table.Nulls() {
+		if !o.input.Fills(table.Columns()[i]) && n > 0 {
+			all.Columns[i].Nulls = &n
+		}
+	}
+	if o.sheet != "" {
+		picture, err := contactSheet(ctx, table)
+		if err == nil {
+			err = os.WriteFile(o.sheet, picture, 0o666)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if o.json {
+		return json.NewEncoder(os.Stdout).Encode(all)
+	}
+	if err := o.printInspected(ctx, table, all); err != nil {
+		return err
+	}
+	return printUnread(os.Stdout, unread)
+}
+
+// describeColumn returns the type and shape of a column as people see them: text
+// is one value, not many bytes.
+func describeColumn(c shards.Column) inspectedColumn {
+	d := inspectedColumn{Name: c.Name, Type: c.Kind, Shape: c.Shape, Classes: c.Classes}
+	switch c.Kind {
+	case "number":
+		d.Type = c.Type.String()
+	case "string", "binary", "json":
+		d.Shape = nil
+	case "image":
+		d.Shape = []int{-1, -1, 3}
+	}
+	if d.Shape == nil {
+		d.Shape = []int{}
+	}
+	if d.Classes == nil {
+		d.Classes = []string{}
+	}
+	return d
+}

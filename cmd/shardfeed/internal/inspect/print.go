@@ -1,0 +1,175 @@
+package inspect
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"image"
+	_ "image/gif" // for image.DecodeConfig, as are the other formats
+	_ "image/jpeg"
+	_ "image/png"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	_ "golang.org/x/image/webp"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/internal/float16"
+	"github.com/shardfeed/shardfeed/internal/printable"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// firstRows is the number of rows that inspect shows.
+const firstRows = 3
+
+// printInspected prints a line for each column, with its values in the first rows.
+func (o *inspectOptions) printInspected(ctx context.Context, table *shards.Table, all inspected) error {
+	rows := min(firstRows, all.Rows)
+	b, err := input.ReadRows(ctx, table, 0, rows)
+	if err != nil {
+		return err
+	}
+	defer b.Release()
+	someNull := slices.ContainsFunc(all.Columns, func(c inspectedColumn) bool { return c.Nulls != nil })
+	lines := [][]string{{"column", "type"}}
+	if someNull {
+		lines[0] = append(lines[0], "nulls")
+	}
+	for i := range rows {
+		lines[0] = append(lines[0], fmt.Sprint("row ", i))
+	}
+	for i, c := range all.Columns {
+		typ := c.Type
+		switch {
+		case len(c.Classes) > 0:
+			typ = cli.Count(len(c.Classes), "class")
+			if len(c.Classes) != 1 {
+				typ = fmt.Sprint(len(c.Classes), " classes")
+			}
+		case len(c.Shape) > 0 && c.Type != "image":
+			typ += strings.ReplaceAll(fmt.Sprint(c.Shape), "-1", "…")
+		}
+		line := []string{c.Name, typ}
+		if someNull {
+			nulls := ""
+			if c.Nulls != nil {
+				nulls = fmt.Sprint(*c.Nulls)
+			}
+			line = append(line, nulls)
+		}
+		for row := range rows {
+			if !o.input.Fills(table.Columns()[i]) && table.Null(i, row) {
+				line = append(line, "null")
+				continue
+			}
+			line = append(line, cell(b.Layout.At(b.Slab, i).Row(row), c))
+		}
+		lines = append(lines, line)
+	}
+	var out strings.Builder
+	fmt.Fprintf(&out, "%s, %s\n\n", cli.Count(all.Rows, "row"), cli.Count(all.Shards, "shard"))
+	writeTable(&out, lines)
+	if all.Columns[0].SHA256 != "" {
+		out.WriteString("\nSHA-256\n")
+		for _, c := range all.Columns {
+			fmt.Fprintln(&out, c.SHA256, cli.Truncate(printable.Line(c.Name), cli.ScreenWidth-65))
+		}
+	}
+	_, err = os.Stdout.WriteString(out.String())
+	return err
+}
+
+// writeTable writes lines of cells, at most 80 columns wide.
+func writeTable(out *strings.Builder, lines [][]string) {
+	const gap = 2
+	widths := make([]int, len(lines[0]))
+	left := cli.ScreenWidth
+	for i := range widths {
+		for _, line := range lines {
+			line[i] = printable.Line(line[i])
+			widths[i] = max(widths[i], utf8.RuneCountInString(line[i]))
+		}
+		// Names and types get up to 22 columns each, and the rows share what is left.
+		limit := 22
+		if i >= 2 {
+			limit = left/(len(widths)-i) - gap
+		}
+		widths[i] = min(widths[i], limit)
+		left -= widths[i] + gap
+	}
+	for _, line := range lines {
+		var text strings.Builder
+		for i, cell := range line {
+			cell = cli.Truncate(cell, widths[i])
+			text.WriteString(cell + strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell)+gap))
+		}
+		out.WriteString(strings.TrimRight(text.String(), " ") + "\n")
+	}
+}
+
+// cell returns the values of a row as a short text.
+func cell(row batch.Column, c inspectedColumn) string {
+	const most = 40 // more don't fit
+	switch c.Type {
+	case "string", "json":
+		return string(row.Data[:min(len(row.Data), 4*most)])
+	case "binary":
+		return fmt.Sprintf("%d bytes", len(row.Data))
+	case "image":
+		size, format, err := image.DecodeConfig(bytes.NewReader(row.Data))
+		if err != nil {
+			return fmt.Sprintf("%d bytes", len(row.Data))
+		}
+		return fmt.Sprintf("%d×%d %s", size.Width, size.Height, format)
+	}
+	size := row.Type.Size()
+	row.Data = row.Data[:min(len(row.Data), most*size)]
+	var values []string
+	switch row.Type {
+	case batch.Float16:
+		for _, v := range batch.View[uint16](row) {
+			values = append(values, fmt.Sprintf("%.4g", float64(float16.Float32(v))))
+		}
+	case batch.Float32, batch.Float64:
+		for _, v := range batch.Append[float64](nil, row) {
+			values = append(values, fmt.Sprintf("%.4g", v))
+		}
+	default:
+		for _, v := range batch.Append[int](nil, row) {
+			switch {
+			case 0 <= v && v < len(c.Classes):
+				values = append(values, c.Classes[v])
+			case c.Type == "bool":
+				values = append(values, fmt.Sprint(v == 1))
+			case row.Type == batch.Uint64: // it may be too large for an int
+				values = append(values, fmt.Sprint(uint64(v)))
+			default:
+				values = append(values, fmt.Sprint(v))
+			}
+		}
+	}
+	return strings.Join(values, " ")
+}
+
+// printUnread lists the files that aren't read: the first ones of each ending.
+func printUnread(w io.Writer, files []string) error {
+	var text strings.Builder
+	shown, left := map[string]int{}, len(files)
+	for _, file := range files {
+		if shown[filepath.Ext(file)]++; shown[filepath.Ext(file)] <= 20 {
+			fmt.Fprintln(&text, "not read:", printable.Text(file))
+			left--
+		}
+	}
+	if left > 0 {
+		fmt.Fprintf(&text, "not read: %d more, which shardfeed inspect --json lists\n", left)
+	}
+	_, err := io.WriteString(w, text.String())
+	return err
+}

@@ -1,0 +1,131 @@
+package inspect
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/internal/printable"
+	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func newVerify() *cobra.Command {
+	var asJSON bool
+	var data *input.Flags
+	cmd := &cobra.Command{
+		Use:   "verify PATH…",
+		Short: "Check data for damage",
+		Long: `Read data sets completely, decode their images, compare shards with the
+checksums in index.json, if there is one, and print a line for each bad file. Files
+that other commands can't read are bad, too. All splits and configs are read, unless
+you choose one. Files that look like data and aren't read are listed.
+
+The exit status is 1 if a file is bad.`,
+		Example: `  shardfeed verify data/train data/test
+  shardfeed verify photos
+  shardfeed verify --json data/train/part-00003.arrow`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return cli.Usagef("give the directories or files to verify")
+			}
+			return verify(cmd, args, data.Options, asJSON)
+		},
+	}
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print a JSON object for each bad file")
+	data = input.New(cmd)
+	dataFlags := cli.NewFlagSet()
+	data.Define(dataFlags)
+	dataFlags.VisitAll(func(f *pflag.Flag) {
+		if f.Name != "fill" && f.Name != "skip-bad" && f.Name != "cache-size" && f.Name != "copy-files" {
+			cmd.Flags().AddFlag(f)
+		}
+	})
+	return cmd
+}
+
+// verify prints each bad file and returns an error if there is one.
+func verify(cmd *cobra.Command, paths []string, opts shards.Options, asJSON bool) error {
+	show, list := printProblem, os.Stdout
+	if asJSON {
+		show, list = encodeProblem, os.Stderr
+	}
+	var all shards.Verified
+	var failed error
+	var mu sync.Mutex
+	var bar cli.ProgressBar
+	defer bar.Clear()
+	images := 0
+	decode := func(file []byte) error {
+		_, _, err := rgb(file)
+		mu.Lock()
+		defer mu.Unlock()
+		images++
+		bar.Show(cli.Count(images, "image"))
+		return err
+	}
+	report := func(p shards.Problem) {
+		bar.Clear()
+		all.Bad++
+		p.Err = errors.New(cli.WithFlags(cmd, p.Err.Error()))
+		failed = errors.Join(failed, show(p))
+	}
+	var unread []string
+	warnings := 0
+	opts.Unread = func(file string) { unread = append(unread, file) }
+	opts.Warn = func(message string) {
+		mu.Lock()
+		defer mu.Unlock()
+		bar.Clear()
+		warnings++
+		cli.Warn(cmd, message)
+	}
+	for _, path := range paths {
+		v, err := shards.VerifyWith(path, opts, decode, report)
+		if err != nil { // for example, there are no shards
+			report(shards.Problem{File: redact.Path(path), Batch: -1, Err: err})
+		}
+		all.Files += v.Files
+		all.Rows += v.Rows
+		if failed != nil {
+			return failed
+		}
+	}
+	verdict := "all good"
+	switch err := printUnread(list, unread); {
+	case err != nil:
+		return err
+	case all.Bad > 0:
+		return errors.New(cli.Count(all.Bad, "bad file"))
+	case asJSON:
+		return nil
+	case warnings > 0:
+		verdict = "no damage, but " + cli.Count(warnings, "warning")
+	}
+	_, err := fmt.Printf("%s, %s: %s\n", cli.Count(all.Files, "file"), cli.Count(all.Rows, "row"), verdict)
+	return err
+}
+
+func printProblem(p shards.Problem) error {
+	_, err := fmt.Println(printable.Text(p.String()))
+	return err
+}
+
+func encodeProblem(p shards.Problem) error {
+	line := struct {
+		File   string `json:"file"`
+		Batch  *int   `json:"batch"` // null if it is unknown
+		Reason string `json:"reason"`
+	}{p.File, &p.Batch, p.Err.Error()}
+	if p.Batch < 0 {
+		line.Batch = nil
+	}
+	return json.NewEncoder(os.Stdout).Encode(line)
+}

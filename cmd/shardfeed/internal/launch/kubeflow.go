@@ -1,0 +1,55 @@
+package launch
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/probe"
+)
+
+// ReadPod sets the options that are not given from the variables that Kubeflow
+// sets for torchrun in each pod: the pod is a machine.
+func ReadPod(f *pflag.FlagSet) error {
+	if os.Getenv("TORCHELASTIC_RUN_ID") != "" { // a launcher has read them
+		return nil
+	}
+	values := map[string]string{"nnodes": os.Getenv("PET_NNODES"), "node-rank": os.Getenv("PET_NODE_RANK"), "nproc": os.Getenv("PET_NPROC_PER_NODE")}
+	if least, most, found := strings.Cut(values["nnodes"], ":"); found && least == most {
+		values["nnodes"] = least
+	}
+	switch each := values["nproc"]; each {
+	case "cpu":
+		values["nproc"] = "auto"
+	case "auto", "gpu":
+		found, err := probe.Library("cuda")
+		if n := len(found.Devices); n > 0 {
+			values["nproc"] = strconv.Itoa(n)
+		} else if each == "gpu" {
+			return fmt.Errorf("PET_NPROC_PER_NODE is gpu, but this pod has none: %w: give --nproc", cmp.Or(err, errors.New("the driver finds no GPU")))
+		}
+	}
+	if values["nnodes"] != "" && values["nnodes"] != "1" {
+		// The older PyTorchJob has only MASTER_ADDR and MASTER_PORT.
+		host := cmp.Or(os.Getenv("PET_MASTER_ADDR"), os.Getenv("MASTER_ADDR"))
+		port := cmp.Or(os.Getenv("PET_MASTER_PORT"), os.Getenv("MASTER_PORT"))
+		if host != "" && port != "" {
+			values["rdzv"] = net.JoinHostPort(host, port)
+		}
+	}
+	for name, value := range values {
+		if value == "" || f.Changed(name) {
+			continue
+		}
+		if err := f.Set(name, value); err != nil {
+			return fmt.Errorf("the variables of Kubeflow for torchrun (PET_…) say --%s %s: %w: give --%s", name, value, err, name)
+		}
+	}
+	return nil
+}

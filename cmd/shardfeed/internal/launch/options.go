@@ -1,0 +1,125 @@
+package launch
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	launcher "github.com/shardfeed/shardfeed/trainer/ranks/launch"
+)
+
+// Options are the flags of commands that start ranks.
+type Options struct {
+	Nproc int    // ranks on this machine
+	Nodes uint16 // machines
+	Node  uint16 // the number of this machine
+
+	masterAddr        string
+	masterPort        uint16
+	maxRestarts       uint16
+	logDir            string
+	prefix            bool
+	grace             time.Duration
+	rendezvous        string
+	rendezvousTimeout time.Duration
+}
+
+// Define defines the flags in f.
+func (o *Options) Define(f *pflag.FlagSet) {
+	o.Nproc = 2
+	f.Var((*rankCount)(&o.Nproc), "nproc", "number of ranks to start on this machine; auto means one for each CPU")
+	f.StringVar(&o.masterAddr, "master-addr", "", "address of this machine, at which ranks connect to rank 0 (default 127.0.0.1)")
+	f.Uint16Var(&o.masterPort, "master-port", 0, "port at which ranks connect to rank 0 (0 means any free port)")
+	f.Uint16Var(&o.maxRestarts, "max-restarts", 0, "how often to restart all ranks after a failure")
+	cli.OutputVar(f, &o.logDir, "log-dir", "directory for the output of each rank, as in attempt-0/rank-3/stdout.log (default none)")
+	f.BoolVar(&o.prefix, "prefix", false, "start each line of output with [RANK]")
+	f.Uint16Var(&o.Nodes, "nnodes", 1, "number of machines; start a launcher on each of them, where only --node-rank and --nproc may differ")
+	f.Uint16Var(&o.Node, "node-rank", 0, "number of this machine, starting at 0")
+	f.StringVar(&o.rendezvous, "rdzv", "", "HOST:PORT of machine 0, to which the launchers connect; set SHARDFEED_RDZV_SECRET to the same value on all machines to reject others")
+	f.DurationVar(&o.rendezvousTimeout, "rdzv-timeout", 5*time.Minute, "how long the launchers wait for each other")
+	f.DurationVar(&o.grace, "grace", 3*time.Second, "time between SIGTERM and SIGKILL when ranks are stopped")
+}
+
+// Validate checks the options for several machines.
+func (o *Options) Validate() error {
+	switch {
+	case o.Nodes < 1:
+		return fmt.Errorf("--nnodes is %d: give at least 1", o.Nodes)
+	case o.Node >= o.Nodes:
+		return fmt.Errorf("--node-rank is %d, but --nnodes is %d: machines are numbered from 0", o.Node, o.Nodes)
+	case o.Nodes > 1 && o.rendezvous == "":
+		return errors.New("--nnodes needs --rdzv HOST:PORT, the address of machine 0")
+	case o.Nodes > 1 && o.maxRestarts > 0:
+		return errors.New("--max-restarts can't be used with --nnodes: restart the launchers instead")
+	}
+	return nil
+}
+
+// NeedsLauncher reports whether an option needs a launcher even for a single rank.
+func (o *Options) NeedsLauncher() bool {
+	return o.Nodes > 1 || o.maxRestarts > 0 || o.logDir != "" || o.prefix
+}
+
+// Config returns the configuration of the launcher.
+func (o *Options) Config() launcher.Config {
+	grace := o.grace
+	if grace <= 0 {
+		grace = -1 // in Config, 0 means the default
+	}
+	return launcher.Config{
+		Nproc: o.Nproc, MasterAddr: o.masterAddr, MasterPort: int(o.masterPort), MaxRestarts: int(o.maxRestarts),
+		Nodes: int(o.Nodes), Node: int(o.Node), Rendezvous: o.rendezvous, MeetTimeout: o.rendezvousTimeout, Secret: os.Getenv("SHARDFEED_RDZV_SECRET"),
+		LogDir: o.logDir, Prefix: o.prefix, Grace: grace, Signals: userSignals(),
+		Restarted: func(attempt int, err error) {
+			cli.Say("%v", err)
+			cli.Say("restarting all ranks (%d of %d)", attempt, o.maxRestarts)
+		},
+	}
+}
+
+// flagNames returns the names of the flags that Define defines, sorted.
+func flagNames() (names []string) {
+	f := pflag.NewFlagSet("", pflag.ContinueOnError)
+	new(Options).Define(f)
+	f.VisitAll(func(flag *pflag.Flag) { names = append(names, flag.Name) })
+	return names
+}
+
+// IsFlag reports whether Define defines a flag with this name.
+func IsFlag(name string) bool { return slices.Contains(flagNames(), name) }
+
+// GivenFlag returns the name of a flag of Options that is set in f, or "".
+func GivenFlag(f *pflag.FlagSet) string {
+	for _, name := range flagNames() {
+		if f.Changed(name) {
+			return name
+		}
+	}
+	return ""
+}
+
+// rankCount is the value of --nproc.
+type rankCount int
+
+func (n *rankCount) String() string { return strconv.Itoa(int(*n)) }
+
+func (n *rankCount) Type() string { return "N|auto" }
+
+func (n *rankCount) Set(text string) error {
+	if text == "auto" {
+		*n = rankCount(launcher.CPUs())
+		return nil
+	}
+	count, err := strconv.Atoi(text)
+	if err != nil || count < 1 {
+		return errors.New("give at least 1, or auto")
+	}
+	*n = rankCount(count)
+	return nil
+}

@@ -1,0 +1,85 @@
+// Package probe finds out which libraries and GPUs a machine has. It loads libraries in
+// another process, since a broken library may hang or crash.
+package probe
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/shardfeed/shardfeed/shards/images"
+	"github.com/shardfeed/shardfeed/trainer/nn"
+)
+
+// Finding is what a library reports about itself.
+type Finding struct {
+	Version string   `json:"version"`
+	Devices []string `json:"devices,omitempty"`
+}
+
+// answer is the output of the other process.
+type answer struct {
+	Finding
+	Error string `json:"error,omitempty"`
+}
+
+// Library loads a library and returns what it reports. The names are cuda, nccl, cublas,
+// openblas, turbojpeg, and products for the library that multiplies matrices.
+//
+// It runs "shardfeed doctor --probe NAME", which calls Answer.
+func Library(name string) (Finding, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return Finding{}, err
+	}
+	return ask(self, "doctor", "--probe", name)
+}
+
+// ask runs a program and decodes its answer.
+func ask(program string, args ...string) (Finding, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	out, err := exec.CommandContext(ctx, program, args...).CombinedOutput()
+	if ctx.Err() != nil {
+		return Finding{}, errors.New("loading it hangs")
+	}
+	var a answer
+	if err == nil {
+		err = json.Unmarshal(out, &a)
+	}
+	if err != nil {
+		return Finding{}, fmt.Errorf("loading it ends the program: %w: %s", err, strings.TrimSpace(string(out)))
+	}
+	if a.Error != "" {
+		return a.Finding, errors.New(a.Error)
+	}
+	return a.Finding, nil
+}
+
+// Answer loads a library in this process, and writes the result for Library.
+func Answer(w io.Writer, name string) error {
+	var a answer
+	var err error
+	switch name {
+	case "products":
+		err = nn.SetBLAS(os.Getenv("SHARDFEED_BLAS"), 1)
+		a.Version = nn.BLAS()
+	case "openblas":
+		err = nn.SetBLAS("openblas", 1)
+		a.Version = nn.BLAS()
+	case "turbojpeg":
+		a.Version, err = images.Library()
+	default:
+		a.Finding, err = inspectNVIDIA(name)
+	}
+	if err != nil {
+		a.Error = err.Error()
+	}
+	return json.NewEncoder(w).Encode(a)
+}

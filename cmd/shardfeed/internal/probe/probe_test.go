@@ -1,0 +1,45 @@
+package probe
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+)
+
+// TestMain lets the test binary play the other process.
+func TestMain(m *testing.M) {
+	switch {
+	case len(os.Args) == 2 && os.Args[1] == "crash":
+		fmt.Println("segmentation fault")
+		os.Exit(3)
+	case len(os.Args) == 4 && os.Args[2] == "--probe":
+		if err := Answer(os.Stdout, os.Args[3]); err != nil {
+			os.Exit(1)
+		}
+	default:
+		m.Run()
+	}
+}
+
+func TestCrashIsReported(t *testing.T) {
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	const want = "loading it ends the program: exit status 3: segmentation fault"
+	if found, err := ask(self, "crash"); err == nil || err.Error() != want {
+		t.Errorf("%+v, %v, want %s", found, err, want)
+	}
+}
+
+func TestLibrary(t *testing.T) {
+	t.Setenv("SHARDFEED_BLAS", "go")
+	if found, err := Library("products"); err != nil || !strings.HasPrefix(found.Version, "go") {
+		t.Errorf("products: %+v, %v", found, err)
+	}
+	found, err := Library("nothing")
+	if err == nil || err.Error() != `no library "nothing"` && !strings.Contains(err.Error(), "can load libraries") {
+		t.Errorf("an unknown library: %+v, %v", found, err)
+	}
+}

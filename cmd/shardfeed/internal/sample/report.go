@@ -1,0 +1,227 @@
+package sample
+
+import (
+	"fmt"
+	"io"
+	"math"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// quality describes how well an order mixes the shards in an epoch, and how many
+// shards must be read for it at the same time.
+type quality struct {
+	Order   string `json:"order"`
+	Samples int    `json:"samples"`
+	Shards  int    `json:"shards"` // without empty ones
+	Batch   int    `json:"batch"`  // size of the global batch
+
+	// Statistics of complete batches. Expected is the mean for a full shuffle.
+	Distinct struct {
+		Mean     float64 `json:"mean"`
+		Min      int     `json:"min"`
+		Expected float64 `json:"expected"`
+	} `json:"shards_per_batch"`
+	Most struct {
+		Mean float64 `json:"mean"`
+		Max  int     `json:"max"`
+	} `json:"most_rows_of_a_shard_in_a_batch"`
+	// Neighbours tests whether consecutive rows from the same shard have random
+	// distances. It is chi-square divided by the degrees of freedom: about 1 for a
+	// random order. It is null if there are too few rows.
+	Neighbours *float64 `json:"neighbours_chi_square"`
+
+	// OfRank is the mean number of shards in the rank's batch.
+	OfRank float64 `json:"shards_per_rank_batch"`
+	// Share is the share of all rows that lie in the rank's shards.
+	Share float64 `json:"share_fetched"`
+
+	Orders []orderSummary `json:"orders"`
+
+	// Shards that one rank reads.
+	Rank  int `json:"rank"`
+	World int `json:"world"`
+	Open  int `json:"shards_open"`
+	Loads int `json:"shard_loads"`
+}
+
+// orderSummary has the main figures of a quality, to compare orders.
+type orderSummary struct {
+	Name     string  `json:"name"`
+	Distinct float64 `json:"shards_per_batch"`
+	OfRank   float64 `json:"shards_per_rank_batch"`
+	Open     int     `json:"shards_open"`
+	Share    float64 `json:"share_fetched"`
+}
+
+// measure goes through an epoch of d, for shards with these numbers of rows.
+func measure(d sampler.Distributed, epoch int, rows []int, progress func(done, total int)) quality {
+	rows = slices.DeleteFunc(slices.Clone(rows), func(n int) bool { return n == 0 })
+	n := d.Order.Len()
+	q := quality{Order: d.Order.String(), Samples: n, Shards: len(rows), Batch: d.Global, Rank: d.Rank, World: d.World}
+	first := make([]int, len(rows)+1) // sample in each shard
+	for shard, r := range rows {
+		first[shard+1] = first[shard] + r
+		q.Distinct.Expected += 1 - math.Pow(1-float64(r)/float64(n), float64(d.Global))
+	}
+	at := d.Order.Epoch(d.Seed, epoch)
+	near := neighbours{rows: rows, last: make([]int, len(rows)), spread: rand.New(rand.NewPCG(0, 0))}
+	batch := make([]int, len(rows)) // rows from each shard in the current batch
+	var distinct, most, sumDistinct, sumMost, batches int
+	q.Distinct.Min = len(rows)
+	for pos := range n {
+		sample := at(pos)
+		next, _ := slices.BinarySearch(first, sample+1)
+		shard := next - 1
+		near.add(shard, sample-first[shard])
+		if batch[shard]++; batch[shard] == 1 {
+			distinct++
+		}
+		most = max(most, batch[shard])
+		if (pos+1)%d.Global == 0 {
+			batches++
+			sumDistinct += distinct
+			q.Distinct.Min = min(q.Distinct.Min, distinct)
+			sumMost += most
+			q.Most.Max = max(q.Most.Max, most)
+			clear(batch)
+			distinct, most = 0, 0
+			progress(pos+1, n)
+		}
+	}
+	q.Distinct.Mean, q.Most.Mean = float64(sumDistinct)/float64(batches), float64(sumMost)/float64(batches)
+	q.Neighbours = near.chiSquare()
+	q.measureRank(d, epoch, first)
+	return q
+}
+
+// measureRank goes through the steps of one rank. first has the first sample of each shard.
+func (q *quality) measureRank(d sampler.Distributed, epoch int, first []int) {
+	reader := openings{idle: q.Samples / 20, last: make([]int, q.Shards)}
+	complete, distinct, fetched := q.Samples/d.Global, 0, 0
+	d.Tail = sampler.Uneven
+	for step := range d.Batches().Epoch(epoch, 0) {
+		begin := step.Index * d.Global
+		for row, sample := range step.Samples {
+			next, _ := slices.BinarySearch(first, sample+1)
+			shard := next - 1
+			if reader.last[shard] == 0 {
+				fetched += first[next] - first[shard]
+			}
+			if reader.last[shard] <= begin && step.Index < complete {
+				distinct++
+			}
+			reader.read(shard, begin+row*d.World+d.Rank)
+		}
+	}
+	q.Open, q.Loads = reader.most(), len(reader.opened)
+	q.OfRank, q.Share = float64(distinct)/float64(complete), float64(fetched)/float64(q.Samples)
+}
+
+// neighbours is a histogram of the distances between consecutive rows from the
+// same shard, modulo the number of its rows.
+type neighbours struct {
+	rows   []int
+	last   []int // row from each shard, plus one
+	spread *rand.Rand
+	cells  [64]int
+	pairs  int
+}
+
+func (n *neighbours) add(shard, row int) {
+	if rows, last := n.rows[shard], n.last[shard]; last > 0 && rows > 1 {
+		// In a random order all distances except 0 are equally likely. The random
+		// fraction spreads the few distances of a short shard over all cells.
+		difference := (row - (last - 1) + rows) % rows
+		share := (float64(difference-1) + n.spread.Float64()) / float64(rows-1)
+		n.cells[min(int(share*float64(len(n.cells))), len(n.cells)-1)]++ // share may be rounded to 1
+		n.pairs++
+	}
+	n.last[shard] = row + 1
+}
+
+// chiSquare returns chi-square divided by the degrees of freedom, or nil if there
+// are too few distances.
+func (n *neighbours) chiSquare() *float64 {
+	want, chi := float64(n.pairs)/float64(len(n.cells)), 0.0
+	if want < 10 {
+		return nil
+	}
+	for _, c := range n.cells {
+		chi += (float64(c) - want) * (float64(c) - want) / want
+	}
+	chi /= float64(len(n.cells) - 1)
+	return &chi
+}
+
+// openings records when a rank opens and closes shards, if it closes those that
+// it won't read for more than idle positions.
+type openings struct {
+	idle           int
+	last           []int // position of the last read from each shard, plus one
+	opened, closed []int // positions
+}
+
+func (o *openings) read(shard, pos int) {
+	last := o.last[shard]
+	if last > 0 && pos-last > o.idle {
+		o.closed = append(o.closed, last)
+	}
+	if last == 0 || pos-last > o.idle {
+		o.opened = append(o.opened, pos)
+	}
+	o.last[shard] = pos + 1
+}
+
+// most returns the largest number of shards open at the same time.
+func (o *openings) most() (most int) {
+	closed := slices.Clone(o.closed)
+	for _, last := range o.last {
+		if last > 0 {
+			closed = append(closed, last)
+		}
+	}
+	slices.Sort(closed)
+	gone := 0
+	for i, pos := range o.opened {
+		for closed[gone] <= pos {
+			gone++
+		}
+		most = max(most, i+1-gone)
+	}
+	return most
+}
+
+func (q quality) print(w io.Writer) error {
+	random := "unknown, too few rows"
+	if q.Neighbours != nil {
+		random = fmt.Sprintf("%.2f (about 1 is random, above 2 is not)", *q.Neighbours)
+	}
+	orders := ""
+	for _, o := range q.Orders {
+		orders += fmt.Sprintf("%-12s %17.1f %18.1f %7d %16.1f %%\n", o.Name, o.Distinct, o.OfRank, o.Open, 100*o.Share)
+	}
+	_, err := fmt.Fprintf(w, `%s in %s
+order %s
+
+Mixing: a batch of %d samples should come from many shards.
+  shards in a batch        %.1f on average, at least %d (full shuffle: %.1f)
+  samples from one shard   %.1f on average, at most %d
+  order within a shard     %s
+  shards in a rank's batch %.1f on average
+
+Reading: rank %d of %d needs memory or downloads for each open shard.
+  open at the same time    %d
+  opened in the epoch      %d
+  share of the data        %.1f %%
+A shard is closed if it isn't read for a twentieth of the epoch.
+
+order        shards in a batch  in a rank's batch    open  share of the data
+%s`, cli.Count(q.Samples, "sample"), cli.Count(q.Shards, "shard"), q.Order,
+		q.Batch, q.Distinct.Mean, q.Distinct.Min, q.Distinct.Expected, q.Most.Mean, q.Most.Max, random, q.OfRank,
+		q.Rank, q.World, q.Open, q.Loads, 100*q.Share, orders)
+	return err
+}

@@ -1,0 +1,297 @@
+// Package sample has the command sample, which prints the order of samples and measures how
+// well it mixes the shards.
+package sample
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"os"
+	"os/signal"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Go can't recover if there isn't enough memory. These limits allow 64 GiB for
+// the permutation of --order torch, and 1 GiB for lists of shards.
+const (
+	mostTorch  int64 = 1 << 33
+	mostShards       = 1 << 24
+)
+
+// options are the options of sample.
+type options struct {
+	d           sampler.Distributed
+	epoch       int
+	order, tail string
+	lanes       int
+	n, shards   int
+	data        string
+	skip, limit int
+	report      bool
+	where       string
+	when        int
+	json        bool
+	rows        []int // in each shard
+	units       []int // see shards.Table.Units
+	cmd         *cobra.Command
+}
+
+// Command returns the command sample.
+func Command() *cobra.Command {
+	var o options
+	cmd := &cobra.Command{
+		Use:   "sample --n N|--data DIR",
+		Short: "Print the order in which a rank visits samples",
+		Long: `Print the numbers of the samples that a rank visits in an epoch, in order, one
+per line. They include the padding that makes the ranks equal.
+
+The order is computed, not stored, so --skip takes no time, except for
+--order torch.
+
+--where STEP:ROW prints a single sample: the one in row ROW of the rank's part of
+global batch STEP. --when SAMPLE does the reverse, for all ranks. Both count
+from 0 and need the --global of the run.
+
+--report shows how well the order mixes the shards, and how many shards a rank
+reads, beside the other orders.`,
+		Example: `  shardfeed sample --n 10
+  shardfeed sample --n 60000 --world 4 --rank 1 --epoch 3 --limit 5
+  shardfeed sample --n 1000000000 --world 8 --rank 3 --skip 100000000 --limit 5
+  shardfeed sample --n 10000 --world 3 --rank 2 --order torch --tail uneven
+  shardfeed sample --data data/train --global 128 --where 340:17
+  shardfeed sample --data data/train --global 128 --world 4 --when 4711
+  shardfeed sample --n 4000000 --shards 1000 --order lanes --lanes 64 --report`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			o.cmd = cmd
+			if err := o.prepare(); err != nil {
+				return err
+			}
+			switch {
+			case o.report:
+				return o.printReport()
+			case o.where != "":
+				return o.printWhere()
+			case o.changed("when"):
+				return o.printWhen()
+			}
+			return printSamples(o.d.Epoch(o.epoch, o.skip), o.limit)
+		},
+	}
+	f := cmd.Flags()
+	f.IntVar(&o.n, "n", 0, "number of samples")
+	f.IntVar(&o.shards, "shards", 1, "number of equal shards that hold the --n samples")
+	f.StringVar(&o.data, "data", "", "data set to use instead of --n")
+	f.IntVar(&o.d.World, "world", 1, "number of ranks")
+	f.IntVar(&o.d.Rank, "rank", 0, "rank, starting at 0")
+	f.Uint64Var(&o.d.Seed, "seed", 0, "seed of the order")
+	f.IntVar(&o.epoch, "epoch", 0, "epoch, starting at 0")
+	f.StringVar(&o.order, "order", "keyed", "order: shuffled (or keyed), interleaved (or lanes), streaming, torch or sequential")
+	f.IntVar(&o.lanes, "lanes", 0, input.LanesUsage)
+	f.StringVar(&o.tail, "tail", "pad", "what to do if the ranks can't share the samples equally: pad (repeat samples), drop (leave some out) or uneven (some ranks visit one more)")
+	f.IntVar(&o.d.Global, "global", 0, "size of the global batch (0 means 128 for --report, else one sample for each rank)")
+	f.IntVar(&o.skip, "skip", 0, "skip this many of the rank's samples")
+	f.IntVar(&o.limit, "limit", -1, "print at most this many samples (-1 means all)")
+	f.BoolVar(&o.report, "report", false, "show how well the order mixes the shards")
+	f.StringVar(&o.where, "where", "", "print the sample that the rank visits at STEP:ROW")
+	f.IntVar(&o.when, "when", 0, "print the step, rank and row in which this sample is visited")
+	f.BoolVar(&o.json, "json", false, "print the result of --report, --where or --when as JSON")
+	cmd.MarkFlagsOneRequired("n", "data")
+	cmd.MarkFlagsMutuallyExclusive("n", "data")
+	cmd.MarkFlagsMutuallyExclusive("shards", "data")
+	cmd.MarkFlagsMutuallyExclusive("report", "where", "when")
+	return cmd
+}
+
+// changed reports whether the user has given a flag.
+func (o *options) changed(flag string) bool { return o.cmd.Flags().Changed(flag) }
+
+// prepare checks the options and creates the order.
+func (o *options) prepare() (err error) {
+	asks := o.report || o.where != "" || o.changed("when")
+	switch {
+	case o.n < 0:
+		return cli.Usagef("--n is %d: give the number of samples", o.n)
+	case o.shards < 1:
+		return cli.Usagef("--shards is %d: give the number of shards", o.shards)
+	case o.d.World < 1:
+		return cli.Usagef("--world is %d: give the number of ranks", o.d.World)
+	case o.epoch < 0, o.skip < 0:
+		return cli.Usagef("--epoch is %d and --skip is %d: neither may be negative", o.epoch, o.skip)
+	case o.limit < -1:
+		return cli.Usagef("--limit is %d: give a number of samples, or -1 for all", o.limit)
+	case asks && (o.changed("skip") || o.changed("limit")):
+		return cli.Usagef("--skip and --limit are for the list of samples: they can't be used with --report, --where and --when")
+	case o.json && !asks:
+		return cli.Usagef("--json is for --report, --where and --when: the list of samples has one number per line")
+	case o.order == "lanes" && o.data == "" && !o.changed("shards"):
+		return cli.Usagef("--order lanes depends on the shards: give --data DIR, or --shards N for equal ones")
+	}
+	if err := o.countRows(); err != nil {
+		return err
+	}
+	if o.order == "torch" && int64(o.n) > mostTorch {
+		return cli.Usagef("--order torch keeps the permutation of an epoch in memory, %d GiB for --n %d: use --order keyed, which computes it", o.n>>27, o.n)
+	}
+	if o.report && o.d.Global == 0 {
+		o.d.Global = max(128, o.d.World)
+	} else if o.d.Global == 0 && strings.HasPrefix(o.order, "streaming") {
+		o.d.Global = o.d.World
+	}
+	if o.d.Order, err = sampler.ForBatch(o.order, o.rowsFor(o.order), max(1, o.d.Global), o.lanes); err != nil {
+		return cli.Usage(err)
+	}
+	if o.d.Tail, err = sampler.ParseTail(o.tail); err != nil {
+		return cli.Usage(err)
+	}
+	if err := o.d.Validate(); err != nil {
+		return cli.Usage(err)
+	}
+	return nil
+}
+
+// countRows sets rows and units, and sets n to their sum.
+func (o *options) countRows() error {
+	if o.data == "" {
+		if o.shards > mostShards {
+			return cli.Usagef("--shards is %d: give at most %d", o.shards, mostShards)
+		}
+		o.rows = make([]int, o.shards)
+		for i := range o.rows {
+			o.rows[i] = sampler.PerRank(o.n, o.shards, i)
+		}
+		o.units = o.rows
+		return nil
+	}
+	set, err := input.New(o.cmd).Open(o.cmd.Context(), o.data, shards.Options{Nulls: true})
+	if err != nil {
+		return err
+	}
+	o.n, o.rows, o.units = set.Len(), set.Rows(), set.Units()
+	return set.Close()
+}
+
+// rowsFor returns the sizes that a pipeline gives an order.
+func (o *options) rowsFor(order string) []int {
+	if strings.HasPrefix(order, "streaming") {
+		return o.units
+	}
+	return o.rows
+}
+
+func (o *options) printReport() error {
+	if o.n < o.d.Global {
+		return cli.Usagef("--report needs at least one global batch: there are %s, and --global is %d", cli.Count(o.n, "sample"), o.d.Global)
+	}
+	bar := cli.ProgressBar{Format: "%d / %d samples"}
+	q := measure(o.d, o.epoch, o.rows, bar.Set)
+	for _, name := range []string{"shuffled", "interleaved", "streaming", "sequential"} {
+		d, other := o.d, q
+		if d.Order, _ = sampler.ForBatch(name, o.rowsFor(name), d.Global, 0); d.Order.String() != q.Order {
+			other = measure(d, o.epoch, o.rows, bar.Set)
+		}
+		q.Orders = append(q.Orders, orderSummary{name, other.Distinct.Mean, other.OfRank, other.Open, other.Share})
+	}
+	bar.Clear()
+	if o.json {
+		return json.NewEncoder(os.Stdout).Encode(q)
+	}
+	return q.print(os.Stdout)
+}
+
+// visit is the result of --where and --when.
+type visit struct {
+	Sample int `json:"sample"`
+	Epoch  int `json:"epoch"`
+	sampler.Visit
+}
+
+func (o *options) printWhere() error {
+	var v visit
+	step, row, found := strings.Cut(o.where, ":")
+	v.Step, v.Row = -1, -1
+	if s, err := strconv.Atoi(step); err == nil && found {
+		v.Step = s
+	}
+	if r, err := strconv.Atoi(row); err == nil {
+		v.Row = r
+	}
+	if v.Step < 0 || v.Row < 0 {
+		return cli.Usagef("--where is %q: give STEP:ROW, as in 340:17; both count from 0", o.where)
+	}
+	var err error
+	if v.Sample, err = o.d.SampleAt(o.epoch, v.Step, v.Row); err != nil {
+		if o.d.Global == 0 {
+			err = fmt.Errorf("%w; without --global a step is one sample of each rank", err)
+		}
+		return cli.Usage(err)
+	}
+	v.Epoch, v.Rank = o.epoch, o.d.Rank
+	if o.json {
+		return json.NewEncoder(os.Stdout).Encode(v)
+	}
+	_, err = fmt.Println(v.Sample)
+	return err
+}
+
+func (o *options) printWhen() error {
+	if o.when < 0 || o.when >= o.n {
+		return cli.Usagef("--when is %d: there are %s, counted from 0", o.when, cli.Count(o.n, "sample"))
+	}
+	visits := o.d.Visits(o.epoch, o.when)
+	if visits == nil && !o.json {
+		_, err := fmt.Printf("left out in epoch %d: --tail drop skips the last samples\n", o.epoch)
+		return err
+	}
+	for i, v := range visits {
+		if o.json {
+			if err := json.NewEncoder(os.Stdout).Encode(visit{o.when, o.epoch, v}); err != nil {
+				return err
+			}
+			continue
+		}
+		again := ""
+		if i > 0 {
+			again = ", as padding"
+		}
+		if _, err := fmt.Printf("step %d, rank %d, row %d%s\n", v.Step, v.Rank, v.Row, again); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// printSamples prints at most limit samples. It is no error if the reader, such
+// as head, closes the pipe early.
+func printSamples(samples iter.Seq[int], limit int) error {
+	if limit == 0 {
+		return nil
+	}
+	signal.Ignore(syscall.SIGPIPE) // so that Write returns an error
+	out := bufio.NewWriterSize(os.Stdout, 64<<10)
+	var line []byte
+	for s := range samples {
+		line = append(strconv.AppendInt(line[:0], int64(s), 10), '\n')
+		if _, err := out.Write(line); err != nil {
+			break // Flush returns it again
+		}
+		if limit--; limit == 0 {
+			break
+		}
+	}
+	if err := out.Flush(); !errors.Is(err, syscall.EPIPE) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,88 @@
+package train
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
+)
+
+// verification compares shards with their checksums during the first epoch.
+type verification struct {
+	cancel context.CancelCauseFunc
+	done   chan struct{}
+	err    error
+}
+
+// verifyBeside starts to verify the data sets, on one rank of each machine. The
+// returned context ends if a shard is damaged. The caller must call stop.
+func verifyBeside(ctx context.Context, world rendezvous.World, sets ...*images) (context.Context, *verification) {
+	if world.LocalRank > 0 {
+		sets = nil
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	v := &verification{cancel: cancel, done: make(chan struct{})}
+	go func() {
+		defer close(v.done)
+		for _, set := range sets {
+			if v.err = set.Table().Verify(ctx); v.err != nil {
+				cancel(v.err)
+				return
+			}
+		}
+	}()
+	return ctx, v
+}
+
+// wait waits until all shards are verified or one is damaged.
+func (v *verification) wait() error {
+	<-v.done
+	return v.err
+}
+
+func (v *verification) stop() {
+	v.cancel(nil)
+	<-v.done
+}
+
+// checkLabels returns an error if a label isn't below --classes, which would
+// otherwise end the run when it reaches that sample. The ranks of a machine share
+// the work.
+func (o *options) checkLabels(ctx context.Context, world rendezvous.World) error {
+	err := o.checkLabelsOf(ctx, o.sets.train.dataSplit, world.LocalRank, world.LocalSize)
+	if err == nil && !o.sets.holdout() {
+		err = o.checkLabelsOf(ctx, o.sets.test.dataSplit, world.LocalRank, world.LocalSize)
+	}
+	return err
+}
+
+// checkLabelsOf checks the share of a data set that belongs to one of several ranks.
+func (o *options) checkLabelsOf(ctx context.Context, data dataSplit, rank, ranks int) (err error) {
+	path := data.path
+	set, err := o.input.Open(ctx, path, shards.Options{Split: data.split, Columns: []string{"label"}, Warn: quiet})
+	if err != nil {
+		return err
+	}
+	defer cli.Closing(&err, set.Close)
+	const most = 1 << 16 // rows to read at a time
+	var labels []int
+	end := set.Len() * (rank + 1) / ranks
+	for first := set.Len() * rank / ranks; first < end; first += most {
+		b, err := input.ReadRows(ctx, set, first, min(most, end-first))
+		if err != nil {
+			return err
+		}
+		labels = batch.Append(labels[:0], b.Column("label"))
+		b.Release()
+		for row, label := range labels {
+			if label < 0 || label >= o.classes {
+				return fmt.Errorf("%s: sample %d has the label %d, outside 0 … %d: correct it, or set --classes to the number of classes", path, first+row, label, o.classes-1)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,39 @@
+package compare
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"runtime"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// InChildProcess returns a function that runs the train command for an entry in
+// another process, which doesn't outlive this one.
+func InChildProcess(args []string) func(context.Context, Entry, io.Writer) error {
+	return func(ctx context.Context, e Entry, stdout io.Writer) error {
+		self, err := os.Executable()
+		if err != nil {
+			return err
+		}
+		args := slices.Concat([]string{"train"}, args, []string{
+			"--compare=", "--out=", "--json", fmt.Sprintf("--nproc=%d", e.Ranks), fmt.Sprintf("--syncbn=%t", e.SyncBN),
+		})
+		cmd := exec.CommandContext(ctx, self, args...)
+		cmd.Stdout, cmd.Stderr = stdout, os.Stderr
+		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+		cmd.WaitDelay = 10 * time.Second // longer than ranks get to stop
+		cmd.SysProcAttr = dieWithParent()
+		runtime.LockOSThread() // the child dies with the thread that started it
+		defer runtime.UnlockOSThread()
+		err = cmd.Run()
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		return err
+	}
+}

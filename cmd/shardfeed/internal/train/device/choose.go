@@ -1,0 +1,105 @@
+// Package device chooses between CPUs and GPUs for train, and joins the group of ranks on them.
+// The build tags cuda and mpi decide which of them the program has.
+package device
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Flag is the value of --device: auto, cpu or cuda.
+type Flag string
+
+var devices = []string{"auto", "cpu", "cuda"}
+
+// String implements pflag.Value.
+func (d *Flag) String() string { return string(*d) }
+
+// Type implements pflag.Value.
+func (d *Flag) Type() string { return "name" }
+
+// Set implements pflag.Value.
+func (d *Flag) Set(name string) error {
+	if !slices.Contains(devices, name) {
+		return fmt.Errorf("use one of %s; CUDA_VISIBLE_DEVICES selects the GPUs", strings.Join(devices, ", "))
+	}
+	*d = Flag(name)
+	return nil
+}
+
+// Choice is a choice between CPUs and GPUs, and the reason for it.
+type Choice struct {
+	GPU bool
+	Why string
+}
+
+// Kind returns cpu or cuda.
+func (c Choice) Kind() string {
+	if c.GPU {
+		return "cuda"
+	}
+	return "cpu"
+}
+
+// Choose chooses the device for a run of world ranks, of which here are on this machine.
+// For auto it chooses GPUs if each rank can have one and NCCL connects them.
+func (d Flag) Choose(here, world int) (Choice, error) {
+	if d == "cpu" {
+		return Choice{Why: "--device cpu"}, nil
+	}
+	n, err := countGPUs()
+	if err == nil && here > n {
+		err = fmt.Errorf("%d ranks on a machine with %d: each rank needs a GPU of its own", here, n)
+	}
+	if err == nil {
+		err = checkGPUs(here)
+	}
+	if err == nil && world > 1 {
+		err = checkNCCL()
+	}
+	return d.decide(n, here, err)
+}
+
+// checkGPUs returns an error if one of the first n GPUs can't be used.
+func checkGPUs(n int) error {
+	for localRank := range n {
+		if _, err := gpuOf(localRank); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// decide chooses GPUs, unless err says why they can't be used. n is the number of
+// GPUs that this process sees, and here the number of ranks on its machine.
+func (d Flag) decide(n, here int, err error) (Choice, error) {
+	switch {
+	case err == nil:
+		why := fmt.Sprintf("GPUs that this process sees: %d", n)
+		if missing := checkNCCL(); n > here && missing != nil {
+			why += fmt.Sprintf("; ranks on more than one of them need NCCL: %v", missing)
+		}
+		return Choice{true, why}, nil
+	case d == "cuda":
+		return Choice{}, fmt.Errorf("--device cuda: %w; run shardfeed doctor for details", err)
+	default:
+		return Choice{Why: fmt.Sprintf("no GPU: %v", err)}, nil
+	}
+}
+
+// DefaultRanks returns the default number of ranks on GPUs, or 0 if there are none to
+// use.
+func (d Flag) DefaultRanks() int {
+	if d == "cpu" {
+		return 0
+	}
+	n, err := countGPUs()
+	if err == nil && n > 1 && d == "auto" && checkNCCL() != nil {
+		n = 1
+	}
+	if d == "auto" && checkGPUs(n) != nil {
+		return 0
+	}
+	return n
+}

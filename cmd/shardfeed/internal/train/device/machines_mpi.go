@@ -1,0 +1,17 @@
+//go:build mpi
+
+package device
+
+import (
+	"context"
+	"time"
+
+	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/ranks/mpi"
+	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
+)
+
+// joinMachines joins the group of ranks on the CPUs of several machines.
+func joinMachines(ctx context.Context, timeout time.Duration, world rendezvous.World) (trainer.Group, error) {
+	return mpi.Config{Timeout: timeout}.Join(ctx, world)
+}

@@ -1,0 +1,142 @@
+package train
+
+import (
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/launch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/compare"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/device"
+)
+
+// options are the options of train.
+type options struct {
+	input       *input.Flags
+	data, cache string
+	classes     int
+	imageSize   int
+	order, tail string
+	lanes       int
+	globalBatch int
+	seed        uint64
+
+	model               string
+	dropout             float64
+	syncBN              bool
+	freeze              string
+	epochs, steps       int
+	optimizer           string
+	lr                  float64
+	schedule            string
+	warmup              int
+	momentum            float64
+	nesterov            bool
+	weightDecay         float64
+	clipNorm, clipValue float64
+	nonFinite           string
+	accumulate          int
+
+	checkpoint      string
+	checkpointEvery int
+	keep            int
+	resume          bool
+
+	json         bool
+	samplesLog   string
+	compare, out string
+	config       string
+
+	device              device.Flag
+	launch              launch.Options
+	initMethod          string
+	timeout             time.Duration
+	firstBucket, bucket float64 // MiB
+	gradDtype           string
+
+	// Set by the command, not by flags:
+	cmd       *cobra.Command
+	failpoint func(name string)
+	why       string    // reason for the device
+	began     time.Time // start of the user's command
+	sets      trainSets
+	version1  bool // see dataVersion
+	version2  bool
+	entries   []compare.Entry   // of compare
+	values    map[string]string // the options by name, for ranks and checkpoints
+}
+
+func (o *options) dataFlags(f *pflag.FlagSet) {
+	f.StringVar(&o.data, "data", "", "data set with the columns image and label, or a folder of images with a folder for each class (default MNIST)")
+	o.input.Define(f, "config")
+	f.IntVar(&o.classes, "classes", 10, "number of classes, if the data doesn't name them; labels start at 0")
+	f.IntVar(&o.imageSize, "image-size", 0, "scale image files to this height and width, and cut off edges (default: all have the size of the first)")
+	f.IntVar(&o.globalBatch, "global-batch", 128, "samples of a step, on all ranks together")
+	f.Uint64Var(&o.seed, "seed", 0, "seed of the sample order, the initial weights and dropout")
+	f.StringVar(&o.order, "order", "keyed", "order of the samples: shuffled (or keyed), interleaved (or lanes), streaming, torch or sequential")
+	f.IntVar(&o.lanes, "lanes", 0, input.LanesUsage)
+	f.StringVar(&o.tail, "tail", "pad", "what to do if the ranks can't share the last samples of an epoch equally: pad, drop, or uneven (some ranks get fewer)")
+	cli.OutputVar(f, &o.cache, "cache", "directory for the converted MNIST (default shardfeed in the user's cache directory)")
+}
+
+func (o *options) trainingFlags(f *pflag.FlagSet) {
+	cli.OneOfVar(f, &o.model, "model", "model", models)
+	f.IntVar(&o.epochs, "epochs", 4, "passes over the training data")
+	f.IntVar(&o.steps, "steps", 0, "stop after this many updates, including those before a resume (0 means no limit)")
+	cli.OneOfVar(f, &o.optimizer, "optimizer", "optimizer", optimizers)
+	f.Float64Var(&o.lr, "lr", 0, "learning rate (0 means 0.002 for adamw; for sgd 0.04 with the cnn and 0.2 with the others)")
+	cli.OneOfVar(f, &o.schedule, "schedule", "how the learning rate falls; step divides it by 10 after each third of the run", schedules)
+	f.IntVar(&o.warmup, "warmup", 0, "updates during which the learning rate rises, before the schedule")
+	f.Float64Var(&o.momentum, "momentum", 0.9, "momentum of sgd")
+	f.BoolVar(&o.nesterov, "nesterov", false, "use Nesterov momentum")
+	f.Float64Var(&o.weightDecay, "weight-decay", 0, "weight decay; biases and norm layers have none")
+	f.Float64Var(&o.clipNorm, "clip-norm", 0, "maximum norm of all gradients together (0 means no limit)")
+	f.Float64Var(&o.clipValue, "clip-value", 0, "maximum absolute value of each gradient (0 means no limit)")
+	f.IntVar(&o.accumulate, "accumulate", 1, "steps whose gradients are accumulated for an update")
+	cli.OneOfVar(f, &o.nonFinite, "non-finite", "what to do if a loss or gradient is infinite or NaN: end the run, or skip the update", policies)
+	f.Float64Var(&o.dropout, "dropout", 0, "dropout rate before the last layer")
+	f.BoolVar(&o.syncBN, "syncbn", false, "compute the statistics of batch norm over all ranks")
+	f.StringVar(&o.freeze, "freeze", "", "don't train parameters whose names have these prefixes, as in conv1,bn1")
+}
+
+func (o *options) checkpointFlags(f *pflag.FlagSet) {
+	cli.OutputVar(f, &o.checkpoint, "checkpoint", "directory for checkpoints (default none)")
+	f.IntVar(&o.checkpointEvery, "checkpoint-every", 0, "updates between checkpoints (0 means one at the end of each epoch)")
+	f.IntVar(&o.keep, "keep", 2, "number of checkpoints to keep, besides the one with the best test accuracy (0 means all)")
+	f.BoolVar(&o.resume, "resume", false, "continue from the newest checkpoint in --checkpoint, if there is one")
+}
+
+func (o *options) outputFlags(f *pflag.FlagSet) {
+	f.BoolVar(&o.json, "json", false, "print a JSON object for each update, for each epoch, and at the end")
+	cli.OutputVar(f, &o.samplesLog, "samples-log", "directory for a log of the samples that each rank trained on")
+	f.StringVar(&o.compare, "compare", "", "train once with each of these numbers of ranks and compare the runs: 1,2,4,4+syncbn")
+	cli.OutputVar(f, &o.out, "out", "directory for the results of --compare: compare.png, compare.svg and compare.json")
+	f.StringVar(&o.config, "config", "", "TOML file with values for these options")
+}
+
+func (o *options) rankFlags(f *pflag.FlagSet) {
+	o.device = "auto"
+	f.Var(&o.device, "device", "cpu, cuda, or auto, which means cuda if there is a GPU for each rank")
+	o.launch.Define(f)
+	f.Lookup("grace").Usage += "; with --checkpoint, the default is " + savingTime.String()
+	f.StringVar(&o.initMethod, "init-method", "env://", "how ranks started by another program find each other: env://, tcp://HOST:PORT or file:///PATH; add ?rank=R&world_size=W unless RANK and WORLD_SIZE are set")
+	f.DurationVar(&o.timeout, "timeout", 60*time.Second, "how long a rank waits for another before it reports it as failed (0 means forever)")
+	f.Float64Var(&o.firstBucket, "first-bucket-mb", 1, "size in MiB of the first bucket of gradients to all-reduce")
+	f.Float64Var(&o.bucket, "bucket-mb", 25, "size in MiB of the other buckets")
+	cli.OneOfVar(f, &o.gradDtype, "grad-dtype", "type of gradients sent between GPUs", dtypes)
+	// Old versions of torchrun pass --local-rank or --local_rank. Package
+	// rendezvous compares it with LOCAL_RANK.
+	f.Int(localRank, 0, "")
+	if err := f.MarkHidden(localRank); err != nil {
+		panic(err)
+	}
+	f.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		return pflag.NormalizedName(strings.Replace(name, "local_rank", localRank, 1))
+	})
+}
+
+const localRank = "local-rank"

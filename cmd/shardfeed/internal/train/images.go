@@ -1,0 +1,188 @@
+package train
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/trainer"
+)
+
+// images is the pipeline of a data set with the columns image and label.
+type images struct {
+	*pipeline.Pipeline
+	imageSet
+	selected []int // the row of each sample, or nil for all rows
+	labels   []int // the training data's number for each class, or nil if they are the same
+	upright  bool  // whether EXIF orientation is applied
+	skipBad  int   // the value of --skip-bad
+
+	mu  sync.Mutex
+	bad map[int]bool // samples that were replaced
+}
+
+// testBatch is the batch size of the evaluation on each rank.
+const testBatch = 250
+
+// openData opens the pipelines of a rank, for training and for testing.
+func (o *options) openData(ctx context.Context, rank, world int, alloc batch.Allocator) (train, test *images, err error) {
+	cfg := pipeline.Config{Rank: rank, World: world, Options: o.input.Options}
+	cfg.Columns, cfg.Alloc = []string{"image", "label"}, alloc
+	testCfg := cfg
+	testCfg.Order, testCfg.BatchSize, testCfg.Tail = "sequential", testBatch, sampler.Uneven
+	cfg.GlobalBatch, cfg.Seed = o.globalBatch, o.seed
+	if cfg.Order = o.order; o.lanes > 0 {
+		cfg.Order = fmt.Sprintf("%s:%d", o.order, o.lanes)
+	}
+	if cfg.Tail, err = sampler.ParseTail(o.tail); err != nil {
+		return nil, nil, err
+	}
+	if o.sets.holdout() {
+		cfg.Select, testCfg.Select = holdoutRows(o.sets.train.rows)
+		testCfg.Warn = quiet // both have the same files
+		if followsShards(o.order) && !o.version1 {
+			slices.Sort(cfg.Select)
+			slices.Sort(testCfg.Select)
+		}
+	}
+	if train, err = o.openImages(ctx, o.sets.train, cfg); err != nil {
+		return nil, nil, err
+	}
+	if test, err = o.openImages(ctx, o.sets.test, testCfg); err != nil {
+		return nil, nil, errors.Join(err, train.Close())
+	}
+	// Tables store their own class numbers, and the test data may lack some classes.
+	if train.classes != nil && !slices.Equal(train.classes, test.classes) && !o.version1 {
+		for _, name := range test.classes {
+			test.labels = append(test.labels, slices.Index(train.classes, name))
+		}
+	}
+	return train, test, nil
+}
+
+func (o *options) openImages(ctx context.Context, set imageSet, cfg pipeline.Config) (_ *images, err error) {
+	i := &images{imageSet: set, selected: cfg.Select, upright: !o.version1, skipBad: o.input.SkipBad, bad: map[int]bool{}}
+	defer cli.ShowProgress(o.cmd, &cfg.Options)()
+	cfg.Skipped = func(err error) {
+		if bad, ok := errors.AsType[*batch.SampleError](err); ok {
+			i.mu.Lock()
+			i.bad[bad.Sample] = true
+			i.mu.Unlock()
+			err = i.explain(ctx, bad)
+		}
+		cli.Say("skipping %v", err)
+	}
+	if cfg.Images = set.decoding; !i.upright && cfg.Images.Width > 0 {
+		d, err := cfg.Images.Decoder(0)
+		if err != nil {
+			return nil, err
+		}
+		d.Column, d.Upright, d.Alloc = "image", false, cfg.Alloc
+		cfg.Images, cfg.Alloc, cfg.Transform = pipeline.Images{Encoded: true}, nil, d.Batches(runtime.GOMAXPROCS(0))
+	}
+	cfg.Split = set.split
+	i.Pipeline, err = pipeline.Open(ctx, set.path, cfg)
+	return i, err
+}
+
+// Read reads a batch with the class numbers of the training data. Its errors name the flags
+// that help.
+func (i *images) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	b, err := i.Pipeline.Read(ctx, step)
+	if bad, ok := errors.AsType[*batch.SampleError](err); ok {
+		err = i.explain(ctx, bad)
+		if i.skipBad > 0 && len(i.replaced()) == i.skipBad {
+			err = tooManyBad(i.skipBad, err)
+		}
+	}
+	if err != nil || i.labels == nil {
+		return b, err
+	}
+	switch c := b.Column("label"); c.Type {
+	case batch.Uint8:
+		err = renumber(batch.View[uint8](c), i.labels)
+	case batch.Int32:
+		err = renumber(batch.View[int32](c), i.labels)
+	default:
+		err = renumber(batch.View[int64](c), i.labels)
+	}
+	if err != nil {
+		b.Release()
+		return nil, fmt.Errorf("%s: %w", i.path, err)
+	}
+	return b, nil
+}
+
+func renumber[T uint8 | int32 | int64](labels []T, numbers []int) error {
+	for k, label := range labels {
+		if label < 0 || int(label) >= len(numbers) || int(T(numbers[label])) != numbers[label] {
+			return fmt.Errorf("the label %d has no number in the training data: give both the same classes", label)
+		}
+		labels[k] = T(numbers[label])
+	}
+	return nil
+}
+
+// explain adds the row of the image to an error, and what to do if the images have several
+// sizes.
+func (i *images) explain(ctx context.Context, bad *batch.SampleError) error {
+	err, row := bad.Err, bad.Sample
+	if i.selected != nil {
+		row = i.selected[row]
+	}
+	if want := i.decoding; want.Crop == "none" {
+		if size, other := imageSizeAt(ctx, i.Table(), row, i.upright); other == nil && (size.X != want.Width || size.Y != want.Height) {
+			err = fmt.Errorf("the image has %d×%d pixels, and the first one %d×%d: scale all with --image-size", size.X, size.Y, want.Width, want.Height)
+		}
+	}
+	return input.RowError(i.Table(), i.path, row, err)
+}
+
+// replaced returns the samples that this rank has replaced.
+func (i *images) replaced() []int {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return slices.Collect(maps.Keys(i.bad))
+}
+
+// checkReplaced fails on all ranks if they have replaced more than --skip-bad samples
+// together. So the result doesn't depend on their number.
+func (o *options) checkReplaced(ctx context.Context, group trainer.AllGatherer, sets ...*images) error {
+	if o.input.SkipBad == 0 {
+		return nil
+	}
+	n := 0
+	for _, set := range sets {
+		all, err := trainer.Gather(ctx, group, set.replaced())
+		if err != nil {
+			return err
+		}
+		samples := slices.Concat(all...)
+		slices.Sort(samples)
+		n += len(slices.Compact(samples))
+	}
+	if n > o.input.SkipBad {
+		return tooManyBad(o.input.SkipBad, fmt.Errorf("there are %d", n))
+	}
+	return nil
+}
+
+func tooManyBad(limit int, err error) error {
+	return fmt.Errorf("more than %d samples can't be read (--skip-bad): %w: shardfeed verify names them", limit, err)
+}
+
+// followsShards reports whether an order depends on the shards.
+func followsShards(order string) bool {
+	name, _, _ := strings.Cut(order, ":")
+	return name == "interleaved" || name == "lanes" || name == "streaming"
+}

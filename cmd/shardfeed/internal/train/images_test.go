@@ -1,0 +1,80 @@
+package train
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/testimages"
+)
+
+// optionsFor returns the default options with a data set.
+func optionsFor(t *testing.T, data string) *options {
+	t.Setenv("SHARDFEED_CACHE", t.TempDir())
+	cmd := new(cobra.Command)
+	return &options{cmd: cmd, input: input.New(cmd), data: data, order: "keyed", tail: "pad"}
+}
+
+// A damaged image is replaced by one of the same split: no run trains on test images.
+func TestReplacements(t *testing.T) {
+	var bad []int
+	for row := 0; row < 60; row += 2 {
+		bad = append(bad, row)
+	}
+	o := optionsFor(t, testimages.WritePhotos(t, bad...))
+	o.input.SkipBad = 30
+	var err error
+	if o.sets, err = o.findSets(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	train, test, err := o.openData(t.Context(), 0, 1, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer train.Close()
+	defer test.Close()
+	for _, set := range []*images{train, test} {
+		for sample := range set.Len() {
+			b, err := set.Read(t.Context(), batch.Step{Samples: []int{sample}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if row := int(b.Column("image").Data[0]); row%2 == 0 || !slices.Contains(set.selected, row) {
+				t.Errorf("row %d replaces row %d, and isn't in the same split", row, set.selected[sample])
+			}
+			b.Release()
+		}
+	}
+}
+
+// With a holdout, the order interleaved still reads one shard after the other.
+func TestHoldoutInterleaved(t *testing.T) {
+	const trainRows = 509
+	o := optionsFor(t, t.TempDir())
+	o.order, o.lanes = "interleaved", 1
+	testimages.WriteShards(t, o.data, trainRows, batch.Int32, 8, 8)
+	var err error
+	if o.sets, err = o.findSets(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	train, test, err := o.openData(t.Context(), 0, 1, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer train.Close()
+	defer test.Close()
+	rows, files := slices.Clone(test.selected), []string{}
+	for step := range train.Plan().Epoch(0, 0) {
+		row := train.selected[step.Samples[0]]
+		rows, files = append(rows, row), append(files, train.Table().File(row))
+	}
+	if visits, shards := len(slices.Compact(files)), len(train.Table().Rows()); shards < 2 || visits > shards+1 {
+		t.Errorf("%d visits of %d shards", visits, shards)
+	}
+	if slices.Sort(rows); len(rows) != trainRows || len(slices.Compact(rows)) != trainRows {
+		t.Errorf("the splits don't have each of %d rows once", trainRows)
+	}
+}

@@ -1,0 +1,147 @@
+package train
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/device"
+	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/nn"
+	"github.com/shardfeed/shardfeed/trainer/optim"
+)
+
+const (
+	hidden   = 512 // units of the hidden layer of the mlp
+	smallest = 16  // minimum height and width of images for nn.CNN
+)
+
+// Values of --model, --optimizer, --schedule, --non-finite and --grad-dtype. The
+// first is the default.
+var (
+	models     = []string{"mlp", "cnn", "resnet"}
+	optimizers = []string{"sgd", "adamw"}
+	schedules  = []string{"linear", "cosine", "step", "constant"}
+	policies   = []string{"fail", "skip"}
+	dtypes     = []string{"float32", "bfloat16"}
+)
+
+// net returns the layers of the model for the images in set. Only --syncbn uses
+// the group.
+func (o *options) net(set *images, group trainer.AllGatherer) (net []nn.Layer, err error) {
+	switch o.model {
+	case "mlp":
+		net = nn.MLP(batch.Field{Shape: set.shape}.Values(), hidden, o.classes)
+	case "cnn":
+		channels, height, width, err := o.planes(set.shape)
+		if err == nil && min(height, width) < smallest {
+			err = fmt.Errorf("images of %d×%d: --model cnn needs at least %d×%d; use --model mlp", height, width, smallest, smallest)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", set.path, err)
+		}
+		net = nn.CNN(channels, height, width, o.classes)
+	case "resnet":
+		channels, height, width, err := o.planes(set.shape)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", set.path, err)
+		}
+		net = nn.SmallResNet(channels, height, width, o.classes)
+	}
+	if o.dropout > 0 { // before the last layer
+		net = slices.Insert(net, len(net)-1, nn.Layer(&nn.Dropout{P: o.dropout}))
+	}
+	if o.syncBN {
+		nn.SyncBatchNorm(net, group)
+	}
+	return net, o.freezeParams(net)
+}
+
+// planes returns the channels, height and width of images with a shape.
+func (o *options) planes(shape []int) (channels, height, width int, err error) {
+	const most = 4 // channels of an image with the channels last
+	switch {
+	case len(shape) == 2, len(shape) == 3 && shape[2] == 1:
+		return 1, shape[0], shape[1], nil
+	case len(shape) == 3 && shape[2] <= most && shape[0] > most:
+		return 0, 0, 0, fmt.Errorf("images of shape %v have the channels last: --model %s needs [channels, height, width]; transpose the arrays, or store image files", shape, o.model)
+	case len(shape) == 3:
+		return shape[0], shape[1], shape[2], nil
+	}
+	return 0, 0, 0, fmt.Errorf("images of shape %v: --model %s needs [height, width] or [channels, height, width]; use --model mlp, or convert the images", shape, o.model)
+}
+
+// freezeParams freezes the parameters whose names have a prefix in --freeze.
+func (o *options) freezeParams(net []nn.Layer) error {
+	var names []string
+	prefixes, used := strings.FieldsFunc(o.freeze, func(r rune) bool { return r == ',' }), map[string]bool{}
+	for _, l := range net {
+		for _, p := range l.Params() {
+			names = append(names, p.Name)
+			for _, prefix := range prefixes {
+				if strings.HasPrefix(p.Name, prefix) {
+					used[prefix] = true
+					if p.Role == trainer.Trained {
+						p.Role = trainer.Frozen
+					}
+				}
+			}
+		}
+	}
+	for _, prefix := range prefixes {
+		if !used[prefix] {
+			return cli.Usagef("--freeze %s: no parameter has a name with this prefix; there are %s", prefix, strings.Join(names, ", "))
+		}
+	}
+	return nil
+}
+
+// newOptimizer returns the optimizer for a run of the given number of updates.
+func (o *options) newOptimizer(updates int) trainer.Optimizer {
+	rate := optim.Constant(o.lr)
+	after := max(1, updates-o.warmup) // the warm-up; a short run may end in it
+	switch o.schedule {
+	case "linear":
+		rate = optim.Linear(o.lr, after)
+	case "cosine":
+		rate = optim.Cosine(o.lr, after, 0)
+	case "step":
+		rate = optim.StepDecay(o.lr, (after+2)/3, 0.1)
+	}
+	if o.warmup > 0 {
+		rate = optim.Warmup(o.warmup, 0, rate)
+	}
+	clip := optim.Clip{Norm: o.clipNorm, Value: o.clipValue}
+	if o.optimizer == "adamw" {
+		return &optim.AdamW{LR: rate, WeightDecay: o.weightDecay, Decay: optim.IsWeight, Clip: clip}
+	}
+	return &optim.SGD{LR: rate, Momentum: o.momentum, Nesterov: o.nesterov, WeightDecay: o.weightDecay, Decay: optim.IsWeight, Clip: clip}
+}
+
+// ddp returns the configuration of the data-parallel training. Agree lists what
+// must be the same on all ranks.
+func (o *options) ddp(on device.Choice) trainer.Config {
+	cfg := trainer.Config{
+		FirstBucket: int(o.firstBucket * (1 << 20)), Bucket: int(o.bucket * (1 << 20)),
+		Accumulate: o.accumulate, SkipNonFinite: o.nonFinite == "skip",
+		MustMatch: []string{
+			on.Kind(),
+			fmt.Sprintf("--samples-log: %t", o.samplesLog != ""), // the directory may be each rank's own
+		},
+	}
+	for _, name := range []string{
+		"epochs", "steps", "global-batch", "tail", "dropout", "syncbn", "optimizer", "lr", "schedule", "warmup",
+		"momentum", "nesterov", "weight-decay", "clip-norm", "clip-value", "grad-dtype",
+	} {
+		cfg.MustMatch = append(cfg.MustMatch, "--"+name+" "+o.values[name])
+	}
+	return cfg
+}
+
+// rates are the default learning rates.
+var rates = map[string]string{
+	"sgd mlp": "0.2", "sgd cnn": "0.04", "sgd resnet": "0.2",
+	"adamw mlp": "0.002", "adamw cnn": "0.002", "adamw resnet": "0.002",
+}

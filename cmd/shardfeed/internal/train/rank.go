@@ -1,0 +1,170 @@
+package train
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/device"
+	"github.com/shardfeed/shardfeed/pinned"
+	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/loop"
+	"github.com/shardfeed/shardfeed/trainer/nn"
+	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
+)
+
+// runRank runs one rank, from joining the group to the summary.
+func (o *options) runRank(ctx context.Context) (err error) {
+	o.failpoint("rendezvous")
+	world, err := rendezvous.FromURL(o.initMethod)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil && world.Size > 1 {
+			err = fmt.Errorf("rank %d: %w", world.Rank, interrupted(ctx, err))
+		}
+	}()
+	b, err := device.Config{Device: o.device, Timeout: o.timeout, GradDtype: o.gradDtype, Quiet: o.json}.Join(ctx, world)
+	if err != nil {
+		return err
+	}
+	defer cli.Closing(&err, b.Close)
+	b.Why = cmp.Or(o.why, os.Getenv(whyVariable), b.Why) // the launcher has made the first choice
+	return trainer.Run(b.Group, func() error { return o.train(ctx, world, b) })
+}
+
+// train trains a model and prints the summary.
+func (o *options) train(ctx context.Context, world rendezvous.World, b device.Backend) (err error) {
+	p := newPreemption(ctx)
+	defer p.end()
+	ctx = p.ctx
+	if err := o.checkLabels(ctx, world); err != nil {
+		return err
+	}
+	var alloc batch.Allocator
+	if b.Device != nil { // it copies batches from page-locked memory
+		pool := pinned.NewPool(b.Device, pinned.PoolConfig{})
+		defer cli.Closing(&err, pool.Close)
+		alloc = pool
+	}
+	train, test, err := o.openData(ctx, world.Rank, world.Size, alloc)
+	if err != nil {
+		return err
+	}
+	defer cli.Closing(&err, train.Close)
+	defer cli.Closing(&err, test.Close)
+	ctx, verified := verifyBeside(ctx, world, train, test)
+	defer verified.stop()
+
+	order := train.Sampler()
+	begin, err := o.find(train)
+	if err != nil {
+		return err
+	}
+	updates := begin.TotalUpdates(order, o.epochs, o.accumulate)
+	samples := samplesLog{dir: o.samplesLog, rank: world.Rank}
+	defer cli.Closing(&err, samples.Close)
+	if world.Rank == 0 && o.samplesLog != "" {
+		if err := cutSamplesLogs(o.samplesLog, begin.Saved); err != nil {
+			return err
+		}
+	}
+
+	net, err := o.net(train, b.Group)
+	if err != nil {
+		return err
+	}
+	report := newReporter(o, world.Rank, begin.Updates, updates)
+	defer report.bar.Clear()
+	o.failpoint("first step")
+	if o.checkpoint != "" {
+		p.save.Store(true)
+	}
+	result, err := loop.Run{
+		Data: train, Epochs: o.epochs, Test: test, Device: b.Device,
+		Model: testedModel{b.NewModel(net), o.failpoint}, Optimizer: o.newOptimizer(updates), DDP: o.ddp(b.Choice),
+		Checkpoint: o.checkpoint, SaveEvery: o.checkpointEvery, Keep: o.keep, Resume: true, Options: o.savedOptions(), MaxUpdates: o.steps, Stop: p.stop,
+		Log: logger(world),
+		OnStep: func(s loop.Step) error {
+			if s.Index == order.Steps()/2 {
+				o.failpoint("mid-epoch")
+			}
+			if s.Index == order.Steps()-1 {
+				o.failpoint("checkpoint")
+			}
+			if s.Updated {
+				if err := report.step(s.Epoch, s.Index, s.Loss); err != nil {
+					return err
+				}
+			}
+			if err := samples.write(s.Step); err != nil {
+				return err
+			}
+			if s.Index == order.Steps()-1 {
+				return verified.wait()
+			}
+			return nil
+		},
+		OnEpoch: func(e loop.Epoch) error {
+			if err := o.checkReplaced(ctx, b.Group, train, test); err != nil {
+				return err
+			}
+			return report.epoch(e.Epoch, e.Loss, e.Score)
+		},
+	}.Train(ctx, b.Group)
+	if errors.Is(err, loop.ErrStopped) {
+		return fmt.Errorf("%w: %s has a checkpoint: go on with --resume", err, o.checkpoint)
+	}
+	if err != nil {
+		return o.advise(ctx, err, b)
+	}
+	if err := o.checkReplaced(ctx, b.Group, train, test); err != nil { // again, if the run has ended within an epoch
+		return err
+	}
+	s, err := o.summary(ctx, result, b)
+	if err != nil {
+		return err
+	}
+	return report.summary(s)
+}
+
+// logger returns the log of a rank.
+func logger(world rendezvous.World) *slog.Logger {
+	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
+	if world.Size > 1 {
+		log = log.With("rank", world.Rank, "world", world.Size)
+	}
+	return log
+}
+
+// testedModel adds a failpoint to a model.
+type testedModel struct {
+	device.Classifier
+	failpoint func(name string)
+}
+
+func (m testedModel) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error {
+	m.failpoint("evaluation")
+	return m.Classifier.Evaluate(ctx, b, score)
+}
+
+// advise adds advice to the error of a full GPU, and of a loss or gradient that
+// isn't finite.
+func (o *options) advise(ctx context.Context, err error, b device.Backend) error {
+	if device.OutOfMemory(err) {
+		return fmt.Errorf("%w: try a --global-batch below %d, with --accumulate for the same updates, or more GPUs", err, o.globalBatch)
+	}
+	if bad := new(trainer.NonFiniteError); !errors.As(err, &bad) {
+		return err
+	}
+	if n, asked := b.Overflows(ctx); asked == nil && n > 0 {
+		return fmt.Errorf("%w: %d gradients overflowed bfloat16: try --grad-dtype float32", err, n)
+	}
+	return fmt.Errorf("%w: try a lower --lr than %v, or --clip-norm", err, o.lr)
+}

@@ -1,0 +1,92 @@
+package train
+
+import (
+	"encoding/json"
+	"fmt"
+	"math"
+	"os"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/trainer/nn"
+)
+
+// reporter prints the progress and the result of a run: JSON on standard
+// output with --json, else text. Only rank 0 prints.
+type reporter struct {
+	quiet       bool
+	json        *json.Encoder // nil for text
+	bar         cli.ProgressBar
+	done, steps int
+	epochs      int
+}
+
+// newReporter returns a reporter for a run that has made done of its updates.
+func newReporter(o *options, rank, done, updates int) *reporter {
+	if o.steps > 0 {
+		updates = min(updates, o.steps)
+	}
+	r := &reporter{quiet: rank != 0, done: done, steps: updates, epochs: o.epochs, bar: cli.ProgressBar{Format: "step %d / %d"}}
+	if o.json {
+		r.json = json.NewEncoder(os.Stdout)
+	}
+	return r
+}
+
+func (r *reporter) step(epoch, step int, loss float64) error {
+	r.done++
+	switch {
+	case r.quiet:
+		return nil
+	case r.json == nil:
+		r.bar.Set(r.done, r.steps)
+		return nil
+	}
+	return r.json.Encode(struct {
+		Epoch int    `json:"epoch"`
+		Step  int    `json:"step"`
+		Loss  number `json:"loss"`
+	}{epoch, step, number(loss)})
+}
+
+// number is null in JSON if it is infinite or NaN.
+type number float64
+
+// MarshalJSON implements json.Marshaler.
+func (n number) MarshalJSON() ([]byte, error) {
+	if x := float64(n); math.IsNaN(x) || math.IsInf(x, 0) {
+		return []byte("null"), nil
+	}
+	return json.Marshal(float64(n))
+}
+
+func (r *reporter) epoch(epoch int, loss float64, score nn.Score) error {
+	accuracy := score.All().Accuracy()
+	switch {
+	case r.quiet:
+		return nil
+	case r.json == nil:
+		r.bar.Clear()
+		trained := ""
+		if !math.IsNaN(loss) { // it is if a resumed run only had to evaluate the epoch
+			trained = fmt.Sprintf("loss %.4f, ", loss)
+		}
+		_, err := fmt.Fprintf(os.Stderr, "epoch %d of %d: %stest accuracy %.2f %%\n", epoch+1, r.epochs, trained, 100*accuracy)
+		return err
+	}
+	return r.json.Encode(struct {
+		Epoch    int     `json:"epoch"`
+		Accuracy float64 `json:"test_accuracy"`
+	}{epoch, accuracy})
+}
+
+func (r *reporter) summary(s summary) error {
+	r.bar.Clear()
+	switch {
+	case r.quiet:
+		return nil
+	case r.json == nil:
+		_, err := fmt.Print(s)
+		return err
+	}
+	return r.json.Encode(s)
+}

@@ -1,0 +1,127 @@
+package train
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// samplesLog writes a line "epoch step sample sample …" for each step of a rank.
+type samplesLog struct {
+	dir  string // "" means no log
+	rank int
+	file *os.File // opened at the first step, after rank 0 has cut all logs
+	line []byte
+}
+
+// samplesLogs matches the names of log files.
+var samplesLogs = regexp.MustCompile(`^rank-\d+\.txt$`)
+
+// cutSamplesLogs removes the steps from the cursor on from all logs in dir,
+// since the run will write them again. A former run may have had more ranks.
+// Rank 0 calls it before any rank writes, and locks dir.
+func cutSamplesLogs(dir string, at sampler.Cursor) error {
+	if err := os.MkdirAll(dir, 0o777); err != nil {
+		return fmt.Errorf("--samples-log: %w", err)
+	}
+	if err := atomicdir.Lock(dir); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+		return fmt.Errorf("--samples-log: %w", err)
+	}
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return fmt.Errorf("--samples-log: %w", err)
+	}
+	for _, e := range entries {
+		if !samplesLogs.MatchString(e.Name()) {
+			continue
+		}
+		name := filepath.Join(dir, e.Name())
+		text, err := os.ReadFile(name)
+		if err != nil {
+			return fmt.Errorf("--samples-log: %w", err)
+		}
+		kept, err := before(text, at)
+		if err != nil {
+			return fmt.Errorf("--samples-log: %s: %w", name, err)
+		}
+		if len(kept) == len(text) {
+			continue
+		}
+		if err := cli.ReplaceFile(name, kept); err != nil {
+			return fmt.Errorf("--samples-log: %w", err)
+		}
+	}
+	return nil
+}
+
+// before returns the lines of a log before the cursor, without the incomplete
+// line that a killed run may have left.
+func before(text []byte, at sampler.Cursor) (kept []byte, err error) {
+	n := 0
+	for line := range bytes.Lines(text) {
+		if n++; !bytes.HasSuffix(line, []byte("\n")) {
+			break
+		}
+		var epoch, step int
+		if _, err := fmt.Sscan(string(line), &epoch, &step); err != nil {
+			return nil, fmt.Errorf("line %d is not \"epoch step sample …\": use another directory", n)
+		}
+		if epoch < at.Epoch || epoch == at.Epoch && step < at.Step {
+			kept = append(kept, line...)
+		}
+	}
+	return kept, nil
+}
+
+// write appends a line in a single write, so that a killed rank leaves complete
+// lines.
+func (l *samplesLog) write(s batch.Step) error {
+	if l.dir == "" {
+		return nil
+	}
+	if err := l.open(); err != nil {
+		return err
+	}
+	l.line = strconv.AppendInt(l.line[:0], int64(s.Epoch), 10)
+	l.line = append(l.line, ' ')
+	l.line = strconv.AppendInt(l.line, int64(s.Index), 10)
+	for _, sample := range s.Samples[:s.Rows()] {
+		l.line = append(l.line, ' ')
+		l.line = strconv.AppendInt(l.line, int64(sample), 10)
+	}
+	if _, err := l.file.Write(append(l.line, '\n')); err != nil {
+		return fmt.Errorf("--samples-log: %w", err)
+	}
+	return nil
+}
+
+func (l *samplesLog) open() (err error) {
+	if l.file != nil {
+		return nil
+	}
+	l.file, err = os.OpenFile(filepath.Join(l.dir, fmt.Sprintf("rank-%d.txt", l.rank)), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o666)
+	if err != nil {
+		return fmt.Errorf("--samples-log: %w", err)
+	}
+	return nil
+}
+
+// Close closes the log, after creating it if there were no steps.
+func (l *samplesLog) Close() error {
+	if l.dir == "" {
+		return nil
+	}
+	if err := l.open(); err != nil {
+		return err
+	}
+	return l.file.Close()
+}

@@ -1,0 +1,46 @@
+package train
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
+)
+
+// On Ctrl-C all ranks get the signal, and the first to stop isn't blamed. A rank
+// that alone got a signal is.
+func TestInterrupted(t *testing.T) {
+	signalled := errors.New("interrupt signal received") // the error of signal.NotifyContext
+	other := func(words string) error {
+		return fmt.Errorf("step 3: %w", &rendezvous.RankError{Rank: 1, Host: "node7", PID: 4711, Words: words})
+	}
+	for _, c := range []struct {
+		name  string
+		err   error
+		after time.Duration // until this rank gets the signal; 0 means never
+		want  string
+	}{
+		{"no error", nil, time.Nanosecond, "<nil>"},
+		{"this rank's own wait", fmt.Errorf("all-reduce: %w; rank 1 has not come", signalled), time.Nanosecond, "interrupt signal received"},
+		{"another rank was faster", other("deliver: interrupt signal received"), 100 * time.Millisecond, "interrupt signal received"},
+		{"another rank alone", other("deliver: terminated signal received"), 0, "step 3: rank 1 (node7, pid 4711) failed: deliver: terminated signal received"},
+		{"another rank has failed, and the launcher ends the others", other("disk full"), time.Nanosecond, "step 3: rank 1 (node7, pid 4711) failed: disk full"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithCancelCause(t.Context())
+			defer cancel(nil)
+			if c.after > 0 {
+				time.AfterFunc(c.after, func() { cancel(signalled) })
+				time.Sleep(time.Nanosecond)
+				synctest.Wait()
+			}
+			if got := fmt.Sprint(interrupted(ctx, c.err)); got != c.want {
+				t.Errorf("%s:\n got %s\nwant %s", c.name, got, c.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,34 @@
+package train
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/testimages"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func TestFindsEveryTestSplit(t *testing.T) {
+	for folders, want := range map[string]string{
+		"testing": "testing", "eval": "eval", "Test": "Test", "test2017": "test2017", "val2017": "val2017",
+		"val testing": "testing", "eval test": "test", "dev val": "val", "contest": "train",
+	} {
+		o := optionsFor(t, t.TempDir())
+		for folder := range strings.FieldsSeq("train " + folders) {
+			testimages.WriteClass(t, filepath.Join(o.data, folder, "white"), 255, false)
+		}
+		sets, err := o.findSets(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		table, err := o.input.Open(t.Context(), sets.test.path, shards.Options{Split: sets.test.split, Warn: quiet})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if table.Len() != 10 || !strings.HasPrefix(table.File(0), filepath.Join(o.data, want, "white")) {
+			t.Errorf("beside %s, it tests on %d images such as %s", folders, table.Len(), table.File(0))
+		}
+		table.Close()
+	}
+}

@@ -1,0 +1,91 @@
+package train
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/device"
+	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/loop"
+)
+
+// summary is the last line of train --json.
+type summary struct {
+	Accuracy  float64  `json:"test_accuracy"`
+	Loss      number   `json:"test_loss"`
+	Samples   int      `json:"test_samples"`
+	PerClass  []number `json:"per_class_accuracy"` // by label; null for a class without test rows
+	TrainLoss number   `json:"loss"`               // mean over the last epoch's updates by this process; null if it made none
+	World     int      `json:"world"`
+	Epochs    int      `json:"epochs"`             // completed, including those before a resume
+	Steps     int      `json:"steps"`              // updates, including those before a resume
+	Skipped   int      `json:"skipped"`            // updates that this process skipped because of a value that wasn't finite
+	Rate      float64  `json:"samples_per_second"` // of all ranks, without evaluation and checkpoints
+	Wait      float64  `json:"loader_wait_share"`  // share of the training time spent waiting for data, mean over the ranks
+	Overlap   float64  `json:"overlap"`            // share of the all-reduce time hidden by the backward pass, mean over the ranks
+	Overflows int      `json:"gradient_overflows"` // gradients that --grad-dtype bfloat16 made infinite, on all ranks
+	FirstStep float64  `json:"first_step_seconds"` // from the start of the command to the end of the first update
+	Seconds   float64  `json:"seconds"`            // since the start of the command
+	Device    string   `json:"device"`             // of rank 0
+	Why       string   `json:"device_reason"`
+	BLAS      string   `json:"blas"`
+}
+
+// summary sums up the results of all ranks.
+func (o *options) summary(ctx context.Context, r loop.Result, b device.Backend) (summary, error) {
+	overflows, err := b.Overflows(ctx)
+	if err != nil {
+		return summary{}, err
+	}
+	wait := 0.0
+	if r.Rows > 0 {
+		wait = r.Wait.Seconds() / r.Training.Seconds()
+	}
+	world := float64(b.Group.Size())
+	totals, err := trainer.Totals(ctx, b.Group, float64(r.Rows), r.Training.Seconds()/world, wait/world, r.DDP.Overlap()/world, float64(overflows))
+	if err != nil {
+		return summary{}, err
+	}
+	all := r.Score.All()
+	s := summary{
+		Accuracy: all.Accuracy(), Loss: number(r.Score.MeanLoss()), Samples: all.Rows, TrainLoss: number(r.Loss),
+		World: b.Group.Size(), Epochs: r.Epochs, Steps: r.Updates, Skipped: r.DDP.Skipped,
+		Rate: totals[0] / totals[1], Wait: totals[2], Overlap: totals[3], Overflows: int(totals[4]),
+		Seconds: time.Since(o.began).Seconds(), Device: b.Name, Why: b.Why, BLAS: b.BLAS,
+	}
+	for class := range o.classes {
+		accuracy := math.NaN() // unknown without test rows
+		if class < len(r.Score.Classes) && r.Score.Classes[class].Rows > 0 {
+			accuracy = r.Score.Classes[class].Accuracy()
+		}
+		s.PerClass = append(s.PerClass, number(accuracy))
+	}
+	if !r.FirstStep.IsZero() {
+		s.FirstStep = r.FirstStep.Sub(o.began).Seconds()
+	}
+	return s, nil
+}
+
+// String returns the summary as lines of at most 80 columns.
+func (s summary) String() string {
+	worst := -1
+	for class, accuracy := range s.PerClass {
+		if !math.IsNaN(float64(accuracy)) && (worst < 0 || accuracy < s.PerClass[worst]) {
+			worst = class
+		}
+	}
+	text := fmt.Sprintf("test accuracy  %.2f %% of %s", 100*s.Accuracy, cli.Count(s.Samples, "image"))
+	if worst >= 0 {
+		text += fmt.Sprintf(" (lowest: class %d, %.2f %%)", worst, 100*s.PerClass[worst])
+	}
+	text += fmt.Sprintf("\ntest loss      %.4f\n", s.Loss)
+	text += fmt.Sprintf("training       %s, %s, %s on %s, %.1f s\n", cli.Count(s.Epochs, "epoch"), cli.Count(s.Steps, "step"), cli.Count(s.World, "rank"), s.Device, s.Seconds)
+	text += fmt.Sprintf("speed          %.0f images/s, %.1f %% of the time waiting for data\n", s.Rate, 100*s.Wait)
+	if s.Overflows > 0 {
+		text += fmt.Sprintf("overflows      %d gradients were too large for bfloat16\n", s.Overflows)
+	}
+	return text
+}

@@ -1,0 +1,74 @@
+package train
+
+import (
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/compare"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// validate checks the options and parses --compare.
+func (o *options) validate() error {
+	errs := []error{o.launch.Validate()}
+	check := func(name string, value any, valid bool, want string) {
+		if !valid {
+			errs = append(errs, fmt.Errorf("--%s is %v: give %s", name, value, want))
+		}
+	}
+	atLeast := func(name string, value, least int) {
+		check(name, value, value >= least, fmt.Sprintf("at least %d", least))
+	}
+	atLeast("epochs", o.epochs, 1)
+	atLeast("steps", o.steps, 0)
+	atLeast("global-batch", o.globalBatch, 1)
+	atLeast("classes", o.classes, 2)
+	atLeast("image-size", o.imageSize, 0)
+	atLeast("warmup", o.warmup, 0)
+	atLeast("accumulate", o.accumulate, 1)
+	atLeast("checkpoint-every", o.checkpointEvery, 0)
+	atLeast("keep", o.keep, 0)
+	fraction := func(name string, value float64) {
+		check(name, value, value >= 0 && value < 1, "a number from 0 to less than 1")
+	}
+	fraction("momentum", o.momentum)
+	fraction("dropout", o.dropout)
+	finite := func(name string, value float64) {
+		check(name, value, value >= 0 && !math.IsInf(value, 0), "a number that isn't negative")
+	}
+	finite("lr", o.lr)
+	finite("weight-decay", o.weightDecay)
+	finite("clip-norm", o.clipNorm)
+	finite("clip-value", o.clipValue)
+	check("first-bucket-mb", o.firstBucket, o.firstBucket > 0 && !math.IsInf(o.firstBucket, 0), "a number above 0")
+	check("bucket-mb", o.bucket, o.bucket > 0 && !math.IsInf(o.bucket, 0), "a number above 0")
+	check("timeout", o.timeout, o.timeout >= 0, "a duration such as 30s, or 0")
+	_, err := sampler.ForBatch(o.order, nil, 1, o.lanes)
+	if err != nil {
+		errs = append(errs, fmt.Errorf("--order is %q: %w", o.order, err))
+	}
+	if _, err := sampler.ParseTail(o.tail); err != nil {
+		errs = append(errs, fmt.Errorf("--tail is %q: %w", o.tail, err))
+	}
+
+	refuse := func(wrong bool, format string, args ...any) {
+		if wrong {
+			errs = append(errs, fmt.Errorf(format, args...))
+		}
+	}
+	refuse(o.nesterov && (o.momentum == 0 || o.optimizer != "sgd"), "--nesterov needs --optimizer sgd and a --momentum above 0")
+	refuse(o.syncBN && o.model == "mlp", "--syncbn needs --model cnn or resnet: the %s has no batch norm", o.model)
+	refuse(o.checkpoint == "" && (o.resume || o.checkpointEvery > 0), "--resume and --checkpoint-every need --checkpoint DIR")
+	if o.compare == "" {
+		refuse(o.out != "", "--out needs --compare")
+		return errors.Join(errs...)
+	}
+	o.entries, err = compare.ParseEntries(o.compare)
+	errs = append(errs, err)
+	refuse(o.out == "", "--compare needs --out DIR for its pictures")
+	refuse(o.checkpoint != "" || o.samplesLog != "", "--compare can't be used with --checkpoint or --samples-log")
+	refuse(o.syncBN, "--syncbn can't be used with --compare: add +syncbn to the entries that need it, as in 1,2,2+syncbn")
+	refuse(o.isRank(), "--compare starts its own ranks: unset RANK and leave out --init-method")
+	return errors.Join(errs...)
+}
