@@ -179,7 +179,9 @@ func sizeOf(r bench.Result) (s sized) {
 	s.Value, _ = strconv.ParseFloat(number, 64)
 	s.Label, s.unit = chart.Number(s.Value), strings.TrimSuffix(unit, "s")+"s"
 	if power := slices.Index([]string{"B", "KiB", "MiB", "GiB"}, unit); power >= 0 {
-		s.Value, s.Label, s.unit = math.Ldexp(s.Value, 10*power), last, "size"
+		s.Value = math.Ldexp(s.Value, 10*power)
+		s.Label = last
+		s.unit = "size"
 	}
 	s.title = words[0]
 	if len(words) > 2 {

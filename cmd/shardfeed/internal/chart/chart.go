@@ -171,7 +171,9 @@ func (f *frame) bars(p Panel) {
 	f.title(p.Title)
 	f.text(p.X.Label, f.left, f.top+textSize/2, textSize, start, gray)
 	f.top += lineSpace + 4
-	names, values, longest := 0.0, 0.0, math.SmallestNonzeroFloat64 // all values may be 0
+	names := 0.0
+	values := 0.0
+	longest := math.SmallestNonzeroFloat64 // all values may be 0
 	for _, b := range p.Bars {
 		names = max(names, textWidth(b.Name, textSize))
 		values = max(values, textWidth(Number(b.Value), textSize))
@@ -195,7 +197,9 @@ func (f *frame) y(a Axis, v float64) float64 { return f.bottom - a.share(v)*(f.b
 func (a Axis) share(v float64) float64 {
 	low, high := a.Min, a.Max
 	if a.Log {
-		v, low, high = math.Log10(v), math.Log10(low), math.Log10(high)
+		v = math.Log10(v)
+		low = math.Log10(low)
+		high = math.Log10(high)
 	}
 	return min(1, max(0, (v-low)/(high-low)))
 }

@@ -55,7 +55,8 @@ func (b *ProgressBar) Show(line string) {
 }
 
 func (b *ProgressBar) log(line string) {
-	if now := time.Now(); b.due.IsZero() {
+	now := time.Now()
+	if b.due.IsZero() {
 		b.due = now.Add(firstLogLine)
 	} else if !now.Before(b.due) {
 		b.due = now.Add(logInterval)

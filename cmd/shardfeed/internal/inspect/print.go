@@ -162,7 +162,8 @@ func printUnread(w io.Writer, files []string) error {
 	var text strings.Builder
 	shown, left := map[string]int{}, len(files)
 	for _, file := range files {
-		if shown[filepath.Ext(file)]++; shown[filepath.Ext(file)] <= 20 {
+		shown[filepath.Ext(file)]++
+		if shown[filepath.Ext(file)] <= 20 {
 			fmt.Fprintln(&text, "not read:", printable.Text(file))
 			left--
 		}

@@ -77,7 +77,8 @@ func measure(d sampler.Distributed, epoch int, rows []int, progress func(done, t
 		next, _ := slices.BinarySearch(first, sample+1)
 		shard := next - 1
 		near.add(shard, sample-first[shard])
-		if batch[shard]++; batch[shard] == 1 {
+		batch[shard]++
+		if batch[shard] == 1 {
 			distinct++
 		}
 		most = max(most, batch[shard])
@@ -101,7 +102,9 @@ func measure(d sampler.Distributed, epoch int, rows []int, progress func(done, t
 // measureRank goes through the steps of one rank. first has the first sample of each shard.
 func (q *quality) measureRank(d sampler.Distributed, epoch int, first []int) {
 	reader := openings{idle: q.Samples / 20, last: make([]int, q.Shards)}
-	complete, distinct, fetched := q.Samples/d.Global, 0, 0
+	complete := q.Samples / d.Global
+	distinct := 0
+	fetched := 0
 	d.Tail = sampler.Uneven
 	for step := range d.Batches().Epoch(epoch, 0) {
 		begin := step.Index * d.Global

@@ -178,7 +178,9 @@ func (o *options) countRows() error {
 	if err != nil {
 		return err
 	}
-	o.n, o.rows, o.units = set.Len(), set.Rows(), set.Units()
+	o.n = set.Len()
+	o.rows = set.Rows()
+	o.units = set.Units()
 	return set.Close()
 }
 
@@ -286,7 +288,8 @@ func printSamples(samples iter.Seq[int], limit int) error {
 		if _, err := out.Write(line); err != nil {
 			break // Flush returns it again
 		}
-		if limit--; limit == 0 {
+		limit--
+		if limit == 0 {
 			break
 		}
 	}

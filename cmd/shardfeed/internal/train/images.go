@@ -39,9 +39,12 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 	cfg := pipeline.Config{Rank: rank, World: world, Options: o.input.Options}
 	cfg.Columns, cfg.Alloc = []string{"image", "label"}, alloc
 	testCfg := cfg
-	testCfg.Order, testCfg.BatchSize, testCfg.Tail = "sequential", testBatch, sampler.Uneven
+	testCfg.Order = "sequential"
+	testCfg.BatchSize = testBatch
+	testCfg.Tail = sampler.Uneven
 	cfg.GlobalBatch, cfg.Seed = o.globalBatch, o.seed
-	if cfg.Order = o.order; o.lanes > 0 {
+	cfg.Order = o.order
+	if o.lanes > 0 {
 		cfg.Order = fmt.Sprintf("%s:%d", o.order, o.lanes)
 	}
 	if cfg.Tail, err = sampler.ParseTail(o.tail); err != nil {
@@ -87,8 +90,12 @@ func (o *options) openImages(ctx context.Context, set imageSet, cfg pipeline.Con
 		if err != nil {
 			return nil, err
 		}
-		d.Column, d.Upright, d.Alloc = "image", false, cfg.Alloc
-		cfg.Images, cfg.Alloc, cfg.Transform = pipeline.Images{Encoded: true}, nil, d.Batches(runtime.GOMAXPROCS(0))
+		d.Column = "image"
+		d.Upright = false
+		d.Alloc = cfg.Alloc
+		cfg.Images = pipeline.Images{Encoded: true}
+		cfg.Alloc = nil
+		cfg.Transform = d.Batches(runtime.GOMAXPROCS(0))
 	}
 	cfg.Split = set.split
 	i.Pipeline, err = pipeline.Open(ctx, set.path, cfg)

@@ -68,7 +68,8 @@ func cutSamplesLogs(dir string, at sampler.Cursor) error {
 func before(text []byte, at sampler.Cursor) (kept []byte, err error) {
 	n := 0
 	for line := range bytes.Lines(text) {
-		if n++; !bytes.HasSuffix(line, []byte("\n")) {
+		n++
+		if !bytes.HasSuffix(line, []byte("\n")) {
 			break
 		}
 		var epoch, step int

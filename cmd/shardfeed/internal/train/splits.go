@@ -63,7 +63,8 @@ func (o *options) splitPaths(ctx context.Context) (train dataSplit, tests []data
 	if dir := filepath.Join(o.data, "train"); exists(dir) && o.input.Config == "" && (chosen == "" || chosen == "*") {
 		return dataSplit{dir, chosen}, o.testsBeside(ctx, chosen), nil
 	}
-	if train = (dataSplit{o.data, chosen}); chosen == "*" || chosen == "all" {
+	train = dataSplit{o.data, chosen}
+	if chosen == "*" || chosen == "all" {
 		return train, nil, nil
 	}
 	err = o.openUnsplit(ctx, o.data)

@@ -256,7 +256,9 @@ func (o *options) runComparison(ctx context.Context) error {
 	}
 	for _, e := range o.entries {
 		each := *o
-		each.compare, each.out, each.syncBN = "", "", e.SyncBN
+		each.compare = ""
+		each.out = ""
+		each.syncBN = e.SyncBN
 		if err := each.validate(); err != nil {
 			return cli.Usagef("--compare, entry %v: %w", e, err)
 		}
