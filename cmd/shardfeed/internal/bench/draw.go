@@ -12,7 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/bench"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
-	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/internal/atomicdir"
 )
 
 // drawResults draws the results into DIR/loading.svg and so on, and as PNG.
@@ -48,7 +48,11 @@ func drawPanels(name string, panels []chart.Panel, columns int, width float64) e
 		height = max(height, panel.Height())
 	}
 	png, svg, err := chart.Draw(panels, columns, width, height)
-	return errors.Join(err, cli.ReplaceFile(name+".png", png), cli.ReplaceFile(name+".svg", svg))
+	if err != nil {
+		return err
+	}
+	opts := atomicdir.FileOptions{Volatile: true}
+	return errors.Join(atomicdir.WriteFile(name+".png", png, opts), atomicdir.WriteFile(name+".svg", svg, opts))
 }
 
 // isPeer reports whether r compares shardfeed with another system. In the results

@@ -10,7 +10,6 @@ import (
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -56,7 +55,7 @@ func cutSamplesLogs(dir string, at sampler.Cursor) error {
 		if len(kept) == len(text) {
 			continue
 		}
-		if err := cli.ReplaceFile(name, kept); err != nil {
+		if err := atomicdir.WriteFile(name, kept, atomicdir.FileOptions{}); err != nil {
 			return fmt.Errorf("--samples-log: %w", err)
 		}
 	}

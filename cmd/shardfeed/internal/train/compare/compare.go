@@ -14,6 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/internal/atomicdir"
 )
 
 // Comparison is a run of train --compare. It trains once for each entry.
@@ -136,7 +137,7 @@ func (c *Comparison) write(trials []*trial) error {
 		return err
 	}
 	for name, content := range map[string][]byte{"compare.json": append(data, '\n'), "compare.png": png, "compare.svg": svg} {
-		if err := cli.ReplaceFile(filepath.Join(c.Out, name), content); err != nil {
+		if err := atomicdir.WriteFile(filepath.Join(c.Out, name), content, atomicdir.FileOptions{}); err != nil {
 			return fmt.Errorf("--out: %w", err)
 		}
 	}
