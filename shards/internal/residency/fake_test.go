@@ -1,0 +1,393 @@
+package residency
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+// All chunks have this size.
+const chunkRows, chunkBytes = 100, 1000
+
+// fakeCache is a cache in memory. It fails the test if a table breaks a rule: it loads a chunk
+// without room, exceeds the budget without a warning, closes a chunk that is being read, or leaves
+// something behind.
+type fakeCache struct {
+	t     *testing.T
+	limit int64
+
+	mu        sync.Mutex
+	onDisk    map[string]int64 // the size of each chunk
+	tables    []*fakeTable     // that are open
+	decodes   int
+	turns     int // how many waits for room have begun
+	warnings  []string
+	mayExceed bool // whether the cache may exceed its budget
+}
+
+// bubble runs a test with a fake clock, and a cache that has room for some chunks. It fails if a
+// goroutine or a mapping outlives the tables.
+func bubble(t *testing.T, room int, test func(t *testing.T, c *fakeCache)) {
+	synctest.Test(t, func(t *testing.T) {
+		test(t, &fakeCache{t: t, limit: int64(room) * chunkBytes, onDisk: map[string]int64{}})
+	})
+	if n := mappings.Swap(0); n != 0 {
+		t.Errorf("%d mappings are still counted", n)
+	}
+}
+
+// fakeTable is a manager with its Store and its Account. The cache's mutex guards its fields.
+type fakeTable struct {
+	cache  *fakeCache
+	m      *manager
+	close  func()
+	size   int64                                      // of a decoded chunk
+	decode func(ctx context.Context, chunk int) error // may wait or fail
+
+	mapped  map[string]bool
+	inUse   map[int]int // the readers of each chunk
+	wholes  int         // open results of MapAll
+	waiters int
+	loads   []int
+
+	claims  map[string]int64
+	want    int64
+	urgency cachedir.Urgency
+	turn    int // 0 unless a reader waits for room
+}
+
+// open opens a data set of some chunks. Tables with the same name share their chunks.
+func (c *fakeCache) open(name string, chunks int, options ...func(*Config)) *fakeTable {
+	f := &fakeTable{
+		cache:  c,
+		size:   chunkBytes,
+		decode: func(context.Context, int) error { return nil },
+		mapped: map[string]bool{},
+		inUse:  map[int]int{},
+		claims: map[string]int64{},
+	}
+	cfg := Config{Name: name, Shards: chunks, Store: f, Account: f, Workers: 2, MaxMappings: 1 << 20}
+	for i := range chunks {
+		cfg.Chunks = append(cfg.Chunks, Chunk{Dir: fmt.Sprint(name, "/", i), Rows: chunkRows, Bytes: chunkBytes - 1}) // estimate adds 1
+	}
+	for _, option := range options {
+		option(&cfg)
+	}
+	f.m = newManager(c.t.Context(), cfg)
+	f.m.prepare = func(*mapped.Table, bool, int64) {}
+	f.close = sync.OnceFunc(func() {
+		f.m.cancel()
+		if err := f.m.close(); err != nil {
+			c.t.Error(err)
+		}
+	})
+	c.t.Cleanup(f.close)
+	c.locked(func() { c.tables = append(c.tables, f) })
+	go f.m.run()
+	return f
+}
+
+func (c *fakeCache) locked(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f()
+}
+
+// read reads a step, and calls during while its chunks are in use.
+func (f *fakeTable) read(ctx context.Context, step batch.Step, during func()) error {
+	addReader := func(n int) {
+		f.cache.locked(func() {
+			for _, row := range step.Samples {
+				i := row / chunkRows
+				f.inUse[i] += n
+				if dir := f.m.Chunks[i].Dir; !f.mapped[dir] || f.cache.onDisk[dir] == 0 {
+					f.cache.t.Errorf("%s is read, but isn't open", dir)
+				}
+			}
+		})
+	}
+	return f.m.read(ctx, step, func() error {
+		addReader(1)
+		during()
+		addReader(-1)
+		return nil
+	})
+}
+
+// mustRead reads a step, which takes a millisecond.
+func (f *fakeTable) mustRead(step batch.Step) {
+	if err := f.read(f.cache.t.Context(), step, func() { time.Sleep(time.Millisecond) }); err != nil {
+		f.cache.t.Errorf("step %d of epoch %d: %v", step.Index, step.Epoch, err)
+	}
+}
+
+func (f *fakeTable) mustFollow(order order) {
+	if err := f.m.follow(order); err != nil {
+		f.cache.t.Fatal(err)
+	}
+}
+
+// onDisk returns the chunks of the table that the cache has.
+func (f *fakeTable) onDisk() (chunks []int) {
+	f.cache.locked(func() {
+		for i, chunk := range f.m.Chunks {
+			if f.cache.onDisk[chunk.Dir] > 0 {
+				chunks = append(chunks, i)
+			}
+		}
+	})
+	return chunks
+}
+
+// warned returns the warnings of all tables.
+func (c *fakeCache) warned() (warnings []string) {
+	c.locked(func() { warnings = slices.Clone(c.warnings) })
+	return warnings
+}
+
+// stepOf returns step 0 of epoch 0, with a row of each of some chunks.
+func stepOf(chunks ...int) (step batch.Step) {
+	for _, i := range chunks {
+		step.Samples = append(step.Samples, i*chunkRows)
+	}
+	return step
+}
+
+// orderOf returns an order of some equal epochs, which read each of some chunks for some steps.
+func orderOf(epochs, stepsEach int, chunks ...int) order {
+	return func(epoch, skip int) iter.Seq[batch.Step] {
+		return func(yield func(batch.Step) bool) {
+			for i := skip; epoch < epochs && i < stepsEach*len(chunks); i++ {
+				row := chunks[i/stepsEach]*chunkRows + i%stepsEach
+				if !yield(batch.Step{Epoch: epoch, Index: i, Samples: []int{row}}) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// The methods of Store.
+
+func (f *fakeTable) Load(ctx context.Context, i int, _ int64) (*Mapping, error) {
+	c, dir := f.cache, f.m.Chunks[i].Dir
+	c.locked(func() {
+		f.loads = append(f.loads, i)
+		if _, ok := f.claims[dir]; !ok {
+			c.t.Errorf("%s is loaded without a reservation", dir)
+		}
+	})
+	if f.Size(i) == 0 {
+		if err := f.decode(ctx, i); err != nil {
+			return nil, err
+		}
+	}
+	c.locked(func() {
+		if c.onDisk[dir] == 0 {
+			c.decodes++
+			c.onDisk[dir] = f.size
+		}
+		if c.used() > c.limit && !c.mayExceed {
+			c.t.Errorf("with %s the cache has %d bytes, and a budget of %d", dir, c.used(), c.limit)
+		}
+		if f.mapped[dir] {
+			c.t.Errorf("%s is mapped twice", dir)
+		}
+		f.mapped[dir] = true
+	})
+	unmap := func() error {
+		c.locked(func() {
+			if f.inUse[i] > 0 {
+				c.t.Errorf("%s is closed while it is read", dir)
+			}
+			delete(f.mapped, dir)
+		})
+		return nil
+	}
+	return &Mapping{Bytes: f.size, Count: 1, Close: unmap}, nil
+}
+
+func (f *fakeTable) MapAll() (*Mapping, error) {
+	f.cache.locked(func() { f.wholes++ })
+	unmap := func() error {
+		f.cache.locked(func() { f.wholes-- })
+		return nil
+	}
+	return &Mapping{Close: unmap}, nil
+}
+
+func (f *fakeTable) Size(i int) (size int64) {
+	f.cache.locked(func() { size = f.cache.onDisk[f.m.Chunks[i].Dir] })
+	return size
+}
+
+func (f *fakeTable) StartWait() (end func()) {
+	f.cache.locked(func() { f.waiters++ })
+	return func() { f.cache.locked(func() { f.waiters-- }) }
+}
+
+func (f *fakeTable) Warn(message string) {
+	f.cache.locked(func() {
+		if !slices.Contains(f.cache.warnings, message) {
+			f.cache.warnings = append(f.cache.warnings, message)
+		}
+	})
+}
+
+// The methods of Account follow the rules of cachedir.Account, with one exception. If a table fails
+// to decode a chunk that another has claimed too, the other inherits the reservation. So every
+// excess over the budget is the manager's fault.
+
+func (c *fakeCache) used() (bytes int64) {
+	for _, size := range c.onDisk {
+		bytes += size
+	}
+	return bytes
+}
+
+func (c *fakeCache) room() int64 {
+	room := c.limit - c.used()
+	for _, f := range c.tables {
+		for dir, cost := range f.claims {
+			if c.onDisk[dir] == 0 {
+				room -= cost
+			}
+		}
+	}
+	return room
+}
+
+func (c *fakeCache) claimed(dir string) bool {
+	return slices.ContainsFunc(c.tables, func(f *fakeTable) bool {
+		_, ok := f.claims[dir]
+		return ok
+	})
+}
+
+// remove removes a chunk, unless a table has mapped or claimed it.
+func (c *fakeCache) remove(dir string) {
+	if !c.claimed(dir) && !slices.ContainsFunc(c.tables, func(f *fakeTable) bool { return f.mapped[dir] }) {
+		delete(c.onDisk, dir)
+	}
+}
+
+// before reports whether f's reader has waited longer than other's.
+func (f *fakeTable) before(other *fakeTable) bool {
+	return f.turn != 0 && (other.turn == 0 || f.turn < other.turn)
+}
+
+func (f *fakeTable) Budget(int64) int64 { return f.cache.limit }
+func (f *fakeTable) Recount()           {}
+
+func (f *fakeTable) Reserve(claims []cachedir.Claim, urgency cachedir.Urgency) (lacking int64) {
+	c := f.cache
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if urgency < cachedir.Waiting {
+		f.turn = 0
+	} else if f.turn == 0 {
+		c.turns++
+		f.turn = c.turns
+	}
+	var need, promised int64
+	costs := map[string]int64{}
+	for _, claim := range claims {
+		costs[claim.Dir] = 0
+		if c.onDisk[claim.Dir] == 0 && !c.claimed(claim.Dir) {
+			costs[claim.Dir] = claim.Bytes
+			need += claim.Bytes
+		}
+	}
+	for _, other := range c.tables {
+		if other.before(f) {
+			promised += other.want
+		}
+	}
+	if urgency == cachedir.Forced {
+		c.mayExceed = true
+		if len(c.warnings) == 0 {
+			c.t.Error("the budget is exceeded without a warning")
+		}
+	} else if need > 0 || len(claims) == 0 {
+		for dir := range c.onDisk {
+			if _, wanted := costs[dir]; !wanted && urgency != cachedir.Idle && need+promised > c.room() {
+				c.remove(dir)
+			}
+		}
+		lacking = need + promised - c.room()
+		if lacking > 0 {
+			f.want, f.urgency = need, urgency
+			return lacking
+		}
+	}
+	for dir, cost := range costs {
+		f.claims[dir] = cost
+	}
+	f.withdraw()
+	return 0
+}
+
+func (f *fakeTable) Withdraw() { f.cache.locked(f.withdraw) }
+
+func (f *fakeTable) withdraw() {
+	f.want, f.urgency = 0, cachedir.Idle
+	f.turn = 0
+}
+
+func (f *fakeTable) Settle(dir string, _ int64, _ bool) (paid, over bool) {
+	f.cache.locked(func() {
+		paid = f.claims[dir] > 0
+		for _, other := range f.cache.tables {
+			if _, ok := other.claims[dir]; ok && paid && f.cache.onDisk[dir] == 0 && other != f {
+				other.claims[dir] = f.claims[dir]
+				break
+			}
+		}
+		delete(f.claims, dir)
+		over = paid && f.cache.room() < 0
+	})
+	return paid, over
+}
+
+func (f *fakeTable) Release(dir string, _ int64, remove bool) {
+	if remove {
+		f.cache.locked(func() { f.cache.remove(dir) })
+	}
+}
+
+func (f *fakeTable) Demand() (d cachedir.Demand) {
+	f.cache.mu.Lock()
+	defer f.cache.mu.Unlock()
+	for _, other := range f.cache.tables {
+		if other == f {
+			continue
+		}
+		if len(other.mapped) > 0 || len(other.claims) > 0 || other.before(f) {
+			d.Active++
+		}
+		d.Loading = d.Loading || len(other.claims) > 0
+		if lacking := other.want - f.cache.room(); lacking > 0 && other.urgency > d.Urgency && !f.before(other) {
+			d.Bytes, d.Urgency = lacking, other.urgency
+		}
+	}
+	return d
+}
+
+func (f *fakeTable) Close() {
+	c := f.cache
+	c.locked(func() {
+		if len(f.mapped) > 0 || f.wholes > 0 {
+			c.t.Errorf("after Close, %v and %d whole tables are mapped", f.mapped, f.wholes)
+		}
+		c.tables = slices.DeleteFunc(c.tables, func(other *fakeTable) bool { return other == f })
+	})
+}

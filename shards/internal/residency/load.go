@@ -1,0 +1,117 @@
+package residency
+
+import (
+	"errors"
+	"sync/atomic"
+	"syscall"
+)
+
+// mappings counts the memory mappings of the open chunks of all tables.
+var mappings atomic.Int64
+
+// estimate returns about how many bytes a chunk takes on disk. The size of a compressed file says
+// little about that, so it learns from the chunks that were loaded.
+func (m *manager) estimate(i int) int64 {
+	return int64(float64(m.Chunks[i].Bytes+1) * float64(max(1, m.measured)) / float64(max(1, m.estimated)))
+}
+
+// loadQueued starts to load queued chunks while there are free workers.
+func (m *manager) loadQueued() {
+	for len(m.queue) > 0 && m.jobs < m.Workers {
+		i := m.queue[0]
+		m.queue = m.queue[1:]
+		if len(m.loading[i]) > 0 {
+			m.load(i)
+		} else { // its readers have left
+			delete(m.loading, i)
+			m.Account.Settle(m.Chunks[i].Dir, 0, false)
+		}
+	}
+}
+
+// load starts to load a chunk whose room is reserved. When it ends, the manager answers the
+// readers that wait for the chunk.
+func (m *manager) load(i int) {
+	var (
+		estimate = m.estimate(i)
+		chunk    openChunk
+		over     bool
+		err      error
+	)
+	job := func() {
+		chunk.Mapping, err = m.Store.Load(m.ctx, i, estimate)
+		chunk.size = m.Store.Size(i)
+		chunk.decoded, over = m.Account.Settle(m.Chunks[i].Dir, chunk.size, err == nil)
+	}
+	m.start(job, func() {
+		waiting := m.loading[i]
+		delete(m.loading, i)
+		m.overBudget = m.overBudget || over
+		if m.overBudget {
+			m.reportRelease.Store(true) // before any reader has the chunk
+		}
+		if err == nil {
+			m.publish(i, &chunk)
+		} else {
+			m.failed[i] = true
+		}
+		if errors.Is(err, syscall.ENOSPC) {
+			m.evict(max(estimate, m.mappedBytes/8), keepNone)
+		}
+		for _, r := range waiting {
+			r.missing--
+			if r.missing == 0 || err != nil {
+				m.answer(r, err)
+			}
+		}
+	})
+}
+
+// publish lets readers take a chunk.
+func (m *manager) publish(i int, chunk *openChunk) {
+	m.estimated += m.Chunks[i].Bytes + 1
+	m.measured += chunk.size
+	m.mappedBytes += chunk.Bytes
+	chunk.serial = m.estimated
+	m.open[i] = chunk
+	delete(m.failed, i)
+	m.rows.All[i].Table = chunk.Table
+	m.prepare(chunk.Table, chunk.decoded, m.mappedBytes)
+	m.refs[i].Add(isOpen)
+	mappings.Add(chunk.Count)
+	m.mapWhole()
+}
+
+// unmap closes a chunk that readers can no longer take.
+func (m *manager) unmap(i int) error {
+	chunk := m.open[i]
+	delete(m.open, i)
+	m.mappedBytes -= chunk.Bytes
+	mappings.Add(-chunk.Count)
+	return chunk.Close()
+}
+
+// mapWhole starts to map all chunks as one table, if all are open and are likely to stay.
+func (m *manager) mapWhole() {
+	staying := !m.singlePass && m.lastShortage.IsZero()
+	if !m.allOpen() || !staying || 2*mappings.Load() > m.MaxMappings || m.whole.Load() != nil {
+		return
+	}
+	var whole *Mapping
+	var err error
+	m.start(func() { whole, err = m.Store.MapAll() }, func() {
+		if err != nil {
+			return // the user has just removed the entry; single chunks still work
+		}
+		if !m.allOpen() || !m.whole.CompareAndSwap(nil, whole) {
+			_ = whole.Close() // nothing was written
+		}
+	})
+}
+
+// closeWhole makes readers use single chunks.
+func (m *manager) closeWhole() {
+	if whole := m.whole.Swap(nil); whole != nil {
+		m.start(func() { _ = whole.Close() }, func() {}) // Close waits for readers
+	}
+}

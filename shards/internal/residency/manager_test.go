@@ -1,0 +1,496 @@
+package residency
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+func wantChunks(t *testing.T, what string, got []int, want ...int) {
+	t.Helper()
+	if !slices.Equal(got, want) {
+		t.Errorf("%s: chunks %v, want %v", what, got, want)
+	}
+}
+
+func wantWarning(t *testing.T, c *fakeCache, text string) {
+	t.Helper()
+	if got := c.warned(); len(got) != 1 || !strings.Contains(got[0], text) {
+		t.Errorf("the warnings are %q, want one with %q", got, text)
+	}
+}
+
+// hold keeps some chunks in use until release is called.
+func (f *fakeTable) hold(chunks ...int) (release func()) {
+	held, done := make(chan struct{}), make(chan struct{})
+	var reader sync.WaitGroup
+	reader.Go(func() {
+		err := f.read(f.cache.t.Context(), stepOf(chunks...), func() {
+			close(held)
+			<-done
+		})
+		if err != nil {
+			f.cache.t.Error(err)
+			close(held)
+		}
+	})
+	<-held
+	return func() {
+		close(done)
+		reader.Wait()
+	}
+}
+
+// startRead reads some chunks in the background, and waits until all goroutines are blocked.
+func (f *fakeTable) startRead(ctx context.Context, chunks ...int) <-chan error {
+	result := make(chan error, 1)
+	go func() { result <- f.read(ctx, stepOf(chunks...), func() {}) }()
+	synctest.Wait()
+	return result
+}
+
+// Random ranks read random orders with several readers each, while decodes fail and reads are
+// cancelled. The fake checks the budget and the chunks in use.
+func TestRandomRuns(t *testing.T) {
+	for seed := range uint64(60) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			r := rand.New(rand.NewPCG(seed, 0))
+			const global = 120
+			chunks := 6 + r.IntN(10)
+			lanes := 1 + r.IntN(3)
+			ranks := 1 + r.IntN(3)
+			room := 2*lanes + 1 + r.IntN(chunks) // the chunks of one step always fit
+			bubble(t, room, func(t *testing.T, c *fakeCache) {
+				var running sync.WaitGroup
+				for rank := range ranks {
+					f := c.open(fmt.Sprint("data", r.IntN(2)), chunks, func(cfg *Config) {
+						cfg.Workers = 1 + r.IntN(4)
+						cfg.AnyOrder = true
+					})
+					shards := slices.Repeat([]int{chunkRows}, chunks)
+					order := sampler.Distributed{Order: sampler.Interleaved(shards, lanes), Seed: seed, Global: global, Rank: rank, World: ranks}.Batches().Epoch
+					if r.IntN(4) > 0 {
+						f.mustFollow(order)
+					}
+					own := rand.New(rand.NewPCG(seed, uint64(1+rank)))
+					running.Go(func() { runRank(t, f, order, own) })
+				}
+				running.Wait()
+				if slices.ContainsFunc(c.warned(), func(w string) bool { return strings.Contains(w, "exceeds its budget") }) {
+					t.Errorf("with room for %d chunks and %d lanes: %q", room, lanes, c.warned())
+				}
+			})
+		})
+	}
+}
+
+// runRank reads two epochs, and closes the table. It repeats reads that fail.
+func runRank(t *testing.T, f *fakeTable, order order, r *rand.Rand) {
+	defer f.close()
+	var mu sync.Mutex
+	random := func(n int) int {
+		mu.Lock()
+		defer mu.Unlock()
+		return r.IntN(n)
+	}
+	someTime := func(most int) time.Duration { return time.Duration(random(most)) * time.Millisecond }
+	errFlaky := errors.New("the download failed")
+	f.decode = func(context.Context, int) error {
+		time.Sleep(someTime(30))
+		if random(10) == 0 {
+			return errFlaky
+		}
+		return nil
+	}
+	try := func(step batch.Step) error {
+		timeout := time.Minute
+		if random(10) == 0 {
+			timeout = someTime(20)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		err := f.read(ctx, step, func() { time.Sleep(someTime(5)) })
+		if err != nil && !errors.Is(err, errFlaky) && (timeout == time.Minute || !errors.Is(err, context.DeadlineExceeded)) {
+			t.Errorf("step %d of epoch %d: %v", step.Index, step.Epoch, err)
+		}
+		return err
+	}
+
+	steps := make(chan batch.Step)
+	var readers sync.WaitGroup
+	for range 1 + random(4) {
+		readers.Go(func() {
+			for step := range steps {
+				for try(step) != nil && !t.Failed() {
+				}
+			}
+		})
+	}
+	for epoch := range 2 {
+		for step := range order(epoch, 0) {
+			step.Samples = slices.Clone(step.Samples)
+			steps <- step
+		}
+	}
+	close(steps)
+	readers.Wait()
+
+	time.Sleep(time.Second) // prefetching ends
+	for i := range f.m.refs {
+		if n := f.m.refs[i].Load() &^ isOpen; n != 0 {
+			t.Errorf("chunk %d is left with %d references", i, n)
+		}
+	}
+	f.cache.locked(func() {
+		if len(f.claims) > 0 || f.waiters > 0 {
+			t.Errorf("an idle table has the claims %v and %d waiters", f.claims, f.waiters)
+		}
+	})
+}
+
+// A table decodes about as few chunks as the optimum does in the room that prefetching leaves.
+func TestDecodesNearOptimum(t *testing.T) {
+	const epochs, chunks, room = 6, 48, 24
+	for seed := range uint64(3) {
+		order := sampler.Distributed{Order: sampler.Interleaved(slices.Repeat([]int{chunkRows}, chunks), 2), Seed: seed, Global: 10}.Batches().Epoch
+		run := newTrace(order, epochs)
+		bubble(t, room, func(t *testing.T, c *fakeCache) {
+			f := c.open("data", chunks)
+			f.mustFollow(order)
+			for _, step := range run.steps {
+				f.mustRead(step)
+			}
+			f.close()
+			best := run.loads(room-f.m.Workers, run.neededLast)
+			if float64(c.decodes) > 1.05*float64(best) || len(c.warned()) > 0 {
+				t.Errorf("seed %d: %d decodes, the optimum has %d; warnings: %q", seed, c.decodes, best, c.warned())
+			}
+		})
+	}
+}
+
+func TestWithoutOrderOldestIsEvicted(t *testing.T) {
+	bubble(t, 3, func(t *testing.T, c *fakeCache) {
+		f := c.open("data", 10)
+		for _, i := range []int{7, 2, 5, 9} {
+			f.mustRead(stepOf(i))
+		}
+		wantChunks(t, "on disk", f.onDisk(), 2, 5, 9)
+	})
+}
+
+func TestChunkInUseStays(t *testing.T) {
+	bubble(t, 2, func(t *testing.T, c *fakeCache) {
+		f := c.open("data", 10)
+		defer f.hold(7)()
+		for _, i := range []int{2, 5, 9} {
+			f.mustRead(stepOf(i))
+			wantChunks(t, "on disk", f.onDisk(), min(i, 7), max(i, 7))
+		}
+	})
+}
+
+// Once prefetching has begun, no reader waits: neither with an order, nor in a sequential scan.
+func TestPrefetchHidesDecoding(t *testing.T) {
+	const decoding = 10 * time.Millisecond
+	bubble(t, 8, func(t *testing.T, c *fakeCache) {
+		f := c.open("data", 8)
+		f.decode = func(context.Context, int) error {
+			time.Sleep(decoding)
+			return nil
+		}
+		order := orderOf(2, 50, 3, 1, 4, 0, 7, 6)
+		f.mustFollow(order)
+		began := time.Now()
+		for step := range order(0, 0) {
+			f.mustRead(step)
+		}
+		if waited := time.Since(began) - 300*time.Millisecond; waited != decoding {
+			t.Errorf("the steps have waited for %v, want only the first decode", waited)
+		}
+		wantChunks(t, "on disk", f.onDisk(), 0, 1, 3, 4, 6, 7)
+	})
+	bubble(t, 8, func(t *testing.T, c *fakeCache) {
+		f := c.open("data", 8)
+		for i := range 3 {
+			f.mustRead(stepOf(i))
+		}
+		wantChunks(t, "after a scan of three chunks", f.onDisk(), 0, 1, 2, 3)
+	})
+}
+
+func TestSinglePassRemovesChunks(t *testing.T) {
+	bubble(t, 100, func(t *testing.T, c *fakeCache) {
+		c.onDisk["data/1"] = chunkBytes
+		f := c.open("data", 10)
+		order := orderOf(1, 20, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
+		f.mustFollow(order)
+		for step := range order(0, 0) {
+			if step.Index == 110 {
+				break
+			}
+			f.mustRead(step)
+		}
+		wantChunks(t, "in the middle of chunk 5", f.onDisk(), 1, 5, 6, 7)
+		f.close()
+		wantChunks(t, "after Close", f.onDisk(), 1) // it was in the cache before
+	})
+}
+
+func TestFollowRefusesLargeWorkingSet(t *testing.T) {
+	bubble(t, 3, func(t *testing.T, c *fakeCache) {
+		shuffled := orderOf(2, 1, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
+		err := c.open("data", 10).m.follow(shuffled)
+		if err == nil || !strings.Contains(err.Error(), "8 steps need") || !strings.Contains(err.Error(), "of the 10 shards") {
+			t.Errorf("the error is %v", err)
+		}
+		f := c.open("data", 10, func(cfg *Config) { cfg.AnyOrder = true })
+		f.mustFollow(shuffled)
+		for epoch := range 2 {
+			for step := range shuffled(epoch, 0) {
+				f.mustRead(step)
+			}
+		}
+	})
+}
+
+func TestThrashingWarns(t *testing.T) {
+	bubble(t, 2, func(t *testing.T, c *fakeCache) {
+		f := c.open("data", 3, func(cfg *Config) { cfg.AnyOrder = true })
+		order := orderOf(2, 1, slices.Repeat([]int{0, 1, 2}, 20)...)
+		f.mustFollow(order)
+		for step := range order(0, 0) {
+			f.mustRead(step)
+		}
+		wantWarning(t, c, "reading is slow")
+	})
+}
+
+func TestStepLargerThanBudget(t *testing.T) {
+	bubble(t, 2, func(t *testing.T, c *fakeCache) {
+		f := c.open("data", 10)
+		release := f.hold(0, 4, 8)
+		wantWarning(t, c, "exceeds its budget")
+		release()
+		if n := len(f.onDisk()); n != 2 {
+			t.Errorf("after the step, %d chunks are on disk", n)
+		}
+	})
+}
+
+// Chunks that are larger than expected correct the estimates of later ones.
+func TestEstimatesLearn(t *testing.T) {
+	bubble(t, 7, func(t *testing.T, c *fakeCache) {
+		f := c.open("data", 10)
+		f.size = 3 * chunkBytes
+		for _, i := range []int{0, 4, 8, 2} {
+			f.mustRead(stepOf(i))
+		}
+		wantChunks(t, "on disk", f.onDisk(), 2, 8)
+	})
+}
+
+// If a chunk turns out too large for the budget, it is evicted after its last reader.
+func TestChunkLargerThanEstimate(t *testing.T) {
+	bubble(t, 2, func(t *testing.T, c *fakeCache) {
+		f := c.open("data", 10)
+		f.size = 3 * chunkBytes
+		c.mayExceed = true
+		f.mustRead(stepOf(4))
+		wantChunks(t, "on disk", f.onDisk())
+	})
+}
+
+func TestFailedDecode(t *testing.T) {
+	bubble(t, 2, func(t *testing.T, c *fakeCache) {
+		f := c.open("data", 10)
+		errBroken := errors.New("broken")
+		fail := make(chan error)
+		f.decode = func(_ context.Context, i int) error {
+			if i == 5 {
+				return <-fail
+			}
+			return nil
+		}
+		first, second := f.startRead(t.Context(), 2, 5), f.startRead(t.Context(), 5, 2)
+		fail <- errBroken
+		synctest.Wait()
+		if err := <-first; !errors.Is(err, errBroken) {
+			t.Errorf("the first reader gets %v", err)
+		}
+		fail <- nil // the next reader tries again
+		if err := <-second; err != nil {
+			t.Errorf("the second reader gets %v", err)
+		}
+		f.mustRead(stepOf(7, 9)) // the failure has left no reference and no reservation
+	})
+}
+
+// A failed prefetch isn't repeated until a reader needs the chunk.
+func TestFailedPrefetch(t *testing.T) {
+	bubble(t, 10, func(t *testing.T, c *fakeCache) {
+		f := c.open("data", 2)
+		errBroken := errors.New("broken")
+		f.decode = func(_ context.Context, i int) error {
+			time.Sleep(time.Millisecond)
+			if i == 1 {
+				return errBroken
+			}
+			return nil
+		}
+		order := orderOf(2, 50, 0, 1)
+		f.mustFollow(order)
+		for step := range order(0, 0) {
+			if step.Index < 50 {
+				f.mustRead(step)
+				continue
+			}
+			if err := f.read(t.Context(), step, func() {}); !errors.Is(err, errBroken) {
+				t.Errorf("the reader gets %v", err)
+			}
+			break
+		}
+		f.close()
+		wantChunks(t, "loaded", f.loads, 0, 1, 1)
+	})
+}
+
+func TestFullDisk(t *testing.T) {
+	bubble(t, 10, func(t *testing.T, c *fakeCache) {
+		f := c.open("data", 10)
+		f.decode = func(_ context.Context, i int) error {
+			if i == 9 || len(f.onDisk()) == 2 {
+				return syscall.ENOSPC
+			}
+			return nil
+		}
+		for _, i := range []int{4, 2, 6} {
+			f.mustRead(stepOf(i))
+		}
+		wantChunks(t, "on disk", f.onDisk(), 2, 6)
+		began := time.Now()
+		err := f.read(t.Context(), stepOf(9), func() {})
+		if waited := time.Since(began); !errors.Is(err, syscall.ENOSPC) || waited < patience || waited > patience+time.Second {
+			t.Errorf("after %v: %v", waited, err)
+		}
+	})
+}
+
+// A cancelled read returns at once. Its running decode goes on, and its queued one never starts.
+func TestCancelledRead(t *testing.T) {
+	bubble(t, 2, func(t *testing.T, c *fakeCache) {
+		f := c.open("data", 10, func(cfg *Config) { cfg.Workers = 1 })
+		resume := make(chan error)
+		f.decode = func(context.Context, int) error { return <-resume }
+		ctx, cancel := context.WithCancelCause(t.Context())
+		result := f.startRead(ctx, 3, 6)
+		errStop := errors.New("stop")
+		cancel(errStop)
+		if err := <-result; err != errStop {
+			t.Errorf("the reader gets %v", err)
+		}
+		close(resume)
+		f.mustRead(stepOf(3))
+		wantChunks(t, "loaded", f.loads, 3)
+		f.mustRead(stepOf(0, 8)) // it has left no reference and no reservation
+	})
+}
+
+func TestCloseEndsDecodesAndReads(t *testing.T) {
+	bubble(t, 2, func(t *testing.T, c *fakeCache) {
+		f := c.open("data", 10)
+		f.mustRead(stepOf(0))
+		f.decode = func(ctx context.Context, i int) error {
+			<-ctx.Done()
+			time.Sleep(time.Second)
+			if i == 3 {
+				return nil // too late to stop it
+			}
+			return ctx.Err()
+		}
+		decoding, withoutRoom := f.startRead(t.Context(), 3, 6), f.startRead(t.Context(), 8)
+		f.close()
+		wantChunks(t, "when Close returns", f.onDisk(), 3)
+		for _, result := range []<-chan error{decoding, withoutRoom, f.startRead(t.Context(), 3)} {
+			if err := <-result; !errors.Is(err, mapped.ErrClosed) {
+				t.Errorf("a reader gets %v", err)
+			}
+		}
+	})
+}
+
+// An idle table gives up the chunks that it needs last.
+func TestEvictForOthers(t *testing.T) {
+	bubble(t, 4, func(t *testing.T, c *fakeCache) {
+		idle, other := c.open("idle", 4), c.open("other", 4)
+		order := orderOf(3, 20, 2, 0, 3, 1)
+		idle.mustFollow(order)
+		for step := range order(0, 0) {
+			idle.mustRead(step)
+		}
+		if idle.m.whole.Load() == nil {
+			t.Error("all chunks are open, but aren't mapped as one table")
+		}
+		began := time.Now()
+		other.mustRead(stepOf(0, 2))
+		if waited := time.Since(began); waited > 3*slowTick {
+			t.Errorf("the other table has waited for %v", waited)
+		}
+		wantChunks(t, "of the idle table", idle.onDisk(), 1, 2) // 1 is being read, and 2 comes next
+		if idle.m.whole.Load() != nil || len(c.warned()) > 0 {
+			t.Errorf("the whole table is %v, and the warnings are %q", idle.m.whole.Load(), c.warned())
+		}
+	})
+}
+
+// If another process doesn't give up its room, a reader waits for a while and exceeds the budget.
+func TestStoppedProcess(t *testing.T) {
+	for _, downloading := range []bool{false, true} {
+		bubble(t, 1, func(t *testing.T, c *fakeCache) {
+			stopped, f := c.open("stopped", 2), c.open("data", 4)
+			want := patience
+			if downloading {
+				want = longPatience
+				stopped.decode = func(ctx context.Context, _ int) error {
+					<-ctx.Done()
+					return ctx.Err()
+				}
+				stopped.startRead(context.Background(), 0)
+			} else {
+				defer stopped.hold(0)()
+			}
+			began := time.Now()
+			f.mustRead(stepOf(2))
+			if waited := time.Since(began); waited < want || waited > want+time.Second {
+				t.Errorf("the reader has waited for %v, want %v", waited, want)
+			}
+			wantWarning(t, c, "exceeds its budget")
+		})
+	}
+}
+
+// Chunks that are closed to save mappings stay on disk.
+func TestLimitOfMappings(t *testing.T) {
+	bubble(t, 10, func(t *testing.T, c *fakeCache) {
+		f := c.open("data", 10, func(cfg *Config) { cfg.MaxMappings = 3 })
+		for _, i := range []int{9, 7, 5, 3, 1} {
+			f.mustRead(stepOf(i))
+			if n := mappings.Load(); n > 3 {
+				t.Errorf("%d chunks are mapped", n)
+			}
+		}
+		wantChunks(t, "on disk", f.onDisk(), 1, 3, 5, 7, 9)
+	})
+}

@@ -1,0 +1,85 @@
+// Package residency decides which chunks of a data set are on disk while it is read. A chunk is a
+// run of rows that the cache decodes, keeps and evicts as one.
+//
+// A [Table] loads the chunks that its readers need. If it knows the order of the steps, it also
+// prefetches the chunks that are needed next, and evicts those that are needed last. It shares
+// one budget with all other tables of the cache, in any process, and evicts chunks when they ask
+// for room. It never evicts a chunk that is being read.
+//
+// The package touches no file. A [Store] decodes and maps the chunks, and an [Account] reserves
+// their room and removes them.
+//
+// Readers of open chunks only update counters (readers.go). All decisions are made by one
+// goroutine for each table, the manager (manager.go).
+package residency
+
+import (
+	"context"
+
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+// Config describes a data set in the cache.
+type Config struct {
+	Name   string  // for messages
+	Shards int     // the number of shards that orders see, for messages
+	Chunks []Chunk // at least one
+
+	Store   Store
+	Account Account // the table closes it
+
+	// Whole has all chunks, if they are mapped already. The table closes it.
+	Whole *Mapping
+	// OverBudget says that the cache may exceed its budget already.
+	OverBudget bool
+	// AnyOrder makes Follow accept an order whose working set exceeds the budget.
+	AnyOrder bool
+
+	Workers     int   // the most chunks that are loaded at a time
+	MaxMappings int64 // the most memory mappings of all tables of the process
+}
+
+// Chunk describes a chunk before it is loaded.
+type Chunk struct {
+	Dir   string // identifies it to the Account
+	Rows  int
+	Bytes int64 // an estimate of its size on disk
+}
+
+// Store holds the chunks of a data set. Several goroutines use it at once.
+type Store interface {
+	// Load decodes a chunk unless it is on disk, and maps it. No process may remove the chunk
+	// until the mapping is closed. The error wraps syscall.ENOSPC if the disk is full, or has
+	// less than the estimated bytes free.
+	Load(ctx context.Context, chunk int, estimate int64) (*Mapping, error)
+	// MapAll maps all chunks as one table. It decodes nothing.
+	MapAll() (*Mapping, error)
+	// Size returns the bytes that a chunk takes on disk now.
+	Size(chunk int) int64
+	// StartWait reports that a reader waits for chunks, until end is called.
+	StartWait() (end func())
+	// Warn passes a warning to the user. It drops repeated ones.
+	Warn(message string)
+}
+
+// Mapping is one chunk, or all of them, mapped into memory.
+type Mapping struct {
+	Table *mapped.Table
+	Bytes int64 // that are mapped, including the files that the rows refer to
+	Count int64 // of the system's memory mappings
+	Close func() error
+}
+
+// Account is a table's share of the cache's budget. [cachedir.Account] implements it, and
+// documents the methods.
+type Account interface {
+	Budget(enough int64) int64
+	Reserve(claims []cachedir.Claim, urgency cachedir.Urgency) (lacking int64)
+	Withdraw()
+	Settle(dir string, bytes int64, held bool) (paid, over bool)
+	Release(dir string, bytes int64, remove bool)
+	Demand() cachedir.Demand
+	Recount()
+	Close()
+}

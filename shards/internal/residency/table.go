@@ -1,0 +1,156 @@
+package residency
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
+)
+
+// Table reads a data set whose chunks are loaded and evicted on demand. It has the methods of
+// mapped.Reader, except Bytes, Rows and File. Several goroutines may use it at once.
+type Table struct {
+	*mapped.Sparse
+	readers *readers
+	close   func() error
+}
+
+// Open returns a table without open chunks. It takes over head, a table that has the columns and
+// no rows. Chunks are loaded with ctx.
+func Open(ctx context.Context, cfg Config, head *mapped.Table) *Table {
+	m := newManager(ctx, cfg)
+	sparse := mapped.NewSparse(head, m.rows)
+	m.prepare = sparse.Opened
+	go m.run()
+	closeAll := func() error {
+		m.cancel() // sparse.Close waits for readers, which may be waiting for a chunk
+		return errors.Join(sparse.Close(), m.close())
+	}
+	return &Table{Sparse: sparse, readers: m.readers, close: sync.OnceValue(closeAll)}
+}
+
+// Follow implements shards.Table.Follow.
+func (t *Table) Follow(order func(epoch, skip int) iter.Seq[batch.Step]) error {
+	return t.readers.follow(order)
+}
+
+// Read loads the chunks that a step needs, and reads its rows.
+func (t *Table) Read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
+	if whole := t.readers.whole.Load(); whole != nil {
+		b, err = whole.Table.Read(ctx, step)
+		if !errors.Is(err, mapped.ErrClosed) { // eviction closes it
+			return b, err
+		}
+	}
+	err = t.readers.read(ctx, step, func() error {
+		b, err = t.Sparse.Read(ctx, step)
+		return err
+	})
+	return b, err
+}
+
+// ReadNulls is like Read, and also says for each column which rows are null.
+func (t *Table) ReadNulls(ctx context.Context, step batch.Step) (b *batch.Batch, nulls []ipcfile.Null, err error) {
+	err = t.readers.read(ctx, step, func() error {
+		b, nulls, err = t.Sparse.ReadNulls(ctx, step)
+		return err
+	})
+	return b, nulls, err
+}
+
+// Verify checks the rows if all chunks are open, and otherwise only the columns.
+func (t *Table) Verify(ctx context.Context) error {
+	if whole := t.readers.whole.Load(); whole != nil {
+		err := whole.Table.Verify(ctx)
+		if t.readers.whole.Load() == whole {
+			return err
+		}
+	}
+	return t.Sparse.Verify(ctx)
+}
+
+// Nulls returns the number of nulls in each column, or nil unless all chunks are open.
+func (t *Table) Nulls() (nulls []int) {
+	if whole := t.readers.whole.Load(); whole != nil {
+		return whole.Table.Nulls()
+	}
+	_ = t.readers.call(func(m *manager) { // a closed table has none
+		if !m.allOpen() {
+			return
+		}
+		nulls = make([]int, len(t.Fields()))
+		for _, chunk := range m.open {
+			for column, n := range chunk.Table.Nulls() {
+				nulls[column] += n
+			}
+		}
+	})
+	return nulls
+}
+
+// Null reports whether a column is null in a row, or only some values in the row are.
+func (t *Table) Null(column, row int) (null, within bool, err error) {
+	chunk, release, err := t.readers.holdRow(t.readers.ctx, row)
+	if err != nil {
+		return false, false, err
+	}
+	defer release()
+	return chunk.Table.Null(column, row-chunk.First)
+}
+
+// ValueFile is like mapped.Table.ValueFile. It returns "" if the row can't be loaded.
+func (t *Table) ValueFile(column, row int) string {
+	chunk, release, err := t.readers.holdRow(t.readers.ctx, row)
+	if err != nil {
+		return ""
+	}
+	defer release()
+	return chunk.Table.ValueFile(column, row-chunk.First)
+}
+
+// Lengths returns the length of a ragged column in each row. It loads every chunk.
+func (t *Table) Lengths(column string) ([]int, error) {
+	index, err := schema.Ragged(t.Fields(), column)
+	if err != nil {
+		return nil, err
+	}
+	lengths := make([]int, t.Len())
+	chunks := t.readers.rows.All
+	err = parallel.For(t.readers.ctx, len(chunks), t.readers.Workers, func(ctx context.Context, i int) error {
+		return t.ReadLengths(ctx, index, chunks[i].First, lengths[chunks[i].First:chunks[i].End])
+	})
+	if err != nil {
+		return nil, err
+	}
+	return lengths, nil
+}
+
+// ReadLengths fills lengths with those of a ragged column, from the row first on. It holds one
+// chunk at a time.
+func (t *Table) ReadLengths(ctx context.Context, column, first int, lengths []int) error {
+	for len(lengths) > 0 {
+		chunk, release, err := t.readers.holdRow(ctx, first)
+		if err != nil {
+			return err
+		}
+		n := min(len(lengths), chunk.End-first)
+		err = chunk.Table.ReadLengths(ctx, column, first-chunk.First, lengths[:n])
+		release()
+		if err != nil {
+			return err
+		}
+		first += n
+		lengths = lengths[n:]
+	}
+	return nil
+}
+
+// Close cancels all loads, waits for them, and closes the chunks and the account. It may be
+// called twice.
+func (t *Table) Close() error { return t.close() }
