@@ -12,14 +12,14 @@ import (
 // open, its entry isn't evicted as a whole. Several goroutines may use it at once.
 //
 // An account that finds no room evicts what nobody has open. If that isn't enough, the others
-// learn of it from Demand, and give up parts: only they know which ones they need last.
+// learn of it from Demand, and evict chunks of their own: only they know which ones they need last.
 type Account struct {
 	root string
 
-	mu     mutex
-	ledger ledger
-	claims map[string]int64 // reserved bytes by directory; 0 if the part needs no room
-	stock  stock
+	mu         mutex
+	ledger     ledger
+	claims     map[string]int64 // reserved bytes by directory; 0 if the chunk needs no room
+	candidates candidates
 }
 
 // mutex may be held during a sleep. Waiting for a sync.Mutex would stop the clock of
@@ -29,7 +29,7 @@ type mutex chan struct{}
 func (m mutex) Lock()   { m <- struct{}{} }
 func (m mutex) Unlock() { <-m }
 
-// Claim is a part that is about to be opened, with an estimate of its size.
+// Claim is a chunk or a file that is about to be opened or written, with an estimate of its size.
 type Claim struct {
 	Dir   string
 	Bytes int64
@@ -38,12 +38,12 @@ type Claim struct {
 // Urgency says how much an account needs room.
 type Urgency int8
 
-// The urgencies, and what others should give up for them.
+// The urgencies, and what other accounts should evict for them.
 const (
 	Idle    Urgency = iota // nothing
-	Ahead                  // what they would not yet fetch ahead
-	Waiting                // also what they have fetched ahead, since a reader waits
-	Starved                // all that isn't being read
+	Ahead                  // chunks that they would not prefetch yet
+	Waiting                // also prefetched chunks, since a reader waits
+	Starved                // all chunks that aren't being read
 	Forced                 // nothing: the account exceeds the budget
 )
 
@@ -104,81 +104,90 @@ func (a *Account) Budget(enough int64) int64 {
 		return limit
 	}
 	free, size := DiskFree(a.root)
-	if free -= size / 10; free < enough && !a.ledger.Counted {
+	budget := free - size/10
+	if budget < enough && !a.ledger.Counted {
 		a.count()
 	}
 	if a.ledger.Counted && size > 0 {
-		free += a.ledger.Used
+		budget += a.ledger.Used
 	}
-	return free
+	return budget
 }
 
-// Reserve claims all parts, or none. In the second case it returns how many bytes are lacking, and
-// demands them until it succeeds or Withdraw is called. Waiting readers are served in turn.
+// Reserve takes room for all claims, or for none. In the second case it returns how many bytes are
+// lacking, and demands them until it succeeds or Withdraw is called. Waiting readers are served in
+// turn. Without claims, it brings the cache within its budget.
 //
-// A part needs no room if it exists, or another account has claimed it. It isn't evicted until
-// Settle, which the caller must call for each.
-func (a *Account) Reserve(parts []Claim, urgency Urgency) (lacking int64) {
+// A chunk needs no room if it exists, or another account has claimed it. It isn't evicted until
+// Settle, which the caller must call for each claim. If that other account fails to decode the
+// chunk, the cache may exceed its budget by the chunk's size until it is counted again.
+func (a *Account) Reserve(claims []Claim, urgency Urgency) (lacking int64) {
+	return a.reserve(claims, urgency, func(Entry) bool { return true })
+}
+
+// reserve is like Reserve, but evicts only the entries that mayEvict accepts.
+func (a *Account) reserve(claims []Claim, urgency Urgency, mayEvict func(Entry) bool) (lacking int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for counted := false; ; counted = true {
-		known := true
-		a.ledger.update(func() {
-			if known = counted || a.ledger.Counted || a.ledger.own.Limit == 0; known {
-				lacking = a.reserve(parts, urgency)
-			}
-		})
-		if known && (lacking == 0 || counted || a.ledger.Counted && !a.stock.stale(urgency)) {
-			return lacking
+	l := &a.ledger
+	try := func() { lacking = a.tryReserve(claims, urgency, mayEvict) }
+	tried := false
+	l.update(func() {
+		tried = l.Counted || l.own.Limit == 0 // without a limit, the free space decides
+		if tried {
+			try()
 		}
-		a.count()
+	})
+	if tried && (lacking == 0 || l.Counted && !a.candidates.stale(urgency)) {
+		return lacking
 	}
+	a.count()
+	l.update(try)
+	return lacking
 }
 
-func (a *Account) reserve(parts []Claim, urgency Urgency) (lacking int64) {
-	l, need, costs := &a.ledger, int64(0), make(map[string]int64, len(parts))
-	for _, p := range parts {
-		costs[p.Dir] = 0
-		if _, err := os.Lstat(pinFile(p.Dir)); err != nil && !l.locked(a.key(p.Dir)) {
-			costs[p.Dir] = max(1, p.Bytes)
+// tryReserve is reserve with the current candidates. The caller has locked the ledger.
+func (a *Account) tryReserve(claims []Claim, urgency Urgency, mayEvict func(Entry) bool) (lacking int64) {
+	l := &a.ledger
+	costs := make(map[string]int64, len(claims))
+	var need int64
+	for _, c := range claims {
+		costs[c.Dir] = 0
+		if _, err := os.Lstat(pinFile(c.Dir)); err != nil && !l.locked(a.key(c.Dir)) {
+			costs[c.Dir] = max(1, c.Bytes)
 		}
-		need += costs[p.Dir]
+		need += costs[c.Dir]
 	}
 	if urgency < Waiting {
 		l.own.Since = 0
 	} else if l.own.Since == 0 {
 		l.own.Since = time.Now().UnixNano()
 	}
-	promised := int64(0)
+	var promised int64 // to readers that have waited longer
 	for _, s := range l.others {
 		if s.before(l.own) {
 			promised += s.Want
 		}
 	}
-	for urgency != Forced && (need > 0 || len(parts) == 0) {
-		if lacking = need + promised - a.room(l.own.Limit); lacking <= 0 {
+	for urgency != Forced && (need > 0 || len(claims) == 0) {
+		lacking = need + promised - a.room(l.own.Limit)
+		if lacking <= 0 {
 			break
 		}
-		if !a.evictEntry() && (urgency == Idle || !a.evictPart(costs)) {
+		evicted := a.evictEntry(mayEvict) || urgency != Idle && a.evictChunk(costs)
+		if !evicted {
 			l.own.Want, l.own.Urgency = need, urgency
 			return lacking
 		}
 	}
 	for dir, cost := range costs {
 		a.claims[dir] += cost
-		l.mark(a.key(dir), shared)
+		l.setLock(a.key(dir), shared)
 	}
 	l.own.Reserved += need
 	l.own.withdraw()
 	return 0
 }
-
-// before reports whether s's reader has waited longer than other's.
-func (s slot) before(other slot) bool {
-	return s.Since != 0 && (other.Since == 0 || s.Since < other.Since)
-}
-
-func (s *slot) withdraw() { s.Want, s.Urgency, s.Since = 0, Idle, 0 }
 
 // Withdraw ends the demand of a failed Reserve.
 func (a *Account) Withdraw() {
@@ -189,37 +198,41 @@ func (a *Account) Withdraw() {
 	}
 }
 
-// Settle ends the claim on a part, which has this size now. If the caller holds it, it has pinned
-// it and calls Release later. Settle reports whether this account has paid for the part, and
-// whether the cache exceeds the budget.
+// Settle ends the claim on a chunk, which has this size now. held says that the caller has pinned
+// the chunk, and will call Release. Settle reports whether this account has reserved the chunk's
+// room, and whether the cache exceeds the budget.
 func (a *Account) Settle(dir string, bytes int64, held bool) (paid, over bool) {
 	a.update(func(l *ledger) {
-		if paid = a.claims[dir] > 0; paid {
-			l.Used += bytes
-			l.Added += bytes
-		}
-		if l.own.Reserved -= a.claims[dir]; held {
+		reserved := a.claims[dir]
+		delete(a.claims, dir)
+		l.own.Reserved -= reserved
+		l.setLock(a.key(dir), unlocked)
+		if held {
 			l.own.Held += bytes
 		}
-		delete(a.claims, dir)
-		l.mark(a.key(dir), unlocked)
-		over = paid && a.room(l.own.Limit) < 0
+		paid = reserved > 0
+		if paid {
+			l.Used += bytes
+			l.Added += bytes
+			over = a.room(l.own.Limit) < 0
+		}
 	})
 	return paid, over
 }
 
-// Release says that the caller no longer holds a part. If remove is set, it removes the part,
+// Release says that the caller no longer holds a chunk. If remove is set, it removes the chunk,
 // unless others use it.
 func (a *Account) Release(dir string, bytes int64, remove bool) {
 	a.update(func(l *ledger) {
-		if l.own.Held -= bytes; remove {
-			a.removePart(l.own.Entry, dir)
+		l.own.Held -= bytes
+		if remove {
+			a.removeChunk(l.own.Entry, dir)
 		}
 	})
 }
 
-// Try reserves room for a part that nobody needs yet. It evicts only entries that aren't open.
-// Call settle after decoding: it removes the part again if it turns out too large.
+// Try reserves room for a chunk that nobody needs yet. It evicts only entries that aren't open.
+// Call settle after decoding: it removes the chunk again if it turns out too large.
 func (a *Account) Try(dir string, estimate int64) (settle func(), ok bool) {
 	if a.Reserve([]Claim{{dir, estimate}}, Idle) > 0 {
 		return nil, false
@@ -231,22 +244,34 @@ func (a *Account) Try(dir string, estimate int64) (settle func(), ok bool) {
 	}, true
 }
 
-// KeepWhole protects all parts of the entry, which have this size, until it is called with 0. It
+// Take reserves room for something that is stored even if it doesn't fit. It evicts only entries
+// that aren't open, and returns by how many bytes it exceeds the budget.
+func (a *Account) Take(claim Claim) (excess int64) {
+	excess = a.Reserve([]Claim{claim}, Idle)
+	if excess > 0 {
+		a.Reserve([]Claim{claim}, Forced)
+	}
+	return excess
+}
+
+// KeepWhole protects all chunks of the entry, which have this size, until it is called with 0. It
 // returns the size of all entries that are protected.
 func (a *Account) KeepWhole(bytes int64) (all int64) {
+	all = bytes
 	a.update(func(l *ledger) {
-		l.own.Whole, all = bytes, bytes
+		l.own.Whole = bytes
 		seen := []int64{l.own.Entry}
 		for _, s := range l.others {
 			if s.Whole > 0 && !slices.Contains(seen, s.Entry) {
-				seen, all = append(seen, s.Entry), all+s.Whole
+				seen = append(seen, s.Entry)
+				all += s.Whole
 			}
 		}
 	})
 	return all
 }
 
-// Hold adds to the bytes that the account gives up on demand. Settle and Release do so for parts.
+// Hold adds to the bytes that the account gives up on demand. Settle and Release do so for chunks.
 func (a *Account) Hold(bytes int64) { a.update(func(l *ledger) { l.own.Held += bytes }) }
 
 // Recount says that the cache has changed without Reserve, so that it must be counted again.

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/disk"
@@ -25,10 +24,10 @@ type Copy struct {
 }
 
 // Store returns the directory of the copy. If there is none, it makes room and calls save,
-// which fills a directory. Other processes wait for that, or until their ctx ends.
+// which fills a directory. Other processes wait for that.
 //
-// It warns if it replaces a damaged copy, or if the new copy exceeds the budget: that is stored
-// anyway, since it can't be read in parts.
+// It warns if it replaces a damaged copy, or if the new copy exceeds the budget: it is stored
+// anyway, since it is only usable as a whole.
 func (c Copy) Store(ctx context.Context, save func(dir string) error) (data string, warnings []string, err error) {
 	root, err := Root("")
 	if err == nil {
@@ -39,36 +38,38 @@ func (c Copy) Store(ctx context.Context, save func(dir string) error) (data stri
 	}
 	dir := filepath.Join(root, fmt.Sprintf("%s-%.8x", copyKind, sha256.Sum256(fmt.Appendln(nil, Version, c.Key))))
 	data = filepath.Join(dir, "data")
-	if useCopy(ctx, dir) == nil {
-		return data, nil, nil
-	}
-	if err := Record(dir, c.Source, "", c.Files); err != nil {
-		return "", nil, err
-	}
-	defer Pin(data)()
-	for err = atomicdir.ErrBusy; errors.Is(err, atomicdir.ErrBusy) && ctx.Err() == nil; {
-		err = atomicdir.Lock(dir)
-	}
-	if err != nil && !errors.Is(err, errors.ErrUnsupported) { // without locks, the first copy stays
-		return "", nil, err
-	}
-	defer atomicdir.Unlock(dir)
-	switch err := useCopy(ctx, dir); {
-	case err == nil:
-		return data, nil, nil
-	case ctx.Err() != nil: // the copy may be whole
-		return "", nil, context.Cause(ctx)
-	case errors.Is(err, ErrDamaged):
-		warnings = append(warnings, fmt.Sprintf("the cached file %v, so the dataset is copied again: if the machine hasn't crashed, check that disk", err))
-	}
-	room, err := Room(dir, c.Bytes, 0)
+	lock := Lock{Dir: filepath.Join(dir, BuildLock), CreateParent: func() error { return Record(dir, c.Source, "", c.Files) }}
+	use := func() error { return useCopy(ctx, dir) }
+	err = Ensure(ctx, lock, use, func(useErr error) error {
+		defer Pin(data)()
+		warn := func(message string) { warnings = append(warnings, message) }
+		if errors.Is(useErr, ErrDamaged) {
+			warn(fmt.Sprintf("the cached file %v, so the dataset is copied again: if the machine hasn't crashed, check that disk", useErr))
+		}
+		return c.build(data, save, warn)
+	})
+	return data, warnings, err
+}
+
+// build makes room for the copy, and writes it.
+func (c Copy) build(data string, save func(dir string) error, warn func(string)) error {
+	account, err := OpenAccount(filepath.Dir(data), 0)
 	if err != nil {
-		return "", nil, err
+		return err
 	}
-	if room < c.Bytes {
-		warnings = append(warnings, fmt.Sprintf("the copy of the dataset takes about %s, but the cache %s has room for %s: raise SHARDFEED_CACHE_SIZE, or set SHARDFEED_CACHE to a larger disk", disk.FormatSize(c.Bytes), root, disk.FormatSize(max(0, room))))
+	defer account.Close()
+	defer account.Recount()
+	if err := savedLayout.Vacate(data); err != nil { // if it is damaged
+		return err
 	}
-	return data, warnings, writeCopy(data, save)
+	if excess := account.Take(Claim{data, c.Bytes}); excess > 0 {
+		room := account.Budget(c.Bytes)
+		if room >= c.Bytes { // the copy would fit, but other data is in use
+			room = c.Bytes - excess
+		}
+		warn(fmt.Sprintf("the copy of the dataset takes about %s, but the cache %s has room for %s: raise SHARDFEED_CACHE_SIZE, or set SHARDFEED_CACHE to a larger disk", disk.FormatSize(c.Bytes), account.root, disk.FormatSize(max(0, room))))
+	}
+	return writeCopy(data, save)
 }
 
 var savedLayout = owned.Match(copyFiles)
@@ -78,7 +79,7 @@ type aboutCopy struct {
 	Bytes int64 `json:"bytes"`
 }
 
-// useCopy fails unless an entry has a whole copy, and marks it as used.
+// useCopy fails unless an entry has an intact copy. It records the use.
 func useCopy(ctx context.Context, dir string) error {
 	if _, err := os.Lstat(filepath.Join(dir, aboutName)); err != nil {
 		return err
@@ -86,15 +87,11 @@ func useCopy(ctx context.Context, dir string) error {
 	if err := Check(ctx, filepath.Join(dir, "data")); err != nil {
 		return err
 	}
-	now := time.Now()
-	_ = os.Chtimes(filepath.Join(dir, aboutName), now, now) // it may belong to another user
+	Touch(dir)
 	return nil
 }
 
 func writeCopy(data string, save func(dir string) error) error {
-	if err := savedLayout.Vacate(data); err != nil { // if it is damaged
-		return err
-	}
 	temp, err := atomicdir.New(data)
 	if err != nil {
 		return err
@@ -120,6 +117,6 @@ func Pin(path string) (release func()) {
 	if !strings.HasPrefix(filepath.Base(dir), copyKind+"-") || string(readRegular(dir, tagName)) != tagText {
 		return func() {}
 	}
-	release, _ = hold(filepath.Join(dir, tagName), true)
+	release, _ = tryFlock(filepath.Join(dir, tagName), true)
 	return release
 }

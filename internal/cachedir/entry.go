@@ -26,22 +26,22 @@ const (
 	// copyKind begins the names of the copies that Python makes of a datasets.Dataset.
 	copyKind = "datasets"
 
-	entryFiles = `about\.json|source\.json|notes\.log|plan-[0-9a-f]{16}\.json|window-\d+|\.about-\d+|CACHEDIR\.TAG|` + atomicdir.TempFile
-	partFiles  = owned.Table + `|columns\.json|warnings\.json|key|\.seal|\.lock`
-	partDirs   = `columns|\.columns\.tmp-\w{8}|\d{5,}(-\d+)?/(shards(-again)?|\.shards(-again)?\.tmp-\w{8})`
+	entryFiles = `about\.json|source\.json|notes\.log|plan-[0-9a-f]{16}\.json|window-\d+|\.about-\d+|CACHEDIR\.TAG|lock-build/(\.lock)?|` + atomicdir.TempFile
+	chunkFiles = owned.Table + `|columns\.json|warnings\.json|key|\.seal|\.lock`
+	chunkDirs  = `columns|\.columns\.tmp-\w{8}|\d{5,}(-\d+)?/(shards(-again)?|\.shards(-again)?\.tmp-\w{8})`
 	copyFiles  = `data-\d{5,}-of-\d{5,}\.arrow|state\.json|dataset_info\.json|\.seal`
 )
 
 // Eviction removes only the files of these layouts. Add every new kind of file here.
 var (
-	partLayout    = owned.Match(partFiles)
-	decodedLayout = owned.Match(entryFiles + `|\d{5,}(-\d+)?/|lock-(scan|\d{5,}(-\d+)?)/(\.lock)?|(` + partDirs + `)/(` + partFiles + `)?`)
+	chunkLayout   = owned.Match(chunkFiles)
+	decodedLayout = owned.Match(entryFiles + `|\d{5,}(-\d+)?/|lock-(scan|\d{5,}(-\d+)?)/(\.lock)?|(` + chunkDirs + `)/(` + chunkFiles + `)?`)
 	copyLayout    = owned.Match(entryFiles + `|((data|\.data\.tmp-\w{8})/)?(\.lock|` + copyFiles + `)?`)
 )
 
 var (
-	entryName = regexp.MustCompile(`^([a-z0-9]+)-[0-9a-f]{16}$`)
-	firstPart = regexp.MustCompile(`^00000/shards(-again)?$`)
+	entryName  = regexp.MustCompile(`^([a-z0-9]+)-[0-9a-f]{16}$`)
+	firstChunk = regexp.MustCompile(`^00000/shards(-again)?$`)
 )
 
 // untaggedKinds are the kinds of entries of the first release, which wrote no tags.
@@ -100,11 +100,11 @@ func entryAt(dir string) (e Entry, ok bool) {
 }
 
 // isDecoded recognizes a decoded data set without a tag: by its about.json, or else by a
-// decoded part. A tree of empty directories has nothing to lose.
+// decoded chunk. A tree of empty directories has nothing to lose.
 func isDecoded(dir string, c owned.Contents) bool {
 	if slices.Contains(c.Files, filepath.Join(dir, aboutName)) {
 		var a struct{ Parts []struct{ Dir string } }
-		return json.Unmarshal(readRegular(dir, aboutName), &a) == nil && len(a.Parts) > 0 && firstPart.MatchString(a.Parts[0].Dir)
+		return json.Unmarshal(readRegular(dir, aboutName), &a) == nil && len(a.Parts) > 0 && firstChunk.MatchString(a.Parts[0].Dir)
 	}
 	return len(c.Files) == 0 && !c.Foreign || slices.ContainsFunc(c.Files, func(file string) bool {
 		if filepath.Base(file) != "columns.json" {
@@ -123,14 +123,23 @@ func isCopy(dir string, _ owned.Contents) bool {
 	return string(readRegular(dir, aboutName)) == "{}" && json.Unmarshal(readRegular(dir, "state.json"), &state) == nil && state.Files != nil
 }
 
+// is reports whether the entry is of some kind.
+func (e Entry) is(kind string) bool { return strings.HasPrefix(filepath.Base(e.Dir), kind+"-") }
+
+// Touch records that the entry in dir is used now, so that others are evicted first.
+func Touch(dir string) {
+	now := time.Now()
+	_ = os.Chtimes(filepath.Join(dir, aboutName), now, now) // the cache may be read-only
+}
+
 // abandoned reports whether the entry is incomplete, and nothing was added to it for a day.
 func (e Entry) abandoned() bool { return !e.Complete && time.Since(e.Used) > 24*time.Hour }
 
 // Remove removes the entry, except for files that others have put there. A process
 // that reads it keeps what it has open, and decodes the rest again. A pinned copy stays.
 func (e Entry) Remove() error {
-	if strings.HasPrefix(filepath.Base(e.Dir), copyKind+"-") {
-		release, busy := hold(filepath.Join(e.Dir, tagName), false)
+	if e.is(copyKind) {
+		release, busy := tryFlock(filepath.Join(e.Dir, tagName), false)
 		defer release()
 		if busy {
 			return fmt.Errorf("%s is in use: remove it when its Loader is closed", e.Dir)
@@ -155,8 +164,8 @@ func (a *Account) Retire(dir string) {
 	})
 }
 
-// claim creates the directory of an entry, unless it exists, and tags it as ours.
-func claim(dir string) error {
+// createEntry creates the directory of an entry, unless it exists, and tags it as ours.
+func createEntry(dir string) error {
 	if string(readRegular(dir, tagName)) == tagText {
 		return nil
 	}
@@ -184,16 +193,16 @@ func writeTag(dir string) error {
 	return err
 }
 
-// PartSize returns the size of a decoded part in bytes.
-func PartSize(dir string) int64 { return partLayout.List(dir).Bytes }
+// PartSize returns the size of a decoded chunk in bytes.
+func PartSize(dir string) int64 { return chunkLayout.List(dir).Bytes }
 
-// PartFiles returns the files of a decoded part.
-func PartFiles(dir string) []string { return partLayout.List(dir).Files }
+// PartFiles returns the files of a decoded chunk.
+func PartFiles(dir string) []string { return chunkLayout.List(dir).Files }
 
-// RemovePart removes a decoded part, so that it can be decoded again.
+// RemovePart removes a decoded chunk, so that it can be decoded again.
 func RemovePart(dir string) error {
 	if info, err := os.Lstat(filepath.Dir(dir)); err == nil && !info.IsDir() {
 		return fmt.Errorf("%s is a link or a file that shardfeed didn't make: move it out of the cache", filepath.Dir(dir))
 	}
-	return partLayout.Vacate(dir)
+	return chunkLayout.Vacate(dir)
 }

@@ -10,5 +10,5 @@ import (
 // owner returns the ID of the current user, because the owner is unknown.
 func owner(fs.FileInfo) int { return os.Getuid() }
 
-// hold does nothing, because the system has no locks.
-func hold(string, bool) (release func(), busy bool) { return func() {}, false }
+// tryFlock does nothing, because the system has no locks.
+func tryFlock(string, bool) (release func(), busy bool) { return func() {}, false }

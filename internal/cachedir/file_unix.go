@@ -11,9 +11,9 @@ import (
 // owner returns the ID of the user who owns a file.
 func owner(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
 
-// hold locks a file until release is called, if it can. It reports whether another lock is
+// tryFlock locks a file until release is called, if it can. It reports whether another lock is
 // in the way.
-func hold(name string, shared bool) (release func(), busy bool) {
+func tryFlock(name string, shared bool) (release func(), busy bool) {
 	how, flag := syscall.LOCK_EX, os.O_RDWR // as NFS requires
 	if shared {
 		how, flag = syscall.LOCK_SH, os.O_RDONLY

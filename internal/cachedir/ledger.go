@@ -19,11 +19,11 @@ const (
 // then a slot for each account. The last account removes it.
 //
 // Locks on its bytes say what must end with a killed process: byte 0 guards the content, byte 1+i
-// means that slot i is in use, and the byte at the key of a part means that the part is claimed.
+// means that slot i is in use, and the byte at the key of a chunk means that the chunk is claimed.
 type ledger struct {
 	name string
 	file *os.File // nil if it can't be shared, as in a read-only cache
-	at   int      // the number of the own slot
+	at   int      // the number of this account's slot
 
 	totals
 	own    slot
@@ -41,16 +41,28 @@ type totals struct {
 type slot struct {
 	Entry    int64 // the key of its entry
 	Limit    int64
-	Reserved int64 // bytes of the parts that it is decoding
+	Reserved int64 // bytes of the chunks that it is decoding
 	Held     int64 // bytes that it has pinned, and gives up on demand
-	Whole    int64 // the size of its table, if that has all parts open without pins
+	Whole    int64 // the size of its table, if that has all chunks open without pins
 
 	Want    int64 // bytes that it was refused
 	Urgency Urgency
 	Since   int64 // when its reader began to wait, in nanoseconds
 }
 
-// update calls f with the current content, and stores the totals and the own slot.
+// before reports whether s's reader has waited longer than other's.
+func (s slot) before(other slot) bool {
+	return s.Since != 0 && (other.Since == 0 || s.Since < other.Since)
+}
+
+// withdraw ends the demand for room.
+func (s *slot) withdraw() {
+	s.Want = 0
+	s.Urgency = Idle
+	s.Since = 0
+}
+
+// update calls f with the current content, and stores the totals and this account's slot.
 func (l *ledger) update(f func()) {
 	l.lock()
 	f()
@@ -66,35 +78,47 @@ func (l *ledger) update(f func()) {
 
 // lock locks and reads the file. It opens a new one if the old one was removed.
 func (l *ledger) lock() {
-	for l.others = l.others[:0]; ; l.forget() {
+	l.others = l.others[:0]
+	for {
 		joining := l.file == nil
 		if joining {
-			if l.file = openLockable(l.name); l.file == nil {
+			l.file = openLockable(l.name)
+			if l.file == nil {
 				return
 			}
 		}
 		l.wait()
 		there, _ := os.Lstat(l.name)
 		if info, err := l.file.Stat(); err == nil && !os.SameFile(info, there) {
+			l.closeFile()
 			continue
 		}
-		if joining {
-			for l.at = 0; l.at < maxSlots && !lockByte(l.file, int64(1+l.at), exclusive); l.at++ {
-			}
-		}
-		if l.at == maxSlots || !l.read() {
-			l.forget()
+		if joining && !l.takeSlot() || !l.read() {
+			l.closeFile()
 		}
 		return
 	}
 }
 
+// takeSlot locks the first free slot. It returns false if there is none.
+func (l *ledger) takeSlot() bool {
+	for l.at = 0; l.at < maxSlots; l.at++ {
+		if lockByte(l.file, int64(1+l.at), exclusive) {
+			return true
+		}
+	}
+	return false
+}
+
 // wait locks byte 0. It goes on without the lock if a stopped process seems to have it.
 func (l *ledger) wait() {
-	for began := time.Now(); !lockByte(l.file, 0, exclusive); time.Sleep(50*time.Microsecond + time.Since(began)/16) {
-		if l.stuck = l.stuck || time.Since(began) > 10*time.Second; l.stuck {
+	began := time.Now()
+	for !lockByte(l.file, 0, exclusive) {
+		l.stuck = l.stuck || time.Since(began) > 10*time.Second
+		if l.stuck {
 			return
 		}
+		time.Sleep(50*time.Microsecond + time.Since(began)/16)
 	}
 	l.stuck = false
 }
@@ -121,8 +145,8 @@ func (l *ledger) read() bool {
 // locked reports whether another account has locked a byte.
 func (l *ledger) locked(at int64) bool { return l.file != nil && byteLocked(l.file, at) }
 
-// mark changes the own lock on a byte.
-func (l *ledger) mark(at int64, kind int16) {
+// setLock changes this account's lock on a byte.
+func (l *ledger) setLock(at int64, kind int16) {
 	if l.file != nil {
 		lockByte(l.file, at, kind)
 	}
@@ -130,17 +154,19 @@ func (l *ledger) mark(at int64, kind int16) {
 
 // close gives up the slot and all locks.
 func (l *ledger) close() {
-	if l.lock(); l.file != nil && len(l.others) == 0 {
+	l.lock()
+	if l.file != nil && len(l.others) == 0 {
 		os.Remove(l.name)
 	}
-	l.forget()
+	l.closeFile()
 	l.name = ""
 }
 
-func (l *ledger) forget() {
+// closeFile closes the file, which releases its locks.
+func (l *ledger) closeFile() {
 	if l.file != nil {
-		l.mark(int64(1+l.at), unlocked) // a child process that is starting shares the file
-		l.mark(0, unlocked)
+		l.setLock(int64(1+l.at), unlocked) // a child process that is starting shares the file
+		l.setLock(0, unlocked)
 		l.file.Close()
 		l.file = nil
 	}

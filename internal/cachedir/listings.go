@@ -23,7 +23,8 @@ func listings(root string) (d Described, ok bool) {
 	d.Entry = Entry{Dir: filepath.Join(root, listingsName), Complete: true, list: listListings}
 	for _, name := range d.list(d.Dir).Files {
 		if info, err := os.Lstat(name); err == nil {
-			if d.Bytes += info.Size(); info.ModTime().After(d.Used) {
+			d.Bytes += info.Size()
+			if info.ModTime().After(d.Used) {
 				d.Used = info.ModTime()
 			}
 		}

@@ -39,7 +39,7 @@ type sampled struct {
 // absolute path or a URL without secrets. local has the absolute paths of its local files.
 // digest changes if any file does; it may be "".
 func Record(dir, source, digest string, local []string) error {
-	if err := claim(dir); err != nil {
+	if err := createEntry(dir); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(filepath.Join(dir, originName)); err == nil {

@@ -13,7 +13,7 @@ const (
 	exclusive = unix.F_WRLCK
 )
 
-// lockByte changes the lock that f has on a byte, which may lie beyond its end. It returns false if
+// lockByte changes the lock that f has on a byte, which may be beyond its end. It returns false if
 // another lock is in the way. The lock belongs to the open file, not to the process.
 func lockByte(f *os.File, at int64, kind int16) bool {
 	return unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: kind, Start: at, Len: 1}) == nil
@@ -38,9 +38,9 @@ func openLockable(name string) *os.File {
 	return f
 }
 
-// PinPart protects a decoded part from eviction until release is called. Removing a mapped part
+// PinChunk protects a decoded chunk from eviction until release is called. Removing a mapped chunk
 // would free no space. The lock lasts as long as a mapping of its file, so it takes no descriptor.
-func PinPart(dir string) (release func()) {
+func PinChunk(dir string) (release func()) {
 	fd, err := unix.Open(pinFile(dir), unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return func() {}

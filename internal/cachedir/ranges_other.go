@@ -15,5 +15,5 @@ func lockByte(*os.File, int64, int16) bool { return false }
 func byteLocked(*os.File, int64) bool      { return false }
 func openLockable(string) *os.File         { return nil }
 
-// PinPart does nothing. A part that is evicted stays readable while it is mapped.
-func PinPart(string) (release func()) { return func() {} }
+// PinChunk does nothing. A chunk that is evicted stays readable while it is mapped.
+func PinChunk(string) (release func()) { return func() {} }

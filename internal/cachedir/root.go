@@ -1,5 +1,3 @@
-// Package cachedir manages the directory of the cache: its place, its budget, its
-// entries and their eviction. docs/concepts/cache.md describes them.
 package cachedir
 
 import (
@@ -44,7 +42,8 @@ func fallback() string { return filepath.Join(os.TempDir(), fmt.Sprintf("shardfe
 // gets a CACHEDIR.TAG: another one may have files that need a backup.
 func Create(root string) error {
 	root = filepath.Clean(root)
-	private, mode := root == fallback(), fs.FileMode(0o777)
+	private := root == fallback()
+	mode := fs.FileMode(0o777)
 	if private {
 		mode = 0o700
 	}
@@ -107,60 +106,4 @@ func Limit(option int64) (int64, error) {
 		return 0, fmt.Errorf("shards: the size of the cache: %w", err)
 	}
 	return limit, nil
-}
-
-// Room evicts the least recently used entries that aren't open, until the entry in the directory
-// keep has room for need bytes. It returns how many bytes that entry may take. limit is
-// shards.Options.CacheSize.
-func Room(keep string, need, limit int64) (int64, error) {
-	limit, err := Limit(limit)
-	if err != nil {
-		return 0, err
-	}
-	root := filepath.Dir(keep)
-	if err := Create(root); err != nil {
-		return 0, fmt.Errorf("shards: %w", err)
-	}
-	entries, err := List(root)
-	if err != nil {
-		return 0, err
-	}
-	account, err := OpenAccount(keep, limit)
-	if err != nil {
-		return 0, err
-	}
-	defer account.Close()
-	defer account.Recount()
-	var others []Entry
-	total, own := int64(0), int64(0)
-	for _, e := range entries {
-		if e.Dir == keep {
-			own = e.Bytes
-		} else if account.inUse(e.Dir) {
-			total += e.Bytes
-		} else if e.Complete || e.abandoned() {
-			others = append(others, e)
-			total += e.Bytes
-		}
-	}
-	stuck := int64(0) // bytes that are pinned, or belong to another user
-	for {
-		may := limit - total
-		if limit == 0 {
-			free, size := DiskFree(root)
-			may, stuck = own+free-size/10, 0
-		}
-		if may >= need {
-			return may, nil
-		}
-		if len(others) == 0 { // exceed the limit, rather than leave this entry without room
-			return may + stuck, nil
-		}
-		if others[0].Remove() == nil {
-			total -= others[0].Bytes
-		} else {
-			stuck += others[0].Bytes
-		}
-		others = others[1:]
-	}
 }

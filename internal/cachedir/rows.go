@@ -8,7 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/disk"
@@ -16,11 +16,16 @@ import (
 )
 
 const (
-	rowsKind = "rows"
-	rowsName = "rows.bin"
+	rowsKind  = "rows"
+	rowsName  = "rows.bin"
+	rowsFiles = `rows\.bin|\.rows-\d+`
 )
 
-var rowsLayout = owned.Match(entryFiles + `|rows\.bin|\.rows-\d+`)
+var (
+	rowsLayout = owned.Match(entryFiles + `|` + rowsFiles)
+	// rowsContent leaves out the tag and the lock, which other processes rely on.
+	rowsContent = owned.Match(`about\.json|source\.json|` + rowsFiles)
+)
 
 var errNoRoom = errors.New("the cache has no room for a row-wise copy")
 
@@ -49,60 +54,36 @@ func (r Rows) Load(ctx context.Context, open, write func(context.Context, *os.Fi
 			return err
 		}
 		defer f.Close()
-		now := time.Now()
-		_ = os.Chtimes(filepath.Join(dir, aboutName), now, now) // the cache may be read-only
+		Touch(dir)
 		return open(ctx, f)
 	}
-	if use() == nil {
-		return nil
+	lock := Lock{Dir: filepath.Join(dir, BuildLock), CreateParent: func() error { return createEntry(dir) }}
+	err = Ensure(ctx, lock, use, func(error) error {
+		if err := r.build(ctx, dir, write); err != nil {
+			return errors.Join(err, rowsContent.List(dir).Remove())
+		}
+		return use()
+	})
+	if err != nil {
+		if left := rowsLayout.List(dir); slices.Equal(left.Files, []string{filepath.Join(dir, tagName)}) {
+			_ = left.Remove() // nobody else is building the entry
+		}
 	}
-	if err := r.makeRoom(dir); err != nil {
+	return err
+}
+
+// build replaces the content of an entry: a stale copy, or the file of a killed process.
+func (r Rows) build(ctx context.Context, dir string, write func(context.Context, *os.File) error) error {
+	if err := rowsContent.List(dir).Remove(); err != nil {
 		return err
 	}
-	release, err := lockRows(ctx, dir)
+	account, err := OpenAccount(dir, r.Limit)
 	if err != nil {
 		return err
 	}
-	defer release()
-	if use() == nil {
-		return nil
-	}
-	if err := ctx.Err(); err != nil { // the copy may be valid
-		return err
-	}
-	if err := r.store(ctx, dir, write); err != nil {
-		return errors.Join(err, Entry{Dir: dir, list: rowsLayout.List}.Remove())
-	}
-	return use()
-}
-
-// lockRows creates an entry, and waits until no other table is writing it.
-func lockRows(ctx context.Context, dir string) (release func(), err error) {
-	for ctx.Err() == nil {
-		if err := claim(dir); err != nil {
-			return nil, err
-		}
-		release, busy := hold(filepath.Join(dir, tagName), false)
-		if !busy {
-			return release, nil
-		}
-		release()
-		select {
-		case <-ctx.Done():
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
-	return nil, ctx.Err()
-}
-
-// store replaces the content of an entry: a stale copy, or the file of a killed process.
-func (r Rows) store(ctx context.Context, dir string, write func(context.Context, *os.File) error) error {
-	for _, name := range rowsLayout.List(dir).Files {
-		if filepath.Base(name) != tagName {
-			if err := os.Remove(name); err != nil {
-				return err
-			}
-		}
+	defer account.Close()
+	if !r.reserve(account, dir) {
+		return errNoRoom
 	}
 	// With about.json and a file of the full size, the entry counts against the budget from the
 	// start, and can be evicted if this process is killed.
@@ -113,54 +94,36 @@ func (r Rows) store(ctx context.Context, dir string, write func(context.Context,
 	if err != nil {
 		return err
 	}
+	defer account.Recount()
 	disk.Reserve(f, 0, r.Bytes)
-	if err = errors.Join(f.Truncate(r.Bytes), r.makeRoom(dir)); err == nil { // others may have taken the room
+	err = f.Truncate(r.Bytes)
+	account.Settle(dir, r.Bytes, false)
+	if err == nil {
 		err = write(ctx, f)
 	}
-	if err = errors.Join(err, f.Close()); err != nil {
+	if err := errors.Join(err, f.Close()); err != nil {
 		return err
 	}
 	return os.Rename(f.Name(), filepath.Join(dir, rowsName))
 }
 
-// makeRoom removes the row-wise copies of files that have changed or gone. It then evicts others,
-// if that makes enough room for the entry in dir.
-func (r Rows) makeRoom(dir string) error {
-	account, err := OpenAccount(dir, r.Limit) // which makes the other accounts count the cache again
-	if err != nil {
-		return err
-	}
-	defer account.Close()
-	entries, err := List(account.root)
-	if err != nil {
-		return err
-	}
-	var idle []Entry
-	var total, own, spare int64
+// reserve removes the row-wise copies of files that have changed or gone, and reserves room for
+// the entry in dir. It evicts idle copies only if that makes enough room.
+func (r Rows) reserve(account *Account, dir string) bool {
+	entries, _ := List(account.root) // reserving works without it
+	var idleBytes int64
 	for _, e := range entries {
-		switch {
-		case e.Dir == dir:
-			own = e.Bytes
-		case !strings.HasPrefix(filepath.Base(e.Dir), rowsKind+"-"):
-		case e.origin().check() != "" && e.Remove() == nil:
-			continue
-		case time.Since(e.Used) > time.Hour: // the tables of one run must not evict each other
-			idle, spare = append(idle, e), spare+e.Bytes
-		}
-		total += e.Bytes
-	}
-	account.ledger.Used = total
-	missing := max(0, r.Bytes-own) - account.room(account.ledger.own.Limit)
-	if missing > spare {
-		return errNoRoom
-	}
-	for _, e := range idle {
-		if missing > 0 && e.Remove() == nil {
-			missing -= e.Bytes
+		if e.is(rowsKind) && e.origin().check() != "" {
+			account.Retire(e.Dir)
+		} else if isIdleCopy(e) {
+			idleBytes += e.Bytes
 		}
 	}
-	if missing > 0 {
-		return errNoRoom
-	}
-	return nil
+	claims := []Claim{{dir, r.Bytes}}
+	lacking := account.reserve(claims, Idle, func(Entry) bool { return false })
+	return lacking == 0 || lacking <= idleBytes && account.reserve(claims, Idle, isIdleCopy) == 0
 }
+
+// isIdleCopy reports whether an entry is a row-wise copy that nobody has opened for an hour. The
+// tables of one run must not evict each other's copies.
+func isIdleCopy(e Entry) bool { return e.is(rowsKind) && time.Since(e.Used) > time.Hour }

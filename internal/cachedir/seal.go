@@ -165,7 +165,7 @@ func Check(ctx context.Context, dir string) error {
 	}
 	defer stamps.Close()
 	const slowDisk = 20 << 20 // bytes a second
-	release, err := await(ctx, stamps.Name(), time.Duration(10+s.bytes/slowDisk)*time.Second)
+	release, err := flockWithin(ctx, stamps.Name(), time.Duration(10+s.bytes/slowDisk)*time.Second)
 	if err != nil {
 		return err
 	}
@@ -209,12 +209,12 @@ func (s *seal) addStamp(f *os.File) {
 	_, _ = f.WriteAt(s.stamp, int64(end))
 }
 
-// await locks a file until release is called. After some patience it goes on without the lock,
+// flockWithin locks a file until release is called. After some patience it goes on without the lock,
 // since the process that has it may be stopped.
-func await(ctx context.Context, name string, patience time.Duration) (release func(), err error) {
+func flockWithin(ctx context.Context, name string, patience time.Duration) (release func(), err error) {
 	began := time.Now()
 	for {
-		release, busy := hold(name, false)
+		release, busy := tryFlock(name, false)
 		if !busy || time.Since(began) > patience {
 			return release, nil
 		}

@@ -105,7 +105,7 @@ func TestCheckOutwaitsStoppedProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSealed(t)
 		s.boot++
-		release, _ := hold(filepath.Join(s.dir, sealName), false)
+		release, _ := tryFlock(filepath.Join(s.dir, sealName), false)
 		defer release()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()

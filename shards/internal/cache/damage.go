@@ -11,8 +11,8 @@ import (
 )
 
 // allChunks reports whether test is true of the directories of some chunks of an entry.
-func allChunks(entry string, parts []chunkInfo, test func(dir string) bool) bool {
-	return !slices.ContainsFunc(parts, func(p chunkInfo) bool { return !test(filepath.Join(entry, p.Dir)) })
+func allChunks(entry string, chunks []chunkInfo, test func(dir string) bool) bool {
+	return !slices.ContainsFunc(chunks, func(c chunkInfo) bool { return !test(filepath.Join(entry, c.Dir)) })
 }
 
 // warnDamaged warns if err says that a file of the entry is damaged. The warning is the same for all files.
@@ -23,15 +23,15 @@ func (d *dataset) warnDamaged(err error) {
 }
 
 // discard removes what is left of a directory that cachedir.Check has refused with an error.
-func (d *dataset) discard(ctx context.Context, dir string, refusal error) error {
+func (d *dataset) discard(ctx context.Context, dir string, checkErr error) error {
 	if ctx.Err() != nil { // the check may have been cut short
 		return context.Cause(ctx)
 	}
-	d.warnDamaged(refusal)
+	d.warnDamaged(checkErr)
 	return cachedir.RemovePart(dir)
 }
 
-// unrepaired returns the error for damage that is followed by a failure to decode the rows again.
+// unrepaired returns the error for a damaged file whose rows could not be decoded again.
 func (d *dataset) unrepaired(damage, err error) error {
 	return fmt.Errorf("%s: the cached file %v, and making it again needs the source and a writable cache (SHARDFEED_CACHE): %w", d.path, damage, err)
 }

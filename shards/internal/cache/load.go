@@ -18,8 +18,9 @@ func (d *dataset) load(ctx context.Context) error {
 		x.last = &scan{dataset: d, log: x.log}
 		return x.last.run(ctx)
 	}
-	unread := d.read(ctx)
-	if unread == nil {
+	read := func() error { return d.read(ctx) }
+	readErr := read()
+	if readErr == nil {
 		return nil
 	}
 	account, err := cachedir.OpenAccount(d.dir, d.opts.Size)
@@ -27,34 +28,31 @@ func (d *dataset) load(ctx context.Context) error {
 		return err
 	}
 	defer account.Close()
-	err = d.loadLocked(ctx, account)
-	if err != nil && errors.Is(unread, cachedir.ErrDamaged) {
-		err = d.unrepaired(unread, err)
-	}
-	if err != nil {
-		return fmt.Errorf("shards: %w", d.advise(err))
-	}
-	return nil
-}
-
-// loadLocked takes the lock of the scan, and prepares the entry unless another process has just done so.
-func (d *dataset) loadLocked(ctx context.Context, account *cachedir.Account) error {
-	unlock, err := lock(ctx, filepath.Join(d.dir, "lock-scan"), d.claim, func(why string) { d.report(progress.Report{Source: d.path, Waiting: why}) })
-	if err != nil {
-		return err
-	}
-	defer unlock()
+	lock := d.lock("lock-scan", func(why string) { d.report(progress.Report{Source: d.path, Waiting: why}) })
 	for range 3 { // another process may remove what this one needs
-		unread := d.read(ctx)
-		if unread == nil {
-			return nil
-		}
-		d.warnDamaged(unread)
-		if err = d.prepare(ctx, account); err == nil {
-			return nil
-		} else if !errors.Is(err, fs.ErrNotExist) {
+		err = cachedir.Ensure(ctx, lock, read, func(readErr error) error {
+			d.warnDamaged(readErr)
+			return d.prepare(ctx, account)
+		})
+		if !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
 	}
-	return err
+	if err == nil {
+		return nil
+	}
+	if errors.Is(readErr, cachedir.ErrDamaged) {
+		err = d.unrepaired(readErr, err)
+	}
+	return fmt.Errorf("shards: %w", d.advise(err))
+}
+
+// lock returns a lock in the entry.
+func (d *dataset) lock(name string, waiting func(why string)) cachedir.Lock {
+	return cachedir.Lock{Dir: filepath.Join(d.dir, name), CreateParent: d.claim, Waiting: waiting}
+}
+
+// lock creates a directory and locks it: see cachedir.Lock.
+func lock(ctx context.Context, dir string, parent func() error, waiting func(string)) (unlock func(), err error) {
+	return cachedir.Lock{Dir: dir, CreateParent: parent, Waiting: waiting}.Acquire(ctx)
 }

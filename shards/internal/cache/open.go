@@ -1,5 +1,5 @@
-// Package cache decodes data sets into Arrow shards on the local disk, and keeps the
-// chunks that are needed next. Package cachedir manages the directory that has them.
+// Package cache decodes data sets into Arrow shards on the local disk. Package residency decides
+// which chunks stay there, and package cachedir manages the directory that has them.
 package cache
 
 import (
@@ -53,8 +53,8 @@ func Open(ctx context.Context, path string, f *format.Format, files []source.Fil
 	return a.table(a.ctx, opts)
 }
 
-// eager reports whether Open decodes all rows. Of remote or indexed data a rank may need only a
-// share, unless the nulls decide a type or are to be counted.
+// eager reports whether Open decodes all rows. A rank may need only its share of remote or indexed
+// data, so that is decoded on demand, unless its nulls decide a type or must be counted.
 func (d *dataset) eager(types []format.Column) bool {
 	read := d.opts.Read
 	mayNeedFloat := slices.ContainsFunc(d.wanted.Of(types), func(c format.Column) bool {
@@ -76,11 +76,11 @@ func (d *dataset) table(ctx context.Context, opts Options) (mapped.Reader, error
 	if opts.Read.Whole && d.format.Name == "images" {
 		opts.Read.ClassFolders = slices.ContainsFunc(types, func(c format.Column) bool { return len(c.Classes) > 0 })
 	}
-	r, err := d.reader(ctx, opts, d.eager(types))
+	r, err := d.reader(ctx, opts, types)
 	return r, d.offerFileNames(err)
 }
 
-// skipping returns a function that allows to leave out Options.SkipBad rows.
+// skipping returns a function that accepts up to Options.SkipBad bad rows.
 func skipping(opts Options) func(*format.RowError) error {
 	var mu sync.Mutex
 	seen := map[string]bool{}

@@ -5,20 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"sync"
-	"sync/atomic"
 	"syscall"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
-	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/residency"
 )
 
-// reader returns the table of a loaded data set. If eager is set, it first decodes all chunks,
-// provided that they are small and have room. Otherwise, chunks that must be checked again, as after
-// a reboot, are checked when they are first needed.
-func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mapped.Reader, err error) {
+// reader returns the table of a loaded data set. If the data set is eager, it first decodes all
+// chunks, provided that they have room. Otherwise each chunk is decoded when it is first needed, or
+// checked if the machine was rebooted.
+func (d *dataset) reader(ctx context.Context, opts Options, types []format.Column) (_ mapped.Reader, err error) {
 	account, err := cachedir.OpenAccount(d.dir, opts.Size)
 	if err != nil {
 		return nil, err
@@ -28,14 +26,10 @@ func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mappe
 			account.Close()
 		}
 	}()
-	types, err := decode.ReadColumns(d.columnsDir())
-	if err != nil {
-		return nil, fmt.Errorf("shards: %w", err)
-	}
 	whole, err := d.openWhole(opts.Read, cachedir.Checked)
 	cached := whole != nil || allChunks(d.dir, d.meta.Chunks, cachedir.Exists)
 	over := false
-	if whole == nil && err == nil && eager && d.bytes() <= Small {
+	if whole == nil && err == nil && d.eager(types) && d.bytes() <= Small {
 		err = d.fill(ctx, account, types)
 		over = !cached && account.Reserve(nil, cachedir.Idle) > 0
 		if err == nil && !over {
@@ -46,7 +40,7 @@ func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mappe
 		return nil, err
 	}
 	if whole != nil {
-		// A complete table never gives room to others, so all of them get only a chunk of the budget.
+		// A complete table never gives room to others, so together they get only an eighth of the budget.
 		if all := account.KeepWhole(whole.ShardBytes()); all <= account.Budget(8*all)/8 {
 			return complete{whole, d, account}, nil
 		}
@@ -61,22 +55,13 @@ func (d *dataset) reader(ctx context.Context, opts Options, eager bool) (_ mappe
 	if cached || whole != nil { // like a complete table, it outlasts the context
 		ctx = context.WithoutCancel(ctx)
 	}
-	k := newKeeper(ctx, d, head, account)
-	k.types, k.opts, k.over = types, opts.Read, over
-	k.cached = cached
+	cfg := (&store{set: d, ctx: ctx, types: types, opts: opts.Read}).residencyConfig(account)
+	cfg.OverBudget = over
+	cfg.AnyOrder = cached || d.meta.Counted
 	if whole != nil {
-		k.whole.Store(whole)
-		k.wholeBytes = whole.ShardBytes()
-		account.Hold(k.wholeBytes)
+		cfg.Whole = evictable(whole, account)
 	}
-	var running sync.WaitGroup
-	running.Go(k.run)
-	return &Lazy{Sparse: k.sparse, pieces: k.pieces, account: account, close: sync.OnceValue(func() error {
-		k.cancel() // calls of Read may wait for a piece
-		err := k.sparse.Close()
-		running.Wait()
-		return errors.Join(err, k.close())
-	})}, nil
+	return &Lazy{residency.Open(ctx, cfg, head), d}, nil
 }
 
 // openWhole opens all chunks as one table. It returns nil unless intact is true of each.
@@ -95,10 +80,10 @@ func (d *dataset) openWhole(opts mapped.Options, intact func(dir string) bool) (
 func (d *dataset) fill(ctx context.Context, account *cachedir.Account, types []format.Column) error {
 	var missing []int
 	all := cachedir.Claim{Dir: d.dir}
-	for i, p := range d.meta.Chunks {
+	for i, chunk := range d.meta.Chunks {
 		if cachedir.Check(ctx, d.chunkDir(i)) != nil {
 			missing = append(missing, i)
-			all.Bytes += p.Bytes
+			all.Bytes += chunk.Bytes
 		}
 	}
 	if len(missing) == 0 || account.Reserve([]cachedir.Claim{all}, cachedir.Idle) > 0 {
@@ -111,27 +96,4 @@ func (d *dataset) fill(ctx context.Context, account *cachedir.Account, types []f
 		return fmt.Errorf("shards: %w", err)
 	}
 	return nil
-}
-
-// newKeeper returns a keeper without open pieces. head is a table without rows that has the columns.
-func newKeeper(ctx context.Context, d *dataset, head *mapped.Table, account *cachedir.Account) *keeper {
-	rows := make([]int, len(d.meta.Chunks))
-	for i := range rows {
-		for _, n := range d.meta.Chunks[i].Rows {
-			rows[i] += n
-		}
-	}
-	p := &pieces{set: d, parts: mapped.NewParts(rows), users: make([]atomic.Int32, len(rows)), moved: make(chan struct{}, 1), calls: make(chan func(*keeper))}
-	p.ctx, p.cancel = context.WithCancel(ctx)
-	return &keeper{
-		pieces:    p,
-		sparse:    mapped.NewSparse(head, p.parts),
-		account:   account,
-		workers:   d.workers(),
-		open:      map[int]*piece{},
-		loading:   map[int][]*request{},
-		finished:  make(chan func()),
-		lookahead: lookahead{failed: map[int]bool{}},
-		eviction:  eviction{maxMappings: int64(mapped.MaxFiles()) / 4 * 3},
-	}
 }

@@ -16,7 +16,7 @@ const partBytes = 10_000
 func addPart(t *testing.T, entry string, number, age int) (dir string) {
 	dir = filepath.Join(entry, fmt.Sprintf("%05d", number), "shards")
 	written := time.Now().Add(-time.Duration(age) * time.Hour)
-	must(t, claim(entry), os.MkdirAll(dir, 0o777), os.WriteFile(pinFile(dir), make([]byte, partBytes), 0o666), os.Chtimes(pinFile(dir), written, written))
+	must(t, createEntry(entry), os.MkdirAll(dir, 0o777), os.WriteFile(pinFile(dir), make([]byte, partBytes), 0o666), os.Chtimes(pinFile(dir), written, written))
 	return dir
 }
 
@@ -72,6 +72,6 @@ func TestLedgerOutwaitsStoppedProcess(t *testing.T) {
 		if waited := time.Since(began); waited < 10*time.Second || waited > 11*time.Second {
 			t.Errorf("it has waited for %v", waited)
 		}
-		stopped.ledger.mark(0, unlocked)
+		stopped.ledger.setLock(0, unlocked)
 	})
 }

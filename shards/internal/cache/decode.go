@@ -21,79 +21,76 @@ import (
 )
 
 // Workers returns how many chunks of a data set are read at the same time: one for each core, and
-// more if small chunks lie far away, since these take longer to fetch than to decode. bytes is the
-// size of all.
-func Workers(path string, parts int, bytes int64) int {
+// more if they are small and remote, since these take longer to fetch than to decode. bytes is the
+// size of all chunks.
+func Workers(path string, chunks int, bytes int64) int {
 	cores := runtime.GOMAXPROCS(0)
 	if !source.IsRemote(path) {
 		return cores
 	}
-	size := max(1, bytes/int64(max(1, parts)))
+	size := max(1, bytes/int64(max(1, chunks)))
 	return max(cores, int(min(32, 256<<20/size)))
 }
 
 func (d *dataset) workers() int { return Workers(d.where(), len(d.meta.Chunks), d.bytes()) }
 
 // decodeAll decodes some chunks on all cores.
-func (d *dataset) decodeAll(ctx context.Context, parts []int, types []format.Column) error {
-	first := rand.IntN(len(parts) + 1) // so that several processes decode different chunks
-	return d.forEachChunk(ctx, slices.Concat(parts[first:], parts[:first]), func(ctx context.Context, i int, rows *atomic.Int64, report func(string)) error {
+func (d *dataset) decodeAll(ctx context.Context, chunks []int, types []format.Column) error {
+	first := rand.IntN(len(chunks) + 1) // so that several processes decode different chunks
+	return d.forEachChunk(ctx, slices.Concat(chunks[first:], chunks[:first]), func(ctx context.Context, i int, rows *atomic.Int64, report func(string)) error {
 		return d.decode(ctx, i, types, rows, report)
 	})
 }
 
 // forEachChunk calls read for some chunks on all cores, and reports the progress.
-func (d *dataset) forEachChunk(ctx context.Context, parts []int, read func(ctx context.Context, i int, rows *atomic.Int64, report func(waiting string)) error) error {
-	if len(parts) == 0 {
+func (d *dataset) forEachChunk(ctx context.Context, chunks []int, read func(ctx context.Context, i int, rows *atomic.Int64, report func(waiting string)) error) error {
+	if len(chunks) == 0 {
 		return nil
 	}
 	defer timing.Add(ctx, timing.Opening, time.Now())
 	var rows, done atomic.Int64
 	report := func(waiting string) {
-		d.report(progress.Report{Source: d.path, Done: int(done.Load()), Parts: len(parts), Rows: int(rows.Load()), Waiting: waiting})
+		d.report(progress.Report{Source: d.path, Done: int(done.Load()), Parts: len(chunks), Rows: int(rows.Load()), Waiting: waiting})
 	}
-	size := func(k int) int64 { return cmp.Or(d.meta.Chunks[parts[k]].Input, d.meta.Chunks[parts[k]].Bytes) }
-	return progress.ForEach(ctx, len(parts), d.workers(), size, func(ctx context.Context, k int) error {
-		err := read(ctx, parts[k], &rows, report)
+	size := func(k int) int64 { return cmp.Or(d.meta.Chunks[chunks[k]].Input, d.meta.Chunks[chunks[k]].Bytes) }
+	return progress.ForEach(ctx, len(chunks), d.workers(), size, func(ctx context.Context, k int) error {
+		err := read(ctx, chunks[k], &rows, report)
 		done.Add(1)
 		report("")
 		return err
 	})
 }
 
-// decode decodes a chunk, unless the cache has it whole. If another table or process is decoding
-// it, decode waits for that, and calls report from time to time.
-func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows *atomic.Int64, report func(waiting string)) error {
+// decode decodes a chunk, unless the cache has it intact. If another process is decoding it, decode
+// waits for that, and calls waiting from time to time. waiting may be nil.
+func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows *atomic.Int64, waiting func(why string)) error {
 	defer timing.Add(ctx, timing.Filling, time.Now())
-	err := cachedir.Check(ctx, d.chunkDir(i))
-	if errors.Is(err, cachedir.ErrDamaged) {
-		d.damaged.Store(i, err)
+	check := func() error {
+		err := cachedir.Check(ctx, d.chunkDir(i))
+		if errors.Is(err, cachedir.ErrDamaged) {
+			d.damaged.Store(i, err)
+		}
+		return err
 	}
-	if err != nil {
-		err = d.decodeLocked(ctx, i, types, rows, report)
-	}
+	lock := d.lock("lock-"+filepath.Dir(d.meta.Chunks[i].Dir), waiting)
+	err := cachedir.Ensure(ctx, lock, check, func(checkErr error) error {
+		if err := d.discard(ctx, d.chunkDir(i), checkErr); err != nil {
+			return err
+		}
+		return d.writeChunk(ctx, i, types, rows)
+	})
 	if err == nil {
 		d.damaged.Delete(i)
-	} else if damage, ok := d.damaged.Load(i); ok && ctx.Err() == nil { // an earlier call may have removed the chunk
-		err = d.unrepaired(damage.(error), err)
+		return nil
+	}
+	if damage, ok := d.damaged.Load(i); ok && ctx.Err() == nil { // an earlier call may have removed the chunk
+		return d.unrepaired(damage.(error), err)
 	}
 	return err
 }
 
-// decodeLocked takes the lock of a chunk, and decodes it unless another process has just done so.
-func (d *dataset) decodeLocked(ctx context.Context, i int, types []format.Column, rows *atomic.Int64, report func(waiting string)) error {
-	unlock, err := lock(ctx, filepath.Join(d.dir, "lock-"+filepath.Dir(d.meta.Chunks[i].Dir)), d.claim, report)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	refusal := cachedir.Check(ctx, d.chunkDir(i))
-	if refusal == nil {
-		return nil
-	}
-	if err := d.discard(ctx, d.chunkDir(i), refusal); err != nil {
-		return err
-	}
+// writeChunk reads the parts of a chunk, and writes them to the cache.
+func (d *dataset) writeChunk(ctx context.Context, i int, types []format.Column, rows *atomic.Int64) error {
 	parts, err := d.partsOf(ctx, i)
 	if err != nil {
 		return err

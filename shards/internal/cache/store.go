@@ -1,0 +1,126 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"sync/atomic"
+	"syscall"
+
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/progress"
+	"github.com/shardfeed/shardfeed/shards/internal/residency"
+)
+
+// store implements residency.Store for a data set.
+type store struct {
+	set   *dataset
+	ctx   context.Context // has the monitor of progress
+	types []format.Column
+	opts  mapped.Options
+}
+
+// Load implements residency.Store.
+func (s *store) Load(ctx context.Context, i int, estimate int64) (*residency.Mapping, error) {
+	var t *mapped.Table
+	var err error
+	for range 3 { // the user may remove the chunk
+		t, err = s.decodeAndOpen(ctx, i, estimate)
+		if !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+	}
+	if err != nil {
+		return nil, s.set.explain(err)
+	}
+	chunk := &s.set.meta.Chunks[i]
+	if want := sum(chunk.Rows); t.Len() != want {
+		return nil, errors.Join(fmt.Errorf("shards: %s has %d rows, and had %d before: it was changed", chunk.Name, t.Len(), want), t.Close())
+	}
+	unpin := cachedir.PinChunk(s.set.chunkDir(i))
+	m := mappingOf(t)
+	m.Count++ // the pin
+	m.Close = func() error {
+		defer unpin()
+		return t.Close()
+	}
+	return m, nil
+}
+
+func (s *store) decodeAndOpen(ctx context.Context, i int, estimate int64) (*mapped.Table, error) {
+	d := s.set
+	if free, _ := cachedir.DiskFree(d.root); free < estimate && !cachedir.Exists(d.chunkDir(i)) {
+		return nil, fmt.Errorf("shards: %w", d.advise(syscall.ENOSPC))
+	}
+	if err := d.decode(ctx, i, s.types, new(atomic.Int64), nil); err != nil {
+		return nil, fmt.Errorf("shards: %w", d.advise(err))
+	}
+	if _, err := os.Stat(d.metadataFile()); err != nil { // the entry was removed, and later runs must find this chunk
+		_ = d.describe(ctx, s.types)
+	}
+	return d.open(d.meta.Chunks[i:i+1], s.opts)
+}
+
+// MapAll implements residency.Store.
+func (s *store) MapAll() (*residency.Mapping, error) {
+	t, err := s.set.open(s.set.meta.Chunks, s.opts)
+	if err != nil {
+		return nil, err
+	}
+	return mappingOf(t), nil
+}
+
+// Size implements residency.Store.
+func (s *store) Size(i int) int64 { return cachedir.PartSize(s.set.chunkDir(i)) }
+
+// StartWait implements residency.Store.
+func (s *store) StartWait() (end func()) { return progress.StartWait(s.ctx) }
+
+// Warn implements residency.Store.
+func (s *store) Warn(message string) { s.set.warn([]string{message}) }
+
+func mappingOf(t *mapped.Table) *residency.Mapping {
+	count := int64(len(t.Rows()))
+	if t.Bytes() > t.ShardBytes() { // each shard refers to another file
+		count *= 2
+	}
+	return &residency.Mapping{Table: t, Bytes: t.Bytes(), Count: count, Close: t.Close}
+}
+
+// evictable returns the mapping of a table that has all chunks, and that Account.KeepWhole
+// protects. Until it is closed, other tables can demand its room.
+func evictable(whole *mapped.Table, account *cachedir.Account) *residency.Mapping {
+	bytes := whole.ShardBytes()
+	account.Hold(bytes)
+	m := mappingOf(whole)
+	m.Close = func() error {
+		err := whole.Close()
+		account.KeepWhole(0)
+		account.Recount() // so that others find the chunks
+		account.Hold(-bytes)
+		return err
+	}
+	return m
+}
+
+// residencyConfig describes the data set to package residency.
+func (s *store) residencyConfig(account *cachedir.Account) residency.Config {
+	d := s.set
+	chunks := make([]residency.Chunk, len(d.meta.Chunks))
+	for i, c := range d.meta.Chunks {
+		chunks[i] = residency.Chunk{Dir: d.chunkDir(i), Rows: sum(c.Rows), Bytes: c.Bytes}
+	}
+	return residency.Config{
+		Name:        d.path,
+		Shards:      len(d.meta.Units),
+		Chunks:      chunks,
+		Store:       s,
+		Account:     account,
+		Workers:     d.workers(),
+		MaxMappings: int64(mapped.MaxFiles()) / 4 * 3,
+	}
+}
