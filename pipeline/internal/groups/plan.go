@@ -2,7 +2,7 @@
 //
 // Documents are grouped within windows of neighbouring shards, so a machine that reads some shards
 // needs only their windows. A process holds the number of groups of each window. The groups
-// themselves lie in the cache, and are planned again if they are missing or damaged.
+// themselves are stored in the cache, and are planned again if they are missing or damaged.
 package groups
 
 import (
@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/internal/runs"
 	"github.com/shardfeed/shardfeed/shards"
@@ -65,17 +66,40 @@ func Open(ctx context.Context, cfg Config) (_ *Plan, err error) {
 	if p.store, err = openStore(cfg, len(p.windows)); err != nil {
 		return nil, err
 	}
-	if !p.store.loadCounts(&p.Counts) {
-		if err := p.count(ctx); err != nil {
-			p.Close()
-			return nil, err
-		}
-		p.store.saveCounts(p.Counts)
+	if err := p.ensureCounts(ctx); err != nil {
+		p.Close()
+		return nil, err
 	}
 	for i := 1; i < len(p.windows); i++ {
 		p.windows[i].group = p.windows[i-1].group + p.Groups[i-1]
 	}
 	return p, nil
+}
+
+// ensureCounts sets p.Counts. One process of a machine counts, and the others wait for it.
+func (p *Plan) ensureCounts(ctx context.Context) error {
+	counted := false
+	count := func(error) error {
+		counted = true
+		if err := p.count(ctx); err != nil {
+			return err
+		}
+		p.store.saveCounts(p.Counts)
+		return nil
+	}
+	lock := p.store.lock(func(why string) { p.report(shards.Progress{Waiting: why}) })
+	err := cachedir.Ensure(ctx, lock, func() error { return p.store.loadCounts(&p.Counts) }, count)
+	if err != nil && !counted && ctx.Err() == nil { // the cache can't be written
+		return count(err)
+	}
+	return err
+}
+
+func (p *Plan) report(progress shards.Progress) {
+	if show := p.cfg.Options.Progress; show != nil {
+		progress.Source = "the lengths of " + p.cfg.Name
+		show(progress)
+	}
 }
 
 // windows joins small shards, since each window ends with a row that isn't full. It leaves enough
@@ -98,7 +122,8 @@ func (c Config) windows() (all []*window) {
 				all = append(all, &window{first: at})
 			}
 			w := all[len(all)-1]
-			if w.starts = append(w.starts, at); taken == n {
+			w.starts = append(w.starts, at)
+			if taken == n {
 				w.shards = append(w.shards, shard)
 			}
 			at += taken
@@ -125,9 +150,7 @@ func (p *Plan) count(ctx context.Context) error {
 			g, p.Tokens[i], err = p.plan(ctx, i)
 			p.Groups[i] = len(g.ends)
 		}
-		if show := p.cfg.Options.Progress; show != nil {
-			show(shards.Progress{Source: "the lengths of " + p.cfg.Name, Done: int(done.Add(1)), Parts: len(p.windows), Rows: int(documents.Add(int64(w.end - w.first)))})
-		}
+		p.report(shards.Progress{Done: int(done.Add(1)), Parts: len(p.windows), Rows: int(documents.Add(int64(w.end - w.first)))})
 		return err
 	})
 }

@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"sync/atomic"
-	"time"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 )
@@ -55,19 +54,29 @@ func (c Counts) Checksum() uint32 {
 func (s *store) aboutFile() string { return filepath.Join(s.dir, "about.json") }
 func (s *store) file(i int) string { return filepath.Join(s.dir, fmt.Sprintf("window-%d", i)) }
 
-// loadCounts reports whether the cache has the counts.
-func (s *store) loadCounts(to *Counts) bool {
+func (s *store) create() error { return cachedir.Record(s.dir, s.source, "", nil) }
+
+// lock returns the lock for counting.
+func (s *store) lock(waiting func(why string)) cachedir.Lock {
+	return cachedir.Lock{Dir: filepath.Join(s.dir, cachedir.BuildLock), CreateParent: s.create, Waiting: waiting}
+}
+
+// loadCounts fails unless the cache has the counts.
+func (s *store) loadCounts(to *Counts) error {
 	var c Counts
-	if cachedir.ReadJSON(s.aboutFile(), &c) != nil || len(c.Groups) != len(s.windows) {
-		return false
+	if err := cachedir.ReadJSON(s.aboutFile(), &c); err != nil {
+		return err
 	}
-	_ = os.Chtimes(s.aboutFile(), time.Now(), time.Now()) // so that eviction removes others first
+	if len(c.Groups) != len(s.windows) {
+		return cachedir.ErrDamaged
+	}
+	cachedir.Touch(s.dir)
 	*to = c
-	return true
+	return nil
 }
 
 func (s *store) saveCounts(c Counts) {
-	if cachedir.Record(s.dir, s.source, "", nil) == nil {
+	if s.create() == nil {
 		_ = cachedir.WriteJSON(s.aboutFile(), c) // it only saves time
 	}
 }
@@ -76,11 +85,9 @@ func (s *store) saveCounts(c Counts) {
 func (s *store) save(i int, g grouping) {
 	data := g.encode()
 	size := int64(len(data))
-	if claim := []cachedir.Claim{{Dir: s.file(i), Bytes: size}}; s.account.Reserve(claim, cachedir.Idle) > 0 {
-		s.account.Reserve(claim, cachedir.Forced) // the tables then keep fewer shards
-	}
+	s.account.Take(cachedir.Claim{Dir: s.file(i), Bytes: size}) // if it doesn't fit, the tables keep fewer chunks
 	var memory *io.ReaderAt
-	if cachedir.Record(s.dir, s.source, "", nil) != nil || cachedir.WriteFile(s.file(i), data) != nil {
+	if s.create() != nil || cachedir.WriteFile(s.file(i), data) != nil {
 		memory, size = new(io.ReaderAt(bytes.NewReader(data))), 0
 	}
 	s.account.Settle(s.file(i), size, false)

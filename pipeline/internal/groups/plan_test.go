@@ -1,0 +1,114 @@
+package groups
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// testConfig describes 6 documents of 4 tokens, which make 6 groups. onRead is called before
+// their lengths are read.
+func testConfig(cache string, onRead func() error) Config {
+	return Config{
+		Strategy: BestFit,
+		Size:     5,
+		Name:     "documents",
+		Shards:   []int{6},
+		Lengths: func(_ context.Context, first, end int) ([]int, error) {
+			return slices.Repeat([]int{4}, end-first), onRead()
+		},
+		Stored:  func() (func(int) (map[int]int, error), error) { return nil, nil },
+		Options: shards.Options{Cache: cache},
+	}
+}
+
+func checkPlan(t *testing.T, cfg Config) {
+	t.Helper()
+	p, err := Open(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	if pieces := p.Planned(5); !slices.Equal(p.Groups, []int{6}) || len(pieces) != 1 {
+		t.Errorf("the plan has %v groups, and the last one is %v", p.Groups, pieces)
+	}
+}
+
+// One process makes the plan, and another waits for it. If the first is killed, the second takes over.
+func TestPlanIsMadeOnce(t *testing.T) {
+	if cache := os.Getenv("GROUPS_TEST_CACHE"); cache != "" {
+		checkPlan(t, testConfig(cache, func() error {
+			fmt.Println("planning")
+			_, err := io.Copy(io.Discard, os.Stdin)
+			return err
+		}))
+		return
+	}
+	for _, killed := range []bool{false, true} {
+		cache := t.TempDir()
+		first := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestPlanIsMadeOnce$")
+		first.Env = append(os.Environ(), "GROUPS_TEST_CACHE="+cache, "GORACE=atexit_sleep_ms=0")
+		in, inErr := first.StdinPipe()
+		out, outErr := first.StdoutPipe()
+		if err := errors.Join(inErr, outErr, first.Start()); err != nil {
+			t.Fatal(err)
+		}
+		if line, err := bufio.NewReader(out).ReadString('\n'); line != "planning\n" {
+			t.Fatalf("the first process prints %q: %v", line, err)
+		}
+		letFirstEnd := sync.OnceFunc(func() {
+			if killed {
+				first.Process.Kill()
+			}
+			in.Close()
+		})
+
+		planned, waited := false, false
+		cfg := testConfig(cache, func() error {
+			planned = true
+			return nil
+		})
+		cfg.Options.Progress = func(p shards.Progress) {
+			if strings.Contains(p.Waiting, fmt.Sprint("process ", first.Process.Pid)) {
+				waited = true
+				letFirstEnd()
+			}
+		}
+		checkPlan(t, cfg)
+		letFirstEnd()
+		if err := first.Wait(); (err != nil) != killed || !waited || planned != killed {
+			t.Errorf("killed: %v; the first process ends with %v; the second has waited: %v, and planned: %v", killed, err, waited, planned)
+		}
+	}
+}
+
+// If the cache can't be written, the plan stays in memory.
+func TestPlanWithoutCache(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(file, nil, 0o666); err != nil {
+		t.Fatal(err)
+	}
+	checkPlan(t, testConfig(filepath.Join(file, "cache"), func() error { return nil }))
+}
+
+func TestFailedPlanIsNotRepeated(t *testing.T) {
+	errRead, reads := errors.New("can't read"), 0
+	_, err := Open(t.Context(), testConfig(t.TempDir(), func() error {
+		reads++
+		return errRead
+	}))
+	if !errors.Is(err, errRead) || reads != 1 {
+		t.Errorf("after %d reads: %v", reads, err)
+	}
+}
