@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"encoding/binary"
 	"os"
@@ -27,7 +26,10 @@ func TestWriteBlocks(t *testing.T) {
 	parent := t.TempDir()
 	dir := filepath.Join(parent, "out")
 	write := func(input string) error {
-		return writeBlocks(context.Background(), bufio.NewReader(strings.NewReader(input)), nil, dir, 0)
+		cmd := newWrite()
+		cmd.SetIn(strings.NewReader(input))
+		cmd.SetContext(t.Context())
+		return cmd.RunE(cmd, []string{dir})
 	}
 
 	for end := range input {

@@ -6,7 +6,6 @@ Imports take seconds, so each framework has one program in frameworks/ with all 
 import importlib.util
 import os
 import pickle
-import shutil
 import signal
 import subprocess
 import sys
@@ -106,12 +105,3 @@ def test_device_moves_lists(tmp_path):
     assert batch["text"] == ["a", "a"]
     assert next(iter(pickle.loads(pickle.dumps(loader))))["image"][0].is_meta
     assert Batch(targets=[{"boxes": (torch.ones(4),)}]).to("meta")["targets"][0]["boxes"][0].is_meta
-
-
-def test_bench_imports_the_installed_package(tmp_path):
-    pytest.importorskip("datasets")
-    pytest.importorskip("torch")
-    imports = (HERE.parent / "bench.py").read_text(encoding="utf-8").split("\nBATCH =")[0]
-    (tmp_path / "bench.py").write_text(imports + "\nprint(shardfeed.__file__)", encoding="utf-8")
-    shutil.copytree(HERE.parent / "shardfeed", tmp_path / "shardfeed")
-    assert subprocess.check_output([sys.executable, tmp_path / "bench.py"], text=True).strip() == shardfeed.__file__

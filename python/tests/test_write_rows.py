@@ -4,6 +4,7 @@ import array
 import collections
 import dataclasses
 import io
+import multiprocessing
 import os
 import random
 import sys
@@ -164,6 +165,9 @@ def test_a_random_dataset_is_seeded_by_row(tmp_path, monkeypatch):
     monkeypatch.setattr("shardfeed._writing.rows._HAS_LOADER", False)
     for workers in 0, 2:
         assert write(tmp_path / str(workers), Noise(), "once", num_workers=workers) == want
+    monkeypatch.setattr("shardfeed._writing.rows.Loader.__init__", None)
+    for mode in "resume", "parts":
+        assert write(tmp_path / f"portable {mode}", Noise(), mode) == want
 
 
 class Failing:
@@ -296,3 +300,22 @@ def test_a_failure_ends_the_iterator(tmp_path):
     with pytest.raises(ValueError, match="row 0: column '0': it is None"):
         shardfeed.write(tmp_path / "a", Rows())
     assert ended
+
+
+@pytest.mark.parametrize("mode", ["once", "resume"])
+def test_a_failure_does_not_wait_for_forks_of_the_source(tmp_path, mode):
+    """The persistent workers of a DataLoader are such forks."""
+    context = multiprocessing.get_context("fork")
+    over = context.Event()
+    child = context.Process(target=over.wait, args=[60])
+
+    def rows():
+        yield from range(100)
+        child.start()
+        yield None
+
+    with pytest.raises(ValueError, match="row 100"):
+        write(tmp_path / "a", rows(), mode)
+    assert child.is_alive()
+    over.set()
+    child.join()

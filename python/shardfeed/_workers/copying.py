@@ -20,13 +20,17 @@ def copy_row(value: Any) -> Any:
     if kind in _IMMUTABLE:
         return value
     if kind is dict:
-        return {name: item if type(item) in _IMMUTABLE else copy_row(item) for name, item in value.items()}
+        other = value.copy()
+        for name, item in value.items():  # faster than a comprehension
+            if type(item) not in _IMMUTABLE:
+                other[name] = copy_row(item)
+        return other
     if isinstance(value, numpy.ndarray):
         return value.copy()
     if kind is list:
         return value.copy() if _IMMUTABLE.issuperset(map(type, value)) else [copy_row(item) for item in value]
     if kind is tuple:
-        return tuple([copy_row(item) for item in value])
+        return value if _IMMUTABLE.issuperset(map(type, value)) else tuple([copy_row(item) for item in value])
     return _of_other(value)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 from collections.abc import Sequence
 from typing import Any, NamedTuple
@@ -12,17 +13,22 @@ from .columns import Column, FromRows, RowError
 
 
 class Block(NamedTuple):
-    """A writing.Block of Go."""
+    """Some rows, as Go's package writing reads them."""
 
     rows: int
     used: int  # rows of the source
     data: Any  # an array of bytes
 
 
+@functools.cache
+def _name(dtype: Any) -> str:
+    return str(dtype.name)  # which numpy computes slowly
+
+
 def encode(columns: list[Column], dropped: Sequence[int] = ()) -> Block:
     """Return columns as a Block. dropped says where among their rows the source had others."""
     rows = columns[0].rows if columns else 0
-    fields = [{"name": c.name, "type": c.data.dtype.name, "shape": c.shape, "kind": c.feature and c.feature.get("dtype", "image")} for c in columns]
+    fields = [{"name": c.name, "type": _name(c.data.dtype), "shape": c.shape, "kind": c.feature and c.feature.get("dtype", "image")} for c in columns]
     line = json.dumps({"rows": rows, "columns": fields, "dropped": dropped}).encode() + b"\n"
     arrays = [numpy.ravel(array).data for c in columns for array in (c.offsets, c.data) if array is not None]
     return Block(rows, rows + len(dropped), numpy.frombuffer(b"".join([line, *arrays]), numpy.uint8))
@@ -37,11 +43,12 @@ class Encoder:
 
     def __call__(self, rows: list[Any]) -> Block | RowError:
         """Return the rows as a Block."""
-        kept = [k for k, row in enumerate(rows) if row is not None or not self._drops]
-        columns = self._convert([rows[k] for k in kept])
+        dropped = [k for k, row in enumerate(rows) if row is None] if self._drops else []
+        kept = [k for k, row in enumerate(rows) if row is not None] if dropped else range(len(rows))
+        columns = self._convert([rows[k] for k in kept] if dropped else rows)
         if isinstance(columns, RowError):
             return RowError(kept[columns.row], columns.problem)
         if kept and not columns:
             return RowError(kept[0], "it has no columns: a transform returns None to drop a row")
         columns = [c._replace(data=c.data.astype(self.types[c.name])) if c.name in self.types else c for c in columns]
-        return encode(columns, sorted(set(range(len(rows))).difference(kept)))
+        return encode(columns, dropped)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, Iterator, NamedTuple, Optional, Sequence, Union
 
 import numpy as np
@@ -47,6 +48,8 @@ class FromRows:
             if set(map(type, rows)) == {tuple} and len(set(map(len, rows))) == 1:  # the loop below is slower
                 by_name = self.named(0, tuple(zip(*rows)))
                 return [from_values(str(name), values) for name, values in by_name.items()]
+            if set(map(type, rows)) == {dict} and len(set(map(tuple, rows))) == 1 and not self.names:  # the same keys, in one order
+                return [from_values(str(name), values) for name, values in zip(rows[0], zip(*map(dict.values, rows)))]
             columns: dict[Any, list[Any]] = {}
             for i, row in enumerate(rows):
                 named = self.named(i, row)
@@ -78,7 +81,7 @@ class FromRows:
 def from_values(name: str, values: Sequence[Any]) -> Column:
     """Return a column with one value for each row."""
     kind = type(values[0])
-    if kind in (int, float) and all(type(v) is kind for v in values):
+    if kind in (int, float) and set(map(type, values)) == {kind}:
         try:
             return Column(name, len(values), (), np.array(values, np.int64 if kind is int else np.float64))
         except OverflowError:
@@ -86,6 +89,10 @@ def from_values(name: str, values: Sequence[Any]) -> Column:
     if kind in (int, float) and {int, float}.issuperset(map(type, values)) and float in map(type, values):
         if not any(type(v) is int and abs(v) > 2**53 for v in values):  # or the loop below checks them
             return Column(name, len(values), (), np.array(values, np.float64))
+    if kind is str and set(map(type, values)) == {str}:
+        with suppress(UnicodeError):  # the loop below finds the row
+            encoded = list(map(str.encode, values))
+            return Column(name, len(values), (-1,), np.frombuffer(b"".join(encoded), np.uint8), offsets(list(map(len, encoded))), TEXT)
     equal = stack(values)
     if equal is not None:
         return Column(name, len(values), equal.shape[1:], equal)

@@ -1,15 +1,15 @@
-"""Send one part of the rows to a writing.Job of Go, from where that has got to."""
+"""Send one part of the rows to the Go program, from where that has got to."""
 
 from __future__ import annotations
 
-import json
 from contextlib import closing, suppress
 from typing import Any
 
 from .._options.checks import integer
+from .blocks import Block
 from .probes import Record, check_other_parts, check_own, warn
-from .program import NO_ROWS, _Program
-from .progress import _Progress
+from .program import Program
+from .progress import Progress
 from .rows import Rows
 from .stream import NO_END
 
@@ -18,38 +18,43 @@ def run(path: str, rows: Rows, rows_per_shard: int, part: Any, resume: bool) -> 
     """Write a part, and return its number of rows."""
     with closing(rows):
         number, parts = _checked(part)
-        first, end = _bounds(number, parts, rows.length, rows_per_shard)
-        rows.identify()
-        plan = {**rows.plan, "rows_per_shard": str(rows_per_shard or None)}
-        job = {"Part": number, "Parts": parts, "First": first, "Resume": resume, "Plan": plan, "Checks": rows.checks, "Classes": rows.classes}
-        stream, span, begun = None, range(first, rows.length or 0)[: None if end is None else end - first], False
-        if rows.arrow is not None and span:
+        span = _span(number, parts, rows, rows_per_shard)
+        expected = range(rows.length or 0)[span.start : span.stop]
+        job: dict[str, Any] | None = None  # without one, Go keeps no progress
+        if rows.keeps_progress:
+            rows.identify()
+            plan = {**rows.plan, "rows_per_shard": str(rows_per_shard or None)}
+            job = {"Part": number, "Parts": parts, "First": span.start, "Resume": resume}
+            job.update(Plan=plan, Checks=rows.checks, Classes=rows.classes)
+        arrow = None
+        if rows.arrow is not None and expected:
             from .arrow import Stream  # imports pyarrow
 
-            stream = Stream(rows.arrow)
+            arrow = Stream(rows.arrow)
+        begun = False
         try:
-            with _Program(path, rows_per_shard) as program:
-                status = program.ask({"job": job, "arrow": stream and stream.describe(span)})
-                checker = _Checker(rows)
-                record = checker.at_start(status, first)
-                program.line({})
-                if status["done"]:
-                    checker.before_join(program)
-                    return int(status["rows"])
-                begun, progress = True, _Progress(len(span), status["used"])
-                try:
-                    if stream is None:
-                        written = _send(program, rows, range(first, NO_END if end is None else end), status, record, progress)
-                        checker.before_join(program)
-                        return written
-                    stream.send(span, program.input, progress.show)
-                    return len(span)
-                finally:
-                    progress.clear()
+            with Program(path, rows_per_shard) as program:
+                program.line({"job": job, "arrow": arrow and arrow.describe(expected)})
+                stored = _Stored(rows, program)
+                if job is not None:
+                    stored.check(span.start)
+                if not stored.done:
+                    begun = True
+                    with closing(Progress(len(expected), stored.used)) as progress:
+                        if arrow is not None:
+                            arrow.send(expected, program.input, progress.show)
+                            return len(expected)
+                        with closing(rows.blocks([span[stored.used :]])) as blocks:
+                            for block in blocks:
+                                stored.add(span.start + stored.used, block)
+                                progress.show(stored.used, stored.used - stored.rows)
+                    program.line({"rows": 0})
+                stored.check_before_join()
+                return stored.rows
         except BaseException:
-            if begun and not resume:  # a job that starts again and gets no rows leaves nothing
-                with suppress(OSError, ValueError), _Program(path, rows_per_shard) as program:
-                    program.ask({"job": job})
+            if begun and job is not None and not resume:  # a job that starts again and gets no rows leaves nothing
+                with suppress(OSError, ValueError), Program(path, rows_per_shard) as program:
+                    program.line({"job": job})
             raise
 
 
@@ -62,64 +67,68 @@ def _checked(part: Any) -> tuple[int, int]:
     return integer("the number of the part", part[0], 0, parts - 1), parts
 
 
-def _bounds(number: int, parts: int, length: int | None, rows_per_shard: int) -> tuple[int, int | None]:
-    """Return the first row of a part and its end. The last has none, since an iterable's len may be an estimate."""
-    if length == 0:
-        raise ValueError(NO_ROWS)
+def _span(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
+    """Return the rows of a part. The last part has no end, since an iterable's len may be an estimate."""
+    length = rows.length
+    if length == 0 and (parts > 1 or not rows.is_stream):
+        raise ValueError("the data has no rows: there is nothing to write")
     if length is None:
         if parts > 1:
             raise ValueError("part needs data with a len(), to divide its rows: give a Dataset or a list")
-        return 0, None
+        return range(NO_END)
     unit = rows_per_shard if rows_per_shard and length > rows_per_shard * (parts - 1) else 1  # whole shards, if each part gets one
     first, end = (-(-length // unit) * k // parts * unit for k in (number, number + 1))
-    return first, end if number + 1 < parts else None
+    return range(first, end if number + 1 < parts else NO_END)
 
 
-class _Checker:
-    """Compares the rows that exist already with those of this process. It warns at most once."""
+class _Stored:
+    """The rows of this part that the Go program has. Its checks compare stored rows with those of this process, and warn at most once."""
 
-    def __init__(self, rows: Rows) -> None:
-        self._rows = rows
+    def __init__(self, source: Rows, program: Program) -> None:
+        self._source, self._program = source, program
+        self.rows = 0
+        self.used = 0  # the rows of the source that gave them
+        self.done = False
+        self._record: Record | None = None  # if progress is kept
         self._warned = False
 
-    def at_start(self, status: dict[str, Any], first: int) -> Record:
-        """Check this part and another, and return the record of this one."""
+    def check(self, first: int) -> None:
+        """Learn how far earlier runs have come, and check this part and another."""
+        status = self._program.answer()
+        if status is None:
+            raise BrokenPipeError  # the program says why
+        self.rows = status["rows"]
+        self.used = status["used"]
+        self.done = status["done"]
         own, *others = map(Record, status["probes"])
-        stored = range(first, first + status["used"])
-        if not status["done"]:
-            own.truncate(stored.stop)
-        doubts = check_own(self._rows, own, stored, status)
-        kept = f"the {status['rows']} rows" if doubts else "the other parts"
-        doubts |= check_other_parts(self._rows, others, status["dir"])
+        if not self.done:
+            own.truncate(first + self.used)
+        doubts = check_own(self._source, own, range(first, first + self.used), status)
+        kept = f"the {self.rows} rows" if doubts else "the other parts"
+        doubts |= check_other_parts(self._source, others, status["dir"])
         if doubts:
             self._warned = True
             warn(doubts, f"{kept} in {status['dir']}")
-        own.fingerprints = self._rows.fingerprints
-        return own
+        own.fingerprints = self._source.fingerprints
+        self._record = own
+        self._program.line({})
 
-    def before_join(self, program: _Program) -> None:
+    def add(self, first: int, block: Block) -> None:
+        """Send the block that the source has given from row first on."""
+        if self._record is not None and self._record.add(first, block, bool(block.rows and not self.rows)):
+            self._program.line({"probe": self._record.stored()})
+        self._program.input.write(block.data)
+        if self._record is not None:  # so that a kill doesn't lose it
+            self._program.input.flush()
+        self.rows += block.rows
+        self.used += block.used
+
+    def check_before_join(self) -> None:
         """Check all other parts if this one is the last. Otherwise the program ends without asking."""
-        program.input.flush()
-        question = program.answers.readline()
-        if not question:
+        status = None if self._record is None else self._program.answer()
+        if status is None:
             return
-        status = json.loads(question)
-        doubts = check_other_parts(self._rows, [Record(probe) for probe in status["probes"]], status["dir"])
+        doubts = check_other_parts(self._source, [Record(probe) for probe in status["probes"]], status["dir"])
         if doubts and not self._warned:
             warn(doubts, f"the other parts in {status['dir']}")
-        program.line({})
-
-
-def _send(program: _Program, rows: Rows, span: range, status: dict[str, Any], record: Record, progress: _Progress) -> int:
-    written: int = status["rows"]
-    used: int = status["used"]
-    with closing(rows.blocks([span[used:]])) as blocks:
-        for block in blocks:
-            if record.add(span.start + used, block, bool(block.rows and not written)):
-                program.line({"probe": record.stored()})
-            program.input.write(block.data)
-            program.input.flush()
-            written, used = written + block.rows, used + block.used
-            progress.show(used, used - written)
-    program.end()
-    return written
+        self._program.line({})

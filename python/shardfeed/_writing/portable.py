@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from .._workers.copying import copy_row
@@ -14,9 +14,9 @@ from .blocks import Encoder
 from .program import BLOCK
 
 
-def blocks(data: Any, encoder: Encoder, workers: int | None, seed: int) -> Iterator[tuple[range, Any]]:
+def blocks(data: Any, spans: Sequence[range], encoder: Encoder, workers: int | None, seed: int) -> Iterator[tuple[range, Any]]:
     """Return the numbers of some rows at a time, with what the encoder makes of them. Workers need torch."""
-    reader = _Blocks(data, encoder, seed)
+    reader = _Blocks(data, spans, encoder, seed)
     if workers == 0 or "torch" not in sys.modules:
         return (reader[number] for number in range(len(reader)))
     count = min(workers or os.cpu_count() or 1, len(reader))
@@ -31,16 +31,17 @@ def _itself(block: Any) -> Any:
 class _Blocks:
     """A map-style Dataset of blocks."""
 
-    def __init__(self, data: Any, encoder: Encoder, seed: int) -> None:
+    def __init__(self, data: Any, spans: Sequence[range], encoder: Encoder, seed: int) -> None:
         self._seed = seed
         self._data = data
         self._encoder = encoder
+        self._positions = [range(first, min(first + BLOCK, span.stop)) for span in spans for first in span[::BLOCK]]
 
     def __len__(self) -> int:
-        return -(-len(self._data) // BLOCK)
+        return len(self._positions)
 
     def __getitem__(self, number: int) -> tuple[range, Any]:
-        positions = range(len(self._data))[number * BLOCK : (number + 1) * BLOCK]
+        positions = self._positions[number]
         seed = seeder("sample", self._seed, 0, "all")
         rows = []
         with like_a_worker():

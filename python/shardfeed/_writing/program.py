@@ -6,13 +6,15 @@ import json
 import os
 import subprocess
 import sys
+import weakref
 from contextlib import suppress
 from typing import Any
 
 from .. import _command
 
 BLOCK = 64  # rows that are converted together
-NO_ROWS = "the data has no rows: there is nothing to write"
+
+_running: weakref.WeakSet[Program] = weakref.WeakSet()
 
 
 def check_path(path: str) -> None:
@@ -24,10 +26,10 @@ def check_path(path: str) -> None:
         raise ValueError(answer.stderr.partition("\n")[0].removeprefix("shardfeed: "))
 
 
-class _Program:
-    """The Go program that writes the shards. cmd/shardfeed/write.go describes its input.
+class Program:
+    """The Go program that writes the shards. The function writing.Write describes its input.
 
-    If its input ends early, it removes what it has written, unless it runs a job.
+    If its input ends early, it removes what it has written, unless it keeps progress.
     """
 
     def __init__(self, path: str | os.PathLike[str], rows_per_shard: int) -> None:
@@ -40,6 +42,7 @@ class _Program:
         )
         assert self.process.stdin and self.process.stdout and self.process.stderr
         self.input, self.answers, self.errors = self.process.stdin, self.process.stdout, self.process.stderr
+        _running.add(self)
         if sys.platform == "linux":
             import fcntl
 
@@ -47,21 +50,15 @@ class _Program:
                 fcntl.fcntl(self.input, 1031, 1 << 20)  # F_SETPIPE_SZ, which Python 3.9 doesn't name
 
     def line(self, value: dict[str, Any]) -> None:
+        """Send a line of JSON."""
         self.input.write(json.dumps(value).encode() + b"\n")
-
-    def ask(self, value: dict[str, Any]) -> Any:
-        self.line(value)
-        self.input.flush()
-        answer = self.answers.readline()
-        if not answer:
-            raise BrokenPipeError  # the program says why
-        return json.loads(answer)
-
-    def end(self) -> None:
-        self.line({"rows": 0})
         self.input.flush()
 
-    def __enter__(self) -> _Program:
+    def answer(self) -> Any:
+        """Wait for the program's next line of JSON. Return None if it ends instead."""
+        return json.loads(self.answers.readline() or "null")
+
+    def __enter__(self) -> Program:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
@@ -83,3 +80,14 @@ class _Program:
             if self.process.returncode == 2 and message.startswith("shardfeed: "):  # it refuses the data
                 raise ValueError(message.splitlines()[0].removeprefix("shardfeed: ")) from None
             raise OSError(message or f"the program that writes the shards ended with status {self.process.returncode}") from None
+
+
+def _after_fork() -> None:
+    """Let go of the programs' input. While a fork holds it open, they can't see that it has ended."""
+    for program in _running:
+        if not program.input.closed:
+            with open(os.devnull, "wb") as null:
+                os.dup2(null.fileno(), program.input.fileno(), inheritable=False)
+
+
+os.register_at_fork(after_in_child=_after_fork)

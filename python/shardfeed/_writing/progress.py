@@ -7,7 +7,7 @@ import time
 from datetime import timedelta
 
 
-class _Progress:
+class Progress:
     """A line with the number of rows. If standard error is no terminal, it gets one now and then."""
 
     def __init__(self, total: int | None, before: int = 0) -> None:
@@ -28,6 +28,6 @@ class _Progress:
             line += f", {timedelta(seconds=round((self.total - done) / rate))} left"
         print(f"\r{line}\x1b[K" if self.terminal else f"shardfeed.write: {line}\n", end="", file=sys.stderr, flush=True)
 
-    def clear(self) -> None:
+    def close(self) -> None:
         if self.visible:
             print("\r\x1b[K", end="", file=sys.stderr, flush=True)

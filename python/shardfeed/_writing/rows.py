@@ -33,14 +33,14 @@ _SEED_WARNING = (
 
 
 class Rows:
-    """The source of write, and the user's code. for_job says that the write has parts, can be resumed, or has a transform."""
+    """The source of write, and the user's code. keep says that the write has parts, resume or a transform."""
 
-    def __init__(self, data: Any, names: Sequence[str] | None, transform: Any, workers: int | None, seed: int | None, for_job: bool) -> None:
+    def __init__(self, data: Any, names: Sequence[str] | None, transform: Any, workers: int | None, seed: int | None, keep: bool) -> None:
         self._seed = seed
         data = _unwrapped(data, transform is None and not names)
         self._source, self._names, self._transform, self._workers = data, names, transform, workers
         self._encoder = Encoder(names, transform is not None or is_plain(data))
-        self.needs_job = for_job or is_plain(data)
+        self.keeps_progress = keep or is_plain(data)  # whether the stored rows survive a kill
         self.classes: dict[str, list[str]] = {}
         self.length: int | None = None
         self.arrow: Any = None  # the data, if Go can copy it
@@ -117,7 +117,7 @@ class Rows:
         if isinstance(data, Sized) and not isinstance(data, Iterator):
             self.length = len(data)
         indexed = self.length is not None and not isinstance(data, streams)
-        if not self.needs_job and not self._in_memory and _has_own_iter(data):
+        if not self.keeps_progress and not self._in_memory and _has_own_iter(data):
             indexed = False
         if indexed and self._in_memory:
             self._data = _Indexed(data.__getitem__, len(data))
@@ -150,7 +150,7 @@ class Rows:
 
     def _prefer_this_process(self) -> None:
         """Start no workers by default, unless the data looks made for those of torch. It may hold an open file, which they would share."""
-        if self._workers is None and not self.needs_job and (isinstance(self._source, Iterable) or "torch" not in sys.modules):
+        if self._workers is None and not self.keeps_progress and (isinstance(self._source, Iterable) or "torch" not in sys.modules):
             self._workers = 0
 
     @property
@@ -218,13 +218,13 @@ class Rows:
                 for first in span[::BLOCK]:
                     positions = range(first, min(first + BLOCK, span.stop))
                     yield positions, self._encoder(list(self._source[first : positions.stop]))
-        elif not self.needs_job and not _HAS_LOADER:
-            yield from portable.blocks(self._data, self._encoder, self._workers, self._seed or 0)
+        elif self._transform is None and not is_plain(self._source) and not _HAS_LOADER:
+            yield from portable.blocks(self._data, spans, self._encoder, self._workers, self._seed or 0)
         else:
             loader, runner = self._loader, self._loader._runner
             assert runner is not None
             runner.drops = True
-            if self._seed is None and not self.needs_job:
+            if self._seed is None and not self.keeps_progress:
                 runner.seed_warning = _SEED_WARNING
             with closing(self._steps(spans)) as steps, closing(runner.batches(loader._reader, 0, steps, loader._times)) as blocks:
                 try:

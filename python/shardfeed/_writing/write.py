@@ -66,7 +66,7 @@ def write(
             options or a transform that gave other rows.
     """
     # Most programs don't write, and needn't import these.
-    from . import job, once
+    from . import job
     from .program import check_path
     from .rows import Rows
 
@@ -81,6 +81,4 @@ def write(
     if seed is not None:
         seed = integer("seed", seed, 0, 2**64 - 1)
     rows = Rows(data, names, transform, num_workers, seed, transform is not None or part is not None or bool(resume))
-    if rows.needs_job:
-        return job.run(os.path.abspath(path), rows, rows_per_shard or 0, part, bool(resume))
-    return once.run(os.path.abspath(path), rows, rows_per_shard or 0)
+    return job.run(os.path.abspath(path), rows, rows_per_shard or 0, part, bool(resume))

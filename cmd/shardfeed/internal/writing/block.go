@@ -1,4 +1,3 @@
-// Package writing stores the rows that Python's shardfeed.write sends.
 package writing
 
 import (
@@ -13,21 +12,21 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Block is some rows. It is sent as a line of JSON, and then the data of its columns. In a
+// A block is some rows. It is sent as a line of JSON, and then the data of its columns. In a
 // ragged column the offsets come before the values, as in a batch.Column.
-type Block struct {
+type block struct {
 	Rows    int      `json:"rows"`
-	Columns []Column `json:"columns"`
+	Columns []column `json:"columns"`
 	// Dropped has the rows of the source that gave no row, counted from the block's first.
 	Dropped []int `json:"dropped,omitempty"`
-	// Probe replaces the part's probe: see Status.Probes.
+	// Probe replaces the part's probe: see status.Probes.
 	Probe json.RawMessage `json:"probe,omitempty"`
 
 	Data []batch.Column `json:"-"`
 }
 
-// ReadLine reads a line of JSON.
-func ReadLine(in *bufio.Reader, v any) error {
+// readLine reads a line of JSON.
+func readLine(in *bufio.Reader, v any) error {
 	line, err := in.ReadBytes('\n')
 	if err != nil {
 		return fmt.Errorf("the input is incomplete: %w", err)
@@ -35,9 +34,9 @@ func ReadLine(in *bufio.Reader, v any) error {
 	return json.Unmarshal(line, v)
 }
 
-// ReadBlock reads the next block.
-func ReadBlock(in *bufio.Reader) (b Block, err error) {
-	if err := ReadLine(in, &b); err != nil {
+// readBlock reads the next block.
+func readBlock(in *bufio.Reader) (b block, err error) {
+	if err := readLine(in, &b); err != nil {
 		return b, err
 	}
 	for i, f := range b.Columns {
@@ -64,8 +63,8 @@ func ReadBlock(in *bufio.Reader) (b Block, err error) {
 	return b, nil
 }
 
-// appendTo appends what ReadBlock reads.
-func (b Block) appendTo(out []byte) ([]byte, error) {
+// appendTo appends what readBlock reads.
+func (b block) appendTo(out []byte) ([]byte, error) {
 	line, err := json.Marshal(b)
 	out = append(append(out, line...), '\n')
 	for _, c := range b.Data {
@@ -78,10 +77,10 @@ func (b Block) appendTo(out []byte) ([]byte, error) {
 }
 
 // used returns how many rows of the source the block stands for.
-func (b Block) used() int { return b.Rows + len(b.Dropped) }
+func (b block) used() int { return b.Rows + len(b.Dropped) }
 
 // sourceRow returns the row of the source that gave a row, counted from the block's first.
-func (b Block) sourceRow(row int) int {
+func (b block) sourceRow(row int) int {
 	for _, dropped := range b.Dropped {
 		if dropped <= row {
 			row++
@@ -91,7 +90,7 @@ func (b Block) sourceRow(row int) int {
 }
 
 // bytes returns the size of the values in the first rows.
-func (b Block) bytes(rows int) (n int) {
+func (b block) bytes(rows int) (n int) {
 	for _, c := range b.Data {
 		n += bytesBefore(c, rows)
 	}
@@ -106,13 +105,13 @@ func bytesBefore(c batch.Column, row int) int {
 }
 
 // cut returns the first n rows, and the others.
-func (b Block) cut(n int) (head, tail Block) {
+func (b block) cut(n int) (head, tail block) {
 	if n == b.Rows {
-		return b, Block{}
+		return b, block{}
 	}
 	used := b.sourceRow(n)
-	head = Block{Rows: n, Columns: b.Columns, Dropped: b.Dropped[:used-n]}
-	tail = Block{Rows: b.Rows - n, Columns: b.Columns, Dropped: minus(b.Dropped[used-n:], used)}
+	head = block{Rows: n, Columns: b.Columns, Dropped: b.Dropped[:used-n]}
+	tail = block{Rows: b.Rows - n, Columns: b.Columns, Dropped: minus(b.Dropped[used-n:], used)}
 	for _, c := range b.Data {
 		at := bytesBefore(c, n)
 		h, t := batch.Column{Field: c.Field, Rows: n, Data: c.Data[:at]}, batch.Column{Field: c.Field, Rows: tail.Rows, Data: c.Data[at:]}

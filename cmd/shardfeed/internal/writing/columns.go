@@ -10,8 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Column describes a column of some rows.
-type Column struct {
+// A column describes a column of some rows.
+type column struct {
 	batch.Field
 	Kind  string `json:"kind,omitempty"`  // as in shards.Column, but "" for numbers
 	Empty bool   `json:"empty,omitempty"` // whether all rows are empty lists, which fit any type
@@ -19,14 +19,14 @@ type Column struct {
 	Large string `json:"large,omitempty"`
 }
 
-// Equal reports whether both columns are stored alike.
-func (c Column) Equal(d Column) bool { return c.Field.Equal(d.Field) && c.Kind == d.Kind }
+// equal reports whether both columns are stored alike.
+func (c column) equal(d column) bool { return c.Field.Equal(d.Field) && c.Kind == d.Kind }
 
-func (c Column) holds() string {
+func (c column) holds() string {
 	return cmp.Or(map[string]string{"string": "text", "binary": "bytes", "image": "an image"}[c.Kind], c.Type.String())
 }
 
-func names(columns []Column) (all []string) {
+func names(columns []column) (all []string) {
 	for _, c := range columns {
 		all = append(all, c.Name)
 	}
@@ -35,10 +35,11 @@ func names(columns []Column) (all []string) {
 
 // merge returns the columns that hold the rows of both, in the order of before. Lists become
 // ragged if their lengths differ, and numbers of different types are widened.
-func merge(before, now []Column) ([]Column, error) {
+func merge(before, now []column) ([]column, error) {
 	if len(before) == 0 {
 		return now, nil
-	} else if len(now) == 0 {
+	}
+	if len(now) == 0 {
 		return before, nil
 	}
 	merged := slices.Clone(before)
@@ -75,7 +76,7 @@ func merge(before, now []Column) ([]Column, error) {
 }
 
 // fit returns data with the columns that merge has made of its own and others.
-func fit(data []batch.Column, columns []Column) (fitted []batch.Column, err error) {
+func fit(data []batch.Column, columns []column) (fitted []batch.Column, err error) {
 	for i, want := range columns {
 		if data[i].Name != want.Name {
 			i = slices.IndexFunc(data, func(c batch.Column) bool { return c.Name == want.Name })
@@ -98,7 +99,7 @@ func fit(data []batch.Column, columns []Column) (fitted []batch.Column, err erro
 }
 
 // writeFitted writes data to w with these columns.
-func writeFitted(w *shards.Writer, data []batch.Column, columns []Column) error {
+func writeFitted(w *shards.Writer, data []batch.Column, columns []column) error {
 	fitted, err := fit(data, columns)
 	if err != nil {
 		return err
@@ -106,19 +107,8 @@ func writeFitted(w *shards.Writer, data []batch.Column, columns []Column) error 
 	return w.Write(fitted...)
 }
 
-// writerConfig returns the configuration for a table with these columns.
-func writerConfig(rowsPerShard int, columns []Column) shards.WriterConfig {
-	cfg := shards.WriterConfig{RowsPerShard: rowsPerShard, Kinds: map[string]string{}}
-	for _, c := range columns {
-		if c.Kind != "" {
-			cfg.Kinds[c.Name] = c.Kind
-		}
-	}
-	return cfg
-}
-
 // copyTable writes the table in dir to w with these columns, which may be ragged or wider.
-func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []Column) error {
+func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []column) error {
 	table, err := shards.Open(dir, shards.Options{})
 	if err != nil {
 		return err
@@ -126,11 +116,7 @@ func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []Colu
 	defer table.Close()
 	const rows = 64
 	for first := 0; first < table.Len(); first += rows {
-		step := batch.Step{Samples: make([]int, min(rows, table.Len()-first))}
-		for i := range step.Samples {
-			step.Samples[i] = first + i
-		}
-		b, err := table.Read(ctx, step)
+		b, err := table.Read(ctx, stepOf(first, min(first+rows, table.Len())))
 		if err != nil {
 			return err
 		}
@@ -145,4 +131,13 @@ func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []Colu
 		}
 	}
 	return nil
+}
+
+// stepOf returns a step with the rows from first up to end.
+func stepOf(first, end int) batch.Step {
+	step := batch.Step{Samples: make([]int, end-first)}
+	for i := range step.Samples {
+		step.Samples[i] = first + i
+	}
+	return step
 }

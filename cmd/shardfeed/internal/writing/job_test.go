@@ -1,7 +1,6 @@
 package writing
 
 import (
-	"bufio"
 	"bytes"
 	"encoding/json"
 	"io"
@@ -31,7 +30,7 @@ func tokens(row int) []int32 {
 	return slices.Repeat([]int32{int32(row)}, 1+row%3)
 }
 
-func blockOf(first, end int) (b Block) {
+func blockOf(first, end int) (b block) {
 	var rows [][]int32
 	for row := first; row < end; row++ {
 		if tokens(row) == nil {
@@ -45,12 +44,12 @@ func blockOf(first, end int) (b Block) {
 		if end <= 70 {
 			c = batch.Values("x", slices.Concat(rows...), 2)
 		}
-		b.Columns, b.Data = []Column{{Field: c.Field}}, []batch.Column{c}
+		b.Columns, b.Data = []column{{Field: c.Field}}, []batch.Column{c}
 	}
 	return b
 }
 
-// python answers a Status with the rest of a part, in blocks of some rows, and dies after some bytes.
+// python answers a status with the rest of a part, in blocks of some rows, and dies after some bytes.
 type python struct {
 	Job
 	rows, bytes int
@@ -58,7 +57,7 @@ type python struct {
 }
 
 func (p *python) Write(line []byte) (int, error) {
-	var s Status
+	var s status
 	err := json.Unmarshal(line, &s)
 	input, end := []byte("{}\n"), (p.Part+1)*sourceRows/p.Parts
 	for row := p.Part*sourceRows/p.Parts + s.Used; row < end && err == nil; row += p.rows {
@@ -69,7 +68,12 @@ func (p *python) Write(line []byte) (int, error) {
 }
 
 func (p python) run(t *testing.T, out string) error {
-	return p.Run(t.Context(), out, bufio.NewReader(io.LimitReader(&p.input, int64(p.bytes))), &p)
+	line, err := json.Marshal(map[string]Job{"job": p.Job})
+	if err != nil {
+		return err
+	}
+	input := io.MultiReader(bytes.NewReader(append(line, '\n')), io.LimitReader(&p.input, int64(p.bytes)))
+	return Write(t.Context(), out, p.rowsPerShard, input, &p)
 }
 
 // checked compares the rows in a directory with the source, and returns its files.
@@ -109,7 +113,7 @@ func TestResume(t *testing.T) {
 	shardBytes = 100
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, rows := range []int{0, 11, 100} {
-		job := Job{Parts: 1, Resume: true, RowsPerShard: rows}
+		job := Job{Parts: 1, Resume: true, rowsPerShard: rows}
 		whole := filepath.Join(t.TempDir(), "out")
 		if err := (python{Job: job, rows: sourceRows, bytes: 1e6}).run(t, whole); err != nil {
 			t.Fatal(err)

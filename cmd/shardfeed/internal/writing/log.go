@@ -7,23 +7,49 @@ import (
 	"hash/crc32"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 )
 
-// A log has the blocks of an unfinished shard. Before each come its size in 8 bytes and its
+// A log has the blocks of an unfinished table. Before each come its size in 8 bytes and its
 // CRC-32 in 4. It isn't synced to disk: what a crash damages is computed again.
+type log struct {
+	file   *os.File // nil before the first append
+	record []byte   // memory for append
+}
+
 const logHeader = 12
 
-// logRecord returns a block as it lies in a log, in the memory of buffer.
-func logRecord(buffer []byte, b Block) ([]byte, error) {
-	record, err := b.appendTo(append(buffer[:0], make([]byte, logHeader)...))
-	binary.LittleEndian.PutUint64(record, uint64(len(record)-logHeader))
-	binary.LittleEndian.PutUint32(record[8:], crc32.ChecksumIEEE(record[logHeader:]))
-	return record, err
+// append adds a block to the log with this name.
+func (l *log) append(name string, b block) (err error) {
+	if l.file == nil {
+		if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
+			return err
+		}
+		l.file, err = os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o666)
+		if err != nil {
+			return err
+		}
+	}
+	l.record, err = b.appendTo(append(l.record[:0], make([]byte, logHeader)...))
+	if err != nil {
+		return err
+	}
+	binary.LittleEndian.PutUint64(l.record, uint64(len(l.record)-logHeader))
+	binary.LittleEndian.PutUint32(l.record[8:], crc32.ChecksumIEEE(l.record[logHeader:]))
+	_, err = l.file.Write(l.record)
+	return err
+}
+
+func (l *log) close() error {
+	if l.file == nil {
+		return nil
+	}
+	return l.file.Close()
 }
 
 // replay calls f for the blocks of a log up to the first damaged one, and returns its offset.
-func replay(name string, f func(Block) error) (end int64, err error) {
+func replay(name string, f func(block) error) (end int64, err error) {
 	file, err := os.Open(name)
 	if err != nil {
 		return 0, err
@@ -35,7 +61,7 @@ func replay(name string, f func(Block) error) (end int64, err error) {
 	}
 	var header [logHeader]byte
 	var record []byte
-	in, block := bufio.NewReaderSize(file, 64<<10), bufio.NewReader(nil)
+	in, content := bufio.NewReaderSize(file, 64<<10), bufio.NewReader(nil)
 	for ; end+logHeader < info.Size(); end += logHeader + int64(len(record)) {
 		if _, err := io.ReadFull(in, header[:]); err != nil {
 			return 0, err
@@ -51,8 +77,8 @@ func replay(name string, f func(Block) error) (end int64, err error) {
 		if crc32.ChecksumIEEE(record) != binary.LittleEndian.Uint32(header[8:]) {
 			break
 		}
-		block.Reset(bytes.NewReader(record))
-		b, err := ReadBlock(block)
+		content.Reset(bytes.NewReader(record))
+		b, err := readBlock(content)
 		if err == nil {
 			err = f(b)
 		}

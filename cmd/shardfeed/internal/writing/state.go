@@ -1,19 +1,18 @@
 package writing
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/job"
 )
 
 // version is the format version of the unfinished files.
@@ -21,21 +20,20 @@ const version = 1
 
 // state is the content of part.json.
 type state struct {
-	Version int               `json:"version"`
-	Parts   int               `json:"parts"`
-	Plan    map[string]string `json:"plan"`
-	Checks  map[string]string `json:"checks,omitempty"`
-	Probe   json.RawMessage   `json:"probe,omitempty"`
+	Version int `json:"version"`
+	Parts   int `json:"parts"`
+	job.Fingerprint
+	Probe json.RawMessage `json:"probe,omitempty"`
 
-	Done   bool `json:"done"` // Rows and Shards count only if it is set
+	Done   bool `json:"done"` // Rows and Tables count only if it is set
 	Rows   int  `json:"rows"`
-	Shards int  `json:"shards"`
+	Tables int  `json:"shards"`
 }
 
 func (p *part) save() error {
 	dir := p.partDir(p.Part)
 	p.saved = time.Now()
-	return writeJSON(filepath.Join(dir, partName), dir, p.state)
+	return p.writeJSON(filepath.Join(dir, partName), dir, p.state)
 }
 
 // setProbe replaces the probe. Saving it takes a sync, so a later probe may have to wait.
@@ -56,19 +54,11 @@ func (j Job) check(s state, dir string) error {
 	if s.Parts != j.Parts {
 		changes = append(changes, fmt.Sprintf("the number of parts was %d, and is %d now", s.Parts, j.Parts))
 	}
-	keys := slices.AppendSeq(slices.Collect(maps.Keys(s.Plan)), maps.Keys(j.Plan))
-	slices.Sort(keys)
-	for _, key := range slices.Compact(keys) {
-		if s.Plan[key] != j.Plan[key] {
-			changes = append(changes, fmt.Sprintf("%s was %s, and is %s now", key, cmp.Or(s.Plan[key], "None"), cmp.Or(j.Plan[key], "None")))
-		}
+	fingerprint := j.Fingerprint
+	if changes != nil { // these explain why the hashes differ
+		fingerprint.Checks = nil
 	}
-	for _, key := range slices.Sorted(maps.Keys(j.Checks)) {
-		before, stored := s.Checks[key]
-		if changes == nil && stored && before != j.Checks[key] {
-			changes = append(changes, key+" has changed")
-		}
-	}
+	changes = append(changes, fingerprint.Changes(s.Fingerprint, "None")...)
 	if changes == nil {
 		return nil
 	}
@@ -91,16 +81,16 @@ func (p *part) otherProbe() (json.RawMessage, error) {
 }
 
 // written returns the status of this part if the job is finished, or else fs.ErrNotExist.
-func (p *part) written() (Status, error) {
+func (p *part) written() (status, error) {
 	var states []state
 	if err := readJSON(filepath.Join(p.out, writtenName), &states); err != nil {
-		return Status{}, err
+		return status{}, err
 	}
 	var s state
 	if len(states) > 0 {
 		s = states[min(p.Part, len(states)-1)]
 	}
-	return Status{Rows: s.Rows, Done: true, Probes: []json.RawMessage{s.Probe}, Dir: p.out}, p.check(s, p.out)
+	return status{Rows: s.Rows, Done: true, Probes: []json.RawMessage{s.Probe}, Dir: p.out}, p.check(s, p.out)
 }
 
 func readJSON(name string, v any) error {
@@ -115,16 +105,12 @@ func readJSON(name string, v any) error {
 }
 
 // writeJSON replaces a file atomically, by way of a file in the directory temp.
-func writeJSON(name, temp string, v any) error {
-	f, err := os.Create(filepath.Join(temp, fmt.Sprintf(".new-%x", rand.Uint64())))
+func (j Job) writeJSON(name, temp string, v any) error {
+	text, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name())
-	if err := errors.Join(json.NewEncoder(f).Encode(v), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), name)
+	return atomicdir.WriteFile(name, append(text, '\n'), atomicdir.FileOptions{TempDir: temp, Volatile: j.temporary})
 }
 
 func exists(name string) bool {

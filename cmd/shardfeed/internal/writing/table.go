@@ -1,0 +1,267 @@
+package writing
+
+import (
+	"context"
+	"errors"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"sort"
+	"strconv"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// shardBytes is the size of the values in a full shard. Tests change it.
+var shardBytes = 128 << 20
+
+// tally describes some blocks. Each finished table has one, in shard.json.
+type tally struct {
+	Rows    int      `json:"rows"`
+	Used    int      `json:"used"` // rows of the source
+	Bytes   int      `json:"bytes"`
+	Columns []column `json:"columns"`
+}
+
+func (t *tally) add(more tally) (err error) {
+	t.Rows += more.Rows
+	t.Used += more.Used
+	t.Bytes += more.Bytes
+	t.Columns, err = merge(t.Columns, more.Columns)
+	return err
+}
+
+func (t *tally) addBlock(b block) error {
+	return t.add(tally{b.Rows, b.used(), b.bytes(b.Rows), b.Columns})
+}
+
+// table is a table that is being written. Its columns may become ragged or wider with any block.
+type table struct {
+	tally
+	dir    string
+	writer *shards.Writer // nil before the first row
+	log    log
+}
+
+func (p *part) tableDir(part, table int) string {
+	return filepath.Join(p.partDir(part), strconv.Itoa(table))
+}
+
+// full reports whether a table of this size takes no more rows. block boundaries don't matter,
+// so a resumed run has the same shards.
+func (j Job) full(rows, bytes int) bool {
+	switch {
+	case j.temporary:
+		return false
+	case j.rowsPerShard > 0:
+		return rows >= j.rowsPerShard
+	}
+	return bytes >= shardBytes
+}
+
+// create returns a writer of a table with these columns.
+func (j Job) create(dir string, columns []column) (*shards.Writer, error) {
+	cfg := shards.WriterConfig{RowsPerShard: math.MaxInt, Kinds: map[string]string{}, Classes: j.Classes}
+	if j.temporary { // its only table has all shards
+		cfg.RowsPerShard = j.rowsPerShard
+	}
+	for _, c := range columns {
+		if c.Kind != "" {
+			cfg.Kinds[c.Name] = c.Kind
+		}
+	}
+	return shards.Create(dir, cfg)
+}
+
+// receiveBlocks writes blocks until one stands for no rows. A full table is finished while the
+// next one arrives, so that Python's workers don't wait for the disk.
+func (p *part) receiveBlocks(ctx context.Context) error {
+	finishing, ctx := errgroup.WithContext(ctx)
+	finishing.SetLimit(1)
+	finish := func() {
+		t := p.nextTable()
+		finishing.Go(func() error { return p.finish(t) })
+	}
+	for {
+		b, err := readBlock(p.in)
+		switch {
+		case err != nil:
+		case b.Probe != nil:
+			err = p.setProbe(b.Probe)
+		case ctx.Err() != nil:
+			err = context.Cause(ctx)
+		case b.used() > 0:
+			err = p.append(ctx, b, finish)
+		default:
+			if p.open.Rows > 0 {
+				finish()
+			}
+			return finishing.Wait()
+		}
+		if err != nil {
+			if p.state.Probe != nil {
+				_ = p.save() // an older probe would do
+			}
+			_ = finishing.Wait() // if that fails too, its log stays
+			return err
+		}
+	}
+}
+
+// append writes and logs a new block, and calls finish whenever the open table is full.
+func (p *part) append(ctx context.Context, b block, finish func()) error {
+	row := p.First + p.all.Used + b.sourceRow(0)
+	if err := p.all.addBlock(b); err != nil {
+		return refuse("row %d: %v", row, err)
+	}
+	for b.used() > 0 {
+		t := &p.open
+		head, tail := b.cut(sort.Search(b.Rows, func(n int) bool { return p.full(t.Rows+n, t.Bytes+b.bytes(n)) }))
+		err := p.put(ctx, head)
+		if err == nil && !p.temporary {
+			err = t.log.append(filepath.Join(t.dir, logName), head)
+		}
+		if err != nil {
+			return err
+		}
+		if p.full(t.Rows, t.Bytes) {
+			finish()
+		}
+		b = tail
+	}
+	return nil
+}
+
+// put writes a block to the open table, with the columns that fit all rows so far.
+func (p *part) put(ctx context.Context, b block) error {
+	t := &p.open
+	t.dir = p.tableDir(p.Part, p.state.Tables)
+	t.Rows += b.Rows
+	t.Used += b.used()
+	t.Bytes += b.bytes(b.Rows)
+	if b.Rows == 0 {
+		return nil
+	}
+	var err error
+	if t.writer == nil {
+		t.writer, err = p.create(filepath.Join(t.dir, tableName), p.all.Columns)
+	} else if !slices.EqualFunc(t.Columns, p.all.Columns, column.equal) {
+		err = p.rewrite(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	t.Columns = p.all.Columns
+	return writeFitted(t.writer, b.Data, t.Columns)
+}
+
+// rewrite writes the rows of the open table again, since the columns have changed.
+func (p *part) rewrite(ctx context.Context) (err error) {
+	t := &p.open
+	dir, old := filepath.Join(t.dir, tableName), filepath.Join(t.dir, oldName)
+	if err := t.writer.Close(); err != nil {
+		return err
+	}
+	if err := os.Rename(dir, old); err != nil {
+		return err
+	}
+	t.writer, err = p.create(dir, p.all.Columns)
+	if err == nil {
+		err = copyTable(ctx, t.writer, old, p.all.Columns)
+	}
+	return errors.Join(err, os.RemoveAll(old))
+}
+
+// nextTable returns the open table, and opens an empty one.
+func (p *part) nextTable() table {
+	t := p.open
+	p.open = table{}
+	p.state.Tables++
+	return t
+}
+
+// finish closes a table, and replaces its log by its tally.
+func (j Job) finish(t table) error {
+	if err := errors.Join(t.log.close(), t.writer.Close()); err != nil {
+		return err
+	}
+	if err := j.writeJSON(filepath.Join(t.dir, tallyName), t.dir, t.tally); err != nil {
+		return err
+	}
+	return os.RemoveAll(filepath.Join(t.dir, logName))
+}
+
+// abort removes the rows of an unfinished table. Its log stays, if it has one.
+func (t *table) abort() {
+	_ = t.log.close() // the next run checks it
+	if t.writer != nil {
+		_ = t.writer.Abort() // the next run removes what is left
+	}
+	_ = os.Remove(t.dir) // only if it is empty
+}
+
+// restore finds the tables of earlier runs, and writes the unfinished ones again from their logs.
+// It removes what comes after a damaged block.
+func (p *part) restore(ctx context.Context) error {
+	p.state.Tables = 0
+	for {
+		dir := p.tableDir(p.Part, p.state.Tables)
+		var err error
+		switch {
+		case exists(filepath.Join(dir, tallyName)):
+			var t tally
+			err = readJSON(filepath.Join(dir, tallyName), &t)
+			if err == nil {
+				err = p.all.add(t)
+			}
+			p.state.Tables++
+		case !exists(filepath.Join(dir, logName)):
+			return p.removeTables(p.state.Tables)
+		default:
+			if err := p.reopen(ctx, dir); err != nil {
+				return err
+			}
+			if !p.full(p.open.Rows, p.open.Bytes) {
+				return p.removeTables(p.state.Tables + 1)
+			}
+			err = p.finish(p.nextTable())
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// reopen writes the blocks of the log in dir to the open table.
+func (p *part) reopen(ctx context.Context, dir string) error {
+	for _, left := range []string{tableName, oldName} { // by a killed run
+		if err := os.RemoveAll(filepath.Join(dir, left)); err != nil {
+			return err
+		}
+	}
+	name := filepath.Join(dir, logName)
+	end, err := replay(name, func(b block) error {
+		if err := p.all.addBlock(b); err != nil {
+			return err
+		}
+		return p.put(ctx, b)
+	})
+	if err != nil {
+		return err
+	}
+	return os.Truncate(name, end)
+}
+
+// removeTables removes the part's tables from first on.
+func (p *part) removeTables(first int) error {
+	entries, err := os.ReadDir(p.partDir(p.Part))
+	for _, e := range entries {
+		if number, other := strconv.Atoi(e.Name()); other == nil && number >= first {
+			err = errors.Join(err, os.RemoveAll(p.tableDir(p.Part, number)))
+		}
+	}
+	return err
+}
