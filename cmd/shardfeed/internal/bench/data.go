@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/bench"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
@@ -86,7 +87,7 @@ func (d *dataOptions) check(f *pflag.FlagSet) (err error) {
 	return nil
 }
 
-// runData measures, prints and draws the user's data. After an error it prints what was reached.
+// runData measures, prints and draws the user's data. After an error it prints the results so far.
 func (o *options) runData(cmd *cobra.Command) error {
 	err := o.prepare()
 	if err != nil {
@@ -112,6 +113,9 @@ func (o *options) runData(cmd *cobra.Command) error {
 	}
 	report, err := bench.Measure(cmd.Context(), pipeline.Files(d.path, shards.Options{}).Open, cfg, opts)
 	clearLine()
+	if _, bad := errors.AsType[*batch.SampleError](err); bad && cfg.SkipBad == 0 {
+		err = fmt.Errorf("%w (--skip-bad allows some bad rows)", err)
+	}
 	if report.FirstBatch == 0 {
 		return err
 	}

@@ -84,7 +84,8 @@ func (o *options) runRecipes(ctx context.Context, f *pflag.FlagSet) (err error) 
 		return callRecipes(ctx, "clean", args)
 	case o.draw == "":
 		err = callRecipes(ctx, "run", args)
-		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == recipesIncomplete {
+		exit, ok := errors.AsType[*exec.ExitError](err)
+		if ok && exit.ExitCode() == recipesIncomplete {
 			err = errors.New("a recipe has no result for shardfeed: see the reason above")
 		} else if err != nil {
 			return err

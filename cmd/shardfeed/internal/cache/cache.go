@@ -25,8 +25,11 @@ import (
 // Commands returns the commands cache and cache-copy.
 func Commands() []*cobra.Command { return []*cobra.Command{newCache(), newCacheCopy()} }
 
+// options are the flags of cache.
+type options struct{ remove, stale, all, json bool }
+
 func newCache() *cobra.Command {
-	var remove, stale, all, asJSON bool
+	var o options
 	cmd := &cobra.Command{
 		Use:   "cache [NAME | SOURCE]...",
 		Short: "List or remove the data sets in the cache",
@@ -41,47 +44,61 @@ SHARDFEED_CACHE names the directory of the cache.`,
   shardfeed cache --remove data/train.csv
   shardfeed cache --remove --stale
   shardfeed cache --remove --all`,
-		RunE: func(_ *cobra.Command, names []string) error {
-			if chosen := stale || len(names) > 0; all && chosen {
-				return cli.Usagef("--all chooses every entry: leave out --stale and the names")
-			} else if remove && !all && !chosen {
-				return cli.Usagef("--remove: name the entries, or add --stale or --all")
-			}
-			root, err := cachedir.Root("")
-			if err != nil {
-				return err
-			}
-			entries, err := cachedir.Describe(root)
-			if err == nil {
-				entries, err = chooseEntries(entries, names, stale)
-			}
-			if err != nil {
-				return err
-			}
-			where := "in " + root
-			if remove {
-				where = "removed from " + root
-				entries = slices.DeleteFunc(entries, func(e cachedir.Described) bool {
-					failed := e.Remove()
-					err = errors.Join(err, failed)
-					if _, gone := os.Lstat(e.Dir); failed == nil && gone == nil {
-						cli.Say("%s stays, with files that others have written", e.Dir)
-					}
-					return failed != nil
-				})
-			}
-			if asJSON {
-				return errors.Join(err, printEntriesJSON(entries))
-			}
-			return errors.Join(err, printEntries(entries, where))
-		},
+		RunE: func(_ *cobra.Command, names []string) error { return o.run(names) },
 	}
 	f := cmd.Flags()
-	f.BoolVar(&remove, "remove", false, "remove the chosen entries")
-	f.BoolVar(&stale, "stale", false, "choose entries that are outdated or abandoned")
-	f.BoolVar(&all, "all", false, "choose all entries")
-	f.BoolVar(&asJSON, "json", false, "print a JSON object for each entry")
+	f.BoolVar(&o.remove, "remove", false, "remove the chosen entries")
+	f.BoolVar(&o.stale, "stale", false, "choose entries that are outdated or abandoned")
+	f.BoolVar(&o.all, "all", false, "choose all entries")
+	f.BoolVar(&o.json, "json", false, "print a JSON object for each entry")
 	return cmd
+}
+
+func (o *options) run(names []string) error {
+	chosen := o.stale || len(names) > 0
+	switch {
+	case o.all && chosen:
+		return cli.Usagef("--all chooses every entry: leave out --stale and the names")
+	case o.remove && !o.all && !chosen:
+		return cli.Usagef("--remove: name the entries, or add --stale or --all")
+	}
+	root, err := cachedir.Root("")
+	if err != nil {
+		return err
+	}
+	entries, err := cachedir.Describe(root)
+	if err != nil {
+		return err
+	}
+	entries, err = chooseEntries(entries, names, o.stale)
+	if err != nil {
+		return err
+	}
+	where := "in " + root
+	if o.remove {
+		where = "removed from " + root
+		entries, err = removeEntries(entries)
+	}
+	if o.json {
+		return errors.Join(err, printEntriesJSON(entries))
+	}
+	return errors.Join(err, printEntries(entries, where))
+}
+
+// removeEntries tries to remove each entry, and returns those that it has removed.
+func removeEntries(entries []cachedir.Described) (removed []cachedir.Described, err error) {
+	var errs []error
+	for _, e := range entries {
+		if err := e.Remove(); err != nil {
+			errs = append(errs, err)
+			continue
+		}
+		removed = append(removed, e)
+		if _, err := os.Lstat(e.Dir); err == nil {
+			cli.Say("%s stays, with files that others have written", e.Dir)
+		}
+	}
+	return removed, errors.Join(errs...)
 }
 
 // chooseEntries returns the entries with one of the names or sources, or all if there are no names.

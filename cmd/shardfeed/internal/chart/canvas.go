@@ -26,7 +26,7 @@ type canvas interface {
 	text(s string, x, y, size float64, at anchor, c color.NRGBA)
 }
 
-// anchor says which part of a text lies at x. The values are those of SVG.
+// anchor says which part of a text is at x. The values are those of SVG.
 type anchor string
 
 const (
@@ -35,7 +35,7 @@ const (
 	end    anchor = "end"
 )
 
-// baseline is how far the baseline lies below the middle of a text of size 1.
+// baseline is how far the baseline is below the middle of a text of size 1.
 const baseline = 0.36
 
 type svgCanvas struct{ bytes.Buffer }

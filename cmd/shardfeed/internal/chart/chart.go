@@ -193,7 +193,7 @@ func (f *frame) bars(p Panel) {
 func (f *frame) x(a Axis, v float64) float64 { return f.left + a.share(v)*(f.right-f.left) }
 func (f *frame) y(a Axis, v float64) float64 { return f.bottom - a.share(v)*(f.bottom-f.top) }
 
-// share returns how far along the axis v lies, from 0 to 1.
+// share returns the position of v on the axis, from 0 to 1.
 func (a Axis) share(v float64) float64 {
 	low, high := a.Min, a.Max
 	if a.Log {

@@ -34,6 +34,8 @@ func WithFlags(cmd *cobra.Command, message string) string {
 		arguments = append(arguments, strings.TrimPrefix(arg, "--data="))
 	}
 	message = redactURLs(message, arguments)
+	// Config.Images has no flag of its own, and the flags of its fields say the same.
+	message = strings.ReplaceAll(message, "leave out Config.Images, Images.", "leave out Images.")
 	// Package convert has its own Options.Split, which is the flag --split.
 	ofShards := !strings.HasPrefix(message, "convert: ")
 	return optionname.Replace(message, arguments, func(owner, field string) string {
@@ -51,7 +53,7 @@ func WithFlags(cmd *cobra.Command, message string) string {
 }
 
 // redactURLs removes passwords and signatures from the URLs in a message. The arguments
-// of the command show where a URL with spaces ends.
+// of the command are needed to find the end of a URL with spaces.
 func redactURLs(message string, arguments []string) string {
 	for _, arg := range arguments {
 		if strings.Contains(arg, " ") {

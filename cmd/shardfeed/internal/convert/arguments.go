@@ -9,7 +9,8 @@ import (
 
 // parsePart parses the flag --part. The caller checks the range.
 func parsePart(text string) (part, parts int, err error) {
-	if n, _ := fmt.Sscanf(text, "%d/%d", &part, &parts); n < 2 || text != fmt.Sprintf("%d/%d", part, parts) || parts == 0 {
+	_, err = fmt.Sscanf(text, "%d/%d", &part, &parts)
+	if err != nil || text != fmt.Sprintf("%d/%d", part, parts) || parts == 0 {
 		return 0, 0, wrongPart(text)
 	}
 	return part, parts, nil

@@ -49,8 +49,8 @@ Its rows are in the order of the files' names, and each file is read once.
 The output directory appears when it is complete. A conversion that fails or is
 interrupted leaves nothing behind.
 
-With --part i/n, each of n processes writes a part of the shards, for example
-those of a Slurm array: i is from 0 to n-1. The last one that ends completes the
+With --part i/n, each of n processes writes a share of the shards, for example
+in a Slurm array: i is from 0 to n-1. The last one that ends completes the
 output, which is the same as that of one process. If a process was killed, run it
 again.`,
 		Example: `  shardfeed convert s3://bucket/train/*.parquet --out data/train
@@ -66,7 +66,7 @@ again.`,
 	f.BoolVar(&o.Shuffle, "shuffle", false, "shuffle the rows")
 	f.Uint64Var(&o.Seed, "seed", 0, "seed of --shuffle and --split")
 	f.StringSliceVar(&o.columns, "columns", nil, "names of the columns to write (default all)")
-	f.StringVar(&o.part, "part", "0/1", "write a part of the shards, as in 3/100")
+	f.StringVar(&o.part, "part", "0/1", "write a share of the shards, as in 3/100")
 	f.StringVar(&o.images, "images", "", "IDX file with images, instead of a source")
 	f.StringVar(&o.labels, "labels", "", "IDX file with their labels")
 	f.BoolVar(&o.json, "json", false, "print a JSON object for each directory of shards")

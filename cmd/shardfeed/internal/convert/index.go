@@ -31,8 +31,8 @@ are needed. You can upload FILE beside the data.
 The index stores the flags that decide the rows, such as --split and --tokens.
 If the command is killed, run it again: it skips the finished files.
 
-With --part i/n, each of n processes reads a part of the files, for example
-those of a Slurm array: i is from 0 to n-1. They share the directory of FILE.
+With --part i/n, each of n processes reads a share of the files, for example
+in a Slurm array: i is from 0 to n-1. They share the directory of FILE.
 The last one that ends writes it.`,
 		Example: `  shardfeed index s3://bucket/train/ --out train.index
   shardfeed index data --out data/train.index --part $SLURM_ARRAY_TASK_ID/100`,
@@ -40,7 +40,7 @@ The last one that ends writes it.`,
 	}
 	f := cmd.Flags()
 	cli.OutputVar(f, &o.out, "out", "local `FILE` to write, such as train.index")
-	f.StringVar(&o.part, "part", "0/1", "read a part of the files, as in 3/100")
+	f.StringVar(&o.part, "part", "0/1", "read a share of the files, as in 3/100")
 	f.StringSliceVar(&o.Lengths, "lengths", nil, "store the lengths of the lists in `COLUMN`, so that packing needn't download all rows")
 	f.BoolVar(&o.json, "json", false, "print a JSON object that says whether the index is complete")
 	o.input = input.New(cmd)
@@ -50,9 +50,11 @@ The last one that ends writes it.`,
 }
 
 func (o *indexOptions) run(cmd *cobra.Command, sources []string) (err error) {
-	if o.Part, o.Parts, err = parsePart(o.part); err != nil || o.Part < 0 || o.Part >= o.Parts {
+	o.Part, o.Parts, err = parsePart(o.part)
+	if err != nil || o.Part < 0 || o.Part >= o.Parts {
 		return cli.Usage(wrongPart(o.part))
-	} else if len(sources) == 0 {
+	}
+	if len(sources) == 0 {
 		return cli.Usagef("give the data to index")
 	}
 	path, err := joinPaths(sources)

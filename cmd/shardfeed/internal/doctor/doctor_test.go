@@ -42,7 +42,7 @@ func fakeMachine(files map[string]string, libraries map[string]finding, gpuSuppo
 	}
 }
 
-// at returns m in another cluster.
+// at returns m in a cluster.
 func (m machine) at(p cluster) machine {
 	m.cluster = p
 	return m

@@ -19,7 +19,7 @@ type peer struct {
 	Host string
 	Time time.Time     // its clock when rank 0 asked
 	Sees bool          // it sees a file of rank 0 in its working directory
-	off  time.Duration // how far its clock is from that of rank 0, at least
+	off  time.Duration // a lower bound of the difference to rank 0's clock
 }
 
 // connectRanks connects the ranks as a run does. On rank 0 it returns what it finds.

@@ -35,7 +35,7 @@ const (
 // If an image can't be decoded, its place is red.
 func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
 	columns := table.Columns()
-	pictures := slices.IndexFunc(columns, func(c shards.Column) bool { return c.Kind == "image" || c.Kind == "number" && strides(c.Field) != nil })
+	pictures := slices.IndexFunc(columns, hasImages)
 	if pictures < 0 {
 		return nil, errors.New("--png: no column has images: they are files, or uint8 of the shape H×W, H×W×3 or 3×H×W")
 	}
@@ -82,38 +82,52 @@ func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
 	return file.Bytes(), err
 }
 
-// strides returns the numbers of values from one pixel to the next, to the one below, and to
-// the next color, and the width and height. It returns nil if the rows are no images.
-func strides(f batch.Field) []int {
+// pixelLayout says where the values of an image are in its bytes.
+type pixelLayout struct {
+	width, height int
+	// Distances to the next pixel, the pixel below, and the next color. The last is 0 for gray.
+	xStride, yStride, colorStride int
+}
+
+// layoutOf returns the layout of a column of arrays. It reports false if they are no images.
+func layoutOf(f batch.Field) (pixelLayout, bool) {
 	if f.Type != batch.Uint8 || f.Ragged() {
-		return nil
+		return pixelLayout{}, false
 	}
 	switch s := f.Shape; {
 	case len(s) == 2:
-		return []int{1, s[1], 0, s[1], s[0]}
+		return pixelLayout{width: s[1], height: s[0], xStride: 1, yStride: s[1]}, true
 	case len(s) == 3 && (s[2] == 3 || s[2] == 1):
-		return []int{s[2], s[2] * s[1], s[2] / 3, s[1], s[0]}
+		return pixelLayout{width: s[1], height: s[0], xStride: s[2], yStride: s[2] * s[1], colorStride: s[2] / 3}, true
 	case len(s) == 3 && (s[0] == 3 || s[0] == 1):
-		return []int{1, s[2], s[0] / 3 * s[1] * s[2], s[2], s[1]}
+		return pixelLayout{width: s[2], height: s[1], xStride: 1, yStride: s[2], colorStride: s[0] / 3 * s[1] * s[2]}, true
 	}
-	return nil
+	return pixelLayout{}, false
+}
+
+// hasImages reports whether a column has image files, or arrays of pixels.
+func hasImages(c shards.Column) bool {
+	_, isPixels := layoutOf(c.Field)
+	return c.Kind == "image" || c.Kind == "number" && isPixels
 }
 
 // pictureOf returns the image in a row.
 func pictureOf(row batch.Column, c shards.Column) (image.Image, error) {
-	p, pixels := strides(c.Field), row.Data
+	pixels := row.Data
+	layout, _ := layoutOf(c.Field)
 	if c.Kind == "image" {
-		file, size, err := rgb(row.Data)
+		decoded, size, err := rgb(row.Data)
 		if err != nil {
 			return nil, err
 		}
-		p, pixels = []int{3, 3 * size.X, 1, size.X, size.Y}, file
+		pixels = decoded
+		layout = pixelLayout{width: size.X, height: size.Y, xStride: 3, yStride: 3 * size.X, colorStride: 1}
 	}
-	picture := image.NewRGBA(image.Rect(0, 0, p[3], p[4]))
-	for y := range p[4] {
-		for x := range p[3] {
-			at := x*p[0] + y*p[1]
-			picture.SetRGBA(x, y, color.RGBA{pixels[at], pixels[at+p[2]], pixels[at+2*p[2]], 255})
+	picture := image.NewRGBA(image.Rect(0, 0, layout.width, layout.height))
+	for y := range layout.height {
+		for x := range layout.width {
+			at := x*layout.xStride + y*layout.yStride
+			picture.SetRGBA(x, y, color.RGBA{pixels[at], pixels[at+layout.colorStride], pixels[at+2*layout.colorStride], 255})
 		}
 	}
 	return picture, nil

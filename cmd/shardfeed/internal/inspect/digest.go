@@ -30,10 +30,10 @@ func digests(ctx context.Context, table *shards.Table, path string) (sums []stri
 		if err != nil {
 			return nil, err
 		}
+		addRow := func(row int, err error) error { return input.RowError(table, path, first+row, err) }
 		for i, c := range table.Columns() {
-			if err = hashColumn(hashes[i], b.Layout.At(b.Slab, i), c.Kind, func(row int, err error) error {
-				return input.RowError(table, path, first+row, err)
-			}); err != nil {
+			err = hashColumn(hashes[i], b.Layout.At(b.Slab, i), c.Kind, addRow)
+			if err != nil {
 				break
 			}
 		}
@@ -48,8 +48,8 @@ func digests(ctx context.Context, table *shards.Table, path string) (sums []stri
 	return sums, nil
 }
 
-// hashColumn adds the rows of a batch to a hash. wrong adds the row to an error.
-func hashColumn(h hash.Hash, c batch.Column, kind string, wrong func(row int, err error) error) error {
+// hashColumn adds the rows of a batch to a hash. addRow adds the row to an error.
+func hashColumn(h hash.Hash, c batch.Column, kind string, addRow func(row int, err error) error) error {
 	if kind != "image" {
 		h.Write(c.Data)
 		return nil
@@ -61,7 +61,7 @@ func hashColumn(h hash.Hash, c batch.Column, kind string, wrong func(row int, er
 		}
 		pixels, _, err := rgb(file)
 		if err != nil {
-			return wrong(i, fmt.Errorf("column %q: %w", c.Name, err))
+			return addRow(i, fmt.Errorf("column %q: %w", c.Name, err))
 		}
 		h.Write(pixels)
 	}

@@ -47,11 +47,10 @@ func (o *inspectOptions) printInspected(ctx context.Context, table *shards.Table
 	for i, c := range all.Columns {
 		typ := c.Type
 		switch {
-		case len(c.Classes) > 0:
-			typ = cli.Count(len(c.Classes), "class")
-			if len(c.Classes) != 1 {
-				typ = fmt.Sprint(len(c.Classes), " classes")
-			}
+		case len(c.Classes) == 1:
+			typ = "1 class"
+		case len(c.Classes) > 1:
+			typ = fmt.Sprint(len(c.Classes), " classes")
 		case len(c.Shape) > 0 && c.Type != "image":
 			typ += strings.ReplaceAll(fmt.Sprint(c.Shape), "-1", "…")
 		}
@@ -157,7 +156,7 @@ func cell(row batch.Column, c inspectedColumn) string {
 	return strings.Join(values, " ")
 }
 
-// printUnread lists the files that aren't read: the first ones of each ending.
+// printUnread lists the files that aren't read: the first 20 with each file extension.
 func printUnread(w io.Writer, files []string) error {
 	var text strings.Builder
 	shown, left := map[string]int{}, len(files)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 
 	"github.com/spf13/cobra"
@@ -44,7 +45,7 @@ The exit status is 1 if a file is bad.`,
 	dataFlags := cli.NewFlagSet()
 	data.Define(dataFlags)
 	dataFlags.VisitAll(func(f *pflag.Flag) {
-		if f.Name != "fill" && f.Name != "skip-bad" && f.Name != "cache-size" && f.Name != "copy-files" {
+		if !slices.Contains([]string{"fill", "skip-bad", "cache-size", "copy-files"}, f.Name) { // these would have no effect
 			cmd.Flags().AddFlag(f)
 		}
 	})
@@ -98,10 +99,11 @@ func verify(cmd *cobra.Command, paths []string, opts shards.Options, asJSON bool
 			return failed
 		}
 	}
-	verdict := "all good"
-	switch err := printUnread(list, unread); {
-	case err != nil:
+	if err := printUnread(list, unread); err != nil {
 		return err
+	}
+	verdict := "all good"
+	switch {
 	case all.Bad > 0:
 		return errors.New(cli.Count(all.Bad, "bad file"))
 	case asJSON:

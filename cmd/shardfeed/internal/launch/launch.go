@@ -50,7 +50,8 @@ line.`,
 			if err := o.Validate(); err != nil {
 				return cli.Usage(err)
 			}
-			if several := rendezvous.RankVariable(); several != "" && !strings.HasPrefix(several, "RANK=") && o.Nodes == 1 {
+			several := rendezvous.RankVariable()
+			if several != "" && !strings.HasPrefix(several, "RANK=") && o.Nodes == 1 {
 				cli.Say("this process is one of several (%s), and each starts its own run: use --nnodes for a single run", several)
 			}
 			cfg := o.Config()

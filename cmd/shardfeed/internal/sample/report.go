@@ -36,7 +36,7 @@ type quality struct {
 
 	// OfRank is the mean number of shards in the rank's batch.
 	OfRank float64 `json:"shards_per_rank_batch"`
-	// Share is the share of all rows that lie in the rank's shards.
+	// Share is the share of all rows that are in the rank's shards.
 	Share float64 `json:"share_fetched"`
 
 	Orders []orderSummary `json:"orders"`
@@ -62,7 +62,7 @@ func measure(d sampler.Distributed, epoch int, rows []int, progress func(done, t
 	rows = slices.DeleteFunc(slices.Clone(rows), func(n int) bool { return n == 0 })
 	n := d.Order.Len()
 	q := quality{Order: d.Order.String(), Samples: n, Shards: len(rows), Batch: d.Global, Rank: d.Rank, World: d.World}
-	first := make([]int, len(rows)+1) // sample in each shard
+	first := make([]int, len(rows)+1) // the first sample of each shard
 	for shard, r := range rows {
 		first[shard+1] = first[shard] + r
 		q.Distinct.Expected += 1 - math.Pow(1-float64(r)/float64(n), float64(d.Global))
@@ -128,14 +128,15 @@ func (q *quality) measureRank(d sampler.Distributed, epoch int, first []int) {
 // same shard, modulo the number of its rows.
 type neighbours struct {
 	rows   []int
-	last   []int // row from each shard, plus one
+	last   []int // the last row from each shard, plus one
 	spread *rand.Rand
 	cells  [64]int
 	pairs  int
 }
 
 func (n *neighbours) add(shard, row int) {
-	if rows, last := n.rows[shard], n.last[shard]; last > 0 && rows > 1 {
+	rows, last := n.rows[shard], n.last[shard]
+	if last > 0 && rows > 1 {
 		// In a random order all distances except 0 are equally likely. The random
 		// fraction spreads the few distances of a short shard over all cells.
 		difference := (row - (last - 1) + rows) % rows

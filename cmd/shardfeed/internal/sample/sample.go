@@ -200,7 +200,8 @@ func (o *options) printReport() error {
 	q := measure(o.d, o.epoch, o.rows, bar.Set)
 	for _, name := range []string{"shuffled", "interleaved", "streaming", "sequential"} {
 		d, other := o.d, q
-		if d.Order, _ = sampler.ForBatch(name, o.rowsFor(name), d.Global, 0); d.Order.String() != q.Order {
+		d.Order, _ = sampler.ForBatch(name, o.rowsFor(name), d.Global, 0) // the name is valid
+		if d.Order.String() != q.Order {
 			other = measure(d, o.epoch, o.rows, bar.Set)
 		}
 		q.Orders = append(q.Orders, orderSummary{name, other.Distinct.Mean, other.OfRank, other.Open, other.Share})

@@ -2,6 +2,7 @@ package train
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -85,4 +86,20 @@ func (o *options) checkLabelsOf(ctx context.Context, data dataSplit, rank, ranks
 		}
 	}
 	return nil
+}
+
+// check checks the data, the model and the checkpoint before ranks are started,
+// so that a mistake is reported once and not by each rank.
+func (o *options) check(ctx context.Context, nproc int) error {
+	if o.globalBatch < nproc {
+		return cli.Usagef("--global-batch is %d, less than --nproc, which is %d: each rank needs at least one sample a step", o.globalBatch, nproc)
+	}
+	train, test, err := o.openData(ctx, 0, nproc, nil)
+	if err != nil {
+		return err
+	}
+	if _, err = o.net(train, nil); err == nil {
+		err = o.checkCheckpoint(train)
+	}
+	return errors.Join(err, train.Close(), test.Close())
 }

@@ -21,7 +21,7 @@ import (
 // SHARDFEED_CONFIG, if any. It ignores empty variables. TOML integers are limited
 // to 2^63-1, so a larger seed must be a string.
 //
-// Errors are usageErrors that name the variable, or the file and line.
+// Errors are usage errors that name the variable, or the file and line.
 func overlay(flags *pflag.FlagSet, getenv func(string) string, file string) error {
 	var errs []error
 	flags.VisitAll(func(f *pflag.Flag) {
@@ -37,10 +37,7 @@ func overlay(flags *pflag.FlagSet, getenv func(string) string, file string) erro
 	if file != "" {
 		errs = append(errs, overlayFile(flags, file))
 	}
-	if err := errors.Join(errs...); err != nil {
-		return cli.Usage(err)
-	}
-	return nil
+	return cli.Usage(errors.Join(errs...))
 }
 
 func variable(option string) string {
@@ -70,11 +67,12 @@ func overlayFile(flags *pflag.FlagSet, file string) error {
 		return fmt.Errorf("--config: %s has more than %d bytes: name a file of options", file, maxConfig)
 	}
 	values := map[string]any{}
-	var bad *toml.DecodeError
-	if err := toml.Unmarshal(text, &values); errors.As(err, &bad) {
+	err = toml.Unmarshal(text, &values)
+	if bad, ok := errors.AsType[*toml.DecodeError](err); ok {
 		line, _ := bad.Position()
 		return fmt.Errorf("%s:%d: %w", file, line, err)
-	} else if err != nil {
+	}
+	if err != nil {
 		return fmt.Errorf("%s: %w", file, err)
 	}
 	// Strict decoding into an empty struct reports each key with its line.

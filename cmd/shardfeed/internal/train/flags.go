@@ -59,15 +59,14 @@ type options struct {
 	gradDtype           string
 
 	// Set by the command, not by flags:
-	cmd       *cobra.Command
-	failpoint func(name string)
-	why       string    // reason for the device
-	began     time.Time // start of the user's command
-	sets      trainSets
-	version1  bool // see dataVersion
-	version2  bool
-	entries   []compare.Entry   // of compare
-	values    map[string]string // the options by name, for ranks and checkpoints
+	cmd         *cobra.Command
+	failpoint   func(name string)
+	why         string    // reason for the device
+	began       time.Time // start of the user's command
+	sets        trainSets
+	dataVersion int               // see dataVersionOption
+	entries     []compare.Entry   // of compare
+	values      map[string]string // the options by name, for ranks and checkpoints
 }
 
 func (o *options) dataFlags(f *pflag.FlagSet) {

@@ -53,7 +53,7 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 	if o.sets.holdout() {
 		cfg.Select, testCfg.Select = holdoutRows(o.sets.train.rows)
 		testCfg.Warn = quiet // both have the same files
-		if followsShards(o.order) && !o.version1 {
+		if followsShards(o.order) && o.dataVersion > 1 {
 			slices.Sort(cfg.Select)
 			slices.Sort(testCfg.Select)
 		}
@@ -65,7 +65,7 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 		return nil, nil, errors.Join(err, train.Close())
 	}
 	// Tables store their own class numbers, and the test data may lack some classes.
-	if train.classes != nil && !slices.Equal(train.classes, test.classes) && !o.version1 {
+	if train.classes != nil && !slices.Equal(train.classes, test.classes) && o.dataVersion > 1 {
 		for _, name := range test.classes {
 			test.labels = append(test.labels, slices.Index(train.classes, name))
 		}
@@ -74,7 +74,7 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 }
 
 func (o *options) openImages(ctx context.Context, set imageSet, cfg pipeline.Config) (_ *images, err error) {
-	i := &images{imageSet: set, selected: cfg.Select, upright: !o.version1, skipBad: o.input.SkipBad, bad: map[int]bool{}}
+	i := &images{imageSet: set, selected: cfg.Select, upright: o.dataVersion > 1, skipBad: o.input.SkipBad, bad: map[int]bool{}}
 	defer cli.ShowProgress(o.cmd, &cfg.Options)()
 	cfg.Skipped = func(err error) {
 		if bad, ok := errors.AsType[*batch.SampleError](err); ok {
@@ -85,7 +85,9 @@ func (o *options) openImages(ctx context.Context, set imageSet, cfg pipeline.Con
 		}
 		cli.Say("skipping %v", err)
 	}
-	if cfg.Images = set.decoding; !i.upright && cfg.Images.Width > 0 {
+	cfg.Images = set.decoding
+	if !i.upright && cfg.Images.Width > 0 {
+		// A pipeline always applies the EXIF orientation, so decode in a transform.
 		d, err := cfg.Images.Decoder(0)
 		if err != nil {
 			return nil, err
@@ -148,7 +150,8 @@ func (i *images) explain(ctx context.Context, bad *batch.SampleError) error {
 		row = i.selected[row]
 	}
 	if want := i.decoding; want.Crop == "none" {
-		if size, other := imageSizeAt(ctx, i.Table(), row, i.upright); other == nil && (size.X != want.Width || size.Y != want.Height) {
+		size, sizeErr := imageSizeAt(ctx, i.Table(), row, i.upright)
+		if sizeErr == nil && (size.X != want.Width || size.Y != want.Height) {
 			err = fmt.Errorf("the image has %d×%d pixels, and the first one %d×%d: scale all with --image-size", size.X, size.Y, want.Width, want.Height)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 func optionsFor(t *testing.T, data string) *options {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	cmd := new(cobra.Command)
-	return &options{cmd: cmd, input: input.New(cmd), data: data, order: "keyed", tail: "pad"}
+	return &options{cmd: cmd, input: input.New(cmd), data: data, dataVersion: currentDataVersion, order: "keyed", tail: "pad"}
 }
 
 // A damaged image is replaced by one of the same split: no run trains on test images.

@@ -120,7 +120,7 @@ func (o *options) newOptimizer(updates int) trainer.Optimizer {
 	return &optim.SGD{LR: rate, Momentum: o.momentum, Nesterov: o.nesterov, WeightDecay: o.weightDecay, Decay: optim.IsWeight, Clip: clip}
 }
 
-// ddp returns the configuration of the data-parallel training. Agree lists what
+// ddp returns the configuration of the data-parallel training. MustMatch lists what
 // must be the same on all ranks.
 func (o *options) ddp(on device.Choice) trainer.Config {
 	cfg := trainer.Config{

@@ -63,7 +63,7 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 	defer verified.stop()
 
 	order := train.Sampler()
-	begin, err := o.find(train)
+	begin, err := o.findStart(train)
 	if err != nil {
 		return err
 	}
@@ -87,10 +87,21 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 		p.save.Store(true)
 	}
 	result, err := loop.Run{
-		Data: train, Epochs: o.epochs, Test: test, Device: b.Device,
-		Model: testedModel{b.NewModel(net), o.failpoint}, Optimizer: o.newOptimizer(updates), DDP: o.ddp(b.Choice),
-		Checkpoint: o.checkpoint, SaveEvery: o.checkpointEvery, Keep: o.keep, Resume: true, Options: o.savedOptions(), MaxUpdates: o.steps, Stop: p.stop,
-		Log: logger(world),
+		Data:       train,
+		Test:       test,
+		Epochs:     o.epochs,
+		MaxUpdates: o.steps,
+		Device:     b.Device,
+		Model:      testedModel{b.NewModel(net), o.failpoint},
+		Optimizer:  o.newOptimizer(updates),
+		DDP:        o.ddp(b.Choice),
+		Checkpoint: o.checkpoint,
+		SaveEvery:  o.checkpointEvery,
+		Keep:       o.keep,
+		Resume:     true, // findStart has checked --resume
+		Options:    o.savedOptions(),
+		Stop:       p.stop,
+		Log:        logger(world),
 		OnStep: func(s loop.Step) error {
 			if s.Index == order.Steps()/2 {
 				o.failpoint("mid-epoch")
@@ -160,10 +171,10 @@ func (o *options) advise(ctx context.Context, err error, b device.Backend) error
 	if device.OutOfMemory(err) {
 		return fmt.Errorf("%w: try a --global-batch below %d, with --accumulate for the same updates, or more GPUs", err, o.globalBatch)
 	}
-	if bad := new(trainer.NonFiniteError); !errors.As(err, &bad) {
+	if _, ok := errors.AsType[*trainer.NonFiniteError](err); !ok {
 		return err
 	}
-	if n, asked := b.Overflows(ctx); asked == nil && n > 0 {
+	if n, countErr := b.Overflows(ctx); countErr == nil && n > 0 {
 		return fmt.Errorf("%w: %d gradients overflowed bfloat16: try --grad-dtype float32", err, n)
 	}
 	return fmt.Errorf("%w: try a lower --lr than %v, or --clip-norm", err, o.lr)

@@ -38,14 +38,12 @@ func holdoutRows(n int) (train, test []int) {
 	return rows[tenth:], rows[:tenth]
 }
 
-// quiet drops the warnings about a data set, which its pipeline gives.
+// quiet drops the warnings about a data set. Its pipeline prints them later.
 func quiet(string) {}
 
-// testSplits are the splits with test data, by precedence.
+// testSplits are the splits with test data, by precedence. Package splitname has the words
+// that name them.
 var testSplits = []string{"test", "validation"}
-
-// oldTestFolders are the folders with test data in data version 2. Version 1 has only the first two.
-var oldTestFolders = []string{"test", "validation", "val", "valid", "dev"}
 
 // dataSplit is a path, and the split to read there.
 type dataSplit struct{ path, split string }
@@ -97,10 +95,10 @@ func (o *options) openUnsplit(ctx context.Context, path string) error {
 
 // testsBeside returns the possible test data beside the folder train. split is the value of --split.
 func (o *options) testsBeside(ctx context.Context, split string) (tests []dataSplit) {
-	if o.version1 || o.version2 {
+	if o.dataVersion <= 2 {
 		for i, name := range oldTestFolders {
 			folder := filepath.Join(o.data, name)
-			if exists(folder) && (i < 2 || o.version2) {
+			if exists(folder) && (i < 2 || o.dataVersion == 2) {
 				tests = append(tests, dataSplit{folder, split})
 			}
 		}
@@ -153,13 +151,14 @@ func (o *options) findSets(ctx context.Context) (s trainSets, err error) {
 		return s, err
 	}
 	for _, path := range tests {
-		if why := o.unlabeled(ctx, path, s.train.classes); why != "" && !o.version1 {
+		if why := o.unlabeled(ctx, path, s.train.classes); why != "" && o.dataVersion > 1 {
 			if os.Getenv(beganVariable) == "" { // else the launcher has said it
 				cli.Say("warning: %s is not used for testing: %s", path, why)
 			}
 			continue
 		}
-		if s.test, err = o.describe(ctx, path); err != nil || slices.Equal(s.train.shape, s.test.shape) {
+		s.test, err = o.describe(ctx, path)
+		if err != nil || slices.Equal(s.train.shape, s.test.shape) {
 			return s, err
 		}
 		err := fmt.Errorf("images have the shape %v in %s, but %v in %s", s.train.shape, train, s.test.shape, path)
@@ -179,7 +178,8 @@ func (o *options) unlabeled(ctx context.Context, data dataSplit, classes []strin
 	table, err := o.input.Open(ctx, path, shards.Options{Split: data.split, Nulls: true, Warn: quiet})
 	if err != nil && ctx.Err() == nil && exists(path) && mayHoldAnything(path) {
 		return err.Error()
-	} else if err != nil {
+	}
+	if err != nil {
 		return "" // describe reports it
 	}
 	defer table.Close()
@@ -236,7 +236,7 @@ func (o *options) describe(ctx context.Context, data dataSplit) (s imageSet, err
 	if o.imageSize == 0 { // all must have the size of the first that can be read
 		crop = "none"
 		for row := range min(s.rows, o.input.SkipBad+1) {
-			if size, err = imageSizeAt(ctx, table, row, !o.version1); err == nil {
+			if size, err = imageSizeAt(ctx, table, row, o.dataVersion > 1); err == nil {
 				break
 			}
 			err = input.RowError(table, path, row, err)

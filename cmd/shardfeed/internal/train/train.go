@@ -50,8 +50,8 @@ It starts --nproc ranks on this machine. If torchrun, mpirun, srun or another
 launcher has started several processes, each of them is a rank.
 
 If a scheduler announces with SIGTERM or SIGUSR1 that it will end the job, the
-run saves a checkpoint (with --checkpoint) and ends with status 1. Start the same
-command with --resume to go on, on any number of ranks.
+run saves a checkpoint (with --checkpoint) and ends with status 1. Add --resume to
+the same command to resume the run, on any number of ranks.
 
 Each option can also be set in the environment (SHARDFEED_GLOBAL_BATCH for
 --global-batch) or in a TOML file (--config). The command line takes precedence
@@ -95,9 +95,10 @@ func (o *options) run(ctx context.Context, f *pflag.FlagSet) error {
 	if err := launch.ReadPod(f); err != nil {
 		return err
 	}
-	switch err := o.validate(); {
-	case err != nil:
+	if err := o.validate(); err != nil {
 		return cli.Usage(err)
+	}
+	switch {
 	case starting != "" && o.isRank():
 		return cli.Usagef("--%s is for the command that starts the ranks, but %s says that this process is a rank", starting, cmp.Or(rendezvous.RankVariable(), "--init-method"))
 	case starting != "" && o.compare != "":
@@ -134,6 +135,11 @@ func (o *options) run(ctx context.Context, f *pflag.FlagSet) error {
 	if nproc == 1 && !o.launch.NeedsLauncher() {
 		return o.runRank(ctx)
 	}
+	return o.startRanks(ctx, f)
+}
+
+// startRanks runs this command again as each rank, and waits for them.
+func (o *options) startRanks(ctx context.Context, f *pflag.FlagSet) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -142,7 +148,7 @@ func (o *options) run(ctx context.Context, f *pflag.FlagSet) error {
 	cfg.Args = append([]string{self, "train"}, o.args()...)
 	cfg.Env = append(os.Environ(), beganVariable+"="+clock.Text(o.began), whyVariable+"="+o.why)
 	cfg.Timeout = 2 * o.timeout // ranks report a late rank first
-	cfg.Signals = nil           // they end this process, too
+	cfg.Signals = nil           // train handles signals itself
 	if o.checkpoint != "" && !f.Changed("grace") {
 		cfg.Grace = savingTime
 	}
@@ -172,8 +178,7 @@ func (o *options) prepare(ctx context.Context, f *pflag.FlagSet) (err error) {
 			return err
 		}
 	}
-	version := oldVersion(o.checkpoint)
-	o.version1, o.version2 = version == 1, version == 2
+	o.dataVersion = dataVersionOf(o.checkpoint)
 	if o.sets, err = o.findSets(ctx); err != nil {
 		return err
 	}

@@ -145,7 +145,8 @@ func compareGPUs(ctx context.Context, store *rendezvous.Store) (problem string, 
 	world := store.World()
 	var mine rankGPU
 	mine.Host, _ = os.Hostname()
-	if mine.UUID, err = gpuOf(world.LocalRank); err == nil {
+	mine.UUID, err = gpuOf(world.LocalRank)
+	if err == nil {
 		err = checkNCCL()
 	}
 	if err != nil {
