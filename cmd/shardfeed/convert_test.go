@@ -1,11 +1,11 @@
+//go:build !race
+
 package main
 
 import (
 	"bytes"
 	"cmp"
-	"crypto/sha256"
 	"encoding/json"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,23 +13,11 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-
-	"golang.org/x/sync/errgroup"
 )
-
-// mustRun runs the command and returns what it prints.
-func mustRun(t *testing.T, args ...string) string {
-	t.Helper()
-	out, err := exec.Command("shardfeed", args...).CombinedOutput()
-	if err != nil {
-		t.Fatalf("shardfeed %q: %v\n%s", args, err, out)
-	}
-	return string(out)
-}
 
 // A data set has the same digests before and after, in every format.
 func TestConvertDigests(t *testing.T) {
-	t.Setenv("SHARDFEED_CACHE", t.TempDir())
+	t.Parallel()
 	flags := map[string][]string{
 		"../../shards/testdata/huggingface/nulls":        {"--fill", "list=0,pair=0,image=0"}, // it has nulls in lists
 		"../../shards/testdata/huggingface/splits/train": nil,
@@ -70,79 +58,9 @@ func TestConvertDigests(t *testing.T) {
 	}
 }
 
-// Several processes write the same files as one, even if one was killed, and some run
-// twice.
-func TestConvertParts(t *testing.T) {
-	t.Setenv("SHARDFEED_CACHE", t.TempDir())
-	dir := t.TempDir()
-	source := filepath.Join(dir, "values.jsonl")
-	var text []byte
-	for i := range 2000 {
-		text = fmt.Appendf(text, `{"i": %d, "text": %q}`+"\n", i, strings.Repeat("x", i%50))
-	}
-	if err := os.WriteFile(source, text, 0o666); err != nil {
-		t.Fatal(err)
-	}
-	for name, flags := range map[string][]string{"plain": {"--size", "4KB"}, "split": {"--rows", "100", "--shuffle", "--split", "test=0.1"}} {
-		one, many := filepath.Join(dir, name+"-one"), filepath.Join(dir, name+"-many")
-		args := append([]string{"convert", source}, flags...)
-		mustRun(t, append(args, "--out", one)...)
-
-		mustRun(t, append(args, "--out", many, "--part", "2/5")...)
-		// This is what part 2 leaves if it is killed while it writes its last shard.
-		tables := filepath.Join(dir, "."+name+"-many.parts", ".tables", map[string]string{"split": "train"}[name])
-		killed := filepath.Join(tables, ".2.tmp-0000abcd")
-		if err := os.Rename(filepath.Join(tables, "2"), killed); err != nil {
-			t.Fatal(err)
-		}
-		for file, content := range map[string]string{"part-00003.arrow": "ARROW1", ".lock": ""} {
-			if err := os.WriteFile(filepath.Join(killed, file), []byte(content), 0o666); err != nil {
-				t.Fatal(err)
-			}
-		}
-
-		var all errgroup.Group
-		for i := range 10 {
-			all.Go(func() error {
-				out, err := exec.Command("shardfeed", append(args, "--out", many, "--part", fmt.Sprintf("%d/5", i%5))...).CombinedOutput()
-				if err != nil {
-					return fmt.Errorf("%w: %s", err, out)
-				}
-				return nil
-			})
-		}
-		if err := all.Wait(); err != nil {
-			t.Fatal(err)
-		}
-		if a, b := filesOf(t, one), filesOf(t, many); a != b {
-			t.Errorf("one process has written\n%s\nand several\n%s", a, b)
-		}
-		if left, _ := filepath.Glob(filepath.Join(dir, ".*")); len(left) > 0 {
-			t.Errorf("%v are left", left)
-		}
-	}
-}
-
-// filesOf lists the files of a directory with their content, but not hidden ones.
-func filesOf(t *testing.T, dir string) (list string) {
-	t.Helper()
-	err := filepath.WalkDir(dir, func(path string, e os.DirEntry, err error) error {
-		if err != nil || e.IsDir() || e.Name()[0] == '.' {
-			return err
-		}
-		content, err := os.ReadFile(path)
-		list += fmt.Sprintf("%s %x\n", strings.TrimPrefix(path, dir), sha256.Sum256(content))
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return list
-}
-
 // Python's pyarrow reads what convert writes, and datasets finds classes and images.
 func TestConvertForPython(t *testing.T) {
-	t.Setenv("SHARDFEED_CACHE", t.TempDir())
+	t.Parallel()
 	python := cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3")
 	if out, err := exec.Command(python, "-c", "import pyarrow").CombinedOutput(); err != nil {
 		t.Skipf("no pyarrow to compare with: %v, %s; SHARDFEED_PYTHON may name a python that has it", err, bytes.TrimSpace(out))
@@ -153,5 +71,40 @@ func TestConvertForPython(t *testing.T) {
 	}
 	if out, err := exec.Command(python, "testdata/convert.py", dir).CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+func TestFillFlag(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	in, out, env := filepath.Join(dir, "a.csv"), filepath.Join(dir, "out"), []string{"SHARDFEED_CACHE=" + t.TempDir()}
+	if err := os.WriteFile(in, []byte("age,city\n1,\n,Rome\n"), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	if _, stderr, status := shardfeed(t, env, "convert", in, "--out", out, "--fill", "7,city=none"); status != 0 {
+		t.Fatal(stderr)
+	}
+	if got, _, _ := shardfeed(t, env, "inspect", out); !strings.Contains(strings.Join(strings.Fields(got), " "), "age int64 1 7 city string none Rome") {
+		t.Error(got)
+	}
+	if _, stderr, status := shardfeed(t, env, "inspect", in, "--fill", "age=9007199254740993"); status == 0 || !strings.Contains(stderr, "rounded") {
+		t.Errorf("status %d: %s", status, stderr)
+	}
+}
+
+func TestIndexCommand(t *testing.T) {
+	t.Parallel()
+	dir, env := t.TempDir(), []string{"SHARDFEED_CACHE=" + t.TempDir()}
+	data, file := filepath.Join(dir, "a.csv"), filepath.Join(dir, "a.index")
+	if err := os.WriteFile(data, []byte("zip\n1\n2\n"), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range [][2]string{{"2/2", "from 0/8 to 7/8"}, {"1/2", `"complete":false`}, {"0/2", `"complete":true`}} {
+		if out, stderr, _ := shardfeed(t, env, "index", data, "--out", file, "--types", "zip=string", "--json", "--part", c[0]); !strings.Contains(out+stderr, c[1]) {
+			t.Fatalf("--part %s: %s%s", c[0], out, stderr)
+		}
+	}
+	if out, stderr, _ := shardfeed(t, env, "inspect", file); !strings.Contains(strings.Join(strings.Fields(out), " "), "zip string 1 2") {
+		t.Error(out, stderr)
 	}
 }

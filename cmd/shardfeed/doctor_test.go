@@ -1,29 +1,19 @@
+//go:build !race
+
 package main
 
 import (
 	"encoding/json"
-	"errors"
-	"os/exec"
 	"runtime"
 	"strings"
 	"testing"
 )
 
 func TestDoctor(t *testing.T) {
-	doctor := func(args ...string) (string, int) {
-		out, err := exec.Command("shardfeed", append([]string{"doctor"}, args...)...).CombinedOutput()
-		status := new(exec.ExitError)
-		if err != nil && !errors.As(err, &status) {
-			t.Fatal(err)
-		}
-		if err == nil {
-			return string(out), 0
-		}
-		return string(out), status.ExitCode()
-	}
-	out, status := doctor("--json")
-	if status != 0 {
-		t.Errorf("status %d\n%s", status, out)
+	t.Parallel()
+	out, stderr, status := shardfeed(t, nil, "doctor", "--json")
+	if status != 0 || stderr != "" {
+		t.Errorf("status %d\n%s%s", status, out, stderr)
 	}
 	names := map[string]string{}
 	for line := range strings.Lines(out) {
@@ -41,15 +31,17 @@ func TestDoctor(t *testing.T) {
 			t.Errorf("there is no line about %s in\n%s", name, out)
 		}
 	}
-	if out, status := doctor("--need", "gpu,nccl"); (status == 0) != (names["gpu"] == "ok" && names["nccl"] == "ok") || status == 1 && !strings.Contains(out, "this machine lacks ") {
-		t.Errorf("--need: status %d\n%s", status, out)
+	_, stderr, status = shardfeed(t, nil, "doctor", "--need", "gpu,nccl")
+	if (status == 0) != (names["gpu"] == "ok" && names["nccl"] == "ok") || status == 1 && !strings.Contains(stderr, "this machine lacks ") {
+		t.Errorf("--need: status %d\n%s", status, stderr)
 	}
-	if out, status := doctor("--need", "luck"); status != 2 || !strings.Contains(out, "use gpu, nccl, cublas, openblas or turbojpeg") {
-		t.Errorf("--need luck: status %d\n%s", status, out)
+	_, stderr, status = shardfeed(t, nil, "doctor", "--need", "luck")
+	if status != 2 || !strings.Contains(stderr, "use gpu, nccl, cublas, openblas or turbojpeg") {
+		t.Errorf("--need luck: status %d\n%s", status, stderr)
 	}
 	if runtime.GOOS == "linux" {
-		t.Setenv("SHARDFEED_NCCL", "libc.so.6")
-		if out, _ := doctor(); !strings.Contains(out, "missing nccl") || !strings.Contains(out, "ncclGetVersion") {
+		out, _, _ := shardfeed(t, []string{"SHARDFEED_NCCL=libc.so.6"}, "doctor")
+		if !strings.Contains(out, "missing nccl") || !strings.Contains(out, "ncclGetVersion") {
 			t.Errorf("if SHARDFEED_NCCL is another library:\n%s", out)
 		}
 	}

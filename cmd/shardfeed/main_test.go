@@ -1,9 +1,8 @@
 package main
 
 import (
-	"encoding/binary"
-	"encoding/json"
-	"errors"
+	"bufio"
+	"bytes"
 	"flag"
 	"fmt"
 	"os"
@@ -20,16 +19,34 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
+// TestMain makes the test binary the program shardfeed, which the tests start.
+//
+// Starting it is most of their cost, above all with the race detector. So files have the
+// constraint !race if their tests only repeat the concurrent code that other tests run.
 func TestMain(m *testing.M) {
 	launch.Init()
-	flag.Set("test.parallel", strconv.Itoa(2*runtime.GOMAXPROCS(0))) // most tests wait for ranks
-	// By default, a process built with -race sleeps for a second before it exits.
-	os.Setenv("GORACE", "atexit_sleep_ms=10 "+os.Getenv("GORACE"))
-	testscript.Main(m, map[string]func(){
+	testscript.Main(suite{m}, map[string]func(){
 		"shardfeed": func() { os.Exit(run(os.Args[1:], plannedFault())) },
 		"rank":      rank,
 		"lasting":   func() { <-time.After(time.Minute) },
 	})
+}
+
+// suite runs the tests in the environment that their processes need.
+type suite struct{ *testing.M }
+
+func (s suite) Run() int {
+	cache, err := os.MkdirTemp("", "shardfeed-test-cache")
+	if err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(cache)
+	os.Setenv("SHARDFEED_CACHE", cache)
+	// By default, a process built with -race sleeps for a second before it exits.
+	os.Setenv("GORACE", "atexit_sleep_ms=10 "+os.Getenv("GORACE"))
+	os.Setenv("GOGC", "400")                                         // saves a garbage collection while each process starts
+	flag.Set("test.parallel", strconv.Itoa(2*runtime.GOMAXPROCS(0))) // most tests wait for ranks
+	return s.M.Run()
 }
 
 // rank is a program to launch. It prints its rank, and exits with status 3 if the
@@ -43,92 +60,9 @@ func rank() {
 	}
 }
 
-// Scripts in testdata/script have three more commands than testscript:
-//
-//	digests NAME                  compare the digests of a data set with expected.json
-//	exits N PROGRAM ARGUMENT…     run a program that must exit with status N
-//	idx FILE BYTES DIM…           write an IDX file with this number of uint8 values
-func TestScripts(t *testing.T) {
-	testscript.Run(t, testscript.Params{
-		Dir:  "testdata/script",
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"exits": exits, "idx": writeIDX, "digests": digestsOf},
-		Setup: func(env *testscript.Env) error {
-			dir, err := filepath.Abs("../../shards/testdata/huggingface")
-			env.Setenv("DATASETS", dir)
-			env.Setenv("IMAGES", filepath.Join(filepath.Dir(dir), "..", "internal", "format", "testdata", "images"))
-			return err
-		},
-	})
-}
-
-// digestsOf compares the output of inspect with what Python's datasets has read.
-func digestsOf(ts *testscript.TestScript, _ bool, args []string) {
-	dir := ts.Getenv("DATASETS")
-	ts.Check(ts.Exec("shardfeed", "inspect", "--json", "--digest", filepath.Join(dir, args[0])))
-	var got struct {
-		Rows    int
-		Columns []struct{ Name, SHA256 string }
-	}
-	ts.Check(json.Unmarshal([]byte(ts.ReadFile("stdout")), &got))
-	var sets map[string]struct {
-		Rows    int
-		Columns map[string]string
-	}
-	ts.Check(json.Unmarshal([]byte(ts.ReadFile(filepath.Join(dir, "expected.json"))), &sets))
-	want := sets[args[0]]
-	if got.Rows != want.Rows || len(got.Columns) != len(want.Columns) {
-		ts.Fatalf("%d rows of %d columns, want %d of %d", got.Rows, len(got.Columns), want.Rows, len(want.Columns))
-	}
-	for _, c := range got.Columns {
-		if c.SHA256 != want.Columns[c.Name] {
-			ts.Fatalf("%s: SHA-256 %s, want %s", c.Name, c.SHA256, want.Columns[c.Name])
-		}
-	}
-}
-
-func exits(ts *testscript.TestScript, not bool, args []string) {
-	if not || len(args) < 2 {
-		ts.Fatalf("usage: exits N PROGRAM ARGUMENT…")
-	}
-	status := 0
-	if err := ts.Exec(args[1], args[2:]...); err != nil {
-		exit, ok := errors.AsType[*exec.ExitError](err)
-		if !ok {
-			ts.Fatalf("%v", err)
-		}
-		status = exit.ExitCode()
-	}
-	if strconv.Itoa(status) != args[0] {
-		ts.Fatalf("exit status %d, want %s", status, args[0])
-	}
-}
-
-func writeIDX(ts *testscript.TestScript, not bool, args []string) {
-	if not || len(args) < 3 {
-		ts.Fatalf("usage: idx FILE BYTES DIM…")
-	}
-	var n []int
-	for _, a := range args[1:] {
-		d, err := strconv.Atoi(a)
-		ts.Check(err)
-		n = append(n, d)
-	}
-	ts.Check(os.WriteFile(ts.MkAbs(args[0]), idxFile(n[0], n[1:]...), 0o666))
-}
-
-func idxFile(values int, dims ...int) []byte {
-	b := []byte{0, 0, 8, byte(len(dims))}
-	for _, d := range dims {
-		b = binary.BigEndian.AppendUint32(b, uint32(d))
-	}
-	for k := range values {
-		b = append(b, byte(k))
-	}
-	return b
-}
-
 // Control characters in file names are escaped.
 func TestEscaped(t *testing.T) {
+	t.Parallel()
 	name := filepath.Join(t.TempDir(), "\x1b[2J\u202egood")
 	if err := os.WriteFile(name, nil, 0o666); err != nil {
 		t.Skip(err) // the file system may not allow the name
@@ -144,4 +78,37 @@ func TestEscaped(t *testing.T) {
 			t.Errorf("%q: %v, %q", args, err, out)
 		}
 	}
+}
+
+// shardfeed runs the command.
+func shardfeed(t *testing.T, env []string, args ...string) (stdout, stderr string, status int) {
+	t.Helper()
+	cmd := exec.Command("shardfeed", args...)
+	cmd.Env = append(os.Environ(), env...)
+	var out, errs bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, &errs
+	if err := cmd.Run(); err != nil && cmd.ProcessState == nil {
+		t.Fatal(err)
+	}
+	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
+}
+
+// lines returns a scanner for the standard output of a command.
+func lines(t *testing.T, cmd *exec.Cmd) *bufio.Scanner {
+	t.Helper()
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return bufio.NewScanner(out)
+}
+
+// mustRun runs the command and returns what it prints.
+func mustRun(t *testing.T, args ...string) string {
+	t.Helper()
+	out, err := exec.Command("shardfeed", args...).CombinedOutput()
+	if err != nil {
+		t.Fatalf("shardfeed %q: %v\n%s", args, err, out)
+	}
+	return string(out)
 }

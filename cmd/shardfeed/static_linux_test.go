@@ -12,12 +12,12 @@ import (
 // With the tag noopenblas the command is a static binary, which needs no C
 // library.
 func TestStatic(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("it builds a program, in which the race detector sees nothing")
 	}
-	t.Parallel()
 	program := filepath.Join(t.TempDir(), "shardfeed")
-	build := exec.Command("go", "build", "-tags", "noopenblas", "-o", program, ".")
+	build := exec.Command("go", "build", "-tags", "noopenblas", "-buildvcs=false", "-ldflags=-s -w", "-o", program, ".")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

@@ -10,57 +10,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 )
-
-// process describes a process, as in /proc.
-type process struct {
-	pid, parent int
-	env         map[string]string
-}
-
-func processes(t *testing.T) (all []process) {
-	t.Helper()
-	dirs, err := filepath.Glob("/proc/[0-9]*")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, dir := range dirs {
-		p := process{env: map[string]string{}}
-		p.pid, _ = strconv.Atoi(filepath.Base(dir))
-		stat, err := os.ReadFile(filepath.Join(dir, "stat"))
-		if err != nil {
-			continue // it has ended
-		}
-		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-		if fields[0] == "Z" {
-			continue // a zombie
-		}
-		p.parent, _ = strconv.Atoi(fields[1])
-		environ, _ := os.ReadFile(filepath.Join(dir, "environ"))
-		for v := range strings.SplitSeq(string(environ), "\x00") {
-			name, value, _ := strings.Cut(v, "=")
-			p.env[name] = value
-		}
-		all = append(all, p)
-	}
-	return all
-}
-
-// descendants returns the processes started by a process, directly or not.
-func descendants(all []process, pid int) (found []process) {
-	for _, p := range all {
-		if p.parent == pid {
-			found = append(append(found, p), descendants(all, p.pid)...)
-		}
-	}
-	return found
-}
 
 // If a rank or the launcher is killed, all processes of the run end within 5
 // seconds. The others name the killed rank. A resumed run has the same losses as
@@ -108,16 +63,8 @@ func TestTrainKilled(t *testing.T) {
 			all = append(all, stdout.Text())
 		}
 		waited := cmd.Wait()
-		for {
-			left := slices.DeleteFunc(processes(t), func(p process) bool {
-				return !slices.ContainsFunc(run, func(q process) bool { return q.pid == p.pid })
-			})
-			if len(left) == 0 {
-				break
-			}
-			if time.Since(killed) > 5*time.Second {
-				t.Fatalf("%s killed: 5 seconds later there are still %v", victim, left)
-			}
+		if left := leftAfter(t, 5*time.Second-time.Since(killed), among(run)); left != nil {
+			t.Fatalf("%s killed: 5 seconds later there are still the processes %v", victim, left)
 		}
 		t.Logf("%s killed after %d lines: nothing left after %v", victim, len(all), time.Since(killed).Round(time.Millisecond))
 		if c, err := net.Dial("tcp", port); err == nil {

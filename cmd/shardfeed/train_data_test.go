@@ -17,6 +17,7 @@ import (
 
 // A shard whose images were lost, and whose labels are right, ends the run.
 func TestTrainDamaged(t *testing.T) {
+	t.Parallel()
 	for _, damaged := range []string{"train", "test"} {
 		data := smallData(t)
 		name := filepath.Join(data, damaged, "part-00000.arrow")
@@ -51,6 +52,7 @@ func TestTrainDamaged(t *testing.T) {
 
 // Images can be PNG files, as in the data sets of Hugging Face.
 func TestTrainImageFiles(t *testing.T) {
+	t.Parallel()
 	data := t.TempDir()
 	for _, name := range []string{"train", "test"} {
 		w, err := shards.Create(filepath.Join(data, name), shards.WriterConfig{
@@ -84,7 +86,7 @@ func TestTrainImageFiles(t *testing.T) {
 
 // --skip-bad limits the bad images that all ranks find together.
 func TestSkipBadOnRanks(t *testing.T) {
-	t.Setenv("SHARDFEED_CACHE", t.TempDir())
+	t.Parallel()
 	data := testimages.WritePhotos(t, 3, 7, 20, 31, 40, 50)
 	for _, ranks := range []string{"1", "2", "3"} {
 		for limit, want := range map[string]int{"5": 1, "6": 0} {
@@ -98,7 +100,7 @@ func TestSkipBadOnRanks(t *testing.T) {
 
 // Images of several sizes can be scaled. The error names one.
 func TestImageSizes(t *testing.T) {
-	t.Setenv("SHARDFEED_CACHE", t.TempDir())
+	t.Parallel()
 	data := testimages.WritePhotos(t)
 	name := filepath.Join(data, "b", "45.png")
 	var file bytes.Buffer

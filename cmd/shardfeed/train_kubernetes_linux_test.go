@@ -1,3 +1,5 @@
+//go:build !race
+
 package main
 
 import (
@@ -70,6 +72,7 @@ func manifests(t *testing.T, name string) map[string]manifest {
 
 // The pods of the examples train together, here as processes.
 func TestPods(t *testing.T) {
+	t.Parallel()
 	files, err := filepath.Glob(filepath.Join("..", "..", "examples", "cluster", "*.yaml"))
 	if err != nil || len(files) != 3 {
 		t.Errorf("%v, %v: add the example to this test", files, err)

@@ -13,6 +13,7 @@ import (
 // The order of 10^9 samples is computed, not stored. The test reads /proc, since
 // the rusage of an ended process includes memory of its parent.
 func TestSampleMemory(t *testing.T) {
+	t.Parallel()
 	cmd := exec.Command("shardfeed", "sample", "--n", "1000000000", "--world", "8", "--rank", "3", "--skip", "100000000")
 	stdout := lines(t, cmd)
 	if err := cmd.Start(); err != nil {

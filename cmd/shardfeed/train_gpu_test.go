@@ -63,6 +63,7 @@ func lossesOf(t *testing.T, out string) (losses []float64, s summary) {
 // and optimizers: the samples of each step are the same, and so are the losses
 // but for rounding.
 func TestGPUs(t *testing.T) {
+	t.Parallel()
 	data := t.TempDir()
 	testimages.WriteShards(t, filepath.Join(data, "train"), trainRows, batch.Int32, 16, 16)
 	testimages.WriteShards(t, filepath.Join(data, "test"), testRows, batch.Int64, 16, 16)
@@ -123,6 +124,7 @@ func TestGPUs(t *testing.T) {
 
 // A run can resume on the other kind of device.
 func TestGPUResumes(t *testing.T) {
+	t.Parallel()
 	data := smallData(t)
 	for _, order := range [][2]string{{"cuda", "cpu"}, {"cpu", "cuda"}} {
 		dir := filepath.Join(t.TempDir(), "run")
@@ -139,7 +141,7 @@ func TestGPUResumes(t *testing.T) {
 		if status != 0 {
 			t.Fatal(err)
 		}
-		if _, got := lossesOf(t, out); math.Abs(float64(got.Loss-want.Loss)) > 1e-3 {
+		if _, got := lossesOf(t, out); math.Abs(got.Loss-want.Loss) > 1e-3 {
 			t.Errorf("%v: test loss %v, want %v as in a single run", order, got.Loss, want.Loss)
 		}
 	}
@@ -148,6 +150,7 @@ func TestGPUResumes(t *testing.T) {
 // auto takes GPUs if there is one for each rank. The summary says what it took,
 // and why.
 func TestGPUIsChosen(t *testing.T) {
+	t.Parallel()
 	data := smallData(t)
 	for _, c := range []struct {
 		name   string
@@ -202,6 +205,7 @@ func TestGPUIsChosen(t *testing.T) {
 
 // An infinite loss and a wrong label give the same errors as on processors.
 func TestGPUErrors(t *testing.T) {
+	t.Parallel()
 	data := smallData(t)
 	_, err, status := onGPUs(t, 2, nil, "train", "--data", data, "--device", "cuda", "--nproc", "2", "--global-batch", "32", "--lr", "1e30", "--json", "--steps", "20", "--epochs", "20")
 	if status != 1 || !strings.Contains(err, "not finite") || !strings.Contains(err, "--lr") {
@@ -215,6 +219,7 @@ func TestGPUErrors(t *testing.T) {
 
 // Two launchers, each with a GPU of its own, train together like two machines.
 func TestGPUsOfTwoMachines(t *testing.T) {
+	t.Parallel()
 	if !cudasim.Present() {
 		t.Skip("it needs the simulated driver")
 	}
@@ -245,6 +250,7 @@ func TestGPUsOfTwoMachines(t *testing.T) {
 
 // A scheduler may show each rank only some GPUs. All ranks choose the same device.
 func TestGPUOfEachTask(t *testing.T) {
+	t.Parallel()
 	if !cudasim.Present() {
 		t.Skip("it needs the simulated driver")
 	}

@@ -131,12 +131,10 @@ func TestNodesKilled(t *testing.T) {
 		program := []string{"sh", "-c", "touch " + came + "/$RANK; exec sleep 60"}
 		nodes := []*node{launchNode(0, 2, at, []string{"--nproc", "1"}, program...), launchNode(1, 2, at, []string{"--nproc", "1"}, program...)}
 		runNodesAnd(t, func() {
-			for range 1000 {
-				if all, _ := os.ReadDir(came); len(all) == 2 {
-					break
-				}
-				<-time.After(10 * time.Millisecond)
-			}
+			eventually(10*time.Second, func() bool {
+				all, _ := os.ReadDir(came)
+				return len(all) == 2
+			})
 			nodes[victim].command.Process.Kill()
 		}, nodes...)
 		nodes[1-victim].says(t, 1, fmt.Sprintf("the launcher of node %d (", victim), "has died")

@@ -10,6 +10,7 @@ import (
 
 // SIGUSR1 and SIGUSR2 are forwarded to the ranks.
 func TestLaunchSignals(t *testing.T) {
+	t.Parallel()
 	cmd := exec.Command("shardfeed", "launch", "--", "sh", "-c", `trap 'echo one' USR1; trap 'echo two; exit' USR2; echo ready; while :; do sleep 0.01; done`)
 	out, err := cmd.StdoutPipe()
 	if err != nil {

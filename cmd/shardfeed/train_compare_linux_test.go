@@ -2,7 +2,6 @@ package main
 
 import (
 	"encoding/json"
-	"fmt"
 	"io"
 	"math"
 	"os"
@@ -16,6 +15,7 @@ import (
 
 // Each entry of --compare trains like train with the same options.
 func TestCompare(t *testing.T) {
+	t.Parallel()
 	data, out := smallData(t), filepath.Join(t.TempDir(), "out")
 	// The runs must ignore SHARDFEED_COMPARE.
 	stdout, stderr, status := shardfeed(t, []string{"SHARDFEED_COMPARE=3"}, small(data, "--compare", "1,2", "--out", out)...)
@@ -66,6 +66,7 @@ func TestCompare(t *testing.T) {
 
 // A killed comparison leaves neither processes nor pictures.
 func TestCompareKilled(t *testing.T) {
+	t.Parallel()
 	data := smallData(t)
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
 		out := t.TempDir()
@@ -79,13 +80,14 @@ func TestCompareKilled(t *testing.T) {
 		}
 		// Wait until the command's child has started two ranks.
 		child := 0
-		for began := time.Now(); len(children(child)) < 2; {
-			if time.Since(began) > time.Minute {
-				t.Fatal("no ranks after a minute")
-			}
+		started := eventually(time.Minute, func() bool {
 			if own := children(cmd.Process.Pid); len(own) == 1 {
 				child = own[0]
 			}
+			return len(children(child)) >= 2
+		})
+		if !started {
+			t.Fatal("no ranks after a minute")
 		}
 		if signal == syscall.SIGKILL {
 			// A stopped child can't notice anything, so only the kernel can end it.
@@ -113,19 +115,4 @@ func TestCompareKilled(t *testing.T) {
 			t.Errorf("%v: %v is left", signal, left)
 		}
 	}
-}
-
-// children returns the child processes of a process.
-func children(pid int) (pids []int) {
-	tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
-	for _, name := range tasks {
-		text, _ := os.ReadFile(name) // the thread may have ended
-		for field := range strings.FieldsSeq(string(text)) {
-			var child int
-			if _, err := fmt.Sscan(field, &child); err == nil {
-				pids = append(pids, child)
-			}
-		}
-	}
-	return pids
 }

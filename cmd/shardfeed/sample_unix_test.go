@@ -10,6 +10,7 @@ import (
 
 // It is no error if the reader of the output closes the pipe.
 func TestClosedPipe(t *testing.T) {
+	t.Parallel()
 	cmd := exec.Command("shardfeed", "sample", "--n", "1000000000")
 	var errs bytes.Buffer
 	cmd.Stderr = &errs

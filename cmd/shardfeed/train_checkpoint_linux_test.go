@@ -1,3 +1,5 @@
+//go:build !race
+
 package main
 
 import (
@@ -72,24 +74,10 @@ func TestTrainTwoRuns(t *testing.T) {
 	resumeAfterKill(t, data, dir, all)
 }
 
-// Restarted ranks can lock the directory again, even if a killed rank has left a
-// process behind.
-func TestTrainRestarts(t *testing.T) {
-	data, dir := smallData(t), t.TempDir()
-	want := mustTrain(t, data)
-	mark := fmt.Sprintf("kill at mid-epoch on rank 0 noted in %s", t.TempDir()+"/noted")
-	stdout, stderr, status := shardfeed(t, []string{faultVariable + "=" + mark}, small(data, "--max-restarts", "1", "--checkpoint", dir, "--checkpoint-every", "3")...)
-	if status != 0 || !strings.Contains(stderr, "restarting all ranks") {
-		t.Fatalf("exit status %d: %s", status, stderr)
-	}
-	if got := parse(t, stdout); !maps.Equal(got.losses, want.losses) || !maps.Equal(got.accuracy, want.accuracy) {
-		t.Error("after the restart the run differs from an undisturbed one")
-	}
-}
-
 // An epoch is saved before it is evaluated. If the evaluation fails, a resumed run
 // starts with it.
 func TestTrainSavesBeforeEvaluation(t *testing.T) {
+	t.Parallel()
 	data := smallData(t)
 	for last := range epochs {
 		more := []string{"--epochs", fmt.Sprint(last + 1)}
@@ -116,6 +104,7 @@ func TestTrainSavesBeforeEvaluation(t *testing.T) {
 // A resumed run checks that the checkpoint directory is writable before its first
 // step.
 func TestTrainReadOnly(t *testing.T) {
+	t.Parallel()
 	data, dir := smallData(t), t.TempDir()
 	mustTrain(t, data, "--checkpoint", dir, "--steps", "3")
 	cmd := exec.Cmd{Path: "/proc/self/exe", Args: append([]string{"shardfeed"}, small(data, "--checkpoint", dir, "--resume", "--nproc", "1")...)}
@@ -141,6 +130,7 @@ func TestTrainReadOnly(t *testing.T) {
 
 // If the file system has no locks, the run warns and continues.
 func TestTrainWithoutLocks(t *testing.T) {
+	t.Parallel()
 	data, dir := smallData(t), t.TempDir()
 	var stdout, stderr string
 	status := -1

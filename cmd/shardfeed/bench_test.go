@@ -4,11 +4,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testserver"
 )
 
 // The server never sends the rows of the second file, so the loop waits until the time is up.
@@ -26,16 +27,9 @@ func TestBenchDataNamesDownload(t *testing.T) {
 	if status != 0 {
 		t.Fatal(stderr)
 	}
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodGet && r.URL.Path == "/1.csv" {
-			w.Header().Set("Content-Length", "202")
-			http.NewResponseController(w).Flush()
-			<-r.Context().Done()
-			return
-		}
-		http.FileServer(http.Dir(dir)).ServeHTTP(w, r)
-	}))
-	t.Cleanup(server.Close)
+	server := testserver.Dir(t, dir)
+	isSecond := func(r *http.Request) bool { return r.Method == http.MethodGet && r.URL.Path == "/1.csv" }
+	server.SetFault(testserver.If(isSecond, testserver.Stall(0)))
 
 	measure := func(t *testing.T, order string) (stdout, stderr string, status int) {
 		t.Parallel()

@@ -1,3 +1,5 @@
+//go:build !race
+
 package main
 
 import (
@@ -15,7 +17,7 @@ import (
 )
 
 func TestTrainSplits(t *testing.T) {
-	t.Setenv("SHARDFEED_CACHE", t.TempDir())
+	t.Parallel()
 	for _, c := range []struct {
 		folders []string // of white images
 		turned  bool
@@ -44,10 +46,12 @@ func TestTrainSplits(t *testing.T) {
 
 // A run of data version 1 keeps its holdout beside a folder val, however often it resumes.
 func TestResumeVersion1(t *testing.T) {
+	t.Parallel()
 	testKeepsHoldout(t, "val", func(state map[string]json.RawMessage) { delete(state, "options") })
 }
 
 func TestResumeVersion2(t *testing.T) {
+	t.Parallel()
 	testKeepsHoldout(t, "testing", func(state map[string]json.RawMessage) {
 		state["options"] = regexp.MustCompile(`("data-version":\s*)"3"`).ReplaceAll(state["options"], []byte(`$1"2"`))
 	})
@@ -84,6 +88,7 @@ func testKeepsHoldout(t *testing.T, folder string, age func(state map[string]jso
 
 // A run that has trained on joined splits is refused, with the flag that joins them.
 func TestResumeJoinedSplits(t *testing.T) {
+	t.Parallel()
 	data, dir := t.TempDir(), t.TempDir()
 	writeImages(t, filepath.Join(data, "train2017"), trainRows, batch.Int32)
 	writeImages(t, filepath.Join(data, "val2017"), 2*trainRows, batch.Int32)

@@ -56,6 +56,8 @@ func clusterExample(t *testing.T, name string, replace ...string) string {
 
 // Under each launcher, train needs no options of its own. If a rank is killed, the
 // others end and name it. The resumed run has the losses of shardfeed launch.
+//
+// The test isn't parallel: mpirun creates files in /dev/shm, where others look for leaks.
 func TestLaunchers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes long, above all with the race detector")
@@ -124,14 +126,8 @@ func TestLaunchers(t *testing.T) {
 					syscall.Kill(p.pid, syscall.SIGKILL)
 				}
 			}
-			for left := ranks; len(left) > 0; {
-				if time.Since(killed) > 5*time.Second {
-					t.Fatalf("5 seconds after rank 1 was killed there is still %v: %s", left, &out.errors)
-				}
-				now := processes(t)
-				left = slices.DeleteFunc(left, func(p process) bool {
-					return !slices.ContainsFunc(now, func(q process) bool { return q.pid == p.pid })
-				})
+			if left := leftAfter(t, 5*time.Second-time.Since(killed), among(ranks)); left != nil {
+				t.Fatalf("5 seconds after rank 1 was killed there are still the processes %v: %s", left, &out.errors)
 			}
 			took := time.Since(killed)
 			err := <-ended

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"regexp"
@@ -78,6 +79,7 @@ func plannedFault() func(string) {
 // A fault of a rank ends the run. The other ranks and the launcher name the rank,
 // and no process is left. A slow rank does no harm.
 func TestFaults(t *testing.T) {
+	t.Parallel()
 	data := smallData(t)
 	var detected durations
 	for n, what := range faults {
@@ -182,16 +184,15 @@ func fault(t *testing.T, data, what, where string, victim int, detected *duratio
 		limit += faultTimeout
 	}
 	for rank := range faultRanks {
-		if at, ok := named[rank]; rank == victim {
-			continue
-		} else if !ok {
+		at, ok := named[rank]
+		switch {
+		case rank == victim:
+		case !ok:
 			t.Errorf("rank %d does not name rank %d:\n%s", rank, victim, said.String())
-		} else {
-			if took := at.Sub(began); took > limit {
-				t.Errorf("rank %d names rank %d after %v", rank, victim, took)
-			} else {
-				detected.add(what, took)
-			}
+		case at.Sub(began) > limit:
+			t.Errorf("rank %d names rank %d after %v", rank, victim, at.Sub(began))
+		default:
+			detected.add(what, at.Sub(began))
 		}
 	}
 }
@@ -199,20 +200,15 @@ func fault(t *testing.T, data, what, where string, victim int, detected *duratio
 // nothingLeft waits until all processes with this mark have ended.
 func nothingLeft(t *testing.T, mark string) {
 	t.Helper()
-	for began := time.Now(); ; {
-		left := slices.DeleteFunc(processes(t), func(p process) bool { return p.env[faultVariable] != mark })
-		if len(left) == 0 {
-			return
-		}
-		if time.Since(began) > 5*time.Second {
-			t.Fatalf("5 seconds after the run there is still process %d", left[0].pid)
-		}
+	if left := leftAfter(t, 5*time.Second, func(p process) bool { return p.env[faultVariable] == mark }); left != nil {
+		t.Fatalf("5 seconds after the run there are still the processes %v", left)
 	}
 }
 
 // If the launcher is killed, its ranks end. If it is stopped for a while, they
 // continue.
 func TestLauncherFaults(t *testing.T) {
+	t.Parallel()
 	data := smallData(t)
 	for _, what := range []string{"kill", "stop"} {
 		t.Run(what, func(t *testing.T) {
@@ -255,5 +251,21 @@ func TestLauncherFaults(t *testing.T) {
 				t.Errorf("stopped and continued: %v after %d lines\n%s", err, steps, stderr.String())
 			}
 		})
+	}
+}
+
+// Restarted ranks can lock the directory again, even if a killed rank has left a
+// process behind.
+func TestTrainRestarts(t *testing.T) {
+	t.Parallel()
+	data, dir := smallData(t), t.TempDir()
+	want := mustTrain(t, data)
+	mark := fmt.Sprintf("kill at mid-epoch on rank 0 noted in %s", t.TempDir()+"/noted")
+	stdout, stderr, status := shardfeed(t, []string{faultVariable + "=" + mark}, small(data, "--max-restarts", "1", "--checkpoint", dir, "--checkpoint-every", "3")...)
+	if status != 0 || !strings.Contains(stderr, "restarting all ranks") {
+		t.Fatalf("exit status %d: %s", status, stderr)
+	}
+	if got := parse(t, stdout); !maps.Equal(got.losses, want.losses) || !maps.Equal(got.accuracy, want.accuracy) {
+		t.Error("after the restart the run differs from an undisturbed one")
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/http"
-	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"os"
@@ -18,6 +17,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/freeport"
+	"github.com/shardfeed/shardfeed/internal/testserver"
 )
 
 // writeDigits writes n images of 8×8 pixels and their labels, in the format of MNIST.
@@ -72,28 +72,20 @@ func TestTrainS3(t *testing.T) {
 		r.SetURL(target)
 		r.Out.Host = r.In.Host // which is signed
 	}}
-	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	front := testserver.Start(t, proxy)
+	front.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 		switch n := requests.Add(1); {
 		case n == killAt.Load():
 			reached <- true
-			<-r.Context().Done()
+			return testserver.Hang()(i, w, r)
 		case n%6 == 2:
-			w.WriteHeader(http.StatusInternalServerError)
+			return testserver.Status(http.StatusInternalServerError, "InternalError")(i, w, r)
 		case n%6 == 5:
-			w.Header().Set("Content-Length", "1000")
-			w.Write(make([]byte, 10))
-			panic(http.ErrAbortHandler)
-		default:
-			proxy.ServeHTTP(w, r)
+			return testserver.Cut(10)(i, w, r)
 		}
-	}))
-	defer front.Close()
-	env := func(cache string) []string {
-		return []string{
-			"SHARDFEED_CACHE=" + cache, "AWS_ENDPOINT_URL=" + front.URL, "AWS_ACCESS_KEY_ID=key", "AWS_SECRET_ACCESS_KEY=secret",
-			"AWS_EC2_METADATA_DISABLED=true", "AWS_CONFIG_FILE=/dev/null", "AWS_SHARED_CREDENTIALS_FILE=/dev/null",
-		}
-	}
+		return w
+	})
+	env := func(cache string) []string { return append(testserver.S3Env(front.URL), "SHARDFEED_CACHE="+cache) }
 	run := func(data, cache string) (trained, map[[2]int][]int) {
 		log := t.TempDir()
 		stdout, stderr, status := shardfeed(t, env(cache), small(data, "--nproc", "2", "--samples-log", log)...)

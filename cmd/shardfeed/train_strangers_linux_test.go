@@ -1,13 +1,17 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
 	"fmt"
 	"net"
+	"os"
 	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
 // Foreign connections to the port of rank 0 don't disturb a run: neither 2,000
@@ -25,7 +29,7 @@ func TestStrangers(t *testing.T) {
 	data := smallData(t)
 	run := func(dir string) *exec.Cmd {
 		return exec.Command("sh", append([]string{"-c", `ulimit -n 1024; exec "$@"`, "sh", "shardfeed"},
-			small(data, "--epochs", "125", "--nproc", "2", "--checkpoint", dir, "--checkpoint-every", "500")...)...)
+			small(data, "--epochs", "20", "--nproc", "2", "--checkpoint", dir, "--checkpoint-every", "100")...)...)
 	}
 	alone, err := run(t.TempDir()).Output()
 	if err != nil {
@@ -34,11 +38,21 @@ func TestStrangers(t *testing.T) {
 	cmd := run(t.TempDir())
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
-	stdout := lines(t, cmd)
+	pipe, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	const pipeSize = 4096
+	size, err := unix.FcntlInt(pipe.(*os.File).Fd(), unix.F_SETPIPE_SZ, pipeSize)
+	if err != nil || size+pipeSize >= len(alone) {
+		t.Skipf("a pipe can't be made small enough: %d bytes, %v", size, err)
+	}
+	stdout := bufio.NewScanner(pipe)
+	stdout.Buffer(nil, pipeSize)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	// The run prints more than a pipe holds, so it can't end before the test reads.
+	// The run prints more than the pipe and the scanner hold, so it can't end before the test reads.
 	if !stdout.Scan() {
 		t.Fatalf("%v: %s", cmd.Wait(), stderr.String())
 	}

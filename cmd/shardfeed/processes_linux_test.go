@@ -1,0 +1,109 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+// process describes a process, as in /proc.
+type process struct {
+	pid, parent int
+	env         map[string]string
+}
+
+func processes(t *testing.T) (all []process) {
+	t.Helper()
+	dirs, err := filepath.Glob("/proc/[0-9]*")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, dir := range dirs {
+		p := process{env: map[string]string{}}
+		p.pid, _ = strconv.Atoi(filepath.Base(dir))
+		stat, err := os.ReadFile(filepath.Join(dir, "stat"))
+		if err != nil {
+			continue // it has ended
+		}
+		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+		if fields[0] == "Z" {
+			continue // a zombie
+		}
+		p.parent, _ = strconv.Atoi(fields[1])
+		environ, _ := os.ReadFile(filepath.Join(dir, "environ"))
+		for v := range strings.SplitSeq(string(environ), "\x00") {
+			name, value, _ := strings.Cut(v, "=")
+			p.env[name] = value
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+// descendants returns the processes started by a process, directly or not.
+func descendants(all []process, pid int) (found []process) {
+	for _, p := range all {
+		if p.parent == pid {
+			found = append(append(found, p), descendants(all, p.pid)...)
+		}
+	}
+	return found
+}
+
+// children returns the child processes of a process.
+func children(pid int) (pids []int) {
+	tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
+	for _, name := range tasks {
+		text, _ := os.ReadFile(name) // the thread may have ended
+		for field := range strings.FieldsSeq(string(text)) {
+			var child int
+			if _, err := fmt.Sscan(field, &child); err == nil {
+				pids = append(pids, child)
+			}
+		}
+	}
+	return pids
+}
+
+// eventually reports whether done becomes true within a time limit.
+func eventually(limit time.Duration, done func() bool) bool {
+	tick := time.NewTicker(5 * time.Millisecond)
+	defer tick.Stop()
+	deadline := time.Now().Add(limit)
+	for !done() {
+		if time.Now().After(deadline) {
+			return false
+		}
+		<-tick.C
+	}
+	return true
+}
+
+// leftAfter waits until no process matches, for at most a time limit. It returns the IDs of
+// those that still do.
+func leftAfter(t *testing.T, limit time.Duration, match func(process) bool) (left []int) {
+	t.Helper()
+	eventually(limit, func() bool {
+		left = nil
+		for _, p := range processes(t) {
+			if match(p) {
+				left = append(left, p.pid)
+			}
+		}
+		return left == nil
+	})
+	return left
+}
+
+// among returns a function that matches the processes in a list.
+func among(list []process) func(process) bool {
+	return func(p process) bool {
+		return slices.ContainsFunc(list, func(q process) bool { return q.pid == p.pid })
+	}
+}

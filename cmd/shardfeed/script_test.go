@@ -1,0 +1,108 @@
+package main
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"testing"
+
+	"github.com/rogpeppe/go-internal/testscript"
+)
+
+// Scripts in testdata/script have three more commands than testscript:
+//
+//	digests NAME                  compare the digests of a data set with expected.json
+//	exits N PROGRAM ARGUMENT…     run a program that must exit with status N
+//	idx FILE BYTES DIM…           write an IDX file with this number of uint8 values
+func TestScripts(t *testing.T) {
+	t.Parallel()
+	files, err := filepath.Glob("testdata/script/*.txtar")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if raceEnabled { // see TestMain
+		files = []string{"testdata/script/verify.txtar", "testdata/script/benchdata.txtar", "testdata/script/several.txtar"}
+	}
+	testscript.Run(t, testscript.Params{
+		Files: files,
+		Cmds:  map[string]func(*testscript.TestScript, bool, []string){"exits": exits, "idx": writeIDX, "digests": digestsOf},
+		Setup: func(env *testscript.Env) error {
+			dir, err := filepath.Abs("../../shards/testdata/huggingface")
+			env.Setenv("GORACE", os.Getenv("GORACE"))
+			env.Setenv("GOGC", os.Getenv("GOGC"))
+			env.Setenv("DATASETS", dir)
+			env.Setenv("IMAGES", filepath.Join(filepath.Dir(dir), "..", "internal", "format", "testdata", "images"))
+			return err
+		},
+	})
+}
+
+// digestsOf compares the output of inspect with what Python's datasets has read.
+func digestsOf(ts *testscript.TestScript, _ bool, args []string) {
+	dir := ts.Getenv("DATASETS")
+	ts.Check(ts.Exec("shardfeed", "inspect", "--json", "--digest", filepath.Join(dir, args[0])))
+	var got struct {
+		Rows    int
+		Columns []struct{ Name, SHA256 string }
+	}
+	ts.Check(json.Unmarshal([]byte(ts.ReadFile("stdout")), &got))
+	var sets map[string]struct {
+		Rows    int
+		Columns map[string]string
+	}
+	ts.Check(json.Unmarshal([]byte(ts.ReadFile(filepath.Join(dir, "expected.json"))), &sets))
+	want := sets[args[0]]
+	if got.Rows != want.Rows || len(got.Columns) != len(want.Columns) {
+		ts.Fatalf("%d rows of %d columns, want %d of %d", got.Rows, len(got.Columns), want.Rows, len(want.Columns))
+	}
+	for _, c := range got.Columns {
+		if c.SHA256 != want.Columns[c.Name] {
+			ts.Fatalf("%s: SHA-256 %s, want %s", c.Name, c.SHA256, want.Columns[c.Name])
+		}
+	}
+}
+
+func exits(ts *testscript.TestScript, not bool, args []string) {
+	if not || len(args) < 2 {
+		ts.Fatalf("usage: exits N PROGRAM ARGUMENT…")
+	}
+	status := 0
+	if err := ts.Exec(args[1], args[2:]...); err != nil {
+		exit, ok := errors.AsType[*exec.ExitError](err)
+		if !ok {
+			ts.Fatalf("%v", err)
+		}
+		status = exit.ExitCode()
+	}
+	if strconv.Itoa(status) != args[0] {
+		ts.Fatalf("exit status %d, want %s", status, args[0])
+	}
+}
+
+func writeIDX(ts *testscript.TestScript, not bool, args []string) {
+	if not || len(args) < 3 {
+		ts.Fatalf("usage: idx FILE BYTES DIM…")
+	}
+	var n []int
+	for _, a := range args[1:] {
+		d, err := strconv.Atoi(a)
+		ts.Check(err)
+		n = append(n, d)
+	}
+	ts.Check(os.WriteFile(ts.MkAbs(args[0]), idxFile(n[0], n[1:]...), 0o666))
+}
+
+func idxFile(values int, dims ...int) []byte {
+	b := []byte{0, 0, 8, byte(len(dims))}
+	for _, d := range dims {
+		b = binary.BigEndian.AppendUint32(b, uint32(d))
+	}
+	for k := range values {
+		b = append(b, byte(k))
+	}
+	return b
+}

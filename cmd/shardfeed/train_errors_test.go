@@ -1,0 +1,234 @@
+//go:build !race
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/testimages"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Errors say what is wrong and what to do.
+func TestTrainRefuses(t *testing.T) {
+	t.Parallel()
+	data, other, temp := smallData(t), t.TempDir(), t.TempDir()
+	file := filepath.Join(temp, "file")
+	if err := os.WriteFile(file, []byte("x = 1\n"), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	used := filepath.Join(temp, "used")
+	mustTrain(t, data, "--checkpoint", used, "--steps", "3")
+	writeImages(t, filepath.Join(other, "train"), 40, batch.Int32)
+	writeImages(t, filepath.Join(other, "test"), 20, batch.Uint8)
+	floats, empty := filepath.Join(temp, "floats"), filepath.Join(temp, "empty")
+	for dir, image := range map[string]batch.Column{floats: batch.Values("image", []float32{}), empty: batch.Values("image", []uint8{})} {
+		w, err := shards.Create(filepath.Join(dir, "train"), shards.WriterConfig{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(w.Write(image, batch.Values("label", []uint8{})), w.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	rank := []string{"RANK=0", "WORLD_SIZE=1"}
+	for _, c := range []struct {
+		env    []string
+		args   []string
+		status int
+		says   []string
+	}{
+		{nil, small(data, "--nproc", "0"), 2, []string{`"0" for "--nproc"`, "at least 1"}},
+		{nil, small(data, "--nproc", "33"), 2, []string{"--global-batch is 32", "--nproc", "33"}},
+		{nil, small(data, "--seed", "-1"), 2, []string{"seed"}},
+		{nil, small(data, "--lr", "NaN"), 2, []string{"--lr is NaN"}},
+		{nil, small(data, "--momentum", "1"), 2, []string{"--momentum is 1"}},
+		{nil, small(data, "--order", "random"), 2, []string{`--order is "random"`, "shuffled, interleaved, torch or sequential"}},
+		{nil, small(data, "--resume"), 2, []string{"--checkpoint"}},
+		{nil, small(data, "--no-such"), 2, []string{"no-such"}},
+		{nil, small(data, "extra"), 2, []string{"extra"}},
+		{nil, small(data, "--config", file), 2, []string{file + ":1", "x"}},
+		{[]string{"SHARDFEED_EPOCHS=many"}, []string{"train", "--data", data}, 2, []string{"SHARDFEED_EPOCHS", "many"}},
+		{rank, small(data, "--nproc", "1"), 2, []string{"--nproc", "RANK"}},
+		{[]string{"RANK=0"}, small(data), 1, []string{"WORLD_SIZE", "MASTER_ADDR", "MASTER_PORT"}},
+		{[]string{"RANK=2", "WORLD_SIZE=2", "MASTER_ADDR=127.0.0.1", "MASTER_PORT=1"}, small(data), 1, []string{"RANK", "2"}},
+		{append(rank, "LOCAL_RANK=0"), small(data, "--local-rank=1"), 1, []string{"--local-rank=1", "LOCAL_RANK"}},
+		{append(rank, "LOCAL_RANK=0"), small(data, "--local_rank=x"), 2, []string{"local-rank", "x"}},
+		{[]string{"SHARDFEED_BLAS=mkl"}, small(data), 1, []string{"SHARDFEED_BLAS", "mkl", "openblas"}},
+		{nil, small(filepath.Join(temp, "nothing")), 1, []string{filepath.Join(temp, "nothing"), "no such file"}},
+		{nil, small(empty), 1, []string{empty, "has no rows"}},
+		{nil, small(floats), 1, []string{"image float32", "uint8"}},
+		{nil, []string{"train", "--cache", filepath.Join(file, "below")}, 1, []string{file, "--cache"}},
+		{nil, small(data, "--classes", "5"), 1, []string{"label", "outside 0 … 4", "--classes", filepath.Join(data, "train")}},
+		{nil, small(data, "--checkpoint", used), 1, []string{used, "step 3", "--resume"}},
+		{nil, small(data, "--checkpoint", used, "--resume", "--seed", "12"), 1, []string{used, "seed", "12", "11"}},
+		{nil, small(data, "--checkpoint", used, "--resume", "--order", "torch"), 1, []string{used, "order", "torch", "keyed"}},
+		{nil, small(data, "--checkpoint", used, "--resume", "--global-batch", "64"), 1, []string{used, "global batch", "64", "32"}},
+		{nil, small(data, "--checkpoint", used, "--resume", "--classes", "11"), 1, []string{used, "fc2", "[10 512]", "[11 512]"}},
+		{nil, small(other, "--checkpoint", used, "--resume"), 1, []string{used, "order", "(40)", "(509)"}},
+		{nil, small(data, "--checkpoint", filepath.Join(file, "below")), 1, []string{file}},
+		{nil, small(data, "--samples-log", filepath.Join(file, "below")), 1, []string{file, "--samples-log"}},
+		{nil, small(data, "--lr", "1e30"), 1, []string{"is not finite at step", "--lr", "--clip-norm"}},
+	} {
+		stdout, stderr, status := shardfeed(t, c.env, c.args...)
+		if status != c.status {
+			t.Errorf("%v %v: exit status %d, want %d: %s", c.env, c.args[1:], status, c.status, stderr)
+		}
+		for _, words := range c.says {
+			if !strings.Contains(stderr, words) {
+				t.Errorf("%v %v: the message does not say %q:\n%s", c.env, c.args[1:], words, stderr)
+			}
+		}
+		if status == 2 && (stdout != "" || !strings.Contains(stderr, "Usage:")) {
+			t.Errorf("%v %v: no usage on stderr, or something on stdout:\n%s%s", c.env, c.args[1:], stdout, stderr)
+		}
+	}
+}
+
+// Errors name the wrong option.
+func TestTrainRefusesMore(t *testing.T) {
+	t.Parallel()
+	data, temp := smallData(t), t.TempDir()
+	flat := filepath.Join(temp, "flat")
+	writeFlat(t, flat)
+	for _, c := range []struct {
+		args   []string
+		status int
+		says   []string
+	}{
+		{small(data, "--model", "rnn"), 2, []string{"--model", "mlp, cnn"}},
+		{small(data, "--optimizer", "lion"), 2, []string{"--optimizer", "sgd, adamw"}},
+		{small(data, "--schedule", "linaer"), 2, []string{"--schedule", "cosine"}},
+		{small(data, "--non-finite", "ignore"), 2, []string{"--non-finite", "fail, skip"}},
+		{small(data, "--tail", "cut"), 2, []string{`--tail is "cut"`, "pad, drop or uneven"}},
+		{small(data, "--accumulate", "0"), 2, []string{"--accumulate is 0"}},
+		{small(data, "--dropout", "1"), 2, []string{"--dropout is 1"}},
+		{small(data, "--weight-decay", "-1"), 2, []string{"--weight-decay is -1"}},
+		{small(data, "--bucket-mb", "0"), 2, []string{"--bucket-mb is 0"}},
+		{small(data, "--timeout", "-1s"), 2, []string{"--timeout is -1s"}},
+		{small(data, "--timeout", "5"), 2, []string{"--timeout"}},
+		{small(data, "--nesterov", "--momentum", "0"), 2, []string{"--nesterov", "--momentum"}},
+		{small(data, "--nesterov", "--optimizer", "adamw"), 2, []string{"--nesterov", "sgd"}},
+		{small(data, "--syncbn"), 2, []string{"--syncbn", "--model cnn"}},
+		{small(data, "--freeze", "fc9"), 2, []string{"--freeze fc9", "fc1.weight"}},
+		{small(data, "--freeze", "fc"), 1, []string{"no parameter of the model is trained"}},
+		{small(data, "--out", temp), 2, []string{"--out", "--compare"}},
+		{small(data, "--compare", "1,2"), 2, []string{"--out DIR"}},
+		{small(data, "--compare", "1,x", "--out", temp), 2, []string{`"x"`, "4+syncbn"}},
+		{small(data, "--compare", "2+syncbn", "--out", temp), 2, []string{"2+syncbn", "--model cnn"}},
+		{small(data, "--compare", "1,99", "--out", temp), 2, []string{"99", "--global-batch"}},
+		{small(data, "--compare", "1", "--out", temp, "--checkpoint", temp), 2, []string{"--compare", "--checkpoint"}},
+		{small(data, "--compare", "1", "--out", temp, "--nproc", "2"), 2, []string{"--nproc", "--compare"}},
+		{small(data, "--compare", "1", "--out", temp, "--log-dir", temp), 2, []string{"--log-dir", "--compare"}},
+		{small(data, "--compare", "1", "--out", temp, "--model", "cnn", "--syncbn"), 2, []string{"--syncbn", "--compare", "2+syncbn"}},
+		{small(data, "--init-method", "tcp://127.0.0.1:1?rank=0&world_size=1", "--max-restarts", "2"), 2, []string{"--max-restarts", "--init-method"}},
+		{small(data, "--model", "cnn"), 1, []string{data, "8×8", "16×16"}},
+		{small(flat, "--model", "cnn"), 1, []string{flat, "[64]", "--model mlp"}},
+		{small(data, "--init-method", "http://x"), 1, []string{"http://x", "tcp://", "file://"}},
+	} {
+		_, stderr, status := shardfeed(t, nil, c.args...)
+		if status != c.status {
+			t.Errorf("%v: exit status %d, want %d: %s", c.args[8:], status, c.status, stderr)
+		}
+		for _, words := range c.says {
+			if !strings.Contains(stderr, words) {
+				t.Errorf("%v: the message does not say %q:\n%s", c.args[8:], words, stderr)
+			}
+		}
+	}
+}
+
+// writeFlat writes images with a single dimension.
+func writeFlat(t *testing.T, dir string) {
+	t.Helper()
+	for name, rows := range map[string]int{"train": 50, "test": 20} {
+		testimages.WriteShards(t, filepath.Join(dir, name), rows, batch.Uint8, 64)
+	}
+}
+
+// Arrays with the channels last are refused, unless there is only one channel.
+func TestTrainWithChannelsLast(t *testing.T) {
+	t.Parallel()
+	gray, color := t.TempDir(), t.TempDir()
+	testimages.WriteShards(t, gray, 50, batch.Uint8, 16, 16, 1)
+	testimages.WriteShards(t, color, 50, batch.Uint8, 16, 16, 3)
+	for _, model := range []string{"cnn", "resnet"} {
+		mustTrain(t, gray, "--model", model, "--steps", "1")
+		_, stderr, status := shardfeed(t, nil, small(color, "--model", model)...)
+		if status != 1 || !strings.Contains(stderr, "[16 16 3] have the channels last") {
+			t.Errorf("--model %s: status %d: %s", model, status, stderr)
+		}
+	}
+}
+
+// Ranks started by hand find each other. If their options differ, an error says so
+// before the first step.
+func TestTrainRanksByHand(t *testing.T) {
+	t.Parallel()
+	data, logs, used := smallData(t), t.TempDir(), t.TempDir()
+	mustTrain(t, data, "--checkpoint", used, "--steps", "3")
+	for _, c := range []struct {
+		second []string // more options for rank 1
+		says   string   // "" means no error
+	}{
+		{nil, ""},
+		{[]string{"--steps", "4"}, "rank 1 has --steps 4, rank 0 has --steps 5"},
+		{[]string{"--samples-log", logs}, "rank 1 has --samples-log: true, rank 0 has --samples-log: false"},
+		{[]string{"--checkpoint", used, "--resume"}, "rank 1 has a checkpoint after update 3 (evaluated: true), rank 0 has no checkpoint"},
+	} {
+		method := "file://" + filepath.ToSlash(filepath.Join(t.TempDir(), "meet")) + "?world_size=2&rank="
+		first := small(data, "--steps", "5", "--init-method", method+"0")
+		second := append(small(data, "--steps", "5", "--init-method", method+"1"), c.second...)
+		var says [2]string
+		var status [2]int
+		var ranks sync.WaitGroup
+		for rank, args := range [][]string{first, second} {
+			ranks.Go(func() { _, says[rank], status[rank] = shardfeed(t, nil, args...) })
+		}
+		ranks.Wait()
+		for rank := range 2 {
+			if c.says == "" && status[rank] != 0 || c.says != "" && (status[rank] != 1 || !strings.Contains(says[rank], c.says)) {
+				t.Errorf("%v: rank %d ends with status %d, want %q: %s", c.second, rank, status[rank], c.says, says[rank])
+			}
+		}
+	}
+}
+
+// A label outside of the classes, in the training or the test set, is reported
+// before the first step.
+func TestTrainChecksLabels(t *testing.T) {
+	t.Parallel()
+	right := slices.Repeat([]int8{0, 1, 2, 9}, 10)
+	for _, c := range []struct {
+		set    string
+		sample int
+		label  int8
+	}{{"train", 0, 10}, {"train", 39, -1}, {"test", 20, 10}, {"test", 39, 77}} {
+		data := t.TempDir()
+		for _, set := range []string{"train", "test"} {
+			labels := slices.Clone(right)
+			if set == c.set {
+				labels[c.sample] = c.label
+			}
+			writeLabelled(t, filepath.Join(data, set), labels...)
+		}
+		for _, env := range [][]string{nil, {"RANK=0", "WORLD_SIZE=1"}} {
+			dir := t.TempDir()
+			stdout, stderr, status := shardfeed(t, env, small(data, "--checkpoint", dir)...)
+			if status != 1 || stdout != "" {
+				t.Errorf("%+v, %v: exit status %d after\n%s", c, env, status, stdout)
+			}
+			if want := fmt.Sprintf("%s: sample %d has the label %d, outside 0 … 9", filepath.Join(data, c.set), c.sample, c.label); !strings.Contains(stderr, want) {
+				t.Errorf("%+v, %v: the message does not say %q:\n%s", c, env, want, stderr)
+			}
+		}
+	}
+}

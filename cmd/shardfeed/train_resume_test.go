@@ -1,0 +1,223 @@
+//go:build !race
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// If a run is stopped and resumed, even twice, it has exactly the same losses.
+func TestTrainResumes(t *testing.T) {
+	t.Parallel()
+	data := smallData(t)
+	want := mustTrain(t, data)
+	for _, stops := range [][]int{{0}, {1}, {5}, {perEpoch - 1}, {perEpoch}, {perEpoch + 1}, {3, 7}, {perEpoch, perEpoch, 20}, {epochs * perEpoch}} {
+		dir := t.TempDir()
+		losses, accuracy := map[[2]int]float64{}, map[int]float64{}
+		collect := func(r trained) {
+			for at, loss := range r.losses {
+				if was, ok := losses[at]; ok && was != loss {
+					t.Errorf("stops %v: the loss at %v is %v, and was %v", stops, at, loss, was)
+				}
+				losses[at] = loss
+			}
+			maps.Copy(accuracy, r.accuracy)
+		}
+		for k, stop := range stops {
+			more := []string{"--checkpoint", dir, "--checkpoint-every", "4", "--steps", fmt.Sprint(max(1, stop))}
+			if k > 0 {
+				more = append(more, "--resume")
+			}
+			r := mustTrain(t, data, more...)
+			if r.summary.Steps != max(1, stop) || r.summary.Epochs != max(1, stop)/perEpoch {
+				t.Errorf("stopped at %d: the summary says %d steps, %d epochs", stop, r.summary.Steps, r.summary.Epochs)
+			}
+			collect(r)
+			if stop == 0 { // as if the run was killed before it saved the first step
+				if err := os.RemoveAll(filepath.Join(dir, "step-1")); err != nil {
+					t.Fatal(err)
+				}
+				if err := os.WriteFile(filepath.Join(dir, "latest"), []byte("step-0\n"), 0o666); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		r := mustTrain(t, data, "--checkpoint", dir, "--resume")
+		collect(r)
+		if !maps.Equal(losses, want.losses) || !maps.Equal(accuracy, want.accuracy) {
+			t.Errorf("stops %v: the run differs from the undisturbed one: %d steps, %d epochs", stops, len(losses), len(accuracy))
+		}
+		if r.summary.Accuracy != want.summary.Accuracy || r.summary.Steps != epochs*perEpoch {
+			t.Errorf("stops %v: accuracy %v after %d steps, want %v", stops, r.summary.Accuracy, r.summary.Steps, want.summary.Accuracy)
+		}
+	}
+}
+
+// With an empty directory, --resume starts a new run.
+func TestTrainResumesFromNothing(t *testing.T) {
+	t.Parallel()
+	data, dir := smallData(t), filepath.Join(t.TempDir(), "new", "dir")
+	if r := mustTrain(t, data, "--checkpoint", dir, "--resume", "--steps", "2"); len(r.losses) != 2 {
+		t.Errorf("%d steps", len(r.losses))
+	}
+}
+
+// A run can resume on another number of ranks. It visits the remaining samples, and
+// removes later steps from the logs.
+func TestTrainResumesOnAnotherWorld(t *testing.T) {
+	t.Parallel()
+	data, dir, logs, whole := smallData(t), t.TempDir(), t.TempDir(), t.TempDir()
+	mustTrain(t, data, "--nproc", "1", "--samples-log", whole)
+	mustTrain(t, data, "--nproc", "4", "--samples-log", logs, "--checkpoint", dir, "--steps", "9")
+	// A killed run may have logged steps after the checkpoint, and half a line.
+	for _, rank := range []int{1, 3} {
+		f, err := os.OpenFile(filepath.Join(logs, fmt.Sprintf("rank-%d.txt", rank)), os.O_APPEND|os.O_WRONLY, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := f.WriteString("0 9 1 2 3\n0 10 4 5 6\n0 1"); err != nil {
+			t.Fatal(err)
+		}
+		f.Close()
+	}
+	mustTrain(t, data, "--nproc", "2", "--samples-log", logs, "--checkpoint", dir, "--resume", "--steps", "21")
+	mustTrain(t, data, "--nproc", "3", "--samples-log", logs, "--checkpoint", dir, "--resume")
+	sameSteps(t, "4, 2 and 3 ranks", logged(t, logs), logged(t, whole))
+}
+
+// A run resumed from any step, on any number of ranks, has the same global batches
+// as the uninterrupted run.
+func TestTrainResumesFromEveryStep(t *testing.T) {
+	t.Parallel()
+	data, whole, dir := smallData(t), t.TempDir(), t.TempDir()
+	one := func(more ...string) []string { return append([]string{"--epochs", "1"}, more...) }
+	mustTrain(t, data, one("--samples-log", whole, "--checkpoint", dir, "--checkpoint-every", "1", "--keep", "0")...)
+	want := logged(t, whole)
+	for world := 1; world <= 4; world++ {
+		for at := range perEpoch + 1 {
+			// The numbers of ranks take turns, except at the ends of the epoch.
+			if at > 0 && at < perEpoch-1 && at%4 != world-1 {
+				continue
+			}
+			t.Run(fmt.Sprintf("step %d on %d ranks", at, world), func(t *testing.T) {
+				t.Parallel()
+				from, logs := t.TempDir(), t.TempDir()
+				name := fmt.Sprintf("step-%d", at)
+				if err := os.CopyFS(filepath.Join(from, name), os.DirFS(filepath.Join(dir, name))); err != nil {
+					t.Fatal(err)
+				}
+				rest := mustTrain(t, data, one("--nproc", fmt.Sprint(world), "--samples-log", logs, "--checkpoint", from, "--resume")...)
+				later := maps.Clone(want)
+				maps.DeleteFunc(later, func(step [2]int, _ []int) bool { return step[1] < at })
+				sameSteps(t, "resumed", logged(t, logs), later)
+				if rest.summary.Steps != perEpoch {
+					t.Errorf("the summary says %d steps", rest.summary.Steps)
+				}
+			})
+		}
+	}
+}
+
+// A run can resume with another global batch if the checkpoint lies between two of
+// the new batches. Otherwise the error lists checkpoints that do.
+func TestTrainResumesOnAnotherGlobalBatch(t *testing.T) {
+	t.Parallel()
+	data, dir, logs := smallData(t), t.TempDir(), t.TempDir()
+	mustTrain(t, data, "--samples-log", logs, "--checkpoint", dir, "--steps", "6") // 192 samples
+	_, stderr, status := shardfeed(t, nil, small(data, "--checkpoint", dir, "--resume", "--global-batch", "40")...)
+	if status != 1 || !strings.Contains(stderr, "192") || !strings.Contains(stderr, "40") {
+		t.Errorf("exit status %d: %s", status, stderr)
+	}
+	rest := t.TempDir()
+	got := mustTrain(t, data, "--samples-log", rest, "--checkpoint", dir, "--resume", "--global-batch", "48", "--epochs", "1")
+	if got.summary.Steps != 6+7 { // 317 samples are left
+		t.Errorf("%d updates, want %d", got.summary.Steps, 6+7)
+	}
+	var visited []int
+	for _, dir := range []string{logs, rest} {
+		for _, samples := range logged(t, dir) {
+			visited = append(visited, samples...)
+		}
+	}
+	slices.Sort(visited)
+	if len(visited) != trainRows || len(slices.Compact(visited)) != trainRows {
+		t.Errorf("%d samples, want each of %d once", len(visited), trainRows)
+	}
+}
+
+// If a resumed run is already complete, there is no training loss.
+func TestTrainWithoutSteps(t *testing.T) {
+	t.Parallel()
+	data, dir := smallData(t), t.TempDir()
+	mustTrain(t, data, "--checkpoint", dir, "--steps", "2")
+	stdout, stderr, status := shardfeed(t, nil, small(data, "--checkpoint", dir, "--resume", "--steps", "2")...)
+	if status != 0 || !strings.Contains(stdout, `"loss":null`) || strings.Count(stdout, "\n") != 1 {
+		t.Errorf("exit status %d: %s%s", status, stdout, stderr)
+	}
+}
+
+// The best checkpoint isn't removed.
+func TestTrainKeepsTheBest(t *testing.T) {
+	t.Parallel()
+	data, dir := smallData(t), t.TempDir()
+	// With a high learning rate, the last checkpoint isn't always the best.
+	r := mustTrain(t, data, "--epochs", "6", "--checkpoint", dir, "--keep", "1", "--lr", "0.3")
+	best, accuracy := 0, 0.0
+	for epoch, a := range r.accuracy {
+		if a > accuracy || a == accuracy && epoch < best {
+			best, accuracy = epoch, a
+		}
+	}
+	text, err := os.ReadFile(filepath.Join(dir, "best"))
+	if want := fmt.Sprintf("step-%d\n", (best+1)*perEpoch); err != nil || string(text) != want {
+		t.Errorf("best is %q (%v), want %q of the accuracies %v", text, err, want, r.accuracy)
+	}
+	names, err := filepath.Glob(filepath.Join(dir, "step-*"))
+	if wanted := len(slices.Compact([]int{best, 5})); err != nil || len(names) != wanted {
+		t.Errorf("%v are kept, want %d", names, wanted)
+	}
+}
+
+// If the latest checkpoint is damaged, the error says how to resume from an earlier
+// one, and that works.
+func TestTrainDamagedLatest(t *testing.T) {
+	t.Parallel()
+	data := smallData(t)
+	want := mustTrain(t, data)
+	saved := t.TempDir()
+	mustTrain(t, data, "--checkpoint", saved, "--checkpoint-every", "3", "--steps", "9", "--keep", "0")
+	for name, damage := range map[string]func(dir string) error{
+		"latest is half":    func(dir string) error { return os.WriteFile(filepath.Join(dir, "latest"), []byte("step"), 0o666) },
+		"step-9 is missing": func(dir string) error { return os.RemoveAll(filepath.Join(dir, "step-9")) },
+		"no state":          func(dir string) error { return os.Remove(filepath.Join(dir, "step-9", "state.json")) },
+		"half a model": func(dir string) error {
+			return os.Truncate(filepath.Join(dir, "step-9", "model.safetensors"), 5000)
+		},
+	} {
+		dir := t.TempDir()
+		if err := errors.Join(os.CopyFS(dir, os.DirFS(saved)), damage(dir)); err != nil {
+			t.Fatal(err)
+		}
+		stdout, stderr, status := shardfeed(t, nil, small(data, "--checkpoint", dir, "--resume")...)
+		latest := filepath.Join(dir, "latest")
+		if status != 1 || stdout != "" || !strings.Contains(stderr, "write its name into "+latest+": step-0, step-3, step-6") {
+			t.Errorf("%s: exit status %d: %s", name, status, stderr)
+		}
+		if err := os.WriteFile(latest, []byte("step-6"), 0o666); err != nil {
+			t.Fatal(err)
+		}
+		rest := mustTrain(t, data, "--checkpoint", dir, "--resume", "--checkpoint-every", "3")
+		later := maps.Clone(want.losses)
+		maps.DeleteFunc(later, func(at [2]int, _ float64) bool { return at[0] == 0 && at[1] < 6 })
+		if !maps.Equal(rest.losses, later) || rest.summary.Accuracy != want.summary.Accuracy {
+			t.Errorf("%s: %d steps follow, and not those of an undisturbed run", name, len(rest.losses))
+		}
+	}
+}
