@@ -146,16 +146,26 @@ func runRank(t *testing.T, f *fakeTable, order order, r *rand.Rand) {
 	}
 	close(steps)
 	readers.Wait()
+	f.checkIdle()
+}
 
-	time.Sleep(time.Second) // prefetching ends
-	for i := range f.m.refs {
-		if n := f.m.refs[i].Load() &^ isOpen; n != 0 {
-			t.Errorf("chunk %d is left with %d references", i, n)
+// checkIdle checks a table without readers: it has no references, and room only for running loads.
+func (f *fakeTable) checkIdle() {
+	t := f.cache.t
+	_ = f.m.call(func(m *manager) {
+		f.cache.mu.Lock()
+		defer f.cache.mu.Unlock()
+		for i, chunk := range m.Chunks {
+			if n := m.refs[i].Load() &^ isOpen; n != 0 {
+				t.Errorf("%s is left with %d references", chunk.Dir, n)
+			}
+			_, claimed := f.claims[chunk.Dir]
+			if _, loading := m.loading[i]; claimed && !loading {
+				t.Errorf("%s is left with a reservation", chunk.Dir)
+			}
 		}
-	}
-	f.cache.locked(func() {
-		if len(f.claims) > 0 || f.waiters > 0 {
-			t.Errorf("an idle table has the claims %v and %d waiters", f.claims, f.waiters)
+		if f.waiters > 0 {
+			t.Errorf("%d waits are left", f.waiters)
 		}
 	})
 }
@@ -334,14 +344,14 @@ func TestFailedDecode(t *testing.T) {
 		if err := <-second; err != nil {
 			t.Errorf("the second reader gets %v", err)
 		}
-		f.mustRead(stepOf(7, 9)) // the failure has left no reference and no reservation
+		f.checkIdle()
 	})
 }
 
 // A failed prefetch isn't repeated until a reader needs the chunk.
 func TestFailedPrefetch(t *testing.T) {
 	bubble(t, 10, func(t *testing.T, c *fakeCache) {
-		f := c.open("data", 2)
+		f := c.open("data", 2, func(cfg *Config) { cfg.Workers = 1 })
 		errBroken := errors.New("broken")
 		f.decode = func(_ context.Context, i int) error {
 			time.Sleep(time.Millisecond)
@@ -404,7 +414,7 @@ func TestCancelledRead(t *testing.T) {
 		close(resume)
 		f.mustRead(stepOf(3))
 		wantChunks(t, "loaded", f.loads, 3)
-		f.mustRead(stepOf(0, 8)) // it has left no reference and no reservation
+		f.checkIdle()
 	})
 }
 
