@@ -74,7 +74,7 @@ func Open(files Files, opts Options) (t *Table, err error) {
 	// was read once, Read asks for exactly what it needs.
 	if t.onDisk = size > Memory(); t.onDisk {
 		t.cold.Store(math.MaxInt64)
-	} else if t.rows > 0 && size/int64(t.rows) >= long && t.space == nil {
+	} else if t.rows > 0 && size/int64(t.rows) >= max(long, shortValue*int64(len(t.fields))) && t.space == nil {
 		t.cold.Store(int64(t.rows))
 	}
 	if t.space != nil {
@@ -91,6 +91,10 @@ func Open(files Files, opts Options) (t *Table, err error) {
 
 // long is the size of a row from which on reading around it costs more than asking for it.
 const long = 16 << 10
+
+// shortValue is the mean size of a value below which the rows of a wide table share their pages, so
+// that asking for each value only takes time.
+const shortValue = 256
 
 // readAhead turns the system's read-ahead on or off.
 func (t *Table) readAhead(on bool) {

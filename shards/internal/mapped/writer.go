@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
@@ -97,33 +96,69 @@ func (w *Writer) Dir() string { return w.temp.Name }
 
 // Write appends rows. null is nil if no column has nulls.
 func (w *Writer) Write(columns []batch.Column, null []ipcfile.Null) error {
-	if w.err != nil {
-		return w.err
-	}
-	if w.temp == nil {
-		return errors.New("shards: Write after Close")
-	}
-	fields, sizes := w.index.Schema, w.sizes
-	if fields == nil {
-		for _, c := range columns {
-			fields = append(fields, c.Field)
-		}
-		if err := checkFields(fields); err != nil {
-			return err
-		}
-		sizes, _ = schema.Sizes(fields)
-	}
-	if err := checkColumns(columns, fields, sizes); err != nil {
+	return w.WriteJoined(columns, null, nil)
+}
+
+// WriteJoined is Write for blocks that were joined, and end before the rows in ends. Shards end where
+// they would if each block had its own call.
+func (w *Writer) WriteJoined(columns []batch.Column, null []ipcfile.Null, ends []int) error {
+	if err := w.check(columns); err != nil {
 		return err
 	}
-	if w.index.Schema == nil {
-		w.setFields(fields)
+	all := sizeOf(columns)
+	endsShard := w.shard.add(all).reaches(w.shardLimit)
+	if w.Config.Volatile && !endsShard && len(columns) >= wide && all.bytes >= len(columns)*columnBytes/4 {
+		w.err = w.writeBatch(columns, null, all)
+		return w.err
 	}
-	withValues := slices.ContainsFunc(null, func(n ipcfile.Null) bool { return n.Values != nil })
+	if !endsShard || len(ends) < 2 {
+		return w.write(columns, null)
+	}
+	first := 0
+	for _, end := range ends {
+		if err := w.write(w.slice(columns, null, first, end)); err != nil {
+			return err
+		}
+		first = end
+	}
+	return nil
+}
+
+// wide is the number of columns from which on the time for each column outweighs that for its rows.
+const wide = 1024
+
+func sizeOf(columns []batch.Column) size {
 	all := size{rows: columns[0].Rows}
-	for _, c := range columns {
-		all.bytes += len(c.Data)
+	for i := range columns {
+		all.bytes += len(columns[i].Data)
 	}
+	return all
+}
+
+// slice returns a copy of the rows from first to end-1.
+func (w *Writer) slice(columns []batch.Column, null []ipcfile.Null, first, end int) ([]batch.Column, []ipcfile.Null) {
+	some, someNull := make([]batch.Column, len(columns)), make([]ipcfile.Null, len(columns))
+	for i := range columns {
+		c := &columns[i]
+		some[i].Field = c.Field
+		if c.Ragged() {
+			some[i].Offsets = []int32{0}
+		}
+		appendRows(&some[i], c, w.sizes[i], first, end-first)
+		if null != nil && null[i].Rows != nil {
+			someNull[i].Rows = null[i].Rows[first:end]
+		}
+		if null != nil && null[i].Values != nil {
+			someNull[i].Values = null[i].Values[valuesBefore(c, first):valuesBefore(c, end)]
+		}
+	}
+	return some, someNull
+}
+
+// write writes a block. It decides where shards end, so saved positions depend on its rules.
+func (w *Writer) write(columns []batch.Column, null []ipcfile.Null) error {
+	withValues := slices.ContainsFunc(null, func(n ipcfile.Null) bool { return n.Values != nil })
+	all := sizeOf(columns)
 	// Such rows stay in one shard. They are their own record batch, unless their columns are short.
 	together := w.Config.Volatile && (256<<10 <= all.bytes && all.bytes <= 8<<20 || withValues)
 	if together && (withValues || all.bytes >= len(columns)*columnBytes/4) {
@@ -139,7 +174,7 @@ func (w *Writer) Write(columns []batch.Column, null []ipcfile.Null) error {
 		}
 		added := size{rows: n}
 		for i := range columns {
-			added.bytes += appendRows(&w.pending[i], &columns[i], sizes[i], done, n)
+			added.bytes += appendRows(&w.pending[i], &columns[i], w.sizes[i], done, n)
 			if null != nil && null[i].Rows != nil {
 				rows := &w.null[i].Rows
 				*rows = append(extend(*rows, w.record.rows), null[i].Rows[done:done+n]...)
@@ -206,68 +241,6 @@ const columnBytes = 1 << 10
 // maxBytes limits record batches with ragged columns, and ragged rows: Arrow counts
 // their items by an int32.
 const maxBytes = 1 << 30
-
-// checkFields checks whether a file can have the columns.
-func checkFields(fields []batch.Field) error {
-	if len(fields) == 0 {
-		return errors.New("shards: a table needs at least one column")
-	}
-	for _, f := range fields {
-		sizes := f.Shape
-		if f.Ragged() {
-			sizes = sizes[1:]
-		}
-		switch {
-		case slices.ContainsFunc(sizes, func(d int) bool { return d < 1 || d > math.MaxInt32 }):
-			return fmt.Errorf("shards: column %v: dimensions must be from 1 to 2³¹-1", f)
-		case len(f.Shape) > 32: // Arrow's writer fails at 64
-			return fmt.Errorf("shards: column %s: it has more than 32 dimensions", f.Name)
-		case !utf8.ValidString(f.Name):
-			return fmt.Errorf("shards: column %q: its name is not UTF-8", f.Name)
-		}
-	}
-	if _, err := batch.NewLayout(fields, 1); err != nil {
-		return fmt.Errorf("shards: %w", err)
-	}
-	return nil
-}
-
-// checkColumns checks whether the columns match the fields and have the same number
-// of rows, with all their bytes.
-func checkColumns(columns []batch.Column, fields []batch.Field, sizes []int) error {
-	if len(columns) != len(fields) {
-		return fmt.Errorf("shards: Write got %d columns, expected %d as before: %v", len(columns), len(fields), fields)
-	}
-	for i := range columns {
-		c, size := &columns[i], sizes[i]
-		switch {
-		case !c.Field.Equal(fields[i]):
-			return fmt.Errorf("shards: column %d is %v, expected %v as before", i, c.Field, fields[i])
-		case c.Rows != columns[0].Rows || c.Rows < 0:
-			return fmt.Errorf("shards: column %s has %d rows, and column %s has %d", c.Name, c.Rows, columns[0].Name, columns[0].Rows)
-		case c.Ragged():
-			if err := checkRagged(c, size); err != nil {
-				return err
-			}
-		case len(c.Data)%size != 0 || len(c.Data)/size != c.Rows:
-			return fmt.Errorf("shards: column %s has %d bytes, expected %d rows of %d bytes", c.Name, len(c.Data), c.Rows, size)
-		}
-	}
-	return nil
-}
-
-// checkRagged checks the offsets of a ragged column whose items have the size.
-func checkRagged(c *batch.Column, item int) error {
-	if len(c.Offsets) != c.Rows+1 || c.Offsets[0] != 0 || int(c.Offsets[c.Rows])*item != len(c.Data) || !slices.IsSorted(c.Offsets) {
-		return fmt.Errorf("shards: column %s has wrong offsets: they must be %d numbers that increase from 0 to the number of items, which have %d bytes each", c.Name, c.Rows+1, item)
-	}
-	for i := 0; i < c.Rows && len(c.Data) > maxBytes; i++ {
-		if n := int(c.Offsets[i+1]-c.Offsets[i]) * item; n > maxBytes {
-			return fmt.Errorf("shards: column %s: row %d has %d bytes: a row can have 1 GiB", c.Name, i, n)
-		}
-	}
-	return nil
-}
 
 // setFields sets the columns of the table, and the size of shards and record batches.
 func (w *Writer) setFields(fields []batch.Field) {

@@ -1,0 +1,100 @@
+package mapped
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
+)
+
+// check returns an error unless the table can take the columns. The first call sets its fields.
+func (w *Writer) check(columns []batch.Column) error {
+	if w.err != nil {
+		return w.err
+	}
+	if w.temp == nil {
+		return errors.New("shards: Write after Close")
+	}
+	if w.index.Schema != nil {
+		return checkColumns(columns, w.index.Schema, w.sizes)
+	}
+	fields := make([]batch.Field, len(columns))
+	for i := range columns {
+		fields[i] = columns[i].Field
+	}
+	if err := checkFields(fields); err != nil {
+		return err
+	}
+	sizes, _ := schema.Sizes(fields)
+	if err := checkColumns(columns, fields, sizes); err != nil {
+		return err
+	}
+	w.setFields(fields)
+	return nil
+}
+
+// checkFields checks whether a file can have the columns.
+func checkFields(fields []batch.Field) error {
+	if len(fields) == 0 {
+		return errors.New("shards: a table needs at least one column")
+	}
+	for _, f := range fields {
+		sizes := f.Shape
+		if f.Ragged() {
+			sizes = sizes[1:]
+		}
+		switch {
+		case slices.ContainsFunc(sizes, func(d int) bool { return d < 1 || d > math.MaxInt32 }):
+			return fmt.Errorf("shards: column %v: dimensions must be from 1 to 2³¹-1", f)
+		case len(f.Shape) > 32: // Arrow's writer fails at 64
+			return fmt.Errorf("shards: column %s: it has more than 32 dimensions", f.Name)
+		case !utf8.ValidString(f.Name):
+			return fmt.Errorf("shards: column %q: its name is not UTF-8", f.Name)
+		}
+	}
+	if _, err := batch.NewLayout(fields, 1); err != nil {
+		return fmt.Errorf("shards: %w", err)
+	}
+	return nil
+}
+
+// checkColumns checks whether the columns match the fields and have the same number
+// of rows, with all their bytes.
+func checkColumns(columns []batch.Column, fields []batch.Field, sizes []int) error {
+	if len(columns) != len(fields) {
+		return fmt.Errorf("shards: Write got %d columns, expected %d as before: %v", len(columns), len(fields), fields)
+	}
+	for i := range columns {
+		c, size := &columns[i], sizes[i]
+		switch {
+		case !c.Field.Equal(fields[i]):
+			return fmt.Errorf("shards: column %d is %v, expected %v as before", i, c.Field, fields[i])
+		case c.Rows != columns[0].Rows || c.Rows < 0:
+			return fmt.Errorf("shards: column %s has %d rows, and column %s has %d", c.Name, c.Rows, columns[0].Name, columns[0].Rows)
+		case c.Ragged():
+			if err := checkRagged(c, size); err != nil {
+				return err
+			}
+		case len(c.Data)%size != 0 || len(c.Data)/size != c.Rows:
+			return fmt.Errorf("shards: column %s has %d bytes, expected %d rows of %d bytes", c.Name, len(c.Data), c.Rows, size)
+		}
+	}
+	return nil
+}
+
+// checkRagged checks the offsets of a ragged column whose items have the size.
+func checkRagged(c *batch.Column, item int) error {
+	if len(c.Offsets) != c.Rows+1 || c.Offsets[0] != 0 || int(c.Offsets[c.Rows])*item != len(c.Data) || !slices.IsSorted(c.Offsets) {
+		return fmt.Errorf("shards: column %s has wrong offsets: they must be %d numbers that increase from 0 to the number of items, which have %d bytes each", c.Name, c.Rows+1, item)
+	}
+	for i := 0; i < c.Rows && len(c.Data) > maxBytes; i++ {
+		if n := int(c.Offsets[i+1]-c.Offsets[i]) * item; n > maxBytes {
+			return fmt.Errorf("shards: column %s: row %d has %d bytes: a row can have 1 GiB", c.Name, i, n)
+		}
+	}
+	return nil
+}
