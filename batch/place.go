@@ -1,6 +1,10 @@
 package batch
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/match"
+)
 
 // Place gives the batch the position of the step that it was read for. If it has samples of the step,
 // it also gets their padding. They may be left out, repeated or reordered.
@@ -22,38 +26,18 @@ func (b *Batch) Place(step Step) (ok bool) {
 	if step.Padded == 0 || counted {
 		return true
 	}
-	padding := paddingOf(b.Samples, step)
-	if padding == nil && len(b.Samples) > 0 {
+	rows := match.Rows(b.Samples, step.Samples)
+	if slices.Contains(rows, -1) {
 		return true
 	}
 	b.Padded = 0
-	first := slices.Index(padding, true)
+	first := slices.IndexFunc(rows, func(row int) bool { return row >= step.Rows() })
 	if first < 0 {
 		return true
 	}
-	if slices.Contains(padding[first:], false) {
+	if slices.Min(rows[first:]) < step.Rows() {
 		return false
 	}
-	b.Padded = len(padding) - first
+	b.Padded = len(rows) - first
 	return true
-}
-
-// paddingOf reports for each sample whether it is padding in step. It returns nil if one is not in step.
-func paddingOf(samples []int, step Step) []bool {
-	rowsOf := map[int][]int{}
-	for row, sample := range step.Samples {
-		rowsOf[sample] = append(rowsOf[sample], row)
-	}
-	var padding []bool
-	for _, sample := range samples {
-		rows := rowsOf[sample]
-		if rows == nil {
-			return nil
-		}
-		padding = append(padding, rows[0] >= step.Rows())
-		if len(rows) > 1 { // the step has the sample again, perhaps as padding
-			rowsOf[sample] = rows[1:]
-		}
-	}
-	return padding
 }

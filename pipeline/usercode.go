@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/match"
 )
 
 // ownData is the program's Data. Its batches get the position of their steps.
@@ -95,20 +96,15 @@ func inherit(out *batch.Batch, in rowLabels, samples []int) {
 	if in.Sources == nil && in.Nulls == nil {
 		return
 	}
-	rowOf := map[int]int{}
-	for row, sample := range samples {
-		rowOf[sample] = row
-	}
-	rows := make([]int, len(out.Samples))
-	for i, sample := range out.Samples {
-		row, ok := rowOf[sample]
-		if !ok && len(rows) != len(samples) {
+	rows := match.Rows(out.Samples, samples)
+	for i, row := range rows {
+		if row >= 0 {
+			continue
+		}
+		if len(rows) != len(samples) {
 			return
 		}
-		rows[i] = row
-		if !ok { // the program has numbered the same rows anew
-			rows[i] = i
-		}
+		rows[i] = i // the program has numbered the same rows anew
 	}
 	if out.Sources == nil && len(in.Sources) == len(samples) {
 		out.Sources = pick(in.Sources, rows)

@@ -18,7 +18,7 @@ import (
 // Open opens a data set: a file, a directory, a pattern such as train/*.parquet, or a URL
 // such as s3://bucket/train/ or hf://datasets/user/name. The caller closes the Table.
 //
-// Arrow files of this machine are mapped as they lie. In a directory, these are the files
+// Arrow files of this machine are memory-mapped in place. In a directory, these are the files
 // that end in .arrow, ordered by name. They must have the same columns. If there is an
 // index.json beside a shard, the shard must match it. A directory with such an index, local
 // or remote, has only the listed shards; Options.Warn names what is left out. Open also maps

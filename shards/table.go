@@ -2,7 +2,7 @@
 //
 // [Open] takes Arrow files, Parquet, images, JSON lines, CSV, tar archives, tokens and
 // others, on a disk or in an object store. Arrow files of this machine are mapped into
-// memory as they lie; everything else is decoded into such files once. [Table.Read] copies
+// memory in place; everything else is decoded into such files once. [Table.Read] copies
 // rows from there into a batch. [Create] writes shards.
 //
 // A row of a column is a number, an array of numbers of a fixed shape, such as an

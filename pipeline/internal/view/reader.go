@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/match"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -151,9 +152,8 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 
 // renumber returns the sample of each of some rows, or nil if one wasn't asked for.
 func renumber(some, rows, samples []int) []int {
-	renumbered := make([]int, len(some))
-	for i, row := range some {
-		k := slices.Index(rows, row)
+	renumbered := match.Rows(some, rows)
+	for i, k := range renumbered {
 		if k < 0 {
 			return nil
 		}
