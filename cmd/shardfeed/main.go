@@ -22,6 +22,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/doctor"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/inspect"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/launch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/python"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/sample"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train"
 	launcher "github.com/shardfeed/shardfeed/trainer/ranks/launch"
@@ -87,7 +88,7 @@ func newRoot(failpoint func(name string)) *cobra.Command {
 	root.AddCommand(convert.Commands()...)
 	root.AddCommand(inspect.Commands()...)
 	root.AddCommand(cache.Commands()...)
-	root.AddCommand(newFeed(), newWrite())
+	root.AddCommand(python.Commands()...)
 	return root
 }
 

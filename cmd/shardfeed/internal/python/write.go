@@ -1,4 +1,4 @@
-package main
+package python
 
 import (
 	"errors"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/writing"
 	"github.com/shardfeed/shardfeed/internal/disk"
 )
@@ -21,7 +22,7 @@ func newWrite() *cobra.Command {
 		Args:   cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := disk.CheckOutput(args[0]); err != nil {
-				return usageError{err}
+				return cli.Usage(err)
 			}
 			if check {
 				return nil
@@ -32,7 +33,7 @@ func newWrite() *cobra.Command {
 			}
 			err = writing.Write(cmd.Context(), dir, rows, cmd.InOrStdin(), cmd.OutOrStdout())
 			if _, refused := errors.AsType[writing.Refusal](err); refused {
-				return usageError{err}
+				return cli.Usage(err)
 			}
 			return err
 		},

@@ -1,4 +1,4 @@
-package main
+package python
 
 import (
 	"os"
@@ -9,7 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed"
+	"github.com/shardfeed/shardfeed/shards"
 )
 
 // newFeed returns the command that Python's Loader starts.
@@ -19,10 +21,10 @@ func newFeed() *cobra.Command {
 		Short:  "Give batches to Python's Loader",
 		Hidden: true,
 		Args:   cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) error {
 			socket, err := strconv.Atoi(args[0])
 			if err != nil {
-				return usagef("SOCKET is %q: Python's Loader starts this command with the number of a descriptor", args[0])
+				return cli.Usagef("SOCKET is %q: Python's Loader starts this command with the number of a descriptor", args[0])
 			}
 			// These signals are meant for Python, which may want to save its state
 			// first. This process ends with Python.
@@ -30,7 +32,7 @@ func newFeed() *cobra.Command {
 			// With a tiny heap, the samples of the steps would start a garbage collection every
 			// few milliseconds. The pages of this ballast are never touched.
 			defer runtime.KeepAlive(make([]byte, 24<<20))
-			return feed.Serve(socket, showProgress)
+			return feed.Serve(socket, func(opts *shards.Options) func() { return cli.ShowProgress(cmd, opts) })
 		},
 	}
 }
