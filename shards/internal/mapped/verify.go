@@ -155,7 +155,11 @@ func (c checksum) check(ctx context.Context, name string) error {
 		return fmt.Errorf("shards: %w", err)
 	}
 	defer f.Close()
-	sum, buf := uint32(0), make([]byte, 256<<10)
+	info, err := f.Stat()
+	if err != nil {
+		return fmt.Errorf("shards: %w", err)
+	}
+	sum, buf := uint32(0), make([]byte, min(info.Size()+1, 256<<10))
 	for err == nil {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
