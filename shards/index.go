@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
-	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
@@ -86,7 +86,7 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 // describeShards gives local Arrow files the order and the boundaries that they have when they
 // are mapped.
 func describeShards(job *cache.Job, found *discover.Found) error {
-	job.Format = format.Named("arrow")
+	job.Format = arrow.Format
 	if err := errors.Join(found.Indexes.Missing(found.Shards)...); err != nil {
 		return err
 	}

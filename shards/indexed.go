@@ -8,6 +8,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/retype"
@@ -60,11 +62,11 @@ func indexedOptions(path string, x *index.Index, opts Options, r retype.Options)
 
 // conflict returns an option that asks for other rows than an index has, and its value there.
 func (o Options) conflict(x *index.Index) (name string, stored any) {
-	s := x.Options
+	s, f := x.Options, all.Named(x.Format)
 	contradicts := func(given, stored map[string]string) bool {
 		for key, value := range given {
 			if value != stored[key] && value != "category" {
-				return x.Format == "csv"
+				return f.Takes&format.TakesCSV != 0
 			}
 		}
 		return false
@@ -76,7 +78,7 @@ func (o Options) conflict(x *index.Index) (name string, stored any) {
 	}{
 		{"Split", differs(o.Split, s.Split) && (s.Split != "" || !slices.Contains([]string{"train", "all", discover.EveryFile}, o.Split)), s.Split},
 		{"Config", differs(o.Config, s.Config), s.Config},
-		{"Tokens", differs(o.Tokens, s.Tokens) && (s.Tokens != 0 || o.Tokens != 1024 || x.Format != "tokens"), s.Tokens},
+		{"Tokens", differs(o.Tokens, s.Tokens) && (s.Tokens != 0 || o.Tokens != f.DefaultTokens), s.Tokens},
 		{"TokenType", differs(o.TokenType, s.TokenType) && o.TokenType != x.Flat.Columns[0].Type, x.Flat.Columns[0].Type},
 		{"Documents", differs(o.Documents, s.Documents), s.Documents},
 		{"EndOfText", differs(o.EndOfText, s.EndOfText), s.EndOfText},

@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
-	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
@@ -106,7 +106,7 @@ func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, 
 			if index, _ := found.Indexes.Beside(file.Name); index != nil { // this package writes flat columns
 				return nil
 			}
-			return format.KeepWhole(file, opts.reading().WholeColumns())
+			return arrow.KeepWhole(file, opts.reading().WholeColumns())
 		}
 	}
 	t, err := mapped.Open(local, opts.reading())

@@ -170,7 +170,7 @@ func (o Options) decodingOf(found *discover.Found) cache.Options {
 	opts := o.decoding()
 	opts.Counts = found.Counts
 	opts.Format.Classes, opts.Format.EveryIndex = found.Classes, o.Split == discover.EveryFile
-	if found.Format != nil && found.Format.Name == "csv" && o.namesSpaces() {
+	if found.Format != nil && found.Format.Takes&format.TakesCSV != 0 && o.namesSpaces() {
 		opts.Format.CSV = map[string]string{"skipinitialspace": "false"}
 		maps.Copy(opts.Format.CSV, o.CSV)
 	}

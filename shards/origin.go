@@ -79,7 +79,7 @@ func originOf(found *discover.Found, opts Options) func() Origin {
 
 // sidecars returns the files that a format reads beside those of the set, such as labels.
 func sidecars(ctx context.Context, f *format.Format, set format.Set) (files []source.File) {
-	if f == nil || !slices.Contains([]string{"idx", "tokens", "mds"}, f.Name) {
+	if f == nil || !f.Beside {
 		return nil
 	}
 	var mu sync.Mutex
@@ -89,7 +89,7 @@ func sidecars(ctx context.Context, f *format.Format, set format.Set) (files []so
 		defer mu.Unlock()
 		byName[file.Name] = file
 	})
-	_, _, _ = f.Divide(ctx, set) // reading the rows reports errors
+	_, _, _ = f.Groups(ctx, set) // reading the rows reports errors
 	for _, file := range set.Files {
 		delete(byName, file.Name)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/json"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -26,12 +27,12 @@ func verifyPlanned(ctx context.Context, path string, f *format.Format, set *form
 			}
 			return v
 		}
-		plan, err := format.NewPlan(ctx, f, set, nil)
+		plan, err := json.NewPlan(ctx, f, *set, nil)
 		if plan == nil && errors.Is(err, format.ErrInColumn) {
 			report(problemIn(path, err))
 			return Verified{Files: len(set.Files), Bad: 1}
 		}
-		ctx = format.WithPlan(ctx, plan)
+		set = &format.Set{Files: set.Files, Options: set.Options, Mode: format.Mode{Plan: plan}}
 	}
 	return verifyDecoded(ctx, path, f, set, decodeImage, report)
 }
@@ -60,7 +61,7 @@ func verifyDecoded(ctx context.Context, path string, f *format.Format, set *form
 	files := set.Files
 	v := newVerifier(len(files), report)
 	open := func(files ...source.File) ([]format.Part, error) {
-		return f.Open(source.Peeking(ctx), &format.Set{Files: files, Options: set.Options})
+		return f.Open(source.Peeking(ctx), &format.Set{Files: files, Options: set.Options, Mode: set.Mode})
 	}
 	parts, err := open(files...)
 	if err != nil { // because of one file or more: find them, and verify the others

@@ -24,7 +24,7 @@ type count struct {
 	Shards  []int
 	Columns string
 	Bad     int  `json:",omitempty"` // rows that were left out
-	Nested  bool `json:",omitempty"` // see format.WatchNested
+	Nested  bool `json:",omitempty"` // see format.Mode.Nested
 
 	types []format.Column
 }
@@ -64,7 +64,7 @@ func (s *scan) count(ctx context.Context, ranges []partRange) error {
 
 // widen merges the columns of the counted chunks, and reads those again that have narrower ones.
 func (s *scan) widen(ctx context.Context) error {
-	regular := format.Regularity(ctx)
+	regular := decode.Regularity(s.unplanned())
 	for i, c := range s.counts {
 		if c == nil {
 			continue
@@ -156,15 +156,14 @@ func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.In
 		d.NewBytes = 0
 	})
 	var bad sync.Map
-	var nested atomic.Bool
-	ctx = format.WatchSkipped(format.WatchNested(ctx, &nested), func(row *format.RowError) { bad.Store(row.Error(), true) })
+	ctx = format.WatchSkipped(ctx, func(row *format.RowError) { bad.Store(row.Error(), true) })
 	if err := d.Run(ctx, part, rows); err != nil {
 		return nil, err
 	}
 	for range bad.Range {
 		c.Bad++
 	}
-	c.Shards, c.Nested = d.Shards, nested.Load()
+	c.Shards, c.Nested = d.Shards, s.nested.Load()
 	c.Columns, err = s.log.PutColumns(d.Found)
 	c.types, _ = s.log.GetColumns(c.Columns)
 	return c, err

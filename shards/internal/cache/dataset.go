@@ -59,6 +59,7 @@ type dataset struct {
 	warn    func(messages []string)
 	claim   func() error   // creates dir, and records the source there
 	folder  *source.Folder // nil unless its files are read in place
+	nested  atomic.Bool    // see format.Mode.Nested
 	damaged sync.Map       // the error of each chunk that was found damaged, until it is decoded again
 }
 
@@ -110,6 +111,7 @@ type chunkInfo struct {
 // newDataset returns the data set of some files. Call load next.
 func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) (_ *dataset, err error) {
 	d := &dataset{input: in, ctx: ctx, opts: opts, wanted: opts.Format.Wanted, report: opts.Progress, warn: limitWarnings(opts.Warn)}
+	d.opts.mode = format.Mode{Whole: opts.Read.WholeColumns(), Nested: &d.nested, Plan: plan, Skip: opts.mode.Skip}
 	if d.root, err = cachedir.Root(opts.Dir); err != nil {
 		return nil, err
 	}
@@ -129,7 +131,7 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 		local = local[:min(len(local), 8)] // more names could take more room than the rows
 	}
 	whole := opts.Read.WholeColumns()
-	if opts.Read.Whole && in.format.Flat(in.files) && (in.index == nil || in.index.Whole == nil) {
+	if opts.Read.Whole && in.format.IsFlat(in.files) && (in.index == nil || in.index.Whole == nil) {
 		whole = ipcfile.Whole{}
 	}
 	d.identity = identityOf(in.format.Name, d.opts, whole, plan, where)
@@ -146,8 +148,8 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 func (d *dataset) chooseRefs(ctx context.Context) (err error) {
 	refs, files := &d.opts.Format.Refs, d.files
 	switch {
-	case !d.format.IsFolder():
-		*refs = d.isTar() && d.len() <= mapped.MaxFiles()/2 // they are mapped beside their shards
+	case !d.format.Folder:
+		*refs = d.format.Refs && d.len() <= mapped.MaxFiles()/2 // they are mapped beside their shards
 	case d.opts.indexer != nil: // so that it reads no image
 		*refs = true
 	case d.opts.CopyFiles:
@@ -157,9 +159,9 @@ func (d *dataset) chooseRefs(ctx context.Context) (err error) {
 			files, err = d.index.Located.Files(ctx, d.index.Groups.Of(0, d.len()))
 		}
 	default:
-		*refs = d.format.InPlace(files)
+		*refs = !slices.ContainsFunc(files, func(f source.File) bool { return source.IsRemote(f.Name) })
 	}
-	if *refs && d.format.IsFolder() {
+	if *refs && d.format.Folder {
 		d.folder = source.NewFolder(files)
 	}
 	return err

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
@@ -88,19 +87,18 @@ func (d *dataset) explain(err error) error {
 		name, null.Row = d.fileIn(i, null.Row)
 	}
 	at.File, at.Batch = name, -1
-	if _, null := errors.AsType[*ipcfile.NullError](at.Err); null && d.isTar() {
-		return d.blameDot(err)
+	if _, null := errors.AsType[*ipcfile.NullError](at.Err); null && d.format.ExplainsNulls != nil {
+		return d.explainNulls(err)
 	}
 	return err
 }
 
-// blameDot adds the likely cause to an error about nulls in tar files: a file whose dot has cut its
-// key short.
-func (d *dataset) blameDot(err error) error {
+// explainNulls adds the likely cause to an error about nulls, if a warning has one.
+func (d *dataset) explainNulls(err error) error {
 	for i := range d.meta.Chunks {
 		warnings, _ := decode.ReadWarnings(d.chunkDir(i)) // the chunk may not be decoded
 		for _, message := range warnings {
-			if strings.HasSuffix(message, format.FirstDot) {
+			if d.format.ExplainsNulls(message) {
 				return fmt.Errorf("%w; the cause may be: %s", err, message)
 			}
 		}

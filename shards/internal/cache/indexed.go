@@ -11,6 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
@@ -35,19 +36,16 @@ func OpenIndex(ctx context.Context, path string, x *index.Index, opts Options) (
 func newIndexed(ctx context.Context, path string, x *index.Index, opts Options) (*dataset, error) {
 	whole := opts.Read.WholeColumns()
 	view := viewOf(x, whole)
-	ctx = format.KeepingWhole(ctx, whole)
-	if view.Plan != nil {
-		ctx = format.WithPlan(ctx, view.Plan)
-	}
+
 	if opts.SkipBad > 0 {
-		ctx = format.Skipping(ctx, skipping(opts))
+		opts.mode.Skip = skipping(opts)
 	}
 	opts.Format.Wanted = opts.wanted()
-	opts.Format.FileNames = opts.wantsFileNames(format.Named(x.Format))
+	opts.Format.FileNames = opts.wantsFileNames(all.Named(x.Format))
 	if opts.Format.FileNames {
 		view.Columns = format.WithFileName(view.Columns)
 	}
-	d, err := newDataset(ctx, input{path: path, format: format.Named(x.Format), index: x}, opts, view.Plan)
+	d, err := newDataset(ctx, input{path: path, format: all.Named(x.Format), index: x}, opts, view.Plan)
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +119,7 @@ func (d *dataset) divide() {
 			left += shards[0]
 		}
 		rows, bytes := m.Rows[r.first], m.Bytes[r.first]
-		for r.end++; r.end < len(m.Rows) && rows < left && bytes+m.Bytes[r.end] <= tinyChunk && !d.isTar(); r.end++ {
+		for r.end++; r.end < len(m.Rows) && rows < left && bytes+m.Bytes[r.end] <= tinyChunk && !d.format.Refs; r.end++ {
 			rows, bytes = rows+m.Rows[r.end], bytes+m.Bytes[r.end]
 		}
 		p := newChunk(d.nameOf(m.Groups[r.first]), r)
@@ -135,8 +133,6 @@ func (d *dataset) divide() {
 		d.meta.Chunks, left = append(d.meta.Chunks, p), left-rows
 	}
 }
-
-func (in input) isTar() bool { return in.format.Name == "webdataset" }
 
 // fromIndex is run for an index. It reads rows only for categories that the index lacks.
 func (s *scan) fromIndex(ctx context.Context) error {
@@ -189,7 +185,7 @@ func (d *dataset) indexKey(first, last address) string {
 
 // original returns the file that the references of a chunk may refer to, or nil.
 func (d *dataset) original(p chunkInfo) (*source.File, error) {
-	if d.index == nil || !d.isTar() || d.remote() || sum(p.Rows) == 0 {
+	if d.index == nil || !d.format.Refs || d.remote() || sum(p.Rows) == 0 {
 		return p.File, nil
 	}
 	ctx := context.WithoutCancel(d.ctx)

@@ -106,7 +106,6 @@ func (x *indexer) view(ctx context.Context, whole bool) (v index.View, err error
 	if whole {
 		opts.Skipped = nil // they were reported
 	}
-	ctx = format.KeepingWhole(ctx, opts.Read.WholeColumns())
 	a := planner{input{path: x.Path, format: x.Format, files: x.Files}, opts}.open(ctx)
 	a.keep()
 	if errors.Is(a.err, errShare) {
@@ -131,11 +130,10 @@ func (x *indexer) view(ctx context.Context, whole bool) (v index.View, err error
 
 // wholeMayDiffer reports whether whole values need a scan of their own.
 func (x *indexer) wholeMayDiffer() bool {
-	switch x.Format.Name {
-	case "jsonl", "webdataset", "mds", "text":
+	if x.Format.OnlyJSONNests {
 		return x.last.nested.Load()
 	}
-	return !x.Format.Flat(x.Files)
+	return !x.Format.IsFlat(x.Files)
 }
 
 // sum adds the checksums of local files.

@@ -102,7 +102,7 @@ func (s *scan) measureAll(columns []string) ([]histogram.Shard, error) {
 	}
 	opts := s.opts
 	opts.Format.Wanted = columns
-	narrow, err := newDataset(s.ctx, s.input, opts, nil)
+	narrow, err := newDataset(s.ctx, s.input, opts, opts.mode.Plan)
 	if err != nil {
 		return nil, err
 	}

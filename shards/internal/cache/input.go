@@ -53,7 +53,7 @@ type group struct {
 
 // opened has the groups that were opened last.
 type opened struct {
-	all    [][]format.Part // if Format.Divide has returned them
+	all    [][]format.Part // if Format.Groups has returned them
 	mu     sync.Mutex
 	groups map[int]*group
 	order  []int
@@ -108,13 +108,13 @@ func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
 	if err != nil {
 		return nil, err
 	}
-	if g.parts, err = d.format.Parts(ctx, &format.Set{Files: files, Options: d.opts.Format, Shared: d.meta.Groups.Shared}); err != nil {
+	if g.parts, err = d.format.Parts(ctx, &format.Set{Files: files, Options: d.opts.Format, Mode: d.opts.mode, Shared: d.meta.Groups.Shared}); err != nil {
 		return nil, err
 	}
 	g.files = files
-	if d.index != nil && !d.format.IsFolder() { // these read whole files, which compares them
+	if d.index != nil && !d.format.Folder { // these read whole files, which compares them
 		for k, p := range g.parts {
-			g.parts[k] = confirmed(p, files, d.format.Name == "mds")
+			g.parts[k] = confirmed(p, files, d.format.Listed)
 		}
 	}
 	return g.parts, nil
@@ -199,6 +199,10 @@ func (d *dataset) partsOf(ctx context.Context, i int) (decode.Parts, error) {
 		for k, p := range parts {
 			parts[k] = d.opts.indexer.listening(p)
 		}
+	}
+	unplanned := d.unplanned()
+	for k := range parts {
+		parts[k].Unplanned = unplanned
 	}
 	return parts, err
 }

@@ -49,7 +49,7 @@ func identities() func(source.File) string {
 
 // list finds the parts.
 func (s *scan) list(ctx context.Context) (err error) {
-	if s.meta.Groups, s.opened.all, err = s.format.Divide(ctx, format.Set{Files: s.files, Options: s.opts.Format}); err != nil {
+	if s.meta.Groups, s.opened.all, err = s.format.Groups(ctx, format.Set{Files: s.files, Options: s.opts.Format, Mode: s.opts.mode}); err != nil {
 		return err
 	}
 	salt, identity := scanlog.Key(s.family, fmt.Sprintf("%#v", s.meta.Groups.Shared)), identities()
@@ -78,13 +78,16 @@ func (s *scan) list(ctx context.Context) (err error) {
 	return err
 }
 
-// listOneGroup is list for folders and MDS. A part depends on the files that have its rows, and
-// in a folder on those that have none, such as metadata.
+// listOneGroup is list if all files are one group. In MDS and folders, a part depends on the files
+// that have its rows, and in a folder on those that have none, such as metadata.
 func (s *scan) listOneGroup(salt string, identity func(source.File) string) {
 	for k, p := range s.opened.all[0] {
 		s.parts = append(s.parts, listedPart{p, address{0, k}, scanlog.Key(salt, s.listing, strconv.Itoa(k))})
 	}
-	if s.format.IsFolder() && s.opts.Format.Refs { // they refer to files by their numbers
+	if !s.format.OneGroup && !s.format.Listed { // a part may depend on any file
+		return
+	}
+	if s.format.Folder && s.opts.Format.Refs { // they refer to files by their numbers
 		return
 	}
 	of, used := map[string]string{}, map[string]bool{}
@@ -207,7 +210,7 @@ func (s *scan) fromCounts(ctx context.Context) ([][]format.Part, error) {
 	}
 	model := parts[0]
 	if model.Columns == nil {
-		if model.Columns, model.Rows, err = decode.Survey(format.WatchNested(ctx, &s.nested), model, nil); err != nil {
+		if model.Columns, model.Rows, err = decode.Survey(ctx, model, nil); err != nil {
 			return nil, err
 		}
 	}

@@ -33,7 +33,8 @@ type Options struct {
 	Split, Config string
 	Counts        []int // the rows of each file, or nil; then all files have the same columns
 
-	indexer *indexer // nil unless an index is being made
+	indexer *indexer    // nil unless an index is being made
+	mode    format.Mode // newDataset sets all but Skip
 }
 
 // Small is the size of data that Open decodes at once. Tests change it.
@@ -42,7 +43,6 @@ var Small = int64(256 << 20)
 // Open opens a data set that has to be decoded first. It returns a *Lazy if some
 // chunks aren't decoded yet.
 func Open(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (mapped.Reader, error) {
-	ctx = format.KeepingWhole(ctx, opts.Read.WholeColumns())
 	opts.Format.Wanted = opts.wanted()
 	opts.Format.FileNames = opts.wantsFileNames(f)
 	a := planner{input{path: path, format: f, files: files}, opts}.open(ctx)
@@ -73,7 +73,7 @@ func (d *dataset) table(ctx context.Context, opts Options) (mapped.Reader, error
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	if opts.Read.Whole && d.format.Name == "images" {
+	if opts.Read.Whole && d.format.ImageFolder {
 		opts.Read.ClassFolders = slices.ContainsFunc(types, func(c format.Column) bool { return len(c.Classes) > 0 })
 	}
 	r, err := d.reader(ctx, opts, types)

@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/json"
 	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 )
 
@@ -73,14 +74,11 @@ func (p planner) open(ctx context.Context) attempt {
 
 func (p planner) attempt(ctx context.Context, plan *format.Plan) attempt {
 	a, opts := attempt{plan: plan, keep: func() {}}, p.opts
-	if p.format.HasJSON(p.files) {
-		ctx = format.WithPlan(ctx, plan)
-		if opts.Skipped != nil {
-			opts.Skipped, a.keep = heldBack(opts.Skipped)
-		}
+	if p.format.HasJSON(p.files) && opts.Skipped != nil {
+		opts.Skipped, a.keep = heldBack(opts.Skipped)
 	}
 	if opts.SkipBad > 0 {
-		ctx = format.Skipping(ctx, skipping(opts))
+		opts.mode.Skip = skipping(opts)
 	}
 	if a.dataset, a.err = newDataset(ctx, p.input, opts, plan); a.err == nil {
 		a.useWiderEntry()
@@ -93,8 +91,9 @@ func (p planner) planned(ctx context.Context, plain *dataset, names []string) at
 	plan := plain.storedPlan(names)
 	if plan == nil {
 		var err error
-		survey := format.Skipping(ctx, func(*format.RowError) error { return nil }) // decoding reports them
-		if plan, err = format.NewPlan(survey, p.format, &format.Set{Files: p.files, Options: p.opts.Format}, names); err != nil {
+		set := format.Set{Files: p.files, Options: p.opts.Format, Mode: format.Mode{Whole: p.opts.Read.WholeColumns()}}
+		set.Mode.Skip = func(*format.RowError) error { return nil } // decoding reports them
+		if plan, err = json.NewPlan(ctx, p.format, set, names); err != nil {
 			return attempt{err: fmt.Errorf("shards: %w", err), keep: func() {}}
 		}
 		plain.storePlan(names, plan)
@@ -193,4 +192,9 @@ func heldBack(report func(error)) (add func(error), release func()) {
 			report(err)
 		}
 	}
+}
+
+// unplanned reports whether the data set may need a plan, and has none.
+func (d *dataset) unplanned() bool {
+	return d.index == nil && d.opts.mode.Plan == nil && d.format.HasJSON(d.files)
 }

@@ -28,7 +28,6 @@ type scan struct {
 	ranges    []partRange // the parts of each chunk
 	counts    []*count    // of each chunk; nil if it needs none
 	types     []format.Column
-	nested    atomic.Bool  // see format.WatchNested
 	growth    atomic.Int64 // how many times larger than its file the last chunk was
 	announced sync.Once
 }

@@ -24,12 +24,12 @@ func (o Options) wanted() format.Wanted {
 
 // wantsFileNames reports whether the user asks for the column that folders have only on request.
 func (o Options) wantsFileNames(f *format.Format) bool {
-	return f.HasFileNames() && slices.Contains(planner{opts: o}.names(), format.FileName)
+	return f.FileNames && slices.Contains(planner{opts: o}.names(), format.FileName)
 }
 
 // offerFileNames adds the column that folders have only on request to an error about an unknown one.
 func (d *dataset) offerFileNames(err error) error {
-	if err == nil || !d.format.HasFileNames() || d.opts.Format.FileNames || len(d.absent(planner{opts: d.opts}.names())) == 0 {
+	if err == nil || !d.format.FileNames || d.opts.Format.FileNames || len(d.absent(planner{opts: d.opts}.names())) == 0 {
 		return err
 	}
 	return fmt.Errorf("%w, and %q if Options.Columns names it", err, format.FileName)

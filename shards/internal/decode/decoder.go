@@ -50,7 +50,7 @@ type Decoder struct {
 func (d *Decoder) Run(ctx context.Context, part format.Part, rows *atomic.Int64) error {
 	types := d.Types
 	if part.Typed != nil && len(types) > 0 {
-		part = part.Typed(types)
+		part = Parts{part}.Typed(types)[0]
 	}
 	d.Name, d.fixed = part.Name, part.Columns != nil && len(types) > 0
 	if part.Rows > 0 {
@@ -96,7 +96,7 @@ func (d *Decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 		}
 	}()
 	ctx, warnings := format.Collect(ctx)
-	regular := format.Regularity(ctx)
+	regular := Regularity(part.Unplanned)
 	if err := regular(d.Types); err != nil {
 		return err
 	}

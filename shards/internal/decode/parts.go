@@ -16,7 +16,7 @@ type Parts []format.Part
 
 // InOrder returns one part with all their rows. Its Read calls ended after each.
 func (s Parts) InOrder(ended func(k int)) format.Part {
-	all := format.Part{Name: s[0].Name, Columns: s[0].Columns}
+	all := format.Part{Name: s[0].Name, Columns: s[0].Columns, Unplanned: s[0].Unplanned}
 	if len(s) > 1 {
 		all.Name = fmt.Sprintf("%s and %d more", all.Name, len(s)-1)
 	}
@@ -71,7 +71,7 @@ func (s Parts) columns(ctx context.Context) (types []format.Column, err error) {
 	if err != nil {
 		return nil, err
 	}
-	regular := format.Regularity(ctx)
+	regular := Regularity(s[0].Unplanned)
 	for i, p := range s {
 		if errs[i] != nil {
 			return nil, errs[i] // the first one in the data
@@ -90,6 +90,7 @@ func (s Parts) Typed(columns []format.Column) Parts {
 	for i, p := range s {
 		if p.Typed != nil {
 			s[i] = p.Typed(columns)
+			s[i].Unplanned = p.Unplanned
 		}
 	}
 	return s

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/json"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -114,4 +115,13 @@ func MergeChecked(types, columns []format.Column, p format.Part) ([]format.Colum
 		}
 	}
 	return types, nil
+}
+
+// Regularity returns json.Regularity for parts that are Unplanned, and else a function that accepts
+// all columns.
+func Regularity(unplanned bool) func([]format.Column) error {
+	if unplanned {
+		return json.Regularity()
+	}
+	return func([]format.Column) error { return nil }
 }

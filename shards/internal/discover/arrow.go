@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -110,7 +111,7 @@ func (d *Found) shardsIn(ctx context.Context, files []source.File, complete bool
 		}
 	}
 	if len(names) < len(files) && names != nil && d.Indexes.ByDir[root] == nil { // the others may have rows, too
-		if _, _, err = format.Find(ctx, files, false); errors.Is(err, format.ErrUnknown) {
+		if _, _, err = all.Find(ctx, files, false); errors.Is(err, all.ErrUnknown) {
 			err = nil // opening the shards says more
 		} else if err != nil {
 			err = fmt.Errorf("shards: %w", err)

@@ -14,13 +14,14 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // classify finds the classes of a folder of samples, and numbers them as the other splits do.
 // It moves the Root of each sample to the directory above its class.
 func (s *search) classify(ctx context.Context, d *Found, l layout, dir string) {
-	if format.HasMetadata(d.Files) {
+	if folder.HasMetadata(d.Files) {
 		return
 	}
 	if !s.dir && (s.Split == "" || s.Split == allSplits) { // a pattern joins its files
@@ -45,7 +46,7 @@ func (s *search) classify(ctx context.Context, d *Found, l layout, dir string) {
 		}
 	}
 	var siblings layout
-	if len(l) == 1 && s.siblingPath("train") != "" && slices.ContainsFunc(format.ClassesBelow(d.Files), func(name string) bool { return name != "" }) {
+	if len(l) == 1 && s.siblingPath("train") != "" && slices.ContainsFunc(folder.ClassesBelow(d.Files), func(name string) bool { return name != "" }) {
 		siblings = s.siblings(ctx, d.Format)
 	}
 	for _, split := range siblings.names() {
@@ -134,7 +135,7 @@ func (s *search) classesIn(samples layout, dir string, known map[string]bool) ma
 	classes := map[string]class{}
 	if !s.dir && (s.Split == "" || s.Split == allSplits) {
 		all := samples.join(samples.names())
-		for i, name := range format.ClassesBelow(all) {
+		for i, name := range folder.ClassesBelow(all) {
 			classes[all[i].Name] = class{name, all[i].Root}
 		}
 		return classes

@@ -3,12 +3,14 @@
 package discover
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -170,23 +172,18 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 		return nil, err
 	}
 	s.account(c, splits, chosen, d.Files)
-	kind, folder := "arrow", false
-	if d.Format != nil {
-		kind, folder = d.Format.Name, d.Format.IsFolder()
-	}
-	if kind != "jsonl" && s.Format.Field+s.Format.Orient != "" {
-		format.Warn(ctx, "Options.Field and Options.Orient: no effect on the format "+kind+", only on JSON files")
-	}
-	s.Format.WarnOfTokens(kind, func(message string) { format.Warn(ctx, message) })
-	if !folder && kind != "mds" {
+	f := cmp.Or(d.Format, arrow.Format)
+	f.WarnUnused(ctx, s.Format)
+	if !f.Folder && !f.Listed {
 		warnOfOrder(ctx, d.Files)
 		s.warnOfMeta(ctx, d.Files)
 	}
-	d.Counts = s.counts(ctx, &d, kind)
-	d.OldRows = s.oldRows(kind, complete)
+	d.Counts = s.counts(ctx, &d, f)
+	d.OldRows = s.oldRows(f, complete)
 	if s.Split == EveryFile {
 		return &d, nil
-	} else if folder {
+	}
+	if f.Folder {
 		s.classify(ctx, &d, splits, c.Dir)
 	}
 	return &d, s.checkLogs(ctx, &d)
@@ -205,28 +202,22 @@ func (s *search) account(c config, splits layout, chosen, read []source.File) {
 }
 
 // oldRows returns Found.OldRows for a format. complete says whether all files were chosen.
-func (s *search) oldRows(kind string, complete bool) (ways []string) {
+func (s *search) oldRows(f *format.Format, complete bool) (ways []string) {
 	if strings.Contains(s.pattern, "**") {
 		ways = append(ways, fmt.Sprintf("open '%s'", strings.ReplaceAll(s.path, "**", "*")))
 	}
-	if s.Split != EveryFile && (!complete || s.Split != "" || kind == "mds") {
+	if s.Split != EveryFile && (!complete || s.Split != "" || f.Listed) {
 		way := fmt.Sprintf("set Options.Split to %q", EveryFile)
 		if s.Config != "" {
 			way += " without Options.Config"
 		}
 		ways = append(ways, way)
 	}
-	switch {
-	case kind == "csv":
-		ways = append(ways, "give the csv option header=0 for a title or Spark's files, skip_blank_lines=false for rows of separators, or quoting=0 for bare quotes")
-	case kind == "webdataset":
-		ways = append(ways, "use that version if the files of a sample lie apart in their archive: they were several rows, and are now one")
-	case kind == "jsonl" && s.Format.Orient != "row" && slices.ContainsFunc(s.files, func(f source.File) bool { return isData(f) && !strings.HasPrefix(endingOf(f.Name), ".jsonl") }):
-		ways = append(ways, `if a whole file was one row, set Options.Orient to "row"`)
-	case kind == "tokens" && s.Format.Documents && s.Format.Marker != "last":
-		ways = append(ways, `set Options.Marker to "last"`)
-	case kind == "npy" && (s.Format.Tokens != 0 || s.Format.Documents):
-		ways = append(ways, "leave out Options.Tokens and Options.Documents")
+	if f.OldRows == nil {
+		return ways
+	}
+	if way := f.OldRows(s.Format, source.Filter(s.files, func(f *source.File) bool { return isData(*f) })); way != "" {
+		ways = append(ways, way)
 	}
 	return ways
 }

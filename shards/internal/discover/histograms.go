@@ -17,7 +17,7 @@ import (
 
 // ArrowFiles returns the files in the order of their rows, or nil if they have another format.
 func (d *Found) ArrowFiles() (files []source.File) {
-	if d.Format != nil && d.Format.Name == "arrow" {
+	if d.Format != nil && d.Format.Native {
 		return d.Files
 	} else if d.Shards == nil {
 		return nil

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/unreadable"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/webdataset"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -81,12 +82,12 @@ func (d *Found) WouldRead(file string) bool {
 }
 
 // counts returns Found.Counts.
-func (s *search) counts(ctx context.Context, d *Found, kind string) (rows []int) {
+func (s *search) counts(ctx context.Context, d *Found, of *format.Format) (rows []int) {
 	if len(d.Files) == 0 { // a state.json lists others
 		return nil
 	}
 	remote := source.IsRemote(d.Files[0].Name)
-	if dir := filepath.Dir(d.Files[0].Name); kind == "arrow" && (remote || s.Indexing) {
+	if dir := filepath.Dir(d.Files[0].Name); of.Native && (remote || s.Indexing) {
 		for _, f := range d.Files {
 			shard := d.Indexes.ByDir[dir].Find(f.Name)
 			if shard == nil || shard.Bytes != f.Size || filepath.Dir(f.Name) != dir {
@@ -95,7 +96,7 @@ func (s *search) counts(ctx context.Context, d *Found, kind string) (rows []int)
 			rows = append(rows, shard.Rows)
 		}
 	}
-	if kind == "webdataset" && remote && s.Indexing {
+	if of.Wids && remote && s.Indexing {
 		lists := slices.DeleteFunc(slices.Clone(s.files), func(f source.File) bool { return !strings.HasPrefix(endingOf(f.Name), ".json") })
 		for i := 0; i < min(len(lists), fewFiles) && rows == nil; i++ {
 			rows = widsCounts(readWids(ctx, lists[i]), lists[i], d.Files)
@@ -168,5 +169,5 @@ func fromWids(ctx context.Context, list source.File) (*Found, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: its archives must lie beside it: %w", list.Name, err)
 	}
-	return &Found{Files: files, Format: format.Named("webdataset"), Counts: widsCounts(shards, list, files)}, nil
+	return &Found{Files: files, Format: webdataset.Format, Counts: widsCounts(shards, list, files)}, nil
 }

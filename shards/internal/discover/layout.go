@@ -13,6 +13,7 @@ import (
 	"unicode"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -77,7 +78,7 @@ func (s *search) infer(ctx context.Context, files []source.File, dir string) (la
 	if s.Split == "" && !s.mayHaveSplits(files, dir) {
 		return whole, nil
 	}
-	f, data, err := format.Choose(ctx, files, s.Format)
+	f, data, err := all.Choose(ctx, files, s.Format)
 	if err != nil && s.Split == "" {
 		return whole, nil // reading them reports it
 	} else if err != nil { // each split may have its own format
@@ -85,7 +86,7 @@ func (s *search) infer(ctx context.Context, files []source.File, dir string) (la
 	} else {
 		data = f.RowFiles(data)
 	}
-	rels, samples := make([]string, len(data)), f != nil && f.IsFolder()
+	rels, samples := make([]string, len(data)), f != nil && f.Folder
 	for i, f := range data {
 		rels[i] = strings.TrimPrefix(s.rel(f), dir)
 	}

@@ -107,7 +107,7 @@ func readIndex(ctx context.Context, f source.File, shards []string) (*manifest.M
 // download returns the content of a small file, and stores a remote one for offline use.
 func download(ctx context.Context, f source.File) ([]byte, error) {
 	key := f
-	key.Name += "#whole" // format.Find stores the first bytes under the plain name
+	key.Name += "#whole" // all.Find stores the first bytes under the plain name
 	return source.Head(ctx, key, func() ([]byte, error) {
 		r, err := (&format.File{File: f}).Stream(ctx) // it may be stored with Content-Encoding: gzip
 		if err != nil {

@@ -92,7 +92,7 @@ func (s *search) tablesAbove(ctx context.Context, first source.File) (tables []*
 // checkLogs refuses the files of a table unless its log shows that they are live. A pattern
 // names its files, so it only gets a warning.
 func (s *search) checkLogs(ctx context.Context, d *Found) error {
-	if d.Format == nil || d.Format.Name != "parquet" || !s.dir && s.pattern == "" {
+	if d.Format == nil || !d.Format.TableLogs || !s.dir && s.pattern == "" {
 		return nil
 	}
 	files := slices.SortedFunc(slices.Values(d.Files), func(a, b source.File) int { return strings.Compare(a.Name, b.Name) })

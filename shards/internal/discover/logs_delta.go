@@ -16,6 +16,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -132,7 +133,7 @@ func checkpointActions(ctx context.Context, f source.File) ([]byte, error) {
 	key := f
 	key.Name += "#actions"
 	return source.Head(ctx, key, func() ([]byte, error) {
-		kind, files, err := format.Find(ctx, []source.File{f}, true)
+		kind, files, err := all.Find(ctx, []source.File{f}, true)
 		if err != nil {
 			return nil, err
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -32,7 +33,8 @@ type Column struct {
 	// user who asks for the column gets the error or the warning.
 	Fault, Note string
 
-	exact bool // whether lists that become JSON keep NaN, and 1.0 apart from 1
+	// Exact says that lists that become JSON keep NaN, and keep 1.0 apart from 1.
+	Exact bool
 }
 
 // String returns the type of the column as errors show it.
@@ -71,7 +73,7 @@ func (c Column) Refs() bool {
 
 // Empty returns the column without its rows.
 func (c Column) Empty() Column {
-	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Path: c.Path, Index: c.Index, Unsure: c.Unsure, Fault: c.Fault, exact: c.exact}
+	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Path: c.Path, Index: c.Index, Unsure: c.Unsure, Fault: c.Fault, Exact: c.Exact}
 }
 
 // Merge returns a type that holds the values of both columns: a wider number, lists of
@@ -84,17 +86,17 @@ func Merge(a, b Column) (Column, error) {
 		return a.Empty(), nil
 	case a.Kind == b.Kind && b.Refs(): // a has no rows yet, and the type of batches
 		return b.Empty(), nil
-	case a.empty() && (b.empty() || b.list()):
+	case a.empty() && (b.empty() || b.IsList()):
 		return b.Empty(), nil
-	case b.empty() && a.list():
+	case b.empty() && a.IsList():
 		return a.Empty(), nil
 	case a.Kind == ipcfile.Value && b.fitsValue():
 		return a.Empty(), nil
 	case b.Kind == ipcfile.Value && a.fitsValue():
 		return b.Empty(), nil
-	case a.list() && b.list() && !slices.Equal(a.Shape, b.Shape), a.Kind != b.Kind && a.nested() && b.nested():
+	case a.IsList() && b.IsList() && !slices.Equal(a.Shape, b.Shape), a.Kind != b.Kind && a.IsNested() && b.IsNested():
 		to := a.Empty()
-		to.Field.Type, to.Shape, to.Kind = batch.Uint8, ragged, ipcfile.JSON
+		to.Field.Type, to.Shape, to.Kind = batch.Uint8, Ragged, ipcfile.JSON
 		return to, nil
 	case a.Kind != b.Kind || len(a.Shape) != len(b.Shape):
 		return a, fmt.Errorf("column %q has the types %v and %v: convert one of them", a.Name, a, b)
@@ -129,12 +131,12 @@ func MergeGuessed(a, b Column) (Column, error) {
 			if kind == ipcfile.Image { // and text
 				kind = ipcfile.Bytes
 			}
-			to.Field.Type, to.Shape, to.Kind = batch.Uint8, ragged, kind
+			to.Field.Type, to.Shape, to.Kind = batch.Uint8, Ragged, kind
 			return to, nil
 		}
 	}
 	if a.Kind != b.Kind { // booleans and numbers
-		to.Field.Type, to.Shape, to.Kind = batch.Uint8, ragged, ipcfile.Text
+		to.Field.Type, to.Shape, to.Kind = batch.Uint8, Ragged, ipcfile.Text
 		return to, nil
 	}
 	if len(a.Shape) == 0 {
@@ -144,16 +146,18 @@ func MergeGuessed(a, b Column) (Column, error) {
 	return Merge(a, b)
 }
 
-// list reports whether the rows are lists. Lists whose types differ become JSON.
-func (c Column) list() bool { return c.Kind == ipcfile.JSON || c.Kind == ipcfile.Number && c.Ragged() }
+// IsList reports whether the rows are lists. Lists whose types differ become JSON.
+func (c Column) IsList() bool {
+	return c.Kind == ipcfile.JSON || c.Kind == ipcfile.Number && c.Ragged()
+}
 
-// nested reports whether the rows are lists, tensors or JSON.
-func (c Column) nested() bool {
+// IsNested reports whether the rows are lists, tensors or JSON.
+func (c Column) IsNested() bool {
 	return c.Kind == ipcfile.JSON || c.Kind == ipcfile.Number && len(c.Shape) > 0
 }
 
 // fitsValue reports whether other files may have the column with the kind Value.
-func (c Column) fitsValue() bool { return c.nested() || c.Kind == ipcfile.Bool && len(c.Shape) > 0 }
+func (c Column) fitsValue() bool { return c.IsNested() || c.Kind == ipcfile.Bool && len(c.Shape) > 0 }
 
 // empty reports whether all rows are lists without items, which can become any lists.
 func (c Column) empty() bool {
@@ -195,7 +199,7 @@ func (c Column) As(to Column) Column {
 		}
 	}
 	if to.Kind == ipcfile.JSON && c.Kind == ipcfile.Number {
-		c.Column, c.NullValues = listsAsJSON(c, c.exact || to.exact), nil
+		c.Column, c.NullValues = listsAsJSON(c, c.Exact || to.Exact), nil
 	} else if to.Kind == ipcfile.Value && c.fitsValue() {
 		c.Column, c.NullValues = asValues(c), nil
 	} else if c.Field.Type != to.Field.Type {
@@ -279,3 +283,34 @@ func appendList(to []byte, list batch.Column, null *[]bool, exact bool) []byte {
 	}
 	return append(to, ']')
 }
+
+// BytesColumn returns a column of text, bytes, images or JSON, without rows.
+func BytesColumn(name string, kind ipcfile.Kind) Column {
+	return Column{Column: batch.Column{Field: batch.Field{Name: name, Type: batch.Uint8, Shape: Ragged}}, Kind: kind}
+}
+
+// Value returns the value of a row for Rows.Set. That of a column of the kind Value is a value.Buffer.
+func (c Column) Value(row int) any {
+	if c.Null != nil && c.Null[row] || c.Kind == "" {
+		return nil
+	}
+	items := c.Row(row)
+	switch {
+	case c.Kind == ipcfile.Text:
+		return Text(items.Data)
+	case c.Kind == ipcfile.JSON:
+		return JSON(items.Data)
+	case c.Kind == ipcfile.Value:
+		return value.Buffer(items.Data)
+	case c.Kind == ipcfile.Image:
+		return Image(items.Data)
+	case c.Kind == ipcfile.Bytes:
+		return items.Data
+	case c.Kind == ipcfile.Bool && len(c.Shape) == 0:
+		return items.Data[0] != 0
+	}
+	return batch.Column{Field: c.Field, Rows: 1, Data: items.Data}
+}
+
+// Ragged is the shape of text and bytes.
+var Ragged = []int{-1}

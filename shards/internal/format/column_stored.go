@@ -28,7 +28,7 @@ func Store(columns []Column) (types []Stored) {
 		if c.Kind == "" {
 			c.Type = batch.Float64 // JSON needs one
 		} else if c.Refs() {
-			c.Type, c.Shape = batch.Uint8, ragged
+			c.Type, c.Shape = batch.Uint8, Ragged
 		}
 		types = append(types, Stored{c.Name, c.Type, c.Shape, c.Kind, c.Classes, c.Unit, c.Index, c.Path, c.Unsure, c.Fault, c.Note})
 	}

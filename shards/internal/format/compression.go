@@ -19,7 +19,7 @@ type decompressor func(io.Reader) (io.ReadCloser, error)
 // decompressorOf returns the decompressor that the first 4 bytes of a file suggest, or nil.
 func decompressorOf(head []byte) decompressor {
 	switch {
-	case isGzip(head):
+	case IsGzip(head):
 		return func(in io.Reader) (io.ReadCloser, error) { return gzip.NewReader(in) }
 	case len(head) > 1 && head[0] == 0x78 && bytes.IndexByte([]byte{0x01, 0x5e, 0x9c, 0xda}, head[1]) >= 0:
 		return zlib.NewReader
@@ -35,7 +35,8 @@ func decompressorOf(head []byte) decompressor {
 	return nil
 }
 
-func isGzip(head []byte) bool { return bytes.HasPrefix(head, []byte{0x1f, 0x8b}) }
+// IsGzip reports whether a file begins like gzip.
+func IsGzip(head []byte) bool { return bytes.HasPrefix(head, []byte{0x1f, 0x8b}) }
 
 // isZstd reports whether a file begins with a frame of zstd. That may be a skippable one, as in
 // the files of pzstd.
@@ -88,15 +89,15 @@ func (d decompressor) accepts(start []byte) bool {
 	return err == nil || n >= 1024 && errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, gzip.ErrChecksum) && n >= 64
 }
 
-// compressions are the ends that compressed files have in their names.
-var compressions = []string{"", ".gz", ".zst"}
+// Compressions are the ends that compressed files have in their names.
+var Compressions = []string{"", ".gz", ".zst"}
 
-// uncompressed returns the name that a file has without its compression.
-func uncompressed(name string) string {
+// Uncompressed returns the name that a file has without its compression.
+func Uncompressed(name string) string {
 	if strings.HasSuffix(name, ".tgz") {
 		return strings.TrimSuffix(name, ".tgz") + ".tar"
 	}
-	for _, suffix := range compressions {
+	for _, suffix := range Compressions {
 		name = strings.TrimSuffix(name, suffix)
 	}
 	return name

@@ -7,27 +7,27 @@ import (
 	"strings"
 )
 
-// faults has the first error of each column with a value that can't be read. Only a user who asks
+// Faults has the first error of each column with a value that can't be read. Only a user who asks
 // for the column gets it.
-type faults map[string]error
+type Faults map[string]error
 
-// add notes an error in the current row, and returns nil. It returns the error if that isn't
+// Add notes an error in the current row, and returns nil. It returns the error if that isn't
 // about one column, if another pass avoids it, or if bad rows are left out instead.
-func (f faults) add(ctx context.Context, rows *Rows, column string, err error) error {
+func (f Faults) Add(mode Mode, rows *Rows, column string, err error) error {
 	again := errors.Is(err, ErrAgain) || errors.Is(err, ErrIrregular) || errors.Is(err, ErrInColumn)
-	if err == nil || ctx.Value(skipKey{}) != nil || again || errors.Is(err, errSize) || rows.bytes > maxBlock {
+	if err == nil || mode.Skip != nil || again || errors.Is(err, ErrWholeRow) || rows.bytes > MaxBlockBytes {
 		return err
 	}
 	if f[column] == nil {
 		f[column] = rows.Err(err)
-		rows.column(column)
+		rows.Column(column)
 	}
 	return nil
 }
 
-// marking returns a function that passes rows to write, with the faults. The fault of a column of
+// Marking returns a function that passes rows to write, with the faults. The fault of a column of
 // JSON also holds for its fields.
-func (f faults) marking(write func([]Column) error) func([]Column) error {
+func (f Faults) Marking(write func([]Column) error) func([]Column) error {
 	return func(columns []Column) error {
 		for name, err := range f {
 			for i, c := range columns {
@@ -40,8 +40,8 @@ func (f faults) marking(write func([]Column) error) func([]Column) error {
 	}
 }
 
-// withFaulty returns the part with more columns, which can't be read.
-func (p Part) withFaulty(faulty []Column) Part {
+// WithFaulty returns the part with more columns, which can't be read.
+func (p Part) WithFaulty(faulty []Column) Part {
 	read := p.Read
 	p.Columns = slices.Concat(p.Columns, faulty)
 	p.Read = func(ctx context.Context, write func([]Column) error) error {

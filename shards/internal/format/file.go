@@ -4,13 +4,13 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"regexp"
-	"slices"
 
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -35,7 +35,7 @@ func (f *File) Stream(ctx context.Context) (io.ReadCloser, error) {
 
 // streamListed is Stream for a file that arrives with its listed size.
 func (f *File) streamListed(ctx context.Context) (io.ReadCloser, error) {
-	if guessed.MatchString(bare(f.Name)) {
+	if guessed.MatchString(BareName(f.Name)) {
 		ctx = source.Scanning(ctx)
 	}
 	raw, err := source.Stream(ctx, f.File)
@@ -47,12 +47,12 @@ func (f *File) streamListed(ctx context.Context) (io.ReadCloser, error) {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, errors.Join(err, raw.Close())
 	}
-	s := &stream{Reader: in, close: []func() error{raw.Close}}
+	s := &reader{Reader: in, close: []func() error{raw.Close}}
 	if decompressorOf(head) == nil {
 		s.file, _ = raw.(io.Seeker)
 		return s, nil
 	}
-	encoded := source.IsRemote(f.Name) && isGzip(head)
+	encoded := source.IsRemote(f.Name) && IsGzip(head)
 	err = f.decompress(s, needsTrial(f.Name, head))
 	if err == nil && encoded { // Content-Encoding may lie around the file's own compression
 		err = f.decompress(s, true)
@@ -64,7 +64,7 @@ func (f *File) streamListed(ctx context.Context) (io.ReadCloser, error) {
 }
 
 // decompress removes a layer of compression from s, if it has one. See needsTrial for trial.
-func (f *File) decompress(s *stream, trial bool) error {
+func (f *File) decompress(s *reader, trial bool) error {
 	in := bufio.NewReader(s.Reader)
 	s.Reader = in
 	head, _ := in.Peek(4) // Read returns the error again
@@ -77,7 +77,7 @@ func (f *File) decompress(s *stream, trial bool) error {
 		s.Reader = in
 		start, err := in.Peek(trialBytes)
 		if err != nil && !errors.Is(err, io.EOF) {
-			return f.wrong(err)
+			return f.Err(err)
 		}
 		if !decompress.accepts(start) {
 			return nil
@@ -85,7 +85,7 @@ func (f *File) decompress(s *stream, trial bool) error {
 	}
 	z, err := decompress(in)
 	if err != nil {
-		return f.wrong(err)
+		return f.Err(err)
 	}
 	s.Reader = z
 	s.close = append(s.close, func() error { z.Close(); return nil }) // Read has returned its error
@@ -95,14 +95,15 @@ func (f *File) decompress(s *stream, trial bool) error {
 // guessed matches the names of files that are read again if a late row needs another type.
 var guessed = regexp.MustCompile(`\.([ct]sv|jsonl?|ndjson)$`)
 
-type stream struct {
+// reader is the result of Stream.
+type reader struct {
 	io.Reader
 	close []func() error
 	file  io.Seeker // that Reader buffers, or nil
 }
 
 // Seek works with io.SeekCurrent only.
-func (s *stream) Seek(offset int64, whence int) (int64, error) {
+func (s *reader) Seek(offset int64, whence int) (int64, error) {
 	if s.file == nil {
 		return 0, errors.ErrUnsupported
 	}
@@ -112,7 +113,7 @@ func (s *stream) Seek(offset int64, whence int) (int64, error) {
 	return at, err
 }
 
-func (s *stream) Close() (err error) {
+func (s *reader) Close() (err error) {
 	for _, c := range s.close {
 		err = errors.Join(err, c())
 	}
@@ -143,15 +144,15 @@ func (f *File) Open(ctx context.Context) (source.Reader, int64, error) {
 		return nil, 0, err
 	}
 	defer in.Close()
-	temp, size, err := temporary(in)
+	temp, size, err := Temporary(in)
 	if err != nil {
-		return nil, 0, f.wrong(err)
+		return nil, 0, f.Err(err)
 	}
 	return temp, size, nil
 }
 
-// temporary returns a temporary file with what in has, and its size.
-func temporary(in io.Reader) (*os.File, int64, error) {
+// Temporary returns a temporary file with what in has, and its size.
+func Temporary(in io.Reader) (*os.File, int64, error) {
 	temp, err := os.CreateTemp("", "shardfeed-*")
 	if err != nil {
 		return nil, 0, err
@@ -165,7 +166,7 @@ func temporary(in io.Reader) (*os.File, int64, error) {
 
 // Beside returns a file in the same directory, which may be compressed.
 func (f *File) Beside(ctx context.Context, name string) (*File, error) {
-	for _, suffix := range compressions {
+	for _, suffix := range Compressions {
 		if file, err := source.Beside(ctx, f.File, name+suffix); err == nil {
 			return &File{file}, nil
 		} else if !errors.Is(err, fs.ErrNotExist) {
@@ -175,12 +176,12 @@ func (f *File) Beside(ctx context.Context, name string) (*File, error) {
 	return nil, fmt.Errorf("%s needs the file %s beside it: %w", f.Name, name, fs.ErrNotExist)
 }
 
-// wrong adds the name of the file to an error.
-func (f *File) wrong(err error) error { return fmt.Errorf("%s: %w", f.Name, err) }
+// Err adds the name of the file to an error.
+func (f *File) Err(err error) error { return fmt.Errorf("%s: %w", f.Name, err) }
 
-// wrongRow adds the name of the file to an error in one of its rows, or in those after
+// ErrInRow adds the name of the file to an error in one of its rows, or in those after
 // row. Rows in the error are counted from there.
-func (f *File) wrongRow(err error, row int) error {
+func (f *File) ErrInRow(err error, row int) error {
 	if e, ok := errors.AsType[*RowError](err); ok {
 		return &RowError{f.Name, row + e.Row, e.Err}
 	}
@@ -201,32 +202,19 @@ func readHead(ctx context.Context, f *File) ([]byte, error) {
 	head := make([]byte, 4096)
 	n, err := io.ReadFull(in, head)
 	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
-		return nil, f.wrong(err)
+		return nil, f.Err(err)
 	}
-	if isUTF16(head[:n]) && !isTFRecord(head[:n]) {
-		return io.ReadAll(plainText(bytes.NewReader(head[:n]), n))
+	if IsUTF16(head[:n]) && (n < 12 || binary.LittleEndian.Uint32(head[4:]) != 0) { // no text has these zeros, but a 64-bit length has
+		return io.ReadAll(UTF8Reader(bytes.NewReader(head[:n]), n))
 	}
 	return head[:n], nil
 }
 
-// unexpected returns the error of a read that had to succeed.
-func unexpected(err error) error {
-	if err == io.EOF {
-		return io.ErrUnexpectedEOF
+// ReadCloser returns a reader of r whose Close closes all closers.
+func ReadCloser(r io.Reader, closers ...io.Closer) io.ReadCloser {
+	s := &reader{Reader: r}
+	for _, c := range closers {
+		s.close = append(s.close, c.Close)
 	}
-	return err
-}
-
-// readMost appends n bytes to b. It doesn't allocate much more than there is to read.
-func readMost(in io.Reader, b []byte, n int) ([]byte, error) {
-	for want := n; want > 0; {
-		step := min(want, max(block, len(b)))
-		begin := len(b)
-		b = slices.Grow(b, step)[:begin+step]
-		if _, err := io.ReadFull(in, b[begin:]); err != nil {
-			return b, unexpected(err)
-		}
-		want -= step
-	}
-	return b, nil
+	return s
 }

@@ -1,313 +1,166 @@
-// Package format reads data sets of many formats.
+// Package format is the contract between file formats and the rest of shards.
 //
-// Each format has a file in this package, and a line in [All]. It finds the parts of
-// a data set, and reads the rows of a part from first to last. The caller writes them
-// into Arrow shards, from which batches are read.
+// A [Format] finds the parts of a data set. A [Part] reads its rows from first to last, and
+// hands them over in blocks of [Column]s. The cache writes these into Arrow files, from which
+// batches are read. [File], [Rows] and [EachFile] do the work that most formats share.
+//
+// Each format has a package below this one, and a line in package all. This package imports none of
+// them. See docs/development/adding-a-format.md.
 package format
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"path"
-	"regexp"
-	"slices"
-	"strings"
 
-	"golang.org/x/sync/errgroup"
-
-	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// All has the formats. Find tries them in this order.
-var All = []*Format{
-	&parquets,
-	&arrowIPC,
-	&npy,
-	&npz,
-	&idx,
-	&mds,
-	&tfrecords,
-	&webdatasets,
-	&images,
-	&csvs,
-	&jsonl,
-	&jsons,
-	&tokens,
-	&jsonTexts,
-	&tables,
-}
-
-// Format reads data sets of one kind.
+// Format reads data sets of one kind. It needs only Name, Suffixes and Open. The other fields say
+// what else it can do, so that no other package has to know it by name.
 type Format struct {
+	// Name has lower-case letters and digits. Indexes store it, so it must not change. Formats
+	// with the same name differ only in how their files are recognized.
 	Name string
-	// Suffixes are the ends of file names. In a directory, only files with such names
-	// are read.
+
+	// Version must increase when the same files give other rows. It is part of the key of
+	// cache entries. Add the versions of the other formats whose code this one calls.
+	Version int
+
+	// Suffixes are the file extensions, in lower case and without .gz or .zst. In a directory,
+	// only files with these are read.
 	Suffixes []string
-	// With are the names of files that say more about these. They are read, too.
-	With []string
-	// Is reports whether a file has this format, by its first bytes, of which there may
-	// be none. If it is nil, the name of the file tells.
-	Is func(head []byte) bool
-	// Aside reports whether some files may only describe the data beside them. Its arguments
-	// are the files, whether they have a README, and the first bytes of one. If it is nil,
-	// the files always have rows.
-	Aside func(files []source.File, readme bool, head []byte) bool
-	// Open finds the parts of a data set.
+
+	// Sniff reports whether a file has this format. head has its first 4 KiB, and may be shorter
+	// or empty. If Sniff is nil, the name of the file decides.
+	Sniff func(head []byte) bool
+
+	// Open returns the parts of a data set, in the order of their rows. Use [EachFile] if each
+	// file can be read alone. Otherwise the files are always opened together.
 	Open func(ctx context.Context, set *Set) ([]Part, error)
+
+	// The next fields choose the files.
+
+	// Sidecars are the names of files that describe the others. They are passed to Open, too.
+	Sidecars []string
+
+	// MayBeMetadata reports whether some files may only describe other data in their directory.
+	// They are then read only if there is no other. head is the start of one of them.
+	MayBeMetadata func(files []source.File, hasReadme bool, head []byte) bool
+
+	// LastResort says that the files are always such, since their extension tells little.
+	LastResort bool
+
+	// Select corrects the files that Suffixes and Sniff have found among all. It returns nil if
+	// they don't have this format after all.
+	Select func(ctx context.Context, all, found []source.File) []source.File
+
+	// HasRows reports whether a file has rows, unlike a caption or an index. If it is nil, all do.
+	HasRows func(name string) bool
+
+	// Folder says that each file is one sample, whose class is its directory. It needs OneGroup.
+	Folder bool
+
+	// Listed says that the files without rows list the others, as index.json of MDS does. Sniff gets
+	// such a list, which also decides the order. Each part reads only the file that it is named after.
+	Listed bool
+
+	// Beside says that Open looks for more files with [File.Beside].
+	Beside bool
+
+	// Native says that the files are Arrow files, which may have the manifest and the lengths of a
+	// shards.Writer beside them.
+	Native bool
+
+	// TableLogs says that the files may belong to a table whose log says which are live, as in
+	// Delta Lake.
+	TableLogs bool
+
+	// Wids says that a list in the format of WebDataset's widsindex may count the rows of the files.
+	Wids bool
+
+	// The next fields say how the files are divided into [Groups].
+
+	// Footers says that Open uses EachFile, and reads the number of rows and the columns from each
+	// file. The cache remembers them. The name of a part must begin with that of its file, and all
+	// parts of a file must have the same columns.
+	Footers bool
+
+	// Divide returns the numbers of the files in each group, if some files belong together. Each group
+	// must have one of the parts that Open has returned, and those that continue it.
+	Divide func(set *Set, parts []Part) [][]int
+
+	// OneGroup says that the files are always opened together, and that a part depends only on the
+	// files that its Name or FileOf tells, and on those without rows.
+	OneGroup bool
+
+	// The next fields describe the rows.
+
+	// Takes has the options that the format reads. Users get a warning if they set others.
+	Takes OptionSet
+
+	// DefaultTokens is the length of a row if Options.Tokens is 0.
+	DefaultTokens int
+
+	// Flat reports whether Mode.Whole is sure to have no effect on some files.
+	Flat func(files []source.File) bool
+
+	// JSON reports whether some files may have JSON that becomes columns, which may need a [Plan].
+	JSON func(files []source.File) bool
+
+	// OnlyJSONNests says that Mode.Whole has an effect only if reading sets Mode.Nested.
+	OnlyJSONNests bool
+
+	// Refs says that large values may stay in Part.File: see [Ref].
+	Refs bool
+
+	// FileNames says that the format has the column [FileName] on request.
+	FileNames bool
+
+	// ImageFolder says that a column of classes labels the images as torchvision's ImageFolder does.
+	ImageFolder bool
+
+	// ExplainsNulls reports whether one of the format's warnings is the likely cause of nulls.
+	ExplainsNulls func(warning string) bool
+
+	// OldRows says how to get the rows that the first release read from some data files. It
+	// returns "" if they are the same.
+	OldRows func(opts Options, files []source.File) string
 }
 
-// Set is the files of a data set, in order. All have the same format.
-type Set struct {
-	Files []source.File
-	Options
-	// Shared is set if Files is only one of the Groups.
-	Shared *Shared
+// Always returns true. It is for Format.Flat and Format.JSON.
+func Always([]source.File) bool { return true }
 
-	learned *Shared // that Divide fills
+// HasSuffix reports whether a file has one of the format's extensions.
+func (f *Format) HasSuffix(name string) bool { return HasSuffix(name, f.Suffixes) }
+
+// IsFlat calls f.Flat. It returns false if that is nil.
+func (f *Format) IsFlat(files []source.File) bool { return f.Flat != nil && f.Flat(files) }
+
+// HasJSON calls f.JSON. It returns false if that is nil.
+func (f *Format) HasJSON(files []source.File) bool { return f.JSON != nil && f.JSON(files) }
+
+// RowFiles returns the files without those that describe others: captions, metadata and indexes.
+func (f *Format) RowFiles(files []source.File) []source.File {
+	if f.HasRows == nil {
+		return files
+	}
+	rows := FilesWith(files, ByExt(f.HasRows))
+	if rows == nil { // their content has told the format
+		return files
+	}
+	return rows
 }
 
-// Options say how to read formats that don't say it themselves.
-type Options struct {
-	// Tokens is the number of tokens in a row, for files that have only tokens.
-	// 0 means 1024.
-	Tokens int `json:"tokens,omitempty"`
-	// TokenType is the type of the tokens in files that don't say it. 0 means uint16 for
-	// nanoGPT's train.bin and val.bin, and an error for others.
-	TokenType batch.Type `json:"token_type,omitempty"`
-	// Documents ends rows of tokens where documents end. Rows are shorter then. If no index
-	// has the lengths of the documents, they end with the token EndOfText.
-	Documents bool `json:"documents,omitempty"`
-	EndOfText int  `json:"end_of_text,omitempty"`
-	// Marker says whether EndOfText comes "first" or "last" in a document. "" means to guess.
-	Marker string `json:"marker,omitempty"`
-	// Types has the types of some columns of CSV files.
-	Types map[string]string `json:"types,omitempty"`
-	// CSV has settings for CSV files, by the names of pandas.read_csv.
-	CSV map[string]string `json:"csv,omitempty"`
-	// Field and Orient say where the rows of JSON files are.
-	Field  string `json:"field,omitempty"`
-	Orient string `json:"orient,omitempty"`
-	// Refs allows references to values in files of this machine: see Ref.
-	Refs bool `json:"refs,omitempty"`
-	// Classes has the classes of a folder in the order of their numbers, with those that only
-	// other splits have. If it is nil, the directories of the files decide.
-	Classes []string `json:"classes,omitempty"`
-	// EveryIndex also reads the MDS indexes that another one has merged.
-	EveryIndex bool `json:"every_index,omitempty"`
-	// FileNames gives folders the column FileName.
-	FileNames bool `json:"-"`
-	// Wanted has the columns that are read.
-	Wanted Wanted `json:"-"`
-}
-
-// Part is a part of a data set, such as a file. Parts can be read at the same time,
-// and again.
-type Part struct {
-	// Name says which part it is, for errors: the name of its file, and more if that
-	// has several parts.
-	Name string
-	// Rows is the number of rows, or -1 if it is unknown before they are read.
-	Rows int
-	// Continues says that it has the next rows of the part before it, and belongs to the same shard.
-	Continues bool
-	// Bytes is about how much memory the rows take, or 0 if that is unknown.
-	Bytes int64
-	// Skipped is how many of Bytes belong to columns that Read skips: see Wanted.
-	Skipped int64
-	// Input is about how many bytes Read takes from the files, or 0 if that is Bytes-Skipped.
-	Input int64
-	// File is the file that references refer to: see Ref.
-	File source.File
-	// Columns has the columns, without rows. It is nil if they are unknown before the
-	// rows are read.
-	Columns []Column
-	// Read reads all rows, and calls write with some of them at a time, about 1 MiB.
-	// All calls have the same names of columns in the same order, except that new ones
-	// may follow. The types of a column may differ: see Merge. write doesn't keep the
-	// columns. If Read fails with ErrAgain, drop its rows and call it again.
-	Read func(ctx context.Context, write func([]Column) error) error
-	// FileOf returns the file that has a row, and the number of the row there. It is nil if
-	// Name says it.
-	FileOf func(row int) (file string, rowThere int)
-	// Typed returns the part with these columns. It is nil if the part doesn't guess their
-	// types. See MergeGuessed.
-	Typed func(columns []Column) Part
-}
-
-// RowError is an error in a row.
-type RowError struct {
-	File string
-	Row  int // counted from 0
-	Err  error
-}
-
-// Error returns the file, the row and the cause.
-func (e *RowError) Error() string { return fmt.Sprintf("%s: row %d: %v", e.File, e.Row, e.Err) }
-
-// Unwrap returns the cause.
-func (e *RowError) Unwrap() error { return e.Err }
-
-// ErrAgain is the error of Part.Read if it needs another type for a column than it has
-// guessed. The next call has the right one.
-var ErrAgain = errors.New("a column has another type than its first rows")
-
-// ErrUnknown is the error of Find if no format fits.
-var ErrUnknown = errors.New("no known format")
-
-// Find finds out the format of some files, and returns those of its files. It looks into
-// the first files of each kind of name. If one is true, the user has named the files, and
-// their content counts more than their names.
-//
-// Find leaves out files that describe the data. If others have rows in several formats, it
-// fails, since some would be missing.
-func Find(ctx context.Context, files []source.File, one bool) (*Format, []source.File, error) {
-	others := filesWith(files, byEnding(func(name string) bool { return !IsSample(name) }))
-	readme := slices.ContainsFunc(others, func(file source.File) bool { return path.Base(file.Name) == "README.md" })
-	if data := func(name string) bool { return !isNote(name) }; !one && len(others) > 0 {
-		files, others = filesWith(files, data), filesWith(others, data)
+// Parts calls f.Open, and completes the parts. Their errors are marked as those of unreadable files.
+func (f *Format) Parts(ctx context.Context, set *Set) ([]Part, error) {
+	parts, err := f.Open(source.Peeking(ctx), set)
+	if err != nil {
+		return nil, unreadableFile(err)
 	}
-	var found *Format
-	var read []source.File
-	var pointer, jsonPointer error // of files that Git LFS hasn't downloaded
-	sure := false                  // whether these have rows
-	for _, f := range All {
-		named := others
-		if f.IsFolder() {
-			named = files
-		}
-		named = filesWith(named, byEnding(func(name string) bool {
-			return f.named(name) && (found == nil || !slices.Contains(found.With, path.Base(name)))
-		}))
-		fits, aside, err := f.fits(ctx, named, readme)
-		if errors.Is(err, source.ErrPointer) { // the user may have pulled only the files of another format
-			pointer = cmp.Or(pointer, err)
-			if f == &jsonl || f == &jsons {
-				jsonPointer = err
-			}
-			continue
-		} else if err != nil {
-			return nil, nil, err
-		} else if !fits || aside && found != nil {
-			continue
-		} else if sure && f.Name == found.Name { // these have rows, too
-			read = slices.DeleteFunc(slices.Clone(files), func(file source.File) bool { return !found.named(file.Name) && !f.named(file.Name) })
-			continue
-		} else if sure {
-			return nil, nil, apart(found, read, f, named)
-		}
-		found, sure = f, !aside
-		read = filesWith(files, byEnding(func(name string) bool { return f.named(name) || slices.Contains(f.With, path.Base(name)) }))
+	if set.partsPerFile == nil && len(set.Files) > 0 {
+		complete(parts, set.Files)
 	}
-	if pointer != nil && !sure {
-		return nil, nil, pointer
+	for i, p := range parts {
+		parts[i] = p.markingUnreadable()
 	}
-	if jsonPointer != nil && found.Name == "jsonl" { // .json and .jsonl files are read together
-		return nil, nil, jsonPointer
-	}
-	if found != nil {
-		return found, read, nil
-	}
-	if len(files) > 0 {
-		head, err := Head(ctx, files[0])
-		if err != nil {
-			return nil, nil, err
-		}
-		for _, f := range All {
-			if f.Is != nil && f.Is(head) {
-				return f, slices.DeleteFunc(slices.Clone(files), func(file source.File) bool { return path.Ext(bare(file.Name)) != path.Ext(bare(files[0].Name)) }), nil
-			}
-		}
-	}
-	return nil, nil, ErrUnknown
-}
-
-// fits reports whether files with the names of a format have it, and whether they may only
-// describe others.
-func (f *Format) fits(ctx context.Context, named []source.File, readme bool) (fits, aside bool, err error) {
-	some := source.Filter(named, func(file *source.File) bool { return file.Size != 0 })
-	if len(some) == 0 || f.Is == nil {
-		return len(named) > 0, len(some) == 0, nil
-	}
-	if f.Name == "mds" { // only the index tells
-		some = some[max(0, slices.IndexFunc(some, func(file source.File) bool { return isMDSIndex(file.Name) })):]
-	}
-	for _, file := range some[:min(len(some), 10)] { // the first ones may be damaged
-		head, err := Head(ctx, file)
-		if err != nil {
-			return false, false, err
-		} else if f.Is(head) {
-			return true, f.Aside != nil && f.Aside(named, readme, head), nil
-		}
-	}
-	return false, false, nil
-}
-
-// IsNote is isNote, for other packages.
-func IsNote(name string) bool { return isNote(name) }
-
-// isNote reports whether a file says something about the data beside it, or has a copy of
-// some.
-func isNote(name string) bool {
-	name = path.Base(name)
-	copied := strings.HasPrefix(name, "cache-") && strings.HasSuffix(name, ".arrow") // by Python's datasets
-	return copied || slices.Contains(notes, name)
-}
-
-var notes = []string{
-	"columns.json", "config.json", "dataset_dict.json", "dataset_info.json", "dataset_infos.json", "state.json",
-	"LICENSE", "LICENSE.txt", "README.md", "README.txt", "requirements.txt",
-	"Thumbs.db", "desktop.ini", // of Windows
-}
-
-// bare returns the last part of a name in lower case, without compression and numbers.
-func bare(name string) string {
-	if name = uncompressed(path.Base(name)); strings.Contains(name, "-of-") {
-		name = partNumber.ReplaceAllString(name, "")
-	}
-	return strings.ToLower(uncompressed(name))
-}
-
-// partNumber is at the end of names such as train.tfrecord-00001-of-00128.
-var partNumber = regexp.MustCompile(`-\d+-of-\d+$`)
-
-// named reports whether the format has files of that name.
-func (f *Format) named(name string) bool {
-	name = bare(name)
-	return slices.ContainsFunc(f.Suffixes, func(suffix string) bool { return strings.HasSuffix(name, suffix) })
-}
-
-// eachFile returns a function for Format.Open that reads each file by itself.
-func eachFile(open func(ctx context.Context, in *File, opts Options) ([]Part, error)) func(context.Context, *Set) ([]Part, error) {
-	return func(ctx context.Context, set *Set) ([]Part, error) {
-		parts := make([][]Part, len(set.Files))
-		err := together(ctx, len(set.Files), func(ctx context.Context, i int) (err error) {
-			f := set.Files[i]
-			if parts[i], err = open(ctx, &File{f}, set.Options); len(parts[i]) == 1 && parts[i][0].Bytes == 0 {
-				parts[i][0].Bytes = f.Size
-			}
-			return err
-		})
-		if err != nil {
-			return nil, err
-		}
-		set.addPairs(parts)
-		return slices.Concat(parts...), nil
-	}
-}
-
-// together calls f for the numbers from 0 to n-1, and for many of them at the same time, since
-// remote places take long to answer.
-func together(ctx context.Context, n int, f func(ctx context.Context, i int) error) error {
-	if n == 1 {
-		return f(ctx, 0)
-	}
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(32)
-	for i := range n {
-		group.Go(func() error { return f(ctx, i) })
-	}
-	return group.Wait()
+	return parts, nil
 }

@@ -2,13 +2,11 @@ package format
 
 import (
 	"context"
-	"maps"
-	"path"
-	"slices"
+	"fmt"
 )
 
 // Groups divide the files of a data set. Each group can be opened without touching the others.
-// By default, each file is a group.
+// If All and Lists aren't set, each file is a group.
 type Groups struct {
 	All    bool    `json:"all,omitempty"`   // whether all files are one group
 	Lists  [][]int `json:"lists,omitempty"` // the numbers of the files in each group
@@ -23,31 +21,32 @@ type Shared struct {
 	Tokens      bool            `json:"tokens,omitempty"` // whether the files are read as tokens
 	MarkerFirst bool            `json:"marker_first,omitempty"`
 	MDSImages   [][]string      `json:"mds_images,omitempty"` // the columns, for each index.json
-	Tar         sharedTar       `json:"tar,omitzero"`
-	CSV         sharedCSV       `json:"csv,omitzero"`
+	Tar         SharedTar       `json:"tar,omitzero"`
+	CSV         SharedCSV       `json:"csv,omitzero"`
 }
 
-// sharedTar is a tarColumns.
-type sharedTar struct {
+// SharedTar is what the first samples of WebDataset archives tell about the columns.
+type SharedTar struct {
 	Usual  []string        `json:"usual,omitempty"`
 	Images map[string]bool `json:"images,omitempty"`
 	Texts  map[string]bool `json:"texts,omitempty"`
 	Raw    map[string]bool `json:"raw,omitempty"`
 }
 
-// sharedCSV is what csvSet.compare finds.
-type sharedCSV struct {
-	Agree    bool             `json:"agree,omitempty"`
-	Differ   bool             `json:"differ,omitempty"`
-	Headless bool             `json:"headless,omitempty"`
-	Large    map[string]facts `json:"-"` // it only helps to find the types, which an index has
+// SharedCSV is what comparing the first lines of CSV files has found.
+type SharedCSV struct {
+	Agree    bool              `json:"agree,omitempty"`
+	Differ   bool              `json:"differ,omitempty"`
+	Headless bool              `json:"headless,omitempty"`
+	Large    map[string]uint16 `json:"-"` // it only helps to find the types, which an index has
 }
 
 // Len returns the number of groups among so many files.
 func (g Groups) Len(files int) int {
 	if g.All {
 		return 1
-	} else if g.Lists != nil {
+	}
+	if g.Lists != nil {
 		return len(g.Lists)
 	}
 	return files
@@ -57,7 +56,8 @@ func (g Groups) Len(files int) int {
 func (g Groups) Of(i, files int) []int {
 	if g.Lists != nil {
 		return g.Lists[i]
-	} else if !g.All {
+	}
+	if !g.All {
 		return []int{i}
 	}
 	all := make([]int, files)
@@ -67,143 +67,58 @@ func (g Groups) Of(i, files int) []int {
 	return all
 }
 
-// Named returns the format with a name, or nil. Formats with the same name read in the same way.
-func Named(name string) *Format {
-	for _, f := range slices.Concat(All, Fallbacks) {
-		if f.Name == name {
-			return f
-		}
+// Groups divides the files of a data set. It also returns the parts of each group, unless the format
+// has Footers.
+func (f *Format) Groups(ctx context.Context, set Set) (g Groups, parts [][]Part, err error) {
+	if !f.OneGroup {
+		g.Shared = &Shared{HiveTexts: set.hiveTexts()}
+		set.Learned = g.Shared
 	}
-	return nil
-}
-
-// Divide returns the groups of a data set. It also returns the parts of each, unless that takes
-// reading the footer of each file.
-func (f *Format) Divide(ctx context.Context, set Set) (g Groups, parts [][]Part, err error) {
-	if g.All = f.IsFolder() || f == &zips; !g.All {
-		g.Shared = &Shared{HiveTexts: set.hiveTexts(), Several: f.Name == "jsonl" && len(set.Files) > 1}
-		set.learned = g.Shared
-	}
-	if f == &parquets || f == &arrowIPC || f == &npz {
+	if f.Footers {
 		return g, nil, nil
 	}
 	all, err := f.Parts(ctx, &set)
 	switch {
 	case err != nil:
 		return g, nil, err
-	case g.All || f == &mds:
-		g.All = true
-		return g, [][]Part{all}, nil
-	case f == &npy && !g.Shared.Tokens:
-		g.Lists = set.byKey(func(name string) string { key, _ := npyKey(name); return key })
-	case f == &idx:
-		g.Lists = set.withLabels(all)
-	}
-	for _, p := range all {
-		if !p.Continues {
-			parts = append(parts, nil)
+	case !f.OneGroup && set.partsPerFile != nil:
+		if parts = splitByCounts(all, set.partsPerFile); parts == nil {
+			return g, nil, fmt.Errorf("format %s has added or removed parts after EachFile", f.Name)
 		}
-		parts[len(parts)-1] = append(parts[len(parts)-1], p)
+	case f.Divide != nil:
+		g.Lists = f.Divide(&set, all)
+		if parts = splitAtStarts(all); len(parts) != len(g.Lists) {
+			return g, nil, fmt.Errorf("format %s has %d parts for %d groups of files", f.Name, len(parts), len(g.Lists))
+		}
+	default:
+		g.All = true
+		parts = [][]Part{all}
 	}
 	return g, parts, nil
 }
 
-// byKey groups the files whose names have the same key.
-func (s *Set) byKey(keyOf func(name string) string) (lists [][]int) {
-	numbers := map[string]int{}
-	for i, f := range s.Files {
-		key := keyOf(f.Name)
-		if _, ok := numbers[key]; !ok {
-			numbers[key], lists = len(lists), append(lists, nil)
+// splitByCounts returns groups with so many parts each, or nil if the counts don't add up.
+func splitByCounts(parts []Part, counts []int) [][]Part {
+	groups := make([][]Part, len(counts))
+	for i, n := range counts {
+		if n > len(parts) {
+			return nil
 		}
-		lists[numbers[key]] = append(lists[numbers[key]], i)
+		groups[i], parts = parts[:n:n], parts[n:]
 	}
-	return lists
-}
-
-// withLabels groups the IDX file of each part with its labels.
-func (s *Set) withLabels(parts []Part) (lists [][]int) {
-	numbers := map[string][]int{}
-	for i, f := range s.Files {
-		numbers[uncompressed(f.Name)] = append(numbers[uncompressed(f.Name)], i)
-	}
-	i := 0
-	for _, p := range parts {
-		for s.Files[i].Name != p.Name {
-			i++
-		}
-		list := []int{i}
-		if dir, name := path.Split(uncompressed(p.Name)); labelsOf.Replace(name) != name {
-			list = append(list, numbers[dir+labelsOf.Replace(name)]...)
-		}
-		lists, i = append(lists, list), i+1
-	}
-	return lists
-}
-
-// alone reports whether the data set has one file.
-func (s *Set) alone() bool { return len(s.Files) == 1 && (s.Shared == nil || !s.Shared.Several) }
-
-// tarColumns is firstColumns of the whole data set.
-func (s *Set) tarColumns(ctx context.Context) (*tarColumns, error) {
-	if s.Shared != nil {
-		t, usual := s.Shared.Tar, map[role]string{}
-		for _, column := range t.Usual {
-			usual[roleOf(column)] = column
-		}
-		return &tarColumns{usual: usual, images: t.Images, texts: t.Texts, raw: t.Raw}, nil
-	}
-	c, err := firstColumns(ctx, s.Files)
-	if err == nil && s.learned != nil {
-		s.learned.Tar = sharedTar{slices.Sorted(maps.Values(c.usual)), c.images, c.texts, c.raw}
-	}
-	return c, err
-}
-
-// compareCSV is csvSet.compare of the whole data set.
-func (s *Set) compareCSV(ctx context.Context, c *csvSet) error {
-	if s.Shared != nil {
-		c.agree, c.differ, c.headless = s.Shared.CSV.Agree, s.Shared.CSV.Differ, s.Shared.CSV.Headless
+	if len(parts) > 0 {
 		return nil
 	}
-	err := c.compare(ctx, s)
-	if s.learned != nil {
-		s.learned.CSV = sharedCSV{c.agree, c.differ, c.headless, c.large}
-	}
-	return err
+	return groups
 }
 
-// sharedMarker is Options.marker of the whole data set.
-func (s *Set) sharedMarker(ctx context.Context, files []*tokenFile) (marker, error) {
-	if s.Shared != nil {
-		return marker{s.EndOfText, s.Shared.MarkerFirst}, nil
-	}
-	m, err := s.marker(ctx, files)
-	if s.learned != nil {
-		s.learned.Tokens, s.learned.MarkerFirst = true, m.first
-	}
-	return m, err
-}
-
-// firstOfMDS is mdsShard.first for the nth index that has rows. With Shared, it reads nothing, and
-// returns only the images.
-func (s *Set) firstOfMDS(ctx context.Context, nth int, shard *mdsShard) ([]Column, error) {
-	if s.Shared != nil && nth < len(s.Shared.MDSImages) {
-		columns := []Column{}
-		for _, name := range s.Shared.MDSImages[nth] {
-			columns = append(columns, bytesColumn(name, imageMedium.kind))
+// splitAtStarts returns a group for each part, with those that continue it.
+func splitAtStarts(parts []Part) (groups [][]Part) {
+	for _, p := range parts {
+		if !p.Continues || groups == nil {
+			groups = append(groups, nil)
 		}
-		return columns, nil
+		groups[len(groups)-1] = append(groups[len(groups)-1], p)
 	}
-	columns, err := shard.first(ctx)
-	if s.learned != nil {
-		names := []string{}
-		for _, c := range columns {
-			if c.Kind == imageMedium.kind {
-				names = append(names, c.Name)
-			}
-		}
-		s.learned.MDSImages = append(s.learned.MDSImages, names)
-	}
-	return columns, err
+	return groups
 }

@@ -65,8 +65,8 @@ func (s *Set) hiveTexts() map[string]bool {
 	return texts
 }
 
-// addPairs adds the columns in directories to the parts of each file.
-func (s *Set) addPairs(parts [][]Part) {
+// addPartitions adds the columns in directories to the parts of each file.
+func (s *Set) addPartitions(parts [][]Part) {
 	texts := s.hiveTexts()
 	for i, f := range s.Files {
 		var same []Column

@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// errNoValue says that no row had a value.
-var errNoValue = mark(errors.New("no row has a value: add one, or leave out the file"), ErrIrregular)
+// ErrNoValue says that no row had a value.
+var ErrNoValue = Mark(errors.New("no row has a value: add one, or leave out the file"), ErrIrregular)
 
 // Rows makes columns of single rows, for formats that have one row after the other.
 // Call Set for each value of a row, then End. Call Flush after the last row.
@@ -21,19 +21,19 @@ var errNoValue = mark(errors.New("no row has a value: add one, or leave out the 
 // Rows without a value are null. A column gets a wider type if a row needs it.
 type Rows struct {
 	file    string               // for errors
-	write   func([]Column) error // or nil for all rows together: see take
-	columns []*building
-	byName  map[string]*building
+	write   func([]Column) error // or nil for all rows together: see Take
+	columns []*Builder
+	byName  map[string]*Builder
 	next    int // the column after the last one that was set: rows usually have the same order
 	row     int // the number of rows that were written
 	rows    int // the number of complete rows since then
 	bytes   int // their size
 	scratch [16]byte
-	old     []*building // whose memory can be used again
+	old     []*Builder // whose memory can be used again
 }
 
-// building is a column that grows by one row at a time.
-type building struct {
+// Builder is a column that grows by one row at a time.
+type Builder struct {
 	Column
 	at      int    // its index
 	since   int    // the row that had it first
@@ -60,24 +60,24 @@ type Ref struct {
 
 // NewRows returns Rows of a file. They are passed to write, about 1 MiB at a time.
 func NewRows(file string, write func([]Column) error) *Rows {
-	return &Rows{file: file, write: write, byName: map[string]*building{}}
+	return &Rows{file: file, write: write, byName: map[string]*Builder{}}
 }
 
 // Set sets the value of a column in the current row. The value is nil, a bool, an
 // int64, a float64, a string, Text, bytes, an Image, JSON, a Ref, or a batch.Column
 // with one row, which is a tensor or a list. Set doesn't keep its memory.
 func (r *Rows) Set(name string, value any) error {
-	b := r.column(name)
+	b := r.Column(name)
 	if b.Rows > r.rows {
 		return r.Err(fmt.Errorf("it has two values for column %q", name))
 	}
-	b.addNulls(r.rows - b.Rows)
+	b.AddNulls(r.rows - b.Rows)
 	var data []byte
 	kind, field := ipcfile.Number, batch.Field{Name: name}
-	bytes := func(k ipcfile.Kind, v []byte) { kind, field.Type, field.Shape, data = k, batch.Uint8, ragged, v }
+	bytes := func(k ipcfile.Kind, v []byte) { kind, field.Type, field.Shape, data = k, batch.Uint8, Ragged, v }
 	switch v := value.(type) {
 	case nil:
-		b.addNulls(1)
+		b.AddNulls(1)
 		return nil
 	case int64:
 		field.Type, data = batch.Int64, binary.NativeEndian.AppendUint64(r.scratch[:0], uint64(v))
@@ -107,25 +107,24 @@ func (r *Rows) Set(name string, value any) error {
 		panic("format: a value of the type " + reflect.TypeOf(value).String()) // with %T, each value would be allocated
 	}
 	r.bytes += len(data)
-	if r.bytes > maxBlock {
-		return r.Err(fmt.Errorf("it has more than %d bytes", maxBlock))
+	if r.bytes > MaxBlockBytes {
+		return r.Err(fmt.Errorf("it has more than %d bytes", MaxBlockBytes))
 	}
-	return r.Err(mark(b.add(kind, field, data), ErrIrregular))
+	return r.Err(Mark(b.add(kind, field, data), ErrIrregular))
 }
 
-// ragged is the shape of text and bytes.
-var ragged = []int{-1}
-
 const (
-	block    = 1 << 20 // the size of the rows that are written together
-	maxBlock = 1 << 30
+	// BlockBytes is the usual size of a block. Stored shard boundaries depend on it.
+	BlockBytes = 1 << 20
+	// MaxBlockBytes limits the size of a block, and so of a row.
+	MaxBlockBytes = 1 << 30
 )
 
 // End ends a row.
 func (r *Rows) End() error {
 	r.next = 0
 	r.rows++
-	if r.write == nil || r.bytes < block && r.rows*max(8, len(r.columns)) < block { // nulls take memory, too
+	if r.write == nil || r.bytes < BlockBytes && r.rows*max(8, len(r.columns)) < BlockBytes { // nulls take memory, too
 		return nil
 	}
 	return r.Flush()
@@ -133,7 +132,7 @@ func (r *Rows) End() error {
 
 // Flush writes the rows that were not written yet.
 func (r *Rows) Flush() error {
-	columns, err := r.take()
+	columns, err := r.Take()
 	if len(columns) == 0 || err != nil {
 		return err
 	}
@@ -147,24 +146,24 @@ func (r *Rows) Flush() error {
 	return nil
 }
 
-// take returns the rows that were not written yet.
-func (r *Rows) take() ([]Column, error) {
+// Take returns the rows that were not written yet.
+func (r *Rows) Take() ([]Column, error) {
 	if r.rows == 0 {
 		return nil, nil
 	}
 	if len(r.columns) == 0 {
-		return nil, fmt.Errorf("%s: %w", r.file, errNoValue)
+		return nil, fmt.Errorf("%s: %w", r.file, ErrNoValue)
 	}
 	columns := make([]Column, len(r.columns))
 	for i, b := range r.columns {
-		b.addNulls(r.rows - b.Rows)
+		b.AddNulls(r.rows - b.Rows)
 		columns[i] = b.Column
 	}
 	return columns, nil
 }
 
-// start starts anew with a row of a file, and uses the memory of the old rows.
-func (r *Rows) start(file string, row int) {
+// Reset starts anew with a row of a file. It reuses the memory of the old rows.
+func (r *Rows) Reset(file string, row int) {
 	r.old = append(r.old[:0], r.columns...)
 	clear(r.byName)
 	*r = Rows{file: file, columns: r.columns[:0], byName: r.byName, row: row, old: r.old}
@@ -186,17 +185,8 @@ func (r *Rows) ErrAt(line int, err error) error {
 	return r.Err(&lineError{line, err})
 }
 
-// lineError is an error in a line of text.
-type lineError struct {
-	line int
-	err  error
-}
-
-func (e *lineError) Error() string { return fmt.Sprintf("line %d: %v", e.line, e.err) }
-func (e *lineError) Unwrap() error { return e.err }
-
-// column returns the column with the name. It adds a new one if there is none.
-func (r *Rows) column(name string) *building {
+// Column returns the column with the name. It adds a new one if there is none.
+func (r *Rows) Column(name string) *Builder {
 	if r.next < len(r.columns) && r.columns[r.next].Name == name {
 		r.next++
 		return r.columns[r.next-1]
@@ -206,9 +196,9 @@ func (r *Rows) column(name string) *building {
 		if at := len(r.columns); at < len(r.old) && r.old[at] != nil {
 			b, r.old[at] = r.old[at], nil
 		} else {
-			b = new(building)
+			b = new(Builder)
 		}
-		*b = building{at: len(r.columns), since: r.row + r.rows, data: b.Data, offsets: b.Offsets}
+		*b = Builder{at: len(r.columns), since: r.row + r.rows, data: b.Data, offsets: b.Offsets}
 		b.Name = name
 		r.byName[name], r.columns = b, append(r.columns, b)
 	}
@@ -216,8 +206,8 @@ func (r *Rows) column(name string) *building {
 	return b
 }
 
-// addNulls adds n rows that are null.
-func (b *building) addNulls(n int) {
+// AddNulls adds n rows that are null.
+func (b *Builder) AddNulls(n int) {
 	if n <= 0 {
 		return
 	}
@@ -238,7 +228,7 @@ func (b *building) addNulls(n int) {
 }
 
 // add adds a row with a value.
-func (b *building) add(kind ipcfile.Kind, field batch.Field, data []byte) error {
+func (b *Builder) add(kind ipcfile.Kind, field batch.Field, data []byte) error {
 	if b.Kind == "" && b.Rows == 0 { // wide rows begin many columns, so this has to be fast
 		b.Field, b.Kind, b.Data, b.data = field, kind, b.data[:0], nil
 		if b.Ragged() {
@@ -271,9 +261,47 @@ func (b *building) add(kind ipcfile.Kind, field batch.Field, data []byte) error 
 }
 
 // clear removes all rows, and keeps the type and the memory.
-func (b *building) clear() {
+func (b *Builder) clear() {
 	b.Rows, b.Data, b.Null = 0, b.Data[:0], nil
 	if b.Ragged() {
 		b.Offsets = b.Offsets[:1]
 	}
 }
+
+// MaxAbsent limits the columns that even the widest row of a file lacks. Their nulls would take
+// time and memory for the square of the rows.
+const MaxAbsent = 2048
+
+// Cut removes the rows from n on.
+func (b *Builder) Cut(n int) {
+	if b.Null != nil {
+		b.Null = b.Null[:n]
+	}
+	if b.Ragged() {
+		b.Offsets = b.Offsets[:n+1]
+		b.Data = b.Data[:int(b.Offsets[n])*b.Item().RowBytes()]
+	} else if b.Kind != "" {
+		b.Data = b.Data[:n*b.RowBytes()]
+	}
+	b.Rows = n
+}
+
+// The next methods are for decoders that append to a Builder themselves.
+
+// File returns the name of the file.
+func (r *Rows) File() string { return r.file }
+
+// Row returns the number of the current row in the file.
+func (r *Rows) Row() int { return r.row + r.rows }
+
+// Len returns the number of complete rows that weren't written yet.
+func (r *Rows) Len() int { return r.rows }
+
+// Width returns the number of columns.
+func (r *Rows) Width() int { return len(r.columns) }
+
+// Lookup returns the column with a name, or nil.
+func (r *Rows) Lookup(name string) *Builder { return r.byName[name] }
+
+// Advance ends n rows that the caller has appended to the columns. It writes nothing.
+func (r *Rows) Advance(n int) { r.rows += n }

@@ -5,40 +5,17 @@ import (
 	"errors"
 )
 
-type skipKey struct{}
-
-// Skipping returns a context with which parts leave out bad rows, if they can go on behind
-// them. bad is called for each, and again if the part is read again. If it returns an
-// error, reading ends with it.
-func Skipping(ctx context.Context, bad func(*RowError) error) context.Context {
-	return context.WithValue(ctx, skipKey{}, bad)
-}
-
-// WatchSkipped returns a context that also passes the rows that are left out to see.
-func WatchSkipped(ctx context.Context, see func(*RowError)) context.Context {
-	bad, ok := ctx.Value(skipKey{}).(func(*RowError) error)
-	if !ok {
-		return ctx
-	}
-	return Skipping(ctx, func(row *RowError) error {
-		see(row)
-		return bad(row)
-	})
-}
-
-// skip returns nil if a row with an error is left out, or else the error.
-func skip(ctx context.Context, err error) error {
-	bad, ok := ctx.Value(skipKey{}).(func(*RowError) error)
-	row, is := errors.AsType[*RowError](err)
-	if !ok || !is || errors.Is(err, errType) || errors.Is(err, errRest) {
+// Skip discards the current row if mode allows to leave it out. Otherwise it returns an error. err
+// must come from Err or ErrAt.
+func (r *Rows) Skip(ctx context.Context, mode Mode, err error) error {
+	row, ok := errors.AsType[*RowError](err)
+	if mode.Skip == nil || !ok || errors.Is(err, ErrType) || errors.Is(err, ErrRest) {
 		return err
 	}
-	return bad(row)
-}
-
-// Skip discards the current row if it may be left out. Otherwise it returns the error.
-func (r *Rows) Skip(ctx context.Context, err error) error {
-	if err := skip(ctx, err); err != nil {
+	if see, ok := ctx.Value(skippedKey{}).(func(*RowError)); ok {
+		see(row)
+	}
+	if err := mode.Skip(row); err != nil {
 		return err
 	}
 	for i, b := range r.columns {
@@ -50,7 +27,7 @@ func (r *Rows) Skip(ctx context.Context, err error) error {
 			break
 		}
 		if b.Rows > r.rows {
-			b.cut(r.rows)
+			b.Cut(r.rows)
 		}
 	}
 	r.next = 0
@@ -58,16 +35,10 @@ func (r *Rows) Skip(ctx context.Context, err error) error {
 	return nil
 }
 
-// cut removes the rows from n on.
-func (b *building) cut(n int) {
-	if b.Null != nil {
-		b.Null = b.Null[:n]
-	}
-	if b.Ragged() {
-		b.Offsets = b.Offsets[:n+1]
-		b.Data = b.Data[:int(b.Offsets[n])*b.Item().RowBytes()]
-	} else if b.Kind != "" {
-		b.Data = b.Data[:n*b.RowBytes()]
-	}
-	b.Rows = n
+type skippedKey struct{}
+
+// WatchSkipped returns a context in which Rows.Skip passes the rows that it leaves out to see, which
+// counts them. It doesn't change the rows.
+func WatchSkipped(ctx context.Context, see func(*RowError)) context.Context {
+	return context.WithValue(ctx, skippedKey{}, see)
 }

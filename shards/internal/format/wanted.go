@@ -50,8 +50,8 @@ func (w Wanted) Of(columns []Column) []Column {
 	return some
 }
 
-// skipped returns a function that returns n rows of a column that isn't read. They share their memory.
-func skipped(n int) func(name string) Column {
+// Skipped returns a function that returns n rows of a column that isn't read. They share their memory.
+func Skipped(n int) func(name string) Column {
 	var null []bool
 	return func(name string) Column {
 		if null == nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -67,12 +68,12 @@ func (x *Index) Listed() int { return len(x.Files.Names) - x.Files.Beside }
 
 // check fails if the index contradicts itself.
 func (x *Index) check() error {
-	f := format.Named(x.Format)
+	f := all.Named(x.Format)
 	if f == nil {
 		return fmt.Errorf("its format %q is unknown", x.Format)
 	} else if err := x.Files.Check(); err != nil {
 		return err
-	} else if f.IsFolder() && !x.Groups.All || x.Groups.All && x.Groups.Lists != nil {
+	} else if f.Folder && !x.Groups.All || x.Groups.All && x.Groups.Lists != nil {
 		return errors.New("its groups don't fit its format")
 	}
 	for _, list := range x.Groups.Lists {

@@ -1,0 +1,67 @@
+package all
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
+)
+
+// firstFault returns the error that a user gets who asks for all columns.
+func firstFault(columns []format.Column) error {
+	for _, c := range columns {
+		if c.Fault != "" {
+			return errors.New(c.Fault)
+		}
+	}
+	return nil
+}
+
+// The formats' public test files are read to their end. See CONTRIBUTING.md.
+func TestCorpus(t *testing.T) {
+	dir := os.Getenv("SHARDFEED_CORPUS")
+	if dir == "" {
+		t.Skip("SHARDFEED_CORPUS is not set")
+	}
+	// refused has a part of a file's name, and a part of its error.
+	refused := map[string]string{
+		"corrupt-checksum":       "wrong checksum",
+		"duplicate_fieldnames":   "two columns have the name",
+		"endian/generated_union": "two columns have the name",
+		"generated_decimal32":    "decimal", // newer than Arrow v15
+		"generated_decimal64":    "decimal",
+	}
+	for _, pattern := range []string{"arrow-ipc/valid/*/*", "parquet/valid/*.parquet", "webdataset/*.t*", "tfrecord/*.tfrecord", "mds/*"} {
+		t.Run(pattern, func(t *testing.T) {
+			names, err := filepath.Glob(filepath.Join(dir, pattern))
+			if err != nil || len(names) == 0 {
+				t.Fatalf("no such files in %s: %v", dir, err)
+			}
+			for _, name := range names {
+				if base := filepath.Base(name); base == "LICENSE" || strings.HasPrefix(base, "large_string_map") { // 2 GiB of text
+					continue
+				}
+				want := ""
+				for part, message := range refused {
+					if strings.Contains(filepath.ToSlash(name), part) {
+						want = message
+					}
+				}
+				parts, err := open(name, format.Options{})
+				if err == nil {
+					_, err = parttest.ReadAll(parts)
+				}
+				for i := 0; err == nil && i < len(parts); i++ {
+					err = parts[i].Read(t.Context(), firstFault)
+				}
+				if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+					t.Errorf("%s: the error is %v, want %q", name, err, want)
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,36 @@
+package all
+
+import (
+	"fmt"
+	"path"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// mixedFormats returns the error for files of two formats. It suggests those that more likely have the rows.
+func mixedFormats(a *format.Format, filesA []source.File, b *format.Format, filesB []source.File) error {
+	likely := filesB
+	if !a.Folder && outweighs(filesA, filesB) {
+		likely = filesA
+	}
+	err := fmt.Errorf("%s (%s) and %s (%s) can't be read together: name the files to read, as in '%s'", filesA[0].Name, a.Name, filesB[0].Name, b.Name, format.PatternOf(likely))
+	table := "metadata" + path.Ext(filesB[0].Name)
+	if a.ImageFolder && isSidecar(a, table) {
+		err = fmt.Errorf("%w; if it has a row for each image, call it %s, with the names of the images in a column file_name", err, table)
+	}
+	return err
+}
+
+// outweighs reports whether a has more data than b.
+func outweighs(a, b []source.File) bool {
+	weight := func(files []source.File) (bytes int64) {
+		for _, f := range files {
+			if !format.InMetaDir(f) {
+				bytes += f.Size
+			}
+		}
+		return bytes
+	}
+	return weight(a) > weight(b)
+}

@@ -1,0 +1,129 @@
+package array
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"path"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// IDX is the format of MNIST: an array whose first dimension counts the rows. Files of
+// labels lie beside files of images.
+//
+// A file starts with two zero bytes, a byte for the type of the values, and a byte for
+// the number of dimensions. The dimensions follow as big-endian uint32, and then the
+// values, which are big-endian, too.
+var IDX = &format.Format{
+	Name:     "idx",
+	Version:  Version,
+	Suffixes: []string{"-ubyte", ".idx"},
+	Sniff:    isIDX,
+	Open:     openIDX,
+	Divide:   withLabels,
+	Beside:   true,
+	Flat:     format.Always,
+}
+
+var idxTypes = map[byte]batch.Type{8: batch.Uint8, 9: batch.Int8, 11: batch.Int16, 12: batch.Int32, 13: batch.Float32, 14: batch.Float64}
+
+func isIDX(head []byte) bool {
+	return len(head) >= 8 && head[0]|head[1] == 0 && idxTypes[head[2]] != 0 && head[3] > 0 && len(head) >= 4+4*int(head[3])
+}
+
+// labelsOf turns the name of a file of images into that of their labels.
+var labelsOf = strings.NewReplacer("images", "labels", "idx3", "idx1")
+
+func openIDX(ctx context.Context, set *format.Set) (parts []format.Part, err error) {
+	beside := map[string]bool{} // files of labels that lie beside images
+	for _, f := range set.Files {
+		dir, name := path.Split(format.Uncompressed(f.Name))
+		if labels := labelsOf.Replace(name); labels != name {
+			beside[dir+labels] = true
+		}
+	}
+	for _, file := range set.Files {
+		if beside[format.Uncompressed(file.Name)] {
+			continue
+		}
+		f := &format.File{File: file}
+		values, err := idxArray(ctx, f, "value")
+		if err != nil {
+			return nil, err
+		}
+		columns := []array{values}
+		name := path.Base(format.Uncompressed(file.Name))
+		if labels := labelsOf.Replace(name); labels != name {
+			columns[0].Name = "image"
+			if f, err = f.Beside(ctx, labels); err != nil {
+				return nil, err
+			}
+			label, err := idxArray(ctx, f, "label")
+			if err != nil {
+				return nil, err
+			}
+			if len(values.Shape) == 0 || len(label.Shape) > 0 {
+				return nil, fmt.Errorf("%s must have images, and %s one label for each: their rows have the shapes %v and %v", file.Name, f.Name, values.Shape, label.Shape)
+			}
+			columns = append(columns, label)
+		}
+		part, err := sideBySide(columns)
+		if err != nil {
+			return nil, err
+		}
+		parts = append(parts, part)
+	}
+	return parts, nil
+}
+
+// idxArray reads the header of a file.
+func idxArray(ctx context.Context, f *format.File, column string) (a array, err error) {
+	head, err := format.Head(ctx, f.File)
+	if err != nil {
+		return a, err
+	}
+	if !isIDX(head) {
+		return a, fmt.Errorf("%s is not an IDX file: it starts with the bytes %x", f.Name, head[:min(len(head), 8)])
+	}
+	begin := 4 + 4*int(head[3])
+	a = array{file: f.Name, rows: int(binary.BigEndian.Uint32(head[4:])), swapped: binary.NativeEndian.Uint16([]byte{0, 1}) != 1}
+	a.Field = batch.Field{Name: column, Type: idxTypes[head[2]]}
+	for at := 8; at < begin; at += 4 {
+		a.Shape = append(a.Shape, int(binary.BigEndian.Uint32(head[at:])))
+	}
+	if _, err := batch.NewLayout([]batch.Field{a.Field}, a.rows); err != nil {
+		return a, f.Err(err)
+	}
+	a.open = func(ctx context.Context) (io.ReadCloser, error) {
+		in, err := f.Stream(ctx)
+		if err == nil {
+			_, err = io.CopyN(io.Discard, in, int64(begin))
+		}
+		return in, err
+	}
+	return a, nil
+}
+
+// withLabels implements Format.Divide. It groups the IDX file of each part with its labels.
+func withLabels(s *format.Set, parts []format.Part) (lists [][]int) {
+	numbers := map[string][]int{}
+	for i, f := range s.Files {
+		numbers[format.Uncompressed(f.Name)] = append(numbers[format.Uncompressed(f.Name)], i)
+	}
+	i := 0
+	for _, p := range parts {
+		for s.Files[i].Name != p.Name {
+			i++
+		}
+		list := []int{i}
+		if dir, name := path.Split(format.Uncompressed(p.Name)); labelsOf.Replace(name) != name {
+			list = append(list, numbers[dir+labelsOf.Replace(name)]...)
+		}
+		lists, i = append(lists, list), i+1
+	}
+	return lists
+}

@@ -1,0 +1,110 @@
+package array
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/binary"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// idxFile returns an IDX file of uint8 with these dimensions, or of another type.
+func idxFile(typ byte, values int, dims ...uint32) []byte {
+	b := []byte{0, 0, typ, byte(len(dims))}
+	for _, d := range dims {
+		b = binary.BigEndian.AppendUint32(b, d)
+	}
+	return append(b, make([]byte, values)...)
+}
+
+func zipped(b []byte) []byte {
+	var out bytes.Buffer
+	z := gzip.NewWriter(&out)
+	z.Write(b)
+	z.Close()
+	return out.Bytes()
+}
+
+func TestBadIDX(t *testing.T) {
+	good := idxFile(8, 6, 3, 2)
+	const huge = 1<<32 - 1
+	for _, c := range []struct {
+		name    string
+		content []byte
+		want    string
+	}{
+		{"empty", nil, "is not an IDX file"},
+		{"magic cut", good[:3], "is not an IDX file"},
+		{"no such type", idxFile(10, 0, 1), "is not an IDX file: it starts with the bytes 00000a01"},
+		{"no dimension", idxFile(8, 0), "is not an IDX file"},
+		{"header cut", good[:9], "is not an IDX file"},
+		{"empty rows", idxFile(8, 0, 3, 0), "a row has the shape [0]"},
+		{"huge rows", idxFile(8, 0, 1, huge), "1 GiB"},
+		{"overflow", idxFile(8, 0, huge, 1<<20, 1<<20, 1<<20, 1<<4), "1048576"},
+		{"huge count", idxFile(8, 6, huge, 6), "row 1: the file is truncated"},
+		{"row cut", good[:len(good)-1], "row 2: the file is truncated"},
+		{"a byte too many", append(slices.Clone(good), 0), "there is more data after the last of 3 rows"},
+		{"gzip header", []byte{0x1f, 0x8b, 9}, "EOF"},
+		{"gzip cut", zipped(good)[:20], "is not an IDX file"},
+		{"gzip checksum cut", zipped(good)[:len(zipped(good))-4], "the file is truncated"},
+		{"gzip checksum", parttest.Flip(zipped(good), -5), "gzip: invalid checksum"},
+		{"gzip tail", append(zipped(good), "more bytes than a gzip header"...), "gzip: invalid header"},
+	} {
+		name := filepath.Join(t.TempDir(), "values.idx")
+		if err := os.WriteFile(name, c.content, 0o666); err != nil {
+			t.Fatal(err)
+		}
+		if err := readIDX(name); err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), name) {
+			t.Errorf("%s: the error is %v, want the name and %q", c.name, err, c.want)
+		}
+	}
+}
+
+// Images and labels must belong together.
+func TestBadLabels(t *testing.T) {
+	for _, c := range []struct {
+		images, labels []byte
+		want           string
+	}{
+		{idxFile(8, 42, 7, 2, 3), idxFile(8, 7, 7), ""},
+		{idxFile(8, 42, 7, 2, 3), idxFile(8, 6, 6), "images has 7 rows, and "},
+		{idxFile(8, 42, 7, 2, 3), idxFile(8, 6, 7), "labels: row 6: the file is truncated"},
+		{idxFile(8, 7, 7), idxFile(8, 42, 7, 2, 3), "must have images"},
+		{idxFile(8, 42, 7, 2, 3), nil, "needs the file labels beside it"},
+	} {
+		dir := t.TempDir()
+		for name, content := range map[string][]byte{"images": c.images, "labels": c.labels} {
+			if content == nil {
+				continue
+			}
+			if err := os.WriteFile(filepath.Join(dir, name), content, 0o666); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := readIDX(filepath.Join(dir, "images")); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("the error is %v, want %q", err, c.want)
+		}
+	}
+}
+
+// readIDX reads all rows of a file that must be IDX.
+func readIDX(name string) error {
+	files, err := source.List(context.Background(), name)
+	if err != nil {
+		return err
+	}
+	parts, err := IDX.Open(context.Background(), &format.Set{Files: files})
+	if err != nil {
+		return err
+	}
+	_, err = parttest.ReadAll(parts)
+	return err
+}

@@ -1,0 +1,167 @@
+package array
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// NPY is the format of numpy.save. Files in a directory are columns of the same rows, as
+// images.npy and labels.npy are. Files such as images_0.npy and images_1.npy follow each
+// other.
+//
+// A file starts with a magic, a version of 2 bytes, the length of its header, and the
+// header, which is a dictionary of Python.
+var NPY = &format.Format{
+	Name:     "npy",
+	Version:  Version,
+	Suffixes: []string{".npy"},
+	Sniff:    func(head []byte) bool { return bytes.HasPrefix(head, []byte(npyMagic)) },
+	Open:     openNPY,
+	Divide:   byKey,
+	Takes:    format.TakesTokens,
+	Flat:     format.Always,
+	OldRows:  oldNPYRows,
+}
+
+const npyMagic = "\x93NUMPY"
+
+var numbered = regexp.MustCompile(`^(?:(.*)[-_.])?([0-9]+)$`)
+
+// npyKey returns what the files of the same rows have in common, and the column of a file.
+func npyKey(file string) (key, column string) {
+	dir, name := path.Split(strings.TrimSuffix(format.Uncompressed(file), ".npy"))
+	if m := numbered.FindStringSubmatch(name); m != nil {
+		return dir + m[2], cmp.Or(m[1], "value")
+	}
+	return dir, name
+}
+
+func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err error) {
+	arrays, keys := make([]array, len(set.Files)), make([]string, len(set.Files))
+	err = parallel.For(ctx, len(set.Files), parallel.Requests, func(ctx context.Context, i int) (err error) {
+		f := &format.File{File: set.Files[i]}
+		var name string
+		keys[i], name = npyKey(f.Name)
+		a := &arrays[i]
+		if *a, err = npyArray(ctx, f.Name, name, f.Stream); err == nil {
+			a.storedIn(f, a.begin+a.rows*a.RowBytes())
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if (set.Tokens != 0 || set.Documents) && (set.Shared == nil || set.Shared.Tokens) {
+		if files := flatTokens(ctx, set, arrays, keys); files != nil {
+			return tokenParts(ctx, set, files)
+		}
+	}
+	if names := set.TokenOptions(); names != "" {
+		format.Warn(ctx, names+": no effect: .npy files are read as tokens only if they have one dimension and one integer type, and Options.Tokens is set")
+	}
+	columns := map[string][]array{}
+	for i, key := range keys {
+		columns[key] = append(columns[key], arrays[i])
+	}
+	for _, key := range keys {
+		if columns[key] == nil { // it was the key of a file before
+			continue
+		}
+		some, err := npyParts(ctx, set, columns[key])
+		if err != nil {
+			return nil, err
+		}
+		parts = append(parts, some...)
+		columns[key] = nil
+	}
+	return parts, nil
+}
+
+// npyParts returns the parts with some arrays. Those that can't be columns, or have other rows than
+// the largest, get a fault, so that the others can be read.
+func npyParts(ctx context.Context, set *format.Set, all []array) ([]format.Part, error) {
+	var read []array
+	var faulty []format.Column
+	refuse := func(a array, column, why string) {
+		faulty = append(faulty, format.Faulty(column, 0, fmt.Errorf("%s: %s, or name other columns (Options.Columns)", a.file, why)))
+	}
+	largest := slices.MaxFunc(all, func(a, b array) int { return cmp.Compare(a.rows*a.RowBytes(), b.rows*b.RowBytes()) })
+	for _, a := range all {
+		switch {
+		case a.unread == singleValue && largest.unread == "":
+			format.Warn(ctx, fmt.Sprintf("%s is not read: %s", a.file, a.unread))
+		case a.unread != "":
+			refuse(a, a.Name, a.unread)
+		case a.rows != largest.rows:
+			refuse(a, a.Name, fmt.Sprintf("it has %d rows, and %s has %d: store arrays of another length, such as those for testing, in files of their own", a.rows, largest.file, largest.rows))
+		case a.fields == nil:
+			read = append(read, a)
+		default:
+			if len(all) == 1 && a.fields[0].name != "" { // a table
+				a.Name = ""
+			}
+			a.fields = slices.DeleteFunc(a.fields, func(f npyField) bool {
+				c := f.column(dotted(a.Name, f.name), nil)
+				if c.Kind == "" {
+					refuse(a, c.Name, fmt.Sprintf("no column holds the dtype %c%d of %q: convert it", f.code, f.size, c.Name))
+				}
+				return c.Kind == ""
+			})
+			if len(a.fields) > 0 {
+				read = append(read, a)
+			}
+		}
+	}
+	if len(read) == 0 {
+		return nil, errors.New(faulty[0].Fault)
+	}
+	for i, a := range read {
+		read[i].skipped = !slices.ContainsFunc(a.columns(), func(c format.Column) bool { return set.Wanted.Has(c.Name) })
+	}
+	parts, err := sliced(set, read)
+	if err != nil {
+		return nil, err
+	}
+	for i, p := range parts {
+		parts[i] = p.WithFaulty(faulty)
+	}
+	named := map[string]bool{}
+	for _, c := range parts[0].Columns {
+		if named[c.Name] {
+			return nil, fmt.Errorf("%s: two arrays or fields are called %q: rename one", parts[0].Name, c.Name)
+		}
+		named[c.Name] = true
+	}
+	return parts, nil
+}
+
+// byKey implements Format.Divide. It groups the files whose names have the same npyKey.
+func byKey(s *format.Set, _ []format.Part) (lists [][]int) {
+	numbers := map[string]int{}
+	for i, f := range s.Files {
+		key, _ := npyKey(f.Name)
+		if _, ok := numbers[key]; !ok {
+			numbers[key], lists = len(lists), append(lists, nil)
+		}
+		lists[numbers[key]] = append(lists[numbers[key]], i)
+	}
+	return lists
+}
+
+func oldNPYRows(opts format.Options, _ []source.File) string {
+	if opts.Tokens != 0 || opts.Documents {
+		return "leave out Options.Tokens and Options.Documents"
+	}
+	return ""
+}

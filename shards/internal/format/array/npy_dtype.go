@@ -1,0 +1,180 @@
+package array
+
+import (
+	"errors"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+var errNPYHeader = errors.New("its header is malformed: save the array again")
+
+// literal is the rest of the text of a Python value.
+type literal string
+
+var literalWord = regexp.MustCompile(`^(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|\w+)`)
+
+// next parses a value. Tuples, lists and dictionaries become []any, the last with keys and values
+// in turn. Integers become int, and all else string.
+func (l *literal) next(depth int) (any, error) {
+	if *l == "" || depth > 64 {
+		return nil, errNPYHeader
+	}
+	if i := strings.IndexByte("([{", (*l)[0]); i >= 0 {
+		items := []any{}
+		for *l = (*l)[1:]; ; {
+			if *l = literal(strings.TrimLeft(string(*l), " ,:")); *l != "" && (*l)[0] == ")]}"[i] {
+				*l = (*l)[1:]
+				return items, nil
+			}
+			item, err := l.next(depth + 1)
+			if err != nil {
+				return nil, err
+			}
+			items = append(items, item)
+		}
+	}
+	word := literalWord.FindString(string(*l))
+	if *l = (*l)[len(word):]; word == "" {
+		return nil, errNPYHeader
+	} else if word[0] == '\'' || word[0] == '"' {
+		return word[1 : len(word)-1], nil
+	} else if n, err := strconv.Atoi(strings.TrimSuffix(word, "L")); err == nil { // Python 2 adds the L
+		return n, nil
+	}
+	return word, nil
+}
+
+// dimensions returns the numbers of a tuple.
+func dimensions(tuple any) (shape []int, err error) {
+	items, ok := tuple.([]any)
+	for _, item := range items {
+		n, is := item.(int)
+		shape, ok = append(shape, n), ok && is
+	}
+	if !ok || len(shape) > 64 {
+		return nil, errNPYHeader
+	}
+	return shape, nil
+}
+
+// product returns size times all dimensions, or format.MaxBlockBytes+1 if that is less.
+func product(size int, shape []int) int {
+	for _, n := range shape {
+		size = min(size*min(n, format.MaxBlockBytes+1), format.MaxBlockBytes+1)
+	}
+	return size
+}
+
+// dtype is the type of the items of an array. It has one field without a name, unless it is
+// structured.
+type dtype struct {
+	size   int // of an item in bytes
+	fields []npyField
+}
+
+// npyField is a field of a dtype. Nested fields have dots in their names.
+type npyField struct {
+	name    string
+	code    byte       // numpy's dtype.kind
+	typ     batch.Type // of numbers; 0 for others
+	unit    time.Duration
+	swapped bool
+	size    int   // of a value in bytes
+	shape   []int // of the values in an item
+	offset  int   // in an item
+}
+
+var (
+	npyCode  = regexp.MustCompile(`^([<>|=]?)([a-zA-Z])([0-9]{0,9})(?:\[([0-9]{0,4})(\w+)\])?$`)
+	npyTypes = map[string]batch.Type{
+		"b1": batch.Uint8, "i1": batch.Int8, "i2": batch.Int16, "i4": batch.Int32, "i8": batch.Int64, "u1": batch.Uint8, "u2": batch.Uint16,
+		"u4": batch.Uint32, "u8": batch.Uint64, "f2": batch.Float16, "f4": batch.Float32, "f8": batch.Float64, "M8": batch.Int64, "m8": batch.Int64,
+		"c8": batch.Float32, "c16": batch.Float64,
+	}
+	npyUnits = map[string]time.Duration{
+		"W": 7 * 24 * time.Hour, "D": 24 * time.Hour, "h": time.Hour, "m": time.Minute,
+		"s": time.Second, "ms": time.Millisecond, "us": time.Microsecond, "ns": time.Nanosecond,
+	}
+)
+
+// add adds a field. descr is a code such as <f4, or a list of fields: name, descr, and maybe shape.
+func (d *dtype) add(name string, descr any, shape []int) error {
+	if code, ok := descr.(string); ok {
+		return d.addCode(name, code, shape)
+	}
+	list, _ := descr.([]any)
+	begin, first := d.size, len(d.fields)
+	for _, item := range list {
+		parts, _ := item.([]any)
+		if len(parts) < 2 {
+			return errNPYHeader
+		}
+		if titled, _ := parts[0].([]any); len(titled) == 2 {
+			parts[0] = titled[1]
+		}
+		own, _ := parts[0].(string)
+		inner, err := dimensions(append(parts, []any{})[2])
+		if err != nil {
+			return err
+		}
+		before := len(d.fields)
+		if err := d.add(dotted(name, own), parts[1], inner); err != nil {
+			return err
+		}
+		if own == "" { // padding
+			d.fields = d.fields[:before]
+		}
+	}
+	if len(shape) > 0 { // an array of records in a record stays bytes
+		size := d.size - begin
+		d.size, d.fields = begin, d.fields[:first]
+		return d.addCode(name, "|V"+strconv.Itoa(size), shape)
+	}
+	return nil
+}
+
+func (d *dtype) addCode(name, code string, shape []int) error {
+	m := npyCode.FindStringSubmatch(code)
+	if m == nil {
+		return errNPYHeader
+	}
+	f := npyField{name: name, code: m[2][0], typ: npyTypes[m[2]+m[3]], swapped: m[1] == ">", shape: shape, offset: d.size}
+	if f.size, _ = strconv.Atoi(m[3]); f.code == 'U' {
+		f.size *= 4
+	}
+	if m[4] == "" { // a unit such as 7s may not divide another one
+		f.unit = npyUnits[m[5]]
+	}
+	switch {
+	case f.code == 'c' && f.typ != 0:
+		f.size, f.shape = f.size/2, append(shape, 2)
+	case f.code == 'V':
+		f.typ, f.size, f.shape = batch.Uint8, 1, append(shape, f.size)
+	}
+	d.fields, d.size = append(d.fields, f), min(d.size+product(f.size, f.shape), format.MaxBlockBytes+1)
+	return nil
+}
+
+// pickled reports whether the file has a pickle instead of items.
+func (d dtype) pickled() bool {
+	return slices.ContainsFunc(d.fields, func(f npyField) bool { return f.code == 'O' })
+}
+
+// plain reports whether an item is one number.
+func (d dtype) plain() bool {
+	return len(d.fields) == 1 && d.fields[0].name == "" && d.fields[0].typ != 0 && len(d.fields[0].shape) == 0
+}
+
+// dotted joins two names, of which one may be empty.
+func dotted(a, b string) string {
+	if a == "" || b == "" {
+		return a + b
+	}
+	return a + "." + b
+}

@@ -1,0 +1,129 @@
+package array
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/charmap"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// npyHeader describes an array.
+type npyHeader struct {
+	dtype
+	shape   []int
+	fortran bool // whether the first dimension changes fastest
+}
+
+func parseNPY(text []byte) (h npyHeader, err error) {
+	if !utf8.Valid(text) { // before version 3
+		text, _ = charmap.ISO8859_1.NewDecoder().Bytes(text) // it takes any bytes
+	}
+	rest := literal(text)
+	parsed, err := rest.next(0)
+	if err != nil {
+		return h, err
+	}
+	values := map[string]any{}
+	for items, _ := parsed.([]any); len(items) >= 2; items = items[2:] {
+		key, _ := items[0].(string)
+		values[key] = items[1]
+	}
+	if h.shape, err = dimensions(values["shape"]); err != nil {
+		return h, err
+	}
+	h.fortran = values["fortran_order"] == "True"
+	if err = h.add("", values["descr"], nil); len(h.fields) == 0 || !h.fortran && values["fortran_order"] != "False" {
+		err = errNPYHeader
+	}
+	return h, err
+}
+
+// headerOfNPY returns where the header of a file lies that begins with 12 bytes of head.
+func headerOfNPY(head []byte) (begin, size int, err error) {
+	begin, size = 12, int(binary.LittleEndian.Uint32(head[8:]))
+	if head[6] == 1 { // the version
+		begin, size = 10, int(binary.LittleEndian.Uint16(head[8:]))
+	}
+	if string(head[:6]) != npyMagic || size < 2 || size > 1<<18 {
+		return 0, 0, fmt.Errorf("it is not a file of numpy.save: it starts with the bytes %x", head[:12])
+	}
+	return begin, size, nil
+}
+
+// npyArray reads the header of an array.
+func npyArray(ctx context.Context, file, name string, open func(context.Context) (io.ReadCloser, error)) (a array, err error) {
+	wrong := func(err error) (array, error) { return a, fmt.Errorf("%s: %w", file, err) }
+	in, err := open(ctx)
+	if err != nil {
+		return a, err
+	}
+	defer in.Close()
+	head, err := format.ReadMost(in, nil, 12)
+	if err != nil {
+		return wrong(format.Truncated(err))
+	}
+	begin, size, err := headerOfNPY(head)
+	if err != nil {
+		return wrong(err)
+	}
+	text, err := format.ReadMost(in, head, begin+size-12)
+	if err != nil {
+		return wrong(format.Truncated(err))
+	}
+	h, err := parseNPY(text[begin:])
+	if err != nil {
+		return wrong(err)
+	}
+	if a = h.array(file, name); a.unread != "" {
+		return a, nil
+	}
+	if _, err := batch.NewLayout([]batch.Field{a.Field}, a.rows); err != nil {
+		return wrong(err)
+	}
+	a.begin, a.fortran = begin+size, h.fortran
+	a.open = func(ctx context.Context) (io.ReadCloser, error) {
+		in, err := open(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if _, err := io.CopyN(io.Discard, in, int64(begin+size)); err != nil {
+			return nil, errors.Join(format.Truncated(err), in.Close())
+		}
+		if h.fortran {
+			if in, err = transpose(in, h.size, h.shape); err != nil {
+				return nil, fmt.Errorf("%s: %w", file, err)
+			}
+		}
+		return in, nil
+	}
+	return a, nil
+}
+
+const singleValue = "it is a single value: arrays have a row for each sample"
+
+// array describes the array as a column, or as a column for each field.
+func (h npyHeader) array(file, name string) array {
+	a := array{file: file, Field: batch.Field{Name: name, Type: batch.Uint8}}
+	switch {
+	case h.pickled():
+		a.unread = "it has Python objects, which need pickle: save numbers, or text as x.astype(str)"
+	case len(h.shape) == 0:
+		a.unread = singleValue
+	case product(h.size, h.shape[1:]) == 0:
+		a.unread = "its rows have no values: leave it out"
+	case h.plain():
+		c := h.fields[0].column(name, h.shape[1:])
+		a.rows, a.Field, a.kind, a.unit, a.swapped = h.shape[0], c.Field, c.Kind, c.Unit, h.fields[0].swapped
+	default:
+		a.rows, a.Type, a.Shape, a.fields = h.shape[0], batch.Uint8, slices.Concat(h.shape[1:], []int{h.size}), h.fields
+	}
+	return a
+}

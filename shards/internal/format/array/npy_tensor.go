@@ -1,0 +1,50 @@
+package array
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// NPYValue returns the array of a .npy file as a value for Rows.Set. It may change the text.
+// Arrays of objects or records stay the bytes of their files.
+func NPYValue(text []byte) (any, error) {
+	if len(text) < 12 {
+		return nil, errors.New("it is not a file of numpy.save")
+	}
+	begin, size, err := headerOfNPY(text)
+	if err != nil {
+		return nil, err
+	}
+	if begin+size > len(text) {
+		return nil, format.Truncated(io.EOF)
+	}
+	h, err := parseNPY(text[begin : begin+size])
+	if err != nil {
+		return nil, err
+	}
+	f, data := h.fields[0], text[begin+size:]
+	c := f.column("", h.shape)
+	if f.name != "" || f.typ == 0 && c.Kind == "" {
+		return text, nil
+	}
+	if product(h.size, h.shape) != len(data) {
+		return nil, fmt.Errorf("an array with the shape %v and items of %d bytes has %d bytes", h.shape, h.size, len(data))
+	}
+	if h.fortran && len(h.shape) > 1 && len(data) > 0 {
+		if data, err = io.ReadAll(newTransposed(bytes.NewReader(data), nil, h.size, h.shape)); err != nil {
+			return nil, err
+		}
+	}
+	if c.Rows = 1; f.typ == 0 {
+		f.fill(&c, data, h.size, h.shape)
+		return c.Value(0), nil
+	}
+	if f.swapped {
+		format.SwapBytes(data, f.size)
+	}
+	return format.LittleEndian(c.Column, data)
+}

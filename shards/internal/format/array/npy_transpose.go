@@ -1,0 +1,78 @@
+package array
+
+import (
+	"errors"
+	"io"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// transposed reads an array in Fortran's order, in which the first dimension changes first,
+// as if it were in that of C.
+type transposed struct {
+	io.ReaderAt
+	io.Closer
+	size, rows int   // of a value in bytes, and of the array
+	at         []int // for each value of a row, its place in the first dimension's order
+	row        int   // the next one
+	block      []byte
+	left       []byte // of block
+}
+
+// transpose returns a reader of an array. It closes in, and stores the array in a temporary
+// file.
+func transpose(in io.ReadCloser, size int, shape []int) (io.ReadCloser, error) {
+	defer in.Close()
+	file, stored, err := format.Temporary(in)
+	if err != nil {
+		return nil, err
+	}
+	if product(size, shape) > int(stored) {
+		return nil, errors.Join(format.Truncated(io.EOF), file.Close())
+	}
+	return newTransposed(file, file, size, shape), nil
+}
+
+// newTransposed returns a reader of an array whose values have size bytes.
+func newTransposed(r io.ReaderAt, c io.Closer, size int, shape []int) *transposed {
+	t := &transposed{ReaderAt: r, Closer: c, size: size, rows: shape[0], at: []int{0}}
+	if t.rows == 0 {
+		return t
+	}
+	step := 1
+	for _, n := range shape[1:] {
+		var at []int
+		for _, first := range t.at {
+			for i := range n {
+				at = append(at, first+i*step)
+			}
+		}
+		t.at, step = at, step*n
+	}
+	return t
+}
+
+// Read implements io.Reader.
+func (t *transposed) Read(b []byte) (int, error) {
+	if len(t.left) == 0 {
+		width := t.size * len(t.at)
+		n := min(t.rows-t.row, max(min(4096, 256*format.BlockBytes/width+1), 16*format.BlockBytes/width))
+		if n == 0 || width == 0 {
+			return 0, io.EOF
+		}
+		t.block = make([]byte, n*width)
+		column := make([]byte, n*t.size)
+		for i, at := range t.at {
+			if _, err := t.ReadAt(column, int64((at*t.rows+t.row)*t.size)); err != nil {
+				return 0, err
+			}
+			for k := range n {
+				copy(t.block[k*width+i*t.size:][:t.size], column[k*t.size:])
+			}
+		}
+		t.left, t.row = t.block, t.row+n
+	}
+	n := copy(b, t.left)
+	t.left = t.left[n:]
+	return n, nil
+}

@@ -1,0 +1,93 @@
+package array
+
+import (
+	"archive/zip"
+	"bytes"
+	"compress/flate"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// openEntry returns a reader of an entry whose data lies at begin in r. Unlike zip.File.Open, it
+// works after the archive was closed, so that its directory is parsed only once.
+func openEntry(r io.ReaderAt, entry *zip.File, begin int64) (io.ReadCloser, error) {
+	if entry.Method != zip.Store && entry.Method != zip.Deflate {
+		return nil, zip.ErrAlgorithm
+	}
+	stored := source.Concat(r, source.Span{Begin: begin, End: begin + int64(entry.CompressedSize64)})
+	data := &summed{Reader: stored, want: entry.CRC32}
+	if entry.Method == zip.Deflate {
+		data.Reader = flate.NewReader(stored)
+	}
+	return format.ReadCloser(data, stored), nil
+}
+
+// summed fails at the end of its data if that has another checksum.
+type summed struct {
+	io.Reader
+	sum, want uint32
+}
+
+func (s *summed) Read(b []byte) (int, error) {
+	n, err := s.Reader.Read(b)
+	if s.sum = crc32.Update(s.sum, crc32.IEEETable, b[:n]); err == io.EOF && s.sum != s.want {
+		err = format.ErrChecksum
+	}
+	return n, err
+}
+
+// NPZ is the format of numpy.savez: a zip file of arrays, which are columns.
+var NPZ = &format.Format{
+	Name:     "npz",
+	Version:  Version,
+	Suffixes: []string{".npz"},
+	Sniff:    func(head []byte) bool { return bytes.HasPrefix(head, []byte("PK\x03\x04")) },
+	Open:     format.EachFile(openNPZ),
+	Footers:  true,
+	Flat:     format.Always,
+}
+
+func openNPZ(ctx context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
+	z, err := in.OpenZip(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer z.Close()
+	var columns []array
+	for _, entry := range z.File {
+		name, ok := strings.CutSuffix(entry.Name, ".npy")
+		if !ok {
+			return nil, in.Err(fmt.Errorf("it has the file %q: unzip it first, since only arrays, images, audio and video are read from a zip file", entry.Name))
+		}
+		begin, err := entry.DataOffset()
+		if err != nil {
+			return nil, in.Err(err)
+		}
+		a, err := npyArray(ctx, in.Name+", "+entry.Name, name, func(ctx context.Context) (io.ReadCloser, error) {
+			r, _, err := in.Open(ctx)
+			if err != nil {
+				return nil, err
+			}
+			data, err := openEntry(r, entry, begin)
+			if err != nil {
+				return nil, errors.Join(in.Err(err), r.Close())
+			}
+			return format.ReadCloser(data, data, r), nil
+		})
+		if err != nil {
+			return nil, err
+		}
+		columns = append(columns, a)
+	}
+	if len(columns) == 0 {
+		return nil, in.Err(errors.New("it has no arrays"))
+	}
+	return npyParts(ctx, &format.Set{Options: set.Options}, columns)
+}

@@ -1,0 +1,69 @@
+package array_test
+
+import (
+	"compress/gzip"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/array"
+	"github.com/shardfeed/shardfeed/shards/internal/format/formattest"
+	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
+)
+
+func TestConformance(t *testing.T) {
+	formattest.Run(t, array.NPY, formattest.Recorded(t, "*npy")...)
+	formattest.Run(t, array.NPZ, formattest.Recorded(t, "*.npz")...)
+	formattest.Run(t, array.IDX, formattest.Recorded(t, "*idx")...)
+	formattest.Run(t, array.Tokens, formattest.Recorded(t, "tokens/*")...)
+	formattest.Run(t, array.RawTokens, formattest.Case{
+		Files:   []string{"0.ds", parttest.LittleEndian[uint16](1, 2, 3, 4), "1.ds", parttest.LittleEndian[uint16](5, 6)},
+		Options: format.Options{Tokens: 2, TokenType: batch.Uint16},
+		Want:    "tokens=1 2|3 4|5 6",
+	})
+}
+
+// structured has a dtype with nested fields and padding.
+var structured = formattest.Case{
+	Files: []string{"a.npy", parttest.NPY("[('a', '>U1', (2,)), ('', '|V1'), ('b', [('c', '<c8')])]", "(1,)", strings.Repeat("\x00", 17))},
+	Want:  `a=["",""] b.c=0 0`,
+}
+
+func TestStructured(t *testing.T) {
+	formattest.Check(t, map[string]formattest.Case{"structured": structured})
+}
+
+func FuzzNPY(f *testing.F) {
+	formattest.Fuzz(f, array.NPY, append(formattest.Recorded(f, "x.npy"), structured)...)
+}
+func FuzzNPZ(f *testing.F) { formattest.Fuzz(f, array.NPZ, formattest.Recorded(f, "*.npz")...) }
+func FuzzIDX(f *testing.F) { formattest.Fuzz(f, array.IDX, formattest.Recorded(f, "*idx")...) }
+func FuzzTokens(f *testing.F) {
+	formattest.Fuzz(f, array.Tokens, formattest.Recorded(f, "tokens/*")...)
+}
+
+func TestTokenFiles(t *testing.T) {
+	train := func(tokens ...uint16) []string { return []string{"train.bin", parttest.LittleEndian(tokens...)} }
+	llmc := []string{"a.bin", parttest.LittleEndian[uint32](20240520, 1, 5) + strings.Repeat("\x00", 1012) + parttest.LittleEndian[uint16](1, 9, 2, 9, 3)}
+	pairs, documents := format.Options{Tokens: 2, TokenType: batch.Uint16}, format.Options{Documents: true, EndOfText: 9}
+	formattest.Check(t, map[string]formattest.Case{
+		"like gzip":               {Files: train(35615, 1, 2, 3, 4, 5, 6, 7), Options: format.Options{Tokens: 4}, Want: "tokens=35615 1 2 3|4 5 6 7"},
+		"more like gzip":          {Files: train(35615, 8, 0, 0, 0, 65535), Options: pairs, Want: "tokens=35615 8|0 0|0 65535"},
+		"like zstd":               {Files: train(46376, 64815), Options: pairs, Want: "tokens=46376 64815"},
+		"like zlib":               {Files: train(40056, 3), Options: pairs, Want: "tokens=40056 3"},
+		"gzip without its ending": {Files: []string{"a.bin", parttest.Compress(gzip.NewWriter, parttest.LittleEndian[uint16](1, 2))}, Options: pairs, Want: "tokens=1 2"},
+		"a rest":                  {Files: train(1, 2, 3), Options: pairs, Want: "tokens=1 2", Said: "1 of 3 tokens are left out"},
+		"half a token":            {Files: []string{"a.bin", "\x01\x00\x02\x00\x03"}, Options: pairs, Want: "tokens=1 2", Said: "middle of a token"},
+		"datatrove":               {Files: []string{"0.ds", parttest.LittleEndian[uint16](1, 2), "0.ds.index", parttest.LittleEndian[uint64](2)}, Options: pairs, Want: "tokens=1 2"},
+		"npy without a header":    {Files: []string{"0.npy", parttest.LittleEndian[uint16](1, 2)}, Options: pairs, Want: "tokens=1 2"},
+		"flat npy":                {Files: []string{"a.npy", parttest.NPY("'>u2'", "(3,)", "\x00\x01\x00\x09\xff\xff")}, Options: documents, Want: "tokens=1 9|65535"},
+		"npy with rows":           {Files: []string{"a.npy", parttest.NPY("'|u1'", "(1, 1)", "\x01")}, Options: pairs, Want: "a=1", Said: "no effect"},
+		"a table":                 {Files: []string{"a.csv", "n\n1\n"}, Options: pairs, Want: "n=1", Said: "Options.Tokens: no effect"},
+		"another type":            {Files: llmc, Options: format.Options{Tokens: 5, TokenType: batch.Uint32}, Want: "tokens=1 9 2 9 3", Said: "Options.TokenType has no effect"},
+		"llm.c":                   {Files: llmc, Options: documents, Want: "tokens=1|9 2|9 3", Said: "Options.Marker"},
+		"marker first":            {Files: train(9, 7, 9, 8), Options: documents, Want: "tokens=9 7|9 8", Said: "Options.Marker"},
+		"marker last":             {Files: llmc, Options: format.Options{Documents: true, EndOfText: 9, Marker: "last"}, Want: "tokens=1 9|2 9|3"},
+		"a marker too large":      {Files: llmc, Options: format.Options{Documents: true, EndOfText: 1<<16 + 9}, Said: "can't be 65545"},
+	})
+}

@@ -1,0 +1,233 @@
+package array
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Tokens is the format of files that have only the tokens of texts, one after the other:
+//
+//   - those of llm.c and modded-nanogpt have a header of 256 int32: a magic, a version and
+//     the number of tokens.
+//   - those of Megatron have an index beside them, which has the type of the tokens and the
+//     lengths of the documents.
+//   - those of nanoGPT have nothing else. They are called train.bin and val.bin.
+//
+// The last tokens of a file are left out if they don't fill a row.
+var Tokens = &format.Format{
+	Name:          "tokens",
+	Version:       Version,
+	Suffixes:      []string{".bin"},
+	Open:          openTokens,
+	Beside:        true,
+	Takes:         format.TakesTokens,
+	DefaultTokens: defaultTokens,
+	Flat:          format.Always,
+	OldRows:       oldTokenRows,
+}
+
+// RawTokens are tokens without a header, as datatrove writes them.
+var RawTokens = &format.Format{
+	Name:          "tokens",
+	Version:       Version,
+	Suffixes:      []string{".ds"},
+	Open:          openTokens,
+	Beside:        true,
+	Takes:         format.TakesTokens,
+	DefaultTokens: defaultTokens,
+	OldRows:       oldTokenRows,
+}
+
+const defaultTokens = 1024
+
+func oldTokenRows(opts format.Options, _ []source.File) string {
+	if opts.Documents && opts.Marker != "last" {
+		return `set Options.Marker to "last"`
+	}
+	return ""
+}
+
+// tokenFile is a file of tokens.
+type tokenFile struct {
+	*format.File
+	typ     batch.Type
+	swapped bool // whether its byte order isn't this machine's
+	begin   int  // of the tokens
+	count   int
+	index   *format.File // of Megatron, or nil
+	row     int          // the number of tokens in a row
+	llmc    bool         // whether it has the header of llm.c
+}
+
+func openTokens(ctx context.Context, set *format.Set) ([]format.Part, error) {
+	files := make([]*tokenFile, len(set.Files))
+	err := parallel.For(ctx, len(files), parallel.Requests, func(ctx context.Context, i int) error {
+		files[i] = &tokenFile{File: &format.File{File: set.Files[i]}, swapped: format.BigEndian}
+		return files[i].measure(ctx, set.TokenType)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return tokenParts(ctx, set, files)
+}
+
+// flatTokens returns the files of numpy's arrays, or nil unless all are flat and have the same
+// integer type. Arrays with the same key would otherwise be columns of the same rows.
+func flatTokens(ctx context.Context, set *format.Set, arrays []array, keys []string) (files []*tokenFile) {
+	for i, a := range arrays {
+		if a.kind != ipcfile.Number || len(a.Shape) > 0 || a.Type > batch.Uint64 || a.Type != arrays[0].Type {
+			return nil
+		}
+		files = append(files, &tokenFile{File: &format.File{File: set.Files[i]}, typ: a.Type, swapped: a.swapped, begin: a.begin, count: a.rows})
+	}
+	if i := 1 + slices.Index(keys[1:], keys[0]); i > 0 && arrays[i].rows == arrays[0].rows {
+		format.Warn(ctx, fmt.Sprintf("%s and %s are both read as tokens, one after the other: if they are columns, leave out %s", arrays[0].file, arrays[i].file, set.TokenOptions()))
+	}
+	return files
+}
+
+// measure finds the type and the number of the tokens.
+func (f *tokenFile) measure(ctx context.Context, typ batch.Type) error {
+	r, size, err := f.Open(ctx)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	head := make([]byte, min(size, 4096))
+	if _, err := r.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
+		return f.Err(err)
+	}
+	if err := f.findType(ctx, head, typ); err != nil {
+		return f.Err(err)
+	}
+	f.count, f.llmc = (int(size)-f.begin)/f.typ.Size(), f.begin > 0
+	if f.llmc && f.count != int(binary.LittleEndian.Uint32(head[8:])) {
+		return f.Err(fmt.Errorf("it has %d tokens, and %d by its header: copy it again", f.count, binary.LittleEndian.Uint32(head[8:])))
+	}
+	if int(size)%f.typ.Size() != 0 {
+		format.Warn(ctx, fmt.Sprintf("%s ends in the middle of a token of type %v: it is truncated, or needs another Options.TokenType", f.Name, f.typ))
+	}
+	return nil
+}
+
+// tokenParts returns the parts of all files.
+func tokenParts(ctx context.Context, set *format.Set, files []*tokenFile) ([]format.Part, error) {
+	if err := checkTokens(ctx, set.Options, files); err != nil {
+		return nil, err
+	}
+	mark, err := sharedMarker(ctx, set, files)
+	if err != nil {
+		return nil, err
+	}
+	parts, row := make([][]format.Part, len(files)), cmp.Or(set.Tokens, defaultTokens)
+	err = parallel.For(ctx, len(files), parallel.Requests, func(ctx context.Context, i int) (err error) {
+		if files[i].row = row; set.Documents {
+			parts[i], err = files[i].documents(ctx, mark)
+		} else {
+			parts[i], err = files[i].rows(set)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	rest, all := 0, 0
+	for _, f := range files {
+		rest, all = rest+f.count%row, all+f.count
+	}
+	if rest > 0 && !set.Documents {
+		format.Warn(ctx, fmt.Sprintf("%s: %d of %d tokens are left out, since they don't fill a file's last row of %d (Options.Tokens)", format.FirstAndMore(files[0].Name, len(files)), rest, all, row))
+	}
+	return set.Concat(parts), nil
+}
+
+// rows returns parts whose rows have the same length.
+func (f *tokenFile) rows(set *format.Set) ([]format.Part, error) {
+	if f.count < f.row {
+		return nil, f.Err(fmt.Errorf("it has %d tokens, fewer than a row of %d: choose shorter rows (Options.Tokens)", f.count, f.row))
+	}
+	rows := f.count / f.row
+	a := array{
+		Field: batch.Field{Name: "tokens", Type: f.typ, Shape: []int{f.row}}, file: f.Name, rows: rows, swapped: f.swapped, begin: f.begin,
+		open: func(ctx context.Context) (io.ReadCloser, error) {
+			in, err := f.stream(ctx)
+			if err != nil {
+				return nil, err
+			}
+			return format.ReadCloser(io.LimitReader(in, int64(rows*f.row*f.typ.Size())), in), nil
+		},
+	}
+	a.storedIn(f.File, f.begin+f.count*f.typ.Size())
+	return sliced(set, []array{a})
+}
+
+// findType finds the type of the tokens, and where they begin.
+func (f *tokenFile) findType(ctx context.Context, head []byte, typ batch.Type) (err error) {
+	if len(head) >= 1024 {
+		switch binary.LittleEndian.Uint64(head) {
+		case 20240520 | 1<<32:
+			f.typ, f.begin = batch.Uint16, 1024
+			return nil
+		case 20240801 | 7<<32:
+			f.typ, f.begin = batch.Uint32, 1024
+			return nil
+		}
+	}
+	name := path.Base(format.Uncompressed(f.Name))
+	switch f.index, err = f.Beside(ctx, strings.TrimSuffix(name, path.Ext(name))+".idx"); {
+	case err == nil:
+		index, err := format.Head(ctx, f.index.File)
+		if err != nil {
+			return err
+		}
+		types := []batch.Type{1: batch.Uint8, 2: batch.Int8, 3: batch.Int16, 4: batch.Int32, 5: batch.Int64, 8: batch.Uint16}
+		if len(index) < 34 || !bytes.HasPrefix(index, []byte("MMIDIDX\x00\x00\x01")) || int(index[17]) >= len(types) || types[index[17]] == 0 {
+			return fmt.Errorf("%s beside it is not an index of Megatron", f.index.Name)
+		}
+		f.typ = types[index[17]]
+		return nil
+	case !errors.Is(err, fs.ErrNotExist):
+		return err
+	case typ != 0:
+		f.typ = typ
+		return nil
+	case name != "train.bin" && name != "val.bin" && name != "test.bin":
+		return errors.New("it says nothing about its content: if it has tokens, say of which type (Options.TokenType)")
+	}
+	for high := head; ; high = high[4:] { // uint32 has zeros where uint16 has none
+		if len(high) < 4 {
+			return errors.New("its tokens look like uint32: say which type they have (Options.TokenType)")
+		}
+		if high[2] > 3 || high[3] > 0 {
+			f.typ = batch.Uint16
+			return nil
+		}
+	}
+}
+
+// stream returns a reader of the tokens.
+func (f *tokenFile) stream(ctx context.Context) (io.ReadCloser, error) {
+	in, err := f.Stream(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := io.CopyN(io.Discard, in, int64(f.begin)); err != nil {
+		return nil, errors.Join(f.Err(format.Truncated(err)), in.Close())
+	}
+	return in, nil
+}

@@ -1,0 +1,174 @@
+package array
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// documents returns a part whose rows end where documents end. Longer documents have
+// several rows.
+func (f *tokenFile) documents(ctx context.Context, mark marker) ([]format.Part, error) {
+	p := format.Part{Name: f.Name, Rows: -1, Bytes: int64(f.count * f.typ.Size()), Columns: []format.Column{{Column: batch.Column{Field: batch.Field{Name: "tokens", Type: f.typ, Shape: format.Ragged}}, Kind: ipcfile.Number}}}
+	each := func(ctx context.Context, in *bufio.Reader, use func(row []byte) error) error {
+		return f.untilToken(in, mark, use)
+	}
+	if f.index != nil {
+		p.Rows = 0
+		err := f.lengths(ctx, func(tokens int) error {
+			p.Rows += (tokens + f.row - 1) / f.row
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+		each = f.byLength
+	}
+	p.Read = func(ctx context.Context, write func([]format.Column) error) error {
+		in, err := f.stream(ctx)
+		if err != nil {
+			return err
+		}
+		defer in.Close()
+		rows := format.NewRows(f.Name, write)
+		err = each(ctx, bufio.NewReaderSize(in, 1<<16), func(row []byte) error {
+			if rows.Len() == 0 && ctx.Err() != nil {
+				return context.Cause(ctx)
+			}
+			if f.swapped {
+				format.SwapBytes(row, f.typ.Size())
+			}
+			if err := rows.Set("tokens", batch.Column{Field: batch.Field{Type: f.typ, Shape: format.Ragged}, Rows: 1, Data: row}); err != nil {
+				return err
+			}
+			return rows.End()
+		})
+		if err != nil {
+			return err
+		}
+		return rows.Flush()
+	}
+	return []format.Part{p}, nil
+}
+
+// untilToken calls use with each row. A marker separates documents.
+func (f *tokenFile) untilToken(in *bufio.Reader, mark marker, use func(row []byte) error) error {
+	size := f.typ.Size()
+	row, end := make([]byte, 0, f.row*size), mark.in(f)
+	found := false
+	for range f.count {
+		token, err := in.Peek(size)
+		if err != nil {
+			return f.Err(format.Truncated(err))
+		}
+		is := string(token) == string(end)
+		found = found || is
+		if is && mark.first && len(row) > 0 {
+			if err := use(row); err != nil {
+				return err
+			}
+			row = row[:0]
+		}
+		row = append(row, token...)
+		if _, err := in.Discard(size); err != nil {
+			return f.Err(err)
+		}
+		if is && !mark.first || len(row) == cap(row) {
+			if err := use(row); err != nil {
+				return err
+			}
+			row = row[:0]
+		}
+	}
+	if !found {
+		return f.Err(fmt.Errorf("it has no token %d, with which documents end: name another one (Options.EndOfText)", mark.token))
+	}
+	if len(row) > 0 {
+		return use(row)
+	}
+	return nil
+}
+
+// byLength calls use with each row. The index has the lengths of the documents.
+func (f *tokenFile) byLength(ctx context.Context, in *bufio.Reader, use func(row []byte) error) error {
+	row := make([]byte, f.row*f.typ.Size())
+	return f.lengths(ctx, func(tokens int) error {
+		for ; tokens > 0; tokens -= f.row {
+			part := row[:min(tokens, f.row)*f.typ.Size()]
+			if _, err := io.ReadFull(in, part); err != nil {
+				return f.Err(format.Truncated(err))
+			}
+			if err := use(part); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// lengths calls use with the length of each document in Megatron's index. A document has
+// several sequences. The index has, after a header, the number of tokens in each sequence
+// as int32, its place as int64, and the sequence after the end of each document as int64,
+// which begin with 0.
+func (f *tokenFile) lengths(ctx context.Context, use func(tokens int) error) error {
+	const header = 34
+	open := func(at int64) (*bufio.Reader, io.Closer, error) {
+		in, err := f.index.Stream(ctx)
+		if err != nil {
+			return nil, nil, err
+		}
+		if _, err := io.CopyN(io.Discard, in, at); err != nil {
+			return nil, nil, errors.Join(f.index.Err(format.Truncated(err)), in.Close())
+		}
+		return bufio.NewReaderSize(in, 1<<16), in, nil
+	}
+	head, err := format.Head(ctx, f.index.File)
+	if err != nil {
+		return err
+	}
+	sequences, documents := int64(binary.LittleEndian.Uint64(head[18:])), int64(binary.LittleEndian.Uint64(head[26:]))
+	if sequences < 0 || sequences > 1<<40 {
+		return f.index.Err(fmt.Errorf("it has %d sequences", sequences))
+	}
+	sizes, first, err := open(header)
+	if err != nil {
+		return err
+	}
+	defer first.Close()
+	ends, second, err := open(header + 12*sequences)
+	if err != nil {
+		return err
+	}
+	defer second.Close()
+	total := 0
+	for document, at := int64(0), int64(0); document < documents; document++ {
+		var end, tokens [8]byte
+		if _, err := io.ReadFull(ends, end[:]); err != nil {
+			return f.index.Err(format.Truncated(err))
+		}
+		length := 0
+		for ; at < int64(binary.LittleEndian.Uint64(end[:])); at++ {
+			if _, err := io.ReadFull(sizes, tokens[:4]); err != nil || at == sequences {
+				return f.index.Err(errors.New("a document ends after the last sequence: write the index again"))
+			}
+			length += int(binary.LittleEndian.Uint32(tokens[:4]))
+		}
+		if total += length; total > f.count {
+			break
+		}
+		if err := use(length); err != nil {
+			return err
+		}
+	}
+	if total != f.count {
+		return f.Err(fmt.Errorf("it has %d tokens, and another number by %s: copy both again", f.count, f.index.Name))
+	}
+	return nil
+}

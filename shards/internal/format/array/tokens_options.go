@@ -1,0 +1,99 @@
+package array
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// checkTokens refuses wrong options, and warns of those that the files overrule.
+func checkTokens(ctx context.Context, o format.Options, files []*tokenFile) error {
+	switch {
+	case (o.EndOfText != 0 || o.Marker != "") && !o.Documents:
+		return errors.New("the token that ends documents matters only if rows end with them: set Options.Documents as well")
+	case o.Tokens < 0 || o.Tokens > format.MaxBlockBytes/8:
+		return fmt.Errorf("%d tokens in a row: give a number from 1 to %d", o.Tokens, format.MaxBlockBytes/8)
+	case o.Marker != "" && o.Marker != "first" && o.Marker != "last":
+		return fmt.Errorf("the place of the marker (Options.Marker) is %q: use first or last", o.Marker)
+	}
+	if i := slices.IndexFunc(files, func(f *tokenFile) bool { return o.TokenType != 0 && f.typ != o.TokenType }); i >= 0 {
+		format.Warn(ctx, fmt.Sprintf("%s has tokens of type %v by its header or index: Options.TokenType has no effect", files[i].Name, files[i].typ))
+	}
+	if files[0].index != nil && (o.EndOfText != 0 || o.Marker != "") {
+		format.Warn(ctx, files[0].index.Name+" says where documents end: Options.EndOfText and Options.Marker have no effect")
+	}
+	for _, f := range files {
+		sign := 0 // the bits that the type spends on it
+		if f.typ <= batch.Int64 {
+			sign = 1
+		}
+		if high := o.EndOfText >> (8*f.typ.Size() - sign); f.index == nil && high != 0 && high != -sign {
+			return f.Err(fmt.Errorf("tokens of type %v can't be %d: correct Options.EndOfText or Options.TokenType", f.typ, o.EndOfText))
+		}
+	}
+	return nil
+}
+
+// marker is the token between documents.
+type marker struct {
+	token int
+	first bool // whether it belongs to the document after it
+}
+
+// in returns the bytes that the token has in a file.
+func (m marker) in(f *tokenFile) []byte {
+	token := binary.LittleEndian.AppendUint64(nil, uint64(m.token))[:f.typ.Size()]
+	if f.swapped != format.BigEndian {
+		slices.Reverse(token)
+	}
+	return token
+}
+
+// findMarker returns the marker of some files. Unless Options.Marker decides, it comes first if the
+// data doesn't end with it, and begins with it or is from llm.c, whose files begin anywhere.
+func findMarker(ctx context.Context, o format.Options, files []*tokenFile) (marker, error) {
+	m, first, last := marker{o.EndOfText, o.Marker == "first"}, files[0], files[len(files)-1]
+	if !o.Documents || o.Marker != "" || first.index != nil || first.count == 0 || last.count == 0 {
+		return m, nil
+	}
+	if begins, err := m.isAt(ctx, first, 0); err != nil || !begins && !first.llmc {
+		return m, err
+	}
+	ends, err := m.isAt(ctx, last, last.count-1)
+	if m.first = !ends; m.first && err == nil {
+		format.Warn(ctx, fmt.Sprintf(`%s: token %d seems to begin each document, so rows begin with it: set Options.Marker to "first" to confirm that, or to "last" to end rows with it`, first.Name, m.token))
+	}
+	return m, err
+}
+
+// isAt reports whether token i of a file is the marker.
+func (m marker) isAt(ctx context.Context, f *tokenFile, i int) (bool, error) {
+	r, _, err := f.Open(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer r.Close()
+	token := make([]byte, f.typ.Size())
+	if n, err := r.ReadAt(token, int64(f.begin+i*len(token))); n < len(token) {
+		return false, f.Err(format.Truncated(err))
+	}
+	return bytes.Equal(token, m.in(f)), nil
+}
+
+// sharedMarker is findMarker for the whole data set, of which s may be one group.
+func sharedMarker(ctx context.Context, s *format.Set, files []*tokenFile) (marker, error) {
+	if s.Shared != nil {
+		return marker{s.EndOfText, s.Shared.MarkerFirst}, nil
+	}
+	m, err := findMarker(ctx, s.Options, files)
+	if s.Learned != nil {
+		s.Learned.Tokens, s.Learned.MarkerFirst = true, m.first
+	}
+	return m, err
+}

@@ -1,0 +1,150 @@
+// Package arrow reads Arrow files and streams, and Feather. Those without compression, and with
+// types that a table has, are memory-mapped by package mapped instead.
+//
+// [File] turns Arrow arrays into columns. Package parquet uses it, too.
+package arrow
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/apache/arrow/go/v15/arrow"
+	arrays "github.com/apache/arrow/go/v15/arrow/array"
+	"github.com/apache/arrow/go/v15/arrow/ipc"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// Version is Format.Version.
+const Version = 0
+
+// Format is Arrow's IPC format. Each file is a part.
+var Format = &format.Format{
+	Name:     "arrow",
+	Version:  Version,
+	Suffixes: []string{".arrow", ".feather", ".ipc"},
+	Sniff: func(head []byte) bool {
+		return bytes.HasPrefix(head, []byte("ARROW1")) || bytes.HasPrefix(head, []byte("\xff\xff\xff\xff"))
+	},
+	Open:    format.EachFile(open),
+	Footers: true,
+	Native:  true,
+}
+
+func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
+	r, size, err := in.Open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	first, begin, end, err := findMessages(r, size)
+	if err != nil {
+		return nil, in.Err(format.Truncated(err))
+	}
+	stream := io.NewSectionReader(r, begin, end-begin)
+	m, err := scanMessages(first, stream, begin > 0, set.Wanted != nil)
+	if err != nil {
+		return nil, in.Err(format.Truncated(err))
+	}
+	hints, err := ipcfile.ReadSchema(m.schema, nil) // Arrow's reader doesn't check schemas
+	if err != nil {
+		return nil, in.Err(err)
+	}
+	n := File{File: in, Wanted: set.Wanted, Whole: set.Mode.Whole, Names: []string{in.Name}, Rows: []int{m.rows}, Bytes: []int64{size}}
+	if m.schema, n.unsupported, err = ipcfile.WithOldTypes(m.schema); err != nil {
+		return nil, in.Err(err)
+	}
+	schema, err := Schema(m.schema)
+	if err == nil {
+		err = m.checkViews(schema)
+	}
+	if err != nil {
+		return nil, in.Err(err)
+	}
+	n.Cost = func(_ int, chosen ipcfile.Choice) (input, values int64) {
+		if some, err := m.only(chosen); chosen != nil && err == nil {
+			return some.size(), some.size()
+		}
+		return in.Size, size
+	}
+	n.Read = func(ctx context.Context, _ int, chosen ipcfile.Choice, use func([]arrow.Array, int) error) error {
+		if slices.ContainsFunc(n.columns, flat.unknown) {
+			chosen = nil // the first rows tell some types, which must not depend on the choice
+		}
+		some, err := m.only(chosen)
+		if err != nil {
+			return in.Err(err)
+		}
+		r, _, err := in.Open(ctx)
+		if err != nil {
+			return err
+		}
+		defer r.Close()
+		stream := some.stream(r, begin)
+		defer stream.Close()
+		return n.readRecords(stream, use)
+	}
+	return n.Parts(ctx, schema, hints)
+}
+
+// readRecords reads all rows, about 1 MiB at a time.
+func (n *File) readRecords(in io.Reader, use func([]arrow.Array, int) error) error {
+	reader, row := (*ipc.Reader)(nil), 0
+	for {
+		var record arrow.Record
+		err := ipcfile.Guard(func() (err error) {
+			if reader == nil {
+				if reader, err = ipc.NewReader(in, ipc.WithAllocator(&limited{})); err != nil {
+					return err
+				}
+			}
+			if reader.Next() {
+				record = reader.Record()
+			}
+			return reader.Err()
+		})
+		if err != nil && !errors.Is(err, io.EOF) {
+			return n.ErrInRow(err, row)
+		}
+		if record == nil {
+			break
+		}
+		rows, size := int(record.NumRows()), 0
+		for _, c := range record.Columns() {
+			size += sizeOf(c.Data())
+		}
+		step := max(1, int(float64(rows)*format.BlockBytes/float64(max(size, rows)+1)))
+		for first := 0; first < rows; first += step {
+			columns := make([]arrow.Array, record.NumCols())
+			for i, c := range record.Columns() {
+				columns[i] = arrays.NewSlice(c, int64(first), int64(min(first+step, rows)))
+			}
+			if err := use(columns, row+first); err != nil {
+				return err
+			}
+		}
+		row += rows
+	}
+	if row != n.Rows[0] {
+		return n.Err(fmt.Errorf("it has %d rows, expected %d: copy or write it again", row, n.Rows[0]))
+	}
+	return nil
+}
+
+// sizeOf returns the number of bytes in an array.
+func sizeOf(d arrow.ArrayData) (size int) {
+	for _, b := range d.Buffers() {
+		if b != nil {
+			size += b.Len()
+		}
+	}
+	for _, child := range d.Children() {
+		size += sizeOf(child)
+	}
+	return size
+}

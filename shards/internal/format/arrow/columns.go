@@ -1,0 +1,347 @@
+package arrow
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/apache/arrow/go/v15/arrow"
+	arrays "github.com/apache/arrow/go/v15/arrow/array"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// flat is a column that is made of Arrow arrays with nested types. The fields of
+// structs become columns of their own, also those of structs in lists.
+type flat struct {
+	format.Column       // without rows; the length of lists in lists is 0 if it is unknown
+	path          []int // of a column of the record, and then of fields in structs
+
+	encoder *encoder // of a column of the kind Value
+	whole   bool     // whether an image without bytes is empty instead of null
+}
+
+// flatten returns the columns that a schema has. hints says more about them.
+func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []flat, err error) {
+	names, index := map[string]int{}, hints.Index()
+	keep := func(c flat) {
+		top := c.path[0]
+		if c.Path = hints.Paths()[c.Name]; c.Path == nil && len(c.path) > 1 {
+			c.Path = namesOf(schema.Field(top), c.path[1:])
+		}
+		c.Index = slices.Contains(index, schema.Field(top).Name)
+		c.Unsure = c.Unsure || c.Unit != 0 && n.Int96
+		if name := n.unsupported[top]; name != "" {
+			c.Column = format.Faulty(c.Name, 0, n.Err(fmt.Errorf("column %q: type %s is unsupported: convert it, or name other columns (Options.Columns)", c.Name, name)))
+		}
+		if i, ok := names[c.Name]; ok {
+			columns[i].Column = format.Faulty(c.Name, 0, n.Err(fmt.Errorf("two columns have the name %q: rename one of them, or name other columns (Options.Columns)", c.Name)))
+		} else {
+			names[c.Name], columns = len(columns), append(columns, c)
+		}
+	}
+	var add func(name string, path []int, field arrow.Field) error
+	add = func(name string, path []int, field arrow.Field) error {
+		h, err := hints.Hints(name)
+		if err != nil {
+			return err
+		}
+		if fields := fieldsOf(field.Type); len(fields) > 0 {
+			files := h.Kind != "" && len(fields) == 2 && fields[0].Name == "bytes" && fields[1].Name == "path"
+			for i, child := range fields {
+				below := name + "." + child.Name
+				if files {
+					below = name
+				}
+				if err := add(below, append(slices.Clip(path), i), child); err != nil || files {
+					return err
+				}
+			}
+			return nil
+		}
+		c := flat{path: path, whole: n.Whole.Keeps(schema.Field(path[0]).Name)}
+		c.Name, c.Classes = name, h.Classes
+		c.setType(field, h)
+		keep(c)
+		return nil
+	}
+	for i, field := range schema.Fields() {
+		c, whole, err := n.wholeColumn(i, field, hints)
+		if err == nil && whole {
+			keep(c)
+		} else if err == nil {
+			err = add(field.Name, []int{i}, field)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if len(columns) == 0 {
+		return nil, errors.New("it has no columns")
+	}
+	return columns, nil
+}
+
+// setType sets the type of the column.
+func (f *flat) setType(field arrow.Field, h ipcfile.Hints) {
+	typ := field.Type
+	for level := 0; ; level++ {
+		list, ok := typ.(arrow.ListLikeType)
+		if !ok || typ.ID() == arrow.MAP {
+			break
+		}
+		size := 0
+		if fixed, ok := typ.(*arrow.FixedSizeListType); ok {
+			size = int(fixed.Len())
+		} else if level < len(h.Sizes) {
+			size = h.Sizes[level]
+		}
+		if size == 0 && level == 0 {
+			size = -1
+		}
+		f.Shape, typ = append(f.Shape, size), list.Elem()
+	}
+	f.Type, f.Kind = valueType(typ)
+	f.Unit = unitOf(typ)
+	name, _ := field.Metadata.GetValue(ipcfile.Extension)
+	switch text := f.Kind == ipcfile.Text || f.Kind == ipcfile.Bytes; {
+	case f.Kind == "" && f.Shape == nil:
+		return
+	case f.Kind == "" || f.Kind == ipcfile.JSON || text && f.Shape != nil || f.Kind == ipcfile.Text && name == ipcfile.JSONType:
+		f.Type, f.Kind = batch.Uint8, ipcfile.JSON
+	case text && h.Kind != "":
+		f.Kind = h.Kind
+	}
+	if f.Kind != ipcfile.Number && f.Kind != ipcfile.Bool {
+		f.Shape = format.Ragged
+	}
+	digits, ok := stripped(typ).(arrow.DecimalType)
+	f.Unsure = f.unknown() || ok && digits.GetScale() == 0 && digits.GetPrecision() > floatDigits
+}
+
+var numbers = map[arrow.Type]batch.Type{
+	arrow.INT8: batch.Int8, arrow.INT16: batch.Int16, arrow.INT32: batch.Int32, arrow.INT64: batch.Int64,
+	arrow.UINT8: batch.Uint8, arrow.UINT16: batch.Uint16, arrow.UINT32: batch.Uint32, arrow.UINT64: batch.Uint64,
+	arrow.FLOAT16: batch.Float16, arrow.FLOAT32: batch.Float32, arrow.FLOAT64: batch.Float64,
+	arrow.DATE32: batch.Int32, arrow.DATE64: batch.Int64, arrow.TIME32: batch.Int32, arrow.TIME64: batch.Int64,
+	arrow.TIMESTAMP: batch.Int64, arrow.DURATION: batch.Int64, arrow.DECIMAL128: batch.Float64, arrow.DECIMAL256: batch.Float64,
+}
+
+// valueType returns the type of a column of values. Types that no column can have become
+// JSON, and nulls have the kind "".
+func valueType(t arrow.DataType) (batch.Type, ipcfile.Kind) {
+	switch t.ID() {
+	case arrow.NULL:
+		return 0, ""
+	case arrow.DICTIONARY:
+		return valueType(t.(*arrow.DictionaryType).ValueType)
+	case arrow.RUN_END_ENCODED:
+		return valueType(t.(*arrow.RunEndEncodedType).Encoded())
+	case arrow.BOOL:
+		return batch.Uint8, ipcfile.Bool
+	case arrow.STRING, arrow.LARGE_STRING, arrow.STRING_VIEW:
+		return batch.Uint8, ipcfile.Text
+	case arrow.BINARY, arrow.LARGE_BINARY, arrow.BINARY_VIEW, arrow.FIXED_SIZE_BINARY:
+		return batch.Uint8, ipcfile.Bytes
+	}
+	if number := numbers[t.ID()]; number != 0 {
+		return number, ipcfile.Number
+	}
+	return batch.Uint8, ipcfile.JSON
+}
+
+// columnsOf returns the columns of some rows.
+func columnsOf(flats []flat, arrays []arrow.Array, wanted format.Wanted) (columns []format.Column, err error) {
+	columns = make([]format.Column, len(flats))
+	err = ipcfile.Guard(func() (err error) {
+		skip := format.Skipped(arrays[0].Len())
+		for i, f := range flats {
+			if !wanted.Has(f.Name) {
+				columns[i] = skip(f.Name)
+			} else if columns[i], err = f.read(arrays); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return columns, err
+}
+
+// find returns the array of the column in some columns, and which of its rows are null.
+func (f *flat) find(columns []arrow.Array) (arrow.Array, []bool) {
+	a := columns[f.path[0]]
+	null := addNulls(nil, a)
+	for _, i := range f.path[1:] {
+		a = fieldOf(a, i)
+		null = addNulls(null, a)
+	}
+	return a, null
+}
+
+// AddNulls adds the nulls of an array to those that are known.
+func addNulls(null []bool, a arrow.Array) []bool {
+	all := a.DataType().ID() == arrow.NULL
+	bitmap, offset := a.NullBitmapBytes(), a.Data().Offset()
+	if !all && (a.NullN() == 0 || len(bitmap) == 0) {
+		return null
+	}
+	if null == nil && !all {
+		null = make([]bool, a.Len())
+		for i := range null { // without branches, which nulls would make hard to predict
+			null[i] = bitmap[(offset+i)/8]>>((offset+i)%8)&1 == 0
+		}
+		return null
+	}
+	if null == nil {
+		null = make([]bool, a.Len())
+	}
+	for i := range null {
+		null[i] = null[i] || all || bitmap[(offset+i)/8]>>((offset+i)%8)&1 == 0
+	}
+	return null
+}
+
+// read returns the column of some rows. It may share their memory.
+func (f *flat) read(columns []arrow.Array) (format.Column, error) {
+	if f.Fault != "" {
+		return format.Faulty(f.Name, columns[0].Len(), errors.New(f.Fault)), nil
+	}
+	a, null := f.find(columns)
+	c := f.Empty()
+	c.Rows = a.Len()
+	if f.encoder != nil {
+		return format.Encode(c, func(to *value.Buffer, row int) { f.encoder.add(to, a, row) }), nil
+	}
+	if f.whole && f.Kind == ipcfile.Image {
+		null = addNulls(nil, columns[f.path[0]])
+	}
+	if _, kind := valueType(a.DataType()); f.Kind == ipcfile.JSON && kind != ipcfile.Text {
+		return asJSON(c, a, null)
+	}
+	if f.Kind != ipcfile.Number && f.Kind != ipcfile.Bool || f.Shape == nil {
+		return readValues(c, a, null)
+	}
+	c.Shape = slices.Clone(f.Shape) // parts are read at the same time
+	items, nulls, at := a, 0, null
+	for level, size := range f.Shape {
+		c.Shape[level] = max(size, 1)
+		if size < 0 {
+			c.Shape[level], c.Offsets = -1, make([]int32, 1, c.Rows+1)
+		}
+		var err error
+		if items, err = itemsOf(items.(arrays.ListLike), at, c.Shape[level], &c.Offsets); err != nil {
+			return c, err
+		}
+		if items == nil {
+			return asJSON(c, a, null)
+		}
+		at = addNulls(nil, items)
+	}
+	if !f.Ragged() {
+		for _, is := range null {
+			if is {
+				nulls += f.Values()
+			}
+		}
+	}
+	for _, is := range at {
+		if is {
+			nulls--
+		}
+	}
+	if nulls < 0 { // there are nulls in lists
+		c.NullValues = at
+		for i, is := range null {
+			if is && !f.Ragged() { // so are its values
+				clear(at[i*f.Values():][:f.Values()])
+			}
+		}
+	}
+	values, err := readValues(format.Column{Column: batch.Column{Field: batch.Field{Name: c.Name, Type: c.Type}, Rows: items.Len()}, Kind: c.Kind}, items, at)
+	c.Data, c.Null, c.Type, c.Unit, c.Note = values.Data, null, values.Type, values.Unit, values.Note
+	return c, err
+}
+
+func (f *flat) setJSON() {
+	f.Type, f.Kind, f.Shape, f.Unsure = batch.Uint8, ipcfile.JSON, format.Ragged, false
+}
+
+// unknown reports whether the lengths of lists in lists are unknown.
+func (f flat) unknown() bool { return slices.Contains(f.Shape, 0) }
+
+// measure finds unknown lengths of lists in lists in some rows.
+func measure(flats []flat, columns []arrow.Array) error {
+	return ipcfile.Guard(func() error {
+		for i := range flats {
+			f := &flats[i]
+			if !f.unknown() {
+				continue
+			}
+			a, _ := f.find(columns)
+			for level := range f.Shape {
+				lists := a.(arrays.ListLike)
+				for i := 0; i < lists.Len() && f.Shape[level] == 0; i++ {
+					begin, end := lists.ValueOffsets(i)
+					f.Shape[level] = int(end - begin)
+				}
+				a = lists.ListValues()
+			}
+			if !f.unknown() {
+				c, err := f.read(columns)
+				if err != nil {
+					return err
+				}
+				if c.Kind == ipcfile.JSON { // the lengths differ
+					f.setJSON()
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// itemsOf returns the items of all lists, or nil if a length isn't size. Lists that are
+// null have none if size is -1, and otherwise nulls. The offsets of a ragged column are
+// appended.
+func itemsOf(a arrays.ListLike, null []bool, size int, offsets *[]int32) (arrow.Array, error) {
+	values := a.ListValues()
+	var parts []arrow.Array
+	first, next := int64(0), int64(0) // a part
+	add := func() {
+		if next > first {
+			parts = append(parts, arrays.NewSlice(values, first, next))
+		}
+	}
+	for i := range a.Len() {
+		begin, end := a.ValueOffsets(i)
+		switch {
+		case null != nil && null[i]:
+			add()
+			if first, next = 0, 0; size > 0 {
+				parts = append(parts, arrays.MakeArrayOfNull(&limited{}, values.DataType(), size))
+			}
+			end = begin
+		case begin < 0 || begin > end || end > int64(values.Len()):
+			return nil, &format.RowError{Row: i, Err: fmt.Errorf("malformed: its items are %d to %d of %d", begin, end, values.Len())}
+		case size > 0 && end-begin != int64(size):
+			return nil, nil
+		case begin == next && next > first:
+			next = end
+		default:
+			add()
+			first, next = begin, end
+		}
+		if size < 0 {
+			*offsets = append(*offsets, (*offsets)[i]+int32(end-begin))
+		}
+	}
+	if add(); len(parts) == 1 {
+		return parts[0], nil
+	} else if len(parts) == 0 {
+		return arrays.NewSlice(values, 0, 0), nil
+	}
+	return arrays.Concatenate(parts, &limited{})
+}

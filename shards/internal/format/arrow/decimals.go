@@ -1,0 +1,58 @@
+package arrow
+
+import (
+	"fmt"
+	"math/big"
+	"strconv"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// floatDigits is the number of decimal digits that float64 always keeps.
+const floatDigits = 15
+
+// decimal returns the float64 that is nearest to v / 10^scale, and whether it has the same digits.
+func decimal(v *big.Int, scale int32) (f float64, exact bool) {
+	if scale == 0 {
+		f, accuracy := v.Float64()
+		return f, accuracy == big.Exact
+	}
+	digits := v.String()
+	f, _ = strconv.ParseFloat(digits+"e"+strconv.Itoa(-int(scale)), 64)
+	if digits = strings.TrimRight(digits, "0"); len(digits) <= floatDigits {
+		return f, true
+	}
+	shortest, _, _ := strings.Cut(strconv.FormatFloat(f, 'e', -1, 64), "e")
+	return f, strings.Replace(shortest, ".", "", 1) == digits
+}
+
+// readDecimals sets the values of a column to float64, or to integers if only those are exact.
+func readDecimals(c format.Column, value func(i int) *big.Int, scale int32) format.Column {
+	floats, integers := make([]float64, c.Rows), make([]uint64, c.Rows)
+	exact, signed, unsigned := true, scale == 0, scale == 0
+	for i := range floats {
+		if c.Null != nil && c.Null[i] {
+			continue
+		}
+		v := value(i)
+		f, same := decimal(v, scale)
+		exact, signed, unsigned = exact && same, signed && v.IsInt64(), unsigned && v.IsUint64()
+		if floats[i] = f; signed {
+			integers[i] = uint64(v.Int64())
+		} else if unsigned {
+			integers[i] = v.Uint64()
+		}
+	}
+	switch c.Data = batch.Values("", floats).Data; {
+	case exact:
+	case signed:
+		c.Type, c.Data = batch.Int64, batch.Values("", integers).Data
+	case unsigned:
+		c.Type, c.Data = batch.Uint64, batch.Values("", integers).Data
+	default:
+		c.Note = fmt.Sprintf("column %q: its decimals are rounded to float64, which has fewer digits: store them as text, or read them as rows in Python", c.Name)
+	}
+	return c
+}

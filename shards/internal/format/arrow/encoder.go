@@ -1,0 +1,257 @@
+package arrow
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/apache/arrow/go/v15/arrow"
+	arrays "github.com/apache/arrow/go/v15/arrow/array"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/mmap"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// encoder encodes the items of Arrow arrays of one type as package value does.
+type encoder struct {
+	tag    value.Tag
+	number batch.Type    // of numbers, and of the counts of times
+	unit   time.Duration // of times, unless an array has its own
+	zone   string
+	fixed  bool // whether the type gives the length of the lists
+	name   string
+	below  []*encoder
+	mapped bool // whether the arrays may be on disk
+}
+
+// stripped returns a type without its encodings.
+func stripped(t arrow.DataType) arrow.DataType {
+	switch t := t.(type) {
+	case *arrow.DictionaryType:
+		return stripped(t.ValueType)
+	case *arrow.RunEndEncodedType:
+		return stripped(t.Encoded())
+	case arrow.ExtensionType:
+		return stripped(t.StorageType())
+	}
+	return t
+}
+
+// newEncoder returns the encoder for a field, whose name in batches is path. written is its type
+// before it was written to Parquet, which loses some of it, or else its own.
+func newEncoder(f *ipcfile.File, path string, field arrow.Field, written arrow.DataType) (*encoder, error) {
+	typ, written := stripped(field.Type), stripped(written)
+	if typ.ID() == arrow.INT64 && written.ID() == arrow.DURATION {
+		typ = written
+	}
+	e := &encoder{name: field.Name, mapped: f.Data != nil}
+	e.setType(typ)
+	if t, ok := written.(*arrow.TimestampType); ok {
+		e.zone = t.TimeZone
+	}
+	if e.tag == value.Number {
+		return e, nil
+	}
+	feature, err := f.Feature(path)
+	if err != nil {
+		return nil, err
+	}
+	e.fixed = written.ID() == arrow.FIXED_SIZE_LIST || feature.Fixed
+	fields, writtenFields := fieldsIn(typ), fieldsIn(written)
+	if len(writtenFields) != len(fields) {
+		writtenFields = fields
+	}
+	for i, child := range fields {
+		name := path
+		if e.tag == value.Struct {
+			name += "." + child.Name
+		}
+		below, err := newEncoder(f, name, child, writtenFields[i].Type)
+		if err != nil {
+			return nil, err
+		}
+		e.below = append(e.below, below)
+	}
+	switch extension, _ := field.Metadata.GetValue(ipcfile.Extension); {
+	case typ.ID() == arrow.MAP:
+		e.below[0].tag = value.Pair
+	case e.tag == value.Text && (extension == ipcfile.JSONType || feature.JSON) && !feature.Encoded:
+		e.tag = value.JSON
+	case feature.Image && (e.tag == value.Bytes || len(fields) == 2 && fields[0].Name == "bytes" && fields[1].Name == "path"):
+		e.tag = value.Image
+	}
+	return e, nil
+}
+
+func fieldsIn(t arrow.DataType) []arrow.Field {
+	if t, ok := t.(arrow.NestedType); ok {
+		return t.Fields()
+	}
+	return nil
+}
+
+var tags = map[arrow.Type]value.Tag{
+	arrow.NULL: value.Null, arrow.BOOL: value.Number, arrow.STRUCT: value.Struct,
+	arrow.STRING: value.Text, arrow.LARGE_STRING: value.Text, arrow.STRING_VIEW: value.Text,
+	arrow.BINARY: value.Bytes, arrow.LARGE_BINARY: value.Bytes, arrow.BINARY_VIEW: value.Bytes, arrow.FIXED_SIZE_BINARY: value.Bytes,
+	arrow.DECIMAL128: value.Decimal, arrow.DECIMAL256: value.Decimal, arrow.DATE32: value.Date, arrow.DATE64: value.Date,
+	arrow.TIME32: value.Time, arrow.TIME64: value.Time, arrow.TIMESTAMP: value.Timestamp, arrow.DURATION: value.Duration,
+}
+
+func (e *encoder) setType(t arrow.DataType) {
+	e.tag, e.number, e.unit = tags[t.ID()], numbers[t.ID()], unitOf(t)
+	if e.tag == 0 && e.number != 0 {
+		e.tag = value.Number
+	}
+	if _, ok := t.(arrow.ListLikeType); ok {
+		e.tag = value.List
+	}
+}
+
+// unitOf returns the unit of times, or 0 for other types.
+func unitOf(t arrow.DataType) time.Duration {
+	switch t := stripped(t).(type) {
+	case *arrow.Date32Type:
+		return 24 * time.Hour
+	case *arrow.Date64Type:
+		return time.Millisecond
+	case arrow.TemporalWithUnit:
+		return t.TimeUnit().Multiplier()
+	}
+	return 0
+}
+
+// add adds item i of an array. It panics if the array is malformed: see ipcfile.Guard.
+func (e *encoder) add(to *value.Buffer, a arrow.Array, i int) {
+	if i < 0 || i >= a.Len() {
+		panic(fmt.Sprintf("item %d of %d", i, a.Len()))
+	} else if len(*to) > format.MaxBlockBytes { // a small file can have lists of a billion nulls
+		panic(fmt.Sprintf("some rows have more than %d bytes", format.MaxBlockBytes))
+	}
+	if e.tag == value.Null || a.IsNull(i) {
+		e.addNull(to)
+		return
+	}
+	switch a := a.(type) {
+	case arrays.ExtensionArray:
+		e.add(to, a.Storage(), i)
+	case *arrays.Dictionary:
+		e.add(to, a.Dictionary(), a.GetValueIndex(i))
+	case *arrays.RunEndEncoded:
+		e.add(to, a.Values(), a.GetPhysicalIndex(i))
+	case *arrays.SparseUnion:
+		e.below[a.ChildID(i)].add(to, a.Field(a.ChildID(i)), i)
+	case *arrays.DenseUnion:
+		e.below[a.ChildID(i)].add(to, a.Field(a.ChildID(i)), int(a.ValueOffset(i)))
+	case *arrays.Struct:
+		e.addStruct(to, a, i)
+	case arrays.ListLike:
+		e.addList(to, a, i)
+	case *arrays.Boolean:
+		to.Bool(a.Value(i))
+	case interface{ Value(int) string }:
+		to.Add(e.tag, []byte(a.Value(i)))
+	case interface{ Value(int) []byte }:
+		to.Add(e.tag, e.need(a.Value(i)))
+	case *arrays.Decimal128:
+		addDecimal(to, a.Value(i).BigInt(), a.DataType())
+	case *arrays.Decimal256:
+		addDecimal(to, a.Value(i).BigInt(), a.DataType())
+	default:
+		e.addNumber(to, a, i)
+	}
+}
+
+func (e *encoder) addNull(to *value.Buffer) {
+	switch e.tag {
+	case value.Number:
+		to.Typed(value.Null, e.number, nil)
+	case value.Text, value.Bytes, value.List:
+		to.Add(value.Null, []byte{byte(e.tag)})
+	default:
+		to.Add(value.Null, nil)
+	}
+}
+
+func (e *encoder) addStruct(to *value.Buffer, a *arrays.Struct, i int) {
+	if e.tag == value.Image {
+		if a.Field(0).IsNull(i) && a.Field(1).IsValid(i) {
+			to.Add(value.Image, nil) // it has only a path
+		} else {
+			e.below[0].add(to, a.Field(0), i)
+		}
+		return
+	}
+	defer to.End(to.Begin(e.tag))
+	for k, field := range e.below {
+		if e.tag == value.Struct {
+			to.Text(field.name)
+		}
+		field.add(to, a.Field(k), i)
+	}
+}
+
+func (e *encoder) addList(to *value.Buffer, a arrays.ListLike, i int) {
+	if e.fixed {
+		defer to.End(to.Begin(value.Fixed))
+	}
+	of, items := e.below[0], a.ListValues()
+	begin, end := a.ValueOffsets(i)
+	if begin < 0 || begin > end || end > int64(items.Len()) {
+		panic(fmt.Sprintf("a list has items %d to %d of %d", begin, end, items.Len()))
+	}
+	if of.tag == value.Number && numbers[items.DataType().ID()] != 0 && items.NullN() == 0 {
+		to.Typed(value.Numbers, of.number, of.numbersIn(items, int(begin), int(end)))
+		return
+	}
+	defer to.End(to.Begin(value.List))
+	for k := begin; k < end; k++ {
+		of.add(to, items, int(k))
+	}
+}
+
+func addDecimal(to *value.Buffer, digits fmt.Stringer, t arrow.DataType) {
+	defer to.End(to.Begin(value.Decimal))
+	to.Text(fmt.Sprintf("%ve%d", digits, -t.(arrow.DecimalType).GetScale()))
+}
+
+// addNumber adds a number or a time.
+func (e *encoder) addNumber(to *value.Buffer, a arrow.Array, i int) {
+	switch {
+	case e.tag == value.Number:
+		to.Typed(value.Number, e.number, e.numbersIn(a, i, i+1))
+	case e.unit > 0:
+		defer to.End(to.Begin(e.tag))
+		to.Typed(value.Number, e.number, e.numbersIn(a, i, i+1))
+		if to.Int(int64(cmp.Or(unitOf(a.DataType()), e.unit))); e.tag == value.Timestamp {
+			to.Text(e.zone)
+		}
+	default: // an interval
+		if text, err := json.Marshal(a.GetOneForMarshal(i)); err == nil {
+			to.Add(value.JSON, text)
+		} else {
+			to.Add(value.Bad, []byte(err.Error()))
+		}
+	}
+}
+
+// numbersIn returns the bytes of the numbers from begin to end.
+func (e *encoder) numbersIn(a arrow.Array, begin, end int) []byte {
+	if begin == end {
+		return nil
+	}
+	d, size := a.Data(), e.number.Size()
+	return e.need(d.Buffers()[1].Bytes()[(d.Offset()+begin)*size : (d.Offset()+end)*size])
+}
+
+// need starts reading long data from the disk, which otherwise comes page by page.
+func (e *encoder) need(data []byte) []byte {
+	if e.mapped && len(data) >= 16<<10 {
+		mmap.WillNeed(data)
+	}
+	return data
+}

@@ -1,0 +1,122 @@
+package arrow
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/apache/arrow/go/v15/arrow"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// File is a file of Arrow arrays, whose types can be nested.
+type File struct {
+	*format.File
+	Names []string // of its parts
+	Rows  []int
+	Bytes []int64 // at least
+	// Read calls use with some rows of a part at a time, of which row is the first. Fields that
+	// aren't chosen may be null.
+	Read func(ctx context.Context, part int, chosen ipcfile.Choice, use func(arrays []arrow.Array, row int) error) error
+	// Cost returns how many bytes some fields of a part have in the file, and at least in memory.
+	Cost    func(part int, chosen ipcfile.Choice) (input, values int64)
+	columns []flat
+	Wanted  format.Wanted
+	Whole   ipcfile.Whole
+	Written *arrow.Schema // before the file was written as Parquet, or nil
+
+	Int96       bool           // whether it has times of Parquet's type INT96
+	unsupported map[int]string // the types that can't be read, by top-level field
+}
+
+// Parts returns the parts of the file. hints says more about its schema.
+func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.File) (parts []format.Part, err error) {
+	if n.columns, err = n.flatten(schema, hints); err != nil {
+		return nil, n.Err(err)
+	}
+	if err := n.measure(ctx); err != nil {
+		return nil, err
+	}
+	var chosen ipcfile.Choice
+	if n.Wanted != nil {
+		chosen = n.choose(func(c flat) bool { return n.Wanted.Has(c.Name) })
+	}
+	for i, rows := range n.Rows {
+		if rows == 0 {
+			continue
+		}
+		p := format.Part{Name: n.Names[i], Rows: rows}
+		var fixed, values int64 // bytes of the wanted columns
+		for _, c := range n.columns {
+			p.Columns = append(p.Columns, c.Empty())
+			size := int64(rows) * int64(max(c.RowBytes(), 0))
+			if p.Bytes += size; n.Wanted.Has(c.Name) {
+				fixed += size
+			}
+		}
+		p.Bytes = max(p.Bytes, n.Bytes[i])
+		p.Input, values = n.Cost(i, chosen)
+		p.Skipped = max(0, p.Bytes-max(fixed, values))
+		p.Read = func(ctx context.Context, write func([]format.Column) error) error {
+			return n.Read(ctx, i, chosen, func(arrays []arrow.Array, row int) error {
+				if ctx.Err() != nil {
+					return context.Cause(ctx)
+				}
+				columns, err := columnsOf(n.columns, arrays, n.Wanted)
+				if err != nil {
+					return n.ErrInRow(err, row)
+				}
+				return write(columns)
+			})
+		}
+		parts = append(parts, p)
+	}
+	return parts, nil
+}
+
+// choose returns the fields of the columns that pass a test, or nil if all do.
+func (n *File) choose(test func(flat) bool) ipcfile.Choice {
+	chosen, all := ipcfile.Choice{}, true
+	for _, c := range n.columns {
+		if test(c) {
+			chosen.Add(c.path)
+		} else {
+			all = false
+		}
+	}
+	if all {
+		return nil
+	}
+	return chosen
+}
+
+// measure finds the lengths of lists in lists, which only their values say. It looks at
+// the first rows that have some.
+func (n *File) measure(ctx context.Context) error {
+	known := errors.New("known")
+	for i := 0; i < len(n.Rows) && slices.ContainsFunc(n.columns, flat.unknown); i++ {
+		err := n.Read(ctx, i, n.choose(flat.unknown), func(arrays []arrow.Array, row int) error {
+			if ctx.Err() != nil {
+				return context.Cause(ctx)
+			}
+			if err := measure(n.columns, arrays); err != nil {
+				return n.ErrInRow(err, row)
+			}
+			if slices.ContainsFunc(n.columns, flat.unknown) {
+				return nil
+			}
+			return known
+		})
+		if err != nil && err != known {
+			return err
+		}
+	}
+	for i := range n.columns {
+		if n.columns[i].unknown() { // all inner lists are empty
+			n.columns[i].setJSON()
+		}
+	}
+	return nil
+}

@@ -1,0 +1,224 @@
+package arrow
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+
+	"github.com/apache/arrow/go/v15/arrow"
+	"github.com/apache/arrow/go/v15/arrow/memory"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// findMessages returns where the messages begin and end. In a file, a magic is before them
+// and a footer after them. Polars writes the first message, the schema, without its length:
+// then schema has it as others write it, and the messages begin after it.
+func findMessages(r io.ReaderAt, size int64) (schema []byte, begin, end int64, err error) {
+	const magic = "ARROW1"
+	first, last := make([]byte, 12), make([]byte, 10)
+	if _, err := r.ReadAt(first, 0); err != nil {
+		return nil, 0, 0, err
+	}
+	if _, err := r.ReadAt(last, size-10); size < 10 || err != nil && err != io.EOF {
+		return nil, 0, 0, io.EOF
+	}
+	if string(first[:6]) != magic {
+		if string(last[2:]) != "\xff\xff\xff\xff\x00\x00\x00\x00" {
+			return nil, 0, 0, errors.New("the stream has no end marker: copy or write it again")
+		}
+		return nil, 0, size, nil
+	}
+	if end = size - 10 - int64(binary.LittleEndian.Uint32(last)); string(last[4:]) != magic || end < 8 {
+		return nil, 0, 0, errors.New("the file has no footer: copy or write it again")
+	}
+	if binary.LittleEndian.Uint32(first[8:]) >= 32 { // a length, or what is before one; else the offset of the schema's table
+		return nil, 8, end, nil
+	}
+	footer, err := format.ReadMost(io.NewSectionReader(r, end, size-10-end), nil, int(size-10-end))
+	if err != nil {
+		return nil, 0, 0, err
+	}
+	if begin, err = ipcfile.FirstMessage(footer, end); err != nil || begin < 8 || begin > end {
+		return nil, 0, 0, errors.Join(errors.New("malformed footer"), err)
+	}
+	schema = binary.LittleEndian.AppendUint32([]byte("\xff\xff\xff\xff"), uint32(begin-8))
+	schema, err = format.ReadMost(io.NewSectionReader(r, 8, begin-8), schema, int(begin-8))
+	return schema, begin, end, err
+}
+
+// messages describes the messages of a file or stream.
+type messages struct {
+	schema []byte
+	rows   int
+	views  ipcfile.Views // that all of them describe, at least
+	// The dictionaries are read first.
+	dictionaries, others []message
+}
+
+// message is some metadata in memory, followed by spans of the file.
+type message struct {
+	metadata []byte // nil if the spans have it
+	spans    []source.Span
+}
+
+// only returns messages in which the fields that aren't chosen are null. It needs their metadata.
+func (m messages) only(chosen ipcfile.Choice) (messages, error) {
+	if chosen == nil {
+		return m, nil
+	}
+	p, err := ipcfile.Project(m.schema, chosen)
+	m.schema, m.others = p.Schema, slices.Clone(m.others)
+	for i := 0; i < len(m.others) && err == nil; i++ {
+		to, body := &m.others[i], m.others[i].spans[0].Begin
+		to.metadata, to.spans, err = p.Rewrite(to.metadata)
+		to.spans = shifted(to.spans, body)
+	}
+	return m, err
+}
+
+func shifted(spans []source.Span, by int64) (all []source.Span) {
+	for _, s := range spans {
+		all = append(all, source.Span{Begin: s.Begin + by, End: s.End + by})
+	}
+	return all
+}
+
+// size returns the number of bytes in the spans.
+func (m message) size() (n int64) {
+	for _, s := range m.spans {
+		n += s.End - s.Begin
+	}
+	return n
+}
+
+func (m messages) size() (n int64) {
+	for _, one := range slices.Concat(m.dictionaries, m.others) {
+		n += one.size()
+	}
+	return n
+}
+
+// stream returns the messages as a stream. Their offsets count from begin.
+func (m messages) stream(r io.ReaderAt, begin int64) io.ReadCloser {
+	all := slices.Concat(m.dictionaries, m.others)
+	var spans []source.Span
+	for _, one := range all {
+		spans = append(spans, shifted(one.spans, begin)...)
+	}
+	stored, readers := source.Concat(r, spans...), []io.Reader{bytes.NewReader(m.schema)}
+	for _, one := range all {
+		readers = append(readers, bytes.NewReader(one.metadata), io.LimitReader(stored, one.size()))
+	}
+	return format.ReadCloser(io.MultiReader(readers...), stored)
+}
+
+// scanMessages finds the messages. The first is the schema, unless that is known. In a file,
+// dictionaries may follow the rows that use them, as Polars writes them. If keep is true, their
+// metadata stays in memory.
+func scanMessages(known []byte, in *io.SectionReader, file, keep bool) (m messages, err error) {
+	m = messages{schema: known, views: ipcfile.Views{Records: math.MaxInt, Dictionaries: math.MaxInt}}
+	for at := int64(0); at < in.Size(); {
+		head := make([]byte, 8)
+		if _, err := in.ReadAt(head, at); err != nil {
+			return m, err
+		}
+		prefix, length := int64(8), binary.LittleEndian.Uint32(head[4:])
+		if binary.LittleEndian.Uint32(head) != math.MaxUint32 { // written before Arrow 0.15
+			prefix, length = 4, binary.LittleEndian.Uint32(head)
+		}
+		if length == 0 {
+			break
+		}
+		metadata, err := format.ReadMost(io.NewSectionReader(in, at, in.Size()-at), nil, int(prefix)+int(length))
+		if err != nil {
+			return m, err
+		}
+		n, body, dictionary, err := ipcfile.Message(metadata, &m.views)
+		if err != nil {
+			return m, fmt.Errorf("at byte %d: %w", at, err)
+		}
+		if at += int64(len(metadata)); body < 0 || body > in.Size()-at || n < 0 || n > math.MaxInt32 {
+			return m, fmt.Errorf("a message at byte %d has %d rows and %d bytes, and the file has %d more: copy or write it again", at-int64(len(metadata)), n, body, in.Size()-at)
+		}
+		place := message{nil, []source.Span{{Begin: at - int64(len(metadata)), End: at + body}}}
+		if keep {
+			place.metadata, place.spans[0].Begin = metadata, at
+		}
+		switch {
+		case m.schema == nil:
+			m.schema = metadata
+		case dictionary && (file || m.others == nil):
+			m.dictionaries = append(m.dictionaries, place)
+		default:
+			m.others = append(m.others, place)
+		}
+		at, m.rows = at+body, m.rows+int(n)
+	}
+	return m, nil
+}
+
+// checkViews fails if the messages describe fewer views than the schema has. Arrow's reader
+// doesn't check it, and takes any message for a dictionary if one is missing.
+func (m messages) checkViews(schema *arrow.Schema) error {
+	all := arrow.StructOf(schema.Fields()...)
+	need := viewsIn(all)
+	if need.Records > m.views.Records {
+		return fmt.Errorf("malformed: it has the buffers of %d views, and %d views", m.views.Records, need.Records)
+	} else if need.Dictionaries > m.views.Dictionaries || need.Dictionaries > 0 && m.others != nil && len(m.dictionaries) < dictionariesIn(all) {
+		return errors.New("it has a dictionary of views, and not all their buffers: write their values instead")
+	}
+	return nil
+}
+
+func dictionariesIn(t arrow.DataType) (n int) {
+	if d, ok := t.(*arrow.DictionaryType); ok {
+		return 1 + dictionariesIn(d.ValueType)
+	}
+	for _, f := range fieldsIn(t) {
+		n += dictionariesIn(f.Type)
+	}
+	return n
+}
+
+// viewsIn returns the number of views in a type, and the most in one of its dictionaries.
+func viewsIn(t arrow.DataType) (n ipcfile.Views) {
+	switch t := t.(type) {
+	case *arrow.DictionaryType:
+		values := viewsIn(t.ValueType)
+		return ipcfile.Views{Dictionaries: max(values.Records, values.Dictionaries)}
+	case arrow.ExtensionType:
+		return viewsIn(t.StorageType())
+	case arrow.BinaryViewDataType:
+		return ipcfile.Views{Records: 1}
+	}
+	for _, f := range fieldsIn(t) {
+		below := viewsIn(f.Type)
+		n.Records, n.Dictionaries = n.Records+below.Records, max(n.Dictionaries, below.Dictionaries)
+	}
+	return n
+}
+
+// limited allocates memory for Arrow's reader, which trusts the sizes in a file. It panics
+// if there is too much.
+type limited struct{ memory.GoAllocator }
+
+func (a *limited) Allocate(size int) []byte {
+	if size < 0 || size > format.MaxBlockBytes {
+		panic(fmt.Sprintf("%d bytes, more than %d", size, format.MaxBlockBytes))
+	}
+	return a.GoAllocator.Allocate(size)
+}
+
+func (a *limited) Reallocate(size int, b []byte) []byte {
+	if size < 0 || size > format.MaxBlockBytes {
+		panic(fmt.Sprintf("%d bytes, more than %d", size, format.MaxBlockBytes))
+	}
+	return a.GoAllocator.Reallocate(size, b)
+}

@@ -1,0 +1,16 @@
+package arrow_test
+
+import (
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
+	"github.com/shardfeed/shardfeed/shards/internal/format/formattest"
+)
+
+func TestConformance(t *testing.T) {
+	formattest.Run(t, arrow.Format, formattest.Recorded(t, "*.arrow", "*.feather")...)
+}
+
+func FuzzArrow(f *testing.F) {
+	formattest.Fuzz(f, arrow.Format, formattest.Recorded(f, "*.arrow", "*.feather")...)
+}

@@ -1,0 +1,309 @@
+package arrow
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"math"
+	"math/big"
+	"slices"
+	"strings"
+
+	"github.com/apache/arrow/go/v15/arrow"
+	arrays "github.com/apache/arrow/go/v15/arrow/array"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// readValues sets the values of a column to those of an array without lists. It may
+// share their memory.
+func readValues(c format.Column, a arrow.Array, null []bool) (format.Column, error) {
+	c.Null = null
+	switch a := a.(type) {
+	case *arrays.Null:
+		return c, nil
+	case arrays.ExtensionArray:
+		return readValues(c, a.Storage(), null)
+	case *arrays.Dictionary:
+		return readWords(c, a.Dictionary(), a.GetValueIndex)
+	case *arrays.RunEndEncoded:
+		return readWords(c, a.Values(), a.GetPhysicalIndex)
+	case *arrays.StringView:
+		return readTexts(c, func(i int) string { return a.Value(i) })
+	case *arrays.BinaryView:
+		return readTexts(c, func(i int) string { return string(a.Value(i)) })
+	case *arrays.Boolean:
+		c.Data = make([]byte, c.Rows)
+		for i := range c.Data {
+			if a.Value(i) {
+				c.Data[i] = 1
+			}
+		}
+	case *arrays.Decimal128:
+		c = readDecimals(c, func(i int) *big.Int { return a.Value(i).BigInt() }, a.DataType().(*arrow.Decimal128Type).Scale)
+	case *arrays.Decimal256:
+		c = readDecimals(c, func(i int) *big.Int { return a.Value(i).BigInt() }, a.DataType().(*arrow.Decimal256Type).Scale)
+	case *arrays.LargeBinary, *arrays.LargeString:
+		offsets := arrow.GetOffsets[int64](a.Data().(*arrays.Data), 1)
+		return readBytes(c, a.(arrays.BinaryLike).ValueBytes(), func(i int) int64 { return offsets[i] - offsets[0] })
+	case arrays.BinaryLike:
+		offsets := arrow.GetOffsets[int32](a.Data().(*arrays.Data), 1)
+		return readBytes(c, a.ValueBytes(), func(i int) int64 { return int64(offsets[i] - offsets[0]) })
+	case *arrays.FixedSizeBinary:
+		width := a.DataType().(*arrow.FixedSizeBinaryType).ByteWidth
+		return readBytes(c, fixed(a, width), func(i int) int64 { return int64(i * width) })
+	default:
+		c.Data, c.Unit = fixed(a, c.Type.Size()), unitOf(a.DataType()) // that of INT96 varies
+	}
+	if null != nil {
+		c.Data = zeroed(c.Data, null, c.Type.Size())
+	}
+	return c, nil
+}
+
+// zeroed returns values whose nulls are zero. It copies them only if they are not.
+func zeroed(data []byte, null []bool, size int) []byte {
+	dirty := true
+	switch size {
+	case 4:
+		dirty = anyNull(arrow.GetData[uint32](data), null)
+	case 8:
+		dirty = anyNull(arrow.GetData[uint64](data), null)
+	}
+	if !dirty {
+		return data
+	}
+	data = bytes.Clone(data)
+	for i, is := range null {
+		if is {
+			clear(data[i*size : (i+1)*size])
+		}
+	}
+	return data
+}
+
+// anyNull reports whether a null isn't zero. It has no branches, which nulls would make hard
+// to predict.
+func anyNull[T uint32 | uint64](data []T, null []bool) bool {
+	all := T(0)
+	for i, is := range null {
+		v := data[i]
+		if !is {
+			v = 0
+		}
+		all |= v
+	}
+	return all != 0
+}
+
+// fixed returns the values of an array, each of which has a number of bytes.
+func fixed(a arrow.Array, width int) []byte {
+	d := a.Data()
+	if d.Len() == 0 {
+		return nil
+	}
+	return d.Buffers()[1].Bytes()[d.Offset()*width : (d.Offset()+d.Len())*width]
+}
+
+// readBytes sets the values of a ragged column. offset returns where a row begins.
+func readBytes(c format.Column, data []byte, offset func(i int) int64) (format.Column, error) {
+	if len(data) > format.MaxBlockBytes {
+		return c, fmt.Errorf("column %q: some rows have %d bytes, more than %d", c.Name, len(data), format.MaxBlockBytes)
+	}
+	c.Offsets = make([]int32, c.Rows+1)
+	if c.Null == nil {
+		for i := range c.Offsets {
+			c.Offsets[i] = int32(offset(i))
+		}
+		if !slices.IsSorted(c.Offsets) {
+			return c, fmt.Errorf("column %q: malformed: a row ends before it begins", c.Name)
+		}
+		c.Data = data
+		return c, nil
+	}
+	for i := range c.Rows {
+		if !c.Null[i] {
+			c.Data = append(c.Data, data[offset(i):offset(i+1)]...)
+		}
+		c.Offsets[i+1] = int32(len(c.Data))
+	}
+	return c, nil
+}
+
+// readTexts sets the values of a ragged column.
+func readTexts(c format.Column, text func(i int) string) (format.Column, error) {
+	c.Offsets = make([]int32, c.Rows+1)
+	for i := range c.Rows {
+		if c.Null == nil || !c.Null[i] {
+			c.Data = append(c.Data, text(i)...)
+		}
+		if c.Offsets[i+1] = int32(len(c.Data)); len(c.Data) > format.MaxBlockBytes {
+			return c, fmt.Errorf("column %q: some rows have more than %d bytes", c.Name, format.MaxBlockBytes)
+		}
+	}
+	return c, nil
+}
+
+// readWords sets the values of a column that repeats some words. index says which.
+func readWords(c format.Column, from arrow.Array, index func(i int) int) (format.Column, error) {
+	of := c
+	of.Rows = from.Len()
+	words, err := readValues(of, from, addNulls(nil, from))
+	if err != nil {
+		return c, err
+	}
+	if c.Type, c.Unit, c.Note = words.Type, words.Unit, words.Note; c.Ragged() {
+		c.Offsets = make([]int32, 1, c.Rows+1)
+	}
+	for i := range c.Rows {
+		missing := c.Null != nil && c.Null[i]
+		word := 0
+		if !missing {
+			if word = index(i); word < 0 || word >= words.Rows {
+				return c, &format.RowError{Row: i, Err: fmt.Errorf("column %q: it has value %d of a dictionary of %d", c.Name, word, words.Rows)}
+			}
+			if missing = words.Null != nil && words.Null[word]; missing {
+				if c.Null == nil {
+					c.Null = make([]bool, c.Rows)
+				}
+				c.Null[i] = true
+			}
+		}
+		switch {
+		case !c.Ragged() && missing:
+			c.Data = append(c.Data, make([]byte, c.Type.Size())...)
+		case !missing:
+			c.Data = append(c.Data, words.Row(word).Data...)
+		}
+		if len(c.Data) > format.MaxBlockBytes {
+			return c, fmt.Errorf("column %q: some rows have more than %d bytes", c.Name, format.MaxBlockBytes)
+		}
+		if c.Ragged() {
+			c.Offsets = append(c.Offsets, int32(len(c.Data)))
+		}
+	}
+	return c, nil
+}
+
+// asJSON sets the values of a column to JSON.
+func asJSON(c format.Column, a arrow.Array, null []bool) (format.Column, error) {
+	c.Type, c.Kind, c.Shape = batch.Uint8, ipcfile.JSON, format.Ragged
+	c.Null, c.Offsets = null, make([]int32, 1, c.Rows+1)
+	var text bytes.Buffer
+	for i := range c.Rows {
+		if null == nil || !null[i] {
+			begin := text.Len()
+			if err := writeJSON(&text, a, i); err != nil {
+				return c, &format.RowError{Row: i, Err: fmt.Errorf("column %q: %w", c.Name, err)}
+			}
+			if string(text.Bytes()[begin:]) == "null" { // of a union
+				text.Truncate(begin)
+				if c.Null == nil {
+					c.Null = make([]bool, c.Rows)
+				}
+				c.Null[i] = true
+			}
+		}
+		c.Offsets = append(c.Offsets, int32(text.Len()))
+	}
+	c.Data = text.Bytes()
+	return c, nil
+}
+
+// writeJSON writes value i of an array. Maps become lists of keys and values, times and
+// durations become text, and bytes become base64.
+func writeJSON(to *bytes.Buffer, a arrow.Array, i int) error {
+	if to.Len() > format.MaxBlockBytes/16 { // a malicious file has lists of a billion nulls
+		return fmt.Errorf("as JSON, some rows have more than %d bytes", format.MaxBlockBytes/16)
+	}
+	switch a := a.(type) {
+	case arrays.ExtensionArray:
+		return writeJSON(to, a.Storage(), i)
+	case *arrays.Dictionary:
+		if a.IsValid(i) {
+			return writeJSON(to, a.Dictionary(), a.GetValueIndex(i))
+		}
+	case *arrays.RunEndEncoded:
+		return writeJSON(to, a.Values(), a.GetPhysicalIndex(i))
+	case *arrays.SparseUnion:
+		return writeJSON(to, a.Field(a.ChildID(i)), i)
+	case *arrays.DenseUnion:
+		return writeJSON(to, a.Field(a.ChildID(i)), int(a.ValueOffset(i)))
+	case *arrays.Struct:
+		if a.IsNull(i) {
+			break
+		}
+		to.WriteByte('{')
+		for k, field := range a.DataType().(*arrow.StructType).Fields() {
+			if k > 0 {
+				to.WriteByte(',')
+			}
+			if err := writeValue(to, field.Name); err != nil {
+				return err
+			}
+			to.WriteByte(':')
+			if err := writeJSON(to, a.Field(k), i); err != nil {
+				return err
+			}
+		}
+		to.WriteByte('}')
+		return nil
+	case arrays.ListLike:
+		if a.IsNull(i) {
+			break
+		}
+		begin, end := a.ValueOffsets(i)
+		if n := a.ListValues().Len(); begin < 0 || end > int64(n) { // an array of nulls has no bounds of its own
+			return fmt.Errorf("malformed: a list has the values %d to %d of %d", begin, end, n)
+		}
+		to.WriteByte('[')
+		for k := begin; k < end; k++ {
+			if k > begin {
+				to.WriteByte(',')
+			}
+			if err := writeJSON(to, a.ListValues(), int(k)); err != nil {
+				return err
+			}
+		}
+		to.WriteByte(']')
+		return nil
+	case *arrays.Decimal128:
+		if a.IsValid(i) {
+			digits, scale := a.Value(i).BigInt(), a.DataType().(*arrow.Decimal128Type).Scale
+			if f, exact := decimal(digits, scale); exact {
+				return writeValue(to, f)
+			}
+			return writeValue(to, json.Number(strings.TrimSuffix(fmt.Sprintf("%ve%d", digits, -scale), "e0")))
+		}
+	default:
+		return writeValue(to, a.GetOneForMarshal(i))
+	}
+	return writeValue(to, nil)
+}
+
+// writeValue writes a value as JSON. Numbers that JSON doesn't have become null.
+func writeValue(to *bytes.Buffer, v any) error {
+	if f, ok := v.(float32); ok {
+		v = float64(f)
+	}
+	if f, ok := v.(float64); ok && (math.IsNaN(f) || math.IsInf(f, 0)) {
+		to.WriteString(strings.Replace(strings.TrimPrefix(fmt.Sprint(f), "+"), "Inf", "Infinity", 1)) // as Python's json does
+		return nil
+	}
+	if v == nil { // a few bytes of a file can stand for millions
+		to.WriteString("null")
+		return nil
+	}
+	if b, ok := v.([]byte); ok && len(b) == 0 {
+		v = ""
+	}
+	encoder := json.NewEncoder(to)
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(v); err != nil {
+		return err
+	}
+	to.Truncate(to.Len() - 1) // the end of the line
+	return nil
+}

@@ -1,0 +1,31 @@
+package format
+
+import (
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
+)
+
+// Encode sets the rows of a column of the kind Value.
+func Encode(c Column, add func(to *value.Buffer, row int)) Column {
+	var values value.Buffer
+	c.Offsets = make([]int32, c.Rows+1)
+	for i := range c.Rows {
+		add(&values, i)
+		c.Offsets[i+1] = int32(len(values))
+	}
+	c.Data = values
+	return c
+}
+
+// asValues returns lists or JSON as the rows of a column of the kind Value.
+func asValues(c Column) batch.Column {
+	first := 0
+	var null value.Nulls
+	if c.NullValues != nil {
+		null = func(i, n int) bool { return n == 1 && c.NullValues[first+i] }
+	}
+	return Encode(c, func(to *value.Buffer, row int) {
+		to.Row(c.Column, string(c.Kind), row, null)
+		first += len(c.Row(row).Data) / c.Type.Size()
+	}).Column
+}

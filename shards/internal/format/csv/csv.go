@@ -1,0 +1,253 @@
+// Package csv reads tables as text. It detects the separator, the quoting and the header, unless
+// Options.CSV has them.
+//
+// Empty fields are null. A column has the type that fits all its other values, unless
+// Options.Types has one.
+package csv
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/text"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Version is the format.Format.Version of this package's formats.
+const Version = 0 + text.Version
+
+// Format is files that end in .csv or .tsv.
+var Format = &format.Format{
+	Name:     "csv",
+	Version:  Version,
+	Suffixes: []string{".csv", ".tsv"},
+	Open:     open,
+	Takes:    format.TakesCSV,
+	Flat:     format.Always,
+	OldRows:  oldRows,
+}
+
+// Unnamed is tables in files whose names don't say so.
+var Unnamed = &format.Format{
+	Name:       "csv",
+	Version:    Version,
+	Suffixes:   []string{".txt", ".tab", ".data"},
+	Sniff:      isTable,
+	Open:       open,
+	LastResort: true,
+	Select:     unlessProse,
+	Takes:      format.TakesCSV,
+	Flat:       format.Always,
+	OldRows:    oldRows,
+}
+
+func oldRows(format.Options, []source.File) string {
+	return "give the csv option header=0 for a title or Spark's files, skip_blank_lines=false for rows of separators, or quoting=0 for bare quotes"
+}
+
+// unlessProse implements Format.Select. It refuses the files if most of the first ones are text, and
+// no tables. Among many short texts, one may look like a table.
+func unlessProse(ctx context.Context, _, files []source.File) []source.File {
+	first := files[:min(len(files), 10)]
+	prose := 0
+	for _, f := range first {
+		head, err := format.Head(ctx, f)
+		if err == nil && len(head) > 0 && text.Format.HasSuffix(f.Name) && !isTable(head) {
+			prose++
+		}
+	}
+	if 2*prose > len(first) {
+		return nil
+	}
+	return files
+}
+
+var newline = []byte("\n")
+
+// isTable reports whether all lines have the same number of fields, and more than one, or are
+// a matrix of numbers.
+func isTable(head []byte) bool {
+	if len(head) < 4096 { // it is the whole file, and the last line may lack its end
+		head = ended(head)
+	}
+	if separator, all := separatorOf(newHead(head)); all {
+		return !bytes.Contains(head, []byte{separator, ' '}) // as in prose
+	}
+	if !bytes.Contains(head, newline) { // a wide matrix
+		head = ended(head[:bytes.LastIndexByte(head, ' ')+1])
+	}
+	columns, _ := findMatrix(newHead(head))
+	return columns > 0
+}
+
+// dataSet is what the CSV files of a data set have in common.
+type dataSet struct {
+	mode  format.Mode
+	opts  *options
+	types map[string]columnType // of Options.Types
+
+	agree, differ bool             // whether several files have the same first row, or different ones
+	headless      bool             // whether Spark has written the files without a header
+	large         map[string]facts // of columns whose large numbers decide the type in all files
+
+	mutex sync.Mutex
+	said  map[string][]string // warnings by kind
+}
+
+// file is a file of a dataSet.
+type file struct {
+	*format.File
+	set     *dataSet
+	quoting atomic.Int32 // that a row behind the head has shown
+	layout  atomic.Pointer[layout]
+	own     atomic.Pointer[findings]
+}
+
+// findings is what look has found in one file.
+type findings struct {
+	types []fieldType
+	notes map[[2]string]note
+}
+
+func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
+	opts, err := parseOptions(set.CSV)
+	if err != nil {
+		return nil, err
+	}
+	s := &dataSet{opts: opts, mode: set.Mode, types: map[string]columnType{}, said: map[string][]string{}}
+	for column, name := range set.Types {
+		t := fieldType(slices.Index(fieldTypes, name))
+		if t < 0 {
+			return nil, fmt.Errorf("column %q can't have the type %q: use one of %s (Options.Types), or uint64 or category", column, name, strings.Join(fieldTypes[isBool:isUint], ", "))
+		}
+		s.types[column] = columnType{typ: t, holds: t.holds()}
+	}
+	if err := s.compareAll(ctx, set); err != nil {
+		return nil, err
+	}
+	return format.EachFile(func(_ context.Context, in *format.File, _ *format.Set) ([]format.Part, error) {
+		f := &file{File: in, set: s}
+		g := &format.Guess[map[string]columnType]{Look: f.look, Rows: f.rows, Of: s.typesOf}
+		return []format.Part{g.Part(in.Name)}, nil
+	})(ctx, set)
+}
+
+// The names of the files that Spark writes, and those of similar tools.
+var (
+	sparkFile = regexp.MustCompile(`(^|/)part-\d{5,}-[^/]*c\d{3}\.[^/]*$`)
+	partFile  = regexp.MustCompile(`(^|/)part-\d{5}[^/]*$`)
+)
+
+// compare looks at the start of some files for what no single file tells: whether the first row
+// is a header, and which type holds the large numbers of all.
+func (s *dataSet) compare(ctx context.Context, set *format.Set) error {
+	if len(set.Files) == 0 || len(set.Files) == 1 && !partFile.MatchString(set.Files[0].Name) {
+		return nil
+	}
+	var mutex sync.Mutex
+	var files, words, numbers int
+	firstLines, named, placed := map[string]bool{}, map[string]facts{}, map[string]facts{}
+	step := 1 + len(set.Files)/32 // some files are enough
+	err := parallel.For(ctx, (len(set.Files)+step-1)/step, parallel.Requests, func(ctx context.Context, i int) error {
+		t, err := (&file{File: &format.File{File: set.Files[i*step]}, set: s}).open(ctx)
+		if err != nil {
+			return nil // reading it returns the error
+		}
+		columns, _, _ := t.survey(ctx, 1<<15) // likewise
+		mutex.Lock()
+		defer mutex.Unlock()
+		if t.names != nil {
+			files, words, numbers, firstLines[t.firstLine] = files+1, words+t.words, numbers+t.numbers, true
+		}
+		for i, c := range columns {
+			named[t.names[i]] |= c.facts
+			placed[fmt.Sprintf("f%d", i)] |= c.facts
+		}
+		return t.Close()
+	})
+	s.differ, s.agree = len(firstLines) > 1, len(firstLines) == 1 && files > 1
+	name := set.Files[0].Name
+	s.headless = !s.opts.has("header") && !s.agree && words == 0 &&
+		(sparkFile.MatchString(name) && (numbers > 0 || s.differ) || partFile.MatchString(name) && numbers > 0 && s.differ)
+	if s.large = named; s.headless {
+		s.large = placed
+	}
+	maps.DeleteFunc(s.large, func(_ string, t facts) bool { return t&hasLarge == 0 || t&hasWord != 0 })
+	return err
+}
+
+// look returns the types of the columns, by about the first limit bytes of the file.
+func (f *file) look(ctx context.Context, limit int) (map[string]columnType, error) {
+	t, err := f.open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer t.Close()
+	columns, first, err := t.survey(ctx, limit)
+	if err != nil || len(columns) == 0 { // an empty file has no columns
+		return nil, err
+	}
+	types, own := map[string]columnType{}, make([]fieldType, len(columns))
+	for i, name := range t.names {
+		all := columns[i].facts | f.set.large[name]
+		c := columnType{typ: all.fieldType(), warn: hasZeros, guessed: true}
+		if c.holds = c.typ.holds(); c.typ == isFloat {
+			c.holds &^= hasInexact | (hasPoint|hasComma)&^all
+		}
+		types[name], own[i] = c, columns[i].facts.fieldType()
+	}
+	for _, name := range slices.Sorted(maps.Keys(f.set.types)) {
+		if _, ok := types[name]; !ok {
+			return nil, f.Err(fmt.Errorf("it has no column %q, which has a type (Options.Types)", name))
+		}
+	}
+	maps.Copy(types, f.set.types)
+	t.noteColumns(columns, first)
+	f.own.Store(&findings{own, t.notes.first})
+	return types, nil
+}
+
+// typesOf returns the types that give these columns.
+func (s *dataSet) typesOf(columns []format.Column) map[string]columnType {
+	types := map[string]columnType{}
+	for _, column := range columns {
+		c := columnType{typ: fieldTypeOf(column), warn: hasZeros}
+		if column.Fault != "" {
+			c.typ = isText
+		}
+		if c.holds = c.typ.holds(); c.typ == isFloat {
+			c.warn |= hasInexact
+			c.holds |= hasBool // the value for their nulls may need float64
+		}
+		types[column.Name] = c
+	}
+	maps.Copy(types, s.types)
+	return types
+}
+
+// compareAll is compare for the whole data set, of which set may be one group.
+func (s *dataSet) compareAll(ctx context.Context, set *format.Set) error {
+	if set.Shared != nil {
+		s.agree = set.Shared.CSV.Agree
+		s.differ = set.Shared.CSV.Differ
+		s.headless = set.Shared.CSV.Headless
+		return nil
+	}
+	err := s.compare(ctx, set)
+	if set.Learned != nil {
+		set.Learned.CSV = format.SharedCSV{Agree: s.agree, Differ: s.differ, Headless: s.headless, Large: map[string]uint16{}}
+		for column, all := range s.large {
+			set.Learned.CSV.Large[column] = uint16(all)
+		}
+	}
+	return err
+}

@@ -1,0 +1,24 @@
+package csv
+
+import (
+	"math/rand/v2"
+	"reflect"
+	"testing"
+)
+
+func TestCSVHeadEqualsRowsOf(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 2000 {
+		text := make([]byte, random.IntN(24))
+		for i := range text {
+			text[i] = "aa,; \"\\\r\n"[random.IntN(9)]
+		}
+		head := newHead(text)
+		for range 16 {
+			d := dialect{",; "[random.IntN(3)], quoting(random.IntN(4)), random.IntN(2) == 0, random.IntN(2) == 0}
+			if got, want := head.rows(d), rowsOf(text, d); !reflect.DeepEqual(got, want) {
+				t.Fatalf("%q in %+v: got %v, want %v", text, d, got, want)
+			}
+		}
+	}
+}

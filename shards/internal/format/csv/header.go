@@ -1,0 +1,221 @@
+package csv
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/text"
+)
+
+// separatorLine is a first line that tells Excel the separator.
+var separatorLine = regexp.MustCompile(`^"?(?i:sep)=([\t -!#-~])"?[,;\t]*\r?\n`)
+
+var errEncoding = fmt.Errorf("%w, or name its encoding in the csv option, as in encoding=cp1252", text.ErrEncoding)
+
+// head returns the next lines: 64 KiB, or a few lines if they are long. whole reports whether
+// the file ends with them.
+func (t *table) head() (head []byte, whole bool, err error) {
+	for size := 1 << 16; ; size *= 2 {
+		for len(t.Text) <= size && !t.EOF {
+			if err := t.Fill(); err != nil {
+				return nil, false, err
+			}
+		}
+		if len(t.Text) <= size {
+			return ended(t.Text), true, nil
+		} else if head = t.Text[:size]; bytes.Count(head, newline) > 3 || size >= 1<<23 {
+			return head[:bytes.LastIndexByte(head, '\n')+1], false, nil
+		}
+	}
+}
+
+// drop skips n bytes of the head.
+func (t *table) drop(n int) {
+	t.Lines.NextLine += bytes.Count(t.Text[:n], newline)
+	t.Text = t.Text[n:]
+}
+
+// findHeader skips what is above the table, and detects its dialect.
+func (t *table) findHeader(ctx context.Context) error {
+	t.separator = t.opts.separator
+	if m := separatorLine.FindSubmatch(t.Text); m != nil {
+		t.separator = cmp.Or(t.separator, m[1][0])
+		t.drop(len(m[0]))
+	}
+	for above := t.opts.header; t.Lines.NextLine <= t.opts.skipFirst || above > 0; {
+		line, err := t.Record(ctx, text.EndOfLine)
+		if err != nil {
+			return err
+		} else if t.Line > t.opts.skipFirst && !t.opts.skipLines[t.Line] && !isBlankLine(line) {
+			above--
+		}
+	}
+	head, whole, err := t.head()
+	if err != nil {
+		return err
+	}
+	l := t.csv.layout.Load()
+	if l == nil || l.size != len(head) || t.csv.quoting.Load() != 0 {
+		l = t.detect(newHead(head), whole)
+		t.csv.layout.Store(l)
+	}
+	t.dialect, t.words, t.numbers, t.quoteAll = l.dialect, l.words, l.numbers, l.quoteAll
+	t.likeData = l.likeData
+	if l.at > 0 {
+		line, title := t.Lines.NextLine, bytes.TrimSpace(head[:text.EndOfLine(head)])
+		if t.drop(l.at); t.separator != ' ' {
+			t.notes.add(line, "", "%.40q is skipped as a title or metadata, and the table starts in line %d: confirm that with skiprows=%d in the csv option, or keep all lines with header=0", title, t.Lines.NextLine, t.Lines.NextLine-1)
+		}
+	}
+	if t.notation = t.opts.notation; t.separator != ';' {
+		t.notation.decimal = cmp.Or(t.notation.decimal, '.')
+	}
+	return nil
+}
+
+// layout is what the head of a file shows. It serves each pass over the file.
+type layout struct {
+	dialect
+	size, at       int // of the head, and the offset of the table there
+	words, numbers int
+	quoteAll       bool
+	likeData       bool // see firstIsData
+}
+
+func (t *table) detect(head fileHead, whole bool) *layout {
+	l := &layout{size: len(head.text), at: t.detectSeparator(head)}
+	if l.separator = t.separator; l.at > 0 {
+		head = newHead(head.text[l.at:])
+	}
+	if l.skipSpace = t.opts.skipSpace; !t.opts.has("skipinitialspace") {
+		l.skipSpace, l.padded = spacing(head.text, l.separator)
+	}
+	if l.quoting = cmp.Or(t.opts.quoting, quoting(t.csv.quoting.Load())); l.quoting == unknownQuotes {
+		l.quoting = detectQuoting(head, l.dialect, whole)
+	}
+	rows := head.rows(l.dialect)
+	l.words, l.numbers = rows.aboveNumbers()
+	l.likeData = !t.opts.has("header") && !t.csv.set.agree && rows.firstIsData()
+	l.quoteAll = !slices.ContainsFunc(rows, func(r headRow) bool { return !r.quoted })
+	return l
+}
+
+// detectSeparator sets the separator if it is unknown, and returns the offset of the table.
+func (t *table) detectSeparator(head fileHead) (at int) {
+	given := t.separator != 0
+	sure, placed := given, t.opts.has("header") || t.opts.has("skiprows") && len(t.opts.skipLines) == 0
+	if !given {
+		t.separator, sure = separatorOf(head)
+	}
+	if !sure || t.separator == ' ' {
+		if columns, at := findMatrix(head); columns > 0 {
+			t.separator = ' '
+			if placed && t.opts.header >= 0 {
+				return 0
+			}
+			return at
+		}
+	}
+	if !placed && !sparkFile.MatchString(t.File.Name) {
+		t.separator, at = findTable(head, t.separator, sure)
+	}
+	if strings.HasSuffix(format.BareName(t.File.Name), ".tsv") {
+		t.separator = cmp.Or(t.separator, '\t')
+	}
+	t.separator = cmp.Or(t.separator, ',')
+	return at
+}
+
+// readHeader reads the first row, and names the columns.
+func (t *table) readHeader(ctx context.Context) error {
+	text, err := t.nextRow(ctx)
+	if err != nil {
+		return err
+	}
+	s := splitter{dialect: t.dialect}
+	if t.opts.skipSpace || !t.opts.has("skipinitialspace") {
+		s.skipSpace, s.padded = true, true
+	}
+	if s.row(text) != nil { // a quote behind a space is text
+		s.dialect = t.dialect
+	}
+	switch err = s.row(text); {
+	case err != nil:
+	case len(s.fields) > maxFields:
+		err = fmt.Errorf("it has more than %d columns: store wide rows as lists in Parquet, or as a .npy file", maxFields)
+	case bytes.HasPrefix(text, []byte("PK\x03\x04")):
+		err = errors.New("it is a zip file, such as an Excel workbook: unpack it, or save it as CSV")
+	case bytes.IndexByte(text, 0) >= 0:
+		err = errors.New("it has zero bytes: if the file is text, name its encoding in the csv option, as in encoding=utf-16le")
+	case !utf8.Valid(text):
+		err = errEncoding
+	}
+	if err != nil {
+		return &format.RowError{File: t.File.Name, Row: 0, Err: fmt.Errorf("line %d: %w", t.Line, err)}
+	}
+	t.firstLine = string(bytes.Join(s.fields, newline))
+	header := t.isHeader(s.fields)
+	if !header {
+		t.held = append(t.held, heldRow{bytes.Clone(text), t.Line})
+	}
+	t.index = header && len(s.fields) > 1 && (len(s.fields[0]) == 0 || string(s.fields[0]) == "Unnamed: 0")
+	seen, repeats := map[string]bool{}, map[string]int{}
+	for i, field := range s.fields {
+		name := string(field)
+		t.unnamed = append(t.unnamed, name == "" && (header || i == len(s.fields)-1))
+		if !header || name == "" {
+			name = fmt.Sprintf("f%d", i)
+		}
+		for seen[name] { // as pandas does
+			repeats[string(field)]++
+			name = fmt.Sprintf("%s.%d", field, repeats[string(field)])
+		}
+		seen[name], t.names = true, append(t.names, name)
+	}
+	return nil
+}
+
+// isHeader reports whether the first row has the names of the columns.
+func (t *table) isHeader(fields [][]byte) bool {
+	const doubt = "it is read as the header, but looks like a row of data: set header=none or header=0 in the csv option"
+	switch set := t.csv.set; {
+	case t.opts.has("header"):
+		return t.opts.header >= 0
+	case set.headless:
+		return false
+	case !hasText(fields):
+		header := !set.differ && countUp(fields)
+		if header && !set.agree && string(fields[0]) != "0" && len(fields[0]) != 4 { // neither from pandas, nor years
+			t.notes.add(t.Line, "", doubt)
+		}
+		return header
+	case t.likeData, t.words == 0 && len(fields[0]) > 0 && !set.agree && (t.numbers > 0 && !areNames(fields) || sparkFile.MatchString(t.File.Name)):
+		t.notes.add(t.Line, "", doubt)
+	}
+	return true
+}
+
+// open opens the file, and reads its header. An empty file has no columns.
+func (f *file) open(ctx context.Context) (*table, error) {
+	l, err := text.OpenEncoded(ctx, f.File, f.set.opts.encoding)
+	if err != nil {
+		return nil, err
+	}
+	t := &table{Lines: l, csv: f, opts: f.set.opts, splitter: splitter{raw: true}}
+	if err = t.findHeader(ctx); err == nil {
+		err = t.readHeader(ctx)
+	}
+	if err != nil && err != io.EOF {
+		return nil, errors.Join(err, l.Close())
+	}
+	return t, nil
+}

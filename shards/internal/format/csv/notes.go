@@ -1,0 +1,152 @@
+package csv
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// notes collects the warnings about a file: the first one of each kind for each column.
+type notes struct {
+	mutex sync.Mutex
+	first map[[2]string]note // by kind and column
+}
+
+type note struct {
+	line       int
+	kind, text string
+}
+
+// add adds a warning. column is "" if it concerns the whole line.
+func (n *notes) add(line int, column, format string, args ...any) {
+	n.mutex.Lock()
+	defer n.mutex.Unlock()
+	key := [2]string{format, column}
+	if old, ok := n.first[key]; ok && old.line <= line {
+		return
+	} else if n.first == nil {
+		n.first = map[[2]string]note{}
+	}
+	text := fmt.Sprintf(format, args...)
+	if column != "" {
+		text = fmt.Sprintf("column %q: %s", column, text)
+	}
+	n.first[key] = note{line, format, text}
+}
+
+// maxSimilar limits the warnings of one kind, for all files and columns together.
+const maxSimilar = 5
+
+// warn reports the warnings about a file, in the order of its lines.
+func (s *dataSet) warn(ctx context.Context, file string, notes *notes) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	byLine := func(a, b note) int { return cmp.Or(a.line-b.line, cmp.Compare(a.text, b.text)) }
+	for _, note := range slices.SortedFunc(maps.Values(notes.first), byLine) {
+		message, said := fmt.Sprintf("%s: line %d: %s", file, note.line, note.text), s.said[note.kind]
+		switch {
+		case slices.Contains(said, message):
+		case len(said) < maxSimilar:
+			s.said[note.kind] = append(said, message)
+		default:
+			message = "more CSV files or columns have the same warnings"
+		}
+		format.Warn(ctx, message)
+	}
+}
+
+// totalRow matches a row that starts with a word for a sum.
+var totalRow = regexp.MustCompile(`(?i)^[\s",;|]*((grand |sub)?total(s|e|es| general| général)?|totaal|sum|summe|gesamt(summe|ergebnis)?|insgesamt|итого|合计|总计|合計)[ :"]*[,;|\t].*\d`)
+
+// noteRows adds the warnings that are known after the last row.
+func (t *table) noteRows() {
+	if m := totalRow.FindSubmatch(t.last.text); m != nil && !t.opts.has("skipfooter") {
+		t.notes.add(t.last.line, "", "the last row starts with %q, and may be a total: leave it out with skipfooter=1 in the csv option, or keep it with skipfooter=0", m[1])
+	}
+	if t.opts.has("skip_blank_lines") {
+		return
+	}
+	const advice = "confirm that with skip_blank_lines=true in the csv option, or read them as nulls with skip_blank_lines=false"
+	if t.empty > 0 {
+		t.notes.add(t.emptyAt, "", "rows that have only separators are skipped (%d): "+advice, t.empty)
+	} else if len(t.names) == 1 && t.blank > 0 {
+		t.notes.add(t.blank, "", "blank lines are skipped: "+advice)
+	}
+}
+
+// Numbers as spreadsheets show them.
+var (
+	groupedNumber   = regexp.MustCompile(`^[-+]?[1-9]\d{0,2}(?:(?:(,)\d{2,3})*(,)\d{3}(?:\.\d+)?|(?:(\.)\d{3})+(?:,\d+)?|(?:([ '’\x{a0}\x{202f}])\d{3})+(?:[.,]\d+)?)$`)
+	formattedNumber = regexp.MustCompile(`^[-+−(]?\p{Sc}?\p{Zs}?(\p{Nd}+|\d{1,3}([.,]\d{3})+)([.,．]\p{Nd}+)?\p{Zs}?[-)%\p{Sc}]?$`)
+)
+
+// thousandsOf returns the thousands separator that a number seems to have, or "".
+func thousandsOf(field []byte) string {
+	m := groupedNumber.FindSubmatch(bytes.TrimSpace(field))
+	if m == nil {
+		return ""
+	}
+	return noBreakSpaces.Replace(string(bytes.Join(m[2:], nil)))
+}
+
+// noteColumns warns of columns that look like numbers and are text, and of numbers with two
+// readings. first is the line of the first row.
+func (t *table) noteColumns(columns []columnSurvey, first int) {
+	var marks facts // that are decimal marks for sure
+	for _, c := range columns {
+		if c.fractions && c.facts.fieldType() == isFloat {
+			marks |= c.facts & (hasPoint | hasComma)
+		}
+	}
+	for i, c := range columns {
+		name, typ := t.names[i], c.facts.fieldType()
+		if _, given := t.csv.set.types[name]; given {
+			continue
+		}
+		const keep = ", or give the column the type string (Options.Types)"
+		word := func(format string, args ...any) {
+			t.notes.add(c.word.line, name, "%.40q makes it text: "+format+keep, append([]any{c.word.text}, args...)...)
+		}
+		switch {
+		case typ == isFloat && !c.fractions && c.facts&marks == 0 && c.marked.line > 0:
+			t.notes.add(c.marked.line, name, "%q is read as a fraction, but may have a thousands separator: set decimal=%q or thousands=%[2]q in the csv option", c.marked.text, thousandsOf(c.marked.text))
+		case typ != isText || c.facts&hasBool != 0:
+		case c.words == 0 && c.large.line > 0:
+			t.notes.add(c.large.line, name, "it is text, since no type of number holds %s and the other values exactly: choose string, or float64 to round them (Options.Types)", c.large.text)
+		case c.words == 0:
+			t.notes.add(c.marked.line, name, "it is text, since its numbers have both points and commas: set decimal and thousands in the csv option"+keep)
+		case !c.prose && thousandsOf(c.word.text) != "":
+			word("if it has a thousands separator, set thousands=%q in the csv option", thousandsOf(c.word.text))
+		case !c.prose && factsOf(c.word.text)&hasComma != 0:
+			word(`if it has a decimal comma, set decimal="," in the csv option`)
+		case !c.prose:
+			word("write numbers with plain digits, a leading minus and no unit")
+		case c.words == 1 && c.numbers > 0 && c.word.line == first:
+			word("if the line is a second header row or has units, set skiprows=[%d] in the csv option", first-1)
+		case c.words == 1 && c.word.line == t.last.line && totalRow.Match(t.last.text): // see noteRows
+		case c.numbers >= 10*c.words || c.numbers > c.words && !c.various:
+			word("most values are numbers; if this one is missing, add it to na_values in the csv option")
+		}
+	}
+}
+
+// noteFindings adds the warnings of look, and warns of columns that are text only because of other files.
+func (f *file) noteFindings(t *table, columns []columnType) {
+	own := f.own.Load()
+	if own == nil || len(own.types) != len(columns) {
+		return
+	}
+	t.notes.first = maps.Clone(own.notes)
+	for i, typ := range own.types {
+		if _, given := f.set.types[t.names[i]]; !given && columns[i].typ == isText && typ != isText && typ != isNull {
+			t.notes.add(t.Line, t.names[i], "it is %s in this file, but only text holds the values of all files exactly: choose a type (Options.Types)", fieldTypes[typ])
+		}
+	}
+}

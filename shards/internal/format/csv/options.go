@@ -1,0 +1,162 @@
+package csv
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/htmlindex"
+)
+
+// options is Options.CSV, parsed. Settings that aren't given are detected.
+type options struct {
+	given      map[string]string
+	separator  byte
+	quoting    quoting
+	header     int // the number of rows above it, or -1 if there is none
+	skipFirst  int
+	skipLines  map[int]bool // counted from 1
+	skipFooter int
+	skipSpace  bool
+	keepEmpty  bool
+	encoding   encoding.Encoding // nil for UTF-8, and UTF-16 with a byte order mark
+	notation   notation
+}
+
+// has reports whether a setting is given.
+func (o *options) has(key string) bool {
+	_, ok := o.given[key]
+	return ok
+}
+
+func parseOptions(given map[string]string) (*options, error) {
+	o := &options{given: given, skipLines: map[int]bool{}}
+	for _, key := range slices.Sorted(maps.Keys(given)) {
+		if err := o.set(key, given[key]); err != nil {
+			return nil, fmt.Errorf("the csv option has %s=%q: %w", key, given[key], err)
+		}
+	}
+	if n := &o.notation; n.thousands == "." || n.thousands == "," {
+		if n.decimal == n.thousands[0] {
+			return nil, errors.New("the csv option has the same character for decimal and thousands: change one")
+		}
+		n.decimal = '.'
+		if n.thousands == "." {
+			n.decimal = ','
+		}
+	}
+	return o, nil
+}
+
+func (o *options) set(key, value string) (err error) {
+	switch key {
+	case "sep":
+		value = strings.NewReplacer(`\t`, "\t", `\s+`, " ").Replace(value)
+		if len(value) != 1 || strings.ContainsAny(value, "\"\r\n\x00") {
+			return errors.New("use one ASCII character")
+		}
+		o.separator = value[0]
+	case "decimal":
+		if value != "." && value != "," {
+			return errors.New("use a point or a comma")
+		}
+		o.notation.decimal = value[0]
+	case "thousands":
+		if utf8.RuneCountInString(value) != 1 || strings.ContainsAny(value, "0123456789+-") {
+			return errors.New("use one character, such as a comma")
+		}
+		o.notation.thousands = value
+	case "na_values":
+		o.notation.nulls, _ = listSetting(value)
+	case "header":
+		if o.header = -1; !strings.EqualFold(value, "none") {
+			o.header, err = countSetting(value)
+		}
+	case "skiprows":
+		items, isList := listSetting(value)
+		if !isList {
+			o.skipFirst, err = countSetting(value)
+			break
+		}
+		for _, item := range items {
+			line, err := countSetting(item)
+			if err != nil {
+				return err
+			}
+			o.skipLines[line+1] = true
+		}
+		for o.skipLines[o.skipFirst+1] {
+			o.skipFirst++
+		}
+	case "skipfooter":
+		o.skipFooter, err = countSetting(value)
+	case "skipinitialspace", "skip_blank_lines":
+		on, err := strconv.ParseBool(value)
+		if err != nil {
+			return errors.New("use true or false")
+		} else if key == "skipinitialspace" {
+			o.skipSpace = on
+		} else {
+			o.keepEmpty = !on
+		}
+	case "escapechar":
+		if value != `\` {
+			return errors.New("use a backslash")
+		}
+		o.quoting = backslashQuotes
+	case "quoting":
+		switch strings.ToLower(value) {
+		case "3", "none":
+			o.quoting = bareQuotes
+		case "0", "1", "minimal":
+			o.quoting = max(o.quoting, doubledQuotes)
+		default:
+			return errors.New("use minimal or none")
+		}
+	case "encoding":
+		o.encoding, err = encodingOf(value)
+	default:
+		return errors.New("use sep, header, skiprows, skipfooter, skip_blank_lines, skipinitialspace, decimal, thousands, na_values, quoting, escapechar or encoding")
+	}
+	return err
+}
+
+func countSetting(value string) (int, error) {
+	n, err := strconv.Atoi(value)
+	if err != nil || n < 0 {
+		return 0, errors.New("use a number of rows, 0 or more")
+	}
+	return n, nil
+}
+
+// listSetting returns the items of a list such as [1, 2] or ['?', '-'], or else the value itself.
+func listSetting(value string) (items []string, isList bool) {
+	if !strings.HasPrefix(value, "[") || !strings.HasSuffix(value, "]") {
+		return []string{value}, false
+	}
+	for item := range strings.FieldsFuncSeq(value[1:len(value)-1], func(r rune) bool { return r == ',' }) {
+		items = append(items, strings.Trim(strings.TrimSpace(item), `'"`))
+	}
+	return items, true
+}
+
+// pythonEncodings turns Python's names of encodings into those of the web.
+var pythonEncodings = strings.NewReplacer("_", "-", "latin-", "latin", "latin_", "latin", "-sig", "", "16-", "16",
+	"cp932", "sjis", "cp936", "gbk", "cp949", "euc-kr", "cp950", "big5", "mac_roman", "mac")
+
+func encodingOf(name string) (encoding.Encoding, error) {
+	name = pythonEncodings.Replace(strings.ToLower(name))
+	if name == "utf-8" || name == "utf8" || name == "utf-16" {
+		return nil, nil
+	}
+	e, err := htmlindex.Get(name)
+	if err != nil {
+		return nil, errors.New("use an encoding such as cp1252, shift_jis or utf-16le")
+	}
+	return e, nil
+}

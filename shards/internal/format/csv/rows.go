@@ -1,0 +1,209 @@
+package csv
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/text"
+)
+
+// columnType says how the fields of a column are read.
+type columnType struct {
+	typ     fieldType
+	holds   facts // a value with other facts needs another type
+	warn    facts // a value with one of these loses something
+	guessed bool  // whether another type may be tried
+}
+
+// rows reads the rows. It fails with format.ErrType if a value doesn't have the type that was guessed.
+func (f *file) rows(ctx context.Context, types map[string]columnType, write func([]format.Column) error) error {
+	t, err := f.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	columns := make([]columnType, len(t.names))
+	for i, name := range t.names {
+		columns[i] = types[name]
+	}
+	f.noteFindings(t, columns)
+	dialect := t.dialect // t.next changes it
+	t.More = t.regularRows
+	err = text.InParallel(ctx, f.Name, t.Passages(t.next), func(ctx context.Context, p *text.Passage, rows *format.Rows) error {
+		d := decoder{t, splitter{dialect: dialect}, rows, slices.Clone(columns), make([]*format.Builder, len(columns)), format.Faults{}}
+		return d.read(ctx, p)
+	}, func(columns []format.Column) error {
+		for i := range columns {
+			columns[i].Index = t.index && columns[i].Name == t.names[0]
+		}
+		return write(columns)
+	})
+	if err == nil {
+		t.noteRows()
+		f.set.warn(ctx, f.Name, &t.notes)
+	}
+	return err
+}
+
+// decoder turns the rows of a passage into columns.
+type decoder struct {
+	t       *table
+	split   splitter
+	rows    *format.Rows
+	columns []columnType
+	built   []*format.Builder // the columns of rows that have their type: values are appended to them
+	faults  format.Faults
+}
+
+// read reads a passage in runs, and the rows between them one by one.
+func (d *decoder) read(ctx context.Context, p *text.Passage) error {
+	run := oldRuns.Get().(*run)
+	run.decoder = d
+	defer oldRuns.Put(run)
+	longest := max(runRows, runBytes/(len(p.Text)/len(p.Ends)))
+	// A run that stops early wastes work. The next one is shorter, and comes later.
+	for i, length, pause := 0, longest, 1; i < len(p.Ends); {
+		most := min(length, len(p.Ends)-i)
+		n := run.read(p, i, most)
+		if i += n; n == most {
+			length, pause = min(2*length, longest), 1
+			continue
+		}
+		for end := min(i+pause, len(p.Ends)); i < end; i++ {
+			if err := d.rowOrSkip(ctx, p, i); err != nil {
+				return err
+			}
+		}
+		if length = max(runRows, n); n < runRows {
+			pause = min(2*pause, 8*runRows)
+		}
+	}
+	for name, err := range d.faults {
+		d.rows.Lookup(name).Column = format.Faulty(name, d.rows.Len(), err)
+	}
+	return nil
+}
+
+func (d *decoder) rowOrSkip(ctx context.Context, p *text.Passage, i int) error {
+	err := d.row(p.Record(i), p.Lines[i], p.Row+i == 0)
+	if err == nil {
+		return d.rows.End()
+	}
+	clear(d.built) // Skip may remove columns
+	return d.rows.Skip(ctx, d.t.csv.set.mode, d.rows.ErrAt(p.Lines[i], err))
+}
+
+func (d *decoder) row(text []byte, line int, first bool) error {
+	if err := d.split.row(text); err != nil {
+		return err
+	}
+	if len(d.split.fields) != len(d.columns) {
+		return d.t.misfit(len(d.split.fields), text, first)
+	}
+	for i, field := range d.split.fields {
+		var err error
+		switch {
+		case len(field) == 0 && d.t.unnamed[i]: // Excel may end all lines with a separator
+			d.built[i] = nil // Set adds the nulls
+		case d.columns[i].typ == isText:
+			if err = d.text(i, field); err == errEncoding {
+				d.built[i] = nil
+				err = d.faults.Add(d.t.csv.set.mode, d.rows, d.t.names[i], d.rows.ErrAt(line, err))
+			}
+		default:
+			err = d.number(i, field, line)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *decoder) isNullText(field []byte) bool {
+	// Polars, DuckDB and Spark write "" for empty text. Pandas writes it for a null in a single column.
+	return len(field) == 0 && (field == nil || d.t.quoteAll || len(d.columns) == 1) || d.t.notation.isNull(field)
+}
+
+func (d *decoder) text(i int, field []byte) error {
+	if d.isNullText(field) {
+		return d.null(i)
+	} else if !utf8.Valid(field) {
+		return errEncoding
+	} else if d.built[i] == nil {
+		return d.set(i, format.Text(field))
+	}
+	b := d.grow(i)
+	b.Data = append(b.Data, field...)
+	b.Offsets = append(b.Offsets, int32(len(b.Data)))
+	return nil
+}
+
+func (d *decoder) number(i int, field []byte, line int) error {
+	c := &d.columns[i]
+	t, bits, float := d.t.notation.parse(field)
+	switch {
+	case t == 0:
+		return d.null(i)
+	case t&^c.holds != 0 && c.guessed:
+		return format.ErrType
+	case t&^c.holds != 0:
+		return fmt.Errorf("column %q: %.40q is not a value of type %s", d.t.names[i], field, fieldTypes[c.typ])
+	case t&c.warn&hasInexact != 0:
+		c.warn &^= hasInexact
+		d.t.notes.add(line, d.t.names[i], "%.40s is rounded, since other files make the column float64: choose string, uint64 or float64 (Options.Types)", field)
+	case t&c.warn != 0:
+		c.warn &^= hasZeros
+		d.t.notes.add(line, d.t.names[i], "%.40q is read as a number, without its leading zeros: choose string or %s (Options.Types)", field, fieldTypes[c.typ])
+	}
+	if c.typ == isFloat {
+		bits = math.Float64bits(float)
+	}
+	switch {
+	case d.built[i] != nil:
+	case c.typ == isBool:
+		return d.set(i, bits == 1)
+	case c.typ == isInt:
+		return d.set(i, int64(bits))
+	case c.typ == isUint:
+		return d.set(i, batch.Values("", []uint64{bits}))
+	default:
+		return d.set(i, float)
+	}
+	if b := d.grow(i); c.typ == isBool {
+		b.Data = append(b.Data, byte(bits))
+	} else {
+		b.Data = binary.NativeEndian.AppendUint64(b.Data, bits)
+	}
+	return nil
+}
+
+func (d *decoder) null(i int) error {
+	if d.built[i] == nil {
+		return d.rows.Set(d.t.names[i], nil)
+	}
+	d.built[i].AddNulls(1)
+	return nil
+}
+
+// set sets the first value of a column, which gives it its type.
+func (d *decoder) set(i int, value any) error {
+	err := d.rows.Set(d.t.names[i], value)
+	d.built[i] = d.rows.Lookup(d.t.names[i])
+	return err
+}
+
+// grow adds a row to a column. The caller appends its value.
+func (d *decoder) grow(i int) *format.Builder {
+	b := d.built[i]
+	if b.Rows++; b.Null != nil {
+		b.Null = append(b.Null, false)
+	}
+	return b
+}

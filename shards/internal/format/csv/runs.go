@@ -1,0 +1,182 @@
+package csv
+
+import (
+	"bytes"
+	"math"
+	"sync"
+	"unicode/utf8"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/csvscan"
+	"github.com/shardfeed/shardfeed/shards/internal/format/text"
+)
+
+// run reads runs of regular rows, a column at a time. It stops before a row that would give a
+// column its type, a warning or an error: decoder.row reads that one.
+type run struct {
+	*decoder
+	grid
+	scanner csvscan.Scanner
+	nulls   []int // the rows that are null in a column
+}
+
+var oldRuns = sync.Pool{New: func() any { return new(run) }}
+
+const (
+	runBytes = 24 << 10 // so that a run stays in the fastest cache
+	runRows  = 16       // at least, to share the work for each column
+)
+
+// read reads up to most rows of a passage from first on, and returns how many it has read.
+func (r *run) read(p *text.Passage, first, most int) int {
+	if r.rows.Len() == 0 || !r.split.scannable() { // the first row makes the columns
+		return 0
+	}
+	begin, s := p.Ends[first-1], &r.scanner
+	s.Separator, s.Fields, s.Allowed = r.split.separator, len(r.columns), r.split.syntax()
+	s.Scan(p.Text[begin:], p.Ends[first+most-1]-begin)
+	n := len(s.Ends)
+	if n == 0 {
+		return 0
+	}
+	r.locate(s, r.split.dialect, p, begin)
+	checked, valid := false, false
+	for i := 0; i < len(r.columns) && n > 0; i++ {
+		b := r.built[i]
+		switch r.nulls = r.nulls[:0]; {
+		case b == nil:
+			n = r.onlyNulls(i, n) // Rows adds them later
+			continue
+		case r.columns[i].typ == isText:
+			if !checked {
+				checked, valid = true, utf8.Valid(r.content[:s.Ends[n-1]])
+			}
+			n = r.texts(i, n, valid)
+		default:
+			n = r.numbers(i, n)
+		}
+		if b.Rows += n; b.Null != nil || len(r.nulls) > 0 {
+			b.Null = append(b.Null, make([]bool, b.Rows-len(b.Null))...)
+			for _, row := range r.nulls {
+				b.Null[b.Rows-n+row] = true
+			}
+		}
+	}
+	r.rows.Advance(n)
+	if n < len(s.Ends) {
+		for _, b := range r.built {
+			if b != nil {
+				b.Cut(r.rows.Len())
+			}
+		}
+	}
+	return n
+}
+
+// onlyNulls returns how many of n rows are null in a column, before one that may not be.
+func (r *run) onlyNulls(column, n int) int {
+	for row := range n {
+		field, quoted := r.field(column, row)
+		switch {
+		case field == nil:
+		case r.t.unnamed[column] || quoted && len(field) > 0:
+			return row
+		case r.columns[column].typ == isText:
+			if !r.isNullText(field) {
+				return row
+			}
+		default:
+			if t, _, _ := r.t.notation.parse(field); t != 0 {
+				return row
+			}
+		}
+	}
+	return n
+}
+
+// texts appends up to n values to a column, and returns their number. valid says that all are UTF-8.
+func (r *run) texts(column, n int, valid bool) (row int) {
+	b, unnamed := r.built[column], r.t.unnamed[column]
+	data, offsets := b.Data, b.Offsets
+	plain := valid && r.t.notation.nulls == nil && !r.skipSpace && !r.padded
+	for ; row < n; row++ {
+		if plain {
+			c := r.column(column, row)
+			data, offsets = c.Texts(data, offsets, n-row)
+			if row = len(offsets) - len(b.Offsets); row == n {
+				break
+			}
+		}
+		field, quoted := r.field(column, row)
+		if !valid && !utf8.Valid(field) {
+			break
+		}
+		begin, rest := len(data), field
+		for quoted {
+			i := bytes.IndexByte(rest, '"')
+			if i < 0 {
+				break
+			}
+			data, rest = append(data, rest[:i+1]...), rest[i+2:]
+		}
+		if data = append(data, rest...); len(field) > 0 {
+			field = data[begin:]
+		}
+		if (len(field) == 0 || r.t.notation.nulls != nil) && (len(field) == 0 && unnamed || r.isNullText(field)) {
+			data, r.nulls = data[:begin], append(r.nulls, row)
+		}
+		offsets = append(offsets, int32(len(data)))
+	}
+	b.Data, b.Offsets = data, offsets
+	return row
+}
+
+// numbers is texts for numbers and booleans.
+func (r *run) numbers(column, n int) (row int) {
+	b, c := r.built[column], &r.columns[column]
+	plain, mark := r.t.notation.plain(c.typ, c.holds)
+	for ; row < n; row++ {
+		if plain == isBool {
+			field, _ := r.field(column, row)
+			if value, ok := boolOf(field); ok {
+				r.values[row] = value
+				continue
+			}
+		}
+		if row += r.plainNumbers(column, row, n, plain, mark); row == n || !r.number(column, row, plain, mark) {
+			break
+		}
+	}
+	if c.typ != isBool {
+		b.Data = append(b.Data, batch.Values("", r.values[:row]).Data...)
+		return row
+	}
+	for _, v := range r.values[:row] {
+		b.Data = append(b.Data, byte(v))
+	}
+	return row
+}
+
+// number sets the value of a field that is more than a plain number. It returns false if the
+// run has to stop there.
+func (r *run) number(column, row int, plain fieldType, mark byte) (ok bool) {
+	field, quoted := r.field(column, row)
+	switch {
+	case len(field) == 0:
+	case plain == isInt:
+		r.values[row], ok = (*csvscan.Number)(field[:csvscan.Window]).Int(uint(len(field)))
+	case plain == isFloat:
+		r.values[row], ok = (*csvscan.Number)(field[:csvscan.Window]).Float(uint(len(field)), mark)
+	}
+	if ok || quoted && bytes.IndexByte(field, '"') >= 0 {
+		return ok
+	}
+	c := &r.columns[column]
+	t, bits, float := r.t.notation.parse(field)
+	if r.values[row] = bits; t == 0 {
+		r.nulls = append(r.nulls, row)
+	} else if c.typ == isFloat {
+		r.values[row] = math.Float64bits(float)
+	}
+	return t&(^c.holds|c.warn) == 0
+}

@@ -1,0 +1,186 @@
+package csv
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/shards/internal/csvscan"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/text"
+)
+
+// table reads the rows of a CSV file as text. Fields in quotes may have several lines.
+type table struct {
+	*text.Lines
+	splitter
+	csv      *file
+	opts     *options
+	notation notation
+	notes    notes
+	scanner  csvscan.Scanner
+	reach    int // how many bytes regularRows scans next
+
+	names          []string // of the columns
+	unnamed        []bool   // which of them have no name in the file
+	index          bool     // whether the first one is the index of a DataFrame
+	quoteAll       bool     // whether all fields are quoted, so that "" may be a null
+	firstLine      string   // the fields of the first row
+	words, numbers int      // see aboveNumbers
+	likeData       bool     // see firstIsData
+
+	held    []heldRow // read, and not returned yet
+	last    heldRow   // the start of the last row that was returned
+	blank   int       // the first blank line below the header
+	empty   int       // the number of rows of separators that were skipped
+	emptyAt int       // the line of the first one
+	quotes  bool      // whether the last record has a quote, and was split
+	closed  bool      // whether its end was found
+}
+
+// heldRow is the copy of a row.
+type heldRow struct {
+	text []byte
+	line int
+}
+
+// next returns the text of the next row of data, or io.EOF.
+func (t *table) next(ctx context.Context) (text []byte, err error) {
+	for len(t.held) <= t.opts.skipFooter {
+		if text, err = t.nextRow(ctx); err != nil {
+			return nil, err
+		} else if t.opts.skipFooter == 0 {
+			break
+		}
+		t.held = append(t.held, heldRow{bytes.Clone(text), t.Line})
+	}
+	if len(t.held) > 0 {
+		text, t.Line, t.held = t.held[0].text, t.held[0].line, t.held[1:]
+	}
+	t.keepLast(text)
+	return text, nil
+}
+
+func (t *table) keepLast(row []byte) {
+	t.last = heldRow{append(t.last.text[:0], row[:min(len(row), 256)]...), t.Line}
+}
+
+// nextRow returns the next row that isn't empty or skipped, or io.EOF.
+func (t *table) nextRow(ctx context.Context) ([]byte, error) {
+	for {
+		for t.opts.skipLines[t.Lines.NextLine] {
+			if _, err := t.Record(ctx, text.EndOfLine); err != nil {
+				return nil, err
+			}
+		}
+		row, err := t.Record(ctx, t.end)
+		if err != nil {
+			if len(t.Text) > text.MaxLine && t.quotes && t.checkQuotes(t.Text) != nil {
+				return nil, format.ErrAgain
+			}
+			return nil, err
+		}
+		if !t.closed && bytes.IndexByte(row, '"') >= 0 { // the end of the file
+			row = ended(row)
+			t.end(row)
+		}
+		if t.quotes {
+			if err := t.checkQuotes(row); err != nil {
+				return nil, err
+			}
+		}
+		switch {
+		case t.opts.encoding != nil && bytes.Contains(row, []byte("\ufffd")):
+			return nil, t.File.Err(fmt.Errorf("line %d: the text isn't %s: name another encoding in the csv option", t.Line, t.opts.given["encoding"]))
+		case !t.isEmpty(row):
+			return row, nil
+		case isBlankLine(row):
+			if len(t.names) == 1 && t.opts.keepEmpty {
+				return newline, nil
+			} else if t.blank == 0 && t.names != nil {
+				t.blank = t.Line
+			}
+		case t.opts.keepEmpty:
+			return row, nil
+		default:
+			if t.empty++; t.empty == 1 {
+				t.emptyAt = t.Line
+			}
+		}
+	}
+}
+
+func isBlankLine(line []byte) bool { return len(bytes.TrimLeft(line, " \r\n")) == 0 }
+
+// isEmpty reports whether the last record has only separators and spaces.
+func (t *table) isEmpty(text []byte) bool {
+	if t.quotes && t.closed && t.quoteAll && len(t.fields) > 1 {
+		for _, field := range t.fields {
+			if len(field) > 0 {
+				return false
+			}
+		}
+		return true
+	}
+	for _, c := range text {
+		if c != t.separator && c != ' ' && c != '\r' && c != '\n' {
+			return false
+		}
+	}
+	return true
+}
+
+// end returns the length of the first row, or -1.
+func (t *table) end(rows []byte) int {
+	n := text.EndOfLine(rows)
+	if t.quotes = n >= 0 && bytes.IndexByte(rows[:n], '"') >= 0; t.quotes {
+		n = t.split(rows)
+	}
+	t.closed = n >= 0
+	return n
+}
+
+// checkQuotes checks the quotes of the last record. It fails with ErrAgain if the record shows
+// that the file has another quoting.
+func (t *table) checkQuotes(text []byte) error {
+	switch {
+	case t.names == nil || t.opts.quoting != unknownQuotes:
+	case t.quoting == bareQuotes:
+		t.notes.add(t.Line, "", "quotes are read as text, since they don't enclose the fields of this file: confirm that with quoting=none in the csv option, or set quoting=minimal")
+	default:
+		shown := t.quotingOf(text, t.closed, len(t.names))
+		if t.quoting == unknownQuotes {
+			if t.quoting = shown; shown > doubledQuotes {
+				t.csv.quoting.Store(int32(shown))
+				return format.ErrAgain
+			}
+		}
+		if t.closed && (t.stray || shown == bareQuotes) && multiline(text) {
+			t.notes.add(t.Line, "", "a quote joins the lines up to %d into one row: if quotes are text, set quoting=none in the csv option, or else quoting=minimal", t.Lines.NextLine-1)
+		}
+	}
+	return nil
+}
+
+// misfit returns the error for a row that has another number of fields than the header.
+func (t *table) misfit(fields int, text []byte, first bool) error {
+	var cause string
+	switch {
+	case fields > maxFields:
+		return fmt.Errorf("it has more than %d fields, and the first line has %d", maxFields, len(t.names))
+	case bytes.HasPrefix(text, []byte("```")):
+		return errors.New("it is a code fence of Markdown: remove it")
+	case multiline(text):
+		cause = "a quote joins several lines; if quotes are text, set quoting=none"
+	case first && fields == len(t.names)+1 && bytes.HasSuffix(bytes.TrimRight(text, "\r\n"), []byte{t.separator}):
+		cause = "it ends with a separator; add one to the header, or set skiprows=1 and header=none"
+	case first:
+		cause = "if the first line is a title, or the separator is another one, set skiprows or sep"
+	case fields > len(t.names):
+		cause = "quote the values that have a separator, or set sep"
+	default:
+		cause = "if it is a comment, a total or a footer, set skiprows or skipfooter"
+	}
+	return fmt.Errorf("it has %d fields, and the first line has %d: %s in the csv option", fields, len(t.names), cause)
+}

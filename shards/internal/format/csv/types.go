@@ -1,0 +1,292 @@
+package csv
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/csvscan"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// fieldType is the type of the values in a column.
+type fieldType int
+
+const (
+	isNull fieldType = iota
+	isBool
+	isInt
+	isFloat
+	isText
+	isUint
+)
+
+// fieldTypes are the names of the types.
+var fieldTypes = []string{"null", "bool", "int64", "float64", "string", "uint64"}
+
+// fieldTypeOf returns the type of the fields in a column.
+func fieldTypeOf(c format.Column) fieldType {
+	switch {
+	case c.Kind == "":
+		return isNull
+	case c.Kind == ipcfile.Bool:
+		return isBool
+	case c.Kind != ipcfile.Number:
+		return isText
+	case c.Type == batch.Int64:
+		return isInt
+	case c.Type == batch.Uint64:
+		return isUint
+	}
+	return isFloat
+}
+
+// facts is a set of properties of a field, or of any field of a column. A null has none.
+type facts uint16
+
+const (
+	hasBool     facts = 1 << iota
+	hasInteger        // of int64 or uint64
+	hasMinus          // an integer below 0
+	hasUnsigned       // an integer that only uint64 holds
+	hasHuge           // an integer that neither holds
+	hasZeros          // an integer with leading zeros
+	hasFloat          // a fraction, an exponent, or infinity
+	hasPoint          // a decimal point
+	hasComma          // a decimal comma
+	hasInexact        // a number whose integer part float64 rounds
+	hasExtreme        // a number that float64 turns into infinity or 0
+	hasWord           // anything else
+
+	hasNumber = hasInteger | hasHuge | hasFloat
+	hasLarge  = hasUnsigned | hasHuge | hasInexact | hasExtreme
+)
+
+// fieldType returns the type that holds all the values.
+func (t facts) fieldType() fieldType {
+	if t&hasFloat != 0 && t&^(isFloat.holds()&^hasInexact) == 0 && (t&hasPoint == 0 || t&hasComma == 0) {
+		return isFloat
+	}
+	for _, to := range []fieldType{isNull, isBool, isInt, isUint} {
+		if t&^to.holds() == 0 {
+			return to
+		}
+	}
+	return isText
+}
+
+// holds returns the facts of the values that can be read as a type.
+func (t fieldType) holds() facts {
+	switch t {
+	case isNull:
+		return 0
+	case isBool:
+		return hasBool
+	case isInt:
+		return hasInteger | hasZeros | hasInexact | hasMinus
+	case isUint:
+		return hasInteger | hasZeros | hasInexact | hasUnsigned
+	case isFloat:
+		return ^(hasBool | hasExtreme | hasWord)
+	}
+	return ^facts(0)
+}
+
+// notation says how a file writes numbers and nulls.
+type notation struct {
+	decimal   byte // 0 allows a point or a comma
+	thousands string
+	nulls     []string // in columns of any type
+}
+
+func (n *notation) isNull(text []byte) bool {
+	return n.nulls != nil && slices.Contains(n.nulls, string(bytes.TrimSpace(text)))
+}
+
+// parse returns the facts of a field, and its value as an integer or boolean, and as a float.
+func (n *notation) parse(text []byte) (t facts, integer uint64, float float64) {
+	if len(text) == 0 || n.isNull(text) {
+		return 0, 0, 0
+	}
+	digits, mark := text, -1
+	if text[0] == '-' {
+		digits = text[1:]
+	}
+	for i, c := range digits {
+		if c-'0' <= 9 {
+			integer = 10*integer + uint64(c-'0')
+		} else if mark < 0 && n.markOf(c) != 0 {
+			mark = i
+		} else {
+			return n.parseAny(text)
+		}
+	}
+	switch {
+	case len(digits) > 19 || mark == 0 || mark == len(digits)-1:
+		return n.parseAny(text)
+	case integer > 1<<53 && mark > 0 && mark < 16 && digits[mark] == '.':
+		float, ok := csvscan.Scale(integer, mark+1-len(digits))
+		if !ok {
+			return n.parseAny(text)
+		} else if text[0] == '-' {
+			float = -float
+		}
+		return hasFloat | hasPoint, 0, float
+	case integer > 1<<53:
+		return n.parseAny(text)
+	case mark > 0: // both operands are exact, so the quotient is rounded correctly
+		t, float, integer = hasFloat|n.markOf(digits[mark]), float64(integer)/math.Pow10(len(digits)-1-mark), 0
+	case digits[0] == '0' && len(digits) > 1:
+		t, float = hasInteger|hasZeros, float64(integer)
+	default:
+		t, float = hasInteger, float64(integer)
+	}
+	if text[0] != '-' {
+		return t, integer, float
+	} else if integer != 0 {
+		t |= hasMinus
+	}
+	return t, -integer, -float
+}
+
+// markOf returns the fact for a decimal mark, or 0 for other characters.
+func (n *notation) markOf(c byte) facts {
+	switch {
+	case c == '.' && n.decimal != ',':
+		return hasPoint
+	case c == ',' && n.decimal != '.':
+		return hasComma
+	}
+	return 0
+}
+
+// parseAny is parse without the fast path for short, plain numbers.
+func (n *notation) parseAny(field []byte) (t facts, integer uint64, float float64) {
+	field = bytes.TrimSpace(field)
+	switch string(field) {
+	case "", "NA", "N/A", "NaN", "nan", "NAN", "null", "NULL", "None", "#N/A", "n/a", "-nan", "-NaN", "<NA>":
+		return 0, 0, 0
+	}
+	if value, ok := boolOf(field); ok {
+		return hasBool, value, float64(value)
+	}
+	if c := field[0]; c > '9' && c|0x20 != 'i' || c == ',' || field[len(field)-1] == ',' {
+		return hasWord, 0, 0
+	}
+	text := string(field)
+	if n.thousands != "" {
+		text = n.ungrouped(string(field))
+	}
+	exponent, nonzero := false, false // "inf" counts as an exponent
+	for _, c := range []byte(text) {
+		switch {
+		case c-'0' <= 9:
+			nonzero = nonzero || c != '0' && !exponent
+		case c == '-' || c == '+':
+		case n.markOf(c) != 0:
+			t |= hasFloat | n.markOf(c)
+		case strings.IndexByte("einfty", c|0x20) >= 0:
+			t, exponent = t|hasFloat, true
+		default:
+			return hasWord, 0, 0
+		}
+	}
+	if t&hasComma != 0 {
+		text = strings.Replace(text, ",", ".", 1)
+	}
+	if t == 0 {
+		if t, integer, float = integerOf(text); t != hasHuge {
+			return t, integer, float
+		}
+	}
+	float, err := strconv.ParseFloat(text, 64)
+	switch {
+	case errors.Is(err, strconv.ErrSyntax):
+		return hasWord, 0, 0
+	case err != nil || float == 0 && nonzero:
+		t |= hasExtreme
+	case !exponent && math.Abs(float) >= 1<<53:
+		whole, _, _ := strings.Cut(strings.TrimLeft(text, "+-0"), ".")
+		shortest := t != hasHuge && whole == strconv.FormatFloat(math.Abs(float), 'f', -1, 64)
+		if !shortest && whole != strconv.FormatFloat(math.Abs(float), 'f', 0, 64) {
+			t |= hasInexact
+		}
+	}
+	return t, 0, float
+}
+
+// boolOf returns 1 for true, True or TRUE, and 0 for false. It has no branch that depends on
+// which of the two it is, since the processor couldn't predict that.
+func boolOf(field []byte) (value uint64, ok bool) {
+	if value = uint64(5 - len(field)); value > 1 {
+		return 0, false
+	}
+	word := binary.BigEndian.Uint32(field)
+	switch uint64(word)<<8 | uint64(field[len(field)-1]) ^ [2]uint64{0x66616c7365, 0x7472756565}[value] { // "false" and "truee"
+	case 0, 0x20 << 32, 0x2020202020:
+		return value, true
+	}
+	return 0, false
+}
+
+// integerOf is parse for digits with a sign. It returns hasHuge for all that doesn't fit 64 bits.
+func integerOf(text string) (t facts, integer uint64, float float64) {
+	digits, minus := strings.CutPrefix(text, "-")
+	if !minus {
+		digits = strings.TrimPrefix(text, "+")
+	}
+	integer, err := strconv.ParseUint(digits, 10, 64)
+	if err != nil || minus && integer > 1<<63 {
+		return hasHuge, 0, 0
+	}
+	t, float = hasInteger, float64(integer)
+	if float == 1<<64 || uint64(float) != integer {
+		t |= hasInexact
+	}
+	if digits[0] == '0' && len(digits) > 1 {
+		t |= hasZeros
+	}
+	switch {
+	case minus && integer != 0:
+		return t | hasMinus, -integer, -float
+	case minus:
+		return t, 0, -float
+	case integer > math.MaxInt64:
+		t |= hasUnsigned
+	}
+	return t, integer, float
+}
+
+// noBreakSpaces are what spreadsheets write for a space between thousands.
+var noBreakSpaces = strings.NewReplacer("\u00a0", " ", "\u202f", " ")
+
+// ungrouped removes the thousands separators, if three digits follow the last one.
+func (n *notation) ungrouped(text string) string {
+	if n.thousands == " " {
+		text = noBreakSpaces.Replace(text)
+	}
+	i := strings.LastIndex(text, n.thousands)
+	if i <= 0 {
+		return text
+	}
+	if last := text[i+len(n.thousands):]; len(last)-len(strings.TrimLeft(last, "0123456789")) != 3 {
+		return text
+	}
+	return strings.ReplaceAll(text, n.thousands, "")
+}
+
+// factsOf returns the facts of a field with either decimal mark.
+func factsOf(field []byte) facts {
+	t, _, _ := new(notation).parse(field)
+	return t
+}
+
+func isNumeral(field []byte) bool { return factsOf(field)&hasNumber != 0 }
+
+func isWord(field []byte) bool { return factsOf(field) == hasWord }

@@ -1,0 +1,69 @@
+package folder
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"path"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/charmap"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// captionsOf finds the captions of samples among all files, by the name of the sample. The
+// caption of a.jpg is a.jpg.txt or a.txt. The result is nil if fewer than half have one.
+func captionsOf(all, samples []source.File) map[string]*source.File {
+	byStem, captions := map[string]*source.File{}, map[string]*source.File{}
+	is := format.ByExt(format.IsCaption)
+	for i := range all {
+		if f := &all[i]; is(f.Name) {
+			byStem[format.TrimExt(f.Name)] = &all[i]
+		}
+	}
+	if len(byStem) == 0 {
+		return nil
+	}
+	for _, f := range samples {
+		for _, stem := range []string{format.TrimExt(f.Name), f.Name} {
+			if caption := byStem[stem]; caption != nil && caption.Name != f.Name {
+				captions[f.Name] = caption
+			}
+		}
+	}
+	if 2*len(captions) < len(samples) {
+		return nil
+	}
+	return captions
+}
+
+// withCaptions returns the samples and their captions, in the order of all.
+func withCaptions(all, samples []source.File) []source.File {
+	captions := captionsOf(all, samples)
+	if len(captions) == 0 {
+		return samples
+	}
+	read := map[string]bool{}
+	for _, f := range samples {
+		if read[f.Name] = true; captions[f.Name] != nil {
+			read[captions[f.Name].Name] = true
+		}
+	}
+	return format.FilesWith(all, func(name string) bool { return read[name] })
+}
+
+// captionText returns a caption in UTF-8, without the line breaks at its end. No caption is an
+// error, since the program may only want the images.
+func captionText(ctx context.Context, file *source.File, content []byte) format.Text {
+	if format.IsUTF16(content) {
+		content, _ = io.ReadAll(format.UTF8Reader(bytes.NewReader(content), len(content))) // reading memory can't fail
+	}
+	if content = bytes.TrimPrefix(content, format.ByteOrderMark); !utf8.Valid(content) {
+		format.Warn(ctx, fmt.Sprintf("%s: some captions aren't UTF-8, and are read as Windows-1252: convert them if that is wrong", path.Dir(file.Name)))
+		content, _ = charmap.Windows1252.NewDecoder().Bytes(content) // it takes any bytes
+	}
+	return bytes.TrimRight(bytes.ReplaceAll(content, []byte("\r\n"), []byte("\n")), "\r\n")
+}

@@ -1,0 +1,93 @@
+package folder
+
+import (
+	"context"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// HasMetadata reports whether a table describes the samples of a folder.
+func HasMetadata(files []source.File) bool { return format.FilesWith(files, isMetadata) != nil }
+
+// classesOf returns the class of each file, or "" if it has none, and the sorted names of all
+// classes. The files are those of the set that are samples, without captions and metadata.
+func (d *folder) classesOf(files []source.File) (of, names []string) {
+	if d.Classes != nil && len(d.Classes) == 0 {
+		return make([]string, len(files)), nil
+	}
+	of = ClassesBelow(files)
+	names = slices.Clone(d.Classes)
+	for i, class := range of {
+		if i == 0 || class != of[i-1] {
+			names = append(names, class)
+		}
+	}
+	slices.Sort(names)
+	return of, slices.DeleteFunc(slices.Compact(names), func(class string) bool { return class == "" })
+}
+
+// ClassesBelow returns the class of each file, or "" if it has none.
+func ClassesBelow(files []source.File) []string {
+	classes, folders := make([]string, len(files)), map[string]bool{}
+	deeper, dirOf := false, format.ByDir(path.Clean)
+	for i, f := range files {
+		class, _, ok := strings.Cut(f.Below(), "/")
+		if ok {
+			classes[i], deeper = class, true
+		}
+		if !deeper {
+			folders[dirOf(f.Name)] = true
+		}
+	}
+	if deeper || len(folders) < 2 {
+		return classes
+	}
+	for i, f := range files {
+		folder := path.Dir(f.Name)
+		if whole, err := filepath.Abs(folder); err == nil && !source.IsRemote(f.Name) { // it may be . or ..
+			folder = filepath.ToSlash(whole)
+		}
+		classes[i] = path.Base(folder)
+	}
+	return classes
+}
+
+// renumbered returns the parts with the class numbers of Options.Classes, if these aren't sorted.
+func renumbered(parts []format.Part, classes []string) []format.Part {
+	if slices.IsSorted(classes) {
+		return parts
+	}
+	numbers := map[string]int64{}
+	for i, name := range classes {
+		numbers[name] = int64(i)
+	}
+	renumber := func(columns []format.Column) []format.Column {
+		columns = slices.Clone(columns)
+		for i, c := range columns {
+			if c.Classes != nil && c.Kind != "" && c.Rows > 0 {
+				labels := slices.Clone(batch.View[int64](c.Column))
+				for row, label := range labels {
+					labels[row] = numbers[c.Classes[label]]
+				}
+				columns[i].Column = batch.Values(c.Name, labels)
+			}
+			if c.Classes != nil {
+				columns[i].Classes = classes
+			}
+		}
+		return columns
+	}
+	for i, p := range parts {
+		parts[i].Columns = renumber(p.Columns)
+		parts[i].Read = func(ctx context.Context, write func([]format.Column) error) error {
+			return p.Read(ctx, func(columns []format.Column) error { return write(renumber(columns)) })
+		}
+	}
+	return parts
+}

@@ -1,0 +1,186 @@
+package folder
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// folder is a data set of image, audio or video files.
+type folder struct {
+	*format.Set
+	zipped  map[string]zipEntry // the files that lie in archives, by name
+	columns []format.Column     // nil if the rows tell them
+	classes []string
+	labels  map[string]int64 // by class
+	// declared has what Rows doesn't keep of the columns of metadata, such as their classes.
+	declared map[string]format.Column
+	flat     bool // whether the files have no classes, though they lie in several archives
+}
+
+// sample is a row of a folder.
+type sample struct {
+	files   []source.File // that are copied
+	inPlace int64         // the size of the others
+	// main is the file that errors name. Only its size decides where parts end, so that captions
+	// and masks don't change the shards.
+	main *source.File
+	// set sets the columns from the contents of the files.
+	set    func(ctx context.Context, number int, rows *format.Rows, contents [][]byte) error
+	number int // for set
+}
+
+func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
+	parts, err := (&folder{Set: set}).open(ctx)
+	return renumbered(parts, set.Classes), err
+}
+
+func (d *folder) open(ctx context.Context) ([]format.Part, error) {
+	if tables := format.FilesWith(d.Files, isMetadata); len(tables) > 0 {
+		return d.described(ctx, tables)
+	}
+	files, m := d.Files, format.MainMedium(d.Files)
+	if m != nil { // else their content has told that they are images
+		files = format.FilesWith(files, format.ByExt(func(name string) bool { return !format.IsCaption(name) }))
+	}
+	m, captions := cmp.Or(m, format.ImageMedium), captionsOf(d.Files, files)
+	numbers := make([]int, 0, len(files)) // in d.Files
+	for i := range d.Files {
+		if n := len(numbers); n < len(files) && d.Files[i].Name == files[n].Name {
+			numbers = append(numbers, i)
+		}
+	}
+	var of []string
+	if d.flat {
+		of = make([]string, len(files))
+	} else {
+		of, d.classes = d.classesOf(files)
+	}
+	d.labels = map[string]int64{}
+	for number, class := range d.classes {
+		d.labels[class] = int64(number)
+	}
+	d.columns = []format.Column{format.BytesColumn(m.Column, m.Kind)}
+	if len(d.classes) > 0 {
+		d.columns = append(d.columns, format.Column{Column: batch.Column{Field: batch.Field{Name: "label", Type: batch.Int64}}, Kind: ipcfile.Number, Classes: d.classes})
+	}
+	if len(captions) > 0 {
+		d.columns = append(d.columns, format.BytesColumn("text", ipcfile.Text))
+		if without := format.FilesWith(files, func(name string) bool { return captions[name] == nil }); len(without) > 0 {
+			format.Warn(ctx, fmt.Sprintf(`%s: no caption in a .txt file of the same name, so column "text" is empty there`, format.FirstAndMore(without[0].Name, len(without))))
+		}
+	}
+	if d.FileNames {
+		d.columns = append(d.columns, format.BytesColumn(format.FileName, ipcfile.Text))
+	}
+	err := d.findPointer(ctx, files)
+	if err != nil {
+		return nil, err
+	}
+	warnOfMasks(ctx, d.classes)
+	setSample := func(ctx context.Context, i int, rows *format.Rows, contents [][]byte) (err error) {
+		if d.Refs {
+			err = rows.Set(m.Column, sampleRef(m, d.Files, numbers[i]))
+		} else {
+			err = rows.Set(m.Column, sampleValue(m, contents[0]))
+		}
+		if err = cmp.Or(err, d.setLabel(rows, of[i])); err != nil || len(captions) == 0 {
+			return err
+		} else if caption := captions[files[i].Name]; caption != nil {
+			return rows.Set("text", captionText(ctx, caption, contents[len(contents)-1]))
+		}
+		return rows.Set("text", "")
+	}
+	set := func(ctx context.Context, i int, rows *format.Rows, contents [][]byte) error {
+		err := setSample(ctx, i, rows, contents)
+		if err != nil || !d.FileNames {
+			return err
+		}
+		return setFileName(rows, fileName(files[i], of[i]))
+	}
+	order := byClass(files, of)
+	return d.parts(len(files), func(row int) sample {
+		i := order[row]
+		r := sample{files: files[i : i+1 : i+1], main: &files[i], number: i, set: set}
+		if d.Refs {
+			r.files, r.inPlace = nil, files[i].Size
+		}
+		if caption := captions[files[i].Name]; caption != nil {
+			r.files = append(r.files, *caption)
+		}
+		return r
+	}), nil
+}
+
+// findPointer fails early if Git LFS hasn't downloaded files that stay in place. Other files are
+// checked when they are copied.
+func (d *folder) findPointer(ctx context.Context, files []source.File) error {
+	if !d.Refs {
+		return nil
+	}
+	return source.FindPointer(ctx, files)
+}
+
+func (d *folder) setLabel(rows *format.Rows, class string) error {
+	if len(d.classes) == 0 {
+		return nil
+	} else if number, ok := d.labels[class]; ok {
+		return rows.Set("label", number)
+	}
+	return rows.Set("label", nil)
+}
+
+// byClass returns the indices of files in the order of torchvision's ImageFolder. Files without a
+// class come last.
+func byClass(files []source.File, class []string) []int {
+	type run struct { // of files that follow each other in one directory
+		dir        string
+		first, end int
+	}
+	var runs []run
+	dirOf, ascending := format.ByDir(path.Clean), source.Ascending(files)
+	for i := range files {
+		if dir, n := dirOf(files[i].Name), len(runs); ascending && n > 0 && runs[n-1].dir == dir && class[i-1] == class[i] {
+			runs[n-1].end++
+		} else {
+			runs = append(runs, run{dir, i, i + 1})
+		}
+	}
+	slices.SortStableFunc(runs, func(a, b run) int {
+		i, k := a.first, b.first
+		if class[i] == "" || class[k] == "" {
+			return -cmp.Compare(class[i], class[k])
+		}
+		return cmp.Or(strings.Compare(class[i], class[k]), strings.Compare(a.dir, b.dir), strings.Compare(files[i].Name, files[k].Name))
+	})
+	order := make([]int, 0, len(files))
+	for _, r := range runs {
+		for i := r.first; i < r.end; i++ {
+			order = append(order, i)
+		}
+	}
+	return order
+}
+
+var (
+	photoFolder = regexp.MustCompile(`(?i)(^|[-_ ]|jpeg|png|left)(image|img|photo|rgb|input|frame)s?($|[-_ 0-9])`)
+	maskFolder  = regexp.MustCompile(`(?i)mask|label|annot|segment|trimap|ground.?truth|depth|target|(^|[-_ ])(gt|seg|ann)(s|fine)?($|[-_ ])`)
+)
+
+// warnOfMasks warns if the names of two classes suggest images and their masks.
+func warnOfMasks(ctx context.Context, classes []string) {
+	masks := slices.IndexFunc(classes, maskFolder.MatchString)
+	photos := slices.IndexFunc(classes, func(name string) bool { return photoFolder.MatchString(name) && !maskFolder.MatchString(name) })
+	if masks >= 0 && photos >= 0 && len(classes) <= 8 {
+		format.Warn(ctx, fmt.Sprintf("the directories %q and %q are read as classes, with a row for each file: to pair images with masks, add a metadata.csv with the columns file_name and mask_file_name", classes[photos], classes[masks]))
+	}
+}

@@ -1,0 +1,75 @@
+// Package folder reads directories and zip archives with a file for each sample: images, audio or video.
+//
+// The directories below a folder that the user has named are the classes, in the order of their
+// names. If all samples are in the named folders themselves, these are the classes, unless there is
+// only one. The rows are in the order of torchvision's ImageFolder. Samples beside the classes
+// follow, and their label is null. If there is a metadata file, that has the rows and the columns.
+package folder
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/array"
+	"github.com/shardfeed/shardfeed/shards/internal/format/csv"
+	"github.com/shardfeed/shardfeed/shards/internal/format/json"
+	"github.com/shardfeed/shardfeed/shards/internal/format/parquet"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Version is the format.Format.Version of this package's formats.
+const Version = 0 + array.Version + csv.Version + json.Version + parquet.Version
+
+// Images are folders of the image files that package images decodes.
+var Images = func() *format.Format {
+	f := newFormat("images", format.ImageExts, format.IsCommonImage)
+	f.Sniff = format.IsImage
+	f.Select = selectImages
+	f.Sidecars = slices.Sorted(maps.Keys(metadataFiles))
+	f.MayBeMetadata = func(files []source.File, hasReadme bool, _ []byte) bool {
+		return hasReadme && len(files) <= illustrations
+	}
+	f.Flat = func(files []source.File) bool { return !HasMetadata(files) }
+	return f
+}()
+
+// illustrations is how many images may belong to a README.
+const illustrations = 10
+
+// These formats are known by their extensions alone. Audio and video are bytes.
+var (
+	RareImages = newFormat("images", slices.Concat(format.ImageAliases, format.PillowExts), format.IsCommonImage)
+	Audio      = newFormat("audio", format.AudioExts, format.AudioMedium.Has)
+	Video      = newFormat("video", format.VideoExts, format.VideoMedium.Has)
+)
+
+// newFormat returns a format whose samples have one of some extensions, or pass isSample.
+func newFormat(name string, exts []string, isSample func(name string) bool) *format.Format {
+	return &format.Format{
+		Name:        name,
+		Version:     Version,
+		Suffixes:    exts,
+		Open:        open,
+		HasRows:     func(file string) bool { return format.HasSuffix(file, exts) || isSample(file) },
+		Folder:      true,
+		OneGroup:    true,
+		FileNames:   true,
+		ImageFolder: name == "images",
+		JSON: func(files []source.File) bool {
+			return slices.ContainsFunc(files, func(f source.File) bool { return strings.HasSuffix(f.Name, "metadata.jsonl") })
+		},
+	}
+}
+
+// formatOf returns the format that takes all files of a medium.
+func formatOf(m *format.Medium) *format.Format {
+	switch m {
+	case format.AudioMedium:
+		return Audio
+	case format.VideoMedium:
+		return Video
+	}
+	return RareImages
+}

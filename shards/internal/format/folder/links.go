@@ -1,0 +1,189 @@
+package folder
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// pathColumn matches the names of columns and fields that have paths.
+var pathColumn = regexp.MustCompile(`^(?:(.+)_|(.+\.))?file_name(s?)$`)
+
+// fileColumn returns the name for the files of a column of paths: image for file_name, images for
+// file_names, and mask for mask_file_name or mask_file_names. Other names stay.
+func fileColumn(m *format.Medium, name string) string {
+	if match := pathColumn.FindStringSubmatch(name); match != nil {
+		return cmp.Or(match[1], match[2]+m.Column+match[3])
+	}
+	return name
+}
+
+// links connects metadata with the files that it names.
+type links struct {
+	files   []source.File
+	numbers map[string]int  // in files, by name
+	named   []bool          // whether a row names each file
+	inPlace map[string]bool // the columns that become references
+	columns map[string]link // those whose paths become files
+
+	keepsPaths bool // whether the metadata's own column FileName stays text
+}
+
+// link is a column of files.
+type link struct {
+	*format.Medium
+	name  string
+	paths bool // whether the column's name says so; otherwise some fields in it have paths
+}
+
+// findLinks finds the columns whose paths all name files. The others stay text.
+func findLinks(ctx context.Context, files []source.File, all []*metadata) (*links, error) {
+	l := &links{files: files, numbers: make(map[string]int, len(files)), named: make([]bool, len(files)), inPlace: map[string]bool{}, columns: map[string]link{}}
+	isSample := format.ByExt(format.IsSample)
+	for i, f := range files {
+		if !isSample(f.Name) {
+			continue
+		}
+		l.numbers[f.Name] = i
+		composed := norm.NFC.String(f.Name) // macOS stores accents apart
+		if _, ok := l.numbers[composed]; !ok {
+			l.numbers[composed] = i
+		}
+	}
+	names, missing := map[string]bool{}, map[string]error{}
+	for _, m := range all {
+		for _, c := range m.columns {
+			names[c.Name] = true
+			paths := pathColumn.MatchString(c.Name)
+			for row := 0; row < c.Rows && (paths || c.Kind == ipcfile.JSON || c.Kind == ipcfile.Value); row++ {
+				link{format.ImageMedium, "", paths}.replace(c.Value(row), func(name string) []byte {
+					if i, ok := l.find(m, name); !ok && missing[c.Name] == nil {
+						what := cmp.Or(format.MediumOf(name), format.MainMedium(files), format.ImageMedium).Column
+						missing[c.Name] = &format.RowError{File: m.file.Name, Row: m.first + row, Err: fmt.Errorf("there is no %s %q beside it", what, name)}
+					} else if ok && l.columns[c.Name].Medium == nil {
+						of := format.MediumOf(files[i].Name)
+						l.columns[c.Name] = link{of, fileColumn(of, c.Name), paths}
+					}
+					return nil
+				})
+			}
+		}
+	}
+	if err := missing["file_name"]; err != nil && len(format.FilesWith(files, format.IsCommonImage)) > 0 {
+		return nil, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		if to := l.columns[name]; missing[name] != nil {
+			format.Warn(ctx, fmt.Sprintf("%v, so column %q has paths instead of files", missing[name], name))
+			delete(l.columns, name)
+		} else if to.paths && names[to.name] {
+			format.Warn(ctx, fmt.Sprintf("%s: column %q has paths instead of files, since there is a column %q already: rename that", all[0].file.Name, name, to.name))
+			delete(l.columns, name)
+		}
+	}
+	l.keepsPaths = names[format.FileName] && l.columns[format.FileName].Medium == nil
+	return l, nil
+}
+
+// find returns the number of the file with a path from the directory of the metadata.
+func (l *links) find(m *metadata, name string) (number int, ok bool) {
+	dir, _ := path.Split(m.file.Name)
+	if number, ok = l.numbers[dir+path.Clean(name)]; !ok {
+		number, ok = l.numbers[norm.NFC.String(dir+path.Clean(strings.ReplaceAll(name, `\`, "/")))]
+	}
+	return number, ok
+}
+
+// keepInPlace makes references of the columns with one file a row. Lists and records have copies.
+func (l *links) keepInPlace(all []*metadata) {
+	for name := range l.columns {
+		l.inPlace[name] = true
+	}
+	for _, m := range all {
+		for _, c := range m.columns {
+			if c.Kind != ipcfile.Text && c.Kind != "" {
+				delete(l.inPlace, c.Name)
+			}
+		}
+	}
+}
+
+// keepNested gives linked lists and records the kind Value, in which files need no base64.
+func (l *links) keepNested(all []*metadata) {
+	for _, m := range all {
+		for i, c := range m.columns {
+			if _, ok := l.columns[c.Name]; ok && c.IsNested() {
+				m.columns[i] = c.As(format.BytesColumn(c.Name, ipcfile.Value))
+			}
+		}
+	}
+}
+
+// row returns a row of metadata. If named is set, it keeps the path of its main file as FileName.
+func (l *links) row(m *metadata, row int, named bool) (r sample) {
+	var first *source.File
+	var fileName string
+	var refs []format.Ref
+	for _, c := range m.columns {
+		if to, ok := l.columns[c.Name]; ok {
+			to.replace(c.Value(row), func(name string) []byte {
+				i, _ := l.find(m, name)
+				f := &l.files[i]
+				if first == nil || c.Name == format.FileName {
+					fileName = name
+				}
+				if first, l.named[i] = cmp.Or(first, f), true; c.Name == "file_name" {
+					r.main = f
+				}
+				if l.inPlace[c.Name] {
+					refs, r.inPlace = append(refs, sampleRef(to.Medium, l.files, i)), r.inPlace+f.Size
+				} else {
+					r.files = append(r.files, *f)
+				}
+				return nil
+			})
+		}
+	}
+	if r.main == nil {
+		r.main = &source.File{Name: cmp.Or(first, &m.file).Name, Size: r.size() + r.inPlace}
+	}
+	r.set = func(_ context.Context, _ int, rows *format.Rows, contents [][]byte) error {
+		refs := refs
+		for _, c := range m.columns {
+			name, cell := c.Name, c.Value(row)
+			to, linked := l.columns[name]
+			if text, _ := cell.(format.Text); len(text) > 0 && l.inPlace[name] {
+				name, cell = to.name, refs[0]
+				refs = refs[1:]
+			} else if linked {
+				name, cell = to.name, to.replace(cell, func(string) (content []byte) {
+					content, contents = contents[0], contents[1:]
+					return content
+				})
+			}
+			if encoded, ok := cell.(value.Buffer); ok {
+				cell = []byte(encoded)
+			}
+			if err := rows.Set(name, cell); err != nil {
+				return err
+			}
+		}
+		if !named || l.keepsPaths {
+			return nil
+		}
+		return setFileName(rows, fileName)
+	}
+	return r
+}

@@ -1,0 +1,166 @@
+package folder
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/csv"
+	"github.com/shardfeed/shardfeed/shards/internal/format/json"
+	"github.com/shardfeed/shardfeed/shards/internal/format/parquet"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// metadataFiles have the rows of a folder, as in Python's datasets. Some of their columns have
+// the paths of files: see fileColumn.
+var metadataFiles = map[string]*format.Format{"metadata.csv": csv.Format, "metadata.jsonl": json.Lines, "metadata.parquet": parquet.Format}
+
+func isMetadata(name string) bool {
+	return (strings.HasSuffix(name, ".csv") || strings.HasSuffix(name, ".jsonl") || strings.HasSuffix(name, ".parquet")) && metadataFiles[path.Base(name)] != nil
+}
+
+// metadata is some rows of a metadata file.
+type metadata struct {
+	file    source.File
+	first   int // row
+	columns []format.Column
+}
+
+// described returns the rows of metadata files, with files in place of their paths.
+func (d *folder) described(ctx context.Context, tables []source.File) ([]format.Part, error) {
+	blocks := make([][]*metadata, len(tables))
+	err := parallel.For(ctx, len(tables), parallel.Requests, func(ctx context.Context, i int) (err error) {
+		blocks[i], err = d.readMetadata(ctx, tables[i])
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	all := slices.Concat(blocks...)
+	links, err := findLinks(ctx, d.Files, all)
+	if err != nil {
+		return nil, err
+	}
+	if len(links.columns) == 0 && len(all) > 0 {
+		table := metadataFiles[path.Base(tables[0].Name)]
+		if d.zipped != nil || path.Ext(tables[0].Name) != ".parquet" && len(format.FilesWith(d.Files, format.IsCommonImage)) > 0 {
+			return nil, fmt.Errorf("%s has no column file_name with the paths of the files beside it", tables[0].Name)
+		}
+		warnUnread(ctx, d.Files, tables, "put their paths into a column file_name of "+tables[0].Name)
+		plain := *d.Set
+		plain.Files = tables
+		return table.Open(ctx, &plain)
+	}
+	if d.Mode.Whole.All {
+		links.keepNested(all)
+	}
+	if d.Refs {
+		links.keepInPlace(all)
+	}
+	var rows []sample
+	d.declared = map[string]format.Column{}
+	for _, m := range all {
+		for _, c := range m.columns {
+			c.Name = cmp.Or(links.columns[c.Name].name, c.Name)
+			d.declare(c, m.file.Name)
+		}
+		for row := range m.columns[0].Rows {
+			rows = append(rows, links.row(m, row, d.FileNames))
+		}
+	}
+	var named, unnamed []source.File
+	for i, f := range d.Files {
+		if links.named[i] {
+			named = append(named, f)
+		} else {
+			unnamed = append(unnamed, f)
+		}
+	}
+	err = d.findPointer(ctx, named)
+	if err != nil {
+		return nil, err
+	}
+	warnUnread(ctx, unnamed, tables, "no row of "+format.FirstAndMore(tables[0].Name, len(tables))+" names them")
+	return d.parts(len(rows), func(i int) sample { return rows[i] }), nil
+}
+
+// declare adds a column of a metadata file to d.declared.
+func (d *folder) declare(c format.Column, file string) {
+	to := d.declared[c.Name]
+	to.Index, to.Fault, to.Note = to.Index || c.Index, cmp.Or(to.Fault, c.Fault), cmp.Or(to.Note, c.Note)
+	if c.Kind == ipcfile.Value || c.Kind == ipcfile.Bool && len(c.Shape) > 0 || c.Unit != 0 || c.Classes != nil {
+		if to.Kind != "" && (to.Unit != c.Unit || !slices.Equal(to.Classes, c.Classes)) {
+			to.Fault = fmt.Sprintf("%s: column %q has other classes or another unit than in other metadata files: convert it", file, c.Name)
+		}
+		to.Kind, to.Unit, to.Classes = c.Kind, c.Unit, c.Classes
+	}
+	d.declared[c.Name] = to
+}
+
+// readMetadata reads a metadata file into memory.
+func (d *folder) readMetadata(ctx context.Context, f source.File) (all []*metadata, err error) {
+	set := &format.Set{Files: []source.File{f}, Options: d.Options, Mode: d.Mode}
+	set.Wanted = nil // the folder needs the names of its files
+	if d.zipped != nil {
+		dir, failed := os.MkdirTemp("", "shardfeed-*")
+		if failed != nil {
+			return nil, failed
+		}
+		defer func() {
+			if os.RemoveAll(dir); err != nil {
+				err = (&format.File{File: f}).Err(err)
+			}
+		}()
+		if set.Files, err = d.extract(ctx, f, dir); err != nil {
+			return nil, err
+		}
+	}
+	parts, err := metadataFiles[path.Base(f.Name)].Open(ctx, set)
+	rows := 0
+	for len(parts) > 0 && err == nil {
+		before, first := len(all), rows
+		err = parts[0].Read(ctx, func(columns []format.Column) error {
+			columns = slices.Clone(columns)
+			for i := range columns {
+				c := &columns[i]
+				c.Data, c.Offsets, c.Null, c.NullValues = slices.Clone(c.Data), slices.Clone(c.Offsets), slices.Clone(c.Null), slices.Clone(c.NullValues)
+			}
+			all, rows = append(all, &metadata{f, rows, columns}), rows+columns[0].Rows
+			return nil
+		})
+		if errors.Is(err, format.ErrAgain) {
+			all, rows, err = all[:before], first, nil
+		} else {
+			parts = parts[1:]
+		}
+	}
+	return all, err
+}
+
+// warnUnread counts the files that aren't read, by ending.
+func warnUnread(ctx context.Context, all, read []source.File, advice string) {
+	isRead, counts := map[string]bool{}, map[string]int{}
+	for _, f := range read {
+		isRead[f.Name] = true
+	}
+	unread := format.FilesWith(all, func(name string) bool { return !isRead[name] })
+	for _, f := range unread {
+		counts[format.Ext(f.Name)]++
+	}
+	var list []string
+	for _, ending := range slices.Sorted(maps.Keys(counts))[:min(len(counts), 10)] {
+		list = append(list, fmt.Sprint(counts[ending], " ", ending))
+	}
+	if len(unread) > 0 {
+		format.Warn(ctx, fmt.Sprintf("%s: not read (%s): %s", format.FirstAndMore(unread[0].Name, len(unread)), strings.Join(list, ", "), advice))
+	}
+}

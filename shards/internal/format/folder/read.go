@@ -1,0 +1,139 @@
+package folder
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// refBytes is about the size of a row in the cache, without the files that are copied.
+const refBytes = 32
+
+// size returns the size of the files that are copied.
+func (r sample) size() (n int64) {
+	for _, f := range r.files {
+		n += min(f.Size, format.MaxBlockBytes+1)
+	}
+	return n
+}
+
+// parts divides some rows into parts with about 128 MiB of files.
+func (d *folder) parts(rows int, row func(int) sample) (parts []format.Part) {
+	for done := 0; done < rows; {
+		first, n, main, size, inPlace := done, 0, int64(0), int64(0), int64(0)
+		own := func(i int) sample { return row(first + i) }
+		for ; first+n < rows && main < 128<<20; n++ {
+			r := own(n)
+			main, size, inPlace = main+r.main.Size, size+r.size(), inPlace+r.inPlace
+		}
+		p := format.Part{
+			Name: own(0).main.Name, Rows: n, Bytes: max(size, 1), Columns: d.columns,
+			Read:   func(ctx context.Context, write func([]format.Column) error) error { return d.read(ctx, n, own, write) },
+			FileOf: func(row int) (string, int) { return own(row).main.Name, row },
+		}
+		if d.Refs { // the rows tell which columns have references
+			p.Columns, p.Bytes, p.File = nil, size+int64(n)*refBytes, source.File{Name: p.Name, Size: inPlace}
+		}
+		parts, done = append(parts, p), done+n
+	}
+	return parts
+}
+
+func (d *folder) read(ctx context.Context, n int, row func(int) sample, write func([]format.Column) error) error {
+	rows := format.NewRows(row(0).main.Name, func(columns []format.Column) error {
+		if len(d.classes) > 0 {
+			columns[1].Classes = d.classes // of the label
+		}
+		for i := range columns {
+			c := &columns[i]
+			to := d.declared[c.Name]
+			if c.Index, c.Note = to.Index, cmp.Or(c.Note, to.Note); to.Fault != "" {
+				*c = format.Faulty(c.Name, c.Rows, errors.New(to.Fault))
+			} else if to.Kind == ipcfile.Value && c.Kind != ipcfile.Bytes && c.Kind != "" {
+				*c = format.Faulty(c.Name, c.Rows, fmt.Errorf("column %q has different types in the metadata: convert it", c.Name))
+			} else if to.Kind != "" && c.Kind != "" {
+				c.Kind, c.Unit, c.Classes = to.Kind, to.Unit, to.Classes
+			}
+		}
+		return write(columns)
+	})
+	var memory []byte
+	open := archives{}
+	defer open.close()
+	var some []sample
+	for done := 0; done < n; done += len(some) {
+		var files []source.File
+		size := 0
+		for some = some[:0]; len(some) < min(n-done, 32) && size < 32*format.BlockBytes; { // together, since they may lie far away
+			r := row(done + len(some))
+			if r.size()+r.inPlace > format.MaxBlockBytes {
+				return fmt.Errorf("%s is larger than 1 GiB, the limit of a row: cut it into pieces", r.main.Name)
+			}
+			some, files, size = append(some, r), append(files, r.files...), size+int(r.size())
+		}
+		memory = format.Sized(memory, size)
+		contents, err := d.contents(ctx, open, files, memory)
+		if err != nil {
+			return err
+		}
+		for _, r := range some {
+			if err := r.set(ctx, r.number, rows, contents[:len(r.files)]); err != nil {
+				return err
+			}
+			if err := rows.End(); err != nil {
+				return err
+			}
+			contents = contents[len(r.files):]
+		}
+	}
+	return rows.Flush()
+}
+
+// contents reads files into memory, which has the sum of their sizes.
+func (d *folder) contents(ctx context.Context, open archives, files []source.File, memory []byte) ([][]byte, error) {
+	if len(files) == 0 {
+		return nil, context.Cause(ctx)
+	}
+	contents := make([][]byte, len(files))
+	group, running := errgroup.WithContext(ctx)
+	group.SetLimit(64)
+	for i, f := range files {
+		contents[i], memory = memory[:f.Size:f.Size], memory[f.Size:]
+		entry, ok := d.zipped[f.Name]
+		if !ok {
+			group.Go(func() (err error) {
+				contents[i], err = readWhole(running, f, contents[i])
+				return err
+			})
+			continue
+		}
+		err := open.read(ctx, entry, contents[i])
+		if err == nil {
+			err = source.CheckContent(contents[i])
+		}
+		if err != nil {
+			return nil, errors.Join((&format.File{File: f}).Err(err), group.Wait())
+		}
+	}
+	return contents, group.Wait()
+}
+
+// sampleValue returns the content of a file for Rows.Set.
+func sampleValue(m *format.Medium, content []byte) any {
+	if m.Kind == ipcfile.Image {
+		return format.Image(content)
+	}
+	return content
+}
+
+// sampleRef returns a reference to a file for Rows.Set.
+func sampleRef(m *format.Medium, files []source.File, number int) format.Ref {
+	return format.Ref{Kind: m.Kind, Begin: int64(number), End: int64(number) + files[number].Size}
+}

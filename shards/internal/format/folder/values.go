@@ -1,0 +1,91 @@
+package folder
+
+import (
+	"bytes"
+	"encoding/json"
+	"maps"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// replace returns a value with the content of a file in place of each path. In lists, which are
+// JSON, the content is in base64.
+func (l link) replace(cell any, content func(path string) []byte) any {
+	switch v := cell.(type) {
+	case format.Text:
+		if len(v) == 0 {
+			return nil
+		}
+		return sampleValue(l.Medium, content(string(v)))
+	case value.Buffer:
+		var to value.Buffer
+		l.replaceEncoded(&to, v, l.paths, content)
+		return to
+	case format.JSON:
+		if !l.paths && !bytes.Contains(v, []byte("file_name")) {
+			break
+		}
+		var parsed any
+		decoder := json.NewDecoder(bytes.NewReader(v))
+		if decoder.UseNumber(); decoder.Decode(&parsed) == nil {
+			text, _ := format.AppendJSON(nil, l.replaceIn(parsed, l.paths, content)) // parsed JSON and bytes can be encoded
+			return format.JSON(text)
+		}
+	}
+	return cell
+}
+
+// replaceIn is replace for parsed JSON. isPath says whether its strings are paths.
+func (l link) replaceIn(value any, isPath bool, content func(path string) []byte) any {
+	switch v := value.(type) {
+	case string:
+		if isPath {
+			return content(v)
+		}
+	case []any:
+		for i, item := range v {
+			v[i] = l.replaceIn(item, isPath, content)
+		}
+	case map[string]any:
+		fields := map[string]any{}
+		for _, key := range slices.Sorted(maps.Keys(v)) {
+			name := fileColumn(l.Medium, key)
+			if _, taken := v[name]; taken {
+				name = key
+			}
+			fields[name] = l.replaceIn(v[key], pathColumn.MatchString(key), content)
+		}
+		return fields
+	}
+	return value
+}
+
+// replaceEncoded is replaceIn for the first of some encoded values. It returns the others.
+func (l link) replaceEncoded(to *value.Buffer, values []byte, isPath bool, content func(path string) []byte) []byte {
+	tag, body, rest, _ := value.Next(values) // this process has encoded them
+	var parsed value.Buffer
+	switch {
+	case tag == value.JSON && parsed.Parse(body) == nil:
+		l.replaceEncoded(to, parsed, isPath, content)
+	case tag == value.Text && isPath && format.MediumOf(string(body)) == format.ImageMedium:
+		to.Add(value.Image, content(string(body)))
+	case tag == value.Text && isPath:
+		to.Add(value.Bytes, content(string(body)))
+	case tag == value.List || tag == value.Fixed || tag == value.Struct:
+		defer to.End(to.Begin(tag))
+		for len(body) > 0 {
+			if tag == value.Struct {
+				var name []byte
+				_, name, body, _ = value.Next(body)
+				to.Text(fileColumn(l.Medium, string(name)))
+				isPath = pathColumn.Match(name)
+			}
+			body = l.replaceEncoded(to, body, isPath, content)
+		}
+	default:
+		to.Add(tag, body)
+	}
+	return rest
+}

@@ -1,0 +1,147 @@
+package folder
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/array"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Zips are folders of images, audio or video in zip archives. Archives without these are read as .npz files.
+var Zips = &format.Format{Name: "zip", Version: Version, Suffixes: []string{".zip"}, Open: openZips, OneGroup: true, FileNames: true}
+
+// zipEntry is a file in an archive.
+type zipEntry struct {
+	archive *format.File
+	index   int
+}
+
+var (
+	hiddenEntry = regexp.MustCompile(`(^|/)(\.|__)`)
+	splitEntry  = regexp.MustCompile(`(?i)(?:^|/)(train|test|val|dev)(?:ing|id|idation)?(?:[-_ 0-9][^/]*)?/`)
+)
+
+func openZips(ctx context.Context, set *format.Set) ([]format.Part, error) {
+	inner := *set
+	inner.Refs = false
+	d := &folder{Set: &inner, zipped: map[string]zipEntry{}}
+	var all []source.File
+	for _, f := range set.Files {
+		files, err := d.list(ctx, &format.File{File: f})
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, files...)
+	}
+	switch m := format.MainMedium(all); {
+	case m == nil:
+		return array.NPZ.Open(ctx, set)
+	case len(format.FilesWith(all, isMetadata)) > 0:
+		d.Files = format.FilesWith(all, func(name string) bool { return isMetadata(name) || format.MediumOf(name) != nil })
+	default:
+		d.Files = withCaptions(all, format.FilesWith(all, m.Has))
+	}
+	warnUnread(ctx, all, d.Files, "unzip the archive, and name them")
+	// The classes begin below the directories that all files have in common.
+	common := path.Dir(d.Files[0].Below())
+	for _, f := range d.Files {
+		for common != "." && !strings.HasPrefix(f.Below(), common+"/") {
+			common = path.Dir(common)
+		}
+	}
+	for i := range d.Files {
+		if common != "." {
+			d.Files[i].Root += "/" + common
+		}
+	}
+	d.flat = !slices.ContainsFunc(d.Files, func(f source.File) bool { return strings.Contains(f.Below(), "/") })
+	return d.open(ctx)
+}
+
+// list returns the files of an archive as if it were a directory.
+func (d *folder) list(ctx context.Context, in *format.File) (files []source.File, err error) {
+	z, err := in.OpenZip(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer z.Close()
+	split := ""
+	for i, entry := range z.File {
+		name := path.Clean("/" + strings.ReplaceAll(entry.Name, `\`, "/"))
+		if !entry.Mode().IsRegular() || hiddenEntry.MatchString(name) || format.IsNote(name) {
+			continue
+		}
+		if m := splitEntry.FindStringSubmatch(name); m != nil {
+			if split = cmp.Or(split, m[1]); split != m[1] {
+				return nil, in.Err(fmt.Errorf("it has the splits %s and %s: unzip it, and open one of them", split, m[1]))
+			}
+		}
+		d.zipped[in.Name+name] = zipEntry{in, i}
+		files = append(files, source.File{Name: in.Name + name, Root: in.Name, Size: int64(min(entry.UncompressedSize64, format.MaxBlockBytes+1))})
+	}
+	slices.Reverse(files) // of entries with the same name, the last one counts
+	slices.SortStableFunc(files, func(a, b source.File) int { return cmp.Compare(a.Name, b.Name) })
+	return slices.CompactFunc(files, func(a, b source.File) bool { return a.Name == b.Name }), nil
+}
+
+// extract copies a file of an archive into a directory.
+func (d *folder) extract(ctx context.Context, f source.File, dir string) ([]source.File, error) {
+	open, name := archives{}, path.Join(dir, path.Base(f.Name))
+	defer open.close()
+	contents, err := d.contents(ctx, open, []source.File{f}, make([]byte, f.Size))
+	if err != nil {
+		return nil, err
+	}
+	if err := os.WriteFile(name, contents[0], 0o600); err != nil {
+		return nil, err
+	}
+	return source.List(ctx, name)
+}
+
+// archives keeps some archives open.
+type archives map[*format.File]format.Zip
+
+func (a archives) close() {
+	for _, z := range a {
+		z.Close()
+	}
+	clear(a)
+}
+
+// read reads an entry into content, which has its size.
+func (a archives) read(ctx context.Context, entry zipEntry, content []byte) error {
+	if _, ok := a[entry.archive]; !ok {
+		if len(a) == 32 {
+			a.close()
+		}
+		z, err := entry.archive.OpenZip(ctx)
+		if err != nil {
+			return err
+		}
+		a[entry.archive] = z
+	}
+	file := a[entry.archive].File[entry.index]
+	in, err := file.Open()
+	if file.Flags&1 != 0 {
+		err = errors.New("it is encrypted")
+	}
+	if err != nil {
+		return fmt.Errorf("%w: unzip the archive", err)
+	}
+	defer in.Close()
+	if _, err := io.ReadFull(in, content); err != nil {
+		return format.Truncated(err)
+	}
+	_, err = io.Copy(io.Discard, in) // checks the checksum
+	return err
+}

@@ -1,0 +1,77 @@
+package formattest
+
+import (
+	"bytes"
+	"math"
+	"path/filepath"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+)
+
+// options returns the options of shards.Open for the data set, with an empty cache.
+func (d *dataSet) options(t *testing.T) shards.Options {
+	o := d.Options
+	return shards.Options{
+		Cache: t.TempDir(), Nulls: true, Warn: func(string) {},
+		Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Marker: o.Marker,
+		Types: o.Types, CSV: o.CSV, Field: o.Field, Orient: o.Orient,
+	}
+}
+
+func (d *dataSet) testCache(t *testing.T) {
+	opts := d.options(t)
+	d.compareTable(t, "decoded", d.path, opts)
+	d.compareTable(t, "from the cache", d.path, opts)
+
+	// Each part is decoded alone and on demand, and evicts the one before it.
+	defer func(small, joined int64) { cache.Small, cache.JoinedParts = small, joined }(cache.Small, cache.JoinedParts)
+	cache.Small, cache.JoinedParts = 0, math.MaxInt32
+	opts = d.options(t)
+	opts.CacheSize = 1
+	d.compareTable(t, "with a small budget", d.path, opts)
+}
+
+func (d *dataSet) testIndex(t *testing.T) {
+	dir := filepath.Dir(d.path)
+	index := filepath.Join(dir, "table.index")
+	if _, err := shards.WriteIndex(d.path, index, shards.IndexOptions{Options: d.options(t)}); err != nil {
+		t.Fatal(err)
+	}
+	d.compareTable(t, "local", index, d.options(t))
+	d.compareTable(t, "over HTTP", testserver.Dir(t, dir).URL+"/table.index", d.options(t))
+}
+
+// compareTable compares what shards.Open gives with the rows of the parts. It reads the last row first.
+func (d *dataSet) compareTable(t *testing.T, how, path string, opts shards.Options) {
+	t.Helper()
+	table, err := shards.Open(path, opts)
+	if err != nil {
+		t.Fatalf("%s: %v", how, err)
+	}
+	defer table.Close()
+	rows := d.columns[0].Rows
+	if table.Len() != rows || len(table.Columns()) != len(d.columns) {
+		t.Fatalf("%s: %d rows and the columns %v, want %d rows and %d columns", how, table.Len(), table.Columns(), rows, len(d.columns))
+	}
+	for row := rows - 1; row >= 0; row-- {
+		b, err := table.Read(t.Context(), batch.Step{Samples: []int{row}})
+		if err != nil {
+			t.Fatalf("%s: %v", how, err)
+		}
+		for i, want := range d.columns {
+			got, null := b.Column(want.Name), table.Null(i, row)
+			same := got.Name == want.Name && null == (want.Null != nil && want.Null[row])
+			if same && !null {
+				same = got.Type == want.Type && bytes.Equal(got.Data, want.Row(row).Data)
+			}
+			if !same {
+				t.Fatalf("%s: row %d: column %s is %v %.100x (null: %v), want %s %v %.100q", how, row, got.Name, got.Type, got.Data, null, want.Name, want, renderRow(want, row))
+			}
+		}
+		b.Release()
+	}
+}

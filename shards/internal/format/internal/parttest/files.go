@@ -1,0 +1,89 @@
+package parttest
+
+import (
+	"archive/tar"
+	"archive/zip"
+	"bytes"
+	"encoding/binary"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+)
+
+// The magic bytes of images.
+const (
+	JPEG = "\xff\xd8\xff"
+	PNG  = "\x89PNG\r\n"
+)
+
+// Write writes files below dir. files has their names and contents in turn.
+func Write(t testing.TB, dir string, files ...string) {
+	t.Helper()
+	for file := range slices.Chunk(files, 2) {
+		name := filepath.Join(dir, file[0])
+		if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
+			t.Fatal(err)
+		}
+		os.Remove(name) // truncating it would wait for the disk
+		if err := os.WriteFile(name, []byte(file[1]), 0o666); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// Content returns the content of a file.
+func Content(t testing.TB, name string) string {
+	t.Helper()
+	content, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(content)
+}
+
+// Tar returns a tar archive. files has the names and the contents in turn.
+func Tar(files ...string) string {
+	var b bytes.Buffer
+	w := tar.NewWriter(&b)
+	for file := range slices.Chunk(files, 2) {
+		w.WriteHeader(&tar.Header{Name: file[0], Size: int64(len(file[1]))})
+		io.WriteString(w, file[1])
+	}
+	w.Close()
+	return b.String()
+}
+
+// Zip is like Tar for a zip archive.
+func Zip(files ...string) string {
+	var b bytes.Buffer
+	w := zip.NewWriter(&b)
+	for file := range slices.Chunk(files, 2) {
+		entry, _ := w.Create(file[0])
+		io.WriteString(entry, file[1])
+	}
+	w.Close()
+	return b.String()
+}
+
+// Compress returns the content as a writer such as gzip.NewWriter compresses it.
+func Compress[W io.WriteCloser](writer func(io.Writer) W, content string) string {
+	var b bytes.Buffer
+	w := writer(&b)
+	io.WriteString(w, content)
+	w.Close()
+	return b.String()
+}
+
+// LittleEndian returns the bytes of some numbers.
+func LittleEndian[T uint16 | uint32 | uint64](numbers ...T) string {
+	data, _ := binary.Append(nil, binary.LittleEndian, numbers)
+	return string(data)
+}
+
+// NPY returns a file of numpy.save. descr and shape are Python values.
+func NPY(descr, shape, data string) string {
+	header := "{'descr': " + descr + ", 'fortran_order': False, 'shape': " + shape + ", }\n"
+	return "\x93NUMPY" + "\x01\x00" + LittleEndian(uint16(len(header))) + header + data
+}

@@ -1,0 +1,84 @@
+package parttest
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/mutate"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// ReadMalformed writes a file and reads it. An error must name the file, and sizes that the
+// file claims must not be allocated. what describes the damage.
+func ReadMalformed(t *testing.T, f *format.Format, name, what string, content []byte) error {
+	t.Helper()
+	Write(t, "", name, string(content))
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	_, err := Read(f, name, format.Options{})
+	runtime.ReadMemStats(&after)
+	if err != nil && !strings.Contains(err.Error(), name) {
+		t.Errorf("%s, %s: the error doesn't name the file: %v", name, what, err)
+	}
+	if size := after.TotalAlloc - before.TotalAlloc; size > 1<<30 {
+		t.Errorf("%s, %s: %d bytes were allocated", name, what, size)
+	}
+	return err
+}
+
+// CheckMalformed calls ReadMalformed with 150 damaged copies of each file.
+func CheckMalformed(t *testing.T, f *format.Format, originals ...string) {
+	t.Helper()
+	for _, original := range originals {
+		whole := []byte(Content(t, original))
+		name := filepath.Join(t.TempDir(), filepath.Base(original))
+		if err := ReadMalformed(t, f, name, "intact", whole); err != nil {
+			t.Fatal(err)
+		}
+		refused := 0
+		for what, content := range mutate.Copies(whole, 1, 150) {
+			if ReadMalformed(t, f, name, what, content) != nil {
+				refused++
+			}
+		}
+		if refused < 30 {
+			t.Errorf("%s: only %d damaged copies were refused", original, refused)
+		}
+	}
+}
+
+// CheckWantedOfDamaged reads single columns of damaged copies of some files. Choosing columns
+// rewrites Arrow's metadata, which may be damaged.
+func CheckWantedOfDamaged(t *testing.T, f *format.Format, originals ...string) {
+	t.Helper()
+	random := rand.New(rand.NewPCG(1, 2))
+	refused := 0
+	for _, original := range originals {
+		intact, err := Open(f, original, format.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		good, columns := []byte(Content(t, original)), intact[0].Columns
+		name := filepath.Join(t.TempDir(), filepath.Base(original))
+		for i := range 150 {
+			Write(t, "", name, string(Flip(good, -1-random.IntN(len(good)))))
+			if _, err := Read(f, name, format.Options{Wanted: format.Wanted{columns[i%len(columns)].Name}}); err != nil {
+				refused++
+			}
+		}
+	}
+	if refused < 5 {
+		t.Errorf("only %d files were refused", refused)
+	}
+}
+
+// Flip returns a copy of b in which a byte is inverted. at counts from the end, and is negative.
+func Flip(b []byte, at int) []byte {
+	b = bytes.Clone(b)
+	b[len(b)+at] ^= 0xff
+	return b
+}

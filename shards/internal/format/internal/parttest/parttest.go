@@ -1,0 +1,201 @@
+// Package parttest reads parts in tests, and makes files for them. Unlike formattest, it imports no
+// format, so that their internal tests can use it.
+package parttest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// ErrContract marks the errors for a part that breaks the rules of format.Part.
+var ErrContract = errors.New("the part breaks its contract")
+
+func broken(text string, args ...any) error {
+	return format.Mark(fmt.Errorf(text, args...), ErrContract)
+}
+
+// Open returns the parts of the files at a path. In a directory, these are the files with the
+// format's extensions.
+func Open(f *format.Format, path string, opts format.Options) ([]format.Part, error) {
+	files, err := source.List(context.Background(), path)
+	if err != nil {
+		return nil, err
+	}
+	if len(files) > 1 {
+		files = format.FilesWith(files, f.HasSuffix)
+	}
+	return f.Parts(context.Background(), &format.Set{Files: files, Options: opts})
+}
+
+// Read returns the rows of the files at a path.
+func Read(f *format.Format, path string, opts format.Options) ([]format.Column, error) {
+	parts, err := Open(f, path, opts)
+	if err != nil {
+		return nil, err
+	}
+	return ReadAll(parts)
+}
+
+// ReadAll returns the rows of some parts as one block.
+func ReadAll(parts []format.Part) ([]format.Column, error) {
+	var all table
+	for _, p := range parts {
+		before := all
+		var err error
+		for again := true; again; again = errors.Is(err, format.ErrAgain) {
+			all = table{p.Name, slices.Clone(before.columns), before.rows}
+			err = p.Read(context.Background(), all.add)
+		}
+		if err == nil {
+			err = checkPromises(p, all.columns, all.rows-before.rows)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return all.columns, nil
+}
+
+// table is the blocks that were read so far.
+type table struct {
+	part    string // that is being read
+	columns []format.Column
+	rows    int
+}
+
+// add appends a block. Missing columns are null.
+func (t *table) add(block []format.Column) (err error) {
+	rows := block[0].Rows
+	byName := map[string]format.Column{}
+	for _, c := range block {
+		byName[c.Name] = c
+		if err := Check(c, rows); err != nil {
+			return err
+		}
+	}
+	for i, old := range t.columns {
+		c, ok := byName[old.Name]
+		if !ok {
+			c = format.Nulls(old.Name, rows)
+		}
+		if t.columns[i], err = join(old, c); err != nil {
+			return fmt.Errorf("%s: %w", t.part, err)
+		}
+		delete(byName, old.Name)
+	}
+	for _, c := range block {
+		if _, isNew := byName[c.Name]; isNew {
+			c, err := join(format.Nulls(c.Name, t.rows), c)
+			if err != nil {
+				return err
+			}
+			t.columns = append(t.columns, c)
+		}
+	}
+	t.rows += rows
+	return nil
+}
+
+// checkPromises compares what a part has said with what it has read.
+func checkPromises(p format.Part, columns []format.Column, rows int) error {
+	if p.Rows >= 0 && p.Rows != rows {
+		return broken("part %s has %d rows, and %d before it was read: set Rows to -1 if it is unknown", p.Name, rows, p.Rows)
+	}
+	if rows == 0 {
+		return nil
+	}
+	for i, c := range p.Columns {
+		if i >= len(columns) {
+			return broken("part %s lacks the column %s, which it had before it was read", p.Name, c.Name)
+		}
+		if _, err := format.Merge(c, columns[i]); c.Name != columns[i].Name || err != nil {
+			return broken("part %s has the column %s %v, and %s %v before it was read", p.Name, columns[i].Name, columns[i], c.Name, c)
+		}
+	}
+	return nil
+}
+
+// Equal reports whether two columns have the same name, type and rows.
+func Equal(a, b format.Column) bool {
+	return a.Name == b.Name && a.String() == b.String() && a.Rows == b.Rows && bytes.Equal(a.Data, b.Data) &&
+		slices.Equal(a.Offsets, b.Offsets) && slices.Equal(a.Null, b.Null) && slices.Equal(a.NullValues, b.NullValues)
+}
+
+// CheckWanted checks that each of the first 50 columns has the same values if it alone is wanted.
+func CheckWanted(t *testing.T, columns []format.Column, open func(format.Wanted) ([]format.Part, error)) {
+	t.Helper()
+	for i, want := range columns[:min(len(columns), 50)] {
+		parts, err := open(format.Wanted{want.Name})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := ReadAll(parts)
+		if err != nil || len(got) != len(columns) || !Equal(got[i], want) {
+			t.Errorf("%s: column %q differs if it alone is wanted, or %v", parts[0].Name, want.Name, err)
+		}
+	}
+}
+
+// Check checks that the fields of a column fit together.
+func Check(c format.Column, rows int) error {
+	size, want := c.RowBytes(), c.Rows
+	if c.Ragged() {
+		size = c.Item().RowBytes()
+		if len(c.Offsets) != c.Rows+1 || c.Offsets[0] != 0 {
+			return broken("column %q has the offsets %v for %d rows", c.Name, c.Offsets, c.Rows)
+		}
+		if want = int(c.Offsets[c.Rows]); !slices.IsSorted(c.Offsets) {
+			return broken("column %q: rows end before they begin: %v", c.Name, c.Offsets)
+		}
+	}
+	if c.Rows != rows || c.Kind != "" && len(c.Data) != want*size || c.Null != nil && len(c.Null) != rows {
+		return broken("column %q: %d rows of %d, %d bytes, %d nulls", c.Name, c.Rows, rows, len(c.Data), len(c.Null))
+	}
+	return nil
+}
+
+// join returns the rows of a, and then those of b.
+func join(a, b format.Column) (format.Column, error) {
+	to, err := format.Merge(a, b)
+	if err != nil {
+		return a, err
+	}
+	if a.Null == nil && b.Null != nil {
+		a.Null = make([]bool, a.Rows)
+	}
+	if a.Null != nil {
+		null := b.Null
+		if null == nil {
+			null = make([]bool, b.Rows)
+		}
+		a.Null = append(a.Null, null...)
+	}
+	if to.Kind != "" {
+		c := b.As(to)
+		null := a.Null
+		a = a.As(to)
+		a.Null = null
+		a.Data = append(bytes.Clone(a.Data), c.Data...)
+		for _, end := range c.Offsets[min(1, len(c.Offsets)):] {
+			a.Offsets = append(a.Offsets, a.Offsets[a.Rows]+end)
+		}
+	}
+	a.Rows += b.Rows
+	return a, nil
+}
+
+// ReadText reads a file with a name and a content.
+func ReadText(t *testing.T, f *format.Format, name, content string) ([]format.Column, error) {
+	t.Helper()
+	dir := t.TempDir()
+	Write(t, dir, name, content)
+	return Read(f, filepath.Join(dir, name), format.Options{})
+}

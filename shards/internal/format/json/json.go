@@ -1,0 +1,380 @@
+// Package json reads JSON lines, lists of objects, and the layouts of pandas. [Objects] also serves
+// the formats that have JSON values.
+//
+// Lists of numbers are columns, and other lists stay JSON. A member that is null in all rows has
+// no column, since it could be anything. Irregular data needs a plan: see [NewPlan].
+package json
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/text"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Version is the format.Format.Version of this package's formats.
+const Version = 0 + text.Version
+
+const formatName = "jsonl"
+
+// The formats differ only in how their files are recognized.
+var (
+	// Lines is files with an object on each line, or with another layout: see fileLayout.
+	Lines = newFormat(format.Format{Suffixes: []string{".jsonl", ".ndjson"}, Sniff: isLines})
+
+	// Files is files that end in .json, where an object may have several lines. Some, such as
+	// tokenizer.json, are not data.
+	Files = newFormat(format.Format{
+		Suffixes:      []string{".json"},
+		Sniff:         func(head []byte) bool { return isLines(head) || objectStart.Match(asciiOf(head)) },
+		MayBeMetadata: func(_ []source.File, _ bool, head []byte) bool { return isObject(head) || !isLines(head) },
+	})
+
+	// Unnamed is JSON lines in files whose names don't say so.
+	Unnamed = newFormat(format.Format{Suffixes: []string{".txt"}, Sniff: isLines, LastResort: true})
+
+	// ByName is files that only their names call JSON: lists of lists or texts, and files with an
+	// error in line 1.
+	ByName = newFormat(format.Format{Suffixes: []string{".json", ".jsonl", ".ndjson"}, LastResort: true})
+)
+
+// newFormat adds what all formats of this package have.
+func newFormat(f format.Format) *format.Format {
+	f.Name = formatName
+	f.Version = Version
+	f.Open = open
+	f.Takes = format.TakesJSON
+	f.JSON = format.Always
+	f.OnlyJSONNests = true
+	f.OldRows = oldRows
+	return &f
+}
+
+func oldRows(opts format.Options, files []source.File) string {
+	if opts.Orient == "row" || !slices.ContainsFunc(files, func(f source.File) bool { return !jsonlName.MatchString(f.Name) }) {
+		return ""
+	}
+	return `if a whole file was one row, set Options.Orient to "row"`
+}
+
+var jsonlName = regexp.MustCompile(`(?i)\.jsonl[^./]*(\.(gz|zst|bz2|xz|lz4))?$`)
+
+var newline = []byte("\n")
+
+func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
+	if set.Orient != "" && !slices.Contains(orients, set.Orient) {
+		return nil, fmt.Errorf("unknown layout %q in Options.Orient: use one of %s", set.Orient, strings.Join(orients, ", "))
+	}
+	if set.Learned != nil {
+		set.Learned.Several = len(set.Files) > 1
+	}
+	alone := len(set.Files) == 1 && (set.Shared == nil || !set.Shared.Several)
+	return format.EachFile(func(_ context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
+		name := format.BareName(in.Name)
+		lines := set.Field == "" && (strings.HasSuffix(name, ".jsonl") || strings.HasSuffix(name, ".ndjson"))
+		f := &file{File: in, given: fileLayout{field: set.Field, orient: set.Orient, lines: lines}, mode: set.Mode, alone: alone}
+		return []format.Part{{Name: in.Name, Rows: -1, Read: f.read}}, nil
+	})(ctx, set)
+}
+
+// objectStart matches the start of an object.
+var objectStart = regexp.MustCompile(`^\{\s*"`)
+
+// asciiOf returns the first bytes of a file without a byte order mark and white space around them.
+// Of UTF-16, only ASCII characters come out right.
+func asciiOf(head []byte) []byte {
+	if format.IsUTF16(head) {
+		head = bytes.ReplaceAll(head[2:], []byte{0}, nil)
+	}
+	return bytes.TrimSpace(bytes.TrimPrefix(head, format.ByteOrderMark))
+}
+
+// isLines reports whether a file has objects on its first line, or a list of them.
+func isLines(head []byte) bool {
+	text := asciiOf(head)
+	if list, ok := bytes.CutPrefix(text, []byte("[")); ok {
+		return bytes.HasPrefix(bytes.TrimSpace(list), []byte("{"))
+	}
+	first, _, more := bytes.Cut(text, newline)
+	first = bytes.TrimSpace(first)
+	return bytes.HasPrefix(first, []byte("{")) && (bytes.HasSuffix(first, []byte("}")) || !more && len(first) > 1)
+}
+
+// isLongObject reports whether a file begins with an object that has several lines.
+func isLongObject(head []byte) bool {
+	first, rest, _ := bytes.Cut(bytes.TrimSpace(bytes.TrimPrefix(head, format.ByteOrderMark)), newline)
+	return string(bytes.TrimSpace(first)) == "{" && bytes.HasPrefix(bytes.TrimSpace(rest), []byte(`"`))
+}
+
+// isObject reports whether a file has a single object, as far as its first bytes tell.
+func isObject(head []byte) bool {
+	first, rest, _ := bytes.Cut(asciiOf(head), newline)
+	return !bytes.HasPrefix(first, []byte("[")) && len(bytes.TrimSpace(rest)) == 0
+}
+
+// file reads objects on all cores.
+type file struct {
+	*format.File
+	mode  format.Mode
+	given fileLayout // by the user
+	alone bool       // whether the data set has no other file
+	// together is set if passages of the file don't fit together. Then it is read from
+	// first to last, which finds the row at fault.
+	together atomic.Bool
+}
+
+// layout finds the layout of the file, and a warning about it. It leaves l at the start.
+func (f *file) layout(ctx context.Context, l *text.Lines) (layout fileLayout, warning string, err error) {
+	layout = f.given
+	if layout.field == "" && layout.orient == "" {
+		start := bytes.TrimSpace(l.Text)
+		if layout.lines && !f.alone || !bytes.HasPrefix(start, []byte("{")) {
+			return layout, "", nil
+		}
+		if n := endOf(start, true); n >= 0 && n < len(start) {
+			return layout, "", nil
+		}
+	} else if layout.orient != "" && layout.orient != "split" && layout.orient != "table" {
+		return layout, "", nil
+	}
+	s := &stream{Lines: new(*l), ctx: ctx}
+	if !l.EOF {
+		if s.Lines, err = text.Open(ctx, f.File); err != nil {
+			return layout, "", err
+		}
+		defer s.Close()
+	}
+	s.within(layout.field, func() {
+		if s.peek() != '{' {
+			s.err = io.EOF // a list needs no closer look
+		} else if members := s.outlines(&layout); layout.orient == "" {
+			warning = layout.detect(members, f.alone)
+		}
+	})
+	if s.err == io.EOF || errors.Is(s.err, errSyntax) && layout.orient == "row" || s.peek() != 0 && f.given.orient == "" {
+		return f.given, "", nil // a list, or several objects, or an error that reading them reports
+	}
+	return layout, warning, s.err
+}
+
+func (f *file) read(ctx context.Context, write func([]format.Column) error) error {
+	l, err := text.Open(ctx, f.File)
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	layout, warning, err := f.layout(ctx, l)
+	if err != nil {
+		return err
+	}
+	next := l.NotBlank
+	list := bytes.HasPrefix(bytes.TrimSpace(l.Text), []byte("["))
+	switch plain := layout.field == "" && slices.Contains([]string{"", "records", "row"}, layout.orient); {
+	case !plain || list && layout.orient != "row" && !isLines(l.Text):
+		var stop func()
+		next, stop = layout.records(&stream{Lines: l, ctx: ctx})
+		defer stop()
+	case list:
+		l.Text = l.Text[bytes.IndexByte(l.Text, '[')+1:]
+		next = (&items{Lines: l, skips: f.mode.Skip != nil}).next
+	case isLongObject(l.Text) || layout.orient == "row" && !layout.lines:
+		next = func(ctx context.Context) ([]byte, error) { return nextObject(ctx, l) }
+	}
+	if err = f.rows(ctx, l.Passages(next), write); warning == "" {
+		return err
+	} else if err != nil {
+		return fmt.Errorf("%w (%s)", err, warning)
+	}
+	format.Warn(ctx, f.Name+": "+warning)
+	return nil
+}
+
+func (f *file) rows(ctx context.Context, passages func(context.Context) (*text.Passage, error), write func([]format.Column) error) error {
+	if f.together.Load() {
+		o := NewObjects(ctx, f.mode, format.NewRows(f.Name, write))
+		for {
+			p, err := passages(ctx)
+			if err == io.EOF {
+				return o.rows.Flush()
+			} else if err != nil {
+				return err
+			}
+			if err := o.read(ctx, p); err != nil {
+				return err
+			}
+		}
+	}
+	all := names{columns: map[string]format.Column{}, objects: map[string]bool{}}
+	idle := make(chan *Objects, text.Workers) // a passage of wide rows is too short to learn their names
+	err := text.InParallel(ctx, f.Name, passages, func(ctx context.Context, p *text.Passage, rows *format.Rows) error {
+		var o *Objects
+		select {
+		case o = <-idle:
+			o.root.forget()
+		default:
+			o = NewObjects(ctx, f.mode, rows)
+		}
+		o.rows, o.apart = rows, true
+		err := o.read(ctx, p)
+		if err == nil && rows.Width() > manyColumns {
+			idle <- o // there are no more of them than workers
+		}
+		return err
+	}, func(columns []format.Column) error {
+		if !all.add(columns) {
+			return errMisfit
+		}
+		return write(columns)
+	})
+	if errors.Is(err, errMisfit) || errors.Is(err, format.ErrNoValue) {
+		f.together.Store(true)
+		return format.ErrAgain
+	}
+	return err
+}
+
+var errMisfit = errors.New("some rows don't fit together")
+
+// read sets a row for each record.
+func (o *Objects) read(ctx context.Context, p *text.Passage) error {
+	for i := range p.Ends {
+		text := bytes.TrimRight(p.Record(i), "\r\n") // so that errors at its end name its line
+		o.line = p.Lines[i]
+		err := o.set(text)
+		if err == nil {
+			if o.mode.Plan != nil && o.mode.Plan.First != "" && o.rows.Width() == 0 && (i == len(p.Ends)-1 || o.rows.Len() >= format.BlockBytes/16) {
+				o.rows.Column(o.mode.Plan.First) // before the rows are written
+			}
+			if o.apart && o.rows.Len()*o.rows.Width() > 8*format.BlockBytes {
+				return errMisfit // the nulls of the whole passage would take too much memory
+			}
+			err = o.rows.End()
+		} else if o.apart && o.mode.Plan == nil && err != errPlan && NewObjects(ctx, o.mode, format.NewRows("", nil)).set(text) == nil {
+			return errMisfit // with a row before it, which may be the bad one
+		} else {
+			err = o.rows.Skip(ctx, o.mode, o.rows.ErrAt(p.Lines[i]+bytes.Count(text[:o.at], newline), err))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// names has the columns and objects of a file.
+type names struct {
+	columns map[string]format.Column
+	objects map[string]bool
+	last    []format.Column // the types of the last call of add, which rarely change
+}
+
+// add adds columns. It returns false if they don't fit to those before.
+func (n *names) add(columns []format.Column) bool {
+	n.last = append(n.last, make([]format.Column, max(0, len(columns)-len(n.last)))...)
+	for i := range columns {
+		c, last := &columns[i], &n.last[i]
+		if c.Kind == last.Kind && c.Field.Equal(last.Field) {
+			continue
+		}
+		*last = c.Empty()
+		old, known := n.columns[c.Name]
+		to, err := format.Merge(old, *c)
+		if n.columns[c.Name] = to; known && err == nil {
+			continue
+		}
+		if known || n.objects[c.Name] || len(n.columns) > maxNames {
+			return false
+		}
+		for i := range len(c.Name) {
+			if c.Name[i] != '.' {
+				continue
+			}
+			if _, value := n.columns[c.Name[:i]]; value {
+				return false
+			}
+			n.objects[c.Name[:i]] = true
+		}
+	}
+	return true
+}
+
+// items are the objects in a list.
+type items struct {
+	*text.Lines
+	skips        bool // whether bad rows are left out
+	begun, ended bool
+}
+
+// next returns the text of the next object, or io.EOF after the last one.
+func (l *items) next(ctx context.Context) ([]byte, error) {
+	if l.ended {
+		if _, err := l.NotBlank(ctx); err != nil {
+			return nil, err
+		}
+		return nil, l.File.Err(fmt.Errorf("line %d: there is more after the list", l.Line))
+	}
+	text, err := l.Record(ctx, func(text []byte) int { return endOf(text, false) })
+	if err != nil && err != io.EOF {
+		return nil, err
+	}
+	item, ended := bytes.CutSuffix(text, []byte("]"))
+	if !ended && !bytes.HasSuffix(text, []byte(",")) {
+		return nil, l.File.Err(format.Truncated(io.EOF))
+	}
+	l.ended = ended
+	if !l.begun && ended && len(bytes.TrimSpace(item)) == 0 {
+		return l.next(ctx)
+	}
+	if ended && len(bytes.TrimSpace(item)) == 0 && !l.skips {
+		return nil, l.File.Err(fmt.Errorf("line %d: the list ends with a comma: remove it", l.Line))
+	}
+	l.begun = true
+	return bytes.TrimSuffix(item, []byte(",")), nil
+}
+
+// nextObject returns the text of the next object, which may have several lines.
+func nextObject(ctx context.Context, l *text.Lines) ([]byte, error) {
+	text, err := l.Record(ctx, func(text []byte) int { return endOf(text, true) })
+	if err == nil && len(bytes.TrimSpace(text)) == 0 {
+		return nil, io.EOF
+	}
+	return text, err
+}
+
+// endOf returns the length of the first object, or -1. If that isn't alone, but an item of a list,
+// the comma or bracket behind it is included.
+func endOf(text []byte, alone bool) int {
+	depth := 0
+	for i := 0; i < len(text); i++ {
+		switch text[i] {
+		case '"':
+			for i++; i < len(text) && text[i] != '"'; i++ {
+				if text[i] == '\\' {
+					i++
+				}
+			}
+		case '{', '[':
+			depth++
+		case '}', ']', ',':
+			if depth <= 0 {
+				return i + 1
+			}
+			if text[i] != ',' {
+				depth--
+			}
+			if alone && depth == 0 {
+				return i + 1
+			}
+		}
+	}
+	return -1
+}

@@ -1,0 +1,112 @@
+package json
+
+import (
+	"encoding/json"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
+)
+
+func TestJSONLErrors(t *testing.T) {
+	for text, want := range map[string]string{
+		"{\"a\":1}\n\n{\"a\":x}\n":          `row 1: line 3: not JSON: "x}" where a value should be`,
+		"{\"a\":1}\n{\"a\":1":               "row 1: line 2: the JSON value isn't complete",
+		"{\"a\":1}\n{\"a\":1\r\n{}":         "row 1: line 2: the JSON value isn't complete",
+		"{\"a\":1}\n{\"a\":\"x\"}":          `row 1: line 2: column "a" has the types int64 and string`,
+		"{\"a\":1}\n{\"a\":{\"b\":1}}":      `row 1: line 2: column "a" has an object in some rows and another value in others`,
+		"{\"a\":1}\n[1]":                    `row 1: line 2: not JSON: "[1]" where an object should be`,
+		"{\"a\":1} {\"a\":2}":               "row 0: line 1: not JSON: \"{\\\"a\\\":2}\" where nothing more should be",
+		"{\"a\":1,\"a\":2}":                 `row 0: line 1: it has two values for column "a"`,
+		"{\"\":1}":                          "row 0: line 1: a value has no name",
+		"{\"a\":01}":                        `not JSON: "01}" where a value should be`,
+		"{\"a\":1e999}":                     "the number 1e999 is too large",
+		"{\"a\":\"\xff\"}":                  "isn't UTF-8",
+		"{\"a\":\"\\ud83d\"}":               `half of a character, \ud83d`,
+		"{\"a\":\"\\x\"}":                   `not JSON: a string has "\\x"`,
+		"{\"a\":\"\t\"}":                    "a string has the byte 0x9",
+		"[{\"a\":1},\n{\"a\":1}":            "the file is truncated",
+		"[{\"a\":1},\n{\"a\":1}]\n{}":       "line 3: there is more after the list",
+		"[{\"a\":1},\n{\"a\":\n tru}]":      "row 1: line 3: not JSON",
+		"[{\"a\":1},]":                      "line 1: the list ends with a comma",
+		"{}\n{}":                            "no row has a value",
+		"{\n\"a\": 1}\n{\"a\": x}":          "row 1: line 3: not JSON",
+		"{\n\"a\": 1":                       "row 0: line 2: the JSON value isn't complete",
+		"{\"a\":" + nested("[", 5000):       "more than 1000 JSON values in each other",
+		"{\"a\":" + nested("{\"a\":", 5000): "more than 1000 JSON values in each other",
+	} {
+		if _, err := parttest.ReadText(t, Lines, "a.jsonl", text); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%.60q: %v, want %s", text, err, want)
+		}
+	}
+}
+
+// Objects may have several lines.
+func TestLongObjects(t *testing.T) {
+	for _, text := range []string{
+		"{\n  \"a\": 1,\n  \"b\": {\n\"c\": \"} {\\\"\"\n}\n}\n{\n\"a\":2}{\"a\":3}\n",
+		" \n{\r\n\t\"a\": 1,\"b\":{\"c\":\"} {\\\"\"}}\r\n\r\n{\"a\":2}\n{\"a\":3}\n\n",
+	} {
+		columns, err := parttest.ReadText(t, Lines, "a.json", text)
+		if err != nil {
+			t.Errorf("%q: %v", text, err)
+		} else if a, c := batch.View[int64](columns[0].Column), string(columns[1].Data); !slices.Equal(a, []int64{1, 2, 3}) || c != `} {"` {
+			t.Errorf("%q: got %v and %q", text, a, c)
+		}
+	}
+}
+
+func nested(open string, n int) string { return strings.Repeat(open, n) + "}" }
+
+// encoding/json reads the same values.
+func FuzzJSON(f *testing.F) {
+	f.Add(`{"a":[1,-2.5e3,"x\n\u00e4\ud83d\ude00",null,true,{"b":[[],{}]}]}`)
+	f.Add(strings.Repeat("7", 309))
+	f.Add("[1e999]")
+	f.Fuzz(func(t *testing.T, text string) {
+		o := NewObjects(t.Context(), format.Mode{}, format.NewRows("", nil))
+		o.text = []byte(text)
+		got, err := o.compact(nil, 0)
+		if err == nil {
+			err = o.end()
+		}
+		if !json.Valid([]byte(text)) {
+			if err == nil && !strings.Contains(text, "NaN") && !strings.Contains(text, "Infinity") {
+				t.Errorf("%q became %q", text, got)
+			}
+			return
+		}
+		if err != nil {
+			if strings.Contains(err.Error(), "not JSON") || err == errEnd {
+				t.Errorf("%q: %v", text, err)
+			}
+			return
+		}
+		var want, value any
+		if json.Unmarshal([]byte(text), &want) != nil { // a number is beyond float64
+			if strings.Trim(text, "-0123456789") == "" && string(got) != text {
+				t.Errorf("the integer %q became %q", text, got)
+			}
+		} else if json.Unmarshal(got, &value) != nil || !reflect.DeepEqual(value, want) {
+			t.Errorf("%q became %q", text, got)
+		}
+	})
+}
+
+func TestListsOfSeveralTypes(t *testing.T) {
+	c, err := parttest.ReadText(t, Lines, "a.jsonl", `{"a":[1.5,2]}
+{"a":null}
+{"a":[]}
+{"a":[[3]]}
+{"a":["x"]}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := string(c[0].Data), `[1.5,2][][[3]]["x"]`; got != want || c[0].String() != "json" || !reflect.DeepEqual(c[0].Offsets, []int32{0, 7, 7, 9, 14, 19}) {
+		t.Errorf("got %v %s %v, want %s", c[0], got, c[0].Offsets, want)
+	}
+}

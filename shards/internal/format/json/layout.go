@@ -1,0 +1,217 @@
+package json
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"regexp"
+	"slices"
+	"strconv"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format/text"
+)
+
+// fileLayout says where the rows of a JSON file are.
+type fileLayout struct {
+	field, orient string
+	lines         bool     // whether the name of the file promises JSON lines
+	names         []string // of the columns, for "split"
+	schema        bool     // whether the file has the schema of "table"
+	index         []string // its primary key
+}
+
+// orients are the layouts of DataFrame.to_json, and "row" for objects that are rows.
+var orients = []string{"records", "columns", "index", "split", "table", "values", "row"}
+
+// records returns a function that returns each row as an object, and then io.EOF.
+func (l *fileLayout) records(s *stream) (next func(context.Context) ([]byte, error), stop func()) {
+	pull, stop := iter.Pull(func(yield func([]byte) bool) {
+		emit := func(row []byte) {
+			if s.err == nil && !yield(row) {
+				s.err = io.EOF
+			}
+		}
+		for s.peek(); s.err == nil && len(s.Text) > 0; s.peek() {
+			s.within(l.field, func() { l.read(s, emit) })
+			if l.field == "" && s.peek() != 0 {
+				s.fail(errors.New("there is more after the first value: JSON lines need an object on each line, and no Options.Orient"))
+			}
+		}
+	})
+	return func(context.Context) ([]byte, error) {
+		if row, ok := pull(); ok {
+			return row, nil
+		} else if s.err != nil {
+			return nil, s.err
+		}
+		return nil, io.EOF
+	}, stop
+}
+
+func (l *fileLayout) read(s *stream, emit func([]byte)) {
+	switch l.orient {
+	case "row":
+		emit(s.value())
+	case "columns":
+		transpose(s, emit)
+	case "split", "table":
+		s.within("data", func() { l.rows(s, emit) })
+	default:
+		l.rows(s, emit)
+	}
+}
+
+// unnamedIndex matches the names that pandas gives to an index that has none.
+var unnamedIndex = regexp.MustCompile(`^(index|level_\d+)$`)
+
+// rows emits each entry of a list or an object.
+func (l *fileLayout) rows(s *stream, emit func([]byte)) {
+	var row objectText
+	var objects, labeled, begun bool
+	for key := range s.entries {
+		kind := s.peek()
+		if !begun {
+			objects, labeled, begun = kind == '{', isRowLabel(key), true
+		}
+		if objects && (kind != '{' || !labeled && l.orient != "table") {
+			emit(s.value())
+			continue
+		}
+		row = row[:0]
+		if kind == '{' || kind == '[' {
+			l.cells(s, &row)
+		} else {
+			row.add("text", s.value()) // as in Python's datasets
+		}
+		if labeled {
+			row.addLabel(key)
+		}
+		emit(row.end())
+	}
+}
+
+// cells adds the entries of a list or an object to a row.
+func (l *fileLayout) cells(s *stream, row *objectText) {
+	n, list := 0, s.peek() == '['
+	for key := range s.entries {
+		if list && l.orient == "split" && n < len(l.names) {
+			key = l.names[n]
+		} else if list {
+			key = strconv.Itoa(n)
+		}
+		if value := s.value(); !slices.Contains(l.index, key) || !unnamedIndex.MatchString(key) {
+			row.add(key, value)
+		}
+		if n++; len(*row) > text.MaxLine {
+			s.fail(fmt.Errorf("a row has more than %d bytes of text", text.MaxLine))
+		}
+	}
+	if l.orient == "split" && n != len(l.names) {
+		s.fail(fmt.Errorf("a row has %d values for %d columns", n, len(l.names)))
+	}
+}
+
+// maxTransposed limits the text that transpose holds in memory.
+const maxTransposed = 256 << 20
+
+// transpose emits the rows of an object whose members are columns.
+func transpose(s *stream, emit func([]byte)) {
+	var names []string
+	var columns []scanner
+	size := 0
+	for name := range s.entries {
+		if c := s.peek(); c != '{' && c != '[' {
+			s.fail(fmt.Errorf("column %q is no list or object: check Options.Orient", name))
+		}
+		text := s.value()
+		if size += len(text); size > maxTransposed || len(names) == maxNames {
+			s.fail(fmt.Errorf("JSON that is stored by column may have %d bytes and %d columns: save it as JSON lines", maxTransposed, maxNames))
+			return
+		}
+		names, columns = append(names, name), append(columns, scanner{text: bytes.Clone(text), lenient: true})
+	}
+	var row objectText
+	for n, labeled := 0, false; s.err == nil; n++ {
+		var label []byte
+		row = row[:0]
+		for i := range columns {
+			key, value, err := columns[i].entry()
+			if i == 0 {
+				label = key
+			} else if err == nil && (!bytes.Equal(key, label) || (value == nil) != (len(row) == 0)) {
+				err = errors.New("its rows differ from those of the first column: check Options.Orient")
+			}
+			if err != nil {
+				s.fail(fmt.Errorf("column %q: row %d: %w", names[i], n, err))
+			} else if value != nil {
+				row.add(names[i], value)
+			}
+		}
+		if len(row) == 0 {
+			return
+		}
+		if labeled = labeled || n == 0 && isRowLabel(string(label)); labeled {
+			row.addLabel(string(label))
+		}
+		emit(row.end())
+	}
+}
+
+// entry returns the next entry of the list or object that is the whole text. At the end, the
+// value is nil.
+func (s *scanner) entry() (key, value []byte, err error) {
+	first := s.at == 0
+	if s.at = max(s.at, 1); s.peek() == s.text[0]+2 {
+		return nil, nil, nil
+	}
+	if !first && !s.skip(',', ',') {
+		return nil, nil, s.unexpected("a comma")
+	}
+	if s.text[0] == '{' {
+		if key, err = s.key(); err != nil {
+			return nil, nil, err
+		}
+	}
+	begin := s.at
+	err = s.pass()
+	return key, s.text[begin:s.at], err
+}
+
+// isRowLabel reports whether the key of a row is more than its number.
+func isRowLabel(key string) bool {
+	_, err := strconv.ParseInt(key, 10, 64)
+	return key != "" && err != nil
+}
+
+// objectText is a JSON object without its closing brace.
+type objectText []byte
+
+func (o *objectText) add(key string, value []byte) {
+	*o = append(append(appendQuoted(append(*o, ','), key), ':'), value...)
+}
+
+func (o *objectText) addLabel(key string) { o.add("__key__", appendQuoted(nil, key)) }
+
+func (o objectText) end() []byte {
+	if len(o) == 0 {
+		return []byte("{}")
+	}
+	o[0] = '{'
+	return append(o, '}')
+}
+
+// appendQuoted appends text as a JSON string.
+func appendQuoted(to []byte, text string) []byte {
+	to = append(to, '"')
+	for _, c := range []byte(text) {
+		if c < ' ' || c == '"' || c == '\\' {
+			to = fmt.Appendf(to, `\u%04x`, c)
+		} else {
+			to = append(to, c)
+		}
+	}
+	return append(to, '"')
+}

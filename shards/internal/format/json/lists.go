@@ -1,0 +1,115 @@
+package json
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// list reads a list of numbers, or of lists of them that have the same length. It
+// returns false if there is anything else. The column is valid until the next list.
+func (o *Objects) list() (c batch.Column, ok bool) {
+	o.ints, o.floats, o.shape = o.ints[:0], o.floats[:0], o.shape[:0]
+	if !o.items(0) || len(o.shape) > 1 && len(o.ints)+len(o.floats) == 0 {
+		return c, false
+	}
+	if c = batch.Values("", o.ints); len(o.floats) > 0 {
+		c = batch.Values("", o.floats)
+	}
+	if o.shape[0] > 0 {
+		o.shape[0] = -1
+	}
+	c.Rows, c.Shape = 1, slices.Clone(o.shape)
+	return c, true
+}
+
+// items reads a list that lies in depth others.
+func (o *Objects) items(depth int) bool {
+	first := depth == len(o.shape)
+	if first {
+		if len(o.ints)+len(o.floats) > 0 || depth > 8 {
+			return false
+		}
+		o.shape = append(o.shape, 0)
+	}
+	n := 0
+	err := o.each(']', func() error {
+		n++
+		switch o.peek() {
+		case '[':
+			if !o.items(depth + 1) {
+				return errNoNumber
+			}
+			return nil
+		case '"', '{':
+			return errNoNumber
+		}
+		i, f, whole, err := o.number()
+		switch {
+		case err != nil:
+			return err
+		case depth != len(o.shape)-1:
+			return errNoNumber
+		case whole && len(o.floats) == 0:
+			o.ints = append(o.ints, i)
+			return nil
+		case whole:
+			f = float64(i)
+		case len(o.floats) == 0:
+			for _, i := range o.ints {
+				o.floats = append(o.floats, float64(i))
+			}
+		}
+		o.floats = append(o.floats, f)
+		return nil
+	})
+	if first {
+		o.shape[depth] = n
+	}
+	return err == nil && (depth == 0 || o.shape[depth] == n)
+}
+
+var errNoNumber = errors.New("not a number")
+
+// compact appends a value as JSON without white space.
+func (o *Objects) compact(to []byte, depth int) (_ []byte, err error) {
+	if depth > maxDepth {
+		return nil, errDeep
+	}
+	c := o.peek()
+	begin := o.at
+	switch c {
+	case '{', '[':
+		to = append(to, c)
+		first := true
+		err := o.each(c+2, func() (err error) { // in ASCII, the closing bracket is the opening one plus 2
+			if !first {
+				to = append(to, ',')
+			}
+			if first = false; c == '{' {
+				name, err := o.name()
+				if err != nil {
+					return err
+				}
+				if to, err = o.quote(to, name); err != nil {
+					return err
+				}
+				to = append(to, ':')
+			}
+			to, err = o.compact(to, depth+1)
+			return err
+		})
+		return append(to, c+2), err
+	case '"':
+		if _, err := o.string(); err != nil {
+			return nil, err
+		}
+		return o.quote(to, o.text[begin+1:o.at-1])
+	case 't', 'f', 'n':
+		err = o.word(map[byte]string{'t': "true", 'f': "false", 'n': "null"}[c])
+	default:
+		_, _, _, err = o.number()
+	}
+	return append(to, o.text[begin:o.at]...), err
+}

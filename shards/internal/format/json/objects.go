@@ -1,0 +1,326 @@
+package json
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// Objects sets the columns of rows from JSON objects. Names of members in nested
+// objects have dots. Members that are null are left out.
+type Objects struct {
+	rows *format.Rows
+	root member
+	scanner
+	mode   format.Mode
+	nested *atomic.Bool // mode.Nested; nil once it is set
+	survey *survey      // if it isn't nil, it gets the values instead of rows
+	warn   func(string)
+	line   int  // of the start of the text in its file, or 0
+	visits int  // the number of objects that were read
+	names  int  // the number of members
+	apart  bool // whether other objects read the rows before these
+	// These are used again for each value.
+	scratch []byte
+	ints    []int64
+	floats  []float64
+	shape   []int
+}
+
+// member is a name in an object. Objects usually have the same names in the same order.
+type member struct {
+	name           string
+	column         string
+	path           string      // the names from the root to here, each followed by format.PathEnd
+	visit          int         // the last object that had it: see objects.visits
+	numbers        numberKinds // that it has had
+	empty          bool        // whether it has been an empty object
+	json, unsigned bool        // see Plan
+	around         bool        // whether only members in it are read
+	null           bool        // whether a null makes a column
+	value          bool        // whether the last value wasn't an object
+	whole          bool        // whether an object stays JSON
+	note           string      // see Plan.Notes
+	members        []*member
+	byName         map[string]int
+	next           int // the member after the last one
+}
+
+// forget forgets the values that a member and those in it have had.
+func (m *member) forget() {
+	m.numbers, m.empty, m.value = 0, false, false
+	for _, child := range m.members {
+		child.forget()
+	}
+}
+
+// memberColumn returns the column for a member of an object. The column of a row is "".
+func memberColumn(object, name string) string {
+	if object == "" {
+		return cmp.Or(name, "Unnamed")
+	}
+	return object + "." + name
+}
+
+// maxDepth is the number of objects and lists that may lie in each other.
+const maxDepth = 1000
+
+// NewObjects returns Objects that set the columns of rows. Their warnings go to ctx.
+func NewObjects(ctx context.Context, mode format.Mode, rows *format.Rows) *Objects {
+	o := &Objects{rows: rows, root: member{byName: map[string]int{}}, mode: mode, nested: mode.Nested}
+	o.survey, _ = mode.Survey.(*survey)
+	o.lenient = mode.Plan != nil
+	o.warn = func(message string) { format.Warn(ctx, o.rows.File()+": "+message) }
+	return o
+}
+
+// set sets the columns from an object. Nothing may follow it.
+func (o *Objects) set(text []byte) error {
+	o.text, o.at = text, 0
+	if o.peek() != '{' {
+		return o.unexpected("an object")
+	}
+	if o.survey != nil {
+		return o.survey.add(o, "")
+	}
+	if err := o.object(&o.root, 0); err != nil {
+		return err
+	}
+	return o.end()
+}
+
+// SetMember sets a column to a value. If it is an object, its members are the columns.
+func (o *Objects) SetMember(column string, text []byte) error {
+	o.text, o.at = text, 0
+	if o.survey != nil {
+		return o.survey.add(o, column)
+	}
+	m, err := o.member(&o.root, []byte(column))
+	if m == nil {
+		return err
+	}
+	if err := o.value(m, 0); err != nil {
+		return err
+	}
+	return o.end()
+}
+
+func (o *Objects) object(m *member, depth int) error {
+	if depth > maxDepth {
+		return errDeep
+	}
+	o.visits++
+	visit, empty := o.visits, true
+	m.next = 0
+	err := o.each('}', func() error {
+		empty = false
+		name, err := o.key()
+		if err != nil {
+			return err
+		}
+		child, err := o.member(m, name)
+		switch {
+		case err != nil:
+			return err
+		case child == nil:
+			o.changed = ""
+			return o.pass()
+		case child.visit == visit && o.mode.Plan != nil:
+			o.changed = "an object has this key twice: the last value is read"
+			o.unset(child)
+		case child.visit == visit:
+			return format.Mark(fmt.Errorf("it has two values for column %q", child.column), format.ErrIrregular)
+		}
+		child.visit = visit
+		return o.value(child, depth+1)
+	})
+	m.empty = m.empty || empty
+	return err
+}
+
+// unset removes the values of a member from the current row.
+func (o *Objects) unset(m *member) {
+	if b := o.rows.Lookup(m.column); b != nil && b.Rows > o.rows.Len() {
+		b.Cut(o.rows.Len())
+	}
+	for _, child := range m.members {
+		o.unset(child)
+	}
+}
+
+// member returns the member of m with a name, or nil if the plan leaves it out.
+func (o *Objects) member(m *member, name []byte) (*member, error) {
+	if m.next < len(m.members) && m.members[m.next].name == string(name) {
+		m.next++
+		return m.members[m.next-1], nil
+	}
+	i, ok := m.byName[string(name)]
+	if !ok {
+		c, err := o.newMember(m, string(name))
+		if c == nil {
+			return nil, err
+		}
+		i, m.members = len(m.members), append(m.members, c)
+		m.byName[c.name] = i
+	}
+	m.next = i + 1
+	return m.members[i], nil
+}
+
+func (o *Objects) newMember(parent *member, name string) (*member, error) {
+	m := &member{name: name, column: memberColumn(parent.column, name), path: parent.path + name + format.PathEnd, byName: map[string]int{}}
+	m.whole = parent == &o.root && o.mode.Whole.Keeps(m.column)
+	m.null = m.whole
+	o.names++
+	switch p := o.mode.Plan; {
+	case p != nil:
+		named, wanted := p.Only[m.column]
+		if p.Only != nil && !wanted {
+			return nil, nil
+		}
+		m.json, m.unsigned, m.around = p.JSON[m.path], p.Unsigned[m.path], wanted && !named
+		m.note = p.Notes[m.path]
+		m.null = m.null || named || p.Nulls
+	case name == "" && parent == &o.root:
+		return nil, format.Mark(errors.New("a value has no name: give it one"), format.ErrIrregular)
+	case o.names > maxNames || o.names > manyColumns && o.rows.Len() > 0:
+		return nil, errPlan
+	}
+	return m, nil
+}
+
+// maxNames limits the number of columns.
+const maxNames = 10_000
+
+var errNames = tooManyNames(fmt.Sprintf("more than %d different keys, which is the limit for columns", maxNames))
+
+// value reads the value of a member.
+func (o *Objects) value(m *member, depth int) (err error) {
+	c := o.peek()
+	if (c == '{' || c == 'n') && o.nested != nil {
+		o.nested.Store(true)
+		o.nested = nil
+	}
+	switch {
+	case m.around && c != '{':
+		return o.pass()
+	case c == 'n':
+		if err = o.word("null"); err == nil && m.null {
+			err = o.put(m, nil)
+		}
+	case m.json || m.whole && c == '{':
+		err = o.asJSON(m, depth)
+	case m.value && c == '{' && o.has(m) || c != '{' && slices.ContainsFunc(m.members, o.has):
+		return format.Mark(fmt.Errorf("column %q has an object in some rows and another value in others: convert one of them", m.column), format.ErrIrregular)
+	case c == '{':
+		m.value = false
+		err = o.object(m, depth)
+	case m.empty && o.mode.Plan == nil:
+		return errPlan
+	default:
+		m.value = true
+		err = o.plain(m, c, depth)
+	}
+	if o.changed != "" {
+		o.warn(fmt.Sprintf("column %q: %s", m.column, o.changed))
+		o.changed = ""
+	}
+	return err
+}
+
+// plain reads a value that is no object. It begins with c.
+func (o *Objects) plain(m *member, c byte, depth int) error {
+	o.numbers, o.unsigned = 0, m.unsigned
+	switch c {
+	case '"':
+		text, err := o.string()
+		if err != nil {
+			return err
+		}
+		return o.put(m, format.Text(text))
+	case 't', 'f':
+		if err := o.word(strconv.FormatBool(c == 't')); err != nil {
+			return err
+		}
+		return o.put(m, c == 't')
+	case '[':
+		begin := o.at
+		list, ok := o.list()
+		if !ok {
+			o.at = begin
+			return o.otherList(m, depth)
+		} else if o.wouldRound(m) {
+			return errPlan
+		} else if m.unsigned {
+			list.Type = batch.Uint64
+		}
+		return o.setNested(m, list)
+	}
+	i, f, whole, err := o.number()
+	switch {
+	case err != nil:
+		return err
+	case o.wouldRound(m):
+		return errPlan
+	case m.unsigned:
+		return o.put(m, batch.Values("", []uint64{uint64(i)}))
+	case whole:
+		return o.put(m, i)
+	}
+	return o.put(m, f)
+}
+
+// wouldRound adds the numbers that were just read to m, and reports whether they need a plan.
+func (o *Objects) wouldRound(m *member) bool {
+	m.numbers |= o.numbers
+	return o.mode.Plan == nil && (m.numbers&aboveInt64 != 0 || m.numbers.fitNoType())
+}
+
+// put sets the column of a member.
+func (o *Objects) put(m *member, value any) error {
+	err := o.rows.Set(m.column, value)
+	if err == nil {
+		return nil
+	}
+	if row, ok := errors.AsType[*format.RowError](err); ok {
+		row.Err = format.Mark(row.Err, format.ErrIrregular)
+	}
+	return err
+}
+
+// asJSON sets the column of a member to the text of its value.
+func (o *Objects) asJSON(m *member, depth int) (err error) {
+	if o.scratch, err = o.compact(o.scratch[:0], depth); err != nil {
+		return err
+	}
+	return o.setNested(m, format.JSON(o.scratch))
+}
+
+// setNested sets the column of a member to a list or to JSON.
+func (o *Objects) setNested(m *member, value any) error {
+	err := o.put(m, value)
+	if m.note != "" {
+		o.rows.Lookup(m.column).Note = m.note
+	}
+	if m.whole {
+		o.rows.Lookup(m.column).Exact = true
+	}
+	if err == nil && o.mode.Plan == nil && m.numbers&nonFinite != 0 && o.rows.Lookup(m.column).Kind == ipcfile.JSON {
+		return errPlan // lists that became JSON have lost these numbers
+	}
+	return err
+}
+
+// has reports whether a row has a value for a member or those in it. Rows that were skipped
+// don't count.
+func (o *Objects) has(m *member) bool {
+	return o.rows.Lookup(m.column) != nil || slices.ContainsFunc(m.members, o.has)
+}

@@ -1,0 +1,123 @@
+package json
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// long returns n lines with objects. Some columns begin late, or change their type.
+func long(n int) []string {
+	all := make([]string, n)
+	for i := range all {
+		all[i] = fmt.Sprintf(`{"id":%d,"text":%q,"rare":null`, i, strings.Repeat("é", rand.IntN(100)))
+		if i > n/2 {
+			all[i] += fmt.Sprintf(`,"late":{"x":%d.5}`, i)
+		}
+		all[i] += "}"
+	}
+	return all
+}
+
+// valuesOf returns the values of a file of JSON, row by row, or the error.
+func valuesOf(t *testing.T, f *file) (rows []string, err error) {
+	err = f.read(t.Context(), func(columns []format.Column) error {
+		for row := range columns[0].Rows {
+			var values []string
+			for _, c := range columns {
+				if c.Kind != "" && (c.Null == nil || !c.Null[row]) {
+					values = append(values, c.Name+"="+string(c.Row(row).Data))
+				}
+			}
+			slices.Sort(values)
+			rows = append(rows, strings.Join(values, " "))
+		}
+		return nil
+	})
+	return rows, err
+}
+
+// Files that are read in parallel have the same rows and errors as those that are read from
+// first to last.
+func TestInParallel(t *testing.T) {
+	const n = 20_000
+	for name, change := range map[string]func(lines []string){
+		"good":       func([]string) {},
+		"malformed":  func(lines []string) { lines[n/3], lines[n-1] = "{", "{" },
+		"other type": func(lines []string) { lines[n-5] = `{"text":1}` },
+		"an object":  func(lines []string) { lines[n-5] = `{"id":{"x":1}}` },
+		"a value":    func(lines []string) { lines[n-5] = `{"late":1}` },
+		"no value":   func(lines []string) { lines[0] = "{}"; clear(lines[1 : n/2]) }, // and blank lines
+	} {
+		lines := long(n)
+		change(lines)
+		for _, text := range []string{strings.Join(lines, "\n"), "[" + strings.Join(slices.DeleteFunc(lines, func(s string) bool { return s == "" }), ",\n") + "]"} {
+			path := filepath.Join(t.TempDir(), "a.json")
+			if err := os.WriteFile(path, []byte(text), 0o666); err != nil {
+				t.Fatal(err)
+			}
+			files, err := source.List(t.Context(), path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			in := &format.File{File: files[0]}
+			parallel, together := &file{File: in}, &file{File: in}
+			together.together.Store(true)
+			for _, mode := range []format.Mode{{}, {Skip: func(*format.RowError) error { return nil }}} {
+				parallel.mode, together.mode = mode, mode
+				got, errGot := valuesOf(t, parallel)
+				if errors.Is(errGot, format.ErrAgain) {
+					got, errGot = valuesOf(t, parallel)
+				}
+				want, errWant := valuesOf(t, together)
+				if fmt.Sprint(errGot) != fmt.Sprint(errWant) {
+					t.Errorf("%s: %v, want %v", name, errGot, errWant)
+				} else if errWant == nil && !reflect.DeepEqual(got, want) {
+					t.Errorf("%s: %d rows, want %d, or some differ", name, len(got), len(want))
+				}
+			}
+		}
+	}
+}
+
+// A bad row doesn't make those behind it bad, wherever a passage begins.
+func TestOneBadRow(t *testing.T) {
+	large := `{"text":"` + strings.Repeat("x", format.BlockBytes/2) + `"}`
+	for bad, lines := range map[int][]string{
+		0: {`{"a":{"b":1},}`, `{"a":1}`, `{"a":2}`},
+		1: {`{}`, `{"a":1,}`, `{"a":{"b":1}}`, `{"a":{"b":2}}`},
+		2: {`{"a":1}`, large, `{"a":"x"}`, `{"a":2}`, `{"a":3}`},
+	} {
+		path := filepath.Join(t.TempDir(), "a.jsonl")
+		if err := os.WriteFile(path, []byte(strings.Join(lines, "\n")), 0o666); err != nil {
+			t.Fatal(err)
+		}
+		files, err := source.List(t.Context(), path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		f := &file{File: &format.File{File: files[0]}}
+		f.mode.Skip = func(err *format.RowError) error {
+			if err.Row != bad {
+				t.Errorf("row %d is bad: %v", bad, err)
+			}
+			return nil
+		}
+		rows, err := valuesOf(t, f)
+		if errors.Is(err, format.ErrAgain) {
+			rows, err = valuesOf(t, f)
+		}
+		if err != nil || len(rows) != len(lines)-1 {
+			t.Errorf("%d of %d rows, %v", len(rows), len(lines), err)
+		}
+	}
+}

@@ -1,0 +1,344 @@
+package json
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math"
+	"strconv"
+	"unicode/utf8"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/text"
+)
+
+// scanner reads the tokens of a JSON text.
+type scanner struct {
+	text     []byte
+	at       int
+	lenient  bool        // whether it replaces values that no column can hold, instead of failing
+	changed  string      // what it has replaced
+	unsigned bool        // whether number returns the bits of a uint64
+	numbers  numberKinds // that it has read
+}
+
+// numberKinds is a set of the kinds of numbers that decide the type of a column.
+type numberKinds uint8
+
+const (
+	fractional numberKinds = 1 << iota // written with a point or an exponent, or not finite
+	nonFinite
+	belowZero  // an integer, like those that follow
+	noFloat    // float64 would round it
+	aboveInt64 // only uint64 has it
+	beyond64
+)
+
+// fitNoType reports whether each of int64, uint64 and float64 would change a number.
+func (k numberKinds) fitNoType() bool {
+	return k&noFloat != 0 && (k&(fractional|beyond64) != 0 || k&aboveInt64 != 0 && k&belowZero != 0)
+}
+
+var (
+	errEnd  = errors.New("the JSON value isn't complete")
+	errDeep = format.Mark(fmt.Errorf("there are more than %d JSON values in each other, which is the limit for nesting", maxDepth), format.ErrInColumn)
+)
+
+// peek skips white space, and returns the next byte, or 0 at the end.
+func (s *scanner) peek() byte {
+	for ; s.at < len(s.text); s.at++ {
+		if c := s.text[s.at]; c > ' ' || c != ' ' && c != '\n' && c != '\t' && c != '\r' {
+			return c
+		}
+	}
+	return 0
+}
+
+// end returns an error unless only white space follows.
+func (s *scanner) end() error {
+	if s.peek(); s.at < len(s.text) {
+		return s.unexpected("nothing more")
+	}
+	return nil
+}
+
+func (s *scanner) unexpected(want string) error {
+	if s.at >= len(s.text) {
+		return errEnd
+	}
+	return fmt.Errorf("not JSON: %q where %s should be", s.text[s.at:min(len(s.text), s.at+10)], want)
+}
+
+// each calls item for each item of an object or a list, which begins at s.at.
+func (s *scanner) each(end byte, item func() error) error {
+	s.at++
+	if s.peek() == end {
+		s.at++
+		return nil
+	}
+	for {
+		if err := item(); err != nil {
+			return err
+		}
+		switch s.peek() {
+		case ',':
+			s.at++
+		case end:
+			s.at++
+			return nil
+		default:
+			return s.unexpected(fmt.Sprintf("a comma or %c", end))
+		}
+	}
+}
+
+func (s *scanner) word(word string) error {
+	if !bytes.HasPrefix(s.text[s.at:], []byte(word)) {
+		return s.unexpected("a value")
+	}
+	s.at += len(word)
+	return nil
+}
+
+// name reads the name of a member and the colon, and returns the name as it is written.
+func (s *scanner) name() ([]byte, error) {
+	s.peek()
+	begin := s.at + 1
+	if _, err := s.key(); err != nil {
+		return nil, err
+	}
+	return s.text[begin:bytes.LastIndexByte(s.text[:s.at], '"')], nil
+}
+
+// key is name without escapes.
+func (s *scanner) key() ([]byte, error) {
+	if s.peek() != '"' {
+		return nil, s.unexpected("a name")
+	}
+	name, err := s.string()
+	if err != nil {
+		return nil, err
+	}
+	if s.peek() != ':' {
+		return nil, s.unexpected("a colon")
+	}
+	s.at++
+	return name, nil
+}
+
+// pass skips a value without checking it.
+func (s *scanner) pass() error {
+	if s.peek(); s.at == len(s.text) {
+		return errEnd
+	}
+	n := valueLength(s.text[s.at:])
+	if n == 0 {
+		return s.unexpected("a value")
+	} else if n < 0 {
+		n = len(s.text) - s.at
+	}
+	s.at += n
+	return nil
+}
+
+// string reads a string. It is valid until the next one is read.
+func (s *scanner) string() ([]byte, error) {
+	begin := s.at + 1
+	or := byte(0)
+	for i, c := range s.text[begin:] {
+		if or |= c; c == '"' {
+			value := s.text[begin : begin+i]
+			if s.at = begin + i + 1; or >= utf8.RuneSelf && !utf8.Valid(value) {
+				return nil, format.Mark(text.ErrEncoding, format.ErrInColumn)
+			}
+			return value, nil
+		}
+		if c == '\\' {
+			return s.escaped(begin, i)
+		}
+		if c < ' ' {
+			return nil, fmt.Errorf("not JSON: a string has the byte %#x: write it as \\u%04x", c, c)
+		}
+	}
+	return nil, errEnd
+}
+
+// escaped reads a string that begins at begin, and has its first backslash at i.
+func (s *scanner) escaped(begin, i int) ([]byte, error) {
+	for end := begin + i; end < len(s.text); end++ {
+		switch s.text[end] {
+		case '\\':
+			end++
+		case '"':
+			s.at = end + 1
+			return s.unescape(s.text[begin:end])
+		}
+	}
+	return nil, errEnd
+}
+
+// unescape returns the text of a string.
+func (s *scanner) unescape(raw []byte) ([]byte, error) {
+	if !utf8.Valid(raw) {
+		return nil, format.Mark(text.ErrEncoding, format.ErrInColumn)
+	}
+	text := make([]byte, 0, len(raw))
+	for len(raw) > 0 {
+		i := bytes.IndexByte(raw, '\\')
+		if i < 0 {
+			i = len(raw)
+		}
+		for _, c := range raw[:i] {
+			if c < ' ' {
+				return nil, fmt.Errorf("not JSON: a string has the byte %#x: write it as \\u%04x", c, c)
+			}
+		}
+		if text, raw = append(text, raw[:i]...), raw[i:]; len(raw) == 0 {
+			break
+		}
+		const letters, meanings = `"\/bfnrt`, "\"\\/\b\f\n\r\t"
+		if k := bytes.IndexByte([]byte(letters), raw[1]); k >= 0 {
+			text, raw = append(text, meanings[k]), raw[2:]
+			continue
+		}
+		r, ok := codeUnit(raw)
+		if !ok {
+			return nil, fmt.Errorf("not JSON: a string has %q", raw[:min(len(raw), 6)])
+		}
+		raw = raw[6:]
+		if r >= 0xd800 && r < 0xe000 { // a half of a character above 0xffff
+			low, ok := codeUnit(raw)
+			switch {
+			case ok && r < 0xdc00 && low >= 0xdc00 && low < 0xe000:
+				r, raw = 0x10000+(r-0xd800)<<10+(low-0xdc00), raw[6:]
+			case s.lenient:
+				r, s.changed = utf8.RuneError, "a string has half of a character (a lone surrogate), which is read as U+FFFD"
+			default:
+				return nil, format.Mark(fmt.Errorf(`a string has half of a character, \u%04x: remove it`, r), format.ErrIrregular)
+			}
+		}
+		text = utf8.AppendRune(text, r)
+	}
+	return text, nil
+}
+
+// codeUnit reads a character such as \u00e4.
+func codeUnit(raw []byte) (rune, bool) {
+	if len(raw) < 6 || raw[0] != '\\' || raw[1] != 'u' {
+		return 0, false
+	}
+	r, err := strconv.ParseUint(string(raw[2:6]), 16, 16)
+	return rune(r), err == nil
+}
+
+// number reads a number. If it is whole and fits into an int64, it is i, otherwise f.
+func (s *scanner) number() (i int64, f float64, whole bool, err error) {
+	begin := s.at
+	s.skip('-', '-')
+	digits := s.at
+	n, length := s.digits()
+	bad := length == 0 || length > 1 && s.text[digits] == '0'
+	whole = true
+	if s.skip('.', '.') {
+		_, length := s.digits()
+		whole, bad = false, bad || length == 0
+	}
+	if s.skip('e', 'E') {
+		s.skip('+', '-')
+		_, length := s.digits()
+		whole, bad = false, bad || length == 0
+	}
+	switch {
+	case bad:
+		return s.notFinite(begin)
+	case !whole:
+		s.numbers |= fractional
+	case digits > begin && length < 16:
+		s.numbers |= belowZero
+		return -int64(n), 0, true, nil
+	case length < 16:
+		return int64(n), 0, true, nil
+	default:
+		i, f, whole = s.large(string(s.text[begin:s.at]))
+		return i, f, whole, nil
+	}
+	if f, err = strconv.ParseFloat(string(s.text[begin:s.at]), 64); err != nil {
+		if !s.lenient {
+			return 0, 0, false, format.Mark(fmt.Errorf("the number %.40s is too large", s.text[begin:s.at]), format.ErrIrregular)
+		}
+		s.changed = "a number is too large for float64, and is read as infinity"
+	}
+	return 0, f, false, nil
+}
+
+// large is number for an integer that may be above 2⁵³.
+func (s *scanner) large(text string) (i int64, f float64, whole bool) {
+	if text[0] == '-' {
+		s.numbers |= belowZero
+	}
+	if i, err := strconv.ParseInt(text, 10, 64); err == nil {
+		if floatRounds(i) {
+			s.numbers |= noFloat
+		}
+		return i, 0, true
+	}
+	if f, _ = strconv.ParseFloat(text, 64); strconv.FormatFloat(f, 'f', 0, 64) != text {
+		s.numbers |= noFloat
+	}
+	u, err := strconv.ParseUint(text, 10, 64)
+	if err != nil {
+		s.numbers |= beyond64
+		return 0, f, false
+	}
+	s.numbers |= aboveInt64
+	return int64(u), f, s.unsigned
+}
+
+// skip skips the next byte if it is a or b.
+func (s *scanner) skip(a, b byte) bool {
+	if s.at < len(s.text) && (s.text[s.at] == a || s.text[s.at] == b) {
+		s.at++
+		return true
+	}
+	return false
+}
+
+// digits reads an integer, and returns it, unless it is too large, and its length.
+func (s *scanner) digits() (n uint64, length int) {
+	for i, c := range s.text[s.at:] {
+		if c -= '0'; c > 9 {
+			s.at += i
+			return n, i
+		}
+		n = 10*n + uint64(c)
+	}
+	length = len(s.text) - s.at
+	s.at = len(s.text)
+	return n, length
+}
+
+// notFinite reads what Python writes for numbers that JSON doesn't have.
+func (s *scanner) notFinite(begin int) (int64, float64, bool, error) {
+	for word, f := range map[string]float64{"NaN": math.NaN(), "Infinity": math.Inf(1), "-Infinity": math.Inf(-1)} {
+		if bytes.HasPrefix(s.text[begin:], []byte(word)) {
+			s.at = begin + len(word)
+			s.numbers |= fractional | nonFinite
+			return 0, f, false, nil
+		}
+	}
+	s.at = begin
+	return 0, 0, false, s.unexpected("a value")
+}
+
+// quote appends a string, of which raw is what lies between its quotes. It escapes only
+// what must be, so that equal strings stay equal.
+func (s *scanner) quote(to, raw []byte) ([]byte, error) {
+	if bytes.IndexByte(raw, '\\') < 0 {
+		return append(append(append(to, '"'), raw...), '"'), nil
+	}
+	text, err := s.unescape(raw)
+	if err != nil {
+		return nil, err
+	}
+	return format.AppendJSON(to, string(text))
+}

@@ -1,0 +1,168 @@
+package json
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/text"
+)
+
+// stream walks through a JSON text that may be larger than memory. After an error, which it
+// keeps, it is at the end.
+type stream struct {
+	*text.Lines
+	ctx context.Context
+	err error
+}
+
+var errSyntax = errors.New("not JSON")
+
+// peek skips white space, and returns the next byte, or 0 at the end.
+func (s *stream) peek() byte {
+	for s.err == nil {
+		rest := bytes.TrimLeft(s.Text, " \t\r\n")
+		s.NextLine += bytes.Count(s.Text[:len(s.Text)-len(rest)], newline)
+		if s.Text = rest; len(rest) > 0 {
+			return rest[0]
+		} else if s.EOF {
+			break
+		}
+		s.err = s.Fill()
+	}
+	return 0
+}
+
+// fail ends the stream with an error, unless it has one.
+func (s *stream) fail(err error) {
+	if s.err == nil {
+		s.err = s.File.Err(fmt.Errorf("line %d: %w", s.NextLine, err))
+	}
+}
+
+func (s *stream) unexpected(want string) {
+	if len(s.Text) == 0 {
+		s.fail(format.Mark(format.Truncated(io.EOF), errSyntax))
+	} else {
+		s.fail(fmt.Errorf("%w: %q where %s should be", errSyntax, s.Text[:min(len(s.Text), 10)], want))
+	}
+}
+
+func (s *stream) expect(c byte) {
+	if s.peek() == c {
+		s.Text = s.Text[1:]
+	} else {
+		s.unexpected(string(c))
+	}
+}
+
+// value returns the text of the next value, unchecked. It is valid until the stream moves on.
+func (s *stream) value() (text []byte) {
+	if s.peek() == 0 || bytes.ContainsAny(s.Text[:1], ",]}") {
+		s.unexpected("a value")
+		return nil
+	}
+	text, s.err = s.Record(s.ctx, valueLength)
+	return text
+}
+
+// entries yields the keys of the object that comes next, or "" for each item of a list. The
+// caller reads each value.
+func (s *stream) entries(yield func(key string) bool) {
+	open := s.peek()
+	if open != '{' && open != '[' {
+		s.fail(errors.New("there is no list or object of rows: check Options.Field and Options.Orient"))
+	}
+	s.expect(open)
+	for first := true; s.peek() != open+2; first = false {
+		if !first {
+			s.expect(',')
+		}
+		var key []byte
+		if open == '{' {
+			if s.peek() != '"' {
+				s.unexpected("a name")
+				return
+			}
+			name := scanner{text: s.value(), lenient: true}
+			if s.err != nil {
+				return
+			}
+			text, err := name.string()
+			if key = bytes.Clone(text); err != nil {
+				s.fail(format.Mark(err, errSyntax))
+			}
+			s.expect(':')
+		}
+		if s.err != nil || !yield(string(key)) {
+			return
+		}
+	}
+	s.expect(open + 2)
+}
+
+// pass skips a value. Only each of its entries must fit into memory.
+func (s *stream) pass() {
+	if c := s.peek(); c != '{' && c != '[' {
+		s.value()
+		return
+	}
+	for range s.entries {
+		s.value()
+	}
+}
+
+// within calls read at the member that a path such as "result.rows" names, and skips all else.
+func (s *stream) within(path string, read func()) {
+	if path == "" {
+		read()
+		return
+	}
+	var others []string
+	found := false
+	for key := range s.entries {
+		switch {
+		case key == path && found:
+			s.fail(fmt.Errorf("the object has the key %q twice: remove one", key))
+		case key == path:
+			found = true
+			read()
+		case !found && len(path) > len(key) && path[:len(key)+1] == key+"." && s.peek() == '{':
+			found = true
+			s.within(path[len(key)+1:], read)
+		default:
+			if s.pass(); key != "" && len(others) < 20 {
+				others = append(others, key)
+			}
+		}
+	}
+	if !found {
+		s.fail(fmt.Errorf("there is no key %q, but %q: check Options.Field and Options.Orient", path, others))
+	}
+}
+
+// valueLength returns the length of the value at the start of text, or -1 if it may go on.
+func valueLength(text []byte) int {
+	switch text[0] {
+	case '{', '[':
+		return endOf(text, true)
+	case '"':
+		for i := 1; i < len(text); i++ {
+			if text[i] == '"' {
+				return i + 1
+			} else if text[i] == '\\' {
+				i++
+			}
+		}
+		return -1
+	}
+	for i, c := range text {
+		if c == ',' || c == ']' || c == '}' || c <= ' ' && i > 0 {
+			return i
+		}
+	}
+	return -1
+}

@@ -1,0 +1,136 @@
+package mds
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// column is a column of a shard.
+type column struct {
+	name, encoding string
+	size           int // of each value, or 0 if they differ
+	image          bool
+	batch.Field    // the type and shape of arrays, as far as they are known
+}
+
+// parse sets the encoding, such as ndarray:uint8:28,28.
+func (c *column) parse(text string) error {
+	if c.size < 0 {
+		return errSize
+	}
+	parts := strings.Split(text, ":")
+	c.encoding = parts[0]
+	typ := parts[0]
+	switch c.encoding {
+	case "int":
+		typ = "int64"
+	case "ndarray":
+		if len(parts) == 1 {
+			return nil
+		}
+		typ = parts[1]
+		for d := range strings.SplitSeq(strings.Join(parts[2:], ""), ",") {
+			if n, err := strconv.Atoi(d); err == nil {
+				c.Shape = append(c.Shape, n)
+			}
+		}
+	}
+	if (typ == "bfloat16" || c.Type.UnmarshalText([]byte(typ)) != nil) && c.encoding == "ndarray" {
+		c.encoding = text // unknown
+	}
+	return nil
+}
+
+// opaque reports whether the values stay bytes, since they are pickles or the encoding is unknown.
+func (c column) opaque() bool { return c.Type == 0 && !slices.Contains(encodings, c.encoding) }
+
+// encodings are the encodings that are decoded, besides those of numbers.
+var encodings = strings.Fields("bytes str json ndarray str_int str_float str_decimal jpeg png pil jpeg_array jpegarray list[jpeg] list[png] list[pil]")
+
+// varies reports whether the rows tell the type of the column.
+func (c column) varies() bool {
+	return c.encoding == "json" || c.encoding == "pil" || c.encoding == "ndarray" && c.size == 0
+}
+
+// value returns a value for Rows.Set, unless it is JSON.
+func (c column) value(ctx context.Context, data []byte) (any, error) {
+	switch c.encoding {
+	case "bytes", "jpeg", "png":
+		if c.image || c.encoding != "bytes" {
+			return format.Image(data), nil
+		}
+		return data, nil
+	case "str":
+		if !utf8.Valid(data) {
+			return nil, errors.New("the text isn't UTF-8")
+		}
+		return format.Text(data), nil
+	case "str_int":
+		n, err := strconv.ParseInt(string(data), 10, 64)
+		if err != nil {
+			return nil, fmt.Errorf("%.40q is no integer of 64 bits: write the column as str", data)
+		}
+		return n, nil
+	case "str_float", "str_decimal":
+		x, err := strconv.ParseFloat(string(data), 64)
+		if err == nil && c.encoding == "str_decimal" && digitsOf(string(data)) != digitsOf(strconv.FormatFloat(x, 'E', -1, 64)) {
+			format.Warn(ctx, fmt.Sprintf("column %q has decimals that are rounded to float64: write it as str to keep all digits", c.name))
+		}
+		return x, err
+	case "pil":
+		if c.image {
+			return pilFile(data)
+		}
+		pixels, _, err := pilTensor(data)
+		return pixels, err
+	case "jpeg_array", "jpegarray":
+		return imageList(data, false)
+	case "list[jpeg]", "list[png]", "list[pil]":
+		return imageList(data[min(4, len(data)):], c.encoding == "list[pil]") // the first bytes are reserved
+	}
+	if c.opaque() {
+		return data, nil
+	}
+	return c.array(data)
+}
+
+// digitsOf returns the significant digits of a number.
+func digitsOf(number string) string {
+	number, _, _ = strings.Cut(number, "E")
+	return strings.Trim(strings.ReplaceAll(number, ".", ""), "+-0InfityNa")
+}
+
+// array returns an array or a number. If the column has no type or shape, the type
+// comes first, and then the number of dimensions and these.
+func (c column) array(data []byte) (a batch.Column, err error) {
+	a.Field, a.Rows = c.Field, 1
+	if a.Type == 0 && len(data) > 0 {
+		a.Type, data = arrayTypes[data[0]], data[1:]
+	}
+	if c.encoding == "ndarray" && a.Shape == nil && len(data) > 0 {
+		dims, size := int(data[0]>>2), 1<<(data[0]&3)
+		if data = data[1:]; len(data) < dims*size {
+			return a, errSize
+		}
+		for range dims {
+			var d [8]byte
+			copy(d[:], data[:size])
+			a.Shape, data = append(a.Shape, int(binary.LittleEndian.Uint64(d[:]))), data[size:]
+		}
+	}
+	return format.LittleEndian(a, data)
+}
+
+var arrayTypes = map[byte]batch.Type{
+	8: batch.Uint8, 9: batch.Int8, 16: batch.Uint16, 17: batch.Int16, 18: batch.Float16, 32: batch.Uint32, 33: batch.Int32, 34: batch.Float32,
+	64: batch.Uint64, 65: batch.Int64, 66: batch.Float64,
+}

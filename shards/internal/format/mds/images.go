@@ -1,0 +1,146 @@
+package mds
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"image"
+	"image/png"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// pilModes has the type and the channels of a pixel, by Pillow's mode.
+var pilModes = map[string]batch.Field{
+	"1": {Type: batch.Uint8}, "L": {Type: batch.Uint8}, "P": {Type: batch.Uint8}, "LA": {Type: batch.Uint8, Shape: []int{2}},
+	"RGB": {Type: batch.Uint8, Shape: []int{3}}, "RGBA": {Type: batch.Uint8, Shape: []int{4}}, "CMYK": {Type: batch.Uint8, Shape: []int{4}},
+	"I;16": {Type: batch.Uint16}, "I": {Type: batch.Int32}, "F": {Type: batch.Float32},
+}
+
+// pilTensor returns the pixels and the mode of an image of Pillow. The data has the width, the
+// height and the length of the mode as uint32, the mode, and the pixels.
+func pilTensor(data []byte) (a batch.Column, mode string, err error) {
+	if len(data) < 12 {
+		return a, "", errSize
+	}
+	width, height, n := int(binary.LittleEndian.Uint32(data)), int(binary.LittleEndian.Uint32(data[4:])), int(binary.LittleEndian.Uint32(data[8:]))
+	if data = data[12:]; n > len(data) {
+		return a, "", errSize
+	}
+	mode, data = string(data[:n]), data[n:]
+	pixel, ok := pilModes[mode]
+	if !ok {
+		return a, mode, fmt.Errorf("an image has the mode %.20q: convert it to RGB", mode)
+	}
+	if line := (width + 7) / 8; mode == "1" && line*height == len(data) { // a bit a pixel
+		bits := data
+		data = make([]byte, width*height)
+		for i := range data {
+			x, y := i%width, i/width
+			data[i] = bits[y*line+x/8] >> (7 - x%8) & 1 * 255
+		}
+	}
+	a.Type, a.Rows, a.Shape = pixel.Type, 1, append([]int{height, width}, pixel.Shape...)
+	a, err = format.LittleEndian(a, data)
+	return a, mode, err
+}
+
+// pilFile returns an image of Pillow as a PNG file.
+func pilFile(data []byte) (format.Image, error) {
+	a, mode, err := pilTensor(data)
+	if err != nil {
+		return nil, err
+	}
+	var m image.Image
+	switch size := image.Rect(0, 0, a.Shape[1], a.Shape[0]); mode {
+	case "1", "L", "P": // MDS stores no palette
+		m = &image.Gray{Pix: a.Data, Stride: size.Dx(), Rect: size}
+	case "I;16":
+		format.SwapBytes(a.Data, 2)
+		m = &image.Gray16{Pix: a.Data, Stride: 2 * size.Dx(), Rect: size}
+	case "CMYK":
+		m = &image.CMYK{Pix: a.Data, Stride: 4 * size.Dx(), Rect: size}
+	case "RGBA":
+		m = &image.NRGBA{Pix: a.Data, Stride: 4 * size.Dx(), Rect: size}
+	case "RGB", "LA":
+		pix := make([]byte, 0, 4*size.Dx()*size.Dy())
+		for p := range slices.Chunk(a.Data, a.Shape[2]) {
+			if mode == "LA" {
+				pix = append(pix, p[0], p[0], p[0], p[1])
+			} else {
+				pix = append(pix, p[0], p[1], p[2], 255)
+			}
+		}
+		m = &image.NRGBA{Pix: pix, Stride: 4 * size.Dx(), Rect: size}
+	default:
+		return nil, fmt.Errorf("images of the mode %s must have the same width: resize them, or write TIFF files as bytes", mode)
+	}
+	var file bytes.Buffer
+	err = (&png.Encoder{CompressionLevel: png.NoCompression}).Encode(&file, m)
+	return file.Bytes(), err
+}
+
+// imagesDiffer reports whether the pil images of a column can't be one column of tensors. It
+// looks at the first 256 MiB of the data set. Errors are left to the reading of the rows.
+func (s *shard) imagesDiffer(ctx context.Context, name string) bool {
+	shards, differ := []*shard{s}, false
+	index, err := s.file.Beside(ctx, "index.json")
+	if err == nil {
+		shards, _ = readIndex(ctx, index)
+	}
+	var first []int // the shape of the first image
+	for size := int64(0); len(shards) > 0 && size < 256*format.BlockBytes && !differ; shards = shards[1:] {
+		next := shards[0]
+		for _, file := range []string{next.Raw.Name, next.Zip.Name} {
+			if next.file == nil && file != "" {
+				next.file, _ = index.Beside(ctx, file)
+			}
+		}
+		if next.file == nil {
+			break
+		}
+		size += next.Raw.Bytes
+		_ = next.eachRow(ctx, next.Samples, func(row []byte) error {
+			return next.eachValue(row, func(c column, data []byte) error {
+				if c.name != name {
+					return nil
+				}
+				pixels, _, err := pilTensor(data)
+				if first == nil {
+					first = pixels.Shape
+				}
+				if differ = err == nil && !slices.Equal(pixels.Shape[1:], first[1:]); differ {
+					return errors.ErrUnsupported // ends the search
+				}
+				return err
+			})
+		})
+	}
+	return differ
+}
+
+// imageList returns a list of image files as JSON, in base64. The data has their number and their
+// sizes as uint32, and then the images.
+func imageList(data []byte, pil bool) (text format.JSON, err error) {
+	if len(data) < 4 || int(binary.LittleEndian.Uint32(data)) > len(data)/4-1 {
+		return nil, errSize
+	}
+	files := make([][]byte, binary.LittleEndian.Uint32(data))
+	sizes, data := data[4:], data[4+4*len(files):]
+	for i := range files {
+		size := int(binary.LittleEndian.Uint32(sizes[4*i:]))
+		if size > len(data) {
+			return nil, errSize
+		}
+		if files[i], data = data[:size], data[size:]; pil {
+			if files[i], err = pilFile(files[i]); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return format.AppendJSON(nil, files)
+}

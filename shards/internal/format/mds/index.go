@@ -1,0 +1,103 @@
+package mds
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// shard is a shard in index.json.
+type shard struct {
+	Names     []string  `json:"column_names"`
+	Encodings []string  `json:"column_encodings"`
+	Sizes     []int     `json:"column_sizes"` // 0 is null in the file: each value has another size
+	Samples   int       `json:"samples"`
+	Raw       shardFile `json:"raw_data"`
+	Zip       shardFile `json:"zip_data"`
+
+	file    *format.File
+	columns []column
+	mode    format.Mode
+}
+
+type shardFile struct {
+	Name   string            `json:"basename"`
+	Bytes  int64             `json:"bytes"`
+	Hashes map[string]string `json:"hashes"`
+}
+
+func isIndex(name string) bool { return path.Base(format.Uncompressed(name)) == "index.json" }
+
+// readIndexes returns the shards of each index, by its name. Streaming's merge_index leaves the
+// indexes of the subdirectories in place: these are left out.
+func readIndexes(ctx context.Context, set *format.Set) (map[string][]*shard, error) {
+	files := slices.Clone(format.FilesWith(set.Files, isIndex))
+	slices.SortStableFunc(files, func(a, b source.File) int { return strings.Count(a.Name, "/") - strings.Count(b.Name, "/") })
+	indexes, merged := map[string][]*shard{}, map[string]bool{}
+	for _, f := range files {
+		dir := path.Dir(f.Name)
+		for !merged[dir] && dir != path.Dir(dir) {
+			dir = path.Dir(dir)
+		}
+		if merged[dir] && !set.EveryIndex {
+			continue
+		}
+		shards, err := readIndex(ctx, &format.File{File: f})
+		if err != nil {
+			return nil, (&format.File{File: f}).Err(err)
+		}
+		indexes[f.Name] = shards
+		merged[path.Dir(f.Name)] = slices.ContainsFunc(shards, func(s *shard) bool { return strings.Contains(s.Raw.Name, "/") })
+	}
+	return indexes, nil
+}
+
+func readIndex(ctx context.Context, f *format.File) ([]*shard, error) {
+	in, err := f.Stream(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer in.Close()
+	text, err := io.ReadAll(in)
+	if err != nil {
+		return nil, format.Truncated(err)
+	}
+	var index struct{ Shards []*shard }
+	if err := json.Unmarshal(text, &index); err != nil {
+		return nil, err
+	}
+	for i, s := range index.Shards {
+		if s == nil || len(s.Names) != len(s.Encodings) || len(s.Names) != len(s.Sizes) || s.Samples < 0 || s.Raw.Name == "" {
+			return nil, fmt.Errorf("shard %d isn't described as Streaming does", i)
+		}
+		for k, name := range s.Names {
+			c := column{name: name, size: s.Sizes[k]}
+			if err := c.parse(s.Encodings[k]); err != nil {
+				return nil, fmt.Errorf("column %q: %w", name, err)
+			}
+			s.columns = append(s.columns, c)
+		}
+	}
+	return index.Shards, nil
+}
+
+// find returns the file of the shard, which may be compressed.
+func (s *shard) find(ctx context.Context, index *format.File, files map[string]source.File) (*format.File, error) {
+	dir, _ := path.Split(index.Name)
+	for _, name := range []string{s.Raw.Name, s.Zip.Name} {
+		if f, ok := files[dir+name]; ok {
+			return &format.File{File: f}, nil
+		}
+	}
+	if kind := path.Ext(s.Zip.Name); s.Zip.Name != "" && !slices.Contains(format.Compressions, kind) {
+		return nil, index.Err(fmt.Errorf("its shards are compressed as %s: only gz and zstd of MDSWriter can be read", kind))
+	}
+	return index.Beside(ctx, s.Raw.Name)
+}

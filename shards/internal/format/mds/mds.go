@@ -1,0 +1,97 @@
+// Package mds reads the directories that MosaicML's Streaming writes.
+package mds
+
+import (
+	"bytes"
+	"context"
+	"path"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/json"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Version is Format.Version.
+const Version = 0 + json.Version
+
+// Format is MDS. The file index.json names the shards
+// and the columns. Columns of bytes are images if the first value is one.
+var Format = &format.Format{
+	Name:          "mds",
+	Version:       Version,
+	Suffixes:      []string{"index.json", ".mds", ".mds.zstd"},
+	Sniff:         func(head []byte) bool { return bytes.Contains(head, []byte(`"column_encodings"`)) },
+	Open:          open,
+	Listed:        true,
+	HasRows:       func(name string) bool { return !isIndex(name) },
+	Beside:        true,
+	JSON:          format.Always,
+	OnlyJSONNests: true,
+}
+
+func open(ctx context.Context, set *format.Set) (parts []format.Part, err error) {
+	indexes, err := readIndexes(ctx, set)
+	if err != nil {
+		return nil, err
+	}
+	byName, listed := map[string]source.File{}, map[string]bool{}
+	for _, f := range slices.Backward(set.Files) {
+		byName[f.Name] = f
+	}
+	nth := 0 // of the indexes with rows
+	for _, f := range set.Files {
+		index, shards := &format.File{File: f}, indexes[f.Name]
+		dir, _ := path.Split(f.Name)
+		var first []format.Column
+		for _, s := range shards {
+			listed[dir+s.Raw.Name], listed[dir+s.Zip.Name] = true, true
+			s.mode = set.Mode
+			if s.file, err = s.find(ctx, index, byName); err != nil {
+				return nil, err
+			}
+			if first == nil && s.Samples > 0 {
+				if first, err = firstRow(ctx, set, nth, s); err != nil {
+					return nil, err
+				}
+				nth++
+			}
+			for i := range s.columns {
+				s.columns[i].image = slices.ContainsFunc(first, func(c format.Column) bool { return c.Name == s.columns[i].name && c.Kind == ipcfile.Image })
+			}
+			p := format.Part{Name: s.file.Name, Rows: s.Samples, Bytes: s.Raw.Bytes, Read: s.read}
+			if !slices.ContainsFunc(s.columns, column.varies) {
+				p.Columns = first
+			}
+			parts = append(parts, p)
+		}
+	}
+	if left := format.FilesWith(set.Files, func(name string) bool { return !listed[name] && !isIndex(name) }); left != nil {
+		format.Warn(ctx, format.FirstAndMore(left[0].Name, len(left))+": not read, because the outermost index.json doesn't list them: merge the indexes again")
+	}
+	return parts, nil
+}
+
+// firstRow is shard.first for the nth index that has rows. With Shared, it reads nothing, and
+// returns only the images.
+func firstRow(ctx context.Context, s *format.Set, nth int, shard *shard) ([]format.Column, error) {
+	if s.Shared != nil && nth < len(s.Shared.MDSImages) {
+		columns := []format.Column{}
+		for _, name := range s.Shared.MDSImages[nth] {
+			columns = append(columns, format.BytesColumn(name, format.ImageMedium.Kind))
+		}
+		return columns, nil
+	}
+	columns, err := shard.first(ctx)
+	if s.Learned != nil {
+		names := []string{}
+		for _, c := range columns {
+			if c.Kind == format.ImageMedium.Kind {
+				names = append(names, c.Name)
+			}
+		}
+		s.Learned.MDSImages = append(s.Learned.MDSImages, names)
+	}
+	return columns, err
+}

@@ -1,0 +1,75 @@
+package mds
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
+)
+
+// readMDS reads a data set with one shard.
+func readMDS(t *testing.T, index, shard []byte) error {
+	t.Helper()
+	dir := t.TempDir()
+	for name, text := range map[string][]byte{"index.json": index, "shard.00000.mds": shard} {
+		if err := os.WriteFile(filepath.Join(dir, name), text, 0o666); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, err := parttest.Read(Format, dir, format.Options{})
+	if err != nil && !strings.Contains(err.Error(), dir) {
+		t.Errorf("the error doesn't name the file: %v", err)
+	}
+	return err
+}
+
+func plainMDS(t testing.TB) (index, shard []byte) {
+	for name, text := range map[string]*[]byte{"index.json": &index, "shard.00000.mds": &shard} {
+		var err error
+		if *text, err = os.ReadFile("../testdata/mds/plain/" + name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return index, shard
+}
+
+// The hash finds each bit that has changed.
+func TestDamagedMDS(t *testing.T) {
+	index, shard := plainMDS(t)
+	if err := readMDS(t, index, shard); err != nil {
+		t.Fatal(err)
+	}
+	for i := range 40 {
+		at := len(shard) * i / 40
+		flipped := bytes.Clone(shard)
+		flipped[at] ^= 1 << (i % 8)
+		if err := readMDS(t, index, flipped); err == nil {
+			t.Errorf("byte %d is wrong, and nothing says so", at)
+		}
+		if err := readMDS(t, index, shard[:at]); err == nil {
+			t.Errorf("the shard ends at byte %d, and nothing says so", at)
+		}
+	}
+}
+
+func TestCompressedMDS(t *testing.T) {
+	index, _ := plainMDS(t)
+	index = bytes.Replace(index, []byte(`"zip_data": null`), []byte(`"zip_data": {"basename": "shard.00000.mds.br"}`), 1)
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "index.json"), index, 0o666); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := parttest.Open(Format, dir, format.Options{}); err == nil || !strings.Contains(err.Error(), "compressed as .br") {
+		t.Errorf("shards that are compressed with brotli: %v", err)
+	}
+}
+
+func FuzzMDS(f *testing.F) {
+	index, shard := plainMDS(f)
+	f.Add(bytes.ReplaceAll(index, []byte("sha1"), []byte("none")), shard)
+	f.Fuzz(func(t *testing.T, index, shard []byte) { readMDS(t, index, shard) })
+}

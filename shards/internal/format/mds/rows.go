@@ -1,0 +1,171 @@
+package mds
+
+import (
+	"bytes"
+	"context"
+	"crypto/md5"
+	"crypto/sha1"
+	"crypto/sha256"
+	"crypto/sha512"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/json"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// hashes are those of the shards that are checked. Others are ignored.
+var hashes = map[string]func() hash.Hash{"md5": md5.New, "sha1": sha1.New, "sha256": sha256.New, "sha512": sha512.New}
+
+// first returns the columns by the first row.
+func (s *shard) first(ctx context.Context) (columns []format.Column, err error) {
+	for i, c := range s.columns {
+		if c.opaque() {
+			format.Warn(ctx, fmt.Sprintf("column %q has the encoding %s, which isn't decoded: its values come as bytes", c.name, c.encoding))
+		}
+		if c.encoding == "pil" {
+			s.columns[i].image = s.imagesDiffer(ctx, c.name)
+		}
+	}
+	err = s.rows(ctx, 1, func(rows []format.Column) error {
+		for _, c := range rows {
+			if c.Kind == ipcfile.Bytes && format.IsImage(c.Data) {
+				c.Kind = ipcfile.Image
+			}
+			columns = append(columns, c.Empty())
+		}
+		return nil
+	})
+	return columns, err
+}
+
+func (s *shard) read(ctx context.Context, write func([]format.Column) error) error {
+	return s.rows(ctx, s.Samples, write)
+}
+
+// rows reads the first n rows.
+func (s *shard) rows(ctx context.Context, n int, write func([]format.Column) error) error {
+	bad := format.Faults{}
+	rows := format.NewRows(s.file.Name, bad.Marking(write))
+	objects := json.NewObjects(ctx, s.mode, rows)
+	set := func(c column, data []byte) error {
+		if c.encoding == "json" {
+			return objects.SetMember(c.name, data)
+		}
+		value, err := c.value(ctx, data)
+		if err != nil {
+			return err
+		}
+		return rows.Set(c.name, value)
+	}
+	err := s.eachRow(ctx, n, func(row []byte) error {
+		err := s.eachValue(row, func(c column, data []byte) error {
+			if err := set(c, data); err != nil {
+				return bad.Add(s.mode, rows, c.name, fmt.Errorf("column %q: %w", c.name, err))
+			}
+			return nil
+		})
+		if err != nil {
+			return rows.Err(err)
+		}
+		return rows.End()
+	})
+	if err != nil {
+		return err
+	}
+	return rows.Flush()
+}
+
+// eachRow calls use with the first n rows. A shard starts with their number, and the offsets where
+// each begins and the last one ends, all as uint32.
+func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) error {
+	stream, err := s.file.Stream(ctx)
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	in := io.Reader(stream)
+	sums := map[string]hash.Hash{}
+	for name := range s.Raw.Hashes {
+		if hashes[name] != nil {
+			sums[name] = hashes[name]()
+			in = io.TeeReader(in, sums[name])
+		}
+	}
+	var offsets, row bytes.Buffer
+	at, err := io.CopyN(&offsets, in, 4*(int64(s.Samples)+2))
+	if err != nil {
+		return s.file.Err(format.Truncated(err))
+	}
+	offset := func(i int) int64 { return int64(binary.LittleEndian.Uint32(offsets.Bytes()[4*i:])) }
+	if offset(0) != int64(s.Samples) || offset(1) < at {
+		return s.file.Err(fmt.Errorf("it has %d rows, and index.json says %d", offset(0), s.Samples))
+	}
+	if _, err := io.CopyN(io.Discard, in, offset(1)-at); err != nil { // the columns again
+		return s.file.Err(format.Truncated(err))
+	}
+	for i := range n {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		row.Reset()
+		if offset(i+2) < offset(i+1) {
+			return &format.RowError{File: s.file.Name, Row: i, Err: errors.New("it ends before it begins")}
+		}
+		if _, err := io.CopyN(&row, in, offset(i+2)-offset(i+1)); err != nil {
+			return &format.RowError{File: s.file.Name, Row: i, Err: format.Truncated(err)}
+		}
+		if err := use(row.Bytes()); err != nil {
+			return err
+		}
+	}
+	if n == s.Samples {
+		if _, err := io.Copy(io.Discard, in); err != nil {
+			return s.file.Err(format.Truncated(err))
+		}
+		for name, sum := range sums {
+			if hex.EncodeToString(sum.Sum(nil)) != s.Raw.Hashes[name] {
+				return s.file.Err(format.ErrChecksum)
+			}
+		}
+	}
+	return nil
+}
+
+var errSize = format.Mark(errors.New("its values don't fill the row"), format.ErrWholeRow)
+
+// eachValue calls use with the values of a row, which has the sizes of the values that need one,
+// and then all values.
+func (s *shard) eachValue(row []byte, use func(c column, data []byte) error) error {
+	sizes := row
+	for _, c := range s.columns {
+		if c.size == 0 {
+			if len(row) < 4 {
+				return errSize
+			}
+			row = row[4:]
+		}
+	}
+	for _, c := range s.columns {
+		size := c.size
+		if size == 0 {
+			size, sizes = int(binary.LittleEndian.Uint32(sizes)), sizes[4:]
+		}
+		if size > len(row) {
+			return errSize
+		}
+		if err := use(c, row[:size:size]); err != nil {
+			return err
+		}
+		row = row[size:]
+	}
+	if len(row) > 0 {
+		return errSize
+	}
+	return nil
+}

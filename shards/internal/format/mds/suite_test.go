@@ -1,0 +1,48 @@
+package mds_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format/formattest"
+	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
+	"github.com/shardfeed/shardfeed/shards/internal/format/mds"
+)
+
+func TestConformance(t *testing.T) { formattest.Run(t, mds.Format, formattest.Recorded(t, "mds/*")...) }
+
+// mdsOf returns the files of an MDS set with the column x.
+func mdsOf(encoding string, values ...string) []string {
+	offsets, rows := []uint32{uint32(len(values)), uint32(4*len(values) + 8)}, []byte{}
+	for _, v := range values {
+		rows = append(rows, parttest.LittleEndian(uint32(len(v)))+v...)
+		offsets = append(offsets, offsets[1]+uint32(len(rows)))
+	}
+	index := `{"shards":[{"column_encodings":[%q],"column_names":["x"],"column_sizes":[null],"samples":%d,"raw_data":{"basename":"0.mds","bytes":1}}]}`
+	return []string{"index.json", fmt.Sprintf(index, encoding, len(values)), "0.mds", parttest.LittleEndian(offsets...) + string(rows)}
+}
+
+func TestEncodings(t *testing.T) {
+	formattest.Check(t, map[string]formattest.Case{
+		"rows like gzip": {Files: mdsOf("str", make([]string, 35615)...), Want: "x=" + strings.Repeat("|", 35614)},
+		"pickles":        {Files: mdsOf("pkl", "N."), Want: "x=N.", Said: "come as bytes"},
+		"jpeg_array":     {Files: mdsOf("jpeg_array", parttest.LittleEndian[uint32](2, 1, 1)+"AB"), Want: `x=["QQ==","Qg=="]`},
+		"list[png]":      {Files: mdsOf("list[png]", parttest.LittleEndian[uint32](0, 1, 1)+"A"), Want: `x=["QQ=="]`},
+		"short decimals": {Files: mdsOf("str_decimal", "1.10", "2E+3"), Want: "x=1.1|2000"},
+		"long decimals":  {Files: mdsOf("str_decimal", "9007199254740993"), Want: "x=9007199254740992", Said: "rounded"},
+		"huge integers":  {Files: mdsOf("str_int", "9223372036854775808"), Want: "x=null", Said: "no integer of 64 bits"},
+	})
+}
+
+// FuzzImageLists reads a shard with any content, which gives rows or a message.
+func FuzzImageLists(f *testing.F) {
+	files := mdsOf("list[pil]", parttest.LittleEndian[uint32](0, 1, 14, 1, 1, 1)+"1\x80")
+	f.Add(files[3])
+	f.Fuzz(func(t *testing.T, shard string) {
+		got, said := formattest.Case{Files: append(files[:3:3], shard)}.Read(t)
+		if got == "" && shard == files[3] {
+			t.Errorf("the seed isn't read: %s", said)
+		}
+	})
+}

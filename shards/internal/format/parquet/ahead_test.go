@@ -1,0 +1,30 @@
+package parquet
+
+import "testing"
+
+// ahead yields all values in order. If the loop stops early, nothing is read afterwards.
+func TestAhead(t *testing.T) {
+	for _, most := range []int{0, 1, 5, 10, 11} {
+		reading, got := false, 0
+		values := func(yield func(int, error) bool) {
+			reading = true
+			defer func() { reading = false }()
+			for i := range 10 {
+				if !yield(i, nil) {
+					return
+				}
+			}
+		}
+		for i, err := range ahead(values) {
+			if err != nil || i != got {
+				t.Errorf("value %d is %d, %v", got, i, err)
+			}
+			if got++; got >= most {
+				break
+			}
+		}
+		if want := min(max(most, 1), 10); got != want || reading {
+			t.Errorf("the loop got %d values, want %d; reading: %v", got, want, reading)
+		}
+	}
+}

@@ -1,0 +1,75 @@
+package parquet
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+const magic = "PAR1"
+
+// readFooter reads the footer of a Parquet file. plain is true if the file is known not to be
+// compressed. A remote file tells that by its end, which saves the request for its start.
+func readFooter(ctx context.Context, in *format.File) (footer *file, plain bool, err error) {
+	if source.IsRemote(in.Name) && format.Uncompressed(in.Name) == in.Name {
+		tail, err := source.Footer(ctx, in.File, footerLength)
+		if err != nil && !errors.Is(err, source.ErrDecoded) { // Open reads such a file
+			return nil, false, err
+		}
+		alone := bytes.NewReader(append([]byte(magic), tail...))
+		if footer, err := openFile(alone, alone.Size()); err == nil {
+			footer.size = in.Size
+			return footer, true, nil
+		}
+	}
+	r, size, err := in.Open(ctx)
+	if err != nil {
+		return nil, false, err
+	}
+	defer r.Close()
+	if footer, err = openFile(r, size); err != nil {
+		return nil, false, in.Err(format.Truncated(err))
+	}
+	return footer, false, nil
+}
+
+// footerLength returns the size of the footer that some bytes end with, or 0.
+func footerLength(tail []byte) int64 {
+	if len(tail) < 8 || !bytes.HasSuffix(tail, []byte(magic)) {
+		return 0
+	}
+	return 8 + min(format.MaxBlockBytes, int64(binary.LittleEndian.Uint32(tail[len(tail)-8:])))
+}
+
+// span returns where the pages of a column lie in a row group.
+func (f *file) span(group, leaf int) source.Span {
+	meta := &f.meta.RowGroups[group].Columns[leaf].MetaData
+	begin := meta.DataPageOffset
+	if meta.DictionaryPageOffset != 0 {
+		begin = meta.DictionaryPageOffset
+	}
+	return source.Span{Begin: begin, End: begin + meta.TotalCompressedSize}
+}
+
+// forgotten is the number of bytes that a column may have after its span: old writers forgot the
+// header of the dictionary.
+const forgotten = 100
+
+// pagesOf returns a reader of the pages of each of some columns, and the most bytes that it has.
+func (f *file) pagesOf(in io.ReaderAt, group int, leaves []int) (pages []io.LimitedReader, release func()) {
+	spans := make([]source.Span, len(leaves))
+	for i, leaf := range leaves {
+		spans[i] = f.span(group, leaf)
+	}
+	readers, release := source.Sections(in, spans)
+	for i, s := range spans {
+		all := io.MultiReader(readers[i], io.NewSectionReader(in, s.End, forgotten))
+		pages = append(pages, io.LimitedReader{R: all, N: min(s.End+forgotten, f.size) - max(s.Begin, 0)})
+	}
+	return pages, release
+}

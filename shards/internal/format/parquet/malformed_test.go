@@ -1,0 +1,61 @@
+package parquet
+
+import (
+	"bytes"
+	"encoding/binary"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/parquet-go/parquet-go"
+	"github.com/parquet-go/parquet-go/encoding/thrift"
+	pq "github.com/parquet-go/parquet-go/format"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
+)
+
+// The levels of a Parquet page are runs, which may claim too few values or billions.
+func TestMalformedLevels(t *testing.T) {
+	type row struct {
+		Tokens []int32 `parquet:",list"`
+	}
+	var file bytes.Buffer
+	rows := slices.Repeat([]row{{[]int32{7, 8}}}, 20)
+	if err := parquet.Write(&file, rows, parquet.DataPageVersion(1)); err != nil {
+		t.Fatal(err)
+	}
+	footer, err := parquet.OpenFile(bytes.NewReader(file.Bytes()), int64(file.Len()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	start := footer.Metadata().RowGroups[0].Columns[0].MetaData.DataPageOffset
+	for want, runs := range map[string][]byte{
+		"a page has 3 levels, expected 40": {3 << 1, 0},
+		"a run of 1073741824 numbers":      append(binary.AppendUvarint(nil, 1<<31), 0),
+		"a run of 40 numbers":              {5<<1 | 1, 0xaa}, // five packed bytes, of which four are missing
+		"the length of a run":              {0x80},
+	} {
+		levels := append(binary.LittleEndian.AppendUint32(nil, uint32(len(runs))), runs...)
+		header := pq.PageHeader{CompressedPageSize: int32(2 * len(levels)), UncompressedPageSize: int32(2 * len(levels))}
+		header.DataPageHeader.Valid, header.DataPageHeader.V.NumValues = true, 40
+		page, err := thrift.Marshal(new(thrift.CompactProtocol), &header)
+		if err != nil {
+			t.Fatal(err)
+		}
+		content := bytes.Clone(file.Bytes())
+		copy(content[start:], slices.Concat(page, levels, levels)) // of repetition and of definition
+		err = parttest.ReadMalformed(t, Format, filepath.Join(t.TempDir(), "levels.parquet"), want, content)
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("% x: %v, want %q", runs, err, want)
+		}
+	}
+}
+
+func TestMalformed(t *testing.T) {
+	parttest.CheckMalformed(t, Format, "../testdata/table.parquet", "../testdata/datasets.parquet", "../testdata/deltas.parquet")
+}
+
+func TestWantedOfDamagedFiles(t *testing.T) {
+	parttest.CheckWantedOfDamaged(t, Format, "../testdata/table.parquet")
+}

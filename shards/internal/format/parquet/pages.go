@@ -1,0 +1,343 @@
+package parquet
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"math/bits"
+	"slices"
+	"sync"
+
+	"github.com/apache/arrow/go/v15/arrow"
+	"github.com/klauspost/compress/zstd"
+	"github.com/parquet-go/bitpack"
+	"github.com/parquet-go/parquet-go"
+	"github.com/parquet-go/parquet-go/compress"
+	"github.com/parquet-go/parquet-go/encoding/rle"
+	"github.com/parquet-go/parquet-go/encoding/thrift"
+	pq "github.com/parquet-go/parquet-go/format"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// pages reads the pages of a column in a row group. parquet-go could read them, too, but
+// would allocate what a page claims to need, and a few bytes can claim 8 GB.
+type pages struct {
+	*leaf
+	in    *bufio.Reader
+	codec compress.Codec
+	left  int64 // the number of values on pages that were not read yet
+	most  int64 // the size of all pages: no page can have more
+
+	// The dictionary of texts is as in the file: each text follows its length. offsets says
+	// where each begins.
+	dictionary words
+	page       page
+
+	body *[]byte // memory for a page as it is in the file
+	scratch
+	used scratch // by the dictionary
+}
+
+// scratch is the memory of a page. Later pages use it again, since allocating it costs as
+// much as decoding.
+type scratch struct {
+	text, values []byte
+	offsets      []uint32
+	indices      indices
+}
+
+// page is what is left of a page.
+type page struct {
+	rows       int    // the number of levels, or of values if it has none
+	repetition []byte // levels
+	definition []byte
+	full       bool   // whether all levels of definition are the highest, and left out
+	indexed    bool   // whether it has indices of values in the dictionary
+	texts      []byte // plain texts, each after its length
+	words      words  // other values
+}
+
+// mostValues limits the number of values on a page.
+const mostValues = 1 << 26
+
+// unzstd returns a decoder that limits the size of a page.
+var unzstd = sync.OnceValue(func() *zstd.Decoder {
+	d, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(0), zstd.WithDecoderMaxMemory(format.MaxBlockBytes))
+	if err != nil {
+		panic(err) // the options are wrong
+	}
+	return d
+})
+
+// plainDictionary is what old writers call RLEDictionary.
+const plainDictionary pq.Encoding = 2
+
+// start begins with the pages of a column in a row group.
+// Columns that are read one after the other share the memory of body.
+func (p *pages) start(l *leaf, in *io.LimitedReader, meta *pq.ColumnMetaData, body *[]byte) {
+	most := int(min(1<<16, max(in.N, 0)))
+	if p.in == nil || p.in.Size() < most {
+		p.in = bufio.NewReaderSize(nil, most)
+	}
+	p.in.Reset(in)
+	if p.dictionary.data != nil { // so that the next one gets its memory
+		p.used, p.scratch = p.scratch, p.used
+	}
+	*p = pages{
+		leaf: l, left: meta.NumValues, most: in.N, in: p.in, body: body, scratch: p.scratch, used: p.used, codec: parquet.LookupCompressionCodec(meta.Codec),
+	}
+	if meta.Codec == pq.Uncompressed {
+		p.body = &p.text
+	}
+}
+
+// next reads the next page with values. It returns io.EOF after the last one.
+func (p *pages) next() error {
+	for p.left > 0 {
+		if found, err := p.readPage(); found || err != nil {
+			return err
+		}
+	}
+	return io.EOF
+}
+
+// readPage reads a page, and reports whether it has values.
+func (p *pages) readPage() (found bool, err error) {
+	var header pq.PageHeader
+	if err := thrift.NewDecoder(new(thrift.CompactProtocol).NewReader(p.in)).Decode(&header); err != nil {
+		return false, err
+	}
+	v1, v2 := header.DataPageHeader.V, header.DataPageHeaderV2.V
+	n, size := max(v1.NumValues, v2.NumValues, header.DictionaryPageHeader.V.NumValues), int(header.UncompressedPageSize)
+	if n < 0 || n > mostValues || size < 0 || size > format.MaxBlockBytes || header.CompressedPageSize < 0 {
+		return false, fmt.Errorf("a page has %d values and %d bytes: at most %d values and %d bytes are read", n, size, mostValues, format.MaxBlockBytes)
+	}
+	if int64(header.CompressedPageSize) > p.most {
+		return false, io.ErrUnexpectedEOF
+	}
+	body := format.Sized(*p.body, int(header.CompressedPageSize))
+	if _, err := io.ReadFull(p.in, body); err != nil {
+		return false, format.NoEOF(err)
+	}
+	*p.body = body
+	if sum := uint32(header.CRC); sum != 0 && crc32.ChecksumIEEE(body) != sum {
+		return false, errors.New("a page has a wrong checksum: copy the file again")
+	}
+	var repetition, definition []byte
+	switch header.Type {
+	case pq.DictionaryPage:
+		if body, err = p.decompress(body, size); err == nil {
+			err = p.setDictionary(body, int(n))
+		}
+		return false, err
+	case pq.DataPage:
+		if body, err = p.decompress(body, size); err != nil {
+			return false, err
+		}
+		if p.repeated {
+			repetition, body = prefixed(body)
+		}
+		if p.definition > 0 {
+			definition, body = prefixed(body)
+		}
+	case pq.DataPageV2:
+		first, second := v2.RepetitionLevelsByteLength, v2.RepetitionLevelsByteLength+v2.DefinitionLevelsByteLength
+		repetition, definition, body = body[:first], body[first:second], body[second:]
+		if !v2.IsCompressed.Valid || v2.IsCompressed.V {
+			if body, err = p.decompress(body, size-int(second)); err != nil {
+				return false, err
+			}
+		} else if p.body != &p.text {
+			p.text = append(p.text[:0], body...)
+			body = p.text
+		}
+	default: // an index
+		return false, nil
+	}
+	p.left -= int64(n)
+	p.page = page{rows: int(n), repetition: p.page.repetition, definition: p.page.definition}
+	if p.page.repetition, err = levels(p.page.repetition, repetition, int(n), p.column.MaxRepetitionLevel()); err != nil {
+		return false, err
+	}
+	if p.page.full = !p.repeated && p.definition > 0 && allAre(definition, int(n), p.definition); !p.page.full {
+		if p.page.definition, err = levels(p.page.definition, definition, int(n), int(p.definition)); err != nil {
+			return false, err
+		}
+	}
+	return true, p.open(body, max(v1.Encoding, v2.Encoding))
+}
+
+// setDictionary sets the dictionary to n values. It keeps the memory of the page.
+func (p *pages) setDictionary(data []byte, n int) (err error) {
+	if p.width > 0 {
+		p.dictionary, err = p.decode(data, n, pq.Plain)
+	} else {
+		p.dictionary.data, p.offsets = data, p.offsets[:0]
+		for rest := data; n > 0; n-- {
+			p.offsets = append(p.offsets, uint32(len(data)-len(rest)))
+			_, rest = prefixed(rest)
+		}
+		p.dictionary.offsets = arrow.GetData[int32](arrow.GetBytes(p.offsets))
+	}
+	p.used, p.scratch = p.scratch, p.used
+	return err
+}
+
+// open finds the values of a page.
+func (p *pages) open(data []byte, encoding pq.Encoding) (err error) {
+	n := p.page.rows
+	if p.definition > 0 && !p.page.full {
+		n = bytes.Count(p.page.definition, []byte{p.definition})
+	}
+	switch {
+	case n == 0:
+	case encoding == plainDictionary || encoding == pq.RLEDictionary:
+		p.page.indexed = true
+		return p.indices.start(data)
+	case encoding == pq.Plain && p.width == 0 && p.convert == nil:
+		p.page.texts = slices.Clip(data)
+	default:
+		p.page.words, err = p.decode(data, n, encoding)
+	}
+	return err
+}
+
+// decode decodes n values without nulls.
+func (p *pages) decode(data []byte, n int, encoding pq.Encoding) (w words, err error) {
+	t, decoder := p.column.Type(), parquet.LookupEncoding(encoding)
+	if encoding == pq.RLE { // booleans
+		if err := checkRuns(data[min(4, len(data)):], 1); err != nil {
+			return w, err
+		}
+	}
+	switch encoding {
+	case pq.DeltaBinaryPacked, pq.DeltaLengthByteArray, pq.DeltaByteArray:
+		if err := checkDelta(data, n); err != nil {
+			return w, err
+		}
+	}
+	if encoding == pq.Plain && t.Kind() != parquet.ByteArray {
+		w.data = data
+	} else if encoding == pq.DeltaBinaryPacked && t.Kind() == parquet.Int32 {
+		// Some writers store differences of more than 32 bits.
+		wide, err := decoder.DecodeInt64(nil, data)
+		if err != nil {
+			return w, err
+		}
+		p.values = format.Sized(p.values, 4*len(wide))
+		for i, v := range wide {
+			binary.NativeEndian.PutUint32(p.values[4*i:], uint32(v))
+		}
+		w.data = p.values
+	} else {
+		p.values, p.offsets = format.Sized(p.values, t.EstimateDecodeSize(n, data, decoder)), format.Sized(p.offsets, n+1)
+		values, err := t.Decode(t.NewValues(p.values[:cap(p.values)], p.offsets), data, decoder)
+		if err != nil {
+			return w, err
+		}
+		p.values, p.offsets = values.Data()
+		w = words{p.values, arrow.GetData[int32](arrow.GetBytes(p.offsets))}
+	}
+	if p.convert != nil {
+		w = p.convert(w)
+	}
+	return words{slices.Clip(w.data), slices.Clip(w.offsets)}, nil
+}
+
+// checkDelta fails if a page has more differences than values: it could claim 2 billion.
+func checkDelta(data []byte, n int) error {
+	total := uint64(0)
+	for range 3 { // the size of a block, the number of its parts, and of all values
+		size := 0
+		if total, size = binary.Uvarint(data); size <= 0 {
+			return io.ErrUnexpectedEOF
+		}
+		data = data[size:]
+	}
+	if total > uint64(n) {
+		return fmt.Errorf("malformed: %d differences for %d values", total, n)
+	}
+	return nil
+}
+
+// decompress returns the uncompressed data of a page.
+func (p *pages) decompress(data []byte, size int) ([]byte, error) {
+	if p.codec.CompressionCodec() == pq.Uncompressed || len(data) == 0 {
+		return data, nil
+	}
+	if p.codec.CompressionCodec() == pq.Snappy { // it allocates the size that the data starts with
+		if claimed, _ := binary.Uvarint(data); claimed != uint64(size) {
+			return nil, fmt.Errorf("a page has %d bytes, expected %d", claimed, size)
+		}
+	}
+	p.text = format.Sized(p.text, size+bitpack.PaddingInt32)[:size]
+	decode := p.codec.Decode
+	if p.codec.CompressionCodec() == pq.Zstd { // a few bytes can stand for many
+		decode = func(to, data []byte) ([]byte, error) { return unzstd().DecodeAll(data, to[:0]) }
+	}
+	text, err := decode(p.text, data)
+	if err == nil && len(text) != size {
+		err = fmt.Errorf("a page has %d bytes, expected %d", len(text), size)
+	}
+	p.text = text
+	return text, err
+}
+
+// prefixed returns the data after its length, and what follows.
+func prefixed(b []byte) (data, rest []byte) {
+	n := 4 + int(binary.LittleEndian.Uint32(b))
+	return b[4:n], b[n:]
+}
+
+// allAre reports whether encoded levels are a single run of n equal ones, as in a column
+// without nulls.
+func allAre(data []byte, n int, level byte) bool {
+	run, size := binary.Uvarint(data)
+	return size > 0 && run%2 == 0 && run/2 >= uint64(n) && len(data) > size && data[size] == level
+}
+
+// levels decodes n levels up to a highest one.
+func levels(to, data []byte, n, highest int) ([]byte, error) {
+	if highest == 0 {
+		return nil, nil
+	}
+	width := bits.Len(uint(highest))
+	if err := checkRuns(data, width); err != nil {
+		return to, err
+	}
+	to, err := (&rle.Encoding{BitWidth: width}).DecodeLevels(to, data)
+	if err == nil && len(to) < n {
+		err = fmt.Errorf("a page has %d levels, expected %d", len(to), n)
+	}
+	if err != nil {
+		return to, err
+	}
+	return to[:n], nil
+}
+
+// checkRuns fails if the runs of encoded numbers are too long: a few bytes can stand for
+// 2 billion numbers.
+func checkRuns(data []byte, width int) error {
+	for total := uint64(0); len(data) > 0; {
+		run, size := binary.Uvarint(data)
+		if size <= 0 {
+			return errors.New("malformed: the length of a run")
+		}
+		data = data[size:]
+		count, bytes := run/2, uint64(width+7)/8
+		if run%2 == 1 { // in groups of 8
+			bytes = count * uint64(width)
+			count *= 8
+		}
+		if total += count; count > mostValues || total > mostValues || bytes > uint64(len(data)) {
+			return fmt.Errorf("malformed: a run of %d numbers", count)
+		}
+		data = data[bytes:]
+	}
+	return nil
+}

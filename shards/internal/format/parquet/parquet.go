@@ -1,0 +1,104 @@
+// Package parquet reads Apache Parquet. It decodes the pages to Arrow arrays, and package arrow
+// turns those into columns.
+package parquet
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"fmt"
+	"slices"
+
+	"github.com/apache/arrow/go/v15/arrow"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	arrowfile "github.com/shardfeed/shardfeed/shards/internal/format/arrow"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Version is Format.Version.
+const Version = 0 + arrowfile.Version
+
+// Format is Apache Parquet. Each row group is a part.
+var Format = &format.Format{
+	Name:      "parquet",
+	Version:   Version,
+	Suffixes:  []string{".parquet", ".parq", ".pq"},
+	Sniff:     func(head []byte) bool { return bytes.HasPrefix(head, []byte(magic)) },
+	Open:      format.EachFile(open),
+	Footers:   true,
+	TableLogs: true,
+}
+
+func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
+	footer, plain, err := readFooter(ctx, in)
+	if err != nil {
+		return nil, err
+	}
+	t := arrowfile.File{File: in, Wanted: set.Wanted, Whole: set.Mode.Whole, Cost: footer.cost}
+	t.Read = func(ctx context.Context, part int, chosen ipcfile.Choice, use func(arrays []arrow.Array, row int) error) (err error) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		var r source.Reader
+		if plain {
+			r, err = source.Open(ctx, in.File)
+		} else {
+			r, _, err = in.Open(ctx)
+		}
+		if err != nil {
+			return err
+		}
+		defer r.Close()
+		row := 0 // of the file
+		for i := range part {
+			row += footer.rows(i)
+		}
+		blocks, release := footer.read(r, part, chosen)
+		defer release()
+		for arrays, err := range ahead(blocks) {
+			if err != nil {
+				return in.ErrInRow(format.Truncated(err), row)
+			}
+			if err := use(arrays, row); err != nil {
+				cancel() // the next rows may wait for the network
+				return err
+			}
+			row += arrays[0].Len()
+		}
+		return nil
+	}
+	_, all := footer.choose(nil)
+	for i := range footer.meta.RowGroups {
+		t.Names = append(t.Names, fmt.Sprintf("%s, row group %d", in.Name, i))
+		t.Rows, t.Bytes = append(t.Rows, footer.rows(i)), append(t.Bytes, footer.bytes(i, all))
+	}
+	hints, stored, err := readHints(footer.schema.Metadata())
+	if err != nil {
+		return nil, in.Err(err)
+	}
+	t.Int96 = slices.ContainsFunc(footer.leaves, (*leaf).int96)
+	if footer.keepWhole(set.Mode.Whole) {
+		t.Written, _ = arrowfile.Schema(stored) // there may be none, or one with newer types
+	}
+	return t.Parts(ctx, footer.schema, hints)
+}
+
+// readHints returns Arrow's schema, which says more about lists. Writers that use Arrow
+// store it.
+func readHints(metadata arrow.Metadata) (hints *ipcfile.File, schema []byte, err error) {
+	datasets, _ := metadata.GetValue("huggingface")
+	text, _ := metadata.GetValue("ARROW:schema")
+	schema, err = base64.StdEncoding.DecodeString(text)
+	if err != nil {
+		return nil, nil, fmt.Errorf("its metadata ARROW:schema: %w", err)
+	}
+	hints, err = ipcfile.ReadSchema(schema, []byte(datasets))
+	if err != nil {
+		return nil, nil, fmt.Errorf("its metadata ARROW:schema: %w", err)
+	}
+	if pandas, ok := metadata.GetValue("pandas"); ok {
+		hints.SetIndex([]byte(pandas))
+	}
+	return hints, schema, nil
+}

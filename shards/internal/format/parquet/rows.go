@@ -1,0 +1,302 @@
+package parquet
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+
+	"github.com/apache/arrow/go/v15/arrow"
+	arrays "github.com/apache/arrow/go/v15/arrow/array"
+	"github.com/apache/arrow/go/v15/arrow/bitutil"
+	"github.com/apache/arrow/go/v15/arrow/memory"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// chunk reads the values of a column of a Parquet file in a row group.
+//
+// Parquet stores two levels for each value, from which lists and nulls follow: whether
+// it begins a row, or a list in it, and how much of the types around it isn't null.
+type chunk struct {
+	pages
+	// The rows that were read last.
+	repetitions, definitions []byte
+	full                     int // levels that definitions leaves out, since all so far are the highest
+	rows                     words
+	spread                   words    // with nulls
+	used                     [2]words // rows and spread of the time before, which may be in use
+}
+
+// These have memory that can be used again.
+var (
+	chunkPool = sync.Pool{New: func() any { return new(chunk) }}
+	bodyPool  = sync.Pool{New: func() any { return new([]byte) }}
+)
+
+// words are values. If their size varies, there is an offset for each, and one for the
+// end.
+type words struct {
+	data    []byte
+	offsets []int32
+}
+
+// read reads some rows. It fails if there are fewer.
+func (c *chunk) read(rows int) error {
+	c.rows, c.spread, c.used = c.used[0], c.used[1], [2]words{c.rows, c.spread}
+	c.repetitions, c.definitions, c.full, c.rows.data = c.repetitions[:0], c.definitions[:0], 0, c.rows.data[:0]
+	if c.width == 0 {
+		c.rows.offsets = append(c.rows.offsets[:0], 0)
+	}
+	for rows > 0 || c.repeated { // the last row may continue on the next page
+		if c.page.rows == 0 {
+			if err := c.next(); errors.Is(err, io.EOF) && rows == 0 {
+				return nil
+			} else if err != nil {
+				return err
+			}
+			continue
+		}
+		n := min(rows, c.page.rows)
+		if c.repeated {
+			n = c.upTo(&rows)
+		} else {
+			rows -= n
+		}
+		if n == 0 {
+			return nil
+		}
+		if err := c.take(n); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// upTo returns the number of values in the next rows, as far as they are on this page.
+func (c *chunk) upTo(rows *int) int {
+	for n := 0; n < c.page.rows; {
+		if c.page.repetition[n] == 0 {
+			if *rows == 0 {
+				return n
+			}
+			*rows--
+		}
+		next := bytes.IndexByte(c.page.repetition[n+1:], 0)
+		if next < 0 {
+			break
+		}
+		n += 1 + next
+	}
+	return c.page.rows
+}
+
+// take adds n values of the page, nulls included, to the rows.
+func (c *chunk) take(n int) error {
+	p, to := &c.page, &c.rows
+	p.rows -= n
+	if c.repeated {
+		c.repetitions, p.repetition = append(c.repetitions, p.repetition[:n]...), p.repetition[n:]
+	}
+	if p.full {
+		if c.full += n; len(c.definitions) > 0 {
+			c.fill()
+		}
+	} else if c.definition > 0 {
+		c.fill()
+		levels := p.definition[:n]
+		c.definitions, p.definition = append(c.definitions, levels...), p.definition[n:]
+		n = bytes.Count(levels, []byte{c.definition})
+	}
+	switch {
+	case n == 0 || c.typ.ID() == arrow.NULL:
+	case p.indexed && c.width > 0:
+		for n > 0 {
+			index, err := c.indices.next(n)
+			if err != nil {
+				return err
+			}
+			to.data = lookUp(to.data, c.dictionary.data, index, c.width)
+			n -= len(index)
+		}
+	case c.width > 0:
+		to.data = append(to.data, p.words.data[:n*c.width]...)
+		p.words.data = p.words.data[n*c.width:]
+	default:
+		return c.takeTexts(n)
+	}
+	return nil
+}
+
+// fill adds the levels that were left out.
+func (c *chunk) fill() {
+	for ; c.full > 0; c.full-- {
+		c.definitions = append(c.definitions, c.definition)
+	}
+}
+
+// takeTexts adds n values whose length varies.
+func (c *chunk) takeTexts(n int) error {
+	p, data, offsets := &c.page, c.rows.data, c.rows.offsets
+	add := func(text []byte) {
+		if len(data) <= format.MaxBlockBytes {
+			data = append(data, text...)
+		}
+		offsets = append(offsets, int32(len(data)))
+	}
+	switch {
+	case p.indexed:
+		for n > 0 {
+			index, err := c.indices.next(n)
+			if err != nil {
+				return err
+			}
+			for _, k := range index {
+				text, _ := prefixed(c.dictionary.data[c.dictionary.offsets[k]:])
+				add(text)
+			}
+			n -= len(index)
+		}
+	case p.texts != nil:
+		for range n {
+			var text []byte
+			text, p.texts = prefixed(p.texts)
+			add(text)
+		}
+	default:
+		for i := range n {
+			add(p.words.data[p.words.offsets[i]:p.words.offsets[i+1]])
+		}
+		p.words.offsets = p.words.offsets[n:]
+	}
+	c.rows.data, c.rows.offsets = data, offsets
+	if len(data) > format.MaxBlockBytes {
+		return fmt.Errorf("some rows have more than %d bytes", format.MaxBlockBytes)
+	}
+	return nil
+}
+
+// lookUp appends values of a dictionary.
+func lookUp(to, dictionary []byte, index []int32, width int) []byte {
+	begin := len(to)
+	to = slices.Grow(to, len(index)*width)[:begin+len(index)*width]
+	switch width {
+	case 4:
+		copyWords(arrow.GetData[uint32](to[begin:]), arrow.GetData[uint32](dictionary), index)
+	case 8:
+		copyWords(arrow.GetData[uint64](to[begin:]), arrow.GetData[uint64](dictionary), index)
+	default:
+		for i, k := range index {
+			copy(to[begin+i*width:][:width], dictionary[int(k)*width:])
+		}
+	}
+	return to
+}
+
+func copyWords[T any](to, dictionary []T, index []int32) {
+	for ; len(index) >= 4; to, index = to[4:], index[4:] { // four at once take two thirds of the time
+		to[3], to[0], to[1], to[2] = dictionary[index[3]], dictionary[index[0]], dictionary[index[1]], dictionary[index[2]]
+	}
+	for i, k := range index {
+		to[i] = dictionary[k]
+	}
+}
+
+// array returns the rows that were read last. Those whose level is below outer belong to
+// lists without items.
+func (c *chunk) array(outer byte) arrow.Array {
+	n := len(c.definitions)
+	w, valid, nulls := c.rows, []byte(nil), n-bytes.Count(c.definitions, []byte{c.definition})
+	switch {
+	case nulls > 0:
+		w, valid, n = c.spreadRows(outer)
+		nulls = n - bitutil.CountSetBits(valid, 0, n)
+	case n > 0: // each value has a level
+	case c.width > 0:
+		n = len(w.data) / c.width
+	default:
+		n = len(w.offsets) - 1
+	}
+	buffers := []*memory.Buffer{nil}
+	if nulls > 0 {
+		buffers[0] = memory.NewBufferBytes(valid)
+	}
+	typ := c.typ
+	switch {
+	case c.int96():
+		times := &arrow.TimestampType{TimeZone: typ.(*arrow.TimestampType).TimeZone}
+		w.data, times.Unit = int96Times(w.data)
+		typ = times
+	case c.typ.ID() == arrow.NULL:
+		return arrays.NewNull(n)
+	case c.typ.ID() == arrow.BOOL:
+		bits := make([]byte, bitutil.BytesForBits(int64(n)))
+		for i, is := range w.data {
+			bitutil.SetBitTo(bits, i, is != 0)
+		}
+		w.data = bits
+	case c.width == 0:
+		buffers = append(buffers, memory.NewBufferBytes(arrow.GetBytes(w.offsets)))
+	}
+	buffers = append(buffers, memory.NewBufferBytes(w.data))
+	return arrays.MakeFromData(arrays.NewData(typ, n, buffers, nil, nulls, 0))
+}
+
+// spreadRows returns the rows with nulls between them, which are zero or empty, and the
+// bitmap of those that aren't null.
+func (c *chunk) spreadRows(outer byte) (w words, valid []byte, n int) {
+	levels := c.definitions
+	if outer > 0 {
+		levels = slices.DeleteFunc(slices.Clone(levels), func(level byte) bool { return level < outer })
+	}
+	n = len(levels)
+	valid = make([]byte, bitutil.BytesForBits(int64(n)))
+	from := append(c.rows.data, make([]byte, c.width)...) // for the nulls at the end
+	switch c.width {
+	case 0:
+		w = words{c.rows.data, format.Sized(c.spread.offsets, n+1)}
+		w.offsets[0], c.spread.offsets = 0, w.offsets
+		spread(w.offsets[1:], append(c.rows.offsets, 0)[1:], levels, c.definition, valid)
+		for i, end := range w.offsets[1:] {
+			w.offsets[i+1] = max(end, w.offsets[i])
+		}
+	case 4:
+		w.data = format.Sized(c.spread.data, 4*n)
+		c.spread.data = w.data
+		spread(arrow.GetData[uint32](w.data), arrow.GetData[uint32](from), levels, c.definition, valid)
+	case 8:
+		w.data = format.Sized(c.spread.data, 8*n)
+		c.spread.data = w.data
+		spread(arrow.GetData[uint64](w.data), arrow.GetData[uint64](from), levels, c.definition, valid)
+	default:
+		w.data = make([]byte, c.width*n)
+		for i, level := range levels {
+			if level == c.definition {
+				bitutil.SetBit(valid, i)
+				from = from[copy(w.data[i*c.width:], from[:c.width]):]
+			}
+		}
+	}
+	return w, valid, n
+}
+
+// spread copies a value for each level that is highest, and leaves zeros for the others.
+// It has no branches, which nulls would make hard to predict.
+func spread[T int32 | uint32 | uint64](to, from []T, levels []byte, highest byte, valid []byte) {
+	next := 0
+	for i, level := range levels {
+		var value T
+		is := 0
+		if level == highest {
+			is = 1
+		}
+		if v := from[next]; is == 1 {
+			value = v
+		}
+		to[i] = value
+		valid[i/8] |= byte(is) << (i % 8)
+		next += is
+	}
+}

@@ -1,0 +1,178 @@
+package parquet
+
+import (
+	"fmt"
+
+	"github.com/apache/arrow/go/v15/arrow"
+	arrays "github.com/apache/arrow/go/v15/arrow/array"
+	"github.com/apache/arrow/go/v15/arrow/bitutil"
+	"github.com/apache/arrow/go/v15/arrow/memory"
+	"github.com/parquet-go/parquet-go"
+
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// node is a field in the schema of a Parquet file. Its values become an Arrow array.
+type node struct {
+	arrow.Field
+	below []*node // the fields of a struct, or the items of a list
+	leaf  int     // the column with its values, or the first one of those below it
+	// These are definition levels: the list around the node has an item from outer on,
+	// the node isn't null from present on, and if it is a list, it has an item from item on.
+	outer, present, item byte
+	around               byte // the number of lists around the node
+}
+
+// newNode returns the node of a column, and appends the leaves below it. item is true for
+// the items of a list.
+func newNode(c *parquet.Column, outer int, item bool, leaves *[]*leaf) (*node, error) {
+	n := &node{leaf: len(*leaves), outer: byte(outer), present: byte(c.MaxDefinitionLevel()), around: byte(c.MaxRepetitionLevel())}
+	n.Name, n.Nullable = c.Name(), true
+	children := c.Columns()
+	repeated := c // the column of the items, if this is a list
+	switch {
+	case c.Repeated() && !item: // without the usual groups around it
+		n.present--
+		n.around--
+	case c.Leaf():
+		l := newLeaf(c)
+		*leaves = append(*leaves, l)
+		n.Type = l.typ
+		if c.Type().String() == "JSON" {
+			n.Metadata = arrow.NewMetadata([]string{ipcfile.Extension}, []string{ipcfile.JSONType})
+		}
+		return n, nil
+	case len(children) == 1 && children[0].Repeated() && (c.Type().String() == "LIST" || c.Type().String() == "MAP"):
+		repeated = children[0]
+	default:
+		var fields []arrow.Field
+		for _, child := range children {
+			b, err := newNode(child, outer, false, leaves)
+			if err != nil {
+				return nil, err
+			}
+			n.below, fields = append(n.below, b), append(fields, b.Field)
+		}
+		n.Type = arrow.StructOf(fields...)
+		if len(fields) == 0 {
+			return nil, fmt.Errorf("column %q is a group without fields", c.Path())
+		}
+		return n, nil
+	}
+	n.item = byte(repeated.MaxDefinitionLevel())
+	of, plain := repeated, true
+	// Old writers had no group between a list and its items.
+	if list := repeated.Columns(); c != repeated && c.Type().String() == "LIST" && len(list) == 1 && !list[0].Repeated() && repeated.Name() != "array" && repeated.Name() != c.Name()+"_tuple" {
+		of, plain = list[0], false
+	}
+	items, err := newNode(of, int(n.item), plain, leaves)
+	if err != nil {
+		return nil, err
+	}
+	n.below, n.Type = []*node{items}, arrow.ListOf(items.Type)
+	if entries, ok := items.Type.(*arrow.StructType); ok && c.Type().String() == "MAP" && len(entries.Fields()) == 2 {
+		n.Type = arrow.MapOf(entries.Field(0).Type, entries.Field(1).Type)
+	}
+	return n, nil
+}
+
+// exact calls leaf.exact for the leaves of the node, and returns its new type.
+func (n *node) exact(leaves []*leaf) arrow.Field {
+	var below []arrow.Field
+	for _, b := range n.below {
+		below = append(below, b.exact(leaves))
+	}
+	switch n.Type.(type) {
+	case *arrow.StructType:
+		n.Type = arrow.StructOf(below...)
+	case *arrow.ListType:
+		n.Type = arrow.ListOfField(below[0])
+	case *arrow.MapType:
+		n.Type = arrow.MapOf(n.below[0].below[0].Type, n.below[0].below[1].Type)
+	default:
+		n.Type = leaves[n.leaf].exact()
+	}
+	return n.Field
+}
+
+// only returns a copy of the node whose fields are nil unless they are chosen. It appends the
+// leaves of the others, and the copy refers to them by their index there.
+func (n *node) only(chosen ipcfile.Choice, leaves *[]int) *node {
+	c := *n
+	if c.leaf, c.below = len(*leaves), make([]*node, len(n.below)); len(n.below) == 0 {
+		*leaves = append(*leaves, n.leaf)
+	}
+	for i, b := range n.below {
+		if n.item > 0 {
+			c.below[i] = b.only(chosen, leaves)
+		} else if below, ok := chosen.Field(i); ok {
+			c.below[i] = b.only(below, leaves)
+		}
+	}
+	return &c
+}
+
+func nullArray(rows int) arrow.Array { return arrays.NewNull(rows) }
+
+// array returns the values of the node in the rows that were read last.
+func (n *node) array(chunks []*chunk) arrow.Array {
+	c := chunks[n.leaf]
+	if len(n.below) == 0 {
+		return c.array(n.outer)
+	}
+	below := make([]arrow.ArrayData, len(n.below))
+	items := 0
+	for i, b := range n.below {
+		if b != nil {
+			below[i] = b.array(chunks).Data()
+			items = below[i].Len()
+		}
+	}
+	for i, b := range n.below {
+		if b == nil {
+			below[i] = nullArray(items).Data()
+		}
+	}
+	var valid []byte
+	length, nulls := 0, 0
+	add := func(level byte) {
+		if length%8 == 0 {
+			valid = append(valid, 0)
+		}
+		if level >= n.present {
+			bitutil.SetBit(valid, length)
+		} else {
+			nulls++
+		}
+		length++
+	}
+	buffers := make([]*memory.Buffer, 1, 2)
+	if n.item > 0 {
+		offsets := []int32{0}
+		for i, level := range c.definitions {
+			switch repetition := c.repetitions[i]; {
+			case repetition > n.around+1 || level < n.outer:
+				continue
+			case repetition <= n.around:
+				add(level)
+				offsets = append(offsets, offsets[length-1])
+			}
+			if level >= n.item {
+				offsets[length]++
+			}
+		}
+		buffers = append(buffers, memory.NewBufferBytes(arrow.GetBytes(offsets)))
+	} else if len(c.definitions) == 0 {
+		length = below[0].Len()
+	} else {
+		for i, level := range c.definitions {
+			if level >= n.outer && (len(c.repetitions) == 0 || c.repetitions[i] <= n.around) {
+				add(level)
+			}
+		}
+	}
+	if nulls > 0 {
+		buffers[0] = memory.NewBufferBytes(valid)
+	}
+	return arrays.MakeFromData(arrays.NewData(n.Type, length, buffers, below, nulls, 0))
+}

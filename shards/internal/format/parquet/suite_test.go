@@ -1,0 +1,16 @@
+package parquet_test
+
+import (
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format/formattest"
+	"github.com/shardfeed/shardfeed/shards/internal/format/parquet"
+)
+
+func TestConformance(t *testing.T) {
+	formattest.Run(t, parquet.Format, formattest.Recorded(t, "*.parquet")...)
+}
+
+func FuzzParquet(f *testing.F) {
+	formattest.Fuzz(f, parquet.Format, formattest.Recorded(f, "*.parquet")...)
+}

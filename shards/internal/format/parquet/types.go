@@ -1,0 +1,185 @@
+package parquet
+
+import (
+	"encoding/binary"
+	"math/big"
+	"time"
+
+	"github.com/apache/arrow/go/v15/arrow"
+	"github.com/apache/arrow/go/v15/arrow/decimal128"
+	"github.com/apache/arrow/go/v15/arrow/decimal256"
+	"github.com/parquet-go/parquet-go"
+	pq "github.com/parquet-go/parquet-go/format"
+)
+
+// leaf is the type of a column of a Parquet file that has values.
+type leaf struct {
+	column     *parquet.Column
+	typ        arrow.DataType
+	width      int                 // the size of a value in bytes, or 0 if it varies
+	size       int                 // of a value in a batch, or 0 if it varies
+	convert    func(w words) words // from Parquet's values to Arrow's, or nil if they are the same
+	repeated   bool
+	definition byte // the level of values that aren't null
+}
+
+// kinds has the types of columns that say no more than how their values are stored.
+var kinds = map[parquet.Kind]arrow.DataType{
+	parquet.Boolean: arrow.FixedWidthTypes.Boolean, parquet.Int32: arrow.PrimitiveTypes.Int32, parquet.Int64: arrow.PrimitiveTypes.Int64,
+	parquet.Int96: arrow.FixedWidthTypes.Timestamp_ns, parquet.Float: arrow.PrimitiveTypes.Float32, parquet.Double: arrow.PrimitiveTypes.Float64,
+	parquet.ByteArray: arrow.BinaryTypes.Binary,
+}
+
+var units = map[string]arrow.TimeUnit{"MILLIS": arrow.Millisecond, "MICROS": arrow.Microsecond, "NANOS": arrow.Nanosecond}
+
+// newLeaf returns the type of a column.
+func newLeaf(c *parquet.Column) *leaf {
+	l := &leaf{column: c, repeated: c.MaxRepetitionLevel() > 0, definition: byte(c.MaxDefinitionLevel())}
+	t := c.Type()
+	l.typ = kinds[t.Kind()]
+	switch t.Kind() {
+	case parquet.Boolean:
+		l.convert = unpack
+	case parquet.FixedLenByteArray:
+		l.typ = &arrow.FixedSizeBinaryType{ByteWidth: t.Length()}
+	}
+	if logical := t.LogicalType(); logical != nil {
+		switch t := logical.Value.(type) {
+		case *pq.NullType:
+			l.typ = arrow.Null
+		case *pq.StringType, *pq.EnumType, *pq.JsonType:
+			l.typ = arrow.BinaryTypes.String
+		case *pq.DateType:
+			l.typ = arrow.FixedWidthTypes.Date32
+		case *pq.TimestampType:
+			l.typ = &arrow.TimestampType{Unit: units[t.Unit.String()]}
+		case *pq.TimeType:
+			l.typ = &arrow.Time64Type{Unit: units[t.Unit.String()]}
+			if t.Unit.String() == "MILLIS" {
+				l.typ = arrow.FixedWidthTypes.Time32ms
+			}
+		case *pq.Float16Type:
+			l.typ = arrow.FixedWidthTypes.Float16
+		case *pq.IntType:
+			l.typ = integers[*t]
+			if t.BitWidth < 32 {
+				l.convert = func(w words) words { return narrow(w, int(t.BitWidth)/8) }
+			}
+		case *pq.DecimalType:
+			kind, width := c.Type().Kind(), c.Type().Length()
+			l.typ = &arrow.Decimal128Type{Precision: t.Precision, Scale: t.Scale}
+			l.convert = func(w words) words { return decimalsAs(w, kind, width, decimal128.FromBigInt) }
+			if t.Precision > decimal128.MaxPrecision {
+				l.typ = &arrow.Decimal256Type{Precision: t.Precision, Scale: t.Scale}
+				l.convert = func(w words) words { return decimalsAs(w, kind, width, decimal256.FromBigInt) }
+			}
+		}
+	}
+	if t, ok := l.typ.(arrow.FixedWidthDataType); ok {
+		l.width = (t.BitWidth() + 7) / 8
+	}
+	if l.size = l.width; arrow.IsDecimal(l.typ.ID()) {
+		l.size = 8
+	} else if l.int96() {
+		l.width = 12
+	}
+	return l
+}
+
+func (l *leaf) int96() bool {
+	return l.column.Type().Kind() == parquet.Int96 && l.typ.ID() == arrow.TIMESTAMP
+}
+
+// exact gives the leaf its time zone, and returns its new type.
+func (l *leaf) exact() arrow.DataType {
+	stored := l.column.Type()
+	if stored.Kind() == parquet.Int96 { // it has no time zone
+		l.typ = &arrow.TimestampType{Unit: arrow.Nanosecond}
+	}
+	if stored.LogicalType() == nil {
+		return l.typ
+	}
+	if t, ok := stored.LogicalType().Value.(*pq.TimestampType); ok && t.IsAdjustedToUTC {
+		l.typ = &arrow.TimestampType{Unit: units[t.Unit.String()], TimeZone: "UTC"}
+	}
+	return l.typ
+}
+
+var integers = map[pq.IntType]arrow.DataType{
+	{BitWidth: 8, IsSigned: true}: arrow.PrimitiveTypes.Int8, {BitWidth: 16, IsSigned: true}: arrow.PrimitiveTypes.Int16,
+	{BitWidth: 32, IsSigned: true}: arrow.PrimitiveTypes.Int32, {BitWidth: 64, IsSigned: true}: arrow.PrimitiveTypes.Int64,
+	{BitWidth: 8}: arrow.PrimitiveTypes.Uint8, {BitWidth: 16}: arrow.PrimitiveTypes.Uint16,
+	{BitWidth: 32}: arrow.PrimitiveTypes.Uint32, {BitWidth: 64}: arrow.PrimitiveTypes.Uint64,
+}
+
+// unpack returns a byte for each bit.
+func unpack(w words) words {
+	bits := w.data
+	w.data = make([]byte, 8*len(bits))
+	for i := range w.data {
+		w.data[i] = bits[i/8] >> (i % 8) & 1
+	}
+	return w
+}
+
+// narrow returns the lower bytes of values of 4 bytes.
+func narrow(w words, width int) words {
+	wide := w.data
+	w.data = make([]byte, 0, len(wide)/4*width)
+	for ; len(wide) >= 4; wide = wide[4:] {
+		w.data = append(w.data, wide[:width]...)
+	}
+	return w
+}
+
+// int96Times converts times that consist of nanoseconds and a Julian day. They become
+// nanoseconds, or microseconds if some aren't between the years 1677 and 2262.
+func int96Times(data []byte) ([]byte, arrow.TimeUnit) {
+	const epoch, day = 2440588, 24 * 3600
+	nanos, micros, fit := make([]int64, len(data)/12), make([]int64, len(data)/12), true
+	for i := range nanos {
+		within, days := int64(binary.LittleEndian.Uint64(data[12*i:])), int64(int32(binary.LittleEndian.Uint32(data[12*i+8:])))
+		if days == 0 && within == 0 { // a null
+			continue
+		}
+		t := time.Unix((days-epoch)*day, within)
+		nanos[i], micros[i] = t.UnixNano(), t.UnixMicro()
+		fit = fit && time.Unix(0, nanos[i]).Equal(t)
+	}
+	if fit {
+		return arrow.GetBytes(nanos), arrow.Nanosecond
+	}
+	return arrow.GetBytes(micros), arrow.Microsecond
+}
+
+// decimalsAs converts the digits of decimal numbers.
+func decimalsAs[T decimal128.Num | decimal256.Num](w words, kind parquet.Kind, width int, convert func(*big.Int) T) words {
+	var numbers []T
+	add := func(v *big.Int) { numbers = append(numbers, convert(v)) }
+	bytes := func(b []byte) { // a signed number, in big-endian order
+		v := new(big.Int).SetBytes(b)
+		if len(b) > 0 && b[0] >= 128 {
+			v.Sub(v, new(big.Int).Lsh(big.NewInt(1), uint(8*len(b))))
+		}
+		add(v)
+	}
+	switch kind {
+	case parquet.Int32:
+		for _, v := range arrow.GetData[int32](w.data) {
+			add(big.NewInt(int64(v)))
+		}
+	case parquet.Int64:
+		for _, v := range arrow.GetData[int64](w.data) {
+			add(big.NewInt(v))
+		}
+	case parquet.FixedLenByteArray:
+		for ; len(w.data) >= width; w.data = w.data[width:] {
+			bytes(w.data[:width])
+		}
+	default:
+		for i := range len(w.offsets) - 1 {
+			bytes(w.data[w.offsets[i]:w.offsets[i+1]])
+		}
+	}
+	return words{data: arrow.GetBytes(numbers)}
+}

@@ -1,0 +1,132 @@
+package text
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// Lines cuts the text of a file into records, such as lines.
+type Lines struct {
+	File     *format.File
+	in       io.Reader
+	close    func() error
+	Text     []byte // that was read, and not returned yet
+	buf      []byte
+	EOF      bool
+	Line     int // of the start of the last record, counted from 1
+	NextLine int // of the start of the next one
+
+	More func(p *Passage, size int) // adds any number of records, while p is smaller than size; may be nil
+}
+
+// Open returns lines for a file.
+func Open(ctx context.Context, file *format.File) (*Lines, error) {
+	return OpenEncoded(ctx, file, nil)
+}
+
+// OpenEncoded is Open for a file that has an encoding, unless that is nil.
+func OpenEncoded(ctx context.Context, file *format.File, e encoding.Encoding) (*Lines, error) {
+	in, err := file.Stream(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var text io.Reader = in
+	if e != nil {
+		text = transform.NewReader(in, unicode.BOMOverride(e.NewDecoder()))
+	}
+	size := int(min(1<<18, 16*file.Size+1<<10)) // a million small files shouldn't take much memory each
+	l := &Lines{File: file, in: format.UTF8Reader(text, size/4), close: in.Close, buf: make([]byte, size), NextLine: 1}
+	if err := l.Fill(); err != nil {
+		return nil, errors.Join(err, in.Close())
+	}
+	l.Text = bytes.TrimPrefix(l.Text, format.ByteOrderMark)
+	return l, nil
+}
+
+// Close closes the file.
+func (l *Lines) Close() error { return l.close() }
+
+// MaxLine limits the memory that a file without lines takes.
+const MaxLine = 128 << 20
+
+// ErrEncoding is the error for text that isn't UTF-8.
+var ErrEncoding = errors.New("the text isn't UTF-8: convert the file, as with iconv -f windows-1252 -t utf-8")
+
+// Fill reads more text. If there is some already, it reads as much again, so that long
+// records aren't searched too often.
+func (l *Lines) Fill() error {
+	if len(l.Text) > MaxLine {
+		return fmt.Errorf("%s: line %d: a row has more than %d bytes of text: is a quote missing?", l.File.Name, l.NextLine, MaxLine)
+	}
+	if len(l.Text) > len(l.buf)/2 {
+		l.buf = slices.Grow(l.buf[:0], 2*len(l.buf))
+		l.buf = l.buf[:cap(l.buf)]
+	}
+	n := copy(l.buf, l.Text)
+	for n < len(l.buf) && !l.EOF {
+		more, err := l.in.Read(l.buf[n:])
+		n += more
+		if l.EOF = err == io.EOF; err != nil && !l.EOF {
+			return l.File.Err(format.Truncated(err))
+		}
+	}
+	l.Text = l.buf[:n]
+	return nil
+}
+
+// Record returns the next record, which is valid until the next call. end returns its
+// length, or -1 if the text doesn't have all of it. The last one may lack its end.
+// After that, record returns io.EOF.
+func (l *Lines) Record(ctx context.Context, end func(text []byte) int) ([]byte, error) {
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+	n := end(l.Text)
+	for n < 0 && !l.EOF {
+		if err := l.Fill(); err != nil {
+			return nil, err
+		}
+		n = end(l.Text)
+	}
+	if n < 0 {
+		n = len(l.Text)
+	}
+	if n == 0 {
+		return nil, io.EOF
+	}
+	r := l.Text[:n]
+	l.Text = l.Text[n:]
+	l.Line = l.NextLine
+	l.NextLine += bytes.Count(r, newline)
+	return r, nil
+}
+
+// NotBlank returns the next line that isn't blank.
+func (l *Lines) NotBlank(ctx context.Context) ([]byte, error) {
+	for {
+		text, err := l.Record(ctx, EndOfLine)
+		if err != nil || len(bytes.TrimSpace(text)) > 0 {
+			return text, err
+		}
+	}
+}
+
+var newline = []byte("\n")
+
+// EndOfLine returns the length of the first line, or -1.
+func EndOfLine(text []byte) int {
+	if i := bytes.IndexByte(text, '\n'); i >= 0 {
+		return i + 1
+	}
+	return -1
+}

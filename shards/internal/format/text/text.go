@@ -1,0 +1,61 @@
+// Package text reads plain text, and has what the formats made of text share: [Lines] cuts a file
+// into records, and [InParallel] decodes them on all cores.
+package text
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"unicode/utf8"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// Version is Format.Version.
+const Version = 0
+
+// Format is plain text. Each line is a row of the column text, as in Python's datasets:
+// empty lines count, and lines end with \n, \r\n or \r.
+var Format = &format.Format{
+	Name:          "text",
+	Version:       Version,
+	Suffixes:      []string{".txt", ".text"},
+	Open:          format.EachFile(open),
+	LastResort:    true,
+	OnlyJSONNests: true,
+}
+
+func open(_ context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
+	read := func(ctx context.Context, write func([]format.Column) error) error {
+		return readLines(ctx, in, set.Mode, write)
+	}
+	return []format.Part{{Rows: -1, Read: read}}, nil
+}
+
+func readLines(ctx context.Context, in *format.File, mode format.Mode, write func([]format.Column) error) error {
+	l, err := Open(ctx, in)
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	rows := format.NewRows(in.Name, write)
+	for {
+		text, err := l.Record(ctx, EndOfLine)
+		if errors.Is(err, io.EOF) {
+			return rows.Flush()
+		} else if err != nil {
+			return err
+		}
+		for line := range bytes.SplitSeq(bytes.TrimSuffix(bytes.TrimSuffix(text, newline), []byte("\r")), []byte("\r")) {
+			if !utf8.Valid(line) {
+				err = rows.Skip(ctx, mode, rows.ErrAt(l.Line, ErrEncoding))
+			} else if err = rows.Set("text", format.Text(line)); err == nil {
+				err = rows.End()
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+}

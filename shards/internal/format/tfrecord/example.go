@@ -1,0 +1,193 @@
+package tfrecord
+
+import (
+	"encoding/binary"
+	"errors"
+	"math"
+	"unicode/utf8"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// feature is the protocol buffer tf.train.Feature: a list of values of one kind.
+type feature struct {
+	ints   []int64
+	floats []float32
+	bytes  [][]byte
+}
+
+var errExample = errors.New("not a tf.train.Example")
+
+// eachField calls do for each field of a protocol buffer. If it is a varint, that is
+// number, and text is nil.
+func eachField(message []byte, do func(field, number uint64, text []byte) error) error {
+	for len(message) > 0 {
+		tag, n := binary.Uvarint(message)
+		if n <= 0 {
+			return errExample
+		}
+		message = message[n:]
+		number, size := uint64(0), 0
+		switch tag & 7 {
+		case 0:
+			if number, n = binary.Uvarint(message); n <= 0 {
+				return errExample
+			}
+			message = message[n:]
+		case 1:
+			size = 8
+		case 2:
+			length, n := binary.Uvarint(message)
+			if n <= 0 || length > uint64(len(message)-n) {
+				return errExample
+			}
+			message, size = message[n:], int(length)
+		case 5:
+			size = 4
+		default:
+			return errExample
+		}
+		if size > len(message) {
+			return errExample
+		}
+		var text []byte
+		if tag&7 != 0 {
+			text, message = message[:size], message[size:]
+		}
+		if err := do(tag>>3, number, text); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// eachFeature calls do for the features of an Example or a SequenceExample. Those of a
+// sequence have any number of steps, others have one.
+func eachFeature(example []byte, do func(name string, steps []feature, sequence bool) error) error {
+	return eachField(example, func(field, _ uint64, features []byte) error {
+		return eachField(features, func(_, _ uint64, entry []byte) error {
+			var name string
+			steps := make([]feature, 1)
+			err := eachField(entry, func(part, _ uint64, text []byte) (err error) {
+				switch {
+				case part == 1:
+					name = string(text)
+				case field == 1:
+					steps[0], err = parseFeature(text)
+				case field == 2:
+					steps = steps[:0]
+					err = eachField(text, func(_, _ uint64, text []byte) error {
+						f, err := parseFeature(text)
+						steps = append(steps, f)
+						return err
+					})
+				}
+				return err
+			})
+			if err == nil && (name == "" || !utf8.ValidString(name)) {
+				err = errExample
+			}
+			if err != nil {
+				return err
+			}
+			return do(name, steps, field == 2)
+		})
+	})
+}
+
+func parseFeature(text []byte) (f feature, err error) {
+	err = eachField(text, func(kind, _ uint64, list []byte) error {
+		return eachField(list, func(_, number uint64, text []byte) error {
+			switch {
+			case kind == 3 && text == nil:
+				f.ints = append(f.ints, int64(number))
+			case text == nil:
+				return errExample
+			case kind == 1:
+				f.bytes = append(f.bytes, text)
+			case kind == 2 && len(text)%4 == 0:
+				for ; len(text) > 0; text = text[4:] {
+					f.floats = append(f.floats, math.Float32frombits(binary.LittleEndian.Uint32(text)))
+				}
+			case kind == 3:
+				for len(text) > 0 {
+					number, n := binary.Uvarint(text)
+					if n <= 0 {
+						return errExample
+					}
+					f.ints, text = append(f.ints, int64(number)), text[n:]
+				}
+			default:
+				return errExample
+			}
+			return nil
+		})
+	})
+	return f, err
+}
+
+func (f feature) len() int { return len(f.ints) + len(f.floats) + len(f.bytes) }
+
+// list returns the value of a column of lists.
+func (f feature) list() (any, error) {
+	var c batch.Column
+	switch {
+	case f.len() > max(len(f.ints), len(f.floats), len(f.bytes)):
+		return nil, errExample // values of several kinds
+	case len(f.bytes) > 0:
+		text, err := format.AppendJSON(nil, f.values())
+		return format.JSON(text), err
+	case len(f.floats) > 0:
+		c = batch.Values("", f.floats)
+	default:
+		c = batch.Values("", f.ints)
+	}
+	c.Rows, c.Shape = 1, []int{max(-1, -f.len())} // 0 if it is empty: see Merge
+	return c, nil
+}
+
+// listOf returns the value of a column of lists, with an item for each step. Steps with
+// several values are lists themselves.
+func listOf(steps []feature) (any, error) {
+	var all feature
+	var nested []any
+	n := -1
+	for i, f := range steps {
+		if all.ints, all.floats, all.bytes = append(all.ints, f.ints...), append(all.floats, f.floats...), append(all.bytes, f.bytes...); i == 0 {
+			n = f.len()
+		} else if f.len() != n {
+			n = 0
+		}
+		nested = append(nested, f.values())
+	}
+	value, err := all.list()
+	if err != nil || n == 1 || len(steps) == 0 {
+		return value, err
+	}
+	if c, ok := value.(batch.Column); ok && n > 1 {
+		c.Shape = []int{-1, n}
+		return c, nil
+	}
+	text, err := format.AppendJSON(nil, nested)
+	return format.JSON(text), err
+}
+
+// values returns the values for JSON. Bytes become base64 unless they are text.
+func (f feature) values() []any {
+	all := []any{}
+	for _, v := range f.ints {
+		all = append(all, v)
+	}
+	for _, v := range f.floats {
+		all = append(all, v)
+	}
+	for _, v := range f.bytes {
+		if utf8.Valid(v) {
+			all = append(all, string(v))
+		} else {
+			all = append(all, v)
+		}
+	}
+	return all
+}

@@ -1,0 +1,3 @@
+package tfrecord
+
+var Masked = masked

@@ -1,0 +1,52 @@
+package tfrecord_test
+
+import (
+	"compress/zlib"
+	"encoding/binary"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/formattest"
+	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
+	"github.com/shardfeed/shardfeed/shards/internal/format/tfrecord"
+)
+
+func TestConformance(t *testing.T) {
+	formattest.Run(t, tfrecord.Format, formattest.Recorded(t, "tfrecord*")...)
+}
+
+func FuzzTFRecord(f *testing.F) {
+	formattest.Fuzz(f, tfrecord.Format, formattest.Recorded(f, "tfrecord*")...)
+}
+
+// recordOf returns a TFRecord with one feature of bytes.
+func recordOf(name, content string) string {
+	field := func(number byte, body string) string {
+		return string(binary.AppendUvarint([]byte{number<<3 | 2}, uint64(len(body)))) + body
+	}
+	summed := func(s string) string { return s + parttest.LittleEndian(tfrecord.Masked([]byte(s))) }
+	example := field(1, field(1, field(1, name)+field(2, field(1, field(1, content)))))
+	return summed(parttest.LittleEndian(uint64(len(example)))) + summed(example)
+}
+
+func TestRecords(t *testing.T) {
+	var keys strings.Builder
+	for i := range format.MaxAbsent + 2 {
+		keys.WriteString(recordOf(fmt.Sprint("user", i), ""))
+	}
+	cases := map[string]formattest.Case{
+		"zlib":              {Files: []string{"a.tfrecord", parttest.Compress(zlib.NewWriter, recordOf("x", "a"))}, Want: "x=a"},
+		"ever new features": {Files: []string{"a.tfrecord", keys.String()}, Said: "ever new features"},
+	}
+	for _, size := range []uint16{35615, 0xfeff} { // the first bytes of gzip and of UTF-16
+		text := strings.Repeat("a", int(size)-23)
+		record := recordOf("x", text)
+		if record[:2] != parttest.LittleEndian(size) {
+			t.Fatalf("the record begins with %x", record[:2])
+		}
+		cases[fmt.Sprint(size, " bytes")] = formattest.Case{Files: []string{"a.tfrecord", record}, Want: "x=" + text}
+	}
+	formattest.Check(t, cases)
+}

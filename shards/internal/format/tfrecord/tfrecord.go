@@ -1,0 +1,108 @@
+// Package tfrecord reads TensorFlow's files of tf.train.Example or SequenceExample.
+package tfrecord
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// Version is Format.Version.
+const Version = 0
+
+// Format is TFRecord. Each file is a part.
+//
+// A feature with at most one value in each row is a column of single values, and null
+// if it has none. Others are lists. Bytes are images or text if all of them are.
+var Format = &format.Format{
+	Name:     "tfrecord",
+	Version:  Version,
+	Suffixes: []string{"tfrecord", "tfrecords", ".tfrec"},
+	Sniff:    sniff,
+	Open:     format.EachFile(open),
+	Flat:     format.Always,
+}
+
+func sniff(head []byte) bool {
+	return len(head) >= 12 && masked(head[:8]) == binary.LittleEndian.Uint32(head[8:])
+}
+
+// masked returns the checksum of some bytes as these files have it.
+func masked(text []byte) uint32 {
+	sum := crc32.Checksum(text, castagnoli)
+	return (sum>>15 | sum<<17) + 0xa282ead8
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func open(_ context.Context, file *format.File, _ *format.Set) ([]format.Part, error) {
+	g := &format.Guess[features]{
+		Look: func(ctx context.Context, limit int) (features, error) {
+			all, widest := features{}, 0
+			return all, eachRecord(ctx, file, limit, func(example []byte) error {
+				n := 0
+				return eachFeature(example, func(name string, steps []feature, inSequence bool) error {
+					all[name] |= traitsOf(steps, inSequence)
+					n++
+					if widest = max(widest, n); len(all) > widest+format.MaxAbsent {
+						return fmt.Errorf("the records have ever new features, such as %q, and each would be a column: at most %d may be absent from a record: store such names as values", name, format.MaxAbsent)
+					}
+					return nil
+				})
+			})
+		},
+		Rows: func(ctx context.Context, all features, write func([]format.Column) error) error {
+			return all.read(ctx, file, write)
+		},
+		Of: featuresOf,
+	}
+	return []format.Part{g.Part(file.Name)}, nil
+}
+
+// eachRecord calls do for each record in about the first limit bytes of a file.
+func eachRecord(ctx context.Context, file *format.File, limit int, do func(record []byte) error) error {
+	in, err := file.Stream(ctx)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	var record bytes.Buffer
+	for row, read := 0, 0; read < limit; row++ {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		var head [12]byte
+		if _, err := io.ReadFull(in, head[:]); err == io.EOF {
+			return nil
+		} else if err != nil {
+			return &format.RowError{File: file.Name, Row: row, Err: format.Truncated(err)}
+		}
+		size := binary.LittleEndian.Uint64(head[:])
+		if masked(head[:8]) != binary.LittleEndian.Uint32(head[8:]) || size > format.MaxBlockBytes {
+			return &format.RowError{File: file.Name, Row: row, Err: format.ErrChecksum}
+		}
+		record.Reset()
+		n, err := io.CopyN(&record, in, int64(size)+4)
+		if err != nil {
+			return &format.RowError{File: file.Name, Row: row, Err: format.Truncated(err)}
+		}
+		text := record.Bytes()
+		if masked(text[:size]) != binary.LittleEndian.Uint32(text[size:]) {
+			return &format.RowError{File: file.Name, Row: row, Err: format.ErrChecksum}
+		}
+		if err := do(text[:size]); err != nil {
+			if _, ok := errors.AsType[*format.RowError](err); !ok {
+				err = &format.RowError{File: file.Name, Row: row, Err: err}
+			}
+			return err
+		}
+		read += int(n)
+	}
+	return nil
+}

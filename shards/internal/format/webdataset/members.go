@@ -1,0 +1,146 @@
+package webdataset
+
+import (
+	"archive/tar"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// tarMember is a file of a sample.
+type tarMember struct {
+	name, key, column string
+	begin             int64 // in the archive; -1 if that is compressed or remote, or the file is sparse
+	size              int64
+	content           io.Reader
+}
+
+// damagedTar is an error in the structure of an archive.
+type damagedTar struct{ error }
+
+var (
+	// memberName matches the key and the column of a file. Others aren't part of a sample.
+	memberName = regexp.MustCompile(`^((?:.*/|)[^./]+)\.([^/]*)$`)
+	// metaMember matches what Python's webdataset takes for notes on the archive.
+	metaMember = regexp.MustCompile(`^__[^/]*__(/|$)`)
+)
+
+// eachMember calls use with the files of samples, in the order of the archive.
+func eachMember(ctx context.Context, file *format.File, use func(tarMember) error) error {
+	stream, err := file.Stream(ctx)
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	if err := walkTar(ctx, file.Name, stream.(io.ReadSeeker), use); err != nil {
+		return err
+	}
+	if _, err := io.Copy(io.Discard, stream); err != nil { // it may have a checksum
+		return file.Err(format.Truncated(err))
+	}
+	return nil
+}
+
+// eachMemberByKey is eachMember with all files of a sample at the place of its first one.
+func eachMemberByKey(ctx context.Context, file *format.File, use func(tarMember) error) error {
+	stream, err := file.Stream(ctx)
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	var r source.Reader
+	var size int64
+	_, err = stream.(io.Seeker).Seek(0, io.SeekCurrent)
+	inPlace := err == nil
+	if inPlace {
+		r, size, err = file.Open(ctx)
+	} else {
+		r, size, err = format.Temporary(stream)
+	}
+	if err != nil {
+		return file.Err(format.Truncated(err))
+	}
+	defer r.Close()
+	var members []tarMember
+	first := map[string]int{}
+	err = walkTar(ctx, file.Name, io.NewSectionReader(r, 0, size), func(m tarMember) error {
+		if m.begin < 0 {
+			return file.Err(errors.New("the files of a sample lie apart, and some are sparse: pack them with tar --sort=name"))
+		}
+		if m.content = io.NewSectionReader(r, m.begin, m.size); !inPlace {
+			m.begin = -1
+		}
+		members = append(members, m)
+		first[m.key] = cmp.Or(first[m.key], len(members))
+		return nil
+	})
+	slices.SortStableFunc(members, func(a, b tarMember) int { return first[a.key] - first[b.key] })
+	for ; len(members) > 0 && err == nil; members = members[1:] {
+		err = cmp.Or(use(members[0]), context.Cause(ctx))
+	}
+	return err
+}
+
+// walkTar calls use with the files of samples, and warns of other files.
+func walkTar(ctx context.Context, name string, archive io.ReadSeeker, use func(tarMember) error) error {
+	in := &ending{ReadSeeker: archive}
+	_, err := in.Seek(0, io.SeekCurrent)
+	seeks, files := err == nil, tar.NewReader(in)
+	other, others := "", 0
+	for ctx.Err() == nil {
+		h, err := files.Next()
+		if err == io.EOF && !in.eof { // there was a mark behind the last file
+			break
+		} else if err != nil {
+			return damagedTar{format.Truncated(err)}
+		}
+		if h.Typeflag == tar.TypeDir || h.Typeflag == tar.TypeXGlobalHeader || metaMember.MatchString(h.Name) {
+			continue
+		}
+		parts := memberName.FindStringSubmatch(h.Name)
+		if parts == nil || h.Typeflag != tar.TypeReg {
+			if !strings.HasPrefix(path.Base(h.Name), ".") && !format.IsNote(h.Name) {
+				other, others = cmp.Or(other, h.Name), others+1
+			}
+			continue
+		}
+		m := tarMember{h.Name, parts[1], strings.ToLower(parts[2]), in.at, h.Size, files}
+		if !seeks || h.PAXRecords["GNU.sparse.major"]+h.PAXRecords["GNU.sparse.map"] != "" {
+			m.begin = -1
+		}
+		if err := use(m); err != nil {
+			return err
+		}
+	}
+	if others > 0 {
+		format.Warn(ctx, fmt.Sprintf("%s: links and files without an ending are not read (%s): add endings, and pack with tar --dereference --hard-dereference", name, format.FirstAndMore(fmt.Sprintf("%q", other), others)))
+	}
+	return context.Cause(ctx)
+}
+
+// ending notes the position of a reader, and whether it was read beyond its end.
+type ending struct {
+	io.ReadSeeker
+	at  int64
+	eof bool
+}
+
+func (e *ending) Read(b []byte) (int, error) {
+	n, err := e.ReadSeeker.Read(b)
+	e.at, e.eof = e.at+int64(n), e.eof || n == 0 && err == io.EOF
+	return n, err
+}
+
+func (e *ending) Seek(offset int64, whence int) (at int64, err error) {
+	e.at, err = e.ReadSeeker.Seek(offset, whence)
+	return e.at, err
+}

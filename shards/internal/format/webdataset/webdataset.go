@@ -1,0 +1,188 @@
+// Package webdataset reads the tar archives of WebDataset.
+package webdataset
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"unicode/utf8"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/array"
+	"github.com/shardfeed/shardfeed/shards/internal/format/json"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Version is Format.Version.
+const Version = 0 + array.Version + json.Version
+
+// Format is tar archives with the files of a sample behind each other. They have
+// the same name up to its first dot, which is the column __key__. The rest of the name
+// is the column, and its last part tells the type.
+//
+// If a sample lacks a file, that is null. If its files lie apart, they are joined.
+var Format = &format.Format{
+	Name:          "webdataset",
+	Version:       Version,
+	Suffixes:      []string{".tar"},
+	Sniff:         isTar,
+	Open:          open,
+	Wids:          true,
+	Refs:          true,
+	JSON:          format.Always,
+	OnlyJSONNests: true,
+	ExplainsNulls: func(warning string) bool { return strings.HasSuffix(warning, firstDot) },
+	OldRows: func(format.Options, []source.File) string {
+		return "use that version if the files of a sample lie apart in their archive: they were several rows, and are now one"
+	},
+}
+
+func isTar(head []byte) bool {
+	_, err := tar.NewReader(bytes.NewReader(head)).Next()
+	return err == nil || len(head) > 262 && string(head[257:262]) == "ustar"
+}
+
+func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
+	columns, err := sharedColumns(ctx, set)
+	if err != nil {
+		return nil, err
+	}
+	return format.EachFile(func(_ context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
+		t := &tarFile{File: in, columns: columns, mode: set.Mode}
+		t.refs.Store(set.Refs)
+		return []format.Part{{Name: in.Name, Rows: -1, File: in.File, Read: t.read}}, nil
+	})(ctx, set)
+}
+
+// tarFile is an archive, with what earlier reads have found out.
+type tarFile struct {
+	*format.File
+	columns  *tarColumns
+	mode     format.Mode
+	refs     atomic.Bool // whether large files may stay in it
+	unsorted atomic.Bool // whether the files of some sample lie apart
+}
+
+// tarReader makes rows of the files of an archive.
+type tarReader struct {
+	*tarFile
+	faults  format.Faults
+	sample  sample
+	joins   bool              // whether the files come grouped by sample
+	key     string            // of the current sample
+	bad     bool              // whether it is left out
+	numbers map[string]int    // of the columns
+	before  map[string]uint64 // a bit for each column of earlier samples, by key
+	widest  int               // the most files in a sample
+	dots    dots
+}
+
+func (t *tarFile) read(ctx context.Context, write func([]format.Column) error) error {
+	bad := format.Faults{}
+	rows := format.NewRows(t.Name, bad.Marking(write))
+	r := &tarReader{tarFile: t, faults: bad, joins: t.unsorted.Load(), numbers: map[string]int{}, before: map[string]uint64{}}
+	r.dots.counts = map[string]int{}
+	r.sample = sample{rows: rows, objects: json.NewObjects(ctx, t.mode, rows), tarColumns: t.columns, has: map[string]bool{}}
+	if t.refs.Load() {
+		r.sample.refs = map[string]bool{}
+	}
+	each := eachMember
+	if r.joins {
+		each = eachMemberByKey
+	}
+	err := each(ctx, t.File, func(m tarMember) error { return r.add(ctx, m) })
+	if damaged, ok := errors.AsType[damagedTar](err); ok {
+		return rows.Err(damaged.error)
+	} else if err != nil {
+		return err
+	}
+	if err := r.end(ctx); err != nil {
+		return err
+	}
+	r.explain(ctx)
+	return rows.Flush()
+}
+
+// add adds a file to its sample.
+func (r *tarReader) add(ctx context.Context, m tarMember) error {
+	s := &r.sample
+	if m.begin < 0 && s.refs != nil {
+		if r.refs.Store(false); len(s.refs) > 0 {
+			return format.ErrAgain
+		}
+		s.refs = nil
+	}
+	if m.key != r.key {
+		if err := r.end(ctx); err != nil {
+			return err
+		}
+		clear(s.has)
+		if r.key, r.bad, s.held = m.key, false, nil; !utf8.ValidString(m.name) {
+			return s.rows.Err(fmt.Errorf("the name %q isn't UTF-8: rename the file", m.name))
+		}
+		if err := s.rows.Set("__key__", m.key); err != nil {
+			return err
+		}
+	}
+	if r.bad {
+		return nil
+	}
+	if _, ok := r.numbers[m.column]; !ok {
+		r.numbers[m.column] = len(r.numbers)
+		r.dots.addFile(m)
+	}
+	if r.widest = max(r.widest, len(s.has)+1); len(r.numbers) > min(r.widest+format.MaxAbsent, maxEndings) {
+		return s.rows.Err(fmt.Errorf("%s: the files have more than %d endings, and each would be a column: %s", m.name, len(r.numbers)-1, firstDot))
+	}
+	err := s.add(m)
+	if err != nil {
+		err = r.faults.Add(r.mode, s.rows, m.column, s.rows.Err(fmt.Errorf("%s: %w", m.name, err)))
+	}
+	if r.bad = err != nil; r.bad {
+		return s.rows.Skip(ctx, r.mode, err)
+	}
+	return nil
+}
+
+const (
+	maxEndings = 10_000
+	// firstDot ends the messages about files whose dot has cut their key short.
+	firstDot = "the name of a sample ends at its first dot, so rename files that have a dot in it"
+)
+
+// end ends the current sample. It fails with ErrAgain if that completes an earlier one.
+func (r *tarReader) end(ctx context.Context) error {
+	if r.key == "" || r.bad {
+		return nil
+	}
+	var columns uint64
+	for name := range r.sample.has {
+		columns |= 1 << (r.numbers[name] % 64)
+	}
+	if before, ok := r.before[r.key]; ok && before&columns == 0 && !r.joins {
+		r.unsorted.Store(true)
+		return format.ErrAgain
+	}
+	r.before[r.key] = columns
+	r.dots.endSample(r.sample.has)
+	return r.sample.end(ctx)
+}
+
+// explain warns if the names of the files have probably made other samples than were meant.
+func (r *tarReader) explain(ctx context.Context) {
+	cut := r.dots.warning(r.columns.usual)
+	switch columns := len(r.numbers); {
+	case !r.joins && columns > 16 && (len(r.before) == 1 || columns > 4*r.widest):
+		format.Warn(ctx, "the files of an archive have many endings, and each is a column: "+firstDot)
+	case cut != "":
+		format.Warn(ctx, r.Name+": "+cut)
+	case r.joins:
+		format.Warn(ctx, "the files of some samples lie apart in their archive, and are joined: sorted archives are faster (tar --sort=name)")
+	case r.widest == 1 && columns > 1 && r.sample.rows.Width() > 2:
+		format.Warn(ctx, "each file of an archive is a row of its own: files belong together only if they have the same directory, and the same name up to the first dot")
+	}
+}
