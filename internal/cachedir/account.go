@@ -238,7 +238,7 @@ func (a *Account) Try(dir string, estimate int64) (settle func(), ok bool) {
 		return nil, false
 	}
 	return func() {
-		if _, over := a.Settle(dir, PartSize(dir), false); over && a.Reserve(nil, Idle) > 0 {
+		if _, over := a.Settle(dir, ChunkSize(dir), false); over && a.Reserve(nil, Idle) > 0 {
 			a.Release(dir, 0, true)
 		}
 	}, true

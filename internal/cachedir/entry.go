@@ -193,14 +193,14 @@ func writeTag(dir string) error {
 	return err
 }
 
-// PartSize returns the size of a decoded chunk in bytes.
-func PartSize(dir string) int64 { return chunkLayout.List(dir).Bytes }
+// ChunkSize returns the size of a decoded chunk in bytes.
+func ChunkSize(dir string) int64 { return chunkLayout.List(dir).Bytes }
 
-// PartFiles returns the files of a decoded chunk.
-func PartFiles(dir string) []string { return chunkLayout.List(dir).Files }
+// ChunkFiles returns the files of a decoded chunk.
+func ChunkFiles(dir string) []string { return chunkLayout.List(dir).Files }
 
-// RemovePart removes a decoded chunk, so that it can be decoded again.
-func RemovePart(dir string) error {
+// RemoveChunk removes a decoded chunk, so that it can be decoded again.
+func RemoveChunk(dir string) error {
 	if info, err := os.Lstat(filepath.Dir(dir)); err == nil && !info.IsDir() {
 		return fmt.Errorf("%s is a link or a file that shardfeed didn't make: move it out of the cache", filepath.Dir(dir))
 	}

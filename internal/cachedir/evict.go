@@ -146,8 +146,8 @@ func (a *Account) removeChunk(entry int64, dir string) bool {
 	if pinned {
 		return false
 	}
-	bytes := PartSize(dir)
-	if RemovePart(dir) != nil {
+	bytes := ChunkSize(dir)
+	if RemoveChunk(dir) != nil {
 		return false
 	}
 	a.ledger.Used -= bytes

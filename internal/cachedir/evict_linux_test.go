@@ -30,7 +30,7 @@ func evictions(t *testing.T, entry string, parts []string) (order []int) {
 			t.Fatalf("after the evictions %v, %d bytes are lacking", order, lacking)
 		}
 		for i, dir := range parts {
-			if PartSize(dir) == 0 && !slices.Contains(order, i) {
+			if ChunkSize(dir) == 0 && !slices.Contains(order, i) {
 				order = append(order, i)
 			}
 		}

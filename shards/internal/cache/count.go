@@ -45,7 +45,7 @@ func (s *scan) count(ctx context.Context, ranges []partRange) error {
 	for _, i := range unknown {
 		c, p := s.counts[i], &s.meta.Chunks[i]
 		p.Rows = c.Shards
-		p.Bytes = cachedir.PartSize(s.chunkDir(i))
+		p.Bytes = cachedir.ChunkSize(s.chunkDir(i))
 		bad = bad + c.Bad
 		if p.Bytes == 0 {
 			p.Bytes = decode.Estimator(c.types, s.wanted)(sum(c.Rows), sum(c.Bytes))
@@ -126,12 +126,12 @@ func (s *scan) countAndKeep(ctx context.Context, i int, rows *atomic.Int64) (*co
 	if s.account == nil || cachedir.Exists(dir) {
 		return s.countInto(ctx, i, "", rows)
 	}
-	if err := cachedir.RemovePart(dir); err != nil { // if some of it is left
+	if err := cachedir.RemoveChunk(dir); err != nil { // if some of it is left
 		return nil, err
 	}
 	if settle, ok := s.account.Try(dir, bytes*max(1, s.growth.Load())); ok {
 		c, err := s.countInto(ctx, i, dir, rows)
-		s.growth.Store(cachedir.PartSize(dir) / max(bytes, 64<<10)) // tiny chunks are mostly metadata
+		s.growth.Store(cachedir.ChunkSize(dir) / max(bytes, 64<<10)) // tiny chunks are mostly metadata
 		settle()
 		if !errors.Is(err, syscall.ENOSPC) {
 			return c, err

@@ -28,7 +28,7 @@ func (d *dataset) discard(ctx context.Context, dir string, checkErr error) error
 		return context.Cause(ctx)
 	}
 	d.warnDamaged(checkErr)
-	return cachedir.RemovePart(dir)
+	return cachedir.RemoveChunk(dir)
 }
 
 // unrepaired returns the error for a damaged file whose rows could not be decoded again.

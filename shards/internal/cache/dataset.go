@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
@@ -199,8 +198,7 @@ func (d *dataset) read(ctx context.Context) error {
 		a.division = d.meta.division
 	}
 	d.meta = a
-	now := time.Now()
-	_ = os.Chtimes(d.metadataFile(), now, now) // so that eviction removes others first
+	cachedir.Touch(d.dir)
 	return nil
 }
 

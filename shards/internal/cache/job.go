@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/job"
 	"github.com/shardfeed/shardfeed/internal/owned"
@@ -176,7 +177,8 @@ func (j *Job) dropStaleNotes(names ...string) error {
 
 // join writes the index from the logs of all shares, if they are done. It reads what the logs lack.
 func (j *Job) join(ctx context.Context, made string) (complete bool, err error) {
-	unlock, err := lock(ctx, filepath.Join(j.work(), "lock"), j.create, func(why string) { j.Options.Progress(progress.Report{Source: j.Path, Waiting: why}) })
+	waiting := func(why string) { j.Options.Progress(progress.Report{Source: j.Path, Waiting: why}) }
+	unlock, err := cachedir.Lock{Dir: filepath.Join(j.work(), "lock"), CreateParent: j.create, Waiting: waiting}.Acquire(ctx)
 	if err != nil {
 		return false, err
 	}

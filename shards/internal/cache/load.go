@@ -51,8 +51,3 @@ func (d *dataset) load(ctx context.Context) error {
 func (d *dataset) lock(name string, waiting func(why string)) cachedir.Lock {
 	return cachedir.Lock{Dir: filepath.Join(d.dir, name), CreateParent: d.claim, Waiting: waiting}
 }
-
-// lock creates a directory and locks it: see cachedir.Lock.
-func lock(ctx context.Context, dir string, parent func() error, waiting func(string)) (unlock func(), err error) {
-	return cachedir.Lock{Dir: dir, CreateParent: parent, Waiting: waiting}.Acquire(ctx)
-}

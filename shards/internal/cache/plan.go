@@ -100,7 +100,7 @@ func (p planner) planned(ctx context.Context, plain *dataset, names []string) at
 	}
 	if names == nil && p.opts.indexer == nil {
 		for i := range plain.meta.Chunks {
-			_ = cachedir.RemovePart(plain.chunkDir(i)) // or else eviction does
+			_ = cachedir.RemoveChunk(plain.chunkDir(i)) // or else eviction does
 		}
 	}
 	a := p.attempt(ctx, plan)

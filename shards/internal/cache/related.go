@@ -118,7 +118,7 @@ func link(from, to string) error {
 	}
 	defer temp.Remove() // it is gone after Rename
 	temp.Volatile = true
-	for _, file := range cachedir.PartFiles(from) {
+	for _, file := range cachedir.ChunkFiles(from) {
 		if name := filepath.Base(file); name != ".lock" && os.Link(file, filepath.Join(temp.Name, name)) != nil {
 			return os.Rename(from, to)
 		}

@@ -75,7 +75,7 @@ func (s *store) MapAll() (*residency.Mapping, error) {
 }
 
 // Size implements residency.Store.
-func (s *store) Size(i int) int64 { return cachedir.PartSize(s.set.chunkDir(i)) }
+func (s *store) Size(i int) int64 { return cachedir.ChunkSize(s.set.chunkDir(i)) }
 
 // StartWait implements residency.Store.
 func (s *store) StartWait() (end func()) { return progress.StartWait(s.ctx) }
