@@ -98,7 +98,9 @@ func (s *server) stats(python pipeline.Stats) ([]byte, error) {
 	if s.rows != nil {
 		all = s.rows.Stats()
 	}
-	all.Steps, all.Work, all.Transform = python.Steps, python.Work, python.Transform
+	all.Steps = python.Steps
+	all.Work = python.Work
+	all.Transform = python.Transform
 	all.Wait += python.Wait
 	all.Decode += python.Decode
 	stage, advice := all.Bottleneck()

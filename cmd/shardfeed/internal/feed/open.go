@@ -35,7 +35,8 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 	s.warnings.sendTo(c.warn)
 	r.Warn = func(message string) { s.warnings.add(r.inPython(message)) }
 	err := s.open(ctx)
-	if s.warnings.sendTo(nil); s.table.Columns != nil { // Python reads them with the batches
+	s.warnings.sendTo(nil)
+	if s.table.Columns != nil { // Python reads them with the batches
 		s.warnings.sendTo(func(text string) { _ = s.write(append(encode(nil, warningMessage, 0), short(text)...)) })
 	}
 	shown()
@@ -80,14 +81,20 @@ func (s *server) open(ctx context.Context) error {
 		return err
 	}
 	p := s.pipeline
-	t.Rows, t.Batches, t.Order = p.Len(), p.Steps(), p.Cursor(batch.Step{}).Order
-	t.Samples, t.Sources, t.Slots, t.Buckets = p.Samples(), r.hasSources(), p.Sampler().Contiguous(), p.Buckets()
+	t.Rows = p.Len()
+	t.Batches = p.Steps()
+	t.Order = p.Cursor(batch.Step{}).Order
+	t.Samples = p.Samples()
+	t.Sources = r.hasSources()
+	t.Slots = p.Sampler().Contiguous()
+	t.Buckets = p.Buckets()
 	t.Snapshots = p.Snapshots()
 	if r.AsRows {
 		t.Version = p.Version()
 	}
 	t.Workers, t.Prefetch = p.Prefetch().Workers, p.Prefetch().Prefetch
-	if t.Window = max(2, t.Prefetch/2); t.Columns == nil {
+	t.Window = max(2, t.Prefetch/2)
+	if t.Columns == nil {
 		t.Window = 64 // steps take hardly any memory
 	}
 	s.arena.Spare = 2*max(t.Prefetch, t.Window) + 8

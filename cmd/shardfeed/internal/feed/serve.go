@@ -49,7 +49,8 @@ func Serve(socket int, show Show) (err error) {
 	defer func() {
 		cancel()
 		s.socket.Close()
-		if s.running.Wait(); s.pipeline != nil {
+		s.running.Wait()
+		if s.pipeline != nil {
 			s.pipeline.Close()
 		}
 	}()

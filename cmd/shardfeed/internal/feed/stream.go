@@ -54,7 +54,8 @@ func (s *server) handle(ctx context.Context, m []int64) {
 		st.cancel()
 		delete(s.streams, st.id)
 	case m[0] == takenMessage && len(m) >= 3:
-		if s.free(m[3:]); st != nil {
+		s.free(m[3:])
+		if st != nil {
 			st.allow(m[2])
 		}
 	case m[0] == stepMessage && len(m) >= 3 && st != nil:

@@ -37,7 +37,8 @@ func keysOf(columns []shards.Column, paths map[string][]string) (keys []key) {
 
 // key adds a key and its value in the current row. _feed/rows.py puts structs together.
 func (e *encoder) key(k key) error {
-	if e.text(k.name); k.paths == nil {
+	e.text(k.name)
+	if k.paths == nil {
 		return e.column(k.columns[0], e.cfg.MaxLength)
 	}
 	e.object("struct")
@@ -61,7 +62,8 @@ func (e *encoder) key(k key) error {
 
 func (e *encoder) column(i, most int) (err error) {
 	c := &e.columns[i]
-	if v, at := c.Row(e.k).Data, (place{name: c.Name, most: most}); len(e.decoders) > 0 {
+	v, at := c.Row(e.k).Data, (place{name: c.Name, most: most})
+	if len(e.decoders) > 0 {
 		err = e.withImages(v, at)
 	} else {
 		_, err = e.value(v, at)

@@ -32,7 +32,10 @@ type Reader struct {
 
 // Open opens a data set for its rows. It allows nulls, and ignores Pad and Alloc.
 func Open(ctx context.Context, data pipeline.Dataset, cfg pipeline.Config) (*Reader, error) {
-	cfg.Whole, cfg.Nulls, cfg.Pad, cfg.Alloc = true, true, nil, nil
+	cfg.Whole = true
+	cfg.Nulls = true
+	cfg.Pad = nil
+	cfg.Alloc = nil
 	p, err := data.Open(ctx, cfg) // leaves images to Rows, which finds them in nested values too
 	if err != nil {
 		return nil, err
@@ -92,7 +95,8 @@ func (r *Reader) Rows(ctx context.Context, step batch.Step) ([]byte, error) {
 			return nil, context.Cause(ctx)
 		}
 		e.row()
-		if offsets = append(offsets, len(e.pickle)); e.k == 0 { // the others are probably like it
+		offsets = append(offsets, len(e.pickle))
+		if e.k == 0 { // the others are probably like it
 			e.payload = slices.Grow(e.payload, min(64<<20, n*(len(e.payload)+len(e.pickle)+16)))
 			e.pickle = slices.Grow(e.pickle, min(64<<20, n*len(e.pickle)))
 		}

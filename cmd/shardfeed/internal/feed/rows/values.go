@@ -25,7 +25,8 @@ var objects = map[value.Tag]string{
 // value adds the first of some values to the pickle, and returns the others.
 func (e *encoder) value(values []byte, at place) (rest []byte, err error) {
 	tag, body, rest, err := value.Next(values)
-	if at.depth++; err != nil || at.depth > value.MaxDepth {
+	at.depth++
+	if err != nil || at.depth > value.MaxDepth {
 		return nil, value.ErrMalformed
 	}
 	switch tag {
@@ -38,7 +39,8 @@ func (e *encoder) value(values []byte, at place) (rest []byte, err error) {
 		err = e.numbers(body, at.most)
 		e.op(opList)
 	case value.Text:
-		if e.sized(opText, body); !utf8.Valid(body) {
+		e.sized(opText, body)
+		if !utf8.Valid(body) {
 			err = errors.New("the text isn't UTF-8: convert it, or store it as bytes")
 		}
 	case value.Bytes:
@@ -137,7 +139,8 @@ func (e *encoder) null(body []byte, name string) {
 	text, hasText := e.cfg.FillText[name]
 	number, hasNumber := e.cfg.Fill[name]
 	if !hasText && !hasNumber && len(body) > 0 { // a missing image or struct stays None
-		if number, hasNumber = e.cfg.Fill["*"]; value.Tag(missing) == value.Text || value.Tag(missing) == value.Bytes {
+		number, hasNumber = e.cfg.Fill["*"]
+		if value.Tag(missing) == value.Text || value.Tag(missing) == value.Bytes {
 			text, hasText = e.cfg.FillText["*"]
 		}
 	}
