@@ -22,6 +22,7 @@ from .._options import images as image_options
 from .._options.checks import integer
 from .._options.reading import fill_of
 from . import operations
+from .bad_rows import may_skip
 from .files import Files
 from .operations import Operation
 
@@ -176,9 +177,9 @@ class Dataset:
             try:
                 return rows[k]
             except OSError as error:
+                if not may_skip(number, self._skipped, min(self._files.options.get("skip_bad", 0), self._table["samples"] - 1)):
+                    raise
                 if number not in self._skipped:
-                    if len(self._skipped) >= min(self._files.options.get("skip_bad", 0), self._table["samples"] - 1):
-                        raise
                     self._skipped.add(number)
                     warnings.warn(f"skipping row {number}: {error}", stacklevel=1)
             number = (number + 1) % self._table["samples"]

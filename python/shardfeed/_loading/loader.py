@@ -58,8 +58,8 @@ class Loader:
             values of all rows end to end, and "input_ids_offsets" with the start of
             each row, then the end. Text and bytes always come as lists.
         max_length: The most values to take from the start of such a row.
-        image_size: The height and width of images, or one number for both. Edges are
-            cut off and the middle is scaled. Without it, images keep their size, and
+        image_size: The height and width of images, or one number for both. Images are
+            center-cropped and resized. Without it, images keep their size, and
             come as a list if their sizes differ.
         pin_memory: Put tensors into pinned memory, for copies to a GPU.
         device: Where the tensors are to be, such as "cuda". The next batch is copied
@@ -80,8 +80,8 @@ class Loader:
             the Dataset.
         image_crop: "center" or "random". With image_size, "random" scales a random part
             of each image, as torchvision's RandomResizedCrop does.
-        image_flip: Mirror half of the images, left to right. Which half, and the random
-            parts, depend only on seed, epoch and row.
+        image_flip: Random horizontal flip. The flips, and the random
+            crops, depend only on seed, epoch and row.
         fill: Values for nulls: {"age": 0, "name": "unknown"}, or one for all. Without
             it, nulls are an error. Null lists become empty.
         skip_bad: Leave out up to this many rows that can't be read. In place of an image
@@ -263,7 +263,7 @@ class Loader:
         return self._length
 
     def set_epoch(self, epoch: int) -> None:
-        """Name the epoch of the next pass. It is never needed.
+        """Name the epoch of the next pass. Without it, each pass is the next epoch.
 
         A position that load_state_dict has set in this epoch is kept.
         """

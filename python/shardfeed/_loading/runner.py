@@ -13,12 +13,13 @@ import numpy
 
 from .._batches.batch import Batch
 from .._batches.step import Step
+from .._data.bad_rows import may_skip, too_many
 from .._data.source import Source
 from .._feed.process import Feed
 from .._workers import epochs, generators
 from .._workers.errors import Failure
 from .._workers.pool import Pool
-from .._workers.recipe import NO_ROW, Maker, Recipe, Result, too_many
+from .._workers.recipe import NO_ROW, Maker, Recipe, Result
 from .._workers.seeds import like_a_worker
 from .._workers.stack import Stacker
 from .reader import Reader
@@ -111,9 +112,9 @@ class Runner:
     def _count(self, skipped: dict[int, Failure], limit: int) -> None:
         """Report each bad row once, and fail if all workers together have found too many."""
         for row, failure in skipped.items():
+            if not may_skip(row, self._skipped, limit):
+                raise Failure(failure.error, failure.where + too_many(limit), failure.trace)
             if row not in self._skipped:
-                if len(self._skipped) == limit:
-                    raise Failure(failure.error, failure.where + too_many(limit), failure.trace)
                 self._skipped.add(row)
                 warnings.warn(f"skipping {failure}", stacklevel=4)
 

@@ -10,6 +10,7 @@ from time import perf_counter
 from typing import Any, NamedTuple
 
 from .._batches.step import Step
+from .._data.bad_rows import may_skip, too_many
 from .._data.source import Source
 from .._feed.calls import Calls
 from .._feed.rows import decode
@@ -167,9 +168,9 @@ class Maker:
             self._skipped[other] = failure
             return other, None
         for _ in range(recipe.length - 1):
-            self._skipped[other] = failure
-            if len(self._skipped) > self._source.skip_bad:
+            if not may_skip(other, self._skipped, self._source.skip_bad):
                 raise Failure(failure.error, f"row {other}{too_many(self._source.skip_bad)}")
+            self._skipped[other] = failure
             self._current[0] = other = (other + 1) % recipe.length
             seed()
             try:
@@ -180,11 +181,6 @@ class Maker:
             except Exception as again:
                 failure = Failure(again, f"row {other}")
         raise Failure(error, f"row {row}, and no other row can be read either")
-
-
-def too_many(skip_bad: int) -> str:
-    """Return the end of the message for a bad row that skip_bad doesn't cover."""
-    return f": more than {skip_bad} rows can't be read (skip_bad)"
 
 
 def _transformed(transform: Any, row: Any, drops: bool = False) -> Any:
