@@ -1,11 +1,14 @@
+import gc
 import importlib
 import os
 import struct
 import subprocess
+from contextlib import closing
 
 import numpy
 import pytest
 
+from launcher import Launcher
 from shardfeed import _command
 
 if os.environ.get("CI"):  # a missing library fails instead of skipping its tests
@@ -15,6 +18,18 @@ if os.environ.get("CI"):  # a missing library fails instead of skipping its test
 def pytest_collection_modifyitems(items):
     """Run the tests of JAX last: once its threads run, a fork may deadlock."""
     items.sort(key=lambda item: "jax" in item.name)
+
+
+def pytest_collection_finish():
+    """Hide the imported libraries from the garbage collector, which would take half a second for each pass over them."""
+    gc.freeze()
+
+
+@pytest.fixture(scope="session")
+def launch():
+    """Return a function that runs a program of frameworks/."""
+    with closing(Launcher()) as launcher:
+        yield launcher
 
 
 @pytest.fixture(scope="session")

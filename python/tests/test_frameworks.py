@@ -1,17 +1,10 @@
 """The real frameworks train, evaluate and resume on several ranks.
 
-Imports take seconds, so each framework has one program in frameworks/ with all its checks.
+Each framework has one program in frameworks/ with all its checks.
 """
 
-import importlib.util
-import os
 import pickle
-import signal
-import subprocess
-import sys
-from contextlib import suppress
 from functools import partial
-from pathlib import Path
 
 import numpy
 import pytest
@@ -19,11 +12,9 @@ import pytest
 import shardfeed
 from shardfeed import Batch, Loader
 
-HERE = Path(__file__).parent
-
 
 @pytest.fixture
-def run(tmp_path):
+def run(launch, tmp_path):
     """Return a function that runs a program beside data/, whose images show their labels."""
     for name, rows in ("train", 1000), ("test", 151), ("1", 1), ("7", 7), ("11", 11), ("12", 12):
         label = numpy.arange(rows) % 10
@@ -34,31 +25,8 @@ def run(tmp_path):
     return partial(launch, tmp_path)
 
 
-def launch(folder, program, *libraries):
-    """Run a program of frameworks/ in a folder, and return what it prints."""
-    for name in libraries:
-        if importlib.util.find_spec(name) is None:
-            pytest.importorskip(name)
-    path = [str(HERE.parents[1] / "examples" / "python"), os.environ.get("PYTHONPATH", "")]
-    env = dict(os.environ, PYTHONPATH=os.pathsep.join(path), OMP_NUM_THREADS="1", CUDA_VISIBLE_DEVICES="")
-    env.update(GLOO_SOCKET_IFNAME="lo", JAX_PLATFORMS="cpu", HF_HUB_OFFLINE="1")
-    with (folder / "log").open("w") as log:
-        command = [sys.executable, HERE / "frameworks" / program]
-        process = subprocess.Popen(command, cwd=folder, env=env, stdout=log, stderr=log, start_new_session=True)
-    try:
-        process.wait(300)
-    finally:
-        with suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)  # ranks that wait for one that has failed
-        printed = (folder / "log").read_text(encoding="utf-8")
-        print(printed)
-    assert process.returncode == 0
-    assert "rank 0 passed" in printed and "rank 1 passed" in printed
-    return printed
-
-
 def test_spawn(run):
-    run("on_spawn.py", "torch")
+    run("on_spawn.py", "torch", fresh=True)
 
 
 def test_lightning(run):
@@ -78,7 +46,7 @@ def test_trainer(run):
 
 
 def test_jax(run):
-    assert "epoch 2: loss 0." in run("on_jax.py", "jax")
+    assert "epoch 2: loss 0." in run("on_jax.py", "jax", fresh=True)
 
 
 @pytest.mark.filterwarnings("error::UserWarning")

@@ -114,38 +114,9 @@ def test_the_real_client_renews_a_browser_login(hub, command):
     assert (home / "token").read_text() == hub.about["token"]
 
 
-TRAIN = """
-import json, os, pathlib
-import lightning, torch
-from shardfeed import Loader
-
-# The stand-in tells the ranks apart by their tokens. Each has a cache, as on two machines.
-for name in ("HF_TOKEN", "SHARDFEED_CACHE"):
-    os.environ[name] += os.environ.get("LOCAL_RANK", "0")
-
-class Model(lightning.LightningModule):
-    def __init__(self):
-        super().__init__()
-        self.layer, self.seen = torch.nn.Linear(1, 1), []
-
-    def training_step(self, batch, index):
-        self.seen += batch["id"].tolist()
-        return self.layer(batch["id"][:, None] / 1000).square().mean()
-
-    def configure_optimizers(self):
-        return torch.optim.SGD(self.parameters(), lr=0.01)
-
-    def on_train_end(self):
-        pathlib.Path(f"seen-{self.global_rank}.json").write_text(json.dumps(self.seen))
-
-trainer = lightning.Trainer(accelerator="cpu", devices=2, max_epochs=1, logger=False, enable_progress_bar=False)
-trainer.fit(Model(), Loader("hf://datasets/user/set", batch_size=40))
-"""
-
-
 @needs("lightning")
-def test_two_lightning_ranks_train_on_each_row_once(hub):
-    done = hub.python(TRAIN)
+def test_two_lightning_ranks_train_on_each_row_once(hub, launch):
+    printed = launch(hub.folder, "on_hub.py", variables=hub.env)
     first, second = (json.loads((hub.folder / f"seen-{rank}.json").read_text()) for rank in range(2))
     assert len(first) == len(second)
     assert sorted(first + second) == list(range(len(FILES) * ROWS))
@@ -155,10 +126,10 @@ def test_two_lightning_ranks_train_on_each_row_once(hub):
     assert len(resolves) == 2 * (len(FILES) + 1)  # with the data set card
     assert max(resolves.values()) <= 2  # with those that were refused
     assert {r["Kind"] for r in requests if r["Limited"]} == {"api", "resolve"}
-    assert "rate limit" in done.stderr
+    assert "rate limit" in printed
 
     written = [path.read_bytes() for path in hub.folder.rglob("*") if path.is_file()]
-    for text in [*written, (done.stdout + done.stderr).encode()]:
+    for text in written:  # the log is one of them
         assert hub.about["token"].encode() not in text
         assert hub.about["signature"].encode() not in text
 

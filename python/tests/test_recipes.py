@@ -11,7 +11,6 @@ import numpy
 import pytest
 
 from shardfeed import Loader
-from test_frameworks import launch
 
 torch = pytest.importorskip("torch")
 Image = pytest.importorskip("PIL.Image")
@@ -61,11 +60,11 @@ def scenes(tmp_path):
     return tmp_path / "scenes.parquet"
 
 
-def test_ddp_tutorial(tmp_path):
+def test_ddp_tutorial(launch, tmp_path):
     assert launch(tmp_path, "on_tutorial.py").count("epoch 2, loss 0.000") == 2
 
 
-def test_timm_resumes_on_other_ranks(tmp_path):
+def test_timm_resumes_on_other_ranks(launch, tmp_path):
     photos(tmp_path, 48)
     assert "rank 2 passed" in launch(tmp_path, "on_timm.py", "timm")
 

@@ -38,7 +38,7 @@ def fork(check, world):
             os.environ.update(MASTER_ADDR="127.0.0.1", MASTER_PORT=port, RANK=str(rank), LOCAL_RANK=str(rank))
             os.environ.update(WORLD_SIZE=str(world), LOCAL_WORLD_SIZE=str(world))
         check(rank, world)
-        if world > 1:
+        if torch.distributed.is_initialized():
             torch.distributed.barrier()
         passed(rank)
 

@@ -4,7 +4,6 @@ import itertools
 import runpy
 
 import torch
-import torch._dynamo  # an optimizer would import it in each fork
 from accelerate import Accelerator, skip_first_batches
 
 from common import fork, rows, share

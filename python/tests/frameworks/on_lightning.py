@@ -1,11 +1,13 @@
 """Lightning, with Loaders that are made before fit."""
 
+import multiprocessing
 import os
 import runpy
 
 import lightning
 import torch
 from lightning.pytorch.callbacks import ModelCheckpoint
+from lightning.pytorch.strategies import DDPStrategy
 from torch.utils.data import BatchSampler, DistributedSampler
 
 from common import passed, share
@@ -114,7 +116,9 @@ if __name__ == "__main__":
         # A checkpoint of one rank with batches of 128, for two ranks with 64.
         point = ModelCheckpoint("ddp_spawn", "{step}", every_n_train_steps=4)
         lightning.Trainer(max_steps=4, callbacks=point, logger=False).fit(Model(), Loader("data/train", 128))
-        fit("ddp_spawn", "ddp_spawn", "step=4", 4)
+        # As in ddp_spawn, the ranks get pickles of the Loaders. But they share one import.
+        multiprocessing.set_forkserver_preload(["lightning"])
+        fit(DDPStrategy(start_method="forkserver"), "ddp_spawn", "step=4", 4)
     trainer, model = resumes("ddp", 8)
     (whole,) = Loader("data/test", 151, world_size=1)
     with torch.no_grad():

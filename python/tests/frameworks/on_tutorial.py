@@ -1,17 +1,17 @@
-"""The DDP tutorial under mp.spawn, with a DataLoader beside its Loader."""
+"""The DDP tutorial on two ranks, with a DataLoader beside its Loader."""
 
 from pathlib import Path
 
 import torch
 
 import ddp_tutorial
-from common import passed
+from common import fork
 from shardfeed import Loader
 
 
 class Compared:
     def __init__(self, *args, **options):
-        self.ours = Loader(*args, multiprocessing_context="fork", **options)  # spawn would import torch again
+        self.ours = Loader(*args, **options)
         self.theirs = torch.utils.data.DataLoader(*args, **options)
 
     def __iter__(self):
@@ -21,12 +21,10 @@ class Compared:
         return iter(batches)
 
 
-def train(rank):
+def train(rank, world):
     torch.manual_seed(1)
     ddp_tutorial.Loader = Compared
-    ddp_tutorial.train(rank, 2, Path("rendezvous").absolute().as_uri())
-    passed(rank)
+    ddp_tutorial.train(rank, world, Path("rendezvous").absolute().as_uri())
 
 
-if __name__ == "__main__":
-    torch.multiprocessing.spawn(train, nprocs=2)
+fork(train, 2)
