@@ -23,9 +23,17 @@ func useTrainingCodes(categories map[string][]string, path string, opts Options)
 		return
 	}
 	train := opts
-	train.Warn, train.Skipped, train.Unread = func(string) {}, nil, nil
-	train.Columns, train.Matrices, train.Fill, train.FillText, train.Pad = slices.Sorted(maps.Keys(categories)), nil, nil, nil, nil
-	train.MaxLength, train.Nulls, train.Checksums = 0, true, false
+	train.Warn = func(string) {}
+	train.Skipped = nil
+	train.Unread = nil
+	train.Columns = slices.Sorted(maps.Keys(categories))
+	train.Matrices = nil
+	train.Fill = nil
+	train.FillText = nil
+	train.Pad = nil
+	train.MaxLength = 0
+	train.Nulls = true
+	train.Checksums = false
 	warn := func(err error) {
 		opts.Warn(fmt.Sprintf("%s: its categories may have other codes than those of other splits: give their names as docs/formats/columns.md shows: %v", redact.Path(path), err))
 	}
@@ -76,7 +84,7 @@ func heldOutWords() []string {
 }
 
 // trainingPaths returns where the training split may be, if one of the last two names in path has
-// the word for another split. sure is true if that word is all of a name, but for its ending.
+// the word for another split. sure is true if that word is all of a name, but for its extension.
 func trainingPaths(path string) (paths []string, sure bool) {
 	names := strings.Split(strings.TrimSuffix(filepath.ToSlash(path), "/"), "/")
 	first := max(0, len(names)-2)

@@ -36,7 +36,7 @@ type IndexOptions struct {
 // WriteIndex writes an index of the data set at path to a local file. Open takes that file, or an
 // upload of it, in place of path, and touches no data file until its rows are read.
 //
-// WriteIndex stores no rows. If it is interrupted, the next call goes on where it was. It replaces
+// WriteIndex stores no rows. If it is interrupted, the next call resumes. It replaces
 // an older index, and no other file. With several parts, the last one that ends writes the file,
 // and complete is false for the others.
 func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error) {
@@ -51,7 +51,9 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	}
 	o := opts.Options
 	defer o.monitor(path)()
-	o.Columns, o.Matrices, o.Whole = nil, nil, false
+	o.Columns = nil
+	o.Matrices = nil
+	o.Whole = false
 	found, err := findFor(path, &o, true)
 	defer source.Release(o.Context)
 	if err != nil {
@@ -68,7 +70,9 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	}
 	r := o.retyping()
 	useTrainingCodes(r.Categories, path, o)
-	job.Format, job.Files, job.Options = found.Format, found.Files, retypedOptions(found, o, r)
+	job.Format = found.Format
+	job.Files = found.Files
+	job.Options = retypedOptions(found, o, r)
 	if found.Shards != nil {
 		if err := describeShards(&job, found); err != nil {
 			return false, err
@@ -102,13 +106,16 @@ func describeShards(job *cache.Job, found *discover.Found) error {
 	for _, f := range found.Files {
 		byName[f.Name] = f
 	}
-	if job.Files, job.Shards = nil, t.Rows(); found.Counts != nil {
+	job.Files, job.Shards = nil, t.Rows()
+	if found.Counts != nil {
 		job.Options.Counts = job.Shards
 	}
 	for _, name := range found.Shards {
 		if byName[name].Name == "" {
 			return errors.Join(fmt.Errorf("shards: %s is hidden, so it can't be indexed: rename it", name), t.Close())
-		} else if job.Files = append(job.Files, byName[name]); found.Counts != nil {
+		}
+		job.Files = append(job.Files, byName[name])
+		if found.Counts != nil {
 			sum, _ := strconv.ParseUint(found.Indexes.ByDir[filepath.Dir(name)].Find(name).CRC32C, 16, 32) // it was checked
 			job.Sums = append(job.Sums, uint32(sum))
 		}

@@ -54,7 +54,8 @@ func indexedOptions(path string, x *index.Index, opts Options, r retype.Options)
 	types := o.Format.Types
 	maps.Copy(types, x.Options.Types)
 	o.Format, o.SkipBad = x.Options.Options, x.Options.SkipBad
-	if o.Format.Types = types; x.Options.NoClasses {
+	o.Format.Types = types
+	if x.Options.NoClasses {
 		o.Format.Classes = []string{}
 	}
 	return o, nil

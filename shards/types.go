@@ -54,7 +54,8 @@ func (o Options) retyping() retype.Options {
 
 // openRetyped is openRows with other types. Even Arrow files are decoded for that.
 func openRetyped(path string, found *discover.Found, opts Options, r retype.Options) (_ mapped.Reader, err error) {
-	if path = redact.Path(path); found.Index != nil {
+	path = redact.Path(path)
+	if found.Index != nil {
 		return openIndex(path, found.Index, opts, r)
 	} else if !r.Any() {
 		return openRows(path, found, opts)
@@ -76,7 +77,9 @@ func openRetyped(path string, found *discover.Found, opts Options, r retype.Opti
 func retypedOptions(found *discover.Found, opts Options, r retype.Options) cache.Options {
 	o := opts.decodingOf(found)
 	o.Retype, o.Read.Categories = r, slices.Sorted(maps.Keys(r.Categories))
-	o.Read.Types, o.Read.FillText, o.Format.Types = maps.Clone(opts.Types), maps.Clone(opts.FillText), map[string]string{}
+	o.Read.Types = maps.Clone(opts.Types)
+	o.Read.FillText = maps.Clone(opts.FillText)
+	o.Format.Types = map[string]string{}
 	maps.Copy(o.Format.Types, opts.Types)
 	for name := range r.Categories {
 		delete(o.Read.Types, name)

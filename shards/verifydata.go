@@ -73,7 +73,8 @@ func verifyDecoded(ctx context.Context, path string, f *format.Format, set *form
 				good = append(good, file)
 			}
 		}
-		if parts = nil; v.Bad > 0 && len(good) > 0 {
+		parts = nil
+		if v.Bad > 0 && len(good) > 0 {
 			parts, err = open(good...)
 		}
 		if err != nil && v.Bad == 0 {

@@ -69,7 +69,7 @@ func (d *Found) findShards(ctx context.Context, complete bool) error {
 }
 
 // partitioned reports whether directories such as year=2026 have values of a column. They
-// aren't in the files, so these must be decoded. A single directory is read as it lies.
+// aren't in the files, so these must be decoded. A single directory is memory-mapped.
 func partitioned(files []source.File) bool {
 	first := ""
 	for _, f := range files {

@@ -62,7 +62,9 @@ func (s *search) classify(ctx context.Context, d *Found, l layout, dir string) {
 		add(split, files, classes)
 	}
 	own, shared := map[string]bool{}, true
-	last, c, ok := "", class{}, false
+	var last string
+	var c class
+	var ok bool
 	for i := range d.Files {
 		if name := standIn(d.Files[i].Name); name != last {
 			c, ok = classes[name]
@@ -76,7 +78,8 @@ func (s *search) classify(ctx context.Context, d *Found, l layout, dir string) {
 		}
 	}
 	d.Classes = []string{}
-	if delete(own, ""); len(own) > 0 {
+	delete(own, "")
+	if len(own) > 0 {
 		d.Classes = s.number(ctx, own, train, others)
 	}
 }
@@ -89,7 +92,9 @@ func (s *search) standIns(samples layout) (some layout, of func(name string) str
 		return samples, itself
 	}
 	some = layout{}
-	names, splits, dirOf := map[string]string{}, map[string]string{}, format.ByDir(itself)
+	names := map[string]string{}
+	splits := map[string]string{}
+	dirOf := format.ByDir(itself)
 	for split, files := range samples {
 		dir := ""
 		for i := range files {
@@ -98,7 +103,9 @@ func (s *search) standIns(samples layout) (some layout, of func(name string) str
 				continue
 			}
 			if other, ok := splits[dir]; !ok {
-				names[dir], splits[dir], some[split] = files[i].Name, split, append(some[split], files[i])
+				names[dir] = files[i].Name
+				splits[dir] = split
+				some[split] = append(some[split], files[i])
 			} else if other != split {
 				return samples, itself
 			}
@@ -160,7 +167,9 @@ func (s *search) classesIn(samples layout, dir string, known map[string]bool) ma
 // fromClass returns the paths of the samples of a split without the directories above their
 // classes: the directory of the split, and those that hold all classes.
 func fromClass(rels []string, split string, known map[string]bool) []string {
-	rests, above, deeper := make([]string, len(rels)), map[string]bool{}, false
+	rests := make([]string, len(rels))
+	above := map[string]bool{}
+	deeper := false
 	for i, rel := range rels {
 		at := 0
 		for {
@@ -168,7 +177,9 @@ func fromClass(rels []string, split string, known map[string]bool) []string {
 			if !ok {
 				return belowCommon(rels, known) // the split has no directory
 			} else if name == split || slices.Contains(splitsOf(name), keywords[split]) {
-				rests[i], above[rel[:at]], deeper = rest, true, deeper || strings.Contains(rest, "/")
+				rests[i] = rest
+				above[rel[:at]] = true
+				deeper = deeper || strings.Contains(rest, "/")
 				break
 			}
 			at += len(name) + 1
@@ -186,7 +197,7 @@ func topicsDiffer(rels []string) bool {
 	return slices.ContainsFunc(rels, func(rel string) bool { return topic(path.Dir(rel)) != first })
 }
 
-// belowCommon removes the directories that all paths have in common, if classes lie below them.
+// belowCommon removes the directories that all paths have in common, if classes are below them.
 func belowCommon(rels []string, known map[string]bool) []string {
 	common, at := commonDir(rels), 0
 	for name := range strings.SplitSeq(common, "/") {
@@ -260,7 +271,8 @@ func (s *search) siblings(ctx context.Context, f *format.Format) layout {
 			}
 		})
 	}
-	if group.Wait(); failed != nil && found["training"] == nil {
+	group.Wait()
+	if failed != nil && found["training"] == nil {
 		format.Warn(ctx, fmt.Sprintf("%s: the class numbers may differ from those of the training split, which can't be listed: %v", s.path, failed))
 	}
 	return found

@@ -21,7 +21,7 @@ import (
 // returns nil if the folder is another one.
 //
 // Dataset.save_to_disk writes state.json, which lists the shards. Other files may
-// lie beside them: map and filter leave cache-*.arrow. DatasetDict.save_to_disk
+// are beside them: map and filter leave cache-*.arrow. DatasetDict.save_to_disk
 // writes dataset_dict.json, and a folder for each split. The cache of load_dataset
 // has the shards of all splits in one folder.
 func savedByDatasets(dir string) (names []string, err error) {

@@ -48,7 +48,7 @@ func isIndex(ctx context.Context, f source.File) bool {
 // fewFiles is how many files are opened to see whether they are indexes.
 const fewFiles = 16
 
-// withoutIndexes leaves out the indexes that lie among the data, if they have that word in their name.
+// withoutIndexes leaves out the indexes that are stored among the data, if they have that word in their name.
 func withoutIndexes(ctx context.Context, files []source.File) []source.File {
 	indexes, looked := map[string]bool{}, 0
 	for i := 0; i < len(files) && looked < fewFiles && len(files) > 1; i++ {
@@ -87,7 +87,8 @@ func (s *search) counts(ctx context.Context, d *Found, of *format.Format) (rows 
 		return nil
 	}
 	remote := source.IsRemote(d.Files[0].Name)
-	if dir := filepath.Dir(d.Files[0].Name); of.Native && (remote || s.Indexing) {
+	dir := filepath.Dir(d.Files[0].Name)
+	if of.Native && (remote || s.Indexing) {
 		for _, f := range d.Files {
 			shard := d.Indexes.ByDir[dir].Find(f.Name)
 			if shard == nil || shard.Bytes != f.Size || filepath.Dir(f.Name) != dir {
@@ -97,7 +98,7 @@ func (s *search) counts(ctx context.Context, d *Found, of *format.Format) (rows 
 		}
 	}
 	if of.Wids && remote && s.Indexing {
-		lists := slices.DeleteFunc(slices.Clone(s.files), func(f source.File) bool { return !strings.HasPrefix(endingOf(f.Name), ".json") })
+		lists := slices.DeleteFunc(slices.Clone(s.files), func(f source.File) bool { return !strings.HasPrefix(extOf(f.Name), ".json") })
 		for i := 0; i < min(len(lists), fewFiles) && rows == nil; i++ {
 			rows = widsCounts(readWids(ctx, lists[i]), lists[i], d.Files)
 		}

@@ -131,7 +131,9 @@ func newestMetadata(log []source.File) (newest source.File, ok bool) {
 	version := ""
 	for _, f := range log {
 		if m := icebergMetadata.FindStringSubmatch(filepath.Base(f.Name)); m != nil && compareNumbers(m[1]+m[2], version) >= 0 {
-			newest, version, ok = f, m[1]+m[2], true
+			newest = f
+			version = m[1] + m[2]
+			ok = true
 		}
 	}
 	return newest, ok
@@ -193,7 +195,8 @@ func checkHudi(_ context.Context, t *loggedTable) error {
 	committed, groups := map[string]bool{}, map[string]bool{}
 	for _, f := range t.log {
 		if m := hudiInstant.FindStringSubmatch(filepath.ToSlash(f.Name)); m != nil {
-			if committed[m[1]] = true; m[2] != "commit" {
+			committed[m[1]] = true
+			if m[2] != "commit" {
 				return fmt.Errorf("its timeline has a %s", m[2])
 			}
 		}

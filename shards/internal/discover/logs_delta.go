@@ -33,11 +33,15 @@ type deltaState struct {
 
 // checkDelta replays the log from its last checkpoint.
 func checkDelta(ctx context.Context, t *loggedTable) error {
-	commits, checkpoints, start, last := map[int]source.File{}, map[int][]source.File{}, -1, 0
+	commits := map[int]source.File{}
+	checkpoints := map[int][]source.File{}
+	start := -1
+	last := 0
 	for _, f := range t.log {
 		if m := deltaEntry.FindStringSubmatch(filepath.ToSlash(f.Name)); m != nil {
 			version, _ := strconv.Atoi(m[1]) // one that is too large leaves a gap
-			if last = max(last, version); m[2] == "json" {
+			last = max(last, version)
+			if m[2] == "json" {
 				commits[version] = f
 			} else {
 				checkpoints[version], start = append(checkpoints[version], f), max(start, version)
@@ -54,7 +58,8 @@ func checkDelta(ctx context.Context, t *loggedTable) error {
 		f, ok := commits[version+1]
 		if !ok {
 			return fmt.Errorf("its log lacks version %d", version+1)
-		} else if err := state.apply(ctx, f, download); err != nil {
+		}
+		if err := state.apply(ctx, f, download); err != nil {
 			return err
 		}
 	}
@@ -161,7 +166,8 @@ func writeActions(out *json.Encoder, columns []format.Column) error {
 		}
 		a := deltaAction{MetaData: text("metaData.configuration")}
 		if name := text("add.path"); name != nil {
-			if a.Add = (&deltaFile{Path: string(name)}); text("add.deletionVector.storageType") != nil {
+			a.Add = &deltaFile{Path: string(name)}
+			if text("add.deletionVector.storageType") != nil {
 				a.Add.DeletionVector = &struct{}{}
 			}
 		}

@@ -62,7 +62,10 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 		return nil, err
 	}
 	s := newSearch(redact.Path(name), files)
-	s.Options, s.hidden, s.tables, s.common = opts, hidden, tables, common
+	s.Options = opts
+	s.hidden = hidden
+	s.tables = tables
+	s.common = common
 	s.recorder = recorder
 	return s, nil
 }

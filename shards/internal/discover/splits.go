@@ -115,7 +115,8 @@ func (r rule) or(other rule, taken map[string]int) rule {
 
 // count returns the number of files in each split, and the files without one.
 func (r rule) count(rels []string) (counts map[string]int, others []string) {
-	if counts = map[string]int{}; len(rels) > 0 && !r.matches(rels) {
+	counts = map[string]int{}
+	if len(rels) > 0 && !r.matches(rels) {
 		return counts, rels
 	}
 	for _, rel := range rels {
@@ -180,7 +181,7 @@ func ruleOf(rels []string, samples bool) (r rule, clear bool) {
 // fillers are words that say nothing about the content of a file.
 var fillers = strings.Fields("batch chunk data dataset image images of part set shard split")
 
-// topic returns the words of a name without its ending, keywords and fillers.
+// topic returns the words of a name without its extension, keywords and fillers.
 func topic(name string) string {
 	name, _, _ = strings.Cut(name, ".")
 	return strings.Join(slices.DeleteFunc(splitname.Words(name), func(w string) bool { return keywords[w] != "" || slices.Contains(fillers, w) }), " ")

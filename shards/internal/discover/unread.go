@@ -16,7 +16,7 @@ import (
 
 // Documents, programs, settings, checksums and indexes aren't data. Any other file may be.
 var (
-	otherEndings = strings.Fields(`.md .rst .bib .cff .py .pyc .ipynb .sh .go .r .yaml .yml .toml .cfg .ini .log .lock .dvc
+	otherExts = strings.Fields(`.md .rst .bib .cff .py .pyc .ipynb .sh .go .r .yaml .yml .toml .cfg .ini .log .lock .dvc
 		.crc .md5 .sha1 .sha256 .sig .index`)
 	otherStems = strings.Fields("readme license licence copying notice citation changelog authors makefile dockerfile md5sums sha256sums checksums")
 )
@@ -26,12 +26,12 @@ func isData(f source.File) bool {
 	name := filepath.Base(f.Name)
 	lower := strings.ToLower(name)
 	ending := path.Ext(lower)
-	return f.Size != 0 && name != "index.json" && !format.IsNote(name) && !slices.Contains(otherEndings, ending) &&
+	return f.Size != 0 && name != "index.json" && !format.IsNote(name) && !slices.Contains(otherExts, ending) &&
 		!((ending == "" || ending == ".txt") && slices.Contains(otherStems, strings.TrimSuffix(lower, ending)))
 }
 
-// endingOf returns the ending of a name, with that of its compression.
-func endingOf(name string) string {
+// extOf returns the extension of a name, such as .csv or .csv.gz.
+func extOf(name string) string {
 	name = strings.ToLower(filepath.Base(name))
 	ending := path.Ext(name)
 	if slices.Contains([]string{".gz", ".zst", ".bz2", ".xz", ".lz4"}, ending) {
@@ -64,7 +64,7 @@ func (s *search) reportUnread(ctx context.Context) {
 		if isData(f) && path.Ext(f.Name) != ".idx" { // the index of tokens or of a tar file
 			names = append(names, f.Name)
 			files = append(files, f)
-			counts[endingOf(f.Name)]++
+			counts[extOf(f.Name)]++
 		}
 	}
 	if names != nil {

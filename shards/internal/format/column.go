@@ -96,7 +96,9 @@ func Merge(a, b Column) (Column, error) {
 		return b.Empty(), nil
 	case a.IsList() && b.IsList() && !slices.Equal(a.Shape, b.Shape), a.Kind != b.Kind && a.IsNested() && b.IsNested():
 		to := a.Empty()
-		to.Field.Type, to.Shape, to.Kind = batch.Uint8, Ragged, ipcfile.JSON
+		to.Field.Type = batch.Uint8
+		to.Shape = Ragged
+		to.Kind = ipcfile.JSON
 		return to, nil
 	case a.Kind != b.Kind || len(a.Shape) != len(b.Shape):
 		return a, fmt.Errorf("column %q has the types %v and %v: convert one of them", a.Name, a, b)
@@ -131,12 +133,16 @@ func MergeGuessed(a, b Column) (Column, error) {
 			if kind == ipcfile.Image { // and text
 				kind = ipcfile.Bytes
 			}
-			to.Field.Type, to.Shape, to.Kind = batch.Uint8, Ragged, kind
+			to.Field.Type = batch.Uint8
+			to.Shape = Ragged
+			to.Kind = kind
 			return to, nil
 		}
 	}
 	if a.Kind != b.Kind { // booleans and numbers
-		to.Field.Type, to.Shape, to.Kind = batch.Uint8, Ragged, ipcfile.Text
+		to.Field.Type = batch.Uint8
+		to.Shape = Ragged
+		to.Kind = ipcfile.Text
 		return to, nil
 	}
 	if len(a.Shape) == 0 {
@@ -205,7 +211,10 @@ func (c Column) As(to Column) Column {
 	} else if c.Field.Type != to.Field.Type {
 		c.Data = convert(c.Column, to.Field.Type)
 	}
-	c.Field, c.Kind, c.Unit, c.Classes = to.Field, to.Kind, to.Unit, to.Classes
+	c.Field = to.Field
+	c.Kind = to.Kind
+	c.Unit = to.Unit
+	c.Classes = to.Classes
 	return c
 }
 
@@ -259,7 +268,8 @@ func appendList(to []byte, list batch.Column, null *[]bool, exact bool) []byte {
 		}
 		if len(list.Shape) == 0 && *null != nil {
 			is := (*null)[0]
-			if *null = (*null)[1:]; is {
+			*null = (*null)[1:]
+			if is {
 				to = append(to, "null"...)
 				continue
 			}

@@ -53,7 +53,9 @@ func (c Column) Convert(to Column) (Column, error) {
 		return c.As(to), nil
 	}
 	if c.Unit != to.Unit && c.Unit != 0 && to.Unit != 0 {
-		times, up, down := numbersOf[int64](c), int64(max(1, c.Unit/to.Unit)), int64(max(1, to.Unit/c.Unit))
+		times := numbersOf[int64](c)
+		up := int64(max(1, c.Unit/to.Unit))
+		down := int64(max(1, to.Unit/c.Unit))
 		if c.FinestUnit() > to.Unit || slices.ContainsFunc(times, func(t int64) bool { return t%down != 0 }) {
 			return c, fmt.Errorf("column %q has times in %v and %v, and some are too late for the finer unit, or too early: write all in one unit, and not as INT96", c.Name, max(c.Unit, to.Unit), min(c.Unit, to.Unit))
 		}

@@ -20,7 +20,7 @@ import (
 type File struct{ source.File }
 
 // Stream returns a reader of the whole file from its start. It is an io.Seeker, which skips
-// bytes if the file lies on this machine and isn't compressed.
+// bytes if the file is local and isn't compressed.
 func (f *File) Stream(ctx context.Context) (io.ReadCloser, error) {
 	in, err := f.streamListed(ctx)
 	if !errors.Is(err, source.ErrDecoded) {
@@ -54,7 +54,7 @@ func (f *File) streamListed(ctx context.Context) (io.ReadCloser, error) {
 	}
 	encoded := source.IsRemote(f.Name) && IsGzip(head)
 	err = f.decompress(s, needsTrial(f.Name, head))
-	if err == nil && encoded { // Content-Encoding may lie around the file's own compression
+	if err == nil && encoded { // Content-Encoding may wrap the file's own compression
 		err = f.decompress(s, true)
 	}
 	if err != nil {

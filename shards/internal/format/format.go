@@ -80,7 +80,7 @@ type Format struct {
 	// The next fields say how the files are divided into [Groups].
 
 	// Footers says that Open uses EachFile, and reads the number of rows and the columns from each
-	// file. The cache remembers them. The name of a part must begin with that of its file, and all
+	// file. The cache remembers them. The name of a part must begin with its file's name, and all
 	// parts of a file must have the same columns.
 	Footers bool
 

@@ -44,7 +44,7 @@ func pairs(f source.File) (all []pair) {
 }
 
 // isPair reports whether a directory has the name of a column and its value. A URL may have
-// others behind a question mark.
+// others after a question mark.
 func isPair(dir string) bool {
 	column, _, ok := strings.Cut(dir, "=")
 	return ok && column != "" && !strings.Contains(column, "?")

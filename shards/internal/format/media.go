@@ -81,7 +81,8 @@ func MainMedium(files []source.File) (most *Medium) {
 	of := ByExt(MediumOf)
 	for i := range files {
 		if m := of(files[i].Name); m != nil {
-			if counts[m.number]++; most == nil || counts[m.number] > counts[most.number] {
+			counts[m.number]++
+			if most == nil || counts[m.number] > counts[most.number] {
 				most = m
 			}
 		}

@@ -13,7 +13,7 @@ import (
 // metaDir matches the files in directories that describe the data, such as meta/ of LeRobot.
 var metaDir = regexp.MustCompile(`(^|/)meta(data)?/`)
 
-// InMetaDir reports whether a file lies in a directory with descriptions of the data.
+// InMetaDir reports whether a file is in a directory with descriptions of the data.
 func InMetaDir(f source.File) bool { return metaDir.MatchString(f.Below()) }
 
 // PatternOf returns a pattern for some files of one format, without those that InMetaDir finds
@@ -95,7 +95,7 @@ func BareName(name string) string {
 // partNumber is at the end of names such as train.tfrecord-00001-of-00128.
 var partNumber = regexp.MustCompile(`-\d+-of-\d+$`)
 
-// Ext returns the extension of a name in lower case, without that of its compression.
+// Ext returns the extension of a name in lower case, without .gz or .zst.
 func Ext(name string) string { return strings.ToLower(path.Ext(Uncompressed(name))) }
 
 // HasSuffix reports whether the BareName of a file ends in one of some suffixes.

@@ -26,7 +26,7 @@ var (
 	ErrInColumn = errors.New("a column can't be read")
 )
 
-// Hides reports whether a column lies in a member that stays JSON.
+// Hides reports whether a column is in a member that stays JSON.
 func (p *Plan) Hides(column string) bool {
 	for path := range p.JSON {
 		if strings.HasPrefix(column, strings.ReplaceAll(path, PathEnd, ".")) {

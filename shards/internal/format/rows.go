@@ -74,7 +74,12 @@ func (r *Rows) Set(name string, value any) error {
 	b.AddNulls(r.rows - b.Rows)
 	var data []byte
 	kind, field := ipcfile.Number, batch.Field{Name: name}
-	bytes := func(k ipcfile.Kind, v []byte) { kind, field.Type, field.Shape, data = k, batch.Uint8, Ragged, v }
+	bytes := func(k ipcfile.Kind, v []byte) {
+		kind = k
+		field.Type = batch.Uint8
+		field.Shape = Ragged
+		data = v
+	}
 	switch v := value.(type) {
 	case nil:
 		b.AddNulls(1)
@@ -84,7 +89,9 @@ func (r *Rows) Set(name string, value any) error {
 	case float64:
 		field.Type, data = batch.Float64, binary.NativeEndian.AppendUint64(r.scratch[:0], math.Float64bits(v))
 	case bool:
-		kind, field.Type, data = ipcfile.Bool, batch.Uint8, append(r.scratch[:0], 0)
+		kind = ipcfile.Bool
+		field.Type = batch.Uint8
+		data = append(r.scratch[:0], 0)
 		if v {
 			data[0] = 1
 		}
@@ -99,10 +106,14 @@ func (r *Rows) Set(name string, value any) error {
 	case JSON:
 		bytes(ipcfile.JSON, v)
 	case Ref:
-		kind, field.Type, field.Shape = v.Kind, batch.Int64, []int{2}
+		kind = v.Kind
+		field.Type = batch.Int64
+		field.Shape = []int{2}
 		data = binary.NativeEndian.AppendUint64(binary.NativeEndian.AppendUint64(r.scratch[:0], uint64(v.Begin)), uint64(v.End))
 	case batch.Column:
-		field.Type, field.Shape, data = v.Type, v.Shape, v.Data
+		field.Type = v.Type
+		field.Shape = v.Shape
+		data = v.Data
 	default:
 		panic("format: a value of the type " + reflect.TypeOf(value).String()) // with %T, each value would be allocated
 	}
@@ -142,7 +153,9 @@ func (r *Rows) Flush() error {
 	for _, b := range r.columns {
 		b.clear()
 	}
-	r.row, r.rows, r.bytes = r.row+r.rows, 0, 0
+	r.row += r.rows
+	r.rows = 0
+	r.bytes = 0
 	return nil
 }
 
@@ -230,7 +243,10 @@ func (b *Builder) AddNulls(n int) {
 // add adds a row with a value.
 func (b *Builder) add(kind ipcfile.Kind, field batch.Field, data []byte) error {
 	if b.Kind == "" && b.Rows == 0 { // wide rows begin many columns, so this has to be fast
-		b.Field, b.Kind, b.Data, b.data = field, kind, b.data[:0], nil
+		b.Field = field
+		b.Kind = kind
+		b.Data = b.data[:0]
+		b.data = nil
 		if b.Ragged() {
 			b.Offsets, b.offsets = append(b.offsets[:0], 0), nil
 		}
@@ -262,7 +278,9 @@ func (b *Builder) add(kind ipcfile.Kind, field batch.Field, data []byte) error {
 
 // clear removes all rows, and keeps the type and the memory.
 func (b *Builder) clear() {
-	b.Rows, b.Data, b.Null = 0, b.Data[:0], nil
+	b.Rows = 0
+	b.Data = b.Data[:0]
+	b.Null = nil
 	if b.Ragged() {
 		b.Offsets = b.Offsets[:1]
 	}

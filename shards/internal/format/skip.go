@@ -19,7 +19,7 @@ func (r *Rows) Skip(ctx context.Context, mode Mode, err error) error {
 		return err
 	}
 	for i, b := range r.columns {
-		if b.since == r.row+r.rows { // so are those behind it
+		if b.since == r.row+r.rows { // so are those after it
 			for _, b := range r.columns[i:] {
 				delete(r.byName, b.Name)
 			}

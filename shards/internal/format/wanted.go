@@ -11,7 +11,7 @@ import (
 // Wanted has the sorted names of the columns that are read, or is nil for all. The name of a struct
 // stands for its fields.
 //
-// Parts have the same rows, columns and size whatever is wanted. Those that know their rows and
+// Parts have the same rows, columns and size for any Wanted. Those that know their rows and
 // columns may skip the other columns, whose values are then null.
 type Wanted []string
 

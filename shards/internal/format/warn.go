@@ -14,7 +14,7 @@ func WithWarn(ctx context.Context, warn func(message string)) context.Context {
 	return context.WithValue(ctx, warnKey{}, warn)
 }
 
-// Warn tells the user something about the data. ctx is that of Format.Open or Part.Read.
+// Warn tells the user something about the data. ctx is the context of Format.Open or Part.Read.
 // The user gets equal messages once, and gets them again when the rows come from the cache.
 // Warnings of a Part.Read that fails are dropped.
 func Warn(ctx context.Context, message string) {

@@ -147,7 +147,12 @@ func (x *Index) parse(body []byte) error {
 // reserve makes room for about so many files. Lists that grow take five times their memory.
 func (x *Index) reserve(n int) {
 	v, t := &x.Files, &x.Flat
-	v.Names, v.Versions, v.Sizes, v.Depths = make([]string, 0, n), make([]string, 0, n), make([]int64, 0, n), make([]int, 0, n)
-	v.Sums, v.Tails, t.Shards = make([]uint32, 0, n), make([]uint32, 0, n), make([]int, 0, n)
+	v.Names = make([]string, 0, n)
+	v.Versions = make([]string, 0, n)
+	v.Sizes = make([]int64, 0, n)
+	v.Depths = make([]int, 0, n)
+	v.Sums = make([]uint32, 0, n)
+	v.Tails = make([]uint32, 0, n)
+	t.Shards = make([]int, 0, n)
 	t.Parts = Parts{make([]int, 0, n), make([]int, 0, n), make([]int64, 0, n)}
 }

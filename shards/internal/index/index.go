@@ -71,7 +71,8 @@ func (x *Index) check() error {
 	f := all.Named(x.Format)
 	if f == nil {
 		return fmt.Errorf("its format %q is unknown", x.Format)
-	} else if err := x.Files.Check(); err != nil {
+	}
+	if err := x.Files.Check(); err != nil {
 		return err
 	} else if f.Folder && !x.Groups.All || x.Groups.All && x.Groups.Lists != nil {
 		return errors.New("its groups don't fit its format")
@@ -115,7 +116,8 @@ func (v *View) check(groups int) error {
 // total returns the sum of counts, or -1 if one is negative or the sum is too large.
 func total[T int | int64](counts []T) (sum T) {
 	for _, n := range counts {
-		if sum += n; n < 0 || sum < 0 || int64(sum) > 1<<60 {
+		sum += n
+		if n < 0 || sum < 0 || int64(sum) > 1<<60 {
 			return -1
 		}
 	}

@@ -37,7 +37,7 @@ func Choose(ctx context.Context, files []source.File, opts format.Options) (*for
 }
 
 // namedOtherwise reports whether only its content says that a file has the format f, and its extension
-// is that of a fallback. The extension counts more then.
+// belongs to a fallback. The extension counts more then.
 func namedOtherwise(f *format.Format, name string) bool {
 	if f.HasSuffix(name) || f.Folder && f.HasRows(name) {
 		return false

@@ -68,7 +68,8 @@ func (a array) fill(columns []format.Column, data []byte, rows int) []format.Col
 		return columns[n:]
 	}
 	if a.fields == nil {
-		if columns[0].Rows, columns[0].Data = rows, data; a.swapped {
+		columns[0].Rows, columns[0].Data = rows, data
+		if a.swapped {
 			format.SwapBytes(data, a.Type.Size())
 		}
 		return columns[1:]
@@ -100,7 +101,8 @@ func sideBySide(arrays []array) (format.Part, error) {
 		columns, readers := slices.Clone(p.Columns), make([]io.Reader, len(arrays))
 		bytes := 0
 		for i, a := range arrays {
-			if readers[i] = io.MultiReader(); a.skipped {
+			readers[i] = io.MultiReader()
+			if a.skipped {
 				continue
 			}
 			r, err := a.open(ctx)

@@ -13,7 +13,7 @@ import (
 )
 
 // IDX is the format of MNIST: an array whose first dimension counts the rows. Files of
-// labels lie beside files of images.
+// labels are stored beside files of images.
 //
 // A file starts with two zero bytes, a byte for the type of the values, and a byte for
 // the number of dimensions. The dimensions follow as big-endian uint32, and then the
@@ -35,11 +35,11 @@ func isIDX(head []byte) bool {
 	return len(head) >= 8 && head[0]|head[1] == 0 && idxTypes[head[2]] != 0 && head[3] > 0 && len(head) >= 4+4*int(head[3])
 }
 
-// labelsOf turns the name of a file of images into that of their labels.
+// labelsOf turns the name of a file of images into the name of their labels.
 var labelsOf = strings.NewReplacer("images", "labels", "idx3", "idx1")
 
 func openIDX(ctx context.Context, set *format.Set) (parts []format.Part, err error) {
-	beside := map[string]bool{} // files of labels that lie beside images
+	beside := map[string]bool{} // files of labels that are stored beside images
 	for _, f := range set.Files {
 		dir, name := path.Split(format.Uncompressed(f.Name))
 		if labels := labelsOf.Replace(name); labels != name {

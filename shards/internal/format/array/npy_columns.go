@@ -40,7 +40,8 @@ func (f npyField) fill(c *format.Column, items []byte, size int, outer []int) {
 		values = append(values, item[f.offset:][:n]...)
 	}
 	if f.typ != 0 {
-		if c.Data = values; f.swapped {
+		c.Data = values
+		if f.swapped {
 			format.SwapBytes(values, f.size)
 		}
 		return

@@ -40,11 +40,14 @@ func (l *literal) next(depth int) (any, error) {
 		}
 	}
 	word := literalWord.FindString(string(*l))
-	if *l = (*l)[len(word):]; word == "" {
+	*l = (*l)[len(word):]
+	if word == "" {
 		return nil, errNPYHeader
-	} else if word[0] == '\'' || word[0] == '"' {
+	}
+	if word[0] == '\'' || word[0] == '"' {
 		return word[1 : len(word)-1], nil
-	} else if n, err := strconv.Atoi(strings.TrimSuffix(word, "L")); err == nil { // Python 2 adds the L
+	}
+	if n, err := strconv.Atoi(strings.TrimSuffix(word, "L")); err == nil { // Python 2 adds the L
 		return n, nil
 	}
 	return word, nil
@@ -145,7 +148,8 @@ func (d *dtype) addCode(name, code string, shape []int) error {
 		return errNPYHeader
 	}
 	f := npyField{name: name, code: m[2][0], typ: npyTypes[m[2]+m[3]], swapped: m[1] == ">", shape: shape, offset: d.size}
-	if f.size, _ = strconv.Atoi(m[3]); f.code == 'U' {
+	f.size, _ = strconv.Atoi(m[3])
+	if f.code == 'U' {
 		f.size *= 4
 	}
 	if m[4] == "" { // a unit such as 7s may not divide another one
@@ -155,7 +159,8 @@ func (d *dtype) addCode(name, code string, shape []int) error {
 	case f.code == 'c' && f.typ != 0:
 		f.size, f.shape = f.size/2, append(shape, 2)
 	case f.code == 'V':
-		f.typ, f.size, f.shape = batch.Uint8, 1, append(shape, f.size)
+		f.shape = append(shape, f.size)
+		f.typ, f.size = batch.Uint8, 1
 	}
 	d.fields, d.size = append(d.fields, f), min(d.size+product(f.size, f.shape), format.MaxBlockBytes+1)
 	return nil

@@ -40,13 +40,14 @@ func parseNPY(text []byte) (h npyHeader, err error) {
 		return h, err
 	}
 	h.fortran = values["fortran_order"] == "True"
-	if err = h.add("", values["descr"], nil); len(h.fields) == 0 || !h.fortran && values["fortran_order"] != "False" {
+	err = h.add("", values["descr"], nil)
+	if len(h.fields) == 0 || !h.fortran && values["fortran_order"] != "False" {
 		err = errNPYHeader
 	}
 	return h, err
 }
 
-// headerOfNPY returns where the header of a file lies that begins with 12 bytes of head.
+// headerOfNPY returns the place of the header, given the first 12 bytes of a file.
 func headerOfNPY(head []byte) (begin, size int, err error) {
 	begin, size = 12, int(binary.LittleEndian.Uint32(head[8:]))
 	if head[6] == 1 { // the version
@@ -121,9 +122,16 @@ func (h npyHeader) array(file, name string) array {
 		a.unread = "its rows have no values: leave it out"
 	case h.plain():
 		c := h.fields[0].column(name, h.shape[1:])
-		a.rows, a.Field, a.kind, a.unit, a.swapped = h.shape[0], c.Field, c.Kind, c.Unit, h.fields[0].swapped
+		a.rows = h.shape[0]
+		a.Field = c.Field
+		a.kind = c.Kind
+		a.unit = c.Unit
+		a.swapped = h.fields[0].swapped
 	default:
-		a.rows, a.Type, a.Shape, a.fields = h.shape[0], batch.Uint8, slices.Concat(h.shape[1:], []int{h.size}), h.fields
+		a.rows = h.shape[0]
+		a.Type = batch.Uint8
+		a.Shape = slices.Concat(h.shape[1:], []int{h.size})
+		a.fields = h.fields
 	}
 	return a
 }

@@ -39,7 +39,8 @@ func NPYValue(text []byte) (any, error) {
 			return nil, err
 		}
 	}
-	if c.Rows = 1; f.typ == 0 {
+	c.Rows = 1
+	if f.typ == 0 {
 		f.fill(&c, data, h.size, h.shape)
 		return c.Value(0), nil
 	}

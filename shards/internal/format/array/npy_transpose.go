@@ -8,7 +8,7 @@ import (
 )
 
 // transposed reads an array in Fortran's order, in which the first dimension changes first,
-// as if it were in that of C.
+// as if it were in C's order.
 type transposed struct {
 	io.ReaderAt
 	io.Closer

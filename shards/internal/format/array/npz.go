@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// openEntry returns a reader of an entry whose data lies at begin in r. Unlike zip.File.Open, it
+// openEntry returns a reader of an entry whose data starts at begin in r. Unlike zip.File.Open, it
 // works after the archive was closed, so that its directory is parsed only once.
 func openEntry(r io.ReaderAt, entry *zip.File, begin int64) (io.ReadCloser, error) {
 	if entry.Method != zip.Store && entry.Method != zip.Deflate {

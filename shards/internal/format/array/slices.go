@@ -24,7 +24,9 @@ func sliced(s *format.Set, arrays []array) ([]format.Part, error) {
 	least := 1 + (sliceBytes-1)/int(whole.Bytes/int64(whole.Rows))
 	parts, done := make([]format.Part, whole.Rows/least), 0
 	for k := range parts {
-		some, first, rows := slices.Clone(arrays), done, (whole.Rows-done)/(len(parts)-k)
+		some := slices.Clone(arrays)
+		first := done
+		rows := (whole.Rows - done) / (len(parts) - k)
 		for i := range some {
 			some[i].cut(first, rows)
 		}

@@ -136,7 +136,8 @@ func tokenParts(ctx context.Context, set *format.Set, files []*tokenFile) ([]for
 	}
 	parts, row := make([][]format.Part, len(files)), cmp.Or(set.Tokens, defaultTokens)
 	err = parallel.For(ctx, len(files), parallel.Requests, func(ctx context.Context, i int) (err error) {
-		if files[i].row = row; set.Documents {
+		files[i].row = row
+		if set.Documents {
 			parts[i], err = files[i].documents(ctx, mark)
 		} else {
 			parts[i], err = files[i].rows(set)

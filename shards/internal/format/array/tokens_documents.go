@@ -160,7 +160,8 @@ func (f *tokenFile) lengths(ctx context.Context, use func(tokens int) error) err
 			}
 			length += int(binary.LittleEndian.Uint32(tokens[:4]))
 		}
-		if total += length; total > f.count {
+		total += length
+		if total > f.count {
 			break
 		}
 		if err := use(length); err != nil {

@@ -58,7 +58,9 @@ func (m marker) in(f *tokenFile) []byte {
 // findMarker returns the marker of some files. Unless Options.Marker decides, it comes first if the
 // data doesn't end with it, and begins with it or is from llm.c, whose files begin anywhere.
 func findMarker(ctx context.Context, o format.Options, files []*tokenFile) (marker, error) {
-	m, first, last := marker{o.EndOfText, o.Marker == "first"}, files[0], files[len(files)-1]
+	m := marker{o.EndOfText, o.Marker == "first"}
+	first := files[0]
+	last := files[len(files)-1]
 	if !o.Documents || o.Marker != "" || first.index != nil || first.count == 0 || last.count == 0 {
 		return m, nil
 	}

@@ -225,7 +225,9 @@ func (f *flat) read(columns []arrow.Array) (format.Column, error) {
 		return readValues(c, a, null)
 	}
 	c.Shape = slices.Clone(f.Shape) // parts are read at the same time
-	items, nulls, at := a, 0, null
+	items := a
+	nulls := 0
+	at := null
 	for level, size := range f.Shape {
 		c.Shape[level] = max(size, 1)
 		if size < 0 {
@@ -261,12 +263,19 @@ func (f *flat) read(columns []arrow.Array) (format.Column, error) {
 		}
 	}
 	values, err := readValues(format.Column{Column: batch.Column{Field: batch.Field{Name: c.Name, Type: c.Type}, Rows: items.Len()}, Kind: c.Kind}, items, at)
-	c.Data, c.Null, c.Type, c.Unit, c.Note = values.Data, null, values.Type, values.Unit, values.Note
+	c.Data = values.Data
+	c.Null = null
+	c.Type = values.Type
+	c.Unit = values.Unit
+	c.Note = values.Note
 	return c, err
 }
 
 func (f *flat) setJSON() {
-	f.Type, f.Kind, f.Shape, f.Unsure = batch.Uint8, ipcfile.JSON, format.Ragged, false
+	f.Type = batch.Uint8
+	f.Kind = ipcfile.JSON
+	f.Shape = format.Ragged
+	f.Unsure = false
 }
 
 // unknown reports whether the lengths of lists in lists are unknown.
@@ -320,7 +329,8 @@ func itemsOf(a arrays.ListLike, null []bool, size int, offsets *[]int32) (arrow.
 		switch {
 		case null != nil && null[i]:
 			add()
-			if first, next = 0, 0; size > 0 {
+			first, next = 0, 0
+			if size > 0 {
 				parts = append(parts, arrays.MakeArrayOfNull(&limited{}, values.DataType(), size))
 			}
 			end = begin
@@ -338,7 +348,8 @@ func itemsOf(a arrays.ListLike, null []bool, size int, offsets *[]int32) (arrow.
 			*offsets = append(*offsets, (*offsets)[i]+int32(end-begin))
 		}
 	}
-	if add(); len(parts) == 1 {
+	add()
+	if len(parts) == 1 {
 		return parts[0], nil
 	} else if len(parts) == 0 {
 		return arrays.NewSlice(values, 0, 0), nil

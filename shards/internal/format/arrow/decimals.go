@@ -31,15 +31,20 @@ func decimal(v *big.Int, scale int32) (f float64, exact bool) {
 // readDecimals sets the values of a column to float64, or to integers if only those are exact.
 func readDecimals(c format.Column, value func(i int) *big.Int, scale int32) format.Column {
 	floats, integers := make([]float64, c.Rows), make([]uint64, c.Rows)
-	exact, signed, unsigned := true, scale == 0, scale == 0
+	exact := true
+	signed := scale == 0
+	unsigned := scale == 0
 	for i := range floats {
 		if c.Null != nil && c.Null[i] {
 			continue
 		}
 		v := value(i)
 		f, same := decimal(v, scale)
-		exact, signed, unsigned = exact && same, signed && v.IsInt64(), unsigned && v.IsUint64()
-		if floats[i] = f; signed {
+		exact = exact && same
+		signed = signed && v.IsInt64()
+		unsigned = unsigned && v.IsUint64()
+		floats[i] = f
+		if signed {
 			integers[i] = uint64(v.Int64())
 		} else if unsigned {
 			integers[i] = v.Uint64()

@@ -103,7 +103,9 @@ var tags = map[arrow.Type]value.Tag{
 }
 
 func (e *encoder) setType(t arrow.DataType) {
-	e.tag, e.number, e.unit = tags[t.ID()], numbers[t.ID()], unitOf(t)
+	e.tag = tags[t.ID()]
+	e.number = numbers[t.ID()]
+	e.unit = unitOf(t)
 	if e.tag == 0 && e.number != 0 {
 		e.tag = value.Number
 	}
@@ -227,7 +229,8 @@ func (e *encoder) addNumber(to *value.Buffer, a arrow.Array, i int) {
 	case e.unit > 0:
 		defer to.End(to.Begin(e.tag))
 		to.Typed(value.Number, e.number, e.numbersIn(a, i, i+1))
-		if to.Int(int64(cmp.Or(unitOf(a.DataType()), e.unit))); e.tag == value.Timestamp {
+		to.Int(int64(cmp.Or(unitOf(a.DataType()), e.unit)))
+		if e.tag == value.Timestamp {
 			to.Text(e.zone)
 		}
 	default: // an interval

@@ -29,7 +29,9 @@ func namesOf(field arrow.Field, path []int) []string {
 	names := []string{field.Name}
 	for t := field.Type; len(path) > 0; {
 		if s, ok := t.(*arrow.StructType); ok {
-			names, t, path = append(names, s.Field(path[0]).Name), s.Field(path[0]).Type, path[1:]
+			names = append(names, s.Field(path[0]).Name)
+			t = s.Field(path[0]).Type
+			path = path[1:]
 		} else {
 			names, t = append(names, ""), t.(arrow.ListLikeType).Elem()
 		}
@@ -64,7 +66,9 @@ func withNullsOf(structs arrow.Array, field arrow.ArrayData) arrow.ArrayData {
 	if structs.NullN() == 0 || len(field.Buffers()) == 0 { // the field is always null
 		return field
 	}
-	a, first, nulls := arrays.MakeFromData(field), field.Offset(), 0
+	a := arrays.MakeFromData(field)
+	first := field.Offset()
+	nulls := 0
 	valid := make([]byte, bitutil.BytesForBits(int64(first+a.Len())))
 	for i := range a.Len() {
 		if structs.IsValid(i) && a.IsValid(i) {

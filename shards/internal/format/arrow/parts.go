@@ -52,7 +52,8 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 		for _, c := range n.columns {
 			p.Columns = append(p.Columns, c.Empty())
 			size := int64(rows) * int64(max(c.RowBytes(), 0))
-			if p.Bytes += size; n.Wanted.Has(c.Name) {
+			p.Bytes += size
+			if n.Wanted.Has(c.Name) {
 				fixed += size
 			}
 		}

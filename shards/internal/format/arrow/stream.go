@@ -144,7 +144,8 @@ func scanMessages(known []byte, in *io.SectionReader, file, keep bool) (m messag
 		if err != nil {
 			return m, fmt.Errorf("at byte %d: %w", at, err)
 		}
-		if at += int64(len(metadata)); body < 0 || body > in.Size()-at || n < 0 || n > math.MaxInt32 {
+		at += int64(len(metadata))
+		if body < 0 || body > in.Size()-at || n < 0 || n > math.MaxInt32 {
 			return m, fmt.Errorf("a message at byte %d has %d rows and %d bytes, and the file has %d more: copy or write it again", at-int64(len(metadata)), n, body, in.Size()-at)
 		}
 		place := message{nil, []source.Span{{Begin: at - int64(len(metadata)), End: at + body}}}

@@ -55,7 +55,7 @@ func readValues(c format.Column, a arrow.Array, null []bool) (format.Column, err
 		width := a.DataType().(*arrow.FixedSizeBinaryType).ByteWidth
 		return readBytes(c, fixed(a, width), func(i int) int64 { return int64(i * width) })
 	default:
-		c.Data, c.Unit = fixed(a, c.Type.Size()), unitOf(a.DataType()) // that of INT96 varies
+		c.Data, c.Unit = fixed(a, c.Type.Size()), unitOf(a.DataType()) // INT96's unit varies
 	}
 	if null != nil {
 		c.Data = zeroed(c.Data, null, c.Type.Size())
@@ -139,7 +139,8 @@ func readTexts(c format.Column, text func(i int) string) (format.Column, error) 
 		if c.Null == nil || !c.Null[i] {
 			c.Data = append(c.Data, text(i)...)
 		}
-		if c.Offsets[i+1] = int32(len(c.Data)); len(c.Data) > format.MaxBlockBytes {
+		c.Offsets[i+1] = int32(len(c.Data))
+		if len(c.Data) > format.MaxBlockBytes {
 			return c, fmt.Errorf("column %q: some rows have more than %d bytes", c.Name, format.MaxBlockBytes)
 		}
 	}
@@ -154,7 +155,10 @@ func readWords(c format.Column, from arrow.Array, index func(i int) int) (format
 	if err != nil {
 		return c, err
 	}
-	if c.Type, c.Unit, c.Note = words.Type, words.Unit, words.Note; c.Ragged() {
+	c.Type = words.Type
+	c.Unit = words.Unit
+	c.Note = words.Note
+	if c.Ragged() {
 		c.Offsets = make([]int32, 1, c.Rows+1)
 	}
 	for i := range c.Rows {
@@ -189,7 +193,9 @@ func readWords(c format.Column, from arrow.Array, index func(i int) int) (format
 
 // asJSON sets the values of a column to JSON.
 func asJSON(c format.Column, a arrow.Array, null []bool) (format.Column, error) {
-	c.Type, c.Kind, c.Shape = batch.Uint8, ipcfile.JSON, format.Ragged
+	c.Type = batch.Uint8
+	c.Kind = ipcfile.JSON
+	c.Shape = format.Ragged
 	c.Null, c.Offsets = null, make([]int32, 1, c.Rows+1)
 	var text bytes.Buffer
 	for i := range c.Rows {

@@ -151,7 +151,9 @@ func (n *File) wholeColumn(i int, field arrow.Field, hints *ipcfile.File) (c fla
 	if c.encoder, err = wholeEncoder(hints, field, written); c.encoder == nil {
 		return c, false, err
 	}
-	c.Field, c.Kind, c.path = batch.Field{Name: field.Name, Type: batch.Uint8, Shape: format.Ragged}, ipcfile.Value, []int{i}
+	c.Field = batch.Field{Name: field.Name, Type: batch.Uint8, Shape: format.Ragged}
+	c.Kind = ipcfile.Value
+	c.path = []int{i}
 	c.Classes, err = hints.Classes(field.Name)
 	return c, true, err
 }

@@ -107,7 +107,7 @@ type dataSet struct {
 type file struct {
 	*format.File
 	set     *dataSet
-	quoting atomic.Int32 // that a row behind the head has shown
+	quoting atomic.Int32 // that a row after the head has shown
 	layout  atomic.Pointer[layout]
 	own     atomic.Pointer[findings]
 }
@@ -155,7 +155,9 @@ func (s *dataSet) compare(ctx context.Context, set *format.Set) error {
 	}
 	var mutex sync.Mutex
 	var files, words, numbers int
-	firstLines, named, placed := map[string]bool{}, map[string]facts{}, map[string]facts{}
+	firstLines := map[string]bool{}
+	named := map[string]facts{}
+	placed := map[string]facts{}
 	step := 1 + len(set.Files)/32 // some files are enough
 	err := parallel.For(ctx, (len(set.Files)+step-1)/step, parallel.Requests, func(ctx context.Context, i int) error {
 		t, err := (&file{File: &format.File{File: set.Files[i*step]}, set: s}).open(ctx)
@@ -166,7 +168,10 @@ func (s *dataSet) compare(ctx context.Context, set *format.Set) error {
 		mutex.Lock()
 		defer mutex.Unlock()
 		if t.names != nil {
-			files, words, numbers, firstLines[t.firstLine] = files+1, words+t.words, numbers+t.numbers, true
+			files++
+			words += t.words
+			numbers += t.numbers
+			firstLines[t.firstLine] = true
 		}
 		for i, c := range columns {
 			named[t.names[i]] |= c.facts
@@ -178,7 +183,8 @@ func (s *dataSet) compare(ctx context.Context, set *format.Set) error {
 	name := set.Files[0].Name
 	s.headless = !s.opts.has("header") && !s.agree && words == 0 &&
 		(sparkFile.MatchString(name) && (numbers > 0 || s.differ) || partFile.MatchString(name) && numbers > 0 && s.differ)
-	if s.large = named; s.headless {
+	s.large = named
+	if s.headless {
 		s.large = placed
 	}
 	maps.DeleteFunc(s.large, func(_ string, t facts) bool { return t&hasLarge == 0 || t&hasWord != 0 })
@@ -200,7 +206,8 @@ func (f *file) look(ctx context.Context, limit int) (map[string]columnType, erro
 	for i, name := range t.names {
 		all := columns[i].facts | f.set.large[name]
 		c := columnType{typ: all.fieldType(), warn: hasZeros, guessed: true}
-		if c.holds = c.typ.holds(); c.typ == isFloat {
+		c.holds = c.typ.holds()
+		if c.typ == isFloat {
 			c.holds &^= hasInexact | (hasPoint|hasComma)&^all
 		}
 		types[name], own[i] = c, columns[i].facts.fieldType()
@@ -224,7 +231,8 @@ func (s *dataSet) typesOf(columns []format.Column) map[string]columnType {
 		if column.Fault != "" {
 			c.typ = isText
 		}
-		if c.holds = c.typ.holds(); c.typ == isFloat {
+		c.holds = c.typ.holds()
+		if c.typ == isFloat {
 			c.warn |= hasInexact
 			c.holds |= hasBool // the value for their nulls may need float64
 		}

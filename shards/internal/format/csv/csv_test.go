@@ -69,7 +69,7 @@ func TestCSV(t *testing.T) {
 	}
 }
 
-// An open quote makes one row of all lines behind it. They are not skipped as one.
+// An open quote makes one row of all lines after it. They are not skipped as one.
 func TestSkipCSV(t *testing.T) {
 	for text, want := range map[string]int{"a,b\n1,2\n3\n\"4": 1, "a,b\n1,2\n\"3\n4,5\n": -1} {
 		name := filepath.Join(t.TempDir(), "a.csv")

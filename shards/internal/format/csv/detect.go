@@ -33,7 +33,9 @@ func separatorOf(head fileHead) (best byte, all bool) {
 			continue
 		}
 		if same := rows.with(len(rows[0].fields)); same > most {
-			best, most, all = separator, same, same == len(rows) && same > 1
+			best = separator
+			most = same
+			all = same == len(rows) && same > 1
 		}
 	}
 	return best, all
@@ -55,7 +57,9 @@ func findTable(head fileHead, first byte, sure bool) (separator byte, at int) {
 			continue
 		}
 		if same := rows[k:].with(len(rows[k].fields)); same > most && 2*same > len(rows)-k {
-			separator, at, most = c, rows[k].at, same
+			separator = c
+			at = rows[k].at
+			most = same
 		}
 	}
 	return separator, at
@@ -157,7 +161,8 @@ func (rows headRows) aboveNumbers() (words, numbers int) {
 		for _, row := range rows[1:min(len(rows), 20)] {
 			if len(row.fields) != len(rows[0].fields) {
 				continue
-			} else if t := factsOf(row.fields[i]); t == hasWord {
+			}
+			if t := factsOf(row.fields[i]); t == hasWord {
 				votes--
 			} else if t != 0 {
 				votes++

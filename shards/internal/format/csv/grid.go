@@ -12,12 +12,12 @@ import (
 type grid struct {
 	dialect
 	width   int      // the number of columns
-	content []byte   // the rows, and at least csvscan.Window bytes behind them
+	content []byte   // the rows, and at least csvscan.Window bytes after them
 	starts  []uint32 // of the fields
 	values  []uint64 // of one column
 }
 
-// locate sets the rows to those that s has found. They lie at an offset in a passage.
+// locate sets the rows to those that s has found. They start at an offset in a passage.
 func (g *grid) locate(s *csvscan.Scanner, d dialect, p *text.Passage, offset int) {
 	p.Text = slices.Grow(p.Text, csvscan.Window)
 	*g = grid{d, s.Fields, p.Text[offset:cap(p.Text)], s.Starts(g.starts), slices.Grow(g.values[:0], len(s.Ends))[:len(s.Ends)]}

@@ -32,7 +32,8 @@ func (t *table) head() (head []byte, whole bool, err error) {
 		}
 		if len(t.Text) <= size {
 			return ended(t.Text), true, nil
-		} else if head = t.Text[:size]; bytes.Count(head, newline) > 3 || size >= 1<<23 {
+		}
+		if head = t.Text[:size]; bytes.Count(head, newline) > 3 || size >= 1<<23 {
 			return head[:bytes.LastIndexByte(head, '\n')+1], false, nil
 		}
 	}
@@ -68,15 +69,20 @@ func (t *table) findHeader(ctx context.Context) error {
 		l = t.detect(newHead(head), whole)
 		t.csv.layout.Store(l)
 	}
-	t.dialect, t.words, t.numbers, t.quoteAll = l.dialect, l.words, l.numbers, l.quoteAll
+	t.dialect = l.dialect
+	t.words = l.words
+	t.numbers = l.numbers
+	t.quoteAll = l.quoteAll
 	t.likeData = l.likeData
 	if l.at > 0 {
 		line, title := t.Lines.NextLine, bytes.TrimSpace(head[:text.EndOfLine(head)])
-		if t.drop(l.at); t.separator != ' ' {
+		t.drop(l.at)
+		if t.separator != ' ' {
 			t.notes.add(line, "", "%.40q is skipped as a title or metadata, and the table starts in line %d: confirm that with skiprows=%d in the csv option, or keep all lines with header=0", title, t.Lines.NextLine, t.Lines.NextLine-1)
 		}
 	}
-	if t.notation = t.opts.notation; t.separator != ';' {
+	t.notation = t.opts.notation
+	if t.separator != ';' {
 		t.notation.decimal = cmp.Or(t.notation.decimal, '.')
 	}
 	return nil
@@ -93,10 +99,12 @@ type layout struct {
 
 func (t *table) detect(head fileHead, whole bool) *layout {
 	l := &layout{size: len(head.text), at: t.detectSeparator(head)}
-	if l.separator = t.separator; l.at > 0 {
+	l.separator = t.separator
+	if l.at > 0 {
 		head = newHead(head.text[l.at:])
 	}
-	if l.skipSpace = t.opts.skipSpace; !t.opts.has("skipinitialspace") {
+	l.skipSpace = t.opts.skipSpace
+	if !t.opts.has("skipinitialspace") {
 		l.skipSpace, l.padded = spacing(head.text, l.separator)
 	}
 	if l.quoting = cmp.Or(t.opts.quoting, quoting(t.csv.quoting.Load())); l.quoting == unknownQuotes {
@@ -145,7 +153,7 @@ func (t *table) readHeader(ctx context.Context) error {
 	if t.opts.skipSpace || !t.opts.has("skipinitialspace") {
 		s.skipSpace, s.padded = true, true
 	}
-	if s.row(text) != nil { // a quote behind a space is text
+	if s.row(text) != nil { // a quote after a space is text
 		s.dialect = t.dialect
 	}
 	switch err = s.row(text); {

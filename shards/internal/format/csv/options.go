@@ -74,7 +74,8 @@ func (o *options) set(key, value string) (err error) {
 	case "na_values":
 		o.notation.nulls, _ = listSetting(value)
 	case "header":
-		if o.header = -1; !strings.EqualFold(value, "none") {
+		o.header = -1
+		if !strings.EqualFold(value, "none") {
 			o.header, err = countSetting(value)
 		}
 	case "skiprows":

@@ -38,7 +38,9 @@ func (t *table) regularRows(p *text.Passage, size int) {
 		return
 	}
 	s := &t.scanner
-	s.Separator, s.Fields, s.Allowed = t.separator, len(t.names), t.syntax()
+	s.Separator = t.separator
+	s.Fields = len(t.names)
+	s.Allowed = t.syntax()
 	if t.quoting == unknownQuotes { // checkQuotes has to see these
 		s.Allowed &^= csvscan.Doubled | csvscan.Newlines
 	} else if t.separator == '\t' {
@@ -52,13 +54,17 @@ func (t *table) regularRows(p *text.Passage, size int) {
 		if t.mayBeEmpty(row) {
 			break
 		}
-		t.Line, last, taken = t.Lines.NextLine, row, end
+		t.Line = t.Lines.NextLine
+		last = row
+		taken = end
 		p.Ends, p.Lines = append(p.Ends, len(p.Text)+end), append(p.Lines, t.Line)
-		if t.Lines.NextLine++; s.Multiline {
+		t.Lines.NextLine++
+		if s.Multiline {
 			t.Lines.NextLine += bytes.Count(row, newline) - 1
 		}
 	}
-	if t.reach = 2 * taken; taken > 0 { // rows behind an empty one were scanned in vain
+	t.reach = 2 * taken
+	if taken > 0 { // rows after an empty one were scanned for nothing
 		t.keepLast(last)
 		p.Text, t.Text = append(p.Text, t.Text[:taken]...), t.Text[taken:]
 	}

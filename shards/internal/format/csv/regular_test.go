@@ -76,7 +76,7 @@ func compareCSV(t *testing.T, name, text, settings string, skipBad bool) {
 	}
 }
 
-// randomCSV returns a table with a few odd fields and lines behind its first clean bytes.
+// randomCSV returns a table with a few odd fields and lines after its first clean bytes.
 func randomCSV(seed uint64, clean, size int) (text, settings string) {
 	random := rand.New(rand.NewPCG(seed, 1))
 	pick := func(list string) string {
@@ -109,9 +109,9 @@ func TestCSVRunsEqualRows(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "a.csv")
 	for seed := range uint64(150) {
 		clean, size := 100, 1500
-		if seed == 0 { // several passages, and other types behind the first MiB
+		if seed == 0 { // several passages, and other types after the first MiB
 			clean, size = format.BlockBytes+1000, format.BlockBytes+9000
-		} else if seed%20 == 0 { // another quoting behind the head
+		} else if seed%20 == 0 { // another quoting after the head
 			clean, size = 66_000, 70_000
 		}
 		text, settings := randomCSV(seed, clean, size)

@@ -68,10 +68,12 @@ func (d *decoder) read(ctx context.Context, p *text.Passage) error {
 	defer oldRuns.Put(run)
 	longest := max(runRows, runBytes/(len(p.Text)/len(p.Ends)))
 	// A run that stops early wastes work. The next one is shorter, and comes later.
-	for i, length, pause := 0, longest, 1; i < len(p.Ends); {
+	length, pause := longest, 1
+	for i := 0; i < len(p.Ends); {
 		most := min(length, len(p.Ends)-i)
 		n := run.read(p, i, most)
-		if i += n; n == most {
+		i += n
+		if n == most {
 			length, pause = min(2*length, longest), 1
 			continue
 		}
@@ -80,7 +82,8 @@ func (d *decoder) read(ctx context.Context, p *text.Passage) error {
 				return err
 			}
 		}
-		if length = max(runRows, n); n < runRows {
+		length = max(runRows, n)
+		if n < runRows {
 			pause = min(2*pause, 8*runRows)
 		}
 	}
@@ -176,7 +179,8 @@ func (d *decoder) number(i int, field []byte, line int) error {
 	default:
 		return d.set(i, float)
 	}
-	if b := d.grow(i); c.typ == isBool {
+	b := d.grow(i)
+	if c.typ == isBool {
 		b.Data = append(b.Data, byte(bits))
 	} else {
 		b.Data = binary.NativeEndian.AppendUint64(b.Data, bits)
@@ -202,7 +206,8 @@ func (d *decoder) set(i int, value any) error {
 // grow adds a row to a column. The caller appends its value.
 func (d *decoder) grow(i int) *format.Builder {
 	b := d.built[i]
-	if b.Rows++; b.Null != nil {
+	b.Rows++
+	if b.Null != nil {
 		b.Null = append(b.Null, false)
 	}
 	return b

@@ -33,7 +33,9 @@ func (r *run) read(p *text.Passage, first, most int) int {
 		return 0
 	}
 	begin, s := p.Ends[first-1], &r.scanner
-	s.Separator, s.Fields, s.Allowed = r.split.separator, len(r.columns), r.split.syntax()
+	s.Separator = r.split.separator
+	s.Fields = len(r.columns)
+	s.Allowed = r.split.syntax()
 	s.Scan(p.Text[begin:], p.Ends[first+most-1]-begin)
 	n := len(s.Ends)
 	if n == 0 {
@@ -55,7 +57,8 @@ func (r *run) read(p *text.Passage, first, most int) int {
 		default:
 			n = r.numbers(i, n)
 		}
-		if b.Rows += n; b.Null != nil || len(r.nulls) > 0 {
+		b.Rows += n
+		if b.Null != nil || len(r.nulls) > 0 {
 			b.Null = append(b.Null, make([]bool, b.Rows-len(b.Null))...)
 			for _, row := range r.nulls {
 				b.Null[b.Rows-n+row] = true
@@ -119,7 +122,8 @@ func (r *run) texts(column, n int, valid bool) (row int) {
 			}
 			data, rest = append(data, rest[:i+1]...), rest[i+2:]
 		}
-		if data = append(data, rest...); len(field) > 0 {
+		data = append(data, rest...)
+		if len(field) > 0 {
 			field = data[begin:]
 		}
 		if (len(field) == 0 || r.t.notation.nulls != nil) && (len(field) == 0 && unnamed || r.isNullText(field)) {
@@ -143,7 +147,8 @@ func (r *run) numbers(column, n int) (row int) {
 				continue
 			}
 		}
-		if row += r.plainNumbers(column, row, n, plain, mark); row == n || !r.number(column, row, plain, mark) {
+		row += r.plainNumbers(column, row, n, plain, mark)
+		if row == n || !r.number(column, row, plain, mark) {
 			break
 		}
 	}
@@ -173,7 +178,8 @@ func (r *run) number(column, row int, plain fieldType, mark byte) (ok bool) {
 	}
 	c := &r.columns[column]
 	t, bits, float := r.t.notation.parse(field)
-	if r.values[row] = bits; t == 0 {
+	r.values[row] = bits
+	if t == 0 {
 		r.nulls = append(r.nulls, row)
 	} else if c.typ == isFloat {
 		r.values[row] = math.Float64bits(float)

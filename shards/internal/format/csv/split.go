@@ -67,7 +67,10 @@ func (s *splitter) row(text []byte) error {
 
 // split sets the fields to those of the first row, and returns its length, or -1.
 func (s *splitter) split(text []byte) int {
-	s.fields, s.enclosed, s.escaped, s.stray = s.fields[:0], 0, false, false
+	s.fields = s.fields[:0]
+	s.enclosed = 0
+	s.escaped = false
+	s.stray = false
 	separator, skipSpace := s.separator, s.skipSpace || s.separator == ' '
 	for i := 0; ; i++ {
 		for skipSpace && i < len(text) && text[i] == ' ' {

@@ -23,16 +23,19 @@ func (t *table) survey(ctx context.Context, limit int) (columns []columnSurvey, 
 		} else if read == 0 {
 			first = t.Line
 		}
-		if read += len(row); s.row(row) != nil || len(s.fields) != len(t.names) {
+		read += len(row)
+		if s.row(row) != nil || len(s.fields) != len(t.names) {
 			continue // reading the row returns the error
 		}
 		for i, field := range s.fields {
 			columns[i].add(&t.notation, field, t.Line)
 		}
-		if run = (text.Passage{Text: run.Text[:0], Ends: run.Ends[:0], Lines: run.Lines[:0]}); read < limit {
+		run = text.Passage{Text: run.Text[:0], Ends: run.Ends[:0], Lines: run.Lines[:0]}
+		if read < limit {
 			t.regularRows(&run, min(limit-read, max(runBytes, runRows*len(row))))
 		}
-		if read += len(run.Text); len(run.Ends) > 0 {
+		read += len(run.Text)
+		if len(run.Ends) > 0 {
 			grid.locate(&t.scanner, s.dialect, &run, 0)
 			for i := range columns {
 				columns[i].addAll(&t.notation, &grid, i, run.Lines)
@@ -66,7 +69,8 @@ func (c *columnSurvey) add(n *notation, field []byte, line int) {
 		}
 	}
 	t, _, _ := n.parse(field)
-	if c.facts |= t; t == hasWord {
+	c.facts |= t
+	if t == hasWord {
 		keep(&c.word)
 		c.words++
 		c.various = c.various || !bytes.Equal(field, c.word.text)
@@ -100,7 +104,8 @@ func (c *columnSurvey) addAll(n *notation, g *grid, column int, lines []int) {
 			}
 			c.facts, c.numbers = c.facts|hasInteger|hasMinus*facts(v>>63), c.numbers+1
 		}
-		if c.numbers, row = c.numbers+end-row, end; row < len(lines) {
+		c.numbers, row = c.numbers+end-row, end
+		if row < len(lines) {
 			field, _ := g.field(column, row)
 			c.add(n, field, lines[row])
 		}

@@ -56,7 +56,9 @@ func (t *table) next(ctx context.Context) (text []byte, err error) {
 		t.held = append(t.held, heldRow{bytes.Clone(text), t.Line})
 	}
 	if len(t.held) > 0 {
-		text, t.Line, t.held = t.held[0].text, t.held[0].line, t.held[1:]
+		text = t.held[0].text
+		t.Line = t.held[0].line
+		t.held = t.held[1:]
 	}
 	t.keepLast(text)
 	return text, nil
@@ -104,7 +106,8 @@ func (t *table) nextRow(ctx context.Context) ([]byte, error) {
 		case t.opts.keepEmpty:
 			return row, nil
 		default:
-			if t.empty++; t.empty == 1 {
+			t.empty++
+			if t.empty == 1 {
 				t.emptyAt = t.Line
 			}
 		}
@@ -151,7 +154,8 @@ func (t *table) checkQuotes(text []byte) error {
 	default:
 		shown := t.quotingOf(text, t.closed, len(t.names))
 		if t.quoting == unknownQuotes {
-			if t.quoting = shown; shown > doubledQuotes {
+			t.quoting = shown
+			if shown > doubledQuotes {
 				t.csv.quoting.Store(int32(shown))
 				return format.ErrAgain
 			}

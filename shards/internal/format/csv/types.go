@@ -141,7 +141,9 @@ func (n *notation) parse(text []byte) (t facts, integer uint64, float float64) {
 	case integer > 1<<53:
 		return n.parseAny(text)
 	case mark > 0: // both operands are exact, so the quotient is rounded correctly
-		t, float, integer = hasFloat|n.markOf(digits[mark]), float64(integer)/math.Pow10(len(digits)-1-mark), 0
+		t = hasFloat | n.markOf(digits[mark])
+		float = float64(integer) / math.Pow10(len(digits)-1-mark)
+		integer = 0
 	case digits[0] == '0' && len(digits) > 1:
 		t, float = hasInteger|hasZeros, float64(integer)
 	default:

@@ -161,7 +161,7 @@ func TestCSVValues(t *testing.T) {
 	}
 }
 
-// Rows behind the first MiB count like the first ones.
+// Rows after the first MiB count like the first ones.
 func TestCSVLateRows(t *testing.T) {
 	const rows = 1100
 	head := "n\tx\tt\n" + strings.Repeat("1\t0.5\t"+strings.Repeat("a", 1000)+"\n", rows)

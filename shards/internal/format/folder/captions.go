@@ -48,7 +48,8 @@ func withCaptions(all, samples []source.File) []source.File {
 	}
 	read := map[string]bool{}
 	for _, f := range samples {
-		if read[f.Name] = true; captions[f.Name] != nil {
+		read[f.Name] = true
+		if captions[f.Name] != nil {
 			read[captions[f.Name].Name] = true
 		}
 	}

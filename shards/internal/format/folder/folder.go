@@ -18,13 +18,13 @@ import (
 // folder is a data set of image, audio or video files.
 type folder struct {
 	*format.Set
-	zipped  map[string]zipEntry // the files that lie in archives, by name
+	zipped  map[string]zipEntry // the files in archives, by name
 	columns []format.Column     // nil if the rows tell them
 	classes []string
 	labels  map[string]int64 // by class
 	// declared has what Rows doesn't keep of the columns of metadata, such as their classes.
 	declared map[string]format.Column
-	flat     bool // whether the files have no classes, though they lie in several archives
+	flat     bool // whether the files have no classes, though they are in several archives
 }
 
 // sample is a row of a folder.
@@ -95,7 +95,8 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 		}
 		if err = cmp.Or(err, d.setLabel(rows, of[i])); err != nil || len(captions) == 0 {
 			return err
-		} else if caption := captions[files[i].Name]; caption != nil {
+		}
+		if caption := captions[files[i].Name]; caption != nil {
 			return rows.Set("text", captionText(ctx, caption, contents[len(contents)-1]))
 		}
 		return rows.Set("text", "")
@@ -133,7 +134,8 @@ func (d *folder) findPointer(ctx context.Context, files []source.File) error {
 func (d *folder) setLabel(rows *format.Rows, class string) error {
 	if len(d.classes) == 0 {
 		return nil
-	} else if number, ok := d.labels[class]; ok {
+	}
+	if number, ok := d.labels[class]; ok {
 		return rows.Set("label", number)
 	}
 	return rows.Set("label", nil)
@@ -149,7 +151,8 @@ func byClass(files []source.File, class []string) []int {
 	var runs []run
 	dirOf, ascending := format.ByDir(path.Clean), source.Ascending(files)
 	for i := range files {
-		if dir, n := dirOf(files[i].Name), len(runs); ascending && n > 0 && runs[n-1].dir == dir && class[i-1] == class[i] {
+		dir, n := dirOf(files[i].Name), len(runs)
+		if ascending && n > 0 && runs[n-1].dir == dir && class[i-1] == class[i] {
 			runs[n-1].end++
 		} else {
 			runs = append(runs, run{dir, i, i + 1})

@@ -85,7 +85,8 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata) (*link
 		return nil, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		if to := l.columns[name]; missing[name] != nil {
+		to := l.columns[name]
+		if missing[name] != nil {
 			format.Warn(ctx, fmt.Sprintf("%v, so column %q has paths instead of files", missing[name], name))
 			delete(l.columns, name)
 		} else if to.paths && names[to.name] {
@@ -144,7 +145,8 @@ func (l *links) row(m *metadata, row int, named bool) (r sample) {
 				if first == nil || c.Name == format.FileName {
 					fileName = name
 				}
-				if first, l.named[i] = cmp.Or(first, f), true; c.Name == "file_name" {
+				first, l.named[i] = cmp.Or(first, f), true
+				if c.Name == "file_name" {
 					r.main = f
 				}
 				if l.inPlace[c.Name] {

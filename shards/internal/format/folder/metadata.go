@@ -96,12 +96,16 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]format.
 // declare adds a column of a metadata file to d.declared.
 func (d *folder) declare(c format.Column, file string) {
 	to := d.declared[c.Name]
-	to.Index, to.Fault, to.Note = to.Index || c.Index, cmp.Or(to.Fault, c.Fault), cmp.Or(to.Note, c.Note)
+	to.Index = to.Index || c.Index
+	to.Fault = cmp.Or(to.Fault, c.Fault)
+	to.Note = cmp.Or(to.Note, c.Note)
 	if c.Kind == ipcfile.Value || c.Kind == ipcfile.Bool && len(c.Shape) > 0 || c.Unit != 0 || c.Classes != nil {
 		if to.Kind != "" && (to.Unit != c.Unit || !slices.Equal(to.Classes, c.Classes)) {
 			to.Fault = fmt.Sprintf("%s: column %q has other classes or another unit than in other metadata files: convert it", file, c.Name)
 		}
-		to.Kind, to.Unit, to.Classes = c.Kind, c.Unit, c.Classes
+		to.Kind = c.Kind
+		to.Unit = c.Unit
+		to.Classes = c.Classes
 	}
 	d.declared[c.Name] = to
 }
@@ -116,7 +120,8 @@ func (d *folder) readMetadata(ctx context.Context, f source.File) (all []*metada
 			return nil, failed
 		}
 		defer func() {
-			if os.RemoveAll(dir); err != nil {
+			os.RemoveAll(dir)
+			if err != nil {
 				err = (&format.File{File: f}).Err(err)
 			}
 		}()
@@ -132,13 +137,18 @@ func (d *folder) readMetadata(ctx context.Context, f source.File) (all []*metada
 			columns = slices.Clone(columns)
 			for i := range columns {
 				c := &columns[i]
-				c.Data, c.Offsets, c.Null, c.NullValues = slices.Clone(c.Data), slices.Clone(c.Offsets), slices.Clone(c.Null), slices.Clone(c.NullValues)
+				c.Data = slices.Clone(c.Data)
+				c.Offsets = slices.Clone(c.Offsets)
+				c.Null = slices.Clone(c.Null)
+				c.NullValues = slices.Clone(c.NullValues)
 			}
 			all, rows = append(all, &metadata{f, rows, columns}), rows+columns[0].Rows
 			return nil
 		})
 		if errors.Is(err, format.ErrAgain) {
-			all, rows, err = all[:before], first, nil
+			all = all[:before]
+			rows = first
+			err = nil
 		} else {
 			parts = parts[1:]
 		}
@@ -146,7 +156,7 @@ func (d *folder) readMetadata(ctx context.Context, f source.File) (all []*metada
 	return all, err
 }
 
-// warnUnread counts the files that aren't read, by ending.
+// warnUnread counts the files that aren't read, by extension.
 func warnUnread(ctx context.Context, all, read []source.File, advice string) {
 	isRead, counts := map[string]bool{}, map[string]int{}
 	for _, f := range read {

@@ -6,8 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -27,11 +26,15 @@ func (r sample) size() (n int64) {
 // parts divides some rows into parts with about 128 MiB of files.
 func (d *folder) parts(rows int, row func(int) sample) (parts []format.Part) {
 	for done := 0; done < rows; {
-		first, n, main, size, inPlace := done, 0, int64(0), int64(0), int64(0)
+		first := done
+		n := 0
+		var main, size, inPlace int64
 		own := func(i int) sample { return row(first + i) }
 		for ; first+n < rows && main < 128<<20; n++ {
 			r := own(n)
-			main, size, inPlace = main+r.main.Size, size+r.size(), inPlace+r.inPlace
+			main += r.main.Size
+			size += r.size()
+			inPlace += r.inPlace
 		}
 		p := format.Part{
 			Name: own(0).main.Name, Rows: n, Bytes: max(size, 1), Columns: d.columns,
@@ -39,7 +42,9 @@ func (d *folder) parts(rows int, row func(int) sample) (parts []format.Part) {
 			FileOf: func(row int) (string, int) { return own(row).main.Name, row },
 		}
 		if d.Refs { // the rows tell which columns have references
-			p.Columns, p.Bytes, p.File = nil, size+int64(n)*refBytes, source.File{Name: p.Name, Size: inPlace}
+			p.Columns = nil
+			p.Bytes = size + int64(n)*refBytes
+			p.File = source.File{Name: p.Name, Size: inPlace}
 		}
 		parts, done = append(parts, p), done+n
 	}
@@ -54,12 +59,15 @@ func (d *folder) read(ctx context.Context, n int, row func(int) sample, write fu
 		for i := range columns {
 			c := &columns[i]
 			to := d.declared[c.Name]
-			if c.Index, c.Note = to.Index, cmp.Or(c.Note, to.Note); to.Fault != "" {
+			c.Index, c.Note = to.Index, cmp.Or(c.Note, to.Note)
+			if to.Fault != "" {
 				*c = format.Faulty(c.Name, c.Rows, errors.New(to.Fault))
 			} else if to.Kind == ipcfile.Value && c.Kind != ipcfile.Bytes && c.Kind != "" {
 				*c = format.Faulty(c.Name, c.Rows, fmt.Errorf("column %q has different types in the metadata: convert it", c.Name))
 			} else if to.Kind != "" && c.Kind != "" {
-				c.Kind, c.Unit, c.Classes = to.Kind, to.Unit, to.Classes
+				c.Kind = to.Kind
+				c.Unit = to.Unit
+				c.Classes = to.Classes
 			}
 		}
 		return write(columns)
@@ -71,12 +79,14 @@ func (d *folder) read(ctx context.Context, n int, row func(int) sample, write fu
 	for done := 0; done < n; done += len(some) {
 		var files []source.File
 		size := 0
-		for some = some[:0]; len(some) < min(n-done, 32) && size < 32*format.BlockBytes; { // together, since they may lie far away
+		for some = some[:0]; len(some) < min(n-done, 32) && size < 32*format.BlockBytes; { // together, since they may be remote
 			r := row(done + len(some))
 			if r.size()+r.inPlace > format.MaxBlockBytes {
 				return fmt.Errorf("%s is larger than 1 GiB, the limit of a row: cut it into pieces", r.main.Name)
 			}
-			some, files, size = append(some, r), append(files, r.files...), size+int(r.size())
+			some = append(some, r)
+			files = append(files, r.files...)
+			size += int(r.size())
 		}
 		memory = format.Sized(memory, size)
 		contents, err := d.contents(ctx, open, files, memory)
@@ -102,27 +112,25 @@ func (d *folder) contents(ctx context.Context, open archives, files []source.Fil
 		return nil, context.Cause(ctx)
 	}
 	contents := make([][]byte, len(files))
-	group, running := errgroup.WithContext(ctx)
-	group.SetLimit(64)
 	for i, f := range files {
 		contents[i], memory = memory[:f.Size:f.Size], memory[f.Size:]
-		entry, ok := d.zipped[f.Name]
-		if !ok {
-			group.Go(func() (err error) {
-				contents[i], err = readWhole(running, f, contents[i])
-				return err
-			})
-			continue
-		}
-		err := open.read(ctx, entry, contents[i])
+	}
+	if d.zipped == nil {
+		return contents, parallel.For(ctx, len(files), 2*parallel.Requests, func(ctx context.Context, i int) (err error) {
+			contents[i], err = readWhole(ctx, files[i], contents[i])
+			return err
+		})
+	}
+	for i, f := range files {
+		err := open.read(ctx, d.zipped[f.Name], contents[i])
 		if err == nil {
 			err = source.CheckContent(contents[i])
 		}
 		if err != nil {
-			return nil, errors.Join((&format.File{File: f}).Err(err), group.Wait())
+			return nil, (&format.File{File: f}).Err(err)
 		}
 	}
-	return contents, group.Wait()
+	return contents, context.Cause(ctx)
 }
 
 // sampleValue returns the content of a file for Rows.Set.

@@ -29,7 +29,8 @@ func (l link) replace(cell any, content func(path string) []byte) any {
 		}
 		var parsed any
 		decoder := json.NewDecoder(bytes.NewReader(v))
-		if decoder.UseNumber(); decoder.Decode(&parsed) == nil {
+		decoder.UseNumber()
+		if decoder.Decode(&parsed) == nil {
 			text, _ := format.AppendJSON(nil, l.replaceIn(parsed, l.paths, content)) // parsed JSON and bytes can be encoded
 			return format.JSON(text)
 		}

@@ -27,7 +27,7 @@ type recordedColumn struct {
 	Type    string   `json:"type"` // as Column.String returns it
 	Classes []string `json:"classes,omitempty"`
 	Nulls   []int    `json:"nulls,omitempty"` // the rows that are null
-	// SHA256 is that of the values, one row after the other, as shardfeed inspect
+	// SHA256 is the hash of the values, one row after the other, as shardfeed inspect
 	// --digest prints it. Nulls have zeros or no bytes.
 	SHA256 string `json:"sha256"`
 }

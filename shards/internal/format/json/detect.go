@@ -37,7 +37,8 @@ func (s *stream) outlines(l *fileLayout) (all []outline) {
 			m.entries = bytes.Count(s.value(), []byte(",")) + 1
 		} else {
 			for inner := range s.entries {
-				if m.entries++; m.entries == 1 {
+				m.entries++
+				if m.entries == 1 {
 					m.item = s.peek()
 				}
 				if m.kind == '{' {
@@ -101,7 +102,8 @@ func (l *fileLayout) detect(members []outline, alone bool) (warning string) {
 		every(func(m outline) bool { return m.key == "columns" || m.key == "index" || m.key == "data" }):
 		l.orient = "split"
 	case objects && aligned && members[0].indexed && len(members) <= maxNames && (members[0].entries > 0 || alone):
-		if l.orient = "columns"; numbered {
+		l.orient = "columns"
+		if numbered {
 			return `the outer keys are read as columns, as pandas does: set Options.Orient to "columns" if that is right, or to "index" if they are rows`
 		}
 	case objects && numbered:

@@ -156,7 +156,10 @@ func (f *file) layout(ctx context.Context, l *text.Lines) (layout fileLayout, wa
 	s.within(layout.field, func() {
 		if s.peek() != '{' {
 			s.err = io.EOF // a list needs no closer look
-		} else if members := s.outlines(&layout); layout.orient == "" {
+			return
+		}
+		members := s.outlines(&layout)
+		if layout.orient == "" {
 			warning = layout.detect(members, f.alone)
 		}
 	})
@@ -189,7 +192,8 @@ func (f *file) read(ctx context.Context, write func([]format.Column) error) erro
 	case isLongObject(l.Text) || layout.orient == "row" && !layout.lines:
 		next = func(ctx context.Context) ([]byte, error) { return nextObject(ctx, l) }
 	}
-	if err = f.rows(ctx, l.Passages(next), write); warning == "" {
+	err = f.rows(ctx, l.Passages(next), write)
+	if warning == "" {
 		return err
 	} else if err != nil {
 		return fmt.Errorf("%w (%s)", err, warning)
@@ -288,7 +292,8 @@ func (n *names) add(columns []format.Column) bool {
 		*last = c.Empty()
 		old, known := n.columns[c.Name]
 		to, err := format.Merge(old, *c)
-		if n.columns[c.Name] = to; known && err == nil {
+		n.columns[c.Name] = to
+		if known && err == nil {
 			continue
 		}
 		if known || n.objects[c.Name] || len(n.columns) > maxNames {
@@ -351,7 +356,7 @@ func nextObject(ctx context.Context, l *text.Lines) ([]byte, error) {
 }
 
 // endOf returns the length of the first object, or -1. If that isn't alone, but an item of a list,
-// the comma or bracket behind it is included.
+// the comma or bracket after it is included.
 func endOf(text []byte, alone bool) int {
 	depth := 0
 	for i := 0; i < len(text); i++ {

@@ -74,7 +74,9 @@ func (l *fileLayout) rows(s *stream, emit func([]byte)) {
 	for key := range s.entries {
 		kind := s.peek()
 		if !begun {
-			objects, labeled, begun = kind == '{', isRowLabel(key), true
+			objects = kind == '{'
+			labeled = isRowLabel(key)
+			begun = true
 		}
 		if objects && (kind != '{' || !labeled && l.orient != "table") {
 			emit(s.value())
@@ -102,10 +104,12 @@ func (l *fileLayout) cells(s *stream, row *objectText) {
 		} else if list {
 			key = strconv.Itoa(n)
 		}
-		if value := s.value(); !slices.Contains(l.index, key) || !unnamedIndex.MatchString(key) {
+		value := s.value()
+		if !slices.Contains(l.index, key) || !unnamedIndex.MatchString(key) {
 			row.add(key, value)
 		}
-		if n++; len(*row) > text.MaxLine {
+		n++
+		if len(*row) > text.MaxLine {
 			s.fail(fmt.Errorf("a row has more than %d bytes of text", text.MaxLine))
 		}
 	}
@@ -127,7 +131,8 @@ func transpose(s *stream, emit func([]byte)) {
 			s.fail(fmt.Errorf("column %q is no list or object: check Options.Orient", name))
 		}
 		text := s.value()
-		if size += len(text); size > maxTransposed || len(names) == maxNames {
+		size += len(text)
+		if size > maxTransposed || len(names) == maxNames {
 			s.fail(fmt.Errorf("JSON that is stored by column may have %d bytes and %d columns: save it as JSON lines", maxTransposed, maxNames))
 			return
 		}
@@ -164,7 +169,8 @@ func transpose(s *stream, emit func([]byte)) {
 // value is nil.
 func (s *scanner) entry() (key, value []byte, err error) {
 	first := s.at == 0
-	if s.at = max(s.at, 1); s.peek() == s.text[0]+2 {
+	s.at = max(s.at, 1)
+	if s.peek() == s.text[0]+2 {
 		return nil, nil, nil
 	}
 	if !first && !s.skip(',', ',') {

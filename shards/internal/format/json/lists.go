@@ -10,11 +10,14 @@ import (
 // list reads a list of numbers, or of lists of them that have the same length. It
 // returns false if there is anything else. The column is valid until the next list.
 func (o *Objects) list() (c batch.Column, ok bool) {
-	o.ints, o.floats, o.shape = o.ints[:0], o.floats[:0], o.shape[:0]
+	o.ints = o.ints[:0]
+	o.floats = o.floats[:0]
+	o.shape = o.shape[:0]
 	if !o.items(0) || len(o.shape) > 1 && len(o.ints)+len(o.floats) == 0 {
 		return c, false
 	}
-	if c = batch.Values("", o.ints); len(o.floats) > 0 {
+	c = batch.Values("", o.ints)
+	if len(o.floats) > 0 {
 		c = batch.Values("", o.floats)
 	}
 	if o.shape[0] > 0 {
@@ -24,7 +27,7 @@ func (o *Objects) list() (c batch.Column, ok bool) {
 	return c, true
 }
 
-// items reads a list that lies in depth others.
+// items reads a list that is nested in depth others.
 func (o *Objects) items(depth int) bool {
 	first := depth == len(o.shape)
 	if first {
@@ -87,7 +90,8 @@ func (o *Objects) compact(to []byte, depth int) (_ []byte, err error) {
 			if !first {
 				to = append(to, ',')
 			}
-			if first = false; c == '{' {
+			first = false
+			if c == '{' {
 				name, err := o.name()
 				if err != nil {
 					return err

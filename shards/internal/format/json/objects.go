@@ -56,7 +56,9 @@ type member struct {
 
 // forget forgets the values that a member and those in it have had.
 func (m *member) forget() {
-	m.numbers, m.empty, m.value = 0, false, false
+	m.numbers = 0
+	m.empty = false
+	m.value = false
 	for _, child := range m.members {
 		child.forget()
 	}
@@ -70,7 +72,7 @@ func memberColumn(object, name string) string {
 	return object + "." + name
 }
 
-// maxDepth is the number of objects and lists that may lie in each other.
+// maxDepth is the number of objects and lists that may be nested.
 const maxDepth = 1000
 
 // NewObjects returns Objects that set the columns of rows. Their warnings go to ctx.
@@ -186,7 +188,9 @@ func (o *Objects) newMember(parent *member, name string) (*member, error) {
 		if p.Only != nil && !wanted {
 			return nil, nil
 		}
-		m.json, m.unsigned, m.around = p.JSON[m.path], p.Unsigned[m.path], wanted && !named
+		m.json = p.JSON[m.path]
+		m.unsigned = p.Unsigned[m.path]
+		m.around = wanted && !named
 		m.note = p.Notes[m.path]
 		m.null = m.null || named || p.Nulls
 	case name == "" && parent == &o.root:

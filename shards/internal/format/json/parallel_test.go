@@ -89,7 +89,7 @@ func TestInParallel(t *testing.T) {
 	}
 }
 
-// A bad row doesn't make those behind it bad, wherever a passage begins.
+// A bad row doesn't make those after it bad, wherever a passage begins.
 func TestOneBadRow(t *testing.T) {
 	large := `{"text":"` + strings.Repeat("x", format.BlockBytes/2) + `"}`
 	for bad, lines := range map[int][]string{

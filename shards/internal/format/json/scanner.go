@@ -56,7 +56,8 @@ func (s *scanner) peek() byte {
 
 // end returns an error unless only white space follows.
 func (s *scanner) end() error {
-	if s.peek(); s.at < len(s.text) {
+	s.peek()
+	if s.at < len(s.text) {
 		return s.unexpected("nothing more")
 	}
 	return nil
@@ -128,7 +129,8 @@ func (s *scanner) key() ([]byte, error) {
 
 // pass skips a value without checking it.
 func (s *scanner) pass() error {
-	if s.peek(); s.at == len(s.text) {
+	s.peek()
+	if s.at == len(s.text) {
 		return errEnd
 	}
 	n := valueLength(s.text[s.at:])
@@ -146,9 +148,11 @@ func (s *scanner) string() ([]byte, error) {
 	begin := s.at + 1
 	or := byte(0)
 	for i, c := range s.text[begin:] {
-		if or |= c; c == '"' {
+		or |= c
+		if c == '"' {
 			value := s.text[begin : begin+i]
-			if s.at = begin + i + 1; or >= utf8.RuneSelf && !utf8.Valid(value) {
+			s.at = begin + i + 1
+			if or >= utf8.RuneSelf && !utf8.Valid(value) {
 				return nil, format.Mark(text.ErrEncoding, format.ErrInColumn)
 			}
 			return value, nil
@@ -193,7 +197,8 @@ func (s *scanner) unescape(raw []byte) ([]byte, error) {
 				return nil, fmt.Errorf("not JSON: a string has the byte %#x: write it as \\u%04x", c, c)
 			}
 		}
-		if text, raw = append(text, raw[:i]...), raw[i:]; len(raw) == 0 {
+		text, raw = append(text, raw[:i]...), raw[i:]
+		if len(raw) == 0 {
 			break
 		}
 		const letters, meanings = `"\/bfnrt`, "\"\\/\b\f\n\r\t"
@@ -306,7 +311,8 @@ func (s *scanner) skip(a, b byte) bool {
 // digits reads an integer, and returns it, unless it is too large, and its length.
 func (s *scanner) digits() (n uint64, length int) {
 	for i, c := range s.text[s.at:] {
-		if c -= '0'; c > 9 {
+		c -= '0'
+		if c > 9 {
 			s.at += i
 			return n, i
 		}
@@ -330,7 +336,7 @@ func (s *scanner) notFinite(begin int) (int64, float64, bool, error) {
 	return 0, 0, false, s.unexpected("a value")
 }
 
-// quote appends a string, of which raw is what lies between its quotes. It escapes only
+// quote appends a string, given the text between its quotes. It escapes only
 // what must be, so that equal strings stay equal.
 func (s *scanner) quote(to, raw []byte) ([]byte, error) {
 	if bytes.IndexByte(raw, '\\') < 0 {

@@ -26,7 +26,8 @@ func (s *stream) peek() byte {
 	for s.err == nil {
 		rest := bytes.TrimLeft(s.Text, " \t\r\n")
 		s.NextLine += bytes.Count(s.Text[:len(s.Text)-len(rest)], newline)
-		if s.Text = rest; len(rest) > 0 {
+		s.Text = rest
+		if len(rest) > 0 {
 			return rest[0]
 		} else if s.EOF {
 			break
@@ -92,7 +93,8 @@ func (s *stream) entries(yield func(key string) bool) {
 				return
 			}
 			text, err := name.string()
-			if key = bytes.Clone(text); err != nil {
+			key = bytes.Clone(text)
+			if err != nil {
 				s.fail(format.Mark(err, errSyntax))
 			}
 			s.expect(':')
@@ -134,7 +136,8 @@ func (s *stream) within(path string, read func()) {
 			found = true
 			s.within(path[len(key)+1:], read)
 		default:
-			if s.pass(); key != "" && len(others) < 20 {
+			s.pass()
+			if key != "" && len(others) < 20 {
 				others = append(others, key)
 			}
 		}
@@ -144,7 +147,7 @@ func (s *stream) within(path string, read func()) {
 	}
 }
 
-// valueLength returns the length of the value at the start of text, or -1 if it may go on.
+// valueLength returns the length of the value at the start of text, or -1 if it may continue.
 func valueLength(text []byte) int {
 	switch text[0] {
 	case '{', '[':

@@ -9,8 +9,7 @@ import (
 	"slices"
 	"sync"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
@@ -54,21 +53,18 @@ func NewPlan(ctx context.Context, f *format.Format, set format.Set, columns []st
 	if err != nil {
 		return nil, err
 	}
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(8)
 	errs := make([]error, len(parts))
-	for i, p := range parts {
-		group.Go(func() error {
-			for errs[i] = format.ErrAgain; errors.Is(errs[i], format.ErrAgain) && ctx.Err() == nil; {
-				errs[i] = p.Read(ctx, func([]format.Column) error { return nil })
-			}
-			if errors.Is(errs[i], errNames) {
-				return errs[i]
-			}
-			return context.Cause(ctx)
-		})
-	}
-	if err := group.Wait(); err != nil {
+	err = parallel.For(ctx, len(parts), 8, func(ctx context.Context, i int) error {
+		errs[i] = format.ErrAgain
+		for errors.Is(errs[i], format.ErrAgain) && ctx.Err() == nil {
+			errs[i] = parts[i].Read(ctx, func([]format.Column) error { return nil })
+		}
+		if errors.Is(errs[i], errNames) {
+			return errs[i]
+		}
+		return nil
+	})
+	if err != nil {
 		return nil, err
 	}
 	p, err := s.plan()
@@ -108,7 +104,8 @@ func (s *survey) object(o *Objects, u *usage, depth int) error {
 		if err != nil {
 			return err
 		}
-		if place++; place == 1 {
+		place++
+		if place == 1 {
 			u.values++
 		}
 		return s.member(o, u, name, place, depth+1)
@@ -162,7 +159,8 @@ func (s *survey) value(o *Objects, u *usage, top bool, depth int) (err error) {
 		s.keep(u)
 	}
 	u.strays.others = u.strays.others || kind == '{'
-	if u.kind = kind; kind == '{' && !u.json {
+	u.kind = kind
+	if kind == '{' && !u.json {
 		return s.object(o, u, depth)
 	}
 	u.values++
@@ -245,7 +243,8 @@ func (s *survey) separate() {
 		parents := map[string]*usage{}
 		s.root.walk("", func(parent, m *usage, _ string) {
 			if other := parents[m.column]; other != nil && other != parent {
-				if again = true; len(other.column) < len(parent.column) {
+				again = true
+				if len(other.column) < len(parent.column) {
 					other, parent = parent, other
 				}
 				s.keep(other)

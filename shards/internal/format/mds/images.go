@@ -27,7 +27,9 @@ func pilTensor(data []byte) (a batch.Column, mode string, err error) {
 	if len(data) < 12 {
 		return a, "", errSize
 	}
-	width, height, n := int(binary.LittleEndian.Uint32(data)), int(binary.LittleEndian.Uint32(data[4:])), int(binary.LittleEndian.Uint32(data[8:]))
+	width := int(binary.LittleEndian.Uint32(data))
+	height := int(binary.LittleEndian.Uint32(data[4:]))
+	n := int(binary.LittleEndian.Uint32(data[8:]))
 	if data = data[12:]; n > len(data) {
 		return a, "", errSize
 	}
@@ -44,7 +46,9 @@ func pilTensor(data []byte) (a batch.Column, mode string, err error) {
 			data[i] = bits[y*line+x/8] >> (7 - x%8) & 1 * 255
 		}
 	}
-	a.Type, a.Rows, a.Shape = pixel.Type, 1, append([]int{height, width}, pixel.Shape...)
+	a.Type = pixel.Type
+	a.Rows = 1
+	a.Shape = append([]int{height, width}, pixel.Shape...)
 	a, err = format.LittleEndian(a, data)
 	return a, mode, err
 }
@@ -136,7 +140,8 @@ func imageList(data []byte, pil bool) (text format.JSON, err error) {
 		if size > len(data) {
 			return nil, errSize
 		}
-		if files[i], data = data[:size], data[size:]; pil {
+		files[i], data = data[:size], data[size:]
+		if pil {
 			if files[i], err = pilFile(files[i]); err != nil {
 				return nil, err
 			}

@@ -105,7 +105,9 @@ func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice) (blocks it
 	if all := runtime.GOMAXPROCS(0); len(f.meta.RowGroups) < all { // others may be idle
 		cores = min(all, len(leaves))
 	}
-	chunks, bodies, size := make([]*chunk, len(leaves)), make([]*[]byte, cores), 1.0
+	chunks := make([]*chunk, len(leaves))
+	bodies := make([]*[]byte, cores)
+	size := 1.0
 	for i := range bodies {
 		bodies[i] = bodyPool.Get().(*[]byte)
 	}

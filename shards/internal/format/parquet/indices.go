@@ -56,7 +56,9 @@ func (x *indices) decode() error {
 			return io.ErrUnexpectedEOF
 		}
 		run, size := binary.Uvarint(x.runs) // checkRuns has seen it
-		x.runs, x.left, x.packed = x.runs[size:], int(run/2), nil
+		x.runs = x.runs[size:]
+		x.left = int(run / 2)
+		x.packed = nil
 		size = (x.width + 7) / 8
 		if run%2 == 1 { // groups of 8
 			size = x.left * x.width
@@ -79,7 +81,8 @@ func (x *indices) decode() error {
 	}
 	size := len(x.ready) / 8 * x.width
 	bits := x.packed[:size]
-	if x.packed = x.packed[size:]; cap(bits) < size+bitpack.PaddingInt32 { // Unpack reads too much
+	x.packed = x.packed[size:]
+	if cap(bits) < size+bitpack.PaddingInt32 { // Unpack reads too much
 		bits = append(make([]byte, 0, size+bitpack.PaddingInt32), bits...)
 	}
 	bitpack.Unpack(x.ready, bits[:size+bitpack.PaddingInt32], uint(x.width))

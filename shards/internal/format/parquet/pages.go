@@ -147,7 +147,9 @@ func (p *pages) readPage() (found bool, err error) {
 		}
 	case pq.DataPageV2:
 		first, second := v2.RepetitionLevelsByteLength, v2.RepetitionLevelsByteLength+v2.DefinitionLevelsByteLength
-		repetition, definition, body = body[:first], body[first:second], body[second:]
+		repetition = body[:first]
+		definition = body[first:second]
+		body = body[second:]
 		if !v2.IsCompressed.Valid || v2.IsCompressed.V {
 			if body, err = p.decompress(body, size-int(second)); err != nil {
 				return false, err
@@ -334,7 +336,8 @@ func checkRuns(data []byte, width int) error {
 			bytes = count * uint64(width)
 			count *= 8
 		}
-		if total += count; count > mostValues || total > mostValues || bytes > uint64(len(data)) {
+		total += count
+		if count > mostValues || total > mostValues || bytes > uint64(len(data)) {
 			return fmt.Errorf("malformed: a run of %d numbers", count)
 		}
 		data = data[bytes:]

@@ -26,7 +26,7 @@ type parquetRow struct {
 	Words  []string `parquet:",list"`
 }
 
-// Rows that lie on many pages, and are read in several blocks, are those that parquet-go
+// Rows that are on many pages, and are read in several blocks, are those that parquet-go
 // reads one by one.
 func TestParquetRows(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))

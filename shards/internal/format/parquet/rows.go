@@ -45,8 +45,12 @@ type words struct {
 
 // read reads some rows. It fails if there are fewer.
 func (c *chunk) read(rows int) error {
-	c.rows, c.spread, c.used = c.used[0], c.used[1], [2]words{c.rows, c.spread}
-	c.repetitions, c.definitions, c.full, c.rows.data = c.repetitions[:0], c.definitions[:0], 0, c.rows.data[:0]
+	c.rows, c.used[0] = c.used[0], c.rows
+	c.spread, c.used[1] = c.used[1], c.spread
+	c.repetitions = c.repetitions[:0]
+	c.definitions = c.definitions[:0]
+	c.full = 0
+	c.rows.data = c.rows.data[:0]
 	if c.width == 0 {
 		c.rows.offsets = append(c.rows.offsets[:0], 0)
 	}
@@ -101,7 +105,8 @@ func (c *chunk) take(n int) error {
 		c.repetitions, p.repetition = append(c.repetitions, p.repetition[:n]...), p.repetition[n:]
 	}
 	if p.full {
-		if c.full += n; len(c.definitions) > 0 {
+		c.full += n
+		if len(c.definitions) > 0 {
 			c.fill()
 		}
 	} else if c.definition > 0 {
@@ -139,7 +144,9 @@ func (c *chunk) fill() {
 
 // takeTexts adds n values whose length varies.
 func (c *chunk) takeTexts(n int) error {
-	p, data, offsets := &c.page, c.rows.data, c.rows.offsets
+	p := &c.page
+	data := c.rows.data
+	offsets := c.rows.offsets
 	add := func(text []byte) {
 		if len(data) <= format.MaxBlockBytes {
 			data = append(data, text...)
@@ -197,7 +204,10 @@ func lookUp(to, dictionary []byte, index []int32, width int) []byte {
 
 func copyWords[T any](to, dictionary []T, index []int32) {
 	for ; len(index) >= 4; to, index = to[4:], index[4:] { // four at once take two thirds of the time
-		to[3], to[0], to[1], to[2] = dictionary[index[3]], dictionary[index[0]], dictionary[index[1]], dictionary[index[2]]
+		to[3] = dictionary[index[3]]
+		to[0] = dictionary[index[0]]
+		to[1] = dictionary[index[1]]
+		to[2] = dictionary[index[2]]
 	}
 	for i, k := range index {
 		to[i] = dictionary[k]
@@ -208,7 +218,9 @@ func copyWords[T any](to, dictionary []T, index []int32) {
 // lists without items.
 func (c *chunk) array(outer byte) arrow.Array {
 	n := len(c.definitions)
-	w, valid, nulls := c.rows, []byte(nil), n-bytes.Count(c.definitions, []byte{c.definition})
+	w := c.rows
+	valid := []byte(nil)
+	nulls := n - bytes.Count(c.definitions, []byte{c.definition})
 	switch {
 	case nulls > 0:
 		w, valid, n = c.spreadRows(outer)
@@ -292,7 +304,8 @@ func spread[T int32 | uint32 | uint64](to, from []T, levels []byte, highest byte
 		if level == highest {
 			is = 1
 		}
-		if v := from[next]; is == 1 {
+		v := from[next]
+		if is == 1 {
 			value = v
 		}
 		to[i] = value

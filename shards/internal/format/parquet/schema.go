@@ -99,7 +99,8 @@ func (n *node) exact(leaves []*leaf) arrow.Field {
 // leaves of the others, and the copy refers to them by their index there.
 func (n *node) only(chosen ipcfile.Choice, leaves *[]int) *node {
 	c := *n
-	if c.leaf, c.below = len(*leaves), make([]*node, len(n.below)); len(n.below) == 0 {
+	c.leaf, c.below = len(*leaves), make([]*node, len(n.below))
+	if len(n.below) == 0 {
 		*leaves = append(*leaves, n.leaf)
 	}
 	for i, b := range n.below {

@@ -78,7 +78,8 @@ func newLeaf(c *parquet.Column) *leaf {
 	if t, ok := l.typ.(arrow.FixedWidthDataType); ok {
 		l.width = (t.BitWidth() + 7) / 8
 	}
-	if l.size = l.width; arrow.IsDecimal(l.typ.ID()) {
+	l.size = l.width
+	if arrow.IsDecimal(l.typ.ID()) {
 		l.size = 8
 	} else if l.int96() {
 		l.width = 12
@@ -136,7 +137,9 @@ func narrow(w words, width int) words {
 // nanoseconds, or microseconds if some aren't between the years 1677 and 2262.
 func int96Times(data []byte) ([]byte, arrow.TimeUnit) {
 	const epoch, day = 2440588, 24 * 3600
-	nanos, micros, fit := make([]int64, len(data)/12), make([]int64, len(data)/12), true
+	nanos := make([]int64, len(data)/12)
+	micros := make([]int64, len(data)/12)
+	fit := true
 	for i := range nanos {
 		within, days := int64(binary.LittleEndian.Uint64(data[12*i:])), int64(int32(binary.LittleEndian.Uint32(data[12*i+8:])))
 		if days == 0 && within == 0 { // a null

@@ -154,7 +154,10 @@ func listOf(steps []feature) (any, error) {
 	var nested []any
 	n := -1
 	for i, f := range steps {
-		if all.ints, all.floats, all.bytes = append(all.ints, f.ints...), append(all.floats, f.floats...), append(all.bytes, f.bytes...); i == 0 {
+		all.ints = append(all.ints, f.ints...)
+		all.floats = append(all.floats, f.floats...)
+		all.bytes = append(all.bytes, f.bytes...)
+		if i == 0 {
 			n = f.len()
 		} else if f.len() != n {
 			n = 0

@@ -24,7 +24,7 @@ type tarColumns struct {
 	// usual has the column for files with a role. It is "" if a sample has several such files.
 	usual  map[role]string
 	images map[string]bool // columns that are images by their content
-	// These columns have the endings of integers, and text or other bytes.
+	// These columns have the extensions of integers, and text or other bytes.
 	texts, raw map[string]bool
 }
 
@@ -51,7 +51,9 @@ func firstColumns(ctx context.Context, files []source.File) (*tarColumns, error)
 	c := &tarColumns{map[role]string{}, map[string]bool{}, map[string]bool{}, map[string]bool{}}
 	words := map[string]int{} // how many more values of a column are text than integers
 	keys := map[role]string{} // of the last sample with a role
-	count, size, enough := 0, int64(0), errors.New("enough")
+	count := 0
+	size := int64(0)
+	enough := errors.New("enough")
 	look := func(m tarMember) error {
 		if r := roleOf(m.column); r.Medium != nil {
 			if keys[r] == "" {
@@ -78,7 +80,8 @@ func firstColumns(ctx context.Context, files []source.File) (*tarColumns, error)
 				c.raw[m.column] = c.raw[m.column] || !utf8.Valid(start)
 			}
 		}
-		if count, size = count+1, size+m.size; count >= 256 || size > 8*format.BlockBytes {
+		count, size = count+1, size+m.size
+		if count >= 256 || size > 8*format.BlockBytes {
 			return enough
 		}
 		return nil

@@ -23,7 +23,7 @@ type dottedFile struct {
 	sample            []string // its columns
 }
 
-// hasDot reports whether a column is more than an ending, with or without compression.
+// hasDot reports whether a column is more than an extension, with or without compression.
 func hasDot(column string) bool { return strings.Contains(format.Uncompressed(column), ".") }
 
 // addFile is called with the first file of each column.

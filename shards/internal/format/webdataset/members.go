@@ -76,7 +76,8 @@ func eachMemberByKey(ctx context.Context, file *format.File, use func(tarMember)
 		if m.begin < 0 {
 			return file.Err(errors.New("the files of a sample lie apart, and some are sparse: pack them with tar --sort=name"))
 		}
-		if m.content = io.NewSectionReader(r, m.begin, m.size); !inPlace {
+		m.content = io.NewSectionReader(r, m.begin, m.size)
+		if !inPlace {
 			m.begin = -1
 		}
 		members = append(members, m)
@@ -92,13 +93,13 @@ func eachMemberByKey(ctx context.Context, file *format.File, use func(tarMember)
 
 // walkTar calls use with the files of samples, and warns of other files.
 func walkTar(ctx context.Context, name string, archive io.ReadSeeker, use func(tarMember) error) error {
-	in := &ending{ReadSeeker: archive}
+	in := &tracker{ReadSeeker: archive}
 	_, err := in.Seek(0, io.SeekCurrent)
 	seeks, files := err == nil, tar.NewReader(in)
 	other, others := "", 0
 	for ctx.Err() == nil {
 		h, err := files.Next()
-		if err == io.EOF && !in.eof { // there was a mark behind the last file
+		if err == io.EOF && !in.eof { // there was a mark after the last file
 			break
 		} else if err != nil {
 			return damagedTar{format.Truncated(err)}
@@ -127,20 +128,20 @@ func walkTar(ctx context.Context, name string, archive io.ReadSeeker, use func(t
 	return context.Cause(ctx)
 }
 
-// ending notes the position of a reader, and whether it was read beyond its end.
-type ending struct {
+// tracker notes the position of a reader, and whether it was read beyond its end.
+type tracker struct {
 	io.ReadSeeker
 	at  int64
 	eof bool
 }
 
-func (e *ending) Read(b []byte) (int, error) {
+func (e *tracker) Read(b []byte) (int, error) {
 	n, err := e.ReadSeeker.Read(b)
 	e.at, e.eof = e.at+int64(n), e.eof || n == 0 && err == io.EOF
 	return n, err
 }
 
-func (e *ending) Seek(offset int64, whence int) (at int64, err error) {
+func (e *tracker) Seek(offset int64, whence int) (at int64, err error) {
 	e.at, err = e.ReadSeeker.Seek(offset, whence)
 	return e.at, err
 }

@@ -26,12 +26,12 @@ type sample struct {
 	content bytes.Buffer
 	*tarColumns
 	has  map[string]bool // the columns of the sample so far
-	held []tarMember     // files that may stand in for one with another ending
+	held []tarMember     // files that may stand in for one with another extension
 	refs map[string]bool // whether a column has references; nil if none may
 }
 
 // If the first file of a column has at least this size, a page, all its files stay in the
-// archive. Small ones are read faster if they lie together. Tests change it.
+// archive. Small ones are read faster if they are stored together. Tests change it.
 var largeFile = int64(4 << 10)
 
 // parsed matches the types of files whose bytes set changes.
@@ -76,7 +76,8 @@ func (s *sample) end(ctx context.Context) error {
 
 // set sets a column to the content of a file, whose type is the last part of the name.
 func (s *sample) set(m tarMember) error {
-	column, kind, file := m.column, path.Ext("."+m.column), m.content
+	column, file := m.column, m.content
+	kind := path.Ext("." + column)
 	if s.stays(column, kind, m.size) {
 		ref := format.Ref{Kind: ipcfile.Bytes, Begin: m.begin, End: m.begin + m.size}
 		if format.IsCommonImage(kind) || s.images[column] {

@@ -20,11 +20,11 @@ import (
 // Version is Format.Version.
 const Version = 0 + array.Version + json.Version
 
-// Format is tar archives with the files of a sample behind each other. They have
+// Format is tar archives with the files of a sample next to each other. They have
 // the same name up to its first dot, which is the column __key__. The rest of the name
 // is the column, and its last part tells the type.
 //
-// If a sample lacks a file, that is null. If its files lie apart, they are joined.
+// If a sample lacks a file, that is null. If its files are apart, they are joined.
 var Format = &format.Format{
 	Name:          "webdataset",
 	Version:       Version,
@@ -64,7 +64,7 @@ type tarFile struct {
 	columns  *tarColumns
 	mode     format.Mode
 	refs     atomic.Bool // whether large files may stay in it
-	unsorted atomic.Bool // whether the files of some sample lie apart
+	unsorted atomic.Bool // whether the files of some sample are apart
 }
 
 // tarReader makes rows of the files of an archive.
@@ -111,7 +111,8 @@ func (t *tarFile) read(ctx context.Context, write func([]format.Column) error) e
 func (r *tarReader) add(ctx context.Context, m tarMember) error {
 	s := &r.sample
 	if m.begin < 0 && s.refs != nil {
-		if r.refs.Store(false); len(s.refs) > 0 {
+		r.refs.Store(false)
+		if len(s.refs) > 0 {
 			return format.ErrAgain
 		}
 		s.refs = nil
@@ -121,7 +122,10 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 			return err
 		}
 		clear(s.has)
-		if r.key, r.bad, s.held = m.key, false, nil; !utf8.ValidString(m.name) {
+		r.key = m.key
+		r.bad = false
+		s.held = nil
+		if !utf8.ValidString(m.name) {
 			return s.rows.Err(fmt.Errorf("the name %q isn't UTF-8: rename the file", m.name))
 		}
 		if err := s.rows.Set("__key__", m.key); err != nil {
@@ -135,7 +139,7 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 		r.numbers[m.column] = len(r.numbers)
 		r.dots.addFile(m)
 	}
-	if r.widest = max(r.widest, len(s.has)+1); len(r.numbers) > min(r.widest+format.MaxAbsent, maxEndings) {
+	if r.widest = max(r.widest, len(s.has)+1); len(r.numbers) > min(r.widest+format.MaxAbsent, maxExts) {
 		return s.rows.Err(fmt.Errorf("%s: the files have more than %d endings, and each would be a column: %s", m.name, len(r.numbers)-1, firstDot))
 	}
 	err := s.add(m)
@@ -149,7 +153,7 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 }
 
 const (
-	maxEndings = 10_000
+	maxExts = 10_000
 	// firstDot ends the messages about files whose dot has cut their key short.
 	firstDot = "the name of a sample ends at its first dot, so rename files that have a dot in it"
 )

@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
 )
 
-// An archive that ends behind a file looks whole, but lacks the mark of its end.
+// An archive that ends after a file looks whole, but lacks the mark of its end.
 func TestTruncatedWebDataset(t *testing.T) {
 	whole, err := os.ReadFile("../testdata/webdataset/train-0.tar")
 	if err != nil {

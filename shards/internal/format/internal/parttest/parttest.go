@@ -152,7 +152,8 @@ func Check(c format.Column, rows int) error {
 		if len(c.Offsets) != c.Rows+1 || c.Offsets[0] != 0 {
 			return broken("column %q has the offsets %v for %d rows", c.Name, c.Offsets, c.Rows)
 		}
-		if want = int(c.Offsets[c.Rows]); !slices.IsSorted(c.Offsets) {
+		want = int(c.Offsets[c.Rows])
+		if !slices.IsSorted(c.Offsets) {
 			return broken("column %q: rows end before they begin: %v", c.Name, c.Offsets)
 		}
 	}
