@@ -18,8 +18,8 @@ import (
 // large sizes, separate processes and other systems.
 type Config struct {
 	// Workloads and Measures are names from List. nil means all but the
-	// measures shares and many-shards. The name scale selects all measures
-	// that start with scale/. If Workloads is set, measures without a
+	// measures shares, many-shards and growth. The name scale selects all
+	// measures that start with scale/. If Workloads is set, measures without a
 	// workload are left out.
 	Workloads, Measures []string
 	// Time is about how long each comparison takes. 0 means 600 ms.
@@ -39,6 +39,8 @@ type Config struct {
 	Program []string
 	// Peers selects other systems as baselines. nil means none.
 	Peers *Peers
+	// Growth has the options of the measure growth.
+	Growth Growth
 	// Progress is called before each measure on each workload. nil means no
 	// progress reports.
 	Progress func(done, total int)
@@ -73,6 +75,13 @@ var measures = []measure{
 	{"scale/shards", "opening and gathering the same rows, in one file or in many", "mnist", measureScaleShards},
 	{"scale/ranks", "loading and all-reduce on 1 to 16 ranks", "mnist", measureScaleRanks},
 	{"scale/cold", "an epoch of data that is not in memory, beside reading the files in order", "image", measureScaleCold},
+}
+
+// largeMeasures run only if Config.Measures names them.
+var largeMeasures = []measure{
+	{"shares", "what one machine of 6 to 256 downloads of 1,024 indexed shards of 2 MB (only if named)", noWorkload, measureShares},
+	{"many-shards", "the first batch of one rank of 1,000, from 100,000 indexed shards with 10 billion rows (only if named)", noWorkload, measureManyShards},
+	{"growth", "what ten times the rows, columns, keys or files cost in JSON lines, CSV and Parquet; needs python3 with pyarrow (only if named)", noWorkload, measureGrowth},
 }
 
 // Entry describes a workload, a measure or another system.

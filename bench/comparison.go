@@ -24,6 +24,16 @@ type comparison struct {
 	result *Result // replaces all other fields, if it was measured only once
 }
 
+// compareOnce passes results to compare that were measured only once.
+func compareOnce(compare func(comparison) error, results ...Result) error {
+	for _, r := range results {
+		if err := compare(comparison{result: &r}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // op repeats an operation n times and returns the total cost. It may leave out
 // the cost of setup and cleanup.
 type op func(n int) (cost, error)

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"runtime"
@@ -10,8 +11,13 @@ import (
 	"time"
 )
 
-// peakMemory returns the most bytes of this process that were resident, or 0 if that is unknown.
-func peakMemory() int64 { return statusBytes("VmHWM") }
+// peakMemory returns the most bytes of this process that were resident. Other systems than
+// Linux give the memory that the Go runtime has asked for.
+func peakMemory() int64 {
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return cmp.Or(statusBytes("VmHWM"), int64(m.Sys))
+}
 
 // statusBytes returns the sum of some sizes that Linux reports for this process, or 0.
 func statusBytes(names ...string) (sum int64) {

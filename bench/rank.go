@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"time"
 
 	"github.com/shardfeed/shardfeed/bench/workload"
@@ -23,6 +24,7 @@ const taskVariable = "SHARDFEED_BENCH"
 type task struct {
 	File  string      `json:",omitempty"`
 	First *firstBatch `json:",omitempty"` // replaces the workload
+	Table *readTable  `json:",omitempty"` // replaces the workload
 
 	Workload, Dir string `json:",omitempty"`
 	Seed          uint64
@@ -38,6 +40,34 @@ func (t task) env() string {
 	return taskVariable + "=" + string(text)
 }
 
+// usage is what a child process needed.
+type usage struct {
+	seconds, megabytes float64 // the time and the peak memory until it called reportToParent
+	cpu                float64 // seconds, until it ended
+}
+
+// runChild runs a task in a new process.
+func (c Config) runChild(ctx context.Context, t task) (usage, error) {
+	cmd := exec.CommandContext(ctx, c.Program[0], c.Program[1:]...)
+	cmd.Env = append(os.Environ(), t.env())
+	cmd.Stderr = os.Stderr
+	began := time.Now()
+	out, err := cmd.Output()
+	var at, peak int64
+	if err == nil {
+		_, err = fmt.Sscan(string(out), &at, &peak)
+	}
+	if err != nil {
+		return usage{}, err
+	}
+	cpu := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+	return usage{time.Unix(0, at).Sub(began).Seconds(), float64(peak) / 1e6, cpu.Seconds()}, nil
+}
+
+// reportToParent prints what runChild reads. The child measures its own peak memory, because
+// the figure that the parent gets from Linux includes the parent's peak.
+func reportToParent() { fmt.Println(time.Now().UnixNano(), peakMemory()) }
+
 // Rank runs a rank that is a separate process. The command in Config.Program
 // must call it.
 func Rank(ctx context.Context) error {
@@ -48,6 +78,9 @@ func Rank(ctx context.Context) error {
 	}
 	if t.First != nil {
 		return t.First.run(ctx, t.Seed)
+	}
+	if t.Table != nil {
+		return t.Table.run(ctx)
 	}
 	if t.File != "" {
 		return joinPair(ctx, t.File, 1, func(ctx context.Context, g *local.Group) error {

@@ -8,12 +8,6 @@ import (
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 
-// largeMeasures run only if Config.Measures names them.
-var largeMeasures = []measure{
-	{"shares", "what one machine of 6 to 256 downloads of 1,024 indexed shards of 2 MB (only if named)", noWorkload, measureShares},
-	{"many-shards", "the first batch of one rank of 1,000, from 100,000 indexed shards with 10 billion rows (only if named)", noWorkload, measureManyShards},
-}
-
 func measureShares(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
 	for _, shard := range []func(rows, size int) (shardFile, error){parquetShard, tarShard} {
 		file, err := shard(100, 20_000)
@@ -29,10 +23,8 @@ func measureShares(ctx context.Context, c Config, _ *workload.Data, compare func
 		if err != nil {
 			return err
 		}
-		for _, r := range results {
-			if err := compare(comparison{result: &r}); err != nil {
-				return err
-			}
+		if err := compareOnce(compare, results...); err != nil {
+			return err
 		}
 	}
 	return nil

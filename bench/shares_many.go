@@ -3,10 +3,6 @@ package bench
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os"
-	"os/exec"
-	"time"
 
 	"github.com/shardfeed/shardfeed/bench/workload"
 	pipe "github.com/shardfeed/shardfeed/pipeline"
@@ -34,25 +30,15 @@ func measureManyShards(ctx context.Context, c Config, _ *workload.Data, compare 
 		if err := s.reset(); err != nil {
 			return err
 		}
-		cmd := exec.CommandContext(ctx, c.Program[0], c.Program[1:]...)
-		cmd.Env = append(os.Environ(), task{First: &firstBatch{s.index(), s.cache(), s.rows, i == 1}, Seed: c.Seed}.env())
-		cmd.Stderr = os.Stderr
-		began := time.Now()
-		out, err := cmd.Output()
-		var at, peak int64
-		if err == nil {
-			_, err = fmt.Sscan(string(out), &at, &peak)
-		}
+		u, err := c.runChild(ctx, task{First: &firstBatch{s.index(), s.cache(), s.rows, i == 1}, Seed: c.Seed})
 		if err != nil {
 			return err
 		}
-		for _, r := range []Result{{Value: time.Unix(0, at).Sub(began).Seconds(), Unit: "s", AgainstValue: 2}, {Value: float64(peak) / 1e6, Unit: "MB", AgainstValue: 300}} {
-			if r.Workload, r.Measure, r.Against = name, "many-shards", "the target"; r.Value == 0 {
-				continue
-			}
-			if err := compare(comparison{result: &r}); err != nil {
-				return err
-			}
+		err = compareOnce(compare,
+			Result{Workload: name, Measure: "many-shards", Against: "the target", Value: u.seconds, AgainstValue: 2, Unit: "s"},
+			Result{Workload: name, Measure: "many-shards", Against: "the target", Value: u.megabytes, AgainstValue: 300, Unit: "MB"})
+		if err != nil {
+			return err
 		}
 	}
 	return nil
@@ -65,7 +51,6 @@ type firstBatch struct {
 	Resume       bool
 }
 
-// run prints when the batch arrived, and the peak memory until then.
 func (f *firstBatch) run(ctx context.Context, seed uint64) error {
 	cfg := pipe.Config{Order: "streaming", BatchSize: 16, Rank: 500, World: 1000, Seed: seed}
 	cfg.Cache = f.Cache
@@ -82,7 +67,7 @@ func (f *firstBatch) run(ctx context.Context, seed uint64) error {
 		if err != nil {
 			return err
 		}
-		fmt.Println(time.Now().UnixNano(), peakMemory())
+		reportToParent()
 		return checkIDs(b, f.Rows)
 	}
 	return errors.New("bench: the epoch has no batches")

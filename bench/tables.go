@@ -1,0 +1,170 @@
+package bench
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"encoding/csv"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+
+	"github.com/parquet-go/parquet-go"
+)
+
+// shardFile is the content of a shard.
+type shardFile struct {
+	suffix string
+	rows   int
+	data   []byte
+}
+
+// parquetShard returns a shard with random rows of some bytes. Its column id numbers the rows.
+func parquetShard(rows, size int) (shardFile, error) {
+	type row struct {
+		ID   int64  `parquet:"id"`
+		Data []byte `parquet:"data"`
+	}
+	random := rand.NewChaCha8([32]byte{})
+	return parquetOf(rows, func(id int64) row {
+		data := make([]byte, size)
+		random.Read(data)
+		return row{id, data}
+	})
+}
+
+func parquetOf[T any](n int, row func(id int64) T) (shardFile, error) {
+	rows := make([]T, n)
+	for i := range rows {
+		rows[i] = row(int64(i))
+	}
+	var file bytes.Buffer
+	err := parquet.Write(&file, rows, parquet.SkipPageBounds("data"), parquet.DataPageStatistics(false))
+	return shardFile{"parquet", n, file.Bytes()}, err
+}
+
+// tarShard is like parquetShard, for WebDataset.
+func tarShard(rows, size int) (shardFile, error) {
+	var file bytes.Buffer
+	var err error
+	w := tar.NewWriter(&file)
+	random, data := rand.NewChaCha8([32]byte{}), make([]byte, size)
+	add := func(name string, data []byte) {
+		if err == nil {
+			err = w.WriteHeader(&tar.Header{Name: name, Mode: 0o644, Size: int64(len(data))})
+		}
+		if err == nil {
+			_, err = w.Write(data)
+		}
+	}
+	for i := range rows {
+		random.Read(data)
+		add(fmt.Sprintf("%06d.id", i), fmt.Append(nil, i))
+		add(fmt.Sprintf("%06d.data", i), data)
+	}
+	err = errors.Join(err, w.Close())
+	return shardFile{"tar", rows, file.Bytes()}, err
+}
+
+// tempDir creates a new directory in parent, and parent if it is missing.
+func tempDir(parent, prefix string) (string, error) {
+	if err := os.MkdirAll(parent, 0o777); err != nil {
+		return "", err
+	}
+	return os.MkdirTemp(parent, prefix)
+}
+
+// tableSize describes a table of equal files. If Keys isn't 0, each row also has a map with one
+// of that many keys.
+type tableSize struct{ Rows, Columns, Keys, Files int }
+
+// write writes the table to dir as jsonl, csv or parquet.
+func (s tableSize) write(ctx context.Context, dir, format, python string) (err error) {
+	var file bytes.Buffer
+	switch format {
+	case "jsonl":
+		err = writeJSON(&file, s)
+	case "csv":
+		err = writeCSV(&file, s)
+	default:
+		err = writeParquet(ctx, &file, s, python)
+	}
+	for i := 0; i < s.Files && err == nil; i++ {
+		err = os.WriteFile(filepath.Join(dir, fmt.Sprintf("%05d.%s", i, format)), file.Bytes(), 0o666)
+	}
+	return err
+}
+
+// row returns a row with integers, and text in every fourth column.
+func (s tableSize) row(i int) map[string]any {
+	row := map[string]any{}
+	for c := range s.Columns {
+		name, n := fmt.Sprintf("c%05d", c), int64(i+c)%1000
+		row[name] = n
+		if c%4 == 3 {
+			row[name] = fmt.Sprint("w", n)
+		}
+	}
+	if s.Keys > 0 {
+		row["scores"] = map[string]int64{fmt.Sprintf("user%06d", i%s.Keys): 1}
+	}
+	return row
+}
+
+func writeJSON(to io.Writer, s tableSize) error {
+	w := json.NewEncoder(to)
+	for i := range s.Rows {
+		if err := w.Encode(s.row(i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeCSV writes maps as text.
+func writeCSV(to io.Writer, s tableSize) error {
+	w, names := csv.NewWriter(to), slices.Sorted(maps.Keys(s.row(0)))
+	_ = w.Write(names) // w keeps its error
+	cells := make([]string, len(names))
+	for i := range s.Rows {
+		row := s.row(i)
+		for c, name := range names {
+			cells[c] = fmt.Sprint(row[name])
+		}
+		_ = w.Write(cells)
+	}
+	w.Flush()
+	return w.Error()
+}
+
+// toParquet converts JSON lines.
+const toParquet = `
+import json, sys
+import pyarrow as pa, pyarrow.parquet as pq
+rows = [json.loads(line) for line in sys.stdin]
+types = {"scores": pa.map_(pa.string(), pa.int64())}
+table = pa.table({name: pa.array([row[name] for row in rows], types.get(name)) for name in rows[0]})
+pq.write_table(table, sys.stdout.buffer)
+`
+
+// writeParquet lets pyarrow write the file, since most of the Parquet that users read comes from it.
+func writeParquet(ctx context.Context, to io.Writer, s tableSize, python string) error {
+	var rows bytes.Buffer
+	if err := writeJSON(&rows, s); err != nil {
+		return err
+	}
+	cmd := exec.CommandContext(ctx, python, "-c", toParquet)
+	cmd.Stdin, cmd.Stdout = &rows, to
+	cmd.Stderr = os.Stderr
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("writing Parquet: %w: install pyarrow for %s, or name another Python in the -python flag of bench/growth", err, python)
+	}
+	return nil
+}
