@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-//go:embed peers/*.py
+//go:embed peers/*.py recipes/__init__.py recipes/adapters.py recipes/meter.py recipes/recipe.py
 var scripts embed.FS
 
 // peer is a process that runs another system. It reads and writes lines, as

@@ -15,13 +15,20 @@ from importlib.metadata import version
 
 import numpy as np
 
+from recipes import adapters, meter
+from recipes.recipe import CORES
 from samples import Samples, digest, join
-from settings import CORES, best, count
+from settings import best, count
 
 
 def start(args, answer):
-    package, batches_of, settings = LOADERS[args.peer]
     samples = Samples(args.data)
+    return tune(args, answer, LOADERS, samples, lambda order, batches: digest(samples, batches))
+
+
+def tune(args, answer, loaders, samples, digest):
+    """Finds the best setting of one of the loaders, and reports it."""
+    package, batches_of, settings = loaders[args.peer]
     order = np.fromfile(args.order, np.int64)
     order = order[: len(order) // args.batch * args.batch].reshape(-1, args.batch)
 
@@ -32,7 +39,7 @@ def start(args, answer):
 
     setting, name, each = best(begin, settings)
     batches = batches_of(samples, order, **setting)
-    found = digest(samples, itertools.islice(batches, args.check))
+    found = digest(order, itertools.islice(batches, args.check))
     answer(peer=args.peer, version=version(package), setting=name, seconds=each, digest=found)
     return timed(batches, setting)
 
@@ -42,12 +49,8 @@ def timed(batches, setting):
     ahead = 0 if 0 in (setting.get("workers"), setting.get("threads")) else 8
 
     def run(n):
-        for _ in range(ahead):  # don't count batches that were ready before
-            next(batches)
-        begin = time.perf_counter()
-        for _ in range(n):
-            next(batches)
-        took = time.perf_counter() - begin
+        meter.timed(batches.__next__, ahead)  # don't count batches that were ready before
+        took = meter.timed(batches.__next__, n)
         time.sleep(ahead * took / n)  # let the workers fill their queues and become idle
         return took
 
@@ -71,66 +74,29 @@ def torch_(samples, order, workers, batched):
     def join(rows):
         return [torch.cat(rows), torch.tensor([len(row) for row in rows])]
 
-    class Single(torch.utils.data.Dataset):
-        columns = [list(map(torch.from_numpy, c)) if samples.ragged else torch.from_numpy(c) for c in samples.columns]
-
-        def __getitem__(self, row):
-            return [c[row] for c in self.columns]
-
-    class Batched(Single):
-        def __getitems__(self, rows):
-            if samples.ragged:
-                return join([self.columns[0][row] for row in rows])
-            return [torch.index_select(c, 0, rows) for c in self.columns]
-
+    columns = [list(map(torch.from_numpy, c)) if samples.ragged else torch.from_numpy(c) for c in samples.columns]
     batches, collate = order.tolist(), None
-    if batched and not samples.ragged:
-        batches = list(map(torch.from_numpy, order))
-    if batched:
-        collate = lambda batch: batch
+    if not batched:
+        read = lambda row: [c[row] for c in columns]
+        if samples.ragged:
+            collate = lambda batch: join([row for row, in batch])
     elif samples.ragged:
-        collate = lambda batch: join([row for row, in batch])
-    yield from torch.utils.data.DataLoader(
-        Batched() if batched else Single(),
-        batch_sampler=itertools.cycle(batches),
-        collate_fn=collate,
-        num_workers=workers,
-    )
+        read = lambda rows: join([columns[0][row] for row in rows])
+    else:
+        batches = list(map(torch.from_numpy, order))
+        read = lambda rows: [torch.index_select(c, 0, rows) for c in columns]
+    return adapters.torch_batches(itertools.cycle(batches), read, workers, batched, collate)
 
 
 def spdl(samples, order, threads):
-    from spdl.pipeline import PipelineBuilder
-
-    builder = PipelineBuilder().add_source(itertools.cycle(order))
-    builder.pipe(samples.take, concurrency=threads, output_order="input").add_sink(2)
-    pipeline = builder.build(num_threads=threads)
-    with pipeline.auto_stop():
-        yield from pipeline.get_iterator(timeout=60)
+    return adapters.spdl_batches(itertools.cycle(order), samples.take, threads, output_order="input")
 
 
 def grain(samples, order, threads, batched):
-    import grain
-
-    class Single:
-        flat = order.reshape(-1)
-
-        def __len__(self):
-            return len(self.flat)
-
-        def __getitem__(self, i):
-            row = self.flat[i]
-            return tuple(c[row] for c in samples.columns)
-
-    class Batched:
-        def __len__(self):
-            return len(order)
-
-        def __getitem__(self, i):
-            return samples.take(order[i])
-
-    options = grain.ReadOptions(num_threads=threads, prefetch_buffer_size=2 * threads)
-    data = grain.MapDataset.source(Batched() if batched else Single()).repeat().to_iter_dataset(options)
-    if not batched:
+    if batched:
+        data = adapters.grain_elements(order, samples.take, threads)
+    else:
+        data = adapters.grain_elements(order.reshape(-1), lambda row: tuple(c[row] for c in samples.columns), threads)
         data = data.batch(order.shape[1], batch_fn=(lambda batch: join([row for row, in batch])) if samples.ragged else None)
     yield from data
 
@@ -172,8 +138,6 @@ def streaming(samples, order, workers):
 
 
 def dali(samples, order, copies):
-    from nvidia.dali import fn, pipeline_def
-
     def source():
         for rows in itertools.cycle(order):
             if copies == "of rows" or samples.ragged:
@@ -181,14 +145,8 @@ def dali(samples, order, copies):
             else:
                 yield [np.take(c, rows, axis=0) for c in samples.columns]
 
-    @pipeline_def(batch_size=order.shape[1], num_threads=CORES, device_id=None)
-    def pipeline():
-        return tuple(fn.external_source(source=source(), num_outputs=len(samples.columns), no_copy=copies == "none"))
-
-    p = pipeline()
-    p.build()
-    while True:
-        yield p.run()
+    outputs = lambda fn: fn.external_source(source=source(), num_outputs=len(samples.columns), no_copy=copies == "none")
+    return adapters.dali_batches(order.shape[1], outputs)
 
 
 workers = {count(w, "worker"): {"workers": w} for w in range(CORES + 1)}

@@ -6,10 +6,10 @@ The digest is that of the order of epoch 0, as int64.
 import itertools
 import zlib
 from importlib.metadata import version
-from timeit import timeit
 
 import torch
 
+from recipes.meter import timed
 from settings import best
 
 
@@ -25,7 +25,7 @@ def start(args, answer):
 
     def begin(threads):
         torch.set_num_threads(threads)
-        return lambda n: timeit(order, number=n), lambda: None
+        return lambda n: timed(order, n), lambda: None
 
     setting, name, each = best(begin, {"1 thread": {"threads": 1}})
     run, _ = begin(**setting)

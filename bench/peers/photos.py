@@ -11,14 +11,15 @@ import io
 import itertools
 import zlib
 from concurrent.futures import ThreadPoolExecutor
-from importlib.metadata import version
 
 import numpy as np
 from PIL import Image
 
-from loaders import timed
+from loaders import tune
+from recipes import adapters
+from recipes.recipe import CORES
 from samples import Files
-from settings import CORES, best, count
+from settings import count
 
 
 class Photos(Files):
@@ -46,21 +47,8 @@ class Photos(Files):
 
 
 def start(args, answer):
-    package, batches_of, settings = PHOTOS[args.peer]
     photos = Photos(args)
-    order = np.fromfile(args.order, np.int64)
-    order = order[: len(order) // args.batch * args.batch].reshape(-1, args.batch)
-
-    def begin(**setting):
-        batches = batches_of(photos, order, **setting)
-        next(batches)
-        return timed(batches, setting), batches.close
-
-    setting, name, each = best(begin, settings)
-    batches = batches_of(photos, order, **setting)
-    found = photos.digest(order, itertools.islice(batches, args.check))
-    answer(peer=args.peer, version=version(package), setting=name, seconds=each, digest=found)
-    return timed(batches, setting)
+    return tune(args, answer, PHOTOS, photos, photos.digest)
 
 
 def pillow(photos, order, threads):
@@ -89,39 +77,19 @@ def torch_(photos, order, workers):
     """The usual loop of PyTorch: a Dataset that decodes images with Pillow."""
     import torch
 
-    class Dataset(torch.utils.data.Dataset):
-        def __getitem__(self, row):
-            return photos.labels[row], torch.from_numpy(photos.pillow(row).copy())
-
-    yield from torch.utils.data.DataLoader(Dataset(), batch_sampler=itertools.cycle(order.tolist()), num_workers=workers)
+    read = lambda row: (photos.labels[row], torch.from_numpy(photos.pillow(row).copy()))
+    return adapters.torch_batches(itertools.cycle(order.tolist()), read, workers, batched=False)
 
 
 def spdl(photos, order, threads):
-    import spdl.io
-    from spdl.pipeline import PipelineBuilder
-
-    width, height = photos.right - photos.left, photos.bottom - photos.top
-    steps = f"crop={width}:{height}:{photos.left}:{photos.top},scale={photos.width}:{photos.height}:flags=bilinear,format=pix_fmts=rgb24"
-    kind = spdl.io.demux_config(format="jpeg_pipe")  # finding it out takes longer than decoding
-    single = spdl.io.decode_config(decoder_options={"threads": "1"})
-
-    def decode(row):
-        packets = spdl.io.demux_image(photos.files[row], demux_config=kind)
-        return spdl.io.decode_packets(packets, filter_desc=steps, decode_config=single)
-
-    def load(rows):
-        images = spdl.io.convert_frames([decode(row) for row in rows])
-        return photos.labels[rows], spdl.io.to_numpy(images)
-
-    builder = PipelineBuilder().add_source(itertools.cycle(order))
-    builder.pipe(load, concurrency=threads, output_order="input").add_sink(2)
-    pipeline = builder.build(num_threads=threads)
-    with pipeline.auto_stop():
-        yield from pipeline.get_iterator(timeout=60)
+    crop = f"{photos.right - photos.left}:{photos.bottom - photos.top}:{photos.left}:{photos.top}"
+    decode = adapters.spdl_decoder(crop, photos.width, photos.height)
+    load = lambda rows: (photos.labels[rows], decode(photos.files[row] for row in rows))
+    return adapters.spdl_batches(itertools.cycle(order), load, threads, output_order="input")
 
 
 def dali(photos, order, decode):
-    from nvidia.dali import fn, pipeline_def, types
+    from nvidia.dali import types
 
     files = [np.frombuffer(file, np.uint8) for file in photos.files]
     start, end = (photos.top, photos.left), (photos.bottom, photos.right)
@@ -130,8 +98,7 @@ def dali(photos, order, decode):
         for rows in itertools.cycle(order):
             yield [files[row] for row in rows], photos.labels[rows].reshape(-1, 1)
 
-    @pipeline_def(batch_size=order.shape[1], num_threads=CORES, device_id=None)
-    def pipeline():
+    def outputs(fn):
         encoded, labels = fn.external_source(source=source(), num_outputs=2, no_copy=True)
         if decode == "parts":
             shape = (end[0] - start[0], end[1] - start[1])
@@ -141,10 +108,7 @@ def dali(photos, order, decode):
         size = (photos.height, photos.width)
         return labels, fn.resize(images, size=size, interp_type=types.INTERP_LINEAR, antialias=True, **part)
 
-    p = pipeline()
-    p.build()
-    while True:
-        labels, images = p.run()
+    for labels, images in adapters.dali_batches(order.shape[1], outputs):
         yield labels.as_array(), images.as_tensor()
 
 

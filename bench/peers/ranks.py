@@ -4,9 +4,10 @@ import multiprocessing
 import os
 import shutil
 import tempfile
-import time
 
 import torch.distributed as dist
+
+from recipes.meter import timed
 
 
 class Ranks:
@@ -43,10 +44,7 @@ class Ranks:
                 n = pipe.recv()
                 if ranks > 1:
                     dist.barrier()
-                start = time.perf_counter()
-                for _ in range(n):
-                    step()
-                pipe.send(time.perf_counter() - start)
+                pipe.send(timed(step, n))
         except EOFError:
             os._exit(0)  # skip the cleanup, which would wait for the other ranks
         except Exception as e:

@@ -22,6 +22,8 @@ import json
 import os
 import sys
 
+sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))  # for the package recipes
+
 # Only answers go to standard output. Output of libraries goes to standard
 # error.
 lines = os.fdopen(os.dup(1), "w", buffering=1)

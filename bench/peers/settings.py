@@ -1,9 +1,5 @@
 """Finds the fastest setting of a peer."""
 
-import os
-
-CORES = len(os.sched_getaffinity(0))
-
 
 def count(n, noun):
     return f"{n} {noun}" if n == 1 else f"{n} {noun}s"

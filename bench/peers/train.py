@@ -9,8 +9,9 @@ from torch.nn.parallel import DistributedDataParallel
 
 from loaders import torch_
 from ranks import Ranks
+from recipes.recipe import CORES
 from samples import Samples, digest
-from settings import CORES, best, count
+from settings import best, count
 
 
 def start(args, answer):

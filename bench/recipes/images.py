@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 from PIL import Image
 
+from .adapters import dali_batches, spdl_batches, spdl_decoder
 from .meter import Meter, epochs, steady
 from .photos import BATCH, HEIGHT, MEAN, SIZE, STD, check_center, check_training, listing, photos
 from .recipe import CORES, Figure, Job, Recipe, System, Turn, ours, require
@@ -59,28 +60,23 @@ def train_torch(job: Job, decoder: str, workers: int) -> Iterator[Turn]:
     return steady(job, epochs(DataLoader(data, BATCH, True, num_workers=workers, persistent_workers=True)), BATCH, "images", check_training)
 
 
-def dali_batches(job: Job, steps: Callable[[Any], Any]) -> Iterator[Any]:
-    from nvidia.dali import Pipeline, fn
-
-    with Pipeline(BATCH, CORES, device_id=None, seed=1) as pipeline:
+def dali_pairs(job: Job, steps: Callable[[Any, Any], Any]) -> Iterator[Any]:
+    def outputs(fn: Any) -> Any:
         files, labels = fn.readers.file(file_root=str(photos(job)), shuffle_after_epoch=True)
-        pipeline.set_outputs(steps(files), labels)
-    while True:
-        images, labels = pipeline.run()
-        yield images.as_tensor(), labels.as_tensor()
+        return steps(fn, files), labels
+
+    return ((images.as_tensor(), labels.as_tensor()) for images, labels in dali_batches(BATCH, outputs))
 
 
 def train_dali(job: Job, decodes: str) -> Iterator[Turn]:
-    from nvidia.dali import fn
-
-    def steps(files: Any) -> Any:
+    def steps(fn: Any, files: Any) -> Any:
         if decodes == "crop":
             images = fn.resize(fn.decoders.image_random_crop(files), size=(SIZE, SIZE))
         else:
             images = fn.random_resized_crop(fn.decoders.image(files), size=(SIZE, SIZE))
         return fn.crop_mirror_normalize(images, mean=[255 * v for v in MEAN], std=[255 * v for v in STD], mirror=fn.random.coin_flip())
 
-    return steady(job, dali_batches(job, steps), BATCH, "images", check_training)
+    return steady(job, dali_pairs(job, steps), BATCH, "images", check_training)
 
 
 def resize_shardfeed(job: Job) -> Iterator[Turn]:
@@ -90,44 +86,28 @@ def resize_shardfeed(job: Job) -> Iterator[Turn]:
 
 
 def resize_dali(job: Job, decodes: str) -> Iterator[Turn]:
-    from nvidia.dali import fn
-
-    def steps(files: Any) -> Any:
+    def steps(fn: Any, files: Any) -> Any:
         if decodes == "crop":
             return fn.resize(fn.decoders.image_crop(files, crop=(HEIGHT, HEIGHT)), size=(SIZE, SIZE))
         return fn.resize_crop_mirror(fn.decoders.image(files), resize_shorter=SIZE, crop=(SIZE, SIZE))
 
-    return steady(job, dali_batches(job, steps), BATCH, "images", check_center)
+    return steady(job, dali_pairs(job, steps), BATCH, "images", check_center)
 
 
-def spdl_batches(length: int, read: Callable[[list[int]], Any], concurrency: int, executor: Any = None) -> Iterator[Any]:
-    from spdl.pipeline import PipelineBuilder
-
-    def order() -> Iterator[list[int]]:
-        rng = np.random.default_rng(0)
-        while True:
-            yield from rng.permutation(length).reshape(-1, BATCH).tolist()
-
-    builder = PipelineBuilder().add_source(order()).pipe(read, concurrency=concurrency, executor=executor)
-    pipeline = builder.add_sink(2).build(num_threads=concurrency)
-    with pipeline.auto_stop():
-        yield from pipeline.get_iterator()
+def shuffled(length: int) -> Iterator[list[int]]:
+    """Yield the rows of each batch, in endless epochs."""
+    rng = np.random.default_rng(0)
+    while True:
+        yield from rng.permutation(length).reshape(-1, BATCH).tolist()
 
 
 def resize_spdl(job: Job, threads: int) -> Iterator[Turn]:
-    import spdl.io
-
-    files = listing(job)
-    steps = f"crop={HEIGHT}:{HEIGHT},scale={SIZE}:{SIZE}:flags=bilinear,format=pix_fmts=rgb24"
-    kind = spdl.io.demux_config(format="jpeg_pipe")  # detecting it takes longer than decoding
-    single = spdl.io.decode_config(decoder_options={"threads": "1"})
+    files, decode = listing(job), spdl_decoder(f"{HEIGHT}:{HEIGHT}", SIZE, SIZE)
 
     def read(rows: list[int]) -> Any:
-        packets = (spdl.io.demux_image(files[row][0].read_bytes(), demux_config=kind) for row in rows)
-        frames = [spdl.io.decode_packets(one, filter_desc=steps, decode_config=single) for one in packets]
-        return spdl.io.to_numpy(spdl.io.convert_frames(frames)), np.array([files[row][1] for row in rows])
+        return decode(files[row][0].read_bytes() for row in rows), np.array([files[row][1] for row in rows])
 
-    return steady(job, spdl_batches(len(files), read, threads), BATCH, "images", check_center)
+    return steady(job, spdl_batches(shuffled(len(files)), read, threads), BATCH, "images", check_center)
 
 
 def icon_count(job: Job) -> int:

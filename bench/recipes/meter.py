@@ -9,9 +9,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-import psutil
-
 from .recipe import CORES, Figure, Job, Turn
+
+try:
+    import psutil
+except ImportError:  # python/bench.py and bench/peers run without it: they print no CPU times
+    psutil = None
 
 
 def family(pid: int | None = None) -> list[Any]:
@@ -21,7 +24,7 @@ def family(pid: int | None = None) -> list[Any]:
 
 def cpu_seconds() -> float:
     total = 0.0
-    for process in family():
+    for process in family() if psutil else []:
         with suppress(psutil.NoSuchProcess):
             total += sum(process.cpu_times()[:4])  # user and system, also of children that have ended
     return total
@@ -57,12 +60,20 @@ def epochs(loader: Iterable[Any]) -> Iterator[Any]:
         yield from loader
 
 
+def timed(step: Callable[[], object], count: int) -> float:
+    """Return the seconds that count calls of step take."""
+    began = time.perf_counter()
+    for _ in range(count):
+        step()
+    return time.perf_counter() - began
+
+
 def consume(batches: Iterator[Any], seconds: float, burst: int = 1) -> int:
     """Take batches for some time, and return their number, which is a multiple of burst."""
-    end, count = time.perf_counter() + seconds, 0
-    while not count or count % burst or time.perf_counter() < end:
-        next(batches)
-        count += 1
+    count = 0
+    while not count or seconds > 0:
+        seconds -= timed(batches.__next__, burst)
+        count += burst
     return count
 
 

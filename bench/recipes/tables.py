@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 
+from .adapters import grain_elements, torch_batches
 from .meter import Meter, epochs, steady
 from .recipe import CORES, Job, Recipe, System, Turn, ours, require
 from .store import kept
@@ -83,11 +84,9 @@ def columns_shardfeed(groups: Groups, job: Job) -> Iterator[Turn]:
 
 
 def columns_grain(groups: Groups, job: Job, threads: int) -> Iterator[Turn]:
-    import grain
-
     columns, order = in_memory(groups, job)
-    batches = grain.MapDataset.source(order).map(lambda rows: {name: column.take(rows, 0) for name, column in columns.items()})
-    return gathered(groups, job, iter(batches.repeat().to_iter_dataset(grain.ReadOptions(threads, 2 * threads))))
+    batches = grain_elements(order, lambda rows: {name: column.take(rows, 0) for name, column in columns.items()}, threads)
+    return gathered(groups, job, iter(batches))
 
 
 def columns_torch(groups: Groups, job: Job, workers: int, threads: int) -> Iterator[Turn]:
@@ -97,13 +96,11 @@ def columns_torch(groups: Groups, job: Job, workers: int, threads: int) -> Itera
     columns, order = in_memory(groups, job)
     tensors = {name: torch.from_numpy(column) for name, column in columns.items()}
 
-    class Batched(torch.utils.data.Dataset[Any]):
-        def __getitems__(self, rows: Any) -> Any:
-            rows = torch.from_numpy(rows)
-            return {name: column.index_select(0, rows) for name, column in tensors.items()}
+    def read(rows: Any) -> Any:
+        rows = torch.from_numpy(rows)
+        return {name: column.index_select(0, rows) for name, column in tensors.items()}
 
-    loader = torch.utils.data.DataLoader(Batched(), batch_sampler=itertools.cycle(order), collate_fn=lambda b: b, num_workers=workers)
-    return gathered(groups, job, iter(loader))
+    return gathered(groups, job, torch_batches(itertools.cycle(order), read, workers, batched=True))
 
 
 def matrix_shardfeed(job: Job) -> Iterator[Turn]:

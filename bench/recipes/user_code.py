@@ -11,7 +11,8 @@ from typing import Any
 
 import numpy as np
 
-from .images import pairs, spdl_batches
+from .adapters import spdl_batches
+from .images import pairs, shuffled
 from .meter import consume, epochs, memory, steady
 from .photos import BATCH, MEAN, SIZE, STD, check_training, photos, pixels
 from .recipe import CORES, Figure, Job, Recipe, Setting, System, Turn, ours, require
@@ -111,7 +112,7 @@ def of_spdl(job: Job, work: str, threads: int = 0, workers: int = 0) -> Iterator
     global inherited
     inherited = dataset(job, work)
     executor = ProcessPoolExecutor(workers, multiprocessing.get_context("fork")) if workers else None
-    return spdl_batches(len(inherited), read, threads or 2 * workers, executor)
+    return spdl_batches(shuffled(len(inherited)), read, threads or 2 * workers, executor)
 
 
 def speed(batches: Callable[..., Iterator[Any]], work: str, job: Job, **setting: int) -> Iterator[Turn]:

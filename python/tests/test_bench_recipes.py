@@ -1,6 +1,8 @@
 """The machinery of `shardfeed bench --recipes`, without the peers."""
 
 import os
+import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -102,3 +104,17 @@ def test_other_work_on_rows_is_rejected():
         tokens.check([tokens.finish(ids, positions)], 0.7)
     with pytest.raises(ValueError, match="labels"):
         tokens.check([{**tokens.finish(ids, positions), "labels": ids}], 1)
+
+
+def test_bench_py_needs_only_the_installed_package_and_datasets(tmp_path):
+    pytest.importorskip("datasets")
+    pytest.importorskip("torch")
+    root = Path(__file__).parents[2]
+    (tmp_path / "python" / "shardfeed").mkdir(parents=True)
+    (tmp_path / "python" / "shardfeed" / "__init__.py").write_text("raise ImportError('these are the sources')")
+    shutil.copytree(root / "bench" / "recipes", tmp_path / "bench" / "recipes")
+    small = (root / "python" / "bench.py").read_text().replace("seconds=0.5, tiny=False), rounds=3", "seconds=0, tiny=True), rounds=1")
+    (tmp_path / "python" / "bench.py").write_text("import sys; sys.modules['psutil'] = None\n" + small)
+    lines = subprocess.check_output([sys.executable, tmp_path / "python" / "bench.py"], encoding="utf-8").splitlines()
+    assert [line.split(":")[0] for line in lines] == ["1,024 tokens in Parquet", "40 columns in Parquet", "28×28 images", "1,024 tokens"]
+    assert all(re.search(r"\d times as (fast|long as from Arrow)$", line) for line in lines)

@@ -1,0 +1,62 @@
+"""Drives the other loaders. The recipes and bench/peers share these functions.
+
+An order yields the row numbers of each batch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from .recipe import CORES
+
+
+def torch_batches(order: Iterable[Any], read: Callable[[Any], Any], workers: int, batched: bool, collate: Any = None) -> Iterator[Any]:
+    """Yield the batches of a DataLoader. read takes a row number, or with batched all those of a batch."""
+    from torch.utils.data import DataLoader, Dataset
+
+    data = type("Rows", (Dataset,), {"__getitems__" if batched else "__getitem__": staticmethod(read)})()
+    yield from DataLoader(data, batch_sampler=order, collate_fn=(lambda batch: batch) if batched else collate, num_workers=workers)
+
+
+def grain_elements(keys: Any, read: Callable[[Any], Any], threads: int) -> Any:
+    """Return an endless IterDataset of read(key) for each key."""
+    import grain
+
+    source = type("Source", (), {"__len__": lambda _: len(keys), "__getitem__": lambda _, i: read(keys[i])})()
+    return grain.MapDataset.source(source).repeat().to_iter_dataset(grain.ReadOptions(threads, 2 * threads))
+
+
+def spdl_batches(order: Iterable[Any], read: Callable[[Any], Any], threads: int, executor: Any = None, **options: str) -> Iterator[Any]:
+    from spdl.pipeline import PipelineBuilder
+
+    builder = PipelineBuilder().add_source(order).pipe(read, concurrency=threads, executor=executor, **options)
+    pipeline = builder.add_sink(2).build(num_threads=threads)
+    with pipeline.auto_stop():
+        yield from pipeline.get_iterator(timeout=60)
+
+
+def spdl_decoder(crop: str, width: int, height: int) -> Callable[[Iterable[bytes]], Any]:
+    """Return a function that crops and scales JPEG files to one array. crop has the arguments of FFmpeg's filter."""
+    import spdl.io
+
+    steps = f"crop={crop},scale={width}:{height}:flags=bilinear,format=pix_fmts=rgb24"
+    kind = spdl.io.demux_config(format="jpeg_pipe")  # detecting it takes longer than decoding
+    single = spdl.io.decode_config(decoder_options={"threads": "1"})
+
+    def decode(files: Iterable[bytes]) -> Any:
+        packets = (spdl.io.demux_image(file, demux_config=kind) for file in files)
+        frames = [spdl.io.decode_packets(one, filter_desc=steps, decode_config=single) for one in packets]
+        return spdl.io.to_numpy(spdl.io.convert_frames(frames))
+
+    return decode
+
+
+def dali_batches(size: int, outputs: Callable[[Any], Iterable[Any]]) -> Iterator[Any]:
+    """Yield the batches of a pipeline on the CPU. outputs defines it with DALI's module fn."""
+    from nvidia.dali import Pipeline, fn
+
+    with Pipeline(size, CORES, device_id=None, seed=1) as pipeline:
+        pipeline.set_outputs(*outputs(fn))
+    while True:
+        yield pipeline.run()

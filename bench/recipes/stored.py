@@ -1,0 +1,117 @@
+"""Recipes for images, tokens and tables as datasets and pyarrow store them. python/bench.py runs only these."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Iterable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from .meter import Meter, epochs, stretches
+from .recipe import Figure, Job, Recipe, System, Turn, ours, require
+from .store import kept
+
+BATCH = 64
+SAVED = {"images": "28×28 images", "tokens": "1,024 tokens"}
+PARQUET = {"tokens": "1,024 tokens", "columns": "40 columns"}
+
+
+@kept
+def saved(job: Job, folder: Path) -> None:
+    from datasets import Array2D, Dataset, Features, List, Value
+
+    rng, rows = np.random.default_rng(0), job.size(20_000, 640)
+    images = {"image": rng.integers(0, 255, (3 * rows, 28, 28), np.uint8), "label": rng.integers(0, 10, 3 * rows)}
+    Dataset.from_dict(images, Features(image=Array2D((28, 28), "uint8"), label=Value("int64"))).save_to_disk(folder / "images")
+    tokens = {"input_ids": rng.integers(0, 50_000, (rows, 1024), np.int32)}
+    Dataset.from_dict(tokens, Features(input_ids=List(Value("int32"), length=1024))).save_to_disk(folder / "tokens")
+
+
+def saved_shardfeed(name: str, job: Job) -> Iterator[Turn]:
+    import shardfeed
+
+    return stretches(job, epochs(shardfeed.Loader(saved(job) / name, BATCH, drop_last=True)), BATCH, "samples")
+
+
+def saved_datasets(name: str, job: Job, workers: int) -> Iterator[Turn]:
+    from datasets import load_from_disk
+    from torch.utils.data import DataLoader
+
+    data = load_from_disk(saved(job) / name).with_format("torch")
+    loader = DataLoader(data, BATCH, True, num_workers=workers, drop_last=True, persistent_workers=workers > 0)
+    return stretches(job, epochs(loader), BATCH, "samples")
+
+
+@kept
+def parquet(job: Job, folder: Path) -> None:
+    """Write two tables, each as a Parquet file and as Arrow shards."""
+    import pyarrow as pa
+    import pyarrow.parquet as pq
+    import shardfeed
+
+    rng, rows = np.random.default_rng(0), job.size(2_000_000, 8192)
+    ids = rng.zipf(1.2, job.size(60_000, 640) * 1024).clip(max=50_000).astype(np.int32)
+    numbers = {f"c{i}": rng.random(rows, np.float32) if i < 14 else rng.integers(0, 2000, rows, np.int32) for i in range(40)}
+    for name, table in ("tokens", pa.table({"input_ids": pa.FixedSizeListArray.from_arrays(ids, 1024)})), ("columns", pa.table(numbers)):
+        pq.write_table(table, folder / f"{name}.parquet", row_group_size=len(table) // 16)
+        shardfeed.write(folder / name, table)
+
+
+def whole(meter: Meter, batches: Iterable[Any]) -> Figure:
+    """Return the meter's time after the last batch."""
+    require(sum(1 for _ in batches), "the epoch is empty")
+    return Figure(meter.seconds(), "s")
+
+
+def read_epochs(name: str, extension: str, job: Job) -> Iterator[Turn]:
+    import shardfeed
+
+    data, meter = parquet(job) / (name + extension), Meter()
+    loader = shardfeed.Loader(data, BATCH if name == "tokens" else 2048)
+    first = whole(meter, loader)
+    yield {"first epoch": first, "later epochs": min((whole(Meter(), loader) for _ in range(3)), key=lambda figure: figure.value)}
+
+
+def scan(name: str, job: Job) -> Iterator[Turn]:
+    from pyarrow.parquet import ParquetFile
+
+    file = parquet(job) / f"{name}.parquet"
+    yield {"first epoch": whole(Meter(), ParquetFile(file).iter_batches())}
+
+
+def on_saved(name: str) -> Recipe:
+    theirs = System("datasets", "datasets", partial(saved_datasets, name), [{"workers": 0}, {"workers": 2}], "datasets")
+    return Recipe(f"hf-{name}", f"{SAVED[name]} from save_to_disk", [ours(partial(saved_shardfeed, name)), theirs], saved)
+
+
+def on_parquet(name: str) -> Recipe:
+    systems = [
+        ours(partial(read_epochs, name, ".parquet")),
+        System("pyarrow", "pyarrow", partial(scan, name)),
+        System("shardfeed on Arrow", "shardfeed", partial(read_epochs, name, ""), module="shardfeed"),
+    ]
+    return Recipe(f"pq-{name}", f"{PARQUET[name]} in Parquet", systems, parquet, cold=True)
+
+
+RECIPES = [*map(on_parquet, PARQUET), *map(on_saved, SAVED)]
+
+
+def print_rounds(job: Job, rounds: int) -> None:
+    """Run the recipes in this process, and print a line for each round."""
+    for name in PARQUET:
+        for _ in range(rounds):
+            os.environ["SHARDFEED_CACHE"] = tempfile.mkdtemp(dir=job.scratch)
+            own, pyarrow, arrow = (next(system.run(job)) for system in on_parquet(name).systems)
+            first, later = own["first epoch"].value / pyarrow["first epoch"].value, own["later epochs"].value / arrow["later epochs"].value
+            print(
+                f"{PARQUET[name]} in Parquet: the first epoch takes {first:.2f} times as long as pyarrow's scan,",
+                f"later ones {later:.2f} times as long as from Arrow",
+            )
+    for name in SAVED:
+        for _ in range(rounds):
+            fast, slow = (max(next(one.run(job, **setting))[""].value for setting in one.settings) for one in on_saved(name).systems)
+            print(f"{SAVED[name]}: {fast:,.0f} samples/s, datasets and DataLoader {slow:,.0f}: {fast / slow:.0f} times as fast")
