@@ -14,9 +14,7 @@ if Path(sys.path[0]).resolve() == Path(__file__).resolve().parent:
 sys.path.append(str(Path(__file__).resolve().parents[1] / "bench"))
 
 if __name__ == "__main__":
-    import datasets
     from recipes import recipe, stored
 
-    datasets.disable_progress_bars()
     with tempfile.TemporaryDirectory() as folder:
         stored.print_rounds(recipe.Job(Path(folder), Path(folder), seconds=0.5, tiny=False), rounds=3)

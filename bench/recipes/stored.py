@@ -22,8 +22,9 @@ PARQUET = {"tokens": "1,024 tokens", "columns": "40 columns"}
 
 @kept
 def saved(job: Job, folder: Path) -> None:
-    from datasets import Array2D, Dataset, Features, List, Value
+    from datasets import Array2D, Dataset, Features, List, Value, disable_progress_bars
 
+    disable_progress_bars()
     rng, rows = np.random.default_rng(0), job.size(20_000, 640)
     images = {"image": rng.integers(0, 255, (3 * rows, 28, 28), np.uint8), "label": rng.integers(0, 10, 3 * rows)}
     Dataset.from_dict(images, Features(image=Array2D((28, 28), "uint8"), label=Value("int64"))).save_to_disk(folder / "images")
