@@ -8,6 +8,7 @@ import (
 	"image/png"
 	"math"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -53,6 +54,11 @@ var twoWorkers = pipeline.Config{BatchSize: 10, Workers: 2, Prefetch: 4}
 // measure calls Measure, and checks that it ends within a minute.
 func measure(t *testing.T, open opener, cfg pipeline.Config, opts bench.Options) (bench.Report, error) {
 	t.Helper()
+	// Measure calls runtime.GC, which spins while it waits for another thread. On a busy machine
+	// that takes seconds. The workers only sleep, so one thread is enough.
+	if cfg.Workers > 0 {
+		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	}
 	began := time.Now()
 	report, err := bench.Measure(t.Context(), open, cfg, opts)
 	if time.Since(began) >= time.Minute {

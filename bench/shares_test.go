@@ -8,6 +8,10 @@ import (
 
 // TestShares holds the targets of the measure shares on less data.
 func TestShares(t *testing.T) {
+	machines := []int{7, 32}
+	if testing.Short() {
+		machines = machines[1:]
+	}
 	for _, shard := range []func(rows, size int) (shardFile, error){parquetShard, tarShard} {
 		file, err := shard(64, 5000)
 		if err != nil {
@@ -18,8 +22,8 @@ func TestShares(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer s.close()
-		results, err := s.shares(t.Context(), pipe.Config{BatchSize: 2, Workers: 2, Prefetch: 4}, 7, 32)
-		if err != nil || len(results) < 8 {
+		results, err := s.shares(t.Context(), pipe.Config{BatchSize: 2, Workers: 2, Prefetch: 4}, machines...)
+		if err != nil || len(results) < 4*len(machines) {
 			t.Fatal(results, err)
 		}
 		for _, r := range results {

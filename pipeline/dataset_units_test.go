@@ -25,12 +25,13 @@ func TestStreamingKeepsALargeFileOnOneRank(t *testing.T) {
 	w := gzip.NewWriter(&line)
 	fmt.Fprintf(w, "{\"input_ids\": [1, 2], \"text\": %q}\n", strings.Repeat("a", 1<<20))
 	w.Close()
+	file := bytes.Repeat(line.Bytes(), rows)
 	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasSuffix(r.URL.Path, ".gz") {
 			http.NotFound(w, r)
 			return
 		}
-		http.ServeContent(w, r, "", time.Unix(1e9, 0), bytes.NewReader(bytes.Repeat(line.Bytes(), rows)))
+		http.ServeContent(w, r, "", time.Unix(1e9, 0), bytes.NewReader(file))
 	}))
 	var warnings []string
 	url, index := server.URL+"/{a,b}.jsonl.gz", filepath.Join(t.TempDir(), "train.index")

@@ -23,7 +23,7 @@ func TestMixtureIsExact(t *testing.T) {
 		{1}, {1, 1}, {7, 2, 1}, {70, 20, 10}, {99, 1}, {1, 0, 1, 1}, {90, 2, 2, 2, 2, 2}, {1, 1, 1, 1, 1, 1, 1},
 		{333, 333, 334}, {4999, 5001}, {1, 2, 3, 5, 8, 13, 21, 34, 55, 89}, {60_001, 1, 17, 4, 4, 2000}, {20_011, 19_997, 19_993, 1},
 	} {
-		for _, rows := range []int{1, 3, 100, 3001} {
+		for _, rows := range []int{1, 3, 100, 3001}[:sized(4, 3)] {
 			datasets, sum := make([]sampler.Dataset, len(weights)), 0
 			for i, w := range weights {
 				datasets[i] = sampler.Dataset{Rows: rows + i, Weight: w}

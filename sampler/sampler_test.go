@@ -143,7 +143,7 @@ func TestSeek(t *testing.T) {
 // Each tail reads the samples that it promises, and each step those of its
 // global batch.
 func TestTails(t *testing.T) {
-	for n := range 50 {
+	for n := range sized(50, 20) {
 		for world := 1; world <= 7; world++ {
 			for _, global := range globals(world, 20) {
 				for _, tail := range tails {
@@ -227,11 +227,13 @@ func TestResumeOnAnotherBatch(t *testing.T) {
 		for _, tail := range tails {
 			for _, old := range []sampler.Distributed{{World: 1, Global: 1}, {World: 2, Global: 3}, {World: 2, Global: 4}, {World: 3, Global: 4}, {World: 1, Global: 6}, {World: 4, Global: 9}} {
 				old.Order, old.Tail = deck(n), tail
+				before := visit(old, resumedEpoch, 0)
 				for world := 1; world <= 4; world++ {
 					for global := world; global <= 12; global++ {
 						d := sampler.Distributed{Order: deck(n), World: world, Tail: tail, Global: global}
+						end := len(visit(d, resumedEpoch, 0))
 						for step := range (n+old.Global-1)/old.Global + 2 {
-							checkResume(t, old, d, step)
+							checkResume(t, old, d, step, before, end)
 						}
 					}
 				}
@@ -240,13 +242,14 @@ func TestResumeOnAnotherBatch(t *testing.T) {
 	}
 }
 
-// checkResume resumes old as d after a step.
-func checkResume(t *testing.T, old, d sampler.Distributed, step int) {
-	t.Helper()
-	const epoch = 1
+const resumedEpoch = 1
+
+// checkResume resumes old as d after a step. An epoch of old has the samples before, and one of
+// d has end samples.
+func checkResume(t *testing.T, old, d sampler.Distributed, step int, before []int, end int) {
+	const epoch = resumedEpoch
 	c := old.Cursor(epoch, step)
 	at, err := d.Resume(c)
-	end := len(visit(d, epoch, 0)) // number of samples in an epoch of d
 	position := min(step*old.Global, d.Order.Len())
 	switch {
 	case position%d.Global > 0 && position < end:
@@ -258,7 +261,7 @@ func checkResume(t *testing.T, old, d sampler.Distributed, step int) {
 			t.Fatalf("%+v after %+v: %+v", d, c, at)
 		}
 	default:
-		got := slices.Concat(visit(old, epoch, 0)[:position], visit(d, at.Epoch, at.Step))
+		got := slices.Concat(before[:position], visit(d, at.Epoch, at.Step))
 		if want := list(d.Order, d.Seed, epoch)[:end]; !slices.Equal(got, want) {
 			t.Fatalf("%+v after %+v: %v, want %v", d, c, got, want)
 		}
@@ -289,7 +292,6 @@ var proposals = regexp.MustCompile(`checkpoint at step (\d+) \(position (\d+)\) 
 // checkProposals follows the suggestions of an error. An epoch of d has end
 // samples.
 func checkProposals(t *testing.T, err error, d sampler.Distributed, c sampler.Cursor, end int) {
-	t.Helper()
 	if err == nil {
 		t.Fatalf("%+v after %+v: no error", d, c)
 	}
@@ -317,10 +319,13 @@ func checkProposals(t *testing.T, err error, d sampler.Distributed, c sampler.Cu
 	// The error suggests the global batches that fit and are next to Global.
 	below, above := 0, 0
 	for global := d.World; global <= c.Step*c.Global; global++ {
+		if c.Step*c.Global%global > 0 {
+			continue
+		}
 		other := d
 		other.Global = global
 		switch _, err := other.Resume(c); {
-		case err != nil || c.Step*c.Global%global > 0:
+		case err != nil:
 		case global < d.Global:
 			below = global
 		case above == 0:
@@ -367,7 +372,7 @@ func TestTorchDistributedSampler(t *testing.T) {
 		if g.Drop {
 			d.Tail = sampler.Drop
 		}
-		got := slices.Collect(d.Epoch(g.Epoch, 0))
+		got := slices.AppendSeq(make([]int, 0, d.Len()), d.Epoch(g.Epoch, 0))
 		if d.Len()*g.World != g.Total {
 			t.Errorf("%+v: Len %d on each of %d ranks, want %d in all", d, d.Len(), g.World, g.Total)
 		}
@@ -382,7 +387,7 @@ func TestTorchDistributedSampler(t *testing.T) {
 
 // sum returns the SHA-256 of the numbers as little-endian int64.
 func sum(numbers []int) string {
-	var text []byte
+	text := make([]byte, 0, 8*len(numbers))
 	for _, v := range numbers {
 		text = binary.LittleEndian.AppendUint64(text, uint64(v))
 	}
@@ -551,4 +556,12 @@ func TestPerRank(t *testing.T) {
 	if got := sampler.PerRank(math.MaxInt, math.MaxInt, 0); got != 1 {
 		t.Errorf("PerRank(MaxInt, MaxInt, 0) = %d", got)
 	}
+}
+
+// sized returns full, or short with the flag -short, which the race detector's pass sets.
+func sized(full, short int) int {
+	if testing.Short() {
+		return short
+	}
+	return full
 }

@@ -123,6 +123,9 @@ func neighbours(o Order, seed uint64, epoch int) (worst float64) {
 
 func TestShuffledNeighbours(t *testing.T) {
 	for _, n := range []int{1_000, 4_096, 4_097, 10_007, 65_536, 65_537, 262_145, 1_048_577} {
+		if testing.Short() && n > 10_007 {
+			break
+		}
 		for seed := range uint64(1 + 65_536/n) {
 			if z := neighbours(Shuffled(n), seed, 0); math.Abs(z) > bound {
 				t.Errorf("n %d, seed %d: differences of neighbours are %.1f deviations from chance", n, seed, z)
@@ -282,7 +285,11 @@ func related(trials, n int, pair func(trial int) (p, q []int)) (worst float64) {
 }
 
 func TestShuffledOrdersAreUnrelated(t *testing.T) {
-	const n, trials = 1024, 300
+	const n = 1024
+	trials := 300
+	if testing.Short() {
+		trials = 60
+	}
 	type where struct {
 		n     int
 		seed  uint64

@@ -72,8 +72,9 @@ func TestStreamingKeepsShardsOnTheirRank(t *testing.T) {
 			orders = append(orders, mixed)
 		}
 		for i, order := range orders {
-			for rank := range world {
-				d, has, fetched := sampler.Distributed{Order: order, Rank: rank, World: world, Global: global}, map[int]bool{}, [2]int{}
+			for rank := 0; rank < world; rank += sized(1, 5) {
+				d := sampler.Distributed{Order: order, Rank: rank, World: world, Global: global}
+				has, fetched := make([]bool, len(rows)), [2]int{}
 				for epoch := range fetched {
 					for sample := range d.Epoch(epoch, 0) {
 						if shard := shardOf[sample]; !has[shard] {
@@ -124,7 +125,7 @@ func TestStreamingResume(t *testing.T) {
 
 func TestStreamingMixture(t *testing.T) {
 	random := rand.New(rand.NewPCG(5, 6))
-	for range 60 {
+	for range sized(60, 15) {
 		global, sum := 1+random.IntN(130), 0
 		var sets []sampler.Dataset
 		var setOf []int

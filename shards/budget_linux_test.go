@@ -101,7 +101,7 @@ func TestOneBudgetForAll(t *testing.T) {
 			opts := shards.Options{Cache: t.TempDir(), CacheSize: parts*partBytes + partBytes/2, Warn: func(string) { warned.Store(true) }}
 			tables := []follower{stream(t, a, opts, 0, 2), stream(t, a, opts, 1, 2), stream(t, b, opts, 0, 1)}
 			steps := [][]batch.Step{tables[0].steps(), tables[1].steps(), tables[2].steps()}
-			for turn := range 60 {
+			for turn := range sized(60, 24) {
 				for i, every := range []int{1, 2, 10} {
 					if turn%every == 0 {
 						checkRows(t, tables[i].Table, steps[i][turn/every])

@@ -16,7 +16,7 @@ import (
 
 func TestOneNewFileDecodesLittle(t *testing.T) {
 	defer shards.SetJoinedParts(5)() // 3 files in a shard
-	for _, ending := range []string{".jsonl", ".parquet"} {
+	for _, ending := range thinned([]string{".jsonl", ".parquet"}) {
 		files, warm := numberedFiles(t, ending, 16), shards.Options{Cache: t.TempDir()}
 		dir := putFiles(t, t.TempDir(), files)
 		store := newWatchedStore(t, dir)

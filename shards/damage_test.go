@@ -246,7 +246,7 @@ func TestDamageInAnyFile(t *testing.T) {
 		},
 	}
 	filled := wide.Cache
-	for _, name := range names {
+	for _, name := range thinned(names) {
 		for what, change := range changes {
 			wide.Cache = copyOfDir(t, filled)
 			narrow.Cache = wide.Cache

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/testserver"
@@ -28,14 +29,16 @@ const (
 )
 
 // bucket serves the files of a directory by S3 and HTTP.
-type bucket struct {
-	url, web string
-	names    []string
-}
+type bucket struct{ url, web string }
+
+// A new gzip.Writer takes about 1 MB.
+var gzipWriters = sync.Pool{New: func() any { return gzip.NewWriter(nil) }}
 
 func gzipOf(content []byte) []byte {
 	var packed bytes.Buffer
-	z := gzip.NewWriter(&packed)
+	z := gzipWriters.Get().(*gzip.Writer)
+	defer gzipWriters.Put(z)
+	z.Reset(&packed)
 	z.Write(content)
 	z.Close()
 	return packed.Bytes()
@@ -44,10 +47,9 @@ func gzipOf(content []byte) []byte {
 func newBucket(t *testing.T, dir string, e encoding) bucket {
 	objects := new(testserver.Bucket)
 	server := testserver.StartS3(t, objects)
-	names := filesBelow(t, dir)
 	packed := e != asStored && e != compressing
 	plain, tags := map[string][]byte{}, map[string]string{} // by the path in the URL
-	for _, key := range names {
+	for _, key := range filesBelow(t, dir) {
 		content, err := os.ReadFile(filepath.Join(dir, key))
 		if err != nil {
 			t.Fatal(err)
@@ -83,7 +85,7 @@ func newBucket(t *testing.T, dir string, e encoding) bucket {
 		}
 		return w
 	})
-	return bucket{"s3://" + objects.Name + "/", server.URL + "/" + objects.Name + "/", names}
+	return bucket{"s3://" + objects.Name + "/", server.URL + "/" + objects.Name + "/"}
 }
 
 func TestContentEncoding(t *testing.T) {
@@ -106,19 +108,21 @@ func TestContentEncoding(t *testing.T) {
 	}
 	opts := shards.Options{Nulls: true}
 	for name, dir := range dirs {
+		names := filesBelow(t, dir)
+		named := strings.Join(names, ",")
+		if len(names) > 1 {
+			named = "{" + named + "}"
+		}
+		ofDir, ofNamed := mustContent(t, dir, opts), mustContent(t, dir+"/"+named, opts)
 		for _, e := range []encoding{gzipped, transcoded, rangeless, decompressed, compressing} {
 			if (e == rangeless || e == compressing) && name != "large" && name != "parquet" {
 				continue
 			}
 			t.Run(name+"/"+string(e), func(t *testing.T) {
 				b := newBucket(t, dir, e)
-				named := strings.Join(b.names, ",")
-				if len(b.names) > 1 {
-					named = "{" + named + "}"
-				}
 				index := writeIndex(t, b.url, filepath.Join(t.TempDir(), "remote.index"), opts)
-				sameContent(t, dir, opts, opts, b.url, index)
-				sameContent(t, dir+"/"+named, opts, opts, b.url+named, b.web+named)
+				hasContent(t, ofDir, opts, b.url, index)
+				hasContent(t, ofNamed, opts, b.url+named, b.web+named)
 			})
 		}
 	}
@@ -128,7 +132,7 @@ func TestContentEncoding(t *testing.T) {
 func TestEncodingInName(t *testing.T) {
 	text := strings.Repeat("{\"x\":1}\n", 100)
 	dir := putFiles(t, t.TempDir(), map[string]string{"a.jsonl.gz": text, "b.jsonl.gz": text})
-	for _, e := range []encoding{gzipped, transcoded, decompressed} {
+	for _, e := range thinned([]encoding{gzipped, transcoded, decompressed}) {
 		b := newBucket(t, dir, e)
 		for _, path := range []string{b.url, b.url + "{a,b}.jsonl.gz", b.web + "{a,b}.jsonl.gz"} {
 			checkWarning(t, path, shards.Options{}, 200, "")
@@ -138,9 +142,10 @@ func TestEncodingInName(t *testing.T) {
 
 func TestEncodedShards(t *testing.T) {
 	dir := ragged(20).write(t, 7, 3)
+	want := mustContent(t, newBucket(t, dir, asStored).url, shards.Options{})
 	for _, e := range []encoding{gzipped, transcoded, decompressed} {
 		b := newBucket(t, dir, e)
-		sameContent(t, newBucket(t, dir, asStored).url, shards.Options{}, shards.Options{}, b.url, b.web+"index.json")
+		hasContent(t, want, shards.Options{}, b.url, b.web+"index.json")
 	}
 }
 

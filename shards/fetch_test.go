@@ -7,9 +7,12 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
+	"time"
 
 	"github.com/apache/arrow/go/v15/arrow"
 	"github.com/apache/arrow/go/v15/arrow/array"
@@ -82,14 +85,26 @@ func photoFile(t *testing.T, format string) []byte {
 	return out.Bytes()
 }
 
+// serveFiles serves files from memory.
+func serveFiles(t *testing.T, files map[string][]byte) *testserver.Server {
+	served := fstest.MapFS{}
+	for name, content := range files {
+		served[name] = &fstest.MapFile{Data: content, ModTime: time.Unix(1e9, 0)}
+	}
+	return testserver.Start(t, http.FileServerFS(served))
+}
+
 // serveCopies serves three copies of a file, and returns their URL.
 func serveCopies(t *testing.T, format string, file []byte) (*testserver.Server, string) {
-	s := testserver.Dir(t, putFiles(t, t.TempDir(), map[string]string{"0." + format: string(file), "1." + format: string(file), "2." + format: string(file)}))
+	s := serveFiles(t, map[string][]byte{"0." + format: file, "1." + format: file, "2." + format: file})
 	return s, s.URL + "/{0..2}." + format
 }
 
 func TestFetchedBytes(t *testing.T) {
 	for format, alone := range map[string]float64{"parquet": 0.02, "arrow": 0.02, "npz": 0.02, "tar": 1, "jsonl": 1} {
+		if testing.Short() && format != "parquet" && format != "tar" { // one is read in ranges, one as a stream
+			continue
+		}
 		file := photoFile(t, format)
 		s, url := serveCopies(t, format, file)
 		for _, c := range []struct {

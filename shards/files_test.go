@@ -90,7 +90,7 @@ func rowsAt(t *testing.T, name string, opts shards.Options) (string, error) {
 }
 
 func checkTrees(t *testing.T, trees []tree) {
-	for _, c := range trees {
+	for _, c := range thinned(trees) {
 		for _, root := range c.roots(t) {
 			said := ""
 			opts := shards.Options{Split: c.split, Config: c.config, Cache: t.TempDir(), Warn: func(s string) { said += s + "\n" }}

@@ -2,6 +2,7 @@ package shards_test
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -92,18 +93,29 @@ func contentOf(t *testing.T, path string, opts shards.Options) (string, error) {
 	text := fmt.Sprint(table.Rows(), table.Categories(), table.Paths())
 	for i, c := range table.Columns() {
 		values := b.Layout.At(b.Slab, i)
-		text += fmt.Sprintf("\n%v %s %q %v %x", c.Field, c.Kind, c.Classes, values.Offsets, values.Data)
+		text += fmt.Sprintf("\n%v %s %q %v %.64x, SHA-256 %x", c.Field, c.Kind, c.Classes, values.Offsets, values.Data, sha256.Sum256(values.Data))
 	}
 	return text, nil
 }
 
 func sameContent(t *testing.T, data string, of shards.Options, with shards.Options, others ...string) {
 	t.Helper()
-	want, err := contentOf(t, data, of)
+	hasContent(t, mustContent(t, data, of), with, others...)
+}
+
+func mustContent(t *testing.T, path string, opts shards.Options) string {
+	t.Helper()
+	content, err := contentOf(t, path, opts)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range others {
+	return content
+}
+
+// hasContent checks that contentOf returns want for each path.
+func hasContent(t *testing.T, want string, with shards.Options, paths ...string) {
+	t.Helper()
+	for _, path := range paths {
 		if got, err := contentOf(t, path, with); err != nil || got != want {
 			t.Errorf("%s, whole %v: got %v\n%.600s\nwant\n%.600s", path, with.Whole, err, got, want)
 		}
@@ -169,6 +181,9 @@ func TestIndexOfEveryFormat(t *testing.T) {
 			}
 			opts.Nulls = true
 			sameContent(t, data, opts, shards.Options{Nulls: true}, file, store.url+name)
+			if testing.Short() {
+				return // the rest runs through the same goroutines
+			}
 			opts.Whole = true
 			sameContent(t, data, opts, opts, file)
 			if v, err := shards.VerifyWith(file, quietly(t, shards.Options{}), nil, func(p shards.Problem) { t.Error(p) }); err != nil || v.Rows != table.Len() {

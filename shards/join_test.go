@@ -16,7 +16,7 @@ func TestManySmallFiles(t *testing.T) {
 	defer shards.SetSmall(0)()
 	defer shards.SetJoinedParts(32)()
 	const files = 300
-	for _, c := range []struct {
+	for _, c := range thinned([]struct {
 		suffix, header string
 		row            func(i int) string
 	}{
@@ -35,7 +35,7 @@ func TestManySmallFiles(t *testing.T) {
 			}
 			return fmt.Sprintf("%d,word,%d.5", i, i)
 		}},
-	} {
+	}) {
 		dir, one, opts := t.TempDir(), filepath.Join(t.TempDir(), "all"+c.suffix), shards.Options{Cache: t.TempDir(), Nulls: true}
 		all := []string{c.header}
 		for i := range files {

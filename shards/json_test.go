@@ -75,7 +75,7 @@ func numberedRows(n int, row string) (rows []string) {
 
 // The values are the same in one file and in several.
 func TestJSONValues(t *testing.T) {
-	for _, c := range []struct{ rows, columns, want, say string }{
+	for _, c := range thinned([]struct{ rows, columns, want, say string }{
 		{`{"a":"007"} {"a":52}`, "", `a=json|"007"|52`, ""},
 		{`{"a":true} {"a":1} {"a":1.0}`, "", `a=json|true|1|1.0`, ""},
 		{`{"a":{"b":1}} {"a":2}`, "", `a=json|{"b":1}|2`, ""},
@@ -102,7 +102,7 @@ func TestJSONValues(t *testing.T) {
 		{`{"a":1} {"a":2}`, "typo", "", `"a"`},
 		{"{\"a\":1} {\"a\":2,\"b\":\"\xff\"}", "a", `a=[1 2]`, ""},
 		{`{"a":1} {"a":2,"b":` + strings.Repeat("[", 2000) + strings.Repeat("]", 2000) + "}", "a", `a=[1 2]`, ""},
-	} {
+	}) {
 		rows, opts := strings.Fields(c.rows), shards.Options{Columns: strings.Fields(c.columns)}
 		checkJSON(t, jsonFolder(t, ".jsonl", strings.Join(rows, "\n  ")), opts, c.want, c.say)
 		checkJSON(t, jsonFolder(t, ".jsonl", rows...), opts, c.want, c.say)
@@ -110,7 +110,7 @@ func TestJSONValues(t *testing.T) {
 }
 
 func TestJSONMaps(t *testing.T) {
-	rows := numberedRows(20_000, `{"id":#,"s":{"u#":1}}`+"\n")
+	rows := numberedRows(sized(20_000, 4000), `{"id":#,"s":{"u#":1}}`+"\n")
 	const want = `id=[0 1 2] s=json|{"u0":1}|{"u1":1}|{"u2":1}`
 	dir := jsonFolder(t, ".jsonl", strings.Join(rows, ""))
 	checkJSON(t, dir, shards.Options{}, want, "")
@@ -131,12 +131,12 @@ func TestJSONMaps(t *testing.T) {
 // Short blocks of wide rows are joined in the cache.
 func TestJSONWideRows(t *testing.T) {
 	row := "{" + strings.ReplaceAll(strings.Join(numberedRows(1000, `"n#":?,"s#":"row number ?"`), ","), "?", "#") + "}"
-	table, err := shards.Open(jsonFolder(t, ".jsonl", strings.Join(numberedRows(150, row), "\n")), shards.Options{Cache: t.TempDir(), Columns: []string{"n999", "s999"}})
+	table, err := shards.Open(jsonFolder(t, ".jsonl", strings.Join(numberedRows(sized(150, 50), row), "\n")), shards.Options{Cache: t.TempDir(), Columns: []string{"n999", "s999"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer table.Close()
-	for i := range 150 {
+	for i := range sized(150, 50) {
 		b, err := table.Read(t.Context(), batch.Step{Samples: []int{i}})
 		if err != nil {
 			t.Fatal(err)

@@ -75,7 +75,7 @@ func lines(pattern string) (text string) {
 
 func TestMissingHeader(t *testing.T) {
 	const names = "{Ana/Ben/Cem/Dov/Eli/Fay/Gus}{berg/dal/ez/ford/gaard}"
-	for _, c := range []struct{ header, row string }{
+	for _, c := range thinned([]struct{ header, row string }{
 		{"path|text", "wavs/clip-0#.wav|The bell rang # times, and stopped."},
 		{"clip|spoken|normalized", "LJ001-00#|printing in the sense of " + names + "|printing in the sense of " + names},
 		{"photo,animal", names + ".jpg,{cat/dog}"},
@@ -98,7 +98,7 @@ func TestMissingHeader(t *testing.T) {
 		{"size,doors", "#,{5more/2/3/4}"},
 		{"sentence", "We met " + names + " there."},
 		{"file", names + ".wav"},
-	} {
+	}) {
 		t.Run(c.header, func(t *testing.T) {
 			dir := putFiles(t, t.TempDir(), map[string]string{"with.csv": c.header + "\n" + lines(c.row), "without.csv": lines(c.row)})
 			for name, want := range map[string]int{"with.csv": 0, "without.csv": 1} {
@@ -389,7 +389,7 @@ func fileNames(t *testing.T, path string, opts shards.Options) string {
 }
 
 func TestFileNameOnRequest(t *testing.T) {
-	for _, c := range []struct {
+	for _, c := range thinned([]struct {
 		files         map[string]string
 		column, names string
 	}{
@@ -398,7 +398,7 @@ func TestFileNameOnRequest(t *testing.T) {
 		{map[string]string{"1.mp4": ""}, "video", "1.mp4"},
 		{map[string]string{"i/1.jpg": "", "i/2.jpg": "", "metadata.csv": "file_name,n\ni/2.jpg,2\ni/1.jpg,1\n"}, "image", "i/2.jpg,i/1.jpg"},
 		{map[string]string{"1.jpg": "", "metadata.jsonl": `{"left_file_name":"1.jpg"}`}, "left", "1.jpg"},
-	} {
+	}) {
 		dir := writeMedia(t, c.files)
 		remote, zipped := newBucket(t, dir, asStored).url, zipOf(t, c.files)
 		paths := []string{dir, remote, zipped}

@@ -303,7 +303,7 @@ func TestRanksFillDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for step := range 600 {
+	for step := range sized(600, 300) {
 		for rank, table := range tables {
 			order := sampler.Distributed{Order: sampler.Interleaved(rows, 2), Global: 40, Rank: rank, World: 2}
 			for step := range order.Batches().Epoch(0, step) {

@@ -355,7 +355,8 @@ func TestChecksums(t *testing.T) {
 	}
 	defer f.Close()
 	quiet := 0 // how many damaged bytes only the checksum finds
-	for i, b := range content {
+	for i := 0; i < len(content); i += sized(1, 5) {
+		b := content[i]
 		if _, err := f.WriteAt([]byte{b ^ 1<<(i%8)}, int64(i)); err != nil {
 			t.Fatal(err)
 		}
@@ -372,7 +373,7 @@ func TestChecksums(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if quiet < 57 {
+	if quiet < sized(57, 11) {
 		t.Errorf("only the checksum found %d damaged bytes, want at least the 57 values", quiet)
 	}
 	open(t, dir, shards.Options{Checksums: true})
@@ -488,6 +489,14 @@ func (readOnly) Put([]byte)                  {}
 func TestReadAndClose(t *testing.T) {
 	want := small(5000)
 	dir := want.write(t, 1000, 100)
+	var orders [4][]int
+	var labels [4][]byte
+	for g := range orders {
+		orders[g] = rand.New(rand.NewPCG(uint64(g), 7)).Perm(5000)
+		for _, sample := range orders[g] {
+			labels[g] = append(labels[g], want.row(1, sample)...)
+		}
+	}
 	for range 10 {
 		s, err := shards.Open(dir, shards.Options{})
 		if err != nil {
@@ -497,20 +506,16 @@ func TestReadAndClose(t *testing.T) {
 		var read atomic.Int64
 		for g := range 4 {
 			readers.Go(func() {
-				random := rand.New(rand.NewPCG(uint64(g), 7))
 				for {
-					samples := random.Perm(5000)
-					b, err := s.Read(t.Context(), batch.Step{Samples: samples})
+					b, err := s.Read(t.Context(), batch.Step{Samples: orders[g]})
 					if err != nil {
 						if err.Error() != "shards: the table is closed" {
 							t.Error(err)
 						}
 						return
 					}
-					for k, sample := range samples {
-						if got := b.Column("label").Data[4*k : 4*k+4]; string(got) != string(want.row(1, sample)) {
-							t.Errorf("sample %d: % x, want % x", sample, got, want.row(1, sample))
-						}
+					if !bytes.Equal(b.Column("label").Data, labels[g]) {
+						t.Errorf("reader %d has wrong labels", g)
 					}
 					b.Release()
 					read.Add(1)

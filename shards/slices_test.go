@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -20,15 +19,15 @@ func TestLargeArraysAreFetchedInSlices(t *testing.T) {
 	for i := range values {
 		values[i] = uint32(i)
 	}
-	npy := func(fortran string, rows int) string {
+	data := batch.Values("", values).Data
+	npy := func(fortran string, rows int) []byte {
 		header := fmt.Sprintf("{'descr': '<u4', 'fortran_order': %s, 'shape': (%d, %d), }", fortran, rows, width)
-		return fmt.Sprintf("\x93NUMPY\x01\x00\x76\x00%-117s\n%s", header, batch.Values("", values[:rows*width]).Data)
+		return append(fmt.Appendf(nil, "\x93NUMPY\x01\x00\x76\x00%-117s\n", header), data[:4*rows*width]...)
 	}
-	dir := putFiles(t, t.TempDir(), map[string]string{
+	server := serveFiles(t, map[string][]byte{
 		"x_0.npy": npy("False", rows), "x_1.npy": npy("False", 3), "fortran.npy": npy("True", rows),
-		"x.bin": string(batch.Values("", values).Data) + "rest",
+		"x.bin": slices.Concat(data, []byte("rest")),
 	})
-	server := testserver.Dir(t, dir)
 	for _, c := range []struct {
 		name          string
 		opts          shards.Options

@@ -226,3 +226,20 @@ func values(a arrow.Array) []byte {
 	n := a.Len() * a.DataType().(arrow.FixedWidthDataType).Bytes()
 	return a.Data().Buffers()[1].Bytes()[:n]
 }
+
+// sized returns full, or short with the flag -short, which the race detector's pass sets.
+func sized(full, short int) int {
+	if testing.Short() {
+		return short
+	}
+	return full
+}
+
+// thinned returns all cases, or every third with the flag -short. It is for tables of inputs
+// that all run through the same goroutines.
+func thinned[T any](cases []T) (some []T) {
+	for i := 0; i < len(cases); i += sized(1, 3) {
+		some = append(some, cases[i])
+	}
+	return some
+}

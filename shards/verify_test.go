@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -216,6 +217,7 @@ func TestMalformed(t *testing.T) {
 		t.Fatal(names, err)
 	}
 	tried, refused := 0, 0
+	dir := t.TempDir()
 	for _, original := range names {
 		file, err := os.ReadFile(original)
 		if err != nil {
@@ -226,13 +228,14 @@ func TestMalformed(t *testing.T) {
 			for what, damaged := range mutate.Copies(content, 1, 6) {
 				t.Run(filepath.Base(original)+" as a "+kind+", "+what, func(t *testing.T) {
 					t.Setenv("SHARDFEED_CACHE", t.TempDir())
-					name := filepath.Join(t.TempDir(), "shard.arrow")
+					name := filepath.Join(dir, fmt.Sprint(tried, ".arrow"))
 					if err := os.WriteFile(name, damaged, 0o666); err != nil {
 						t.Fatal(err)
 					}
 					var before, after runtime.MemStats
 					runtime.ReadMemStats(&before)
-					if tried++; try(t, name) < 0 {
+					tried++
+					if try(t, name) < 0 {
 						refused++
 					}
 					runtime.ReadMemStats(&after)
@@ -261,7 +264,7 @@ func TestTruncated(t *testing.T) {
 	if rows := try(t, name); rows != 5 {
 		t.Fatalf("%d rows", rows)
 	}
-	for n := len(content) - 1; n >= 0; n-- {
+	for n := len(content) - 1; n >= 0; n -= sized(1, 5) {
 		if err := os.Truncate(name, int64(n)); err != nil {
 			t.Fatal(err)
 		}

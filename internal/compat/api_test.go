@@ -139,14 +139,16 @@ func publicFolders(t *testing.T, context build.Context) (folders []string) {
 type importer struct {
 	context  build.Context
 	standard *importer // for the standard library; nil if it is this one
-	files    *token.FileSet
 	done     map[string]*types.Package
 }
+
+// All importers share the syntax trees. They can't share types, which adoptAliases changes.
+var positions, parsed = token.NewFileSet(), map[string]*ast.File{}
 
 func newImporter(standard *importer, tags ...string) *importer {
 	c := build.Default
 	c.GOOS, c.GOARCH, c.BuildTags, c.CgoEnabled = "linux", "amd64", tags, tags != nil
-	return &importer{c, standard, token.NewFileSet(), map[string]*types.Package{"unsafe": types.Unsafe}}
+	return &importer{c, standard, map[string]*types.Package{"unsafe": types.Unsafe}}
 }
 
 func (im *importer) Import(path string) (*types.Package, error) {
@@ -165,13 +167,16 @@ func (im *importer) Import(path string) (*types.Package, error) {
 	}
 	var files []*ast.File
 	for _, name := range slices.Concat(found.GoFiles, found.CgoFiles) {
-		file, err := parser.ParseFile(im.files, filepath.Join(dir, name), nil, parser.SkipObjectResolution)
-		if err != nil {
-			return nil, err
+		name = filepath.Join(dir, name)
+		if parsed[name] == nil {
+			parsed[name], err = parser.ParseFile(positions, name, nil, parser.SkipObjectResolution)
+			if err != nil {
+				return nil, err
+			}
 		}
-		files = append(files, file)
+		files = append(files, parsed[name])
 	}
 	config := types.Config{Importer: im, IgnoreFuncBodies: true, FakeImportC: true, Error: func(error) {}}
-	im.done[path], _ = config.Check(path, im.files, files, nil) // the compiler reports real errors
+	im.done[path], _ = config.Check(path, positions, files, nil) // the compiler reports real errors
 	return im.done[path], nil
 }

@@ -25,7 +25,10 @@ func content(name string, n int) []byte {
 // testPlace holds for each kind of place. put writes a file below root, which
 // ends in a slash.
 func testPlace(t *testing.T, root string, lists bool, put func(name string, content []byte)) {
-	const large = 1<<20 + 7
+	large := 1<<20 + 7
+	if testing.Short() {
+		large = blockSize + 7
+	}
 	sizes := map[string]int{
 		"train/a/0.bin": 3, "train/a/1.bin": 0, "train/a.bin": 100, "train/b/c/0.bin": large, "train/0 #%+é.bin": 5,
 		"train/.hidden": 1, "train/_tmp/0.bin": 1, "train/_SUCCESS": 0, "trainer/0.bin": 1,
@@ -35,6 +38,7 @@ func testPlace(t *testing.T, root string, lists bool, put func(name string, cont
 		put(name, content(name, size))
 	}
 	ctx := t.Context()
+	checked := map[string]bool{} // several paths lead to each file
 	for _, c := range []struct {
 		path  string
 		want  []string // nil: there are none
@@ -73,7 +77,10 @@ func testPlace(t *testing.T, root string, lists bool, put func(name string, cont
 			if f.Size != int64(sizes[name]) || f.Tag == "" {
 				t.Errorf("%s: %+v, want %d bytes", c.path, f, sizes[name])
 			}
-			read(t, f, content(name, sizes[name]))
+			if !checked[name] || !testing.Short() {
+				read(t, f, content(name, sizes[name]))
+			}
+			checked[name] = true
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: %q, want %q", c.path, got, c.want)
@@ -107,8 +114,9 @@ func read(t *testing.T, f File, want []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := io.ReadAll(s); err != nil || !bytes.Equal(got, want) {
-		t.Errorf("%s: Stream has %d bytes, want %d: %v", f.Name, len(got), len(want), err)
+	got := bytes.NewBuffer(make([]byte, 0, len(want)+bytes.MinRead))
+	if _, err := got.ReadFrom(s); err != nil || !bytes.Equal(got.Bytes(), want) {
+		t.Errorf("%s: Stream has %d bytes, want %d: %v", f.Name, got.Len(), len(want), err)
 	}
 	if err := s.Close(); err != nil {
 		t.Error(err)

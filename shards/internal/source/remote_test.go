@@ -39,12 +39,12 @@ func TestWebWithoutRanges(t *testing.T) {
 // URLs that are signed for GET refuse HEAD, and errors don't repeat the signature.
 func TestWebWithoutHead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStore(t)
-		s.Put("x", content("x", large))
+		bucket, want := bucketOf(large)
+		s, _ := serve(t, bucket)
 		s.SetFault(unless(403, "", func(r *http.Request) bool {
 			return r.Method != http.MethodHead && r.URL.RawQuery == "signature=secret"
 		}))
-		read(t, list(t, "http://store.test/bkt/x?signature=secret"), content("x", large))
+		read(t, list(t, "http://store.test/bkt/x?signature=secret"), want)
 		_, err := List(t.Context(), "http://me:secret@store.test/bkt/x?signature=secrets")
 		if !errors.Is(err, fs.ErrPermission) || !strings.HasPrefix(err.Error(), "http://store.test/bkt/x: ") || strings.Contains(err.Error(), "secret") {
 			t.Error(err)
@@ -53,6 +53,18 @@ func TestWebWithoutHead(t *testing.T) {
 }
 
 const large = 2*partSize + 1000 // bytes, of three parts
+
+// bucketOf returns a bucket whose object x has a size, and the object. Tests share both, because
+// the checksums of a large object take longer than reading it.
+func bucketOf(size int) (*testserver.Bucket, []byte) {
+	if sharedContents[size] == nil {
+		sharedBuckets[size], sharedContents[size] = newBucket(), content("x", size)
+		sharedBuckets[size].Put("x", sharedContents[size])
+	}
+	return sharedBuckets[size], sharedContents[size]
+}
+
+var sharedBuckets, sharedContents = map[int]*testserver.Bucket{}, map[int][]byte{}
 
 // What a fault spoils is read again.
 func TestRecovers(t *testing.T) {
@@ -76,8 +88,8 @@ func TestRecovers(t *testing.T) {
 				}
 				t.Run(name, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
-						s, want := newStore(t), content(name, size)
-						s.Put("x", want)
+						bucket, want := bucketOf(size)
+						s, _ := serve(t, bucket)
 						f := list(t, root+"x")
 						s.SetFault(c.fault)
 						start := time.Now()
@@ -129,8 +141,8 @@ func TestRefuses(t *testing.T) {
 				}
 				t.Run(name, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
-						s := newStore(t)
-						s.Put("x", content(name, size))
+						bucket, _ := bucketOf(size)
+						s, _ := serve(t, bucket)
 						f := list(t, root+"x")
 						s.SetFault(c.fault)
 						start := time.Now()
@@ -224,8 +236,8 @@ func TestSmallReads(t *testing.T) {
 
 func TestCloseEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // which fails if a goroutine remains
-		s := newStore(t)
-		s.Put("x", content("x", large))
+		bucket, _ := bucketOf(large)
+		s, _ := serve(t, bucket)
 		f := list(t, "s3://bkt/x")
 		s.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			if i > 1 {

@@ -60,7 +60,7 @@ func startS3(t *testing.T) (endpoint, dir string, put func(name string, content 
 func TestVersityGW(t *testing.T) {
 	_, dir, put := startS3(t)
 	testPlace(t, "s3://bkt/", true, put)
-	want := content("large", large)
+	_, want := bucketOf(large)
 	put("large", want)
 	read(t, list(t, "s3://bkt/large"), want)
 
