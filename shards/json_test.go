@@ -194,3 +194,24 @@ func TestJSONLayouts(t *testing.T) {
 	checkJSON(t, jsonFolder(t, ".jsonl", chat), shards.Options{}, `messages=json|[{"a":1}]`, "")
 	checkJSON(t, jsonFolder(t, ".json", chat, chat), shards.Options{}, `messages=json|[{"a":1}]|[{"a":1}]`, "")
 }
+
+func TestStrayWordInJSON(t *testing.T) {
+	numbers := strings.Repeat(`{"id":1,"x":1.5}`+"\n", 20)
+	stray := `{"id":1,"x":"n/a"}` + "\n"
+	dir := jsonFolder(t, ".jsonl", numbers, numbers+stray+stray, stray)
+	want := `column "x": "n/a" in line 21 of ` + filepath.Join(dir, "001.jsonl")
+	checkWarning(t, dir, shards.Options{}, 43, want)
+	checkWarning(t, dir, shards.Options{Whole: true}, 43, want)
+	checkWarning(t, dir, shards.Options{Columns: []string{"id"}}, 43, "")
+	for text, want := range map[string]string{
+		`[{"a":{"b":1}},{"a":{"b":2}},` + "\n" + `{"a":{"b":"?"}}]`: `column "a.b": "?" in line 2 `,
+		`[{"a":[1,2]},{"a":[3]},{"a":"-"}]`:                         `column "a": "-" in line 1 `,
+		`[{"a":[1,2]},{"a":[3]},{"a":[4,"N/A"]}]`:                   `column "a": "N/A" among lists of numbers`,
+		`[{"a":"3"},{"a":1},{"a":2}]`:                               `column "a": "3" in line 1 `,
+		`[{"a":"one"},{"a":"two"},{"a":3}]`:                         "",
+		`[{"a":[]},{"a":[]},{"a":["x"]}]`:                           "",
+		`[{"a":1},{"a":2},{"a":{"b":"x"}}]`:                         "",
+	} {
+		checkWarning(t, jsonFolder(t, ".json", text), shards.Options{}, 3, want)
+	}
+}

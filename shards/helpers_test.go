@@ -1,12 +1,16 @@
 package shards_test
 
 import (
+	"archive/zip"
 	"bytes"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 
 	"github.com/apache/arrow/go/v15/arrow"
@@ -242,4 +246,67 @@ func thinned[T any](cases []T) (some []T) {
 		some = append(some, cases[i])
 	}
 	return some
+}
+
+// readAndListen reads all rows. It returns their number, the warnings, and the error.
+func readAndListen(t *testing.T, path string, opts shards.Options) (rows int, warnings []string, err error) {
+	var mu sync.Mutex
+	opts.Warn = func(message string) {
+		mu.Lock()
+		defer mu.Unlock()
+		warnings = append(warnings, message)
+	}
+	if opts.Cache == "" {
+		opts.Cache = t.TempDir()
+	}
+	table, err := shards.Open(path, opts)
+	if err != nil {
+		return 0, warnings, err
+	}
+	defer table.Close()
+	b, err := table.Read(t.Context(), all(table))
+	if err == nil {
+		b.Release()
+	}
+	return table.Len(), warnings, err
+}
+
+// checkWarning expects one warning with a text, or none if that is "": from a cold cache, a warm
+// one, and an index.
+func checkWarning(t *testing.T, path string, opts shards.Options, rows int, want string) {
+	t.Helper()
+	index := writeIndex(t, path, filepath.Join(t.TempDir(), "data.index"), opts)
+	opts.Cache = t.TempDir()
+	for _, path := range []string{path, path, index, index} {
+		got, warnings, err := readAndListen(t, path, opts)
+		if err != nil || got != rows || len(warnings) != min(1, len(want)) || !strings.Contains(strings.Join(warnings, ""), want) {
+			t.Errorf("%s: got %d rows, %q and %v; want %d and %q", path, got, warnings, err, rows, want)
+			return
+		}
+	}
+}
+
+// filesBelow returns the paths of the files in a directory.
+func filesBelow(t *testing.T, dir string) (names []string) {
+	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
+		if err == nil && !entry.IsDir() {
+			names = append(names, name)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return names
+}
+
+func zipOf(t *testing.T, files map[string]string) string {
+	var archive bytes.Buffer
+	z := zip.NewWriter(&archive)
+	err := z.AddFS(os.DirFS(writeMedia(t, files)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	z.Close()
+	return filepath.Join(putFiles(t, t.TempDir(), map[string]string{"all.zip": archive.String()}), "all.zip")
 }

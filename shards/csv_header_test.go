@@ -1,0 +1,108 @@
+package shards_test
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// lines returns 30 lines, in which # is the number of the line, and each {a/b} goes through its words.
+func lines(pattern string) (text string) {
+	for i := range 30 {
+		line := strings.ReplaceAll(pattern, "#", fmt.Sprint(i+11))
+		for strings.Contains(line, "{") {
+			before, rest, _ := strings.Cut(line, "{")
+			choice, after, _ := strings.Cut(rest, "}")
+			words := strings.Split(choice, "/")
+			line = before + words[i%len(words)] + after
+		}
+		text += line + "\n"
+	}
+	return text
+}
+
+func TestMissingHeader(t *testing.T) {
+	const names = "{Ana/Ben/Cem/Dov/Eli/Fay/Gus}{berg/dal/ez/ford/gaard}"
+	for _, c := range thinned([]struct{ header, row string }{
+		{"path|text", "wavs/clip-0#.wav|The bell rang # times, and stopped."},
+		{"clip|spoken|normalized", "LJ001-00#|printing in the sense of " + names + "|printing in the sense of " + names},
+		{"photo,animal", names + ".jpg,{cat/dog}"},
+		{"photo,mask", "images/" + names + ".jpg,masks/" + names + ".png"},
+		{"kind\tsms", "{ham/spam}\tcall " + names},
+		{"en\tde", names + " is at home.\t" + names + " ist zu Hause."},
+		{"eng\tfra", "{Go./Run!/I saw him there./We left.}\t{Va !/Cours !/Je l'ai vu.}"},
+		{"Q,A", "Who is " + names + "?," + names},
+		{"cap,odor,edible", "{x/b/s},{n/a},{e/p/p}"},
+		{"day,city", "2020-01-#," + names},
+		{"link,alt", "https://example.org/" + names + "," + names},
+		{"uid,who", "5f3a9c#be," + names},
+		{"mood,line", "{好/坏},今天的天气非常好我们一起去公园散步吧" + names},
+		{"a,b,c,d", "#,{?/1/2/3},0.5,70"},
+		{"a,b,c", "#,{?/?/?/3},0.5"},
+		{"a,b", "{-/1/2/3},#.5"},
+		{"make,doors,price", "{audi/bmw/fiat},{?/2/4/4},#00"},
+		{"pet,x1,x2", "{cat/dog},{1/5/3},{2/7/9}"},
+		{"pet,acres", `{cat/dog},{"1,250"/3/4}`},
+		{"size,doors", "#,{5more/2/3/4}"},
+		{"sentence", "We met " + names + " there."},
+		{"file", names + ".wav"},
+	}) {
+		t.Run(c.header, func(t *testing.T) {
+			dir := putFiles(t, t.TempDir(), map[string]string{"with.csv": c.header + "\n" + lines(c.row), "without.csv": lines(c.row)})
+			for name, want := range map[string]int{"with.csv": 0, "without.csv": 1} {
+				rows, warnings, err := readAndListen(t, filepath.Join(dir, name), shards.Options{})
+				warnings = slices.DeleteFunc(warnings, func(s string) bool { return !strings.Contains(s, "looks like a row of data") })
+				if err != nil || rows != 30-want || len(warnings) != want {
+					t.Errorf("%s: %d rows, %q, %v", name, rows, warnings, err)
+				}
+			}
+		})
+	}
+	list := filepath.Join(putFiles(t, t.TempDir(), map[string]string{"list.txt": lines("wavs/#.wav|It rang # times.")}), "list.txt")
+	checkWarning(t, list, shards.Options{}, 29, "line 1: it is read as the header, but looks like a row of data: set header=none")
+	checkWarning(t, list, shards.Options{CSV: map[string]string{"header": "none"}}, 30, "")
+	checkWarning(t, list, shards.Options{CSV: map[string]string{"header": "0"}}, 29, "")
+}
+
+// Making the index is the time to give another setting.
+func TestIndexingWarnsOfMissingHeader(t *testing.T) {
+	dir := putFiles(t, t.TempDir(), map[string]string{"list.csv": lines("wavs/#.wav|It rang # times.")})
+	var warnings []string
+	opts := shards.Options{Cache: t.TempDir(), Warn: func(message string) { warnings = append(warnings, message) }}
+	_, err := shards.WriteIndex(dir, filepath.Join(t.TempDir(), "list.index"), shards.IndexOptions{Options: opts})
+	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "looks like a row of data") {
+		t.Errorf("%q, %v", warnings, err)
+	}
+}
+
+func TestHeadersThatResembleData(t *testing.T) {
+	for header, row := range map[string]string{
+		"text,spam":                   "call me at #,{spam/ham}",
+		"word,translation":            "{word/w#/x#/y#/z#/v#},t#",
+		"item1,item2":                 "item#,item{1/2/3}#",
+		"sentence1,sentence2":         "It is # now.,It was # then.",
+		"country,2019,2020":           "{Peru/Mali},#,#.5",
+		",0,1":                        "#,#.5,#",
+		",400.5,410.5":                "s#,#.5,#",
+		"region,NA,EU":                "{north/south},#,#",
+		"gene,2020-01-01,2020-01-02":  "g#,#,#",
+		"No.,Abbr.":                   "N#.,Dr#.",
+		"user.name,user.city":         "{ann/bob}#,{Oslo/Rome}",
+		"Sepal.Kind,Petal.Kind":       "{wide/slim},{long/short}",
+		"What do you like best?,Why?": "I like # of them.,They are # years old.",
+		"gene,Na":                     "g#,#.5",
+		"Unknown,b":                   "#,#.5",
+		"smoker,age":                  "{smoker/never},#",
+		"Timestamp,Please tell us what you think of our new shop": "2020-01-# 10:00,the shop is fine and has # doors",
+	} {
+		dir := putFiles(t, t.TempDir(), map[string]string{"a.csv": header + "\n" + lines(row)})
+		rows, warnings, err := readAndListen(t, dir, shards.Options{})
+		if rows != 30 || warnings != nil || err != nil {
+			t.Errorf("%s: %d rows, %q, %v", header, rows, warnings, err)
+		}
+	}
+}

@@ -1,0 +1,82 @@
+package shards_test
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+var lfsPointer = "version https://git-lfs.github.com/spec/v1\noid sha256:" + strings.Repeat("7c", 32) + "\nsize 90210\n"
+
+func checkPointer(t *testing.T, path, name string, opts shards.Options) {
+	t.Helper()
+	_, _, err := readAndListen(t, path, opts)
+	if err == nil || !strings.Contains(err.Error(), "git lfs pull") || !strings.Contains(err.Error(), filepath.Base(name)) {
+		t.Errorf("%s, with the pointer %s: %v", path, name, err)
+	}
+}
+
+func TestOnlyLFSPointers(t *testing.T) {
+	for _, name := range strings.Fields(`a.csv a.tsv.gz a.txt a.json a.jsonl a.jsonl.zst a.parquet a.arrow a.feather a.tar a.tgz a.npy a.npz
+		train.bin a.tfrecord a-images-idx3-ubyte.gz a.zip a.jpg a.tga a.wav a.mp4 a.index a.unknown`) {
+		dir := putFiles(t, t.TempDir(), map[string]string{name: lfsPointer, "README.md": "# Data"})
+		for _, path := range []string{dir, filepath.Join(dir, name), newWatchedStore(t, dir).url + name} {
+			checkPointer(t, path, name, shards.Options{})
+		}
+		said := ""
+		_, err := shards.Verify(dir, nil, func(p shards.Problem) { said += p.String() })
+		if !strings.Contains(fmt.Sprint(said, err), "git lfs pull") {
+			t.Errorf("verifying %s: %s, %v", name, said, err)
+		}
+	}
+	windows := putFiles(t, t.TempDir(), map[string]string{"a.csv": strings.ReplaceAll(lfsPointer, "\n", "\r\n")})
+	checkPointer(t, windows, "a.csv", shards.Options{})
+	prose := putFiles(t, t.TempDir(), map[string]string{"a.txt": lfsPointer + "That is a pointer.\n"})
+	checkWarning(t, prose, shards.Options{}, 4, "")
+}
+
+func TestSomeLFSPointers(t *testing.T) {
+	dirs := []string{
+		ragged(20).write(t, 7, 3),
+		writeMedia(t, map[string]string{"yes/1.wav": "", "yes/1.txt": "yes", "no/2.wav": "", "no/2.txt": "no"}),
+		writeMedia(t, map[string]string{"1.wav": "", "2.wav": "", "metadata.csv": "file_name\n1.wav\n2.wav\n"}),
+		putFiles(t, t.TempDir(), numberedFiles(t, ".parquet", 2)),
+	}
+	for _, name := range []string{"csv", "jsonl", "npy", "idx", "images", "webdataset", "mds/zstd"} {
+		dirs = append(dirs, filepath.Join("internal/format/testdata", name))
+	}
+	for _, original := range dirs {
+		for _, name := range filesBelow(t, original) {
+			if name == ".lengths" { // only packing reads it
+				continue
+			}
+			dir := putFiles(t, copyOfDir(t, original), map[string]string{name: lfsPointer})
+			opts := shards.Options{Nulls: true}
+			checkPointer(t, dir, name, opts)
+			checkPointer(t, newBucket(t, dir, asStored).url, name, opts)
+		}
+	}
+}
+
+func TestLFSPointerAmongSmallFiles(t *testing.T) {
+	files := map[string]string{"1.wav": lfsPointer}
+	for i := range 100 {
+		files[fmt.Sprintf("0%d.wav", i)] = strings.Repeat("x", len(lfsPointer))
+	}
+	checkPointer(t, putFiles(t, t.TempDir(), files), "1.wav", shards.Options{})
+	checkPointer(t, zipOf(t, files), "1.wav", shards.Options{})
+}
+
+// Users may pull only the files that they read.
+func TestLFSPointersBesideData(t *testing.T) {
+	dir := putFiles(t, t.TempDir(), map[string]string{"a.csv": "x\n1\n", "a.parquet": lfsPointer})
+	rows, warnings, err := readAndListen(t, dir, shards.Options{})
+	if rows != 1 || err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "git lfs pull") {
+		t.Errorf("%d rows, %q, %v", rows, warnings, err)
+	}
+	dir = putFiles(t, t.TempDir(), map[string]string{"train.csv": "x\n1\n", "test.csv": lfsPointer})
+	checkWarning(t, dir, shards.Options{Split: "train"}, 1, "")
+}

@@ -1,0 +1,149 @@
+package shards_test
+
+import (
+	"archive/tar"
+	"bytes"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func TestAdviceForLeRobot(t *testing.T) {
+	episode := parquetOf(t, idRow{1, "a"})
+	files := map[string]string{
+		"data/chunk-000/episode_0.parquet": episode, "data/chunk-001/episode_1.parquet": episode,
+		"meta/info.json": "{\n\"fps\": 30\n}", "meta/episodes.jsonl": strings.Repeat("{\"length\":1}\n", 1000),
+	}
+	dir := putFiles(t, t.TempDir(), files)
+	pattern := dir + "/data/**/*.parquet"
+	_, _, err := readAndListen(t, dir, shards.Options{})
+	if err == nil || !strings.Contains(err.Error(), "'"+pattern+"'") {
+		t.Error(err)
+	}
+	checkWarning(t, pattern, shards.Options{}, 2, "")
+
+	// Newer folders have Parquet files in meta/, too.
+	delete(files, "meta/episodes.jsonl")
+	files["meta/tasks.parquet"] = parquetOf(t, struct{ Task string }{"push"})
+	dir = putFiles(t, t.TempDir(), files)
+	_, warnings, _ := readAndListen(t, dir, shards.Options{})
+	if !strings.Contains(fmt.Sprint(warnings), "'"+dir+"/data/**/*.parquet'") {
+		t.Error(warnings)
+	}
+}
+
+func tarOf(t *testing.T, names string) string {
+	var archive bytes.Buffer
+	w := tar.NewWriter(&archive)
+	for name := range strings.SplitSeq(names, ",") {
+		err := w.WriteHeader(&tar.Header{Name: name, Size: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.Write([]byte("1"))
+	}
+	w.Close()
+	return putFiles(t, t.TempDir(), map[string]string{"a.tar": archive.String()})
+}
+
+func TestDotCutsKey(t *testing.T) {
+	for names, cut := range map[string]string{
+		"a.png,a.cls,no.3 east.png,no.3 east.cls,b.png,b.cls": "no.3 east.png",
+		"no.3 east.png,b.png":                         "no.3 east.png",
+		"a.png,a.cls,b.v2.png,b.v2.cls":               "b.v2.png",
+		"Dr.No.png,Dr.No.cls,St.Ives.png,St.Ives.cls": "Dr.No.png",
+	} {
+		dir := tarOf(t, names)
+		_, _, err := readAndListen(t, dir, shards.Options{})
+		if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q", cut)) || !strings.Contains(err.Error(), "first dot") {
+			t.Errorf("%s: %v", names, err)
+		}
+	}
+	checkWarning(t, tarOf(t, "no.3 east.png,no.4 west.png"), shards.Options{}, 1, "first dot")
+	for _, names := range []string{
+		"a.left.png,a.right.png,b.left.png,b.right.png",
+		"a.png,a.seg.png,b.png",
+		"a.left.png,a.depth.png,b.left.png",
+		"a.0.jpg,a.cls,b.0.jpg,b.1.jpg,b.cls",
+	} {
+		checkWarning(t, tarOf(t, names), shards.Options{Nulls: true}, 2, "")
+	}
+}
+
+func fileNames(t *testing.T, path string, opts shards.Options) string {
+	t.Helper()
+	table, err := shards.Open(path, quietly(t, opts))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer table.Close()
+	var names []string
+	for row := range table.Len() {
+		b, err := table.Read(t.Context(), batch.Step{Samples: []int{row}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		name := string(b.Column("file_name").Data)
+		content := b.Column(opts.Columns[0]).Data
+		if len(opts.Columns) > 1 && !bytes.Contains(content, []byte(name)) {
+			t.Errorf("%s: the row of %s has %.30q", path, name, content)
+		}
+		names = append(names, name)
+		b.Release()
+	}
+	return strings.Join(names, ",")
+}
+
+func TestFileNameOnRequest(t *testing.T) {
+	for _, c := range thinned([]struct {
+		files         map[string]string
+		column, names string
+	}{
+		{map[string]string{"dog/1.jpg": "", "cat/a b.jpg": "", "cat/x/2.jpg": ""}, "image", "cat/a b.jpg,cat/x/2.jpg,dog/1.jpg"},
+		{map[string]string{"7_ann.wav": "", "3_bob.wav": "", "3_bob.txt": "three"}, "audio", "3_bob.wav,7_ann.wav"},
+		{map[string]string{"1.mp4": ""}, "video", "1.mp4"},
+		{map[string]string{"i/1.jpg": "", "i/2.jpg": "", "metadata.csv": "file_name,n\ni/2.jpg,2\ni/1.jpg,1\n"}, "image", "i/2.jpg,i/1.jpg"},
+		{map[string]string{"1.jpg": "", "metadata.jsonl": `{"left_file_name":"1.jpg"}`}, "left", "1.jpg"},
+	}) {
+		dir := writeMedia(t, c.files)
+		remote, zipped := newBucket(t, dir, asStored).url, zipOf(t, c.files)
+		paths := []string{dir, remote, zipped}
+		for _, path := range paths {
+			paths = append(paths, writeIndex(t, path, filepath.Join(t.TempDir(), "media.index"), shards.Options{}))
+		}
+		for _, path := range paths {
+			cache := t.TempDir()
+			plain := openMedia(t, path, shards.Options{Cache: cache})
+			for _, opts := range []shards.Options{
+				{Columns: []string{c.column, "file_name"}},
+				{Columns: []string{c.column, "file_name"}, CopyFiles: true},
+				{Columns: []string{"file_name"}},
+			} {
+				opts.Cache = cache
+				got := fileNames(t, path, opts)
+				if got != c.names {
+					t.Errorf("%s: got %s, want %s", path, got, c.names)
+				}
+			}
+			again := openMedia(t, path, shards.Options{Cache: cache})
+			if strings.Contains(fmt.Sprint(plain.Fields(), again.Fields()), "file_name") {
+				t.Errorf("%s has the columns %v, then %v", path, plain.Fields(), again.Fields())
+			}
+			_, _, err := readAndListen(t, path, shards.Options{Columns: []string{"filename"}})
+			if err == nil || !strings.Contains(err.Error(), `"file_name" if Options.Columns names it`) {
+				t.Errorf("%s: %v", path, err)
+			}
+		}
+	}
+	dir := writeMedia(t, map[string]string{"train/cat/a b.jpg": "", "train/dog/a b.jpg": "", "test/cat/3.jpg": ""})
+	for path, split := range map[string]string{dir: "train", dir + "/train/*/*.jpg": "", newWatchedStore(t, dir).url + "train/{cat,dog}/a%20b.jpg": ""} {
+		got := fileNames(t, path, shards.Options{Split: split, Columns: []string{"image", "file_name"}})
+		if got != "cat/a b.jpg,dog/a b.jpg" {
+			t.Errorf("%s: %s", path, got)
+		}
+	}
+}

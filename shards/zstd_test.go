@@ -1,0 +1,64 @@
+package shards_test
+
+import (
+	"encoding/binary"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func zstdOf(t *testing.T, content []byte) []byte {
+	z, err := zstd.NewWriter(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer z.Close()
+	return z.EncodeAll(content, nil)
+}
+
+// pzstd puts a skippable frame with its size before each frame.
+func TestZstdSkippableFrames(t *testing.T) {
+	for i, name := range []string{"jsonl/lines.jsonl", "csv/a.csv", "webdataset/train-0.tar", "x.npy", "datasets.parquet", "tokens/gpt2.bin"} {
+		plain := filepath.Join("internal/format/testdata", name)
+		content, err := os.ReadFile(plain)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var file []byte
+		for piece := range slices.Chunk(content, len(content)/2+1) {
+			frame := zstdOf(t, piece)
+			for _, word := range []int{0x184d2a50 + 3*i, 4, len(frame)} {
+				file = binary.LittleEndian.AppendUint32(file, uint32(word))
+			}
+			file = append(file, frame...)
+		}
+		packed := filepath.Base(name) + ".zst"
+		dir := putFiles(t, t.TempDir(), map[string]string{packed: string(file)})
+		opts := shards.Options{Nulls: true, Whole: true, Tokens: 4}
+		if name != "tokens/gpt2.bin" {
+			opts.Tokens = 0
+		}
+		sameContent(t, plain, opts, opts, dir, newWatchedStore(t, dir).url+packed)
+	}
+	// These tokens only look like such a frame.
+	dir := putFiles(t, t.TempDir(), map[string]string{"train.bin": "\x50\x2a\x4d\x18\x02\x00\x00\x00\x01\x00\x02\x00\x03\x00\x04\x00"})
+	checkWarning(t, dir, shards.Options{Tokens: 4}, 2, "")
+}
+
+func TestZstdWindow(t *testing.T) {
+	const text = "{\"a\":1}\n"
+	frame := func(windowLog byte) string { // one raw block
+		return "\x28\xb5\x2f\xfd\x00" + string([]byte{(windowLog - 10) << 3, byte(len(text))<<3 | 1, 0, 0}) + text
+	}
+	checkWarning(t, putFiles(t, t.TempDir(), map[string]string{"a.jsonl.zst": frame(27)}), shards.Options{}, 1, "")
+	_, _, err := readAndListen(t, putFiles(t, t.TempDir(), map[string]string{"a.jsonl.zst": frame(31)}), shards.Options{})
+	if err == nil || !strings.Contains(err.Error(), "a.jsonl.zst: its zstd window is larger than 1 GiB") {
+		t.Error(err)
+	}
+}
