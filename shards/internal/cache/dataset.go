@@ -47,7 +47,7 @@ type dataset struct {
 
 	root     string // of the cache
 	identity string // a hash of the options and of the directory of the files
-	family   string // the same, for this version of the cache
+	family   string // the same, for this version of the cache, and then the versionSuffix
 	listing  string // a hash of the files
 	opened   opened
 	retyper  func() retype.Retyper
@@ -135,7 +135,7 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 	}
 	d.identity = identityOf(in.format.Name, d.opts, whole, plan, where)
 	planned, _ := json.Marshal(plan) // with its notes, which the entry stores
-	d.family = scanlog.Key(fmt.Sprint(cachedir.Version), d.identity, string(planned))
+	d.family = scanlog.Key(fmt.Sprint(cachedir.Version), d.identity, string(planned)) + versionSuffix(in.format)
 	d.dir = d.entry(d.wanted)
 	absolute := cachedir.Absolute(in.path)
 	d.claim = func() error { return cachedir.Record(d.dir, absolute, d.listing, local) }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -21,13 +22,13 @@ var firstOptions = strings.Fields("Tokens TokenType Documents EndOfText Marker T
 
 // Identity returns a hash of the files and options of a decoded table, or "" for other tables.
 // Unfinished writes store it, so it stays the same if the cache gets another version, or if
-// options are added.
+// options are added. It changes with the version of the format, since the rows may have.
 func Identity(r mapped.Reader) string {
 	d := datasetOf(r)
 	if d == nil {
 		return ""
 	}
-	return d.identity + d.listing
+	return d.identity + d.listing + versionSuffix(d.format)
 }
 
 // identityOf hashes the options that decide the rows, and the place of the files.
@@ -49,4 +50,19 @@ func identityOf(name string, opts Options, whole ipcfile.Whole, plan *format.Pla
 	}
 	planned, _ := json.Marshal(plan) // it has only text and booleans
 	return scanlog.Key(fmt.Sprintln(identityVersion, name, options, opts.Format.Classes == nil, opts.SkipBad), fmt.Sprintf("%#v %s %q", whole, planned, opts.Retype), where)
+}
+
+// versionSuffix returns the version of a format as the end of a hash. It is "" for version 0.
+func versionSuffix(f *format.Format) string {
+	if f.Version == 0 {
+		return ""
+	}
+	return "v" + strconv.Itoa(f.Version)
+}
+
+// supersedes reports whether the family of another entry differs only in an older version of the format.
+func (d *dataset) supersedes(family string) bool {
+	hash, suffix, _ := strings.Cut(family, "v")
+	version, _ := strconv.Atoi(suffix)
+	return version < d.format.Version && hash+versionSuffix(d.format) == d.family
 }

@@ -71,11 +71,14 @@ func (d *dataset) useWiderEntry() {
 }
 
 // linkUnchangedChunks links the chunks that kin have decoded from the same files. It returns those of them
-// that this entry replaces.
+// that this entry replaces, and those of older versions of the format.
 func (d *dataset) linkUnchangedChunks(related []string, types []format.Column) (replaced []string) {
 	var wanted map[string]int
 	for _, dir := range related {
 		a, err := readMetadata(dir)
+		if err == nil && d.supersedes(a.Family) {
+			replaced = append(replaced, dir)
+		}
 		if err != nil || a.Family != d.family || !slices.Equal(a.Wanted, d.wanted) {
 			continue
 		}

@@ -294,6 +294,11 @@ func appendList(to []byte, list batch.Column, null *[]bool, exact bool) []byte {
 	return append(to, ']')
 }
 
+// NumberColumn returns a column of numbers, without rows. A shape that begins with -1 means lists.
+func NumberColumn(name string, typ batch.Type, shape ...int) Column {
+	return Column{Column: batch.Column{Field: batch.Field{Name: name, Type: typ, Shape: shape}}, Kind: ipcfile.Number}
+}
+
 // BytesColumn returns a column of text, bytes, images or JSON, without rows.
 func BytesColumn(name string, kind ipcfile.Kind) Column {
 	return Column{Column: batch.Column{Field: batch.Field{Name: name, Type: batch.Uint8, Shape: Ragged}}, Kind: kind}

@@ -17,16 +17,15 @@ import (
 // Read the result of Measure instead.
 var ErrDecoded = errors.New("the server may have decompressed it")
 
-type gzipKey struct{}
-
-// acceptingGzip returns a context whose requests ask for the stored bytes of a gzipped object.
-func acceptingGzip(ctx context.Context) context.Context {
-	return context.WithValue(ctx, gzipKey{}, true)
+// acceptingGzip returns the file, for requests that ask for the stored bytes of a gzipped object.
+func (f File) acceptingGzip() File {
+	f.acceptsGzip = true
+	return f
 }
 
 // acceptedEncoding returns the header Accept-Encoding for a request.
-func acceptedEncoding(ctx context.Context) string {
-	if ctx.Value(gzipKey{}) != nil {
+func (f File) acceptedEncoding() string {
+	if f.acceptsGzip {
 		return "gzip"
 	}
 	return "identity"
@@ -53,15 +52,15 @@ func sizeOf(resp *http.Response) int64 {
 }
 
 // stat returns f with its size and tag. ask sends a request whose answer has them.
-func stat(ctx context.Context, s server, f File, ask func(context.Context) (*http.Response, error)) (File, error) {
+func stat(ctx context.Context, s server, f File, ask func(context.Context, File) (*http.Response, error)) (File, error) {
 	err := try(ctx, f.Name, fewTries, func(ctx context.Context) error {
-		resp, err := ask(ctx)
+		resp, err := ask(ctx, f)
 		if err != nil {
 			return err
 		}
 		resp.Body.Close()
 		if sizeOf(resp) < 0 {
-			resp, err = ask(acceptingGzip(ctx))
+			resp, err = ask(ctx, f.acceptingGzip())
 			if err != nil {
 				return err
 			}
@@ -125,13 +124,13 @@ func Measure(ctx context.Context, f File) (File, error) {
 // request is server.request, and asks for the stored bytes if the server has decompressed them.
 func (r *remoteFile) request(ctx context.Context, method string, off, end int64) (*http.Response, error) {
 	if r.gzipped.Load() {
-		return r.server.request(acceptingGzip(ctx), method, r.file, off, end)
+		return r.server.request(ctx, method, r.file.acceptingGzip(), off, end)
 	}
 	plain, err := r.server.request(ctx, method, r.file, off, end)
 	if err != nil || sizeOf(plain) == r.file.Size {
 		return plain, err
 	}
-	stored, err := r.server.request(acceptingGzip(ctx), method, r.file, off, end)
+	stored, err := r.server.request(ctx, method, r.file.acceptingGzip(), off, end)
 	if err != nil {
 		plain.Body.Close()
 		return nil, err

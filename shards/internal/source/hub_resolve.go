@@ -107,7 +107,7 @@ func (h *hub) resolve(ctx context.Context, f File, address string) (*link, error
 		}
 		return redirect(req, via)
 	}
-	resp, err := h.get(ctx, &client, address, headerFor(ctx, 0, 0))
+	resp, err := h.get(ctx, &client, address, headerFor(f, 0, 0))
 	if last != nil { // err is about the status of the redirect
 		return last, nil
 	} else if err != nil {
@@ -142,7 +142,7 @@ func (h *hub) read(ctx context.Context, l *link, f File, off, end int64) (*http.
 		header.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", off, end-1, f.Size))
 		return &http.Response{StatusCode: http.StatusPartialContent, Header: header, Body: io.NopCloser(bytes.NewReader(l.content[off:end]))}, nil
 	}
-	resp, err := h.get(ctx, h.client, l.address, headerFor(ctx, off, end))
+	resp, err := h.get(ctx, h.client, l.address, headerFor(f, off, end))
 	if err != nil {
 		return nil, err
 	}

@@ -53,8 +53,8 @@ type server interface {
 
 // headerFor returns the header of a request for the bytes of a file from off to end, or
 // for all if end is 0.
-func headerFor(ctx context.Context, off, end int64) http.Header {
-	h := http.Header{"Accept-Encoding": {acceptedEncoding(ctx)}} // if it is set, Go decompresses nothing
+func headerFor(f File, off, end int64) http.Header {
+	h := http.Header{"Accept-Encoding": {f.acceptedEncoding()}} // if it is set, Go decompresses nothing
 	if end > 0 {
 		h.Set("Range", fmt.Sprintf("bytes=%d-%d", off, end-1))
 	}

@@ -96,16 +96,16 @@ func (s *buckets) request(ctx context.Context, method string, f File, off, end i
 	if end > 0 {
 		part = aws.String(fmt.Sprintf("bytes=%d-%d", off, end-1))
 	}
-	sums := s3.WithAPIOptions(smithyhttp.SetHeaderValue("X-Amz-Checksum-Mode", "ENABLED"))
+	headers := s3.WithAPIOptions(smithyhttp.SetHeaderValue("X-Amz-Checksum-Mode", "ENABLED"), acceptEncoding(f.acceptedEncoding()))
 	err = s.call(ctx, bucket, func(c *s3.Client, region func(*s3.Options)) error {
 		if method == http.MethodHead {
-			out, err := c.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &bucket, Key: &key}, region, sums)
+			out, err := c.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &bucket, Key: &key}, region, headers)
 			if err == nil {
 				resp = awsmiddleware.GetRawResponse(out.ResultMetadata).(*smithyhttp.Response).Response
 			}
 			return err
 		}
-		out, err := c.GetObject(ctx, &s3.GetObjectInput{Bucket: &bucket, Key: &key, Range: part}, region, sums)
+		out, err := c.GetObject(ctx, &s3.GetObjectInput{Bucket: &bucket, Key: &key, Range: part}, region, headers)
 		if err == nil {
 			resp = awsmiddleware.GetRawResponse(out.ResultMetadata).(*smithyhttp.Response).Response
 		}
@@ -163,7 +163,7 @@ func (s *buckets) beside(ctx context.Context, f File, name string) (File, error)
 
 func (s *buckets) stat(ctx context.Context, name string) (File, error) {
 	f := File{Name: name, Root: name}
-	return stat(ctx, s, f, func(ctx context.Context) (*http.Response, error) {
+	return stat(ctx, s, f, func(ctx context.Context, f File) (*http.Response, error) {
 		return s.request(ctx, http.MethodHead, f, 0, 0)
 	})
 }

@@ -119,22 +119,26 @@ func requesterPays() bool {
 // signPortably keeps Accept-Encoding out of the signature, since Google Cloud Storage rewrites
 // it before it checks. It also removes the parameter x-id, which S3 doesn't need.
 func signPortably(stack *middleware.Stack) error {
-	edit := func(id string, at middleware.RelativePosition, change func(context.Context, *smithyhttp.Request)) error {
-		return stack.Finalize.Insert(middleware.FinalizeMiddlewareFunc(id,
-			func(ctx context.Context, in middleware.FinalizeInput, next middleware.FinalizeHandler) (middleware.FinalizeOutput, middleware.Metadata, error) {
-				change(ctx, in.Request.(*smithyhttp.Request))
-				return next.HandleFinalize(ctx, in)
-			}), "Signing", at)
-	}
-	return errors.Join(
-		edit("HideFromSignature", middleware.Before, func(_ context.Context, r *smithyhttp.Request) {
-			r.Header.Del("Accept-Encoding")
-			if r.URL.RawQuery == "x-id=GetObject" {
-				r.URL.RawQuery = ""
-			}
-		}),
-		edit("AcceptEncoding", middleware.After, func(ctx context.Context, r *smithyhttp.Request) {
-			r.Header.Set("Accept-Encoding", acceptedEncoding(ctx))
-		}),
-	)
+	hide := editRequest("HideFromSignature", func(r *smithyhttp.Request) {
+		r.Header.Del("Accept-Encoding")
+		if r.URL.RawQuery == "x-id=GetObject" {
+			r.URL.RawQuery = ""
+		}
+	})
+	restore := editRequest("AcceptIdentity", func(r *smithyhttp.Request) { r.Header.Set("Accept-Encoding", "identity") })
+	return errors.Join(stack.Finalize.Insert(hide, "Signing", middleware.Before), stack.Finalize.Insert(restore, "Signing", middleware.After))
+}
+
+// acceptEncoding returns an option that replaces the Accept-Encoding of signPortably.
+func acceptEncoding(encoding string) func(*middleware.Stack) error {
+	set := editRequest("AcceptEncoding", func(r *smithyhttp.Request) { r.Header.Set("Accept-Encoding", encoding) })
+	return func(stack *middleware.Stack) error { return stack.Finalize.Add(set, middleware.After) }
+}
+
+func editRequest(id string, change func(*smithyhttp.Request)) middleware.FinalizeMiddleware {
+	return middleware.FinalizeMiddlewareFunc(id,
+		func(ctx context.Context, in middleware.FinalizeInput, next middleware.FinalizeHandler) (middleware.FinalizeOutput, middleware.Metadata, error) {
+			change(in.Request.(*smithyhttp.Request))
+			return next.HandleFinalize(ctx, in)
+		})
 }

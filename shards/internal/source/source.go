@@ -28,10 +28,11 @@ type File struct {
 	// Hidden is set for the files that only ListAll returns.
 	Hidden bool `json:",omitempty"`
 
-	address string   // the URL of a file on a web server, with its secrets
-	commit  string   // of a file on the Hub
-	listing *listing // that found a remote file
-	pin     *pin     // if an index lists it
+	acceptsGzip bool     // set only in the copy that a request gets
+	address     string   // the URL of a file on a web server, with its secrets
+	commit      string   // of a file on the Hub
+	listing     *listing // that found a remote file
+	pin         *pin     // if an index lists it
 }
 
 // Below returns the path of the file from Root. If that is the file itself, it is the last

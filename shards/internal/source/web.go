@@ -33,7 +33,7 @@ func (w *web) find(ctx context.Context, _ *listing, address string) ([]File, err
 		return nil, fmt.Errorf("%s: a web server doesn't list its files: name them, as in https://host/train-{000..099}.tar", name)
 	}
 	f := File{Name: name, Root: name, address: address}
-	f, err = stat(ctx, w, f, func(ctx context.Context) (*http.Response, error) {
+	f, err = stat(ctx, w, f, func(ctx context.Context, f File) (*http.Response, error) {
 		resp, err := w.request(ctx, http.MethodHead, f, 0, 0)
 		if rejected(err) && !errors.Is(err, fs.ErrNotExist) {
 			// Some servers, and URLs that are signed, allow no HEAD.
@@ -76,7 +76,7 @@ func (w *web) request(ctx context.Context, method string, f File, off, end int64
 	if err != nil {
 		return nil, err
 	}
-	req.Header = headerFor(ctx, off, end)
+	req.Header = headerFor(f, off, end)
 	return send(w.client, req, func(resp *http.Response) string {
 		switch resp.StatusCode {
 		case http.StatusUnauthorized, http.StatusForbidden:

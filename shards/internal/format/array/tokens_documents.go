@@ -10,13 +10,12 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
-	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
 // documents returns a part whose rows end where documents end. Longer documents have
 // several rows.
 func (f *tokenFile) documents(ctx context.Context, mark marker) ([]format.Part, error) {
-	p := format.Part{Name: f.Name, Rows: -1, Bytes: int64(f.count * f.typ.Size()), Columns: []format.Column{{Column: batch.Column{Field: batch.Field{Name: "tokens", Type: f.typ, Shape: format.Ragged}}, Kind: ipcfile.Number}}}
+	p := format.Part{Name: f.Name, Rows: -1, Bytes: int64(f.count * f.typ.Size()), Columns: []format.Column{format.NumberColumn("tokens", f.typ, -1)}}
 	each := func(ctx context.Context, in *bufio.Reader, use func(row []byte) error) error {
 		return f.untilToken(in, mark, use)
 	}

@@ -71,7 +71,9 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 	}
 	d.columns = []format.Column{format.BytesColumn(m.Column, m.Kind)}
 	if len(d.classes) > 0 {
-		d.columns = append(d.columns, format.Column{Column: batch.Column{Field: batch.Field{Name: "label", Type: batch.Int64}}, Kind: ipcfile.Number, Classes: d.classes})
+		label := format.NumberColumn("label", batch.Int64)
+		label.Classes = d.classes
+		d.columns = append(d.columns, label)
 	}
 	if len(captions) > 0 {
 		d.columns = append(d.columns, format.BytesColumn("text", ipcfile.Text))

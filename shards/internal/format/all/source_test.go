@@ -1,0 +1,211 @@
+package all
+
+import (
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+const formatPackage = "github.com/shardfeed/shardfeed/shards/internal/format"
+
+// parse returns the Go files that match a pattern, with or without tests.
+func parse(t *testing.T, pattern string, tests bool) map[string]*ast.File {
+	t.Helper()
+	names, _ := filepath.Glob(pattern)
+	files := map[string]*ast.File{}
+	for _, name := range names {
+		if strings.HasSuffix(name, "_test.go") != tests {
+			continue
+		}
+		f, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files[name] = f
+	}
+	return files
+}
+
+// formatImports returns the directories of the packages below format that a file imports, by their names there.
+func formatImports(f *ast.File) map[string]string {
+	dirs := map[string]string{}
+	for _, i := range f.Imports {
+		if dir, ok := strings.CutPrefix(strings.Trim(i.Path.Value, `"`), formatPackage+"/"); ok {
+			name := path.Base(dir)
+			if i.Name != nil {
+				name = i.Name.Name
+			}
+			dirs[name] = dir
+		}
+	}
+	return dirs
+}
+
+// variable is a format in the source.
+type variable struct{ dir, name string }
+
+// variableOf returns what an expression such as csv.Format refers to, or the zero value.
+func variableOf(f *ast.File, e ast.Expr) variable {
+	pkg, name, _ := strings.Cut(strings.TrimPrefix(types.ExprString(e), "&"), ".")
+	if dir := formatImports(f)[pkg]; dir != "" {
+		return variable{dir, name}
+	}
+	return variable{}
+}
+
+// listed returns the formats that all.go names.
+func listed(t *testing.T) (all []variable) {
+	f := parse(t, "all.go", false)["all.go"]
+	for n := range ast.Preorder(f) {
+		if list, ok := n.(*ast.CompositeLit); ok {
+			for _, e := range list.Elts {
+				all = append(all, variableOf(f, e))
+			}
+		}
+	}
+	if len(all) != len(Formats)+len(Fallbacks) {
+		t.Fatalf("all.go names %d formats, and the lists have %d", len(all), len(Formats)+len(Fallbacks))
+	}
+	return all
+}
+
+func TestEachFormatRunsTheSuite(t *testing.T) {
+	for _, v := range listed(t) {
+		var runs, fuzzes bool
+		for _, f := range parse(t, filepath.Join("..", v.dir, "*.go"), true) {
+			for n := range ast.Preorder(f) {
+				switch n := n.(type) {
+				case *ast.CallExpr:
+					runs = runs || types.ExprString(n.Fun) == "formattest.Run" && variableOf(f, n.Args[1]) == v
+				case *ast.FuncDecl:
+					fuzzes = fuzzes || strings.HasPrefix(n.Name.Name, "Fuzz")
+				}
+			}
+		}
+		if !runs || !fuzzes {
+			t.Errorf("%s.%s isn't tested <- call formattest.Run(t, %[1]s.%[2]s, ...) and formattest.Fuzz in its package", v.dir, v.name)
+		}
+	}
+}
+
+// A fix in one format must reach the cache entries of those that call it.
+func TestVersionsIncludeImportedFormats(t *testing.T) {
+	dirs := map[string]bool{}
+	for _, v := range listed(t) {
+		dirs[v.dir] = true
+	}
+	for dir := range dirs {
+		imported, counted := map[string]bool{}, map[string]bool{}
+		for _, f := range parse(t, filepath.Join("..", dir, "*.go"), false) {
+			for _, other := range formatImports(f) {
+				imported[other] = dirs[other]
+			}
+			for n := range ast.Preorder(f) {
+				if s, ok := n.(*ast.SelectorExpr); ok && s.Sel.Name == "Version" {
+					counted[variableOf(f, s).dir] = true
+				}
+			}
+		}
+		for other, isFormat := range imported {
+			if isFormat && !counted[other] {
+				t.Errorf("package %s imports %s <- add %[2]s.Version to its Version", dir, other)
+			}
+		}
+	}
+}
+
+// nameLike matches the expressions that may be the name of a format.
+var nameLike = regexp.MustCompile(`(?i)(\.name|format|kind)$`)
+
+// identityTests returns the expressions in a file that tell one of some formats from others.
+func identityTests(f *ast.File, formats []variable) (found []string) {
+	isName := func(e ast.Expr) bool {
+		name, err := strconv.Unquote(types.ExprString(e))
+		return err == nil && Named(name) != nil
+	}
+	isFormat := func(e ast.Expr) bool {
+		v := variableOf(f, e)
+		v.name = strings.TrimSuffix(v.name, ".Name")
+		call, _ := e.(*ast.CallExpr)
+		return slices.Contains(formats, v) || call != nil && variableOf(f, call.Fun) == variable{"all", "Named"} && isName(call.Args[0])
+	}
+	compare := func(a, b ast.Expr) {
+		if isFormat(b) || isName(b) && nameLike.MatchString(types.ExprString(a)) {
+			found = append(found, types.ExprString(a)+" == "+types.ExprString(b))
+		}
+	}
+	for n := range ast.Preorder(f) {
+		switch n := n.(type) {
+		case *ast.BinaryExpr:
+			if n.Op == token.EQL || n.Op == token.NEQ {
+				compare(n.X, n.Y)
+				compare(n.Y, n.X)
+			}
+		case *ast.SwitchStmt:
+			for _, clause := range n.Body.List {
+				for _, e := range clause.(*ast.CaseClause).List {
+					if n.Tag != nil {
+						compare(n.Tag, e)
+					}
+				}
+			}
+		case *ast.CallExpr:
+			if types.ExprString(n.Fun) != "slices.Contains" {
+				continue
+			}
+			if list, ok := n.Args[0].(*ast.CompositeLit); ok {
+				for _, e := range list.Elts {
+					compare(n.Args[1], e)
+				}
+			}
+		}
+	}
+	return found
+}
+
+// Only packages in shards can see formats.
+func TestNoPackageKnowsAnotherFormat(t *testing.T) {
+	formats, files := listed(t), 0
+	for _, pattern := range []string{"../../../*.go", "../../*/*.go", "../*/*.go"} {
+		for name, f := range parse(t, pattern, false) {
+			files++
+			for _, found := range identityTests(f, formats) {
+				t.Errorf("%s: %s <- ask a field of format.Format, or add one", name, found)
+			}
+		}
+	}
+	if files < 100 {
+		t.Errorf("only %d files were found", files)
+	}
+}
+
+func TestIdentityTestsAreFound(t *testing.T) {
+	for code, want := range map[string]int{
+		`_ = d.format.Name == "csv"`:                          1,
+		`_ = "parquet" != x.Format`:                           1,
+		`_ = f == csv.Format`:                                 1,
+		`_ = f == all.Named("mds")`:                           1,
+		`_ = kind == csv.Format.Name`:                         1,
+		`switch f.Name { case "jsonl", "mds": }`:              2,
+		`_ = slices.Contains([]string{"idx", "mds"}, f.Name)`: 2,
+		`_ = f == nil || f.Name == other.Name || f.Folder`:    0,
+	} {
+		source := fmt.Sprintf("package p\nimport (%q; %q)\nfunc _() { %s }", formatPackage+"/csv", formatPackage+"/all", code)
+		f, err := parser.ParseFile(token.NewFileSet(), "", source, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if found := identityTests(f, listed(t)); len(found) != want {
+			t.Errorf("%s: found %q, want %d", code, found, want)
+		}
+	}
+}

@@ -1,0 +1,21 @@
+package toy_test
+
+import (
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format/all"
+	"github.com/shardfeed/shardfeed/shards/internal/format/formattest"
+	"github.com/shardfeed/shardfeed/shards/internal/format/internal/toy"
+)
+
+// A real format has this line in package all.
+func init() { all.Formats = append(all.Formats, toy.Format) }
+
+var example = formattest.Case{
+	Files: []string{"a.twopart", "2PRT\x02\x02\x01\x02\x03\x04", "b.twopart", "2PRT\x00\x01\x05"},
+	Want:  "n=1|2|3|4|5",
+}
+
+func TestConformance(t *testing.T) { formattest.Run(t, toy.Format, example) }
+
+func FuzzToy(f *testing.F) { formattest.Fuzz(f, toy.Format, example) }

@@ -1,0 +1,164 @@
+package toy_test
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/formattest"
+	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
+	"github.com/shardfeed/shardfeed/shards/internal/format/internal/toy"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// changed returns a Format.Open that passes the toy's parts of each file through change.
+func changed(change func([]format.Part) []format.Part) func(context.Context, *format.Set) ([]format.Part, error) {
+	open := toy.Format.Open
+	return format.EachFile(func(ctx context.Context, in *format.File, _ *format.Set) ([]format.Part, error) {
+		parts, err := open(ctx, &format.Set{Files: []source.File{in.File}})
+		return change(parts), err
+	})
+}
+
+// withoutEachFile is a Format.Open that reads the files from last to first, and sets no optional field.
+func withoutEachFile(open func(context.Context, *format.Set) ([]format.Part, error)) func(context.Context, *format.Set) ([]format.Part, error) {
+	return func(ctx context.Context, set *format.Set) (parts []format.Part, err error) {
+		for _, file := range slices.Backward(set.Files) {
+			own, err := open(ctx, &format.Set{Files: []source.File{file}})
+			if err != nil {
+				return nil, err
+			}
+			for _, p := range own {
+				parts = append(parts, format.Part{Rows: p.Rows, Read: p.Read})
+			}
+		}
+		return parts, nil
+	}
+}
+
+// Each optional field may be zero, however the parts relate to the files.
+func TestVariants(t *testing.T) {
+	uncounted := changed(func(parts []format.Part) []format.Part {
+		for i := range parts {
+			parts[i].Rows = -1
+		}
+		return parts
+	})
+	described := changed(func(parts []format.Part) []format.Part {
+		for i := range parts {
+			parts[i].Columns = []format.Column{format.NumberColumn("n", batch.Int64)}
+		}
+		return slices.DeleteFunc(parts, func(p format.Part) bool { return p.Rows == 0 })
+	})
+	mixed := changed(func(parts []format.Part) []format.Part {
+		if len(parts) > 0 {
+			parts[0].Columns = []format.Column{format.NumberColumn("n", batch.Int64)}
+			parts[1].Rows = -1
+		}
+		return parts
+	})
+	const inOrder, reversed = "n=1|2|3|4|5", "n=5|1|2|3|4"
+	for name, c := range map[string]struct {
+		change func(*format.Format)
+		want   string
+	}{
+		"no magic bytes":           {func(f *format.Format) { f.Sniff = nil }, inOrder},
+		"unknown rows":             {func(f *format.Format) { f.Open = uncounted }, inOrder},
+		"known columns":            {func(f *format.Format) { f.Open = described }, inOrder},
+		"some known columns":       {func(f *format.Format) { f.Open = mixed }, inOrder},
+		"footers":                  {func(f *format.Format) { f.Open, f.Footers = described, true }, inOrder},
+		"files together":           {func(f *format.Format) { f.Open = withoutEachFile(f.Open) }, reversed},
+		"uncounted files together": {func(f *format.Format) { f.Open = withoutEachFile(uncounted) }, reversed},
+	} {
+		t.Run(name, func(t *testing.T) {
+			defer func(f format.Format) { *toy.Format = f }(*toy.Format)
+			c.change(toy.Format)
+			files := slices.Concat(example.Files, []string{"a0.twopart", "2PRT\x00\x00", "0.twopart", "2PRT\x00\x00"}) // these have no rows
+			formattest.Run(t, toy.Format, formattest.Case{Files: files, Want: c.want})
+		})
+	}
+}
+
+// values returns the first column of a table.
+func values(t *testing.T, path, cache string) (n []int64, version string) {
+	t.Helper()
+	table, err := shards.Open(path, shards.Options{Cache: cache})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer table.Close()
+	for row := range table.Len() {
+		b, err := table.Read(t.Context(), batch.Step{Samples: []int{row}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		n = batch.Append(n, b.Column("n"))
+		b.Release()
+	}
+	return n, table.Version()
+}
+
+// If files are opened together, a change in any of them changes the rows, whatever the parts are called.
+func TestChangedFile(t *testing.T) {
+	defer func(f format.Format) { *toy.Format = f }(*toy.Format)
+	toy.Format.Open = withoutEachFile(toy.Format.Open)
+	dir, cache := t.TempDir(), t.TempDir()
+	parttest.Write(t, dir, example.Files...)
+	values(t, dir, cache)
+	parttest.Write(t, dir, "b.twopart", "2PRT\x00\x01\x09 ")
+	if got, _ := values(t, dir, cache); !slices.Equal(got, []int64{9, 1, 2, 3, 4}) {
+		t.Errorf("the rows are %v", got)
+	}
+}
+
+// A new version of a format replaces its own cache entries. Those of other formats and indexes stay.
+func TestVersion(t *testing.T) {
+	dir, cache := t.TempDir(), t.TempDir()
+	toys, table := filepath.Join(dir, "toys"), filepath.Join(dir, "a.csv")
+	parttest.Write(t, toys, example.Files...)
+	parttest.Write(t, dir, "a.csv", "n\n7\n")
+	state := func() (toyEntries, csvEntries []string, index string) {
+		values(t, table, cache)
+		toyEntries, _ = filepath.Glob(filepath.Join(cache, "twopart-*"))
+		csvEntries, _ = filepath.Glob(filepath.Join(cache, "csv-*"))
+		name := filepath.Join(dir, "toys.index")
+		if _, err := shards.WriteIndex(toys, name, shards.IndexOptions{Options: shards.Options{Cache: t.TempDir()}}); err != nil {
+			t.Fatal(err)
+		}
+		return toyEntries, csvEntries, parttest.Content(t, name)
+	}
+	_, oldVersion := values(t, toys, cache)
+	_, oldCSV, oldIndex := state()
+
+	defer func(f format.Format) { *toy.Format = f }(*toy.Format)
+	toy.Format.Open = changed(func(parts []format.Part) []format.Part {
+		for i, p := range parts {
+			parts[i].Read = func(ctx context.Context, write func([]format.Column) error) error {
+				return p.Read(ctx, func(block []format.Column) error {
+					batch.View[int64](block[0].Column)[0] = 0 // the fix
+					return write(block)
+				})
+			}
+		}
+		return parts
+	})
+	if got, _ := values(t, toys, cache); !slices.Equal(got, []int64{1, 2, 3, 4, 5}) {
+		t.Fatalf("the rows %v don't come from the cache", got)
+	}
+	toy.Format.Version++
+	got, version := values(t, toys, cache)
+	if !slices.Equal(got, []int64{0, 2, 0, 4, 0}) || version == oldVersion {
+		t.Errorf("the new version has the rows %v, and the table's version %s after %s", got, version, oldVersion)
+	}
+	toyEntries, csvEntries, index := state()
+	if len(toyEntries) != 1 || len(csvEntries) != 1 || !slices.Equal(csvEntries, oldCSV) {
+		t.Errorf("the cache has %q and %q, and had %q", toyEntries, csvEntries, oldCSV)
+	}
+	if index != oldIndex {
+		t.Error("the index depends on the version")
+	}
+}
