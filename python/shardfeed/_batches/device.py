@@ -1,7 +1,6 @@
 from __future__ import annotations
 
 import warnings
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, Callable, Iterator, Optional, Tuple
 
@@ -42,6 +41,8 @@ def _pin(batch: Any) -> Any:
 
 def _ahead(function: Callable[[Any], Any], batches: Batches) -> Batches:
     """Apply a function to each batch on another thread, while the loop uses the one before."""
+    from concurrent.futures import ThreadPoolExecutor  # slow to import
+
     with ThreadPoolExecutor(1, "shardfeed-pin") as thread:
         started = each(partial(thread.submit, function), batches)
         ready = next(started, None)
