@@ -206,7 +206,7 @@ func (d *Decoder) write(columns []format.Column) (err error) {
 	for i := range data {
 		d.NewBytes += int64(len(data[i].Data) + 4*len(data[i].Offsets))
 	}
-	return d.w.Write(data, null)
+	return d.w.WriteJoined(data, null, columns[0].PassageEnds)
 }
 
 // ready reports whether single numbers need no conversion. A wide table comes a few rows at a

@@ -32,6 +32,9 @@ type Column struct {
 	// Fault says why the column can't be read, and Note how its values were changed. Only a
 	// user who asks for the column gets the error or the warning.
 	Fault, Note string
+	// PassageEnds is set in all columns of a block that has several passages of a text file. It has
+	// the row at which each ends. Shards end as if each passage were a block.
+	PassageEnds []int
 
 	// Exact says that lists that become JSON keep NaN, and keep 1.0 apart from 1.
 	Exact bool

@@ -1,6 +1,7 @@
 package format
 
 import (
+	"slices"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -24,6 +25,7 @@ type Stored struct {
 
 // Store returns the types of columns. References get the type of their values.
 func Store(columns []Column) (types []Stored) {
+	types = slices.Grow(types, len(columns))
 	for _, c := range columns {
 		if c.Kind == "" {
 			c.Type = batch.Float64 // JSON needs one
@@ -37,6 +39,7 @@ func Store(columns []Column) (types []Stored) {
 
 // Restore returns columns without rows.
 func Restore(types []Stored) (columns []Column) {
+	columns = slices.Grow(columns, len(types))
 	for _, t := range types {
 		c := Column{Kind: t.Kind, Classes: t.Classes, Unit: t.Unit, Index: t.Index, Path: t.Path, Unsure: t.Unsure, Fault: t.Fault, Note: t.Note}
 		c.Field = batch.Field{Name: t.Name, Type: t.Type, Shape: t.Shape}

@@ -2,7 +2,9 @@ package mapped
 
 import (
 	"errors"
+	"math/rand/v2"
 	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -29,5 +31,39 @@ func TestCounterCutsLikeAWriter(t *testing.T) {
 	}
 	if got := counter.Rows(); len(got) != 3 || !slices.EqualFunc(got, written.Shards, func(n int, s manifest.Shard) bool { return n == s.Rows }) {
 		t.Errorf("it has counted %v, and written %v", got, written.Shards)
+	}
+}
+
+func TestJoinedBlocksEndShardsLikeSingleOnes(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for _, columns := range []int{2, wide} {
+		rowsOf := func(n int) []batch.Column {
+			all := []batch.Column{batch.Ragged("text", slices.Repeat([][]byte{[]byte("abc")}, n))}
+			values := make([]int64, n*wide/columns)
+			for i := 1; i < columns; i++ {
+				all = append(all, batch.Values(strconv.Itoa(i), values, wide/columns))
+			}
+			return all
+		}
+		cfg := WriterConfig{Volatile: true, RowsPerShard: 150}
+		single, joined := Counter(cfg), Counter(cfg)
+		for range 12 {
+			var ends []int
+			rows := 0
+			for range 1 + random.IntN(4) {
+				n := 1 + random.IntN(100) // only the larger blocks stay in one shard
+				rows += n
+				ends = append(ends, rows)
+				if err := single.Write(rowsOf(n), nil); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := joined.WriteJoined(rowsOf(rows), nil, ends); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got, want := joined.Rows(), single.Rows(); !slices.Equal(got, want) || len(want) < 5 {
+			t.Errorf("%d columns: the shards have %v rows, want %v", columns, got, want)
+		}
 	}
 }

@@ -86,9 +86,9 @@ func AsNames(c format.Column) format.Column {
 }
 
 // Columns returns a block with the new types. A column that can't have its type gets a Fault.
-func (t Retyper) Columns(Columns []format.Column) []format.Column {
-	Columns = slices.Clone(Columns)
-	for i, c := range Columns {
+func (t Retyper) Columns(columns []format.Column) []format.Column {
+	retyped := slices.Clone(columns) // nil stays nil
+	for i, c := range columns {
 		var err error
 		if t.codes[c.Name] != nil && c.Fault == "" {
 			c, err = t.encode(c)
@@ -99,12 +99,13 @@ func (t Retyper) Columns(Columns []format.Column) []format.Column {
 			to.Type = batch.Float64
 			c, err = c.Convert(to)
 		}
-		Columns[i] = c
 		if err != nil {
-			Columns[i] = format.Faulty(c.Name, c.Rows, err)
+			c = format.Faulty(c.Name, c.Rows, err)
 		}
+		c.PassageEnds = columns[i].PassageEnds
+		retyped[i] = c
 	}
-	return Columns
+	return retyped
 }
 
 // encode returns the codes of a column.

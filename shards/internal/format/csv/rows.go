@@ -35,10 +35,12 @@ func (f *file) rows(ctx context.Context, types map[string]columnType, write func
 	f.noteFindings(t, columns)
 	dialect := t.dialect // t.next changes it
 	t.More = t.regularRows
-	err = text.InParallel(ctx, f.Name, t.Passages(t.next), func(ctx context.Context, p *text.Passage, rows *format.Rows) error {
+	reader := text.Parallel{File: f.Name, Next: t.Passages(t.next), Columns: func(*text.Passage) int { return len(columns) }}
+	reader.Decode = func(ctx context.Context, p *text.Passage, rows *format.Rows) error {
 		d := decoder{t, splitter{dialect: dialect}, rows, slices.Clone(columns), make([]*format.Builder, len(columns)), format.Faults{}}
 		return d.read(ctx, p)
-	}, func(columns []format.Column) error {
+	}
+	err = reader.Read(ctx, func(columns []format.Column) error {
 		for i := range columns {
 			columns[i].Index = t.index && columns[i].Name == t.names[0]
 		}

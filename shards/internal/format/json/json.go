@@ -219,7 +219,8 @@ func (f *file) rows(ctx context.Context, passages func(context.Context) (*text.P
 	}
 	all := names{columns: map[string]format.Column{}, objects: map[string]bool{}}
 	idle := make(chan *Objects, text.Workers) // a passage of wide rows is too short to learn their names
-	err := text.InParallel(ctx, f.Name, passages, func(ctx context.Context, p *text.Passage, rows *format.Rows) error {
+	reader := text.Parallel{File: f.Name, Next: passages, Columns: keysInFirstRow}
+	reader.Decode = func(ctx context.Context, p *text.Passage, rows *format.Rows) error {
 		var o *Objects
 		select {
 		case o = <-idle:
@@ -233,7 +234,8 @@ func (f *file) rows(ctx context.Context, passages func(context.Context) (*text.P
 			idle <- o // there are no more of them than workers
 		}
 		return err
-	}, func(columns []format.Column) error {
+	}
+	err := reader.Read(ctx, func(columns []format.Column) error {
 		if !all.add(columns) {
 			return errMisfit
 		}
@@ -245,6 +247,9 @@ func (f *file) rows(ctx context.Context, passages func(context.Context) (*text.P
 	}
 	return err
 }
+
+// keysInFirstRow estimates the columns of a passage.
+func keysInFirstRow(p *text.Passage) int { return bytes.Count(p.Record(0), []byte(`":`)) }
 
 var errMisfit = errors.New("some rows don't fit together")
 

@@ -1,123 +1,182 @@
 package text
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"runtime"
 	"sync"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// Passage is some records of a text, which can be read without the others.
-type Passage struct {
-	Text  []byte
-	Ends  []int // of the records in text
-	Lines []int // of the file on which they begin, counted from 1
-	Row   int   // the number of the first record
-}
-
-// Record returns the text of a record.
-func (p *Passage) Record(i int) []byte {
-	begin := 0
-	if i > 0 {
-		begin = p.Ends[i-1]
-	}
-	return p.Text[begin:p.Ends[i]:p.Ends[i]]
-}
-
-// passageBytes is the size at which a passage is full. Shards end where passages do.
-const passageBytes = format.BlockBytes / 2
-
-// Passages returns a function that returns the next passage of about half a MiB. next
-// returns the next record.
-func (l *Lines) Passages(next func(context.Context) ([]byte, error)) func(context.Context) (*Passage, error) {
-	row := 0
-	return func(ctx context.Context) (*Passage, error) {
-		p := oldPassages.Get().(*Passage)
-		*p = Passage{p.Text[:0], p.Ends[:0], p.Lines[:0], row}
-		for len(p.Text) < passageBytes {
-			text, err := next(ctx)
-			if err == io.EOF && len(p.Ends) > 0 {
-				break
-			} else if err != nil {
-				return nil, err
-			}
-			p.Text = append(p.Text, text...)
-			p.Ends, p.Lines = append(p.Ends, len(p.Text)), append(p.Lines, l.Line)
-			if l.More != nil && len(p.Text) < passageBytes {
-				l.More(p, passageBytes)
-			}
-		}
-		row += len(p.Ends)
-		return p, nil
-	}
-}
-
-// workers limits the passages in memory, for all files together.
-var workers = make(chan struct{}, Workers)
-
-// Workers is how many passages InParallel reads at a time, at most.
+// Workers is how many passages a Parallel reads at a time, at most.
 var Workers = 2 * runtime.GOMAXPROCS(0)
 
-// Passages and rows whose memory can be used again.
-var (
-	oldPassages = sync.Pool{New: func() any { return new(Passage) }}
-	oldRows     = sync.Pool{New: func() any { return format.NewRows("", nil) }}
+// inMemory limits the passages in memory, for all files together.
+var inMemory = semaphore.NewWeighted(int64(Workers))
+
+// oldRows has rows whose memory can be used again.
+var oldRows = sync.Pool{New: func() any { return format.NewRows("", nil) }}
+
+// A block takes time for each of its columns, and a passage of a wide table has only a few rows. So
+// passages are joined into a block until it has columnBytes of text for each column.
+const (
+	columnBytes = 512
+	maxJoined   = 64 // passages
 )
 
-// InParallel reads the passages of a file on all cores, until next returns io.EOF. It writes
-// their rows in order. If there are several errors, it returns the first one in the file.
-func InParallel(ctx context.Context, file string, next func(context.Context) (*Passage, error), read func(context.Context, *Passage, *format.Rows) error, write func([]format.Column) error) error {
-	type result struct {
-		rows *format.Rows
-		err  error
-	}
-	results := make(chan chan result, cap(workers))
+// Parallel decodes the passages of a file on all cores.
+type Parallel struct {
+	File string
+	// Next returns the next passage, or io.EOF.
+	Next func(context.Context) (*Passage, error)
+	// Columns estimates the number of columns in a passage.
+	Columns func(*Passage) int
+	// Decode adds a row for each record. It is called concurrently, and may get a record again.
+	Decode func(context.Context, *Passage, *format.Rows) error
+}
+
+// task is the decoding of the passages for one block.
+type task struct {
+	weight int64 // in inMemory
+	done   chan struct{}
+	blocks []block
+	err    error // follows the blocks
+}
+
+// block is decoded rows, and their memory.
+type block struct {
+	columns []format.Column
+	rows    *format.Rows
+}
+
+// Read writes all rows in order. If there are several errors, it returns the first one in the file.
+func (r Parallel) Read(ctx context.Context, write func([]format.Column) error) error {
+	tasks := make(chan *task, Workers)
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
 		cancel()
-		for r := range results {
-			<-r
-			<-workers
+		for t := range tasks {
+			t.wait()
 		}
 	}()
-	go func() {
-		defer close(results)
-		for {
-			workers <- struct{}{}
-			r := make(chan result, 1)
-			results <- r
-			p, err := next(ctx)
-			if err != nil {
-				r <- result{err: err}
-				return
+	go r.start(ctx, tasks)
+	for t := range tasks {
+		t.wait()
+		for _, b := range t.blocks {
+			if err := write(b.columns); err != nil {
+				return err
 			}
-			go func() {
-				rows := oldRows.Get().(*format.Rows)
-				rows.Reset(file, p.Row)
-				err := read(ctx, p, rows)
-				oldPassages.Put(p)
-				r <- result{rows, err}
-			}()
+			oldRows.Put(b.rows)
 		}
-	}()
-	for r := range results {
-		got := <-r
-		<-workers
-		if got.err == io.EOF {
-			return nil
-		} else if got.err != nil {
-			return got.err
+		if t.err == io.EOF {
+			break
 		}
-		columns, err := got.rows.Take()
-		if err == nil && columns != nil {
-			err = write(columns)
+		if t.err != nil {
+			return t.err
 		}
-		if err != nil {
-			return err
-		}
-		oldRows.Put(got.rows)
 	}
 	return nil
+}
+
+func (t *task) wait() {
+	<-t.done
+	inMemory.Release(t.weight)
+}
+
+// start starts the tasks in order. The last one has the error of Next.
+func (r Parallel) start(ctx context.Context, tasks chan<- *task) {
+	defer close(tasks)
+	for weight := 1; ; {
+		t := &task{weight: int64(weight), done: make(chan struct{})}
+		_ = inMemory.Acquire(context.Background(), t.weight) // Next returns the error of ctx
+		tasks <- t
+		passages, readErr := r.nextBlock(ctx)
+		weight = max(1, min(len(passages), Workers/2))
+		go func() {
+			defer close(t.done)
+			var err error
+			t.blocks, err = r.decodeAll(ctx, passages)
+			t.err = cmp.Or(err, readErr)
+		}()
+		if readErr != nil {
+			return
+		}
+	}
+}
+
+// nextBlock returns the passages of a block. They come before the error.
+func (r Parallel) nextBlock(ctx context.Context) (passages []*Passage, err error) {
+	for missing := 1; missing > 0 && len(passages) < maxJoined; {
+		p, err := r.Next(ctx)
+		if err != nil {
+			return passages, err
+		}
+		if passages == nil {
+			missing = r.Columns(p) * columnBytes
+		}
+		passages = append(passages, p)
+		missing -= len(p.Text)
+	}
+	return passages, nil
+}
+
+// decodeAll decodes passages into one block if it can, or else into one each.
+func (r Parallel) decodeAll(ctx context.Context, passages []*Passage) (blocks []block, err error) {
+	defer func() {
+		for _, p := range passages {
+			oldPassages.Put(p)
+		}
+	}()
+	if b, ok := r.decodeJoined(ctx, passages); ok {
+		return []block{b}, nil
+	}
+	for _, p := range passages {
+		b, err := r.decode(ctx, p)
+		if err != nil {
+			return blocks, err
+		}
+		if b.columns != nil {
+			blocks = append(blocks, b)
+		}
+	}
+	return blocks, nil
+}
+
+// decodeJoined decodes several passages as one. It gives up if a row has any defect: what becomes of
+// such a row can depend on its passage, and must not depend on how passages are joined.
+func (r Parallel) decodeJoined(ctx context.Context, passages []*Passage) (b block, ok bool) {
+	if len(passages) < 2 {
+		return block{}, false
+	}
+	all := join(passages)
+	defer oldPassages.Put(all)
+	b, err := r.decode(ctx, all)
+	if err != nil || b.columns == nil || b.columns[0].Rows < len(all.Ends) {
+		return block{}, false
+	}
+	ends := make([]int, len(passages))
+	for i, p := range passages {
+		ends[i] = p.Row + len(p.Ends) - all.Row
+	}
+	for i := range b.columns {
+		if b.columns[i].Fault != "" {
+			return block{}, false
+		}
+		b.columns[i].PassageEnds = ends
+	}
+	return b, true
+}
+
+func (r Parallel) decode(ctx context.Context, p *Passage) (block, error) {
+	rows := oldRows.Get().(*format.Rows)
+	rows.Reset(r.File, p.Row)
+	if err := r.Decode(ctx, p, rows); err != nil {
+		return block{}, err
+	}
+	columns, err := rows.Take()
+	return block{columns, rows}, err
 }

@@ -1,0 +1,78 @@
+package text
+
+import (
+	"context"
+	"errors"
+	"io"
+	"reflect"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// Each passage has two records of one byte. A record is its own value, except that s is skipped, f
+// is a fault, and e is an error. A passage that begins with E can't be read.
+func TestParallelJoinsOnlyPassagesWithoutDefects(t *testing.T) {
+	failure := errors.New("failure")
+	type written struct {
+		values string
+		ends   []int
+	}
+	for _, c := range []struct {
+		text    string
+		columns int
+		want    []written
+		err     error
+	}{
+		{"012345", 0, []written{{"01", nil}, {"23", nil}, {"45", nil}}, nil},
+		{"012345", 1, []written{{"012345", []int{2, 4, 6}}}, nil},
+		{"01s345", 1, []written{{"01", nil}, {"3", nil}, {"45", nil}}, nil},
+		{"01f345", 1, []written{{"01", nil}, {"fault", nil}, {"45", nil}}, nil},
+		{"012e45", 1, []written{{"01", nil}}, failure},
+		{"0123E5", 1, []written{{"0123", []int{2, 4}}}, failure},
+	} {
+		row := 0
+		reader := Parallel{Columns: func(*Passage) int { return c.columns }}
+		reader.Next = func(context.Context) (*Passage, error) {
+			if row == len(c.text) {
+				return nil, io.EOF
+			}
+			if c.text[row] == 'E' {
+				return nil, failure
+			}
+			row += 2
+			return &Passage{[]byte(c.text[row-2 : row]), []int{1, 2}, []int{row - 1, row}, row - 2}, nil
+		}
+		reader.Decode = func(_ context.Context, p *Passage, rows *format.Rows) (err error) {
+			for i := range p.Ends {
+				if p.Lines[i] != p.Row+i+1 {
+					t.Errorf("%s: record %d is on line %d", c.text, p.Row+i, p.Lines[i])
+				}
+				switch value := p.Record(i)[0]; value {
+				case 'e':
+					return failure
+				case 's':
+				case 'f':
+					defer func() { rows.Lookup("v").Column = format.Faulty("v", rows.Len(), failure) }()
+					fallthrough
+				default:
+					err = errors.Join(err, rows.Set("v", int64(value)), rows.End())
+				}
+			}
+			return err
+		}
+		var got []written
+		err := reader.Read(t.Context(), func(columns []format.Column) error {
+			values := "fault"
+			if columns[0].Fault == "" {
+				values = string(batch.Append[byte](nil, columns[0].Column))
+			}
+			got = append(got, written{values, columns[0].PassageEnds})
+			return nil
+		})
+		if !reflect.DeepEqual(got, c.want) || err != c.err {
+			t.Errorf("%s: got %v and %v, want %v and %v", c.text, got, err, c.want, c.err)
+		}
+	}
+}
