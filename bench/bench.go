@@ -49,10 +49,12 @@ type Config struct {
 type measure struct {
 	name, about string
 	on          string // a workload, everyWorkload or noWorkload
-	// run prepares comparisons, passes each to compare, and cleans up. If
-	// compare fails, run returns its error.
-	run func(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) error
+	run         measureFunc
 }
+
+// measureFunc prepares comparisons, passes each to compare, and cleans up. If
+// compare fails, it returns that error.
+type measureFunc func(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) error
 
 const (
 	everyWorkload = "all"
@@ -63,7 +65,7 @@ var measures = []measure{
 	{"load/gather", "rows out of the shards into page-locked memory, by one thread, beside memcpy of the same bytes in the same order", everyWorkload, measureLoad("load/gather", fromShards)},
 	{"load/loader", "the same by the loader", everyWorkload, measureLoad("load/loader", fromLoader)},
 	{"load/device", "the same, and copied to the device", everyWorkload, measureLoad("load/device", fromDevice)},
-	{"wait", "share of its time that a device waits for data, when it is the slower side", everyWorkload, measureWait},
+	{"wait", "share of its time that a device waits for data, when it is the slower side", everyWorkload, onStages(measureWait)},
 	{"start/open", "from nothing to the first batch in the loop", everyWorkload, measureOpen},
 	{"start/launch", "the same on two processes, from the launcher's start", "mnist", measureLaunch},
 	{"ddp", "training the model 784-512-10 on 1 and 2 ranks, beside the same steps on one fixed batch", "mnist", measureDDP},

@@ -52,6 +52,28 @@ func timed(f func(n int) error) op {
 	}
 }
 
+// repeat returns a function that calls step n times. Work of a few nanoseconds needs its own loop.
+func repeat(step func() error) func(n int) error {
+	return func(n int) (err error) {
+		for i := 0; i < n && err == nil; i++ {
+			err = step()
+		}
+		return err
+	}
+}
+
+// summed returns an op whose repetitions measure their own cost.
+func summed(step func() (cost, error)) op {
+	return func(n int) (spent cost, err error) {
+		err = repeat(func() error {
+			one, err := step()
+			spent = cost{spent.amount + one.amount, spent.allocs + one.allocs}
+			return err
+		})(n)
+		return spent, err
+	}
+}
+
 type stopwatch struct {
 	allocs uint64
 	begin  time.Time
@@ -62,11 +84,6 @@ func startWatch() stopwatch { return stopwatch{mallocs(), time.Now()} }
 func (w stopwatch) stop() cost {
 	seconds := time.Since(w.begin).Seconds()
 	return cost{seconds, float64(mallocs() - w.allocs)}
-}
-
-func (c *cost) add(more cost) {
-	c.amount += more.amount
-	c.allocs += more.allocs
 }
 
 // metric converts the cost of one repetition to a value in some unit.

@@ -20,7 +20,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// pipeline loads the samples of one rank, from the shards of a workload to a
+// stages loads the samples of one rank, from the shards of a workload to a
 // simulated device.
 type stages struct {
 	data     *workload.Data
@@ -51,6 +51,18 @@ func openStages(c Config, d *workload.Data, rank, world int) (*stages, error) {
 	order := sampler.Distributed{Order: sampler.Shuffled(p.table.Len()), Seed: c.Seed, Rank: rank, World: world, Tail: sampler.Drop}
 	p.plan = batch.Plan{Samples: order.Epoch, Size: min(d.Batch, order.Len())} // at least one full step
 	return p, nil
+}
+
+// onStages returns a measureFunc that opens the pipeline of a single rank for f.
+func onStages(f func(context.Context, Config, *stages, func(comparison) error) error) measureFunc {
+	return func(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
+		p, err := openStages(c, d, 0, 1)
+		if err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, p.close()) }()
+		return f(ctx, c, p, compare)
+	}
 }
 
 func (p *stages) close() error {
@@ -153,13 +165,8 @@ func (p *stages) touch(ctx context.Context) error {
 
 // measureLoad returns a measure of the samples per second that a stage
 // delivers. The baseline is memcpy, or decoding if the samples are files.
-func measureLoad(measure string, stage func(ctx context.Context, p *stages) (op, error)) func(context.Context, Config, *workload.Data, func(comparison) error) error {
-	return func(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
-		p, err := openStages(c, d, 0, 1)
-		if err != nil {
-			return err
-		}
-		defer func() { err = errors.Join(err, p.close()) }()
+func measureLoad(measure string, stage func(ctx context.Context, p *stages) (op, error)) measureFunc {
+	return onStages(func(ctx context.Context, _ Config, p *stages, compare func(comparison) error) error {
 		if err := p.touch(ctx); err != nil {
 			return err
 		}
@@ -167,9 +174,10 @@ func measureLoad(measure string, stage func(ctx context.Context, p *stages) (op,
 		if err != nil {
 			return err
 		}
-		one := comparison{workload: d.Name, measure: measure, metric: perSecond(float64(d.Batch), "samples/s"), value: value}
-		if d.Decoder != nil {
-			one.against, one.baseline, one.minTimes = "decoding alone", decode(p), 4
+		one := comparison{workload: p.data.Name, measure: measure, metric: perSecond(float64(p.data.Batch), "samples/s"), value: value}
+		if p.data.Decoder != nil {
+			one.against, one.minTimes = "decoding alone", 4
+			one.baseline = decode(p)
 		} else {
 			one.against, one.minTimes = "memcpy", 16
 			if one.baseline, err = memcpy(p); err != nil {
@@ -177,24 +185,21 @@ func measureLoad(measure string, stage func(ctx context.Context, p *stages) (op,
 			}
 		}
 		return compare(one)
-	}
+	})
 }
 
 // fromShards returns an op that reads batches from the shards, in one
 // goroutine.
 func fromShards(ctx context.Context, p *stages) (op, error) {
 	steps, next := p.steps(), 0
-	return timed(func(n int) error {
-		for range n {
-			b, err := p.fetch(ctx, steps[next])
-			if err != nil {
-				return err
-			}
+	return timed(repeat(func() error {
+		b, err := p.fetch(ctx, steps[next])
+		if err == nil {
 			b.Release()
-			next = (next + 1) % len(steps)
 		}
-		return nil
-	}), nil
+		next = (next + 1) % len(steps)
+		return err
+	})), nil
 }
 
 func fromLoader(ctx context.Context, p *stages) (op, error) { return drain(ctx, p.full()), nil }
@@ -219,16 +224,14 @@ func memcpy(p *stages) (op, error) {
 		return nil, err
 	}
 	p.cleanups = append(p.cleanups, func() error { p.pool.Put(slab); return nil })
-	return timed(func(n int) error {
-		for range n {
-			at := 0
-			for _, sample := range steps[next].Samples {
-				at += copy(slab[at:], p.data.Row(sample))
-			}
-			next = (next + 1) % len(steps)
+	return timed(repeat(func() error {
+		at := 0
+		for _, sample := range steps[next].Samples {
+			at += copy(slab[at:], p.data.Row(sample))
 		}
+		next = (next + 1) % len(steps)
 		return nil
-	}), nil
+	})), nil
 }
 
 // decode returns an op that decodes the files of a step, on all CPUs.
@@ -282,12 +285,7 @@ func drain[T any](ctx context.Context, source func(ctx context.Context, first, s
 
 // measureWait measures the share of time that a device waits for data. The
 // device only simulates compute: it sleeps. The baseline uses one fixed batch.
-func measureWait(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
-	p, err := openStages(c, d, 0, 1)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, p.close()) }()
+func measureWait(ctx context.Context, _ Config, p *stages, compare func(comparison) error) error {
 	load, err := fromDevice(ctx, p)
 	if err != nil {
 		return err
@@ -324,7 +322,7 @@ func measureWait(ctx context.Context, c Config, d *workload.Data, compare func(c
 		}
 	}
 	return compare(comparison{
-		workload: d.Name, measure: "wait", against: "a fixed batch", value: ops[0], baseline: ops[1],
+		workload: p.data.Name, measure: "wait", against: "a fixed batch", value: ops[0], baseline: ops[1],
 		metric: metric{"% idle", func(idle float64) float64 { return 100 * idle / (idle + compute.Seconds()) }},
 	})
 }

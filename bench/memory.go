@@ -19,16 +19,13 @@ func peakMemory() int64 {
 	return cmp.Or(statusBytes("VmHWM"), int64(m.Sys))
 }
 
-// statusBytes returns the sum of some sizes that Linux reports for this process, or 0.
-func statusBytes(names ...string) (sum int64) {
+// statusBytes returns a size that Linux reports for this process, or 0.
+func statusBytes(name string) int64 {
 	status, _ := os.ReadFile("/proc/self/status")
-	for _, name := range names {
-		_, rest, _ := strings.Cut(string(status), name+":")
-		var kilobytes int64
-		_, _ = fmt.Sscan(rest, &kilobytes)
-		sum += kilobytes << 10
-	}
-	return sum
+	_, rest, _ := strings.Cut(string(status), name+":")
+	var kilobytes int64
+	_, _ = fmt.Sscan(rest, &kilobytes)
+	return kilobytes << 10
 }
 
 // ownMemory returns the resident bytes of this process without mapped files, which the system

@@ -24,12 +24,10 @@ func measureEpoch(_ context.Context, c Config, _ *workload.Data, compare func(co
 		if err := compare(comparison{
 			workload: order.String(), measure: "order/epoch", against: "rand.Perm", metric: timeEach(1, "µs"),
 			value: newEpoch(order, c.Seed),
-			baseline: timed(func(n int) error {
-				for range n {
-					rand.Perm(orderLen)
-				}
+			baseline: timed(repeat(func() error {
+				rand.Perm(orderLen)
 				return nil
-			}),
+			})),
 		}); err != nil {
 			return err
 		}
@@ -97,13 +95,11 @@ func comparePeerOrders(ctx context.Context, c Config, _ *workload.Data, compare 
 		}
 		one := comparison{
 			workload: order.String(), measure: "order/epoch", metric: timeEach(1, "µs"),
-			value: timed(func(times int) error {
-				for range times {
-					order.Epoch(c.Seed, epoch)(n - 1)
-					epoch++
-				}
+			value: timed(repeat(func() error {
+				order.Epoch(c.Seed, epoch)(n - 1)
+				epoch++
 				return nil
-			}),
+			})),
 		}
 		if err := c.Peers.compareWith(ctx, one, compare, fmt.Sprintf("%08x", crc.Sum32()), "order", "torch", "--samples", strconv.Itoa(n), "--seed", strconv.FormatUint(c.Seed, 10)); err != nil {
 			return err

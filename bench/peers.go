@@ -21,8 +21,8 @@ import (
 
 // peerMeasures are the measures that other systems support.
 var peerMeasures = []measure{
-	{"load/loader", "", everyWorkload, comparePeerLoaders},
-	{"ddp", "", "mnist", comparePeerDDP},
+	{"load/loader", "", everyWorkload, onStages(comparePeerLoaders)},
+	{"ddp", "", "mnist", onStages(comparePeerDDP)},
 	{"order/epoch", "", noWorkload, comparePeerOrders},
 	{"allreduce", "", noWorkload, comparePeerAllReduce},
 }
@@ -155,12 +155,8 @@ func photoArgs(d *workload.Data) ([]string, error) {
 	}, nil
 }
 
-func comparePeerLoaders(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
-	p, err := openStages(c, d, 0, 1)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, p.close()) }()
+func comparePeerLoaders(ctx context.Context, c Config, p *stages, compare func(comparison) error) error {
+	d := p.data
 	args, err := peerArgs(p)
 	if err != nil {
 		return err
@@ -188,12 +184,8 @@ func comparePeerLoaders(ctx context.Context, c Config, d *workload.Data, compare
 
 // comparePeerDDP compares training, once with a loader and once on a fixed
 // batch.
-func comparePeerDDP(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
-	p, err := openStages(c, d, 0, 1)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, p.close()) }()
+func comparePeerDDP(ctx context.Context, c Config, p *stages, compare func(comparison) error) error {
+	d := p.data
 	args, err := peerArgs(p)
 	if err != nil {
 		return err

@@ -40,6 +40,13 @@ func (t task) env() string {
 	return taskVariable + "=" + string(text)
 }
 
+// command returns a child process for the task. program must call Rank.
+func (t task) command(ctx context.Context, program []string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, program[0], program[1:]...)
+	cmd.Env, cmd.Stderr = append(os.Environ(), t.env()), os.Stderr
+	return cmd
+}
+
 // usage is what a child process needed.
 type usage struct {
 	seconds, megabytes float64 // the time and the peak memory until it called reportToParent
@@ -48,10 +55,8 @@ type usage struct {
 
 // runChild runs a task in a new process.
 func (c Config) runChild(ctx context.Context, t task) (usage, error) {
-	cmd := exec.CommandContext(ctx, c.Program[0], c.Program[1:]...)
-	cmd.Env = append(os.Environ(), t.env())
-	cmd.Stderr = os.Stderr
 	began := time.Now()
+	cmd := t.command(ctx, c.Program)
 	out, err := cmd.Output()
 	var at, peak int64
 	if err == nil {

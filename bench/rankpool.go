@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
@@ -62,8 +61,7 @@ func (p *rankPool) runProcesses(ctx context.Context, program []string, setup set
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	t.File = filepath.Join(dir, "ranks")
-	cmd := exec.CommandContext(ctx, program[0], program[1:]...)
-	cmd.Env, cmd.Stderr = append(os.Environ(), t.env()), os.Stderr
+	cmd := t.command(ctx, program)
 	if err := cmd.Start(); err != nil {
 		return err
 	}

@@ -145,18 +145,13 @@ func prepareTraining(ctx context.Context, c Config, d *workload.Data, g *local.G
 		if err != nil {
 			return nil, nil, err
 		}
-		work = append(work, func(n int) error {
-			for range n {
-				b, err := next()
-				if err != nil {
-					return err
-				}
-				if _, err := ddp.Step(ctx, b); err != nil {
-					return err
-				}
+		work = append(work, repeat(func() error {
+			b, err := next()
+			if err == nil {
+				_, err = ddp.Step(ctx, b)
 			}
-			return nil
-		})
+			return err
+		}))
 	}
 	return work, p.close, nil
 }

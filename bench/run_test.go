@@ -145,3 +145,22 @@ func TestCancel(t *testing.T) {
 		t.Errorf("error %v, want that the context was canceled", last)
 	}
 }
+
+// bench/growth relies on the order and the units of these results.
+func TestGrowth(t *testing.T) {
+	keys := &growthCases[2]
+	defer func(small, large tableSize) { keys.small, keys.large = small, large }(keys.small, keys.large)
+	keys.small, keys.large = tableSize{100, 5, 100, 1}, tableSize{100, 5, 100, 2}
+	c := Config{Measures: []string{"growth"}, Growth: Growth{Only: "csv/keys", Runs: 1}, Dir: t.TempDir(), Program: []string{os.Args[0]}}
+	var got []string
+	for r, err := range c.Run(t.Context()) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		checkResult(t, r)
+		got = append(got, r.Workload+" "+r.Unit)
+	}
+	if left, _ := os.ReadDir(c.Dir); strings.Join(got, ", ") != "csv/keys s, csv/keys MB" || len(left) > 0 {
+		t.Errorf("got the results %q, and %v remain", got, left)
+	}
+}

@@ -81,7 +81,8 @@ func exponent(sizes, values []float64) float64 {
 	var x, y, xx, xy float64
 	for i, size := range sizes {
 		a, b := math.Log(size), math.Log(values[i])
-		x, y, xx, xy = x+a, y+b, xx+a*a, xy+a*b
+		x, y = x+a, y+b
+		xx, xy = xx+a*a, xy+a*b
 	}
 	n := float64(len(sizes))
 	return (n*xy - x*y) / (n*xx - x*x)
@@ -165,27 +166,21 @@ func measureScaleShards(ctx context.Context, c Config, d *workload.Data, compare
 // openTable returns an op that opens the shards. Its cost is the time or, if
 // memory is set, the memory of the open table on the Go heap.
 func openTable(d *workload.Data, memory bool) op {
-	return func(n int) (spent cost, err error) {
-		for range n {
-			before, w := uint64(0), startWatch()
-			if memory {
-				before = heap()
-			}
-			table, err := d.Open(nil)
-			if err != nil {
-				return cost{}, err
-			}
-			one := w.stop()
-			if memory {
-				one.amount = float64(heap()) - float64(before)
-			}
-			spent.add(one)
-			if err := table.Close(); err != nil {
-				return cost{}, err
-			}
+	return summed(func() (cost, error) {
+		before, w := uint64(0), startWatch()
+		if memory {
+			before = heap()
 		}
-		return spent, nil
-	}
+		table, err := d.Open(nil)
+		if err != nil {
+			return cost{}, err
+		}
+		spent := w.stop()
+		if memory {
+			spent.amount = float64(heap()) - float64(before)
+		}
+		return spent, table.Close()
+	})
 }
 
 func heap() uint64 {
@@ -240,14 +235,10 @@ func prepareLoadAndReduce(ctx context.Context, c Config, d *workload.Data, g *lo
 	}
 	next := p.pull(ctx, p.full())
 	return []func(int) error{
-		func(n int) error {
-			for range n {
-				if _, err := next(); err != nil {
-					return err
-				}
-			}
-			return nil
-		},
+		repeat(func() error {
+			_, err := next()
+			return err
+		}),
 		func(n int) error { return allReduce(ctx, g, v, n) },
 	}, p.close, nil
 }
@@ -260,19 +251,12 @@ func measureScaleCold(ctx context.Context, c Config, d *workload.Data, compare f
 		return nil
 	}
 	cold := func(read func() error) op {
-		return func(n int) (spent cost, err error) {
-			for range n {
-				if err := dropCache(d.Dir); err != nil {
-					return cost{}, err
-				}
-				w := startWatch()
-				if err := read(); err != nil {
-					return cost{}, err
-				}
-				spent.add(w.stop())
+		return summed(func() (cost, error) {
+			if err := dropCache(d.Dir); err != nil {
+				return cost{}, err
 			}
-			return spent, nil
-		}
+			return timed(repeat(read))(1)
+		})
 	}
 	return compare(comparison{
 		workload: d.Name, measure: "scale/cold", against: "the disk, in order", metric: perSecond(float64(d.Rows), "samples/s"),

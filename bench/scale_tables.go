@@ -39,11 +39,11 @@ func measureGrowth(ctx context.Context, c Config, _ *workload.Data, compare func
 			if c.Program == nil || !strings.Contains(name, c.Growth.Only) {
 				continue
 			}
+			var large usage
 			small, err := c.costOfTable(ctx, format, sizes.small)
-			if err != nil {
-				return fmt.Errorf("%s: %w", name, err)
+			if err == nil {
+				large, err = c.costOfTable(ctx, format, sizes.large)
 			}
-			large, err := c.costOfTable(ctx, format, sizes.large)
 			if err != nil {
 				return fmt.Errorf("%s: %w", name, err)
 			}

@@ -58,7 +58,8 @@ func (s *store) shares(ctx context.Context, cfg pipe.Config, machines ...int) (r
 		add("finished shards after a resume", d.unread, 0)
 	}
 	if s.suffix == "parquet" {
-		cfg.Rank, cfg.World, cfg.Columns = 0, 1, []string{"id"}
+		cfg.Rank, cfg.World = 0, 1
+		cfg.Columns = []string{"id"}
 		d, err := s.download(ctx, cfg, 0, 1)
 		if err != nil {
 			return nil, err

@@ -19,23 +19,12 @@ import (
 func measureOpen(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) error {
 	return compare(comparison{
 		workload: d.Name, measure: "start/open", against: "open and read", metric: timeEach(1, "ms"),
-		value: func(n int) (spent cost, err error) {
-			for range n {
-				w := startWatch()
-				if err := loadFirst(ctx, c, d, 0, 1, func() { spent.add(w.stop()) }); err != nil {
-					return cost{}, err
-				}
-			}
-			return spent, nil
-		},
-		baseline: timed(func(n int) error {
-			for range n {
-				if err := readBatch(d); err != nil {
-					return err
-				}
-			}
-			return nil
+		value: summed(func() (spent cost, err error) {
+			w := startWatch()
+			err = loadFirst(ctx, c, d, 0, 1, func() { spent = w.stop() })
+			return spent, err
 		}),
+		baseline: timed(repeat(func() error { return readBatch(d) })),
 	})
 }
 
@@ -78,16 +67,10 @@ func measureLaunch(ctx context.Context, c Config, d *workload.Data, compare func
 		return nil
 	}
 	op := func(t task) op {
-		return func(n int) (spent cost, err error) {
-			for range n {
-				seconds, err := launchTime(ctx, c.Program, t)
-				if err != nil {
-					return cost{}, err
-				}
-				spent.amount += seconds
-			}
-			return spent, nil
-		}
+		return summed(func() (cost, error) {
+			seconds, err := launchTime(ctx, c.Program, t)
+			return cost{amount: seconds}, err
+		})
 	}
 	return compare(comparison{
 		workload: d.Name + ", 2 processes", measure: "start/launch", against: "an empty program", metric: timeEach(1, "ms"),

@@ -249,7 +249,8 @@ func (c commit) entries(dir string, recursive bool) (all []map[string]any) {
 			seen[at] = true
 			e := map[string]any{"type": "directory", "path": at, "size": 0, "oid": blob([]byte(at))}
 			if at == name {
-				e["type"], e["size"], e["oid"] = "file", len(f.content), f.git
+				e["type"] = "file"
+				e["size"], e["oid"] = len(f.content), f.git
 				if f.lfs != "" {
 					e["lfs"] = map[string]any{"oid": f.lfs, "size": len(f.content), "pointerSize": 130}
 				}
