@@ -2,8 +2,11 @@ package formattest
 
 import (
 	"bytes"
+	"context"
+	"fmt"
 	"math"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -45,7 +48,7 @@ func (d *dataSet) testIndex(t *testing.T) {
 	d.compareTable(t, "over HTTP", testserver.Dir(t, dir).URL+"/table.index", d.options(t))
 }
 
-// compareTable compares what shards.Open gives with the rows of the parts. It reads the last row first.
+// compareTable compares what shards.Open gives with the rows of the parts. It reads the last shard first.
 func (d *dataSet) compareTable(t *testing.T, how, path string, opts shards.Options) {
 	t.Helper()
 	table, err := shards.Open(path, opts)
@@ -57,21 +60,46 @@ func (d *dataSet) compareTable(t *testing.T, how, path string, opts shards.Optio
 	if table.Len() != rows || len(table.Columns()) != len(d.columns) {
 		t.Fatalf("%s: %d rows and the columns %v, want %d rows and %d columns", how, table.Len(), table.Columns(), rows, len(d.columns))
 	}
-	for row := rows - 1; row >= 0; row-- {
-		b, err := table.Read(t.Context(), batch.Step{Samples: []int{row}})
-		if err != nil {
+	end := rows
+	for _, n := range slices.Backward(table.Rows()) {
+		if err := d.compareRows(t.Context(), table, end-n, end); err != nil {
 			t.Fatalf("%s: %v", how, err)
 		}
-		for i, want := range d.columns {
-			got, null := b.Column(want.Name), table.Null(i, row)
-			same := got.Name == want.Name && null == (want.Null != nil && want.Null[row])
+		end -= n
+	}
+	if err := d.compareRows(t.Context(), table, rows-1, rows); err != nil { // it may have been evicted
+		t.Fatalf("%s, again: %v", how, err)
+	}
+}
+
+// compareRows reads the rows from first to end-1 as one batch.
+func (d *dataSet) compareRows(ctx context.Context, table *shards.Table, first, end int) error {
+	var step batch.Step
+	for row := first; row < end; row++ {
+		step.Samples = append(step.Samples, row)
+	}
+	if first == end {
+		return nil
+	}
+	b, err := table.Read(ctx, step)
+	if err != nil {
+		return err
+	}
+	defer b.Release()
+	for k, want := range d.columns {
+		if name := table.Columns()[k].Name; name != want.Name {
+			return fmt.Errorf("column %d is %s, want %s", k, name, want.Name)
+		}
+		for i, row := range step.Samples {
+			got, null := b.Column(want.Name).Row(i), b.Null(want.Name, i).Row
+			same := null == (want.Null != nil && want.Null[row])
 			if same && !null {
 				same = got.Type == want.Type && bytes.Equal(got.Data, want.Row(row).Data)
 			}
 			if !same {
-				t.Fatalf("%s: row %d: column %s is %v %.100x (null: %v), want %s %v %.100q", how, row, got.Name, got.Type, got.Data, null, want.Name, want, renderRow(want, row))
+				return fmt.Errorf("row %d: column %s is %v %.100x (null: %v), want %v %.100q", row, want.Name, got.Type, got.Data, null, want, renderRow(want, row))
 			}
 		}
-		b.Release()
 	}
+	return nil
 }
