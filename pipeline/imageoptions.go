@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
@@ -114,19 +115,19 @@ func mayHaveImages(c shards.Column) bool { return c.Kind == "image" || c.Kind ==
 // checkColumns refuses options that can't have an effect.
 func (im Images) checkColumns(columns []shards.Column) error {
 	if shared, _ := im.of(""); shared.changesPixels() && !slices.ContainsFunc(columns, mayHaveImages) {
-		return errors.New("pipeline: no column has images: leave out Config.Images, Images.Height and Images.Flip, or choose other columns")
+		return fault.Optionf("pipeline: no column has images: leave out Config.Images, Images.Height and Images.Flip, or choose other columns")
 	}
 	for _, name := range slices.Sorted(maps.Keys(im.Columns)) {
 		i := slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == name })
 		if i < 0 {
-			return fmt.Errorf("pipeline: Config.Images names column %q, which isn't read: there are %v", name, columns)
+			return fault.Optionf("pipeline: Config.Images names column %q, which isn't read: there are %v", name, columns)
 		}
 		c := columns[i]
 		if c.Kind == "number" && len(c.Shape) == 1 && im.Columns[name].Mode == images.Labels {
 			return fmt.Errorf("pipeline: the masks of column %v are flat lists, without a height and a width: store them as lists of lists or as PNG files, not as a fixed_shape_tensor", c.Field)
 		}
 		if arrays := len(c.Shape) > 1 || c.Kind == "json"; !mayHaveImages(c) && c.Kind != "binary" && !(arrays && im.Columns[name].Mode == images.Labels) {
-			return fmt.Errorf("pipeline: Config.Images names column %q, which has no image files: only the mode labels also takes arrays, if they have a height and a width", name)
+			return fault.Optionf("pipeline: Config.Images names column %q, which has no image files: only the mode labels also takes arrays, if they have a height and a width", name)
 		}
 	}
 	return nil
@@ -196,17 +197,17 @@ func (im Images) decoder(seed uint64) (images.Decoder, error) {
 	copy(ratio[:], im.Ratio)
 	switch {
 	case im.Height < 0 || im.Width < 0 || (im.Height == 0) != (im.Width == 0):
-		return d, fmt.Errorf("Images.Height is %d and Images.Width is %d: set both, or neither", im.Height, im.Width)
+		return d, fault.Optionf("Images.Height is %d and Images.Width is %d: set both, or neither", im.Height, im.Width)
 	case !slices.Contains([]string{"", "center", "random", "whole", "none"}, im.Crop):
-		return d, fmt.Errorf("Images.Crop is %q: use center or random, whole or none", im.Crop)
+		return d, fault.Optionf("Images.Crop is %q: use center or random, whole or none", im.Crop)
 	case im.Crop == "random" && im.Height == 0:
-		return d, fmt.Errorf("Images.Crop is %q, and Images.Height isn't set: set a size, which all crops get", im.Crop)
+		return d, fault.Optionf("Images.Crop is %q, and Images.Height isn't set: set a size, which all crops get", im.Crop)
 	case im.Crop != "random" && (im.Scale != nil || im.Ratio != nil):
-		return d, errors.New("Images.Scale and Images.Ratio limit a random crop: set Images.Crop to random, or leave them out")
+		return d, fault.Optionf("Images.Scale and Images.Ratio limit a random crop: set Images.Crop to random, or leave them out")
 	case im.Scale != nil && !(len(im.Scale) == 2 && 0 <= scale[0] && scale[0] <= scale[1] && 0 < scale[1] && scale[1] <= 1):
-		return d, fmt.Errorf("Images.Scale is %v: give the least and the largest share of the area, from 0 to 1", im.Scale)
+		return d, fault.Optionf("Images.Scale is %v: give the least and the largest share of the area, from 0 to 1", im.Scale)
 	case im.Ratio != nil && !(len(im.Ratio) == 2 && 0 < ratio[0] && ratio[0] <= ratio[1] && ratio[1] <= math.MaxFloat32):
-		return d, fmt.Errorf("Images.Ratio is %v: give the least and the largest width/height, above 0", im.Ratio)
+		return d, fault.Optionf("Images.Ratio is %v: give the least and the largest width/height, above 0", im.Ratio)
 	case im.Crop == "random":
 		d.Crop = images.RandomWithin(random, scale, ratio)
 	case im.Crop == "whole" && im.Height > 0:

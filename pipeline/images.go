@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
@@ -42,7 +43,7 @@ func (p *Pipeline) addImages(last *allocator) error {
 			continue
 		}
 		if _, ok := p.cfg.Pad[c.Name]; ok && d.Mode == images.Labels {
-			return fmt.Errorf("pipeline: Options.Pad names column %q, whose masks must have the size of their photos: leave it out", c.Name)
+			return fault.Optionf("pipeline: Options.Pad names column %q, whose masks must have the size of their photos: leave it out", c.Name)
 		}
 		fields, err := decodedFields(d, c.Field)
 		if err != nil {

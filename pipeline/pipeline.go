@@ -19,13 +19,13 @@ package pipeline
 import (
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"log/slog"
 	"runtime"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/timing"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
@@ -92,7 +92,7 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (_ *Pipeline, err error) 
 // restrict applies Config.Select. A Config.Sampler gets the same samples in each epoch.
 func (c Config) restrict(s *view.Set) (*view.Set, error) {
 	if i := slices.IndexFunc(c.Select, func(row int) bool { return row < 0 || row >= s.Len() }); i >= 0 {
-		return nil, fmt.Errorf("pipeline: Config.Select has row %d, and the data has %d rows", c.Select[i], s.Len())
+		return nil, fault.Optionf("pipeline: Config.Select has row %d, and the data has %d rows", c.Select[i], s.Len())
 	} else if c.Select != nil {
 		return s.Pick(c.Select), nil
 	} else if c.Sampler != nil {
@@ -108,7 +108,7 @@ func New(data Data, cfg Config) (_ *Pipeline, err error) {
 		return nil, err
 	}
 	if len(cfg.FillText) > 0 || cfg.Images.changesPixels() {
-		return nil, errors.New("pipeline: Config.FillText and Config.Images are for files: leave them out, or use Open")
+		return nil, fault.Optionf("pipeline: Config.FillText and Config.Images are for files: leave them out, or use Open")
 	}
 	p := &Pipeline{cfg: cfg, own: true}
 	if p.set, err = cfg.restrict(view.Own(ownData{data, cfg})); err != nil {
@@ -139,17 +139,17 @@ func (c *Config) prepare() error {
 		c.Alloc = batch.Heap
 	}
 	if c.Workers < 0 || c.Workers > maxPrefetch {
-		return fmt.Errorf("pipeline: Config.Workers is %d: use 1 to %d", c.Workers, maxPrefetch)
+		return fault.Optionf("pipeline: Config.Workers is %d: use 1 to %d", c.Workers, maxPrefetch)
 	}
 	if c.Prefetch < 0 || c.Prefetch > maxPrefetch {
-		return fmt.Errorf("pipeline: Config.Prefetch asks for %d batches: read at least 1 and at most %d batches ahead", c.Prefetch, maxPrefetch)
+		return fault.Optionf("pipeline: Config.Prefetch asks for %d batches: read at least 1 and at most %d batches ahead", c.Prefetch, maxPrefetch)
 	}
 	if _, err := c.Images.Decoder(c.Seed); err != nil {
 		return err
 	}
 	empty := *c
 	if c.Sampler != nil && c.Order != "" {
-		return errors.New("pipeline: Config.Order and Config.Sampler are both set: leave out one")
+		return fault.Optionf("pipeline: Config.Order and Config.Sampler are both set: leave out one")
 	}
 	empty.Sampler = nil
 	_, err := newPlan(empty, new(view.Set))

@@ -2,13 +2,13 @@ package pipeline
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"iter"
 	"math"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -26,9 +26,9 @@ func newPlan(c Config, s *view.Set) (p plan, err error) {
 	world := max(1, c.World)
 	switch {
 	case c.BatchSize != 0 && c.GlobalBatch != 0:
-		return p, errors.New("pipeline: Config.BatchSize and Config.GlobalBatch are both set: leave out one")
+		return p, fault.Optionf("pipeline: Config.BatchSize and Config.GlobalBatch are both set: leave out one")
 	case c.BatchSize < 0 || c.BatchSize > math.MaxInt32/world:
-		return p, fmt.Errorf("pipeline: Config.BatchSize is %d: use 1 or more, and at most 2 billion samples for all ranks together", c.BatchSize)
+		return p, fault.Optionf("pipeline: Config.BatchSize is %d: use 1 or more, and at most 2 billion samples for all ranks together", c.BatchSize)
 	}
 	d := sampler.Distributed{Rank: c.Rank, World: c.World, Seed: c.Seed, Tail: c.Tail, Global: cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*world)}
 	d.Data = s.Describe()

@@ -427,3 +427,24 @@ func render(n ast.Node) string {
 	}
 	return b.String()
 }
+
+// Python chooses its exception by the kind of an error.
+func TestErrorsThatNameAnOptionCarryIt(t *testing.T) {
+	namesOption := regexp.MustCompile(`\b(Options|Config|Images|Packing)\.[A-Z]|the csv option`)
+	for _, s := range sources(t) {
+		if s.test || !strings.HasPrefix(s.pkg, "shards") && !strings.HasPrefix(s.pkg, "pipeline") {
+			continue
+		}
+		ast.Inspect(s.File, func(n ast.Node) bool {
+			call, ok := n.(*ast.CallExpr)
+			if !ok || len(call.Args) == 0 {
+				return true
+			}
+			text, ok := call.Args[0].(*ast.BasicLit)
+			if ok && namesOption.MatchString(text.Value) && slices.Contains([]string{"fmt.Errorf", "errors.New"}, render(call.Fun)) {
+				t.Errorf("%v: an error names an option <- use fault.Optionf", fset.Position(call.Pos()))
+			}
+			return true
+		})
+	}
+}

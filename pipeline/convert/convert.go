@@ -15,6 +15,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -42,17 +43,17 @@ type Options struct {
 func (o Options) Validate() error {
 	switch {
 	case o.Rows < 0:
-		return fmt.Errorf("convert: Options.Rows is %d: give the number of rows in a shard", o.Rows)
+		return fault.Optionf("convert: Options.Rows is %d: give the number of rows in a shard", o.Rows)
 	case o.Size < 0:
-		return fmt.Errorf("convert: Options.Size is %d: give the size of a shard in bytes", o.Size)
+		return fault.Optionf("convert: Options.Size is %d: give the size of a shard in bytes", o.Size)
 	case o.Part < 0 || o.Part >= cmp.Or(o.Parts, 1):
-		return fmt.Errorf("convert: Options.Part %d/%d: give a number and how many parts there are, from 0/8 to 7/8", o.Part, o.Parts)
+		return fault.Optionf("convert: Options.Part %d/%d: give a number and how many parts there are, from 0/8 to 7/8", o.Part, o.Parts)
 	}
 	total := 0.0
 	for _, name := range slices.Sorted(maps.Keys(o.Split)) {
 		share := o.Split[name]
 		if total += share; !(share > 0) || total >= 1 || name == "train" || !filepath.IsLocal(name) || name != filepath.Base(name) || name[0] == '.' {
-			return fmt.Errorf("convert: Options.Split %s=%v: give a name and a share of the rows, as in test=0.1: train gets the others", name, share)
+			return fault.Optionf("convert: Options.Split %s=%v: give a name and a share of the rows, as in test=0.1: train gets the others", name, share)
 		}
 	}
 	return nil

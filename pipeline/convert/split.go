@@ -1,11 +1,11 @@
 package convert
 
 import (
-	"fmt"
 	"maps"
 	"math"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -46,7 +46,7 @@ func splitRows(n int, shares map[string]float64, shuffle bool, seed uint64) ([]s
 	splits = append(splits, split{"train", train.Len(), train.Epoch(seed, 0)})
 	for _, s := range splits {
 		if s.rows == 0 {
-			return nil, fmt.Errorf("convert: Options.Split: %s gets none of the %d rows: give it a larger share", s.name, n)
+			return nil, fault.Optionf("convert: Options.Split: %s gets none of the %d rows: give it a larger share", s.name, n)
 		}
 	}
 	return splits, nil

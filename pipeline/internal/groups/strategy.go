@@ -1,10 +1,10 @@
 package groups
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/bestfit"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -37,7 +37,7 @@ func (s Strategy) group(lengths []int, size, first int) (grouping, error) {
 		return bestFit(lengths, size), nil
 	}
 	if i := slices.IndexFunc(lengths, func(n int) bool { return n > size }); i >= 0 {
-		return grouping{}, fmt.Errorf("row %d has %d tokens, and a bucket has room for %d: allow more tokens, or cut rows with Options.MaxLength", first+i, lengths[i], size)
+		return grouping{}, fault.Optionf("row %d has %d tokens, and a bucket has room for %d: allow more tokens, or cut rows with Options.MaxLength", first+i, lengths[i], size)
 	}
 	return buckets(lengths, size), nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -27,7 +28,7 @@ func index(columns []shards.Column, name string) int {
 func (r *Reader) match(skip func(t *table, name string) bool) error {
 	head := r.tables[0]
 	differ := func(a *table, has string, b *table, other string) error {
-		return fmt.Errorf("pipeline: the columns of the sources differ: source %d (%s) has %s, and source %d (%s) has %s: choose the same with Options.Columns, or convert one", a.number, a.name, has, b.number, b.name, other)
+		return fault.Optionf("pipeline: the columns of the sources differ: source %d (%s) has %s, and source %d (%s) has %s: choose the same with Options.Columns, or convert one", a.number, a.name, has, b.number, b.name, other)
 	}
 	for _, t := range r.tables {
 		others := map[string]int{}
@@ -68,7 +69,7 @@ func (r *Reader) match(skip func(t *table, name string) bool) error {
 			return differ(t, fmt.Sprintf("the columns %q", slices.Sorted(maps.Keys(others))), head, "none of them")
 		}
 		if r.set.packing == nil && !maps.EqualFunc(t.Categories(), head.Categories(), slices.Equal) {
-			return fmt.Errorf("pipeline: source %d (%s) has other categories than source 0 (%s): give both the same list in Options.Types", t.number, t.name, head.name)
+			return fault.Optionf("pipeline: source %d (%s) has other categories than source 0 (%s): give both the same list in Options.Types", t.number, t.name, head.name)
 		}
 	}
 	return nil
@@ -121,10 +122,10 @@ func (r *Reader) padding(pad map[string]float64, fits func(shards.Column) bool) 
 	for _, name := range slices.Sorted(maps.Keys(pad)) {
 		i := index(r.Columns, name)
 		if i < 0 || !fits(r.Columns[i]) {
-			return fmt.Errorf("pipeline: Options.Pad names column %q, which is no column of lists in the batches: leave it out", name)
+			return fault.Optionf("pipeline: Options.Pad names column %q, which is no column of lists in the batches: leave it out", name)
 		}
 		if r.pads[i] = value.Of(r.Columns[i].Type, pad[name]); r.pads[i] == nil {
-			return fmt.Errorf("pipeline: Options.Pad: column %q can't have the value %v: its type is %v", name, pad[name], r.Columns[i].Type)
+			return fault.Optionf("pipeline: Options.Pad: column %q can't have the value %v: its type is %v", name, pad[name], r.Columns[i].Type)
 		}
 	}
 	return nil

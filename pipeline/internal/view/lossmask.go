@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -20,11 +21,11 @@ type lossMask struct {
 func (t *table) checkLossMask(name string) error {
 	i := index(t.Columns(), name)
 	if i < 0 {
-		return fmt.Errorf("pipeline: Packing.LossMask names column %q, and %s has %q: name one of these", name, t.name, names(t.Columns()))
+		return fault.Optionf("pipeline: Packing.LossMask names column %q, and %s has %q: name one of these", name, t.name, names(t.Columns()))
 	}
 	c := asNumbers(t.Columns()[i])
 	if !isList(c) || len(c.Shape) != 1 || slices.Contains([]string{t.tokens, inputIDs, labels, positionIDs}, name) {
-		return fmt.Errorf("pipeline: Packing.LossMask names the column %s of %s: it needs a list with 0 or 1 for each token, in JSON not true or false", describe(c), t.name)
+		return fault.Optionf("pipeline: Packing.LossMask names the column %s of %s: it needs a list with 0 or 1 for each token, in JSON not true or false", describe(c), t.name)
 	}
 	return nil
 }

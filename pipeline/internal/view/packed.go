@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -32,7 +33,7 @@ func (r *Reader) describePacked() error {
 	for _, t := range r.tables {
 		given := index(t.Columns(), labels)
 		if given >= 0 && !hasTokens(t.Columns()[given]) {
-			return fmt.Errorf("pipeline: %s has the column %s, and packed labels are integers: give it another name, or leave it out with Options.Columns", t.name, describe(t.Columns()[given]))
+			return fault.Optionf("pipeline: %s has the column %s, and packed labels are integers: give it another name, or leave it out with Options.Columns", t.name, describe(t.Columns()[given]))
 		}
 		t.columns = []int{0, max(0, given), -1} // the tokens come first
 		t.findLossMasks()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/timing"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -55,7 +56,7 @@ func (s *scan) count(ctx context.Context, ranges []partRange) error {
 		}
 	}
 	if bad > s.opts.SkipBad {
-		return fmt.Errorf("%s: more than %d rows can't be read (%d): raise Options.SkipBad", s.path, s.opts.SkipBad, bad)
+		return fault.Optionf("%s: more than %d rows can't be read (%d): raise Options.SkipBad", s.path, s.opts.SkipBad, bad)
 	} else if s.partial() {
 		return errShare
 	}

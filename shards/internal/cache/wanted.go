@@ -1,11 +1,11 @@
 package cache
 
 import (
-	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -32,7 +32,7 @@ func (d *dataset) offerFileNames(err error) error {
 	if err == nil || !d.format.FileNames || d.opts.Format.FileNames || len(d.absent(planner{opts: d.opts}.names())) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w, and %q if Options.Columns names it", err, format.FileName)
+	return fault.Optionf("%w, and %q if Options.Columns names it", err, format.FileName)
 }
 
 // nameAll lets the errors about a decoded shard name the columns that it omits.

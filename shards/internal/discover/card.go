@@ -12,6 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -190,9 +191,9 @@ func (s *search) choose(configs []config) (config, error) {
 	case len(fitting) == 1:
 		return fitting[0], nil
 	case s.Config != "":
-		return config{}, fmt.Errorf("shards: %s has no config %q with files: set Options.Config to one of %s", s.path, s.Config, list)
+		return config{}, fault.Optionf("shards: %s has no config %q with files: set Options.Config to one of %s", s.path, s.Config, list)
 	}
-	return config{}, fmt.Errorf("shards: %s has the configs %s: choose one with Options.Config (Options.Split %q reads every file)", s.path, list, EveryFile)
+	return config{}, fault.Optionf("shards: %s has the configs %s: choose one with Options.Config (Options.Split %q reads every file)", s.path, list, EveryFile)
 }
 
 // warnIgnored warns of the parts of a config that have no effect.

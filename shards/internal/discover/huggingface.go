@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/jsonstream"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -36,7 +37,7 @@ func savedByDatasets(dir string) (names []string, err error) {
 	case err != nil:
 		return nil, err
 	case len(splits) > 0:
-		return nil, fmt.Errorf("shards: %s has the splits %q: open one of them, such as %s, or choose with Options.Split", dir, splits, filepath.Join(dir, splits[0]))
+		return nil, fault.Optionf("shards: %s has the splits %q: open one of them, such as %s, or choose with Options.Split", dir, splits, filepath.Join(dir, splits[0]))
 	}
 	state := filepath.Join(dir, "state.json")
 	err = readMembers(state, func(in *jsonstream.Reader, name string) error {
@@ -99,7 +100,7 @@ func cachedByDatasets(dir string) (names []string, err error) {
 		}
 	}
 	if len(tables) > 1 {
-		return nil, fmt.Errorf("shards: %s has several tables: %q: open one of them, such as '%s*.arrow', or choose with Options.Split", dir, tables, filepath.Join(dir, tables[0]))
+		return nil, fault.Optionf("shards: %s has several tables: %q: open one of them, such as '%s*.arrow', or choose with Options.Split", dir, tables, filepath.Join(dir, tables[0]))
 	}
 	return names, nil
 }

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/unreadable"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/webdataset"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
@@ -33,7 +33,7 @@ func (s *search) asIndex(ctx context.Context) (*Found, error) {
 		return nil, err
 	} else if index.Is(head) || path.Ext(f.Name) == ".index" && len(head) < 16 {
 		x, err := index.Read(ctx, f)
-		return &Found{Index: x}, unreadable.Mark(err)
+		return &Found{Index: x}, fault.MarkUnreadable(err)
 	} else if s.Format.Field+s.Format.Orient == "" && (s.Indexing || bytes.Contains(head, []byte(`"wids_version"`))) {
 		return fromWids(ctx, f)
 	}

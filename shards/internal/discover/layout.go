@@ -12,6 +12,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -114,7 +115,7 @@ func (s *search) infer(ctx context.Context, files []source.File, dir string) (la
 		}
 		return whole, nil
 	case s.Split == "" && s.dir && len(names) == 1 && others != nil && cmp.Or(keywords[names[0]], "train") != "train":
-		return nil, fmt.Errorf("shards: %s has the split %q, and files of no split, such as %s: name the files to read, or set Options.Split to %[2]q (%[4]q reads every file)", s.path, names[0], others[0], EveryFile)
+		return nil, fault.Optionf("shards: %s has the split %q, and files of no split, such as %s: name the files to read, or set Options.Split to %[2]q (%[4]q reads every file)", s.path, names[0], others[0], EveryFile)
 	}
 	for name := range strings.SplitSeq(s.Split, "+") {
 		if name = strings.TrimSpace(name); chosen && counts[name] == 0 && keywords[name] == "" {
@@ -215,7 +216,7 @@ func (s *search) pick(ctx context.Context, l layout) ([]source.File, error) {
 				split = names[0] // the path has chosen it
 			}
 			if split == "" {
-				return nil, fmt.Errorf("shards: %s has no split %q: set Options.Split to one of %q, or join several with +", s.path, name, names)
+				return nil, fault.Optionf("shards: %s has no split %q: set Options.Split to one of %q, or join several with +", s.path, name, names)
 			}
 			chosen = append(chosen, split)
 		}

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/parallel"
-	"github.com/shardfeed/shardfeed/internal/unreadable"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -99,7 +99,7 @@ func readIndex(ctx context.Context, f source.File, shards []string) (*manifest.M
 	}
 	if missing := index.Missing(shards); missing != nil {
 		folder, _ := path.Split(f.Name)
-		return nil, unreadable.Mark(&ipcfile.Error{File: folder + filepath.Base(missing[0]), Batch: -1, Err: fmt.Errorf("it is missing: %s lists it: to read the others, open '%s*.arrow'", f.Name, folder)})
+		return nil, fault.MarkUnreadable(&ipcfile.Error{File: folder + filepath.Base(missing[0]), Batch: -1, Err: fmt.Errorf("it is missing: %s lists it: to read the others, open '%s*.arrow'", f.Name, folder)})
 	}
 	return index, nil
 }

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -110,7 +111,7 @@ func (s *search) checkLogs(ctx context.Context, d *Found) error {
 		if err == nil {
 			continue
 		}
-		err = fmt.Errorf("%s is a table in the %s format, and its files may not have its current rows: %w: export them to Parquet with %s (Options.Split %q reads every file, with deleted rows)",
+		err = fault.Optionf("%s is a table in the %s format, and its files may not have its current rows: %w: export them to Parquet with %s (Options.Split %q reads every file, with deleted rows)",
 			strings.TrimSuffix(t.dir+".", "/."), t.kind.name, err, t.kind.library, EveryFile)
 		if byDirectory {
 			return fmt.Errorf("shards: %w", err)

@@ -12,14 +12,14 @@ import (
 
 	"github.com/zeebo/xxh3"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/redact"
-	"github.com/shardfeed/shardfeed/internal/unreadable"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // ErrChanged is wrapped by the error for files that differ from Options.Snapshot.
-var ErrChanged = unreadable.Mark(errors.New("restore the files, or make the Dataset again, and every split or selection of it"))
+var ErrChanged = fault.MarkUnreadable(errors.New("restore the files, or make the Dataset again, and every split or selection of it"))
 
 // snapshot records the files of a path, so that a later search finds the same. It has hashes in
 // place of names, since a data set may have millions of files.
@@ -46,7 +46,7 @@ const (
 func parseSnapshot(data []byte) (s snapshot, err error) {
 	n, err := binary.Decode(data, binary.LittleEndian, &s.summary)
 	if err != nil || (len(data)-n)%entrySize != 0 {
-		return s, errors.New("shards: Options.Snapshot is damaged: use the result of Table.Snapshot")
+		return s, fault.Optionf("shards: Options.Snapshot is damaged: use the result of Table.Snapshot")
 	}
 	s.entries = data[n:]
 	return s, nil

@@ -3,7 +3,6 @@ package format
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"math"
 	"math/big"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -23,11 +23,11 @@ func (c Column) Names() (names []string, null []bool, err error) {
 	case c.Kind == ipcfile.Text || c.Kind == ipcfile.JSON || c.Kind == ipcfile.Bytes && !c.Refs():
 		for i := range names {
 			if names[i], err = nameOf(c.Row(i).Data, c.Kind); err != nil {
-				return nil, nil, fmt.Errorf("column %q can't be a category: %w (Options.Types)", c.Name, err)
+				return nil, nil, fault.Optionf("column %q can't be a category: %w (Options.Types)", c.Name, err)
 			}
 		}
 	case len(c.Shape) > 0:
-		return nil, nil, fmt.Errorf("column %q can't be a category: it is %v, not text or single numbers (Options.Types)", c.Name, c)
+		return nil, nil, fault.Optionf("column %q can't be a category: it is %v, not text or single numbers (Options.Types)", c.Name, c)
 	case c.Type >= batch.Float16:
 		for i, v := range numbersOf[float64](c) {
 			names[i], null[i] = strconv.FormatFloat(v, 'f', -1, max(32, 8*c.Type.Size())), null[i] || math.IsNaN(v)

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/shardfeed/shardfeed/internal/unreadable"
+	"github.com/shardfeed/shardfeed/internal/fault"
 )
 
 // Truncated returns a clearer error if a file ends early.
@@ -82,7 +82,7 @@ func unreadableFile(err error) error {
 	if _, ok := errors.AsType[*lineError](err); ok {
 		return err
 	}
-	return unreadable.Mark(err)
+	return fault.MarkUnreadable(err)
 }
 
 var (

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/mmap"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
@@ -265,7 +266,7 @@ func (l *level) measure(offsets []byte, width int, first, n int64) error {
 			l.size = int(size)
 		}
 		if size != int64(l.size) || size == 0 {
-			return fmt.Errorf("%w: lists in lists must have the same length: pad them, or name other columns (Options.Columns)", ErrEncoding)
+			return fault.Optionf("%w: lists in lists must have the same length: pad them, or name other columns (Options.Columns)", ErrEncoding)
 		}
 	}
 	return nil

@@ -15,8 +15,8 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/mmap"
-	"github.com/shardfeed/shardfeed/internal/unreadable"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -95,7 +95,7 @@ func Open(name string, space *mmap.Space) (*File, error) {
 	mmap.ReadAhead(s.Data, false)
 	if err := Guard(s.parse); err != nil {
 		if !errors.Is(err, ErrUnsupported) {
-			err = unreadable.Mark(err)
+			err = fault.MarkUnreadable(err)
 		}
 		return nil, errors.Join(s.Err(err), s.Close())
 	}

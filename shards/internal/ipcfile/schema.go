@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 )
 
 // field is a column of the file.
@@ -413,7 +414,7 @@ func unsupported(levels []level, name string) error {
 			fmt.Fprintf(&b, "fixed_size_list%v of ", sizes)
 		}
 	}
-	return fmt.Errorf("type %s%s is %w: columns are numbers, booleans, times, text, binary, lists of numbers, and tensors: convert it, or name other columns (Options.Columns)", b.String(), name, ErrEncoding)
+	return fault.Optionf("type %s%s is %w: columns are numbers, booleans, times, text, binary, lists of numbers, and tensors: convert it, or name other columns (Options.Columns)", b.String(), name, ErrEncoding)
 }
 
 // numberOf returns a field's type and its name. The type is 0 if it isn't a number.

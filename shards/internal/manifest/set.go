@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/internal/unreadable"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -31,7 +31,7 @@ func (m Set) Beside(file string) (*Manifest, error) {
 	index, err := Read(dir)
 	m.ByDir[dir] = index
 	if path, ok := errors.AsType[*fs.PathError](err); ok && !errors.Is(err, fs.ErrNotExist) {
-		return nil, &ipcfile.Error{File: path.Path, Batch: -1, Err: unreadable.Mark(path.Err)}
+		return nil, &ipcfile.Error{File: path.Path, Batch: -1, Err: fault.MarkUnreadable(path.Err)}
 	}
 	return index, nil
 }
@@ -50,7 +50,7 @@ func (m Set) Missing(names []string) (errs []error) {
 			errs = append(errs, err)
 		}
 		for _, file := range index.Missing(files) {
-			errs = append(errs, &ipcfile.Error{File: file, Batch: -1, Err: unreadable.Mark(fmt.Errorf("it is missing: %s lists it", index.Path()))})
+			errs = append(errs, &ipcfile.Error{File: file, Batch: -1, Err: fault.MarkUnreadable(fmt.Errorf("it is missing: %s lists it", index.Path()))})
 		}
 	}
 	return errs

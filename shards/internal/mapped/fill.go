@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
@@ -31,7 +32,7 @@ func (t *Table) setFill(columns []ipcfile.Column) (err error) {
 		}
 	}
 	if len(unused) > 0 && !o.LooseFill {
-		return fmt.Errorf("shards: Options.Fill has values for columns that are not read: name only columns of the batches, not %q", slices.Sorted(maps.Keys(unused)))
+		return fault.Optionf("shards: Options.Fill has values for columns that are not read: name only columns of the batches, not %q", slices.Sorted(maps.Keys(unused)))
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -42,7 +43,7 @@ func readFiles(reads []fileRead) error {
 	group.Wait()
 	for _, r := range reads {
 		if errors.Is(r.err, fs.ErrNotExist) {
-			r.err = fmt.Errorf("%w: the files of a folder are read in place, so keep them, or set Options.CopyFiles", r.err)
+			r.err = fault.Optionf("%w: the files of a folder are read in place, so keep them, or set Options.CopyFiles", r.err)
 		}
 		if r.err != nil {
 			return &batch.SampleError{Sample: r.sample, Err: fmt.Errorf("shards: %w", r.err)}

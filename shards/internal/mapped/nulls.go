@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/mmap"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
@@ -77,7 +78,7 @@ func (t *Table) ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, [
 
 func (t *Table) readNulls(ctx context.Context, step batch.Step, parts *Parts) (*batch.Batch, []ipcfile.Null, error) {
 	if t.opts.Whole {
-		return nil, nil, errors.New("shards: a table with Options.Whole can't be copied: leave it out")
+		return nil, nil, fault.Optionf("shards: a table with Options.Whole can't be copied: leave it out")
 	}
 	b, err := t.readFrom(ctx, step, parts)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/mmap"
-	"github.com/shardfeed/shardfeed/internal/unreadable"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
@@ -148,7 +148,7 @@ func (t *Table) add(name string, files Files) error {
 	case entry != nil:
 		s.sum = checksum{entry.CRC32C, index.Path()}
 		if files.Originals == nil { // decoded shards were compared, and may have references
-			err = unreadable.Mark(compare(file, index, entry))
+			err = fault.MarkUnreadable(compare(file, index, entry))
 		}
 		if err == nil && t.opts.Checksums {
 			err = s.sum.check(context.Background(), name)
@@ -194,7 +194,7 @@ func (t *Table) add(name string, files Files) error {
 		s.rows += rows
 	}
 	if entry != nil && entry.Rows != s.rows {
-		return unreadable.Mark(file.Err(fmt.Errorf("it has %d rows, but %d in %s", s.rows, entry.Rows, index.Path())))
+		return fault.MarkUnreadable(file.Err(fmt.Errorf("it has %d rows, but %d in %s", s.rows, entry.Rows, index.Path())))
 	}
 	return nil
 }

@@ -2,9 +2,9 @@ package retype
 
 import (
 	"cmp"
-	"fmt"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
@@ -59,7 +59,7 @@ func (s Seen) Add(r Options, columns []format.Column) error {
 // CheckCount returns an error if a column has too many categories.
 func CheckCount(column string, names map[string]bool) error {
 	if len(names) > maxCategories {
-		return fmt.Errorf("column %q has more than %d categories: read it as it is (Options.Types)", column, maxCategories)
+		return fault.Optionf("column %q has more than %d categories: read it as it is (Options.Types)", column, maxCategories)
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/apache/arrow/go/v15/arrow/float16"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
@@ -31,7 +32,7 @@ func (o Selection) Filling(c Column) (f Filling, err error) {
 	text, hasText := o.FillText[c.Name]
 	named := hasNumber || hasText
 	if hasText && !isText {
-		return f, fmt.Errorf("shards: Options.Fill has text for column %q, whose rows aren't text: use a number", c.Name)
+		return f, fault.Optionf("shards: Options.Fill has text for column %q, whose rows aren't text: use a number", c.Name)
 	}
 	if !named && c.Kind != "image" {
 		v, hasNumber = o.Fill[Others]
@@ -46,7 +47,7 @@ func (o Selection) Filling(c Column) (f Filling, err error) {
 		return Filling{Value: []byte{0}}, nil
 	}
 	if f.Value = value.Of(c.Type, v); f.Value == nil || c.Kind == "bool" && v > 1 && !named {
-		err := fmt.Errorf("Options.Fill: column %s can't have the value %v: its type is %v", c.Name, v, c.Type)
+		err := fault.Optionf("Options.Fill: column %s can't have the value %v: its type is %v", c.Name, v, c.Type)
 		if named && !o.LooseFill {
 			return f, fmt.Errorf("shards: %w", err)
 		}

@@ -1,14 +1,13 @@
 package schema
 
 import (
-	"errors"
-	"fmt"
 	"maps"
 	"math"
 	"regexp"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
@@ -64,13 +63,13 @@ func (o Selection) Names(index []string, all func() ([]batch.Field, error)) (nam
 	}
 	for _, name := range sorted {
 		if isOpen(name) {
-			return nil, nil, fmt.Errorf("shards: Options.Matrices: no columns are left for %q: name its columns", name)
+			return nil, nil, fault.Optionf("shards: Options.Matrices: no columns are left for %q: name its columns", name)
 		}
 		if !slices.Contains(names, name) {
 			names = append(slices.Clip(names), name)
 		}
 		if n := len(slices.DeleteFunc(slices.Clone(names), func(s string) bool { return s != name })); n != 1 {
-			return nil, nil, fmt.Errorf("shards: Options.Matrices: batches have %d columns %q: name it once in Options.Columns, and give it a name that no other column has", n, name)
+			return nil, nil, fault.Optionf("shards: Options.Matrices: batches have %d columns %q: name it once in Options.Columns, and give it a name that no other column has", n, name)
 		}
 	}
 	return names, matrices, nil
@@ -82,7 +81,7 @@ func Matrix(name string, columns []batch.Field, members []int) (batch.Field, err
 	for _, i := range members {
 		c := columns[i]
 		if c.Ragged() {
-			return f, fmt.Errorf("shards: Options.Matrices: %q can't have column %v, whose rows differ in length: name the columns that it has, or give text the type category (Options.Types)", name, c)
+			return f, fault.Optionf("shards: Options.Matrices: %q can't have column %v, whose rows differ in length: name the columns that it has, or give text the type category (Options.Types)", name, c)
 		}
 		if c.Type != f.Type || c.Type >= batch.Float16 {
 			f.Type = batch.Float32
@@ -111,18 +110,18 @@ func (o Selection) Lists(columns []Column) ([]List, error) {
 		some = some || o.Nested(c.Kind)
 	}
 	if o.MaxLength > 0 && !some {
-		return nil, errors.New("shards: Options.MaxLength: no column has lists of different lengths: leave it out, or choose other columns")
+		return nil, fault.Optionf("shards: Options.MaxLength: no column has lists of different lengths: leave it out, or choose other columns")
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Pad)) {
 		i := slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })
 		switch {
 		case i < 0:
-			return nil, fmt.Errorf("shards: Options.Pad names column %q, which the batches don't have", name)
+			return nil, fault.Optionf("shards: Options.Pad names column %q, which the batches don't have", name)
 		case !columns[i].isList():
-			return nil, fmt.Errorf("shards: Options.Pad names column %q, whose rows are not lists of different lengths: leave it out", name)
+			return nil, fault.Optionf("shards: Options.Pad names column %q, whose rows are not lists of different lengths: leave it out", name)
 		}
 		if lists[i].Pad = value.Of(columns[i].Type, o.Pad[name]); lists[i].Pad == nil {
-			return nil, fmt.Errorf("shards: Options.Pad: column %q can't have the value %v: its type is %v", name, o.Pad[name], columns[i].Type)
+			return nil, fault.Optionf("shards: Options.Pad: column %q can't have the value %v: its type is %v", name, o.Pad[name], columns[i].Type)
 		}
 		lists[i].Warning = rounded("Pad", columns[i], o.Pad[name])
 	}

@@ -8,12 +8,12 @@ import (
 	"io"
 	"regexp"
 
-	"github.com/shardfeed/shardfeed/internal/unreadable"
+	"github.com/shardfeed/shardfeed/internal/fault"
 )
 
 // ErrPointer is wrapped by the errors for a file that Git LFS hasn't downloaded. No read returns
 // the text of such a file.
-var ErrPointer = unreadable.Mark(errors.New("it is a Git LFS pointer, not the data: install Git LFS, run git lfs pull in the clone, and use those files"))
+var ErrPointer = fault.MarkUnreadable(errors.New("it is a Git LFS pointer, not the data: install Git LFS, run git lfs pull in the clone, and use those files"))
 
 // A pointer has three lines, with a hash of 64 digits. Extensions add lines, and are rare.
 const (

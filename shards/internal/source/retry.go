@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/unreadable"
+	"github.com/shardfeed/shardfeed/internal/fault"
 )
 
 const (
@@ -147,7 +147,7 @@ type advanced struct{ error }
 // If the server of the URL name is down, try goes on until patience ends. With fewTries, it needs a
 // sign that the address is right. Waits that the server asks for are counted separately.
 func try(ctx context.Context, name string, n int, do func(ctx context.Context) error) (err error) {
-	defer func() { err = unreadable.Mark(err) }()
+	defer func() { err = fault.MarkUnreadable(err) }()
 	h, fallback := settingsOf(ctx).host(name), ctx.Value(fallbackKey{}) != nil
 	start, wait, failed, told := time.Now(), minWait, 0, 0
 	for {

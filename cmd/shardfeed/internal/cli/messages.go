@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/optionname"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/printable"
 	"github.com/shardfeed/shardfeed/internal/redact"
 )
@@ -38,8 +38,8 @@ func WithFlags(cmd *cobra.Command, message string) string {
 	message = strings.ReplaceAll(message, "leave out Config.Images, Images.", "leave out Images.")
 	// Package convert has its own Options.Split, which is the flag --split.
 	ofShards := !strings.HasPrefix(message, "convert: ")
-	return optionname.Replace(message, arguments, func(owner, field string) string {
-		name := optionname.Words(field, "-")
+	return fault.Respell(message, arguments, func(owner, field string) string {
+		name := fault.Words(field, "-")
 		switch {
 		case owner != "Options":
 			return cmd.Annotations[owner+"."+field]

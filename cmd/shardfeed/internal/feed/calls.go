@@ -64,11 +64,11 @@ func (s *server) call(ctx context.Context, text []byte) ([]byte, error) {
 	var c Call
 	switch err := json.Unmarshal(text, &c); {
 	case err != nil:
-		return nil, optionError{err}
+		return nil, refusal{err}
 	case c.Resume != nil:
 		epoch, skip, err := s.pipeline.Resume(*c.Resume)
 		if err != nil {
-			return nil, optionError{err}
+			return nil, refusal{err}
 		}
 		return json.Marshal([]int{epoch, skip})
 	case c.Resolve != nil:

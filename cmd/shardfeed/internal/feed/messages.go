@@ -2,36 +2,31 @@ package feed
 
 import (
 	"errors"
-	"io/fs"
 	"reflect"
 	"strings"
-	"syscall"
 
-	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/optionname"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/redact"
-	"github.com/shardfeed/shardfeed/internal/unreadable"
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// optionError says that a Request or a Call is wrong, or doesn't fit the data.
-type optionError struct{ error }
+// refusal is an error in a Request or a Call, for which Python raises ValueError. Once the data is
+// open, an error in reading it is an OSError, even if an option would cure it.
+type refusal struct{ error }
 
-// openingError returns an error of opening the data as an optionError, unless a file is missing or
-// can't be read. If the message names an option as the cause or the cure, the options don't fit.
-func (r *Request) openingError(err error) error {
-	_, system := errors.AsType[syscall.Errno](err)
-	namesOption := r.inPython(err.Error()) != err.Error() || strings.Contains(err.Error(), "the csv option")
-	if system || errors.Is(err, fs.ErrNotExist) || unreadable.Is(err) && !namesOption {
+// openingError returns an error of opening the data as a refusal, unless a file is the cause.
+func openingError(err error) error {
+	if kind := fault.KindOf(err); kind == fault.Missing || kind == fault.Unreadable {
 		return err
 	}
-	return optionError{err}
+	return refusal{err}
 }
 
 func (r *Request) failure(err error) Failure {
 	f := Failure{Error: short(r.inPython(redact.Text(err.Error()))), Kind: "data"}
-	if _, ok := errors.AsType[optionError](err); ok {
+	if _, ok := errors.AsType[refusal](err); ok {
 		f.Kind = "value"
-	} else if errors.Is(err, fs.ErrNotExist) {
+	} else if fault.KindOf(err) == fault.Missing {
 		f.Kind = "missing"
 	}
 	return f
@@ -42,7 +37,7 @@ func short(text string) string { return strings.ToValidUTF8(text[:min(len(text),
 
 // inPython replaces Go's names of options in a message, such as Options.TokenType, by Python's.
 func (r *Request) inPython(message string) string {
-	return optionname.Replace(message, r.paths(), pythonName)
+	return fault.Respell(message, r.paths(), pythonName)
 }
 
 func (r *Request) paths() []string {
@@ -87,7 +82,7 @@ func pythonName(owner, field string) string {
 	if _, ok := owners[owner].FieldByName(field); !ok {
 		return ""
 	}
-	name := optionname.Words(field, "_")
+	name := fault.Words(field, "_")
 	if owner == "Images" {
 		name = "image_" + name
 	}

@@ -22,7 +22,7 @@ import (
 func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 	r := &s.request
 	if err := c.calls.Decode(r); err != nil {
-		s.answer(c, nil, optionError{err})
+		s.answer(c, nil, refusal{err})
 		return false
 	}
 	if r.Parent != 0 {
@@ -41,7 +41,7 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 	}
 	shown()
 	if err != nil {
-		s.answer(c, nil, r.openingError(err))
+		s.answer(c, nil, openingError(err))
 		return false
 	}
 	table, err := json.Marshal(s.table)

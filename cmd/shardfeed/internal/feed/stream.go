@@ -5,10 +5,10 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"iter"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/loader"
 )
 
@@ -127,7 +127,7 @@ func (s *server) fail(st *stream, err error) {
 	}
 	st.cancel()
 	if _, bad := errors.AsType[*batch.SampleError](err); bad {
-		err = fmt.Errorf("%w (Options.SkipBad allows some bad rows)", err)
+		err = fault.Optionf("%w (Options.SkipBad allows some bad rows)", err)
 	}
 	text, _ := json.Marshal(s.request.failure(err))
 	_ = s.write(append(encode(nil, failureMessage, st.id), text...)) // Python has gone if it fails

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -94,7 +95,7 @@ func npyParts(ctx context.Context, set *format.Set, all []array) ([]format.Part,
 	var read []array
 	var faulty []format.Column
 	refuse := func(a array, column, why string) {
-		faulty = append(faulty, format.Faulty(column, 0, fmt.Errorf("%s: %s, or name other columns (Options.Columns)", a.file, why)))
+		faulty = append(faulty, format.Faulty(column, 0, fault.Optionf("%s: %s, or name other columns (Options.Columns)", a.file, why)))
 	}
 	largest := slices.MaxFunc(all, func(a, b array) int { return cmp.Compare(a.rows*a.RowBytes(), b.rows*b.RowBytes()) })
 	for _, a := range all {

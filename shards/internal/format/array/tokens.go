@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -160,7 +161,7 @@ func tokenParts(ctx context.Context, set *format.Set, files []*tokenFile) ([]for
 // rows returns parts whose rows have the same length.
 func (f *tokenFile) rows(set *format.Set) ([]format.Part, error) {
 	if f.count < f.row {
-		return nil, f.Err(fmt.Errorf("it has %d tokens, fewer than a row of %d: choose shorter rows (Options.Tokens)", f.count, f.row))
+		return nil, f.Err(fault.Optionf("it has %d tokens, fewer than a row of %d: choose shorter rows (Options.Tokens)", f.count, f.row))
 	}
 	rows := f.count / f.row
 	a := array{
@@ -208,11 +209,11 @@ func (f *tokenFile) findType(ctx context.Context, head []byte, typ batch.Type) (
 		f.typ = typ
 		return nil
 	case name != "train.bin" && name != "val.bin" && name != "test.bin":
-		return errors.New("it says nothing about its content: if it has tokens, say of which type (Options.TokenType)")
+		return fault.Optionf("it says nothing about its content: if it has tokens, say of which type (Options.TokenType)")
 	}
 	for high := head; ; high = high[4:] { // uint32 has zeros where uint16 has none
 		if len(high) < 4 {
-			return errors.New("its tokens look like uint32: say which type they have (Options.TokenType)")
+			return fault.Optionf("its tokens look like uint32: say which type they have (Options.TokenType)")
 		}
 		if high[2] > 3 || high[3] > 0 {
 			f.typ = batch.Uint16

@@ -9,6 +9,7 @@ import (
 	"io"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
@@ -87,7 +88,7 @@ func (f *tokenFile) untilToken(in *bufio.Reader, mark marker, use func(row []byt
 		}
 	}
 	if !found {
-		return f.Err(fmt.Errorf("it has no token %d, with which documents end: name another one (Options.EndOfText)", mark.token))
+		return f.Err(fault.Optionf("it has no token %d, with which documents end: name another one (Options.EndOfText)", mark.token))
 	}
 	if len(row) > 0 {
 		return use(row)

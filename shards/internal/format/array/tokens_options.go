@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
@@ -16,11 +16,11 @@ import (
 func checkTokens(ctx context.Context, o format.Options, files []*tokenFile) error {
 	switch {
 	case (o.EndOfText != 0 || o.Marker != "") && !o.Documents:
-		return errors.New("the token that ends documents matters only if rows end with them: set Options.Documents as well")
+		return fault.Optionf("the token that ends documents matters only if rows end with them: set Options.Documents as well")
 	case o.Tokens < 0 || o.Tokens > format.MaxBlockBytes/8:
 		return fmt.Errorf("%d tokens in a row: give a number from 1 to %d", o.Tokens, format.MaxBlockBytes/8)
 	case o.Marker != "" && o.Marker != "first" && o.Marker != "last":
-		return fmt.Errorf("the place of the marker (Options.Marker) is %q: use first or last", o.Marker)
+		return fault.Optionf("the place of the marker (Options.Marker) is %q: use first or last", o.Marker)
 	}
 	if i := slices.IndexFunc(files, func(f *tokenFile) bool { return o.TokenType != 0 && f.typ != o.TokenType }); i >= 0 {
 		format.Warn(ctx, fmt.Sprintf("%s has tokens of type %v by its header or index: Options.TokenType has no effect", files[i].Name, files[i].typ))
@@ -34,7 +34,7 @@ func checkTokens(ctx context.Context, o format.Options, files []*tokenFile) erro
 			sign = 1
 		}
 		if high := o.EndOfText >> (8*f.typ.Size() - sign); f.index == nil && high != 0 && high != -sign {
-			return f.Err(fmt.Errorf("tokens of type %v can't be %d: correct Options.EndOfText or Options.TokenType", f.typ, o.EndOfText))
+			return f.Err(fault.Optionf("tokens of type %v can't be %d: correct Options.EndOfText or Options.TokenType", f.typ, o.EndOfText))
 		}
 	}
 	return nil

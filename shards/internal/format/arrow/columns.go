@@ -9,6 +9,7 @@ import (
 	arrays "github.com/apache/arrow/go/v15/arrow/array"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -35,10 +36,10 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 		c.Index = slices.Contains(index, schema.Field(top).Name)
 		c.Unsure = c.Unsure || c.Unit != 0 && n.Int96
 		if name := n.unsupported[top]; name != "" {
-			c.Column = format.Faulty(c.Name, 0, n.Err(fmt.Errorf("column %q: type %s is unsupported: convert it, or name other columns (Options.Columns)", c.Name, name)))
+			c.Column = format.Faulty(c.Name, 0, n.Err(fault.Optionf("column %q: type %s is unsupported: convert it, or name other columns (Options.Columns)", c.Name, name)))
 		}
 		if i, ok := names[c.Name]; ok {
-			columns[i].Column = format.Faulty(c.Name, 0, n.Err(fmt.Errorf("two columns have the name %q: rename one of them, or name other columns (Options.Columns)", c.Name)))
+			columns[i].Column = format.Faulty(c.Name, 0, n.Err(fault.Optionf("two columns have the name %q: rename one of them, or name other columns (Options.Columns)", c.Name)))
 		} else {
 			names[c.Name], columns = len(columns), append(columns, c)
 		}

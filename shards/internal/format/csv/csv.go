@@ -16,6 +16,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
@@ -127,7 +128,7 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	for column, name := range set.Types {
 		t := fieldType(slices.Index(fieldTypes, name))
 		if t < 0 {
-			return nil, fmt.Errorf("column %q can't have the type %q: use one of %s (Options.Types), or uint64 or category", column, name, strings.Join(fieldTypes[isBool:isUint], ", "))
+			return nil, fault.Optionf("column %q can't have the type %q: use one of %s (Options.Types), or uint64 or category", column, name, strings.Join(fieldTypes[isBool:isUint], ", "))
 		}
 		s.types[column] = columnType{typ: t, holds: t.holds()}
 	}
@@ -214,7 +215,7 @@ func (f *file) look(ctx context.Context, limit int) (map[string]columnType, erro
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.set.types)) {
 		if _, ok := types[name]; !ok {
-			return nil, f.Err(fmt.Errorf("it has no column %q, which has a type (Options.Types)", name))
+			return nil, f.Err(fault.Optionf("it has no column %q, which has a type (Options.Types)", name))
 		}
 	}
 	maps.Copy(types, f.set.types)

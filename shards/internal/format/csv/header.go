@@ -19,7 +19,7 @@ import (
 // separatorLine is a first line that tells Excel the separator.
 var separatorLine = regexp.MustCompile(`^"?(?i:sep)=([\t -!#-~])"?[,;\t]*\r?\n`)
 
-var errEncoding = fmt.Errorf("%w, or name its encoding in the csv option, as in encoding=cp1252", text.ErrEncoding)
+var errEncoding = badOption("%w, or name its encoding in the csv option, as in encoding=cp1252", text.ErrEncoding)
 
 // head returns the next lines: 64 KiB, or a few lines if they are long. whole reports whether
 // the file ends with them.
@@ -163,7 +163,7 @@ func (t *table) readHeader(ctx context.Context) error {
 	case bytes.HasPrefix(text, []byte("PK\x03\x04")):
 		err = errors.New("it is a zip file, such as an Excel workbook: unpack it, or save it as CSV")
 	case bytes.IndexByte(text, 0) >= 0:
-		err = errors.New("it has zero bytes: if the file is text, name its encoding in the csv option, as in encoding=utf-16le")
+		err = badOption("it has zero bytes: if the file is text, name its encoding in the csv option, as in encoding=utf-16le")
 	case !utf8.Valid(text):
 		err = errEncoding
 	}

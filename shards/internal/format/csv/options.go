@@ -11,6 +11,8 @@ import (
 
 	"golang.org/x/text/encoding"
 	"golang.org/x/text/encoding/htmlindex"
+
+	"github.com/shardfeed/shardfeed/internal/fault"
 )
 
 // options is Options.CSV, parsed. Settings that aren't given are detected.
@@ -38,12 +40,12 @@ func parseOptions(given map[string]string) (*options, error) {
 	o := &options{given: given, skipLines: map[int]bool{}}
 	for _, key := range slices.Sorted(maps.Keys(given)) {
 		if err := o.set(key, given[key]); err != nil {
-			return nil, fmt.Errorf("the csv option has %s=%q: %w", key, given[key], err)
+			return nil, badOption("the csv option has %s=%q: %w", key, given[key], err)
 		}
 	}
 	if n := &o.notation; n.thousands == "." || n.thousands == "," {
 		if n.decimal == n.thousands[0] {
-			return nil, errors.New("the csv option has the same character for decimal and thousands: change one")
+			return nil, badOption("the csv option has the same character for decimal and thousands: change one")
 		}
 		n.decimal = '.'
 		if n.thousands == "." {
@@ -160,4 +162,9 @@ func encodingOf(name string) (encoding.Encoding, error) {
 		return nil, errors.New("use an encoding such as cp1252, shift_jis or utf-16le")
 	}
 	return e, nil
+}
+
+// badOption is fmt.Errorf for an error that Options.CSV causes or cures.
+func badOption(message string, args ...any) error {
+	return fault.Option("Options.CSV", fmt.Errorf(message, args...))
 }

@@ -42,7 +42,7 @@ type splitter struct {
 
 // errRest says that the rest of the file can't be read. It may have many rows, so it isn't
 // one that may be skipped.
-var errRest = format.Mark(errors.New("a quote isn't closed, and all lines behind it belong to it: add or remove a quote, or set quoting=none in the csv option"), format.ErrRest)
+var errRest = format.Mark(badOption("a quote isn't closed, and all lines behind it belong to it: add or remove a quote, or set quoting=none in the csv option"), format.ErrRest)
 
 // ended returns a row with its line end, which the last one of a file may lack.
 func ended(row []byte) []byte {

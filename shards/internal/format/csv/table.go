@@ -94,7 +94,7 @@ func (t *table) nextRow(ctx context.Context) ([]byte, error) {
 		}
 		switch {
 		case t.opts.encoding != nil && bytes.Contains(row, []byte("\ufffd")):
-			return nil, t.File.Err(fmt.Errorf("line %d: the text isn't %s: name another encoding in the csv option", t.Line, t.opts.given["encoding"]))
+			return nil, t.File.Err(badOption("line %d: the text isn't %s: name another encoding in the csv option", t.Line, t.opts.given["encoding"]))
 		case !t.isEmpty(row):
 			return row, nil
 		case isBlankLine(row):
@@ -186,5 +186,5 @@ func (t *table) misfit(fields int, text []byte, first bool) error {
 	default:
 		cause = "if it is a comment, a total or a footer, set skiprows or skipfooter"
 	}
-	return fmt.Errorf("it has %d fields, and the first line has %d: %s in the csv option", fields, len(t.names), cause)
+	return badOption("it has %d fields, and the first line has %d: %s in the csv option", fields, len(t.names), cause)
 }

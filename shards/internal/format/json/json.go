@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -72,7 +73,7 @@ var newline = []byte("\n")
 
 func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	if set.Orient != "" && !slices.Contains(orients, set.Orient) {
-		return nil, fmt.Errorf("unknown layout %q in Options.Orient: use one of %s", set.Orient, strings.Join(orients, ", "))
+		return nil, fault.Optionf("unknown layout %q in Options.Orient: use one of %s", set.Orient, strings.Join(orients, ", "))
 	}
 	if set.Learned != nil {
 		set.Learned.Several = len(set.Files) > 1
@@ -196,7 +197,7 @@ func (f *file) read(ctx context.Context, write func([]format.Column) error) erro
 	if warning == "" {
 		return err
 	} else if err != nil {
-		return fmt.Errorf("%w (%s)", err, warning)
+		return fault.Option("Options.Orient", fmt.Errorf("%w (%s)", err, warning))
 	}
 	format.Warn(ctx, f.Name+": "+warning)
 	return nil

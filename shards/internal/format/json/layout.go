@@ -3,7 +3,6 @@ package json
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -11,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
@@ -37,7 +37,7 @@ func (l *fileLayout) records(s *stream) (next func(context.Context) ([]byte, err
 		for s.peek(); s.err == nil && len(s.Text) > 0; s.peek() {
 			s.within(l.field, func() { l.read(s, emit) })
 			if l.field == "" && s.peek() != 0 {
-				s.fail(errors.New("there is more after the first value: JSON lines need an object on each line, and no Options.Orient"))
+				s.fail(fault.Optionf("there is more after the first value: JSON lines need an object on each line, and no Options.Orient"))
 			}
 		}
 	})
@@ -128,7 +128,7 @@ func transpose(s *stream, emit func([]byte)) {
 	size := 0
 	for name := range s.entries {
 		if c := s.peek(); c != '{' && c != '[' {
-			s.fail(fmt.Errorf("column %q is no list or object: check Options.Orient", name))
+			s.fail(fault.Optionf("column %q is no list or object: check Options.Orient", name))
 		}
 		text := s.value()
 		size += len(text)
@@ -147,7 +147,7 @@ func transpose(s *stream, emit func([]byte)) {
 			if i == 0 {
 				label = key
 			} else if err == nil && (!bytes.Equal(key, label) || (value == nil) != (len(row) == 0)) {
-				err = errors.New("its rows differ from those of the first column: check Options.Orient")
+				err = fault.Optionf("its rows differ from those of the first column: check Options.Orient")
 			}
 			if err != nil {
 				s.fail(fmt.Errorf("column %q: row %d: %w", names[i], n, err))

@@ -1,11 +1,11 @@
 package json
 
 import (
-	"fmt"
 	"math"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
@@ -64,7 +64,7 @@ func floatRounds(i int64) bool { return float64(i) >= 1<<63 || int64(float64(i))
 
 // tooManyNames returns the error for rows whose own keys are data.
 func tooManyNames(count string) error {
-	return format.Mark(fmt.Errorf("the rows have %s: name the columns to read in Options.Columns, or move keys that are data into a nested object", count), format.ErrInColumn)
+	return format.Mark(fault.Optionf("the rows have %s: name the columns to read in Options.Columns, or move keys that are data into a nested object", count), format.ErrInColumn)
 }
 
 // onlyColumns returns Plan.Only for some columns.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
@@ -75,7 +76,7 @@ func (s *stream) value() (text []byte) {
 func (s *stream) entries(yield func(key string) bool) {
 	open := s.peek()
 	if open != '{' && open != '[' {
-		s.fail(errors.New("there is no list or object of rows: check Options.Field and Options.Orient"))
+		s.fail(fault.Optionf("there is no list or object of rows: check Options.Field and Options.Orient"))
 	}
 	s.expect(open)
 	for first := true; s.peek() != open+2; first = false {
@@ -143,7 +144,7 @@ func (s *stream) within(path string, read func()) {
 		}
 	}
 	if !found {
-		s.fail(fmt.Errorf("there is no key %q, but %q: check Options.Field and Options.Orient", path, others))
+		s.fail(fault.Optionf("there is no key %q, but %q: check Options.Field and Options.Orient", path, others))
 	}
 }
 

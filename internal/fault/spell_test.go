@@ -1,8 +1,8 @@
-package optionname
+package fault
 
 import "testing"
 
-func TestReplace(t *testing.T) {
+func TestRespell(t *testing.T) {
 	rename := func(owner, field string) string {
 		if owner != "Options" {
 			return ""
@@ -22,7 +22,7 @@ func TestReplace(t *testing.T) {
 		if want == "" {
 			want = message
 		}
-		if got := Replace(message, []string{"", "my Options.Fill data"}, rename); got != want {
+		if got := Respell(message, []string{"", "my Options.Fill data"}, rename); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}

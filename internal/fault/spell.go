@@ -1,6 +1,4 @@
-// Package optionname replaces Go's names of options in a message, such as Options.SkipBad, by those
-// of the command or of Python. It leaves the user's text as it is.
-package optionname
+package fault
 
 import (
 	"regexp"
@@ -11,16 +9,17 @@ import (
 // tokens matches quoted text, or a whole word or path. Only the latter can be an option.
 var tokens = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"|[\pL\pN_/\\.'-]*[\pL\pN_/\\]`)
 
-var option = regexp.MustCompile(`^([A-Z][a-z]+)\.((?:[A-Z][a-z]+)+)$`)
+var optionWord = regexp.MustCompile(`^([A-Z][a-z]+)\.((?:[A-Z][a-z]+)+)$`)
 
-// Replace calls rename for each word of the form Type.Field, and puts a result that isn't empty in
-// its place. It skips quoted text, parts of paths, and the texts in keep.
-func Replace(message string, keep []string, rename func(owner, field string) string) string {
+// Respell replaces the names of options in an error or a warning. It calls rename for each word of
+// the form Type.Field, and puts a result that isn't empty in its place. It skips the user's text:
+// quoted text, parts of paths, and the texts in keep.
+func Respell(message string, keep []string, rename func(owner, field string) string) string {
 	var out strings.Builder
 	done := 0
 	for _, at := range tokens.FindAllStringIndex(message, -1) {
 		start, end := at[0], at[1]
-		m := option.FindStringSubmatch(message[start:end])
+		m := optionWord.FindStringSubmatch(message[start:end])
 		if m == nil || slices.ContainsFunc(keep, func(text string) bool { return covers(message, text, start, end) }) {
 			continue
 		}

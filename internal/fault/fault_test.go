@@ -1,0 +1,36 @@
+package fault
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"syscall"
+	"testing"
+)
+
+func TestKindOf(t *testing.T) {
+	cut := MarkUnreadable(errors.New("Options.Fill: the file is truncated")) // the name of a file
+	option := Optionf("%s has no type: set Options.TokenType", "Options.Fill")
+	for _, c := range []struct {
+		err  error
+		kind Kind
+	}{
+		{errors.New("Options.Fill"), Other},
+		{fmt.Errorf("shards: %w", cut), Unreadable},
+		{fmt.Errorf("shards: %w", option), BadOption},
+		{MarkUnreadable(fmt.Errorf("a.bin: %w", option)), BadOption},
+		{Optionf("%w: set Options.Field", cut), BadOption},
+		{Optionf("%w: set Options.CopyFiles", fs.ErrNotExist), Missing},
+		{Optionf("%w: set Options.Cache", syscall.ENOSPC), Unreadable},
+	} {
+		if got := KindOf(c.err); got != c.kind {
+			t.Errorf("%v has the kind %d, want %d", c.err, got, c.kind)
+		}
+	}
+	if e, _ := errors.AsType[*Error](option); e.Option != "Options.TokenType" {
+		t.Errorf("the option is %q", e.Option)
+	}
+	if err := MarkUnreadable(nil); err != nil {
+		t.Errorf("nil becomes %v", err)
+	}
+}
