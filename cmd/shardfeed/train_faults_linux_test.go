@@ -128,7 +128,7 @@ func fault(t *testing.T, data, what, where string, victim int, detected *duratio
 	mark := fmt.Sprintf("%s at %s on rank %d noted in %s", what, where, victim, file)
 	cmd := exec.Command("shardfeed", small(data, "--nproc", fmt.Sprint(faultRanks), "--timeout", faultTimeout.String(), "--grace", "1s",
 		"--checkpoint", dir, "--checkpoint-every", "5")...)
-	cmd.Env = append(os.Environ(), faultVariable+"="+mark)
+	cmd.Env = append(os.Environ(), faultVariable+"="+mark, "SHARDFEED_BLAS=vek") // loading OpenBLAS is a fifth of the cost
 	var stdout bytes.Buffer
 	cmd.Stdout = &stdout
 	stderr, err := cmd.StderrPipe()

@@ -32,7 +32,7 @@ The index stores the flags that decide the rows, such as --split and --tokens.
 If the command is killed, run it again: it skips the finished files.
 
 With --part i/n, each of n processes reads a share of the files, for example
-in a Slurm array: i is from 0 to n-1. They share the directory of FILE.
+in a Slurm array: i is from 0 to n-1. All need the directory of FILE.
 The last one that ends writes it.`,
 		Example: `  shardfeed index s3://bucket/train/ --out train.index
   shardfeed index data --out data/train.index --part $SLURM_ARRAY_TASK_ID/100`,

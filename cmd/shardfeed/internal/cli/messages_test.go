@@ -1,0 +1,28 @@
+package cli
+
+import (
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+func TestWithFlags(t *testing.T) {
+	cmd := &cobra.Command{Annotations: map[string]string{"Config.Images": "the image flags", "Images.Height": "--image-size"}}
+	for _, name := range []string{"skip-bad", "split", "data-split"} {
+		cmd.Flags().String(name, "", "")
+	}
+	for message, want := range map[string]string{
+		"raise Options.SkipBad":                  "raise --skip-bad",
+		"set Options.Split":                      "set --data-split",
+		"convert: Options.Split is empty":        "convert: --split is empty",
+		"set Options.Cache or Config.Workers":    "set Options.Cache or Config.Workers",
+		`no column "Options.SkipBad"`:            `no column "Options.SkipBad"`,
+		"set it in Config.Images":                "set it in the image flags",
+		"leave out Config.Images, Images.Height": "leave out --image-size",
+		"open https://me:secret@host/a.csv":      "open https://host/a.csv",
+	} {
+		if got := WithFlags(cmd, message); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
