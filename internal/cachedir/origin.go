@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/redact"
 )
 
-// Version must change if the same files are decoded in another way.
+// Version must change if all formats are decoded or stored in another way. For a change in one
+// format, raise its format.Format.Version instead.
 const Version = 14
 
 const (

@@ -108,7 +108,7 @@ def _copy(dataset: Any, outside: List[str]) -> str:
         "source": os.path.dirname(files[0]) if files else "a datasets.Dataset in memory",
         "files": files,
     }
-    # newCacheCopy in cmd/shardfeed/cache.go describes the protocol.
+    # cmd/shardfeed/internal/cache/copy.go describes the protocol.
     with Popen([_command.path(), "cache-copy"], stdin=PIPE, stdout=PIPE, stderr=PIPE, errors="replace") as command:
         print(json.dumps(request), file=command.stdin, flush=True)
         for line in command.stdout:
