@@ -47,10 +47,14 @@ type Lock struct {
 // locked has the directories that this process has locked. atomicdir excludes only other processes.
 var locked sync.Map
 
+// maxRemovals is how often in a row another process may seem to have removed a lock's directory. A
+// symbolic link to a missing directory gives the same errors forever.
+const maxRemovals = 50
+
 // Acquire waits until it has the lock, or until ctx ends.
 func (l Lock) Acquire(ctx context.Context) (unlock func(), err error) {
 	dir := Absolute(l.Dir)
-	for {
+	for removals := 0; ; {
 		if _, taken := locked.LoadOrStore(dir, true); !taken {
 			err := l.try(dir)
 			if err == nil || errors.Is(err, errors.ErrUnsupported) {
@@ -62,7 +66,11 @@ func (l Lock) Acquire(ctx context.Context) (unlock func(), err error) {
 			locked.Delete(dir)
 			busy := errors.Is(err, atomicdir.ErrBusy)
 			justRemoved := errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
-			if !busy && !justRemoved {
+			removals++
+			if busy {
+				removals = 0
+			}
+			if !busy && (!justRemoved || removals > maxRemovals) {
 				return nil, err
 			}
 			if busy && l.Waiting != nil {

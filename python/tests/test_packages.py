@@ -57,3 +57,9 @@ def test_import_needs_only_numpy():
 def test_users_code_is_told_from_ours():
     assert origin(shardfeed.__file__) == origin(inspect.getfile(shardfeed.Loader)) == "package"
     assert origin(__file__) == "user"
+
+
+def test_an_open_iterator_is_silent_at_exit():
+    program = "import shardfeed\ndef f(): pass\nit = iter(shardfeed.Loader(list(range(12)), 4, num_workers=0))\nnext(it)"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+    assert (done.returncode, done.stderr) == (0, "")

@@ -100,6 +100,11 @@ func TestPlanWithoutCache(t *testing.T) {
 		t.Fatal(err)
 	}
 	checkPlan(t, testConfig(filepath.Join(file, "cache"), func() error { return nil }))
+	dangling := file + "-link"
+	if err := os.Symlink(filepath.Join(file+"-gone", "cache"), dangling); err != nil {
+		t.Fatal(err)
+	}
+	checkPlan(t, testConfig(dangling, func() error { return nil }))
 }
 
 func TestFailedPlanIsNotRepeated(t *testing.T) {

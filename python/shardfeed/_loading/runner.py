@@ -69,6 +69,8 @@ class Runner:
                     yield step, result.batch
                     del result  # so that its memory is used again
             return
+        except GeneratorExit:  # at exit, the name Failure may be gone already
+            raise
         except Failure as failure:
             errors = [failure.explained()]
         raise errors.pop()  # outside the handler and from no variable, so that it has no context and makes no cycle

@@ -197,7 +197,7 @@ func (d *dataset) original(p chunkInfo) (*source.File, error) {
 	return &f, err
 }
 
-// IndexedParts returns the chunks of an index, and the context to read them in. Their Read fails if
+// IndexedParts returns the parts of an index, and the context to read them in. Their Read fails if
 // they differ from the index.
 func IndexedParts(ctx context.Context, path string, x *index.Index, opts Options) (context.Context, []format.Part, error) {
 	opts.Read, opts.CopyFiles = mapped.Options{}, true

@@ -187,7 +187,7 @@ func (d *dataset) readerAt(at address) func(context.Context, func([]format.Colum
 	}
 }
 
-// partsOf opens what part i of the cache is made of.
+// partsOf opens the parts of chunk i.
 func (d *dataset) partsOf(ctx context.Context, i int) (decode.Parts, error) {
 	parts, err := d.partsBetween(ctx, d.meta.Chunks[i].First, d.meta.Chunks[i].Last)
 	if d.opts.Retype.Any() {

@@ -104,7 +104,7 @@ func (s *scan) run(ctx context.Context) (err error) {
 
 // joinRecord is a note on a chunk that has several parts.
 type joinRecord struct {
-	Parts int
+	Parts int `json:"Members"`
 	Key   string
 }
 

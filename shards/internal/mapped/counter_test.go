@@ -3,11 +3,13 @@ package mapped
 import (
 	"errors"
 	"math/rand/v2"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 )
 
@@ -65,5 +67,33 @@ func TestJoinedBlocksEndShardsLikeSingleOnes(t *testing.T) {
 		if got, want := joined.Rows(), single.Rows(); !slices.Equal(got, want) || len(want) < 5 {
 			t.Errorf("%d columns: the shards have %v rows, want %v", columns, got, want)
 		}
+	}
+}
+
+func TestJoinedBlockKeepsValuesAndNullsAcrossShards(t *testing.T) {
+	dir := t.TempDir()
+	w, err := Create(dir, WriterConfig{Volatile: true, RowsPerShard: 4})
+	if err != nil {
+		t.Fatal(err)
+	}
+	null := []ipcfile.Null{{Rows: []bool{false, true, false, false, false, true}}}
+	err = w.WriteJoined([]batch.Column{batch.Values("x", []int64{1, 0, 3, 4, 5, 0})}, null, []int{3, 6})
+	if err := errors.Join(err, w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	opts := Options{}
+	opts.Nulls = true
+	table, err := Open(Files{Names: []string{filepath.Join(dir, ShardName(0)), filepath.Join(dir, ShardName(1))}, Indexes: manifest.NewSet()}, opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer table.Close()
+	b, gotNull, err := table.ReadNulls(t.Context(), batch.Step{Samples: []int{0, 1, 2, 3, 4, 5}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Release()
+	if got := batch.View[int64](b.Column("x")); !slices.Equal(got, []int64{1, 0, 3, 4, 5, 0}) || !slices.Equal(gotNull[0].Rows, null[0].Rows) {
+		t.Errorf("got %v with the nulls %v", got, gotNull)
 	}
 }

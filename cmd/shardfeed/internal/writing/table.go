@@ -50,7 +50,7 @@ func (p *part) tableDir(part, table int) string {
 	return filepath.Join(p.partDir(part), strconv.Itoa(table))
 }
 
-// full reports whether a table of this size takes no more rows. block boundaries don't matter,
+// full reports whether a table of this size takes no more rows. Block boundaries don't matter,
 // so a resumed run has the same shards.
 func (j Job) full(rows, bytes int) bool {
 	switch {

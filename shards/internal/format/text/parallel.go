@@ -10,12 +10,14 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
 // Workers is how many passages a Parallel reads at a time, at most.
 var Workers = 2 * runtime.GOMAXPROCS(0)
 
-// inMemory limits the passages in memory, for all files together.
+// inMemory limits the text in memory, for all files together. A block counts as its passages, but
+// as at most half the limit, so that two can always be decoded at a time.
 var inMemory = semaphore.NewWeighted(int64(Workers))
 
 // oldRows has rows whose memory can be used again.
@@ -163,7 +165,8 @@ func (r Parallel) decodeJoined(ctx context.Context, passages []*Passage) (b bloc
 		ends[i] = p.Row + len(p.Ends) - all.Row
 	}
 	for i := range b.columns {
-		if b.columns[i].Fault != "" {
+		// A column may have become JSON by way of float64, which would change its integers.
+		if c := &b.columns[i]; c.Fault != "" || c.Kind == ipcfile.JSON {
 			return block{}, false
 		}
 		b.columns[i].PassageEnds = ends

@@ -12,7 +12,7 @@ import (
 )
 
 // Each passage has two records of one byte. A record is its own value, except that s is skipped, f
-// is a fault, and e is an error. A passage that begins with E can't be read.
+// is a fault, j is JSON, and e is an error. A passage that begins with E can't be read.
 func TestParallelJoinsOnlyPassagesWithoutDefects(t *testing.T) {
 	failure := errors.New("failure")
 	type written struct {
@@ -29,6 +29,7 @@ func TestParallelJoinsOnlyPassagesWithoutDefects(t *testing.T) {
 		{"012345", 1, []written{{"012345", []int{2, 4, 6}}}, nil},
 		{"01s345", 1, []written{{"01", nil}, {"3", nil}, {"45", nil}}, nil},
 		{"01f345", 1, []written{{"01", nil}, {"fault", nil}, {"45", nil}}, nil},
+		{"jjjj", 1, []written{{"jj", nil}, {"jj", nil}}, nil},
 		{"012e45", 1, []written{{"01", nil}}, failure},
 		{"0123E5", 1, []written{{"0123", []int{2, 4}}}, failure},
 	} {
@@ -53,6 +54,8 @@ func TestParallelJoinsOnlyPassagesWithoutDefects(t *testing.T) {
 				case 'e':
 					return failure
 				case 's':
+				case 'j':
+					err = errors.Join(err, rows.Set("v", format.JSON("j")), rows.End())
 				case 'f':
 					defer func() { rows.Lookup("v").Column = format.Faulty("v", rows.Len(), failure) }()
 					fallthrough
