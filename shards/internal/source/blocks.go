@@ -12,7 +12,7 @@ const (
 // block is the part of a remote file that a small read has fetched last. Decoders read many small
 // pieces, and each request takes long. Blocks grow while the reads follow each other closely.
 type block struct {
-	turn
+	mutex
 	off  int64
 	data []byte
 }

@@ -22,9 +22,9 @@ func content(name string, n int) []byte {
 	return b
 }
 
-// testPlace holds for each kind of place. put writes a file below root, which
+// testBackend is the conformance suite of a backend. put writes a file below root, which
 // ends in a slash.
-func testPlace(t *testing.T, root string, lists bool, put func(name string, content []byte)) {
+func testBackend(t *testing.T, root string, lists bool, put func(name string, content []byte)) {
 	large := 1<<20 + 7
 	if testing.Short() {
 		large = blockSize + 7
@@ -42,7 +42,7 @@ func testPlace(t *testing.T, root string, lists bool, put func(name string, cont
 	for _, c := range []struct {
 		path  string
 		want  []string // nil: there are none
-		needs bool     // that the place can be listed
+		needs bool     // that the backend can be listed
 	}{
 		{"part-08.bin", []string{"part-08.bin"}, false},
 		{"part-{08..10}.bin", []string{"part-08.bin", "part-09.bin", "part-10.bin"}, false},

@@ -30,7 +30,7 @@ type copies struct {
 type fileCopy struct {
 	key   fileKey
 	users int
-	turn           // for file
+	mutex          // for file
 	file  *os.File // nil before the download
 }
 

@@ -9,7 +9,7 @@ import (
 
 func TestDisk(t *testing.T) {
 	root := t.TempDir() + "/"
-	testPlace(t, root, true, func(name string, content []byte) {
+	testBackend(t, root, true, func(name string, content []byte) {
 		file := filepath.Join(root, name)
 		if err := os.MkdirAll(filepath.Dir(file), 0o777); err != nil {
 			t.Fatal(err)

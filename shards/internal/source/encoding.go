@@ -105,7 +105,7 @@ func measure(ctx context.Context, s server, f File) (File, error) {
 
 // Measure returns a file with the size that it has when it arrives. Call it after ErrDecoded.
 func Measure(ctx context.Context, f File) (File, error) {
-	p, err := placeOf(f.Name)
+	p, err := backendOf(f.Name)
 	if err != nil {
 		return f, err
 	}

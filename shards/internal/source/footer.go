@@ -7,7 +7,7 @@ import (
 
 // footers knows the size of the footers in a data set, so that one request can fetch the next.
 type footers struct {
-	first turn // is held while no size is known
+	first mutex // is held while no size is known
 	usual atomic.Int64
 }
 

@@ -21,10 +21,10 @@ import (
 // hub is the Hugging Face Hub, or a server that HF_ENDPOINT names. Its data sets are
 // repositories of git: hf://datasets/user/name@revision/train/0.parquet.
 type hub struct {
-	client *http.Client
-	pace   pace
-	links  links
-	login  login
+	client  *http.Client
+	latency latency
+	links   links
+	login   login
 
 	mu      sync.Mutex
 	limited refusal   // the last answer about a rate limit

@@ -55,7 +55,7 @@ func (s *links) count(key string, l *link) {
 }
 
 func (h *hub) open(ctx context.Context, f File) (Reader, error) {
-	return openRemote(ctx, h, f, &h.pace), nil
+	return openRemote(ctx, h, f, &h.latency), nil
 }
 
 func (h *hub) request(ctx context.Context, method string, f File, off, end int64) (*http.Response, error) {

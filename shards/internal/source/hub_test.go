@@ -40,13 +40,13 @@ func warned(t *testing.T) (context.Context, *strings.Builder) {
 }
 
 func TestHub(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { testPlace(t, set+"/", true, newHub(t).Put) })
-	synctest.Test(t, func(t *testing.T) { testPlace(t, set+"@refs/convert/parquet/", true, newHub(t).Put) })
+	synctest.Test(t, func(t *testing.T) { testBackend(t, set+"/", true, newHub(t).Put) })
+	synctest.Test(t, func(t *testing.T) { testBackend(t, set+"@refs/convert/parquet/", true, newHub(t).Put) })
 }
 
 func TestHubMirrors(t *testing.T) {
 	for _, lacks := range []string{"/revision/|/set$", "/tree/"} {
-		synctest.Test(t, func(t *testing.T) { testPlace(t, set+"/", true, newHub(t, lacks).Put) })
+		synctest.Test(t, func(t *testing.T) { testBackend(t, set+"/", true, newHub(t, lacks).Put) })
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 type memo[V any] struct{ slots sync.Map }
 
 type slot[V any] struct {
-	turn
+	mutex
 	value *V
 }
 

@@ -18,7 +18,7 @@ const (
 	smallParallel = 16 // the same for small requests
 )
 
-// network has the places beyond this machine, with their connections.
+// network has the remote backends, with their connections.
 var network = newNetwork(nil)
 
 type remotes struct {

@@ -23,12 +23,12 @@ type remoteFile struct {
 	server   server
 	file     File
 	host     *host
-	pace     *pace
+	latency  *latency
 	block    block
 	gzipped  atomic.Bool // whether requests must accept gzip
 }
 
-func openRemote(ctx context.Context, s server, f File, p *pace) *remoteFile {
+func openRemote(ctx context.Context, s server, f File, p *latency) *remoteFile {
 	alone := ctx.Value(settingsKey{}) == nil
 	if alone {
 		ctx = With(ctx, "", nil)
@@ -36,7 +36,7 @@ func openRemote(ctx context.Context, s server, f File, p *pace) *remoteFile {
 	ctx, cancel := context.WithCancel(ctx)
 	all := settingsOf(ctx)
 	pinned := all.copies.acquire(f.key())
-	r := &remoteFile{ctx: ctx, settings: all, purpose: purposeOf(ctx), server: s, file: f, host: all.host(f.Name), pace: p}
+	r := &remoteFile{ctx: ctx, settings: all, purpose: purposeOf(ctx), server: s, file: f, host: all.host(f.Name), latency: p}
 	r.close = sync.OnceFunc(func() {
 		cancel()
 		if all.copies.release(pinned); alone {
@@ -47,7 +47,7 @@ func openRemote(ctx context.Context, s server, f File, p *pace) *remoteFile {
 }
 
 // again returns another reader of the file, which works until one of both is closed.
-func (r *remoteFile) again() *remoteFile { return openRemote(r.ctx, r.server, r.file, r.pace) }
+func (r *remoteFile) again() *remoteFile { return openRemote(r.ctx, r.server, r.file, r.latency) }
 
 func (r *remoteFile) Close() error {
 	r.close()
@@ -82,7 +82,7 @@ func (r *remoteFile) ReadAt(b []byte, off int64) (n int, err error) {
 
 // hasKept reports whether some bytes of the file needn't be fetched.
 func (r *remoteFile) hasKept() bool {
-	k := &r.settings.kept
+	k := &r.settings.ranges
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return len(k.pieces[r.file.key()]) > 0
@@ -93,8 +93,8 @@ func (r *remoteFile) exactly(b []byte, off int64) error {
 	if len(b) == 0 {
 		return nil
 	}
-	kept, key := &r.settings.kept, r.file.key()
-	keep := r.purpose == peeking || r.purpose == scanning && r.file.Size < maxKept
+	kept, key := &r.settings.ranges, r.file.key()
+	keep := r.purpose == peeking || r.purpose == scanning && r.file.Size < maxCachedBytes
 	var requests []Span
 	for _, s := range kept.read(key, b, off, r.purpose == using) {
 		for at := s.Begin; at < s.End; at += partSize {
@@ -156,7 +156,7 @@ func (r *remoteFile) fetch(ctx context.Context, b []byte, off int64) error {
 // second time and takes what arrives first.
 func (r *remoteFile) hedged(ctx context.Context, b []byte, off int64) error {
 	start := time.Now()
-	defer func() { r.pace.add(len(b), time.Since(start)) }()
+	defer func() { r.latency.add(len(b), time.Since(start)) }()
 	var arrived atomic.Int64
 	fill := func(b []byte) (done chan error, cancel context.CancelFunc) {
 		ctx, cancel := context.WithCancel(ctx)
@@ -171,13 +171,13 @@ func (r *remoteFile) hedged(ctx context.Context, b []byte, off int64) error {
 		select {
 		case err := <-first:
 			return err
-		case <-r.pace.late(len(b)):
+		case <-r.latency.late(len(b)):
 		}
 	}
-	if !r.pace.hedging.CompareAndSwap(false, true) { // all are slow
+	if !r.latency.hedging.CompareAndSwap(false, true) { // all are slow
 		return <-first
 	}
-	defer r.pace.hedging.Store(false)
+	defer r.latency.hedging.Store(false)
 	other := make([]byte, len(b))
 	second, cancelSecond := fill(other)
 	defer cancelSecond()

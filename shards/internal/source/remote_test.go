@@ -17,13 +17,13 @@ import (
 
 func TestS3(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		testPlace(t, "s3://bkt/", true, newStore(t).Put)
+		testBackend(t, "s3://bkt/", true, newStore(t).Put)
 	})
 }
 
 func TestWeb(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		testPlace(t, "http://store.test/bkt/", false, newStore(t).Put)
+		testBackend(t, "http://store.test/bkt/", false, newStore(t).Put)
 	})
 }
 
@@ -32,7 +32,7 @@ func TestWebWithoutRanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore(t)
 		s.SetFault(testserver.NoRanges())
-		testPlace(t, "http://store.test/bkt/", false, s.Put)
+		testBackend(t, "http://store.test/bkt/", false, s.Put)
 	})
 }
 

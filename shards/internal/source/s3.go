@@ -21,8 +21,8 @@ import (
 
 // buckets is an object store that speaks S3.
 type buckets struct {
-	http *awshttp.BuildableClient
-	pace pace
+	http    *awshttp.BuildableClient
+	latency latency
 
 	mu      sync.Mutex
 	current *connection       // nil until it is used
@@ -115,7 +115,7 @@ func (s *buckets) request(ctx context.Context, method string, f File, off, end i
 }
 
 func (s *buckets) open(ctx context.Context, f File) (Reader, error) {
-	return openRemote(ctx, s, f, &s.pace), nil
+	return openRemote(ctx, s, f, &s.latency), nil
 }
 
 func (s *buckets) find(ctx context.Context, _ *listing, name string) (files []File, err error) {

@@ -67,7 +67,7 @@ func (s *buckets) connect(ctx context.Context) (*connection, error) {
 	}
 	c.Client = s3.NewFromConfig(cfg, func(o *s3.Options) {
 		o.UsePathStyle = o.BaseEndpoint != nil
-		// try and checksum do these, for all places alike.
+		// try and checksum do these, for all backends alike.
 		o.Retryer = aws.NopRetryer{}
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 		o.APIOptions = append(o.APIOptions, signPortably)

@@ -13,7 +13,7 @@ type settings struct {
 	cache string
 	warn  func(string)
 
-	kept     kept
+	ranges   rangeCache
 	copies   copies
 	footers  footers
 	measured memo[File]    // see Measure
@@ -36,7 +36,7 @@ func With(ctx context.Context, cache string, warn func(string)) context.Context 
 // Release frees the memory and the temporary files that reads with a context of With have left.
 func Release(ctx context.Context) {
 	s := settingsOf(ctx)
-	s.kept.clear()
+	s.ranges.clear()
 	s.copies.clear()
 }
 

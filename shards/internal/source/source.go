@@ -50,8 +50,8 @@ type Reader interface {
 	io.Closer
 }
 
-// place is a kind of place where files lie.
-type place interface {
+// backend is a kind of storage, such as a disk or S3.
+type backend interface {
 	// find returns the files that a name without braces stands for, in any
 	// order. If there are none, the error wraps fs.ErrNotExist.
 	find(ctx context.Context, l *listing, name string) ([]File, error)
@@ -63,8 +63,8 @@ type place interface {
 	open(ctx context.Context, f File) (Reader, error)
 }
 
-// placeOf returns the place where a file lies.
-func placeOf(path string) (place, error) {
+// backendOf returns the backend that stores a file.
+func backendOf(path string) (backend, error) {
 	scheme, _, _ := strings.Cut(path, "://")
 	switch {
 	case !IsRemote(path):
@@ -157,7 +157,7 @@ func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error)
 		if shown := redact.Path(name); shown != name && !isWeb(name) {
 			return fmt.Errorf("%s: only http:// and https:// URLs can have a password or a query: set the variables of AWS, or HF_TOKEN", shown)
 		}
-		p, err := placeOf(name)
+		p, err := backendOf(name)
 		if err == nil {
 			found[i], err = p.find(ctx, l, name)
 		}
@@ -175,7 +175,7 @@ func Beside(ctx context.Context, f File, name string) (File, error) {
 	if f.pin != nil {
 		return f.pin.beside(name)
 	}
-	p, err := placeOf(f.Name)
+	p, err := backendOf(f.Name)
 	if err != nil {
 		return File{}, err
 	}
@@ -195,7 +195,7 @@ func only(files []File, err error) (File, error) {
 // Open opens a file that List returned. Reads fail if the file has changed since
 // then, or when ctx ends.
 func Open(ctx context.Context, f File) (Reader, error) {
-	p, err := placeOf(f.Name)
+	p, err := backendOf(f.Name)
 	if err != nil {
 		return nil, err
 	}

@@ -136,7 +136,7 @@ func (s *stream) next() error {
 		}
 	}
 	if err != nil {
-		s.file.settings.kept.clear() // it may have the damage
+		s.file.settings.ranges.clear() // it may have the damage
 		return fmt.Errorf("%s: %w", s.file.file.Name, err)
 	}
 	return nil

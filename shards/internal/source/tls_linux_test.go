@@ -28,20 +28,20 @@ func TestTLS(t *testing.T) {
 	}
 	t.Run("https", func(t *testing.T) {
 		s := newBucket()
-		testPlace(t, start(t, s)+"/bkt/", false, s.Put)
+		testBackend(t, start(t, s)+"/bkt/", false, s.Put)
 	})
 	for name, bundle := range map[string]string{"s3": "", "s3 with AWS_CA_BUNDLE": certificate} {
 		t.Run(name, func(t *testing.T) {
 			s := newBucket()
 			t.Setenv("AWS_CA_BUNDLE", bundle)
 			start(t, s)
-			testPlace(t, "s3://bkt/", true, s.Put)
+			testBackend(t, "s3://bkt/", true, s.Put)
 		})
 	}
 	t.Run("hf", func(t *testing.T) {
 		s := new(hubtest.Hub)
 		s.CDN = start(t, s)
 		hubtest.Use(t, start(t, s))
-		testPlace(t, set+"/", true, s.Put)
+		testBackend(t, set+"/", true, s.Put)
 	})
 }

@@ -59,7 +59,7 @@ func startS3(t *testing.T) (endpoint, dir string, put func(name string, content 
 
 func TestVersityGW(t *testing.T) {
 	_, dir, put := startS3(t)
-	testPlace(t, "s3://bkt/", true, put)
+	testBackend(t, "s3://bkt/", true, put)
 	_, want := bucketOf(large)
 	put("large", want)
 	read(t, list(t, "s3://bkt/large"), want)
@@ -97,5 +97,5 @@ func TestVersityGWWithFaults(t *testing.T) {
 		}
 	})
 	connect(t, server.URL, nil)
-	testPlace(t, "s3://bkt/", true, put)
+	testBackend(t, "s3://bkt/", true, put)
 }

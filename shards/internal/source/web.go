@@ -14,8 +14,8 @@ import (
 
 // web is all servers of HTTP. They don't list their files.
 type web struct {
-	client *http.Client
-	pace   pace
+	client  *http.Client
+	latency latency
 }
 
 func isWeb(name string) bool {
@@ -92,5 +92,5 @@ func (w *web) request(ctx context.Context, method string, f File, off, end int64
 }
 
 func (w *web) open(ctx context.Context, f File) (Reader, error) {
-	return openRemote(ctx, w, f, &w.pace), nil
+	return openRemote(ctx, w, f, &w.latency), nil
 }

@@ -8,8 +8,8 @@ import (
 	"sync"
 )
 
-// maxKept limits the memory of the bytes that a data set keeps.
-const maxKept = 128 << 20
+// maxCachedBytes limits the memory of the bytes that a data set keeps.
+const maxCachedBytes = 128 << 20
 
 // purpose says why a file is read.
 type purpose int
@@ -29,7 +29,7 @@ func Peeking(ctx context.Context) context.Context {
 }
 
 // Scanning returns a context for a pass that another may follow. That one uses the bytes of remote
-// files again, as far as they fit into maxKept.
+// files again, as far as they fit into maxCachedBytes.
 func Scanning(ctx context.Context) context.Context {
 	return context.WithValue(ctx, purposeKey{}, max(scanning, purposeOf(ctx)))
 }
@@ -47,8 +47,8 @@ type fileKey struct {
 
 func (f File) key() fileKey { return fileKey{f.Name, f.address, f.Tag, f.Size} }
 
-// kept has pieces of remote files that will be read again. The oldest ones make room.
-type kept struct {
+// rangeCache has ranges of remote files that will be read again. The oldest ones are evicted first.
+type rangeCache struct {
 	mu     sync.Mutex
 	pieces map[fileKey][]*piece // in order, and without overlap
 	ages   lists.List           // of *piece
@@ -69,7 +69,7 @@ func (p *piece) end() int64 { return p.off + int64(len(p.data)) }
 func (p *piece) memory() int { return len(p.data) + 256 }
 
 // within returns the pieces that overlap a span, and the index of the first.
-func (k *kept) within(file fileKey, s Span) (pieces []*piece, first int) {
+func (k *rangeCache) within(file fileKey, s Span) (pieces []*piece, first int) {
 	all := k.pieces[file]
 	first, _ = slices.BinarySearchFunc(all, s.Begin+1, func(p *piece, at int64) int { return cmp.Compare(p.end(), at) })
 	last, _ := slices.BinarySearchFunc(all, s.End, func(p *piece, at int64) int { return cmp.Compare(p.off, at) })
@@ -77,7 +77,7 @@ func (k *kept) within(file fileKey, s Span) (pieces []*piece, first int) {
 }
 
 // add keeps a copy of the bytes at off, in place of the pieces that overlap them.
-func (k *kept) add(file fileKey, b []byte, off int64, peeked bool) {
+func (k *rangeCache) add(file fileKey, b []byte, off int64, peeked bool) {
 	p := &piece{file: file, off: off, data: slices.Clone(b), peeked: peeked}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -89,12 +89,12 @@ func (k *kept) add(file fileKey, b []byte, off int64, peeked bool) {
 		k.pieces = map[fileKey][]*piece{}
 	}
 	k.pieces[file], p.age = slices.Insert(k.pieces[file], at, p), k.ages.PushBack(p)
-	for k.bytes += p.memory(); k.bytes > maxKept; {
+	for k.bytes += p.memory(); k.bytes > maxCachedBytes; {
 		k.remove(k.ages.Front().Value.(*piece))
 	}
 }
 
-func (k *kept) remove(p *piece) {
+func (k *rangeCache) remove(p *piece) {
 	_, at := k.within(p.file, Span{p.off, p.end()})
 	if k.pieces[p.file] = slices.Delete(k.pieces[p.file], at, at+1); len(k.pieces[p.file]) == 0 {
 		delete(k.pieces, p.file)
@@ -105,7 +105,7 @@ func (k *kept) remove(p *piece) {
 
 // read copies what it has of the bytes at off to b, and returns the spans to fetch. If last is
 // true, it drops the scanned pieces that b has in full.
-func (k *kept) read(file fileKey, b []byte, off int64, last bool) (missing []Span) {
+func (k *rangeCache) read(file fileKey, b []byte, off int64, last bool) (missing []Span) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	at, end := off, off+int64(len(b))
@@ -137,7 +137,7 @@ func extend(spans []Span, s Span) []Span {
 	return spans
 }
 
-func (k *kept) clear() {
+func (k *rangeCache) clear() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.pieces, k.bytes = nil, 0

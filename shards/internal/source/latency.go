@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// pace knows how long requests take, in order to notice one that hangs.
-type pace struct {
+// latency records how long requests take, to notice one that hangs.
+type latency struct {
 	hedging atomic.Bool // whether a request is sent a second time now
 
 	mu    sync.Mutex
@@ -18,7 +18,7 @@ type pace struct {
 	}
 }
 
-func (p *pace) add(n int, took time.Duration) {
+func (p *latency) add(n int, took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	u := &p.usual[bits.Len(uint(n))]
@@ -28,7 +28,7 @@ func (p *pace) add(n int, took time.Duration) {
 
 // late returns a channel that is ready when a request for n bytes that begins now
 // has taken much longer than others. It is nil if few have ended yet.
-func (p *pace) late(n int) <-chan time.Time {
+func (p *latency) late(n int) <-chan time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	u := p.usual[bits.Len(uint(n))]

@@ -5,13 +5,13 @@ import (
 	"sync"
 )
 
-// turn is a mutex that is held during requests, so a wait for it can be canceled.
-type turn struct {
+// mutex is held during requests, so a wait for it can be canceled.
+type mutex struct {
 	init  sync.Once
 	taken chan struct{}
 }
 
-func (t *turn) lock(ctx context.Context) error {
+func (t *mutex) lock(ctx context.Context) error {
 	t.init.Do(func() { t.taken = make(chan struct{}, 1) })
 	select {
 	case t.taken <- struct{}{}:
@@ -21,4 +21,4 @@ func (t *turn) lock(ctx context.Context) error {
 	}
 }
 
-func (t *turn) unlock() { <-t.taken }
+func (t *mutex) unlock() { <-t.taken }
