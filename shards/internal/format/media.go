@@ -96,7 +96,7 @@ func (m *Medium) Has(name string) bool {
 	return own == m || m == AudioMedium && own == VideoMedium
 }
 
-// IsSample reports whether a name is that of an image, audio or video file.
+// IsSample reports whether a file is an image, audio or video, by its name.
 func IsSample(name string) bool { return MediumOf(name) != nil }
 
 // IsCaption reports whether a file may be the caption of a sample.

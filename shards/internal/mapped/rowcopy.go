@@ -12,12 +12,11 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/mmap"
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -159,9 +158,8 @@ func (c *rowCopy) write(ctx context.Context, f *os.File) error {
 func (c *rowCopy) sealOf(ctx context.Context, get func(begin, end int, buffer *[]byte) ([]byte, error)) ([]byte, error) {
 	sums := make([]uint32, (c.size+block-1)/block)
 	workers := max(1, runtime.GOMAXPROCS(0)/4)
-	group, ctx := errgroup.WithContext(ctx)
-	for w := range workers {
-		work := func() error {
+	err := parallel.For(ctx, workers, workers, func(ctx context.Context, w int) error {
+		return ipcfile.Guard(func() error {
 			var buffer []byte
 			for i := w * len(sums) / workers; i < (w+1)*len(sums)/workers && ctx.Err() == nil; i++ {
 				data, err := get(i*block, min(c.size, (i+1)*block), &buffer)
@@ -171,10 +169,9 @@ func (c *rowCopy) sealOf(ctx context.Context, get func(begin, end int, buffer *[
 				sums[i] = crc32.Checksum(data, ipcfile.CRC32C)
 			}
 			return ctx.Err()
-		}
-		group.Go(func() error { return ipcfile.Guard(work) })
-	}
-	if err := group.Wait(); err != nil {
+		})
+	})
+	if err != nil {
 		return nil, err
 	}
 	hash := sha256.New()

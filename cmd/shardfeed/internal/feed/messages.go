@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// refusal is an error in a Request or a Call, for which Python raises ValueError. Once the data is
+// refusal is an error in a Request or a Call. Python raises ValueError for it. Once the data is
 // open, an error in reading it is an OSError, even if an option would cure it.
 type refusal struct{ error }
 

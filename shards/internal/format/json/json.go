@@ -32,7 +32,7 @@ var (
 	// Lines is files with an object on each line, or with another layout: see fileLayout.
 	Lines = newFormat(format.Format{Suffixes: []string{".jsonl", ".ndjson"}, Sniff: isLines})
 
-	// Files is files that end in .json, where an object may have several lines. Some, such as
+	// Files reads files that end in .json. An object may span several lines. Some, such as
 	// tokenizer.json, are not data.
 	Files = newFormat(format.Format{
 		Suffixes:      []string{".json"},

@@ -1,6 +1,7 @@
 package parquet
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,8 +12,8 @@ import (
 	"github.com/apache/arrow/go/v15/arrow"
 	"github.com/parquet-go/parquet-go"
 	pq "github.com/parquet-go/parquet-go/format"
-	"golang.org/x/sync/errgroup"
 
+	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
@@ -149,19 +150,16 @@ func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice) (blocks it
 
 // readFields reads some rows on some cores, and returns their size in bytes.
 func readFields(fields []*node, chunks []*chunk, rows, cores int) (arrays []arrow.Array, size int, err error) {
-	var group errgroup.Group
-	for core := range cores {
-		group.Go(func() error {
-			for i := core; i < len(chunks); i += cores {
-				c := chunks[i]
-				if err := ipcfile.Guard(func() error { return c.read(rows) }); err != nil {
-					return fmt.Errorf("column %q: %w", strings.Join(c.column.Path(), "."), err)
-				}
+	err = parallel.For(context.Background(), cores, cores, func(_ context.Context, core int) error {
+		for i := core; i < len(chunks); i += cores { // these share the buffer for pages
+			c := chunks[i]
+			if err := ipcfile.Guard(func() error { return c.read(rows) }); err != nil {
+				return fmt.Errorf("column %q: %w", strings.Join(c.column.Path(), "."), err)
 			}
-			return nil
-		})
-	}
-	if err := group.Wait(); err != nil {
+		}
+		return nil
+	})
+	if err != nil {
 		return nil, 0, err
 	}
 	for _, c := range chunks {
