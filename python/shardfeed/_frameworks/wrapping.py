@@ -1,4 +1,4 @@
-"""Wrap a function of a framework, once."""
+"""Wrap a function of a framework, once with each wrapper."""
 
 from __future__ import annotations
 
@@ -7,32 +7,45 @@ from collections.abc import Callable
 from types import FunctionType
 from typing import Any
 
+# A wrapper takes a function and returns its replacement. It is recognized by identity, so define it at the top of a module.
+Wrapper = Callable[[Any], Any]
 
-def wrap(owner: Any, name: str, wrapper: Callable[[Any], Any]) -> None:
-    """Replace a function of a module or class by wrapper(function). Do nothing if it is missing, or was replaced before."""
+
+def wrap(owner: Any, name: str, wrapper: Wrapper) -> None:
+    """Replace a function of a module or class by wrapper(function). Do nothing if it is missing, or has this wrapper."""
     original = getattr(owner, name, None)
-    if original is not None and not hasattr(original, "_shardfeed"):
-        wrapped: Any = functools.wraps(original)(wrapper(original))
-        wrapped._shardfeed = True
-        setattr(owner, name, wrapped)
+    if original is None or wrapper in _wrappers(original):
+        return
+    wrapped: Any = functools.wraps(original)(wrapper(original))
+    wrapped._shardfeed_wrappers = (*_wrappers(original), wrapper)
+    setattr(owner, name, wrapped)
 
 
-def wrap_in_place(owner: Any, name: str, wrapper: Callable[[Any], Any]) -> None:
-    """Change the function itself, since programs and libraries have imported it by name."""
+def wrap_in_place(owner: Any, name: str, wrapper: Wrapper) -> None:
+    """Wrap as wrap does, but change the function itself, since programs and libraries have imported it by name."""
 
     def forward(*args: Any, _to: Any, **kwargs: Any) -> Any:
         return _to(*args, **kwargs)
 
     function: Any = getattr(owner, name, None)
-    if function is None or hasattr(function, "_shardfeed"):
+    if function is None or wrapper in _wrappers(function):
         return
     if getattr(function, "__closure__", True):  # another library has wrapped it
         wrap(owner, name, wrapper)
         return
     original = FunctionType(function.__code__, function.__globals__, name, function.__defaults__)
     original.__kwdefaults__ = function.__kwdefaults__
-    function.__code__, function.__defaults__, function.__kwdefaults__ = forward.__code__, None, {"_to": wrapper(original)}
-    function.__wrapped__, function._shardfeed = original, True
+    vars(original).update(vars(function))
+    replacement = wrapper(original)
+    function.__code__ = forward.__code__
+    function.__defaults__ = None
+    function.__kwdefaults__ = {"_to": replacement}
+    function.__wrapped__ = original
+    function._shardfeed_wrappers = (*_wrappers(original), wrapper)
+
+
+def _wrappers(function: Any) -> tuple[Wrapper, ...]:
+    return getattr(function, "_shardfeed_wrappers", ())
 
 
 def is_loader(loader: Any) -> bool:

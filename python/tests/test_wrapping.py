@@ -1,0 +1,29 @@
+"""Tests of how functions of frameworks are wrapped."""
+
+import inspect
+from types import SimpleNamespace
+
+import pytest
+
+from shardfeed._frameworks.wrapping import wrap, wrap_in_place
+
+
+def doubling(original):
+    return lambda *args, **kwargs: 2 * original(*args, **kwargs)
+
+
+def adding_one(original):
+    return lambda *args, **kwargs: 1 + original(*args, **kwargs)
+
+
+@pytest.mark.parametrize("how", [wrap, wrap_in_place])
+def test_each_wrapper_is_applied_once(how):
+    def add(a, b=10, *, c=100):
+        return a + b + c
+
+    module = SimpleNamespace(add=add)
+    for wrapper in doubling, adding_one, doubling, adding_one:
+        how(module, "add", wrapper)
+    assert module.add(1) == 223
+    assert add(1) == (223 if how is wrap_in_place else 111)
+    assert str(inspect.signature(module.add)) == "(a, b=10, *, c=100)"
