@@ -2,10 +2,13 @@ from __future__ import annotations
 
 import warnings
 from functools import partial
-from typing import Any, Callable, Iterator, Optional, Tuple
+from typing import TYPE_CHECKING, Any, Callable, Iterator, Optional, Tuple
 
 from .batch import apply
 from .step import Step
+
+if TYPE_CHECKING:
+    from concurrent.futures import ThreadPoolExecutor
 
 Batches = Iterator[Tuple[Step, Any]]
 
@@ -28,6 +31,38 @@ def mover(pin_memory: bool, device: Any) -> Optional[Callable[[Batches], Batches
 def each(function: Callable[[Any], Any], batches: Batches) -> Batches:
     """Apply a function to each batch."""
     return map(lambda item: (item[0], function(item[1])), batches)
+
+
+def pin(batch: Any) -> Any:
+    """Return a batch in pinned memory, with the types that PyTorch's DataLoader gives it."""
+    from torch.utils.data._utils.pin_memory import pin_memory
+
+    return pin_memory(batch)  # type: ignore[no-untyped-call]
+
+
+def pin_thread() -> ThreadPoolExecutor:
+    """Return one thread for pin, on the current device of the caller. It starts with its first task."""
+    from concurrent.futures import ThreadPoolExecutor  # slow to import
+
+    import torch
+
+    if hasattr(torch, "accelerator") and torch.accelerator.is_available():
+        select = partial(torch.accelerator.set_device_index, torch.accelerator.current_device_index())
+    else:
+        select = partial(torch.cuda.set_device, torch.cuda.current_device() if torch.cuda.is_available() else -1)
+    return ThreadPoolExecutor(1, "shardfeed-pin", _prepare_thread, (select,))
+
+
+def _prepare_thread(select_device: Callable[[], None]) -> None:
+    """Give this thread its device, and keep its copies to one core."""
+    import ctypes
+
+    import torch
+
+    select_device()  # a new thread would use GPU 0
+    # torch.set_num_threads would also apply to all threads that start later. OpenMP's setting is for this one.
+    if torch.get_num_threads() > 1 and torch.backends.openmp.is_available():  # type: ignore[no-untyped-call]
+        ctypes.CDLL(torch._C.__file__).omp_set_num_threads(1)
 
 
 def _to(batch: Any, device: Any) -> Any:
@@ -61,12 +96,12 @@ def _pin_ahead(batches: Batches) -> Batches:
 
     gpu = torch.cuda.current_device() if torch.cuda.is_initialized() else None
 
-    def pin(batch: Any) -> Any:
+    def on_gpu(batch: Any) -> Any:
         if gpu is not None:  # a new thread would use GPU 0
             torch.cuda.set_device(gpu)
         return _pin(batch)
 
-    return _ahead(pin, batches)
+    return _ahead(on_gpu, batches)
 
 
 def _copy_ahead(batches: Batches, device: Any) -> Batches:
