@@ -9,10 +9,14 @@ from . import accelerate, lightning
 from .accelerate import Pass, Rest
 from .jax import to_jax
 
-__all__ = ["Pass", "Rest", "install", "to_jax"]
+__all__ = ["Pass", "Rest", "hook_dataloaders", "install", "to_jax"]
 
 
 def install() -> None:
     """Wrap the functions of the frameworks that are imported, each once."""
     accelerate.install()
     lightning.install()
+
+
+def hook_dataloaders() -> None:
+    """Make the frameworks keep the iterator and the state of a DataLoader, whenever they are imported."""

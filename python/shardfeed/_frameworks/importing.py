@@ -1,0 +1,63 @@
+"""Call a function after the program has imported a module.
+
+The launcher loads this file without its package, so it imports only the standard library.
+"""
+
+from __future__ import annotations
+
+import sys
+
+TYPE_CHECKING = False  # importing typing would slow down the start of every process
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from importlib.machinery import ModuleSpec
+    from types import ModuleType
+    from typing import Any
+
+ACCELERATE = "accelerate"
+LIGHTNING = "lightning.pytorch", "pytorch_lightning"
+
+
+def after_import(name: str, callback: Callable[[ModuleType], object]) -> None:
+    """Call callback(module) now if the module is imported, or else right after its import."""
+    module = sys.modules.get(name)
+    if module is None:
+        sys.meta_path.insert(0, _Finder(name, callback))
+    else:
+        callback(module)
+
+
+class _Finder:
+    """Finds a module as the finders after it do, and gives it a _Loader."""
+
+    def __init__(self, name: str, callback: Callable[[ModuleType], object]) -> None:
+        self._name = name
+        self._callback = callback
+
+    def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
+        if name != self._name:
+            return None
+        for finder in sys.meta_path[sys.meta_path.index(self) + 1 :]:
+            spec: Any = finder.find_spec(name, path, target) if hasattr(finder, "find_spec") else None
+            if spec is None:
+                continue
+            if hasattr(spec.loader, "exec_module"):
+                spec.loader = _Loader(spec.loader, self._callback)
+            return spec
+        return None
+
+
+class _Loader:
+    """Runs a module with its own loader, and then calls a function."""
+
+    def __init__(self, loader: Any, callback: Callable[[ModuleType], object]) -> None:
+        self._loader = loader
+        self._callback = callback
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(object.__getattribute__(self, "_loader"), name)
+
+    def exec_module(self, module: Any) -> None:
+        module.__loader__ = module.__spec__.loader = self._loader
+        self._loader.exec_module(module)
+        self._callback(module)
