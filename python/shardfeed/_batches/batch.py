@@ -1,9 +1,10 @@
 from __future__ import annotations
 
-import copy
-import dataclasses
+import sys
 from collections.abc import MutableMapping
 from typing import Any, Callable, Dict, Optional
+
+from .containers import map_leaves
 
 
 class Batch(Dict[str, Any]):
@@ -47,22 +48,30 @@ class Batch(Dict[str, Any]):
             moved[name] = apply(lambda tensor: tensor.to(device, non_blocking=non_blocking), value, "to")
         return moved
 
+    def __copy__(self) -> "Batch":
+        copied = type(self).__new__(type(self))
+        copied.update(self)
+        copied.__dict__.update(self.__dict__)
+        return copied
+
+    def __reduce_ex__(self, protocol: Any) -> Any:
+        torch = sys.modules.get("torch")
+        if torch is None or not torch.cuda.is_initialized():
+            return super().__reduce_ex__(protocol)
+        # On a GPU, columns of different types share a block of memory, which torch.save refuses.
+        *empty_batch, _ = super().__reduce_ex__(2)
+        return (*empty_batch, ((name, apply(_with_own_memory, value, "untyped_storage")) for name, value in self.items()))
+
+
+def _with_own_memory(tensor: Any) -> Any:
+    return tensor.clone() if tensor.is_cuda and not tensor.requires_grad else tensor
+
 
 def apply(function: Callable[[Any], Any], value: Any, method: str) -> Any:
-    """Apply a function to all that has the method, also within lists, tuples, mappings and dataclasses."""
-    if isinstance(value, MutableMapping):
-        changed = copy.copy(value)
-        changed.update({key: apply(function, item, method) for key, item in value.items()})
-        return changed
-    if hasattr(value, method):
-        return function(value)
-    if type(value) in (list, tuple):
-        return type(value)([apply(function, item, method) for item in value])
-    if isinstance(value, tuple) and hasattr(value, "_fields"):
-        return type(value)(*[apply(function, item, method) for item in value])
-    if hasattr(type(value), "__dataclass_fields__"):
-        changed = copy.copy(value)
-        for field in dataclasses.fields(value):  # which may be frozen
-            object.__setattr__(changed, field.name, apply(function, getattr(value, field.name, None), method))
-        return changed
-    return value
+    """Apply a function to all that has the method, also within sequences, mappings and dataclasses."""
+
+    def is_leaf(item: Any) -> bool:
+        # The method of a mapping, such as BatchEncoding.to, may change it in place or miss nested values.
+        return hasattr(item, method) and not isinstance(item, MutableMapping)
+
+    return map_leaves(lambda leaf: function(leaf) if hasattr(leaf, method) else leaf, value, is_leaf)

@@ -1,10 +1,20 @@
+"""Move batches to pinned memory or to a device.
+
+Pickled Loaders name each, _to, _pin_ahead and _copy_ahead.
+"""
+
 from __future__ import annotations
 
 import warnings
-from functools import partial
+from collections.abc import MutableMapping
+from dataclasses import is_dataclass
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Callable, Iterator, Optional, Tuple
 
+from .ahead import ahead
 from .batch import apply
+from .blocks import Gathered, is_plain, is_small
+from .containers import map_leaves
 from .step import Step
 
 if TYPE_CHECKING:
@@ -12,9 +22,15 @@ if TYPE_CHECKING:
 
 Batches = Iterator[Tuple[Step, Any]]
 
+# How PyTorch refuses to pin a tensor that is on a device, and an expanded one.
+_CANNOT_PIN = ("cannot pin", "more than one element of the written-to tensor")
 
-def mover(pin_memory: bool, device: Any) -> Optional[Callable[[Batches], Batches]]:
-    """Return a function that moves batches to pinned memory or to a device."""
+
+def mover(pin_memory: bool, device: Any) -> Optional[Callable[..., Batches]]:
+    """Return a function that moves batches to pinned memory or to a device.
+
+    It takes the batches, and a function that reports whether the next of them can be had without waiting.
+    """
     import torch
 
     if device is not None:
@@ -22,14 +38,18 @@ def mover(pin_memory: bool, device: Any) -> Optional[Callable[[Batches], Batches
         if target.type == "cuda":
             return partial(_copy_ahead, device=target)
         return partial(each, partial(_to, device=target))
-    if not torch.cuda.is_available():
+    if not torch.cuda.is_available() and _accelerator() is None:
         warnings.warn("pin_memory does nothing: PyTorch finds no GPU", stacklevel=3)
         return None
     return _pin_ahead
 
 
-def each(function: Callable[[Any], Any], batches: Batches) -> Batches:
-    """Apply a function to each batch."""
+def _never() -> bool:
+    return False
+
+
+def each(function: Callable[[Any], Any], batches: Batches, next_is_ready: Callable[[], bool] = _never) -> Batches:
+    """Apply a function to each batch, when the loop asks for it."""
     return map(lambda item: (item[0], function(item[1])), batches)
 
 
@@ -37,96 +57,127 @@ def pin(batch: Any) -> Any:
     """Return a batch in pinned memory, with the types that PyTorch's DataLoader gives it."""
     from torch.utils.data._utils.pin_memory import pin_memory
 
-    return pin_memory(batch)  # type: ignore[no-untyped-call]
+    gathered = Gathered(batch, lambda value: _pins_itself(value) or is_dataclass(value), _pinned_block)  # PyTorch skips dataclasses
+    return pin_memory(gathered.batch())  # type: ignore[no-untyped-call]  # which sees to all but the plain tensors
 
 
 def pin_thread() -> ThreadPoolExecutor:
     """Return one thread for pin, on the current device of the caller. It starts with its first task."""
+    devices = _accelerator()
+    # Until the program has initialized its accelerator, all threads use device 0.
+    if devices is None or not getattr(devices, "is_initialized", lambda: True)():
+        return _thread(lambda: None)
+    return _thread(partial(devices.set_device, devices.current_device()))
+
+
+def _accelerator() -> Any:
+    """Return a module such as torch.cuda or torch.xpu, or None if no accelerator has pinned memory."""
+    import torch
+
+    if torch.cuda.is_available():
+        return torch.cuda
+    if not hasattr(torch, "accelerator") or not torch.accelerator.is_available():
+        return None
+    devices = torch.get_device_module()
+    return None if devices is torch.mps else devices
+
+
+def _thread(select_device: Callable[[], None]) -> ThreadPoolExecutor:
+    """Return a thread that selects its device, as it would else use GPU 0, and keeps its copies to one core."""
+    import ctypes
     from concurrent.futures import ThreadPoolExecutor  # slow to import
 
     import torch
 
-    if hasattr(torch, "accelerator") and torch.accelerator.is_available():
-        select = partial(torch.accelerator.set_device_index, torch.accelerator.current_device_index())
-    else:
-        select = partial(torch.cuda.set_device, torch.cuda.current_device() if torch.cuda.is_available() else -1)
-    return ThreadPoolExecutor(1, "shardfeed-pin", _prepare_thread, (select,))
+    def prepare() -> None:
+        select_device()
+        # torch.set_num_threads would also apply to all threads that start later. OpenMP's setting is for this one.
+        torch.get_num_threads()  # the first call on a thread overwrites that setting
+        set_threads = getattr(ctypes.CDLL(torch._C.__file__), "omp_set_num_threads", None)
+        if set_threads is not None:
+            set_threads(1)
 
-
-def _prepare_thread(select_device: Callable[[], None]) -> None:
-    """Give this thread its device, and keep its copies to one core."""
-    import ctypes
-
-    import torch
-
-    select_device()  # a new thread would use GPU 0
-    # torch.set_num_threads would also apply to all threads that start later. OpenMP's setting is for this one.
-    if torch.get_num_threads() > 1 and torch.backends.openmp.is_available():  # type: ignore[no-untyped-call]
-        ctypes.CDLL(torch._C.__file__).omp_set_num_threads(1)
+    return ThreadPoolExecutor(1, "shardfeed-pin", prepare)
 
 
 def _to(batch: Any, device: Any) -> Any:
     return apply(lambda value: value.to(device), batch, "to")
 
 
-def _pin(batch: Any) -> Any:
-    # PyTorch watches copies from its own pinned memory, but not from ours.
-    return apply(lambda tensor: tensor.pin_memory(), batch, "pin_memory")
+def _pins_itself(value: Any) -> bool:
+    return hasattr(value, "pin_memory")
 
 
-def _ahead(function: Callable[[Any], Any], batches: Batches) -> Batches:
-    """Apply a function to each batch on another thread, while the loop uses the one before."""
-    from concurrent.futures import ThreadPoolExecutor  # slow to import
-
-    with ThreadPoolExecutor(1, "shardfeed-pin") as thread:
-        started = each(partial(thread.submit, function), batches)
-        ready = next(started, None)
-        while ready is not None:
-            try:
-                following = next(started, None)
-            except Exception:
-                yield ready[0], ready[1].result()  # the loop gets all batches before an error
-                raise
-            yield ready[0], ready[1].result()
-            ready = following
+def _moves_itself(value: Any) -> bool:
+    return hasattr(value, "to") and not isinstance(value, MutableMapping)
 
 
-def _pin_ahead(batches: Batches) -> Batches:
+def _pinned_block(leaf: Any) -> Any:
+    if not is_plain(leaf) or leaf.is_pinned():
+        return None
+    return is_small(leaf), leaf.dtype  # torch.save refuses a block of several types
+
+
+def _gpu_block(leaf: Any) -> Any:
+    return is_small(leaf) if is_plain(leaf) else None
+
+
+def _pin_leaf(leaf: Any) -> Any:
+    """Pin what has no place in a block, if it can be pinned."""
+    if not _pins_itself(leaf):
+        return leaf
+    try:
+        return leaf.pin_memory()
+    except RuntimeError as error:
+        if any(text in str(error) for text in _CANNOT_PIN):
+            return leaf
+        raise
+
+
+def _pin_ahead(batches: Batches, next_is_ready: Callable[[], bool] = _never) -> Batches:
+    """Pin each batch while the loop uses the one before."""
+    return ahead(lambda batch: Gathered(batch, _pins_itself, _pinned_block).batch(_pin_leaf), batches, pin_thread(), next_is_ready)
+
+
+@lru_cache(maxsize=None)
+def _copy_stream(gpu: int) -> Any:
+    """Return the stream for all copies to a GPU. PyTorch caches memory by stream, so each further one would reserve more."""
     import torch
 
-    gpu = torch.cuda.current_device() if torch.cuda.is_initialized() else None
-
-    def on_gpu(batch: Any) -> Any:
-        if gpu is not None:  # a new thread would use GPU 0
-            torch.cuda.set_device(gpu)
-        return _pin(batch)
-
-    return _ahead(on_gpu, batches)
+    return torch.cuda.Stream(gpu)  # type: ignore[no-untyped-call]
 
 
-def _copy_ahead(batches: Batches, device: Any) -> Batches:
+def _copy_ahead(batches: Batches, next_is_ready: Callable[[], bool] = _never, *, device: Any) -> Batches:
     """Copy each batch to a GPU while the loop uses the one before."""
     import torch
 
-    copies: Any = torch.cuda.Stream(device)  # type: ignore[no-untyped-call]
+    gpu = torch.device("cuda", torch.cuda.current_device() if device.index is None else device.index)
+    copies = _copy_stream(gpu.index)
 
-    def copy(batch: Any) -> Any:
-        torch.cuda.set_device(copies.device)  # a new thread would use GPU 0
+    def start_copy(batch: Any) -> Any:
+        gathered = Gathered(batch, _moves_itself, _gpu_block)
         with torch.cuda.stream(copies):
-            return apply(lambda tensor: tensor.to(device, non_blocking=True), _pin(batch), "record_stream"), copies.record_event()
+            for block in gathered.blocks.values():
+                block.move(gpu)
+        memories = [block.memory for block in gathered.blocks.values()]
+        has_others = any(map(_moves_itself, gathered.outside))
+        return gathered.batch(_pin_leaf), memories, copies.record_event(), has_others
 
-    # Other objects hide their tensors from record_stream, so they move on the loop's stream.
-    return each(lambda copied: _to(_hand_over(*copied), device), _ahead(copy, batches))
+    def hand_over(started: Any) -> Any:
+        batch, memories, copied, has_others = started
+        stream = torch.cuda.current_stream(gpu)
+        stream.wait_event(copied)
+        for memory in memories:
+            memory.record_stream(stream)  # or a later batch could overwrite it before the loop's work on it is done
+        # Other objects hide their memory from record_stream, so they move on the loop's stream.
+        return map_leaves(partial(_move_leaf, gpu=gpu), batch, _moves_itself) if has_others else batch
+
+    return each(hand_over, ahead(start_copy, batches, _thread(partial(torch.cuda.set_device, gpu)), next_is_ready))
 
 
-def _hand_over(batch: Any, copied: Any) -> Any:
-    """Let the loop's stream use a batch once it is copied."""
+def _move_leaf(leaf: Any, gpu: Any) -> Any:
     import torch
 
-    def use(tensor: Any) -> None:
-        stream = torch.cuda.current_stream(tensor.device)
-        stream.wait_event(copied)
-        tensor.record_stream(stream)
-
-    apply(use, batch, "record_stream")
-    return batch
+    if hasattr(leaf, "record_stream") or isinstance(leaf, torch.nn.utils.rnn.PackedSequence):
+        return leaf.to(gpu, non_blocking=True)
+    return leaf.to(gpu) if hasattr(leaf, "to") else leaf  # the user's method may have no other argument

@@ -1,0 +1,68 @@
+"""Work on the next batch on another thread, while the loop uses one.
+
+Only the loop's thread takes batches from their source. The user's sampler and code may run then, and they use
+the loop's random generators. And a thread that waits for a batch couldn't be stopped after a break.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any
+
+from .step import Step
+
+if TYPE_CHECKING:
+    from concurrent.futures import Executor
+
+
+def ahead(
+    function: Callable[[Any], Any], batches: Iterator[tuple[Step, Any]], thread: Executor, next_is_ready: Callable[[], bool]
+) -> Iterator[tuple[Step, Any]]:
+    """Apply a function to each batch on a thread. The next batch starts early only if it needn't be waited for."""
+    started = map(lambda item: (item[0], thread.submit(function, item[1])), batches)
+    with thread:
+        following = next(started, None)
+        while following is not None:
+            current = following[0], following[1].result()
+            try:
+                following = next(started, None) if not current[0].last and next_is_ready() else None
+            except Exception:
+                yield current  # the loop gets all batches before an error
+                raise
+            yield current
+            del current  # so that its memory is used again
+            following = following or next(started, None)
+
+
+class Lookahead:
+    """The steps of the user's sampler, if there is one, for a source whose next batch may be taken early.
+
+    Whether it is taken early depends on timing. When the sampler runs must not, since it may draw from the loop's
+    generators. So each call of next_is_ready draws a step, and keeps it for the source.
+    """
+
+    def __init__(self, steps: Iterator[Step] | None, has_batch: Callable[[], bool]) -> None:
+        self._steps = steps or iter(())
+        self._has_batch = has_batch
+        self._drawn: list[Step] = []
+        self._error: Exception | None = None
+
+    def __iter__(self) -> Lookahead:
+        return self
+
+    def __next__(self) -> Step:
+        if self._drawn:
+            return self._drawn.pop()
+        if self._error is not None:
+            raise self._error
+        return next(self._steps)
+
+    def next_is_ready(self) -> bool:
+        """Report whether the source can give its next batch without waiting."""
+        if not self._drawn:
+            try:
+                self._drawn.extend(itertools.islice(self._steps, 1))
+            except Exception as error:
+                self._error = error
+        return self._has_batch()

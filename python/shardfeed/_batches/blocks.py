@@ -1,0 +1,91 @@
+"""Gather the tensors of a batch in blocks of pinned memory, so that one copy moves many of them.
+
+The memory is PyTorch's, since it reuses that only after the copies from it are done. It doesn't watch the Loader's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable
+from typing import Any
+
+from .containers import leaves, map_leaves
+
+_ALIGNMENT = 256  # as CUDA aligns allocations
+_SMALL = 1 << 16  # bytes
+
+
+def is_plain(value: Any) -> bool:
+    """Report whether a value is a tensor on the CPU that is no more than its elements and shape."""
+    import torch
+
+    if type(value) is not torch.Tensor or not value.is_cpu or value.layout != torch.strided:
+        return False
+    return value.numel() > 0 and not (value.requires_grad or value.is_quantized or value.is_nested)
+
+
+def is_small(tensor: Any) -> bool:
+    """Report whether a tensor should stay out of the block of the large ones.
+
+    A tensor keeps its whole block alive, and loops collect small ones, such as the labels of an evaluation.
+    """
+    return bool(tensor.numel() * tensor.element_size() <= _SMALL)
+
+
+class Block:
+    """Copies of some tensors, in one allocation."""
+
+    def __init__(self, tensors: list[Any]) -> None:
+        import torch
+
+        self._places = []
+        size = 0
+        for tensor in tensors:
+            size += -size % _ALIGNMENT
+            # empty_like keeps a layout such as channels_last, and gives a dense one to slices and expanded tensors.
+            strides = tensor.stride() if tensor.is_contiguous() else torch.empty_like(tensor).stride()
+            self._places.append((tensor.dtype, size // tensor.element_size(), tensor.shape, strides))
+            size += tensor.numel() * tensor.element_size()
+        size += -size % max(tensor.element_size() for tensor in tensors)
+        self.memory = torch.empty(size, dtype=torch.uint8, device="cpu", pin_memory=True)
+        self.tensors = self._views()
+        for view, tensor in zip(self.tensors, tensors):
+            view.copy_(tensor)
+
+    def move(self, device: Any) -> None:
+        """Start to copy the block to a device, on the current stream. Its tensors are then those on the device."""
+        self.memory = self.memory.to(device, non_blocking=True)
+        self.tensors = self._views()
+
+    def _views(self) -> list[Any]:
+        # Unlike a slice, each has its own version, so a change in place doesn't disturb the gradients of others.
+        # They share one storage: record_stream and the pinned allocator would ignore a storage for a part.
+        storage, new_empty = self.memory.untyped_storage(), self.memory.new_empty
+        return [new_empty(0, dtype=dtype).set_(storage, *place) for dtype, *place in self._places]
+
+
+class Gathered:
+    """A batch whose tensors are copied into blocks.
+
+    block_of gives the same key to tensors that are to share a block, and None to leaves that stay outside.
+    """
+
+    def __init__(self, batch: Any, is_leaf: Callable[[Any], bool], block_of: Callable[[Any], Hashable]) -> None:
+        self._batch, self._is_leaf = batch, is_leaf
+        found = leaves(batch, is_leaf)
+        self._keys = [block_of(leaf) for leaf in found]
+        groups: dict[Hashable, list[Any]] = {}
+        for key, leaf in zip(self._keys, found):
+            groups.setdefault(key, []).append(leaf)
+        self.outside = groups.pop(None, [])
+        self.blocks = {key: Block(tensors) for key, tensors in groups.items()}
+
+    def batch(self, convert: Callable[[Any], Any] = lambda leaf: leaf) -> Any:
+        """Return the batch with the tensors of the blocks, and with the other leaves converted."""
+        keys = iter(self._keys)
+        tensors = {key: iter(block.tensors) for key, block in self.blocks.items()}
+
+        def replace(leaf: Any) -> Any:
+            key = next(keys)
+            return convert(leaf) if key is None else next(tensors[key])
+
+        return map_leaves(replace, self._batch, self._is_leaf)
