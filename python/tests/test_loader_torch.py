@@ -114,20 +114,6 @@ def test_pin_memory_without_gpu(table):
     assert len(list(loader)) == 10
 
 
-@pytest.mark.skipif(not torch.cuda.is_available(), reason="there is no GPU")
-@pytest.mark.parametrize("options", [dict(pin_memory=True), dict(device="cuda"), dict(device="cuda:0")])
-def test_gpu(table, options):
-    loader = Loader(table(1000), 10, **options)
-    kept = []
-    for _ in range(3):
-        for batch in loader:
-            assert loader.state_dict()["batch"] == batch.index + 1
-            assert batch["image"].is_cuda or batch["image"].is_pinned()
-            kept.append(batch)
-    for batch in kept:
-        assert numbers({"image": batch["image"].cpu()}) == batch.samples.tolist()
-
-
 def test_jax(table):
     jax = pytest.importorskip("jax")
     kept = list(Loader(table(100), 10, as_="jax"))

@@ -1,0 +1,21 @@
+"""A context takes hundreds of megabytes on its GPU, and stays. So this file runs first."""
+
+import torch
+
+from shardfeed import Loader
+
+from .common import RUNTIME
+
+
+def test_only_the_gpu_in_use_gets_a_context():
+    def first(loader):
+        return next(iter(loader))
+
+    assert first(Loader(range(4), num_workers=0, device="cuda:1")).device.index == 1
+    torch.cuda.set_device(1)
+    try:
+        assert first(Loader(range(4), num_workers=0, device="cuda")).device.index == 1
+        assert first(Loader(range(4), num_workers=0, pin_memory=True)).is_pinned()
+        assert list(RUNTIME.has_context) == [0, 1]
+    finally:
+        torch.cuda.set_device(0)

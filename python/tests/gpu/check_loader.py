@@ -1,0 +1,232 @@
+"""Loader with device and pin_memory."""
+
+import copy
+import io
+import multiprocessing
+import pickle
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import numpy
+import pytest
+import torch
+
+from shardfeed import Batch, Loader
+
+from .common import KINDS, PATIENCE, RUNTIME, Numbers, describe, numbers, pin_threads, wrong_batches
+
+MOVES = pytest.mark.parametrize("move", [{"device": "cuda"}, {"pin_memory": True}], ids=["device", "pin_memory"])
+
+
+@pytest.fixture(scope="module")
+def files(tmp_path_factory):
+    """Return a file with the rows of Numbers."""
+    path = tmp_path_factory.mktemp("numbers") / "numbers.npz"
+    numpy.savez(path, x=numpy.arange(64, dtype="float32").repeat(5000).reshape(64, -1), y=numpy.arange(64))
+    return path
+
+
+def loader_of(source, files, **options):
+    if source == "files":
+        return Loader(files, 4, collate_fn=lambda batch: (batch["x"], batch["y"]), **options)
+    return Loader(Numbers(), 4, num_workers=2 if source == "workers" else 0, **options)
+
+
+def with_rows(loader, epochs=2):
+    return ((batch, loader.samples) for _ in range(epochs) for batch in loader)
+
+
+def only_batch(make, **options):
+    [batch] = Loader(range(1), collate_rows=lambda rows: make(), num_workers=0, **options)
+    return batch
+
+
+@MOVES
+@pytest.mark.parametrize("source", ["files", "workers", "here"])
+def test_data_is_right(files, schedule, source, move):
+    before = RUNTIME.pageable_uploads
+    assert wrong_batches(with_rows(loader_of(source, files, **move))) == 0
+    assert RUNTIME.pageable_uploads == before
+
+
+def test_data_is_right_on_a_stream_of_the_loop(files, schedule):
+    with torch.cuda.stream(torch.cuda.Stream()):
+        assert wrong_batches(with_rows(loader_of("files", files, device="cuda"))) == 0
+
+
+@pytest.mark.parametrize(
+    "schedule, owner, method", [("late", torch.cuda.Stream, "wait_event"), ("eager", torch.Tensor, "record_stream")], indirect=["schedule"]
+)
+def test_the_stand_in_notices_a_missing_call(files, monkeypatch, schedule, owner, method):
+    monkeypatch.setattr(owner, method, lambda *arguments: None)
+    assert wrong_batches(with_rows(loader_of("files", files, device="cuda"))) > 16
+
+
+@MOVES
+def test_batches_that_are_kept_stay_right(files, move):
+    loader, kept = Loader(files, 4, **move), []
+    for _ in range(2):
+        for batch in loader:
+            assert loader.state_dict()["batch"] == batch.index + 1
+            assert isinstance(batch, Batch) and (batch["x"].is_cuda if "device" in move else batch["x"].is_pinned())
+            kept.append(batch)
+    assert wrong_batches(((batch["x"], batch["y"]), batch.samples.tolist()) for batch in kept) == 0
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_kinds_of_batch_on_the_gpu(kind):
+    want = dict(KINDS[kind]()) if kind == "read_only" else KINDS[kind]()
+    assert describe(only_batch(KINDS[kind], device="cuda"), lambda tensor: tensor.is_cuda) == describe(want, lambda tensor: True)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_kinds_of_batch_in_pinned_memory(kind):
+    def is_ready(tensor):
+        return tensor.is_pinned() or tensor.is_cuda or tensor.numel() == 0 or kind in ("only_moves", "graph_expanded")
+
+    want = dict(KINDS[kind]()) if kind == "read_only" else KINDS[kind]()
+    assert describe(only_batch(KINDS[kind], pin_memory=True), is_ready) == describe(want, lambda tensor: True)
+
+
+def test_a_batch_is_copied_and_awaited_once(tmp_path):
+    columns = {f"c{number}": numpy.arange(number, number + 35).astype(["u1", "f4", "i8"][number % 3]) for number in range(100)}
+    numpy.savez(tmp_path / "wide.npz", **columns)
+    before = RUNTIME.uploads, RUNTIME.stream_waits, RUNTIME.host_waits
+    batches = list(Loader(tmp_path / "wide.npz", 7, device="cuda"))
+    assert (RUNTIME.uploads, RUNTIME.stream_waits, RUNTIME.host_waits) == (before[0] + 5, before[1] + 5, before[2])
+    for batch in batches:
+        assert all(batch[name].tolist() == column[batch.samples].tolist() for name, column in columns.items())
+    pinned = next(iter(Loader(tmp_path / "wide.npz", 7, pin_memory=True)))
+    assert len({column.untyped_storage().data_ptr() for column in pinned.values()}) == 3  # one for each type
+
+
+@MOVES
+def test_columns_are_independent(move):
+    def make():
+        tokens = numbers(3)
+        return Batch(image=numbers(100_000), tokens=tokens, labels=tokens, mask=numbers(3, dtype=torch.bool))
+
+    batch = only_batch(make, **move)
+    version = batch["tokens"]._version
+    batch["labels"].copy_(torch.zeros(3))
+    assert batch["tokens"].tolist() == [1, 2, 3] and batch["tokens"]._version == version
+    assert batch["labels"].untyped_storage().nbytes() < 1000  # keeping them doesn't keep the image
+    assert copy.copy(batch)["mask"] is batch["mask"]
+
+    file = io.BytesIO()
+    torch.save(batch, file)
+    file.seek(0)
+    loaded = torch.load(file, weights_only=False)
+    assert describe(loaded, lambda tensor: tensor.device) == describe(batch, lambda tensor: tensor.device)
+    assert loaded.index == 0
+
+
+def test_gpu_memory_does_not_grow_with_epochs_or_copies(tmp_path):
+    numpy.savez(tmp_path / "large.npz", x=numpy.ones((4, 2 << 20), "uint8"))
+    loader = Loader(tmp_path / "large.npz", device="cuda")
+    torch.cuda.empty_cache()
+    before = torch.cuda.memory_reserved()
+    for epoch in range(6):
+        for _ in loader:
+            torch.cuda.synchronize()
+        if epoch == 2:
+            loader = pickle.loads(pickle.dumps(loader))
+    assert torch.cuda.memory_reserved() - before == 20 << 20  # one segment of PyTorch's allocator, which holds ten batches
+
+
+@MOVES
+def test_only_the_pin_thread_has_one_torch_thread(move):
+    class Counts:
+        def pin_memory(self):
+            return torch.get_num_threads()
+
+    before = torch.get_num_threads()
+    torch.set_num_threads(3)
+    try:
+        assert only_batch(Counts, **move) == 1
+        with ThreadPoolExecutor(1) as later:
+            assert (torch.get_num_threads(), later.submit(torch.get_num_threads).result()) == (3, 3)
+    finally:
+        torch.set_num_threads(before)
+
+
+class Gated(torch.utils.data.Dataset):
+    """Gives a row only when the loop has got the one before."""
+
+    def __init__(self):
+        self.gates = [multiprocessing.Event() for _ in range(5)]
+        self.gates[0].set()
+
+    def __len__(self):
+        return 4
+
+    def __getitem__(self, index):
+        assert self.gates[index].wait(PATIENCE), "a batch waits for the next"
+        return index
+
+
+@MOVES
+@pytest.mark.parametrize("workers", [0, 2])
+def test_a_batch_does_not_wait_for_the_next(move, workers):
+    dataset, got = Gated(), []
+    for batch in Loader(dataset, shuffle=False, num_workers=workers, multiprocessing_context="fork" if workers else None, **move):
+        got += batch.tolist()
+        dataset.gates[len(got)].set()
+    assert got == [0, 1, 2, 3]
+
+
+@MOVES
+@pytest.mark.parametrize("failing", ["row", "pin"])
+@pytest.mark.parametrize("workers", [0, 2])
+def test_an_error_comes_after_the_batches_before_it(move, failing, workers):
+    got = []
+    with pytest.raises(ZeroDivisionError):
+        for batch in Loader(range(8), shuffle=False, collate_rows=FailsAtThree(failing), num_workers=workers, **move):
+            got.append(batch)
+    assert got == [0, 1, 2] and not pin_threads()
+
+
+class FailsAtThree:
+    """A collator, and the batch that it makes."""
+
+    def __init__(self, where, row=None):
+        self.where, self.row = where, row
+        self.check("row")
+
+    def __call__(self, rows):
+        return FailsAtThree(self.where, rows[0])
+
+    def pin_memory(self):
+        self.check("pin")
+        return self.row
+
+    def check(self, where):
+        if (where, 3) == (self.where, self.row):
+            raise ZeroDivisionError
+
+
+@MOVES
+@pytest.mark.parametrize("source", ["files", "workers"])
+def test_nothing_outlives_a_loop(files, source, move):
+    loader = loader_of(source, files, **move)
+    before = torch.cuda.memory_allocated()
+    for _ in loader:
+        assert pin_threads()
+        break
+    del _
+    assert not pin_threads() and torch.cuda.memory_allocated() == before
+    assert wrong_batches(with_rows(loader, 1)) == 0
+
+
+@MOVES
+def test_ctrl_c_while_pinning(move):
+    class Interrupts:
+        def pin_memory(self):
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+
+    with pytest.raises(KeyboardInterrupt):
+        only_batch(Interrupts, **move)
+    for thread in pin_threads():  # the signal may have come while the thread started
+        thread.join(PATIENCE)
+    assert not pin_threads()
