@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import random
 import re
-import warnings
 import weakref
 from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
@@ -21,6 +20,7 @@ from .._feed.rows import decode
 from .._options import images as image_options
 from .._options.checks import integer
 from .._options.reading import fill_of
+from .._options.warning import warn
 from . import operations
 from .bad_rows import may_skip
 from .files import Files
@@ -181,7 +181,7 @@ class Dataset:
                     raise
                 if number not in self._skipped:
                     self._skipped.add(number)
-                    warnings.warn(f"skipping row {number}: {error}", stacklevel=1)
+                    warn(f"skipping row {number}: {error}")
             number = (number + 1) % self._table["samples"]
             rows, k = self._fetch([number]), 0
 

@@ -7,9 +7,10 @@ import os
 import socket
 import struct
 import threading
-import warnings
 from collections.abc import Sequence
 from typing import Any
+
+from .._options.warning import warn
 
 _RESULT, _FAILURE, _WARNING = 0, 1, 2
 _ERRORS = {"missing": FileNotFoundError, "value": ValueError, "data": OSError}
@@ -57,7 +58,7 @@ class Calls:
                     data = self._receive(size)
                     if kind != _WARNING:
                         break
-                    warn_once(data.decode(errors="replace"), self._warned, 1)
+                    warn_once(data.decode(errors="replace"), self._warned)
             except BaseException as error:
                 self.socket.close()  # the rest of the answer would be taken for the next one
                 if isinstance(error, ConnectionError):
@@ -83,8 +84,8 @@ def error_of(failure: dict[str, str]) -> Exception:
     return error
 
 
-def warn_once(message: str, warned: set[str], stacklevel: int) -> None:
+def warn_once(message: str, warned: set[str]) -> None:
     """Give a warning of the Go process, unless it is among those that were given."""
     if message not in warned:
-        warnings.warn(message, stacklevel=stacklevel + 1)
+        warn(message)
         warned.add(message)

@@ -236,7 +236,7 @@ class Feed:
                 elif kind == _MEMORY:
                     self._map(other, array.array("q", message)[2])
                 elif kind == _WARNING:
-                    warn_once(message[16:].decode(), self.warned, 5)
+                    warn_once(message[16:].decode(), self.warned)
                 elif kind == _FAILED:
                     if other in self.streams:
                         self.streams[other].failure = json.loads(message[16:])

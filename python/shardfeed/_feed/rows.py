@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import pickle
-import warnings
 from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
@@ -16,6 +15,7 @@ from zoneinfo import ZoneInfo
 import numpy
 
 from .._options import images as image_options
+from .._options.warning import warn
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
@@ -70,7 +70,7 @@ def _error(message: str) -> NoReturn:
 
 def _duration(count: int, nanoseconds: int) -> timedelta:
     if count * nanoseconds % 1000:
-        warnings.warn("rows cut nanoseconds to microseconds, as Python's times do: batches without a transform keep them", stacklevel=1)
+        warn("rows cut nanoseconds to microseconds, as Python's times do: batches without a transform keep them")
     return timedelta(microseconds=count * nanoseconds // 1000)
 
 

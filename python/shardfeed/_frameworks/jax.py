@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import functools
-import warnings
 from typing import Any
 
 import numpy
 
 from .._batches.batch import apply
+from .._options.warning import warn
 
 
 def to_jax(batch: Any) -> Any:
@@ -27,9 +27,8 @@ def _jax_array(name: str, array: Any) -> Any:
     narrow = jax.dtypes.canonicalize_dtype(array.dtype)
     copy = array.astype(narrow)  # JAX may use the memory that it gets for ever
     if array.dtype.kind in "iu" and narrow != array.dtype and (copy != array).any():
-        warnings.warn(
+        warn(
             f"{name} has {array.dtype} values that JAX truncates to {narrow}: "
-            'call jax.config.update("jax_enable_x64", True), or use as_="numpy"',
-            stacklevel=1,
+            'call jax.config.update("jax_enable_x64", True), or use as_="numpy"'
         )
     return jax.numpy.asarray(copy)

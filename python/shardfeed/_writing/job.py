@@ -7,7 +7,7 @@ from typing import Any
 
 from .._options.checks import integer
 from .blocks import Block
-from .probes import Record, check_other_parts, check_own, warn
+from .probes import Record, check_other_parts, check_own, warn_of
 from .program import Program
 from .progress import Progress
 from .rows import Rows
@@ -108,7 +108,7 @@ class _Stored:
         doubts |= check_other_parts(self._source, others, status["dir"])
         if doubts:
             self._warned = True
-            warn(doubts, f"{kept} in {status['dir']}")
+            warn_of(doubts, f"{kept} in {status['dir']}")
         own.fingerprints = self._source.fingerprints
         self._record = own
         self._program.line({})
@@ -130,5 +130,5 @@ class _Stored:
             return
         doubts = check_other_parts(self._source, [Record(probe) for probe in status["probes"]], status["dir"])
         if doubts and not self._warned:
-            warn(doubts, f"the other parts in {status['dir']}")
+            warn_of(doubts, f"the other parts in {status['dir']}")
         self._program.line({})

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
+from .._options.warning import warn
 from .blocks import Block
 from .fingerprint import spread
 from .program import BLOCK
@@ -143,7 +143,7 @@ def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, fo
     )
 
 
-def warn(doubts: set[str], kept: str) -> None:
+def warn_of(doubts: set[str], kept: str) -> None:
     """Warn the caller of write."""
     if "files" in doubts:
         what = "a file of the source was replaced or touched, and has the same size and time. If it has other rows now,"
@@ -151,7 +151,7 @@ def warn(doubts: set[str], kept: str) -> None:
         what = "the transform gives other rows when it is called again. If it remembers earlier rows, as to drop duplicates, it has lost them, so"
     else:
         what = "the transform or the source may have changed. The rows that were computed again are the same. If others would differ,"
-    warnings.warn(f"{what} remove the folder and start again: write keeps {kept}", stacklevel=5)
+    warn(f"{what} remove the folder and start again: write keeps {kept}")
 
 
 def _hashes(rows: Rows, probes: Sequence[Probe]) -> list[str]:

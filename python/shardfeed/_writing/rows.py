@@ -6,7 +6,6 @@ import glob
 import os
 import re
 import sys
-import warnings
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import closing
 from functools import cached_property, partial
@@ -16,6 +15,7 @@ from typing import Any
 from .._batches.step import Step
 from .._data.dataset import Dataset, concat, is_plain
 from .._loading.loader import Loader
+from .._options.warning import warn
 from .._workers.copying import copy_row
 from . import fingerprint, portable
 from .blocks import Block, Encoder, encode
@@ -142,10 +142,9 @@ class Rows:
         elif isinstance(data, (list, tuple)) or (_is_array(data) and len(data.shape) == 1):
             first = list(islice(data, BLOCK))
         if first and all(isinstance(row, str) and os.path.exists(row) for row in first):
-            warnings.warn(
+            warn(
                 f"write stores names such as {str(first[0])!r}, not what these files have: for their rows, give it "
-                'shardfeed.concat(list(paths)); to store the names, set names=["path"]',
-                stacklevel=4,
+                'shardfeed.concat(list(paths)); to store the names, set names=["path"]'
             )
 
     def _prefer_this_process(self) -> None:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import sys
-import warnings
 from collections.abc import Generator, Iterable, Iterator
 from functools import cached_property
 from itertools import chain, islice
 from typing import Any
 
+from .._options.warning import warn
 from .._workers.copying import copy_row
 from .program import BLOCK
 
@@ -62,8 +62,7 @@ class Stream:
         if isinstance(rows, (map, filter, zip, enumerate)) and any(True for _ in rows):
             raise RuntimeError(f"the data ended after {count} rows, and then had more: its code has raised StopIteration. Give next() a default")
         if self._length is not None and count < self._length:
-            warnings.warn(
+            warn(
                 f"the data ended after {count} rows, and its len() is {self._length}: check that its code raises no StopIteration or "
-                "IndexError by mistake, or correct its __len__",
-                stacklevel=1,
+                "IndexError by mistake, or correct its __len__"
             )
