@@ -6,7 +6,6 @@ import glob
 import hashlib
 import json
 import os
-import warnings
 from contextlib import suppress
 from subprocess import PIPE, Popen
 from typing import Any, Iterator, List, Optional, Sequence, Tuple
@@ -15,6 +14,7 @@ from urllib.parse import unquote_to_bytes
 from pyarrow import types
 
 from .. import _command
+from .._options.warning import warn
 
 
 def files_of(dataset: Any, columns: Sequence[str], matrices: bool) -> Tuple[str, Sequence[str]]:
@@ -50,6 +50,34 @@ def formatted(dataset: Any) -> Any:
     if dataset._format_columns is None or dataset._output_all_columns:
         return dataset
     return dataset.select_columns(dataset._format_columns)
+
+
+def warn_of_other_rows(dataset: Any, columns: Optional[Sequence[str]]) -> None:
+    """Warn if collate_rows gets other values than dataset[i] gives."""
+    cure = "For the rows of dataset[i], use shardfeed.DataLoader, or give the Loader torch.utils.data.Subset(dataset, range(len(dataset)))"
+    if dataset._format_type is not None:
+        warn(
+            f'collate_rows gets Python values, since a Loader doesn\'t apply with_format("{dataset._format_type}"). {cure}. '
+            "If Python values are meant, use with_format(None)"
+        )
+    for name, feature in formatted(dataset).features.items():
+        kind = _undecoded(feature)
+        if kind and (columns is None or name in columns):
+            warn(
+                f"column {name!r} has the bytes and path of each file, since a Loader doesn't decode or resample {kind}. {cure}. "
+                f"If your code decodes the bytes, cast the column to {kind}(decode=False)"
+            )
+            return
+
+
+def _undecoded(feature: Any) -> str:
+    """Return the name of a feature, such as Audio, that datasets decodes and a Loader doesn't, or ""."""
+    if isinstance(feature, (dict, list)):
+        return max(map(_undecoded, feature.values() if isinstance(feature, dict) else feature), default="")
+    if hasattr(feature, "feature"):  # a list
+        return _undecoded(feature.feature)
+    kind = type(feature).__name__
+    return kind if getattr(feature, "decode", False) and kind != "Image" else ""
 
 
 def _own_files(dataset: Any) -> Tuple[Optional[str], bool]:
@@ -117,7 +145,7 @@ def _copy(dataset: Any, outside: List[str]) -> str:
             if word == "ready":
                 return text
             if word == "warn":
-                warnings.warn(text, stacklevel=4)
+                warn(text)
             else:
                 dataset.save_to_disk(text)
                 print("{}", file=command.stdin, flush=True)

@@ -46,6 +46,10 @@ class Source:
         else:
             # Saved positions of the order "interleaved" depend on the shards of the copy.
             self.files = data._files.changed(**given) if is_plain(data) else describe(data, options, order in ("interleaved", "lanes"))
+            if type(data).__module__ == "datasets.arrow_dataset" and collate_rows is not None and transform is None:
+                from .huggingface import warn_of_other_rows  # imports pyarrow
+
+                warn_of_other_rows(data, options.get("columns"))
         if self.collator is not None and options.get("pad"):
             raise ValueError("pad has no effect, since the collator makes the batch: pad there, or leave out the collator")
         options = self.files.options if self.files else options

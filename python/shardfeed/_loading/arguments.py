@@ -51,8 +51,8 @@ def own_sampler(sampler: Any, batch_sampler: Any, batch_size: int | None, drop_l
 
 
 def advise_collate_rows(error: Exception) -> None:
-    """Add the way out to the errors that a collator of rows raises for a dict of columns."""
-    signs = {KeyError: "0$", TypeError: "string indices", AttributeError: "'str' object", ValueError: ".* values to unpack"}
+    """Add the way out to the errors that a collator of rows raises for a dict of columns, and to Go's about unpadded rows."""
+    signs = {KeyError: "0$", TypeError: "string indices", AttributeError: "'str' object", ValueError: ".* (values to unpack|may differ in length)"}
     if any(type(error) is kind and re.match(sign, str(error)) for kind, sign in signs.items()):
         error.args = (f"{error}: for this data, collate_fn gets a dict of columns. If it takes a list of rows, pass it as collate_rows",)
 
