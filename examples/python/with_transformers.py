@@ -1,4 +1,7 @@
-"""Train with the Trainer of transformers."""
+"""Train on files with the Trainer of transformers.
+
+A program that gives Trainer a train_dataset needs no subclass: start it with python -m shardfeed.
+"""
 
 import torch
 from torch.nn import functional as F
@@ -15,6 +18,8 @@ class Model(torch.nn.Linear):
 
 class ShardTrainer(Trainer):
     def get_train_dataloader(self):
+        if self.train_dataset is not None:  # Trainer's own loader has its groups, columns and collator
+            return super().get_train_dataloader()
         return Loader("data/train", self.args.per_device_train_batch_size, seed=self.args.seed)
 
     def get_eval_dataloader(self, eval_dataset=None):

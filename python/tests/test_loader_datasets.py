@@ -9,6 +9,7 @@ import pytest
 import shardfeed
 from shardfeed import Loader
 from test_loader import make
+from test_traps import warns_once
 
 datasets = pytest.importorskip("datasets")
 
@@ -175,3 +176,44 @@ def test_wrong_data(tmp_path):
             refuse(splits)
     with pytest.raises(TypeError, match="IterableDataset.*shardfeed.write"):
         Loader(data.to_iterable_dataset())
+
+
+def test_collate_fn_for_lists_names_collate_rows():
+    data = datasets.Dataset.from_dict({"ids": [[1, 2], [3, 4]]})
+    with pytest.raises(ValueError, match="pass it as collate_rows"):
+        Loader(data, 2, collate_fn=list)
+    assert list(Loader(data, 2, shuffle=False, collate_rows=list, num_workers=0)) == [list(data)]
+
+
+def test_collate_rows_warns_of_a_format():
+    torch = pytest.importorskip("torch")
+    data = datasets.Dataset.from_dict({"ids": [[1, 2]]}).with_format("torch")
+    with warns_once('with_format("torch")', "Subset(dataset, range(len(dataset)))"):
+        assert list(Loader(data, collate_rows=list, num_workers=0)) == [[{"ids": [1, 2]}]]
+    with warns_once():
+        [[row]] = Loader(torch.utils.data.Subset(data, range(len(data))), collate_rows=list, num_workers=0)
+        Loader(data.with_format(None), collate_rows=list)
+        Loader(data, pad={"ids": 0})
+    assert torch.equal(row["ids"], data[0]["ids"])
+
+
+@pytest.mark.parametrize("in_list", [False, True])
+def test_collate_rows_warns_of_audio(in_list):
+    def with_audio(**options):
+        file, feature = {"bytes": b"RIFF", "path": "a.wav"}, datasets.Audio(16000, **options)
+        data = datasets.Dataset.from_dict({"id": [0], "sound": [[file] if in_list else file]})
+        return datasets.Dataset(data.data, datasets.DatasetInfo(features=datasets.Features(id=data.features["id"], sound=[feature] if in_list else feature)))
+
+    with warns_once("'sound'", "Audio(decode=False)", "shardfeed.DataLoader"):
+        Loader(with_audio(), collate_rows=list)
+    with warns_once():
+        Loader(with_audio(decode=False), collate_rows=list)
+        Loader(with_audio(), collate_rows=list, columns=["id"])
+
+
+def test_warning_of_a_copy_points_at_the_caller(saved, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_CACHE_SIZE", "1B")
+    for i, opened in enumerate([Loader, shardfeed.Dataset, lambda data: shardfeed.concat([data])]):
+        with pytest.warns(UserWarning, match="has room for 1 B") as caught:
+            opened(renamed(saved, [i]))
+        assert {each.filename for each in caught if each.category is UserWarning} == {__file__}

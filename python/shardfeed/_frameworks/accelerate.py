@@ -1,4 +1,4 @@
-"""Let Accelerate, and so the Trainer of transformers, skip the batches of a Loader and gather its rows."""
+"""Let Accelerate, and so the Trainer of transformers, prepare a Loader, skip its batches and gather its rows."""
 
 from __future__ import annotations
 
@@ -9,7 +9,15 @@ from typing import Any
 import numpy
 
 from .._batches.step import Step, slots
+from .._options.warning import warn
+from . import schedule
 from .wrapping import is_loader, wrap, wrap_in_place
+
+SPLIT_BATCHES = (
+    "split_batches has no effect on a Loader, whose batch_size is that of one rank: turn split_batches off and divide batch_size by "
+    "the number of processes, or use shardfeed.DataLoader"
+)
+_MICRO_BATCH = "train_micro_batch_size_per_gpu"
 
 
 def install() -> None:
@@ -18,6 +26,64 @@ def install() -> None:
     accelerator = sys.modules.get("accelerate.accelerator")
     wrap(getattr(accelerator, "Accelerator", None), "gather", _gathering)
     wrap(accelerator, "gather_object", _gathering)
+    # In accelerator.prepare(Loader(...)), the method is looked up before the Loader is made.
+    wrap_in_place(getattr(accelerator, "Accelerator", None), "prepare", _preparing)
+    wrap_in_place(getattr(accelerator, "Accelerator", None), "prepare_data_loader", _preparing_one)
+    wrap(getattr(sys.modules.get("accelerate.scheduler"), "AcceleratedScheduler", None), "step", _stepping)
+
+
+def _preparing(original: Any) -> Any:
+    # The original returns a Loader as it is.
+    def prepare(accelerator: Any, *objects: Any, **kwargs: Any) -> Any:
+        placements = kwargs.get("device_placement") or [None] * len(objects)
+        for each, placement in zip(objects, placements):
+            if is_loader(each):
+                _prepare(accelerator, each, placement)
+        _tell_deepspeed(accelerator, objects)
+        return original(accelerator, *objects, **kwargs)
+
+    return prepare
+
+
+def _preparing_one(original: Any) -> Any:
+    def prepare_data_loader(accelerator: Any, data_loader: Any, device_placement: Any = None, *args: Any, **kwargs: Any) -> Any:
+        if not is_loader(data_loader):
+            return original(accelerator, data_loader, device_placement, *args, **kwargs)
+        _prepare(accelerator, data_loader, device_placement)
+        return data_loader
+
+    return prepare_data_loader
+
+
+def _prepare(accelerator: Any, loader: Any, placement: bool | None) -> None:
+    if accelerator.split_batches and loader._reader.ranks.find().world_size > 1 and not loader._prepared:
+        warn(SPLIT_BATCHES)
+    moves = accelerator.device_placement if placement is None else placement
+    loader._prepare(accelerator.device if moves and accelerator.device.type != "cpu" else None)
+
+
+def _tell_deepspeed(accelerator: Any, objects: tuple[Any, ...]) -> None:
+    """Fill in a micro-batch size of "auto", which Accelerate does only if it gets a DataLoader."""
+    sizes = [each.batch_size for each in objects if is_loader(each) and each.batch_sampler is None and each.batch_size]
+    if not sizes or accelerator.distributed_type != "DEEPSPEED":
+        return
+    plugin = accelerator.state.deepspeed_plugin
+    if plugin.is_auto(_MICRO_BATCH) and not any(isinstance(each, sys.modules["torch"].utils.data.DataLoader) for each in objects):
+        plugin.deepspeed_config[_MICRO_BATCH] = min(sizes) if plugin.is_train_batch_min else max(sizes)
+
+
+def _stepping(original: Any) -> Any:
+    def step(scheduler: Any, *args: Any, **kwargs: Any) -> Any:
+        state = scheduler.gradient_state
+        current = state.active_dataloader
+        for_each_process = scheduler.step_with_optimizer and not scheduler.split_batches
+        if isinstance(current, Pass) and current.told_length and for_each_process and state.sync_gradients:
+            processes = sys.modules["accelerate"].PartialState().num_processes
+            if processes > 1:
+                schedule.check(scheduler, current.told_length, processes, state.num_steps)
+        return original(scheduler, *args, **kwargs)
+
+    return step
 
 
 def _skipping(original: Any) -> Any:
@@ -70,6 +136,7 @@ class Pass:
     step: Step  # of the batch that the loop has
     end_of_dataloader = False  # Accelerator.accumulate steps after the last batch
     remainder = 0  # true_rows leaves nothing for Accelerate to cut off
+    told_length: int | None = None  # what len(loader) has returned, if that is the share of one of several ranks
 
     def __init__(self, request: Mapping[str, Any], table: Mapping[str, Any], world_size: int) -> None:
         """request is what the Go process was asked for, and table its answer."""

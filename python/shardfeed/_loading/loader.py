@@ -1,7 +1,6 @@
 from __future__ import annotations
 
 import sys
-import warnings
 from contextlib import closing
 from copy import copy
 from functools import cached_property, partial
@@ -9,12 +8,15 @@ from time import perf_counter
 from typing import Any, Callable, Dict, Iterable, Iterator, List, Mapping, NoReturn, Optional, Sequence, Tuple, Union
 
 from .. import _frameworks
+from .._batches.batch import apply
 from .._batches.device import each, mover
 from .._batches.step import Step
 from .._data.source import Source
+from .._frameworks import strategies
 from .._options.checks import integer
 from .._options.images import Images
-from . import arguments
+from .._options.warning import warn
+from . import advice, arguments
 from .position import Position
 from .ranks import Ranks, warn_if_launched
 from .reader import Reader
@@ -46,8 +48,8 @@ class Loader:
             float32.
         rank, world_size: The place of this process among those that share an
             epoch. The default comes from torch.distributed, JAX or torchrun, and is
-            looked up again at each pass. With tensor parallelism, give those of the
-            data-parallel group.
+            looked up again at each pass. With a device mesh that isn't Accelerate's or
+            that of Lightning's Trainer, give those of the data-parallel group.
         order: "shuffled", "torch" (as DistributedSampler), "interleaved"
             (reads a few shards at a time, for data larger than memory), or "streaming"
             (each machine downloads only its share).
@@ -102,7 +104,12 @@ class Loader:
     end_of_dataloader = False
     remainder = -1  # unknown
 
-    batch_sampler: Any = None  # Lightning reads it
+    batch_sampler: Any = strategies.NoBatchSampler()
+
+    _device: Any = None  # as given
+    _prepared = False  # by Accelerate
+    _device_after_collate: Any = None  # from prepare, if collate_fn gets the batches of files
+    _checked = False  # whether advice has seen a batch under Accelerate or a Trainer
 
     @arguments.noting_keywords
     def __init__(
@@ -166,6 +173,7 @@ class Loader:
         self._tensors = as_ == "torch"
         arguments.import_library(as_)
         self._mover = mover(bool(pin_memory), device) if pin_memory or device is not None else None
+        self._device = device
         if as_ == "jax":
             self._mover = partial(each, _frameworks.to_jax)
         ranks = Ranks(rank, world_size)
@@ -187,14 +195,21 @@ class Loader:
         self._runner = None
         if source.has_code:
             self._runner = Runner(num_workers, prefetch_factor or 2, timeout, context, worker_init_fn, bool(persistent_workers))
-        self._position = Position()
+        self._position = Position(None if self._sampler_epoch() is None else 0)
         self._step: Optional[Step] = None  # of the batch that the loop has
         self._length: Optional[int] = None  # what len returned last
-        self._locate()
+        try:
+            self._locate()
+        except ValueError as error:
+            if collate_fn is not None and source.files:
+                arguments.advise_collate_rows(error)
+            raise
         source.opened(self._reader.table)
+        advice.check_order(order, shuffle or self._own is not None)
         self.num_workers: int = self._reader.table["workers"] if num_workers is None else num_workers
 
     def __iter__(self) -> Iterator[Any]:
+        strategies.install()  # Lightning calls this before it shards, also on a Loader from a pickle
         return self._pass(None)
 
     def epoch(self, epoch: int, skip: int = 0) -> Iterator[Any]:
@@ -212,19 +227,24 @@ class Loader:
         reader, position, times = self._reader, self._position, self._times
         if not reader.place.known and self._own is None:
             warn_if_launched()
+        sampler_epoch = self._sampler_epoch()  # before the first index, since some samplers count it on
+        if not named:
+            position.follow(sampler_epoch)
         epoch, skip, digest = (*named, None) if named else position.start(reader)
         steps = None
         if self._own is not None:
             epoch, skip, steps = self._own.resume(epoch, skip, digest)
         this = _frameworks.Pass(reader.request, reader.table, reader.place.world_size)
+        this.told_length = self._length if reader.place.world_size > 1 else None
         if not named:
-            position.begin(this, reader, epoch, skip, digest)
+            position.begin(this, reader, epoch, skip, digest, sampler_epoch)
         reader.source = reader.source.with_collate_fn(self.collate_fn)
         if self._runner is None:
             batches = reader.batches(epoch, skip, not named) if steps is None else reader.batches_of(steps, epoch, skip)
         else:
             batches = self._runner.batches(reader, epoch, steps or reader.steps(epoch, skip, not named), times)
         collate = self.collate_fn if reader.source.files else None
+        later, checked = self._device_after_collate, self._checked
         with this, closing(batches):
             for step, batch in batches if self._mover is None else self._mover(batches):
                 if collate is not None:
@@ -233,11 +253,16 @@ class Loader:
                     except Exception as error:
                         arguments.advise_collate_rows(error)
                         raise
+                if later is not None:
+                    batch = apply(lambda value: value.to(later), batch, "to")
+                if not checked:
+                    checked = True
+                    self._checked = advice.check_first_batch(self, reader, self._own, self._prepared, batch)
                 self._step = this.step = step
                 if not named:
                     self.end_of_dataloader = this.end_of_dataloader = step.last
                     if position.owner is this:
-                        position.step = step
+                        position.advance(step)
                 given = perf_counter()
                 times.wait += given - asked
                 times.batches += 1
@@ -246,7 +271,7 @@ class Loader:
                 asked = perf_counter()
                 times.work += asked - given
         if position.owner is this:
-            position.set_epoch(position.epoch)
+            position.advance(None)
 
     def __getitem__(self, index: Any) -> NoReturn:
         raise TypeError(
@@ -257,19 +282,26 @@ class Loader:
     def __len__(self) -> int:
         """Return the number of batches that this rank reads in an epoch."""
         self._locate()
-        if self._own is not None:
-            return self._own.batches()
-        self._length = int(self._reader.table["batches"])
+        self._length = int(self._reader.table["batches"]) if self._own is None else self._own.batches()
         return self._length
 
     def set_epoch(self, epoch: int) -> None:
-        """Name the epoch of the next pass. Without it, each pass is the next epoch.
+        """Name the epoch of the next pass, and tell the user's sampler.
 
+        Without it, a pass is in the epoch that the sampler's set_epoch has named, or else the next.
         A position that load_state_dict has set in this epoch is kept.
         """
-        self._position.set_epoch(integer("epoch", epoch, 0))
+        position = self._position
+        position.set_epoch(integer("epoch", epoch, 0))
         if self._own is not None:
-            self._own.set_epoch(epoch)
+            # A run of release 462510b has left the epoch of deeper samplers alone, and must get the same rows.
+            follows = position.sampler_epoch is not None
+            self._own.set_epoch(epoch, at_any_depth=follows)
+            if follows:
+                position.sampler_epoch = self._own.epoch()
+
+    def _sampler_epoch(self) -> Optional[int]:
+        return None if self._own is None else self._own.epoch()
 
     @property
     def sampler(self) -> Any:
@@ -297,9 +329,13 @@ class Loader:
         """Return where the time of all passes has gone, and what would help."""
         return self._times.stats(self._reader.calls())
 
-    def state_dict(self) -> Dict[str, Any]:
-        """Return the position after the last batch that the loop got, as JSON."""
-        return self._position.state(self._reader)
+    def state_dict(self, back: int = 0) -> Dict[str, Any]:
+        """Return the position after the last batch that the loop got, as JSON.
+
+        A loop that reads ahead passes back=1 for the position before the latest call of next, and
+        so on up to 16. The call that ended a pass counts too.
+        """
+        return self._position.state(self._reader, integer("back", back, 0))
 
     def load_state_dict(self, state: Dict[str, Any]) -> None:
         """Start the next pass at the position of a state.
@@ -308,14 +344,24 @@ class Loader:
         multiple of the new batch_size times world_size. That is checked again when the pass starts.
         """
         self._locate()
-        self._position.load(state, self._reader)
+        self._position.load(state, self._reader, self._sampler_epoch() is not None)
 
     def _skip_to(self, batch: int) -> None:
         """Start the next pass at a batch, unless a loaded position is after it."""
         self._locate()
-        epoch, skip, _ = self._position.start(self._reader)
-        if batch > skip:
-            self._position.load({"epoch": epoch, "batch": batch}, self._reader)
+        length = self._reader.table["batches"] if self._own is None else self._own.length()
+        self._position.follow(self._sampler_epoch())
+        self._position.skip_to(batch, self._reader, length)
+
+    def _prepare(self, device: Any) -> None:
+        """Give batches on the device of an Accelerator, unless that is None or the Loader has its own."""
+        self._prepared = True
+        if device is None or self._device is not None or not self._tensors:
+            return
+        if self._reader.source.files and self.collate_fn is not None:  # which may need the CPU
+            self._device_after_collate = device
+        else:
+            self._mover = mover(self.pin_memory, device)
 
     def _in_fixed_order(self) -> Loader:
         """Return a copy that reads the same batches in each epoch."""
@@ -327,16 +373,16 @@ class Loader:
     def _locate(self) -> None:
         """Find the rank again."""
         _frameworks.install()
+        strategies.install()
         before, length = self._reader.place, self._length
         self._reader.locate()
         place, now = self._reader.place, self._reader.table["batches"]
-        if place != before and length not in (None, now):
+        if place != before and length not in (None, now) and self._own is None:
             self._length = None
-            warnings.warn(
+            warn(
                 f"len(loader) was {length}, and has changed to {now} now that this is rank {place.rank} of "
                 f"{place.world_size}: compute what depends on the length, such as a learning rate schedule, after "
-                "the ranks have started, or give the Loader rank and world_size",
-                stacklevel=3,
+                "the ranks have started, or give the Loader rank and world_size"
             )
 
     @property

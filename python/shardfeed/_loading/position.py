@@ -2,22 +2,31 @@
 
 from __future__ import annotations
 
-import warnings
+from collections import deque
 from collections.abc import Mapping
+from functools import cached_property
 from typing import Any
 
 from .._batches.step import Step
 from .._options.checks import integer
-from .ranks import Place, in_group
+from .._options.warning import warn
+from .note import OWN, Note, parse
+from .ranks import Place, group_size, in_group
 from .reader import Reader
 
-_OWN = "sampler"  # the order of a state with the user's sampler
+_HISTORY = 16  # calls of next that state_dict can go back
 
 
 class Position:
     """Where the loop is, and where the next pass starts."""
 
-    def __init__(self) -> None:
+    # The epoch that the user's sampler had when this position last took note of it. It is None if the position
+    # only counts passes: without such a sampler, and in a run that release 462510b began with other epochs.
+    sampler_epoch: int | None = None
+    _named = False  # whether set_epoch was called after load
+
+    def __init__(self, sampler_epoch: int | None = None) -> None:
+        self.sampler_epoch = sampler_epoch
         self.epoch = 0  # of the next pass
         self.owner: object = None  # the pass that started last
         self.step: Step | None = None  # the last one that the owner gave the loop
@@ -26,26 +35,73 @@ class Position:
         self._loaded: dict[str, Any] = {}  # until a pass starts
         self._copied = False  # whether _loaded comes from a pickle
 
-    def state(self, reader: Reader) -> dict[str, Any]:
-        """Return the state_dict."""
-        if self.step is not None:
-            return _state(self.step.epoch, self.step.number + 1, self._settings, self.step.digest)
+    @cached_property
+    def _history(self) -> deque[tuple[Any, ...]]:
+        """The step, _state, _settings and sampler_epoch before each of the latest calls of next."""
+        return deque(maxlen=_HISTORY)
+
+    def state(self, reader: Reader, back: int = 0) -> dict[str, Any]:
+        """Return the state_dict, as it was before the latest calls of next."""
+        step, state, settings, sampler_epoch = self.step, self._state, self._settings, self.sampler_epoch
+        if back and self._history:
+            if back > len(self._history):
+                raise ValueError(
+                    f"back is {back}, and the Loader can go back {len(self._history)} calls of next: it remembers up to "
+                    f"{_HISTORY}, and none before load_state_dict"
+                )
+            step, state, settings, sampler_epoch = self._history[-back]
+        if step is not None:
+            return _state(step.epoch, step.number + 1, settings, step.digest, sampler_epoch, step.last)
         place = reader.ranks.find()
-        return {"epoch": 0, "batch": 0, **_settings(reader, place if place.known else reader.place), **self._state}
+        settings = _settings(reader, place if place.known else reader.place)
+        if settings["order"] == OWN and (sampler_epoch or state["epoch"]):
+            settings["order"] = Note(sampler_epoch).text()
+        return {"epoch": 0, "batch": 0, **settings, **state}
+
+    def advance(self, step: Step | None) -> None:
+        """Note that a call of next has given the loop a step, or with None has ended the pass."""
+        self._history.append((self.step, self._state, self._settings, self.sampler_epoch))
+        self.step = step
+        if step is None:
+            self._go_to(self.epoch)
 
     def set_epoch(self, epoch: int) -> None:
         """Name the epoch of the next pass. A loaded position in that epoch stays."""
-        self.epoch, self.step = epoch, None
-        self._state = self._next()
+        self._go_to(epoch)
+        self._named = True
 
-    def load(self, state: Mapping[str, Any], reader: Reader) -> None:
-        """Check a state_dict, and make it the start of the next pass."""
-        numbers = {name: integer(f"{name} of the state", state[name], 0) for name in ("epoch", "batch")}
-        numbers.update({name: integer(f"{name} of the state", state[name], 0, 2**64 - 1) for name in ("global_batch", "seed") if name in state})
-        loaded = {**state, **numbers}
-        _resume(loaded, reader, ranks_may_follow=not reader.place.known)
-        self._loaded, self._copied, self.owner = loaded, False, None
-        self.set_epoch(loaded["epoch"])
+    def follow(self, sampler_epoch: int | None) -> None:
+        """Start the next pass in the epoch of the user's sampler, if the program has changed that."""
+        if sampler_epoch is None or self.sampler_epoch is None or sampler_epoch == self.sampler_epoch:
+            return
+        start = self._next()
+        if self._loaded and sampler_epoch < self.sampler_epoch:  # a new sampler that hasn't been told
+            return
+        if start["batch"] and not _note(start).last:  # the replay tells whether the sampler fits
+            return
+        self._loaded = {**self._loaded, "epoch": sampler_epoch, "batch": 0} if self._loaded else {}
+        self.sampler_epoch = sampler_epoch
+        self._go_to(sampler_epoch)
+
+    def load(self, state: Mapping[str, Any], reader: Reader, has_epoch: bool) -> None:
+        """Check a state_dict, and make it the start of the next pass. has_epoch says that the user's sampler has one."""
+        loaded = self._load(state, reader)
+        self._history.clear()
+        self._named = False
+        self.sampler_epoch = _note(loaded).epoch if has_epoch else None
+        by_hand = "order" not in loaded
+        if has_epoch and self.sampler_epoch is None and (by_hand or loaded["epoch"] == loaded["batch"] == 0):
+            self.sampler_epoch = loaded["epoch"]
+
+    def skip_to(self, batch: int, reader: Reader, length: int | None) -> None:
+        """Start the next pass at a batch, unless a loaded position is after it. An epoch has length batches."""
+        epoch, skip, _ = self.start(reader)
+        # A program that divides its step count by the length is in the next epoch, unless it has named this one.
+        if batch < skip == length and not self._named and not self.sampler_epoch:
+            epoch, skip = epoch + 1, 0
+            self._go_to(epoch)
+        if batch > skip:
+            self._load({"epoch": epoch, "batch": batch}, reader)
 
     def start(self, reader: Reader) -> tuple[int, int, str | None]:
         """Return the epoch and batch of the next pass, and the digest of what the user's sampler must replay."""
@@ -58,39 +114,67 @@ class Position:
             if not self._copied:
                 raise
         again = _resume({**state, "batch": 0}, reader)
-        warnings.warn(
-            f"the Loader was pickled after {state['batch']} batches, with another number of ranks: epoch {self.epoch} starts again",
-            stacklevel=3,
-        )
+        warn(f"the Loader was pickled after {state['batch']} batches, with another number of ranks: epoch {self.epoch} starts again")
         return again
 
-    def begin(self, owner: object, reader: Reader, epoch: int, skip: int, digest: str | None) -> None:
+    def begin(self, owner: object, reader: Reader, epoch: int, skip: int, digest: str | None, sampler_epoch: int | None) -> None:
         """Let a new pass set the position."""
+        last = _note(self._loaded).last and skip > 0
+        if self.sampler_epoch is not None or sampler_epoch == epoch:
+            self.sampler_epoch = sampler_epoch
         self.epoch, self.owner, self.step, self._loaded = epoch + 1, owner, None, {}
         self._settings = _settings(reader, reader.place)
-        self._state = _state(epoch, skip, self._settings, digest)
+        self._state = _state(epoch, skip, self._settings, digest, self.sampler_epoch, last)
 
     def copy(self, reader: Reader) -> Position:
         """Return a position that goes on from here."""
-        other = Position()
+        other = Position(self.sampler_epoch)
         other._loaded = self.state(reader) if self.step else {"order": self.state(reader)["order"], **self._state}
         other._copied = self._copied or not self._loaded
-        other.set_epoch(other._loaded["epoch"])
+        other._named = self._named and bool(self._loaded)
+        other._go_to(other._loaded["epoch"])
         return other
+
+    def _load(self, state: Mapping[str, Any], reader: Reader) -> dict[str, Any]:
+        numbers = {name: integer(f"{name} of the state", state[name], 0) for name in ("epoch", "batch")}
+        numbers.update({name: integer(f"{name} of the state", state[name], 0, 2**64 - 1) for name in ("global_batch", "seed") if name in state})
+        loaded = {**state, **numbers}
+        _resume(loaded, reader, ranks_may_follow=not reader.place.known)
+        self._loaded, self._copied, self.owner = loaded, False, None
+        self._go_to(loaded["epoch"])
+        return loaded
+
+    def _go_to(self, epoch: int) -> None:
+        self.epoch, self.step = epoch, None
+        self._state = self._next()
 
     def _next(self) -> dict[str, Any]:
         return self._loaded if self._loaded.get("epoch") == self.epoch else {"epoch": self.epoch, "batch": 0}
 
 
-def _state(epoch: int, batch: int, settings: dict[str, Any], digest: str | None) -> dict[str, Any]:
-    return {"epoch": epoch, "batch": batch, **settings, **({"indices": digest} if digest and batch else {})}
+def _state(epoch: int, batch: int, settings: dict[str, Any], digest: str | None, sampler_epoch: int | None, last: bool) -> dict[str, Any]:
+    state = {"epoch": epoch, "batch": batch, **settings}
+    if settings["order"] != OWN:
+        return state
+    note = Note(sampler_epoch, last=last)
+    if digest and batch:
+        state["indices"] = digest
+        # After the last batch, a replay that differs begins the next epoch. One rank must not do that alone.
+        if not last or settings["world_size"] == 1:
+            note = note._replace(rank=settings["rank"], batch=batch, indices=digest)
+    state["order"] = note.text()
+    return state
+
+
+def _note(state: Mapping[str, Any]) -> Note:
+    return parse(state.get("order")) or Note()
 
 
 def _settings(reader: Reader, place: Place) -> dict[str, Any]:
     """Return the part of a state that says which run it is from."""
     request = reader.request
     if request["OwnSampler"]:
-        return {"order": _OWN, "seed": request["Seed"], "rank": place.rank, "world_size": place.world_size}
+        return {"order": OWN, "seed": request["Seed"], "rank": place.rank, "world_size": place.world_size}
     size = request["BatchSize"] * place.world_size
     return {"global_batch": size, "order": reader.table["order"], "seed": request["Seed"], "tail": request["Tail"]}
 
@@ -98,7 +182,7 @@ def _settings(reader: Reader, place: Place) -> dict[str, Any]:
 def _resume(state: dict[str, Any], reader: Reader, ranks_may_follow: bool = False) -> tuple[int, int, str | None]:
     now = _settings(reader, reader.place)
     then = {**now, **state}
-    if now["order"] == _OWN:
+    if now["order"] == OWN:
         return _resume_own(then, now, ranks_may_follow)
     files, (_, over, data) = reader.source.files, now["order"].partition(" over ")
     if files and files.was_copied and over not in str(then["order"]):
@@ -114,14 +198,20 @@ def _resume(state: dict[str, Any], reader: Reader, ranks_may_follow: bool = Fals
 
 
 def _resume_own(then: dict[str, Any], now: dict[str, Any], ranks_may_follow: bool) -> tuple[int, int, str | None]:
+    note = parse(then["order"])
+    if note is not None:
+        then = {**then, "order": OWN}
     for name in "order", "seed":
         if then[name] != now[name]:
             raise ValueError(f"the state is from another run: its {name} is {then[name]!r}, and now it is {now[name]!r}")
-    if then["batch"] and then["world_size"] != now["world_size"] and not ranks_may_follow:
+    before_meshes = note == Note() and then["world_size"] == group_size()  # release 462510b counted all ranks of a mesh
+    if then["batch"] and then["world_size"] != now["world_size"] and not before_meshes and not ranks_may_follow:
         raise ValueError(
             f"the state was saved on {then['world_size']} ranks, and now world_size is {now['world_size']}: with a sampler of your "
             "own, resume on the same ranks, or at the start of an epoch"
         )
-    # Most checkpoints have only the state of rank 0. That rank then checks the replay for its group.
+    # Most checkpoints have the state of only one rank. That rank then checks the replay for its group.
+    if note is not None and note.batch == then["batch"] and (in_group() or "indices" not in then):
+        return then["epoch"], then["batch"], note.indices if note.rank == now["rank"] else None
     others = then["rank"] == 0 and now["rank"] != 0 and in_group()
     return then["epoch"], then["batch"], None if others else then.get("indices")

@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 import re
 import sys
-import warnings
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from .._options.checks import integer
+from .._options.warning import warn
 
 # The variables of Open MPI, MVAPICH and Hydra: ranks in all, and on this machine.
 _MPI = (
@@ -29,15 +29,22 @@ class Place(NamedTuple):
 class Ranks:
     """The arguments rank and world_size. What is None is looked up at each call of find."""
 
+    of_strategy: tuple[int, int] | None = None  # the data-parallel rank and size, as Lightning has told them
+
     def __init__(self, rank: int | None, world_size: int | None) -> None:
         self._world_size = None if world_size is None else integer("world_size", world_size, 1)
         self._rank = None if rank is None else integer("rank", rank, 0)
         self._last: Place | None = None
 
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "of_strategy": None}
+
     def find(self) -> Place:
         """Return the place of this process now."""
         rank, size = self._rank, self._world_size
         group = None if rank is not None and size is not None else _of_torch() or _of_jax() or _of_torchrun()
+        if rank is None and size is None and _of_torch():
+            group = self.of_strategy or _of_accelerate() or group
         if group is None and self._last is not None and (rank, size) != (None, None):
             return self._last  # the group that completed the arguments may have ended
         known = group is not None or size is not None
@@ -58,6 +65,12 @@ def in_group() -> bool:
     return bool(_of_torch() or _of_jax())
 
 
+def group_size() -> int | None:
+    """Return the number of all processes in torch's group, or None if there is none."""
+    group = _of_torch()
+    return None if group is None else group[1]
+
+
 def warn_if_launched() -> None:
     """Warn if srun or mpirun has started several processes.
 
@@ -70,11 +83,10 @@ def warn_if_launched() -> None:
         names.append("SLURM_NTASKS")
     name = next((name for name in names if _count(name) > 1), "PMIX_RANK")
     if _count(name):
-        warnings.warn(
+        warn(
             f"{name} is {_count(name)}, so srun or mpirun has started several processes, but each reads all rows: "
             "call init_process_group or jax.distributed.initialize before the loop, or give the Loader rank and "
-            "world_size. If each process is a run of its own, use rank=0, world_size=1",
-            stacklevel=4,
+            "world_size. If each process is a run of its own, use rank=0, world_size=1"
         )
 
 
@@ -102,6 +114,17 @@ def _of_torch() -> tuple[int, int] | None:
     if distributed is None or not distributed.is_available() or not distributed.is_initialized():
         return None
     return distributed.get_rank(), distributed.get_world_size()
+
+
+def _of_accelerate() -> tuple[int, int] | None:
+    """Return the data-parallel rank and size, if Accelerate has a device mesh. Its other dimensions share their rows."""
+    state = getattr(getattr(sys.modules.get("accelerate.state"), "AcceleratorState", None), "_shared_state", {})
+    mesh = state.get("ds_device_mesh", state.get("device_mesh"))
+    if mesh is None:
+        return None
+    sizes = dict(zip(mesh.mesh_dim_names or (), mesh.shape))
+    sharing = sizes.get("tp", 1) * sizes.get("cp", 1)
+    return state["process_index"] // sharing, state["num_processes"] // sharing
 
 
 def _of_jax() -> tuple[int, int] | None:

@@ -9,6 +9,9 @@ from typing import Any
 
 from .._batches.step import Step
 
+_MAX_NESTED = 16
+_OF_RANKS = ("rank", "_rank", "global_rank", "process_index", "num_replicas", "world_size")
+
 
 class OwnSampler:
     """The user's sampler, or batch sampler if size is None."""
@@ -28,12 +31,57 @@ class OwnSampler:
         """Return a sampler that repeats one epoch of this one, unless that may be endless."""
         return OwnSampler(list(self._batches()), None, False) if isinstance(self._sampler, Sized) else self
 
-    def set_epoch(self, epoch: int) -> None:
-        """Call set_epoch of the sampler, or of the sampler within a batch sampler."""
-        for sampler in self._sampler, getattr(self._sampler, "sampler", None):
+    def length(self) -> int | None:
+        """Return the number of steps in an epoch, or None if the sampler doesn't tell."""
+        try:
+            return self.batches()
+        except (TypeError, NotImplementedError):
+            return None
+
+    def epoch(self) -> int | None:
+        """Return the epoch that set_epoch has given the sampler, or one within it. Return None if none has that method."""
+        samplers = [sampler for sampler in self._nested() if hasattr(sampler, "set_epoch")]
+        for sampler in samplers:
+            epoch = _plain(getattr(sampler, "epoch", None))
+            if isinstance(epoch, int) and 0 <= epoch < 2**62:
+                return int(epoch)
+        return 0 if samplers else None
+
+    def has_rank(self) -> bool:
+        """Report whether the sampler, or one within it, knows of ranks."""
+        return any(hasattr(sampler, name) for sampler in self._nested() for name in _OF_RANKS)
+
+    def indices(self) -> tuple[int, int]:
+        """Return about how many indices an epoch has, and how many a batch has, without drawing any."""
+        batches = self.length()
+        if not batches:
+            return 0, 1
+        if self._size is not None:
+            return len(self._sampler), self._size
+        if isinstance(self._sampler, (list, tuple)):
+            sizes = [len(batch) if isinstance(batch, Sized) else 1 for batch in self._sampler]
+            return sum(sizes), max(sizes)
+        size = getattr(self._sampler, "batch_size", None)
+        size = size if isinstance(size, int) else 1
+        inner = getattr(self._sampler, "sampler", None)
+        return min(batches * size, len(inner)) if isinstance(inner, Sized) else batches * size, size
+
+    def set_epoch(self, epoch: int, at_any_depth: bool) -> None:
+        """Call set_epoch of the sampler, or of the first one within it that has that method."""
+        for sampler in self._nested() if at_any_depth else (self._sampler, getattr(self._sampler, "sampler", None)):
             if sampler is not None and hasattr(sampler, "set_epoch"):
                 sampler.set_epoch(epoch)
                 return
+
+    def _nested(self) -> list[Any]:
+        """Return the sampler and those that it wraps, from the outside in."""
+        found = [self._sampler]
+        for outer in found:
+            for name in "sampler", "batch_sampler":
+                inner = getattr(outer, name, None)
+                if inner is not None and len(found) < _MAX_NESTED and not any(inner is each for each in found):
+                    found.append(inner)
+        return found
 
     def resume(self, epoch: int, skip: int, digest: str | None) -> tuple[int, int, Iterator[Step]]:
         """Skip steps, which must have the digest. Return the epoch and batch that follow, and their steps."""

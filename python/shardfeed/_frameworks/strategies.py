@@ -1,0 +1,40 @@
+"""Tell the strategies of Lightning a Loader's batch size, and a Loader their data-parallel ranks."""
+
+from __future__ import annotations
+
+import sys
+from types import SimpleNamespace
+from typing import Any
+
+from .wrapping import is_loader, wrap
+
+
+def install() -> None:
+    """Wrap the function that shards a DataLoader, if Lightning is imported under either of its names."""
+    for package in "lightning.pytorch", "pytorch_lightning":
+        module = sys.modules.get(package + ".trainer.connectors.data_connector")
+        wrap(getattr(module, "_DataConnector", None), "_prepare_dataloader", _sharding)
+
+
+def _sharding(original: Any) -> Any:
+    # With tensor parallelism, a strategy shards by the data-parallel dimension of its mesh.
+    def prepare_dataloader(connector: Any, dataloader: Any, *args: Any, **kwargs: Any) -> Any:
+        if is_loader(dataloader):
+            shard = connector.trainer.distributed_sampler_kwargs or {}
+            known = "rank" in shard and "num_replicas" in shard
+            dataloader._reader.ranks.of_strategy = (shard["rank"], shard["num_replicas"]) if known else None
+        return original(connector, dataloader, *args, **kwargs)
+
+    return prepare_dataloader
+
+
+class NoBatchSampler:
+    """The attribute batch_sampler of a Loader that was given none. It is None, except for DeepSpeedStrategy.
+
+    That reads batch_sampler.batch_size in the call that makes the first Loader, so it is too late to wrap it.
+    """
+
+    def __get__(self, loader: Any, kind: Any = None) -> Any:
+        if loader is not None and sys._getframe(1).f_code.co_name == "_auto_select_batch_size":
+            return SimpleNamespace(batch_size=loader.batch_size or 1)
+        return None

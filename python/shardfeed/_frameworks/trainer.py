@@ -1,0 +1,76 @@
+"""Notice what goes wrong between a Loader and the Trainer of transformers that reads it."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Mapping
+from types import FrameType
+from typing import Any
+
+# Layers that carry a state from token to token, and need seq_idx to reset it.
+_RECURRENT = {"conv", "mamba", "linear_attention"}
+# Models that don't find the documents from position_ids, and the first version of transformers in which they do.
+_APART_SINCE = {"bloom": (sys.maxsize, 0), "gpt_oss": (5, 0), "opt": (5, 0), "falcon": (5, 0)}
+_OTHERS_APART_SINCE = (4, 53)
+
+
+def calling() -> Any:
+    """Return the Trainer that has called this function, or None."""
+    kind = getattr(sys.modules.get("transformers.trainer"), "Trainer", None)
+    frame: FrameType | None = sys._getframe(1) if kind is not None else None
+    while frame is not None:
+        if frame.f_globals.get("__name__") == "transformers.trainer" and isinstance(frame.f_locals.get("self"), kind or ()):
+            return frame.f_locals["self"]
+        frame = frame.f_back
+    return None
+
+
+def trains_on(trainer: Any, loader: Any) -> bool:
+    """Report whether a Loader has the Trainer's training data."""
+    return getattr(trainer.callback_handler, "train_dataloader", None) is loader
+
+
+def lost_groups(trainer: Any) -> str:
+    """Return a warning if the Trainer's own sampler would choose the rows of a batch, or else ""."""
+    args = trainer.args
+    stock = sys.modules["transformers.trainer"].Trainer
+    if getattr(args, "group_by_length", False) or getattr(args, "train_sampling_strategy", "") == "group_by_length":
+        lost = "group_by_length"
+    elif getattr(args, "batch_sampler", "batch_sampler") != "batch_sampler":  # of sentence-transformers
+        lost = "the Trainer's batch_sampler"
+    elif type(trainer)._get_train_sampler is not stock._get_train_sampler:
+        lost = f"the sampler of {type(trainer).__name__}"
+    else:
+        return ""
+    return (
+        f"{lost} has no effect on a Loader, so batches lose their groups: leave get_train_dataloader as it is, and start the "
+        "program with python -m shardfeed. For files, Dataset.bucket groups by length"
+    )
+
+
+def leak(trainer: Any, batch: Any) -> str:
+    """Return a warning if the Trainer's model lets the documents of a packed batch see each other, or else ""."""
+    config = getattr(trainer.model, "config", None)
+    if not hasattr(config, "get_text_config") or not isinstance(batch, Mapping) or "position_ids" not in batch:
+        return ""
+    cure = _cure(trainer, config, batch)
+    return cure and f"the packed documents of a row see each other: {cure}"
+
+
+def _cure(trainer: Any, whole: Any, batch: Mapping[str, Any]) -> str:
+    config = whole.get_text_config()
+    kind = config.model_type
+    if _RECURRENT.intersection(getattr(config, "layer_types", None) or ()) and "seq_idx" not in batch:
+        return f"{kind} has recurrent or convolutional layers, so use pack(..., flatten=True), and install the model's kernels"
+    if "flash" in str(getattr(config, "_attn_implementation", "")):  # which takes cu_seq_lens_q
+        return ""
+    transformers = sys.modules["transformers"]
+    version = tuple(int(number) for number in re.findall(r"\d+", transformers.__version__)[:2])
+    if version < _APART_SINCE.get(kind, _OTHERS_APART_SINCE):
+        return f"{kind} of transformers {transformers.__version__} doesn't find them by position_ids, so use Dataset.bucket instead of pack"
+    own_call = type(trainer).compute_loss is not transformers.Trainer.compute_loss  # which may turn the cache off
+    checkpointing = trainer.model.training and getattr(trainer.model, "is_gradient_checkpointing", False)  # which does
+    if batch.get("use_cache", getattr(config, "use_cache", False)) and not own_call and not checkpointing:
+        return "set model.config.use_cache = False after making the Trainer"
+    return ""

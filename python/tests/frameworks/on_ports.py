@@ -1,0 +1,227 @@
+"""A Loader does what programs for Accelerate, Trainer and Lightning expect of a DataLoader, or warns once with the cure."""
+
+import contextlib
+import itertools
+import os
+import warnings
+from unittest import mock
+
+import lightning
+import torch
+import torch.distributed as dist
+import torch.distributed.checkpoint as checkpoint
+import transformers
+from accelerate import Accelerator, DataLoaderConfiguration
+from accelerate.state import AcceleratorState
+from accelerate.utils import DeepSpeedPlugin
+from lightning.pytorch.strategies import DDPStrategy
+from torch.distributed.device_mesh import init_device_mesh
+from torch.optim import lr_scheduler
+from torch.utils.data import BatchSampler, DataLoader, DistributedSampler, RandomSampler
+
+from common import fork
+from shardfeed import Loader, write
+from with_transformers import ShardTrainer
+
+
+@contextlib.contextmanager
+def warns_once(words=""):
+    """Expect one warning of the Loader's with these words, or without words, none."""
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        yield
+    ours = [str(each.message) for each in caught if any(word in str(each.message) for word in ("a Loader", "packed documents"))]
+    assert len(ours) == bool(words) and all(words in message for message in ours), ours
+
+
+def make(rows=16, size=2, **options):
+    return Loader(range(rows), size, num_workers=0, **options)
+
+
+def rows(batches):
+    return [batch.tolist() for batch in batches]
+
+
+def gathered(value):
+    values = [None, None]
+    dist.all_gather_object(values, value)
+    return values
+
+
+SCHEDULES = [
+    lambda optimizer, steps: lr_scheduler.LambdaLR(optimizer, lambda step: max(0, 1 - step / steps)),
+    lambda optimizer, steps: lr_scheduler.CosineAnnealingLR(optimizer, steps),
+    lambda optimizer, steps: transformers.get_cosine_schedule_with_warmup(optimizer, 1, steps),
+]
+
+
+def schedules():
+    accelerator, loader = Accelerator(), make()
+    for schedule_of, epochs, factor in itertools.product(SCHEDULES, (2, 3), (1, 2)):
+        optimizer = torch.optim.SGD([torch.zeros(1, requires_grad=True)], 1.0)
+        schedule = schedule_of(optimizer, epochs * len(loader) * factor)
+        optimizer, loader, schedule = accelerator.prepare(optimizer, loader, schedule)
+        batches = itertools.chain.from_iterable([loader] * epochs)
+        at_once = epochs == 3
+        with warns_once("len(loader) * accelerator.num_processes" if factor == 1 else ""):
+            for _ in itertools.islice(batches, 1 if at_once and factor == 1 else None):
+                optimizer.step()
+                schedule.step()
+        del batches
+
+
+def samplers(rank):
+    accelerator = Accelerator()
+    same = {"sampler": range(16)}, {"size": 1, "batch_sampler": BatchSampler(RandomSampler(range(16)), 3, False)}
+    shards = {"sampler": range(rank, 16, 2)}, {"sampler": DistributedSampler(range(16))}, {"size": 1, "batch_sampler": [[rank]] * 8}
+    for options in *same, *shards:
+        loader = accelerator.prepare(make(**options))
+        with warns_once("DistributedSampler" if options in same else ""):
+            rows(loader)
+            rows(loader)
+    with warns_once():
+        rows(make(sampler=range(16)))  # each rank evaluates all rows
+    with warns_once("split_batches"):
+        Accelerator(dataloader_config=DataLoaderConfiguration(split_batches=True)).prepare(make())
+
+
+def deepspeed():
+    """DeepSpeed isn't installed, so a function that reads the setting stands for Accelerate's call of it."""
+    accelerator = Accelerator()
+    plugin = mock.Mock(DeepSpeedPlugin, deepspeed_config={}, is_train_batch_min=True)
+    plugin.is_auto.side_effect = lambda name: name not in plugin.deepspeed_config
+    with (
+        mock.patch.object(Accelerator, "distributed_type", "DEEPSPEED"),
+        mock.patch.object(AcceleratorState, "deepspeed_plugin", plugin),
+        mock.patch.object(Accelerator, "_prepare_deepspeed", lambda self, *loaders: [dict(plugin.deepspeed_config)]),
+    ):
+        assert accelerator.prepare(make(size=4), make(size=8)) == {"train_micro_batch_size_per_gpu": 4}
+
+
+def checkpoints(rank):
+    """With each further key, the checkpoint takes the Loader's values from other ranks."""
+
+    def start(seed):
+        return make(sampler=DistributedSampler(range(16), seed=seed))
+
+    first, same, other = start(1), start(1), start(2)
+    batches = iter(first)
+    next(batches)
+    states = [{"a": 0, "loader": first}, {"loader": first}]
+    for i, state in enumerate(states):
+        checkpoint.save(state, checkpoint_id=f"checkpoint-{i}")
+    want, checkers = rows(batches), []
+    for i, state in enumerate(states):
+        same.set_epoch(0)
+        checkpoint.load({**state, "loader": same}, checkpoint_id=f"checkpoint-{i}")
+        assert rows(same) == want
+        other.set_epoch(0)
+        checkpoint.load({**state, "loader": other}, checkpoint_id=f"checkpoint-{i}")
+        refused = False
+        try:
+            rows(other)
+        except ValueError as error:
+            refused = "batches differ" in str(error)
+        checkers.append(gathered(refused).index(True))
+        other = start(2)
+    assert sorted(checkers) == [0, 1]
+
+
+def arguments(**options):
+    quiet = dict(report_to="none", disable_tqdm=True, save_strategy="no")
+    return transformers.TrainingArguments("run", per_device_train_batch_size=2, max_steps=1, use_cpu=True, **quiet, **options)
+
+
+class Model(torch.nn.Linear):
+    def forward(self, input_ids):
+        return {"loss": super().forward(input_ids.float()).sum()}
+
+
+def train(loader, model=None, kind=transformers.Trainer, **options):
+    class Returning(kind):
+        def get_train_dataloader(self):
+            return loader
+
+    Returning(model or Model(1, 1), arguments(**options)).train()
+
+
+def trainers():
+    class Grouping(transformers.Trainer):
+        def _get_train_sampler(self, dataset=None):
+            return [i // 4 for i in range(16)]
+
+    data = [{"input_ids": torch.tensor([i])} for i in range(16)]
+    by_length = {"train_sampling_strategy": "group_by_length"}
+    for words, options, of_trainer in [
+        ("DistributedSampler", {"sampler": range(16)}, {}),
+        ("group_by_length", {}, by_length),
+        ("python -m shardfeed", {}, {"kind": Grouping}),
+        ("split_batches", {}, {"accelerator_config": {"split_batches": True}}),
+        ("", {"sampler": DistributedSampler(data)}, by_length),
+        ("", {}, {}),
+    ]:
+        with warns_once(words):
+            train(Loader(data, 2, num_workers=0, **options), **of_trainer)
+
+    class Documented(ShardTrainer, Grouping):
+        pass
+
+    for batch in Documented(Model(1, 1), arguments(), train_dataset=data).get_train_dataloader():
+        assert batch["input_ids"][0] == batch["input_ids"][1]
+
+
+def mesh_of_accelerate(rank):
+    accelerator, loader, own = Accelerator(), make(shuffle=False), make(sampler=range(16))
+    released = {"epoch": 0, "batch": 7, "order": "sampler", "seed": 0, "rank": rank, "world_size": 2}
+    for shape in (1, 2), (2, 1):
+        mesh = init_device_mesh("cpu", shape, mesh_dim_names=("dp_shard", "tp"))
+        accelerator.state.device_mesh = mesh
+        theirs = accelerator.prepare(DataLoader(range(16), 2))
+        assert sorted(sum(rows(loader), [])) == list(range(16))[rank % shape[0] :: shape[0]]
+        assert len(loader) == len(theirs)
+        own.load_state_dict(released)
+        assert rows(own) == [[14, 15]]
+    accelerator.state.device_mesh = None
+
+
+def mesh_of_lightning():
+    class TensorParallel(DDPStrategy):
+        distributed_sampler_kwargs = {"num_replicas": 1, "rank": 0}  # as ModelParallelStrategy has them
+
+    class Predicting(lightning.LightningModule):
+        def predict_step(self, batch):
+            return batch.tolist()
+
+    trainer = lightning.Trainer(strategy=TensorParallel(), devices=2, logger=False, enable_progress_bar=False)
+    assert sum(trainer.predict(Predicting(), make(shuffle=False)), []) == list(range(16))
+
+
+def device():
+    """The device meta stands for a GPU."""
+    os.environ["ACCELERATE_TORCH_DEVICE"] = "meta"
+    del os.environ["ACCELERATE_USE_CPU"]
+    accelerator = Accelerator()
+    assert next(iter(accelerator.prepare(make()))).is_meta
+    assert next(iter(accelerator.prepare_data_loader(make()))).is_meta
+    assert not next(iter(accelerator.prepare(make(device="cpu")))).is_meta
+    assert not next(iter(accelerator.prepare(make(), device_placement=[False]))).is_meta
+    on_cpu = Loader("documents", pad={"input_ids": 0}, collate_fn=lambda batch: torch.tensor(batch["input_ids"].numpy()))
+    assert next(iter(accelerator.prepare(on_cpu))).is_meta
+
+
+def check(rank, world):
+    if world == 1:
+        device()
+        return
+    schedules()
+    samplers(rank)
+    deepspeed()
+    checkpoints(rank)
+    mesh_of_accelerate(rank)
+    trainers()
+    mesh_of_lightning()
+
+
+write("documents", [{"input_ids": list(range(1, n))} for n in (4, 5, 3, 6, 4, 3)])
+for world in 1, 2:
+    fork(check, world)
