@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import multiprocessing
+import pickle
 import sys
 import warnings
+import weakref
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, suppress
 from typing import Any
@@ -19,9 +21,10 @@ from .._feed.process import Feed
 from .._workers import epochs, generators
 from .._workers.errors import Failure
 from .._workers.pool import Pool
-from .._workers.recipe import NO_ROW, Maker, Recipe, Result
+from .._workers.reach import code_of
+from .._workers.recipe import Maker, Recipe, Result
+from .._workers.seat import Seat
 from .._workers.seeds import like_a_worker
-from .._workers.stack import Stacker
 from .reader import Reader
 from .stats import Times
 
@@ -32,6 +35,7 @@ class Runner:
     drops = False  # see Recipe
     seed_warning = ""  # is given if the first row draws random numbers
     _epochs: epochs.Epochs | None = None  # as the workers have copied them
+    _latest: weakref.ref[Pool] | None = None  # the workers of the latest pass
     _warned: frozenset[str] = frozenset()
 
     def __init__(
@@ -43,17 +47,19 @@ class Runner:
         self._skipped: set[int] = set()
 
     def __getstate__(self) -> dict[str, Any]:
-        return {**vars(self), "_running": None, "_epochs": None, "_skipped": set()}
+        return {**vars(self), "_running": None, "_epochs": None, "_latest": None, "_skipped": set()}
 
     def batches(self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times) -> Generator[tuple[Step, Any], None, None]:
         """Yield the batch of each step."""
         feed, source, request = reader.ready(), reader.source, reader.request
         recipe = Recipe(source, reader.table["samples"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors, self.drops)
         recipe.notes_draws = bool(self.seed_warning)
+        recipe.epoch = epoch
+        recipe.init = self._init
         steps = reader.resolved(steps)
         here = self._workers == 0 or (self._workers is None and multiprocessing.current_process().daemon)  # which can't have children
         try:
-            with closing(_here(recipe, feed, steps) if here else self._in_workers(recipe, feed, epoch, steps)) as results:
+            with closing(_here(recipe, feed, steps) if here else self._in_workers(recipe, feed, steps)) as results:
                 for step, result in results:
                     times.user += result.user_seconds
                     times.decode += result.decode_seconds
@@ -75,21 +81,24 @@ class Runner:
             errors = [failure.explained()]
         raise errors.pop()  # outside the handler and from no variable, so that it has no context and makes no cycle
 
-    def _in_workers(self, recipe: Recipe, feed: Feed, epoch: int, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:
+    def has_batch(self) -> bool:
+        """Report whether the workers have the next batch ready. Without workers, they never do."""
+        pool = self._latest() if self._latest else None
+        return pool is not None and pool.has_result()
+
+    def _in_workers(self, recipe: Recipe, feed: Feed, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:
         pool = self._running[0] if self._running and self._running[1:] == (feed, recipe.source) else None
         keep = False
         if pool is not None and pool.workers and self._epochs is not None and (changed := self._epochs.changed()):
             self._warn_once(epochs.WARNING, changed)
         try:
             if pool is None or not pool.workers:
-                pool, count = Pool(self._timeout), feed.table["workers"]
+                pool = Pool(self._timeout)
                 self._running = (pool, feed, recipe.source) if self._persistent else None
                 self._epochs = epochs.Epochs(recipe.source) if self._persistent else None
                 method = self._method or multiprocessing.get_start_method(allow_none=True) or multiprocessing.get_all_start_methods()[0]
                 try:
-                    for number in range(count):
-                        calls = feed.connect() if recipe.source.files else None
-                        pool.start(multiprocessing.get_context(method), calls, recipe, number, count, epoch, self._init)
+                    _start(pool, recipe, feed, method)
                 except TypeError as error:
                     if self._workers or self._method:
                         raise
@@ -99,6 +108,7 @@ class Runner:
             if self._workers == 0:
                 yield from _here(recipe, feed, steps)
                 return
+            self._latest = weakref.ref(pool)
             with suppress(GeneratorExit):  # a break keeps the workers
                 yield from pool.map(steps, self._ahead)
             keep = self._persistent
@@ -121,9 +131,22 @@ class Runner:
                 warnings.warn(f"skipping {failure}", stacklevel=4)
 
 
+def _start(pool: Pool, recipe: Recipe, feed: Feed, method: str) -> None:
+    count = feed.table["workers"]
+    for _ in range(count):
+        calls = feed.connect() if recipe.source.files else None
+        try:
+            pool.start(multiprocessing.get_context(method), recipe, count, calls)
+        except (pickle.PicklingError, AttributeError, TypeError) as error:
+            raise TypeError(
+                f"workers that start by {method} need code that can be pickled: {error}: define it at the "
+                'top level of a module, or use multiprocessing_context="fork" or num_workers=0'
+            ) from error
+
+
 def _here(recipe: Recipe, feed: Feed, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:
-    stacker = Stacker(lambda size: numpy.empty(size, "uint8"))
-    maker = Maker(recipe, feed.calls() if recipe.source.files else None, stacker, [NO_ROW, 0], generators.Generators(recipe.source, in_loop=True))
+    seat = Seat.alone(feed.calls() if recipe.source.files else None)
+    maker = Maker(recipe, seat, generators.Generators(code_of(recipe.source), in_loop=True))
     for step in steps:
         with like_a_worker():
             result = maker.make(step)

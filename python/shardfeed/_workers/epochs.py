@@ -9,7 +9,7 @@ from typing import Any
 import numpy
 
 from .._data.source import Source
-from .reach import reachable
+from .reach import code_of, reachable
 
 WARNING = (
     "%s.set_epoch has no effect on the workers, which keep their copy from an earlier pass: "
@@ -21,7 +21,7 @@ class Epochs:
     """Remembers the attributes of the objects that have a method set_epoch."""
 
     def __init__(self, source: Source) -> None:
-        self._copied = [(each, _attributes(each)) for each in reachable(source) if _has_set_epoch(each)]
+        self._copied = [(each, _attributes(each)) for each in reachable(code_of(source)) if _has_set_epoch(each)]
 
     def changed(self) -> str:
         """Return the type of an object that has other attributes now, or ""."""

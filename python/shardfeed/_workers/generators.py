@@ -1,4 +1,4 @@
-"""Notice if the user's code draws from a random generator of its own, which the Loader doesn't seed."""
+"""Notice if the user's code draws from a random generator of its own, which we don't seed."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from typing import Any
 
 import numpy
 
-from .._data.source import Source
 from .reach import reachable
 
 WARNING = (
     "your Dataset, transform or collator draws from a random generator of its own (%s), which shardfeed doesn't seed: "
     "workers repeat each other's numbers, and a resumed run draws others. Seed it for each sample from shardfeed.sample_seed(), "
-    "as in numpy.random.default_rng(sample_seed()), or with albumentations, transform.set_random_seed(sample_seed())"
+    "as in numpy.random.default_rng(sample_seed()), or with albumentations, "
+    "transform.set_random_state(numpy.random.default_rng(sample_seed()), random.Random(sample_seed()))"
 )
 _NEAR = 1 << 22  # bytes of output within which a generator has gone on, and wasn't seeded
 
@@ -28,9 +28,9 @@ class Generators:
     in_loop says that the code runs in the loop's process, which may use the same generators between batches.
     """
 
-    def __init__(self, source: Source, in_loop: bool) -> None:
+    def __init__(self, code: list[Any], in_loop: bool) -> None:
         self.unseeded = ""  # the type of a generator that has gone on from its earlier state
-        self._source, self._in_loop = source, in_loop
+        self._code, self._in_loop = code, in_loop
         self._watched: list[tuple[Any, Any]] = []  # generators, each with a copy of its earlier state
         self._known: dict[int, Any] = {}  # all that were found, by their ids
         self._suspects: set[int] = set()
@@ -72,7 +72,7 @@ class Generators:
         self._watched = watched
 
     def _find(self) -> None:
-        found = {id(each): each for each in reachable(self._source) if _is_own(each) and id(each) not in self._known}
+        found = {id(each): each for each in reachable(self._code) if is_own(each) and id(each) not in self._known}
         self._known.update(found)
         self._watched = self._watched + [(each, _copy(each)) for each in found.values()]
 
@@ -81,8 +81,8 @@ def _unchanged(watched: list[tuple[Any, Any]]) -> list[tuple[Any, Any]]:
     return [(each, before) for each, before in watched if _output(each, 16) == _output(before, 16)]
 
 
-def _is_own(value: Any) -> bool:
-    """Report whether a value is a generator, and none of those that the Loader seeds."""
+def is_own(value: Any) -> bool:
+    """Report whether a value is a generator, and none of those that we seed."""
     kind, torch = type(value), sys.modules.get("torch")
     if torch is not None and kind is torch.Generator:
         return value is not torch.default_generator and value.device.type == "cpu"

@@ -1,19 +1,18 @@
-"""Start worker processes, hand them steps, and notice if they die or hang."""
+"""Start worker processes, hand them tasks, and notice if they die or hang."""
 
 from __future__ import annotations
 
 import itertools
+import math
 import multiprocessing
 import os
-import pickle
 import select
 import signal
 import socket
 import threading
 import time
 import weakref
-from collections import deque
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Collection, Generator, Iterable, Iterator
 from contextlib import ExitStack, suppress
 from typing import Any
 
@@ -22,7 +21,7 @@ from .._feed.calls import Calls
 from . import process
 from .channel import Channel
 from .errors import Failure
-from .recipe import NO_ROW, Result
+from .seat import NO_ROW, Task, Work
 from .shared import Inbox
 
 
@@ -34,17 +33,17 @@ class _Worker:
         self.process: Any = None
         self.watched: Any = None  # its end of the lifeline, which must outlive it to kill its children
         self.current: Any = None  # has the row that the worker reads
-        self.steps: dict[int, Step] = {}  # that it owes, by ticket
+        self.tasks: dict[int, Task] = {}  # that it owes, by ticket
 
-    def post(self, ticket: int, step: Step | None) -> None:
-        self.channel.post((ticket, step and tuple(step), self.inbox.returned()))
+    def post(self, ticket: int, task: Task | None) -> None:
+        self.channel.post((ticket, task, self.inbox.returned()))
 
     def doing(self) -> str:
         if self.current is None:
             return "while it started"
         if self.current[0] != NO_ROW:
             return f"in row {self.current[0]}"
-        return f"in {next(iter(self.steps.values())).describe()}" if self.steps else "between rows"
+        return f"in {next(iter(self.tasks.values())).describe()}" if self.tasks else "between rows"
 
     def died(self) -> RuntimeError:
         self.process.join(0.5)
@@ -74,85 +73,125 @@ class Pool:
         self._lock = threading.RLock()
         _pools.add(self)
 
-    def start(self, context: Any, calls: Calls | None, *arguments: Any) -> None:
-        """Add a worker, which takes over calls. The arguments are the last ones of process.main."""
+    def start(self, context: Any, work: Work, count: int, calls: Calls | None = None) -> None:
+        """Add one of count workers, which takes over calls."""
         ours, theirs = socket.socketpair()
         watched, lifeline = multiprocessing.Pipe(duplex=False)
         worker = _Worker(len(self.workers), ours, lifeline)
         self.workers.append(worker)
-        child = context.Process(target=process.main, args=(theirs, watched, calls, *arguments), daemon=True)
+        child = context.Process(target=process.main, args=(theirs, watched, calls, work, worker.number, count), daemon=True)
         with theirs, calls.socket if calls else ExitStack():
             _fork.worker = True
             try:
                 child.start()
-            except (pickle.PicklingError, AttributeError, TypeError) as error:
-                raise TypeError(
-                    f"workers that start by {context.get_start_method()} need code that can be pickled: {error}: define it at the "
-                    'top level of a module, or use multiprocessing_context="fork" or num_workers=0'
-                ) from error
             finally:
                 _fork.worker, worker.watched = False, watched
         worker.process = child
         self._poll.register(ours, select.POLLIN)
         self._by_socket[ours.fileno()] = worker
 
+    def processes(self) -> list[Any]:
+        """Return the processes of the workers."""
+        return [worker.process for worker in self.workers]
+
     def abort(self) -> None:
         """Close the pool after a dead or hung worker, without keeping the loop waiting."""
         _stop(self.workers, 0.3)
 
-    def map(self, steps: Iterator[Step], ahead: int) -> Generator[tuple[Step, Result], None, None]:
+    def submit(self, task: Task, number: int) -> int:
+        """Give a task to the worker with this number, and return the ticket for its result."""
+        with self._lock:
+            worker = self._worker(number)
+            ticket = next(self._tickets)
+            worker.post(ticket, task)
+            worker.tasks[ticket] = task
+            self._watch(worker)
+        return ticket
+
+    def wait(self, tickets: Collection[int]) -> bool:
+        """Wait until one of the tickets, if there are any, has a result. Return False at the timeout.
+
+        Raise RuntimeError if a worker has died.
+        """
+        with self._lock:
+            self._worker(0)
+            began = time.monotonic()
+            self._receive(0)  # to notice a dead worker
+            if tickets and self._results.keys().isdisjoint(tickets):
+                self._return_loans()
+            while tickets and self._results.keys().isdisjoint(tickets):
+                if self._timeout and time.monotonic() - began > self._timeout:
+                    return False
+                self._receive(100)
+        return True
+
+    def hanging(self, number: int) -> str:
+        """Say what a worker does, after a timeout."""
+        worker = self._worker(number)
+        return f"worker {worker.number} (pid {worker.process.pid}) hangs {worker.doing()}: raise timeout, or use num_workers=0 to debug it"
+
+    def take(self, ticket: int) -> Any:
+        """Return the result or Failure of a ticket, or None if it hasn't arrived."""
+        return self._results.pop(ticket, None)
+
+    def forget(self, tickets: Iterable[int], cancel: bool) -> None:
+        """Drop the results of tickets. With cancel, the workers also leave out the tasks that they haven't begun."""
+        with self._lock:
+            for ticket in tickets:
+                self._results.pop(ticket, None)
+                for worker in self.workers:
+                    if worker.tasks.pop(ticket, None) is not None and cancel:
+                        worker.post(ticket, None)
+
+    def map(self, steps: Iterator[Step], ahead: int) -> Generator[tuple[Step, Any], None, None]:
         """Yield the result of each step in order, or raise its Failure. Each worker is some steps ahead."""
-        waiting: deque[tuple[int, Step]] = deque()
+        waiting: dict[int, Step] = {}
+
+        def submit(count: int) -> None:
+            for step in itertools.islice(steps, count):
+                waiting[self.submit(step, step.number)] = step
+
         try:
-            self._submit(steps, ahead * len(self.workers), waiting.append)
+            submit(ahead * len(self.workers))
             while waiting:
-                result = self._result(*waiting[0])
-                self._submit(steps, 1, waiting.append)
-                yield waiting.popleft()[1], result
+                ticket = next(iter(waiting))
+                result = self._result(ticket, waiting[ticket])
+                submit(1)
+                yield waiting.pop(ticket), result
                 del result
         except RuntimeError:
             self.abort()
             raise
         finally:
-            with self._lock:
-                for ticket, step in waiting:
-                    self._results.pop(ticket, None)
-                    if self.workers and self._worker(step).steps.pop(ticket, None) is not None:
-                        self._worker(step).post(ticket, None)
+            self.forget(waiting, cancel=True)
 
-    def _worker(self, step: Step) -> _Worker:
-        if not self.workers:
-            raise RuntimeError("the workers of this loop have ended, or belong to the process that forked this one: start the loop again")
-        return self.workers[step.number % len(self.workers)]
-
-    def _submit(self, steps: Iterator[Step], count: int, sent: Callable[[tuple[int, Step]], None]) -> None:
-        for step in itertools.islice(steps, count):
-            with self._lock:
-                ticket, worker = next(self._tickets), self._worker(step)
-                worker.steps[ticket] = step
-                worker.post(ticket, step)
-                self._watch(worker)
-            sent((ticket, step))
-
-    def _result(self, ticket: int, step: Step) -> Result:
+    def has_result(self) -> bool:
+        """Report whether the oldest step is done, so that map wouldn't wait."""
         with self._lock:
-            worker, began = self._worker(step), time.monotonic()
-            if ticket in self._results:
-                self._receive(0)  # to notice a dead worker
-            elif worker.inbox.largest >= 1 << 22 and (returned := worker.inbox.returned()):  # or its next batch takes new memory
-                worker.channel.post((None, None, returned))
-                self._watch(worker)
-            while ticket not in self._results:
-                if self._timeout and time.monotonic() - began > self._timeout:
-                    raise RuntimeError(
-                        f"the Loader timed out after {self._timeout:g} s: worker {worker.number} (pid {worker.process.pid}) hangs "
-                        f"{worker.doing()}: raise timeout, or use num_workers=0 to debug it"
-                    )
-                self._receive(100)
-            result: Any = self._results.pop(ticket)
+            with suppress(RuntimeError):  # map reports a dead worker
+                self.wait([])
+            owed = [ticket for worker in self.workers for ticket in worker.tasks]
+            return bool(self._results) and min(self._results) < min(owed, default=math.inf)
+
+    def _result(self, ticket: int, step: Step) -> Any:
+        if not self.wait([ticket]):
+            raise RuntimeError(f"the Loader timed out after {self._timeout:g} s: {self.hanging(step.number)}")
+        result = self.take(ticket)
         if isinstance(result, Failure):
             raise Failure(result.error, result.where, result.trace)  # result would make a cycle with its traceback
-        return Result(*result)
+        return result
+
+    def _worker(self, number: int) -> _Worker:
+        if not self.workers:
+            raise RuntimeError("the workers of this loop have ended, or belong to the process that forked this one: start the loop again")
+        return self.workers[number % len(self.workers)]
+
+    def _return_loans(self) -> None:
+        """Tell the workers now which large batches are free, or their next ones take new memory."""
+        for worker in self.workers:
+            if worker.inbox.largest >= 1 << 22 and (returned := worker.inbox.returned()):
+                worker.channel.post((None, None, returned))
+                self._watch(worker)
 
     def _receive(self, milliseconds: int) -> None:
         for descriptor, events in self._poll.poll(milliseconds):
@@ -170,7 +209,7 @@ class Pool:
                     worker.current = worker.inbox.borrow(message).cast("q")
                     continue
                 result = worker.inbox.unpack(*message[1])
-                if worker.steps.pop(message[0], None):
+                if worker.tasks.pop(message[0], None) is not None:
                     self._results[message[0]] = result
         if time.monotonic() - self._checked > 0.2:  # a child of a dead worker may hold its socket open
             self._checked = time.monotonic()
@@ -202,8 +241,7 @@ def _stop(workers: list[_Worker], patience: float = 3) -> None:
         worker.inbox, worker.current = Inbox(), None  # a traceback may keep the worker
         if worker.process is not None:
             worker.process.join()
-            with suppress(ValueError):  # the program has reaped it
-                worker.process.close()
+            worker.process = None  # which closes its pipes
 
 
 _pools: weakref.WeakSet[Pool] = weakref.WeakSet()
@@ -232,4 +270,5 @@ def _in_child() -> None:
         pool.close()
 
 
-os.register_at_fork(before=_before_fork, after_in_parent=_in_parent, after_in_child=_in_child)
+if hasattr(os, "register_at_fork"):  # Windows has none
+    os.register_at_fork(before=_before_fork, after_in_parent=_in_parent, after_in_child=_in_child)

@@ -3,34 +3,29 @@
 from __future__ import annotations
 
 import gc
+import multiprocessing.util
 import os
 import signal
 import socket
 import sys
 from collections import deque
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from typing import Any
 
-from .._batches.step import Step
 from .._feed.calls import Calls
 from .channel import Channel
 from .errors import Failure
-from .generators import Generators
-from .recipe import NO_ROW, Maker, Recipe
-from .seeds import sample_seed, seeder
+from .seat import NO_ROW, Seat, Task, Work
 from .shared import Outbox
 from .stack import Stacker
 
 
-def main(
-    end: socket.socket, lifeline: Any, calls: Calls | None, recipe: Recipe, number: int, count: int, epoch: int,
-    init: Callable[[int], Any] | None,
-) -> None:
-    """Make batches until the loop closes the socket.
+def main(end: socket.socket, lifeline: Any, calls: Calls | None, work: Work, number: int, count: int) -> None:
+    """Do tasks until the loop closes the socket.
 
-    The loop sends (ticket, step or None to cancel it, ended loans). It first gets the loan of the
-    current row's number, and then (ticket, packed Result or Failure).
+    The loop sends (ticket, task or None to cancel it, ended loans). It first gets the loan of the
+    current row's number, and then (ticket, packed result or Failure).
     """
     gc.freeze()  # or the collector would copy all pages that a fork shares
     _end_with(lifeline)
@@ -49,37 +44,33 @@ def main(
         current = memoryview(shared).cast("q")
         current[0] = NO_ROW
         send(outbox.lend(shared))
-        stacker, failure = Stacker(outbox.allocate), None
-        generators = Generators(recipe.source, in_loop=False)
+        failure = None
         try:
-            _prepare(recipe, number, count, epoch, stacker)
-            if init is not None:
-                with generators.seeding():
-                    init(number)
+            do = work.start(Seat(number, count, Stacker(outbox.allocate), current, calls))
         except Exception as error:
             failure = Failure(error, f"the worker_init_fn of worker {number}")
-        maker = Maker(recipe, calls, stacker, current, generators)
-        tasks: deque[tuple[int, Step]] = deque()
+        tasks: deque[tuple[int, Task]] = deque()
         while True:
-            for ticket, step, returned in channel.receive(wait=not tasks):
+            for ticket, task, returned in channel.receive(wait=not tasks):
                 outbox.take_back(returned)
-                if step is None:
-                    tasks = deque(task for task in tasks if task[0] != ticket)
+                if task is None:
+                    tasks = deque(waiting for waiting in tasks if waiting[0] != ticket)
                 else:
-                    tasks.append((ticket, Step(*step)))
+                    tasks.append((ticket, task))
             if tasks:
-                ticket, step = tasks.popleft()
-                send((ticket, outbox.pack(failure) if failure else _answer(maker, outbox, step)))
+                ticket, task = tasks.popleft()
+                send((ticket, outbox.pack(failure) if failure else _answer(do, outbox, task)))
+    multiprocessing.util._exit_function()  # type: ignore[attr-defined]  # it sends what the user's code has put into a Queue
     os._exit(0)  # the loop waits, and unloading torch is slow
 
 
-def _answer(maker: Maker, outbox: Outbox, step: Step) -> Any:
+def _answer(do: Callable[[Any], Any], outbox: Outbox, task: Task) -> Any:
     try:
-        return outbox.pack(tuple(maker.make(step)))
+        return outbox.pack(do(task))
     except Failure as failure:
         return outbox.pack(failure)
     except Exception as error:
-        return outbox.pack(Failure(error, f"pickling {step.describe()}: return values that can be pickled, or use num_workers=0"))
+        return outbox.pack(Failure(error, f"pickling {task.describe()}: return values that can be pickled, or use num_workers=0"))
 
 
 def _end_with(lifeline: Any) -> None:
@@ -94,18 +85,3 @@ def _end_with(lifeline: Any) -> None:
     fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the loop
     signal.signal(signal.SIGTERM, signal.SIG_DFL)  # and so is a handler that saves a checkpoint
-
-
-def _prepare(recipe: Recipe, number: int, count: int, epoch: int, stacker: Stacker) -> None:
-    """Seed the process, and make it look like a worker of torch's DataLoader."""
-    seeder("worker", recipe.seed, epoch, recipe.rank)(number)
-    if not recipe.tensors and sys.modules.get("torch") is None:
-        return
-    import torch
-    from torch.utils.data._utils import collate, worker
-
-    torch.set_num_threads(1)
-    ExitStack().enter_context(torch.autocast("cpu", enabled=False))  # a fork inherits the loop's
-    torch.default_generator.manual_seed(sample_seed())
-    worker._worker_info = worker.WorkerInfo(id=number, num_workers=count, seed=sample_seed(), dataset=recipe.source.dataset)
-    collate.default_collate_fn_map[torch.Tensor] = stacker.stack  # in a worker, torch's function uses /dev/shm

@@ -18,9 +18,14 @@ _MOST_ITEMS = 64  # of a container: a long one has data
 _PLAIN = (str, bytes, int, float, bool, type(None), ModuleType)
 
 
-def reachable(source: Source) -> Iterator[Any]:
-    """Yield the Dataset, transform and collator, and what they refer to, the nearest first."""
-    waiting = deque([source.data, source.transform, source.collator])
+def code_of(source: Source) -> list[Any]:
+    """Return the Dataset, transform and collator of a Loader."""
+    return [source.data, source.transform, source.collator]
+
+
+def reachable(code: Iterable[Any]) -> Iterator[Any]:
+    """Yield some objects of the user's, and what they refer to, the nearest first."""
+    waiting = deque(code)
     seen: dict[int, Any] = {}  # it keeps the objects, so that their ids stay theirs
     while waiting and len(seen) < _MOST_OBJECTS:
         value = waiting.popleft()

@@ -12,15 +12,14 @@ from typing import Any, NamedTuple
 from .._batches.step import Step
 from .._data.bad_rows import may_skip, too_many
 from .._data.source import Source
-from .._feed.calls import Calls
 from .._feed.rows import decode
 from .copying import copy_row
 from .errors import Failure
 from .generators import Generators
-from .seeds import seeder, states
-from .stack import Stacker
-
-NO_ROW = -1
+from .reach import code_of
+from .seat import NO_ROW, Seat, pose_as_torch_worker
+from .seeds import sample_seed, seeder
+from .states import get_states
 
 
 @dataclass
@@ -35,6 +34,19 @@ class Recipe:
     tensors: bool
     drops: bool = False  # whether the collator gets None for bad rows, and for those that the transform drops
     notes_draws: bool = False  # whether to set Result.drew
+    epoch: int = 0  # in which the workers start
+    init: Callable[[int], Any] | None = None  # the worker_init_fn
+
+    def start(self, seat: Seat) -> Callable[[Step], Result]:
+        """Prepare a worker, and return the function that makes its batches."""
+        generators = Generators(code_of(self.source), in_loop=False)
+        seeder("worker", self.seed, self.epoch, self.rank)(seat.number)
+        if self.tensors or sys.modules.get("torch") is not None:
+            pose_as_torch_worker(seat, sample_seed(), self.source.dataset)
+        if self.init is not None:
+            with generators.seeding():
+                self.init(seat.number)
+        return Maker(self, seat, generators).make
 
 
 class Result(NamedTuple):
@@ -50,11 +62,11 @@ class Result(NamedTuple):
 
 
 class Maker:
-    """Follows a recipe in this process. current[0] is the row that it works on, or NO_ROW. current[1] tells it to exit."""
+    """Follows a recipe in this process."""
 
-    def __init__(self, recipe: Recipe, calls: Calls | None, stacker: Stacker, current: Any, generators: Generators) -> None:
+    def __init__(self, recipe: Recipe, seat: Seat, generators: Generators) -> None:
         self._generators = generators
-        self._recipe, self._calls, self._stacker, self._current = recipe, calls, stacker, current
+        self._recipe, self._calls, self._stacker, self._current = recipe, seat.calls, seat.stacker, seat.current
         self._source = recipe.source
         self._in_batches = _reads_batches(self._source.data) and not recipe.drops  # write seeds by row
         self._skipped: dict[int, Failure] = {}
@@ -97,7 +109,7 @@ class Maker:
                 raise SystemExit
             current[0] = row if type(row) is int and 0 <= row < 2**63 else NO_ROW
             seed(position)
-            before = states() if recipe.notes_draws and position == 0 else None
+            before = get_states() if recipe.notes_draws and position == 0 else None
             try:
                 sample = data[row] if together is None else self._item(together, k)
                 if transform is not None:
@@ -107,7 +119,7 @@ class Maker:
             except Exception as error:
                 rows[k], sample = self._replace(step, row, error, lambda: seed(position))  # noqa: B023
             if before is not None:
-                self._drew = before != states()
+                self._drew = before != get_states()
             if k < 2:  # a whole batch may draw too many numbers to follow
                 self._generators.look()
             if staging:

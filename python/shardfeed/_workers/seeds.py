@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pickle
 import random
 import struct
 import sys
@@ -11,6 +10,8 @@ from contextlib import contextmanager, nullcontext
 from hashlib import blake2b
 
 import numpy.random
+
+from .states import get_states, set_states
 
 _split = struct.Struct("<QQII").unpack
 _current: int | None = None
@@ -22,16 +23,17 @@ def sample_seed() -> int:
     Use it for a generator that a Dataset or transform owns: numpy.random.default_rng(sample_seed()).
     """
     if _current is None:
-        raise RuntimeError("no sample is being read: call sample_seed in a Dataset, transform or collator that a Loader runs")
+        raise RuntimeError("no sample is being read: call sample_seed in a Dataset, transform or collator that a Loader or DataLoader runs")
     return _current
 
 
-def seeder(*key: object) -> Callable[[int], None]:
+def seeder(*key: object, torch_bits: int = 64) -> Callable[[int], None]:
     """Return a function that seeds random, numpy and torch from the key and a number.
 
     Resumed runs rely on these seeds, so the derivation must not change.
     """
     template = " ".join(map(str, key)).encode() + b" %d"
+    torch_mask = (1 << torch_bits) - 1
     modules, seed_numpy = sys.modules, numpy.random.seed
     generator = vars(random)["_inst"]
     seed_random = super(random.Random, generator).seed  # random.seed, without its checks of the type
@@ -45,33 +47,33 @@ def seeder(*key: object) -> Callable[[int], None]:
         seed_numpy(for_numpy)
         torch = modules.get("torch")
         if torch is not None:  # torch.manual_seed also seeds all GPUs, which is slow
-            torch.default_generator.manual_seed(for_torch)
+            torch.default_generator.manual_seed(for_torch & torch_mask)
 
     return seed
 
 
-def states() -> list[object]:
-    """Return a value that changes if one of the global generators draws a number."""
-    torch = sys.modules.get("torch")
-    return [random.getstate(), pickle.dumps(numpy.random.get_state()), None if torch is None else torch.get_rng_state().tolist()]
+@contextmanager
+def keeping_seeds() -> Iterator[None]:
+    """Undo what a seeder, and the user's code after it, do within this context."""
+    global _current
+    states, current = get_states(), _current
+    try:
+        yield
+    finally:
+        _current = current
+        set_states(states)
 
 
 @contextmanager
 def like_a_worker() -> Iterator[None]:
     """Give torch one thread and no autocast, so that sums round as in a worker. Then restore it and the generators."""
-    global _current
     torch = sys.modules.get("torch")
-    of_random, of_numpy, current = random.getstate(), numpy.random.get_state(), _current
     if torch is not None:
-        of_torch, threads = torch.get_rng_state(), torch.get_num_threads()
+        threads = torch.get_num_threads()
         torch.set_num_threads(1)
     try:
-        with nullcontext() if torch is None else torch.autocast("cpu", enabled=False):
+        with keeping_seeds(), nullcontext() if torch is None else torch.autocast("cpu", enabled=False):
             yield
     finally:
-        _current = current
-        random.setstate(of_random)
-        numpy.random.set_state(of_numpy)
         if torch is not None:
-            torch.set_rng_state(of_torch)
             torch.set_num_threads(threads)

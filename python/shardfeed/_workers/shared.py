@@ -16,6 +16,7 @@ import select
 import tempfile
 import weakref
 from collections import defaultdict, deque
+from contextlib import suppress
 from typing import Any
 
 import numpy
@@ -129,7 +130,8 @@ class Outbox(_Files):
         for size, warm in self._warm.items():
             while warm and warm[0][0] < self._batches - _PATIENCE:
                 block = warm.popleft()[1]
-                self._maps[block[0]].madvise(mmap.MADV_REMOVE, block[1], size)
+                with suppress(OSError):  # gVisor doesn't implement it
+                    self._maps[block[0]].madvise(mmap.MADV_REMOVE, block[1], size)
                 self._cold[size].append(block)
 
     def _grow(self, size: int) -> Block:

@@ -1,0 +1,55 @@
+"""What a worker process gives the code that it runs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import ExitStack
+from typing import Any, NamedTuple, Protocol
+
+import numpy
+
+from .._feed.calls import Calls
+from .stack import Stacker
+
+NO_ROW = -1
+
+
+class Seat(NamedTuple):
+    """The place of a worker in its pool."""
+
+    number: int
+    workers: int
+    stacker: Stacker  # which writes into the memory that the loop gets
+    current: Any  # current[0] is the row that is being read, or NO_ROW. current[1] tells the worker to exit.
+    calls: Calls | None  # to the Go process
+
+    @staticmethod
+    def alone(calls: Calls | None = None, number: int = 0, workers: int = 0) -> Seat:
+        """Return the seat of a process that is in no Pool, such as the loop's."""
+        return Seat(number, workers, Stacker(lambda size: numpy.empty(size, "uint8")), [NO_ROW, 0], calls)
+
+
+class Task(Protocol):
+    """What the loop asks of a worker. It is pickled."""
+
+    def describe(self) -> str:
+        """Name the task, for an error."""
+
+
+class Work(Protocol):
+    """The user's code and its settings. It is pickled for workers that aren't forked."""
+
+    def start(self, seat: Seat) -> Callable[[Any], Any]:
+        """Prepare the worker, and return the function that does a task. That may raise a Failure."""
+
+
+def pose_as_torch_worker(seat: Seat, seed: int, dataset: Any) -> None:
+    """Make this process look like a worker of torch's DataLoader."""
+    import torch
+    from torch.utils.data._utils import collate, worker
+
+    torch.set_num_threads(1)
+    ExitStack().enter_context(torch.autocast("cpu", enabled=False))  # a fork inherits the loop's
+    torch.default_generator.manual_seed(seed)
+    worker._worker_info = worker.WorkerInfo(id=seat.number, num_workers=seat.workers, seed=seed, dataset=dataset)
+    collate.default_collate_fn_map[torch.Tensor] = seat.stacker.stack  # in a worker, torch's function uses /dev/shm
