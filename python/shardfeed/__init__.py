@@ -1,5 +1,7 @@
 """Load sharded training data, fast and in an exact order."""
 
+from typing import TYPE_CHECKING as _TYPE_CHECKING
+
 from . import _pickles
 from ._batches.batch import Batch
 from ._data.dataset import Dataset, concat, mix
@@ -11,3 +13,15 @@ from ._writing.write import write
 __all__ = ["Batch", "Dataset", "Images", "Loader", "concat", "mix", "sample_seed", "write"]
 
 _pickles.keep_names()
+
+# DataLoader is a subclass of PyTorch's, so only its first use imports torch, and it isn't in __all__.
+if _TYPE_CHECKING:
+    from ._dataloader.loader import DataLoader as DataLoader
+else:
+
+    def __getattr__(name: str) -> object:
+        if name != "DataLoader":
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from ._dataloader.loader import DataLoader
+
+        return DataLoader

@@ -10,7 +10,7 @@ from .._feed.calls import Calls
 
 
 class Stats(dict[str, Any]):
-    """The result of Loader.stats: a dict that prints as a short report.
+    """The result of a loader's method stats: a dict that prints as a short report.
 
     batches: How many the loops got.
     wait_share: The share of the loops' time that they waited for a batch, from 0 to 1.
@@ -37,6 +37,17 @@ class Times:
         result = function(batch)
         self.user += perf_counter() - began
         return result
+
+    def stats_of_user_code(self) -> Stats:
+        """Return the statistics of a DataLoader, which has no Go process and no other stage."""
+        share = self.wait / (self.wait + self.work) if self.batches else 0.0
+        waited = f"The loop waited for data {100 * share:.0f} % of its time"
+        bottleneck, advice = "none", f"{waited}: loading is not the bottleneck."
+        if share >= 0.05:
+            bottleneck = "user code"
+            advice = f"{waited}, mostly for user code: raise num_workers if cores are idle, or store the result of the steps that aren't random."
+        stages = {"download": 0.0, "decode": 0.0, "gather": 0.0, "user_code": self.user}
+        return Stats(batches=self.batches, wait_share=share, **stages, bottleneck=bottleneck, advice=advice)
 
     def stats(self, calls: Calls) -> Stats:
         """Add the times of the Go process, which also finds the bottleneck."""

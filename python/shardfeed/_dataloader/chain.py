@@ -1,0 +1,143 @@
+"""Find what decides the rows of a pass: the samplers within samplers, their epoch, their rank and their generators."""
+
+from __future__ import annotations
+
+import random
+import sys
+from collections.abc import Sized
+from numbers import Integral
+from typing import Any, NamedTuple
+
+import numpy
+import torch
+from torch.utils.data import IterableDataset, Sampler
+
+from .._workers.generators import is_own
+from .._workers.states import States, get_states, set_states, set_torch_state, torch_state, without_arrays
+
+
+class Snapshot(NamedTuple):
+    """All that a replay must set."""
+
+    states: States  # of the global generators
+    own: list[tuple[str, Any]]  # the kind and state of each of the chain's generators
+    epoch: int | None
+
+
+class Chain:
+    """A sampler or an IterableDataset, with the samplers that it wraps. generator is the loader's."""
+
+    def __init__(self, outer: Any, generator: Any = None) -> None:
+        self.skip = 0  # batches, which Accelerate has asked to leave out
+        while type(outer) is getattr(sys.modules.get("accelerate.data_loader"), "SkipBatchSampler", None):
+            self.skip += outer.skip_batches
+            outer = outer.batch_sampler
+        self.outer = outer
+        self.generator = generator
+        self._members = _members(outer)
+        told = [member for member in self._members if callable(getattr(member, "set_epoch", None))]
+        # The member that the program tells the epoch. Not each shows it.
+        self.told: Any = next((member for member in told if _integer(member, "epoch") is not None), told[0] if told else None)
+        self._shows_epoch = _integer(self.told, "epoch") is not None
+
+    @staticmethod
+    def of(loader: Any) -> Chain:
+        """Return the chain of a DataLoader."""
+        return Chain(loader.dataset if isinstance(loader.dataset, IterableDataset) else loader._index_sampler, loader.generator)
+
+    def epoch(self) -> int | None:
+        """Return the epoch that was set, or None if no member shows one."""
+        return int(self.told.epoch) if self._shows_epoch else None
+
+    def set_epoch(self, epoch: int | None) -> None:
+        """Set the epoch, if it is another."""
+        if self._shows_epoch and epoch not in (None, self.epoch()):
+            self.told.set_epoch(epoch)
+
+    def length(self) -> int | None:
+        """Return the number of batches in an epoch of a sampler, or None if it doesn't say."""
+        try:
+            return len(self.outer) if isinstance(self.outer, Sized) else None
+        except (TypeError, NotImplementedError):  # a batch sampler has asked a sampler without a length
+            return None
+
+    def rank(self) -> int | None:
+        """Return the data-parallel rank for which a member shards, or None."""
+        ranks = (_integer(member, name) for member in self._members for name in ("process_index", "rank"))
+        return next((rank for rank in ranks if rank is not None), None)
+
+    def is_synchronized(self) -> bool:
+        """Report whether Accelerate shards it, which gives the samplers of all ranks the generator of rank 0."""
+        return any(_integer(member, "process_index") is not None for member in self._members)
+
+    def generators(self) -> list[Any]:
+        """Return the generators of the loader and of the members, each once."""
+        held = [self.generator, *(value for member in self._members for value in _attributes(member).values())]
+        return list({id(value): value for value in held if is_own(value)}.values())
+
+    def own_states(self) -> list[tuple[str, Any]]:
+        """Return the kind and state of each generator."""
+        return [(_kind(generator), _get_state(generator)) for generator in self.generators()]
+
+    def set_own_states(self, states: list[tuple[str, Any]]) -> None:
+        """Set the generators. Some samplers make theirs only when they start."""
+        for generator, (kind, state) in zip(self.generators(), states):
+            if _kind(generator) == kind:
+                _set_state(generator, state)
+
+    def snapshot(self) -> Snapshot:
+        """Return the generators' states and the epoch."""
+        return Snapshot(get_states(), self.own_states(), self.epoch())
+
+    def restore(self, snapshot: Snapshot) -> None:
+        """Set the epoch, and then the generators, which set_epoch may seed."""
+        self.set_epoch(snapshot.epoch)
+        self.set_own_states(snapshot.own)
+        set_states(snapshot.states)
+
+
+def _members(outer: Any) -> list[Any]:
+    """Return an object and the samplers within it, the outermost first."""
+    members = [outer]
+    for member in members:
+        attributes = _attributes(member)
+        inner = [value for name, value in attributes.items() if name.endswith("sampler") or issubclass(type(value), Sampler)]
+        inner.append(_attributes(attributes.get("dataset")).get("_sampler"))  # Lightning shards a sampler as if it were a Dataset
+        for value in inner:
+            if value is not None and not any(value is known for known in members):
+                members.append(value)
+    return members
+
+
+def _attributes(value: Any) -> dict[str, Any]:
+    return getattr(value, "__dict__", {})
+
+
+def _integer(member: Any, name: str) -> int | None:
+    value = getattr(member, name, None)
+    return int(value) if isinstance(value, Integral) else None
+
+
+def _kind(generator: Any) -> str:
+    return type(getattr(generator, "bit_generator", generator)).__name__
+
+
+def _get_state(generator: Any) -> Any:
+    if isinstance(generator, torch.Generator):
+        return torch_state(generator)
+    if isinstance(generator, random.Random):
+        return generator.getstate()
+    if isinstance(generator, numpy.random.Generator):
+        return without_arrays(generator.bit_generator.state)
+    return without_arrays(generator.get_state(legacy=False))
+
+
+def _set_state(generator: Any, state: Any) -> None:
+    if isinstance(generator, torch.Generator):
+        set_torch_state(generator, state)
+    elif isinstance(generator, random.Random):
+        generator.setstate(state)
+    elif isinstance(generator, numpy.random.Generator):
+        generator.bit_generator.state = state
+    else:
+        generator.set_state(state)

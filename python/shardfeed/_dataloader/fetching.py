@@ -1,0 +1,194 @@
+"""Have the tasks of a pass done, in the loop's process or in workers, and hand over the results as PyTorch does."""
+
+from __future__ import annotations
+
+import multiprocessing
+import sys
+import weakref
+from collections.abc import Collection, Sequence
+from concurrent.futures import Future
+from typing import Any, Union
+
+from torch._utils import ExceptionWrapper
+
+from .._batches.device import pin, pin_thread
+from .._workers.errors import Failure
+from .._workers.pool import Pool
+from .indexed import IndexedPass
+from .iterable import IterablePass
+from .portable import TorchPool
+from .work import Result, Work
+
+Pass = Union[IndexedPass, IterablePass]
+
+
+class InLoop:
+    """Reads each batch when the loop asks for it."""
+
+    def __init__(self, work: Work, pins: bool) -> None:
+        self._read = work.start_in_loop()
+        self._pins = pins
+        self._pass: Any = None
+        self._task: Any = None  # which Ctrl-C may have interrupted
+
+    def call_each(self, tasks: Sequence[Any]) -> list[Result]:
+        """Do a task for each copy of the Dataset."""
+        return [self._read(task) for task in tasks]
+
+    def begin(self, this: Pass) -> None:
+        """Take the tasks of a pass from now on."""
+        self._pass = this
+        self._task = None
+
+    def next(self) -> Result | None:
+        """Return the next batch or error, or None at the end."""
+        if not self._pass.is_live(0):
+            return None
+        task = self._task = self._task or self._pass.task()
+        if task is None:
+            return None
+        result = self._read(task)
+        self._task = None
+        return result if self._pass.note(task, 0, result) else None
+
+    def batch(self, result: Result) -> Any:
+        """Return the batch of a result, or raise its error."""
+        if result.failure is not None:
+            raise result.failure.error
+        return pin(result.batch) if self._pins else result.batch
+
+    def close(self) -> None:
+        """Do nothing: there is no worker."""
+
+
+class InWorkers:
+    """Keeps each worker some batches ahead. The workers end with it."""
+
+    def __init__(self, loader: Any, work: Work, pins: bool) -> None:
+        self._count, self._in_order, self._timeout = loader.num_workers, getattr(loader, "in_order", True), loader.timeout
+        self._ahead = loader.prefetch_factor * loader.num_workers
+        self._pass: Any = None
+        self._turn = 0  # the worker that gets the next task
+        self._worker = 0  # that made the last result
+        self._waiting: dict[int, tuple[Any, int]] = {}  # tasks and their workers, by ticket
+        self._arrived: dict[int, Result] = {}
+        self._pool = _start(loader, work) if sys.platform.startswith("linux") else TorchPool(loader, work)
+        self.processes = self._pool.processes()
+        self._pinning = pin_thread() if pins else None
+        self.close = weakref.finalize(self, _stop, self._pool, self._pinning)
+
+    def call_each(self, tasks: Sequence[Any]) -> list[Result]:
+        """Give each worker a task, and wait for all."""
+        self._forget()
+        tickets = [self._pool.submit(task, worker) for worker, task in enumerate(tasks)]
+        results = []
+        for worker, ticket in enumerate(tickets):
+            self._wait([ticket], worker)
+            results.append(_as_result(self._pool.take(ticket)))
+        return results
+
+    def begin(self, this: Pass) -> None:
+        """Give the workers the first tasks of a pass."""
+        self._forget()
+        self._pass = this
+        self._turn = this.record.progress.turn
+        for _ in range(self._ahead):
+            self._submit()
+
+    def next(self) -> Result | None:
+        """Return the next batch or error, or None at the end."""
+        while self._waiting:
+            ticket = self._next_ticket()
+            task, self._worker = self._waiting.pop(ticket)
+            result = self._arrived.pop(ticket)
+            counts = self._pass.note(task, self._worker, result)
+            self._submit()
+            if counts:
+                return result
+        return None
+
+    def batch(self, result: Result) -> Any:
+        """Return the batch of the last result, or raise its error."""
+        if result.failure is not None:
+            raise _as_torch_raises(result.failure, self._worker)
+        return result.batch if self._pinning is None else result.batch.result()
+
+    def _submit(self) -> None:
+        workers = [(self._turn + k) % self._count for k in range(self._count)]
+        live = [worker for worker in workers if self._pass.is_live(worker)]
+        task = self._pass.task() if live else None
+        if task is None:
+            return
+        worker = live[0] if self._in_order else min(live, key=self._tasks_of)
+        self._waiting[self._pool.submit(task, worker)] = task, worker
+        self._turn = worker + 1
+
+    def _tasks_of(self, worker: int) -> int:
+        return sum(worker == other for _, other in self._waiting.values())
+
+    def _next_ticket(self) -> int:
+        """Wait for the oldest task, or with in_order=False for any."""
+        oldest = next(iter(self._waiting))
+        wanted = [oldest] if self._in_order else list(self._waiting)
+        self._wait(wanted if self._arrived.keys().isdisjoint(wanted) else [], self._waiting[oldest][1])
+        for ticket in self._waiting:
+            if (answer := self._pool.take(ticket)) is not None:
+                self._arrived[ticket] = self._pinned(_as_result(answer))
+        return next(ticket for ticket in wanted if ticket in self._arrived)
+
+    def _pinned(self, result: Result) -> Result:
+        """Pin a batch as soon as it is here, while the loop uses an earlier one."""
+        if self._pinning is None:
+            return result
+        pinned: Future[Any] = self._pinning.submit(pin, result.batch)
+        return result._replace(batch=pinned)
+
+    def _wait(self, tickets: Collection[int], worker: int) -> None:
+        try:
+            arrived = self._pool.wait(tickets)
+        except RuntimeError as error:
+            dead = ", ".join(str(process.pid) for process in self.processes if not process.is_alive())
+            self._pool.abort()
+            self.close()
+            if dead:
+                raise RuntimeError(f"DataLoader worker (pid(s) {dead}) exited unexpectedly: {error}") from None
+            raise
+        if not arrived:
+            raise RuntimeError(f"DataLoader timed out after {self._timeout} seconds: {self._pool.hanging(worker)}")
+
+    def _forget(self) -> None:
+        # As in PyTorch, the workers finish these tasks, so that what they hold doesn't depend on timing.
+        self._pool.forget(self._waiting, cancel=False)
+        self._waiting.clear()
+        self._arrived.clear()
+
+
+def _start(loader: Any, work: Work) -> Pool:
+    pool = Pool(loader.timeout)
+    try:
+        for _ in range(loader.num_workers):
+            pool.start(loader.multiprocessing_context or multiprocessing, work, loader.num_workers)
+    except BaseException:
+        pool.abort()
+        raise
+    return pool
+
+
+def _stop(pool: Pool | TorchPool, pinning: Any) -> None:
+    pool.close()
+    if pinning is not None:
+        pinning.shutdown(cancel_futures=True)
+
+
+def _as_result(answer: Result | Failure) -> Result:
+    return Result(failure=answer) if isinstance(answer, Failure) else answer
+
+
+def _as_torch_raises(failure: Failure, worker: int) -> BaseException:
+    wrapper = ExceptionWrapper((type(failure.error), failure.error, None), f"in DataLoader worker process {worker}")  # type: ignore[no-untyped-call]
+    wrapper.exc_msg = f"{failure.trace}It happened in {failure.where}."
+    try:
+        wrapper.reraise()  # type: ignore[no-untyped-call]
+    except Exception as error:
+        return error.with_traceback(None)  # which would make a cycle, and keep the workers
+    return failure.error

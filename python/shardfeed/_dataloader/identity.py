@@ -1,0 +1,29 @@
+"""Keep a value for an object of the user's, without changing the object."""
+
+from __future__ import annotations
+
+import weakref
+from typing import Generic, TypeVar
+
+_Value = TypeVar("_Value")
+
+
+class ByIdentity(Generic[_Value]):
+    """A WeakKeyDictionary whose keys need not be hashable."""
+
+    def __init__(self) -> None:
+        self._values: dict[int, _Value] = {}
+        self._kept: list[object] = []  # keys that can't have weak references, so that their ids stay theirs
+
+    def get(self, key: object) -> _Value | None:
+        """Return the value of a key, or None."""
+        return self._values.get(id(key))
+
+    def set(self, key: object, value: _Value) -> None:
+        """Keep a value as long as the key lives."""
+        if id(key) not in self._values:
+            try:
+                weakref.finalize(key, self._values.pop, id(key)).atexit = False
+            except TypeError:
+                self._kept.append(key)
+        self._values[id(key)] = value

@@ -1,0 +1,158 @@
+"""A pass over a map-style Dataset: draw the indices of its batches, and draw them again to resume."""
+
+from __future__ import annotations
+
+import itertools
+from collections import deque
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+from torch.utils.data import Subset
+
+from .._workers.seeds import keeping_seeds
+from .chain import Chain
+from .fingerprint import extend, fingerprint
+from .position import Position, count_repeat
+from .record import Progress, Record
+from .samples import Rows
+from .work import Result
+
+_END = object()
+
+
+class IndexedPass:
+    """Makes tasks of what the sampler yields. indices is the sampler's iterator, and from_copy is for Shuffling.drawing."""
+
+    def __init__(self, loader: Any, chain: Chain, position: Position, record: Record, indices: Iterator[Any], from_copy: bool) -> None:
+        self.record = record
+        self._chain, self._position, self._indices, self._from_copy = chain, position, indices, from_copy
+        self._shard = _shard(loader, chain, record.rank)
+        self._owed: deque[Rows] = deque()  # drawn by a replay, and not yet given
+        self._epoch: int | None = None  # of the sampler at the last batch
+        record.length = chain.length()
+        record.progress = Progress(given=chain.skip)
+        # A subclass may make many epochs of one endless sampler.
+        self._per_epoch = record.length
+        if record.length is None:
+            with suppress(TypeError, NotImplementedError):
+                self._per_epoch = len(loader)
+
+    def is_live(self, worker: int) -> bool:
+        """Report whether a worker takes tasks."""
+        return True
+
+    def task(self) -> Rows | None:
+        """Return the next task, or None at the end."""
+        if self._owed:
+            return self._owed.popleft()
+        while not self.record.exhausted:
+            task = self._draw() if self.record.first else self._draw_first()
+            if task is not None and task.number >= self.record.progress.given:
+                return task
+        return None
+
+    def note(self, task: Rows, worker: int, result: Result) -> bool:
+        """Note that the loop gets the result of a task. Report that it is a batch or an error."""
+        given, early = self.record.progress[:2]
+        if task.number != given or early:
+            early |= {task.number}
+            while given in early:
+                early -= {given}
+                given += 1
+        else:
+            given += 1
+        self.record.progress = Progress(given, early, worker + 1)
+        return True
+
+    def replay(self, saved: Record, same_rank: bool) -> bool:
+        """Draw what the saved pass had drawn, from the generators that it had. Report whether the sampler uses any."""
+        chain, record = self._chain, self.record
+        record.progress = saved.progress._replace(given=max(saved.given, chain.skip))
+        root = self._position.root(chain)  # before the generators are another rank's
+        with keeping_seeds():
+            chain.restore(saved.start)
+            before = chain.snapshot()
+            self._indices = iter(chain.outer)
+            drew = before[:2] != chain.snapshot()[:2]
+            if saved.first is None:
+                return drew
+            chain.restore(saved.first)
+            before = chain.snapshot()
+            record.first = saved.first
+            self._epoch = saved.epoch
+            self._draw_again(saved, None if same_rank or chain.told is None else root)
+            return drew or before[:2] != chain.snapshot()[:2]
+
+    def has_more(self) -> bool:
+        """Report whether there is another task."""
+        if self.record.first is None:
+            return True
+        task = self.task()
+        if task is not None:
+            self._owed.appendleft(task)
+        return task is not None
+
+    def _draw_again(self, saved: Record, root: int | None) -> None:
+        """Draw the saved pass's batches. root is this rank's, if it may differ from the saved one."""
+        record = self.record
+        for number in range(saved.drawn + saved.exhausted):
+            self._chain.set_epoch(saved.epochs.get(number))
+            indices = self._next_indices()
+            if indices is _END:
+                return
+            if number == 0 and saved.key is not None:
+                record.key = saved.key if root is None else (root, self._epoch_for_seeds(indices), saved.key[2])
+            task = self._task(indices)
+            if number >= record.progress.given and number not in record.progress.early:
+                self._owed.append(task)
+
+    def _draw_first(self) -> Rows | None:
+        with self._position.shuffling.drawing(self._from_copy):
+            self.record.first = self._chain.snapshot()
+            self._epoch = self.record.epoch
+            return self._draw()
+
+    def _draw(self) -> Rows | None:
+        indices = self._next_indices()
+        return None if indices is _END else self._task(indices)
+
+    def _next_indices(self) -> Any:
+        epoch = self._chain.epoch()
+        if epoch is not None and epoch != self._epoch:
+            self.record.epochs[self.record.drawn] = self._epoch = epoch
+        indices = next(self._indices, _END)
+        self.record.exhausted = indices is _END
+        return indices
+
+    def _task(self, indices: Any) -> Rows:
+        record = self.record
+        if record.key is None:
+            record.key = self._new_key(indices)
+        root, epoch, repeat = record.key
+        later, number = divmod(record.drawn, self._per_epoch) if self._per_epoch else (0, record.drawn)
+        task = Rows(record.drawn, indices, fingerprint(indices), f"{root} {epoch + later} {repeat} {self._shard} {number}")
+        record.drawn += 1
+        record.checksum = extend(record.checksum, task.checksum)
+        return task
+
+    def _new_key(self, first_indices: Any) -> tuple[int, int, int]:
+        """Return the root, epoch and repeat of the seeds. With set_epoch, they don't depend on earlier epochs."""
+        if self._chain.told is None:
+            return self.record.base_seed, self.record.passes, 0
+        epoch = self._epoch_for_seeds(first_indices)
+        return self._position.root(self._chain), epoch, count_repeat(self._chain, epoch)
+
+    def _epoch_for_seeds(self, first_indices: Any) -> int:
+        """Return the sampler's epoch. If it doesn't show that, its first batch stands for it."""
+        return fingerprint(first_indices) if self.record.epoch is None else self.record.epoch
+
+
+def _shard(loader: Any, chain: Chain, global_rank: int) -> str:
+    """Name this rank's part of the data. Ranks with the same part get the same seeds, as tensor parallelism needs."""
+    rank = chain.rank()
+    if rank is None:  # such a function is how programs give their ranks other seeds
+        rank = global_rank if loader.num_workers and loader.worker_init_fn else 0
+    if isinstance(loader.dataset, Subset):  # each rank may have its own
+        return f"{rank}/{fingerprint(list(itertools.islice(loader.dataset.indices, 4)))}"
+    return str(rank)

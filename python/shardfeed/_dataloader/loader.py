@@ -1,0 +1,70 @@
+"""The class DataLoader. Its methods work on any DataLoader of PyTorch, so that the launcher can add them to that class."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, TypeVar
+
+import torch.utils.data
+
+from .. import _frameworks
+from .._loading.stats import Stats
+from .._options.checks import integer
+from .chain import Chain
+from .identity import ByIdentity
+from .iterator import Iterator
+from .position import Position
+
+_T_co = TypeVar("_T_co", covariant=True)
+
+# A position is no attribute, so that a loader has PyTorch's attributes, and its pickle needs no shardfeed.
+_positions: ByIdentity[Position] = ByIdentity()
+
+
+class DataLoader(torch.utils.data.DataLoader[_T_co]):
+    """PyTorch's DataLoader, with faster workers, augmentation that repeats, and a state_dict.
+
+    It takes the same arguments, and gives the same rows in the same order.
+    """
+
+    __module__ = "shardfeed"
+
+    def _get_iterator(self) -> Iterator:
+        self.check_worker_number_rationality()
+        return Iterator(self, self._position())
+
+    def state_dict(self, back: int = 0) -> dict[str, Any]:
+        """Return the position after the last batch that the loop got.
+
+        A loop that reads one batch ahead passes back=1.
+        """
+        return self._position().state(Chain.of(self), integer("back", back, 0))
+
+    def load_state_dict(self, state_dict: Mapping[str, Any]) -> None:
+        """Start the next pass at the position of a state. After the last batch of an epoch, that is the next epoch."""
+        self._position().load(state_dict, Chain.of(self))
+
+    def stats(self) -> Stats:
+        """Return where the time of all passes has gone, and what would help."""
+        return self._position().times.stats_of_user_code()
+
+    def _position(self, shared: Position | None = None) -> Position:
+        """Return the loader's position. With shared, it takes that of the loader from which a framework has made it."""
+        position = shared or _positions.get(self) or Position()
+        _positions.set(self, position)
+        return position
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Keep a loaded state in a copy, such as the one that a spawned rank gets."""
+        if self._position().loaded is None:
+            return vars(self)
+        return {**vars(self), "_loaded_state": self.state_dict()}
+
+    def __setstate__(self, attributes: dict[str, Any]) -> None:
+        vars(self).update(attributes)
+        if "_loaded_state" in attributes:
+            DataLoader.load_state_dict(self, vars(self).pop("_loaded_state"))
+
+
+DataLoader._get_iterator._shardfeed = DataLoader  # type: ignore[attr-defined]  # by which the hooks know our iterator
+_frameworks.hook_dataloaders()

@@ -1,0 +1,79 @@
+"""Write values as JSON, and read them back with their types. Unlike pickle, reading runs no code from a checkpoint."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections import OrderedDict, deque
+from collections.abc import Sequence
+from dataclasses import is_dataclass
+from typing import Any
+
+import numpy
+import torch
+
+_SCALARS = frozenset({type(None), bool, int, float, str})
+_COLLECTIONS = {kind.__name__: kind for kind in (tuple, set, frozenset)}
+_MAPPINGS = {kind.__name__: kind for kind in (dict, OrderedDict)}
+
+
+def dumps(value: Any, classes: Sequence[type] = ()) -> str:
+    """Return JSON. classes are the named tuples and dataclasses that may occur. Other objects raise TypeError."""
+    return json.dumps(_encode(value, classes), separators=(",", ":"))
+
+
+def loads(text: str, classes: Sequence[type] = ()) -> Any:
+    """Return the value that dumps was given."""
+    by_name = {kind.__name__: kind for kind in classes}
+    return json.loads(text, object_hook=lambda tagged: _decode(tagged, by_name))
+
+
+def _encode(value: Any, classes: Sequence[type]) -> Any:
+    """Return scalars and lists as they are, and anything else as {type: content}."""
+    kind = type(value)
+    if kind in _SCALARS:
+        return value
+    if kind is list:
+        return value if _SCALARS.issuperset(map(type, value)) else [_encode(item, classes) for item in value]
+    name = kind.__name__
+    content: Any
+    if kind in _COLLECTIONS.values():
+        content = list(value)
+    elif kind in _MAPPINGS.values():
+        content = [list(value), list(value.values())]
+    elif kind in classes:
+        fields = vars(value) if is_dataclass(value) else value._asdict()
+        content = [list(fields), list(fields.values())]
+    elif kind is bytes:
+        content = base64.b64encode(value).decode()
+    elif kind is deque:
+        content = [list(value), value.maxlen]
+    elif kind is torch.Tensor:
+        content = value.numpy()
+    elif kind is numpy.ndarray and value.dtype.kind in "biufcSU":
+        content = [value.tobytes(), value.dtype.str, list(value.shape)]
+    elif isinstance(value, numpy.generic):
+        name, content = "generic", numpy.asarray(value)
+    else:
+        raise TypeError(f"a value of type {name} can't be stored")
+    return {name: _encode(content, classes)}
+
+
+def _decode(tagged: dict[str, Any], classes: dict[str, type]) -> Any:
+    ((name, content),) = tagged.items()
+    if name in _COLLECTIONS:
+        return _COLLECTIONS[name](content)
+    if name in _MAPPINGS:
+        return _MAPPINGS[name](zip(*content))
+    if name == "bytes":
+        return base64.b64decode(content)
+    if name == "deque":
+        return deque(*content)
+    if name == "Tensor":
+        return torch.from_numpy(content)
+    if name == "ndarray":
+        data, dtype, shape = content
+        return numpy.frombuffer(bytearray(data), dtype).reshape(shape)
+    if name == "generic":
+        return content[()]
+    return classes[name](**dict(zip(*content)))

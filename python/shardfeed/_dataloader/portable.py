@@ -1,0 +1,120 @@
+"""Run tasks in PyTorch's workers, on systems other than Linux."""
+
+from __future__ import annotations
+
+import itertools
+from collections import deque
+from collections.abc import Callable, Collection, Iterable
+from typing import Any
+
+import torch
+from torch.utils.data import dataloader, get_worker_info
+
+from .._workers.errors import Failure
+from .._workers.seat import Seat
+from .work import Result, Work
+
+
+class TorchPool:
+    """Has the methods of Pool that a DataLoader uses. PyTorch's iterator deals tasks to the workers in turn, and answers in order."""
+
+    def __init__(self, loader: Any, work: Work) -> None:
+        self._count = loader.num_workers
+        self._tasks = _Tasks()
+        self._tickets = itertools.count()
+        self._owed = 0
+        self._results: dict[int, Any] = {}
+        inner: Any = dataloader.DataLoader(
+            _Doing(work),
+            batch_size=None,
+            sampler=self._tasks,
+            num_workers=loader.num_workers,
+            collate_fn=_unchanged,
+            timeout=loader.timeout,
+            multiprocessing_context=loader.multiprocessing_context,
+            generator=torch.Generator(),  # or it would draw from the loop's
+            prefetch_factor=(loader.prefetch_factor + 2) * loader.num_workers,  # room for the empty tasks
+        )
+        self._iterator = dataloader._MultiProcessingDataLoaderIter(inner)
+
+    def processes(self) -> list[Any]:
+        return list(self._iterator._workers)
+
+    def submit(self, task: Any, number: int) -> int:
+        while True:
+            ticket = next(self._tickets)
+            is_turn = ticket % self._count == number
+            self._tasks.waiting.append((ticket, task if is_turn else None))
+            self._iterator._try_put_index()
+            self._owed += 1
+            if is_turn:
+                return ticket
+
+    def wait(self, tickets: Collection[int]) -> bool:
+        while tickets and self._results.keys().isdisjoint(tickets):
+            self._receive()
+        return True  # at the timeout, PyTorch raises
+
+    def hanging(self, number: int) -> str:
+        return f"worker {number} hangs"
+
+    def take(self, ticket: int) -> Any:
+        return self._results.pop(ticket, None)
+
+    def forget(self, tickets: Iterable[int], cancel: bool) -> None:
+        while self._owed:
+            self._receive()
+        self._results.clear()
+
+    def close(self) -> None:
+        self._iterator._shutdown_workers()
+
+    abort = close
+
+    def _receive(self) -> None:
+        ticket, answer = next(self._iterator)
+        self._owed -= 1
+        if answer is not None:
+            self._results[ticket] = answer
+
+
+class _Tasks:
+    """A sampler that has more after it has ended."""
+
+    def __init__(self) -> None:
+        self.waiting: deque[tuple[int, Any]] = deque()
+
+    def __iter__(self) -> _Tasks:
+        return self
+
+    def __next__(self) -> tuple[int, Any]:
+        if not self.waiting:
+            raise StopIteration
+        return self.waiting.popleft()
+
+
+class _Doing(torch.utils.data.Dataset[Any]):
+    """A Dataset whose indices are tasks."""
+
+    def __init__(self, work: Work) -> None:
+        self._work = work
+        self._do: Callable[[Any], Result] | None = None
+
+    def __getitem__(self, numbered: tuple[int, Any]) -> tuple[int, Result | None]:
+        ticket, task = numbered
+        if self._do is None:
+            self._do = self._start()
+        return ticket, None if task is None else self._do(task)
+
+    def _start(self) -> Callable[[Any], Result]:
+        info = get_worker_info()
+        assert info is not None
+        try:
+            return self._work.start(Seat.alone(None, info.id, info.num_workers))
+        except Exception as error:
+            failed = Result(failure=Failure(error, f"the worker_init_fn of worker {info.id}"))
+            return lambda task: failed
+
+
+def _unchanged(answer: Any) -> Any:
+    return answer

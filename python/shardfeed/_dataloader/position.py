@@ -1,0 +1,140 @@
+"""Where a DataLoader is, from pass to pass, and where a loaded state sends it."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import Any
+
+import torch
+from torch.utils.data.dataloader import _get_distributed_settings
+
+from .._loading.stats import Times
+from .chain import Chain, Snapshot
+from .fingerprint import fingerprint
+from .identity import ByIdentity
+from .record import Progress, Record, from_state, to_state
+from .shuffling import Shuffling
+
+_MOST_BACK = 16
+
+# The epoch of a sampler's last pass, and how many passes in a row had it before. Several loaders may use one sampler.
+_repeats: ByIdentity[tuple[int, int]] = ByIdentity()
+
+
+def rank_and_world_size() -> tuple[int, int]:
+    """Return the place of this process in torch.distributed."""
+    world_size, rank = _get_distributed_settings()  # type: ignore[no-untyped-call]
+    return rank, world_size
+
+
+def count_repeat(chain: Chain, epoch: int) -> int:
+    """Note a pass with an epoch, and return how many passes in a row had it before."""
+    last, repeats = _repeats.get(chain.told) or (None, 0)
+    repeats = repeats + 1 if last == epoch else 0
+    _repeats.set(chain.told, (epoch, repeats))
+    return repeats
+
+
+class Position:
+    """The records of a loader's last passes."""
+
+    def __init__(self) -> None:
+        self.loaded: Record | None = None  # until the loop gets a batch after it
+        self.current: Record | None = None  # of the pass that began, or gave a batch, last
+        self.iterator: Callable[[], Any] = lambda: None  # a weak reference to the newest
+        self.ahead = 0  # calls of next that a framework has made before the loop needs their batches
+        self.times = Times()
+        self.has_warned = False  # of a generator that we don't seed
+        self.shuffling = Shuffling()
+        self._before: deque[tuple[Record, Progress]] = deque()  # each of the last calls of next
+        self._at_end = False  # whether the last of them has ended a pass
+        self._roots: dict[int, int] = {}  # the seeds of a loaded run, by those of this one
+        self._first_states: dict[int, int] = {}  # fingerprints of the chain's generators, by their place
+
+    def begin(self, record: Record) -> None:
+        """Note a new pass."""
+        if self._at_end:  # a loop that reads ahead into this pass hasn't counted that call
+            self._before.pop()
+        self._at_end = False
+        self.current = record
+        self.ahead = 0
+        self._before = deque(self._before, _MOST_BACK + 2 * record.world_size)  # Accelerate may read two batches ahead for each rank
+
+    def leave(self, chain: Chain) -> None:
+        """Keep the generators as the current pass leaves them, before another begins."""
+        if self.current is not None:
+            self.current.now = self._snapshot(chain)
+
+    def count(self, record: Record, before: Progress, at_end: bool = False) -> None:
+        """Note a call of next, which has found the pass at before."""
+        if not (at_end and self._at_end):
+            self._before.append((record, before))
+        self._at_end = at_end
+        self.current = record
+
+    def state(self, chain: Chain, back: int) -> dict[str, Any]:
+        """Return the state_dict from before the last calls of next."""
+        if self.loaded is not None or self.current is None:
+            return to_state(self.loaded)
+        record, progress = self.current, self.current.progress
+        back += min(self.ahead, len(self._before))
+        if back and self._before:  # else nothing can have been read ahead
+            if back > len(self._before):
+                raise ValueError(f"back is too large: the loader remembers only its last {len(self._before)} batches")
+            record, progress = self._before[-back]
+        now = self._snapshot(chain) if record is self.current or record.now is None else record.now
+        return to_state(replace(record, progress=progress, now=now, origin=self.shuffling.origin))
+
+    def load(self, state: Mapping[str, Any], chain: Chain) -> None:
+        """Set the sampler's epoch and generators as a state has them. The program may change them again before the next pass."""
+        saved = from_state(state)
+        self.loaded = saved
+        self.current = None
+        self.ahead = 0
+        self._before.clear()
+        self._at_end = False
+        if saved is None:
+            return
+        assert saved.now is not None
+        epoch = chain.epoch()
+        if epoch is not None and saved.now.epoch is not None:
+            chain.set_epoch(max(epoch, saved.now.epoch) if saved.over else saved.now.epoch)
+        if self.has_generators_of(saved, chain):
+            chain.set_own_states(saved.now.own)
+        if saved.key is not None and chain.told is not None:
+            _repeats.set(chain.told, saved.key[1:])
+        if saved.rank != rank_and_world_size()[0]:
+            return
+        self.shuffling.load(saved)
+        if saved.key is not None and chain.told is not None and chain.generator is None:
+            self._roots = dict.fromkeys([torch.initial_seed(), saved.seeds[0]], saved.key[0])
+
+    def end_loaded(self) -> None:
+        """Let the next pass be a new epoch, since the loop of the loaded state had broken its pass off."""
+        if self.loaded is not None:
+            self.loaded = replace(self.loaded, left=True)
+
+    def root(self, chain: Chain) -> int:
+        """Return the program's seed. A program that has none goes on with that of the run that it has resumed."""
+        seed: int = (chain.generator or torch).initial_seed()
+        return self._roots.get(seed, seed)
+
+    def seeds(self, chain: Chain) -> list[int]:
+        """Return a number for torch's generator and each of the chain's, which doesn't change when they draw."""
+        seeds = [torch.initial_seed()]
+        for place, (generator, state) in enumerate(zip(chain.generators(), chain.own_states())):
+            if isinstance(generator, torch.Generator):
+                seeds.append(generator.initial_seed())
+            else:
+                seeds.append(self._first_states.setdefault(place, fingerprint(state)))
+        return seeds
+
+    def has_generators_of(self, saved: Record, chain: Chain) -> bool:
+        """Report whether the generators in a state are this rank's too."""
+        return saved.seeds == self.seeds(chain) or saved.rank == rank_and_world_size()[0] or chain.is_synchronized()
+
+    def _snapshot(self, chain: Chain) -> Snapshot:
+        with self.shuffling.drawing(self.shuffling.is_behind()):
+            return chain.snapshot()

@@ -1,0 +1,127 @@
+"""What a state_dict holds. The names of these classes and their fields are stored: a new field needs a default."""
+
+from __future__ import annotations
+
+import base64
+import zlib
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from .._workers.states import States
+from . import plain
+from .chain import Snapshot
+
+_VERSION = 1
+
+
+class Bookmark(NamedTuple):
+    """A place from which a copy of an IterableDataset can be read again."""
+
+    reads: int  # before it
+    checksum: int  # of those batches
+    opening: Snapshot  # before iter(dataset)
+    reading: Snapshot | None = None  # before the next read
+    state: str | None = None  # the Dataset's own state_dict
+    at_end: bool = False  # nothing is left to read
+
+
+class Mark(NamedTuple):
+    """How far a copy of an IterableDataset has been read."""
+
+    reads: int
+    checksum: int
+    bookmark: Bookmark | None  # the last one. A reader sends None if it has made no new one.
+    ended: bool = False
+    drew: bool = False  # whether the first batch drew from a global generator
+
+
+class Progress(NamedTuple):
+    """What the loop has got of a pass."""
+
+    given: int = 0  # batches from the start of the epoch, without a gap
+    early: frozenset[int] = frozenset()  # the numbers of later ones, with in_order=False
+    turn: int = 0  # the worker that has the next batch
+    marks: tuple[Mark | None, ...] = ()  # of an IterableDataset, by worker
+
+
+@dataclass
+class Record:
+    """All that is needed to begin a pass again."""
+
+    iterable: bool
+    rank: int
+    world_size: int
+    workers: int
+    persistent: bool
+    seeds: list[int]  # which tell whether two ranks have the same generators
+    base_seed: int  # which PyTorch draws for the workers
+    shared_seed: int | None  # and for DataPipes
+    passes: int  # of persistent workers, before this one
+    start: Snapshot  # before iter(sampler)
+    progress: Progress = Progress()
+    now: Snapshot | None = None  # when the state was saved, or another pass took over
+    origin: int | None = None  # see Shuffling
+    left: bool = False  # whether the loop has broken the pass off
+
+    # Of a map-style Dataset.
+    length: int | None = None  # in batches
+    first: Snapshot | None = None  # before the first index
+    epochs: dict[int, int] = field(default_factory=dict)  # that were set during the pass, by the next batch
+    drawn: int = 0  # batches that the sampler has yielded
+    checksum: int = 0  # of their indices
+    exhausted: bool = False
+    key: tuple[int, int, int] | None = None  # of the seeds: root, epoch and repeat
+
+    # Of an IterableDataset: where the copies were left by the pass before, if they have a state of their own.
+    previous: tuple[Mark | None, ...] = ()
+
+    @property
+    def given(self) -> int:
+        """The number of batches that the loop has got."""
+        return self.progress.given
+
+    @property
+    def epoch(self) -> int | None:
+        """The epoch of the sampler or IterableDataset in this pass, if it shows one."""
+        return (self.first or self.start).epoch
+
+    @property
+    def ended(self) -> bool:
+        """Whether the loop has got all rows and their end has been seen, or it has left the pass."""
+        if self.left:
+            return True
+        if self.iterable:
+            return all(mark is not None and mark.ended for mark in self.progress.marks)
+        return self.exhausted and self.given >= self.drawn
+
+    @property
+    def over(self) -> bool:
+        """Whether the pass has ended, or the loop has got as many batches as the sampler's length says."""
+        return self.ended or self.given == self.length
+
+
+_CLASSES = Bookmark, Mark, Progress, Record, Snapshot, States
+
+
+def to_state(record: Record | None) -> dict[str, Any]:
+    """Return a state_dict. One value has it all, since torch.distributed.checkpoint may take each key from another rank."""
+    text = plain.dumps(record, _CLASSES)
+    return {"version": _VERSION, "position": base64.b64encode(zlib.compress(text.encode(), 1)).decode()}
+
+
+def from_state(state: Mapping[str, Any]) -> Record | None:
+    """Return the record in a state_dict, or None for that of a loader that hasn't begun."""
+    if not isinstance(state, Mapping):
+        raise TypeError(f"the state is of type {type(state).__name__}: pass what state_dict returned")
+    if "version" not in state or "position" not in state:
+        raise ValueError(f"the state has the keys {list(state)}: pass what state_dict of a shardfeed.DataLoader returned")
+    if state["version"] != _VERSION:
+        raise ValueError(f"the state has version {state['version']!r}, and this shardfeed reads {_VERSION}: upgrade it")
+    try:
+        record = plain.loads(zlib.decompress(base64.b64decode(state["position"])).decode(), _CLASSES)
+        if record is not None and not (isinstance(record, Record) and isinstance(record.now, Snapshot)):
+            raise ValueError("it has no record of a pass")
+    except (ValueError, TypeError, KeyError, zlib.error) as error:
+        raise ValueError(f"the state is damaged ({error}): load an earlier checkpoint") from None
+    return record

@@ -1,0 +1,219 @@
+"""Read the batches of one copy of an IterableDataset, and mark how far."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import nullcontext, suppress
+from time import perf_counter
+from typing import Any, NamedTuple
+
+import torch
+from torch.utils.data._utils import fetch
+
+from .._workers.errors import Failure
+from .._workers.generators import Generators
+from .._workers.seat import Seat
+from .._workers.seeds import keeping_seeds
+from .._workers.states import States, get_states, set_states
+from . import plain
+from .chain import Chain, Snapshot
+from .fingerprint import extend, fingerprint
+from .record import Bookmark, Mark
+from .work import Result, Work, seed_augmenters
+
+_STATE_BYTES = 1 << 16  # for each batch. A larger state of a Dataset is taken less often.
+
+
+class Read(NamedTuple):
+    """The task of reading the next batch."""
+
+    rows: Any  # a list as long as the batch, or None for one sample
+    key: str  # of the seeds for albumentations
+
+    def describe(self) -> str:
+        """Name the task, for an error."""
+        return "a batch of the IterableDataset"
+
+
+class Begin(NamedTuple):
+    """The task of starting a pass. A new worker needs none to start at the beginning."""
+
+    read: Read
+    shared_seed: int | None
+    previous: Mark | None = None  # where to bring the Dataset first, in the pass before
+    mark: Mark | None = None  # where to go on
+    now: States | None = None  # the loop's generators at that mark
+
+    def describe(self) -> str:
+        """Name the task, for an error."""
+        return "the start of the IterableDataset"
+
+
+def has_own_state(dataset: Any) -> bool:
+    """Report whether a Dataset can go on from its state_dict without losing rows."""
+    if isinstance(dataset, torch.nn.Module) or not all(callable(getattr(dataset, name, None)) for name in ("state_dict", "load_state_dict")):
+        return False
+    return not (_is_of_datasets(dataset) and _has_shuffle_buffer(dataset._ex_iterable))
+
+
+class StreamReader:
+    """Does tasks of the types Begin and Read. The global generators aren't seeded again, since the rows may depend on them."""
+
+    def __init__(self, work: Work, seat: Seat, generators: Generators | None) -> None:
+        self._work, self._seat = work, seat
+        self._chain = Chain(work.dataset)
+        self._augmenters = work.augmenters()
+        self._has_state = has_own_state(work.dataset)
+        self._fetcher: Any = None
+        self._failure: Failure | None = None  # of iter(dataset)
+        self._reads = self._checksum = 0
+        self._drew = False
+        self._loaded = False  # whether the Dataset has been given a state, and not read since
+        self._bookmark: Bookmark | None = None
+        self._sent: Bookmark | None = None
+
+    def __call__(self, task: Begin | Read) -> Result:
+        if isinstance(task, Begin):
+            return self._begin(task)
+        if self._bookmark is None and self._failure is None:
+            self._begin(Begin(task, None))
+            self._sent = None
+        if self._failure is not None:
+            return Result(failure=self._failure)
+        began = perf_counter()
+        try:
+            batch, failure = self._read(task)
+        except StopIteration:
+            if not self._has_state:
+                self._bookmark = Bookmark(self._reads, self._checksum, self._chain.snapshot(), at_end=True)
+            return Result(mark=self._mark(ended=True))
+        self._take_own_state()
+        return Result(batch, failure, perf_counter() - began, "", self._mark())
+
+    def _begin(self, task: Begin) -> Result:
+        self._failure = None
+        try:
+            if task.previous is not None:
+                self._leave_as(task.previous, task.read)
+            self._work.seed_datapipe(task.shared_seed)
+            if task.mark is None:
+                self._open()
+            elif task.now is None:
+                self._replay(task.mark, task.read)
+            else:
+                self._replay_in_loop(task.mark, task.read, task.now)
+        except Exception as error:
+            self._failure = Failure(error, task.describe())
+            return Result(failure=self._failure)
+        self._sent = None
+        return Result(mark=self._mark())
+
+    def _open(self) -> None:
+        self._reads = self._checksum = 0
+        opening = self._chain.snapshot()
+        self._iterate()
+        self._drew = opening.states != get_states()
+        self._bookmark = Bookmark(0, 0, opening)
+
+    def _iterate(self) -> None:
+        work = self._work
+        self._fetcher = fetch._IterableDatasetFetcher(work.dataset, work.batched, work.collate_fn, work.drop_last)
+
+    def _read(self, task: Read) -> tuple[Any, Failure | None]:
+        """Return the next batch, or the error in its place. Raise StopIteration at the end."""
+        assert self._bookmark is not None
+        reading = None
+        if self._reads == 0:  # the loop may have drawn since iter
+            reading = self._chain.snapshot()
+            self._bookmark = self._bookmark._replace(reading=reading)
+        if self._augmenters:
+            seed_augmenters(self._augmenters, fingerprint(f"{task.key} {self._seat.number} {self._reads}"))
+        batch = failure = None
+        try:
+            batch = self._fetcher.fetch(task.rows)
+        except StopIteration:
+            raise
+        except Exception as error:
+            failure = Failure(error, task.describe())
+        finally:
+            self._forget_loaded_state()
+        self._drew = self._drew or (reading is not None and reading.states != get_states())
+        self._reads += 1
+        self._checksum = extend(self._checksum, fingerprint(batch))
+        return batch, failure
+
+    def _mark(self, ended: bool = False) -> Mark:
+        new = None if self._bookmark is self._sent else self._bookmark
+        self._sent = self._bookmark
+        return Mark(self._reads, self._checksum, new, ended, self._drew)
+
+    def _take_own_state(self) -> None:
+        assert self._bookmark is not None
+        # After its last row, a Dataset may have set its state back for the next pass.
+        if not self._has_state or self._fetcher.ended or len(self._bookmark.state or "") > _STATE_BYTES * (self._reads - self._bookmark.reads):
+            return
+        try:
+            state = plain.dumps(self._work.dataset.state_dict())
+        except Exception:  # a replay from the last bookmark gives the same rows
+            self._has_state = False
+            return
+        snapshot = self._chain.snapshot()
+        self._bookmark = Bookmark(self._reads, self._checksum, snapshot, snapshot, state)
+
+    def _replay(self, mark: Mark, task: Read) -> None:
+        """Go to a mark's bookmark, and read on to the mark."""
+        bookmark = self._bookmark = mark.bookmark
+        assert bookmark is not None
+        self._reads, self._checksum, self._drew = bookmark.reads, bookmark.checksum, mark.drew
+        if bookmark.state is not None:
+            self._work.dataset.load_state_dict(plain.loads(bookmark.state))
+            self._loaded = True
+        self._restore(bookmark.opening)
+        if bookmark.at_end:
+            self._fetcher = fetch._IterableDatasetFetcher((), True, None, False)
+            return
+        self._iterate()
+        if bookmark.reading is not None:
+            self._restore(bookmark.reading)
+        with suppress(StopIteration):  # the loop sees that the mark differs
+            while self._reads < mark.reads:
+                self._read(task)
+
+    def _replay_in_loop(self, mark: Mark, task: Read, now: States) -> None:
+        """Replay, and give the loop its generators back. One that only the Dataset has drawn from stays where the replay leaves it."""
+        assert mark.bookmark is not None
+        loops = get_states()
+        try:
+            self._replay(mark, task)
+            began = mark.bookmark.opening.states
+            loops = States(*(new if new == saved != first else old for old, new, saved, first in zip(loops, get_states(), now, began)))
+        finally:
+            set_states(loops)
+
+    def _leave_as(self, mark: Mark, task: Read) -> None:
+        """Bring the Dataset, and a worker's generators, to where an earlier pass left them."""
+        with nullcontext() if self._seat.workers else keeping_seeds():
+            self._replay(mark, task)
+            if mark.ended:
+                with suppress(StopIteration):
+                    self._read(task)
+        self._fetcher = None
+        self._forget_loaded_state()
+
+    def _restore(self, snapshot: Snapshot) -> None:
+        self._chain.restore(snapshot._replace(epoch=None))  # which is the program's to set
+
+    def _forget_loaded_state(self) -> None:
+        if self._loaded and _is_of_datasets(self._work.dataset):  # it would start each later pass of the epoch there too
+            self._work.dataset._starting_state_dict = None
+        self._loaded = False
+
+
+def _is_of_datasets(dataset: Any) -> bool:
+    return isinstance(dataset, getattr(sys.modules.get("datasets"), "IterableDataset", ()))
+
+
+def _has_shuffle_buffer(examples: Any) -> bool:
+    """Report whether a stream of the library datasets shuffles in a buffer, whose rows its state_dict leaves out."""
+    inner = [getattr(examples, "ex_iterable", None), *getattr(examples, "ex_iterables", ())]
+    return "BufferShuffled" in type(examples).__name__ or any(_has_shuffle_buffer(each) for each in inner if each is not None)

@@ -1,0 +1,110 @@
+"""The user's code of a DataLoader, and how a worker is prepared for it."""
+
+from __future__ import annotations
+
+import random
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+import numpy
+import torch
+from torch.utils.data import IterDataPipe, MapDataPipe, dataloader, graph_settings
+from torch.utils.data._utils import collate, worker
+
+from .._workers.errors import Failure
+from .._workers.generators import Generators
+from .._workers.reach import reachable
+from .._workers.seat import Seat, pose_as_torch_worker
+from .._workers.tensors import is_dense
+from .record import Mark
+
+
+class Result(NamedTuple):
+    """A reader's answer to a task."""
+
+    batch: Any = None
+    failure: Failure | None = None  # in place of the batch
+    seconds: float = 0
+    unseeded: str = ""  # see Generators
+    mark: Mark | None = None  # of an IterableDataset. If it has ended, there is no batch.
+
+
+@dataclass
+class Work:
+    """It is pickled for workers that aren't forked."""
+
+    reader: Callable[[Work, Seat, Generators | None], Callable[[Any], Result]]
+    dataset: Any
+    collate_fn: Callable[[Any], Any]
+    batched: bool
+    drop_last: bool
+    init: Callable[[int], Any] | None
+    base_seed: int
+    shared_seed: int | None
+    rank: int
+    world_size: int
+    watches: bool  # for generators that we don't seed, which takes time
+
+    def start(self, seat: Seat) -> Callable[[Any], Result]:
+        """Prepare a worker as PyTorch does, and return its reader."""
+        seed = self.base_seed + seat.number
+        random.seed(seed)
+        torch.manual_seed(seed)
+        numpy.random.seed(worker._generate_state(self.base_seed, seat.number))  # type: ignore[no-untyped-call]
+        stock = collate.default_collate_fn_map[torch.Tensor]
+        pose_as_torch_worker(seat, seed, self.dataset)
+        collate.default_collate_fn_map[torch.Tensor] = stacking(seat) if stock is collate.collate_tensor_fn else stock
+        self.seed_datapipe(self.shared_seed)
+        if not self.watches:
+            self._initialize(seat.number)
+            return self.reader(self, seat, None)
+        generators = Generators([self.dataset, self.collate_fn], in_loop=False)
+        with generators.seeding():
+            self._initialize(seat.number)
+        return self.reader(self, seat, generators)
+
+    def start_in_loop(self) -> Callable[[Any], Result]:
+        """Return a reader for the loop's own process."""
+        if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
+            graph_settings.apply_sharding(self.dataset, self.world_size, self.rank)
+        return self.reader(self, Seat.alone(), Generators([self.dataset, self.collate_fn], in_loop=True) if self.watches else None)
+
+    def seed_datapipe(self, seed: int | None) -> None:
+        """Give a DataPipe the seed that all ranks share."""
+        if seed is not None:
+            graph_settings.apply_random_seed(self.dataset, torch.Generator().manual_seed(seed))
+
+    def augmenters(self) -> list[Any]:
+        """Return the transforms of albumentations that the code can reach. Since version 1.4.19, they have generators of their own."""
+        library = sys.modules.get("albumentations")
+        if library is None:
+            return []
+        kinds = getattr(library, "BaseCompose", ()), getattr(library, "BasicTransform", ())
+        return [each for each in reachable([self.dataset, self.collate_fn]) if issubclass(type(each), kinds) and hasattr(each, "set_random_state")]
+
+    def _initialize(self, number: int) -> None:
+        if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
+            dataloader._sharding_worker_init_fn(self.init, self.world_size, self.rank, number)
+        elif self.init is not None:
+            self.init(number)
+
+
+def seed_augmenters(augmenters: list[Any], seed: int) -> None:
+    """Let all draw from the same generators. After set_random_seed, each would draw the same numbers, and two flips would go together."""
+    of_numpy, of_random = numpy.random.default_rng(seed), random.Random(seed)
+    for augmenter in augmenters:
+        augmenter.set_random_state(of_numpy, of_random)
+
+
+def stacking(seat: Seat) -> Callable[..., Any]:
+    """Return a function that stacks into the loop's memory, and leaves to torch the tensors that it refuses or converts."""
+
+    def stack(values: Any, collate_fn_map: Any = None) -> Any:
+        first = values[0]
+        if isinstance(first, numpy.ndarray) or (is_dense(first) and all(getattr(value, "dtype", None) is first.dtype for value in values)):
+            return seat.stacker.stack(values)
+        return collate.collate_tensor_fn(values, collate_fn_map=collate_fn_map)
+
+    return stack

@@ -1,0 +1,203 @@
+"""Tests of DataLoader's state_dict for an IterableDataset. The oracle is a run that wasn't interrupted."""
+
+import collections
+
+import numpy
+import pytest
+
+torch = pytest.importorskip("torch")
+
+from noisy import Stream, draws, generators, lists, rows_of, seed_all, set_generators  # noqa: E402
+from test_dataloader_resume import as_rank, state_after, stored, with_state  # noqa: E402
+from torch.utils.data import IterableDataset, get_worker_info  # noqa: E402
+
+from shardfeed import DataLoader  # noqa: E402
+from shardfeed._dataloader import plain  # noqa: E402
+
+
+class Stateful(IterableDataset):
+    """Counts its own epochs, and sets its place back at the end."""
+
+    def __init__(self, extra=None):
+        self.passes = self.place = 0
+        self.extra = extra
+        self.reads = torch.multiprocessing.Value("i", 0)
+
+    def __iter__(self):
+        worker = get_worker_info().id if get_worker_info() else 0
+        while self.place < 8 + 3 * worker:
+            self.place += 1
+            self.reads.value += 1
+            yield numpy.array([1000 * self.passes + 100 * worker + self.place, *draws()])
+        self.place = 0
+        self.passes += 1
+
+    def state_dict(self):
+        return {"place": self.place, "passes": self.passes, "extra": self.extra}
+
+    def load_state_dict(self, state):
+        self.place, self.passes = state["place"], state["passes"]
+
+
+class WithGenerator(IterableDataset):
+    def __init__(self):
+        self.generator = numpy.random.default_rng(0)
+
+    def __iter__(self):
+        return iter(self.generator.permutation(9)[:, None])
+
+
+class Plain(IterableDataset):
+    def __init__(self, rows=range(12)):
+        self.rows = rows
+
+    def __iter__(self):
+        return (numpy.array([row]) for row in self.rows)
+
+
+def train(loader, first):
+    """Yield each batch, and None after each epoch."""
+    for _ in range(first, 3):
+        yield from (batch.tolist() for batch in loader)
+        yield None
+
+
+@pytest.mark.parametrize("kind", [Stream, Stateful, WithGenerator, lambda: Stateful(extra=bytes(100_000))])
+@pytest.mark.parametrize("workers, persistent", [(0, False), (2, False), (2, True)])
+def test_goes_on_as_if_not_stopped(kind, workers, persistent):
+    def start(seed):
+        seed_all(seed)
+        return DataLoader(kind(), 4, num_workers=workers, persistent_workers=persistent)
+
+    loader = start(1)
+    steps, states, loops = zip(*((step, loader.state_dict(), generators()) for step in train(loader, 0)))
+    per_epoch = len(steps) // 3
+    for done in range(per_epoch, 2 * per_epoch + 1) if workers else range(1, len(steps)):
+        loader = start(2)
+        loader.load_state_dict(stored(states[done - 1]))
+        set_generators(loops[done - 1])
+        assert list(train(loader, done // per_epoch)) == list(steps[done:]), done
+
+
+def test_state_of_a_resumed_pass():
+    def start():
+        return DataLoader(Stream(), 2, num_workers=2)
+
+    first, second, third = start(), start(), start()
+    batches = iter(first)
+    lists(batches, 3)
+    second.load_state_dict(first.state_dict())
+    lists(second, 8)
+    third.load_state_dict(second.state_dict(back=1))
+    assert lists(third) == lists(batches)[7:]
+
+
+def test_generator_that_only_the_dataset_draws_from():
+    loader = DataLoader(Stream(), 2)
+    batches = iter(loader)
+    lists(batches, 2)
+    state = loader.state_dict()
+    rest = lists(batches)
+    seed_all(5)
+    assert lists(with_state(state, Stream(), 2)) == rest
+
+
+def test_own_state_skips_without_reading():
+    data = Stateful()
+    state = state_after(DataLoader(Stateful(), 2), 3)
+    assert rows_of(with_state(state, data, 2)) == [7, 8]
+    assert data.reads.value == 2
+
+
+def test_state_that_cannot_be_stored_is_replayed():
+    data = Stateful(extra=object())
+    state = state_after(DataLoader(Stateful(extra=object()), 2), 3)
+    assert rows_of(with_state(state, data, 2)) == [7, 8]
+    assert data.reads.value == 8
+
+
+def test_module_has_no_place_in_its_state():
+    class Sampling(Plain, torch.nn.Module):
+        def __init__(self):
+            torch.nn.Module.__init__(self)
+            Plain.__init__(self)
+
+    assert rows_of(with_state(state_after(DataLoader(Sampling(), 5), 2), Sampling(), 5)) == [10, 11]
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+@pytest.mark.parametrize("shuffled", [False, True])
+def test_stream_of_datasets(workers, shuffled):
+    datasets = pytest.importorskip("datasets")
+
+    def start():
+        data = datasets.Dataset.from_dict({"row": range(40)}).to_iterable_dataset(num_shards=4)
+        data = data.shuffle(seed=1, buffer_size=8) if shuffled else data
+        return DataLoader(data, 4, num_workers=workers, collate_fn=lambda rows: torch.tensor([row["row"] for row in rows]))
+
+    loader = start()
+    loader.dataset.set_epoch(1)
+    whole = lists(loader)
+    other = start()
+    other.load_state_dict(state_after(loader, 3))
+    assert lists(other) == whole[3:]
+    assert lists(other) == whole
+
+
+@pytest.mark.parametrize(
+    "workers, other, words",
+    [
+        (0, lambda: DataLoader(Plain(range(1, 13)), 2), "first 3 batches differ"),
+        (0, lambda: DataLoader(Plain(range(4)), 2), "first 3 batches differ"),
+        (0, lambda: DataLoader(Plain(), 3), "first 3 batches differ"),
+        (2, lambda: DataLoader(Plain(range(1, 13)), 2, num_workers=2), "first 2 batches in worker 0 differ"),
+        (2, lambda: DataLoader(Plain(), 2, num_workers=1), "num_workers=2, and now it is 1"),
+        (0, lambda: DataLoader(range(12), 2), "map-style"),
+    ],
+)
+def test_refuses_another_replay(workers, other, words):
+    first, second = DataLoader(Plain(), 2, num_workers=workers), other()
+    list(zip(range(3), first))
+    second.load_state_dict(first.state_dict())
+    with pytest.raises(ValueError, match=words):
+        iter(second)
+
+
+def test_refuses_if_the_loop_drew_between_the_rows():
+    loader = DataLoader(Stream(), 2)
+    for _ in zip(range(3), loader):
+        torch.rand(())
+    with pytest.raises(ValueError, match="use workers"):
+        iter(with_state(loader.state_dict(), Stream(), 2))
+
+
+def test_state_of_rank_0_on_rank_1():
+    def start(rank, seed=0, workers=2):
+        seed_all(seed)
+        return DataLoader(Stream(first=1000 * rank), 2, num_workers=workers)
+
+    with as_rank(0):
+        state, alone = state_after(start(0), 3), state_after(start(0, workers=0), 3)
+    with as_rank(1):
+        whole = lists(start(1))
+        loader = start(1)
+        loader.load_state_dict(state)
+        assert lists(loader) == whole[3:]
+        for seed, workers, saved in (1, 2, state), (0, 0, alone):
+            loader = start(1, seed, workers)
+            loader.load_state_dict(saved)
+            with pytest.raises(ValueError, match="give each rank its own state"):
+                iter(loader)
+
+
+def test_values_of_a_state_keep_their_types():
+    state = {
+        (1, "a"): [None, True, 2**70, -0.0, float("inf"), "\ud800é\n", b"\0\xff"],
+        "tuple": ((), {"dict": 1}, {1, 2}, frozenset([3])),
+        2: collections.OrderedDict(b=collections.deque([1], 3), a=numpy.float32(0.1)),
+        "arrays": [numpy.arange(6, dtype=">i2").reshape(2, 3).T, numpy.zeros((0, 2)), numpy.array(["ab"]), torch.tensor([1.5]), torch.tensor(2)],
+    }
+    assert repr(plain.loads(plain.dumps(state))) == repr(state)
+    for value in object(), numpy.array([None]), collections.Counter():
+        with pytest.raises(TypeError, match="can't be stored"):
+            plain.dumps([value])

@@ -1,0 +1,441 @@
+"""Tests of DataLoader's state_dict for a map-style Dataset. The oracle is a run that wasn't interrupted."""
+
+import copy
+import io
+import itertools
+import json
+import pickle
+import random
+import warnings
+from unittest import mock
+
+import numpy
+import pytest
+
+torch = pytest.importorskip("torch")
+
+from noisy import Noisy, Stream, generators, lists, rows_of, seed_all, set_generators  # noqa: E402
+from torch.utils.data import BatchSampler, DistributedSampler, RandomSampler, WeightedRandomSampler  # noqa: E402
+
+from shardfeed import DataLoader  # noqa: E402
+
+
+class Eager:
+    """Draws when iter is called, from a generator of its own."""
+
+    def __init__(self, generator):
+        self.generator = generator
+
+    def __len__(self):
+        return 22
+
+    def __iter__(self):
+        rows = list(range(22))
+        self.generator.shuffle(rows)
+        return iter(rows)
+
+
+class Unsized:
+    def __iter__(self):
+        yield from numpy.random.permutation(22).tolist()
+
+
+class Counting:
+    """Goes on to the next epoch by itself, as a sampler of Accelerate does."""
+
+    epoch = 0
+
+    def set_epoch(self, epoch):
+        self.epoch = epoch
+
+    def __len__(self):
+        return 22
+
+    def __iter__(self):
+        yield from numpy.random.default_rng(self.epoch).permutation(22).tolist()
+        self.epoch += 1
+
+
+class Lazy:
+    def __len__(self):
+        return 22
+
+    def __iter__(self):
+        return (random.randrange(22) for _ in range(22))
+
+
+def seeded(seed=3):
+    return torch.Generator().manual_seed(seed)
+
+
+ARGUMENTS = {
+    "sequential": lambda: dict(batch_size=8),
+    "shuffle": lambda: dict(batch_size=8, shuffle=True),
+    "generator": lambda: dict(batch_size=11, shuffle=True, generator=seeded()),
+    "distributed": lambda: dict(batch_size=4, sampler=DistributedSampler(range(22), 2, 1)),
+    "weighted": lambda: dict(batch_sampler=BatchSampler(WeightedRandomSampler(range(22), 22, generator=seeded()), 7, True)),
+    "random": lambda: dict(batch_size=8, sampler=Eager(random.Random(1))),
+    "numpy": lambda: dict(batch_size=8, sampler=Eager(numpy.random.default_rng(1))),
+    "legacy": lambda: dict(batch_size=8, sampler=Eager(numpy.random.RandomState(1))),
+    "unsized": lambda: dict(batch_size=11, sampler=Unsized()),
+    "counting": lambda: dict(batch_size=11, sampler=Counting()),
+}
+
+
+def train(loader, first=0, dropout=True):
+    """Yield the epoch, the batch and a draw of the loop, in each step."""
+    for epoch in range(first, 3):
+        if isinstance(loader.sampler, DistributedSampler):
+            loader.sampler.set_epoch(epoch)
+        for batch in loader:
+            yield epoch, batch.tolist(), torch.rand(()).item() if dropout else None
+
+
+def stored(state):
+    file = io.BytesIO()
+    torch.save(json.loads(json.dumps(state)), file)
+    file.seek(0)
+    return torch.load(file, weights_only=True)
+
+
+def checkpoints(loader, dropout=True):
+    """Return the steps of a run, and the checkpoint after each: the epoch that follows, the state and the generators."""
+    steps, states = [], []
+    for step in train(loader, dropout=dropout):
+        steps.append(step)
+        states.append((loader.state_dict(), generators()))
+    return steps, [(following[0], *state) for following, state in zip(steps[1:], states)]
+
+
+@pytest.mark.parametrize("name", ARGUMENTS)
+@pytest.mark.parametrize("workers, then, persistent", [(0, 0, False), (2, 0, False), (0, 1, False), (2, 1, True)])
+def test_goes_on_as_if_not_stopped(name, workers, then, persistent):
+    seed_all(1)
+    steps, saved = checkpoints(DataLoader(Noisy(), num_workers=workers, persistent_workers=persistent, **ARGUMENTS[name]()))
+    per_epoch = len(steps) // 3
+    for done in range(1, len(steps)) if not then else (per_epoch, per_epoch + 1):
+        epoch, state, loops = saved[done - 1]
+        seed_all(2)
+        loader = DataLoader(Noisy(), num_workers=then, persistent_workers=persistent, **ARGUMENTS[name]())
+        loader.load_state_dict(stored(state))
+        set_generators(loops)
+        assert list(train(loader, epoch)) == steps[done:], done
+
+
+@pytest.mark.parametrize("name", ["shuffle", "distributed", "generator"])
+@pytest.mark.parametrize("seed", [1, 2])
+def test_program_that_does_not_restore_its_generator(name, seed):
+    seed_all(1)
+    steps, saved = checkpoints(DataLoader(Noisy(), **ARGUMENTS[name]()), dropout=False)
+    for done, (epoch, state, _) in enumerate(saved, 1):
+        for _ in range(2):  # it is stopped again after one step
+            seed_all(seed)
+            loader = DataLoader(Noisy(), **ARGUMENTS[name]())
+            loader.load_state_dict(state)
+            rest = train(loader, epoch, dropout=False)
+            assert next(rest) == steps[done]
+            state, done = loader.state_dict(), done + 1
+            assert list(rest) == steps[done:]
+            if done == len(steps):
+                break
+            epoch = steps[done][0]
+
+
+@pytest.mark.parametrize("own", [False, True])
+@pytest.mark.parametrize("seed_of", [lambda epoch: 7 + epoch, lambda epoch: 7])
+def test_program_that_seeds_each_epoch(own, seed_of):
+    def start():
+        torch.manual_seed(7)
+        return DataLoader(Noisy(), 11, shuffle=True, generator=seeded() if own else None)
+
+    def run(loader, first):
+        for epoch in range(first, 4):
+            (loader.generator or torch).manual_seed(seed_of(epoch))
+            for batch in loader:
+                yield batch.tolist(), loader.state_dict()
+
+    steps, states = zip(*run(start(), 0))
+    for done in 3, 4, 5:
+        loader = start()
+        loader.load_state_dict(states[done - 1])
+        assert [batch for batch, _ in run(loader, done // 2)] == list(steps[done:])
+
+
+def test_sampler_that_draws_in_each_step():
+    seed_all(0)
+    steps, saved = checkpoints(DataLoader(Noisy(), 2, sampler=Lazy(), num_workers=2))
+    epoch, state, loops = saved[13]
+    loader = DataLoader(Noisy(), 2, sampler=Lazy())
+    loader.load_state_dict(state)
+    set_generators(loops)
+    assert list(train(loader, epoch)) == steps[14:]
+
+
+def state_after(loader, batches):
+    lists(loader, batches)
+    return loader.state_dict()
+
+
+def test_skipped_rows_are_not_read():
+    loader = DataLoader(Noisy(), 4)
+    loader.load_state_dict(state_after(DataLoader(Noisy(), 4), 3))
+    assert rows_of(loader) == loader.dataset.read == list(range(12, 22))
+
+
+def test_state_lasts_until_a_batch_is_taken():
+    state = state_after(DataLoader(Noisy(), 4), 3)
+    loader = DataLoader(Noisy(), 4, num_workers=1, persistent_workers=True)
+    earlier = iter(loader)
+    loader.load_state_dict(state)
+    assert rows_of(earlier) == list(range(12, 22))
+    loader.load_state_dict(state)
+    iter(loader)
+    assert loader.state_dict() == state
+    for other in pickle.loads(pickle.dumps(with_state(state))), copy.deepcopy(with_state(state)), loader:
+        assert rows_of(other) == list(range(12, 22))
+        assert rows_of(other) == list(range(22))
+
+
+def with_state(state, *arguments, **options):
+    loader = DataLoader(*(arguments or (Noisy(), 4)), **options)
+    loader.load_state_dict(state)
+    return loader
+
+
+def test_state_of_a_new_loader():
+    loader = DataLoader(Noisy(), 4)
+    fresh = loader.state_dict(back=1)
+    assert state_after(loader, 2).keys() == fresh.keys()
+    loader.load_state_dict(loader.state_dict())
+    loader.load_state_dict(fresh)
+    assert rows_of(loader) == list(range(22))
+
+
+def test_another_iterator_in_the_loop():
+    loader = DataLoader(Noisy(), 4)
+    batches = iter(loader)
+    next(batches)
+    next(iter(loader))
+    next(batches)
+    assert rows_of(with_state(loader.state_dict())) == list(range(8, 22))
+
+
+def ahead(batches, count):
+    waiting = list(itertools.islice(batches, count))
+    for batch in batches:
+        waiting.append(batch)
+        yield waiting.pop(0)
+    yield from waiting
+
+
+@pytest.mark.parametrize("back, workers", [(1, 0), (2, 0), (2, 2)])
+def test_loop_that_reads_ahead_into_the_next_epoch(back, workers):
+    def endless(loader):
+        while True:
+            yield from loader
+
+    loader = DataLoader(Noisy(), 8, shuffle=True, generator=seeded(), num_workers=workers)
+    steps, states = zip(*((batch.tolist(), loader.state_dict(back=back)) for batch in itertools.islice(ahead(endless(loader), back), 12)))
+    for done in range(1, 8):
+        loader = with_state(states[done - 1], Noisy(), 8, shuffle=True, generator=seeded(9))
+        assert lists(endless(loader), 4) == list(steps[done : done + 4])
+
+
+def test_loop_that_reads_ahead_to_the_end():
+    loader = DataLoader(Noisy(), 8)
+    states = [loader.state_dict(back=1) for _ in ahead(iter(loader), 1)]
+    assert [rows_of(with_state(state, Noisy(), 8))[0] for state in states] == [8, 16, 0]
+    with pytest.raises(ValueError, match="back is too large"):
+        loader.state_dict(back=5)
+    with pytest.raises(ValueError, match="back"):
+        loader.state_dict(back=-1)
+
+
+def test_interrupted_batch_is_not_lost():
+    loader = DataLoader(Noisy(), 4)
+    batches = iter(loader)
+    next(batches)
+    with mock.patch.object(Noisy, "__getitem__", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+        next(batches)
+    assert rows_of(with_state(loader.state_dict())) == rows_of(batches) == list(range(4, 22))
+
+
+def test_batches_out_of_order():
+    gate = torch.multiprocessing.Event()
+
+    class Slow(Noisy):
+        def __getitem__(self, row):
+            assert row != 0 or gate.wait(60)
+            return super().__getitem__(row)
+
+    loader = DataLoader(Slow(), 2, num_workers=2, in_order=False)
+    batches = iter(loader)
+    early = rows_of(lists(batches, 3))
+    state = loader.state_dict()
+    gate.set()
+    assert 0 not in early
+    assert sorted(early + rows_of(batches)) == sorted(early + rows_of(with_state(state, Noisy(), 2))) == list(range(22))
+
+
+def distributed(rank=0, world=2, length=22, size=2, **options):
+    return DataLoader(Noisy(length), size, sampler=DistributedSampler(range(length), world, rank, **options))
+
+
+@pytest.mark.parametrize(
+    "other, words",
+    [
+        (lambda: distributed(seed=1), "first 3 batches differ"),
+        (lambda: distributed(rank=1), "first 3 batches differ"),
+        (lambda: distributed(size=3), "epoch of 6 batches, and now it has 4"),
+        (lambda: distributed(length=4), "epoch of 6 batches, and now it has 1"),
+        (lambda: DataLoader(Stream()), "map-style"),
+    ],
+)
+def test_refuses_another_replay(other, words):
+    loader = other()
+    loader.load_state_dict(state_after(distributed(), 3))
+    for _ in range(2):  # and doesn't start the epoch afresh the second time
+        with pytest.raises(ValueError, match=words):
+            iter(loader)
+
+
+def test_refuses_other_keys():
+    data = dict(zip("abcd", range(4)))
+    loader = with_state(state_after(DataLoader(data, 2, sampler="abcd"), 1), data, 2, sampler="bacd")
+    with pytest.raises(ValueError, match="differ"):
+        iter(loader)
+
+
+def test_epoch_that_is_set_after_loading():
+    first = distributed()
+    first.sampler.set_epoch(2)
+    whole = lists(first)
+    first.sampler.set_epoch(3)
+    following = lists(first)
+    first.sampler.set_epoch(2)
+    state = state_after(first, 2)
+
+    def resumed(epoch):
+        loader = distributed()
+        loader.load_state_dict(state)
+        if epoch is not None:
+            loader.sampler.set_epoch(epoch)
+        return lists(loader)
+
+    assert resumed(None) == resumed(2) == whole[2:]
+    with pytest.warns(UserWarning, match="the rest of epoch 2 is left out") as caught:
+        assert resumed(3) == following
+    assert caught[0].filename.endswith("noisy.py")
+    with pytest.raises(ValueError, match="start the loop at epoch 2"):
+        resumed(0)
+
+
+def test_epochs_without_set_epoch():
+    loader = distributed()
+    lists(loader)
+    lists(loader)
+    state = loader.state_dict()
+    other = distributed()
+    other.load_state_dict(state)
+    assert lists(other) == lists(loader)
+
+
+def test_endless_sampler_of_a_subclass():
+    class Repeat:
+        def __init__(self, sampler):
+            self.sampler = sampler
+
+        def __iter__(self):
+            while True:
+                yield from self.sampler
+
+    def start():
+        sampler = DistributedSampler(range(22), 2, 0)
+        loader = DataLoader(Noisy(), batch_sampler=Repeat(BatchSampler(sampler, 4, False)))
+        return loader, sampler, iter(loader)
+
+    loader, sampler, batches = start()
+    lists(batches, 3)
+    sampler.set_epoch(1)
+    lists(batches, 1)
+    other, _, resumed = start()
+    other.load_state_dict(loader.state_dict())
+    assert lists(resumed, 5) == lists(batches, 5)
+
+
+def as_rank(rank, world=2):
+    return mock.patch("shardfeed._dataloader.position._get_distributed_settings", return_value=(world, rank))
+
+
+@pytest.mark.parametrize("own", [False, True])
+def test_state_of_rank_0_on_rank_1(own):
+    def start(rank):
+        torch.manual_seed(10 + rank)
+        sampler = DistributedSampler(range(22), 2, rank)
+        return DataLoader(Noisy(), 4, sampler=sampler, generator=seeded(rank) if own else None)
+
+    with as_rank(0):
+        _, saved = checkpoints(start(0), dropout=False)
+    with as_rank(1):
+        steps = list(train(start(1), dropout=False))
+        for done, (epoch, state, _) in enumerate(saved, 1):
+            loader = start(1)
+            loader.load_state_dict(state)
+            assert list(train(loader, epoch, dropout=False)) == steps[done:]
+
+
+@pytest.mark.parametrize("sampler", [lambda rank: RandomSampler(range(22), generator=seeded(rank)), lambda rank: Eager(random.Random(rank))])
+def test_refuses_the_shuffle_of_another_rank(sampler):
+    with as_rank(0):
+        loader = DataLoader(Noisy(), 4, sampler=sampler(0))
+        batches = iter(loader)
+        next(batches)
+        state = loader.state_dict()
+        rest = lists(batches)
+    with as_rank(1):
+        assert lists(with_state(state, Noisy(), 4, sampler=sampler(0))) == rest
+        with pytest.raises(ValueError, match="give each rank its own state"):
+            iter(with_state(state, Noisy(), 4, sampler=sampler(1)))
+
+
+@pytest.mark.parametrize("rank", [0, 1])
+def test_other_number_of_ranks(rank):
+    with as_rank(0):
+        middle, end = state_after(distributed(), 2), state_after(distributed(), 6)
+    with as_rank(rank, 3):
+        loader = distributed(rank, 3)
+        loader.load_state_dict(middle)
+        with pytest.raises(ValueError, match="saved on 2 ranks, and now there are 3"):
+            iter(loader)
+        loader.load_state_dict(end)
+        assert rows_of(loader) == list(loader.sampler)
+
+
+def test_distributed_checkpoint(tmp_path):
+    from torch.distributed import checkpoint
+
+    first, second, third = distributed(), distributed(), distributed(seed=1)
+    batches = iter(first)
+    next(batches)
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # that there is no process group
+        checkpoint.save({"loader": first}, checkpoint_id=tmp_path)
+        for loader in second, third:
+            checkpoint.load({"loader": loader}, checkpoint_id=tmp_path)
+    assert lists(second) == lists(batches)
+    with pytest.raises(ValueError, match="differ"):
+        iter(third)
+
+
+def test_bad_states():
+    state = state_after(DataLoader(Noisy(), 4), 1)
+    text = state["position"]
+    flipped = text[:500] + ("A" if text[500] != "A" else "B") + text[501:]
+    for bad, error, words in [
+        ([], TypeError, "of type list"),
+        ({"epoch": 1, "batch": 2}, ValueError, "has the keys"),
+        ({**state, "version": 2}, ValueError, "upgrade"),
+        *(({**state, "position": position}, ValueError, "damaged") for position in (text[:-40], flipped, "", None, "é")),
+    ]:
+        with pytest.raises(error, match=words):
+            with_state(bad)
