@@ -69,6 +69,9 @@ type Packing struct {
 	// LossMask names a column with a number for each token, such as completion_mask. The labels of
 	// the tokens for which it is 0 become -100.
 	LossMask string
+	// Flatten is for models that take a batch as one sequence. Batches get the column seq_idx
+	// (int32), which numbers their documents from 0. Python gives all columns one row.
+	Flatten bool
 }
 
 // Pack returns rows of several documents. Batches have the columns input_ids, labels and

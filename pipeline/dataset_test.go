@@ -183,6 +183,20 @@ func TestRandomCompositions(t *testing.T) {
 	}
 }
 
+func TestFlattenNumbersTheDocuments(t *testing.T) {
+	data := pipeline.Files(write(t, batch.Ragged("input_ids", [][]int32{{1, 2}, {3, 4, 5}, {6}})), shards.Options{})
+	packing := pipeline.Packing{Length: 4, Strategy: "concat", Flatten: true}
+	b, err := openSet(t, data.Pack(packing), pipeline.Config{BatchSize: 2}).Read(t.Context(), batch.Step{Samples: []int{0, 1}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Release()
+	got := batch.View[int32](b.Column("seq_idx"))
+	if want := []int32{0, 0, 1, 1, 2, 3, 4, 4}; !slices.Equal(got, want) {
+		t.Errorf("seq_idx is %v, want %v", got, want)
+	}
+}
+
 func TestPlanIsMadeAgain(t *testing.T) {
 	d, cfg := documents(t, 1, 30).Pack(pipeline.Packing{Length: 32}), pipeline.Config{BatchSize: 2}
 	cfg.Cache = t.TempDir()

@@ -91,6 +91,32 @@ def test_pack_is_what_transformers_takes(data, options):
     assert model(**batch, use_cache=True).loss.item() != pytest.approx(alone, rel=1e-5)  # as the docs warn
 
 
+@pytest.mark.parametrize("options", [{}, {"transform": same, "num_workers": 1}])
+def test_flattened_pack_is_what_transformers_takes(data, options):
+    torch, transformers = pytest.importorskip("torch"), pytest.importorskip("transformers")
+    collate = transformers.DataCollatorWithFlattening(return_flash_attn_kwargs=True, return_seq_idx=True)
+    plain, flat = (Loader(mix([part.pack(64, flatten=flatten) for part in data[:2]], [1, 2]), 3, **options) for flatten in (False, True))
+    assert plain.state_dict() == flat.state_dict()
+    for rows, batch in zip(plain, pickle.loads(pickle.dumps(flat))):
+        lengths = rows["cu_seq_lens_q"].diff().tolist()
+        columns = (rows[name].flatten().split(lengths) for name in ("input_ids", "labels"))
+        want = collate([{"input_ids": ids.tolist(), "labels": labels.tolist()} for ids, labels in zip(*columns)])
+        torch.testing.assert_close(dict(batch), want)
+
+
+def test_flatten_with_other_columns(tmp_path):
+    shardfeed.write(tmp_path / "a", [{"input_ids": [7] * n, "seq_idx": [9] * n, "xy": np.ones((n, 2), "float32")} for n in (3, 4)])
+    data = Dataset(tmp_path / "a")
+    for options in {}, {"transform": same, "num_workers": 0}:
+        [batch] = Loader(data.pack(4, flatten=True), 2, as_="numpy", shuffle=False, **options)
+        assert batch["xy"].shape == (1, 8, 2)
+        assert batch["seq_idx"].tolist() == [[0, 0, 0, 0, 1, 1, 1, 2]]
+    with pytest.raises(ValueError, match="flatten finds the documents by position_ids"):
+        list(Loader(data.pack(4, flatten=True), transform=lambda row: {"input_ids": row["input_ids"]}, num_workers=0))
+    with pytest.raises(ValueError, match="flattened packed rows.*alike"):
+        concat([data.pack(4), data.pack(4, flatten=True)])
+
+
 def test_pack_columns(tmp_path):
     tokens = pa.array([[1, 2, 3, 4, 65535], [], [6, 7]], pa.list_(pa.uint16()))
     columns = {"tokens": tokens, "weight": [[0.5] * 5, [], [2.0] * 2], "tags": [[1], None, [1]], "text": ["a", None, "c"]}

@@ -17,6 +17,7 @@ type Packing struct {
 	Column, Strategy string
 	Pad              int
 	LossMask         string
+	Flatten          bool
 }
 
 // The names of columns in transformers.

@@ -18,6 +18,9 @@ const (
 	positionsColumn
 )
 
+// sequenceIndex is the column that Packing.Flatten adds.
+const sequenceIndex = "seq_idx"
+
 var attentionColumns = []shards.Column{
 	{Field: batch.Field{Name: "cu_seq_lens_q", Type: batch.Int32, Shape: []int{-1}}, Kind: "offsets"},
 	{Field: batch.Field{Name: "cu_seq_lens_k", Type: batch.Int32, Shape: []int{-1}}, Kind: "offsets"},
@@ -38,7 +41,9 @@ func (r *Reader) describePacked() error {
 		t.columns = []int{0, max(0, given), -1} // the tokens come first
 		t.findLossMasks()
 	}
-	skip := func(t *table, name string) bool { return name == t.tokens || name == labels || r.onlyFolded(t, name) }
+	skip := func(t *table, name string) bool {
+		return name == t.tokens || name == labels || r.onlyFolded(t, name) || r.set.packing.Flatten && name == sequenceIndex
+	}
 	if err := r.match(skip); err != nil {
 		return err
 	}
@@ -55,6 +60,10 @@ func (r *Reader) describePacked() error {
 	err := r.padding(pad, isList)
 	if !r.whole {
 		r.Columns = append(r.Columns, attentionColumns...)
+	}
+	if !r.whole && r.set.packing.Flatten {
+		field := batch.Field{Name: sequenceIndex, Type: batch.Int32, Shape: []int{r.set.packing.Length}}
+		r.Columns = append(r.Columns, shards.Column{Field: field, Kind: "number"})
 	}
 	return err
 }
@@ -199,11 +208,24 @@ func (r *Reader) markDocuments(b *batch.Batch, segments []segment) {
 		at += s.length
 	}
 	for i := len(r.pads); i < len(r.Columns); i++ {
-		if c := column(i); c.Ragged() {
+		switch c := column(i); {
+		case c.Name == sequenceIndex:
+			numberDocuments(batch.View[int32](c), ends)
+		case c.Ragged():
 			copy(c.Offsets, rows)
 			copy(batch.View[int32](c), ends)
-		} else {
+		default:
 			repeat(c.Data, value.Of(batch.Int32, float64(len(longest))))
+		}
+	}
+}
+
+// numberDocuments gives each token the number of its document. Document i has the tokens from
+// offsets[i] to offsets[i+1].
+func numberDocuments(numbers, offsets []int32) {
+	for i, end := range offsets[1:] {
+		for k := offsets[i]; k < end; k++ {
+			numbers[k] = int32(i)
 		}
 	}
 }

@@ -59,6 +59,9 @@ func (t traits) with(fact string, args ...any) traits {
 
 // unit says what the samples are.
 func (t traits) unit() string {
+	if t.packing != nil && t.packing.Flatten {
+		return fmt.Sprintf("flattened packed rows of %d tokens", t.packing.Length)
+	}
 	if t.packing != nil {
 		return fmt.Sprintf("packed rows of %d tokens", t.packing.Length)
 	} else if t.buckets {

@@ -137,6 +137,20 @@ def packed(join: Columns, rows: Sequence[Any], stack: Stack) -> Batch:
     return batch
 
 
+def flattened(join: Columns, rows: Sequence[Any], stack: Stack) -> Batch:
+    """Join transformed packed rows as packed does, but into one row, with the number of each token's document."""
+    batch = packed(join, rows, stack)
+    if not _is_array(batch.get("position_ids")):
+        raise ValueError("flatten finds the documents by position_ids: let the transform return them, with one length for all rows")
+    shape = tuple(batch["position_ids"].shape[:2])
+    for name, value in batch.items():
+        if _is_array(value) and tuple(value.shape[:2]) == shape:
+            batch[name] = value.reshape(1, shape[0] * shape[1], *value.shape[2:])
+    lengths = numpy.diff(numpy.asarray(batch["cu_seq_lens_q"]))
+    batch["seq_idx"] = join._convert(numpy.arange(len(lengths), dtype="int32").repeat(lengths)[None])
+    return batch
+
+
 def _is_array(value: Any) -> bool:
     if isinstance(value, numpy.ndarray):
         return value.dtype.kind in "biufc"

@@ -120,18 +120,29 @@ class Dataset:
         """Draw length rows in each epoch, with replacement. weights has one for each row."""
         return _apply("weighted", [self], Floats=operations.floats("weights", weights), Length=_epoch_length(length))
 
-    def pack(self, length: int, column: str | None = None, strategy: str = "best_fit", *, pad: int = 0, loss_mask: str | None = None) -> Dataset:
+    def pack(
+        self,
+        length: int,
+        column: str | None = None,
+        strategy: str = "best_fit",
+        *,
+        pad: int = 0,
+        loss_mask: str | None = None,
+        flatten: bool = False,
+    ) -> Dataset:
         """Pack the documents of a column into rows of length tokens, as transformers takes them.
 
         "best_fit" splits only documents that are longer than a row. "concat" lays all end to end
         and cuts rows. Call the model with use_cache=False, or documents attend to each other.
         loss_mask names a column such as "completion_mask": the labels are -100 where it is 0.
+        flatten gives batches the shape [1, batch_size * length] and the key seq_idx, which
+        models with recurrent or convolutional layers need to keep documents apart.
         """
         if loss_mask is not None and not isinstance(loss_mask, str):
             raise TypeError(f'loss_mask is {loss_mask!r}: use the name of a column, such as "completion_mask"')
         length = integer("length", length, 1)
         pad = integer("pad", pad, -(2**53), 2**53)
-        return _apply("pack", [self], Length=length, Column=column, Strategy=strategy, Pad=pad, LossMask=loss_mask)
+        return _apply("pack", [self], Length=length, Column=column, Strategy=strategy, Pad=pad, LossMask=loss_mask, Flatten=bool(flatten))
 
     def bucket(self, tokens: int, column: str | None = None) -> Dataset:
         """Group rows of similar length, with up to this many tokens after padding. batch_size counts the groups."""

@@ -16,6 +16,7 @@ class Files:
     """Files, and the options that say how to read them."""
 
     groups = ""  # "pack" or "bucket" after these operations
+    flatten = False  # the option of pack
     was_copied = False  # whether the first release read a copy of this selection, which its states don't name
     _snapshot: str | None = None  # of the files that were seen first: see Go's shards.Options.Snapshot
 

@@ -104,8 +104,10 @@ class Source:
                 raise ValueError(f"transform names column {name!r}, and the rows have {table['names']}")
             if self.collator is None:
                 self.join.types = {c["name"]: c["type"] for c in table["stored"] if c["kind"] == "number" and c["name"] not in self.transform}
-        if self.files.groups:
-            self.join = partial(collate.bucket, self.join, table["buckets"]) if table["buckets"] else partial(collate.packed, self.join)
+        if table["buckets"]:
+            self.join = partial(collate.bucket, self.join, table["buckets"])
+        elif self.files.groups:
+            self.join = partial(collate.flattened if self.files.flatten else collate.packed, self.join)
 
 
 def _single(collate_fn: Any, tensors: bool, samples: Sequence[Any]) -> Any:

@@ -15,7 +15,7 @@ from .._options import images as image_options
 class Layout:
     """The columns of the batches. The message of a batch says where each begins."""
 
-    def __init__(self, columns: Sequence[Dict[str, Any]], convert: Callable[[ndarray], Any], tensors: bool, options: Any = None, sources: bool = False) -> None:
+    def __init__(self, columns: Sequence[Dict[str, Any]], convert: Callable[[ndarray], Any], tensors: bool, options: Any = None, sources: bool = False, flatten: bool = False) -> None:
         self.sources = sources
         self.images = {c["name"]: image_options.of(options or {}, c["name"]) for c in columns if c["kind"] == "image"}
         self.bfloat16 = [c["name"] for c in columns if c["type"] == "bfloat16"]
@@ -31,6 +31,8 @@ class Layout:
                 how = kind
             elif kind == "scalar":
                 how = kind
+            elif flatten:
+                how = "flatten"
             same = [dtype("bool" if kind == "bool" else c["type"].replace("bfloat16", "int16")), shape, how]
             if how == "fixed" and not shape and self.columns and self.columns[-1][2:] == same:
                 self.columns[-1][1].append(c["name"])
@@ -54,6 +56,9 @@ class Layout:
                 continue
             if how == "fixed":
                 batch[name] = convert(ndarray((rows, *shape), kind, buffer, begin))
+                continue
+            if how == "flatten":
+                batch[name] = convert(ndarray((1, rows * shape[0], *shape[1:]), kind, buffer, begin))
                 continue
             if how == "size":
                 continue

@@ -161,7 +161,8 @@ class Reader:
             import torch
 
             convert = torch.from_numpy
-        self._layout = Layout(feed.table["columns"], convert, self.tensors, files.options if files else None, feed.table["sources"])
+        options, flatten = (files.options, files.flatten) if files else (None, False)
+        self._layout = Layout(feed.table["columns"], convert, self.tensors, options, feed.table["sources"], flatten)
         return feed
 
 

@@ -20,7 +20,7 @@ from torch.optim import lr_scheduler
 from torch.utils.data import BatchSampler, DataLoader, DistributedSampler, RandomSampler
 
 from common import fork
-from shardfeed import Loader, write
+from shardfeed import Dataset, Loader, write
 from with_transformers import ShardTrainer
 
 
@@ -170,6 +170,15 @@ def trainers():
         assert batch["input_ids"][0] == batch["input_ids"][1]
 
 
+def packed_documents():
+    sizes = dict(vocab_size=8, hidden_size=8, intermediate_size=8, num_hidden_layers=2, num_attention_heads=2, num_key_value_heads=2)
+    llama = transformers.LlamaForCausalLM(transformers.LlamaConfig(**sizes))
+    hybrid = transformers.Lfm2ForCausalLM(transformers.Lfm2Config(**sizes, layer_types=["conv", "full_attention"]))
+    for model, use_cache, words in (llama, False, ""), (llama, True, "use_cache = False"), (hybrid, False, "flatten=True"):
+        with warns_once(words):
+            train(Loader(Dataset("documents").pack(8), 2), model, use_cache=use_cache)
+
+
 def mesh_of_accelerate(rank):
     accelerator, loader, own = Accelerator(), make(shuffle=False), make(sampler=range(16))
     released = {"epoch": 0, "batch": 7, "order": "sampler", "seed": 0, "rank": rank, "world_size": 2}
@@ -219,6 +228,7 @@ def check(rank, world):
     checkpoints(rank)
     mesh_of_accelerate(rank)
     trainers()
+    packed_documents()
     mesh_of_lightning()
 
 
