@@ -49,7 +49,7 @@ class Loader:
         rank, world_size: The place of this process among those that share an
             epoch. The default comes from torch.distributed, JAX or torchrun, and is
             looked up again at each pass. With a device mesh that isn't Accelerate's or
-            that of Lightning's Trainer, give those of the data-parallel group.
+            Lightning's, give those of the data-parallel group.
         order: "shuffled", "torch" (as DistributedSampler), "interleaved"
             (reads a few shards at a time, for data larger than memory), or "streaming"
             (each machine downloads only its share).

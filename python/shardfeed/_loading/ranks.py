@@ -44,7 +44,7 @@ class Ranks:
         rank, size = self._rank, self._world_size
         group = None if rank is not None and size is not None else _of_torch() or _of_jax() or _of_torchrun()
         if rank is None and size is None and _of_torch():
-            group = self.of_strategy or _of_accelerate() or group
+            group = self.of_strategy or _of_accelerate() or _of_fabric() or group
         if group is None and self._last is not None and (rank, size) != (None, None):
             return self._last  # the group that completed the arguments may have ended
         known = group is not None or size is not None
@@ -125,6 +125,17 @@ def _of_accelerate() -> tuple[int, int] | None:
     sizes = dict(zip(mesh.mesh_dim_names or (), mesh.shape))
     sharing = sizes.get("tp", 1) * sizes.get("cp", 1)
     return state["process_index"] // sharing, state["num_processes"] // sharing
+
+
+def _of_fabric() -> tuple[int, int] | None:
+    """Return the data-parallel rank and size, if Lightning has made a device mesh. Fabric never sees the Loader, so its groups tell."""
+    if "lightning.fabric" not in sys.modules and "lightning_fabric" not in sys.modules:
+        return None
+    world = getattr(sys.modules["torch.distributed"].distributed_c10d, "_world", None)
+    groups = {getattr(group, "group_desc", ""): group for group in getattr(world, "pg_map", ())}
+    others = {name for name in groups if name.startswith("mesh_")} - {"mesh_data_parallel", "mesh_tensor_parallel"}
+    group = groups.get("mesh_data_parallel")
+    return None if group is None or others else (group.rank(), group.size())
 
 
 def _of_jax() -> tuple[int, int] | None:

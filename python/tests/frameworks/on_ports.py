@@ -14,6 +14,7 @@ import transformers
 from accelerate import Accelerator, DataLoaderConfiguration
 from accelerate.state import AcceleratorState
 from accelerate.utils import DeepSpeedPlugin
+from lightning.fabric.strategies import ModelParallelStrategy
 from lightning.pytorch.strategies import DDPStrategy
 from torch.distributed.device_mesh import init_device_mesh
 from torch.optim import lr_scheduler
@@ -205,6 +206,12 @@ def mesh_of_lightning():
     assert sum(trainer.predict(Predicting(), make(shuffle=False)), []) == list(range(16))
 
 
+def mesh_of_fabric():
+    fabric = lightning.Fabric(accelerator="cpu", devices=2, strategy=ModelParallelStrategy(lambda model, mesh: model, 1, 2))
+    fabric.launch()
+    assert sum(rows(make(shuffle=False)), []) == list(range(16))
+
+
 def device():
     """The device meta stands for a GPU."""
     os.environ["ACCELERATE_TORCH_DEVICE"] = "meta"
@@ -235,3 +242,4 @@ def check(rank, world):
 write("documents", [{"input_ids": list(range(1, n))} for n in (4, 5, 3, 6, 4, 3)])
 for world in 1, 2:
     fork(check, world)
+fork(lambda rank, world: mesh_of_fabric(), 2)
