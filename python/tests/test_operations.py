@@ -162,6 +162,28 @@ def test_streaming_seeds_dont_depend_on_ranks(data):
     assert run(1) == run(3) and len(run(6)) == 100
 
 
+@pytest.mark.parametrize("shape", [(3,), (2, 3)])
+def test_fixed_size_lists_of_parquet_keep_their_floats(tmp_path, shape):
+    values = np.random.default_rng(0).random((4, *shape), "float32")
+    lists = pa.array(values.ravel())
+    for size in reversed(shape):
+        lists = pa.FixedSizeListArray.from_arrays(lists, size)
+    path = tmp_path / "a.parquet"
+    pq.write_table(pa.table({"id": range(4), "v": lists}), path)
+    [batch] = Loader(path, 4, shuffle=False, transform={"id": int}, as_="numpy", num_workers=1)
+    np.testing.assert_array_equal(batch["v"], values, strict=True)
+    for name, transform in ("plain", None), ("transformed", {"id": int}):
+        shardfeed.write(tmp_path / name, path, transform=transform, num_workers=0)
+        np.testing.assert_array_equal(Dataset(tmp_path / name).column("v"), values, strict=True)
+    [batch] = Loader(path, 4, transform={"v": lambda v: type(v) is list}, as_="numpy", num_workers=0)
+    assert batch["v"].all() and type(Dataset(path)[0]["v"]) is list
+    if len(shape) == 1:
+        with pytest.raises(ValueError, match='matrices has a matrix "v"'):
+            concat([path, tmp_path / "plain"])
+        both = concat([Dataset(path, matrices={"v": ["v"]}), tmp_path / "plain"])
+        np.testing.assert_array_equal(both.column("v"), np.concatenate([values, values]), strict=True)
+
+
 def test_sources_with_integers_of_different_widths(tmp_path):
     shardfeed.write(tmp_path / "narrow", {"id": np.int8([-1]), "input_ids": np.uint16([[1, 65535]])})
     (tmp_path / "wide.jsonl").write_text('{"id": 300, "input_ids": [100000]}')

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -14,6 +14,25 @@ from .batch import Batch
 Stack = Callable[..., Any]  # stacks tensors or arrays
 
 _NUMBERS = (int, float, numpy.number, numpy.bool_)
+
+
+class Floats(list[Any]):
+    """A fixed-size list that no code of the user's has seen, with the type that its floats were stored with."""
+
+    def __init__(self, values: Iterable[Any], stored: str) -> None:
+        super().__init__(values)
+        self.stored = stored
+
+    def __deepcopy__(self, memo: Any) -> Floats:
+        return Floats(self, self.stored)  # nothing changes its items, and a deep copy is slow
+
+
+def stored_type(values: Sequence[Any]) -> str | None:
+    """Return the type of a column's values if all are Floats of one type, or else None."""
+    if not values or type(values[0]) is not Floats:
+        return None
+    stored = values[0].stored
+    return stored if all(type(value) is Floats and value.stored == stored for value in values) else None
 
 
 def like_torch(samples: Sequence[Any], stack: Stack) -> Any:
@@ -88,13 +107,17 @@ class Columns:
             if all(type(value) is type(first) and value.shape == first.shape for value in values):
                 return self._convert(stack(values))
             return [self._convert(value) if _is_array(value) else value for value in values]
+        dtype = self.types.get(name) or stored_type(values)
         if self.max_length:
             values = [v[: self.max_length] if isinstance(v, list) and _begins_with_number(v) else v for v in values]
-        array = _numbers(values, self.types.get(name)) if _begins_with_number(first) else None
-        return values if array is None else self._convert(array)
+        array = _numbers(values, dtype) if _begins_with_number(first) else None
+        if array is None:
+            return [list(value) if type(value) is Floats else value for value in values]
+        return self._convert(array)
 
     def _padded(self, name: str, values: list[Any]) -> dict[str, Any]:
-        rows = [_numbers([] if value is None else value, self.types.get(name)) for value in values]
+        dtype = self.types.get(name) or stored_type(values)
+        rows = [_numbers([] if value is None else value, dtype) for value in values]
         if any(row is None or row.ndim == 0 for row in rows):
             raise TypeError(f"pad names column {name!r}, whose rows are not lists of numbers: leave it out")
         lengths = numpy.array([len(row[: self.max_length]) for row in rows])

@@ -90,7 +90,12 @@ class Source:
 
     def request(self) -> dict[str, Any]:
         """Return its fields of the request to the Go process."""
-        return {**self.files.request(), "AsRows": self.has_code} if self.files else {"Length": len(self.data)}
+        if self.files is None:
+            return {"Length": len(self.data)}
+        request = {**self.files.request(), "AsRows": self.has_code}
+        if not callable(self.transform) and (self.collator is None or hasattr(self.collator, "_takes_floats")):
+            request["Transformed"] = [str(name) for name in self.transform or ()]
+        return request
 
     def opened(self, table: dict[str, Any]) -> None:
         """Check the user's code against the columns that Go has found."""

@@ -14,6 +14,7 @@ from zoneinfo import ZoneInfo
 
 import numpy
 
+from .._batches.collate import Floats
 from .._options import images as image_options
 from .._options.warning import warn
 
@@ -161,6 +162,7 @@ _OBJECTS: dict[str, Callable[..., Any]] = {
     "array": image_options.array,
     "file": _file,
     "tensor": lambda dtype, data, *shape: numpy.frombuffer(data, dtype).reshape(shape).copy(),
+    "floats": lambda stored, values: Floats(values, stored),
     "struct": _struct,
     "decimal": Decimal,
     "integer": int,

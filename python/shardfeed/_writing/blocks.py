@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 import numpy
 
+from .._batches.collate import stored_type
 from .columns import Column, FromRows, RowError
 
 
@@ -34,8 +35,17 @@ def encode(columns: list[Column], dropped: Sequence[int] = ()) -> Block:
     return Block(rows, rows + len(dropped), numpy.frombuffer(b"".join([line, *arrays]), numpy.uint8))
 
 
+def _stored_types(rows: list[Any]) -> dict[str, str]:
+    """Return the types of the columns that have Floats."""
+    names = [name for name, value in rows[0].items() if stored_type([value])]
+    types = {name: stored_type([row[name] for row in rows]) for name in names}
+    return {name: stored for name, stored in types.items() if stored}
+
+
 class Encoder:
     """The collator of write."""
+
+    _takes_floats = True  # see collate.Floats
 
     def __init__(self, names: Sequence[str] | None, drops: bool) -> None:
         self._convert, self._drops = FromRows(names), drops
@@ -50,5 +60,8 @@ class Encoder:
             return RowError(kept[columns.row], columns.problem)
         if kept and not columns:
             return RowError(kept[0], "it has no columns: a transform returns None to drop a row")
-        columns = [c._replace(data=c.data.astype(self.types[c.name])) if c.name in self.types else c for c in columns]
+        types = self.types
+        if kept and isinstance(rows[kept[0]], dict):
+            types = {**types, **_stored_types([rows[k] for k in kept])}
+        columns = [c._replace(data=c.data.astype(types[c.name])) if c.name in types else c for c in columns]
         return encode(columns, dropped)

@@ -69,6 +69,7 @@ func (s *server) open(ctx context.Context) error {
 		s.pipeline, err = pipeline.New(noColumns{*r.Length, s.arena}, cfg)
 	case r.AsRows:
 		if s.rows, err = rows.Open(ctx, data, cfg); err == nil {
+			s.rows.Transformed = r.Transformed
 			s.pipeline, t.Names = s.rows.Pipeline, s.rows.Names()
 		}
 	default:

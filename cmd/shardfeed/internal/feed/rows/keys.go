@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -39,6 +41,11 @@ func keysOf(columns []shards.Column, paths map[string][]string) (keys []key) {
 func (e *encoder) key(k key) error {
 	e.text(k.name)
 	if k.paths == nil {
+		if t := e.narrowFloats(k); t != 0 {
+			e.object("floats")
+			e.text(t.String())
+			defer e.endObject()
+		}
 		return e.column(k.columns[0], e.cfg.MaxLength)
 	}
 	e.object("struct")
@@ -58,6 +65,29 @@ func (e *encoder) key(k key) error {
 	}
 	e.endObject()
 	return nil
+}
+
+// narrowFloats returns the type of a fixed-size list of float16 or float32 in the current row, if
+// the user's code doesn't get it. Otherwise it returns 0.
+func (e *encoder) narrowFloats(k key) batch.Type {
+	i := k.columns[0]
+	if e.Transformed == nil || e.Columns()[i].Kind != "value" || slices.Contains(e.Transformed, k.name) {
+		return 0
+	}
+	tag, body, _, _ := value.Next(e.columns[i].Row(e.k).Data) // a malformed value has no tag
+	if tag != value.Fixed {
+		return 0
+	}
+	for tag == value.Fixed || tag == value.List {
+		tag, body, _, _ = value.Next(body)
+	}
+	if tag != value.Numbers || len(body) == 0 {
+		return 0
+	}
+	if t := batch.Type(body[0]); t == batch.Float16 || t == batch.Float32 {
+		return t
+	}
+	return 0
 }
 
 func (e *encoder) column(i, most int) (err error) {

@@ -24,6 +24,10 @@ import (
 // Reader reads rows. Several goroutines may use it at once.
 type Reader struct {
 	*pipeline.Pipeline
+	// Transformed names the columns that the user's code gets, or is nil for all. In the others,
+	// fixed-size lists of narrow floats come with their type, which Python's floats don't have.
+	Transformed []string
+
 	cfg      pipeline.Config
 	keys     []key
 	decoders map[string]images.Decoder // by column
