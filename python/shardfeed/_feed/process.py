@@ -8,6 +8,7 @@ import ctypes
 import json
 import mmap
 import os
+import select
 import socket
 import struct
 import subprocess
@@ -77,6 +78,7 @@ class Feed:
         self.lock = threading.Lock()
         self.streams: Dict[int, Stream] = {}
         self.next_stream = 1
+        self.latest = Stream(0)  # from which a batch was taken last
         self.slots: List[Tuple[mmap.mmap, int, Any]] = []  # memory, position, type
         # A lease is dropped when the last tensor that uses its slot is gone.
         self.leases: Dict[int, _Lease] = {}
@@ -190,6 +192,7 @@ class Feed:
             lease.slot = slot
             self.leases[slot] = lease
             stream.taken += 1
+            self.latest = stream
             if stream.taken * 2 >= self.window:
                 taken, stream.taken = stream.taken, 0
                 self._send(_TAKEN, stream.id, taken, *self._freed())
@@ -198,6 +201,18 @@ class Feed:
             # An interrupt may have lost a message. The next loop starts anew.
             self.close()
             raise
+
+    def has_batch(self) -> bool:
+        """Report whether the latest stream has its next batch, so that take wouldn't wait."""
+        if self.forked or self.broken:
+            return False
+        if self.latest.messages:
+            return True
+        poll = select.poll()
+        poll.register(self.socket, select.POLLIN)
+        with self.lock, suppress(ConnectionResetError):  # take reports that the process has died
+            return bool(poll.poll(0)) and self.socket.recv(8, socket.MSG_PEEK) == struct.pack("=q", self.latest.id)
+        return False
 
     def close(self) -> None:
         """End the process. Batches stay valid."""

@@ -8,6 +8,7 @@ from time import perf_counter
 from typing import Any, Callable, Dict, Iterable, Iterator, List, Mapping, NoReturn, Optional, Sequence, Tuple, Union
 
 from .. import _frameworks
+from .._batches.ahead import Lookahead
 from .._batches.batch import apply
 from .._batches.device import each, mover
 from .._batches.step import Step
@@ -239,6 +240,9 @@ class Loader:
         if not named:
             position.begin(this, reader, epoch, skip, digest, sampler_epoch)
         reader.source = reader.source.with_collate_fn(self.collate_fn)
+        lookahead = Lookahead(steps, (self._runner or reader).has_batch)
+        if steps is not None and self._mover is not None:
+            steps = lookahead
         if self._runner is None:
             batches = reader.batches(epoch, skip, not named) if steps is None else reader.batches_of(steps, epoch, skip)
         else:
@@ -246,7 +250,7 @@ class Loader:
         collate = self.collate_fn if reader.source.files else None
         later, checked = self._device_after_collate, self._checked
         with this, closing(batches):
-            for step, batch in batches if self._mover is None else self._mover(batches):
+            for step, batch in batches if self._mover is None else self._mover(batches, lookahead.next_is_ready):
                 if collate is not None:
                     try:
                         batch = times.call(collate, batch)

@@ -88,6 +88,10 @@ class Reader:
             if stream is not None:
                 feed.end(stream)
 
+    def has_batch(self) -> bool:
+        """Report whether the next batch can be had without waiting."""
+        return self.feed is not None and self.feed.has_batch()
+
     def steps(self, epoch: int, skip: int, go_on: bool) -> Iterator[Step]:
         """Yield the steps of Go's sampler, with the global position of each sample."""
         rank, world, _ = self.place
