@@ -14,10 +14,11 @@ import time
 from pathlib import Path
 from typing import Any
 
-from . import contest, images, remote, report, store, stored, tables, tokens, user_code
+from . import contest, drop_in, images, remote, report, store, stored, tables, tokens, user_code
 from .recipe import Job
 
-RECIPES = {recipe.name: recipe for module in (images, remote, tokens, tables, user_code, stored) for recipe in module.RECIPES}
+MODULES = (images, remote, tokens, tables, user_code, drop_in, stored)
+RECIPES = {recipe.name: recipe for module in MODULES for recipe in module.RECIPES}
 INCOMPLETE = 3  # the exit status if shardfeed itself has no result in a recipe
 OFFLINE = {
     "AWS_EC2_METADATA_DISABLED": "true",

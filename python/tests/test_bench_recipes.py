@@ -14,7 +14,7 @@ import pytest
 psutil = pytest.importorskip("psutil")
 sys.path.append(str(Path(__file__).parents[2] / "bench"))
 
-from recipes import contest, meter, photos, report, runner, store, tables, tokens  # noqa: E402
+from recipes import contest, drop_in, meter, photos, report, runner, store, tables, tokens  # noqa: E402
 from recipes.recipe import Figure, Job, Recipe, System, ours  # noqa: E402
 
 
@@ -104,6 +104,24 @@ def test_other_work_on_rows_is_rejected():
         tokens.check([tokens.finish(ids, positions)], 0.7)
     with pytest.raises(ValueError, match="labels"):
         tokens.check([{**tokens.finish(ids, positions), "labels": ids}], 1)
+
+
+@pytest.mark.parametrize("recipe", drop_in.RECIPES, ids=lambda recipe: recipe.name)
+def test_both_dataloaders_do_the_work_of_a_recipe(job, recipe):
+    pytest.importorskip("torch")
+    pytest.importorskip("transformers.models.bert.tokenization_bert")  # once, for all forked processes
+    result = contest.measure(recipe, job, 1, {})
+    assert result["missing"] == {}
+    assert [system["name"] for system in result["rows"][0]["systems"]] == ["shardfeed", "DataLoader"]
+
+
+def test_other_work_on_texts_is_rejected():
+    ids = np.tile(np.arange(2, 42), (64, 1))
+    drop_in.check_tokens([{"input_ids": ids, "attention_mask": np.ones_like(ids)}])
+    with pytest.raises(ValueError, match="tokens are wrong"):
+        drop_in.check_tokens([{"input_ids": ids[:, ::-1], "attention_mask": np.ones_like(ids)}])
+    with pytest.raises(ValueError, match="texts are missing"):
+        drop_in.check_tokens([{"input_ids": ids[1:], "attention_mask": np.ones_like(ids[1:])}])
 
 
 def test_bench_py_needs_only_the_installed_package_and_datasets(tmp_path):
