@@ -1,5 +1,6 @@
 """Tests of how functions of frameworks are wrapped."""
 
+import functools
 import inspect
 from types import SimpleNamespace
 
@@ -27,3 +28,13 @@ def test_each_wrapper_is_applied_once(how):
     assert module.add(1) == 223
     assert add(1) == (223 if how is wrap_in_place else 111)
     assert str(inspect.signature(module.add)) == "(a, b=10, *, c=100)"
+
+
+def test_a_name_that_was_imported_before_another_library_wrapped_it():
+    def three():
+        return 3
+
+    module = SimpleNamespace(three=functools.wraps(three)(adding_one(three)))
+    wrap_in_place(module, "three", doubling)
+    wrap_in_place(module, "three", doubling)
+    assert (three(), module.three()) == (6, 7)

@@ -1,12 +1,14 @@
-"""Make a Loader work with Accelerate, the Trainer of transformers, Lightning and JAX.
+"""Make Loader and DataLoader work with Accelerate, the Trainer of transformers, Lightning and JAX.
 
 A framework can't be told how another loader skips batches, stops shuffling or deals rows to ranks. So
-install wraps the functions that assume a DataLoader. For other loaders, the wrappers
-change nothing. No framework is imported unless the program uses it.
+install wraps the functions that assume a DataLoader. hook_dataloaders wraps those that would lose our
+DataLoader's iterator or state. For other loaders, the wrappers change nothing.
+No framework is imported unless the program uses it.
 """
 
-from . import accelerate, lightning
+from . import accelerate, accelerate_dataloader, lightning, lightning_dataloader
 from .accelerate import Pass, Rest
+from .importing import ACCELERATE, LIGHTNING, after_import
 from .jax import to_jax
 
 __all__ = ["Pass", "Rest", "hook_dataloaders", "install", "to_jax"]
@@ -20,3 +22,6 @@ def install() -> None:
 
 def hook_dataloaders() -> None:
     """Make the frameworks keep the iterator and the state of a DataLoader, whenever they are imported."""
+    after_import(ACCELERATE, accelerate_dataloader.install)
+    for name in LIGHTNING:
+        after_import(name, lightning_dataloader.install)

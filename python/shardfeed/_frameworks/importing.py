@@ -38,11 +38,11 @@ class _Finder:
         if name != self._name:
             return None
         for finder in sys.meta_path[sys.meta_path.index(self) + 1 :]:
-            spec: Any = finder.find_spec(name, path, target) if hasattr(finder, "find_spec") else None
+            spec: ModuleSpec | None = finder.find_spec(name, path, target) if hasattr(finder, "find_spec") else None
             if spec is None:
                 continue
             if hasattr(spec.loader, "exec_module"):
-                spec.loader = _Loader(spec.loader, self._callback)
+                spec.loader = _Loader(spec.loader, self._callback)  # type: ignore[assignment]
             return spec
         return None
 

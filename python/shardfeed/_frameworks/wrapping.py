@@ -28,9 +28,11 @@ def wrap_in_place(owner: Any, name: str, wrapper: Wrapper) -> None:
         return _to(*args, **kwargs)
 
     function: Any = getattr(owner, name, None)
+    while getattr(function, "__closure__", None) and hasattr(function, "__wrapped__"):  # another library has wrapped it
+        function = function.__wrapped__
     if function is None or wrapper in _wrappers(function):
         return
-    if getattr(function, "__closure__", True):  # another library has wrapped it
+    if getattr(function, "__closure__", True):  # its code can't be replaced
         wrap(owner, name, wrapper)
         return
     original = FunctionType(function.__code__, function.__globals__, name, function.__defaults__)
@@ -51,3 +53,11 @@ def _wrappers(function: Any) -> tuple[Wrapper, ...]:
 def is_loader(loader: Any) -> bool:
     """Report whether a framework's dataloader is a shardfeed.Loader."""
     return hasattr(type(loader), "_skip_to")
+
+
+def dataloader_class(loader: Any) -> Any:
+    """Return the class shardfeed.DataLoader if a loader has its iterator, else None.
+
+    Call its methods with the loader as self: under the launcher, PyTorch's class has our iterator but not our methods.
+    """
+    return getattr(getattr(type(loader), "_get_iterator", None), "_shardfeed", None)

@@ -1,0 +1,250 @@
+"""Keep the iterator and the state of a DataLoader under Accelerate, and so under the Trainer of transformers.
+
+prepare and skip_first_batches build a DataLoader of PyTorch, and put it into an adapter as base_dataloader.
+The hooks give it our class, and the position of the loader that it was built from.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from .._options.warning import warn
+from .importing import ACCELERATE
+from .versions import mismatch, warn_of_version
+from .wrapping import dataloader_class, wrap, wrap_in_place
+
+_BUILDERS = {
+    "data_loader:prepare_data_loader": ["dataloader"],
+    "data_loader:skip_first_batches": ["dataloader", "num_batches"],
+}
+_METHODS = {
+    "data_loader:DataLoaderAdapter.__getattr__": ["self", "name"],
+    "data_loader:DataLoaderAdapter.state_dict": ["self"],
+    "data_loader:DataLoaderAdapter.load_state_dict": ["self", "state_dict"],
+    "data_loader:DataLoaderAdapter._update_state_dict": ["self"],
+    "data_loader:DataLoaderShard.__iter__": ["self"],
+    "data_loader:DataLoaderDispatcher.__iter__": ["self"],
+    "data_loader:DataLoaderDispatcher._fetch_batches": ["self", "iterator"],
+    "data_loader:SkipDataLoader.__iter__": ["self"],
+}
+_LOSS = "Prepared loaders may use PyTorch's iterator, and may not resume with the same rows and augmentation"
+
+
+@dataclass
+class _Notes:
+    """What the hooks know about an adapter. It is kept outside, so that the adapter's pickle is as usual."""
+
+    source: Any = None  # the adapter that skip_first_batches made this one from
+    skipped: int = 0  # its num_batches
+    followed: Any = None  # the loaded state that the adapter's epoch was last taken from
+    fetched: int = 0  # the calls of next for a dispatcher's latest step
+
+
+_notes: WeakKeyDictionary[Any, _Notes] = WeakKeyDictionary()
+
+
+def install(package: Any) -> None:
+    """Wrap the functions of Accelerate, or warn that they have changed."""
+    reason = mismatch(ACCELERATE, _BUILDERS | _METHODS)
+    if reason:
+        warn_of_version(ACCELERATE, reason, _LOSS)
+        return
+    module = package.data_loader
+    wrap_in_place(module, "prepare_data_loader", _preparing)
+    wrap_in_place(module, "skip_first_batches", _skipping)
+    wrap(module.DataLoaderAdapter, "__getattr__", _without_pickle_methods)
+    wrap(module.DataLoaderAdapter, "state_dict", _saving)
+    wrap(module.DataLoaderAdapter, "load_state_dict", _loading)
+    wrap(module.DataLoaderAdapter, "_update_state_dict", _counting_ahead)
+    wrap(module.DataLoaderDispatcher, "_fetch_batches", _fetching)
+    for adapter in module.DataLoaderShard, module.DataLoaderDispatcher, module.SkipDataLoader:
+        wrap(adapter, "__iter__", _iterating)
+
+
+def _preparing(original: Any) -> Any:
+    def prepare_data_loader(dataloader: Any, *args: Any, **kwargs: Any) -> Any:
+        prepared = original(dataloader, *args, **kwargs)
+        if _keep_iterator(dataloader, prepared):
+            _follow_loaded_epoch(_adapter(prepared))
+        return prepared
+
+    return prepare_data_loader
+
+
+def _skipping(original: Any) -> Any:
+    def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: Any, **kwargs: Any) -> Any:
+        rest = original(dataloader, num_batches, *args, **kwargs)
+        if _keep_iterator(dataloader, rest):
+            source = _adapter(dataloader)
+            notes = _notes[_adapter(rest)] = _Notes(skipped=num_batches)
+            if source in _notes:
+                notes.source = source
+                notes.followed = _notes[source].followed
+        return rest
+
+    return skip_first_batches
+
+
+def _adapter(loader: Any) -> Any:
+    """Remove the wrapper that an adapter has on TPUs."""
+    return loader.dataloader if type(loader).__name__ == "MpDeviceLoaderWrapper" else loader
+
+
+def _base(loader: Any) -> Any:
+    """Return the DataLoader in an adapter, or the loader itself."""
+    return getattr(_adapter(loader), "__dict__", {}).get("base_dataloader", loader)
+
+
+def _keep_iterator(source: Any, built: Any) -> bool:
+    """Give a loader that Accelerate has built the iterator and position of its source. Report whether that is our iterator."""
+    old, new = _base(source), _base(built)
+    # A subclass may have extended _get_iterator.
+    marks = [getattr(vars(cls).get("_get_iterator"), "_shardfeed", None) for cls in type(old).__mro__]
+    ours = next(filter(None, marks), None)
+    if ours is None:
+        return False
+    if getattr(built, "use_stateful_dataloader", False):
+        warn("use_stateful_dataloader replaces shardfeed's iterator by torchdata's: turn it off to keep ours")
+        return False
+    if type(new) is not sys.modules["torch.utils.data"].DataLoader and dataloader_class(new) is None:
+        warn_of_version(ACCELERATE, f"it has built a loader of the class {type(new).__name__}", _LOSS)
+        return False
+    if dataloader_class(new) is None:  # under the launcher, it has our iterator already
+        new.__class__ = ours
+    new._position(shared=old._position())
+    return True
+
+
+def _without_pickle_methods(original: Any) -> Any:
+    # An adapter takes missing attributes from its DataLoader. Pickle would give the adapter's state to that.
+    def get_attribute(self: Any, name: str) -> Any:
+        if name in ("__getstate__", "__setstate__") and dataloader_class(_base(self)) is not None:
+            raise AttributeError(name)
+        return original(self, name)
+
+    return get_attribute
+
+
+def _saving(original: Any) -> Any:
+    def state_dict(self: Any, *args: Any, **kwargs: Any) -> Any:
+        ours = dataloader_class(self.base_dataloader)
+        if ours is None:
+            return original(self, *args, **kwargs)
+        return ours.state_dict(self.base_dataloader, *args, **kwargs)
+
+    return state_dict
+
+
+def _loading(original: Any) -> Any:
+    def load_state_dict(self: Any, state_dict: Any) -> None:
+        ours = dataloader_class(self.base_dataloader)
+        if ours is None:
+            original(self, state_dict)
+            return
+        ours.load_state_dict(self.base_dataloader, state_dict)
+        _follow_loaded_epoch(self)
+
+    return load_state_dict
+
+
+def _follow_loaded_epoch(adapter: Any) -> None:
+    """Take an adapter's epoch, which it sets in the sampler at each pass, from a newly loaded state."""
+    loaded = _base(adapter)._position().loaded
+    notes = _notes.setdefault(adapter, _Notes())
+    if loaded is None or loaded is notes.followed or loaded.epoch is None:
+        return
+    notes.followed = loaded
+    adapter.iteration = loaded.epoch + 1 if loaded.over else loaded.epoch
+
+
+def _counting_ahead(original: Any) -> Any:
+    # An adapter calls this before it reads ahead. The original would make a state for every batch.
+    def update_state_dict(self: Any) -> None:
+        if dataloader_class(self.base_dataloader) is None:
+            original(self)
+        else:
+            self.base_dataloader._position().ahead += 1
+
+    return update_state_dict
+
+
+def _fetching(original: Any) -> Any:
+    def fetch_batches(self: Any, *args: Any, **kwargs: Any) -> Any:
+        if dataloader_class(self.base_dataloader) is None:
+            return original(self, *args, **kwargs)
+        position = self.base_dataloader._position()
+        before = position.ahead
+        batches = original(self, *args, **kwargs)
+        _notes[self].fetched = position.ahead - before
+        return batches
+
+    return fetch_batches
+
+
+def _iterating(original: Any) -> Any:
+    def iterate(self: Any) -> Any:
+        return original(self) if dataloader_class(self.base_dataloader) is None else _iterate(self, original)
+
+    return iterate
+
+
+def _iterate(adapter: Any, original: Any) -> Iterator[Any]:
+    """Run one pass of an adapter, and keep the position at the batch that the loop has."""
+    position = adapter.base_dataloader._position()
+    _follow_loaded_epoch(adapter)
+    notes = _notes[adapter]
+    steps, over = _loaded_steps(adapter) if notes.skipped else (0, False)
+    if over and notes.skipped >= steps:
+        return  # the program skips all of the pass that has ended, so the state is for its next pass
+    if notes.source is not None:
+        notes.source.set_epoch(adapter.iteration)  # the skipping adapter can't reach a sampler that is nested deeply
+    if not _reads(adapter):
+        position.loaded = None  # no batch would use it up
+    # For an IterableDataset, the adapter reads and discards batches. A loaded state has skipped some of them already.
+    discarded = adapter.skip_batches
+    adapter.skip_batches = discarded if over else max(0, discarded - steps)
+    try:
+        for batch in original(adapter):
+            position.ahead = _calls_ahead(adapter)
+            yield batch
+    finally:
+        adapter.skip_batches = discarded
+    position.ahead = 0
+    if notes.source is not None:
+        notes.source.iteration = adapter.iteration  # or the next epoch would repeat this one
+
+
+def _loaded_steps(adapter: Any) -> tuple[int, bool]:
+    """Return the steps that the loop had taken in the loaded pass, and whether that pass had ended."""
+    loaded = adapter.base_dataloader._position().loaded
+    result = [0, False]
+    if loaded is not None and (loaded.over or loaded.epoch in (None, adapter.iteration)):
+        result = [loaded.given, loaded.over]
+    if _is_a(adapter, "DataLoaderDispatcher"):  # the ranks must agree, and only rank 0 knows
+        sys.modules[ACCELERATE].utils.broadcast_object_list(result)
+        if not adapter.split_batches and not getattr(adapter, "submesh_tp", None):
+            whole, rest = divmod(result[0], adapter.state.num_processes)
+            result[0] = whole + 1 if rest and not adapter._drop_last else whole
+    return result[0], bool(result[1])
+
+
+def _calls_ahead(adapter: Any) -> int:
+    """Return the calls of next that an adapter has made after the batch that it yields."""
+    if _is_a(adapter, "SkipDataLoader"):
+        return 0
+    if _is_a(adapter, "DataLoaderDispatcher"):
+        return 1 if adapter.end_of_dataloader else _notes[adapter].fetched
+    return 1
+
+
+def _reads(adapter: Any) -> bool:
+    """Report whether an adapter reads on this rank. A dispatcher reads on rank 0 for all ranks."""
+    return not _is_a(adapter, "DataLoaderDispatcher") or adapter.state.process_index == 0
+
+
+def _is_a(adapter: Any, name: str) -> bool:
+    return isinstance(adapter, getattr(sys.modules[ACCELERATE].data_loader, name))

@@ -1,0 +1,284 @@
+"""Resume a DataLoader exactly under Lightning.
+
+Lightning starts its first pass before it sets the epoch, and loads no state from the end of an epoch.
+So the hooks keep the states under a key of their own, load them just before the first batch, and start
+the pass again. Lightning ignores that key, so its checkpoints also load without shardfeed.
+"""
+
+from __future__ import annotations
+
+import math
+import sys
+import warnings
+from dataclasses import dataclass
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from .._options.warning import warn
+from .versions import mismatch, warn_of_version
+from .wrapping import dataloader_class, wrap
+
+_KEY = "shardfeed"
+_FUNCTIONS = {
+    "loops.fit_loop:_FitLoop.on_save_checkpoint": ["self"],
+    "loops.fit_loop:_FitLoop.on_load_checkpoint": ["self", "state_dict"],
+    "loops.fit_loop:_set_sampler_epoch": ["dataloader", "epoch"],
+    "loops.training_epoch_loop:_TrainingEpochLoop.reset": ["self"],
+    "loops.training_epoch_loop:_TrainingEpochLoop.on_run_start": ["self", "data_fetcher"],
+    "utilities.combined_loader:CombinedLoader._state_dicts": ["self"],
+    "utilities.combined_loader:CombinedLoader._load_state_dicts": ["self", "states"],
+}
+_LOSS = "A run that resumes from a checkpoint may get other rows and augmentation"
+
+
+@dataclass
+class _Checkpoint:
+    """What a loaded checkpoint says about the training loaders."""
+
+    ours: dict[str, Any] | None  # None if it was written without shardfeed
+    others: list[Any]  # the states that Lightning keeps itself
+    epoch: int  # the last one that had started
+
+
+_pending: WeakKeyDictionary[Any, _Checkpoint] = WeakKeyDictionary()  # by fit loop, until its first batch
+
+
+def install(package: Any) -> None:
+    """Wrap the functions of Lightning, or warn that they have changed."""
+    reason = mismatch(package.__name__, _FUNCTIONS)
+    if reason:
+        warn_of_version(package.__name__, reason, _LOSS)
+        return
+    fit_loop = package.loops.fit_loop._FitLoop
+    wrap(fit_loop, "on_save_checkpoint", _saving)
+    wrap(fit_loop, "on_load_checkpoint", _loading)
+    epoch_loop = package.loops.training_epoch_loop._TrainingEpochLoop
+    wrap(epoch_loop, "reset", _without_false_warning)
+    wrap(epoch_loop, "on_run_start", _resuming)
+    combined = package.utilities.combined_loader.CombinedLoader
+    wrap(combined, "_state_dicts", _without_ours)
+    wrap(combined, "_load_state_dicts", _without_ours)
+
+
+def _is_ours(loader: Any) -> bool:
+    """Report whether the hooks keep a loader's state. If a subclass has its own state_dict, Lightning does."""
+    ours = dataloader_class(loader)
+    return ours is not None and getattr(type(loader), "state_dict", ours.state_dict) is ours.state_dict
+
+
+def _without_ours(original: Any) -> Any:
+    def method(self: Any, *args: Any, **kwargs: Any) -> Any:
+        others = [loader for loader in self.flattened if not _is_ours(loader)]
+        if len(others) < len(self.flattened):
+            self = type(self)(others)
+        return original(self, *args, **kwargs)
+
+    return method
+
+
+def _warn_of_version(loop: Any, error: AttributeError) -> None:
+    warn_of_version(_package(loop), str(error), _LOSS)
+
+
+def _package(loop: Any) -> str:
+    """Return the name under which a loop's Lightning is imported."""
+    module = next(cls.__module__ for cls in type(loop).__mro__ if cls.__name__ == "_Loop")
+    return module.partition(".loops")[0]
+
+
+def _loaders(fit_loop: Any) -> list[Any]:
+    return [] if fit_loop._combined_loader is None else fit_loop._combined_loader.flattened
+
+
+def _saving(original: Any) -> Any:
+    def on_save_checkpoint(self: Any) -> Any:
+        state = original(self)
+        pending = _pending.get(self)
+        if pending is not None:  # no batch has been taken since the checkpoint was loaded
+            return state if pending.ours is None else {**state, _KEY: pending.ours}
+        try:
+            loaders = list(filter(_is_ours, _loaders(self)))
+            back = _batches_ahead(self) if loaders else 0
+        except AttributeError as error:
+            _warn_of_version(self, error)
+            return state
+        if loaders:
+            state[_KEY] = _collect(self.trainer, loaders, back)
+        return state
+
+    return on_save_checkpoint
+
+
+def _batches_ahead(fit_loop: Any) -> int:
+    """Return the calls of next that Lightning has made after the last batch that it has trained on."""
+    progress = fit_loop.epoch_loop.batch_progress.current
+    fetcher = fit_loop._data_fetcher  # None after fit
+    prefetched = 0
+    if fit_loop.max_batches == math.inf:  # without a length, it reads ahead to find the last batch
+        prefetched = 1 if fetcher is None else getattr(fetcher, "prefetch_batches", 0)
+    return int(progress.ready - progress.processed + prefetched)
+
+
+def _collect(trainer: Any, loaders: list[Any], back: int) -> dict[str, Any]:
+    """Return what a checkpoint keeps of our loaders. Every rank calls it, but only rank 0's result is written."""
+    import torch
+
+    states = [dataloader_class(loader).state_dict(loader, back) for loader in loaders]
+    ranks = [states]
+    # Rank 0's state suits all ranks, but not always with an IterableDataset. Gather only then: if one rank
+    # alone saves, as after an exception, it would wait here and write nothing.
+    if torch.distributed.is_available() and torch.distributed.is_initialized() and trainer.world_size > 1:
+        if any(isinstance(loader.dataset, torch.utils.data.IterableDataset) for loader in loaders):
+            ranks = [states] * torch.distributed.get_world_size()
+            torch.distributed.all_gather_object(ranks, states)
+    # On one rank, Lightning adds no DistributedSampler, so later epochs are shuffled by torch's generator.
+    generator = torch.get_rng_state() if trainer.world_size == 1 else None
+    return {"world_size": trainer.world_size, "ranks": ranks, "generator": generator}
+
+
+def _loading(original: Any) -> Any:
+    def on_load_checkpoint(self: Any, state_dict: dict[str, Any]) -> None:
+        original(self, state_dict)
+        try:
+            epoch = self.epoch_progress.current.started - 1
+        except AttributeError as error:
+            _warn_of_version(self, error)
+            return
+        _pending[self] = _Checkpoint(state_dict.get(_KEY), state_dict.get("combined_loader", []), epoch)
+
+    return on_load_checkpoint
+
+
+def _without_false_warning(original: Any) -> Any:
+    # Under the launcher, Lightning finds no state_dict.
+    def reset(self: Any) -> None:
+        fit_loop = self.trainer.fit_loop
+        pending = _pending.get(fit_loop)
+        if pending is None or pending.ours is None or not all(map(_is_ours, _loaders(fit_loop))):
+            original(self)
+            return
+        with warnings.catch_warnings():
+            warnings.filterwarnings("ignore", ".*your dataloader is not resumable")
+            original(self)
+
+    return reset
+
+
+def _resuming(original: Any) -> Any:
+    def on_run_start(self: Any, data_fetcher: Any) -> None:
+        try:
+            checkpoint = _take_checkpoint(self, data_fetcher)
+        except AttributeError as error:
+            _warn_of_version(self, error)
+            checkpoint = None
+        if checkpoint is None:
+            original(self, data_fetcher)
+            return
+        combined = self.trainer.fit_loop._combined_loader
+        loaders = list(filter(_is_ours, combined.flattened))
+        trained = self.batch_progress.current.ready
+        if checkpoint.ours is not None:
+            _load(self.trainer, loaders, checkpoint.ours, trained)
+        _rewind(self, checkpoint)
+        first_pass = combined._iterator
+        original(self, data_fetcher)
+        if combined._iterator is not first_pass:  # in later epochs, the original starts a pass itself
+            return
+        try:
+            iter(data_fetcher)
+        except ValueError as error:
+            if all(loader._position().loaded is None for loader in loaders):
+                raise
+            # The user can't leave a refused state out, so go on as Lightning does without one.
+            _warn_of_repeats(str(error))
+            for loader in loaders:
+                loader._position().loaded = None
+            _rewind(self, checkpoint)
+            iter(data_fetcher)
+        data_fetcher.fetched += trained
+        if trained and combined._mode == "max_size":
+            _keep_exhausted(combined)
+
+    return on_run_start
+
+
+def _rewind(epoch_loop: Any, checkpoint: _Checkpoint) -> None:
+    """Set the epoch, and load the states of other loaders again, since an earlier pass has used them up."""
+    combined = epoch_loop.trainer.fit_loop._combined_loader
+    combined._load_state_dicts(checkpoint.others)
+    set_epoch = sys.modules[_package(epoch_loop) + ".loops.fit_loop"]._set_sampler_epoch
+    in_mid_epoch = epoch_loop.batch_progress.current.ready > 0
+    for loader in combined.flattened:
+        keeps_its_epoch = in_mid_epoch and _is_ours(loader) and loader._position().loaded is not None
+        if not keeps_its_epoch:
+            set_epoch(loader, epoch_loop.trainer.current_epoch)
+
+
+def _keep_exhausted(combined: Any) -> None:
+    """Let a short loader that had ended give nothing more in this epoch. Its state would start the next pass."""
+    for place, loader in enumerate(combined.flattened):
+        loaded = loader._position().loaded if _is_ours(loader) else None
+        if loaded is not None and loaded.over:
+            combined._iterator.iterators[place] = iter(())
+
+
+def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:
+    """Return the loaded checkpoint if the pass must start again from it now."""
+    fit_loop = epoch_loop.trainer.fit_loop
+    checkpoint = _pending.pop(fit_loop, None)
+    if checkpoint is None:
+        return None
+    loaders = _loaders(fit_loop)
+    has_ours = any(map(_is_ours, loaders))
+    if not has_ours and not any(isinstance(loader, dataloader_class(loader) or ()) for loader in loaders):
+        return None
+    if fit_loop._combined_loader_states_to_load:  # Lightning has chosen not to load them
+        checkpoint.others = []
+    epoch = epoch_loop.trainer.current_epoch
+    after_last_batch = epoch_loop._num_ready_batches_reached()
+    if after_last_batch and epoch > checkpoint.epoch:
+        # With max_steps, or data without a length, Lightning still counts the batches of the epoch before.
+        epoch_loop.batch_progress.reset_on_run()
+    elif after_last_batch:
+        # Lightning enters the epoch again to end it, and would train on one more batch. The states are for the next epoch.
+        fetcher.batches = []
+        fetcher.done = True
+        _pending[fit_loop] = checkpoint
+        return None
+    if has_ours and checkpoint.ours is not None:
+        return checkpoint
+    if epoch_loop.batch_progress.current.ready == 0:
+        return checkpoint if epoch > 0 else None  # without a state, it is enough to start the pass after the epoch is set
+    if has_ours:
+        _warn_of_repeats("the checkpoint has no state of the DataLoader")
+    return None
+
+
+def _load(trainer: Any, loaders: list[Any], saved: dict[str, Any], trained: int) -> None:
+    """Load the states of our loaders. trained is the number of batches that Lightning has had of the epoch."""
+    import torch
+
+    change = None
+    if saved["world_size"] != trainer.world_size:
+        change = f"the number of ranks has changed from {saved['world_size']} to {trainer.world_size}"
+    elif len(saved["ranks"][0]) != len(loaders):
+        change = f"the number of DataLoaders has changed from {len(saved['ranks'][0])} to {len(loaders)}"
+    if change:
+        if trained:
+            _warn_of_repeats(change)
+        return
+    if saved["generator"] is not None:
+        torch.set_rng_state(saved["generator"].cpu())
+    states = saved["ranks"][trainer.global_rank if len(saved["ranks"]) > 1 else 0]
+    for loader, state in zip(loaders, states):
+        dataloader_class(loader).load_state_dict(loader, state)
+        position = loader._position()
+        if not trained and position.loaded is not None and position.loaded.given:
+            position.end_loaded()  # limit_train_batches ends an epoch before its pass
+
+
+def _warn_of_repeats(reason: str) -> None:
+    warn(
+        f"shardfeed can't resume in the middle of this epoch ({reason}). The epoch goes on with its first rows, "
+        "so it repeats some rows and leaves out others. To avoid that, resume from the end of an epoch."
+    )
