@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -30,12 +31,12 @@ class Launcher:
     def __init__(self):
         self._server = None
 
-    def __call__(self, folder, program, *libraries, fresh=False, variables=None):
-        """Run a program in a folder, and return what it prints. A fresh one gets a new interpreter."""
+    def __call__(self, folder, program, *libraries, fresh=False, variables=None, options=()):
+        """Run a program in a folder, and return what it prints. A fresh one gets a new interpreter with these options."""
         for name in libraries:
             if importlib.util.find_spec(name) is None:
                 pytest.importorskip(name)
-        start = self._start if fresh else self._fork
+        start = partial(self._start, options) if fresh else self._fork
         pid, wait = start(str(PROGRAMS / program), folder, environment(variables))
         try:
             status = wait()
@@ -51,9 +52,10 @@ class Launcher:
         assert "rank 0 passed" in printed and "rank 1 passed" in printed
         return printed
 
-    def _start(self, program, folder, variables):
+    def _start(self, options, program, folder, variables):
+        command = [sys.executable, *options, program]
         with (folder / "log").open("w") as log:
-            process = subprocess.Popen([sys.executable, program], cwd=folder, env=variables, stdout=log, stderr=log, start_new_session=True)
+            process = subprocess.Popen(command, cwd=folder, env=variables, stdout=log, stderr=log, start_new_session=True)
         return process.pid, lambda: process.wait(TIMEOUT)
 
     def _fork(self, program, folder, variables):

@@ -73,3 +73,16 @@ def test_device_moves_lists(tmp_path):
     assert batch["text"] == ["a", "a"]
     assert next(iter(pickle.loads(pickle.dumps(loader))))["image"][0].is_meta
     assert Batch(targets=[{"boxes": (torch.ones(4),)}]).to("meta")["targets"][0]["boxes"][0].is_meta
+
+
+@pytest.mark.parametrize(
+    "program, libraries",
+    [("ddp", []), ("accelerate", ["accelerate"]), ("trainer", ["accelerate", "transformers"]), ("lightning", ["lightning"])],
+    ids=["ddp", "accelerate", "trainer", "lightning"],
+)
+def test_dataloader(launch, tmp_path, program, libraries):
+    launch(tmp_path, f"dataloader_{program}.py", "torch", *libraries)
+
+
+def test_launcher(launch, tmp_path):
+    launch(tmp_path, "on_launcher.py", "torch", "accelerate", fresh=True, options=["-m", "shardfeed"])

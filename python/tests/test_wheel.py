@@ -3,6 +3,7 @@
 import os
 import re
 import subprocess
+import sys
 import sysconfig
 from pathlib import Path
 
@@ -17,6 +18,12 @@ def test_command():
     done = subprocess.run([SCRIPT, "--version"], check=True, stdout=subprocess.PIPE, encoding="utf-8")
     assert re.match(r"shardfeed v\d+\.\d+\.\d+", done.stdout)
     assert subprocess.run([SCRIPT, "verify", "/missing"], stdout=subprocess.DEVNULL).returncode == 1
+
+
+def test_launcher(tmp_path):
+    program = [sys.executable, "-m", "shardfeed", "-c", "import sys; print(sys.path[1], *map(type, sys.meta_path))"]
+    printed = subprocess.check_output(program, cwd=tmp_path, encoding="utf-8")
+    assert printed.startswith(str(Path(shardfeed.__file__).parent / "_launcher")) and "shardfeed_startup._Finder" in printed
 
 
 def test_turbojpeg(tmp_path):

@@ -1,0 +1,57 @@
+"""Give PyTorch's DataLoader our iterator.
+
+sitecustomize loads this file without its package. shardfeed is imported only when the program
+starts a DataLoader or imports a framework.
+
+The class gets no public method. A program that looks for state_dict would otherwise write
+checkpoints that don't load without the launcher.
+"""
+
+from __future__ import annotations
+
+import sys
+
+TYPE_CHECKING = False  # importing typing would slow down the start of every process
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+    from typing import Any
+
+_MODULE = "torch.utils.data.dataloader"
+_unavailable = False
+
+
+def watch(after_import: Callable[[str, Callable[[Any], object]], None], frameworks: Iterable[str]) -> None:
+    """Patch the DataLoader when torch is imported, and hook each framework when it is."""
+    after_import(_MODULE, _patch)
+    for name in frameworks:
+        after_import(name, lambda module: _connect())
+
+
+def _patch(module: Any) -> None:
+    original = module.DataLoader._get_iterator
+    if hasattr(original, "_shardfeed"):  # by the launcher of another installation
+        return
+
+    def _get_iterator(self: Any) -> Any:
+        ours = _connect()
+        return original(self) if ours is None else ours._get_iterator(self)
+
+    _get_iterator._shardfeed = None  # type: ignore[attr-defined]
+    module.DataLoader._get_iterator = _get_iterator
+
+
+def _connect() -> Any:
+    """Import shardfeed.DataLoader, which hooks the frameworks. Return it, or None if this Python doesn't have it."""
+    global _unavailable
+    if _unavailable or _MODULE not in sys.modules:
+        return None
+    try:
+        from shardfeed import DataLoader
+    except ImportError as error:
+        _unavailable = True
+        print(f"shardfeed: {sys.executable} keeps PyTorch's iterator: {error}", file=sys.stderr)
+        return None
+    stock = sys.modules[_MODULE].DataLoader
+    stock._position = DataLoader._position
+    stock._get_iterator._shardfeed = DataLoader
+    return DataLoader

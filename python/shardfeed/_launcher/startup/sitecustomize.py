@@ -1,0 +1,51 @@
+"""Start the launcher's work in this process, and run the sitecustomize that this one hides.
+
+Every Python that the program starts runs this file, so its syntax must suit old versions too.
+It doesn't import the package shardfeed, which would import numpy.
+"""
+
+import os
+import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any  # noqa: F401
+
+
+def _load(*path):  # type: (str) -> dict[str, Any]
+    """Run a file of the package, and return its globals."""
+    from importlib.machinery import SourceFileLoader
+
+    file = os.path.join(os.path.dirname(os.path.dirname(_FOLDER)), *path)
+    names = {"__name__": "shardfeed_startup"}
+    code = SourceFileLoader(names["__name__"], file).get_code(names["__name__"])
+    assert code is not None
+    exec(code, names)
+    return names
+
+
+def _run_hidden():  # type: () -> None
+    """Import the next sitecustomize on the path, if there is one."""
+    places = [place for place, folder in enumerate(sys.path) if os.path.abspath(folder) == _FOLDER]
+    for place in reversed(places):
+        del sys.path[place]
+    this = sys.modules.pop("sitecustomize")
+    try:
+        __import__("sitecustomize")
+    except ImportError as error:
+        if getattr(error, "name", "sitecustomize") != "sitecustomize":
+            raise
+    finally:
+        sys.modules.setdefault("sitecustomize", this)
+        for place in places:
+            sys.path.insert(place, _FOLDER)
+
+
+_FOLDER = os.path.dirname(os.path.abspath(__file__))
+
+if __name__ == "sitecustomize":
+    if sys.version_info >= (3, 9):  # noqa: UP036
+        _importing = _load("_frameworks", "importing.py")
+        _frameworks = (_importing["ACCELERATE"],) + _importing["LIGHTNING"]
+        _load("_launcher", "patching.py")["watch"](_importing["after_import"], _frameworks)
+    _run_hidden()

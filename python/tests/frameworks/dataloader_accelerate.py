@@ -1,0 +1,165 @@
+"""DataLoader under Accelerate."""
+
+import copy
+import itertools
+import warnings
+from unittest import mock
+
+import accelerate
+import pytest
+import torch
+from accelerate import Accelerator, DataLoaderConfiguration, skip_first_batches  # before shardfeed has wrapped it
+
+from common import fork
+from drop_in import SAVE_AT, Model, Rows, Stream, compare, only_our_iterator
+from shardfeed import DataLoader
+from shardfeed._frameworks import accelerate_dataloader, versions
+
+
+def train(run):
+    accelerator = Accelerator()
+    loader = run.DataLoader(Rows(run.noisy), 3, shuffle=True)
+    model = Model()
+    optimizer = torch.optim.SGD(model.parameters(), 0.1, momentum=0.9)
+    schedule = torch.optim.lr_scheduler.LinearLR(optimizer, 1, 0, 3 * len(loader))  # the length before prepare
+    model, optimizer, loader, schedule = accelerator.prepare(model, optimizer, loader, schedule)
+    if run.noisy:
+        accelerator.register_for_checkpointing(loader)
+    step = 0
+    if run.resume:
+        accelerator.load_state(run.folder)
+        step = SAVE_AT
+    for _ in range(step // len(loader), 3):
+        for batch in accelerator.skip_first_batches(loader, step % len(loader)) if step % len(loader) else loader:
+            loss = model(**batch)["loss"]
+            optimizer.zero_grad()
+            accelerator.backward(loss)
+            optimizer.step()
+            schedule.step()
+            step += 1
+            run.note(loss.item(), schedule.get_last_lr()[0])
+            if step == SAVE_AT:
+                accelerator.save_state(run.folder)
+
+
+class Subclass(DataLoader):
+    def _get_iterator(self):
+        return super()._get_iterator()
+
+
+def values(batches):
+    return [batch["x"].tolist() for batch in batches]
+
+
+def of_rank_0(value):
+    return accelerate.utils.broadcast_object_list([value])[0]
+
+
+def resumes(make, **options):
+    """Check a resume from each batch of the second of three epochs, and from its end."""
+
+    def prepare():
+        torch.manual_seed(1)
+        original = make()
+        return original, Accelerator(dataloader_config=DataLoaderConfiguration(**options)).prepare(original)
+
+    original, loader = prepare()
+    values(loader)
+    second, saved = [], []
+    for batch in loader:
+        second += values([batch])
+        assert original.state_dict() == loader.state_dict()
+        saved.append((of_rank_0(loader.state_dict()), torch.get_rng_state()))
+    saved.append((of_rank_0(loader.state_dict()), torch.get_rng_state()))
+    third = values(loader)
+    assert second != third
+    assert of_rank_0(loader.stats()["batches"]) >= 3 * len(second)
+
+    for (place, (state, generator)), skips in itertools.product(enumerate(saved, 1), (False, True)):
+        steps = min(place, len(second))
+        _, loader = prepare()
+        loader.load_state_dict(state)
+        torch.set_rng_state(generator)
+        label = options, place, skips
+        if skips:
+            assert values(skip_first_batches(loader, steps)) == second[steps:], label
+        elif steps < len(second):
+            assert values(loader) == second[steps:], label
+        assert values(loader) == third, label
+
+    # A state that is saved while the skipping loader runs.
+    _, loader = prepare()
+    loader.load_state_dict(saved[0][0])
+    next(iter(skip_first_batches(loader, 1)))
+    _, again = prepare()
+    again.load_state_dict(of_rank_0(loader.state_dict()))
+    assert values(again) == second[2:], options
+
+
+def skips_without_a_state():
+    loader = Accelerator(dataloader_config=DataLoaderConfiguration(use_seedable_sampler=True)).prepare(DataLoader(Rows(), 3, True))
+    first, second = values(loader), values(loader)
+    loader = Accelerator(dataloader_config=DataLoaderConfiguration(use_seedable_sampler=True)).prepare(DataLoader(Rows(), 3, True))
+    assert values(skip_first_batches(loader, 2)) == first[2:]
+    assert values(loader) == second
+
+
+def skips_in_a_loader_that_is_not_prepared(data):
+    loader = DataLoader(data, 3)
+    want = values(loader)
+    next(iter(loader))
+    state = loader.state_dict()
+    loader = DataLoader(data, 3)
+    loader.load_state_dict(state)
+    assert values(skip_first_batches(loader, 2)) == want[2:]
+    assert values(loader) == want
+
+
+def leaves_other_loaders_alone():
+    loader = Accelerator().prepare(torch.utils.data.DataLoader(Rows(), 3))
+    for adapter in loader, skip_first_batches(loader, 1):
+        assert type(adapter.base_dataloader) is torch.utils.data.DataLoader
+        assert len(values(adapter)) == len(adapter)
+
+
+def warns_of_other_versions():
+    module = accelerate.data_loader
+    changes = {
+        "skip_first_batches is missing": mock.patch.object(module, "skip_first_batches", None),
+        "prepare_data_loader has other parameters": mock.patch.object(module, "prepare_data_loader", lambda loader: loader),
+        "__iter__ has other parameters": mock.patch.object(module.DataLoaderShard, "__iter__", lambda self, more: None),
+    }
+    for message, change in changes.items():
+        versions._warned.clear()
+        with change, pytest.warns(UserWarning, match=f"doesn't fit accelerate .*{message}.*PyTorch's iterator") as caught:
+            accelerate_dataloader.install(accelerate)
+            accelerate_dataloader.install(accelerate)
+        assert len(caught) == 1
+    versions._warned.clear()
+    other = type("Other", (torch.utils.data.DataLoader,), {})
+    with mock.patch.object(module, "DataLoader", other), pytest.warns(UserWarning, match="loader of the class Other"):
+        assert len(values(Accelerator().prepare(DataLoader(Rows(), 3)))) == 8
+
+
+def check(rank, world):
+    warnings.filterwarnings("error", module="shardfeed")
+    with only_our_iterator():
+        resumes(lambda: DataLoader(Rows(rows=20), 3, shuffle=True))
+        resumes(lambda: Subclass(Rows(), 4, shuffle=True), use_seedable_sampler=True)
+        resumes(lambda: DataLoader(Rows(), 4, shuffle=True), dispatch_batches=True)
+        resumes(lambda: DataLoader(Stream(), 4))
+        resumes(lambda: DataLoader(Stream(20), 4))
+        resumes(lambda: DataLoader(Stream(), 8), split_batches=True)
+        resumes(lambda: DataLoader(Stream(), 4), dispatch_batches=False)
+        skips_without_a_state()
+        skips_in_a_loader_that_is_not_prepared(Rows(noisy=False))
+        skips_in_a_loader_that_is_not_prepared(Stream())
+        assert len(values(copy.deepcopy(Accelerator().prepare(DataLoader(Rows(), 3))))) == 8 // world
+    leaves_other_loaders_alone()
+    if world == 1:
+        warns_of_other_versions()
+
+
+compare(train)
+for world in 1, 2:
+    fork(check, world)

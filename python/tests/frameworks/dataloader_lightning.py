@@ -1,0 +1,171 @@
+"""DataLoader under Lightning."""
+
+import logging
+import warnings
+from unittest import mock
+
+import lightning
+import pytest
+import torch
+from lightning.pytorch.callbacks import ModelCheckpoint
+from lightning.pytorch.plugins.environments import TorchElasticEnvironment
+from lightning.pytorch.utilities import CombinedLoader
+
+from common import fork
+from drop_in import SAVE_AT, Model, Rows, Stream, compare, only_our_iterator, start_launcher
+from shardfeed import DataLoader, Loader
+from shardfeed._frameworks import lightning_dataloader, versions
+
+logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
+
+
+class Module(lightning.LightningModule):
+    def __init__(self, note):
+        super().__init__()
+        self.model = Model()
+        self.note = note
+
+    def on_train_epoch_start(self):
+        dataset = getattr(self.trainer.train_dataloader, "dataset", None)
+        if isinstance(dataset, Stream):
+            dataset.set_epoch(self.current_epoch)
+
+    on_train_start = on_train_epoch_start  # Lightning leaves that out after a checkpoint from an epoch's last batch
+
+    def training_step(self, batch):
+        loss = sum(self.model(**part)["loss"] for part in (batch if isinstance(batch, list) else [batch]) if part)
+        self.note(loss.item(), self.lr_schedulers().get_last_lr()[0])
+        return loss
+
+    def validation_step(self, batch):
+        pass
+
+    def configure_optimizers(self):
+        optimizer = torch.optim.SGD(self.parameters(), 0.01, momentum=0.9)
+        return [optimizer], [{"scheduler": torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.9), "interval": "step"}]
+
+
+def fit(world, note, loader, validation=None, resume=None, callbacks=(), **options):
+    if "max_steps" not in options:
+        options.update(max_epochs=3)
+    if world > 1:
+        options.update(strategy="ddp", plugins=TorchElasticEnvironment())  # the ranks run already
+    quiet = dict(logger=False, enable_progress_bar=False, enable_model_summary=False, enable_checkpointing=bool(callbacks))
+    trainer = lightning.Trainer(accelerator="cpu", devices=world, callbacks=list(callbacks), **quiet, **options)
+    trainer.fit(Module(note), loader, validation, ckpt_path=resume)
+    return trainer
+
+
+def train(run):
+    saver = ModelCheckpoint(run.folder, "{step}", every_n_train_steps=SAVE_AT, save_top_k=-1)
+    resume = f"{run.folder}/step={SAVE_AT}.ckpt" if run.resume else None
+    fit(2, run.note, run.DataLoader(Rows(run.noisy), 3, shuffle=True), resume=resume, callbacks=[saver])
+
+
+def losses(world, loader, **options):
+    seen = []
+    torch.manual_seed(1)
+    fit(world, lambda loss, rate: seen.append(loss), loader, **options)
+    return seen
+
+
+def saving(folder, world, loader, **options):
+    """Train, save after each second step and each epoch, and return the losses."""
+    savers = [ModelCheckpoint(folder, "{step}", every_n_train_steps=2, save_top_k=-1), ModelCheckpoint(folder, "{epoch}", save_top_k=-1)]
+    if "validation" in options:
+        savers.append(ModelCheckpoint(folder, "validated-{step}", save_top_k=-1, save_on_train_epoch_end=False, mode="max"))
+    whole = losses(world, loader, callbacks=savers, **options)
+    assert len(whole) == 12
+    return whole
+
+
+POINTS = {"step=4": 4, "epoch=0": 4, "step=6": 6}  # an epoch's last batch, its end, and the middle of the next
+STEPS = {**POINTS, "validated-step=4": 4}
+
+
+def resumes(name, world, make, points=POINTS, **options):
+    folder = f"{name}-{world}"
+    whole = saving(folder, world, make(), **options)
+    for point in points:
+        rest = losses(world, make(), resume=f"{folder}/{point}.ckpt", **options)
+        assert rest == whole[STEPS[point] :], (folder, point, rest, whole)
+
+
+def exact(rank, world):
+    warnings.filterwarnings("error", ".*(shardfeed|not resumable)")
+    size = 6 // world
+    with only_our_iterator():
+        resumes("plain", world, lambda: DataLoader(Rows(), size, shuffle=True))
+        resumes("persistent", world, lambda: DataLoader(Rows(), size, shuffle=True, num_workers=1, persistent_workers=True))
+        resumes("limited", world, lambda: DataLoader(Rows(), 2, shuffle=True), limit_train_batches=4)
+        resumes("stream", world, lambda: DataLoader(Stream(rank=rank), 6))
+        # On one rank, a validation that the resumed run leaves out would have drawn from the generator that shuffles.
+        points = [*POINTS, "validated-step=4"] if world > 1 else ["epoch=0", "validated-step=4"]
+        resumes("validated", world, lambda: DataLoader(Rows(), size, shuffle=True), points, validation=DataLoader(Rows(), 12))
+
+
+def exact_on_one_rank():
+    def shuffled(rows=24):
+        return DataLoader(Rows(rows=rows), 6, shuffle=True)
+
+    resumes("steps", 1, shuffled, max_steps=12)
+    resumes("mixed", 1, lambda: [shuffled(), Loader(Rows(), 6, num_workers=0)])
+    resumes("cycled", 1, lambda: [shuffled(), shuffled(18)])
+    short = saving("short", 1, CombinedLoader([shuffled(), shuffled(6)], "max_size"))
+    assert losses(1, CombinedLoader([shuffled(), shuffled(6)], "max_size"), resume="short/step=6.ckpt")[:2] == short[6:8]
+    for make in shuffled, lambda: DataLoader(Stream(), 6):  # a run that max_steps has ended is made longer
+        whole = losses(1, make(), max_steps=8)
+        torch.manual_seed(1)
+        fit(1, lambda loss, rate: None, make(), max_steps=6).save_checkpoint("stopped.ckpt")
+        rest = losses(1, make(), resume="stopped.ckpt", max_steps=8)
+        assert rest == whole[6:], (rest, whole)
+
+
+def with_other_settings():
+    with pytest.warns(UserWarning, match="epoch of 4 batches, and now it has 6.*repeats some rows"):
+        assert len(losses(1, DataLoader(Rows(), 4, shuffle=True), resume="plain-1/step=6.ckpt")) == 10
+    with pytest.warns(UserWarning, match="number of ranks has changed from 2 to 1.*repeats some rows"):
+        losses(1, DataLoader(Rows(), 6, shuffle=True), resume="plain-2/step=6.ckpt")
+    assert len(losses(1, DataLoader(Rows(), 6, shuffle=True), resume="plain-2/epoch=0.ckpt")) == 8
+    assert len(losses(1, DataLoader(Rows(), 4, shuffle=True), resume="plain-1/epoch=0.ckpt")) == 12  # with another batch size
+
+
+def warns_of_other_versions():
+    loop = lightning.pytorch.loops.training_epoch_loop._TrainingEpochLoop
+    with mock.patch.object(loop, "on_run_start", lambda self: None):
+        with pytest.warns(UserWarning, match="doesn't fit lightning .*on_run_start has other parameters.*other rows"):
+            lightning_dataloader.install(lightning.pytorch)
+    versions._warned.clear()
+    with mock.patch.object(lightning_dataloader, "_loaders", side_effect=AttributeError("no _combined_loader")):
+        with pytest.warns(UserWarning, match="doesn't fit lightning .*no _combined_loader"):
+            saving("other", 1, DataLoader(Rows(), 6))
+
+
+def with_and_without_the_launcher():
+    def stock():
+        return torch.utils.data.DataLoader(Rows(), 6, shuffle=True)
+
+    saving("stock", 1, stock())
+    assert "shardfeed" not in torch.load("stock/step=6.ckpt")["loops"]["fit_loop"]["state_dict"]
+    start_launcher()
+    with only_our_iterator():
+        resumes("launched", 1, stock, ["step=6"])
+        assert len(losses(1, stock(), resume="stock/epoch=0.ckpt")) == 8
+        with pytest.warns(UserWarning, match="no state of the DataLoader|not resumable") as caught:
+            assert len(losses(1, stock(), resume="stock/step=6.ckpt")) == 6
+        assert any("no state of the DataLoader" in str(warning.message) for warning in caught)
+    # Lightning itself reads only this key, and would need a loader with load_state_dict for it.
+    assert "combined_loader" not in torch.load("launched-1/step=6.ckpt")["loops"]["fit_loop"]["state_dict"]
+
+
+def alone(rank, world):
+    exact(rank, world)
+    exact_on_one_rank()
+    with_other_settings()
+    warns_of_other_versions()
+    with_and_without_the_launcher()
+
+
+compare(train)
+fork(exact, 2)
+fork(alone, 1)

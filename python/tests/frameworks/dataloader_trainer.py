@@ -1,0 +1,49 @@
+"""The Trainer of transformers under the launcher."""
+
+import torch
+from transformers import Trainer, TrainingArguments
+
+from common import fork
+from drop_in import SAVE_AT, Model, Rows, Stream, compare, only_our_iterator, start_launcher
+
+# On several CPU ranks, 4.57 loads the optimizer to "cpu:0", which torch.load doesn't know.
+torch.serialization.register_package(0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None)
+
+
+def make(folder, data, note, **options):
+    class Noting(Trainer):
+        def training_step(self, model, inputs, *args):
+            loss = super().training_step(model, inputs, *args)
+            note(loss.item(), self.lr_scheduler.get_last_lr()[0])
+            return loss
+
+    quiet = dict(use_cpu=True, report_to="none", disable_tqdm=True)
+    torch.manual_seed(1)
+    return Noting(Model(), TrainingArguments(folder, per_device_train_batch_size=3, learning_rate=0.1, **quiet, **options), None, data)
+
+
+def train(run):
+    trainer = make(run.folder, Rows(run.noisy), run.note, num_train_epochs=3, save_steps=SAVE_AT)
+    trainer.train(resume_from_checkpoint=run.resume)
+
+
+def losses(data, resume=None, **options):
+    seen = []
+    trainer = make("run", data, lambda loss, rate: seen.append(loss), max_steps=10, **options)
+    trainer.train(resume_from_checkpoint=resume and f"run/checkpoint-{resume}")
+    trainer.accelerator.wait_for_everyone()
+    return seen
+
+
+def resumes(rank, world):
+    """Checkpoints from an epoch's end and of IterableDatasets resume, also if the launcher didn't write them."""
+    want = losses(Stream(), save_steps=2)
+    start_launcher()
+    with only_our_iterator():
+        assert losses(Stream(), 2, save_strategy="no") == want[2:]
+        want = losses(Rows(), save_steps=4)
+        assert losses(Rows(), 4, save_strategy="no", dataloader_num_workers=1) == want[4:]
+
+
+compare(train, launcher=True)
+fork(resumes, 2)

@@ -1,0 +1,130 @@
+"""What the programs for DataLoader share: data, and a comparison of whole, killed and resumed runs."""
+
+import json
+import os
+import random
+import runpy
+import signal
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from unittest import mock
+
+import numpy
+import pytest
+import torch
+from torch.utils.data import dataloader as stock
+
+import shardfeed
+from common import fork
+
+
+class Rows(torch.utils.data.Dataset):
+    """Rows of a regression. With noisy, they draw from all three generators."""
+
+    def __init__(self, noisy=True, rows=24):
+        self.noisy = noisy
+        self.rows = rows
+
+    def __len__(self):
+        return self.rows
+
+    def __getitem__(self, row):
+        noise = torch.rand(()).item() + random.random() + numpy.random.rand() if self.noisy else 0
+        return {"x": torch.tensor([row / 24, noise]), "labels": torch.tensor([row % 3.0])}
+
+
+class Stream(torch.utils.data.IterableDataset):
+    """Rows without a length, in an order for each epoch. Each rank can have rows of its own."""
+
+    def __init__(self, rows=24, rank=0):
+        self.rows = rows
+        self.rank = rank
+        self.epoch = 0
+
+    def set_epoch(self, epoch):
+        self.epoch = epoch
+
+    def __iter__(self):
+        worker = torch.utils.data.get_worker_info()
+        order = random.Random(self.epoch).sample(range(self.rows), self.rows)
+        for row in order[worker.id :: worker.num_workers] if worker else order:
+            yield Rows(noisy=False)[row + 100 * self.rank]
+
+
+class Model(torch.nn.Linear):
+    def __init__(self):
+        super().__init__(2, 1)
+
+    def forward(self, x, labels):
+        return {"loss": (super().forward(x) - labels).square().mean()}
+
+
+def start_launcher():
+    """Do in this process what the launcher does at the start of a new one."""
+    startup = Path(shardfeed.__file__).parent / "_launcher" / "startup"
+    runpy.run_path(str(startup / "sitecustomize.py"), run_name="sitecustomize")
+
+
+@contextmanager
+def only_our_iterator():
+    """Fail if PyTorch's iterator starts."""
+    fail = mock.Mock(side_effect=AssertionError("PyTorch's iterator ran"))
+    with mock.patch.object(stock._SingleProcessDataLoaderIter, "__init__", fail):
+        with mock.patch.object(stock._MultiProcessingDataLoaderIter, "__init__", fail):
+            yield
+
+
+@dataclass
+class Run:
+    """The settings of one run of a program, and the loss and learning rate of its steps."""
+
+    DataLoader: type
+    folder: str
+    noisy: bool = True
+    resume: bool = False
+    kill_after: int = 0
+    steps: list = field(default_factory=list)
+
+    def note(self, loss, rate):
+        self.steps.append([float(loss), float(rate)])
+        if len(self.steps) == self.kill_after:
+            torch.distributed.barrier()
+            os.kill(os.getpid(), signal.SIGKILL)
+
+
+SAVE_AT = 6  # a program has three epochs of four steps on two ranks, and saves after this step
+
+
+def compare(train, launcher=False):
+    """Check train(run) on two ranks: it equals a run with PyTorch's loader, and resumes exactly after SIGKILL."""
+    loader_class = stock.DataLoader if launcher else shardfeed.DataLoader
+
+    def steps(*arguments, **options):
+        run = Run(*arguments, **options)
+        torch.manual_seed(1)
+        train(run)
+        return run.steps
+
+    def until_killed(rank, world):
+        want = steps(stock.DataLoader, "stock", noisy=False)
+        assert len(want) == 12 and len({rate for loss, rate in want}) > 6
+        if launcher:
+            start_launcher()
+        with only_our_iterator():
+            assert steps(loader_class, "plain", noisy=False) == want
+            whole = steps(loader_class, "whole")
+            assert whole != want
+            Path(f"whole-{rank}.json").write_text(json.dumps(whole))
+            steps(loader_class, "killed", kill_after=SAVE_AT + 1)
+
+    def resumed(rank, world):
+        if launcher:
+            start_launcher()
+        with only_our_iterator():
+            rest = steps(loader_class, "killed", resume=True)
+        assert rest == json.loads(Path(f"whole-{rank}.json").read_text())[SAVE_AT:]
+
+    with pytest.raises(torch.multiprocessing.ProcessExitedException, match="SIGKILL"):
+        fork(until_killed, 2)
+    fork(resumed, 2)
