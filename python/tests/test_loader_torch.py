@@ -72,6 +72,7 @@ def test_pickle(table):
     assert torch.equal(again["image"], batch["image"]) and torch.equal(again.samples, batch.samples)
 
 
+@pytest.mark.filterwarnings("ignore:.*shuffle=False")
 @pytest.mark.parametrize("world", [1, 2, 3])
 @pytest.mark.parametrize("drop", [False, True])
 @pytest.mark.parametrize("shuffle", [False, True])

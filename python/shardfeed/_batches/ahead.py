@@ -24,9 +24,13 @@ def ahead(
     with thread:
         following = next(started, None)
         while following is not None:
-            current = following[0], following[1].result()
             try:
-                following = next(started, None) if not current[0].last and next_is_ready() else None
+                current = following[0], following[1].result()
+            finally:
+                following = None  # an error would else make a cycle with its traceback, and keep the workers
+            try:
+                if not current[0].last and next_is_ready():
+                    following = next(started, None)
             except Exception:
                 yield current  # the loop gets all batches before an error
                 raise

@@ -2,7 +2,7 @@
 
 import torch
 
-from shardfeed import Loader
+from shardfeed import DataLoader, Loader
 
 from .common import RUNTIME
 
@@ -16,6 +16,7 @@ def test_only_the_gpu_in_use_gets_a_context():
     try:
         assert first(Loader(range(4), num_workers=0, device="cuda")).device.index == 1
         assert first(Loader(range(4), num_workers=0, pin_memory=True)).is_pinned()
+        assert first(DataLoader(range(4), num_workers=1, pin_memory=True)).is_pinned()
         assert list(RUNTIME.has_context) == [0, 1]
     finally:
         torch.cuda.set_device(0)

@@ -3,9 +3,12 @@
 import copy
 import io
 import multiprocessing
+import os
 import pickle
+import random
 import signal
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import numpy
@@ -13,8 +16,9 @@ import pytest
 import torch
 
 from shardfeed import Batch, Loader
+from shardfeed._batches import blocks
 
-from .common import KINDS, PATIENCE, RUNTIME, Numbers, describe, numbers, pin_threads, wrong_batches
+from .common import KINDS, PATIENCE, RUNTIME, FailsAtThree, Gated, Numbers, describe, numbers, pin_threads, wrong_batches
 
 MOVES = pytest.mark.parametrize("move", [{"device": "cuda"}, {"pin_memory": True}], ids=["device", "pin_memory"])
 
@@ -151,59 +155,23 @@ def test_only_the_pin_thread_has_one_torch_thread(move):
         torch.set_num_threads(before)
 
 
-class Gated(torch.utils.data.Dataset):
-    """Gives a row only when the loop has got the one before."""
-
-    def __init__(self):
-        self.gates = [multiprocessing.Event() for _ in range(5)]
-        self.gates[0].set()
-
-    def __len__(self):
-        return 4
-
-    def __getitem__(self, index):
-        assert self.gates[index].wait(PATIENCE), "a batch waits for the next"
-        return index
-
-
 @MOVES
 @pytest.mark.parametrize("workers", [0, 2])
 def test_a_batch_does_not_wait_for_the_next(move, workers):
-    dataset, got = Gated(), []
-    for batch in Loader(dataset, shuffle=False, num_workers=workers, multiprocessing_context="fork" if workers else None, **move):
-        got += batch.tolist()
-        dataset.gates[len(got)].set()
-    assert got == [0, 1, 2, 3]
+    dataset = Gated()
+    assert dataset.read(Loader(dataset, shuffle=False, num_workers=workers, **move)) == [0, 1, 2, 3]
 
 
 @MOVES
 @pytest.mark.parametrize("failing", ["row", "pin"])
 @pytest.mark.parametrize("workers", [0, 2])
 def test_an_error_comes_after_the_batches_before_it(move, failing, workers):
-    got = []
+    got, before = [], set(multiprocessing.active_children())
     with pytest.raises(ZeroDivisionError):
         for batch in Loader(range(8), shuffle=False, collate_rows=FailsAtThree(failing), num_workers=workers, **move):
             got.append(batch)
-    assert got == [0, 1, 2] and not pin_threads()
-
-
-class FailsAtThree:
-    """A collator, and the batch that it makes."""
-
-    def __init__(self, where, row=None):
-        self.where, self.row = where, row
-        self.check("row")
-
-    def __call__(self, rows):
-        return FailsAtThree(self.where, rows[0])
-
-    def pin_memory(self):
-        self.check("pin")
-        return self.row
-
-    def check(self, where):
-        if (where, 3) == (self.where, self.row):
-            raise ZeroDivisionError
+    assert got == [0, 1, 2]
+    assert not pin_threads() and set(multiprocessing.active_children()) <= before
 
 
 @MOVES
@@ -230,3 +198,57 @@ def test_ctrl_c_while_pinning(move):
     for thread in pin_threads():  # the signal may have come while the thread started
         thread.join(PATIENCE)
     assert not pin_threads()
+
+
+@pytest.mark.parametrize("source", ["files", "workers"])
+def test_the_next_batch_is_copied_while_the_loop_has_one(files, monkeypatch, source):
+    loader, moved, move = loader_of(source, files, device="cuda"), threading.Semaphore(0), blocks.Block.move
+    reads = loader._runner or loader._reader
+    has_batch = reads.has_batch
+
+    def get_ahead():
+        """Give the source time, as a training step does."""
+        deadline = time.monotonic() + PATIENCE
+        while not has_batch():
+            assert time.monotonic() < deadline
+            os.sched_yield()
+        return True
+
+    def count(block, device):
+        move(block, device)
+        if block.tensors[0].dtype == torch.int64:
+            moved.release()
+
+    monkeypatch.setattr(reads, "has_batch", get_ahead)
+    monkeypatch.setattr(blocks.Block, "move", count)
+    batches = iter(loader)
+    next(batches)
+    assert moved.acquire(timeout=PATIENCE) and moved.acquire(timeout=PATIENCE)
+    next(batches)
+    assert moved.acquire(timeout=PATIENCE) and not moved.acquire(blocking=False)
+
+
+def test_a_batch_of_files_does_not_wait_for_the_next(files):
+    loader = Loader(files, 1, timeout=PATIENCE, device="cuda")
+    batches, feed = iter(loader), loader._feed
+    next(batches)
+    os.kill(feed.process.pid, signal.SIGSTOP)
+    os.waitid(os.P_PID, feed.process.pid, os.WSTOPPED)
+    while feed.has_batch():  # those that the process has sent before it stopped
+        next(batches)
+    assert not feed.broken  # as it would be after a timeout
+    feed.close()
+
+
+def test_timing_does_not_change_what_a_sampler_draws(files, monkeypatch):
+    class Draws:
+        def __iter__(self):
+            return (random.randrange(64) for _ in range(64))
+
+    def run(has_batch):
+        random.seed(0)
+        loader = Loader(files, 2, sampler=Draws(), device="cuda")
+        monkeypatch.setattr(loader._reader, "has_batch", lambda: has_batch)
+        return [(batch["y"].tolist(), random.random()) for batch in loader]
+
+    assert run(True) == run(False)

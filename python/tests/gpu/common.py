@@ -1,6 +1,7 @@
 """What the checks in this folder share."""
 
 import dataclasses
+import multiprocessing
 import threading
 from collections import OrderedDict, UserDict, UserList, defaultdict, deque, namedtuple
 from collections.abc import Mapping, Sequence
@@ -37,6 +38,47 @@ def wrong_batches(batches):
     steps = [([tensor.to("cuda", non_blocking=True).clone() for tensor in batch], rows) for batch, rows in batches]
     assert steps
     return sum(y.cpu().tolist() != rows or not (x.cpu() == torch.tensor(rows)[:, None]).all() for (x, y), rows in steps)
+
+
+class Gated(torch.utils.data.Dataset):
+    """Gives a row only when the loop has got the one before."""
+
+    def __init__(self):
+        self.gates = [multiprocessing.Event() for _ in range(5)]
+        self.gates[0].set()
+
+    def __len__(self):
+        return 4
+
+    def __getitem__(self, index):
+        assert self.gates[index].wait(PATIENCE), "a batch waits for the next"
+        return index
+
+    def read(self, loader):
+        got = []
+        for batch in loader:
+            got += batch.tolist()
+            self.gates[len(got)].set()
+        return got
+
+
+class FailsAtThree:
+    """A collator, and the batch that it makes."""
+
+    def __init__(self, where, row=None):
+        self.where, self.row = where, row
+        self.check("row")
+
+    def __call__(self, rows):
+        return FailsAtThree(self.where, rows[0])
+
+    def pin_memory(self):
+        self.check("pin")
+        return self.row
+
+    def check(self, where):
+        if (where, 3) == (self.where, self.row):
+            raise ZeroDivisionError
 
 
 Pair = namedtuple("Pair", "left right")
