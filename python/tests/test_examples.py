@@ -46,7 +46,10 @@ def test_ddp(folder):
             assert f"rank {rank}: epoch {epoch}, 16 batches" in printed
 
 
-def test_resume():
+def test_resume(monkeypatch):
     pytest.importorskip("torch")
+    # These options of torchrun make the ranks its forks, which saves six imports of PyTorch. test_ddp has its defaults.
+    monkeypatch.setenv("PET_RUN_PATH", "1")
+    monkeypatch.setenv("PET_START_METHOD", "fork")
     done = subprocess.run([sys.executable, EXAMPLES / "resume.py"], check=True, stdout=subprocess.PIPE, encoding="utf-8", timeout=300)
     assert "20014 samples in 418 steps" in done.stdout
