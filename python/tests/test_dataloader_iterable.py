@@ -102,6 +102,34 @@ def test_generator_that_only_the_dataset_draws_from():
     assert lists(with_state(state, Stream(), 2)) == rest
 
 
+@pytest.mark.parametrize("taken", [1, 3])
+def test_loop_that_reads_ahead_without_workers(taken):
+    seed_all(0)
+    whole = lists(DataLoader(Stream(), 2))
+    seed_all(0)
+    loader = DataLoader(Stream(), 2)
+    lists(loader, taken)
+    state = loader.state_dict(back=1)
+    for _ in range(2):  # it is stopped again at once
+        seed_all(5)
+        loader = with_state(state, Stream(), 2)
+        batches = iter(loader)
+        first = lists(batches, 1)
+        state = loader.state_dict(back=1)
+        assert first + lists(batches) == whole[taken - 1 :]
+
+
+def test_worker_that_has_ended():
+    def start():
+        return DataLoader(Stream(1), None, num_workers=2)
+
+    first, second = start(), start()
+    batches = iter(first)
+    lists(batches, 5)
+    second.load_state_dict(first.state_dict())
+    assert lists(second, 9) == lists(batches)
+
+
 def test_own_state_skips_without_reading():
     data = Stateful()
     state = state_after(DataLoader(Stateful(), 2), 3)

@@ -69,6 +69,13 @@ def test_readme_needs_no_data(page, batches, tmp_path, monkeypatch):
     names.clear()
 
 
+def test_reference_of_dataloader():
+    torch = pytest.importorskip("torch")
+    text = (ROOT / "docs/reference/dataloader.md").read_text(encoding="utf-8")
+    added = {name for name in dir(shardfeed.DataLoader) if not name.startswith("_") and not hasattr(torch.utils.data.DataLoader, name)}
+    assert added == set(re.findall(r"^\| `(\w+)\(", text, re.M))
+
+
 def test_reference():
     text = (ROOT / "docs/reference/python.md").read_text(encoding="utf-8")
     loader = shardfeed.Loader([1], as_="numpy")

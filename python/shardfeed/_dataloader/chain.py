@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 import sys
-from collections.abc import Sized
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from numbers import Integral
 from typing import Any, NamedTuple
 
@@ -35,7 +36,7 @@ class Chain:
         self.outer = outer
         self.generator = generator
         self._members = _members(outer)
-        told = [member for member in self._members if callable(getattr(member, "set_epoch", None))]
+        told = [member for member in self._members if callable(_attribute(member, "set_epoch"))]
         # The member that the program tells the epoch. Not each shows it.
         self.told: Any = next((member for member in told if _integer(member, "epoch") is not None), told[0] if told else None)
         self._shows_epoch = _integer(self.told, "epoch") is not None
@@ -54,12 +55,12 @@ class Chain:
         if self._shows_epoch and epoch not in (None, self.epoch()):
             self.told.set_epoch(epoch)
 
-    def length(self) -> int | None:
-        """Return the number of batches in an epoch of a sampler, or None if it doesn't say."""
-        try:
-            return len(self.outer) if isinstance(self.outer, Sized) else None
-        except (TypeError, NotImplementedError):  # a batch sampler has asked a sampler without a length
-            return None
+    def length(self, start: Snapshot, sized: Any = None) -> int | None:
+        """Return the length of the sampler, or of sized, or None if it has none. Some samplers shuffle to find theirs."""
+        with self.keeping(), suppress(Exception):
+            self.restore(start._replace(epoch=None))
+            return len(self.outer if sized is None else sized)
+        return None
 
     def rank(self) -> int | None:
         """Return the data-parallel rank for which a member shards, or None."""
@@ -95,6 +96,15 @@ class Chain:
         self.set_own_states(snapshot.own)
         set_states(snapshot.states)
 
+    @contextmanager
+    def keeping(self) -> Iterator[None]:
+        """Undo what the code in this context draws, and an epoch that it sets."""
+        snapshot = self.snapshot()
+        try:
+            yield
+        finally:
+            self.restore(snapshot)
+
 
 def _members(outer: Any) -> list[Any]:
     """Return an object and the samplers within it, the outermost first."""
@@ -113,8 +123,14 @@ def _attributes(value: Any) -> dict[str, Any]:
     return getattr(value, "__dict__", {})
 
 
+def _attribute(member: Any, name: str) -> Any:
+    with suppress(Exception):  # a __getattr__ of the user's may raise anything
+        return getattr(member, name)
+    return None
+
+
 def _integer(member: Any, name: str) -> int | None:
-    value = getattr(member, name, None)
+    value = _attribute(member, name)
     return int(value) if isinstance(value, Integral) else None
 
 

@@ -7,23 +7,37 @@ import sys
 import weakref
 from collections.abc import Collection, Sequence
 from concurrent.futures import Future
-from typing import Any, Union
+from typing import Any, Protocol, Union
 
 from torch._utils import ExceptionWrapper
 
 from .._batches.device import pin, pin_thread
 from .._workers.errors import Failure
 from .._workers.pool import Pool
-from .indexed import IndexedPass
-from .iterable import IterablePass
 from .portable import TorchPool
+from .record import Record
 from .work import Result, Work
 
-Pass = Union[IndexedPass, IterablePass]
+
+class Pass(Protocol):
+    """The source of tasks. Without workers, the loop's process is worker 0."""
+
+    record: Record
+
+    def is_live(self, worker: int) -> bool:
+        """Report whether a worker takes tasks."""
+
+    def task(self) -> Any:
+        """Return the next task, or None at the end."""
+
+    def note(self, task: Any, worker: int, result: Result) -> bool:
+        """Note the result of a task in the record. Report whether it is for the loop: a batch or an error."""
 
 
 class InLoop:
     """Reads each batch when the loop asks for it."""
+
+    processes = ()
 
     def __init__(self, work: Work, pins: bool) -> None:
         self._read = work.start_in_loop()
@@ -54,8 +68,12 @@ class InLoop:
     def batch(self, result: Result) -> Any:
         """Return the batch of a result, or raise its error."""
         if result.failure is not None:
-            raise result.failure.error
+            raise self.error(result.failure, 0)
         return pin(result.batch) if self._pins else result.batch
+
+    def error(self, failure: Failure, worker: int) -> BaseException:
+        """Return the exception that PyTorch would raise."""
+        return failure.error
 
     def close(self) -> None:
         """Do nothing: there is no worker."""
@@ -110,8 +128,18 @@ class InWorkers:
     def batch(self, result: Result) -> Any:
         """Return the batch of the last result, or raise its error."""
         if result.failure is not None:
-            raise _as_torch_raises(result.failure, self._worker)
+            raise self.error(result.failure, self._worker)
         return result.batch if self._pinning is None else result.batch.result()
+
+    def error(self, failure: Failure, worker: int) -> BaseException:
+        """Return the exception that PyTorch would raise."""
+        wrapper = ExceptionWrapper((type(failure.error), failure.error, None), f"in DataLoader worker process {worker}")  # type: ignore[no-untyped-call]
+        wrapper.exc_msg = f"{failure.trace}It happened in {failure.where}."
+        try:
+            wrapper.reraise()  # type: ignore[no-untyped-call]
+        except Exception as error:
+            return error.with_traceback(None)  # which would make a cycle, and keep the workers
+        return failure.error
 
     def _submit(self) -> None:
         workers = [(self._turn + k) % self._count for k in range(self._count)]
@@ -163,6 +191,9 @@ class InWorkers:
         self._arrived.clear()
 
 
+Fetcher = Union[InLoop, InWorkers]
+
+
 def _start(loader: Any, work: Work) -> Pool:
     pool = Pool(loader.timeout)
     try:
@@ -182,13 +213,3 @@ def _stop(pool: Pool | TorchPool, pinning: Any) -> None:
 
 def _as_result(answer: Result | Failure) -> Result:
     return Result(failure=answer) if isinstance(answer, Failure) else answer
-
-
-def _as_torch_raises(failure: Failure, worker: int) -> BaseException:
-    wrapper = ExceptionWrapper((type(failure.error), failure.error, None), f"in DataLoader worker process {worker}")  # type: ignore[no-untyped-call]
-    wrapper.exc_msg = f"{failure.trace}It happened in {failure.where}."
-    try:
-        wrapper.reraise()  # type: ignore[no-untyped-call]
-    except Exception as error:
-        return error.with_traceback(None)  # which would make a cycle, and keep the workers
-    return failure.error

@@ -5,13 +5,14 @@ from __future__ import annotations
 import itertools
 from collections import deque
 from collections.abc import Iterator
-from contextlib import suppress
 from typing import Any
 
-from torch.utils.data import Subset
+from torch.utils.data import DataLoader, Subset
 
 from .._workers.seeds import keeping_seeds
-from .chain import Chain
+from . import refusals
+from .chain import Chain, Snapshot
+from .fetching import Fetcher
 from .fingerprint import extend, fingerprint
 from .position import Position, count_repeat
 from .record import Progress, Record
@@ -22,28 +23,53 @@ _END = object()
 
 
 class IndexedPass:
-    """Makes tasks of what the sampler yields. indices is the sampler's iterator, and from_copy is for Shuffling.drawing."""
+    """Makes tasks of what the sampler yields. from_copy is for Shuffling.drawing."""
 
-    def __init__(self, loader: Any, chain: Chain, position: Position, record: Record, indices: Iterator[Any], from_copy: bool) -> None:
+    def __init__(self, loader: Any, chain: Chain, position: Position, record: Record, from_copy: bool) -> None:
         self.record = record
-        self._chain, self._position, self._indices, self._from_copy = chain, position, indices, from_copy
+        self._chain, self._position, self._from_copy = chain, position, from_copy
         self._shard = _shard(loader, chain, record.rank)
+        self._indices: Iterator[Any] = iter(())
         self._owed: deque[Rows] = deque()  # drawn by a replay, and not yet given
         self._epoch: int | None = None  # of the sampler at the last batch
-        record.length = chain.length()
         record.progress = Progress(given=chain.skip)
-        # A subclass may make many epochs of one endless sampler.
-        self._per_epoch = record.length
-        if record.length is None:
-            with suppress(TypeError, NotImplementedError):
-                self._per_epoch = len(loader)
+        # A subclass with a length of its own may make many epochs of one endless sampler.
+        self._per_epoch = None if type(loader).__len__ is DataLoader.__len__ else chain.length(record.start, loader)
+
+    def begin(self, fetcher: Fetcher, indices: Iterator[Any]) -> None:
+        """Start at the first batch. indices is the iterator of the loader's sampler."""
+        self._indices = _lazily(self._chain.outer) if self._chain.skip else indices
+        fetcher.begin(self)
+
+    def resume(self, saved: Record, may_be_empty: bool) -> bool:
+        """Replay a saved pass, and raise ValueError if it differs. Report False if the next epoch is to begin instead."""
+        assert saved.now is not None
+        chain = self._chain
+        of_program = chain.snapshot()
+        has_generators = self._position.has_generators_of(saved, chain)
+        try:
+            drew = self._replay(saved)
+            chain.set_own_states(saved.now.own if has_generators else of_program.own)
+            problem = refusals.of_indexed(saved, self.record, drew and not has_generators)
+            is_over = saved.over if problem else not self._has_more()
+            if (may_be_empty or not is_over) and not refusals.has_moved_on(saved, of_program.epoch):
+                if problem:
+                    raise ValueError(problem)
+                return True
+        except BaseException:
+            chain.restore(of_program)
+            raise
+        # What the program has set since it loaded the state comes after the saved pass.
+        if of_program.epoch != saved.now.epoch:
+            chain.set_epoch(of_program.epoch)
+        if of_program.own != saved.now.own:
+            chain.set_own_states(of_program.own)
+        return False
 
     def is_live(self, worker: int) -> bool:
-        """Report whether a worker takes tasks."""
         return True
 
     def task(self) -> Rows | None:
-        """Return the next task, or None at the end."""
         if self._owed:
             return self._owed.popleft()
         while not self.record.exhausted:
@@ -53,7 +79,6 @@ class IndexedPass:
         return None
 
     def note(self, task: Rows, worker: int, result: Result) -> bool:
-        """Note that the loop gets the result of a task. Report that it is a batch or an error."""
         given, early = self.record.progress[:2]
         if task.number != given or early:
             early |= {task.number}
@@ -65,7 +90,7 @@ class IndexedPass:
         self.record.progress = Progress(given, early, worker + 1)
         return True
 
-    def replay(self, saved: Record, same_rank: bool) -> bool:
+    def _replay(self, saved: Record) -> bool:
         """Draw what the saved pass had drawn, from the generators that it had. Report whether the sampler uses any."""
         chain, record = self._chain, self.record
         record.progress = saved.progress._replace(given=max(saved.given, chain.skip))
@@ -74,18 +99,18 @@ class IndexedPass:
             chain.restore(saved.start)
             before = chain.snapshot()
             self._indices = iter(chain.outer)
-            drew = before[:2] != chain.snapshot()[:2]
-            if saved.first is None:
-                return drew
-            chain.restore(saved.first)
-            before = chain.snapshot()
-            record.first = saved.first
-            self._epoch = saved.epoch
-            self._draw_again(saved, None if same_rank or chain.told is None else root)
-            return drew or before[:2] != chain.snapshot()[:2]
+            drew = _has_drawn(before, chain.snapshot())
+            if saved.first is not None:
+                chain.restore(saved.first)
+                before = chain.snapshot()
+                record.first = saved.first
+                self._epoch = saved.epoch
+                self._draw_again(saved, None if saved.rank == record.rank or chain.told is None else root)
+                drew = drew or _has_drawn(before, chain.snapshot())
+        record.length = chain.length(saved.start)
+        return drew
 
-    def has_more(self) -> bool:
-        """Report whether there is another task."""
+    def _has_more(self) -> bool:
         if self.record.first is None:
             return True
         task = self.task()
@@ -146,6 +171,15 @@ class IndexedPass:
     def _epoch_for_seeds(self, first_indices: Any) -> int:
         """Return the sampler's epoch. If it doesn't show that, its first batch stands for it."""
         return fingerprint(first_indices) if self.record.epoch is None else self.record.epoch
+
+
+def _has_drawn(before: Snapshot, after: Snapshot) -> bool:
+    return before.states != after.states or before.own != after.own
+
+
+def _lazily(sampler: Any) -> Iterator[Any]:
+    """Iterate as Accelerate's SkipBatchSampler does, which calls iter only for the first batch."""
+    yield from sampler
 
 
 def _shard(loader: Any, chain: Chain, global_rank: int) -> str:

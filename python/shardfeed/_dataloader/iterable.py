@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
+from . import refusals
 from .chain import Chain
+from .fetching import Fetcher
 from .record import Mark, Progress, Record
 from .streams import Begin, Read
 from .work import Result
@@ -18,48 +21,87 @@ class IterablePass:
         rank = chain.rank()
         key = f"{record.base_seed} {record.passes} {record.rank if rank is None else rank}"
         self._read = Read(None if loader.batch_size is None else [None] * loader.batch_size, key)
-        self._copies = max(1, record.workers)
-        record.progress = Progress(marks=(None,) * self._copies)
+        self._no_marks = (None,) * max(1, record.workers)
+        record.progress = Progress(marks=self._no_marks)
+        record.previous = self._no_marks
+
+    def begin(self, fetcher: Fetcher, last: Record | None, saved: Record | None) -> None:
+        """Start all copies anew. last is the pass before, or saved is, if it was loaded from a state."""
+        record = self.record
+        if record.workers and not record.passes:  # new workers start by themselves, with new copies
+            fetcher.begin(self)
+            return
+        last = saved or last
+        previous: Sequence[Mark | None] = self._no_marks
+        if last is not None and (last.rank, len(last.progress.marks)) == (record.rank, len(previous)):
+            record.previous = tuple(mark if _holds_state(mark) else None for mark in last.progress.marks)
+            if saved is not None:
+                previous = [mark if _is_enough(mark) else None for mark in saved.progress.marks]
+        # As in PyTorch, an error of iter(dataset) in a worker comes in place of its first batch.
+        self._call(fetcher, [Begin(self._read, record.shared_seed, mark) for mark in previous], raises=any(previous) or not record.workers)
+        fetcher.begin(self)
+
+    def resume(self, fetcher: Fetcher, saved: Record) -> None:
+        """Bring each copy to its mark in a saved pass. Raise ValueError if it gives other batches on the way."""
+        assert saved.now is not None
+        record = self.record
+        if saved.rank != record.rank:  # of the marks of another rank, only the number of batches applies
+            self._call(fetcher, [Begin(self._read, record.shared_seed) for _ in self._no_marks], raises=True)
+            fetcher.begin(self)
+            while record.given < saved.given and fetcher.next() is not None:
+                pass
+            return
+        record.progress = saved.progress
+        record.previous = saved.previous
+        record.drawn = saved.drawn
+        begin = Begin(self._read, record.shared_seed)
+        if not saved.workers:
+            begin = begin._replace(now=saved.now.states, ahead=saved.drawn - saved.given)
+        marks = zip(saved.previous, saved.progress.marks)
+        tasks = [begin._replace(previous=None if _holds_state(mark) else previous, mark=mark) for previous, mark in marks]
+        self._call(fetcher, tasks, raises=True)
+        if problem := refusals.of_marks(saved, record):
+            fetcher.close()
+            raise ValueError(problem)
+        fetcher.begin(self)
 
     def is_live(self, worker: int) -> bool:
-        """Report whether a worker takes tasks."""
         mark = self.record.progress.marks[worker]
         return mark is None or not mark.ended
 
     def task(self) -> Read:
-        """Return the next task."""
         return self._read
 
     def note(self, task: Begin | Read, worker: int, result: Result) -> bool:
-        """Note that the loop gets the result of a task. Report whether it is a batch or an error."""
         given, early, turn, marks = self.record.progress
-        mark, last = result.mark or marks[worker], marks[worker]
+        last = marks[worker]
+        mark = result.mark or last
         if mark is not None and mark.bookmark is None and last is not None:
             mark = mark._replace(bookmark=last.bookmark)
-        counts = isinstance(task, Read) and not (result.mark is not None and result.mark.ended)
-        if counts:
-            given, turn = given + 1, worker + 1
+        is_for_loop = isinstance(task, Read) and not (result.mark is not None and result.mark.ended)
+        if is_for_loop:
+            given += 1
+            turn = worker + 1
+            self.record.drawn = max(self.record.drawn, given)
         self.record.progress = Progress(given, early, turn, (*marks[:worker], mark, *marks[worker + 1 :]))
-        return counts
+        return is_for_loop
 
-    def beginnings(self, previous: tuple[Mark | None, ...] = ()) -> list[Begin]:
-        """Return a task for each copy that starts it anew. previous are the marks of a pass that these copies haven't seen."""
-        return [Begin(self._read, self.record.shared_seed, mark) for mark in previous or (None,) * self._copies]
-
-    def resumptions(self, saved: Record) -> list[Begin]:
-        """Take the progress of a saved pass, and return a task for each copy that brings it there."""
-        assert saved.now is not None
-        self.record.progress = saved.progress
-        now = None if saved.workers else saved.now.states
-        return [
-            begin._replace(previous=None if _holds_state(mark) else begin.previous, mark=mark, now=now)
-            for begin, mark in zip(self.beginnings(saved.previous), saved.progress.marks)
-        ]
+    def _call(self, fetcher: Fetcher, tasks: list[Begin], raises: bool) -> None:
+        for worker, result in enumerate(fetcher.call_each(tasks)):
+            if raises and result.failure is not None:
+                fetcher.close()
+                raise fetcher.error(result.failure, worker)
+            self.note(tasks[worker], worker, result)
 
 
-def with_own_state(marks: tuple[Mark | None, ...]) -> tuple[Mark | None, ...]:
-    """Return the marks that hold a Dataset's own state, which may carry something into the next pass, and None for the others."""
-    return tuple(mark if _holds_state(mark) else None for mark in marks)
+def can_bring_back(saved: Record, record: Record) -> bool:
+    """Report whether new workers can become what the persistent ones were after a saved pass."""
+    return (saved.rank, saved.workers) == (record.rank, record.workers) and all(map(_is_enough, saved.progress.marks))
+
+
+def _is_enough(mark: Mark | None) -> bool:
+    """Report whether a mark tells what a copy carries into its next pass."""
+    return mark is not None and (mark.ended or _holds_state(mark))
 
 
 def _holds_state(mark: Mark | None) -> bool:

@@ -84,6 +84,8 @@ class Position:
             if back > len(self._before):
                 raise ValueError(f"back is too large: the loader remembers only its last {len(self._before)} batches")
             record, progress = self._before[-back]
+        if record.length is None and not record.iterable:
+            record.length = chain.length(record.start)
         now = self._snapshot(chain) if record is self.current or record.now is None else record.now
         return to_state(replace(record, progress=progress, now=now, origin=self.shuffling.origin))
 

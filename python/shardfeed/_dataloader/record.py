@@ -60,15 +60,15 @@ class Record:
     passes: int  # of persistent workers, before this one
     start: Snapshot  # before iter(sampler)
     progress: Progress = Progress()
+    drawn: int = 0  # batches that the sampler has yielded, or an IterableDataset has given
     now: Snapshot | None = None  # when the state was saved, or another pass took over
     origin: int | None = None  # see Shuffling
     left: bool = False  # whether the loop has broken the pass off
 
     # Of a map-style Dataset.
-    length: int | None = None  # in batches
+    length: int | None = None  # in batches. It is found only for a state, since len(sampler) may be slow.
     first: Snapshot | None = None  # before the first index
     epochs: dict[int, int] = field(default_factory=dict)  # that were set during the pass, by the next batch
-    drawn: int = 0  # batches that the sampler has yielded
     checksum: int = 0  # of their indices
     exhausted: bool = False
     key: tuple[int, int, int] | None = None  # of the seeds: root, epoch and repeat

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import warnings
 from typing import Any
 
+from .._options.warning import warn
 from .chain import Chain
 from .record import Record
 from .streams import has_own_state
@@ -28,10 +28,9 @@ def has_moved_on(saved: Record, epoch: int | None) -> bool:
     if epoch < min(epochs):
         raise ValueError(f"the state is from epoch {saved.epoch}, and set_epoch({epoch}) was called since: start the loop at epoch {saved.epoch}")
     if epoch > max(epochs) and not saved.over:
-        warnings.warn(
+        warn(
             f"the state was saved after {saved.given} batches of epoch {saved.epoch}, and set_epoch({epoch}) was called since: "
-            f"the rest of epoch {saved.epoch} is left out",
-            stacklevel=8,
+            f"the rest of epoch {saved.epoch} is left out"
         )
     return epoch > max(epochs)
 

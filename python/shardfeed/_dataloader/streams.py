@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections import deque
 from contextlib import nullcontext, suppress
 from time import perf_counter
 from typing import Any, NamedTuple
@@ -42,7 +43,8 @@ class Begin(NamedTuple):
     shared_seed: int | None
     previous: Mark | None = None  # where to bring the Dataset first, in the pass before
     mark: Mark | None = None  # where to go on
-    now: States | None = None  # the loop's generators at that mark
+    now: States | None = None  # without workers: the loop's generators when the state was saved
+    ahead: int = 0  # batches that the loop had read after the mark by then
 
     def describe(self) -> str:
         """Name the task, for an error."""
@@ -71,6 +73,7 @@ class StreamReader:
         self._loaded = False  # whether the Dataset has been given a state, and not read since
         self._bookmark: Bookmark | None = None
         self._sent: Bookmark | None = None
+        self._owed: deque[Result] = deque()  # which a replay has read ahead
 
     def __call__(self, task: Begin | Read) -> Result:
         if isinstance(task, Begin):
@@ -80,6 +83,9 @@ class StreamReader:
             self._sent = None
         if self._failure is not None:
             return Result(failure=self._failure)
+        return self._owed.popleft() if self._owed else self._answer(task)
+
+    def _answer(self, task: Read) -> Result:
         began = perf_counter()
         try:
             batch, failure = self._read(task)
@@ -91,7 +97,7 @@ class StreamReader:
         return Result(batch, failure, perf_counter() - began, "", self._mark())
 
     def _begin(self, task: Begin) -> Result:
-        self._failure = None
+        self._failure = self._sent = None
         try:
             if task.previous is not None:
                 self._leave_as(task.previous, task.read)
@@ -101,11 +107,10 @@ class StreamReader:
             elif task.now is None:
                 self._replay(task.mark, task.read)
             else:
-                self._replay_in_loop(task.mark, task.read, task.now)
+                return self._replay_in_loop(task)
         except Exception as error:
             self._failure = Failure(error, task.describe())
             return Result(failure=self._failure)
-        self._sent = None
         return Result(mark=self._mark())
 
     def _open(self) -> None:
@@ -170,7 +175,7 @@ class StreamReader:
             self._loaded = True
         self._restore(bookmark.opening)
         if bookmark.at_end:
-            self._fetcher = fetch._IterableDatasetFetcher((), True, None, False)
+            self._fetcher = fetch._IterableDatasetFetcher((), False, None, False)
             return
         self._iterate()
         if bookmark.reading is not None:
@@ -179,16 +184,18 @@ class StreamReader:
             while self._reads < mark.reads:
                 self._read(task)
 
-    def _replay_in_loop(self, mark: Mark, task: Read, now: States) -> None:
+    def _replay_in_loop(self, task: Begin) -> Result:
         """Replay, and give the loop its generators back. One that only the Dataset has drawn from stays where the replay leaves it."""
-        assert mark.bookmark is not None
-        loops = get_states()
+        assert task.mark is not None and task.mark.bookmark is not None and task.now is not None
+        loops, began = get_states(), task.mark.bookmark.opening.states
         try:
-            self._replay(mark, task)
-            began = mark.bookmark.opening.states
-            loops = States(*(new if new == saved != first else old for old, new, saved, first in zip(loops, get_states(), now, began)))
+            self._replay(task.mark, task.read)
+            result = Result(mark=self._mark())
+            self._owed.extend(self._answer(task.read) for _ in range(task.ahead))
+            loops = States(*(new if new == saved != first else old for old, new, saved, first in zip(loops, get_states(), task.now, began)))
         finally:
             set_states(loops)
+        return result
 
     def _leave_as(self, mark: Mark, task: Read) -> None:
         """Bring the Dataset, and a worker's generators, to where an earlier pass left them."""

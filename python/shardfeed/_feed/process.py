@@ -46,7 +46,8 @@ def _after_fork() -> None:
         feed.forked = True
 
 
-os.register_at_fork(before=_before_fork, after_in_child=_after_fork)
+if hasattr(os, "register_at_fork"):  # Windows has none
+    os.register_at_fork(before=_before_fork, after_in_child=_after_fork)
 
 
 class _Lease(weakref.ref):  # type: ignore[type-arg]

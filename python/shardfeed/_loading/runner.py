@@ -5,7 +5,6 @@ from __future__ import annotations
 import multiprocessing
 import pickle
 import sys
-import warnings
 import weakref
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, suppress
@@ -18,6 +17,7 @@ from .._batches.step import Step
 from .._data.bad_rows import may_skip, too_many
 from .._data.source import Source
 from .._feed.process import Feed
+from .._options.warning import warn
 from .._workers import epochs, generators
 from .._workers.errors import Failure
 from .._workers.pool import Pool
@@ -66,7 +66,7 @@ class Runner:
                     if result.unseeded:
                         self._warn_once(generators.WARNING, result.unseeded)
                     if result.drew:
-                        warnings.warn(self.seed_warning, stacklevel=4)
+                        warn(self.seed_warning)
                     if result.skipped:
                         self._count(result.skipped, source.skip_bad)
                         step = step._replace(samples=result.samples)
@@ -103,7 +103,7 @@ class Runner:
                     if self._workers or self._method:
                         raise
                     # The program hasn't asked for workers, so it works with DataLoader.
-                    warnings.warn(f"the Loader runs your code without workers: {error}", stacklevel=4)
+                    warn(f"the Loader runs your code without workers: {error}")
                     self._workers = 0
             if self._workers == 0:
                 yield from _here(recipe, feed, steps)
@@ -119,7 +119,7 @@ class Runner:
     def _warn_once(self, warning: str, subject: str) -> None:
         if warning not in self._warned:
             self._warned |= {warning}
-            warnings.warn(warning % subject, stacklevel=4)
+            warn(warning % subject)
 
     def _count(self, skipped: dict[int, Failure], limit: int) -> None:
         """Report each bad row once, and fail if all workers together have found too many."""
@@ -128,7 +128,7 @@ class Runner:
                 raise Failure(failure.error, failure.where + too_many(limit), failure.trace)
             if row not in self._skipped:
                 self._skipped.add(row)
-                warnings.warn(f"skipping {failure}", stacklevel=4)
+                warn(f"skipping {failure}")
 
 
 def _start(pool: Pool, recipe: Recipe, feed: Feed, method: str) -> None:

@@ -21,5 +21,5 @@ def warn(message: str) -> None:
 
 
 def _is_ours(frame: FrameType) -> bool:
-    """Report whether a frame is of this package, or of a decorator that it uses."""
-    return frame.f_code.co_filename.startswith(_PACKAGE) or frame.f_globals.get("__name__") in ("functools", "contextlib")
+    """Report whether a frame is of this package, or of a decorator or base class that it uses."""
+    return frame.f_code.co_filename.startswith(_PACKAGE) or frame.f_globals.get("__name__") in ("functools", "contextlib", "torch.utils.data.dataloader")

@@ -90,4 +90,5 @@ def _after_fork() -> None:
                 os.dup2(null.fileno(), program.input.fileno(), inheritable=False)
 
 
-os.register_at_fork(after_in_child=_after_fork)
+if hasattr(os, "register_at_fork"):  # Windows has none
+    os.register_at_fork(after_in_child=_after_fork)

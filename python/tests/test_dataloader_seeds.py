@@ -1,0 +1,258 @@
+"""Tests of the seeds that DataLoader gives the user's code."""
+
+import hashlib
+import random
+import struct
+import zlib
+
+import numpy
+import pytest
+
+torch = pytest.importorskip("torch")
+
+from noisy import Noisy, draws, generators, lists, noise_of, rows_of, seed_all  # noqa: E402
+from test_dataloader_resume import as_rank  # noqa: E402
+from torch.utils.data import BatchSampler, ConcatDataset, DistributedSampler, Subset  # noqa: E402
+
+import shardfeed  # noqa: E402
+from shardfeed import DataLoader  # noqa: E402
+from shardfeed._workers.states import get_states, set_states  # noqa: E402
+
+
+def epochs(first=0, seed=0, rank=0, sampler=DistributedSampler, data=None, **options):
+    seed_all(seed)
+    sampler = sampler(range(22), 2, rank)
+    loader = DataLoader(data or Noisy(), batch_sampler=BatchSampler(sampler, 4, False), **options)
+    result = []
+    for epoch in range(first, 3):
+        sampler.set_epoch(epoch)
+        result.append(lists(loader))
+        draws()
+    return result
+
+
+class Hidden:
+    """A sampler that doesn't show its epoch."""
+
+    def __init__(self, *arguments):
+        inner = DistributedSampler(*arguments)
+        self.set_epoch, self.rows = inner.set_epoch, inner.__iter__
+
+    def __iter__(self):
+        return self.rows()
+
+
+def all_differ(*runs):
+    noise = [number for batches in runs for number in noise_of(batches)]
+    return len(set(noise)) == len(noise) > 0
+
+
+@pytest.mark.parametrize("sampler", [DistributedSampler, Hidden])
+def test_restart_with_set_epoch_and_other_workers(sampler):
+    whole = epochs(sampler=sampler)
+    assert epochs(1, sampler=sampler, num_workers=2, persistent_workers=True) == whole[1:]
+    assert epochs(2, sampler=sampler, num_workers=1) == epochs(2, sampler=sampler) == whole[2:]
+    assert all_differ(*whole, *epochs(seed=1, sampler=sampler), *epochs(rank=1, sampler=sampler))
+
+
+def test_seed_of_the_generator():
+    def run(seed, own):
+        return epochs(seed=seed, generator=torch.Generator().manual_seed(own))
+
+    assert run(0, 5) == run(1, 5)
+    assert all_differ(*run(0, 5), *run(0, 6))
+
+
+@pytest.mark.parametrize("options", [{}, {"num_workers": 1, "persistent_workers": True}])
+@pytest.mark.parametrize("sampler", [[3, 3, 3, 3], DistributedSampler(range(4), 1, 0, shuffle=False)])
+def test_repeated_rows_and_passes_differ(sampler, options):
+    loader = DataLoader(Noisy(), 2, sampler=sampler, **options)
+    assert all_differ(lists(loader), lists(loader), lists(DataLoader(Noisy(), 2, sampler=sampler)))
+
+
+def test_subclass_with_an_endless_sampler():
+    class Endless(DataLoader):
+        def __init__(self, sampler):
+            super().__init__(Noisy(), batch_sampler=Repeating(BatchSampler(sampler, 4, False)))
+            self.batches = super().__iter__()
+
+        def __len__(self):
+            return 3
+
+        def __iter__(self):
+            return (next(self.batches) for _ in range(3))
+
+    class Repeating:
+        def __init__(self, sampler):
+            self.sampler = sampler
+
+        def __iter__(self):
+            while True:
+                yield from self.sampler
+
+    def run(first):
+        seed_all(0)
+        sampler = DistributedSampler(range(22), 2, 0)
+        loader = Endless(sampler)
+        return [(sampler.set_epoch(epoch), lists(loader))[1] for epoch in range(first, 3)]
+
+    assert run(0) == epochs()
+    assert run(2) == epochs(2)
+
+
+def test_ranks_share_seeds_only_if_they_share_rows():
+    def run(rank, data, **options):
+        seed_all(0)
+        with as_rank(rank):
+            return lists(DataLoader(data, 4, **options))
+
+    assert run(0, Noisy()) == run(1, Noisy())  # as tensor parallelism needs
+    assert all_differ(run(0, Subset(Noisy(), range(0, 22, 2))), run(1, Subset(Noisy(), range(1, 22, 2))))
+    assert all_differ(run(0, Noisy(), sampler=range(8)), run(1, Noisy(), sampler=range(8, 16)))
+    assert all_differ(*(run(rank, Noisy(), num_workers=1, worker_init_fn=int) for rank in (0, 1)))
+    same_rows = [DistributedSampler([0], 2, rank) for rank in (0, 1)]
+    assert all_differ(*(run(0, Noisy(), sampler=sampler) for sampler in same_rows))
+
+
+@pytest.mark.parametrize("normals", [0, 1])
+def test_loop_draws_as_with_workers_of_torch(normals):
+    def run(kind, workers):
+        seed_all(3)
+        numpy.random.standard_normal(normals)
+        loader = kind(Noisy(), 8, shuffle=True, num_workers=workers)
+        return [(rows_of([batch]), draws()) for _ in range(2) for batch in loader]
+
+    assert run(DataLoader, 0) == run(torch.utils.data.DataLoader, 1)
+
+
+def test_sampler_that_shuffles_to_find_its_length():
+    class Buckets:
+        def __iter__(self):
+            return iter(numpy.random.permutation(20).reshape(5, 4).tolist())
+
+        def __len__(self):
+            return len(list(iter(self)))
+
+    def run(kind, each):
+        seed_all(0)
+        loader = kind(range(20), batch_sampler=Buckets())
+        return [(batch.tolist(), each(loader))[0] for _ in range(2) for batch in loader]
+
+    assert run(DataLoader, DataLoader.state_dict) == run(torch.utils.data.DataLoader, id)
+
+
+@pytest.mark.parametrize("bits", [numpy.random.MT19937, numpy.random.PCG64])
+def test_states_as_numpy_saves_them(bits):
+    before = numpy.random.get_bit_generator()
+    numpy.random.set_bit_generator(bits(1))
+    try:
+        for count in 0, 1, 1, 2, 311, 1, 700:
+            numpy.random.standard_normal(count)
+            slow = numpy.random.get_state(legacy=False)
+            states = get_states()
+            assert repr(numpy.random.get_state(legacy=False)) == repr(slow)
+            want = draws() + draws()
+            seed_all(9)
+            set_states(states)
+            assert get_states() == states
+            assert draws() + draws() == want
+    finally:
+        numpy.random.set_bit_generator(before)
+
+
+def documented(text):
+    """Return the draws for a key, as docs/reference/stored-formats.md derives their seeds."""
+    of_random, of_torch, of_numpy, _ = struct.unpack("<QQII", hashlib.blake2b(text.encode(), digest_size=24).digest())
+    generator = torch.Generator().manual_seed(of_torch % 2**63)
+    return [random.Random(of_random).random(), numpy.random.RandomState(of_numpy).standard_normal(), torch.rand((), generator=generator).item()]
+
+
+def test_stored_seed_of_a_batch():
+    seed_all(7)
+    sampler = DistributedSampler(range(22), 2, 1, shuffle=False)
+    sampler.set_epoch(4)
+    checksum = zlib.crc32(struct.pack("<2q", 5, 7))
+    assert lists(DataLoader(Noisy(), 2, sampler=sampler))[1][0] == [5, *documented(f"7 4 0 1 1 batch {checksum}")]
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+@pytest.mark.parametrize("wrap", ["", "concat", "subset"])
+def test_stored_seed_of_each_image(wrap, workers, tmp_path):
+    folder = pytest.importorskip("torchvision.datasets").ImageFolder
+    (tmp_path / "a").mkdir()
+    for n in range(4):
+        (tmp_path / f"a/{n}.jpg").touch()
+    data, shard = folder(tmp_path, lambda _: numpy.array(draws()), loader=str), "0"
+    if wrap:
+        data = ConcatDataset([data])
+    if wrap == "subset":
+        data, shard = Subset(data, [3, 2, 1, 0]), f"0/{zlib.crc32(struct.pack('<4q', 3, 2, 1, 0))}"
+    seed_all(7)
+    loader = DataLoader(data, 2, sampler=DistributedSampler(data, 1, 0, shuffle=False), num_workers=workers)
+    got = [sample for images, _ in loader for sample in images.tolist()]
+    assert got == [documented(f"7 0 0 {shard} {row // 2} {row % 2} {row}") for row in range(4)]
+
+
+def test_collator_and_getitems_are_seeded():
+    class Together(Noisy):
+        def __getitems__(self, rows):
+            return [[row, *draws()] for row in rows]
+
+    def collate(samples):
+        return torch.tensor([*samples, [0, *draws()]], dtype=torch.float64)
+
+    data = Subset(Together(), range(22))
+    assert epochs(1, data=data, collate_fn=collate, num_workers=2) == epochs(data=data, collate_fn=collate)[1:]
+    assert all_differ(*epochs(data=data, collate_fn=collate))
+
+
+def test_collator_of_a_tensor_dataset_is_seeded():
+    data = torch.utils.data.TensorDataset(torch.arange(22))
+    assert epochs(data=data, collate_fn=lambda _: torch.rand(2))[2:] == epochs(2, data=data, collate_fn=lambda _: torch.rand(2), num_workers=1)
+
+
+def test_seeds_that_the_code_can_read():
+    class Seeds(Noisy):
+        def __getitem__(self, row):
+            return torch.initial_seed(), shardfeed.sample_seed()
+
+    before = generators()
+    assert len({(int(first), int(second)) for first, second in DataLoader(Seeds(), generator=torch.Generator())}) == 22
+    assert repr(generators()) == repr(before)
+    with pytest.raises(RuntimeError, match="no sample"):
+        shardfeed.sample_seed()
+
+
+class Own(Noisy):
+    def __init__(self):
+        super().__init__()
+        self.generator = numpy.random.default_rng(0)
+
+    def __getitem__(self, row):
+        return self.generator.random()
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_warns_of_a_generator_that_is_not_seeded(workers):
+    with pytest.warns(UserWarning, match="generator of its own") as caught:
+        loader = DataLoader(Own(), 2, num_workers=workers)
+        lists(loader)
+        lists(loader)
+    assert len(caught) == 1
+
+
+@pytest.mark.filterwarnings("error")
+def test_albumentations(monkeypatch):
+    monkeypatch.setenv("NO_ALBUMENTATIONS_UPDATE", "1")  # or it asks the network
+    library = pytest.importorskip("albumentations")
+
+    class Flipped(Noisy):
+        flips = library.Compose([library.HorizontalFlip(), library.OneOf([library.VerticalFlip()])])
+
+        def __getitem__(self, row):
+            return self.flips(image=numpy.arange(4, dtype="uint8").reshape(2, 2, 1))["image"][0, 0, 0]
+
+    whole = epochs(data=Flipped())
+    assert epochs(1, data=Flipped(), num_workers=2) == whole[1:]
+    assert whole[0] != whole[1]
+    assert {corner for batches in whole for batch in batches for corner in batch} == {0, 1, 2, 3}  # the flips don't go together
