@@ -10,7 +10,7 @@ import torch.multiprocessing as mp
 from torch.nn.parallel import DistributedDataParallel
 from torch.utils.data import BatchSampler, Dataset, DistributedSampler
 
-from shardfeed import Loader
+from shardfeed import DataLoader  # was: from torch.utils.data import DataLoader
 
 Pair = tuple[torch.Tensor, torch.Tensor]
 
@@ -37,7 +37,7 @@ def train(rank: int, world_size: int, rendezvous: str) -> None:
     dist.init_process_group("gloo", rendezvous, rank=rank, world_size=world_size)
     dataset = Sums()
     sampler = DistributedSampler[int](dataset, seed=42)
-    loader = Loader(dataset, batch_sampler=BatchSampler(sampler, 8, False), collate_fn=collate)  # was DataLoader
+    loader = DataLoader(dataset, batch_sampler=BatchSampler(sampler, 8, False), collate_fn=collate, num_workers=1)
     model = DistributedDataParallel(torch.nn.Linear(4, 1))
     optimizer = torch.optim.SGD(model.parameters(), lr=0.2)
     for epoch in range(3):
