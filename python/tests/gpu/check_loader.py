@@ -203,29 +203,26 @@ def test_ctrl_c_while_pinning(move):
 @pytest.mark.parametrize("source", ["files", "workers"])
 def test_the_next_batch_is_copied_while_the_loop_has_one(files, monkeypatch, source):
     loader, moved, move = loader_of(source, files, device="cuda"), threading.Semaphore(0), blocks.Block.move
-    reads = loader._runner or loader._reader
-    has_batch = reads.has_batch
-
-    def get_ahead():
-        """Give the source time, as a training step does."""
-        deadline = time.monotonic() + PATIENCE
-        while not has_batch():
-            assert time.monotonic() < deadline
-            os.sched_yield()
-        return True
 
     def count(block, device):
         move(block, device)
         if block.tensors[0].dtype == torch.int64:
             moved.release()
 
-    monkeypatch.setattr(reads, "has_batch", get_ahead)
+    monkeypatch.setattr(loader._runner or loader._reader, "has_batch", lambda: True)
     monkeypatch.setattr(blocks.Block, "move", count)
     batches = iter(loader)
     next(batches)
     assert moved.acquire(timeout=PATIENCE) and moved.acquire(timeout=PATIENCE)
     next(batches)
     assert moved.acquire(timeout=PATIENCE) and not moved.acquire(blocking=False)
+
+
+@pytest.mark.parametrize("source", ["files", "workers"])
+def test_a_source_tells_when_it_is_ahead(files, source):
+    loader, deadline = loader_of(source, files), time.monotonic() + PATIENCE
+    while not any((loader._runner or loader._reader).has_batch() for _ in loader):
+        assert time.monotonic() < deadline
 
 
 def test_a_batch_of_files_does_not_wait_for_the_next(files):
