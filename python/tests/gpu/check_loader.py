@@ -225,15 +225,23 @@ def test_a_source_tells_when_it_is_ahead(files, source):
         assert time.monotonic() < deadline
 
 
-def test_a_batch_of_files_does_not_wait_for_the_next(files):
-    loader = Loader(files, 1, timeout=PATIENCE, device="cuda")
+def test_a_batch_of_files_does_not_wait_for_the_next(files, monkeypatch):
+    loader, taken = Loader(files, 4, device="cuda"), []
+    take = loader._feed.take
+    monkeypatch.setattr(loader._feed, "has_batch", lambda: False)
+    monkeypatch.setattr(loader._feed, "take", lambda stream: taken.append(stream) or take(stream))
+    assert [len(taken) for _ in loader] == list(range(1, 17))
+
+
+def test_a_stopped_source_tells_that_it_is_behind(files):
+    loader = Loader(files, 1, num_workers=1, prefetch_factor=2, timeout=PATIENCE)
     batches, feed = iter(loader), loader._feed
     next(batches)
     os.kill(feed.process.pid, signal.SIGSTOP)
     os.waitid(os.P_PID, feed.process.pid, os.WSTOPPED)
     while feed.has_batch():  # those that the process has sent before it stopped
         next(batches)
-    assert not feed.broken  # as it would be after a timeout
+    assert loader.state_dict()["batch"] < len(loader)
     feed.close()
 
 
@@ -244,7 +252,7 @@ def test_timing_does_not_change_what_a_sampler_draws(files, monkeypatch):
 
     def run(has_batch):
         random.seed(0)
-        loader = Loader(files, 2, sampler=Draws(), device="cuda")
+        loader = Loader(files, 2, sampler=Draws(), num_workers=1, prefetch_factor=1, device="cuda")
         monkeypatch.setattr(loader._reader, "has_batch", lambda: has_batch)
         return [(batch["y"].tolist(), random.random()) for batch in loader]
 
