@@ -1,11 +1,14 @@
 """Tests of how functions of frameworks are wrapped."""
 
 import functools
+import importlib.util
 import inspect
+import sys
 from types import SimpleNamespace
 
 import pytest
 
+from shardfeed._frameworks.importing import after_import
 from shardfeed._frameworks.wrapping import wrap, wrap_in_place
 
 
@@ -38,3 +41,20 @@ def test_a_name_that_was_imported_before_another_library_wrapped_it():
     wrap_in_place(module, "three", doubling)
     wrap_in_place(module, "three", doubling)
     assert (three(), module.three()) == (6, 7)
+
+
+def test_after_import_waits_for_a_whole_module(tmp_path, monkeypatch):
+    (tmp_path / "late_framework.py").write_text("import sys; sys.meanwhile(); whole = True")
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(sys, "meta_path", list(sys.meta_path))
+    seen = []
+
+    def ask(module=None):
+        after_import("late_framework", lambda module: seen.append(module.whole))
+
+    monkeypatch.setattr(sys, "meanwhile", ask, raising=False)
+    after_import("late_framework", ask)
+    assert importlib.util.find_spec("late_framework").loader.get_source("late_framework") and not seen
+    importlib.import_module("late_framework")
+    del sys.modules["late_framework"]
+    assert seen == [True]

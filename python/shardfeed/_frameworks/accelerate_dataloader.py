@@ -81,7 +81,7 @@ def _skipping(original: Any) -> Any:
         if _keep_iterator(dataloader, rest):
             source = _adapter(dataloader)
             notes = _notes[_adapter(rest)] = _Notes(skipped=num_batches)
-            if source in _notes:
+            if source in _notes and hasattr(type(source), "set_epoch"):
                 notes.source = source
                 notes.followed = _notes[source].followed
         return rest
@@ -222,7 +222,8 @@ def _loaded_steps(adapter: Any) -> tuple[int, bool]:
     """Return the steps that the loop had taken in the loaded pass, and whether that pass had ended."""
     loaded = adapter.base_dataloader._position().loaded
     result = [0, False]
-    if loaded is not None and (loaded.over or loaded.epoch in (None, adapter.iteration)):
+    epoch = getattr(adapter.dataset, "epoch", None) if _is_a(adapter, "SkipDataLoader") else adapter.iteration
+    if loaded is not None and (loaded.over or loaded.epoch in (None, epoch)):
         result = [loaded.given, loaded.over]
     if _is_a(adapter, "DataLoaderDispatcher"):  # the ranks must agree, and only rank 0 knows
         sys.modules[ACCELERATE].utils.broadcast_object_list(result)

@@ -19,11 +19,14 @@ LIGHTNING = "lightning.pytorch", "pytorch_lightning"
 
 
 def after_import(name: str, callback: Callable[[ModuleType], object]) -> None:
-    """Call callback(module) now if the module is imported, or else right after its import."""
+    """Call callback(module) now if the module is imported, or else right after its import.
+
+    For a module whose import has begun and not ended, nothing is called: ask again later.
+    """
     module = sys.modules.get(name)
     if module is None:
         sys.meta_path.insert(0, _Finder(name, callback))
-    else:
+    elif not getattr(getattr(module, "__spec__", None), "_initializing", False):
         callback(module)
 
 
@@ -60,4 +63,5 @@ class _Loader:
     def exec_module(self, module: Any) -> None:
         module.__loader__ = module.__spec__.loader = self._loader
         self._loader.exec_module(module)
+        module.__spec__._initializing = False  # for a callback that calls after_import
         self._callback(module)

@@ -24,7 +24,14 @@ def watch(after_import: Callable[[str, Callable[[Any], object]], None], framewor
     """Patch the DataLoader when torch is imported, and hook each framework when it is."""
     after_import(_MODULE, _patch)
     for name in frameworks:
-        after_import(name, lambda module: _connect())
+        after_import(name, _hook_frameworks)
+
+
+def _hook_frameworks(module: Any) -> None:
+    if _connect() is not None:
+        from shardfeed._frameworks import hook_dataloaders
+
+        hook_dataloaders()  # again, since one framework may have imported another before it was complete
 
 
 def _patch(module: Any) -> None:
@@ -41,7 +48,7 @@ def _patch(module: Any) -> None:
 
 
 def _connect() -> Any:
-    """Import shardfeed.DataLoader, which hooks the frameworks. Return it, or None if this Python doesn't have it."""
+    """Import and return shardfeed.DataLoader, or return None if this Python doesn't have it."""
     global _unavailable
     if _unavailable or _MODULE not in sys.modules:
         return None

@@ -154,6 +154,7 @@ def check(rank, world):
         skips_without_a_state()
         skips_in_a_loader_that_is_not_prepared(Rows(noisy=False))
         skips_in_a_loader_that_is_not_prepared(Stream())
+        skips_in_a_loader_that_is_not_prepared(torch.utils.data.ChainDataset([Stream()]))  # it has no epoch
         assert len(values(copy.deepcopy(Accelerator().prepare(DataLoader(Rows(), 3))))) == 8 // world
     leaves_other_loaders_alone()
     if world == 1:
