@@ -6,7 +6,7 @@ DataLoader's iterator or state. For other loaders, the wrappers change nothing.
 No framework is imported unless the program uses it.
 """
 
-from . import accelerate, accelerate_dataloader, lightning, lightning_dataloader
+from . import accelerate, accelerate_checkpoints, accelerate_dataloader, lightning, lightning_dataloader
 from .accelerate import Pass, Rest
 from .importing import ACCELERATE, LIGHTNING, after_import
 from .jax import to_jax
@@ -22,6 +22,11 @@ def install() -> None:
 
 def hook_dataloaders() -> None:
     """Make the frameworks keep the iterator and the state of a DataLoader, whenever they are imported."""
-    after_import(ACCELERATE, accelerate_dataloader.install)
+    after_import(ACCELERATE, _hook_accelerate)
     for name in LIGHTNING:
         after_import(name, lightning_dataloader.install)
+
+
+def _hook_accelerate(package: object) -> None:
+    if accelerate_dataloader.install(package):
+        accelerate_checkpoints.install(package)

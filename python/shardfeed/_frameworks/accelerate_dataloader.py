@@ -41,18 +41,19 @@ class _Notes:
     source: Any = None  # the adapter that skip_first_batches made this one from
     skipped: int = 0  # its num_batches
     followed: Any = None  # the loaded state that the adapter's epoch was last taken from
+    running: bool = False  # whether the loop is in a pass
     fetched: int = 0  # the calls of next for a dispatcher's latest step
 
 
 _notes: WeakKeyDictionary[Any, _Notes] = WeakKeyDictionary()
 
 
-def install(package: Any) -> None:
-    """Wrap the functions of Accelerate, or warn that they have changed."""
+def install(package: Any) -> bool:
+    """Wrap the functions of Accelerate, or warn that they have changed. Report whether they are wrapped."""
     reason = mismatch(ACCELERATE, _BUILDERS | _METHODS)
     if reason:
         warn_of_version(ACCELERATE, reason, _LOSS)
-        return
+        return False
     module = package.data_loader
     wrap_in_place(module, "prepare_data_loader", _preparing)
     wrap_in_place(module, "skip_first_batches", _skipping)
@@ -63,6 +64,7 @@ def install(package: Any) -> None:
     wrap(module.DataLoaderDispatcher, "_fetch_batches", _fetching)
     for adapter in module.DataLoaderShard, module.DataLoaderDispatcher, module.SkipDataLoader:
         wrap(adapter, "__iter__", _iterating)
+    return True
 
 
 def _preparing(original: Any) -> Any:
@@ -207,25 +209,32 @@ def _iterate(adapter: Any, original: Any) -> Iterator[Any]:
     # For an IterableDataset, the adapter reads and discards batches. A loaded state has skipped some of them already.
     discarded = adapter.skip_batches
     adapter.skip_batches = discarded if over else max(0, discarded - steps)
+    notes.running = True
     try:
         for batch in original(adapter):
             position.ahead = _calls_ahead(adapter)
             yield batch
     finally:
         adapter.skip_batches = discarded
+        notes.running = False
     position.ahead = 0
     if notes.source is not None:
         notes.source.iteration = adapter.iteration  # or the next epoch would repeat this one
+
+
+def is_running(adapter: Any) -> bool:
+    """Report whether the loop is in a pass of an adapter, or of one that skip_first_batches has made from it."""
+    return any(notes.running and (other is adapter or notes.source is adapter) for other, notes in _notes.items())
 
 
 def _loaded_steps(adapter: Any) -> tuple[int, bool]:
     """Return the steps that the loop had taken in the loaded pass, and whether that pass had ended."""
     loaded = adapter.base_dataloader._position().loaded
     result = [0, False]
-    epoch = getattr(adapter.dataset, "epoch", None) if _is_a(adapter, "SkipDataLoader") else adapter.iteration
+    epoch = getattr(adapter.dataset, "epoch", None) if is_a(adapter, "SkipDataLoader") else adapter.iteration
     if loaded is not None and (loaded.over or loaded.epoch in (None, epoch)):
         result = [loaded.given, loaded.over]
-    if _is_a(adapter, "DataLoaderDispatcher"):  # the ranks must agree, and only rank 0 knows
+    if is_a(adapter, "DataLoaderDispatcher"):  # the ranks must agree, and only rank 0 knows
         sys.modules[ACCELERATE].utils.broadcast_object_list(result)
         if not adapter.split_batches and not getattr(adapter, "submesh_tp", None):
             whole, rest = divmod(result[0], adapter.state.num_processes)
@@ -235,17 +244,18 @@ def _loaded_steps(adapter: Any) -> tuple[int, bool]:
 
 def _calls_ahead(adapter: Any) -> int:
     """Return the calls of next that an adapter has made after the batch that it yields."""
-    if _is_a(adapter, "SkipDataLoader"):
+    if is_a(adapter, "SkipDataLoader"):
         return 0
-    if _is_a(adapter, "DataLoaderDispatcher"):
+    if is_a(adapter, "DataLoaderDispatcher"):
         return 1 if adapter.end_of_dataloader else _notes[adapter].fetched
     return 1
 
 
 def _reads(adapter: Any) -> bool:
     """Report whether an adapter reads on this rank. A dispatcher reads on rank 0 for all ranks."""
-    return not _is_a(adapter, "DataLoaderDispatcher") or adapter.state.process_index == 0
+    return not is_a(adapter, "DataLoaderDispatcher") or adapter.state.process_index == 0
 
 
-def _is_a(adapter: Any, name: str) -> bool:
+def is_a(adapter: Any, name: str) -> bool:
+    """Report whether an object is of one of Accelerate's classes of adapters."""
     return isinstance(adapter, getattr(sys.modules[ACCELERATE].data_loader, name))

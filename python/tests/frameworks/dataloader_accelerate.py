@@ -23,7 +23,7 @@ def train(run):
     optimizer = torch.optim.SGD(model.parameters(), 0.1, momentum=0.9)
     schedule = torch.optim.lr_scheduler.LinearLR(optimizer, 1, 0, 3 * len(loader))  # the length before prepare
     model, optimizer, loader, schedule = accelerator.prepare(model, optimizer, loader, schedule)
-    if run.noisy:
+    if run.noisy and run.DataLoader is DataLoader:  # under the launcher, the program is unchanged
         accelerator.register_for_checkpointing(loader)
     step = 0
     if run.resume:
@@ -96,6 +96,37 @@ def resumes(make, **options):
     assert values(again) == second[2:], options
 
 
+def resumes_without_registering():
+    def prepare(rows=24):
+        torch.manual_seed(1)
+        accelerator = Accelerator()
+        return accelerator, *accelerator.prepare(DataLoader(Rows(rows=rows), 3, True), DataLoader(Rows(noisy=False), 3))
+
+    accelerator, loader, validation = prepare()
+    whole_validation = values(validation)
+    next(iter(validation))
+    values(loader)
+    second = []
+    for batch in loader:
+        second += values([batch])
+        accelerator.save_state(f"step-{len(second)}")
+    third = values(loader)
+    for steps in 1, len(second):
+        accelerator, loader, validation = prepare()
+        accelerator.load_state(f"step-{steps}")
+        assert values(skip_first_batches(loader, steps)) == second[steps:]
+        assert values(loader) == third
+        assert values(validation) == whole_validation
+
+    accelerator, loader, _ = prepare(rows=30)
+    accelerator.load_state("step-1")
+    with pytest.warns(UserWarning, match="can't restore the order of this epoch"):
+        assert len(values(skip_first_batches(loader, 1))) == len(loader) - 1
+    for _ in loader:  # a program that goes back within a pass
+        accelerator.load_state(f"step-{len(second)}")
+        assert loader._position().loaded is None
+
+
 def skips_without_a_state():
     loader = Accelerator(dataloader_config=DataLoaderConfiguration(use_seedable_sampler=True)).prepare(DataLoader(Rows(), 3, True))
     first, second = values(loader), values(loader)
@@ -151,6 +182,7 @@ def check(rank, world):
         resumes(lambda: DataLoader(Stream(20), 4))
         resumes(lambda: DataLoader(Stream(), 8), split_batches=True)
         resumes(lambda: DataLoader(Stream(), 4), dispatch_batches=False)
+        resumes_without_registering()
         skips_without_a_state()
         skips_in_a_loader_that_is_not_prepared(Rows(noisy=False))
         skips_in_a_loader_that_is_not_prepared(Stream())
@@ -162,5 +194,6 @@ def check(rank, world):
 
 
 compare(train)
+compare(train, launcher=True)
 for world in 1, 2:
     fork(check, world)
