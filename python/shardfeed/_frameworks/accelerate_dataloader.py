@@ -211,8 +211,10 @@ def _iterate(adapter: Any, original: Any) -> Iterator[Any]:
     adapter.skip_batches = discarded if over else max(0, discarded - steps)
     notes.running = True
     try:
-        for batch in original(adapter):
+        for number, batch in enumerate(original(adapter)):
             position.ahead = _calls_ahead(adapter)
+            if number == 0:  # the first state notes the epoch's length, which the loader before prepare would get wrong
+                adapter.state_dict()
             yield batch
     finally:
         adapter.skip_batches = discarded

@@ -100,8 +100,8 @@ def compare(train, launcher=False):
     """Check train(run) on two ranks: it equals a run with PyTorch's loader, and resumes exactly after SIGKILL."""
     loader_class = stock.DataLoader if launcher else shardfeed.DataLoader
 
-    def steps(*arguments, **options):
-        run = Run(*arguments, **options)
+    def steps(DataLoader, name, **options):
+        run = Run(DataLoader, f"launched-{name}" if launcher else name, **options)
         torch.manual_seed(1)
         train(run)
         return run.steps
