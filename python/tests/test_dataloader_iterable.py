@@ -130,6 +130,23 @@ def test_worker_that_has_ended():
     assert lists(second, 9) == lists(batches)
 
 
+def test_reader_that_rewinds_at_its_end():
+    class Rewinding(IterableDataset):
+        place = 0
+
+        def __iter__(self):
+            return self
+
+        def __next__(self):
+            self.place = (self.place + 1) % 4
+            if not self.place:
+                raise StopIteration
+            return self.place
+
+    loader = DataLoader(Rewinding(), None, num_workers=2, prefetch_factor=4, persistent_workers=True)
+    assert list(loader) == list(loader) == [1, 1, 2, 2, 3, 3]
+
+
 def test_own_state_skips_without_reading():
     data = Stateful()
     state = state_after(DataLoader(Stateful(), 2), 3)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import multiprocessing
 import sys
+import traceback
 import weakref
 from collections.abc import Collection, Sequence
 from concurrent.futures import Future
@@ -129,7 +130,12 @@ class InWorkers:
         """Return the batch of the last result, or raise its error."""
         if result.failure is not None:
             raise self.error(result.failure, self._worker)
-        return result.batch if self._pinning is None else result.batch.result()
+        if self._pinning is None:
+            return result.batch
+        if (error := result.batch.exception()) is not None:
+            trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
+            raise self.error(Failure(error, "the thread that pins memory", trace), self._worker)  # error itself would make a cycle
+        return result.batch.result()
 
     def error(self, failure: Failure, worker: int) -> BaseException:
         """Return the exception that PyTorch would raise."""

@@ -69,7 +69,7 @@ class StreamReader:
         self._fetcher: Any = None
         self._failure: Failure | None = None  # of iter(dataset)
         self._reads = self._checksum = 0
-        self._drew = False
+        self._drew = self._ended = False
         self._loaded = False  # whether the Dataset has been given a state, and not read since
         self._bookmark: Bookmark | None = None
         self._sent: Bookmark | None = None
@@ -86,10 +86,13 @@ class StreamReader:
         return self._owed.popleft() if self._owed else self._answer(task)
 
     def _answer(self, task: Read) -> Result:
+        if self._ended:  # tasks that were sent ahead: a Dataset that has rewound itself would give its rows again
+            return Result(mark=self._mark(ended=True))
         began = perf_counter()
         try:
             batch, failure = self._read(task)
         except StopIteration:
+            self._ended = True
             if not self._has_state:
                 self._bookmark = Bookmark(self._reads, self._checksum, self._chain.snapshot(), at_end=True)
             return Result(mark=self._mark(ended=True))
@@ -98,6 +101,7 @@ class StreamReader:
 
     def _begin(self, task: Begin) -> Result:
         self._failure = self._sent = None
+        self._ended = False
         try:
             if task.previous is not None:
                 self._leave_as(task.previous, task.read)

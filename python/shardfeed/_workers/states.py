@@ -1,6 +1,7 @@
 """Save and restore the states of the global generators of random, numpy and torch.
 
-Without workers this happens for each batch, so it must be cheap.
+Without workers this happens for each batch. random.getstate and numpy.random.get_state would take as long as
+a small batch, so we copy the memory of their Mersenne Twisters, once we have seen that it holds what they return.
 """
 
 from __future__ import annotations
@@ -8,40 +9,47 @@ from __future__ import annotations
 import ctypes
 import functools
 import random
+import struct
 import sys
 from typing import Any, NamedTuple
 
 import numpy.random
 
-_WORDS = 624  # of the Mersenne Twister, which also has a position among them
-_ZEROS = [0] * _WORDS
+_WORDS = 624
+_WORDS_AND_PLACE = struct.Struct(f"<{_WORDS + 1}I")  # numpy has the place last, and random first
+_RANDOM = vars(random)["_inst"]
+_NUMPY = numpy.random.mtrand._rand
 
 
 class States(NamedTuple):
     """The states, as values that can be compared and stored."""
 
-    random: Any
-    numpy: Any
+    random: tuple[bytes, float | None]  # the memory, and a normal number that is left of a pair
+    numpy: Any  # the same, or a dict for another bit generator
     torch: bytes | None  # None if torch isn't imported
 
 
 def get_states() -> States:
     """Return the states of the global generators."""
     torch = sys.modules.get("torch")
-    return States(random.getstate(), _get_numpy(), None if torch is None else torch_state(torch.default_generator))
+    return States(_get_random(), _get_numpy(), None if torch is None else torch_state(torch.default_generator))
 
 
 def set_states(states: States) -> None:
     """Set the states of the global generators."""
-    random.setstate(states.random)
-    _set_numpy(states.numpy)
+    _set_random(*states.random)
+    if isinstance(states.numpy, dict):
+        _NUMPY.set_state(states.numpy)
+    else:
+        _set_numpy(*states.numpy)
     if states.torch is not None:
         set_torch_state(sys.modules["torch"].default_generator, states.torch)
 
 
 def torch_state(generator: Any) -> bytes:
     """Return the state of a torch.Generator."""
-    return bytes(generator.get_state().numpy())
+    state = generator.get_state()
+    return ctypes.string_at(state.data_ptr(), state.numel())
 
 
 def set_torch_state(generator: Any, state: bytes) -> None:
@@ -57,39 +65,82 @@ def without_arrays(state: Any) -> Any:
     return state.tolist() if isinstance(state, numpy.ndarray) else state
 
 
-def _get_numpy() -> Any:
-    # numpy.random.get_state and set_state take 50 times as long as a copy of the generator's memory.
-    memory = _memory(numpy.random.mtrand._rand._bit_generator)
+def _get_random() -> tuple[bytes, float | None]:
+    memory = _memory_of_random()
+    return _random_as_bytes() if memory is None else memory.raw, _RANDOM.gauss_next
+
+
+def _set_random(data: bytes, normal: float | None) -> None:
+    _check(data, data[:4])
+    memory = _memory_of_random()
     if memory is None:
-        return without_arrays(numpy.random.get_state(legacy=False))
-    words = memory.raw
-    # Normal numbers are made in pairs. If this one took no words, it was the second of a pair.
-    normal = numpy.random.standard_normal()
-    state = words, (normal if memory.raw == words else None)
-    _set_numpy(state)
-    return state
-
-
-def _set_numpy(state: Any) -> None:
-    if isinstance(state, dict):
-        numpy.random.set_state(state)
+        place, *words = _WORDS_AND_PLACE.unpack(data)
+        _RANDOM.setstate((_RANDOM.VERSION, (*words, place), normal))
         return
-    words, normal = state
-    numbers = memoryview(words).cast("I")
-    if len(numbers) != _WORDS + 1 or numbers[_WORDS] > _WORDS:
-        raise ValueError("the saved state of numpy's generator is damaged")
-    memory = _memory(numpy.random.mtrand._rand._bit_generator)
-    key = numbers[:_WORDS].tolist() if memory is None else _ZEROS
-    numpy.random.set_state(("MT19937", key, numbers[_WORDS], normal is not None, normal or 0.0))  # type: ignore[arg-type]
-    if memory is not None:
-        memory.raw = words
+    memory.raw = data
+    _RANDOM.gauss_next = normal
+
+
+def _get_numpy() -> Any:
+    memory = _memory_of_numpy(_NUMPY._bit_generator)
+    if memory is None:
+        return without_arrays(_NUMPY.get_state(legacy=False))
+    data = memory.raw
+    normal = _take_left_normal(memory)
+    if normal is None:
+        memory.raw = data
+    else:
+        _set_numpy(data, normal)
+    return data, normal
+
+
+def _set_numpy(data: bytes, normal: float | None) -> None:
+    _check(data, data[-4:])
+    memory = _memory_of_numpy(_NUMPY._bit_generator)
+    if memory is None or normal is not None:
+        *words, place = _WORDS_AND_PLACE.unpack(data)
+        _NUMPY.set_state(("MT19937", words, place, normal is not None, normal or 0.0))  # type: ignore[arg-type]
+        return
+    _take_left_normal(memory)
+    memory.raw = data
+
+
+def _take_left_normal(memory: Any) -> float | None:
+    """Return the second of a pair of normal numbers, if numpy has kept one. Afterwards it has none."""
+    before = memory.raw
+    normal: float = _NUMPY.standard_normal()
+    if memory.raw == before:
+        return normal
+    _NUMPY.standard_normal()
+    return None
+
+
+def _check(data: bytes, place: bytes) -> None:
+    if len(data) != _WORDS_AND_PLACE.size or int.from_bytes(place, "little") > _WORDS:
+        raise ValueError("the saved state of a random generator is damaged")
+
+
+def _random_as_bytes() -> bytes:
+    *words, place = _RANDOM.getstate()[1]
+    return _WORDS_AND_PLACE.pack(place, *words)
+
+
+@functools.cache
+def _memory_of_random() -> Any:
+    if sys.implementation.name != "cpython" or type(_RANDOM).__basicsize__ < object.__basicsize__ + _WORDS_AND_PLACE.size:
+        return None
+    return _memory_with(_random_as_bytes(), id(_RANDOM) + object.__basicsize__)
 
 
 @functools.lru_cache(maxsize=1)
-def _memory(generator: Any) -> Any:
-    """Return the memory of a Mersenne Twister's words and position, or None for other bit generators."""
+def _memory_of_numpy(generator: Any) -> Any:
     if type(generator) is not numpy.random.MT19937:
         return None
-    memory = (ctypes.c_char * (4 * (_WORDS + 1))).from_address(generator.ctypes.state_address)
     state = generator.state["state"]
-    return memory if memoryview(memory.raw).cast("I").tolist() == [*state["key"], state["pos"]] else None
+    return _memory_with(_WORDS_AND_PLACE.pack(*state["key"], state["pos"]), generator.ctypes.state_address)
+
+
+def _memory_with(data: bytes, address: int) -> Any:
+    """Return the memory at an address if it holds the data, or else None."""
+    memory = (ctypes.c_char * len(data)).from_address(address)
+    return memory if memory.raw == data else None

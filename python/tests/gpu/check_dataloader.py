@@ -81,7 +81,7 @@ def test_a_batch_does_not_wait_for_the_next(workers):
     assert dataset.read(DataLoader(dataset, num_workers=workers, pin_memory=True)) == [0, 1, 2, 3]
 
 
-@pytest.mark.parametrize("end", ["exhausted", "break"])
+@pytest.mark.parametrize("end", ["exhausted", "break", "error"])
 def test_nothing_outlives_a_loop(end):
     before = set(pin_threads()), set(multiprocessing.active_children())
     try:
