@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -37,6 +38,11 @@ def stored_type(values: Sequence[Any]) -> str | None:
 
 def like_torch(samples: Sequence[Any], stack: Stack) -> Any:
     """Return what torch's default_collate returns."""
+    return torch_collator(stack)(samples)
+
+
+def torch_collator(stack: Stack) -> Callable[[Sequence[Any]], Any]:
+    """Return a function that gives the results of torch's default_collate in less time."""
     import torch
     from torch.utils.data._utils.collate import collate, default_collate_fn_map
 
@@ -47,11 +53,19 @@ def like_torch(samples: Sequence[Any], stack: Stack) -> Any:
         return default_collate_fn_map[numpy.ndarray](values, collate_fn_map=collate_fn_map)
 
     def integers(values: Sequence[Any], collate_fn_map: Any) -> Any:
-        array = numpy.array(values)  # which is several times faster than torch.tensor
-        return torch.from_numpy(array) if array.dtype == numpy.int64 else torch.tensor(values)
+        if set(map(type, values)) == {int}:
+            with suppress(OverflowError):
+                return torch.from_numpy(numpy.array(values, numpy.int64))  # which is several times faster than torch.tensor
+        return torch.tensor(values)
 
     functions: Any = {**default_collate_fn_map, torch.Tensor: stack, numpy.ndarray: arrays, int: integers}
-    return collate(samples, collate_fn_map=functions)
+
+    def join(samples: Sequence[Any]) -> Any:
+        if type(samples[0]) is tuple and tuple not in functions and len(set(map(len, samples))) == 1:  # which torch tests last
+            return [collate(values, collate_fn_map=functions) for values in zip(*samples)]
+        return collate(samples, collate_fn_map=functions)
+
+    return join
 
 
 def like_torch_in_numpy(samples: Sequence[Any], stack: Stack) -> Any:

@@ -12,7 +12,7 @@ import torch
 
 from .._workers.tensors import is_dense
 
-_MOST_NUMBERS = 512  # of an array
+_MOST_NUMBERS = 128  # of an array
 _MOST_ITEMS = 8  # of a list
 
 
@@ -53,12 +53,10 @@ def _of_list(items: Any) -> int:
 
 
 def _of_tensor(tensor: Any) -> int:
-    if not is_dense(tensor):
-        return int(tensor.dim())
     try:
-        return _of_array(tensor.numpy(force=True))
-    except TypeError:  # numpy has no bfloat16
-        return _of_array(tensor.float().numpy())
+        return _of_array(tensor.numpy())
+    except (TypeError, RuntimeError):  # such as bfloat16, which numpy lacks
+        return _of_array(tensor.to(torch.float32).numpy(force=True)) if is_dense(tensor) else int(tensor.dim())
 
 
 def _of_array(values: Any) -> int:

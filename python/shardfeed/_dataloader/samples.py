@@ -12,11 +12,11 @@ import torch
 from torch.utils.data import ConcatDataset, Subset, TensorDataset, default_collate
 from torch.utils.data._utils import collate, fetch
 
-from .._batches.collate import like_torch
+from .._batches.collate import torch_collator
 from .._workers.errors import Failure
 from .._workers.generators import Generators
 from .._workers.seat import NO_ROW, Seat
-from .._workers.seeds import keeping_seeds, sample_seed, seeder
+from .._workers.seeds import keeping_seeds, sample_seed, seed_from
 from .work import Result, Work, seed_augmenters, stacking
 
 
@@ -38,12 +38,14 @@ class SampleReader:
 
     def __init__(self, work: Work, seat: Seat, generators: Generators | None) -> None:
         self._work, self._seat, self._generators = work, seat, generators
-        self._fetcher: Any = fetch._MapDatasetFetcher(work.dataset, work.batched, work.collate_fn, work.drop_last)
+        is_default = work.batched and _is_default(work.collate_fn)
+        self._collate = torch_collator(stacking(seat) if seat.workers else _stack) if is_default else work.collate_fn
+        self._fetcher: Any = fetch._MapDatasetFetcher(work.dataset, work.batched, self._collate, work.drop_last)
         self._augmenters = work.augmenters()
         by_row = work.batched and _reads_by_row(work.dataset)
         self._seeds_samples = by_row and _has_image_folder(work.dataset)
         self._by_row = self._seeds_samples or (by_row and seat.workers > 0)
-        self._stages = self._by_row and seat.workers > 0 and _is_default(work.collate_fn)
+        self._stages = self._by_row and seat.workers > 0 and is_default
         self._may_draw = not (work.collate_fn is default_collate and _is_tensor_dataset(work.dataset))
 
     def __call__(self, task: Rows) -> Result:
@@ -88,12 +90,16 @@ class SampleReader:
         current[0] = NO_ROW
         if self._seeds_samples:
             self._seed(task.key, "batch", task.checksum)
-        return like_torch(samples, stacking(self._seat)) if self._stages else self._work.collate_fn(samples)
+        return self._collate(samples)
 
     def _seed(self, key: str, place: int | str, number: int) -> None:
-        seeder(key, place, torch_bits=63)(number)  # programs put torch.initial_seed() into tensors
+        seed_from(f"{key} {place} {number}".encode(), 2**63 - 1)  # programs put torch.initial_seed() into tensors
         if self._augmenters:
             seed_augmenters(self._augmenters, sample_seed())
+
+
+def _stack(values: Any, collate_fn_map: Any = None) -> Any:
+    return numpy.stack(values) if isinstance(values[0], numpy.ndarray) else collate.collate_tensor_fn(values)
 
 
 def _reads_by_row(dataset: Any) -> bool:
@@ -116,6 +122,8 @@ def _is_tensor_dataset(dataset: Any) -> bool:
 
 
 def _is_default(collate_fn: Any) -> bool:
-    """Report whether a collator is default_collate, and the program has changed none of the functions that like_torch replaces."""
+    """Report whether a collator is default_collate, and the program has changed nothing that torch_collator passes over."""
+    if torch.empty(()).device.type != "cpu":
+        return False
     functions = (collate.default_collate_fn_map[kind] for kind in (torch.Tensor, numpy.ndarray, int))
     return collate_fn is default_collate and all(getattr(each, "__module__", None) in (collate.__name__, stacking.__module__) for each in functions)

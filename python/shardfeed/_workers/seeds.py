@@ -14,6 +14,8 @@ import numpy.random
 from .states import get_states, set_states
 
 _split = struct.Struct("<QQII").unpack
+_generator = vars(random)["_inst"]
+_seed_random = super(random.Random, _generator).seed  # random.seed, without its checks of the type
 _current: int | None = None
 
 
@@ -27,40 +29,34 @@ def sample_seed() -> int:
     return _current
 
 
-def seeder(*key: object, torch_bits: int = 64) -> Callable[[int], None]:
-    """Return a function that seeds random, numpy and torch from the key and a number.
-
-    Resumed runs rely on these seeds, so the derivation must not change.
-    """
+def seeder(*key: object) -> Callable[[int], None]:
+    """Return a function that seeds random, numpy and torch from the key and a number."""
     template = " ".join(map(str, key)).encode() + b" %d"
-    torch_mask = (1 << torch_bits) - 1
-    modules, seed_numpy = sys.modules, numpy.random.seed
-    generator = vars(random)["_inst"]
-    seed_random = super(random.Random, generator).seed  # random.seed, without its checks of the type
-
-    def seed(number: int) -> None:
-        global _current
-        # Each generator gets other bits: with one seed, numpy and torch draw the same numbers.
-        for_random, for_torch, for_numpy, _current = _split(blake2b(template % number, digest_size=24).digest())
-        seed_random(for_random)
-        generator.gauss_next = None
-        seed_numpy(for_numpy)
-        torch = modules.get("torch")
-        if torch is not None:  # torch.manual_seed also seeds all GPUs, which is slow
-            torch.default_generator.manual_seed(for_torch & torch_mask)
-
-    return seed
+    return lambda number: seed_from(template % number)
 
 
-@contextmanager
-def keeping_seeds() -> Iterator[None]:
-    """Undo what a seeder, and the user's code after it, do within this context."""
+def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
+    """Seed random, numpy and torch. Resumed runs rely on these seeds, so the derivation must not change."""
     global _current
-    states, current = get_states(), _current
-    try:
-        yield
-    finally:
-        _current = current
+    # Each generator gets other bits: with one seed, numpy and torch draw the same numbers.
+    for_random, for_torch, for_numpy, _current = _split(blake2b(text, digest_size=24).digest())
+    _seed_random(for_random)
+    _generator.gauss_next = None
+    numpy.random.seed(for_numpy)
+    torch = sys.modules.get("torch")
+    if torch is not None:  # torch.manual_seed also seeds all GPUs, which is slow
+        torch.default_generator.manual_seed(for_torch & torch_mask)
+
+
+class keeping_seeds:
+    """A context that undoes what seed_from, and the user's code after it, do. As a class, it takes less time."""
+
+    def __enter__(self) -> None:
+        self._saved = get_states(), _current
+
+    def __exit__(self, *error: object) -> None:
+        global _current
+        states, _current = self._saved
         set_states(states)
 
 

@@ -21,7 +21,16 @@ def blocks(data: Any, spans: Sequence[range], encoder: Encoder, workers: int | N
         return (reader[number] for number in range(len(reader)))
     count = min(workers or os.cpu_count() or 1, len(reader))
     loader: Iterable[tuple[range, Any]] = sys.modules["torch"].utils.data.DataLoader(reader, None, num_workers=count, collate_fn=_itself)
-    return iter(loader)
+    return _ending_workers(iter(loader))
+
+
+def _ending_workers(blocks: Any) -> Iterator[tuple[range, Any]]:
+    """End the workers at an error. If the garbage collector ends them, PyTorch waits five seconds for each."""
+    try:
+        yield from blocks
+    finally:
+        if hasattr(blocks, "_shutdown_workers"):
+            blocks._shutdown_workers()
 
 
 def _itself(block: Any) -> Any:
