@@ -1,6 +1,5 @@
 from __future__ import annotations
 
-import sys
 from collections.abc import MutableMapping
 from typing import Any, Callable, Dict, Optional
 
@@ -47,24 +46,6 @@ class Batch(Dict[str, Any]):
         for name, value in self.items():
             moved[name] = apply(lambda tensor: tensor.to(device, non_blocking=non_blocking), value, "to")
         return moved
-
-    def __copy__(self) -> "Batch":
-        copied = type(self).__new__(type(self))
-        copied.update(self)
-        copied.__dict__.update(self.__dict__)
-        return copied
-
-    def __reduce_ex__(self, protocol: Any) -> Any:
-        torch = sys.modules.get("torch")
-        if torch is None or not torch.cuda.is_initialized():
-            return super().__reduce_ex__(protocol)
-        # On a GPU, columns of different types share a block of memory, which torch.save refuses.
-        *empty_batch, _ = super().__reduce_ex__(2)
-        return (*empty_batch, ((name, apply(_with_own_memory, value, "untyped_storage")) for name, value in self.items()))
-
-
-def _with_own_memory(tensor: Any) -> Any:
-    return tensor.clone() if tensor.is_cuda and not tensor.requires_grad else tensor
 
 
 def apply(function: Callable[[Any], Any], value: Any, method: str) -> Any:

@@ -5,7 +5,7 @@ The memory is PyTorch's, since it reuses that only after the copies from it are 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Sequence
 from typing import Any
 
 from .containers import leaves, map_leaves
@@ -32,35 +32,41 @@ def is_small(tensor: Any) -> bool:
 
 
 class Block:
-    """Copies of some tensors, in one allocation."""
+    """Copies of some tensors, in one allocation that has a region for each type."""
 
     def __init__(self, tensors: list[Any]) -> None:
         import torch
 
-        self._places = []
-        size = 0
+        sizes: dict[Any, int] = {}  # in bytes, by type
+        self._places = []  # in the regions
         for tensor in tensors:
-            size += -size % _ALIGNMENT
+            start = sizes.get(tensor.dtype, 0)
             # empty_like keeps a layout such as channels_last, and gives a dense one to slices and expanded tensors.
             strides = tensor.stride() if tensor.is_contiguous() else torch.empty_like(tensor).stride()
-            self._places.append((tensor.dtype, size // tensor.element_size(), tensor.shape, strides))
-            size += tensor.numel() * tensor.element_size()
-        size += -size % max(tensor.element_size() for tensor in tensors)
-        self.memory = torch.empty(size, dtype=torch.uint8, device="cpu", pin_memory=True)
-        self.tensors = self._views()
+            self._places.append((tensor.dtype, start // tensor.element_size(), tensor.shape, strides))
+            end = start + tensor.numel() * tensor.element_size()
+            sizes[tensor.dtype] = end + -end % _ALIGNMENT
+        self._sizes = sizes
+        self._memory = torch.empty(sum(sizes.values()), dtype=torch.uint8, device="cpu", pin_memory=True)
+        self._use(self._memory.split(list(sizes.values())))  # type: ignore[no-untyped-call]
         for view, tensor in zip(self.tensors, tensors):
             view.copy_(tensor)
 
     def move(self, device: Any) -> None:
-        """Start to copy the block to a device, on the current stream. Its tensors are then those on the device."""
-        self.memory = self.memory.to(device, non_blocking=True)
-        self.tensors = self._views()
+        """Start to copy the block to a device, on the current stream. Its regions and tensors are then those on the device."""
+        regions = self._memory.to(device, non_blocking=True).split(list(self._sizes.values()))  # type: ignore[no-untyped-call]
+        # torch.save refuses tensors of different types in one storage. A copy within the device takes little time.
+        self._use(regions if len(regions) == 1 else [region.clone() for region in regions])
 
-    def _views(self) -> list[Any]:
-        # Unlike a slice, each has its own version, so a change in place doesn't disturb the gradients of others.
-        # They share one storage: record_stream and the pinned allocator would ignore a storage for a part.
-        storage, new_empty = self.memory.untyped_storage(), self.memory.new_empty
-        return [new_empty(0, dtype=dtype).set_(storage, *place) for dtype, *place in self._places]
+    def _use(self, regions: Sequence[Any]) -> None:
+        # Unlike a slice, each tensor has its own version, so a change in place doesn't disturb the gradients of others.
+        # They share their region's storage: record_stream and the pinned allocator would ignore a storage for a part.
+        self.regions = regions
+        typed = {dtype: region.view(dtype) for dtype, region in zip(self._sizes, regions)}
+        self.tensors = [
+            typed[dtype].new_empty(0).set_(typed[dtype].untyped_storage(), typed[dtype].storage_offset() + start, shape, strides)
+            for dtype, start, shape, strides in self._places
+        ]
 
 
 class Gathered:

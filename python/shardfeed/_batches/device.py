@@ -159,7 +159,7 @@ def _copy_ahead(batches: Batches, next_is_ready: Callable[[], bool] = _never, *,
         with torch.cuda.stream(copies):
             for block in gathered.blocks.values():
                 block.move(gpu)
-        memories = [block.memory for block in gathered.blocks.values()]
+        memories = [region for block in gathered.blocks.values() for region in block.regions]
         has_others = any(map(_moves_itself, gathered.outside))
         return gathered.batch(_pin_leaf), memories, copies.record_event(), has_others
 

@@ -196,7 +196,7 @@ class StreamReader:
             self._replay(task.mark, task.read)
             result = Result(mark=self._mark())
             self._owed.extend(self._answer(task.read) for _ in range(task.ahead))
-            loops = States(*(new if new == saved != first else old for old, new, saved, first in zip(loops, get_states(), task.now, began)))
+            loops = States._make(new if new == saved != first else old for old, new, saved, first in zip(loops, get_states(), task.now, began))
         finally:
             set_states(loops)
         return result

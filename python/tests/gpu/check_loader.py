@@ -119,9 +119,9 @@ def test_columns_are_independent(move):
     assert copy.copy(batch)["mask"] is batch["mask"]
 
     file = io.BytesIO()
-    torch.save(batch, file)
+    torch.save((batch, batch["tokens"], batch["mask"]), file)
     file.seek(0)
-    loaded = torch.load(file, weights_only=False)
+    loaded, *_ = torch.load(file, weights_only=False)
     assert describe(loaded, lambda tensor: tensor.device) == describe(batch, lambda tensor: tensor.device)
     assert loaded.index == 0
 
