@@ -15,10 +15,10 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from .._options.warning import warn
-from .accelerate_dataloader import is_a, is_running
+from .accelerate_dataloader import is_a, is_hooked, is_running
 from .importing import ACCELERATE
 from .versions import mismatch, warn_of_version
-from .wrapping import dataloader_class, wrap_in_place
+from .wrapping import wrap_in_place
 
 _FUNCTIONS = {
     "checkpointing:save_accelerator_state": ["output_dir", "model_states", "optimizers", "schedulers", "dataloaders", "process_index", "step"],
@@ -42,7 +42,7 @@ def install(package: Any) -> None:
 
 def _needs_state(loader: Any) -> bool:
     """Report whether the file keeps a prepared loader's state. Accelerate reads an IterableDataset again by itself."""
-    if not is_a(loader, "DataLoaderShard") or dataloader_class(loader.base_dataloader) is None:
+    if not is_hooked(loader) or not is_a(loader, "DataLoaderShard"):
         return False
     return not isinstance(loader.dataset, sys.modules["torch.utils.data"].IterableDataset)
 
@@ -55,16 +55,35 @@ def _world_size() -> int:
     return int(sys.modules[ACCELERATE].PartialState().num_processes)
 
 
+def save_states(folder: str, rank: int, loaders: list[Any]) -> None:
+    """Write the states of a rank's prepared loaders into a checkpoint's folder."""
+    states = [loader.state_dict() if _needs_state(loader) else None for loader in loaders]
+    if not any(states):
+        return
+    file = _file(folder, rank)
+    unfinished = file.with_suffix(".tmp")
+    unfinished.write_text(json.dumps({"world_size": _world_size(), "states": states}), encoding="utf-8")
+    unfinished.replace(file)
+
+
+def load_states(folder: str, rank: int, loaders: list[Any]) -> None:
+    """Read what save_states has written, if it is there and is for as many ranks."""
+    file = _file(folder, rank)
+    if not file.exists():
+        return
+    saved = json.loads(file.read_text(encoding="utf-8"))
+    if saved["world_size"] != _world_size():
+        return
+    for loader, state in zip(loaders, saved["states"]):
+        if state is not None and _needs_state(loader) and not is_running(loader):
+            _load(loader, state)
+
+
 def _saving(original: Any) -> Any:
     def save_accelerator_state(*args: Any, **kwargs: Any) -> Any:
         result = original(*args, **kwargs)
         arguments = inspect.signature(original).bind(*args, **kwargs).arguments
-        states = [loader.state_dict() if _needs_state(loader) else None for loader in arguments["dataloaders"]]
-        if any(states):
-            file = _file(arguments["output_dir"], arguments["process_index"])
-            unfinished = file.with_suffix(".tmp")
-            unfinished.write_text(json.dumps({"world_size": _world_size(), "states": states}), encoding="utf-8")
-            unfinished.replace(file)
+        save_states(arguments["output_dir"], arguments["process_index"], arguments["dataloaders"])
         return result
 
     return save_accelerator_state
@@ -74,15 +93,7 @@ def _loading(original: Any) -> Any:
     def load_accelerator_state(*args: Any, **kwargs: Any) -> Any:
         result = original(*args, **kwargs)
         arguments = inspect.signature(original).bind(*args, **kwargs).arguments
-        file = _file(arguments["input_dir"], arguments["process_index"])
-        if not file.exists():
-            return result
-        saved = json.loads(file.read_text(encoding="utf-8"))
-        if saved["world_size"] != _world_size():
-            return result
-        for loader, state in zip(arguments["dataloaders"], saved["states"]):
-            if state is not None and _needs_state(loader) and not is_running(loader):
-                _load(loader, state)
+        load_states(arguments["input_dir"], arguments["process_index"], arguments["dataloaders"])
         return result
 
     return load_accelerator_state

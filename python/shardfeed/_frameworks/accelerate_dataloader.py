@@ -224,6 +224,11 @@ def _iterate(adapter: Any, original: Any) -> Iterator[Any]:
         notes.source.iteration = adapter.iteration  # or the next epoch would repeat this one
 
 
+def is_hooked(adapter: Any) -> bool:
+    """Report whether the hooks have given an adapter our iterator."""
+    return adapter in _notes
+
+
 def is_running(adapter: Any) -> bool:
     """Report whether the loop is in a pass of an adapter, or of one that skip_first_batches has made from it."""
     return any(notes.running and (other is adapter or notes.source is adapter) for other, notes in _notes.items())

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
 ACCELERATE = "accelerate"
 LIGHTNING = "lightning.pytorch", "pytorch_lightning"
+TRAINER = "transformers.trainer"
+FRAMEWORKS = ACCELERATE, *LIGHTNING, TRAINER
 
 
 def after_import(name: str, callback: Callable[[ModuleType], object]) -> None:

@@ -2,6 +2,7 @@
 
 import torch
 from transformers import Trainer, TrainingArguments
+from transformers.trainer_pt_utils import LengthGroupedSampler
 
 from common import fork
 from drop_in import SAVE_AT, Model, Rows, Stream, compare, only_our_iterator, start_launcher
@@ -10,8 +11,11 @@ from drop_in import SAVE_AT, Model, Rows, Stream, compare, only_our_iterator, st
 torch.serialization.register_package(0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None)
 
 
-def make(folder, data, note, **options):
+def make(folder, data, note, sampler=None, **options):
     class Noting(Trainer):
+        def _get_train_sampler(self, *args):
+            return sampler or super()._get_train_sampler(*args)
+
         def training_step(self, model, inputs, *args):
             loss = super().training_step(model, inputs, *args)
             note(loss.item(), self.lr_scheduler.get_last_lr()[0])
@@ -43,6 +47,10 @@ def resumes(rank, world):
         assert losses(Stream(), 2, save_strategy="no") == want[2:]
         want = losses(Rows(), save_steps=4)
         assert losses(Rows(), 4, save_strategy="no", dataloader_num_workers=1) == want[4:]
+        grouped = LengthGroupedSampler(3, lengths=list(range(24)))  # it has no epoch, and draws from the loop's generator
+        want = losses(Rows(), sampler=grouped, save_steps=2)
+        for step in 4, 6:
+            assert losses(Rows(), step, sampler=grouped, save_strategy="no") == want[step:], step
 
 
 compare(train, launcher=True)

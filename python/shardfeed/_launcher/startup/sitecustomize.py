@@ -46,6 +46,5 @@ _FOLDER = os.path.dirname(os.path.abspath(__file__))
 if __name__ == "sitecustomize":
     if sys.version_info >= (3, 9):  # noqa: UP036
         _importing = _load("_frameworks", "importing.py")
-        _frameworks = (_importing["ACCELERATE"],) + _importing["LIGHTNING"]
-        _load("_launcher", "patching.py")["watch"](_importing["after_import"], _frameworks)
+        _load("_launcher", "patching.py")["watch"](_importing["after_import"], _importing["FRAMEWORKS"])
     _run_hidden()
