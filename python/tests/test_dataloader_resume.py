@@ -78,6 +78,7 @@ ARGUMENTS = {
     "numpy": lambda: dict(batch_size=8, sampler=Eager(numpy.random.default_rng(1))),
     "legacy": lambda: dict(batch_size=8, sampler=Eager(numpy.random.RandomState(1))),
     "unsized": lambda: dict(batch_size=11, sampler=Unsized()),
+    "lazy": lambda: dict(batch_size=8, sampler=Lazy()),
     "counting": lambda: dict(batch_size=11, sampler=Counting()),
 }
 
@@ -122,8 +123,7 @@ def test_goes_on_as_if_not_stopped(name, workers, then, persistent):
         assert list(train(loader, epoch)) == steps[done:], done
 
 
-@pytest.mark.parametrize("name", ["shuffle", "distributed", "generator"])
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("name, seed", [*itertools.product(["shuffle", "distributed", "generator"], [1, 2]), ("unsized", 1), ("lazy", 1)])
 def test_program_that_does_not_restore_its_generator(name, seed):
     seed_all(1)
     steps, saved = checkpoints(DataLoader(Noisy(), **ARGUMENTS[name]()), dropout=False)
@@ -409,6 +409,20 @@ def test_other_number_of_ranks(rank):
             iter(loader)
         loader.load_state_dict(end)
         assert rows_of(loader) == list(loader.sampler)
+
+
+def test_ranks_go_on_agreeing_on_a_shuffle():
+    def run(rank, state=None, first=0):
+        with as_rank(rank):
+            seed_all(1)
+            loader = DataLoader(Noisy(), 11, shuffle=True)
+            if state:
+                loader.load_state_dict(state)
+            return [(rows_of(loader), loader.state_dict()) for _ in range(first, 3)]
+
+    rows, states = zip(*run(0))
+    for rank in 0, 1:
+        assert [epoch for epoch, _ in run(rank, states[0], 1)] == list(rows[1:])
 
 
 def test_distributed_checkpoint(tmp_path):

@@ -23,11 +23,11 @@ _END = object()
 
 
 class IndexedPass:
-    """Makes tasks of what the sampler yields. from_copy is for Shuffling.drawing."""
+    """Makes tasks of what the sampler yields. behind is for Shuffling.drawing."""
 
-    def __init__(self, loader: Any, chain: Chain, position: Position, record: Record, from_copy: bool) -> None:
+    def __init__(self, loader: Any, chain: Chain, position: Position, record: Record, behind: list[str]) -> None:
         self.record = record
-        self._chain, self._position, self._from_copy = chain, position, from_copy
+        self._chain, self._position, self._behind = chain, position, behind
         self._shard = _shard(loader, chain, record.rank)
         self._indices: Iterator[Any] = iter(())
         self._owed: deque[Rows] = deque()  # drawn by a replay, and not yet given
@@ -72,11 +72,10 @@ class IndexedPass:
     def task(self) -> Rows | None:
         if self._owed:
             return self._owed.popleft()
-        while not self.record.exhausted:
-            task = self._draw() if self.record.first else self._draw_first()
-            if task is not None and task.number >= self.record.progress.given:
-                return task
-        return None
+        if not self._behind:
+            return self._draw()
+        with self._position.shuffling.drawing(self._behind):
+            return self._draw()
 
     def note(self, task: Rows, worker: int, result: Result) -> bool:
         given, early = self.record.progress[:2]
@@ -132,15 +131,17 @@ class IndexedPass:
             if number >= record.progress.given and number not in record.progress.early:
                 self._owed.append(task)
 
-    def _draw_first(self) -> Rows | None:
-        with self._position.shuffling.drawing(self._from_copy):
-            self.record.first = self._chain.snapshot()
-            self._epoch = self.record.epoch
-            return self._draw()
-
     def _draw(self) -> Rows | None:
-        indices = self._next_indices()
-        return None if indices is _END else self._task(indices)
+        """Draw the next batch that isn't skipped."""
+        record = self.record
+        if record.first is None:
+            record.first = self._chain.snapshot()
+            self._epoch = record.epoch
+        while not record.exhausted and (indices := self._next_indices()) is not _END:
+            task = self._task(indices)
+            if task.number >= record.progress.given:
+                return task
+        return None
 
     def _next_indices(self) -> Any:
         epoch = self._chain.epoch()

@@ -113,8 +113,8 @@ class Iterator(_BaseDataLoaderIter):
     def _begin_epoch(self, loader: Any, chain: Chain, passes: int) -> None:
         """Begin a whole pass. passes is the number of earlier ones that had the same workers."""
         position = self._position
-        from_copy = position.shuffling.begin()
-        with position.shuffling.drawing(from_copy):
+        behind = position.shuffling.begin()
+        with position.shuffling.drawing(behind):
             start = self._draw_as_torch(loader, chain, passes)
         record = self._record(loader, chain, passes, start)
         self._start_fetcher(loader, record)
@@ -122,7 +122,7 @@ class Iterator(_BaseDataLoaderIter):
             self._pass = stream = IterablePass(loader, chain, record)
             stream.begin(self._fetcher, position.current, self._loaded)
         else:
-            self._pass = indexed = IndexedPass(loader, chain, position, record, from_copy)
+            self._pass = indexed = IndexedPass(loader, chain, position, record, behind)
             indexed.begin(self._fetcher, self._sampler_iter)
 
     def _draw_as_torch(self, loader: Any, chain: Chain, passes: int) -> Snapshot:
@@ -164,7 +164,7 @@ class Iterator(_BaseDataLoaderIter):
             self._pass = stream = IterablePass(loader, chain, record)
             stream.resume(self._fetcher, saved)
             return True
-        indexed = IndexedPass(loader, chain, self._position, record, self._position.shuffling.is_behind())
+        indexed = IndexedPass(loader, chain, self._position, record, self._position.shuffling.behind())
         if not indexed.resume(saved, may_be_empty):
             return False
         self._start_fetcher(loader, record)

@@ -87,7 +87,7 @@ class Position:
         if record.length is None and not record.iterable:
             record.length = chain.length(record.start)
         now = self._snapshot(chain) if record is self.current or record.now is None else record.now
-        return to_state(replace(record, progress=progress, now=now, origin=self.shuffling.origin))
+        return to_state(replace(record, progress=progress, now=now, origins=self.shuffling.origins))
 
     def load(self, state: Mapping[str, Any], chain: Chain) -> None:
         """Set the sampler's epoch and generators as a state has them. The program may change them again before the next pass."""
@@ -107,10 +107,9 @@ class Position:
             chain.set_own_states(saved.now.own)
         if saved.key is not None and chain.told is not None:
             _repeats.set(chain.told, saved.key[1:])
-        if saved.rank != rank_and_world_size()[0]:
-            return
-        self.shuffling.load(saved)
-        if saved.key is not None and chain.told is not None and chain.generator is None:
+        rank, world_size = rank_and_world_size()
+        self.shuffling.load(saved, world_size)
+        if saved.rank == rank and saved.key is not None and chain.told is not None and chain.generator is None:
             self._roots = dict.fromkeys([torch.initial_seed(), saved.seeds[0]], saved.key[0])
 
     def end_loaded(self) -> None:
@@ -138,5 +137,5 @@ class Position:
         return saved.seeds == self.seeds(chain) or saved.rank == rank_and_world_size()[0] or chain.is_synchronized()
 
     def _snapshot(self, chain: Chain) -> Snapshot:
-        with self.shuffling.drawing(self.shuffling.is_behind()):
+        with self.shuffling.drawing(self.shuffling.behind()):
             return chain.snapshot()

@@ -62,7 +62,7 @@ class Record:
     progress: Progress = Progress()
     drawn: int = 0  # batches that the sampler has yielded, or an IterableDataset has given
     now: Snapshot | None = None  # when the state was saved, or another pass took over
-    origin: int | None = None  # see Shuffling
+    origins: dict[str, int] | None = None  # see Shuffling
     left: bool = False  # whether the loop has broken the pass off
 
     # Of a map-style Dataset.

@@ -8,60 +8,68 @@ from zlib import crc32
 
 import torch
 
-from .._workers.states import set_torch_state, torch_state
+from .._workers.states import States, get_states, set_states, set_torch_state
 from .record import Record
 
 
 class Shuffling:
-    """Chooses the generator that the start of a pass draws from.
+    """Chooses the generators that samplers and the base seed draw from.
 
-    shuffle=True draws from torch's generator, which belongs to the loop. If the program doesn't restore
-    that with its checkpoint, passes draw from a copy of the saved generator instead.
+    shuffle=True draws from a global generator, which belongs to the loop. If the program doesn't restore that
+    with its checkpoint, it is behind, and passes draw from a copy of the saved one. Names are fields of States.
     """
 
     def __init__(self) -> None:
-        self.origin: int | None = None  # a checksum of torch's generator before the run's first pass
-        self._began = False
-        self._copy: bytes | None = None
-        self._other_seed: int | None = None  # with which this process has started, if the run had another
+        self.origins: dict[str, int] | None = None  # checksums of the generators before the run's first pass
+        self._copies: States | None = None
+        self._other_seed: int | None = None  # with which this process has started torch's, if the run had another
 
-    def load(self, saved: Record) -> None:
-        """Take the generator of a state."""
+    def load(self, saved: Record, world_size: int) -> None:
+        """Take the generators of a state. It may be another rank's: ranks that agreed on their shuffles still do."""
         assert saved.now is not None and saved.now.states.torch is not None
-        self.origin = saved.origin
-        self._began = True
-        self._copy = saved.now.states.torch
+        self.origins = saved.origins
+        self._copies = saved.now.states
         generator = torch.Generator()
-        set_torch_state(generator, self._copy)
-        self._other_seed = None if generator.initial_seed() == torch.initial_seed() else torch.initial_seed()
+        set_torch_state(generator, saved.now.states.torch)
+        is_other = generator.initial_seed() != torch.initial_seed() and world_size == 1  # of several ranks, each may have its own
+        self._other_seed = torch.initial_seed() if is_other else None
 
-    def begin(self) -> bool:
-        """Note a new pass, and report whether it must draw from the copy."""
-        if not self._began:
-            self.origin = _checksum()
-        elif self._copy is None and self.origin == _checksum():  # the program seeds each pass alike
-            self.origin = None
-        self._began = True
-        return self.is_behind()
+    def begin(self) -> list[str]:
+        """Note a new pass, and return the generators that are behind."""
+        now = _checksums(get_states())
+        if self.origins is None:
+            self.origins = now
+        elif self._copies is None:  # a generator that is at its origin again is seeded alike for each pass
+            self.origins = {name: origin for name, origin in self.origins.items() if origin != now[name]}
+        return self.behind()
 
-    def is_behind(self) -> bool:
-        """Report whether torch's generator is as a new process has it."""
-        return self._copy is not None and (torch.initial_seed() == self._other_seed or _checksum() == self.origin)
+    def behind(self) -> list[str]:
+        """Return the generators that are as a new process has them, and not as they were saved."""
+        if self._copies is None or self.origins is None:
+            return []
+        now, saved = _checksums(get_states()), _checksums(self._copies)
+        names = [name for name, origin in self.origins.items() if now[name] == origin != saved[name]]
+        return [*names, "torch"] if torch.initial_seed() == self._other_seed else names
 
     @contextmanager
-    def drawing(self, from_copy: bool) -> Iterator[None]:
-        """With from_copy, put the copy in the place of torch's generator."""
-        if not from_copy or self._copy is None:
+    def drawing(self, behind: list[str]) -> Iterator[None]:
+        """Put the copies in the place of these generators."""
+        if not behind or self._copies is None:
             yield
             return
-        loops = torch_state(torch.default_generator)
-        set_torch_state(torch.default_generator, self._copy)
+        loops = get_states()
+        set_states(_with(loops, behind, self._copies))
         try:
             yield
         finally:
-            self._copy = torch_state(torch.default_generator)
-            set_torch_state(torch.default_generator, loops)
+            drawn = get_states()
+            self._copies = _with(self._copies, behind, drawn)
+            set_states(_with(drawn, behind, loops))
 
 
-def _checksum() -> int:
-    return crc32(torch_state(torch.default_generator))
+def _with(states: States, names: list[str], others: States) -> States:
+    return states._replace(**{name: getattr(others, name) for name in names})
+
+
+def _checksums(states: States) -> dict[str, int]:
+    return {name: crc32(repr(state).encode()) for name, state in states._asdict().items()}
