@@ -10,6 +10,7 @@ import io
 import os
 import random
 import warnings
+import weakref
 from collections import OrderedDict, namedtuple
 from collections.abc import Mapping
 from functools import partial
@@ -277,6 +278,21 @@ class StatefulStream(Stream):
         self.start = self.given = state["given"]
 
 
+class RewindingStream(Stream):
+    """Its own iterator, which starts again after its end."""
+
+    def __iter__(self):
+        self.left = super().__iter__()
+        return self
+
+    def __next__(self):
+        try:
+            return next(self.left)
+        except StopIteration:
+            iter(self)
+            raise
+
+
 MAP_DATASETS = {
     "rows": Rows,
     "__getitems__": BatchedRows,
@@ -292,6 +308,7 @@ STREAMS = {
     "stream": Stream,
     "sized stream": SizedStream,
     "stateful stream": StatefulStream,
+    "rewinding stream": RewindingStream,
     "ChainDataset": lambda case: Stream(case) + SizedStream(case),
     "IterDataPipe": lambda case: IterableWrapper(range(case.rows)).shuffle().sharding_filter().map(partial(sample, case)),
 }
@@ -435,6 +452,7 @@ class Loop:
         self.loader = None
         self.trace = []
         self.batches = []
+        self.ended = weakref.WeakSet()  # iterators
 
     def build(self, loader_class, **changes):
         case = self.case
@@ -460,7 +478,7 @@ class Loop:
             try:
                 outcome = ("returned", action())
             except Exception as error:
-                outcome = ("raised", type(error), "planned" in str(error))
+                outcome = ("raised", type(error), "planned" in str(error) and not isinstance(error, StopIteration))
         warned = sorted({str(warning.message)[:25] for warning in caught})
         self.trace.append({"step": name, "outcome": outcome, "warnings": warned, **digest_generators(self.own)})
         return outcome
@@ -470,7 +488,11 @@ class Loop:
             self.batches.append(next(iterator))
             return describe(self.batches[-1])
 
+        if iterator in self.ended:
+            return END
         outcome = self.record("next", take)
+        if outcome == END and self.case.stream and not self.loader.num_workers:
+            self.ended.add(iterator)  # PyTorch would read on after the end
         if self.case.loop_draws and outcome != END:
             draw()
         return outcome
@@ -543,6 +565,8 @@ def test_a_loop_sees_what_it_sees_with_pytorch(seed):
         case.fault = rng.choice(faults)
     # Only a stream's draws are PyTorch's. Those of other datasets must not reach the loop, as with PyTorch's workers.
     case.noise = rng.choice(["none", "kept" if case.stream else "dropped" if case.arguments["num_workers"] else "none"])
+    if case.noise == "kept" and case.arguments["persistent_workers"]:
+        case.noise = "dropped"  # timing decides how far PyTorch's uneven workers have read at a break
     steps = ["iter", *rng.choices(list(STEPS), STEPS.values(), k=14), "finish", "next"]
     if case.fault in ("worker_init_fn", "__iter__") and case.arguments["num_workers"]:
         steps = ["iter", "next"]  # after that, PyTorch's workers fail on an unset variable
@@ -606,8 +630,10 @@ def test_a_resumed_loop_goes_on_as_if_it_had_not_stopped(seed):
     may_refuse = shares_generators and case.loop_draws
     epoch = rng.randrange(EPOCHS - 1)
     length = len(expected[epoch])
-    given = rng.choice([length, rng.randint(0, length), rng.randint(0, length)])
-    back = 0 if may_refuse or (shares_generators and not given) else min(rng.choice([0, 0, 1, 3]), length + 1 - given)
+    given = rng.randrange(length or 1)
+    if not may_refuse and rng.random() < 0.3:
+        given = length
+    back = 0 if may_refuse else min(rng.choice([0, 0, 1, 3]), length + 1 - given)
     ended = given == length and (back > 0 or (length > 0 and not case.stream))  # only next finds the end of a stream
     workers = {} if case.stream or ended or may_refuse else rng.choice([{}, choose_workers(rng)])
     state, generators = checkpoint(case, epoch, given, back)
