@@ -651,6 +651,6 @@ def test_a_resumed_loop_goes_on_as_if_it_had_not_stopped(seed):
         raise
     where = f"{case}, resumed in epoch {epoch} after {given} of {length} batches with back={back} and {workers}"
     assert_same(got[0], expected[0], where)
-    if not workers:  # PyTorch's draws for a new pass depend on the workers
+    if length and not workers:  # PyTorch's draws for a new pass, and the end of an empty one, depend on the workers
         assert got == expected, where
         assert resumed.trace[-1] == whole.trace[-1], where
