@@ -1,6 +1,8 @@
 """Tests of DataLoader's state_dict for an IterableDataset. The oracle is a run that wasn't interrupted."""
 
 import collections
+import dataclasses
+import types
 
 import numpy
 import pytest
@@ -39,6 +41,27 @@ class Stateful(IterableDataset):
         self.place, self.passes = state["place"], state["passes"]
 
 
+class Shuffled(Stateful):
+    """Its state lacks the shuffle."""
+
+    def __iter__(self):
+        order = torch.randperm(9).tolist()
+        while self.place < 9:
+            self.place += 1
+            yield numpy.array([order[self.place - 1], *draws()])
+        self.place = 0
+
+
+class Counted(Stateful):
+    """It draws nothing."""
+
+    def __iter__(self):
+        while self.place < 8:
+            self.place += 1
+            self.reads.value += 1
+            yield numpy.array([self.place])
+
+
 class WithGenerator(IterableDataset):
     def __init__(self):
         self.generator = numpy.random.default_rng(0)
@@ -62,7 +85,7 @@ def train(loader, first):
         yield None
 
 
-@pytest.mark.parametrize("kind", [Stream, Stateful, WithGenerator, lambda: Stateful(extra=bytes(100_000))])
+@pytest.mark.parametrize("kind", [Stream, Stateful, Shuffled, WithGenerator, lambda: Stateful(extra=bytes(100_000))])
 @pytest.mark.parametrize("workers, persistent", [(0, False), (2, False), (2, True)])
 def test_goes_on_as_if_not_stopped(kind, workers, persistent):
     def start(seed):
@@ -147,11 +170,52 @@ def test_reader_that_rewinds_at_its_end():
     assert list(loader) == list(loader) == [1, 1, 2, 2, 3, 3]
 
 
-def test_own_state_skips_without_reading():
-    data = Stateful()
-    state = state_after(DataLoader(Stateful(), 2), 3)
-    assert rows_of(with_state(state, data, 2)) == [7, 8]
-    assert data.reads.value == 2
+@pytest.mark.parametrize("kind, reads", [(Counted, 2), (Stateful, 4)])
+def test_own_state_skips_without_reading(kind, reads):
+    loader, data = DataLoader(kind(), 2), kind()
+    for _ in zip(range(3), loader):
+        draws()
+    assert rows_of(with_state(loader.state_dict(), data, 2)) == [7, 8]
+    assert data.reads.value == reads  # one that draws reads a batch again, as a check
+
+
+def test_passes_that_take_from_one_endless_stream():
+    class Endless(Counted):
+        def __iter__(self):
+            for _ in range(4):
+                self.place += 1
+                yield numpy.array([self.place])
+
+    with as_rank(0):
+        state = state_after(DataLoader(Endless(), 2), None)
+        assert rows_of(with_state(state, Endless(), 2)) == [5, 6, 7, 8]
+    with as_rank(1), pytest.warns(UserWarning, match="starts as in its first pass"):
+        iter(with_state(state, Endless(), 2))
+
+
+@pytest.mark.parametrize("name", ["epoch", "hidden"])
+def test_set_epoch_after_a_finished_pass(name):
+    class Epochs(Counted):
+        epoch = property(lambda self: self.passes if name == "epoch" else None)
+
+        def set_epoch(self, epoch):
+            self.passes, self.place = epoch, 0
+
+        def __iter__(self):
+            return (row + 100 * self.passes for row in super().__iter__())
+
+    loader = with_state(state_after(DataLoader(Epochs(), 2), None), Epochs(), 2)
+    loader.dataset.set_epoch(1)
+    assert rows_of(loader) == list(range(101, 109))
+
+
+@pytest.mark.parametrize("wrap", [dataclasses.make_dataclass("Batch", ["rows"]), lambda rows: {"rows": rows}, lambda rows: types.SimpleNamespace(inner={"rows": rows})])
+def test_replay_of_objects_is_checked(wrap):
+    first = DataLoader(Plain(), 2, collate_fn=wrap)
+    next(iter(first))
+    assert len(list(with_state(first.state_dict(), Plain(), 2, collate_fn=wrap))) == 5
+    with pytest.raises(ValueError, match="differ"):
+        iter(with_state(first.state_dict(), Plain(range(1, 13)), 2, collate_fn=wrap))
 
 
 def test_state_that_cannot_be_stored_is_replayed():

@@ -15,7 +15,7 @@ import pytest
 torch = pytest.importorskip("torch")
 
 from noisy import Noisy, Stream, generators, lists, rows_of, seed_all, set_generators  # noqa: E402
-from torch.utils.data import BatchSampler, DistributedSampler, RandomSampler, WeightedRandomSampler  # noqa: E402
+from torch.utils.data import BatchSampler, ConcatDataset, DistributedSampler, RandomSampler, Subset, WeightedRandomSampler  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
 
@@ -62,6 +62,9 @@ class Lazy:
 
     def __iter__(self):
         return (random.randrange(22) for _ in range(22))
+
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning:(test_|noisy).*")
 
 
 def seeded(seed=3):
@@ -218,6 +221,11 @@ def test_another_iterator_in_the_loop():
     next(iter(loader))
     next(batches)
     assert rows_of(with_state(loader.state_dict())) == list(range(8, 22))
+    next(iter(loader))
+    next(iter(loader))
+    assert rows_of(with_state(loader.state_dict())) == list(range(8, 22))
+    assert rows_of(with_state(loader.state_dict(back=1))) == list(range(4, 22))
+    assert rows_of(with_state(state_after(loader, 3))) == list(range(12, 22))  # a later loop counts, though batches still lives
 
 
 def ahead(batches, count):
@@ -330,6 +338,62 @@ def test_epoch_that_is_set_after_loading():
         resumed(0)
 
 
+def test_epoch_after_the_last_batch():
+    first = distributed()
+    first.sampler.set_epoch(2)
+    state = state_after(first, 6)
+    first.sampler.set_epoch(3)
+    loader = distributed()
+    loader.load_state_dict(state)
+    assert lists(loader) == lists(first)
+    loader.load_state_dict(state)
+    loader.sampler.set_epoch(2)
+    with pytest.warns(UserWarning, match="repeats its rows: start the loop at epoch 3"):
+        iter(loader)
+
+
+def test_sampler_with_a_hidden_count():
+    class Secret(Eager):
+        def __iter__(self):
+            self.generator += 1
+            yield from numpy.random.default_rng(self.generator).permutation(22).tolist()
+
+    loader = DataLoader(Noisy(), 11, sampler=Secret(0))
+    lists(loader)
+    with pytest.warns(UserWarning, match="may repeat earlier ones"):
+        iter(with_state(state_after(loader, 2), Noisy(), 11, sampler=Secret(0)))
+
+
+def test_batch_sampler_that_fills_one_list():
+    class Reusing:
+        def __iter__(self):
+            batch = []
+            for row in range(0, 22, 2):
+                batch[:] = row, row + 1
+                yield batch
+
+    state = state_after(DataLoader(Noisy(), batch_sampler=Reusing(), num_workers=1), 2)
+    assert rows_of(with_state(state, Noisy(), batch_sampler=Reusing())) == list(range(4, 22))
+
+
+@pytest.mark.parametrize(
+    "data",
+    [lambda flip: ConcatDataset([Noisy(8), Noisy(14)][::flip]), lambda flip: Subset(Noisy(44), list(range(44))[::flip][:22]), lambda flip: Noisy(22 + flip)],
+)
+def test_refuses_other_data(data):
+    state = state_after(DataLoader(data(1), 4), 2)
+    assert len(lists(with_state(state, data(1), 4))) == 4
+    with pytest.raises(ValueError, match="the Dataset differs"):
+        iter(with_state(state, data(-1), 4))
+
+
+def test_warns_if_a_peek_uses_the_state_up():
+    loader = with_state(state_after(DataLoader(Noisy(), 4), 2))
+    next(iter(loader))
+    with pytest.warns(UserWarning, match="used up by a pass that took one batch"):
+        iter(loader)
+
+
 def test_epochs_without_set_epoch():
     loader = distributed()
     lists(loader)
@@ -408,7 +472,43 @@ def test_other_number_of_ranks(rank):
         with pytest.raises(ValueError, match="saved on 2 ranks, and now there are 3"):
             iter(loader)
         loader.load_state_dict(end)
+        loader.sampler.set_epoch(1)
         assert rows_of(loader) == list(loader.sampler)
+
+
+def test_program_that_peeks_before_it_loads():
+    def start():
+        seed_all(1)
+        loader = DataLoader(Noisy(), 11, shuffle=True)
+        next(iter(loader))
+        return loader
+
+    loader = start()
+    epochs, states = zip(*((lists(loader), loader.state_dict()) for _ in range(7)))
+    loader = start()
+    loader.load_state_dict(states[4])
+    assert (lists(loader), lists(loader)) == epochs[5:]
+
+
+def test_rank_of_a_program_without_a_seed():
+    with as_rank(0):
+        seed_all(1)
+        steps, saved = checkpoints(distributed(), dropout=False)
+        seed_all(2)
+        loader = distributed()
+        loader.load_state_dict(saved[2][1])
+        assert list(train(loader, dropout=False)) == steps[3:]
+
+
+def test_warns_of_the_finished_shuffle_of_another_rank():
+    with as_rank(0):
+        seed_all(0)
+        shuffled, in_order = (state_after(DataLoader(Noisy(), 11, shuffle=shuffle), None) for shuffle in (True, False))
+    with as_rank(1):
+        seed_all(1)
+        iter(with_state(in_order, Noisy(), 11))
+        with pytest.warns(UserWarning, match="rank 1 may repeat its first shuffles"):
+            iter(with_state(shuffled, Noisy(), 11, shuffle=True))
 
 
 def test_ranks_go_on_agreeing_on_a_shuffle():

@@ -256,3 +256,18 @@ def test_albumentations(monkeypatch):
     assert epochs(1, data=Flipped(), num_workers=2) == whole[1:]
     assert whole[0] != whole[1]
     assert {corner for batches in whole for batch in batches for corner in batch} == {0, 1, 2, 3}  # the flips don't go together
+
+    class Flowing(torch.utils.data.IterableDataset):
+        rows = Flipped()
+
+        def __iter__(self):
+            return (self.rows[row] for row in range(22))
+
+    def stream(rank):
+        seed_all(0)
+        with as_rank(rank):
+            loader = DataLoader(Flowing(), 11)
+            return [tuple(batch) for _ in range(2) for batch in lists(loader)]
+
+    assert stream(0) == stream(0)
+    assert len({*stream(0), *stream(1)}) == 8

@@ -24,11 +24,16 @@ class Snapshot(NamedTuple):
     own: list[tuple[str, Any]]  # the kind and state of each of the chain's generators
     epoch: int | None
 
+    def has_drawn_since(self, earlier: Snapshot) -> bool:
+        """Report whether a generator has changed."""
+        return self.states != earlier.states or self.own != earlier.own
+
 
 class Chain:
-    """A sampler or an IterableDataset, with the samplers that it wraps. generator is the loader's."""
+    """A sampler or an IterableDataset, with the samplers that it wraps. generator and dataset are the loader's."""
 
-    def __init__(self, outer: Any, generator: Any = None) -> None:
+    def __init__(self, outer: Any, generator: Any = None, dataset: Any = None) -> None:
+        self.dataset = dataset
         self.skip = 0  # batches, which Accelerate has asked to leave out
         while type(outer) is getattr(sys.modules.get("accelerate.data_loader"), "SkipBatchSampler", None):
             self.skip += outer.skip_batches
@@ -44,7 +49,7 @@ class Chain:
     @staticmethod
     def of(loader: Any) -> Chain:
         """Return the chain of a DataLoader."""
-        return Chain(loader.dataset if isinstance(loader.dataset, IterableDataset) else loader._index_sampler, loader.generator)
+        return Chain(loader.dataset if isinstance(loader.dataset, IterableDataset) else loader._index_sampler, loader.generator, loader.dataset)
 
     def epoch(self) -> int | None:
         """Return the epoch that was set, or None if no member shows one."""

@@ -4,35 +4,58 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Mapping
+from contextlib import suppress
+from itertools import islice
+from pathlib import PurePath
+from types import ModuleType
 from typing import Any
 from zlib import crc32
 
 import numpy
 import torch
+from torch.utils.data import ConcatDataset, Subset
 
 from .._workers.tensors import is_dense
 
 _MOST_NUMBERS = 128  # of an array
 _MOST_ITEMS = 8  # of a list
+_MOST_DEPTH = 8  # of containers within containers
 
 
-def fingerprint(value: Any) -> int:
-    """Return a checksum that is the same in each process. It reads only a sample of a large value, and only the type of an unknown one."""
+def fingerprint(value: Any, depth: int = _MOST_DEPTH) -> int:
+    """Return a checksum that is the same in each process. It reads only a sample of a large value."""
     if isinstance(value, (list, tuple)):
-        return _of_list(value)
+        return _of_list(value, depth)
     if isinstance(value, torch.Tensor):
         return _of_tensor(value)
     if isinstance(value, numpy.ndarray):
-        return _of_array(value)
-    if isinstance(value, Mapping):
-        return sum(map(fingerprint, value.values())) & 0xFFFFFFFF  # the keys may come in any order
+        return _of_array(value, depth)
     if isinstance(value, bytes):
         return crc32(value[:4096], len(value))
     if isinstance(value, str):
         return crc32(value[:4096].encode("utf-8", "replace"), len(value))
-    if isinstance(value, (int, float, range, slice, numpy.number)):
+    if isinstance(value, (int, float, range, slice, numpy.generic, PurePath)):
         return crc32(str(value).encode())
-    return crc32(type(value).__name__.encode())
+    if depth == 0:
+        return 0
+    if isinstance(value, Mapping):
+        return sum(fingerprint(item, depth - 1) for item in islice(value.values(), _MOST_NUMBERS)) & 0xFFFFFFFF  # in any order
+    if isinstance(value, (type, ModuleType)) or callable(value):
+        return 0
+    # An object may refer to much else, such as its Dataset.
+    fields = {name: getattr(value, name, None) for name in getattr(type(value), "__dataclass_fields__", ())}
+    return fingerprint(fields or getattr(value, "__dict__", {}), (depth + 1) // 2)
+
+
+def of_dataset(dataset: Any) -> int:
+    """Return a checksum of what a map-style Dataset shows without being read: its length, its parts, and the rows of a Subset."""
+    if isinstance(dataset, Subset):
+        return extend(of_dataset(dataset.dataset), fingerprint(dataset.indices))
+    if isinstance(dataset, ConcatDataset):
+        return fingerprint([of_dataset(part) for part in dataset.datasets])
+    with suppress(Exception):  # it needs no length
+        return len(dataset) & 0xFFFFFFFF
+    return 0
 
 
 def extend(checksum: int, number: int) -> int:
@@ -40,15 +63,15 @@ def extend(checksum: int, number: int) -> int:
     return crc32(number.to_bytes(4, "little"), checksum)
 
 
-def _of_list(items: Any) -> int:
+def _of_list(items: Any, depth: int) -> int:
     if items and isinstance(items[0], (int, numpy.integer)):
         try:
             return crc32(array("q", items))
         except (TypeError, OverflowError):
             pass
     checksum = len(items)
-    for item in items[:: len(items) // _MOST_ITEMS + 1]:
-        checksum = extend(checksum, fingerprint(item))
+    for item in items[:: len(items) // _MOST_ITEMS + 1] if depth else ():
+        checksum = extend(checksum, fingerprint(item, depth - 1))
     return checksum
 
 
@@ -59,8 +82,8 @@ def _of_tensor(tensor: Any) -> int:
         return _of_array(tensor.to(torch.float32).numpy(force=True)) if is_dense(tensor) else int(tensor.dim())
 
 
-def _of_array(values: Any) -> int:
+def _of_array(values: Any, depth: int = 0) -> int:
     sample = values.flat[:: values.size // _MOST_NUMBERS | 1]  # an odd step visits all columns of most shapes
     if values.dtype.kind not in "biufcSU":
-        return _of_list(sample.tolist())
+        return _of_list(sample.tolist(), depth)
     return crc32(sample.tobytes(), values.size)

@@ -9,11 +9,12 @@ from typing import Any
 
 from torch.utils.data import DataLoader, Subset
 
+from .._workers.copying import copy_row
 from .._workers.seeds import keeping_seeds
 from . import refusals
-from .chain import Chain, Snapshot
+from .chain import Chain
 from .fetching import Fetcher
-from .fingerprint import extend, fingerprint
+from .fingerprint import extend, fingerprint, of_dataset
 from .position import Position, count_repeat
 from .record import Progress, Record
 from .samples import Rows
@@ -56,6 +57,8 @@ class IndexedPass:
                 if problem:
                     raise ValueError(problem)
                 return True
+            if problem and is_over and chain.told is None:
+                refusals.warn_of_sampler(saved, self.record)
         except BaseException:
             chain.restore(of_program)
             raise
@@ -98,15 +101,15 @@ class IndexedPass:
             chain.restore(saved.start)
             before = chain.snapshot()
             self._indices = iter(chain.outer)
-            drew = _has_drawn(before, chain.snapshot())
+            drew = chain.snapshot().has_drawn_since(before)
             if saved.first is not None:
                 chain.restore(saved.first)
-                before = chain.snapshot()
-                record.first = saved.first
+                record.first = chain.snapshot()
                 self._epoch = saved.epoch
                 self._draw_again(saved, None if saved.rank == record.rank or chain.told is None else root)
-                drew = drew or _has_drawn(before, chain.snapshot())
+                drew = drew or chain.snapshot().has_drawn_since(record.first)
         record.length = chain.length(saved.start)
+        record.data = of_dataset(chain.dataset)
         return drew
 
     def _has_more(self) -> bool:
@@ -129,7 +132,7 @@ class IndexedPass:
                 record.key = saved.key if root is None else (root, self._epoch_for_seeds(indices), saved.key[2])
             task = self._task(indices)
             if number >= record.progress.given and number not in record.progress.early:
-                self._owed.append(task)
+                self._owed.append(task._replace(indices=copy_row(indices)))  # the sampler may fill the same list again
 
     def _draw(self) -> Rows | None:
         """Draw the next batch that isn't skipped."""
@@ -149,6 +152,8 @@ class IndexedPass:
             self.record.epochs[self.record.drawn] = self._epoch = epoch
         indices = next(self._indices, _END)
         self.record.exhausted = indices is _END
+        if self.record.drawn == 0 and self.record.first is not None:
+            self.record.drew = self._chain.snapshot().has_drawn_since(self.record.first)
         return indices
 
     def _task(self, indices: Any) -> Rows:
@@ -172,10 +177,6 @@ class IndexedPass:
     def _epoch_for_seeds(self, first_indices: Any) -> int:
         """Return the sampler's epoch. If it doesn't show that, its first batch stands for it."""
         return fingerprint(first_indices) if self.record.epoch is None else self.record.epoch
-
-
-def _has_drawn(before: Snapshot, after: Snapshot) -> bool:
-    return before.states != after.states or before.own != after.own
 
 
 def _lazily(sampler: Any) -> Iterator[Any]:

@@ -58,7 +58,7 @@ class IterablePass:
         if not saved.workers:
             begin = begin._replace(now=saved.now.states, ahead=saved.drawn - saved.given)
         marks = zip(saved.previous, saved.progress.marks)
-        tasks = [begin._replace(previous=None if _holds_state(mark) else previous, mark=mark) for previous, mark in marks]
+        tasks = [begin._replace(previous=previous, mark=mark) for previous, mark in marks]
         self._call(fetcher, tasks, raises=True)
         if problem := refusals.of_marks(saved, record):
             fetcher.close()

@@ -63,11 +63,11 @@ class Iterator(_BaseDataLoaderIter):
         try:
             result = self._fetcher.next()
             if result is None:
-                position.count(record, record.progress, at_end=True)
+                position.count(self, record, record.progress, at_end=True)
                 if not self._persistent_workers:
                     self._shutdown_workers()
                 raise StopIteration
-            position.count(record, before)
+            position.count(self, record, before)
             position.times.batches += 1
             position.times.user += result.seconds
             if result.unseeded and not position.has_warned:
@@ -93,12 +93,12 @@ class Iterator(_BaseDataLoaderIter):
         if position.loaded is not None and position.loaded is not self._loaded and loader is not None and position.iterator() is self:
             self._begin(loader)
         if position.loaded is self._loaded:
-            position.loaded = None
+            position.use_loaded(self._pass.record)
 
     def _begin(self, loader: Any) -> None:
         began, position, chain = perf_counter(), self._position, Chain.of(loader)
         self._loaded = position.loaded
-        position.leave(chain)
+        position.leave(chain, self)
         if self._loaded is not None:
             self._begin_at(loader, chain, self._loaded)
         elif self._has_workers():
@@ -106,8 +106,7 @@ class Iterator(_BaseDataLoaderIter):
         else:
             self._begin_epoch(loader, chain, 0)
         self._given_at = None
-        position.begin(self._pass.record)
-        position.iterator = weakref.ref(self)
+        position.begin(self._pass.record, self)
         position.times.wait += perf_counter() - began
 
     def _begin_epoch(self, loader: Any, chain: Chain, passes: int) -> None:
@@ -150,6 +149,7 @@ class Iterator(_BaseDataLoaderIter):
         wants_rest = chain.skip >= max(1, saved.given)  # of that epoch, even if it is empty
         if (wants_rest or not saved.ended) and self._resume(loader, chain, saved, record, wants_rest):
             return
+        refusals.warn_of_next_epoch(saved, record, chain, self._position.has_generators_of(saved, chain))
         persists = saved.persistent and record.persistent and (not saved.iterable or can_bring_back(saved, record))
         self._begin_epoch(loader, chain, saved.passes + 1 if persists else 0)
 

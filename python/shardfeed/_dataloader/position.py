@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -11,8 +12,9 @@ import torch
 from torch.utils.data.dataloader import _get_distributed_settings
 
 from .._loading.stats import Times
+from .._options.warning import warn
 from .chain import Chain, Snapshot
-from .fingerprint import fingerprint
+from .fingerprint import fingerprint, of_dataset
 from .identity import ByIdentity
 from .record import Progress, Record, from_state, to_state
 from .shuffling import Shuffling
@@ -43,39 +45,61 @@ class Position:
     def __init__(self) -> None:
         self.loaded: Record | None = None  # until the loop gets a batch after it
         self.current: Record | None = None  # of the pass that began, or gave a batch, last
-        self.iterator: Callable[[], Any] = lambda: None  # a weak reference to the newest
+        self.iterator: Callable[[], Any] = lambda: None  # a weak reference to that pass's
         self.ahead = 0  # calls of next that a framework has made before the loop needs their batches
         self.times = Times()
         self.has_warned = False  # of a generator that we don't seed
         self.shuffling = Shuffling()
         self._before: deque[tuple[Record, Progress]] = deque()  # each of the last calls of next
         self._at_end = False  # whether the last of them has ended a pass
+        self._outer: tuple[Callable[[], Any], Record, int] | None = None  # iterator, record and ahead, when the newest pass began
+        self._resumed: tuple[Record, int] | None = None  # a pass that began in mid-epoch, and at which batch
         self._roots: dict[int, int] = {}  # the seeds of a loaded run, by those of this one
         self._first_states: dict[int, int] = {}  # fingerprints of the chain's generators, by their place
 
-    def begin(self, record: Record) -> None:
+    def begin(self, record: Record, iterator: Any) -> None:
         """Note a new pass."""
         if self._at_end:  # a loop that reads ahead into this pass hasn't counted that call
             self._before.pop()
         self._at_end = False
+        self._outer = None if self.current is None else (self.iterator, self.current, self.ahead)
         self.current = record
+        self.iterator = weakref.ref(iterator)
         self.ahead = 0
         self._before = deque(self._before, _MOST_BACK + 2 * record.world_size)  # Accelerate may read two batches ahead for each rank
 
-    def leave(self, chain: Chain) -> None:
-        """Keep the generators as the current pass leaves them, before another begins."""
-        if self.current is not None:
-            self.current.now = self._snapshot(chain)
+    def leave(self, chain: Chain, iterator: Any) -> None:
+        """Keep the generators as the current pass leaves them, before an iterator begins another."""
+        self._forget_peek()
+        record = self.current
+        if record is None:
+            return
+        record.now = self._snapshot(chain)
+        resumed, given = self._resumed or (None, 0)
+        if resumed is record and record.given == given + 1 and not record.over and self.iterator() in (None, iterator):
+            warn(
+                f"the loaded position, after {given} batches, was used up by a pass that took one batch, so the epoch starts again: "
+                "call next(iter(loader)) before load_state_dict"
+            )
 
-    def count(self, record: Record, before: Progress, at_end: bool = False) -> None:
+    def use_loaded(self, record: Record) -> None:
+        """Note that the loop takes the first batch of a pass, which began at the loaded state if there is one."""
+        if self.loaded is not None and record.given:
+            self._resumed = record, record.given
+        self.loaded = None
+
+    def count(self, iterator: Any, record: Record, before: Progress, at_end: bool = False) -> None:
         """Note a call of next, which has found the pass at before."""
         if not (at_end and self._at_end):
             self._before.append((record, before))
         self._at_end = at_end
-        self.current = record
+        if record is not self.current:
+            self.current = record
+            self.iterator = weakref.ref(iterator)
 
     def state(self, chain: Chain, back: int) -> dict[str, Any]:
         """Return the state_dict from before the last calls of next."""
+        self._forget_peek()
         if self.loaded is not None or self.current is None:
             return to_state(self.loaded)
         record, progress = self.current, self.current.progress
@@ -84,8 +108,9 @@ class Position:
             if back > len(self._before):
                 raise ValueError(f"back is too large: the loader remembers only its last {len(self._before)} batches")
             record, progress = self._before[-back]
-        if record.length is None and not record.iterable:
+        if record.data is None and not record.iterable:
             record.length = chain.length(record.start)
+            record.data = of_dataset(chain.dataset)
         now = self._snapshot(chain) if record is self.current or record.now is None else record.now
         return to_state(replace(record, progress=progress, now=now, origins=self.shuffling.origins))
 
@@ -100,9 +125,7 @@ class Position:
         if saved is None:
             return
         assert saved.now is not None
-        epoch = chain.epoch()
-        if epoch is not None and saved.now.epoch is not None:
-            chain.set_epoch(max(epoch, saved.now.epoch) if saved.over else saved.now.epoch)
+        chain.set_epoch(_epoch_after(saved, chain.epoch()))
         if self.has_generators_of(saved, chain):
             chain.set_own_states(saved.now.own)
         if saved.key is not None and chain.told is not None:
@@ -136,6 +159,28 @@ class Position:
         """Report whether the generators in a state are this rank's too."""
         return saved.seeds == self.seeds(chain) or saved.rank == rank_and_world_size()[0] or chain.is_synchronized()
 
+    def _forget_peek(self) -> None:
+        """Go back to the pass of a running loop, if the newest pass was only a next(iter(loader)) within it."""
+        if self._outer is None or self.current is None or self.iterator() is not None:
+            return
+        iterator, record, ahead = self._outer
+        if iterator() is not None and self.current.given <= 1 < record.given and not self.current.over:
+            if self._before and self._before[-1][0] is self.current:
+                self._before.pop()
+            self.iterator, self.current, self.ahead = iterator, record, ahead
+            self._outer = None
+
     def _snapshot(self, chain: Chain) -> Snapshot:
         with self.shuffling.drawing(self.shuffling.behind()):
             return chain.snapshot()
+
+
+def _epoch_after(saved: Record, epoch: int | None) -> int | None:
+    """Return the epoch that a sampler gets from a state. After a finished pass, one that the program has set stays."""
+    assert saved.now is not None
+    if epoch is None or saved.now.epoch is None or not saved.over:
+        return saved.now.epoch
+    if epoch >= saved.now.epoch:
+        return epoch
+    sets_each_epoch = saved.key is not None and saved.key[2] == 0 and saved.epoch == saved.now.epoch
+    return saved.now.epoch + 1 if sets_each_epoch else saved.now.epoch

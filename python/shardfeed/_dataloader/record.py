@@ -20,9 +20,12 @@ class Bookmark(NamedTuple):
 
     reads: int  # before it
     checksum: int  # of those batches
-    opening: Snapshot  # before iter(dataset)
+    opening: Snapshot  # before iter(dataset), at the start of the pass
     reading: Snapshot | None = None  # before the next read
     state: str | None = None  # the Dataset's own state_dict
+    first_reading: Snapshot | None = None  # before the first read of the pass
+    end_state: str | None = None  # the Dataset's state_dict after its last row
+    ending: States | None = None  # the global generators then
     at_end: bool = False  # nothing is left to read
 
 
@@ -33,7 +36,7 @@ class Mark(NamedTuple):
     checksum: int
     bookmark: Bookmark | None  # the last one. A reader sends None if it has made no new one.
     ended: bool = False
-    drew: bool = False  # whether the first batch drew from a global generator
+    drew: bool = False  # whether the first batch drew from a generator
 
 
 class Progress(NamedTuple):
@@ -62,15 +65,17 @@ class Record:
     progress: Progress = Progress()
     drawn: int = 0  # batches that the sampler has yielded, or an IterableDataset has given
     now: Snapshot | None = None  # when the state was saved, or another pass took over
-    origins: dict[str, int] | None = None  # see Shuffling
+    origins: dict[str, list[int]] | None = None  # see Shuffling
     left: bool = False  # whether the loop has broken the pass off
 
     # Of a map-style Dataset.
     length: int | None = None  # in batches. It is found only for a state, since len(sampler) may be slow.
+    data: int | None = None  # a checksum of the Dataset, also found only for a state
     first: Snapshot | None = None  # before the first index
     epochs: dict[int, int] = field(default_factory=dict)  # that were set during the pass, by the next batch
     checksum: int = 0  # of their indices
     exhausted: bool = False
+    drew: bool = False  # whether the sampler drew from a generator for its first batch
     key: tuple[int, int, int] | None = None  # of the seeds: root, epoch and repeat
 
     # Of an IterableDataset: where the copies were left by the pass before, if they have a state of their own.

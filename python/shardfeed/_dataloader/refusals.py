@@ -1,4 +1,4 @@
-"""Decide whether a pass may go on from a saved one, and say why not."""
+"""Decide whether a pass may go on from a saved one, and say why not, or what is lost."""
 
 from __future__ import annotations
 
@@ -35,6 +35,25 @@ def has_moved_on(saved: Record, epoch: int | None) -> bool:
     return epoch > max(epochs)
 
 
+def warn_of_next_epoch(saved: Record, record: Record, chain: Chain, has_generators: bool) -> None:
+    """Warn if the pass after a finished one is going to repeat earlier rows."""
+    if saved.key is not None and saved.key[2] == 0 and saved.epoch is not None and chain.epoch() == saved.epoch and not saved.left:
+        warn(
+            f"the state is from the end of epoch {saved.epoch}, and the sampler still has that epoch, so this pass repeats its rows: "
+            f"start the loop at epoch {saved.epoch + 1}, and call set_epoch before each pass"
+        )
+    if saved.drew and not has_generators and chain.told is None:
+        warn(f"the state is from rank {saved.rank}, whose seeds are others, so rank {record.rank} may repeat its first shuffles: {_OWN_STATE}")
+    if saved.iterable and saved.rank != record.rank and (saved.persistent or not saved.workers) and _carries_state(chain.outer):
+        warn(f"the state is from rank {saved.rank}, so the IterableDataset of rank {record.rank} starts as in its first pass: {_OWN_STATE}")
+
+
+def warn_of_sampler(saved: Record, replayed: Record) -> None:
+    """Warn if a sampler has given other indices for a finished epoch, though nothing else has changed."""
+    if (saved.rank, saved.world_size, saved.length, saved.data) == (replayed.rank, replayed.world_size, replayed.length, replayed.data):
+        warn("the sampler doesn't give the saved epoch again, so its next epochs may repeat earlier ones: give it set_epoch and an attribute epoch")
+
+
 def of_indexed(saved: Record, replayed: Record, with_other_generators: bool) -> str:
     """Say why the replay of a sampler isn't the saved pass, or return ""."""
     if saved.rank != replayed.rank:  # most checkpoints have the state of one rank, which checks the indices for all
@@ -43,12 +62,17 @@ def of_indexed(saved: Record, replayed: Record, with_other_generators: bool) -> 
         if with_other_generators:
             return f"the state is from rank {saved.rank}, whose sampler has other seeds than that of rank {replayed.rank}: {_OWN_STATE}"
         return ""
-    if (saved.drawn, saved.checksum, saved.length) == (replayed.drawn, replayed.checksum, replayed.length):
+    if (saved.drawn, saved.checksum, saved.length, saved.data) == (replayed.drawn, replayed.checksum, replayed.length, replayed.data):
         return ""
     if saved.world_size != replayed.world_size:
         return _other_world(saved, replayed)
     if saved.length != replayed.length:
         return f"the state is from an epoch of {saved.length} batches, and now it has {replayed.length}: keep the data and the batch size"
+    if saved.data != replayed.data:
+        return (
+            "the Dataset differs from the one before the state was saved, in its length, the parts of a ConcatDataset or the rows of "
+            "a Subset: keep the data, sort a list of files, and seed random_split"
+        )
     return (
         f"the sampler's first {saved.drawn} batches differ from those before the state was saved: keep the data, the batch size and "
         f"the sampler's seed, set its epoch before the pass, let it draw from a generator that the loop doesn't use, and {_OWN_STATE}"
@@ -65,8 +89,7 @@ def check_iterable(saved: Record, record: Record, dataset: Any) -> None:
         return
     has_new_workers = saved.workers > 0 and saved.passes == 0
     draws = any(mark is not None and mark.drew for mark in saved.progress.marks)
-    carries_state = has_own_state(dataset) and Chain(dataset).epoch() is None
-    if (draws and not (has_new_workers and saved.seeds == record.seeds)) or (carries_state and not has_new_workers):
+    if (draws and not (has_new_workers and saved.seeds == record.seeds)) or (_carries_state(dataset) and not has_new_workers):
         raise ValueError(f"the state is from rank {saved.rank}, and doesn't say what the IterableDataset of rank {record.rank} gave: {_OWN_STATE}")
 
 
@@ -81,6 +104,11 @@ def of_marks(saved: Record, replayed: Record) -> str:
                 f"and the batch size, and seed all that is random in it, or give it state_dict and load_state_dict{cure}"
             )
     return ""
+
+
+def _carries_state(dataset: Any) -> bool:
+    """Report whether only its own state tells an IterableDataset which pass it is in."""
+    return has_own_state(dataset) and Chain(dataset).told is None
 
 
 def _other_world(saved: Record, record: Record) -> str:

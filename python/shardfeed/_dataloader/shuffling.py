@@ -11,6 +11,8 @@ import torch
 from .._workers.states import States, get_states, set_states, set_torch_state
 from .record import Record
 
+_ORIGINS = 4  # a program may look at a few batches before it loads a state
+
 
 class Shuffling:
     """Chooses the generators that samplers and the base seed draw from.
@@ -20,7 +22,7 @@ class Shuffling:
     """
 
     def __init__(self) -> None:
-        self.origins: dict[str, int] | None = None  # checksums of the generators before the run's first pass
+        self.origins: dict[str, list[int]] | None = None  # checksums of each generator before the run's first passes
         self._copies: States | None = None
         self._other_seed: int | None = None  # with which this process has started torch's, if the run had another
 
@@ -38,9 +40,9 @@ class Shuffling:
         """Note a new pass, and return the generators that are behind."""
         now = _checksums(get_states())
         if self.origins is None:
-            self.origins = now
-        elif self._copies is None:  # a generator that is at its origin again is seeded alike for each pass
-            self.origins = {name: origin for name, origin in self.origins.items() if origin != now[name]}
+            self.origins = {name: [checksum] for name, checksum in now.items()}
+        elif self._copies is None:  # a generator that is at an origin again is seeded alike for each pass
+            self.origins = {name: [*earlier, now[name]][:_ORIGINS] for name, earlier in self.origins.items() if now[name] not in earlier}
         return self.behind()
 
     def behind(self) -> list[str]:
@@ -48,7 +50,7 @@ class Shuffling:
         if self._copies is None or self.origins is None:
             return []
         now, saved = _checksums(get_states()), _checksums(self._copies)
-        names = [name for name, origin in self.origins.items() if now[name] == origin != saved[name]]
+        names = [name for name, origins in self.origins.items() if now[name] in origins and now[name] != saved[name]]
         return [*names, "torch"] if torch.initial_seed() == self._other_seed else names
 
     @contextmanager

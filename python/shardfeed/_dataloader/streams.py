@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import deque
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from time import perf_counter
 from typing import Any, NamedTuple
 
@@ -72,6 +72,7 @@ class StreamReader:
         self._drew = self._ended = False
         self._loaded = False  # whether the Dataset has been given a state, and not read since
         self._bookmark: Bookmark | None = None
+        self._newest: Bookmark | None = None  # which becomes the bookmark at the next read
         self._sent: Bookmark | None = None
         self._owed: deque[Result] = deque()  # which a replay has read ahead
 
@@ -87,54 +88,58 @@ class StreamReader:
 
     def _answer(self, task: Read) -> Result:
         if self._ended:  # tasks that were sent ahead: a Dataset that has rewound itself would give its rows again
-            return Result(mark=self._mark(ended=True))
+            return Result(mark=self._mark())
         began = perf_counter()
         try:
             batch, failure = self._read(task)
         except StopIteration:
-            self._ended = True
-            if not self._has_state:
-                self._bookmark = Bookmark(self._reads, self._checksum, self._chain.snapshot(), at_end=True)
-            return Result(mark=self._mark(ended=True))
+            self._end()
+            return Result(mark=self._mark())
         self._take_own_state()
         return Result(batch, failure, perf_counter() - began, "", self._mark())
 
     def _begin(self, task: Begin) -> Result:
         self._failure = self._sent = None
-        self._ended = False
         try:
-            if task.previous is not None:
-                self._leave_as(task.previous, task.read)
-            self._work.seed_datapipe(task.shared_seed)
             if task.mark is None:
+                self._start(task)
                 self._open()
             elif task.now is None:
-                self._replay(task.mark, task.read)
+                self._resume(task)
             else:
-                return self._replay_in_loop(task)
+                return self._resume_in_loop(task)
         except Exception as error:
             self._failure = Failure(error, task.describe())
             return Result(failure=self._failure)
         return Result(mark=self._mark())
 
+    def _start(self, task: Begin) -> None:
+        if task.previous is not None:
+            self._leave_as(task.previous, task.read)
+        self._work.seed_datapipe(task.shared_seed)
+
     def _open(self) -> None:
         self._reads = self._checksum = 0
-        opening = self._chain.snapshot()
+        self._bookmark = Bookmark(0, 0, self._chain.snapshot())
         self._iterate()
-        self._drew = opening.states != get_states()
-        self._bookmark = Bookmark(0, 0, opening)
+        self._drew = self._chain.snapshot().has_drawn_since(self._bookmark.opening)
 
     def _iterate(self) -> None:
         work = self._work
+        self._ended = False
+        self._newest = None
         self._fetcher = fetch._IterableDatasetFetcher(work.dataset, work.batched, work.collate_fn, work.drop_last)
 
     def _read(self, task: Read) -> tuple[Any, Failure | None]:
         """Return the next batch, or the error in its place. Raise StopIteration at the end."""
         assert self._bookmark is not None
-        reading = None
+        first = None
         if self._reads == 0:  # the loop may have drawn since iter
-            reading = self._chain.snapshot()
-            self._bookmark = self._bookmark._replace(reading=reading)
+            first = self._chain.snapshot()
+            self._bookmark = self._bookmark._replace(reading=first, first_reading=first)
+        if self._newest is not None:
+            self._bookmark = self._newest._replace(reading=Snapshot(get_states(), [], None))
+            self._newest = None
         if self._augmenters:
             seed_augmenters(self._augmenters, fingerprint(f"{task.key} {self._seat.number} {self._reads}"))
         batch = failure = None
@@ -146,40 +151,77 @@ class StreamReader:
             failure = Failure(error, task.describe())
         finally:
             self._forget_loaded_state()
-        self._drew = self._drew or (reading is not None and reading.states != get_states())
+        self._drew = self._drew or (first is not None and self._chain.snapshot().has_drawn_since(first))
         self._reads += 1
         self._checksum = extend(self._checksum, fingerprint(batch))
         return batch, failure
 
-    def _mark(self, ended: bool = False) -> Mark:
+    def _end(self) -> None:
+        assert self._bookmark is not None
+        self._ended = True
+        if self._has_state:
+            self._bookmark = self._bookmark._replace(end_state=self._own_state(), ending=get_states())
+        else:
+            self._bookmark = Bookmark(self._reads, self._checksum, self._chain.snapshot(), at_end=True)
+
+    def _mark(self) -> Mark:
         new = None if self._bookmark is self._sent else self._bookmark
         self._sent = self._bookmark
-        return Mark(self._reads, self._checksum, new, ended, self._drew)
+        return Mark(self._reads, self._checksum, new, self._ended, self._drew)
 
     def _take_own_state(self) -> None:
-        assert self._bookmark is not None
+        last = self._bookmark
+        assert last is not None
         # After its last row, a Dataset may have set its state back for the next pass.
-        if not self._has_state or self._fetcher.ended or len(self._bookmark.state or "") > _STATE_BYTES * (self._reads - self._bookmark.reads):
+        if not self._has_state or self._fetcher.ended or len(last.state or "") > _STATE_BYTES * (self._reads - last.reads):
             return
+        state = self._own_state()
+        if state is None:
+            return
+        new = last._replace(reads=self._reads, checksum=self._checksum, state=state)
+        if self._drew:  # its state may lack what it drew, such as a shuffle. So the bookmark stays a batch behind, to be checked.
+            self._newest = new
+        else:
+            self._bookmark = new._replace(reading=Snapshot(get_states(), [], None))
+
+    def _own_state(self) -> str | None:
         try:
-            state = plain.dumps(self._work.dataset.state_dict())
+            return plain.dumps(self._work.dataset.state_dict())
         except Exception:  # a replay from the last bookmark gives the same rows
             self._has_state = False
-            return
-        snapshot = self._chain.snapshot()
-        self._bookmark = Bookmark(self._reads, self._checksum, snapshot, snapshot, state)
+            return None
+
+    def _load(self, state: str) -> None:
+        self._work.dataset.load_state_dict(plain.loads(state))
+        self._loaded = True
+
+    def _resume(self, task: Begin) -> None:
+        """Go to the task's mark by the Dataset's own state. If it has none, or gives other batches from it, read from the start."""
+        mark = task.mark
+        assert mark is not None and mark.bookmark is not None
+        if mark.bookmark.state is not None:
+            unread = self._own_state()
+            self._replay(mark, task.read)
+            if (self._reads, self._checksum) == (mark.reads, mark.checksum) or unread is None:
+                return
+            self._load(unread)
+            self._forget_loaded_state()
+            mark = mark._replace(bookmark=mark.bookmark._replace(reads=0, checksum=0, state=None, reading=mark.bookmark.first_reading))
+        self._start(task)
+        self._replay(mark, task.read)
 
     def _replay(self, mark: Mark, task: Read) -> None:
         """Go to a mark's bookmark, and read on to the mark."""
         bookmark = self._bookmark = mark.bookmark
         assert bookmark is not None
         self._reads, self._checksum, self._drew = bookmark.reads, bookmark.checksum, mark.drew
-        if bookmark.state is not None:
-            self._work.dataset.load_state_dict(plain.loads(bookmark.state))
-            self._loaded = True
-        self._restore(bookmark.opening)
+        if bookmark.state is None:
+            self._restore(bookmark.opening)
+        else:  # the Dataset's generators are part of its state
+            self._load(bookmark.state)
+            set_states(bookmark.opening.states)
         if bookmark.at_end:
-            self._fetcher = fetch._IterableDatasetFetcher((), False, None, False)
+            self._ended = True
             return
         self._iterate()
         if bookmark.reading is not None:
@@ -187,13 +229,28 @@ class StreamReader:
         with suppress(StopIteration):  # the loop sees that the mark differs
             while self._reads < mark.reads:
                 self._read(task)
+        if mark.ended:
+            self._finish(task)
 
-    def _replay_in_loop(self, task: Begin) -> Result:
+    def _finish(self, task: Read) -> None:
+        """Let the Dataset find its end, since it may prepare its next pass there."""
+        assert self._bookmark is not None
+        bookmark, place = self._bookmark, (self._reads, self._checksum)
+        with suppress(StopIteration):
+            self._read(task)
+            if bookmark.end_state is not None:  # it gave more: its state doesn't say where a pass ends
+                self._load(bookmark.end_state)
+        if bookmark.ending is not None:
+            set_states(bookmark.ending)
+        self._reads, self._checksum = place
+        self._ended = True
+
+    def _resume_in_loop(self, task: Begin) -> Result:
         """Replay, and give the loop its generators back. One that only the Dataset has drawn from stays where the replay leaves it."""
         assert task.mark is not None and task.mark.bookmark is not None and task.now is not None
         loops, began = get_states(), task.mark.bookmark.opening.states
         try:
-            self._replay(task.mark, task.read)
+            self._resume(task)
             result = Result(mark=self._mark())
             self._owed.extend(self._answer(task.read) for _ in range(task.ahead))
             loops = States._make(new if new == saved != first else old for old, new, saved, first in zip(loops, get_states(), task.now, began))
@@ -203,12 +260,15 @@ class StreamReader:
 
     def _leave_as(self, mark: Mark, task: Read) -> None:
         """Bring the Dataset, and a worker's generators, to where an earlier pass left them."""
-        with nullcontext() if self._seat.workers else keeping_seeds():
+        assert mark.bookmark is not None
+        chain, epoch = self._chain, self._chain.epoch()
+        if self._seat.workers:
             self._replay(mark, task)
-            if mark.ended:
-                with suppress(StopIteration):
-                    self._read(task)
-        self._fetcher = None
+        elif chain.told is None or epoch is not None:  # else we couldn't repeat the program's set_epoch, which the state may undo
+            with keeping_seeds():
+                self._replay(mark, task)
+            if epoch != mark.bookmark.opening.epoch:
+                chain.told.set_epoch(epoch)
         self._forget_loaded_state()
 
     def _restore(self, snapshot: Snapshot) -> None:
