@@ -257,6 +257,26 @@ def test_albumentations(monkeypatch):
     assert whole[0] != whole[1]
     assert {corner for batches in whole for batch in batches for corner in batch} == {0, 1, 2, 3}  # the flips don't go together
 
+    class Making(Flipped):
+        flips = property(lambda self: library.Compose([library.HorizontalFlip(), library.OneOf([library.VerticalFlip()])]))
+
+    many = ConcatDataset([Flipped(0) for _ in range(100)] + [Making()])
+    assert epochs(data=many) == whole
+
+    class Paired(Flipped):
+        def __getitem__(self, row):
+            corners = []
+            for _ in range(2):
+                if row % 2:
+                    self.flips.set_random_seed(row)
+                else:
+                    self.flips.set_random_state(numpy.random.default_rng(row), random.Random(row))
+                corners.append(super().__getitem__(row))
+            return corners
+
+    assert all(torch.equal(*pair) for pair in DataLoader(Paired(), 1))
+    assert Flipped.flips.py_random is vars(Flipped.flips)["py_random"]  # outside a sample
+
     class Flowing(torch.utils.data.IterableDataset):
         rows = Flipped()
 

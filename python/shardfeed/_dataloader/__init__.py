@@ -1,6 +1,11 @@
 """The class DataLoader: PyTorch's, with another iterator. Only this package imports torch at the top.
 
-iterator begins a pass, of indexed for a map-style Dataset or of iterable. The pass makes tasks, and fetching has
-them read, here or in workers, by the readers that work starts. The pass notes its progress in a record. position
-keeps the records of a loader, and stores one as the state_dict.
+iterator begins a pass, which makes tasks. fetching has a reader do them, here or in a worker that work prepares.
+
+    Dataset            pass       reader
+    map-style          indexed    samples
+    IterableDataset    iterable   streams
+
+A pass notes its progress in a record. position keeps the records of a loader, and stores one as the state_dict.
+To resume, a pass replays the record, and refusals compares the two.
 """

@@ -6,8 +6,8 @@ from typing import Any
 
 from .._options.warning import warn
 from .chain import Chain
+from .own_state import OwnState
 from .record import Record
-from .streams import has_own_state
 
 _OWN_STATE = "give each rank its own state"
 
@@ -67,15 +67,15 @@ def of_indexed(saved: Record, replayed: Record, with_other_generators: bool) -> 
     if saved.world_size != replayed.world_size:
         return _other_world(saved, replayed)
     if saved.length != replayed.length:
-        return f"the state is from an epoch of {saved.length} batches, and now it has {replayed.length}: keep the data and the batch size"
+        return f"the state is from an epoch of {saved.length} batches, and now it has {replayed.length}: keep the data, the batch size and the ranks"
     if saved.data != replayed.data:
         return (
             "the Dataset differs from the one before the state was saved, in its length, the parts of a ConcatDataset or the rows of "
             "a Subset: keep the data, sort a list of files, and seed random_split"
         )
     return (
-        f"the sampler's first {saved.drawn} batches differ from those before the state was saved: keep the data, the batch size and "
-        f"the sampler's seed, set its epoch before the pass, let it draw from a generator that the loop doesn't use, and {_OWN_STATE}"
+        f"the sampler's first {saved.drawn} batches differ from those before the state was saved: keep the data, the batch size, the "
+        f"ranks and the sampler's seed, set its epoch before the pass, let it draw from a generator that the loop doesn't use, and {_OWN_STATE}"
     )
 
 
@@ -108,7 +108,7 @@ def of_marks(saved: Record, replayed: Record) -> str:
 
 def _carries_state(dataset: Any) -> bool:
     """Report whether only its own state tells an IterableDataset which pass it is in."""
-    return has_own_state(dataset) and Chain(dataset).told is None
+    return OwnState(dataset).is_usable and Chain(dataset).told is None
 
 
 def _other_world(saved: Record, record: Record) -> str:

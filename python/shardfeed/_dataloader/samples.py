@@ -17,7 +17,8 @@ from .._workers.errors import Failure
 from .._workers.generators import Generators
 from .._workers.seat import NO_ROW, Seat
 from .._workers.seeds import keeping_seeds, sample_seed, seed_from
-from .work import Result, Work, seed_augmenters, stacking
+from . import augmenters
+from .work import Result, Work, stacking
 
 
 class Rows(NamedTuple):
@@ -41,7 +42,6 @@ class SampleReader:
         is_default = work.batched and _is_default(work.collate_fn)
         self._collate = torch_collator(stacking(seat) if seat.workers else _stack) if is_default else work.collate_fn
         self._fetcher: Any = fetch._MapDatasetFetcher(work.dataset, work.batched, self._collate, work.drop_last)
-        self._augmenters = work.augmenters()
         by_row = work.batched and _reads_by_row(work.dataset)
         self._seeds_samples = by_row and _has_image_folder(work.dataset)
         self._by_row = self._seeds_samples or (by_row and seat.workers > 0)
@@ -65,6 +65,7 @@ class SampleReader:
         except Exception as error:
             return Result(failure=Failure(error, task.describe() if seat.current[0] == NO_ROW else f"row {seat.current[0]}"))
         finally:
+            augmenters.release()
             seat.current[0] = NO_ROW
             seat.stacker.staged.clear()
         if generators is None:
@@ -94,8 +95,8 @@ class SampleReader:
 
     def _seed(self, key: str, place: int | str, number: int) -> None:
         seed_from(f"{key} {place} {number}".encode(), 2**63 - 1)  # programs put torch.initial_seed() into tensors
-        if self._augmenters:
-            seed_augmenters(self._augmenters, sample_seed())
+        if augmenters.is_imported():
+            augmenters.seed(sample_seed())
 
 
 def _stack(values: Any, collate_fn_map: Any = None) -> Any:

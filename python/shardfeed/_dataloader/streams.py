@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import sys
 from collections import deque
 from contextlib import suppress
 from time import perf_counter
 from typing import Any, NamedTuple
 
-import torch
 from torch.utils.data._utils import fetch
 
 from .._workers.errors import Failure
@@ -16,11 +14,12 @@ from .._workers.generators import Generators
 from .._workers.seat import Seat
 from .._workers.seeds import keeping_seeds
 from .._workers.states import States, get_states, set_states
-from . import plain
+from . import augmenters
 from .chain import Chain, Snapshot
 from .fingerprint import extend, fingerprint
+from .own_state import OwnState
 from .record import Bookmark, Mark
-from .work import Result, Work, seed_augmenters
+from .work import Result, Work
 
 _STATE_BYTES = 1 << 16  # for each batch. A larger state of a Dataset is taken less often.
 
@@ -51,26 +50,17 @@ class Begin(NamedTuple):
         return "the start of the IterableDataset"
 
 
-def has_own_state(dataset: Any) -> bool:
-    """Report whether a Dataset can go on from its state_dict without losing rows."""
-    if isinstance(dataset, torch.nn.Module) or not all(callable(getattr(dataset, name, None)) for name in ("state_dict", "load_state_dict")):
-        return False
-    return not (_is_of_datasets(dataset) and _has_shuffle_buffer(dataset._ex_iterable))
-
-
 class StreamReader:
     """Does tasks of the types Begin and Read. The global generators aren't seeded again, since the rows may depend on them."""
 
     def __init__(self, work: Work, seat: Seat, generators: Generators | None) -> None:
         self._work, self._seat = work, seat
         self._chain = Chain(work.dataset)
-        self._augmenters = work.augmenters()
-        self._has_state = has_own_state(work.dataset)
+        self._state = OwnState(work.dataset)
         self._fetcher: Any = None
         self._failure: Failure | None = None  # of iter(dataset)
         self._reads = self._checksum = 0
         self._drew = self._ended = False
-        self._loaded = False  # whether the Dataset has been given a state, and not read since
         self._bookmark: Bookmark | None = None
         self._newest: Bookmark | None = None  # which becomes the bookmark at the next read
         self._sent: Bookmark | None = None
@@ -140,8 +130,8 @@ class StreamReader:
         if self._newest is not None:
             self._bookmark = self._newest._replace(reading=Snapshot(get_states(), [], None))
             self._newest = None
-        if self._augmenters:
-            seed_augmenters(self._augmenters, fingerprint(f"{task.key} {self._seat.number} {self._reads}"))
+        if augmenters.is_imported():
+            augmenters.seed(fingerprint(f"{task.key} {self._seat.number} {self._reads}"))
         batch = failure = None
         try:
             batch = self._fetcher.fetch(task.rows)
@@ -150,7 +140,8 @@ class StreamReader:
         except Exception as error:
             failure = Failure(error, task.describe())
         finally:
-            self._forget_loaded_state()
+            augmenters.release()
+            self._state.forget_loaded()
         self._drew = self._drew or (first is not None and self._chain.snapshot().has_drawn_since(first))
         self._reads += 1
         self._checksum = extend(self._checksum, fingerprint(batch))
@@ -159,8 +150,8 @@ class StreamReader:
     def _end(self) -> None:
         assert self._bookmark is not None
         self._ended = True
-        if self._has_state:
-            self._bookmark = self._bookmark._replace(end_state=self._own_state(), ending=get_states())
+        if self._state.is_usable:
+            self._bookmark = self._bookmark._replace(end_state=self._state.take(), ending=get_states())
         else:
             self._bookmark = Bookmark(self._reads, self._checksum, self._chain.snapshot(), at_end=True)
 
@@ -173,9 +164,9 @@ class StreamReader:
         last = self._bookmark
         assert last is not None
         # After its last row, a Dataset may have set its state back for the next pass.
-        if not self._has_state or self._fetcher.ended or len(last.state or "") > _STATE_BYTES * (self._reads - last.reads):
+        if not self._state.is_usable or self._fetcher.ended or len(last.state or "") > _STATE_BYTES * (self._reads - last.reads):
             return
-        state = self._own_state()
+        state = self._state.take()
         if state is None:
             return
         new = last._replace(reads=self._reads, checksum=self._checksum, state=state)
@@ -184,28 +175,17 @@ class StreamReader:
         else:
             self._bookmark = new._replace(reading=Snapshot(get_states(), [], None))
 
-    def _own_state(self) -> str | None:
-        try:
-            return plain.dumps(self._work.dataset.state_dict())
-        except Exception:  # a replay from the last bookmark gives the same rows
-            self._has_state = False
-            return None
-
-    def _load(self, state: str) -> None:
-        self._work.dataset.load_state_dict(plain.loads(state))
-        self._loaded = True
-
     def _resume(self, task: Begin) -> None:
         """Go to the task's mark by the Dataset's own state. If it has none, or gives other batches from it, read from the start."""
         mark = task.mark
         assert mark is not None and mark.bookmark is not None
         if mark.bookmark.state is not None:
-            unread = self._own_state()
+            unread = self._state.take()
             self._replay(mark, task.read)
             if (self._reads, self._checksum) == (mark.reads, mark.checksum) or unread is None:
                 return
-            self._load(unread)
-            self._forget_loaded_state()
+            self._state.load(unread)
+            self._state.forget_loaded()
             mark = mark._replace(bookmark=mark.bookmark._replace(reads=0, checksum=0, state=None, reading=mark.bookmark.first_reading))
         self._start(task)
         self._replay(mark, task.read)
@@ -218,7 +198,7 @@ class StreamReader:
         if bookmark.state is None:
             self._restore(bookmark.opening)
         else:  # the Dataset's generators are part of its state
-            self._load(bookmark.state)
+            self._state.load(bookmark.state)
             set_states(bookmark.opening.states)
         if bookmark.at_end:
             self._ended = True
@@ -239,7 +219,7 @@ class StreamReader:
         with suppress(StopIteration):
             self._read(task)
             if bookmark.end_state is not None:  # it gave more: its state doesn't say where a pass ends
-                self._load(bookmark.end_state)
+                self._state.load(bookmark.end_state)
         if bookmark.ending is not None:
             set_states(bookmark.ending)
         self._reads, self._checksum = place
@@ -269,22 +249,7 @@ class StreamReader:
                 self._replay(mark, task)
             if epoch != mark.bookmark.opening.epoch:
                 chain.told.set_epoch(epoch)
-        self._forget_loaded_state()
+        self._state.forget_loaded()
 
     def _restore(self, snapshot: Snapshot) -> None:
         self._chain.restore(snapshot._replace(epoch=None))  # which is the program's to set
-
-    def _forget_loaded_state(self) -> None:
-        if self._loaded and _is_of_datasets(self._work.dataset):  # it would start each later pass of the epoch there too
-            self._work.dataset._starting_state_dict = None
-        self._loaded = False
-
-
-def _is_of_datasets(dataset: Any) -> bool:
-    return isinstance(dataset, getattr(sys.modules.get("datasets"), "IterableDataset", ()))
-
-
-def _has_shuffle_buffer(examples: Any) -> bool:
-    """Report whether a stream of the library datasets shuffles in a buffer, whose rows its state_dict leaves out."""
-    inner = [getattr(examples, "ex_iterable", None), *getattr(examples, "ex_iterables", ())]
-    return "BufferShuffled" in type(examples).__name__ or any(_has_shuffle_buffer(each) for each in inner if each is not None)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -15,7 +14,6 @@ from torch.utils.data._utils import collate, worker
 
 from .._workers.errors import Failure
 from .._workers.generators import Generators
-from .._workers.reach import reachable
 from .._workers.seat import Seat, pose_as_torch_worker
 from .._workers.tensors import is_dense
 from .record import Mark
@@ -76,26 +74,11 @@ class Work:
         if seed is not None:
             graph_settings.apply_random_seed(self.dataset, torch.Generator().manual_seed(seed))
 
-    def augmenters(self) -> list[Any]:
-        """Return the transforms of albumentations that the code can reach. Since version 1.4.19, they have generators of their own."""
-        library = sys.modules.get("albumentations")
-        if library is None:
-            return []
-        kinds = getattr(library, "BaseCompose", ()), getattr(library, "BasicTransform", ())
-        return [each for each in reachable([self.dataset, self.collate_fn]) if issubclass(type(each), kinds) and hasattr(each, "set_random_state")]
-
     def _initialize(self, number: int) -> None:
         if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
             dataloader._sharding_worker_init_fn(self.init, self.world_size, self.rank, number)
         elif self.init is not None:
             self.init(number)
-
-
-def seed_augmenters(augmenters: list[Any], seed: int) -> None:
-    """Let all draw from the same generators. After set_random_seed, each would draw the same numbers, and two flips would go together."""
-    of_numpy, of_random = numpy.random.default_rng(seed), random.Random(seed)
-    for augmenter in augmenters:
-        augmenter.set_random_state(of_numpy, of_random)
 
 
 def stacking(seat: Seat) -> Callable[..., Any]:

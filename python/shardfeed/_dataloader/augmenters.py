@@ -1,0 +1,71 @@
+"""Seed the transforms of albumentations, which have generators of their own since version 1.4.19.
+
+A program may have thousands, or make them for each sample. So we don't look for them: while a sample is read,
+their classes hand out one pair of generators. With set_random_seed, each would draw the same numbers instead.
+"""
+
+from __future__ import annotations
+
+import random
+import sys
+from collections.abc import Callable
+from typing import Any
+
+import numpy
+
+_MAKERS: dict[str, Callable[[int], Any]] = {"random_generator": numpy.random.default_rng, "py_random": random.Random}
+
+_seed: int | None = None  # while a sample is read
+_generators: dict[str, Any] = {}  # for that seed, by attribute
+_seeded_by_user: dict[int, Any] = {}  # transforms, since then, by id
+
+
+def is_imported() -> bool:
+    """Report whether the program uses albumentations."""
+    return "albumentations" in sys.modules
+
+
+def seed(number: int) -> None:
+    """Let all transforms draw from this seed, until the next call or release."""
+    global _seed
+    release()
+    _seed = number
+    for name in "BaseCompose", "BasicTransform":
+        kind = getattr(sys.modules["albumentations"], name, None)
+        if kind is not None and hasattr(kind, "set_random_state") and "py_random" not in vars(kind):
+            for attribute in _MAKERS:
+                setattr(kind, attribute, _Generator(attribute))
+
+
+def release() -> None:
+    """Give the transforms their own generators back."""
+    global _seed
+    if _seed is not None:
+        _seed = None
+        _generators.clear()
+        _seeded_by_user.clear()
+
+
+class _Generator:
+    """The attribute of a transform that holds a generator."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, transform: Any, kind: Any = None) -> Any:
+        if transform is None:
+            return self
+        if _seed is not None and id(transform) not in _seeded_by_user:
+            if self._name not in _generators:
+                _generators[self._name] = _MAKERS[self._name](_seed)
+            return _generators[self._name]
+        try:
+            return vars(transform)[self._name]
+        except KeyError:
+            raise AttributeError(self._name) from None
+
+    def __set__(self, transform: Any, generator: Any) -> None:
+        vars(transform)[self._name] = generator
+        # A Dataset may seed a transform itself, to treat two images alike.
+        if _seed is not None and (vars(transform).get("seed") is not None or sys._getframe(1).f_code.co_name == "set_random_state"):
+            _seeded_by_user[id(transform)] = transform
