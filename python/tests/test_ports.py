@@ -74,8 +74,48 @@ def test_restart_that_tells_only_the_sampler(kind):
 def test_each_pass_differs_without_set_epoch():
     loader, _ = with_sampler("sequential")
     passes = [list(loader) for _ in range(3)]
-    assert passes == [list(loader.epoch(epoch)) for epoch in range(3)]
+    assert passes[0] == list(loader.epoch(0))
     assert len(set(numpy.ravel(passes))) == 36
+    assert loader.state_dict()["epoch"] == 3
+
+
+@pytest.mark.parametrize("kind", ["sequential", "nested"])
+def test_extra_passes_have_their_own_seeds(kind):
+    def run(epochs):
+        loader, sampler = with_sampler(kind)
+        batches, states = [next(iter(loader))], []
+        for epoch in epochs:
+            sampler.set_epoch(epoch)
+            for _ in range(2):
+                for batch in loader:
+                    batches.append(batch)
+                    states.append((epoch, len(batches), loader.state_dict()))
+        return batches, states
+
+    whole, states = run(range(3))
+    assert len(set(numpy.ravel(whole))) == 19 * 4
+    assert run([1, 2])[0][1:] == whole[7:]
+    for epoch, done, state in states[::3]:  # after the first batch of each pass
+        loader, sampler = with_sampler(kind)
+        loader.load_state_dict(state)
+        sampler.set_epoch(epoch)
+        assert list(loader) == whole[done : done + 2], state
+
+
+def test_extra_pass_over_files(table):
+    sampler = torch.utils.data.DistributedSampler(range(100), 1, 0)
+    loader = Loader(table(100), 50, sampler=sampler)
+    first, second = list(loader), list(loader)
+    assert [batch.epoch for batch in first + second] == [0, 0, 1, 1]
+    assert [row for batch in second for row in batch.samples.tolist()] == list(sampler)
+
+
+def test_released_state_keeps_its_seeds_in_extra_passes():
+    loader, sampler = with_sampler("sequential")
+    loader.load_state_dict({"epoch": 0, "batch": 1, "order": "sampler", "seed": 0, "rank": 0, "world_size": 1})
+    got = [*loader, *loader]
+    sampler.set_epoch(1)
+    assert [*got, *loader] == [*loader.epoch(0, 1), *loader.epoch(1), *loader.epoch(2)]
 
 
 @pytest.mark.parametrize("kind", ["sequential", "nested"])
@@ -99,7 +139,9 @@ def test_resume_of_a_sampler_that_was_told_once():
     resumed, sampler = with_sampler("sequential")
     resumed.load_state_dict(loader.state_dict())
     sampler.set_epoch(5)
-    assert list(resumed) == list(pickle.loads(pickle.dumps(loader))) == list(loader) == list(loader.epoch(6))
+    second = list(resumed)
+    assert second == list(pickle.loads(pickle.dumps(loader))) == list(loader)
+    assert second not in (list(loader.epoch(5)), list(loader.epoch(6)))
 
 
 @pytest.mark.parametrize("batch", [0, 1, 3])

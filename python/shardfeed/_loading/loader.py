@@ -9,6 +9,7 @@ from typing import Any, Callable, Dict, Iterable, Iterator, List, Mapping, NoRet
 
 from .. import _frameworks
 from .._batches.ahead import Lookahead
+from .._batches.batch import Batch
 from .._batches.batch import apply
 from .._batches.device import each, mover
 from .._batches.step import Step
@@ -240,17 +241,26 @@ class Loader:
         if not named:
             position.begin(this, reader, epoch, skip, digest, sampler_epoch)
         reader.source = reader.source.with_collate_fn(self.collate_fn)
+        seed_epoch = epoch
+        if steps is not None and not named and self._own.shown_epoch() is not None:
+            seed_epoch = position.seed_epoch(epoch)
+        if seed_epoch != epoch:  # workers and Go seed from a step's epoch
+            steps = (step._replace(epoch=seed_epoch) for step in steps)
         lookahead = Lookahead(steps, (self._runner or reader).has_batch)
         if steps is not None and self._mover is not None:
             steps = lookahead
         if self._runner is None:
-            batches = reader.batches(epoch, skip, not named) if steps is None else reader.batches_of(steps, epoch, skip)
+            batches = reader.batches(epoch, skip, not named) if steps is None else reader.batches_of(steps, seed_epoch, skip)
         else:
-            batches = self._runner.batches(reader, epoch, steps or reader.steps(epoch, skip, not named), times)
+            batches = self._runner.batches(reader, seed_epoch, steps or reader.steps(epoch, skip, not named), times)
         collate = self.collate_fn if reader.source.files else None
         later, checked = self._device_after_collate, self._checked
         with this, closing(batches):
             for step, batch in batches if self._mover is None else self._mover(batches, lookahead.next_is_ready):
+                if seed_epoch != epoch:
+                    step = step._replace(epoch=epoch)
+                    if isinstance(batch, Batch):
+                        batch.epoch = epoch
                 if collate is not None:
                     try:
                         batch = times.call(collate, batch)

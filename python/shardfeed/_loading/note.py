@@ -11,7 +11,8 @@ from typing import NamedTuple
 
 OWN = "sampler"
 
-_NOTE = re.compile(OWN + r"(?: epoch=([0-9]{1,20}))?(?: rank=([0-9]{1,20}) batch=([0-9]{1,20}) indices=([0-9a-f]+))?( last)?")
+_NUMBER = "([0-9]{1,20})"
+_NOTE = re.compile(f"{OWN}(?: epoch={_NUMBER})?(?: repeat={_NUMBER})?(?: rank={_NUMBER} batch={_NUMBER} indices=([0-9a-f]+))?( last)?")
 
 
 class Note(NamedTuple):
@@ -22,12 +23,15 @@ class Note(NamedTuple):
     batch: int = 0
     indices: str | None = None  # the digest of that rank's indices before that batch
     last: bool = False  # whether the loop has had the epoch's last batch
+    repeat: int = 0  # the passes before this one, since the program last set an epoch
 
     def text(self) -> str:
         """Return the value of "order"."""
         words = [OWN]
         if self.epoch is not None:
             words.append(f"epoch={self.epoch}")
+        if self.repeat:
+            words.append(f"repeat={self.repeat}")
         if self.indices is not None:
             words.append(f"rank={self.rank} batch={self.batch} indices={self.indices}")
         if self.last:
@@ -40,5 +44,5 @@ def parse(order: object) -> Note | None:
     found = _NOTE.fullmatch(order) if isinstance(order, str) else None
     if found is None:
         return None
-    epoch, rank, batch, indices, last = found.groups()
-    return Note(None if epoch is None else int(epoch), int(rank or 0), int(batch or 0), indices, last is not None)
+    epoch, repeat, rank, batch, indices, last = found.groups()
+    return Note(None if epoch is None else int(epoch), int(rank or 0), int(batch or 0), indices, last is not None, int(repeat or 0))

@@ -15,18 +15,21 @@ from .ranks import Place, group_size, in_group
 from .reader import Reader
 
 _HISTORY = 16  # calls of next that state_dict can go back
+_REPEAT_STRIDE = 2**40  # more than any run has epochs
 
 
 class Position:
     """Where the loop is, and where the next pass starts."""
 
     # The epoch that the user's sampler had when this position last took note of it. It is None if the position
-    # only counts passes: without such a sampler, and in a run that release 462510b began with other epochs.
+    # only counts passes: without such a sampler, and in a run that release 462510b began.
     sampler_epoch: int | None = None
     _named = False  # whether set_epoch was called after load
+    _told: int | None = None  # the epoch that the program set last, if the position follows a sampler
 
     def __init__(self, sampler_epoch: int | None = None) -> None:
         self.sampler_epoch = sampler_epoch
+        self._told = sampler_epoch
         self.epoch = 0  # of the next pass
         self.owner: object = None  # the pass that started last
         self.step: Step | None = None  # the last one that the owner gave the loop
@@ -37,30 +40,31 @@ class Position:
 
     @cached_property
     def _history(self) -> deque[tuple[Any, ...]]:
-        """The step, _state, _settings and sampler_epoch before each of the latest calls of next."""
+        """The step, _state, _settings, sampler_epoch and _told before each of the latest calls of next."""
         return deque(maxlen=_HISTORY)
 
     def state(self, reader: Reader, back: int = 0) -> dict[str, Any]:
         """Return the state_dict, as it was before the latest calls of next."""
-        step, state, settings, sampler_epoch = self.step, self._state, self._settings, self.sampler_epoch
+        step, state, settings, sampler_epoch, told = self._now()
         if back and self._history:
             if back > len(self._history):
                 raise ValueError(
                     f"back is {back}, and the Loader can go back {len(self._history)} calls of next: it remembers up to "
                     f"{_HISTORY}, and none before load_state_dict"
                 )
-            step, state, settings, sampler_epoch = self._history[-back]
+            step, state, settings, sampler_epoch, told = self._history[-back]
         if step is not None:
-            return _state(step.epoch, step.number + 1, settings, step.digest, sampler_epoch, step.last)
+            note = Note(sampler_epoch, last=step.last, repeat=_repeat(step.epoch, told))
+            return _state(step.epoch, step.number + 1, settings, step.digest, note)
         place = reader.ranks.find()
         settings = _settings(reader, place if place.known else reader.place)
         if settings["order"] == OWN and (sampler_epoch or state["epoch"]):
-            settings["order"] = Note(sampler_epoch).text()
+            settings["order"] = Note(sampler_epoch, repeat=_repeat(state["epoch"], told)).text()
         return {"epoch": 0, "batch": 0, **settings, **state}
 
     def advance(self, step: Step | None) -> None:
         """Note that a call of next has given the loop a step, or with None has ended the pass."""
-        self._history.append((self.step, self._state, self._settings, self.sampler_epoch))
+        self._history.append(self._now())
         self.step = step
         if step is None:
             self._go_to(self.epoch)
@@ -69,6 +73,16 @@ class Position:
         """Name the epoch of the next pass. A loaded position in that epoch stays."""
         self._go_to(epoch)
         self._named = True
+        if self._told is not None and not self._next()["batch"]:
+            self._told = epoch
+
+    def seed_epoch(self, epoch: int) -> int:
+        """Return the number that seeds the pass of an epoch. Resumed runs rely on it.
+
+        If the program hasn't set this epoch, it may still do so. The pass then needs other seeds than that epoch's.
+        """
+        repeat = _repeat(epoch, self._told)
+        return (epoch - repeat + repeat * _REPEAT_STRIDE) % 2**62 if repeat else epoch
 
     def follow(self, sampler_epoch: int | None) -> None:
         """Start the next pass in the epoch of the user's sampler, if the program has changed that."""
@@ -81,6 +95,7 @@ class Position:
             return
         self._loaded = {**self._loaded, "epoch": sampler_epoch, "batch": 0} if self._loaded else {}
         self.sampler_epoch = sampler_epoch
+        self._told = sampler_epoch
         self._go_to(sampler_epoch)
 
     def load(self, state: Mapping[str, Any], reader: Reader, has_epoch: bool) -> None:
@@ -92,6 +107,7 @@ class Position:
         by_hand = "order" not in loaded
         if has_epoch and self.sampler_epoch is None and (by_hand or loaded["epoch"] == loaded["batch"] == 0):
             self.sampler_epoch = loaded["epoch"]
+        self._told = None if self.sampler_epoch is None else loaded["epoch"] - _note(loaded).repeat
 
     def skip_to(self, batch: int, reader: Reader, length: int | None) -> None:
         """Start the next pass at a batch, unless a loaded position is after it. An epoch has length batches."""
@@ -120,16 +136,18 @@ class Position:
     def begin(self, owner: object, reader: Reader, epoch: int, skip: int, digest: str | None, sampler_epoch: int | None) -> None:
         """Let a new pass set the position."""
         last = _note(self._loaded).last and skip > 0
-        if self.sampler_epoch is not None or sampler_epoch == epoch:
+        if self.sampler_epoch is not None:
             self.sampler_epoch = sampler_epoch
         self.epoch, self.owner, self.step, self._loaded = epoch + 1, owner, None, {}
         self._settings = _settings(reader, reader.place)
-        self._state = _state(epoch, skip, self._settings, digest, self.sampler_epoch, last)
+        note = Note(self.sampler_epoch, last=last, repeat=_repeat(epoch, self._told))
+        self._state = _state(epoch, skip, self._settings, digest, note)
 
     def copy(self, reader: Reader) -> Position:
         """Return a position that goes on from here."""
         other = Position(self.sampler_epoch)
         other._loaded = self.state(reader) if self.step else {"order": self.state(reader)["order"], **self._state}
+        other._told = self._told
         other._copied = self._copied or not self._loaded
         other._named = self._named and bool(self._loaded)
         other._go_to(other._loaded["epoch"])
@@ -144,6 +162,9 @@ class Position:
         self._go_to(loaded["epoch"])
         return loaded
 
+    def _now(self) -> tuple[Any, ...]:
+        return self.step, self._state, self._settings, self.sampler_epoch, self._told
+
     def _go_to(self, epoch: int) -> None:
         self.epoch, self.step = epoch, None
         self._state = self._next()
@@ -152,15 +173,19 @@ class Position:
         return self._loaded if self._loaded.get("epoch") == self.epoch else {"epoch": self.epoch, "batch": 0}
 
 
-def _state(epoch: int, batch: int, settings: dict[str, Any], digest: str | None, sampler_epoch: int | None, last: bool) -> dict[str, Any]:
+def _repeat(epoch: int, told: int | None) -> int:
+    """Return the number of passes between the epoch that the program has set and a later one."""
+    return 0 if told is None else max(0, epoch - told)
+
+
+def _state(epoch: int, batch: int, settings: dict[str, Any], digest: str | None, note: Note) -> dict[str, Any]:
     state = {"epoch": epoch, "batch": batch, **settings}
     if settings["order"] != OWN:
         return state
-    note = Note(sampler_epoch, last=last)
     if digest and batch:
         state["indices"] = digest
         # After the last batch, a replay that differs begins the next epoch. One rank must not do that alone.
-        if not last or settings["world_size"] == 1:
+        if not note.last or settings["world_size"] == 1:
             note = note._replace(rank=settings["rank"], batch=batch, indices=digest)
     state["order"] = note.text()
     return state

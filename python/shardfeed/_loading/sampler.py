@@ -40,12 +40,17 @@ class OwnSampler:
 
     def epoch(self) -> int | None:
         """Return the epoch that set_epoch has given the sampler, or one within it. Return None if none has that method."""
-        samplers = [sampler for sampler in self._nested() if hasattr(sampler, "set_epoch")]
-        for sampler in samplers:
-            epoch = _plain(getattr(sampler, "epoch", None))
+        if not any(hasattr(sampler, "set_epoch") for sampler in self._nested()):
+            return None
+        return self.shown_epoch() or 0
+
+    def shown_epoch(self) -> int | None:
+        """Return the epoch as epoch does, but None also if no sampler has an attribute for it."""
+        for sampler in self._nested():
+            epoch = _plain(getattr(sampler, "epoch", None)) if hasattr(sampler, "set_epoch") else None
             if isinstance(epoch, int) and 0 <= epoch < 2**62:
                 return int(epoch)
-        return 0 if samplers else None
+        return None
 
     def has_rank(self) -> bool:
         """Report whether the sampler, or one within it, knows of ranks."""
