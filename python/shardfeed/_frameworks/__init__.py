@@ -6,9 +6,9 @@ DataLoader's iterator or state. For other loaders, the wrappers change nothing.
 No framework is imported unless the program uses it.
 """
 
-from . import accelerate, accelerate_checkpoints, accelerate_dataloader, lightning, lightning_dataloader, trainer_checkpoints
+from . import accelerate, accelerate_checkpoints, accelerate_dataloader, fabric, lightning, lightning_dataloader, trainer_checkpoints
 from .accelerate import Pass, Rest
-from .importing import ACCELERATE, LIGHTNING, TRAINER, after_import
+from .importing import ACCELERATE, FABRIC, LIGHTNING, TRAINER, after_import
 from .jax import to_jax
 
 __all__ = ["Pass", "Rest", "hook_dataloaders", "install", "to_jax"]
@@ -24,6 +24,8 @@ def hook_dataloaders() -> None:
     """Make the frameworks keep the iterator and the state of a DataLoader, whenever they are imported."""
     after_import(ACCELERATE, _hook_accelerate)
     after_import(TRAINER, trainer_checkpoints.install)
+    for name in FABRIC:
+        after_import(name, fabric.install)
     for name in LIGHTNING:
         after_import(name, lightning_dataloader.install)
 

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from typing import Any
 
 ACCELERATE = "accelerate"
+FABRIC = "lightning.fabric", "lightning_fabric"
 LIGHTNING = "lightning.pytorch", "pytorch_lightning"
 TRAINER = "transformers.trainer"
 FRAMEWORKS = ACCELERATE, *LIGHTNING, TRAINER

@@ -15,6 +15,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from .._options.warning import warn
+from .rebuilt import forward_state, share_stats
 from .versions import mismatch, warn_of_version
 from .wrapping import dataloader_class, wrap
 
@@ -25,6 +26,7 @@ _FUNCTIONS = {
     "loops.fit_loop:_set_sampler_epoch": ["dataloader", "epoch"],
     "loops.training_epoch_loop:_TrainingEpochLoop.reset": ["self"],
     "loops.training_epoch_loop:_TrainingEpochLoop.on_run_start": ["self", "data_fetcher"],
+    "trainer.connectors.data_connector:_update_dataloader": ["dataloader", "sampler", "mode"],
     "utilities.combined_loader:CombinedLoader._state_dicts": ["self"],
     "utilities.combined_loader:CombinedLoader._load_state_dicts": ["self", "states"],
 }
@@ -58,6 +60,18 @@ def install(package: Any) -> None:
     combined = package.utilities.combined_loader.CombinedLoader
     wrap(combined, "_state_dicts", _without_ours)
     wrap(combined, "_load_state_dicts", _without_ours)
+    wrap(package.trainer.connectors.data_connector, "_update_dataloader", _rebuilding)
+
+
+def _rebuilding(original: Any) -> Any:
+    def update_dataloader(dataloader: Any, sampler: Any, mode: Any = None, *args: Any, **kwargs: Any) -> Any:
+        rebuilt = original(dataloader, sampler, mode, *args, **kwargs)
+        share_stats(dataloader, rebuilt)
+        if mode == "train":  # the same loader may also be rebuilt for validation
+            forward_state(dataloader, rebuilt)
+        return rebuilt
+
+    return update_dataloader
 
 
 def _is_ours(loader: Any) -> bool:

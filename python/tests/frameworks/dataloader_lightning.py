@@ -1,13 +1,14 @@
-"""DataLoader under Lightning."""
+"""DataLoader under the Trainer of Lightning, and under Fabric."""
 
 import logging
 import warnings
+import zipfile
 from unittest import mock
 
 import lightning
 import pytest
 import torch
-from lightning.pytorch.callbacks import ModelCheckpoint
+from lightning.pytorch.callbacks import LambdaCallback, ModelCheckpoint
 from lightning.pytorch.plugins.environments import TorchElasticEnvironment
 from lightning.pytorch.utilities import CombinedLoader
 
@@ -104,6 +105,68 @@ def exact(rank, world):
         resumes("validated", world, lambda: DataLoader(Rows(), size, shuffle=True), points, validation=DataLoader(Rows(), 12))
 
 
+def original_answers_for_the_rebuilt_loader(world):
+    loader = DataLoader(Rows(), 3, shuffle=True)
+    states = []
+
+    def note(loss, rate):
+        states.append(loader.state_dict())
+
+    def compare_states(trainer, *args):
+        assert trainer.train_dataloader is not loader
+        assert loader.state_dict() == trainer.train_dataloader.state_dict()
+
+    fit(world, note, loader, validation=loader, callbacks=[LambdaCallback(on_train_batch_end=compare_states)], limit_val_batches=1)
+    assert len({state["position"] for state in states}) == 12
+    assert loader.stats()["batches"] >= 12
+
+
+def on_fabric(rank, world):
+    fabric = lightning.Fabric(accelerator="cpu", devices=world, strategy="ddp", plugins=TorchElasticEnvironment())
+    fabric.launch()
+
+    def set_up(kind=DataLoader):
+        torch.manual_seed(1)
+        original = kind(Rows(), 3, shuffle=True)
+        return {"original": original, "wrapper": fabric.setup_dataloaders(original)}
+
+    def read(loader, epochs):
+        return [batch["x"].tolist() for _ in range(epochs) for batch in loader]
+
+    whole = read(set_up()["wrapper"], 3)
+    for saved in "original", "wrapper":
+        loaders = set_up()
+        for step, _ in enumerate((batch for _ in range(2) for batch in loaders["wrapper"]), 1):
+            fabric.save(f"fabric-{step}.ckpt", {"loader": loaders[saved]})
+        assert loaders[saved].stats()["batches"] == 8
+        for step in 3, 4, 6, 8:
+            loaders = set_up()
+            fabric.load(f"fabric-{step}.ckpt", {"loader": loaders[saved]})
+            assert read(loaders["wrapper"], 3 - step // 4) == whole[step:], (saved, step)
+    state = fabric.load("fabric-6.ckpt")["loader"]
+    wrapper = set_up()["wrapper"]
+    wrapper.load_state_dict(state)
+    assert read(wrapper, 2) == whole[6:]
+    early = DataLoader(Rows(), 3, shuffle=True)
+    early.load_state_dict(state)
+    assert read(fabric.setup_dataloaders(early), 2) == whole[6:]
+
+    start_launcher()
+    with only_our_iterator():
+        wrapper = set_up(torch.utils.data.DataLoader)["wrapper"]
+        assert read(wrapper, 3) == whole
+    assert not hasattr(wrapper, "state_dict")
+    fabric.save("fabric-launched.ckpt", {"loader": wrapper})
+    with zipfile.ZipFile("fabric-launched.ckpt") as archive:
+        assert not any(b"shardfeed" in archive.read(name) for name in archive.namelist())
+
+
+def on_two_ranks(rank, world):
+    exact(rank, world)
+    original_answers_for_the_rebuilt_loader(world)
+    on_fabric(rank, world)
+
+
 def exact_on_one_rank():
     def shuffled(rows=24):
         return DataLoader(Rows(rows=rows), 6, shuffle=True)
@@ -167,5 +230,5 @@ def alone(rank, world):
 
 
 compare(train)
-fork(exact, 2)
+fork(on_two_ranks, 2)
 fork(alone, 1)
