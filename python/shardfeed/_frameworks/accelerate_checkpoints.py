@@ -2,7 +2,7 @@
 
 Such a program calls load_state and skip_first_batches, and would skip the batches of a new shuffle.
 Each rank's states go into a file that Accelerate ignores. A state from the middle of a pass is used only
-if the program skips to that batch: the loader may be one for evaluation, whose loop had stopped early.
+if the program skips batches: the loader may be one for evaluation, whose loop had stopped early.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import inspect
 import json
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -26,7 +27,7 @@ _FUNCTIONS = {
 }
 _LOSS = "A DataLoader resumes with the same rows only if you pass it to register_for_checkpointing"
 
-_offered: WeakKeyDictionary[Any, tuple[int, Any]] = WeakKeyDictionary()  # by adapter: the batches that it had given, and its state
+_offered: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()  # by adapter, a state from the middle of a pass
 
 
 def install(package: Any) -> None:
@@ -105,26 +106,39 @@ def _load(adapter: Any, state: Any) -> None:
     position = adapter._position()
     _offered.pop(adapter, None)
     if position.loaded is not None and not position.loaded.over:
-        _offered[adapter] = position.loaded.given, state
+        _offered[adapter] = state
         position.loaded = None
 
 
 def _skipping(original: Any) -> Any:
     def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: Any, **kwargs: Any) -> Any:
-        if is_a(dataloader, "DataLoaderShard") and dataloader in _offered:
-            given, state = _offered.pop(dataloader)
-            if given == num_batches and dataloader._position().loaded is None:
-                _try_state(dataloader, state)
+        if is_a(dataloader, "DataLoaderShard") and is_hooked(dataloader):
+            state = _offered.pop(dataloader, None)
+            loaded = dataloader._position().loaded
+            if loaded is None and state is not None and num_batches:
+                _try_state(dataloader, state, num_batches)
+            elif loaded is not None and loaded.over and 0 < num_batches < loaded.given and _needs_state(dataloader):
+                warn(
+                    f"the loaded state is from the end of an epoch of {loaded.given} batches, so skip_first_batches leaves out the first "
+                    f"{num_batches} of the next epoch: pass the number of batches that the loop had"
+                )
         return original(dataloader, num_batches, *args, **kwargs)
 
     return skip_first_batches
 
 
-def _try_state(adapter: Any, state: Any) -> None:
-    """Load a state, and drop it with a warning if it is refused. The program hasn't asked for it, so it must not fail."""
+def _try_state(adapter: Any, state: Any, skipped: int) -> None:
+    """Load a state, so that its pass goes on after the skipped batches.
+
+    If the state is refused, drop it with a warning. The program hasn't asked for it, so it must not fail.
+    """
     adapter.load_state_dict(state)
+    position = adapter._position()
+    loaded = position.loaded
+    if skipped < loaded.given:
+        position.loaded = replace(loaded, progress=loaded.progress._replace(given=skipped, early=frozenset()))
     try:
         iter(adapter.base_dataloader)  # the state stays loaded until a batch is taken
     except ValueError as error:
-        adapter._position().loaded = None
+        position.loaded = None
         warn(f"shardfeed can't restore the order of this epoch ({error}). The rest of it may repeat some rows and leave out others.")

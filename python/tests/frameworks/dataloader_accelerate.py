@@ -111,12 +111,17 @@ def resumes_without_registering():
         second += values([batch])
         accelerator.save_state(f"step-{len(second)}")
     third = values(loader)
-    for steps in 1, len(second):
+    for saved, steps in (1, 1), (len(second), len(second)), (2, 1), (2, 3):
         accelerator, loader, validation = prepare()
-        accelerator.load_state(f"step-{steps}")
+        accelerator.load_state(f"step-{saved}")
         assert values(skip_first_batches(loader, steps)) == second[steps:]
         assert values(loader) == third
         assert values(validation) == whole_validation
+
+    accelerator, loader, _ = prepare()
+    accelerator.load_state(f"step-{len(second)}")
+    with pytest.warns(UserWarning, match="leaves out the first 1 of the next epoch"):
+        skip_first_batches(loader, 1)
 
     accelerator, loader, _ = prepare(rows=30)
     accelerator.load_state("step-1")
