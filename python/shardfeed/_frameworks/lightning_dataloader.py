@@ -23,6 +23,7 @@ _KEY = "shardfeed"
 _FUNCTIONS = {
     "loops.fit_loop:_FitLoop.on_save_checkpoint": ["self"],
     "loops.fit_loop:_FitLoop.on_load_checkpoint": ["self", "state_dict"],
+    "loops.fit_loop:_FitLoop.reset": ["self"],
     "loops.fit_loop:_set_sampler_epoch": ["dataloader", "epoch"],
     "loops.training_epoch_loop:_TrainingEpochLoop.reset": ["self"],
     "loops.training_epoch_loop:_TrainingEpochLoop.on_run_start": ["self", "data_fetcher"],
@@ -54,6 +55,7 @@ def install(package: Any) -> None:
     fit_loop = package.loops.fit_loop._FitLoop
     wrap(fit_loop, "on_save_checkpoint", _saving)
     wrap(fit_loop, "on_load_checkpoint", _loading)
+    wrap(fit_loop, "reset", _starting_next_epoch)
     epoch_loop = package.loops.training_epoch_loop._TrainingEpochLoop
     wrap(epoch_loop, "reset", _without_false_warning)
     wrap(epoch_loop, "on_run_start", _resuming)
@@ -161,6 +163,22 @@ def _loading(original: Any) -> Any:
         _pending[self] = _Checkpoint(state_dict.get(_KEY), state_dict.get("combined_loader", []), epoch)
 
     return on_load_checkpoint
+
+
+def _starting_next_epoch(original: Any) -> Any:
+    # After a checkpoint from an epoch's last batch, Lightning ends that epoch, but treats the next as started. It would
+    # leave out on_train_epoch_start, and count one start too few, so that later checkpoints resume at the wrong batch.
+    def reset(self: Any) -> None:
+        original(self)
+        try:
+            epochs = self.epoch_progress.total
+            has_ours = any(dataloader_class(loader) is not None for loader in _loaders(self))
+            if has_ours and self.restarted_mid_epoch and epochs.processed == epochs.started:
+                self.reset_restart_stage()
+        except AttributeError as error:
+            _warn_of_version(self, error)
+
+    return reset
 
 
 def _without_false_warning(original: Any) -> Any:

@@ -31,8 +31,6 @@ class Module(lightning.LightningModule):
         if isinstance(dataset, Stream):
             dataset.set_epoch(self.current_epoch)
 
-    on_train_start = on_train_epoch_start  # Lightning leaves that out after a checkpoint from an epoch's last batch
-
     def training_step(self, batch):
         loss = sum(self.model(**part)["loss"] for part in (batch if isinstance(batch, list) else [batch]) if part)
         self.note(loss.item(), self.lr_schedulers().get_last_lr()[0])
@@ -167,10 +165,20 @@ def on_two_ranks(rank, world):
     on_fabric(rank, world)
 
 
+def resumes_twice(make):
+    """Resume from an epoch's last batch, and then from the checkpoints of that run."""
+    whole = saving("once", 1, make())
+    saver = ModelCheckpoint("twice", "{step}", every_n_train_steps=2, save_top_k=-1)
+    assert losses(1, make(), resume="once/step=4.ckpt", callbacks=[saver]) == whole[4:]
+    for step in 6, 8, 10:
+        assert losses(1, make(), resume=f"twice/step={step}.ckpt") == whole[step:], step
+
+
 def exact_on_one_rank():
     def shuffled(rows=24):
         return DataLoader(Rows(rows=rows), 6, shuffle=True)
 
+    resumes_twice(shuffled)
     resumes("steps", 1, shuffled, max_steps=12)
     resumes("mixed", 1, lambda: [shuffled(), Loader(Rows(), 6, num_workers=0)])
     resumes("cycled", 1, lambda: [shuffled(), shuffled(18)])
