@@ -38,11 +38,13 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
 
         A loop that reads one batch ahead passes back=1.
         """
-        return self._position().state(Chain.of(self), integer("back", back, 0))
+        loader = _running(self)
+        return loader._position().state(Chain.of(loader), integer("back", back, 0))
 
     def load_state_dict(self, state_dict: Mapping[str, Any]) -> None:
         """Start the next pass at the position of a state. After the last batch of an epoch, that is the next epoch."""
-        self._position().load(state_dict, Chain.of(self))
+        loader = _running(self)
+        loader._position().load(state_dict, Chain.of(loader))
 
     def stats(self) -> Stats:
         """Return where the time of all passes has gone, and what would help."""
@@ -64,6 +66,12 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
         vars(self).update(attributes)
         if "_loaded_state" in attributes:
             DataLoader.load_state_dict(self, vars(self).pop("_loaded_state"))
+
+
+def _running(loader: Any) -> Any:
+    """Return a loader, or the copy that a framework runs in its place."""
+    rebuilt = loader._position().rebuilt
+    return loader if rebuilt is None else _running(rebuilt)
 
 
 DataLoader._get_iterator._shardfeed = DataLoader  # type: ignore[attr-defined]  # by which the hooks know our iterator

@@ -47,6 +47,7 @@ class Position:
         self.current: Record | None = None  # of the pass that began, or gave a batch, last
         self.iterator: Callable[[], Any] = lambda: None  # a weak reference to that pass's
         self.ahead = 0  # calls of next that a framework has made before the loop needs their batches
+        self.rebuilt: Any = None  # the copy of the loader that Lightning runs, which has the state
         self.times = Times()
         self.has_warned = False  # of a generator that we don't seed
         self.shuffling = Shuffling()

@@ -23,13 +23,11 @@ def forward_state(original: Any, rebuilt: Any) -> None:
         return
     ours = dataloader_class(original)
     position = original._position()
-    running = getattr(position, "rebuilt", original)  # a loader may be rebuilt many times
+    running = original if position.rebuilt is None else position.rebuilt  # a loader may be rebuilt many times
     if running._position().loaded is not None:
         ours.load_state_dict(rebuilt, ours.state_dict(running))
         running._position().loaded = None
     position.rebuilt = rebuilt
-    position.state = lambda chain, back: ours.state_dict(rebuilt, back)
-    position.load = lambda state, chain: ours.load_state_dict(rebuilt, state)
 
 
 def _are_ours(original: Any, rebuilt: Any) -> bool:
