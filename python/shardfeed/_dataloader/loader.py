@@ -68,7 +68,7 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
             DataLoader.load_state_dict(self, vars(self).pop("_loaded_state"))
 
 
-def _running(loader: Any) -> Any:
+def _running(loader: DataLoader[Any]) -> DataLoader[Any]:
     """Return a loader, or the copy that a framework runs in its place."""
     rebuilt = loader._position().rebuilt
     return loader if rebuilt is None else _running(rebuilt)
