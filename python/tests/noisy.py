@@ -55,6 +55,17 @@ class Noisy:
         return numpy.array([row, *draws()])
 
 
+class Repeating:
+    """A batch sampler without an end, as timm has one."""
+
+    def __init__(self, sampler):
+        self.sampler = sampler
+
+    def __iter__(self):
+        while True:
+            yield from self.sampler
+
+
 class Stream(IterableDataset):
     """Each worker has a share of another length, and shuffles it with the global generator."""
 

@@ -22,6 +22,8 @@ import pytest
 import shardfeed
 
 torch = pytest.importorskip("torch")
+from noisy import generators as get_generators  # noqa: E402
+from noisy import seed_all, set_generators  # noqa: E402
 from torch.utils import data  # noqa: E402
 from torch.utils.data.datapipes.iter import IterableWrapper  # noqa: E402
 from torch.utils.data.datapipes.map import SequenceWrapper  # noqa: E402
@@ -77,25 +79,9 @@ def draw():
     return torch.rand(()).item() + numpy.random.rand() + random.random()
 
 
-def seed_all(seed):
-    torch.manual_seed(seed)
-    numpy.random.seed(seed)
-    random.seed(seed)
-
-
-def get_generators():
-    return torch.get_rng_state(), numpy.random.get_state(), random.getstate()
-
-
-def set_generators(states):
-    torch.set_rng_state(states[0])
-    numpy.random.set_state(states[1])
-    random.setstate(states[2])
-
-
 def digest_generators(own):
     """Return a hash of each global generator, and of the loader's own."""
-    of_torch, of_numpy, of_python = get_generators()
+    of_python, of_numpy, of_torch = get_generators()
     return {
         "torch": hash(of_torch.numpy().tobytes()),
         "numpy": hash((of_numpy[1].tobytes(), *of_numpy[2:])),

@@ -14,7 +14,7 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from noisy import Noisy, Stream, generators, lists, rows_of, seed_all, set_generators  # noqa: E402
+from noisy import Noisy, Repeating, Stream, generators, lists, rows_of, seed_all, set_generators  # noqa: E402
 from torch.utils.data import BatchSampler, ConcatDataset, DistributedSampler, RandomSampler, Subset, WeightedRandomSampler  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
@@ -405,17 +405,9 @@ def test_epochs_without_set_epoch():
 
 
 def test_endless_sampler_of_a_subclass():
-    class Repeat:
-        def __init__(self, sampler):
-            self.sampler = sampler
-
-        def __iter__(self):
-            while True:
-                yield from self.sampler
-
     def start():
         sampler = DistributedSampler(range(22), 2, 0)
-        loader = DataLoader(Noisy(), batch_sampler=Repeat(BatchSampler(sampler, 4, False)))
+        loader = DataLoader(Noisy(), batch_sampler=Repeating(BatchSampler(sampler, 4, False)))
         return loader, sampler, iter(loader)
 
     loader, sampler, batches = start()

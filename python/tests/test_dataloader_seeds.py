@@ -10,7 +10,7 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from noisy import Noisy, draws, generators, lists, noise_of, rows_of, seed_all  # noqa: E402
+from noisy import Noisy, Repeating, draws, generators, lists, noise_of, rows_of, seed_all  # noqa: E402
 from test_dataloader_resume import as_rank  # noqa: E402
 from torch.utils.data import BatchSampler, ConcatDataset, DistributedSampler, Subset  # noqa: E402
 
@@ -81,14 +81,6 @@ def test_subclass_with_an_endless_sampler():
 
         def __iter__(self):
             return (next(self.batches) for _ in range(3))
-
-    class Repeating:
-        def __init__(self, sampler):
-            self.sampler = sampler
-
-        def __iter__(self):
-            while True:
-                yield from self.sampler
 
     def run(first):
         seed_all(0)

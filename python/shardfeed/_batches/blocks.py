@@ -9,6 +9,7 @@ from collections.abc import Callable, Hashable, Sequence
 from typing import Any
 
 from .containers import leaves, map_leaves
+from .dense import is_dense
 
 _ALIGNMENT = 256  # as CUDA aligns allocations
 _SMALL = 1 << 16  # bytes
@@ -18,9 +19,7 @@ def is_plain(value: Any) -> bool:
     """Report whether a value is a tensor on the CPU that is no more than its elements and shape."""
     import torch
 
-    if type(value) is not torch.Tensor or not value.is_cpu or value.layout != torch.strided:
-        return False
-    return value.numel() > 0 and not (value.requires_grad or value.is_quantized or value.is_nested)
+    return type(value) is torch.Tensor and is_dense(value) and value.numel() > 0
 
 
 def is_small(tensor: Any) -> bool:

@@ -126,11 +126,12 @@ class Iterator(_BaseDataLoaderIter):
 
     def _draw_as_torch(self, loader: Any, chain: Chain, passes: int) -> Snapshot:
         """Call iter(sampler), draw the base seed, and with workers call iter(sampler) again. Return the generators before the last call."""
-        start = chain.snapshot()
+        if loader.num_workers == 0:
+            start = chain.snapshot()
+            super().__init__(loader)
+            return start
         if passes == 0:
             super().__init__(loader)
-        if loader.num_workers == 0:
-            return start
         start, shared_seed = chain.snapshot(), self._shared_seed
         super()._reset(loader)
         if passes == 0:  # new workers get the first of the two seeds that a DataPipe draws

@@ -92,6 +92,11 @@ class Record:
         return (self.first or self.start).epoch
 
     @property
+    def next_epoch(self) -> int | None:
+        """The epoch in which a loop goes on from here, if it sets a new one for each pass."""
+        return self.epoch + 1 if self.epoch is not None and self.over else self.epoch
+
+    @property
     def ended(self) -> bool:
         """Whether the loop has got all rows and their end has been seen, or it has left the pass."""
         if self.left:

@@ -12,10 +12,10 @@ import torch
 from torch.utils.data import IterDataPipe, MapDataPipe, dataloader, graph_settings
 from torch.utils.data._utils import collate, worker
 
+from .._batches.dense import is_dense
 from .._workers.errors import Failure
 from .._workers.generators import Generators
 from .._workers.seat import Seat, pose_as_torch_worker
-from .._workers.tensors import is_dense
 from .record import Mark
 
 
@@ -51,9 +51,8 @@ class Work:
         random.seed(seed)
         torch.manual_seed(seed)
         numpy.random.seed(worker._generate_state(self.base_seed, seat.number))  # type: ignore[no-untyped-call]
-        stock = collate.default_collate_fn_map[torch.Tensor]
-        pose_as_torch_worker(seat, seed, self.dataset)
-        collate.default_collate_fn_map[torch.Tensor] = stacking(seat) if stock is collate.collate_tensor_fn else stock
+        registered = collate.default_collate_fn_map[torch.Tensor]  # the program may have its own
+        pose_as_torch_worker(seat, seed, self.dataset, stacking(seat) if registered is collate.collate_tensor_fn else registered)
         self.seed_datapipe(self.shared_seed)
         if not self.watches:
             self._initialize(seat.number)

@@ -160,7 +160,7 @@ def _follow_loaded_epoch(adapter: Any) -> None:
     if loaded is None or loaded is notes.followed or loaded.epoch is None:
         return
     notes.followed = loaded
-    adapter.iteration = loaded.epoch + 1 if loaded.over else loaded.epoch
+    adapter.iteration = loaded.next_epoch
 
 
 def _counting_ahead(original: Any) -> Any:

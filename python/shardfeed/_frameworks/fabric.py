@@ -63,7 +63,7 @@ def _following_loaded_epoch(original: Any) -> Any:
         elif dataloader_class(loader) is not None:
             loaded = loader._position().loaded
             if loaded is not None and loaded.epoch is not None:
-                self._num_iter_calls = loaded.epoch + 1 if loaded.over else loaded.epoch
+                self._num_iter_calls = loaded.next_epoch
         yield from original(self)
 
     return iterate

@@ -9,8 +9,7 @@ from typing import Any, Callable, Dict, Iterable, Iterator, List, Mapping, NoRet
 
 from .. import _frameworks
 from .._batches.ahead import Lookahead
-from .._batches.batch import Batch
-from .._batches.batch import apply
+from .._batches.batch import Batch, apply
 from .._batches.device import each, mover
 from .._batches.step import Step
 from .._data.source import Source

@@ -42,7 +42,7 @@ class Recipe:
         generators = Generators(code_of(self.source), in_loop=False)
         seeder("worker", self.seed, self.epoch, self.rank)(seat.number)
         if self.tensors or sys.modules.get("torch") is not None:
-            pose_as_torch_worker(seat, sample_seed(), self.source.dataset)
+            pose_as_torch_worker(seat, sample_seed(), self.source.dataset, seat.stacker.stack)
         if self.init is not None:
             with generators.seeding():
                 self.init(seat.number)

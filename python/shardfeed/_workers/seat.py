@@ -43,8 +43,8 @@ class Work(Protocol):
         """Prepare the worker, and return the function that does a task. That may raise a Failure."""
 
 
-def pose_as_torch_worker(seat: Seat, seed: int, dataset: Any) -> None:
-    """Make this process look like a worker of torch's DataLoader."""
+def pose_as_torch_worker(seat: Seat, seed: int, dataset: Any, stack: Callable[..., Any]) -> None:
+    """Make this process look like a worker of torch's DataLoader. default_collate then joins tensors with stack."""
     import torch
     from torch.utils.data._utils import collate, worker
 
@@ -52,4 +52,4 @@ def pose_as_torch_worker(seat: Seat, seed: int, dataset: Any) -> None:
     ExitStack().enter_context(torch.autocast("cpu", enabled=False))  # a fork inherits the loop's
     torch.default_generator.manual_seed(seed)
     worker._worker_info = worker.WorkerInfo(id=seat.number, num_workers=seat.workers, seed=seed, dataset=dataset)
-    collate.default_collate_fn_map[torch.Tensor] = seat.stacker.stack  # in a worker, torch's function uses /dev/shm
+    collate.default_collate_fn_map[torch.Tensor] = stack  # in a worker, torch's function uses /dev/shm

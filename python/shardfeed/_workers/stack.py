@@ -9,8 +9,8 @@ from typing import Any
 
 import numpy
 
+from .._batches.dense import is_dense
 from .shared import LARGE
-from .tensors import is_dense
 
 
 class _Staged:

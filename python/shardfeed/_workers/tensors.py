@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import io
 import pickle
-import sys
 from collections.abc import Callable
 from typing import Any
+
+from .._batches.dense import is_dense
 
 
 def dumps(value: Any, in_band: Callable[[pickle.PickleBuffer], bool]) -> bytes:
@@ -14,14 +15,6 @@ def dumps(value: Any, in_band: Callable[[pickle.PickleBuffer], bool]) -> bytes:
     file = io.BytesIO()
     _Pickler(file, 5, buffer_callback=in_band).dump(value)
     return file.getvalue()
-
-
-def is_dense(value: Any) -> bool:
-    """Report whether a value is a tensor that is no more than an array in this machine's memory."""
-    torch = sys.modules.get("torch")
-    if torch is None or not isinstance(value, torch.Tensor) or type(value).__torch_dispatch__ is not torch.Tensor.__torch_dispatch__:
-        return False
-    return bool(value.is_cpu and value.layout == torch.strided) and not (value.requires_grad or value.is_quantized or value.is_nested)
 
 
 class _Pickler(pickle.Pickler):
