@@ -55,7 +55,7 @@ def _mapping(original: Any, values: list[Any]) -> Any:
             changed.update(items)
             return changed
         return type(original)(items)
-    except TypeError:  # PyTorch, too, gives a dict then
+    except TypeError:  # PyTorch also falls back to a dict
         return items
 
 
@@ -76,5 +76,5 @@ def _sequence(original: Any, values: list[Any]) -> Any:
                 changed[index] = value
             return changed
         return type(original)(values)
-    except TypeError:  # PyTorch, too, gives a list then
+    except TypeError:  # PyTorch also falls back to a list
         return values

@@ -74,5 +74,5 @@ def _running(loader: DataLoader[Any]) -> DataLoader[Any]:
     return loader if rebuilt is None else _running(rebuilt)
 
 
-DataLoader._get_iterator._shardfeed = DataLoader  # type: ignore[attr-defined]  # by which the hooks know our iterator
+DataLoader._get_iterator._shardfeed = DataLoader  # type: ignore[attr-defined]  # the hooks look for this mark
 _frameworks.hook_dataloaders()

@@ -17,7 +17,7 @@ class OwnState:
         self._dataset = dataset
         self._loaded = False
         has_methods = all(callable(getattr(dataset, name, None)) for name in ("state_dict", "load_state_dict"))
-        # A Module's state has its weights, and that of a stream of datasets lacks the rows in its shuffle buffer.
+        # A Module's state_dict holds weights, not a position. A datasets stream doesn't save its shuffle buffer.
         loses_rows = isinstance(dataset, torch.nn.Module) or (_is_of_datasets(dataset) and _has_shuffle_buffer(dataset._ex_iterable))
         self.is_usable = has_methods and not loses_rows
 

@@ -78,7 +78,7 @@ class Record:
     drew: bool = False  # whether the sampler drew from a generator for its first batch
     key: tuple[int, int, int] | None = None  # of the seeds: root, epoch and repeat
 
-    # Of an IterableDataset: where the copies were left by the pass before, if they have a state of their own.
+    # For an IterableDataset with a state_dict: each worker's last mark in the previous pass.
     previous: tuple[Mark | None, ...] = ()
 
     @property

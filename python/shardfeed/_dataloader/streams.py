@@ -40,8 +40,8 @@ class Begin(NamedTuple):
 
     read: Read
     shared_seed: int | None
-    previous: Mark | None = None  # where to bring the Dataset first, in the pass before
-    mark: Mark | None = None  # where to go on
+    previous: Mark | None = None  # the last mark of the previous pass, which is restored first
+    mark: Mark | None = None  # the position to resume from
     now: States | None = None  # without workers: the loop's generators when the state was saved
     ahead: int = 0  # batches that the loop had read after the mark by then
 
@@ -218,7 +218,7 @@ class StreamReader:
         bookmark, place = self._bookmark, (self._reads, self._checksum)
         with suppress(StopIteration):
             self._read(task)
-            if bookmark.end_state is not None:  # it gave more: its state doesn't say where a pass ends
+            if bookmark.end_state is not None:  # the Dataset didn't stop, so load the state saved at its end
                 self._state.load(bookmark.end_state)
         if bookmark.ending is not None:
             set_states(bookmark.ending)
