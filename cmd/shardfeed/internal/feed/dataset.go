@@ -19,6 +19,8 @@ type Operation struct {
 	Seed             uint64
 	Rest             bool   // chooses the second result of Split
 	Integers, Floats []byte // of 64 bits, in the byte order of the machine
+	IntArray         *Array[int]
+	FloatArray       *Array[float64]
 }
 
 func (r Request) hasSources() bool {

@@ -1,0 +1,31 @@
+"""Join the transformed rows of buckets whose lengths were given, such as seconds of audio."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from .batch import Batch
+from .collate import Columns, Stack, _is_array, _numbers, bucket
+
+GIVEN_LENGTHS = "*"  # Go's Pipeline.Buckets for such buckets
+
+
+def padded(join: Columns, rows: Sequence[Any], stack: Stack) -> Batch:
+    """Pad the columns whose rows differ only in length, and add attention_mask for input_ids."""
+    if not all(isinstance(row, Mapping) and row.keys() == rows[0].keys() for row in rows):
+        return join(rows, stack)  # it says what is wrong
+    ragged = [name for name in rows[0] if _is_ragged([row[name] for row in rows])]
+    pad = {name: -100 if name == "labels" else 0 for name in ragged}
+    return bucket(replace(join, pad={**pad, **join.pad}), "input_ids", rows, stack)
+
+
+def _is_ragged(values: list[Any]) -> bool:
+    """Report whether values are lists or arrays of numbers that differ in their first dimension, and in no other."""
+    if not all(isinstance(value, list) or (_is_array(value) and value.ndim > 0) for value in values):
+        return False
+    if len({len(value) for value in values}) == 1:
+        return False
+    items = [_numbers(value[:1]) for value in values if len(value)]
+    return all(item is not None and item.shape == items[0].shape for item in items)
