@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
@@ -63,6 +64,9 @@ func Open(path string, opts Options) (*Table, error) {
 func find(path string, opts *Options) (*discover.Found, error) { return findFor(path, opts, false) }
 
 func findFor(path string, opts *Options, indexing bool) (*discover.Found, error) {
+	if opts.Timeout < 0 {
+		return nil, fault.Optionf("shards: Options.Timeout is %v: it must not be negative", opts.Timeout)
+	}
 	*opts = opts.withDefaults()
 	if source.IsRemote(path) {
 		if err := opts.connect(); err != nil {

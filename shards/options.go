@@ -15,6 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/progress"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // Options configure a Table. The zero value reads all columns.
@@ -120,6 +121,9 @@ type Options struct {
 	// lines that aren't JSON. Skipped is called for each, if it isn't nil.
 	SkipBad int
 	Skipped func(error)
+	// Timeout is how long Open or a read waits for a store that is down, or for another process
+	// that makes no progress. 0 means 5 minutes.
+	Timeout time.Duration
 	// Context ends the decoding early. If it is nil, only Close does.
 	Context context.Context
 	// Progress is called while Open decodes data. Several goroutines may call it.
@@ -145,7 +149,7 @@ type Progress struct {
 	Elapsed           time.Duration
 }
 
-// withDefaults sets the context and the hooks that are nil. The context carries Warn.
+// withDefaults sets the context and the hooks that are nil. The context carries Warn and Timeout.
 func (o Options) withDefaults() Options {
 	if o.Warn == nil {
 		o.Warn = func(message string) { slog.Warn(message) }
@@ -157,6 +161,7 @@ func (o Options) withDefaults() Options {
 		o.Context = context.Background()
 	}
 	o.Context = format.WithWarn(o.Context, o.Warn)
+	o.Context = source.WithTimeout(o.Context, o.Timeout)
 	return o
 }
 
@@ -211,6 +216,7 @@ func (o Options) decoding() cache.Options {
 		Split:     o.Split,
 		Config:    o.Config,
 		SkipBad:   o.SkipBad,
+		Timeout:   o.Timeout,
 		CopyFiles: o.CopyFiles,
 		Skipped:   o.Skipped,
 		Warn:      o.Warn,

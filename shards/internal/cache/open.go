@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -27,6 +28,7 @@ type Options struct {
 	CopyFiles bool
 	SkipBad   int
 	Skipped   func(error)
+	Timeout   time.Duration         // 0 means 5 minutes
 	Progress  func(progress.Report) // must not be nil
 	Warn      func(string)          // must not be nil
 

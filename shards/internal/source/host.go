@@ -33,7 +33,8 @@ func (h *host) fails(ctx context.Context, down time.Duration, err error) {
 	defer h.mu.Unlock()
 	if down >= 3*time.Second && time.Since(h.warned) >= 30*time.Second {
 		h.warned, h.down = time.Now(), true
-		warnf(ctx, "%s is unavailable, retrying for up to %v: %v", h.name, (patience - down).Round(time.Second), err)
+		timeout, _ := timeoutOf(ctx)
+		warnf(ctx, "%s is unavailable, retrying for up to %v: %v", h.name, (timeout - down).Round(time.Second), err)
 	}
 }
 

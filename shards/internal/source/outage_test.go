@@ -148,3 +148,61 @@ func TestChangedBeforeUse(t *testing.T) {
 		}
 	})
 }
+
+func TestTimeout(t *testing.T) {
+	asksToWait := func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+		w.Header().Set("Retry-After", "60")
+		return testserver.Status(429, "")(i, w, r)
+	}
+	faults := map[string]testserver.Fault{"502": testserver.Status(502, ""), "hangs": testserver.Hang(), "asks to wait": asksToWait}
+	const lasts = 40 * time.Minute
+	for name, fault := range faults {
+		for _, url := range stores {
+			for _, timeout := range []time.Duration{2 * time.Second, 20 * time.Minute, time.Hour} {
+				for _, whileListing := range []bool{true, false} {
+					synctest.Test(t, func(t *testing.T) {
+						down := outage(t, url, content("x", 5000), fault, nil)
+						ctx, _ := warned(t)
+						ctx = WithTimeout(ctx, timeout)
+						start := time.Now()
+						defer time.AfterFunc(lasts, func() { down.Store(false) }).Stop()
+						down.Store(whileListing)
+						files, err := List(ctx, url)
+						if err == nil {
+							down.Store(!whileListing)
+							_, err = streamed(ctx, files[0])
+						}
+						took := time.Since(start)
+						ok := err == nil && took >= lasts
+						if timeout < lasts {
+							ok = err != nil && strings.Contains(err.Error(), "Options.Timeout") && took >= timeout-time.Minute && took <= timeout+min(timeout, deadline)
+						}
+						if !ok {
+							t.Errorf("%s, %s, timeout %v, while listing %v: %v after %v", url, name, timeout, whileListing, err, took)
+						}
+					})
+				}
+			}
+		}
+	}
+}
+
+func TestStrayRefusal(t *testing.T) {
+	for _, url := range stores[:2] {
+		for _, status := range []int{400, 401, 403} {
+			synctest.Test(t, func(t *testing.T) {
+				s, want := newStore(t), content("x", 5000)
+				s.Put("x.tar", want)
+				f := list(t, url)
+				s.SetFault(testserver.First(2, testserver.Status(status, "Stray")))
+				if got, err := streamed(t.Context(), f); err != nil || !bytes.Equal(got, want) {
+					t.Errorf("%s, %d twice: %v", url, status, err)
+				}
+				s.SetFault(testserver.Status(status, "Lasting"))
+				if _, err := streamed(t.Context(), f); err == nil || len(s.Requests("")) != fewTries {
+					t.Errorf("%s, always %d: %v after %d requests", url, status, err, len(s.Requests("")))
+				}
+			})
+		}
+	}
+}

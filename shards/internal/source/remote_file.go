@@ -213,7 +213,7 @@ func (r *remoteFile) fill(ctx context.Context, b []byte, off int64, whole *fileC
 		}
 		resp, err := r.request(ctx, http.MethodGet, from, end)
 		if err != nil {
-			return err
+			return doubted(err)
 		}
 		defer resp.Body.Close()
 		if unsized(resp) {

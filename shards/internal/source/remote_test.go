@@ -123,7 +123,7 @@ func TestRefuses(t *testing.T) {
 		atMost time.Duration
 	}{
 		"error":   {testserver.Status(500, "InternalError"), nil, "500 Internal Server Error", patience + maxWait},
-		"denied":  {testserver.Status(403, "AccessDenied"), fs.ErrPermission, "", 0},
+		"denied":  {testserver.Status(403, "AccessDenied"), fs.ErrPermission, "", time.Second},
 		"gone":    {testserver.Status(404, "NoSuchKey"), fs.ErrNotExist, "", 0},
 		"cut":     {testserver.Cut(0), errBroken, "broke off after", patience + maxWait},
 		"damaged": {testserver.Damage(50), nil, "damaged on its way", 2 * time.Minute},

@@ -26,7 +26,7 @@ const (
 	maxWait       = 10 * time.Second
 	tries         = 14              // a minute of waiting
 	fewTries      = 4               // for a listing, when a typing error is likely
-	patience      = 5 * time.Minute // with a server that is down
+	patience      = 5 * time.Minute // with a server that is down, unless WithTimeout sets another time
 
 	// A server may say how long to wait. The Hub's rate limits last 5 minutes.
 	maxToldWait = 10 * time.Minute
@@ -66,6 +66,7 @@ type refusal struct {
 	text   string        // why, and what to do
 	after  time.Duration // when the server wants to be asked again
 	renew  bool          // whether the next try has new credentials
+	doubt  bool          // whether the same request may succeed: see doubted
 }
 
 func (r *refusal) Error() string { return r.text }
@@ -94,12 +95,21 @@ func (r *refusal) Is(target error) bool {
 // temporary reports whether another try may succeed.
 func temporary(err error) bool {
 	if r, ok := errors.AsType[*refusal](err); ok {
-		return r.renew || r.unavailable()
+		return r.renew || r.doubt || r.unavailable()
 	}
 	_, local := errors.AsType[*fs.PathError](err) // such as a full disk
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	return !local && !untrusted && !errors.Is(err, errNoHost) && !errors.Is(err, errOffline) &&
 		!errors.Is(err, errChanged) && !errors.Is(err, errNoRanges) && !errors.Is(err, errBadRedirect)
+}
+
+// doubted marks a refusal to send a file that was listed, so that try asks a few more times.
+// Proxies and stores send a stray 400, 401 or 403 while they change keys or drop a connection.
+func doubted(err error) error {
+	if r, ok := errors.AsType[*refusal](err); ok {
+		r.doubt = r.status == http.StatusBadRequest || errors.Is(r, fs.ErrPermission)
+	}
+	return err
 }
 
 // unavailable reports whether the server is busy or broken.
@@ -126,6 +136,28 @@ func unreachable(err error) bool {
 // server that is down.
 type fallbackKey struct{}
 
+type timeoutKey struct{}
+
+// WithTimeout returns a context in which requests wait out an outage for the given time. 0 means
+// 5 minutes.
+func WithTimeout(ctx context.Context, timeout time.Duration) context.Context {
+	return context.WithValue(ctx, timeoutKey{}, timeout)
+}
+
+// timeoutOf returns how long requests wait out an outage, and whether the user has chosen that.
+func timeoutOf(ctx context.Context) (timeout time.Duration, chosen bool) {
+	if timeout, _ := ctx.Value(timeoutKey{}).(time.Duration); timeout > 0 {
+		return timeout, true
+	}
+	return patience, false
+}
+
+// deadlineOf returns how long one request may go without progress.
+func deadlineOf(ctx context.Context) time.Duration {
+	timeout, _ := timeoutOf(ctx)
+	return min(max(timeout, time.Second), deadline)
+}
+
 // brokeOff returns the error for a response that ends early. It isn't io.ErrUnexpectedEOF, which
 // decoders take for a truncated file.
 func brokeOff(done, all int64, err error) error {
@@ -144,11 +176,13 @@ type advanced struct{ error }
 // try calls do up to n times, until it succeeds or another try is in vain. The waits between the
 // calls grow, and are random, so that many processes don't come back at once.
 //
-// If the server of the URL name is down, try goes on until patience ends. With fewTries, it needs a
-// sign that the address is right. Waits that the server asks for are counted separately.
+// If the server of the URL name is down, try goes on until the timeout. With fewTries, it needs a
+// sign that the address is right, or a timeout that the user has chosen. Waits that the server asks
+// for count only against such a timeout.
 func try(ctx context.Context, name string, n int, do func(ctx context.Context) error) (err error) {
 	defer func() { err = fault.MarkUnreadable(err) }()
 	h, fallback := settingsOf(ctx).host(name), ctx.Value(fallbackKey{}) != nil
+	timeout, chosen := timeoutOf(ctx)
 	start, wait, failed, told := time.Now(), minWait, 0, 0
 	for {
 		late, err := once(ctx, do)
@@ -162,7 +196,7 @@ func try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case late:
-			err = fmt.Errorf("%w in time after %v", errNoAnswer, deadline)
+			err = fmt.Errorf("%w in time after %v", errNoAnswer, deadlineOf(ctx))
 		}
 		known := h.answered.Load() && !fallback
 		if !temporary(err) && !(known && errors.Is(err, errNoHost)) || late && fallback {
@@ -170,28 +204,36 @@ func try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 		}
 		r, refused := errors.AsType[*refusal](err)
 		busy := refused && (r.status == http.StatusTooManyRequests || r.status == http.StatusServiceUnavailable && !fallback)
-		if busy || known {
+		if busy || known || chosen && !fallback {
 			n = tries
 		}
 		pause := wait/2 + rand.N(wait/2)
 		wait = min(2*wait, maxWait)
 		switch down := time.Since(start); {
 		case busy && r.after > 0:
-			if told++; told > toldWaits && down > patience {
+			if told++; told > toldWaits && down > timeout {
 				return err
+			}
+			if chosen && down+r.after > timeout {
+				return fmt.Errorf("%w (it asks for a wait of %v, which would exceed Options.Timeout of %v)", err, r.after, timeout)
 			}
 			warnWait(ctx, r)
 			pause, wait = r.after+time.Second+rand.N(minWait), minWait // servers round to seconds
-			if r.after > maxWait && told < toldWaits {
+			if r.after > maxWait && told < toldWaits && !chosen {
 				start = start.Add(pause)
 			}
 		case n == tries && (unreachable(err) || broken(err)):
-			if down > patience {
-				return fmt.Errorf("%w (tried for %v)", err, patience)
+			if down >= timeout {
+				return fmt.Errorf("%w (tried for %v: Options.Timeout sets how long)", err, timeout)
 			}
 			h.fails(ctx, down, err)
+			pause = min(pause, timeout-down)
+		case refused && r.doubt && !r.renew:
+			if failed++; failed >= fewTries {
+				return err
+			}
 		default:
-			if failed++; failed >= n || down > 2*deadline && late {
+			if failed++; failed >= n || down > 2*deadline && late || chosen && down >= timeout {
 				return err
 			}
 		}
@@ -209,7 +251,7 @@ type deadlineKey struct{}
 func once(ctx context.Context, do func(ctx context.Context) error) (late bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	timer := time.AfterFunc(deadline, cancel)
+	timer := time.AfterFunc(deadlineOf(ctx), cancel)
 	defer timer.Stop()
 	err = do(context.WithValue(ctx, deadlineKey{}, timer))
 	return ctx.Err() != nil, err
@@ -217,14 +259,15 @@ func once(ctx context.Context, do func(ctx context.Context) error) (late bool, e
 
 // watched returns a body that counts its bytes, and moves the deadline of once while they arrive.
 func watched(ctx context.Context, body io.Reader) io.Reader {
-	return &watcher{body: body, counter: counterOf(ctx), timer: ctx.Value(deadlineKey{}).(*time.Timer)}
+	return &watcher{body: body, counter: counterOf(ctx), timer: ctx.Value(deadlineKey{}).(*time.Timer), deadline: deadlineOf(ctx)}
 }
 
 type watcher struct {
-	body    io.Reader
-	counter *counter
-	timer   *time.Timer
-	bytes   int // since the timer was set
+	body     io.Reader
+	counter  *counter
+	timer    *time.Timer
+	deadline time.Duration
+	bytes    int // since the timer was set
 }
 
 func (w *watcher) Read(b []byte) (int, error) {
@@ -232,7 +275,7 @@ func (w *watcher) Read(b []byte) (int, error) {
 	w.counter.add(int64(n))
 	if w.bytes += n; w.bytes >= leastProgress {
 		w.bytes = 0
-		w.timer.Reset(deadline)
+		w.timer.Reset(w.deadline)
 	}
 	return n, err
 }
