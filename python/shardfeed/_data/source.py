@@ -9,7 +9,7 @@ from copy import copy
 from functools import partial
 from typing import Any
 
-from .._batches import collate
+from .._batches import buckets, collate
 from .._options import images as image_options
 from .._options.checks import one_split
 from .._options.reading import config_of, without_defaults
@@ -109,7 +109,9 @@ class Source:
                 raise ValueError(f"transform names column {name!r}, and the rows have {table['names']}")
             if self.collator is None:
                 self.join.types = {c["name"]: c["type"] for c in table["stored"] if c["kind"] == "number" and c["name"] not in self.transform}
-        if table["buckets"]:
+        if table["buckets"] == buckets.GIVEN_LENGTHS:
+            self.join = partial(buckets.padded, self.join)
+        elif table["buckets"]:
             self.join = partial(collate.bucket, self.join, table["buckets"])
         elif self.files.groups:
             self.join = partial(collate.flattened if self.files.flatten else collate.packed, self.join)

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from .._options.warning import warn
+from .arrays import ARRAY, Message
 
 _RESULT, _FAILURE, _WARNING = 0, 1, 2
 _ERRORS = {"missing": FileNotFoundError, "value": ValueError, "data": OSError}
@@ -49,16 +50,19 @@ class Calls:
         return step["Samples"] or [], step["Sources"]
 
     def _exchange(self, request: dict[str, Any]) -> bytearray:
-        text = json.dumps(request).encode()
+        message = Message(request)
         with self._lock:
             try:
-                self.socket.sendall(text)
+                self.socket.sendall(message.text)
                 while True:
                     kind, size = struct.unpack("=2q", self._receive(16))
                     data = self._receive(size)
-                    if kind != _WARNING:
+                    if kind == ARRAY:
+                        message.send_array(self.socket, int(data))
+                    elif kind == _WARNING:
+                        warn_once(data.decode(errors="replace"), self._warned)
+                    else:
                         break
-                    warn_once(data.decode(errors="replace"), self._warned)
             except BaseException as error:
                 self.socket.close()  # the rest of the answer would be taken for the next one
                 if isinstance(error, ConnectionError):

@@ -25,6 +25,10 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 		s.answer(c, nil, refusal{err})
 		return false
 	}
+	if err := r.receiveArrays(c); err != nil {
+		s.answer(c, nil, refusal{err})
+		return false
+	}
 	if r.Parent != 0 {
 		go func() {
 			awaitExit(r.Parent)
