@@ -5,7 +5,6 @@ package disk
 import (
 	"math"
 	"path/filepath"
-	"slices"
 
 	"golang.org/x/sys/unix"
 )
@@ -17,15 +16,20 @@ func Free(dir string) (free, size int64) {
 	if unix.Statfs(dir, &s) != nil {
 		return math.MaxInt64, 0
 	}
-	return int64(s.Bavail) * int64(s.Bsize), int64(s.Blocks) * int64(s.Bsize)
+	return spaceOf(&s)
 }
 
-// The type numbers of network file systems, as in Linux's magic.h: NFS, SMB, CIFS, SMB2,
-// Lustre, GPFS, Ceph, AFS, BeeGFS.
-var shared = []int64{0x6969, 0x517b, 0xff534d42, 0xfe534d42, 0x0bd00bd0, 0x47504653, 0x00c36400, 0x5346414f, 0x19830326}
+// spaceOf is Free for a result of statfs. Mounts of buckets report no blocks, or absurdly many.
+func spaceOf(s *unix.Statfs_t) (free, size int64) {
+	block := blockSize(s)
+	if s.Blocks == 0 || block <= 0 || max(s.Blocks, s.Bavail) > uint64(math.MaxInt64/2/block) {
+		return math.MaxInt64, 0
+	}
+	return int64(s.Bavail) * block, int64(s.Blocks) * block
+}
 
 // Shared reports whether a directory, or the nearest one above it that exists, lies on a
-// network file system.
+// network file system or a mounted bucket.
 func Shared(dir string) bool {
 	var s unix.Statfs_t
 	for unix.Statfs(dir, &s) != nil {
@@ -35,5 +39,14 @@ func Shared(dir string) bool {
 		}
 		dir = parent
 	}
-	return slices.Contains(shared, int64(uint32(s.Type)))
+	return isRemote(dir, &s)
+}
+
+// MaxOpen returns how many files and sockets the process can have open.
+func MaxOpen() int {
+	var limit unix.Rlimit
+	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) != nil {
+		return 1024
+	}
+	return int(min(limit.Cur, math.MaxInt32))
 }
