@@ -47,6 +47,6 @@ func PinChunk(dir string) (release func()) {
 	}
 	defer unix.Close(fd)
 	_ = unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB) // rows stay readable without it
-	page, _ := unix.Mmap(fd, 0, 1, unix.PROT_NONE, unix.MAP_SHARED)
+	page, _ := unix.Mmap(fd, 0, 1, unix.PROT_NONE, unix.MAP_PRIVATE)
 	return func() { _ = unix.Munmap(page) }
 }

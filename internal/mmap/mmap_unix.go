@@ -11,8 +11,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func mapFile(f *os.File, size int) ([]byte, error) {
-	return unix.Mmap(int(f.Fd()), 0, size, unix.PROT_READ, unix.MAP_SHARED)
+func mapFile(f *os.File, size int) (b []byte, err error) {
+	err = shareOrNot(func(sharing int) error {
+		b, err = unix.Mmap(int(f.Fd()), 0, size, unix.PROT_READ, sharing)
+		return err
+	})
+	return b, err
+}
+
+// shareOrNot calls mmap with MAP_SHARED, and with MAP_PRIVATE if the file system refuses that, as
+// FUSE does with the option direct_io. Nothing is written, so both use the same pages.
+func shareOrNot(mmap func(sharing int) error) error {
+	err := mmap(unix.MAP_SHARED)
+	if err == unix.ENODEV {
+		err = mmap(unix.MAP_PRIVATE)
+	}
+	if err == unix.ENODEV {
+		return fmt.Errorf("%w: its file system can't map files into memory: copy the data to a local disk, or open a bucket by its URL; for a file of the cache, set SHARDFEED_CACHE to a local disk", err)
+	}
+	return err
 }
 
 // reserve reserves n bytes of address space.
@@ -28,8 +45,10 @@ func vacate(b []byte) error {
 
 // mapAt maps the file at the address of b.
 func mapAt(b []byte, f *os.File) error {
-	_, err := unix.MmapPtr(int(f.Fd()), 0, unsafe.Pointer(unsafe.SliceData(b)), uintptr(len(b)), unix.PROT_READ, unix.MAP_SHARED|unix.MAP_FIXED)
-	return err
+	return shareOrNot(func(sharing int) error {
+		_, err := unix.MmapPtr(int(f.Fd()), 0, unsafe.Pointer(unsafe.SliceData(b)), uintptr(len(b)), unix.PROT_READ, sharing|unix.MAP_FIXED)
+		return err
+	})
 }
 
 const (

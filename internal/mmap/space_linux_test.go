@@ -82,3 +82,19 @@ func TestExplain(t *testing.T) {
 		t.Errorf("MaxFiles is %d, with a limit of %d mappings", n, maxMaps())
 	}
 }
+
+func TestFileSystemWithoutSharedMappings(t *testing.T) {
+	directIO := func(sharing int) error {
+		if sharing == unix.MAP_SHARED {
+			return unix.ENODEV
+		}
+		return nil
+	}
+	if err := shareOrNot(directIO); err != nil {
+		t.Errorf("if private mappings work: %v", err)
+	}
+	err := shareOrNot(func(int) error { return unix.ENODEV })
+	if !errors.Is(err, unix.ENODEV) || !strings.Contains(err.Error(), "copy the data to a local disk") {
+		t.Errorf("if no mapping works: %v", err)
+	}
+}
