@@ -18,7 +18,7 @@ import (
 // large sizes, separate processes and other systems.
 type Config struct {
 	// Workloads and Measures are names from List. nil means all but the
-	// measures shares, many-shards and growth. The name scale selects all
+	// measures that List marks "only if named". The name scale selects all
 	// measures that start with scale/. If Workloads is set, measures without a
 	// workload are left out.
 	Workloads, Measures []string
@@ -39,6 +39,8 @@ type Config struct {
 	Program []string
 	// Peers selects other systems as baselines. nil means none.
 	Peers *Peers
+	// Order is the order of the measures remote/ and soak. "" means streaming:auto.
+	Order string
 	// Growth has the options of the measure growth.
 	Growth Growth
 	// Progress is called before each measure on each workload. nil means no
@@ -83,6 +85,9 @@ var measures = []measure{
 var largeMeasures = []measure{
 	{"shares", "what one machine of 6 to 256 downloads of 1,024 indexed shards of 2 MB (only if named)", noWorkload, measureShares},
 	{"many-shards", "the first batch of one rank of 1,000, from 100,000 indexed shards with 10 billion rows (only if named)", noWorkload, measureManyShards},
+	{"remote/start", "what one of 8 ranks downloads before its first batch of 256, from 1,024 shards of 128 MiB (only if named)", noWorkload, measureRemoteStart},
+	{"remote/epoch", "what one machine downloads in an epoch with that batch, from 1,024 shards of 2 MiB (only if named)", noWorkload, measureRemoteEpoch},
+	{"remote/sources", "first batch, idle cores and downloads of 8 processes that mix 100 sources (only if named)", noWorkload, measureRemoteSources},
 	{"growth", "what ten times the rows, columns, keys or files cost in JSON lines, CSV and Parquet; needs python3 with pyarrow (only if named)", noWorkload, measureGrowth},
 }
 

@@ -22,7 +22,12 @@ func peakMemory() int64 {
 // statusBytes returns a size that Linux reports for this process, or 0.
 func statusBytes(name string) int64 {
 	status, _ := os.ReadFile("/proc/self/status")
-	_, rest, _ := strings.Cut(string(status), name+":")
+	return sizeIn(status, name)
+}
+
+// sizeIn returns the bytes of a line such as "VmHWM: 12 kB" in a file of /proc, or 0.
+func sizeIn(file []byte, name string) int64 {
+	_, rest, _ := strings.Cut(string(file), name+":")
 	var kilobytes int64
 	_, _ = fmt.Sscan(rest, &kilobytes)
 	return kilobytes << 10

@@ -22,9 +22,10 @@ const taskVariable = "SHARDFEED_BENCH"
 // in all-reduces with another rank, which it finds through that file.
 // Otherwise, it loads one batch.
 type task struct {
-	File  string      `json:",omitempty"`
-	First *firstBatch `json:",omitempty"` // replaces the workload
-	Table *readTable  `json:",omitempty"` // replaces the workload
+	File    string       `json:",omitempty"`
+	First   *firstBatch  `json:",omitempty"` // replaces the workload
+	Table   *readTable   `json:",omitempty"` // replaces the workload
+	Mixture *mixtureRank `json:",omitempty"` // replaces the workload
 
 	Workload, Dir string `json:",omitempty"`
 	Seed          uint64
@@ -83,6 +84,9 @@ func Rank(ctx context.Context) error {
 	}
 	if t.First != nil {
 		return t.First.run(ctx, t.Seed)
+	}
+	if t.Mixture != nil {
+		return t.Mixture.run(ctx, t.Seed)
 	}
 	if t.Table != nil {
 		return t.Table.run(ctx)

@@ -28,6 +28,13 @@ type Result struct {
 	Spread float64 `json:"-"`
 }
 
+// Target is the baseline of results whose AgainstValue is the highest acceptable Value.
+const Target = "the target"
+
+func withTarget(measure, workload string, value, target float64, unit string) Result {
+	return Result{Measure: measure, Workload: workload, Value: value, Unit: unit, Against: Target, AgainstValue: target}
+}
+
 // line is a Result in a file. Read accepts a spread, but results are written
 // without it.
 type line struct {

@@ -14,11 +14,11 @@ func measureShares(ctx context.Context, c Config, _ *workload.Data, compare func
 		if err != nil {
 			return err
 		}
-		s, err := newStore(ctx, c.Dir, file, 1024)
+		s, err := newStore(ctx, c.Dir, file, 1, 1024)
 		if err != nil {
 			return err
 		}
-		results, err := s.shares(ctx, pipe.Config{BatchSize: 16, Seed: c.Seed}, 6, 7, 8, 24, 256)
+		results, err := s.shares(ctx, pipe.Config{Order: "streaming", BatchSize: 16, Seed: c.Seed}, 6, 7, 8, 24, 256)
 		s.close()
 		if err != nil {
 			return err
@@ -35,7 +35,7 @@ func (s *store) shares(ctx context.Context, cfg pipe.Config, machines ...int) (r
 	add := func(what string, percent, target float64) {
 		r := Result{Workload: fmt.Sprintf("%s, 1 of %d, %s", s.suffix, cfg.World, what), Measure: "shares", Value: percent, Unit: "percent"}
 		if target > 0 {
-			r.Against, r.AgainstValue = "the target", target
+			r.Against, r.AgainstValue = Target, target
 		}
 		results = append(results, r)
 	}
@@ -82,8 +82,8 @@ func (s *store) download(ctx context.Context, cfg pipe.Config, skip, epochs int)
 	if err := s.reset(); err != nil {
 		return d, err
 	}
-	cfg.Order, cfg.Cache = "streaming", s.cache()
-	p, err := pipe.Open(ctx, s.index(), cfg)
+	cfg.Cache = s.cache()
+	p, err := pipe.Open(ctx, s.index(0), cfg)
 	if err != nil {
 		return d, err
 	}
@@ -92,7 +92,7 @@ func (s *store) download(ctx context.Context, cfg pipe.Config, skip, epochs int)
 	for epoch := range epochs {
 		for b, err := range p.Epoch(ctx, epoch, skip) {
 			if err == nil {
-				err = checkIDs(b, s.rows)
+				err = checkRows(b, s.rows)
 			}
 			if err != nil {
 				return d, err

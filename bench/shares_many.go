@@ -21,7 +21,7 @@ func measureManyShards(ctx context.Context, c Config, _ *workload.Data, compare 
 	if err != nil {
 		return err
 	}
-	s, err := newStore(ctx, c.Dir, file, 100_000)
+	s, err := newStore(ctx, c.Dir, file, 1, 100_000)
 	if err != nil {
 		return err
 	}
@@ -30,13 +30,13 @@ func measureManyShards(ctx context.Context, c Config, _ *workload.Data, compare 
 		if err := s.reset(); err != nil {
 			return err
 		}
-		u, err := c.runChild(ctx, task{First: &firstBatch{s.index(), s.cache(), s.rows, i == 1}, Seed: c.Seed})
+		u, err := c.runChild(ctx, task{First: &firstBatch{s.index(0), s.cache(), s.rows, i == 1}, Seed: c.Seed})
 		if err != nil {
 			return err
 		}
 		err = compareOnce(compare,
-			Result{Workload: name, Measure: "many-shards", Against: "the target", Value: u.seconds, AgainstValue: 2, Unit: "s"},
-			Result{Workload: name, Measure: "many-shards", Against: "the target", Value: u.megabytes, AgainstValue: 300, Unit: "MB"})
+			withTarget("many-shards", name, u.seconds, 2, "s"),
+			withTarget("many-shards", name, u.megabytes, 300, "MB"))
 		if err != nil {
 			return err
 		}
@@ -68,7 +68,7 @@ func (f *firstBatch) run(ctx context.Context, seed uint64) error {
 			return err
 		}
 		reportToParent()
-		return checkIDs(b, f.Rows)
+		return checkRows(b, f.Rows)
 	}
 	return errors.New("bench: the epoch has no batches")
 }

@@ -1,57 +1,57 @@
 package bench
 
 import (
-	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
+	"path"
 	"path/filepath"
 	"time"
 
-	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// checkIDs fails unless a batch has the right rows of shards with this many rows.
-func checkIDs(b *batch.Batch, rows int) error {
-	for i, id := range batch.View[int64](b.Column("id")) {
-		if int(id) != b.Samples[i]%rows {
-			return fmt.Errorf("sample %d has the id %d", b.Samples[i], id)
-		}
-	}
-	return nil
-}
-
-// store is a loopback server with many copies of a shard, and their index.
+// store is a loopback server with many stamped copies of a shard. They are divided evenly among
+// some sources, in order, and each source has an index.
 type store struct {
 	shardFile
-	server *testserver.Server
-	dir    string // for the index and for caches
-	copies int
+	stamps  []int64 // offsets in the file
+	server  *testserver.Server
+	dir     string // for the indexes and for caches
+	copies  int    // in all sources together
+	sources int
 }
 
-const indexName = "data.index"
-
 // newStore starts a store, with a temporary directory below dir. The caller closes it.
-func newStore(ctx context.Context, dir string, file shardFile, copies int) (*store, error) {
+func newStore(ctx context.Context, dir string, file shardFile, sources, shardsEach int) (*store, error) {
 	dir, err := tempDir(dir, "shares-")
 	if err != nil {
 		return nil, err
 	}
-	s := &store{shardFile: file, dir: dir, copies: copies}
+	s := &store{shardFile: file, stamps: findStamps(file.data), dir: dir, copies: sources * shardsEach, sources: sources}
 	s.server = testserver.Start(nil, s)
-	pattern := fmt.Sprintf("%s/{000000..%06d}.%s", s.server.URL, copies-1, s.suffix)
-	opts := shards.Options{Context: ctx, Cache: s.cache(), Warn: func(string) {}}
-	if _, err := shards.WriteIndex(pattern, filepath.Join(s.dir, indexName), shards.IndexOptions{Options: opts}); err != nil {
-		s.close()
-		return nil, err
+	opts := shards.IndexOptions{Options: shards.Options{Context: ctx, Cache: s.cache(), Warn: func(string) {}}}
+	for source := range sources {
+		if _, err := shards.WriteIndex(s.pattern(source), filepath.Join(s.dir, path.Base(s.index(source))), opts); err != nil {
+			s.close()
+			return nil, err
+		}
 	}
 	return s, nil
 }
 
-func (s *store) index() string { return s.server.URL + "/" + indexName }
+// pattern returns the URL that names all shards of a source.
+func (s *store) pattern(source int) string {
+	each := s.copies / s.sources
+	return fmt.Sprintf("%s/{%06d..%06d}.%s", s.server.URL, source*each, (source+1)*each-1, s.suffix)
+}
+
+// index returns the URL of a source's index.
+func (s *store) index(source int) string { return fmt.Sprintf("%s/%d.index", s.server.URL, source) }
+
 func (s *store) cache() string { return filepath.Join(s.dir, "cache") }
 
 func (s *store) close() {
@@ -70,9 +70,10 @@ func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch i, ok := s.shardAt(r.URL.Path); {
 	case ok:
 		w.Header().Set("ETag", fmt.Sprintf(`"%d"`, i))
-		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(s.data))
-	case r.URL.Path == "/"+indexName:
-		http.ServeFile(w, r, filepath.Join(s.dir, indexName))
+		shard := stampedFile{s.data, s.stamps, stamp(i)}
+		http.ServeContent(w, r, "", time.Time{}, io.NewSectionReader(shard, 0, int64(len(s.data))))
+	case path.Ext(r.URL.Path) == ".index":
+		http.ServeFile(w, r, filepath.Join(s.dir, path.Base(r.URL.Path)))
 	default:
 		http.NotFound(w, r)
 	}
@@ -84,13 +85,24 @@ func (s *store) reset() error {
 	return os.RemoveAll(s.cache())
 }
 
-// percent returns what was sent, in percent of all shards. It leaves out some shards.
-func (s *store) percent(except map[int]bool) float64 {
-	sum := int64(0)
+// fetches returns how often each shard was sent, by its number: the bytes sent over its size.
+func (s *store) fetches() []float64 {
+	times := make([]float64, s.copies)
 	for _, r := range s.server.Requests("") {
-		if i, ok := s.shardAt(r.Path); ok && !except[i] {
-			sum += r.Bytes
+		if i, ok := s.shardAt(r.Path); ok {
+			times[i] += float64(r.Bytes) / float64(len(s.data))
 		}
 	}
-	return 100 * float64(sum) / float64(s.copies) / float64(len(s.data))
+	return times
+}
+
+// percent returns what was sent, in percent of all shards. It leaves out some shards.
+func (s *store) percent(except map[int]bool) float64 {
+	sum := 0.0
+	for i, times := range s.fetches() {
+		if !except[i] {
+			sum += times
+		}
+	}
+	return 100 * sum / float64(s.copies)
 }

@@ -17,12 +17,12 @@ func TestShares(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := newStore(t.Context(), t.TempDir(), file, 128)
+		s, err := newStore(t.Context(), t.TempDir(), file, 1, 128)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer s.close()
-		results, err := s.shares(t.Context(), pipe.Config{BatchSize: 2, Workers: 2, Prefetch: 4}, machines...)
+		results, err := s.shares(t.Context(), pipe.Config{Order: "streaming", BatchSize: 2, Workers: 2, Prefetch: 4}, machines...)
 		if err != nil || len(results) < 4*len(machines) {
 			t.Fatal(results, err)
 		}

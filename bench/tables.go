@@ -26,18 +26,14 @@ type shardFile struct {
 	data   []byte
 }
 
-// parquetShard returns a shard with random rows of some bytes. Its column id numbers the rows.
+// parquetShard returns a shard with rows of some bytes, for a store: see checkRows.
 func parquetShard(rows, size int) (shardFile, error) {
 	type row struct {
 		ID   int64  `parquet:"id"`
 		Data []byte `parquet:"data"`
 	}
 	random := rand.NewChaCha8([32]byte{})
-	return parquetOf(rows, func(id int64) row {
-		data := make([]byte, size)
-		random.Read(data)
-		return row{id, data}
-	})
+	return parquetOf(rows, func(id int64) row { return row{id, rowData(random, int(id), size)} })
 }
 
 func parquetOf[T any](n int, row func(id int64) T) (shardFile, error) {
@@ -55,7 +51,7 @@ func tarShard(rows, size int) (shardFile, error) {
 	var file bytes.Buffer
 	var err error
 	w := tar.NewWriter(&file)
-	random, data := rand.NewChaCha8([32]byte{}), make([]byte, size)
+	random := rand.NewChaCha8([32]byte{})
 	add := func(name string, data []byte) {
 		if err == nil {
 			err = w.WriteHeader(&tar.Header{Name: name, Mode: 0o644, Size: int64(len(data))})
@@ -65,9 +61,8 @@ func tarShard(rows, size int) (shardFile, error) {
 		}
 	}
 	for i := range rows {
-		random.Read(data)
 		add(fmt.Sprintf("%06d.id", i), fmt.Append(nil, i))
-		add(fmt.Sprintf("%06d.data", i), data)
+		add(fmt.Sprintf("%06d.data", i), rowData(random, i, size))
 	}
 	err = errors.Join(err, w.Close())
 	return shardFile{"tar", rows, file.Bytes()}, err

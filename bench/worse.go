@@ -17,6 +17,7 @@ type Change struct {
 // If both results have a ratio, Worse compares the ratios, because the machine
 // may have been faster or less busy before. A ratio to our own code also falls
 // if that code gets faster. Then both the ratio and the value must be worse.
+// A value below a tenth of its target is never worse.
 func Worse(before, after []Result) (worse []Change, compared int) {
 	earlier := map[Result]Result{}
 	for _, r := range before {
@@ -28,6 +29,9 @@ func Worse(before, after []Result) (worse []Change, compared int) {
 			continue
 		}
 		compared++
+		if now.Against == Target && now.Value < now.AgainstValue/10 {
+			continue // such as the CPU time of idle ranks, which is a few ticks or none
+		}
 		c := Change{was, now, now.Ratio / was.Ratio}
 		values := Result{Value: now.Value, AgainstValue: was.Value, Unit: now.Unit, Against: "before"}
 		if values.compare(); now.Ratio == 0 || was.Ratio == 0 {

@@ -106,6 +106,9 @@ func (o *options) run(cmd *cobra.Command) error {
 	if err := o.recipes.check(cmd.Flags()); err != nil {
 		return cli.Usage(err)
 	}
+	if err := o.remoteOptions(cmd.Flags()); err != nil {
+		return cli.Usage(err)
+	}
 	switch {
 	case cmd.Flags().Changed("data"):
 		return o.runData(cmd)

@@ -126,7 +126,12 @@ func printResults(w io.Writer, results []bench.Result) error {
 			continue
 		}
 		fmt.Fprintf(out, "  %s\t%s %s", name, chart.Number(r.Value), r.Unit)
-		if r.Against != "" {
+		if r.Against == bench.Target {
+			fmt.Fprintf(out, "\tneeded: at most %s", chart.Number(r.AgainstValue))
+			if r.Value > r.AgainstValue {
+				fmt.Fprint(out, "\tmissed")
+			}
+		} else if r.Against != "" {
 			fmt.Fprintf(out, "\t%s × %s\t±%.0f %%", chart.Number(r.Ratio), r.Against, 100*r.Spread)
 		}
 		fmt.Fprintln(out)

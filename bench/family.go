@@ -1,0 +1,99 @@
+package bench
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+)
+
+// needProc fails on systems on which a family can't be measured.
+func needProc() error {
+	if _, err := os.Stat("/proc/self/smaps_rollup"); err != nil {
+		return fmt.Errorf("this measure needs Linux: %w", err)
+	}
+	return nil
+}
+
+// family measures some processes and their descendants. A process that it has seen once stays a
+// member if its parent dies, so that what a kill leaves behind counts too.
+type family struct {
+	started map[int]int64 // the start time of each member, since process IDs are reused
+}
+
+// process has some fields of /proc/PID/stat. Times are in ticks.
+type process struct {
+	pid, parent  int
+	cpu, started int64
+}
+
+const ticksPerSecond = 100
+
+// readProcess returns false if the process has ended.
+func readProcess(pid int) (process, bool) {
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:])) // after the name
+	if len(fields) < 20 || fields[0] == "Z" {
+		return process{}, false
+	}
+	field := func(number int) int64 { // as proc(5) counts them
+		n, _ := strconv.ParseInt(fields[number-3], 10, 64)
+		return n
+	}
+	return process{pid: pid, parent: int(field(4)), cpu: field(14) + field(15), started: field(22)}, true
+}
+
+func (f *family) add(pid int) {
+	if f.started == nil {
+		f.started = map[int]int64{}
+	}
+	if p, ok := readProcess(pid); ok {
+		f.started[pid] = p.started
+	}
+}
+
+// members returns the processes that are alive.
+func (f *family) members() (found []process) {
+	children := map[int][]process{}
+	entries, _ := os.ReadDir("/proc")
+	for _, entry := range entries {
+		pid, err := strconv.Atoi(entry.Name())
+		if err != nil {
+			continue
+		}
+		p, alive := readProcess(pid)
+		if started, known := f.started[pid]; alive && known && started == p.started {
+			found = append(found, p)
+		} else if alive {
+			children[p.parent] = append(children[p.parent], p)
+		}
+	}
+	clear(f.started)
+	for i := 0; i < len(found); i++ {
+		f.started[found[i].pid] = found[i].started
+		found = append(found, children[found[i].pid]...)
+	}
+	return found
+}
+
+// cpuSeconds returns the CPU time of the members that are alive.
+func (f *family) cpuSeconds() float64 {
+	var ticks int64
+	for _, p := range f.members() {
+		ticks += p.cpu
+	}
+	return float64(ticks) / ticksPerSecond
+}
+
+// holdings returns the open descriptors of all members, and the bytes of their anonymous and shared
+// memory. Each page counts once, and mapped files don't count.
+func (f *family) holdings() (descriptors int, memory int64) {
+	for _, p := range f.members() {
+		open, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", p.pid))
+		descriptors += len(open)
+		sizes, _ := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", p.pid))
+		memory += sizeIn(sizes, "Pss_Anon") + sizeIn(sizes, "Pss_Shmem")
+	}
+	return descriptors, memory
+}

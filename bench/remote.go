@@ -1,0 +1,119 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/shardfeed/shardfeed/bench/workload"
+	"github.com/shardfeed/shardfeed/internal/testserver"
+	pipe "github.com/shardfeed/shardfeed/pipeline"
+)
+
+// remoteShape describes the Parquet shards in a store, and the ranks that read them.
+type remoteShape struct {
+	sources, shards int // shards of each source
+	rows, rowBytes  int // of each shard
+	ranks, batch    int // batch of each rank
+}
+
+func (shape remoteShape) newStore(ctx context.Context, dir string) (*store, error) {
+	file, err := parquetShard(shape.rows, shape.rowBytes)
+	if err != nil {
+		return nil, err
+	}
+	return newStore(ctx, dir, file, shape.sources, shape.shards)
+}
+
+// middleRank returns the settings of one rank.
+func (shape remoteShape) middleRank(c Config) pipe.Config {
+	return pipe.Config{Order: c.remoteOrder(), Seed: c.Seed, BatchSize: shape.batch, Rank: shape.ranks / 2, World: shape.ranks}
+}
+
+func (c Config) remoteOrder() string { return cmp.Or(c.Order, "streaming:64") }
+
+func measureRemoteStart(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
+	shape := remoteShape{sources: 1, shards: 1024, rows: 1024, rowBytes: 128 << 10, ranks: 8, batch: 256}
+	r, err := shape.firstStep(ctx, c, 2e9)
+	if err != nil {
+		return err
+	}
+	return compareOnce(compare, r)
+}
+
+// firstStep measures the bytes that are served until a rank has its first batch. To spare the
+// disk, it gives up after twice the target.
+func (shape remoteShape) firstStep(ctx context.Context, c Config, target int64) (Result, error) {
+	s, err := shape.newStore(ctx, c.Dir)
+	if err != nil {
+		return Result{}, err
+	}
+	defer s.close()
+	if err := s.reset(); err != nil {
+		return Result{}, err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	tooMuch := errors.New("too many bytes were served")
+	s.server.SetFault(testserver.Hook(func(http.ResponseWriter, *http.Request) {
+		if s.server.Bytes("") > 2*target {
+			cancel(tooMuch)
+		}
+	}))
+	what := "served before step 1"
+	served, err := s.bytesUntilFirstBatch(ctx, shape.middleRank(c))
+	if err != nil && errors.Is(context.Cause(ctx), tooMuch) {
+		what = "served when the run was stopped, before step 1"
+		served = s.server.Bytes("")
+	} else if err != nil {
+		return Result{}, err
+	}
+	return withTarget("remote/start", what, float64(served)/1e9, float64(target)/1e9, "GB"), nil
+}
+
+func (s *store) bytesUntilFirstBatch(ctx context.Context, cfg pipe.Config) (int64, error) {
+	cfg.Cache = s.cache()
+	p, err := pipe.Open(ctx, s.index(0), cfg)
+	if err != nil {
+		return 0, err
+	}
+	defer p.Close()
+	for b, err := range p.Epoch(ctx, 0, 0) {
+		if err != nil {
+			return 0, err
+		}
+		served := s.server.Bytes("")
+		return served, checkRows(b, s.rows)
+	}
+	return 0, errors.New("the epoch has no batches")
+}
+
+func measureRemoteEpoch(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
+	shape := remoteShape{sources: 1, shards: 1024, rows: 1024, rowBytes: 2 << 10, batch: 256}
+	results, err := shape.epochShares(ctx, c, 7, 8, 24)
+	if err != nil {
+		return err
+	}
+	return compareOnce(compare, results...)
+}
+
+// epochShares measures the share of the data that a machine with one rank fetches in an epoch.
+func (shape remoteShape) epochShares(ctx context.Context, c Config, machines ...int) (results []Result, err error) {
+	s, err := shape.newStore(ctx, c.Dir)
+	if err != nil {
+		return nil, err
+	}
+	defer s.close()
+	for _, n := range machines {
+		shape.ranks = n
+		d, err := s.download(ctx, shape.middleRank(c), 0, 1)
+		if err != nil {
+			return nil, err
+		}
+		what := fmt.Sprintf("fetched by 1 of %d machines", n)
+		results = append(results, withTarget("remote/epoch", what, d.epochs[0], 115/float64(n), "percent"))
+	}
+	return results, nil
+}

@@ -1,0 +1,206 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/bench/workload"
+	pipe "github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// sourcesRun is the measure remote/sources: the ranks of one machine read a mixture of many
+// sources. Each rank is a process, and they share a cache.
+type sourcesRun struct {
+	remoteShape
+	descriptors int           // ulimit -n of a rank
+	patience    time.Duration // for the first batch
+	window      time.Duration // for which the idle ranks are watched, several times
+}
+
+func measureRemoteSources(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
+	if c.Program == nil {
+		return nil
+	}
+	shape := remoteShape{sources: 100, shards: 8, rows: 512, rowBytes: 2 << 10, ranks: 8, batch: 256}
+	run := sourcesRun{remoteShape: shape, descriptors: 1024, patience: 30 * time.Second, window: 2 * time.Second}
+	s, err := shape.newStore(ctx, c.Dir)
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	for _, indexed := range []bool{true, false} {
+		results, err := run.measure(ctx, c, s, indexed)
+		if err != nil {
+			return err
+		}
+		if err := compareOnce(compare, results...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// measure starts the ranks with an empty cache. They pause after their first batch, and then read
+// the rest of the epoch.
+func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed bool) ([]Result, error) {
+	if err := errors.Join(needProc(), s.reset()); err != nil {
+		return nil, err
+	}
+	name, urlOf := "indexed", s.index
+	if !indexed {
+		name, urlOf = "no index", s.pattern
+	}
+	rank := mixtureRank{Order: c.remoteOrder(), Cache: s.cache(), Rows: run.rows, Batch: run.batch, World: run.ranks}
+	for source := range run.sources {
+		rank.Sources = append(rank.Sources, urlOf(source))
+	}
+
+	ctx, cancel := context.WithCancel(ctx)
+	group, ctx := errgroup.WithContext(ctx)
+	defer group.Wait()
+	defer cancel()
+	program := slices.Concat([]string{"sh", "-c", `ulimit -n "$0" && exec "$@"`, strconv.Itoa(run.descriptors)}, c.Program)
+	paused := make(chan io.Closer, run.ranks)
+	var ranks family
+	began := time.Now()
+	for i := range run.ranks {
+		rank.Rank = i
+		cmd := task{Mixture: &rank, Seed: c.Seed}.command(ctx, program)
+		cmd.Env = append(cmd.Env, fmt.Sprint("LOCAL_RANK=", i), fmt.Sprint("LOCAL_WORLD_SIZE=", run.ranks))
+		stdin, err := cmd.StdinPipe()
+		if err != nil {
+			return nil, err
+		}
+		stdout, err := cmd.StdoutPipe()
+		if err != nil {
+			return nil, err
+		}
+		if err := cmd.Start(); err != nil {
+			return nil, err
+		}
+		ranks.add(cmd.Process.Pid)
+		group.Go(func() error {
+			if _, err := stdout.Read(make([]byte, 1)); err == nil {
+				paused <- stdin
+			}
+			if err := cmd.Wait(); err != nil {
+				return fmt.Errorf("rank %d: %w", i, err)
+			}
+			return nil
+		})
+	}
+
+	const measure = "remote/sources"
+	giveUp := time.After(run.patience)
+	var inputs []io.Closer
+	for range run.ranks {
+		select {
+		case stdin := <-paused:
+			inputs = append(inputs, stdin)
+		case <-giveUp:
+			return []Result{withTarget(measure, name+", stopped before the first batch", run.patience.Seconds(), 5, "s")}, nil
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+	firstBatch := time.Since(began).Seconds()
+	startCPU := ranks.cpuSeconds()
+	idle, err := run.idleCores(ctx, s, &ranks)
+	if err != nil {
+		return nil, err
+	}
+	for _, stdin := range inputs {
+		stdin.Close()
+	}
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+
+	return []Result{
+		withTarget(measure, name+", first batch on all ranks", firstBatch, 5, "s"),
+		{Measure: measure, Workload: name + ", CPU time until then", Value: startCPU, Unit: "s"},
+		withTarget(measure, name+", idle", idle, 0.1, "cores"),
+		withTarget(measure, name+", fetches of a shard", s.percent(nil)/100, 1.15, "times"),
+		{Measure: measure, Workload: name + ", most fetches of a shard", Value: slices.Max(s.fetches()), Unit: "times"},
+	}, nil
+}
+
+// idleCores returns the cores that paused ranks use: the median of three windows without downloads.
+// If the ranks never stop downloading, the last windows count.
+func (run sourcesRun) idleCores(ctx context.Context, s *store, ranks *family) (float64, error) {
+	const windows, mostWindows = 3, 10
+	var cores []float64
+	for i := 0; len(cores) < windows; i++ {
+		served := s.server.Bytes("")
+		cpu := ranks.cpuSeconds()
+		began := time.Now()
+		if err := sleep(ctx, run.window); err != nil {
+			return 0, err
+		}
+		if s.server.Bytes("") == served || i >= mostWindows-windows {
+			cores = append(cores, (ranks.cpuSeconds()-cpu)/time.Since(began).Seconds())
+		}
+	}
+	return median(cores), nil
+}
+
+// sleep waits for some time, or until ctx ends.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// mixtureRank is the task of a process that reads an epoch of a mixture from a store. After the
+// first batch, it prints a line and pauses until its standard input ends.
+type mixtureRank struct {
+	Sources            []string
+	Order, Cache       string
+	Rows               int // of a shard
+	Batch, Rank, World int
+}
+
+func (m *mixtureRank) run(ctx context.Context, seed uint64) error {
+	cfg := pipe.Config{Order: m.Order, Seed: seed, BatchSize: m.Batch, Rank: m.Rank, World: m.World}
+	cfg.Cache = m.Cache
+	p, err := mixtureOf(m.Sources, slices.Repeat([]float64{1}, len(m.Sources))).Open(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	defer p.Close()
+	for b, err := range p.Epoch(ctx, 0, 0) {
+		if err != nil {
+			return err
+		}
+		if err := checkRows(b, m.Rows); err != nil {
+			return err
+		}
+		if b.Index == 0 {
+			fmt.Println()
+			if _, err := io.Copy(io.Discard, os.Stdin); err != nil {
+				return err
+			}
+		}
+	}
+	return p.Close()
+}
+
+func mixtureOf(urls []string, weights []float64) pipe.Dataset {
+	var sets []pipe.Dataset
+	for _, url := range urls {
+		sets = append(sets, pipe.Files(url, shards.Options{}))
+	}
+	return pipe.Mix(sets, weights, 0)
+}

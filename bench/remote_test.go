@@ -1,0 +1,75 @@
+package bench
+
+import (
+	"bytes"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"testing/iotest"
+
+	pipe "github.com/shardfeed/shardfeed/pipeline"
+)
+
+// missed returns the names of the results that miss their targets.
+func missed(results ...Result) (names []string) {
+	for _, r := range results {
+		if r.Against == Target && r.Value > r.AgainstValue {
+			names = append(names, r.Workload)
+		}
+	}
+	return names
+}
+
+func TestStampedFile(t *testing.T) {
+	blank := stamp(unstamped)
+	file := slices.Concat(blank, blank, []byte("between"), blank, []byte("end"))
+	shard := stampedFile{file, findStamps(file), stamp(7)}
+	if err := iotest.TestReader(io.NewSectionReader(shard, 0, int64(len(file))), bytes.ReplaceAll(file, blank, stamp(7))); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestRowsOfAnotherShardAreNoticed(t *testing.T) {
+	s, err := remoteShape{sources: 2, shards: 2, rows: 4, rowBytes: 20}.newStore(t.Context(), t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.close()
+	if err := os.Rename(s.dir+"/1.index", s.dir+"/0.index"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.download(t.Context(), pipe.Config{}, 0, 1); err == nil || !strings.Contains(err.Error(), "has wrong data") {
+		t.Errorf("error %v, want wrong data", err)
+	}
+}
+
+func TestRemoteStart(t *testing.T) {
+	// With plain streaming, the first batch needs 128 shards of about 13 KB.
+	shape := remoteShape{sources: 1, shards: 256, rows: 512, rowBytes: 16, ranks: 2, batch: 128}
+	for _, c := range []struct {
+		order  string
+		target int64
+		missed string
+	}{
+		{"streaming:4", 1_300_000, ""},
+		{"streaming", 1_300_000, "served before step 1"},
+		{"streaming", 20_000, "served when the run was stopped, before step 1"},
+	} {
+		r, err := shape.firstStep(t.Context(), Config{Order: c.order, Dir: t.TempDir()}, c.target)
+		if err != nil || r.Value == 0 || strings.Join(missed(r), "") != c.missed {
+			t.Errorf("%+v: got %+v, %v", c, r, err)
+		}
+	}
+}
+
+func TestRemoteEpoch(t *testing.T) {
+	shape := remoteShape{sources: 1, shards: 64, rows: 64, rowBytes: 2000, batch: 16}
+	for order, misses := range map[string]int{"": 0, "shuffled": 1} {
+		results, err := shape.epochShares(t.Context(), Config{Order: order, Dir: t.TempDir()}, 4)
+		if err != nil || len(missed(results...)) != misses || results[0].Value < 24 {
+			t.Errorf("order %q: got %+v, %v", order, results, err)
+		}
+	}
+}

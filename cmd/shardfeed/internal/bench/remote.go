@@ -1,0 +1,23 @@
+package bench
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+)
+
+// remoteOptions passes flags on to the measures remote and soak. It refuses flags that would have
+// no effect.
+func (o *options) remoteOptions(f *pflag.FlagSet) error {
+	soak := slices.Contains(o.Measures, "soak")
+	remote := slices.ContainsFunc(o.Measures, func(name string) bool { return strings.HasPrefix(name, "remote") })
+	if f.Changed("order") && !f.Changed("data") {
+		if !remote && !soak {
+			return errors.New("--order needs --data, or the measure remote or soak")
+		}
+		o.Order = o.data.cfg.Order
+	}
+	return nil
+}
