@@ -84,6 +84,12 @@ func (s *server) call(ctx context.Context, text []byte) ([]byte, error) {
 			return nil, err
 		}
 		return json.Marshal(stamp)
+	case c.Units:
+		units, err := s.pipeline.Units()
+		if err != nil {
+			return nil, refusal{err}
+		}
+		return json.Marshal(units)
 	case c.Stats != nil:
 		return s.stats(*c.Stats)
 	case c.Rows != nil && s.rows != nil:

@@ -109,6 +109,8 @@ type Call struct {
 	Resolve *batch.Step
 	// Stamp asks for pipeline.Pipeline.Stamp.
 	Stamp bool
+	// Units asks for pipeline.Pipeline.Units.
+	Units bool
 }
 
 // Failure is an error for the other process.
