@@ -81,7 +81,10 @@ func (s *Server) Listen(l net.Listener) error {
 		l.Close()
 		return err
 	}
-	context.AfterFunc(s.ctx, func() { l.Close() })
+	s.running.Go(func() { // Accept returns before Close has freed the port, so Stop waits for both
+		<-s.ctx.Done()
+		l.Close()
+	})
 	s.running.Go(func() {
 		for {
 			c, err := l.Accept()

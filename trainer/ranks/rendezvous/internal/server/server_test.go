@@ -4,6 +4,7 @@ import (
 	"io"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -142,5 +143,41 @@ func TestPlaces(t *testing.T) {
 			t.Fatalf("%d have a place", len(s.unknown))
 		}
 		s.mu.Unlock()
+	}
+}
+
+// slowListener ends Accept before its Close is done, as a listener of package net does.
+type slowListener struct {
+	net.Listener
+	closing chan struct{}
+	closed  atomic.Bool
+}
+
+func (l *slowListener) Accept() (net.Conn, error) {
+	<-l.closing
+	return nil, net.ErrClosed
+}
+
+func (l *slowListener) Close() error {
+	close(l.closing)
+	synctest.Wait() // until the server has nothing else to do
+	l.closed.Store(true)
+	return nil
+}
+
+// The port is free once the server has ended.
+func TestEndWaitsForListener(t *testing.T) {
+	for name, end := range map[string]func(*Server){"Stop": func(s *Server) { s.Stop() }, "Abort": (*Server).Abort} {
+		synctest.Test(t, func(t *testing.T) {
+			s := New(zero, wire.Secrets{})
+			l := &slowListener{closing: make(chan struct{})}
+			if err := s.Listen(l); err != nil {
+				t.Fatal(err)
+			}
+			end(s)
+			if !l.closed.Load() {
+				t.Errorf("%s has returned while the listener is open", name)
+			}
+		})
 	}
 }
