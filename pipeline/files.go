@@ -4,6 +4,7 @@ import (
 	"reflect"
 	"sync/atomic"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/turns"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -67,7 +68,7 @@ func (f files) options(common shards.Options) shards.Options {
 		}
 	}
 	all.Context, all.Alloc = common.Context, common.Alloc
-	return all
+	return turns.Hooks(all)
 }
 
 // Snapshots returns shards.Table.Snapshot for each [Files] of the Dataset, from left to right. With

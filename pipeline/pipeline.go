@@ -54,7 +54,8 @@ type Pipeline struct {
 	fetch   loader.Fetch[*batch.Batch]
 	loader  *loader.Loader[*batch.Batch]
 	times   times
-	own     bool // whether New has made it
+	cancel  context.CancelFunc // frees the contexts of the sources; nil after New
+	own     bool               // whether New has made it
 }
 
 // Open returns a pipeline for a file, directory, pattern or URL: see shards.Open. The caller
@@ -69,9 +70,11 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (_ *Pipeline, err error) 
 		return nil, err
 	}
 	p := &Pipeline{cfg: cfg}
+	ctx, p.cancel = context.WithCancel(ctx)
 	opts, first := cfg.Options, &allocator{cfg.Alloc}
 	opts.Context, opts.Alloc = timing.With(ctx, &p.times.below), first
 	if p.set, err = d.then(view.Direct, cfg.restrict).open(opts, view.Direct); err != nil {
+		p.cancel()
 		return nil, err
 	}
 	if p.reader, err = view.NewReader(p.set, first); err == nil {
@@ -239,7 +242,8 @@ func (p *Pipeline) Len() int { return p.set.Len() }
 // after Weighted, Mix and Bucket.
 func (p *Pipeline) Samples() int { return p.reader.Rows() }
 
-// Buckets returns the column that [Dataset.Bucket] has sorted by, or "". It is plumbing.
+// Buckets returns the column that [Dataset.Bucket] has sorted by, or "". It is "*" if the lengths were
+// given. It is plumbing.
 func (p *Pipeline) Buckets() string { return p.reader.Tokens }
 
 // File returns the name of the file that has a sample of a batch, for errors.
@@ -257,4 +261,9 @@ func (p *Pipeline) Table() *shards.Table {
 }
 
 // Close ends the work in the background and closes the files. It may be called twice.
-func (p *Pipeline) Close() error { return p.set.Close() }
+func (p *Pipeline) Close() error {
+	if p.cancel != nil {
+		defer p.cancel()
+	}
+	return p.set.Close()
+}

@@ -141,7 +141,7 @@ type Progress struct {
 	Source      string
 	Done, Parts int // parts, such as files, that are decoded, and all
 	Rows        int // that were decoded
-	// Waiting says for which process this one waits, if it does.
+	// Waiting says for which process or store this one waits, if it does.
 	Waiting string
 	// Bytes were read from the files in the time Elapsed, of about TotalBytes, which is 0 if it is
 	// unknown. They start again with each pass over the data, and with each wait.

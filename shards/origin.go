@@ -109,6 +109,7 @@ func (o Options) describe() string {
 	o.CopyFiles = false
 	o.Checksums = false
 	o.Snapshot = nil
+	o.Timeout = 0
 	var set []string
 	for field, value := range reflect.ValueOf(o).Fields() {
 		switch value.Kind() {

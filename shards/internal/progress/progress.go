@@ -2,6 +2,7 @@
 package progress
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -35,7 +36,8 @@ type Monitor struct {
 	last     Report
 	open     bool
 	waiters  int
-	reported bool // whether reading knows of this wait
+	why      string // of the latest source.ReportWait
+	reported bool   // whether reading knows of this wait
 	timer    *time.Timer
 	began    time.Time
 	planned  int64 // the bytes of the current pass, or 0
@@ -59,6 +61,7 @@ type (
 func NewMonitor(ctx context.Context, path string, opening func(Report), reading func(Report, bool)) (context.Context, *Monitor) {
 	m := &Monitor{opening: opening, reading: reading, last: Report{Source: path}, tasks: map[*task]bool{}}
 	m.addWaiter(1)
+	ctx = source.OnWait(ctx, func(why string) { m.locked(func() { m.why = why }) })
 	return context.WithValue(source.Counting(ctx, &m.read), monitorKey{}, m), m
 }
 
@@ -135,6 +138,7 @@ func (m *Monitor) report() {
 
 func (m *Monitor) current() Report {
 	p := m.last
+	p.Waiting = cmp.Or(p.Waiting, m.why)
 	p.Parts = max(p.Parts, 1)
 	p.Elapsed = time.Since(m.began)
 	p.Bytes = m.ended

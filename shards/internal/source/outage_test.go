@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -205,4 +206,19 @@ func TestStrayRefusal(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestOutageIsReportedAsAWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore(t)
+		s.Put("x", content("x", 5000))
+		f := list(t, "http://store.test/bkt/x")
+		s.SetFault(testserver.First(1, testserver.Status(503, "")))
+		var reports []string
+		_, err := streamed(OnWait(t.Context(), func(why string) { reports = append(reports, why) }), f)
+		want := []string{"http://store.test/bkt/x (the server answers 503 Service Unavailable)", ""}
+		if err != nil || !slices.Equal(reports, want) {
+			t.Errorf("%v, with the reports %q", err, reports)
+		}
+	})
 }

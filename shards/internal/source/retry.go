@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/redact"
 )
 
 const (
@@ -158,6 +159,13 @@ func deadlineOf(ctx context.Context) time.Duration {
 	return min(max(timeout, time.Second), deadline)
 }
 
+// timedOut returns the error for an outage that outlasts the timeout. It names the option, but it is
+// the store's fault.
+func timedOut(err error, timeout time.Duration) error {
+	const option = "Options.Timeout"
+	return fmt.Errorf("%w; waiting ends after %v, which %s sets", err, timeout, option)
+}
+
 // brokeOff returns the error for a response that ends early. It isn't io.ErrUnexpectedEOF, which
 // decoders take for a truncated file.
 func brokeOff(done, all int64, err error) error {
@@ -184,6 +192,12 @@ func try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 	h, fallback := settingsOf(ctx).host(name), ctx.Value(fallbackKey{}) != nil
 	timeout, chosen := timeoutOf(ctx)
 	start, wait, failed, told := time.Now(), minWait, 0, 0
+	waited := false
+	defer func() {
+		if waited {
+			ReportWait(ctx, "")
+		}
+	}()
 	for {
 		late, err := once(ctx, do)
 		if a, ok := err.(advanced); ok {
@@ -215,7 +229,7 @@ func try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 				return err
 			}
 			if chosen && down+r.after > timeout {
-				return fmt.Errorf("%w (it asks for a wait of %v, which would exceed Options.Timeout of %v)", err, r.after, timeout)
+				return timedOut(fmt.Errorf("%w (it asks for a wait of %v)", err, r.after), timeout)
 			}
 			warnWait(ctx, r)
 			pause, wait = r.after+time.Second+rand.N(minWait), minWait // servers round to seconds
@@ -224,7 +238,7 @@ func try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 			}
 		case n == tries && (unreachable(err) || broken(err)):
 			if down >= timeout {
-				return fmt.Errorf("%w (tried for %v: Options.Timeout sets how long)", err, timeout)
+				return timedOut(err, timeout)
 			}
 			h.fails(ctx, down, err)
 			pause = min(pause, timeout-down)
@@ -237,6 +251,8 @@ func try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 				return err
 			}
 		}
+		waited = true
+		ReportWait(ctx, redact.Text(fmt.Sprintf("%s (%v)", name, err)))
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
