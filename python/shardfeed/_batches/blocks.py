@@ -5,6 +5,7 @@ The memory is PyTorch's, since it reuses that only after the copies from it are 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any
 
@@ -12,7 +13,7 @@ from .containers import leaves, map_leaves
 from .dense import is_dense
 
 _ALIGNMENT = 256  # as CUDA aligns allocations
-_SMALL = 1 << 16  # bytes
+_SMALL = 1 << 14  # bytes
 
 
 def is_plain(value: Any) -> bool:
@@ -22,12 +23,13 @@ def is_plain(value: Any) -> bool:
     return type(value) is torch.Tensor and is_dense(value) and value.numel() > 0
 
 
-def is_small(tensor: Any) -> bool:
-    """Report whether a tensor should stay out of the block of the large ones.
+def size_class(tensor: Any) -> int:
+    """Return a number that tensors share only if both are small, or neither has four times the bytes of the other.
 
-    A tensor keeps its whole block alive, and loops collect small ones, such as the labels of an evaluation.
+    A tensor keeps its whole block alive, and loops collect the smaller ones, such as the labels of an evaluation.
     """
-    return bool(tensor.numel() * tensor.element_size() <= _SMALL)
+    size: int = tensor.numel() * tensor.element_size()
+    return math.ceil(math.log2(max(size, _SMALL)) / 2)
 
 
 class Block:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Callable, Iterator, Optional, Tuple
 
 from .ahead import ahead
 from .batch import apply
-from .blocks import Gathered, is_plain, is_small
+from .blocks import Gathered, is_plain, size_class
 from .containers import map_leaves
 from .step import Step
 
@@ -115,11 +115,11 @@ def _moves_itself(value: Any) -> bool:
 def _pinned_block(leaf: Any) -> Any:
     if not is_plain(leaf) or leaf.is_pinned():
         return None
-    return is_small(leaf), leaf.dtype  # torch.save refuses a block of several types
+    return size_class(leaf), leaf.dtype  # torch.save refuses a block of several types
 
 
 def _gpu_block(leaf: Any) -> Any:
-    return is_small(leaf) if is_plain(leaf) else None
+    return size_class(leaf) if is_plain(leaf) else None
 
 
 def _pin_leaf(leaf: Any) -> Any:

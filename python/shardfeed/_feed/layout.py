@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from json import loads
+from mmap import PAGESIZE
+from operator import sub
 from struct import unpack_from
-from typing import Any, Callable, Dict, List, Sequence
+from typing import Any, Callable, Dict, List, Optional, Sequence
 
 from numpy import dtype, ndarray
 
 from .._batches.batch import Batch
+from .._batches.sizes import LARGE, is_minor
 from .._options import images as image_options
 
 
@@ -39,14 +42,24 @@ class Layout:
             else:
                 self.columns.append([at, [c["name"]], *same])
         self.ragged = 5 + len(columns)
+        self._copy = lambda array: convert(array.copy())
+        self._chosen_for = (0, False)
+        self._chosen: Optional[List[Callable[[ndarray], Any]]] = None
 
-    def batch(self, buffer: Any, message: Sequence[int]) -> Batch:
-        """Return the batch in the buffer."""
+    def batch(self, buffer: Any, message: Sequence[int], kept: bool = False) -> Batch:
+        """Return the batch in the buffer. kept says that the program keeps batches, or parts of them."""
         rows, convert = message[2], self.convert
+        converters = None
+        if kept or message[4] >= LARGE:
+            if self._chosen_for != (message[4], kept):  # most batches have the size of the one before
+                self._chosen_for, self._chosen = (message[4], kept), self._converters(message, kept)
+            converters = self._chosen
         more = iter(message[self.ragged :])  # the offsets and items of columns that are ragged in the data
         batch = Batch()
         for at, (name, *others), kind, shape, how in self.columns:
             begin = message[at]
+            if converters:
+                convert = converters[at - 5]
             if others:
                 # Numbers of one type lie equally far apart. The rows of one array are made faster
                 # than an array for each column.
@@ -75,27 +88,42 @@ class Layout:
             starts = ndarray((rows + 1,), "int32", buffer, offsets)
             if how == "pack":
                 batch[name] = convert(ndarray((items, *shape), kind, buffer, begin))
-                batch[name + "_offsets"] = convert(starts)
+                batch[name + "_offsets"] = self.convert(starts.copy())
             elif how == "image":
                 sizes = ndarray((rows, 2), "int32", buffer, message[at + 1])
-                batch[name] = self._images(name, kind, buffer, begin, starts.tolist(), sizes.tolist())
+                batch[name] = self._images(name, kind, convert, buffer, begin, starts.tolist(), sizes.tolist())
             else:
                 batch[name] = _texts(buffer, begin, starts.tolist(), how)
         for name in self.bfloat16:
             batch[name] = image_options.bfloat16(batch[name], self.tensors)
         batch._samples = ndarray((rows,), "int64", buffer, message[4]).copy()
         if self.sources:
-            batch.sources = convert(ndarray((rows,), "int64", buffer, message[4] + 8 * rows).copy())
+            batch.sources = self.convert(ndarray((rows,), "int64", buffer, message[4] + 8 * rows).copy())
         batch._tensors = self.tensors
         batch.padded = message[3]
         return batch
 
-    def _images(self, name: str, kind: Any, buffer: Any, begin: int, starts: List[int], sizes: List[List[int]]) -> Any:
+    def _converters(self, message: Sequence[int], kept: bool) -> Optional[List[Callable[[ndarray], Any]]]:
+        """Return a function for each column that copies it or leaves it in the buffer, or None if all stay there.
+
+        A column that stays keeps the whole buffer alive. If the program keeps batches, only one that fills half of it stays.
+        """
+        begins = message[5 : self.ragged]
+        sizes = list(map(sub, (*begins[1:], message[4]), begins))
+        if kept:
+            half = max(message[4], PAGESIZE) // 2
+            return [self._copy if size < half else self.convert for size in sizes]
+        largest = max(sizes, default=0)
+        if not is_minor(min(sizes, default=0), largest):
+            return None
+        return [self._copy if is_minor(size, largest) else self.convert for size in sizes]
+
+    def _images(self, name: str, kind: Any, convert: Callable[[ndarray], Any], buffer: Any, begin: int, starts: List[int], sizes: List[List[int]]) -> Any:
         """Return one array if all images have the same size, else a list."""
         shapes = [image_options.pixel_shape(self.images[name], size) for size in sizes]
         if all(size == sizes[0] for size in sizes):
-            return self.convert(ndarray((len(sizes), *shapes[0]), kind, buffer, begin))
-        return [self.convert(ndarray(shape, kind, buffer, begin + start * kind.itemsize)) for shape, start in zip(shapes, starts)]
+            return convert(ndarray((len(sizes), *shapes[0]), kind, buffer, begin))
+        return [convert(ndarray(shape, kind, buffer, begin + start * kind.itemsize)) for shape, start in zip(shapes, starts)]
 
 
 def _texts(buffer: Any, at: int, starts: List[int], kind: str) -> List[Any]:

@@ -20,9 +20,12 @@ from typing import Any, Deque, Dict, List, Optional, Set, Tuple
 
 from .. import _command
 from .calls import Calls, Ended, error_of, warn_once
+from .leases import Leases, free_pages
 
 _START, _END, _TAKEN, _SOCKET, _STEP = range(5)  # the messages to the process
 _MEMORY, _FAILED, _WARNING = -1, -2, -3  # the messages from it, instead of a stream
+
+_IN_A_LOOP = 4  # the most batches that are in use at once if a loop keeps none
 
 _two = struct.Struct("=2q").unpack_from
 
@@ -34,27 +37,13 @@ FORKED = (
 _feeds: "weakref.WeakSet[Feed]" = weakref.WeakSet()
 
 
-def _before_fork() -> None:
-    # The child sees the batches that are in use now. Without leases, their memory
-    # is never used again.
-    for feed in list(_feeds):
-        feed.leases = {slot: lease for slot, lease in list(feed.leases.items()) if lease() is None}
-
-
 def _after_fork() -> None:
     for feed in list(_feeds):
         feed.forked = True
 
 
 if hasattr(os, "register_at_fork"):  # Windows has none
-    os.register_at_fork(before=_before_fork, after_in_child=_after_fork)
-
-
-class _Lease(weakref.ref):  # type: ignore[type-arg]
-    """A reference to the memory of a batch, which knows its slot."""
-
-    __slots__ = ("slot",)
-    slot: int
+    os.register_at_fork(after_in_child=_after_fork)
 
 
 class Stream:
@@ -81,9 +70,7 @@ class Feed:
         self.next_stream = 1
         self.latest = Stream(0)  # from which a batch was taken last
         self.slots: List[Tuple[mmap.mmap, int, Any]] = []  # memory, position, type
-        # A lease is dropped when the last tensor that uses its slot is gone.
-        self.leases: Dict[int, _Lease] = {}
-        self.free: Deque[_Lease] = collections.deque()
+        self.leases = Leases()  # of slots
         self.broken = False
         self._calls: Optional[Calls] = None
         self.checked = time.monotonic()
@@ -151,6 +138,7 @@ class Feed:
             stream = Stream(self.next_stream)
             self.next_stream += 1
             self.streams[stream.id] = stream
+        self._give_back(0, 0)  # earlier passes may have been too short to do it
         self._send(_START, stream.id, epoch, skip, end)
         return stream
 
@@ -169,8 +157,8 @@ class Feed:
         except RuntimeError:
             self.close()  # the process has died: the next loop starts another
 
-    def take(self, stream: Stream) -> Tuple[Any, Tuple[int, ...]]:
-        """Return the memory of the next batch and its message.
+    def take(self, stream: Stream) -> Tuple[Any, Tuple[int, ...], bool]:
+        """Return the memory of the next batch, its message, and whether the program keeps earlier batches.
 
         The memory is used again when nothing refers to it any more.
         """
@@ -189,15 +177,15 @@ class Feed:
             slot = message[1]
             memory, position, kind = self.slots[slot]
             buffer = kind.from_buffer(memory, position)
-            lease = _Lease(buffer, self.free.append)
-            lease.slot = slot
-            self.leases[slot] = lease
+            in_use = self.leases.add(buffer, slot)
+            if self.broken:  # another thread may have freed the slot's pages
+                self._check()
             stream.taken += 1
             self.latest = stream
             if stream.taken * 2 >= self.window:
                 taken, stream.taken = stream.taken, 0
-                self._send(_TAKEN, stream.id, taken, *self._freed())
-            return buffer, message
+                self._give_back(stream.id, taken)
+            return buffer, message, in_use > _IN_A_LOOP
         except BaseException:
             # An interrupt may have lost a message. The next loop starts anew.
             self.close()
@@ -217,7 +205,7 @@ class Feed:
 
     def close(self) -> None:
         """End the process. Batches stay valid."""
-        if self.forked:
+        if os.getpid() != self.pid:
             return
         self.broken = True
         self.process.kill()
@@ -225,16 +213,29 @@ class Feed:
         self.socket.close()
         if self._calls is not None:
             self._calls.socket.close()
-        self.slots, self.leases = [], {}
+        self._free_slots()
 
-    def _freed(self) -> List[int]:
-        slots: List[int] = []
-        while self.free and len(slots) < 1000:  # a message has a limit
-            lease = self.free.popleft()
-            if self.leases.get(lease.slot) is lease:
-                del self.leases[lease.slot]
-                slots.append(lease.slot)
-        return slots
+    def _free_slots(self) -> None:
+        """Free the slots that aren't in use. A kept batch, or a fork, would else keep all that are in its file."""
+        slots, self.slots = self.slots, []
+        if not slots:
+            return
+        used: Dict[mmap.mmap, List[Tuple[int, int]]] = {memory: [] for memory, _, _ in slots}
+        self.leases.ended()
+        for slot in self.leases.labels():
+            memory, position, kind = slots[slot]
+            used[memory].append((position, ctypes.sizeof(kind)))
+        for memory, blocks in used.items():
+            free_pages(memory, blocks)
+        self.leases = Leases()  # which closes the pipes of forks
+
+    def _give_back(self, stream: int, taken: int) -> None:
+        """Tell the process how many batches of a stream were taken, and which slots are free."""
+        slots = self.leases.ended()
+        while len(slots) > 1000:  # a message has a limit
+            self._send(_TAKEN, 0, 0, *slots[-1000:])
+            del slots[-1000:]
+        self._send(_TAKEN, stream, taken, *slots)
 
     def _discard(self, message: bytes) -> None:
         self._send(_TAKEN, 0, 0, _two(message)[1])

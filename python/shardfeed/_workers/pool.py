@@ -81,11 +81,10 @@ class Pool:
         self.workers.append(worker)
         child = context.Process(target=process.main, args=(theirs, watched, calls, work, worker.number, count), daemon=True)
         with theirs, calls.socket if calls else ExitStack():
-            _fork.worker = True
             try:
                 child.start()
             finally:
-                _fork.worker, worker.watched = False, watched
+                worker.watched = watched
         worker.process = child
         self._poll.register(ours, select.POLLIN)
         self._by_socket[ours.fileno()] = worker
@@ -238,37 +237,22 @@ def _stop(workers: list[_Worker], patience: float = 3) -> None:
             worker.process.kill()
     while workers:
         worker = workers.pop()
-        worker.inbox, worker.current = Inbox(), None  # a traceback may keep the worker
+        inbox, worker.inbox, worker.current = worker.inbox, Inbox(), None  # a traceback may keep the worker
         if worker.process is not None:
             worker.process.join()
             worker.process = None  # which closes its pipes
+            inbox.close()
 
 
 _pools: weakref.WeakSet[Pool] = weakref.WeakSet()
-_fork = threading.local()
-_inherited: list[Any] = []  # pipes that stay open until this process ends
 
 
-def _before_fork() -> None:
-    workers = [worker for pool in list(_pools) for worker in pool.workers]
-    _fork.pipe = None
-    if workers and not getattr(_fork, "worker", False):
-        watched, _fork.pipe = multiprocessing.Pipe(duplex=False)
-        for worker in workers:
-            worker.inbox.hold_for_fork(watched)
-
-
-def _in_parent() -> None:
-    _fork.pipe = None
-
-
-def _in_child() -> None:
-    _inherited.append(_fork.pipe)
+def _after_fork() -> None:
     for pool in list(_pools):
         for worker in pool.workers:
-            worker.process = None  # it stays the parent's
+            worker.process = None  # it stays the parent's, and so does its memory
         pool.close()
 
 
 if hasattr(os, "register_at_fork"):  # Windows has none
-    os.register_at_fork(before=_before_fork, after_in_parent=_in_parent, after_in_child=_in_child)
+    os.register_at_fork(after_in_child=_after_fork)

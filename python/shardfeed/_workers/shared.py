@@ -12,7 +12,6 @@ import functools
 import mmap
 import os
 import pickle
-import select
 import tempfile
 import weakref
 from collections import defaultdict, deque
@@ -21,6 +20,8 @@ from typing import Any
 
 import numpy
 
+from .._batches.sizes import is_minor
+from .._feed.leases import Leases, free_pages
 from .tensors import dumps
 
 LARGE = 1 << 14  # bytes from which an array is shared instead of copied
@@ -49,19 +50,13 @@ class _Files:
 
     def __init__(self) -> None:
         self._maps: list[mmap.mmap] = []
-        self._watched: dict[int, tuple[weakref.ref[Any], Any]] = {}  # by the id of the reference
-        self._dead: deque[weakref.ref[Any]] = deque()
+        self._leases = Leases()
 
     def _buffer(self, block: Block, label: Any) -> Any:
         file, offset, size = block
         buffer = _buffer_type(size).from_buffer(self._maps[file], offset)
-        reference = weakref.ref(buffer, self._dead.append)
-        self._watched[id(reference)] = reference, label
+        self._leases.add(buffer, label)
         return buffer
-
-    def _unused(self) -> list[Any]:
-        """Return the labels of the buffers that have gone since the last call."""
-        return [self._watched.pop(id(self._dead.popleft()))[1] for _ in range(len(self._dead))]
 
 
 class Outbox(_Files):
@@ -121,7 +116,7 @@ class Outbox(_Files):
             del self._lent[number]
 
     def _collect(self) -> None:
-        for block in self._unused():
+        for block in self._leases.ended():
             self._warm[block[2]].append((self._batches, block))
 
     def _end_batch(self) -> None:
@@ -152,7 +147,7 @@ class Inbox(_Files):
     def __init__(self) -> None:
         super().__init__()
         self.largest = 0  # loan, in bytes
-        self._forks: list[tuple[Any, list[Any]]] = []
+        self._closed = False
 
     def add_files(self, descriptors: deque[int]) -> None:
         """Map the worker's new files, and close their descriptors."""
@@ -164,25 +159,27 @@ class Inbox(_Files):
         """Return the bytes of a loan, which lasts while anything refers to them."""
         number, block, size = loan
         self.largest = max(self.largest, size)
-        return memoryview(self._buffer(block, number)).cast("B")[:size]
+        return memoryview(self._buffer(block, (number, block))).cast("B")[:size]
 
     def unpack(self, data: bytes, loans: list[Loan]) -> Any:
         """Return the value that the worker has packed."""
-        buffers = [self.borrow(loan) for loan in loans]
-        return pickle.loads(data or buffers.pop(), buffers=buffers)
+        buffers: list[Any] = [self.borrow(loan) for loan in loans]
+        if self._closed:  # by another thread, which may have freed their pages
+            raise RuntimeError("another loop has ended the workers of this one: start it again")
+        whole = data or buffers.pop()
+        if len(buffers) > 1:  # kept labels would keep a file of each worker open, and workers may be new in each pass
+            largest = max(map(len, buffers))
+            buffers = [bytearray(buffer) if is_minor(len(buffer), largest) else buffer for buffer in buffers]
+        return pickle.loads(whole, buffers=buffers)
 
     def returned(self) -> list[int]:
         """Return the loans that have ended since the last call."""
-        if self._forks:
-            self._forks = [fork for fork in self._forks if not _hung_up(fork[0])]
-        return self._unused()
+        return [number for number, _ in self._leases.ended()]
 
-    def hold_for_fork(self, pipe: Any) -> None:
-        """Extend the current loans until a forked child, which sees them too, closes the pipe."""
-        self._forks.append((pipe, [reference() for reference, _ in list(self._watched.values())]))
-
-
-def _hung_up(pipe: Any) -> bool:
-    poll = select.poll()
-    poll.register(pipe, select.POLLIN)
-    return bool(poll.poll(0))
+    def close(self) -> None:
+        """Free the blocks that aren't in use, once the worker has ended. A kept array would else keep all that are in its file."""
+        self._closed = True
+        self._leases.ended()
+        used = [block for _, block in self._leases.labels()]
+        for number, memory in enumerate(self._maps):
+            free_pages(memory, [(offset, size) for file, offset, size in used if file == number])

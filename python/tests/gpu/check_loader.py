@@ -106,6 +106,12 @@ def test_a_batch_is_copied_and_awaited_once(tmp_path):
 
 
 @MOVES
+def test_large_labels_keep_no_images(move):
+    batch = only_batch(lambda: Batch(image=numbers(200_000), scores=numbers(50_000)), **move)
+    assert batch["scores"].untyped_storage().nbytes() < 1.1 * batch["scores"].nbytes
+
+
+@MOVES
 def test_columns_are_independent(move):
     def make():
         tokens = numbers(3)

@@ -1,0 +1,128 @@
+"""Know when a piece of shared memory is free: if neither this process nor a fork of it can still see a batch there."""
+
+from __future__ import annotations
+
+import mmap
+import multiprocessing
+import os
+import select
+import threading
+import weakref
+from collections import deque
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Any
+
+
+class _Lease(weakref.ref):  # type: ignore[type-arg]
+    """A reference to a buffer, with its label."""
+
+    __slots__ = ("label",)
+    label: Any
+
+
+class _Fork:
+    """A child process, and the leases that it has inherited."""
+
+    def __init__(self, inherited: set[int]) -> None:
+        self.inherited = inherited  # their ids
+        self.waiting: list[_Lease] = []  # those that last only because of the child
+        self.pipe: Any = None  # it hangs up when the child and its own forks have ended
+
+
+class Leases:
+    """The buffers that are in use. Each has a label, which says where its memory is."""
+
+    def __init__(self) -> None:
+        self._leases: dict[int, _Lease] = {}  # by their ids
+        self._dead: deque[_Lease] = deque()  # whose buffers are gone in this process
+        self._forks: list[_Fork] = []
+        self._ending = threading.Lock()
+        _all.add(self)
+
+    def add(self, buffer: Any, label: Any) -> int:
+        """Begin a lease, which lasts while anything refers to the buffer. Return the number of leases that last."""
+        lease = _Lease(buffer, self._dead.append)
+        lease.label = label
+        self._leases[id(lease)] = lease
+        return len(self._leases) - len(self._dead)
+
+    def labels(self) -> list[Any]:
+        """Return the labels that ended hasn't returned yet."""
+        return [lease.label for lease in list(self._leases.values())]
+
+    def ended(self) -> list[Any]:
+        """Return the labels of the leases that have ended since the last call."""
+        if self._ending.locked():  # a finalizer or signal handler may have interrupted that call
+            return []
+        with self._ending:
+            if self._forks:
+                self._forget_ended_forks()
+            labels = []
+            while self._dead:
+                lease = self._dead.popleft()
+                for fork in self._forks:
+                    if id(lease) in fork.inherited:
+                        fork.waiting.append(lease)
+                        break
+                else:
+                    labels.append(self._leases.pop(id(lease)).label)
+            return labels
+
+    def _forget_ended_forks(self) -> None:
+        forks = {fork.pipe.fileno(): fork for fork in self._forks if fork.pipe is not None}
+        poll = select.poll()
+        for descriptor in forks:
+            poll.register(descriptor, select.POLLIN)
+        for descriptor, _ in poll.poll(0):
+            self._forks.remove(forks[descriptor])
+            self._dead.extend(forks[descriptor].waiting)
+
+    def _add_fork(self) -> _Fork | None:
+        """Extend the leases whose buffers a child is about to inherit, if there are any."""
+        if not self._ending.locked():
+            with self._ending:
+                self._forget_ended_forks()  # or a program that only forks would run out of descriptors
+        buffers = {key: lease() for key, lease in list(self._leases.items())}  # none may die before the fork is listed
+        fork = _Fork({key for key, buffer in buffers.items() if buffer is not None})
+        if not fork.inherited:
+            return None
+        self._forks.append(fork)
+        return fork
+
+
+def free_pages(memory: mmap.mmap, used: Iterable[tuple[int, int]]) -> None:
+    """Give the pages of shared memory back to the system, except for those of some blocks. Each block is a start and a size."""
+    start = 0
+    for end, size in [*sorted(used), (len(memory), 0)]:
+        if start < end:
+            with suppress(OSError):  # gVisor doesn't implement it
+                memory.madvise(mmap.MADV_REMOVE, start, end - start)
+        start = end + size
+
+
+_all: weakref.WeakSet[Leases] = weakref.WeakSet()
+_fork = threading.local()
+_lifelines: list[Any] = []  # the ends of pipes that stay open until this process ends or runs another program
+
+
+def _before_fork() -> None:
+    # The leases come first: if no descriptor is left for the pipe, they last forever.
+    forks = [fork for leases in list(_all) if (fork := leases._add_fork())]
+    if forks:
+        watched, _fork.lifeline = multiprocessing.Pipe(duplex=False)
+        for fork in forks:
+            fork.pipe = watched
+
+
+def _in_parent() -> None:
+    _fork.lifeline = None
+
+
+def _in_child() -> None:
+    _lifelines.append(getattr(_fork, "lifeline", None))
+    _all.clear()  # their memory stays the parent's
+
+
+if hasattr(os, "register_at_fork"):  # Windows has none
+    os.register_at_fork(before=_before_fork, after_in_parent=_in_parent, after_in_child=_in_child)
