@@ -3,6 +3,7 @@ package pipeline
 import (
 	"errors"
 	"slices"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/shards"
@@ -34,6 +35,35 @@ func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest
 	d = freeze(d) // once, for both sides
 	side := func(rest bool) Dataset {
 		return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Split(fraction, seed, classes, rest) })
+	}
+	return side(false), side(true)
+}
+
+// SplitShards is like [Dataset.Split], but keeps each shard whole, so reading one part of remote data
+// downloads nothing of the other. A shard is what can be fetched alone: see shards.Table.Units.
+// The parts come close to the fraction, and Open warns if they miss it by much.
+//
+// If sizes isn't nil, it has the number of samples in each run of neighbours that stays whole, such
+// as an episode, in place of the shards.
+func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, rest Dataset) {
+	d = freeze(d)
+	// Options can change how tiny files are joined. Both sides use the shards of the first Open, or
+	// they could overlap.
+	var kept atomic.Pointer[[]int]
+	if sizes != nil {
+		kept.Store(&sizes)
+	}
+	side := func(rest bool) Dataset {
+		return d.then(view.Direct, func(s *view.Set) (*view.Set, error) {
+			if kept.Load() == nil {
+				units, err := s.Units()
+				if err != nil {
+					return nil, err
+				}
+				kept.CompareAndSwap(nil, &units)
+			}
+			return s.SplitShards(fraction, seed, *kept.Load(), rest)
+		})
 	}
 	return side(false), side(true)
 }
@@ -87,7 +117,24 @@ func (d Dataset) Pack(p Packing) Dataset {
 // after padding. column has the default of Packing.Column. Config.BatchSize counts these groups.
 // A batch has their rows, padded, and the column attention_mask.
 func (d Dataset) Bucket(tokens int, column string) Dataset {
-	return d.then(view.Copied, func(s *view.Set) (*view.Set, error) { return s.Bucket(tokens, column) })
+	return d.BucketBy(Bucketing{Size: float64(tokens), Column: column})
+}
+
+// Bucketing says how to group rows of similar length.
+type Bucketing struct {
+	// Size is the limit for a bucket's number of rows times the length of its longest row.
+	Size float64
+	// Column has the length of each row as a number, such as seconds of audio. It needn't be among
+	// the columns of the batches. It may also have lists, as for [Dataset.Bucket].
+	Column string
+	// Lengths has the length of each row, in place of Column. The caller must not change it afterwards.
+	Lengths []float64
+}
+
+// BucketBy is [Dataset.Bucket] for lengths in any unit. A length that is null, NaN, negative or
+// above Size is an error. Batches get an attention_mask only if they have the column input_ids.
+func (d Dataset) BucketBy(b Bucketing) Dataset {
+	return d.then(view.Copied, func(s *view.Set) (*view.Set, error) { return s.Bucket(view.Bucketing(b)) })
 }
 
 func freeze(d Dataset) Dataset {

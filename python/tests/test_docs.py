@@ -51,11 +51,13 @@ def test_datasets_page(tmp_path, monkeypatch):
     pandas = pytest.importorskip("pandas")
     monkeypatch.chdir(tmp_path)
     Path("raw").mkdir()
-    pandas.DataFrame({"text": ["a" * n for n in range(1, 101)], "score": [0, 1] * 50, "label": [0] * 80 + [1] * 20}).to_parquet("raw/a.parquet")
+    rows = {"text": ["a" * n for n in range(1, 101)], "score": [0, 1] * 50, "label": [0] * 80 + [1] * 20, "seconds": [2.5] * 100}
+    pandas.DataFrame(rows).to_parquet("raw/a.parquet", row_group_size=25)
     shardfeed.write("web", [{"input_ids": [1] * n} for n in range(1, 21)])
     names = {}
     run("docs/guides/datasets.md", names)
     assert names["attention_mask"].sum() == 210 and len(names["balanced"]) == 45
+    assert len(names["test"]) == 25 and len(names["by_column"]) == len(names["by_array"]) == 5
     names.clear()
 
 

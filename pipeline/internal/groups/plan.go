@@ -34,6 +34,11 @@ type Config struct {
 	// shards.Table.StoredLengths does, each window is planned when it is read.
 	Stored func() (counts func(shard int) (map[int]int, error), err error)
 
+	// GivenLengths has Budget in place of Size, and Given in place of Lengths and Stored. Given
+	// returns the lengths of all documents.
+	Budget float64
+	Given  func(ctx context.Context) ([]float64, error)
+
 	Options shards.Options // for Cache, CacheSize and Progress
 }
 
@@ -48,7 +53,8 @@ type Plan struct {
 	store   *store
 }
 
-// Counts has the number of groups and of tokens in each window.
+// Counts has the number of groups and of tokens in each window. For GivenLengths, Tokens has a
+// checksum of the lengths, so that a saved position notices other ones.
 type Counts struct{ Groups, Tokens []int }
 
 // window is some documents that are grouped together.
@@ -111,7 +117,7 @@ func (c Config) windows() (all []*window) {
 	}
 	largest := 1 << 21
 	joined := min(4*c.Size, documents/512, largest)
-	if c.Strategy == Buckets {
+	if c.Strategy == Buckets || c.Strategy == GivenLengths {
 		joined, largest = math.MaxInt32, math.MaxInt32
 	}
 	at := 0
@@ -134,10 +140,12 @@ func (c Config) windows() (all []*window) {
 }
 
 // count finds the Counts.
-func (p *Plan) count(ctx context.Context) error {
-	stored, err := p.cfg.Stored()
-	if err != nil {
-		return err
+func (p *Plan) count(ctx context.Context) (err error) {
+	var stored func(shard int) (map[int]int, error)
+	if p.cfg.Stored != nil {
+		if stored, err = p.cfg.Stored(); err != nil {
+			return err
+		}
 	}
 	p.Counts = Counts{make([]int, len(p.windows)), make([]int, len(p.windows))}
 	var done, documents atomic.Int64
@@ -173,20 +181,31 @@ func (p *Plan) countStored(w *window, stored func(shard int) (map[int]int, error
 // plan groups the documents of a window, and stores the result.
 func (p *Plan) plan(ctx context.Context, i int) (g grouping, tokens int, err error) {
 	w := p.windows[i]
-	lengths, err := p.cfg.Lengths(ctx, w.first, w.end)
-	if err != nil {
+	if g, tokens, err = p.cfg.group(ctx, w); err != nil {
 		return g, 0, err
-	}
-	if g, err = p.cfg.Strategy.group(lengths, p.cfg.Size, w.first); err != nil {
-		return g, 0, fmt.Errorf("pipeline: %s: %w", p.cfg.Name, err)
-	}
-	for _, n := range lengths {
-		tokens += n
 	}
 	if p.Groups[i] > 0 && (len(g.ends) != p.Groups[i] || tokens != p.Tokens[i]) {
 		return g, 0, fmt.Errorf("pipeline: %s: rows %d to %d don't have their stored lengths: write or index the data again", p.cfg.Name, w.first, w.end-1)
 	}
 	p.store.save(i, g)
+	return g, tokens, nil
+}
+
+// group returns the groups of a window, and its value in Counts.Tokens.
+func (c Config) group(ctx context.Context, w *window) (g grouping, tokens int, err error) {
+	if c.Strategy == GivenLengths {
+		return c.groupGiven(ctx)
+	}
+	lengths, err := c.Lengths(ctx, w.first, w.end)
+	if err != nil {
+		return g, 0, err
+	}
+	if g, err = c.Strategy.group(lengths, c.Size, w.first); err != nil {
+		return g, 0, fmt.Errorf("pipeline: %s: %w", c.Name, err)
+	}
+	for _, n := range lengths {
+		tokens += n
+	}
 	return g, tokens, nil
 }
 

@@ -17,6 +17,8 @@ const (
 	BestFit Strategy = "best_fit" // rows of whole documents; only those longer than a row are split
 	Concat  Strategy = "concat"   // rows that are cut from all documents, end to end
 	Buckets Strategy = "buckets"  // batches of documents of similar length, the longest first
+
+	GivenLengths Strategy = "buckets_by_given_lengths" // Buckets for lengths that needn't count tokens
 )
 
 // piece is a Piece within a window.

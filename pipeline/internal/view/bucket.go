@@ -3,7 +3,9 @@ package view
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
+	"strconv"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
@@ -11,29 +13,58 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Bucket returns groups of rows of similar length, with up to this many tokens after padding.
-func (s *Set) Bucket(tokens int, column string) (*Set, error) {
+// Bucketing is pipeline.Bucketing.
+type Bucketing struct {
+	Size    float64
+	Column  string
+	Lengths []float64
+}
+
+// Bucket returns groups of rows of similar length, with up to b.Size after padding.
+func (s *Set) Bucket(b Bucketing) (buckets *Set, err error) {
 	switch {
 	case s.unit() != "rows":
 		return nil, s.errorf("bucket needs rows, and the data has %s: pack or bucket only once", s.unit())
-	case tokens < 1 || tokens > groups.MaxSize:
-		return nil, s.errorf("a bucket has room for %d tokens: allow 1 to %d", tokens, groups.MaxSize)
 	case s.Len() == 0:
 		return nil, s.errorf("there are no rows to put into buckets")
+	case !(b.Size > 0) || math.IsInf(b.Size, 1):
+		return nil, s.errorf("a bucket has room for %v tokens or other units: use a finite number above 0", b.Size)
+	case b.Lengths != nil && b.Column != "":
+		return nil, s.errorf("bucket has both lengths and the column %q: leave out one", b.Column)
+	case b.Lengths != nil && s.draw != nil:
+		return nil, s.errorf("weighted and mix draw their rows, so an array of lengths doesn't fit them: name a column of lengths, or bucket first")
+	case b.Lengths != nil && len(b.Lengths) != s.Len():
+		return nil, s.errorf("there are %d lengths for %d rows: give one for each", len(b.Lengths), s.Len())
 	case s.parts != nil && s.draw != nil:
-		return s.eachPart(func(part *Set) (*Set, error) { return part.Bucket(tokens, column) })
+		return s.eachPart(func(part *Set) (*Set, error) { return part.Bucket(b) })
+	case b.Lengths != nil || b.Column != "" && s.tables()[0].hasNumbers(b.Column):
+		buckets, err = s.bucketByLengths(b)
+	default:
+		buckets, err = s.bucketByTokens(b)
 	}
+	if err != nil {
+		return nil, err
+	}
+	buckets.buckets, buckets.sorted, buckets.scattered = true, true, "bucket"
+	return buckets, nil
+}
+
+// bucketByTokens returns buckets for the lengths of a column of lists.
+func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 	for _, t := range s.tables() {
-		if err := t.openLengths(column); err != nil {
-			return nil, err
+		if err := t.openLengths(b.Column); err != nil {
+			return nil, fmt.Errorf("%w; bucket also takes a column or an array with the length of each row", err)
 		}
 	}
+	if b.Size != math.Floor(b.Size) || b.Size > groups.MaxSize {
+		return nil, s.errorf("a bucket has room for %s tokens: allow 1 to %d, as a whole number", strconv.FormatFloat(b.Size, 'f', -1, 64), groups.MaxSize)
+	}
+	tokens := int(b.Size)
 	buckets, err := s.fixedFor("bucket").group(groups.Buckets, tokens)
 	if err != nil {
 		return nil, err
 	}
 	buckets.traits = buckets.with("%d buckets of %d tokens (%08x)", buckets.n, tokens, buckets.plan.Checksum())
-	buckets.buckets, buckets.sorted, buckets.scattered = true, true, "bucket"
 	return buckets, nil
 }
 
@@ -44,7 +75,9 @@ func (t *table) openLengths(column string) error {
 		fits = isRagged
 	}
 	err := t.chooseTokens(column, fits)
-	if err != nil && t.opts.Whole && column != "" { // it may be a list only in batches
+	i := index(t.Columns(), column)
+	isText := i >= 0 && (t.Columns()[i].Kind == "string" || t.Columns()[i].Kind == "image")
+	if err != nil && t.opts.Whole && column != "" && !isText { // it may be a list only in batches
 		var flat *shards.Table
 		if flat, err = t.openLists(column); err == nil {
 			t.lengths = flat

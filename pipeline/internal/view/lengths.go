@@ -35,13 +35,18 @@ func (s *Set) group(strategy groups.Strategy, size int) (*Set, error) {
 	}
 	opts := tables[0].opts
 	cfg := groups.Config{
-		Strategy: strategy, Size: size, Name: tables[0].name, Version: version, Shards: s.sizes.Shards, Options: opts, Lengths: s.lengths,
+		Strategy: strategy, Size: size, Name: tables[0].name, Version: version, Shards: s.sizes.Shards, Options: opts, Lengths: s.lengths(),
 		Stored: func() (func(int) (map[int]int, error), error) { return s.stored(strategy) },
 	}
 	if len(s.sizes.Units) > len(cfg.Shards) && len(tables) == 1 { // slices of arrays, whose rows have one length
 		cfg.Shards, cfg.Stored = s.sizes.Units, func() (func(int) (map[int]int, error), error) { return nil, nil }
 	}
-	plan, err := groups.Open(opts.Context, cfg)
+	return s.planned(cfg)
+}
+
+// planned returns the groups of a plan for the set's rows.
+func (s *Set) planned(cfg groups.Config) (*Set, error) {
+	plan, err := groups.Open(cfg.Options.Context, cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -66,8 +71,18 @@ func (s *Set) stored(strategy groups.Strategy) (counts func(shard int) (map[int]
 	return counts, err
 }
 
-// lengths returns the number of tokens in the rows from first to end-1.
-func (s *Set) lengths(ctx context.Context, first, end int) ([]int, error) {
+// lengths returns groups.Config.Lengths.
+func (s *Set) lengths() func(ctx context.Context, first, end int) ([]int, error) {
+	units := map[*Set][]int{}
+	for _, leaf := range s.below(func(s *Set) bool { return s.table != nil }) {
+		units[leaf] = starts(leaf.sizes.Units)
+	}
+	return func(ctx context.Context, first, end int) ([]int, error) { return s.lengthsIn(ctx, first, end, units) }
+}
+
+// lengthsIn returns the number of tokens in the rows from first to end-1. units has the first row of
+// each unit of the tables.
+func (s *Set) lengthsIn(ctx context.Context, first, end int, units map[*Set][]int) ([]int, error) {
 	if t := s.table; t != nil {
 		return t.lengths.LengthsIn(ctx, t.tokens, first, end)
 	}
@@ -81,10 +96,10 @@ func (s *Set) lengths(ctx context.Context, first, end int) ([]int, error) {
 		slices.SortFunc(rows, func(a, b wanted) int { return a.row - b.row })
 		for len(rows) > 0 {
 			n, from := 1, rows[0].row
-			for n < len(rows) && rows[n].row-rows[n-1].row < 256 && rows[n].row-from < 1<<20 {
+			for n < len(rows) && isShortGap(rows[n-1].row, rows[n].row, units[leaf]) && rows[n].row-from < 1<<20 {
 				n++
 			}
-			run, err := leaf.lengths(ctx, from, rows[n-1].row+1)
+			run, err := leaf.lengthsIn(ctx, from, rows[n-1].row+1, nil)
 			if err != nil {
 				return nil, err
 			}
@@ -95,6 +110,12 @@ func (s *Set) lengths(ctx context.Context, first, end int) ([]int, error) {
 		}
 	}
 	return lengths, nil
+}
+
+// isShortGap reports whether the rows between two selected ones may be read with them. A unit
+// without a selected row must not be fetched.
+func isShortGap(row, next int, units []int) bool {
+	return next-row < 2 || next-row < 256 && interval(units, next)-interval(units, row) < 2
 }
 
 func isList(c shards.Column) bool {

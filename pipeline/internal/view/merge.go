@@ -18,6 +18,9 @@ func (r *Reader) describeRows() error {
 	}
 	pad := map[string]float64{}
 	for _, t := range r.tables {
+		if (t.tokens == givenLengths) != (r.Tokens == givenLengths) {
+			return fmt.Errorf("pipeline: of source %d (%s) and source 0, one has buckets by given lengths, and one by tokens: bucket both alike", t.number, t.name)
+		}
 		if t.tokens != r.Tokens {
 			return fmt.Errorf("pipeline: source %d (%s) has buckets of column %q, and source 0 of %q: use the same", t.number, t.name, t.tokens, r.Tokens)
 		}
@@ -30,10 +33,14 @@ func (r *Reader) describeRows() error {
 
 // describeBuckets gives the batches what a model of transformers takes, and adds to pad.
 func (r *Reader) describeBuckets(pad map[string]float64) {
-	if index(r.Columns, attentionMask) < 0 {
+	masked := r.Tokens
+	if i := index(r.Columns, inputIDs); masked == givenLengths && i >= 0 && isList(r.Columns[i]) {
+		masked = inputIDs
+	}
+	if masked != givenLengths && index(r.Columns, attentionMask) < 0 {
 		r.Columns = append(r.Columns, shards.Column{Field: batch.Field{Name: attentionMask, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"})
 		for _, t := range r.tables {
-			t.columns = append(t.columns, index(t.Columns(), r.Tokens))
+			t.columns = append(t.columns, index(t.Columns(), masked))
 		}
 		r.masks = true
 	}

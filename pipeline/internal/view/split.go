@@ -15,9 +15,9 @@ import (
 func (s *Set) Split(fraction float64, seed uint64, classes []int, rest bool) (*Set, error) {
 	n := s.Len()
 	want := int(math.Round(fraction * float64(n)))
-	switch {
-	case !(fraction > 0 && fraction < 1):
-		return nil, s.errorf("the fraction of the split is %v: use a number between 0 and 1", fraction)
+	switch err := s.checkFraction(fraction); {
+	case err != nil:
+		return nil, err
 	case want == 0 || want == n:
 		return nil, s.errorf("the fraction %v of %d %s leaves one side of the split empty: use another", fraction, n, s.unit())
 	case classes != nil && len(classes) != n:
@@ -45,8 +45,16 @@ func (s *Set) Split(fraction float64, seed uint64, classes []int, rest bool) (*S
 	}
 	s.warnOfLostClasses(classes, rows, rest)
 	some := s.fixedFor("split").Pick(rows)
+	s.warnOfDownloads(some)
 	some.traits = some.with("a selection of %d by a split with seed %d (%s)", want, seed, digest(rows))
 	return some, nil
+}
+
+func (s *Set) checkFraction(fraction float64) error {
+	if fraction > 0 && fraction < 1 {
+		return nil
+	}
+	return s.errorf("the fraction of the split is %v: use a number between 0 and 1", fraction)
 }
 
 // warnOfLostClasses warns if the rows of one side of a split lack some classes.

@@ -1,6 +1,14 @@
 package view
 
-import "slices"
+import (
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/sampler"
+)
 
 // Units returns the number of samples in each shard that has any. A shard is what can be fetched alone.
 func (s *Set) Units() ([]int, error) {
@@ -9,7 +17,151 @@ func (s *Set) Units() ([]int, error) {
 		cause = "weighted or mix"
 	}
 	if cause != "" {
-		return nil, s.errorf("there are no shards to split by after %s: split each source first", cause)
+		return nil, s.errorf("there are no shards to split by after %s: split first", cause)
 	}
 	return slices.DeleteFunc(slices.Clone(s.sizes.Units), func(n int) bool { return n == 0 }), nil
+}
+
+// SplitShards returns random shards with about a fraction of the samples, or else the rest. units
+// has the number of samples in each shard.
+func (s *Set) SplitShards(fraction float64, seed uint64, units []int, rest bool) (*Set, error) {
+	n := s.Len()
+	if err := s.checkShardSplit(fraction, units); err != nil {
+		return nil, err
+	}
+	share := min(fraction, 1-fraction)
+	want := max(1, int(math.Round(share*float64(n))))
+	held, got := holdOut(units, want, seed)
+	if 4*distance(got, want) > want {
+		s.warn(fmt.Sprintf("%s: the smaller part of the split has %.3g %% of the %s instead of %.3g %%, since it takes whole shards of the %d: split by rows, or make smaller shards with shardfeed convert", s.name, 100*float64(got)/float64(n), s.unit(), 100*share, len(units)))
+	}
+	wantsHeld := rest == (fraction > 0.5)
+	var firsts, counts []int // of the runs of samples on this side
+	for i, first := range starts(units)[:len(units)] {
+		if held[i] != wantsHeld {
+			continue
+		}
+		if i == 0 || held[i-1] != wantsHeld {
+			firsts, counts = append(firsts, first), append(counts, 0)
+		}
+		counts[len(counts)-1] += units[i]
+	}
+	some := s.fixedFor("split").pickRuns(firsts, counts)
+	some.traits = some.with("a selection of %d by a split of shards with seed %d (%s)", some.n, seed, digest(slices.Concat(firsts, counts)))
+	return some, nil
+}
+
+func (s *Set) checkShardSplit(fraction float64, units []int) error {
+	if err := s.checkFraction(fraction); err != nil {
+		return err
+	}
+	if i := slices.IndexFunc(units, func(n int) bool { return n < 1 || n > s.Len() }); i >= 0 {
+		return s.errorf("shard %d of the split has the size %d: use 1 to %d", i, units[i], s.Len())
+	}
+	if sum := starts(units)[len(units)]; sum != s.Len() {
+		return s.errorf("the shards of the split have %d %s, and the data has %d: split the data as it is read now", sum, s.unit(), s.Len())
+	}
+	if len(units) < 2 {
+		return s.errorf("a split by shards needs at least 2, and the data has %d: split by rows, or make smaller shards with shardfeed convert", len(units))
+	}
+	return nil
+}
+
+// holdOut chooses at least one unit, with about want samples in all, and returns their true number.
+// want is at most half of the samples. Users' splits depend on every detail, so none may change.
+//
+// It goes through the shuffled units, and takes each that brings the sum closer. With a few uneven
+// units, that can miss by much, so it tries other shuffles until one is close.
+func holdOut(units []int, want int, seed uint64) (best []bool, got int) {
+	const tries = 32
+	for try := range tries {
+		held, sum := make([]bool, len(units)), 0
+		shuffled := sampler.Distributed{Order: sampler.Shuffled(len(units)), Seed: seed}
+		for i := range shuffled.Epoch(math.MaxInt32-try, 0) { // unlike any epoch of training
+			if distance(sum+units[i], want) < distance(sum, want) {
+				held[i], sum = true, sum+units[i]
+			}
+		}
+		if sum == 0 { // each unit is more than twice too large
+			return smallest(units, shuffled), slices.Min(units)
+		}
+		if best == nil || distance(sum, want) < distance(got, want) {
+			best, got = held, sum
+		}
+		if 20*distance(got, want) <= want {
+			break
+		}
+	}
+	return best, got
+}
+
+// smallest marks a random one among the smallest units.
+func smallest(units []int, shuffled sampler.Distributed) []bool {
+	held, least := make([]bool, len(units)), slices.Min(units)
+	for i := range shuffled.Epoch(math.MaxInt32, 0) {
+		if units[i] == least {
+			held[i] = true
+			break
+		}
+	}
+	return held
+}
+
+func distance(a, b int) int { return max(a-b, b-a) }
+
+// pickRuns is Pick for ascending runs of samples. It keeps no list of rows.
+func (s *Set) pickRuns(firsts, counts []int) *Set {
+	before := starts(counts)
+	pick := func(sample int) int {
+		run := interval(before, sample)
+		return firsts[run] + sample - before[run]
+	}
+	pickedBelow := func(end int) int {
+		run := interval(firsts, end)
+		if run < 0 {
+			return 0
+		}
+		return before[run] + min(counts[run], end-firsts[run])
+	}
+	pickedIn := func(shards []int) []int {
+		ends, picked := starts(shards), make([]int, len(shards))
+		for i := range picked {
+			picked[i] = pickedBelow(ends[i+1]) - pickedBelow(ends[i])
+		}
+		return picked
+	}
+	return &Set{of: s, pick: pick, n: before[len(counts)], sizes: Sizes{pickedIn(s.sizes.Shards), pickedIn(s.sizes.Units)}, traits: s.traits}
+}
+
+// warnOfDownloads warns if one side of a split by rows downloads over five times what it reads, and
+// whole shards would avoid half of that. It ignores small data that fits into the cache.
+func (s *Set) warnOfDownloads(side *Set) {
+	if _, err := s.Units(); err != nil {
+		return
+	}
+	touched, shards := 0, 0
+	for i, n := range side.sizes.Units {
+		if n > 0 {
+			touched, shards = touched+s.sizes.Units[i], shards+1
+		}
+	}
+	if touched <= 5*side.n || shards < 2 {
+		return
+	}
+	var remote int64
+	for _, t := range s.Tables() {
+		if t.Remote() {
+			remote += t.Bytes()
+		}
+	}
+	if remote == 0 {
+		return
+	}
+	small := int64(256 << 20)
+	if limit, _ := cachedir.Limit(s.tables()[0].opts.CacheSize); limit > 0 { // Open has checked it
+		small = min(small, limit)
+	}
+	if remote > small {
+		s.warn(fmt.Sprintf(`%s: the smaller part of the split has %.2g %% of the %s, and reading it downloads %.0f %% of the data, which has about %s: hold out whole shards with by="shard" (SplitShards in Go)`, s.name, 100*float64(side.n)/float64(s.n), s.unit(), 100*float64(touched)/float64(s.n), disk.FormatSize(remote)))
+	}
 }

@@ -105,16 +105,24 @@ class Dataset:
         source = re.sub(r"(?<=://)([^/]*@)?([^?]*).*", r"\2", self._files.path)  # without secrets
         return _apply("select", [self], Integers=operations.selection(indices, len(self), source))
 
-    def split(self, fraction: float, seed: int = 0, stratify: Any = None) -> tuple[Dataset, Dataset]:
+    def split(self, fraction: float, seed: int = 0, stratify: Any = None, *, by: str = "row") -> tuple[Dataset, Dataset]:
         """Return a random fraction of the rows, and the rest.
 
         stratify is the name of a column, or has a value for each row. The rows of each value are
         then split by the fraction.
+        by="shard" keeps each shard whole, so reading one part of remote data downloads nothing of the other.
         """
         arguments = {"Floats": operations.floats("fraction", [fraction]), "Seed": integer("seed", seed, 0, 2**64 - 1)}
-        if stratify is not None:
+        if not isinstance(by, str) or by not in ("row", "shard"):
+            raise ValueError(f'by is {by!r}: use "row" or "shard"')
+        if by == "shard" and stratify is not None:
+            raise ValueError('stratify chooses single rows, and by="shard" keeps shards whole: leave out one')
+        if by == "shard":
+            arguments["Integers"] = _shard_sizes(self._files)
+        elif stratify is not None:
             arguments["Integers"] = operations.class_numbers(self.column(stratify) if isinstance(stratify, str) else stratify)
-        return _apply("split", [self], **arguments), _apply("split", [self], Rest=True, **arguments)
+        name = "split_shards" if by == "shard" else "split"
+        return _apply(name, [self], **arguments), _apply(name, [self], Rest=True, **arguments)
 
     def weighted(self, weights: Any, length: int | None = None) -> Dataset:
         """Draw length rows in each epoch, with replacement. weights has one for each row."""
@@ -144,9 +152,16 @@ class Dataset:
         pad = integer("pad", pad, -(2**53), 2**53)
         return _apply("pack", [self], Length=length, Column=column, Strategy=strategy, Pad=pad, LossMask=loss_mask, Flatten=bool(flatten))
 
-    def bucket(self, tokens: int, column: str | None = None) -> Dataset:
-        """Group rows of similar length, with up to this many tokens after padding. batch_size counts the groups."""
-        return _apply("bucket", [self], Length=integer("tokens", tokens, 1), Column=column)
+    def bucket(self, tokens: float, column: Any = None) -> Dataset:
+        """Group rows of similar length, with up to this many tokens after padding. batch_size counts the groups.
+
+        column names a column of lists, or one with the length of each row. It may also be an array
+        of lengths. Lengths can have any unit, such as seconds of audio, and tokens is then in that unit.
+        """
+        size = operations.bucket_size(tokens)
+        if column is None or isinstance(column, str):
+            return _apply("bucket", [self], Column=column, **size)
+        return _apply("bucket", [self], Floats=operations.lengths(column), **size)
 
     def __getstate__(self) -> dict[str, Any]:
         return {**vars(self), "_feed": None}
@@ -208,6 +223,15 @@ def mix(sets: Iterable[Any], weights: Any, length: int | None = None) -> Dataset
     The weights of packed Datasets are shares of tokens. batch.sources says where each row is from.
     """
     return _apply("mix", sets, Floats=operations.floats("weights", weights), Length=_epoch_length(length))
+
+
+def _shard_sizes(files: Files) -> Any:
+    """Return the number of rows in each shard.
+
+    A split keeps them. A Loader's options can change how tiny files are joined, and its parts would then overlap.
+    """
+    with closing(_row_feed(files)) as feed:
+        return numpy.array(feed.calls().call({"Units": True}) or [], "int64")
 
 
 def _epoch_length(length: int | None) -> int:

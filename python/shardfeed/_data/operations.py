@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import math
 import os
-from base64 import b64encode
 from collections.abc import Iterator, Mapping, Sequence
 from copy import copy
+from numbers import Real
 from typing import Any
 
 import numpy
 
+from .._options.checks import integer
 from .._options.reading import config_of
 from .files import Files
+
+_CHUNK = 1 << 16
 
 
 class Operation(Files):
@@ -49,8 +53,7 @@ class Operation(Files):
             parts.append(part._nested(folder) if isinstance(part, Operation) else part.request())
             if "Path" in parts[-1] and part.folder != folder and "://" not in part.path:
                 parts[-1]["Path"] = os.path.join(part.folder, part.path)
-        arguments = {name: b64encode(value.data).decode() if isinstance(value, numpy.ndarray) else value for name, value in self._arguments.items()}
-        return {"Operation": {"Name": self._name, "Of": parts, **arguments}}
+        return {"Operation": {"Name": self._name, "Of": parts, **self._arguments}}
 
 
 def _common(parts: Sequence[Files]) -> dict[str, Any]:
@@ -71,27 +74,45 @@ def _common(parts: Sequence[Files]) -> dict[str, Any]:
 
 
 def vector(name: str, values: Any) -> Any:
-    """Return a list, an array, a tensor or an iterator as a new array of one dimension."""
+    """Return a list, an array, a tensor or an iterator as an array of one dimension. It may share their memory."""
     if isinstance(values, range):
         return numpy.arange(values.start, values.stop, values.step)
     if isinstance(values, (set, frozenset)):
         values = sorted(values)
-    array = numpy.asarray(list(values) if isinstance(values, Iterator) else values).copy()
+    array = numpy.asarray(list(values) if isinstance(values, Iterator) else values)
     if array.ndim != 1 or isinstance(values, Mapping):
         raise TypeError(f"{name} is of type {type(values).__name__} with the shape {array.shape}: use a list or an array of one dimension")
     return array
 
 
 def floats(name: str, values: Any) -> Any:
-    """Return numbers as float64."""
+    """Return numbers as a new array of floats."""
     array = vector(name, values)
     if array.dtype.kind not in "biuf":
         raise TypeError(f"{name} has values such as {array[:3].tolist()}: use numbers")
-    return array.astype("float64", copy=False)
+    return array.astype("float32" if array.dtype == "float32" else "float64")
+
+
+def lengths(values: Any) -> Any:
+    """Return the lengths of rows as a new array of floats. None becomes NaN, for which Go names the row."""
+    name = "the column of lengths"
+    array = vector(name, values)
+    if array.dtype == object and all(value is None or isinstance(value, Real) for value in array):
+        return array.astype("float64")
+    return floats(name, array)
+
+
+def bucket_size(size: Any) -> dict[str, Any]:
+    """Return the argument for the size of a bucket, which may be fractional."""
+    if not isinstance(size, (float, numpy.floating)):
+        return {"Length": integer("tokens", size, 1)}
+    if not 0 < size < math.inf:
+        raise ValueError(f"tokens is {size}: use a finite number above 0")
+    return {"Size": float(size)}
 
 
 def selection(indices: Any, length: int, source: str) -> Any:
-    """Return indices, a mask or a slice as int64."""
+    """Return indices, a mask or a slice as a new array of integers."""
     array = vector("the selection", range(length)[indices] if isinstance(indices, slice) else indices)
     if array.dtype == bool:
         if len(array) != length:
@@ -99,14 +120,25 @@ def selection(indices: Any, length: int, source: str) -> Any:
         array = numpy.flatnonzero(array)
     if array.size and (array.dtype.kind not in "iu" or array.max() >= 2**63):
         raise TypeError(f"{source}: the selection has values such as {array[:3].tolist()}: use row numbers, or a mask of booleans")
-    return array.astype("int64", copy=False)
+    return array.astype("int32" if array.size and array.min() >= 0 and array.max() < 2**31 else "int64")
 
 
 def class_numbers(values: Any) -> Any:
-    """Number the different values in the order in which they first come, as int64."""
+    """Number the different values in the order in which they first come. It works in chunks, to save memory."""
     array = vector("stratify", values)
-    _, first, numbers = numpy.unique(array.astype(str) if array.dtype == object else array, return_index=True, return_inverse=True)
-    return numpy.argsort(numpy.argsort(first))[numbers].astype("int64")
+    if array.dtype == object:
+        array = array.astype(str)
+    classes = numpy.unique(array)
+    numbers = numpy.empty(len(array), numpy.min_scalar_type(len(classes)))
+    number_of = numpy.full(len(classes), -1)
+    seen = 0
+    for at in range(0, len(array), _CHUNK):
+        places = numpy.searchsorted(classes, array[at : at + _CHUNK])
+        new, first = numpy.unique(places[number_of[places] < 0], return_index=True)
+        number_of[new[numpy.argsort(first)]] = numpy.arange(seen, seen + len(new))
+        seen += len(new)
+        numbers[at : at + _CHUNK] = number_of[places]
+    return numbers
 
 
 def describe(data: Any, options: Mapping[str, Any], copy_selection: bool = False) -> Files:

@@ -38,7 +38,7 @@ def selected(dataset: Any, options: Mapping[str, Any]) -> tuple[list[Any], Any] 
         return None
     if any(any(_outside(chunk)) for table in tables for column in table.columns if "path: string" in str(column.type) for chunk in column.chunks):
         return None
-    rows = numpy.concatenate([numpy.arange(*ends) for ends in ranges])
+    rows = numpy.concatenate([numpy.arange(*ends, dtype="int32" if first < 2**31 else "int64") for ends in ranges])
     if dataset._indices is not None:
         rows = rows[dataset._indices.column(0).to_numpy()]
     for parts in [concat_tables(tables)], tables:  # one pattern may not name just these files

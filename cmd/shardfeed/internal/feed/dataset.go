@@ -1,11 +1,10 @@
 package feed
 
 import (
-	"encoding/binary"
+	"cmp"
 	"fmt"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
@@ -17,10 +16,10 @@ type Operation struct {
 
 	pipeline.Packing // Length and Column also serve other operations
 	Seed             uint64
-	Rest             bool   // chooses the second result of Split
-	Integers, Floats []byte // of 64 bits, in the byte order of the machine
-	IntArray         *Array[int]
-	FloatArray       *Array[float64]
+	Rest             bool    // chooses the second result of a split
+	Size             float64 // of a bucket, if it isn't Length
+	Integers         *Array[int]
+	Floats           *Array[float64]
 }
 
 func (r Request) hasSources() bool {
@@ -42,25 +41,14 @@ func (r Request) dataset() (d pipeline.Dataset, err error) {
 		}
 		sets[i] = d
 	}
-	var integers []int
-	if op.Integers != nil {
-		integers = make([]int, len(op.Integers)/8)
-	}
-	for i := range integers {
-		integers[i] = int(binary.NativeEndian.Uint64(op.Integers[8*i:]))
-	}
-	floats := make([]float64, len(op.Floats)/8)
-	copy(batch.Values("", floats).Data, op.Floats)
-	op.Integers, op.Floats = nil, nil // they may be large
+	integers, floats := op.Integers.take(), op.Floats.take()
 	switch {
 	case op.Name == "select":
 		return d.Select(integers), nil
 	case op.Name == "split" && len(floats) == 1:
-		some, rest := d.Split(floats[0], op.Seed, integers)
-		if op.Rest {
-			return rest, nil
-		}
-		return some, nil
+		return op.side(d.Split(floats[0], op.Seed, integers)), nil
+	case op.Name == "split_shards" && len(floats) == 1:
+		return op.side(d.SplitShards(floats[0], op.Seed, integers)), nil
 	case op.Name == "weighted":
 		return d.Weighted(floats, op.Length), nil
 	case op.Name == "concat":
@@ -70,7 +58,15 @@ func (r Request) dataset() (d pipeline.Dataset, err error) {
 	case op.Name == "pack":
 		return d.Pack(op.Packing), nil
 	case op.Name == "bucket":
-		return d.Bucket(op.Length, op.Column), nil
+		return d.BucketBy(pipeline.Bucketing{Size: cmp.Or(op.Size, float64(op.Length)), Column: op.Column, Lengths: floats}), nil
 	}
 	return d, fmt.Errorf("feed: unknown operation %q: the Python package may have another version than the command", op.Name)
+}
+
+// side returns the chosen result of a split.
+func (op *Operation) side(some, rest pipeline.Dataset) pipeline.Dataset {
+	if op.Rest {
+		return rest
+	}
+	return some
 }

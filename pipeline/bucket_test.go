@@ -1,0 +1,117 @@
+package pipeline_test
+
+import (
+	"math"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// clips returns documents with their lengths as integers, and as seconds.
+func clips(t *testing.T, n int) (path string, seconds []float64) {
+	rows, counts := make([][]int32, n), make([]int32, n)
+	for i := range rows {
+		rows[i], counts[i] = slices.Repeat([]int32{int32(i + 1)}, lengthOf(i)), int32(lengthOf(i))
+		seconds = append(seconds, 0.05+float64(i*37%n)/float64(n))
+	}
+	return write(t, batch.Ragged("input_ids", rows), batch.Values("count", counts), batch.Values("seconds", seconds)), seconds
+}
+
+func TestGivenLengthsMakeTheBucketsOfTokens(t *testing.T) {
+	path, _ := clips(t, 90)
+	all, counts := pipeline.Files(path, shards.Options{Columns: []string{"input_ids"}}), make([]float64, 90)
+	for i := range counts {
+		counts[i] = float64(lengthOf(i))
+	}
+	some := pipeline.Concat(all.Select([]int{70, 3, 8}), all)
+	mixed := pipeline.Mix([]pipeline.Dataset{all, some}, []float64{1, 2}, 0)
+	cfg := pipeline.Config{BatchSize: 1, World: 2}
+	for name, pair := range map[string][2]pipeline.Dataset{
+		"array":  {all.Bucket(64, ""), all.BucketBy(pipeline.Bucketing{Size: 64, Lengths: counts})},
+		"column": {some.Bucket(64, ""), some.Bucket(64, "count")},
+		"mix":    {mixed.Bucket(64, ""), mixed.BucketBy(pipeline.Bucketing{Size: 64, Column: "count"})},
+	} {
+		if want, got := tokenRows(t, pair[0], cfg, sampler.Cursor{}), tokenRows(t, pair[1], cfg, sampler.Cursor{}); !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+		if want, got := openSet(t, pair[0], cfg).Columns(), openSet(t, pair[1], cfg).Columns(); !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: the columns are %v, want %v", name, got, want)
+		}
+	}
+}
+
+func TestBucketsOfSeconds(t *testing.T) {
+	const size = 3.3
+	path, seconds := clips(t, 90)
+	all := pipeline.Files(path, shards.Options{})
+	buckets := all.BucketBy(pipeline.Bucketing{Size: size, Column: "seconds"})
+	p := openSet(t, buckets, pipeline.Config{Order: "sequential"})
+	var seen []float64
+	for b, err := range p.Epoch(t.Context(), 0, 0) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := batch.Append[float64](nil, b.Column("seconds"))
+		seen = append(seen, got...)
+		rows, longest := float64(len(got)), slices.Max(got)
+		if rows*longest > size || (rows+1)*longest <= size && len(seen) < len(seconds) {
+			t.Errorf("the bucket %v is too large, or has room for another row", got)
+		}
+	}
+	if slices.Reverse(seen); !slices.Equal(seen, slices.Sorted(slices.Values(seconds))) {
+		t.Errorf("the buckets have the lengths %v", seen)
+	}
+
+	before, after := pipeline.Config{GlobalBatch: 2, World: 2}, pipeline.Config{GlobalBatch: 2}
+	cursor := openSet(t, buckets, before).Cursor(batch.Step{Index: 2})
+	want := tokenRows(t, buckets, before, sampler.Cursor{})[3:]
+	if got := tokenRows(t, all.BucketBy(pipeline.Bucketing{Size: size, Lengths: seconds}), after, cursor); !reflect.DeepEqual(got, want) {
+		t.Errorf("a resume gives %v, want %v", got, want)
+	}
+	slices.Reverse(seconds) // as many buckets, with other rows
+	if _, _, err := openSet(t, all.BucketBy(pipeline.Bucketing{Size: size, Lengths: seconds}), after).Resume(cursor); err == nil {
+		t.Error("the position fits other lengths")
+	}
+}
+
+func TestBadLengths(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "clips.jsonl")
+	if err := os.WriteFile(file, []byte(`{"id": 0, "s": 1.5}`+"\n"+`{"id": 1}`+"\n"+`{"id": 2, "s": 0}`), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	all := pipeline.Files(file, shards.Options{Columns: []string{"id"}})
+	given := func(size float64, lengths ...float64) pipeline.Dataset {
+		return all.BucketBy(pipeline.Bucketing{Size: size, Lengths: lengths})
+	}
+	for want, d := range map[string]pipeline.Dataset{
+		"row 1 is null":                all.Bucket(4, "s"),
+		"row 2 is null or NaN":         given(4, 1, 1, math.NaN()),
+		"row 0 has the length -1":      given(4, -1, 1, 1),
+		"4.5, and a bucket has room":   given(4.25, 1, 4.5, 1),
+		"+Inf, and a bucket has room":  given(4, 1, math.Inf(1), 1),
+		"2 lengths for 3 rows":         given(4, 1, 1),
+		"finite number above 0":        given(math.NaN(), 1, 1, 1),
+		`no column "t"`:                all.Bucket(4, "t"),
+		"leave out one":                all.BucketBy(pipeline.Bucketing{Size: 4, Column: "id", Lengths: []float64{1, 1, 1}}),
+		"array of lengths doesn't fit": all.Weighted([]float64{1, 1, 1}, 0).BucketBy(pipeline.Bucketing{Size: 4, Lengths: []float64{1, 1, 1}}),
+		"8.5 tokens: allow 1 to":       documents(t, 0, 3).BucketBy(pipeline.Bucketing{Size: 8.5}),
+	} {
+		if _, err := d.Open(t.Context(), pipeline.Config{}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("the error is %v, want %q", err, want)
+		}
+	}
+	filled := pipeline.Files(file, shards.Options{Fill: map[string]float64{"s": 4}})
+	for want, d := range map[int]pipeline.Dataset{1: all.Select([]int{0, 2}).Bucket(4, "s"), 2: filled.Bucket(4, "s"), 3: given(0.5, 0, 0, 0)} {
+		if got := openSet(t, d, pipeline.Config{}).Len(); got != want {
+			t.Errorf("there are %d buckets, want %d", got, want)
+		}
+	}
+}

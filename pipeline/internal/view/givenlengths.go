@@ -1,0 +1,145 @@
+package view
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// givenLengths stands for the column of tokens if buckets are sorted by a number for each row.
+const givenLengths = "*"
+
+// bucketByLengths returns buckets for the lengths in b.Lengths, or in a column of numbers.
+func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
+	s = s.fixedFor("bucket")
+	if s.n > math.MaxInt32 {
+		return nil, s.errorf("there are %d rows, and bucket takes up to %d: bucket parts of them, and mix these", s.n, math.MaxInt32)
+	}
+	tables := s.tables()
+	opts := tables[0].opts
+	cfg := groups.Config{Strategy: groups.GivenLengths, Budget: b.Size, Name: s.name, Shards: s.sizes.Shards, Options: opts}
+	if b.Lengths != nil {
+		cfg.Version = fmt.Sprint(b.Size, " ", digest(b.Lengths))
+		cfg.Given = func(context.Context) ([]float64, error) { return b.Lengths, nil }
+	} else {
+		cfg.Version = fmt.Sprintf("%v %q %s", b.Size, b.Column, s.Version())
+		cfg.Given = func(ctx context.Context) ([]float64, error) { return s.readLengths(ctx, b.Column) }
+	}
+	for _, t := range tables {
+		t.tokens = givenLengths
+	}
+	buckets, err := s.planned(cfg)
+	if err != nil {
+		return nil, err
+	}
+	buckets.traits = buckets.with("%d buckets of size %v by given lengths (%08x)", buckets.n, b.Size, buckets.plan.Checksum())
+	return buckets, nil
+}
+
+func isNumber(c shards.Column) bool { return c.Kind == "number" && len(c.Shape) == 0 }
+
+// hasNumbers reports whether the files have a column with one number for each row. That may be a
+// field of a struct, or a column that batches leave out.
+func (t *table) hasNumbers(column string) bool {
+	if i := index(t.Columns(), column); i >= 0 && t.Columns()[i].Kind != "value" {
+		return isNumber(t.Columns()[i])
+	}
+	flat, err := t.openNumbers(column)
+	if err == nil {
+		flat.Close()
+	}
+	return err == nil
+}
+
+// openNumbers opens the files again, with only a column of numbers. Batches mark its nulls.
+func (t *table) openNumbers(column string) (*shards.Table, error) {
+	opts := t.opts
+	opts.Columns, opts.Nulls, opts.Whole, opts.MaxLength = []string{column}, true, false, 0
+	opts.Pad, opts.Alloc, opts.Matrices, opts.FillText = nil, nil, nil, nil
+	opts.Fill = maps.Clone(opts.Fill)
+	maps.DeleteFunc(opts.Fill, func(name string, _ float64) bool { return name != "*" && name != column })
+	flat, err := shards.Open(t.path, opts)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(flat.Columns()) != 1 || !isNumber(flat.Columns()[0]):
+		err = fmt.Errorf("pipeline: %s has no column %q with a number for each row", t.name, column)
+	case flat.Columns()[0].Type == batch.Float16 || flat.Columns()[0].Type == batch.BFloat16:
+		err = fmt.Errorf("pipeline: %s has %v, whose type is too coarse for lengths: give them as an array", t.name, flat.Columns()[0].Field)
+	case flat.Len() != t.Len():
+		err = fmt.Errorf("pipeline: %s has %d rows, and column %q alone has %d, since other rows are bad: give the lengths as an array", t.name, t.Len(), column, flat.Len())
+	default:
+		return flat, nil
+	}
+	flat.Close()
+	return nil, err
+}
+
+// readLengths returns the values of a column of numbers. A null without a fill value becomes NaN.
+func (s *Set) readLengths(ctx context.Context, column string) ([]float64, error) {
+	if slices.ContainsFunc(s.Tables(), (*shards.Table).Remote) {
+		s.warn(fmt.Sprintf("%s: each machine downloads all of column %q once, to find the lengths of %d rows: for formats whose columns are fetched together, such as tar, give the lengths as an array", s.name, column, s.n))
+	}
+	flat := map[*table]*shards.Table{}
+	for _, t := range s.tables() {
+		numbers, err := t.openNumbers(column)
+		if err != nil {
+			return nil, err
+		}
+		defer numbers.Close()
+		flat[t] = numbers
+	}
+	const chunk, readers = 1 << 14, 8
+	lengths := make([]float64, s.n)
+	err := parallel.For(ctx, (s.n+chunk-1)/chunk, readers, func(ctx context.Context, i int) error {
+		first, end := i*chunk, min(s.n, (i+1)*chunk)
+		for first < end {
+			t, rows := s.rowsOfOneTable(first, end)
+			if err := t.readNumbers(ctx, flat[t], rows, lengths[first:]); err != nil {
+				return err
+			}
+			first += len(rows)
+		}
+		return nil
+	})
+	return lengths, err
+}
+
+// rowsOfOneTable returns the table of the sample first, and the rows of the samples up to end-1, as
+// long as they are in that table.
+func (s *Set) rowsOfOneTable(first, end int) (t *table, rows []int) {
+	for sample := first; sample < end; sample++ {
+		leaf, row := s.find(sample)
+		if t != nil && leaf.table != t {
+			break
+		}
+		t, rows = leaf.table, append(rows, row)
+	}
+	return t, rows
+}
+
+// readNumbers reads some rows from a result of openNumbers.
+func (t *table) readNumbers(ctx context.Context, flat *shards.Table, rows []int, to []float64) error {
+	b, err := flat.Read(ctx, batch.Step{Samples: rows})
+	if err != nil {
+		return fmt.Errorf("pipeline: %s: read the lengths: %w", t.name, err)
+	}
+	defer b.Release()
+	column := flat.Columns()[0].Name
+	batch.Append(to[:0], b.Column(column))
+	_, filled := t.opts.Fill[column]
+	_, allFilled := t.opts.Fill["*"]
+	for k, null := range b.Nulls[column] {
+		if null.Any() && !filled && !allFilled {
+			to[k] = math.NaN()
+		}
+	}
+	return nil
+}

@@ -1,0 +1,159 @@
+"""split by shards, bucket by given lengths, and the memory of arguments with a value for each row."""
+
+import functools
+import http.server
+import pickle
+import re
+import subprocess
+import threading
+import tracemalloc
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+import shardfeed
+from shardfeed import Dataset, Loader, mix
+from shardfeed._data import operations
+
+
+def ids(dataset, **options):
+    return [i for batch in Loader(dataset, 64, as_="numpy", **options) for i in batch["id"].tolist()]
+
+
+def same(row):
+    return row
+
+
+def test_split_by_shards_fetches_only_its_files(tmp_path, command, monkeypatch):
+    for k in range(10):
+        pq.write_table(pa.table({"id": range(100 * k, 100 * k + 100)}), tmp_path / f"{k}.parquet")
+    fetched = set()
+
+    class Counting(http.server.SimpleHTTPRequestHandler):
+        def log_request(self, *args):
+            if self.command == "GET" and self.path.endswith(".parquet"):
+                fetched.add(int(self.path[1]))
+
+    subprocess.run([command, "index", tmp_path, "--out", tmp_path / "all.index"], check=True)
+    monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Counting, directory=tmp_path)) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            train, test = Dataset(f"http://127.0.0.1:{server.server_port}/all.index").split(0.8, seed=3, by="shard")
+            tested = ids(pickle.loads(pickle.dumps(test)))
+            assert len(tested) == 200 and fetched == {i // 100 for i in tested}
+            assert sorted(ids(train, order="streaming") + tested) == list(range(1000))
+        finally:
+            server.shutdown()
+    local = Dataset(tmp_path / "*.parquet")
+    assert local.split(0.8, seed=3, by="shard")[1].column("id").tolist() == sorted(tested)
+    with pytest.warns(UserWarning, match="10 % of the rows instead of 1 %"):
+        local.split(0.99, by="shard")
+    for options, words in ({"by": "file"}, '"row" or "shard"'), ({"by": "shard", "stratify": "id"}, "leave out one"):
+        with pytest.raises(ValueError, match=words):
+            local.split(0.5, **options)
+
+
+@pytest.fixture(scope="module")
+def clips(tmp_path_factory):
+    path, random = tmp_path_factory.mktemp("clips") / "clips.parquet", np.random.default_rng(0)
+    rows = []
+    for i, size in enumerate(random.integers(1, 40, 60).tolist()):
+        rows.append({"id": i, "file": bytes([i + 1] * size), "text": "a" * (i % 5), "wave": [i + 0.5] * size, "meta": {"seconds": size / 8}})
+    pq.write_table(pa.Table.from_pylist(rows), path, row_group_size=20)
+    return Dataset(path), rows
+
+
+def decode(row):
+    return {"id": row["id"], "wave": np.frombuffer(row["file"], "uint8") - 0.5, "text": row["text"]}
+
+
+@pytest.mark.parametrize("options", [{}, {"transform": same, "num_workers": 0}, {"transform": decode, "num_workers": 1}])
+def test_bucket_by_seconds(clips, options):
+    data, rows = clips
+    buckets, seen = data.bucket(12.5, "meta.seconds"), []
+    for rank in range(2):
+        batches = list(Loader(buckets, 1, rank=rank, world_size=2, as_="numpy", **options))
+        assert len(batches) == -(-len(buckets) // 2)
+        for batch in batches:
+            own = [rows[i] for i in batch["id"]]
+            assert batch["wave"].size / 8 <= 12.5 and "attention_mask" not in batch
+            assert [wave[wave != 0].tolist() for wave in batch["wave"]] == [row["wave"] for row in own]
+            assert batch["text"] == [row["text"] for row in own]
+            seen += batch["id"][: len(own) - batch.padded].tolist()
+    assert sorted(seen) == list(range(60))
+
+
+def test_bucket_by_an_array_resumes_in_a_mixture(clips):
+    data, rows = clips
+    seconds = np.array([row["meta"]["seconds"] for row in rows], "float32")
+
+    def loader(lengths):
+        mixed = mix([data.bucket(12.5, lengths), data.select(range(9)).bucket(6, "meta.seconds")], [2, 1])
+        return Loader(mixed, 1, collate_rows=list, num_workers=0)
+
+    first = loader(seconds)
+    batches = iter(first)
+    assert all(row == rows[row["id"]] for _ in range(4) for row in next(batches))
+    state, second = first.state_dict(), loader(seconds.tolist())
+    second.load_state_dict(state)
+    assert list(second) == list(batches) != []
+    with pytest.raises(ValueError, match="given lengths"):
+        loader(seconds[::-1]).load_state_dict(state)
+
+
+def test_bad_lengths(clips):
+    data = clips[0].select([0, 1])
+    for size, lengths, words in [
+        (4, [1, None], "row 1 is null"),
+        (4, [1], "1 lengths for 2 rows"),
+        (4, [], "0 lengths for 2 rows"),
+        (4.0, [1, 5], "row 1 has the length 5.*room for 4"),
+        (4, "text", "column or an array with the length"),
+        (np.inf, [1, 1], "finite"),
+    ]:
+        with pytest.raises(ValueError, match=words):
+            data.bucket(size, lengths)
+    with pytest.raises(TypeError, match="use numbers"):
+        data.bucket(4, ["1", "2"])
+
+
+@pytest.mark.parametrize("values", [np.random.default_rng(0).integers(-9, 70_000, 150_000), np.array([2, np.nan, 1, np.nan, 2]), np.array(["b", "a", "b"])])
+def test_classes_are_numbered_as_they_come(values):
+    numbers = {}
+    assert operations.class_numbers(values).tolist() == [numbers.setdefault(str(value), len(numbers)) for value in values.tolist()]
+
+
+def test_arguments_are_copied(clips):
+    rows = np.array([3, 4], "int32")
+    selected = clips[0].select(rows)
+    rows[0] = 5
+    assert selected.column("id").tolist() == [3, 4]
+
+
+def peaks_of_children():
+    """Return the most bytes of memory that each child process has had."""
+    pids = [pid for task in Path("/proc/self/task").iterdir() for pid in (task / "children").read_text().split()]
+    return {pid: int(kib) << 10 for pid in pids for kib in re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())}
+
+
+def test_memory_of_a_selection(tmp_path):
+    rows = 4_000_000
+    shardfeed.write(tmp_path / "d", {"x": np.zeros(rows, "uint8")})
+    data, mask, peaks = Dataset(tmp_path / "d"), np.arange(rows) % 100 > 0, []
+    tracemalloc.start()
+    try:
+        for selection in [0], mask:
+            selected = data.select(selection)
+            others = peaks_of_children()
+            loader = Loader(selected, 64, as_="numpy")
+            next(iter(loader))
+            [peak] = [peak for pid, peak in peaks_of_children().items() if pid not in others]
+            peaks.append(peak)
+        assert tracemalloc.get_traced_memory()[1] < 16 * rows
+    finally:
+        tracemalloc.stop()
+    assert 4 * rows < peaks[1] - peaks[0] < 16 * rows
