@@ -4,30 +4,25 @@ import (
 	"hash/fnv"
 	"os"
 	"path/filepath"
-	"slices"
+	"sync"
 	"time"
 )
 
-// Account takes room from the budget that all tables and processes of a cache share. While it is
-// open, its entry isn't evicted as a whole. Several goroutines may use it at once.
+// Account takes room for an entry from the budget that all tables and processes of a cache share.
+// While it is open, its entry isn't evicted as a whole. Several goroutines may use it at once. It
+// costs no descriptor and no goroutine: those belong to the [ledger] of the process.
 //
 // An account that finds no room evicts what nobody has open. If that isn't enough, the others
-// learn of it from Demand, and evict chunks of their own: only they know which ones they need last.
+// learn of it from Demanded, and evict chunks of their own: only they know which ones they need last.
 type Account struct {
-	root string
+	ledger   *ledger // its mutex guards the other fields
+	demanded chan struct{}
+	close    sync.Once
 
-	mu         mutex
-	ledger     ledger
-	claims     map[string]int64 // reserved bytes by directory; 0 if the chunk needs no room
-	candidates candidates
+	at     int // the number of its slot
+	own    slot
+	claims map[string]int64 // reserved bytes by directory; 0 if the chunk needs no room
 }
-
-// mutex may be held during a sleep. Waiting for a sync.Mutex would stop the clock of
-// testing/synctest, so that the sleep never ends.
-type mutex chan struct{}
-
-func (m mutex) Lock()   { m <- struct{}{} }
-func (m mutex) Unlock() { <-m }
 
 // Claim is a chunk or a file that is about to be opened or written, with an estimate of its size.
 type Claim struct {
@@ -54,147 +49,167 @@ func OpenAccount(entry string, limit int64) (*Account, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := &Account{root: filepath.Dir(entry), mu: make(mutex, 1), claims: map[string]int64{}}
-	_ = Create(a.root) // decoding reports the error
-	a.ledger = ledger{name: filepath.Join(a.root, ledgerName), own: slot{Entry: a.key(entry), Limit: limit}}
-	a.Recount()
+	root := filepath.Dir(entry)
+	_ = Create(root) // decoding reports the error
+	a := &Account{demanded: make(chan struct{}, 1), at: noSlot, claims: map[string]int64{}}
+	a.own = slot{Entry: keyIn(root, entry), Limit: limit}
+	join(root, a)
 	return a, nil
 }
 
 // Close releases all that the account has reserved. It may be called twice.
-func (a *Account) Close() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.ledger.close()
-}
+func (a *Account) Close() { a.close.Do(func() { a.ledger.leave(a) }) }
 
 func (a *Account) update(f func(*ledger)) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.ledger.update(func() { f(&a.ledger) })
+	l := a.ledger
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.update(a, func() { f(l) })
 }
 
-// key returns a number for a directory in the cache. It is larger than any slot number.
-func (a *Account) key(dir string) int64 {
-	rel, _ := filepath.Rel(a.root, dir) // processes may have other paths to the cache
+// keyIn returns a number for a directory in a cache. It is larger than any slot number.
+func keyIn(root, dir string) int64 {
+	rel, _ := filepath.Rel(root, dir) // processes may have other paths to the cache
 	hash := fnv.New64a()
 	hash.Write([]byte(rel))
 	return int64(hash.Sum64()>>3 | 1<<61)
 }
 
-// room returns how many bytes can be reserved under a limit. It may be negative.
-func (a *Account) room(limit int64) int64 {
-	free, size := DiskFree(a.root)
-	room := free - size/10
-	if limit != 0 {
-		room = min(limit-a.ledger.Used, free-min(limit/10, size/100))
+// key returns the key of a directory. All accounts that have claimed it lock that byte.
+func (l *ledger) key(dir string) int64 { return keyIn(l.root, dir) }
+
+// paidKey returns the byte that an account locks if it has reserved the room of a chunk.
+func (l *ledger) paidKey(dir string) int64 { return l.key(dir) ^ 1 }
+
+// cost returns the room that a claim needs: none if the chunk exists, or an account has paid for it.
+func (l *ledger) cost(c Claim) int64 {
+	if _, err := os.Lstat(pinFile(c.Dir)); err == nil || l.locked(l.paidKey(c.Dir)) {
+		return 0
 	}
-	for _, s := range a.ledger.others {
-		room -= s.Reserved
-	}
-	return room - a.ledger.own.Reserved
+	return max(1, c.Bytes)
 }
 
-// Budget returns how many bytes the cache may have. To save time, it may return less, but only if
-// that is at least enough.
-func (a *Account) Budget(enough int64) int64 {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if limit := a.ledger.own.Limit; limit != 0 {
-		return limit
+// claim protects a chunk, and reserves some bytes for it. The caller has locked the ledger.
+func (a *Account) claim(dir string, cost int64) {
+	l := a.ledger
+	paid, claimed := a.claims[dir]
+	if !claimed {
+		l.lockKey(l.key(dir))
 	}
-	free, size := DiskFree(a.root)
-	budget := free - size/10
-	if budget < enough && !a.ledger.Counted {
-		a.count()
+	if paid == 0 && cost > 0 {
+		l.lockKey(l.paidKey(dir))
 	}
-	if a.ledger.Counted && size > 0 {
-		budget += a.ledger.Used
+	a.claims[dir] += cost
+	a.own.Reserved += cost
+}
+
+// unclaim undoes claim. It reports whether the account had reserved any room.
+func (a *Account) unclaim(dir string) (paid bool) {
+	l := a.ledger
+	cost, claimed := a.claims[dir]
+	if claimed {
+		l.unlockKey(l.key(dir))
 	}
-	return budget
+	if cost > 0 {
+		l.unlockKey(l.paidKey(dir))
+	}
+	delete(a.claims, dir)
+	a.own.Reserved -= cost
+	return cost > 0
 }
 
 // Reserve takes room for all claims, or for none. In the second case it returns how many bytes are
 // lacking, and demands them until it succeeds or Withdraw is called. Waiting readers are served in
 // turn. Without claims, it brings the cache within its budget.
 //
-// A chunk needs no room if it exists, or another account has claimed it. It isn't evicted until
-// Settle, which the caller must call for each claim. If that other account fails to decode the
-// chunk, the cache may exceed its budget by the chunk's size until it is counted again.
+// A chunk needs no room if it exists, or another account has reserved its room. It isn't evicted
+// until Settle, which the caller must call for each claim.
 func (a *Account) Reserve(claims []Claim, urgency Urgency) (lacking int64) {
-	return a.reserve(claims, urgency, func(Entry) bool { return true })
+	return a.reserve(claims, urgency, anyEntry)
 }
+
+func anyEntry(Entry) bool { return true }
 
 // reserve is like Reserve, but evicts only the entries that mayEvict accepts.
 func (a *Account) reserve(claims []Claim, urgency Urgency, mayEvict func(Entry) bool) (lacking int64) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	l := &a.ledger
+	l := a.ledger
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	try := func() { lacking = a.tryReserve(claims, urgency, mayEvict) }
 	tried := false
-	l.update(func() {
-		tried = l.Counted || l.own.Limit == 0 // without a limit, the free space decides
+	l.update(a, func() {
+		tried = l.Counted || a.own.Limit == 0 && !l.space().nearlyFull() // then the free space decides
 		if tried {
 			try()
 		}
 	})
-	if tried && (lacking == 0 || l.Counted && !a.candidates.stale(urgency)) {
+	if tried && (lacking == 0 || l.Counted && !l.candidates.stale(urgency)) {
 		return lacking
 	}
 	a.count()
-	l.update(try)
+	l.update(a, try)
 	return lacking
 }
 
 // tryReserve is reserve with the current candidates. The caller has locked the ledger.
 func (a *Account) tryReserve(claims []Claim, urgency Urgency, mayEvict func(Entry) bool) (lacking int64) {
-	l := &a.ledger
+	l := a.ledger
 	costs := make(map[string]int64, len(claims))
 	var need int64
 	for _, c := range claims {
-		costs[c.Dir] = 0
-		if _, err := os.Lstat(pinFile(c.Dir)); err != nil && !l.locked(a.key(c.Dir)) {
-			costs[c.Dir] = max(1, c.Bytes)
-		}
+		costs[c.Dir] = l.cost(c)
 		need += costs[c.Dir]
 	}
 	if urgency < Waiting {
-		l.own.Since = 0
-	} else if l.own.Since == 0 {
-		l.own.Since = time.Now().UnixNano()
+		a.own.Since = 0
+	} else if a.own.Since == 0 {
+		a.own.Since = time.Now().UnixNano()
 	}
 	var promised int64 // to readers that have waited longer
-	for _, s := range l.others {
-		if s.before(l.own) {
+	for s := range l.slots() {
+		if s.before(&a.own) {
 			promised += s.Want
 		}
 	}
 	for urgency != Forced && (need > 0 || len(claims) == 0) {
-		lacking = need + promised - a.room(l.own.Limit)
+		lacking = need + promised - l.space().room(a.own.Limit)
 		if lacking <= 0 {
 			break
 		}
-		evicted := a.evictEntry(mayEvict) || urgency != Idle && a.evictChunk(costs)
+		evicted := l.evictEntry(mayEvict) || urgency != Idle && l.evictChunk(costs)
 		if !evicted {
-			l.own.Want, l.own.Urgency = need, urgency
+			a.own.Want, a.own.Urgency = need, urgency
 			return lacking
 		}
 	}
 	for dir, cost := range costs {
-		a.claims[dir] += cost
-		l.setLock(a.key(dir), shared)
+		a.claim(dir, cost)
 	}
-	l.own.Reserved += need
-	l.own.withdraw()
+	a.own.withdraw()
 	return 0
+}
+
+// Cover checks that a claimed chunk has room, just before it is decoded. The account that had
+// reserved the room may have failed or been killed. Then this one reserves it, without evicting
+// anything. If Cover returns false, call Settle and then Reserve again.
+func (a *Account) Cover(c Claim) (ok bool) {
+	a.update(func(l *ledger) {
+		cost := l.cost(c)
+		ok = cost == 0 || cost <= l.space().room(a.own.Limit)
+		if ok {
+			a.claim(c.Dir, cost)
+		}
+	})
+	return ok
 }
 
 // Withdraw ends the demand of a failed Reserve.
 func (a *Account) Withdraw() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.ledger.own.Urgency != Idle {
-		a.ledger.update(a.ledger.own.withdraw)
+	l := a.ledger
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if a.own.Urgency != Idle {
+		l.update(a, a.own.withdraw)
 	}
 }
 
@@ -203,19 +218,19 @@ func (a *Account) Withdraw() {
 // room, and whether the cache exceeds the budget.
 func (a *Account) Settle(dir string, bytes int64, held bool) (paid, over bool) {
 	a.update(func(l *ledger) {
-		reserved := a.claims[dir]
-		delete(a.claims, dir)
-		l.own.Reserved -= reserved
-		l.setLock(a.key(dir), unlocked)
+		paid = a.unclaim(dir)
 		if held {
-			l.own.Held += bytes
+			a.hold(bytes)
 		}
-		paid = reserved > 0
-		if paid {
-			l.Used += bytes
-			l.Added += bytes
-			over = a.room(l.own.Limit) < 0
+		if !paid {
+			return
 		}
+		if bytes == 0 && l.claimed(dir) { // another account may be decoding it already
+			l.Counted = false
+		}
+		l.Used += bytes
+		l.Added += bytes
+		over = l.space().room(a.own.Limit) < 0
 	})
 	return paid, over
 }
@@ -224,9 +239,9 @@ func (a *Account) Settle(dir string, bytes int64, held bool) (paid, over bool) {
 // unless others use it.
 func (a *Account) Release(dir string, bytes int64, remove bool) {
 	a.update(func(l *ledger) {
-		l.own.Held -= bytes
+		a.own.Held -= bytes
 		if remove {
-			a.removeChunk(l.own.Entry, dir)
+			l.removeChunk(a.own.Entry, dir)
 		}
 	})
 }
@@ -257,13 +272,12 @@ func (a *Account) Take(claim Claim) (excess int64) {
 // KeepWhole protects all chunks of the entry, which have this size, until it is called with 0. It
 // returns the size of all entries that are protected.
 func (a *Account) KeepWhole(bytes int64) (all int64) {
-	all = bytes
 	a.update(func(l *ledger) {
-		l.own.Whole = bytes
-		seen := []int64{l.own.Entry}
-		for _, s := range l.others {
-			if s.Whole > 0 && !slices.Contains(seen, s.Entry) {
-				seen = append(seen, s.Entry)
+		a.own.Whole = bytes
+		seen := map[int64]bool{}
+		for s := range l.slots() {
+			if s.Whole > 0 && !seen[s.Entry] {
+				seen[s.Entry] = true
 				all += s.Whole
 			}
 		}
@@ -272,7 +286,12 @@ func (a *Account) KeepWhole(bytes int64) (all int64) {
 }
 
 // Hold adds to the bytes that the account gives up on demand. Settle and Release do so for chunks.
-func (a *Account) Hold(bytes int64) { a.update(func(l *ledger) { l.own.Held += bytes }) }
+func (a *Account) Hold(bytes int64) { a.update(func(*ledger) { a.hold(bytes) }) }
+
+func (a *Account) hold(bytes int64) {
+	a.own.Held += bytes
+	a.ledger.startWatch()
+}
 
 // Recount says that the cache has changed without Reserve, so that it must be counted again.
 func (a *Account) Recount() { a.update(func(l *ledger) { l.Counted = false }) }
@@ -283,26 +302,41 @@ type Demand struct {
 	Urgency Urgency
 	Active  int  // how many hold room, or wait for it before this account
 	Loading bool // whether any has reserved room
+	Peers   int  // how many have the same entry, as the other ranks of a job do
 }
 
 // Demand returns what the others need. It doesn't lock the ledger, so it is cheap to call often.
 func (a *Account) Demand() (d Demand) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	l := &a.ledger
-	if l.file != nil {
-		l.read()
-	}
-	for _, s := range l.others {
-		if s.Held > 0 || s.Reserved > 0 || s.before(l.own) {
+	l := a.ledger
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.read()
+	for s := range l.slots() {
+		if s == &a.own {
+			continue
+		}
+		if s.Held > 0 || s.Reserved > 0 || s.before(&a.own) {
 			d.Active++
 		}
+		if s.Entry == a.own.Entry {
+			d.Peers++
+		}
 		d.Loading = d.Loading || s.Reserved > 0
-		if s.Urgency > d.Urgency && !l.own.before(s) {
-			if lacking := s.Want - a.room(s.Limit); lacking > 0 {
-				d.Bytes, d.Urgency = lacking, s.Urgency
-			}
+	}
+	d.Bytes, d.Urgency = l.mostUrgent(func(s *slot) bool { return s != &a.own && !a.own.before(s) })
+	return d
+}
+
+// mostUrgent returns what the most urgent account lacks, among those that counts accepts.
+func (l *ledger) mostUrgent(counts func(*slot) bool) (lacking int64, urgency Urgency) {
+	space := sync.OnceValue(l.space)
+	for s := range l.slots() {
+		if s.Urgency <= urgency || !counts(s) {
+			continue
+		}
+		if n := s.Want - space().room(s.Limit); n > 0 {
+			lacking, urgency = n, s.Urgency
 		}
 	}
-	return d
+	return lacking, urgency
 }

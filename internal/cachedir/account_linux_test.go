@@ -1,21 +1,46 @@
 package cachedir
 
 import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"io"
 	"os"
 	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
 	"testing"
 )
 
+func openAccount(t *testing.T, root string, entry int, limit int64) *Account {
+	a, err := OpenAccount(filepath.Join(root, fmt.Sprintf("csv-%016x", entry)), limit)
+	must(t, err)
+	t.Cleanup(a.Close)
+	return a
+}
+
+// newProcess makes the next account of a cache open another ledger, as another process would.
+func newProcess(root string) {
+	ledgers.mu.Lock()
+	defer ledgers.mu.Unlock()
+	delete(ledgers.byRoot, root)
+}
+
+// kill releases the locks of an account's process, and leaves the rest as it is.
+func kill(a *Account) {
+	l := a.ledger
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.closeFile()
+	l.name = ""
+}
+
+// accounts returns the accounts of two processes, which have the same entry and a budget of 100 bytes.
 func accounts(t *testing.T, root string) (a, b *Account) {
-	open := func() *Account {
-		a, err := OpenAccount(filepath.Join(root, "csv-0123456789abcdef"), 100)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(a.Close)
-		return a
-	}
-	return open(), open()
+	a = openAccount(t, root, 0, 100)
+	newProcess(root)
+	return a, openAccount(t, root, 0, 100)
 }
 
 func TestReserve(t *testing.T) {
@@ -34,8 +59,7 @@ func TestReserve(t *testing.T) {
 		t.Errorf("the demand is %+v", d)
 	}
 	reserve(a, "later", 10, Starved, 40)
-	a.ledger.file.Close() // as if its process were killed
-	a.ledger = ledger{}
+	kill(a)
 	reserve(b, "large", 70, Waiting, 0)
 	b.Close()
 	if left, _ := os.ReadDir(root); len(left) > 0 {
@@ -57,5 +81,121 @@ func TestLedgerKeepsForeignFile(t *testing.T) {
 	b.Close()
 	if text, err := os.ReadFile(name); string(text) != "mine" {
 		t.Errorf("the file has %q: %v", text, err)
+	}
+}
+
+// Released versions read and write slots with encoding/binary, and lock one slot for each account.
+func TestLedgerOfReleasedVersions(t *testing.T) {
+	root := t.TempDir()
+	theirs := slot{Entry: 1 << 61, Limit: 100, Reserved: 30, Held: 4, Whole: 5, Want: 90, Urgency: Starved, Since: 7}
+	text, _ := binary.Append([]byte(ledgerMagic), binary.LittleEndian, totals{Counted: true})
+	text, _ = binary.Append(text, binary.LittleEndian, theirs)
+	must(t, os.WriteFile(filepath.Join(root, ledgerName), text, 0o666))
+	f := openLockable(filepath.Join(root, ledgerName))
+	defer f.Close()
+	lockBytes(f, 1, 1, exclusive)
+
+	a := openAccount(t, root, 0, 100)
+	if got := a.ledger.foreign; !slices.Equal(got, []slot{theirs}) {
+		t.Errorf("the other slots are %+v", got)
+	}
+	var ours slot
+	must(t, binary.Read(io.NewSectionReader(f, int64(len(text)+(a.at-1)*binary.Size(ours)), 1000), binary.LittleEndian, &ours))
+	if ours != a.own || lockEnd(f, int64(1+a.at)) == 0 {
+		t.Errorf("slot %d has %+v, or isn't locked", a.at, ours)
+	}
+}
+
+// The accounts of a process share a descriptor. Other processes see each, until it is closed or killed.
+func TestManyAccounts(t *testing.T) {
+	root := t.TempDir()
+	var mixture []*Account
+	for entry := range 100 {
+		a := openAccount(t, root, entry, 1000)
+		a.Reserve([]Claim{{filepath.Join(root, fmt.Sprint(entry)), 1}}, Idle)
+		mixture = append(mixture, a)
+	}
+	links, _ := filepath.Glob("/proc/self/fd/*")
+	links = slices.DeleteFunc(links, func(link string) bool {
+		target, _ := os.Readlink(link)
+		return !strings.HasPrefix(target, root)
+	})
+	if len(links) != 1 {
+		t.Errorf("100 accounts have %d descriptors", len(links))
+	}
+	newProcess(root)
+	other := openAccount(t, root, 7, 1000)
+	wantOthers := func(active, peers int) {
+		t.Helper()
+		if d := other.Demand(); d.Active != active || d.Peers != peers {
+			t.Errorf("%d accounts are active, and %d are peers; want %d and %d", d.Active, d.Peers, active, peers)
+		}
+	}
+	wantOthers(100, 1)
+	mixture[7].Close()
+	wantOthers(99, 0)
+
+	must(t, os.Remove(filepath.Join(root, ledgerName)))
+	other.Recount()
+	mixture[0].Recount()
+	wantOthers(99, 0)
+	if !other.ledger.claimed(filepath.Join(root, "99")) {
+		t.Error("a new ledger lacks the claims")
+	}
+
+	kill(mixture[0])
+	wantOthers(0, 0)
+	newProcess(root)
+	openAccount(t, root, 0, 1000) // it gets the first slots of the killed process
+	wantOthers(0, 0)
+}
+
+// An account that holds room sleeps until another one lacks room.
+func TestDemandWakesHolder(t *testing.T) {
+	root := t.TempDir()
+	holder, other := accounts(t, root)
+	holder.Hold(1)
+	for range 2 {
+		for !watcherSleeps() {
+			runtime.Gosched()
+		}
+		select {
+		case <-holder.Demanded(): // of the last round
+		default:
+		}
+		other.Reserve([]Claim{{filepath.Join(root, "large"), 101}}, Waiting)
+		<-holder.Demanded()
+		other.Withdraw()
+
+		must(t, os.Remove(filepath.Join(root, ledgerName))) // the watcher must move to the next one
+		other.Recount()
+		holder.Recount()
+	}
+}
+
+// watcherSleeps reports whether a goroutine waits for a change of a ledger, without a timer.
+func watcherSleeps() bool {
+	stacks := make([]byte, 1<<20)
+	return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("(*notifier).wait"))
+}
+
+// If the account that has reserved a shared chunk is killed, the one that decodes it needs room.
+func TestCover(t *testing.T) {
+	root := t.TempDir()
+	payer, waiter := accounts(t, root)
+	shared, own := Claim{filepath.Join(root, "shared"), 60}, Claim{filepath.Join(root, "own"), 50}
+	payer.Reserve([]Claim{shared}, Waiting)
+	waiter.Reserve([]Claim{shared}, Waiting)
+	if !waiter.Cover(shared) || waiter.own.Reserved != 0 {
+		t.Errorf("while the other account lives, this one has reserved %d bytes", waiter.own.Reserved)
+	}
+	kill(payer)
+	waiter.Reserve([]Claim{own}, Waiting)
+	if waiter.Cover(shared) {
+		t.Error("110 bytes fit into a budget of 100")
+	}
+	waiter.Settle(own.Dir, 0, false)
+	if !waiter.Cover(shared) || waiter.own.Reserved != 60 {
+		t.Errorf("with room, the account has reserved %d bytes", waiter.own.Reserved)
 	}
 }

@@ -64,10 +64,10 @@ func (c Copy) build(data string, save func(dir string) error, warn func(string))
 	}
 	if excess := account.Take(Claim{data, c.Bytes}); excess > 0 {
 		room := account.Budget(c.Bytes)
-		if room >= c.Bytes { // the copy would fit, but other data is in use
-			room = c.Bytes - excess
+		if room.Bytes >= c.Bytes { // the copy would fit, but other data is in use
+			room.Bytes = c.Bytes - excess
 		}
-		warn(fmt.Sprintf("the copy of the dataset takes about %s, but the cache %s has room for %s: raise SHARDFEED_CACHE_SIZE, or set SHARDFEED_CACHE to a larger disk", disk.FormatSize(c.Bytes), account.root, disk.FormatSize(max(0, room))))
+		warn(fmt.Sprintf("the copy of the dataset takes about %s, but the cache %s has room for %s: raise SHARDFEED_CACHE_SIZE, or set SHARDFEED_CACHE to a larger disk", disk.FormatSize(c.Bytes), account.ledger.root, room))
 	}
 	return writeCopy(data, save)
 }

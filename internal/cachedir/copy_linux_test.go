@@ -35,7 +35,7 @@ func storeCopy(t *testing.T, key string, during func()) (dir, warnings string) {
 func TestCopyRespectsReservations(t *testing.T) {
 	table := limitedCache(t)
 	old, _ := storeCopy(t, "old", func() {})
-	if lacking := table.Reserve([]Claim{{filepath.Join(table.root, "chunk"), 50_000}}, Waiting); lacking > 0 {
+	if lacking := table.Reserve([]Claim{{filepath.Join(table.ledger.root, "chunk"), 50_000}}, Waiting); lacking > 0 {
 		t.Fatalf("%d bytes are lacking", lacking)
 	}
 	kept, warnings := storeCopy(t, "new", func() {})
@@ -54,7 +54,7 @@ func TestCopyReservesItsRoom(t *testing.T) {
 	table := limitedCache(t)
 	storeCopy(t, "new", func() {
 		table.Recount()
-		lacking := table.Reserve([]Claim{{filepath.Join(table.root, "chunk"), 70_000}}, Idle)
+		lacking := table.Reserve([]Claim{{filepath.Join(table.ledger.root, "chunk"), 70_000}}, Idle)
 		if lacking < 10_000 || lacking > 11_000 {
 			t.Errorf("%d bytes are lacking, want about 10000", lacking)
 		}

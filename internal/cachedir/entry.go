@@ -158,7 +158,7 @@ func (e Entry) Remove() error {
 // Retire removes an entry that a newer one replaces, unless it is open.
 func (a *Account) Retire(dir string) {
 	a.update(func(l *ledger) {
-		if e, ok := entryAt(dir); ok && !a.inUse(dir) && e.Remove() == nil {
+		if e, ok := entryAt(dir); ok && !l.inUse(dir) && e.Remove() == nil {
 			l.Counted = false
 		}
 	})

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// candidates is what an account found when it last counted the cache, in the order of eviction.
+// candidates is what a process found when it last counted the cache, in the order of eviction.
 type candidates struct {
 	entries []Entry
 	chunks  []storedChunk
@@ -35,51 +35,59 @@ func (c *candidates) stale(urgency Urgency) bool {
 	return time.Since(c.countedAt) >= 200*c.took
 }
 
+// expire makes the candidates stale.
+func (c *candidates) expire() { c.countedAt = time.Time{} }
+
 // count lists the cache, and corrects the ledger: processes get killed, and users remove files.
-// Other accounts go on meanwhile, so the result may be a little too large. The caller holds a.mu.
+// Other accounts go on meanwhile, so the result may be a little too large. The caller holds the ledger's mutex.
 func (a *Account) count() {
-	l := &a.ledger
+	l := a.ledger
 	began := time.Now()
-	l.update(func() {})
+	l.update(a, func() {})
 	addedBefore := l.Added
-	entries, _ := List(a.root) // decoding reports the error
-	a.candidates = candidates{}
+	entries, _ := List(l.root) // decoding reports the error
+	l.candidates = candidates{}
 	var used int64
 	for _, e := range entries {
-		used += a.countEntry(e)
+		used += l.countEntry(e)
 		if e.Complete || e.abandoned() {
 			e.files = nil // to save memory
-			a.candidates.entries = append(a.candidates.entries, e)
+			l.candidates.entries = append(l.candidates.entries, e)
 		}
 	}
-	slices.SortFunc(a.candidates.chunks, func(a, b storedChunk) int { return a.written.Compare(b.written) })
-	l.update(func() {
+	slices.SortFunc(l.candidates.chunks, func(a, b storedChunk) int { return a.written.Compare(b.written) })
+	l.update(a, func() {
 		l.Used = used + max(0, l.Added-addedBefore)
 		l.Counted = true
 	})
-	a.candidates.countedAt = time.Now()
-	a.candidates.took = time.Since(began)
+	l.candidates.countedAt = time.Now()
+	l.candidates.took = time.Since(began)
 }
 
 // countEntry adds the chunks of an entry to the candidates. It returns the size of the entry
-// without the chunks that are being written, since these have reserved their room.
-func (a *Account) countEntry(e Entry) (bytes int64) {
-	key := a.key(e.Dir)
+// without the chunks that are being written, since these have reserved their room. It removes those
+// that killed processes were writing.
+func (l *ledger) countEntry(e Entry) (bytes int64) {
+	key := l.key(e.Dir)
 	growing := map[string]bool{}
+	swept := map[string]bool{}
 	for _, name := range e.files {
 		dir := filepath.Dir(name)
 		target, _, temporary := strings.Cut(filepath.Base(dir), ".tmp-")
 		if temporary {
-			if a.claimed(filepath.Join(filepath.Dir(dir), strings.TrimPrefix(target, "."))) {
+			if l.claimed(filepath.Join(filepath.Dir(dir), strings.TrimPrefix(target, "."))) {
 				growing[name] = true
+			} else if !swept[dir] {
+				swept[dir] = true
+				removeAbandoned(dir)
 			}
 		} else if name == pinFile(dir) && !strings.HasPrefix(target, "columns") {
 			if info, err := os.Lstat(name); err == nil {
-				a.candidates.chunks = append(a.candidates.chunks, storedChunk{key, dir, info.ModTime()})
+				l.candidates.chunks = append(l.candidates.chunks, storedChunk{key, dir, info.ModTime()})
 			}
 		}
 	}
-	if len(growing) == 0 {
+	if len(growing)+len(swept) == 0 {
 		return e.Bytes
 	}
 	for _, name := range e.files { // e.Bytes includes an unknown share of the growing files
@@ -90,33 +98,50 @@ func (a *Account) countEntry(e Entry) (bytes int64) {
 	return bytes
 }
 
-// claimed reports whether any account has claimed a chunk.
-func (a *Account) claimed(dir string) bool {
-	_, own := a.claims[dir]
-	return own || a.ledger.locked(a.key(dir))
+// removeAbandoned removes the temporary directory of a chunk if its writer was killed: it has a lock
+// file, which nobody has locked. See atomicdir.Dir.
+func removeAbandoned(dir string) {
+	release, locked := flockIfFree(filepath.Join(dir, ".lock"))
+	defer release()
+	if locked {
+		_ = chunkLayout.List(dir).Remove() // or else the next count does
+	}
 }
 
+// claimed reports whether any account has claimed a chunk.
+func (l *ledger) claimed(dir string) bool { return l.locked(l.key(dir)) }
+
 // inUse reports whether an entry has an account.
-func (a *Account) inUse(dir string) bool {
-	key := a.key(dir)
-	return key == a.ledger.own.Entry || slices.ContainsFunc(a.ledger.others, func(s slot) bool { return s.Entry == key })
+func (l *ledger) inUse(dir string) bool {
+	key := l.key(dir)
+	return l.anySlot(func(s *slot) bool { return s.Entry == key })
+}
+
+// anySlot reports whether f is true of any account.
+func (l *ledger) anySlot(f func(*slot) bool) bool {
+	for s := range l.slots() {
+		if f(s) {
+			return true
+		}
+	}
+	return false
 }
 
 // evictEntry removes the least recently used entry that isn't open, and that mayEvict accepts. It
 // returns false if there is none. The caller has locked the ledger.
-func (a *Account) evictEntry(mayEvict func(Entry) bool) bool {
+func (l *ledger) evictEntry(mayEvict func(Entry) bool) bool {
 	for {
-		i := slices.IndexFunc(a.candidates.entries, mayEvict)
+		i := slices.IndexFunc(l.candidates.entries, mayEvict)
 		if i < 0 {
 			return false
 		}
-		dir := a.candidates.entries[i].Dir
-		a.candidates.entries = slices.Delete(a.candidates.entries, i, i+1)
-		if a.inUse(dir) {
+		dir := l.candidates.entries[i].Dir
+		l.candidates.entries = slices.Delete(l.candidates.entries, i, i+1)
+		if l.inUse(dir) {
 			continue
 		}
 		if e, ok := entryAt(dir); ok && e.Remove() == nil {
-			a.ledger.Used -= e.Bytes
+			l.Used -= e.Bytes
 			return true
 		}
 	}
@@ -124,11 +149,11 @@ func (a *Account) evictEntry(mayEvict func(Entry) bool) bool {
 
 // evictChunk removes the oldest chunk that is neither in use nor wanted. It returns false if there
 // is none. The caller has locked the ledger.
-func (a *Account) evictChunk(wanted map[string]int64) bool {
-	for len(a.candidates.chunks) > 0 {
-		c := a.candidates.chunks[0]
-		a.candidates.chunks = a.candidates.chunks[1:]
-		if _, ok := wanted[c.dir]; !ok && a.removeChunk(c.entry, c.dir) {
+func (l *ledger) evictChunk(wanted map[string]int64) bool {
+	for len(l.candidates.chunks) > 0 {
+		c := l.candidates.chunks[0]
+		l.candidates.chunks = l.candidates.chunks[1:]
+		if _, ok := wanted[c.dir]; !ok && l.removeChunk(c.entry, c.dir) {
 			return true
 		}
 	}
@@ -136,9 +161,9 @@ func (a *Account) evictChunk(wanted map[string]int64) bool {
 }
 
 // removeChunk removes a chunk of an entry, unless it is in use. The caller has locked the ledger.
-func (a *Account) removeChunk(entry int64, dir string) bool {
-	keepsWhole := func(s slot) bool { return s.Entry == entry && s.Whole > 0 }
-	if keepsWhole(a.ledger.own) || slices.ContainsFunc(a.ledger.others, keepsWhole) || a.claimed(dir) {
+func (l *ledger) removeChunk(entry int64, dir string) bool {
+	keepsWhole := func(s *slot) bool { return s.Entry == entry && s.Whole > 0 }
+	if l.anySlot(keepsWhole) || l.claimed(dir) {
 		return false
 	}
 	release, pinned := tryFlock(pinFile(dir), false)
@@ -150,6 +175,6 @@ func (a *Account) removeChunk(entry int64, dir string) bool {
 	if RemoveChunk(dir) != nil {
 		return false
 	}
-	a.ledger.Used -= bytes
+	l.Used -= bytes
 	return true
 }

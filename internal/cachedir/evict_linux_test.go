@@ -72,6 +72,26 @@ func TestLedgerOutwaitsStoppedProcess(t *testing.T) {
 		if waited := time.Since(began); waited < 10*time.Second || waited > 11*time.Second {
 			t.Errorf("it has waited for %v", waited)
 		}
-		stopped.ledger.setLock(0, unlocked)
+		lockBytes(stopped.ledger.file, 0, 1, unlocked)
 	})
+}
+
+// What a killed process was writing takes no room from an entry that stays open.
+func TestRemainsOfKilledProcess(t *testing.T) {
+	root := t.TempDir()
+	entry := filepath.Join(root, "csv-0000000000000000")
+	must(t, createEntry(entry))
+	write := func(chunk string) (dir string) {
+		dir = filepath.Join(entry, chunk, ".shards.tmp-0123abcd")
+		must(t, os.MkdirAll(dir, 0o777), os.WriteFile(filepath.Join(dir, ".lock"), nil, 0o666))
+		must(t, os.WriteFile(filepath.Join(dir, "part-00000.arrow"), make([]byte, partBytes), 0o666))
+		return dir
+	}
+	killed, alive := write("00000"), write("00001")
+	release, _ := tryFlock(filepath.Join(alive, ".lock"), false)
+	defer release()
+	lacking := openAccount(t, root, 0, 5*partBytes/2).Reserve([]Claim{{filepath.Join(entry, "new"), partBytes}}, Waiting)
+	if lacking > 0 || ChunkSize(killed) > 0 || ChunkSize(alive) == 0 {
+		t.Errorf("%d bytes are lacking; the killed process has %d, and the living one %d", lacking, ChunkSize(killed), ChunkSize(alive))
+	}
 }

@@ -12,3 +12,6 @@ func owner(fs.FileInfo) int { return os.Getuid() }
 
 // tryFlock does nothing, because the system has no locks.
 func tryFlock(string, bool) (release func(), busy bool) { return func() {}, false }
+
+// flockIfFree fails, because the system has no locks.
+func flockIfFree(string) (release func(), locked bool) { return func() {}, false }

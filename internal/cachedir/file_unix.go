@@ -14,13 +14,24 @@ func owner(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) 
 // tryFlock locks a file until release is called, if it can. It reports whether another lock is
 // in the way.
 func tryFlock(name string, shared bool) (release func(), busy bool) {
+	release, err := flock(name, shared)
+	return release, err == syscall.EWOULDBLOCK
+}
+
+// flockIfFree locks a file until release is called, if it can. It reports whether it has the lock.
+func flockIfFree(name string) (release func(), locked bool) {
+	release, err := flock(name, false)
+	return release, err == nil
+}
+
+func flock(name string, shared bool) (release func(), err error) {
 	how, flag := syscall.LOCK_EX, os.O_RDWR // as NFS requires
 	if shared {
 		how, flag = syscall.LOCK_SH, os.O_RDONLY
 	}
 	f, err := os.OpenFile(name, flag|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
-		return func() {}, false
+		return func() {}, err
 	}
-	return func() { f.Close() }, syscall.Flock(int(f.Fd()), how|syscall.LOCK_NB) == syscall.EWOULDBLOCK
+	return func() { f.Close() }, syscall.Flock(int(f.Fd()), how|syscall.LOCK_NB)
 }

@@ -3,9 +3,11 @@ package cachedir
 import (
 	"bytes"
 	"encoding/binary"
-	"io"
+	"iter"
 	"os"
+	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -13,23 +15,51 @@ const (
 	ledgerName  = ".shardfeed-budget"
 	ledgerMagic = "shardfeed budget 1\n"
 	maxSlots    = 1 << 16
+	// blockSlots is how many slots a process locks at once. Each lock makes reading the ledger slower.
+	blockSlots = 16
+
+	headBytes = len(ledgerMagic) + 17 // with the totals
+	slotBytes = 57
+
+	noSlot = -1 // the number of an account's slot before it has one
+	toEnd  = 0  // the length of a lock on all further bytes
 )
 
-// ledger is the file in which the accounts of a cache share its budget. It has the totals, and
-// then a slot for each account. The last account removes it.
+// ledger is a process's part in the budget of a cache. All its accounts share one descriptor, one
+// list of what can be evicted, and one watcher.
+//
+// Processes share the budget through a file. It has the totals, and then a slot for each account.
+// The last process removes it. Released versions use the file too, so its layout must not change.
 //
 // Locks on its bytes say what must end with a killed process: byte 0 guards the content, byte 1+i
-// means that slot i is in use, and the byte at the key of a chunk means that the chunk is claimed.
+// means that slot i is in use, and the bytes of a chunk's key mean that it is claimed or paid for.
 type ledger struct {
-	name string
-	file *os.File // nil if it can't be shared, as in a read-only cache
-	at   int      // the number of this account's slot
+	root  string
+	users int // accounts that are open, or are being opened; ledgers.mu guards it
+
+	mu       mutex
+	name     string   // "" after close
+	file     *os.File // nil if it can't be shared, as in a read-only cache
+	text     []byte   // the buffer for reading it
+	accounts []*Account
+	blocks   []int         // the first slot of each block that this process has locked
+	unused   []int         // slots in these blocks
+	held     map[int64]int // how many accounts of this process have locked the byte of a key
+	stuck    bool          // whether the last wait for byte 0 timed out
 
 	totals
-	own    slot
-	others []slot
-	stuck  bool // whether the last wait for byte 0 timed out
+	foreign []slot // of other processes
+
+	candidates candidates
+	stopWatch  func() // nil until an account holds room
 }
+
+// mutex may be held during a sleep. Waiting for a sync.Mutex would stop the clock of
+// testing/synctest, so that the sleep never ends.
+type mutex chan struct{}
+
+func (m mutex) Lock()   { m <- struct{}{} }
+func (m mutex) Unlock() { <-m }
 
 type totals struct {
 	Used    int64 // bytes in the cache
@@ -37,7 +67,7 @@ type totals struct {
 	Counted bool  // whether Used is known
 }
 
-// slot describes an account.
+// slot describes an account. It is zero if there is none.
 type slot struct {
 	Entry    int64 // the key of its entry
 	Limit    int64
@@ -50,8 +80,14 @@ type slot struct {
 	Since   int64 // when its reader began to wait, in nanoseconds
 }
 
+// decodeSlot is binary.Decode for a slot. That is too slow for the slots of a large mixture.
+func decodeSlot(text []byte) slot {
+	at := func(offset int) int64 { return int64(binary.LittleEndian.Uint64(text[offset:])) }
+	return slot{Entry: at(0), Limit: at(8), Reserved: at(16), Held: at(24), Whole: at(32), Want: at(40), Urgency: Urgency(text[48]), Since: at(49)}
+}
+
 // before reports whether s's reader has waited longer than other's.
-func (s slot) before(other slot) bool {
+func (s *slot) before(other *slot) bool {
 	return s.Since != 0 && (other.Since == 0 || s.Since < other.Since)
 }
 
@@ -62,30 +98,107 @@ func (s *slot) withdraw() {
 	s.Since = 0
 }
 
-// update calls f with the current content, and stores the totals and this account's slot.
-func (l *ledger) update(f func()) {
+// ledgers has the ledgers of this process.
+var ledgers = struct {
+	mu     sync.Mutex
+	byRoot map[string]*ledger
+}{byRoot: map[string]*ledger{}}
+
+// join adds an account to the ledger of a cache.
+func join(root string, a *Account) {
+	ledgers.mu.Lock()
+	l := ledgers.byRoot[root]
+	if l == nil {
+		l = &ledger{root: root, name: filepath.Join(root, ledgerName), mu: make(mutex, 1), held: map[int64]int{}}
+		ledgers.byRoot[root] = l
+	}
+	l.users++
+	ledgers.mu.Unlock()
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	a.ledger = l
+	l.accounts = append(l.accounts, a)
+	l.candidates.expire()
+	l.update(a, func() {
+		if len(l.accounts) == 1 { // a process may have been killed, and the user may have removed files
+			l.Counted = false
+		}
+	})
+}
+
+// leave removes an account, with its claims. The last one closes the ledger.
+func (l *ledger) leave(a *Account) {
+	l.mu.Lock()
+	l.update(a, func() {
+		for dir := range a.claims {
+			a.unclaim(dir)
+		}
+		a.own = slot{}
+	})
+	l.accounts = slices.DeleteFunc(l.accounts, func(other *Account) bool { return other == a })
+	if a.at != noSlot {
+		l.unused = append(l.unused, a.at)
+		a.at = noSlot
+	}
+	l.candidates.expire() // others may evict its entry now
+	l.mu.Unlock()
+
+	ledgers.mu.Lock()
+	l.users--
+	last := l.users == 0
+	if last {
+		delete(ledgers.byRoot, l.root)
+	}
+	ledgers.mu.Unlock()
+	if last {
+		l.close()
+	}
+}
+
+// slots yields the slots of all accounts of all processes.
+func (l *ledger) slots() iter.Seq[*slot] {
+	return func(yield func(*slot) bool) {
+		for _, a := range l.accounts {
+			if !yield(&a.own) {
+				return
+			}
+		}
+		for i := range l.foreign {
+			if !yield(&l.foreign[i]) {
+				return
+			}
+		}
+	}
+}
+
+// update calls f with the current content, and stores the totals and the slot of an account. The
+// caller holds l.mu.
+func (l *ledger) update(a *Account, f func()) {
 	l.lock()
 	f()
 	if l.file != nil {
 		head, _ := binary.Append([]byte(ledgerMagic), binary.LittleEndian, l.totals)
-		own, _ := binary.Append(nil, binary.LittleEndian, l.own)
-		// If the disk is full, its free space stops the others.
-		_, _ = l.file.WriteAt(head, 0)
-		_, _ = l.file.WriteAt(own, int64(len(head)+l.at*len(own)))
-		lockByte(l.file, 0, unlocked)
+		_, _ = l.file.WriteAt(head, 0) // if the disk is full, its free space stops the others
+		l.writeSlot(a)
+		lockBytes(l.file, 0, 1, unlocked)
 	}
 }
 
+func (l *ledger) writeSlot(a *Account) {
+	if a.at != noSlot {
+		text, _ := binary.Append(nil, binary.LittleEndian, a.own)
+		_, _ = l.file.WriteAt(text, slotOffset(a.at)) // as in update
+	}
+}
+
+func slotOffset(i int) int64 { return int64(headBytes + i*slotBytes) }
+
 // lock locks and reads the file. It opens a new one if the old one was removed.
 func (l *ledger) lock() {
-	l.others = l.others[:0]
 	for {
-		joining := l.file == nil
-		if joining {
-			l.file = openLockable(l.name)
-			if l.file == nil {
-				return
-			}
+		if l.file == nil && !l.openFile() {
+			return
 		}
 		l.wait()
 		there, _ := os.Lstat(l.name)
@@ -93,19 +206,53 @@ func (l *ledger) lock() {
 			l.closeFile()
 			continue
 		}
-		if joining && !l.takeSlot() || !l.read() {
+		if !l.read() || !l.assignSlots() {
 			l.closeFile()
 		}
 		return
 	}
 }
 
-// takeSlot locks the first free slot. It returns false if there is none.
-func (l *ledger) takeSlot() bool {
-	for l.at = 0; l.at < maxSlots; l.at++ {
-		if lockByte(l.file, int64(1+l.at), exclusive) {
-			return true
+// openFile opens the file, and locks the keys that the accounts hold. It returns false if it fails.
+func (l *ledger) openFile() bool {
+	l.file = openLockable(l.name)
+	if l.file == nil {
+		return false
+	}
+	for key := range l.held {
+		lockBytes(l.file, key, 1, shared)
+	}
+	return true
+}
+
+// assignSlots gives a slot to each account without one. It returns false if there are too few.
+func (l *ledger) assignSlots() bool {
+	for _, a := range l.accounts {
+		if a.at != noSlot {
+			continue
 		}
+		if len(l.unused) == 0 && !l.takeBlock() {
+			return false
+		}
+		a.at = l.unused[0]
+		l.unused = l.unused[1:]
+		l.writeSlot(a)
+	}
+	return true
+}
+
+// takeBlock locks the first free block of slots. It returns false if there is none.
+func (l *ledger) takeBlock() bool {
+	for first := 0; first < maxSlots; first += blockSlots {
+		if slices.Contains(l.blocks, first) || !lockBytes(l.file, int64(1+first), blockSlots, exclusive) {
+			continue
+		}
+		_, _ = l.file.WriteAt(make([]byte, blockSlots*slotBytes), slotOffset(first)) // a killed process leaves its slots
+		l.blocks = append(l.blocks, first)
+		for i := range blockSlots {
+			l.unused = append(l.unused, first+i)
+		}
+		return true
 	}
 	return false
 }
@@ -113,7 +260,7 @@ func (l *ledger) takeSlot() bool {
 // wait locks byte 0. It goes on without the lock if a stopped process seems to have it.
 func (l *ledger) wait() {
 	began := time.Now()
-	for !lockByte(l.file, 0, exclusive) {
+	for !lockBytes(l.file, 0, 1, exclusive) {
 		l.stuck = l.stuck || time.Since(began) > 10*time.Second
 		if l.stuck {
 			return
@@ -123,39 +270,86 @@ func (l *ledger) wait() {
 	l.stuck = false
 }
 
-// read reads the file. It returns false if it isn't a ledger.
+// read reads the file, if there is one. It returns false if it isn't a ledger.
 func (l *ledger) read() bool {
-	text, _ := io.ReadAll(io.NewSectionReader(l.file, 0, 64*maxSlots))
-	text, ours := bytes.CutPrefix(text, []byte(ledgerMagic))
-	if !ours && slices.ContainsFunc(text, func(b byte) bool { return b != 0 }) { // a crash may leave zeros
+	if l.file == nil {
+		return true
+	}
+	text := l.readAll()
+	// A crash may leave zeros, and so does a process that has written its slot before the head.
+	head := text[:min(len(text), headBytes)]
+	ours := bytes.HasPrefix(head, []byte(ledgerMagic))
+	if !ours && slices.ContainsFunc(head, func(b byte) bool { return b != 0 }) {
 		return false
 	}
-	l.totals, l.others = totals{}, l.others[:0]
-	n, err := binary.Decode(text, binary.LittleEndian, &l.totals)
-	for i := 0; err == nil; i++ {
-		var s slot
-		text = text[n:]
-		if n, err = binary.Decode(text, binary.LittleEndian, &s); err == nil && i != l.at && l.locked(int64(1+i)) {
-			l.others = append(l.others, s)
+	l.totals = totals{}
+	l.foreign = l.foreign[:0]
+	if len(text) < headBytes {
+		return true
+	}
+	_, _ = binary.Decode(head[len(ledgerMagic):], binary.LittleEndian, &l.totals) // it is long enough
+	var lockedTo int64                                                            // the end of the lock that was found last
+	for i := 0; slotOffset(i+1) <= int64(len(text)); i++ {
+		s := decodeSlot(text[slotOffset(i):])
+		if s.Entry == 0 || slices.Contains(l.blocks, i-i%blockSlots) {
+			continue
+		}
+		at := int64(1 + i)
+		if at >= lockedTo {
+			lockedTo = lockEnd(l.file, at)
+		}
+		if at < lockedTo {
+			l.foreign = append(l.foreign, s)
 		}
 	}
 	return true
 }
 
-// locked reports whether another account has locked a byte.
-func (l *ledger) locked(at int64) bool { return l.file != nil && byteLocked(l.file, at) }
-
-// setLock changes this account's lock on a byte.
-func (l *ledger) setLock(at int64, kind int16) {
-	if l.file != nil {
-		lockByte(l.file, at, kind)
+// readAll returns the content of the file. It is valid until the next call.
+func (l *ledger) readAll() []byte {
+	for {
+		n, _ := l.file.ReadAt(l.text, 0) // what can't be read counts as empty
+		if n < len(l.text) || int64(n) >= slotOffset(maxSlots) {
+			return l.text[:n]
+		}
+		l.text = make([]byte, 2*len(l.text)+4096)
 	}
 }
 
-// close gives up the slot and all locks.
+// locked reports whether any account has locked the byte of a key.
+func (l *ledger) locked(key int64) bool {
+	return l.held[key] > 0 || l.file != nil && lockEnd(l.file, key) > 0
+}
+
+// lockKey locks the byte of a key for an account. Others may lock it too.
+func (l *ledger) lockKey(key int64) {
+	l.held[key]++
+	if l.file != nil {
+		lockBytes(l.file, key, 1, shared)
+	}
+}
+
+// unlockKey undoes lockKey.
+func (l *ledger) unlockKey(key int64) {
+	l.held[key]--
+	if l.held[key] > 0 {
+		return
+	}
+	delete(l.held, key)
+	if l.file != nil {
+		lockBytes(l.file, key, 1, unlocked)
+	}
+}
+
+// close ends the watcher, and closes the file. No account is left.
 func (l *ledger) close() {
+	if l.stopWatch != nil {
+		l.stopWatch()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	l.lock()
-	if l.file != nil && len(l.others) == 0 {
+	if l.file != nil && len(l.foreign) == 0 {
 		os.Remove(l.name)
 	}
 	l.closeFile()
@@ -164,10 +358,16 @@ func (l *ledger) close() {
 
 // closeFile closes the file, which releases its locks.
 func (l *ledger) closeFile() {
-	if l.file != nil {
-		l.setLock(int64(1+l.at), unlocked) // a child process that is starting shares the file
-		l.setLock(0, unlocked)
-		l.file.Close()
-		l.file = nil
+	if l.file == nil {
+		return
+	}
+	lockBytes(l.file, 0, toEnd, unlocked) // a child process that is starting shares the file
+	l.file.Close()
+	l.file = nil
+	l.foreign = nil
+	l.blocks = nil
+	l.unused = nil
+	for _, a := range l.accounts {
+		a.at = noSlot
 	}
 }

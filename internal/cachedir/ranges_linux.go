@@ -13,16 +13,19 @@ const (
 	exclusive = unix.F_WRLCK
 )
 
-// lockByte changes the lock that f has on a byte, which may be beyond its end. It returns false if
+// lockBytes changes the lock that f has on n bytes, which may be beyond its end. It returns false if
 // another lock is in the way. The lock belongs to the open file, not to the process.
-func lockByte(f *os.File, at int64, kind int16) bool {
-	return unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: kind, Start: at, Len: 1}) == nil
+func lockBytes(f *os.File, at, n int64, kind int16) bool {
+	return unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: kind, Start: at, Len: n}) == nil
 }
 
-// byteLocked reports whether another open file has a lock on a byte.
-func byteLocked(f *os.File, at int64) bool {
+// lockEnd returns the end of the lock that another open file has on a byte, or 0 if there is none.
+func lockEnd(f *os.File, at int64) int64 {
 	lock := unix.Flock_t{Type: exclusive, Start: at, Len: 1}
-	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unlocked
+	if unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) != nil || lock.Type == unlocked {
+		return 0
+	}
+	return max(at+1, lock.Start+lock.Len)
 }
 
 // openLockable opens or creates a file. It returns nil if that fails, or its bytes can't be locked.
@@ -31,7 +34,7 @@ func openLockable(name string) *os.File {
 	if err != nil {
 		return nil
 	}
-	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() || !lockByte(f, 0, unlocked) {
+	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() || !lockBytes(f, 0, 1, unlocked) {
 		f.Close()
 		return nil
 	}

@@ -110,7 +110,7 @@ func (r Rows) build(ctx context.Context, dir string, write func(context.Context,
 // reserve removes the row-wise copies of files that have changed or gone, and reserves room for
 // the entry in dir. It evicts idle copies only if that makes enough room.
 func (r Rows) reserve(account *Account, dir string) bool {
-	entries, _ := List(account.root) // reserving works without it
+	entries, _ := List(account.ledger.root) // reserving works without it
 	var idleBytes int64
 	for _, e := range entries {
 		if e.is(rowsKind) && e.origin().check() != "" {
@@ -118,6 +118,9 @@ func (r Rows) reserve(account *Account, dir string) bool {
 		} else if isIdleCopy(e) {
 			idleBytes += e.Bytes
 		}
+	}
+	if free, size := DiskFree(account.ledger.root); account.own.Limit == 0 && free-r.Bytes < size/10-idleBytes {
+		return false // the last tenth of the disk is only for what readers can't do without
 	}
 	claims := []Claim{{dir, r.Bytes}}
 	lacking := account.reserve(claims, Idle, func(Entry) bool { return false })

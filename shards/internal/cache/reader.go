@@ -41,7 +41,7 @@ func (d *dataset) reader(ctx context.Context, opts Options, types []format.Colum
 	}
 	if whole != nil {
 		// A complete table never gives room to others, so together they get only an eighth of the budget.
-		if all := account.KeepWhole(whole.ShardBytes()); all <= account.Budget(8*all)/8 {
+		if all := account.KeepWhole(whole.ShardBytes()); all <= account.Budget(8*all).Bytes/8 {
 			return complete{whole, d, account}, nil
 		}
 	}

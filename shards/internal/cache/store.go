@@ -10,11 +10,15 @@ import (
 	"syscall"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/progress"
 	"github.com/shardfeed/shardfeed/shards/internal/residency"
 )
+
+// process has the limits that all tables share.
+var process residency.Process
 
 // store implements residency.Store for a data set.
 type store struct {
@@ -120,7 +124,8 @@ func (s *store) residencyConfig(account *cachedir.Account) residency.Config {
 		Chunks:      chunks,
 		Store:       s,
 		Account:     account,
-		Workers:     d.workers(),
-		MaxMappings: int64(mapped.MaxFiles()) / 4 * 3,
+		Process:     &process,
+		Workers:     min(d.workers(), max(1, disk.MaxOpen()/32)), // a load takes several files and sockets
+		MaxMappings: mapped.MaxPartMappings,
 	}
 }

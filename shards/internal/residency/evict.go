@@ -9,14 +9,15 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/footprint"
 )
 
 // eviction is what the manager knows about room in the cache.
 type eviction struct {
-	victims     []need // the next chunks to evict, from the last sort
-	closed      int    // how often a chunk was closed in this epoch
-	overBudget  bool   // whether the cache may exceed the budget
-	otherTables int    // that hold room, or wait for it
+	victims    []need               // the next chunks to evict, from the last sort
+	closed     int                  // how often a chunk was closed in this epoch
+	overBudget bool                 // whether the cache may exceed the budget
+	onShortage func(problem string) // see footprint.Table; it may be nil
 
 	lastShortage time.Time // when this table or another last lacked room
 	lastStarved  time.Time // when a reserve with the urgency Starved last failed
@@ -89,8 +90,17 @@ func (m *manager) reserveForReader(absent []int, needed int) bool {
 	return true
 }
 
-func (m *manager) warnSmallCache(what string) {
-	m.Store.Warn(fmt.Sprintf("%s: %s: use a larger cache (SHARDFEED_CACHE_SIZE, or SHARDFEED_CACHE on another disk), smaller shards, or the order streaming (streaming:N reads N shards at a time on all ranks together)", m.Name, what))
+func (m *manager) warnSmallCache(problem string) {
+	if m.onShortage != nil {
+		m.onShortage(problem)
+		return
+	}
+	m.Store.Warn(fmt.Sprintf("%s: %s: %s", m.Name, problem, m.advice()))
+}
+
+// advice says what to do about a small cache, for a caller that has only given its steps.
+func (r *readers) advice() string {
+	return fmt.Sprintf("use a larger cache (SHARDFEED_CACHE_SIZE, or SHARDFEED_CACHE on another disk), or the order streaming:auto, which reads a few of the %d shards at a time (streaming:N reads N on all ranks together)", r.Shards)
 }
 
 // reserve reserves room for all of some chunks or for none, and evicts others if necessary.
@@ -111,17 +121,14 @@ func (m *manager) reserve(chunks []int, urgency cachedir.Urgency, keep int) bool
 	}
 }
 
-// evictForOthers evicts chunks while another table lacks room. It also leaves the other tables
-// of the process an eighth of the mappings.
-func (m *manager) evictForOthers() {
-	m.limitMappings(m.MaxMappings-m.MaxMappings/8, m.lastPrefetched())
+// evictForOthers evicts chunks while another table lacks room. It reports whether it evicted any.
+func (m *manager) evictForOthers() (evicted bool) {
 	for {
 		demand := m.Account.Demand()
-		m.otherTables = demand.Active
 		var keep int
 		switch demand.Urgency {
 		case cachedir.Idle:
-			return
+			return evicted
 		case cachedir.Ahead:
 			keep = m.lastPrefetched()
 		case cachedir.Starved:
@@ -131,12 +138,13 @@ func (m *manager) evictForOthers() {
 		}
 		m.lastShortage = time.Now()
 		if demand.Urgency == cachedir.Ahead && m.whole.Load() != nil {
-			return // its readers don't move the cursor, so any chunk may be needed next
+			return evicted // its readers don't move the cursor, so any chunk may be needed next
 		}
 		m.closeWhole()
 		if !m.evict(demand.Bytes, keep) {
-			return
+			return evicted
 		}
+		evicted = true
 	}
 }
 
@@ -161,7 +169,7 @@ func (m *manager) trim() {
 		fits := m.reserve(nil, cachedir.Ahead, m.schedule.lastInFlight())
 		m.overBudget = !fits && m.anyInUse() // try again when they are released
 	}
-	m.limitMappings(m.MaxMappings, keepNone)
+	m.limitMappings(m.MaxMappings(), keepNone)
 }
 
 // anyInUse reports whether a chunk is being read.
@@ -174,14 +182,21 @@ func (m *manager) anyInUse() bool {
 	return false
 }
 
+// sharedMappings returns how many mappings the tables keep for later steps. The last eighth is for
+// the steps that are being read.
+func (m *manager) sharedMappings() int64 {
+	most := m.MaxMappings()
+	return most - most/8
+}
+
 // limitMappings closes chunks until the process has at most so many mappings. They stay on disk.
 func (m *manager) limitMappings(most int64, keep int) {
-	if mappings.Load() <= most {
+	if m.Process.mappings.Load() <= most {
 		return
 	}
 	for i := range m.candidates(keep) {
 		m.closeChunk(i, false)
-		if mappings.Load() <= most {
+		if m.Process.mappings.Load() <= most {
 			return
 		}
 	}
@@ -254,7 +269,7 @@ func (m *manager) closeChunk(i int, remove bool) bool {
 	m.schedule.markMissing(i)
 	thrashing := m.schedule.midway(i) || m.schedule.started() && m.closed > 3*len(m.Chunks)
 	if remove && thrashing {
-		m.warnSmallCache("reading is slow, since the cache has no room for the shards that this machine reads at the same time")
+		m.warnSmallCache(footprint.Slow)
 	}
 	return true
 }

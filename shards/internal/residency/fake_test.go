@@ -22,13 +22,15 @@ const chunkRows, chunkBytes = 100, 1000
 // without room, exceeds the budget without a warning, closes a chunk that is being read, or leaves
 // something behind.
 type fakeCache struct {
-	t     *testing.T
-	limit int64
+	t       *testing.T
+	limit   int64
+	process *Process // of all tables
 
 	mu        sync.Mutex
 	onDisk    map[string]int64 // the size of each chunk
 	tables    []*fakeTable     // that are open
 	decodes   int
+	calls     int // of Reserve and Demand
 	turns     int // how many waits for room have begun
 	warnings  []string
 	mayExceed bool // whether the cache may exceed its budget
@@ -37,11 +39,12 @@ type fakeCache struct {
 // bubble runs a test with a fake clock, and a cache that has room for some chunks. It fails if a
 // goroutine or a mapping outlives the tables.
 func bubble(t *testing.T, room int, test func(t *testing.T, c *fakeCache)) {
+	p := new(Process)
 	synctest.Test(t, func(t *testing.T) {
-		test(t, &fakeCache{t: t, limit: int64(room) * chunkBytes, onDisk: map[string]int64{}})
+		test(t, &fakeCache{t: t, limit: int64(room) * chunkBytes, process: p, onDisk: map[string]int64{}})
 	})
-	if n := mappings.Swap(0); n != 0 {
-		t.Errorf("%d mappings are still counted", n)
+	if p.mappings.Load() != 0 || p.reading.Load() != 0 || p.loads != [2]int{} || p.starting != 0 || len(p.tables) > 0 {
+		t.Errorf("the process still counts something: %+v", p)
 	}
 }
 
@@ -59,23 +62,25 @@ type fakeTable struct {
 	waiters int
 	loads   []int
 
-	claims  map[string]int64
-	want    int64
-	urgency cachedir.Urgency
-	turn    int // 0 unless a reader waits for room
+	demanded chan struct{}
+	claims   map[string]int64
+	want     int64
+	urgency  cachedir.Urgency
+	turn     int // 0 unless a reader waits for room
 }
 
 // open opens a data set of some chunks. Tables with the same name share their chunks.
 func (c *fakeCache) open(name string, chunks int, options ...func(*Config)) *fakeTable {
 	f := &fakeTable{
-		cache:  c,
-		size:   chunkBytes,
-		decode: func(context.Context, int) error { return nil },
-		mapped: map[string]bool{},
-		inUse:  map[int]int{},
-		claims: map[string]int64{},
+		cache:    c,
+		size:     chunkBytes,
+		decode:   func(context.Context, int) error { return nil },
+		mapped:   map[string]bool{},
+		inUse:    map[int]int{},
+		claims:   map[string]int64{},
+		demanded: make(chan struct{}, 1),
 	}
-	cfg := Config{Name: name, Shards: chunks, Store: f, Account: f, Workers: 2, MaxMappings: 1 << 20}
+	cfg := Config{Name: name, Shards: chunks, Store: f, Account: f, Process: c.process, Workers: 2, MaxMappings: func() int64 { return 1 << 20 }}
 	for i := range chunks {
 		cfg.Chunks = append(cfg.Chunks, Chunk{Dir: fmt.Sprint(name, "/", i), Rows: chunkRows, Bytes: chunkBytes - 1}) // estimate adds 1
 	}
@@ -285,13 +290,15 @@ func (f *fakeTable) before(other *fakeTable) bool {
 	return f.turn != 0 && (other.turn == 0 || f.turn < other.turn)
 }
 
-func (f *fakeTable) Budget(int64) int64 { return f.cache.limit }
-func (f *fakeTable) Recount()           {}
+func (f *fakeTable) Budget(int64) cachedir.Budget { return cachedir.Budget{Bytes: f.cache.limit} }
+func (f *fakeTable) Demanded() <-chan struct{}    { return f.demanded }
+func (f *fakeTable) Recount()                     {}
 
 func (f *fakeTable) Reserve(claims []cachedir.Claim, urgency cachedir.Urgency) (lacking int64) {
 	c := f.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.calls++
 	if urgency < cachedir.Waiting {
 		f.turn = 0
 	} else if f.turn == 0 {
@@ -326,6 +333,9 @@ func (f *fakeTable) Reserve(claims []cachedir.Claim, urgency cachedir.Urgency) (
 		lacking = need + promised - c.room()
 		if lacking > 0 {
 			f.want, f.urgency = need, urgency
+			for _, other := range c.tables {
+				signal(other.demanded)
+			}
 			return lacking
 		}
 	}
@@ -367,6 +377,7 @@ func (f *fakeTable) Release(dir string, _ int64, remove bool) {
 func (f *fakeTable) Demand() (d cachedir.Demand) {
 	f.cache.mu.Lock()
 	defer f.cache.mu.Unlock()
+	f.cache.calls++
 	for _, other := range f.cache.tables {
 		if other == f {
 			continue

@@ -2,36 +2,34 @@ package residency
 
 import (
 	"errors"
-	"sync/atomic"
 	"syscall"
 )
 
-// mappings counts the memory mappings of the open chunks of all tables.
-var mappings atomic.Int64
-
 // estimate returns about how many bytes a chunk takes on disk. The size of a compressed file says
 // little about that, so it learns from the chunks that were loaded.
-func (m *manager) estimate(i int) int64 {
-	return int64(float64(m.Chunks[i].Bytes+1) * float64(max(1, m.measured)) / float64(max(1, m.estimated)))
+func (r *readers) estimate(i int) int64 {
+	return int64(float64(r.Chunks[i].Bytes+1) * float64(max(1, r.measured.Load())) / float64(max(1, r.estimated.Load())))
 }
 
 // loadQueued starts to load queued chunks while there are free workers.
 func (m *manager) loadQueued() {
-	for len(m.queue) > 0 && m.jobs < m.Workers {
+	for ; len(m.queue) > 0; m.queue = m.queue[1:] {
 		i := m.queue[0]
-		m.queue = m.queue[1:]
-		if len(m.loading[i]) > 0 {
-			m.load(i)
-		} else { // its readers have left
+		if len(m.loading[i]) == 0 { // its readers have left
 			delete(m.loading, i)
 			m.Account.Settle(m.Chunks[i].Dir, 0, false)
+			continue
 		}
+		if m.jobs >= m.Workers || !m.Process.takeTurn(m, forReader) {
+			return
+		}
+		m.load(i, forReader)
 	}
 }
 
-// load starts to load a chunk whose room is reserved. When it ends, the manager answers the
+// load starts to load a chunk that has room and a turn. When it ends, the manager answers the
 // readers that wait for the chunk.
-func (m *manager) load(i int) {
+func (m *manager) load(i int, why purpose) {
 	var (
 		estimate = m.estimate(i)
 		chunk    openChunk
@@ -39,6 +37,7 @@ func (m *manager) load(i int) {
 		err      error
 	)
 	job := func() {
+		defer m.Process.endTurn(m, why)
 		chunk.Mapping, err = m.Store.Load(m.ctx, i, estimate)
 		chunk.size = m.Store.Size(i)
 		chunk.decoded, over = m.Account.Settle(m.Chunks[i].Dir, chunk.size, err == nil)
@@ -46,6 +45,12 @@ func (m *manager) load(i int) {
 	m.start(job, func() {
 		waiting := m.loading[i]
 		delete(m.loading, i)
+		if errors.Is(err, ErrRoomLost) {
+			for _, r := range waiting {
+				m.unadmit(r)
+			}
+			return
+		}
 		m.overBudget = m.overBudget || over
 		if m.overBudget {
 			m.reportRelease.Store(true) // before any reader has the chunk
@@ -69,16 +74,17 @@ func (m *manager) load(i int) {
 
 // publish lets readers take a chunk.
 func (m *manager) publish(i int, chunk *openChunk) {
-	m.estimated += m.Chunks[i].Bytes + 1
-	m.measured += chunk.size
+	chunk.serial = m.estimated.Add(m.Chunks[i].Bytes + 1)
+	m.measured.Add(chunk.size)
 	m.mappedBytes += chunk.Bytes
-	chunk.serial = m.estimated
 	m.open[i] = chunk
 	delete(m.failed, i)
 	m.rows.All[i].Table = chunk.Table
 	m.prepare(chunk.Table, chunk.decoded, m.mappedBytes)
 	m.refs[i].Add(isOpen)
-	mappings.Add(chunk.Count)
+	if m.Process.mappings.Add(chunk.Count) > m.sharedMappings() {
+		m.Process.askForMappings()
+	}
 	m.mapWhole()
 }
 
@@ -87,21 +93,21 @@ func (m *manager) unmap(i int) error {
 	chunk := m.open[i]
 	delete(m.open, i)
 	m.mappedBytes -= chunk.Bytes
-	mappings.Add(-chunk.Count)
+	m.Process.mappings.Add(-chunk.Count)
 	return chunk.Close()
 }
 
 // mapWhole starts to map all chunks as one table, if all are open and are likely to stay.
 func (m *manager) mapWhole() {
 	staying := !m.singlePass && m.lastShortage.IsZero()
-	if !m.allOpen() || !staying || 2*mappings.Load() > m.MaxMappings || m.whole.Load() != nil {
+	if !m.allOpen() || !staying || 2*m.Process.mappings.Load() > m.MaxMappings() || m.whole.Load() != nil {
 		return
 	}
 	var whole *Mapping
 	var err error
 	m.start(func() { whole, err = m.Store.MapAll() }, func() {
 		if err != nil {
-			return // the user has just removed the entry; single chunks still work
+			return // the entry was just removed, or mappings are short; single chunks still work
 		}
 		if !m.allOpen() || !m.whole.CompareAndSwap(nil, whole) {
 			_ = whole.Close() // nothing was written

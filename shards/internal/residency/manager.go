@@ -3,6 +3,7 @@ package residency
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +18,7 @@ type manager struct {
 	// prepare is called for each chunk before it is read: see mapped.Sparse.Opened.
 	prepare func(chunk *mapped.Table, decoded bool, mappedBytes int64)
 	stopped chan struct{} // closed when run returns
+	crowded chan struct{} // says that the process is short of mappings
 
 	open        map[int]*openChunk
 	mappedBytes int64 // of the open chunks
@@ -27,9 +29,6 @@ type manager struct {
 	failed   map[int]bool       // chunks whose last load failed; they aren't prefetched
 	jobs     int                // goroutines that will send to finished
 	finished chan func()
-
-	// The estimated and the true sizes of all chunks that were loaded.
-	estimated, measured int64
 
 	prefetching
 	eviction
@@ -43,8 +42,8 @@ type openChunk struct {
 	serial  int64 // is larger for chunks that were opened later
 }
 
-// The manager polls the account to learn whether other tables need room. It polls quickly for
-// quickPeriod after any table has lacked room.
+// A manager that was refused room asks again, at first after quickTick. It does so at least each
+// slowTick for a reader, and for quickPeriod for a prefetch.
 const (
 	slowTick    = 50 * time.Millisecond
 	quickTick   = 4 * time.Millisecond
@@ -61,13 +60,14 @@ func newManager(ctx context.Context, cfg Config) *manager {
 		Config: cfg,
 		rows:   mapped.NewParts(rows),
 		refs:   make([]atomic.Int32, len(rows)),
-		moved:  make(chan struct{}, 1),
+		wake:   make(chan struct{}, 1),
 		calls:  make(chan func(*manager)),
 	}
 	r.whole.Store(cfg.Whole)
 	r.Whole = nil // so that it can be freed after eviction
 	r.ctx, r.cancel = context.WithCancel(ctx)
-	return &manager{
+	m := &manager{
+		crowded:  make(chan struct{}, 1),
 		readers:  r,
 		stopped:  make(chan struct{}),
 		open:     map[int]*openChunk{},
@@ -76,14 +76,16 @@ func newManager(ctx context.Context, cfg Config) *manager {
 		finished: make(chan func()),
 		eviction: eviction{overBudget: cfg.OverBudget},
 	}
+	cfg.Process.add(m)
+	return m
 }
 
 // run handles events until the table's context ends. It then fails all requests, and waits for
 // its jobs.
 func (m *manager) run() {
 	defer close(m.stopped)
-	tick := time.NewTimer(slowTick)
-	defer tick.Stop()
+	retry := time.NewTimer(0) // the cache may be over its budget already
+	defer retry.Stop()
 	for m.ctx.Err() == nil {
 		select {
 		case f := <-m.calls:
@@ -91,15 +93,25 @@ func (m *manager) run() {
 		case f := <-m.finished:
 			m.jobs--
 			f()
-		case <-m.moved:
-		case <-tick.C:
+		case <-m.wake:
+		case <-retry.C:
+		case <-m.crowded:
 			m.advance()
-			m.evictForOthers()
-			tick.Reset(m.pollInterval())
+			m.limitMappings(m.sharedMappings(), m.lastPrefetched())
+		case <-m.Account.Demanded():
+			m.advance()
+			if !m.evictForOthers() {
+				continue // work could ask for room in turn, and the tables would never rest
+			}
 		case <-m.ctx.Done():
 			continue
 		}
 		m.work()
+		if delay, ok := m.retryDelay(); ok {
+			retry.Reset(delay)
+		} else {
+			retry.Stop()
+		}
 	}
 	for len(m.requests) > 0 {
 		m.answer(m.requests[0], mapped.ErrClosed)
@@ -110,21 +122,29 @@ func (m *manager) run() {
 	}
 }
 
-func (m *manager) pollInterval() time.Duration {
-	if time.Since(m.lastShortage) < quickPeriod {
-		return quickTick
+// retryDelay returns when to work again if no event comes. ok is false if there is no need to.
+func (m *manager) retryDelay() (delay time.Duration, ok bool) {
+	switch {
+	case !m.waitingSince.IsZero():
+		return min(slowTick, quickTick+time.Since(m.waitingSince)/16), true
+	case m.retriesPrefetch():
+		return quickTick + time.Since(m.refusedSince)/2, true
+	case len(m.queue) > 0 && m.jobs == 0: // the loads of other tables may hang
+		return patience / 10, true
 	}
-	return slowTick
+	return 0, false
 }
 
 // work starts the loads that readers wait for, and then those that they will need.
 func (m *manager) work() {
 	m.advance()
 	admitted := m.admit()
+	m.Process.setStarting(m, !m.served && slices.ContainsFunc(m.requests, (*request).readsStep))
 	m.loadQueued()
 	if admitted {
 		m.trim()
-		if m.prefetch() {
+		m.recordPrefetch(m.prefetch())
+		if !m.retriesPrefetch() {
 			m.Account.Withdraw()
 		}
 	}
@@ -146,6 +166,10 @@ func (m *manager) allOpen() bool { return len(m.open) == len(m.Chunks) }
 // cancelled the context, and no chunk is being read.
 func (m *manager) close() (err error) {
 	<-m.stopped
+	m.Process.remove(m)
+	if m.served {
+		m.Process.reading.Add(-1)
+	}
 	m.schedule.close()
 	if whole := m.whole.Load(); whole != nil {
 		err = whole.Close()

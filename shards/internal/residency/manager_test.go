@@ -109,8 +109,11 @@ func runRank(t *testing.T, f *fakeTable, order order, r *rand.Rand) {
 	errFlaky := errors.New("the download failed")
 	f.decode = func(context.Context, int) error {
 		time.Sleep(someTime(30))
-		if random(10) == 0 {
+		switch random(10) {
+		case 0:
 			return errFlaky
+		case 1:
+			return ErrRoomLost // no reader may see it
 		}
 		return nil
 	}
@@ -494,10 +497,10 @@ func TestStoppedProcess(t *testing.T) {
 // Chunks that are closed to save mappings stay on disk.
 func TestLimitOfMappings(t *testing.T) {
 	bubble(t, 10, func(t *testing.T, c *fakeCache) {
-		f := c.open("data", 10, func(cfg *Config) { cfg.MaxMappings = 3 })
+		f := c.open("data", 10, func(cfg *Config) { cfg.MaxMappings = func() int64 { return 3 } })
 		for _, i := range []int{9, 7, 5, 3, 1} {
 			f.mustRead(stepOf(i))
-			if n := mappings.Load(); n > 3 {
+			if n := c.process.mappings.Load(); n > 3 {
 				t.Errorf("%d chunks are mapped", n)
 			}
 		}

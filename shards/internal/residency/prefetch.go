@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/footprint"
 )
 
 // prefetching is the manager's state for loading chunks ahead.
@@ -20,6 +22,9 @@ type prefetching struct {
 	widestStep int    // the most chunks that a step has asked for
 	prefetched []need // that aren't due yet
 
+	refusedSince time.Time // when prefetching first found no room in this step; zero if it had room
+	refusedAt    position  // that step
+
 	// Without an order, the manager looks for a sequential scan.
 	scanNext   int // the chunk that a scan needs next
 	scanStreak int // how often that guess was right
@@ -29,13 +34,14 @@ type prefetching struct {
 func (r *readers) follow(order order) error {
 	needed, steps := r.workingSet(order(0, 0))
 	budget := r.Account.Budget(needed)
-	if needed > budget && r.whole.Load() == nil && !r.AnyOrder {
+	if needed > budget.Bytes && r.whole.Load() == nil && !r.AnyOrder {
 		var total int64
 		for _, chunk := range r.Chunks {
 			total += chunk.Bytes
 		}
-		return fmt.Errorf("shards: %s takes about %s when it is decoded, the cache has room for %s, and %d steps need %s of it: use a larger cache (SHARDFEED_CACHE_SIZE, or SHARDFEED_CACHE on another disk), or the order streaming, which reads a few of the %d shards at a time (streaming:N reads N on all ranks together)",
-			r.Name, disk.FormatSize(total), disk.FormatSize(max(0, budget)), steps, disk.FormatSize(needed), r.Shards)
+		problem := fmt.Sprintf("shards: %s takes about %s when it is decoded, the cache has room for %v, and %d steps need %s of it",
+			r.Name, disk.FormatSize(total), budget, steps, disk.FormatSize(needed))
+		return &footprint.Refusal{Problem: problem, Advice: r.advice()}
 	}
 	singlePass := true
 	for range order(1, 0) {
@@ -145,19 +151,34 @@ func (m *manager) prefetch() (hadRoom bool) {
 	return hadRoom
 }
 
-// prefetchSchedule loads enough chunks to keep the workers busy, or to replace all chunks of a step.
+// recordPrefetch records the result of prefetch.
+func (m *manager) recordPrefetch(hadRoom bool) {
+	if hadRoom {
+		m.refusedSince = time.Time{}
+	} else if m.refusedSince.IsZero() || m.refusedAt != m.schedule.at {
+		m.refusedSince = time.Now()
+		m.refusedAt = m.schedule.at
+	}
+}
+
+// retriesPrefetch reports whether a prefetch demands room. It stops doing so if the loop stands still.
+func (m *manager) retriesPrefetch() bool {
+	return !m.refusedSince.IsZero() && time.Since(m.refusedSince) < quickPeriod
+}
+
+// prefetchSchedule loads enough chunks to keep this table's share of the workers busy, or to
+// replace all chunks of a step.
 func (m *manager) prefetchSchedule() (hadRoom bool) {
-	for m.jobs < m.Workers && len(m.prefetched) < max(m.Workers, m.widestStep) {
+	workers := m.Workers / int(m.Process.reading.Load())
+	for m.jobs < m.Workers && len(m.prefetched) < max(1, workers, m.widestStep) {
 		n, ok := m.schedule.nextMissing(m.presentOrFailed)
-		if !ok || !m.mayPrefetch(len(m.prefetched), n.chunk) {
+		if !ok || !m.takeTurnAhead(len(m.prefetched), n.chunk) {
 			break
 		}
-		if !m.reserve([]int{n.chunk}, cachedir.Ahead, n.step) {
+		if !m.loadAhead(n.chunk, cachedir.Ahead, n.step) {
 			return false
 		}
 		m.prefetched = append(m.prefetched, n)
-		m.loading[n.chunk] = nil
-		m.load(n.chunk)
 	}
 	return true
 }
@@ -169,25 +190,42 @@ func (m *manager) prefetchScan() {
 		if m.presentOrFailed(i) {
 			continue
 		}
-		if !m.mayPrefetch(n, i) || !m.reserve([]int{i}, cachedir.Idle, keepAll) {
+		if !m.takeTurnAhead(n, i) {
+			return
+		}
+		if !m.loadAhead(i, cachedir.Idle, keepAll) {
 			m.scanStreak = 0
 			return
 		}
-		m.loading[i] = nil
-		m.load(i)
 	}
 }
 
 func (m *manager) presentOrFailed(i int) bool { return m.present(i) || m.failed[i] }
 
-// mayPrefetch reports whether chunk i may be prefetched after n others. Together they may take
+// takeTurnAhead takes a turn to prefetch chunk i after n others, if it may. Together they may take
 // half of this table's share of the budget.
-func (m *manager) mayPrefetch(n, i int) bool {
-	if mappings.Load() > m.MaxMappings {
+func (m *manager) takeTurnAhead(n, i int) bool {
+	if m.Process.mappings.Load() > m.MaxMappings() {
 		return false
 	}
-	budget := 2 * int64(n+1) * m.estimate(i) * int64(1+m.otherTables)
-	return n == 0 || budget <= m.Account.Budget(budget)
+	if n > 0 {
+		budget := 2 * int64(n+1) * m.estimate(i) * int64(1+m.Account.Demand().Active)
+		if budget > m.Account.Budget(budget).Bytes {
+			return false
+		}
+	}
+	return m.Process.takeTurn(m, forLater)
+}
+
+// loadAhead starts to prefetch a chunk that has a turn. It returns false if there is no room.
+func (m *manager) loadAhead(i int, urgency cachedir.Urgency, keep int) bool {
+	if !m.reserve([]int{i}, urgency, keep) {
+		m.Process.endTurn(m, forLater)
+		return false
+	}
+	m.loading[i] = nil
+	m.load(i, forLater)
+	return true
 }
 
 // lastPrefetched returns the last step that is being read, or has a prefetched chunk.

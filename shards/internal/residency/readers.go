@@ -22,8 +22,11 @@ type readers struct {
 	whole atomic.Pointer[Mapping] // all chunks as one table, which is faster; or nil
 	sets  sync.Pool               // of *chunkSet
 
+	// The estimated and the true sizes of all chunks that were loaded.
+	estimated, measured atomic.Int64
+
 	cursor        cursor
-	moved         chan struct{}       // tells the manager that the cursor has passed its alarm
+	wake          chan struct{}       // tells the manager that the cursor has passed its alarm, or that it may load
 	calls         chan func(*manager) // run in the manager's goroutine
 	reportRelease atomic.Bool         // whether the manager must learn of each release at once
 
@@ -78,10 +81,7 @@ func (r *readers) visitChunks(rows []int, visit func(chunk int)) {
 func (r *readers) read(ctx context.Context, step batch.Step, f func() error) error {
 	at := position{step.Epoch, step.Index}
 	if r.cursor.move(at) {
-		select {
-		case r.moved <- struct{}{}:
-		default:
-		}
+		signal(r.wake)
 	}
 	set := r.chunksOf(step.Samples)
 	defer r.sets.Put(set)

@@ -15,6 +15,8 @@ type request struct {
 	missing  int  // how many of its chunks aren't open yet
 }
 
+func (r *request) readsStep() bool { return r.step != nil }
+
 // enqueue adds a request. Earlier steps are served first.
 func (m *manager) enqueue(r *request) {
 	m.requests = append(m.requests, r)
@@ -71,7 +73,10 @@ func (m *manager) answer(r *request, err error) {
 		m.abandon(r)
 	} else {
 		m.requests = without(m.requests, r)
-		m.served = m.served || r.step != nil
+		if r.readsStep() && !m.served {
+			m.served = true
+			m.Process.reading.Add(1)
+		}
 	}
 	r.done <- err
 }
@@ -79,10 +84,16 @@ func (m *manager) answer(r *request, err error) {
 // abandon undoes a request, even if it was answered. Loads that have started go on.
 func (m *manager) abandon(r *request) {
 	m.requests = without(m.requests, r)
+	m.unadmit(r)
+}
+
+// unadmit takes back the references of a request, so that it must be admitted again.
+func (m *manager) unadmit(r *request) {
 	if !r.admitted {
 		return
 	}
 	r.admitted = false
+	r.missing = 0
 	m.addRefs(r.chunks, -1)
 	for _, i := range r.chunks {
 		if waiting, ok := m.loading[i]; ok {

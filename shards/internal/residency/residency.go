@@ -10,13 +10,16 @@
 // their room and removes them.
 //
 // Readers of open chunks only update counters (readers.go). All decisions are made by one
-// goroutine for each table, the manager (manager.go).
+// goroutine for each table, the manager (manager.go). It sleeps while nobody reads or lacks room.
+// The tables of a process share its limits on loads and mappings (process.go).
 package residency
 
 import (
 	"context"
+	"errors"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/footprint"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
@@ -36,22 +39,21 @@ type Config struct {
 	// AnyOrder makes Follow accept an order whose working set exceeds the budget.
 	AnyOrder bool
 
-	Workers     int   // the most chunks that are loaded at a time
-	MaxMappings int64 // the most memory mappings of all tables of the process
+	Process *Process
+	// Workers is the most chunks like these that the process loads at a time.
+	Workers int
+	// MaxMappings returns the most memory mappings that the chunks of the process may have now.
+	MaxMappings func() int64
 }
 
 // Chunk describes a chunk before it is loaded.
-type Chunk struct {
-	Dir   string // identifies it to the Account
-	Rows  int
-	Bytes int64 // an estimate of its size on disk
-}
+type Chunk = footprint.Chunk
 
 // Store holds the chunks of a data set. Several goroutines use it at once.
 type Store interface {
 	// Load decodes a chunk unless it is on disk, and maps it. No process may remove the chunk
 	// until the mapping is closed. The error wraps syscall.ENOSPC if the disk is full, or has
-	// less than the estimated bytes free.
+	// less than the estimated bytes free. It wraps ErrRoomLost if the chunk needs room again.
 	Load(ctx context.Context, chunk int, estimate int64) (*Mapping, error)
 	// MapAll maps all chunks as one table. It decodes nothing.
 	MapAll() (*Mapping, error)
@@ -62,6 +64,9 @@ type Store interface {
 	// Warn passes a warning to the user. It drops repeated ones.
 	Warn(message string)
 }
+
+// ErrRoomLost means that another account had reserved the room of a chunk, and has given it up.
+var ErrRoomLost = errors.New("the chunk has lost its room in the cache")
 
 // Mapping is one chunk, or all of them, mapped into memory.
 type Mapping struct {
@@ -74,12 +79,13 @@ type Mapping struct {
 // Account is a table's share of the cache's budget. [cachedir.Account] implements it, and
 // documents the methods.
 type Account interface {
-	Budget(enough int64) int64
+	Budget(enough int64) cachedir.Budget
 	Reserve(claims []cachedir.Claim, urgency cachedir.Urgency) (lacking int64)
 	Withdraw()
 	Settle(dir string, bytes int64, held bool) (paid, over bool)
 	Release(dir string, bytes int64, remove bool)
 	Demand() cachedir.Demand
+	Demanded() <-chan struct{}
 	Recount()
 	Close()
 }

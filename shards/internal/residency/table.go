@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/footprint"
 	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
@@ -38,6 +40,29 @@ func Open(ctx context.Context, cfg Config, head *mapped.Table) *Table {
 // Follow implements shards.Table.Follow.
 func (t *Table) Follow(order func(epoch, skip int) iter.Seq[batch.Step]) error {
 	return t.readers.follow(order)
+}
+
+// Chunks implements footprint.Table.
+func (t *Table) Chunks() []footprint.Chunk {
+	chunks := make([]footprint.Chunk, len(t.readers.Chunks))
+	for i, c := range t.readers.Chunks {
+		chunks[i] = footprint.Chunk{Dir: c.Dir, Rows: c.Rows, Bytes: t.readers.estimate(i)}
+	}
+	return chunks
+}
+
+// Complete implements footprint.Table.
+func (t *Table) Complete() bool { return t.readers.whole.Load() != nil }
+
+// Budget implements footprint.Table.
+func (t *Table) Budget(enough int64) cachedir.Budget { return t.readers.Account.Budget(enough) }
+
+// Peers implements footprint.Table.
+func (t *Table) Peers() int { return t.readers.Account.Demand().Peers }
+
+// OnShortage implements footprint.Table.
+func (t *Table) OnShortage(warn func(problem string)) {
+	_ = t.readers.call(func(m *manager) { m.onShortage = warn }) // a closed table has none
 }
 
 // Read loads the chunks that a step needs, and reads its rows.

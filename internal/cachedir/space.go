@@ -1,0 +1,87 @@
+package cachedir
+
+import (
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/internal/disk"
+)
+
+// space is the state of the disk and of the cache on it.
+type space struct {
+	free, size int64 // of the disk; size is 0 if it is unknown
+	used       int64 // by the cache
+	reserved   int64 // by all accounts
+}
+
+// space measures the disk. The caller holds l.mu.
+func (l *ledger) space() space {
+	s := space{used: l.Used}
+	s.free, s.size = DiskFree(l.root)
+	for account := range l.slots() {
+		s.reserved += account.Reserved
+	}
+	return s
+}
+
+// reserve returns how many bytes of the disk stay free under a limit, which may be 0. On a nearly
+// full disk, that is half of what other programs leave.
+func (s space) reserve(limit int64) int64 {
+	usual := s.size / 10
+	if limit != 0 {
+		usual = min(limit/10, s.size/100)
+	}
+	return min(usual, s.free/2+max(0, s.used)/2)
+}
+
+// nearlyFull reports whether the reserve depends on the size of the cache.
+func (s space) nearlyFull() bool { return s.free/2 < s.size/10 }
+
+// room returns how many bytes can be reserved under a limit. It may be negative.
+func (s space) room(limit int64) int64 {
+	room := s.free - s.reserve(limit)
+	if limit != 0 {
+		room = min(room, limit-s.used)
+	}
+	return room - s.reserved
+}
+
+// Budget is how large a cache may become.
+type Budget struct {
+	Bytes   int64
+	Reserve int64 // the bytes of the disk that stay free; 0 if the user has set Bytes
+}
+
+// String returns the budget for a message, with its cause.
+func (b Budget) String() string {
+	text := disk.FormatSize(max(0, b.Bytes))
+	if b.Reserve == 0 {
+		return text
+	}
+	return fmt.Sprintf("%s (it leaves a reserve of %s free on its disk)", text, disk.FormatSize(b.Reserve))
+}
+
+// Budget returns how large the cache may become. To save time, it may return less, but only if
+// that is at least enough.
+func (a *Account) Budget(enough int64) Budget {
+	l := a.ledger
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if a.own.Limit != 0 {
+		return Budget{Bytes: a.own.Limit}
+	}
+	if b := l.defaultBudget(); b.Bytes >= enough || l.Counted {
+		return b
+	}
+	a.count()
+	return l.defaultBudget()
+}
+
+// defaultBudget returns the budget without a limit. It is too small if the cache isn't counted.
+func (l *ledger) defaultBudget() Budget {
+	s := space{}
+	s.free, s.size = DiskFree(l.root)
+	if l.Counted && s.size > 0 {
+		s.used = l.Used
+	}
+	return Budget{Bytes: s.free + s.used - s.reserve(0), Reserve: s.reserve(0)}
+}

@@ -1,0 +1,132 @@
+package residency
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Process has the limits that the tables of a process share, so that a hundred sources take no
+// more connections, descriptors, memory and mappings than one. Its zero value is ready to use.
+type Process struct {
+	mappings atomic.Int64 // of all open chunks
+	reading  atomic.Int64 // the tables that have served a step
+
+	mu       sync.Mutex
+	tables   map[*manager]*tableState
+	starting int       // the tables whose first step waits for its chunks
+	loads    [2]int    // the weights of the running loads, by purpose
+	lastLoad time.Time // when a load last began or ended
+}
+
+// tableState is what a Process knows of a table.
+type tableState struct {
+	starting bool
+	refused  bool // whether it waits for a turn to load
+}
+
+// purpose says why a chunk is loaded.
+type purpose int
+
+const (
+	forReader purpose = iota
+	forLater
+)
+
+// capacity is the sum of the weights of the loads that may run at a time. The weight of a load is
+// capacity divided by the Workers of its table.
+const capacity = 1 << 20
+
+func (p *Process) add(m *manager) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.tables == nil {
+		p.tables = map[*manager]*tableState{}
+	}
+	p.tables[m] = &tableState{}
+}
+
+func (p *Process) remove(m *manager) {
+	p.setStarting(m, false)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.tables, m)
+}
+
+// takeTurn reports whether a table may start a load, and must call endTurn after it. If not, the
+// table is woken when it should ask again.
+//
+// Readers never wait for prefetching. Prefetching takes only the capacity that they leave, and none
+// while a first step waits. If all loads seem to hang, a table without one may start one more.
+func (p *Process) takeTurn(m *manager, why purpose) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	weight := capacity / m.Workers
+	var ok bool
+	if why == forReader {
+		ok = p.loads[forReader]+weight <= capacity || m.jobs == 0 && time.Since(p.lastLoad) > patience
+	} else {
+		ok = p.loads[forReader]+p.loads[forLater]+weight <= capacity && p.starting == 0
+	}
+	if !ok {
+		p.tables[m].refused = true
+		return false
+	}
+	p.loads[why] += weight
+	p.lastLoad = time.Now()
+	return true
+}
+
+// endTurn undoes takeTurn.
+func (p *Process) endTurn(m *manager, why purpose) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.loads[why] -= capacity / m.Workers
+	p.lastLoad = time.Now()
+	p.wakeRefused()
+}
+
+// setStarting records whether the first step of a table waits for its chunks.
+func (p *Process) setStarting(m *manager, starting bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	state := p.tables[m]
+	if state.starting == starting {
+		return
+	}
+	state.starting = starting
+	if starting {
+		p.starting++
+		return
+	}
+	p.starting--
+	if p.starting == 0 {
+		p.wakeRefused()
+	}
+}
+
+func (p *Process) wakeRefused() {
+	for m, state := range p.tables {
+		if state.refused {
+			state.refused = false
+			signal(m.wake)
+		}
+	}
+}
+
+// askForMappings asks all tables to close the chunks that they don't need soon.
+func (p *Process) askForMappings() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for m := range p.tables {
+		signal(m.crowded)
+	}
+}
+
+// signal sends to a channel with a buffer, unless that is full.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

@@ -1,0 +1,125 @@
+package residency
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// Tables that nobody reads don't ask the account, even if their prefetching has found no room.
+func TestIdleTablesRest(t *testing.T) {
+	for _, room := range []int{3, 100} {
+		bubble(t, room, func(t *testing.T, c *fakeCache) {
+			for source := range 3 {
+				f := c.open(fmt.Sprint(source), 4)
+				order := orderOf(2, 20, 0, 1, 2, 3)
+				f.mustFollow(order)
+				for step := range order(0, 0) {
+					if step.Index == 15 {
+						break
+					}
+					f.mustRead(step)
+				}
+			}
+			time.Sleep(time.Minute)
+			c.locked(func() { c.calls = 0 })
+			time.Sleep(time.Hour)
+			c.locked(func() {
+				if c.calls > 0 {
+					t.Errorf("with room for %d chunks, an idle hour takes %d calls", room, c.calls)
+				}
+			})
+		})
+	}
+}
+
+// Twenty sources load no more at a time than one does, and each prefetches one chunk.
+func TestSourcesShareWorkers(t *testing.T) {
+	const sources, workers = 20, 4
+	bubble(t, 1000, func(t *testing.T, c *fakeCache) {
+		var running atomic.Int32
+		order := orderOf(2, 10, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
+		var tables []*fakeTable
+		for source := range sources {
+			f := c.open(fmt.Sprint(source), 10, func(cfg *Config) { cfg.Workers = workers })
+			f.decode = func(context.Context, int) error {
+				defer running.Add(-1)
+				if n := running.Add(1); n > workers {
+					t.Errorf("%d chunks are loaded at a time", n)
+				}
+				time.Sleep(time.Second)
+				return nil
+			}
+			f.mustFollow(order)
+			tables = append(tables, f)
+		}
+		for step := range order(0, 0) {
+			if step.Index == 25 {
+				break
+			}
+			var readers sync.WaitGroup
+			for _, f := range tables {
+				readers.Go(func() { f.mustRead(step) })
+			}
+			readers.Wait()
+			time.Sleep(time.Minute) // for the prefetching
+		}
+		for _, f := range tables {
+			wantChunks(t, "in the middle of chunk 2", f.onDisk(), 0, 1, 2, 3)
+		}
+	})
+}
+
+// While the first batch waits for one source, the others prefetch nothing.
+func TestFirstBatchComesFirst(t *testing.T) {
+	bubble(t, 100, func(t *testing.T, c *fakeCache) {
+		fast, slow := c.open("fast", 4), c.open("slow", 4)
+		arrive := make(chan error)
+		slow.decode = func(context.Context, int) error { return <-arrive }
+		fast.mustFollow(orderOf(2, 1, 0, 1))
+		first := slow.startRead(t.Context(), 0)
+		fast.mustRead(stepOf(0))
+		wantChunks(t, "while the other source waits", fast.onDisk(), 0)
+		close(arrive)
+		if err := <-first; err != nil {
+			t.Error(err)
+		}
+		synctest.Wait()
+		wantChunks(t, "after the first batch", fast.onDisk(), 0, 1)
+	})
+}
+
+// A table whose server hangs delays the other tables of the process, but doesn't stop them.
+func TestHangingLoadsLetOthersPass(t *testing.T) {
+	bubble(t, 100, func(t *testing.T, c *fakeCache) {
+		hanging, f := c.open("hanging", 4), c.open("data", 4)
+		hanging.decode = func(ctx context.Context, _ int) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		hanging.startRead(context.Background(), 0, 1)
+		began := time.Now()
+		f.mustRead(stepOf(0))
+		if waited := time.Since(began); waited < patience || waited > 2*patience {
+			t.Errorf("the reader has waited for %v", waited)
+		}
+	})
+}
+
+// An idle table gives up mappings for one that is read.
+func TestIdleTableGivesMappings(t *testing.T) {
+	bubble(t, 100, func(t *testing.T, c *fakeCache) {
+		limit := func(cfg *Config) { cfg.MaxMappings = func() int64 { return 8 } }
+		idle, f := c.open("idle", 10, limit), c.open("data", 10, limit)
+		idle.mustRead(stepOf(0, 1, 2, 3, 4, 5, 6))
+		defer f.hold(0, 1, 2, 3, 4, 5)()
+		synctest.Wait()
+		if n := c.process.mappings.Load(); n > 8 {
+			t.Errorf("%d chunks are mapped", n)
+		}
+	})
+}
