@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/disk"
 )
 
 // store keeps a plan in an entry of the cache, or in memory if that can't be written.
@@ -23,15 +24,20 @@ type store struct {
 	dir, source string
 	account     *cachedir.Account
 	windows     []atomic.Pointer[io.ReaderAt] // that are open, or in memory
-	open        atomic.Int64                  // number of files
 }
 
 const (
 	headerBytes, pieceBytes = 16, 8
-	maxOpen                 = 64 // further files are opened for each group
 	// MaxSize is the largest Config.Size.
 	MaxSize = 1 << 24
 )
+
+// openFiles counts the files that all stores of the process keep open. Beyond maxOpen, a file is
+// opened for each group.
+var openFiles atomic.Int64
+
+// maxOpen leaves most descriptors to the rest of the program.
+var maxOpen = int64(min(4096, disk.MaxOpen()/8))
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -103,8 +109,8 @@ func (s *store) load(i, k int) []piece {
 	if err != nil {
 		return nil
 	}
-	if s.open.Load() < maxOpen && s.windows[i].CompareAndSwap(nil, new(io.ReaderAt(f))) {
-		s.open.Add(1)
+	if openFiles.Load() < maxOpen && s.windows[i].CompareAndSwap(nil, new(io.ReaderAt(f))) {
+		openFiles.Add(1)
 	} else {
 		defer f.Close()
 	}
@@ -115,7 +121,7 @@ func (s *store) replace(i int, r *io.ReaderAt) {
 	if old := s.windows[i].Swap(r); old != nil {
 		if f, ok := (*old).(*os.File); ok {
 			f.Close()
-			s.open.Add(-1)
+			openFiles.Add(-1)
 		}
 	}
 }

@@ -1,0 +1,44 @@
+package groups
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// The plans of a mixture share one bound on open files, and one file for their accounts.
+func TestPlansShareDescriptors(t *testing.T) {
+	defer func(n int64) { maxOpen = n }(maxOpen)
+	maxOpen = 10
+	descriptors := func() int {
+		all, err := os.ReadDir("/proc/self/fd")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return len(all)
+	}
+	cfg := Config{Size: 8, Shards: slices.Repeat([]int{1}, 8), Options: shards.Options{Cache: t.TempDir()}}
+	cfg.Lengths = func(context.Context, int, int) ([]int, error) { return []int{5}, nil }
+	cfg.Stored = func() (func(int) (map[int]int, error), error) { return nil, nil }
+	before := descriptors()
+	for source := range 20 {
+		cfg.Version = fmt.Sprint(source)
+		p, err := Open(t.Context(), cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer p.Close()
+		for group := range 8 {
+			if got := p.Planned(group); !slices.Equal(got, []Piece{{Document: group}}) {
+				t.Fatalf("group %d of source %d is %v", group, source, got)
+			}
+		}
+	}
+	if n := descriptors() - before; n > 11 {
+		t.Errorf("20 plans have %d files open", n)
+	}
+}
