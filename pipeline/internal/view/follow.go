@@ -3,44 +3,137 @@ package view
 import (
 	"errors"
 	"iter"
+	"slices"
+	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Follow tells each table which of its rows the steps will need: see shards.Table.Follow.
+// Follow tells each table which of its rows the steps will need: see shards.Table.Follow. It calls
+// steps often, for a few steps each time. It may be called again while the tables are read.
 func (r *Reader) Follow(steps func(epoch, skip int) iter.Seq[batch.Step]) (err error) {
 	if t := r.set.table; t != nil {
 		return t.Follow(steps)
 	}
+	f := &forecast{reader: r, steps: steps}
 	for _, t := range r.tables {
-		err = errors.Join(err, t.Follow(func(epoch, skip int) iter.Seq[batch.Step] {
-			return func(yield func(batch.Step) bool) {
-				for step := range steps(epoch, skip) {
-					if !yield(batch.Step{Epoch: epoch, Index: step.Index, Samples: t.rowsFor(nil, r.set, step.Samples)}) {
-						return
-					}
-				}
-			}
-		}))
+		err = errors.Join(err, t.Follow(f.stepsOf(t)))
 	}
 	return err
 }
 
-// rowsFor appends the rows of the table that some samples of a set need. For a packed row, these
-// stand for its window: the true ones may be unknown until that is downloaded.
-func (t *table) rowsFor(rows []int, s *Set, samples []int) []int {
+// Needs calls visit with each row that some samples need, and with the index of its table in
+// Set.Tables. For a packed row, some rows stand for its window: the true ones may be unknown until
+// that is downloaded.
+func (r *Reader) Needs(samples []int, visit func(table, row int)) { r.set.needs(samples, visit) }
+
+func (s *Set) needs(samples []int, visit func(table, row int)) {
 	for _, sample := range samples {
 		switch leaf, i := s.find(sample); {
-		case leaf.table == t:
-			rows = append(rows, i)
-		case leaf.plan == nil:
+		case leaf.table != nil:
+			visit(leaf.table.number, i)
 		case leaf.scattered == "":
-			rows = t.rowsFor(rows, leaf.of, leaf.plan.Near(i))
+			leaf.of.needs(leaf.plan.Near(i), visit)
 		default:
 			for _, p := range leaf.plan.Planned(i) {
-				rows = t.rowsFor(rows, leaf.of, []int{p.Document})
+				leaf.of.needs([]int{p.Document}, visit)
 			}
 		}
 	}
-	return rows
+}
+
+// forecast divides the steps to come among the tables. Each table looks ahead by itself, so the
+// forecast keeps its results for the others. Several goroutines may use it at once.
+type forecast struct {
+	reader *Reader
+	steps  func(epoch, skip int) iter.Seq[batch.Step]
+
+	mu     sync.Mutex
+	blocks []*block // the least recently used first
+	rows   int      // in blocks
+}
+
+const (
+	// A block ends after this many steps, or with the step that exceeds this many rows.
+	blockSteps, blockRows = 64, 1 << 16
+	// A forecast keeps a little more than the steps that a table prefetches for, if they are small.
+	keptBlocks, keptRows = 300, 1 << 22
+)
+
+// block has the rows that some consecutive steps need.
+type block struct {
+	epoch      int
+	first, end int  // its steps
+	last       bool // whether the epoch ends with it
+	tables     []blockPart
+	rows       int
+}
+
+// blockPart has the rows of one table in a block.
+type blockPart struct {
+	rows  []int
+	steps []uint8 // for each row, counted from the first of the block
+}
+
+// stepsOf returns the order that a table sees. Its steps have only the rows of that table.
+func (f *forecast) stepsOf(t *table) func(epoch, skip int) iter.Seq[batch.Step] {
+	return func(epoch, skip int) iter.Seq[batch.Step] {
+		return func(yield func(batch.Step) bool) {
+			for index := skip; ; {
+				b := f.blockWith(epoch, index)
+				part := b.tables[t.number]
+				for ; index < b.end; index++ {
+					from, _ := slices.BinarySearch(part.steps, uint8(index-b.first))
+					to, _ := slices.BinarySearch(part.steps, uint8(index-b.first+1))
+					if !yield(batch.Step{Epoch: epoch, Index: index, Samples: part.rows[from:to:to]}) {
+						return
+					}
+				}
+				if b.last {
+					return
+				}
+			}
+		}
+	}
+}
+
+// blockWith returns a block that has a step. If there is no such step, it is the last of the epoch.
+func (f *forecast) blockWith(epoch, index int) *block {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for i, b := range slices.Backward(f.blocks) {
+		if b.epoch == epoch && b.first <= index && (index < b.end || b.last) {
+			f.blocks = append(slices.Delete(f.blocks, i, i+1), b)
+			return b
+		}
+	}
+	b := f.newBlock(epoch, index)
+	f.blocks = append(f.blocks, b)
+	f.rows += b.rows
+	alone := len(f.reader.tables) == 1
+	for len(f.blocks) > 1 && (alone || len(f.blocks) > keptBlocks || f.rows > keptRows) {
+		f.rows -= f.blocks[0].rows
+		f.blocks = slices.Delete(f.blocks, 0, 1)
+	}
+	return b
+}
+
+// newBlock computes the block that begins with a step.
+func (f *forecast) newBlock(epoch, first int) *block {
+	b := &block{epoch: epoch, first: first, end: first, tables: make([]blockPart, len(f.reader.tables))}
+	add := func(table, row int) {
+		part := &b.tables[table]
+		part.rows = append(part.rows, row)
+		part.steps = append(part.steps, uint8(b.end-first))
+		b.rows++
+	}
+	for step := range f.steps(epoch, first) {
+		f.reader.Needs(step.Samples, add)
+		b.end++
+		if b.end%blockSteps == 0 || b.rows > blockRows { // tables that start at other steps soon share blocks
+			return b
+		}
+	}
+	b.last = true
+	return b
 }

@@ -1,0 +1,173 @@
+package pipeline
+
+import (
+	"fmt"
+	"iter"
+	"math/bits"
+	"os"
+	"slices"
+	"sort"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/footprint"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// room compares the cache with what all sources and local ranks read at the same time, and says
+// what to do if it is too small.
+type room struct {
+	p       *Pipeline
+	sampler sampler.Distributed
+	tables  []footprint.Table // as in view.Set.Tables; nil for those that need no room
+	fetched []footprint.Table // those that aren't nil
+}
+
+// need is what some ranks need of the cache.
+type need struct {
+	ranks  int
+	meter  *footprint.Meter
+	peak   int64 // bytes that are read at the same time
+	budget cachedir.Budget
+}
+
+// newRoom returns the room of a pipeline. It takes over the tables' warnings about a small cache.
+func newRoom(p *Pipeline) *room {
+	r := &room{p: p, sampler: p.plan.sampler}
+	for _, t := range p.set.Tables() {
+		table := t.Footprint()
+		r.tables = append(r.tables, table)
+		if table != nil {
+			r.fetched = append(r.fetched, table)
+		}
+	}
+	// By then the true sizes of some shards are known, and the other ranks have opened the data.
+	explanation := sync.OnceValue(func() string {
+		return r.explain(r.measure(max(p.localRanks(), min(1+r.fetched[0].Peers(), p.cfg.World))))
+	})
+	for _, t := range r.fetched {
+		t.OnShortage(func(problem string) { p.cfg.Warn(problem + ": " + explanation()) })
+	}
+	return r
+}
+
+// localRanks returns the number of ranks on this machine, as far as it is known.
+func (p *Pipeline) localRanks() int {
+	n, _ := strconv.Atoi(os.Getenv("LOCAL_WORLD_SIZE"))
+	return max(1, min(n, p.cfg.World))
+}
+
+// check warns if the cache is too small.
+func (r *room) check() {
+	if !slices.ContainsFunc(r.fetched, func(t footprint.Table) bool { return !t.Complete() }) {
+		return
+	}
+	total := footprint.NewMeter(r.tables).Total
+	if total <= r.fetched[0].Budget(total).Bytes {
+		return
+	}
+	if n := r.measure(r.p.localRanks()); n.peak > n.budget.Bytes {
+		r.p.cfg.Warn(footprint.Slow + ": " + r.explain(n))
+	}
+}
+
+// measure returns what so many ranks need.
+func (r *room) measure(ranks int) need {
+	n := need{ranks: ranks, meter: footprint.NewMeter(r.tables)}
+	n.peak = n.meter.Peak(machineSteps(r.sampler, ranks), r.p.reader.Needs)
+	n.budget = r.fetched[0].Budget(n.meter.Total)
+	return n
+}
+
+// machineSteps yields the samples that some neighbouring ranks read together in each step of the
+// first epoch. The rank of d is one of them.
+func machineSteps(d sampler.Distributed, ranks int) iter.Seq[[]int] {
+	return func(yield func([]int) bool) {
+		var nexts []func() (batch.Step, bool)
+		first := d.Rank - d.Rank%ranks
+		for d.Rank = first; d.Rank < min(first+ranks, max(1, d.World)); d.Rank++ {
+			next, stop := iter.Pull(d.Batches().Epoch(0, 0))
+			defer stop()
+			nexts = append(nexts, next)
+		}
+		var samples []int
+		for {
+			samples = samples[:0]
+			for _, next := range nexts {
+				step, _ := next() // it is empty after the end
+				samples = append(samples, step.Samples...)
+			}
+			if len(samples) == 0 || !yield(samples) {
+				return
+			}
+		}
+	}
+}
+
+// enough returns a cache size that suits a peak: it also has room for the shards that come next.
+func (n need) enough(peak int64) int64 { return min(2*peak, n.meter.Total+n.meter.Total/4) }
+
+// explain gives the sizes and the advice that follow a problem.
+func (r *room) explain(n need) string {
+	return fmt.Sprintf("for %s and %s they take about %s, and the cache has room for %v: %s",
+		counted(n.ranks, "rank"), counted(len(r.fetched), "source"), disk.FormatSize(n.peak), n.budget, r.advice(n))
+}
+
+func counted(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
+
+// advice names a cache size that fits, and an order that fits the present one if there is any.
+func (r *room) advice(n need) string {
+	size := n.enough(n.peak)
+	if size <= n.budget.Bytes {
+		return "other data takes room too, so " + r.largerCache(n.budget.Bytes+size)
+	}
+	if order := r.fittingOrder(n); order != "" {
+		return fmt.Sprintf("%s, or Config.Order=%q", r.largerCache(size), order)
+	}
+	return r.largerCache(size)
+}
+
+func (r *room) largerCache(bytes int64) string {
+	if r.p.cfg.CacheSize != 0 {
+		return fmt.Sprintf("use a larger cache (Options.CacheSize=%d, which is %s)", bytes, disk.FormatSize(bytes))
+	}
+	size := strings.ReplaceAll(disk.FormatSize(bytes), " ", "")
+	return fmt.Sprintf("use a larger cache (SHARDFEED_CACHE_SIZE=%s, with SHARDFEED_CACHE on a disk that has this room)", size)
+}
+
+// fittingOrder returns streaming:auto or the streaming order with the most lanes that fits the
+// budget, or "" if none does.
+func (r *room) fittingOrder(n need) string {
+	if r.p.cfg.Sampler != nil {
+		return ""
+	}
+	fits := func(order string) bool {
+		cfg := r.p.cfg
+		cfg.Order = order
+		cfg.Warn = func(string) {}
+		other, err := newPlan(cfg, r.p.set)
+		if err != nil {
+			return false
+		}
+		peak := n.meter.Peak(machineSteps(other.sampler, n.ranks), r.p.reader.Needs)
+		return n.enough(peak) <= n.budget.Bytes
+	}
+	if auto := "streaming:auto"; r.p.cfg.Order != auto && fits(auto) {
+		return auto
+	}
+	withLanes := func(exponent int) string { return fmt.Sprintf("streaming:%d", 1<<exponent) }
+	tooMany := sort.Search(bits.Len(uint(r.sampler.Global)), func(exponent int) bool { return !fits(withLanes(exponent)) })
+	if tooMany == 0 {
+		return ""
+	}
+	return withLanes(tooMany - 1)
+}
