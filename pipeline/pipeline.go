@@ -51,7 +51,7 @@ type Pipeline struct {
 	plan    plan
 	stages  []stage
 	aligner *aligner // nil unless images are cropped or flipped
-	fetch   loader.Fetch[*batch.Batch]
+	skipper *skipper
 	loader  *loader.Loader[*batch.Batch]
 	times   times
 	cancel  context.CancelFunc // frees the contexts of the sources; nil after New
@@ -170,9 +170,7 @@ func (p *Pipeline) assemble() (err error) {
 	if p.cfg.Prefetch == 0 {
 		p.cfg.Prefetch = p.defaultPrefetch()
 	}
-	if p.fetch = p.read; p.cfg.SkipBad > 0 {
-		p.fetch = batch.ReplaceBad(p.read, p.Samples(), p.allowBad())
-	}
+	p.skipper = newSkipper(p)
 	p.loader = loader.New(p.plan, p.Read, p.Prefetch())
 	return nil
 }

@@ -2,7 +2,6 @@ package pipeline
 
 import (
 	"context"
-	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -19,12 +18,20 @@ type stage struct {
 type allocator struct{ batch.Allocator }
 
 // Read returns the batch of any step, without prefetching. The caller releases it. If a sample
-// can't be read, the error is a *batch.SampleError.
-func (p *Pipeline) Read(ctx context.Context, step batch.Step) (_ *batch.Batch, err error) {
-	if step, err = p.Resolve(ctx, step); err != nil { // bad rows are replaced, not their buckets
-		return nil, err
+// can't be read, the error is a *batch.SampleError. If its file is lost, it is a *shards.LostError.
+func (p *Pipeline) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	b, _, err := p.ReadReplaced(ctx, step)
+	return b, err
+}
+
+// ReadReplaced is like Read. It also returns the resolved step with the replacements of lost samples,
+// but not with those of single bad ones. It is plumbing.
+func (p *Pipeline) ReadReplaced(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
+	step, err := p.Resolve(ctx, step) // bad rows are replaced, not their buckets
+	if err != nil {
+		return nil, step, err
 	}
-	return p.fetch(ctx, step)
+	return p.skipper.read(ctx, step)
 }
 
 // Resolve returns a step of the plan as its batch will have it: with rows and Groups in place of
@@ -77,18 +84,4 @@ func (s stage) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, err 
 		}
 	}()
 	return s.apply(ctx, in)
-}
-
-// allowBad returns a function for batch.ReplaceBad that allows Options.SkipBad samples.
-func (p *Pipeline) allowBad() func(*batch.SampleError) error {
-	replaced := 0
-	return func(bad *batch.SampleError) error {
-		if replaced == p.cfg.SkipBad {
-			return fmt.Errorf("more than %d samples can't be read: %w", replaced, bad)
-		}
-		if replaced++; p.cfg.Skipped != nil {
-			p.cfg.Skipped(bad)
-		}
-		return nil
-	}
 }

@@ -27,7 +27,7 @@ func (t *Table) LengthsIn(ctx context.Context, column string, first, end int) ([
 	}
 	lengths := make([]int, end-first)
 	if err := t.rows.ReadLengths(ctx, i, first, lengths); err != nil {
-		return nil, err
+		return nil, t.explain(ctx, err)
 	}
 	if t.maxLength > 0 {
 		for k, n := range lengths {

@@ -75,6 +75,8 @@ func findFor(path string, opts *Options, indexing bool) (*discover.Found, error)
 	}
 	finding := opts.finding()
 	finding.Indexing = indexing
+	finding.Reading = !indexing
+	finding.SkipBad = opts.SkipBad
 	found, err := discover.Find(opts.Context, path, finding)
 	if err == nil && found.Index != nil && !source.IsRemote(path) && source.IsRemote(found.Index.Files.Base) {
 		err = opts.connect()
@@ -104,7 +106,9 @@ func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, 
 	if err := errors.Join(found.Indexes.Missing(names)...); err != nil {
 		return nil, err
 	}
-	local := mapped.Files{Names: names, Indexes: found.Indexes}
+	lost := lostShards(found)
+	left := slices.DeleteFunc(slices.Clone(names), func(name string) bool { _, ok := lost[name]; return ok })
+	local := mapped.Files{Names: left, Indexes: found.Indexes}
 	if opts.Whole {
 		local.Prepare = func(file *ipcfile.File) error {
 			if index, _ := found.Indexes.Beside(file.Name); index != nil { // this package writes flat columns
@@ -116,6 +120,9 @@ func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, 
 	t, err := mapped.Open(local, opts.reading())
 	if err == nil {
 		t.AllowCopy(opts.Context, cachedir.Rows{Cache: opts.Cache, Limit: opts.CacheSize, Source: cachedir.Absolute(path)})
+	}
+	if err == nil && len(lost) > 0 {
+		return withGaps(t, names, lost), nil
 	}
 	if !errors.Is(err, ipcfile.ErrEncoding) || opts.Checksums {
 		return t, err

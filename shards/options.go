@@ -119,6 +119,9 @@ type Options struct {
 	Field, Orient string
 	// SkipBad is how many rows may be left out because they can't be decoded, such as
 	// lines that aren't JSON. Skipped is called for each, if it isn't nil.
+	//
+	// Open also accepts a directory whose index.json lists lost shards with up to that many rows.
+	// These keep their numbers, and reading one gives a *[LostError].
 	SkipBad int
 	Skipped func(error)
 	// Timeout is how long Open or a read waits for a store that is down, or for another process

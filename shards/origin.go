@@ -64,7 +64,7 @@ func originOf(found *discover.Found, opts Options) func() Origin {
 		for _, f := range slices.Concat(set.Files, sidecars(opts.Context, kind, set)) {
 			file := OriginFile{Name: f.Below(), Size: f.Size}
 			switch {
-			case source.IsRemote(f.Name):
+			case source.IsRemote(f.Name) || f.Absent():
 				file.Version = f.Version()
 			case filepath.IsAbs(f.Name):
 				file.Path = f.Name

@@ -57,9 +57,11 @@ type Table struct {
 // releases it. Pass Read to loader.New to read many steps.
 //
 // If a row can't be read, the error is a *batch.SampleError: the row doesn't exist,
-// or its file was truncated, changed or removed after Open.
+// or its file was truncated, changed or removed after Open. If the file is lost, the error is
+// a *[LostError].
 func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	return t.rows.Read(ctx, step)
+	b, err := t.rows.Read(ctx, step)
+	return b, t.explain(ctx, err)
 }
 
 // Len returns the number of rows.

@@ -49,6 +49,13 @@ func (b *Bucket) Put(key string, content []byte) {
 	b.objects[key] = object{bytes.Clone(content), m[:], c.Sum(nil)}
 }
 
+// Delete removes an object.
+func (b *Bucket) Delete(key string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.objects, key)
+}
+
 // ServeHTTP implements http.Handler.
 func (b *Bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name, key, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")

@@ -64,7 +64,7 @@ func (g *gather) readTable(ctx context.Context, step batch.Step, i int) (err err
 		step.Padded, step.Groups = 0, nil
 	}
 	g.batches[i], err = g.tables[i].read(ctx, step)
-	if bad, ok := errors.AsType[*batch.SampleError](err); ok {
+	if bad, ok := errors.AsType[*batch.SampleError](err); ok && !isLost(err) {
 		if at := slices.IndexFunc(g.places, func(p place) bool { return p.table == i && g.rows[i][p.k] == bad.Sample }); at >= 0 {
 			err = &batch.SampleError{Sample: g.places[at].sample, Err: bad.Err}
 		} else { // as a SampleError, it would mark the wrong sample as bad

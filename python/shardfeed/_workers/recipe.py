@@ -10,7 +10,7 @@ from time import perf_counter
 from typing import Any, NamedTuple
 
 from .._batches.step import Step
-from .._data.bad_rows import may_skip, too_many
+from .._data.bad_rows import may_skip, samples_in, too_many
 from .._data.source import Source
 from .._feed.rows import decode
 from .copying import copy_row
@@ -54,11 +54,12 @@ class Result(NamedTuple):
 
     batch: Any
     skipped: dict[int, Failure]  # by row
-    samples: list[Any] | None  # that the batch has, if some were skipped
+    samples: list[Any] | None  # that the batch has, if some were replaced
     user_seconds: float
     decode_seconds: float
     unseeded: str  # see Generators
     drew: bool  # whether the first sample of the epoch has drawn from a global generator
+    warnings: list[str]  # of the Go process, for the loop to give
 
 
 class Maker:
@@ -70,6 +71,8 @@ class Maker:
         self._source = recipe.source
         self._in_batches = _reads_batches(self._source.data) and not recipe.drops  # write seeds by row
         self._skipped: dict[int, Failure] = {}
+        self._lost = False  # whether Go has replaced rows of a lost shard
+        self._warnings: list[str] = []
         self._waited = self._decoded = 0.0
         self._drew = False
 
@@ -77,7 +80,8 @@ class Maker:
         """Return the batch of a step, or raise a Failure."""
         recipe, began, rows = self._recipe, perf_counter(), list(step.samples)
         self._skipped, self._waited, self._decoded = {}, 0.0, 0.0
-        self._drew = False
+        self._drew = self._lost = False
+        self._warnings = []
         self._generators.begin_batch()
         try:
             samples = self._samples(step, rows)
@@ -93,7 +97,8 @@ class Maker:
             self._stacker.staged.clear()
         self._generators.look()
         user = perf_counter() - began - self._waited - self._decoded
-        return Result(batch, self._skipped, rows if self._skipped else None, user, self._decoded, self._generators.unseeded, self._drew)
+        replaced = rows if self._skipped or self._lost else None
+        return Result(batch, self._skipped, replaced, user, self._decoded, self._generators.unseeded, self._drew, self._warnings)
 
     def _samples(self, step: Step, rows: list[Any]) -> Any:
         """Return the transformed samples. Replacements take the place of bad rows in rows."""
@@ -107,6 +112,9 @@ class Maker:
         for k, (row, position) in enumerate(zip(rows, step.positions)):
             if current[1]:
                 raise SystemExit
+            if self._lost and recipe.drops and row != step.samples[k]:  # write stores no row twice
+                samples.append(None)
+                continue
             current[0] = row if type(row) is int and 0 <= row < 2**63 else NO_ROW
             seed(position)
             before = get_states() if recipe.notes_draws and position == 0 else None
@@ -152,6 +160,7 @@ class Maker:
         return self._read(step, rows)
 
     def _read(self, step: Step, rows: list[Any]) -> Any:
+        """Return the samples of some rows. Replacements take the place of lost rows in rows."""
         if self._calls is None:
             data = self._source.data
             return data.__getitems__(list(rows)) if self._in_batches else [data[row] for row in rows]
@@ -159,6 +168,9 @@ class Maker:
         payload = self._calls.rows(step.epoch, step.number, rows)
         received = perf_counter()
         decoded = decode(payload)
+        if self._source.skip_bad and (read := samples_in(payload)) != rows:
+            rows[:] = read
+            self._lost = True
         self._waited += received - began  # Go knows for what
         self._decoded += perf_counter() - received
         return decoded
@@ -186,10 +198,11 @@ class Maker:
             self._current[0] = other = (other + 1) % recipe.length
             seed()
             try:
-                samples = self._read(step, [other])
+                read = [other]
+                samples = self._read(step, read)
                 if self._source.transform is not None:
-                    return other, _transformed(self._source.transform, samples[0])
-                return other, None if self._in_batches else samples[0]
+                    return read[0], _transformed(self._source.transform, samples[0])
+                return read[0], None if self._in_batches else samples[0]
             except Exception as again:
                 failure = Failure(again, f"row {other}")
         raise Failure(error, f"row {row}, and no other row can be read either")

@@ -277,7 +277,8 @@ func (d *dataset) open(parts []chunkInfo, opts mapped.Options) (*mapped.Table, e
 		warnings, _ := decode.ReadWarnings(dir) // its seal was checked
 		d.warn(warnings)
 		if file, err := d.original(p); err != nil {
-			return nil, fmt.Errorf("shards: %v", err) // a missing file is no missing chunk
+			i := slices.IndexFunc(d.meta.Chunks, func(other chunkInfo) bool { return other.Dir == p.Dir })
+			return nil, fmt.Errorf("shards: %w", d.loss(context.WithoutCancel(d.ctx), i, err))
 		} else if file != nil {
 			files.Originals[dir] = *file
 		}

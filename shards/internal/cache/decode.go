@@ -38,7 +38,10 @@ func (d *dataset) workers() int { return Workers(d.where(), len(d.meta.Chunks), 
 func (d *dataset) decodeAll(ctx context.Context, chunks []int, types []format.Column) error {
 	first := rand.IntN(len(chunks) + 1) // so that several processes decode different chunks
 	return d.forEachChunk(ctx, slices.Concat(chunks[first:], chunks[:first]), func(ctx context.Context, i int, rows *atomic.Int64, report func(string)) error {
-		return d.decode(ctx, i, types, rows, report)
+		if err := d.decode(ctx, i, types, rows, report); !isLost(err) { // which matters only if its rows are read
+			return err
+		}
+		return nil
 	})
 }
 
@@ -83,6 +86,7 @@ func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows
 		d.damaged.Delete(i)
 		return nil
 	}
+	err = d.loss(ctx, i, err)
 	if damage, ok := d.damaged.Load(i); ok && ctx.Err() == nil { // an earlier call may have removed the chunk
 		return d.unrepaired(damage.(error), err)
 	}

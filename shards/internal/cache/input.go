@@ -78,13 +78,19 @@ func (o *opened) get(i, most int) *group {
 
 // filesOf returns the files of a group.
 func (d *dataset) filesOf(ctx context.Context, i int) (files []source.File, err error) {
-	if d.index != nil {
-		return d.index.Located.Files(ctx, d.meta.Groups.Of(i, d.len()))
-	} else if d.meta.Groups.All {
+	if d.index == nil && d.meta.Groups.All {
 		return d.files, nil
 	}
-	for _, k := range d.meta.Groups.Of(i, d.len()) {
-		files = append(files, d.files[k])
+	return d.filesByNumber(ctx, d.meta.Groups.Of(i, d.len()))
+}
+
+// filesByNumber returns some of the listed files.
+func (d *dataset) filesByNumber(ctx context.Context, numbers []int) (files []source.File, err error) {
+	if d.index != nil && len(numbers) > 0 {
+		return d.index.Located.Files(ctx, numbers)
+	}
+	for _, i := range numbers {
+		files = append(files, d.files[i])
 	}
 	return files, nil
 }

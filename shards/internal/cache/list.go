@@ -200,8 +200,11 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 // fromCounts returns the parts of files whose rows Options.Counts has. The first file with rows
 // tells the columns of all.
 func (s *scan) fromCounts(ctx context.Context) ([][]format.Part, error) {
-	first := address{Group: slices.IndexFunc(s.opts.Counts, func(rows int) bool { return rows > 0 })}
-	if first.Group < 0 {
+	var first address
+	for first.Group < len(s.files) && (s.opts.Counts[first.Group] == 0 || s.files[first.Group].Absent()) {
+		first.Group++
+	}
+	if first.Group == len(s.files) {
 		return nil, nil
 	}
 	parts, err := s.partsBetween(ctx, first, first)

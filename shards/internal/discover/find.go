@@ -28,12 +28,14 @@ type Options struct {
 	Format        format.Options
 	Unread        func(file string) // must not be nil
 	Indexing      bool              // whether an index is being made, which trusts the lists of wids
-	Snapshot      []byte            // of an earlier search, or nil
+	Reading       bool              // whether a table is being opened, which can do without SkipBad rows of lost shards
+	SkipBad       int
+	Snapshot      []byte // of an earlier search, or nil
 }
 
 // Found is the files of a data set.
 type Found struct {
-	Files []source.File // that are read
+	Files []source.File // that are read, with stand-ins for lost shards: see source.Absent
 	// Shards has the files with the rows, in order, if all are local Arrow files.
 	// Otherwise it is nil, and Format is set.
 	Shards   []string
@@ -177,6 +179,9 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 	if !f.Folder && !f.Listed {
 		warnOfOrder(ctx, d.Files)
 		s.warnOfMeta(ctx, d.Files)
+	}
+	if err := s.keepLost(&d); err != nil {
+		return nil, err
 	}
 	d.Counts = s.counts(ctx, &d, f)
 	d.OldRows = s.oldRows(f, complete)

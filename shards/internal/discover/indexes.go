@@ -87,11 +87,13 @@ func (s *search) counts(ctx context.Context, d *Found, of *format.Format) (rows 
 		return nil
 	}
 	remote := source.IsRemote(d.Files[0].Name)
-	dir := filepath.Dir(d.Files[0].Name)
+	first := filepath.Dir(d.Files[0].Name)
+	lacking := slices.ContainsFunc(d.Files, source.File.Absent) // then nothing else tells its rows
 	if of.Native && (remote || s.Indexing) {
 		for _, f := range d.Files {
+			dir := filepath.Dir(f.Name)
 			shard := d.Indexes.ByDir[dir].Find(f.Name)
-			if shard == nil || shard.Bytes != f.Size || filepath.Dir(f.Name) != dir {
+			if shard == nil || shard.Bytes != f.Size || dir != first && !lacking {
 				return nil
 			}
 			rows = append(rows, shard.Rows)

@@ -9,10 +9,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
-	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -22,8 +20,9 @@ type Unlisted struct{ File, Index string }
 
 // listed applies the rule that a directory with our index.json has only the shards
 // that it lists. What the user has named is read in any case.
-func (d *Found) listed(ctx context.Context, name string, files []source.File) (kept []source.File, err error) {
-	indexes, err := readIndexes(ctx, files)
+// If mayLack is false, a missing remote shard is an error.
+func (d *Found) listed(ctx context.Context, name string, files []source.File, mayLack bool) (kept []source.File, err error) {
+	indexes, err := readIndexes(ctx, files, mayLack)
 	if len(indexes) == 0 || err != nil {
 		return files, err
 	}
@@ -51,7 +50,7 @@ func (d *Found) listed(ctx context.Context, name string, files []source.File) (k
 }
 
 // readIndexes returns our manifests among the files, by directory.
-func readIndexes(ctx context.Context, files []source.File) (map[string]*manifest.Manifest, error) {
+func readIndexes(ctx context.Context, files []source.File, mayLack bool) (map[string]*manifest.Manifest, error) {
 	shards := map[string][]string{}
 	for _, f := range files {
 		if strings.HasSuffix(f.Name, ".arrow") {
@@ -68,7 +67,7 @@ func readIndexes(ctx context.Context, files []source.File) (map[string]*manifest
 	indexes := map[string]*manifest.Manifest{}
 	err := parallel.For(ctx, len(files), parallel.Requests, func(ctx context.Context, i int) error {
 		dir := filepath.Dir(files[i].Name)
-		index, err := readIndex(ctx, files[i], shards[dir])
+		index, err := readIndex(ctx, files[i], shards[dir], mayLack)
 		if index != nil {
 			mu.Lock()
 			defer mu.Unlock()
@@ -81,7 +80,7 @@ func readIndexes(ctx context.Context, files []source.File) (map[string]*manifest
 
 // readIndex reads the index.json beside some Arrow files. It returns nil if that isn't ours.
 // Set.Missing reports what is wrong with a local one.
-func readIndex(ctx context.Context, f source.File, shards []string) (*manifest.Manifest, error) {
+func readIndex(ctx context.Context, f source.File, shards []string, mayLack bool) (*manifest.Manifest, error) {
 	if !source.IsRemote(f.Name) {
 		index, err := manifest.Read(filepath.Dir(f.Name))
 		if err != nil || len(index.Missing(shards)) == len(index.Shards) {
@@ -97,9 +96,9 @@ func readIndex(ctx context.Context, f source.File, shards []string) (*manifest.M
 	if err != nil {
 		return nil, nil
 	}
-	if missing := index.Missing(shards); missing != nil {
+	if missing := index.Missing(shards); missing != nil && (!mayLack || len(missing) == len(index.Shards)) {
 		folder, _ := path.Split(f.Name)
-		return nil, fault.MarkUnreadable(&ipcfile.Error{File: folder + filepath.Base(missing[0]), Batch: -1, Err: fmt.Errorf("it is missing: %s lists it: to read the others, open '%s*.arrow'", f.Name, folder)})
+		return nil, missingShard(folder+filepath.Base(missing[0]), index, "restore it")
 	}
 	return index, nil
 }

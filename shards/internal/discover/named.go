@@ -36,7 +36,8 @@ func listNamed(ctx context.Context, name string, opts Options) ([]source.File, e
 	for i, shard := range shards {
 		names[i] = shard.Name
 	}
-	if files, err = source.BesideAll(ctx, f, names); err != nil {
+	files, err = source.BesideAll(ctx, f, names)
+	if err != nil && (len(files) == 0 || !opts.Reading) { // or else keepLost decides
 		return nil, fmt.Errorf("%s: its shards must lie beside it: %w", f.Name, err)
 	}
 	files = append(files, f)

@@ -58,7 +58,7 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 		return nil, fmt.Errorf("shards: %s is an Iceberg table without data files", redact.Path(name))
 	}
 	common := Found{Indexes: manifest.NewSet()}
-	if files, err = common.listed(ctx, name, withoutIndexes(ctx, files)); err != nil {
+	if files, err = common.listed(ctx, name, withoutIndexes(ctx, files), opts.Reading); err != nil {
 		return nil, err
 	}
 	s := newSearch(redact.Path(name), files)

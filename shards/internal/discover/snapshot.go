@@ -161,13 +161,21 @@ func (r *recorder) found(d *Found, opts Options) error {
 		return r.changed(d.Index.File.Name)
 	}
 	versions := then.versions()
+	lost := 0
 	for i := range read {
 		entry := r.entry(&read[i])
-		if versions[entry&^versionBits] != entry&versionBits {
+		version, known := versions[entry&^versionBits]
+		if read[i].Absent() && known {
+			lost++
+		} else if !read[i].Absent() && version != entry&versionBits {
 			return r.changed(read[i].Name)
 		}
 	}
-	return r.removed()
+	if lost == 0 || len(r.entries)+lost*entrySize != len(then.entries) {
+		return r.removed()
+	}
+	d.Snapshot = then.encode() // the lost shards have kept their places
+	return nil
 }
 
 func (r *recorder) summarize(read []source.File, opts Options) summary {
@@ -198,5 +206,6 @@ func (r *recorder) changed(file string) error {
 }
 
 func (r *recorder) removed() error {
-	return fmt.Errorf("shards: %s lacks files that it had when the Dataset was first opened: %w", r.path, ErrChanged)
+	const note = "Options.SkipBad covers a lost file only if an index has its number of rows: see shardfeed index"
+	return fmt.Errorf("shards: %s lacks files that it had when the Dataset was first opened: %w (%s)", r.path, ErrChanged, note)
 }

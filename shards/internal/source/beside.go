@@ -1,8 +1,12 @@
 package source
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"io/fs"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/parallel"
@@ -10,6 +14,8 @@ import (
 
 // BesideAll is Beside for the names that the file list has. Like List, it stores remote results,
 // and returns them if the server can't be reached.
+//
+// If only some of the files don't exist, it returns the others, with the error of the first.
 func BesideAll(ctx context.Context, list File, names []string) ([]File, error) {
 	stored := ""
 	if IsRemote(list.Name) {
@@ -20,10 +26,17 @@ func BesideAll(ctx context.Context, list File, names []string) ([]File, error) {
 		ctx = context.WithValue(ctx, fallbackKey{}, true)
 	}
 	files := make([]File, len(names))
+	missing := make([]error, len(names))
 	err := parallel.For(ctx, len(names), parallel.Requests, func(ctx context.Context, i int) (err error) {
 		files[i], err = Beside(ctx, list, names[i])
+		if errors.Is(err, fs.ErrNotExist) {
+			missing[i], files[i], err = err, File{}, nil
+		}
 		return err
 	})
+	if first := cmp.Or(missing...); err == nil && first != nil {
+		return slices.DeleteFunc(files, func(f File) bool { return f.Name == "" }), first
+	}
 	if err == nil {
 		storeListing(stored, [][]File{files})
 		return files, nil

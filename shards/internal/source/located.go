@@ -104,11 +104,27 @@ func (l *Located) Files(ctx context.Context, numbers []int) ([]File, error) {
 	return files, nil
 }
 
-// probe returns the first home that has file i, and prefers one where it has the right size.
-func (l *Located) probe(ctx context.Context, i int) (other *home, err error) {
+// probe returns the home of file i, or of another file if that one is lost.
+func (l *Located) probe(ctx context.Context, i int) (*home, error) {
 	if len(l.homes) == 1 {
 		return &l.homes[0], nil
 	}
+	h, err := l.homeOf(ctx, i)
+	if !errors.Is(err, errNotBeside) {
+		return h, err
+	}
+	for _, k := range Witnesses(i, len(l.Names)-l.Beside) {
+		if h, other := l.homeOf(ctx, k); !errors.Is(other, errNotBeside) {
+			return h, other
+		}
+	}
+	return nil, err
+}
+
+var errNotBeside = errors.New("isn't beside it")
+
+// homeOf returns the first home that has file i, and prefers one where it has the right size.
+func (l *Located) homeOf(ctx context.Context, i int) (other *home, err error) {
 	for k := range l.homes {
 		f := l.file(&l.homes[k], i)
 		var found File
@@ -133,7 +149,7 @@ func (l *Located) probe(ctx context.Context, i int) (other *home, err error) {
 	if IsRemote(l.index.Name) {
 		advice = "a remote index reads only from its own host or bucket: put it beside its files, or open a local copy of it"
 	}
-	return nil, fmt.Errorf("the index %s lists %s%s, which isn't beside it (%v): %s", l.index.Name, l.Base, l.Names[i], err, advice)
+	return nil, fmt.Errorf("the index %s lists %s%s, which %w (%v): %s", l.index.Name, l.Base, l.Names[i], errNotBeside, err, advice)
 }
 
 func (l *Located) file(h *home, i int) File {

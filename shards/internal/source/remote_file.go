@@ -120,7 +120,7 @@ func (r *remoteFile) exactly(b []byte, off int64) error {
 		err = r.file.saw(b, off)
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w", r.file.Name, err)
+		return r.file.named(err)
 	}
 	return nil
 }

@@ -28,6 +28,7 @@ type File struct {
 	// Hidden is set for the files that only ListAll returns.
 	Hidden bool `json:",omitempty"`
 
+	absent      bool     // see Absent
 	acceptsGzip bool     // set only in the copy that a request gets
 	address     string   // the URL of a file on a web server, with its secrets
 	commit      string   // of a file on the Hub
@@ -198,6 +199,9 @@ func Open(ctx context.Context, f File) (Reader, error) {
 	p, err := backendOf(f.Name)
 	if err != nil {
 		return nil, err
+	}
+	if f.absent {
+		return nil, f.errAbsent()
 	}
 	if f, err = Current(ctx, f); err != nil {
 		return nil, err

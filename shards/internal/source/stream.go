@@ -3,7 +3,6 @@ package source
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"sync"
@@ -137,7 +136,7 @@ func (s *stream) next() error {
 	}
 	if err != nil {
 		s.file.settings.ranges.clear() // it may have the damage
-		return fmt.Errorf("%s: %w", s.file.file.Name, err)
+		return s.file.file.named(err)
 	}
 	return nil
 }

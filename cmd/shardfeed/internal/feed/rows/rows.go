@@ -1,8 +1,9 @@
 // Package rows reads single rows for the user's Python code. python/shardfeed/_feed/rows.py decodes
 // them.
 //
-// The payload of n rows has their images, a pickle for each row, the n+1 offsets of the pickles,
-// and n. These numbers are int64 in the byte order of the machine.
+// The payload of n rows has their images, a pickle for each row, the n samples that were read, the
+// n+1 offsets of the pickles, and n. These numbers are int64 in the byte order of the machine. The
+// samples are those of the step, except for the replacements of lost ones.
 package rows
 
 import (
@@ -83,7 +84,7 @@ func (r *Reader) Rows(ctx context.Context, step batch.Step) ([]byte, error) {
 	if r.Buckets() != "" {
 		step.Groups = []int{0, len(step.Samples)} // it has rows already
 	}
-	b, err := r.Read(ctx, step)
+	b, step, err := r.ReadReplaced(ctx, step)
 	if err != nil {
 		return nil, err
 	}
@@ -106,6 +107,9 @@ func (r *Reader) Rows(ctx context.Context, step batch.Step) ([]byte, error) {
 		}
 	}
 	payload := append(e.payload, e.pickle...)
+	for _, sample := range step.Samples {
+		payload = binary.NativeEndian.AppendUint64(payload, uint64(sample))
+	}
 	for _, offset := range offsets {
 		payload = binary.NativeEndian.AppendUint64(payload, uint64(len(e.payload)+offset))
 	}

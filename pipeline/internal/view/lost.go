@@ -1,0 +1,155 @@
+package view
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Losses are the lost files that a Reader has met so far. They never change, so several goroutines
+// may use them at once.
+type Losses struct {
+	Rows    int // of all these files
+	SkipBad int // the highest that one of their tables was opened with
+
+	reader  *Reader
+	files   map[*table][]*shards.LostError
+	windows sync.Map // whether each window has a lost document
+}
+
+// window identifies the documents that some packed rows are made from.
+type window struct {
+	packed *Set
+	first  int
+}
+
+// NoLosses returns the Losses to start with.
+func (r *Reader) NoLosses() *Losses { return &Losses{reader: r} }
+
+// Loss returns the loss that an error reports, or nil if it isn't about a table of the Reader.
+func (r *Reader) Loss(err error) *shards.LostError {
+	if lost, ok := errors.AsType[*shards.LostError](err); ok && r.tableOf(lost) != nil {
+		return lost
+	}
+	return nil
+}
+
+func (r *Reader) tableOf(lost *shards.LostError) *table {
+	for _, t := range r.tables {
+		if t.Table == lost.Table || t.lengths == lost.Table || t.own == Data(lost.Table) {
+			return t
+		}
+	}
+	return nil
+}
+
+// With returns these losses and a result of Reader.Loss. It returns l if that has all of its rows.
+func (l *Losses) With(lost *shards.LostError) *Losses {
+	t := l.reader.tableOf(lost)
+	rows := 0
+	for row := lost.First; row < lost.End; row++ {
+		if !l.overlaps(t, row, row+1) {
+			rows++
+		}
+	}
+	if rows == 0 {
+		return l
+	}
+	for other, files := range l.files { // sources may share their files, which count once
+		if other != t && slices.ContainsFunc(files, func(e *shards.LostError) bool { return e.File == lost.File }) {
+			rows = 0
+		}
+	}
+	more := &Losses{Rows: l.Rows + rows, SkipBad: max(l.SkipBad, t.opts.SkipBad), reader: l.reader}
+	more.files = map[*table][]*shards.LostError{}
+	maps.Copy(more.files, l.files)
+	more.files[t] = append(slices.Clip(l.files[t]), lost)
+	return more
+}
+
+// overlaps reports whether one of the rows of a table from first to end-1 is lost.
+func (l *Losses) overlaps(t *table, first, end int) bool {
+	for _, lost := range l.files[t] {
+		if first < lost.End && lost.First < end {
+			return true
+		}
+	}
+	return false
+}
+
+// Has reports whether a sample of a batch is lost.
+func (l *Losses) Has(sample int) bool {
+	return l.files != nil && sample >= 0 && sample < l.reader.rows.n && l.has(l.reader.rows, sample)
+}
+
+func (l *Losses) has(s *Set, sample int) bool {
+	leaf, i := s.find(sample)
+	if leaf.table != nil {
+		return l.overlaps(leaf.table, i, i+1)
+	}
+	// A packed row needs the lengths of its whole window, unless this machine has planned that.
+	// All of its rows count as lost, so that machines agree.
+	first, end := leaf.plan.Window(i)
+	if t := leaf.of.table; t != nil {
+		return l.overlaps(t, first, end)
+	}
+	key := window{leaf, first}
+	if lost, ok := l.windows.Load(key); ok {
+		return lost.(bool)
+	}
+	lost := false
+	for document := first; document < end && !lost; document++ {
+		lost = l.has(leaf.of, document)
+	}
+	l.windows.Store(key, lost)
+	return lost
+}
+
+// openPlan is groups.Open for the rows of a set. If some are lost, it plans from stored lengths.
+func (s *Set) openPlan(cfg groups.Config) (*groups.Plan, error) {
+	ctx := cfg.Options.Context
+	plan, err := groups.Open(ctx, cfg)
+	if !isLost(err) {
+		return plan, err
+	}
+	if t := s.table; t != nil && cfg.Strategy != groups.Buckets && slices.Equal(cfg.Shards, s.sizes.Shards) {
+		counts, storedErr := t.lengths.StoredLengths(ctx, t.tokens)
+		if storedErr != nil {
+			return nil, storedErr
+		}
+		if counts != nil {
+			cfg.Stored = func() (func(int) (map[int]int, error), error) { return counts, nil }
+			return groups.Open(ctx, cfg)
+		}
+	}
+	if cfg.Strategy == groups.Buckets {
+		return nil, fmt.Errorf("%w: %s", err, BucketsNeedAll)
+	}
+	return nil, fmt.Errorf("%w: packing needs the lengths of its rows: restore the file (only pack before select or split can do without it, with the lengths that write, convert and index --lengths store)", err)
+}
+
+// BucketsNeedAll is the advice for a lost file of data in buckets.
+const BucketsNeedAll = "nearly every bucket has some of its rows, so they can't be replaced: restore the file, or start a new run without it"
+
+func isLost(err error) bool {
+	_, lost := errors.AsType[*shards.LostError](err)
+	return lost
+}
+
+// firstReadable returns the first row of the table that isn't lost, or 0 if all are.
+func (t *table) firstReadable() int {
+	for row := 0; row < t.Len(); {
+		_, err := t.LengthsIn(t.opts.Context, t.tokens, row, row+1)
+		lost, ok := errors.AsType[*shards.LostError](err)
+		if !ok {
+			return row
+		}
+		row = max(row+1, lost.End)
+	}
+	return 0
+}

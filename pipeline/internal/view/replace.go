@@ -1,0 +1,133 @@
+package view
+
+import (
+	"iter"
+	"slices"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// Replacer chooses the samples that replace lost ones. Several goroutines may use it at once.
+//
+// Each sample has a list of candidates, which depends only on the seed and the epoch, and the first
+// that isn't lost replaces it. So neither the ranks nor the order in which losses are met matter.
+// Resumed runs rely on these lists.
+type Replacer struct {
+	Seed uint64
+	// Everywhere spreads the replacements over all shards. It suits orders that read all shards at
+	// once. Otherwise, one other shard stands in for a lost one, chosen anew in each epoch. A
+	// machine then downloads and keeps as many shards as without the loss.
+	Everywhere bool
+
+	pools sync.Map // a func() pool for each *Set
+}
+
+// replacementSalt keeps the permutations of a Replacer apart from those of the order.
+const replacementSalt = 0x6c6f73745f726f77
+
+// Replace returns the step with other samples in place of the lost ones. Each comes from the same
+// source and selection.
+func (r *Replacer) Replace(step batch.Step, lost *Losses) (batch.Step, error) {
+	first := slices.IndexFunc(step.Samples, lost.Has)
+	if first < 0 {
+		return step, nil
+	}
+	samples := slices.Clone(step.Samples)
+	for k := first; k < len(samples); k++ {
+		if !lost.Has(samples[k]) {
+			continue
+		}
+		other, err := r.replacement(samples[k], step.Epoch, lost)
+		if err != nil {
+			return step, err
+		}
+		samples[k] = other
+	}
+	step.Samples = samples
+	return step, nil
+}
+
+func (r *Replacer) replacement(sample, epoch int, lost *Losses) (int, error) {
+	part, offset := lost.reader.rows, 0
+	for part.parts != nil {
+		i := interval(part.first, sample-offset)
+		part, offset = part.parts[i], offset+part.first[i]
+	}
+	source := part.sourceOf(sample - offset)
+	for other := range r.candidates(part, sample-offset, epoch) {
+		if !lost.has(part, other) && part.sourceOf(other) == source {
+			return offset + other, nil
+		}
+	}
+	return 0, source.errorf("all of its rows that this run reads are lost, so none can replace them: restore the files")
+}
+
+// sourceOf returns the set with the table or plan that has a sample. If a plan packs several sources,
+// the first document of a row decides.
+func (s *Set) sourceOf(sample int) *Set {
+	leaf, i := s.find(sample)
+	if leaf.plan != nil && leaf.source < 0 && len(leaf.tables()) > 1 {
+		if pieces := leaf.plan.Planned(i); len(pieces) > 0 {
+			leaf, _ = leaf.of.find(pieces[0].Document)
+		}
+	}
+	return leaf
+}
+
+// pool has what a Replacer keeps of a set.
+type pool struct {
+	units []int // the first sample of each unit that has some, and then the number of samples
+
+	drawn func(pos int) int // one draw of a weighted set, or nil
+	draws int
+}
+
+func (r *Replacer) poolOf(s *Set) pool {
+	get, _ := r.pools.LoadOrStore(s, sync.OnceValue(func() (p pool) {
+		p.units = slices.Compact(starts(s.sizes.Units))
+		if s.draw != nil {
+			order, _ := s.draw(sequential) // the operation has tried it
+			p.drawn, p.draws = order.Epoch(r.Seed^replacementSalt, 0), order.Len()
+		}
+		return p
+	}))
+	return get.(func() pool)()
+}
+
+// candidates yields the samples of a set that may replace one, the best first.
+func (r *Replacer) candidates(s *Set, sample, epoch int) iter.Seq[int] {
+	p, seed := r.poolOf(s), r.Seed^replacementSalt
+	if p.drawn != nil { // so that they follow the weights
+		return func(yield func(int) bool) {
+			scatter := sampler.Shuffled(p.draws).Epoch(seed, epoch)
+			for try := range p.draws {
+				if !yield(p.drawn(scatter((sample + try) % p.draws))) {
+					return
+				}
+			}
+		}
+	}
+	return func(yield func(int) bool) {
+		// All samples of a unit move by the same number of units, so their candidates differ.
+		units := len(p.units) - 1
+		unit := interval(p.units, sample)
+		shift := sampler.Shuffled(units).Epoch(seed, epoch)
+		scatter := sampler.Shuffled(s.n).Epoch(seed+1, epoch)
+		for try := range units {
+			other := (p.units[(unit+shift(try))%units] + sample - p.units[unit]) % s.n
+			if r.Everywhere {
+				other = scatter(other)
+			}
+			if !yield(other) {
+				return
+			}
+		}
+		for try := range s.n { // for sets with one unit, or with few readable rows
+			if !yield(scatter((sample + try) % s.n)) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,307 @@
+package pipeline_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+const shardRows = 16
+
+// lossy is a directory of shards, with an index beside it, on a disk and on a server. Row i has the
+// id first+i, and tokens that all have that value.
+type lossy struct {
+	dir    string
+	server *testserver.Server
+}
+
+func newLossy(t *testing.T, first, files, width int) lossy {
+	t.Helper()
+	root := t.TempDir()
+	l := lossy{filepath.Join(root, "data"), testserver.Dir(t, root)}
+	var numbers []int64
+	var tokens [][]int32
+	for id := first; id < first+files*shardRows; id++ {
+		numbers = append(numbers, int64(id))
+		tokens = append(tokens, slices.Repeat([]int32{int32(id)}, width+id%3))
+	}
+	w, err := shards.Create(l.dir, shards.WriterConfig{RowsPerShard: shardRows})
+	if err == nil {
+		err = errors.Join(w.Write(batch.Values("id", numbers), batch.Ragged("input_ids", tokens), batch.Ragged("labels", tokens)), w.Close())
+	}
+	if err == nil {
+		_, err = shards.WriteIndex(l.dir, l.dir+".index", shards.IndexOptions{Options: shards.Options{Cache: t.TempDir()}})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
+func shardName(i int) string { return fmt.Sprintf("part-%05d.arrow", i) }
+
+func (l lossy) lose(t *testing.T, numbers ...int) {
+	t.Helper()
+	for _, i := range numbers {
+		if err := os.Remove(filepath.Join(l.dir, shardName(i))); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// paths returns all ways to open the data.
+func (l lossy) paths() []string {
+	return []string{l.dir, l.dir + ".index", l.server.URL + "/data/index.json", l.remote()}
+}
+
+func (l lossy) remote() string { return l.server.URL + "/data.index" }
+
+func filesAt(path string) pipeline.Dataset { return pipeline.Files(path, shards.Options{}) }
+
+// pass is an epoch, or its end, with a new cache.
+type pass struct {
+	steps    [][]int // the ids, or for packed rows the tokens
+	sources  []int
+	warnings []string
+	err      error
+}
+
+func (p pass) ids() []int { return slices.Concat(p.steps...) }
+
+func passOf(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, epoch, skip int) (got pass) {
+	var mu sync.Mutex
+	cfg.Cache = t.TempDir()
+	cfg.Warn = func(message string) {
+		mu.Lock()
+		defer mu.Unlock()
+		if strings.Contains(message, "lost") {
+			got.warnings = append(got.warnings, message)
+		}
+	}
+	p, err := d.Open(t.Context(), cfg)
+	if err != nil {
+		return pass{err: err}
+	}
+	defer p.Close()
+	column := p.Columns()[0].Name
+	for b, err := range p.Epoch(t.Context(), epoch, skip) {
+		if got.err = err; err != nil {
+			break
+		}
+		var ids []int
+		for _, id := range batch.View[int64](b.Column(column)) {
+			ids = append(ids, int(id))
+		}
+		got.steps = append(got.steps, ids)
+		got.sources = append(got.sources, b.Sources...)
+	}
+	return got
+}
+
+func skipping(rows int, cfg pipeline.Config) pipeline.Config {
+	cfg.SkipBad = rows
+	return cfg
+}
+
+// replacements checks that only the rows of some shards differ between two passes, and returns the
+// rows that took their places.
+func replacements(t *testing.T, before, after pass, lost ...int) (others []int) {
+	t.Helper()
+	was, is := before.ids(), after.ids()
+	if before.err != nil || after.err != nil || len(was) != len(is) {
+		t.Fatalf("%d rows (%v), and after the loss %d (%v)", len(was), before.err, len(is), after.err)
+	}
+	for k := range was {
+		wasLost := slices.Contains(lost, was[k]/shardRows)
+		if slices.Contains(lost, is[k]/shardRows) || !wasLost && is[k] != was[k] {
+			t.Fatalf("position %d had row %d, and has %d", k, was[k], is[k])
+		}
+		if wasLost {
+			others = append(others, is[k])
+		}
+	}
+	if len(others) == 0 {
+		t.Fatal("the pass has no lost row")
+	}
+	return others
+}
+
+func distinct(numbers []int, per int) int {
+	seen := map[int]bool{}
+	for _, n := range numbers {
+		seen[n/per] = true
+	}
+	return len(seen)
+}
+
+func TestLostShardIsReplacedAlike(t *testing.T) {
+	l := newLossy(t, 0, 8, 2)
+	orders := []string{"shuffled", "streaming:2", "interleaved:2", "sequential"}
+	before := map[string]pass{}
+	for _, order := range orders {
+		before[order] = passOf(t, filesAt(l.dir), pipeline.Config{GlobalBatch: 4, Order: order}, 1, 0)
+	}
+	l.lose(t, 0, 5)
+	for _, order := range orders {
+		cfg := skipping(2*shardRows, pipeline.Config{GlobalBatch: 4, Order: order})
+		want := passOf(t, filesAt(l.dir), cfg, 1, 0)
+		others := replacements(t, before[order], want, 0, 5)
+		if rows, files := distinct(others, 1), distinct(others, shardRows); rows < shardRows || (files > 2) != (order == "shuffled") {
+			t.Errorf("%s: %d rows of %d shards replace %d", order, rows, files, len(others))
+		}
+		for _, path := range l.paths() {
+			got := passOf(t, filesAt(path), cfg, 1, 0)
+			said := strings.Join(got.warnings, "\n")
+			if !reflect.DeepEqual(got.steps, want.steps) || len(got.warnings) != 2 || !strings.Contains(said, shardName(0)) || !strings.Contains(said, shardName(5)) {
+				t.Errorf("%s, %s: %v: %+v, want the steps %v", order, path, got.err, got, want.steps)
+			}
+		}
+		// Two ranks resume in the middle, so they meet the losses in another order.
+		const skip = 13
+		cfg.World = 2
+		even := passOf(t, filesAt(l.remote()), cfg, 1, skip)
+		cfg.Rank = 1
+		odd := passOf(t, filesAt(l.remote()), cfg, 1, skip)
+		if len(even.steps) != len(want.steps)-skip || len(odd.steps) != len(even.steps) {
+			t.Fatalf("%s: %+v and %+v", order, even, odd)
+		}
+		for k, step := range want.steps[skip:] {
+			if both := slices.Concat(even.steps[k], odd.steps[k]); !slices.Equal(slices.Sorted(slices.Values(both)), slices.Sorted(slices.Values(step))) {
+				t.Errorf("%s: step %d has %v on two ranks, and %v on one", order, skip+k, both, step)
+			}
+		}
+	}
+}
+
+func TestLostShardCountsAgainstTheLimit(t *testing.T) {
+	l := newLossy(t, 0, 4, 2)
+	l.lose(t, 1, 2)
+	for _, path := range l.paths() {
+		for limit, needs := range map[int]string{0: "Options.SkipBad to ", 2*shardRows - 1: "Options.SkipBad to 32 or more"} {
+			err := passOf(t, filesAt(path), skipping(limit, pipeline.Config{BatchSize: 4}), 0, 0).err
+			if err == nil || !strings.Contains(err.Error(), needs) || !strings.Contains(err.Error(), "part-0000") {
+				t.Errorf("%s, limit %d: %v", path, limit, err)
+			}
+		}
+	}
+	own := pipeline.Files(l.remote(), shards.Options{SkipBad: 2 * shardRows})
+	if got := passOf(t, own, pipeline.Config{BatchSize: 4}, 0, 0); got.err != nil {
+		t.Errorf("with the limit of the source: %v", got.err)
+	}
+
+	// The next good row after a bad one lies behind the lost shards, which count only once.
+	cfg := skipping(2*shardRows+1, pipeline.Config{BatchSize: 4, Order: "sequential"})
+	cfg.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+		if slices.Contains(b.Samples, shardRows-1) {
+			return nil, &batch.SampleError{Sample: shardRows - 1, Err: errors.New("bad")}
+		}
+		return b, nil
+	}
+	got := passOf(t, filesAt(l.remote()), cfg, 0, 0)
+	if got.err != nil || got.ids()[shardRows-1] != 3*shardRows {
+		t.Errorf("with a bad row: %v: %v", got.err, got.steps)
+	}
+	if got := passOf(t, filesAt(l.remote()), skipping(2*shardRows, cfg), 0, 0); got.err == nil {
+		t.Error("the bad row didn't count")
+	}
+}
+
+func TestOnlyAMissingFileIsLost(t *testing.T) {
+	l := newLossy(t, 0, 4, 2)
+	cfg := skipping(1000, pipeline.Config{BatchSize: 4, Order: "sequential"})
+	cfg.Timeout = time.Millisecond
+	ending := func(suffix string, status int) testserver.Fault {
+		return testserver.If(func(r *http.Request) bool { return strings.HasSuffix(r.URL.Path, suffix) }, testserver.Status(status, ""))
+	}
+	index := filepath.Join(t.TempDir(), "remote.index")
+	if _, err := shards.WriteIndex(l.server.URL+"/data/index.json", index, shards.IndexOptions{Options: shards.Options{Cache: t.TempDir()}}); err != nil {
+		t.Fatal(err)
+	}
+	for says, fault := range map[string]testserver.Fault{
+		"403":           ending(shardName(2), 403),
+		"503":           ending(shardName(2), 503),
+		"no other file": ending(".arrow", 404),
+	} {
+		l.server.SetFault(fault)
+		if got := passOf(t, filesAt(index), cfg, 0, 0); got.err == nil || !strings.Contains(got.err.Error(), says) || got.warnings != nil {
+			t.Errorf("%s: %v, with the warnings %q", says, got.err, got.warnings)
+		}
+	}
+	if err := os.RemoveAll(l.dir); err != nil {
+		t.Fatal(err)
+	}
+	if got := passOf(t, filesAt(l.dir+".index"), cfg, 0, 0); !errors.Is(got.err, fs.ErrNotExist) || !strings.Contains(got.err.Error(), "mounted") || got.warnings != nil {
+		t.Errorf("without the folder: %v, with the warnings %q", got.err, got.warnings)
+	}
+}
+
+func TestLostRowsAreReplacedWithinTheirSet(t *testing.T) {
+	const second = 100 * shardRows
+	a, b := newLossy(t, 0, 4, 2), newLossy(t, second, 4, 2)
+	both := []pipeline.Dataset{filesAt(a.remote()), filesAt(b.dir)}
+	train, _ := pipeline.Concat(both...).Split(0.5, 1, nil)
+	weights := slices.Repeat([]float64{1, 0}, 2*shardRows)
+	sets := map[string]pipeline.Dataset{
+		"mix":       pipeline.Mix(both, []float64{1, 1}, 0),
+		"split":     train,
+		"weighted":  both[1].Weighted(weights, 1000),
+		"backwards": both[1].Select([]int{63, 40, 20, 17, 3}),
+	}
+	cfg := skipping(2*shardRows, pipeline.Config{BatchSize: 4, Order: "streaming"})
+	before := map[string]pass{}
+	for name, d := range sets {
+		before[name] = passOf(t, d, cfg, 0, 0)
+	}
+	a.lose(t, 2)
+	b.lose(t, 1)
+	for name, d := range sets {
+		got := passOf(t, d, cfg, 0, 0)
+		was, is := before[name].ids(), got.ids()
+		replacements(t, before[name], got, 2, second/shardRows+1)
+		for k := range is {
+			if !slices.Contains(was, is[k]) || (is[k] < second) != (was[k] < second) {
+				t.Errorf("%s: row %d replaces %d", name, is[k], was[k])
+			}
+		}
+		if !slices.Equal(got.sources, before[name].sources) {
+			t.Errorf("%s: the sources are %v, and were %v", name, got.sources, before[name].sources)
+		}
+	}
+}
+
+func TestLostShardCostsOneDownload(t *testing.T) {
+	const files = 32
+	l := newLossy(t, 0, files, 2048)
+	info, err := os.Stat(filepath.Join(l.dir, shardName(0)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, order := range []string{"streaming:2", "interleaved:2"} {
+		cfg := skipping(shardRows, pipeline.Config{BatchSize: 1, World: 2, Order: order, Workers: 1, Prefetch: 1})
+		cfg.CacheSize = 6 * info.Size()
+		l.server.SetFault(nil)
+		before := passOf(t, filesAt(l.remote()), cfg, 0, 0)
+		fetched := l.server.Bytes(".arrow")
+		lost := before.steps[len(before.steps)/2][0] / shardRows
+		l.server.SetFault(testserver.If(func(r *http.Request) bool { return strings.HasSuffix(r.URL.Path, shardName(lost)) }, testserver.Status(404, "")))
+		replacements(t, before, passOf(t, filesAt(l.remote()), cfg, 0, 0), lost)
+		if more, tries := l.server.Bytes(".arrow")-fetched, len(l.server.Requests(shardName(lost))); more > 3*info.Size() || tries > 30 {
+			t.Errorf("%s: %d more bytes for shards of %d, and %d requests for the lost one", order, more, info.Size(), tries)
+		}
+	}
+}

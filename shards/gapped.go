@@ -1,0 +1,165 @@
+package shards
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+// gapped is a table of local shards of which some are lost. Its rows have the numbers that they
+// had with all shards.
+type gapped struct {
+	mapped.Reader // of the shards that are left
+
+	names  []string // of all shards
+	rows   []int
+	shards *mapped.Parts
+	firsts []int // the first row of each shard in Reader, or -1 if it is lost
+}
+
+// lostShards returns the rows of the shards that are missing, by name.
+func lostShards(found *discover.Found) map[string]int {
+	lost := map[string]int{}
+	for _, f := range found.Files {
+		if f.Absent() {
+			index, _ := found.Indexes.Beside(f.Name) // it was read before
+			lost[f.Name] = index.Find(f.Name).Rows
+		}
+	}
+	return lost
+}
+
+// withGaps returns a table of the named shards. left has those that aren't lost.
+func withGaps(left mapped.Reader, names []string, lost map[string]int) *gapped {
+	g := &gapped{Reader: left, names: names}
+	sizes, first := left.Rows(), 0
+	for _, name := range names {
+		if rows, ok := lost[name]; ok {
+			g.rows = append(g.rows, rows)
+			g.firsts = append(g.firsts, -1)
+			continue
+		}
+		g.rows = append(g.rows, sizes[0])
+		g.firsts = append(g.firsts, first)
+		first += sizes[0]
+		sizes = sizes[1:]
+	}
+	g.shards = mapped.NewParts(g.rows)
+	return g
+}
+
+// inner returns the number that a row has among those that are left.
+func (g *gapped) inner(row int) (int, error) {
+	if row < 0 || row >= g.Len() {
+		return 0, &batch.SampleError{Sample: row, Err: fmt.Errorf("it is out of range: there are %d rows", g.Len())}
+	}
+	i := g.shards.At(row)
+	shard := g.shards.All[i]
+	if g.firsts[i] < 0 {
+		err := fmt.Errorf("shards: %s: %w", g.names[i], fs.ErrNotExist)
+		return 0, &cache.LostError{File: g.names[i], First: shard.First, End: shard.End, Err: err}
+	}
+	return g.firsts[i] + row - shard.First, nil
+}
+
+// renumbered calls read with the inner numbers of a step, and gives its result the outer ones.
+func (g *gapped) renumbered(step batch.Step, read func(batch.Step) (*batch.Batch, error)) (_ *batch.Batch, err error) {
+	inner := step
+	inner.Samples = make([]int, len(step.Samples))
+	for k, row := range step.Samples {
+		if inner.Samples[k], err = g.inner(row); err != nil {
+			return nil, err
+		}
+	}
+	b, err := read(inner)
+	if bad, ok := errors.AsType[*batch.SampleError](err); ok {
+		for k, row := range inner.Samples {
+			if row == bad.Sample {
+				return nil, &batch.SampleError{Sample: step.Samples[k], Err: bad.Err}
+			}
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	b.Step = step
+	return b, nil
+}
+
+// Read implements mapped.Reader.
+func (g *gapped) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	return g.renumbered(step, func(step batch.Step) (*batch.Batch, error) { return g.Reader.Read(ctx, step) })
+}
+
+// ReadNulls implements mapped.Reader.
+func (g *gapped) ReadNulls(ctx context.Context, step batch.Step) (b *batch.Batch, nulls []ipcfile.Null, err error) {
+	b, err = g.renumbered(step, func(step batch.Step) (b *batch.Batch, err error) {
+		b, nulls, err = g.Reader.ReadNulls(ctx, step)
+		return b, err
+	})
+	return b, nulls, err
+}
+
+// Len implements mapped.Reader.
+func (g *gapped) Len() int { return g.shards.Len() }
+
+// Rows implements mapped.Reader.
+func (g *gapped) Rows() []int { return append([]int(nil), g.rows...) }
+
+// File implements mapped.Reader.
+func (g *gapped) File(row int) string {
+	if row < 0 || row >= g.Len() {
+		return ""
+	}
+	return g.names[g.shards.At(row)]
+}
+
+// Null implements mapped.Reader.
+func (g *gapped) Null(column, row int) (null, within bool, err error) {
+	if row, err = g.inner(row); err != nil {
+		return false, false, err
+	}
+	return g.Reader.Null(column, row)
+}
+
+// Lengths implements mapped.Reader. It fails if rows are lost.
+func (g *gapped) Lengths(column string) ([]int, error) {
+	if err := g.check(0, g.Len()); err != nil {
+		return nil, err
+	}
+	return g.Reader.Lengths(column)
+}
+
+// ReadLengths implements mapped.Reader.
+func (g *gapped) ReadLengths(ctx context.Context, column, first int, lengths []int) error {
+	if err := g.check(first, first+len(lengths)); err != nil || len(lengths) == 0 {
+		return err
+	}
+	first, _ = g.inner(first) // check has tried it
+	return g.Reader.ReadLengths(ctx, column, first, lengths)
+}
+
+// Verify implements mapped.Reader. It fails if rows are lost.
+func (g *gapped) Verify(ctx context.Context) error {
+	if err := g.check(0, g.Len()); err != nil {
+		return err
+	}
+	return g.Reader.Verify(ctx)
+}
+
+// check fails if one of the rows from first to end-1 is lost.
+func (g *gapped) check(first, end int) error {
+	for row := first; row < end; row = g.shards.Of(row).End {
+		if _, err := g.inner(row); err != nil {
+			return err
+		}
+	}
+	return nil
+}

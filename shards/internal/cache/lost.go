@@ -1,0 +1,100 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// LostError says which rows can't be read because their file is lost. shards.LostError describes it.
+type LostError struct {
+	File       string
+	First, End int
+	Err        error
+}
+
+// Error returns the text of Err.
+func (e *LostError) Error() string { return e.Err.Error() }
+
+// Unwrap returns Err.
+func (e *LostError) Unwrap() error { return e.Err }
+
+func isLost(err error) bool {
+	_, lost := errors.AsType[*LostError](err)
+	return lost
+}
+
+// Loss returns an error of reading a row as a *LostError, if the row's file is lost.
+func Loss(ctx context.Context, r mapped.Reader, row int, err error) error {
+	d := datasetOf(r)
+	if d == nil || d.folder != nil { // each file of a folder is a single bad row
+		return err
+	}
+	for i, chunk := range d.meta.Chunks {
+		if row -= sum(chunk.Rows); row < 0 {
+			return d.loss(ctx, i, err)
+		}
+	}
+	return err
+}
+
+// loss returns an error of reading chunk i as a *LostError, if one of its files is lost.
+func (d *dataset) loss(ctx context.Context, i int, err error) error {
+	missing, ok := source.Missing(err)
+	if !ok || d.opts.indexer != nil || strings.HasPrefix(missing.Name, d.root+string(filepath.Separator)) {
+		return err
+	}
+	group, number := d.locate(ctx, d.meta.Chunks[i], missing)
+	witnesses, why := d.filesByNumber(ctx, source.Witnesses(number, d.len()))
+	if why == nil {
+		why = source.ConfirmLost(ctx, missing, witnesses)
+	}
+	if why != nil {
+		return fmt.Errorf("%w; %v", err, why)
+	}
+	if d.index == nil && d.opts.Counts == nil {
+		err = fmt.Errorf("%w (the data has no index, so a later run won't know these rows, and can't resume within this epoch)", err)
+	}
+	lost := &LostError{File: missing.Name, First: -1, Err: err}
+	rows := 0
+	for k, chunk := range d.meta.Chunks {
+		first := rows
+		rows += sum(chunk.Rows)
+		if k != i && (group < chunk.First.Group || group > chunk.Last.Group) {
+			continue
+		}
+		if lost.First < 0 {
+			lost.First = first
+		}
+		lost.End = rows
+	}
+	return lost
+}
+
+// locate returns the group and the number of a file that a chunk needs. The group is -1 if it is
+// unknown which other chunks need the file. The number is then that of some other file.
+func (d *dataset) locate(ctx context.Context, chunk chunkInfo, f source.File) (group, number int) {
+	if d.meta.Groups.All {
+		return -1, 0
+	}
+	name := cachedir.Absolute(f.Name)
+	for g := chunk.First.Group; g <= chunk.Last.Group; g++ {
+		numbers := d.meta.Groups.Of(g, d.len())
+		files, _ := d.filesByNumber(ctx, numbers) // the caller asks again, and reports the error
+		number = numbers[0]
+		if k := slices.IndexFunc(files, func(other source.File) bool { return cachedir.Absolute(other.Name) == name }); k >= 0 {
+			return g, numbers[k]
+		}
+	}
+	if chunk.First.Group == chunk.Last.Group { // it lies beside the group, as labels do
+		return chunk.First.Group, number
+	}
+	return -1, number
+}

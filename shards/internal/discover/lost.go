@@ -1,0 +1,76 @@
+package discover
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// keepLost keeps the places of the shards that an index.json lists and the listing lacks, so that
+// all other rows keep their numbers. It fails if they have more rows than Options.SkipBad.
+func (s *search) keepLost(d *Found) error {
+	if !s.Reading || len(d.Indexes.ByDir) == 0 {
+		return nil
+	}
+	listed := map[string][]string{}
+	for _, f := range s.files {
+		dir := filepath.Dir(f.Name)
+		listed[dir] = append(listed[dir], f.Name)
+	}
+	var lost []source.File
+	rows := 0
+	for _, f := range d.Files {
+		dir := filepath.Dir(f.Name)
+		index, names := d.Indexes.ByDir[dir], listed[dir]
+		if names == nil || f.Root == f.Name {
+			continue
+		}
+		delete(listed, dir)
+		for _, name := range index.Missing(names) {
+			shard := index.Find(name)
+			lost = append(lost, source.Absent(f, shard.Name, shard.Bytes))
+			rows += shard.Rows
+		}
+	}
+	if lost == nil {
+		return nil
+	}
+	if s.SkipBad < max(1, rows) {
+		advice := fmt.Sprintf("restore it, or set Options.SkipBad to %d or more, so that other rows replace the lost ones in training", max(1, rows))
+		return missingShard(lost[0].Name, d.Indexes.ByDir[filepath.Dir(lost[0].Name)], advice)
+	}
+	for _, f := range lost {
+		d.Files = slices.Insert(slices.Clip(d.Files), placeOf(f.Name, len(d.Files), func(i int) string { return d.Files[i].Name }), f)
+		if d.Shards != nil {
+			d.Shards = slices.Insert(d.Shards, placeOf(f.Name, len(d.Shards), func(i int) string { return d.Shards[i] }), f.Name)
+		}
+	}
+	return nil
+}
+
+// placeOf returns where a name belongs among n others. Those of its directory are sorted.
+func placeOf(name string, n int, other func(i int) string) (place int) {
+	dir := filepath.Dir(name)
+	for i := range n {
+		if filepath.Dir(other(i)) != dir {
+			continue
+		}
+		if other(i) > name {
+			return i
+		}
+		place = i + 1
+	}
+	return place
+}
+
+// missingShard returns the error for a shard that an index.json lists.
+func missingShard(name string, index *manifest.Manifest, advice string) error {
+	dir, _ := filepath.Split(name)
+	err := fmt.Errorf("it is missing: %s lists it: %s; to read only the others, open '%s*.arrow'", index.Path(), advice, dir)
+	return fault.MarkUnreadable(&ipcfile.Error{File: name, Batch: -1, Err: err})
+}

@@ -1,0 +1,70 @@
+package shards
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// LostError is the error for rows whose file is gone, while its store still has other files of the
+// table. An outage, a refusal of access, a missing bucket and an unmounted folder give other errors.
+//
+// The other rows keep their numbers, and can be read. Package pipeline replaces the lost ones, as
+// far as Options.SkipBad allows.
+type LostError struct {
+	Table *Table
+	File  string
+	// First and End say that the rows from First to End-1 are lost. They include those of small
+	// files that are decoded together with File.
+	First, End int
+	Err        error
+}
+
+// Error returns the text of Err, which names the file.
+func (e *LostError) Error() string { return e.Err.Error() }
+
+// Unwrap returns Err.
+func (e *LostError) Unwrap() error { return e.Err }
+
+// explain returns an error of reading as a *LostError, if a lost file has caused it.
+func (t *Table) explain(ctx context.Context, err error) error {
+	if err == nil {
+		return nil
+	}
+	if bad, ok := errors.AsType[*batch.SampleError](err); ok && bad.Sample >= 0 && bad.Sample < t.Len() {
+		err = t.mappedLoss(ctx, bad.Sample, err)
+	}
+	if lost, ok := errors.AsType[*cache.LostError](err); ok {
+		return &LostError{Table: t, File: lost.File, First: lost.First, End: lost.End, Err: err}
+	}
+	return err
+}
+
+// mappedLoss looks for the loss of a file that was mapped already. Such a file fails only if it
+// has to be mapped again, or if it lies on a network file system.
+func (t *Table) mappedLoss(ctx context.Context, row int, err error) error {
+	switch t.rows.(type) {
+	case *mapped.Table, *gapped:
+	default:
+		return cache.Loss(ctx, t.rows, row, err)
+	}
+	name := t.File(row)
+	if _, missing := os.Stat(name); !errors.Is(missing, fs.ErrNotExist) {
+		return err
+	}
+	shards := mapped.NewParts(t.Rows())
+	var witnesses []source.File
+	for _, i := range source.Witnesses(shards.At(row), len(shards.All)) {
+		witnesses = append(witnesses, source.File{Name: t.File(shards.All[i].First)})
+	}
+	if source.ConfirmLost(ctx, source.File{Name: name}, witnesses) != nil {
+		return err
+	}
+	return &cache.LostError{File: name, First: shards.Of(row).First, End: shards.Of(row).End, Err: err}
+}

@@ -1,0 +1,221 @@
+package shards_test
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+// rowsOrLosses returns the values of each row, or "lost: " and the base name of its file.
+func rowsOrLosses(t *testing.T, table *shards.Table) (rows []string) {
+	t.Helper()
+	for row := range table.Len() {
+		b, err := table.Read(t.Context(), batch.Step{Samples: []int{row}})
+		if lost, ok := errors.AsType[*shards.LostError](err); ok && lost.First <= row && row < lost.End && lost.Table == table {
+			rows = append(rows, fmt.Sprintf("lost: %s, %d rows", filepath.Base(lost.File), lost.End-lost.First))
+			continue
+		}
+		if err != nil {
+			t.Fatalf("row %d: %v", row, err)
+		}
+		text := fmt.Sprint(b.Samples)
+		for i := range table.Columns() {
+			text += fmt.Sprintf(" %.40x", b.Layout.At(b.Slab, i).Data)
+		}
+		rows = append(rows, text)
+		b.Release()
+	}
+	return rows
+}
+
+// losing returns the result of rowsOrLosses after the loss of a file.
+func losing(t *testing.T, table *shards.Table, lost string) []string {
+	t.Helper()
+	rows := rowsOrLosses(t, table)
+	var numbers []int
+	for row := range rows {
+		if strings.Contains(table.File(row), "/"+lost) {
+			numbers = append(numbers, row)
+		}
+	}
+	if len(numbers) == 0 || len(numbers) == len(rows) {
+		t.Fatalf("%s has %d of %d rows", lost, len(numbers), len(rows))
+	}
+	for _, row := range numbers {
+		rows[row] = fmt.Sprintf("lost: %s, %d rows", lost, len(numbers))
+	}
+	return rows
+}
+
+func removeFile(t *testing.T, name string) {
+	t.Helper()
+	if err := os.Remove(name); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestLostFileOfAnIndex(t *testing.T) {
+	testdata := func(name string) string {
+		content, err := os.ReadFile(filepath.Join("internal/format/testdata", name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(content)
+	}
+	twice := func(endings ...string) map[string]string {
+		files := map[string]string{}
+		for _, name := range endings {
+			files["a"+filepath.Ext(name)], files["b"+filepath.Ext(name)] = testdata(name), testdata(name)
+		}
+		return files
+	}
+	folder := func(dir string) map[string]string {
+		files := map[string]string{}
+		entries, _ := os.ReadDir(filepath.Join("internal/format/testdata", dir))
+		for _, e := range entries {
+			files[e.Name()] = testdata(filepath.Join(dir, e.Name()))
+		}
+		return files
+	}
+	for _, c := range []struct {
+		files map[string]string
+		lost  string
+		opts  shards.Options
+	}{
+		{files: numberedFiles(t, ".parquet", 3), lost: "00.parquet"},
+		{files: numberedFiles(t, ".jsonl", 3), lost: "02.jsonl", opts: shards.Options{Fill: map[string]float64{"*": 0.5}}},
+		{files: map[string]string{"a.csv": "x\n1\n2\n", "b.csv": "x\n3\n"}, lost: "a.csv"},
+		{files: twice("table.feather"), lost: "a.feather", opts: shards.Options{Columns: []string{"int32"}}},
+		{files: twice("webdataset/train-0.tar"), lost: "a.tar"},
+		{files: twice("tokens/gpt2.bin"), lost: "a.bin", opts: shards.Options{Tokens: 16}},
+		{files: twice("tokens/megatron.bin", "tokens/megatron.idx"), lost: "a.bin", opts: shards.Options{Tokens: 4}},
+		{files: folder("npy"), lost: "x_0.npy"},
+		{files: folder("mds/zstd"), lost: "shard.00000.mds.zstd"},
+	} {
+		t.Run(c.lost, func(t *testing.T) {
+			root := t.TempDir()
+			dir := putFiles(t, filepath.Join(root, "data"), c.files)
+			server := testserver.Dir(t, root)
+			local := writeIndex(t, dir, dir+".index", c.opts)
+			warm := quietly(t, c.opts)
+			before := open(t, local, warm)
+			whole, want := rowsOrLosses(t, before), losing(t, before, c.lost)
+			before.Close()
+			opened := open(t, local, quietly(t, shards.Options{Columns: c.opts.Columns}))
+			removeFile(t, filepath.Join(dir, c.lost))
+			for name, table := range map[string]*shards.Table{
+				"opened before": opened,
+				"local":         open(t, local, quietly(t, c.opts)),
+				"uploaded":      open(t, server.URL+"/data.index", quietly(t, c.opts)),
+			} {
+				if got := rowsOrLosses(t, table); !slices.Equal(got, want) {
+					t.Errorf("%s: the rows are\n%q, want\n%q", name, got, want)
+				}
+			}
+			// The cache has the rows, unless it refers to the file.
+			if got := rowsOrLosses(t, open(t, local, warm)); !slices.Equal(got, want) && !slices.Equal(got, whole) {
+				t.Errorf("with a warm cache, the rows are\n%q, want\n%q", got, want)
+			}
+		})
+	}
+}
+
+func TestLostShardOfADirectory(t *testing.T) {
+	root := t.TempDir()
+	bucket := new(testserver.Bucket)
+	server := testserver.StartS3(t, bucket)
+	for _, part := range []string{"a", "b"} {
+		if err := os.CopyFS(filepath.Join(root, part), os.DirFS(ragged(20).write(t, 7, 3))); err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range matches(t, root, part, "*") {
+			content, err := os.ReadFile(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			bucket.Put(part+"/"+filepath.Base(name), content)
+		}
+	}
+	const lost = "part-00000.arrow"
+	prefix := "s3://" + bucket.Name + "/"
+	paths := []string{root, filepath.Join(root, "b"), prefix, prefix + "b/", server.URL + "/" + bucket.Name + "/b/index.json"}
+	before, want := map[string]*shards.Table{}, map[string][]string{}
+	for _, path := range paths {
+		before[path] = open(t, path, quietly(t, shards.Options{}))
+		rows := rowsOrLosses(t, before[path])
+		for row := len(rows) - 20; row < len(rows)-13; row++ {
+			rows[row] = "lost: " + lost + ", 7 rows"
+		}
+		want[path] = rows
+	}
+	removeFile(t, filepath.Join(root, "b", lost))
+	bucket.Delete("b/" + lost)
+	for _, path := range paths {
+		if _, err := shards.Open(path, quietly(t, shards.Options{SkipBad: 6})); err == nil || !strings.Contains(err.Error(), "Options.SkipBad to 7 or more") {
+			t.Errorf("%s, with a low limit: %v", path, err)
+		}
+		for _, snapshot := range [][]byte{nil, before[path].Snapshot()} {
+			table := open(t, path, quietly(t, shards.Options{SkipBad: 7, Snapshot: snapshot}))
+			if got := rowsOrLosses(t, table); !slices.Equal(got, want[path]) || !slices.Equal(table.Units(), before[path].Units()) {
+				t.Errorf("%s: the units are %v, and the rows\n%q, want\n%q", path, table.Units(), got, want[path])
+			}
+			open(t, path, quietly(t, shards.Options{SkipBad: 7, Snapshot: table.Snapshot()}))
+		}
+	}
+
+	// A snapshot still notices that other rows are gone, or have changed.
+	if err := os.RemoveAll(filepath.Join(root, "a")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := shards.Open(root, quietly(t, shards.Options{SkipBad: 100, Snapshot: before[root].Snapshot()})); err == nil || !strings.Contains(err.Error(), "lacks files") {
+		t.Errorf("without a folder: %v", err)
+	}
+}
+
+func TestMissingBucketIsNoLoss(t *testing.T) {
+	bucket := new(testserver.Bucket)
+	server := testserver.StartS3(t, bucket)
+	for name, text := range numberedFiles(t, ".parquet", 3) {
+		bucket.Put(name, []byte(text))
+	}
+	index := writeIndex(t, "s3://"+bucket.Name+"/", filepath.Join(t.TempDir(), "a.index"), shards.Options{})
+	indexed := open(t, index, quietly(t, shards.Options{}))
+	listed := open(t, "s3://"+bucket.Name+"/", quietly(t, shards.Options{}))
+	server.SetFault(testserver.Status(404, "NoSuchBucket"))
+	_, err := indexed.Read(t.Context(), batch.Step{Samples: []int{1}})
+	if _, lost := errors.AsType[*shards.LostError](err); lost || !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "no such bucket") {
+		t.Errorf("without the bucket: %v", err)
+	}
+	server.SetFault(nil)
+	bucket.Delete("02.parquet")
+	for _, table := range []*shards.Table{indexed, listed} {
+		_, err := table.Read(t.Context(), batch.Step{Samples: []int{1}})
+		if _, lost := errors.AsType[*shards.LostError](err); !lost || strings.Contains(err.Error(), "no index") != (table == listed) {
+			t.Errorf("without the object: %v", err)
+		}
+	}
+}
+
+func TestLostShardThatWasMapped(t *testing.T) {
+	most := mapped.MaxFiles
+	t.Cleanup(func() { mapped.MaxFiles = most })
+	mapped.MaxFiles = func() int { return 2 } // so that shards are mapped again and again
+	dir := small(40).write(t, 5, 5)
+	table := open(t, dir, shards.Options{})
+	const lost = "part-00002.arrow"
+	want := losing(t, table, lost)
+	removeFile(t, filepath.Join(dir, lost))
+	if got := rowsOrLosses(t, table); !slices.Equal(got, want) {
+		t.Errorf("the rows are\n%q, want\n%q", got, want)
+	}
+}
