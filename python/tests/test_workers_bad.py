@@ -104,9 +104,9 @@ def test_killed_worker_is_noticed_though_batches_are_ready():
     loader = Loader(Samples(100, lambda i: os.getpid()), num_workers=2, prefetch_factor=50)
     batches = iter(loader)
     pid = next(batches).item()
-    os.kill(pid, signal.SIGTERM)
+    os.kill(pid, signal.SIGKILL)
     os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
-    with pytest.raises(RuntimeError, match="SIGTERM"):
+    with pytest.raises(RuntimeError, match="SIGKILL"):
         next(batches), next(batches), next(batches)
     assert len(list(loader)) == 100
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import re
 import sys
+from contextlib import suppress
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from .._options.checks import integer
@@ -91,7 +93,7 @@ def warn_if_launched() -> None:
 
 
 def local_ranks() -> int:
-    """Return the number of ranks that share this machine's cores. Without a launcher's variables, it is an estimate."""
+    """Return the number of ranks on this machine. Without a launcher's variables, it is an estimate."""
     told = _count("LOCAL_WORLD_SIZE") or _count("LOCAL_SIZE")  # torchrun, DeepSpeed
     if told:
         return told
@@ -107,6 +109,35 @@ def local_ranks() -> int:
         address = sys.modules["jax._src.distributed"].global_state.coordinator_address or ""
         return size if address.startswith(("localhost:", "127.", "[::1]:")) else 1
     return 1
+
+
+def ranks_on_my_cores(local: int) -> float:
+    """Return how many of the local ranks share the cores that this process may run on. It is 1 if each is bound to its own."""
+    mine = len(os.sched_getaffinity(0))
+    of_all = _slurm_cores(local) or _launcher_cores(local) or mine
+    return max(1.0, local * min(1.0, mine / of_all))
+
+
+def _slurm_cores(local: int) -> int:
+    """Return the number of cores that srun has given to the local ranks together, or 0."""
+    if _slurm_tasks() != local:  # a task has started the ranks
+        return 0
+    return max(local * _count("SLURM_CPUS_PER_TASK"), _count("SLURM_CPUS_ON_NODE"))
+
+
+def _launcher_cores(local: int) -> int:
+    """Return the number of cores of the launcher, which has divided them among the local ranks or given all to each. Without one, return 0."""
+    names = ["LOCAL_WORLD_SIZE", "LOCAL_SIZE", "SLURM_STEP_TASKS_PER_NODE", *(here for _, here in _MPI)]
+    counts = {name: _slurm_tasks() if name.startswith("SLURM") else _count(name) for name in names}
+    of_ranks = {os.fsencode(f"{name}={os.environ.get(name)}") for name, count in counts.items() if count == local}
+    cores, pid = 0, os.getppid()
+    with suppress(OSError):  # the launcher may be another user's
+        while of_ranks and pid > 0:
+            cores = len(os.sched_getaffinity(pid))
+            if of_ranks.isdisjoint(Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")):
+                break
+            pid = int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1])  # it was a script that starts this rank
+    return cores
 
 
 def _of_torch() -> tuple[int, int] | None:

@@ -15,7 +15,7 @@ from .._data.source import Source
 from .._feed.calls import Calls
 from .._feed.layout import Layout
 from .._feed.process import FORKED, Feed, Stream
-from .ranks import Ranks, local_ranks
+from .ranks import Ranks, local_ranks, ranks_on_my_cores
 
 _NO_END = 2**62
 
@@ -154,6 +154,7 @@ class Reader:
 
     def _open(self) -> Feed:
         self.request = {**self.request, "Rank": self.place.rank, "World": self.place.world_size, "LocalRanks": local_ranks()}
+        self.request["RanksOnCores"] = ranks_on_my_cores(self.request["LocalRanks"])
         files = self.source.files
         feed = Feed({**self.source.request(), **self.request}, files.folder if files else "", self._timeout, files.warned if files else None)
         if files:

@@ -18,7 +18,7 @@ from .._data.bad_rows import may_skip, too_many
 from .._data.source import Source
 from .._feed.process import Feed
 from .._options.warning import warn
-from .._workers import epochs, generators
+from .._workers import epochs, generators, main_module
 from .._workers.errors import Failure
 from .._workers.pool import Pool
 from .._workers.reach import code_of
@@ -93,18 +93,10 @@ class Runner:
             self._warn_once(epochs.WARNING, changed)
         try:
             if pool is None or not pool.workers:
-                pool = Pool(self._timeout)
+                self._running = None
+                pool = self._new_pool(recipe, feed)
                 self._running = (pool, feed, recipe.source) if self._persistent else None
                 self._epochs = epochs.Epochs(recipe.source) if self._persistent else None
-                method = self._method or multiprocessing.get_start_method(allow_none=True) or multiprocessing.get_all_start_methods()[0]
-                try:
-                    _start(pool, recipe, feed, method)
-                except TypeError as error:
-                    if self._workers or self._method:
-                        raise
-                    # The program hasn't asked for workers, so it works with DataLoader.
-                    warn(f"the Loader runs your code without workers: {error}")
-                    self._workers = 0
             if self._workers == 0:
                 yield from _here(recipe, feed, steps)
                 return
@@ -115,6 +107,25 @@ class Runner:
         finally:
             if pool is not None and not keep:
                 pool.close()
+
+    def _new_pool(self, recipe: Recipe, feed: Feed) -> Pool:
+        """Start workers. If the program hasn't asked for any, and they can't start, go on without them."""
+        default = multiprocessing.get_all_start_methods()[0]
+        method = self._method or multiprocessing.get_start_method(allow_none=True) or default
+        asked = bool(self._workers or self._method)
+        may_fork = self._method is None and method == default == "forkserver"  # as before Python 3.14
+        try:
+            if method != "fork" and (may_fork or not asked) and (obstacle := main_module.obstacle()):
+                raise TypeError(f"workers that start by {method} need {obstacle}")
+            return _start(recipe, feed, method, self._timeout)
+        except TypeError as error:
+            if may_fork:
+                return _start(recipe, feed, "fork", self._timeout)
+            if asked:
+                raise
+            warn(f"the Loader runs your code without workers: {error}")
+        self._workers = 0
+        return Pool(self._timeout)
 
     def _warn_once(self, warning: str, subject: str) -> None:
         if warning not in self._warned:
@@ -131,17 +142,21 @@ class Runner:
                 warn(f"skipping {failure}")
 
 
-def _start(pool: Pool, recipe: Recipe, feed: Feed, method: str) -> None:
-    count = feed.table["workers"]
-    for _ in range(count):
-        calls = feed.connect() if recipe.source.files else None
-        try:
-            pool.start(multiprocessing.get_context(method), recipe, count, calls)
-        except (pickle.PicklingError, AttributeError, TypeError) as error:
+def _start(recipe: Recipe, feed: Feed, method: str, timeout: float) -> Pool:
+    pool, count = Pool(timeout), feed.table["workers"]
+    work = recipe if method == "fork" else main_module.checked(recipe)
+    try:
+        for _ in range(count):
+            pool.start(multiprocessing.get_context(method), work, count, feed.connect() if recipe.source.files else None)
+    except BaseException as error:
+        pool.close()
+        if isinstance(error, (pickle.PicklingError, AttributeError, TypeError)):
             raise TypeError(
                 f"workers that start by {method} need code that can be pickled: {error}: define it at the "
-                'top level of a module, or use multiprocessing_context="fork" or num_workers=0'
+                "top level of a module, or use the start method fork or num_workers=0"
             ) from error
+        raise
+    return pool
 
 
 def _here(recipe: Recipe, feed: Feed, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:

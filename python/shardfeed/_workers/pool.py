@@ -14,21 +14,28 @@ import time
 import weakref
 from collections.abc import Collection, Generator, Iterable, Iterator
 from contextlib import ExitStack, suppress
+from functools import partial
 from typing import Any
 
 from .._batches.step import Step
 from .._feed.calls import Calls
-from . import process
+from . import process, signals
 from .channel import Channel
 from .errors import Failure
 from .seat import NO_ROW, Task, Work
 from .shared import Inbox
 
+_IMPORTS_AGAIN = (
+    "see its output above. A worker that starts by %s imports the program again: define your classes and functions "
+    'in a file, and start the loop under if __name__ == "__main__". Or use the start method fork, or num_workers=0'
+)
+
 
 class _Worker:
     """The loop's view of a worker."""
 
-    def __init__(self, number: int, end: socket.socket, lifeline: Any) -> None:
+    def __init__(self, number: int, end: socket.socket, lifeline: Any, method: str) -> None:
+        self.method = method  # by which it starts
         self.number, self.channel, self.lifeline, self.inbox = number, Channel(end), lifeline, Inbox()
         self.process: Any = None
         self.watched: Any = None  # its end of the lifeline, which must outlive it to kill its children
@@ -45,10 +52,18 @@ class _Worker:
             return f"in row {self.current[0]}"
         return f"in {next(iter(self.tasks.values())).describe()}" if self.tasks else "between rows"
 
+    def has_ended(self) -> bool:
+        code = self.process.exitcode
+        if code == 255 and self.method == "forkserver":  # also if only the server has ended, as by a scheduler's SIGTERM
+            return not os.path.exists(f"/proc/{self.process.pid}")
+        return code is not None
+
     def died(self) -> RuntimeError:
         self.process.join(0.5)
         code = self.process.exitcode or 0
         how, advice = f"ended with status {code}", "see its output above, or use num_workers=0 to debug it"
+        if code > 0 and self.current is None and self.method != "fork":
+            advice = _IMPORTS_AGAIN % self.method
         if code < 0:
             how = f"was killed by signal {-code}"
             with suppress(ValueError):
@@ -77,15 +92,22 @@ class Pool:
         """Add one of count workers, which takes over calls."""
         ours, theirs = socket.socketpair()
         watched, lifeline = multiprocessing.Pipe(duplex=False)
-        worker = _Worker(len(self.workers), ours, lifeline)
+        worker = _Worker(len(self.workers), ours, lifeline, context.get_start_method())
         self.workers.append(worker)
         child = context.Process(target=process.main, args=(theirs, watched, calls, work, worker.number, count), daemon=True)
         with theirs, calls.socket if calls else ExitStack():
             try:
-                child.start()
+                with signals.held_back(worker.method):
+                    child.start()
+                    # multiprocessing terminates its daemons at exit, and waits for them. Workers survive SIGTERM.
+                    child._popen.terminate = partial(type(child._popen).kill, weakref.proxy(child._popen))
+                    worker.process = child
+            except (ConnectionError, EOFError) as error:
+                if worker.method != "forkserver":
+                    raise
+                raise RuntimeError(f"worker {worker.number} has ended while it started: {_IMPORTS_AGAIN % worker.method}") from error
             finally:
                 worker.watched = watched
-        worker.process = child
         self._poll.register(ours, select.POLLIN)
         self._by_socket[ours.fileno()] = worker
 
@@ -213,7 +235,7 @@ class Pool:
         if time.monotonic() - self._checked > 0.2:  # a child of a dead worker may hold its socket open
             self._checked = time.monotonic()
             for worker in self.workers:
-                if worker.process.exitcode is not None:
+                if worker.has_ended():
                     raise worker.died()
 
     def _watch(self, worker: _Worker) -> None:

@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any
 
 from .._feed.calls import Calls
+from . import signals
 from .channel import Channel
 from .errors import Failure
 from .seat import NO_ROW, Seat, Task, Work
@@ -29,6 +30,7 @@ def main(end: socket.socket, lifeline: Any, calls: Calls | None, work: Work, num
     """
     gc.freeze()  # or the collector would copy all pages that a fork shares
     _end_with(lifeline)
+    signals.leave_to_loop()
     channel, outbox = Channel(end), Outbox()
 
     def send(message: Any) -> None:
@@ -83,5 +85,3 @@ def _end_with(lifeline: Any) -> None:
     fcntl.fcntl(lifeline, fcntl.F_SETOWN, -os.getpid())
     fcntl.fcntl(lifeline, fcntl.F_SETSIG, signal.SIGKILL)
     fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the loop
-    signal.signal(signal.SIGTERM, signal.SIG_DFL)  # and so is a handler that saves a checkpoint

@@ -69,7 +69,7 @@ class Program:
         try:
             message = self.errors.read().decode(errors="replace").strip()
         except KeyboardInterrupt:  # the program may have all its input, and would finish the folder
-            self.process.terminate()
+            self.process.kill()
             self.errors.read()
             self.process.wait()
             raise

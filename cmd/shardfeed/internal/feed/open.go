@@ -119,7 +119,7 @@ func (s *server) open(ctx context.Context) error {
 // config completes the Config with the other fields.
 func (r Request) config() (cfg pipeline.Config, err error) {
 	if cfg = r.Config; cfg.Workers == 0 {
-		cfg.Workers = max(1, runtime.GOMAXPROCS(0)/max(1, r.LocalRanks))
+		cfg.Workers = r.cores()
 	}
 	cfg.Prefetch = cfg.Workers * min(r.PrefetchFactor, math.MaxInt/max(1, cfg.Workers))
 	if r.OwnSampler { // there is no order to look ahead in
@@ -129,6 +129,16 @@ func (r Request) config() (cfg pipeline.Config, err error) {
 		cfg.Pad, err = numbers(r.Pad)
 	}
 	return cfg, err
+}
+
+// cores returns this rank's share of the cores.
+func (r Request) cores() int {
+	usable, ranks := runtime.GOMAXPROCS(0), r.RanksOnCores
+	// A container's quota is for all its ranks, wherever they are bound.
+	if quota := usable < runtime.NumCPU() && os.Getenv("GOMAXPROCS") == ""; quota || ranks < 1 {
+		ranks = float64(max(1, r.LocalRanks))
+	}
+	return max(1, int(float64(usable)/ranks+1e-6))
 }
 
 func numbers(texts map[string]*string) (values map[string]float64, err error) {

@@ -24,7 +24,8 @@
 //
 // On a socket for calls (SOCK_STREAM), Python sends JSON. An answer has two int64, its kind and its
 // length, and then that many bytes. The first call on the first socket is a [Request], and its
-// result a [Table]. Each later one is a [Call]. Python's workers have a socket each.
+// result a [Table]. Before that result, the process may ask for the values of each [Array]. Each
+// later call is a [Call]. Python's workers have a socket each.
 package feed
 
 import (
@@ -62,7 +63,11 @@ type Request struct {
 	// OwnSampler is set if Python says which samples to read.
 	OwnSampler bool
 
-	LocalRanks     int // share the cores of this machine, if Workers is 0
+	// RanksOnCores is how many of the LocalRanks share the cores of this process, if Workers is 0.
+	// It is 1 for a rank that is bound to its own, and 0 stands for all.
+	RanksOnCores float64
+
+	LocalRanks     int // are on this machine
 	PrefetchFactor int // is Prefetch for each worker
 	Parent         int // is the process that Serve ends with
 }

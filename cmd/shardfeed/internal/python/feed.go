@@ -1,11 +1,8 @@
 package python
 
 import (
-	"os"
-	"os/signal"
 	"runtime"
 	"strconv"
-	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -26,9 +23,7 @@ func newFeed() *cobra.Command {
 			if err != nil {
 				return cli.Usagef("SOCKET is %q: Python's Loader starts this command with the number of a descriptor", args[0])
 			}
-			// These signals are meant for Python, which may want to save its state
-			// first. This process ends with Python.
-			signal.Ignore(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+			leaveSignalsToPython()
 			// With a tiny heap, the samples of the steps would start a garbage collection every
 			// few milliseconds. The pages of this ballast are never touched.
 			defer runtime.KeepAlive(make([]byte, 24<<20))

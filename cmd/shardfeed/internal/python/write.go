@@ -27,6 +27,7 @@ func newWrite() *cobra.Command {
 			if check {
 				return nil
 			}
+			leaveSignalsToPython()
 			dir, err := filepath.Abs(args[0])
 			if err != nil {
 				return err

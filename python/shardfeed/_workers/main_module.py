@@ -1,0 +1,75 @@
+"""Find out whether workers that aren't forked can get the user's code. They import the main module again."""
+
+from __future__ import annotations
+
+import ast
+import io
+import linecache
+import os
+import pickle
+import sys
+import threading
+import traceback
+from multiprocessing.reduction import ForkingPickler
+from types import FunctionType
+from typing import Any
+
+
+def _file() -> str | None:
+    """Return the file that a new process runs as its main module. A notebook and python -c have none."""
+    main = sys.modules["__main__"]
+    name = getattr(getattr(main, "__spec__", None), "name", "")
+    if name.rpartition(".")[2] == "__main__":  # multiprocessing doesn't run that of a package
+        return None
+    return getattr(main, "__file__", None)
+
+
+def obstacle() -> str:
+    """Say why a new process can't import the main module, or return ""."""
+    file = _file()
+    if file is None:
+        return ""
+    if os.path.basename(file) == "<stdin>":
+        return "a program in a file, and this one comes from standard input"
+    if _is_unguarded(file):
+        return f'a loop that starts under if __name__ == "__main__", since each runs {file} again'
+    return ""
+
+
+def _is_unguarded(file: str) -> bool:
+    """Report whether the main module is running a line that it would also run if it were imported."""
+    main = vars(sys.modules["__main__"])
+    innermost = sys._current_frames().get(threading.main_thread().ident or 0)
+    lines = [line for frame, line in traceback.walk_stack(innermost) if frame.f_globals is main] if innermost else []
+    if not lines or main.get("__name__") != "__main__":
+        return False
+    try:
+        tree = ast.parse("".join(linecache.getlines(file)))
+    except (SyntaxError, ValueError):  # the file has changed
+        return False
+    guards = [node for node in ast.walk(tree) if isinstance(node, ast.If) and "__name__" in ast.dump(node.test)]
+    return bool(tree.body) and not any(guard.lineno <= line <= (guard.end_lineno or 0) for guard in guards for line in lines)
+
+
+def checked(work: Any) -> Any:
+    """Return work, or a stand-in that fails to pickle if work needs a main module that new processes don't have."""
+    return _WithoutMain(work) if _file() is None else work
+
+
+class _WithoutMain:
+    """It becomes its value when it is unpickled. Locks and queues can be pickled only that late, while a process starts."""
+
+    def __init__(self, value: Any) -> None:
+        self._value = value
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        file = io.BytesIO()
+        _Pickler(file).dump(self._value)
+        return pickle.loads, (file.getvalue(),)
+
+
+class _Pickler(ForkingPickler):
+    def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, (type, FunctionType)) and value.__module__ == "__main__":
+            raise pickle.PicklingError(f"{value.__qualname__} is defined in __main__, which other processes can't import here")
+        return NotImplemented

@@ -1,0 +1,231 @@
+"""Schedulers that signal each process and bind ranks to cores, and workers that start by forkserver."""
+
+import multiprocessing
+import os
+import select
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+import shardfeed
+from shardfeed import Loader
+from shardfeed._loading.ranks import ranks_on_my_cores
+from test_loader_bad import children
+
+SIGNALS = signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2
+
+
+def descendants(pid):
+    found = []
+    for file in Path(f"/proc/{pid}/task").glob("*/children"):
+        with suppress(OSError):  # the thread has ended
+            found += map(int, file.read_text().split())
+    return found + [other for child in found for other in descendants(child)]
+
+
+@pytest.fixture
+def preempt(tmp_path):
+    """Install handlers, and return a function that signals this process and those that the test has started."""
+    log, before = tmp_path / "handled", set(descendants(os.getpid()))
+
+    def handler(*_):
+        with log.open("a") as file:
+            print(os.getpid(), file=file)
+
+    def send():
+        for pid in [*set(descendants(os.getpid())) - before, os.getpid()]:
+            for number in SIGNALS:
+                os.kill(pid, number)
+
+    handlers = {number: signal.signal(number, handler) for number in SIGNALS}
+    yield send
+    for number, earlier in handlers.items():
+        signal.signal(number, earlier)
+    assert set(log.read_text().split()) == {str(os.getpid())}
+
+
+@pytest.mark.parametrize("kind", ["Loader", "DataLoader"])
+def test_the_loop_goes_on_after_signals(table, preempt, kind):
+    if kind == "Loader":
+        loader = Loader(table(100), 2, as_="numpy", transform={"label": int}, num_workers=2)
+    else:
+        loader = shardfeed.DataLoader(shardfeed.Dataset(table(100)), 2, num_workers=2)
+    batches = iter(loader)
+    preempt()  # the workers of a DataLoader are starting
+    next(batches)
+    preempt()
+    assert sum(1 for _ in batches) == 49
+
+
+def test_write_goes_on_after_signals(tmp_path, preempt):
+    def rows():
+        for number in range(40_000):
+            if number == 30_000:  # the Go program has started, since its pipe can't hold so many rows
+                preempt()
+            yield {"text": "a" * 100}
+
+    assert shardfeed.write(tmp_path / "data", rows(), transform=dict, num_workers=1) == 40_000
+
+
+def test_workers_and_their_children_can_be_terminated():
+    def statuses(_):
+        program = subprocess.Popen(["sleep", "600"])
+        program.terminate()
+        pid = os.fork()
+        if pid == 0:
+            signal.raise_signal(signal.SIGTERM)
+            os._exit(0)
+        return program.wait(), os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+
+    before = set(multiprocessing.active_children())
+    loader = Loader([0], collate_fn=statuses, as_="numpy", num_workers=1)
+    assert list(loader) == [(-signal.SIGTERM, -signal.SIGTERM)]
+    [worker] = set(multiprocessing.active_children()) - before
+    worker.terminate()  # as multiprocessing does at exit
+    worker.join(60)
+    assert worker.pid not in children()
+
+
+PREEMPTED = """
+import os, signal, sys, time, shardfeed
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, lambda *_: None)
+    loaders = [shardfeed.Loader(range(40), as_="numpy", num_workers=1, multiprocessing_context=method) for method in ("spawn", "forkserver")]
+    passes = [iter(loader) for loader in loaders]
+    for batches in passes:
+        next(batches)
+    print("started", flush=True)
+    input()
+    for loader in loaders:
+        loader._runner._running[0]._checked = 0  # so that the pool looks at its processes
+    counts = [sum(1 for _ in batches) for batches in passes]
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    print(*counts, flush=True)
+    input()
+"""
+
+
+def test_sigterm_with_a_handler_and_without(tmp_path):
+    (tmp_path / "main.py").write_text(PREEMPTED)
+    with subprocess.Popen([sys.executable, tmp_path / "main.py"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as python:
+        assert python.stdout.readline() == b"started\n"
+        job = descendants(python.pid)
+        [server] = [pid for pid in job if descendants(pid)]
+        ended = os.pidfd_open(server)
+        for pid in [*job, python.pid]:
+            os.kill(pid, signal.SIGTERM)
+        assert select.select([ended], [], [], 60)[0]
+        os.close(ended)
+        python.stdin.write(b"\n")
+        assert python.stdout.readline() == b"39 39\n"
+        python.terminate()
+        assert python.wait() == -signal.SIGTERM
+        assert select.select([python.stdout], [], [], 60)[0] and python.stdout.read() == b""  # no process has the pipe
+
+
+PYTHON_3_14 = """
+import multiprocessing, os, sys, warnings
+multiprocessing.get_all_start_methods = lambda: ["forkserver", "fork", "spawn"]
+import shardfeed
+
+print("imported", flush=True)
+
+def parent(rows):
+    return os.getppid()
+
+def starter(collate=parent, **options):
+    with warnings.catch_warnings(record=True) as warned:
+        warnings.simplefilter("always", UserWarning)
+        [pid] = shardfeed.Loader([0], collate_fn=collate, as_="numpy", **{"num_workers": 1, **options})
+    if any("without workers" in str(warning.message) for warning in warned):
+        return "none"
+    return "fork" if pid == os.getpid() else "server"
+"""
+UNGUARDED = """
+print(starter())
+multiprocessing.set_start_method("spawn", force=True)
+print(starter(num_workers=None))
+"""
+GUARDED = """
+if __name__ == "__main__":
+    print(starter(), starter(lambda rows: os.getppid()))
+"""
+WITHOUT_MAIN = """
+import operator
+print(starter(operator.itemgetter(0)))
+try:
+    starter(multiprocessing_context="forkserver")
+except TypeError as error:
+    print("parent is defined in __main__" in str(error))
+"""
+
+
+@pytest.mark.parametrize(
+    "how, code, want",
+    [
+        ("-c", UNGUARDED + 'multiprocessing.set_start_method("forkserver", force=True)' + WITHOUT_MAIN, "fork none server True"),
+        ("-", UNGUARDED, "fork none"),
+        ("file", UNGUARDED, "fork none"),
+        ("file", GUARDED, "imported server fork"),
+    ],
+    ids=["-c", "stdin", "unguarded", "guarded"],
+)
+def test_forkserver_as_the_default(tmp_path, how, code, want):
+    code = PYTHON_3_14 + code
+    (tmp_path / "main.py").write_text(code)
+    arguments = {"-c": ["-c", code], "-": ["-"], "file": [tmp_path / "main.py"]}[how]
+    printed = subprocess.check_output([sys.executable, *arguments], input=code, text=True)
+    assert printed.split() == ["imported", *want.split()]
+
+
+def test_the_error_of_an_unguarded_script_names_the_guard(tmp_path):
+    (tmp_path / "main.py").write_text(PYTHON_3_14 + 'starter(multiprocessing_context="forkserver")')
+    errors = subprocess.run([sys.executable, tmp_path / "main.py"], capture_output=True, text=True).stderr
+    assert 'start the loop under if __name__ == "__main__"' in errors.splitlines()[-1]
+
+
+SLURM = {"SLURM_STEP_NUM_TASKS": 8, "SLURM_STEP_TASKS_PER_NODE": 8}
+
+
+@pytest.mark.parametrize(
+    "variables, mine, of_launcher, workers",
+    [
+        ({**SLURM, "SLURM_CPUS_PER_TASK": 12}, 12, 12, 12),
+        ({**SLURM, "SLURM_CPUS_PER_TASK": 12}, 96, 96, 12),  # not bound
+        ({**SLURM, "SLURM_CPUS_ON_NODE": 16}, 16, 96, 2),  # a part of the node, for all tasks
+        (SLURM, 12, 96, 12),
+        ({"SLURM_STEP_TASKS_PER_NODE": 1, "SLURM_CPUS_PER_TASK": 96, "LOCAL_WORLD_SIZE": 8}, 96, 96, 12),  # srun torchrun
+        ({"OMPI_COMM_WORLD_LOCAL_SIZE": 8}, 12, 96, 12),
+        ({"OMPI_COMM_WORLD_LOCAL_SIZE": 8}, 48, 96, 12),  # bound to a socket
+        ({"LOCAL_WORLD_SIZE": 8}, 11, 96, 11),  # taskset for each rank
+        ({"LOCAL_WORLD_SIZE": 8}, 16, 16, 2),  # taskset for torchrun
+        ({}, 12, 96, 12),
+    ],
+)
+def test_bound_ranks_get_their_cores(monkeypatch, variables, mine, of_launcher, workers):
+    monkeypatch.setattr(os, "sched_getaffinity", lambda pid: set(range(of_launcher if pid else mine)))
+    for name, value in {**variables, "GOMAXPROCS": mine}.items():
+        monkeypatch.setenv(name, str(value))
+    assert Loader([0], as_="numpy", rank=0, world_size=8).num_workers == workers
+
+
+def test_a_script_between_launcher_and_rank_is_no_launcher(monkeypatch):
+    with subprocess.Popen(["sh", "-c", "echo; read line"], env={"LOCAL_SIZE": "8"}, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as script:
+        script.stdout.readline()
+        monkeypatch.setenv("LOCAL_SIZE", "8")
+        monkeypatch.setattr(os, "getppid", lambda: script.pid)
+        monkeypatch.setattr(os, "sched_getaffinity", lambda pid: set(range(96 if pid == os.getpid() else 12)))
+        assert ranks_on_my_cores(8) == 1
+
+
+def test_write_keeps_to_the_usable_cores(tmp_path, monkeypatch):
+    """Go counts them, and reads a container's quota for that."""
+    monkeypatch.setenv("GOMAXPROCS", "3")
+    monkeypatch.setattr(os, "cpu_count", lambda: 8)
+    shardfeed.write(tmp_path / "data", [{"x": 0}] * 1000, transform=lambda row: {"pid": os.getpid()})
+    assert len(set(shardfeed.Dataset(tmp_path / "data").column("pid"))) == 3
