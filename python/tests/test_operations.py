@@ -177,9 +177,14 @@ def test_fixed_size_lists_of_parquet_keep_their_floats(tmp_path, shape):
         np.testing.assert_array_equal(Dataset(tmp_path / name).column("v"), values, strict=True)
     [batch] = Loader(path, 4, transform={"v": lambda v: type(v) is list}, as_="numpy", num_workers=0)
     assert batch["v"].all() and type(Dataset(path)[0]["v"]) is list
+    for both in concat([path, path, tmp_path / "plain"]), concat([tmp_path / "plain", path, path]):
+        for options in {}, {"transform": same, "num_workers": 0}:
+            [batch] = Loader(both, 12, shuffle=False, as_="numpy", **options)
+            np.testing.assert_array_equal(batch["v"], np.concatenate([values] * 3), strict=True)
+    shardfeed.write(tmp_path / "shorter", {"id": np.arange(4), "v": values[..., :2]})
+    with pytest.raises(ValueError, match="columns of the sources differ"):
+        concat([path, tmp_path / "shorter"])
     if len(shape) == 1:
-        with pytest.raises(ValueError, match='matrices has a matrix "v"'):
-            concat([path, tmp_path / "plain"])
         both = concat([Dataset(path, matrices={"v": ["v"]}), tmp_path / "plain"])
         np.testing.assert_array_equal(both.column("v"), np.concatenate([values, values]), strict=True)
 

@@ -54,10 +54,10 @@ func (r *Reader) match(skip func(t *table, name string) bool) error {
 			}
 			both, ok := r.common(r.Columns[at], c)
 			if !ok {
-				both, ok = r.adoptType(t, c, at)
+				both, ok = r.adoptTensor(t, c, at)
 			}
-			if !ok && r.whole && (c.Kind == "value" && isVector(want) || want.Kind == "value" && isVector(c)) {
-				return fault.Optionf("%w; a fixed-size list of Parquet becomes a tensor if Options.Matrices has a matrix %q of just that column", differ(t, describe(c), head, describe(want)), c.Name)
+			if !ok {
+				both, ok = r.adoptType(t, c, at)
 			}
 			if !ok {
 				return differ(t, describe(c), head, describe(want))
@@ -77,9 +77,6 @@ func (r *Reader) match(skip func(t *table, name string) bool) error {
 	}
 	return nil
 }
-
-// isVector reports whether each row of a column has the same number of numbers.
-func isVector(c shards.Column) bool { return c.Kind == "number" && len(c.Shape) == 1 && !c.Ragged() }
 
 func names(columns []shards.Column) (all []string) {
 	for _, c := range columns {

@@ -70,6 +70,7 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 		if err := r.retypeEmpty(g, i, from[i]); err != nil {
 			return nil, err
 		}
+		r.retypeFixedLists(g, i, from[i])
 		sum, longest := 0, 1
 		for _, p := range g.places {
 			_, n := from[i][p.table].row(p.k)
