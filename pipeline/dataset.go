@@ -1,10 +1,12 @@
 package pipeline
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"sync/atomic"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/turns"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -148,7 +150,7 @@ func (d Dataset) then(need view.Use, operation func(*view.Set) (*view.Set, error
 	return compose([]Dataset{d}, need, func(parts []*view.Set) (*view.Set, error) { return operation(parts[0]) })
 }
 
-// compose returns the result of an operation on some data sets.
+// compose returns the result of an operation on some data sets, which it opens in parallel.
 func compose(sets []Dataset, need view.Use, operation func([]*view.Set) (*view.Set, error)) Dataset {
 	sets = slices.Clone(sets)
 	frozen := func() Dataset {
@@ -158,26 +160,26 @@ func compose(sets []Dataset, need view.Use, operation func([]*view.Set) (*view.S
 		}
 		return compose(parts, need, operation)
 	}
-	open := func(common shards.Options, use view.Use) (_ *view.Set, err error) {
-		var parts []*view.Set
-		defer func() {
-			for _, part := range parts {
-				if err != nil {
-					part.Close()
-				}
+	open := func(common shards.Options, use view.Use) (*view.Set, error) {
+		parts := make([]*view.Set, len(sets))
+		err := turns.Each(common.Context, len(sets), func(ctx context.Context, i int) (err error) {
+			if sets[i].open == nil {
+				return errors.New("pipeline: a Dataset is zero: start with Files")
 			}
-		}()
-		for _, d := range sets {
-			if d.open == nil {
-				return nil, errors.New("pipeline: a Dataset is zero: start with Files")
-			}
-			part, err := d.open(common, max(use, need))
-			if err != nil {
-				return nil, err
-			}
-			parts = append(parts, part)
+			opts := common
+			opts.Context = ctx
+			parts[i], err = sets[i].open(opts, max(use, need))
+			return err
+		})
+		var set *view.Set
+		if err == nil {
+			set, err = operation(parts)
 		}
-		return operation(parts)
+		if err != nil {
+			view.CloseAll(parts)
+			return nil, err
+		}
+		return set, nil
 	}
 	return Dataset{open, frozen}
 }

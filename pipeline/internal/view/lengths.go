@@ -8,18 +8,34 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/pipeline/internal/turns"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// eachPart applies pack or bucket to the parts of a mixture or concatenation.
-func (s *Set) eachPart(operation func(*Set) (*Set, error)) (_ *Set, err error) {
-	parts := make([]*Set, 0, len(s.parts))
-	for _, part := range s.parts {
-		if part, err = operation(part); err != nil {
-			_ = (&Set{parts: parts}).Close()
-			return nil, err
+// CloseAll closes the sets that aren't nil, after an error.
+func CloseAll(sets []*Set) {
+	for _, s := range sets {
+		if s != nil {
+			_ = s.Close()
 		}
-		parts = append(parts, part)
+	}
+}
+
+// eachPart applies pack or bucket to the parts of a mixture or concatenation, in parallel.
+func (s *Set) eachPart(operation func(*Set) (*Set, error)) (*Set, error) {
+	parts := make([]*Set, len(s.parts))
+	opening := turns.Hooked(s.tables()[0].opts.Context)
+	err := turns.Each(opening, len(parts), func(ctx context.Context, i int) (err error) {
+		for _, t := range s.parts[i].tables() {
+			t.opts.Context = ctx
+			t.opts = turns.Hooks(t.opts)
+		}
+		parts[i], err = operation(s.parts[i])
+		return err
+	})
+	if err != nil {
+		CloseAll(parts)
+		return nil, err
 	}
 	if s.shares != nil {
 		return s.remix(parts)

@@ -1,0 +1,53 @@
+package pipeline_test
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func TestSourcesOpenInParallel(t *testing.T) {
+	const sources = 4
+	dir := t.TempDir()
+	server := testserver.Dir(t, dir)
+	var skipped []string // the hook takes no lock
+	opts := shards.Options{SkipBad: 1, Skipped: func(err error) { skipped = append(skipped, err.Error()) }}
+	var sets []pipeline.Dataset
+	var asked sync.WaitGroup
+	arrive := map[string]func(){}
+	for i := range sources {
+		name := fmt.Sprintf("/%d.jsonl", i)
+		if err := os.WriteFile(filepath.Join(dir, name), []byte("{\"tokens\": [1]}\nbad\n{\"tokens\": [2, 3]}\n"), 0o666); err != nil {
+			t.Fatal(err)
+		}
+		sets = append(sets, pipeline.Files(server.URL+name, opts))
+		asked.Add(1)
+		arrive[name] = sync.OnceFunc(asked.Done)
+	}
+	server.SetFault(testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
+		arrive[r.URL.Path]()
+		asked.Wait() // no source gets an answer until all have asked
+	}))
+	cfg := pipeline.Config{}
+	cfg.Cache = t.TempDir()
+	p := openSet(t, pipeline.Concat(sets...).Pack(pipeline.Packing{Length: 4}), cfg)
+	if p.Len() != sources || len(skipped) < sources {
+		t.Fatalf("there are %d packed rows, and %q were skipped", p.Len(), skipped)
+	}
+	for some := range slices.Chunk(skipped, sources) { // pack opens the files again
+		for i, message := range some {
+			if !strings.Contains(message, fmt.Sprintf("/%d.jsonl", i)) {
+				t.Errorf("the rows were skipped in the order %q", skipped)
+			}
+		}
+	}
+}

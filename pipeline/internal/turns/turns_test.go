@@ -1,0 +1,101 @@
+package turns_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/turns"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// inReverse returns an open for Each that calls f for the last source first.
+func inReverse(n int, f func(ctx context.Context, i int) error) func(context.Context, int) error {
+	ready := make([]chan struct{}, n+1)
+	for i := range ready {
+		ready[i] = make(chan struct{})
+	}
+	close(ready[n])
+	return func(ctx context.Context, i int) error {
+		<-ready[i+1]
+		defer close(ready[i])
+		return f(ctx, i)
+	}
+}
+
+func TestHooksKeepTheOrderOfTheSources(t *testing.T) {
+	var calls []string
+	var last shards.Options
+	hooks := shards.Options{
+		Warn:     func(message string) { calls = append(calls, message) },
+		Skipped:  func(err error) { calls = append(calls, err.Error()) },
+		Progress: func(p shards.Progress) { calls = append(calls, fmt.Sprint(p.Source, p.Done)) },
+	}
+	err := turns.Each(t.Context(), 2, inReverse(2, func(ctx context.Context, i int) error {
+		return turns.Each(ctx, 2, inReverse(2, func(ctx context.Context, k int) error {
+			opts, name := hooks, "abcd"[2*i+k:][:1]
+			opts.Context = ctx
+			opts = turns.Hooks(opts)
+			opts.Warn(name)
+			opts.Progress(shards.Progress{Source: name, Done: 1})
+			opts.Progress(shards.Progress{Source: name, Done: 2})
+			opts.Skipped(errors.New(name + "!"))
+			if name == "d" {
+				last = opts
+			}
+			return nil
+		}))
+	}))
+	last.Warn("later")
+	want := []string{"a", "a1", "a2", "a!", "b", "b2", "b!", "c", "c2", "c!", "d", "d2", "d!", "later"}
+	if err != nil || !slices.Equal(calls, want) || last.Context.Err() != nil {
+		t.Errorf("the calls are %q, with the errors %v and %v", calls, err, last.Context.Err())
+	}
+}
+
+func TestTheFirstSourceWithAnErrorWins(t *testing.T) {
+	var warnings []string
+	warn := func(message string) { warnings = append(warnings, message) }
+	failing := inReverse(3, func(ctx context.Context, i int) error {
+		turns.Hooks(shards.Options{Context: ctx, Warn: warn}).Warn(fmt.Sprint(i))
+		if i == 0 {
+			return ctx.Err()
+		}
+		return fmt.Errorf("source %d", i)
+	})
+	err := turns.Each(t.Context(), 4, func(ctx context.Context, i int) error {
+		if i == 3 { // a long download
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		return failing(ctx, i)
+	})
+	if err == nil || err.Error() != "source 1" || !slices.Equal(warnings, []string{"0", "1"}) {
+		t.Errorf("the error is %v, after the warnings %q", err, warnings)
+	}
+}
+
+func TestNestedSourcesShareTheLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var begun atomic.Int64
+		release := make(chan struct{})
+		go turns.Each(t.Context(), 10, func(ctx context.Context, _ int) error {
+			return turns.Each(ctx, 10, func(context.Context, int) error {
+				begun.Add(1)
+				<-release
+				return nil
+			})
+		})
+		synctest.Wait()
+		atOnce := begun.Load()
+		close(release)
+		synctest.Wait()
+		if atOnce != turns.Limit || begun.Load() != 100 {
+			t.Errorf("%d sources were opened at once, and %d in all", atOnce, begun.Load())
+		}
+	})
+}
