@@ -30,14 +30,14 @@ var ownLimit = sync.OnceValue(func() int64 { return cgroupLimit(os.DirFS("/")) }
 // memory.
 func MaxFiles() int { return maxMaps() / 16 * 15 }
 
-// maxMaps returns the kernel's limit of mappings in a process.
-func maxMaps() int {
+// maxMaps returns the kernel's limit of mappings in a process. It is read once.
+var maxMaps = sync.OnceValue(func() int {
 	text, err := os.ReadFile("/proc/sys/vm/max_map_count")
 	if n, wrong := strconv.Atoi(strings.TrimSpace(string(text))); err == nil && wrong == nil {
 		return n
 	}
 	return 65530 // the kernel's default
-}
+})
 
 // explain adds the likely cause to ENOMEM: too many mappings, not too little
 // memory.

@@ -18,9 +18,9 @@ type Space struct {
 	// function ReadAhead.
 	ReadAhead bool
 
-	limit int    // of files mapped at once
-	all   []byte // the reserved addresses
-	used  int    // how many of them are assigned to files
+	limit func() int // of files mapped at once
+	all   []byte     // the reserved addresses
+	used  int        // how many of them are assigned to files
 
 	mu     sync.Mutex
 	loaded []*File
@@ -33,9 +33,9 @@ var (
 	ErrChanged = errors.New("the file was cut short or replaced after it was opened")
 )
 
-// NewSpace reserves addresses for the files. It maps at most limit of them at
+// NewSpace reserves addresses for the files. It maps at most limit() of them at
 // once. The caller closes the Space.
-func NewSpace(files []string, limit int) (*Space, error) {
+func NewSpace(files []string, limit func() int) (*Space, error) {
 	size := 0
 	for _, name := range files {
 		info, err := os.Stat(name)
@@ -92,7 +92,7 @@ func (m *File) Load() error {
 	if m.loaded.Load() {
 		return nil
 	}
-	if len(s.loaded) >= s.limit {
+	if len(s.loaded) >= s.limit() {
 		return ErrFull
 	}
 	f, err := os.Open(m.name)
@@ -118,6 +118,13 @@ func (m *File) Load() error {
 	s.loaded = append(s.loaded, m)
 	m.loaded.Store(true)
 	return nil
+}
+
+// Loaded returns how many files are mapped.
+func (s *Space) Loaded() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.loaded)
 }
 
 // Clear unmaps all files. Nobody may read them during the call.

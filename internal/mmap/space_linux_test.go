@@ -21,7 +21,7 @@ func TestSpace(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	s, err := NewSpace(names, 2)
+	s, err := NewSpace(names, func() int { return 2 })
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -45,7 +45,7 @@ func (d *dataset) reader(ctx context.Context, opts Options, types []format.Colum
 			return complete{whole, d, account}, nil
 		}
 	}
-	head, err := d.open([]chunkInfo{{Dir: "columns", Rows: []int{0}}}, opts.Read)
+	head, err := d.openPart(chunkInfo{Dir: "columns", Rows: []int{0}}, opts.Read)
 	if err != nil {
 		if whole != nil {
 			whole.Close()
@@ -55,7 +55,7 @@ func (d *dataset) reader(ctx context.Context, opts Options, types []format.Colum
 	if cached || whole != nil { // like a complete table, it outlasts the context
 		ctx = context.WithoutCancel(ctx)
 	}
-	cfg := (&store{set: d, ctx: ctx, types: types, opts: opts.Read}).residencyConfig(account)
+	cfg := (&store{set: d, ctx: ctx, account: account, types: types, opts: opts.Read}).residencyConfig()
 	cfg.OverBudget = over
 	cfg.AnyOrder = cached || d.meta.Counted
 	if whole != nil {
@@ -64,9 +64,31 @@ func (d *dataset) reader(ctx context.Context, opts Options, types []format.Colum
 	return &Lazy{residency.Open(ctx, cfg, head), d}, nil
 }
 
-// openWhole opens all chunks as one table. It returns nil unless intact is true of each.
+// fewChunks is the number of chunks up to which a table is opened whole in any process.
+const fewChunks = 256
+
+// fitsMappings reports whether the process can map all chunks, and the files that they refer to.
+func (d *dataset) fitsMappings() bool {
+	files := 0
+	for _, c := range d.meta.Chunks {
+		files += len(c.Rows)
+	}
+	if d.opts.Format.Refs && d.folder == nil {
+		files += len(d.meta.Chunks)
+	}
+	return mapped.Fits(files)
+}
+
+// openPart opens a chunk of a Lazy table.
+func (d *dataset) openPart(chunk chunkInfo, opts mapped.Options) (*mapped.Table, error) {
+	opts.Part = true
+	return d.open([]chunkInfo{chunk}, opts)
+}
+
+// openWhole opens all chunks as one table. It returns nil unless intact is true of each, or if the
+// process is short of mappings.
 func (d *dataset) openWhole(opts mapped.Options, intact func(dir string) bool) (*mapped.Table, error) {
-	if !allChunks(d.dir, d.meta.Chunks, intact) {
+	if len(d.meta.Chunks) > fewChunks && !d.fitsMappings() || !allChunks(d.dir, d.meta.Chunks, intact) {
 		return nil, nil
 	}
 	t, err := d.open(d.meta.Chunks, opts)

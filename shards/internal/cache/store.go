@@ -11,10 +11,12 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/mmap"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/progress"
 	"github.com/shardfeed/shardfeed/shards/internal/residency"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // process has the limits that all tables share.
@@ -22,10 +24,11 @@ var process residency.Process
 
 // store implements residency.Store for a data set.
 type store struct {
-	set   *dataset
-	ctx   context.Context // has the monitor of progress
-	types []format.Column
-	opts  mapped.Options
+	set     *dataset
+	ctx     context.Context // has the monitor of progress
+	account *cachedir.Account
+	types   []format.Column
+	opts    mapped.Options
 }
 
 // Load implements residency.Store.
@@ -60,17 +63,41 @@ func (s *store) decodeAndOpen(ctx context.Context, i int, estimate int64) (*mapp
 	if free, _ := cachedir.DiskFree(d.root); free < estimate && !cachedir.Exists(d.chunkDir(i)) {
 		return nil, fmt.Errorf("shards: %w", d.advise(syscall.ENOSPC))
 	}
-	if err := d.decode(ctx, i, s.types, new(atomic.Int64), nil); err != nil {
+	ctx = context.WithValue(ctx, coverKey{}, func() bool { return s.account.Cover(cachedir.Claim{Dir: d.chunkDir(i), Bytes: estimate}) })
+	waited := false
+	err := d.decode(ctx, i, s.types, new(atomic.Int64), func(why string) {
+		waited = true
+		source.ReportWait(ctx, why)
+	})
+	if waited {
+		source.ReportWait(ctx, "")
+	}
+	if err != nil {
 		return nil, fmt.Errorf("shards: %w", d.advise(err))
 	}
 	if _, err := os.Stat(d.metadataFile()); err != nil { // the entry was removed, and later runs must find this chunk
 		_ = d.describe(ctx, s.types)
 	}
-	return d.open(d.meta.Chunks[i:i+1], s.opts)
+	return d.openPart(d.meta.Chunks[i], s.opts)
+}
+
+// coverKey is the key of a function in a context that calls Account.Cover for the chunk to decode.
+type coverKey struct{}
+
+// checkRoom fails if the chunk that Load is about to decode has lost its room. It accepts the
+// contexts of other callers, which have reserved all their room themselves.
+func checkRoom(ctx context.Context) error {
+	if cover, ok := ctx.Value(coverKey{}).(func() bool); ok && !cover() {
+		return residency.ErrRoomLost
+	}
+	return nil
 }
 
 // MapAll implements residency.Store.
 func (s *store) MapAll() (*residency.Mapping, error) {
+	if !s.set.fitsMappings() {
+		return nil, mmap.ErrFull
+	}
 	t, err := s.set.open(s.set.meta.Chunks, s.opts)
 	if err != nil {
 		return nil, err
@@ -112,7 +139,7 @@ func evictable(whole *mapped.Table, account *cachedir.Account) *residency.Mappin
 }
 
 // residencyConfig describes the data set to package residency.
-func (s *store) residencyConfig(account *cachedir.Account) residency.Config {
+func (s *store) residencyConfig() residency.Config {
 	d := s.set
 	chunks := make([]residency.Chunk, len(d.meta.Chunks))
 	for i, c := range d.meta.Chunks {
@@ -123,7 +150,7 @@ func (s *store) residencyConfig(account *cachedir.Account) residency.Config {
 		Shards:      len(d.meta.Units),
 		Chunks:      chunks,
 		Store:       s,
-		Account:     account,
+		Account:     s.account,
 		Process:     &process,
 		Workers:     min(d.workers(), max(1, disk.MaxOpen()/32)), // a load takes several files and sockets
 		MaxMappings: mapped.MaxPartMappings,

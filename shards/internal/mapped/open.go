@@ -28,6 +28,9 @@ type Options struct {
 	Types        map[string]string       // that the columns should have
 	Categories   []string                // the columns that have become codes
 	Warn         func(messages []string) // may be nil
+	// Part says that the table belongs to a Sparse one. It maps all its shards, since its owner
+	// limits the mappings.
+	Part bool
 
 	counting bool // whether all nulls are allowed: see allNulls
 }
@@ -50,19 +53,9 @@ type Files struct {
 // Open opens Arrow files.
 func Open(files Files, opts Options) (t *Table, err error) {
 	t = &Table{opts: opts}
-	if len(files.Names)+len(files.Originals) > MaxFiles() {
-		if t.space, err = mmap.NewSpace(files.Names, MaxFiles()/2); err != nil {
-			return nil, fmt.Errorf("shards: %w", err)
-		}
-	}
-	for _, name := range files.Names {
-		if err := t.add(name, files); err != nil {
-			closed := t.Close()
-			return nil, errors.Join(allNulls(err, files, opts), closed)
-		}
-	}
-	if opts.Warn != nil && len(t.shards) > 0 {
-		opts.Warn(t.warningsOf(t.shards[0].File))
+	if err := t.addAll(files); err != nil {
+		closed := t.Close()
+		return nil, errors.Join(allNulls(err, files, opts), closed)
 	}
 	t.fillBuckets()
 	size := t.Bytes()
@@ -79,14 +72,35 @@ func Open(files Files, opts Options) (t *Table, err error) {
 	}
 	if t.space != nil {
 		t.space.ReadAhead = !t.onDisk
-		if err := t.space.Clear(); err != nil { // so that all are mapped again, with ReadAhead
-			return nil, errors.Join(fmt.Errorf("shards: %w", err), t.Close())
-		}
 		return t, nil
 	}
 	t.readAhead(t.cold.Load() == 0)
 	t.allowHugePages()
 	return t, nil
+}
+
+// addAll opens the shards. It leaves those of a Space unmapped, so that they get its ReadAhead later.
+func (t *Table) addAll(files Files) error {
+	t.mu.Lock() // other tables may trim its Space
+	defer t.mu.Unlock()
+	if err := t.takeMappings(files); err != nil {
+		return fmt.Errorf("shards: %w", err)
+	}
+	for _, name := range files.Names {
+		if err := t.add(name, files); err != nil {
+			return err
+		}
+	}
+	if t.opts.Warn != nil && len(t.shards) > 0 {
+		t.opts.Warn(t.warningsOf(t.shards[0].File))
+	}
+	if t.space == nil {
+		return nil
+	}
+	if err := t.space.Clear(); err != nil {
+		return fmt.Errorf("shards: %w", err)
+	}
+	return nil
 }
 
 // long is the size of a row from which on reading around it costs more than asking for it.

@@ -34,6 +34,7 @@ func (t *Table) readFrom(ctx context.Context, step batch.Step, parts *Parts) (*b
 	if errors.Is(err, mmap.ErrFull) {
 		b, err = t.readAlone(ctx, step, parts)
 	}
+	t.trimSpace()
 	return b, err
 }
 
@@ -54,6 +55,8 @@ func (t *Table) readAlone(ctx context.Context, step batch.Step, parts *Parts) (*
 	if err := t.space.Clear(); err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
+	t.wide = true
+	defer func() { t.wide = false }()
 	return t.read(ctx, step, parts)
 }
 

@@ -39,6 +39,10 @@ type Table struct {
 	onDisk bool         // whether the shards are larger than memory
 	cold   atomic.Int64 // how many more rows Read asks the system for before it copies them
 	space  *mmap.Space  // nil if all shards can be mapped at once
+	wide   bool         // whether a reader holds mu alone, so that it may exceed the share of the space
+
+	counter  *atomic.Int64 // of the process, which includes the table's mappings
+	mappings int64
 
 	tuner *tuner // may be nil
 
@@ -153,6 +157,7 @@ func (t *Table) Close() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.closed = true
+	defer t.returnMappings()
 	var errs []error
 	for _, s := range t.shards {
 		errs = append(errs, s.Close())

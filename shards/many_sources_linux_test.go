@@ -1,0 +1,39 @@
+package shards_test
+
+import (
+	"math/rand/v2"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Tables whose shards can each be mapped at once share the mappings of the process.
+func TestSourcesShareMappings(t *testing.T) {
+	const limit = 64
+	defer shards.SetMaxFiles(limit)()
+	want := ragged(48)
+	dir := want.write(t, 2, 1) // 24 shards
+	random := rand.New(rand.NewPCG(1, 2))
+	var tables []*shards.Table
+	readAll := func() {
+		for _, table := range tables {
+			for rows := range 8 { // 8 shards are more than the share of a late table
+				compare(t, table, want, random.Perm(48)[:1+rows]...)
+				if n := len(held(t, dir)); n > limit {
+					t.Fatalf("%d tables have %d mappings", len(tables), n)
+				}
+			}
+		}
+	}
+	for range 6 {
+		tables = append(tables, open(t, dir, shards.Options{}))
+		readAll()
+	}
+	for _, table := range tables {
+		table.Close()
+	}
+	open(t, dir, shards.Options{})
+	if n := len(held(t, dir)); n != 24 {
+		t.Errorf("after the others were closed, a table maps %d of its 24 shards", n)
+	}
+}
