@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/shards"
 )
 
 // store keeps a plan in an entry of the cache, or in memory if that can't be written.
@@ -22,6 +23,7 @@ import (
 // (uint32). Numbers are little-endian.
 type store struct {
 	dir, source string
+	opts        shards.Options
 	account     *cachedir.Account
 	windows     []atomic.Pointer[io.ReaderAt] // that are open, or in memory
 }
@@ -47,7 +49,7 @@ func openStore(cfg Config, windows int) (*store, error) {
 		return nil, err
 	}
 	key := sha256.Sum256(fmt.Appendln(nil, cachedir.Version, cfg.Strategy, cfg.Size, cfg.Version, cfg.Shards))
-	s := &store{dir: filepath.Join(root, fmt.Sprintf("groups-%.8x", key[:])), source: cachedir.Absolute(cfg.Name), windows: make([]atomic.Pointer[io.ReaderAt], windows)}
+	s := &store{dir: filepath.Join(root, fmt.Sprintf("groups-%.8x", key[:])), source: cachedir.Absolute(cfg.Name), opts: cfg.Options, windows: make([]atomic.Pointer[io.ReaderAt], windows)}
 	s.account, err = cachedir.OpenAccount(s.dir, cfg.Options.CacheSize)
 	return s, err
 }
@@ -64,7 +66,7 @@ func (s *store) create() error { return cachedir.Record(s.dir, s.source, "", nil
 
 // lock returns the lock for counting.
 func (s *store) lock(waiting func(why string)) cachedir.Lock {
-	return cachedir.Lock{Dir: filepath.Join(s.dir, cachedir.BuildLock), CreateParent: s.create, Waiting: waiting}
+	return cachedir.Lock{Dir: filepath.Join(s.dir, cachedir.BuildLock), CreateParent: s.create, Waiting: waiting, Warn: s.opts.Warn, Timeout: s.opts.Timeout}
 }
 
 // loadCounts fails unless the cache has the counts.

@@ -49,5 +49,11 @@ func (d *dataset) load(ctx context.Context) error {
 
 // lock returns a lock in the entry.
 func (d *dataset) lock(name string, waiting func(why string)) cachedir.Lock {
-	return cachedir.Lock{Dir: filepath.Join(d.dir, name), CreateParent: d.claim, Waiting: waiting}
+	return cachedir.Lock{
+		Dir:          filepath.Join(d.dir, name),
+		CreateParent: d.claim,
+		Waiting:      waiting,
+		Warn:         func(message string) { d.warn([]string{message}) },
+		Timeout:      d.opts.Timeout,
+	}
 }
