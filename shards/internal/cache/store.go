@@ -37,7 +37,7 @@ func (s *store) Load(ctx context.Context, i int, estimate int64) (*residency.Map
 	var err error
 	for range 3 { // the user may remove the chunk
 		t, err = s.decodeAndOpen(ctx, i, estimate)
-		if !errors.Is(err, fs.ErrNotExist) {
+		if !errors.Is(err, fs.ErrNotExist) || isLost(err) {
 			break
 		}
 	}

@@ -1,0 +1,55 @@
+package footprint
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+)
+
+const chunkRows, chunkBytes = 1000, 1 << 30
+
+// table has equal chunks.
+type table struct {
+	Table
+	name   string
+	chunks int
+}
+
+func (t table) Chunks() (chunks []Chunk) {
+	for i := range t.chunks {
+		chunks = append(chunks, Chunk{Dir: fmt.Sprint(t.name, i), Rows: chunkRows, Bytes: chunkBytes})
+	}
+	return chunks
+}
+
+func TestPeak(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	a, b := table{name: "a", chunks: 10}, table{name: "b", chunks: 10}
+	for name, c := range map[string]struct {
+		tables []Table
+		steps  int
+		row    func(step int) int // in each table
+		want   int64              // chunks
+	}{
+		"sequential":         {[]Table{a}, 10_000, func(step int) int { return step }, 1},
+		"shuffled":           {[]Table{a}, 10_000, func(int) int { return random.IntN(10_000) }, 10},
+		"two sources":        {[]Table{a, nil, b}, 10_000, func(step int) int { return step }, 2},
+		"one source twice":   {[]Table{a, a}, 10_000, func(step int) int { return step }, 1},
+		"begins in a chunk":  {[]Table{a}, 10_000, func(step int) int { return (step + 500) % 10_000 }, 1},
+		"long sequential":    {[]Table{table{chunks: 50_000}}, 5e7, func(step int) int { return step }, 1},
+		"shuffle of so many": {[]Table{table{chunks: 50_000}}, 5e7, func(int) int { return random.IntN(5e7) }, 50_000},
+	} {
+		steps := func(yield func([]int) bool) {
+			for step := 0; step < c.steps && yield([]int{c.row(step)}); step++ {
+			}
+		}
+		peak := NewMeter(c.tables).Peak(steps, func(samples []int, visit func(table, row int)) {
+			for i := range c.tables {
+				visit(i, samples[0])
+			}
+		})
+		if peak/chunkBytes != c.want {
+			t.Errorf("%s needs %d chunks at a time, want %d", name, peak/chunkBytes, c.want)
+		}
+	}
+}

@@ -1,0 +1,58 @@
+package view
+
+import (
+	"iter"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// Each table sees its own rows of each step, from any step on. All tables together compute a step
+// about once.
+func TestForecast(t *testing.T) {
+	const sources, rows = 20, 100
+	r := &Reader{set: &Set{n: sources * rows, first: starts(slices.Repeat([]int{rows}, sources))}}
+	for i := range sources {
+		r.tables = append(r.tables, &table{number: i})
+		r.set.parts = append(r.set.parts, &Set{table: r.tables[i], n: rows})
+	}
+	samplesOf := func(epoch, index int) []int {
+		random := rand.New(rand.NewPCG(uint64(epoch), uint64(index)))
+		return []int{random.IntN(r.set.n), random.IntN(r.set.n), random.IntN(r.set.n)}
+	}
+	for _, steps := range []int{0, 1, 2 * blockSteps, 1000} {
+		computed := 0
+		f := &forecast{reader: r, steps: func(epoch, skip int) iter.Seq[batch.Step] {
+			return func(yield func(batch.Step) bool) {
+				for i := skip; i < steps && yield(batch.Step{Samples: samplesOf(epoch, i)}); i++ {
+					computed++
+				}
+			}
+		}}
+		for source, table := range r.tables {
+			for epoch := range 2 {
+				index := (sources - source) * 7 // later tables start earlier
+				for step := range f.stepsOf(table)(epoch, index) {
+					var want []int
+					for _, sample := range samplesOf(epoch, index) {
+						if sample/rows == source {
+							want = append(want, sample%rows)
+						}
+					}
+					if step.Epoch != epoch || step.Index != index || !slices.Equal(step.Samples, want) {
+						t.Fatalf("source %d sees step %d of epoch %d as %+v, want the rows %v", source, index, epoch, step, want)
+					}
+					index++
+				}
+				if want := max(steps, (sources-source)*7); index != want {
+					t.Errorf("source %d ends before step %d, want %d", source, index, want)
+				}
+			}
+		}
+		if computed > 2*(steps+sources*blockSteps) {
+			t.Errorf("2 epochs of %d steps were computed as %d steps", steps, computed)
+		}
+	}
+}

@@ -1,0 +1,130 @@
+package pipeline_test
+
+import (
+	"fmt"
+	"iter"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// machine runs the ranks of one machine on remote sources of equal shards.
+type machine struct {
+	t       *testing.T
+	server  *testserver.Server
+	data    pipeline.Dataset
+	bytes   int64 // of all sources
+	ranks   int
+	perRank int // samples in a step
+}
+
+func newMachine(t *testing.T, sources, files, ranks, perRank int) machine {
+	const fileBytes = 128 << 10 // 64 rows
+	dir := t.TempDir()
+	m := machine{t: t, server: testserver.Dir(t, dir), bytes: int64(sources * files * fileBytes), ranks: ranks, perRank: perRank}
+	var sets []pipeline.Dataset
+	for source := range sources {
+		for file := range files {
+			if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("%d-%d.bin", source, file)), make([]byte, fileBytes), 0o666); err != nil {
+				t.Fatal(err)
+			}
+		}
+		sets = append(sets, pipeline.Files(fmt.Sprintf("%s/%d-{0..%d}.bin", m.server.URL, source, files-1), shards.Options{TokenType: batch.Uint16}))
+	}
+	m.data = pipeline.Mix(sets, slices.Repeat([]float64{1}, sources), 0)
+	t.Setenv("LOCAL_WORLD_SIZE", fmt.Sprint(ranks))
+	return m
+}
+
+// open opens all ranks with an empty cache. warnings returns those about the cache.
+func (m machine) open(order, size string) (ranks []*pipeline.Pipeline, warnings func() []string) {
+	m.t.Setenv("SHARDFEED_CACHE_SIZE", size)
+	var mu sync.Mutex
+	var all []string
+	cfg := pipeline.Config{BatchSize: m.perRank, World: m.ranks, Order: order, Workers: 1, Prefetch: 1}
+	cfg.Cache = m.t.TempDir()
+	cfg.Warn = func(message string) {
+		mu.Lock()
+		defer mu.Unlock()
+		if strings.Contains(message, "cache") {
+			all = append(all, message)
+		}
+	}
+	for cfg.Rank = range m.ranks {
+		ranks = append(ranks, openSet(m.t, m.data, cfg))
+	}
+	return ranks, func() []string {
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Clone(all)
+	}
+}
+
+// wantFit reads an epoch on all ranks in step, and checks that each shard is fetched about once.
+func (m machine) wantFit(order, size string) {
+	m.t.Helper()
+	ranks, warnings := m.open(order, size)
+	m.server.Reset()
+	var loops []func() (*batch.Batch, error, bool)
+	for _, p := range ranks {
+		next, stop := iter.Pull2(p.Epoch(m.t.Context(), 0, 0))
+		defer stop()
+		loops = append(loops, next)
+	}
+	for range ranks[0].Steps() {
+		for _, next := range loops {
+			if _, err, _ := next(); err != nil {
+				m.t.Fatal(err)
+			}
+		}
+	}
+	if times := float64(m.server.Bytes("")) / float64(m.bytes); times > 1.5 || len(warnings()) > 0 {
+		m.t.Errorf("%s in %s fetches the data %.1f times; warnings: %q", order, size, times, warnings())
+	}
+}
+
+// If each source fits for each rank, and all together don't, the pipeline opens with a warning. The
+// cache size and the order that it names both fit.
+func TestAdviceFits(t *testing.T) {
+	for name, c := range map[string]struct {
+		sources, files, ranks, perRank int
+		size                           string
+	}{
+		"sources add up": {3, 8, 1, 8, "1.8MB"},
+		"ranks add up":   {1, 24, 4, 2, "900KB"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newMachine(t, c.sources, c.files, c.ranks, c.perRank)
+			_, warnings := m.open("streaming", c.size)
+			advice := regexp.MustCompile(`SHARDFEED_CACHE_SIZE=([\d.]+[KM]B).*Config.Order="(streaming:\w+)"$`).FindStringSubmatch(strings.Join(warnings(), "\n"))
+			if advice == nil || len(warnings()) != c.ranks {
+				t.Fatalf("the warnings are %q", warnings())
+			}
+			m.wantFit("streaming", advice[1])
+			m.wantFit(advice[2], c.size)
+		})
+	}
+}
+
+// The refusal of a source that doesn't fit by itself names lanes that do.
+func TestRefusalNamesLanes(t *testing.T) {
+	m := newMachine(t, 1, 16, 1, 16)
+	cfg := pipeline.Config{BatchSize: m.perRank, Order: "streaming"}
+	cfg.Cache, cfg.CacheSize = t.TempDir(), 900_000
+	_, err := m.data.Open(t.Context(), cfg)
+	advice := regexp.MustCompile(`Options.CacheSize=(\d+).*Config.Order="(streaming:\w+)"$`).FindStringSubmatch(fmt.Sprint(err))
+	if advice == nil {
+		t.Fatal(err)
+	}
+	m.wantFit("streaming", advice[1])
+	m.wantFit(advice[2], "900KB")
+}
