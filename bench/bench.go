@@ -41,6 +41,8 @@ type Config struct {
 	Peers *Peers
 	// Order is the order of the measures remote/ and soak. "" means streaming:auto.
 	Order string
+	// Soak has the options of the measure soak.
+	Soak Soak
 	// Growth has the options of the measure growth.
 	Growth Growth
 	// Progress is called before each measure on each workload. nil means no
@@ -88,6 +90,7 @@ var largeMeasures = []measure{
 	{"remote/start", "what one of 8 ranks downloads before its first batch of 256, from 1,024 shards of 128 MiB (only if named)", noWorkload, measureRemoteStart},
 	{"remote/epoch", "what one machine downloads in an epoch with that batch, from 1,024 shards of 2 MiB (only if named)", noWorkload, measureRemoteEpoch},
 	{"remote/sources", "first batch, idle cores and downloads of 8 processes that mix 100 sources (only if named)", noWorkload, measureRemoteSources},
+	{"soak", "memory, descriptors and cache in 30 minutes of training with validation, forks and kills; needs the Python package (only if named)", noWorkload, measureSoak},
 	{"growth", "what ten times the rows, columns, keys or files cost in JSON lines, CSV and Parquet; needs python3 with pyarrow (only if named)", noWorkload, measureGrowth},
 }
 

@@ -6,6 +6,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // needProc fails on systems on which a family can't be measured.
@@ -75,6 +76,19 @@ func (f *family) members() (found []process) {
 		found = append(found, children[found[i].pid]...)
 	}
 	return found
+}
+
+// awaitEnd waits until all members have ended.
+func (f *family) awaitEnd(patience time.Duration) error {
+	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+		left := f.members()
+		if len(left) == 0 {
+			return nil
+		}
+		if time.Since(began) > patience {
+			return fmt.Errorf("%d processes have outlived their rank by %v, such as process %d", len(left), patience, left[0].pid)
+		}
+	}
 }
 
 // cpuSeconds returns the CPU time of the members that are alive.

@@ -75,7 +75,7 @@ func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed b
 	for i := range run.ranks {
 		rank.Rank = i
 		cmd := task{Mixture: &rank, Seed: c.Seed}.command(ctx, program)
-		cmd.Env = append(cmd.Env, fmt.Sprint("LOCAL_RANK=", i), fmt.Sprint("LOCAL_WORLD_SIZE=", run.ranks))
+		cmd.Env = append(cmd.Env, localRank(i, run.ranks)...)
 		stdin, err := cmd.StdinPipe()
 		if err != nil {
 			return nil, err
@@ -132,6 +132,11 @@ func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed b
 		withTarget(measure, name+", fetches of a shard", s.percent(nil)/100, 1.15, "times"),
 		{Measure: measure, Workload: name + ", most fetches of a shard", Value: slices.Max(s.fetches()), Unit: "times"},
 	}, nil
+}
+
+// localRank returns the variables with which torchrun says that ranks share a machine.
+func localRank(rank, ranks int) []string {
+	return []string{fmt.Sprint("LOCAL_RANK=", rank), fmt.Sprint("LOCAL_WORLD_SIZE=", ranks)}
 }
 
 // idleCores returns the cores that paused ranks use: the median of three windows without downloads.

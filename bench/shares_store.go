@@ -46,7 +46,12 @@ func newStore(ctx context.Context, dir string, file shardFile, sources, shardsEa
 // pattern returns the URL that names all shards of a source.
 func (s *store) pattern(source int) string {
 	each := s.copies / s.sources
-	return fmt.Sprintf("%s/{%06d..%06d}.%s", s.server.URL, source*each, (source+1)*each-1, s.suffix)
+	return s.shardRange(source*each, (source+1)*each)
+}
+
+// shardRange returns the URL that names the shards from first to end-1.
+func (s *store) shardRange(first, end int) string {
+	return fmt.Sprintf("%s/{%06d..%06d}.%s", s.server.URL, first, end-1, s.suffix)
 }
 
 // index returns the URL of a source's index.

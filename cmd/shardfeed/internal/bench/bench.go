@@ -48,6 +48,9 @@ Every byte of an epoch is verified before its speed is measured.
 With --against the exit status is 1 if a ratio is worse than in an earlier run,
 beyond noise.
 
+The measures remote and soak read from a loopback server, and print each figure
+beside its target. soak trains for 30 minutes, or for --time.
+
 With --recipes it measures whole recipes in a Python loop beside other loaders,
 which bench/peers/setup installs, and prints Markdown tables. Then --list,
 --clean, --json, --plot and --draw apply to the recipes, and --time is 1s by
@@ -60,6 +63,7 @@ by default.`,
 		Example: `  shardfeed bench --data photos --image-size 224 --step-time 50ms
   shardfeed bench --list
   shardfeed bench --workload image --measure load
+  shardfeed bench --measure remote --order streaming
   shardfeed bench --json >today.jsonl
   shardfeed bench --against today.jsonl --plot pictures
   shardfeed bench --draw today.jsonl --plot pictures
@@ -84,6 +88,7 @@ by default.`,
 	f.BoolVar(&o.Long, "long", false, "add larger sizes to the scale measures, which takes minutes")
 	f.Uint64Var(&o.Seed, "seed", 1, "seed of the data and the sample order")
 	cli.OutputVar(f, &o.Dir, "dir", "directory for the data (default shardfeed/bench in the user's cache directory)")
+	f.StringVar(&o.Soak.Python, "python", "python3", "a Python that has the package shardfeed, for the measure soak")
 	addPeers(f, &o.Config)
 	o.recipes.add(f)
 	f.BoolVar(&o.json, "json", false, "print a JSON object for each result")

@@ -19,5 +19,11 @@ func (o *options) remoteOptions(f *pflag.FlagSet) error {
 		}
 		o.Order = o.data.cfg.Order
 	}
+	if f.Changed("python") && !soak {
+		return errors.New("--python needs --measure soak")
+	}
+	if f.Changed("time") {
+		o.Soak.Time = o.Time
+	}
 	return nil
 }

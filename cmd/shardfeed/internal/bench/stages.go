@@ -22,6 +22,7 @@ func (o *options) runStages(ctx context.Context) error {
 		return err
 	}
 	o.Program = []string{self, "bench", "--rank"}
+	o.Soak.Command = self
 	bar := cli.ProgressBar{Format: "%d of %d measured"}
 	defer bar.Clear()
 	o.Progress = bar.Set

@@ -1,0 +1,163 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	_ "embed"
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"time"
+
+	"github.com/shardfeed/shardfeed/bench/workload"
+)
+
+// Soak has the options of the measure soak, which trains in Python on two ranks. Rank 0 lives
+// throughout, so that no restart hides a leak. Rank 1 is killed and resumes several times.
+type Soak struct {
+	// Time is how long it trains. 0 means 30 minutes. The first sixth is the warm-up.
+	Time time.Duration
+	// Python is an interpreter that has the package shardfeed. "" means python3.
+	Python string
+	// Command is the command shardfeed for that package. "" means the package's own.
+	Command string
+}
+
+//go:embed soak.py
+var soakScript string
+
+// soakRun describes a run of the measure soak.
+type soakRun struct {
+	remoteShape
+	script                   string
+	cacheSize                int64
+	saveEvery, validateEvery int // steps
+	lives                    int // of rank 1
+	readingsPerLife          int
+}
+
+func measureSoak(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
+	run := soakRun{
+		remoteShape:     remoteShape{sources: 4, shards: 128, rows: 256, rowBytes: 4 << 10, ranks: 2, batch: 32},
+		script:          soakScript,
+		cacheSize:       256e6, // about half of the data
+		saveEvery:       50,
+		validateEvery:   500,
+		lives:           12,
+		readingsPerLife: 30,
+	}
+	results, err := run.measure(ctx, c)
+	if err != nil {
+		return err
+	}
+	return compareOnce(compare, results...)
+}
+
+// soakPatience limits the wait for a step, and for the processes of a killed rank to end.
+const soakPatience = 5 * time.Minute
+
+func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error) {
+	if err := needProc(); err != nil {
+		return nil, err
+	}
+	s, err := run.newStore(ctx, c.Dir)
+	if err != nil {
+		return nil, err
+	}
+	defer s.close()
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var processes family
+	defer func() { err = errors.Join(err, processes.awaitEnd(soakPatience)) }()
+	var ranks []*soakRank
+	for i := range run.ranks {
+		rank, err := run.newRank(ctx, c, s, i)
+		if err != nil {
+			return nil, err
+		}
+		defer rank.close()
+		rank.processes = &processes
+		rank.fail = fail
+		if err := rank.start(ctx); err != nil {
+			return nil, err
+		}
+		ranks = append(ranks, rank)
+	}
+
+	began := time.Now()
+	var readings []reading
+	for life := range run.lives {
+		if life > 0 {
+			victim := ranks[len(ranks)-1]
+			victim.kill()
+			if err := victim.start(ctx); err != nil {
+				return nil, err
+			}
+		}
+		// From here on, each rank has a checkpoint from its current process.
+		for _, rank := range ranks {
+			if err := rank.awaitSteps(ctx, run.saveEvery+1); err != nil {
+				return nil, err
+			}
+		}
+		lifetime := cmp.Or(c.Soak.Time, 30*time.Minute) / time.Duration(run.lives)
+		end := began.Add(lifetime * time.Duration(life+1))
+		for left := run.readingsPerLife; left > 0; left-- {
+			if err := sleep(ctx, time.Until(end)/time.Duration(left)); err != nil {
+				return nil, err
+			}
+			readings = append(readings, takeReading(&processes, s.cache()))
+		}
+	}
+	if err := context.Cause(ctx); err != nil {
+		return nil, err
+	}
+	speed := Result{Measure: "soak", Workload: "speed of rank 0", Unit: "steps/s"}
+	speed.Value = float64(ranks[0].steps.Load()) / time.Since(began).Seconds()
+	return append(run.judge(readings), speed), nil
+}
+
+// reading is what the ranks hold at one moment.
+type reading struct {
+	memory, cache float64 // MB
+	descriptors   float64
+}
+
+func takeReading(processes *family, cache string) reading {
+	descriptors, memory := processes.holdings()
+	return reading{memory: float64(memory) / 1e6, cache: float64(diskUsage(cache)) / 1e6, descriptors: float64(descriptors)}
+}
+
+// diskUsage returns the bytes below a directory. Each entry counts as at least one block, so that
+// a leak of empty files shows.
+func diskUsage(dir string) (bytes int64) {
+	filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
+		if err == nil { // files are evicted meanwhile
+			bytes += max(info.Size(), 4096)
+		}
+		return nil
+	})
+	return bytes
+}
+
+// judge compares the median of the last sixth of the readings with that of the second sixth.
+func (run soakRun) judge(readings []reading) []Result {
+	const tolerance = 1.05
+	sixth := len(readings) / 6
+	flat := func(name, unit string, of func(reading) float64) Result {
+		var values []float64
+		for _, r := range readings {
+			values = append(values, of(r))
+		}
+		early := median(values[sixth : 2*sixth])
+		late := median(values[len(values)-sixth:])
+		return withTarget("soak", name+", flat after the warm-up", late, tolerance*early, unit)
+	}
+	cache := flat("cache", "MB", func(r reading) float64 { return r.cache })
+	return []Result{
+		flat("memory", "MB", func(r reading) float64 { return r.memory }),
+		flat("descriptors", "open", func(r reading) float64 { return r.descriptors }),
+		cache,
+		withTarget("soak", "cache, within its budget", cache.Value, tolerance*float64(run.cacheSize)/1e6, "MB"),
+	}
+}

@@ -1,0 +1,71 @@
+package bench
+
+import (
+	"cmp"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+)
+
+// tinySoak runs the measure soak with one kill, and with a part of its script replaced.
+func tinySoak(t *testing.T, validateEvery int, part, replacement string) ([]Result, error) {
+	python := cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3")
+	if testing.Short() {
+		t.Skip("it starts Python")
+	}
+	if out, err := exec.Command(python, "-c", "import shardfeed").CombinedOutput(); err != nil {
+		t.Skipf("%v, %s; SHARDFEED_PYTHON may name a python that has the package shardfeed", err, out)
+	}
+	if !strings.Contains(soakScript, part) {
+		t.Fatalf("soak.py doesn't contain %q", part)
+	}
+	run := soakRun{
+		remoteShape:     remoteShape{sources: 2, shards: 2, rows: 4, rowBytes: 100, ranks: 2, batch: 2},
+		script:          strings.Replace(soakScript, part, replacement, 1),
+		cacheSize:       2e6,
+		saveEvery:       5, // an epoch has 4 steps
+		validateEvery:   validateEvery,
+		lives:           2,
+		readingsPerLife: 3,
+	}
+	return run.measure(t.Context(), Config{Order: "shuffled", Dir: t.TempDir(), Soak: Soak{Time: time.Nanosecond, Python: python}})
+}
+
+const resumeLine = `loader.load_state_dict(checkpoint["loader"])`
+
+func TestSoak(t *testing.T) {
+	results, err := tinySoak(t, 4, "", "")
+	if err != nil || len(results) != 5 {
+		t.Fatal(results, err)
+	}
+	for _, r := range results { // the run is too short to settle, so they needn't be flat
+		if r.Value <= 0 {
+			t.Errorf("nothing was measured: %+v", r)
+		}
+	}
+}
+
+func TestSoakFindsLeaks(t *testing.T) {
+	const leaks = resumeLine + `
+        shared = __import__("mmap").mmap(-1, 150_000_000)
+        np.frombuffer(shared, np.uint8)[::4096] = 1
+        descriptors = [os.dup(0) for _ in range(200)]
+        Path(os.environ["SHARDFEED_CACHE"], "leak").write_bytes(bytes(3_000_000))`
+	results, err := tinySoak(t, 1e9, resumeLine, leaks)
+	if err != nil || len(missed(results...)) != 4 {
+		t.Errorf("got %+v, %v; want 4 missed targets", results, err)
+	}
+}
+
+func TestSoakFindsWrongRows(t *testing.T) {
+	for _, c := range []struct{ part, replacement, want string }{
+		{resumeLine, `step = 5`, "rank 1: step 5 has other samples than in an unbroken run"},
+		{"np.frombuffer(data, np.uint8)", "np.frombuffer(data[:50] + bytes(50), np.uint8)", "has ended (exit status 1)"},
+	} {
+		if _, err := tinySoak(t, 1e9, c.part, c.replacement); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("with %s: error %v, want %q", c.replacement, err, c.want)
+		}
+	}
+}

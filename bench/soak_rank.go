@@ -1,0 +1,183 @@
+package bench
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	pipe "github.com/shardfeed/shardfeed/pipeline"
+)
+
+// soakJob is the argument of soak.py.
+type soakJob struct {
+	Sources                  []string
+	Weights                  []float64
+	Validation               string
+	ValidationStart          int // the number of the first sample of Validation in the store
+	Rows                     int // of a shard
+	Order                    string
+	Seed                     uint64
+	Batch, Rank, World       int
+	SaveEvery, ValidateEvery int
+	Checkpoint               string
+}
+
+// soakRank starts and kills the Python process of one rank. It compares each step that the process
+// prints with the step of an unbroken run.
+type soakRank struct {
+	number    int
+	args, env []string
+	processes *family
+	fail      context.CancelCauseFunc // ends the measure
+
+	unbroken *pipe.Pipeline // for its plan only
+	expected []uint32       // the CRC-32 of each step's samples
+	epochs   int            // in expected
+
+	// These belong to the current process.
+	kill    func() // sends SIGKILL and waits
+	output  bytes.Buffer
+	steps   atomic.Int64
+	stepped chan struct{}
+}
+
+// newRank returns a rank that mixes all sources of a store, and validates on some of their shards.
+// The caller closes it.
+func (run soakRun) newRank(ctx context.Context, c Config, s *store, number int) (*soakRank, error) {
+	const validationShards = 2
+	job := soakJob{
+		Validation:      s.shardRange(s.copies-validationShards, s.copies),
+		ValidationStart: (s.copies - validationShards) * s.rows,
+		Rows:            s.rows,
+		Order:           c.remoteOrder(),
+		Seed:            c.Seed,
+		Batch:           run.batch,
+		Rank:            number,
+		World:           run.ranks,
+		SaveEvery:       run.saveEvery,
+		ValidateEvery:   run.validateEvery,
+		Checkpoint:      filepath.Join(s.dir, fmt.Sprintf("checkpoint-%d.json", number)),
+	}
+	for source := range run.sources {
+		job.Sources = append(job.Sources, s.index(source))
+		job.Weights = append(job.Weights, float64(source+1))
+	}
+	text, err := json.Marshal(job)
+	if err != nil {
+		return nil, err
+	}
+	r := &soakRank{number: number, kill: func() {}, stepped: make(chan struct{}, 1)}
+	script := filepath.Join(s.dir, fmt.Sprintf("soak_%d.py", number))
+	if err := os.WriteFile(script, []byte(run.script), 0o666); err != nil {
+		return nil, err
+	}
+	r.args = []string{cmp.Or(c.Soak.Python, "python3"), script, string(text)}
+	r.env = append(os.Environ(), "SHARDFEED_CACHE="+s.cache(), fmt.Sprint("SHARDFEED_CACHE_SIZE=", run.cacheSize))
+	r.env = append(r.env, localRank(number, run.ranks)...)
+	if c.Soak.Command != "" {
+		r.env = append(r.env, "SHARDFEED_COMMAND="+c.Soak.Command)
+	}
+	cfg := pipe.Config{Order: job.Order, Seed: job.Seed, BatchSize: job.Batch, Rank: job.Rank, World: job.World}
+	cfg.Cache = filepath.Join(s.dir, "plan-cache")
+	r.unbroken, err = mixtureOf(job.Sources, job.Weights).Open(ctx, cfg)
+	return r, err
+}
+
+// start starts a process, which resumes from the rank's checkpoint.
+func (r *soakRank) start(ctx context.Context) error {
+	r.output.Reset()
+	r.steps.Store(0)
+	ctx, cancel := context.WithCancel(ctx)
+	cmd := exec.CommandContext(ctx, r.args[0], r.args[1:]...)
+	cmd.Env = r.env
+	cmd.Stdout = r
+	cmd.Stderr = os.Stderr
+	cmd.WaitDelay = time.Second // its forks have the pipe too
+	if err := cmd.Start(); err != nil {
+		cancel()
+		return fmt.Errorf("%w: name a Python that has the package shardfeed with --python", err)
+	}
+	r.processes.add(cmd.Process.Pid)
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		_ = cmd.Wait() // it never ends by itself, so any status is a failure
+		if ctx.Err() == nil {
+			r.fail(fmt.Errorf("rank %d has ended (%v): see its messages above", r.number, cmd.ProcessState))
+		}
+	}()
+	r.kill = func() {
+		r.processes.members() // so that its children stay members
+		cancel()
+		<-ended
+	}
+	return nil
+}
+
+func (r *soakRank) close() {
+	r.kill()
+	r.unbroken.Close()
+}
+
+// Write takes the output of the process, and checks each complete line.
+func (r *soakRank) Write(text []byte) (int, error) {
+	r.output.Write(text)
+	for bytes.Contains(r.output.Bytes(), []byte("\n")) {
+		line, _ := r.output.ReadString('\n')
+		if err := r.check(line); err != nil {
+			r.fail(fmt.Errorf("rank %d: %w", r.number, err))
+			return 0, err
+		}
+		r.steps.Add(1)
+		select {
+		case r.stepped <- struct{}{}:
+		default:
+		}
+	}
+	return len(text), nil
+}
+
+func (r *soakRank) check(line string) error {
+	var step, sum uint32
+	if _, err := fmt.Sscanln(line, &step, &sum); err != nil {
+		return fmt.Errorf("it printed %q instead of a step", line)
+	}
+	for int(step) >= len(r.expected) {
+		for planned := range r.unbroken.Plan().Epoch(r.epochs, 0) {
+			var samples []byte
+			for _, sample := range planned.Samples {
+				samples = binary.LittleEndian.AppendUint64(samples, uint64(sample))
+			}
+			r.expected = append(r.expected, crc32.ChecksumIEEE(samples))
+		}
+		r.epochs++
+	}
+	if sum != r.expected[step] {
+		return fmt.Errorf("step %d has other samples than in an unbroken run", step)
+	}
+	return nil
+}
+
+// awaitSteps waits for the next step, and until the current process has taken at least n.
+func (r *soakRank) awaitSteps(ctx context.Context, n int) error {
+	goal := max(int64(n), r.steps.Load()+1)
+	for r.steps.Load() < goal {
+		select {
+		case <-r.stepped:
+		case <-time.After(soakPatience):
+			return fmt.Errorf("rank %d has taken no step for %v", r.number, soakPatience)
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
