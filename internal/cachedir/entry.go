@@ -27,7 +27,7 @@ const (
 	copyKind = "datasets"
 
 	entryFiles = `about\.json|source\.json|notes\.log|plan-[0-9a-f]{16}\.json|window-\d+|\.about-\d+|CACHEDIR\.TAG|lock-build/(\.lock)?|` + atomicdir.TempFile
-	chunkFiles = owned.Table + `|columns\.json|warnings\.json|key|\.seal|\.lock`
+	chunkFiles = owned.Table + `|columns\.json|warnings\.json|key|download|\.seal|\.lock`
 	chunkDirs  = `columns|\.columns\.tmp-\w{8}|\d{5,}(-\d+)?/(shards(-again)?|\.shards(-again)?\.tmp-\w{8})`
 	copyFiles  = `data-\d{5,}-of-\d{5,}\.arrow|state\.json|dataset_info\.json|\.seal`
 )
