@@ -26,6 +26,7 @@ type Dir struct {
 	Volatile bool
 
 	lock *os.File // lock file in the directory; nil if the system has no locks
+	kept bool
 }
 
 // New creates a temporary directory for target, and the parent directories if
@@ -88,6 +89,8 @@ func sweep(parent, prefix string) error {
 // files must already be synced, unless the directory is volatile. It replaces an
 // empty directory. If target is a file or a directory with files, the error is
 // fs.ErrExist. If Rename fails, the caller must call Remove.
+//
+// If the file system can't rename the directory, see Move. After ErrKept, Remove removes nothing.
 func (d *Dir) Rename(target string) error {
 	if err := d.forget(); err != nil {
 		return err
@@ -101,10 +104,31 @@ func (d *Dir) Rename(target string) error {
 	if _, err := os.Lstat(target); err == nil {
 		return fmt.Errorf("%s already exists: %w", target, fs.ErrExist)
 	}
-	if err := os.Rename(d.Name, target); err != nil {
+	if err := d.move(target); err != nil {
 		return err
 	}
 	return errors.Join(d.sync(filepath.Dir(target)), d.unlock())
+}
+
+func (d *Dir) move(target string) error {
+	err := rename(d.Name, target)
+	if !cannotRename(err) {
+		return err
+	}
+	if d.Volatile { // other processes take a directory of the cache for complete
+		return fmt.Errorf("the file system of %s can't rename a directory (%v), like many mounts of buckets: set SHARDFEED_CACHE to a directory on a local disk", target, cause(err))
+	}
+	_ = d.unlock() // a mount may keep an open file that was removed under a hidden name
+	err = Move(d.Name, target)
+	d.kept = errors.Is(err, ErrKept)
+	return err
+}
+
+// End is Remove, unless err is ErrKept. Then the directory stays, and New doesn't remove it later.
+// It suits a directory that has others in it.
+func (d *Dir) End(err error) error {
+	d.kept = d.kept || errors.Is(err, ErrKept)
+	return d.Remove()
 }
 
 func (d *Dir) sync(dir string) error {
@@ -116,6 +140,9 @@ func (d *Dir) sync(dir string) error {
 
 // Remove removes the directory and its files.
 func (d *Dir) Remove() error {
+	if d.kept {
+		return errors.Join(d.forget(), d.unlock())
+	}
 	// Remove the lock file first, so that nobody who waits for it takes it for
 	// a lock on the directory. Then close it, because NFS keeps open files.
 	return errors.Join(d.forget(), d.unlock(), os.RemoveAll(d.Name))

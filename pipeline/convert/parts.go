@@ -42,12 +42,15 @@ func (c *conversion) partsDir() string { return job.Dir(c.out, ".parts") }
 
 // run writes this process's share of the shards. It reports whether the output is complete.
 func (c *conversion) run(ctx context.Context) (complete bool, err error) {
+	if err := atomicdir.Check(c.out); err != nil {
+		return false, err
+	}
 	hidden := &atomicdir.Dir{Name: c.partsDir()}
 	if c.parts == 1 {
 		if hidden, err = atomicdir.New(c.out); err != nil {
 			return false, err
 		}
-		defer hidden.Remove() // it is gone after Rename
+		defer func() { _ = hidden.End(err) }() // it is gone after Rename
 	}
 	return job.Run(job.Steps{
 		Finished: func() (bool, error) { return c.parts > 1 && c.plan.check(c.out) == nil, nil },

@@ -80,7 +80,7 @@ func refuse(format string, args ...any) error { return Refusal{fmt.Errorf(format
 //
 // Unless the part is done, its rows follow: blocks up to an empty one, or an Arrow IPC stream if
 // the first line has "arrow".
-func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, answers io.Writer) error {
+func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, answers io.Writer) (err error) {
 	p := &part{out: out, in: bufio.NewReaderSize(input, 1<<20), answers: answers}
 	var request struct {
 		Job   *Job
@@ -89,18 +89,21 @@ func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, a
 	if err := readLine(p.in, &request); err != nil {
 		return err
 	}
+	if err := atomicdir.Check(out); err != nil {
+		return err
+	}
 	if request.Job != nil {
 		p.Job, p.work = *request.Job, job.Dir(out, ".writing")
 	} else {
-		temp, err := atomicdir.New(out)
-		if err != nil {
+		var temp *atomicdir.Dir
+		if temp, err = atomicdir.New(out); err != nil {
 			return err
 		}
-		defer temp.Remove() // if this fails, the next write removes it
+		defer func() { _ = temp.End(err) }() // if this fails, the next write removes it
 		p.Job, p.work = Job{Parts: 1, temporary: true}, temp.Name
 	}
 	p.rowsPerShard, p.arrow = rowsPerShard, request.Arrow
-	_, err := job.Run(job.Steps{
+	_, err = job.Run(job.Steps{
 		Finished: p.finished,
 		Work:     func() error { return p.write(ctx) },
 		Join:     func() (bool, error) { return p.join(ctx) },

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -165,7 +166,7 @@ func (p *part) rewrite(ctx context.Context) (err error) {
 	if err := t.writer.Close(); err != nil {
 		return err
 	}
-	if err := os.Rename(dir, old); err != nil {
+	if err := atomicdir.Move(dir, old); err != nil {
 		return err
 	}
 	t.writer, err = p.create(dir, p.all.Columns)

@@ -1,0 +1,112 @@
+package atomicdir
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+// ErrKept marks the error of Rename if the file system can't move the files. They stay where they are.
+var ErrKept = errors.New("the written files are kept")
+
+// rename is os.Rename. Tests replace it.
+var rename = os.Rename
+
+// cannotRename reports whether an error is a file system's refusal to rename. Mounts of buckets
+// can't rename directories, or only small ones. gcsfuse then answers EMFILE.
+func cannotRename(err error) bool {
+	return errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EXDEV)
+}
+
+// Check returns an error if no directory can be renamed to target. Call it before the work. It
+// leaves other problems, such as a target that exists, to the work.
+func Check(target string) error {
+	if entries, _ := os.ReadDir(target); len(entries) > 0 {
+		return nil
+	}
+	d, err := New(target)
+	if err != nil {
+		return nil
+	}
+	defer d.Remove()
+	// Linux compares the mounts before it looks for the file, so this changes nothing.
+	err = rename(filepath.Join(d.Name, "none"), filepath.Join(target, "none"))
+	if info, _ := os.Lstat(target); info != nil && info.IsDir() && errors.Is(err, syscall.EXDEV) {
+		return fmt.Errorf("can't write to %s, since the output would replace this mount point: name a new directory inside it", target)
+	}
+	trial := filepath.Join(d.Name, "trial")
+	if os.Mkdir(trial, 0o777) != nil || os.WriteFile(filepath.Join(trial, "file"), nil, 0o666) != nil {
+		return nil
+	}
+	if err := rename(trial, trial+"-renamed"); cannotRename(err) {
+		return fmt.Errorf("can't write to %s, since its file system can't rename a directory (%v), like many mounts of buckets: write to a local disk, and copy or upload the result; for gcsfuse, you can also set --rename-dir-limit", target, cause(err))
+	}
+	return nil
+}
+
+// cause returns the text of an error of rename, without the paths.
+func cause(err error) string {
+	if link, ok := errors.AsType[*os.LinkError](err); ok {
+		err = link.Err
+	}
+	return fmt.Sprintf("it answers %q", err)
+}
+
+// Move renames a directory. If the file system refuses, Move moves each file, which isn't atomic.
+// If that fails too, the error is ErrKept.
+func Move(from, to string) error {
+	if err := rename(from, to); !cannotRename(err) {
+		return err
+	}
+	if err := os.Mkdir(to, 0o777); errors.Is(err, fs.ErrExist) { // another process was faster
+		return err
+	}
+	if err := moveFiles(from, to); err != nil {
+		return fmt.Errorf("the file system of %s can't rename a directory or its files (%v): %w in %s: move them yourself, and write to a local disk next time", to, cause(err), ErrKept, from)
+	}
+	_ = os.RemoveAll(from) // it has only empty directories
+	return nil
+}
+
+func moveFiles(from, to string) error {
+	var files []string
+	err := fs.WalkDir(os.DirFS(from), ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if entry.IsDir() {
+			return os.MkdirAll(filepath.Join(to, name), 0o777)
+		}
+		files = append(files, name)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	slices.SortStableFunc(files, func(a, b string) int { return cmp.Compare(moveOrder(a), moveOrder(b)) })
+	for _, name := range files {
+		if err := rename(filepath.Join(from, name), filepath.Join(to, name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// moveOrder makes sure that nobody takes a half-moved directory for a smaller table. Readers refuse
+// an index.json whose shards are missing, so it goes first. Hidden files say that a job is
+// complete, so they go last.
+func moveOrder(name string) int {
+	switch base := filepath.Base(name); {
+	case base == "index.json":
+		return 0
+	case !strings.HasPrefix(base, "."):
+		return 1
+	}
+	return 2
+}
