@@ -62,7 +62,7 @@ func (s *Set) group(strategy groups.Strategy, size int) (*Set, error) {
 
 // planned returns the groups of a plan for the set's rows.
 func (s *Set) planned(cfg groups.Config) (*Set, error) {
-	plan, err := groups.Open(cfg.Options.Context, cfg)
+	plan, err := s.openPlan(cfg)
 	if err != nil {
 		return nil, err
 	}

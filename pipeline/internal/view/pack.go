@@ -148,12 +148,13 @@ func (t *table) likeTokens(column string) (bool, error) {
 			return true, nil
 		}
 	}
-	n := min(t.Len(), max(16, min(rows[shard], 1024)))
-	tokens, err := t.LengthsIn(ctx, t.tokens, 0, n)
+	first := t.firstReadable()
+	n := min(t.Len()-first, max(16, min(rows[shard], 1024)))
+	tokens, err := t.LengthsIn(ctx, t.tokens, first, first+n)
 	if err != nil {
 		return false, err
 	}
-	lengths, err := t.firstLengths(column, n)
+	lengths, err := t.lengthsFrom(column, first, n)
 	votes := 0
 	for i, length := range lengths {
 		if length != tokens[i] {
@@ -165,14 +166,14 @@ func (t *table) likeTokens(column string) (bool, error) {
 	return votes >= 0, err
 }
 
-// firstLengths returns the lengths of the first n rows. Bytes have to be read, so it takes fewer.
-func (t *table) firstLengths(column string, n int) ([]int, error) {
+// lengthsFrom returns the lengths of n rows from first on. Bytes have to be read, so it takes fewer.
+func (t *table) lengthsFrom(column string, first, n int) ([]int, error) {
 	if isList(t.Columns()[index(t.Columns(), column)]) {
-		return t.LengthsIn(t.opts.Context, column, 0, n)
+		return t.LengthsIn(t.opts.Context, column, first, first+n)
 	}
 	lengths := make([]int, min(n, 16))
 	for row := range lengths {
-		b, err := t.Read(t.opts.Context, batch.Step{Samples: []int{row}})
+		b, err := t.Read(t.opts.Context, batch.Step{Samples: []int{first + row}})
 		if err != nil {
 			return nil, err
 		}
