@@ -24,8 +24,8 @@ func Ensure(ctx context.Context, lock Lock, use func() error, build func(useErr 
 	if use() == nil {
 		return nil
 	}
-	unlock, err := lock.Acquire(ctx)
-	if err != nil {
+	unlock, err := lock.acquire(ctx, func() bool { return use() == nil })
+	if unlock == nil {
 		return explainMount(filepath.Dir(lock.Dir), err)
 	}
 	defer unlock()
@@ -81,44 +81,74 @@ const maxRemovals = 50
 // Acquire waits until it has the lock, or until ctx ends. It fails if the process that has the lock
 // stays stopped.
 func (l Lock) Acquire(ctx context.Context) (unlock func(), err error) {
-	dir := Absolute(l.Dir)
-	holder := holder{lock: l}
+	return l.acquire(ctx, func() bool { return false })
+}
+
+// acquire is like Acquire, but calls done each time that another process has released the lock. If
+// that returns true, it returns nil and no error. So the waiters don't take the lock one by one.
+func (l Lock) acquire(ctx context.Context, done func() bool) (unlock func(), err error) {
+	l.Dir = Absolute(l.Dir)
+	holder := holder{lock: l, looked: time.Now()}
 	for removals := 0; ; {
-		if _, taken := locked.LoadOrStore(dir, true); !taken {
-			err := l.try(dir)
-			noLocks := errors.Is(err, errors.ErrUnsupported)
-			if noLocks && runtime.GOOS == "linux" {
-				l.warn(fmt.Sprintf("the cache %s is on a file system without locks, so each process fetches the shards by itself: set SHARDFEED_CACHE to a directory on a local disk", filepath.Dir(filepath.Dir(dir))))
-			}
-			if err == nil || noLocks {
-				return func() {
-					atomicdir.RemoveLocked(dir)
-					locked.Delete(dir)
-				}, nil
-			}
-			locked.Delete(dir)
-			busy := errors.Is(err, atomicdir.ErrBusy)
-			justRemoved := errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
-			removals++
-			if busy {
-				removals = 0
-			}
-			if !busy && (!justRemoved || removals > maxRemovals) {
+		unlock, err := l.tryOnce()
+		switch {
+		case unlock != nil:
+			return unlock, nil
+		case errors.Is(err, atomicdir.ErrBusy):
+			removals = 0
+			if err := holder.await(ctx, err); err != nil {
 				return nil, err
 			}
-			if busy {
-				if err := holder.check(err); err != nil {
-					return nil, err
-				}
+			if done() {
+				return nil, nil
 			}
+			continue
+		case errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist):
+			removals++
+			if removals > maxRemovals {
+				return nil, err
+			}
+		case err != nil:
+			return nil, err
 		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
+		if err := pause(ctx); err != nil {
+			return nil, err
 		}
 	}
 }
+
+// pause waits between two attempts. It fails if ctx ends.
+func pause(ctx context.Context) error {
+	select {
+	case <-time.After(20 * time.Millisecond):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// tryOnce takes the lock if it is free. It returns nil and no error if this process has it.
+func (l Lock) tryOnce() (unlock func(), err error) {
+	if _, taken := locked.LoadOrStore(l.Dir, true); taken {
+		return nil, nil
+	}
+	err = l.lockDir()
+	noLocks := errors.Is(err, errors.ErrUnsupported)
+	if err != nil && !noLocks {
+		locked.Delete(l.Dir)
+		return nil, err
+	}
+	if noLocks && runtime.GOOS == "linux" {
+		l.warn(fmt.Sprintf("the cache %s is on a file system without locks, so each process fetches the shards by itself: set SHARDFEED_CACHE to a directory on a local disk", l.root()))
+	}
+	return func() {
+		atomicdir.RemoveLocked(l.Dir)
+		locked.Delete(l.Dir)
+	}, nil
+}
+
+// root returns the directory of the cache, for the lock of an entry.
+func (l Lock) root() string { return filepath.Dir(filepath.Dir(l.Dir)) }
 
 func (l Lock) warn(message string) {
 	if l.Warn != nil {
@@ -126,12 +156,12 @@ func (l Lock) warn(message string) {
 	}
 }
 
-func (l Lock) try(dir string) error {
+func (l Lock) lockDir() error {
 	if err := l.CreateParent(); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(dir, 0o777); err != nil {
+	if err := os.MkdirAll(l.Dir, 0o777); err != nil {
 		return err
 	}
-	return atomicdir.TryLock(dir)
+	return atomicdir.TryLock(l.Dir)
 }

@@ -101,7 +101,7 @@ func (l *ledger) countEntry(e Entry) (bytes int64) {
 // removeAbandoned removes the temporary directory of a chunk if its writer was killed: it has a lock
 // file, which nobody has locked. See atomicdir.Dir.
 func removeAbandoned(dir string) {
-	release, locked := flockIfFree(filepath.Join(dir, ".lock"))
+	release, locked := flockIfFree(filepath.Join(dir, lockFile))
 	defer release()
 	if locked {
 		_ = chunkLayout.List(dir).Remove() // or else the next count does

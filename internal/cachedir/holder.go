@@ -3,6 +3,7 @@ package cachedir
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,6 +11,8 @@ import (
 )
 
 const (
+	lockFile = ".lock" // in a directory that package atomicdir locks
+
 	// stoppedWarning is how long a process must be stopped to be named. Profilers stop one briefly.
 	stoppedWarning = time.Second
 	stoppedTimeout = 5 * time.Minute
@@ -26,15 +29,31 @@ type holder struct {
 	warned     bool
 }
 
+// await waits until the lock seems free. busy is the error of the attempt to take it.
+func (h *holder) await(ctx context.Context, busy error) error {
+	for {
+		if err := h.check(busy); err != nil {
+			return err
+		}
+		if err := pause(ctx); err != nil {
+			return err
+		}
+		release, held := tryFlock(filepath.Join(h.lock.Dir, lockFile), true) // far cheaper than an attempt
+		release()
+		if !held {
+			return nil
+		}
+	}
+}
+
 // check reports the wait for the holder. It fails if that has been stopped for the lock's Timeout.
-// busy is the error of the attempt to take the lock.
 func (h *holder) check(busy error) error {
 	if time.Since(h.looked) >= holderInterval {
 		h.look()
 	}
 	why := busy.Error()
 	if h.pid != 0 {
-		why = fmt.Sprintf("process %d is stopped, and blocks a part of the cache %s", h.pid, filepath.Dir(filepath.Dir(h.lock.Dir)))
+		why = fmt.Sprintf("process %d is stopped, and blocks a part of the cache %s", h.pid, h.lock.root())
 	}
 	if h.lock.Waiting != nil {
 		h.lock.Waiting(why)
@@ -66,7 +85,7 @@ func (h *holder) look() {
 // signal or a debugger has stopped it. Otherwise it returns 0.
 func stoppedHolder(dir string) (pid int) {
 	var host string
-	if _, err := fmt.Sscanf(string(readRegular(dir, ".lock")), "process %d on %s", &pid, &host); err != nil { // as atomicdir writes it
+	if _, err := fmt.Sscanf(string(readRegular(dir, lockFile)), "process %d on %s", &pid, &host); err != nil { // as atomicdir writes it
 		return 0
 	}
 	if own, _ := os.Hostname(); host != own {

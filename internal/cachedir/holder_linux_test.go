@@ -90,3 +90,28 @@ func TestCacheOnMountedBucket(t *testing.T) {
 		t.Errorf("without locks, the warning is %q", warning)
 	}
 }
+
+// Callers that have waited for another process use its result, without taking the lock in turn.
+func TestWaitersSkipTheLock(t *testing.T) {
+	lock := testLock(t)
+	name := filepath.Join(lock.Dir, lockFile)
+	must(t, os.MkdirAll(lock.Dir, 0o777), os.WriteFile(name, nil, 0o666))
+	release, _ := tryFlock(name, false)
+	attempts, waits := 0, 0
+	useErr := os.ErrNotExist
+	lock.CreateParent = func() error {
+		attempts++
+		return nil
+	}
+	lock.Waiting = func(string) {
+		waits++
+		if waits == 3 {
+			useErr = nil
+			release()
+		}
+	}
+	err := Ensure(t.Context(), lock, func() error { return useErr }, func(err error) error { return err })
+	if err != nil || attempts != 1 {
+		t.Errorf("%d attempts to lock: %v", attempts, err)
+	}
+}
