@@ -6,8 +6,9 @@ import os
 import random
 import re
 import weakref
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
+from operator import methodcaller
 from typing import Any
 
 import numpy
@@ -17,6 +18,7 @@ from .._feed.calls import Ended
 from .._feed.layout import Layout
 from .._feed.process import Feed
 from .._feed.rows import decode
+from .._feed.tables import Table
 from .._options import images as image_options
 from .._options.checks import integer
 from .._options.reading import fill_of
@@ -49,7 +51,7 @@ class Dataset:
 
     def _describe(self, files: Files, table: Any) -> None:
         self._files, self._table = files, table
-        self._feed: Feed | None = None
+        self._feed: Table | None = None
         self._skipped: set[int] = set()
 
     def __len__(self) -> int:
@@ -166,13 +168,14 @@ class Dataset:
     def __getstate__(self) -> dict[str, Any]:
         return {**vars(self), "_feed": None}
 
-    def _open(self) -> Feed:
-        """Return the process. Forks share it."""
+    def _open(self) -> Table:
+        """Return the open data. Forks share it."""
         feed = self._feed
         if feed is None:
             feed = _row_feed(self._files)
             weakref.finalize(self, feed.close)
             if self._table and feed.table["rows"] != self._table["rows"]:
+                feed.close()
                 raise OSError(f"the data had {self._table['rows']} rows, and now it has {feed.table['rows']}: make the Dataset again")
             self._feed, self._table = feed, feed.table
         return feed
@@ -180,7 +183,7 @@ class Dataset:
     def _read(self, indices: Iterable[int]) -> list[Any]:
         numbers = row_numbers(indices, self._table["rows"])
         if self._table["buckets"]:
-            return [self._rows(self._open().calls().resolve([bucket])[0]) for bucket in numbers]
+            return [self._rows(self._ask(methodcaller("resolve", [bucket]))[0]) for bucket in numbers]
         return self._rows(numbers)
 
     def _rows(self, numbers: list[int]) -> list[dict[str, Any]]:
@@ -191,11 +194,17 @@ class Dataset:
         options = self._files.options
         # There is no epoch here, so random crops and flips follow the generator that loaders seed.
         epoch = random.getrandbits(31) if image_options.is_random(options) else 0
+        return decode(self._ask(methodcaller("rows", epoch, 0, numbers)))
+
+    def _ask(self, call: Callable[[Table], Any]) -> Any:
+        """Make a call. Open the data again if its process has ended, or if the parent of this fork has closed it."""
+        feed = self._open()
         try:
-            return decode(self._open().calls().rows(epoch, 0, numbers))
+            return call(feed)
         except Ended:
             self._feed = None
-        return decode(self._open().calls().rows(epoch, 0, numbers))
+            feed.close()
+        return call(self._open())
 
     def _good(self, rows: Any, k: int, number: int) -> Any:
         """Return rows[k], or the next good row as far as skip_bad allows."""
@@ -231,7 +240,7 @@ def _shard_sizes(files: Files) -> Any:
     A split keeps them. A Loader's options can change how tiny files are joined, and its parts would then overlap.
     """
     with closing(_row_feed(files)) as feed:
-        return numpy.array(feed.calls().call({"Units": True}) or [], "int64")
+        return numpy.array(feed.call({"Units": True}) or [], "int64")
 
 
 def _epoch_length(length: int | None) -> int:
@@ -255,8 +264,8 @@ def _apply(name: str, sets: Iterable[Any], **arguments: Any) -> Dataset:
         return Dataset._of(files, feed.table)
 
 
-def _row_feed(files: Files) -> Feed:
-    feed = Feed({**files.request(), "AsRows": True, "OwnSampler": True}, files.folder, warned=files.warned)
+def _row_feed(files: Files) -> Table:
+    feed = Table({**files.request(), "AsRows": True, "OwnSampler": True}, files.folder, files.warned)
     files.remember(iter(feed.table.pop("snapshots")))
     return feed
 

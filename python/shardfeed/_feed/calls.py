@@ -7,27 +7,57 @@ import os
 import socket
 import struct
 import threading
-from collections.abc import Sequence
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 from .._options.warning import warn
 from .arrays import ARRAY, Message
 
-_RESULT, _FAILURE, _WARNING = 0, 1, 2
-_ERRORS = {"missing": FileNotFoundError, "value": ValueError, "data": OSError}
+_RESULT, _FAILURE, _WARNING, _WAITING = 0, 1, 2, 4
+
+Warn = Callable[[str], None]
 
 
 class Ended(RuntimeError):
-    """The Go process has ended."""
+    """The Go process has ended, or has closed the table."""
 
 
-class Calls:
+_ERRORS = {"missing": FileNotFoundError, "value": ValueError, "data": OSError, "closed": Ended}
+
+
+class Caller(ABC):
+    """The calls that a table answers."""
+
+    @abstractmethod
+    def exchange(self, request: dict[str, Any], warn: Warn | None = None) -> bytearray:
+        """Return the result of a call, or raise its error. If warn is set, it gets the warnings in place of the user."""
+
+    def call(self, request: dict[str, Any]) -> Any:
+        """Return the result of a call that is answered in JSON."""
+        return json.loads(self.exchange(request))
+
+    def rows(self, epoch: int, index: int, samples: Sequence[int], warnings: list[str] | None = None) -> bytearray:
+        """Return the rows of a step, for rows.decode. If warnings is a list, it gets them in place of the user."""
+        return self.exchange({"Rows": {"Epoch": epoch, "Index": index, "Samples": samples}}, None if warnings is None else warnings.append)
+
+    def resolve(self, samples: Sequence[int]) -> tuple[list[int], list[int] | None]:
+        """Return the rows of some samples, which may be buckets, and their sources."""
+        step = self.call({"Resolve": {"Samples": samples}})
+        return step["Samples"] or [], step["Sources"]
+
+
+class Calls(Caller):
     """A socket for calls. Threads may share it, and processes may not."""
 
     def __init__(self, end: socket.socket, warned: set[str]) -> None:
         self._warned = warned
         end.settimeout(None)  # the program may have set a default
         self.socket, self._pid, self._lock = end, os.getpid(), threading.Lock()
+        self._timeout = 0.0
+        self._timed_out: Callable[[str], Exception] = TimeoutError
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Calls, (self.socket, self._warned)
@@ -36,33 +66,15 @@ class Calls:
         """Report whether this process has made the socket, and no call was interrupted."""
         return self._pid == os.getpid() and self.socket.fileno() >= 0
 
-    def call(self, request: dict[str, Any]) -> Any:
-        """Return the result of a call that is answered in JSON."""
-        return json.loads(self._exchange(request))
+    def limit(self, timeout: float, timed_out: Callable[[str], Exception]) -> None:
+        """Make a call fail after so many seconds without progress. timed_out gets the cause that Go has named, and returns the error."""
+        self._timeout, self._timed_out = timeout, timed_out
 
-    def rows(self, epoch: int, index: int, samples: Sequence[int]) -> bytearray:
-        """Return the rows of a step, for rows.decode."""
-        return self._exchange({"Rows": {"Epoch": epoch, "Index": index, "Samples": samples}})
-
-    def resolve(self, samples: Sequence[int]) -> tuple[list[int], list[int] | None]:
-        """Return the rows of some samples, which may be buckets, and their sources."""
-        step = self.call({"Resolve": {"Samples": samples}})
-        return step["Samples"] or [], step["Sources"]
-
-    def _exchange(self, request: dict[str, Any]) -> bytearray:
+    def exchange(self, request: dict[str, Any], warn: Warn | None = None) -> bytearray:
         message = Message(request)
         with self._lock:
             try:
-                self.socket.sendall(message.text)
-                while True:
-                    kind, size = struct.unpack("=2q", self._receive(16))
-                    data = self._receive(size)
-                    if kind == ARRAY:
-                        message.send_array(self.socket, int(data))
-                    elif kind == _WARNING:
-                        warn_once(data.decode(errors="replace"), self._warned)
-                    else:
-                        break
+                kind, data = self._converse(message, warn or partial(warn_once, warned=self._warned))
             except BaseException as error:
                 self.socket.close()  # the rest of the answer would be taken for the next one
                 if isinstance(error, ConnectionError):
@@ -71,6 +83,39 @@ class Calls:
         if kind == _FAILURE:
             raise error_of(json.loads(data))
         return data
+
+    def _converse(self, message: Message, warn: Warn) -> tuple[int, bytearray]:
+        """Send a request, and return the kind and the data of its last answer."""
+        advanced, cause = time.monotonic(), ""
+        try:
+            self._wait_from(advanced)
+            self.socket.sendall(message.text)
+            while True:
+                kind, size = struct.unpack("=2q", self._receive(16))
+                data = self._receive(size)
+                if kind in (_RESULT, _FAILURE):
+                    return kind, data
+                if kind == ARRAY:
+                    message.send_array(self.socket, int(data))
+                    advanced = time.monotonic()
+                elif kind == _WARNING:
+                    warn(data.decode(errors="replace"))
+                elif kind == _WAITING:
+                    waiting = json.loads(data)
+                    cause = waiting["for"] or cause
+                    advanced = time.monotonic() if waiting["advanced"] else advanced
+                self._wait_from(advanced)
+        except socket.timeout:
+            if not self._timeout:  # a signal handler has raised it
+                raise
+            raise self._timed_out(cause) from None
+
+    def _wait_from(self, advanced: float) -> None:
+        if self._timeout:
+            left = advanced + self._timeout - time.monotonic()
+            if left <= 0:
+                raise socket.timeout
+            self.socket.settimeout(left)
 
     def _receive(self, size: int) -> bytearray:
         data, got = bytearray(size), 0

@@ -11,20 +11,20 @@ import os
 import select
 import socket
 import struct
-import subprocess
 import threading
 import time
 import weakref
 from contextlib import suppress
 from typing import Any, Deque, Dict, List, Optional, Set, Tuple
 
-from .. import _command
 from .calls import Calls, Ended, error_of, warn_once
+from .launch import connect, died, launch
 from .leases import Leases, free_pages
 
 _START, _END, _TAKEN, _SOCKET, _STEP = range(5)  # the messages to the process
 _MEMORY, _FAILED, _WARNING = -1, -2, -3  # the messages from it, instead of a stream
 
+_PATIENCE = 300  # seconds: the default of Go's shards.Options.Timeout
 _IN_A_LOOP = 4  # the most batches that are in use at once if a loop keeps none
 
 _two = struct.Struct("=2q").unpack_from
@@ -74,20 +74,11 @@ class Feed:
         self.broken = False
         self._calls: Optional[Calls] = None
         self.checked = time.monotonic()
-        program = os.path.abspath(_command.path())
-        self.socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        try:
-            with theirs:
-                self.process = subprocess.Popen(
-                    [program, "feed", str(theirs.fileno())],
-                    stdin=subprocess.DEVNULL,
-                    cwd=folder if os.access(folder, os.X_OK) else None,
-                    pass_fds=[theirs.fileno()],
-                    start_new_session=True,  # Ctrl-C is for Python
-                )
-        except BaseException:
-            self.socket.close()
-            raise
+        self.timeout = timeout
+        self.table: Dict[str, Any] = {}
+        if timeout:  # Go reads ahead, so it must outlast an outage that the loop is too busy to notice
+            options = {**options, "Timeout": int(1e9 * max(timeout, _PATIENCE))}
+        self.process, self.socket = launch(folder)
         try:
             self.socket.settimeout(timeout or None)
             self.table = self.calls().call({**options, "Parent": self.pid})
@@ -109,16 +100,31 @@ class Feed:
 
     def connect(self) -> Calls:
         """Return a new socket for calls. Forks can ask for one, too."""
-        ours, theirs = socket.socketpair()
-        with theirs, suppress(OSError):  # the first call reports that the process has ended
-            socket.send_fds(self.socket, [array.array("q", [_SOCKET])], [theirs.fileno()])
-        return Calls(ours, self.warned)
+        return connect(self.socket, self.warned, _SOCKET)
 
     def calls(self) -> Calls:
         """Return this process's socket for calls."""
         if self._calls is None or not self._calls.usable():
             self._calls = self.connect()
+            self._calls.limit(self.timeout, self._timed_out)
         return self._calls
+
+    def waiting(self) -> str:
+        """Say what the process waits for, after a timeout. Return "" if it doesn't wait."""
+        calls = self.connect()
+        calls.limit(5, lambda _: TimeoutError())
+        with calls.socket:
+            try:
+                return str(calls.call({"Waiting": True}))
+            except TimeoutError:
+                return f"the shardfeed process (pid {self.process.pid}), which doesn't answer"
+            except Ended:
+                return ""
+
+    def _timed_out(self, cause: str = "") -> RuntimeError:
+        doing = "read files" if self.table else "opened the data"
+        cause = self.waiting() if self.table else cause
+        return RuntimeError(f"the Loader timed out after {self.timeout:g} s while it {doing}{', waiting for ' if cause else ''}{cause}: raise timeout")
 
     def add_step(self, stream: Stream, samples: List[int]) -> None:
         """Give a stream the next step of the user's sampler."""
@@ -213,6 +219,7 @@ class Feed:
         self.socket.close()
         if self._calls is not None:
             self._calls.socket.close()
+            self._calls = None  # which refers to this Feed
         self._free_slots()
 
     def _free_slots(self) -> None:
@@ -280,7 +287,7 @@ class Feed:
         except ConnectionResetError:
             message = b""
         except socket.timeout:
-            raise RuntimeError(f"the Loader timed out after {self.socket.gettimeout():g} s while it read files: raise timeout") from None
+            raise self._timed_out() from None
         if not message:
             raise self._died()
         return message
@@ -292,10 +299,4 @@ class Feed:
             raise self._died() from None
 
     def _died(self) -> RuntimeError:
-        status = self.process.wait()
-        how = "was killed by signal %d" % -status if status < 0 else "ended with status %d" % status
-        return RuntimeError(
-            "the shardfeed process that reads the data (pid %d) %s: start the loop again, from "
-            "state_dict() if it should go on here; if signal 9 comes again, the machine may be out of memory"
-            % (self.process.pid, how)
-        )
+        return died(self.process, "start the loop again, from state_dict() if it should go on here")

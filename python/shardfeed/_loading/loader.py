@@ -78,7 +78,9 @@ class Loader:
             global generators of random, numpy and torch are seeded for each sample.
         collate_rows: A function from a list of rows to a batch.
         sampler, batch_sampler: The user's own. They alone decide what this rank reads.
-        worker_init_fn, timeout, multiprocessing_context: As in DataLoader.
+        worker_init_fn, multiprocessing_context: As in DataLoader.
+        timeout: The seconds to wait for a batch, or for progress while the data opens. Above 300,
+            it is also how long an outage of the store may last. 0 sets no limit of its own.
         persistent_workers: False starts new workers for each pass, which see changes to
             the Dataset.
         image_crop: "center" or "random". With image_size, "random" scales a random part
@@ -88,7 +90,8 @@ class Loader:
         fill: Values for nulls: {"age": 0, "name": "unknown"}, or one for all. Without
             it, nulls are an error. Null lists become empty.
         skip_bad: Leave out up to this many rows that can't be read. In place of an image
-            that can't be decoded comes the next good row.
+            that can't be decoded comes the next good row. It also covers the rows of a
+            shard that its store has lost: other rows of the same source replace them.
         types: For CSV files, the types of columns: {"zip": "string"}. Others have the
             type that fits all their values.
             In any format, "category" gives codes.

@@ -16,6 +16,7 @@ from .._batches.batch import Batch
 from .._batches.step import Step
 from .._data.bad_rows import may_skip, too_many
 from .._data.source import Source
+from .._feed.calls import warn_once
 from .._feed.process import Feed
 from .._options.warning import warn
 from .._workers import epochs, generators, main_module
@@ -69,7 +70,10 @@ class Runner:
                         warn(self.seed_warning)
                     if result.skipped:
                         self._count(result.skipped, source.skip_bad)
+                    if result.samples is not None:
                         step = step._replace(samples=result.samples)
+                    for message in result.warnings:
+                        warn_once(message, source.files.warned if source.files else set())
                     if isinstance(result.batch, Batch):
                         _label(result.batch, step, reader.tensors)
                     yield step, result.batch
@@ -102,7 +106,7 @@ class Runner:
                 return
             self._latest = weakref.ref(pool)
             with suppress(GeneratorExit):  # a break keeps the workers
-                yield from pool.map(steps, self._ahead)
+                yield from pool.map(steps, self._ahead, feed.waiting)
             keep = self._persistent
         finally:
             if pool is not None and not keep:

@@ -12,7 +12,7 @@ import socket
 import threading
 import time
 import weakref
-from collections.abc import Collection, Generator, Iterable, Iterator
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator
 from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Any
@@ -164,8 +164,11 @@ class Pool:
                     if worker.tasks.pop(ticket, None) is not None and cancel:
                         worker.post(ticket, None)
 
-    def map(self, steps: Iterator[Step], ahead: int) -> Generator[tuple[Step, Any], None, None]:
-        """Yield the result of each step in order, or raise its Failure. Each worker is some steps ahead."""
+    def map(self, steps: Iterator[Step], ahead: int, cause: Callable[[], str] = str) -> Generator[tuple[Step, Any], None, None]:
+        """Yield the result of each step in order, or raise its Failure. Each worker is some steps ahead.
+
+        After a timeout, cause says what the reads of the workers wait for, if they do.
+        """
         waiting: dict[int, Step] = {}
 
         def submit(count: int) -> None:
@@ -176,7 +179,7 @@ class Pool:
             submit(ahead * len(self.workers))
             while waiting:
                 ticket = next(iter(waiting))
-                result = self._result(ticket, waiting[ticket])
+                result = self._result(ticket, waiting[ticket], cause)
                 submit(1)
                 yield waiting.pop(ticket), result
                 del result
@@ -194,8 +197,10 @@ class Pool:
             owed = [ticket for worker in self.workers for ticket in worker.tasks]
             return bool(self._results) and min(self._results) < min(owed, default=math.inf)
 
-    def _result(self, ticket: int, step: Step) -> Any:
+    def _result(self, ticket: int, step: Step, cause: Callable[[], str]) -> Any:
         if not self.wait([ticket]):
+            if awaited := cause():
+                raise RuntimeError(f"the Loader timed out after {self._timeout:g} s while it read files, waiting for {awaited}: raise timeout")
             raise RuntimeError(f"the Loader timed out after {self._timeout:g} s: {self.hanging(step.number)}")
         result = self.take(ticket)
         if isinstance(result, Failure):

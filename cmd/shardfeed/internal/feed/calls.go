@@ -31,11 +31,15 @@ func newCaller(rights []byte) (c caller, err error) {
 // answer sends the result of a call, or its error.
 func (s *server) answer(c caller, result []byte, err error) {
 	if err != nil {
-		text, _ := json.Marshal(s.request.failure(err))
-		c.send(failureAnswer, text)
+		c.fail(s.request.failure(err))
 	} else {
 		c.send(resultAnswer, result)
 	}
+}
+
+func (c caller) fail(f Failure) {
+	text, _ := json.Marshal(f)
+	c.send(failureAnswer, text)
 }
 
 func (c caller) warn(text string) { c.send(warningAnswer, []byte(text)) }
@@ -45,8 +49,8 @@ func (c caller) send(kind int64, data []byte) {
 	_, _ = message.WriteTo(c.socket) // if Python has gone, the next read says so
 }
 
-// answerCalls answers until Python closes the socket or ctx ends.
-func (s *server) answerCalls(ctx context.Context, c caller) {
+// answerCalls passes each call to answer, until Python closes the socket or ctx ends.
+func (c caller) answerCalls(ctx context.Context, answer func(Call)) {
 	defer c.socket.Close()
 	defer context.AfterFunc(ctx, func() { c.socket.Close() })()
 	for {
@@ -54,17 +58,26 @@ func (s *server) answerCalls(ctx context.Context, c caller) {
 		if c.calls.Decode(&text) != nil {
 			return
 		}
-		result, err := s.call(ctx, text)
-		s.warnings.flush(c.warn)
-		s.answer(c, result, err)
+		var call Call
+		if err := json.Unmarshal(text, &call); err != nil {
+			c.fail(new(Request).failure(refusal{err}))
+			continue
+		}
+		answer(call)
 	}
 }
 
-func (s *server) call(ctx context.Context, text []byte) ([]byte, error) {
-	var c Call
-	switch err := json.Unmarshal(text, &c); {
-	case err != nil:
-		return nil, refusal{err}
+// answerCall sends the warnings that wait, and the result of a call.
+func (s *server) answerCall(ctx context.Context, c caller, call Call) {
+	result, err := s.call(ctx, call)
+	s.warnings.flush(c.warn)
+	s.answer(c, result, err)
+}
+
+func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
+	switch {
+	case c.Waiting:
+		return json.Marshal(s.waits.cause())
 	case c.Resume != nil:
 		epoch, skip, err := s.pipeline.Resume(*c.Resume)
 		if err != nil {

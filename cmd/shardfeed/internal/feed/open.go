@@ -30,12 +30,12 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 		return false
 	}
 	if r.Parent != 0 {
-		go func() {
-			awaitExit(r.Parent)
-			os.Exit(0) // a forked child may hold the socket open
-		}()
+		go exitWith(r.Parent)
 	}
 	shown := show(&r.Options)
+	if r.Timeout != 0 {
+		s.waits.follow(&r.Options, c)
+	}
 	s.warnings.sendTo(c.warn)
 	r.Warn = func(message string) { s.warnings.add(r.inPython(message)) }
 	err := s.open(ctx)
@@ -51,6 +51,12 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 	table, err := json.Marshal(s.table)
 	s.answer(c, table, err)
 	return err == nil
+}
+
+// exitWith ends this process when another has ended. Its forks may hold the socket open.
+func exitWith(parent int) {
+	awaitExit(parent)
+	os.Exit(0)
 }
 
 // open opens the pipeline and describes it in s.table.

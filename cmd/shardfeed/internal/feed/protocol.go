@@ -26,6 +26,11 @@
 // length, and then that many bytes. The first call on the first socket is a [Request], and its
 // result a [Table]. Before that result, the process may ask for the values of each [Array]. Each
 // later call is a [Call]. Python's workers have a socket each.
+//
+// The Datasets of a program share a process that has many tables and no streams. It takes message 3 and:
+//
+//	5, table                                             open a table; the socket for its Request comes with this message
+//	6, table                                             close a table, or stop opening it
 package feed
 
 import (
@@ -39,9 +44,11 @@ import (
 // The kinds of messages and answers.
 const (
 	startMessage, endMessage, takenMessage, socketMessage, stepMessage = 0, 1, 2, 3, 4
+	openMessage, closeMessage                                          = 5, 6
 	memoryMessage, failureMessage, warningMessage                      = -1, -2, -3
 
 	resultAnswer, failureAnswer, warningAnswer = 0, 1, 2 // another answer follows a warning
+	waitingAnswer                              = 4       // and a Waiting, which comes if Request.Timeout is set
 )
 
 // Request describes a pipeline. Python sets the fields of Config by their names.
@@ -103,6 +110,9 @@ type Column struct {
 
 // Call asks for one thing.
 type Call struct {
+	// Table is the number of the table that the call is for, in [ServeTables].
+	Table int64
+
 	// Resume asks for the epoch and the number of batches to skip that continue a run.
 	Resume *sampler.Cursor
 	// Stats has the times that Python has measured. The result adds those of the pipeline, and
@@ -116,13 +126,15 @@ type Call struct {
 	Stamp bool
 	// Units asks for pipeline.Pipeline.Units.
 	Units bool
+	// Waiting asks what reads wait for, if Request.Timeout is set. The result is a text.
+	Waiting bool
 }
 
 // Failure is an error for the other process.
 type Failure struct {
 	Error string `json:"error"`
 	// Kind is "missing" if there is no such file, "value" if an option is wrong,
-	// and "data" if the data can't be read.
+	// "data" if the data can't be read, and "closed" if Call.Table isn't open.
 	Kind string `json:"kind"`
 }
 

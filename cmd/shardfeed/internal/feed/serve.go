@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"net"
 	"os"
 	"sync"
@@ -31,6 +32,7 @@ type server struct {
 	pipeline *pipeline.Pipeline
 	rows     *rows.Reader // nil without Request.AsRows
 	warnings warnings
+	waits    waits
 	arena    *arena
 	streams  map[int64]*stream // used by handle only
 
@@ -54,26 +56,49 @@ func Serve(socket int, show Show) (err error) {
 			s.pipeline.Close()
 		}
 	}()
-	message, rights := make([]byte, 1<<16), make([]byte, 64)
-	for {
-		n, r, _, _, err := s.socket.ReadMsgUnix(message, rights)
-		if errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF) {
-			return nil
-		} else if err != nil {
-			return fmt.Errorf("feed: read from the socket: %w", err)
+	for m, err := range messages(s.socket) {
+		if err != nil {
+			return err
 		}
-		if m := decode(message[:n]); s.pipeline != nil && len(m) > 0 && m[0] != socketMessage {
-			s.handle(ctx, m)
+		if s.pipeline != nil && len(m.values) > 0 && m.values[0] != socketMessage {
+			s.handle(ctx, m.values)
 			continue
 		}
-		c, err := newCaller(rights[:r])
+		c, err := newCaller(m.rights)
 		if err != nil {
 			return err
 		}
 		if s.pipeline == nil && !s.greet(ctx, c, show) {
 			return c.socket.Close()
 		}
-		s.running.Go(func() { s.answerCalls(ctx, c) })
+		s.running.Go(func() { c.answerCalls(ctx, func(call Call) { s.answerCall(ctx, c, call) }) })
+	}
+	return nil
+}
+
+// message is a message from Python. rights is valid until the next one.
+type message struct {
+	values []int64
+	rights []byte
+}
+
+// messages yields the messages from Python, until that closes the socket.
+func messages(socket *net.UnixConn) iter.Seq2[message, error] {
+	return func(yield func(message, error) bool) {
+		data, rights := make([]byte, 1<<16), make([]byte, 64)
+		for {
+			n, r, _, _, err := socket.ReadMsgUnix(data, rights)
+			if errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF) {
+				return
+			}
+			if err != nil {
+				yield(message{}, fmt.Errorf("feed: read from the socket: %w", err))
+				return
+			}
+			if !yield(message{decode(data[:n]), rights[:r]}, nil) {
+				return
+			}
+		}
 	}
 }
 

@@ -11,9 +11,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// newFeed returns the command that Python's Loader starts.
+// newFeed returns the command that Python's Loader starts, and that its Datasets share.
 func newFeed() *cobra.Command {
-	return &cobra.Command{
+	var tablesOf int
+	cmd := &cobra.Command{
 		Use:    "feed SOCKET",
 		Short:  "Give batches to Python's Loader",
 		Hidden: true,
@@ -27,7 +28,13 @@ func newFeed() *cobra.Command {
 			// With a tiny heap, the samples of the steps would start a garbage collection every
 			// few milliseconds. The pages of this ballast are never touched.
 			defer runtime.KeepAlive(make([]byte, 24<<20))
-			return feed.Serve(socket, func(opts *shards.Options) func() { return cli.ShowProgress(cmd, opts) })
+			show := func(opts *shards.Options) func() { return cli.ShowProgress(cmd, opts) }
+			if tablesOf != 0 {
+				return feed.ServeTables(socket, tablesOf, show)
+			}
+			return feed.Serve(socket, show)
 		},
 	}
+	cmd.Flags().IntVar(&tablesOf, "tables-of", 0, "read rows for all Datasets of the process with this `pid`")
+	return cmd
 }

@@ -1,0 +1,130 @@
+package feed
+
+import (
+	"context"
+	"runtime/debug"
+	"sync"
+)
+
+// tables holds the state of ServeTables.
+type tables struct {
+	running sync.WaitGroup
+
+	mu   sync.Mutex
+	open map[int64]*table // by the number that Python has given
+}
+
+// table is a pipeline that answers calls until its context ends.
+type table struct {
+	server
+	ctx   context.Context
+	close context.CancelFunc
+	using sync.RWMutex // is locked while the pipeline opens or closes, and read-locked during a call
+	ready bool
+}
+
+// ServeTables reads rows for all Datasets of a Python process, until that closes the socket or
+// ends. It takes ownership of the socket.
+func ServeTables(socket, parent int, show Show) error {
+	conn, err := unixConn(socket)
+	if err != nil {
+		return err
+	}
+	if parent != 0 {
+		go exitWith(parent)
+	}
+	ts := &tables{open: map[int64]*table{}}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer func() {
+		cancel()
+		conn.Close()
+		ts.running.Wait()
+	}()
+	for m, err := range messages(conn) {
+		if err != nil {
+			return err
+		}
+		if len(m.values) == 2 && m.values[0] == closeMessage {
+			ts.remove(m.values[1])
+			continue
+		}
+		c, err := newCaller(m.rights)
+		if err != nil {
+			return err
+		}
+		if len(m.values) == 2 && m.values[0] == openMessage {
+			t := ts.add(ctx, m.values[1])
+			ts.running.Go(func() { t.serve(c, show) })
+		} else {
+			ts.running.Go(func() { c.answerCalls(ctx, func(call Call) { ts.answer(c, call) }) })
+		}
+	}
+	return nil
+}
+
+func (ts *tables) add(ctx context.Context, number int64) *table {
+	t := new(table)
+	t.ctx, t.close = context.WithCancel(ctx)
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	ts.open[number] = t
+	return t
+}
+
+func (ts *tables) remove(number int64) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if t := ts.open[number]; t != nil {
+		delete(ts.open, number)
+		t.close()
+	}
+}
+
+// answer answers a call. A fork of Python may ask for a table that its parent has closed.
+func (ts *tables) answer(c caller, call Call) {
+	ts.mu.Lock()
+	t := ts.open[call.Table]
+	ts.mu.Unlock()
+	if t == nil || !t.answerIfOpen(c, call) {
+		c.fail(Failure{Error: "the Dataset was closed", Kind: "closed"})
+	}
+}
+
+// answerIfOpen answers a call, unless the table is closed before the result is complete.
+func (t *table) answerIfOpen(c caller, call Call) bool {
+	t.using.RLock()
+	var result []byte
+	var err error
+	if t.ready {
+		result, err = t.call(t.ctx, call)
+	}
+	open := t.ready && t.ctx.Err() == nil
+	t.using.RUnlock()
+	if open {
+		t.warnings.flush(c.warn)
+		t.answer(c, result, err)
+	}
+	return open
+}
+
+// serve opens the table for the Request of the caller, and closes it when its context ends.
+func (t *table) serve(c caller, show Show) {
+	stop := context.AfterFunc(t.ctx, func() { c.socket.Close() }) // Python may have been interrupted in its Request
+	t.using.Lock()
+	t.ready = t.greet(t.ctx, c, show)
+	t.using.Unlock()
+	stop()
+	c.socket.Close()
+
+	<-t.ctx.Done()
+	t.using.Lock()
+	defer t.using.Unlock()
+	t.ready = false
+	if t.pipeline != nil {
+		t.pipeline.Close()
+	}
+	t.pipeline, t.rows = nil, nil
+	if t.request.Operation != nil { // which may have had a value for each row
+		debug.FreeOSMemory()
+	}
+}

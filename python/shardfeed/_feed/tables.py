@@ -1,0 +1,123 @@
+"""The Go process that the Datasets of a program share. Each has a table there, which answers calls for rows."""
+
+from __future__ import annotations
+
+import array
+import itertools
+import os
+import threading
+from collections import deque
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from .calls import Caller, Calls, Ended, Warn, warn_once
+from .launch import connect, died, launch, program, usable_folder
+
+_SOCKET, _OPEN, _CLOSE = 3, 5, 6  # the messages to the process
+
+
+class _Host:
+    """A process with tables. It ends with the last of them."""
+
+    def __init__(self, folder: str, setting: tuple[Any, ...]) -> None:
+        self._setting = setting
+        self.pid = os.getpid()
+        self.tables: set[int] = set()
+        self.idle: deque[Calls] = deque()  # sockets that no thread uses now
+        self.process, self.socket = launch(folder, f"--tables-of={self.pid}")
+
+    def borrow(self) -> Calls:
+        """Return a socket for one call."""
+        with suppress(IndexError):
+            while not (calls := self.idle.pop()).usable():
+                calls.socket.close()  # it was interrupted, or is that of a fork's parent
+            return calls
+        return connect(self.socket, set(), _SOCKET)
+
+    def retire(self) -> None:
+        """Take no more tables."""
+        if _hosts.get(self._setting) is self:
+            _hosts.pop(self._setting, None)
+
+    def remove(self, number: int) -> None:
+        """Close a table. A finalizer may call this at any time, so it takes no lock."""
+        self.tables.discard(number)
+        if self.tables:
+            with suppress(OSError):  # the process has died
+                self.socket.send(array.array("q", [_CLOSE, number]))
+            return
+        self.retire()
+        self.process.kill()
+        self.process.wait()
+        self.socket.close()
+        for calls in list(self.idle):
+            calls.socket.close()
+
+
+class Table(Caller):
+    """Data that is open for its rows. Threads and forks may share it. Its calls raise Ended if it has to be opened again."""
+
+    table: dict[str, Any]  # what the process says of the data
+
+    def __init__(self, request: dict[str, Any], folder: str, warned: set[str]) -> None:
+        self._warned = warned
+        while True:
+            self._number = next(_numbers)
+            self._host, is_new = _join(folder, self._number)
+            self.process = self._host.process
+            try:
+                calls = connect(self._host.socket, warned, _OPEN, self._number)
+                with calls.socket:
+                    self.table = calls.call(request)
+                return
+            except Ended:
+                self._host.retire()
+                error = died(self.process, "make the Dataset again")
+                self.close()
+                if is_new:  # an older process may have ended for a reason that has nothing to do with this data
+                    raise error from None
+            except BaseException:
+                self.close()
+                raise
+
+    def exchange(self, request: dict[str, Any], warn: Warn | None = None) -> bytearray:
+        calls = self._host.borrow()
+        try:
+            return calls.exchange({"Table": self._number, **request}, warn or partial(warn_once, warned=self._warned))
+        finally:
+            self._host.idle.append(calls)
+
+    def close(self) -> None:
+        """Close the table, unless this is a fork of the process that has opened it."""
+        if self._host.pid == os.getpid():
+            self._host.remove(self._number)
+
+
+_hosts: dict[tuple[Any, ...], _Host] = {}  # of this process, by their settings
+_numbers = itertools.count(1)
+_joining = threading.RLock()
+
+
+def _join(folder: str, number: int) -> tuple[_Host, bool]:
+    """Add a table to a process that has the folder and the environment that a new one would have. Report whether it is new."""
+    directory = os.stat(usable_folder(folder) or "/proc/self/cwd")[1:3]  # inode and device: it may have been made anew
+    setting = program(), folder, directory, frozenset(os.environ.items())
+    with _joining:
+        host = _hosts.get(setting)
+        is_new = host is None
+        if host is None:
+            host = _hosts[setting] = _Host(folder, setting)
+        host.tables.add(number)
+    return host, is_new
+
+
+def _after_fork() -> None:
+    """Give a fork processes of its own for the Datasets that it opens. They then end with it."""
+    global _joining
+    _joining = threading.RLock()
+    _hosts.clear()
+
+
+if hasattr(os, "register_at_fork"):  # Windows has none
+    os.register_at_fork(after_in_child=_after_fork)

@@ -1,0 +1,142 @@
+"""The Datasets of a program share a process."""
+
+import os
+import pickle
+import select
+import shutil
+import signal
+import subprocess
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import numpy
+import pytest
+
+from shardfeed import Dataset, mix
+from test_loader_bad import children, in_child, left
+from test_timeout import store  # noqa: F401
+
+
+def put(folder, number):
+    folder.mkdir(exist_ok=True)
+    numpy.save(folder / "x.npy", numpy.arange(5) + 5 * number)
+    return folder / "x.npy"
+
+
+def first(data):
+    [value] = data[0].values()
+    return value
+
+
+def eventually(condition):
+    """Wait for what another process does without telling."""
+    deadline = time.monotonic() + 120
+    while not condition():
+        assert time.monotonic() < deadline
+        select.select([], [], [], 0.01)
+
+
+def test_a_hundred_datasets(tmp_path):
+    paths = [put(tmp_path / str(number), number) for number in range(100)]
+    before = left()
+    with ThreadPoolExecutor(4) as threads:
+        sets = list(threads.map(Dataset, paths))
+        sets += pickle.loads(pickle.dumps(sets[:3]))
+        assert list(threads.map(first, sets * 3)) == [*range(0, 500, 5), 0, 5, 10] * 3
+    assert len(mix(sets[:100], [1] * 100)) == 500
+    assert len({data._feed.process.pid for data in sets}) == 1
+    assert left()[1] <= before[1] + 5  # a socket for each thread, and one for messages
+    pid = sets[0]._feed.process.pid
+    del sets
+    assert left() == before and not os.path.exists(f"/proc/{pid}")
+
+
+def test_a_dropped_dataset_closes_its_files(table, tmp_path):
+    other = Dataset(put(tmp_path, 1))
+    process = Path(f"/proc/{other._feed.process.pid}")
+    assert first(other) == 5
+    descriptors = len(os.listdir(process / "fd"))
+    for _ in range(20):
+        data = Dataset(table(10))
+        assert data[9]["label"] == data.select([9])[0]["label"] == 9
+        with pytest.raises(FileNotFoundError):
+            Dataset(tmp_path / "nothing")
+    assert table(10) in (process / "maps").read_text()
+    del data
+    eventually(lambda: table(10) not in (process / "maps").read_text())
+    eventually(lambda: len(os.listdir(process / "fd")) <= descriptors + 2)
+    assert first(other) == 5
+
+
+def test_each_dataset_has_its_folder_and_environment(tmp_path, monkeypatch):
+    sets = []
+    for number in range(2):
+        monkeypatch.chdir(put(tmp_path / str(number), number).parent)
+        sets.append(Dataset("x.npy"))
+    shutil.rmtree(tmp_path / "1")
+    monkeypatch.chdir(put(tmp_path / "1", 2).parent)
+    sets.append(Dataset("x.npy"))
+    assert list(map(first, sets)) == [0, 5, 10]
+    Path("a.jsonl").write_text('{"x": 1}')
+    for name in "ab":
+        monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / name))
+        sets.append(Dataset("a.jsonl"))
+        assert any((tmp_path / name).rglob("*.arrow"))
+
+
+def test_the_process_dies(table, tmp_path):
+    (tmp_path / "a.jsonl").write_text('{"x": [1, 2]}')
+    sets = [Dataset(table(10)), Dataset(tmp_path / "a.jsonl").bucket(4)]
+    rows = [repr(data[0]) for data in sets]
+    sets[0]._feed.process.kill()
+    assert [repr(data[0]) for data in sets] == rows
+    sets[0]._feed.process.kill()
+    sets.append(Dataset(table(10)))
+    assert [repr(data[0]) for data in sets] == [*rows, rows[0]]
+    assert len({data._feed.process.pid for data in sets}) == 1
+
+
+def test_forks(tmp_path):
+    sets = [Dataset(put(tmp_path / str(number), number)) for number in range(3)]
+    assert first(sets[0]) == 0
+
+    def read_and_drop():
+        values = list(map(first, sets))
+        sets.clear()
+        return values, children()
+
+    assert in_child(read_and_drop) == "([0, 5, 10], [])"
+    table = sets[1]._feed
+    assert first(sets[1]) == 5 and sets[1]._feed is table  # the child has closed nothing
+    table.close()  # as if the parent had dropped it after the fork
+    assert in_child(lambda: (list(map(first, sets)), len(children()))) == "([0, 5, 10], 1)"
+
+
+def test_an_interrupted_opening_ends_alone(tmp_path, store):  # noqa: F811
+    data = Dataset(put(tmp_path / "local", 1))
+    table = data._feed
+
+    def interrupt(request):
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+        request.connection.recv(1)  # until the process hangs up
+        hung_up.set()
+
+    hung_up, store.fault = threading.Event(), interrupt
+    handler = signal.signal(signal.SIGINT, signal.default_int_handler)
+    with pytest.raises(KeyboardInterrupt):
+        Dataset(store.url + "/0.parquet")
+    signal.signal(signal.SIGINT, handler)
+    assert hung_up.wait(25)  # before a request would end by itself
+    assert first(data) == 5 and data._feed is table
+
+
+def test_it_ends_with_python_though_a_fork_lives(table):
+    program = "import os, sys, shardfeed\ndata = shardfeed.Dataset(sys.argv[1])\nif os.fork(): print(data._feed.process.pid, flush=True)\nsys.stdin.read()"
+    with subprocess.Popen([sys.executable, "-c", program, table(10)], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as python:
+        process = os.pidfd_open(int(python.stdout.readline()))
+        python.kill()
+        assert select.select([process], [], [], 60)[0]
+        os.close(process)

@@ -1,0 +1,126 @@
+"""timeout covers opening and reading, and its error names what the Loader waits for."""
+
+import itertools
+import json
+import os
+import signal
+import socket
+import struct
+import subprocess
+import threading
+import time
+from functools import partial
+
+import pytest
+
+from shardfeed import Loader
+from shardfeed._feed.calls import Calls
+from test_loader_bad import left
+from test_metamorphic import Files, Server
+
+pyarrow = pytest.importorskip("pyarrow")
+parquet = pytest.importorskip("pyarrow.parquet")
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # of the outages
+
+
+class Faulty(Files):
+    """Calls the server's function fault first, which may answer in its place."""
+
+    def do_HEAD(self):
+        return b"" if self.server.fault(self) else super().do_HEAD()
+
+
+@pytest.fixture
+def store(tmp_path, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
+    for number in range(2):
+        parquet.write_table(pyarrow.table({"x": [number] * 8}), tmp_path / f"{number}.parquet")
+    with Server(("127.0.0.1", 0), Faulty) as server:
+        server.folder = tmp_path
+        server.fault = lambda request: False
+        server.url = f"http://127.0.0.1:{server.server_port}/ranges"
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture
+def index(store, command, tmp_path):
+    subprocess.run([command, "index", store.url + "/{0..1}.parquet", "--out", tmp_path / "a.index"], check=True, capture_output=True)
+    return tmp_path / "a.index"
+
+
+def outage(request):
+    request.send_error(503)
+    return True
+
+
+def times_out(load, *texts):
+    """Check the error of a loop. A slow machine needs a longer timeout to get to the wait."""
+    for timeout in 1.5, 6, 24:
+        with pytest.raises(RuntimeError, match=f"timed out after {timeout} s") as caught:
+            list(load(as_="numpy", timeout=timeout))
+        if all(text in str(caught.value) for text in texts):
+            return
+    pytest.fail(f"{caught.value} lacks one of {texts}")
+
+
+def test_opening(store):
+    before = left()[0]
+    store.fault = outage
+    times_out(partial(Loader, store.url + "/0.parquet"), "opened the data", "0.parquet", "503")
+    assert left()[0] == before
+
+
+@pytest.mark.parametrize("options", [{}, {"transform": dict, "num_workers": 1}, {"transform": dict, "num_workers": 0}])
+def test_reading(store, index, options):
+    def load(**more):
+        store.fault = lambda request: False
+        loader = Loader(index, **options, **more)
+        store.fault = outage
+        return loader
+
+    times_out(load, "read files", ".parquet", "503")
+
+
+def test_a_stopped_process_is_named(store, index):
+    asked = threading.Semaphore(0)
+
+    def stop(request):
+        if request.command == "GET":
+            os.kill(pid, signal.SIGSTOP)
+            asked.release()
+
+    first = Loader(index, 16, as_="numpy", shuffle=False)
+    pid = first._feed.process.pid
+    store.fault = stop
+    first._feed.start(0, 0, 1)
+    assert asked.acquire(timeout=60)
+    times_out(partial(Loader, index, 16, shuffle=False), f"{pid}", "stopped")
+
+
+@pytest.mark.parametrize("timeout, seconds", [(0, None), (60, 300), (3600, 3600)])
+def test_go_outlasts_an_outage_of_the_timeout(monkeypatch, timeout, seconds):
+    """Go's own tests show that it waits so long."""
+    requests, call = [], Calls.call
+    monkeypatch.setattr(Calls, "call", lambda calls, request: requests.append(request) or call(calls, request))
+    Loader([0], as_="numpy", timeout=timeout)
+    assert requests[0].get("Timeout") == (seconds and seconds * 10**9)
+
+
+def test_progress_extends_the_timeout(monkeypatch):
+    """Each look at the clock takes 20 of 60 seconds."""
+
+    def open_with(advanced):
+        ours, theirs = socket.socketpair()
+        with ours, theirs:
+            report = json.dumps({"advanced": advanced, "for": "a.jsonl"}).encode()
+            theirs.sendall(10 * (struct.pack("=2q", 4, len(report)) + report) + struct.pack("=2q", 0, 1) + b"7")
+            calls = Calls(ours, set())
+            calls.limit(60, RuntimeError)
+            return calls.call({})
+
+    monkeypatch.setattr(time, "monotonic", itertools.count(0, 20).__next__)
+    assert open_with(advanced=True) == 7
+    with pytest.raises(RuntimeError, match="a.jsonl"):
+        open_with(advanced=False)
