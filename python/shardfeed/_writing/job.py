@@ -51,8 +51,9 @@ def run(path: str, rows: Rows, rows_per_shard: int, part: Any, resume: bool) -> 
                     program.line({"rows": 0})
                 stored.check_before_join()
                 return stored.rows
-        except BaseException:
-            if begun and job is not None and not resume:  # a job that starts again and gets no rows leaves nothing
+        except BaseException as error:
+            kept = isinstance(error, OSError) and "the written files are kept" in str(error)  # Go's atomicdir.ErrKept
+            if begun and job is not None and not resume and not kept:  # a job that starts again and gets no rows leaves nothing
                 with suppress(OSError, ValueError), Program(path, rows_per_shard) as program:
                     program.line({"job": job})
             raise
