@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
@@ -25,6 +26,11 @@ type room struct {
 	sampler sampler.Distributed
 	tables  []footprint.Table // as in view.Set.Tables; nil for those that need no room
 	fetched []footprint.Table // those that aren't nil
+
+	warnedPeak atomic.Int64 // that check has warned of, or 0
+	// later measures and explains the first shortage. By then the true sizes of some shards are
+	// known, and the other ranks have opened the data.
+	later func() (need, string)
 }
 
 // need is what some ranks need of the cache.
@@ -45,14 +51,22 @@ func newRoom(p *Pipeline) *room {
 			r.fetched = append(r.fetched, table)
 		}
 	}
-	// By then the true sizes of some shards are known, and the other ranks have opened the data.
-	explanation := sync.OnceValue(func() string {
-		return r.explain(r.measure(max(p.localRanks(), min(1+r.fetched[0].Peers(), p.cfg.World))))
+	r.later = sync.OnceValues(func() (need, string) {
+		n := r.measure(max(p.localRanks(), min(1+r.fetched[0].Peers(), p.cfg.World)))
+		return n, r.explain(n)
 	})
 	for _, t := range r.fetched {
-		t.OnShortage(func(problem string) { p.cfg.Warn(problem + ": " + explanation()) })
+		t.OnShortage(r.warn)
 	}
 	return r
+}
+
+// warn reports a problem that a table has met, unless the warning of check has said as much.
+func (r *room) warn(problem string) {
+	n, explanation := r.later()
+	if warned := r.warnedPeak.Load(); problem != footprint.Slow || n.peak > warned+warned/4 {
+		r.p.cfg.Warn(problem + ": " + explanation)
+	}
 }
 
 // localRanks returns the number of ranks on this machine, as far as it is known.
@@ -71,6 +85,7 @@ func (r *room) check() {
 		return
 	}
 	if n := r.measure(r.p.localRanks()); n.peak > n.budget.Bytes {
+		r.warnedPeak.Store(n.peak)
 		r.p.cfg.Warn(footprint.Slow + ": " + r.explain(n))
 	}
 }

@@ -69,24 +69,29 @@ func (m machine) open(order, size string) (ranks []*pipeline.Pipeline, warnings 
 	}
 }
 
-// wantFit reads an epoch on all ranks in step, and checks that each shard is fetched about once.
-func (m machine) wantFit(order, size string) {
-	m.t.Helper()
-	ranks, warnings := m.open(order, size)
-	m.server.Reset()
+// read reads an epoch on all ranks in step, or less if enough returns true.
+func (m machine) read(ranks []*pipeline.Pipeline, enough func() bool) {
 	var loops []func() (*batch.Batch, error, bool)
 	for _, p := range ranks {
 		next, stop := iter.Pull2(p.Epoch(m.t.Context(), 0, 0))
 		defer stop()
 		loops = append(loops, next)
 	}
-	for range ranks[0].Steps() {
+	for step := 0; step < ranks[0].Steps() && !enough(); step++ {
 		for _, next := range loops {
 			if _, err, _ := next(); err != nil {
 				m.t.Fatal(err)
 			}
 		}
 	}
+}
+
+// wantFit checks that an epoch fetches each shard about once.
+func (m machine) wantFit(order, size string) {
+	m.t.Helper()
+	ranks, warnings := m.open(order, size)
+	m.server.Reset()
+	m.read(ranks, func() bool { return false })
 	if times := float64(m.server.Bytes("")) / float64(m.bytes); times > 1.5 || len(warnings()) > 0 {
 		m.t.Errorf("%s in %s fetches the data %.1f times; warnings: %q", order, size, times, warnings())
 	}
@@ -127,4 +132,20 @@ func TestRefusalNamesLanes(t *testing.T) {
 	}
 	m.wantFit("streaming", advice[1])
 	m.wantFit(advice[2], "900KB")
+}
+
+// Ranks that don't know of each other learn of it when they run short, and then name a size for all.
+func TestAdviceCountsUnknownRanks(t *testing.T) {
+	m := newMachine(t, 1, 24, 4, 2)
+	t.Setenv("LOCAL_WORLD_SIZE", "")
+	ranks, warnings := m.open("streaming", "700KB")
+	if len(warnings()) > 0 {
+		t.Fatalf("before reading: %q", warnings())
+	}
+	m.read(ranks, func() bool { return len(warnings()) > 0 })
+	advice := regexp.MustCompile(`for 4 ranks .*SHARDFEED_CACHE_SIZE=([\d.]+[KM]B)`).FindStringSubmatch(strings.Join(warnings(), "\n"))
+	if advice == nil {
+		t.Fatalf("the warnings are %q", warnings())
+	}
+	m.wantFit("streaming", advice[1])
 }

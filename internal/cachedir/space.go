@@ -78,10 +78,19 @@ func (a *Account) Budget(enough int64) Budget {
 
 // defaultBudget returns the budget without a limit. It is too small if the cache isn't counted.
 func (l *ledger) defaultBudget() Budget {
-	s := space{}
-	s.free, s.size = DiskFree(l.root)
-	if l.Counted && s.size > 0 {
-		s.used = l.Used
+	free, size := DiskFree(l.root)
+	if !l.Counted {
+		return DefaultBudget(free, size, 0)
 	}
-	return Budget{Bytes: s.free + s.used - s.reserve(0), Reserve: s.reserve(0)}
+	return DefaultBudget(free, size, l.Used)
+}
+
+// DefaultBudget returns the budget without a limit. free and size are results of DiskFree, and used
+// is the size of the cache.
+func DefaultBudget(free, size, used int64) Budget {
+	if size == 0 {
+		return Budget{Bytes: free}
+	}
+	reserve := space{free: free, size: size, used: used}.reserve(0)
+	return Budget{Bytes: free + used - reserve, Reserve: reserve}
 }

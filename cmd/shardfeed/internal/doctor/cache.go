@@ -22,17 +22,29 @@ func cacheChecks() []check {
 		location.Status = note
 		location.Fix = "random reads from a network file system are slow: set SHARDFEED_CACHE to a local disk"
 	}
-	budget := check{"cache", "budget", ok, "a tenth of the disk stays free", ""}
-	limit, err := cachedir.Limit(0)
-	if err != nil {
-		budget = check{"cache", "budget", missing, err.Error(), "correct SHARDFEED_CACHE_SIZE"}
-	} else if limit > 0 {
-		budget.Found = disk.FormatSize(limit)
-	}
 	total := int64(0)
 	for _, e := range entries {
 		total += e.Bytes
 	}
+	budget := defaultBudget(root, total)
+	limit, err := cachedir.Limit(0)
+	if err != nil {
+		budget = check{"cache", "budget", missing, err.Error(), "correct SHARDFEED_CACHE_SIZE"}
+	} else if limit > 0 {
+		budget = check{"cache", "budget", ok, disk.FormatSize(limit), ""}
+	}
 	contents := check{"cache", "entries", ok, fmt.Sprintf("%d, %s in total", len(entries), disk.FormatSize(total)), ""}
 	return []check{location, budget, contents}
+}
+
+// defaultBudget describes the budget of a cache that has no limit, and has some bytes.
+func defaultBudget(root string, used int64) check {
+	budget := check{"cache", "budget", ok, "a tenth of the disk stays free", ""}
+	free, size := cachedir.DiskFree(root)
+	if b := cachedir.DefaultBudget(free, size, used); b.Reserve < size/10 {
+		budget.Status = note
+		budget.Found = b.String()
+		budget.Fix = "the disk is nearly full: free some space, or set SHARDFEED_CACHE to a directory on another disk"
+	}
+	return budget
 }

@@ -1,0 +1,20 @@
+package doctor
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/disk"
+)
+
+func TestBudgetOfNearlyFullDisk(t *testing.T) {
+	defer func() { cachedir.DiskFree = disk.Free }()
+	cachedir.DiskFree = func(string) (free, size int64) { return 800e9, 10e12 }
+	if c := defaultBudget("", 0); c.Status != note || !strings.HasPrefix(c.Found, "400 GB (it leaves a reserve of 400 GB") {
+		t.Errorf("if other programs fill the disk: %+v", c)
+	}
+	if c := defaultBudget("", 5e12); c.Status != ok {
+		t.Errorf("if the cache fills it: %+v", c)
+	}
+}
