@@ -123,18 +123,20 @@ func (s *skipper) addLoss(lost *shards.LostError) error {
 	p.cfg.Warn(fmt.Sprintf("skipping the %d rows of a lost shard, which other rows replace: %v", lost.End-lost.First, lost))
 	if p.Steps() > 0 && !p.own {
 		// The cache would evict the replacements first, since the plan doesn't have them.
-		_ = p.reader.Follow(s.steps) // if it is too small, it goes on as before
+		_ = p.reader.Follow(s.replacing(p.plan.lookAhead())) // if it is too small, it goes on as before
 	}
 	return nil
 }
 
-// steps is plan.Epoch with the replacements of the lost samples.
-func (s *skipper) steps(epoch, skip int) iter.Seq[batch.Step] {
-	return func(yield func(batch.Step) bool) {
-		for step := range s.pipeline.plan.Epoch(epoch, skip) {
-			step, _ = s.replacer.Replace(step, s.losses.Load()) // read returns the error
-			if !yield(step) {
-				return
+// replacing returns the steps of a plan with the replacements of the lost samples.
+func (s *skipper) replacing(steps func(epoch, skip int) iter.Seq[batch.Step]) func(epoch, skip int) iter.Seq[batch.Step] {
+	return func(epoch, skip int) iter.Seq[batch.Step] {
+		return func(yield func(batch.Step) bool) {
+			for step := range steps(epoch, skip) {
+				step, _ = s.replacer.Replace(step, s.losses.Load()) // read returns the error
+				if !yield(step) {
+					return
+				}
 			}
 		}
 	}

@@ -305,3 +305,30 @@ func TestLostShardCostsOneDownload(t *testing.T) {
 		}
 	}
 }
+func TestLostShardOfGroups(t *testing.T) {
+	l := newLossy(t, shardRows, 4, 2) // no id is that of the padding
+	cfg := skipping(shardRows, pipeline.Config{BatchSize: 1, Order: "sequential"})
+	packing := pipeline.Packing{Length: 8}
+	before := passOf(t, filesAt(l.dir).Pack(packing), cfg, 0, 0)
+	l.lose(t, 0)
+	isLost := func(token int) bool { return token/shardRows == 1 }
+	for _, path := range l.paths() {
+		got := passOf(t, filesAt(path).Pack(packing), cfg, 0, 0)
+		if got.err != nil || len(got.steps) != len(before.steps) || len(got.warnings) != 1 || slices.ContainsFunc(got.ids(), isLost) {
+			t.Fatalf("%s: %v: %+v", path, got.err, got)
+		}
+		for k, row := range before.steps {
+			if !isLost(row[0]) && !slices.Equal(got.steps[k], row) {
+				t.Errorf("%s: row %d is %v, and was %v", path, k, got.steps[k], row)
+			}
+		}
+	}
+	for says, d := range map[string]pipeline.Dataset{
+		"bucket":            filesAt(l.remote()).Bucket(16, ""),
+		"needs the lengths": filesAt(l.remote()).Select([]int{1, 20, 40}).Pack(packing),
+	} {
+		if err := passOf(t, d, cfg, 0, 0).err; err == nil || !strings.Contains(err.Error(), says) || !strings.Contains(err.Error(), shardName(0)) {
+			t.Errorf("%s: %v", says, err)
+		}
+	}
+}

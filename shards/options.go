@@ -87,6 +87,9 @@ type Options struct {
 	// CopyFiles copies the images, audio and video of a local folder into the cache, which pays on
 	// a network file system. By default they are read in place, and must not change until Close.
 	CopyFiles bool
+	// KeepDownloads is for a table with Whole, if one without it may follow. Remote files whose JSON
+	// has objects or nulls then stay in the cache until that table has decoded them, too.
+	KeepDownloads bool
 	// Tokens is the number of tokens in a row, for files that only have tokens. 0 means
 	// 1024.
 	Tokens int
@@ -212,17 +215,18 @@ func (o Options) reading() mapped.Options {
 // decoding returns the options that say how to decode other files.
 func (o Options) decoding() cache.Options {
 	return cache.Options{
-		Dir:       o.Cache,
-		Size:      o.CacheSize,
-		Format:    format.Options{Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Marker: o.Marker, Types: o.Types, CSV: o.CSV, Field: o.Field, Orient: o.Orient},
-		Read:      o.reading(),
-		Split:     o.Split,
-		Config:    o.Config,
-		SkipBad:   o.SkipBad,
-		Timeout:   o.Timeout,
-		CopyFiles: o.CopyFiles,
-		Skipped:   o.Skipped,
-		Warn:      o.Warn,
+		Dir:           o.Cache,
+		Size:          o.CacheSize,
+		Format:        format.Options{Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Marker: o.Marker, Types: o.Types, CSV: o.CSV, Field: o.Field, Orient: o.Orient},
+		Read:          o.reading(),
+		Split:         o.Split,
+		Config:        o.Config,
+		SkipBad:       o.SkipBad,
+		Timeout:       o.Timeout,
+		CopyFiles:     o.CopyFiles,
+		KeepDownloads: o.KeepDownloads,
+		Skipped:       o.Skipped,
+		Warn:          o.Warn,
 		Progress: func(p progress.Report) {
 			if o.Progress != nil {
 				o.Progress(Progress(p))

@@ -107,6 +107,7 @@ func (o Options) describe() string {
 	o.Cache = ""
 	o.CacheSize = 0
 	o.CopyFiles = false
+	o.KeepDownloads = false
 	o.Checksums = false
 	o.Snapshot = nil
 	o.Timeout = 0

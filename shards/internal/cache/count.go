@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -30,6 +31,13 @@ type count struct {
 	types []format.Column
 }
 
+// clean reports whether the chunk is the same with and without Options.SkipBad.
+func (c *count) clean() bool { return c.Bad == 0 && !hasFault(c.types) }
+
+func hasFault(columns []format.Column) bool {
+	return slices.ContainsFunc(columns, func(c format.Column) bool { return c.Fault != "" })
+}
+
 // count makes a chunk of each range, and reads those whose rows tell their number or the columns.
 func (s *scan) count(ctx context.Context, ranges []partRange) error {
 	s.setChunks(ranges)
@@ -42,12 +50,12 @@ func (s *scan) count(ctx context.Context, ranges []partRange) error {
 	if err := s.countAll(ctx, unknown, s.counts); err != nil {
 		return err
 	}
-	bad := 0
+	s.meta.Bad = 0
 	for _, i := range unknown {
 		c, p := s.counts[i], &s.meta.Chunks[i]
 		p.Rows = c.Shards
 		p.Bytes = cachedir.ChunkSize(s.chunkDir(i))
-		bad = bad + c.Bad
+		s.meta.Bad += c.Bad
 		if p.Bytes == 0 {
 			p.Bytes = decode.Estimator(c.types, s.wanted)(sum(c.Rows), sum(c.Bytes))
 		}
@@ -55,12 +63,29 @@ func (s *scan) count(ctx context.Context, ranges []partRange) error {
 			s.nested.Store(true)
 		}
 	}
-	if bad > s.opts.SkipBad {
-		return fault.Optionf("%s: more than %d rows can't be read (%d): raise Options.SkipBad", s.path, s.opts.SkipBad, bad)
+	if err := s.checkBad(); err != nil {
+		return err
 	} else if s.partial() {
 		return errShare
 	}
 	return nil
+}
+
+// checkBad fails if more rows were left out than Options.SkipBad allows.
+func (d *dataset) checkBad() error {
+	if d.meta.Bad > d.opts.SkipBad {
+		return fault.Optionf("%s: more than %d rows can't be read (%d): raise Options.SkipBad", d.path, d.opts.SkipBad, d.meta.Bad)
+	}
+	return nil
+}
+
+// noteKey returns the key of the count of chunk i. given is the key of the columns before it. The
+// count of a chunk that isn't clean holds only with or only without Options.SkipBad.
+func (s *scan) noteKey(i int, given string, clean bool) string {
+	if clean {
+		return scanlog.Key(s.meta.Chunks[i].Key, given)
+	}
+	return scanlog.Key(s.meta.Chunks[i].Key, given, strconv.FormatBool(s.skips()))
 }
 
 // widen merges the columns of the counted chunks, and reads those again that have narrower ones.
@@ -102,7 +127,9 @@ func (s *scan) countAll(ctx context.Context, parts []int, counts []*count) error
 	bytes := int64(0)
 	missing := slices.DeleteFunc(slices.Clone(parts), func(i int) (ok bool) {
 		c := new(count)
-		s.log.Get(scanlog.Key(s.meta.Chunks[i].Key, given), c)
+		if !s.log.Get(s.noteKey(i, given, true), c) {
+			s.log.Get(s.noteKey(i, given, false), c)
+		}
 		if c.types, ok = s.log.GetColumns(c.Columns); !ok {
 			bytes += s.meta.Chunks[i].Bytes
 		}
@@ -114,11 +141,31 @@ func (s *scan) countAll(ctx context.Context, parts []int, counts []*count) error
 	}
 	s.announceReading(bytes, "count the rows")
 	return s.forEachChunk(ctx, missing, func(ctx context.Context, i int, rows *atomic.Int64, _ func(string)) (err error) {
+		if err := s.keepDownloads(ctx, i); err != nil {
+			return err
+		}
 		if counts[i], err = s.countAndKeep(ctx, i, rows); err == nil {
-			s.log.Put(scanlog.Key(s.meta.Chunks[i].Key, given), counts[i])
+			s.log.Put(s.noteKey(i, given, counts[i].clean()), counts[i])
+			s.counted.Store(true)
 		}
 		return err
 	})
+}
+
+// keepDownloads keeps the files of chunk i, unless it seems that whole and flat tables can share it.
+func (s *scan) keepDownloads(ctx context.Context, i int) error {
+	if s.opts.downloads == nil || !s.opts.KeepDownloads || !s.opts.Read.Whole || s.meta.Groups.All {
+		return nil
+	}
+	chunk := s.meta.Chunks[i]
+	for group := chunk.First.Group; group <= chunk.Last.Group && (s.nested.Load() || !s.counted.Load()); group++ {
+		for _, file := range s.meta.Groups.Of(group, s.len()) {
+			if err := s.opts.downloads.keep(ctx, file); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // countAndKeep reads a chunk, and keeps its rows if the cache has room.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -47,7 +48,8 @@ type dataset struct {
 
 	root     string // of the cache
 	identity string // a hash of the options and of the directory of the files
-	family   string // the same, for this version of the cache, and then the versionSuffix
+	clan     string // the same for this version of the cache, without SkipBad and whole values
+	family   string // the clan with whole values, and then the versionSuffix
 	listing  string // a hash of the files
 	opened   opened
 	retyper  func() retype.Retyper
@@ -71,6 +73,7 @@ const (
 // metadata is the content of about.json.
 type metadata struct {
 	Source  string        `json:"source"`
+	Clan    string        `json:"clan"`
 	Family  string        `json:"family"`
 	Listing string        `json:"listing"`
 	Choice  string        `json:"choice"`
@@ -82,6 +85,13 @@ type metadata struct {
 	// Counted says that rows had to be counted. Programs read such data in any order whatever the
 	// budget is, so a small cache gets a warning instead of an error.
 	Counted bool `json:"counted,omitempty"`
+	// Flat says that whole values change nothing, so all families of the clan can read the entry.
+	Flat bool `json:"flat,omitempty"`
+	// Skips says that Bad rows were left out, as far as there are any. Clean says that the entry
+	// is the same with and without that.
+	Skips bool `json:"skips,omitempty"`
+	Bad   int  `json:"bad,omitempty"`
+	Clean bool `json:"clean,omitempty"`
 	division
 }
 
@@ -135,8 +145,13 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 	}
 	d.identity = identityOf(in.format.Name, d.opts, whole, plan, where)
 	planned, _ := json.Marshal(plan) // with its notes, which the entry stores
-	d.family = scanlog.Key(fmt.Sprint(cachedir.Version), d.identity, string(planned)) + versionSuffix(in.format)
-	d.dir = d.entry(d.wanted)
+	shared := d.opts
+	if !d.skipsBeforeCounting() {
+		shared.SkipBad = 0
+	}
+	d.clan = scanlog.Key(fmt.Sprint(cachedir.Version), identityOf(in.format.Name, shared, ipcfile.Whole{}, plan, where), string(planned))
+	d.family = scanlog.Key(d.clan, fmt.Sprintf("%#v", whole)) + versionSuffix(in.format)
+	d.dir = d.entry(d.wanted, d.skips())
 	absolute := cachedir.Absolute(in.path)
 	d.claim = func() error { return cachedir.Record(d.dir, absolute, d.listing, local) }
 	d.retyper = sync.OnceValue(func() retype.Retyper { return retype.New(opts.Retype, d.meta.Categories) })
@@ -166,9 +181,25 @@ func (d *dataset) chooseRefs(ctx context.Context) (err error) {
 	return err
 }
 
-// entry returns the directory for some columns of the data set.
-func (d *dataset) entry(wanted format.Wanted) string {
-	return filepath.Join(d.root, d.format.Name+"-"+d.family[:familyDigits]+scanlog.Key(d.family, d.listing, wanted.String())[:ownDigits])
+// skips reports whether decoding may leave out bad rows.
+func (d *dataset) skips() bool { return d.opts.SkipBad > 0 && !d.format.Footers }
+
+// skipsBeforeCounting reports whether rows may be left out that no count has: those of an index, of
+// the metadata of a folder, and of the search for categories.
+func (d *dataset) skipsBeforeCounting() bool {
+	if !d.skips() {
+		return false
+	}
+	mayDescribe := func(f source.File) bool {
+		return strings.Contains(f.Name, "metadata.") || format.HasSuffix(f.Name, []string{".zip"})
+	}
+	return d.index != nil || len(d.opts.Retype.Categories) > 0 || d.format.Folder && slices.ContainsFunc(d.files, mayDescribe)
+}
+
+// entry returns the directory for some columns of the data set, with or without its bad rows.
+func (d *dataset) entry(wanted format.Wanted, skips bool) string {
+	own := scanlog.Key(d.family, d.listing, wanted.String(), strconv.FormatBool(skips))
+	return filepath.Join(d.root, d.format.Name+"-"+d.clan[:clanDigits]+own[:ownDigits])
 }
 
 // choice is what the user has asked for. A newer entry with the same replaces an older one.
@@ -221,7 +252,9 @@ func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error 
 	s, release := &scan{dataset: d, log: notes, account: account}, func() {}
 	s.reuses = sync.OnceFunc(func() { release = protect(related, d.opts.Size) })
 	d.meta.Source = d.path
+	d.meta.Clan = d.clan
 	d.meta.Family = d.family
+	d.meta.Skips = d.skips()
 	d.meta.Listing = d.listing
 	d.meta.Choice = d.choice()
 	d.meta.Wanted = d.wanted
@@ -234,7 +267,7 @@ func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error 
 	if err != nil {
 		return err
 	}
-	for _, dir := range d.linkUnchangedChunks(related, s.types) {
+	for _, dir := range s.linkUnchangedChunks(related) {
 		account.Retire(dir)
 	}
 	account.Recount()

@@ -77,6 +77,9 @@ func (d *dataset) decode(ctx context.Context, i int, types []format.Column, rows
 	}
 	lock := d.lock("lock-"+filepath.Dir(d.meta.Chunks[i].Dir), waiting)
 	err := cachedir.Ensure(ctx, lock, check, func(checkErr error) error {
+		if err := checkRoom(ctx); err != nil {
+			return err
+		}
 		if err := d.discard(ctx, d.chunkDir(i), checkErr); err != nil {
 			return err
 		}

@@ -20,23 +20,25 @@ import (
 
 // Options say how to decode and read a data set. shards.Options describes them.
 type Options struct {
-	Dir       string
-	Size      int64
-	Format    format.Options
-	Read      mapped.Options
-	Retype    retype.Options
-	CopyFiles bool
-	SkipBad   int
-	Skipped   func(error)
-	Timeout   time.Duration         // 0 means 5 minutes
-	Progress  func(progress.Report) // must not be nil
-	Warn      func(string)          // must not be nil
+	Dir           string
+	Size          int64
+	Format        format.Options
+	Read          mapped.Options
+	Retype        retype.Options
+	CopyFiles     bool
+	KeepDownloads bool
+	SkipBad       int
+	Skipped       func(error)
+	Timeout       time.Duration         // 0 means 5 minutes
+	Progress      func(progress.Report) // must not be nil
+	Warn          func(string)          // must not be nil
 
 	Split, Config string
 	Counts        []int // the rows of each file, or nil; then all files have the same columns
 
-	indexer *indexer    // nil unless an index is being made
-	mode    format.Mode // newDataset sets all but Skip
+	downloads *downloads  // or nil
+	indexer   *indexer    // nil unless an index is being made
+	mode      format.Mode // newDataset sets all but Skip
 }
 
 // Small is the size of data that Open decodes at once. Tests change it.
@@ -47,10 +49,20 @@ var Small = int64(256 << 20)
 func Open(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (mapped.Reader, error) {
 	opts.Format.Wanted = opts.wanted()
 	opts.Format.FileNames = opts.wantsFileNames(f)
-	a := planner{input{path: path, format: f, files: files}, opts}.open(ctx)
+	in := input{path: path, format: f, files: files}
+	if opts.downloads = newDownloads(in, opts); opts.downloads != nil {
+		ctx = opts.downloads.serve(ctx)
+	}
+	a := planner{in, opts}.open(ctx)
 	a.keep()
+	if opts.downloads != nil {
+		opts.downloads.close(a)
+	}
 	if a.err != nil {
 		return nil, a.err
+	}
+	if err := a.checkBad(); err != nil { // the entry may come from a higher limit
+		return nil, fmt.Errorf("shards: %w", err)
 	}
 	return a.table(a.ctx, opts)
 }
@@ -64,7 +76,7 @@ func (d *dataset) eager(types []format.Column) bool {
 		fill, _ := read.Filling(schema.Column{Field: c.Field, Kind: string(c.Kind)}) // opening returns the error
 		return fill.Misfit != nil
 	})
-	whole := !d.remote() || len(d.meta.Chunks) == 1 || read.Nulls && !read.Whole
+	whole := !d.remote() || !read.Whole && (len(d.meta.Chunks) == 1 || read.Nulls) // whole values may never be read
 	return d.meta.Bytes <= Small && (mayNeedFloat || d.index == nil && whole)
 }
 

@@ -81,7 +81,7 @@ func (p planner) attempt(ctx context.Context, plan *format.Plan) attempt {
 		opts.mode.Skip = skipping(opts)
 	}
 	if a.dataset, a.err = newDataset(ctx, p.input, opts, plan); a.err == nil {
-		a.useWiderEntry()
+		a.useOtherEntry()
 	}
 	return a
 }

@@ -14,12 +14,12 @@ import (
 )
 
 // Entries are kin if they come from the same directory with the same options, and differ in their
-// files or their chosen columns. Their names begin alike.
+// files, their chosen columns, their whole values or their bad rows. Their names begin alike.
 
 const (
-	familyDigits = 4
-	ownDigits    = 12
-	maxRelated   = 8 // that a new entry looks at
+	clanDigits = 4
+	ownDigits  = 12
+	maxRelated = 8 // that a new entry looks at
 )
 
 // relatedEntries returns the directories of entries that may be kin, the newest first.
@@ -44,6 +44,31 @@ func readMetadata(dir string) (a metadata, err error) {
 	return a, err
 }
 
+// useOtherEntry switches to an entry of kin that has the same rows, if that saves work.
+func (d *dataset) useOtherEntry() {
+	if _, err := os.Stat(d.metadataFile()); err != nil && d.index == nil && d.opts.indexer == nil {
+		d.useTwin()
+	}
+	d.useWiderEntry()
+}
+
+// useTwin switches to the entry of the same files that differs only in options without an effect.
+func (d *dataset) useTwin() {
+	for _, dir := range d.relatedEntries() {
+		a, err := readMetadata(dir)
+		if err != nil || a.Clan != d.clan || a.Listing != d.listing || !strings.HasSuffix(a.Family, versionSuffix(d.format)) || len(a.Family) != len(d.family) {
+			continue
+		}
+		if (a.Flat || a.Family == d.family) && (a.Clean || a.Skips == d.skips()) {
+			d.family = a.Family
+			d.dir = d.entry(d.wanted, a.Skips)
+			if _, err := os.Stat(d.metadataFile()); err == nil {
+				return
+			}
+		}
+	}
+}
+
 // useWiderEntry switches to a complete entry of the same files that has more columns, if there is one and
 // this entry isn't complete.
 func (d *dataset) useWiderEntry() {
@@ -55,10 +80,10 @@ func (d *dataset) useWiderEntry() {
 		if d.index != nil {
 			a.Chunks = d.meta.Chunks
 		}
-		return a.Wanted, err == nil && a.Family == d.family && a.Listing == d.listing &&
+		return a.Wanted, err == nil && a.Family == d.family && a.Listing == d.listing && (a.Clean || a.Skips == d.skips()) &&
 			!slices.ContainsFunc(d.wanted, func(name string) bool { return !a.Wanted.Has(name) }) && allChunks(dir, a.Chunks, cachedir.Exists)
 	}
-	for _, dir := range append([]string{d.entry(nil)}, d.relatedEntries()...) {
+	for _, dir := range append([]string{d.entry(nil, d.skips())}, d.relatedEntries()...) {
 		if wanted, ok := complete(dir); ok {
 			if _, own := complete(d.dir); !own {
 				d.dir = dir
@@ -72,10 +97,14 @@ func (d *dataset) useWiderEntry() {
 
 // linkUnchangedChunks links the chunks that kin have decoded from the same files. It returns those of them
 // that this entry replaces, and those of older versions of the format.
-func (d *dataset) linkUnchangedChunks(related []string, types []format.Column) (replaced []string) {
+func (s *scan) linkUnchangedChunks(related []string) (replaced []string) {
+	d := s.dataset
 	var wanted map[string]int
 	for _, dir := range related {
 		a, err := readMetadata(dir)
+		if err != nil && dir == d.entry(d.wanted, !d.skips()) { // its scan has ended at a bad row
+			a, err = metadata{Family: d.family, Wanted: d.wanted, Skips: !d.skips(), Choice: d.choice()}, nil
+		}
 		if err == nil && d.supersedes(a.Family) {
 			replaced = append(replaced, dir)
 		}
@@ -94,7 +123,8 @@ func (d *dataset) linkUnchangedChunks(related []string, types []format.Column) (
 			for _, name := range []string{"shards", "shards-again"} {
 				from := filepath.Join(dir, e.Name(), name)
 				key, _ := os.ReadFile(filepath.Join(from, decode.KeyFile))
-				if i, ok := wanted[string(key)]; ok && hasTypes(from, types) && link(from, d.chunkDir(i)) == nil {
+				i, ok := wanted[string(key)]
+				if ok && (a.Skips == d.skips() || s.isClean(i)) && hasTypes(from, s.types) && link(from, d.chunkDir(i)) == nil {
 					delete(wanted, string(key))
 				}
 			}

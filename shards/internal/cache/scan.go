@@ -29,6 +29,7 @@ type scan struct {
 	counts    []*count    // of each chunk; nil if it needs none
 	types     []format.Column
 	growth    atomic.Int64 // how many times larger than its file the last chunk was
+	counted   atomic.Bool  // whether a chunk has been read
 	announced sync.Once
 }
 
@@ -99,7 +100,23 @@ func (s *scan) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return s.widen(ctx)
+	if err := s.widen(ctx); err != nil {
+		return err
+	}
+	s.meta.Flat = s.format.OnlyJSONNests && !s.nested.Load() && !slices.Contains(s.counts, nil)
+	s.meta.Clean = !hasFault(s.types) && s.meta.Bad == 0
+	for i := range s.counts {
+		s.meta.Clean = s.meta.Clean && s.isClean(i)
+	}
+	return nil
+}
+
+// isClean reports whether chunk i is the same with and without Options.SkipBad.
+func (s *scan) isClean(i int) bool {
+	if s.index != nil || s.counts[i] == nil {
+		return !hasFault(s.types) && s.meta.Bad == 0
+	}
+	return s.counts[i].clean()
 }
 
 // joinRecord is a note on a chunk that has several parts.

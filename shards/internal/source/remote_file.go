@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,6 +26,7 @@ type remoteFile struct {
 	host     *host
 	latency  *latency
 	block    block
+	stored   *os.File    // has all bytes, or is nil: see WithStored
 	gzipped  atomic.Bool // whether requests must accept gzip
 }
 
@@ -37,8 +39,12 @@ func openRemote(ctx context.Context, s server, f File, p *latency) *remoteFile {
 	all := settingsOf(ctx)
 	pinned := all.copies.acquire(f.key())
 	r := &remoteFile{ctx: ctx, settings: all, purpose: purposeOf(ctx), server: s, file: f, host: all.host(f.Name), latency: p}
+	r.stored = openStored(ctx, f)
 	r.close = sync.OnceFunc(func() {
 		cancel()
+		if r.stored != nil {
+			r.stored.Close()
+		}
 		if all.copies.release(pinned); alone {
 			Release(ctx)
 		}
@@ -92,6 +98,10 @@ func (r *remoteFile) hasKept() bool {
 func (r *remoteFile) exactly(b []byte, off int64) error {
 	if len(b) == 0 {
 		return nil
+	}
+	if r.stored != nil {
+		_, err := r.stored.ReadAt(b, off)
+		return err
 	}
 	kept, key := &r.settings.ranges, r.file.key()
 	keep := r.purpose == peeking || r.purpose == scanning && r.file.Size < maxCachedBytes

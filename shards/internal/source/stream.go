@@ -69,7 +69,7 @@ func (t *transfer) free() {
 func newStream(file *remoteFile, spans ...Span) *stream {
 	size := file.file.Size
 	s := &stream{file: file, spans: spans, whole: len(spans) == 1 && spans[0] == Span{0, size}}
-	if s.whole && file.purpose != peeking && (size > partSize || file.hasKept()) {
+	if s.whole && file.stored == nil && file.purpose != peeking && (size > partSize || file.hasKept()) {
 		s.asking.Go(func() { s.sum, s.sumErr = file.checksum() })
 	}
 	s.ask()

@@ -38,6 +38,7 @@ type Reader struct {
 // Open opens a data set for its rows. It allows nulls, and ignores Pad and Alloc.
 func Open(ctx context.Context, data pipeline.Dataset, cfg pipeline.Config) (*Reader, error) {
 	cfg.Whole = true
+	cfg.KeepDownloads = cfg.Sampler != nil // as for a Dataset, which a Loader may read in batches
 	cfg.Nulls = true
 	cfg.Pad = nil
 	cfg.Alloc = nil

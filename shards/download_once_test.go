@@ -1,0 +1,97 @@
+package shards_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// linesFiles returns four files of 20 long lines. line gets the number of the row, and a long text.
+func linesFiles(ending, head string, line func(row int, text string) string) (files map[string]string, size int64) {
+	files = map[string]string{}
+	for i := range 4 {
+		text := head
+		for row := 20 * i; row < 20*i+20; row++ {
+			text += line(row, strings.Repeat("a", 4000)) + "\n"
+		}
+		files[fmt.Sprint(i, ending)] = text
+		size += int64(len(text))
+	}
+	return files, size
+}
+
+// sameAsAlone opens some remote files with several options and one cache. It checks that each gives
+// what it gives with an empty cache, and returns the bytes that were downloaded, and the cache.
+func sameAsAlone(t *testing.T, files map[string]string, all ...shards.Options) (bytes int64, cache string) {
+	t.Helper()
+	store, cache := newWatchedStore(t, putFiles(t, t.TempDir(), files)), t.TempDir()
+	url := store.url + braced(files)
+	for i, opts := range all {
+		want, wantErr := contentOf(t, url, opts)
+		store.Reset()
+		opts.Cache = cache
+		if got, err := contentOf(t, url, opts); got != want || (err == nil) != (wantErr == nil) {
+			t.Errorf("table %d: got %v\n%.600s\nwant %v\n%.600s", i, err, got, wantErr, want)
+		}
+		bytes += store.Bytes("")
+	}
+	return bytes, cache
+}
+
+func TestWholeAndFlatTablesShareADownload(t *testing.T) {
+	for name, member := range map[string]string{"flat": `[1,2]`, "objects": `{"a":1,"b":{"c":"x"}}`, "nulls": `null`} {
+		files, size := linesFiles(".jsonl", "", func(row int, text string) string {
+			return fmt.Sprintf(`{"id":%d,"text":%q,"more":%s}`, row, text, member)
+		})
+		bytes, cache := sameAsAlone(t, files,
+			shards.Options{Nulls: true, Whole: true, KeepDownloads: true},
+			shards.Options{Nulls: true, Columns: []string{"id"}},
+			shards.Options{Nulls: true},
+			shards.Options{Nulls: true, Whole: true, Columns: []string{"text"}},
+			shards.Options{Nulls: true}, // it finds all rows decoded, and removes the downloads
+		)
+		entries := matches(t, cache, "jsonl-*")
+		if kept := matches(t, cache, "downloads-*"); bytes > size*11/10 || kept != nil || name == "flat" && len(entries) != 1 {
+			t.Errorf("%s: %d bytes were fetched for %d, and the cache has %q and %q", name, bytes, size, entries, kept)
+		}
+	}
+}
+
+func TestAnotherSkipBadKeepsTheCache(t *testing.T) {
+	limits := func(columns []string, limits ...int) (all []shards.Options) {
+		for _, limit := range limits {
+			all = append(all, shards.Options{SkipBad: limit, Columns: columns})
+		}
+		return all
+	}
+	lines := func(bad string) (map[string]string, int64) {
+		return linesFiles(".jsonl", "", func(row int, text string) string {
+			if bad != "" && row >= 78 {
+				return bad
+			}
+			return fmt.Sprintf(`{"id":%d,"text":%q}`, row, text)
+		})
+	}
+	good, size := lines("")
+	if bytes, _ := sameAsAlone(t, good, limits(nil, 5, 0, 6)...); bytes > size*11/10 {
+		t.Errorf("without bad rows: %d bytes were fetched for %d", bytes, size)
+	}
+	parquet := numberedFiles(t, ".parquet", 4)
+	once, _ := sameAsAlone(t, parquet, shards.Options{})
+	if bytes, _ := sameAsAlone(t, parquet, limits(nil, 0, 5, 6)...); bytes > once {
+		t.Errorf("Parquet: %d bytes were fetched, and %d for one table", bytes, once)
+	}
+
+	// Only the last file differs with the limit. A lower limit is still an error.
+	malformed, size := lines(`{"id":`)
+	if bytes, _ := sameAsAlone(t, malformed, limits(nil, 2, 3, 1, 0, 2)...); bytes > size*3/2 {
+		t.Errorf("with malformed rows: %d bytes were fetched for %d", bytes, size)
+	}
+	sameAsAlone(t, malformed, limits(nil, 0, 1, 2)...)
+
+	// Without a limit, a bad value only spoils its column. With one, its row is left out.
+	spoiled, _ := lines("{\"id\":1,\"text\":\"\xff\"}")
+	sameAsAlone(t, spoiled, append(limits([]string{"id"}, 0, 2, 0), limits(nil, 2, 0)...)...)
+}
