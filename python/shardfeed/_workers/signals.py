@@ -38,7 +38,8 @@ def leave_to_loop() -> None:
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, _do_nothing)  # the programs that the user's code starts would inherit SIG_IGN
             signal.siginterrupt(number, False)
-    os.register_at_fork(after_in_child=_restore)
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(after_in_child=_restore)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _OF_SCHEDULERS)
 
 
