@@ -152,6 +152,7 @@ func TestSplitShardsFetchesOnlyItsPart(t *testing.T) {
 		"shuffled":     {fetched(train, ""), fetched(test, "")},
 		"streaming":    {fetched(train, "streaming"), fetched(test, "streaming")},
 		"packed after": {fetched(train.Pack(packing), ""), fetched(test.Pack(packing), "")},
+		"buckets":      {fetched(train.Bucket(64, ""), ""), fetched(test.Bucket(64, ""), "")},
 		"packed first": {fetched(packedTrain, ""), fetched(packedTest, "")},
 	} {
 		if len(parts[0]) != 9 || len(parts[1]) != 3 {

@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from pyarrow import feather
 
 import shardfeed
 from shardfeed import Dataset, Loader, mix
@@ -55,6 +56,16 @@ def test_split_by_shards_fetches_only_its_files(tmp_path, command, monkeypatch):
     for options, words in ({"by": "file"}, '"row" or "shard"'), ({"by": "shard", "stratify": "id"}, "leave out one"):
         with pytest.raises(ValueError, match=words):
             local.split(0.5, **options)
+
+
+def test_split_by_shards_is_the_same_for_rows_and_batches(tmp_path):
+    """Tiny files are joined by their share of the bytes, which a compressed struct changes between rows and batches."""
+    ones = np.ones(200_000)
+    table = pa.table({"id": np.arange(len(ones)) % 20, "s": pa.StructArray.from_arrays([ones] * 4, list("abcd"))})
+    for k in range(21):
+        feather.write_feather(table.take([k]) if k < 20 else table, tmp_path / f"{k:02}.arrow", compression="zstd")
+    train, test = Dataset(tmp_path).select(range(20)).split(0.5, by="shard")
+    assert sorted(ids(train, columns=["id"]) + [row["id"] for row in test]) == list(range(20))
 
 
 @pytest.fixture(scope="module")
