@@ -153,6 +153,9 @@ func (l *ledger) evictChunk(wanted map[string]int64) bool {
 	for len(l.candidates.chunks) > 0 {
 		c := l.candidates.chunks[0]
 		l.candidates.chunks = l.candidates.chunks[1:]
+		if _, err := os.Lstat(pinFile(c.dir)); err != nil { // it is gone, and any other files there must stay
+			continue
+		}
 		if _, ok := wanted[c.dir]; !ok && l.removeChunk(c.entry, c.dir) {
 			return true
 		}

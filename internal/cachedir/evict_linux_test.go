@@ -95,3 +95,14 @@ func TestRemainsOfKilledProcess(t *testing.T) {
 		t.Errorf("%d bytes are lacking; the killed process has %d, and the living one %d", lacking, ChunkSize(killed), ChunkSize(alive))
 	}
 }
+
+// The chunks of an entry that was evicted are no candidates any more: the user's files stay in place.
+func TestEvictedEntryIsLeftAlone(t *testing.T) {
+	root := t.TempDir()
+	closed := filepath.Join(root, "csv-0000000000000001")
+	users := filepath.Join(addPart(t, closed, 0, 1), "notes.txt")
+	must(t, os.WriteFile(filepath.Join(closed, aboutName), nil, 0o666), os.WriteFile(users, nil, 0o666))
+	openAccount(t, root, 0, 1).Reserve([]Claim{{filepath.Join(root, "new"), partBytes}}, Waiting)
+	_, err := os.Stat(users)
+	must(t, err)
+}
