@@ -8,22 +8,26 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
+	storage "github.com/shardfeed/shardfeed/internal/disk"
 )
 
-// These limit the copies that no reader has open. They also leave most of their disk free.
-const (
-	maxCopies    = 2048
-	maxCopyBytes = 16 << 30
-)
+// These limit the copies that no reader has open, in all data sets of the process. Each may keep one
+// more. They also leave most of their disk free.
+const maxCopyBytes = 16 << 30
+
+func maxCopies() int64 { return int64(min(2048, storage.MaxOpen()/8)) }
+
+// The number and the size of those copies.
+var idleCopies, idleCopyBytes atomic.Int64
 
 // copies has the files of servers that ignore Range, in temporary files.
 type copies struct {
 	mu    sync.Mutex
 	files map[fileKey]*fileCopy
 	idle  []*fileCopy // the oldest first
-	bytes int64       // of idle
 }
 
 // fileCopy is the place for the copy of a file.
@@ -61,16 +65,20 @@ func (s *copies) release(c *fileCopy) {
 		s.remove(c)
 		return
 	}
-	s.idle, s.bytes = append(s.idle, c), s.bytes+c.key.size
+	s.idle = append(s.idle, c)
+	idleCopies.Add(1)
 	free, _ := cachedir.DiskFree(os.TempDir())
-	for limit := min(maxCopyBytes, free/4+s.bytes/4); len(s.idle) > maxCopies || len(s.idle) > 1 && s.bytes > limit; {
+	limit := min(maxCopyBytes, free/4+idleCopyBytes.Add(c.key.size)/4)
+	for len(s.idle) > 1 && (idleCopies.Load() > maxCopies() || idleCopyBytes.Load() > limit) {
 		s.remove(s.idle[0])
 	}
 }
 
 func (s *copies) wake(c *fileCopy) {
 	if i := slices.Index(s.idle, c); i >= 0 {
-		s.idle, s.bytes = slices.Delete(s.idle, i, i+1), s.bytes-c.key.size
+		s.idle = slices.Delete(s.idle, i, i+1)
+		idleCopies.Add(-1)
+		idleCopyBytes.Add(-c.key.size)
 	}
 }
 

@@ -5,7 +5,9 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/shardfeed/shardfeed/internal/testserver"
 )
@@ -87,5 +89,46 @@ func (p pipes) dial(ctx context.Context, network, address string) (net.Conn, err
 		return nil, net.ErrClosed
 	case <-ctx.Done():
 		return nil, ctx.Err()
+	}
+}
+
+func TestDataSetsShareTheLimitOfRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit, sets = 4, 20
+		s := newStore(t)
+		s.Put("x", content("x", 100))
+		network.requests = make(chan struct{}, limit)
+		proceed := make(chan struct{})
+		s.SetFault(testserver.Hook(func(http.ResponseWriter, *http.Request) { <-proceed }))
+		var all sync.WaitGroup
+		for range sets {
+			all.Go(func() {
+				if _, err := List(With(t.Context(), "", nil), "http://store.test/bkt/x"); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		synctest.Wait()
+		atOnce := len(s.Requests(""))
+		close(proceed)
+		all.Wait()
+		if total := len(s.Requests("")); atOnce != limit || total != sets {
+			t.Errorf("%d requests at once, and %d in all", atOnce, total)
+		}
+	})
+}
+
+func TestDataSetsShareTheirMemory(t *testing.T) {
+	var caches [3]rangeCache
+	piece, kept := make([]byte, partSize), 0
+	for i := range caches {
+		defer caches[i].clear()
+		for off := int64(0); off < maxCachedBytes/2; off += partSize {
+			caches[i].add(fileKey{}, piece, off, false)
+		}
+		kept += caches[i].bytes
+	}
+	if kept > maxCachedBytes || kept < maxCachedBytes/2 {
+		t.Errorf("they keep %d bytes", kept)
 	}
 }

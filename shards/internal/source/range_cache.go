@@ -6,10 +6,18 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
-// maxCachedBytes limits the memory of the bytes that a data set keeps.
-const maxCachedBytes = 128 << 20
+// maxCachedBytes limits the memory of the bytes that all data sets of the process keep. Each may keep
+// leastCachedBytes in any case.
+const (
+	maxCachedBytes   = 128 << 20
+	leastCachedBytes = 1 << 20
+)
+
+// cachedBytes is the memory of all range caches.
+var cachedBytes atomic.Int64
 
 // purpose says why a file is read.
 type purpose int
@@ -89,7 +97,9 @@ func (k *rangeCache) add(file fileKey, b []byte, off int64, peeked bool) {
 		k.pieces = map[fileKey][]*piece{}
 	}
 	k.pieces[file], p.age = slices.Insert(k.pieces[file], at, p), k.ages.PushBack(p)
-	for k.bytes += p.memory(); k.bytes > maxCachedBytes; {
+	k.bytes += p.memory()
+	cachedBytes.Add(int64(p.memory()))
+	for k.bytes > leastCachedBytes && cachedBytes.Load() > maxCachedBytes {
 		k.remove(k.ages.Front().Value.(*piece))
 	}
 }
@@ -101,6 +111,7 @@ func (k *rangeCache) remove(p *piece) {
 	}
 	k.ages.Remove(p.age)
 	k.bytes -= p.memory()
+	cachedBytes.Add(-int64(p.memory()))
 }
 
 // read copies what it has of the bytes at off to b, and returns the spans to fetch. If last is
@@ -140,6 +151,7 @@ func extend(spans []Span, s Span) []Span {
 func (k *rangeCache) clear() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	cachedBytes.Add(-int64(k.bytes))
 	k.pieces, k.bytes = nil, 0
 	k.ages.Init()
 }

@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"runtime"
 	"strings"
 
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
+
+	storage "github.com/shardfeed/shardfeed/internal/disk"
 )
 
 const (
@@ -25,7 +28,14 @@ type remotes struct {
 	s3  *buckets
 	hub *hub
 	web *web
+
+	// All data sets of a process share these limits.
+	requests chan struct{} // has a value for each request that is under way
+	cores    chan struct{} // see awaitCore
 }
+
+// maxRequests returns how many requests a process sends at once. Each takes a descriptor.
+func maxRequests() int { return min(max(storage.MaxOpen()/8, 16), 1024) }
 
 // newNetwork returns remotes that connect with dial if it isn't nil.
 func newNetwork(dial func(ctx context.Context, network, address string) (net.Conn, error)) remotes {
@@ -40,7 +50,13 @@ func newNetwork(dial func(ctx context.Context, network, address string) (net.Con
 		}
 	})
 	client := &http.Client{Transport: c.GetTransport(), CheckRedirect: redirect}
-	return remotes{&buckets{http: c, regions: map[string]string{}}, &hub{client: client}, &web{client: client}}
+	return remotes{
+		s3:       &buckets{http: c, regions: map[string]string{}},
+		hub:      &hub{client: client},
+		web:      &web{client: client},
+		requests: make(chan struct{}, maxRequests()),
+		cores:    make(chan struct{}, runtime.GOMAXPROCS(0)+1),
+	}
 }
 
 // server is a kind of server that has files.

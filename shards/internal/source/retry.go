@@ -263,8 +263,18 @@ func try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 
 type deadlineKey struct{}
 
-// once calls do with a deadline, and reports whether that has passed.
+// once calls do with a deadline, and reports whether that has passed. It first waits until the
+// process has room for another request.
 func once(ctx context.Context, do func(ctx context.Context) error) (late bool, err error) {
+	if nested := ctx.Value(deadlineKey{}) != nil; !nested {
+		requests := network.requests
+		select {
+		case requests <- struct{}{}:
+			defer func() { <-requests }()
+		case <-ctx.Done():
+			return false, context.Cause(ctx)
+		}
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timer := time.AfterFunc(deadlineOf(ctx), cancel)

@@ -96,7 +96,7 @@ func (s *buckets) request(ctx context.Context, method string, f File, off, end i
 	if end > 0 {
 		part = aws.String(fmt.Sprintf("bytes=%d-%d", off, end-1))
 	}
-	headers := s3.WithAPIOptions(smithyhttp.SetHeaderValue("X-Amz-Checksum-Mode", "ENABLED"), acceptEncoding(f.acceptedEncoding()))
+	headers := s3.WithAPIOptions(acceptEncoding(f.acceptedEncoding()))
 	err = s.call(ctx, bucket, func(c *s3.Client, region func(*s3.Options)) error {
 		if method == http.MethodHead {
 			out, err := c.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &bucket, Key: &key}, region, headers)

@@ -71,6 +71,9 @@ func (s *buckets) connect(ctx context.Context) (*connection, error) {
 		o.Retryer = aws.NopRetryer{}
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 		o.APIOptions = append(o.APIOptions, signPortably)
+		if cfg.ResponseChecksumValidation != aws.ResponseChecksumValidationWhenRequired { // some stores refuse the header
+			o.APIOptions = append(o.APIOptions, askForChecksums)
+		}
 		if requesterPays() {
 			o.APIOptions = append(o.APIOptions, smithyhttp.SetHeaderValue("X-Amz-Request-Payer", "requester"))
 		}
@@ -114,6 +117,14 @@ func credentialError(err error) error {
 // requesterPays reports whether the user agrees to pay for requests.
 func requesterPays() bool {
 	return slices.Contains([]string{"requester", "true", "1"}, strings.ToLower(os.Getenv("AWS_REQUEST_PAYER")))
+}
+
+// askForChecksums makes the server send the checksum of an object with it.
+func askForChecksums(stack *middleware.Stack) error {
+	if id := stack.ID(); id != "GetObject" && id != "HeadObject" {
+		return nil
+	}
+	return smithyhttp.SetHeaderValue("X-Amz-Checksum-Mode", "ENABLED")(stack)
 }
 
 // signPortably keeps Accept-Encoding out of the signature, since Google Cloud Storage rewrites

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -133,4 +134,22 @@ func TestCredentialProcess(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+func TestChecksumsOnlyWhenRequired(t *testing.T) {
+	for setting, want := range map[string]string{"": "ENABLED", "when_supported": "ENABLED", "when_required": ""} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newStore(t)
+			t.Setenv("AWS_RESPONSE_CHECKSUM_VALIDATION", setting)
+			s.Put("x", content("x", 100))
+			var modes []string
+			s.SetFault(testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
+				modes = append(modes, r.Method+" "+r.Header.Get("X-Amz-Checksum-Mode"))
+			}))
+			_, err := streamed(t.Context(), list(t, "s3://bkt/x"))
+			if err != nil || !slices.Equal(modes, []string{"HEAD " + want, "GET " + want}) {
+				t.Errorf("%q: %v, with the modes %q", setting, err, modes)
+			}
+		})
+	}
 }

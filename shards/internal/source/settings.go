@@ -3,7 +3,6 @@ package source
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"sync"
 	"time"
 )
@@ -16,9 +15,8 @@ type settings struct {
 	ranges   rangeCache
 	copies   copies
 	footers  footers
-	measured memo[File]    // see Measure
-	cores    chan struct{} // see awaitCore
-	hosts    sync.Map      // of *host, by name
+	measured memo[File] // see Measure
+	hosts    sync.Map   // of *host, by name
 
 	mu    sync.Mutex
 	quiet time.Time // the end of the wait that was reported last
@@ -30,7 +28,7 @@ type settingsKey struct{}
 // files below the directory cache, unless it is "". They call warn with messages for the
 // user, unless it is nil. Call Release after the last read.
 func With(ctx context.Context, cache string, warn func(string)) context.Context {
-	return context.WithValue(ctx, settingsKey{}, &settings{cache: cache, warn: warn, cores: make(chan struct{}, runtime.GOMAXPROCS(0)+1)})
+	return context.WithValue(ctx, settingsKey{}, &settings{cache: cache, warn: warn})
 }
 
 // Release frees the memory and the temporary files that reads with a context of With have left.

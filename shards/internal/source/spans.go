@@ -99,9 +99,10 @@ func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
 // awaitCore lets about as many readers decode as there are cores. Many more download, and each that
 // decodes needs a multiple of its bytes in memory. The wait is limited, since the others may be stuck.
 func (r *remoteFile) awaitCore() (leave func()) {
+	cores := network.cores
 	select {
-	case r.settings.cores <- struct{}{}:
-		return func() { <-r.settings.cores }
+	case cores <- struct{}{}:
+		return func() { <-cores }
 	case <-time.After(10 * time.Second):
 	case <-r.ctx.Done():
 	}
