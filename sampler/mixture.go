@@ -48,10 +48,20 @@ func Mixture(datasets ...Dataset) (Order, error) { return MixtureN(0, datasets..
 
 // MixtureN is [Mixture] with n samples in an epoch, unless n is 0. It panics if n is negative.
 func MixtureN(n int, datasets ...Dataset) (Order, error) {
+	sources := make([]Source, len(datasets))
+	for i, d := range datasets {
+		sources[i] = Source{Dataset: d, ID: i}
+	}
+	return Staged(Stage{Length: n, Sources: sources})
+}
+
+// newMixture returns the mixture of some sources, with n samples in an epoch unless n is 0.
+func newMixture(n int, sources []Source) (*mixture, error) {
 	o := &mixture{}
 	var names []string
-	divisor, offset := 0, 0
-	for i, d := range datasets {
+	offset := 0
+	for i, s := range sources {
+		d := s.Dataset
 		if d.Order == nil && d.Rows >= 0 {
 			d.Order = Shuffled(d.Rows)
 		}
@@ -64,8 +74,7 @@ func MixtureN(n int, datasets ...Dataset) (Order, error) {
 		case d.Weight > 0 && d.Order.Len() == 0:
 			return nil, fmt.Errorf("sampler: data set %d of the mixture has no samples: give it the weight 0", i)
 		case d.Weight > 0:
-			divisor = gcd(divisor, d.Weight)
-			o.parts = append(o.parts, &part{Dataset: d, offset: offset, index: uint64(i)})
+			o.parts = append(o.parts, &part{Dataset: d, offset: offset, index: uint64(s.ID)})
 			o.n += d.Order.Len()
 			names = append(names, fmt.Sprintf("%d×%v at %d", d.Weight, d.Order, offset))
 		}
@@ -73,19 +82,28 @@ func MixtureN(n int, datasets ...Dataset) (Order, error) {
 			return nil, errors.New("sampler: the mixture has more samples than fit an int")
 		}
 	}
-	if divisor == 0 {
-		return nil, errors.New("sampler: no data set of the mixture has a weight")
-	}
-	for _, p := range o.parts {
-		if p.Weight /= divisor; p.Weight > maxWeights-o.sum {
-			return nil, fmt.Errorf("sampler: the sum of the mixture's weights is above %d: use rounder weights, such as 70 and 30", maxWeights)
-		}
-		o.sum += p.Weight
-	}
 	if checkLength(n) > 0 {
 		o.n, names = n, append(names, fmt.Sprintf("%d samples", n))
 	}
 	o.name = fmt.Sprintf("mixture/1(%s)", strings.Join(names, ", "))
+	return o, o.divide()
+}
+
+// divide reduces the weights, and divides the epoch into rounds.
+func (o *mixture) divide() error {
+	divisor := 0
+	for _, p := range o.parts {
+		divisor = gcd(divisor, p.Weight)
+	}
+	if divisor == 0 {
+		return errors.New("sampler: no data set of the mixture has a weight")
+	}
+	for _, p := range o.parts {
+		if p.Weight /= divisor; p.Weight > maxWeights-o.sum {
+			return fmt.Errorf("sampler: the sum of the mixture's weights is above %d: use rounder weights, such as 70 and 30", maxWeights)
+		}
+		o.sum += p.Weight
+	}
 	o.round = (4096 + o.sum - 1) / o.sum * o.sum // long enough that the same mix doesn't come again soon
 	for _, p := range o.parts {
 		p.round = o.round / o.sum * p.Weight
@@ -93,7 +111,7 @@ func MixtureN(n int, datasets ...Dataset) (Order, error) {
 	for _, pick := range o.deal(o.n%o.round, func(p *part) int { return p.round }, nil) {
 		o.parts[pick.part].rest++
 	}
-	return o.inSlots()
+	return nil
 }
 
 // mixture is the order that Mixture returns. An epoch consists of equal rounds
@@ -110,14 +128,16 @@ type mixture struct {
 type part struct {
 	Dataset
 	offset int    // number of its first sample in the mixture
-	index  uint64 // among all data sets
+	index  uint64 // Source.ID
 	round  int    // number of its samples in a round
 	rest   int    // number of its samples in the last, incomplete round
 }
 
 // seed returns the seed of the data set's own order.
-func (p *part) seed(ofMixture uint64) uint64 {
-	own := stream("mixture/1 part", p.index, ofMixture, 0)
+func (p *part) seed(ofMixture uint64) uint64 { return sourceSeed(p.index, ofMixture) }
+
+func sourceSeed(id, ofMixture uint64) uint64 {
+	own := stream("mixture/1 part", id, ofMixture, 0)
 	return own.Uint64()
 }
 
@@ -133,32 +153,57 @@ func (o *mixture) Len() int       { return o.n }
 func (o *mixture) String() string { return o.name }
 
 func (o *mixture) Epoch(seed uint64, epoch int) func(pos int) int {
-	pcg := stream("mixture/1", uint64(o.n), seed, uint64(epoch))
-	random := rand.New(&pcg)
-	var round []pick
-	if o.n >= o.round {
-		round = o.deal(o.round, func(p *part) int { return p.round }, random)
-	}
-	rest := o.deal(o.n%o.round, func(p *part) int { return p.rest }, random)
+	picks := o.picks(seed, epoch)
 	readers := make([]reader, len(o.parts))
 	for i, p := range o.parts {
-		readers[i] = reader{part: p, seed: p.seed(seed), first: uint64(epoch) * uint64(o.n/o.round*p.round+p.rest)}
+		readers[i] = reader{order: p.Order, seed: p.seed(seed), first: uint64(epoch) * uint64(o.inEpoch(p))}
 	}
 	return func(pos int) int {
 		checkPosition(pos, o.n)
-		rounds, picks := pos/o.round, round
-		if rounds == o.n/o.round {
-			picks = rest
-		}
-		next := picks[pos%o.round]
-		r := &readers[next.part]
-		return r.sample(r.first + uint64(rounds)*uint64(r.round) + uint64(next.item))
+		part, k := picks.at(pos)
+		r := &readers[part]
+		return o.parts[part].inMixture(r.sample(r.first + uint64(k)))
 	}
+}
+
+// inEpoch returns the number of a part's samples in each epoch.
+func (o *mixture) inEpoch(p *part) int { return o.n/o.round*p.round + p.rest }
+
+// epochPicks is the picks of an epoch: those of each whole round, and of the rest.
+type epochPicks struct {
+	*mixture
+	whole, rest []pick
+}
+
+func (o *mixture) picks(seed uint64, epoch int) *epochPicks {
+	pcg := stream("mixture/1", uint64(o.n), seed, uint64(epoch))
+	random := rand.New(&pcg)
+	e := &epochPicks{mixture: o}
+	if o.n >= o.round {
+		e.whole = o.deal(o.round, func(p *part) int { return p.round }, random)
+	}
+	e.rest = o.deal(o.n%o.round, func(p *part) int { return p.rest }, random)
+	return e
+}
+
+// ofRound returns the picks of a round.
+func (e *epochPicks) ofRound(round int) []pick {
+	if round == e.n/e.round {
+		return e.rest
+	}
+	return e.whole
+}
+
+// at returns the part that a position reads, and how many of its samples the epoch had before.
+func (e *epochPicks) at(pos int) (part, k int) {
+	round := pos / e.round
+	next := e.ofRound(round)[pos%e.round]
+	return int(next.part), round*e.parts[next.part].round + int(next.item)
 }
 
 // reader reads a data set epoch after epoch.
 type reader struct {
-	*part
+	order  Order
 	seed   uint64
 	first  uint64                       // number of samples that were read in earlier epochs of the mixture
 	recent [8]atomic.Pointer[partEpoch] // epochs of the data set: positions may be read in any order
@@ -171,14 +216,14 @@ type partEpoch struct {
 
 // sample returns sample number k since the start of training.
 func (r *reader) sample(k uint64) int {
-	n := uint64(r.Order.Len())
+	n := uint64(r.order.Len())
 	recent := &r.recent[k/n%uint64(len(r.recent))]
 	epoch := recent.Load()
 	if epoch == nil || epoch.epoch != k/n {
-		epoch = &partEpoch{k / n, r.Order.Epoch(r.seed, int(k/n))}
+		epoch = &partEpoch{k / n, r.order.Epoch(r.seed, int(k/n))}
 		recent.Store(epoch)
 	}
-	return r.inMixture(epoch.at(int(k % n)))
+	return epoch.at(int(k % n))
 }
 
 // pick says what is read at a position: sample number item of a part, counted

@@ -14,22 +14,20 @@ type slotMixture struct {
 	global int
 }
 
-// inSlots returns the mixture as a slotMixture if a data set has a slotted order.
-func (o *mixture) inSlots() (Order, error) {
+// globalBatch returns the global batch of the parts that have a slotted order, or 0 if none has.
+func (o *mixture) globalBatch() (int, error) {
 	global := 0
 	for _, p := range o.parts {
 		if slots := slotsOf(p.Order); global == 0 {
 			global = slots
 		} else if slots != 0 && slots != global {
-			return nil, fmt.Errorf("sampler: data set %d of the mixture streams for a global batch of %d, and another for %d: use the same", p.index, slots, global)
+			return 0, fmt.Errorf("sampler: data set %d of the mixture streams for a global batch of %d, and another for %d: use the same", p.index, slots, global)
 		}
 	}
-	if global == 0 {
-		return o, nil
-	}
-	return slotMixture{o, global}, nil
+	return global, nil
 }
 
+func (o slotMixture) even() bool { return false }
 func (o slotMixture) slots() int { return o.global }
 
 func (o slotMixture) Epoch(seed uint64, epoch int) func(pos int) int {
@@ -41,52 +39,113 @@ func (o slotMixture) Epoch(seed uint64, epoch int) func(pos int) int {
 	}
 }
 
-// branch is some data sets of a mixture.
-type branch struct {
-	weight int
-	at     func(slot, k int) int
+func (o slotMixture) endless(seed uint64) func(slot, k int) int {
+	tree := o.tree(seed)
+	samples := make([]func(slot, k int) int, len(o.parts))
+	for i, p := range o.parts {
+		samples[i] = endlessOf(p.Order, p.seed(seed), o.global)
+	}
+	return func(slot, k int) int {
+		part, k := tree.pick(slot, k)
+		return o.parts[part].inMixture(samples[part](slot, k))
+	}
 }
 
-// endless joins the two lightest branches until one is left. That keeps the tree shallow, whose
+// endlessOf returns sample k of a slot that reads an order epoch after epoch. The slots take the
+// positions of an order that isn't slotted in turn.
+func endlessOf(order Order, seed uint64, slots int) func(slot, k int) int {
+	if slotsOf(order) > 0 {
+		return order.(slotted).endless(seed)
+	}
+	r := &reader{order: order, seed: seed}
+	return func(slot, k int) int { return r.sample(uint64(k*slots + slot)) }
+}
+
+// startOf returns the k at which a slot of endlessOf begins an epoch.
+func startOf(order Order, slots, slot, epoch int) int {
+	if slotsOf(order) > 0 {
+		return grid{order.Len(), slots, epoch}.earlier(slot)
+	}
+	return (epoch*order.Len() + slots - 1 - slot) / slots
+}
+
+// branch is one part of a mixture, or takes turns between two branches. Of its first k samples, a
+// slot takes k times the share of left from left, plus a phase below 1, rounded down. The phases
+// are evenly spread over the slots, so their errors cancel in a step, and mostly within a rank.
+type branch struct {
+	weight      int
+	part        int // if there is no left and right
+	left, right *branch
+	parent      *branch
+	phase       func(slot int) int
+}
+
+// tree says which part each slot reads next.
+type tree struct {
+	root   *branch
+	leaves []*branch // by part
+}
+
+// tree joins the two lightest branches until one is left. That keeps the tree shallow, whose
 // rounding errors add up.
-func (o slotMixture) endless(seed uint64) func(slot, k int) int {
-	var branches []branch
-	for _, p := range o.parts {
-		r := &reader{part: p, seed: p.seed(seed)}
-		at := func(slot, k int) int { return r.sample(uint64(k*o.global + slot)) }
-		if slotsOf(p.Order) > 0 {
-			own := p.Order.(slotted).endless(r.seed)
-			at = func(slot, k int) int { return p.inMixture(own(slot, k)) }
-		}
-		branches = append(branches, branch{p.Weight, at})
+func (o slotMixture) tree(seed uint64) tree {
+	var leaves []*branch
+	for i, p := range o.parts {
+		leaves = append(leaves, &branch{weight: p.Weight, part: i})
 	}
 	random := stream("mixture/1 slots", uint64(o.n), seed, 0)
+	branches := slices.Clone(leaves)
 	for len(branches) > 1 {
-		slices.SortStableFunc(branches, func(a, b branch) int { return a.weight - b.weight })
+		slices.SortStableFunc(branches, func(a, b *branch) int { return a.weight - b.weight })
 		branches = append(branches[2:], o.join(branches[0], branches[1], strides[(len(branches)-2)%len(strides)], &random))
 	}
-	return branches[0].at
+	return tree{branches[0], leaves}
 }
 
 // strides are fractions whose multiples spread evenly, and independently of each other's: those
 // of the golden ratio and of the square roots of 2, 3, 7, 11, 13 and 19.
 var strides = [...]float64{0.6180340, 0.4142136, 0.7320508, 0.6457513, 0.3166248, 0.6055513, 0.3588989}
 
-// join returns a branch that takes turns between two. Of its first k samples, a slot takes k times
-// the share of a from a, plus a phase below 1, rounded down. The phases are evenly spread over
-// the slots, so their errors cancel in a step, and mostly within a rank.
-func (o slotMixture) join(a, b branch, fraction float64, random *rand.PCG) branch {
-	sum, global := a.weight+b.weight, o.global
+// join returns a branch that takes turns between two.
+func (o slotMixture) join(left, right *branch, fraction float64, random *rand.PCG) *branch {
+	sum, global := left.weight+right.weight, o.global
 	stride, start := int(math.Round(fraction*float64(global))), int(random.Uint64()%uint64(global))
 	for gcd(stride, global) != 1 {
 		stride++
 	}
-	return branch{sum, func(slot, k int) int {
-		phase := mulDiv(2*((start+slot*stride)%global)+1, sum, 2*global)
-		taken := mulAddDiv(k, a.weight, phase, sum)
-		if mulAddDiv(k+1, a.weight, phase, sum) > taken {
-			return a.at(slot, taken)
+	b := &branch{weight: sum, left: left, right: right}
+	b.phase = func(slot int) int { return mulDiv(2*((start+slot*stride)%global)+1, sum, 2*global) }
+	left.parent = b
+	right.parent = b
+	return b
+}
+
+// fromLeft returns how many of the branch's first k samples come from left, at a slot's phase.
+func (b *branch) fromLeft(phase, k int) int { return mulAddDiv(k, b.left.weight, phase, b.weight) }
+
+// pick returns the part that gives sample k of a slot, and how many it has given that slot before.
+func (t tree) pick(slot, k int) (part, earlier int) {
+	b := t.root
+	for b.left != nil {
+		phase := b.phase(slot)
+		if taken := b.fromLeft(phase, k); b.fromLeft(phase, k+1) > taken {
+			b, k = b.left, taken
+		} else {
+			b, k = b.right, k-taken
 		}
-		return b.at(slot, k-taken)
-	}}
+	}
+	return b.part, k
+}
+
+// count returns how many of a slot's first k samples come from the branch.
+func (b *branch) count(slot, k int) int {
+	if b.parent == nil {
+		return k
+	}
+	k = b.parent.count(slot, k)
+	taken := b.parent.fromLeft(b.parent.phase(slot), k)
+	if b == b.parent.left {
+		return taken
+	}
+	return k - taken
 }

@@ -8,6 +8,8 @@ type slotted interface {
 	slots() int
 	// endless returns sample k of a slot that reads epoch after epoch.
 	endless(seed uint64) func(slot, k int) int
+	// even reports whether the order is StreamingEvenly, or is made of it.
+	even() bool
 }
 
 // slotsOf returns the global batch of a slotted order, and 0 for others.
@@ -17,6 +19,9 @@ func slotsOf(o Order) int {
 	}
 	return 0
 }
+
+// isEven reports whether an order is StreamingEvenly, or is made of it.
+func isEven(o Order) bool { return slotsOf(o) > 0 && o.(slotted).even() }
 
 // Contiguous reports whether a rank gets neighbouring positions of a step, as with [Streaming].
 func (d Distributed) Contiguous() bool { return slotsOf(d.Order) > 0 }
@@ -46,6 +51,26 @@ func (g grid) slot(pos int) int {
 	last := g.last()
 	return mulDiv(last.edge(g.turn)+i, g.slots, last.n) - g.turn
 }
+
+// position returns the position that a slot has in a step. It is the inverse of slot.
+func (g grid) position(slot, step int) int {
+	if step < g.n/g.slots {
+		return step*g.slots + slot
+	}
+	return step*g.slots + g.last().before(slot)
+}
+
+// count returns how many of the positions before pos a slot has.
+func (g grid) count(slot, pos int) int {
+	steps := pos / g.slots
+	if steps < g.size(slot) && g.position(slot, steps) < pos {
+		return steps + 1
+	}
+	return steps
+}
+
+// size returns the number of samples in a slot.
+func (g grid) size(slot int) int { return g.edge(slot+g.turn+1) - g.edge(slot+g.turn) }
 
 // after returns the turn and the step in which a slot is after k samples.
 func (g grid) after(slot, k int) (_ grid, step int) {

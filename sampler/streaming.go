@@ -22,14 +22,30 @@ import (
 //
 // Streaming panics if a number is negative or global is 0.
 func Streaming(rows []int, global, lanes int) Order {
+	checkLanes(global, lanes)
+	o := &streaming{shardList: newShardList(rows), global: global, width: 1}
+	for steps(global, o.width) > cmp.Or(lanes, 1024) {
+		o.width *= 2 // most batch sizes are multiples of a power of 2
+	}
+	o.lanes = steps(global, o.width)
+	return o
+}
+
+// StreamingEvenly is [Streaming] with exactly that many lanes, from 1 up to global, which share the
+// slots evenly. If lanes and global are multiples of the number of ranks, no lane goes to two ranks.
+// A pipeline uses it for the order "streaming:auto".
+//
+// In a [Mixture], no sample of this order comes twice before all have come once. For that, the
+// last few samples of its epoch may go to a neighbouring rank.
+func StreamingEvenly(rows []int, global, lanes int) Order {
+	checkLanes(global, lanes)
+	return &streaming{shardList: newShardList(rows), global: global, lanes: max(1, min(lanes, global))}
+}
+
+func checkLanes(global, lanes int) {
 	if global < 1 || lanes < 0 {
 		panic(fmt.Sprintf("sampler: a global batch of %d in %d lanes: the batch must be at least 1, and lanes must not be negative", global, lanes))
 	}
-	o := &streaming{shardList: newShardList(rows), global: global, width: 1}
-	for o.lanes() > cmp.Or(lanes, 1024) {
-		o.width *= 2 // most batch sizes are multiples of a power of 2
-	}
-	return o
 }
 
 // streaming is the order that Streaming returns. A place is an index into the shuffled shards,
@@ -37,15 +53,36 @@ func Streaming(rows []int, global, lanes int) Order {
 type streaming struct {
 	shardList
 	global int
-	width  int // slots in a lane
+	lanes  int
+	width  int // slots in each lane but the last, or 0 if the lanes share them evenly
 }
 
 func (o *streaming) slots() int { return o.global }
-func (o *streaming) lanes() int { return steps(o.global, o.width) }
+func (o *streaming) even() bool { return o.width == 0 }
 func (o *streaming) grid() grid { return grid{n: o.Len(), slots: o.global} }
 
 func (o *streaming) String() string {
-	return fmt.Sprintf("streaming/1(%d in %d shards %016x, %d lanes, global batch %d)", o.Len(), o.shards(), o.digest, o.lanes(), o.global)
+	name := "streaming/1"
+	if o.even() {
+		name = "streaming-evenly/1"
+	}
+	return fmt.Sprintf("%s(%d in %d shards %016x, %d lanes, global batch %d)", name, o.Len(), o.shards(), o.digest, o.lanes, o.global)
+}
+
+// laneOf returns the number of the lane that has a slot.
+func (o *streaming) laneOf(slot int) int {
+	if o.even() {
+		return mulDiv(slot, o.lanes, o.global)
+	}
+	return slot / o.width
+}
+
+// firstSlot returns the first slot of a lane. After the last lane comes the size of the batch.
+func (o *streaming) firstSlot(lane int) int {
+	if o.even() {
+		return grid{n: o.global, slots: o.lanes}.before(lane)
+	}
+	return min(lane*o.width, o.global)
 }
 
 func (o *streaming) Epoch(seed uint64, epoch int) func(pos int) int {
@@ -93,7 +130,7 @@ type line struct {
 func (o *streaming) line(seed uint64) *line {
 	random := stream("streaming/1", o.digest, seed, 0)
 	l := &line{streaming: o, rows: newRowKeys(&random), order: newPermutation(o.shards(), &random)}
-	l.places, l.recent = make([]int, o.shards()+1), make([]atomic.Pointer[lane], o.lanes())
+	l.places, l.recent = make([]int, o.shards()+1), make([]atomic.Pointer[lane], o.lanes)
 	for i := range o.shards() {
 		shard := l.order.at(i)
 		l.places[i+1] = l.places[i] + o.first[shard+1] - o.first[shard]
@@ -132,11 +169,11 @@ type span struct {
 
 // lane returns the lane of a slot that has samples.
 func (l *line) lane(epoch int, g grid, slot int) *lane {
-	number := slot / l.width
+	number := l.laneOf(slot)
 	if a := l.recent[number].Load(); a != nil && a.epoch == epoch {
 		return a
 	}
-	a := &lane{epoch: epoch, slot: number * l.width, width: min(l.width, l.global-number*l.width)}
+	a := &lane{epoch: epoch, slot: l.firstSlot(number), width: l.firstSlot(number+1) - l.firstSlot(number)}
 	begin, end := g.before(a.slot), g.before(a.slot+a.width)
 	first := interval(l.places, begin)
 	n := interval(l.places, end-1) + 1 - first

@@ -42,6 +42,7 @@ func (o *subset) Epoch(seed uint64, epoch int) func(pos int) int {
 }
 
 func (o *subset) slots() int { return slotsOf(o.order) }
+func (o *subset) even() bool { return isEven(o.order) }
 
 func (o *subset) endless(seed uint64) func(slot, k int) int {
 	at := o.order.(slotted).endless(seed)

@@ -1,0 +1,120 @@
+package sampler
+
+import "slices"
+
+// schedule says which part of a mixture each position draws from, for one seed. It counts the draws
+// of a part for each slot. A mixture without slotted orders has one slot.
+//
+// A time is a position that is counted across epochs.
+type schedule interface {
+	// epoch returns the draw at each position of an epoch.
+	epoch(epoch int) func(pos int) draw
+	// before returns a function that counts the draws of a part before a time, by slot.
+	before(time int) func(part int) []int
+	// first counts the first n draws of a part, by slot.
+	first(part, n int) []int
+}
+
+// draw is the turn of a part.
+type draw struct {
+	part, slot int
+	earlier    int // draws of the part in this slot
+	about      int // about how many it had in all slots
+}
+
+// schedule returns the schedule of the mixture for a global batch, which is 0 without slots.
+func (o *mixture) schedule(seed uint64, global int) schedule {
+	if global == 0 {
+		return roundSchedule{o, seed}
+	}
+	inSlots := slotMixture{o, global}
+	return slotSchedule{inSlots, inSlots.tree(seed)}
+}
+
+// roundSchedule is the schedule of a mixture without slotted orders.
+type roundSchedule struct {
+	*mixture
+	seed uint64
+}
+
+func (s roundSchedule) epoch(epoch int) func(pos int) draw {
+	picks := s.picks(s.seed, epoch)
+	return func(pos int) draw {
+		part, k := picks.at(pos)
+		k += epoch * s.inEpoch(s.parts[part])
+		return draw{part: part, earlier: k, about: k}
+	}
+}
+
+func (s roundSchedule) before(time int) func(part int) []int {
+	epoch, pos := time/s.n, time%s.n
+	counts := make([]int, len(s.parts))
+	for i, p := range s.parts {
+		counts[i] = epoch*s.inEpoch(p) + pos/s.round*p.round
+	}
+	for _, pick := range s.picks(s.seed, epoch).ofRound(pos / s.round)[:pos%s.round] {
+		counts[pick.part]++
+	}
+	return func(part int) []int { return []int{counts[part]} }
+}
+
+func (s roundSchedule) first(_, n int) []int { return []int{n} }
+
+// slotSchedule is the schedule of a slotMixture.
+type slotSchedule struct {
+	slotMixture
+	tree tree
+}
+
+func (s slotSchedule) epoch(epoch int) func(pos int) draw {
+	return func(pos int) draw { return s.at(epoch*s.n + pos) }
+}
+
+func (s slotSchedule) at(time int) draw {
+	g, pos := grid{s.n, s.global, time / s.n}, time%s.n
+	slot := g.slot(pos)
+	part, k := s.tree.pick(slot, g.earlier(slot)+pos/g.slots)
+	return draw{part: part, slot: slot, earlier: k, about: mulDiv(time, s.parts[part].Weight, s.sum)}
+}
+
+func (s slotSchedule) before(time int) func(part int) []int {
+	g := grid{s.n, s.global, time / s.n}
+	steps := make([]int, s.global)
+	for slot := range steps {
+		steps[slot] = g.earlier(slot) + g.count(slot, time%s.n)
+	}
+	return func(part int) []int {
+		counts := slices.Clone(steps)
+		for slot, k := range steps {
+			counts[slot] = s.tree.leaves[part].count(slot, k)
+		}
+		return counts
+	}
+}
+
+// first starts at the time that the part's share predicts, and goes forward or back from there.
+func (s slotSchedule) first(part, n int) []int {
+	time := mulDiv(n, s.sum, s.parts[part].Weight)
+	counts := s.before(time)(part)
+	missing := n - total(counts)
+	for ; missing > 0; time++ {
+		if d := s.at(time); d.part == part {
+			counts[d.slot]++
+			missing--
+		}
+	}
+	for ; missing < 0; time-- {
+		if d := s.at(time - 1); d.part == part {
+			counts[d.slot]--
+			missing++
+		}
+	}
+	return counts
+}
+
+func total(counts []int) (sum int) {
+	for _, n := range counts {
+		sum += n
+	}
+	return sum
+}
