@@ -17,10 +17,13 @@ type Config struct {
 	GlobalBatch int
 	// Rank is the rank of this process, from 0 to World-1. A World of 0 means 1.
 	Rank, World int
+	// LocalRanks is the number of ranks that share this machine's cache. 0 means $LOCAL_WORLD_SIZE,
+	// or 1. It affects only warnings.
+	LocalRanks int
 
 	// Order names the sampler: "shuffled" (the default), "interleaved" for data that is larger
-	// than memory or the cache, "streaming" if several machines download it, "torch" or
-	// "sequential". See sampler.ForBatch.
+	// than memory or the cache, "streaming:auto" if several machines download it, "torch" or
+	// "sequential". See sampler.ForBatch for the others, and docs/concepts/orders.md.
 	Order string
 	// Sampler returns any other order, such as sampler.Weighted. It gets the number of samples
 	// in each shard. Set it instead of Order.
@@ -35,6 +38,9 @@ type Config struct {
 	// Unlike [Dataset.Select], it isn't part of a cursor, so a resume doesn't notice another
 	// selection. Use it only for [New], or if the selection may be empty.
 	Select []int
+	// AllowChanges lets [Pipeline.Resume] go on although the mixture has other weights, another
+	// length or other sources, or files were appended between epochs. Each source goes on where it was.
+	AllowChanges bool
 
 	// Options say how to read the files. Open sets their Context.
 	//

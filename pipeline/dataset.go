@@ -84,7 +84,28 @@ func Concat(sets ...Dataset) Dataset { return compose(sets, view.Copied, view.Co
 // does. A length of 0 means as many as they have together. For packed data sets, the weights are
 // shares of tokens. The samples of a batch are numbered as in [Concat].
 func Mix(sets []Dataset, weights []float64, length int) Dataset {
-	return compose(sets, view.Copied, func(parts []*view.Set) (*view.Set, error) { return view.Mix(parts, weights, length) })
+	return compose(sets, view.Copied, func(parts []*view.Set) (*view.Set, error) { return view.Mix(parts, nil, weights, length) })
+}
+
+// Source is a data set in a mixture with names.
+type Source struct {
+	Name   string
+	Data   Dataset
+	Weight float64
+}
+
+// MixNamed is [Mix] for sources with names. With Config.AllowChanges, a run can then remove sources,
+// and add them anywhere. A run that doesn't change reads the same rows as with Mix.
+func MixNamed(sources []Source, length int) Dataset {
+	var sets []Dataset
+	var names []string
+	var weights []float64
+	for _, s := range sources {
+		sets = append(sets, s.Data)
+		names = append(names, s.Name)
+		weights = append(weights, s.Weight)
+	}
+	return compose(sets, view.Copied, func(parts []*view.Set) (*view.Set, error) { return view.Mix(parts, names, weights, length) })
 }
 
 // Packing says how to pack documents into rows.

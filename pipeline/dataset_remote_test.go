@@ -82,7 +82,7 @@ func TestPackedMixtureFetchesItsShare(t *testing.T) {
 			t.Errorf("%s: %d of %d files were fetched, with the warnings %q; same tokens: %t", prefix, len(fetched), 2*files, warnings, reflect.DeepEqual(got, want))
 		}
 	}
-	if _, warnings := run(web, ".index", ""); len(warnings) != 1 || !strings.Contains(warnings[0], `"streaming"`) {
+	if _, warnings := run(web, ".index", ""); len(warnings) != 1 || !strings.Contains(warnings[0], `"streaming:auto"`) {
 		t.Errorf("the default order gives the warnings %q", warnings)
 	}
 }

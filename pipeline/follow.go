@@ -16,7 +16,7 @@ import (
 func (p *Pipeline) follow() error {
 	p.warnOfOrder()
 	room := newRoom(p)
-	err := p.reader.Follow(p.plan.lookAhead())
+	err := p.reader.Follow(p.plan().lookAhead())
 	if refusal, ok := errors.AsType[*footprint.Refusal](err); ok {
 		err = fmt.Errorf("%s: %s", refusal.Problem, room.advice(room.measure(p.localRanks())))
 	}
@@ -33,7 +33,7 @@ func (p *Pipeline) follow() error {
 
 // lookAhead returns a function like Epoch for callers that take a few steps at a time. It keeps the
 // last epochs, since some orders take long to start one.
-func (p plan) lookAhead() func(epoch, skip int) iter.Seq[batch.Step] {
+func (p *plan) lookAhead() func(epoch, skip int) iter.Seq[batch.Step] {
 	var mu sync.Mutex
 	var recent [3]struct { // a table looks up to two epochs ahead
 		epoch, steps int

@@ -23,6 +23,8 @@ import (
 	"log/slog"
 	"runtime"
 	"slices"
+	"sync"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
@@ -48,14 +50,18 @@ type Pipeline struct {
 	set     *view.Set
 	reader  *view.Reader
 	columns []shards.Column
-	plan    plan
 	stages  []stage
 	aligner *aligner // nil unless images are cropped or flipped
 	skipper *skipper
 	loader  *loader.Loader[*batch.Batch]
 	times   times
 	cancel  context.CancelFunc // frees the contexts of the sources; nil after New
-	own     bool               // whether New has made it
+
+	fresh    *plan                // of a run that begins
+	current  atomic.Pointer[plan] // Resume may replace it
+	resuming sync.Mutex
+
+	own bool // whether New has made it
 }
 
 // Open returns a pipeline for a file, directory, pattern or URL: see shards.Open. The caller
@@ -161,9 +167,11 @@ func (c *Config) prepare() error {
 
 // assemble makes the plan and the loader.
 func (p *Pipeline) assemble() (err error) {
-	if p.plan, err = newPlan(p.cfg, p.set); err != nil {
+	if p.fresh, err = newPlan(p.cfg, p.set); err != nil {
 		return err
 	}
+	p.current.Store(p.fresh)
+	p.warnOfLanes()
 	if p.cfg.Transform != nil {
 		p.stages = append(p.stages, stage{p.transform, &p.times.transform})
 	}
@@ -171,12 +179,12 @@ func (p *Pipeline) assemble() (err error) {
 		p.cfg.Prefetch = p.defaultPrefetch()
 	}
 	p.skipper = newSkipper(p)
-	p.loader = loader.New(p.plan, p.Read, p.Prefetch())
+	p.loader = loader.New(currentPlan{p}, p.Read, p.Prefetch())
 	return nil
 }
 
 func (p *Pipeline) defaultPrefetch() int {
-	fit := func(bytes int) int { return bytes / p.rowBytes() / p.plan.batches.Size }
+	fit := func(bytes int) int { return bytes / p.rowBytes() / p.plan().batches.Size }
 	// With many small batches ahead, the loop and the workers seldom wait for each other.
 	small := 8 << 20
 	if p.set.Packed() { // its batches are large, but quickly made

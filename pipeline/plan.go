@@ -2,7 +2,6 @@ package pipeline
 
 import (
 	"cmp"
-	"fmt"
 	"iter"
 	"math"
 	"strings"
@@ -10,54 +9,54 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/pipeline/internal/course"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// plan lists the steps of this rank.
+// plan lists the steps of this rank. It is never changed.
 type plan struct {
+	course  course.Course
 	sampler sampler.Distributed
 	batches batch.Plan
 	steps   int // of an epoch: DropLast may omit the last of batches
 }
 
-// newPlan returns the plan for a set.
-func newPlan(c Config, s *view.Set) (p plan, err error) {
-	world := max(1, c.World)
+// newPlan returns the plan of a run that begins.
+func newPlan(c Config, s *view.Set) (*plan, error) {
 	switch {
 	case c.BatchSize != 0 && c.GlobalBatch != 0:
-		return p, fault.Optionf("pipeline: Config.BatchSize and Config.GlobalBatch are both set: leave out one")
-	case c.BatchSize < 0 || c.BatchSize > math.MaxInt32/world:
-		return p, fault.Optionf("pipeline: Config.BatchSize is %d: use 1 or more, and at most 2 billion samples for all ranks together", c.BatchSize)
+		return nil, fault.Optionf("pipeline: Config.BatchSize and Config.GlobalBatch are both set: leave out one")
+	case c.BatchSize < 0 || c.BatchSize > math.MaxInt32/max(1, c.World):
+		return nil, fault.Optionf("pipeline: Config.BatchSize is %d: use 1 or more, and at most 2 billion samples for all ranks together", c.BatchSize)
+	case c.GlobalBatch < 0:
+		return nil, fault.Optionf("pipeline: Config.GlobalBatch is %d: use 1 or more", c.GlobalBatch)
 	}
-	d := sampler.Distributed{Rank: c.Rank, World: c.World, Seed: c.Seed, Tail: c.Tail, Global: cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*world)}
-	d.Data = s.Describe()
-	if d.Order, err = c.order(s, d.Global); err == nil {
-		err = d.Validate()
-	}
+	data := c.data(s)
+	return planOf(c, data, course.New(data))
+}
+
+// data returns a set with the options that order it.
+func (c Config) data(s *view.Set) course.Data {
+	global := cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*max(1, c.World))
+	return course.Data{Set: s, Order: c.Order, Sampler: c.Sampler, Global: global, World: c.World}
+}
+
+// planOf returns the plan for a course.
+func planOf(c Config, data course.Data, run course.Course) (*plan, error) {
+	order, err := run.Build(data)
 	if err != nil {
-		return p, err
+		return nil, err
 	}
-	p = plan{sampler: d, batches: d.Batches()}
+	d := sampler.Distributed{Order: order, Rank: c.Rank, World: c.World, Seed: c.Seed, Tail: c.Tail, Global: data.Global, Data: run.Text(data.Set)}
+	if err := d.Validate(); err != nil {
+		return nil, err
+	}
+	p := &plan{course: run, sampler: d, batches: d.Batches()}
 	if p.steps = p.batches.Steps(); c.DropLast {
 		p.steps = wholeSteps(d)
 	}
 	return p, nil
-}
-
-func (c Config) order(s *view.Set, global int) (sampler.Order, error) {
-	if c.Sampler != nil {
-		return s.Order(func(sizes view.Sizes) (sampler.Order, error) { return c.Sampler(sizes.Shards) })
-	}
-	if _, sorted := s.Sorted(); sorted && c.Order != "sequential" {
-		return view.Neighbours{N: s.Len(), Global: global}, nil
-	}
-	return s.Order(func(sizes view.Sizes) (sampler.Order, error) {
-		if c.orderName() == "streaming" {
-			return sampler.ForBatch(c.Order, sizes.Units, global, 0)
-		}
-		return sampler.ForBatch(cmp.Or(c.Order, "shuffled"), sizes.Shards, global, 0)
-	})
 }
 
 // orderName returns Order without its number of lanes.
@@ -73,7 +72,7 @@ func wholeSteps(d sampler.Distributed) int {
 }
 
 // Epoch yields the steps of the epoch without the first skip.
-func (p plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
+func (p *plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
 		for step := range p.batches.Epoch(epoch, skip) {
 			if step.Index >= p.steps || !yield(step) {
@@ -84,47 +83,31 @@ func (p plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 }
 
 // Indexed lets the loader's workers compute the steps of Epoch.
-func (p plan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
+func (p *plan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
 	if p.steps == 0 {
 		return 0, nil
 	}
 	return p.steps, p.sampler.StepAt(epoch)
 }
 
+// currentPlan is the plan that a pipeline has when an epoch starts.
+type currentPlan struct{ pipeline *Pipeline }
+
+func (c currentPlan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
+	return c.pipeline.plan().Epoch(epoch, skip)
+}
+
+func (c currentPlan) Indexed(epoch int) (int, func(int) batch.Step) {
+	return c.pipeline.plan().Indexed(epoch)
+}
+
+func (p *Pipeline) plan() *plan { return p.current.Load() }
+
 // Plan returns the steps of this rank, without reading them.
-func (p *Pipeline) Plan() loader.Plan { return p.plan }
+func (p *Pipeline) Plan() loader.Plan { return p.plan() }
 
 // Steps returns the number of batches that this rank reads in an epoch.
-func (p *Pipeline) Steps() int { return p.plan.steps }
+func (p *Pipeline) Steps() int { return p.plan().steps }
 
 // Sampler returns the sampler of this rank. It doesn't know Config.DropLast.
-func (p *Pipeline) Sampler() sampler.Distributed { return p.plan.sampler }
-
-// Cursor returns the position after a step. Save it with the model that was trained on the step.
-func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
-	return p.plan.sampler.Cursor(after.Epoch, after.Index+1)
-}
-
-// Resume returns the arguments of Epochs that continue a run from a cursor. The number of ranks
-// and the global batch may have changed: see sampler.Distributed.Resume. The zero Cursor is the
-// start of a run.
-func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
-	if c == (sampler.Cursor{}) {
-		return 0, 0, nil
-	}
-	d := p.plan.sampler
-	if p.cfg.DropLast && c.Step > 0 && c.Global > 0 && c.Global != d.Global && c.Step >= d.Order.Len()/c.Global {
-		c.Epoch, c.Step = c.Epoch+1, 0 // the old run had dropped the rest
-	}
-	if order, data, ok := strings.Cut(c.Order, " over "); d.Data != "" || ok && p.cfg.Sampler == nil {
-		if err := p.set.Compare(data, p.cfg.Warn); err != nil {
-			return 0, 0, err
-		}
-		c.Order, d.Data = order, ""
-	}
-	otherRows := c.Order != d.Order.String() && p.Table() != nil && p.Table().OldRows() != ""
-	if c, err = d.Resume(c); err != nil && otherRows {
-		err = fmt.Errorf("%w: %s", err, p.Table().OldRows())
-	}
-	return c.Epoch, c.Step, err
-}
+func (p *Pipeline) Sampler() sampler.Distributed { return p.plan().sampler }

@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"math/bits"
@@ -16,6 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/footprint"
+	"github.com/shardfeed/shardfeed/pipeline/internal/course"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -43,7 +45,7 @@ type need struct {
 
 // newRoom returns the room of a pipeline. It takes over the tables' warnings about a small cache.
 func newRoom(p *Pipeline) *room {
-	r := &room{p: p, sampler: p.plan.sampler}
+	r := &room{p: p, sampler: p.plan().sampler}
 	for _, t := range p.set.Tables() {
 		table := t.Footprint()
 		r.tables = append(r.tables, table)
@@ -72,7 +74,7 @@ func (r *room) warn(problem string) {
 // localRanks returns the number of ranks on this machine, as far as it is known.
 func (p *Pipeline) localRanks() int {
 	n, _ := strconv.Atoi(os.Getenv("LOCAL_WORLD_SIZE"))
-	return max(1, min(n, p.cfg.World))
+	return max(1, min(cmp.Or(p.cfg.LocalRanks, n), p.cfg.World))
 }
 
 // check warns if the cache is too small.
@@ -176,7 +178,7 @@ func (r *room) fittingOrder(n need) string {
 		peak := n.meter.Peak(machineSteps(other.sampler, n.ranks), r.p.reader.Needs)
 		return n.enough(peak) <= n.budget.Bytes
 	}
-	if auto := "streaming:auto"; r.p.cfg.Order != auto && fits(auto) {
+	if auto := course.Auto; r.p.cfg.Order != auto && fits(auto) {
 		return auto
 	}
 	withLanes := func(exponent int) string { return fmt.Sprintf("streaming:%d", 1<<exponent) }

@@ -123,7 +123,7 @@ func (s *skipper) addLoss(lost *shards.LostError) error {
 	p.cfg.Warn(fmt.Sprintf("skipping the %d rows of a lost shard, which other rows replace: %v", lost.End-lost.First, lost))
 	if p.Steps() > 0 && !p.own {
 		// The cache would evict the replacements first, since the plan doesn't have them.
-		_ = p.reader.Follow(s.replacing(p.plan.lookAhead())) // if it is too small, it goes on as before
+		_ = p.reader.Follow(s.replacing(p.plan().lookAhead())) // if it is too small, it goes on as before
 	}
 	return nil
 }

@@ -2,11 +2,11 @@ package pipeline
 
 import (
 	"fmt"
-	"os"
 	"slices"
-	"strconv"
 	"sync"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -28,15 +28,14 @@ func onceEach(warn func(string)) func(string) {
 // warnOfOrder warns if the order wastes downloads or padding.
 func (p *Pipeline) warnOfOrder() {
 	c, name := p.cfg, p.cfg.orderName()
-	if buckets, sorted := p.set.Sorted(); buckets && !sorted && p.plan.batches.Size > 1 {
+	if buckets, sorted := p.set.Sorted(); buckets && !sorted && p.plan().batches.Size > 1 {
 		c.Warn("a batch has buckets of very different lengths, and pads all to the longest: set Config.BatchSize to 1, and accumulate gradients")
 	}
 	if cause := p.set.Scattered(); cause != "" && (name == "streaming" || name == "interleaved") {
 		c.Warn(fmt.Sprintf("%s ignores the shards, so each machine reads or downloads most of them despite the order %s: for data that a machine can't hold, use only ascending selections, split, concat and pack, and then mix", cause, name))
 		return
 	}
-	perMachine, _ := strconv.Atoi(os.Getenv("LOCAL_WORLD_SIZE"))
-	machines := 1 + (c.World-1)/max(1, perMachine) // or fewer
+	machines := 1 + (c.World-1)/p.localRanks() // or fewer
 	if machines < 2 || c.Sampler != nil || name == "sequential" {
 		return
 	}
@@ -51,7 +50,15 @@ func (p *Pipeline) warnOfOrder() {
 		}
 	}
 	if remote > 1 && name != "streaming" {
-		c.Warn(fmt.Sprintf(`with the order %s, each machine downloads far more than its share of the %d shards: if the ranks run on several machines, use Config.Order="streaming"`, name, remote))
+		c.Warn(fmt.Sprintf(`with the order %s, each machine downloads far more than its share of the %d shards: if the ranks run on several machines, use Config.Order="streaming:auto"`, name, remote))
+	}
+}
+
+// warnOfLanes warns if "streaming:auto" has chosen too few lanes for sorted data.
+func (p *Pipeline) warnOfLanes() {
+	chosen, global := p.fresh.course.Lanes(), p.fresh.sampler.Global
+	if chosen > 0 && p.set.Len() > 0 && lanes.TooFew(chosen, global) {
+		p.cfg.Warn(fmt.Sprintf("the order %s reads only %s at a time, for a global batch of %d, since the data has few or large shards: that spoils training if it is sorted, such as by class. If so, make smaller, shuffled shards once with shardfeed convert --shuffle", course.Auto, counted(chosen, "shard"), global))
 	}
 }
 

@@ -50,6 +50,9 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 			name, lanes = before, n
 		}
 	}
+	if name == "streaming:auto" {
+		return nil, errors.New("sampler: the order streaming:auto chooses its lanes by the sizes of the files and the number of ranks: use it with package pipeline, or give a number of lanes, as in streaming:64")
+	}
 	n := 0
 	for shard, r := range rows {
 		if n += r; r < 0 || n < 0 {
@@ -84,7 +87,7 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 	}
 	known := "shuffled, interleaved, torch or sequential"
 	if global > 0 {
-		known += ", or streaming if several machines download the data"
+		known += ", or streaming:auto if several machines download the data"
 	}
 	return nil, fmt.Errorf("sampler: unknown order %q: use %s", name, known)
 }

@@ -64,7 +64,10 @@ func Staged(stages ...Stage) (Order, error) {
 		return fresh, nil
 	}
 	o := &staged{global: global, evenly: even, fresh: fresh}
-	return o, o.setStages(stages, now)
+	if err := o.setStages(stages, now); err != nil {
+		return nil, err
+	}
+	return o, nil
 }
 
 // staged is a mixture in which each part draws from a supply, which stages hand on.

@@ -48,6 +48,7 @@ type Table struct {
 
 	version    string
 	origin     func() Origin
+	files      iter.Seq2[string, int64]
 	snapshot   []byte
 	maxLength  int
 	histograms histograms

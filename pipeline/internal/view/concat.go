@@ -68,7 +68,7 @@ func (s *Set) chain(by Orderer) (_ sampler.Order, err error) {
 		}
 	}
 	c.starts = starts(lengths)
-	c.Order, err = by(oneShard(s.length))
+	c.Order, err = by(&Set{n: s.length, sizes: oneShard(s.length)})
 	return c, err
 }
 

@@ -4,15 +4,21 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
 // Mix returns a set that draws length samples from several in each epoch, by weight. The weights
-// of packed sets are shares of tokens.
-func Mix(parts []*Set, weights []float64, length int) (*Set, error) {
+// of packed sets are shares of tokens. names is nil, or has one for each part.
+func Mix(parts []*Set, names []string, weights []float64, length int) (*Set, error) {
 	if len(weights) != len(parts) {
 		return nil, fmt.Errorf("pipeline: the mixture has %d sources and %d weights: give a weight for each", len(parts), len(weights))
+	}
+	for i, name := range names {
+		if name == "" || !utf8.ValidString(name) || slices.Contains(names[:i], name) {
+			return nil, fmt.Errorf("pipeline: source %d (%s) has the name %q: give each source a name of its own, in UTF-8", i, parts[i].name, name)
+		}
 	}
 	for i, w := range weights {
 		if !(w >= 0) || math.IsInf(w, 1) {
@@ -30,6 +36,7 @@ func Mix(parts []*Set, weights []float64, length int) (*Set, error) {
 	case length < 0:
 		return nil, s.errorf("the length of the mixture is %d: use 1 or more", length)
 	}
+	s.names = names
 	shares := normalized(weights)
 	if s.traits = s.with("mixture weights %.6g", shares); s.packing != nil {
 		shares = rowShares(parts, shares)
@@ -56,7 +63,8 @@ func (s *Set) mix(shares []float64, length int) error {
 	if err != nil {
 		return err
 	}
-	s.shares, s.length = shares, order.Len()
+	s.shares, s.weights = shares, weights
+	s.givenLength, s.length = length, order.Len()
 	s.traits = s.with("an epoch length of %d", s.length)
 	for i, part := range s.parts {
 		s.tokens += float64(shares[i] * part.tokens) // the conversion forbids a fused operation, which some CPUs lack
@@ -87,6 +95,7 @@ func (s *Set) remix(parts []*Set) (*Set, error) {
 	if err != nil {
 		return nil, err
 	}
+	mixed.names = s.names
 	mixed.traits = mixed.with("mixture weights %.6g of documents", s.shares)
 	return mixed, mixed.mix(normalized(groups), max(1, int(math.Round(sum*float64(s.length)))))
 }

@@ -53,7 +53,7 @@ func (s *Set) Fixed() *Set {
 	return fixed
 }
 
-func sequential(s Sizes) (sampler.Order, error) { return sampler.ByName("sequential", s.Shards, 0) }
+func sequential(s *Set) (sampler.Order, error) { return sampler.Sequential(s.n), nil }
 
 // fixedFor is Fixed with a warning.
 func (s *Set) fixedFor(operation string) *Set {

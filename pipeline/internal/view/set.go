@@ -31,7 +31,12 @@ type Set struct {
 	// If draw is set, an epoch doesn't read each sample once: it draws length of them.
 	draw   func(Orderer) (sampler.Order, error)
 	length int
-	shares []float64 // of the parts in a mixture
+
+	// A mixture has these.
+	shares      []float64 // of the parts
+	weights     []int     // the shares as whole numbers
+	names       []string  // of the parts, or nil
+	givenLength int
 
 	traits
 }
@@ -74,8 +79,8 @@ func (t traits) errorf(format string, args ...any) error {
 	return fmt.Errorf("pipeline: %s: %w", t.name, fmt.Errorf(format, args...))
 }
 
-// Orderer returns the user's order for a set with these sizes.
-type Orderer func(Sizes) (sampler.Order, error)
+// Orderer returns the user's order for a set that doesn't draw its samples.
+type Orderer func(*Set) (sampler.Order, error)
 
 // Len returns the number of samples in an epoch.
 func (s *Set) Len() int {
@@ -90,7 +95,7 @@ func (s *Set) Order(by Orderer) (sampler.Order, error) {
 	if s.draw != nil {
 		return s.draw(by)
 	}
-	return by(s.sizes)
+	return by(s)
 }
 
 // Scattered names an operation that makes a rank read from all shards, or is "".
@@ -162,7 +167,7 @@ func starts(counts []int) []int {
 }
 
 // digest returns a hash of numbers.
-func digest[T int | float64](numbers []T) string {
+func digest[T int | int32 | float64](numbers []T) string {
 	hash, block := sha256.New(), make([]float64, 512)
 	for some := range slices.Chunk(numbers, len(block)) {
 		for i, x := range some {

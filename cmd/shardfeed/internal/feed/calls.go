@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
@@ -83,7 +84,7 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 		if err != nil {
 			return nil, refusal{err}
 		}
-		return json.Marshal([]int{epoch, skip})
+		return json.Marshal([]any{epoch, skip, s.pipeline.Cursor(batch.Step{}).Order})
 	case c.Resolve != nil:
 		b, err := s.resolve(ctx, *c.Resolve, nil)
 		if err != nil {

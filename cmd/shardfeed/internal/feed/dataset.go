@@ -14,7 +14,8 @@ type Operation struct {
 	Name string
 	Of   []Request // with a Path and options for reading, or another Operation
 
-	pipeline.Packing // Length and Column also serve other operations
+	pipeline.Packing          // Length and Column also serve other operations
+	Names            []string // of the sources of a mixture, or nil
 	Seed             uint64
 	Rest             bool    // chooses the second result of a split
 	Size             float64 // of a bucket, if it isn't Length
@@ -53,6 +54,8 @@ func (r Request) dataset() (d pipeline.Dataset, err error) {
 		return d.Weighted(floats, op.Length), nil
 	case op.Name == "concat":
 		return pipeline.Concat(sets...), nil
+	case op.Name == "mix" && op.Names != nil && len(op.Names) == len(sets) && len(floats) == len(sets):
+		return pipeline.MixNamed(named(op.Names, sets, floats), op.Length), nil
 	case op.Name == "mix":
 		return pipeline.Mix(sets, floats, op.Length), nil
 	case op.Name == "pack":
@@ -61,6 +64,13 @@ func (r Request) dataset() (d pipeline.Dataset, err error) {
 		return d.BucketBy(pipeline.Bucketing{Size: cmp.Or(op.Size, float64(op.Length)), Column: op.Column, Lengths: floats}), nil
 	}
 	return d, fmt.Errorf("feed: unknown operation %q: the Python package may have another version than the command", op.Name)
+}
+
+func named(names []string, sets []pipeline.Dataset, weights []float64) (sources []pipeline.Source) {
+	for i, name := range names {
+		sources = append(sources, pipeline.Source{Name: name, Data: sets[i], Weight: weights[i]})
+	}
+	return sources
 }
 
 // side returns the chosen result of a split.

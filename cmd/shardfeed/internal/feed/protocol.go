@@ -74,7 +74,6 @@ type Request struct {
 	// It is 1 for a rank that is bound to its own, and 0 stands for all.
 	RanksOnCores float64
 
-	LocalRanks     int // are on this machine
 	PrefetchFactor int // is Prefetch for each worker
 	Parent         int // is the process that Serve ends with
 }
@@ -113,7 +112,8 @@ type Call struct {
 	// Table is the number of the table that the call is for, in [ServeTables].
 	Table int64
 
-	// Resume asks for the epoch and the number of batches to skip that continue a run.
+	// Resume asks for the epoch and the number of batches to skip that continue a run, and for
+	// Table.Order from now on.
 	Resume *sampler.Cursor
 	// Stats has the times that Python has measured. The result adds those of the pipeline, and
 	// names the bottleneck.

@@ -1,0 +1,136 @@
+// Package course records what a run has read, beyond what its options say: the names of its sources,
+// the lanes of "streaming:auto", and the stages of a mixture that has changed. A cursor carries the
+// course, and a pipeline that resumes from it takes it over.
+//
+// A run that reads no mixture has one source and one stage.
+package course
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+)
+
+// Course is the sources and stages of a run. It is a stored format.
+type Course struct {
+	Sources []Source `json:"sources"` // all that the run has had; the index is the ID
+	Stages  []Stage  `json:"stages"`
+}
+
+// Source describes a source as it was when the run last had it.
+type Source struct {
+	Name  string   `json:"name,omitempty"`
+	Facts []string `json:"facts"`           // see view.Set.Facts
+	Paths []string `json:"paths,omitempty"` // see view.Set.Paths; nil if unknown
+	Order string   `json:"order,omitempty"` // the String of its order; "" if it was never read
+	Files Listing  `json:"files,omitzero"`
+	Grown []Growth `json:"grown,omitempty"`
+}
+
+// Listing stands for the first files of a source. It is zero if they are unknown.
+type Listing struct {
+	Count int    `json:"count"`
+	Hash  string `json:"hash"` // of their names and sizes
+}
+
+// Growth says that a source had fewer rows before a stage.
+type Growth struct {
+	Stage int `json:"stage"`
+	Rows  int `json:"rows"`
+}
+
+// Stage is a sampler.Stage.
+type Stage struct {
+	Epoch    int    `json:"epoch,omitempty"`
+	Position int    `json:"position,omitempty"`
+	Length   int    `json:"length"`
+	Alone    bool   `json:"alone,omitempty"`
+	Parts    []Part `json:"parts"`
+}
+
+// Part is a source in a stage.
+type Part struct {
+	ID, Weight int
+	Lanes      []int // for each of its view.Set.Streams, if the order is "streaming:auto"
+}
+
+// New returns the course of a run that begins. [Course.Build] completes it.
+func New(data Data) (c Course) {
+	stage := Stage{Length: data.Set.Len(), Alone: data.Set.Sources() == nil}
+	lanes := data.chooseLanes()
+	for id, source := range data.sources() {
+		c.Sources = append(c.Sources, Source{Name: source.Name, Facts: source.Facts(), Paths: source.Paths()})
+		stage.Parts = append(stage.Parts, Part{ID: id, Weight: source.Weight, Lanes: lanes[id]})
+	}
+	c.Stages = []Stage{stage}
+	if c.Mixes() && c.needsRecord() {
+		for id, source := range data.sources() {
+			c.Sources[id].Files = listing(source.Set, math.MaxInt)
+		}
+	}
+	return c
+}
+
+// listing returns the Listing of up to count files.
+func listing(s *view.Set, count int) (l Listing) {
+	hash := sha256.New()
+	for name, size := range s.Files() {
+		if l.Count == count {
+			break
+		}
+		fmt.Fprintf(hash, "%q %d\n", name, size)
+		l.Count++
+	}
+	if l.Count > 0 {
+		l.Hash = fmt.Sprintf("%.6x", hash.Sum(nil))
+	}
+	return l
+}
+
+func (c Course) last() Stage { return c.Stages[len(c.Stages)-1] }
+
+// Length returns the number of samples in an epoch of the last stage.
+func (c Course) Length() int { return c.last().Length }
+
+// Mixes reports whether the run reads a mixture.
+func (c Course) Mixes() bool { return !c.last().Alone }
+
+// Lanes returns how many lanes "streaming:auto" has chosen for all sources that are read, or 0.
+func (c Course) Lanes() (sum int) {
+	for _, part := range c.last().Parts {
+		for _, lanes := range part.Lanes {
+			if part.Weight > 0 {
+				sum += lanes
+			}
+		}
+	}
+	return sum
+}
+
+// needsRecord reports whether the course has more than the description of its data says.
+func (c Course) needsRecord() bool {
+	return len(c.Stages) > 1 || c.Lanes() > 0 || slices.ContainsFunc(c.Sources, func(s Source) bool { return s.Name != "" })
+}
+
+// rowsIn returns how many rows the source had in a stage, if it has that many now.
+func (s Source) rowsIn(stage, now int) int {
+	for _, before := range s.Grown {
+		if stage < before.Stage {
+			return before.Rows
+		}
+	}
+	return now
+}
+
+// latestPart returns the part of a source in the last stage that had it.
+func (c Course) latestPart(id int) Part {
+	for _, stage := range slices.Backward(c.Stages) {
+		if i := stage.index(id); i >= 0 {
+			return stage.Parts[i]
+		}
+	}
+	return Part{ID: id}
+}

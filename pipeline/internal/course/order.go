@@ -1,0 +1,167 @@
+package course
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// Auto is the order that chooses its lanes.
+const Auto = "streaming:auto"
+
+// Data is what a pipeline reads, and how it orders that.
+type Data struct {
+	Set           *view.Set
+	Order         string // pipeline.Config.Order
+	Sampler       func(shards []int) (sampler.Order, error)
+	Global, World int
+}
+
+// sources returns the parts of the mixture, or else the set itself.
+func (d Data) sources() []view.Source {
+	if sources := d.Set.Sources(); sources != nil {
+		return sources
+	}
+	return []view.Source{{Set: d.Set, Weight: 1}}
+}
+
+// byLength reports whether steps are made of neighbouring buckets, whatever the order is.
+func (d Data) byLength() bool {
+	_, sorted := d.Set.Sorted()
+	return sorted && d.Order != "sequential" && d.Sampler == nil
+}
+
+// chooseLanes returns Part.Lanes for each source.
+func (d Data) chooseLanes() [][]int {
+	sources := d.sources()
+	bySource := make([][]int, len(sources))
+	if d.Order != Auto || d.byLength() {
+		return bySource
+	}
+	var streams []lanes.Source
+	for _, s := range d.Set.Streams() {
+		streams = append(streams, lanes.Source{Share: s.Share, Rows: s.Sizes().Units, Bytes: s.UnitBytes()})
+	}
+	chosen := lanes.Choose(streams, d.Global, max(1, d.World))
+	for i, source := range sources {
+		n := len(source.Streams())
+		bySource[i], chosen = chosen[:n:n], chosen[n:]
+	}
+	return bySource
+}
+
+// order returns the order of a source, with Part.Lanes.
+func (d Data) order(source *view.Set, chosen []int) (sampler.Order, error) {
+	if d.byLength() {
+		return view.Neighbours{N: source.Len(), Global: d.Global}, nil
+	}
+	lanesOf := map[*view.Set]int{}
+	for i, s := range source.Streams() {
+		if i < len(chosen) {
+			lanesOf[s.Set] = chosen[i]
+		}
+	}
+	return source.Order(func(s *view.Set) (sampler.Order, error) {
+		switch {
+		case d.Sampler != nil:
+			return d.Sampler(s.Sizes().Shards)
+		case d.Order == Auto:
+			return sampler.StreamingEvenly(s.Sizes().Units, d.Global, lanesOf[s]), nil
+		case strings.HasPrefix(d.Order, "streaming"):
+			return sampler.ForBatch(d.Order, s.Sizes().Units, d.Global, 0)
+		}
+		return sampler.ForBatch(cmp.Or(d.Order, "shuffled"), s.Sizes().Shards, d.Global, 0)
+	})
+}
+
+// orderBetween is order for the rows of a source from first to end-1.
+func (d Data) orderBetween(source *view.Set, first, end int, lanes []int) (sampler.Order, error) {
+	if first == 0 && end == source.Rows() {
+		return d.order(source, lanes)
+	}
+	some := source.Between(first, end)
+	if some == nil {
+		return nil, fmt.Errorf("it had the rows from %d to %d, and has %d", first, end, source.Rows())
+	}
+	return d.order(some, lanes)
+}
+
+// Build returns the order of the course, and sets Source.Order. The last stage must be that of the data.
+func (c *Course) Build(data Data) (sampler.Order, error) {
+	if !c.Mixes() {
+		order, err := data.order(data.Set, c.last().Parts[0].Lanes)
+		if err == nil {
+			c.Sources[0].Order = order.String()
+		}
+		return order, err
+	}
+	stages := make([]sampler.Stage, len(c.Stages))
+	for i, stage := range c.Stages {
+		stages[i] = sampler.Stage{Epoch: stage.Epoch, Position: stage.Position, Length: stage.Length, Alone: stage.Alone}
+	}
+	if len(stages) == 1 {
+		stages[0].Length = data.Set.GivenLength() // it is part of the order's name
+	}
+	present := map[int]*history{}
+	for i, source := range data.sources() {
+		id := c.last().Parts[i].ID
+		present[id] = &history{data: data, set: source.Set, Source: c.Sources[id]}
+	}
+	for i, stage := range c.Stages {
+		for _, part := range stage.Parts {
+			source := sampler.Source{ID: part.ID, Dataset: sampler.Dataset{Weight: part.Weight}}
+			if h := present[part.ID]; h != nil {
+				if err := h.advance(i, part.Lanes); err != nil {
+					return nil, fmt.Errorf("%s: %w", h.label(part.ID), err)
+				}
+				source.Rows, source.Order, source.Added = h.rows, h.order, h.added
+			}
+			stages[i].Sources = append(stages[i].Sources, source)
+		}
+	}
+	for id, h := range present {
+		c.Sources[id].Order = h.order.String()
+	}
+	return sampler.Staged(stages...)
+}
+
+// history follows a source through the stages that have it.
+type history struct {
+	Source
+	data Data
+	set  *view.Set
+
+	rows         int
+	lanes        []int
+	order, added sampler.Order
+}
+
+// advance gives the source the rows and the orders that it had in a stage.
+func (h *history) advance(stage int, lanes []int) (err error) {
+	before := h.rows
+	h.rows = h.rowsIn(stage, h.set.Rows())
+	h.added = nil
+	if before > 0 && h.rows > before {
+		if h.added, err = h.data.orderBetween(h.set, before, h.rows, lanes); err != nil {
+			return err
+		}
+	}
+	if h.order == nil || h.rows != before || !slices.Equal(h.lanes, lanes) {
+		h.lanes = lanes
+		h.order, err = h.data.orderBetween(h.set, 0, h.rows, lanes)
+	}
+	return err
+}
+
+// label names a source in a message.
+func (s Source) label(id int) string {
+	if s.Name != "" {
+		return fmt.Sprintf("source %q", s.Name)
+	}
+	return fmt.Sprintf("source %d", id)
+}

@@ -1,0 +1,176 @@
+package course
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+const asNewSource = "keep it to its old files, and add the new ones to a mixture as a new source"
+
+var (
+	ofBatch    = regexp.MustCompile(`(, \d+ lanes)?, global batch \d+`)
+	streamsFor = regexp.MustCompile(`lanes, global batch (\d+)`)
+	// Facts of operations that go by the numbers of rows.
+	numberedFact = regexp.MustCompile(`^((?:source \d+: )*)(?:a selection of|row weights|mixture weights)`)
+	// What depends on the rows in the facts of Pack and Bucket.
+	ofRows = regexp.MustCompile(`\d+ (tokens in|packed rows|buckets)|\([0-9a-f]{8}\)`)
+)
+
+// keep fails unless today's source i is the saved source with an ID, which may have grown. It
+// updates the course.
+func (m *change) keep(i, id int) error {
+	then, now, set := m.Sources[id], m.now.Sources[i], m.data.sources()[i].Set
+	if now.Name != "" {
+		then.Name = now.Name
+	}
+	label, rows := then.label(id), set.Rows()
+	if err := m.checkPaths(id, then, now); err != nil {
+		return err
+	}
+	moved := then.Paths != nil && !slices.Equal(then.Paths, now.Paths)
+	otherFiles := then.Files != (Listing{}) && then.Files != listing(set, then.Files.Count)
+	if !slices.Equal(then.Facts, now.Facts) {
+		if moved || otherFiles {
+			return fmt.Errorf("%s has other rows, in files that don't begin with its old ones: it had [%s], and has [%s]: %s", label, then.text(), now.text(), asNewSource)
+		}
+		if err := m.checkGrowth(label, then, now); err != nil {
+			return err
+		}
+		if len(now.Facts) > 1 {
+			return fmt.Errorf("%s has grown, and in a mixture only plain files may: it had [%s], and has [%s]: %s", label, then.text(), now.text(), asNewSource)
+		}
+		rows = rowsOf(then.Facts[0])
+		then.Grown = append(slices.Clip(then.Grown), Growth{len(m.Stages), rows})
+		if then.Files == (Listing{}) {
+			m.warn("%s has grown, and its first %d rows are taken for the old ones: if a new file sorts before an old one, rows will come again early", label, rows)
+		}
+	} else if moved && otherFiles {
+		return fmt.Errorf("%s has other rows: it had the files of %s, and has others, of %s: give other data another name", label, strings.Join(then.Paths, ", "), strings.Join(now.Paths, ", "))
+	} else if otherFiles {
+		m.warn("%s has files with other names or sizes than when the position was saved, and goes on as if they had the same rows", label)
+	}
+	m.notePaths(label, then, now)
+	if then.Order != "" {
+		order, err := m.data.orderBetween(set, 0, rows, m.saved.latestPart(id).Lanes)
+		if err == nil {
+			err = m.checkOrder(label, then.Order, order.String())
+		}
+		if err != nil {
+			return err
+		}
+	}
+	then.Facts, then.Paths = now.Facts, now.Paths
+	if now.Files != (Listing{}) {
+		then.Files = now.Files
+	}
+	m.Sources[id] = then
+	return nil
+}
+
+// text describes a source in a message.
+func (s Source) text() string { return strings.Join(s.Facts[:min(8, len(s.Facts))], "; ") }
+
+// checkPaths fails if a source has the paths of another one.
+func (m *change) checkPaths(id int, then, now Source) error {
+	if then.Paths == nil || slices.Equal(then.Paths, now.Paths) {
+		return nil
+	}
+	paths := strings.Join(now.Paths, ", ")
+	if other := slices.IndexFunc(m.saved.Sources, func(s Source) bool { return slices.Equal(s.Paths, now.Paths) }); other >= 0 {
+		return fmt.Errorf("%s has the data of %s (%s): keep the sources in their order, or each under its name", then.label(id), m.saved.Sources[other].label(other), paths)
+	}
+	if i := slices.IndexFunc(m.now.Sources, func(s Source) bool { return slices.Equal(s.Paths, then.Paths) }); i >= 0 {
+		return fmt.Errorf("the data of %s is now %s, and %s has its place: keep the sources in their order, or each under its name, and add new ones at the end", then.label(id), m.now.Sources[i].label(i), paths)
+	}
+	return nil
+}
+
+// notePaths warns if a source has other paths. Data may move.
+func (m *change) notePaths(label string, then, now Source) {
+	if len(then.Paths) > 0 && !slices.Equal(then.Paths, now.Paths) && (len(m.now.Sources) > 1 || len(now.Paths) > 1) {
+		m.warn("the position was saved with %s in %s, and goes on with %s, which has the same size", label, strings.Join(then.Paths, ", "), strings.Join(now.Paths, ", "))
+	}
+}
+
+// checkGrowth fails unless a source with other facts has only got more rows, between epochs, and
+// no operation goes by their numbers.
+func (m *change) checkGrowth(label string, then, now Source) error {
+	differs := fmt.Errorf("%s has other rows: it had [%s], and has [%s]: %w", label, then.text(), now.text(), ErrOther)
+	if len(then.Facts) != len(now.Facts) {
+		return differs
+	}
+	var grown []string // the beginnings of the facts of tables that have grown
+	added, same := 0, true
+	for i, fact := range now.Facts {
+		table, before := rowsFact.FindStringSubmatch(fact), then.Facts[i]
+		switch {
+		case fact == before:
+		case table != nil && strings.HasPrefix(before, table[1]) && rowsOf(before) >= 0 && rowsOf(before) < rowsOf(fact):
+			grown = append(grown, table[1])
+			added += rowsOf(fact) - rowsOf(before)
+		default:
+			same = same && ofRows.ReplaceAllString(fact, "") == ofRows.ReplaceAllString(before, "")
+		}
+	}
+	if added == 0 {
+		return differs
+	}
+	growth := fmt.Sprintf("%s has %d more rows", label, added)
+	for _, fact := range now.Facts {
+		operation := numberedFact.FindStringSubmatch(fact)
+		if operation != nil && slices.ContainsFunc(grown, func(table string) bool { return strings.HasPrefix(table, operation[1]) }) {
+			return fmt.Errorf("%s, so the rows of its split, selection or weights would move: %s", growth, asNewSource)
+		}
+	}
+	if !same {
+		return differs
+	}
+	if m.at.Position > 0 {
+		return fmt.Errorf("%s, which Config.AllowChanges accepts only between epochs: until this one ends, %s", growth, asNewSource)
+	}
+	m.note("%s: it had [%s], and has [%s]", growth, then.text(), now.text())
+	return nil
+}
+
+// rowsOf returns the rows in the fact of a table, or -1 for another fact.
+func rowsOf(fact string) int {
+	m := rowsFact.FindStringSubmatch(fact)
+	if m == nil {
+		return -1
+	}
+	rows, err := strconv.Atoi(m[2])
+	if err != nil {
+		return -1
+	}
+	return rows
+}
+
+// checkOrder fails if the order of a source has changed. Between epochs, its global batch may.
+func (m *change) checkOrder(label, then, now string) error {
+	thenBatch, _ := number(streamsFor, then)
+	switch {
+	case then == now:
+		return nil
+	case withoutBatch(then) != withoutBatch(now) || thenBatch == m.data.Global:
+		return otherOrder(label, then, now)
+	case m.at.Position > 0:
+		return errors.New("the order depends on the global batch, which has changed: keep it until the epoch ends")
+	}
+	return nil
+}
+
+func otherOrder(label, then, now string) error {
+	return fmt.Errorf("%s had the order %s, now %s: %w", label, then, now, ErrOther)
+}
+
+func withoutBatch(order string) string { return ofBatch.ReplaceAllString(order, "") }
+
+// family returns the name of an order without its version and arguments.
+func family(order string) string {
+	name, _, _ := strings.Cut(order, "/")
+	return strings.TrimSuffix(name, "-evenly")
+}

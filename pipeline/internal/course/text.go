@@ -1,0 +1,120 @@
+package course
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+)
+
+const (
+	recordName = "course/"
+	record     = recordName + "1 " // JSON follows
+)
+
+// Text returns sampler.Distributed.Data for the course of a set.
+func (c Course) Text(set *view.Set) string {
+	if !c.needsRecord() {
+		return set.Describe()
+	}
+	text, _ := json.Marshal(c) // it has only text and integers
+	return record + string(text)
+}
+
+// IsRecorded reports whether a sampler.Cursor.Order has a course as JSON. Other cursors have only the
+// name of their order and a view.Set.Describe.
+func IsRecorded(cursorOrder string) bool {
+	_, data, _ := strings.Cut(cursorOrder, " over ")
+	return strings.HasPrefix(data, recordName)
+}
+
+// versioned matches the name and the version of an order.
+var versioned = regexp.MustCompile(`([a-z-]+)/(\d+)\(`)
+
+// versions has the latest version of each order that a pipeline makes.
+var versions = map[string]int{
+	"keyed": 1, "lanes": 1, "streaming": 1, "streaming-evenly": 1, "sequential": 1, "torch": 2,
+	"mixture": 1, "staged": 1, "weighted": 1, "concat": 1, "neighbours": 1,
+}
+
+// CheckVersion fails if a later release has written a sampler.Cursor.Order.
+func CheckVersion(cursorOrder string) error {
+	order, data, _ := strings.Cut(cursorOrder, " over ")
+	for _, m := range versioned.FindAllStringSubmatch(order, -1) {
+		if version, _ := strconv.Atoi(m[2]); versions[m[1]] > 0 && version > versions[m[1]] {
+			return tooNew(fmt.Sprintf("the order %s/%s", m[1], m[2]))
+		}
+	}
+	if IsRecorded(cursorOrder) && !strings.HasPrefix(data, record) {
+		name, _, _ := strings.Cut(data, " ")
+		return tooNew(fmt.Sprintf("the format %.20q", name))
+	}
+	return nil
+}
+
+func tooNew(what string) error {
+	return fmt.Errorf("sampler: the cursor is from a later version of shardfeed: it has %s, which this one doesn't know: upgrade shardfeed", what)
+}
+
+// ErrUnknown is the error of Parse for a cursor that no pipeline has made.
+var ErrUnknown = errors.New("the cursor has an unknown order")
+
+// Parse returns the course of a sampler.Cursor.Order.
+func Parse(cursorOrder string) (c Course, err error) {
+	order, data, _ := strings.Cut(cursorOrder, " over ")
+	if !IsRecorded(cursorOrder) {
+		return parseDescription(order, data)
+	}
+	decoder := json.NewDecoder(strings.NewReader(strings.TrimPrefix(data, record)))
+	decoder.DisallowUnknownFields()
+	if err = decoder.Decode(&c); err == nil {
+		err = c.check()
+	}
+	if err != nil {
+		return Course{}, fmt.Errorf("sampler: the cursor is damaged, or from a later version of shardfeed: %w", err)
+	}
+	return c, nil
+}
+
+// check fails if the course refers to what it doesn't have. Package sampler checks the rest.
+func (c Course) check() error {
+	if len(c.Stages) == 0 {
+		return errors.New("it has no stage")
+	}
+	for i, stage := range c.Stages {
+		if stage.Length < 0 || len(stage.Parts) == 0 || stage.Alone && (i > 0 || len(stage.Parts) > 1) {
+			return fmt.Errorf("stage %d has the length %d and %d sources", i, stage.Length, len(stage.Parts))
+		}
+		seen := map[int]bool{}
+		for _, part := range stage.Parts {
+			if part.ID >= len(c.Sources) || seen[part.ID] {
+				return fmt.Errorf("stage %d has source %d, which is unknown or comes twice", i, part.ID)
+			}
+			seen[part.ID] = true
+		}
+	}
+	return nil
+}
+
+// MarshalJSON returns the ID, the weight and the lanes as one list, since a run may have many parts.
+func (p Part) MarshalJSON() ([]byte, error) {
+	return json.Marshal(append([]int{p.ID, p.Weight}, p.Lanes...))
+}
+
+// UnmarshalJSON undoes MarshalJSON.
+func (p *Part) UnmarshalJSON(text []byte) error {
+	var numbers []int
+	if err := json.Unmarshal(text, &numbers); err != nil {
+		return err
+	}
+	if len(numbers) < 2 || slices.Min(numbers) < 0 {
+		return fmt.Errorf("a stage has the part %v", numbers)
+	}
+	*p = Part{ID: numbers[0], Weight: numbers[1], Lanes: numbers[2:]}
+	return nil
+}

@@ -1,0 +1,138 @@
+// Package lanes chooses the lanes of the order "streaming:auto". Each lane keeps a shard open, so
+// more lanes shuffle better, and need more downloads before the first batch.
+//
+// All ranks must choose alike. So the choice depends only on the data, the global batch and the
+// number of ranks, and uses no floats that CPUs may round differently.
+package lanes
+
+import (
+	"cmp"
+	"math"
+	"slices"
+)
+
+// RankBytes is the most that a rank downloads for its first batch.
+const RankBytes = 2_000_000_000
+
+const (
+	firstPart = 4    // the first batch needs at most one in this many rows and bytes
+	most      = 1024 // lanes, unless there are more ranks
+	enough    = 64   // lanes to train well on sorted data
+)
+
+// Source is data that gets lanes of its own.
+type Source struct {
+	Share float64 // of all samples
+	Rows  []int   // of each unit
+	Bytes []int64 // of each unit, in any order; nil if nothing is stored
+}
+
+// Choose returns the number of lanes for each source: by its share, at least one, and otherwise
+// as many as the bounds allow. It assumes that the lanes begin with the largest units.
+func Choose(sources []Source, global, world int) []int {
+	var all []*choice
+	var limit cost
+	for _, s := range sources {
+		c := &choice{Source: s, lanes: 1, rows: largest(s.Rows), bytes: largest(s.Bytes)}
+		c.wanted = min(global, max(world, int(math.Ceil(s.Share*float64(min(global, most))))))
+		if s.Share == 0 {
+			c.wanted = 1
+		} else {
+			limit = limit.plus(c.cost(math.MaxInt32, 1), 1)
+		}
+		all = append(all, c)
+	}
+	limit = cost{rows: limit.rows / firstPart, bytes: limit.bytes / firstPart, ofRank: RankBytes}
+	if limit.bytes > 0 && len(sources) > 1 {
+		limit.rows = math.MaxInt64 // the rows of different sources don't compare
+	}
+	var spent cost
+	for _, c := range all {
+		spent = spent.plus(c.cost(1, world), 1)
+	}
+	for c := neediest(all); c != nil; c = neediest(all) {
+		next := min(global, after(c.lanes, world))
+		then := spent.plus(c.cost(c.lanes, world), -1).plus(c.cost(next, world), 1)
+		if then.exceeds(limit, spent) {
+			c.wanted = c.lanes
+			continue
+		}
+		c.lanes = next
+		spent = then
+	}
+	chosen := make([]int, len(all))
+	for i, c := range all {
+		chosen[i] = c.lanes
+	}
+	return chosen
+}
+
+// TooFew reports whether this many lanes in all spoil training on sorted data.
+func TooFew(lanes, global int) bool { return lanes < min(enough, global) }
+
+// choice is the lanes of a source.
+type choice struct {
+	Source
+	lanes, wanted int
+	rows, bytes   []int64 // of the largest 0, 1, 2… units together
+}
+
+// neediest returns the source with the largest share for each lane, of those that want more.
+func neediest(all []*choice) (best *choice) {
+	for _, c := range all {
+		if c.lanes < c.wanted && (best == nil || c.Share*float64(best.lanes) > best.Share*float64(c.lanes)) {
+			best = c
+		}
+	}
+	return best
+}
+
+// after returns the next larger number of lanes that divides evenly among the ranks, or among which
+// the ranks do. If that is more than twice as many, it returns twice as many.
+func after(lanes, world int) int {
+	if lanes >= world {
+		return lanes + world
+	}
+	next := lanes + 1
+	for world%next != 0 && next < 2*lanes {
+		next++
+	}
+	return next
+}
+
+// cost is what the first batch needs.
+type cost struct {
+	rows, bytes int64 // of the units of all ranks
+	ofRank      int64 // bytes of one rank
+}
+
+func (c *choice) cost(lanes, world int) cost {
+	if c.Share == 0 {
+		return cost{}
+	}
+	ofRank := (lanes + world - 1) / world
+	if lanes%world != 0 && world%lanes != 0 {
+		ofRank++ // its slots begin within a lane
+	}
+	return cost{first(c.rows, lanes), first(c.bytes, lanes), first(c.bytes, ofRank)}
+}
+
+func (c cost) plus(d cost, times int64) cost {
+	return cost{c.rows + times*d.rows, c.bytes + times*d.bytes, c.ofRank + times*d.ofRank}
+}
+
+// exceeds reports whether a cost has grown beyond a limit. The first lanes may be beyond it already.
+func (c cost) exceeds(limit, before cost) bool {
+	return c.rows > max(limit.rows, before.rows) || c.bytes > max(limit.bytes, before.bytes) || c.ofRank > max(limit.ofRank, before.ofRank)
+}
+
+// largest returns the sums of the largest 0, 1, 2… sizes.
+func largest[T int | int64](sizes []T) []int64 {
+	sums := []int64{0}
+	for _, size := range slices.SortedFunc(slices.Values(sizes), func(a, b T) int { return cmp.Compare(b, a) }) {
+		sums = append(sums, sums[len(sums)-1]+int64(size))
+	}
+	return sums
+}
+
+func first(sums []int64, n int) int64 { return sums[min(n, len(sums)-1)] }

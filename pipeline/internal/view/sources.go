@@ -1,0 +1,127 @@
+package view
+
+import (
+	"iter"
+	"strings"
+)
+
+// Source is a part of a mixture.
+type Source struct {
+	*Set
+	Name   string // or ""
+	Weight int    // as sampler.Mixture takes it
+}
+
+// Sources returns the parts of a mixture, or nil if the set is none.
+func (s *Set) Sources() (sources []Source) {
+	for i, weight := range s.weights {
+		sources = append(sources, Source{Set: s.parts[i], Weight: weight})
+		if s.names != nil {
+			sources[i].Name = s.names[i]
+		}
+	}
+	return sources
+}
+
+// GivenLength returns the length that a mixture was made with, which may be 0.
+func (s *Set) GivenLength() int { return s.givenLength }
+
+// Sizes returns the sizes of the shards that the set's samples lie in.
+func (s *Set) Sizes() Sizes { return s.sizes }
+
+// Rows returns how many different numbers the samples have. It is Len, unless the set draws them.
+func (s *Set) Rows() int { return s.n }
+
+// Facts returns what tells the set from others in a saved position.
+func (s *Set) Facts() []string { return s.facts }
+
+// Paths returns a short name for each table, which stays if the data moves.
+func (s *Set) Paths() (names []string) {
+	for _, t := range s.tables() {
+		names = append(names, shortName(t.name))
+	}
+	return names
+}
+
+// Files yields the name and the size of each file of each table.
+func (s *Set) Files() iter.Seq2[string, int64] {
+	return func(yield func(string, int64) bool) {
+		for _, t := range s.Tables() {
+			for name, size := range t.Files() {
+				if !yield(name, size) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Between returns a set with the sizes of the rows from first to end-1, which is only good for
+// making an order. It returns nil unless the set is one table that has these rows.
+func (s *Set) Between(first, end int) *Set {
+	if s.table == nil || first < 0 || first > end || end > s.n {
+		return nil
+	}
+	sizes := Sizes{Shards: between(s.sizes.Shards, first, end), Units: between(s.sizes.Units, first, end)}
+	return &Set{table: s.table, n: end - first, sizes: sizes, traits: s.traits}
+}
+
+// between returns how many of the rows from first to end-1 lie in each shard.
+func between(shards []int, first, end int) []int {
+	sums, counts := starts(shards), make([]int, len(shards))
+	for i := range counts {
+		counts[i] = max(0, min(end, sums[i+1])-max(first, sums[i]))
+	}
+	return counts
+}
+
+// Stream is a set that gets an order of its own.
+type Stream struct {
+	*Set
+	Share float64 // of all samples
+}
+
+// Streams returns the sets that Order gives to its Orderer: this one, or those that it mixes. It
+// leaves out what Weighted draws, and a Concat of drawn samples, which ignore the shards.
+func (s *Set) Streams() (streams []Stream) {
+	if s.draw == nil {
+		return []Stream{{s, 1}}
+	}
+	for i, share := range s.shares {
+		for _, inner := range s.parts[i].Streams() {
+			streams = append(streams, Stream{inner.Set, inner.Share * share})
+		}
+	}
+	return streams
+}
+
+// UnitBytes returns the stored size of each unit that the set reads from. The units of a file
+// share its size by their rows.
+func (s *Set) UnitBytes() (bytes []int64) {
+	for _, t := range s.Tables() {
+		var sizes []int64
+		var all float64
+		for _, size := range t.Files() {
+			sizes = append(sizes, size)
+			all += float64(size)
+		}
+		units := t.Units()
+		if len(units) == len(sizes) {
+			bytes = append(bytes, sizes...)
+			continue
+		}
+		for _, rows := range units {
+			bytes = append(bytes, int64(all*float64(rows)/float64(max(1, t.Len()))))
+		}
+	}
+	return bytes
+}
+
+// SplitDescription undoes Describe.
+func SplitDescription(description string) (facts, paths []string) {
+	text, names, found := strings.Cut(description, namesFact)
+	if found {
+		paths = strings.Split(names, ", ")
+	}
+	return strings.Split(text, "; "), paths
+}

@@ -1,0 +1,152 @@
+package pipeline
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// Cursor returns the position after a step. Save it with the model that was trained on the step.
+func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
+	return p.plan().sampler.Cursor(after.Epoch, after.Index+1)
+}
+
+// Resume returns the arguments of Epochs that continue a run from a cursor. The number of ranks
+// and the global batch may have changed: see sampler.Distributed.Resume. With Config.AllowChanges,
+// so may the data. The zero Cursor is the start of a run.
+//
+// The pipeline takes over what the cursor records: the lanes of "streaming:auto", and the stages of a
+// mixture that has changed. So call Resume before Epochs, Plan and Sampler. If it fails, nothing changes.
+func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
+	p.resuming.Lock()
+	defer p.resuming.Unlock()
+	next, at, err := p.continuation(c)
+	if err == nil {
+		err = p.adopt(next)
+	}
+	if err != nil {
+		return 0, 0, err
+	}
+	return at.Epoch, at.Step, nil
+}
+
+// adopt makes a plan the pipeline's.
+func (p *Pipeline) adopt(next *plan) error {
+	before := p.current.Swap(next)
+	if p.own || next.steps == 0 || next.sampler.Order.String() == before.sampler.Order.String() {
+		return nil
+	}
+	err := p.follow()
+	if err != nil {
+		p.current.Store(before)
+		_ = p.follow() // it has worked before
+	}
+	return err
+}
+
+// continuation returns the plan that continues a run, and the position in it.
+func (p *Pipeline) continuation(c sampler.Cursor) (*plan, sampler.Cursor, error) {
+	if c == (sampler.Cursor{}) {
+		return p.fresh, c, nil
+	}
+	if err := course.CheckVersion(c.Order); err != nil {
+		return nil, c, err
+	}
+	if course.IsRecorded(c.Order) || course.IsRecorded(p.fresh.sampler.Cursor(0, 0).Order) {
+		return p.resumeCourse(c)
+	}
+	at, refusal := p.resumeSame(c)
+	if refusal == nil || p.cfg.Sampler != nil || p.cfg.Select != nil {
+		return p.fresh, at, refusal
+	}
+	next, at, err := p.resumeCourse(c)
+	if errors.Is(err, course.ErrUnknown) || errors.Is(err, course.ErrOther) && !p.fresh.course.Mixes() {
+		err = refusal // it says more
+	}
+	return next, at, err
+}
+
+// resumeSame returns the position of a cursor in the fresh plan, if that has the same data and order.
+func (p *Pipeline) resumeSame(c sampler.Cursor) (_ sampler.Cursor, err error) {
+	d := p.fresh.sampler
+	if p.cfg.DropLast && c.Step > 0 && c.Global > 0 && c.Global != d.Global && c.Step >= d.Order.Len()/c.Global {
+		c.Epoch, c.Step = c.Epoch+1, 0 // the old run had dropped the rest
+	}
+	if order, data, ok := strings.Cut(c.Order, " over "); d.Data != "" || ok && p.cfg.Sampler == nil {
+		if err := p.set.Compare(data, p.cfg.Warn); err != nil {
+			return c, err
+		}
+		c.Order, d.Data = order, ""
+	}
+	otherRows := c.Order != d.Order.String() && p.Table() != nil && p.Table().OldRows() != ""
+	if c, err = d.Resume(c); err != nil && otherRows {
+		err = fmt.Errorf("%w: %s", err, p.Table().OldRows())
+	}
+	return c, err
+}
+
+// resumeCourse is continuation for a run that has a recorded course, or whose data has changed.
+func (p *Pipeline) resumeCourse(c sampler.Cursor) (*plan, sampler.Cursor, error) {
+	saved, err := course.Parse(c.Order)
+	if err != nil {
+		return nil, c, err
+	}
+	if err := p.checkSettings(c); err != nil {
+		return nil, c, err
+	}
+	at := p.placeOf(c, saved.Length())
+	data := p.cfg.data(p.set)
+	next, err := saved.Continue(data, at)
+	if err == nil && len(next.Changes) > 0 && !p.cfg.AllowChanges {
+		err = fault.Optionf("%s: to go on with that, set Config.AllowChanges", strings.Join(next.Changes, "; "))
+	}
+	if err != nil {
+		if advice := p.oldRows(); advice != "" {
+			err = fmt.Errorf("%w: %s", err, advice)
+		}
+		return nil, c, fmt.Errorf("sampler: the cursor is from another data set: %w", err)
+	}
+	plan, err := planOf(p.cfg, data, next.Course)
+	if err != nil {
+		return nil, c, fmt.Errorf("sampler: the cursor doesn't fit the data: %w", err)
+	}
+	// The order is settled. What is left to check is that the position is one of the new global batch.
+	c.Order, c.Epoch, c.Step = plan.sampler.Cursor(0, 0).Order, at.Epoch, at.Position/c.Global
+	if c, err = plan.sampler.Resume(c); err != nil {
+		return nil, c, err
+	}
+	for _, warning := range next.Warnings {
+		p.cfg.Warn(warning)
+	}
+	return plan, c, nil
+}
+
+func (p *Pipeline) oldRows() string {
+	if p.Table() == nil {
+		return ""
+	}
+	return p.Table().OldRows()
+}
+
+// checkSettings fails if a cursor has another seed or tail, or impossible numbers.
+func (p *Pipeline) checkSettings(c sampler.Cursor) error {
+	d := p.fresh.sampler
+	c.Order, c.Step = d.Cursor(0, 0).Order, min(c.Step, 0)
+	_, err := d.Resume(c)
+	return err
+}
+
+// placeOf returns the place of a cursor in a run whose epochs have a length.
+func (p *Pipeline) placeOf(c sampler.Cursor, length int) course.Place {
+	whole, rest := length/c.Global, length%c.Global
+	dropsRest := p.cfg.DropLast || c.Tail == sampler.Drop && rest < max(1, p.cfg.World)
+	if c.Step > whole || c.Step == whole && (rest == 0 || dropsRest && whole > 0) {
+		return course.Place{Epoch: c.Epoch + 1}
+	}
+	return course.Place{Epoch: c.Epoch, Position: c.Step * c.Global}
+}
