@@ -226,12 +226,18 @@ def concat(sets: Iterable[Any]) -> Dataset:
     return _apply("concat", sets)
 
 
-def mix(sets: Iterable[Any], weights: Any, length: int | None = None) -> Dataset:
+def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | None = None) -> Dataset:
     """Draw length rows in each epoch from several Datasets, by weight. The default is all their rows.
 
     The weights of packed Datasets are shares of tokens. batch.sources says where each row is from.
+    A dict gives the sources names, and weights may then be one too. With names and the Loader's
+    allow_changes, a run can remove sources, and add them anywhere.
     """
-    return _apply("mix", sets, Floats=operations.floats("weights", weights), Length=_epoch_length(length))
+    if not isinstance(sets, Mapping):
+        return _apply("mix", sets, Floats=operations.floats("weights", weights), Length=_epoch_length(length))
+    names = operations.source_names(sets)
+    weights = operations.weights_of(names, weights)
+    return _apply("mix", list(sets.values()), Names=names, Floats=weights, Length=_epoch_length(length))
 
 
 def _shard_sizes(files: Files) -> Any:

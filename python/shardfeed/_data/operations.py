@@ -111,6 +111,23 @@ def bucket_size(size: Any) -> dict[str, Any]:
     return {"Size": float(size)}
 
 
+def source_names(sets: Mapping[Any, Any]) -> list[str]:
+    """Return the names of a mixture's sources."""
+    for name in sets:
+        if not isinstance(name, str) or not name or name != name.encode(errors="replace").decode():
+            raise TypeError(f"mix got a source with the name {name!r}: use text that isn't empty, or give it a list of Datasets")
+    return [str(name) for name in sets]
+
+
+def weights_of(names: list[str], weights: Any) -> Any:
+    """Return the weights of some sources, from a list or from a dict by name."""
+    if not isinstance(weights, Mapping):
+        return floats("weights", weights)
+    if set(weights) != set(names):
+        raise ValueError(f"the sources are {names}, and the weights are for {list(weights)}: give one for each")
+    return floats("weights", [weights[name] for name in names])
+
+
 def selection(indices: Any, length: int, source: str) -> Any:
     """Return indices, a mask or a slice as a new array of integers."""
     array = vector("the selection", range(length)[indices] if isinstance(indices, slice) else indices)

@@ -16,7 +16,7 @@ _SHUFFLING_ORDERS = ("torch", "interleaved", "lanes", "streaming")
 
 def check_order(order: str, shuffle: bool) -> None:
     """Warn if shuffle=False overrides an order."""
-    if not shuffle and order in _SHUFFLING_ORDERS:
+    if not shuffle and str(order).partition(":")[0] in _SHUFFLING_ORDERS:
         warn(f'order="{order}" has no effect with shuffle=False, which reads the rows in their stored order: leave out one of the two')
 
 

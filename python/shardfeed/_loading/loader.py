@@ -52,7 +52,7 @@ class Loader:
             looked up again at each pass. With a device mesh that isn't Accelerate's or
             Lightning's, give those of the data-parallel group.
         order: "shuffled", "torch" (as DistributedSampler), "interleaved"
-            (reads a few shards at a time, for data larger than memory), or "streaming"
+            (reads a few shards at a time, for data larger than memory), or "streaming:auto"
             (each machine downloads only its share).
         tail: What to do if the ranks can't share an epoch equally: "pad" repeats
             rows, "drop" leaves some out, "uneven" gives some ranks one row more.
@@ -101,6 +101,8 @@ class Loader:
             other files, documents end with the token end_of_text.
         images: A shardfeed.Images, or a dict of them by column: crop, layout, dtype,
             normalization and masks. image_size, image_crop and image_flip are shorthand.
+        allow_changes: Let load_state_dict go on although the mixture has other weights, another
+            length or other sources, or files were appended between epochs.
         **options: More options for reading files, such as split, config and csv.
     """
 
@@ -157,6 +159,7 @@ class Loader:
         multiprocessing_context: Any = None,
         persistent_workers: bool = True,
         images: Union[Images, Mapping[str, Images], None] = None,
+        allow_changes: bool = False,
         **options: Any,
     ) -> None:
         options = arguments.reading(locals(), options)
@@ -188,6 +191,7 @@ class Loader:
             "Seed": integer("seed", seed, 0, 2**64 - 1),
             "Tail": tail,
             "DropLast": self.drop_last,
+            "AllowChanges": bool(allow_changes),
             "OwnSampler": self._own is not None,
             # PyTorch's people write 0 for "no other processes".
             "Workers": max(1, integer("num_workers", num_workers, 0)) if num_workers is not None else 0,
@@ -384,6 +388,7 @@ class Loader:
         other = copy(self)
         other._position, other._own = Position(), self._own and self._own.frozen()
         other._reader.request = {**self._reader.request, "Order": "sequential"}
+        other._reader.adopted = None
         return other
 
     def _locate(self) -> None:

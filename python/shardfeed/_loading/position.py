@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from collections.abc import Mapping
 from functools import cached_property
@@ -157,6 +158,8 @@ class Position:
         numbers = {name: integer(f"{name} of the state", state[name], 0) for name in ("epoch", "batch")}
         numbers.update({name: integer(f"{name} of the state", state[name], 0, 2**64 - 1) for name in ("global_batch", "seed") if name in state})
         loaded = {**state, **numbers}
+        if reader.request.get("AllowChanges") and not reader.request["OwnSampler"]:
+            loaded = _after_change(loaded, reader)
         _resume(loaded, reader, ranks_may_follow=not reader.place.known)
         self._loaded, self._copied, self.owner = loaded, False, None
         self._go_to(loaded["epoch"])
@@ -209,17 +212,33 @@ def _resume(state: dict[str, Any], reader: Reader, ranks_may_follow: bool = Fals
     then = {**now, **state}
     if now["order"] == OWN:
         return _resume_own(then, now, ranks_may_follow)
+    epoch, skip = _resume_in_go(then, now, reader)
+    # After the last batch of an epoch comes an empty pass, since the loop hasn't finished that epoch.
+    return then["epoch"], skip if epoch == then["epoch"] else reader.table["batches"], None
+
+
+def _resume_in_go(then: dict[str, Any], now: dict[str, Any], reader: Reader) -> tuple[int, int]:
     files, (_, over, data) = reader.source.files, now["order"].partition(" over ")
     if files and files.was_copied and over not in str(then["order"]):
         then["order"] = f"{then['order']}{over}{data}"
     cursor = {"global": then["global_batch"], "step": then["batch"], **{name: then[name] for name in ("epoch", "order", "seed", "tail")}}
     try:
-        epoch, skip = reader.calls().call({"Resume": cursor})
+        return reader.resume(cursor)
     except ValueError as error:
         text = str(error).replace("sampler: the cursor", "the state")
-        raise ValueError(text + (" (the global batch is batch_size * world_size)" if "global batch" in text else "")) from None
-    # After the last batch of an epoch comes an empty pass, since the loop hasn't finished that epoch.
-    return then["epoch"], skip if epoch == then["epoch"] else reader.table["batches"], None
+        hint = re.search(r"(?<!lanes, )global batch", text)  # not in the name of an order
+        raise ValueError(text + (" (the global batch is batch_size * world_size)" if hint else "")) from None
+
+
+def _after_change(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
+    """Return a state in the terms of today's data, so that a change takes effect once, where the state was."""
+    now = _settings(reader, reader.place)
+    epoch, skip = _resume_in_go({**now, **state}, now, reader)
+    if state.get("order", now["order"]) == reader.table["order"]:
+        return state
+    if epoch != state["epoch"]:
+        skip = -(-reader.table["rows"] // reader.global_batch())
+    return {**state, **_settings(reader, reader.place), "batch": skip}
 
 
 def _resume_own(then: dict[str, Any], now: dict[str, Any], ranks_may_follow: bool) -> tuple[int, int, str | None]:

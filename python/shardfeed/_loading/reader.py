@@ -24,6 +24,7 @@ class Reader:
     """A pipeline in a Go process. A copy starts its own process."""
 
     table: dict[str, Any]  # what the process says of the data
+    adopted: dict[str, Any] | None = None  # a cursor with the lanes and stages that a new process has to take over
 
     def __init__(self, source: Source, request: dict[str, Any], ranks: Ranks, tensors: bool, timeout: float) -> None:
         self.source, self.request, self.ranks, self.tensors = source, request, ranks, tensors
@@ -42,8 +43,9 @@ class Reader:
         if self.feed is not None:
             if self.place[:2] == before[:2] and (self.source.files or len(self.source.data) == self.table["rows"]):
                 return
-            if self._ahead is not None:
-                self.feed.end(self._ahead[0])
+            if not self.source.files and len(self.source.data) != self.table["rows"]:
+                self.adopted = None
+            self._end_ahead()
             if not self.feed.streams:  # a pass that has begun keeps its process
                 self._close()
             self.feed = None
@@ -52,6 +54,28 @@ class Reader:
     def calls(self) -> Calls:
         """Return a socket for calls."""
         return self._running().calls()
+
+    def resume(self, cursor: dict[str, Any]) -> tuple[int, int]:
+        """Return the epoch and the batch that continue a run. The process takes over the lanes and stages of the cursor."""
+        epoch, skip, order = self.calls().call({"Resume": cursor})
+        if order != self.table["order"]:
+            self._end_ahead()
+            self.table["order"] = order
+        if " over course/" in order:  # the start of a later epoch fits any number of ranks
+            self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch + 1, "step": 0}
+        else:
+            self.adopted = None
+        return epoch, skip
+
+    def global_batch(self) -> int:
+        """Return the number of samples that all ranks together read in a step."""
+        return int(self.request["BatchSize"] * self.place.world_size)
+
+    def _end_ahead(self) -> None:
+        """Stop reading ahead into the next epoch."""
+        if self._ahead is not None and self.feed is not None:
+            self.feed.end(self._ahead[0])
+        self._ahead = None
 
     def ready(self) -> Feed:
         """Return the process for a pass."""
@@ -95,7 +119,7 @@ class Reader:
     def steps(self, epoch: int, skip: int, go_on: bool) -> Iterator[Step]:
         """Yield the steps of Go's sampler, with the global position of each sample."""
         rank, world, _ = self.place
-        size = self.request["BatchSize"] * world
+        size = self.global_batch()
         with closing(self.batches(epoch, skip, go_on)) as batches:
             for step, batch in batches:
                 first, samples = step.number * size, step.samples.tolist()
@@ -168,6 +192,8 @@ class Reader:
             convert = torch.from_numpy
         options, flatten = (files.options, files.flatten) if files else (None, False)
         self._layout = Layout(feed.table["columns"], convert, self.tensors, options, feed.table["sources"], flatten)
+        if self.adopted is not None:
+            self.table["order"] = feed.calls().call({"Resume": self.adopted})[2]
         return feed
 
 
