@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -42,13 +41,11 @@ func Ensure(ctx context.Context, lock Lock, use func() error, build func(useErr 
 // explainMount adds advice to an error if the file system of an entry lacks an operation that the
 // cache needs. Mounted buckets do: some can't rename, and some can't change a file.
 func explainMount(entry string, err error) error {
-	lacking := func(cause error, others ...error) bool {
-		return errors.Is(cause, errors.ErrUnsupported) || errors.Is(cause, syscall.EPERM) || slices.Contains(others, cause)
-	}
+	lacking := func(cause error) bool { return errors.Is(cause, errors.ErrUnsupported) || cause == syscall.EPERM }
 	inEntry := func(name string) bool { return strings.HasPrefix(Absolute(name), Absolute(entry)) }
 	var operation string
-	if e, ok := errors.AsType[*os.LinkError](err); ok && inEntry(e.New) && lacking(e.Err, syscall.EMFILE, syscall.EXDEV) {
-		operation = e.Op // gcsfuse answers EMFILE to renaming a directory
+	if e, ok := errors.AsType[*os.LinkError](err); ok && inEntry(e.New) && lacking(e.Err) {
+		operation = e.Op
 	} else if e, ok := errors.AsType[*fs.PathError](err); ok && inEntry(e.Path) && lacking(e.Err) {
 		operation = e.Op
 	} else {
@@ -73,6 +70,9 @@ type Lock struct {
 
 // locked has the directories that this process has locked. atomicdir excludes only other processes.
 var locked sync.Map
+
+// Tests replace tryLock.
+var tryLock = atomicdir.TryLock
 
 // maxRemovals is how often in a row another process may seem to have removed a lock's directory. A
 // symbolic link to a missing directory gives the same errors forever.
@@ -132,8 +132,11 @@ func (l Lock) tryOnce() (unlock func(), err error) {
 	if _, taken := locked.LoadOrStore(l.Dir, true); taken {
 		return nil, nil
 	}
-	err = l.lockDir()
-	noLocks := errors.Is(err, errors.ErrUnsupported)
+	noLocks := false
+	if err = l.createDir(); err == nil {
+		err = tryLock(l.Dir)
+		noLocks = errors.Is(err, errors.ErrUnsupported)
+	}
 	if err != nil && !noLocks {
 		locked.Delete(l.Dir)
 		return nil, err
@@ -156,12 +159,9 @@ func (l Lock) warn(message string) {
 	}
 }
 
-func (l Lock) lockDir() error {
+func (l Lock) createDir() error {
 	if err := l.CreateParent(); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(l.Dir, 0o777); err != nil {
-		return err
-	}
-	return atomicdir.TryLock(l.Dir)
+	return os.MkdirAll(l.Dir, 0o777)
 }

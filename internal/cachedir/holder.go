@@ -53,7 +53,7 @@ func (h *holder) check(busy error) error {
 	}
 	why := busy.Error()
 	if h.pid != 0 {
-		why = fmt.Sprintf("process %d is stopped, and blocks a part of the cache %s", h.pid, h.lock.root())
+		why = fmt.Sprintf("process %d, which is stopped and blocks a part of the cache %s", h.pid, h.lock.root())
 	}
 	if h.lock.Waiting != nil {
 		h.lock.Waiting(why)
@@ -63,11 +63,11 @@ func (h *holder) check(busy error) error {
 	}
 	advice := fmt.Sprintf("continue it with kill -CONT %d, or end it", h.pid)
 	if timeout := cmp.Or(h.lock.Timeout, stoppedTimeout); h.stoppedFor >= timeout {
-		return fmt.Errorf("gave up after %v, since %s: %s, or raise Options.Timeout", timeout, why, advice)
+		return fmt.Errorf("gave up after waiting %v for %s: %s, or raise Options.Timeout", timeout, why, advice)
 	}
 	if h.stoppedFor >= stoppedWarning && !h.warned {
 		h.warned = true
-		h.lock.warn(why + ": " + advice)
+		h.lock.warn(fmt.Sprintf("waiting for %s: %s", why, advice))
 	}
 	return nil
 }

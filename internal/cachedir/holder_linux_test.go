@@ -55,7 +55,7 @@ func TestStoppedHolder(t *testing.T) {
 	}
 
 	must(t, other.Process.Signal(syscall.SIGSTOP), unix.Waitid(unix.P_PID, pid, new(unix.Siginfo), unix.WSTOPPED, nil))
-	named := fmt.Sprintf("process %d is stopped", pid)
+	named := fmt.Sprintf("process %d, which is stopped", pid)
 	if err := acquire(); err == nil || !strings.Contains(err.Error(), named) {
 		t.Errorf("while it is stopped: %v", err)
 	}
@@ -68,7 +68,6 @@ func TestCacheOnMountedBucket(t *testing.T) {
 	lock := testLock(t)
 	chunk := filepath.Join(filepath.Dir(lock.Dir), "00000", "shards")
 	for cause, advised := range map[error]bool{
-		&os.LinkError{Op: "rename", New: chunk, Err: syscall.EMFILE}:         true,
 		&os.LinkError{Op: "rename", New: chunk, Err: syscall.ENOSYS}:         true,
 		&os.PathError{Op: "truncate", Path: chunk, Err: syscall.EPERM}:       true,
 		&os.PathError{Op: "open", Path: chunk, Err: syscall.EMFILE}:          false,
@@ -82,7 +81,8 @@ func TestCacheOnMountedBucket(t *testing.T) {
 
 	var warning string
 	lock.Warn = func(message string) { warning = message }
-	lock.CreateParent = func() error { return fmt.Errorf("flock: %w", errors.ErrUnsupported) }
+	defer func() { tryLock = atomicdir.TryLock }()
+	tryLock = func(string) error { return errors.ErrUnsupported }
 	unlock, err := lock.Acquire(t.Context())
 	must(t, err)
 	unlock()
