@@ -21,9 +21,11 @@ func (s *Set) Select(rows []int) (*Set, error) {
 }
 
 // Pick is Select for rows that the caller has checked. Saved positions don't know of it.
-func (s *Set) Pick(rows []int) *Set {
+func (s *Set) Pick(rows []int) *Set { return pickRows(s, rows) }
+
+func pickRows[T int | int32](s *Set, rows []T) *Set {
 	s = s.Fixed()
-	some := &Set{of: s, pick: func(i int) int { return rows[i] }, n: len(rows), traits: s.traits}
+	some := &Set{of: s, pick: func(i int) int { return int(rows[i]) }, n: len(rows), traits: s.traits}
 	if !slices.IsSorted(rows) {
 		some.sizes, some.sorted, some.scattered = oneShard(len(rows)), false, "a selection that isn't ascending"
 		return some
@@ -33,9 +35,9 @@ func (s *Set) Pick(rows []int) *Set {
 }
 
 // countIn returns how many of the ascending rows lie in each shard.
-func countIn(shards, rows []int) (counts []int) {
+func countIn[T int | int32](shards []int, rows []T) (counts []int) {
 	for _, end := range starts(shards)[1:] {
-		n, _ := slices.BinarySearch(rows, end)
+		n, _ := slices.BinarySearch(rows, T(end))
 		counts, rows = append(counts, n), rows[n:]
 	}
 	return counts

@@ -37,17 +37,26 @@ func (s *Set) Split(fraction float64, seed uint64, classes []int, rest bool) (*S
 	if rest {
 		want = n - want
 	}
-	rows := make([]int, 0, want)
-	for sample, first := range chosen {
-		if first != rest {
-			rows = append(rows, sample)
+	s.warnOfLostClasses(classes, chosen, rest)
+	pickSide := pickChosen[int]
+	if n <= math.MaxInt32 { // to save memory
+		pickSide = pickChosen[int32]
+	}
+	some, hash := pickSide(s.fixedFor("split"), chosen, !rest, want)
+	s.warnOfDownloads(some)
+	some.traits = some.with("a selection of %d by a split with seed %d (%s)", want, seed, hash)
+	return some, nil
+}
+
+// pickChosen returns the n samples for which chosen equals side, and their digest.
+func pickChosen[T int | int32](s *Set, chosen []bool, side bool, n int) (*Set, string) {
+	rows := make([]T, 0, n)
+	for sample := range chosen {
+		if chosen[sample] == side {
+			rows = append(rows, T(sample))
 		}
 	}
-	s.warnOfLostClasses(classes, rows, rest)
-	some := s.fixedFor("split").Pick(rows)
-	s.warnOfDownloads(some)
-	some.traits = some.with("a selection of %d by a split with seed %d (%s)", want, seed, digest(rows))
-	return some, nil
+	return pickRows(s, rows), digest(rows)
 }
 
 func (s *Set) checkFraction(fraction float64) error {
@@ -58,13 +67,15 @@ func (s *Set) checkFraction(fraction float64) error {
 }
 
 // warnOfLostClasses warns if the rows of one side of a split lack some classes.
-func (s *Set) warnOfLostClasses(classes, rows []int, rest bool) {
+func (s *Set) warnOfLostClasses(classes []int, chosen []bool, rest bool) {
 	if classes == nil {
 		return
 	}
 	present, lost := map[int]bool{}, map[int]bool{}
-	for _, row := range rows {
-		present[classes[row]] = true
+	for row, class := range classes {
+		if chosen[row] != rest {
+			present[class] = true
+		}
 	}
 	example := 0
 	for row, class := range slices.Backward(classes) {
