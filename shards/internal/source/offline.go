@@ -129,7 +129,14 @@ func storedAt(ctx context.Context, name string) string {
 // save replaces a file with a line that has a checksum, and the content. It ignores errors:
 // the server has the content, too, and a full cache may be read-only.
 func save(file string, content []byte) {
-	if file == "" || os.MkdirAll(filepath.Dir(file), 0o777) != nil {
+	if file == "" {
+		return
+	}
+	if old, ok := load(file); ok && bytes.Equal(old, content) { // as on all ranks but the first
+		_ = os.Chtimes(file, time.Time{}, time.Now())
+		return
+	}
+	if os.MkdirAll(filepath.Dir(file), 0o777) != nil {
 		return
 	}
 	text := fmt.Appendf(nil, "%s\n%s", sumOf(content), content)

@@ -149,6 +149,9 @@ func (c *chunk) takeTexts(n int) error {
 	offsets := c.rows.offsets
 	add := func(text []byte) {
 		if len(data) <= format.MaxBlockBytes {
+			if len(text) > cap(data)-len(data) { // append would add only a quarter, and copy more often
+				data = slices.Grow(data, len(text)+min(len(data), format.BlockBytes))
+			}
 			data = append(data, text...)
 		}
 		offsets = append(offsets, int32(len(data)))
