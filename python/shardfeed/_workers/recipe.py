@@ -108,7 +108,8 @@ class Maker:
         if self._in_batches and transform is None:
             return together  # which only the collator may understand
         seed = seeder("sample", recipe.seed, step.epoch, recipe.rank if recipe.own_sampler else "all")
-        samples, staging = [], self._source.collator is None
+        samples: list[Any] = []
+        staging = self._source.collator is None
         for k, (row, position) in enumerate(zip(rows, step.positions)):
             if current[1]:
                 raise SystemExit
@@ -165,7 +166,7 @@ class Maker:
             data = self._source.data
             return data.__getitems__(list(rows)) if self._in_batches else [data[row] for row in rows]
         began = perf_counter()
-        payload = self._calls.rows(step.epoch, step.number, rows)
+        payload = self._calls.rows(step.epoch, step.number, rows, self._warnings)
         received = perf_counter()
         decoded = decode(payload)
         if self._source.skip_bad and (read := samples_in(payload)) != rows:
