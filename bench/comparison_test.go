@@ -143,6 +143,22 @@ func TestWorse(t *testing.T) {
 	}
 }
 
+func TestWorseBesideTarget(t *testing.T) {
+	idle := func(cores float64) []Result {
+		r := withTarget("remote/sources", "idle", cores, 0.1, "cores")
+		r.compare()
+		return []Result{r}
+	}
+	for _, c := range []struct {
+		before, after float64
+		worse         int
+	}{{0.005, 0, 0}, {0, 0, 0}, {0.002, 0.005, 0}, {0, 0.05, 1}, {0.02, 0.05, 1}} {
+		if worse, _ := Worse(idle(c.before), idle(c.after)); len(worse) != c.worse {
+			t.Errorf("from %v to %v cores: %+v", c.before, c.after, worse)
+		}
+	}
+}
+
 func TestWorseBesideOwnCode(t *testing.T) {
 	result := func(ms, ratio float64) []Result {
 		return []Result{{Measure: "open", Unit: "ms", Value: ms, Ratio: ratio, Against: "the smallest"}}

@@ -32,7 +32,7 @@ func (shape remoteShape) middleRank(c Config) pipe.Config {
 	return pipe.Config{Order: c.remoteOrder(), Seed: c.Seed, BatchSize: shape.batch, Rank: shape.ranks / 2, World: shape.ranks}
 }
 
-func (c Config) remoteOrder() string { return cmp.Or(c.Order, "streaming:64") }
+func (c Config) remoteOrder() string { return cmp.Or(c.Order, "streaming:auto") }
 
 func measureRemoteStart(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
 	shape := remoteShape{sources: 1, shards: 1024, rows: 1024, rowBytes: 128 << 10, ranks: 8, batch: 256}

@@ -53,7 +53,7 @@ func TestRemoteStart(t *testing.T) {
 		target int64
 		missed string
 	}{
-		{"streaming:4", 1_300_000, ""},
+		{"", 1_300_000, ""},
 		{"streaming", 1_300_000, "served before step 1"},
 		{"streaming", 20_000, "served when the run was stopped, before step 1"},
 	} {

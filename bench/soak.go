@@ -85,14 +85,15 @@ func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error
 	}
 
 	began := time.Now()
+	resume := Result{Measure: "soak", Workload: "longest time from a kill to the next step", Unit: "s"}
 	var readings []reading
 	for life := range run.lives {
 		if life > 0 {
-			victim := ranks[len(ranks)-1]
-			victim.kill()
-			if err := victim.start(ctx); err != nil {
+			seconds, err := ranks[len(ranks)-1].restart(ctx)
+			if err != nil {
 				return nil, err
 			}
+			resume.Value = max(resume.Value, seconds)
 		}
 		// From here on, each rank has a checkpoint from its current process.
 		for _, rank := range ranks {
@@ -114,7 +115,7 @@ func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error
 	}
 	speed := Result{Measure: "soak", Workload: "speed of rank 0", Unit: "steps/s"}
 	speed.Value = float64(ranks[0].steps.Load()) / time.Since(began).Seconds()
-	return append(run.judge(readings), speed), nil
+	return append(run.judge(readings), speed, resume), nil
 }
 
 // reading is what the ranks hold at one moment.

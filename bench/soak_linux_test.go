@@ -30,14 +30,14 @@ func tinySoak(t *testing.T, validateEvery int, part, replacement string) ([]Resu
 		lives:           2,
 		readingsPerLife: 3,
 	}
-	return run.measure(t.Context(), Config{Order: "shuffled", Dir: t.TempDir(), Soak: Soak{Time: time.Nanosecond, Python: python}})
+	return run.measure(t.Context(), Config{Dir: t.TempDir(), Soak: Soak{Time: time.Nanosecond, Python: python}})
 }
 
 const resumeLine = `loader.load_state_dict(checkpoint["loader"])`
 
 func TestSoak(t *testing.T) {
 	results, err := tinySoak(t, 4, "", "")
-	if err != nil || len(results) != 5 {
+	if err != nil || len(results) != 6 {
 		t.Fatal(results, err)
 	}
 	for _, r := range results { // the run is too short to settle, so they needn't be flat

@@ -123,6 +123,17 @@ func (r *soakRank) start(ctx context.Context) error {
 	return nil
 }
 
+// restart kills the process and starts another. It returns the seconds until that has taken a step.
+func (r *soakRank) restart(ctx context.Context) (float64, error) {
+	began := time.Now()
+	r.kill()
+	if err := r.start(ctx); err != nil {
+		return 0, err
+	}
+	err := r.awaitSteps(ctx, 1)
+	return time.Since(began).Seconds(), err
+}
+
 func (r *soakRank) close() {
 	r.kill()
 	r.unbroken.Close()

@@ -39,7 +39,7 @@ func (d *dataOptions) add(cmd *cobra.Command) {
 	f.IntVar(&d.cfg.BatchSize, "batch-size", 64, "samples in a batch")
 	f.IntVar(&d.cfg.Workers, "workers", 0, "batches that are read at once, in the first setting (0 means one for each core)")
 	f.IntVar(&d.cfg.Prefetch, "prefetch", 0, "batches that are read ahead, in the first setting (0 means two for each worker, or up to 32 small ones)")
-	f.StringVar(&d.cfg.Order, "order", "shuffled", "order of the samples: shuffled (or keyed), interleaved (or lanes), streaming, torch or sequential; also for the measures remote and soak, whose default is streaming:auto")
+	f.StringVar(&d.cfg.Order, "order", "shuffled", "order of the samples: shuffled (or keyed), interleaved (or lanes), streaming:auto, streaming, torch or sequential; also for the measures remote and soak, whose default is streaming:auto")
 	f.IntVar(&d.lanes, "lanes", 0, input.LanesUsage)
 	f.IntVar(&d.cfg.Images.Height, "image-size", 0, "scale image files to this height and width (default: each keeps its size)")
 	cli.OneOfVar(f, &d.cfg.Images.Crop, "image-crop", "with --image-size: the part that is scaled", []string{"center", "random", "whole", "none"})
@@ -82,6 +82,9 @@ func (d *dataOptions) check(f *pflag.FlagSet) (err error) {
 		return fmt.Errorf("--image-size is %d: give a number of pixels", d.cfg.Images.Height)
 	case f.Changed("image-crop") && d.cfg.Images.Height == 0:
 		return errors.New("--image-crop needs --image-size")
+	}
+	if d.cfg.Order == "streaming:auto" && d.lanes == 0 { // the pipeline chooses its lanes
+		return nil
 	}
 	_, err = sampler.ForBatch(d.cfg.Order, nil, 1, d.lanes)
 	if err != nil {
