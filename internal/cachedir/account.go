@@ -138,7 +138,7 @@ func (a *Account) reserve(claims []Claim, urgency Urgency, mayEvict func(Entry) 
 	try := func() { lacking = a.tryReserve(claims, urgency, mayEvict) }
 	tried := false
 	l.update(a, func() {
-		tried = l.Counted || a.own.Limit == 0 && !l.space().nearlyFull() // then the free space decides
+		tried = l.Counted || a.own.Limit == 0 && l.space().surelyFit(claims)
 		if tried {
 			try()
 		}

@@ -16,7 +16,7 @@ const (
 	ledgerMagic = "shardfeed budget 1\n"
 	maxSlots    = 1 << 16
 	// blockSlots is how many slots a process locks at once. Each lock makes reading the ledger slower.
-	blockSlots = 16
+	blockSlots = 32
 
 	headBytes = len(ledgerMagic) + 17 // with the totals
 	slotBytes = 57

@@ -33,8 +33,14 @@ func (s space) reserve(limit int64) int64 {
 	return min(usual, s.free/2+max(0, s.used)/2)
 }
 
-// nearlyFull reports whether the reserve depends on the size of the cache.
-func (s space) nearlyFull() bool { return s.free/2 < s.size/10 }
+// surelyFit reports whether some claims fit the default budget, however large the cache is.
+func (s space) surelyFit(claims []Claim) bool {
+	room := s.free - s.size/10 - s.reserved
+	for _, c := range claims {
+		room -= c.Bytes
+	}
+	return room >= 0
+}
 
 // room returns how many bytes can be reserved under a limit. It may be negative.
 func (s space) room(limit int64) int64 {

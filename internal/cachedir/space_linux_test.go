@@ -42,3 +42,14 @@ func TestDefaultBudget(t *testing.T) {
 		t.Error("a disk of unknown size has no room")
 	}
 }
+
+// Counting walks the whole cache, so each source of a mixture must not do it.
+func TestNoCountWhileTheDiskHasRoom(t *testing.T) {
+	defer func() { DiskFree = disk.Free }()
+	DiskFree = func(string) (int64, int64) { return 13 * partBytes, 100 * partBytes }
+	root := t.TempDir()
+	a := openAccount(t, root, 0, 0)
+	if a.Reserve([]Claim{{filepath.Join(root, "new"), partBytes}}, Idle) > 0 || a.ledger.Counted {
+		t.Error("a small claim is refused, or counts the cache")
+	}
+}
