@@ -132,7 +132,7 @@ func (m *manager) retryDelay() (delay time.Duration, ok bool) {
 	case len(m.queue) > 0 && m.jobs == 0: // the loads of other tables may hang
 		return patience / 10, true
 	}
-	return 0, false
+	return m.Process.pauseOf(m)
 }
 
 // work starts the loads that readers wait for, and then those that they will need.

@@ -12,17 +12,19 @@ type Process struct {
 	mappings atomic.Int64 // of all open chunks
 	reading  atomic.Int64 // the tables that have served a step
 
-	mu       sync.Mutex
-	tables   map[*manager]*tableState
-	starting int       // the tables whose first step waits for its chunks
-	loads    [2]int    // the weights of the running loads, by purpose
-	lastLoad time.Time // when a load last began or ended
+	mu         sync.Mutex
+	tables     map[*manager]*tableState
+	starting   int       // the tables whose first step waits for its chunks
+	quietUntil time.Time // nothing is prefetched before
+	loads      [2]int    // the weights of the running loads, by purpose
+	lastLoad   time.Time // when a load last began or ended
 }
 
 // tableState is what a Process knows of a table.
 type tableState struct {
 	starting bool
 	refused  bool // whether it waits for a turn to load
+	paused   bool // whether that wait ends at quietUntil
 }
 
 // purpose says why a chunk is loaded.
@@ -36,6 +38,10 @@ const (
 // capacity is the sum of the weights of the loads that may run at a time. The weight of a load is
 // capacity divided by the Workers of its table.
 const capacity = 1 << 20
+
+// After the first step of a mixture, prefetching pauses this long for each further source. It would
+// take the cores from the ranks that still wait for their first batch.
+const quietPerTable = 10 * time.Millisecond
 
 func (p *Process) add(m *manager) {
 	p.mu.Lock()
@@ -66,7 +72,9 @@ func (p *Process) takeTurn(m *manager, why purpose) bool {
 	if why == forReader {
 		ok = p.loads[forReader]+weight <= capacity || m.jobs == 0 && time.Since(p.lastLoad) > patience
 	} else {
-		ok = p.loads[forReader]+p.loads[forLater]+weight <= capacity && p.starting == 0
+		paused := time.Now().Before(p.quietUntil)
+		p.tables[m].paused = paused
+		ok = p.loads[forReader]+p.loads[forLater]+weight <= capacity && p.starting == 0 && !paused
 	}
 	if !ok {
 		p.tables[m].refused = true
@@ -101,8 +109,20 @@ func (p *Process) setStarting(m *manager, starting bool) {
 	}
 	p.starting--
 	if p.starting == 0 {
+		p.quietUntil = time.Now().Add(quietPerTable * time.Duration(p.reading.Load()-1))
 		p.wakeRefused()
 	}
+}
+
+// pauseOf returns how much longer the pause after a first step keeps a table from prefetching. ok is
+// false if it doesn't.
+func (p *Process) pauseOf(m *manager) (left time.Duration, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	state := p.tables[m]
+	ok = state.paused
+	state.paused = false
+	return time.Until(p.quietUntil), ok
 }
 
 func (p *Process) wakeRefused() {

@@ -89,6 +89,8 @@ func TestFirstBatchComesFirst(t *testing.T) {
 			t.Error(err)
 		}
 		synctest.Wait()
+		wantChunks(t, "while other ranks may wait", fast.onDisk(), 0)
+		time.Sleep(time.Second)
 		wantChunks(t, "after the first batch", fast.onDisk(), 0, 1)
 	})
 }
