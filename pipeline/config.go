@@ -4,9 +4,15 @@ import (
 	"context"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline/internal/course"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
+
+// StreamingAuto is the Config.Order for remote data. It is "streaming" with as many lanes as let the
+// first batch need at most a quarter of a machine's share of the data, and at most 2 GB a rank. The
+// cursor records them.
+const StreamingAuto = course.Auto
 
 // Config describes a Pipeline. The zero Config gives one rank all rows, shuffled, one at a time.
 type Config struct {

@@ -17,7 +17,6 @@ import (
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/footprint"
-	"github.com/shardfeed/shardfeed/pipeline/internal/course"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -178,8 +177,8 @@ func (r *room) fittingOrder(n need) string {
 		peak := n.meter.Peak(machineSteps(other.sampler, n.ranks), r.p.reader.Needs)
 		return n.enough(peak) <= n.budget.Bytes
 	}
-	if auto := course.Auto; r.p.cfg.Order != auto && fits(auto) {
-		return auto
+	if r.p.cfg.Order != StreamingAuto && fits(StreamingAuto) {
+		return StreamingAuto
 	}
 	withLanes := func(exponent int) string { return fmt.Sprintf("streaming:%d", 1<<exponent) }
 	tooMany := sort.Search(bits.Len(uint(r.sampler.Global)), func(exponent int) bool { return !fits(withLanes(exponent)) })

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/pipeline/internal/course"
 	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -58,7 +57,7 @@ func (p *Pipeline) warnOfOrder() {
 func (p *Pipeline) warnOfLanes() {
 	chosen, global := p.fresh.course.Lanes(), p.fresh.sampler.Global
 	if chosen > 0 && p.set.Len() > 0 && lanes.TooFew(chosen, global) {
-		p.cfg.Warn(fmt.Sprintf("the order %s reads only %s at a time, for a global batch of %d, since the data has few or large shards: that spoils training if it is sorted, such as by class. If so, make smaller, shuffled shards once with shardfeed convert --shuffle", course.Auto, counted(chosen, "shard"), global))
+		p.cfg.Warn(fmt.Sprintf("the order %s reads only %s at a time, for a global batch of %d, since the data has few or large shards: that spoils training if it is sorted, such as by class. If so, make smaller, shuffled shards once with shardfeed convert --shuffle", StreamingAuto, counted(chosen, "shard"), global))
 	}
 }
 

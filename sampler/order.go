@@ -51,7 +51,7 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 		}
 	}
 	if name == "streaming:auto" {
-		return nil, errors.New("sampler: the order streaming:auto chooses its lanes by the sizes of the files and the number of ranks: use it with package pipeline, or give a number of lanes, as in streaming:64")
+		return nil, errors.New("sampler: the order streaming:auto chooses its lanes by the sizes of the files and the number of ranks: use it with a pipeline of files, or give a number of lanes, as in streaming:64")
 	}
 	n := 0
 	for shard, r := range rows {

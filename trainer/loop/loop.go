@@ -250,7 +250,7 @@ func (t *training) begin(ctx context.Context) error {
 	if err := trainer.Barrier(ctx, t.group); err != nil {
 		return err
 	}
-	start, err := FindStart(t.Checkpoint, t.Order)
+	start, err := t.findStart()
 	if err != nil {
 		return err
 	}

@@ -61,6 +61,36 @@ func (s Start) TotalUpdates(order sampler.Distributed, epochs, accumulate int) i
 // FindStart returns the start of a run with this order: the newest checkpoint
 // in dir, or the beginning if there is none or dir is "".
 func FindStart(dir string, order sampler.Distributed) (Start, error) {
+	return findStart(dir, order, order.Resume)
+}
+
+// Resumer is data that takes over what a cursor records, such as a pipeline.Pipeline: the lanes of
+// "streaming:auto", and the stages of a mixture. Its Sampler may be another after Resume.
+type Resumer interface {
+	Sampler() sampler.Distributed
+	Resume(sampler.Cursor) (epoch, skip int, err error)
+}
+
+// FindStartOf is [FindStart] for a pipeline, which it resumes from the checkpoint.
+func FindStartOf(dir string, data Resumer) (Start, error) {
+	return findStart(dir, data.Sampler(), func(saved sampler.Cursor) (sampler.Cursor, error) {
+		epoch, skip, err := data.Resume(saved)
+		return data.Sampler().Cursor(epoch, skip), err
+	})
+}
+
+// findStart finds the start of the run, and takes the order that a pipeline has from there on.
+func (t *training) findStart() (Start, error) {
+	data, ok := t.Data.(Resumer)
+	if _, piped := t.Data.(pipeline); !ok || !piped {
+		return FindStart(t.Checkpoint, t.Order)
+	}
+	start, err := FindStartOf(t.Checkpoint, data)
+	t.Order = data.Sampler()
+	return start, err
+}
+
+func findStart(dir string, order sampler.Distributed, resume func(sampler.Cursor) (sampler.Cursor, error)) (Start, error) {
 	beginning := Start{At: order.Cursor(0, 0), Saved: order.Cursor(0, 0)}
 	if dir == "" {
 		return beginning, nil
@@ -73,7 +103,7 @@ func FindStart(dir string, order sampler.Distributed) (Start, error) {
 	if err != nil {
 		return Start{}, err
 	}
-	at, err := order.Resume(saved.Cursor)
+	at, err := resume(saved.Cursor)
 	if err != nil {
 		return Start{}, fmt.Errorf("checkpoint %s: %w", dir, err)
 	}

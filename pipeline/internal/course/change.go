@@ -59,7 +59,7 @@ func (m *change) alone() error {
 	then, now := m.saved.Sources[0], m.now.Sources[0]
 	m.Course = m.now
 	if !slices.Equal(then.Facts, now.Facts) {
-		if err := m.checkGrowth("the data", then, now); err != nil {
+		if err := m.checkGrowth("the data", then, now, m.at.Position > 0); err != nil {
 			return err
 		}
 		order, err := m.data.order(m.data.Set, nil)
@@ -77,7 +77,7 @@ func (m *change) alone() error {
 	case order.String() == then.Order:
 		m.Stages = m.saved.Stages
 		return nil
-	case m.at.Position == 0 && withoutBatch(strings.Replace(then.Order, "-evenly", "", 1)) == withoutBatch(strings.Replace(order.String(), "-evenly", "", 1)):
+	case m.at.Position == 0 && withoutLanes(then.Order) == withoutLanes(order.String()):
 		return nil
 	}
 	return m.checkOrder("the data", then.Order, order.String())

@@ -37,7 +37,7 @@ func (m *change) keep(i, id int) error {
 		if moved || otherFiles {
 			return fmt.Errorf("%s has other rows, in files that don't begin with its old ones: it had [%s], and has [%s]: %s", label, then.text(), now.text(), asNewSource)
 		}
-		if err := m.checkGrowth(label, then, now); err != nil {
+		if err := m.checkGrowth(label, then, now, m.at.Position > 0 && m.saved.last().index(id) >= 0); err != nil {
 			return err
 		}
 		if len(now.Facts) > 1 {
@@ -96,9 +96,9 @@ func (m *change) notePaths(label string, then, now Source) {
 	}
 }
 
-// checkGrowth fails unless a source with other facts has only got more rows, between epochs, and
-// no operation goes by their numbers.
-func (m *change) checkGrowth(label string, then, now Source) error {
+// checkGrowth fails unless a source with other facts has only got more rows, and no operation goes by
+// their numbers. It also fails if the run is midway through an epoch that has the source.
+func (m *change) checkGrowth(label string, then, now Source, midway bool) error {
 	differs := fmt.Errorf("%s has other rows: it had [%s], and has [%s]: %w", label, then.text(), now.text(), ErrOther)
 	if len(then.Facts) != len(now.Facts) {
 		return differs
@@ -129,7 +129,7 @@ func (m *change) checkGrowth(label string, then, now Source) error {
 	if !same {
 		return differs
 	}
-	if m.at.Position > 0 {
+	if midway {
 		return fmt.Errorf("%s, which Config.AllowChanges accepts only between epochs: until this one ends, %s", growth, asNewSource)
 	}
 	m.note("%s: it had [%s], and has [%s]", growth, then.text(), now.text())
@@ -168,6 +168,11 @@ func otherOrder(label, then, now string) error {
 }
 
 func withoutBatch(order string) string { return ofBatch.ReplaceAllString(order, "") }
+
+// withoutLanes returns the name of an order without what only its lanes depend on.
+func withoutLanes(order string) string {
+	return withoutBatch(strings.Replace(order, "-evenly/", "/", 1))
+}
 
 // family returns the name of an order without its version and arguments.
 func family(order string) string {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
+	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -97,7 +98,7 @@ reads, beside the other orders.`,
 	f.IntVar(&o.d.Rank, "rank", 0, "rank, starting at 0")
 	f.Uint64Var(&o.d.Seed, "seed", 0, "seed of the order")
 	f.IntVar(&o.epoch, "epoch", 0, "epoch, starting at 0")
-	f.StringVar(&o.order, "order", "keyed", "order: shuffled (or keyed), interleaved (or lanes), streaming, torch or sequential")
+	f.StringVar(&o.order, "order", "keyed", "order: shuffled (or keyed), interleaved (or lanes), streaming, streaming:auto, torch or sequential")
 	f.IntVar(&o.lanes, "lanes", 0, input.LanesUsage)
 	f.StringVar(&o.tail, "tail", "pad", "what to do if the ranks can't share the samples equally: pad (repeat samples), drop (leave some out) or uneven (some ranks visit one more)")
 	f.IntVar(&o.d.Global, "global", 0, "size of the global batch (0 means 128 for --report, else one sample for each rank)")
@@ -149,7 +150,11 @@ func (o *options) prepare() (err error) {
 	} else if o.d.Global == 0 && strings.HasPrefix(o.order, "streaming") {
 		o.d.Global = o.d.World
 	}
-	if o.d.Order, err = sampler.ForBatch(o.order, o.rowsFor(o.order), max(1, o.d.Global), o.lanes); err != nil {
+	if o.order == pipeline.StreamingAuto && o.data != "" && o.lanes == 0 {
+		if o.d.Order, err = o.chosenOrder(); err != nil {
+			return err
+		}
+	} else if o.d.Order, err = sampler.ForBatch(o.order, o.rowsFor(o.order), max(1, o.d.Global), o.lanes); err != nil {
 		return cli.Usage(err)
 	}
 	if o.d.Tail, err = sampler.ParseTail(o.tail); err != nil {
@@ -159,6 +164,17 @@ func (o *options) prepare() (err error) {
 		return cli.Usage(err)
 	}
 	return nil
+}
+
+// chosenOrder returns the order that a pipeline chooses for the data.
+func (o *options) chosenOrder() (sampler.Order, error) {
+	cfg := pipeline.Config{Order: o.order, GlobalBatch: o.d.Global, World: o.d.World}
+	cfg.Nulls = true
+	p, err := pipeline.Open(o.cmd.Context(), o.data, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return p.Sampler().Order, p.Close()
 }
 
 // countRows sets rows and units, and sets n to their sum.

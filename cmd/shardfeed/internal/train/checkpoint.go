@@ -6,7 +6,6 @@ import (
 	"maps"
 	"os"
 	"strconv"
-	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
@@ -15,11 +14,7 @@ import (
 
 // findStart returns the starting point of the run: the beginning or a checkpoint.
 func (o *options) findStart(train *images) (loop.Start, error) {
-	p, err := loop.FindStart(o.checkpoint, train.Sampler())
-	advice := train.Table().OldRows()
-	if err != nil && advice != "" && strings.Contains(err.Error(), ", now "+train.Sampler().Order.String()) {
-		err = fmt.Errorf("%w: %s", err, advice)
-	}
+	p, err := loop.FindStartOf(o.checkpoint, train)
 	if err == nil && p.Resumed && !o.resume && !restarted() {
 		err = fmt.Errorf("--checkpoint %s holds a run at step %d: add --resume to continue it, or use another directory", o.checkpoint, p.Updates)
 	}

@@ -76,7 +76,7 @@ func (o *options) dataFlags(f *pflag.FlagSet) {
 	f.IntVar(&o.imageSize, "image-size", 0, "scale image files to this height and width, and cut off edges (default: all have the size of the first)")
 	f.IntVar(&o.globalBatch, "global-batch", 128, "samples of a step, on all ranks together")
 	f.Uint64Var(&o.seed, "seed", 0, "seed of the sample order, the initial weights and dropout")
-	f.StringVar(&o.order, "order", "keyed", "order of the samples: shuffled (or keyed), interleaved (or lanes), streaming, torch or sequential")
+	f.StringVar(&o.order, "order", "keyed", "order of the samples: shuffled (or keyed), interleaved (or lanes), streaming, streaming:auto, torch or sequential")
 	f.IntVar(&o.lanes, "lanes", 0, input.LanesUsage)
 	f.StringVar(&o.tail, "tail", "pad", "what to do if the ranks can't share the last samples of an epoch equally: pad, drop, or uneven (some ranks get fewer)")
 	cli.OutputVar(f, &o.cache, "cache", "directory for the converted MNIST (default shardfeed in the user's cache directory)")

@@ -62,11 +62,11 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 	ctx, verified := verifyBeside(ctx, world, train, test)
 	defer verified.stop()
 
-	order := train.Sampler()
 	begin, err := o.findStart(train)
 	if err != nil {
 		return err
 	}
+	order := train.Sampler()
 	updates := begin.TotalUpdates(order, o.epochs, o.accumulate)
 	samples := samplesLog{dir: o.samplesLog, rank: world.Rank}
 	defer cli.Closing(&err, samples.Close)

@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/compare"
+	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -45,7 +46,7 @@ func (o *options) validate() error {
 	check("bucket-mb", o.bucket, o.bucket > 0 && !math.IsInf(o.bucket, 0), "a number above 0")
 	check("timeout", o.timeout, o.timeout >= 0, "a duration such as 30s, or 0")
 	_, err := sampler.ForBatch(o.order, nil, 1, o.lanes)
-	if err != nil {
+	if err != nil && (o.order != pipeline.StreamingAuto || o.lanes != 0) {
 		errs = append(errs, fmt.Errorf("--order is %q: %w", o.order, err))
 	}
 	if _, err := sampler.ParseTail(o.tail); err != nil {

@@ -1,0 +1,384 @@
+package pipeline_test
+
+import (
+	"cmp"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// perSource separates the ids of sources: source s has the ids from s·perSource on.
+const perSource = 100_000
+
+// folder is a source whose files have a column "id".
+type folder struct {
+	name, dir    string
+	number, rows int
+}
+
+func newFolder(t *testing.T, name string, number int, files ...int) *folder {
+	f := &folder{name: name, dir: filepath.Join(t.TempDir(), name), number: number}
+	if err := os.Mkdir(f.dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for _, rows := range files {
+		f.add(t, fmt.Sprintf("%06d.arrow", f.rows), rows)
+	}
+	return f
+}
+
+// add writes a file with the next ids.
+func (f *folder) add(t *testing.T, name string, rows int) {
+	t.Helper()
+	column := make([]int64, rows)
+	for i := range column {
+		column[i] = int64(f.number*perSource + f.rows + i)
+	}
+	f.rows += rows
+	dir := filepath.Join(t.TempDir(), "one")
+	w, err := shards.Create(dir, shards.WriterConfig{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := w.Write(batch.Values("id", column)); err != nil || w.Close() != nil {
+		t.Fatal(err)
+	}
+	written, _ := filepath.Glob(filepath.Join(dir, "*.arrow"))
+	if err := os.Rename(written[0], filepath.Join(f.dir, name)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (f *folder) data() pipeline.Dataset { return pipeline.Files(f.dir, shards.Options{}) }
+
+func (f *folder) at(weight float64) pipeline.Source {
+	return pipeline.Source{Name: f.name, Data: f.data(), Weight: weight}
+}
+
+func named(length int, sources ...pipeline.Source) pipeline.Dataset {
+	return pipeline.MixNamed(sources, length)
+}
+
+func unnamed(length int, sources ...pipeline.Source) pipeline.Dataset {
+	var sets []pipeline.Dataset
+	var weights []float64
+	for _, s := range sources {
+		sets = append(sets, s.Data)
+		weights = append(weights, s.Weight)
+	}
+	return pipeline.Mix(sets, weights, length)
+}
+
+// train runs some steps on all ranks from a cursor. It returns the sorted ids of each step without
+// padding, and the cursor after each, which has been through JSON.
+func train(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, from sampler.Cursor, n int) (steps [][]int, cursors []sampler.Cursor) {
+	t.Helper()
+	steps, cursors = make([][]int, n), make([]sampler.Cursor, n)
+	for cfg.Rank = range max(1, cfg.World) {
+		p := openSet(t, d, cfg)
+		epoch, skip, err := p.Resume(from)
+		if err != nil {
+			t.Fatal(err)
+		}
+		i := 0
+		for b, err := range p.Epochs(t.Context(), epoch, skip, epoch+n+1) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			steps[i] = append(steps[i], batch.Append([]int{}, b.Column("id"))[:b.Rows()]...)
+			slices.Sort(steps[i])
+			text, _ := json.Marshal(p.Cursor(b.Step))
+			if err := json.Unmarshal(text, &cursors[i]); err != nil {
+				t.Fatal(err)
+			}
+			if i++; i == n {
+				break
+			}
+		}
+		p.Close()
+	}
+	return steps, cursors
+}
+
+// tally counts how often each row has come since its source last had all its rows equally often.
+type tally map[int]int
+
+// add counts a step, and returns the largest number of rows that have come again while their source
+// had rows that hadn't come.
+func (c tally) add(step []int, folders []*folder) (early int) {
+	for _, id := range step {
+		c[id]++
+	}
+	for _, f := range folders {
+		first := f.number * perSource
+		least := c[first]
+		for id := first; id < first+f.rows; id++ {
+			least = min(least, c[id])
+		}
+		again := 0
+		for id := first; id < first+f.rows; id++ {
+			c[id] -= least
+			again += max(0, c[id]-1)
+		}
+		early = max(early, again)
+	}
+	return early
+}
+
+var stageRuns = flag.Int("stage-runs", 16, "the number of random runs in TestRandomStages")
+
+// Random runs change their weights, lengths and sources, and get new files between epochs. No row
+// comes twice before all of its source have come, and a resume on other ranks gives the same steps.
+func TestRandomStages(t *testing.T) {
+	orders := []string{"shuffled", "interleaved", "streaming:auto", "streaming", "torch", "streaming:auto", "sequential", "streaming:3"}
+	for seed := range *stageRuns {
+		order := orders[seed%len(orders)]
+		t.Run(fmt.Sprint(seed, " ", order), func(t *testing.T) { randomStages(t, uint64(seed), order) })
+	}
+}
+
+func randomStages(t *testing.T, seed uint64, order string) {
+	random := rand.New(rand.NewPCG(seed, 38))
+	var folders []*folder
+	for i := range 4 {
+		var files []int
+		for range 1 + random.IntN(1<<(i+1)) {
+			files = append(files, 1+random.IntN(20))
+		}
+		folders = append(folders, newFolder(t, fmt.Sprint("source", i), i, files...))
+	}
+	cfg := pipeline.Config{Order: order, Seed: seed, GlobalBatch: 4 + random.IntN(21), Workers: 1}
+	withNames, used := random.IntN(3) > 0, 1
+	// The slots of a mixture that begins with plain streaming end a source's epoch one by one.
+	slack := 0
+	counts, at := tally{}, sampler.Cursor{}
+	for stage := range 5 {
+		var sources []pipeline.Source
+		used = min(len(folders), used+random.IntN(3))
+		for _, f := range folders[:used] {
+			sources = append(sources, f.at(float64(random.IntN(8))))
+		}
+		mix := unnamed
+		if withNames && stage > 0 {
+			mix = named
+			if stage > 1 { // the first names are given in the old order
+				random.Shuffle(used, func(i, j int) { sources[i], sources[j] = sources[j], sources[i] })
+				sources = sources[:1+random.IntN(used)]
+			}
+		}
+		sources[0].Weight++
+		data := mix(random.IntN(3)*(10+random.IntN(100)), sources...)
+		if stage == 0 && used == 1 {
+			data = folders[0].data()
+		} else if stage == 0 && strings.HasPrefix(order, "streaming") && order != pipeline.StreamingAuto {
+			slack = 2 * cfg.GlobalBatch
+		}
+		n := 1 + random.IntN(25)
+		cfg.World, cfg.AllowChanges = 1+random.IntN(3), true
+		steps, cursors := train(t, data, cfg, at, n)
+		for i, step := range steps {
+			if early := counts.add(step, folders); early > slack {
+				t.Fatalf("stage %d, step %d: %d rows have come again early", stage, i, early)
+			}
+		}
+		cfg.World, cfg.AllowChanges = 1+random.IntN(4), false
+		from := random.IntN(n)
+		if again, _ := train(t, data, cfg, cursors[from], n-from); !reflect.DeepEqual(again[:n-from-1], steps[from+1:]) {
+			t.Fatalf("stage %d: a resume after step %d on %d ranks gives\n%v, want\n%v", stage, from, cfg.World, again, steps[from+1:])
+		}
+		at = cursors[n-1]
+		// Now and then, the run finishes its epoch, and a source gets a file.
+		if left := openSet(t, data, cfg).Steps() - at.Step; left > 0 && random.IntN(2) == 0 && slack == 0 {
+			steps, cursors = train(t, data, cfg, at, left)
+			if early := counts.add(slices.Concat(steps...), folders); early > 0 {
+				t.Fatalf("stage %d: %d rows have come again early at the epoch's end", stage, early)
+			}
+			at = cursors[left-1]
+			f := folders[random.IntN(used)]
+			f.add(t, fmt.Sprintf("%06d.arrow", f.rows), 1+random.IntN(20))
+		}
+	}
+}
+
+func sharesOf(steps [][]int) map[int]int {
+	shares := map[int]int{}
+	for _, id := range slices.Concat(steps...) {
+		shares[id/perSource]++
+	}
+	return shares
+}
+
+// After a change, the steps have the new weights, and each source goes on with the rows that it
+// would have given without the change.
+func TestNewWeights(t *testing.T) {
+	web, code := newFolder(t, "web", 0, 500, 500), newFolder(t, "code", 1, 500, 500)
+	cfg := pipeline.Config{BatchSize: 10, AllowChanges: true}
+	whole, _ := train(t, unnamed(0, web.at(7), code.at(3)), pipeline.Config{}, sampler.Cursor{}, 2000)
+	before, cursors := train(t, unnamed(0, web.at(7), code.at(3)), cfg, sampler.Cursor{}, 20)
+	after, _ := train(t, unnamed(0, web.at(1), code.at(9)), cfg, cursors[19], 30)
+	if shares := sharesOf(after); !maps.Equal(shares, map[int]int{0: 30, 1: 270}) {
+		t.Errorf("the sources give %v rows", shares)
+	}
+	var want []int
+	for source, n := range []int{140 + 30, 60 + 270} {
+		own := slices.DeleteFunc(slices.Concat(whole...), func(id int) bool { return id/perSource != source })
+		want = append(want, own[:n]...)
+	}
+	got := slices.Concat(slices.Concat(before, after)...)
+	slices.Sort(got)
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
+		t.Errorf("the rows are\n%v, want\n%v", got, want)
+	}
+}
+
+func TestOtherLength(t *testing.T) {
+	web, code := newFolder(t, "web", 0, 100), newFolder(t, "code", 1, 100)
+	cfg := pipeline.Config{BatchSize: 10, AllowChanges: true}
+	_, cursors := train(t, unnamed(100, web.at(1), code.at(1)), cfg, sampler.Cursor{}, 10)
+	for _, c := range []struct{ saved, length, epoch, skip int }{{6, 200, 0, 6}, {6, 61, 0, 6}, {6, 60, 1, 0}, {6, 30, 1, 0}, {10, 200, 1, 0}} {
+		epoch, skip, err := openSet(t, unnamed(c.length, web.at(1), code.at(1)), cfg).Resume(cursors[c.saved-1])
+		if err != nil || epoch != c.epoch || skip != c.skip {
+			t.Errorf("%+v: epoch %d, skip %d, %v", c, epoch, skip, err)
+		}
+	}
+}
+
+// A refusal says what differs, and leaves the pipeline as it was.
+func TestRefusedChanges(t *testing.T) {
+	web, code, math := newFolder(t, "web", 0, 40, 40), newFolder(t, "code", 1, 40, 40), newFolder(t, "math", 2, 30)
+	other := newFolder(t, "books", 3, 50, 30)
+	as := func(name string, d pipeline.Dataset) pipeline.Source {
+		return pipeline.Source{Name: name, Data: d, Weight: 1}
+	}
+	withNames, plain := named(0, web.at(1), code.at(1)), unnamed(0, web.at(1), code.at(1))
+	future := func(old, new string) func(*sampler.Cursor) {
+		return func(c *sampler.Cursor) { c.Order = strings.Replace(c.Order, old, new, 1) }
+	}
+	for _, c := range []struct {
+		then, now pipeline.Dataset
+		cfg       pipeline.Config // now
+		edit      func(*sampler.Cursor)
+		want      []string
+	}{
+		{then: plain, now: unnamed(0, web.at(3), code.at(1)), want: []string{"weights were [0.5 0.5], and are [0.75 0.25]", "Config.AllowChanges"}},
+		{then: plain, now: unnamed(99, web.at(1), code.at(1)), want: []string{"length was 160, and is 99", "Config.AllowChanges"}},
+		{then: withNames, now: named(0, math.at(1), web.at(1)), want: []string{`source "math" is added`, `source "code" is removed`, "Config.AllowChanges"}},
+		{then: withNames, now: named(0, code.at(1), web.at(1)), want: []string{"another order", "Config.AllowChanges"}},
+		{then: web.data(), now: plain, want: []string{"no mixture", "Config.AllowChanges"}},
+		{then: plain, now: web.data(), cfg: allowing, want: []string{"that was a mixture"}},
+		{then: plain, now: unnamed(0, web.at(1)), cfg: allowing, want: []string{"only be added at the end"}},
+		{then: plain, now: unnamed(0, code.at(1), web.at(1)), cfg: allowing, want: []string{"source 0 has the data of source 1"}},
+		{then: plain, now: unnamed(0, web.at(1), other.at(1), code.at(1)), cfg: allowing, want: []string{"source 1 is now source 2"}},
+		{then: withNames, now: named(0, as("web", code.data()), as("code", web.data())), cfg: allowing, want: []string{`source "web" has the data of source "code"`}},
+		{then: withNames, now: named(0, web.at(1), as("code", math.data())), cfg: allowing, want: []string{`source "code" has other rows`, "80 rows", "30 rows"}},
+		{then: withNames, now: named(0, web.at(1), as("code", other.data())), cfg: allowing, want: []string{`source "code" has other rows`, "books"}},
+		{then: withNames, now: named(0, web.at(1), as("code", code.data().Select([]int{1, 2}))), cfg: allowing, want: []string{`source "code" has other rows`, "a selection of 2"}},
+		{then: withNames, now: withNames, cfg: pipeline.Config{AllowChanges: true, Seed: 1}, want: []string{"seed 0, now 1"}},
+		{then: withNames, now: withNames, cfg: pipeline.Config{AllowChanges: true, Order: "torch"}, want: []string{"keyed/1(80), now torch/2(80)"}},
+		{then: withNames, now: withNames, edit: future("course/1", "course/2"), want: []string{"later version", "course/2"}},
+		{then: withNames, now: withNames, edit: future(`"stages"`, `"ramps":1,"stages"`), want: []string{"later version", "ramps"}},
+		{then: withNames, now: withNames, edit: future(`[1,1]`, `[2,1]`), want: []string{"damaged", "source 2"}},
+		{then: plain, now: plain, cfg: allowing, edit: future("mixture/1", "mixture/2"), want: []string{"later version", "mixture/2"}},
+	} {
+		_, cursors := train(t, c.then, pipeline.Config{}, sampler.Cursor{}, 3)
+		if c.edit != nil {
+			c.edit(&cursors[2])
+		}
+		p := openSet(t, c.now, c.cfg)
+		before := p.Cursor(batch.Step{})
+		_, _, err := p.Resume(cursors[2])
+		for _, want := range c.want {
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%v, want %q", err, want)
+			}
+		}
+		if p.Cursor(batch.Step{}) != before {
+			t.Errorf("%v: the pipeline has changed", err)
+		}
+	}
+}
+
+var allowing = pipeline.Config{AllowChanges: true}
+
+func TestAppendedFiles(t *testing.T) {
+	same := func(d pipeline.Dataset) pipeline.Dataset { return d }
+	other := newFolder(t, "code", 1, 20)
+	inMixture := func(d pipeline.Dataset) pipeline.Dataset {
+		return named(20, pipeline.Source{Name: "web", Data: d, Weight: 1}, other.at(1))
+	}
+	split := func(d pipeline.Dataset) pipeline.Dataset { some, _ := d.Split(0.5, 0, nil); return some }
+	for name, c := range map[string]struct {
+		of     func(pipeline.Dataset) pipeline.Dataset
+		file   string
+		midway bool
+		refuse bool // AllowChanges is off
+		rows   int  // of the next epoch
+		want   string
+	}{
+		"plain":            {of: same, rows: 50},
+		"sorts first":      {of: same, file: "+.arrow", rows: 50},
+		"concat":           {of: func(d pipeline.Dataset) pipeline.Dataset { return pipeline.Concat(d, split(other.data())) }, rows: 60},
+		"mixture":          {of: inMixture, rows: 20},
+		"no consent":       {of: same, refuse: true, want: "10 more rows: it had [40 rows], and has [50 rows]: to go on with that, set Config.AllowChanges"},
+		"midway":           {of: same, midway: true, want: "only between epochs"},
+		"mixture, midway":  {of: inMixture, midway: true, want: "only between epochs"},
+		"mixture, first":   {of: inMixture, file: "+.arrow", want: "as a new source"},
+		"split":            {of: split, want: "as a new source"},
+		"split in mixture": {of: func(d pipeline.Dataset) pipeline.Dataset { return inMixture(split(d)) }, want: "as a new source"},
+		"select":           {of: func(d pipeline.Dataset) pipeline.Dataset { return d.Select([]int{1, 2, 3, 5, 8, 13, 21}) }, want: "as a new source"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			web, cfg := newFolder(t, "web", 0, 20, 20), pipeline.Config{BatchSize: 5, AllowChanges: !c.refuse}
+			first := openSet(t, c.of(web.data()), cfg)
+			saved := first.Cursor(batch.Step{Index: first.Steps() - 1})
+			if c.midway {
+				saved.Step--
+			}
+			web.add(t, cmp.Or(c.file, "9.arrow"), 10)
+			second := openSet(t, c.of(web.data()), cfg)
+			epoch, skip, err := second.Resume(saved)
+			if c.want != "" {
+				if err == nil || !strings.Contains(err.Error(), c.want) {
+					t.Fatalf("%v, want %q", err, c.want)
+				}
+				return
+			}
+			rows := slices.Compact(slices.Sorted(slices.Values(slices.Concat(read(t, second, epoch, skip)...))))
+			if err != nil || epoch != 1 || len(rows) != c.rows {
+				t.Errorf("epoch %d has %d different rows, want %d: %v", epoch, len(rows), c.rows, err)
+			}
+		})
+	}
+}
+
+// A pipeline reads the course of the cursor that it got last, and its first one after the zero Cursor.
+func TestResumeAgain(t *testing.T) {
+	web, code := newFolder(t, "web", 0, 50), newFolder(t, "code", 1, 50)
+	cfg := pipeline.Config{BatchSize: 4, AllowChanges: true}
+	_, cursors := train(t, named(0, web.at(1), code.at(4)), cfg, sampler.Cursor{}, 9)
+	p := openSet(t, named(0, web.at(1), code.at(1)), cfg)
+	after := func(c sampler.Cursor) [][]int {
+		if _, _, err := p.Resume(c); err != nil {
+			t.Fatal(err)
+		}
+		return read(t, p, 1, 0)
+	}
+	fresh, late := read(t, p, 1, 0), after(cursors[8])
+	if reflect.DeepEqual(after(cursors[2]), late) || !reflect.DeepEqual(after(cursors[8]), late) || !reflect.DeepEqual(after(sampler.Cursor{}), fresh) {
+		t.Error("an earlier Resume has a lasting effect")
+	}
+}
