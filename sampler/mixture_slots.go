@@ -40,7 +40,7 @@ func (o slotMixture) Epoch(seed uint64, epoch int) func(pos int) int {
 }
 
 func (o slotMixture) endless(seed uint64) func(slot, k int) int {
-	tree := o.tree(seed)
+	tree := o.tree(seed, false)
 	samples := make([]func(slot, k int) int, len(o.parts))
 	for i, p := range o.parts {
 		samples[i] = endlessOf(p.Order, p.seed(seed), o.global)
@@ -74,6 +74,7 @@ func startOf(order Order, slots, slot, epoch int) int {
 // are evenly spread over the slots, so their errors cancel in a step, and mostly within a rank.
 type branch struct {
 	weight      int
+	height      int // 0 for a part
 	part        int // if there is no left and right
 	left, right *branch
 	parent      *branch
@@ -87,8 +88,9 @@ type tree struct {
 }
 
 // tree joins the two lightest branches until one is left. That keeps the tree shallow, whose
-// rounding errors add up.
-func (o slotMixture) tree(seed uint64) tree {
+// rounding errors add up. byHeight gives the branches above a part different strides, which keeps
+// the shares of many parts closer. A slotMixture doesn't, since its order must not change.
+func (o slotMixture) tree(seed uint64, byHeight bool) tree {
 	var leaves []*branch
 	for i, p := range o.parts {
 		leaves = append(leaves, &branch{weight: p.Weight, part: i})
@@ -97,7 +99,11 @@ func (o slotMixture) tree(seed uint64) tree {
 	branches := slices.Clone(leaves)
 	for len(branches) > 1 {
 		slices.SortStableFunc(branches, func(a, b *branch) int { return a.weight - b.weight })
-		branches = append(branches[2:], o.join(branches[0], branches[1], strides[(len(branches)-2)%len(strides)], &random))
+		stride := len(branches) - 2
+		if byHeight {
+			stride = max(branches[0].height, branches[1].height)
+		}
+		branches = append(branches[2:], o.join(branches[0], branches[1], strides[stride%len(strides)], &random))
 	}
 	return tree{branches[0], leaves}
 }
@@ -113,7 +119,7 @@ func (o slotMixture) join(left, right *branch, fraction float64, random *rand.PC
 	for gcd(stride, global) != 1 {
 		stride++
 	}
-	b := &branch{weight: sum, left: left, right: right}
+	b := &branch{weight: sum, height: 1 + max(left.height, right.height), left: left, right: right}
 	b.phase = func(slot int) int { return mulDiv(2*((start+slot*stride)%global)+1, sum, 2*global) }
 	left.parent = b
 	right.parent = b

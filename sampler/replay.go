@@ -16,7 +16,7 @@ func (o *staged) replay(seed uint64) *taps {
 	supplies := map[uint64]supply{} // by Source.ID
 	for i, s := range o.stages[:len(o.stages)-1] {
 		o.restock(supplies, s, seed)
-		schedule := s.schedule(seed, o.global)
+		schedule := o.schedule(s, seed)
 		atStart, atEnd := schedule.before(s.start), schedule.before(s.end)
 		for part, p := range s.parts {
 			left, present := supplies[p.index]
@@ -28,18 +28,18 @@ func (o *staged) replay(seed uint64) *taps {
 			case i == 0 && !o.evenly: // it was read as a slotMixture, or has only one slot
 				left = left.afterSlots(atEnd(part))
 			default:
-				left = tap{left, schedule, part, total(atStart(part))}.rest(atEnd(part))
+				left = newTap(left, schedule, part, atStart(part)).rest(atEnd(part))
 			}
 			supplies[p.index] = left
 		}
 	}
 	last := o.last()
 	o.restock(supplies, last, seed)
-	schedule := last.schedule(seed, o.global)
+	schedule := o.schedule(last, seed)
 	atStart := schedule.before(last.start)
 	t := &taps{seed: seed}
 	for part, p := range last.parts {
-		t.byPart = append(t.byPart, tap{supplies[p.index], schedule, part, total(atStart(part))})
+		t.byPart = append(t.byPart, newTap(supplies[p.index], schedule, part, atStart(part)))
 	}
 	return t
 }

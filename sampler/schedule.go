@@ -22,13 +22,13 @@ type draw struct {
 	about      int // about how many it had in all slots
 }
 
-// schedule returns the schedule of the mixture for a global batch, which is 0 without slots.
-func (o *mixture) schedule(seed uint64, global int) schedule {
-	if global == 0 {
-		return roundSchedule{o, seed}
+// schedule returns the schedule of a stage.
+func (o *staged) schedule(s stage, seed uint64) schedule {
+	if o.global == 0 {
+		return roundSchedule{s.mixture, seed}
 	}
-	inSlots := slotMixture{o, global}
-	return slotSchedule{inSlots, inSlots.tree(seed)}
+	inSlots := slotMixture{s.mixture, o.global}
+	return slotSchedule{inSlots, inSlots.tree(seed, o.evenly)}
 }
 
 // roundSchedule is the schedule of a mixture without slotted orders.

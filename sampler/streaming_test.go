@@ -25,6 +25,9 @@ func TestStreamingDealsEachSampleOnce(t *testing.T) {
 		rows, shardOf := someShards(random, random.IntN(12), 0, 20)
 		d := sampler.Distributed{Global: 1 + random.IntN(24), Seed: random.Uint64(), Tail: sampler.Tail(random.IntN(3))}
 		d.Order, d.World = sampler.Streaming(rows, d.Global, random.IntN(6)), 1+random.IntN(d.Global)
+		if random.IntN(2) == 0 {
+			d.Order = sampler.StreamingEvenly(rows, d.Global, random.IntN(30))
+		}
 		epoch, n := random.IntN(5), len(shardOf)
 		steps, seen := make([][]int, d.Steps()), map[int]bool{}
 		for d.Rank = range d.World {

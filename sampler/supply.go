@@ -78,7 +78,12 @@ type tap struct {
 	supply
 	schedule schedule
 	part     int
-	before   int // draws that the schedule has before the first one of this tap
+	bySlot   []int // the draws that the schedule has before the first one of this tap
+	before   int   // their sum
+}
+
+func newTap(s supply, schedule schedule, part int, before []int) tap {
+	return tap{s, schedule, part, before, total(before)}
 }
 
 // dealtPass is a pass in which each slot has a sample for each of its draws from first to end-1.
@@ -91,8 +96,10 @@ type dealtPass struct {
 
 // deal returns a pass, dealt so that all slots finish it before any begins the next.
 func (t tap) deal(number int) *dealtPass {
-	p := &dealtPass{number: number}
-	p.first = t.schedule.first(t.part, t.before+t.start(number))
+	p := &dealtPass{number: number, first: t.bySlot}
+	if number > 0 {
+		p.first = t.schedule.first(t.part, t.before+t.start(number))
+	}
 	p.end = t.schedule.first(t.part, t.before+t.start(number+1))
 	p.pass = t.pass(number).deal(func(slot int) int { return p.end[slot] - p.first[slot] })
 	return p
