@@ -125,7 +125,7 @@ func (s *server) open(ctx context.Context) error {
 // config completes the Config with the other fields.
 func (r Request) config() (cfg pipeline.Config, err error) {
 	if cfg = r.Config; cfg.Workers == 0 {
-		cfg.Workers = r.cores()
+		cfg.Workers = r.cores(runtime.NumCPU())
 	}
 	cfg.Prefetch = cfg.Workers * min(r.PrefetchFactor, math.MaxInt/max(1, cfg.Workers))
 	if r.OwnSampler { // there is no order to look ahead in
@@ -137,11 +137,11 @@ func (r Request) config() (cfg pipeline.Config, err error) {
 	return cfg, err
 }
 
-// cores returns this rank's share of the cores.
-func (r Request) cores() int {
+// cores returns this rank's share of the cores. The process may run on so many CPUs.
+func (r Request) cores(cpus int) int {
 	usable, ranks := runtime.GOMAXPROCS(0), r.RanksOnCores
 	// A container's quota is for all its ranks, wherever they are bound.
-	if quota := usable < runtime.NumCPU() && os.Getenv("GOMAXPROCS") == ""; quota || ranks < 1 {
+	if quota := usable < cpus && os.Getenv("GOMAXPROCS") == ""; quota || ranks < 1 {
 		ranks = float64(max(1, r.LocalRanks))
 	}
 	return max(1, int(float64(usable)/ranks+1e-6))

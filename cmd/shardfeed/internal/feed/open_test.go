@@ -1,0 +1,31 @@
+package feed
+
+import (
+	"runtime"
+	"testing"
+)
+
+func TestCores(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(12))
+	t.Setenv("GOMAXPROCS", "12")
+	for onCores, want := range map[float64]int{0: 3, 1: 12, 1.2: 10, 4: 3, 100: 1} {
+		var r Request
+		r.LocalRanks = 4
+		r.RanksOnCores = onCores
+		if got := r.cores(96); got != want {
+			t.Errorf("%v ranks on 12 cores: %d for each, want %d", onCores, got, want)
+		}
+	}
+}
+
+// Go has fewer threads than the process has cores if a container has a quota.
+func TestCoresOfQuota(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(8))
+	t.Setenv("GOMAXPROCS", "")
+	var r Request
+	r.LocalRanks = 4
+	r.RanksOnCores = 1
+	if bound, limited := r.cores(8), r.cores(24); bound != 8 || limited != 2 {
+		t.Errorf("%d cores without a quota and %d with one, want 8 and 2", bound, limited)
+	}
+}
