@@ -131,6 +131,7 @@ def test_sigterm_with_a_handler_and_without(tmp_path):
 PYTHON_3_14 = """
 import multiprocessing, os, sys, warnings
 multiprocessing.get_all_start_methods = lambda: ["forkserver", "fork", "spawn"]
+multiprocessing.set_start_method("forkserver", force=True)  # as any use of the default does
 import shardfeed
 
 print("imported", flush=True)
