@@ -39,14 +39,15 @@ def eventually(condition):
         select.select([], [], [], 0.01)
 
 
-def test_a_hundred_datasets(tmp_path):
-    paths = [put(tmp_path / str(number), number) for number in range(100)]
+def test_a_hundred_datasets(table):
+    path = table(100)
     before = left()
     with ThreadPoolExecutor(4) as threads:
-        sets = list(threads.map(Dataset, paths))
-        sets += pickle.loads(pickle.dumps(sets[:3]))
-        assert list(threads.map(first, sets * 3)) == [*range(0, 500, 5), 0, 5, 10] * 3
-    assert len(mix(sets[:100], [1] * 100)) == 500
+        sets = list(threads.map(lambda number: Dataset(path, columns=["label"]), range(50)))
+        sets += threads.map(lambda number: sets[number].select([number]), range(50))
+        sets += pickle.loads(pickle.dumps(sets[97:]))
+        assert list(threads.map(first, sets * 3)) == ([0] * 50 + [*range(50), 47, 48, 49]) * 3
+    assert len(mix(sets[:100], [1] * 100)) == 5050
     assert len({data._feed.process.pid for data in sets}) == 1
     assert left()[1] <= before[1] + 5  # a socket for each thread, and one for messages
     pid = sets[0]._feed.process.pid
