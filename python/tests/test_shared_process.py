@@ -44,7 +44,7 @@ def test_a_hundred_datasets(table):
     before = left()
     with ThreadPoolExecutor(4) as threads:
         sets = list(threads.map(lambda number: Dataset(path, columns=["label"]), range(50)))
-        sets += threads.map(lambda number: sets[number].select([number]), range(50))
+        sets += list(threads.map(lambda data, number: data.select([number]), sets, range(50)))
         sets += pickle.loads(pickle.dumps(sets[97:]))
         assert list(threads.map(first, sets * 3)) == ([0] * 50 + [*range(50), 47, 48, 49]) * 3
     assert len(mix(sets[:100], [1] * 100)) == 5050
