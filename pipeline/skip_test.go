@@ -284,27 +284,25 @@ func TestLostRowsAreReplacedWithinTheirSet(t *testing.T) {
 	}
 }
 
-func TestLostShardCostsOneDownload(t *testing.T) {
-	const files = 32
-	l := newLossy(t, 0, files, 2048)
+// A cache that doesn't know of the replacements evicts their shard whenever another lane needs room.
+func TestLostShardDoesNotThrashTheCache(t *testing.T) {
+	l := newLossy(t, 0, 48, 2048)
 	info, err := os.Stat(filepath.Join(l.dir, shardName(0)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, order := range []string{"streaming:2", "interleaved:2"} {
-		cfg := skipping(shardRows, pipeline.Config{BatchSize: 1, World: 2, Order: order, Workers: 1, Prefetch: 1})
-		cfg.CacheSize = 6 * info.Size()
-		l.server.SetFault(nil)
-		before := passOf(t, filesAt(l.remote()), cfg, 0, 0)
-		fetched := l.server.Bytes(".arrow")
-		lost := before.steps[len(before.steps)/2][0] / shardRows
-		l.server.SetFault(testserver.If(func(r *http.Request) bool { return strings.HasSuffix(r.URL.Path, shardName(lost)) }, testserver.Status(404, "")))
-		replacements(t, before, passOf(t, filesAt(l.remote()), cfg, 0, 0), lost)
-		if more, tries := l.server.Bytes(".arrow")-fetched, len(l.server.Requests(shardName(lost))); more > 3*info.Size() || tries > 30 {
-			t.Errorf("%s: %d more bytes for shards of %d, and %d requests for the lost one", order, more, info.Size(), tries)
-		}
+	cfg := skipping(shardRows, pipeline.Config{BatchSize: 12, Order: "interleaved:12", Workers: 1, Prefetch: 1})
+	before := passOf(t, filesAt(l.dir), cfg, 0, 0)
+	lost := before.steps[len(before.steps)/2][0] / shardRows
+	l.lose(t, lost)
+	cfg.CacheSize = 20 * info.Size()
+	others := replacements(t, before, passOf(t, filesAt(l.remote()), cfg, 0, 0), lost)
+	downloads := l.server.Bytes(shardName(others[0]/shardRows)) / info.Size()
+	if tries := len(l.server.Requests(shardName(lost))); downloads > 4 || tries > 30 {
+		t.Errorf("the replacements were downloaded %d times, after %d requests for the lost shard", downloads, tries)
 	}
 }
+
 func TestLostShardOfGroups(t *testing.T) {
 	l := newLossy(t, shardRows, 4, 2) // no id is that of the padding
 	cfg := skipping(shardRows, pipeline.Config{BatchSize: 1, Order: "sequential"})
