@@ -41,7 +41,7 @@ func documents(t *testing.T, first, n int) model {
 	return m
 }
 
-func openSet(t *testing.T, d pipeline.Dataset, cfg pipeline.Config) *pipeline.Pipeline {
+func openSet(t testing.TB, d pipeline.Dataset, cfg pipeline.Config) *pipeline.Pipeline {
 	t.Helper()
 	if cfg.Warn == nil {
 		cfg.Warn = func(string) {}

@@ -29,7 +29,7 @@ type folder struct {
 	number, rows int
 }
 
-func newFolder(t *testing.T, name string, number int, files ...int) *folder {
+func newFolder(t testing.TB, name string, number int, files ...int) *folder {
 	f := &folder{name: name, dir: filepath.Join(t.TempDir(), name), number: number}
 	if err := os.Mkdir(f.dir, 0o755); err != nil {
 		t.Fatal(err)
@@ -41,7 +41,7 @@ func newFolder(t *testing.T, name string, number int, files ...int) *folder {
 }
 
 // add writes a file with the next ids.
-func (f *folder) add(t *testing.T, name string, rows int) {
+func (f *folder) add(t testing.TB, name string, rows int) {
 	t.Helper()
 	column := make([]int64, rows)
 	for i := range column {

@@ -1,13 +1,18 @@
 package loop_test
 
 import (
+	"errors"
+	"math"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/trainer/loop"
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
@@ -53,5 +58,43 @@ func TestPipelineMistakes(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
+	}
+}
+
+// A run takes the lanes of its checkpoint, where another number of ranks would choose others.
+func TestResumeKeepsLanes(t *testing.T) {
+	data := filepath.Join(t.TempDir(), "data")
+	all, err := newRun().Data.Read(t.Context(), batch.Step{Samples: slices.Collect(sampler.Distributed{Order: sampler.Sequential(samples)}.Epoch(0, 0))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w, err := shards.Create(data, shards.WriterConfig{RowsPerShard: samples / 17})
+	if err == nil {
+		err = errors.Join(w.Write(all.Column("image"), all.Column("label")), w.Close())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	run := func(ranks, updates int, dir string) []float64 {
+		return mustTrain(t, ranks, func(rank int, r *loop.Run) {
+			cfg := pipeline.Config{Order: pipeline.StreamingAuto, GlobalBatch: global, Rank: rank, World: ranks}
+			cfg.Warn = func(string) {}
+			p, err := pipeline.Open(t.Context(), data, cfg)
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			t.Cleanup(func() { p.Close() })
+			r.Data, r.Order = p, sampler.Distributed{}
+			r.Checkpoint, r.Resume, r.MaxUpdates = dir, true, updates
+		}).losses
+	}
+	near := func(a, b float64) bool { return math.Abs(a-b) < 1e-5 }
+	want, dir := run(2, 6, ""), t.TempDir()
+	if slices.EqualFunc(run(3, 6, ""), want, near) {
+		t.Error("3 ranks choose the same lanes")
+	}
+	if got := append(run(2, 2, dir), run(3, 6, dir)...); !slices.EqualFunc(got, want, near) {
+		t.Errorf("the losses are %v, want %v", got, want)
 	}
 }

@@ -1,0 +1,72 @@
+package pipeline_test
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// shardsRead returns how many shards of 10 rows some steps read.
+func shardsRead(steps ...[]int) int {
+	seen := map[int]bool{}
+	for _, id := range slices.Concat(steps...) {
+		seen[id/10] = true
+	}
+	return len(seen)
+}
+
+// The first batch of a rank needs a quarter of the rank's shards, and an epoch only its share.
+func TestAutoBoundsTheFirstBatch(t *testing.T) {
+	dir := write(t, ids(480))
+	for rank := range 3 {
+		steps := read(t, openSet(t, pipeline.Files(dir, shards.Options{}), pipeline.Config{Order: pipeline.StreamingAuto, BatchSize: 20, Rank: rank, World: 3}), 0, 0)
+		if first, all := shardsRead(steps[0]), shardsRead(steps...); first != 4 || all != 16 {
+			t.Errorf("rank %d: the first batch reads %d shards, and the epoch %d: want 4 and 16", rank, first, all)
+		}
+	}
+}
+
+func TestAutoWarnsOfFewLanes(t *testing.T) {
+	dir := write(t, ids(480))
+	for global, want := range map[int]int{12: 0, 13: 1, 256: 1} {
+		var warnings []string
+		p := open(t, dir, pipeline.Config{Order: pipeline.StreamingAuto, BatchSize: global, Options: shards.Options{Warn: func(w string) { warnings = append(warnings, w) }}})
+		read(t, p, 0, 0)
+		if len(warnings) != want || want > 0 && !strings.Contains(warnings[0], "convert --shuffle") {
+			t.Errorf("a global batch of %d gives the warnings %q", global, warnings)
+		}
+	}
+}
+
+// 5 ranks choose other lanes than 2, unless they resume, also from the very start.
+func TestAutoResumesWithItsLanes(t *testing.T) {
+	web, code := newFolder(t, "web", 0, slices.Repeat([]int{10}, 24)...), newFolder(t, "code", 1, slices.Repeat([]int{10}, 8)...)
+	for _, data := range []pipeline.Dataset{web.data(), unnamed(0, web.at(3), code.at(1))} {
+		two := pipeline.Config{Order: pipeline.StreamingAuto, GlobalBatch: 30, World: 2}
+		five := two
+		five.World = 5
+		want, cursors := train(t, data, two, sampler.Cursor{}, 20)
+		if fresh, _ := train(t, data, five, sampler.Cursor{}, 20); reflect.DeepEqual(fresh, want) {
+			t.Error("5 ranks choose the same lanes")
+		}
+		for done, from := range map[int]sampler.Cursor{0: openSet(t, data, two).Sampler().Cursor(0, 0), 3: cursors[2], 11: cursors[10]} {
+			if got, _ := train(t, data, five, from, 20-done); !reflect.DeepEqual(got, want[done:]) {
+				t.Errorf("after %d steps, 5 ranks read\n%v, want\n%v", done, got, want[done:])
+			}
+		}
+		five.GlobalBatch = 10
+		if _, _, err := openSet(t, data, five).Resume(cursors[2]); err == nil || !strings.Contains(err.Error(), "until the epoch ends") {
+			t.Errorf("another global batch in mid-epoch: %v", err)
+		}
+		ended := cursors[0]
+		ended.Epoch, ended.Step = 1, 0
+		if epoch, skip, err := openSet(t, data, five).Resume(ended); epoch != 1 || skip != 0 || err != nil {
+			t.Errorf("another global batch between epochs: epoch %d, skip %d, %v", epoch, skip, err)
+		}
+	}
+}

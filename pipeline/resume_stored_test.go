@@ -1,0 +1,95 @@
+package pipeline_test
+
+import (
+	"encoding/json"
+	"flag"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+var recordCourses = flag.Bool("record-courses", false, "write "+coursesFile+", which must not change after a release")
+
+const coursesFile = "testdata/courses.jsonl"
+
+// storedCourse is a cursor with a course, and the steps that follow it.
+type storedCourse struct {
+	Order  string
+	Cursor sampler.Cursor
+	Steps  [][]int
+}
+
+func storedCourses(t testing.TB) (all []storedCourse) {
+	text, err := os.ReadFile(coursesFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(text)) {
+		all = append(all, storedCourse{})
+		if err := json.Unmarshal([]byte(line), &all[len(all)-1]); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return all
+}
+
+// A stored cursor of a run that began without a mixture, and has changed three times, goes on with the same rows.
+func TestStoredCourses(t *testing.T) {
+	var recorded []byte
+	for i, order := range []string{"shuffled", "streaming", "streaming:auto"} {
+		web := newFolder(t, "web", 0, slices.Repeat([]int{3, 5}, 8)...)
+		code, math := newFolder(t, "code", 1, 9, 4, 7), newFolder(t, "math", 2, 5)
+		cfg := pipeline.Config{Order: order, GlobalBatch: 6, Seed: 7, AllowChanges: true}
+		at := sampler.Cursor{}
+		for _, data := range []pipeline.Dataset{web.data(), named(42, web.at(3), code.at(1)), named(54, math.at(1), code.at(2))} {
+			_, cursors := train(t, data, cfg, at, 3)
+			at = cursors[2]
+		}
+		code.add(t, "9.arrow", 6)
+		last := named(50, code.at(3), web.at(5), math.at(1))
+		if *recordCourses {
+			steps, cursors := train(t, last, cfg, at, 30)
+			line, _ := json.Marshal(storedCourse{order, cursors[1], steps[2:]})
+			recorded = append(append(recorded, line...), '\n')
+			if err := os.WriteFile(coursesFile, recorded, 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		stored := storedCourses(t)[i]
+		cfg.World, cfg.AllowChanges = 2, false
+		if steps, _ := train(t, last, cfg, stored.Cursor, len(stored.Steps)); !reflect.DeepEqual(steps, stored.Steps) {
+			t.Errorf("%s: the steps are\n%v, want\n%v", order, steps, stored.Steps)
+		}
+	}
+}
+
+// Any cursor gives an error or a step.
+func FuzzResume(f *testing.F) {
+	web := newFolder(f, "web", 0, slices.Repeat([]int{3, 5}, 8)...)
+	code, math := newFolder(f, "code", 1, 9, 4, 7, 6), newFolder(f, "math", 2, 5)
+	var pipelines []*pipeline.Pipeline
+	for i, stored := range storedCourses(f) {
+		cfg := pipeline.Config{Order: stored.Order, GlobalBatch: 6, Seed: 7, AllowChanges: true}
+		pipelines = append(pipelines, openSet(f, named(50, code.at(3), web.at(5), math.at(1)), cfg))
+		f.Add(uint8(i), stored.Cursor.Order, stored.Cursor.Epoch, stored.Cursor.Step)
+		f.Add(uint8(i), openSet(f, unnamed(0, code.at(1), web.at(2)), cfg).Sampler().Cursor(0, 0).Order, 1, 2)
+		f.Add(uint8(i), openSet(f, code.data(), cfg).Sampler().Cursor(0, 0).Order, 1, 2)
+	}
+	f.Fuzz(func(t *testing.T, which uint8, order string, epoch, step int) {
+		p := pipelines[int(which)%len(pipelines)]
+		epoch, skip, err := p.Resume(sampler.Cursor{Order: order, Seed: 7, Global: 6, Epoch: epoch, Step: step})
+		if err != nil {
+			return
+		}
+		for step := range p.Plan().Epoch(epoch, skip) {
+			if slices.Min(step.Samples) < 0 || slices.Max(step.Samples) >= p.Samples() {
+				t.Fatalf("a step has the samples %v", step.Samples)
+			}
+		}
+	})
+}
