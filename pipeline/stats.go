@@ -34,7 +34,7 @@ func (s Stats) Bottleneck() (stage, advice string) {
 	case s.Gather:
 		stage, advice = "gather", `read fewer Options.Columns, raise Config.BatchSize or Config.Workers, or set Config.Order to "interleaved" if the data is larger than memory`
 	case s.Download:
-		stage, advice = "download", `set Config.Order to "streaming", and raise SHARDFEED_CACHE_SIZE until the data fits`
+		stage, advice = "download", `set Config.Order to "streaming:auto", and raise SHARDFEED_CACHE_SIZE until the data fits`
 	case s.Decode:
 		stage, advice = "decode", "raise Config.Workers if cores are idle, run shardfeed convert once, or for photos store smaller ones"
 	default:

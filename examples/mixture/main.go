@@ -42,7 +42,7 @@ func rank(ctx context.Context, j job) error {
 		return pipeline.Files(filepath.Join(j.Dir, name), shards.Options{}).Pack(pipeline.Packing{Length: 512})
 	}
 	mixed := pipeline.Mix([]pipeline.Dataset{packed("web"), packed("code")}, []float64{0.7, 0.3}, 600)
-	data, err := mixed.Open(ctx, pipeline.Config{GlobalBatch: 12, Rank: j.Rank, World: j.World, Order: "streaming"})
+	data, err := mixed.Open(ctx, pipeline.Config{GlobalBatch: 12, Rank: j.Rank, World: j.World, Order: "streaming:auto"})
 	if err != nil {
 		return err
 	}

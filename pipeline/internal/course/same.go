@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/fault"
 )
 
 const asNewSource = "keep it to its old files, and add the new ones to a mixture as a new source"
@@ -130,7 +132,7 @@ func (m *change) checkGrowth(label string, then, now Source, midway bool) error 
 		return differs
 	}
 	if midway {
-		return fmt.Errorf("%s, which Config.AllowChanges accepts only between epochs: until this one ends, %s", growth, asNewSource)
+		return fault.Optionf("%s, which Config.AllowChanges accepts only between epochs: until this one ends, %s", growth, asNewSource)
 	}
 	m.note("%s: it had [%s], and has [%s]", growth, then.text(), now.text())
 	return nil
