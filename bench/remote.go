@@ -75,6 +75,7 @@ func (shape remoteShape) firstStep(ctx context.Context, c Config, target int64) 
 
 func (s *store) bytesUntilFirstBatch(ctx context.Context, cfg pipe.Config) (int64, error) {
 	cfg.Cache = s.cache()
+	cfg.CacheSize = 2 * int64(s.copies) * int64(len(s.data)) // so that no order is refused, however full the disk is
 	p, err := pipe.Open(ctx, s.index(0), cfg)
 	if err != nil {
 		return 0, err

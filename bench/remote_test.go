@@ -37,6 +37,9 @@ func TestRowsOfAnotherShardAreNoticed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.close()
+	if len(s.stamps) != s.rows {
+		t.Errorf("%d rows have %d stamps: copies of values in statistics make a shard larger than its shape", s.rows, len(s.stamps))
+	}
 	if err := os.Rename(s.dir+"/1.index", s.dir+"/0.index"); err != nil {
 		t.Fatal(err)
 	}

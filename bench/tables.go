@@ -42,7 +42,7 @@ func parquetOf[T any](n int, row func(id int64) T) (shardFile, error) {
 		rows[i] = row(int64(i))
 	}
 	var file bytes.Buffer
-	err := parquet.Write(&file, rows, parquet.SkipPageBounds("data"), parquet.DataPageStatistics(false))
+	err := parquet.Write(&file, rows, parquet.SkipPageBounds("data"), parquet.SkipPageStatistics("data"))
 	return shardFile{"parquet", n, file.Bytes()}, err
 }
 
