@@ -51,6 +51,7 @@ func (f *Flags) Define(set *pflag.FlagSet, taken ...string) {
 	set.Var(&columnsValue{kind: "NUMBER", set: f.setFill, allowAll: true}, "fill", "numbers or text for nulls, as in age=0,city=unknown, or one for all columns")
 	set.IntVar(&f.SkipBad, "skip-bad", 0, "leave out up to this many samples that can't be read")
 	set.Var(cacheSizeValue{}, "cache-size", "disk space for decoded data, such as 500GB (default: all but a tenth of the disk)")
+	set.DurationVar(&f.Timeout, "data-timeout", 0, "how long to wait for a store that is down (default 5m)")
 	set.BoolVar(&f.CopyFiles, "copy-files", false, "for folders on a network file system: copy their images, audio or video to the cache")
 	set.StringVar(&f.Field, "field", "", "for JSON: the `KEY` that has the rows, as in data or result.rows")
 	set.StringVar(&f.Orient, "orient", "", "for JSON: the `LAYOUT`: records, columns, index, split, table, values or row (default: detected)")
