@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/stall"
 )
 
 const (
@@ -27,10 +29,13 @@ type holder struct {
 	pid        int           // 0 unless it was stopped at the last look
 	stoppedFor time.Duration // as seen by this process, which may have been stopped with it
 	warned     bool
+	stalled    *stall.Wait // lasts while the process is stopped
 }
 
 // await waits until the lock seems free. busy is the error of the attempt to take it.
 func (h *holder) await(ctx context.Context, busy error) error {
+	h.stalled = stall.NewWait(ctx)
+	defer h.stalled.End()
 	for {
 		if err := h.check(busy); err != nil {
 			return err
@@ -59,8 +64,10 @@ func (h *holder) check(busy error) error {
 		h.lock.Waiting(why)
 	}
 	if h.pid == 0 {
+		h.stalled.End()
 		return nil
 	}
+	h.stalled.For(why)
 	advice := fmt.Sprintf("continue it with kill -CONT %d, or end it", h.pid)
 	if timeout := cmp.Or(h.lock.Timeout, stoppedTimeout); h.stoppedFor >= timeout {
 		return fmt.Errorf("gave up after waiting %v for %s: %s, or raise Options.Timeout", timeout, why, advice)

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/stall"
 )
 
 // A waiter outwaits a running process. It names a stopped one in a warning, and then in its error.
@@ -38,7 +39,7 @@ func TestStoppedHolder(t *testing.T) {
 	defer release()
 
 	var warnings []string
-	var why string
+	var why, stuck string
 	lock.Timeout = 3 * time.Second
 	lock.Warn = func(message string) { warnings = append(warnings, message) }
 	lock.Waiting = func(text string) { why = text }
@@ -46,18 +47,20 @@ func TestStoppedHolder(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*lock.Timeout)
 			defer cancel()
+			ctx, stop := stall.Watch(ctx, time.Second, func(cause string) { stuck = cause })
+			defer stop()
 			_, err = lock.Acquire(ctx)
 		})
 		return err
 	}
-	if err := acquire(); err != context.DeadlineExceeded || len(warnings) > 0 {
-		t.Errorf("while the process runs: %v; warnings: %q", err, warnings)
+	if err := acquire(); err != context.DeadlineExceeded || len(warnings) > 0 || stuck != "" {
+		t.Errorf("while the process runs: %v; warnings: %q; stuck for %q", err, warnings, stuck)
 	}
 
 	must(t, other.Process.Signal(syscall.SIGSTOP), unix.Waitid(unix.P_PID, pid, new(unix.Siginfo), unix.WSTOPPED, nil))
 	named := fmt.Sprintf("process %d, which is stopped", pid)
-	if err := acquire(); err == nil || !strings.Contains(err.Error(), named) {
-		t.Errorf("while it is stopped: %v", err)
+	if err := acquire(); err == nil || !strings.Contains(err.Error(), named) || !strings.Contains(stuck, named) {
+		t.Errorf("while it is stopped: %v; stuck for %q", err, stuck)
 	}
 	if len(warnings) != 1 || !strings.Contains(warnings[0], named) || !strings.Contains(why, named) {
 		t.Errorf("the warnings are %q, and the wait is %q", warnings, why)

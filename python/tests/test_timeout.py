@@ -1,19 +1,14 @@
 """timeout covers opening and reading, and its error names what the Loader waits for."""
 
-import itertools
-import json
 import os
 import signal
-import socket
-import struct
 import subprocess
 import threading
-import time
 from functools import partial
 
 import pytest
 
-from shardfeed import Loader
+from shardfeed import Dataset, Loader
 from shardfeed._feed.calls import Calls
 from test_loader_bad import left
 from test_metamorphic import Files, Server
@@ -108,19 +103,25 @@ def test_go_outlasts_an_outage_of_the_timeout(monkeypatch, timeout, seconds):
     assert requests[0].get("Timeout") == (seconds and seconds * 10**9)
 
 
-def test_progress_extends_the_timeout(monkeypatch):
-    """Each look at the clock takes 20 of 60 seconds."""
+def test_opening_names_a_store_that_never_answers(store):
+    over = threading.Event()
+    store.fault = lambda request: over.wait(60)
+    try:
+        times_out(partial(Loader, store.url + "/0.parquet"), "opened the data", "0.parquet")
+    finally:
+        over.set()
 
-    def open_with(advanced):
-        ours, theirs = socket.socketpair()
-        with ours, theirs:
-            report = json.dumps({"advanced": advanced, "for": "a.jsonl"}).encode()
-            theirs.sendall(10 * (struct.pack("=2q", 4, len(report)) + report) + struct.pack("=2q", 0, 1) + b"7")
-            calls = Calls(ours, set())
-            calls.limit(60, RuntimeError)
-            return calls.call({})
 
-    monkeypatch.setattr(time, "monotonic", itertools.count(0, 20).__next__)
-    assert open_with(advanced=True) == 7
-    with pytest.raises(RuntimeError, match="a.jsonl"):
-        open_with(advanced=False)
+def test_a_stored_listing_ends_the_wait_for_a_store(store):
+    Loader(store.url + "/0.parquet", as_="numpy")
+    store.fault = outage
+    assert len(Loader(store.url + "/0.parquet", 1, as_="numpy", timeout=0.001)) == 8
+
+
+def test_work_is_no_wait(store, tmp_path):
+    """No machine opens or resumes within this timeout."""
+    data = Dataset(tmp_path / "0.parquet").split(0.5)[0]
+    state = Loader(data, 1, as_="numpy").state_dict()
+    loader = Loader(data, 1, as_="numpy", timeout=1e-6)
+    loader.load_state_dict(state)
+    assert len(loader) == 4

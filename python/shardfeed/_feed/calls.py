@@ -16,7 +16,9 @@ from typing import Any
 from .._options.warning import warn
 from .arrays import ARRAY, Message
 
-_RESULT, _FAILURE, _WARNING, _WAITING = 0, 1, 2, 4
+_RESULT, _FAILURE, _WARNING, _STUCK = 0, 1, 2, 4
+
+_PATIENCE = 300  # seconds: the default of Go's shards.Options.Timeout
 
 Warn = Callable[[str], None]
 
@@ -67,14 +69,18 @@ class Calls(Caller):
         return self._pid == os.getpid() and self.socket.fileno() >= 0
 
     def limit(self, timeout: float, timed_out: Callable[[str], Exception]) -> None:
-        """Make a call fail after so many seconds without progress. timed_out gets the cause that Go has named, and returns the error."""
+        """Make a call for rows fail after so many seconds. Other calls may take any time, unless Go says that the opening is stuck.
+
+        timed_out gets the cause, if Go has named one, and returns the error.
+        """
         self._timeout, self._timed_out = timeout, timed_out
 
     def exchange(self, request: dict[str, Any], warn: Warn | None = None) -> bytearray:
         message = Message(request)
+        timed = not request.keys().isdisjoint(("Rows", "Resolve", "Waiting"))
         with self._lock:
             try:
-                kind, data = self._converse(message, warn or partial(warn_once, warned=self._warned))
+                kind, data = self._converse(message, warn or partial(warn_once, warned=self._warned), self._timeout if timed else 0)
             except BaseException as error:
                 self.socket.close()  # the rest of the answer would be taken for the next one
                 if isinstance(error, ConnectionError):
@@ -84,11 +90,11 @@ class Calls(Caller):
             raise error_of(json.loads(data))
         return data
 
-    def _converse(self, message: Message, warn: Warn) -> tuple[int, bytearray]:
+    def _converse(self, message: Message, warn: Warn, timeout: float) -> tuple[int, bytearray]:
         """Send a request, and return the kind and the data of its last answer."""
-        advanced, cause = time.monotonic(), ""
+        end = time.monotonic() + timeout
         try:
-            self._wait_from(advanced)
+            self._wait_for(timeout or None)
             self.socket.sendall(message.text)
             while True:
                 kind, size = struct.unpack("=2q", self._receive(16))
@@ -97,25 +103,20 @@ class Calls(Caller):
                     return kind, data
                 if kind == ARRAY:
                     message.send_array(self.socket, int(data))
-                    advanced = time.monotonic()
                 elif kind == _WARNING:
                     warn(data.decode(errors="replace"))
-                elif kind == _WAITING:
-                    waiting = json.loads(data)
-                    cause = waiting["for"] or cause
-                    advanced = time.monotonic() if waiting["advanced"] else advanced
-                self._wait_from(advanced)
+                elif kind == _STUCK:
+                    raise self._timed_out(data.decode(errors="replace"))
+                if timeout:
+                    self._wait_for(max(end - time.monotonic(), 0.001))
         except socket.timeout:
-            if not self._timeout:  # a signal handler has raised it
+            if not timeout:  # a signal handler has raised it
                 raise
-            raise self._timed_out(cause) from None
+            raise self._timed_out("") from None
 
-    def _wait_from(self, advanced: float) -> None:
-        if self._timeout:
-            left = advanced + self._timeout - time.monotonic()
-            if left <= 0:
-                raise socket.timeout
-            self.socket.settimeout(left)
+    def _wait_for(self, seconds: float | None) -> None:
+        if seconds != self.socket.gettimeout():  # a change costs a system call
+            self.socket.settimeout(seconds)
 
     def _receive(self, size: int) -> bytearray:
         data, got = bytearray(size), 0
@@ -125,6 +126,14 @@ class Calls(Caller):
                 raise ConnectionResetError
             got += more
         return data
+
+
+def timeout_fields(timeout: float) -> dict[str, int]:
+    """Return the fields of a request for a timeout in seconds, which may be 0."""
+    if not timeout:
+        return {}
+    # Go reads ahead, so it must outlast an outage that the loop is too busy to notice.
+    return {"OpenTimeout": int(1e9 * timeout), "Timeout": int(1e9 * max(timeout, _PATIENCE))}
 
 
 def error_of(failure: dict[str, str]) -> Exception:

@@ -17,14 +17,13 @@ import weakref
 from contextlib import suppress
 from typing import Any, Deque, Dict, List, Optional, Set, Tuple
 
-from .calls import Calls, Ended, error_of, warn_once
+from .calls import Calls, Ended, error_of, timeout_fields, warn_once
 from .launch import connect, died, launch
 from .leases import Leases, free_pages
 
 _START, _END, _TAKEN, _SOCKET, _STEP = range(5)  # the messages to the process
 _MEMORY, _FAILED, _WARNING = -1, -2, -3  # the messages from it, instead of a stream
 
-_PATIENCE = 300  # seconds: the default of Go's shards.Options.Timeout
 _IN_A_LOOP = 4  # the most batches that are in use at once if a loop keeps none
 
 _two = struct.Struct("=2q").unpack_from
@@ -76,12 +75,10 @@ class Feed:
         self.checked = time.monotonic()
         self.timeout = timeout
         self.table: Dict[str, Any] = {}
-        if timeout:  # Go reads ahead, so it must outlast an outage that the loop is too busy to notice
-            options = {**options, "Timeout": int(1e9 * max(timeout, _PATIENCE))}
         self.process, self.socket = launch(folder)
         try:
             self.socket.settimeout(timeout or None)
-            self.table = self.calls().call({**options, "Parent": self.pid})
+            self.table = self.calls().call({**options, **timeout_fields(timeout), "Parent": self.pid})
         except Ended:
             died = self._died()
             self.close()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/internal/stall"
 )
 
 const (
@@ -156,6 +157,9 @@ func timeoutOf(ctx context.Context) (timeout time.Duration, chosen bool) {
 // deadlineOf returns how long one request may go without progress.
 func deadlineOf(ctx context.Context) time.Duration {
 	timeout, _ := timeoutOf(ctx)
+	if limit, ok := stall.Limit(ctx); ok && ctx.Value(fallbackKey{}) != nil {
+		timeout = limit // then the stored listing is used
+	}
 	return min(max(timeout, time.Second), deadline)
 }
 
@@ -192,6 +196,14 @@ func try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 	h, fallback := settingsOf(ctx).host(name), ctx.Value(fallbackKey{}) != nil
 	timeout, chosen := timeoutOf(ctx)
 	start, wait, failed, told := time.Now(), minWait, 0, 0
+	var stalled *stall.Wait
+	if nested := ctx.Value(deadlineKey{}) != nil; !nested { // an answer to a part of a request is no advance
+		stalled = stall.NewWait(ctx)
+	}
+	defer stalled.End()
+	if !fallback {
+		stalled.For(name)
+	}
 	waited := false
 	defer func() {
 		if waited {
@@ -252,7 +264,11 @@ func try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 			}
 		}
 		waited = true
-		ReportWait(ctx, redact.Text(fmt.Sprintf("%s (%v)", name, err)))
+		why := redact.Text(fmt.Sprintf("%s (%v)", name, err))
+		ReportWait(ctx, why)
+		if !fallback || n == tries { // a stored listing is used after a few tries
+			stalled.For(why)
+		}
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -285,12 +301,13 @@ func once(ctx context.Context, do func(ctx context.Context) error) (late bool, e
 
 // watched returns a body that counts its bytes, and moves the deadline of once while they arrive.
 func watched(ctx context.Context, body io.Reader) io.Reader {
-	return &watcher{body: body, counter: counterOf(ctx), timer: ctx.Value(deadlineKey{}).(*time.Timer), deadline: deadlineOf(ctx)}
+	return &watcher{body: body, counter: counterOf(ctx), stalled: stall.NewWait(ctx), timer: ctx.Value(deadlineKey{}).(*time.Timer), deadline: deadlineOf(ctx)}
 }
 
 type watcher struct {
 	body     io.Reader
 	counter  *counter
+	stalled  *stall.Wait
 	timer    *time.Timer
 	deadline time.Duration
 	bytes    int // since the timer was set
@@ -299,6 +316,9 @@ type watcher struct {
 func (w *watcher) Read(b []byte) (int, error) {
 	n, err := w.body.Read(b)
 	w.counter.add(int64(n))
+	if n > 0 {
+		w.stalled.Advance()
+	}
 	if w.bytes += n; w.bytes >= leastProgress {
 		w.bytes = 0
 		w.timer.Reset(w.deadline)

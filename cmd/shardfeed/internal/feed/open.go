@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
+	"github.com/shardfeed/shardfeed/internal/stall"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
@@ -34,11 +35,11 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 	}
 	shown := show(&r.Options)
 	if r.Timeout != 0 {
-		s.waits.follow(&r.Options, c)
+		s.waits.follow(&r.Options)
 	}
 	s.warnings.sendTo(c.warn)
 	r.Warn = func(message string) { s.warnings.add(r.inPython(message)) }
-	err := s.open(ctx)
+	err := s.openWatched(ctx, c)
 	s.warnings.sendTo(nil)
 	if s.table.Columns != nil { // Python reads them with the batches
 		s.warnings.sendTo(func(text string) { _ = s.write(append(encode(nil, warningMessage, 0), short(text)...)) })
@@ -57,6 +58,16 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 func exitWith(parent int) {
 	awaitExit(parent)
 	os.Exit(0)
+}
+
+// openWatched calls open, and tells the caller if that is stuck for Request.OpenTimeout.
+func (s *server) openWatched(ctx context.Context, c caller) error {
+	if s.request.OpenTimeout == 0 {
+		return s.open(ctx)
+	}
+	ctx, stop := stall.Watch(ctx, s.request.OpenTimeout, func(cause string) { c.send(stuckAnswer, []byte(short(cause))) })
+	defer stop()
+	return s.open(ctx)
 }
 
 // open opens the pipeline and describes it in s.table.

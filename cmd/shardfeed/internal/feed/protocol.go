@@ -35,6 +35,7 @@ package feed
 
 import (
 	"encoding/binary"
+	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline"
@@ -48,7 +49,7 @@ const (
 	memoryMessage, failureMessage, warningMessage                      = -1, -2, -3
 
 	resultAnswer, failureAnswer, warningAnswer = 0, 1, 2 // another answer follows a warning
-	waitingAnswer                              = 4       // and a Waiting, which comes if Request.Timeout is set
+	stuckAnswer                                = 4       // and what the opening has waited for during Request.OpenTimeout
 )
 
 // Request describes a pipeline. Python sets the fields of Config by their names.
@@ -73,6 +74,10 @@ type Request struct {
 	// RanksOnCores is how many of the LocalRanks share the cores of this process, if Workers is 0.
 	// It is 1 for a rank that is bound to its own, and 0 stands for all.
 	RanksOnCores float64
+
+	// OpenTimeout is how long the opening may wait for a store or a stopped process, unless it is 0.
+	// Python is then told, and ends the opening.
+	OpenTimeout time.Duration
 
 	PrefetchFactor int // is Prefetch for each worker
 	Parent         int // is the process that Serve ends with

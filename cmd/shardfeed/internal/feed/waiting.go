@@ -1,34 +1,19 @@
 package feed
 
 import (
-	"encoding/json"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Waiting tells Python how the opening gets on, so that its timeout can name the cause.
-type Waiting struct {
-	Advanced bool   `json:"advanced"` // whether more was read since the last one
-	For      string `json:"for"`      // a store, a process, or else the data; it may be empty
-}
-
 // waits follows what the pipeline waits for.
 type waits struct {
 	current atomic.Pointer[string]
-	last    atomic.Pointer[shards.Progress] // of the opening
 }
 
-// follow adds to the hooks of opts. The caller gets a Waiting for each report of the opening.
-func (w *waits) follow(opts *shards.Options, c caller) {
-	opening, stalled := opts.Progress, opts.Stalled
-	opts.Progress = func(p shards.Progress) {
-		if opening != nil {
-			opening(p)
-		}
-		text, _ := json.Marshal(Waiting{Advanced: advanced(w.last.Swap(&p), p), For: causeOf(p)})
-		c.send(waitingAnswer, text)
-	}
+// follow adds to the hooks of opts.
+func (w *waits) follow(opts *shards.Options) {
+	stalled := opts.Stalled
 	opts.Stalled = func(p shards.Progress, over bool) {
 		if stalled != nil {
 			stalled(p, over)
@@ -54,12 +39,4 @@ func causeOf(p shards.Progress) string {
 		return short(p.Waiting)
 	}
 	return short(p.Source)
-}
-
-// advanced reports whether now has work that the report before it, which may be nil, didn't have.
-func advanced(before *shards.Progress, now shards.Progress) bool {
-	if before == nil || before.Source != now.Source {
-		before = new(shards.Progress)
-	}
-	return now.Done > before.Done || now.Rows > before.Rows || now.Bytes > before.Bytes
 }
