@@ -110,21 +110,38 @@ func (l *Located) probe(ctx context.Context, i int) (*home, error) {
 		return &l.homes[0], nil
 	}
 	h, err := l.homeOf(ctx, i)
-	if !errors.Is(err, errNotBeside) {
+	first, homeless := errors.AsType[noHome](err)
+	if !homeless {
 		return h, err
 	}
 	for _, k := range Witnesses(i, len(l.Names)-l.Beside) {
-		if h, other := l.homeOf(ctx, k); !errors.Is(other, errNotBeside) {
-			return h, other
+		h, err := l.homeOf(ctx, k)
+		if _, homeless := errors.AsType[noHome](err); !homeless {
+			return h, err
 		}
 	}
-	return nil, err
+	return nil, l.unlocated(i, first.error)
 }
 
-var errNotBeside = errors.New("isn't beside it")
+// noHome says that no home has a file. It holds the error for the most likely one.
+type noHome struct{ error }
+
+// unlocated returns the error for an index none of whose files was found. cause is the error for file i.
+func (l *Located) unlocated(i int, cause error) error {
+	if rejected(cause) && !errors.Is(cause, fs.ErrNotExist) {
+		return fmt.Errorf("the store refuses the files of the index %s: %v", l.index.Name, cause)
+	}
+	advice := "keep the index beside its files, or make it again"
+	if IsRemote(l.index.Name) {
+		advice = "a remote index reads only from its own host or bucket: put it beside its files, or open a local copy of it"
+	}
+	return fmt.Errorf("the index %s lists %s%s, which isn't beside it (%v), and %w; if the index was moved, %s",
+		l.index.Name, l.Base, l.Names[i], cause, errNoneFound, advice)
+}
 
 // homeOf returns the first home that has file i, and prefers one where it has the right size.
 func (l *Located) homeOf(ctx context.Context, i int) (other *home, err error) {
+	var first error
 	for k := range l.homes {
 		f := l.file(&l.homes[k], i)
 		var found File
@@ -141,15 +158,12 @@ func (l *Located) homeOf(ctx context.Context, i int) (other *home, err error) {
 		case IsRemote(f.Name) && !errors.Is(err, fs.ErrNotExist) && !rejected(err):
 			return nil, err
 		}
+		first = cmp.Or(first, err)
 	}
 	if other != nil {
 		return other, nil
 	}
-	advice := "keep the index beside its files, or make it again"
-	if IsRemote(l.index.Name) {
-		advice = "a remote index reads only from its own host or bucket: put it beside its files, or open a local copy of it"
-	}
-	return nil, fmt.Errorf("the index %s lists %s%s, which %w (%v): %s", l.index.Name, l.Base, l.Names[i], errNotBeside, err, advice)
+	return nil, noHome{first}
 }
 
 func (l *Located) file(h *home, i int) File {

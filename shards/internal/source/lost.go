@@ -82,8 +82,10 @@ func ConfirmLost(ctx context.Context, f File, witnesses []File) error {
 		}
 		return nil
 	}
-	return errors.New("no other file of the data was found either: check the bucket, server or mount")
+	return errNoneFound
 }
+
+var errNoneFound = errors.New("no other file of the data was found either: check the bucket, server or mount")
 
 // isEmpty reports whether a folder has no entries, or can't be read.
 func isEmpty(folder string) bool {
