@@ -1,6 +1,7 @@
 """timeout covers opening and reading, and its error names what the Loader waits for."""
 
 import os
+import pickle
 import signal
 import subprocess
 import threading
@@ -8,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from shardfeed import Dataset, Loader
+from shardfeed import Dataset, Loader, concat, mix
 from shardfeed._feed.calls import Calls
 from test_loader_bad import left
 from test_metamorphic import Files, Server
@@ -78,6 +79,46 @@ def test_reading(store, index, options):
     times_out(load, "read files", ".parquet", "503")
 
 
+@pytest.mark.parametrize("make", [Dataset, lambda url, timeout: mix({"a": url, "b": url}, [1, 1], timeout=timeout)])
+def test_opening_a_dataset(store, make):
+    store.fault = outage
+    with pytest.raises(RuntimeError, match="the Dataset timed out after 0.2 s while it opened the data, waiting for .*0.parquet"):
+        make(store.url + "/0.parquet", timeout=0.2)
+    store.fault = lambda request: False
+    assert make(store.url + "/0.parquet", timeout=60)[0] == {"x": 0}
+
+
+def test_reading_a_dataset(store, index):
+    def load(as_, timeout):
+        store.fault = lambda request: False
+        data = Dataset(index, timeout=timeout).select([0])
+        store.fault = outage
+        return data[0]
+
+    times_out(load, "the Dataset", "read files", ".parquet", "503")
+
+
+def test_a_timeout_is_inherited(store, tmp_path, monkeypatch):
+    path = tmp_path / "0.parquet"
+    data = Dataset(path, timeout=400)
+    requests, call = [], Calls.call
+    monkeypatch.setattr(Calls, "call", lambda calls, request: requests.append(request) or call(calls, request))
+    for make, seconds in [
+        (lambda: Dataset(data, columns=["x"]), 400),
+        (lambda: Dataset(data, timeout=350), 350),
+        (lambda: data.split(0.5)[0].column("x"), 400),
+        (lambda: pickle.loads(pickle.dumps(data))[0], 400),
+        (lambda: mix([path, data], [1, 1]), 400),
+        (lambda: concat([path, data], timeout=350), 350),
+        (lambda: Loader(data, as_="numpy", timeout=350), 350),
+    ]:
+        requests.clear()
+        make()
+        assert {(request["OpenTimeout"], request["Timeout"]) for request in requests} == {(seconds * 10**9,) * 2}
+    with pytest.raises(ValueError, match="timeout is -1"):
+        Dataset(path, timeout=-1)
+
+
 def test_a_stopped_process_is_named(store, index):
     asked = threading.Semaphore(0)
 
@@ -125,3 +166,16 @@ def test_work_is_no_wait(store, tmp_path):
     loader = Loader(data, 1, as_="numpy", timeout=1e-6)
     loader.load_state_dict(state)
     assert len(loader) == 4
+
+
+@pytest.mark.parametrize("status, text", [(403, "the store refuses the files"), (404, "no other file of the data was found either")])
+def test_an_uploaded_index_names_the_likely_url_of_its_files(store, command, tmp_path, status, text):
+    (tmp_path / "data").mkdir()
+    for name in "0.parquet", "1.parquet":
+        (tmp_path / name).rename(tmp_path / "data" / name)
+    subprocess.run([command, "index", tmp_path / "data", "--out", tmp_path / "data.index"], check=True, capture_output=True)
+    store.fault = lambda request: ".parquet" in request.path and (request.send_error(status) or True)
+    with pytest.raises(OSError, match=text) as caught:
+        Dataset(store.url + "/data.index")[0]
+    assert f"{store.url}/data/0.parquet" in str(caught.value)
+    assert ("beside its files" in str(caught.value)) == (status == 404)

@@ -20,7 +20,7 @@ from .._feed.process import Feed
 from .._feed.rows import decode
 from .._feed.tables import Table
 from .._options import images as image_options
-from .._options.checks import integer
+from .._options.checks import integer, seconds
 from .._options.reading import fill_of
 from .._options.warning import warn
 from . import operations
@@ -36,10 +36,14 @@ class Dataset:
     A Loader reads it as fast as its path. It can be pickled, and works in torch's DataLoader.
     select, split, weighted, pack and bucket return another Dataset, and copy no data.
     It keeps to the files that it saw first: newer ones aren't read, and a changed one is an error.
+    The option timeout limits the wait for a store while it opens, and for rows. What is made from it inherits that.
     """
 
     def __init__(self, path: Any, **options: Any) -> None:
-        self._describe(path._files.changed(**options) if is_plain(path) else operations.describe(path, options), None)
+        timeout = seconds(options.pop("timeout", 0))
+        files = path._files.changed(**options) if is_plain(path) else operations.describe(path, options)
+        files.timeout = timeout or files.timeout
+        self._describe(files, None)
         self._open()
 
     @classmethod
@@ -221,23 +225,23 @@ class Dataset:
             rows, k = self._fetch([number]), 0
 
 
-def concat(sets: Iterable[Any]) -> Dataset:
-    """Return the rows of several Datasets, in the order given."""
-    return _apply("concat", sets)
+def concat(sets: Iterable[Any], *, timeout: float = 0) -> Dataset:
+    """Return the rows of several Datasets, in the order given. timeout is that of Dataset."""
+    return _apply("concat", sets, timeout)
 
 
-def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | None = None) -> Dataset:
+def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | None = None, *, timeout: float = 0) -> Dataset:
     """Draw length rows in each epoch from several Datasets, by weight. The default is all their rows.
 
     The weights of packed Datasets are shares of tokens. batch.sources says where each row is from.
     A dict gives the sources names, and weights may then be one too. With names and the Loader's
-    allow_changes, a run can remove sources, and add them anywhere.
+    allow_changes, a run can remove sources, and add them anywhere. timeout is that of Dataset.
     """
     if not isinstance(sets, Mapping):
-        return _apply("mix", sets, Floats=operations.floats("weights", weights), Length=_epoch_length(length))
+        return _apply("mix", sets, timeout, Floats=operations.floats("weights", weights), Length=_epoch_length(length))
     names = operations.source_names(sets)
     weights = operations.weights_of(names, weights)
-    return _apply("mix", list(sets.values()), Names=names, Floats=weights, Length=_epoch_length(length))
+    return _apply("mix", list(sets.values()), timeout, Names=names, Floats=weights, Length=_epoch_length(length))
 
 
 def _shard_sizes(files: Files) -> Any:
@@ -253,7 +257,7 @@ def _epoch_length(length: int | None) -> int:
     return 0 if length is None else integer("length", length, 1)
 
 
-def _apply(name: str, sets: Iterable[Any], **arguments: Any) -> Dataset:
+def _apply(name: str, sets: Iterable[Any], timeout: float = 0, **arguments: Any) -> Dataset:
     """Return the result of an operation. Go checks it, and finds its length."""
     if isinstance(sets, (str, bytes, Mapping, set)) or hasattr(sets, "select"):
         raise TypeError(f"{name} got a {type(sets).__name__}: give it a list of Datasets")
@@ -266,12 +270,13 @@ def _apply(name: str, sets: Iterable[Any], **arguments: Any) -> Dataset:
             )
         parts.append(data._files if is_plain(data) else operations.describe(data, {}))
     files = Operation(name, parts, **arguments)
+    files.timeout = seconds(timeout) or files.timeout
     with closing(_row_feed(files)) as feed:
         return Dataset._of(files, feed.table)
 
 
 def _row_feed(files: Files) -> Table:
-    feed = Table({**files.request(), "AsRows": True, "OwnSampler": True}, files.folder, files.warned)
+    feed = Table({**files.request(), "AsRows": True, "OwnSampler": True}, files.folder, files.warned, files.timeout)
     files.remember(iter(feed.table.pop("snapshots")))
     return feed
 
@@ -316,6 +321,6 @@ def _only(files: Files, name: str, stored: list[dict[str, Any]]) -> Files:
 
 def _array(files: Files, name: str) -> Any:
     """Read a column of numbers of one shape."""
-    with closing(Feed({**files.request(), "Order": "sequential", "BatchSize": 4096}, files.folder, warned=files.warned)) as feed:
+    with closing(Feed({**files.request(), "Order": "sequential", "BatchSize": 4096}, files.folder, files.timeout, files.warned)) as feed:
         layout, stream = Layout(feed.table["columns"], numpy.array, False), feed.start(0, 0, 1)
         return numpy.concatenate([layout.batch(*feed.take(stream))[name] for _ in range(feed.table["batches"])])

@@ -18,6 +18,7 @@ class Files:
     groups = ""  # "pack" or "bucket" after these operations
     flatten = False  # the option of pack
     was_copied = False  # whether the first release read a copy of this selection, which its states don't name
+    timeout = 0.0  # in seconds, or 0 for none
     _snapshot: str | None = None  # of the files that were seen first: see Go's shards.Options.Snapshot
 
     def __init__(self, data: Any, options: Mapping[str, Any], folder: str = "") -> None:
@@ -43,6 +44,7 @@ class Files:
         """Return the same files with other options."""
         other = Files(self.path, overridden(self.options, options), self.folder)
         other._snapshot = self._snapshot
+        other.timeout = self.timeout
         other.warned = self.warned
         return other
 

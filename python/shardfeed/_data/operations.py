@@ -28,6 +28,7 @@ class Operation(Files):
         self.path, self.folder, self.options = of[0].path, of[0].folder, _common(of)
         self.groups = name if name in ("pack", "bucket") else of[0].groups
         self.flatten = arguments.get("Flatten", of[0].flatten)
+        self.timeout = max(part.timeout for part in of)
         self.warned = of[0].warned
         self.warned.update(*(part.warned for part in of[1:]))
 

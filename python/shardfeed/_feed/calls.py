@@ -136,6 +136,24 @@ def timeout_fields(timeout: float) -> dict[str, int]:
     return {"OpenTimeout": int(1e9 * timeout), "Timeout": int(1e9 * max(timeout, _PATIENCE))}
 
 
+def awaited(calls: Calls, pid: int, **fields: Any) -> str:
+    """Say what a process waits for, or return "". calls is a new socket to it, which is then closed."""
+    calls.limit(5, lambda _: TimeoutError())
+    with calls.socket:
+        try:
+            return str(calls.call({"Waiting": True, **fields}))
+        except TimeoutError:
+            return f"the shardfeed process (pid {pid}), which doesn't answer"
+        except Ended:
+            return ""
+
+
+def timeout_error(who: str, timeout: float, is_open: bool, cause: str) -> RuntimeError:
+    """Return the error of a Loader or a Dataset that has waited too long."""
+    doing = "read files" if is_open else "opened the data"
+    return RuntimeError(f"the {who} timed out after {timeout:g} s while it {doing}{', waiting for ' if cause else ''}{cause}: raise timeout")
+
+
 def error_of(failure: dict[str, str]) -> Exception:
     """Return the exception for a Failure of the Go process."""
     error: Exception = _ERRORS[failure["kind"]](failure["error"])

@@ -17,7 +17,7 @@ import weakref
 from contextlib import suppress
 from typing import Any, Deque, Dict, List, Optional, Set, Tuple
 
-from .calls import Calls, Ended, error_of, timeout_fields, warn_once
+from .calls import Calls, Ended, awaited, error_of, timeout_error, timeout_fields, warn_once
 from .launch import connect, died, launch
 from .leases import Leases, free_pages
 
@@ -108,20 +108,10 @@ class Feed:
 
     def waiting(self) -> str:
         """Say what the process waits for, after a timeout. Return "" if it doesn't wait."""
-        calls = self.connect()
-        calls.limit(5, lambda _: TimeoutError())
-        with calls.socket:
-            try:
-                return str(calls.call({"Waiting": True}))
-            except TimeoutError:
-                return f"the shardfeed process (pid {self.process.pid}), which doesn't answer"
-            except Ended:
-                return ""
+        return awaited(self.connect(), self.process.pid)
 
     def _timed_out(self, cause: str = "") -> RuntimeError:
-        doing = "read files" if self.table else "opened the data"
-        cause = self.waiting() if self.table else cause
-        return RuntimeError(f"the Loader timed out after {self.timeout:g} s while it {doing}{', waiting for ' if cause else ''}{cause}: raise timeout")
+        return timeout_error("Loader", self.timeout, bool(self.table), cause or self.waiting())
 
     def add_step(self, stream: Stream, samples: List[int]) -> None:
         """Give a stream the next step of the user's sampler."""

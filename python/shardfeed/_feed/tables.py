@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from .calls import Caller, Calls, Ended, Warn, warn_once
+from .calls import Caller, Calls, Ended, Warn, awaited, timeout_error, timeout_fields, warn_once
 from .launch import connect, died, launch, program, usable_folder
 
 _SOCKET, _OPEN, _CLOSE = 3, 5, 6  # the messages to the process
@@ -58,18 +58,19 @@ class _Host:
 class Table(Caller):
     """Data that is open for its rows. Threads and forks may share it. Its calls raise Ended if it has to be opened again."""
 
-    table: dict[str, Any]  # what the process says of the data
-
-    def __init__(self, request: dict[str, Any], folder: str, warned: set[str]) -> None:
+    def __init__(self, request: dict[str, Any], folder: str, warned: set[str], timeout: float = 0) -> None:
         self._warned = warned
+        self._timeout = timeout
+        self.table: dict[str, Any] = {}  # what the process says of the data
         while True:
             self._number = next(_numbers)
             self._host, is_new = _join(folder, self._number)
             self.process = self._host.process
             try:
                 calls = connect(self._host.socket, warned, _OPEN, self._number)
+                calls.limit(timeout, self._timed_out)
                 with calls.socket:
-                    self.table = calls.call(request)
+                    self.table = calls.call({**request, **timeout_fields(timeout)})
                 return
             except Ended:
                 self._host.retire()
@@ -83,10 +84,15 @@ class Table(Caller):
 
     def exchange(self, request: dict[str, Any], warn: Warn | None = None) -> bytearray:
         calls = self._host.borrow()
+        calls.limit(self._timeout, self._timed_out)
         try:
             return calls.exchange({"Table": self._number, **request}, warn or partial(warn_once, warned=self._warned))
         finally:
             self._host.idle.append(calls)
+
+    def _timed_out(self, cause: str) -> RuntimeError:
+        cause = cause or awaited(connect(self._host.socket, self._warned, _SOCKET), self.process.pid, Table=self._number)
+        return timeout_error("Dataset", self._timeout, bool(self.table), cause)
 
     def close(self) -> None:
         """Close the table, unless this is a fork of the process that has opened it."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import numbers
 import operator
 import os
 from typing import Any, Dict, List, Mapping
@@ -56,6 +57,13 @@ def number(name: str, column: str, value: Any) -> str:
     if exact != rounded:
         raise ValueError(f"{name} has {exact} for column {column!r}: integers beyond 2**53 may be rounded, as this one is: use another")
     return str(rounded)
+
+
+def seconds(timeout: Any) -> float:
+    """Check timeout."""
+    if not isinstance(timeout or 0, numbers.Real) or not (timeout or 0) >= 0:
+        raise ValueError(f"timeout is {timeout!r}: use a number of seconds, or 0 for none")
+    return min(float(timeout or 0), 1e6)
 
 
 def integer(name: str, given: Any, least: int, most: int = 2**62) -> int:
