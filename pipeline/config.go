@@ -51,7 +51,8 @@ type Config struct {
 	// Options say how to read the files. Open sets their Context.
 	//
 	// Options.SkipBad also allows that many samples to fail later, such as damaged images. The next
-	// good sample replaces each, and Options.Skipped gets a *batch.SampleError.
+	// good sample replaces each, and Options.Skipped gets a *batch.SampleError. It also covers the rows of
+	// lost shards: see shards.LostError.
 	shards.Options
 	// Images says how to decode the columns of image files.
 	Images Images

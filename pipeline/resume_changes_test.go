@@ -325,6 +325,7 @@ func TestAppendedFiles(t *testing.T) {
 		of     func(pipeline.Dataset) pipeline.Dataset
 		file   string
 		midway bool
+		cfg    pipeline.Config
 		refuse bool // AllowChanges is off
 		rows   int  // of the next epoch
 		want   string
@@ -339,10 +340,12 @@ func TestAppendedFiles(t *testing.T) {
 		"mixture, first":   {of: inMixture, file: "+.arrow", want: "as a new source"},
 		"split":            {of: split, want: "as a new source"},
 		"split in mixture": {of: func(d pipeline.Dataset) pipeline.Dataset { return inMixture(split(d)) }, want: "as a new source"},
+		"Config.Select":    {of: same, cfg: pipeline.Config{Select: []int{1, 2, 30}, Order: pipeline.StreamingAuto}, want: "as a new source"},
 		"select":           {of: func(d pipeline.Dataset) pipeline.Dataset { return d.Select([]int{1, 2, 3, 5, 8, 13, 21}) }, want: "as a new source"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			web, cfg := newFolder(t, "web", 0, 20, 20), pipeline.Config{BatchSize: 5, AllowChanges: !c.refuse}
+			web, cfg := newFolder(t, "web", 0, 20, 20), c.cfg
+			cfg.BatchSize, cfg.AllowChanges = 5, !c.refuse
 			first := openSet(t, c.of(web.data()), cfg)
 			saved := first.Cursor(batch.Step{Index: first.Steps() - 1})
 			if c.midway {

@@ -78,6 +78,9 @@ func (s slotSchedule) at(time int) draw {
 }
 
 func (s slotSchedule) before(time int) func(part int) []int {
+	if time == 0 { // most runs have no other stage
+		return func(int) []int { return make([]int, s.global) }
+	}
 	g := grid{s.n, s.global, time / s.n}
 	steps := make([]int, s.global)
 	for slot := range steps {

@@ -82,7 +82,8 @@ type Options struct {
 	// shardfeed/data in the user's cache directory.
 	Cache string
 	// CacheSize limits the bytes of decoded data on disk. The default is
-	// $SHARDFEED_CACHE_SIZE, such as 500GB, or to leave a tenth of the disk free.
+	// $SHARDFEED_CACHE_SIZE, such as 500GB, or to leave a tenth of the disk free, or less
+	// if the disk is nearly full.
 	CacheSize int64
 	// CopyFiles copies the images, audio and video of a local folder into the cache, which pays on
 	// a network file system. By default they are read in place, and must not change until Close.

@@ -150,3 +150,10 @@ def test_wrong_names_and_weights(sources):
         mix(sources, {"web": 1})
     with pytest.raises(ValueError, match="3 sources and 2 weights"):
         mix(sources, [1, 1])
+
+
+def test_a_python_dataset_grows_between_epochs():
+    first = load(list(range(24)), num_workers=0)
+    list(first)
+    second = load(list(range(30)), state=first.state_dict(), num_workers=0, allow_changes=True)
+    assert [batch.tolist() for batch in second] == [batch.tolist() for batch in load(list(range(30)), num_workers=0).epoch(1)]

@@ -20,6 +20,7 @@ type Data struct {
 	Order         string // pipeline.Config.Order
 	Sampler       func(shards []int) (sampler.Order, error)
 	Global, World int
+	Selected      bool // whether pipeline.Config.Select is set, which no fact says
 }
 
 // sources returns the parts of the mixture, or else the set itself.

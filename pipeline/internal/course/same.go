@@ -122,11 +122,8 @@ func (m *change) checkGrowth(label string, then, now Source, midway bool) error 
 		return differs
 	}
 	growth := fmt.Sprintf("%s has %d more rows", label, added)
-	for _, fact := range now.Facts {
-		operation := numberedFact.FindStringSubmatch(fact)
-		if operation != nil && slices.ContainsFunc(grown, func(table string) bool { return strings.HasPrefix(table, operation[1]) }) {
-			return fmt.Errorf("%s, so the rows of its split, selection or weights would move: %s", growth, asNewSource)
-		}
+	if m.data.Selected || slices.ContainsFunc(grown, now.goesByNumbers) {
+		return fmt.Errorf("%s, so the rows of its split, selection or weights would move: %s", growth, asNewSource)
 	}
 	if !same {
 		return differs
@@ -136,6 +133,15 @@ func (m *change) checkGrowth(label string, then, now Source, midway bool) error 
 	}
 	m.note("%s: it had [%s], and has [%s]", growth, then.text(), now.text())
 	return nil
+}
+
+// goesByNumbers reports whether an operation of the source depends on the numbers of a table's rows.
+// The facts of that table begin with a prefix.
+func (s Source) goesByNumbers(prefix string) bool {
+	return slices.ContainsFunc(s.Facts, func(fact string) bool {
+		operation := numberedFact.FindStringSubmatch(fact)
+		return operation != nil && strings.HasPrefix(prefix, operation[1])
+	})
 }
 
 // rowsOf returns the rows in the fact of a table, or -1 for another fact.

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"fmt"
 	"iter"
 	"strings"
 )
@@ -33,7 +34,12 @@ func (s *Set) Sizes() Sizes { return s.sizes }
 func (s *Set) Rows() int { return s.n }
 
 // Facts returns what tells the set from others in a saved position.
-func (s *Set) Facts() []string { return s.facts }
+func (s *Set) Facts() []string {
+	if s.facts == nil { // the program's own data
+		return []string{fmt.Sprintf("%d rows", s.n)}
+	}
+	return s.facts
+}
 
 // Paths returns a short name for each table, which stays if the data moves.
 func (s *Set) Paths() (names []string) {
