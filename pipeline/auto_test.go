@@ -43,6 +43,21 @@ func TestAutoWarnsOfFewLanes(t *testing.T) {
 	}
 }
 
+// The lanes of light sources don't make up for those that a heavy one lacks.
+func TestAutoWarnsOfAStarvedSource(t *testing.T) {
+	large := newFolder(t, "large", 0, slices.Repeat([]int{9000}, 7)...)
+	small := pipeline.Source{Name: "small", Data: pipeline.Files(write(t, ids(160)), shards.Options{}), Weight: 1}
+	for weight, want := range map[float64]int{0.01: 0, 1: 1} {
+		var warnings []string
+		cfg := pipeline.Config{Order: pipeline.StreamingAuto, GlobalBatch: 12, World: 12}
+		cfg.Warn = func(w string) { warnings = append(warnings, w) }
+		openSet(t, named(0, small, large.at(weight)), cfg)
+		if len(warnings) != want || want > 0 && !strings.Contains(warnings[0], `1 shard of source "large"`) {
+			t.Errorf("the weight %v gives the warnings %q", weight, warnings)
+		}
+	}
+}
+
 // 5 ranks choose other lanes than 2, unless they resume, also from the very start.
 func TestAutoResumesWithItsLanes(t *testing.T) {
 	web, code := newFolder(t, "web", 0, slices.Repeat([]int{10}, 24)...), newFolder(t, "code", 1, slices.Repeat([]int{10}, 8)...)

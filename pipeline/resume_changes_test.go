@@ -245,6 +245,42 @@ func TestNewWeights(t *testing.T) {
 	}
 }
 
+// The sources of an inner mixture go on too, although the new weights would give them other lanes.
+func TestChangeAroundAMixture(t *testing.T) {
+	files := slices.Repeat([]int{20}, 12)
+	folders := []*folder{newFolder(t, "web", 0, files...), newFolder(t, "books", 1, files...), newFolder(t, "code", 2, files...)}
+	outer := func(weight float64) pipeline.Dataset {
+		inner := pipeline.Source{Name: "text", Data: unnamed(96, folders[0].at(1), folders[1].at(1)), Weight: weight}
+		return named(0, inner, folders[2].at(1))
+	}
+	cfg := pipeline.Config{Order: pipeline.StreamingAuto, BatchSize: 16, AllowChanges: true}
+	before, cursors := train(t, outer(9), cfg, sampler.Cursor{}, 8)
+	after, _ := train(t, outer(0.5), cfg, cursors[7], 50)
+	if early := (tally{}).add(slices.Concat(slices.Concat(before, after)...), folders[:2]); early > 0 {
+		t.Errorf("%d rows have come again early", early)
+	}
+}
+
+// A run without a mixture goes on as the source that has its size, wherever that stands.
+func TestMixtureAfterOneSource(t *testing.T) {
+	web, code, twin := newFolder(t, "web", 0, 20, 20), newFolder(t, "code", 1, 70), newFolder(t, "twin", 2, 20, 20)
+	cfg := pipeline.Config{BatchSize: 5, AllowChanges: true}
+	var warnings []string
+	cfg.Warn = func(w string) { warnings = append(warnings, w) }
+	before, cursors := train(t, web.data(), cfg, sampler.Cursor{}, 3)
+	after, _ := train(t, named(0, code.at(1), web.at(1)), cfg, cursors[2], 50)
+	counts := tally{}
+	for i, step := range slices.Concat(before, after) {
+		if early := counts.add(step, []*folder{web, code}); early > 0 || warnings != nil {
+			t.Fatalf("step %d: %d rows have come again early, with the warnings %q", i, early, warnings)
+		}
+	}
+	train(t, named(0, twin.at(1), web.at(1)), cfg, cursors[2], 1)
+	if len(warnings) != 1 || !strings.Contains(warnings[0], `source "twin" is taken for it`) {
+		t.Errorf("two sources of that size give the warnings %q", warnings)
+	}
+}
+
 func TestOtherLength(t *testing.T) {
 	web, code := newFolder(t, "web", 0, 100), newFolder(t, "code", 1, 100)
 	cfg := pipeline.Config{BatchSize: 10, AllowChanges: true}
@@ -260,7 +296,7 @@ func TestOtherLength(t *testing.T) {
 // A refusal says what differs, and leaves the pipeline as it was.
 func TestRefusedChanges(t *testing.T) {
 	web, code, math := newFolder(t, "web", 0, 40, 40), newFolder(t, "code", 1, 40, 40), newFolder(t, "math", 2, 30)
-	other := newFolder(t, "books", 3, 50, 30)
+	other, alike := newFolder(t, "books", 3, 50, 30), newFolder(t, "papers", 4, 40, 40)
 	as := func(name string, d pipeline.Dataset) pipeline.Source {
 		return pipeline.Source{Name: name, Data: d, Weight: 1}
 	}
@@ -279,6 +315,7 @@ func TestRefusedChanges(t *testing.T) {
 		{then: withNames, now: named(0, math.at(1), web.at(1)), want: []string{`source "math" is added`, `source "code" is removed`, "Config.AllowChanges"}},
 		{then: withNames, now: named(0, code.at(1), web.at(1)), want: []string{"another order", "Config.AllowChanges"}},
 		{then: web.data(), now: plain, want: []string{"no mixture", "Config.AllowChanges"}},
+		{then: web.data(), now: unnamed(0, math.at(1), web.at(1)), cfg: allowing, want: []string{"put it first"}},
 		{then: plain, now: web.data(), cfg: allowing, want: []string{"that was a mixture"}},
 		{then: plain, now: unnamed(0, web.at(1)), cfg: allowing, want: []string{"only be added at the end"}},
 		{then: plain, now: unnamed(0, code.at(1), web.at(1)), cfg: allowing, want: []string{"source 0 has the data of source 1"}},
@@ -286,6 +323,7 @@ func TestRefusedChanges(t *testing.T) {
 		{then: withNames, now: named(0, as("web", code.data()), as("code", web.data())), cfg: allowing, want: []string{`source "web" has the data of source "code"`}},
 		{then: withNames, now: named(0, web.at(1), as("code", math.data())), cfg: allowing, want: []string{`source "code" has other rows`, "80 rows", "30 rows"}},
 		{then: withNames, now: named(0, web.at(1), as("code", other.data())), cfg: allowing, want: []string{`source "code" has other rows`, "books"}},
+		{then: withNames, now: named(0, web.at(1), as("code", alike.data())), cfg: allowing, want: []string{`source "code" has other rows`, "papers"}},
 		{then: withNames, now: named(0, web.at(1), as("code", code.data().Select([]int{1, 2}))), cfg: allowing, want: []string{`source "code" has other rows`, "a selection of 2"}},
 		{then: withNames, now: withNames, cfg: pipeline.Config{AllowChanges: true, Seed: 1}, want: []string{"seed 0, now 1"}},
 		{then: withNames, now: withNames, cfg: pipeline.Config{AllowChanges: true, Order: "torch"}, want: []string{"keyed/1(80), now torch/2(80)"}},
@@ -365,6 +403,20 @@ func TestAppendedFiles(t *testing.T) {
 				t.Errorf("epoch %d has %d different rows, want %d: %v", epoch, len(rows), c.rows, err)
 			}
 		})
+	}
+}
+
+// A copy of a source goes on under its name, with a warning.
+func TestMovedSource(t *testing.T) {
+	web, code, moved := newFolder(t, "web", 0, 50), newFolder(t, "code", 1, 20, 30), newFolder(t, "moved", 1, 20, 30)
+	want, cursors := train(t, named(0, web.at(1), code.at(1)), pipeline.Config{}, sampler.Cursor{}, 20)
+	moved.name = code.name
+	var cfg pipeline.Config
+	var warnings []string
+	cfg.Warn = func(w string) { warnings = append(warnings, w) }
+	got, _ := train(t, named(0, web.at(1), moved.at(1)), cfg, cursors[4], 15)
+	if !reflect.DeepEqual(got, want[5:]) || len(warnings) != 1 || !strings.Contains(warnings[0], "goes on with moved") {
+		t.Errorf("the steps are %v, want %v, with the warnings %q", got, want[5:], warnings)
 	}
 }
 

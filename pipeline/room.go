@@ -147,7 +147,7 @@ func (r *room) advice(n need) string {
 		return "other data takes room too, so " + r.largerCache(n.budget.Bytes+size)
 	}
 	if order := r.fittingOrder(n); order != "" {
-		return fmt.Sprintf("%s, or Config.Order=%q", r.largerCache(size), order)
+		return fmt.Sprintf("%s, or in a new run Config.Order=%q", r.largerCache(size), order)
 	}
 	return r.largerCache(size)
 }

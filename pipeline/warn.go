@@ -56,8 +56,15 @@ func (p *Pipeline) warnOfOrder() {
 // warnOfLanes warns if "streaming:auto" has chosen too few lanes for sorted data.
 func (p *Pipeline) warnOfLanes() {
 	chosen, global := p.fresh.course.Lanes(), p.fresh.sampler.Global
-	if chosen > 0 && p.set.Len() > 0 && lanes.TooFew(chosen, global) {
-		p.cfg.Warn(fmt.Sprintf("the order %s reads only %s at a time, for a global batch of %d, since the data has few or large shards: that spoils training if it is sorted, such as by class. If so, make smaller, shuffled shards once with shardfeed convert --shuffle", StreamingAuto, counted(chosen, "shard"), global))
+	if chosen == 0 || p.set.Len() == 0 {
+		return
+	}
+	what := "the data"
+	if !lanes.TooFew(chosen, global) {
+		what, chosen = p.fresh.course.Starved(global)
+	}
+	if what != "" {
+		p.cfg.Warn(fmt.Sprintf("the order %s reads only %s of %s at a time, for a global batch of %d, since its shards are few or large: that spoils training if it is sorted, such as by class. If so, make smaller, shuffled shards once with shardfeed convert --shuffle", StreamingAuto, counted(chosen, "shard"), what, global))
 	}
 }
 

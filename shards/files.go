@@ -4,20 +4,24 @@ import (
 	"iter"
 	"path"
 	"path/filepath"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 )
 
-// Files yields the name, without its folder, and the size of each data file, in the order of the
-// rows. They are the same on every machine, with or without an index.
+// Files yields the name and the size of each data file, in the order of the rows. Names begin below
+// the directory or prefix of the data set.
+// They are the same on every machine, with or without an index.
 func (t *Table) Files() iter.Seq2[string, int64] { return t.files }
 
 func filesOf(found *discover.Found) iter.Seq2[string, int64] {
 	if x := found.Index; x != nil {
-		names, sizes := x.Files.Names[:x.Listed()], x.Files.Sizes
+		names, sizes, depths := x.Files.Names[:x.Listed()], x.Files.Sizes, x.Files.Depths
 		return func(yield func(string, int64) bool) {
 			for i, name := range names {
-				if !yield(path.Base(name), sizes[i]) {
+				elements := strings.Split(name, "/")
+				below := elements[max(0, len(elements)-max(1, depths[i])):]
+				if !yield(path.Join(below...), sizes[i]) {
 					return
 				}
 			}
@@ -26,7 +30,7 @@ func filesOf(found *discover.Found) iter.Seq2[string, int64] {
 	files := found.Files
 	return func(yield func(string, int64) bool) {
 		for _, f := range files {
-			if !yield(path.Base(filepath.ToSlash(f.Below())), f.Size) {
+			if !yield(filepath.ToSlash(f.Below()), f.Size) {
 				return
 			}
 		}

@@ -157,3 +157,14 @@ def test_a_python_dataset_grows_between_epochs():
     list(first)
     second = load(list(range(30)), state=first.state_dict(), num_workers=0, allow_changes=True)
     assert [batch.tolist() for batch in second] == [batch.tolist() for batch in load(list(range(30)), num_workers=0).epoch(1)]
+
+
+def test_a_state_that_is_loaded_during_a_pass_holds_for_the_next(sources):
+    first = load(mix(sources, [1, 1, 4], 48))
+    steps(first)
+    changed = mix(sources, [4, 1, 1], 48)
+    during = load(changed, allow_changes=True)
+    for batch in during:
+        if batch.index == 3:
+            during.load_state_dict(first.state_dict())
+    assert steps(during) == steps(load(changed, state=first.state_dict(), allow_changes=True))

@@ -97,8 +97,14 @@ func (m *change) mixture() error {
 		stage.Parts[i].ID = id
 		if id == len(m.Sources) {
 			m.add(i)
-		} else if err := m.keep(i, id); err != nil {
+			continue
+		}
+		if err := m.keep(i, id); err != nil {
 			return err
+		}
+		// A source takes new lanes when its epoch ends. Within a mixture, its sources are in mid-epoch then.
+		if m.data.sources()[i].Sources() != nil {
+			stage.Parts[i].Lanes = m.saved.latestPart(id).Lanes
 		}
 	}
 	m.noteStage(stage)
@@ -139,33 +145,6 @@ func (c Course) upTo(at Place) Course {
 		c.Sources[id].Grown = nil
 	}
 	return c
-}
-
-// match returns the ID of each of today's sources. New ones get the next free IDs.
-func (m *change) match() (ids []int, err error) {
-	before := m.saved.last().Parts
-	byName := m.now.Sources[0].Name != "" && m.saved.Sources[before[0].ID].Name != ""
-	if !byName && len(m.now.Sources) < len(before) {
-		return nil, fmt.Errorf("that had %d sources, and this one has %d: without names, sources can only be added at the end, so keep the others, with the weight 0", len(before), len(m.now.Sources))
-	}
-	free := len(m.saved.Sources)
-	for i, source := range m.now.Sources {
-		id := -1
-		if byName {
-			id = slices.IndexFunc(m.saved.Sources, func(s Source) bool { return s.Name == source.Name })
-		} else if i < len(before) {
-			id = before[i].ID
-		}
-		if id < 0 {
-			id = free
-			free++
-		}
-		ids = append(ids, id)
-	}
-	if !byName && free > len(m.saved.Sources) && m.saved.Sources[before[0].ID].Name != "" {
-		return nil, errors.New("its sources had names: give these their names again")
-	}
-	return ids, nil
 }
 
 // add adds today's source i to the course.

@@ -6,12 +6,10 @@
 package course
 
 import (
-	"crypto/sha256"
-	"fmt"
 	"math"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
 )
 
 // Course is the sources and stages of a run. It is a stored format.
@@ -28,12 +26,6 @@ type Source struct {
 	Order string   `json:"order,omitempty"` // the String of its order; "" if it was never read
 	Files Listing  `json:"files,omitzero"`
 	Grown []Growth `json:"grown,omitempty"`
-}
-
-// Listing stands for the first files of a source. It is zero if they are unknown.
-type Listing struct {
-	Count int    `json:"count"`
-	Hash  string `json:"hash"` // of their names and sizes
 }
 
 // Growth says that a source had fewer rows before a stage.
@@ -60,10 +52,10 @@ type Part struct {
 // New returns the course of a run that begins. [Course.Build] completes it.
 func New(data Data) (c Course) {
 	stage := Stage{Length: data.Set.Len(), Alone: data.Set.Sources() == nil}
-	lanes := data.chooseLanes()
+	chosen := data.chooseLanes()
 	for id, source := range data.sources() {
 		c.Sources = append(c.Sources, Source{Name: source.Name, Facts: source.Facts(), Paths: source.Paths()})
-		stage.Parts = append(stage.Parts, Part{ID: id, Weight: source.Weight, Lanes: lanes[id]})
+		stage.Parts = append(stage.Parts, Part{ID: id, Weight: source.Weight, Lanes: chosen[id]})
 	}
 	c.Stages = []Stage{stage}
 	if c.Mixes() && c.needsRecord() {
@@ -72,22 +64,6 @@ func New(data Data) (c Course) {
 		}
 	}
 	return c
-}
-
-// listing returns the Listing of up to count files.
-func listing(s *view.Set, count int) (l Listing) {
-	hash := sha256.New()
-	for name, size := range s.Files() {
-		if l.Count == count {
-			break
-		}
-		fmt.Fprintf(hash, "%q %d\n", name, size)
-		l.Count++
-	}
-	if l.Count > 0 {
-		l.Hash = fmt.Sprintf("%.6x", hash.Sum(nil))
-	}
-	return l
 }
 
 func (c Course) last() Stage { return c.Stages[len(c.Stages)-1] }
@@ -101,13 +77,25 @@ func (c Course) Mixes() bool { return !c.last().Alone }
 // Lanes returns how many lanes "streaming:auto" has chosen for all sources that are read, or 0.
 func (c Course) Lanes() (sum int) {
 	for _, part := range c.last().Parts {
-		for _, lanes := range part.Lanes {
+		for _, n := range part.Lanes {
 			if part.Weight > 0 {
-				sum += lanes
+				sum += n
 			}
 		}
 	}
 	return sum
+}
+
+// Starved returns the label and the lanes of a source that has far fewer lanes than its share of the
+// batch needs, or "".
+func (c Course) Starved(global int) (label string, chosen int) {
+	shares := c.last().shares()
+	for i, part := range c.last().Parts {
+		if len(part.Lanes) == 1 && lanes.TooFew(int(2*float64(part.Lanes[0])/max(shares[i], 1e-6)), global) {
+			return c.Sources[part.ID].label(part.ID), part.Lanes[0]
+		}
+	}
+	return "", 0
 }
 
 // needsRecord reports whether the course has more than the description of its data says.

@@ -34,7 +34,7 @@ func (m *change) keep(i, id int) error {
 		return err
 	}
 	moved := then.Paths != nil && !slices.Equal(then.Paths, now.Paths)
-	otherFiles := then.Files != (Listing{}) && then.Files != listing(set, then.Files.Count)
+	otherFiles := then.Files.differs(listing(set, then.Files.Count))
 	if !slices.Equal(then.Facts, now.Facts) {
 		if moved || otherFiles {
 			return fmt.Errorf("%s has other rows, in files that don't begin with its old ones: it had [%s], and has [%s]: %s", label, then.text(), now.text(), asNewSource)
@@ -53,7 +53,7 @@ func (m *change) keep(i, id int) error {
 	} else if moved && otherFiles {
 		return fmt.Errorf("%s has other rows: it had the files of %s, and has others, of %s: give other data another name", label, strings.Join(then.Paths, ", "), strings.Join(now.Paths, ", "))
 	} else if otherFiles {
-		m.warn("%s has files with other names or sizes than when the position was saved, and goes on as if they had the same rows", label)
+		m.warn("%s has other files than when the position was saved, and goes on as if they had the same rows", label)
 	}
 	m.notePaths(label, then, now)
 	if then.Order != "" {

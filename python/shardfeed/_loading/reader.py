@@ -100,13 +100,14 @@ class Reader:
         go_on = go_on and skip == 0  # after a resume, the next epoch would download finished shards
         stream = stream or feed.start(epoch, skip, _NO_END if go_on else epoch + 1)
         make, take, new, none = self._layout.batch, feed.take, tuple.__new__, range(0)
+        order = self.table["order"]  # a state that is loaded meanwhile may change it
         try:
             for number in range(skip, end):
                 batch = make(*take(stream))
                 batch.epoch, batch.index = epoch, number
                 yield new(Step, (epoch, number, batch._samples, batch.padded, number == end - 1, none, "", None)), batch  # faster than Step()
                 del batch  # so that its memory is used again
-            if go_on and self._ahead is None and self.feed is feed:
+            if go_on and self._ahead is None and self.feed is feed and self.table["order"] == order:
                 self._ahead, stream = (stream, epoch + 1), None
         finally:
             if stream is not None:

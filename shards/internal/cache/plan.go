@@ -118,8 +118,9 @@ type planNote struct {
 	Plan *format.Plan `json:"plan"`
 }
 
+// planFile returns the name of a plan's file. Bad rows that are skipped give other plans.
 func (d *dataset) planFile(names []string) string {
-	return "plan-" + scanlog.Key(d.family, d.listing, fmt.Sprintf("%q", names))[:16] + ".json"
+	return "plan-" + scanlog.Key(d.family, d.listing, fmt.Sprintf("%q %t", names, d.skips()))[:16] + ".json"
 }
 
 // storedPlan returns the plan for some columns of the files, or nil.

@@ -1,0 +1,64 @@
+package course
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+)
+
+// Listing stands for the first files of a source. It is zero if they are unknown.
+type Listing struct {
+	Count   int    `json:"count"`
+	Hash    string `json:"hash"`              // of their names and sizes
+	Excerpt string `json:"excerpt,omitempty"` // a hash of some bytes of the first one, if it is local
+}
+
+// listing returns the Listing of up to count files.
+func listing(s *view.Set, count int) (l Listing) {
+	hash := sha256.New()
+	for name, size := range s.Files() {
+		if l.Count == count {
+			break
+		}
+		fmt.Fprintf(hash, "%q %d\n", name, size)
+		l.Count++
+	}
+	if l.Count > 0 {
+		l.Hash = fmt.Sprintf("%.6x", hash.Sum(nil))
+		l.Excerpt = excerpt(s)
+	}
+	return l
+}
+
+// excerpt returns a hash of the beginning and the middle of the first file, or "" if that would take
+// a download or fails. It tells apart data sets whose files have the same names and sizes.
+func excerpt(s *view.Set) string {
+	table := s.Tables()[0]
+	if table.Remote() {
+		return ""
+	}
+	first := table.Origin().Files[0]
+	file, err := os.Open(first.Path) // an index has no path
+	if err != nil {
+		return ""
+	}
+	defer file.Close()
+	hash := sha256.New()
+	for _, offset := range []int64{0, first.Size / 2} {
+		if _, err := io.Copy(hash, io.NewSectionReader(file, offset, 4096)); err != nil {
+			return ""
+		}
+	}
+	return fmt.Sprintf("%.6x", hash.Sum(nil))
+}
+
+// differs reports whether two listings are known to be of different files.
+func (l Listing) differs(other Listing) bool {
+	if l.Count == 0 {
+		return false
+	}
+	return l.Hash != other.Hash || l.Excerpt != "" && other.Excerpt != "" && l.Excerpt != other.Excerpt
+}

@@ -1,0 +1,47 @@
+package shards_test
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func TestFilesWithAndWithoutIndex(t *testing.T) {
+	root := t.TempDir()
+	want := map[string]int64{"01/a.jsonl": 8, "02/a.jsonl": 8}
+	for name := range want {
+		file := filepath.Join(root, "data", name)
+		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(file, []byte("{\"x\":1}\n"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	dir, index := filepath.Join(root, "data"), filepath.Join(root, "data.index")
+	opts := shards.Options{Cache: t.TempDir()}
+	writeIndex(t, dir, index, opts)
+	for _, path := range []string{dir, index} {
+		if got := maps.Collect(open(t, path, opts).Files()); !maps.Equal(got, want) {
+			t.Errorf("%s has the files %v, want %v", path, got, want)
+		}
+	}
+}
+
+// The rows that SkipBad leaves don't depend on what was opened before.
+func TestSkippedRowsIgnoreTheCache(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "a.jsonl")
+	if err := os.WriteFile(file, []byte("{\"y\":[0]}\n{\"y\":[1]}\n{\"y\":\"oops\"}\n{\"y\":[3]}\n{\"y\":[4]}\n{\"y\":[5]}\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	cold := open(t, file, quietly(t, shards.Options{Whole: true, SkipBad: 3})).Len()
+	opts := quietly(t, shards.Options{Whole: true})
+	all := open(t, file, opts).Len()
+	opts.SkipBad = 3
+	if warm := open(t, file, opts).Len(); cold != 5 || warm != 5 || all != 6 {
+		t.Errorf("%d rows with an empty cache, %d without SkipBad, and then %d: want 5, 6 and 5", cold, all, warm)
+	}
+}
