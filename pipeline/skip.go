@@ -38,6 +38,9 @@ func newSkipper(p *Pipeline) *skipper {
 	return s
 }
 
+// LostRows returns how many rows of lost shards the pipeline has met, and replaces within Options.SkipBad.
+func (p *Pipeline) LostRows() int { return p.skipper.losses.Load().Rows }
+
 // read returns the batch of a resolved step, and the step with the replacements of its lost samples.
 func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
 	for {

@@ -92,8 +92,9 @@ def test_a_run_goes_on_past_a_lost_shard(indexed):
 @pytest.mark.filterwarnings("ignore:skipping")
 def test_lost_rows_of_a_dataset(indexed, tmp_path):
     data = Dataset(indexed, skip_bad=ROWS)
-    column = data.column("id").tolist()
-    assert column == [row["id"] for row in data.__getitems__(range(len(data)))]
+    with pytest.raises(FileNotFoundError, match=f"lacks the {ROWS} rows"):
+        data.split(0.5, stratify="id")
+    column = [row["id"] for row in data.__getitems__(range(len(data)))]
     assert LOST_ROWS.isdisjoint(column)
     for code in {}, {"transform": unchanged, "num_workers": 0}:
         backwards = Loader(data, 4, sampler=range(len(data) - 1, -1, -1), as_="numpy", **code)

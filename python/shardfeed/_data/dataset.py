@@ -104,7 +104,9 @@ class Dataset:
             with suppress(ValueError, OSError):  # it has nulls
                 return _array(files, name)
         rows, numbers = Dataset._of(files, self._table), range(self._table["rows"])
-        return [row[name] for at in numbers[::1024] for row in rows._read(numbers[at : at + 1024])]
+        values = [row[name] for at in numbers[::1024] for row in rows._read(numbers[at : at + 1024])]
+        _refuse_lost(rows._open().calls(), name)
+        return values
 
     def select(self, indices: Any) -> Dataset:
         """Return the rows with these numbers, in this order, or those for which a mask is true."""
@@ -323,4 +325,16 @@ def _array(files: Files, name: str) -> Any:
     """Read a column of numbers of one shape."""
     with closing(Feed({**files.request(), "Order": "sequential", "BatchSize": 4096}, files.folder, files.timeout, files.warned)) as feed:
         layout, stream = Layout(feed.table["columns"], numpy.array, False), feed.start(0, 0, 1)
-        return numpy.concatenate([layout.batch(*feed.take(stream))[name] for _ in range(feed.table["batches"])])
+        values = numpy.concatenate([layout.batch(*feed.take(stream))[name] for _ in range(feed.table["batches"])])
+        _refuse_lost(feed.calls(), name)
+        return values
+
+
+def _refuse_lost(calls: Any, name: str) -> None:
+    """Fail if a column has the values of replacements. A split or a selection by them would move."""
+    lost = calls.call({"Lost": True})
+    if lost:
+        raise FileNotFoundError(
+            f"column {name!r} lacks the {lost} rows of lost shards, which skip_bad replaces only in batches and single rows: "
+            "restore the files, or give split, select and weighted values that you have stored"
+        )

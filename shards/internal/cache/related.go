@@ -59,7 +59,9 @@ func (d *dataset) useTwin() {
 		if err != nil || a.Clan != d.clan || a.Listing != d.listing || !strings.HasSuffix(a.Family, versionSuffix(d.format)) || len(a.Family) != len(d.family) {
 			continue
 		}
-		if (a.Flat || a.Family == d.family) && (a.Clean || a.Skips == d.skips()) {
+		// What the twin has found of nesting and bad rows holds only for its columns.
+		covers := a.Wanted == nil || d.wanted != nil && !slices.ContainsFunc(d.wanted, func(name string) bool { return !a.Wanted.Has(name) })
+		if covers && (a.Flat || a.Family == d.family) && (a.Clean || a.Skips == d.skips()) {
 			d.family = a.Family
 			d.dir = d.entry(d.wanted, a.Skips)
 			if _, err := os.Stat(d.metadataFile()); err == nil {

@@ -98,6 +98,8 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 			return nil, err
 		}
 		return json.Marshal(stamp)
+	case c.Lost:
+		return json.Marshal(s.pipeline.LostRows())
 	case c.Units:
 		units, err := s.pipeline.Units()
 		if err != nil {

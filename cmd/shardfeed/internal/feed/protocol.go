@@ -131,6 +131,8 @@ type Call struct {
 	Stamp bool
 	// Units asks for pipeline.Pipeline.Units.
 	Units bool
+	// Lost asks for pipeline.Pipeline.LostRows.
+	Lost bool
 	// Waiting asks what reads wait for, if Request.Timeout is set. The result is a text.
 	Waiting bool
 }
