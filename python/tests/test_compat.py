@@ -96,6 +96,9 @@ def parameters(function):
 def test_signatures(release):
     for case in released("signatures", release):
         now = parameters(operator.attrgetter(case["name"])(shardfeed))
+        for parameter in [*now.values(), *case["parameters"].values()]:
+            if parameter[0] == "VAR_KEYWORD":  # it moves if a keyword is added, which no caller sees
+                parameter[1] = None
         assert {name: now.pop(name, None) for name in case["parameters"]} == case["parameters"], case["name"]
         required = [name for name, (kind, _, default) in now.items() if default is None and not kind.startswith("VAR_")]
         assert not required, f"the new parameters of {case['name']} need defaults"

@@ -105,7 +105,7 @@ class Dataset:
                 return _array(files, name)
         rows, numbers = Dataset._of(files, self._table), range(self._table["rows"])
         values = [row[name] for at in numbers[::1024] for row in rows._read(numbers[at : at + 1024])]
-        _refuse_lost(rows._open().calls(), name)
+        _refuse_lost(rows._open(), name)
         return values
 
     def select(self, indices: Any) -> Dataset:
