@@ -45,6 +45,10 @@ def test_trainer(run):
     assert "'eval_rows': 151" in run("on_trainer.py", "torch", "accelerate", "transformers")
 
 
+def test_changes(launch, tmp_path):
+    launch(tmp_path, "on_changes.py", "torch", "accelerate", "transformers", "lightning")
+
+
 def test_jax(run):
     assert "epoch 2: loss 0." in run("on_jax.py", "jax", fresh=True)
 

@@ -6,6 +6,9 @@ DataLoader's iterator or state. For other loaders, the wrappers change nothing.
 No framework is imported unless the program uses it.
 """
 
+import functools
+import sys
+
 from . import accelerate, accelerate_checkpoints, accelerate_dataloader, fabric, lightning, lightning_dataloader, trainer_checkpoints
 from .accelerate import Pass, Rest
 from .importing import ACCELERATE, FABRIC, LIGHTNING, TRAINER, after_import
@@ -18,6 +21,13 @@ def install() -> None:
     """Wrap the functions of the frameworks that are imported, each once."""
     accelerate.install()
     lightning.install()
+    if hasattr(sys.modules.get(TRAINER), "Trainer"):
+        _hook_trainer()
+
+
+@functools.cache
+def _hook_trainer() -> None:
+    trainer_checkpoints.install(sys.modules[TRAINER])
 
 
 def hook_dataloaders() -> None:

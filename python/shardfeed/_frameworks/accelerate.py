@@ -10,7 +10,7 @@ import numpy
 
 from .._batches.step import Step, slots
 from .._options.warning import warn
-from . import schedule
+from . import accelerate_checkpoints, schedule
 from .wrapping import is_loader, wrap, wrap_in_place
 
 SPLIT_BATCHES = (
@@ -58,6 +58,7 @@ def _preparing_one(original: Any) -> Any:
 def _prepare(accelerator: Any, loader: Any, placement: bool | None) -> None:
     if accelerator.split_batches and loader._reader.ranks.find().world_size > 1 and not loader._prepared:
         warn(SPLIT_BATCHES)
+    accelerate_checkpoints.keep(accelerator, loader)
     moves = accelerator.device_placement if placement is None else placement
     loader._prepare(accelerator.device if moves and accelerator.device.type != "cpu" else None)
 

@@ -1,8 +1,9 @@
-"""Keep the states of prepared DataLoaders in Accelerate's checkpoints, for programs that don't register them.
+"""Keep the states of prepared loaders in Accelerate's checkpoints, for programs that don't register them.
 
 Such a program calls load_state and skip_first_batches, and would skip the batches of a new shuffle.
 Each rank's states go into a file that Accelerate ignores. A state from the middle of a pass is used only
 if the program skips batches: the loader may be one for evaluation, whose loop had stopped early.
+A Loader decides itself what to do with its state: see _loading/counting.py.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, ref
 
 from .._options.warning import warn
 from .accelerate_dataloader import is_a, is_hooked, is_running
@@ -25,20 +26,43 @@ _FUNCTIONS = {
     "checkpointing:save_accelerator_state": ["output_dir", "model_states", "optimizers", "schedulers", "dataloaders", "process_index", "step"],
     "checkpointing:load_accelerator_state": ["input_dir", "models", "optimizers", "schedulers", "dataloaders", "process_index"],
 }
-_LOSS = "A DataLoader resumes with the same rows only if you pass it to register_for_checkpointing"
+_LOSS = "A loader resumes with the same rows only if you pass it to register_for_checkpointing"
 
 _offered: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()  # by adapter, a state from the middle of a pass
+# By Accelerator, its list of DataLoaders, which the wrapped functions get, and references to the Loaders that it has prepared.
+_kept: WeakKeyDictionary[Any, tuple[list[Any], list[Any]]] = WeakKeyDictionary()
 
 
 def install(package: Any) -> None:
     """Wrap the functions of Accelerate, or warn that they have changed."""
+    if _wrap_checkpoints(package):
+        wrap_in_place(package.data_loader, "skip_first_batches", _skipping)
+
+
+def _wrap_checkpoints(package: Any) -> bool:
     reason = mismatch(ACCELERATE, _FUNCTIONS)
     if reason:
         warn_of_version(ACCELERATE, reason, _LOSS)
-        return
+        return False
     wrap_in_place(package.checkpointing, "save_accelerator_state", _saving)
     wrap_in_place(package.checkpointing, "load_accelerator_state", _loading)
-    wrap_in_place(package.data_loader, "skip_first_batches", _skipping)
+    return True
+
+
+def keep(accelerator: Any, loader: Any) -> None:
+    """Keep the state of a Loader in the checkpoints of an Accelerator."""
+    if not _wrap_checkpoints(sys.modules[ACCELERATE]):
+        return
+    dataloaders = getattr(accelerator, "_dataloaders", [])  # free_memory makes a new list
+    loaders = _kept_with(dataloaders)
+    if loader not in loaders:
+        _kept[accelerator] = dataloaders, [ref(each) for each in (*loaders, loader)]
+
+
+def _kept_with(dataloaders: list[Any]) -> list[Any]:
+    """Return the Loaders of the Accelerator that has this list of DataLoaders."""
+    found = [reference() for theirs, references in _kept.values() if theirs is dataloaders for reference in references]
+    return [loader for loader in found if loader is not None]
 
 
 def _needs_state(loader: Any) -> bool:
@@ -56,35 +80,60 @@ def _world_size() -> int:
     return int(sys.modules[ACCELERATE].PartialState().num_processes)
 
 
-def save_states(folder: str, rank: int, loaders: list[Any]) -> None:
-    """Write the states of a rank's prepared loaders into a checkpoint's folder."""
-    states = [loader.state_dict() if _needs_state(loader) else None for loader in loaders]
-    if not any(states):
+def save_states(folder: str, rank: int, dataloaders: list[Any], loaders: list[Any], accumulation: int = 1) -> None:
+    """Write the states of a rank's prepared DataLoaders and of its Loaders into a checkpoint's folder."""
+    states = [loader.state_dict() if _needs_state(loader) else None for loader in dataloaders]
+    records = [loader._record(accumulation) for loader in loaders]
+    if not any(states) and not any(records):
         return
     file = _file(folder, rank)
     unfinished = file.with_suffix(".tmp")
-    unfinished.write_text(json.dumps({"world_size": _world_size(), "states": states}), encoding="utf-8")
+    unfinished.write_text(json.dumps({"world_size": _world_size(), "states": states, "loaders": records}), encoding="utf-8")
     unfinished.replace(file)
 
 
 def load_states(folder: str, rank: int, loaders: list[Any]) -> None:
-    """Read what save_states has written, if it is there and is for as many ranks."""
-    file = _file(folder, rank)
-    if not file.exists():
-        return
-    saved = json.loads(file.read_text(encoding="utf-8"))
-    if saved["world_size"] != _world_size():
+    """Load the states of DataLoaders that save_states has written, if they are there and are for as many ranks."""
+    saved = _read(_file(folder, rank))
+    if saved.get("world_size") != _world_size():
         return
     for loader, state in zip(loaders, saved["states"]):
         if state is not None and _needs_state(loader) and not is_running(loader):
             _load(loader, state)
 
 
+def offer_states(folder: str, rank: int, loaders: list[Any], accumulation: int = 1) -> None:
+    """Give Loaders what save_states has written. On another number of ranks, all get that of rank 0."""
+    if not loaders:
+        return
+    file, own = _file(folder, 0), _file(folder, rank)
+    if own.exists() and _read(file).get("world_size") in (None, _world_size()):
+        file = own
+    records = _read(file).get("loaders", [])
+    for place, loader in enumerate(loaders):
+        loader._offer(_record_of(loader, records, place), accumulation, str(file))
+
+
+def _record_of(loader: Any, records: list[Any], place: int) -> Any:
+    """Return the record at a Loader's place, unless only another has its order: a resumed program may prepare fewer Loaders."""
+    now = loader.state_dict()
+    at_place = records[place] if place < len(records) else None
+    for record in filter(None, [at_place, *records]):
+        if all(record["state"][name] == now[name] for name in ("order", "seed")):
+            return record
+    return at_place
+
+
+def _read(file: Path) -> dict[str, Any]:
+    return json.loads(file.read_text(encoding="utf-8")) if file.exists() else {}
+
+
 def _saving(original: Any) -> Any:
     def save_accelerator_state(*args: Any, **kwargs: Any) -> Any:
         result = original(*args, **kwargs)
         arguments = inspect.signature(original).bind(*args, **kwargs).arguments
-        save_states(arguments["output_dir"], arguments["process_index"], arguments["dataloaders"])
+        dataloaders = arguments["dataloaders"]
+        save_states(arguments["output_dir"], arguments["process_index"], dataloaders, _kept_with(dataloaders))
         return result
 
     return save_accelerator_state
@@ -95,6 +144,7 @@ def _loading(original: Any) -> Any:
         result = original(*args, **kwargs)
         arguments = inspect.signature(original).bind(*args, **kwargs).arguments
         load_states(arguments["input_dir"], arguments["process_index"], arguments["dataloaders"])
+        offer_states(arguments["input_dir"], arguments["process_index"], _kept_with(arguments["dataloaders"]))
         return result
 
     return load_accelerator_state

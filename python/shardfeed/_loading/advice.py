@@ -13,11 +13,26 @@ from .sampler import OwnSampler
 
 _SHUFFLING_ORDERS = ("torch", "interleaved", "lanes", "streaming")
 
+NO_STATE = (
+    'a Loader with allow_changes or order="streaming:auto" is resumed without its state. If the data or the number of ranks has '
+    "changed since the run began, some rows come again and others are left out. Trainer's checkpoints have the state from now on. "
+    "With Accelerate, pass the Loader to prepare before save_state and load_state. Otherwise, use state_dict and load_state_dict"
+)
+
 
 def check_order(order: str, shuffle: bool) -> None:
     """Warn if shuffle=False overrides an order."""
     if not shuffle and str(order).partition(":")[0] in _SHUFFLING_ORDERS:
         warn(f'order="{order}" has no effect with shuffle=False, which reads the rows in their stored order: leave out one of the two')
+
+
+def check_epoch(loaded: int | None, epoch: int) -> None:
+    """Warn if set_epoch has led a pass away from the loaded epoch of a mixture that has changed."""
+    if loaded is not None:
+        warn(
+            f"the loaded state is in epoch {loaded}, but set_epoch has named epoch {epoch}, so the sources don't go on where they "
+            'were: take the epoch from state["epoch"], since step // len(loader) is wrong once the length has changed'
+        )
 
 
 def check_first_batch(loader: Any, reader: Reader, own: OwnSampler | None, prepared: bool, batch: Any) -> bool:

@@ -4,8 +4,9 @@ import sys
 from contextlib import closing
 from copy import copy
 from functools import cached_property, partial
+from itertools import islice
 from time import perf_counter
-from typing import Any, Callable, Dict, Iterable, Iterator, List, Mapping, NoReturn, Optional, Sequence, Tuple, Union
+from typing import Any, Callable, Dict, Generator, Iterable, Iterator, List, Mapping, NoReturn, Optional, Sequence, Tuple, Union
 
 from .. import _frameworks
 from .._batches.ahead import Lookahead
@@ -17,7 +18,7 @@ from .._frameworks import strategies
 from .._options.checks import integer
 from .._options.images import Images
 from .._options.warning import warn
-from . import advice, arguments
+from . import advice, arguments, counting
 from .position import Position
 from .ranks import Ranks, warn_if_launched
 from .reader import Reader
@@ -116,6 +117,9 @@ class Loader:
     _prepared = False  # by Accelerate
     _device_after_collate: Any = None  # from prepare, if collate_fn gets the batches of files
     _checked = False  # whether advice has seen a batch under Accelerate or a Trainer
+    _count: Optional[counting.Count] = None  # of a program that resumes by skipping batches
+    _skipped = False  # whether such a program has moved the start of the next pass
+    _informed = False  # whether a state was loaded, or the program was warned that there is none
 
     @arguments.noting_keywords
     def __init__(
@@ -218,7 +222,7 @@ class Loader:
 
     def __iter__(self) -> Iterator[Any]:
         strategies.install()  # Lightning calls this before it shards, also on a Loader from a pickle
-        return self._pass(None)
+        return self._pass(None) if self._count is None else self._counted_pass(self._count)
 
     def epoch(self, epoch: int, skip: int = 0) -> Iterator[Any]:
         """Return the batches of an epoch without the first skip.
@@ -228,7 +232,32 @@ class Loader:
         epoch, skip = integer("epoch", epoch, 0), integer("skip", skip, 0)
         return self._pass((epoch, skip))
 
-    def _pass(self, named: Optional[Tuple[int, int]]) -> Iterator[Any]:
+    def _counted_pass(self, count: counting.Count) -> Iterator[Any]:
+        """Yield what a program that has resumed by its own count takes for the rest of an epoch."""
+        self._locate()
+        position, reader = self._position, self._reader
+        if count.is_at_start():
+            self._count = None
+            position.set_epoch(0)
+            yield from self._pass(None)
+            return
+        parts = count.next_pass(position, reader)
+        self._informed = True
+        if not count.shift:
+            self._count = None
+            position.set_epoch(count.epoch)  # in case nothing is left of this one
+        left = sum(len(batches) for _, batches in parts)
+        for epoch, batches in parts:
+            position.move_to(epoch, batches.start, reader)
+            limit = len(batches) if batches.stop < reader.table["batches"] else None
+            with closing(self._pass(None)) as whole:
+                for batch in islice(whole, limit):
+                    left -= 1
+                    self.end_of_dataloader = position.owner.end_of_dataloader = left == 0
+                    yield batch
+                    del batch
+
+    def _pass(self, named: Optional[Tuple[int, int]]) -> Generator[Any, None, None]:
         """Yield the batches from an epoch and batch, or from the position, which then follows the loop."""
         asked = perf_counter()
         self._locate()
@@ -239,6 +268,8 @@ class Loader:
         if not named:
             position.follow(sampler_epoch)
         epoch, skip, digest = (*named, None) if named else position.start(reader)
+        if not named:
+            self._advise_on_start(epoch, skip)
         steps = None
         if self._own is not None:
             epoch, skip, steps = self._own.resume(epoch, skip, digest)
@@ -293,6 +324,14 @@ class Loader:
         if position.owner is this:
             position.advance(None)
 
+    def _advise_on_start(self, epoch: int, skip: int) -> None:
+        """Warn if a resumed pass may not go on where the run was."""
+        advice.check_epoch(self._position.left_behind(self._reader), epoch)
+        if self._skipped and (epoch or skip) and not self._informed and counting.needs_state(self._reader):
+            self._informed = True
+            warn(advice.NO_STATE)
+        self._skipped = False
+
     def __getitem__(self, index: Any) -> NoReturn:
         raise TypeError(
             "a Loader gives batches in their order: loop over it, without a DataLoader, since it reads ahead itself. "
@@ -312,7 +351,12 @@ class Loader:
         A position that load_state_dict has set in this epoch is kept.
         """
         position = self._position
-        position.set_epoch(integer("epoch", epoch, 0))
+        number = integer("epoch", epoch, 0)
+        if self._count is not None:
+            self._count.epoch = number
+            if self._count.shift:
+                return
+        position.set_epoch(number)
         if self._own is not None:
             # A run of release 462510b has left the epoch of deeper samplers alone, and must get the same rows.
             follows = position.sampler_epoch is not None
@@ -365,9 +409,29 @@ class Loader:
         """
         self._locate()
         self._position.load(state, self._reader, self._sampler_epoch() is not None)
+        self._count = None
+        self._informed = self._informed or "order" in state
+
+    def _record(self, accumulation: int) -> Optional[Dict[str, Any]]:
+        """Return what the checkpoints of Accelerate and Trainer keep. The user's sampler alone decides its rows."""
+        if self._own is not None:
+            return None
+        return counting.record(self._position, self._reader, self._count, accumulation)
+
+    def _offer(self, saved: Optional[Dict[str, Any]], accumulation: int, file: str) -> None:
+        """Take a result of _record, or None if a checkpoint has none. It is used if the program then skips batches or epochs."""
+        if self._own is not None or self._position.is_loaded():
+            return
+        epoch = self._position.epoch if self._count is None else self._count.epoch
+        self._count = None if saved is None else counting.Count(epoch, saved, accumulation, file)
+        self._skipped = saved is None
 
     def _skip_to(self, batch: int) -> None:
         """Start the next pass at a batch, unless a loaded position is after it."""
+        if self._count is not None:
+            self._count.skip = max(0, batch)
+            return
+        self._skipped = self._skipped or batch > 0
         self._locate()
         length = self._reader.table["batches"] if self._own is None else self._own.length()
         self._position.follow(self._sampler_epoch())
@@ -413,4 +477,4 @@ class Loader:
     def __getstate__(self) -> Dict[str, Any]:
         """Return the options and the position. The copy starts its processes when it is used."""
         copies = {"_reader": copy(self._reader), "_runner": copy(self._runner), "_position": self._position.copy(self._reader)}
-        return {**vars(self), **copies, "_times": Times()}
+        return {**vars(self), **copies, "_count": copy(self._count), "_times": Times()}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections import deque
 from collections.abc import Mapping
@@ -26,13 +27,14 @@ class Position:
     # only counts passes: without such a sampler, and in a run that release 462510b began.
     sampler_epoch: int | None = None
     _named = False  # whether set_epoch was called after load
+    changed = False  # whether the state that was loaded last is from other data or another global batch size
     _told: int | None = None  # the epoch that the program set last, if the position follows a sampler
 
     def __init__(self, sampler_epoch: int | None = None) -> None:
         self.sampler_epoch = sampler_epoch
         self._told = sampler_epoch
         self.epoch = 0  # of the next pass
-        self.owner: object = None  # the pass that started last
+        self.owner: Any = None  # the pass that started last
         self.step: Step | None = None  # the last one that the owner gave the loop
         self._state: dict[str, Any] = {"epoch": 0, "batch": 0}  # while there is no step
         self._settings: dict[str, Any] = {}  # of the owner
@@ -102,6 +104,8 @@ class Position:
     def load(self, state: Mapping[str, Any], reader: Reader, has_epoch: bool) -> None:
         """Check a state_dict, and make it the start of the next pass. has_epoch says that the user's sampler has one."""
         loaded = self._load(state, reader)
+        now = _settings(reader, reader.place)
+        self.changed = now["order"] != OWN and any(state.get(name, now[name]) != now[name] for name in ("order", "global_batch"))
         self._history.clear()
         self._named = False
         self.sampler_epoch = _note(loaded).epoch if has_epoch else None
@@ -118,7 +122,27 @@ class Position:
             epoch, skip = epoch + 1, 0
             self._go_to(epoch)
         if batch > skip:
-            self._load({"epoch": epoch, "batch": batch}, reader)
+            self.move_to(epoch, batch, reader)
+
+    def move_to(self, epoch: int, batch: int, reader: Reader) -> None:
+        """Start the next pass at a batch of an epoch."""
+        self._load({"epoch": epoch, "batch": batch}, reader)
+
+    def is_named(self) -> bool:
+        """Report whether the program has set an epoch since it last loaded a state."""
+        return self._named
+
+    def is_loaded(self) -> bool:
+        """Report whether the next pass starts where a state says, or a pickle from the middle of an epoch."""
+        return bool(self._loaded) and (not self._copied or self._loaded["batch"] > 0)
+
+    def left_behind(self, reader: Reader) -> int | None:
+        """Return the epoch of a loaded state of a mixture that has changed, if the next pass doesn't go on from it."""
+        loaded = self._loaded
+        if not loaded or self._copied or self.epoch == loaded["epoch"] or not _has_changed(str(loaded.get("order"))):
+            return None
+        over = _resume(loaded, reader)[1] >= reader.table["batches"]
+        return None if over and self.epoch == loaded["epoch"] + 1 else int(loaded["epoch"])
 
     def start(self, reader: Reader) -> tuple[int, int, str | None]:
         """Return the epoch and batch of the next pass, and the digest of what the user's sampler must replay."""
@@ -174,6 +198,12 @@ class Position:
 
     def _next(self) -> dict[str, Any]:
         return self._loaded if self._loaded.get("epoch") == self.epoch else {"epoch": self.epoch, "batch": 0}
+
+
+def _has_changed(order: str) -> bool:
+    """Report whether the order of a state has several stages."""
+    course = order.partition(" over course/1")[2]
+    return bool(course) and len(json.loads(course).get("stages", ())) > 1
 
 
 def _repeat(epoch: int, told: int | None) -> int:

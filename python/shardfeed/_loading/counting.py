@@ -1,0 +1,102 @@
+"""Resume a Loader for a program that counts epochs and batches itself, as Trainer does, with the state from its checkpoint.
+
+The state says which run this is, and has its lanes and stages. The program's count says where to go on, since the
+program may have read ahead, or may want to skip more. But a count that comes from dividing the steps by len(loader)
+is wrong once that length has changed. The state then decides, and the program's epochs are shifted against the
+Loader's: each still has len(loader) batches, but begins within an epoch of the Loader and ends within the next.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from .._options.warning import warn
+from .position import Position
+from .reader import Reader
+
+
+def record(position: Position, reader: Reader, count: Count | None, accumulation: int) -> dict[str, Any]:
+    """Return what a checkpoint keeps of a Loader. accumulation is the number of batches in a step of the program."""
+    if count is not None and count.saved is not None:  # no pass has begun since that was loaded
+        return count.saved
+    shift = 0 if count is None else count.shift
+    return {"state": position.state(reader), "batches": reader.table["batches"], "accumulation": accumulation, "shift": shift}
+
+
+def needs_state(reader: Reader) -> bool:
+    """Report whether the options of a Loader may not be enough to tell its rows."""
+    request = reader.request
+    return not request["OwnSampler"] and bool(request.get("AllowChanges") or request["Order"] == "streaming:auto")
+
+
+class Count:
+    """The epoch and batch at which the program takes its next pass to start."""
+
+    def __init__(self, epoch: int, saved: dict[str, Any], accumulation: int, file: str) -> None:
+        """saved is a result of record, which was read from the file."""
+        self.epoch = epoch
+        self.skip = 0
+        self.shift = 0  # the batches by which the Loader is ahead of the program's count
+        self.saved: dict[str, Any] | None = saved  # until a pass begins
+        self._accumulation = accumulation
+        self._file = file
+
+    def is_at_start(self) -> bool:
+        """Report whether the program begins a new run, or an evaluation, to which the state doesn't apply."""
+        return self.epoch == 0 and self.skip == 0
+
+    def next_pass(self, position: Position, reader: Reader) -> list[tuple[int, range]]:
+        """Return the epochs of the Loader that make up the program's next pass, each with its batches."""
+        if self.saved is not None:
+            self.shift = self._load(self.saved, position, reader)
+            self.saved = None
+        length = reader.table["batches"]
+        left = max(0, length - self.skip)
+        start = max(0, (self.epoch + 1) * length - left + self.shift)
+        self.epoch += 1
+        self.skip = 0
+        parts = []
+        while left:
+            epoch, first = divmod(start, length)
+            batches = range(first, min(first + left, length))
+            parts.append((epoch, batches))
+            start += len(batches)
+            left -= len(batches)
+        return parts
+
+    def _load(self, saved: dict[str, Any], position: Position, reader: Reader) -> int:
+        """Load the state, and return the shift."""
+        state, length = saved["state"], reader.table["batches"]
+        counted = self.epoch * length + min(self.skip, length)
+        if self._holds(saved, position, reader):
+            epoch, batch = divmod(max(0, counted + saved["shift"]), length) if saved["shift"] else (self.epoch, self.skip)
+            self._load_state({**state, "epoch": epoch, "batch": batch}, position, reader)
+            return int(saved["shift"])
+        if not self._load_state(state, position, reader):
+            return 0
+        epoch, batch, _ = position.start(reader)
+        return int(epoch * length + batch - counted)
+
+    def _holds(self, saved: dict[str, Any], position: Position, reader: Reader) -> bool:
+        """Report whether the count means what it did when the state was saved."""
+        state = saved["state"]
+        if needs_state(reader) and not position.is_named() and state["epoch"] != self.epoch:
+            return False  # the program skips batches without saying of which epoch
+        then = saved["batches"], state["global_batch"], saved["accumulation"]
+        return bool(then == (reader.table["batches"], reader.global_batch(), self._accumulation))
+
+    def _load_state(self, state: dict[str, Any], position: Position, reader: Reader) -> bool:
+        """Load a state, or refuse it. Return False if all that doesn't fit is the global batch size."""
+        try:
+            position.load(state, reader, has_epoch=False)
+        except ValueError as error:
+            now = position.state(reader)
+            same_run = all(state[name] == now[name] for name in ("order", "seed", "tail"))
+            if not same_run or state["global_batch"] == now["global_batch"] or needs_state(reader):
+                raise ValueError(
+                    f"{error}. The state is from {self._file}. To skip batches without it, which may repeat some rows and leave out "
+                    "others, delete that file and those of the other ranks"
+                ) from None
+            warn(f"the Loader can't go on exactly where it was ({error}). This epoch may repeat some rows and leave out others")
+            return False
+        return True

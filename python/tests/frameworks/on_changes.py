@@ -1,0 +1,215 @@
+"""Trainer, Accelerate and Lightning resume a Loader whose mixture or ranks have changed.
+
+A run is a list of legs, each with a mixture and the step at which it ends. It must read the rows of a plain loop
+that passes state_dict to load_state_dict.
+"""
+
+import itertools
+import logging
+import shutil
+import warnings
+from pathlib import Path
+
+import lightning
+import numpy
+import pytest
+import torch
+import transformers
+from accelerate import Accelerator
+from lightning.pytorch.callbacks import ModelCheckpoint
+
+from common import fork
+from shardfeed import Dataset, Loader, mix, write
+
+# On several CPU ranks, transformers 4.57 loads the optimizer to "cpu:0", which torch.load doesn't know.
+torch.serialization.register_package(0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None)
+logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
+warnings.filterwarnings("error", ".*(without its state|the loaded state is in epoch|can't go on exactly)")
+
+FIRST = {"a": 3, "b": 1}, 32  # the weights, and the length: 8 batches
+OTHER = {"b": 3, "a": 1, "c": 1}, 32
+LONGER = {"b": 3, "a": 1, "c": 1}, 52
+SHORTER = {"b": 3, "a": 1, "c": 1}, 12
+
+
+def load(mixture, batch_size=4, **options):
+    weights, length = mixture
+    data = mix({name: Dataset(name) for name in weights}, list(weights.values()), length)
+    return Loader(data, batch_size, **{"allow_changes": True, **options})
+
+
+def take(loader, steps):
+    batches = itertools.chain.from_iterable(itertools.repeat(loader))
+    return [batch["id"].tolist() for batch in itertools.islice(batches, steps)]
+
+
+def plain(legs, **options):
+    seen, state = [], None
+    for mixture, end in legs:
+        loader = load(mixture, **options)
+        if state:
+            loader.load_state_dict(state)
+        seen += take(loader, end - len(seen))
+        state = loader.state_dict()
+    return seen
+
+
+def by_trainer(loader, start, end, accumulation=1):
+    seen = []
+
+    class Model(torch.nn.Linear):
+        def forward(self, id):
+            seen.append(id.tolist())
+            return {"loss": self.weight.sum()}
+
+    class Trainer(transformers.Trainer):
+        def get_train_dataloader(self):
+            return loader
+
+    quiet = dict(use_cpu=True, report_to="none", disable_tqdm=True, logging_strategy="no")
+    arguments = transformers.TrainingArguments("trainer", max_steps=end, save_steps=end, gradient_accumulation_steps=accumulation, **quiet)
+    Trainer(Model(1, 1), arguments).train(resume_from_checkpoint=f"trainer/checkpoint-{start}" if start else None)
+    return seen
+
+
+def by_accelerate(loader, start, end, ahead=0):
+    accelerator = Accelerator()
+    accelerator.prepare(loader)
+    if start:
+        accelerator.load_state(f"accelerate/{start}")
+    seen = []
+    first, skip = divmod(start, len(loader))
+    for epoch in itertools.count(first):
+        loader.set_epoch(epoch)
+        batches = iter(accelerator.skip_first_batches(loader, skip) if skip and epoch == first else loader)
+        for batch in batches:
+            seen.append(batch["id"].tolist())
+            assert loader.end_of_dataloader == ((start + len(seen)) % len(loader) == 0)
+            if start + len(seen) == end:
+                list(itertools.islice(batches, ahead))
+                accelerator.save_state(f"accelerate/{end}")
+                return seen
+
+
+def by_lightning(loader, start, end, at_epoch_end=False):
+    seen = []
+
+    class Model(lightning.LightningModule):
+        def training_step(self, batch):
+            seen.append(batch["id"].tolist())
+            assert self.current_epoch == batch.epoch or not at_epoch_end
+            return self.weight.sum()
+
+        def configure_optimizers(self):
+            return torch.optim.SGD(self.parameters())
+
+    model = Model()
+    model.weight = torch.nn.Parameter(torch.ones(1))
+    point = ModelCheckpoint("lightning", "{step}", every_n_train_steps=None if at_epoch_end else end, save_top_k=-1, enable_version_counter=False)
+    trainer = lightning.Trainer(max_steps=end, callbacks=point, logger=False, enable_progress_bar=False, enable_model_summary=False)
+    trainer.fit(model, loader, ckpt_path=f"lightning/step={start}.ckpt" if start else None)
+    return seen
+
+
+def follows_changes(train):
+    for legs in (
+        [(FIRST, 3), (OTHER, 8), (OTHER, 16), (OTHER, 19), (OTHER, 26)],
+        [(FIRST, 11), (LONGER, 17), (LONGER, 26), (LONGER, 42)],
+        [(FIRST, 8), (LONGER, 21), (FIRST, 24), (FIRST, 29), (LONGER, 44)],  # from an epoch's last batch
+        [(FIRST, 13), (SHORTER, 17), (LONGER, 32)],  # from beyond the new length
+    ):
+        seen = []
+        for mixture, end in legs:
+            seen += train(load(mixture), len(seen), end)
+        assert seen == plain(legs), (train.__name__, legs)
+    with pytest.raises(ValueError, match="(?i)allow_?changes"):
+        train(load(OTHER, allow_changes=False), 13, 15)
+
+
+def follows_lightning_from_the_end_of_an_epoch():
+    for then in FIRST, LONGER, SHORTER:
+        seen = by_lightning(load(FIRST), 0, 8, at_epoch_end=True) + by_lightning(load(then), 8, 23, at_epoch_end=True)
+        assert seen == plain([(FIRST, 8), (then, 23)]), then
+
+
+def resumes_without_the_file():
+    want = plain([(FIRST, 20)])
+    for train, folder in (by_trainer, "trainer/checkpoint-{}"), (by_accelerate, "accelerate/{}"):
+        for start in 8, 13:
+            Path(folder.format(start), "shardfeed_loaders_0.json").unlink()
+            with pytest.warns(UserWarning, match="without its state") as caught:
+                assert train(load(FIRST), start, 20) == want[start:]
+            assert sum("without its state" in str(warning.message) for warning in caught) == 1
+        assert train(load(FIRST, allow_changes=False), 13, 20) == want[13:]
+
+
+def follows_the_count_of_a_loop_that_reads_ahead():
+    for then in FIRST, OTHER:
+        assert by_accelerate(load(FIRST), 0, 11, ahead=1) + by_accelerate(load(then), 11, 18) == plain([(FIRST, 11), (then, 18)])
+
+
+def leaves_a_new_pass_alone():
+    accelerator = Accelerator()
+    loader = accelerator.prepare(load(OTHER, allow_changes=False))
+    accelerator.load_state("accelerate/11")
+    assert take(loader, 10) == plain([(OTHER, 10)])
+
+
+def takes_the_epoch_from_the_state():
+    by_accelerate(load(FIRST), 0, 11)
+    accelerator = Accelerator()
+    loader = accelerator.prepare(load(OTHER))
+    accelerator.load_state("accelerate/11")
+    rest = [batch["id"].tolist() for batch in accelerator.skip_first_batches(loader, 3)]
+    assert rest + take(loader, 2) == plain([(FIRST, 11), (OTHER, 18)])[11:]
+
+
+def follows_another_size_of_step():
+    want = plain([(FIRST, 10)])
+    by_trainer(load(FIRST, allow_changes=False), 0, 2)
+    assert by_trainer(load(FIRST), 2, 6, accumulation=2) == want[2:]
+    assert sum(by_trainer(load(FIRST, 8), 2, 6), []) == sum(want[2:], [])
+    with pytest.warns(UserWarning, match="can't go on exactly"):
+        assert by_trainer(load(FIRST, 3, allow_changes=False), 2, 4) == take(load(FIRST, 3), 4)[2:]
+
+
+def warns_if_set_epoch_leaves_the_state():
+    first, second = load(FIRST), load(LONGER)
+    take(first, 11)
+    second.load_state_dict(first.state_dict())
+    second.set_epoch(11 // len(second))
+    with pytest.warns(UserWarning, match="the loaded state is in epoch 1, but set_epoch has named epoch 0"):
+        take(second, 1)
+
+
+def on_one_rank(rank, world):
+    for train in by_trainer, by_accelerate, by_lightning:
+        follows_changes(train)
+    resumes_without_the_file()
+    follows_lightning_from_the_end_of_an_epoch()
+    follows_the_count_of_a_loop_that_reads_ahead()
+    leaves_a_new_pass_alone()
+    takes_the_epoch_from_the_state()
+    follows_another_size_of_step()
+    warns_if_set_epoch_leaves_the_state()
+    shutil.rmtree("trainer")
+    by_trainer(load(FIRST, order="streaming:auto"), 0, 2)
+    by_accelerate(load(FIRST, order="streaming:auto"), 0, 2)
+
+
+def on_two_ranks(rank, world):
+    Accelerator()  # which starts the group
+    alone = load(FIRST, order="streaming:auto", rank=0, world_size=1)
+    take(alone, 2)
+    for mixture in FIRST, OTHER:
+        loader = load(mixture, 2, order="streaming:auto")
+        loader.load_state_dict(alone.state_dict())
+        want = take(loader, 8)
+        for train in by_trainer, by_accelerate:
+            assert train(load(mixture, 2, order="streaming:auto"), 2, 10) == want
+
+
+for number, name in enumerate("abc"):
+    write(name, {"id": numpy.arange(60) + 100 * number})
+fork(on_one_rank, 1)
+fork(on_two_ranks, 2)
