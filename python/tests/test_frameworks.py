@@ -49,6 +49,11 @@ def test_changes(launch, tmp_path):
     launch(tmp_path, "on_changes.py", "torch", "accelerate", "transformers", "lightning")
 
 
+def test_allow_changes_is_a_bool():
+    with pytest.raises(TypeError, match="allow_changes is 'no': use True or False"):
+        Loader(range(4), allow_changes="no")
+
+
 def test_jax(run):
     assert "epoch 2: loss 0." in run("on_jax.py", "jax", fresh=True)
 

@@ -1,11 +1,16 @@
-"""Let Lightning set the epoch of a Loader, turn off its shuffling, and follow it after a change."""
+"""Let Lightning set the epoch of a Loader, turn off its shuffling, and resume it from any checkpoint."""
 
 from __future__ import annotations
 
 import sys
 from typing import Any
+from weakref import WeakKeyDictionary
 
+from .._options.warning import warn
+from .lightning_dataloader import is_ours
 from .wrapping import is_loader, wrap
+
+_used: WeakKeyDictionary[Any, list[Any]] = WeakKeyDictionary()  # by fit loop, the states that were loaded between epochs
 
 
 def install() -> None:
@@ -14,6 +19,8 @@ def install() -> None:
         wrap(sys.modules.get(package + ".trainer.connectors.data_connector"), "_update_dataloader", _overfitting)
         epoch_loop = getattr(sys.modules.get(package + ".loops.training_epoch_loop"), "_TrainingEpochLoop", None)
         wrap(epoch_loop, "reset", _following)
+        fit_loop = getattr(sys.modules.get(package + ".loops.fit_loop"), "_FitLoop", None)
+        wrap(fit_loop, "_load_combined_loader_states", _loading_between_epochs)
         for loop in "fit_loop", "evaluation_loop":
             wrap(sys.modules.get(f"{package}.loops.{loop}"), "_set_sampler_epoch", _setting_epoch)
 
@@ -34,6 +41,43 @@ def _setting_epoch(original: Any) -> Any:
             dataloader._position.set_epoch(epoch)
 
     return set_sampler_epoch
+
+
+def _loading_between_epochs(original: Any) -> Any:
+    # Lightning loads no state from the end of an epoch. The lanes and stages would be lost, and a change not noticed.
+    def load_combined_loader_states(loop: Any) -> None:
+        original(loop)
+        states = loop._combined_loader_states_to_load  # empty if Lightning has loaded them
+        if not states or loop._combined_loader is None or _used.get(loop) is states:
+            return
+        _used[loop] = states
+        stateful = [loader for loader in loop._combined_loader.flattened if _has_state(loader)]
+        for place, loader in enumerate(stateful):
+            if not is_loader(loader) or loader._own is not None:
+                continue
+            if len(states) == len(stateful) and "global_batch" in states[place]:
+                _begin_epoch(loop, loader, states[place])
+            else:  # the checkpoint is from other loaders
+                loader._offer(None, 1, "")
+
+    return load_combined_loader_states
+
+
+def _has_state(loader: Any) -> bool:
+    """Report whether Lightning's own list of states has one for a loader."""
+    return hasattr(loader, "state_dict") and hasattr(loader, "load_state_dict") and not is_ours(loader)
+
+
+def _begin_epoch(loop: Any, loader: Any, state: dict[str, Any]) -> None:
+    """Load a state at the start of Lightning's next epoch: with limit_train_batches, it is from the middle of the one before."""
+    try:
+        loader.load_state_dict({**state, "epoch": loop.epoch_progress.current.processed, "batch": 0})
+    except ValueError as error:
+        if loop.trainer.reload_dataloaders_every_n_epochs:  # each epoch may have its own data
+            return
+        if loader._reader.table["sources"]:  # only the sources of a mixture keep a position between epochs
+            raise
+        warn(f"the Loader begins the next epoch without the state in the checkpoint: {error}")
 
 
 def _following(original: Any) -> Any:

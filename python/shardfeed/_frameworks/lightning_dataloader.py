@@ -76,7 +76,7 @@ def _rebuilding(original: Any) -> Any:
     return update_dataloader
 
 
-def _is_ours(loader: Any) -> bool:
+def is_ours(loader: Any) -> bool:
     """Report whether the hooks keep a loader's state. If a subclass has its own state_dict, Lightning does."""
     ours = dataloader_class(loader)
     return ours is not None and getattr(type(loader), "state_dict", ours.state_dict) is ours.state_dict
@@ -84,7 +84,7 @@ def _is_ours(loader: Any) -> bool:
 
 def _without_ours(original: Any) -> Any:
     def method(self: Any, *args: Any, **kwargs: Any) -> Any:
-        others = [loader for loader in self.flattened if not _is_ours(loader)]
+        others = [loader for loader in self.flattened if not is_ours(loader)]
         if len(others) < len(self.flattened):
             self = type(self)(others)
         return original(self, *args, **kwargs)
@@ -113,7 +113,7 @@ def _saving(original: Any) -> Any:
         if pending is not None:  # no batch has been taken since the checkpoint was loaded
             return state if pending.ours is None else {**state, _KEY: pending.ours}
         try:
-            loaders = list(filter(_is_ours, _loaders(self)))
+            loaders = list(filter(is_ours, _loaders(self)))
             back = _batches_ahead(self) if loaders else 0
         except AttributeError as error:
             _warn_of_version(self, error)
@@ -186,7 +186,7 @@ def _without_false_warning(original: Any) -> Any:
     def reset(self: Any) -> None:
         fit_loop = self.trainer.fit_loop
         pending = _pending.get(fit_loop)
-        if pending is None or pending.ours is None or not all(map(_is_ours, _loaders(fit_loop))):
+        if pending is None or pending.ours is None or not all(map(is_ours, _loaders(fit_loop))):
             original(self)
             return
         with warnings.catch_warnings():
@@ -207,7 +207,7 @@ def _resuming(original: Any) -> Any:
             original(self, data_fetcher)
             return
         combined = self.trainer.fit_loop._combined_loader
-        loaders = list(filter(_is_ours, combined.flattened))
+        loaders = list(filter(is_ours, combined.flattened))
         trained = self.batch_progress.current.ready
         if checkpoint.ours is not None:
             _load(self.trainer, loaders, checkpoint.ours, trained)
@@ -241,7 +241,7 @@ def _rewind(epoch_loop: Any, checkpoint: _Checkpoint) -> None:
     set_epoch = sys.modules[_package(epoch_loop) + ".loops.fit_loop"]._set_sampler_epoch
     in_mid_epoch = epoch_loop.batch_progress.current.ready > 0
     for loader in combined.flattened:
-        keeps_its_epoch = in_mid_epoch and _is_ours(loader) and loader._position().loaded is not None
+        keeps_its_epoch = in_mid_epoch and is_ours(loader) and loader._position().loaded is not None
         if not keeps_its_epoch:
             set_epoch(loader, epoch_loop.trainer.current_epoch)
 
@@ -249,7 +249,7 @@ def _rewind(epoch_loop: Any, checkpoint: _Checkpoint) -> None:
 def _keep_exhausted(combined: Any) -> None:
     """Let a short loader that had ended give nothing more in this epoch. Its state would start the next pass."""
     for place, loader in enumerate(combined.flattened):
-        loaded = loader._position().loaded if _is_ours(loader) else None
+        loaded = loader._position().loaded if is_ours(loader) else None
         if loaded is not None and loaded.over:
             combined._iterator.iterators[place] = iter(())
 
@@ -261,7 +261,7 @@ def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:
     if checkpoint is None:
         return None
     loaders = _loaders(fit_loop)
-    has_ours = any(map(_is_ours, loaders))
+    has_ours = any(map(is_ours, loaders))
     if not has_ours and not any(isinstance(loader, dataloader_class(loader) or ()) for loader in loaders):
         return None
     if fit_loop._combined_loader_states_to_load:  # Lightning has chosen not to load them

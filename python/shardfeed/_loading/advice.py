@@ -27,10 +27,10 @@ def check_order(order: str, shuffle: bool) -> None:
 
 
 def check_epoch(loaded: int | None, epoch: int) -> None:
-    """Warn if set_epoch has led a pass away from the loaded epoch of a mixture that has changed."""
+    """Warn if set_epoch has led a pass away from the loaded epoch of a run that has changed."""
     if loaded is not None:
         warn(
-            f"the loaded state is in epoch {loaded}, but set_epoch has named epoch {epoch}, so the sources don't go on where they "
+            f"the loaded state is in epoch {loaded}, but set_epoch has named epoch {epoch}, so the rows don't go on where they "
             'were: take the epoch from state["epoch"], since step // len(loader) is wrong once the length has changed'
         )
 

@@ -173,6 +173,8 @@ class Loader:
             raise ValueError(f'as_ is {as_!r}: use "torch", "numpy" or "jax"')
         if as_ != "torch" and (pin_memory or device is not None):
             raise ValueError(f'pin_memory and device are for tensors: leave them out with as_="{as_}"')
+        if not isinstance(allow_changes, bool):
+            raise TypeError(f"allow_changes is {allow_changes!r}: use True or False")
         self.batch_size = None if batch_size is None else integer("batch_size", batch_size, 1)
         self.drop_last = bool(drop_last)
         self.collate_fn = collate_fn
@@ -195,7 +197,7 @@ class Loader:
             "Seed": integer("seed", seed, 0, 2**64 - 1),
             "Tail": tail,
             "DropLast": self.drop_last,
-            "AllowChanges": bool(allow_changes),
+            "AllowChanges": allow_changes,
             "OwnSampler": self._own is not None,
             # PyTorch's people write 0 for "no other processes".
             "Workers": max(1, integer("num_workers", num_workers, 0)) if num_workers is not None else 0,
@@ -435,6 +437,8 @@ class Loader:
         self._locate()
         length = self._reader.table["batches"] if self._own is None else self._own.length()
         self._position.follow(self._sampler_epoch())
+        if batch > 0:  # which replaces the loaded position, so the pass can't tell
+            advice.check_epoch(self._position.left_behind(self._reader), self._position.epoch)
         self._position.skip_to(batch, self._reader, length)
 
     def _prepare(self, device: Any) -> None:

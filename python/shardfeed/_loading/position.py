@@ -137,9 +137,11 @@ class Position:
         return bool(self._loaded) and (not self._copied or self._loaded["batch"] > 0)
 
     def left_behind(self, reader: Reader) -> int | None:
-        """Return the epoch of a loaded state of a mixture that has changed, if the next pass doesn't go on from it."""
+        """Return the epoch of a loaded state of a run that has changed, if the next pass doesn't go on from it."""
         loaded = self._loaded
-        if not loaded or self._copied or self.epoch == loaded["epoch"] or not _has_changed(str(loaded.get("order"))):
+        if not loaded or self._copied or self.epoch == loaded["epoch"]:
+            return None
+        if not self.changed and not _has_stages(str(loaded.get("order"))):
             return None
         over = _resume(loaded, reader)[1] >= reader.table["batches"]
         return None if over and self.epoch == loaded["epoch"] + 1 else int(loaded["epoch"])
@@ -200,7 +202,7 @@ class Position:
         return self._loaded if self._loaded.get("epoch") == self.epoch else {"epoch": self.epoch, "batch": 0}
 
 
-def _has_changed(order: str) -> bool:
+def _has_stages(order: str) -> bool:
     """Report whether the order of a state has several stages."""
     course = order.partition(" over course/1")[2]
     return bool(course) and len(json.loads(course).get("stages", ())) > 1

@@ -15,7 +15,7 @@ import numpy
 import pytest
 import torch
 import transformers
-from accelerate import Accelerator
+from accelerate import Accelerator, skip_first_batches
 from lightning.pytorch.callbacks import ModelCheckpoint
 
 from common import fork
@@ -91,7 +91,7 @@ def by_accelerate(loader, start, end, ahead=0):
                 return seen
 
 
-def by_lightning(loader, start, end, at_epoch_end=False):
+def by_lightning(loader, start, end, at_epoch_end=False, **options):
     seen = []
 
     class Model(lightning.LightningModule):
@@ -106,7 +106,8 @@ def by_lightning(loader, start, end, at_epoch_end=False):
     model = Model()
     model.weight = torch.nn.Parameter(torch.ones(1))
     point = ModelCheckpoint("lightning", "{step}", every_n_train_steps=None if at_epoch_end else end, save_top_k=-1, enable_version_counter=False)
-    trainer = lightning.Trainer(max_steps=end, callbacks=point, logger=False, enable_progress_bar=False, enable_model_summary=False)
+    limits = options or {"max_steps": end}
+    trainer = lightning.Trainer(callbacks=point, logger=False, enable_progress_bar=False, enable_model_summary=False, **limits)
     trainer.fit(model, loader, ckpt_path=f"lightning/step={start}.ckpt" if start else None)
     return seen
 
@@ -130,6 +131,19 @@ def follows_lightning_from_the_end_of_an_epoch():
     for then in FIRST, LONGER, SHORTER:
         seen = by_lightning(load(FIRST), 0, 8, at_epoch_end=True) + by_lightning(load(then), 8, 23, at_epoch_end=True)
         assert seen == plain([(FIRST, 8), (then, 23)]), then
+
+
+def loads_the_default_checkpoint_of_lightning():
+    seen = []
+    for epochs, (mixture, end) in enumerate([(FIRST, 8), (LONGER, 21), (LONGER, 34)], 1):
+        seen += by_lightning(load(mixture, allow_changes=epochs == 2), len(seen), end, at_epoch_end=True, max_epochs=epochs)
+    assert seen == plain([(FIRST, 8), (LONGER, 34)])
+    second = dict(start=8, end=16, at_epoch_end=True, max_epochs=2)
+    with pytest.raises(ValueError, match="allow_changes"):
+        by_lightning(load(OTHER, allow_changes=False), **second)
+    assert by_lightning(load(OTHER, allow_changes=False), **second, reload_dataloaders_every_n_epochs=1) == plain([(OTHER, 16)])[8:]
+    with pytest.warns(UserWarning, match="begins the next epoch without the state"):
+        assert by_lightning(Loader("c", 4), **second) == take(Loader("c", 4), 30)[15:]
 
 
 def resumes_without_the_file():
@@ -176,16 +190,18 @@ def follows_another_size_of_step():
 def warns_if_set_epoch_leaves_the_state():
     first, second = load(FIRST), load(LONGER)
     take(first, 11)
-    second.load_state_dict(first.state_dict())
-    second.set_epoch(11 // len(second))
-    with pytest.warns(UserWarning, match="the loaded state is in epoch 1, but set_epoch has named epoch 0"):
-        take(second, 1)
+    for batches in second, skip_first_batches(second, 11):
+        second.load_state_dict(first.state_dict())
+        second.set_epoch(11 // len(second))
+        with pytest.warns(UserWarning, match="the loaded state is in epoch 1, but set_epoch has named epoch 0"):
+            take(batches, 1)
 
 
 def on_one_rank(rank, world):
     for train in by_trainer, by_accelerate, by_lightning:
         follows_changes(train)
     resumes_without_the_file()
+    loads_the_default_checkpoint_of_lightning()
     follows_lightning_from_the_end_of_an_epoch()
     follows_the_count_of_a_loop_that_reads_ahead()
     leaves_a_new_pass_alone()
