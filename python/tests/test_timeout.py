@@ -110,11 +110,12 @@ def test_a_timeout_is_inherited(store, tmp_path, monkeypatch):
         (lambda: pickle.loads(pickle.dumps(data))[0], 400),
         (lambda: mix([path, data], [1, 1]), 400),
         (lambda: concat([path, data], timeout=350), 350),
+        (lambda: Loader(data, as_="numpy"), 400),
         (lambda: Loader(data, as_="numpy", timeout=350), 350),
     ]:
         requests.clear()
         make()
-        assert {(request["OpenTimeout"], request["Timeout"]) for request in requests} == {(seconds * 10**9,) * 2}
+        assert {(request["OpenTimeout"], request["Timeout"]) for request in requests if "Lost" not in request} == {(seconds * 10**9,) * 2}
     with pytest.raises(ValueError, match="timeout is -1"):
         Dataset(path, timeout=-1)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import functools
 import importlib
 import multiprocessing
-import numbers
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar, cast
@@ -63,13 +62,6 @@ def import_library(as_: str) -> None:
         importlib.import_module(as_)
     except ImportError as error:
         raise ImportError(f'Loader needs {as_} for its arrays: install {as_}, or use as_="numpy"') from error
-
-
-def seconds(timeout: Any) -> float:
-    """Check timeout."""
-    if not isinstance(timeout or 0, numbers.Real) or not (timeout or 0) >= 0:
-        raise ValueError(f"timeout is {timeout!r}: use a number of seconds, or 0 for none")
-    return min(float(timeout or 0), 1e6)
 
 
 def context(given: Any) -> str | None:

@@ -86,13 +86,14 @@ class Count:
         return bool(then == (reader.table["batches"], reader.global_batch(), self._accumulation))
 
     def _load_state(self, state: dict[str, Any], position: Position, reader: Reader) -> bool:
-        """Load a state, or refuse it. Return False if all that doesn't fit is the global batch size."""
+        """Load a state, or refuse it. Return False if it doesn't fit, and the program may go on by its count."""
         try:
             position.load(state, reader, has_epoch=False)
         except ValueError as error:
             now = position.state(reader)
             same_run = all(state[name] == now[name] for name in ("order", "seed", "tail"))
-            if not same_run or state["global_batch"] == now["global_batch"] or needs_state(reader):
+            only_batch = same_run and state["global_batch"] != now["global_batch"]
+            if needs_state(reader) or (reader.table["sources"] and not only_batch):  # programs may resume on other plain data
                 raise ValueError(
                     f"{error}. The state is from {self._file}. To skip batches without it, which may repeat some rows and leave out "
                     "others, delete that file and those of the other ranks"

@@ -15,7 +15,7 @@ from .._batches.device import each, mover
 from .._batches.step import Step
 from .._data.source import Source
 from .._frameworks import strategies
-from .._options.checks import integer
+from .._options.checks import integer, seconds
 from .._options.images import Images
 from .._options.warning import warn
 from . import advice, arguments, counting
@@ -80,7 +80,7 @@ class Loader:
         collate_rows: A function from a list of rows to a batch.
         sampler, batch_sampler: The user's own. They alone decide what this rank reads.
         worker_init_fn, multiprocessing_context: As in DataLoader.
-        timeout: The seconds to wait for a batch, or for progress while the data opens. Above 300,
+        timeout: The seconds to wait for a batch, or for a store while the data opens. Above 300,
             it is also how long an outage of the store may last. 0 sets no limit of its own.
         persistent_workers: False starts new workers for each pass, which see changes to
             the Dataset.
@@ -203,7 +203,8 @@ class Loader:
             "Workers": max(1, integer("num_workers", num_workers, 0)) if num_workers is not None else 0,
             "PrefetchFactor": integer("prefetch_factor", prefetch_factor, 1) if prefetch_factor is not None else 0,
         }
-        timeout, context = arguments.seconds(timeout), arguments.context(multiprocessing_context)
+        timeout = seconds(timeout) or (source.files.timeout if source.files else 0)
+        context = arguments.context(multiprocessing_context)
         self._reader = Reader(source, request, ranks, self._tensors, timeout)
         self._times = Times()
         self._runner = None

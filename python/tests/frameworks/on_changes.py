@@ -125,6 +125,9 @@ def follows_changes(train):
         assert seen == plain(legs), (train.__name__, legs)
     with pytest.raises(ValueError, match="(?i)allow_?changes"):
         train(load(OTHER, allow_changes=False), 13, 15)
+    if train is not by_lightning:  # which has always refused other data in the middle of an epoch
+        with pytest.warns(UserWarning, match="can't go on exactly"):
+            assert train(Loader("c", 4), 13, 15) == take(Loader("c", 4), 15)[13:]
 
 
 def follows_lightning_from_the_end_of_an_epoch():
