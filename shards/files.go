@@ -9,28 +9,36 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 )
 
-// Files yields the name and the size of each data file, in the order of the rows. Names begin below
-// the directory or prefix of the data set.
-// They are the same on every machine, with or without an index.
+// Files yields the name and the size of each data file, in the order of the rows. They are the same
+// on every machine, with or without an index. Names are relative to the directory or prefix of the
+// data set, or to the folder of a pattern's first match.
 func (t *Table) Files() iter.Seq2[string, int64] { return t.files }
 
 func filesOf(found *discover.Found) iter.Seq2[string, int64] {
-	if x := found.Index; x != nil {
-		names, sizes, depths := x.Files.Names[:x.Listed()], x.Files.Sizes, x.Files.Depths
-		return func(yield func(string, int64) bool) {
-			for i, name := range names {
-				elements := strings.Split(name, "/")
-				below := elements[max(0, len(elements)-max(1, depths[i])):]
-				if !yield(path.Join(below...), sizes[i]) {
-					return
-				}
-			}
-		}
+	if x := found.Index; x != nil && x.Listed() > 0 {
+		inventory := x.Files
+		elements := strings.Split(inventory.Names[0], "/")
+		below := path.Join(elements[max(0, len(elements)-max(1, inventory.Depths[0])):]...)
+		return relativeFiles(x.Listed(), below, func(i int) (string, int64) { return inventory.Names[i], inventory.Sizes[i] })
 	}
 	files := found.Files
+	if len(files) == 0 {
+		return relativeFiles(0, "", nil)
+	}
+	return relativeFiles(len(files), files[0].Below(), func(i int) (string, int64) { return files[i].Name, files[i].Size })
+}
+
+// relativeFiles yields n files with names that are relative to where the first one has the name below.
+func relativeFiles(n int, below string, file func(i int) (name string, size int64)) iter.Seq2[string, int64] {
 	return func(yield func(string, int64) bool) {
-		for _, f := range files {
-			if !yield(filepath.ToSlash(f.Below()), f.Size) {
+		for i := range n {
+			first, _ := file(0)
+			name, size := file(i)
+			relative, err := filepath.Rel(filepath.Dir(first), name)
+			if err != nil { // only one of them is absolute
+				relative = filepath.Base(name)
+			}
+			if !yield(filepath.ToSlash(filepath.Join(filepath.Dir(below), relative)), size) {
 				return
 			}
 		}

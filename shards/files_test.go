@@ -21,12 +21,14 @@ func TestFilesWithAndWithoutIndex(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	dir, index := filepath.Join(root, "data"), filepath.Join(root, "data.index")
 	opts := shards.Options{Cache: t.TempDir()}
-	writeIndex(t, dir, index, opts)
-	for _, path := range []string{dir, index} {
-		if got := maps.Collect(open(t, path, opts).Files()); !maps.Equal(got, want) {
-			t.Errorf("%s has the files %v, want %v", path, got, want)
+	for name, want := range map[string]map[string]int64{"data": want, "data/*/*.jsonl": {"a.jsonl": 8, "../02/a.jsonl": 8}} {
+		data, index := filepath.Join(root, name), filepath.Join(t.TempDir(), "data.index")
+		writeIndex(t, data, index, opts)
+		for _, path := range []string{data, index} {
+			if got := maps.Collect(open(t, path, opts).Files()); !maps.Equal(got, want) {
+				t.Errorf("%s has the files %v, want %v", path, got, want)
+			}
 		}
 	}
 }

@@ -21,6 +21,7 @@ def install() -> None:
         wrap(epoch_loop, "reset", _following)
         fit_loop = getattr(sys.modules.get(package + ".loops.fit_loop"), "_FitLoop", None)
         wrap(fit_loop, "_load_combined_loader_states", _loading_between_epochs)
+        wrap(fit_loop, "setup_data", _loading_late)
         for loop in "fit_loop", "evaluation_loop":
             wrap(sys.modules.get(f"{package}.loops.{loop}"), "_set_sampler_epoch", _setting_epoch)
 
@@ -61,6 +62,19 @@ def _loading_between_epochs(original: Any) -> Any:
                 loader._offer(None, 1, "")
 
     return load_combined_loader_states
+
+
+def _loading_late(original: Any) -> Any:
+    # After trainer.estimated_stepping_batches, the loaders are set up before the checkpoint is read, and get no state.
+    def setup_data(loop: Any) -> None:
+        original(loop)
+        if loop._combined_loader is None:
+            return
+        stateful = list(filter(_has_state, loop._combined_loader.flattened))
+        if stateful and all(is_loader(loader) and loader._position.owner is None for loader in stateful):
+            loop._load_combined_loader_states()
+
+    return setup_data
 
 
 def _has_state(loader: Any) -> bool:

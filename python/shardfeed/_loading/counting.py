@@ -36,14 +36,17 @@ class Count:
         """saved is a result of record, which was read from the file."""
         self.epoch = epoch
         self.skip = 0
+        self.asked = False  # whether the program has named an epoch or skipped batches since
         self.shift = 0  # the batches by which the Loader is ahead of the program's count
         self.saved: dict[str, Any] | None = saved  # until a pass begins
         self._accumulation = accumulation
         self._file = file
 
-    def is_at_start(self) -> bool:
-        """Report whether the program begins a new run, or an evaluation, to which the state doesn't apply."""
-        return self.epoch == 0 and self.skip == 0
+    def resumes(self, position: Position, reader: Reader) -> bool:
+        """Report whether the state applies to the next pass. It doesn't to an evaluation or a new run."""
+        if not self.asked:
+            return False
+        return self.epoch > 0 or self.skip > 0 or (needs_state(reader) and not position.is_named())
 
     def next_pass(self, position: Position, reader: Reader) -> list[tuple[int, range]]:
         """Return the epochs of the Loader that make up the program's next pass, each with its batches."""
@@ -80,7 +83,7 @@ class Count:
     def _holds(self, saved: dict[str, Any], position: Position, reader: Reader) -> bool:
         """Report whether the count means what it did when the state was saved."""
         state = saved["state"]
-        if needs_state(reader) and not position.is_named() and state["epoch"] != self.epoch:
+        if needs_state(reader) and not position.is_named() and (state["epoch"] != self.epoch or not self.skip):
             return False  # the program skips batches without saying of which epoch
         then = saved["batches"], state["global_batch"], saved["accumulation"]
         return bool(then == (reader.table["batches"], reader.global_batch(), self._accumulation))

@@ -239,9 +239,10 @@ class Loader:
         """Yield what a program that has resumed by its own count takes for the rest of an epoch."""
         self._locate()
         position, reader = self._position, self._reader
-        if count.is_at_start():
+        if not count.resumes(position, reader):
             self._count = None
-            position.set_epoch(0)
+            if count.asked:
+                position.set_epoch(0)
             yield from self._pass(None)
             return
         parts = count.next_pass(position, reader)
@@ -256,7 +257,8 @@ class Loader:
             with closing(self._pass(None)) as whole:
                 for batch in islice(whole, limit):
                     left -= 1
-                    self.end_of_dataloader = position.owner.end_of_dataloader = left == 0
+                    if count.shift and position.owner is not None:
+                        self.end_of_dataloader = position.owner.end_of_dataloader = left == 0
                     yield batch
                     del batch
 
@@ -357,6 +359,7 @@ class Loader:
         number = integer("epoch", epoch, 0)
         if self._count is not None:
             self._count.epoch = number
+            self._count.asked = True
             if self._count.shift:
                 return
         position.set_epoch(number)
@@ -428,11 +431,14 @@ class Loader:
         epoch = self._position.epoch if self._count is None else self._count.epoch
         self._count = None if saved is None else counting.Count(epoch, saved, accumulation, file)
         self._skipped = saved is None
+        if self._count is not None:
+            self._count.asked = self._position.is_named()  # set_epoch may come before load_state
 
     def _skip_to(self, batch: int) -> None:
         """Start the next pass at a batch, unless a loaded position is after it."""
         if self._count is not None:
             self._count.skip = max(0, batch)
+            self._count.asked = True
             return
         self._skipped = self._skipped or batch > 0
         self._locate()

@@ -91,7 +91,7 @@ def by_accelerate(loader, start, end, ahead=0):
                 return seen
 
 
-def by_lightning(loader, start, end, at_epoch_end=False, **options):
+def by_lightning(loader, start, end, at_epoch_end=False, estimates=False, **options):
     seen = []
 
     class Model(lightning.LightningModule):
@@ -101,6 +101,7 @@ def by_lightning(loader, start, end, at_epoch_end=False, **options):
             return self.weight.sum()
 
         def configure_optimizers(self):
+            assert not estimates or self.trainer.estimated_stepping_batches  # which sets up the loader early
             return torch.optim.SGD(self.parameters())
 
     model = Model()
@@ -200,9 +201,56 @@ def warns_if_set_epoch_leaves_the_state():
             take(batches, 1)
 
 
+def loads_a_state_after_lightning_has_estimated_the_steps():
+    for end, at_epoch_end in (8, True), (5, False):
+        seen = by_lightning(load(FIRST), 0, end, at_epoch_end, estimates=True) + by_lightning(load(OTHER), end, 12, at_epoch_end, estimates=True)
+        assert seen == plain([(FIRST, end), (OTHER, 12)])
+
+
+def prepared(loader):
+    accelerator = Accelerator()
+    accelerator.prepare(loader)
+    return accelerator
+
+
+def leaves_an_evaluation_alone():
+    stopped = Loader("c", 4, shuffle=False)
+    take(stopped, 2)
+    prepared(stopped).save_state("evaluation")
+    loader = Loader("c", 12, shuffle=False)
+    accelerator = prepared(loader)
+    for _ in range(3):
+        accelerator.load_state("evaluation")
+        assert [i for batch in loader for i in batch["id"].tolist()] == list(range(200, 260))
+
+
+def skips_no_batch_without_set_epoch():
+    for steps in 8, 16:
+        first, second = load(FIRST), load(FIRST)
+        seen = take(first, steps)
+        prepared(first).save_state("ended")
+        prepared(second).load_state("ended")
+        seen += [batch["id"].tolist() for batch in skip_first_batches(second, 0)]
+        assert seen == plain([(FIRST, steps + 8)])
+
+
+def loads_a_state_within_a_resumed_pass():
+    first, second = Loader("a", 4), Loader("a", 4)
+    take(first, 3)
+    prepared(first).save_state("third")
+    prepared(second).load_state("third")
+    for _ in skip_first_batches(second, 3):
+        second.load_state_dict(first.state_dict())
+    assert second.state_dict() == first.state_dict()
+
+
 def on_one_rank(rank, world):
     for train in by_trainer, by_accelerate, by_lightning:
         follows_changes(train)
+    loads_a_state_after_lightning_has_estimated_the_steps()
+    leaves_an_evaluation_alone()
+    skips_no_batch_without_set_epoch()
+    loads_a_state_within_a_resumed_pass()
     resumes_without_the_file()
     loads_the_default_checkpoint_of_lightning()
     follows_lightning_from_the_end_of_an_epoch()
