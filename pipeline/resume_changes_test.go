@@ -310,7 +310,7 @@ func TestRefusedChanges(t *testing.T) {
 		edit      func(*sampler.Cursor)
 		want      []string
 	}{
-		{then: plain, now: unnamed(0, web.at(3), code.at(1)), want: []string{"weights were [0.5 0.5], and are [0.75 0.25]", "Config.AllowChanges"}},
+		{then: plain, now: unnamed(0, web.at(3), code.at(1)), want: []string{"weights [0.5 0.5], and has the weights [0.75 0.25]", "Config.AllowChanges"}},
 		{then: plain, now: unnamed(99, web.at(1), code.at(1)), want: []string{"length was 160, and is 99", "Config.AllowChanges"}},
 		{then: withNames, now: named(0, math.at(1), web.at(1)), want: []string{`source "math" is added`, `source "code" is removed`, "Config.AllowChanges"}},
 		{then: withNames, now: named(0, code.at(1), web.at(1)), want: []string{"another order", "Config.AllowChanges"}},

@@ -183,7 +183,7 @@ func (m *change) noteStage(stage Stage) {
 		m.note("the sources are in another order")
 	}
 	if then, now := before.shares(), stage.shares(); !slices.Equal(then, now) {
-		m.note("the mixture weights were %.6g, and are %.6g", then, now)
+		m.note("it had the weights %.6g, and has the weights %.6g", then, now)
 	}
 	if before.Length != stage.Length {
 		m.note("the epoch length was %d, and is %d", before.Length, stage.Length)

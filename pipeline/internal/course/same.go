@@ -83,12 +83,24 @@ func (m *change) checkPaths(id int, then, now Source) error {
 	}
 	paths := strings.Join(now.Paths, ", ")
 	if other := slices.IndexFunc(m.saved.Sources, func(s Source) bool { return slices.Equal(s.Paths, now.Paths) }); other >= 0 {
-		return fmt.Errorf("%s has the data of %s (%s): keep the sources in their order, or each under its name", then.label(id), m.saved.Sources[other].label(other), paths)
+		return fmt.Errorf("%s has the data of %s, since the sources are in the order %s: keep them in their old order, or each under its name", then.label(id), m.saved.Sources[other].label(other), m.now.firstPaths())
 	}
 	if i := slices.IndexFunc(m.now.Sources, func(s Source) bool { return slices.Equal(s.Paths, then.Paths) }); i >= 0 {
 		return fmt.Errorf("the data of %s is now %s, and %s has its place: keep the sources in their order, or each under its name, and add new ones at the end", then.label(id), m.now.Sources[i].label(i), paths)
 	}
 	return nil
+}
+
+// firstPaths lists the paths of the first few sources.
+func (c Course) firstPaths() string {
+	var paths []string
+	for _, source := range c.Sources {
+		paths = append(paths, source.Paths...)
+	}
+	if len(paths) > 8 {
+		paths = append(paths[:8], "…")
+	}
+	return strings.Join(paths, ", ")
 }
 
 // notePaths warns if a source has other paths. Data may move.
