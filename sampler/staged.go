@@ -115,6 +115,9 @@ func (o *staged) setStages(stages []Stage, now *mixture) (err error) {
 			if s.Rows < before {
 				return fmt.Errorf("sampler: source %d has %d rows in stage %d, and had %d: a source can only grow", s.ID, s.Rows, i, before)
 			}
+			if s.Weight > 0 && (s.Rows == 0 || s.Order != nil && s.Order.Len() == 0) {
+				return fmt.Errorf("sampler: source %d has a weight in stage %d, but no samples", s.ID, i)
+			}
 			rows[s.ID] = s.Rows
 			next.sources = append(next.sources, s)
 		}

@@ -137,6 +137,7 @@ func TestWrongStages(t *testing.T) {
 	}
 	for want, stages := range map[string][]sampler.Stage{
 		"no stage":                  nil,
+		"but no samples":            {stage(0, 0, 0), stage(1, 0, 4)},
 		"can only grow":             {stage(0, 0, 5), stage(1, 0, 4)},
 		"position 11 of epoch 0":    {stage(0, 0, 5), stage(0, 11, 5)},
 		"position 2 of epoch 1":     {stage(0, 0, 5), stage(1, 3, 5), stage(1, 2, 5)},
