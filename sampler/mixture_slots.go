@@ -5,6 +5,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"sync"
 )
 
 // slotMixture is a mixture with streaming orders. Each slot mixes its own lanes of the data
@@ -79,6 +80,7 @@ type branch struct {
 	left, right *branch
 	parent      *branch
 	phase       func(slot int) int
+	phases      func() []int32 // of all slots, which are computed once
 }
 
 // tree says which part each slot reads next.
@@ -121,6 +123,13 @@ func (o slotMixture) join(left, right *branch, fraction float64, random *rand.PC
 	}
 	b := &branch{weight: sum, height: 1 + max(left.height, right.height), left: left, right: right}
 	b.phase = func(slot int) int { return mulDiv(2*((start+slot*stride)%global)+1, sum, 2*global) }
+	b.phases = sync.OnceValue(func() []int32 {
+		phases := make([]int32, global)
+		for slot := range phases {
+			phases[slot] = int32(b.phase(slot))
+		}
+		return phases
+	})
 	left.parent = b
 	right.parent = b
 	return b
@@ -143,15 +152,18 @@ func (t tree) pick(slot, k int) (part, earlier int) {
 	return b.part, k
 }
 
-// count returns how many of a slot's first k samples come from the branch.
-func (b *branch) count(slot, k int) int {
+// count replaces a number of samples of each slot by how many of them come from the branch.
+func (b *branch) count(bySlot []int) {
 	if b.parent == nil {
-		return k
+		return
 	}
-	k = b.parent.count(slot, k)
-	taken := b.parent.fromLeft(b.parent.phase(slot), k)
-	if b == b.parent.left {
-		return taken
+	b.parent.count(bySlot)
+	for slot, phase := range b.parent.phases() {
+		taken := b.parent.fromLeft(int(phase), bySlot[slot])
+		if b == b.parent.left {
+			bySlot[slot] = taken
+		} else {
+			bySlot[slot] -= taken
+		}
 	}
-	return k - taken
 }

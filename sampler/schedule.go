@@ -88,9 +88,7 @@ func (s slotSchedule) before(time int) func(part int) []int {
 	}
 	return func(part int) []int {
 		counts := slices.Clone(steps)
-		for slot, k := range steps {
-			counts[slot] = s.tree.leaves[part].count(slot, k)
-		}
+		s.tree.leaves[part].count(counts)
 		return counts
 	}
 }
