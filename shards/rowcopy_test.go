@@ -22,6 +22,7 @@ type rowCache struct {
 }
 
 func newRowCache(t *testing.T) rowCache {
+	t.Cleanup(shards.SetDiskFree(func(string) (free, size int64) { return 1 << 40, 1 << 40 })) // a nearly full disk gets no copy
 	after, least := mapped.CopyAfter, mapped.MinCopy
 	mapped.CopyAfter, mapped.MinCopy = 1, 1
 	t.Cleanup(func() { mapped.CopyAfter, mapped.MinCopy = after, least })
