@@ -174,7 +174,7 @@ func TestShareStays(t *testing.T) {
 
 func TestFewPartsAreMapped(t *testing.T) {
 	defer shards.SetSmall(0)()
-	defer shards.SetMaxFiles(16)()
+	t.Cleanup(shards.SetMaxFiles(16))
 	dir, opts := writeEqualParts(t, 16), shards.Options{Cache: t.TempDir()}
 	synctest.Test(t, func(t *testing.T) {
 		f := stream(t, dir, opts, 0, 1)

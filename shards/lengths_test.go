@@ -11,7 +11,7 @@ import (
 )
 
 func TestLengths(t *testing.T) {
-	defer shards.SetMaxFiles(20)() // a table uses half of them
+	t.Cleanup(shards.SetMaxFiles(20)) // a table uses half of them
 	want := ragged(120)
 	for _, rowsPerShard := range []int{0, 2} { // 1 shard, and more than can be mapped at once
 		dir := want.write(t, rowsPerShard, 1)

@@ -33,7 +33,7 @@ func tokenFiles(t *testing.T) (dir string) {
 
 func TestLengthsIn(t *testing.T) {
 	defer shards.SetSmall(0)()
-	defer shards.SetMaxFiles(4)()
+	t.Cleanup(shards.SetMaxFiles(4))
 	for _, dir := range []string{ragged(60).write(t, 7, 3), tokenFiles(t)} {
 		for _, most := range []int{0, 3} {
 			s := open(t, dir, shards.Options{MaxLength: most, Cache: t.TempDir()})

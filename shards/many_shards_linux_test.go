@@ -14,7 +14,7 @@ import (
 
 // Read works if there are more shards than can be mapped at once.
 func TestManyShards(t *testing.T) {
-	defer shards.SetMaxFiles(20)() // a table uses half of them
+	t.Cleanup(shards.SetMaxFiles(20)) // a table uses half of them
 	want := ragged(120)
 	dir := want.write(t, 2, 1) // 60 shards
 	s, err := shards.Open(dir, shards.Options{Checksums: true})

@@ -10,7 +10,7 @@ import (
 // Tables whose shards can each be mapped at once share the mappings of the process.
 func TestSourcesShareMappings(t *testing.T) {
 	const limit = 64
-	defer shards.SetMaxFiles(limit)()
+	t.Cleanup(shards.SetMaxFiles(limit))
 	want := ragged(48)
 	dir := want.write(t, 2, 1) // 24 shards
 	random := rand.New(rand.NewPCG(1, 2))
