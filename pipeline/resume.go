@@ -83,9 +83,9 @@ func (p *Pipeline) resumeSame(c sampler.Cursor) (_ sampler.Cursor, err error) {
 		}
 		c.Order, d.Data = order, ""
 	}
-	otherRows := c.Order != d.Order.String() && p.Table() != nil && p.Table().OldRows() != ""
+	otherRows := c.Order != d.Order.String() && p.oldRows() != ""
 	if c, err = d.Resume(c); err != nil && otherRows {
-		err = fmt.Errorf("%w: %s", err, p.Table().OldRows())
+		err = fmt.Errorf("%w: %s", err, p.oldRows())
 	}
 	return c, err
 }

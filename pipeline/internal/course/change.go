@@ -7,6 +7,8 @@ import (
 	"math"
 	"slices"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
 // Place is where a run is. Between epochs, Position is 0.
@@ -25,7 +27,7 @@ var ErrOther = errors.New("make it as before, or start a new run")
 // Continue returns the course of a run that goes on from a place with some data. It fails if the
 // data differs in a way that would repeat or lose rows. It doesn't change c.
 func (c Course) Continue(data Data, at Place) (Next, error) {
-	m := &change{saved: c, now: New(data), data: data, at: at}
+	m := &change{saved: c, now: New(data), data: data, sources: data.sources(), at: at}
 	var err error
 	switch {
 	case m.now.Mixes():
@@ -42,6 +44,7 @@ func (c Course) Continue(data Data, at Place) (Next, error) {
 type change struct {
 	saved, now Course
 	data       Data
+	sources    []view.Source // of data
 	at         Place
 	Next
 }
@@ -103,7 +106,7 @@ func (m *change) mixture() error {
 			return err
 		}
 		// A source takes new lanes when its epoch ends. Within a mixture, its sources are in mid-epoch then.
-		if m.data.sources()[i].Sources() != nil {
+		if m.sources[i].Sources() != nil {
 			stage.Parts[i].Lanes = m.saved.latestPart(id).Lanes
 		}
 	}
@@ -121,7 +124,7 @@ func (m *change) mixture() error {
 		m.Course = m.now
 	default:
 		m.Stages = append(m.Stages, stage)
-		for i, source := range m.data.sources() {
+		for i, source := range m.sources {
 			m.Sources[ids[i]].Files = listing(source.Set, math.MaxInt)
 		}
 	}
@@ -221,7 +224,7 @@ func (m *change) otherBatch() bool { return m.savedBatch() > 0 && m.savedBatch()
 // checkSlots fails if the mixture stops or begins to stream. Its slots would lose their counts.
 func (m *change) checkSlots() error {
 	streams := false
-	for _, source := range m.data.sources() {
+	for _, source := range m.sources {
 		streams = streams || source.Weight > 0 && len(source.Streams()) > 0 && strings.HasPrefix(m.data.Order, "streaming")
 	}
 	if len(m.Stages) > 1 && streams != (m.savedBatch() > 0) {

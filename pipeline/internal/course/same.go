@@ -25,7 +25,7 @@ var (
 // keep fails unless today's source i is the saved source with an ID, which may have grown. It
 // updates the course.
 func (m *change) keep(i, id int) error {
-	then, now, set := m.Sources[id], m.now.Sources[i], m.data.sources()[i].Set
+	then, now, set := m.Sources[id], m.now.Sources[i], m.sources[i].Set
 	if now.Name != "" {
 		then.Name = now.Name
 	}
