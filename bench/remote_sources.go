@@ -23,7 +23,7 @@ type sourcesRun struct {
 	remoteShape
 	descriptors int           // ulimit -n of a rank
 	patience    time.Duration // for the first batch
-	window      time.Duration // for which the idle ranks are watched, several times
+	window      time.Duration // of each measurement of the idle ranks
 }
 
 func measureRemoteSources(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {

@@ -141,7 +141,7 @@ func diskUsage(dir string) (bytes int64) {
 	return bytes
 }
 
-// judge compares the median of the last sixth of the readings with that of the second sixth.
+// judge compares the medians of the second and the last sixth of the readings.
 func (run soakRun) judge(readings []reading) []Result {
 	const tolerance = 1.05
 	sixth := len(readings) / 6

@@ -45,7 +45,7 @@ type Config struct {
 	// selection. Use it only for [New], or if the selection may be empty.
 	Select []int
 	// AllowChanges lets [Pipeline.Resume] go on although the mixture has other weights, another
-	// length or other sources, or files were appended between epochs. Each source goes on where it was.
+	// length or other sources, or files were appended between epochs. Each source keeps its position.
 	AllowChanges bool
 
 	// Options say how to read the files. Open sets their Context.

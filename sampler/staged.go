@@ -10,7 +10,7 @@ import (
 
 // Stage is the mixture of a run from one position on: see [Staged].
 type Stage struct {
-	// Epoch and Position say where the stage before it has ended. If Position isn't below Length,
+	// Epoch and Position are the end of the previous stage. If Position isn't below Length,
 	// this stage begins with the next epoch. The first stage has none.
 	Epoch, Position int
 	// Length is the number of samples in an epoch. In the last stage, 0 means all of its sources'.

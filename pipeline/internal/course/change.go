@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// Place is where a run is. Between epochs, Position is 0.
+// Place is the position of a run. Between epochs, Position is 0.
 type Place struct{ Epoch, Position int }
 
 // Next is how a run goes on with today's data.

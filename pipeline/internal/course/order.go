@@ -31,7 +31,7 @@ func (d Data) sources() []view.Source {
 	return []view.Source{{Set: d.Set, Weight: 1}}
 }
 
-// byLength reports whether steps are made of neighbouring buckets, whatever the order is.
+// byLength reports whether steps are made of neighbouring buckets, which overrides Order.
 func (d Data) byLength() bool {
 	_, sorted := d.Set.Sorted()
 	return sorted && d.Order != "sequential" && d.Sampler == nil
@@ -92,7 +92,7 @@ func (d Data) orderBetween(source *view.Set, first, end int, lanes []int) (sampl
 	return d.order(some, lanes)
 }
 
-// Build returns the order of the course, and sets Source.Order. The last stage must be that of the data.
+// Build returns the order of the course, and sets Source.Order. The last stage must describe data.
 func (c *Course) Build(data Data) (sampler.Order, error) {
 	if !c.Mixes() {
 		order, err := data.order(data.Set, c.last().Parts[0].Lanes)

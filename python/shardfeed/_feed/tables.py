@@ -31,7 +31,7 @@ class _Host:
         """Return a socket for one call."""
         with suppress(IndexError):
             while not (calls := self.idle.pop()).usable():
-                calls.socket.close()  # it was interrupted, or is that of a fork's parent
+                calls.socket.close()  # it was interrupted, or belongs to the parent process
             return calls
         return connect(self.socket, set(), _SOCKET)
 

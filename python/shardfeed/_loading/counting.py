@@ -37,7 +37,7 @@ class Count:
         self.epoch = epoch
         self.skip = 0
         self.asked = False  # whether the program has named an epoch or skipped batches since
-        self.shift = 0  # the batches by which the Loader is ahead of the program's count
+        self.shift = 0  # how many batches the Loader is ahead of the program's count
         self.saved: dict[str, Any] | None = saved  # until a pass begins
         self._accumulation = accumulation
         self._file = file

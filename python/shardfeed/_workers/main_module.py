@@ -19,7 +19,7 @@ def _file() -> str | None:
     """Return the file that a new process runs as its main module. A notebook and python -c have none."""
     main = sys.modules["__main__"]
     name = getattr(getattr(main, "__spec__", None), "name", "")
-    if name.rpartition(".")[2] == "__main__":  # multiprocessing doesn't run that of a package
+    if name.rpartition(".")[2] == "__main__":  # multiprocessing doesn't run a package's __main__
         return None
     return getattr(main, "__file__", None)
 

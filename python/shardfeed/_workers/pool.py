@@ -35,7 +35,7 @@ class _Worker:
     """The loop's view of a worker."""
 
     def __init__(self, number: int, end: socket.socket, lifeline: Any, method: str) -> None:
-        self.method = method  # by which it starts
+        self.method = method  # the start method
         self.number, self.channel, self.lifeline, self.inbox = number, Channel(end), lifeline, Inbox()
         self.process: Any = None
         self.watched: Any = None  # its end of the lifeline, which must outlive it to kill its children
