@@ -54,12 +54,18 @@ func (c *codec) decode(dst []byte, s source, part image.Rectangle, to target) er
 // pixels decodes a file, smaller by the factor reduced, or else by 1. It returns that factor. read is
 // valid inside used, and its alpha only if that is asked for. m may be nil for a JPEG file.
 func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) (m image.Image, read readLine, factor int, err error) {
+	if s.strict && !s.asPillow() {
+		return nil, nil, 1, ErrNotAsPillow
+	}
 	if s.format == jpegFormat && c.fast.Decode(s.file, used, reduced) {
 		return nil, c.fastLine, reduced, nil
 	}
 	if s.turbo != nil {
 		read, err = c.decodeTurbo(s, reduced)
 		return nil, read, reduced, err
+	}
+	if s.strict && s.format == jpegFormat {
+		return nil, nil, 1, ErrNotAsPillow
 	}
 	if m, err = s.format.decode(s.file); err != nil {
 		return nil, nil, 1, err

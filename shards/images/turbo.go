@@ -54,6 +54,9 @@ func (c *codec) decodeTurbo(s source, reduced int) (readLine, error) {
 	stride := 4 * size.X
 	c.pix = resized(c.pix, stride*size.Y)
 	warned, err := s.turbo.decode(c.pix, s.file, size, s.cmyk)
+	if warned && s.strict {
+		return nil, ErrNotAsPillow
+	}
 	if warned {
 		// The library warns about a few harmless bytes, and about half an image. The
 		// standard library fails only for the second.
