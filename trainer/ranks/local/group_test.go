@@ -52,8 +52,9 @@ func TestSpawn(t *testing.T) {
 					return boom
 				}
 				err := gather(ctx, g)
+				<-ctx.Done()
 				if !errors.Is(err, boom) || !errors.Is(context.Cause(ctx), boom) {
-					return fmt.Errorf("rank %d got %v, and its context ended with %v", g.Rank(), err, context.Cause(ctx))
+					t.Errorf("rank %d got %v, and its context ended with %v", g.Rank(), err, context.Cause(ctx))
 				}
 				return fmt.Errorf("rank %d: %w", g.Rank(), err)
 			},

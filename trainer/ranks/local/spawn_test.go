@@ -133,6 +133,9 @@ func TestTimeout(t *testing.T) {
 					if test.expire && (!errors.As(err, &late) || !slices.Equal(late.Ranks, test.late) || !errors.Is(err, context.DeadlineExceeded)) {
 						t.Errorf("rank %d: the error is %v", g.Rank(), err)
 					}
+					if test.expire {
+						<-ctx.Done() // which follows the errors of the collectives
+					}
 					if ended := context.Cause(ctx); test.expire && !errors.As(ended, &late) {
 						t.Errorf("rank %d: its context ended for %v", g.Rank(), ended)
 					}
