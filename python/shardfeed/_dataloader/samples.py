@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from numbers import Integral
 from time import perf_counter
@@ -18,6 +19,7 @@ from .._workers.generators import Generators
 from .._workers.seat import NO_ROW, Seat
 from .._workers.seeds import keeping_seeds, sample_seed, seed_from
 from . import augmenters
+from .gathering import gather
 from .work import Result, Work, stacking
 
 
@@ -46,6 +48,7 @@ class SampleReader:
         self._seeds_samples = by_row and _has_image_folder(work.dataset)
         self._by_row = self._seeds_samples or (by_row and seat.workers > 0)
         self._stages = self._by_row and seat.workers > 0 and is_default
+        self._gathers = is_default and os.environ.get("SHARDFEED_NATIVE") != "0"
         self._may_draw = not (work.collate_fn is default_collate and _is_tensor_dataset(work.dataset))
 
     def __call__(self, task: Rows) -> Result:
@@ -61,7 +64,7 @@ class SampleReader:
                 generators.begin_batch()
             if self._may_draw and not self._seeds_samples:
                 self._seed(task.key, "batch", task.checksum)
-            batch = self._read_by_row(task) if self._by_row else self._fetcher.fetch(task.indices)
+            batch = self._read(task)
         except Exception as error:
             return Result(failure=Failure(error, task.describe() if seat.current[0] == NO_ROW else f"row {seat.current[0]}"))
         finally:
@@ -72,6 +75,11 @@ class SampleReader:
             return Result(batch, None, perf_counter() - began)
         generators.look()
         return Result(batch, None, perf_counter() - began, generators.unseeded)
+
+    def _read(self, task: Rows) -> Any:
+        if self._gathers and not self._may_draw and (batch := gather(self._work.dataset, task.indices, self._seat)) is not None:
+            return batch
+        return self._read_by_row(task) if self._by_row else self._fetcher.fetch(task.indices)
 
     def _read_by_row(self, task: Rows) -> Any:
         dataset, current, stacker = self._work.dataset, self._seat.current, self._seat.stacker

@@ -55,7 +55,7 @@ class Stacker:
             return kind([self.stage(item, row, rows, (*path, i)) for i, item in enumerate(value)])
         if row == 0 and _is_plain(value) and value.nbytes >= 2 * LARGE:
             with suppress(TypeError):  # numpy has no bfloat16
-                self.staged[path] = _Staged(self._empty(rows, value))
+                self.staged[path] = _Staged(self.empty(rows, value))
         staged = self.staged.get(path)
         return value if staged is None else staged.put(row, value)
 
@@ -67,10 +67,11 @@ class Stacker:
         first = values[0]
         library = numpy if isinstance(first, numpy.ndarray) else sys.modules["torch"]
         if _is_plain(first) and first.nbytes >= LARGE and all(type(v) is type(first) and v.dtype == first.dtype for v in values):
-            return library.stack(values, out=self._empty(len(values), first))
+            return library.stack(values, out=self.empty(len(values), first))
         return library.stack(values)  # for small rows, another copy costs less than these checks
 
-    def _empty(self, rows: int, like: Any) -> Any:
+    def empty(self, rows: int, like: Any) -> Any:
+        """Return memory for a stack of tensors or arrays that are like this one."""
         memory = self._allocate(rows * like.nbytes)
         if not isinstance(like, numpy.ndarray):
             memory = sys.modules["torch"].from_numpy(memory)

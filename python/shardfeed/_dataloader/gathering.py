@@ -1,0 +1,81 @@
+"""Gather a batch of a TensorDataset with one call for each tensor, instead of one for each row."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy
+import torch
+from torch.utils.data import Subset, TensorDataset
+
+from .._batches.dense import is_dense
+from .._workers.seat import Seat
+from .._workers.shared import LARGE
+
+_INTEGERS = frozenset({int, numpy.int32, numpy.int64})
+
+
+def gather(dataset: Any, indices: Any, seat: Seat) -> list[torch.Tensor] | None:
+    """Return the batch that default_collate would make of some rows, or None if they must be read one by one.
+
+    That is also the result for a row that doesn't exist, so that the error is the Dataset's own.
+    """
+    rows = _as_rows(indices)
+    while rows is not None and _is_stock(dataset, Subset, "__getitems__"):
+        rows = _rows_in(dataset.indices, rows)
+        dataset = dataset.dataset
+    if rows is None or not _is_stock(dataset, TensorDataset, "__getitem__") or hasattr(dataset, "__getitems__"):
+        return None
+    if not all(map(_is_plain, dataset.tensors)):
+        return None
+    index = torch.from_numpy(rows)
+    try:
+        return [_select(tensor, index, seat) for tensor in dataset.tensors]
+    except (IndexError, RuntimeError):
+        return None
+
+
+def _is_stock(dataset: Any, kind: type, method: str) -> bool:
+    """Report whether a Dataset has exactly this class, and PyTorch's own method."""
+    if type(dataset) is not kind or method in vars(dataset):
+        return False
+    return getattr(getattr(kind, method), "__globals__", {}).get("__name__") == kind.__module__
+
+
+def _is_plain(tensor: Any) -> bool:
+    """Report whether stacking rows of a tensor gives no more than their values, in the usual layout."""
+    if type(tensor) is not torch.Tensor or not is_dense(tensor):
+        return False
+    return tensor.dim() < 4 or tensor.is_contiguous()  # a stack of images may keep their order of channels
+
+
+def _as_rows(indices: Any) -> Any:
+    """Return an array of int64, or None unless there are indices and each selects one row."""
+    if type(indices) is torch.Tensor and is_dense(indices) and indices.dtype in (torch.int32, torch.int64):
+        indices = indices.numpy()
+    if type(indices) is numpy.ndarray:
+        is_integers = indices.ndim == 1 and indices.dtype.type in _INTEGERS
+    else:
+        is_integers = type(indices) in (list, tuple, range) and _INTEGERS.issuperset(map(type, indices))
+    try:
+        return numpy.array(indices, numpy.int64) if is_integers and len(indices) else None
+    except OverflowError:
+        return None
+
+
+def _rows_in(subset: Any, rows: Any) -> Any:
+    """Return the rows for which some rows of a Subset stand, as _as_rows does."""
+    try:
+        if type(subset) in (numpy.ndarray, torch.Tensor):
+            return _as_rows(subset[rows])
+        if type(subset) in (list, tuple, range):
+            return _as_rows([subset[row] for row in rows.tolist()])
+    except IndexError:
+        pass
+    return None
+
+
+def _select(tensor: torch.Tensor, index: torch.Tensor, seat: Seat) -> torch.Tensor:
+    if not seat.workers or tensor.nbytes * len(index) < LARGE * len(tensor) or not len(tensor):
+        return tensor.index_select(0, index)
+    return torch.index_select(tensor, 0, index, out=seat.stacker.empty(len(index), tensor[0]))

@@ -1,0 +1,135 @@
+"""A TensorDataset is gathered by batch. PyTorch's DataLoader is the oracle."""
+
+import functools
+
+import numpy
+import pytest
+
+torch = pytest.importorskip("torch")
+from torch.utils.data import DataLoader, Subset, TensorDataset  # noqa: E402
+
+import shardfeed  # noqa: E402
+from shardfeed._dataloader import samples  # noqa: E402
+
+ROWS = 40
+
+
+def numbers(*shape, dtype=torch.float32):
+    return torch.arange(ROWS * int(numpy.prod(shape))).reshape(ROWS, *shape).to(dtype)
+
+
+def plain():
+    return TensorDataset(numbers(784), numbers(dtype=torch.int64))
+
+
+@pytest.fixture
+def gathered(monkeypatch):
+    """Note for each batch of the loop's process whether it was gathered."""
+    notes, gather = [], samples.gather
+
+    def spy(*arguments):
+        batch = gather(*arguments)
+        notes.append(batch is not None)
+        return batch
+
+    monkeypatch.setattr(samples, "gather", spy)
+    return notes
+
+
+def compare(dataset, **options):
+    def batches(kind):
+        seeded = {"generator": torch.Generator().manual_seed(1), "batch_size": 16, "shuffle": True}
+        return list(kind(dataset, **(options if "batch_sampler" in options else {**seeded, **options})))
+
+    ours, theirs = batches(shardfeed.DataLoader), batches(DataLoader)
+    assert len(ours) == len(theirs) > 0
+    for got, want in zip(ours, theirs):
+        assert type(got) is type(want) and len(got) == len(want)
+        for a, b in zip(got, want):
+            assert (type(a), a.dtype, a.shape, a.requires_grad) == (type(b), b.dtype, b.shape, b.requires_grad)
+            assert a.is_contiguous() == b.is_contiguous()
+            assert torch.equal(a, b)
+
+
+GATHERED = {
+    "plain": plain,
+    "types": lambda: TensorDataset(*(numbers(600, dtype=t) for t in (torch.bool, torch.uint8, torch.bfloat16, torch.float64, torch.complex64))),
+    "no values": lambda: TensorDataset(numbers(0), numbers(3, 0)),
+    "views": lambda: TensorDataset(numbers(700)[:, 1::2], numbers(20, 30).transpose(1, 2), numbers(1).expand(-1, 500)),
+    "images": lambda: TensorDataset(numbers(3, 16, 16)),
+    "list": lambda: Subset(plain(), list(range(39, 3, -1))),
+    "nested": lambda: Subset(Subset(Subset(plain(), torch.arange(ROWS).flip(0)), numpy.arange(2, 38)), range(1, 30)),
+    "split": lambda: torch.utils.data.random_split(plain(), [30, 10])[0],
+}
+
+
+@pytest.mark.parametrize("name", GATHERED)
+def test_gathers(name, gathered):
+    compare(GATHERED[name]())
+    assert gathered and all(gathered)
+    compare(GATHERED[name](), num_workers=1)
+
+
+class Doubled(TensorDataset):
+    def __getitem__(self, row):
+        return tuple(2 * value for value in super().__getitem__(row))
+
+
+def with_batches():
+    dataset = plain()
+    dataset.__getitems__ = lambda rows: [(torch.tensor(-row),) for row in rows]
+    return dataset
+
+
+BY_ROW = {
+    "subclass": lambda: Doubled(numbers(3)),
+    "own __getitems__": with_batches,
+    "gradients": lambda: TensorDataset(numbers(3).requires_grad_()),
+    "channels last": lambda: TensorDataset(numbers(8, 8, 3).permute(0, 3, 1, 2)),
+    "negative rows": lambda: Subset(plain(), range(-1, -20, -1)),
+    "rows of rows": lambda: Subset(plain(), torch.arange(ROWS).reshape(-1, 2)),
+    "masks": lambda: Subset(plain(), [True] * 20),
+}
+
+
+@pytest.mark.parametrize("name", BY_ROW)
+def test_reads_others_by_row(name, gathered):
+    compare(BY_ROW[name]())
+    assert not any(gathered)
+
+
+def test_follows_a_patched_method(monkeypatch):
+    original = TensorDataset.__getitem__
+    monkeypatch.setattr(TensorDataset, "__getitem__", functools.wraps(original)(lambda self, row: original(self, 0)))
+    compare(plain())
+
+
+def test_follows_the_collator_and_the_switch(gathered, monkeypatch):
+    compare(plain(), collate_fn=lambda rows: [torch.stack([x for x, _ in rows]).flip(0)])
+    monkeypatch.setenv("SHARDFEED_NATIVE", "0")
+    compare(plain())
+    assert not any(gathered)
+
+
+@pytest.mark.parametrize("batch", [[3, 3, 1], (2, 0), numpy.array([5, 4]), torch.tensor([7, 6]), [torch.tensor([1]), torch.tensor([2])], [1, -1]])
+def test_takes_any_indices(batch):
+    compare(plain(), batch_sampler=[batch])
+
+
+def test_follows_new_tensors_and_copies_rows():
+    dataset = plain()
+    batches = iter(shardfeed.DataLoader(dataset, 4))
+    next(batches)[0].zero_()
+    assert torch.equal(dataset.tensors[0], numbers(784))
+    dataset.tensors = (-numbers(),)
+    assert next(batches)[0].tolist() == [-4, -5, -6, -7]
+
+
+@pytest.mark.parametrize("dataset", [plain(), Subset(plain(), [0, 1])])
+def test_a_missing_row_gives_the_error_of_pytorch(dataset):
+    errors = []
+    for kind in shardfeed.DataLoader, DataLoader:
+        with pytest.raises(IndexError) as caught:
+            list(kind(dataset, batch_sampler=[[0, ROWS]]))
+        errors.append(str(caught.value))
+    assert errors[0] == errors[1]
