@@ -1,0 +1,114 @@
+package pixels
+
+// levels holds the new value for each value of a channel.
+type levels [256]byte
+
+// Posterize keeps the highest bits of each value. bits is between 0 and 8.
+func Posterize(m *Image, bits int) { keepBits(m.Pix, byte(0xff)<<(8-bits)) }
+
+// Solarize inverts the values that are at least threshold.
+func Solarize(m *Image, threshold float64) {
+	for v := range 256 {
+		if float64(v) >= threshold {
+			invertFrom(m.Pix, byte(v))
+			return
+		}
+	}
+}
+
+// Invert replaces each value v by 255 - v.
+func Invert(m *Image) { invertFrom(m.Pix, 0) }
+
+// AutoContrast stretches the range of each channel to 0 through 255.
+func AutoContrast(m *Image) {
+	low, high := extrema(m.Pix)
+	var t [3]levels
+	for c := range t {
+		t[c].stretch(int(low[c]), int(high[c]))
+	}
+	mapLevels(m.Pix, &t[0], &t[1], &t[2])
+}
+
+// Equalize flattens the histogram of each channel.
+func Equalize(m *Image) {
+	var counts [3][256]int
+	for pix := m.Pix; len(pix) >= 4; pix = pix[4:] {
+		counts[0][pix[0]]++
+		counts[1][pix[1]]++
+		counts[2][pix[2]]++
+	}
+	var t [3]levels
+	for c := range t {
+		t[c].equalize(&counts[c], m.Width*m.Height)
+	}
+	mapLevels(m.Pix, &t[0], &t[1], &t[2])
+}
+
+func (t *levels) keep() {
+	for v := range t {
+		t[v] = byte(v)
+	}
+}
+
+// stretch maps low to 0 and high to 255. It rounds as Pillow does, so high may become 254.
+func (t *levels) stretch(low, high int) {
+	if high <= low {
+		t.keep()
+		return
+	}
+	scale := 255 / float64(high-low)
+	offset := float64(float64(low) * scale) // the conversions prevent fused multiply-adds
+	for v := low; v <= high; v++ {
+		t[v] = byte(float64(float64(v)*scale) - offset)
+	}
+}
+
+// equalize maps each value to its rank in the histogram. The largest value isn't counted.
+func (t *levels) equalize(counts *[256]int, total int) {
+	largest := 255
+	for largest > 0 && counts[largest] == 0 {
+		largest--
+	}
+	step := (total - counts[largest]) / 255
+	if step == 0 {
+		t.keep()
+		return
+	}
+	below := step / 2
+	for v, n := range counts {
+		t[v] = byte(min(below/step, 255))
+		below += n
+	}
+}
+
+func mapLevels(pix []byte, red, green, blue *levels) {
+	for ; len(pix) >= 4; pix = pix[4:] {
+		pix[0], pix[1], pix[2] = red[pix[0]], green[pix[1]], blue[pix[2]]
+	}
+}
+
+func keepBitsSlowly(pix []byte, mask byte) {
+	for i := range pix {
+		pix[i] &= mask
+	}
+}
+
+func invertFromSlowly(pix []byte, threshold byte) {
+	var t levels
+	t.keep()
+	for v := int(threshold); v < len(t); v++ {
+		t[v] = ^t[v]
+	}
+	mapLevels(pix, &t, &t, &t)
+}
+
+func extremaSlowly(pix []byte) (low, high Color) {
+	low = Color{255, 255, 255}
+	for ; len(pix) >= 4; pix = pix[4:] {
+		for c := range low {
+			low[c] = min(low[c], pix[c])
+			high[c] = max(high[c], pix[c])
+		}
+	}
+	return low, high
+}
