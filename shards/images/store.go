@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
 // period is a multiple of all numbers of channels, and of the values in a vector.
@@ -52,34 +53,15 @@ func (s *storer) store(dst []byte, y int, line []byte) {
 		}
 		switch s.depth {
 		case 1:
-			pickChannel(values, line[:4*s.width], plane)
+			pixels.PickChannel(values, line[:4*s.width], plane)
 		case 3:
-			dropAlpha(values, line[:4*s.width])
+			pixels.DropAlpha(values, line[:4*s.width])
 		default:
 			copy(values, line)
 		}
 		if size > 1 {
 			normalize(dst, values, &s.norms[plane], s.typ)
 		}
-	}
-}
-
-// pickChannelSlowly is pickChannel without vector instructions.
-func pickChannelSlowly(dst, line []byte, channel int) {
-	for x := range dst {
-		dst[x] = line[4*x+channel]
-	}
-}
-
-// dropAlphaSlowly is dropAlpha without vector instructions.
-func dropAlphaSlowly(dst, line []byte) {
-	for len(dst) >= 8 && len(line) >= 8 { // two pixels; the next ones replace the last two bytes
-		v := binary.LittleEndian.Uint64(line)
-		binary.LittleEndian.PutUint64(dst, v&0xffffff|v>>8&0xffffff000000)
-		dst, line = dst[6:], line[8:]
-	}
-	for ; len(dst) > 0; dst, line = dst[3:], line[4:] {
-		copy(dst[:3], line)
 	}
 }
 

@@ -21,8 +21,6 @@ func TestStoreSlowly(t *testing.T) {
 				t.Fatalf("%v of %d pixels: %v, want %v", what, width, got, want)
 			}
 		}
-		same("a channel", width, func(dst []byte) { pickChannel(dst, line, width%4) }, func(dst []byte) { pickChannelSlowly(dst, line, width%4) })
-		same("colors", 3*width, func(dst []byte) { dropAlpha(dst, line) }, func(dst []byte) { dropAlphaSlowly(dst, line) })
 		var n norm
 		for i := range period { // with ties, subnormal numbers and overflows
 			scale := math.Ldexp(1, r.IntN(44)-36)

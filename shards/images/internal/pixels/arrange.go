@@ -1,0 +1,115 @@
+package pixels
+
+import (
+	"encoding/binary"
+	"image"
+)
+
+// Padding says which pixels Pad adds.
+type Padding int
+
+// The padding modes of torchvision and numpy.
+const (
+	Constant  Padding = iota // the fill color
+	Edge                     // a a | a b c | c c
+	Reflect                  // c b | a b c | b a
+	Symmetric                // b a | a b c | c b
+)
+
+// source returns the pixel of a line of n pixels that is repeated at position i.
+func (p Padding) source(i, n int) int {
+	if p == Edge || n == 1 {
+		return min(max(i, 0), n-1)
+	}
+	period, last := 2*n, 2*n-1
+	if p == Reflect {
+		period, last = 2*n-2, 2*n-2
+	}
+	i = (i%period + period) % period
+	return min(i, last-i)
+}
+
+// Pad adds pixels around an image, as torchvision's pad does. A negative number removes pixels
+// first. Except in the mode Constant, some pixels must remain.
+func Pad(dst, src *Image, left, top, right, bottom int, mode Padding, fill Color) {
+	r := image.Rectangle{image.Pt(-left, -top), src.Size().Add(image.Pt(right, bottom))}
+	if mode == Constant {
+		cropWithFill(dst, src, r, fill)
+		return
+	}
+	dst.Reset(r.Dx(), r.Dy())
+	kept := r.Intersect(image.Rectangle{Max: src.Size()})
+	left = max(left, 0)
+	top = max(top, 0)
+	for y := range dst.Height {
+		from := src.Line(kept.Min.Y + mode.source(y-top, kept.Dy()))[4*kept.Min.X : 4*kept.Max.X]
+		line := dst.Line(y)
+		copy(line[4*left:], from)
+		for x := range left {
+			copyPixel(line, x, from, mode.source(x-left, kept.Dx()))
+		}
+		for x := left + kept.Dx(); x < dst.Width; x++ {
+			copyPixel(line, x, from, mode.source(x-left, kept.Dx()))
+		}
+	}
+}
+
+// Crop copies a part of an image. Pixels outside the image are black.
+func Crop(dst, src *Image, r image.Rectangle) { cropWithFill(dst, src, r, Color{}) }
+
+func cropWithFill(dst, src *Image, r image.Rectangle, fill Color) {
+	dst.Reset(r.Dx(), r.Dy())
+	inside := r.Intersect(image.Rectangle{Max: src.Size()})
+	if inside != r {
+		paint(dst.Pix, fill)
+	}
+	for y := inside.Min.Y; y < inside.Max.Y; y++ {
+		copy(dst.Line(y - r.Min.Y)[4*(inside.Min.X-r.Min.X):], src.Line(y)[4*inside.Min.X:4*inside.Max.X])
+	}
+}
+
+// Mirror flips an image left to right.
+func Mirror(m *Image) {
+	for y := range m.Height {
+		reverse(m.Line(y))
+	}
+}
+
+// FlipVertically flips an image top to bottom.
+func FlipVertically(m *Image) {
+	var buffer [1024]byte
+	for y := range m.Height / 2 {
+		upper, lower := m.Line(y), m.Line(m.Height-1-y)
+		for x := 0; x < len(upper); x += len(buffer) {
+			n := copy(buffer[:], upper[x:])
+			copy(upper[x:], lower[x:x+n])
+			copy(lower[x:], buffer[:n])
+		}
+	}
+}
+
+// reverseSlowly is reverse without vector instructions.
+func reverseSlowly(line []byte) {
+	for i, k := 0, len(line)-4; i < k; i, k = i+4, k-4 {
+		left, right := (*[4]byte)(line[i:]), (*[4]byte)(line[k:])
+		*left, *right = *right, *left
+	}
+}
+
+func copyPixel(dst []byte, to int, src []byte, from int) {
+	*(*[4]byte)(dst[4*to:]) = [4]byte(src[4*from:])
+}
+
+// packed returns the 4 bytes of a pixel as a little-endian number.
+func (c Color) packed() uint32 { return uint32(c[0]) | uint32(c[1])<<8 | uint32(c[2])<<16 }
+
+// paint gives all pixels one color.
+func paint(pix []byte, c Color) {
+	if len(pix) == 0 {
+		return
+	}
+	binary.LittleEndian.PutUint32(pix, c.packed())
+	for n := 4; n < len(pix); n *= 2 {
+		copy(pix[n:], pix[:n])
+	}
+}

@@ -1,0 +1,9 @@
+//go:build !amd64
+
+package pixels
+
+// PickChannel copies one channel of a line.
+func PickChannel(dst, line []byte, channel int) { pickChannelSlowly(dst, line, channel) }
+
+// DropAlpha copies the first three channels of a line.
+func DropAlpha(dst, line []byte) { dropAlphaSlowly(dst, line) }
