@@ -14,10 +14,10 @@ import time
 from pathlib import Path
 from typing import Any
 
-from . import contest, drop_in, images, remote, report, store, stored, tables, tokens, user_code
+from . import contest, drop_in, images, remote, report, store, stored, tables, tokens, unchanged, user_code
 from .recipe import Job
 
-MODULES = (images, remote, tokens, tables, user_code, drop_in, stored)
+MODULES = (unchanged, images, remote, tokens, tables, user_code, drop_in, stored)
 RECIPES = {recipe.name: recipe for module in MODULES for recipe in module.RECIPES}
 INCOMPLETE = 3  # the exit status if shardfeed itself has no result in a recipe
 OFFLINE = {
@@ -26,6 +26,7 @@ OFFLINE = {
     "HF_HUB_DISABLE_TELEMETRY": "1",
     "HF_HUB_OFFLINE": "1",
     "LITDATA_DISABLE_VERSION_CHECK": "1",
+    "NO_ALBUMENTATIONS_UPDATE": "1",
 }
 
 

@@ -52,11 +52,13 @@ def spdl_decoder(crop: str, width: int, height: int) -> Callable[[Iterable[bytes
     return decode
 
 
-def dali_batches(size: int, outputs: Callable[[Any], Iterable[Any]]) -> Iterator[Any]:
-    """Yield the batches of a pipeline on the CPU. outputs defines it with DALI's module fn."""
-    from nvidia.dali import Pipeline, fn
+def dali_batches(size: int, outputs: Callable[[Any], Iterable[Any]], conditionals: bool = False) -> Iterator[Any]:
+    """Yield the batches of a pipeline on the CPU. outputs defines it with DALI's module fn. RandAugment needs conditionals."""
+    from nvidia.dali import fn, pipeline_def
 
-    with Pipeline(size, CORES, device_id=None, seed=1) as pipeline:
-        pipeline.set_outputs(*outputs(fn))
+    def graph() -> Any:
+        return tuple(outputs(fn))
+
+    pipeline = pipeline_def(graph, batch_size=size, num_threads=CORES, device_id=None, seed=1, enable_conditionals=conditionals)()
     while True:
         yield pipeline.run()

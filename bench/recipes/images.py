@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import importlib
 import io
+import itertools
 import os
+import tarfile
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +17,7 @@ from PIL import Image
 
 from .adapters import dali_batches, spdl_batches, spdl_decoder
 from .meter import Meter, epochs, steady
-from .photos import BATCH, HEIGHT, MEAN, SIZE, STD, check_center, check_training, listing, photos
+from .photos import BATCH, HEIGHT, MEAN, SIZE, STD, check_center, check_training, listing, photos, png_photos, transform, webp_photos
 from .recipe import CORES, Figure, Job, Recipe, System, Turn, ours, require
 from .store import kept
 
@@ -38,18 +42,30 @@ def training_transform(decoder: str = "torchvision") -> Callable[[bytes], Any]:
     crop, flip = v2.RandomResizedCrop(SIZE), v2.RandomHorizontalFlip()
     mean, std = (255 * torch.tensor(values).view(3, 1, 1) for values in (MEAN, STD))
 
-    def transform(file: bytes) -> Any:
+    def prepare(file: bytes) -> Any:
         if decoder == "Pillow":
             image = v2.functional.pil_to_tensor(crop(Image.open(io.BytesIO(file))))
         else:
             image = crop(decode_jpeg(torch.frombuffer(file, dtype=torch.uint8)))
         return flip(image.contiguous()).float().sub_(mean).div_(std)
 
-    return transform
+    return prepare
 
 
-def train_shardfeed(job: Job) -> Iterator[Turn]:
-    return steady(job, pairs(epochs(training_loader(photos(job)))), BATCH, "images", check_training)
+def train_shardfeed(job: Job, data: Callable[[Job], Path] = photos) -> Iterator[Turn]:
+    return steady(job, pairs(epochs(training_loader(data(job)))), BATCH, "images", check_training)
+
+
+def folder_loader(module: str, folder: Path, work: str, workers: int) -> Any:
+    """Return the DataLoader of a module, as a program that was written for torchvision makes it."""
+    from torchvision.datasets import ImageFolder
+
+    data = ImageFolder(folder, transform(work))
+    return importlib.import_module(module).DataLoader(data, BATCH, work != "evaluation", num_workers=workers, persistent_workers=True)
+
+
+def train_pillow(job: Job, data: Callable[[Job], Path], workers: int) -> Iterator[Turn]:
+    return steady(job, epochs(folder_loader("torch.utils.data", data(job), "training", workers)), BATCH, "images", check_training)
 
 
 def train_torch(job: Job, decoder: str, workers: int) -> Iterator[Turn]:
@@ -60,23 +76,55 @@ def train_torch(job: Job, decoder: str, workers: int) -> Iterator[Turn]:
     return steady(job, epochs(DataLoader(data, BATCH, True, num_workers=workers, persistent_workers=True)), BATCH, "images", check_training)
 
 
-def dali_pairs(job: Job, steps: Callable[[Any, Any], Any]) -> Iterator[Any]:
+def dali_pairs(folder: Path, steps: Callable[[Any, Any], Any], conditionals: bool = False) -> Iterator[Any]:
     def outputs(fn: Any) -> Any:
-        files, labels = fn.readers.file(file_root=str(photos(job)), shuffle_after_epoch=True)
+        files, labels = fn.readers.file(file_root=str(folder), shuffle_after_epoch=True)
         return steps(fn, files), labels
 
-    return ((images.as_tensor(), labels.as_tensor()) for images, labels in dali_batches(BATCH, outputs))
+    return ((images.as_tensor(), labels.as_tensor()) for images, labels in dali_batches(BATCH, outputs, conditionals))
 
 
-def train_dali(job: Job, decodes: str) -> Iterator[Turn]:
+def dali_crops(fn: Any, files: Any, decodes: str) -> Any:
+    """Return random resized crops. decodes is "crop" or "all"."""
+    if decodes == "crop":
+        return fn.resize(fn.decoders.image_random_crop(files), size=(SIZE, SIZE))
+    return fn.random_resized_crop(fn.decoders.image(files), size=(SIZE, SIZE))
+
+
+def dali_normalized(fn: Any, images: Any, **options: Any) -> Any:
+    return fn.crop_mirror_normalize(images, mean=[255 * v for v in MEAN], std=[255 * v for v in STD], **options)
+
+
+def train_dali(job: Job, decodes: str, data: Callable[[Job], Path] = photos) -> Iterator[Turn]:
     def steps(fn: Any, files: Any) -> Any:
-        if decodes == "crop":
-            images = fn.resize(fn.decoders.image_random_crop(files), size=(SIZE, SIZE))
-        else:
-            images = fn.random_resized_crop(fn.decoders.image(files), size=(SIZE, SIZE))
-        return fn.crop_mirror_normalize(images, mean=[255 * v for v in MEAN], std=[255 * v for v in STD], mirror=fn.random.coin_flip())
+        return dali_normalized(fn, dali_crops(fn, files, decodes), mirror=fn.random.coin_flip())
 
-    return steady(job, dali_pairs(job, steps), BATCH, "images", check_training)
+    return steady(job, dali_pairs(data(job), steps), BATCH, "images", check_training)
+
+
+@kept
+def archive(job: Job, folder: Path) -> None:
+    """Write the photos into one tar file, which TurboLoader needs."""
+    with tarfile.open(folder / "photos.tar", "w", format=tarfile.USTAR_FORMAT) as tar:
+        for file, _ in listing(job):
+            tar.add(file, file.name)
+
+
+def turboloader_pairs(job: Job, **options: Any) -> Iterator[Any]:
+    """Yield normalized images and their labels from TurboLoader's fast path, which uses all cores."""
+    import turboloader
+
+    labels = np.array([label for _, label in listing(job)])
+    normalize = turboloader.ImageNetNormalize()
+    loader = turboloader.DataLoader(str(archive(job) / "photos.tar"), BATCH, shuffle=True, transform=normalize, output_format="pytorch", **options)
+    for epoch in itertools.count():
+        loader.set_epoch(epoch)
+        for images, metadata in loader:
+            yield images, labels[metadata["indices"]]
+
+
+def train_turboloader(job: Job, antialias: bool) -> Iterator[Turn]:
+    return steady(job, turboloader_pairs(job, image_size=SIZE, train_aug=True, antialias=antialias), BATCH, "images", check_training)
 
 
 def resize_shardfeed(job: Job) -> Iterator[Turn]:
@@ -91,7 +139,7 @@ def resize_dali(job: Job, decodes: str) -> Iterator[Turn]:
             return fn.resize(fn.decoders.image_crop(files, crop=(HEIGHT, HEIGHT)), size=(SIZE, SIZE))
         return fn.resize_crop_mirror(fn.decoders.image(files), resize_shorter=SIZE, crop=(SIZE, SIZE))
 
-    return steady(job, dali_pairs(job, steps), BATCH, "images", check_center)
+    return steady(job, dali_pairs(photos(job), steps), BATCH, "images", check_center)
 
 
 def shuffled(length: int) -> Iterator[list[int]]:
@@ -153,15 +201,33 @@ def icons_torch(job: Job, workers: int) -> Iterator[Turn]:
     yield first_icons(meter, iter(DataLoader(datasets.ImageFolder(icons(job), transforms.PILToTensor()), BATCH, True, num_workers=workers)))
 
 
+def in_format(name: str, data: Callable[[Job], Path]) -> Recipe:
+    """Return the training recipe for photos in another format. TurboLoader decodes only JPEG."""
+    systems = [
+        ours(partial(train_shardfeed, data=data)),
+        System("DataLoader", "torch", partial(train_pillow, data=data), [{"workers": CORES}]),
+        System("DALI", "nvidia-dali-cuda130", partial(train_dali, data=data), DALI),
+    ]
+    return Recipe(name.lower(), f"{name} to random crop, flip, float32", systems, data)
+
+
 DALI = [{"decodes": "crop"}, {"decodes": "all"}]
+TURBOLOADER = [{"antialias": False}, {"antialias": True}]
 TORCH = [{"decoder": name, "workers": n} for name, n in (("torchvision", CORES), ("torchvision", 2 * CORES), ("Pillow", CORES))]
 RECIPES = [
     Recipe(
         "train",
         "JPEG to random crop, flip, float32",
-        [ours(train_shardfeed), System("DataLoader", "torch", train_torch, TORCH), System("DALI", "nvidia-dali-cuda130", train_dali, DALI)],
+        [
+            ours(train_shardfeed),
+            System("DataLoader", "torch", train_torch, TORCH),
+            System("DALI", "nvidia-dali-cuda130", train_dali, DALI),
+            System("TurboLoader", "turboloader", train_turboloader, TURBOLOADER),
+        ],
         photos,
     ),
+    in_format("PNG", png_photos),
+    in_format("WebP", webp_photos),
     Recipe(
         "resize",
         "JPEG to 224×224 uint8",

@@ -18,6 +18,7 @@ from .store import kept
 
 BATCH, SIZE, WIDTH, HEIGHT, CLASSES = 64, 224, 500, 375, 8
 MEAN, STD = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
+RESIZE, JITTER, HUE = 256, 0.4, 0.1  # the arguments of Resize and ColorJitter
 LOW, RISE = 64, 128
 
 
@@ -28,13 +29,42 @@ def photo(rng: np.random.Generator, label: int) -> Image.Image:
     return Image.fromarray(np.stack([(texture + level).clip(0, 255).astype("uint8") for level in levels], -1))
 
 
+def write_photos(folder: Path, count: int, extension: str, **options: int) -> None:
+    """Write files into a folder for each class. The options are for Pillow's save."""
+    rng = np.random.default_rng(0)
+    for i in range(count):
+        (folder / str(i % CLASSES)).mkdir(exist_ok=True)
+        photo(rng, i % CLASSES).save(folder / str(i % CLASSES) / f"{i:05}.{extension}", None, **options)
+
+
 @kept
 def photos(job: Job, folder: Path) -> None:
-    """Write JPEG files of about 90 KB, near the size in ImageNet, into a folder for each class."""
-    rng = np.random.default_rng(0)
-    for i in range(job.size(4096, 256)):
-        (folder / str(i % CLASSES)).mkdir(exist_ok=True)
-        photo(rng, i % CLASSES).save(folder / str(i % CLASSES) / f"{i:05}.jpg", quality=90)
+    """Write JPEG files of about 90 KB, near the size in ImageNet."""
+    write_photos(folder, job.size(4096, 256), "jpg", quality=90)
+
+
+@kept
+def png_photos(job: Job, folder: Path) -> None:
+    write_photos(folder, job.size(1024, 256), "png")
+
+
+@kept
+def webp_photos(job: Job, folder: Path) -> None:
+    write_photos(folder, job.size(1024, 256), "webp", quality=80)
+
+
+def transform(work: str) -> Any:
+    """Return torchvision's transforms for "training", "augmented" training or "evaluation"."""
+    from torchvision import transforms as t
+
+    crop = [t.RandomResizedCrop(SIZE), t.RandomHorizontalFlip()]
+    finish = [t.ToTensor(), t.Normalize(MEAN, STD)]
+    steps = {
+        "training": [*crop, *finish],
+        "augmented": [*crop, t.RandAugment(), t.ColorJitter(JITTER, JITTER, JITTER, HUE), *finish, t.RandomErasing()],
+        "evaluation": [t.Resize(RESIZE), t.CenterCrop(SIZE), *finish],
+    }
+    return t.Compose(steps[work])
 
 
 def listing(job: Job) -> list[tuple[Path, int]]:
@@ -52,14 +82,14 @@ def pixels(images: Any, normalized: bool) -> Any:
     return values
 
 
-def crops(batches: Iterable[Any], normalized: bool) -> Any:
+def crops(batches: Iterable[Any], normalized: bool, shuffled: bool = True) -> Any:
     """Return the widths (negative if flipped), heights and horizontal centers of the crops, as shares of a photo."""
     found = []
     for images, labels in batches:
         red, green, blue = np.moveaxis((pixels(images, normalized) - LOW) / RISE, -1, 0)
         labels = np.asarray(labels).reshape(-1)
         require(np.array_equal(np.rint(blue.mean((1, 2)) * CLASSES), labels), "the images don't match their labels")
-        require(len(set(labels)) > CLASSES // 2, "the images are not shuffled")
+        require(len(set(labels)) > CLASSES // 2 or not shuffled, "the images are not shuffled")
         along = np.arange(0, SIZE, 4) / SIZE
         width, height = (np.polyfit(along, ramp.T, 1)[0] for ramp in ((red - blue).mean(1), (green - blue).mean(2)))
         found.append([width, height, red.mean((1, 2))])
@@ -72,6 +102,29 @@ def check_training(batches: Iterable[Any]) -> None:
     area, flipped = abs(width) * height, (width < 0).mean()
     require(0.35 < area.mean() < 0.55 and area.std() > 0.15, f"crops cover {area.mean():.2f} ± {area.std():.2f} of a photo")
     require(0.3 < flipped < 0.7, f"{flipped:.0%} of the images are flipped")
+
+
+def check_augmented(batches: Iterable[Any]) -> None:
+    """Check about 256 images for the traces of RandAugment, ColorJitter and RandomErasing, which hide the crop and the class."""
+    erased, warped, recolored = [], [], []
+    for images, labels in batches:
+        images, labels = np.asarray(images), np.asarray(labels).reshape(-1)
+        require(len(set(labels)) > CLASSES // 2, "the images are not shuffled")
+        blue = (pixels(images, True)[..., 2].mean((1, 2)) - LOW) / RISE
+        recolored.append(np.rint(blue * CLASSES) != labels)
+        erased.append((images == 0).all(1).mean((1, 2)) > 0.01)
+        corners = np.stack([images[:, :, y : y + 3, x : x + 3] for y in (0, SIZE - 3) for x in (0, SIZE - 3)], 1)
+        filled = (np.ptp(corners, axis=(3, 4)) == 0) & (corners[..., 0, 0] < -0.5)  # dark, and without texture
+        warped.append(filled.all(2).any(1))
+    require(0.3 < np.mean(erased) < 0.7, f"{np.mean(erased):.0%} of the images have an erased box")
+    require(0.3 < np.mean(warped) < 0.8, f"{np.mean(warped):.0%} of the images are warped")
+    require(np.mean(recolored) > 0.65, f"{np.mean(recolored):.0%} of the images have other colors")
+
+
+def check_evaluation(batches: Iterable[Any]) -> None:
+    side = SIZE / RESIZE
+    found = crops(batches, True, shuffled=False).T
+    require(np.allclose(found, [side * HEIGHT / WIDTH, side, 0.5], atol=0.04), "the crop is not the center of the resized photo")
 
 
 def check_center(batches: Iterable[Any]) -> None:

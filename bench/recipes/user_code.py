@@ -1,4 +1,4 @@
-"""Recipes in which all loaders run the same Dataset and transforms."""
+"""Recipes in which all loaders run the same Dataset, which is written in Python."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from typing import Any
 import numpy as np
 
 from .adapters import spdl_batches
-from .images import pairs, shuffled
+from .images import shuffled
 from .meter import consume, epochs, memory, steady
-from .photos import BATCH, MEAN, SIZE, STD, check_training, photos, pixels
+from .photos import BATCH, SIZE
 from .recipe import CORES, Figure, Job, Recipe, Setting, System, Turn, ours, require
 
 SHAPES = {"small": (784,), "large": (3, SIZE, SIZE)}
@@ -35,42 +35,21 @@ class Ready:
         return self.values[i % 64] * 2, i
 
 
-def transform(crop: bool, augment: bool) -> Any:
-    from torchvision import transforms as t
-
-    steps = [t.RandomResizedCrop(SIZE), t.RandomHorizontalFlip()] if crop else []
-    steps += [t.RandAugment(), t.ColorJitter(0.4, 0.4, 0.4, 0.1)] if augment else []
-    return t.Compose([*steps, t.ToTensor(), t.Normalize(MEAN, STD)])
-
-
 def dataset(job: Job, work: str) -> Any:
-    if work in SHAPES:
-        return Ready(32000 if work == "small" else job.size(3200, 256), SHAPES[work])
-    from torchvision.datasets import ImageFolder
-
-    return ImageFolder(photos(job), transform(True, work == "augment"))
+    return Ready(32000 if work == "small" else job.size(3200, 256), SHAPES[work])
 
 
 def check(work: str, batches: Iterable[Any]) -> None:
-    if work == "imagefolder":
-        return check_training(batches)
     for inputs, labels in batches:
         inputs, labels = np.asarray(inputs), np.asarray(labels)
         require((np.diff(labels) < 0).any(), "the samples are not shuffled")
-        if work == "augment":  # which hides the crop and the class
-            pixels(inputs, True)
-        else:
-            require(inputs.shape == (BATCH, *SHAPES[work]) and (inputs.T == labels % 64 * 2).all(), "the samples are wrong")
+        require(inputs.shape == (BATCH, *SHAPES[work]) and (inputs.T == labels % 64 * 2).all(), "the samples are wrong")
 
 
 def of_shardfeed(job: Job, work: str, workers: int = CORES) -> Iterator[Any]:
     from shardfeed import Loader
 
-    if work != "augment":
-        return epochs(Loader(dataset(job, work), BATCH, num_workers=workers))
-    rest = {"image": transform(False, True)}
-    loader = Loader(photos(job), BATCH, num_workers=workers, image_size=SIZE, image_crop="random", image_flip=True, transform=rest)
-    return pairs(epochs(loader))
+    return epochs(Loader(dataset(job, work), BATCH, num_workers=workers))
 
 
 def of_torch(job: Job, work: str, workers: int) -> Iterator[Any]:
@@ -133,23 +112,20 @@ def footprint(batches: Callable[..., Iterator[Any]], job: Job, **setting: int) -
 
 
 def recipe(work: str, title: str) -> Recipe:
-    cheap = work in SHAPES  # only then can one thread win
-    workers: list[Setting] = [{"workers": n} for n in ((0, CORES) if cheap else (CORES,))]
-    threads: list[Setting] = [{"threads": n} for n in ((1, CORES) if cheap else (CORES,))]
+    workers: list[Setting] = [{"workers": 0}, {"workers": CORES}]
+    threads: list[Setting] = [{"threads": 1}, {"threads": CORES}]
     systems = [
         System("shardfeed", "shardfeed", partial(speed, of_shardfeed, work), workers, "shardfeed"),
         System("DataLoader", "torch", partial(speed, of_torch, work), workers),
         System("Grain", "grain", partial(speed, of_grain, work), workers),
         System("SPDL", "spdl-core", partial(speed, of_spdl, work), [*threads, {"workers": CORES}]),
     ]
-    return Recipe(work, title, systems) if cheap else Recipe(work, title, systems, photos)
+    return Recipe(work, title, systems)
 
 
 RECIPES = [
     recipe("small", "your Dataset of 784 floats"),
     recipe("large", "your Dataset of 3×224×224 floats"),
-    recipe("imagefolder", "your ImageFolder and transforms"),
-    recipe("augment", "JPEG with RandAugment, ColorJitter"),
     Recipe(
         "memory",
         "memory for 3×224×224 floats",
