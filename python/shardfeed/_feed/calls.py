@@ -41,9 +41,13 @@ class Caller(ABC):
         """Return the result of a call that is answered in JSON."""
         return json.loads(self.exchange(request))
 
-    def rows(self, epoch: int, index: int, samples: Sequence[int], warnings: list[str] | None = None) -> bytearray:
-        """Return the rows of a step, for rows.decode. If warnings is a list, it gets them in place of the user."""
-        return self.exchange({"Rows": {"Epoch": epoch, "Index": index, "Samples": samples}}, None if warnings is None else warnings.append)
+    def rows(self, epoch: int, index: int, samples: Sequence[int], warnings: list[str] | None = None, files: Sequence[str] = ()) -> bytearray:
+        """Return the rows of a step, for rows.decode. If warnings is a list, it gets them in place of the user.
+
+        The images of the columns in files may come as rows.Undecoded.
+        """
+        request = {"Rows": {"Epoch": epoch, "Index": index, "Samples": samples}, "Files": list(files)}
+        return self.exchange(request, None if warnings is None else warnings.append)
 
     def resolve(self, samples: Sequence[int]) -> tuple[list[int], list[int] | None]:
         """Return the rows of some samples, which may be buckets, and their sources."""

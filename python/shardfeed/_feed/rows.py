@@ -9,7 +9,7 @@ from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from functools import cache
 from itertools import zip_longest
-from typing import Any, NoReturn
+from typing import Any, NamedTuple, NoReturn
 from zoneinfo import ZoneInfo
 
 import numpy
@@ -21,17 +21,31 @@ from .._options.warning import warn
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
 
+class Undecoded(NamedTuple):
+    """An image that has yet to be decoded and turned upright."""
+
+    file: memoryview
+    rgb: bool  # whether it is converted to RGB, or keeps its own mode
+
+
 def decode(payload: bytearray) -> Sequence[dict[str, Any]]:
     """Return the rows of a payload. Each is made when it is asked for, and owns its memory.
 
     A row with a bad value, such as a damaged image, raises OSError.
     """
-    return _Rows(memoryview(payload))
+    return _Rows(memoryview(payload), _Unpickler)
+
+
+def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
+    """Return the undecoded image that each row has in a column, or None. It makes no other image, and raises no error of a row."""
+    values = [row and row[column] for row in _Rows(memoryview(payload), _Skimmer)]
+    return [value if isinstance(value, Undecoded) else None for value in values]
 
 
 class _Rows(Sequence[dict[str, Any]]):
-    def __init__(self, payload: memoryview) -> None:
+    def __init__(self, payload: memoryview, unpickler: type[_Unpickler]) -> None:
         self._payload = payload
+        self._unpickler = unpickler
         self._rows = range(payload[-8:].cast("q")[0])
         self._offsets = payload[-8 * (len(self._rows) + 2) : -8].cast("q")
 
@@ -42,7 +56,7 @@ class _Rows(Sequence[dict[str, Any]]):
         if isinstance(index, slice):
             return [self[k] for k in self._rows[index]]
         k = self._rows[index]
-        row = _Unpickler(io.BytesIO(self._payload[self._offsets[k] : self._offsets[k + 1]]))
+        row = self._unpickler(io.BytesIO(self._payload[self._offsets[k] : self._offsets[k + 1]]))
         row.payload = self._payload
         return row.load()
 
@@ -57,12 +71,19 @@ class _Unpickler(pickle.Unpickler):
 
     def persistent_load(self, pid: Any) -> Any:
         kind, first, *others = pid
-        if kind in ("pixels", "file", "array"):
+        if kind in ("pixels", "file", "undecoded", "array"):
             first = self.payload[first[0] : first[1]]
         try:
             return _OBJECTS[kind](first, *others)
         except OverflowError:
             raise OSError(f"the {kind} {first} is beyond the range of Python's: choose other columns") from None
+
+
+class _Skimmer(_Unpickler):
+    """Reads None in place of each object but an undecoded image."""
+
+    def persistent_load(self, pid: Any) -> Any:
+        return super().persistent_load(pid) if pid[0] == "undecoded" else None
 
 
 def _error(message: str) -> NoReturn:
@@ -161,6 +182,7 @@ _OBJECTS: dict[str, Callable[..., Any]] = {
     "pixels": lambda data, mode, size: _pillow().Image.frombytes(mode, size, data),
     "array": image_options.array,
     "file": _file,
+    "undecoded": Undecoded,
     "tensor": lambda dtype, data, *shape: numpy.frombuffer(data, dtype).reshape(shape).copy(),
     "floats": lambda stored, values: Floats(values, stored),
     "struct": _struct,

@@ -19,9 +19,11 @@ const maxPixels = 1 << 20
 
 func isJPEG(file []byte) bool { return bytes.HasPrefix(file, []byte("\xff\xd8")) }
 
+func isPNG(file []byte) bool { return bytes.HasPrefix(file, []byte("\x89PNG")) }
+
 // has8Bits reports whether a file is a JPEG, or a PNG with up to 8 bits a channel.
 func has8Bits(file []byte) bool {
-	return isJPEG(file) || bytes.HasPrefix(file, []byte("\x89PNG")) && len(file) > 24 && file[24] <= 8
+	return isJPEG(file) || isPNG(file) && len(file) > 24 && file[24] <= 8
 }
 
 // setDecoders makes the decoders of the columns.
@@ -45,8 +47,14 @@ func (r *Reader) setDecoders() (err error) {
 func (e *encoder) withImages(v []byte, at place) error {
 	e.decoder = e.decoders[at.name]
 	own, named := e.cfg.Images.Columns[at.name]
-	if tag, file, _, _ := value.Next(v); named && tag == value.Bytes {
-		return e.image(file, at.name, isJPEG(file))
+	tag, file, _, _ := value.Next(v)
+	isImage := tag == value.Image || tag == value.Photo || named && tag == value.Bytes
+	if isImage {
+		rgb := tag == value.Photo || isJPEG(file)
+		if slices.Contains(e.files, at.name) {
+			return e.undecoded(file, at.name, rgb)
+		}
+		return e.image(file, at.name, rgb)
 	}
 	if own.Mode == images.Labels && isArray(v) {
 		return e.mask(v)

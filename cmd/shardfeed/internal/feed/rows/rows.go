@@ -81,7 +81,9 @@ func (r *Reader) Stats() pipeline.Stats {
 
 // Rows returns the payload with the rows of a step. A row with a bad value, such as a damaged
 // image, is no error here: it raises one in Python.
-func (r *Reader) Rows(ctx context.Context, step batch.Step) ([]byte, error) {
+//
+// The images of the columns in files come undecoded if possible, for a native transform.
+func (r *Reader) Rows(ctx context.Context, step batch.Step, files ...string) ([]byte, error) {
 	if r.Buckets() != "" {
 		step.Groups = []int{0, len(step.Samples)} // it has rows already
 	}
@@ -90,7 +92,7 @@ func (r *Reader) Rows(ctx context.Context, step batch.Step) ([]byte, error) {
 		return nil, err
 	}
 	defer b.Release()
-	e := encoder{Reader: r, step: step, batch: b}
+	e := encoder{Reader: r, step: step, files: files, batch: b}
 	for i := range r.Columns() {
 		e.columns = append(e.columns, b.Layout.At(b.Slab, i))
 	}
@@ -123,6 +125,7 @@ type encoder struct {
 	pickle
 	payload []byte // the images so far
 	step    batch.Step
+	files   []string // see Rows
 	batch   *batch.Batch
 	columns []batch.Column  // of values
 	decoder images.Decoder  // of the current column

@@ -122,3 +122,32 @@ func TestOptionsWithoutEffect(t *testing.T) {
 		}
 	}
 }
+
+func TestUndecodedImages(t *testing.T) {
+	photo := image.NewGray(image.Rect(0, 0, 40, 30))
+	rand.NewChaCha8([32]byte{}).Read(photo.Pix)
+	dir, file := t.TempDir(), new(bytes.Buffer)
+	must(t, jpeg.Encode(file, photo, nil))
+	must(t, os.WriteFile(filepath.Join(dir, "0.jpg"), file.Bytes(), 0o666))
+	read := func(options pipeline.Images, files ...string) []byte {
+		cfg := pipeline.Config{Options: shards.Options{Cache: t.TempDir()}, Images: options}
+		r, err := Open(t.Context(), pipeline.Files(dir, shards.Options{}), cfg)
+		must(t, err)
+		defer r.Close()
+		payload, err := r.Rows(t.Context(), batch.Step{Samples: []int{0}}, files...)
+		must(t, err)
+		return payload
+	}
+	if !bytes.HasPrefix(read(pipeline.Images{}, "image"), file.Bytes()) {
+		t.Error("without options, the row lacks the file")
+	}
+	crop := pipeline.Images{Height: 8, Width: 6, Crop: "random", Flip: true}
+	ppm := append([]byte("P6\n6 8\n255\n"), read(crop)[:3*6*8]...)
+	if !bytes.HasPrefix(read(crop, "image"), ppm) {
+		t.Error("with a crop, the row lacks its pixels as a PPM file")
+	}
+	gray := pipeline.Images{Mode: "gray"}
+	if !bytes.Equal(read(gray, "image"), read(gray)) {
+		t.Error("an image that isn't RGB has changed")
+	}
+}

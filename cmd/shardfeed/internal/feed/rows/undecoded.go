@@ -1,0 +1,70 @@
+package rows
+
+import (
+	"bytes"
+	"fmt"
+	"regexp"
+	"time"
+
+	"github.com/shardfeed/shardfeed/shards/images"
+)
+
+// undecoded adds an image as a file that Python passes on to an images.Recipe, which must turn it
+// upright. The file decodes to the pixels that image would add. If there is no such file, or the
+// pixels aren't RGB, undecoded adds what image does.
+func (e *encoder) undecoded(file []byte, column string, rgb bool) error {
+	d := e.decoder
+	rgb = rgb || d.Mode == images.RGB
+	size, err := d.Size(file)
+	if err != nil || pillowModes[d.Mode] != "RGB" || d.Planar || d.Type.Size() > 1 {
+		return e.image(file, column, rgb)
+	}
+	asStored := d.Height == 0 && d.Flip == nil
+	byPillow := !rgb || d.Height == 0 && size.X*size.Y > maxPixels
+	switch {
+	case asStored && suitsRecipe(file, rgb) && !(byPillow && mayTurnInPillow(file)):
+		copy(e.attach("undecoded", len(file)), file)
+		e.bool(rgb)
+		e.endObject()
+		return nil
+	case asStored || byPillow:
+		return e.image(file, column, rgb)
+	}
+
+	// The options crop or flip the image first. A PPM file is these pixels after a short header.
+	defer e.addDecoding(time.Now())
+	d.Frame = e.frames.Of(d.Column, file)
+	if d.Height == 0 {
+		d.Width, d.Height = size.X, size.Y
+	}
+	header := fmt.Sprintf("P6\n%d %d\n255\n", d.Width, d.Height)
+	ppm := e.attach("undecoded", len(header)+3*d.Width*d.Height)
+	e.bool(true)
+	e.endObject()
+	return d.Decode(ppm[copy(ppm, header):], file, e.ImageEpoch(e.step), e.sample())
+}
+
+// suitsRecipe returns false for PNG files that a recipe would refuse, such as masks. Python would
+// have to read their rows again. rgb says whether the row has the image as RGB in any case.
+func suitsRecipe(file []byte, rgb bool) bool {
+	const colorType, trueColor = 25, 2
+	if !isPNG(file) {
+		return true
+	}
+	return has8Bits(file) && (rgb || len(file) > colorType && file[colorType] == trueColor)
+}
+
+var xmpTurn = regexp.MustCompile(`tiff:Orientation(="|>)[2-8]`)
+
+// mayTurnInPillow reports whether a file may have an orientation outside its EXIF block: in XMP,
+// or in a text chunk of a PNG file. Only Pillow reads these.
+func mayTurnInPillow(file []byte) bool {
+	if isPNG(file) {
+		for _, keyword := range []string{"XML:com.adobe.xmp", "Raw profile type exif", "Xtexif\x00"} {
+			if bytes.Contains(file, []byte(keyword)) {
+				return true
+			}
+		}
+	}
+	return xmpTurn.Match(file)
+}
