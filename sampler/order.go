@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/sampler/internal/torchrand"
+	"github.com/shardfeed/shardfeed/internal/torchrand"
 )
 
 // Order is the order in which an epoch reads the samples, before it is dealt to

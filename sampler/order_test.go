@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/torchrand"
 	"github.com/shardfeed/shardfeed/sampler"
-	"github.com/shardfeed/shardfeed/sampler/internal/torchrand"
 )
 
 var update = flag.Bool("update", false, "rewrite testdata/golden.txt")

@@ -341,7 +341,7 @@ func checkProposals(t *testing.T, err error, d sampler.Distributed, c sampler.Cu
 }
 
 // testdata/torch.json holds what PyTorch 2.6.0's DistributedSampler yields. It
-// was made with sampler/internal/torchrand/testdata/trim.py.
+// was made with internal/torchrand/testdata/trim.py.
 func TestTorchDistributedSampler(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")

@@ -5,7 +5,7 @@ import (
 	"math"
 	"sort"
 
-	"github.com/shardfeed/shardfeed/sampler/internal/torchrand"
+	"github.com/shardfeed/shardfeed/internal/torchrand"
 )
 
 // Weighted returns an order that draws n samples by weight in each epoch, with

@@ -9,6 +9,7 @@ type MT19937 struct {
 	state [2 * words]uint32 // the previous 624 words, then the current ones
 	block [words]uint32     // the current words, tempered: the output
 	next  int               // index in block of the next word to draw
+	made  int               // number of words computed since seeding
 }
 
 const (
@@ -19,14 +20,24 @@ const (
 // New returns a generator after manual_seed(seed). Only the low 32 bits of the
 // seed matter, as in PyTorch.
 func New(seed uint64) *MT19937 {
-	m := &MT19937{next: words}
+	m := new(MT19937)
+	m.Seed(seed)
+	return m
+}
+
+// Seed resets the generator as manual_seed(seed) does.
+func (m *MT19937) Seed(seed uint64) {
+	m.next = words
+	m.made = 0
 	word := uint32(seed)
 	for j := range words {
 		m.state[words+j] = word
 		word = 1812433253*(word^word>>30) + uint32(j+1)
 	}
-	return m
 }
+
+// Drawn returns the number of words drawn since seeding.
+func (m *MT19937) Drawn() int { return m.made - (words - m.next) }
 
 // Uint32 returns the next word, as PyTorch's random() does.
 func (m *MT19937) Uint32() uint32 { return m.take(1)[0] }
@@ -48,6 +59,7 @@ func (m *MT19937) take(limit int) []uint32 {
 		copy(m.state[:words], m.state[words:])
 		renew(&m.state, &m.block)
 		m.next = 0
+		m.made += words
 	}
 	first := m.next
 	m.next += min(limit, words-first)

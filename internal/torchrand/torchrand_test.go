@@ -107,7 +107,7 @@ func TestPerm(t *testing.T) {
 // algorithm.
 func TestHugePerm(t *testing.T) {
 	if !*huge {
-		t.Skip("takes a minute and 2 GB: run go test -huge ./sampler/internal/torchrand")
+		t.Skip("takes a minute and 2 GB: run go test -huge ./internal/torchrand")
 	}
 	for _, g := range golden.Huge {
 		checkPerm(t, g)
