@@ -1,0 +1,153 @@
+"""Find the ImageFolder and the file behind a row of a Dataset."""
+
+from __future__ import annotations
+
+import bisect
+import os
+import sys
+from collections.abc import Iterator
+from typing import Any
+
+import numpy
+
+from . import originals
+
+_FOLDERS = "torchvision.datasets.folder"
+_DATASETS = "torch.utils.data.dataset"
+# The classes that we follow, each with the class that defines its __getitem__. ImageNet is torchvision's own
+# subclass, and only lists its files differently.
+_READERS = {
+    (_FOLDERS, "ImageFolder"): (_FOLDERS, "DatasetFolder"),
+    ("torchvision.datasets.imagenet", "ImageNet"): (_FOLDERS, "DatasetFolder"),
+    (_DATASETS, "Subset"): (_DATASETS, "Subset"),
+    (_DATASETS, "ConcatDataset"): (_DATASETS, "ConcatDataset"),
+}
+_SEQUENCES = (list, tuple, range, numpy.ndarray)
+_INTEGERS = frozenset((numpy.int32, numpy.int64, numpy.longlong, numpy.uint32, numpy.uint64))
+
+_proven: dict[type, tuple[str, Any, Any]] = {}  # the reader of a class, its __getitem__ and its __getitems__
+
+
+def locate(dataset: Any, row: Any) -> tuple[Any, int] | None:
+    """Return the ImageFolder that has a row, and the row's index in its samples. None means that Python must read the row."""
+    try:
+        while True:
+            index = row if type(row) is int else _index(row)
+            reader = _reader(dataset)
+            if reader == "DatasetFolder":
+                count = len(dataset.samples)
+                return (dataset, index % count) if -count <= index < count and not _refusal_of_folder(dataset) else None
+            if reader == "Subset" and _is_sequence(dataset.indices):
+                dataset, row = dataset.dataset, dataset.indices[index]
+            elif reader == "ConcatDataset":
+                dataset, row = _part(dataset, index)
+            else:
+                return None
+    except (AttributeError, IndexError, TypeError):  # Python's turn raises the program's own error
+        return None
+
+
+def path_of(path: Any) -> bytes | None:
+    """Return a path in the samples of an ImageFolder as another process needs it, or None if it is no path."""
+    try:
+        name = os.fsencode(path)
+        return name if os.path.isabs(name) else os.path.join(os.getcwdb(), name)
+    except (OSError, TypeError, ValueError):
+        return None
+
+
+def leaves(dataset: Any) -> list[Any]:
+    """Return the ImageFolders that locate can find, each once."""
+    found = {id(part): part for part in _parts(dataset) if not _refusal_of_part(part)}
+    return list(found.values())
+
+
+def refusal(dataset: Any) -> str:
+    """Say why Python must read some or all rows of a Dataset, or return ""."""
+    _proven.clear()  # it misses a function whose code was replaced in place
+    return next(filter(None, map(_refusal_of_part, _parts(dataset))), "")
+
+
+def _parts(dataset: Any) -> Iterator[Any]:
+    reader = _reader(dataset)
+    if reader == "Subset" and _is_sequence(dataset.indices):
+        yield from _parts(dataset.dataset)
+    elif reader == "ConcatDataset":
+        for part in dataset.datasets:
+            yield from _parts(part)
+    else:
+        yield dataset
+
+
+def _part(concatenation: Any, index: int) -> tuple[Any, int]:
+    ends = concatenation.cumulative_sizes
+    if index < 0:
+        index += len(concatenation)
+    if index < 0:
+        raise IndexError(index)
+    number = bisect.bisect_right(ends, index)
+    return concatenation.datasets[number], index - ends[number - 1] if number else index
+
+
+def _index(row: Any) -> int:
+    if type(row) in _INTEGERS:
+        return int(row)
+    torch = sys.modules.get("torch")
+    if torch is not None and type(row) is torch.Tensor and row.ndim == 0 and row.dtype in (torch.int64, torch.int32):
+        return int(row)
+    raise TypeError(row)
+
+
+def _is_sequence(values: Any) -> bool:
+    """Report whether indexing runs none of the program's code."""
+    return type(values) in _SEQUENCES or type(values) is getattr(sys.modules.get("torch"), "Tensor", None)
+
+
+def _reader(dataset: Any) -> str:
+    """Return the name of the stock class whose code reads the rows of a Dataset, or ""."""
+    cls = type(dataset)
+    proven = _proven.get(cls)
+    if proven is None or cls.__getitem__ is not proven[1]:
+        proven = _prove(cls)
+    if proven is None:
+        return ""
+    together = getattr(dataset, "__getitems__", None)
+    if together is None:
+        return proven[0] if proven[2] is None else ""
+    return proven[0] if getattr(together, "__self__", None) is dataset and together.__func__ is proven[2] else ""
+
+
+def _prove(cls: Any) -> tuple[str, Any, Any] | None:
+    if (cls.__module__, cls.__qualname__) not in _READERS or not originals.is_defined(cls):
+        return None
+    module, reader = _READERS[cls.__module__, cls.__qualname__]
+    if not originals.is_original(cls.__getitem__, module, reader, "__getitem__"):
+        return None
+    together = getattr(cls, "__getitems__", None)
+    if together is not None and not originals.is_original(together, module, reader, "__getitems__"):
+        return None
+    _proven[cls] = (reader, cls.__getitem__, together)
+    return _proven[cls]
+
+
+def _refusal_of_part(dataset: Any) -> str:
+    cls, reader = type(dataset), _reader(dataset)
+    if reader == "DatasetFolder":
+        return _refusal_of_folder(dataset)
+    if reader == "Subset":
+        return f"the indices of a Subset are a {type(dataset.indices).__name__}"
+    if (cls.__module__, cls.__qualname__) in _READERS:
+        return f"{cls.__name__} is patched"
+    for base in cls.__mro__:
+        if (base.__module__, base.__qualname__) in _READERS:
+            return f"{cls.__module__}.{cls.__qualname__} is a subclass of {base.__name__}"
+    return f"{cls.__module__}.{cls.__qualname__} is not an ImageFolder"
+
+
+def _refusal_of_folder(folder: Any) -> str:
+    module = sys.modules[_FOLDERS]  # stock.changed vouches for its functions
+    if folder.loader is not module.default_loader and folder.loader is not module.pil_loader:
+        return "the ImageFolder has its own loader"
+    if type(folder.samples) not in _SEQUENCES:
+        return f"the samples of the ImageFolder are a {type(folder.samples).__name__}"
+    return ""

@@ -1,0 +1,305 @@
+"""Turn one stock transform into an operation of the Go package augment."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any, Callable, NamedTuple
+
+from . import arguments, originals
+from .arguments import Refusal, integer, interval, number, unsupported
+
+PICTURE, BYTES, FLOATS = "picture", "bytes", "floats"
+# What has become of the info of a Pillow image. UNKNOWN means that it depends on the draws or the file.
+KEPT, DROPPED, UNKNOWN = "kept", "dropped", "unknown"
+
+_POLICY = (
+    "Identity", "ShearX", "ShearY", "TranslateX", "TranslateY", "Rotate", "Brightness", "Color", "Contrast", "Sharpness",
+    "Posterize", "Solarize", "AutoContrast", "Equalize",
+)
+
+
+class State(NamedTuple):
+    """What is known of the image between two transforms."""
+
+    form: str = PICTURE
+    channels: int = 3
+    wrapped: bool = False  # as a tv_tensors.Image
+    least: tuple[int, int] = (1, 1)  # height and width
+    info: str = KEPT
+
+    def with_info(self, info: str) -> State:
+        """Return the state after a step that does this to the info. What was dropped doesn't come back."""
+        return self if info == KEPT or self.info == DROPPED else self._replace(info=info)
+
+
+Op = dict[str, Any]
+Step = tuple[Op, State]
+
+
+def _resampling(transform: Any, v2: bool, state: State) -> str:
+    name = arguments.interpolation(transform.interpolation, v2, state.form == PICTURE)
+    if state.form != PICTURE and name != "nearest" and transform.antialias is not True:
+        raise unsupported("antialias", transform.antialias)
+    return name
+
+
+def _fill(transform: Any, v2: bool, state: State) -> list[int]:
+    value = sys.modules["torchvision.transforms.v2._utils"]._get_fill(transform._fill, _type_of(state)) if v2 else transform.fill
+    return arguments.fill(value, state.channels, state.form == PICTURE)
+
+
+def _type_of(state: State) -> Any:
+    if state.form == PICTURE:
+        return sys.modules["PIL.Image"].Image
+    return sys.modules["torchvision.tv_tensors"].Image if state.wrapped else sys.modules["torch"].Tensor
+
+
+def accepts(transform: Any, state: State) -> bool:
+    """Report whether a transform of v2 works on the image. If not, it passes the image on."""
+    cls = _type_of(state)
+    is_pure_tensor = sys.modules["torchvision.transforms.v2._utils"].is_pure_tensor
+    for accepted in transform._transformed_types:
+        if accepted is is_pure_tensor:
+            if state.form != PICTURE and not state.wrapped:
+                return True
+        elif issubclass(cls, accepted):
+            return True
+    return False
+
+
+def _random_resized_crop(transform: Any, v2: bool, state: State) -> Step:
+    height, width = arguments.size("size", transform.size)
+    op = {
+        "Op": "RandomResizedCrop",
+        "Height": height,
+        "Width": width,
+        "Scale": interval("scale", transform.scale),
+        "Ratio": arguments.ratio(transform, v2),
+        "Interpolation": _resampling(transform, v2, state),
+        "V2": v2,
+    }
+    return op, state._replace(least=(height, width))
+
+
+def _resize(transform: Any, v2: bool, state: State) -> Step:
+    sides = [transform.size] if isinstance(transform.size, int) else arguments.sequence("size", transform.size, 1, 2)
+    op: Op = {"Op": "Resize", "Shorter": 0, "MaxSize": 0, "Height": 0, "Width": 0, "Interpolation": _resampling(transform, v2, state)}
+    if len(sides) == 2:
+        if transform.max_size is not None:
+            raise unsupported("max_size", transform.max_size)
+        op["Height"], op["Width"] = arguments.size("size", sides)
+        return op, state._replace(least=(op["Height"], op["Width"]))
+    shorter = op["Shorter"] = integer("size", sides[0], 1)
+    if transform.max_size is None:
+        return op, state._replace(least=(shorter, shorter))
+    op["MaxSize"] = integer("max_size", transform.max_size, shorter + 1)
+    return op, state._replace(least=(1, 1))
+
+
+def _covers(state: State, height: int, width: int) -> bool:
+    return state.least[0] >= height and state.least[1] >= width
+
+
+def _center_crop(transform: Any, v2: bool, state: State) -> Step:
+    height, width = arguments.size("size", transform.size)
+    info = KEPT if _covers(state, height, width) else UNKNOWN  # padding drops it
+    return {"Op": "CenterCrop", "Height": height, "Width": width}, state.with_info(info)._replace(least=(height, width))
+
+
+def _random_crop(transform: Any, v2: bool, state: State) -> Step:
+    height, width = arguments.size("size", transform.size)
+    padding = arguments.padding(transform.padding)
+    if v2 and transform.padding is not None:
+        left, right, top, bottom = arguments.sequence("padding", transform.padding, 4)
+        padding = [left, top, right, bottom]
+    if transform.padding_mode not in ("constant", "edge", "reflect", "symmetric"):
+        raise unsupported("padding_mode", transform.padding_mode)
+    if not v2 and state.form != PICTURE and not isinstance(transform.fill, (int, float)):
+        raise unsupported("fill", transform.fill)
+    op = {
+        "Op": "RandomCrop",
+        "Height": height,
+        "Width": width,
+        "Padding": padding,
+        "PadIfNeeded": bool(transform.pad_if_needed),
+        "PaddingMode": transform.padding_mode,
+        "Fill": _fill(transform, v2, state),
+        "V2": v2,
+    }
+    may_pad = transform.padding is not None or (transform.pad_if_needed and not _covers(state, height, width))
+    info = DROPPED if any(padding) else UNKNOWN if may_pad else KEPT
+    return op, state.with_info(info)._replace(least=(height, width))
+
+
+def _flip(transform: Any, v2: bool, state: State) -> Step:
+    return {"Op": type(transform).__name__, "P": number("p", transform.p), "V2": v2}, state
+
+
+def _policy(transform: Any, v2: bool, state: State) -> Step:
+    cls = type(transform)
+    if v2:
+        space = transform._AUGMENTATION_SPACE
+        magnitudes = [getattr(function, "__code__", None) for function, _ in space.values()]
+        signed = [name for name, (_, is_signed) in space.items() if is_signed]
+        is_stock = magnitudes == originals.functions(cls.__module__, cls.__name__).get("<lambda>")
+        if not is_stock or tuple(space) != _POLICY or tuple(signed) != _POLICY[1:10]:
+            raise Refusal("its _AUGMENTATION_SPACE is patched")
+    bins = integer("num_magnitude_bins", transform.num_magnitude_bins, 2)
+    op = {
+        "Op": cls.__name__,
+        "Bins": bins,
+        "Interpolation": arguments.interpolation(transform.interpolation, v2, state.form == PICTURE),
+        "Fill": _fill(transform, v2, state),
+        "V2": v2,
+    }
+    if cls.__name__ == "RandAugment":
+        op["Ops"] = integer("num_ops", transform.num_ops)
+        op["Magnitude"] = integer("magnitude", transform.magnitude)
+        if transform.magnitude >= bins:
+            raise unsupported("magnitude", transform.magnitude)
+    return op, state.with_info(UNKNOWN)
+
+
+def _color_jitter(transform: Any, v2: bool, state: State) -> Step:
+    op: Op = {"Op": "ColorJitter", "V2": v2}
+    for name in ("brightness", "contrast", "saturation", "hue"):
+        value = getattr(transform, name)
+        op[name.title()] = None if value is None else interval(name, value)
+    return op, state.with_info(DROPPED if op["Brightness"] or op["Contrast"] else UNKNOWN)
+
+
+def _grayscale(transform: Any, v2: bool, state: State) -> Step:
+    channels = integer("num_output_channels", transform.num_output_channels)
+    if channels not in (1, 3):
+        raise unsupported("num_output_channels", channels)
+    return {"Op": "Grayscale", "Channels": channels}, state.with_info(DROPPED if channels == 3 else UNKNOWN)._replace(channels=channels)
+
+
+def _random_grayscale(transform: Any, v2: bool, state: State) -> Step:
+    return {"Op": "RandomGrayscale", "P": number("p", transform.p), "V2": v2}, state.with_info(UNKNOWN)
+
+
+def _gaussian_blur(transform: Any, v2: bool, state: State) -> Step:
+    width, height = arguments.size("kernel_size", transform.kernel_size)
+    op = {"Op": "GaussianBlur", "KernelWidth": width, "KernelHeight": height, "Sigma": interval("sigma", transform.sigma), "V2": v2}
+    return op, state.with_info(DROPPED)
+
+
+def _random_solarize(transform: Any, v2: bool, state: State) -> Step:
+    return {"Op": "RandomSolarize", "Threshold": number("threshold", transform.threshold), "P": number("p", transform.p), "V2": v2}, state
+
+
+def _needs(state: State, *forms: str) -> None:
+    if state.form not in forms:
+        raise Refusal(f"its input is {_FORM_NAMES[state.form]}")
+
+
+_FORM_NAMES = {PICTURE: "a Pillow image", BYTES: "a tensor of uint8", FLOATS: "a tensor of floats"}
+
+
+def _to_tensor(transform: Any, v2: bool, state: State) -> Step:
+    _needs(state, PICTURE)
+    return {"Op": "ToFloats", "Multiply": False}, state._replace(form=FLOATS, info=DROPPED)
+
+
+def _pil_to_tensor(transform: Any, v2: bool, state: State) -> Step:
+    _needs(state, PICTURE)
+    return {"Op": "ToBytes"}, state._replace(form=BYTES, info=DROPPED)
+
+
+def _to_image(transform: Any, v2: bool, state: State) -> Step:
+    op, state = _pil_to_tensor(transform, v2, state) if state.form == PICTURE else _identity(transform, v2, state)
+    return op, state._replace(wrapped=True)
+
+
+def _to_pure_tensor(transform: Any, v2: bool, state: State) -> Step:
+    return {"Op": "Identity"}, state._replace(wrapped=False)
+
+
+def _conversion(dtype: Any, scale: Any, v2: bool, state: State) -> Step:
+    _needs(state, BYTES, FLOATS)
+    torch = sys.modules["torch"]
+    if dtype is (torch.uint8 if state.form == BYTES else torch.float32):
+        return {"Op": "Identity"}, state
+    if dtype is not torch.float32:
+        raise unsupported("dtype", dtype)
+    if not scale:
+        raise unsupported("scale", scale)
+    return {"Op": "ToFloats", "Multiply": v2}, state._replace(form=FLOATS)
+
+
+def _convert_image_dtype(transform: Any, v2: bool, state: State) -> Step:
+    return _conversion(transform.dtype, True, v2, state)
+
+
+def _to_dtype(transform: Any, v2: bool, state: State) -> Step:
+    dtype = transform.dtype
+    if type(dtype) is dict:
+        dtype = dtype.get(_type_of(state), dtype.get("others"))
+    return _conversion(dtype, transform.scale, v2, state)
+
+
+def _normalize(transform: Any, v2: bool, state: State) -> Step:
+    _needs(state, FLOATS)
+    mean = arguments.per_channel("mean", transform.mean, state.channels)
+    std = arguments.per_channel("std", transform.std, state.channels)
+    if 0 in std:
+        raise unsupported("std", transform.std)
+    return {"Op": "Normalize", "Mean": mean, "Std": std}, state
+
+
+def _random_erasing(transform: Any, v2: bool, state: State) -> Step:
+    _needs(state, BYTES, FLOATS)
+    value = transform.value
+    is_noise = value is None if v2 else isinstance(value, str)
+    if not v2 and isinstance(value, (int, float)):
+        value = [value]
+    values = [] if is_noise else [number("value", part) for part in arguments.sequence("value", value, 1, state.channels)]
+    op = {
+        "Op": "RandomErasing",
+        "P": number("p", transform.p),
+        "Scale": interval("scale", transform.scale),
+        "Ratio": arguments.ratio(transform, v2),
+        "Value": values,
+        "Noise": is_noise,
+        "V2": v2,
+    }
+    return op, state
+
+
+def _rgb(transform: Any, v2: bool, state: State) -> Step:
+    if state.channels != 3:
+        raise Refusal("its input has one channel")
+    return _identity(transform, v2, state)
+
+
+def _identity(transform: Any, v2: bool, state: State) -> Step:
+    return {"Op": "Identity"}, state
+
+
+# By the name of the class, in v1 or v2.
+TRANSLATORS: dict[str, Callable[[Any, bool, State], Step]] = {
+    "CenterCrop": _center_crop,
+    "ColorJitter": _color_jitter,
+    "ConvertImageDtype": _convert_image_dtype,
+    "GaussianBlur": _gaussian_blur,
+    "Grayscale": _grayscale,
+    "Identity": _identity,
+    "Normalize": _normalize,
+    "PILToTensor": _pil_to_tensor,
+    "RGB": _rgb,
+    "RandAugment": _policy,
+    "RandomCrop": _random_crop,
+    "RandomErasing": _random_erasing,
+    "RandomGrayscale": _random_grayscale,
+    "RandomHorizontalFlip": _flip,
+    "RandomResizedCrop": _random_resized_crop,
+    "RandomSolarize": _random_solarize,
+    "RandomVerticalFlip": _flip,
+    "Resize": _resize,
+    "ToDtype": _to_dtype,
+    "ToImage": _to_image,
+    "ToPureTensor": _to_pure_tensor,
+    "ToTensor": _to_tensor,
+    "TrivialAugmentWide": _policy,
+}

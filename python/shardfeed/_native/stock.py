@@ -1,0 +1,187 @@
+"""Find patches and settings of torch, torchvision and Pillow that Go would bypass."""
+
+from __future__ import annotations
+
+import builtins
+import operator
+import sys
+from collections.abc import Iterator
+from types import BuiltinFunctionType, ModuleType
+from typing import Any, NamedTuple
+
+from . import originals
+
+_V2_FUNCTIONS = "torchvision.transforms.v2.functional"
+_PLUGINS = {"JPEG": "PIL.JpegImagePlugin", "PNG": "PIL.PngImagePlugin", "WEBP": "PIL.WebPImagePlugin"}
+# Modules whose functions and classes make a sample. patched checks the classes of transforms.
+_MODULES = (
+    "PIL.Image", "PIL.ImageEnhance", "PIL.ImageFile", "PIL.ImageFilter", "PIL.ImageOps", "PIL.ImageStat", *_PLUGINS.values(),
+    "torchvision.tv_tensors._image", "torchvision.tv_tensors._tv_tensor",
+)
+_TORCH_FUNCTIONS = ("as_tensor", "empty", "exp", "from_numpy", "linspace", "log", "rand", "randint", "randperm", "tensor")
+_TENSOR_METHODS = ("clone", "div", "div_", "item", "mul_", "normal_", "sub", "sub_", "to", "uniform_")
+_MODULE_METHODS = ("_call_impl", "_wrapped_call_impl", "__getattr__")
+# These have no part in a call. We read the attributes that __init__ has left.
+_HARMLESS = frozenset(("__init__", "__repr__", "__str__", "extra_repr", "show", "save", "find_classes", "make_dataset"))
+# The first 16 bytes of ordinary files.
+_PREFIXES = (
+    b"\xff\xd8\xff\xe0\x00\x10JFIF\x00\x01\x01\x00\x00\x01",
+    b"\xff\xd8\xff\xe1\x10\x00Exif\x00\x00II*\x00",
+    *(bytes([0xFF, 0xD8, 0xFF, marker]).ljust(16, b"\x01") for marker in range(0xC0, 0xFF)),
+    b"\x89PNG\r\n\x1a\n\x00\x00\x00\rIHDR",
+    *(b"RIFF\x00\x10\x00\x00WEBPVP8" + kind for kind in (b" ", b"L", b"X")),
+)
+
+
+class _Verdict(NamedTuple):
+    """What was found out about a class. It holds while the class and its bases have the same members."""
+
+    views: list[Any]  # of the members, now
+    copies: list[dict[str, Any]]  # of the members, then
+    names: frozenset[str]  # that an instance must not have
+    patch: str
+
+
+_verdicts: dict[type, _Verdict] = {}
+
+
+def changed() -> str:
+    """Name a patch or a setting that Go would bypass, or return "". It takes some milliseconds."""
+    _verdicts.clear()  # they miss a function whose code was replaced in place
+    return next(_changes(), "")
+
+
+def patched(transform: Any) -> str:
+    """Name a patch of an instance of a library's class, or of the class, or a hook that sees its calls, or return ""."""
+    cls = type(transform)
+    verdict = _verdicts.get(cls)
+    if verdict is None or not _holds(verdict):
+        verdict = _verdicts[cls] = _judge(cls)
+    if verdict.patch:
+        return f"{verdict.patch} is patched"
+    members = vars(transform)
+    if not verdict.names.isdisjoint(members):
+        return f"its {min(verdict.names.intersection(members))} is patched"
+    if "_forward_hooks" not in members:
+        return ""
+    if members["_forward_hooks"] or members["_forward_pre_hooks"]:
+        return "it has a forward hook"
+    module = sys.modules["torch.nn.modules.module"]
+    if module._global_forward_hooks or module._global_forward_pre_hooks:
+        return "a global forward hook is registered"
+    return ""
+
+
+def _holds(verdict: _Verdict) -> bool:
+    try:
+        return all(map(operator.eq, verdict.views, verdict.copies))
+    except (RuntimeError, ValueError):  # a member has become an array
+        return False
+
+
+def _judge(cls: type) -> _Verdict:
+    classes = [each for each in cls.__mro__ if each.__module__ not in ("builtins", "typing")]
+    patches = [f"{each.__name__}.{name}" for each in classes for name in _patches_of(each)]
+    views = [vars(each) for each in classes]
+    return _Verdict(views, [dict(view) for view in views], frozenset(dir(cls)) - _HARMLESS, patches[0] if patches else "")
+
+
+def _patches_of(cls: type) -> list[str]:
+    names = originals.replaced(cls) + originals.overridden(cls)
+    if cls.__module__ != "torch.nn.modules.module":
+        return [name for name in names if name not in _HARMLESS]
+    # torch.compile and frameworks patch other methods of nn.Module.
+    names = [name for name in names if name in _MODULE_METHODS]
+    if not any(vars(cls).get("__call__") is vars(cls).get(name) for name in _MODULE_METHODS):
+        names.append("__call__")
+    return names
+
+
+def _changes() -> Iterator[str]:
+    modules = sys.modules
+    if type(builtins.open) is not BuiltinFunctionType:
+        yield "open is patched"
+    if "torch" in modules:
+        yield from _changes_of_torch(modules["torch"])
+    if "PIL.Image" in modules:
+        yield from _changes_of_plugins(modules["PIL.Image"])
+    if "torchvision" in modules and modules["torchvision"].get_image_backend() != "PIL":
+        yield f"torchvision's image backend is {modules['torchvision'].get_image_backend()}"
+    for name, module in modules.copy().items():
+        has_transforms = name.startswith("torchvision.transforms.") and name != "torchvision.transforms.v2"
+        if module is not None and (has_transforms or name in _MODULES or name == "torchvision.datasets.folder"):
+            yield from (f"{name}.{member} is patched" for member in _patches_in(module, with_classes=name in _MODULES))
+    if f"{_V2_FUNCTIONS}._utils" in modules:
+        yield from _foreign_kernels(modules[f"{_V2_FUNCTIONS}._utils"]._KERNEL_REGISTRY)
+
+
+def _changes_of_torch(torch: Any) -> Iterator[str]:
+    for name in _TORCH_FUNCTIONS:
+        if getattr(torch, name) != getattr(torch._C._VariableFunctions, name):
+            yield f"torch.{name} is patched"
+    for name in _TENSOR_METHODS:
+        if name in vars(torch.Tensor):
+            yield f"torch.Tensor.{name} is patched"
+    if torch.get_default_dtype() != torch.float32:
+        yield f"the default dtype is {torch.get_default_dtype()}"
+    for mode in torch.overrides._get_current_function_mode_stack():
+        if type(mode).__module__ != "torch.utils._device":
+            yield f"the mode {type(mode).__name__} is active"
+        elif mode.device.type != "cpu":
+            yield f"the default device is {mode.device}"
+    if torch._C._len_torch_dispatch_stack():
+        yield "a dispatch mode is active"
+
+
+def _changes_of_plugins(image: Any) -> Iterator[str]:
+    for name, (factory, accept) in list(image.OPEN.items()):
+        if name in _PLUGINS:
+            plugin = sys.modules.get(_PLUGINS[name])
+            is_own = plugin is not None and factory in vars(plugin).values() and accept is plugin._accept
+        else:
+            is_own = getattr(factory, "__module__", "").startswith("PIL.") or not _takes_photos(accept)
+        if not is_own:
+            yield f"Pillow's plug-in {name} may open JPEG, PNG or WebP files"
+    for name in ("jpeg", "zip", "raw"):
+        if name in image.DECODERS:
+            yield f"Pillow's decoder {name} is replaced"
+
+
+def _takes_photos(accept: Any) -> bool:
+    try:
+        return accept is None or any(map(accept, _PREFIXES))
+    except Exception:
+        return True
+
+
+def _patches_in(module: ModuleType, with_classes: bool) -> Iterator[str]:
+    yield from (name for name in originals.replaced(module) if name not in _HARMLESS)
+    defined = originals.functions(module.__name__)
+    for name, value in vars(module).copy().items():
+        if name in defined or not callable(value):
+            continue
+        if not isinstance(value, type):
+            # v2.functional gathers functions of other modules, which must have them under the same name.
+            is_moved = module.__name__ == _V2_FUNCTIONS and getattr(value, "__globals__", {}).get(name) is not value
+            if is_moved or not originals.is_from_library(value):
+                yield name
+        elif with_classes and not originals.is_from_library(value):
+            yield name
+        elif with_classes and value.__module__ == module.__name__ and _has_behaviour(value):
+            yield from (f"{name}.{method}" for method in _patches_of(value))
+
+
+def _has_behaviour(cls: type) -> bool:
+    """Report whether a class is neither an enumeration, a named tuple nor a protocol. Python adds methods to those."""
+    return not (issubclass(cls, tuple) or hasattr(cls, "__members__") or getattr(cls, "_is_protocol", False))
+
+
+def _foreign_kernels(registry: dict[Any, dict[type, Any]]) -> Iterator[str]:
+    for function, kernels in registry.items():
+        for cls, kernel in kernels.items():
+            if cls.__name__ not in ("Image", "Tensor") or not originals.is_from_library(cls):
+                continue
+            if getattr(kernel, "__globals__", {}).get("__name__") == f"{_V2_FUNCTIONS}._utils":
+                kernel = getattr(kernel, "__wrapped__", None)
+            if not originals.is_from_library(kernel):
+                yield f"a kernel is registered for {function.__name__}"

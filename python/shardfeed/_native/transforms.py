@@ -1,0 +1,186 @@
+"""Turn the leading stock transforms of a Compose into operations for Go, and Go's result into the next one's input."""
+
+from __future__ import annotations
+
+import functools
+import sys
+from typing import Any
+
+from . import metadata, operations, originals, stock
+from .arguments import Refusal, number
+from .operations import DROPPED, KEPT, PICTURE, UNKNOWN, Op, State, Step
+
+_V1, _V2, _TORCH = "v1", "v2", "torch"
+_TO_TENSORS = ("PILToTensor", "ToImage", "ToTensor")
+_CONVERSIONS = (*_TO_TENSORS, "ToDtype", "ToPureTensor")
+
+
+class Steps:
+    """A transform as a list of steps, the first of which Go can take."""
+
+    def __init__(self, transforms: list[Any], ops: list[Op], states: list[State], reason: str) -> None:
+        self.transforms = transforms  # the flattened Compose, all of it
+        self.ops = ops  # one for each of the leading transforms that are proven stock
+        self.reason = reason  # names the first transform without an op, and says why; "" if there is none
+        self._states = states  # before each op, and after the last
+        self._shows_info: dict[int, bool] = {}
+
+    def stop(self, n: int) -> int:
+        """Return after how many ops Python can take over, if Go supports n. Usually that is n.
+
+        An unknown transform may read the info of a Pillow image. Some ops keep it or drop it, depending on their draws.
+        """
+        while self._states[n].info == UNKNOWN and self._info_is_seen(n):
+            n -= 1
+        return n
+
+    def value(self, n: int, array: Any, file: Any) -> Any:
+        """Return what Python would have after the first n transforms, given Go's result.
+
+        n is a result of stop. file is a path that isn't bytes, or bytes with the file's content.
+        A Pillow image is a copy. A tensor shares the memory of a writable array.
+        """
+        state = self._states[n]
+        if state.form != PICTURE:
+            tensor = sys.modules["torch"].from_numpy(array if array.flags.writeable else array.copy())
+            return tensor.as_subclass(sys.modules["torchvision.tv_tensors"].Image) if state.wrapped else tensor
+        image = sys.modules["PIL.Image"].frombytes("RGB" if state.channels == 3 else "L", (array.shape[1], array.shape[0]), array)
+        if state.info != DROPPED and self._info_is_seen(n):
+            if state.info != KEPT:
+                raise ValueError(f"Python can't take over after {n} transforms")
+            image.info = metadata.info_of(file)
+        return image
+
+    def _info_is_seen(self, n: int) -> bool:
+        if n not in self._shows_info:
+            self._shows_info[n] = _may_read_info(self.transforms[n:])
+        return self._shows_info[n]
+
+
+def translate(transform: Any) -> Steps:
+    """Return the steps of a transform as it is now. None has no steps."""
+    transforms = [] if transform is None else _flatten([transform])
+    ops: list[Op] = []
+    states = [State()]
+    reason = ""
+    for each in transforms:
+        try:
+            op, state = _step(each, states[-1])
+        except Refusal as refusal:
+            reason = f"{name_of(each)}: {refusal}"
+            break
+        ops.append(op)
+        states.append(state)
+    steps = Steps(transforms, ops, states, reason)
+    n = steps.stop(len(ops))
+    if n < len(ops):
+        why = f"it may drop the image's info, which {name_of(transforms[len(ops)]) if reason else 'the program'} could read"
+        steps.reason = f"{name_of(transforms[n])}: {why}"
+        del ops[n:]
+    return steps
+
+
+def name_of(transform: Any) -> str:
+    """Return the name of a transform's class, or of a function. torchvision's own need no module."""
+    named = transform if hasattr(transform, "__qualname__") else type(transform)
+    if _library(type(transform)):
+        return str(named.__name__)
+    return f"{getattr(named, '__module__', None) or 'builtins'}.{named.__qualname__}"
+
+
+@functools.lru_cache(maxsize=1024)
+def _library(cls: type) -> str:
+    """Return the library whose source defines a class, or ""."""
+    module = cls.__module__
+    if not module.startswith(("torchvision.transforms.", "torch.nn.modules.")) or not originals.is_defined(cls):
+        return ""
+    if module.startswith("torch."):
+        return _TORCH
+    return _V2 if module.startswith("torchvision.transforms.v2.") else _V1
+
+
+def _is_stock(value: Any, *names: str) -> bool:
+    return type(value).__name__ in names and bool(_library(type(value))) and not stock.patched(value)
+
+
+def _members(transforms: Any) -> list[Any]:
+    """Return the transforms in a Compose or RandomApply, or nothing if only Python can list them."""
+    if type(transforms) in (list, tuple) or _is_stock(transforms, "ModuleList", "Sequential"):
+        return list(transforms)
+    return []
+
+
+def _flatten(transforms: list[Any]) -> list[Any]:
+    flat = []
+    for each in transforms:
+        members = []
+        if _is_stock(each, "Compose"):
+            members = _members(each.transforms)
+        elif _is_stock(each, "Sequential"):
+            members = list(each)
+        flat += _flatten(members) if members else [each]
+    return flat
+
+
+def _step(transform: Any, state: State) -> Step:
+    cls = type(transform)
+    library, name = _library(cls), cls.__name__
+    if not library:
+        base = next((base for base in cls.__mro__ if _library(base) in (_V1, _V2)), None)
+        raise Refusal(f"it is a subclass of {base.__name__}" if base else "it is not one of torchvision's transforms")
+    if patch := stock.patched(transform):
+        raise Refusal(patch)
+    if name == "Identity" or (name == "Compose" and library == _V1 and type(transform.transforms) is list):  # which is empty
+        return {"Op": "Identity"}, state
+    translator = _random_apply if name == "RandomApply" else operations.TRANSLATORS.get(name)
+    if translator is None or library == _TORCH:
+        raise Refusal("it has no native version")
+    if library == _V1 and state.wrapped and name != "Normalize":
+        raise Refusal("its input is a tv_tensors.Image, and the type of its result depends on the draws")
+    try:
+        if library == _V2 and not operations.accepts(transform, state):
+            if name not in _CONVERSIONS:
+                raise Refusal("its _transformed_types is patched")
+            return {"Op": "Identity"}, state
+        return translator(transform, library == _V2, state)
+    except (AttributeError, KeyError, OverflowError, TypeError, ValueError) as error:
+        raise Refusal(f"its attributes are not as expected ({error})") from error
+
+
+def _random_apply(transform: Any, v2: bool, state: State) -> Step:
+    members = _members(transform.transforms)
+    if not members:
+        raise Refusal("it has no list of transforms")
+    ops, after = [], state
+    for each in _flatten(members):
+        try:
+            op, after = _step(each, after)
+        except Refusal as refusal:
+            raise Refusal(f"{name_of(each)}: {refusal}") from None
+        ops.append(op)
+    if (after.form, after.channels, after.wrapped) != (state.form, state.channels, state.wrapped):
+        raise Refusal("the type of its result depends on the draws")
+    least = (min(state.least[0], after.least[0]), min(state.least[1], after.least[1]))
+    state = state.with_info(KEPT if after.info == state.info else UNKNOWN)._replace(least=least)
+    return {"Op": "RandomApply", "P": number("p", transform.p), "Then": ops, "V2": v2}, state
+
+
+def _may_read_info(transforms: list[Any]) -> bool:
+    """Report whether code other than torchvision's gets to see the Pillow image that these transforms are given."""
+    for each in transforms:
+        if not _is_blind(each):
+            return True
+        if type(each).__name__ in _TO_TENSORS:
+            return False
+    return True
+
+
+def _is_blind(transform: Any) -> bool:
+    """Report whether a transform runs only torchvision's code, which doesn't look at the info."""
+    name = type(transform).__name__
+    if _library(type(transform)) not in (_V1, _V2) or name == "Lambda" or stock.patched(transform):
+        return False
+    if not hasattr(transform, "transforms"):
+        return True
+    members = _members(transform.transforms)
+    return bool(members) and all(map(_is_blind, members))
