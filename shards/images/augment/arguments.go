@@ -1,0 +1,123 @@
+package augment
+
+import (
+	"fmt"
+	"math"
+
+	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+)
+
+// or returns the value of a field, or its default.
+func or[T any](field *T, byDefault T) T {
+	if field == nil {
+		return byDefault
+	}
+	return *field
+}
+
+// checkWithin returns an error unless a field's value is from low to high.
+func checkWithin[T int | float64](name string, value, low, high T) error {
+	if low <= value && value <= high {
+		return nil
+	}
+	return fmt.Errorf("%s is %v: use %v to %v", name, value, low, high)
+}
+
+func checkProbability(p *float64) error { return checkWithin("P", or(p, 0), 0, 1) }
+
+// happens draws whether something with the probability p happens.
+func happens(c *canvas.Canvas, p float64) bool { return c.Rand.Float32() < float32(p) }
+
+// Limits for arguments that have no natural ones.
+const (
+	tiny = 1e-6
+	huge = 1e6
+	// maxSide limits paddings and the shorter side of a resized image.
+	maxSide = 1 << 16
+)
+
+// Range is the minimum and the maximum of a random number.
+type Range [2]float64
+
+// check returns an error unless r is nil, or ordered and within low and high.
+func (r *Range) check(name string, low, high float64) error {
+	if r == nil || low <= r[0] && r[0] <= r[1] && r[1] <= high {
+		return nil
+	}
+	return fmt.Errorf("%s is %v: use a minimum and a maximum from %v to %v", name, *r, low, high)
+}
+
+// draw returns a uniform number.
+func (r Range) draw(c *canvas.Canvas) float64 {
+	return float64(c.Rand.Uniform(float32(r[0]), float32(r[1])))
+}
+
+// Color is red, green and blue, each from 0 to 255. For an image with one channel, they must be equal.
+type Color [3]int
+
+func (f Color) check(s *state) error {
+	if min(f[0], f[1], f[2]) < 0 || max(f[0], f[1], f[2]) > 255 {
+		return fmt.Errorf("Fill is %v: use values from 0 to 255", f)
+	}
+	if s.Channels == 1 && f != (Color{f[0], f[0], f[0]}) {
+		return fmt.Errorf("Fill is %v, and the image has one channel: use three equal values", f)
+	}
+	return nil
+}
+
+func (f Color) bytes() pixels.Color { return pixels.Color{byte(f[0]), byte(f[1]), byte(f[2])} }
+
+// Interpolation names a filter of Pillow.
+type Interpolation string
+
+// The filters. In a resize, Bilinear and Bicubic antialias.
+const (
+	Nearest  Interpolation = "nearest"
+	Bilinear Interpolation = "bilinear"
+	Bicubic  Interpolation = "bicubic"
+)
+
+func (i Interpolation) check() error {
+	if i != "" && i != Nearest && i != Bilinear && i != Bicubic {
+		return fmt.Errorf("Interpolation is %q: use nearest, bilinear or bicubic", i)
+	}
+	return nil
+}
+
+// or returns the filter, or byDefault if i is empty.
+func (i Interpolation) or(byDefault pixels.Filter) pixels.Filter {
+	switch i {
+	case Nearest:
+		return pixels.Nearest
+	case Bilinear:
+		return pixels.Bilinear
+	case Bicubic:
+		return pixels.Bicubic
+	}
+	return byDefault
+}
+
+// checkChannels returns an error unless values has a finite float32 for each channel, or one for all.
+func checkChannels(name string, values []float64, channels int) error {
+	if len(values) != 1 && len(values) != channels {
+		return fmt.Errorf("%s has %d values, and the image has %d channels: give one for each, or one for all", name, len(values), channels)
+	}
+	for _, v := range values {
+		if !(math.Abs(v) <= math.MaxFloat32) {
+			return fmt.Errorf("%s is %v: use finite numbers", name, values)
+		}
+	}
+	return nil
+}
+
+// byChannel returns the value of each channel.
+func byChannel(values []float64) (each [3]float32) {
+	for i := range each {
+		each[i] = float32(values[i%len(values)])
+	}
+	return each
+}
+
+// round rounds as Python does: halves go to the even neighbor.
+func round(x float64) int { return int(math.RoundToEven(x)) }

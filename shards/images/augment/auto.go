@@ -1,0 +1,219 @@
+package augment
+
+import (
+	"cmp"
+	"image"
+	"math"
+
+	"github.com/shardfeed/shardfeed/internal/torchrand"
+	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+)
+
+// RandAugment applies random changes of one magnitude. It chooses among identity, shear and
+// translation along each axis, rotation, brightness, saturation, contrast, sharpness, posterize,
+// solarize, autocontrast and equalize.
+type RandAugment struct {
+	Ops           *int          // the number of changes, 2 by default
+	Magnitude     *int          // from 0 to Bins-1, 9 by default
+	Bins          *int          // the number of magnitudes, 31 by default
+	Interpolation Interpolation // Nearest by default
+	Fill          Color         // for pixels that come from outside the image
+	V2            bool
+}
+
+const (
+	defaultBins = 31
+	maxBins     = 1 << 14
+	maxChanges  = 1000
+)
+
+func (o RandAugment) check(s *state) error {
+	bins := or(o.Bins, defaultBins)
+	return cmp.Or(
+		s.needPicture(),
+		checkWithin("Ops", or(o.Ops, 2), 0, maxChanges),
+		checkWithin("Bins", bins, 2, maxBins),
+		checkWithin("Magnitude", or(o.Magnitude, 9), 0, bins-1),
+		o.Interpolation.check(),
+		o.Fill.check(s),
+	)
+}
+
+func (o RandAugment) apply(c *canvas.Canvas) error {
+	p := policy{
+		shear: 0.3, degrees: 30, enhance: 0.9, lostBits: 4,
+		shiftX: float32(150. / 331 * float64(c.Size().X)),
+		shiftY: float32(150. / 331 * float64(c.Size().Y)),
+		bins:   or(o.Bins, defaultBins), filter: o.Interpolation.or(pixels.Nearest), fill: o.Fill.bytes(), v2: o.V2,
+	}
+	for range or(o.Ops, 2) {
+		if err := p.apply(c, drawChange(c), or(o.Magnitude, 9)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// TrivialAugmentWide applies one of the changes of [RandAugment], with a random magnitude from a
+// wider range.
+type TrivialAugmentWide struct {
+	Bins          *int          // the number of magnitudes, 31 by default
+	Interpolation Interpolation // Nearest by default
+	Fill          Color         // for pixels that come from outside the image
+	V2            bool
+}
+
+func (o TrivialAugmentWide) check(s *state) error {
+	return cmp.Or(
+		s.needPicture(),
+		checkWithin("Bins", or(o.Bins, defaultBins), 2, maxBins),
+		o.Interpolation.check(),
+		o.Fill.check(s),
+	)
+}
+
+func (o TrivialAugmentWide) apply(c *canvas.Canvas) error {
+	p := policy{
+		shear: 0.99, degrees: 135, enhance: 0.99, lostBits: 6, shiftX: 32, shiftY: 32,
+		bins: or(o.Bins, defaultBins), filter: o.Interpolation.or(pixels.Nearest), fill: o.Fill.bytes(), v2: o.V2,
+	}
+	chosen := drawChange(c)
+	bin := 0
+	if shearX <= chosen && chosen <= solarize {
+		bin = c.Rand.IntN(p.bins)
+	}
+	return p.apply(c, chosen, bin)
+}
+
+// change is one of the choices of RandAugment, in torchvision's order.
+type change int
+
+const (
+	identity change = iota
+	shearX
+	shearY
+	translateX
+	translateY
+	rotate
+	brightness
+	saturation
+	contrast
+	sharpness
+	posterize
+	solarize
+	autoContrast
+	equalize
+	changes // their number
+)
+
+func drawChange(c *canvas.Canvas) change { return change(c.Rand.IntN(int(changes))) }
+
+// policy has the largest magnitude of each change, and the arguments that all changes share.
+type policy struct {
+	shear, shiftX, shiftY, degrees, enhance float32
+	lostBits                                int
+
+	bins   int
+	filter pixels.Filter
+	fill   pixels.Color
+	v2     bool
+}
+
+// apply makes a change with the magnitude of a bin.
+func (p *policy) apply(c *canvas.Canvas, chosen change, bin int) error {
+	switch chosen {
+	case shearX:
+		return p.applyShear(c, p.signed(c, p.shear, bin), 0)
+	case shearY:
+		return p.applyShear(c, 0, p.signed(c, p.shear, bin))
+	case translateX:
+		return p.translate(c, image.Pt(int(p.signed(c, p.shiftX, bin)), 0))
+	case translateY:
+		return p.translate(c, image.Pt(0, int(p.signed(c, p.shiftY, bin))))
+	case rotate:
+		degrees := p.signed(c, p.degrees, bin)
+		return c.Replace(func(dst, src *pixels.Image) { pixels.Rotate(dst, src, degrees, p.filter, p.fill) })
+	case brightness, saturation, contrast, sharpness:
+		return enhance(c, chosen, 1+p.signed(c, p.enhance, bin))
+	case posterize:
+		return c.Change(func(m *pixels.Image) { pixels.Posterize(m, p.bits(bin)) })
+	case solarize:
+		return c.Change(func(m *pixels.Image) { pixels.Solarize(m, p.threshold(bin)) })
+	case autoContrast:
+		return c.Change(pixels.AutoContrast)
+	case equalize:
+		return c.Change(pixels.Equalize)
+	}
+	return nil
+}
+
+// signed returns the magnitude of a bin with a random sign.
+func (p *policy) signed(c *canvas.Canvas, largest float32, bin int) float64 {
+	var negative bool
+	if p.v2 {
+		negative = c.Rand.Float32() <= 0.5
+	} else {
+		negative = c.Rand.IntN(2) == 1
+	}
+	magnitude := float64(torchrand.Linspace(0, largest, p.bins, bin))
+	if negative {
+		return -magnitude
+	}
+	return magnitude
+}
+
+// bits returns the number of bits that posterize keeps.
+func (p *policy) bits(bin int) int {
+	lost := float32(bin) / float32(float64(p.bins-1)/float64(p.lostBits))
+	if p.v2 {
+		return round(float64(8 - lost))
+	}
+	return 8 - round(float64(lost))
+}
+
+// threshold returns the least value that solarize inverts.
+func (p *policy) threshold(bin int) float64 {
+	if p.v2 {
+		return 255 * float64(torchrand.Linspace(1, 0, p.bins, bin))
+	}
+	return float64(torchrand.Linspace(255, 0, p.bins, bin))
+}
+
+func enhance(c *canvas.Canvas, chosen change, factor float64) error {
+	switch chosen {
+	case brightness:
+		return c.Change(func(m *pixels.Image) { pixels.Brightness(m, factor) })
+	case saturation:
+		return c.Change(func(m *pixels.Image) { pixels.Saturation(m, factor) })
+	case contrast:
+		return c.Change(func(m *pixels.Image) { pixels.Contrast(m, factor) })
+	}
+	return c.Replace(func(dst, src *pixels.Image) { pixels.Sharpness(dst, src, factor) })
+}
+
+func (p *policy) translate(c *canvas.Canvas, by image.Point) error {
+	return p.affine(c, [6]float64{1, 0, float64(-by.X), 0, 1, float64(-by.Y)})
+}
+
+// applyShear shears about the top left corner. x or y is 0.
+//
+// torchvision converts the slope to an angle and back, which can change its last bits in float64.
+// They matter only if the slope puts samples exactly on a boundary of Pillow's rounding.
+func (p *policy) applyShear(c *canvas.Canvas, x, y float64) error {
+	slope := math.Abs(x + y)
+	onBoundary := slope != 0 && math.Mod(slope*(1<<12), 1) == 0
+	if p.filter == pixels.Nearest { // Pillow rounds the slope and its half to 16 fractional bits
+		onBoundary = math.Mod(slope*(1<<16), 1) == 0.5 || math.Mod(slope*(1<<15), 1) == 0.5
+	}
+	if onBoundary {
+		if err := c.Doubt("a shear depends on the last bit of tan"); err != nil {
+			return err
+		}
+	}
+	return p.affine(c, [6]float64{1, x, 0, y, 1, 0})
+}
+
+func (p *policy) affine(c *canvas.Canvas, matrix [6]float64) error {
+	return c.Replace(func(dst, src *pixels.Image) { pixels.Affine(dst, src, matrix, p.filter, p.fill) })
+}

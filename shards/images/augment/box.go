@@ -1,0 +1,81 @@
+package augment
+
+import (
+	"image"
+	"math"
+
+	"github.com/shardfeed/shardfeed/internal/torchrand"
+	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
+)
+
+// boxTries is how often RandomResizedCrop and RandomErasing draw a size before they give up.
+const boxTries = 10
+
+// drawSize draws the size of a box: a share of the image's area from scale, and a log-uniform
+// width/height from ratio. It returns false if no try fits.
+//
+// torch computes the ratio with log and exp in float32, whose last bit depends on the processor.
+// drawSize rounds both to the nearest float32, and has a doubt if another rounding gives another box.
+func drawSize(c *canvas.Canvas, scale, ratio Range, fits func(size image.Point) bool) (size image.Point, ok bool, err error) {
+	low := math.Log(float64(float32(ratio[0])))
+	high := math.Log(float64(float32(ratio[1])))
+	for range boxTries {
+		area := float64(c.Size().X*c.Size().Y) * scale.draw(c)
+		x := c.Rand.Float32()
+		exact := math.Exp(float64(torchrand.Between(float32(low), float32(high), x)))
+		size = sizeOf(area, float32(exact))
+		ok = fits(size)
+		for _, r := range possibleRatios(low, high, x) {
+			if other := sizeOf(area, r); other != size && (ok || fits(other)) {
+				err = c.Doubt("the size of a box depends on the last bit of exp or log")
+			}
+		}
+		if ok || err != nil {
+			break
+		}
+	}
+	return size, ok, err
+}
+
+func sizeOf(area float64, ratio float32) image.Point {
+	return image.Pt(round(math.Sqrt(area*float64(ratio))), round(math.Sqrt(area/float64(ratio))))
+}
+
+// possibleRatios returns the least and the largest ratio for the draw x, if log and exp have
+// errors below one unit in the last place.
+func possibleRatios(low, high float64, x float32) [2]float32 {
+	least := float32(math.Inf(1))
+	largest := -least
+	for _, l := range neighbors(low) {
+		for _, h := range neighbors(high) {
+			exponent := torchrand.Between(l, h, x)
+			least = min(least, exponent)
+			largest = max(largest, exponent)
+		}
+	}
+	return [2]float32{neighbors(math.Exp(float64(least)))[0], neighbors(math.Exp(float64(largest)))[1]}
+}
+
+// neighbors returns x rounded down and up to float32.
+func neighbors(x float64) [2]float32 {
+	nearest := float32(x)
+	switch {
+	case float64(nearest) < x:
+		return [2]float32{nearest, math.Nextafter32(nearest, math.MaxFloat32)}
+	case float64(nearest) > x:
+		return [2]float32{math.Nextafter32(nearest, -math.MaxFloat32), nearest}
+	}
+	return [2]float32{nearest, nearest}
+}
+
+// drawPlace draws the top and then the left of a box inside the image.
+func drawPlace(c *canvas.Canvas, size image.Point) image.Rectangle {
+	room := c.Size().Sub(size)
+	top := c.Rand.IntN(room.Y + 1)
+	left := c.Rand.IntN(room.X + 1)
+	return boxAt(image.Pt(left, top), size)
+}
+
+func boxAt(corner, size image.Point) image.Rectangle {
+	return image.Rectangle{Min: corner, Max: corner.Add(size)}
+}

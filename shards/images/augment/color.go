@@ -1,0 +1,138 @@
+package augment
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+)
+
+// ColorJitter changes brightness, contrast, saturation and hue by random amounts, in a random
+// order. It leaves out those that are nil.
+type ColorJitter struct {
+	// Brightness, Contrast and Saturation are factors. torchvision's 0.4 is &Range{0.6, 1.4}.
+	Brightness, Contrast, Saturation *Range
+	// Hue is a shift from -0.5 to 0.5 turns. torchvision's 0.1 is &Range{-0.1, 0.1}.
+	Hue *Range
+	V2  bool
+}
+
+func (o ColorJitter) check(s *state) error {
+	return cmp.Or(
+		s.needPicture(),
+		o.Brightness.check("Brightness", 0, huge),
+		o.Contrast.check("Contrast", 0, huge),
+		o.Saturation.check("Saturation", 0, huge),
+		o.Hue.check("Hue", -0.5, 0.5),
+	)
+}
+
+func (o ColorJitter) apply(c *canvas.Canvas) error {
+	order := [4]int{0, 1, 2, 3}
+	for i := range len(order) - 1 { // torch.randperm
+		j := i + c.Rand.IntN(len(order)-i)
+		order[i], order[j] = order[j], order[i]
+	}
+	ranges := [4]*Range{o.Brightness, o.Contrast, o.Saturation, o.Hue}
+	var amounts [4]float64
+	for i, r := range ranges {
+		if r != nil {
+			amounts[i] = r.draw(c)
+		}
+	}
+	return c.Change(func(m *pixels.Image) {
+		for _, i := range order {
+			if ranges[i] != nil {
+				jitters[i](m, amounts[i])
+			}
+		}
+	})
+}
+
+var jitters = [4]func(*pixels.Image, float64){pixels.Brightness, pixels.Contrast, pixels.Saturation, shiftHue}
+
+func shiftHue(m *pixels.Image, turns float64) { pixels.Hue(m, byte(int(turns*255))) }
+
+// Grayscale makes the image gray.
+type Grayscale struct {
+	Channels *int // 1, the default, or 3
+}
+
+func (o Grayscale) check(s *state) error {
+	s.Channels = or(o.Channels, 1)
+	if s.Channels != 1 && s.Channels != 3 {
+		return fmt.Errorf("Channels is %d: use 1 or 3", s.Channels)
+	}
+	return s.needPicture()
+}
+
+func (o Grayscale) apply(c *canvas.Canvas) error {
+	c.Channels = or(o.Channels, 1)
+	return c.Change(pixels.Grayscale)
+}
+
+// RandomGrayscale makes some images gray. They keep their number of channels.
+type RandomGrayscale struct {
+	P  *float64 // the probability, 0.1 by default
+	V2 bool
+}
+
+func (o RandomGrayscale) check(s *state) error {
+	return cmp.Or(s.needPicture(), checkProbability(o.P))
+}
+
+func (o RandomGrayscale) apply(c *canvas.Canvas) error {
+	if !happens(c, or(o.P, 0.1)) {
+		return nil
+	}
+	return c.Change(pixels.Grayscale)
+}
+
+// RandomSolarize inverts the values that are at least Threshold, in some images.
+type RandomSolarize struct {
+	Threshold float64  // white is 255
+	P         *float64 // the probability, 0.5 by default
+	V2        bool
+}
+
+func (o RandomSolarize) check(s *state) error {
+	if s.Form == Bytes && o.Threshold != float64(byte(o.Threshold)) {
+		return fmt.Errorf("Threshold is %v: for a tensor, use a whole number from 0 to 255", o.Threshold)
+	}
+	return cmp.Or(s.needBytes(), checkWithin("Threshold", o.Threshold, -huge, huge), checkProbability(o.P))
+}
+
+func (o RandomSolarize) apply(c *canvas.Canvas) error {
+	p := or(o.P, 0.5)
+	if o.V2 { // v1 compares in float64
+		p = float64(float32(p))
+	}
+	if float64(c.Rand.Float32()) >= p {
+		return nil
+	}
+	return c.Change(func(m *pixels.Image) { pixels.Solarize(m, o.Threshold) })
+}
+
+// GaussianBlur blurs the image with a random standard deviation.
+type GaussianBlur struct {
+	KernelWidth, KernelHeight int    // odd numbers of pixels
+	Sigma                     *Range // the standard deviation in pixels, 0.1 to 2 by default
+	V2                        bool
+}
+
+func (o GaussianBlur) check(s *state) error {
+	const maxKernel = 1023
+	if o.KernelWidth%2 != 1 || o.KernelHeight%2 != 1 || max(o.KernelWidth, o.KernelHeight) > maxKernel {
+		return fmt.Errorf("KernelWidth is %d and KernelHeight is %d: use odd numbers from 1 to %d", o.KernelWidth, o.KernelHeight, maxKernel)
+	}
+	return cmp.Or(s.needBytes(), o.Sigma.check("Sigma", tiny, huge))
+}
+
+func (o GaussianBlur) apply(c *canvas.Canvas) error {
+	sigma := or(o.Sigma, Range{0.1, 2}).draw(c)
+	if size := c.Size(); o.KernelWidth/2 >= size.X || o.KernelHeight/2 >= size.Y {
+		return fmt.Errorf("GaussianBlur: the image has %d×%d pixels, too few for a kernel of %d×%d: use a smaller kernel", size.X, size.Y, o.KernelWidth, o.KernelHeight)
+	}
+	return c.Replace(func(dst, src *pixels.Image) { pixels.Blur(dst, src, o.KernelWidth, o.KernelHeight, sigma, sigma) })
+}

@@ -1,0 +1,141 @@
+package augment
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"image"
+
+	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+)
+
+// CenterCrop cuts out the middle of the image. It pads a smaller image with black.
+type CenterCrop struct {
+	Height, Width int
+}
+
+func (o CenterCrop) check(s *state) error {
+	if s.Width != 0 && (o.Height > s.Height || o.Width > s.Width) {
+		if err := s.needBytes(); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(s.needMovable(), s.setSize(o.Height, o.Width))
+}
+
+func (o CenterCrop) apply(c *canvas.Canvas) error {
+	size := image.Pt(o.Width, o.Height)
+	room := c.Size().Sub(size)
+	corner := image.Pt(round(float64(max(room.X, 0))/2), round(float64(max(room.Y, 0))/2))
+	c.Crop(boxAt(corner, size).Intersect(image.Rectangle{Max: c.Size()}))
+	missing := size.Sub(c.Size())
+	return pad(c, [4]int{missing.X / 2, missing.Y / 2, (missing.X + 1) / 2, (missing.Y + 1) / 2}, pixels.Constant, Color{})
+}
+
+// PaddingMode says which values a padding has.
+type PaddingMode string
+
+// The modes of numpy.pad.
+const (
+	Constant  PaddingMode = "constant"  // a fill color
+	Edge      PaddingMode = "edge"      // repeats the last pixel
+	Reflect   PaddingMode = "reflect"   // mirrors the image without its last pixel
+	Symmetric PaddingMode = "symmetric" // mirrors the image with its last pixel
+)
+
+var paddings = map[PaddingMode]pixels.Padding{
+	"": pixels.Constant, Constant: pixels.Constant, Edge: pixels.Edge, Reflect: pixels.Reflect, Symmetric: pixels.Symmetric,
+}
+
+// RandomCrop pads the image, and cuts out a box of Height×Width at a random place.
+type RandomCrop struct {
+	Height, Width int
+	Padding       [4]int      // left, top, right and bottom
+	PadIfNeeded   bool        // pads an image that is too small, which is otherwise an error
+	PaddingMode   PaddingMode // Constant by default
+	Fill          Color       // for Constant
+	V2            bool
+}
+
+func (o RandomCrop) check(s *state) error {
+	if _, ok := paddings[o.PaddingMode]; !ok {
+		return fmt.Errorf("PaddingMode is %q: use constant, edge, reflect or symmetric", o.PaddingMode)
+	}
+	for _, n := range o.Padding {
+		if err := checkWithin("Padding", n, 0, maxSide); err != nil {
+			return err
+		}
+	}
+	if o.Padding != [4]int{} || o.PadIfNeeded {
+		if err := cmp.Or(s.needBytes(), o.Fill.check(s)); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(s.needMovable(), s.setSize(o.Height, o.Width))
+}
+
+func (o RandomCrop) apply(c *canvas.Canvas) error {
+	if err := o.pad(c); err != nil {
+		return err
+	}
+	size := image.Pt(o.Width, o.Height)
+	room := c.Size().Sub(size)
+	if room.X < 0 || room.Y < 0 {
+		return fmt.Errorf("RandomCrop: the image has %d×%d pixels, less than the crop's %d×%d: set PadIfNeeded, or resize it first", c.Size().X, c.Size().Y, size.X, size.Y)
+	}
+	// v1 draws both coordinates or none. v2 draws only those that have a choice.
+	both := !o.V2 && room != image.Point{}
+	var corner image.Point
+	if both || room.Y > 0 {
+		corner.Y = c.Rand.IntN(room.Y + 1)
+	}
+	if both || room.X > 0 {
+		corner.X = c.Rand.IntN(room.X + 1)
+	}
+	c.Crop(boxAt(corner, size))
+	return nil
+}
+
+// pad adds Padding, and for PadIfNeeded the missing pixels on both sides.
+func (o RandomCrop) pad(c *canvas.Canvas) error {
+	p := o.Padding
+	var x, y int
+	if o.PadIfNeeded {
+		x = max(0, o.Width-(p[0]+c.Size().X+p[2]))
+		y = max(0, o.Height-(p[1]+c.Size().Y+p[3]))
+	}
+	// v1 pads in three steps, so it mirrors the earlier padding too.
+	steps := [3][4]int{p, {x, 0, x, 0}, {0, y, 0, y}}
+	if o.V2 {
+		steps = [3][4]int{{p[0] + x, p[1] + y, p[2] + x, p[3] + y}}
+	}
+	for _, sides := range steps {
+		if err := pad(c, sides, paddings[o.PaddingMode], o.Fill); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// pad adds pixels on the left, top, right and bottom.
+func pad(c *canvas.Canvas, sides [4]int, mode pixels.Padding, fill Color) error {
+	if sides == [4]int{} {
+		return nil
+	}
+	if c.IsFloat() {
+		return errors.New("the image is smaller than the crop, and floats can't be padded: crop before the conversion to floats")
+	}
+	left, top, right, bottom := sides[0], sides[1], sides[2], sides[3]
+	size := c.Size()
+	if err := canvas.CheckSize(size.Add(image.Pt(left+right, top+bottom))); err != nil {
+		return err
+	}
+	mirrors := mode == pixels.Reflect || mode == pixels.Symmetric
+	if c.Tensor && mirrors && (max(left, right) >= size.X || max(top, bottom) >= size.Y) {
+		if err := c.Doubt("a tensor can be mirrored only once for padding"); err != nil {
+			return err
+		}
+	}
+	return c.Replace(func(dst, src *pixels.Image) { pixels.Pad(dst, src, left, top, right, bottom, mode, fill.bytes()) })
+}

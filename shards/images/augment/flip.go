@@ -1,0 +1,42 @@
+package augment
+
+import (
+	"cmp"
+
+	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+)
+
+// RandomHorizontalFlip mirrors the image left to right.
+type RandomHorizontalFlip struct {
+	P  *float64 // the probability, 0.5 by default
+	V2 bool
+}
+
+func (o RandomHorizontalFlip) check(s *state) error {
+	return cmp.Or(s.needMovable(), checkProbability(o.P))
+}
+
+func (o RandomHorizontalFlip) apply(c *canvas.Canvas) error {
+	if happens(c, or(o.P, 0.5)) {
+		c.Mirror()
+	}
+	return nil
+}
+
+// RandomVerticalFlip mirrors the image top to bottom.
+type RandomVerticalFlip struct {
+	P  *float64 // the probability, 0.5 by default
+	V2 bool
+}
+
+func (o RandomVerticalFlip) check(s *state) error {
+	return cmp.Or(s.needMovable(), checkProbability(o.P))
+}
+
+func (o RandomVerticalFlip) apply(c *canvas.Canvas) error {
+	if !happens(c, or(o.P, 0.5)) {
+		return nil
+	}
+	return c.Change(pixels.FlipVertically)
+}

@@ -1,0 +1,129 @@
+package augment
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+)
+
+// types has the operations by name.
+var types = byName(
+	RandomResizedCrop{}, Resize{}, CenterCrop{}, RandomCrop{}, RandomHorizontalFlip{}, RandomVerticalFlip{},
+	RandAugment{}, TrivialAugmentWide{},
+	ColorJitter{}, Grayscale{}, RandomGrayscale{}, GaussianBlur{}, RandomSolarize{},
+	ToBytes{}, ToFloats{}, Normalize{}, RandomErasing{},
+	RandomApply{}, Identity{},
+)
+
+func byName(ops ...Op) map[string]reflect.Type {
+	named := map[string]reflect.Type{}
+	for _, op := range ops {
+		t := reflect.TypeOf(op)
+		named[t.Name()] = t
+	}
+	return named
+}
+
+// MarshalJSON writes an array of objects. Each has the fields of an operation, and its name in "Op".
+func (l List) MarshalJSON() ([]byte, error) {
+	objects := make([]map[string]any, len(l))
+	for i, op := range l {
+		name, err := nameOf(op)
+		if err != nil {
+			return nil, fmt.Errorf("augment: %w", err)
+		}
+		objects[i] = map[string]any{"Op": name}
+		for field, value := range reflect.ValueOf(op).Fields() {
+			if !value.IsZero() {
+				objects[i][field.Name] = value.Interface()
+			}
+		}
+	}
+	return json.Marshal(objects)
+}
+
+// maxNesting limits the depth of JSON. Each RandomApply adds two levels, and parses them again.
+const maxNesting = 64
+
+// UnmarshalJSON reads what MarshalJSON writes. Unknown operations and fields are errors.
+// [List.Supported] checks the values.
+func (l *List) UnmarshalJSON(data []byte) error {
+	if tooDeep(data) {
+		return fmt.Errorf("augment: the list has more than %d levels of nesting", maxNesting)
+	}
+	var objects []map[string]json.RawMessage
+	if err := json.Unmarshal(data, &objects); err != nil {
+		return fmt.Errorf("augment: %w", err)
+	}
+	var list List
+	for i, fields := range objects {
+		op, err := unmarshalOp(fields)
+		if err != nil {
+			return fmt.Errorf("augment: operation %d: %w", i, err)
+		}
+		list = append(list, op)
+	}
+	*l = list
+	return nil
+}
+
+func tooDeep(data []byte) bool {
+	tokens := json.NewDecoder(bytes.NewReader(data))
+	for depth := 0; depth <= maxNesting; {
+		token, err := tokens.Token()
+		if err != nil {
+			return false
+		}
+		switch token {
+		case json.Delim('['), json.Delim('{'):
+			depth++
+		case json.Delim(']'), json.Delim('}'):
+			depth--
+		}
+	}
+	return true
+}
+
+func unmarshalOp(fields map[string]json.RawMessage) (Op, error) {
+	var name string
+	if json.Unmarshal(fields["Op"], &name) != nil {
+		return nil, errors.New(`it has no name: set "Op" to a string such as "RandAugment"`)
+	}
+	t, ok := types[name]
+	if !ok {
+		return nil, fmt.Errorf("no operation is named %q", name)
+	}
+	delete(fields, "Op")
+	op := reflect.New(t).Elem()
+	for key, data := range fields {
+		field := op.FieldByName(key)
+		if !field.IsValid() {
+			return nil, fmt.Errorf("%s has no field %q", name, key)
+		}
+		if err := unmarshalField(data, field); err != nil {
+			return nil, fmt.Errorf("%s.%s: %w", name, key, err)
+		}
+	}
+	return op.Interface().(Op), nil
+}
+
+// unmarshalField also checks the length of an array, which encoding/json would cut or pad.
+func unmarshalField(data []byte, field reflect.Value) error {
+	if err := json.Unmarshal(data, field.Addr().Interface()); err != nil {
+		return err
+	}
+	array := reflect.Indirect(field)
+	if array.Kind() != reflect.Array {
+		return nil
+	}
+	var items []json.RawMessage
+	if err := json.Unmarshal(data, &items); err != nil {
+		return err
+	}
+	if items != nil && len(items) != array.Len() {
+		return fmt.Errorf("it has %d values: give %d", len(items), array.Len())
+	}
+	return nil
+}

@@ -1,0 +1,113 @@
+package augment
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"image"
+
+	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+)
+
+// RandomResizedCrop cuts out a random box, and resizes it to Height×Width.
+type RandomResizedCrop struct {
+	Height, Width int
+	Scale         *Range        // the box's share of the area, 0.08 to 1 by default
+	Ratio         *Range        // the box's width/height, 3/4 to 4/3 by default
+	Interpolation Interpolation // Bilinear by default
+	V2            bool
+}
+
+func (o RandomResizedCrop) check(s *state) error {
+	return cmp.Or(
+		s.needBytes(),
+		s.setSize(o.Height, o.Width),
+		o.Scale.check("Scale", 0, huge),
+		o.Ratio.check("Ratio", tiny, huge),
+		o.Interpolation.check(),
+	)
+}
+
+func (o RandomResizedCrop) apply(c *canvas.Canvas) error {
+	box, err := o.draw(c)
+	if err != nil {
+		return err
+	}
+	c.Crop(box)
+	return c.Resize(image.Pt(o.Width, o.Height), o.Interpolation.or(pixels.Bilinear))
+}
+
+func (o RandomResizedCrop) draw(c *canvas.Canvas) (image.Rectangle, error) {
+	whole := c.Size()
+	ratio := or(o.Ratio, Range{3. / 4, 4. / 3})
+	size, ok, err := drawSize(c, or(o.Scale, Range{0.08, 1}), ratio, func(size image.Point) bool {
+		return 0 < size.X && size.X <= whole.X && 0 < size.Y && size.Y <= whole.Y
+	})
+	if err != nil {
+		return image.Rectangle{}, err
+	}
+	if ok {
+		return drawPlace(c, size), nil
+	}
+	// Use the largest box in the middle that has an allowed ratio.
+	size = whole
+	switch own := float64(whole.X) / float64(whole.Y); {
+	case own < ratio[0]:
+		size.Y = round(float64(whole.X) / ratio[0])
+	case own > ratio[1]:
+		size.X = round(float64(whole.Y) * ratio[1])
+	}
+	if size.X == 0 || size.Y == 0 {
+		return image.Rectangle{}, fmt.Errorf("RandomResizedCrop: an image of %d×%d pixels has no box with a Ratio in %v", whole.X, whole.Y, ratio)
+	}
+	return boxAt(whole.Sub(size).Div(2), size), nil
+}
+
+// Resize scales the image. Set either Shorter, or Height and Width.
+type Resize struct {
+	Shorter       int // the length of the shorter side. The image keeps its aspect ratio.
+	MaxSize       int // with Shorter, a limit for the longer side. 0 means no limit.
+	Height, Width int
+	Interpolation Interpolation // Bilinear by default
+}
+
+func (o Resize) check(s *state) error {
+	if err := cmp.Or(s.needBytes(), o.Interpolation.check()); err != nil {
+		return err
+	}
+	switch {
+	case o.Shorter == 0 && o.MaxSize == 0:
+		return s.setSize(o.Height, o.Width)
+	case o.Height != 0 || o.Width != 0:
+		return errors.New("set either Shorter and MaxSize, or Height and Width")
+	case o.MaxSize != 0 && o.MaxSize <= o.Shorter:
+		return fmt.Errorf("MaxSize is %d: use more than the %d of Shorter", o.MaxSize, o.Shorter)
+	}
+	if err := checkWithin("Shorter", o.Shorter, 1, maxSide); err != nil || s.Width == 0 {
+		return err
+	}
+	size := o.size(image.Pt(s.Width, s.Height))
+	return s.setSize(size.Y, size.X)
+}
+
+func (o Resize) apply(c *canvas.Canvas) error {
+	return c.Resize(o.size(c.Size()), o.Interpolation.or(pixels.Bilinear))
+}
+
+// size returns the size to which an image is resized.
+func (o Resize) size(from image.Point) image.Point {
+	if o.Shorter == 0 {
+		return image.Pt(o.Width, o.Height)
+	}
+	short := o.Shorter
+	long := short * max(from.X, from.Y) / min(from.X, from.Y)
+	if o.MaxSize != 0 && long > o.MaxSize {
+		short = o.MaxSize * short / long
+		long = o.MaxSize
+	}
+	if from.X <= from.Y {
+		return image.Pt(short, long)
+	}
+	return image.Pt(long, short)
+}

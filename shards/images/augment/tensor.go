@@ -1,0 +1,134 @@
+package augment
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"image"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
+)
+
+// ToBytes converts the image to [Bytes], as PILToTensor and v2.ToImage do.
+type ToBytes struct{}
+
+func (ToBytes) check(s *state) error {
+	err := s.needBytes()
+	s.Form = Bytes
+	return err
+}
+
+func (ToBytes) apply(c *canvas.Canvas) error {
+	c.Tensor = true
+	return nil
+}
+
+// ToFloats converts the image to [Floats] from 0 to 1. It divides by 255, as ToTensor does.
+type ToFloats struct {
+	Multiply bool // multiplies by 1/255 instead, as v2.ToDtype does. The last bit can differ.
+}
+
+func (ToFloats) check(s *state) error {
+	if s.Form == Floats {
+		return errors.New("the image has floats already: leave it out")
+	}
+	s.Form = Floats
+	return nil
+}
+
+func (o ToFloats) apply(c *canvas.Canvas) error {
+	if o.Multiply {
+		c.ToFloats(1./255, 1)
+	} else {
+		c.ToFloats(1, 255)
+	}
+	return nil
+}
+
+// Normalize makes each value (value-Mean)/Std. It follows [ToFloats].
+type Normalize struct {
+	Mean, Std []float64 // a number for each channel, or one for all
+}
+
+func (o Normalize) check(s *state) error {
+	if s.Form != Floats {
+		return errors.New("it runs only on floats: put ToFloats before it")
+	}
+	if slices.ContainsFunc(o.Std, func(v float64) bool { return float32(v) == 0 }) {
+		return fmt.Errorf("Std is %v, and values are divided by it: use numbers other than 0", o.Std)
+	}
+	return cmp.Or(checkChannels("Mean", o.Mean, s.Channels), checkChannels("Std", o.Std, s.Channels))
+}
+
+func (o Normalize) apply(c *canvas.Canvas) error {
+	c.Normalize(byChannel(o.Mean), byChannel(o.Std))
+	return nil
+}
+
+// RandomErasing replaces the values in a random box of some images. It follows [ToBytes] or
+// [ToFloats]. With V2, it also runs on a picture.
+type RandomErasing struct {
+	P     *float64  // the probability, 0.5 by default
+	Scale *Range    // the box's share of the area, 0.02 to 0.33 by default
+	Ratio *Range    // the box's height/width, 0.3 to 3.3 by default
+	Value []float64 // a number for each channel, or one for all, 0 by default
+	Noise bool      // fills the box with standard normal noise instead of Value
+	V2    bool
+}
+
+func (o RandomErasing) check(s *state) error {
+	if s.Form == Picture && !o.V2 {
+		return errors.New("it runs only on a tensor: put ToFloats or ToBytes before it")
+	}
+	s.erased = s.Form == Floats
+	return cmp.Or(checkProbability(o.P), o.Scale.check("Scale", 0, 1), o.Ratio.check("Ratio", tiny, huge), o.checkValue(s))
+}
+
+func (o RandomErasing) checkValue(s *state) error {
+	if o.Noise || len(o.Value) == 0 {
+		return nil
+	}
+	if s.Form != Floats && (slices.Min(o.Value) < 0 || slices.Max(o.Value) > 255) {
+		return fmt.Errorf("Value is %v, and the image has bytes: use 0 to 255", o.Value)
+	}
+	return checkChannels("Value", o.Value, s.Channels)
+}
+
+func (o RandomErasing) apply(c *canvas.Canvas) error {
+	if !happens(c, or(o.P, 0.5)) {
+		return nil
+	}
+	// The ratio is height/width here, so drawSize gives a transposed size.
+	whole := c.Size()
+	transposed, ok, err := drawSize(c, or(o.Scale, Range{0.02, 0.33}), or(o.Ratio, Range{0.3, 3.3}), func(t image.Point) bool {
+		return t.X < whole.Y && t.Y < whole.X
+	})
+	if !ok || err != nil {
+		return err
+	}
+	size := image.Pt(transposed.Y, transposed.X)
+	values, err := o.values(c, size)
+	if err != nil {
+		return err
+	}
+	return c.Erase(canvas.Patch{Box: drawPlace(c, size), Values: values, Noise: o.Noise})
+}
+
+// values returns the values for a box of this size.
+func (o RandomErasing) values(c *canvas.Canvas, size image.Point) ([]float32, error) {
+	if o.Noise {
+		values := c.Values(c.Channels * size.X * size.Y)
+		if !c.Rand.Normal(values) {
+			return values, c.Doubt("torch's generator would keep a normal value for later")
+		}
+		return values, nil
+	}
+	var each [3]float32
+	if len(o.Value) > 0 {
+		each = byChannel(o.Value)
+	}
+	values := c.Values(c.Channels)
+	copy(values, each[:])
+	return values, nil
+}

@@ -1,0 +1,120 @@
+package images
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/images/augment"
+	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+)
+
+// Recipe runs a list of torchvision's transforms on image files. The result is the same as
+// Compose(Ops)(Image.open(file).convert("RGB")) in Python.
+type Recipe struct {
+	Ops augment.List
+	// Upright first turns images as the orientation in their EXIF data says.
+	Upright bool
+	// Strict makes it an error if Python might give another result, or raise an exception. That is
+	// the case for unusual files, and for about 1 of 10,000 random boxes.
+	Strict bool
+	// OnlyRGB refuses files that Pillow opens in another mode than RGB.
+	OnlyRGB bool
+	// MaxPixels is as in [Decoder].
+	MaxPixels int
+}
+
+// Run decodes a file and applies the operations. They draw random numbers as after
+// torch.manual_seed(seed).
+//
+// If they succeed, Run calls alloc once, and writes the image into the memory that it returns.
+// The memory must have Shape.Len bytes, and for floats an address that is a multiple of 4.
+// Run may be called by several goroutines.
+func (r Recipe) Run(file []byte, seed uint64, alloc func(augment.Shape) []byte) (augment.Result, error) {
+	if n, err := r.Ops.Supported(); err != nil {
+		return augment.Result{}, fmt.Errorf("images: operation %d of the recipe: %w", n, err)
+	}
+	s, err := Decoder{Upright: r.Upright, MaxPixels: r.MaxPixels}.open(file)
+	if err != nil {
+		return augment.Result{}, err
+	}
+	if r.OnlyRGB && !s.isRGB() {
+		return augment.Result{}, errors.New("images: the file's mode isn't RGB, and Recipe.OnlyRGB is set")
+	}
+	s.strict = r.Strict
+
+	w := recipeRuns.Get().(*recipeRun)
+	defer w.release()
+	w.source = s
+	c := &w.canvas
+	c.Reset(w, s.turn.size(s.size), seed, r.Strict)
+	if err := r.Ops.Apply(c); err != nil {
+		return augment.Result{}, wrong(err)
+	}
+	m, err := c.Pixels()
+	if err != nil {
+		return augment.Result{}, wrong(err)
+	}
+	shape := augment.Shape{Form: formOf(c), Channels: c.Channels, Height: m.Height, Width: m.Width}
+	dst := alloc(shape)
+	if len(dst) != shape.Len() {
+		return augment.Result{}, fmt.Errorf("images: alloc returned %d bytes, and the image has %d", len(dst), shape.Len())
+	}
+	switch shape.Form {
+	case augment.Picture:
+		pixels.Interleave(dst, m, c.Channels)
+	case augment.Bytes:
+		pixels.Planes(dst, m, c.Channels)
+	case augment.Floats:
+		pixels.Floats(dst, m, c.Channels, c.Tables())
+		erasePlanes(batch.View[float32](batch.Column{Field: batch.Field{Type: batch.Float32}, Data: dst}), shape, c.Patches())
+	}
+	return augment.Result{Shape: shape, Drawn: c.Rand.Drawn()}, nil
+}
+
+func formOf(c *canvas.Canvas) augment.Form {
+	switch {
+	case c.IsFloat():
+		return augment.Floats
+	case c.Tensor:
+		return augment.Bytes
+	}
+	return augment.Picture
+}
+
+// erasePlanes writes patches into an image of floats.
+func erasePlanes(dst []float32, s augment.Shape, patches []canvas.Patch) {
+	for _, p := range patches {
+		for channel := range s.Channels {
+			for y := range p.Box.Dy() {
+				line := dst[(channel*s.Height+p.Box.Min.Y+y)*s.Width:][p.Box.Min.X:p.Box.Max.X]
+				// Doubling the filled part repeats a single value.
+				for n := copy(line, p.Line(channel, y)); n < len(line); n *= 2 {
+					copy(line[n:], line[:n])
+				}
+			}
+		}
+	}
+}
+
+// recipeRun is the memory for one call of Recipe.Run. It is the Scaler of its canvas.
+type recipeRun struct {
+	codec  codec
+	canvas canvas.Canvas
+	source source
+}
+
+var recipeRuns = sync.Pool{New: func() any { return new(recipeRun) }}
+
+func (w *recipeRun) release() {
+	w.source = source{}
+	recipeRuns.Put(w)
+}
+
+func (w *recipeRun) Decode(dst *pixels.Image, r pixels.Resizing) error {
+	return w.codec.decodeResized(dst, w.source, r)
+}
+
+func (w *recipeRun) Resize(dst, src *pixels.Image, r pixels.Resizing) { w.codec.resize(dst, src, r) }
