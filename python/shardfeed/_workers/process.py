@@ -38,8 +38,7 @@ def main(end: socket.socket, lifeline: Any, calls: Calls | None, work: Work, num
             with suppress(Exception):
                 stream.flush()
         channel.send(message, outbox.new_files)
-        while outbox.new_files:
-            os.close(outbox.new_files.pop())
+        outbox.new_files.clear()
 
     with suppress(EOFError, ConnectionError):
         shared = outbox.allocate(16)
@@ -48,7 +47,7 @@ def main(end: socket.socket, lifeline: Any, calls: Calls | None, work: Work, num
         send(outbox.lend(shared))
         failure = None
         try:
-            do = work.start(Seat(number, count, Stacker(outbox.allocate), current, calls))
+            do = work.start(Seat(number, count, Stacker(outbox.allocate), current, calls, lambda: outbox))
         except Exception as error:
             failure = Failure(error, f"the worker_init_fn of worker {number}")
         tasks: deque[tuple[int, Task]] = deque()

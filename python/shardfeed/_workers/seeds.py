@@ -31,21 +31,41 @@ def sample_seed() -> int:
 
 def seeder(*key: object) -> Callable[[int], None]:
     """Return a function that seeds random, numpy and torch from the key and a number."""
-    template = " ".join(map(str, key)).encode() + b" %d"
+    template = _template(key)
     return lambda number: seed_from(template % number)
 
 
+def torch_seeder(*key: object) -> Callable[[int], int]:
+    """Return a function that says which seed seeder gives torch, and seeds nothing."""
+    template = _template(key)
+    return lambda number: torch_seed(template % number)
+
+
+def torch_seed(text: bytes, torch_mask: int = 2**64 - 1) -> int:
+    """Return the seed that seed_from gives torch."""
+    return _derive(text)[1] & torch_mask
+
+
 def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
-    """Seed random, numpy and torch. Resumed runs rely on these seeds, so the derivation must not change."""
+    """Seed random, numpy and torch."""
     global _current
-    # Each generator gets other bits: with one seed, numpy and torch draw the same numbers.
-    for_random, for_torch, for_numpy, _current = _split(blake2b(text, digest_size=24).digest())
+    for_random, for_torch, for_numpy, _current = _derive(text)
     _seed_random(for_random)
     _generator.gauss_next = None
     numpy.random.seed(for_numpy)
     torch = sys.modules.get("torch")
     if torch is not None:  # torch.manual_seed also seeds all GPUs, which is slow
         torch.default_generator.manual_seed(for_torch & torch_mask)
+
+
+def _template(key: tuple[object, ...]) -> bytes:
+    return " ".join(map(str, key)).encode() + b" %d"
+
+
+def _derive(text: bytes) -> tuple[int, ...]:
+    """Return the seeds of random, torch, numpy and sample_seed. Resumed runs rely on them, so they must not change."""
+    # Each generator gets other bits: with one seed, numpy and torch draw the same numbers.
+    return _split(blake2b(text, digest_size=24).digest())
 
 
 class keeping_seeds:

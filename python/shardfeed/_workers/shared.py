@@ -65,6 +65,7 @@ class Outbox(_Files):
     def __init__(self) -> None:
         super().__init__()
         self.new_files: list[int] = []  # descriptors to send with the next message
+        self._descriptors: list[int] = []  # of all files
         self._end = 0  # of the blocks in the last file
         self._batches = self._loans = 0
         self._warm: dict[int, deque[tuple[int, Block]]] = defaultdict(deque)  # by size: since which batch each is free
@@ -81,6 +82,11 @@ class Outbox(_Files):
         buffer = self._buffer(block, block)
         self._fresh[ctypes.addressof(buffer)] = weakref.ref(buffer), block
         return numpy.frombuffer(buffer, numpy.uint8, size)
+
+    def locate(self, array: Any) -> tuple[int, int, int]:
+        """Return the number and the descriptor of the file of an array that was just allocated, and its offset there."""
+        file, offset, _ = self._fresh[array.ctypes.data][1]
+        return file, self._descriptors[file], offset
 
     def pack(self, value: Any) -> tuple[bytes, list[Loan]]:
         """Return the arguments of Inbox.unpack."""
@@ -136,9 +142,36 @@ class Outbox(_Files):
             os.ftruncate(file, max(size, 2 * last, 1 << 26))
             self._maps.append(mmap.mmap(file, 0))
             self.new_files.append(file)
+            self._descriptors.append(file)
             self._end = 0
         self._end += size
         return len(self._maps) - 1, self._end - size, size
+
+
+class OwnMemory(Outbox):
+    """Memory for a process that uses its batches itself, and has a Go process fill them. The batches may outlive it."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        weakref.finalize(self, _release, os.getpid(), self._descriptors, self._maps, self._leases).atexit = False
+
+    def allocate(self, size: int) -> Any:
+        """Return an array of bytes."""
+        self._end_batch()
+        return super().allocate(size)
+
+
+def _release(owner: int, descriptors: list[int], maps: list[mmap.mmap], leases: Leases) -> None:
+    for descriptor in descriptors:
+        os.close(descriptor)
+    if owner == os.getpid():
+        leases.ended()
+        _free_unused(maps, leases.labels())
+
+
+def _free_unused(maps: list[mmap.mmap], used: list[Block]) -> None:
+    for number, memory in enumerate(maps):
+        free_pages(memory, [(offset, size) for file, offset, size in used if file == number])
 
 
 class Inbox(_Files):
@@ -180,6 +213,4 @@ class Inbox(_Files):
         """Free the blocks that aren't in use, once the worker has ended. A kept array would else keep all that are in its file."""
         self._closed = True
         self._leases.ended()
-        used = [block for _, block in self._leases.labels()]
-        for number, memory in enumerate(self._maps):
-            free_pages(memory, [(offset, size) for file, offset, size in used if file == number])
+        _free_unused(self._maps, [block for _, block in self._leases.labels()])

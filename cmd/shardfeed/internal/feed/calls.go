@@ -10,6 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
+var errUnknownCall = errors.New("feed: unknown call: the Python package may have another version than the command")
+
 // caller is a socket for calls.
 type caller struct {
 	socket *net.UnixConn
@@ -45,13 +47,17 @@ func (c caller) fail(f Failure) {
 
 func (c caller) warn(text string) { c.send(warningAnswer, []byte(text)) }
 
-func (c caller) send(kind int64, data []byte) {
-	message := net.Buffers{encode(nil, kind, int64(len(data))), data}
+func (c caller) send(kind int64, parts ...[]byte) {
+	size := 0
+	for _, part := range parts {
+		size += len(part)
+	}
+	message := append(net.Buffers{encode(nil, kind, int64(size))}, parts...)
 	_, _ = message.WriteTo(c.socket) // if Python has gone, the next read says so
 }
 
 // answerCalls passes each call to answer, until Python closes the socket or ctx ends.
-func (c caller) answerCalls(ctx context.Context, answer func(Call)) {
+func answerCalls[C any](ctx context.Context, c caller, answer func(C)) {
 	defer c.socket.Close()
 	defer context.AfterFunc(ctx, func() { c.socket.Close() })()
 	for {
@@ -59,7 +65,7 @@ func (c caller) answerCalls(ctx context.Context, answer func(Call)) {
 		if c.calls.Decode(&text) != nil {
 			return
 		}
-		var call Call
+		var call C
 		if err := json.Unmarshal(text, &call); err != nil {
 			c.fail(new(Request).failure(refusal{err}))
 			continue
@@ -111,7 +117,7 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	case c.Rows != nil && s.rows != nil:
 		return s.rows.Rows(ctx, *c.Rows)
 	}
-	return nil, errors.New("feed: unknown call: the Python package may have another version than the command")
+	return nil, errUnknownCall
 }
 
 // stats returns the result of Call.Stats, with times in seconds.

@@ -71,7 +71,7 @@ func Serve(socket int, show Show) (err error) {
 		if s.pipeline == nil && !s.greet(ctx, c, show) {
 			return c.socket.Close()
 		}
-		s.running.Go(func() { c.answerCalls(ctx, func(call Call) { s.answerCall(ctx, c, call) }) })
+		s.running.Go(func() { answerCalls(ctx, c, func(call Call) { s.answerCall(ctx, c, call) }) })
 	}
 	return nil
 }

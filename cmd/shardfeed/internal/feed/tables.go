@@ -56,7 +56,7 @@ func ServeTables(socket, parent int, show Show) error {
 			t := ts.add(ctx, m.values[1])
 			ts.running.Go(func() { t.serve(c, show) })
 		} else {
-			ts.running.Go(func() { c.answerCalls(ctx, func(call Call) { ts.answer(c, call) }) })
+			ts.running.Go(func() { answerCalls(ctx, c, func(call Call) { ts.answer(c, call) }) })
 		}
 	}
 	return nil
