@@ -2,19 +2,20 @@ package images
 
 import (
 	"image"
-	"strings"
 	"sync"
 
 	"github.com/shardfeed/shardfeed/shards/images/internal/baseline"
+	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
 )
 
 // codec decodes images. It reuses its memory.
 type codec struct {
 	scaler
 	fast  baseline.Decoder
+	png   fastpng.Decoder
 	sums  []uint64 // chroma samples of a line
 	line  []uint64 // the YCbCr pixels of a line
-	pix   []byte   // the pixels from libjpeg-turbo
+	pix   []byte   // the pixels from libjpeg-turbo or libwebp
 	small []byte   // the scaled image before it is turned
 }
 
@@ -51,10 +52,10 @@ func (c *codec) decode(dst []byte, s source, part image.Rectangle, to target) er
 	return nil
 }
 
-// pixels decodes a file, smaller by the factor reduced, or else by 1. It returns that factor. read is
-// valid inside used, and its alpha only if that is asked for. m may be nil for a JPEG file.
+// pixels decodes a file, smaller by the factor reduced, or else by 1. It returns that factor. m and read
+// are valid inside used, and their alpha only if that is asked for. m may be nil for a JPEG file.
 func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) (m image.Image, read readLine, factor int, err error) {
-	if s.strict && !s.asPillow() {
+	if s.strict && (reduced > 1 || !s.isPlain()) {
 		return nil, nil, 1, ErrNotAsPillow
 	}
 	if s.format == jpegFormat && c.fast.Decode(s.file, used, reduced) {
@@ -62,15 +63,27 @@ func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) 
 	}
 	if s.turbo != nil {
 		read, err = c.decodeTurbo(s, reduced)
-		return nil, read, reduced, err
+		return nil, read, reduced, s.doubt(err)
 	}
-	if s.strict && s.format == jpegFormat {
+	switch s.format {
+	case pngFormat:
+		m = c.fastPNG(s.file, used)
+	case webpFormat:
+		m = c.fastWebP(s, used, alpha)
+	}
+	if m != nil {
+		read, err = c.lines(m)
+		return m, read, 1, err
+	}
+	// Go's decoder for JPEG rounds differently than Pillow's. Its decoder for WebP differs for
+	// damaged files, which no checksum reveals.
+	if s.strict && (s.format == jpegFormat || s.format == webpFormat) {
 		return nil, nil, 1, ErrNotAsPillow
 	}
 	if m, err = s.format.decode(s.file); err != nil {
-		return nil, nil, 1, err
+		return nil, nil, 1, s.doubt(err)
 	}
-	if read, err = c.lines(m); err == nil && alpha && strings.HasSuffix(s.magic, "WEBP") {
+	if read, err = c.lines(m); err == nil && alpha && s.format == webpFormat {
 		read, err = webpAlpha(s.file, read)
 	}
 	return m, read, 1, err

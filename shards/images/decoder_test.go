@@ -41,19 +41,24 @@ func withoutTurbo(tb testing.TB) {
 	findTurbo = func() (*turbo, error) { return nil, errors.New("not for this test") }
 }
 
-// both runs a test with libjpeg-turbo, if it is installed, and with the standard
-// library.
+// withoutLibraries hides libjpeg-turbo, libdeflate and libwebp.
+func withoutLibraries(tb testing.TB) {
+	withoutTurbo(tb)
+	deflate, webp := findDeflate, findWebP
+	tb.Cleanup(func() { findDeflate, findWebP = deflate, webp })
+	findDeflate = func() (*libdeflate, error) { return nil, errors.New("not for this test") }
+	findWebP = func() (*libwebp, error) { return nil, errors.New("not for this test") }
+}
+
+// both runs a test with the libraries that are installed, and without any.
 func both(t *testing.T, test func(*testing.T)) {
-	t.Run("libjpeg-turbo", func(t *testing.T) {
-		if _, err := Library(); err != nil {
-			t.Skip(err)
-		}
-		test(t)
-	})
+	t.Run("libraries", test)
 	t.Run("standard", func(t *testing.T) {
-		withoutTurbo(t)
-		if name, err := Library(); name != "" || err == nil {
-			t.Errorf("Library returns %q, %v", name, err)
+		withoutLibraries(t)
+		for _, library := range []func() (string, error){Library, PNGLibrary, WebPLibrary} {
+			if name, err := library(); name != "" || err == nil {
+				t.Errorf("found the library %q, %v", name, err)
+			}
 		}
 		test(t)
 	})

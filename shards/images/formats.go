@@ -2,6 +2,7 @@ package images
 
 import (
 	"bytes"
+	"encoding/binary"
 	"image"
 	"image/jpeg"
 	"image/png"
@@ -9,6 +10,8 @@ import (
 	"math"
 
 	"golang.org/x/image/bmp"
+
+	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
 )
 
 // A format is a kind of image file.
@@ -24,27 +27,53 @@ type format struct {
 	// upright is whether images are turned even if Decoder.Upright isn't set. Pillow
 	// does that when it opens TIFF files.
 	upright bool
+	// rgb reports whether Pillow gives a file the mode "RGB". If rgb is nil, no file has that mode.
+	rgb func(file []byte) bool
+	// plain reports whether Pillow reads all but the compressed pixels of a file as we do, and
+	// without an error. If plain is nil, that is sure for no file.
+	plain func(file []byte) bool
 }
 
 var (
-	// A block of 8×8 pixels takes at least a bit.
-	jpegFormat = &format{"\xff\xd8", reading(jpeg.DecodeConfig), reading(jpeg.Decode), 8 * 64, jpegEXIF, false}
+	jpegFormat = &format{
+		magic: "\xff\xd8", header: reading(jpeg.DecodeConfig), decode: reading(jpeg.Decode),
+		dense: 8 * 64, // a block of 8×8 pixels takes at least a bit
+		exif:  jpegEXIF, rgb: jpegIsRGB, plain: plainJPEG,
+	}
+	pngFormat = &format{
+		magic: fastpng.Signature, header: reading(png.DecodeConfig), decode: reading(png.Decode),
+		dense: 8 * 1032, // pixels have at least a bit, and deflate makes at most 1032 bytes of one
+		exif:  pngEXIF, rgb: pngIsRGB, plain: plainPNG,
+	}
+	webpFormat = &format{
+		magic: "RIFF????WEBP", header: webpHeader, decode: decodeWebP, dense: math.MaxInt,
+		exif: webpEXIF, rgb: webpIsRGB, plain: plainWebP,
+	}
 
 	formats = []*format{
 		jpegFormat,
-		// Pixels have at least a bit, and deflate makes at most 1032 bytes of one.
-		{"\x89PNG\r\n\x1a\n", reading(png.DecodeConfig), reading(png.Decode), 8 * 1032, pngEXIF, false},
-		{"RIFF????WEBP", webpHeader, decodeWebP, math.MaxInt, webpEXIF, false},
+		pngFormat,
+		webpFormat,
 		// A code of LZW has more than a byte, and stands for at most 4096 pixels.
-		{"GIF8", gifHeader, decodeGIF, 4096, nil, false},
-		{"BM", reading(bmp.DecodeConfig), reading(bmp.Decode), 8, nil, false},
-		{"II*\x00", tiffHeader, decodeTIFF, math.MaxInt, tiffEXIF, true},
-		{"MM\x00*", tiffHeader, decodeTIFF, math.MaxInt, tiffEXIF, true},
-		{"P4", netpbmHeader, decodeBitmap, 8, nil, false},
-		{"P5", netpbmHeader, decodeNetpbm, 1, nil, false},
-		{"P6", netpbmHeader, decodeNetpbm, 1, nil, false},
+		{magic: "GIF8", header: gifHeader, decode: decodeGIF, dense: 4096},
+		{magic: "BM", header: reading(bmp.DecodeConfig), decode: reading(bmp.Decode), dense: 8, rgb: bmpIsRGB},
+		{magic: "II*\x00", header: tiffHeader, decode: decodeTIFF, dense: math.MaxInt, exif: tiffEXIF, upright: true, rgb: tiffIsRGB},
+		{magic: "MM\x00*", header: tiffHeader, decode: decodeTIFF, dense: math.MaxInt, exif: tiffEXIF, upright: true, rgb: tiffIsRGB},
+		{magic: "P4", header: netpbmHeader, decode: decodeBitmap, dense: 8},
+		{magic: "P5", header: netpbmHeader, decode: decodeNetpbm, dense: 1},
+		{magic: "P6", header: netpbmHeader, decode: decodeNetpbm, dense: 1, rgb: func([]byte) bool { return true }, plain: plainPPM},
 	}
 )
+
+// bmpIsRGB reports whether a BMP file has neither a palette nor a mask for alpha.
+func bmpIsRGB(file []byte) bool {
+	const bits, compression, alphaMask = 28, 30, 66 // offsets
+	const bitFields = 3
+	if len(file) <= compression || file[bits] <= 8 {
+		return false
+	}
+	return file[compression] != bitFields || len(file) >= alphaMask+4 && binary.LittleEndian.Uint32(file[alphaMask:]) == 0
+}
 
 // matches reports whether a file has the format.
 func (f *format) matches(file []byte) bool {

@@ -1,6 +1,7 @@
 package images
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"image"
@@ -38,6 +39,12 @@ func splitNetpbm(file []byte) (numbers [3]int, pixels []byte, err error) {
 func netpbmHeader(file []byte) (image.Config, error) {
 	n, _, err := splitNetpbm(file)
 	return image.Config{Width: n[0], Height: n[1]}, err
+}
+
+// plainPPM reports whether a file has 8 bits a channel, and a header as Pillow writes it.
+func plainPPM(file []byte) bool {
+	n, _, err := splitNetpbm(file)
+	return err == nil && bytes.HasPrefix(file, fmt.Appendf(nil, "P6\n%d %d\n255\n", n[0], n[1]))
 }
 
 // decodeBitmap decodes a PBM file, in which a set bit is black.

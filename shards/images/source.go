@@ -1,8 +1,6 @@
 package images
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"image"
@@ -44,25 +42,5 @@ func open(file []byte) (s source, err error) {
 	return s, err
 }
 
-// scans returns the number of scans in a JPEG file. It skips other segments, which can
-// contain previews, and stops at the end of the image, because cameras append
-// videos.
-func scans(file []byte) (n int) {
-	const startOfScan, endOfImage = 0xda, 0xd9
-	for {
-		i := bytes.IndexByte(file, 0xff)
-		if i < 0 || i+4 > len(file) {
-			return n
-		}
-		file = file[i+1:]
-		switch marker := file[0]; {
-		case marker == endOfImage:
-			return n
-		case marker < 0xc0 || marker == 0xff || 0xd0 <= marker && marker < endOfImage:
-			continue // pixels, padding, or a marker without a segment
-		case marker == startOfScan:
-			n++
-		}
-		file = file[min(1+int(binary.BigEndian.Uint16(file[1:])), len(file)):]
-	}
-}
+// isRGB reports whether Image.open gives the file the mode "RGB" in Pillow.
+func (s source) isRGB() bool { return s.rgb != nil && s.rgb(s.file) }

@@ -2,23 +2,25 @@ package images
 
 import (
 	"errors"
-	"image/color"
-	"strings"
+	"fmt"
 )
 
-// ErrNotAsPillow means that Pillow may give other pixels for a file, or an error or a warning.
+// ErrNotAsPillow means that Pillow may give other pixels for a file, or an error.
 var ErrNotAsPillow = errors.New("only Pillow can tell what it makes of this file")
 
-// asPillow reports whether Pillow treats the file as we do, if its pixels are not damaged.
-func (s source) asPillow() bool {
-	return s.format == jpegFormat || strings.Contains(s.magic, "PNG") || strings.HasSuffix(s.magic, "WEBP")
+// pillowPixels is the default of Image.MAX_IMAGE_PIXELS. Pillow warns about larger images.
+const pillowPixels = 1 << 30 / 4 / 3
+
+// isPlain reports whether Pillow gives the same pixels as we do, provided that our decoder finds no
+// damage in the compressed pixels. Any doubt makes it false, because Pillow can then take the file.
+func (s source) isPlain() bool {
+	return s.plain != nil && s.size.X*s.size.Y <= pillowPixels && s.plain(s.file)
 }
 
-// isRGB reports whether Image.open gives the file the mode "RGB" in Pillow.
-func (s source) isRGB() bool {
-	if strings.HasSuffix(s.magic, "WEBP") {
-		return splitWebP(s.file).alpha == nil
+// doubt marks the error of a strict source, because Pillow decodes some damaged files.
+func (s source) doubt(err error) error {
+	if err == nil || !s.strict || errors.Is(err, ErrNotAsPillow) {
+		return err
 	}
-	c, err := s.header(s.file)
-	return err == nil && (c.ColorModel == color.YCbCrModel || c.ColorModel == color.RGBAModel)
+	return fmt.Errorf("%w: %w", ErrNotAsPillow, err)
 }

@@ -43,6 +43,15 @@ func tiffTag(file []byte, tag uint16) uint16 {
 // tiffEXIF returns the file itself, because EXIF data is a TIFF file.
 func tiffEXIF(file []byte) []byte { return file }
 
+// tiffIsRGB reports whether a file has three colors and no alpha.
+func tiffIsRGB(file []byte) bool {
+	const rgb, ycbcr = 2, 6
+	if photometric := tiffTag(file, tagPhotometric); photometric != rgb && photometric != ycbcr {
+		return false
+	}
+	return tiffTag(file, tagSamples) == 3
+}
+
 // Tags of TIFF files.
 const (
 	tagBits        = 258 // of a value

@@ -3,18 +3,12 @@
 package images
 
 import (
-	"cmp"
 	"errors"
-	"fmt"
 	"image"
 	"io"
-	"os"
-	"path/filepath"
-	"runtime"
 	"unsafe"
 
 	"github.com/ebitengine/purego"
-	"golang.org/x/sys/unix"
 )
 
 // Constants of turbojpeg.h. Versions 2 and 3 of the library have the same.
@@ -25,46 +19,24 @@ const (
 	spaceYCCK  = 4  // TJCS_YCCK
 )
 
-// libraries returns the names under which libjpeg-turbo may be found. The one of the
-// system comes first, since the system updates it. A wheel for Python has another
-// beside the program.
-func libraries() []string {
-	names := []string{"libturbojpeg.so.0"}
-	if runtime.GOOS == "darwin" {
-		names = []string{"libturbojpeg.dylib", "/opt/homebrew/opt/jpeg-turbo/lib/libturbojpeg.dylib", "/usr/local/opt/jpeg-turbo/lib/libturbojpeg.dylib"}
-	}
-	if program, err := os.Executable(); err == nil {
-		names = append(names, filepath.Join(filepath.Dir(program), names[0]))
-	}
-	return names
+var turboLibrary = library{
+	name:    "libjpeg-turbo",
+	linux:   "libturbojpeg.so.0",
+	darwin:  "libturbojpeg.dylib",
+	formula: "jpeg-turbo",
+	install: "libturbojpeg0 (Debian), libturbojpeg (Ubuntu), turbojpeg (Fedora), libjpeg-turbo (Arch) or jpeg-turbo (Homebrew)",
 }
 
-func loadTurbo() (t *turbo, err error) {
-	var first error // about the library of the system
-	for _, name := range libraries() {
-		if t, err = openTurbo(name); err == nil {
-			return t, nil
-		}
-		first = cmp.Or(first, err)
-	}
-	return nil, fmt.Errorf("can't load libjpeg-turbo: %w: install libturbojpeg0 (Debian), libturbojpeg (Ubuntu), turbojpeg (Fedora), libjpeg-turbo (Arch) or jpeg-turbo (Homebrew)", first)
-}
-
-func openTurbo(name string) (*turbo, error) {
-	lib, err := purego.Dlopen(name, purego.RTLD_NOW|purego.RTLD_LOCAL)
+func loadTurbo() (*turbo, error) {
+	var create, destroy, readHeader, decompress, errorCode, errorText uintptr
+	name, err := turboLibrary.load(functions{
+		"tjInitDecompress": &create, "tjDestroy": &destroy, "tjDecompressHeader3": &readHeader,
+		"tjDecompress2": &decompress, "tjGetErrorCode": &errorCode, "tjGetErrorStr2": &errorText,
+	})
 	if err != nil {
 		return nil, err
 	}
-	var create, destroy, readHeader, decompress, errorCode, errorText uintptr
-	for function, address := range map[string]*uintptr{
-		"tjInitDecompress": &create, "tjDestroy": &destroy, "tjDecompressHeader3": &readHeader,
-		"tjDecompress2": &decompress, "tjGetErrorCode": &errorCode, "tjGetErrorStr2": &errorText,
-	} {
-		if *address, err = purego.Dlsym(lib, function); err != nil {
-			return nil, fmt.Errorf("%s is older than version 2: %w", name, err)
-		}
-	}
-	t := &turbo{name: fileOf(create, name)}
+	t := &turbo{name: name}
 	var message func(uintptr) string
 	purego.RegisterFunc(&message, errorText)
 
@@ -110,21 +82,4 @@ func openTurbo(name string) (*turbo, error) {
 		})
 	}
 	return t, nil
-}
-
-// fileOf returns the path of the library that has a function, or name if the system
-// can't tell.
-func fileOf(function uintptr, name string) string {
-	dladdr, err := purego.Dlsym(purego.RTLD_DEFAULT, "dladdr")
-	if err != nil {
-		return name
-	}
-	var info struct { // Dl_info
-		file    *byte
-		_, _, _ uintptr
-	}
-	if found, _, _ := purego.SyscallN(dladdr, function, uintptr(unsafe.Pointer(&info))); int32(found) == 0 || info.file == nil {
-		return name
-	}
-	return unix.BytePtrToString(info.file)
 }

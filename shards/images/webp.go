@@ -19,16 +19,25 @@ type webp struct {
 	place    image.Rectangle // of the image, on the canvas
 	lossless bool
 	opaque   bool // the header says that there is no alpha
+	animated bool
 	data     []byte
 	alpha    []byte // of a lossy image
 	exif     []byte
+	// chunk is the chunk of data with its header and padding, or nil if it is cut short.
+	// withAlpha has the same end, but begins with the chunk of alpha.
+	chunk, withAlpha []byte
 }
 
-const hasAlpha = 0x10 // a flag of the header
+// Flags of the header.
+const (
+	isAnimated = 0x02
+	hasAlpha   = 0x10
+)
 
 // splitWebP finds the parts of a file.
 func splitWebP(file []byte) (w webp) {
 	number := func(b []byte) int { return int(b[0]) | int(b[1])<<8 | int(b[2])<<16 }
+	var fromAlpha []byte
 	for chunks := file[12:]; len(chunks) >= 8; {
 		kind, data := string(chunks[:4]), chunks[8:]
 		if kind == "ANMF" && len(data) >= 16 && w.data == nil {
@@ -38,18 +47,26 @@ func splitWebP(file []byte) (w webp) {
 		}
 		size := uint64(binary.LittleEndian.Uint32(chunks[4:]))
 		data = data[:min(size, uint64(len(data)))]
+		end := min(8+size+size%2, uint64(len(chunks)))
 		switch {
 		case kind == "VP8X" && len(data) >= 10:
 			w.opaque = data[0]&hasAlpha == 0
+			w.animated = data[0]&isAnimated != 0
 			w.canvas = image.Pt(number(data[4:])+1, number(data[7:])+1)
 		case (kind == "VP8 " || kind == "VP8L") && w.data == nil:
 			w.lossless, w.data = kind == "VP8L", data
+			if uint64(len(data)) == size {
+				w.chunk = chunks[:end]
+			}
+			if fromAlpha != nil {
+				w.withAlpha = fromAlpha[:len(fromAlpha)-len(chunks[end:])]
+			}
 		case kind == "ALPH" && w.data == nil:
-			w.alpha = data
+			w.alpha, fromAlpha = data, chunks
 		case kind == "EXIF":
 			w.exif = bytes.TrimPrefix(data, []byte(exifPrefix))
 		}
-		chunks = chunks[min(8+size+size%2, uint64(len(chunks))):]
+		chunks = chunks[end:]
 	}
 	return w
 }
@@ -93,6 +110,19 @@ func webpHeader(file []byte) (image.Config, error) {
 }
 
 func webpEXIF(file []byte) []byte { return splitWebP(file).exif }
+
+// webpIsRGB reports whether libwebp finds no alpha in the headers of a file.
+func webpIsRGB(file []byte) bool {
+	w := splitWebP(file)
+	extended := w.canvas != image.Point{}
+	switch {
+	case w.animated:
+		return w.opaque
+	case w.lossless:
+		return len(w.data) > 4 && w.data[4]&0x10 == 0 // the bit after the size
+	}
+	return !extended || w.opaque && w.alpha == nil
+}
 
 // lossyWebP is an image whose YCbCr values are those of video.
 type lossyWebP struct{ *image.YCbCr }

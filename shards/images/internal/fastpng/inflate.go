@@ -1,0 +1,27 @@
+package fastpng
+
+import (
+	"bytes"
+	"io"
+
+	"github.com/klauspost/compress/zlib"
+)
+
+// An Inflater decompresses src into dst. It reports whether src is exactly one intact zlib stream
+// of len(dst) bytes. Neither slice is empty.
+type Inflater func(dst, src []byte) bool
+
+// Inflate is an Inflater in pure Go.
+func Inflate(dst, src []byte) bool {
+	compressed := bytes.NewReader(src)
+	r, err := zlib.NewReader(compressed)
+	if err != nil {
+		return false
+	}
+
+	if _, err := io.ReadFull(r, dst); err != nil {
+		return false
+	}
+	n, err := r.Read(make([]byte, 1))
+	return n == 0 && err == io.EOF && compressed.Len() == 0
+}

@@ -1,0 +1,60 @@
+package fastpng
+
+// The filter types. Each predicts a byte from the pixels to its left, above it, or both.
+const (
+	none = iota
+	sub
+	up
+	average
+	paeth
+)
+
+// slack is the number of bytes after a row that vector instructions may read or overwrite.
+const slack = 32
+
+// unfilterSlowly is unfilter without vector instructions.
+func unfilterSlowly(dst, src, above []byte, filter byte, step int) {
+	src, above = src[:len(dst)], above[:len(dst)]
+	switch filter {
+	case none:
+		copy(dst, src)
+	case sub:
+		copy(dst, src[:step])
+		for i := step; i < len(dst); i++ {
+			dst[i] = src[i] + dst[i-step]
+		}
+	case up:
+		for i := range dst {
+			dst[i] = src[i] + above[i]
+		}
+	case average:
+		for i := range step {
+			dst[i] = src[i] + above[i]/2
+		}
+		for i := step; i < len(dst); i++ {
+			dst[i] = src[i] + byte((int(dst[i-step])+int(above[i]))/2)
+		}
+	case paeth:
+		for i := range step {
+			dst[i] = src[i] + above[i]
+		}
+		for i := step; i < len(dst); i++ {
+			dst[i] = src[i] + byte(predict(int(dst[i-step]), int(above[i]), int(above[i-step])))
+		}
+	}
+}
+
+// predict is the Paeth predictor: it returns the argument that is nearest to left+above-corner.
+// This form has no absolute values and compiles without branches.
+func predict(left, above, corner int) int {
+	threshold := 3*corner - above - left
+	low, high := min(left, above), max(left, above)
+	nearest := low
+	if high > threshold {
+		nearest = corner
+	}
+	if threshold <= low {
+		nearest = high
+	}
+	return nearest
+}

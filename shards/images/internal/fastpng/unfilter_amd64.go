@@ -1,0 +1,36 @@
+package fastpng
+
+import "golang.org/x/sys/cpu"
+
+// unfilter reverses the filter of the row src. A pixel has step bytes, and the row has at least one
+// pixel. The three slices must have room for slack.
+func unfilter(dst, src, above []byte, filter byte, step int) {
+	if !cpu.X86.HasAVX2 || filter == none {
+		unfilterSlowly(dst, src, above, filter, step)
+		return
+	}
+	n := len(dst)
+	dst, src, above = dst[:n+slack], src[:n+slack], above[:n+slack]
+	switch filter {
+	case sub:
+		subAVX2(&dst[0], &src[0], n, step)
+	case up:
+		upAVX2(&dst[0], &src[0], &above[0], n)
+	case average:
+		averageAVX2(&dst[0], &src[0], &above[0], n, step)
+	case paeth:
+		paethAVX2(&dst[0], &src[0], &above[0], n, step)
+	}
+}
+
+//go:noescape
+func subAVX2(dst, src *byte, n, step int)
+
+//go:noescape
+func upAVX2(dst, src, above *byte, n int)
+
+//go:noescape
+func averageAVX2(dst, src, above *byte, n, step int)
+
+//go:noescape
+func paethAVX2(dst, src, above *byte, n, step int)

@@ -1,0 +1,98 @@
+#include "textflag.h"
+
+// A pixel depends on the one to its left, so all filters but "up" compute one pixel at a time, with a
+// lane for each channel. They store 4 bytes. If a pixel has fewer, the next one overwrites the rest.
+
+// func subAVX2(dst, src *byte, n, step int)
+TEXT ·subAVX2(SB), NOSPLIT, $0-32
+	MOVQ  dst+0(FP), DI
+	MOVQ  src+8(FP), SI
+	MOVQ  n+16(FP), CX
+	MOVQ  step+24(FP), DX
+	XORQ  AX, AX
+	VPXOR X0, X0, X0
+
+pixel:
+	VPADDB (SI)(AX*1), X0, X0
+	VMOVD  X0, (DI)(AX*1)
+	ADDQ   DX, AX
+	CMPQ   AX, CX
+	JLT    pixel
+	RET
+
+// func upAVX2(dst, src, above *byte, n int)
+TEXT ·upAVX2(SB), NOSPLIT, $0-32
+	MOVQ dst+0(FP), DI
+	MOVQ src+8(FP), SI
+	MOVQ above+16(FP), BX
+	MOVQ n+24(FP), CX
+	XORQ AX, AX
+
+bytes:
+	VMOVDQU (SI)(AX*1), Y0
+	VPADDB  (BX)(AX*1), Y0, Y0
+	VMOVDQU Y0, (DI)(AX*1)
+	ADDQ    $32, AX
+	CMPQ    AX, CX
+	JLT     bytes
+	VZEROUPPER
+	RET
+
+// VPAVGB rounds up, and the filter rounds down. So the loop works on complements.
+//
+// func averageAVX2(dst, src, above *byte, n, step int)
+TEXT ·averageAVX2(SB), NOSPLIT, $0-40
+	MOVQ     dst+0(FP), DI
+	MOVQ     src+8(FP), SI
+	MOVQ     above+16(FP), BX
+	MOVQ     n+24(FP), CX
+	MOVQ     step+32(FP), DX
+	XORQ     AX, AX
+	VPCMPEQB X3, X3, X3
+	VMOVDQA  X3, X0          // the complement of the left pixel
+
+pixel:
+	VPXOR  (BX)(AX*1), X3, X1
+	VPAVGB X1, X0, X0
+	VPSUBB (SI)(AX*1), X0, X0
+	VPXOR  X3, X0, X2
+	VMOVD  X2, (DI)(AX*1)
+	ADDQ   DX, AX
+	CMPQ   AX, CX
+	JLT    pixel
+	RET
+
+// The lanes have 16 bits. The names are those of the function predict.
+//
+// func paethAVX2(dst, src, above *byte, n, step int)
+TEXT ·paethAVX2(SB), NOSPLIT, $0-40
+	MOVQ  dst+0(FP), DI
+	MOVQ  src+8(FP), SI
+	MOVQ  above+16(FP), BX
+	MOVQ  n+24(FP), CX
+	MOVQ  step+32(FP), DX
+	XORQ  AX, AX
+	VPXOR X0, X0, X0       // left
+	VPXOR X2, X2, X2       // corner
+
+pixel:
+	VPMOVZXBW (BX)(AX*1), X1 // above
+	VPMOVZXBW (SI)(AX*1), X3
+	VPADDW    X2, X2, X4
+	VPSUBW    X1, X2, X5
+	VPADDW    X5, X4, X4
+	VPSUBW    X0, X4, X4     // threshold
+	VPMINSW   X0, X1, X5     // low
+	VPMAXSW   X0, X1, X6     // high
+	VPCMPGTW  X4, X6, X7     // high > threshold
+	VPCMPGTW  X5, X4, X8     // threshold > low
+	VPBLENDVB X7, X2, X5, X5
+	VPBLENDVB X8, X5, X6, X6
+	VPADDB    X3, X6, X0
+	VPACKUSWB X0, X0, X3
+	VMOVD     X3, (DI)(AX*1)
+	VMOVDQA   X1, X2
+	ADDQ      DX, AX
+	CMPQ      AX, CX
+	JLT       pixel
+	RET

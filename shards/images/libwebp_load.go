@@ -1,0 +1,69 @@
+//go:build (linux || darwin) && (amd64 || arm64) && !noopenblas
+
+package images
+
+import (
+	"fmt"
+	"image"
+	"unsafe"
+
+	"github.com/ebitengine/purego"
+)
+
+var webpLibrary = library{
+	name:    "libwebp",
+	linux:   "libwebp.so.7",
+	darwin:  "libwebp.dylib",
+	formula: "webp",
+	install: "libwebp7 (Debian, Ubuntu), libwebp (Fedora, Arch) or webp (Homebrew)",
+	needs:   "libsharpyuv.so.0",
+}
+
+// Constants of webp/decode.h.
+const (
+	webpABI  = 0x0209 // WEBP_DECODER_ABI_VERSION; the library compares only the upper byte
+	webpRGBA = 1      // MODE_RGBA
+)
+
+// webpConfig has the layout of WebPDecoderConfig.
+type webpConfig struct {
+	_ [10]int32 // WebPBitstreamFeatures
+
+	// WebPDecBuffer
+	colorspace int32
+	_, _       int32 // width and height
+	external   int32
+	pix        *byte
+	stride     int32
+	size       uintptr
+	_          [7]uintptr // the rest of the union with WebPYUVABuffer
+	_          [4]uint32
+	_          uintptr
+
+	// WebPDecoderOptions
+	_, _                     int32 // no filtering, no fancy upsampling
+	crop                     int32
+	left, top, width, height int32
+	_                        [12]int32 // scaling, threads, dithering, flipping and padding
+}
+
+func loadWebP() (*libwebp, error) {
+	var initialize, decompress uintptr
+	name, err := webpLibrary.load(functions{"WebPInitDecoderConfigInternal": &initialize, "WebPDecode": &decompress})
+	if err != nil {
+		return nil, err
+	}
+	// The function only clears the config, after it has checked the version.
+	if ok, _, _ := purego.SyscallN(initialize, uintptr(unsafe.Pointer(new(webpConfig))), webpABI); int32(ok) == 0 {
+		return nil, fmt.Errorf("can't use %s, which has another interface than version 1 of libwebp: install %s", name, webpLibrary.install)
+	}
+	decode := func(dst []byte, stride int, chunks []byte, part image.Rectangle) bool {
+		config := &webpConfig{
+			colorspace: webpRGBA, external: 1, pix: &dst[0], stride: int32(stride), size: uintptr(len(dst)),
+			crop: 1, left: int32(part.Min.X), top: int32(part.Min.Y), width: int32(part.Dx()), height: int32(part.Dy()),
+		}
+		status, _, _ := purego.SyscallN(decompress, uintptr(unsafe.Pointer(&chunks[0])), uintptr(len(chunks)), uintptr(unsafe.Pointer(config)))
+		return int32(status) == 0
+	}
+	return &libwebp{name, decode}, nil
+}

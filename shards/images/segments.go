@@ -1,0 +1,73 @@
+package images
+
+import (
+	"bytes"
+	"encoding/binary"
+	"iter"
+)
+
+// Markers of JPEG files, from ITU-T T.81, table B.1.
+const (
+	baselineFrame      = 0xc0
+	extendedFrame      = 0xc1
+	progressiveFrame   = 0xc2
+	huffmanTables      = 0xc4
+	firstRestart       = 0xd0
+	startOfImage       = 0xd8
+	endOfImage         = 0xd9
+	startOfScan        = 0xda
+	quantizationTables = 0xdb
+	restartInterval    = 0xdd
+	firstApplication   = 0xe0
+	lastApplication    = 0xef
+	commentMarker      = 0xfe
+)
+
+// segments returns the markers of a JPEG file with their data. It skips the compressed pixels and their
+// restart markers. It stops at the end of the image, because cameras append videos.
+func segments(file []byte) iter.Seq2[byte, []byte] {
+	return func(yield func(byte, []byte) bool) {
+		for rest := file[min(2, len(file)):]; ; {
+			i := bytes.IndexByte(rest, 0xff)
+			if i < 0 || i+4 > len(rest) {
+				return
+			}
+			rest = rest[i+1:]
+			marker := rest[0]
+			var data []byte
+			switch {
+			case marker == endOfImage:
+				return
+			case marker == 0 || marker == 0xff || firstRestart <= marker && marker < startOfImage:
+				continue
+			case marker >= baselineFrame && marker != startOfImage: // the others have no data
+				end := min(max(1+int(binary.BigEndian.Uint16(rest[1:])), 3), len(rest))
+				data, rest = rest[3:end], rest[end:]
+			}
+			if !yield(marker, data) {
+				return
+			}
+		}
+	}
+}
+
+// scans returns the number of scans in a JPEG file, without those of previews.
+func scans(file []byte) (n int) {
+	for marker := range segments(file) {
+		if marker == startOfScan {
+			n++
+		}
+	}
+	return n
+}
+
+// jpegIsRGB reports whether a file has three components.
+func jpegIsRGB(file []byte) bool {
+	const extension, conditioning = 0xc8, 0xcc
+	for marker, data := range segments(file) {
+		if marker&0xf0 == baselineFrame && marker != huffmanTables && marker != extension && marker != conditioning {
+			return len(data) > 5 && data[5] == 3
+		}
+	}
+	return false
+}

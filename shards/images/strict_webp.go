@@ -1,0 +1,38 @@
+package images
+
+import (
+	"encoding/binary"
+	"image"
+	"regexp"
+	"strings"
+)
+
+// stillWebP matches the types of the chunks of a still image, in the order of the specification.
+var stillWebP = regexp.MustCompile(`^(VP8[ L]|VP8X(ICCP)?(VP8[ L]|ALPHVP8 )(EXIF|XMP |PSAI)*)$`)
+
+// plainWebP reports whether a file is a still image with a container that is exactly right. Pillow
+// checks the container with a library that we don't load.
+func plainWebP(file []byte) bool {
+	const stillFlags = 0x3c // color profile, alpha, EXIF and XMP
+	if 8+uint64(binary.LittleEndian.Uint32(file[4:])) != uint64(len(file)) {
+		return false
+	}
+	var kinds strings.Builder
+	for chunks := file[12:]; len(chunks) > 0; {
+		if len(chunks) < 8 {
+			return false
+		}
+		kind, size := string(chunks[:4]), uint64(binary.LittleEndian.Uint32(chunks[4:]))
+		end := 8 + size + size%2
+		if end > uint64(len(chunks)) || kind == "VP8X" && (size != 10 || chunks[8]&^stillFlags != 0) {
+			return false
+		}
+		kinds.WriteString(kind)
+		chunks = chunks[end:]
+	}
+	w, _, err := openWebP(file)
+	if err != nil || w.place != (image.Rectangle{Max: w.canvas}) || w.opaque && w.alpha != nil {
+		return false
+	}
+	return stillWebP.MatchString(kinds.String())
+}
