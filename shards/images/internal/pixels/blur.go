@@ -1,6 +1,7 @@
 package pixels
 
 import (
+	"math"
 	"slices"
 	"sync"
 )
@@ -19,11 +20,15 @@ func Blur(dst, src *Image, kernelWidth, kernelHeight int, sigmaX, sigmaY float64
 	b.run(dst, src)
 }
 
+// blurBlock is the number of values that the vector code convolves at once.
+const blurBlock = 96
+
 var blurrers = sync.Pool{New: func() any { return new(blurrer) }}
 
 // blurrer holds the memory of a blur.
 type blurrer struct {
 	across, down []tap
+	colors       []byte // one line, with 3 bytes for each pixel
 	values       []float32
 }
 
@@ -34,12 +39,12 @@ type tap struct {
 	weight        float32
 }
 
-// gaussian appends the taps of a kernel, without offsets. It omits weights below a millionth of
-// the center's.
+// gaussian appends the taps of a kernel, without offsets. It ends at 5 sigmas, since the weights
+// beyond add up to a few millionths at most.
 func gaussian(taps []tap, radius int, sigma float64) []tap {
 	taps = append(taps, tap{weight: 0.5})
 	sum := 1.0
-	for i := 1; i <= radius && float64(i) < 5.3*sigma; i++ {
+	for i := 1; i <= radius && float64(i) < 5*sigma; i++ {
 		weight := bell(float64(i) / sigma)
 		taps = append(taps, tap{weight: float32(weight)})
 		sum += weight + weight
@@ -50,7 +55,7 @@ func gaussian(taps []tap, radius int, sigma float64) []tap {
 	return taps
 }
 
-// bell returns exp(-x²/2) for x up to 6. Unlike math.Exp, it gives the same bits on every
+// bell returns exp(-x²/2) for x up to 5. Unlike math.Exp, it gives the same bits on every
 // processor. It divides the exponent by 2¹⁶, takes the Padé approximant, and squares it 16 times.
 func bell(x float64) float64 {
 	square := float64(x * x) // the conversions prevent fused multiply-adds
@@ -63,33 +68,46 @@ func bell(x float64) float64 {
 
 // run blurs each line across into a ring buffer, and then blurs down the lines of the ring.
 func (b *blurrer) run(dst, src *Image) {
-	radiusX, radiusY := len(b.across)-1, len(b.down)-1
-	n := 4 * src.Width
-	margin := 4 * radiusX
-	lines := 2*radiusY + 1
-	size := margin + n + margin + n + lines*n
+	radius := len(b.down) - 1
+	lines := 2*radius + 1
+	stride := (3*src.Width + blurBlock - 1) / blurBlock * blurBlock
+	margin := 3 * (len(b.across) - 1)
+	size := (lines+2)*stride + 2*margin
 	b.values = slices.Grow(b.values[:0], size)[:size]
-	padded, sums, ring := b.values[:n+2*margin], b.values[n+2*margin:][:n], b.values[2*n+2*margin:]
+	ring := b.values[:lines*stride]
+	sums := b.values[lines*stride:][:stride]
+	padded := b.values[(lines+1)*stride:]
+	clear(padded)
 	for i := range b.across {
-		b.across[i].before = margin - 4*i
-		b.across[i].after = margin + 4*i
+		b.across[i].before = margin - 3*i
+		b.across[i].after = margin + 3*i
 	}
+	last := src.Height - 1
 	next := 0
 	for y := range src.Height {
-		for ; next <= min(y+radiusY, src.Height-1); next++ {
-			widenSlowly(padded[margin:margin+n], src.Line(next))
-			for i := 4; i <= margin; i += 4 {
-				copy(padded[margin-i:][:4], padded[margin+i:])
-				copy(padded[margin+n-4+i:][:4], padded[margin+n-4-i:])
-			}
-			convolveSlowly(ring[next%lines*n:][:n], padded, b.across)
+		for ; next <= min(y+radius, last); next++ {
+			b.pad(padded, src.Line(next), margin)
+			convolve(ring[next%lines*stride:][:stride], padded, b.across)
 		}
 		for i := range b.down {
-			b.down[i].before = max(y-i, i-y) % lines * n
-			b.down[i].after = min(y+i, 2*(src.Height-1)-y-i) % lines * n
+			b.down[i].before = max(y-i, i-y) % lines * stride
+			b.down[i].after = min(y+i, 2*last-y-i) % lines * stride
 		}
-		convolveSlowly(sums, ring, b.down)
-		narrowSlowly(dst.Line(y), sums)
+		convolve(sums, ring, b.down)
+		narrow(dst.Line(y), sums)
+	}
+}
+
+// pad converts the colors of a line to floats, with a margin of reflected pixels on both sides.
+func (b *blurrer) pad(dst []float32, line []byte, margin int) {
+	n := len(line) / 4 * 3
+	b.colors = slices.Grow(b.colors[:0], n)[:n]
+	DropAlpha(b.colors, line)
+	widen(dst[margin:], b.colors)
+	first, last := margin, margin+n-3
+	for i := 3; i <= margin; i += 3 {
+		*(*[3]float32)(dst[first-i:]) = [3]float32(dst[first+i:])
+		*(*[3]float32)(dst[last+i:]) = [3]float32(dst[last-i:])
 	}
 }
 
@@ -109,8 +127,11 @@ func convolveSlowly(dst, src []float32, taps []tap) {
 	}
 }
 
+// narrowSlowly rounds 3 floats for each pixel of dst.
 func narrowSlowly(dst []byte, src []float32) {
-	for i, v := range src {
-		dst[i] = byte(int32(v + 0.5))
+	for ; len(dst) >= 4; dst, src = dst[4:], src[3:] {
+		for c, v := range src[:3] {
+			dst[c] = byte(math.RoundToEven(float64(v)))
+		}
 	}
 }

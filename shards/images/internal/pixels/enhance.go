@@ -42,7 +42,8 @@ func Sharpness(dst, src *Image, factor float64) {
 // already saturates the smallest difference. It keeps the products within an int32.
 func blendFactor(factor float64) float32 { return float32(min(max(factor, -256), 256)) }
 
-// blend is Pillow's Image.blend for one value.
+// blend is Pillow's Image.blend for one value. It rounds the product and the sum, as Pillow does
+// on x86-64.
 func blend(base, value byte, factor float32) byte {
 	step := float32(factor * float32(int(value)-int(base))) // the conversion prevents a fused multiply-add
 	return byte(min(max(int32(float32(base)+step), 0), 255))
@@ -65,7 +66,7 @@ func blendLevelSlowly(pix []byte, level byte, factor float32) {
 	for v := range t {
 		t[v] = blend(level, byte(v), factor)
 	}
-	mapLevels(pix, &t, &t, &t)
+	mapLevelsSlowly(pix, &[3]levels{t, t, t})
 }
 
 func blendGraySlowly(pix []byte, factor float32) {

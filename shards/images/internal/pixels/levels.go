@@ -26,22 +26,40 @@ func AutoContrast(m *Image) {
 	for c := range t {
 		t[c].stretch(int(low[c]), int(high[c]))
 	}
-	mapLevels(m.Pix, &t[0], &t[1], &t[2])
+	mapLevels(m.Pix, &t)
 }
 
 // Equalize flattens the histogram of each channel.
 func Equalize(m *Image) {
-	var counts [3][256]int
-	for pix := m.Pix; len(pix) >= 4; pix = pix[4:] {
-		counts[0][pix[0]]++
-		counts[1][pix[1]]++
-		counts[2][pix[2]]++
-	}
+	counts := histogram(m.Pix)
 	var t [3]levels
 	for c := range t {
 		t[c].equalize(&counts[c], m.Width*m.Height)
 	}
-	mapLevels(m.Pix, &t[0], &t[1], &t[2])
+	mapLevels(m.Pix, &t)
+}
+
+// histogram counts the values of each channel. Neighbors are often equal, so it counts even and
+// odd pixels apart: an increment then seldom waits for the previous one.
+func histogram(pix []byte) (counts [3][256]int) {
+	var odd [3][256]int
+	for ; len(pix) > 8; pix = pix[8:] {
+		counts[0][pix[0]]++
+		counts[1][pix[1]]++
+		counts[2][pix[2]]++
+		odd[0][pix[4]]++
+		odd[1][pix[5]]++
+		odd[2][pix[6]]++
+	}
+	for c := range counts {
+		for i := c; i < len(pix); i += 4 {
+			counts[c][pix[i]]++
+		}
+		for v := range 256 {
+			counts[c][v] += odd[c][v]
+		}
+	}
+	return counts
 }
 
 func (t *levels) keep() {
@@ -81,9 +99,9 @@ func (t *levels) equalize(counts *[256]int, total int) {
 	}
 }
 
-func mapLevels(pix []byte, red, green, blue *levels) {
+func mapLevelsSlowly(pix []byte, t *[3]levels) {
 	for ; len(pix) >= 4; pix = pix[4:] {
-		pix[0], pix[1], pix[2] = red[pix[0]], green[pix[1]], blue[pix[2]]
+		pix[0], pix[1], pix[2] = t[0][pix[0]], t[1][pix[1]], t[2][pix[2]]
 	}
 }
 
@@ -99,7 +117,7 @@ func invertFromSlowly(pix []byte, threshold byte) {
 	for v := int(threshold); v < len(t); v++ {
 		t[v] = ^t[v]
 	}
-	mapLevels(pix, &t, &t, &t)
+	mapLevelsSlowly(pix, &[3]levels{t, t, t})
 }
 
 func extremaSlowly(pix []byte) (low, high Color) {

@@ -1,0 +1,55 @@
+package pixels
+
+import (
+	"math"
+	"math/rand/v2"
+	"testing"
+)
+
+// photoLike returns gradients with a little noise. As in a photo, neighbors are often equal,
+// which slows histograms down.
+func photoLike(side int) *Image {
+	r := rand.New(rand.NewPCG(1, 2))
+	m := new(Image)
+	m.Reset(side, side)
+	for i := range m.Pix {
+		x, y, c := float64(i/4%side), float64(i/4/side), float64(i%4)
+		m.Pix[i] = byte(120 + 100*math.Sin(x/50+c)*math.Cos(y/30-c) + 8*r.Float64())
+	}
+	return m
+}
+
+// colorCalls has a typical call of each operation. dst starts as a copy of src.
+var colorCalls = []struct {
+	name string
+	call func(dst, src *Image)
+}{
+	{"Brightness", func(dst, _ *Image) { Brightness(dst, 1.2) }},
+	{"Contrast", func(dst, _ *Image) { Contrast(dst, 1.2) }},
+	{"Saturation", func(dst, _ *Image) { Saturation(dst, 1.2) }},
+	{"Hue", func(dst, _ *Image) { Hue(dst, 17) }},
+	{"Grayscale", func(dst, _ *Image) { Grayscale(dst) }},
+	{"Posterize", func(dst, _ *Image) { Posterize(dst, 4) }},
+	{"Solarize", func(dst, _ *Image) { Solarize(dst, 128) }},
+	{"Invert", func(dst, _ *Image) { Invert(dst) }},
+	{"AutoContrast", func(dst, _ *Image) { AutoContrast(dst) }},
+	{"Equalize", func(dst, _ *Image) { Equalize(dst) }},
+	{"Sharpness", func(dst, src *Image) { Sharpness(dst, src, 1.2) }},
+	{"Blur9", func(dst, src *Image) { Blur(dst, src, 9, 9, 2, 2) }},
+	{"Blur23Sigma1", func(dst, src *Image) { Blur(dst, src, 23, 23, 1, 1) }},
+	{"Blur23Sigma2", func(dst, src *Image) { Blur(dst, src, 23, 23, 2, 2) }},
+}
+
+// BenchmarkColor works on 224×224 pixels. The times include a copy of the image.
+func BenchmarkColor(b *testing.B) {
+	src, dst := photoLike(224), photoLike(224)
+	for _, op := range colorCalls {
+		b.Run(op.name, func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				copy(dst.Pix, src.Pix)
+				op.call(dst, src)
+			}
+		})
+	}
+}

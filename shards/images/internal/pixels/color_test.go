@@ -1,0 +1,185 @@
+package pixels
+
+import (
+	"bytes"
+	"fmt"
+	"hash/crc32"
+	"math"
+	"math/rand/v2"
+	"os"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/cpu"
+)
+
+// colorOps calls each operation with one argument. dst starts as a copy of src.
+var colorOps = map[string]func(dst, src *Image, argument float64){
+	"Brightness":   func(dst, _ *Image, factor float64) { Brightness(dst, factor) },
+	"Contrast":     func(dst, _ *Image, factor float64) { Contrast(dst, factor) },
+	"Saturation":   func(dst, _ *Image, factor float64) { Saturation(dst, factor) },
+	"Sharpness":    Sharpness,
+	"Hue":          func(dst, _ *Image, shift float64) { Hue(dst, byte(shift)) },
+	"Posterize":    func(dst, _ *Image, bits float64) { Posterize(dst, int(bits)) },
+	"Solarize":     func(dst, _ *Image, threshold float64) { Solarize(dst, threshold) },
+	"Invert":       func(dst, _ *Image, _ float64) { Invert(dst) },
+	"AutoContrast": func(dst, _ *Image, _ float64) { AutoContrast(dst) },
+	"Equalize":     func(dst, _ *Image, _ float64) { Equalize(dst) },
+	"Grayscale":    func(dst, _ *Image, _ float64) { Grayscale(dst) },
+}
+
+// colorNoise returns pixels with count different values from low on, like noise in testdata/color.py.
+func colorNoise(width, height int, low, count uint32, isGray bool) *Image {
+	m := new(Image)
+	m.Reset(width, height)
+	for i := range m.Pix {
+		channel := i % 4
+		if isGray {
+			channel = 0
+		}
+		v := uint32(i/4*3+channel+1) * 2654435761
+		v = (v ^ v>>15) * 2246822519 >> 16
+		m.Pix[i] = byte(low + v%count)
+	}
+	for i := 3; i < len(m.Pix); i += 4 {
+		m.Pix[i] = byte(i * 37) // must have no effect
+	}
+	return m
+}
+
+// colorsOf returns the pixels without their fourth bytes.
+func colorsOf(m *Image) []byte {
+	colors := make([]byte, 3*m.Width*m.Height)
+	Interleave(colors, m, 3)
+	return colors
+}
+
+// colorsAfter returns the result of an operation. It doesn't change src.
+func colorsAfter(op func(dst, src *Image, argument float64), src *Image, argument float64) []byte {
+	var dst Image
+	dst.Reset(src.Width, src.Height)
+	copy(dst.Pix, src.Pix)
+	op(&dst, src, argument)
+	return colorsOf(&dst)
+}
+
+// portably calls f with AVX2 turned off.
+func portably(f func()) {
+	defer func(had bool) { cpu.X86.HasAVX2 = had }(cpu.X86.HasAVX2)
+	cpu.X86.HasAVX2 = false
+	f()
+}
+
+// onBothPaths runs a test with this processor's code, and with the portable code.
+func onBothPaths(t *testing.T, test func(t *testing.T)) {
+	t.Run("default", test)
+	portably(func() { t.Run("portable", test) })
+}
+
+func TestColorsAsPillow(t *testing.T) {
+	golden, err := os.ReadFile("testdata/color.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var images []*Image
+	for _, size := range [][2]int{{1, 1}, {2, 2}, {1, 9}, {9, 1}, {3, 3}, {3, 40}, {17, 16}, {61, 47}} {
+		for _, values := range [][2]uint32{{0, 256}, {0, 1}, {255, 1}, {100, 3}, {31, 148}} {
+			images = append(images, colorNoise(size[0], size[1], values[0], values[1], false))
+			images = append(images, colorNoise(size[0], size[1], values[0], values[1], true))
+		}
+	}
+	onBothPaths(t, func(t *testing.T) {
+		tested := map[string]bool{}
+		for line := range strings.Lines(string(golden)) {
+			var name string
+			var argument float64
+			var got, want uint32
+			if _, err := fmt.Sscan(line, &name, &argument, &want); err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range images {
+				got = crc32.Update(got, crc32.IEEETable, colorsAfter(colorOps[name], m, argument))
+			}
+			if got != want {
+				t.Errorf("%s(%v) has checksum %d, want %d", name, argument, got, want)
+			}
+			tested[name] = true
+		}
+		if len(tested) != len(colorOps) {
+			t.Errorf("color.txt covers only %v", tested)
+		}
+	})
+}
+
+func TestHueOfAllColors(t *testing.T) {
+	const want = 2541976220 // printed by testdata/color.py
+	onBothPaths(t, func(t *testing.T) {
+		var m Image
+		m.Reset(256, 256)
+		var got uint32
+		for blue := range 256 {
+			for i := range 256 * 256 {
+				*(*[4]byte)(m.Pix[4*i:]) = [4]byte{byte(i), byte(i >> 8), byte(blue), byte(i * 37)}
+			}
+			Hue(&m, 17)
+			got = crc32.Update(got, crc32.IEEETable, colorsOf(&m))
+		}
+		if got != want {
+			t.Errorf("checksum %d, want %d", got, uint32(want))
+		}
+	})
+}
+
+// The vector code converts each H, S and V that can occur as the portable code does.
+func TestHueOfAllShifts(t *testing.T) {
+	var m Image
+	m.Reset(256, 256)
+	for i := range 256 * 256 {
+		*(*[4]byte)(m.Pix[4*i:]) = [4]byte{byte(i), byte(i >> 8), byte(i >> 8)}
+	}
+	for shift := range 256 {
+		checkColorTwins(t, "Hue", colorOps["Hue"], &m, float64(shift))
+	}
+}
+
+func TestColorTwins(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	for width := 1; width < 100; width++ {
+		low := r.Uint32N(256)
+		m := colorNoise(width, 1+r.IntN(20), low, 1+r.Uint32N(256-low), false)
+		factor := 3 * r.Float64()
+		arguments := map[string]float64{
+			"Brightness": factor, "Contrast": factor, "Saturation": factor, "Sharpness": factor,
+			"Hue": float64(r.IntN(256)), "Posterize": float64(r.IntN(9)), "Solarize": 256 * r.Float64(),
+		}
+		for name, op := range colorOps {
+			checkColorTwins(t, name, op, m, arguments[name])
+		}
+		kernelWidth, kernelHeight := 2*r.IntN(m.Width)+1, 2*r.IntN(m.Height)+1
+		blur := func(dst, src *Image, sigma float64) { Blur(dst, src, kernelWidth, kernelHeight, sigma, 2*sigma) }
+		checkColorTwins(t, "Blur", blur, m, 0.1+factor)
+	}
+}
+
+func checkColorTwins(t *testing.T, name string, op func(dst, src *Image, argument float64), m *Image, argument float64) {
+	t.Helper()
+	got := colorsAfter(op, m, argument)
+	portably(func() {
+		if !bytes.Equal(got, colorsAfter(op, m, argument)) {
+			t.Fatalf("%s(%v) of %v pixels differs from the portable code", name, argument, m.Size())
+		}
+	})
+}
+
+func TestColorsDoNotAllocate(t *testing.T) {
+	src, dst := photoLike(33), photoLike(33)
+	for _, op := range colorCalls {
+		least := math.Inf(1)
+		for range 20 { // the race detector empties pools at random
+			least = min(least, testing.AllocsPerRun(1, func() { op.call(dst, src) }))
+		}
+		if least > 0 {
+			t.Errorf("%s allocates %v times", op.name, least)
+		}
+	}
+}
