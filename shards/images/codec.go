@@ -58,7 +58,7 @@ func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) 
 	if s.strict && (reduced > 1 || !s.isPlain()) {
 		return nil, nil, 1, ErrNotAsPillow
 	}
-	if s.format == jpegFormat && c.fast.Decode(s.file, used, reduced) {
+	if s.format == jpegFormat && c.fast.Decode(s.file, used, reduced) && !(s.strict && c.fast.Extreme()) {
 		return nil, c.fastLine, reduced, nil
 	}
 	if s.turbo != nil {

@@ -127,6 +127,8 @@ def odd() -> Files:
         yield f"JPEG with a resolution of type {number}", with_segment(0xE1, exif(number, 1, b"7\0\0\0"))
     file = saved("JPEG")
     yield "JPEG with the marker TEM", file[:2] + b"\xff\1" + file[2:]
+    at = file.index(b"\xff\xdb") + 5
+    yield "JPEG whose transform overflows", file[:at] + b"\xff" * 64 + file[at + 64 :]
     yield "JPEG without its end", file[:-2]
     yield "JPEG with arithmetic coding", file.replace(b"\xff\xc0", b"\xff\xc9")
     file = saved("JPEG", size=(35, 33), progressive=True)

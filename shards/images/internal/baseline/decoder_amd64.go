@@ -31,6 +31,7 @@ type Decoder struct {
 	scan     scan
 	planes   [3]plane
 	gray     bool
+	extreme  bool
 	sampling image.Point // the pixels that share a chroma sample
 	smooth   bool        // whether chroma is interpolated, or else repeated
 	chroma   image.Point // the size of the chroma planes of the whole image
@@ -81,6 +82,10 @@ func (d *Decoder) Decode(file []byte, part image.Rectangle, reduced int) bool {
 	return d.scan.endsImage()
 }
 
+// Extreme reports whether the last part had coefficients far beyond those of any image, as damage
+// can cause. Its pixels may then differ from libjpeg-turbo's. Only blocks of full size are checked.
+func (d *Decoder) Extreme() bool { return d.extreme }
+
 // covering returns the cells of a grid that a rectangle touches.
 func covering(r image.Rectangle, cell image.Point) image.Rectangle {
 	return image.Rect(r.Min.X/cell.X, r.Min.Y/cell.Y, (r.Max.X+cell.X-1)/cell.X, (r.Max.Y+cell.Y-1)/cell.Y)
@@ -92,6 +97,7 @@ func (d *Decoder) prepare(h *header, used image.Rectangle, reduced int) {
 		d.buffers = new(buffers)
 	}
 	clear(d.buffers.blocks[:])
+	d.extreme = false
 	for i := range h.components() {
 		p, quant := &d.planes[i], &d.buffers.quant[i]
 		p.side = blockSide(h.blocks[0], h.blocks[i], reduced)
@@ -130,7 +136,8 @@ func (d *Decoder) transform(components, x, y int) {
 			for left := 0; left < p.unit.X; left += p.side {
 				dst := samples[top*p.stride+left:]
 				if p.side == 8 {
-					idct(dst[:7*p.stride+p.unit.X+8], p.unit.X, p.stride, &blocks[0], quant, idctWeights)
+					extreme := idct(dst[:7*p.stride+p.unit.X+8], p.unit.X, p.stride, &blocks[0], quant, idctWeights)
+					d.extreme = d.extreme || extreme
 				} else {
 					idctReduced(dst, p.unit.X, p.stride, &blocks[0], quant, p.side)
 				}

@@ -15,3 +15,6 @@ func (*Decoder) Decode([]byte, image.Rectangle, int) bool { return false }
 
 // Line returns nil.
 func (*Decoder) Line(x, y, n int) []byte { return nil }
+
+// Extreme returns false.
+func (*Decoder) Extreme() bool { return false }

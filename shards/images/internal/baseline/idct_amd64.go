@@ -68,10 +68,11 @@ func newWeights(cosines [4][8]int16) *weights {
 }
 
 // idct dequantizes two blocks, transforms them to 8×8 samples each, and clears them. The samples of
-// the second begin at dst[second].
+// the second begin at dst[second]. It reports whether values are so large that sums of 16 bits may
+// overflow in libjpeg-turbo.
 //
 //go:noescape
-func idct(dst []byte, second, stride int, blocks, quant *pair, w *weights)
+func idct(dst []byte, second, stride int, blocks, quant *pair, w *weights) (extreme bool)
 
 // idct4 is idct for 4 rows, each with its 4 samples in the middle of 8 bytes.
 //

@@ -41,12 +41,22 @@ GLOBL mirror<>(SB), RODATA|NOPTR, $16
 	BUTTERFLY(row, Y10, Y12, Y13, weights_across, Y15, 18, row, Y10) \
 	VPACKSSDW Y10, row, row
 
+// WATCH sets an odd bit of R10 if the magnitudes of two values in Y8 and Y9 add up to 2¹⁴.
+#define WATCH \
+	VPABSW    Y8, Y12       \
+	VPABSW    Y9, Y13       \
+	VPADDUSW  Y13, Y12, Y12 \
+	VPADDUSW  Y12, Y12, Y12 \
+	VPMOVMSKB Y12, R9       \
+	ORL       R9, R10
+
 // ROWS computes the rows i and 7-i, and stores them at DI and R8.
 #define ROWS(i) \
 	BUTTERFLY(Y0, Y1, Y2, Y3, 128*i, Y14, 11, Y8, Y9)   \
 	BUTTERFLY(Y4, Y5, Y6, Y7, 128*i, Y14, 11, Y10, Y11) \
 	VPACKSSDW      Y10, Y8, Y8      \
 	VPACKSSDW      Y11, Y9, Y9      \
+	WATCH                           \
 	ACROSS(Y8)                      \
 	ACROSS(Y9)                      \
 	VPACKUSWB      Y9, Y8, Y8       \
@@ -85,18 +95,23 @@ GLOBL mirror<>(SB), RODATA|NOPTR, $16
 	LOAD(6, Y6)              \
 	LOAD(7, Y7)
 
-// func idct(dst []byte, second, stride int, blocks, quant *pair, w *weights)
-TEXT ·idct(SB), NOSPLIT, $0-64
+// func idct(dst []byte, second, stride int, blocks, quant *pair, w *weights) (extreme bool)
+TEXT ·idct(SB), NOSPLIT, $0-65
 	BEGIN
+	XORL R10, R10
 	LEAQ (DI)(DX*8), R8
 	SUBQ DX, R8
 	ROWS(0)
 	ROWS(1)
 	ROWS(2)
 	ROWS(3)
+	TESTL $0xaaaaaaaa, R10
+	SETNE extreme+64(FP)
 	VZEROUPPER
 	RET
 
+#undef WATCH
+#define WATCH
 #undef SCALE
 #undef WIDEN
 #define SCALE 1

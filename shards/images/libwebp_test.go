@@ -1,0 +1,73 @@
+package images
+
+import (
+	"bytes"
+	"image"
+	"math/rand/v2"
+	"strings"
+	"testing"
+)
+
+// Any part that libwebp decodes has the pixels of the decoder in Go, with and without alpha.
+func TestLibwebp(t *testing.T) {
+	if _, err := WebPLibrary(); err != nil {
+		t.Skip(err)
+	}
+	files := map[string][]byte{}
+	for _, name := range []string{"lossy.webp", "lossy.alpha.webp", "lossless.webp", "turned.webp"} {
+		files[name] = read(t, "good/"+name)
+	}
+	for _, c := range pillowCases(t) {
+		if c.Native && strings.HasPrefix(c.Name, "WebP") {
+			files[c.Name] = c.File
+		}
+	}
+	for name, file := range files {
+		t.Run(name, func(t *testing.T) {
+			s, err := open(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			r := rand.New(rand.NewPCG(1, 2))
+			parts := []image.Rectangle{{Max: s.size}}
+			for range min(40, s.size.X*s.size.Y) {
+				parts = append(parts, randomPart(r, s.size))
+			}
+			decode := func() (all [][]byte) {
+				for i, part := range parts {
+					pix, err := partOf(new(codec), s, part, 4-i%2)
+					if err != nil {
+						t.Fatal(err)
+					}
+					all = append(all, pix)
+				}
+				return all
+			}
+			if new(codec).fastWebP(s, parts[1], true) == nil {
+				t.Fatal("the library is not used")
+			}
+			got := decode()
+			withoutLibraries(t)
+			for i, want := range decode() {
+				if !bytes.Equal(got[i], want) {
+					t.Errorf("the part %v differs", parts[i])
+				}
+			}
+		})
+	}
+}
+
+// A file that is cut short is an error, even if the part is complete.
+func TestShortWebP(t *testing.T) {
+	both(t, func(t *testing.T) {
+		d := Decoder{Width: 1, Height: 1, Crop: only(image.Rect(0, 0, 1, 1))}
+		for _, name := range []string{"lossy.webp", "lossy.alpha.webp", "lossless.webp"} {
+			file := read(t, "good/"+name)
+			for _, n := range []int{len(file) / 2, len(file) - 20} {
+				if err := d.Decode(make([]byte, 3), file[:n], 0, 0); err == nil || !strings.Contains(err.Error(), "cut short") {
+					t.Errorf("%s with %d of %d bytes: %v", name, n, len(file), err)
+				}
+			}
+		}
+	})
+}

@@ -1,0 +1,166 @@
+package images
+
+import (
+	"bytes"
+	"compress/zlib"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"image"
+	"image/color"
+	"image/png"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/mutate"
+	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
+)
+
+func pngChunk(kind string, data []byte) []byte {
+	chunk := slices.Concat(binary.BigEndian.AppendUint32(nil, uint32(len(data))), []byte(kind), data)
+	return binary.BigEndian.AppendUint32(chunk, crc32.ChecksumIEEE(chunk[4:]))
+}
+
+func deflated(data []byte) []byte {
+	var b bytes.Buffer
+	w, _ := zlib.NewWriterLevel(&b, zlib.HuffmanOnly)
+	w.Write(data)
+	w.Close()
+	return b.Bytes()
+}
+
+// pngOf returns a file with 8 bits a channel, and these chunks between its first and last.
+func pngOf(size image.Point, colorType byte, chunks ...[]byte) []byte {
+	header := binary.BigEndian.AppendUint64(nil, uint64(size.X)<<32|uint64(size.Y))
+	header = append(header, 8, colorType, 0, 0, 0)
+	return slices.Concat([]byte(fastpng.Signature), pngChunk("IHDR", header), slices.Concat(chunks...), pngChunk("IEND", nil))
+}
+
+// randomPNG returns a common file with random values and filters.
+func randomPNG(r *rand.Rand) (file []byte, size image.Point) {
+	noise := func(n int) []byte {
+		b := make([]byte, n)
+		for i := range b {
+			b[i] = byte(r.Uint32())
+		}
+		return b
+	}
+	size = image.Pt(1+r.IntN(40), 1+r.IntN(12))
+	kind := r.IntN(5)
+	colorType := []byte{fastpng.Gray, fastpng.Paletted, fastpng.GrayAlpha, fastpng.RGB, fastpng.RGBA}[kind]
+	var rows, chunks []byte
+	for range size.Y {
+		rows = append(append(rows, byte(r.IntN(5))), noise(size.X*max(kind, 1))...)
+	}
+	if colorType == fastpng.Paletted {
+		colors := 1 + r.IntN(256)
+		chunks = slices.Concat(pngChunk("PLTE", noise(3*colors)), pngChunk("tRNS", noise(1+r.IntN(colors))))
+	}
+	for data := range slices.Chunk(deflated(rows), 1+r.IntN(300)) {
+		chunks = append(chunks, pngChunk("IDAT", data)...)
+	}
+	return pngOf(size, colorType, chunks), size
+}
+
+func randomPart(r *rand.Rand, size image.Point) image.Rectangle {
+	part := image.Rect(r.IntN(size.X), r.IntN(size.Y), r.IntN(size.X), r.IntN(size.Y))
+	part.Max = part.Max.Add(image.Pt(1, 1))
+	return part
+}
+
+// samePNG checks that image/png decodes a file to the same part as m has.
+func samePNG(t *testing.T, m image.Image, file []byte, part image.Rectangle) {
+	t.Helper()
+	want, err := png.Decode(bytes.NewReader(file))
+	if err != nil || want.Bounds() != m.Bounds() {
+		t.Fatalf("accepted with the size %v, but image/png differs: %v", m.Bounds(), err)
+	}
+	for y := part.Min.Y; y < part.Max.Y; y++ {
+		for x := part.Min.X; x < part.Max.X; x++ {
+			if got, want := color.NRGBAModel.Convert(m.At(x, y)), color.NRGBAModel.Convert(want.At(x, y)); got != want {
+				t.Fatalf("pixel (%d, %d) of %v is %v, want %v", x, y, part, got, want)
+			}
+		}
+	}
+}
+
+// Any part of a common file takes the fast path, and has the pixels of image/png.
+func TestFastPNG(t *testing.T) {
+	both(t, func(t *testing.T) {
+		r, c := rand.New(rand.NewPCG(1, 2)), new(codec)
+		for i := range 500 {
+			file, size := randomPNG(r)
+			part := randomPart(r, size)
+			m := c.fastPNG(file, part)
+			if m == nil {
+				t.Fatalf("file %d is declined", i)
+			}
+			samePNG(t, m, file, part)
+		}
+	})
+}
+
+// The error for a damaged file is that of image/png, also if the damage lies below the part.
+func TestDamagedPNG(t *testing.T) {
+	size, rows := image.Pt(2, 3), []byte{0, 1, 2, 4, 3, 4, 3, 5, 6}
+	stream := deflated(rows)
+	pixels := pngChunk("IDAT", stream)
+	gray := func(chunks ...[]byte) []byte { return pngOf(size, fastpng.Gray, chunks...) }
+	files := map[string][]byte{
+		"a row too few":      gray(pngChunk("IDAT", deflated(rows[:6]))),
+		"a bomb":             gray(pngChunk("IDAT", deflated(slices.Concat(rows, make([]byte, 1<<20))))),
+		"a bad filter":       gray(pngChunk("IDAT", deflated(slices.Concat(rows[:6], []byte{5, 0, 0})))),
+		"a bad Adler sum":    gray(pngChunk("IDAT", slices.Concat(stream[:len(stream)-4], []byte{1, 2, 3, 4}))),
+		"no Adler sum":       gray(pngChunk("IDAT", stream[:len(stream)-4])),
+		"no pixels":          gray(),
+		"interrupted pixels": gray(pngChunk("IDAT", stream[:5]), pngChunk("tEXt", nil), pngChunk("IDAT", stream[5:])),
+		"text before pixels": gray(pngChunk("IDAT", nil), pngChunk("tEXt", nil), pixels),
+		"a gray palette":     gray(pngChunk("PLTE", rows), pixels),
+		"two headers":        gray(gray()[8:33], pixels),
+	}
+	for what, file := range mutate.Copies(gray(pixels), 1, 200) {
+		files[what] = file
+	}
+	both(t, func(t *testing.T) {
+		for what, file := range files {
+			s, err := Decoder{}.open(file)
+			if err != nil {
+				continue
+			}
+			_, want := png.Decode(bytes.NewReader(file))
+			if _, err := partOf(new(codec), s, image.Rect(0, 0, 1, 1), 3); fmt.Sprint(err) != fmt.Sprint(want) {
+				t.Errorf("%s: got the error %v, want %v", what, err, want)
+			}
+		}
+	})
+}
+
+// If the fast path accepts a file, image/png does too, and has the same pixels. The checksums of the
+// chunks are mended first, so that changes reach the parser.
+func FuzzPNG(f *testing.F) {
+	r := rand.New(rand.NewPCG(3, 4))
+	for seed := range uint64(12) {
+		file, _ := randomPNG(r)
+		f.Add(file, seed)
+	}
+	f.Fuzz(func(t *testing.T, file []byte, seed uint64) {
+		file = bytes.Clone(file)
+		for chunk := range fastpng.Chunks(file) {
+			copy(chunk, pngChunk(chunk.Type(), chunk.Data()))
+		}
+		c := new(codec)
+		s, err := Decoder{MaxPixels: 1 << 16}.open(file)
+		if err != nil || s.format != pngFormat {
+			return
+		}
+		s.isPlain() // must not panic
+		part := randomPart(rand.New(rand.NewPCG(seed, 0)), s.size)
+		if m := c.fastPNG(file, part); m != nil {
+			samePNG(t, m, file, part)
+		}
+		if m := c.png.Decode(file, part, fastpng.Inflate); m != nil {
+			samePNG(t, m, file, part)
+		}
+	})
+}
