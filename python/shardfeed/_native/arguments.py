@@ -11,6 +11,8 @@ import numpy
 _NUMBERS = (int, float, numpy.floating, numpy.integer)
 _FILTERS = {0: "nearest", 2: "bilinear", 3: "bicubic"}  # by Pillow's constants
 
+_logarithms: dict[tuple[float, float], list[float]] = {}  # of ratios, as torch computes them
+
 
 class Refusal(Exception):
     """Says why a transform can't run in Go."""
@@ -23,7 +25,7 @@ def unsupported(name: str, value: Any) -> Refusal:
 
 def number(name: str, value: Any) -> float:
     """Return a finite number."""
-    if not isinstance(value, _NUMBERS) or not abs(value) < math.inf:
+    if not isinstance(value, _NUMBERS) or not math.isfinite(value):
         raise unsupported(name, value)
     return float(value)
 
@@ -63,9 +65,6 @@ def ratio(transform: Any, v2: bool) -> list[float]:
         if transform._log_ratio.tolist() != _logarithms[low, high]:
             raise Refusal("its ratio was changed, which v2 follows only in part")
     return [low, high]
-
-
-_logarithms: dict[tuple[float, float], list[float]] = {}
 
 
 def size(name: str, value: Any) -> tuple[int, int]:

@@ -33,7 +33,7 @@ def _ends_with_pixels(png: BinaryIO) -> bool:
     """Report whether a PNG file has no other chunk between its first IDAT and IEND."""
     position = png.tell()
     png.seek(8)
-    kinds = []
+    kinds: list[bytes] = []
     while len(header := png.read(8)) == 8:
         length, kind = struct.unpack(">I4s", header)
         if kinds or kind == b"IDAT":

@@ -9,6 +9,7 @@ from . import arguments, originals
 from .arguments import Refusal, integer, interval, number, unsupported
 
 PICTURE, BYTES, FLOATS = "picture", "bytes", "floats"
+_FORM_NAMES = {PICTURE: "a Pillow image", BYTES: "a tensor of uint8", FLOATS: "a tensor of floats"}
 # What has become of the info of a Pillow image. UNKNOWN means that it depends on the draws or the file.
 KEPT, DROPPED, UNKNOWN = "kept", "dropped", "unknown"
 
@@ -192,9 +193,6 @@ def _random_solarize(transform: Any, v2: bool, state: State) -> Step:
 def _needs(state: State, *forms: str) -> None:
     if state.form not in forms:
         raise Refusal(f"its input is {_FORM_NAMES[state.form]}")
-
-
-_FORM_NAMES = {PICTURE: "a Pillow image", BYTES: "a tensor of uint8", FLOATS: "a tensor of floats"}
 
 
 def _to_tensor(transform: Any, v2: bool, state: State) -> Step:

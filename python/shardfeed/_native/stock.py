@@ -20,7 +20,7 @@ _MODULES = (
 )
 _TORCH_FUNCTIONS = ("as_tensor", "empty", "exp", "from_numpy", "linspace", "log", "rand", "randint", "randperm", "tensor")
 _TENSOR_METHODS = ("clone", "div", "div_", "item", "mul_", "normal_", "sub", "sub_", "to", "uniform_")
-_MODULE_METHODS = ("_call_impl", "_wrapped_call_impl", "__getattr__")
+_MODULE_METHODS = ("_call_impl", "_wrapped_call_impl", "__getattr__", "__getattribute__")
 # These have no part in a call. We read the attributes that __init__ has left.
 _HARMLESS = frozenset(("__init__", "__repr__", "__str__", "extra_repr", "show", "save", "find_classes", "make_dataset"))
 # The first 16 bytes of ordinary files.
@@ -92,7 +92,7 @@ def _patches_of(cls: type) -> list[str]:
         return [name for name in names if name not in _HARMLESS]
     # torch.compile and frameworks patch other methods of nn.Module.
     names = [name for name in names if name in _MODULE_METHODS]
-    if not any(vars(cls).get("__call__") is vars(cls).get(name) for name in _MODULE_METHODS):
+    if cls.__call__ not in (getattr(cls, "_wrapped_call_impl", None), getattr(cls, "_call_impl", None)):
         names.append("__call__")
     return names
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import sys
 from typing import Any
 
@@ -13,6 +12,8 @@ from .operations import DROPPED, KEPT, PICTURE, UNKNOWN, Op, State, Step
 _V1, _V2, _TORCH = "v1", "v2", "torch"
 _TO_TENSORS = ("PILToTensor", "ToImage", "ToTensor")
 _CONVERSIONS = (*_TO_TENSORS, "ToDtype", "ToPureTensor")
+
+_libraries: dict[type, str] = {}
 
 
 class Steps:
@@ -88,15 +89,15 @@ def name_of(transform: Any) -> str:
     return f"{getattr(named, '__module__', None) or 'builtins'}.{named.__qualname__}"
 
 
-@functools.lru_cache(maxsize=1024)
 def _library(cls: type) -> str:
     """Return the library whose source defines a class, or ""."""
+    if cls in _libraries:
+        return _libraries[cls]
     module = cls.__module__
     if not module.startswith(("torchvision.transforms.", "torch.nn.modules.")) or not originals.is_defined(cls):
         return ""
-    if module.startswith("torch."):
-        return _TORCH
-    return _V2 if module.startswith("torchvision.transforms.v2.") else _V1
+    _libraries[cls] = _TORCH if module.startswith("torch.") else _V2 if module.startswith("torchvision.transforms.v2.") else _V1
+    return _libraries[cls]
 
 
 def _is_stock(value: Any, *names: str) -> bool:

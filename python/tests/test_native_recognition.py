@@ -1,0 +1,476 @@
+"""Tests of what is taken for torchvision's own, and what is not. None of them needs Go."""
+
+import functools
+import json
+import os
+import subprocess
+import sys
+import types
+from pathlib import Path
+from unittest import mock
+
+import numpy
+import pytest
+
+torchvision = pytest.importorskip("torchvision")
+
+import torch  # noqa: E402
+from native_cases import Recipes, Witness, describe, ordinary_files, unusual_files, write_folder  # noqa: E402
+from PIL import Image, ImageEnhance, ImageFile, ImageOps, JpegImagePlugin  # noqa: E402
+from torch.utils.data import ConcatDataset, Dataset, Subset  # noqa: E402
+from torchvision import transforms as v1  # noqa: E402
+from torchvision.datasets import DatasetFolder, ImageFolder, ImageNet, folder  # noqa: E402
+from torchvision.transforms import InterpolationMode, v2  # noqa: E402
+
+from shardfeed._native import folders, metadata, stock  # noqa: E402
+from shardfeed._native.transforms import translate  # noqa: E402
+
+CASES = int(os.environ.get("SHARDFEED_CASES", 100))
+MEAN, STD = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
+both_versions = pytest.mark.parametrize("module", [v1, v2], ids=["v1", "v2"])
+
+
+@pytest.fixture(scope="module")
+def root(tmp_path_factory):
+    return write_folder(tmp_path_factory.mktemp("photos"), {**ordinary_files(), **unusual_files()})
+
+
+def names(steps):
+    return [op["Op"] for op in steps.ops]
+
+
+def wrapping(function):
+    @functools.wraps(function)
+    def wrapper(*arguments, **options):
+        return function(*arguments, **options)
+
+    return wrapper
+
+
+PATCHES = pytest.mark.parametrize(
+    "patch",
+    [wrapping, lambda function: mock.Mock(wraps=function), functools.partial, torch.no_grad()],
+    ids=["wraps", "mock", "partial", "decorator"],
+)
+
+
+def test_the_imagenet_example_is_translated():
+    steps = translate(v1.Compose([v1.RandomResizedCrop(224), v1.RandomHorizontalFlip(), v1.ToTensor(), v1.Normalize(MEAN, STD)]))
+    crop = {"Height": 224, "Width": 224, "Scale": [0.08, 1], "Ratio": [3 / 4, 4 / 3], "Interpolation": "bilinear", "V2": False}
+    assert steps.ops == [
+        {"Op": "RandomResizedCrop", **crop},
+        {"Op": "RandomHorizontalFlip", "P": 0.5, "V2": False},
+        {"Op": "ToFloats", "Multiply": False},
+        {"Op": "Normalize", "Mean": list(MEAN), "Std": list(STD)},
+    ]
+    assert steps.reason == ""
+
+
+@both_versions
+def test_the_reference_presets_are_translated_whole(module):
+    bilinear = InterpolationMode.BILINEAR
+    to_floats = v2.ToDtype(torch.float, scale=True) if module is v2 else v1.ConvertImageDtype(torch.float)
+    end = [module.PILToTensor(), to_floats, module.Normalize(MEAN, STD), module.RandomErasing(0.1)] + [v2.ToPureTensor()] * (module is v2)
+    crop = [module.RandomResizedCrop(176, interpolation=bilinear, antialias=True), module.RandomHorizontalFlip(0.5)]
+    for start in (
+        [*crop, module.TrivialAugmentWide(interpolation=bilinear)],
+        [*crop, module.RandAugment(interpolation=bilinear, magnitude=9)],
+        [module.Resize(232, interpolation=bilinear, antialias=True), module.Resize(224)],
+    ):
+        steps = translate(module.Compose(start + end))
+        assert (len(steps.ops), steps.reason) == (len(start + end), "")
+
+
+def test_timm_stops_at_its_own_classes():
+    timm = pytest.importorskip("timm")
+    evaluation, training = (translate(timm.data.create_transform(224, is_training=each)) for each in (False, True))
+    assert names(evaluation) == ["Resize", "CenterCrop"]
+    assert evaluation.reason == "timm.data.transforms.MaybeToTensor: it is a subclass of ToTensor"
+    assert training.ops == []
+    assert "RandomResizedCropAndInterpolation" in training.reason
+
+
+def test_a_function_in_the_middle_is_named():
+    def to_rgb(image):  # as in open_clip
+        return image.convert("RGB")
+
+    steps = translate(v1.Compose([v1.Resize(224, 3), v1.CenterCrop(224), to_rgb, v1.ToTensor()]))
+    assert names(steps) == ["Resize", "CenterCrop"]
+    assert "to_rgb: it is not one of torchvision's transforms" in steps.reason
+    assert len(steps.transforms) == 4
+
+
+@both_versions
+def test_containers_are_flattened(module):
+    flip, crop, blur = module.RandomHorizontalFlip(), module.Resize(8), module.GaussianBlur(3)
+    apply = module.RandomApply([module.Compose([blur, flip])], 0.25)
+    steps = translate(module.Compose([v1.Compose([crop, torch.nn.Sequential(flip, torch.nn.Identity())]), v1.Compose([]), apply]))
+    assert names(steps)[:4] == ["Resize", "RandomHorizontalFlip", "Identity", "Identity"]
+    assert [op["Op"] for op in translate(v1.Compose([apply, v1.ToTensor()])).ops[0]["Then"]] == ["GaussianBlur", "RandomHorizontalFlip"]
+    assert translate(None).transforms == []
+
+
+@both_versions
+def test_attributes_are_read_anew(module):
+    crop = module.RandomResizedCrop(64)
+    recipe = module.Compose([crop])
+    translate(recipe)
+    crop.size, crop.scale = (96, 80), (0.5, 0.6)
+    recipe.transforms.append(module.PILToTensor())
+    first, second = translate(recipe).ops
+    assert (first["Height"], first["Width"], first["Scale"], second["Op"]) == (96, 80, [0.5, 0.6], "ToBytes")
+    crop.ratio = (1.0, 1.0)
+    if module is v1:
+        assert translate(recipe).ops[0]["Ratio"] == [1, 1]
+    else:
+        assert "ratio was changed" in translate(recipe).reason
+
+
+@pytest.mark.parametrize("mean", [0.5, [0.5], numpy.full(3, 0.5), torch.full((3,), 0.5), list(torch.full((3,), 0.5))], ids=repr)
+def test_means_come_in_many_types(mean):
+    assert translate(v1.Compose([v1.ToTensor(), v1.Normalize(mean, STD)])).ops[1]["Mean"] == [0.5] * 3
+
+
+@pytest.mark.parametrize(
+    "recipe, reason",
+    [
+        ([v1.Resize(8, InterpolationMode.LANCZOS)], "Resize: interpolation="),
+        ([v1.Resize(8, "bilinear")], "Resize: interpolation="),
+        ([v1.Resize(8, max_size=8)], "Resize: max_size=8"),
+        ([v2.Resize(None, max_size=8)], "Resize: size=None"),
+        ([v2.ToImage(), v2.Resize(8, antialias=False)], "Resize: antialias=False"),
+        ([v1.RandomCrop(8, padding=-1)], "RandomCrop: padding=-1"),
+        ([v1.RandomCrop(8, 2, fill=(1, 2))], "RandomCrop: fill="),
+        ([v1.RandomCrop(8, 2, fill=300)], "RandomCrop: fill="),
+        ([v1.RandAugment(magnitude=31)], "RandAugment: magnitude=31"),
+        ([v1.RandomHorizontalFlip(float("nan"))], "RandomHorizontalFlip: p=nan"),
+        ([v1.RandomResizedCrop(8, ratio=(numpy.float64(0.5), 2))], "RandomResizedCrop: ratio="),
+        ([v1.Normalize(MEAN, STD)], "Normalize: its input is a Pillow image"),
+        ([v1.ToTensor(), v1.Normalize(MEAN, (1, 0, 1))], "Normalize: std="),
+        ([v1.Grayscale(), v1.ToTensor(), v2.Normalize(MEAN, STD)], "Normalize: mean="),
+        ([v2.ToImage(), v2.ToDtype(torch.float16, scale=True)], "ToDtype: dtype=torch.float16"),
+        ([v2.ToImage(), v2.ToDtype(torch.float32)], "ToDtype: scale=False"),
+        ([v2.ToImage(), v1.RandomHorizontalFlip()], "RandomHorizontalFlip: its input is a tv_tensors.Image"),
+        ([v1.RandomApply([v1.Grayscale()])], "RandomApply: the type of its result depends on the draws"),
+        ([v1.RandomApply([v1.RandomRotation(5)])], "RandomApply: RandomRotation: it has no native version"),
+        ([v1.Lambda(abs)], "Lambda: it has no native version"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_other_arguments_are_left_to_python(recipe, reason):
+    steps = translate(v1.Compose(recipe))
+    assert len(steps.ops) == len(recipe) - 1
+    assert steps.reason.startswith(reason)
+
+
+def as_go_gives_it(image):
+    if isinstance(image, Image.Image):
+        return numpy.array(image).reshape(image.height, image.width, -1)
+    return numpy.ascontiguousarray(image.numpy())
+
+
+def test_the_next_transform_gets_what_python_would_give_it(root):
+    paths = sorted(root.glob("*/*"))
+    with_info = 0
+    for seed in range(CASES):
+        recipe = Recipes(seed).recipe()
+        steps = translate(v1.Compose([*recipe[: seed % 4 + 1], Witness()]))
+        json.dumps(steps.ops, allow_nan=False)
+        for path in (root / "a/rotated.jpg", paths[seed % len(paths)]):
+            torch.manual_seed(seed)
+            try:
+                want = v1.Compose(steps.transforms[: len(steps.ops)])(folder.default_loader(path))
+            except (RuntimeError, ValueError):  # the image is too small
+                continue
+            got = steps.value(len(steps.ops), as_go_gives_it(want), path)
+            assert describe(got) == describe(want), (seed, path.name, recipe)
+            assert numpy.array_equal(as_go_gives_it(got), as_go_gives_it(want))
+            with_info += bool(getattr(got, "info", None))
+    assert with_info > CASES // 4
+
+
+def test_info_is_that_of_the_decoded_file(root):
+    for path in root.glob("*/*"):
+        assert metadata.info_of(path) == metadata.info_of(path.read_bytes()) == folder.default_loader(path).info, path.name
+
+
+def test_an_op_that_may_drop_the_info_runs_in_python_if_the_info_can_be_read():
+    start = [v1.RandomResizedCrop(8), v1.RandAugment(), v1.RandomHorizontalFlip()]
+    steps = translate(v1.Compose([*start, Witness()]))
+    assert names(steps) == ["RandomResizedCrop"]
+    assert steps.reason == "RandAugment: it may drop the image's info, which native_cases.Witness could read"
+    assert len(translate(v1.Compose([*start, v1.RandomRotation(5), v1.ToTensor(), Witness()])).ops) == 3
+    steps = translate(v1.Compose([*start, v1.GaussianBlur(3), Witness()]))
+    assert [steps.stop(n) for n in range(5)] == [0, 1, 1, 1, 4]
+
+
+def test_a_value_is_writable_and_a_picture_is_a_copy():
+    array = numpy.zeros((1, 2, 1), "u1")
+    image = translate(v1.Compose([v1.Grayscale(), v1.ToTensor()])).value(1, array, None)
+    array += 1
+    array.flags.writeable = False
+    translate(v2.ToImage()).value(1, array, None).add_(1)
+    assert (image.getpixel((0, 0)), array.max()) == (0, 1)
+
+
+@both_versions
+def test_a_subclass_is_not_bypassed(module):
+    class Crop(module.Resize):
+        pass
+
+    class Compose(module.Compose):
+        pass
+
+    disguised = type("Resize", (module.Resize,), {"__module__": module.Resize.__module__})
+    for transform in (Crop(8), disguised(8), Compose([module.Resize(8)])):
+        steps = translate(transform)
+        assert (steps.ops, steps.transforms) == ([], [transform])
+        assert "subclass" in steps.reason
+
+
+@PATCHES
+@pytest.mark.parametrize(
+    "module, owner, method",
+    [
+        (v1, v1.RandomResizedCrop, "forward"),
+        (v1, v1.RandomResizedCrop, "get_params"),
+        (v1, v1.RandomResizedCrop, "__call__"),
+        (v1, v1.Compose, "__call__"),
+        (v1, torch.nn.Module, "__call__"),
+        (v1, torch.nn.Module, "_call_impl"),
+        (v2, v2.RandomResizedCrop, "make_params"),
+        (v2, v2.RandomResizedCrop, "forward"),
+        (v2, v2.Transform, "_call_kernel"),
+        (v2, v2.Compose, "forward"),
+    ],
+    ids=lambda value: getattr(value, "__name__", None),
+)
+def test_a_patched_class_is_not_bypassed(module, owner, method, patch):
+    recipe = module.Compose([module.RandomResizedCrop(8)])
+    assert len(translate(recipe).ops) == 1
+    with mock.patch.object(owner, method, patch(getattr(owner, method))):
+        steps = translate(recipe)
+    assert steps.ops == []
+    assert f"{owner.__name__}.{method} is patched" in steps.reason
+    assert len(translate(recipe).ops) == 1
+
+
+def test_a_method_of_another_stock_class_is_a_patch(monkeypatch):
+    monkeypatch.setattr(v1.RandomHorizontalFlip, "forward", v1.RandomVerticalFlip.forward)
+    assert translate(v1.RandomHorizontalFlip()).ops == []
+
+
+def test_replaced_code_is_seen_in_the_next_pass(monkeypatch):
+    flip = v1.RandomHorizontalFlip()
+    assert translate(flip).ops
+    with monkeypatch.context() as patches:
+        patches.setattr(type(flip).forward, "__code__", v1.RandomVerticalFlip.forward.__code__)
+        stock.changed()
+        assert translate(flip).ops == []
+    stock.changed()
+
+
+@both_versions
+def test_a_patched_instance_is_not_bypassed(module):
+    crop = module.Resize(8)
+    crop.forward = types.MethodType(wrapping(module.Resize.forward), crop)
+    assert translate(crop).reason == "Resize: its forward is patched"
+    assert translate(module.Resize(8)).reason == ""
+
+
+def test_changed_tables_of_v2_are_not_bypassed(monkeypatch):
+    recipe = v2.Compose([v2.RandAugment(), v2.ToImage()])
+    space = v2.RandAugment._AUGMENTATION_SPACE
+    for change in ({"Rotate": space["ShearX"]}, {"Rotate": (space["Rotate"][0], False)}, {"Invert": space["Identity"]}):
+        with mock.patch.dict(space, change):
+            assert "_AUGMENTATION_SPACE is patched" in translate(recipe).reason
+    assert translate(recipe).reason == ""
+    monkeypatch.setattr(v2.RandAugment, "_transformed_types", (torch.Tensor,))
+    assert "_transformed_types is patched" in translate(recipe).reason
+
+
+@both_versions
+def test_hooks_are_not_bypassed(module):
+    crop, hooks = module.Resize(8), torch.nn.modules.module
+    for register in (
+        crop.register_forward_hook,
+        crop.register_forward_pre_hook,
+        hooks.register_module_forward_hook,
+        hooks.register_module_forward_pre_hook,
+    ):
+        with register(lambda *arguments: None):
+            assert "hook" in translate(crop).reason
+        assert translate(crop).reason == ""
+
+
+@PATCHES
+@pytest.mark.parametrize(
+    "owner, name",
+    [
+        (v1.functional, "resize"),
+        (v1._functional_pil, "hflip"),
+        (v1.autoaugment, "_apply_op"),
+        (v2.functional, "resized_crop"),
+        (v2.functional._geometry, "_resize_image_pil"),
+        (v2.functional._geometry, "_crop_image_pil"),
+        (folder, "pil_loader"),
+        (Image, "open"),
+        (Image.Image, "convert"),
+        (ImageFile.ImageFile, "load"),
+        (ImageOps, "equalize"),
+        (ImageEnhance.Color, "enhance"),
+        (JpegImagePlugin.JpegImageFile, "resize"),
+        (torch, "rand"),
+        (torch, "randint"),
+        (torch.Tensor, "uniform_"),
+        (sys.modules["builtins"], "open"),
+    ],
+    ids=lambda value: getattr(value, "__name__", None),
+)
+def test_a_patched_function_is_named(owner, name, patch):
+    with mock.patch.object(owner, name, patch(getattr(owner, name))):
+        reason = stock.changed()
+    assert reason.endswith(f"{name} is patched")
+
+
+def test_other_replacements_are_named():
+    class Brightness(ImageEnhance.Brightness):
+        pass
+
+    kernels = v2.functional._utils._KERNEL_REGISTRY[v2.functional.resize]
+    for change, reason in (
+        (mock.patch.object(v2.functional, "horizontal_flip", v2.functional.vertical_flip), "horizontal_flip is patched"),
+        (mock.patch.object(ImageEnhance, "Brightness", Brightness), "Brightness is patched"),
+        (mock.patch.object(folder, "open", wrapping(open), create=True), "folder.open is patched"),
+        (mock.patch.dict(kernels, {Image.Image: wrapping(kernels[Image.Image])}), "a kernel is registered for resize"),
+        (mock.patch.dict(Image.OPEN, JPEG=(lambda file, name: None, JpegImagePlugin._accept)), "plug-in JPEG"),
+        (mock.patch.dict(Image.OPEN, FAST=(lambda file, name: None, lambda prefix: prefix.startswith(b"\x89PNG"))), "plug-in FAST"),
+        (mock.patch.dict(Image.OPEN, ANY=(lambda file, name: None, None)), "plug-in ANY"),
+        (mock.patch.dict(Image.DECODERS, jpeg=ImageFile.PyDecoder), "decoder jpeg"),
+        (mock.patch.object(torchvision, "_image_backend", "accimage"), "backend is accimage"),
+        (torch.device("meta"), "default device is meta"),
+    ):
+        with change:
+            assert reason in stock.changed()
+    torch.set_default_dtype(torch.float64)
+    try:
+        assert stock.changed() == "the default dtype is torch.float64"
+    finally:
+        torch.set_default_dtype(torch.float32)
+
+
+def test_common_settings_stay_native(monkeypatch):
+    Image.init()
+    monkeypatch.setattr(ImageFile, "LOAD_TRUNCATED_IMAGES", True)
+    monkeypatch.setattr(Image, "MAX_IMAGE_PIXELS", None)
+    monkeypatch.setattr(Image, "ANTIALIAS", Image.Resampling.LANCZOS, raising=False)
+    monkeypatch.setitem(Image.OPEN, "HEIF", (lambda file, name: None, lambda prefix: prefix[4:8] == b"ftyp"))
+    monkeypatch.setattr(torch.nn.Module, "__init__", wrapping(torch.nn.Module.__init__))  # as torch.compile does
+    with torch.device("cpu"):
+        assert stock.changed() == ""
+    assert translate(v2.Resize(8)).reason == ""
+
+
+def test_a_patch_that_is_older_than_our_import_is_seen_and_nothing_is_imported():
+    program = """
+import functools, sys
+from PIL import Image
+original = Image.open
+Image.open = functools.wraps(original)(lambda *arguments: original(*arguments))
+from shardfeed._native import folders, stock, transforms
+print(stock.changed(), transforms.translate(abs).reason, folders.refusal([1]), folders.locate([1], 0), "torch" in sys.modules, sep="\\n")
+"""
+    assert subprocess.check_output([sys.executable, "-c", program], text=True).splitlines() == [
+        "PIL.Image.open is patched",
+        "builtins.abs: it is not one of torchvision's transforms",
+        "builtins.list is not an ImageFolder",
+        "None",
+        "False",
+    ]
+
+
+@pytest.fixture
+def paths(root, monkeypatch):
+    """Return a function that makes an ImageFolder whose images are (the folder, the path)."""
+    monkeypatch.setattr(folder, "pil_loader", lambda path: path)
+
+    def make():
+        dataset = ImageFolder(root, transform=lambda path: (dataset, path))
+        return dataset
+
+    return make
+
+
+def test_rows_are_located_as_python_reads_them(paths):
+    first, second, other = paths(), paths(), [((None, ""), 0)] * 3
+    inner = ConcatDataset([Subset(first, numpy.array([4, -2, 0])), other, Subset(second, torch.tensor([-1, 7])), Subset(first, ()), second])
+    dataset = Subset(ConcatDataset([Subset(inner, range(-1, -len(inner) - 1, -1)), inner]), list(torch.arange(-2 * len(inner), 12)))
+    for index in range(-len(dataset), len(dataset)):
+        (leaf, path), _ = dataset[index]
+        want = None if leaf is None else (leaf, [each for each, _ in leaf.samples].index(path))
+        assert [folders.locate(dataset, row) for row in (index, numpy.int64(index), torch.tensor(index))] == [want] * 3
+    assert folders.leaves(dataset) == [first, second]
+    assert folders.refusal(dataset) == "builtins.list is not an ImageFolder"
+    assert folders.refusal(Subset(first + second, [0])) == ""
+
+
+def test_rows_that_are_no_index_are_left_to_python(paths):
+    leaf = paths()
+    for dataset in (leaf, Subset(leaf, numpy.arange(len(leaf))), ConcatDataset([leaf])):
+        for row in (len(leaf), -len(leaf) - 1, 1.0, "1", None, [1], slice(2), True, torch.tensor(1, dtype=torch.uint8)):
+            assert folders.locate(dataset, row) is None
+
+
+def test_imagenet_is_read_as_an_image_folder(paths):
+    dataset = ImageNet.__new__(ImageNet)
+    vars(dataset).update(vars(paths()))
+    assert folders.locate(dataset, 1) == (dataset, 1)
+
+
+def test_other_datasets_are_left_to_python(root):
+    class Mine(ImageFolder):
+        pass
+
+    class Indices(list):
+        pass
+
+    together = ImageFolder(root)
+    together.__getitems__ = lambda rows: rows
+    for dataset, reason in (
+        (Mine(root), "Mine is a subclass of ImageFolder"),
+        (ImageFolder(root, loader=Image.open), "has its own loader"),
+        (DatasetFolder(root, folder.default_loader, (".jpg",)), "is not an ImageFolder"),
+        (Subset(ImageFolder(root), Indices([0])), "the indices of a Subset are a Indices"),
+        (Subset(together, [0]), "ImageFolder is patched"),
+    ):
+        assert (folders.locate(dataset, 0), folders.leaves(dataset)) == (None, [])
+        assert reason in folders.refusal(dataset)
+
+
+@pytest.mark.parametrize(
+    "owner, method",
+    [
+        (ImageFolder, "__getitem__"),
+        (DatasetFolder, "__getitem__"),
+        (Subset, "__getitem__"),
+        (Subset, "__getitems__"),
+        (ConcatDataset, "__getitem__"),
+        (Dataset, "__getitems__"),
+    ],
+    ids=lambda value: getattr(value, "__name__", None),
+)
+def test_a_patched_dataset_is_not_bypassed(root, owner, method):
+    dataset = Subset(ConcatDataset([ImageFolder(root)]), [0])
+    assert folders.locate(dataset, 0)
+    with mock.patch.object(owner, method, wrapping(getattr(owner, method, Subset.__getitems__)), create=True):
+        assert folders.locate(dataset, 0) is None
+        assert "is patched" in folders.refusal(dataset)
+    assert folders.locate(dataset, 0)
+
+
+def test_paths_are_absolute_bytes(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    here = os.getcwdb()
+    assert folders.path_of(Path("/a/b.jpg")) == folders.path_of(numpy.str_("/a/b.jpg")) == b"/a/b.jpg"
+    assert folders.path_of("link/../\udcff.jpg") == folders.path_of(b"link/../\xff.jpg") == here + b"/link/../\xff.jpg"
+    assert folders.path_of(3) is None
