@@ -6,37 +6,84 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// decodeResized decodes a file and resizes the upright image. It decodes only what is needed.
-// r.Part must lie inside the image, and r.Window inside r.Size.
+// decodeResized decodes a file and resizes the upright image, with the bits of Pillow or PyTorch. It
+// decodes only what is needed. r.Part must lie inside the image, and r.Window inside r.Size.
 func (c *codec) decodeResized(dst *pixels.Image, s source, r pixels.Resizing) error {
-	_, read, _, err := c.pixels(s, image.Rectangle{Max: s.size}, 1, false)
+	used := s.turn.storedPart(sourcesOf(r), s.size)
+	_, read, _, err := c.pixels(s, used, 1, false)
 	if err != nil {
 		return err
 	}
-	var stored, upright pixels.Image
-	stored.Reset(s.size.X, s.size.Y)
-	for y := range stored.Height {
-		copy(stored.Line(y), read(stored.Line(y), 0, y))
+	if s.turn <= 1 {
+		c.resizeLines(dst, read, r)
+		return nil
 	}
-	size := s.turn.size(s.size)
-	upright.Reset(size.X, size.Y)
-	for y := range size.Y {
-		for x := range size.X {
-			p := s.turn.stored(image.Pt(x, y), s.size)
-			copy(upright.Line(y)[4*x:][:4], stored.Line(p.Y)[4*p.X:])
+	stride := 4 * used.Dx()
+	c.stored = resized(c.stored, stride*used.Dy())
+	for y := range used.Dy() {
+		line := c.stored[y*stride:][:stride]
+		copy(line, read(line, used.Min.X, used.Min.Y+y))
+	}
+	at := func(x, y int) int {
+		p := s.turn.stored(image.Pt(x, y), s.size).Sub(used.Min)
+		return p.Y*stride + 4*p.X
+	}
+	c.resizeLines(dst, func(line []byte, x, y int) []byte {
+		from, step := at(x, y), at(x+1, y)-at(x, y)
+		for i := 0; i < len(line); i += 4 {
+			*(*[4]byte)(line[i:]) = [4]byte(c.stored[from:])
+			from += step
 		}
-	}
-	c.resize(dst, &upright, r)
+		return line
+	}, r)
 	return nil
 }
 
 // resize is decodeResized for a decoded image.
 func (c *codec) resize(dst, src *pixels.Image, r pixels.Resizing) {
+	c.resizeLines(dst, func(_ []byte, x, y int) []byte { return src.Line(y)[4*x:] }, r)
+}
+
+// resizeLines resizes the image that read returns. It reads only sourcesOf(r).
+func (s *scaler) resizeLines(dst *pixels.Image, read readLine, r pixels.Resizing) {
 	dst.Reset(r.Window.Dx(), r.Window.Dy())
-	for i := 3; i < len(src.Pix); i += 4 {
-		src.Pix[i] = 255
+	sources := sourcesOf(r)
+	if r.Size == r.Part.Size() {
+		for y := range dst.Height {
+			copy(dst.Line(y), read(dst.Line(y), sources.Min.X, sources.Min.Y+y))
+		}
+		if r.Mirror {
+			pixels.Mirror(dst)
+		}
+		return
 	}
+	across, down := filtersOf(r)
+	s.x.setExact(across, r.Mirror, r.Tensor)
+	s.y.setExact(down, false, r.Tensor)
+	s.resample(read, sources, heightFirst(r), func(y int, line []byte) { copy(dst.Line(y), line) })
+}
+
+// heightFirst reports whether the vertical pass comes first. It does in Pillow 13 if the height
+// shrinks, and by more than twice as many pixels as the width. In PyTorch it never does.
+func heightFirst(r pixels.Resizing) bool {
+	lost := r.Part.Size().Sub(r.Size)
+	return !r.Tensor && !r.WidthFirst && lost.Y > max(2*lost.X, 0)
+}
+
+func filtersOf(r pixels.Resizing) (across, down filter) {
 	kind := [...]Interpolation{pixels.Nearest: Nearest, pixels.Bilinear: Bilinear, pixels.Bicubic: Bicubic}[r.Filter]
-	to := target{width: dst.Width, height: dst.Height, scaled: r.Size, offset: r.Window.Min, interpolation: kind, flip: r.Mirror, mode: RGBA}
-	c.scale(dst.Pix, rgbLine(src.Pix, 4*src.Width), r.Part, 1, to)
+	across = filter{kind: kind, size: float64(r.Part.Dx()), scaled: r.Size.X, offset: r.Window.Min.X, count: r.Window.Dx()}
+	down = filter{kind: kind, size: float64(r.Part.Dy()), scaled: r.Size.Y, offset: r.Window.Min.Y, count: r.Window.Dy()}
+	return across, down
+}
+
+// sourcesOf returns the pixels that the result can depend on.
+func sourcesOf(r pixels.Resizing) (sources image.Rectangle) {
+	if r.Size == r.Part.Size() {
+		return r.Window.Add(r.Part.Min)
+	}
+	across, down := filtersOf(r)
+	sources.Min.X, sources.Max.X = across.sources()
+	sources.Min.Y, sources.Max.Y = down.sources()
+	return sources.Add(r.Part.Min)
 }

@@ -3,14 +3,7 @@ package images
 import (
 	"encoding/binary"
 	"image"
-	"math"
 	"slices"
-)
-
-// The weights of a sum are whole together.
-const (
-	shift = 13
-	whole = 1 << shift
 )
 
 // readLine returns the pixels of an image from (x, y) to the right, and any bytes after
@@ -18,49 +11,14 @@ const (
 // use buffer, which has room for the pixels to read.
 type readLine func(buffer []byte, x, y int) []byte
 
-// axis scales one dimension of an image. Pixel i of the result is the weighted sum
-// of n source pixels from first[i] on. For speed, n is a multiple of 4: the
-// additional weights are 0.
-type axis struct {
-	n       int
-	first   []int32
-	weights []int16 // n for each pixel; their sum is whole
-
-	pixels []pixel  // the line that scaleLineSlowly scales
-	wide   []uint32 // the weights for vector instructions
-}
-
-// set computes the weights of a filter. The pixels in first count from the first of its sources.
-// If flip is set, the result is mirrored.
-func (a *axis) set(f filter, flip bool) {
-	a.n = (int(math.Ceil(2*f.reach())) + 3) / 4 * 4
-	a.first = resized(a.first, (f.count+3)/4*4) // scaleLine computes four pixels at a time
-	a.weights = resized(a.weights, len(a.first)*a.n)
-	clear(a.first)
-	clear(a.weights)
-	begin, _ := f.sources()
-	f.weights(func(i, first int, weights []float64, sum float64) {
-		if flip {
-			i = f.count - 1 - i
-		}
-		// Round the running sum, not each weight, so that the total is exact.
-		part, before := 0.0, 0
-		for k, w := range weights[:min(len(weights), a.n)] {
-			part += w
-			after := int(math.Floor(part/sum*whole + 0.5))
-			a.weights[i*a.n+k], before = int16(after-before), after
-		}
-		a.first[i] = int32(first - begin)
-	})
-}
-
 // scaler scales images. It reuses its memory.
 type scaler struct {
 	storer
-	x, y  axis
-	in    []byte // a line of the source
-	lines []byte // the last lines of the source, scaled to the width of the result
-	out   []byte // a line of the result
+	x, y   axis
+	in     []byte // a line of the source
+	lines  []byte // the last lines of the source, scaled to the width of the result if that comes first
+	out    []byte // a line of the result
+	stored []byte // the sources of an image that must be turned
 }
 
 // scale scales a part of an image and stores it in dst. The image that read returns is
@@ -80,39 +38,62 @@ func (s *scaler) scale(dst []byte, read readLine, part image.Rectangle, reduced 
 	}
 	across, down := to.filters(part, reduced)
 	s.x.set(across, to.flip)
-	s.x.widen()
 	s.y.set(down, false)
-	part = to.sources(part, reduced)
-	stride := (to.width + 7) / 8 * 32 // whole vectors
-	s.in = resized(s.in, 4*(part.Dx()+s.x.n))
-	s.lines = resized(s.lines, stride*(16+s.y.n)) // few, so that they stay in the cache
-	s.out = resized(s.out, stride)
-	begin, end := 0, 0 // the lines that s.lines has
-	for y, first := range s.y.first[:to.height] {
-		first, weights := int(first), s.y.weights[y*s.y.n:][:s.y.n]
-		for n := len(weights); weights[n-1] == 0 && weights[n-2] == 0; n -= 2 {
-			weights = weights[:n-2]
+	s.resample(read, to.sources(part, reduced), false, func(y int, line []byte) {
+		if blend {
+			divide(line, 1)
 		}
+		s.store(dst, y, line)
+	})
+}
+
+// resample applies s.x and s.y to their sources, and calls write for each line of the result.
+// Values are rounded to bytes between the two passes, so their order matters.
+func (s *scaler) resample(read readLine, sources image.Rectangle, heightFirst bool, write func(y int, line []byte)) {
+	s.x.prepareAcross()
+	s.y.prepareDown()
+	s.in = resized(s.in, inVectors(sources.Dx()+s.x.n))
+	s.out = resized(s.out, inVectors(s.x.count))
+	stride := len(s.out)
+	if heightFirst {
+		stride = inVectors(sources.Dx())
+	}
+	s.lines = resized(s.lines, stride*(16+s.y.n)) // few, so that they stay in the cache
+	begin, end := 0, 0                            // the lines that s.lines has
+	for y, first := range s.y.first[:s.y.count] {
+		first, n := int(first), s.y.used(y)
 		if first >= end {
 			begin, end = first, first
 		} else if (first+s.y.n-begin)*stride > len(s.lines) {
 			copy(s.lines, s.lines[(first-begin)*stride:(end-begin)*stride])
 			begin = first
 		}
-		for ; end < min(first+len(weights), part.Dy()); end++ {
-			line := read(s.in[:4*part.Dx()], part.Min.X, part.Min.Y+end)
+		for ; end < min(first+n, sources.Dy()); end++ {
+			line := read(s.in[:4*sources.Dx()], sources.Min.X, sources.Min.Y+end)
+			kept := s.lines[(end-begin)*stride:][:stride]
+			if heightFirst {
+				copy(kept, line)
+				continue
+			}
 			if cap(line) < len(s.in) { // scaleLine reads a few pixels more
 				copy(s.in, line)
 				line = s.in
 			}
-			scaleLine(s.lines[(end-begin)*stride:][:stride], line[:len(s.in)], &s.x)
+			scaleLine(kept, line[:len(s.in)], &s.x)
 		}
-		if sumLines(s.out, s.lines[(first-begin)*stride:], weights); blend {
-			divide(s.out, 1)
+		lines := s.lines[(first-begin)*stride:][:n*stride]
+		if heightFirst {
+			sumLines(s.in[:stride], lines, &s.y, y)
+			scaleLine(s.out, s.in, &s.x)
+		} else {
+			sumLines(s.out, lines, &s.y, y)
 		}
-		s.store(dst, y, s.out)
+		write(y, s.out)
 	}
 }
+
+// inVectors returns the bytes of the whole vectors that hold n pixels.
+func inVectors(n int) int { return (n + 7) / 8 * 32 }
 
 // Without vector instructions, a number holds two values of 32 bits, so that one multiplication
 // applies a weight to both.
@@ -158,7 +139,8 @@ func scaleLineSlowly(dst, src []byte, a *axis) {
 }
 
 // sumLinesSlowly is sumLines without vector instructions. It computes two pixels at a time.
-func sumLinesSlowly(dst, lines []byte, weights []int16) {
+func sumLinesSlowly(dst, lines []byte, down *axis, y int) {
+	weights := down.weights[y*down.n:][:len(lines)/len(dst)]
 	for x := 0; x < len(dst); x += 8 {
 		var r, g, b, a int64 = rounding, rounding, rounding, rounding
 		at := x

@@ -2,43 +2,89 @@ package images
 
 import "golang.org/x/sys/cpu"
 
-// widen repeats the weights as scaleLineAVX2 needs them: each pair for the four channels
-// of a pixel.
-func (a *axis) widen() {
-	a.wide = resized(a.wide, 2*len(a.weights))
-	for i := range a.first {
-		for k := 0; k < a.n; k += 2 {
-			w := a.weights[i*a.n+k:]
-			pair := uint32(uint16(w[0])) | uint32(w[1])<<16
-			vector := 4*(i/4*a.n/4+k/4) + 2*(i%2) + k/2%2
-			to := (*[4]uint32)(a.wide[8*vector+4*(i/2%2):])
-			to[0], to[1], to[2], to[3] = pair, pair, pair, pair
+// split returns two weights as pairs of int16: their coarse parts, and the rest.
+func split(first, second int32) (high, low uint32) {
+	const bits = shift - coarseBits
+	high = uint32(uint16(first>>bits)) | uint32(second>>bits)<<16
+	low = uint32(first&(1<<bits-1)) | uint32(second&(1<<bits-1))<<16
+	return high, low
+}
+
+// prepareAcross arranges the weights for scaleLine. A block has four weights of four pixels, each
+// pair repeated for the four channels. Unless the weights are coarse, a block of their low parts
+// follows.
+func (a *axis) prepareAcross() {
+	const block = 32
+	step := 2 * block
+	if a.coarse {
+		step = block
+	}
+	a.pairs = resized(a.pairs, len(a.weights)/16*step)
+	pairs := a.pairs
+	for i := 0; i < len(a.first); i += 4 {
+		for k := 0; k < a.n; k += 4 {
+			for pixel, at := range [4]int{0, 16, 4, 20} {
+				w := (*[4]int32)(a.weights[(i+pixel)*a.n+k:])
+				high, low := split(w[0], w[1])
+				nextHigh, nextLow := split(w[2], w[3])
+				repeat((*[12]uint32)(pairs[at:]), high, nextHigh)
+				if !a.coarse {
+					repeat((*[12]uint32)(pairs[block+at:]), low, nextLow)
+				}
+			}
+			pairs = pairs[step:]
 		}
+	}
+}
+
+// repeat fills one half of two vectors.
+func repeat(to *[12]uint32, first, second uint32) {
+	to[0], to[1], to[2], to[3] = first, first, first, first
+	to[8], to[9], to[10], to[11] = second, second, second, second
+}
+
+// prepareDown arranges the weights for sumLines.
+func (a *axis) prepareDown() {
+	a.pairs = resized(a.pairs, len(a.weights))
+	for k := 0; k < len(a.weights); k += 2 {
+		a.pairs[k], a.pairs[k+1] = split(a.weights[k], a.weights[k+1])
 	}
 }
 
 // scaleLine scales a line of pixels. It may read a.n pixels after the end of the part to
 // scale, whose values don't matter.
 func scaleLine(dst, src []byte, a *axis) {
-	if !cpu.X86.HasAVX2 {
+	switch {
+	case !cpu.X86.HasAVX2:
 		scaleLineSlowly(dst, src, a)
-		return
+	case a.coarse:
+		scaleLineCoarseAVX2(dst, src, a.first, a.pairs, a.n)
+	default:
+		scaleLineAVX2(dst, src, a.first, a.pairs, a.n)
 	}
-	scaleLineAVX2(dst, src, a.first, a.wide, a.n)
 }
 
-// sumLines computes the weighted sum of lines that have the length of dst, a multiple
-// of 32.
-func sumLines(dst, lines []byte, weights []int16) {
-	if !cpu.X86.HasAVX2 {
-		sumLinesSlowly(dst, lines, weights)
-		return
+// sumLines computes line y of the result. It is the weighted sum of an even number of lines that
+// have the length of dst, a multiple of 32.
+func sumLines(dst, lines []byte, a *axis, y int) {
+	switch {
+	case !cpu.X86.HasAVX2:
+		sumLinesSlowly(dst, lines, a, y)
+	case a.coarse:
+		sumLinesCoarseAVX2(dst, lines, a.pairs[y*a.n:])
+	default:
+		sumLinesAVX2(dst, lines, a.pairs[y*a.n:])
 	}
-	sumLinesAVX2(dst, lines, weights)
 }
 
 //go:noescape
-func scaleLineAVX2(dst, src []byte, first []int32, wide []uint32, n int)
+func scaleLineAVX2(dst, src []byte, first []int32, pairs []uint32, n int)
 
 //go:noescape
-func sumLinesAVX2(dst, lines []byte, weights []int16)
+func scaleLineCoarseAVX2(dst, src []byte, first []int32, pairs []uint32, n int)
+
+//go:noescape
+func sumLinesAVX2(dst, lines []byte, pairs []uint32)
+
+//go:noescape
+func sumLinesCoarseAVX2(dst, lines []byte, pairs []uint32)

@@ -14,126 +14,245 @@ DATA high<>+16(SB)/8, $0x800d8009800c8008
 DATA high<>+24(SB)/8, $0x800f800b800e800a
 GLOBL high<>(SB), RODATA|NOPTR, $32
 
-// half is whole/2, for rounding.
+// half is half of a coarse sum, for rounding.
 DATA half<>+0(SB)/4, $4096
 GLOBL half<>(SB), RODATA|NOPTR, $4
 
-// func scaleLineAVX2(dst, src []byte, first []int32, wide []uint32, n int)
-//
-// It computes four pixels at a time, from four source pixels of each at a time. Y0 has
-// the sums of the first and the third, Y1 those of the others.
-TEXT ·scaleLineAVX2(SB), NOSPLIT, $0-104
-	MOVQ         dst_base+0(FP), DI
-	MOVQ         src_base+24(FP), SI
-	MOVQ         first_base+48(FP), R8
-	MOVQ         first_len+56(FP), CX
-	LEAQ         (R8)(CX*4), CX
-	MOVQ         wide_base+72(FP), R9
-	MOVQ         n+96(FP), R10
-	VMOVDQU      low<>(SB), Y8
-	VMOVDQU      high<>(SB), Y9
+// ACCUMULATE adds the products of the words in two vectors to sum.
+#define ACCUMULATE(weights, values, sum) \
+	VPMADDWD weights, values, Y14 \
+	VPADDD   Y14, sum, sum
+
+// JOIN adds the sums of the weights' low parts to those of their coarse parts.
+#define JOIN(rest, sum) \
+	VPSRLD $9, rest, rest \
+	VPADDD rest, sum, sum
+
+// The two versions of scaleLine compute four pixels at a time, from four source pixels of each at
+// a time. Y0 has the sums of the first and the third, Y1 those of the others.
+
+#define BEGIN_LINE \
+	LEAQ         (R8)(CX*4), CX \
+	VMOVDQU      low<>(SB), Y8  \
+	VMOVDQU      high<>(SB), Y9 \
 	VPBROADCASTD half<>(SB), Y10
 
+#define BEGIN_PIXELS \
+	MOVL (R8), R11   \
+	MOVL 4(R8), R12  \
+	MOVL 8(R8), R13  \
+	MOVL 12(R8), DX  \
+	MOVQ SI, BX      \
+	MOVQ R10, AX
+
+// LOAD_SOURCES loads pairs of sources into Y4 to Y7.
+#define LOAD_SOURCES \
+	VMOVDQU     (BX)(R11*4), X2         \
+	VMOVDQU     (BX)(R12*4), X3         \
+	VINSERTI128 $1, (BX)(R13*4), Y2, Y2 \
+	VINSERTI128 $1, (BX)(DX*4), Y3, Y3  \
+	VPSHUFB     Y8, Y2, Y4              \
+	VPSHUFB     Y9, Y2, Y5              \
+	VPSHUFB     Y8, Y3, Y6              \
+	VPSHUFB     Y9, Y3, Y7              \
+	ADDQ        $16, BX
+
+// WEIGH adds the sources to two sums, with the next block of weights.
+#define WEIGH(even, odd) \
+	ACCUMULATE((R9), Y4, even)   \
+	ACCUMULATE(32(R9), Y5, even) \
+	ACCUMULATE(64(R9), Y6, odd)  \
+	ACCUMULATE(96(R9), Y7, odd)  \
+	ADDQ $128, R9
+
+// WEIGH_FIRST is WEIGH for sums that are not yet set.
+#define WEIGH_FIRST(even, odd) \
+	VPMADDWD (R9), Y4, even      \
+	VPMADDWD 64(R9), Y6, odd     \
+	ACCUMULATE(32(R9), Y5, even) \
+	ACCUMULATE(96(R9), Y7, odd)  \
+	ADDQ     $128, R9
+
+#define STORE_PIXELS \
+	VPADDD    Y10, Y0, Y0   \
+	VPADDD    Y10, Y1, Y1   \
+	VPSRAD    $13, Y0, Y0   \
+	VPSRAD    $13, Y1, Y1   \
+	VPACKSSDW Y1, Y0, Y0    \
+	VPACKUSWB Y0, Y0, Y0    \
+	VPERMQ    $0x08, Y0, Y0 \
+	VMOVDQU   X0, (DI)      \
+	ADDQ      $16, DI       \
+	ADDQ      $16, R8
+
+// func scaleLineAVX2(dst, src []byte, first []int32, pairs []uint32, n int)
+TEXT ·scaleLineAVX2(SB), NOSPLIT, $0-104
+	MOVQ dst_base+0(FP), DI
+	MOVQ src_base+24(FP), SI
+	MOVQ first_base+48(FP), R8
+	MOVQ first_len+56(FP), CX
+	MOVQ pairs_base+72(FP), R9
+	MOVQ n+96(FP), R10
+	BEGIN_LINE
+
 results:
-	MOVLQSX (R8), R11
-	MOVLQSX 4(R8), R12
-	MOVLQSX 8(R8), R13
-	MOVLQSX 12(R8), DX
-	MOVQ    SI, BX
-	MOVQ    R10, AX
-	VMOVDQA Y10, Y0
-	VMOVDQA Y10, Y1
+	BEGIN_PIXELS
+	LOAD_SOURCES
+	WEIGH_FIRST(Y0, Y1)
+	WEIGH_FIRST(Y11, Y12)
+	SUBQ $4, AX
+	JEQ  store
 
 sources:
-	VMOVDQU     (BX)(R11*4), X2
-	VMOVDQU     (BX)(R12*4), X3
-	VINSERTI128 $1, (BX)(R13*4), Y2, Y2
-	VINSERTI128 $1, (BX)(DX*4), Y3, Y3
-	VPSHUFB     Y8, Y2, Y4
-	VPSHUFB     Y9, Y2, Y5
-	VPSHUFB     Y8, Y3, Y6
-	VPSHUFB     Y9, Y3, Y7
-	VPMADDWD    (R9), Y4, Y4
-	VPMADDWD    32(R9), Y5, Y5
-	VPMADDWD    64(R9), Y6, Y6
-	VPMADDWD    96(R9), Y7, Y7
-	VPADDD      Y4, Y0, Y0
-	VPADDD      Y6, Y1, Y1
-	VPADDD      Y5, Y0, Y0
-	VPADDD      Y7, Y1, Y1
-	ADDQ        $16, BX
-	ADDQ        $128, R9
-	SUBQ        $4, AX
-	JNE         sources
+	LOAD_SOURCES
+	WEIGH(Y0, Y1)
+	WEIGH(Y11, Y12)
+	SUBQ $4, AX
+	JNE  sources
 
-	VPSRAD    $13, Y0, Y0
-	VPSRAD    $13, Y1, Y1
-	VPACKSSDW Y1, Y0, Y0
-	VPACKUSWB Y0, Y0, Y0
-	VPERMQ    $0x08, Y0, Y0
-	VMOVDQU   X0, (DI)
-	ADDQ      $16, DI
-	ADDQ      $16, R8
-	CMPQ      R8, CX
-	JLT       results
+store:
+	JOIN(Y11, Y0)
+	JOIN(Y12, Y1)
+	STORE_PIXELS
+	CMPQ R8, CX
+	JLT  results
 	VZEROUPPER
 	RET
 
-// func sumLinesAVX2(dst, lines []byte, weights []int16)
-//
-// It computes 32 bytes at a time, from two lines at a time.
+// func scaleLineCoarseAVX2(dst, src []byte, first []int32, pairs []uint32, n int)
+TEXT ·scaleLineCoarseAVX2(SB), NOSPLIT, $0-104
+	MOVQ dst_base+0(FP), DI
+	MOVQ src_base+24(FP), SI
+	MOVQ first_base+48(FP), R8
+	MOVQ first_len+56(FP), CX
+	MOVQ pairs_base+72(FP), R9
+	MOVQ n+96(FP), R10
+	BEGIN_LINE
+
+results:
+	BEGIN_PIXELS
+	LOAD_SOURCES
+	WEIGH_FIRST(Y0, Y1)
+	SUBQ $4, AX
+	JEQ  store
+
+sources:
+	LOAD_SOURCES
+	WEIGH(Y0, Y1)
+	SUBQ $4, AX
+	JNE  sources
+
+store:
+	STORE_PIXELS
+	CMPQ R8, CX
+	JLT  results
+	VZEROUPPER
+	RET
+
+// The two versions of sumLines compute 32 bytes at a time, from two lines at a time. Y0 to Y3 have
+// the sums.
+
+#define BEGIN_SUM \
+	ADDQ         SI, R9         \
+	LEAQ         (DI)(DX*1), CX \
+	VPXOR        Y13, Y13, Y13  \
+	VPBROADCASTD half<>(SB), Y15
+
+#define BEGIN_BLOCK \
+	VMOVDQA Y15, Y0 \
+	VMOVDQA Y15, Y1 \
+	VMOVDQA Y15, Y2 \
+	VMOVDQA Y15, Y3 \
+	MOVQ    SI, R10 \
+	MOVQ    R8, AX
+
+// LOAD_LINES loads the bytes of two lines into Y4 to Y7, as pairs of words.
+#define LOAD_LINES \
+	VMOVDQU    (R10), Y4        \
+	VMOVDQU    (R10)(DX*1), Y6  \
+	LEAQ       (R10)(DX*2), R10 \
+	VPUNPCKLBW Y6, Y4, Y5       \
+	VPUNPCKHBW Y6, Y4, Y7       \
+	VPUNPCKLBW Y13, Y5, Y4      \
+	VPUNPCKHBW Y13, Y5, Y5      \
+	VPUNPCKLBW Y13, Y7, Y6      \
+	VPUNPCKHBW Y13, Y7, Y7
+
+// WEIGH_LINES adds the lines to four sums, with a pair of weights.
+#define WEIGH_LINES(pair, a, b, c, d) \
+	VPBROADCASTD pair, Y12 \
+	ACCUMULATE(Y12, Y4, a) \
+	ACCUMULATE(Y12, Y5, b) \
+	ACCUMULATE(Y12, Y6, c) \
+	ACCUMULATE(Y12, Y7, d)
+
+#define STORE_BLOCK \
+	VPSRAD    $13, Y0, Y0 \
+	VPSRAD    $13, Y1, Y1 \
+	VPSRAD    $13, Y2, Y2 \
+	VPSRAD    $13, Y3, Y3 \
+	VPACKSSDW Y1, Y0, Y0  \
+	VPACKSSDW Y3, Y2, Y2  \
+	VPACKUSWB Y2, Y0, Y0  \
+	VMOVDQU   Y0, (DI)    \
+	ADDQ      $32, SI     \
+	ADDQ      $32, DI
+
+// func sumLinesAVX2(dst, lines []byte, pairs []uint32)
 TEXT ·sumLinesAVX2(SB), NOSPLIT, $0-72
-	MOVQ         dst_base+0(FP), DI
-	MOVQ         dst_len+8(FP), DX
-	MOVQ         lines_base+24(FP), SI
-	MOVQ         weights_base+48(FP), R8
-	MOVQ         weights_len+56(FP), R9
-	LEAQ         (DI)(DX*1), CX
-	VPXOR        Y11, Y11, Y11
-	VPBROADCASTD half<>(SB), Y12
+	MOVQ dst_base+0(FP), DI
+	MOVQ dst_len+8(FP), DX
+	MOVQ lines_base+24(FP), SI
+	MOVQ lines_len+32(FP), R9
+	MOVQ pairs_base+48(FP), R8
+	BEGIN_SUM
 
 block:
-	VMOVDQA Y12, Y0
-	VMOVDQA Y12, Y1
-	VMOVDQA Y12, Y2
-	VMOVDQA Y12, Y3
-	MOVQ    SI, R10
-	XORL    AX, AX
+	BEGIN_BLOCK
+	VPXOR Y8, Y8, Y8
+	VPXOR Y9, Y9, Y9
+	VPXOR Y10, Y10, Y10
+	VPXOR Y11, Y11, Y11
 
 two:
-	VPBROADCASTD (R8)(AX*2), Y4
-	VMOVDQU      (R10), Y5
-	VMOVDQU      (R10)(DX*1), Y6
-	LEAQ         (R10)(DX*2), R10
-	VPUNPCKLBW   Y6, Y5, Y7
-	VPUNPCKHBW   Y6, Y5, Y9
-	VPUNPCKLBW   Y11, Y7, Y6
-	VPUNPCKHBW   Y11, Y7, Y7
-	VPUNPCKLBW   Y11, Y9, Y8
-	VPUNPCKHBW   Y11, Y9, Y9
-	VPMADDWD     Y4, Y6, Y6
-	VPMADDWD     Y4, Y7, Y7
-	VPMADDWD     Y4, Y8, Y8
-	VPMADDWD     Y4, Y9, Y9
-	VPADDD       Y6, Y0, Y0
-	VPADDD       Y7, Y1, Y1
-	VPADDD       Y8, Y2, Y2
-	VPADDD       Y9, Y3, Y3
-	ADDQ         $2, AX
-	CMPQ         AX, R9
-	JLT          two
+	LOAD_LINES
+	WEIGH_LINES((AX), Y0, Y1, Y2, Y3)
+	WEIGH_LINES(4(AX), Y8, Y9, Y10, Y11)
+	ADDQ $8, AX
+	CMPQ R10, R9
+	JLT  two
 
-	VPSRAD    $13, Y0, Y0
-	VPSRAD    $13, Y1, Y1
-	VPSRAD    $13, Y2, Y2
-	VPSRAD    $13, Y3, Y3
-	VPACKSSDW Y1, Y0, Y0
-	VPACKSSDW Y3, Y2, Y2
-	VPACKUSWB Y2, Y0, Y0
-	VMOVDQU   Y0, (DI)
-	ADDQ      $32, SI
-	ADDQ      $32, DI
-	CMPQ      DI, CX
-	JLT       block
+	JOIN(Y8, Y0)
+	JOIN(Y9, Y1)
+	JOIN(Y10, Y2)
+	JOIN(Y11, Y3)
+	STORE_BLOCK
+	CMPQ DI, CX
+	JLT  block
+	VZEROUPPER
+	RET
+
+// func sumLinesCoarseAVX2(dst, lines []byte, pairs []uint32)
+TEXT ·sumLinesCoarseAVX2(SB), NOSPLIT, $0-72
+	MOVQ dst_base+0(FP), DI
+	MOVQ dst_len+8(FP), DX
+	MOVQ lines_base+24(FP), SI
+	MOVQ lines_len+32(FP), R9
+	MOVQ pairs_base+48(FP), R8
+	BEGIN_SUM
+
+block:
+	BEGIN_BLOCK
+
+two:
+	LOAD_LINES
+	WEIGH_LINES((AX), Y0, Y1, Y2, Y3)
+	ADDQ $8, AX
+	CMPQ R10, R9
+	JLT  two
+
+	STORE_BLOCK
+	CMPQ DI, CX
+	JLT  block
 	VZEROUPPER
 	RET

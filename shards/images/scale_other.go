@@ -2,7 +2,8 @@
 
 package images
 
-func (a *axis) widen() {}
+func (a *axis) prepareAcross() {}
+func (a *axis) prepareDown()   {}
 
-func scaleLine(dst, src []byte, a *axis)          { scaleLineSlowly(dst, src, a) }
-func sumLines(dst, lines []byte, weights []int16) { sumLinesSlowly(dst, lines, weights) }
+func scaleLine(dst, src []byte, a *axis)         { scaleLineSlowly(dst, src, a) }
+func sumLines(dst, lines []byte, a *axis, y int) { sumLinesSlowly(dst, lines, a, y) }

@@ -16,12 +16,16 @@ func TestScaleSlowly(t *testing.T) {
 		}
 		return line
 	}
-	for range 500 {
+	for i := range 900 {
 		from, to := 1+r.IntN(300), 1+r.IntN(60)
 		var a axis
 		kind := []Interpolation{Bilinear, Bicubic}[r.IntN(2)]
-		a.set(filter{kind: kind, margin: r.Float64(), size: float64(from) - r.Float64()/2, scaled: to, count: to}, r.IntN(2) == 0)
-		a.widen()
+		if i%3 == 0 {
+			a.set(filter{kind: kind, margin: r.Float64(), size: float64(from) - r.Float64()/2, scaled: to, count: to}, r.IntN(2) == 0)
+		} else {
+			a.setExact(filter{kind: kind, size: float64(from), scaled: to, count: to}, r.IntN(2) == 0, i%3 == 1)
+		}
+		a.prepareAcross()
 		line := pixels(from + 1 + a.n)
 		got, want := make([]byte, 4*(to+3)), make([]byte, 4*(to+3))
 		scaleLine(got, line, &a)
@@ -32,10 +36,11 @@ func TestScaleSlowly(t *testing.T) {
 		width := 8 * (1 + r.IntN(5))
 		lines := pixels(width * (from + 1 + a.n))
 		got, want = make([]byte, 4*width), make([]byte, 4*width)
+		a.prepareDown()
 		for y, first := range a.first[:to] {
-			lines, weights := lines[4*width*int(first):], a.weights[y*a.n:][:a.n]
-			sumLines(got, lines, weights)
-			sumLinesSlowly(want, lines, weights)
+			lines, weights := lines[4*width*int(first):][:4*width*a.used(y)], a.weights[y*a.n:][:a.n]
+			sumLines(got, lines, &a, y)
+			sumLinesSlowly(want, lines, &a, y)
 			if !bytes.Equal(got, want) {
 				t.Fatalf("%d lines with the weights %v become %v, want %v", from, weights, got, want)
 			}

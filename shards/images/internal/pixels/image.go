@@ -55,4 +55,7 @@ type Resizing struct {
 	Mirror bool // left to right
 	// Tensor asks for the rounding of PyTorch's antialiased resize of uint8, instead of Pillow's.
 	Tensor bool
+	// WidthFirst asks for the order of Pillow before version 13, which resizes the width first.
+	// Later versions begin with the height if it shrinks by over twice as many pixels.
+	WidthFirst bool
 }
