@@ -2,6 +2,7 @@ package pixels
 
 import (
 	"encoding/binary"
+	"image"
 	"math"
 )
 
@@ -12,7 +13,10 @@ import (
 // point (m[0]*x + m[1]*y + m[2], m[3]*x + m[4]*y + m[5]) of src, or fill if that lies outside.
 func Affine(dst, src *Image, m [6]float64, f Filter, fill Color) {
 	dst.Reset(src.Width, src.Height)
+	shift := image.Pt(int(int32(m[2])), int(int32(m[5])))
 	switch {
+	case m == [6]float64{1, 0, float64(shift.X), 0, 1, float64(shift.Y)}:
+		cropWithFill(dst, src, image.Rectangle{Max: src.Size()}.Add(shift), fill)
 	case f != Nearest:
 		for y := range dst.Height {
 			down := float64(y) + 0.5

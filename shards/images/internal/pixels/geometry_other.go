@@ -1,3 +1,5 @@
+//go:build !amd64
+
 package pixels
 
 func reverse(line []byte) { reverseSlowly(line) }
@@ -6,8 +8,4 @@ func sample(line []byte, src *Image, w walk, fill Color) { sampleSlowly(line, sr
 
 func interpolate(line []byte, src *Image, p *path, f Filter, fill Color) {
 	interpolateSlowly(line, src, p, f, fill)
-}
-
-func lookUpFloats(dst, pix []byte, channel int, table *[256]float32) {
-	lookUpFloatsSlowly(dst, pix, channel, table)
 }

@@ -31,4 +31,39 @@ func roundDecimals(v float64) float64 {
 	return v
 }
 
-func sincos(x float64) (sin, cos float64) { return math.Sincos(x) }
+// sincos returns the correctly rounded sine and cosine of an angle from -2π to 2π. Python's are
+// nearly always the same, but those of package math often differ in the last bit.
+func sincos(x float64) (sin, cos float64) {
+	var sums [2]doubleDouble // of the even and the odd terms of the Taylor series
+	term := doubleDouble{1, 0}
+	for n := range 56 {
+		sums[n%2] = sums[n%2].plus(term)
+		term = term.times(x).over(float64((n + 1) * (1 - n%2*2)))
+	}
+	return sums[1].high, sums[0].high
+}
+
+// A doubleDouble is the sum of two numbers, which doubles the precision of float64.
+type doubleDouble struct{ high, low float64 }
+
+// exactSum returns a+b without rounding.
+func exactSum(a, b float64) doubleDouble {
+	sum := a + b
+	share := sum - a
+	return doubleDouble{sum, (a - (sum - share)) + (b - share)}
+}
+
+func (a doubleDouble) plus(b doubleDouble) doubleDouble {
+	sum := exactSum(a.high, b.high)
+	return exactSum(sum.high, sum.low+a.low+b.low)
+}
+
+func (a doubleDouble) times(b float64) doubleDouble {
+	product := float64(a.high * b)
+	return exactSum(product, math.FMA(a.high, b, -product)+a.low*b)
+}
+
+func (a doubleDouble) over(b float64) doubleDouble {
+	quotient := a.high / b
+	return exactSum(quotient, (math.FMA(-quotient, b, a.high)+a.low)/b)
+}

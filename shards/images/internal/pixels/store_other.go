@@ -7,3 +7,7 @@ func PickChannel(dst, line []byte, channel int) { pickChannelSlowly(dst, line, c
 
 // DropAlpha copies the first three channels of a line.
 func DropAlpha(dst, line []byte) { dropAlphaSlowly(dst, line) }
+
+func lookUpFloats(dst, pix []byte, channel int, table *[256]float32) {
+	lookUpFloatsSlowly(dst, pix, channel, table)
+}

@@ -1,0 +1,55 @@
+package pixels
+
+import (
+	"math"
+
+	"golang.org/x/sys/cpu"
+)
+
+// reverse reverses the order of the pixels in a line.
+func reverse(line []byte) {
+	n := len(line) / 2 &^ 31
+	if n > 0 && cpu.X86.HasAVX2 {
+		swapReversedAVX2(line[:n], line[len(line)-n:])
+		line = line[n : len(line)-n]
+	}
+	reverseSlowly(line)
+}
+
+// canIndex reports whether vector instructions can read the pixels of m, with indices of 32 bits.
+func canIndex(m *Image) bool {
+	return cpu.X86.HasAVX2 && len(m.Pix) > 0 && len(m.Pix)/4 <= math.MaxInt32
+}
+
+// sample sets a line to the pixels along a walk. It may overwrite 7 pixels behind the line.
+func sample(line []byte, src *Image, w walk, fill Color) {
+	if !canIndex(src) {
+		sampleSlowly(line, src, w, fill)
+		return
+	}
+	sampleAVX2(line, src.Pix, int32(src.Width), int32(src.Height), &w, fill.packed())
+}
+
+// interpolate sets a line to the colors along a path. It may overwrite 3 pixels behind the line.
+func interpolate(line []byte, src *Image, p *path, f Filter, fill Color) {
+	switch {
+	case !canIndex(src):
+		interpolateSlowly(line, src, p, f, fill)
+	case f == Bilinear:
+		bilinearAVX2(line, src.Pix, int32(src.Width), int32(src.Height), p, fill.packed())
+	default:
+		bicubicAVX2(line, src.Pix, int32(src.Width), int32(src.Height), p, fill.packed())
+	}
+}
+
+//go:noescape
+func swapReversedAVX2(left, right []byte)
+
+//go:noescape
+func sampleAVX2(line, pix []byte, width, height int32, w *walk, fill uint32)
+
+//go:noescape
+func bilinearAVX2(line, pix []byte, width, height int32, p *path, fill uint32)
+
+//go:noescape
+func bicubicAVX2(line, pix []byte, width, height int32, p *path, fill uint32)
