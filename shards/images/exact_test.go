@@ -60,7 +60,7 @@ func TestResizeExactly(t *testing.T) {
 	}
 }
 
-func randomPart(r *rand.Rand, size image.Point) image.Rectangle {
+func rectangleIn(r *rand.Rand, size image.Point) image.Rectangle {
 	x, y := r.IntN(size.X), r.IntN(size.Y)
 	return image.Rect(x, y, x+1+r.IntN(size.X-x), y+1+r.IntN(size.Y-y))
 }
@@ -86,12 +86,12 @@ func TestDecodeResized(t *testing.T) {
 				copy(upright.Pix[4*i:][:3], stored[3*(p.Y*s.size.X+p.X):])
 			}
 			for i := range 24 {
-				to := pixels.Resizing{Part: randomPart(r, upright.Size()), Filter: pixels.Filter(i % 3), Mirror: i%2 == 0, Tensor: i%5 == 0}
+				to := pixels.Resizing{Part: rectangleIn(r, upright.Size()), Filter: pixels.Filter(i % 3), Mirror: i%2 == 0, Tensor: i%5 == 0}
 				to.Size = image.Pt(1+r.IntN(40), 1+r.IntN(40))
 				if i < 2 {
 					to.Size = to.Part.Size()
 				}
-				to.Window = randomPart(r, to.Size)
+				to.Window = rectangleIn(r, to.Size)
 				if err := c.decodeResized(&got, s, to); err != nil {
 					t.Fatal(err)
 				}
