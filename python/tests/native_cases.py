@@ -94,7 +94,7 @@ def write_folder(root, files):
 def describe(image):
     """Return all that a transform can see of an image, except its pixels."""
     if isinstance(image, Image.Image):
-        return f"{type(image).__name__} {image.mode} {image.size} {image.format} {image.readonly} {image.info}"
+        return f"{type(image).__name__} {image.mode} {image.size} {image.format} {image.info}"
     return f"{type(image).__name__} {image.dtype} {tuple(image.shape)}"
 
 

@@ -142,6 +142,7 @@ def test_means_come_in_many_types(mean):
         ([v1.RandomCrop(8, padding=-1)], "RandomCrop: padding=-1"),
         ([v1.RandomCrop(8, 2, fill=(1, 2))], "RandomCrop: fill="),
         ([v1.RandomCrop(8, 2, fill=300)], "RandomCrop: fill="),
+        ([v2.ToImage(), v2.RandomCrop(8, 2, fill=(1, 2, 3), padding_mode="edge")], "RandomCrop: fill="),
         ([v1.RandAugment(magnitude=31)], "RandAugment: magnitude=31"),
         ([v1.RandomHorizontalFlip(float("nan"))], "RandomHorizontalFlip: p=nan"),
         ([v1.RandomResizedCrop(8, ratio=(numpy.float64(0.5), 2))], "RandomResizedCrop: ratio="),
@@ -199,6 +200,7 @@ def test_an_op_that_may_drop_the_info_runs_in_python_if_the_info_can_be_read():
     steps = translate(v1.Compose([*start, Witness()]))
     assert names(steps) == ["RandomResizedCrop"]
     assert steps.reason == "RandAugment: it may drop the image's info, which native_cases.Witness could read"
+    assert len(translate(v1.Compose([*start, Witness()]), has_info=False).ops) == 3
     assert len(translate(v1.Compose([*start, v1.RandomRotation(5), v1.ToTensor(), Witness()])).ops) == 3
     steps = translate(v1.Compose([*start, v1.GaussianBlur(3), Witness()]))
     assert [steps.stop(n) for n in range(5)] == [0, 1, 1, 1, 4]
@@ -352,6 +354,8 @@ def test_other_replacements_are_named():
     ):
         with change:
             assert reason in stock.changed()
+    with torchvision.tv_tensors.set_return_type("TVTensor"):
+        assert "TVTensor" in stock.changed()
     torch.set_default_dtype(torch.float64)
     try:
         assert stock.changed() == "the default dtype is torch.float64"

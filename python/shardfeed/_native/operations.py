@@ -44,8 +44,10 @@ def _resampling(transform: Any, v2: bool, state: State) -> str:
     return name
 
 
-def _fill(transform: Any, v2: bool, state: State) -> list[int]:
+def _fill(transform: Any, v2: bool, state: State, takes_colors: bool = True) -> list[int]:
     value = sys.modules["torchvision.transforms.v2._utils"]._get_fill(transform._fill, _type_of(state)) if v2 else transform.fill
+    if not takes_colors and isinstance(value, (list, tuple)):
+        raise unsupported("fill", value)
     return arguments.fill(value, state.channels, state.form == PICTURE)
 
 
@@ -115,8 +117,7 @@ def _random_crop(transform: Any, v2: bool, state: State) -> Step:
         padding = [left, top, right, bottom]
     if transform.padding_mode not in ("constant", "edge", "reflect", "symmetric"):
         raise unsupported("padding_mode", transform.padding_mode)
-    if not v2 and state.form != PICTURE and not isinstance(transform.fill, (int, float)):
-        raise unsupported("fill", transform.fill)
+    takes_colors = state.form == PICTURE or (v2 and transform.padding_mode == "constant")
     op = {
         "Op": "RandomCrop",
         "Height": height,
@@ -124,7 +125,7 @@ def _random_crop(transform: Any, v2: bool, state: State) -> Step:
         "Padding": padding,
         "PadIfNeeded": bool(transform.pad_if_needed),
         "PaddingMode": transform.padding_mode,
-        "Fill": _fill(transform, v2, state),
+        "Fill": _fill(transform, v2, state, takes_colors),
         "V2": v2,
     }
     may_pad = transform.padding is not None or (transform.pad_if_needed and not _covers(state, height, width))
@@ -243,7 +244,7 @@ def _normalize(transform: Any, v2: bool, state: State) -> Step:
     std = arguments.per_channel("std", transform.std, state.channels)
     if 0 in std:
         raise unsupported("std", transform.std)
-    return {"Op": "Normalize", "Mean": mean, "Std": std}, state
+    return {"Op": "Normalize", "Mean": mean, "Std": std}, state._replace(wrapped=state.wrapped and v2)
 
 
 def _random_erasing(transform: Any, v2: bool, state: State) -> Step:

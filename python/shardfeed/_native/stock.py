@@ -107,6 +107,8 @@ def _changes() -> Iterator[str]:
         yield from _changes_of_plugins(modules["PIL.Image"])
     if "torchvision" in modules and modules["torchvision"].get_image_backend() != "PIL":
         yield f"torchvision's image backend is {modules['torchvision'].get_image_backend()}"
+    if getattr(modules.get("torchvision.tv_tensors._torch_function_helpers"), "_TORCHFUNCTION_SUBCLASS", False):
+        yield "the return type of tv_tensors is TVTensor"
     for name, module in modules.copy().items():
         has_transforms = name.startswith("torchvision.transforms.") and name != "torchvision.transforms.v2"
         if module is not None and (has_transforms or name in _MODULES or name == "torchvision.datasets.folder"):

@@ -38,7 +38,7 @@ class Steps:
     def value(self, n: int, array: Any, file: Any) -> Any:
         """Return what Python would have after the first n transforms, given Go's result.
 
-        n is a result of stop. file is a path that isn't bytes, or bytes with the file's content.
+        n is a result of stop. file is a path that isn't bytes, bytes with the file's content, or None for no info.
         A Pillow image is a copy. A tensor shares the memory of a writable array.
         """
         state = self._states[n]
@@ -46,7 +46,7 @@ class Steps:
             tensor = sys.modules["torch"].from_numpy(array if array.flags.writeable else array.copy())
             return tensor.as_subclass(sys.modules["torchvision.tv_tensors"].Image) if state.wrapped else tensor
         image = sys.modules["PIL.Image"].frombytes("RGB" if state.channels == 3 else "L", (array.shape[1], array.shape[0]), array)
-        if state.info != DROPPED and self._info_is_seen(n):
+        if file is not None and state.info != DROPPED and self._info_is_seen(n):
             if state.info != KEPT:
                 raise ValueError(f"Python can't take over after {n} transforms")
             image.info = metadata.info_of(file)
@@ -58,11 +58,11 @@ class Steps:
         return self._shows_info[n]
 
 
-def translate(transform: Any) -> Steps:
-    """Return the steps of a transform as it is now. None has no steps."""
+def translate(transform: Any, has_info: bool = True) -> Steps:
+    """Return the steps of a transform as it is now. None has no steps. Without has_info, the input's info is empty."""
     transforms = [] if transform is None else _flatten([transform])
     ops: list[Op] = []
-    states = [State()]
+    states = [State(info=KEPT if has_info else DROPPED)]
     reason = ""
     for each in transforms:
         try:
