@@ -17,6 +17,7 @@ from .._workers.errors import Failure
 from .._workers.pool import Pool
 from .portable import TorchPool
 from .record import Record
+from .samples import SampleReader
 from .work import Result, Work
 
 
@@ -77,7 +78,9 @@ class InLoop:
         return failure.error
 
     def close(self) -> None:
-        """Do nothing: there is no worker."""
+        """End the reader's Go process, if it has one."""
+        if isinstance(self._read, SampleReader):
+            self._read.close()
 
 
 class InWorkers:

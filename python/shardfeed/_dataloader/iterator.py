@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import sys
 import weakref
 from time import perf_counter
 from typing import Any
@@ -19,7 +21,7 @@ from .indexed import IndexedPass
 from .iterable import IterablePass, can_bring_back
 from .position import Position, rank_and_world_size
 from .record import Record
-from .samples import SampleReader
+from .samples import SampleReader, native_settings
 from .streams import StreamReader
 from .work import Work
 
@@ -38,6 +40,7 @@ class Iterator(_BaseDataLoaderIter):
         self._loader = weakref.ref(loader)  # with persistent workers, the loader holds its iterator
         self._position = position
         self._fetcher: Any = None
+        self._shows_stats = os.environ.get("SHARDFEED_STATS", "0") not in ("", "0")
         self._begin(loader)
 
     def _reset(self, loader: Any, first_iter: bool = False) -> None:
@@ -66,10 +69,15 @@ class Iterator(_BaseDataLoaderIter):
                 position.count(self, record, record.progress, at_end=True)
                 if not self._persistent_workers:
                     self._shutdown_workers()
+                if self._shows_stats:
+                    self._show_stats("after a pass")
                 raise StopIteration
             position.count(self, record, before)
             position.times.batches += 1
             position.times.user += result.seconds
+            position.times.native.add(result.native, begins_pass=self._given_at is None)
+            if self._shows_stats and self._given_at is None:
+                self._show_stats("after the first batch of a pass")
             if result.unseeded and not position.has_warned:
                 position.has_warned = True
                 warn(generators.WARNING % result.unseeded)
@@ -86,6 +94,12 @@ class Iterator(_BaseDataLoaderIter):
     def _shutdown_workers(self) -> None:
         if self._fetcher is not None:
             self._fetcher.close()
+
+    def _show_stats(self, when: str) -> None:
+        """Print the statistics, for a program that can't ask for them."""
+        if self._pass.record.rank == 0:
+            stats = self._position.times.stats_of_user_code()
+            print(f"shardfeed: the DataLoader of a {type(self._dataset).__name__}, {when}:\n{stats}", file=sys.stderr)
 
     def _take_loaded_state(self) -> None:
         """Use up the loaded state at the first batch. An iterator that was made before the state was loaded begins again."""
@@ -207,5 +221,6 @@ class Iterator(_BaseDataLoaderIter):
             rank=record.rank,
             world_size=record.world_size,
             watches=not record.iterable and self._position.times.batches == 0,
+            native=None if record.iterable else native_settings(loader, self._position.times.native),
         )
         self._fetcher = InWorkers(loader, work, self._pin_memory) if record.workers else InLoop(work, self._pin_memory)

@@ -14,13 +14,18 @@ from torch.utils.data import ConcatDataset, Subset, TensorDataset, default_colla
 from torch.utils.data._utils import collate, fetch
 
 from .._batches.collate import torch_collator
+from .._loading.ranks import local_ranks, ranks_on_my_cores
+from .._native import Report, Settings, Tally, stock
 from .._workers.errors import Failure
 from .._workers.generators import Generators
 from .._workers.seat import NO_ROW, Seat
-from .._workers.seeds import keeping_seeds, sample_seed, seed_from
+from .._workers.seeds import keeping_seeds, sample_seed, seed_from, torch_seed
 from . import augmenters
 from .gathering import gather
+from .photos import PhotoReader, Photos
 from .work import Result, Work, stacking
+
+_TORCH_MASK = 2**63 - 1  # programs put torch.initial_seed() into tensors
 
 
 class Rows(NamedTuple):
@@ -48,8 +53,16 @@ class SampleReader:
         self._seeds_samples = by_row and _has_image_folder(work.dataset)
         self._by_row = self._seeds_samples or (by_row and seat.workers > 0)
         self._stages = self._by_row and seat.workers > 0 and is_default
-        self._gathers = is_default and os.environ.get("SHARDFEED_NATIVE") != "0"
+        self._gathers = is_default and work.native is not None and work.native.enabled
         self._may_draw = not (work.collate_fn is default_collate and _is_tensor_dataset(work.dataset))
+        self._stacks = is_default and _has_only_stock_collators()
+        self._photos = PhotoReader(work.dataset, work.native, seat) if work.native and _has_image_folder(work.dataset) else None
+        self._gathered: Report | None = None  # of the last batch
+
+    def close(self) -> None:
+        """End the Go process, if there is one."""
+        if self._photos is not None:
+            self._photos.close()
 
     def __call__(self, task: Rows) -> Result:
         if self._seat.workers or not self._may_draw:
@@ -63,48 +76,118 @@ class SampleReader:
             if generators is not None:
                 generators.begin_batch()
             if self._may_draw and not self._seeds_samples:
-                self._seed(task.key, "batch", task.checksum)
+                self._seed(_text_of_batch(task))
             batch = self._read(task)
         except Exception as error:
-            return Result(failure=Failure(error, task.describe() if seat.current[0] == NO_ROW else f"row {seat.current[0]}"))
+            where = task.describe() if seat.current[0] == NO_ROW else f"row {seat.current[0]}"
+            return Result(failure=Failure(error, where), native=self._report())
         finally:
             augmenters.release()
             seat.current[0] = NO_ROW
             seat.stacker.staged.clear()
-        if generators is None:
-            return Result(batch, None, perf_counter() - began)
-        generators.look()
-        return Result(batch, None, perf_counter() - began, generators.unseeded)
+        if generators is not None:
+            generators.look()
+        return Result(batch, None, perf_counter() - began, "" if generators is None else generators.unseeded, None, self._report())
+
+    def _report(self) -> Report | None:
+        return self._gathered if self._photos is None else self._photos.report()
 
     def _read(self, task: Rows) -> Any:
-        if self._gathers and not self._may_draw and (batch := gather(self._work.dataset, task.indices, self._seat)) is not None:
-            return batch
+        if self._photos is not None:
+            self._photos.begin_batch(task.key, task.number)
+            if not self._work.batched:
+                photos = self._photos.read([task.indices], lambda _: torch_seed(_text_of_batch(task), _TORCH_MASK))
+                return self._collate(photos.sample(0)) if photos.made.has(0) else self._fetcher.fetch(task.indices)
+        elif self._gathers and not self._may_draw:
+            batch = gather(self._work.dataset, task.indices, self._seat)
+            self._gathered = None if batch is None else Report(samples=len(task.indices))
+            if batch is not None:
+                return batch
         return self._read_by_row(task) if self._by_row else self._fetcher.fetch(task.indices)
 
     def _read_by_row(self, task: Rows) -> Any:
-        dataset, current, stacker = self._work.dataset, self._seat.current, self._seat.stacker
-        together = getattr(dataset, "__getitems__", None)  # of a Subset, where PyTorch passes over __getitem__
-        rows, samples, staging = list(task.indices), [], self._stages
+        rows = list(task.indices)
+        photos = None
+        if self._photos is not None and self._seeds_samples:
+            photos = self._photos.read(rows, lambda place: torch_seed(_text_of_sample(task, place, rows[place]), _TORCH_MASK))
+            if self._stacks and photos.made.stacked is not None:
+                return self._complete(task, rows, photos)
+        stacker, samples, staging = self._seat.stacker, [], self._stages
         for place, row in enumerate(rows):
-            if current[1]:
-                raise SystemExit
-            current[0] = row if type(row) is int and 0 <= row < 2**63 else NO_ROW
-            if self._seeds_samples:
-                self._seed(task.key, place, int(row) if isinstance(row, (Integral, torch.Tensor)) else -1)
-            sample = together([row])[0] if together else dataset[row]
+            self._begin_sample(task, place, row)
+            sample = photos.sample(place) if photos is not None and photos.made.has(place) else self._item(row)
             if staging:
                 sample = stacker.stage(sample, place, len(rows))
                 staging = bool(stacker.staged)
             samples.append(sample)
-        current[0] = NO_ROW
-        if self._seeds_samples:
-            self._seed(task.key, "batch", task.checksum)
+        self._end_samples(task)
         return self._collate(samples)
 
-    def _seed(self, key: str, place: int | str, number: int) -> None:
-        seed_from(f"{key} {place} {number}".encode(), 2**63 - 1)  # programs put torch.initial_seed() into tensors
+    def _complete(self, task: Rows, rows: list[Any], photos: Photos) -> Any:
+        """Return the default collator's batch around the images that Go has stacked. Python makes those that Go has left out."""
+        made, targets = photos.made, []
+        misfits = {}  # whole samples, by their places
+
+        def begin(place: int) -> None:
+            self._begin_sample(task, place, rows[place])
+
+        for place, row in enumerate(rows):
+            if made.has(place):
+                targets.append(photos.target(place, begin))
+                continue
+            begin(place)
+            sample = self._item(row)
+            fits = type(sample) is tuple and len(sample) == 2 and made.put(place, sample[0])
+            targets.append(sample[1] if fits else None)
+            if not fits:
+                misfits[place] = sample
+        self._end_samples(task)
+        if misfits:  # the collator converts them, or raises its error
+            return self._collate([misfits.get(place, sample) for place, sample in enumerate(zip(made.stacked, targets))])
+        return [made.stacked, self._collate(tuple(targets))]
+
+    def _item(self, row: Any) -> Any:
+        dataset = self._work.dataset
+        together = getattr(dataset, "__getitems__", None)  # of a Subset, where PyTorch passes over __getitem__
+        return together([row])[0] if together else dataset[row]
+
+    def _begin_sample(self, task: Rows, place: int, row: Any) -> None:
+        current = self._seat.current
+        if current[1]:
+            raise SystemExit
+        current[0] = row if type(row) is int and 0 <= row < 2**63 else NO_ROW
+        if self._seeds_samples:
+            self._seed(_text_of_sample(task, place, row))
+
+    def _end_samples(self, task: Rows) -> None:
+        self._seat.current[0] = NO_ROW
+        if self._seeds_samples:
+            self._seed(_text_of_batch(task))
+
+    def _seed(self, text: bytes) -> None:
+        seed_from(text, _TORCH_MASK)
         if augmenters.is_imported():
             augmenters.seed(sample_seed())
+
+
+def native_settings(loader: Any, tally: Tally) -> Settings | None:
+    """Return the settings for the readers of a map-style Dataset, or None if it has no fast path."""
+    if not _has_image_folder(loader.dataset):
+        return tally.settings(1, 1) if _is_tensor_dataset(loader.dataset) else None
+    local = local_ranks()
+    settings = tally.settings(local, ranks_on_my_cores(local) if hasattr(os, "sched_getaffinity") else local)
+    if settings.enabled and loader.num_workers and tally.total is None:
+        stock.changed()  # it reads the libraries' code once, and the forks of each pass inherit that
+    return settings
+
+
+def _text_of_batch(task: Rows) -> bytes:
+    return f"{task.key} batch {task.checksum}".encode()
+
+
+def _text_of_sample(task: Rows, place: int, row: Any) -> bytes:
+    number = row if type(row) is int else int(row) if isinstance(row, (Integral, torch.Tensor)) else -1
+    return f"{task.key} {place} {number}".encode()
 
 
 def _stack(values: Any, collate_fn_map: Any = None) -> Any:
@@ -136,3 +219,9 @@ def _is_default(collate_fn: Any) -> bool:
         return False
     functions = (collate.default_collate_fn_map[kind] for kind in (torch.Tensor, numpy.ndarray, int))
     return collate_fn is default_collate and all(getattr(each, "__module__", None) in (collate.__name__, stacking.__module__) for each in functions)
+
+
+def _has_only_stock_collators() -> bool:
+    """Report whether default_collate has no function of the program's, which might take a tuple or a tv_tensors.Image."""
+    modules = {getattr(each, "__module__", None) for each in collate.default_collate_fn_map.values()}
+    return modules <= {collate.__name__, stacking.__module__}

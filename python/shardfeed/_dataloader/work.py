@@ -13,6 +13,7 @@ from torch.utils.data import IterDataPipe, MapDataPipe, dataloader, graph_settin
 from torch.utils.data._utils import collate, worker
 
 from .._batches.dense import is_dense
+from .._native import Report, Settings
 from .._workers.errors import Failure
 from .._workers.generators import Generators
 from .._workers.seat import Seat, pose_as_torch_worker
@@ -27,6 +28,7 @@ class Result(NamedTuple):
     seconds: float = 0
     unseeded: str = ""  # see Generators
     mark: Mark | None = None  # of an IterableDataset. If it has ended, there is no batch.
+    native: Report | None = None  # of a Dataset that has a fast path
 
 
 @dataclass
@@ -44,6 +46,7 @@ class Work:
     rank: int
     world_size: int
     watches: bool  # for generators that we don't seed, which takes time
+    native: Settings | None = None  # if the Dataset has a fast path
 
     def start(self, seat: Seat) -> Callable[[Any], Result]:
         """Prepare a worker as PyTorch does, and return its reader."""

@@ -7,6 +7,7 @@ from time import perf_counter
 from typing import Any
 
 from .._feed.calls import Calls
+from .._native import Tally, describe
 
 
 class Stats(dict[str, Any]):
@@ -17,11 +18,17 @@ class Stats(dict[str, Any]):
     download, decode, gather, user_code: Seconds that batches spent in each stage, summed over the workers.
     bottleneck: "download", "decode", "gather", "user code" or "none".
     advice: A sentence that names the bottleneck and what would help.
+    native: None, or if the program has code that may run natively, a dict with
+        samples, python_samples: How many were made natively, at least in part, and how many in Python alone.
+        transforms: The names of those that run in Go.
+        reason: Names the transform, Dataset or patch that runs in Python, or is "".
+        refused: The last file that Go has left to Python and why, or "".
     """
 
     def __str__(self) -> str:
         stages = ", ".join(f"{name.replace('_', ' ')} {self[name]:.2f} s" for name in ("download", "decode", "gather", "user_code"))
-        return f"{self['advice']}\n{self['batches']} batches: {stages}"
+        native = f"\n{describe(self['native'])}" if self.get("native") else ""
+        return f"{self['advice']}\n{self['batches']} batches: {stages}{native}"
 
 
 class Times:
@@ -30,6 +37,10 @@ class Times:
     def __init__(self) -> None:
         self.batches = 0
         self.wait = self.work = self.user = self.decode = 0.0
+        self.native = Tally()
+
+    def __setstate__(self, attributes: dict[str, Any]) -> None:
+        vars(self).update(attributes, native=Tally())  # older pickles have none, and a copy may run with other libraries
 
     def call(self, function: Callable[[Any], Any], batch: Any) -> Any:
         """Call a function of the user's."""
@@ -39,17 +50,28 @@ class Times:
         return result
 
     def stats_of_user_code(self) -> Stats:
-        """Return the statistics of a DataLoader, which has no Go process and no other stage."""
+        """Return the statistics of a DataLoader, whose stages are native transforms and user code."""
         share = self.wait / (self.wait + self.work) if self.batches else 0.0
         waited = f"The loop waited for data {100 * share:.0f} % of its time"
-        bottleneck, advice = "none", f"{waited}: loading is not the bottleneck."
-        if share >= 0.05:
+        native = self.native.summary()
+        decode = self.native.total.seconds if self.native.total else 0.0
+        user = max(0.0, self.user - decode)
+        if share < 0.05:
+            bottleneck, advice = "none", ": loading is not the bottleneck"
+        elif decode > user:
+            bottleneck = "decode"
+            advice = ", mostly for reading and transforming images in Go: use more cores, or store smaller images on a faster disk"
+        elif native is not None and native["reason"]:
             bottleneck = "user code"
-            advice = f"{waited}, mostly for user code: raise num_workers if cores are idle, or store the result of the steps that aren't random."
-        stages = {"download": 0.0, "decode": 0.0, "gather": 0.0, "user_code": self.user}
-        return Stats(batches=self.batches, wait_share=share, **stages, bottleneck=bottleneck, advice=advice)
+            advice = f", mostly for user code: raise num_workers if cores are idle, or let more of it run natively ({native['reason']})"
+        else:
+            bottleneck = "user code"
+            advice = ", mostly for user code: raise num_workers if cores are idle, or store the result of the steps that aren't random"
+        stages = {"download": 0.0, "decode": decode, "gather": 0.0, "user_code": user}
+        return Stats(batches=self.batches, wait_share=share, **stages, bottleneck=bottleneck, advice=f"{waited}{advice}.", native=native)
 
     def stats(self, calls: Calls) -> Stats:
         """Add the times of the Go process, which also finds the bottleneck."""
         seconds = {"Wait": self.wait, "Work": self.work, "Transform": self.user, "Decode": self.decode}
-        return Stats(calls.call({"Stats": {"Steps": self.batches, **{name: int(1e9 * s) for name, s in seconds.items()}}}))
+        stats = calls.call({"Stats": {"Steps": self.batches, **{name: int(1e9 * s) for name, s in seconds.items()}}})
+        return Stats(stats, native=self.native.summary())

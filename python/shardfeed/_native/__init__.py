@@ -5,6 +5,16 @@
     operations   knows each stock transform; arguments reads its attributes
     metadata     reads the info of a Pillow image without decoding it
     stock        finds patches and settings that Go would bypass; originals compares code with its source
+    runner       is what a reader calls. It makes a plan for a transform, and has check compare that with Python.
+    engine       is the reader's Go process, and made holds its results for one batch
+    report       carries settings to the readers, and statistics and warnings back to the loop
 
 Nothing here imports torch, torchvision or Pillow before the program has.
 """
+
+from .made import Job, Made
+from .plan import Plan
+from .report import Report, Settings, Tally, describe, is_enabled
+from .runner import Runner
+
+__all__ = ["Job", "Made", "Plan", "Report", "Runner", "Settings", "Tally", "describe", "is_enabled"]

@@ -25,6 +25,16 @@ func sharedMemory(size int, share func(fd int) error) ([]byte, error) {
 	return memory, share(fd)
 }
 
+// mapShared maps all the memory of a descriptor, and closes that.
+func mapShared(fd int) ([]byte, error) {
+	defer unix.Close(fd)
+	var info unix.Stat_t
+	if err := unix.Fstat(fd, &info); err != nil {
+		return nil, err
+	}
+	return unix.Mmap(fd, 0, int(info.Size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+}
+
 // discard gives the pages of shared memory back to the system.
 func discard(memory []byte) error { return unix.Madvise(memory, unix.MADV_REMOVE) }
 

@@ -1,0 +1,84 @@
+"""Have Go read the rows of a batch that belong to an ImageFolder."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from pathlib import PosixPath
+from typing import Any
+
+from .._native import Job, Made, Plan, Report, Runner, Settings, folders
+from .._workers.seat import Seat
+
+
+class Photos:
+    """The results of Go for the rows of one batch."""
+
+    def __init__(self, made: Made, labels: list[tuple[Any, Any]]) -> None:
+        self.made = made
+        self._labels = labels  # for each row, its target and its target_transform
+
+    def sample(self, place: int) -> tuple[Any, Any]:
+        """Return what the Dataset returns for a row that Go has made. Seed the generators first."""
+        image = self.made.finish(place)
+        target, transform = self._labels[place]
+        return image, target if transform is None else transform(target)
+
+    def target(self, place: int, seed: Callable[[int], None]) -> Any:
+        """Return the target of a row whose image is in made.stacked. It calls seed with the place if any code may draw."""
+        target, transform = self._labels[place]
+        if transform is None:
+            return target
+        seed(place)
+        self.made.skip(place)
+        return transform(target)
+
+
+class PhotoReader:
+    """Looks at a reader's own copy of the Dataset for each batch, so it follows the changes that PyTorch would follow."""
+
+    def __init__(self, dataset: Any, settings: Settings, seat: Seat) -> None:
+        self._dataset = dataset
+        self._runner = Runner(settings, seat.memory, seat.workers)
+        self._last = ("", 0)  # the pass and the number of the last batch
+        self._refusal = ""
+
+    def begin_batch(self, key: str, number: int) -> None:
+        """Note a task. Patches are looked for at the first of each pass."""
+        name = key.rpartition(" ")[0]
+        if name != self._last[0] or number <= self._last[1]:
+            self._runner.begin_pass()
+            self._refusal = folders.refusal(self._dataset)
+        self._last = name, number
+
+    def read(self, rows: Sequence[Any], seed_of: Callable[[int], int]) -> Photos:
+        """Read some rows. seed_of returns torch's seed for a place in the batch."""
+        plans: dict[int, Plan | None] = {}  # by the id of a transform
+        jobs: list[Job | None] = [None] * len(rows)
+        labels: list[tuple[Any, Any]] = [(None, None)] * len(rows)
+        for place, row in enumerate(rows):
+            found = folders.locate(self._dataset, row)
+            if found is None:
+                self._runner.note(self._refusal or folders.refusal(self._dataset))
+                continue
+            folder, index = found
+            if id(folder.transform) not in plans:
+                plans[id(folder.transform)] = self._runner.plan(folder.transform)
+            plan, entry = plans[id(folder.transform)], folder.samples[index]
+            if plan is None:
+                continue
+            if type(entry) not in (tuple, list) or len(entry) != 2 or type(entry[0]) not in (str, PosixPath):
+                self._runner.note("the samples of the ImageFolder aren't pairs of a path and a target")
+                continue
+            jobs[place] = Job(plan, os.fspath(entry[0]), seed_of(place))
+            labels[place] = entry[1], folder.target_transform
+        return Photos(self._runner.run(jobs), labels)
+
+    def report(self) -> Report:
+        """Return what has happened since the last call."""
+        self._runner.note(self._refusal)
+        return self._runner.report()
+
+    def close(self) -> None:
+        """End the Go process."""
+        self._runner.close()

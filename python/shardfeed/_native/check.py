@@ -1,0 +1,104 @@
+"""Run a recipe both ways before it is trusted.
+
+The pictures and seeds are fixed, so that each worker, each rank and a resumed run decide alike.
+"""
+
+from __future__ import annotations
+
+import io
+import pickle
+import random
+import sys
+from typing import Any
+
+import numpy
+
+from .engine import Engine, Order, Outcome
+from .plan import Plan, advance
+
+_SEEDS = (11, 2**32 + 12, 2**63 - 13, 14, 15, 16)
+_SIDE = 283  # of the pictures, which the usual sizes then scale down
+_LIMIT = 0.5  # of the mean difference, in 255ths of the range of the pixels
+
+
+def difference(plan: Plan, engine: Engine) -> str:
+    """Say how Go's results differ from those of the transforms, or return "". The generators stay as they were."""
+    files = _files(max([_SIDE, *_crop_sizes(plan.ops)]))
+    orders = [Order(plan.recipe, plan.shape.Form, files[k % len(files)], seed, k) for k, seed in enumerate(_SEEDS)]
+    outcomes = engine.run(orders)
+    made = [(order, outcome) for order, outcome in zip(orders, outcomes) if not outcome.error]
+    if not made:
+        return f"Go can't make any of the samples of the comparison: {outcomes[0].error}"
+    generator = sys.modules["torch"].default_generator
+    saved = random.getstate(), numpy.random.get_state(legacy=False), generator.get_state()
+    try:
+        return next(filter(None, (_compare(plan, order, outcome) for order, outcome in made)), "")
+    finally:
+        random.setstate(saved[0])
+        numpy.random.set_state(saved[1])
+        generator.set_state(saved[2])
+
+
+def _crop_sizes(ops: list[dict[str, Any]]) -> list[int]:
+    """Return the sides that a picture needs for the RandomCrops among some operations."""
+    sizes = [max(op["Height"], op["Width"]) + 8 for op in ops if op["Op"] == "RandomCrop"]
+    return sizes + [size for op in ops for size in _crop_sizes(op.get("Then") or [])]
+
+
+def _files(side: int) -> list[bytes]:
+    """Return a wide JPEG file and a tall PNG file. Their colors change often enough to show a shift by one pixel."""
+    from PIL import Image
+
+    colors = numpy.random.RandomState(0).randint(20, 236, (side // 6, side // 6, 3), "uint8")
+    files = []
+    for size, options in ((side * 4 // 3, side), {"format": "JPEG"}), ((side, side * 8 // 7), {"format": "PNG", "compress_level": 0}):
+        file = io.BytesIO()
+        Image.fromarray(colors).resize(size, getattr(Image, "Resampling", Image).BILINEAR).save(file, **options)
+        files.append(file.getvalue())
+    return files
+
+
+def _compare(plan: Plan, order: Order, outcome: Outcome) -> str:
+    from PIL import Image
+
+    generator = sys.modules["torch"].default_generator
+    generator.manual_seed(order.seed)
+    advance(outcome.drawn)
+    after_go = _states()
+    generator.manual_seed(order.seed)
+    assert isinstance(order.file, bytes)
+    try:
+        theirs: Any = Image.open(io.BytesIO(order.file)).convert("RGB")
+        for transform in plan.native:
+            theirs = transform(theirs)
+    except Exception as error:
+        return f"only Python raises {type(error).__name__}: {error}"
+    if _states() != after_go:
+        return "they draw other random numbers"
+    ours = plan.value(outcome.array, order.file)
+    if _kind(ours) != _kind(theirs):
+        return f"Go returns {_kind(ours)}, and Python {_kind(theirs)}"
+    mean = (abs(numpy.asarray(ours).astype("float32") - numpy.asarray(theirs)) / _level(plan)).mean()
+    return "" if mean <= _LIMIT else f"their pixels differ by {mean:.1f}/255 on average"
+
+
+def _states() -> tuple[Any, ...]:
+    torch = sys.modules["torch"].default_generator.get_state().numpy().tobytes()
+    return torch, random.getstate(), pickle.dumps(numpy.random.get_state(legacy=False))
+
+
+def _kind(value: Any) -> str:
+    """Describe a value, but not its pixels."""
+    name = f"{type(value).__module__}.{type(value).__name__}"
+    if isinstance(value, sys.modules["torch"].Tensor):
+        return f"a {name} of {value.dtype} and shape {tuple(value.shape)} on {value.device}"
+    return f"a {name} of mode {getattr(value, 'mode', None)} and size {getattr(value, 'size', None)}"
+
+
+def _level(plan: Plan) -> Any:
+    """Return what one of 255 levels of a pixel becomes in each channel of the result."""
+    level: Any = 1 / 255 if plan.shape.Form == "floats" else 1.0
+    for op in plan.ops:
+        if op["Op"] == "Normalize":
+            level = level / abs(numpy.array(op["Std"], "float32").reshape(-1, 1, 1))
+    return level

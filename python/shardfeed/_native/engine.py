@@ -1,0 +1,243 @@
+"""The Go process that decodes and augments images for one reader. Go's side is feed.ServeRecipes."""
+
+from __future__ import annotations
+
+import array
+import itertools
+import json
+import multiprocessing.util
+import os
+import socket
+import subprocess
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple, Protocol, Union
+
+import numpy
+
+from .._feed.calls import Calls, Ended
+from .._feed.launch import connect, launch
+
+_SOCKET, _SHARE = 3, 7  # the messages to the process
+
+File = Union[str, bytes, bytearray, memoryview]  # a path, or the content
+
+
+class Unavailable(Exception):
+    """The process can't start."""
+
+
+class Memory(Protocol):
+    """Memory that another process can map."""
+
+    def allocate(self, size: int) -> Any:
+        """Return an array of bytes, which is ours while anything refers to it."""
+
+    def locate(self, array: Any) -> tuple[int, int, int]:
+        """Return the number and the descriptor of the file of an array that was just allocated, and its offset there."""
+
+
+class Shape(NamedTuple):
+    """The form and size of a result, as in Go's augment.Shape. Height and Width are 0 if they depend on the file."""
+
+    Form: str
+    Channels: int
+    Height: int
+    Width: int
+
+    @staticmethod
+    def of(form: str, array: Any) -> Shape:
+        """Return the shape of a result."""
+        return Shape(form, array.shape[2], *array.shape[:2]) if form == "picture" else Shape(form, *array.shape)
+
+    def dimensions(self) -> tuple[int, int, int]:
+        """Return the shape of the array."""
+        return (self.Height, self.Width, self.Channels) if self.Form == "picture" else (self.Channels, self.Height, self.Width)
+
+    def dtype(self) -> Any:
+        """Return the type of the array's values."""
+        return numpy.dtype("float32" if self.Form == "floats" else "uint8")
+
+
+class Order(NamedTuple):
+    """One file for Go."""
+
+    recipe: dict[str, Any]  # an images.Recipe
+    form: str  # of its result
+    file: File
+    seed: int
+    row: int
+
+
+class Outcome(NamedTuple):
+    """Go's answer to an Order."""
+
+    drawn: int  # words taken from torch's generator
+    array: Any  # None if the pixels are in the order's row
+    error: str
+
+
+class Rows:
+    """An array in shared memory, with a row for each file of a batch."""
+
+    def __init__(self, memory: Memory, count: int, shape: Shape) -> None:
+        data = memory.allocate(count * shape.Channels * shape.Height * shape.Width * shape.dtype().itemsize)
+        self.place = memory.locate(data)
+        self.shape = shape
+        self.array = data.view(shape.dtype()).reshape(count, *shape.dimensions())
+
+
+class Engine:
+    """Starts the process at the first call, and again if it has ended. The process ends with the Engine.
+
+    Its methods raise Unavailable if the process can't start, and Ended if it ends twice in one call.
+    """
+
+    def __init__(self, new_memory: Callable[[], Memory], share: dict[str, Any]) -> None:
+        self._new_memory = new_memory
+        self._share = share  # a feed.Share
+        self._pid = os.getpid()
+        self._memory: Memory | None = None
+        self._process: _Process | None = None
+
+    def supported(self, ops: list[dict[str, Any]]) -> tuple[int, str, Shape]:
+        """Return how many of the leading operations Go can run, why it can't run the next, and the shape of their result."""
+        plan = json.loads(self._exchange({"Plan": ops}, []))
+        return plan["Count"], plan["Reason"], Shape(**plan["Shape"])
+
+    def rows(self, count: int, shape: Shape) -> Rows:
+        """Return memory for the results of a batch."""
+        return Rows(self._own_memory(), count, shape)
+
+    def run(self, orders: Sequence[Order], rows: Rows | None = None) -> list[Outcome]:
+        """Run some orders. Go writes the results that have the shape of the rows there."""
+        recipes, forms, files, seeds, numbers = zip(*orders)
+        distinct = {id(recipe): recipe for recipe in recipes}
+        indices = {key: index for index, key in enumerate(distinct)}
+        contents = _contents(files)
+        sizes = list(map(len, contents))
+        data = self._own_memory().allocate(sum(sizes))
+        places = [self._own_memory().locate(data)]
+        target = memoryview(data)
+        for content, end in zip(contents, itertools.accumulate(sizes)):
+            target[end - len(content) : end] = content
+        jobs = {
+            "Recipes": list(distinct.values()),
+            "Recipe": [indices[id(recipe)] for recipe in recipes],
+            "Seeds": seeds,
+            "Input": _block(places[0], data),
+            "Sizes": sizes,
+            "Paths": [isinstance(file, str) for file in files],
+            "Rows": numbers,
+        }
+        if rows is not None:
+            places.append(rows.place)
+            jobs.update(Output=_block(rows.place, rows.array), Shape=rows.shape._asdict())
+        return _outcomes(self._exchange({"Run": jobs}, places), forms)
+
+    def close(self) -> None:
+        """End the process. Results stay valid."""
+        self._end_process()
+        self._memory = None
+
+    def _own_memory(self) -> Memory:
+        self._leave_parent()
+        if self._memory is None:
+            self._memory = self._new_memory()
+        return self._memory
+
+    def _leave_parent(self) -> None:
+        """In a fork, forget the parent's process and memory."""
+        if self._pid != os.getpid():
+            self._pid = os.getpid()
+            self.close()
+
+    def _exchange(self, request: dict[str, Any], places: list[tuple[int, int, int]]) -> bytearray:
+        self._leave_parent()
+        with suppress(Ended):
+            return self._attempt(request, places)
+        return self._attempt(request, places)
+
+    def _attempt(self, request: dict[str, Any], places: list[tuple[int, int, int]]) -> bytearray:
+        try:
+            if self._process is None:
+                self._process = _Process()
+                self._process.calls.exchange({"Share": self._share})
+            for number, descriptor, _ in places:
+                self._process.share(number, descriptor)
+            return self._process.calls.exchange(request)
+        except BaseException:
+            self._end_process()  # after Ctrl-C, it would go on writing into memory that is used again
+            raise
+
+    def _end_process(self) -> None:
+        process, self._process = self._process, None
+        if process is not None:
+            process.end()
+
+
+class _Process:
+    """One start of the Go process."""
+
+    def __init__(self) -> None:
+        try:
+            process, self._socket = launch("/", f"--recipes-of={os.getpid()}")
+        except OSError as error:
+            raise Unavailable(error) from None
+        self._shared: set[int] = set()
+        self.calls = connect(self._socket, set(), _SOCKET)
+        # Unlike weakref.finalize, this also runs when a worker exits, which so leaves no zombie. In a fork it does nothing.
+        self.end = multiprocessing.util.Finalize(self, _end, (process, self._socket, self.calls), exitpriority=0)
+
+    def share(self, number: int, descriptor: int) -> None:
+        if number not in self._shared:
+            with suppress(ConnectionError):  # the next call reports that the process has ended
+                socket.send_fds(self._socket, [array.array("q", [_SHARE, number])], [descriptor])
+            self._shared.add(number)
+
+
+def _end(process: subprocess.Popen[bytes], messages: socket.socket, calls: Calls) -> None:
+    process.kill()
+    process.wait()
+    messages.close()
+    calls.socket.close()
+
+
+def _contents(files: Sequence[File]) -> list[Any]:
+    """Return the bytes to send for each file. Paths become absolute, since the program may change its folder."""
+    try:
+        folder = os.path.join(os.getcwd(), "")
+    except OSError:
+        folder = "\0"  # which makes relative paths fail, so that Python tries them
+    return [_path(file, folder) if isinstance(file, str) else memoryview(file).cast("B") for file in files]
+
+
+def _path(path: str, folder: str) -> bytes:
+    try:
+        return os.fsencode(path if path.startswith("/") else folder + path)
+    except UnicodeError:
+        return b""
+
+
+def _block(place: tuple[int, int, int], data: Any) -> dict[str, int]:
+    return {"Memory": place[0], "Offset": place[2], "Size": data.nbytes}
+
+
+def _outcomes(answer: bytearray, forms: Sequence[str]) -> list[Outcome]:
+    """Read the result that feed.Jobs describes."""
+    numbers = numpy.frombuffer(answer, "int64", 5 * len(forms)).reshape(-1, 5)
+    end = numbers.nbytes
+    outcomes = []
+    for form, (channels, height, width, drawn, size) in zip(forms, numbers.tolist()):
+        if size == 0 and drawn >= 0:
+            outcomes.append(Outcome(drawn, None, ""))
+            continue
+        start = end + -end % 64
+        end = start + size
+        if drawn < 0:
+            outcomes.append(Outcome(0, None, answer[start:end].decode() or "Go can't read it"))
+            continue
+        shape = Shape(form, channels, height, width)
+        pixels = numpy.frombuffer(answer, "uint8", size, start)
+        outcomes.append(Outcome(drawn, pixels.view(shape.dtype()).reshape(shape.dimensions()), ""))
+    return outcomes

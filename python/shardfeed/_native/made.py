@@ -1,0 +1,81 @@
+"""The samples that Go makes of one batch."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
+
+from .engine import File, Order, Outcome, Rows
+from .plan import Plan, advance
+
+
+class Job(NamedTuple):
+    """One sample to make."""
+
+    plan: Plan
+    file: File
+    seed: int  # of torch's generator
+
+
+class Made:
+    """The results of some jobs. For a job that is None, or that Go refuses, the caller makes the sample in Python.
+
+    Go makes group of them at a time, when the first is asked for. So ask in rising order.
+    """
+
+    def __init__(self, jobs: Sequence[Job | None], rows: Rows | None, group: int, run: Callable[..., list[Outcome]]) -> None:
+        self._jobs, self._rows, self._group, self._run = jobs, rows, group, run
+        self._outcomes: dict[int, Outcome] = {}  # of the last group, without errors
+        self._end = 0  # of that group
+        self._make_group()
+        # If all samples are tensors that need no more transforms, this is their stack. Its other rows have any values.
+        self.stacked: Any = None
+        if rows is not None and rows.shape.Form != "picture" and self._outcomes:
+            is_whole = not any(job.plan.rest for job in jobs if job is not None)
+            if is_whole and all(outcome.array is None for outcome in self._outcomes.values()):
+                self.stacked = sys.modules["torch"].from_numpy(rows.array)
+
+    def has(self, k: int) -> bool:
+        """Report whether Go has made sample k."""
+        while k >= self._end:
+            self._make_group()
+        return k in self._outcomes
+
+    def drawn(self, k: int) -> int:
+        """Return the number of words that sample k has taken from torch's generator."""
+        return self._outcomes[k].drawn
+
+    def skip(self, k: int) -> None:
+        """Take the words from torch's generator that Go has drawn for sample k."""
+        advance(self.drawn(k))
+
+    def finish(self, k: int) -> Any:
+        """Return sample k after all transforms, and move the generators as they would. Seed those first."""
+        job, outcome = self._jobs[k], self._outcomes[k]
+        assert job is not None
+        self.skip(k)
+        array = self._rows.array[k] if outcome.array is None and self._rows is not None else outcome.array
+        value = job.plan.value(array, job.file)
+        for transform in job.plan.rest:
+            value = transform(value)
+        return value
+
+    def put(self, k: int, value: Any) -> bool:
+        """Copy a sample that Python has made to its row of stacked. Report False if it doesn't fit."""
+        torch = sys.modules["torch"]
+        row = self.stacked[k]
+        if type(value) not in (torch.Tensor, getattr(sys.modules.get("torchvision.tv_tensors"), "Image", None)):
+            return False
+        if (value.dtype, value.shape, value.layout, value.device) != (row.dtype, row.shape, row.layout, row.device) or value.requires_grad:
+            return False
+        row.numpy()[...] = value.numpy(force=True)
+        return True
+
+    def _make_group(self) -> None:
+        start = self._end
+        self._end += self._group
+        jobs = enumerate(self._jobs[start : self._end], start)
+        orders = [Order(job.plan.recipe, job.plan.shape.Form, job.file, job.seed, k) for k, job in jobs if job is not None]
+        outcomes = self._run(orders, self._rows) if orders else []
+        self._outcomes = {order.row: outcome for order, outcome in zip(orders, outcomes) if not outcome.error}

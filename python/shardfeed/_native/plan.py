@@ -1,0 +1,34 @@
+"""A transform, divided between Go and Python."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+from .engine import File, Shape
+from .transforms import Steps
+
+
+class Plan:
+    """Go runs the first count of some steps, with a result of this shape. options are fields of Go's images.Recipe."""
+
+    def __init__(self, steps: Steps, count: int, shape: Shape, options: dict[str, Any]) -> None:
+        self.shape = shape
+        self.ops = steps.ops[:count]
+        self.recipe = {"Ops": self.ops, "Strict": True, **options}
+        self.native = steps.transforms[:count]  # the transforms that Go replaces
+        self.rest = steps.transforms[count:]
+        self.is_random = any("V2" in op for op in self.ops)  # only operations that draw tell the versions apart
+        self._steps = steps
+
+    def value(self, array: Any, file: File | None) -> Any:
+        """Return what the native transforms return in Python, from Go's array."""
+        # The info of a picture that is upright must not have the file's orientation.
+        return self._steps.value(len(self.native), array, None if self.recipe["Upright"] else file)
+
+
+def advance(words: int) -> None:
+    """Take so many 32-bit words from torch's generator."""
+    if words:
+        torch = sys.modules["torch"]
+        torch.empty(words, dtype=torch.int32, device="cpu").random_()

@@ -1,0 +1,101 @@
+"""What the loop tells its readers about native transforms, and what they tell it."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from .._options.warning import warn
+
+_MOST_RECIPES = 256  # to remember. A schedule may change the transforms for each batch.
+
+
+def is_enabled() -> bool:
+    """Report whether the user allows fast paths that replace the program's code."""
+    return os.environ.get("SHARDFEED_NATIVE") != "0"
+
+
+def remember(known: dict[str, Any], key: str, value: Any) -> None:
+    """Add what is known of a recipe, and forget the oldest if there are many."""
+    known[key] = value
+    if len(known) > _MOST_RECIPES:
+        del known[next(iter(known))]
+
+
+class Settings(NamedTuple):
+    """The loop's settings for a Runner."""
+
+    enabled: bool  # as is_enabled says in the loop. A fork server has an older environment.
+    local_ranks: int
+    ranks_on_cores: float  # how many of those share the cores of this one
+    verdicts: dict[str, str]  # of check.difference, for the recipes that earlier readers have had
+
+
+@dataclass
+class Report:
+    """What a reader has done for one batch."""
+
+    samples: int = 0  # that were made natively, at least in part
+    python_samples: int = 0
+    seconds: float = 0  # that it has waited for Go
+    transforms: list[str] = field(default_factory=list)  # that have run in Go
+    reason: str = ""  # why a transform or a Dataset runs in Python
+    refused: str = ""  # a file that Go has left to Python, and why
+    warning: str = ""
+    verdicts: dict[str, str] = field(default_factory=dict)  # that are new
+
+
+class Tally:
+    """The sum of a loader's reports."""
+
+    def __init__(self) -> None:
+        self.total: Report | None = None
+        self._verdicts: dict[str, str] = {}
+        self._warned: set[str] = set()
+
+    def settings(self, local_ranks: int, ranks_on_cores: float) -> Settings:
+        """Return the settings for new readers."""
+        return Settings(is_enabled(), local_ranks, ranks_on_cores, dict(self._verdicts))
+
+    def add(self, report: Report | None, begins_pass: bool = False) -> None:
+        """Add a report, and give its warning unless that was given before. The transforms and the reason are those of the last pass."""
+        if report is None:
+            return
+        total = self.total = self.total or Report()
+        total.samples += report.samples
+        total.python_samples += report.python_samples
+        total.seconds += report.seconds
+        total.transforms = report.transforms if begins_pass else report.transforms or total.transforms
+        total.reason = report.reason if begins_pass else report.reason or total.reason
+        total.refused = report.refused or total.refused
+        for key, verdict in report.verdicts.items():
+            remember(self._verdicts, key, verdict)
+        cause = report.warning.partition(":")[0]  # the rest may change with each batch
+        if cause and cause not in self._warned:
+            self._warned.add(cause)
+            warn(report.warning)
+
+    def summary(self) -> dict[str, Any] | None:
+        """Return the value of native in a loader's stats."""
+        if self.total is None:
+            return None
+        total = self.total
+        counts = {"samples": total.samples, "python_samples": total.python_samples}
+        return {**counts, "transforms": list(total.transforms), "reason": total.reason, "refused": total.refused}
+
+
+def describe(summary: dict[str, Any]) -> str:
+    """Return some sentences about a summary."""
+    native, python = summary["samples"], summary["python_samples"]
+    if summary["transforms"]:
+        text = f"{', '.join(summary['transforms'])} ran natively for {native} samples."
+    else:
+        text = f"{native} samples were made natively." if native else "Nothing ran natively."
+    if native and python:
+        text += f" Python made {python} samples."
+    if summary["refused"]:
+        text += f" Go left a file to Python: {summary['refused']}."
+    if summary["reason"]:
+        text += f" Python runs {'the rest' if native else 'all of it'} ({summary['reason']})."
+    return text

@@ -1,0 +1,172 @@
+"""Decide which transforms run in Go, and run them there for one reader."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections.abc import Callable, Sequence
+from time import perf_counter
+from typing import Any
+
+from .._feed.calls import Ended
+from . import check, stock
+from .engine import Engine, Memory, Order, Outcome, Rows, Shape, Unavailable
+from .made import Job, Made
+from .plan import Plan
+from .report import Report, Settings, remember
+from .transforms import Steps, name_of, translate
+
+_DIFFERS = (
+    "these transforms run in Python, which is slower, because Go's results differ from theirs: %s. Your batches are right. "
+    "Please report this with your versions of torchvision and Pillow. SHARDFEED_NATIVE=0 turns the comparison off"
+)
+_ENDS = (
+    "the shardfeed process that runs the transforms has ended twice in a row, so Python runs them in its place, which is slower. "
+    "The machine may be out of memory, or the command shardfeed may have another version than the Python package"
+)
+
+
+class Runner:
+    """Belongs to a worker, or to the loop without workers. readers is the number of those in this rank.
+
+    new_memory returns the memory for the results. The Go process starts when a plan needs it.
+    """
+
+    def __init__(self, settings: Settings, new_memory: Callable[[], Memory], readers: int) -> None:
+        share = {"LocalRanks": settings.local_ranks, "RanksOnCores": settings.ranks_on_cores, "Readers": readers}
+        self._engine = Engine(new_memory, share)
+        self._settings = settings
+        self._readers = max(1, readers)
+        self._verdicts = dict(settings.verdicts)
+        self._supported: dict[str, tuple[int, str, Shape]] = {}  # by the JSON of the operations
+        self._obstacle: str | None = None  # why nothing runs natively in this pass. None if that isn't known yet.
+        self._last_shape: Shape | None = None  # which all results of the last call had
+        self._report = Report()
+
+    def begin_pass(self) -> None:
+        """Look for patches and settings again at the next plan."""
+        self._obstacle = None
+
+    def plan(self, transform: Any, upright: bool = False, only_rgb: bool = False) -> Plan | None:
+        """Divide a transform, as it is now, between Go and Python. Return None if Python must run all of it.
+
+        upright applies the EXIF orientation. With only_rgb, Go refuses files that have another mode.
+        """
+        if self._obstacle is None:
+            self._obstacle = self._find_obstacle()
+        plan, reason = None, self._obstacle
+        if not reason:
+            try:
+                plan, reason = self._divide(translate(transform), {"Upright": upright, "OnlyRGB": only_rgb})
+            except (Unavailable, Ended) as error:
+                reason = self._obstacle = self._explain(error)
+        self.note(reason)
+        if plan is not None:
+            self._report.transforms = _names(plan.native)
+        return plan
+
+    def run(self, jobs: Sequence[Job | None]) -> Made:
+        """Make the samples of a batch. The caller makes those that have no job."""
+        plans = {job.plan for job in jobs if job is not None}
+        self._report.python_samples += sum(job is None for job in jobs)
+        has_rest = any(plan.rest for plan in plans)
+        shape = self._expected_shape(plans, has_rest)
+        if shape is not None:
+            return Made(jobs, self._engine.rows(len(jobs), shape), len(jobs), self._run)
+        # Photos may be far larger than what the rest makes of them, so only a few are in memory at once.
+        group = max(4, (os.cpu_count() or 1) // (self._readers * self._settings.local_ranks)) if has_rest else len(jobs)
+        return Made(jobs, None, group, self._run)
+
+    def note(self, reason: str) -> None:
+        """Add to the report why something runs in Python."""
+        self._report.reason = self._report.reason or reason
+
+    def report(self) -> Report:
+        """Return what has happened since the last call."""
+        report, self._report = self._report, Report()
+        return report
+
+    def close(self) -> None:
+        """End the Go process."""
+        self._engine.close()
+
+    def _find_obstacle(self) -> str:
+        if not self._settings.enabled:
+            return "SHARDFEED_NATIVE is 0"
+        return stock.changed() if sys.platform.startswith("linux") else "native transforms need Linux"
+
+    def _divide(self, steps: Steps, options: dict[str, Any]) -> tuple[Plan | None, str]:
+        """Return the plan, if there is one, and why Python runs the rest."""
+        if not steps.ops:
+            return None, steps.reason or "there is no transform"
+        count, why, shape = self._ask(steps.ops)
+        reason = steps.reason if count == len(steps.ops) else f"{name_of(steps.transforms[count])}: {why}"
+        if steps.stop(count) < count:
+            count, _, shape = self._ask(steps.ops[: steps.stop(count)])
+        if count == 0:
+            return None, reason
+        limit = sys.modules["PIL.Image"].MAX_IMAGE_PIXELS  # above which Pillow warns
+        plan = Plan(steps, count, shape, {**options, "MaxPixels": max(1, int(min(limit, 2**62))) if limit is not None else 0})
+        verdict = self._verdict(plan)
+        if verdict:
+            self._report.warning = _DIFFERS % f"{', '.join(_names(plan.native))} ({verdict})"
+            return None, f"Go's results differ from those of {', '.join(_names(plan.native))}: {verdict}"
+        return plan, reason
+
+    def _ask(self, ops: list[dict[str, Any]]) -> tuple[int, str, Shape]:
+        key = json.dumps(ops)
+        if key not in self._supported:
+            try:
+                remember(self._supported, key, self._engine.supported(ops))
+            except ValueError as error:  # the command has another version
+                remember(self._supported, key, (0, str(error), Shape("picture", 0, 0, 0)))
+        return self._supported[key]
+
+    def _verdict(self, plan: Plan) -> str:
+        key = f"{[type(each) for each in plan.native]} {plan.ops}"
+        if key not in self._verdicts:
+            self._report.verdicts[key] = check.difference(plan, self._engine)
+            remember(self._verdicts, key, self._report.verdicts[key])
+        return self._verdicts[key]
+
+    def _expected_shape(self, plans: set[Plan], has_rest: bool) -> Shape | None:
+        """Return the shape that the results will probably have."""
+        shapes = {plan.shape for plan in plans}
+        if len(shapes) != 1:
+            return None
+        shape = shapes.pop()
+        if shape.Height and shape.Width:
+            return shape
+        # The files of a folder often have one size.
+        last = self._last_shape
+        return last if last is not None and last[:2] == shape[:2] and not has_rest else None
+
+    def _run(self, orders: list[Order], rows: Rows | None) -> list[Outcome]:
+        began, report = perf_counter(), self._report
+        try:
+            outcomes = self._engine.run(orders, rows)
+        except (Unavailable, Ended) as error:
+            outcomes = [Outcome(0, None, self._explain(error))] * len(orders)
+        report.seconds += perf_counter() - began
+        refused = [(order.file, outcome.error) for order, outcome in zip(orders, outcomes) if outcome.error]
+        report.samples += len(orders) - len(refused)
+        report.python_samples += len(refused)
+        if refused:
+            file, why = refused[0]
+            report.refused = f"{file}: {why}" if isinstance(file, str) else why
+        shapes = {Shape.of(order.form, outcome.array) for order, outcome in zip(orders, outcomes) if outcome.array is not None}
+        if shapes:
+            self._last_shape = shapes.pop() if len(shapes) == 1 else None
+        return outcomes
+
+    def _explain(self, error: Exception) -> str:
+        """Return the reason for an error of the Engine. Warn if it is unexpected."""
+        if isinstance(error, Ended):
+            self._report.warning = _ENDS
+            return "the shardfeed process has ended twice in a row"
+        return f"the shardfeed process can't start: {error}"
+
+
+def _names(transforms: Sequence[Any]) -> list[str]:
+    return list(map(name_of, transforms))
