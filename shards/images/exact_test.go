@@ -136,7 +136,7 @@ func BenchmarkExact(b *testing.B) {
 	}
 	var c codec
 	var m pixels.Image
-	var tables [3][256]float32
+	norms := []pixels.Norm{{Std: [3]float32{0.229, 0.224, 0.225}}}
 	decoded, floats := noise(s.size.X, s.size.Y), make([]byte, 12*size.X*size.Y)
 	run := func(name string, do func(pixels.Resizing)) {
 		b.Run(name, func(b *testing.B) {
@@ -150,7 +150,7 @@ func BenchmarkExact(b *testing.B) {
 		if err := c.decodeResized(&m, s, r); err != nil {
 			b.Fatal(err)
 		}
-		pixels.Floats(floats, &m, 3, &tables)
+		pixels.ToFloats(floats, &m, 3, false, norms)
 	})
 	run("bilinear", func(r pixels.Resizing) { c.resize(&m, decoded, r) })
 	run("bicubic", func(r pixels.Resizing) {

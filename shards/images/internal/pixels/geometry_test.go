@@ -120,8 +120,8 @@ func geometryCalls() (names []string, calls []func()) {
 	add("flip", func() { FlipVertically(src) })
 	add("interleave", func() { Interleave(out, src, 3) })
 	add("planes", func() { Planes(out, src, 3) })
-	tables := new([3][256]float32)
-	add("floats", func() { Floats(out, src, 3, tables) })
+	norms := []Norm{{Std: [3]float32{0.229, 0.224, 0.225}}}
+	add("floats", func() { ToFloats(out, src, 3, false, norms) })
 	return names, calls
 }
 

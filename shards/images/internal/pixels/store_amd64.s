@@ -91,3 +91,38 @@ pixels:
 	JNE        pixels
 	VZEROUPPER
 	RET
+
+// func storeFloatsAVX2(dst, pix []byte, shift int, f *floatFormula)
+//
+// It converts 8 pixels at a time.
+TEXT ·storeFloatsAVX2(SB), NOSPLIT, $0-64
+	MOVQ         dst_base+0(FP), DI
+	MOVQ         dst_len+8(FP), CX
+	MOVQ         pix_base+24(FP), SI
+	MOVQ         shift+48(FP), AX
+	VMOVQ        AX, X4
+	VPBROADCASTD X4, Y4
+	WORDS(-1, X5, Y5)
+	MOVQ         f+56(FP), AX
+	VBROADCASTSS (AX), Y6
+	VBROADCASTSS 4(AX), Y7
+	VBROADCASTSS 8(AX), Y8
+	VBROADCASTSS 12(AX), Y9
+	XORL         AX, AX
+
+pixels:
+	VMOVDQU   (SI)(AX*1), Y0
+	VPSRLVD   Y4, Y0, Y0
+	VPAND     Y5, Y0, Y0
+	VCVTDQ2PS Y0, Y0
+	VMULPS    Y6, Y0, Y1
+	VMULPS    Y7, Y0, Y0
+	VADDPS    Y1, Y0, Y0
+	VSUBPS    Y8, Y0, Y0
+	VDIVPS    Y9, Y0, Y0
+	VMOVUPS   Y0, (DI)(AX*1)
+	ADDQ      $32, AX
+	CMPQ      AX, CX
+	JLT       pixels
+	VZEROUPPER
+	RET

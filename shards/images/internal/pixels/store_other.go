@@ -11,3 +11,7 @@ func DropAlpha(dst, line []byte) { dropAlphaSlowly(dst, line) }
 func lookUpFloats(dst, pix []byte, channel int, table *[256]float32) {
 	lookUpFloatsSlowly(dst, pix, channel, table)
 }
+
+func storeFloats(dst, pix []byte, channel int, multiply bool, norms []Norm) {
+	storeFloatsSlowly(dst, pix, channel, multiply, norms)
+}
