@@ -15,28 +15,30 @@ import numpy
 
 from .engine import Engine, Order, Outcome
 from .plan import Plan, advance
+from .report import Verdict
 
 _SEEDS = (11, 2**32 + 12, 2**63 - 13, 14, 15, 16)
 _SIDE = 283  # of the pictures, which the usual sizes then scale down
 _LIMIT = 0.5  # of the mean difference, in 255ths of the range of the pixels
 
 
-def difference(plan: Plan, engine: Engine) -> str:
-    """Say how Go's results differ from those of the transforms, or return "". The generators stay as they were."""
+def compare(plan: Plan, engine: Engine) -> Verdict:
+    """Compare Go's results with those of the transforms. The generators stay as they were."""
     files = _files(max([_SIDE, *_crop_sizes(plan.ops)]))
     orders = [Order(plan.recipe, plan.shape.Form, files[k % len(files)], seed, k) for k, seed in enumerate(_SEEDS)]
     outcomes = engine.run(orders)
     made = [(order, outcome) for order, outcome in zip(orders, outcomes) if not outcome.error]
     if not made:
-        return f"Go can't make any of the samples of the comparison: {outcomes[0].error}"
+        return Verdict(f"Go can't make any of the samples of the comparison: {outcomes[0].error}")
     generator = sys.modules["torch"].default_generator
     saved = random.getstate(), numpy.random.get_state(legacy=False), generator.get_state()
     try:
-        return next(filter(None, (_compare(plan, order, outcome) for order, outcome in made)), "")
+        verdicts = [_compare_sample(plan, order, outcome) for order, outcome in made]
     finally:
         random.setstate(saved[0])
         numpy.random.set_state(saved[1])
         generator.set_state(saved[2])
+    return Verdict(next((each.difference for each in verdicts if each.difference), ""), all(each.interleaves for each in verdicts))
 
 
 def _crop_sizes(ops: list[dict[str, Any]]) -> list[int]:
@@ -58,7 +60,7 @@ def _files(side: int) -> list[bytes]:
     return files
 
 
-def _compare(plan: Plan, order: Order, outcome: Outcome) -> str:
+def _compare_sample(plan: Plan, order: Order, outcome: Outcome) -> Verdict:
     from PIL import Image
 
     generator = sys.modules["torch"].default_generator
@@ -72,14 +74,16 @@ def _compare(plan: Plan, order: Order, outcome: Outcome) -> str:
         for transform in plan.native:
             theirs = transform(theirs)
     except Exception as error:
-        return f"only Python raises {type(error).__name__}: {error}"
+        return Verdict(f"only Python raises {type(error).__name__}: {error}")
     if _states() != after_go:
-        return "they draw other random numbers"
+        return Verdict("they draw other random numbers")
     ours = plan.value(outcome.array, order.file)
     if _kind(ours) != _kind(theirs):
-        return f"Go returns {_kind(ours)}, and Python {_kind(theirs)}"
+        return Verdict(f"Go returns {_kind(ours)}, and Python {_kind(theirs)}")
     mean = (abs(numpy.asarray(ours).astype("float32") - numpy.asarray(theirs)) / _level(plan)).mean()
-    return "" if mean <= _LIMIT else f"their pixels differ by {mean:.1f}/255 on average"
+    if not mean <= _LIMIT:
+        return Verdict(f"their pixels differ by {mean:.1f}/255 on average")
+    return Verdict("", plan.shape.Form != "picture" and theirs.stride(0) == 1)
 
 
 def _states() -> tuple[Any, ...]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import sys
 from typing import Any
 
+import numpy
+
 from .engine import File, Shape
 from .transforms import Steps
 
@@ -19,10 +21,13 @@ class Plan:
         self.native = steps.transforms[:count]  # the transforms that Go replaces
         self.rest = steps.transforms[count:]
         self.is_random = any("V2" in op for op in self.ops)  # only operations that draw tell the versions apart
+        self.interleaves = False  # whether Python's tensors keep the channels of a pixel together, as Pillow does
         self._steps = steps
 
     def value(self, array: Any, file: File | None) -> Any:
         """Return what the native transforms return in Python, from Go's array."""
+        if self.interleaves:
+            array = numpy.stack(list(array), axis=-1).transpose(2, 0, 1)
         # The info of a picture that is upright must not have the file's orientation.
         return self._steps.value(len(self.native), array, None if self.recipe["Upright"] else file)
 

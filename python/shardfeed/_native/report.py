@@ -23,13 +23,20 @@ def remember(known: dict[str, Any], key: str, value: Any) -> None:
         del known[next(iter(known))]
 
 
+class Verdict(NamedTuple):
+    """The result of running a recipe both ways."""
+
+    difference: str  # "" if Go may run it
+    interleaves: bool = False  # see Plan
+
+
 class Settings(NamedTuple):
     """The loop's settings for a Runner."""
 
     enabled: bool  # as is_enabled says in the loop. A fork server has an older environment.
     local_ranks: int
     ranks_on_cores: float  # how many of those share the cores of this one
-    verdicts: dict[str, str]  # of check.difference, for the recipes that earlier readers have had
+    verdicts: dict[str, Verdict]  # of the recipes that earlier readers have had
 
 
 @dataclass
@@ -43,7 +50,7 @@ class Report:
     reason: str = ""  # why a transform or a Dataset runs in Python
     refused: str = ""  # a file that Go has left to Python, and why
     warning: str = ""
-    verdicts: dict[str, str] = field(default_factory=dict)  # that are new
+    verdicts: dict[str, Verdict] = field(default_factory=dict)  # that are new
 
 
 class Tally:
@@ -51,7 +58,7 @@ class Tally:
 
     def __init__(self) -> None:
         self.total: Report | None = None
-        self._verdicts: dict[str, str] = {}
+        self._verdicts: dict[str, Verdict] = {}
         self._warned: set[str] = set()
 
     def settings(self, local_ranks: int, ranks_on_cores: float) -> Settings:

@@ -14,7 +14,7 @@ from . import check, stock
 from .engine import Engine, Memory, Order, Outcome, Rows, Shape, Unavailable
 from .made import Job, Made
 from .plan import Plan
-from .report import Report, Settings, remember
+from .report import Report, Settings, Verdict, remember
 from .transforms import Steps, name_of, translate
 
 _DIFFERS = (
@@ -101,17 +101,18 @@ class Runner:
         if not steps.ops:
             return None, steps.reason or "there is no transform"
         count, why, shape = self._ask(steps.ops)
-        reason = steps.reason if count == len(steps.ops) else f"{name_of(steps.transforms[count])}: {why}"
+        reason = steps.reason if count == len(steps.ops) else _refusal(steps, count, why)
         if steps.stop(count) < count:
             count, _, shape = self._ask(steps.ops[: steps.stop(count)])
         if count == 0:
             return None, reason
         limit = sys.modules["PIL.Image"].MAX_IMAGE_PIXELS  # above which Pillow warns
         plan = Plan(steps, count, shape, {**options, "MaxPixels": max(1, int(min(limit, 2**62))) if limit is not None else 0})
-        verdict = self._verdict(plan)
-        if verdict:
-            self._report.warning = _DIFFERS % f"{', '.join(_names(plan.native))} ({verdict})"
-            return None, f"Go's results differ from those of {', '.join(_names(plan.native))}: {verdict}"
+        difference, plan.interleaves = self._verdict(plan)
+        if difference:
+            names = ", ".join(_names(plan.native))
+            self._report.warning = _DIFFERS % f"{names} ({difference})"
+            return None, f"Go's results differ from those of {names}: {difference}"
         return plan, reason
 
     def _ask(self, ops: list[dict[str, Any]]) -> tuple[int, str, Shape]:
@@ -123,10 +124,10 @@ class Runner:
                 remember(self._supported, key, (0, str(error), Shape("picture", 0, 0, 0)))
         return self._supported[key]
 
-    def _verdict(self, plan: Plan) -> str:
+    def _verdict(self, plan: Plan) -> Verdict:
         key = f"{[type(each) for each in plan.native]} {plan.ops}"
         if key not in self._verdicts:
-            self._report.verdicts[key] = check.difference(plan, self._engine)
+            self._report.verdicts[key] = check.compare(plan, self._engine)
             remember(self._verdicts, key, self._report.verdicts[key])
         return self._verdicts[key]
 
@@ -166,6 +167,11 @@ class Runner:
             self._report.warning = _ENDS
             return "the shardfeed process has ended twice in a row"
         return f"the shardfeed process can't start: {error}"
+
+
+def _refusal(steps: Steps, count: int, why: str) -> str:
+    """Return Go's reason against a step, with the transform's name in place of the operation's."""
+    return f"{name_of(steps.transforms[count])}: {why.removeprefix(steps.ops[count]['Op'] + ': ')}"
 
 
 def _names(transforms: Sequence[Any]) -> list[str]:

@@ -1,0 +1,429 @@
+"""Tests of DataLoader with an ImageFolder that Go reads. The oracle is the same loader with SHARDFEED_NATIVE=0."""
+
+import gc
+import json
+import os
+import pickle
+import random
+import signal
+import subprocess
+import sys
+import warnings
+from pathlib import Path
+
+import numpy
+import pytest
+
+torch = pytest.importorskip("torch")
+torchvision = pytest.importorskip("torchvision")
+
+from PIL import Image  # noqa: E402
+from torch.utils.data import ConcatDataset, Subset, TensorDataset  # noqa: E402
+from torchvision import transforms as v1  # noqa: E402
+from torchvision.datasets import ImageFolder  # noqa: E402
+from torchvision.transforms import v2  # noqa: E402
+
+from shardfeed import DataLoader, sample_seed  # noqa: E402
+from shardfeed._feed.calls import Calls  # noqa: E402
+from shardfeed._native import check, stock  # noqa: E402
+from shardfeed._workers.states import get_states  # noqa: E402
+
+ROWS = 12
+NORMALIZE = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
+
+
+def picture(number, size):
+    colors = numpy.random.default_rng(number).integers(0, 256, (9, 9, 3), "uint8")
+    return Image.fromarray(colors).resize(size, Image.Resampling.BICUBIC)
+
+
+def write_folder(root, size=lambda number: (70 + 3 * number, 90 - number), suffix="png"):
+    for number in range(ROWS):
+        (root / str(number % 3)).mkdir(exist_ok=True, parents=True)
+        picture(number, size(number)).save(root / str(number % 3) / f"{number:02}.{suffix}")
+    return root
+
+
+@pytest.fixture(scope="module")
+def root(tmp_path_factory):
+    return write_folder(tmp_path_factory.mktemp("photos"))
+
+
+@pytest.fixture(autouse=True)
+def no_warnings():
+    with warnings.catch_warnings():
+        warnings.simplefilter("error", UserWarning)
+        warnings.filterwarnings("ignore", "This DataLoader will create")
+        yield
+
+
+def training(*rest, size=40):
+    return v1.Compose([v1.RandomResizedCrop(size), v1.RandomHorizontalFlip(), v1.ToTensor(), v1.Normalize(*NORMALIZE), *rest])
+
+
+def draws():
+    return [torch.rand(()).item(), torch.randn(()).item(), random.random(), numpy.random.rand(), sample_seed(), torch.initial_seed()]
+
+
+def noisy(image):
+    return image + sum(draws()[:4])
+
+
+def with_draws(target):
+    return target, draws()
+
+
+def collate_with_draws(samples):
+    return samples, draws()
+
+
+def exact(value):
+    """Return a batch as values that are equal only if its types, strides and bits are."""
+    if isinstance(value, torch.Tensor):
+        return type(value), value.dtype, value.shape, value.stride(), value.numpy().tobytes()
+    if isinstance(value, Image.Image):
+        return value.mode, value.size, value.tobytes()
+    return (type(value), [exact(item) for item in value]) if isinstance(value, (list, tuple)) else value
+
+
+def make(dataset, batch_size=4, **options):
+    return DataLoader(dataset, batch_size, shuffle=True, generator=torch.Generator().manual_seed(5), **options)
+
+
+def in_python(function):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("SHARDFEED_NATIVE", "0")
+        return function()
+
+
+def same_as_python(dataset, passes=1, **options):
+    """Compare the batches of both ways, and return what stats says of the native one."""
+    loader, oracle = make(dataset, **options), make(dataset, **options)
+    for _ in range(passes):
+        assert exact(list(loader)) == in_python(lambda: exact(list(oracle)))
+    assert oracle.stats()["native"]["samples"] == 0
+    return loader.stats()["native"]
+
+
+def engines(parent=None):
+    """Return the ids of the Go processes of a reader, zombies included."""
+    found = []
+    for stat in Path("/proc").glob("[0-9]*/stat"):
+        try:
+            state, its_parent = stat.read_text().rpartition(")")[2].split()[:2]
+            if int(its_parent) == (parent or os.getpid()) and (state == "Z" or b"--recipes-of" in stat.with_name("cmdline").read_bytes()):
+                found.append(int(stat.parent.name))
+        except OSError:
+            pass
+    return found
+
+
+@pytest.mark.parametrize("options", [{}, {"num_workers": 2}, {"batch_size": None}, {"batch_size": None, "num_workers": 1}, {"batch_size": 5}])
+def test_whole_recipe(root, options):
+    stats = same_as_python(ImageFolder(root, training()), **options)
+    names = ["RandomResizedCrop", "RandomHorizontalFlip", "ToTensor", "Normalize"]
+    assert stats == {"samples": ROWS, "python_samples": 0, "transforms": names, "reason": "", "refused": ""}
+
+
+@pytest.mark.parametrize("last", [v2.ToDtype(torch.float32, scale=True), v2.ToPureTensor()])
+@pytest.mark.parametrize("size", [4, None])
+def test_types_and_strides_of_version_2(root, last, size):
+    transform = v2.Compose([v2.RandomResizedCrop(40), v2.ToImage(), last])
+    assert same_as_python(ImageFolder(root, transform), batch_size=size)["samples"] == ROWS
+
+
+@pytest.mark.parametrize("options", [{}, {"num_workers": 1}, {"batch_size": None}, {"collate_fn": collate_with_draws}])
+@pytest.mark.parametrize("rest", [[], [noisy]])
+def test_python_goes_on_with_the_same_generators(root, rest, options):
+    stats = same_as_python(ImageFolder(root, training(v1.RandomErasing(0.8, value="random"), *rest), with_draws), **options)
+    assert stats["samples"] == ROWS and ("noisy" in stats["reason"]) == bool(rest)
+
+
+def test_go_names_what_it_cant_run(root):
+    stats = same_as_python(ImageFolder(root, training(v1.Resize(20))))
+    assert stats["samples"] == ROWS and stats["reason"].startswith("Resize: it doesn't run on floats")
+
+
+def test_sizes_differ_before_the_rest(root):
+    transform = v1.Compose([v1.Resize(50), v1.Lambda(lambda image: image.rotate(90 * random.randrange(4))), v1.CenterCrop(48), v1.ToTensor()])
+    stats = same_as_python(ImageFolder(root, transform), batch_size=ROWS)
+    assert (stats["samples"], stats["transforms"]) == (ROWS, ["Resize"]) and "Lambda" in stats["reason"]
+
+
+def test_sizes_that_depend_on_the_files(tmp_path):
+    """After a batch of one size, Go writes the next in place, unless a file has another."""
+    dataset = ImageFolder(write_folder(tmp_path, lambda number: (50, 40 + (number == 11))), v1.ToTensor())
+    batches = iter(DataLoader(dataset, 4))
+    for first in 0, 4:
+        assert exact(next(batches)[0]) == exact(torch.stack([dataset[row][0] for row in range(first, first + 4)]))
+    with pytest.raises(RuntimeError, match="equal size"):
+        next(batches)
+
+
+class Other:
+    def __init__(self, dtype):
+        self.dtype = dtype
+
+    def __len__(self):
+        return 5
+
+    def __getitem__(self, row):
+        return torch.rand(3, 40, 40, dtype=self.dtype), row
+
+
+@pytest.mark.parametrize("workers, dtype", [(0, torch.float32), (1, torch.float32), (0, torch.float64)])
+def test_concatenation(root, workers, dtype):
+    evaluation = v1.Compose([v1.Resize(44), v1.CenterCrop(40), v1.ToTensor()])
+    parts = [ImageFolder(root, training()), Other(dtype), Subset(ImageFolder(root, evaluation), [7, -1, 2])]
+    stats = same_as_python(Subset(ConcatDataset(parts), range(20)), num_workers=workers, batch_size=10)
+    assert (stats["samples"], stats["python_samples"]) == (15, 5) and "Other" in stats["reason"]
+
+
+def test_concatenation_of_several_sizes(root):
+    parts = [ImageFolder(root, training()), ImageFolder(root, training(noisy, size=33)), ImageFolder(root, v1.RandomCrop(20))]
+    assert same_as_python(ConcatDataset(parts), collate_fn=collate_with_draws)["samples"] == 3 * ROWS
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_python_gets_the_files_that_go_refuses(tmp_path, workers):
+    picture(1, (60, 60)).save(write_folder(tmp_path) / "0" / "other.ppm")
+    dataset = ImageFolder(tmp_path, training(), with_draws)
+    stats = same_as_python(dataset, num_workers=workers)
+    assert (stats["samples"], stats["python_samples"]) == (ROWS, 1) and "other.ppm" in stats["refused"]
+
+    Path(dataset.samples[1][0]).write_bytes(b"no image")
+    Path(dataset.samples[5][0]).unlink()
+    batches = iter(DataLoader(dataset, 4, num_workers=workers))
+    with pytest.raises(Image.UnidentifiedImageError):
+        next(batches)
+    with pytest.raises(FileNotFoundError):
+        next(batches)
+    assert len(next(batches)[0]) == 4
+
+
+def test_relative_and_odd_paths(tmp_path, monkeypatch):
+    name = os.fsdecode(b"caf\xe9")
+    write_folder(tmp_path / "a" / name)
+    write_folder(tmp_path / "b" / name, lambda number: (50, 50))
+    monkeypatch.chdir(tmp_path / "a")
+    dataset = ImageFolder(name, v1.Compose([v1.Resize((9, 9)), v1.ToTensor()]))
+    dataset.samples[4] = Path(dataset.samples[4][0]), 0
+    loader = DataLoader(dataset, 4)
+    batches = iter(loader)
+    next(batches)
+    monkeypatch.chdir(tmp_path / "b")
+    assert torch.equal(next(batches)[0][0], dataset[4][0]) and loader.stats()["native"]["samples"] == 8
+
+
+def test_changes_during_a_pass(root):
+    def run():
+        dataset = ImageFolder(root, training())
+        batches = iter(make(dataset, 2))
+        got = [next(batches)]
+        dataset.transform.transforms[0].size = 24, 24
+        got.append(next(batches))
+        dataset.transform.transforms.append(noisy)
+        got.append(next(batches))
+        dataset.samples = dataset.samples[::-1]
+        dataset.target_transform = with_draws
+        return exact(got + list(batches))
+
+    assert run() == in_python(run)
+
+
+def smaller(worker):
+    torch.utils.data.get_worker_info().dataset.transform = training(size=20 + worker)
+
+
+def test_workers_use_their_own_copies(root):
+    stats = same_as_python(ImageFolder(root, training()), 2, num_workers=2, persistent_workers=True, worker_init_fn=smaller)
+    assert stats["samples"] == 2 * ROWS
+
+
+def test_a_patch_between_passes(root, monkeypatch):
+    loader = make(ImageFolder(root, training()))
+    list(loader)
+    monkeypatch.setattr(v1.functional, "normalize", lambda tensor, *rest: tensor * 0)
+    assert not any(images.any() for images, _ in loader)
+    stats = loader.stats()
+    assert (stats["native"]["samples"], stats["native"]["python_samples"], stats["native"]["transforms"]) == (ROWS, ROWS, [])
+    assert "normalize is patched" in stats["native"]["reason"] and "normalize is patched" in stats["advice"]
+
+
+def test_a_subclass_is_named(root):
+    class Mine(ImageFolder):
+        def __getitem__(self, row):
+            return super().__getitem__(row)[0], row
+
+    stats = same_as_python(Mine(root, training()))
+    assert stats["samples"] == 0 and "Mine is a subclass of ImageFolder" in stats["reason"]
+
+
+def one_more_draw(flip):
+    return lambda image: [torch.rand(1), flip(image)][1]
+
+
+@pytest.mark.parametrize(
+    "change, why, workers",
+    [
+        (lambda flip: lambda image: image, "pixels differ", 0),
+        (lambda flip: lambda image: flip(image).point(lambda value: value + 3), "pixels differ", 2),
+        (one_more_draw, "other random numbers", 0),
+        (lambda flip: lambda image: [random.random(), flip(image)][1], "other random numbers", 0),
+    ],
+)
+def test_another_torchvision_runs_in_python(root, monkeypatch, change, why, workers):
+    monkeypatch.setattr(v1.functional, "hflip", change(v1.functional.hflip))
+    monkeypatch.setattr(stock, "changed", lambda: "")  # as if a release had this code
+    with pytest.warns(UserWarning, match=f"RandomHorizontalFlip.*{why}") as given:
+        stats = same_as_python(ImageFolder(root, training()), 2, num_workers=workers)
+    assert len([each for each in given if why in str(each.message)]) == 1
+    assert stats["samples"] == 0 and why in stats["reason"]
+
+
+def test_later_workers_dont_check_again(root, monkeypatch):
+    loader = make(ImageFolder(root, training()), num_workers=2)
+    list(loader)
+    monkeypatch.setattr(check, "compare", None)
+    list(loader)
+    assert loader.stats()["native"]["samples"] == 2 * ROWS
+
+
+def test_the_loops_generators_are_left_alone(root):
+    batches = iter(make(ImageFolder(root, training(noisy))))
+    before = get_states()
+    list(batches)
+    assert get_states() == before
+
+
+def test_without_the_command(root, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_COMMAND", str(root / "missing"))
+    assert "is missing" in same_as_python(ImageFolder(root, training()))["reason"]
+
+
+def test_a_command_that_always_ends(root, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_COMMAND", "/bin/false")
+    with pytest.warns(UserWarning, match="has ended twice"):
+        assert same_as_python(ImageFolder(root, training()))["samples"] == 0
+
+
+def test_a_killed_process_starts_again(root):
+    loader = make(ImageFolder(root, training()))
+    others, got = engines(), []
+    for batch in loader:
+        got.append(batch)
+        (engine,) = set(engines()) - set(others)
+        os.kill(engine, signal.SIGKILL)
+    assert exact(got) == exact(list(make(loader.dataset))) and loader.stats()["native"]["samples"] == ROWS
+
+
+def test_ctrl_c_ends_the_process_before_its_memory_is_used_again(root, monkeypatch):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    dataset, others = ImageFolder(root, training()), engines()
+    batches = iter(make(dataset))
+    first = next(batches)
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(Calls, "_receive", interrupt)
+        next(batches)
+    assert engines() == others
+    assert exact([first, *batches]) == exact(list(make(dataset)))
+
+
+def test_nothing_outlives_a_loop(root):
+    dataset = ImageFolder(root, training())
+    gc.collect()
+    before = engines(), len(os.listdir("/proc/self/fd"))
+    ended = iter(make(dataset))
+    assert len(list(ended)) == 3
+    next(iter(make(dataset)))
+    assert (engines(), len(os.listdir("/proc/self/fd"))) == before
+
+    batches = iter(make(dataset, num_workers=1))
+    next(batches)
+    (engine,) = engines(batches._workers[0].pid)
+    del batches
+    assert not os.path.exists(f"/proc/{engine}")
+
+
+def test_a_fork_goes_on_by_itself(root):
+    dataset = ImageFolder(root, training())
+    want = exact(list(make(dataset)))
+    loader = make(dataset)
+    batches = iter(loader)
+    first = next(batches)
+    if (child := os.fork()) == 0:
+        try:
+            torch.set_num_threads(1)
+            os._exit(0 if exact([first, *batches]) == want and loader.stats()["native"]["samples"] == ROWS else 1)
+        finally:
+            os._exit(2)
+    rest = list(batches)
+    assert os.waitpid(child, 0)[1] == 0 and exact([first, *rest]) == want
+
+
+def test_stats_of_a_tensor_dataset():
+    loader = DataLoader(TensorDataset(torch.arange(10)), 4)
+    list(loader)
+    assert loader.stats()["native"]["samples"] == 10 and "10 samples were made natively" in str(loader.stats())
+    assert DataLoader(range(3)).stats()["native"] is None
+
+
+PROGRAM = """
+import json, os, pickle, signal, sys, torch
+from torchvision import datasets, transforms as v1
+from shardfeed import DataLoader
+
+def loader(**options):
+    steps = [v1.RandomResizedCrop(40), v1.RandAugment(), v1.ColorJitter(0.4, 0.4, 0.4, 0.1), v1.ToTensor(), v1.RandomErasing(0.5)]
+    dataset = datasets.ImageFolder(sys.argv[1], v1.Compose(steps))
+    return DataLoader(dataset, 2, shuffle=True, generator=torch.Generator().manual_seed(1), **options)
+
+if __name__ == "__main__":
+    stock = torch.utils.data.DataLoader(loader().dataset, 4)
+    list(stock)
+    killed = loader(num_workers=1, multiprocessing_context="forkserver")
+    batches = iter(killed)
+    seen = [next(batches)[0].numpy() for _ in range(2)]
+    with open(sys.argv[2], "wb") as file:
+        pickle.dump((seen, killed.state_dict(), killed.stats()["native"]), file)
+    os.kill(os.getpid(), signal.SIGKILL)
+"""
+
+
+def test_a_killed_run_under_the_launcher_resumes_with_the_same_bits(root, tmp_path, monkeypatch):
+    (tmp_path / "train.py").write_text(PROGRAM, encoding="utf-8")
+    command = [sys.executable, "-m", "shardfeed", tmp_path / "train.py", root, tmp_path / "saved"]
+    # This returns when all have closed the pipes, so also the worker and its Go process.
+    done = subprocess.run(command, env={**os.environ, "SHARDFEED_STATS": "1"}, capture_output=True, text=True, timeout=200)
+    assert done.returncode == -signal.SIGKILL, done.stderr
+    assert f"RandomErasing ran natively for {ROWS} samples" in done.stderr
+    seen, state, stats = pickle.loads((tmp_path / "saved").read_bytes())
+    assert stats["samples"] == 4
+
+    program = {"__name__": "train"}
+    monkeypatch.setattr(sys, "argv", ["train.py", root])
+    exec(PROGRAM, program)
+    resumed = program["loader"]()
+    resumed.load_state_dict(json.loads(json.dumps(state)))
+    got = [torch.from_numpy(images) for images in seen] + [images for images, _ in resumed]
+    assert resumed.stats()["native"]["samples"] == ROWS - 4
+    assert exact(got) == exact([images for images, _ in program["loader"]()])
+
+
+def test_a_trained_model_sees_the_same(tmp_path):
+    timm = pytest.importorskip("timm")
+    hub = pytest.importorskip("huggingface_hub")
+    weights = hub.try_to_load_from_cache("timm/resnet18.a1_in1k", "model.safetensors")
+    if not weights and not os.environ.get("CI"):
+        pytest.skip("timm/resnet18.a1_in1k isn't in Hugging Face's cache: .ci/run fetches it")
+    model = timm.create_model("resnet18.a1_in1k", checkpoint_path=weights or "missing").eval()
+    transform = v1.Compose([v1.Resize(235, v1.InterpolationMode.BICUBIC), v1.CenterCrop(224), v1.ToTensor(), v1.Normalize(*NORMALIZE)])
+    write_folder(tmp_path, lambda number: (500 - 20 * number, 375), "jpg")
+    loader = DataLoader(Subset(ImageFolder(tmp_path, transform), range(4)), 4)
+    with torch.no_grad():
+        ours, theirs = model(next(iter(loader))[0]), in_python(lambda: model(next(iter(loader))[0]))
+    assert loader.stats()["native"]["samples"] == 4
+    assert torch.cosine_similarity(ours, theirs).min() >= 0.999
+    assert torch.cosine_similarity(ours, theirs.roll(1, 0)).max() < 0.9999  # the model tells the pictures apart
