@@ -135,8 +135,17 @@ def test_types_and_strides_of_version_2(root, last, size):
 @pytest.mark.parametrize("options", [{}, {"num_workers": 1}, {"batch_size": None}, {"collate_fn": collate_with_draws}])
 @pytest.mark.parametrize("rest", [[], [noisy]])
 def test_python_goes_on_with_the_same_generators(root, rest, options):
-    stats = same_as_python(ImageFolder(root, training(v1.RandomErasing(0.8, value="random"), *rest), with_draws), **options)
+    stats = same_as_python(ImageFolder(root, training(v1.RandomErasing(0.8), *rest), with_draws), **options)
     assert stats["samples"] == ROWS and ("noisy" in stats["reason"]) == bool(rest)
+
+
+def test_python_goes_on_after_noise(root):
+    """Noise takes thousands of words, and its values may differ in their last bits."""
+    dataset = ImageFolder(root, training(v1.RandomErasing(0.8, value="random")), with_draws)
+    loader = make(dataset, ROWS)
+    (ours,), (theirs,) = list(loader), in_python(lambda: list(make(dataset, ROWS)))
+    assert torch.allclose(ours[0], theirs[0], atol=1e-4) and exact(ours[1]) == exact(theirs[1])
+    assert loader.stats()["native"]["samples"] == ROWS
 
 
 def test_go_names_what_it_cant_run(root):
@@ -186,10 +195,10 @@ def test_concatenation_of_several_sizes(root):
 
 @pytest.mark.parametrize("workers", [0, 1])
 def test_python_gets_the_files_that_go_refuses(tmp_path, workers):
-    picture(1, (60, 60)).save(write_folder(tmp_path) / "0" / "other.ppm")
+    picture(1, (60, 60)).save(write_folder(tmp_path) / "0" / "other.png", "PCX")
     dataset = ImageFolder(tmp_path, training(), with_draws)
     stats = same_as_python(dataset, num_workers=workers)
-    assert (stats["samples"], stats["python_samples"]) == (ROWS, 1) and "other.ppm" in stats["refused"]
+    assert (stats["samples"], stats["python_samples"]) == (ROWS, 1) and "other.png" in stats["refused"]
 
     Path(dataset.samples[1][0]).write_bytes(b"no image")
     Path(dataset.samples[5][0]).unlink()

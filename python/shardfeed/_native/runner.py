@@ -58,7 +58,7 @@ class Runner:
         plan, reason = None, self._obstacle
         if not reason:
             try:
-                plan, reason = self._divide(translate(transform), {"Upright": upright, "OnlyRGB": only_rgb})
+                plan, reason = self._divide(translate(transform, has_info=not upright), {"Upright": upright, "OnlyRGB": only_rgb})
             except (Unavailable, Ended) as error:
                 reason = self._obstacle = self._explain(error)
         self.note(reason)
