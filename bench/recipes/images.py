@@ -17,7 +17,22 @@ from PIL import Image
 
 from .adapters import dali_batches, spdl_batches, spdl_decoder
 from .meter import Meter, epochs, steady
-from .photos import BATCH, HEIGHT, MEAN, SIZE, STD, check_center, check_training, listing, photos, png_photos, transform, webp_photos
+from .photos import (
+    BATCH,
+    CHECKS,
+    HEIGHT,
+    MEAN,
+    SIZE,
+    STD,
+    check_augmented,
+    check_center,
+    check_training,
+    listing,
+    photos,
+    png_photos,
+    transform,
+    webp_photos,
+)
 from .recipe import CORES, Figure, Job, Recipe, System, Turn, ours, require
 from .store import kept
 
@@ -64,8 +79,24 @@ def folder_loader(module: str, folder: Path, work: str, workers: int) -> Any:
     return importlib.import_module(module).DataLoader(data, BATCH, work != "evaluation", num_workers=workers, persistent_workers=True)
 
 
-def train_pillow(job: Job, data: Callable[[Job], Path], workers: int) -> Iterator[Turn]:
-    return steady(job, epochs(folder_loader("torch.utils.data", data(job), "training", workers)), BATCH, "images", check_training)
+def natively(loader: Any, check: Callable[[Iterable[Any]], None], batches: Iterable[Any]) -> None:
+    """Check some batches of a loader, and that it has made nearly all samples natively, from start to end."""
+    check(batches)
+    native = loader.stats()["native"]
+    is_native = native and not native["reason"] and native["samples"] > 100 * native["python_samples"]
+    require(is_native, f"it doesn't run natively: {native}")
+
+
+def of_torchvision(work: str, job: Job, workers: int, data: Callable[[Job], Path] = photos) -> Iterator[Turn]:
+    return steady(job, epochs(folder_loader("torch.utils.data", data(job), work, workers)), BATCH, "images", CHECKS[work])
+
+
+def augmented_loader(job: Job, native: bool) -> Iterator[Turn]:
+    import shardfeed
+
+    loader = shardfeed.Loader(photos(job), BATCH, transform={"image": transform("augmented")}, native=native)
+    check = partial(natively, loader, check_augmented) if native else check_augmented
+    return steady(job, pairs(epochs(loader)), BATCH, "images", check)
 
 
 def train_torch(job: Job, decoder: str, workers: int) -> Iterator[Turn]:
@@ -205,7 +236,7 @@ def in_format(name: str, data: Callable[[Job], Path]) -> Recipe:
     """Return the training recipe for photos in another format. TurboLoader decodes only JPEG."""
     systems = [
         ours(partial(train_shardfeed, data=data)),
-        System("DataLoader", "torch", partial(train_pillow, data=data), [{"workers": CORES}]),
+        System("DataLoader", "torch", partial(of_torchvision, "training", data=data), [{"workers": CORES}]),
         System("DALI", "nvidia-dali-cuda130", partial(train_dali, data=data), DALI),
     ]
     return Recipe(name.lower(), f"{name} to random crop, flip, float32", systems, data)
@@ -215,6 +246,16 @@ DALI = [{"decodes": "crop"}, {"decodes": "all"}]
 TURBOLOADER = [{"antialias": False}, {"antialias": True}]
 TORCH = [{"decoder": name, "workers": n} for name, n in (("torchvision", CORES), ("torchvision", 2 * CORES), ("Pillow", CORES))]
 RECIPES = [
+    Recipe(
+        "native",
+        "Loader(native=True), RandAugment",
+        [
+            ours(partial(augmented_loader, native=True)),
+            System("without native", "shardfeed", partial(augmented_loader, native=False), module="shardfeed"),
+            System("DataLoader", "torch", partial(of_torchvision, "augmented"), [{"workers": CORES}]),
+        ],
+        photos,
+    ),
     Recipe(
         "train",
         "JPEG to random crop, flip, float32",

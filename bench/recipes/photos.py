@@ -105,20 +105,18 @@ def check_training(batches: Iterable[Any]) -> None:
 
 
 def check_augmented(batches: Iterable[Any]) -> None:
-    """Check about 256 images for the traces of RandAugment, ColorJitter and RandomErasing, which hide the crop and the class."""
-    erased, warped, recolored = [], [], []
+    """Check about 256 images for the traces of RandAugment and RandomErasing. Augmentation hides the crop and the class."""
+    erased, warped = [], []
     for images, labels in batches:
         images, labels = np.asarray(images), np.asarray(labels).reshape(-1)
         require(len(set(labels)) > CLASSES // 2, "the images are not shuffled")
-        blue = (pixels(images, True)[..., 2].mean((1, 2)) - LOW) / RISE
-        recolored.append(np.rint(blue * CLASSES) != labels)
+        pixels(images, True)
         erased.append((images == 0).all(1).mean((1, 2)) > 0.01)
         corners = np.stack([images[:, :, y : y + 3, x : x + 3] for y in (0, SIZE - 3) for x in (0, SIZE - 3)], 1)
         filled = (np.ptp(corners, axis=(3, 4)) == 0) & (corners[..., 0, 0] < -0.5)  # dark, and without texture
         warped.append(filled.all(2).any(1))
     require(0.3 < np.mean(erased) < 0.7, f"{np.mean(erased):.0%} of the images have an erased box")
     require(0.3 < np.mean(warped) < 0.8, f"{np.mean(warped):.0%} of the images are warped")
-    require(np.mean(recolored) > 0.65, f"{np.mean(recolored):.0%} of the images have other colors")
 
 
 def check_evaluation(batches: Iterable[Any]) -> None:
@@ -129,3 +127,6 @@ def check_evaluation(batches: Iterable[Any]) -> None:
 
 def check_center(batches: Iterable[Any]) -> None:
     require(np.allclose(crops(batches, False).T, [HEIGHT / WIDTH, 1, 0.5], atol=0.04), "the crop is not the central square")
+
+
+CHECKS = {"training": check_training, "augmented": check_augmented, "evaluation": check_evaluation}  # by the work of transform

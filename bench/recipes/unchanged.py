@@ -3,39 +3,28 @@
 from __future__ import annotations
 
 import importlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Any
 
 import numpy as np
 
 from . import rewritten
-from .images import DALI, TURBOLOADER, folder_loader, train_dali, train_turboloader
+from .images import DALI, TURBOLOADER, folder_loader, natively, of_torchvision, train_dali, train_turboloader
 from .meter import epochs, steady
-from .photos import BATCH, check_augmented, check_evaluation, check_training, photos
+from .photos import BATCH, CHECKS, photos
 from .recipe import CORES, Job, Recipe, System, Turn, require
 
-CHECKS = {"training": check_training, "augmented": check_augmented, "evaluation": check_evaluation}
 
-
-def natively(loader: Any, check: Callable[[Iterable[Any]], None], batches: Iterable[Any]) -> None:
-    """Check some batches of a loader, and that Python has made none of their samples."""
-    check(batches)
-    native = loader.stats()["native"]
-    require(native["samples"] and not native["reason"], f"it doesn't run natively: {native}")
-
-
-def folder_speed(module: str, work: str, job: Job, workers: int) -> Iterator[Turn]:
-    """Measure the DataLoader of a module on an ImageFolder."""
-    loader = folder_loader(module, photos(job), work, workers)
-    check = partial(natively, loader, CHECKS[work]) if module == "shardfeed" else CHECKS[work]
-    return steady(job, epochs(loader), BATCH, "images", check)
+def of_shardfeed(work: str, job: Job, workers: int) -> Iterator[Turn]:
+    loader = folder_loader("shardfeed", photos(job), work, workers)
+    return steady(job, epochs(loader), BATCH, "images", partial(natively, loader, CHECKS[work]))
 
 
 def on_folder(name: str, title: str, work: str, *others: System) -> Recipe:
     systems = [
-        System("shardfeed", "shardfeed", partial(folder_speed, "shardfeed", work), [{"workers": CORES}], "shardfeed"),
-        System("DataLoader", "torch", partial(folder_speed, "torch.utils.data", work), [{"workers": CORES}]),
+        System("shardfeed", "shardfeed", partial(of_shardfeed, work), [{"workers": CORES}], "shardfeed"),
+        System("DataLoader", "torch", partial(of_torchvision, work), [{"workers": CORES}]),
         *others,
     ]
     return Recipe(name, title, systems, photos)
@@ -51,7 +40,7 @@ def check_table(batches: Iterable[Any]) -> None:
     for inputs, labels in batches:
         inputs, labels = np.asarray(inputs), np.asarray(labels)
         require((np.diff(labels) < 0).any(), "the samples are not shuffled")
-        require((inputs.shape, inputs.dtype) == ((BATCH, 784), "float32") and (inputs.T == labels).all(), "the samples are wrong")
+        require(inputs.shape == (BATCH, 784) and inputs.dtype == np.float32 and (inputs.T == labels).all(), "the samples are wrong")
 
 
 def tensors_speed(module: str, job: Job) -> Iterator[Turn]:
@@ -60,7 +49,8 @@ def tensors_speed(module: str, job: Job) -> Iterator[Turn]:
 
     data = torch.utils.data.TensorDataset(*map(torch.from_numpy, table(job)))
     loader = importlib.import_module(module).DataLoader(data, BATCH, shuffle=True)
-    return steady(job, epochs(loader), BATCH, "samples", check_table)
+    check = partial(natively, loader, check_table) if module == "shardfeed" else check_table
+    return steady(job, epochs(loader), BATCH, "samples", check)
 
 
 def tensors_turboloader(job: Job) -> Iterator[Turn]:

@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -14,7 +15,8 @@ import pytest
 psutil = pytest.importorskip("psutil")
 sys.path.append(str(Path(__file__).parents[2] / "bench"))
 
-from recipes import contest, drop_in, meter, photos, report, runner, store, tables, tokens  # noqa: E402
+from recipes import contest, drop_in, meter, photos, report, runner, store, tables, tokens, unchanged  # noqa: E402
+from recipes.images import natively  # noqa: E402
 from recipes.recipe import Figure, Job, Recipe, System, ours  # noqa: E402
 
 
@@ -92,9 +94,22 @@ def test_other_work_on_photos_is_rejected():
     normalized = ((images[:8] / 255 - photos.MEAN) / photos.STD).transpose(0, 3, 1, 2).astype("float32", order="C")[labels]
     with pytest.raises(ValueError, match="crops cover 0.7"):
         photos.check_training([(normalized, labels)])
+    with pytest.raises(ValueError, match="center of the resized photo"):
+        photos.check_evaluation([(normalized, labels)])
+    with pytest.raises(ValueError, match="0% of the images have an erased box"):
+        photos.check_augmented([(normalized, labels)])
+
+
+@pytest.mark.parametrize("python_samples, reason", [(8, ""), (0, "Lambda")])
+def test_work_in_python_is_rejected(python_samples, reason):
+    stats = {"native": {"samples": 8, "python_samples": python_samples, "reason": reason}}
+    with pytest.raises(ValueError, match="natively"):
+        natively(SimpleNamespace(stats=lambda: stats), list, [])
 
 
 def test_other_work_on_rows_is_rejected():
+    with pytest.raises(ValueError, match="samples are wrong"):
+        unchanged.check_table([(np.zeros((64, 784), "float32"), np.arange(64)[::-1])])
     with pytest.raises(ValueError, match="not shuffled"):
         tables.check({}, [tables.values(np.arange(4096))])
     positions = np.tile(np.arange(4096) % 1024, (8, 1))
