@@ -22,6 +22,7 @@ class Source:
     """The data and the user's code. Either files or data is set."""
 
     _of_path = False
+    native_columns: Sequence[str] = ()  # whose transforms may run in Go
 
     def __init__(
         self, data: Any, given: dict[str, Any], transform: Any, collate_rows: Any, collate_fn: Any, batched: bool, tensors: bool, order: str
@@ -115,6 +116,31 @@ class Source:
             self.join = partial(collate.bucket, self.join, table["buckets"])
         elif self.files.groups:
             self.join = partial(collate.flattened if self.files.flatten else collate.packed, self.join)
+
+    def use_native(self, table: dict[str, Any]) -> None:
+        """Find the columns for native=True, in the order of the transforms. Refuse the option if it can't have an effect."""
+        if self.files is None:
+            raise ValueError(
+                f"native=True is for files, and the data is a {type(self.data).__name__}: give the Loader the path and "
+                'transform={"image": Compose(...)}, or use shardfeed.DataLoader, which runs an ImageFolder natively'
+            )
+        if not isinstance(self.transform, Mapping):
+            raise ValueError('native=True needs transforms by column, since it can\'t look into a function: write transform={"image": Compose(...)}')
+        options = self.files.options
+        named = options["images"] if isinstance(options.get("images"), Mapping) else ()
+        images = [column["name"] for column in table["stored"] if column["kind"] == "image" or column["name"] in named]
+        transformed = [name for name in self.transform if name in images]
+        if not transformed:
+            raise ValueError(
+                f"native=True is for the transforms of images, and transform names {list(self.transform)}, while the columns with images "
+                f"are {images}: leave it out, or name a column of image files in images"
+            )
+        self.native_columns = [name for name in transformed if image_options.allows_rgb_picture(image_options.of(options, name))]
+        if not self.native_columns:
+            raise ValueError(
+                f"native=True is for transforms that get RGB images, and images gives column {transformed[0]!r} another mode, layout or dtype: "
+                "convert it in the transform, or leave out native"
+            )
 
 
 def _single(collate_fn: Any, tensors: bool, samples: Sequence[Any]) -> Any:

@@ -104,6 +104,8 @@ class Loader:
             normalization and masks. image_size, image_crop and image_flip are shorthand.
         allow_changes: Let load_state_dict go on although the mixture has other weights, another
             length or other sources, or files were appended between epochs.
+        native: Run the torchvision transforms in transform={"image": Compose(...)} in Go, with the
+            same results. stats()["native"] says what runs there, and what has stopped it.
         **options: More options for reading files, such as split, config and csv.
     """
 
@@ -164,6 +166,7 @@ class Loader:
         persistent_workers: bool = True,
         images: Union[Images, Mapping[str, Images], None] = None,
         allow_changes: bool = False,
+        native: bool = False,
         **options: Any,
     ) -> None:
         options = arguments.reading(locals(), options)
@@ -173,8 +176,9 @@ class Loader:
             raise ValueError(f'as_ is {as_!r}: use "torch", "numpy" or "jax"')
         if as_ != "torch" and (pin_memory or device is not None):
             raise ValueError(f'pin_memory and device are for tensors: leave them out with as_="{as_}"')
-        if not isinstance(allow_changes, bool):
-            raise TypeError(f"allow_changes is {allow_changes!r}: use True or False")
+        for name, value in ("allow_changes", allow_changes), ("native", native):
+            if not isinstance(value, bool):
+                raise TypeError(f"{name} is {value!r}: use True or False")
         self.batch_size = None if batch_size is None else integer("batch_size", batch_size, 1)
         self.drop_last = bool(drop_last)
         self.collate_fn = collate_fn
@@ -220,6 +224,8 @@ class Loader:
                 arguments.advise_collate_rows(error)
             raise
         source.opened(self._reader.table)
+        if native:
+            source.use_native(self._reader.table)
         advice.check_order(order, shuffle or self._own is not None)
         self.num_workers: int = self._reader.table["workers"] if num_workers is None else num_workers
 

@@ -57,6 +57,8 @@ class Runner:
         recipe.notes_draws = bool(self.seed_warning)
         recipe.epoch = epoch
         recipe.init = self._init
+        if source.native_columns:
+            recipe.native = times.native.settings(request["LocalRanks"], request["RanksOnCores"])
         steps = reader.resolved(steps)
         here = self._workers == 0 or (self._workers is None and multiprocessing.current_process().daemon)  # which can't have children
         try:
@@ -64,6 +66,8 @@ class Runner:
                 for step, result in results:
                     times.user += result.user_seconds
                     times.decode += result.decode_seconds
+                    if result.native is not None:
+                        times.native.add(result.native)
                     if result.unseeded:
                         self._warn_once(generators.WARNING, result.unseeded)
                     if result.drew:
@@ -166,10 +170,11 @@ def _start(recipe: Recipe, feed: Feed, method: str, timeout: float) -> Pool:
 def _here(recipe: Recipe, feed: Feed, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:
     seat = Seat.alone(feed.calls() if recipe.source.files else None)
     maker = Maker(recipe, seat, generators.Generators(code_of(recipe.source), in_loop=True))
-    for step in steps:
-        with like_a_worker():
-            result = maker.make(step)
-        yield step, result
+    with closing(maker):
+        for step in steps:
+            with like_a_worker():
+                result = maker.make(step)
+            yield step, result
 
 
 def _label(batch: Batch, step: Step, tensors: bool) -> None:

@@ -139,6 +139,11 @@ def check_code(options: Mapping[str, Any], columns: Sequence[Mapping[str, Any]],
             bfloat16(numpy.zeros(0, "int16"), tensors)
 
 
+def allows_rgb_picture(fields: Mapping[str, Any]) -> bool:
+    """Report whether a row may have a PIL image in the mode RGB, in a column with these fields."""
+    return fields.get("Mode", "rgb") == "rgb" and fields.get("Type", "uint8") == "uint8" and not fields.get("Planar")
+
+
 def pixel_shape(fields: Mapping[str, Any], size: Sequence[int]) -> tuple[int, ...]:
     """Return the shape of an image with this height and width."""
     channels = {"labels": (), "gray": (1,), "rgba": (4,)}.get(fields.get("Mode", ""), (3,))

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import numbers
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from time import perf_counter
 from typing import Any, NamedTuple
 
@@ -13,12 +14,14 @@ from .._batches.step import Step
 from .._data.bad_rows import may_skip, samples_in, too_many
 from .._data.source import Source
 from .._feed.rows import decode
+from .._native.report import Report, Settings
 from .copying import copy_row
 from .errors import Failure
 from .generators import Generators
+from .native import NativeColumns
 from .reach import code_of
 from .seat import NO_ROW, Seat, pose_as_torch_worker
-from .seeds import sample_seed, seeder
+from .seeds import sample_seed, seeder, torch_seeder
 from .states import get_states
 
 
@@ -36,6 +39,7 @@ class Recipe:
     notes_draws: bool = False  # whether to set Result.drew
     epoch: int = 0  # in which the workers start
     init: Callable[[int], Any] | None = None  # the worker_init_fn
+    native: Settings | None = None  # is set if the source has native columns
 
     def start(self, seat: Seat) -> Callable[[Step], Result]:
         """Prepare a worker, and return the function that makes its batches."""
@@ -60,6 +64,7 @@ class Result(NamedTuple):
     unseeded: str  # see Generators
     drew: bool  # whether the first sample of the epoch has drawn from a global generator
     warnings: list[str]  # of the Go process, for the loop to give
+    native: Report | None
 
 
 class Maker:
@@ -75,6 +80,12 @@ class Maker:
         self._warnings: list[str] = []
         self._waited = self._decoded = 0.0
         self._drew = False
+        self._native = None if recipe.native is None else NativeColumns(self._source, recipe.native, seat)
+
+    def close(self) -> None:
+        """End the process that runs native transforms."""
+        if self._native is not None:
+            self._native.close()
 
     def make(self, step: Step) -> Result:
         """Return the batch of a step, or raise a Failure."""
@@ -83,11 +94,12 @@ class Maker:
         self._drew = self._lost = False
         self._warnings = []
         self._generators.begin_batch()
+        stack = self._stacker.stack if self._native is None else self._native.stack
         try:
             samples = self._samples(step, rows)
             self._current[0] = NO_ROW
             seeder("collate", recipe.seed, step.epoch, recipe.rank)(step.number)
-            batch = self._source.join(samples, self._stacker.stack) if self._source.collator is None else self._source.collator(samples)
+            batch = self._source.join(samples, stack) if self._source.collator is None else self._source.collator(samples)
         except Failure:
             raise
         except Exception as error:
@@ -95,21 +107,28 @@ class Maker:
         finally:
             self._current[0] = NO_ROW
             self._stacker.staged.clear()
+            report = None if self._native is None else self._native.finish()
+        if report is not None:
+            self._decoded += report.seconds
         self._generators.look()
         user = perf_counter() - began - self._waited - self._decoded
         replaced = rows if self._skipped or self._lost else None
-        return Result(batch, self._skipped, replaced, user, self._decoded, self._generators.unseeded, self._drew, self._warnings)
+        return Result(batch, self._skipped, replaced, user, self._decoded, self._generators.unseeded, self._drew, self._warnings, report)
 
     def _samples(self, step: Step, rows: list[Any]) -> Any:
         """Return the transformed samples. Replacements take the place of bad rows in rows."""
         recipe, current, stacker = self._recipe, self._current, self._stacker
         data, transform = self._source.data, self._source.transform
-        together = self._read_together(step, rows) if self._in_batches or data is None else None
+        key = "sample", recipe.seed, step.epoch, recipe.rank if recipe.own_sampler else "all"
+        if self._native is not None:
+            together = self._read_natively(self._native, step, rows, torch_seeder(*key))
+        else:
+            together = self._read_together(step, rows) if self._in_batches or data is None else None
         if self._in_batches and transform is None:
             return together  # which only the collator may understand
-        seed = seeder("sample", recipe.seed, step.epoch, recipe.rank if recipe.own_sampler else "all")
+        seed = seeder(*key)
         samples: list[Any] = []
-        staging = self._source.collator is None
+        staging = self._source.collator is None and not (self._native and self._native.has_stack())
         for k, (row, position) in enumerate(zip(rows, step.positions)):
             if current[1]:
                 raise SystemExit
@@ -121,7 +140,9 @@ class Maker:
             before = get_states() if recipe.notes_draws and position == 0 else None
             try:
                 sample = data[row] if together is None else self._item(together, k)
-                if transform is not None:
+                if self._native is not None:
+                    sample = self._native.transformed(sample, k, partial(self._read_one, step, row))
+                elif transform is not None:
                     sample = _transformed(transform, sample, recipe.drops)
                 if recipe.drops and (transform is not None or data is not None):
                     sample = copy_row(sample)
@@ -165,16 +186,32 @@ class Maker:
         if self._calls is None:
             data = self._source.data
             return data.__getitems__(list(rows)) if self._in_batches else [data[row] for row in rows]
+        return decode(self._payload(step, rows))
+
+    def _read_one(self, step: Step, row: int) -> Any:
+        """Read a row again. Its replacement won't do, since the other columns are the row's own."""
+        read = [row]
+        samples = self._read(step, read)
+        if read != [row]:
+            raise OSError("its shard was lost while it was read")
+        return self._item(samples, 0)
+
+    def _read_natively(self, native: NativeColumns, step: Step, rows: list[Any], torch_seed: Callable[[int], int]) -> Any:
+        """Return the rows of files, and let Go transform the images that it can."""
+        payload = self._payload(step, rows, native.plan())
+        native.start(payload, [torch_seed(position) for position in step.positions[: len(rows)]])
+        return decode(payload)
+
+    def _payload(self, step: Step, rows: list[Any], files: Sequence[str] = ()) -> bytearray:
+        """Ask Go for rows. Replacements take the place of lost rows in rows."""
+        assert self._calls is not None
         began = perf_counter()
-        payload = self._calls.rows(step.epoch, step.number, rows, self._warnings)
-        received = perf_counter()
-        decoded = decode(payload)
+        payload = self._calls.rows(step.epoch, step.number, rows, self._warnings, files)
+        self._waited += perf_counter() - began  # Go knows for what
         if self._source.skip_bad and (read := samples_in(payload)) != rows:
             rows[:] = read
             self._lost = True
-        self._waited += received - began  # Go knows for what
-        self._decoded += perf_counter() - received
-        return decoded
+        return payload
 
     def _item(self, rows: Any, k: int) -> Any:
         began = perf_counter()

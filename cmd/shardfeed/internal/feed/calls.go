@@ -115,7 +115,7 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	case c.Stats != nil:
 		return s.stats(*c.Stats)
 	case c.Rows != nil && s.rows != nil:
-		return s.rows.Rows(ctx, *c.Rows)
+		return s.rows.Rows(ctx, *c.Rows, c.Files...)
 	}
 	return nil, errUnknownCall
 }

@@ -125,6 +125,8 @@ type Call struct {
 	Stats *pipeline.Stats
 	// Rows asks for the rows of a step, in the encoding of package rows.
 	Rows *batch.Step
+	// Files names the columns whose images Rows should leave undecoded.
+	Files []string
 	// Resolve asks for a step with its sources, and with rows in place of buckets.
 	Resolve *batch.Step
 	// Stamp asks for pipeline.Pipeline.Stamp.

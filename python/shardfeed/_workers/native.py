@@ -1,0 +1,127 @@
+"""Run the torchvision transforms of a Loader's image columns in Go."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from .._data.source import Source
+from .._feed.rows import Undecoded, undecoded
+from .._native.made import Job, Made
+from .._native.plan import Plan
+from .._native.report import Report, Settings, is_enabled
+from .._native.runner import Runner
+from .seat import Seat
+
+Row = Mapping[str, Any]
+
+
+class NativeColumns:
+    """Gives the rows that a dict of transforms gives. For each batch, call plan, start, transformed for each row, and finish.
+
+    Go draws from a sample's seed. So its result is right only if it draws nothing, or if no function has drawn before.
+    """
+
+    def __init__(self, source: Source, settings: Settings, seat: Seat) -> None:
+        self._runner = Runner(settings, seat.memory, seat.workers)
+        self._transforms: Mapping[str, Callable[[Any], Any]] = source.transform
+        self._columns = source.native_columns
+        self._stacker = seat.stacker
+        self._plans: dict[str, Plan] = {}  # by column, for images that are converted to RGB
+        self._made: dict[str, Made] = {}  # by column
+        self._discarded = 0  # of Go's results
+
+    def plan(self) -> list[str]:
+        """Return the columns that Go should leave undecoded."""
+        self._plans = {}
+        random_column = None
+        for name in self._columns:
+            plan = self._runner.plan(self._transforms[name], upright=True)
+            if plan is None:
+                continue
+            if plan.is_random and random_column is not None:
+                self._runner.note(f"column {name!r} draws its random numbers after column {random_column!r}")
+                continue
+            if plan.is_random:
+                random_column = name
+            self._plans[name] = plan
+        return list(self._plans)
+
+    def start(self, payload: bytearray, seeds: Sequence[int]) -> None:
+        """Hand the undecoded images of a payload to Go. seeds has torch's seed for each row."""
+        for name in self._columns:
+            jobs = self._jobs(name, payload, seeds) if name in self._plans else [None] * len(seeds)
+            self._made[name] = self._runner.run(jobs)
+
+    def _jobs(self, name: str, payload: bytearray, seeds: Sequence[int]) -> list[Job | None]:
+        images = undecoded(payload, name)
+        own_mode = None
+        if any(image and not image.rgb for image in images):
+            own_mode = self._runner.plan(self._transforms[name], upright=True, only_rgb=True)
+        jobs = []
+        for image, seed in zip(images, seeds):
+            plan = self._plans[name] if image and image.rgb else own_mode
+            jobs.append(Job(plan, image.file, seed) if image and plan else None)
+        return jobs
+
+    def transformed(self, row: Row, k: int, read_again: Callable[[], Row]) -> Row:
+        """Return row k after the transforms. The generators must have its seeds. read_again returns the row with decoded images."""
+        seeded = _torch_state() if self._plans and len(self._transforms) > 1 else None
+        result = dict(row)
+        decoded = None
+        for name, function in self._transforms.items():
+            if not isinstance(row[name], Undecoded):
+                result[name] = function(row[name])
+            elif self._is_made(name, k, seeded):
+                result[name] = self._made[name].finish(k)
+            else:
+                decoded = decoded or read_again()
+                result[name] = function(decoded[name])
+        return result
+
+    def _is_made(self, name: str, k: int, seeded: Any) -> bool:
+        """Report whether Go has made row k of a column, with the random numbers that Python would draw now."""
+        made = self._made[name]
+        if not made.has(k):
+            return False
+        if seeded is not None and made.drawn(k) and not seeded.equal(_torch_state()):
+            self._runner.note(f"a function draws from torch's generator before column {name!r}, which isn't the first in transform")
+            self._discarded += 1
+            return False
+        return True
+
+    def has_stack(self) -> bool:
+        """Report whether Go has written a column into the memory of the batch."""
+        return any(made.stacked is not None for made in self._made.values())
+
+    def stack(self, values: Sequence[Any]) -> Any:
+        """Stack tensors or arrays. Go's results stay where they are, and Python's fill the rows between them."""
+        for made in self._made.values():
+            if made.stacked is None or len(values) != len(made.stacked) or not isinstance(values[0], type(made.stacked)):
+                continue
+            start, size = made.stacked.data_ptr(), made.stacked[0].nbytes
+            missing = [k for k, value in enumerate(values) if value.data_ptr() != start + k * size]
+            if len(missing) < len(values) and all(made.put(k, values[k]) for k in missing):
+                return made.stacked
+        return self._stacker.stack(values)
+
+    def finish(self) -> Report:
+        """Let go of the batch, and return what has happened since the last call."""
+        report = self._runner.report()
+        report.transforms = [type(each).__name__ for plan in self._plans.values() for each in plan.native]
+        report.samples -= self._discarded
+        report.python_samples += self._discarded
+        if not self._plans and not report.warning and is_enabled():
+            report.warning = f"native=True has no effect: Python runs all transforms ({report.reason})"
+        self._made = {}
+        self._discarded = 0
+        return report
+
+    def close(self) -> None:
+        """End the Go process."""
+        self._runner.close()
+
+
+def _torch_state() -> Any:
+    return sys.modules["torch"].default_generator.get_state()

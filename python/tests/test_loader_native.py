@@ -1,0 +1,263 @@
+"""Loader(native=True) gives the batches that the same Loader gives without it."""
+
+import functools
+import http.server
+import io
+import pickle
+import random
+import shutil
+import tarfile
+import threading
+import warnings
+
+import numpy
+import pytest
+
+import shardfeed
+from shardfeed import Images, Loader
+from shardfeed._workers.stack import Stacker
+
+torch = pytest.importorskip("torch")
+T = pytest.importorskip("torchvision.transforms")
+v2 = pytest.importorskip("torchvision.transforms.v2")
+Image = pytest.importorskip("PIL.Image")
+ImageOps = pytest.importorskip("PIL.ImageOps")
+
+ROWS = 12
+MEAN, STD = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
+CROP = [T.RandomResizedCrop(24), T.RandomHorizontalFlip()]
+TRAIN = T.Compose([*CROP, T.RandAugment(), T.ColorJitter(0.4, 0.4, 0.4, 0.1), T.ToTensor(), T.Normalize(MEAN, STD), T.RandomErasing()])
+EVALUATE = T.Compose([T.Resize(28), T.CenterCrop(24), T.ToTensor()])
+
+
+def encoded(number, format="JPEG", mode="RGB", size=None, orientation=None, **options):
+    pixels = numpy.random.default_rng(number).integers(0, 256, (6, 8, 3), "uint8")
+    image = Image.fromarray(pixels).resize(size or (48 + number, 40)).convert(mode)
+    if orientation:
+        options["exif"] = Image.Exif()
+        options["exif"][0x112] = orientation
+    file = io.BytesIO()
+    image.save(file, format, **options)
+    return file.getvalue()
+
+
+def write_tar(path, rows):
+    """Write a WebDataset shard. A row has the content of its members by their extension."""
+    with tarfile.open(path, "w") as archive:
+        for number, row in enumerate(rows):
+            for extension, content in row.items():
+                member = tarfile.TarInfo(f"{number:03}.{extension}")
+                member.size = len(content)
+                archive.addfile(member, io.BytesIO(content))
+    return path
+
+
+def write_folder(folder, files):
+    for number, content in enumerate(files):
+        (folder / str(number % 2)).mkdir(parents=True, exist_ok=True)
+        (folder / str(number % 2) / f"{number:03}.jpg").write_bytes(content)
+    return folder
+
+
+@pytest.fixture(scope="module")
+def photos(tmp_path_factory):
+    return write_folder(tmp_path_factory.mktemp("photos"), [encoded(n, orientation=n % 9) for n in range(ROWS)])
+
+
+@pytest.fixture(scope="module")
+def pairs(tmp_path_factory):
+    rows = [{"cls": b"%d" % n, "jpg": encoded(n), "png": encoded(n + 1, "PNG")} for n in range(ROWS)]
+    return write_tar(tmp_path_factory.mktemp("pairs") / "0.tar", rows)
+
+
+def plain(value):
+    """Return a value that == compares exactly, with the types of its parts."""
+    if isinstance(value, dict):
+        return [(key, plain(item)) for key, item in value.items()]
+    if isinstance(value, (list, tuple)):
+        return [plain(item) for item in value]
+    if isinstance(value, (torch.Tensor, numpy.ndarray, Image.Image)):
+        array = numpy.asarray(value)
+        return getattr(value, "mode", None) if isinstance(value, Image.Image) else type(value), array.dtype, array.shape, array.tobytes()
+    return value
+
+
+def epoch(loader):
+    return [(plain(batch), loader.samples) for batch in loader]
+
+
+def compare(data, transform, epochs=1, **options):
+    """Check that native=True changes no batch, and return what stats says about it."""
+    options = {"batch_size": 5, "seed": 7, "num_workers": 0, "transform": transform, **options}
+    python, native = Loader(data, **options), Loader(data, native=True, **options)
+    for _ in range(epochs):
+        assert epoch(native) == epoch(python)
+    assert python.stats()["native"] is None
+    return native.stats()["native"]
+
+
+def draws(value):
+    """Return a value with a number from each global generator."""
+    return [value, torch.rand(1).item(), random.random(), numpy.random.rand(), shardfeed.sample_seed()]
+
+
+@pytest.mark.parametrize("options", [{}, {"num_workers": 2, "epochs": 2}, {"as_": "numpy"}, {"sampler": [3, 3, 0, 11, 5, 3]}], ids=str)
+def test_a_whole_recipe(photos, options):
+    stats = compare(photos, {"image": TRAIN}, **options)
+    assert stats["transforms"] == [type(each).__name__ for each in TRAIN.transforms]
+    assert stats["samples"] > 0 and (stats["python_samples"], stats["reason"]) == (0, "")
+
+
+def test_later_functions_find_the_generators_where_python_leaves_them(photos):
+    rest = T.Compose([*CROP, ImageOps.exif_transpose, T.RandomGrayscale(0.5), draws])
+    stats = compare(photos, {"image": rest, "label": draws})
+    assert stats["transforms"] == ["RandomResizedCrop", "RandomHorizontalFlip"]
+    assert stats["samples"] == ROWS and "exif_transpose" in stats["reason"]
+
+
+def test_v2(photos):
+    steps = [v2.RandomResizedCrop(24), v2.TrivialAugmentWide(), v2.ToImage(), v2.ToDtype(torch.float32, scale=True)]
+    assert compare(photos, {"image": v2.Compose(steps)})["samples"] == ROWS
+
+
+@pytest.mark.parametrize(
+    "transform, samples, reason",
+    [
+        ({"jpg": TRAIN, "png": EVALUATE, "cls": draws}, 2 * ROWS, ""),
+        ({"png": EVALUATE, "cls": float, "jpg": TRAIN}, 2 * ROWS, ""),
+        ({"png": TRAIN, "jpg": TRAIN}, ROWS, "column 'jpg' draws its random numbers after column 'png'"),
+        ({"cls": draws, "jpg": TRAIN, "png": EVALUATE}, ROWS, "before column 'jpg'"),
+    ],
+)
+def test_several_columns(pairs, transform, samples, reason):
+    stats = compare(pairs, transform)
+    assert (stats["samples"], stats["python_samples"]) == (samples, 2 * ROWS - samples)
+    assert reason in stats["reason"] and bool(reason) == bool(stats["reason"])
+
+
+XMP = b'<x:xmpmeta><rdf:Description tiff:Orientation="6"/></x:xmpmeta>'
+
+
+@functools.cache
+def odd_files():
+    kinds = [("JPEG", "L"), ("JPEG", "CMYK"), ("WEBP", "RGB"), ("WEBP", "RGBA"), ("BMP", "RGB"), ("GIF", "P"), ("TIFF", "RGB")]
+    kinds += [("PNG", mode) for mode in ("RGB", "RGBA", "L", "P", "1")]
+    files = [encoded(n, *kind) for n, kind in enumerate(kinds)]
+    files += [encoded(1, format, orientation=6) for format in ("PNG", "WEBP", "TIFF")]
+    files += [encoded(2, progressive=True), encoded(3, size=(1, 1)), encoded(4, "WEBP", xmp=XMP), encoded(5, xmp=XMP)]
+    return [*files, encoded(6, size=(1100, 1000), xmp=XMP), encoded(7, size=(1100, 1000), orientation=8)]
+
+
+@pytest.mark.parametrize("kind", ["class folders", "tar", "parquet"])
+def test_modes_and_orientations(tmp_path, kind):
+    options = {}
+    if kind == "class folders":
+        data, column = write_folder(tmp_path, odd_files()), "image"
+    elif kind == "tar":
+        data, column = write_tar(tmp_path / "0.tar", [{"png": file} for file in odd_files()]), "png"
+    else:
+        pyarrow, parquet = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
+        data, column, options = tmp_path / "0.parquet", "file", {"images": {"file": Images()}}
+        parquet.write_table(pyarrow.table({"file": odd_files()}), data)
+    stats = compare(data, {column: T.Compose([*CROP, T.PILToTensor()])}, **options)
+    assert stats["samples"] >= 5 and stats["python_samples"] >= 1
+    assert stats["samples"] + stats["python_samples"] == len(odd_files())
+
+
+@pytest.mark.parametrize("options", [{"image_size": 32, "image_crop": "random", "image_flip": True}, {"images": Images(flip=True, mode="rgb")}], ids=str)
+def test_images_come_first(photos, options):
+    assert compare(photos, {"image": TRAIN}, **options)["samples"] == ROWS
+
+
+def test_sizes_may_differ(photos):
+    assert compare(photos, {"image": T.Compose([T.RandomHorizontalFlip(), T.ToTensor()])})["samples"] == ROWS
+
+
+@pytest.mark.parametrize("collator", [torch.utils.data.default_collate, lambda rows: rows[::-1]], ids=["default", "reversed"])
+def test_collators(photos, collator):
+    large = T.Compose([T.RandomResizedCrop(64), T.ToTensor()])  # which travels in shared memory
+    assert compare(photos, {"image": large}, collate_rows=collator, num_workers=1)["samples"] == ROWS
+
+
+@pytest.mark.parametrize("steps", [[T.ToTensor()], [v2.ToImage()]], ids=["v1", "v2"])
+def test_pixels_are_written_once(tmp_path, monkeypatch, steps):
+    data = write_folder(tmp_path, [encoded(0), encoded(1, mode="CMYK"), encoded(2), encoded(3, "PNG", "I;16")])
+    transform = {"image": T.Compose([T.Resize((128, 128)), *steps])}
+    want = epoch(Loader(data, 4, transform=transform, num_workers=0))
+    for name in "stage", "stack":  # which copy
+        monkeypatch.delattr(Stacker, name)
+    loader = Loader(data, 4, transform=transform, native=True, num_workers=0)
+    assert epoch(loader) == want
+    assert loader.stats()["native"]["python_samples"] >= 1
+
+
+def test_bad_files(tmp_path):
+    files = [encoded(n) for n in range(ROWS)]
+    files[0], files[3], files[4] = b"no image", files[3][:700], b""
+    data = write_folder(tmp_path, files)
+    with pytest.warns(UserWarning, match="skipping"):
+        assert compare(data, {"image": TRAIN}, skip_bad=3, shuffle=False)["samples"] == ROWS - 3
+    for row in 0, 2, 7:
+        errors = []
+        for native in False, True:
+            with pytest.raises(OSError) as error:
+                list(Loader(data, transform={"image": TRAIN}, native=native, num_workers=0, sampler=[row]))
+            errors.append(str(error.value).splitlines()[0])
+        assert errors[0] == errors[1]
+
+
+def test_a_remote_mixture(pairs, tmp_path):
+    for name in "a.tar", "b.tar":
+        shutil.copy(pairs, tmp_path / name)
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(http.server.SimpleHTTPRequestHandler, directory=tmp_path)) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            sources = [shardfeed.Dataset(f"http://127.0.0.1:{server.server_port}/{name}", columns=["jpg", "cls"]) for name in ("a.tar", "b.tar")]
+            assert compare(shardfeed.mix(sources, [0.7, 0.3]), {"jpg": TRAIN}, num_workers=1)["samples"] == 2 * ROWS
+        finally:
+            server.shutdown()
+
+
+def test_a_state_or_a_copy_resumes_with_or_without_it(photos):
+    def new(native):
+        return Loader(photos, 4, transform={"image": TRAIN}, native=native, num_workers=0)
+
+    whole = epoch(new(False))
+    for native in False, True:
+        first, second = new(native), new(not native)
+        next(iter(first))
+        second.load_state_dict(first.state_dict())
+        assert epoch(second) == whole[1:]
+    copy = pickle.loads(pickle.dumps(new(True)))
+    assert epoch(copy) == whole and copy.stats()["native"]["samples"] == ROWS
+
+
+def test_a_warning_if_nothing_runs_natively(photos):
+    with pytest.warns(UserWarning, match="native=True has no effect.*Lambda") as caught:
+        stats = compare(photos, {"image": T.Compose([T.Lambda(ImageOps.invert), TRAIN])}, epochs=2)
+    assert len(caught) == 1 and stats["samples"] == 0
+
+
+def test_the_switch(photos, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_NATIVE", "0")
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        stats = compare(photos, {"image": TRAIN})
+    assert stats["samples"] == 0 and "SHARDFEED_NATIVE" in stats["reason"]
+
+
+@pytest.mark.parametrize(
+    "options, message",
+    [
+        ({"data": range(4)}, "use shardfeed.DataLoader"),
+        ({"transform": None}, "needs transforms by column"),
+        ({"transform": dict}, "needs transforms by column"),
+        ({"transform": {"label": float}}, r"the columns with images are \['image'\]"),
+        ({"images": Images(mode="gray")}, "another mode, layout or dtype"),
+        ({"images": Images(layout="chw")}, "another mode, layout or dtype"),
+        ({"native": "yes"}, "use True or False"),
+    ],
+)
+def test_wrong_uses(photos, options, message):
+    with pytest.raises((ValueError, TypeError), match=message):
+        Loader(**{"data": photos, "transform": {"image": TRAIN}, "native": True, **options})
