@@ -11,10 +11,10 @@ func (m *MT19937) IntN(n int) int {
 }
 
 // Float32 returns a number from 0 up to but not including 1, as torch.rand does.
-func (m *MT19937) Float32() float32 { return fraction(m.Uint32()) }
+func (m *MT19937) Float32() float32 { return Fraction(m.Uint32()) }
 
-// fraction returns the low 24 bits of a word as a number below 1.
-func fraction(word uint32) float32 { return float32(word&(1<<24-1)) / (1 << 24) }
+// Fraction returns the result of Float32 if the generator's next word is this one.
+func Fraction(word uint32) float32 { return float32(word&(1<<24-1)) / (1 << 24) }
 
 // Uniform returns a number from low up to but not including high, as Tensor.uniform_ does.
 func (m *MT19937) Uniform(low, high float32) float32 { return Between(low, high, m.Float32()) }

@@ -53,6 +53,13 @@ func (m *MT19937) Uint64() uint64 {
 // uniform distribution of doubles does.
 func (m *MT19937) Float64() float64 { return float64(m.Uint64()&(1<<53-1)) / (1 << 53) }
 
+// Fill fills dst with the next words.
+func (m *MT19937) Fill(dst []uint32) {
+	for len(dst) > 0 {
+		dst = dst[copy(dst, m.take(len(dst))):]
+	}
+}
+
 // take draws between one and limit words. They are valid until the next draw.
 func (m *MT19937) take(limit int) []uint32 {
 	if m.next == words {

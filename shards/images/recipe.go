@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
@@ -68,8 +67,7 @@ func (r Recipe) Run(file []byte, seed uint64, alloc func(augment.Shape) []byte) 
 	case augment.Bytes:
 		pixels.Planes(dst, m, c.Channels)
 	case augment.Floats:
-		pixels.Floats(dst, m, c.Channels, c.Tables())
-		erasePlanes(batch.View[float32](batch.Column{Field: batch.Field{Type: batch.Float32}, Data: dst}), shape, c.Patches())
+		c.StoreFloats(dst)
 	}
 	return augment.Result{Shape: shape, Drawn: c.Rand.Drawn()}, nil
 }
@@ -84,26 +82,12 @@ func formOf(c *canvas.Canvas) augment.Form {
 	return augment.Picture
 }
 
-// erasePlanes writes patches into an image of floats.
-func erasePlanes(dst []float32, s augment.Shape, patches []canvas.Patch) {
-	for _, p := range patches {
-		for channel := range s.Channels {
-			for y := range p.Box.Dy() {
-				line := dst[(channel*s.Height+p.Box.Min.Y+y)*s.Width:][p.Box.Min.X:p.Box.Max.X]
-				// Doubling the filled part repeats a single value.
-				for n := copy(line, p.Line(channel, y)); n < len(line); n *= 2 {
-					copy(line[n:], line[:n])
-				}
-			}
-		}
-	}
-}
-
-// recipeRun is the memory for one call of Recipe.Run. It is the Scaler of its canvas.
+// recipeRun is the memory for augmenting one image. It is the Scaler of its canvas.
 type recipeRun struct {
 	codec  codec
 	canvas canvas.Canvas
 	source source
+	plain  []byte // the image that a Decoder gives without Augment
 }
 
 var recipeRuns = sync.Pool{New: func() any { return new(recipeRun) }}

@@ -21,6 +21,7 @@ import (
 	"errors"
 	"fmt"
 	"image"
+	"iter"
 	"reflect"
 
 	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
@@ -147,6 +148,33 @@ func nameOf(op Op) (string, error) {
 		return "", fmt.Errorf("%T is no operation: use a value such as augment.RandAugment{}", op)
 	}
 	return t.Name(), nil
+}
+
+// All returns the operations in order, including those inside a RandomApply.
+func (l List) All() iter.Seq[Op] {
+	return func(yield func(Op) bool) { l.walk(yield) }
+}
+
+func (l List) walk(yield func(Op) bool) bool {
+	for _, op := range l {
+		nested, _ := op.(RandomApply)
+		if !yield(op) || !nested.Then.walk(yield) {
+			return false
+		}
+	}
+	return true
+}
+
+// Geometric returns the name of the first operation that can move pixels, or "". Masks and boxes
+// don't fit the image after such an operation.
+func (l List) Geometric() string {
+	for op := range l.All() {
+		switch op.(type) {
+		case RandomResizedCrop, Resize, CenterCrop, RandomCrop, RandomHorizontalFlip, RandomVerticalFlip, RandAugment, TrivialAugmentWide:
+			return reflect.TypeOf(op).Name()
+		}
+	}
+	return ""
 }
 
 // Apply runs a supported list on a canvas. It is for package images: programs use images.Recipe

@@ -16,16 +16,16 @@ type RandomResizedCrop struct {
 	Scale         *Range        // the box's share of the area, 0.08 to 1 by default
 	Ratio         *Range        // the box's width/height, 3/4 to 4/3 by default
 	Interpolation Interpolation // Bilinear by default
+	WidthFirst    bool          // as in Resize
 	V2            bool
 }
 
 func (o RandomResizedCrop) check(s *state) error {
 	return cmp.Or(
-		s.needBytes(),
+		checkResizing(s, o.Interpolation, o.V2),
 		s.setSize(o.Height, o.Width),
 		o.Scale.check("Scale", 0, huge),
 		o.Ratio.check("Ratio", tiny, huge),
-		o.Interpolation.check(),
 	)
 }
 
@@ -35,7 +35,7 @@ func (o RandomResizedCrop) apply(c *canvas.Canvas) error {
 		return err
 	}
 	c.Crop(box)
-	return c.Resize(image.Pt(o.Width, o.Height), o.Interpolation.or(pixels.Bilinear))
+	return resize(c, image.Pt(o.Width, o.Height), o.Interpolation, o.WidthFirst)
 }
 
 func (o RandomResizedCrop) draw(c *canvas.Canvas) (image.Rectangle, error) {
@@ -70,10 +70,14 @@ type Resize struct {
 	MaxSize       int // with Shorter, a limit for the longer side. 0 means no limit.
 	Height, Width int
 	Interpolation Interpolation // Bilinear by default
+	// WidthFirst gives the rounding of Pillow before version 13, which always scales the width
+	// before the height.
+	WidthFirst bool
+	V2         bool
 }
 
 func (o Resize) check(s *state) error {
-	if err := cmp.Or(s.needBytes(), o.Interpolation.check()); err != nil {
+	if err := checkResizing(s, o.Interpolation, o.V2); err != nil {
 		return err
 	}
 	switch {
@@ -92,7 +96,7 @@ func (o Resize) check(s *state) error {
 }
 
 func (o Resize) apply(c *canvas.Canvas) error {
-	return c.Resize(o.size(c.Size()), o.Interpolation.or(pixels.Bilinear))
+	return resize(c, o.size(c.Size()), o.Interpolation, o.WidthFirst)
 }
 
 // size returns the size to which an image is resized.
@@ -110,4 +114,24 @@ func (o Resize) size(from image.Point) image.Point {
 		return image.Pt(short, long)
 	}
 	return image.Pt(long, short)
+}
+
+// checkResizing returns an error if an image can't be resized as torchvision does.
+//
+// v1 resizes a tensor of bytes in floating point, and v2 in integers, as this package does. With
+// Bilinear, their values differ by at most 1.
+func checkResizing(s *state, i Interpolation, v2 bool) error {
+	if s.Form == Bytes && i == Bicubic && !v2 {
+		return errors.New("v1's bicubic interpolation runs only on a picture: put it before the conversion to a tensor, or use v2")
+	}
+	return cmp.Or(s.needBytes(), i.check())
+}
+
+func resize(c *canvas.Canvas, size image.Point, i Interpolation, widthFirst bool) error {
+	if from := c.Size(); widthFirst && !c.Tensor && from.Y > 100*from.X {
+		if err := c.Doubt("some versions of Pillow 12 scale the height of a very narrow image first"); err != nil {
+			return err
+		}
+	}
+	return c.Resize(size, i.or(pixels.Bilinear), widthFirst)
 }

@@ -7,7 +7,9 @@ import (
 	"image"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/torchrand/normal"
 	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
 // ToBytes converts the image to [Bytes], as PILToTensor and v2.ToImage do.
@@ -38,11 +40,7 @@ func (ToFloats) check(s *state) error {
 }
 
 func (o ToFloats) apply(c *canvas.Canvas) error {
-	if o.Multiply {
-		c.ToFloats(1./255, 1)
-	} else {
-		c.ToFloats(1, 255)
-	}
+	c.ToFloats(o.Multiply)
 	return nil
 }
 
@@ -62,7 +60,7 @@ func (o Normalize) check(s *state) error {
 }
 
 func (o Normalize) apply(c *canvas.Canvas) error {
-	c.Normalize(byChannel(o.Mean), byChannel(o.Std))
+	c.Normalize(pixels.Norm{Mean: byChannel(o.Mean), Std: byChannel(o.Std)})
 	return nil
 }
 
@@ -119,7 +117,7 @@ func (o RandomErasing) apply(c *canvas.Canvas) error {
 func (o RandomErasing) values(c *canvas.Canvas, size image.Point) ([]float32, error) {
 	if o.Noise {
 		values := c.Values(c.Channels * size.X * size.Y)
-		if !c.Rand.Normal(values) {
+		if !normal.Fill(values, &c.Rand) {
 			return values, c.Doubt("torch's generator would keep a normal value for later")
 		}
 		return values, nil

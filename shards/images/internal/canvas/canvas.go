@@ -1,7 +1,7 @@
 // Package canvas holds one image while a list of augmentations changes it.
 //
 // A canvas defers work. It merges crops, a resize and a flip into one step, which also decodes
-// the file. It keeps pixels as bytes until the end, and converts them to floats with one table.
+// the file. It keeps pixels as bytes until the end, and converts and normalizes them in one pass.
 package canvas
 
 import (
@@ -51,6 +51,13 @@ func (c *Canvas) Reset(s Scaler, size image.Point, seed uint64, strict bool) {
 	c.floats.reset()
 }
 
+// Blank returns pixels for the caller to fill, instead of decoding a file. It follows Reset.
+func (c *Canvas) Blank() *pixels.Image {
+	c.current.Reset(c.Size().X, c.Size().Y)
+	c.decoded = true
+	return &c.current
+}
+
 // unchanged returns the Resizing that copies an image of this size.
 func unchanged(size image.Point) pixels.Resizing {
 	whole := image.Rectangle{Max: size}
@@ -95,8 +102,8 @@ func (c *Canvas) Crop(r image.Rectangle) {
 // resizes reports whether a resize is pending.
 func (c *Canvas) resizes() bool { return c.pending.Size != c.pending.Part.Size() }
 
-// Resize scales the image to a size.
-func (c *Canvas) Resize(size image.Point, f pixels.Filter) error {
+// Resize scales the image to a size. widthFirst is as in pixels.Resizing.
+func (c *Canvas) Resize(size image.Point, f pixels.Filter, widthFirst bool) error {
 	if size == c.Size() {
 		return nil
 	}
@@ -113,6 +120,7 @@ func (c *Canvas) Resize(size image.Point, f pixels.Filter) error {
 	c.pending.Window = image.Rectangle{Max: size}
 	c.pending.Filter = f
 	c.pending.Tensor = c.Tensor
+	c.pending.WidthFirst = widthFirst
 	return nil
 }
 

@@ -3,26 +3,18 @@ package canvas
 import (
 	"image"
 	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
 // floats says how the bytes of a canvas become float32 values.
 type floats struct {
-	steps   []step // empty if the image has bytes
-	patches []Patch
-	values  []float32 // the memory of patches
-
-	tables     [3][256]float32
-	tableSteps []step // from which tables was computed
-}
-
-// step is arithmetic on each value: (value*factor - mean) / std, with three roundings.
-type step struct {
-	factor    float32
-	mean, std [3]float32
-}
-
-func (s *step) of(value float32, channel int) float32 {
-	return (float32(value*s.factor) - s.mean[channel]) / s.std[channel]
+	isFloat  bool
+	multiply bool
+	norms    []pixels.Norm
+	patches  []Patch
+	values   []float32 // the memory of patches
 }
 
 // Patch is an erased box. Its values replace those of the pixels.
@@ -43,52 +35,52 @@ func (p Patch) Line(channel, y int) []float32 {
 }
 
 func (f *floats) reset() {
-	f.steps = f.steps[:0]
+	f.isFloat = false
+	f.norms = f.norms[:0]
 	f.patches = f.patches[:0]
 	f.values = f.values[:0]
 }
 
 // IsFloat reports whether ToFloats was called.
-func (c *Canvas) IsFloat() bool { return len(c.steps) > 0 }
+func (c *Canvas) IsFloat() bool { return c.isFloat }
 
-// ToFloats makes each value value*factor/divisor, in float32.
-func (c *Canvas) ToFloats(factor, divisor float32) {
+// ToFloats divides each value by 255, or multiplies it by 1/255.
+func (c *Canvas) ToFloats(multiply bool) {
 	c.Tensor = true
-	c.steps = append(c.steps, step{factor: factor, std: [3]float32{divisor, divisor, divisor}})
+	c.isFloat = true
+	c.multiply = multiply
 }
 
 // Normalize makes each value (value-mean)/std. It follows ToFloats.
-func (c *Canvas) Normalize(mean, std [3]float32) {
-	s := step{factor: 1, mean: mean, std: std}
-	c.steps = append(c.steps, s)
+func (c *Canvas) Normalize(norm pixels.Norm) {
+	c.norms = append(c.norms, norm)
 	for _, p := range c.patches {
 		n := len(p.Values) / c.Channels
 		for channel := range c.Channels {
 			plane := p.Values[channel*n:][:n]
 			for i, v := range plane {
-				plane[i] = s.of(v, channel)
+				plane[i] = norm.Of(v, channel)
 			}
 		}
 	}
 }
 
-// Tables returns the float of each byte in each channel. It computes them only if the steps
-// differ from those of the previous image.
-func (c *Canvas) Tables() *[3][256]float32 {
-	if slices.Equal(c.steps, c.tableSteps) {
-		return &c.tables
-	}
-	for channel := range c.tables {
-		for i := range c.tables[channel] {
-			value := float32(i)
-			for _, s := range c.steps {
-				value = s.of(value, channel)
+// StoreFloats writes the image to dst as channels×height×width of float32. It follows Pixels.
+func (c *Canvas) StoreFloats(dst []byte) {
+	m := &c.current
+	pixels.ToFloats(dst, m, c.Channels, c.multiply, c.norms)
+	planes := batch.View[float32](batch.Column{Field: batch.Field{Type: batch.Float32}, Data: dst})
+	for _, p := range c.patches {
+		for channel := range c.Channels {
+			for y := range p.Box.Dy() {
+				line := planes[(channel*m.Height+p.Box.Min.Y+y)*m.Width:][p.Box.Min.X:p.Box.Max.X]
+				// Doubling the filled part repeats a single value.
+				for n := copy(line, p.Line(channel, y)); n < len(line); n *= 2 {
+					copy(line[n:], line[:n])
+				}
 			}
-			c.tables[channel][i] = value
 		}
 	}
-	c.tableSteps = append(c.tableSteps[:0], c.steps...)
-	return &c.tables
 }
 
 // Values returns memory for n values of a patch. It is valid until the next Reset.
@@ -97,8 +89,8 @@ func (c *Canvas) Values(n int) []float32 {
 	return c.values[len(c.values)-n:]
 }
 
-// Erase replaces the values in a box. If the image has floats, the patch is kept for
-// [Canvas.Patches], and no pixel may move afterwards.
+// Erase replaces the values in a box. If the image has floats, the patch is applied when they
+// are stored, and no pixel may move until then.
 func (c *Canvas) Erase(p Patch) error {
 	if c.IsFloat() {
 		c.patches = append(c.patches, p)

@@ -1,0 +1,124 @@
+// Package normal draws the standard normal values of PyTorch's CPU generator.
+//
+// The values have the bits that PyTorch gives on x86-64 with AVX2. On other processors, PyTorch's
+// last bits differ.
+package normal
+
+import (
+	"math"
+
+	"github.com/shardfeed/shardfeed/internal/torchrand"
+)
+
+// block is the number of values that PyTorch computes together. The first half of their words
+// gives the radii of a Box-Muller transform, and the second half gives the angles.
+const block = 16
+
+// Fill fills dst as Tensor.normal_ does for float32.
+//
+// If dst has an odd length below 16, PyTorch's generator keeps a value for a later call. Fill
+// discards that value, and returns false.
+func Fill(dst []float32, m *torchrand.MT19937) (sameState bool) {
+	if len(dst) < block {
+		fillFew(dst, m)
+		return len(dst)%2 == 0
+	}
+	var buffer [32 * block]uint32
+	for rest := dst; len(rest) > 0; {
+		words := buffer[:min(len(buffer), len(rest))]
+		m.Fill(words)
+		boxMuller(rest, words)
+		rest = rest[len(words):]
+	}
+	if len(dst)%block != 0 { // the last 16 values get new words
+		m.Fill(buffer[:block])
+		boxMuller(dst[len(dst)-block:], buffer[:block])
+	}
+	return true
+}
+
+// fillFew computes pairs of values in float64.
+func fillFew(dst []float32, m *torchrand.MT19937) {
+	for i := 0; i < len(dst); i += 2 {
+		sin, cos := math.Sincos(2 * math.Pi * m.Float64())
+		radius := math.Sqrt(-2 * math.Log1p(-m.Float64()))
+		copy(dst[i:], []float32{float32(radius * cos), float32(radius * sin)})
+	}
+}
+
+// boxMullerPlain computes a value for each word. It ignores an incomplete last block.
+func boxMullerPlain(dst []float32, words []uint32) {
+	for ; len(words) >= block; dst, words = dst[block:], words[block:] {
+		for i := range block / 2 {
+			radius := float32(math.Sqrt(float64(-2 * log(1-torchrand.Fraction(words[i])))))
+			sin, cos := sincos(2 * math.Pi * torchrand.Fraction(words[i+block/2]))
+			dst[i] = float32(radius*cos) + 0 // makes -0 positive
+			dst[i+block/2] = float32(radius*sin) + 0
+		}
+	}
+}
+
+// PyTorch approximates log, sin and cos with the polynomials of Stephen Moshier's Cephes library.
+// The highest power comes first.
+var (
+	logTerms = [...]float32{
+		7.0376836292e-2, -1.1514610310e-1, 1.1676998740e-1, -1.2420140846e-1, 1.4249322787e-1,
+		-1.6668057665e-1, 2.0000714765e-1, -2.4999993993e-1, 3.3333331174e-1,
+	}
+	sinTerms = [...]float32{-1.9515295891e-4, 8.3321608736e-3, -1.6666654611e-1}
+	cosTerms = [...]float32{2.443315711809948e-5, -1.388731625493765e-3, 4.166664568298827e-2}
+
+	// These are split into parts, so that multiples of the large part are exact.
+	ln2Parts       = [...]float32{0.693359375, -2.12194440e-4}
+	quarterPiParts = [...]float32{0.78515625, 2.4187564849853515625e-4, 3.77489497744594108e-8}
+)
+
+// fma returns x*y+z. The product is exact, so about 1 in 2^29 results differs from that of the
+// instruction, in the last bit. Correcting them would take several times as long.
+func fma(x, y, z float32) float32 { return float32(float64(x)*float64(y) + float64(z)) }
+
+func polynomial(terms []float32, x float32) float32 {
+	sum := terms[0]
+	for _, term := range terms[1:] {
+		sum = fma(sum, x, term)
+	}
+	return sum
+}
+
+// log returns the logarithm of a normal positive number.
+func log(v float32) float32 {
+	// v is (1+x) * 2^exponent, with 1+x from √½ to √2.
+	fraction, power := math.Frexp(float64(v))
+	if float32(fraction) < math.Sqrt2/2 {
+		fraction *= 2
+		power--
+	}
+	x := float32(fraction - 1)
+	exponent := float32(power)
+
+	square := x * x
+	sum := fma(polynomial(logTerms[:], x)*x, square, exponent*ln2Parts[1])
+	sum = fma(square, -0.5, sum)
+	return fma(exponent, ln2Parts[0], x+sum)
+}
+
+// sincos returns the sine and the cosine of an angle from 0 to 2π.
+func sincos(angle float32) (sin, cos float32) {
+	// x is the distance from the nearest quarter turn.
+	eighths := (int(angle*(4/math.Pi)) + 1) &^ 1
+	x := angle
+	for _, part := range quarterPiParts {
+		x = fma(-float32(eighths), part, x)
+	}
+
+	square := x * x
+	sin = fma(polynomial(sinTerms[:], square)*square, x, x)
+	cos = fma(polynomial(cosTerms[:], square)*square, square, -0.5*square) + 1
+	if eighths&2 != 0 {
+		sin, cos = cos, -sin
+	}
+	if eighths&4 != 0 {
+		sin, cos = -sin, -cos
+	}
+	return sin, cos
+}

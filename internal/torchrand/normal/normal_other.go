@@ -1,0 +1,5 @@
+//go:build !amd64
+
+package normal
+
+func boxMuller(dst []float32, words []uint32) { boxMullerPlain(dst, words) }

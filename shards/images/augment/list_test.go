@@ -1,0 +1,133 @@
+package augment
+
+import (
+	"encoding/json"
+	"math"
+	"reflect"
+	"strings"
+	"testing"
+)
+
+func TestSupported(t *testing.T) {
+	crop := CenterCrop{Height: 4, Width: 4}
+	// The last operation of each list is wrong.
+	for want, l := range map[string]List{
+		"<nil> is no operation":            {nil},
+		"only on a picture":                {ToBytes{}, ColorJitter{}},
+		"Resize: it doesn't run on floats": {ToFloats{}, Resize{Shorter: 4}},
+		"v1's bicubic":                     {ToBytes{}, Resize{Shorter: 4, Interpolation: Bicubic}},
+		"CenterCrop: it doesn't run on":    {crop, ToFloats{}, CenterCrop{Height: 5, Width: 4}},
+		"RandomCrop: it doesn't run on":    {ToFloats{}, RandomCrop{Height: 4, Width: 4, PadIfNeeded: true}},
+		"after RandomErasing":              {ToFloats{}, RandomApply{Then: List{RandomErasing{}}}, RandomHorizontalFlip{}},
+		"only on a tensor":                 {RandomErasing{}},
+		"has floats already":               {ToFloats{}, ToFloats{}},
+		"put ToFloats before":              {Normalize{}},
+		"Mean has 3 values":                {Grayscale{}, ToFloats{}, Normalize{Mean: []float64{1, 2, 3}, Std: []float64{1}}},
+		"Std is [1e-60]":                   {ToFloats{}, Normalize{Mean: []float64{1}, Std: []float64{1e-60}}},
+		"Value is [256]":                   {ToBytes{}, RandomErasing{Value: []float64{256}}},
+		"three equal values":               {Grayscale{}, RandAugment{Fill: Color{1, 2, 3}}},
+		"Fill is [0 -1 0]":                 {TrivialAugmentWide{Fill: Color{0, -1}}},
+		"Magnitude is 9: use 0 to 4":       {RandAugment{Bins: new(5)}},
+		"Bins is 0":                        {TrivialAugmentWide{Bins: new(0)}},
+		"Channels is 0":                    {Grayscale{Channels: new(0)}},
+		"P is NaN":                         {RandomGrayscale{P: new(math.NaN())}},
+		"Scale is [1 0.5]":                 {RandomResizedCrop{Height: 4, Width: 4, Scale: &Range{1, 0.5}}},
+		"Hue is [0 0.6]":                   {ColorJitter{Hue: &Range{0, 0.6}}},
+		"Height is 0":                      {CenterCrop{}},
+		"Height is 1099511627776":          {RandomResizedCrop{Height: 1 << 40, Width: 1 << 40}},
+		"Padding is -1":                    {RandomCrop{Height: 4, Width: 4, Padding: [4]int{-1}}},
+		`PaddingMode is "wrap"`:            {RandomCrop{Height: 4, Width: 4, PaddingMode: "wrap"}},
+		`Interpolation is "box"`:           {Resize{Shorter: 4, Interpolation: "box"}},
+		"MaxSize is 4":                     {Resize{Shorter: 4, MaxSize: 4}},
+		"either Shorter":                   {Resize{Shorter: 4, Height: 4}},
+		"KernelWidth is -1":                {GaussianBlur{KernelWidth: -1, KernelHeight: 3}},
+		"Threshold is 256":                 {ToBytes{}, RandomSolarize{Threshold: 256}},
+		"Then changes":                     {RandomApply{Then: List{Grayscale{}}}},
+		"RandomApply: Normalize":           {crop, RandomApply{Then: List{Normalize{}}}},
+	} {
+		n, why := l.Supported()
+		if n != len(l)-1 || why == nil || !strings.Contains(why.Error(), want) {
+			t.Errorf("%d operations are supported: %v, want %s", n, why, want)
+		}
+		if l.Shape() != l[:n].Shape() {
+			t.Errorf("%s: the shape is %v, and the supported operations give %v", want, l.Shape(), l[:n].Shape())
+		}
+	}
+}
+
+func TestShape(t *testing.T) {
+	crop := CenterCrop{Height: 4, Width: 6}
+	for _, c := range []struct {
+		list List
+		want Shape
+	}{
+		{nil, Shape{Picture, 3, 0, 0}},
+		{List{Resize{Shorter: 8}, Grayscale{}, ToBytes{}}, Shape{Bytes, 1, 0, 0}},
+		{List{crop, Resize{Shorter: 8}, ToFloats{}}, Shape{Floats, 3, 8, 12}},
+		{List{crop, RandomApply{Then: List{Resize{Shorter: 8}}}}, Shape{Picture, 3, 0, 0}},
+		{List{crop, RandomApply{Then: List{Resize{Shorter: 8}, crop}}}, Shape{Picture, 3, 4, 6}},
+	} {
+		if got := c.list.Shape(); got != c.want {
+			t.Errorf("%v gives %v, want %v", c.list, got, c.want)
+		}
+	}
+}
+
+func TestGeometric(t *testing.T) {
+	colors := List{ColorJitter{}, GaussianBlur{}, RandomErasing{}}
+	if name := colors.Geometric(); name != "" {
+		t.Errorf("%s moves no pixels", name)
+	}
+	if name := append(colors, RandomApply{Then: List{RandomVerticalFlip{}}}, RandAugment{}).Geometric(); name != "RandomVerticalFlip" {
+		t.Errorf("the first geometric operation is %q", name)
+	}
+}
+
+const someJSON = `[{"Magnitude":0,"Op":"RandAugment"},{"Op":"RandomApply","P":0,"Then":[{"Hue":[0,0.1],"Op":"ColorJitter","V2":true}]}]`
+
+func TestJSON(t *testing.T) {
+	want := List{RandAugment{Magnitude: new(0)}, RandomApply{P: new(0.0), Then: List{ColorJitter{Hue: &Range{0, 0.1}, V2: true}}}}
+	var got List
+	if err := json.Unmarshal([]byte(someJSON), &got); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v: %v", got, err)
+	}
+	if text, err := json.Marshal(want); err != nil || string(text) != someJSON {
+		t.Errorf("got %s: %v", text, err)
+	}
+	for text, want := range map[string]string{
+		`[{"Op":"Identity"},{"Op":"Mixup"}]`:   `operation 1: no operation is named "Mixup"`,
+		`[null]`:                               "has no name",
+		`[{"Op":"RandAugment","P":1}]`:         `RandAugment has no field "P"`,
+		`[{"Op":"RandAugment","Fill":[1]}]`:    "Fill: it has 1 values: give 3",
+		`[{"Op":"ColorJitter","Hue":[0,0,0]}]`: "Hue: it has 3 values: give 2",
+		`[{"Op":"Resize","Shorter":1.5}]`:      "Resize.Shorter",
+		strings.Repeat(`[{"Op":"RandomApply","Then":`, 40) + "[]" + strings.Repeat("}]", 40): "levels of nesting",
+	} {
+		if err := json.Unmarshal([]byte(text), &got); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %s", err, want)
+		}
+	}
+}
+
+// A list that was read can be checked, and is the same after writing and reading it again.
+func FuzzJSON(f *testing.F) {
+	f.Add(someJSON)
+	f.Add(`[{"Op":"RandomCrop","Height":4,"Width":9,"Padding":[1,2,3,4]},{"Op":"Resize","Shorter":2,"MaxSize":3}]`)
+	f.Add(`[{"Op":"ToFloats"},{"Op":"Normalize","Mean":[0],"Std":[1]},{"Op":"RandomErasing","Value":[],"Scale":null}]`)
+	f.Fuzz(func(t *testing.T, text string) {
+		var first, second List
+		if json.Unmarshal([]byte(text), &first) != nil {
+			return
+		}
+		if n, why := first.Supported(); (n == len(first)) != (why == nil) || first.Shape().Len() < 0 {
+			t.Errorf("%d of %d operations give %v: %v", n, len(first), first.Shape(), why)
+		}
+		written, err := json.Marshal(first)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := json.Unmarshal(written, &second); err != nil || !reflect.DeepEqual(first, second) {
+			t.Errorf("%v became %v: %v", first, second, err)
+		}
+	})
+}
