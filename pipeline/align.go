@@ -222,6 +222,12 @@ func (a *aligner) compare(photo, other picture, sample int) {
 		return
 	}
 	first, second := a.decoders[photo.column], a.decoders[other.column]
+	if op := first.Augment.Geometric(); op != "" {
+		a.warnings.warn(other.column, fmt.Sprintf(
+			"column %q doesn't follow the %s of column %q, so their pixels don't line up: if they belong together, leave that operation out of Images.Augment",
+			other.column, op, photo.column))
+		return
+	}
 	sameFlip := (first.Flip == nil) == (second.Flip == nil)
 	if sameFlip && (alike && shared || samePart(first, second, photo.size, size, sample)) {
 		return

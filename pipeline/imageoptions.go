@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
+	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
 // Images says how to decode image files. By default they become RGB pixels of type uint8. They are
@@ -44,6 +45,11 @@ type Images struct {
 	Type          batch.Type
 	Mean, Std     []float64
 
+	// Augment runs after the crop and the flip, as images.Decoder.Augment does. Each column has
+	// its own random choices. Operations that move pixels, such as RandAugment, are refused if
+	// the rows also have masks, coordinates or other images.
+	Augment augment.List `json:",omitempty"`
+
 	// Encoded leaves the files in the batches, for a program that decodes them itself.
 	Encoded bool
 	// Columns replaces all other fields for the columns that it names. It may also name a column of
@@ -58,7 +64,7 @@ type Images struct {
 func (im Images) moves() bool { return im.Height > 0 || im.Flip }
 
 func (im Images) changesPixels() bool {
-	return im.moves() || im.Mode != "" || im.Type != 0 || len(im.Columns) > 0
+	return im.moves() || im.Mode != "" || im.Type != 0 || len(im.Augment) > 0 || len(im.Columns) > 0
 }
 
 // of returns the options of a column.
@@ -106,6 +112,9 @@ func (im Images) Decoders(seed uint64, columns []shards.Column) (map[string]imag
 		}
 		d.Column = c.Name
 		all[c.Name] = d
+	}
+	if err := im.checkAugment(columns, all); err != nil {
+		return nil, err
 	}
 	return all, nil
 }
@@ -191,6 +200,10 @@ func (im Images) decoder(seed uint64) (images.Decoder, error) {
 	random := func(epoch, sample int) *rand.Rand { return sampler.Rand(seed, epoch, sample) }
 	if im.Flip {
 		d.Flip = random
+	}
+	if len(im.Augment) > 0 {
+		d.Augment = im.Augment
+		d.AugmentRand = random
 	}
 	var scale, ratio [2]float64
 	copy(scale[:], im.Scale)

@@ -23,6 +23,9 @@ func (p *Pipeline) addImages(last *allocator) error {
 	if err != nil {
 		return err
 	}
+	if p.cfg.Whole && anyAugments(decoders) {
+		return fault.Optionf("pipeline: Images.Augment is set, but with Options.Whole the program decodes the images: leave out one")
+	}
 	warn := p.cfg.Warn
 	warnOfScale(columns, decoders, warn)
 	warnings := &columnWarnings{to: warn}

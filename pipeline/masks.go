@@ -22,7 +22,7 @@ var spatialName = regexp.MustCompile(`(?i)mask|(^|[._])seg|annotation|label.?map
 
 func resizes(d images.Decoder) bool { return d.Crop != nil || d.Resize > 0 }
 
-func moves(d images.Decoder) bool { return resizes(d) || d.Flip != nil }
+func moves(d images.Decoder) bool { return resizes(d) || d.Flip != nil || d.Augment.Geometric() != "" }
 
 // asLabels is the advice for a column of masks.
 const asLabels = `give the column mode="labels" in Config.Images`

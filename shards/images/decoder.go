@@ -3,6 +3,8 @@
 //
 // Wrap the function that reads batches of files in [Decoder.Fetch]. The result
 // returns batches of images for training: cropped, scaled to one size, flipped and normalized.
+// [Decoder.Augment] adds operations such as RandAugment. A [Recipe] runs a whole list of
+// torchvision's transforms on one file.
 //
 // On x86-64 with AVX2, the package's own decoder reads baseline JPEG files, which most photos
 // are: see [FastBaseline]. It gives the pixels of libjpeg-turbo, but computes only the crop.
@@ -30,6 +32,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
 // Decoder decodes a column of image files.
@@ -84,6 +87,17 @@ type Decoder struct {
 	// of the image is used, to a fraction of a pixel. So a copy of a photo in another resolution
 	// shows the same part if Frame is the photo's size.
 	Frame image.Point
+
+	// Augment runs on each image after the crop and the flip, and must keep its size. Type, Mean
+	// and Std apply afterwards, so the list has no conversions. RandomErasing comes last, and
+	// writes its values into the normalized image.
+	//
+	// The operations work on 8 bits, in the modes RGB and Gray. They are refused for masks.
+	// With a Frame, those that move pixels are refused.
+	Augment augment.List
+	// AugmentRand seeds Augment, with a source such as sampler.Rand. Columns with other names get
+	// other random numbers from the same source.
+	AugmentRand func(epoch, sample int) *rand.Rand
 }
 
 // Decode decodes a file into dst, which must have exactly the bytes of one image. It passes
@@ -99,8 +113,6 @@ func (d Decoder) Decode(dst, file []byte, epoch, sample int) error {
 	if pixel := d.Mode.channels() * d.valueType().Size(); len(dst)%(pixel*d.Width) != 0 || len(dst)/(pixel*d.Width) != d.Height {
 		return fmt.Errorf("images: dst has %d bytes, and the image %d×%d×%d", len(dst), d.Height, d.Width, pixel)
 	}
-	c := codecs.Get().(*codec)
-	defer codecs.Put(c)
 	f, err := d.open(file)
 	if err != nil {
 		return err
@@ -109,6 +121,11 @@ func (d Decoder) Decode(dst, file []byte, epoch, sample int) error {
 	if err != nil {
 		return err
 	}
+	if len(d.Augment) > 0 {
+		return d.decodeAugmented(dst, f, part, to, d.augmentSeed(epoch, sample))
+	}
+	c := codecs.Get().(*codec)
+	defer codecs.Put(c)
 	if err := c.decode(dst, f, part, to); err != nil {
 		return wrong(err)
 	}

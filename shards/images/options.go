@@ -78,7 +78,7 @@ func (d Decoder) validate() error {
 	case d.Resize != 0 && (d.Resize < max(d.Height, d.Width) || d.Resize > 1<<16):
 		return fmt.Errorf("images: Decoder.Resize is %d: for a crop of %d×%d pixels, use %d to %d", d.Resize, d.Width, d.Height, max(d.Height, d.Width), 1<<16)
 	}
-	return cmp.Or(d.validateNorm("Mean", d.Mean), d.validateNorm("Std", d.Std))
+	return cmp.Or(d.validateNorm("Mean", d.Mean), d.validateNorm("Std", d.Std), d.validateAugment())
 }
 
 // validateNorm checks Mean or Std.

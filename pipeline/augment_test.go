@@ -1,0 +1,118 @@
+package pipeline_test
+
+import (
+	"bytes"
+	"image"
+	"image/png"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/images/augment"
+)
+
+var (
+	colors = augment.List{augment.ColorJitter{Brightness: &augment.Range{0.2, 0.9}}}
+	warps  = augment.List{augment.RandAugment{}}
+)
+
+// Augment depends on the seed and the epoch, and a resumed epoch has the same bits.
+func TestAugmentResumes(t *testing.T) {
+	path := write(t, ramps(t, "photo", 12, 20, 16))
+	pixels := func(seed uint64, epoch, skip int) (all []byte) {
+		images := pipeline.Images{Type: batch.Float32, Planar: true}
+		images.Augment = augment.List{augment.RandAugment{}, augment.RandomErasing{Noise: true}}
+		cfg := pipeline.Config{Images: images, BatchSize: 4, Order: "sequential", Seed: seed}
+		for b, err := range open(t, path, cfg).Epoch(t.Context(), epoch, skip) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			all = append(all, b.Column("photo").Data...)
+		}
+		return all
+	}
+	whole := pixels(1, 3, 0)
+	if !bytes.Equal(pixels(1, 3, 1), whole[len(whole)/3:]) {
+		t.Error("the resumed epoch differs")
+	}
+	if bytes.Equal(pixels(2, 3, 0), whole) || bytes.Equal(pixels(1, 4, 0), whole) {
+		t.Error("another seed or epoch gives the same pixels")
+	}
+}
+
+// Changes of color differ between columns, and leave masks and crops alone.
+func TestAugmentBesideOtherColumns(t *testing.T) {
+	columns := []batch.Column{ramps(t, "left", 7, 20, 16), ramps(t, "right", 7, 20, 16), grays(t, "mask", 7, 20, 16)}
+	both := func(own pipeline.Images) pipeline.Images {
+		return pipeline.Images{Columns: byColumn{"left": own, "right": own, "mask": labels}}
+	}
+	plain, _ := decoded(t, both(training), columns...)
+	augmented := training
+	augmented.Augment = colors
+	got, said := decoded(t, both(augmented), columns...)
+	if bytes.Equal(got["left"], plain["left"]) || bytes.Equal(got["left"], got["right"]) {
+		t.Error("a photo is unchanged, or equal to the other")
+	}
+	if !bytes.Equal(got["mask"], plain["mask"]) || said != nil {
+		t.Errorf("the mask has changed, or there are warnings: %q", said)
+	}
+}
+
+// Only their values show that these columns belong to the photo.
+func TestAugmentWarns(t *testing.T) {
+	boxes := batch.Ragged("objects", [][]byte{[]byte(`{"bbox": [1, 2, 3, 4]}`)})
+	for _, other := range []batch.Column{ramps(t, "small", 1, 2, 2), boxes} {
+		_, said := decoded(t, pipeline.Images{Augment: warps}, ramps(t, "photo", 1, 4, 4), other)
+		if len(said) != 1 || !strings.Contains(said[0], other.Name) {
+			t.Errorf("the warnings for column %s are %q", other.Name, said)
+		}
+	}
+}
+
+// grays returns a column of n gray images whose values count up.
+func grays(t *testing.T, name string, n, width, height int) batch.Column {
+	m := image.NewGray(image.Rect(0, 0, width, height))
+	for i := range m.Pix {
+		m.Pix[i] = byte(i)
+	}
+	var file bytes.Buffer
+	if err := png.Encode(&file, m); err != nil {
+		t.Fatal(err)
+	}
+	return batch.Ragged(name, slices.Repeat([][]byte{file.Bytes()}, n))
+}
+
+func TestAugmentRefuses(t *testing.T) {
+	type options = pipeline.Images
+	photo, mask := ramps(t, "photo", 2, 4, 4), grays(t, "mask", 2, 4, 4)
+	boxes := batch.Ragged("bbox", [][]float32{{1, 2, 3, 4}, {1, 2, 3, 4}})
+	for _, c := range []struct {
+		want   string
+		images options
+		other  batch.Column
+	}{
+		{`column "mask" wouldn't follow`, options{Augment: warps, Columns: byColumn{"mask": labels}}, mask},
+		{`column "bbox" wouldn't follow`, options{Augment: warps}, boxes},
+		{`column "small" wouldn't follow`, options{Augment: warps, Columns: byColumn{"small": {}}}, ramps(t, "small", 2, 2, 2)},
+		{`"mask" looks like masks`, options{Augment: colors}, mask},
+		{"Images.Augment would change a mask", options{Columns: byColumn{"mask": {Mode: "labels", Augment: colors}}}, mask},
+		{"leaves it undecoded", options{Augment: colors, Encoded: true}, ids(2)},
+		{"has no effect", options{Augment: colors, Columns: byColumn{"photo": training}}, ids(2)},
+		{"Images.Augment: RandAugment: Bins is 1", options{Augment: augment.List{augment.RandAugment{Bins: new(1)}}}, ids(2)},
+	} {
+		_, err := pipeline.Open(t.Context(), write(t, photo, c.other), pipeline.Config{Images: c.images})
+		if err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%v, want %s", err, c.want)
+		}
+	}
+	whole := pipeline.Config{Images: options{Augment: colors}, Options: shards.Options{Whole: true}}
+	if _, err := pipeline.Open(t.Context(), write(t, photo), whole); err == nil || !strings.Contains(err.Error(), "Options.Whole") {
+		t.Errorf("whole rows: %v", err)
+	}
+	if _, err := pipeline.Open(t.Context(), write(t, ids(2)), pipeline.Config{Images: options{Augment: colors}}); err == nil || !strings.Contains(err.Error(), "no column has images") {
+		t.Errorf("no images: %v", err)
+	}
+}

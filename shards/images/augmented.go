@@ -1,0 +1,182 @@
+package images
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"image"
+	"image/color"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/images/augment"
+	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+)
+
+// validateAugment returns an error if Augment is wrong, or doesn't fit the other options.
+func (d Decoder) validateAugment() error {
+	switch {
+	case len(d.Augment) == 0:
+		return nil
+	case d.Mode == Labels || d.Photo != "":
+		return errors.New("images: Decoder.Augment would change a mask: set it only for the photo")
+	case d.Mode == RGBA || d.Type == batch.Uint16:
+		return errors.New("images: Decoder.Augment works on 8 bits without alpha: use the mode rgb or gray, and uint8 or a floating-point type")
+	case d.AugmentRand == nil:
+		return errors.New("images: Decoder.Augment needs random numbers: set Decoder.AugmentRand")
+	case d.Frame != image.Point{} && d.Augment.Geometric() != "":
+		return fmt.Errorf("images: Decoder.Augment has %s, and the other images with this Decoder.Frame wouldn't follow it: leave it out", d.Augment.Geometric())
+	}
+	for op := range d.Augment.All() {
+		switch op := op.(type) {
+		case augment.ToBytes, augment.ToFloats, augment.Normalize:
+			return fmt.Errorf("images: Decoder.Augment has %T: use Decoder.Type, Decoder.Mean and Decoder.Std instead", op)
+		case augment.RandomErasing:
+			if op.Noise && !isFloat(d.valueType()) {
+				return errors.New("images: Decoder.Augment erases with noise, which uint8 can't hold: set Decoder.Type to float32, float16 or bfloat16")
+			}
+		}
+	}
+	return d.validateAugmentedShape()
+}
+
+// validateAugmentedShape checks the operations for the image that they get.
+func (d Decoder) validateAugmentedShape() error {
+	var plain augment.List // gives the shape of that image
+	if d.Mode == Gray {
+		plain = append(plain, augment.Grayscale{})
+	}
+	if d.Height > 0 {
+		plain = append(plain, augment.CenterCrop{Height: d.Height, Width: d.Width})
+	}
+	before, conversion, after := d.augmentStages()
+	all := slices.Concat(plain, before, conversion, after)
+	if n, err := all.Supported(); n >= len(plain)+len(before) && err != nil {
+		return fmt.Errorf("images: Decoder.Augment, in which RandomErasing comes last: %w", err)
+	} else if err != nil {
+		return fmt.Errorf("images: Decoder.Augment: %w", err)
+	}
+	switch shape := all.Shape(); {
+	case shape.Channels != d.Mode.channels():
+		return fmt.Errorf("images: Decoder.Augment gives %d channels, and Decoder.Mode has %d: set Grayscale.Channels to match", shape.Channels, d.Mode.channels())
+	case shape.Height != d.Height || shape.Width != d.Width:
+		return errAugmentResizes
+	}
+	return nil
+}
+
+var errAugmentResizes = errors.New("images: Decoder.Augment changes the size of images: end it with a crop or a resize to Decoder.Height and Decoder.Width")
+
+// augmentStages splits Augment at the first RandomErasing, and returns the conversion that stands
+// for Type there.
+func (d Decoder) augmentStages() (before, conversion, after augment.List) {
+	conversion = augment.List{augment.ToBytes{}}
+	if isFloat(d.valueType()) {
+		conversion = augment.List{augment.ToFloats{}}
+	}
+	for i := range d.Augment {
+		for op := range d.Augment[i : i+1].All() {
+			if _, erases := op.(augment.RandomErasing); erases {
+				return d.Augment[:i], conversion, d.Augment[i:]
+			}
+		}
+	}
+	return d.Augment, conversion, nil
+}
+
+// augmentSeed returns the seed of Augment. Crop and Flip may use the same source, so the seed is a
+// hash of its numbers.
+func (d Decoder) augmentSeed(epoch, sample int) uint64 {
+	column := fnv.New64a()
+	column.Write([]byte(d.Column))
+	r := d.AugmentRand(epoch, sample)
+	return rand.NewPCG(r.Uint64()^column.Sum64(), r.Uint64()).Uint64()
+}
+
+// decodeAugmented decodes a part of a file to bytes, runs Augment, and stores the result in dst.
+func (d Decoder) decodeAugmented(dst []byte, s source, part image.Rectangle, to target, seed uint64) error {
+	if isFloat(to.typ) && isGray16(s) {
+		return errors.New("images: the image is gray with 16 bits, and Decoder.Augment works on 8: convert the image, or leave out Decoder.Augment")
+	}
+	w := recipeRuns.Get().(*recipeRun)
+	defer w.release()
+	plain := to
+	plain.planar = false
+	plain.typ = batch.Uint8
+	channels := to.mode.channels()
+	w.plain = resized(w.plain, channels*to.width*to.height+1) // expand reads a byte more
+	if err := w.codec.decode(w.plain[:len(w.plain)-1], s, part, plain); err != nil {
+		return wrong(err)
+	}
+
+	c := &w.canvas
+	c.Reset(w, image.Pt(to.width, to.height), seed, false)
+	c.Channels = channels
+	expand(c.Blank(), w.plain, channels)
+	before, conversion, after := d.augmentStages()
+	for _, stage := range []augment.List{before, conversion, after} {
+		if err := stage.Apply(c); err != nil {
+			return wrong(err)
+		}
+	}
+	m, err := c.Pixels()
+	if err != nil {
+		return wrong(err)
+	}
+	if m.Size() != image.Pt(to.width, to.height) {
+		return errAugmentResizes
+	}
+
+	w.codec.storer.begin(to)
+	for y := range m.Height {
+		w.codec.storer.store(dst, y, m.Line(y))
+	}
+	for _, p := range c.Patches() {
+		erase(dst, p, to)
+	}
+	return nil
+}
+
+// isGray16 reports whether a file has gray values of 16 bits, which decoding to bytes clips.
+func isGray16(s source) bool {
+	if s.format == jpegFormat {
+		return false
+	}
+	header, err := s.header(s.file)
+	return err == nil && header.ColorModel == color.Gray16Model
+}
+
+// expand copies pixels of 1 or 3 bytes to m. src has one more byte.
+func expand(m *pixels.Image, src []byte, channels int) {
+	dst := m.Pix
+	if channels == 1 {
+		for i, v := range src[:len(dst)/4] {
+			binary.LittleEndian.PutUint32(dst[4*i:], uint32(v)*0x010101)
+		}
+		return
+	}
+	for ; len(dst) >= 4 && len(src) >= 4; dst, src = dst[4:], src[3:] {
+		*(*[4]byte)(dst) = [4]byte(src)
+	}
+}
+
+// erase writes a patch into an image of floats.
+func erase(dst []byte, p canvas.Patch, to target) {
+	channels := to.mode.channels()
+	pixelStride, channelStride := channels, 1
+	if to.planar {
+		pixelStride, channelStride = 1, to.width*to.height
+	}
+	for channel := range channels {
+		for y := range p.Box.Dy() {
+			first := channel*channelStride + ((p.Box.Min.Y+y)*to.width+p.Box.Min.X)*pixelStride
+			values := p.Line(channel, y)
+			for x := range p.Box.Dx() {
+				putValue(dst, first+x*pixelStride, values[min(x, len(values)-1)], to.typ)
+			}
+		}
+	}
+}
