@@ -67,6 +67,15 @@ func TestGeometryAsPillow(t *testing.T) {
 	}
 }
 
+// At this angle, the last bit of math.Sincos would change a pixel. The checksum is from Pillow.
+func TestRotateRoundsAsPython(t *testing.T) {
+	var got Image
+	Rotate(&got, pattern(11, 11), 74.1652350594344, Bilinear, Color{9, 120, 250})
+	if crc32.ChecksumIEEE(interleaved(&got)) != 2331730771 {
+		t.Errorf("wrong pixels: %v", got.Pix)
+	}
+}
+
 // Vector instructions give the same colors as plain Go.
 func TestGeometrySlowly(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
