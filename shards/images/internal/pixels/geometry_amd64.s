@@ -181,8 +181,7 @@ GLOBL bias<>(SB), RODATA|NOPTR, $32
 // PIXEL loads the channels of a pixel in that line, plus bias.
 #define PIXEL(column, to) \
 	VPBROADCASTD (AX)(column*4), to \
-	VPAND        Y14, to, to        \
-	VPOR         Y15, to, to
+	VPBLENDVB    Y14, to, Y15, to
 
 // LINEAR interpolates in a line. Y8 has the fraction.
 #define LINEAR(k, to) \
