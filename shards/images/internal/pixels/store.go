@@ -1,9 +1,6 @@
 package pixels
 
-import (
-	"encoding/binary"
-	"math"
-)
+import "encoding/binary"
 
 // Interleave stores an image as height×width×channels bytes. It has 1 or 3 channels.
 func Interleave(dst []byte, m *Image, channels int) {
@@ -19,21 +16,6 @@ func Planes(dst []byte, m *Image, channels int) {
 	n := m.Width * m.Height
 	for c := range channels {
 		PickChannel(dst[c*n:(c+1)*n], m.Pix, c)
-	}
-}
-
-// Floats stores an image as channels×height×width float32. The value v of channel c becomes
-// tables[c][v].
-func Floats(dst []byte, m *Image, channels int, tables *[3][256]float32) {
-	for c := range channels {
-		lookUpFloats(dst[c*len(m.Pix):(c+1)*len(m.Pix)], m.Pix, c, &tables[c])
-	}
-}
-
-// lookUpFloatsSlowly is lookUpFloats without vector instructions.
-func lookUpFloatsSlowly(dst, pix []byte, channel int, table *[256]float32) {
-	for i := 0; i < len(dst); i += 4 {
-		binary.NativeEndian.PutUint32(dst[i:i+4], math.Float32bits(table[pix[i+channel]]))
 	}
 }
 

@@ -22,19 +22,6 @@ func DropAlpha(dst, line []byte) {
 	dropAlphaSlowly(dst, line)
 }
 
-// lookUpFloats replaces one channel of each pixel with its entry in a table.
-func lookUpFloats(dst, pix []byte, channel int, table *[256]float32) {
-	n := len(dst) &^ 31
-	if n > 0 && cpu.X86.HasAVX2 {
-		lookUpFloatsAVX2(dst[:n], pix[:n], channel, table)
-		dst, pix = dst[n:], pix[n:]
-	}
-	lookUpFloatsSlowly(dst, pix, channel, table)
-}
-
-//go:noescape
-func lookUpFloatsAVX2(dst, pix []byte, channel int, table *[256]float32)
-
 //go:noescape
 func pickChannelAVX2(dst, line []byte, shift int)
 

@@ -70,28 +70,6 @@ pixels:
 	VZEROUPPER
 	RET
 
-// func lookUpFloatsAVX2(dst, pix []byte, channel int, table *[256]float32)
-TEXT ·lookUpFloatsAVX2(SB), NOSPLIT, $0-64
-	MOVQ dst_base+0(FP), DI
-	MOVQ dst_len+8(FP), CX
-	MOVQ pix_base+24(FP), SI
-	ADDQ channel+48(FP), SI
-	MOVQ table+56(FP), DX
-	WORDS(-1, X5, Y5)
-
-pixels:
-	VPAND      (SI), Y5, Y0
-	VPCMPEQD   Y2, Y2, Y2
-	VPXOR      Y1, Y1, Y1
-	VGATHERDPS Y2, (DX)(Y0*4), Y1
-	VMOVDQU    Y1, (DI)
-	ADDQ       $32, SI
-	ADDQ       $32, DI
-	SUBQ       $32, CX
-	JNE        pixels
-	VZEROUPPER
-	RET
-
 // func storeFloatsAVX2(dst, pix []byte, shift int, f *floatFormula)
 //
 // It converts 8 pixels at a time.

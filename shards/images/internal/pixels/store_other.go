@@ -8,10 +8,6 @@ func PickChannel(dst, line []byte, channel int) { pickChannelSlowly(dst, line, c
 // DropAlpha copies the first three channels of a line.
 func DropAlpha(dst, line []byte) { dropAlphaSlowly(dst, line) }
 
-func lookUpFloats(dst, pix []byte, channel int, table *[256]float32) {
-	lookUpFloatsSlowly(dst, pix, channel, table)
-}
-
 func storeFloats(dst, pix []byte, channel int, multiply bool, norms []Norm) {
 	storeFloatsSlowly(dst, pix, channel, multiply, norms)
 }
