@@ -20,7 +20,7 @@ def run(page, names):
         exec(program, names)
 
 
-@pytest.mark.parametrize("page", ["docs/start/python.md", "docs/guides/images.md", "docs/guides/transforms.md", "docs/start/pytorch.md"])
+@pytest.mark.parametrize("page", ["docs/start/python.md", "docs/guides/images.md", "docs/guides/transforms.md", "docs/start/pytorch.md", "docs/guides/torchvision.md"])
 def test_docs(page, table, tmp_path, monkeypatch):
     torch = pytest.importorskip("torch")
     pytest.importorskip("torchvision")

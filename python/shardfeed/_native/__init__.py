@@ -12,9 +12,10 @@
 Nothing here imports torch, torchvision or Pillow before the program has.
 """
 
+from .engine import Place
 from .made import Job, Made
 from .plan import Plan
 from .report import Report, Settings, Tally, describe, is_enabled
 from .runner import Runner
 
-__all__ = ["Job", "Made", "Plan", "Report", "Runner", "Settings", "Tally", "describe", "is_enabled"]
+__all__ = ["Job", "Made", "Place", "Plan", "Report", "Runner", "Settings", "Tally", "describe", "is_enabled"]

@@ -27,14 +27,23 @@ class Unavailable(Exception):
     """The process can't start."""
 
 
+class Place(NamedTuple):
+    """Where an array is in a Memory."""
+
+    file: int  # its number
+    descriptor: int
+    offset: int
+    is_cold: bool  # whether it has no pages yet
+
+
 class Memory(Protocol):
     """Memory that another process can map."""
 
     def allocate(self, size: int) -> Any:
         """Return an array of bytes, which is ours while anything refers to it."""
 
-    def locate(self, array: Any) -> tuple[int, int, int]:
-        """Return the number and the descriptor of the file of an array that was just allocated, and its offset there."""
+    def locate(self, array: Any) -> Place:
+        """Say where the last array that was allocated is."""
 
 
 class Shape(NamedTuple):
@@ -132,7 +141,7 @@ class Engine:
         }
         if rows is not None:
             places.append(rows.place)
-            jobs.update(Output=_block(rows.place, rows.array), Shape=rows.shape._asdict())
+            jobs.update(Output=_block(rows.place, rows.array), Shape=rows.shape._asdict(), Fresh=rows.place.is_cold)
         return _outcomes(self._exchange({"Run": jobs}, places), forms)
 
     def close(self) -> None:
@@ -152,19 +161,19 @@ class Engine:
             self._pid = os.getpid()
             self.close()
 
-    def _exchange(self, request: dict[str, Any], places: list[tuple[int, int, int]]) -> bytearray:
+    def _exchange(self, request: dict[str, Any], places: list[Place]) -> bytearray:
         self._leave_parent()
         with suppress(Ended):
             return self._attempt(request, places)
         return self._attempt(request, places)
 
-    def _attempt(self, request: dict[str, Any], places: list[tuple[int, int, int]]) -> bytearray:
+    def _attempt(self, request: dict[str, Any], places: list[Place]) -> bytearray:
         try:
             if self._process is None:
                 self._process = _Process()
                 self._process.calls.exchange({"Share": self._share})
-            for number, descriptor, _ in places:
-                self._process.share(number, descriptor)
+            for place in places:
+                self._process.share(place.file, place.descriptor)
             return self._process.calls.exchange(request)
         except BaseException:
             self._end_process()  # after Ctrl-C, it would go on writing into memory that is used again
@@ -219,8 +228,8 @@ def _path(path: str, folder: str) -> bytes:
         return b""
 
 
-def _block(place: tuple[int, int, int], data: Any) -> dict[str, int]:
-    return {"Memory": place[0], "Offset": place[2], "Size": data.nbytes}
+def _block(place: Place, data: Any) -> dict[str, int]:
+    return {"Memory": place.file, "Offset": place.offset, "Size": data.nbytes}
 
 
 def _outcomes(answer: bytearray, forms: Sequence[str]) -> list[Outcome]:

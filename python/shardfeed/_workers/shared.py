@@ -22,6 +22,7 @@ import numpy
 
 from .._batches.sizes import is_minor
 from .._feed.leases import Leases, free_pages
+from .._native import Place
 from .tensors import dumps
 
 LARGE = 1 << 14  # bytes from which an array is shared instead of copied
@@ -66,6 +67,7 @@ class Outbox(_Files):
         super().__init__()
         self.new_files: list[int] = []  # descriptors to send with the next message
         self._descriptors: list[int] = []  # of all files
+        self._is_cold = True  # whether the last block that was allocated has no pages
         self._end = 0  # of the blocks in the last file
         self._batches = self._loans = 0
         self._warm: dict[int, deque[tuple[int, Block]]] = defaultdict(deque)  # by size: since which batch each is free
@@ -78,15 +80,16 @@ class Outbox(_Files):
         self._collect()
         rounded = 1 << (max(size, mmap.PAGESIZE) - 1).bit_length()  # only pages that are used take memory
         warm, cold = self._warm[rounded], self._cold[rounded]
+        self._is_cold = not warm
         block = warm.pop()[1] if warm else cold.pop() if cold else self._grow(rounded)
         buffer = self._buffer(block, block)
         self._fresh[ctypes.addressof(buffer)] = weakref.ref(buffer), block
         return numpy.frombuffer(buffer, numpy.uint8, size)
 
-    def locate(self, array: Any) -> tuple[int, int, int]:
-        """Return the number and the descriptor of the file of an array that was just allocated, and its offset there."""
+    def locate(self, array: Any) -> Place:
+        """Say where the last array that was allocated is."""
         file, offset, _ = self._fresh[array.ctypes.data][1]
-        return file, self._descriptors[file], offset
+        return Place(file, self._descriptors[file], offset, self._is_cold)
 
     def pack(self, value: Any) -> tuple[bytes, list[Loan]]:
         """Return the arguments of Inbox.unpack."""

@@ -61,9 +61,10 @@ type Jobs struct {
 	Output Block         // has rows of one Shape, and may be empty
 	Shape  augment.Shape // results of other shapes are attached
 	Rows   []int
+	Fresh  bool // whether Output has no pages yet
 }
 
-// Block is a part of the memory that Python has shared.
+// Block is a part of the memory that Python has shared. It starts at a page.
 type Block struct{ Memory, Offset, Size int }
 
 // recipeServer holds the state of ServeRecipes.
@@ -142,6 +143,7 @@ type job struct {
 	input  []byte
 	isPath bool
 	row    []byte // or nil
+	pages  []byte // to allocate for the row, or nil
 
 	result   augment.Result
 	attached []byte
@@ -208,6 +210,9 @@ func (s *recipeServer) split(all *Jobs) ([]job, error) {
 			return nil, fmt.Errorf("feed: the row of job %d is outside the output", i)
 		}
 		jobs[i].row = output[row*rowSize:][:rowSize:rowSize]
+		if start := row * rowSize; all.Fresh {
+			jobs[i].pages = output[start-start%os.Getpagesize() : start+rowSize]
+		}
 	}
 	return jobs, nil
 }
@@ -257,6 +262,7 @@ func (s *recipeServer) do(j *job, ofRows augment.Shape) (err error) {
 	}
 	j.result, err = j.recipe.Run(file, j.seed, func(shape augment.Shape) []byte {
 		if j.row != nil && shape == ofRows {
+			populate(j.pages)
 			return j.row
 		}
 		j.attached = make([]byte, shape.Len())
@@ -285,4 +291,3 @@ func readFile(path string, buffer *bytes.Buffer) ([]byte, error) {
 	_, err = buffer.ReadFrom(f)
 	return buffer.Bytes(), err
 }
-

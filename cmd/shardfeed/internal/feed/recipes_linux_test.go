@@ -1,0 +1,160 @@
+package feed
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"image"
+	"image/png"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/shardfeed/shardfeed/shards/images"
+	"github.com/shardfeed/shardfeed/shards/images/augment"
+)
+
+// recipeClient is a reader in Python, with a memory of two pages: one for input, and one for output.
+type recipeClient struct {
+	*testing.T
+	calls         *os.File
+	input, output []byte
+}
+
+func dialRecipes(t *testing.T) *recipeClient {
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(pair[0]) // the messages stay in the socket
+	calls, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(calls[1])
+	if err := unix.Sendmsg(pair[0], encode(nil, socketMessage), rightsOf(calls[1]), nil, 0); err != nil {
+		t.Fatal(err)
+	}
+	page := os.Getpagesize()
+	memory, err := sharedMemory(2*page, func(fd int) error {
+		return unix.Sendmsg(pair[0], encode(nil, shareMessage, 1), rightsOf(fd), nil, 0)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := &recipeClient{t, os.NewFile(uintptr(calls[0]), "calls"), memory[:page], memory[page:]}
+	served := make(chan error, 1)
+	go func() { served <- ServeRecipes(pair[1], 0) }()
+	t.Cleanup(func() {
+		if err := errors.Join(c.calls.Close(), <-served, unix.Munmap(memory)); err != nil {
+			t.Error(err)
+		}
+	})
+	return c
+}
+
+func (c *recipeClient) call(call RecipeCall) (kind int64, answer []byte) {
+	var head [2]int64
+	if err := errors.Join(json.NewEncoder(c.calls).Encode(call), binary.Read(c.calls, binary.NativeEndian, &head)); err != nil {
+		c.Fatal(err)
+	}
+	answer = make([]byte, head[1])
+	if _, err := io.ReadFull(c.calls, answer); err != nil {
+		c.Fatal(err)
+	}
+	return head[0], answer
+}
+
+// jobs returns jobs that turn files into bytes. The rows of the output are for 3×2 pixels.
+func (c *recipeClient) jobs(files ...any) *Jobs {
+	all := &Jobs{
+		Recipes: []images.Recipe{{Ops: augment.List{augment.RandomHorizontalFlip{}, augment.ToBytes{}}, Strict: true}},
+		Input:   Block{1, 0, len(c.input)},
+		Output:  Block{1, len(c.input), len(c.output)},
+		Shape:   augment.Shape{Form: augment.Bytes, Channels: 3, Height: 2, Width: 3},
+		Fresh:   true,
+	}
+	input := c.input[:0]
+	for i, file := range files {
+		content, _ := file.([]byte)
+		path, isPath := file.(string)
+		input = append(append(input, content...), path...)
+		all.Sizes = append(all.Sizes, len(content)+len(path))
+		all.Paths = append(all.Paths, isPath)
+		all.Recipe = append(all.Recipe, 0)
+		all.Seeds = append(all.Seeds, uint64(i))
+		all.Rows = append(all.Rows, i)
+	}
+	return all
+}
+
+func grayFile(t *testing.T, width, height int, value byte) []byte {
+	m := image.NewGray(image.Rect(0, 0, width, height))
+	for i := range m.Pix {
+		m.Pix[i] = value
+	}
+	var file bytes.Buffer
+	if err := png.Encode(&file, m); err != nil {
+		t.Fatal(err)
+	}
+	return file.Bytes()
+}
+
+func TestRecipesWriteRowsAndAttachTheRest(t *testing.T) {
+	c := dialRecipes(t)
+	path, pipe := filepath.Join(t.TempDir(), "a.png"), filepath.Join(t.TempDir(), "pipe.png")
+	if err := errors.Join(os.WriteFile(path, grayFile(t, 3, 2, 7), 0o600), unix.Mkfifo(pipe, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	kind, answer := c.call(RecipeCall{Run: c.jobs(path, grayFile(t, 2, 2, 8), pipe, grayFile(t, 3, 2, 9))})
+	if kind != resultAnswer {
+		t.Fatalf("%s", answer)
+	}
+	const refusal = "it is no regular file of up to 1 GiB"
+	want := []int64{3, 2, 3, 1, 0, 3, 2, 2, 1, 12, 0, 0, 0, -1, int64(len(refusal)), 3, 2, 3, 1, 0}
+	if got := decode(answer[:160]); !slices.Equal(got, want) {
+		t.Fatalf("the numbers are %v, want %v", got, want)
+	}
+	if !bytes.HasPrefix(answer[192:], bytes.Repeat([]byte{8}, 12)) || !bytes.HasPrefix(answer[256:], []byte(refusal)) {
+		t.Errorf("the attachments are %q", answer[192:])
+	}
+	rows := slices.Concat(bytes.Repeat([]byte{7}, 18), make([]byte, 36), bytes.Repeat([]byte{9}, 18), []byte{0})
+	if !bytes.HasPrefix(c.output, rows) {
+		t.Errorf("the rows are %v", c.output[:len(rows)])
+	}
+}
+
+func TestRecipesRefuseWrongJobs(t *testing.T) {
+	c := dialRecipes(t)
+	for want, change := range map[string]func(*Jobs){
+		"different lengths":  func(j *Jobs) { j.Rows = nil },
+		"no recipe":          func(j *Jobs) { j.Recipe[0] = 1 },
+		"no file":            func(j *Jobs) { j.Sizes[0] = 1 << 30 },
+		"outside the output": func(j *Jobs) { j.Rows[0] = 1 << 30 },
+		"outside memory 1":   func(j *Jobs) { j.Output.Size++ },
+		"wasn't shared":      func(j *Jobs) { j.Input.Memory = 2 },
+	} {
+		all := c.jobs(grayFile(t, 3, 2, 1))
+		change(all)
+		if kind, answer := c.call(RecipeCall{Run: all}); kind != failureAnswer || !strings.Contains(string(answer), want) {
+			t.Errorf("got %q, want an error with %q", answer, want)
+		}
+	}
+}
+
+func TestReadersShareTheCores(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(24))
+	t.Setenv("GOMAXPROCS", "24")
+	for readers, want := range map[int]int{0: 12, 1: 12, 4: 3, 5: 3, 16: 1} {
+		if got := (Share{LocalRanks: 2, RanksOnCores: 2, Readers: readers}).cores(24); got != want {
+			t.Errorf("%d readers on 12 cores: %d for each, want %d", readers, got, want)
+		}
+	}
+}
