@@ -2,11 +2,13 @@ package pipeline
 
 import (
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/timing"
 	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/shards/images"
 )
 
 // Stats says where the time of a Pipeline has gone.
@@ -36,11 +38,37 @@ func (s Stats) Bottleneck() (stage, advice string) {
 	case s.Download:
 		stage, advice = "download", `set Config.Order to "streaming:auto", and raise SHARDFEED_CACHE_SIZE until the data fits`
 	case s.Decode:
-		stage, advice = "decode", "raise Config.Workers if cores are idle, run shardfeed convert once, or for photos store smaller ones"
+		stage, advice = "decode", "raise Config.Workers if cores are idle, run shardfeed convert once, or for photos store smaller ones"+libraryAdvice(imageLibraries)
 	default:
 		stage, advice = "user code", "raise Config.Workers if cores are idle, or store the result of the steps that aren't random"
 	}
 	return stage, fmt.Sprintf("%s, mostly for %s: %s.", waited, stage, advice)
+}
+
+// An imageLibrary is an optional library that decodes some files faster.
+type imageLibrary struct {
+	name, files string
+	find        func() (string, error)
+}
+
+var imageLibraries = []imageLibrary{
+	{"libjpeg-turbo", "JPEG", images.Library},
+	{"libdeflate", "PNG", images.PNGLibrary},
+	{"libwebp", "WebP", images.WebPLibrary},
+}
+
+// libraryAdvice returns a clause that names the missing libraries, or "".
+func libraryAdvice(libraries []imageLibrary) string {
+	var missing []string
+	for _, l := range libraries {
+		if _, err := l.find(); err != nil {
+			missing = append(missing, l.name+" for "+l.files)
+		}
+	}
+	if missing == nil {
+		return ""
+	}
+	return "; if you read such files, install " + strings.Join(missing, " and ") + " (see shardfeed doctor)"
 }
 
 // times has the nanoseconds spent in the stages.

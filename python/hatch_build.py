@@ -6,7 +6,7 @@ import re
 import shutil
 import subprocess
 from pathlib import Path
-from typing import Any, Dict, Tuple
+from typing import Any, Dict, NamedTuple, Tuple
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
@@ -17,6 +17,32 @@ MACHINES = {
     ("darwin", "amd64"): "x86_64",
     ("darwin", "arm64"): "arm64",
 }
+
+
+class Library(NamedTuple):
+    """A library for images that the program loads at run time."""
+
+    name: str
+    probe: str  # its name in shardfeed doctor
+    file: str
+    images: str  # the files that it decodes
+    licenses: Tuple[str, ...]  # patterns in /usr/share
+    credit: str = ""
+
+
+LIBRARIES = [
+    Library(
+        "libjpeg-turbo",
+        "turbojpeg",
+        "libturbojpeg.so.0",
+        "some JPEG files, such as progressive ones,",
+        ("doc/libturbojpeg*/copyright", "licenses/*turbo*/LICENSE*"),
+        ", which is based in part on the work of the Independent JPEG Group",
+    ),
+    Library("libdeflate", "deflate", "libdeflate.so.0", "PNG files", ("doc/libdeflate0/copyright", "licenses/libdeflate*/COPYING", "licenses/libdeflate*/LICENSE*")),
+    Library("libwebp", "webp", "libwebp.so.7", "WebP files", ("doc/libwebp7/copyright", "licenses/libwebp*/COPYING")),
+]
+SHARPYUV = "libsharpyuv.so.0"  # a part of libwebp since version 1.3, under the same licence
 
 
 class GoBuildHook(BuildHookInterface):
@@ -41,35 +67,41 @@ class GoBuildHook(BuildHookInterface):
             raise SystemExit(f"shardfeed has no wheels for {system}/{machine}: set GOOS and GOARCH to one of {sorted(MACHINES)}")
 
         folder = Path(self.root, "shardfeed", "bin")
-        for name in "shardfeed", "libturbojpeg.so.0", "LICENSES":
+        for name in "shardfeed", "LICENSES", SHARPYUV, *(library.file for library in LIBRARIES):
             (folder / name).unlink(missing_ok=True)
         go("build", "-ldflags=-s -w", "-o", str(folder / "shardfeed"), "./cmd/shardfeed")
         modules = go("list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}}\t{{.Dir}}{{end}}{{end}}", "./cmd/shardfeed")
         text = licenses(modules)
         glibc = 17  # the program runs with any; no wheel needs less
         if system == "linux":
-            try:
-                library, license = turbojpeg(folder / "shardfeed")
-                shutil.copy(library, folder / "libturbojpeg.so.0")
-                text += f"\n=== libjpeg-turbo, which is based in part on the work of the Independent JPEG Group\n\n{license}\n"
-                glibc = max(glibc, *(int(v) for v in re.findall(rb"\0GLIBC_2\.(\d+)", library.read_bytes())))
-            except OSError as error:
-                self.app.display_warning(f"The wheel has no libjpeg-turbo, so some JPEG files, such as progressive ones, are decoded slowly where it isn't installed: {error}")
+            for library in LIBRARIES:
+                try:
+                    files, license = find(library, folder / "shardfeed")
+                    for name, file in files.items():
+                        shutil.copy(file, folder / name)
+                        glibc = max(glibc, *(int(v) for v in re.findall(rb"\0GLIBC_2\.(\d+)", file.read_bytes())))
+                    text += f"\n=== {library.name}{library.credit}\n\n{license}\n"
+                except OSError as error:
+                    self.app.display_warning(f"The wheel has no {library.name}, so {library.images} are decoded slowly where it isn't installed: {error}")
         (folder / "LICENSES").write_text(text, encoding="utf-8")
 
         build_data["tag"] = f"py3-none-{PLATFORMS[system].format(glibc)}_{MACHINES[system, machine]}"
         build_data["pure_python"] = False
 
 
-def turbojpeg(program: Path) -> Tuple[Path, str]:
-    """Return the library that the program finds on this machine, and its licence."""
-    out = subprocess.run([program, "doctor", "--probe", "turbojpeg"], check=True, stdout=subprocess.PIPE).stdout
+def find(library: Library, program: Path) -> Tuple[Dict[str, Path], str]:
+    """Return the files of a library that the program finds on this machine, by name, and its licence."""
+    out = subprocess.run([program, "doctor", "--probe", library.probe], check=True, stdout=subprocess.PIPE).stdout
     found = json.loads(out)
     if found.get("error"):
         raise FileNotFoundError(found["error"])
-    for folder, pattern in ("/usr/share/doc", "libturbojpeg*/copyright"), ("/usr/share/licenses", "*turbo*/LICENSE*"):
-        for file in Path(folder).glob(pattern):
-            return Path(found["version"]), file.read_text(encoding="utf-8")
+    path = Path(found["version"])
+    files = {library.file: path}
+    if SHARPYUV.encode() in path.read_bytes():
+        files[SHARPYUV] = (path.parent / SHARPYUV).resolve(strict=True)
+    for pattern in library.licenses:
+        for file in Path("/usr/share").glob(pattern):
+            return files, file.read_text(encoding="utf-8")
     raise FileNotFoundError(f"the licence of {found['version']} is not in /usr/share")
 
 

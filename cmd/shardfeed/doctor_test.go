@@ -26,7 +26,7 @@ func TestDoctor(t *testing.T) {
 		}
 		names[c.Name] = c.Status
 	}
-	for _, name := range []string{"build", "cores", "openblas", "turbojpeg", "driver", "gpu", "nccl", "cublas"} {
+	for _, name := range []string{"build", "cores", "openblas", "turbojpeg", "deflate", "webp", "driver", "gpu", "nccl", "cublas"} {
 		if names[name] == "" {
 			t.Errorf("there is no line about %s in\n%s", name, out)
 		}
@@ -36,7 +36,7 @@ func TestDoctor(t *testing.T) {
 		t.Errorf("--need: status %d\n%s", status, stderr)
 	}
 	_, stderr, status = shardfeed(t, nil, "doctor", "--need", "luck")
-	if status != 2 || !strings.Contains(stderr, "use gpu, nccl, cublas, openblas or turbojpeg") {
+	if status != 2 || !strings.Contains(stderr, "use gpu, nccl, cublas, openblas, turbojpeg, deflate or webp") {
 		t.Errorf("--need luck: status %d\n%s", status, stderr)
 	}
 	if runtime.GOOS == "linux" {

@@ -26,16 +26,17 @@ def test_launcher(tmp_path):
     assert printed.startswith(str(Path(shardfeed.__file__).parent / "_launcher")) and "shardfeed_startup._Finder" in printed
 
 
-def test_turbojpeg(tmp_path):
-    """The program finds the libjpeg-turbo of the wheel if the system's can't be loaded."""
-    library = Path(shardfeed.__file__).parent / "bin" / "libturbojpeg.so.0"
+@pytest.mark.parametrize("name, file", [("libjpeg-turbo", "libturbojpeg.so.0"), ("libdeflate", "libdeflate.so.0"), ("libwebp", "libwebp.so.7")])
+def test_library(tmp_path, name, file):
+    """The program finds a library of the wheel if the system's can't be loaded."""
+    library = Path(shardfeed.__file__).parent / "bin" / file
     if not library.exists():
-        pytest.skip("the wheel was built without libjpeg-turbo")
+        pytest.skip(f"the wheel was built without {name}")
     (tmp_path / library.name).write_text("not a library")
     env = {**os.environ, "LD_LIBRARY_PATH": str(tmp_path)}
     done = subprocess.run([SCRIPT, "doctor", "--json"], env=env, stdout=subprocess.PIPE, encoding="utf-8")
     assert str(library) in done.stdout
-    assert "=== libjpeg-turbo" in (library.parent / "LICENSES").read_text(encoding="utf-8")
+    assert f"=== {name}" in (library.parent / "LICENSES").read_text(encoding="utf-8")
 
 
 def test_files():

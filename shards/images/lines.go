@@ -89,7 +89,7 @@ func palettedLine(m *image.Paletted) readLine {
 	}
 	return func(line []byte, x, y int) []byte {
 		for i, v := range m.Pix[y*m.Stride+x:][:len(line)/4] {
-			copy(line[4*i:], colors[v][:])
+			*(*[4]byte)(line[4*i:]) = colors[v]
 		}
 		return line
 	}

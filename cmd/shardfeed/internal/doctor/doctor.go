@@ -38,7 +38,7 @@ Then the ranks connect as in a run, and compare their clocks and directories. On
 rank on each machine reports.
 
 With --need the exit status is 1 if one of the named checks is missing: gpu,
-nccl, cublas, openblas or turbojpeg.`,
+nccl, cublas, openblas, turbojpeg, deflate or webp.`,
 		Example: `  shardfeed doctor
   shardfeed doctor --need gpu,nccl --json
   mpirun -n 2 shardfeed doctor --ranks`,
@@ -52,7 +52,7 @@ nccl, cublas, openblas or turbojpeg.`,
 	}
 	f := cmd.Flags()
 	f.BoolVar(&o.json, "json", false, "print a JSON object for each check")
-	f.StringSliceVar(&o.need, "need", nil, "fail if one of these is missing: gpu, nccl, cublas, openblas, turbojpeg")
+	f.StringSliceVar(&o.need, "need", nil, "fail if one of these is missing: gpu, nccl, cublas, openblas, turbojpeg, deflate, webp")
 	f.BoolVar(&o.ranks, "ranks", false, "check that the ranks that a launcher has started find each other")
 	f.StringVar(&o.probe, "probe", "", "") // for probe.Library
 	f.MarkHidden("probe")
@@ -73,7 +73,7 @@ func (o *options) run(ctx context.Context, m machine) (err error) {
 	checks := slices.Concat(m.examine(), ofRanks, cacheChecks())
 	for _, name := range o.need {
 		if !slices.ContainsFunc(checks, func(c check) bool { return c.Name == name }) {
-			return cli.Usagef("--need %s: use gpu, nccl, cublas, openblas or turbojpeg", name)
+			return cli.Usagef("--need %s: use gpu, nccl, cublas, openblas, turbojpeg, deflate or webp", name)
 		}
 	}
 	if err := report(os.Stdout, checks, o.json); err != nil {

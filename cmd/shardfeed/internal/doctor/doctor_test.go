@@ -64,6 +64,7 @@ func TestDoctorExamines(t *testing.T) {
 	}{
 		{"a laptop", fakeMachine(nil, nil, false), []string{
 			"missing openblas openblas is not installed", "twice as fast", "missing turbojpeg turbojpeg is not installed", "decodes JPEG files", "missing jpeg",
+			"missing deflate deflate is not installed", "only PNG files need it", "missing webp webp is not installed", "only WebP files need it",
 			"missing driver cuda is not installed", "only needed for NVIDIA GPUs",
 			"missing program this program was built without GPU support", "go build -tags cuda ./cmd/shardfeed", "missing gpu this process sees none", "missing nccl", "nvidia-nccl-cu12", "missing cublas", "SHARDFEED_CUBLAS",
 			"ok cores 2 of",

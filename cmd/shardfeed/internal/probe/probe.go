@@ -30,7 +30,7 @@ type answer struct {
 }
 
 // Library loads a library and returns what it reports. The names are cuda, nccl, cublas,
-// openblas, turbojpeg, and products for the library that multiplies matrices.
+// openblas, turbojpeg, deflate, webp, and products for the library that multiplies matrices.
 //
 // It runs "shardfeed doctor --probe NAME", which calls Answer.
 func Library(name string) (Finding, error) {
@@ -75,6 +75,10 @@ func Answer(w io.Writer, name string) error {
 		a.Version = nn.BLAS()
 	case "turbojpeg":
 		a.Version, err = images.Library()
+	case "deflate":
+		a.Version, err = images.PNGLibrary()
+	case "webp":
+		a.Version, err = images.WebPLibrary()
 	default:
 		a.Finding, err = inspectNVIDIA(name)
 	}

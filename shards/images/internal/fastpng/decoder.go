@@ -160,6 +160,13 @@ func (d *Decoder) unfilterPart(part image.Rectangle, first, stride int) image.Im
 func store(dst, row []byte, colorType byte) {
 	switch colorType {
 	case RGB:
+		for len(dst) >= 16 && len(row) >= 13 { // unrolled
+			binary.LittleEndian.PutUint32(dst, binary.LittleEndian.Uint32(row)|255<<24)
+			binary.LittleEndian.PutUint32(dst[4:], binary.LittleEndian.Uint32(row[3:])|255<<24)
+			binary.LittleEndian.PutUint32(dst[8:], binary.LittleEndian.Uint32(row[6:])|255<<24)
+			binary.LittleEndian.PutUint32(dst[12:], binary.LittleEndian.Uint32(row[9:])|255<<24)
+			dst, row = dst[16:], row[12:]
+		}
 		for len(dst) >= 4 && len(row) >= 4 {
 			binary.LittleEndian.PutUint32(dst, binary.LittleEndian.Uint32(row)|255<<24)
 			dst, row = dst[4:], row[3:]

@@ -1,0 +1,19 @@
+package pipeline
+
+import (
+	"errors"
+	"testing"
+)
+
+// The advice names only the libraries that are missing.
+func TestLibraryAdvice(t *testing.T) {
+	found := imageLibrary{"libwebp", "WebP", func() (string, error) { return "libwebp.so.7", nil }}
+	missing := imageLibrary{"libdeflate", "PNG", func() (string, error) { return "", errors.New("not found") }}
+	if got := libraryAdvice([]imageLibrary{found}); got != "" {
+		t.Errorf("got %q with all libraries", got)
+	}
+	want := "; if you read such files, install libdeflate for PNG (see shardfeed doctor)"
+	if got := libraryAdvice([]imageLibrary{found, missing}); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
