@@ -101,7 +101,7 @@ func TestAugmentRefuses(t *testing.T) {
 		{"Images.Augment would change a mask", options{Columns: byColumn{"mask": {Mode: "labels", Augment: colors}}}, mask},
 		{"leaves it undecoded", options{Augment: colors, Encoded: true}, ids(2)},
 		{"has no effect", options{Augment: colors, Columns: byColumn{"photo": training}}, ids(2)},
-		{"Images.Augment: RandAugment: Bins is 1", options{Augment: augment.List{augment.RandAugment{Bins: new(1)}}}, ids(2)},
+		{"Images.Augment: RandAugment: its Bins is 1", options{Augment: augment.List{augment.RandAugment{Bins: new(1)}}}, ids(2)},
 	} {
 		_, err := pipeline.Open(t.Context(), write(t, photo, c.other), pipeline.Config{Images: c.images})
 		if err == nil || !strings.Contains(err.Error(), c.want) {

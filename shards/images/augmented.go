@@ -7,6 +7,7 @@ import (
 	"hash/fnv"
 	"image"
 	"image/color"
+	"math"
 	"math/rand/v2"
 	"slices"
 
@@ -158,14 +159,21 @@ func expand(m *pixels.Image, src []byte, channels int) {
 		}
 		return
 	}
-	for ; len(dst) >= 4 && len(src) >= 4; dst, src = dst[4:], src[3:] {
-		*(*[4]byte)(dst) = [4]byte(src)
+	for ; len(dst) >= 16; dst, src = dst[16:], src[12:] { // four pixels share the bounds checks
+		to, from := (*[16]byte)(dst), (*[13]byte)(src)
+		*(*[4]byte)(to[0:]) = [4]byte(from[0:])
+		*(*[4]byte)(to[4:]) = [4]byte(from[3:])
+		*(*[4]byte)(to[8:]) = [4]byte(from[6:])
+		*(*[4]byte)(to[12:]) = [4]byte(from[9:])
+	}
+	for ; len(dst) > 0; dst, src = dst[4:], src[3:] {
+		copy(dst[:4], src)
 	}
 }
 
 // erase writes a patch into an image of floats.
 func erase(dst []byte, p canvas.Patch, to target) {
-	channels := to.mode.channels()
+	channels, typ := to.mode.channels(), to.typ
 	pixelStride, channelStride := channels, 1
 	if to.planar {
 		pixelStride, channelStride = 1, to.width*to.height
@@ -175,7 +183,12 @@ func erase(dst []byte, p canvas.Patch, to target) {
 			first := channel*channelStride + ((p.Box.Min.Y+y)*to.width+p.Box.Min.X)*pixelStride
 			values := p.Line(channel, y)
 			for x := range p.Box.Dx() {
-				putValue(dst, first+x*pixelStride, values[min(x, len(values)-1)], to.typ)
+				at, v := first+x*pixelStride, values[min(x, len(values)-1)]
+				if typ == batch.Float32 { // saves a call
+					binary.NativeEndian.PutUint32(dst[4*at:4*at+4], math.Float32bits(v))
+				} else {
+					putValue(dst, at, v, typ)
+				}
 			}
 		}
 	}

@@ -106,7 +106,7 @@ func TestAugmentRefuses(t *testing.T) {
 		"has augment.ToFloats":           with(augment.ToFloats{}),
 		"uint8 can't hold":               with(augment.RandomErasing{Noise: true}),
 		"RandomErasing comes last":       with(augment.RandomErasing{}, augment.RandAugment{}),
-		"RandAugment: Magnitude is 31":   with(augment.RandAugment{Magnitude: new(31)}),
+		"RandAugment: its Magnitude is 31":   with(augment.RandAugment{Magnitude: new(31)}),
 		"set Grayscale.Channels":         with(augment.Grayscale{}),
 		"changes the size":               with(augment.CenterCrop{Height: 2, Width: 2}),
 		"Identity is no operation":       with(&augment.Identity{}),

@@ -17,7 +17,7 @@ type Recipe struct {
 	// Upright first turns images as the orientation in their EXIF data says.
 	Upright bool
 	// Strict makes it an error if Python might give another result, or raise an exception. That is
-	// the case for unusual files, and for about 1 of 10,000 random boxes.
+	// the case for unusual files, and for about 1 in 10,000 random crops.
 	Strict bool
 	// OnlyRGB refuses files that Pillow opens in another mode than RGB.
 	OnlyRGB bool

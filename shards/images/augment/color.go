@@ -62,7 +62,7 @@ type Grayscale struct {
 func (o Grayscale) check(s *state) error {
 	s.Channels = or(o.Channels, 1)
 	if s.Channels != 1 && s.Channels != 3 {
-		return fmt.Errorf("Channels is %d: use 1 or 3", s.Channels)
+		return fmt.Errorf("its Channels is %d: use 1 or 3", s.Channels)
 	}
 	return s.needPicture()
 }
@@ -98,7 +98,7 @@ type RandomSolarize struct {
 
 func (o RandomSolarize) check(s *state) error {
 	if s.Form == Bytes && o.Threshold != float64(byte(o.Threshold)) {
-		return fmt.Errorf("Threshold is %v: for a tensor, use a whole number from 0 to 255", o.Threshold)
+		return fmt.Errorf("its Threshold is %v: for a tensor, use a whole number from 0 to 255", o.Threshold)
 	}
 	return cmp.Or(s.needBytes(), checkWithin("Threshold", o.Threshold, -huge, huge), checkProbability(o.P))
 }
@@ -124,7 +124,7 @@ type GaussianBlur struct {
 func (o GaussianBlur) check(s *state) error {
 	const maxKernel = 1023
 	if o.KernelWidth%2 != 1 || o.KernelHeight%2 != 1 || max(o.KernelWidth, o.KernelHeight) > maxKernel {
-		return fmt.Errorf("KernelWidth is %d and KernelHeight is %d: use odd numbers from 1 to %d", o.KernelWidth, o.KernelHeight, maxKernel)
+		return fmt.Errorf("its KernelWidth is %d and KernelHeight is %d: use odd numbers from 1 to %d", o.KernelWidth, o.KernelHeight, maxKernel)
 	}
 	return cmp.Or(s.needBytes(), o.Sigma.check("Sigma", tiny, huge))
 }

@@ -60,7 +60,7 @@ type RandomCrop struct {
 
 func (o RandomCrop) check(s *state) error {
 	if _, ok := paddings[o.PaddingMode]; !ok {
-		return fmt.Errorf("PaddingMode is %q: use constant, edge, reflect or symmetric", o.PaddingMode)
+		return fmt.Errorf("its PaddingMode is %q: use constant, edge, reflect or symmetric", o.PaddingMode)
 	}
 	for _, n := range o.Padding {
 		if err := checkWithin("Padding", n, 0, maxSide); err != nil {

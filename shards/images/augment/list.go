@@ -78,7 +78,7 @@ type state struct {
 // setSize records a fixed size.
 func (s *state) setSize(height, width int) error {
 	if err := canvas.CheckSize(image.Pt(width, height)); err != nil {
-		return fmt.Errorf("Height is %d and Width is %d: %w", height, width, err)
+		return fmt.Errorf("its Height is %d and Width is %d: %w", height, width, err)
 	}
 	s.Height = height
 	s.Width = width
@@ -202,7 +202,7 @@ func (o RandomApply) check(s *state) error {
 		return err
 	}
 	if after.Form != s.Form || after.Channels != s.Channels {
-		return errors.New("Then changes the form or the number of channels, so images would differ in them: move that operation out")
+		return errors.New("its Then changes the form or the number of channels, so images would differ in them: move that operation out")
 	}
 	if after.Shape != s.Shape {
 		after.Height = 0

@@ -86,7 +86,7 @@ func (o Resize) check(s *state) error {
 	case o.Height != 0 || o.Width != 0:
 		return errors.New("set either Shorter and MaxSize, or Height and Width")
 	case o.MaxSize != 0 && o.MaxSize <= o.Shorter:
-		return fmt.Errorf("MaxSize is %d: use more than the %d of Shorter", o.MaxSize, o.Shorter)
+		return fmt.Errorf("its MaxSize is %d: use more than the %d of Shorter", o.MaxSize, o.Shorter)
 	}
 	if err := checkWithin("Shorter", o.Shorter, 1, maxSide); err != nil || s.Width == 0 {
 		return err

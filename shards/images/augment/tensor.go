@@ -54,7 +54,7 @@ func (o Normalize) check(s *state) error {
 		return errors.New("it runs only on floats: put ToFloats before it")
 	}
 	if slices.ContainsFunc(o.Std, func(v float64) bool { return float32(v) == 0 }) {
-		return fmt.Errorf("Std is %v, and values are divided by it: use numbers other than 0", o.Std)
+		return fmt.Errorf("its Std is %v, and values are divided by it: use numbers other than 0", o.Std)
 	}
 	return cmp.Or(checkChannels("Mean", o.Mean, s.Channels), checkChannels("Std", o.Std, s.Channels))
 }
@@ -88,7 +88,7 @@ func (o RandomErasing) checkValue(s *state) error {
 		return nil
 	}
 	if s.Form != Floats && (slices.Min(o.Value) < 0 || slices.Max(o.Value) > 255) {
-		return fmt.Errorf("Value is %v, and the image has bytes: use 0 to 255", o.Value)
+		return fmt.Errorf("its Value is %v, and the image has bytes: use 0 to 255", o.Value)
 	}
 	return checkChannels("Value", o.Value, s.Channels)
 }
