@@ -12,6 +12,9 @@
 // It is found when the program runs. Otherwise the standard library decodes them,
 // several times more slowly. [Library] tells which it is.
 //
+// libdeflate (libdeflate0) and libwebp (libwebp7) are found in the same way. They make PNG and
+// WebP files faster, with the same pixels: see [PNGLibrary] and [WebPLibrary].
+//
 // By default, the pixels are the same as those of Image.open(file).convert("RGB") in Pillow. With
 // the standard library, values differ by up to 3 of 255, because it rounds
 // differently. If JPEG images become at least 20 times smaller, they may be decoded
