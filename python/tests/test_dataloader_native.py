@@ -5,6 +5,7 @@ import json
 import os
 import pickle
 import random
+import select
 import signal
 import subprocess
 import sys
@@ -290,6 +291,13 @@ def test_another_torchvision_runs_in_python(root, monkeypatch, change, why, work
     assert stats["samples"] == 0 and why in stats["reason"]
 
 
+def test_a_recipe_that_cant_be_compared_runs_in_python_without_a_warning(root):
+    loader = make(ImageFolder(root, v1.Compose([v1.Resize(20), v1.RandomCrop(64)])))
+    with pytest.raises(ValueError, match="crop size"):
+        next(iter(loader))
+    assert "comparison" in loader.stats()["native"]["reason"]
+
+
 def test_later_workers_dont_check_again(root, monkeypatch):
     loader = make(ImageFolder(root, training()), num_workers=2)
     list(loader)
@@ -324,6 +332,18 @@ def test_a_killed_process_starts_again(root):
         (engine,) = set(engines()) - set(others)
         os.kill(engine, signal.SIGKILL)
     assert exact(got) == exact(list(make(loader.dataset))) and loader.stats()["native"]["samples"] == ROWS
+
+
+def test_a_killed_worker_takes_its_process_along(root):
+    batches = iter(make(ImageFolder(root, training()), 1, num_workers=1))
+    next(batches)
+    worker = batches._workers[0].pid
+    (engine,) = engines(worker)
+    with open(os.pidfd_open(engine), "rb", 0) as ended:
+        os.kill(worker, signal.SIGKILL)
+        assert select.select([ended], [], [], 60)[0]
+    with pytest.raises(RuntimeError, match="exited unexpectedly"):
+        list(batches)
 
 
 def test_ctrl_c_ends_the_process_before_its_memory_is_used_again(root, monkeypatch):
@@ -376,6 +396,7 @@ def test_stats_of_a_tensor_dataset():
     loader = DataLoader(TensorDataset(torch.arange(10)), 4)
     list(loader)
     assert loader.stats()["native"]["samples"] == 10 and "10 samples were made natively" in str(loader.stats())
+    assert loader.stats()["gather"] > loader.stats()["user_code"] == 0
     assert DataLoader(range(3)).stats()["native"] is None
 
 

@@ -12,6 +12,7 @@ import torch
 from torch.utils.data import IterableDataset
 from torch.utils.data.dataloader import _BaseDataLoaderIter
 
+from .._native import describe
 from .._options.warning import warn
 from .._workers import generators
 from . import refusals
@@ -70,14 +71,14 @@ class Iterator(_BaseDataLoaderIter):
                 if not self._persistent_workers:
                     self._shutdown_workers()
                 if self._shows_stats:
-                    self._show_stats("after a pass")
+                    self._show("a pass", position.times.stats_of_user_code())
                 raise StopIteration
             position.count(self, record, before)
             position.times.batches += 1
             position.times.user += result.seconds
             position.times.native.add(result.native, begins_pass=self._given_at is None)
-            if self._shows_stats and self._given_at is None:
-                self._show_stats("after the first batch of a pass")
+            if self._shows_stats and position.times.batches == 1 and (native := position.times.native.summary()):
+                self._show("its first batch", describe(native))
             if result.unseeded and not position.has_warned:
                 position.has_warned = True
                 warn(generators.WARNING % result.unseeded)
@@ -95,11 +96,10 @@ class Iterator(_BaseDataLoaderIter):
         if self._fetcher is not None:
             self._fetcher.close()
 
-    def _show_stats(self, when: str) -> None:
-        """Print the statistics, for a program that can't ask for them."""
+    def _show(self, after: str, stats: object) -> None:
+        """Print statistics, for a program that can't ask for them."""
         if self._pass.record.rank == 0:
-            stats = self._position.times.stats_of_user_code()
-            print(f"shardfeed: the DataLoader of a {type(self._dataset).__name__}, {when}:\n{stats}", file=sys.stderr)
+            print(f"shardfeed: the DataLoader of a {type(self._dataset).__name__}, after {after}:\n{stats}", file=sys.stderr)
 
     def _take_loaded_state(self) -> None:
         """Use up the loaded state at the first batch. An iterator that was made before the state was loaded begins again."""

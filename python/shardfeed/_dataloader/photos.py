@@ -59,7 +59,7 @@ class PhotoReader:
         for place, row in enumerate(rows):
             found = folders.locate(self._dataset, row)
             if found is None:
-                self._runner.note(self._refusal or folders.refusal(self._dataset))
+                self._runner.note(self._refusal or "the Dataset has changed, or the sampler gives unusual indices")
                 continue
             folder, index = found
             if id(folder.transform) not in plans:

@@ -55,9 +55,13 @@ class Times:
         waited = f"The loop waited for data {100 * share:.0f} % of its time"
         native = self.native.summary()
         decode = self.native.total.seconds if self.native.total else 0.0
-        user = max(0.0, self.user - decode)
+        is_gathered = native is not None and native["samples"] > 0 and decode == 0  # a TensorDataset
+        gather = self.user if is_gathered else 0.0
+        user = max(0.0, self.user - decode - gather)
         if share < 0.05:
             bottleneck, advice = "none", ": loading is not the bottleneck"
+        elif is_gathered:
+            bottleneck, advice = "gather", ", mostly for gathering rows: use larger batches, or keep the tensors on the model's device"
         elif decode > user:
             bottleneck = "decode"
             advice = ", mostly for reading and transforming images in Go: use more cores, or store smaller images on a faster disk"
@@ -67,7 +71,7 @@ class Times:
         else:
             bottleneck = "user code"
             advice = ", mostly for user code: raise num_workers if cores are idle, or store the result of the steps that aren't random"
-        stages = {"download": 0.0, "decode": decode, "gather": 0.0, "user_code": user}
+        stages = {"download": 0.0, "decode": decode, "gather": gather, "user_code": user}
         return Stats(batches=self.batches, wait_share=share, **stages, bottleneck=bottleneck, advice=f"{waited}{advice}.", native=native)
 
     def stats(self, calls: Calls) -> Stats:

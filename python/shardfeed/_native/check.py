@@ -29,7 +29,7 @@ def compare(plan: Plan, engine: Engine) -> Verdict:
     outcomes = engine.run(orders)
     made = [(order, outcome) for order, outcome in zip(orders, outcomes) if not outcome.error]
     if not made:
-        return Verdict(f"Go can't make any of the samples of the comparison: {outcomes[0].error}")
+        return Verdict(f"the recipe fails on all pictures of the comparison with Python: {outcomes[0].error}", is_compared=False)
     generator = sys.modules["torch"].default_generator
     saved = random.getstate(), numpy.random.get_state(legacy=False), generator.get_state()
     try:

@@ -28,6 +28,7 @@ class Verdict(NamedTuple):
 
     difference: str  # "" if Go may run it
     interleaves: bool = False  # see Plan
+    is_compared: bool = True  # False if the recipe doesn't fit the pictures, which is no cause for a warning
 
 
 class Settings(NamedTuple):

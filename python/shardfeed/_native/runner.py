@@ -108,7 +108,9 @@ class Runner:
             return None, reason
         limit = sys.modules["PIL.Image"].MAX_IMAGE_PIXELS  # above which Pillow warns
         plan = Plan(steps, count, shape, {**options, "MaxPixels": max(1, int(min(limit, 2**62))) if limit is not None else 0})
-        difference, plan.interleaves = self._verdict(plan)
+        difference, plan.interleaves, is_compared = self._verdict(plan)
+        if not is_compared:
+            return None, difference
         if difference:
             names = ", ".join(_names(plan.native))
             self._report.warning = _DIFFERS % f"{names} ({difference})"
