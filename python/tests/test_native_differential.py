@@ -1,0 +1,247 @@
+"""Run torchvision's recipes through DataLoader natively and in Python, and compare all that a program can see.
+
+SHARDFEED_CASES sets the number of random recipes, and SHARDFEED_SEED the first one's seed.
+"""
+
+import functools
+import os
+import random
+import re
+import warnings
+from pathlib import Path
+from unittest import mock
+
+import numpy
+import pytest
+
+import shardfeed
+
+torchvision = pytest.importorskip("torchvision")
+
+import torch  # noqa: E402
+from native_cases import FILTERS, Recipes, Witness, damaged_files, describe, encode, ordinary_files, unusual_files, write_folder  # noqa: E402
+from PIL import Image, ImageFile  # noqa: E402
+from torch.utils.data import ConcatDataset, Subset  # noqa: E402
+from torchvision import transforms as v1  # noqa: E402
+from torchvision.datasets import ImageFolder  # noqa: E402
+from torchvision.transforms import v2  # noqa: E402
+
+from shardfeed._native import check  # noqa: E402
+from shardfeed._native.transforms import translate  # noqa: E402
+
+FIRST = int(os.environ.get("SHARDFEED_SEED", 0))
+CASES = int(os.environ.get("SHARDFEED_CASES", 24))
+both_versions = pytest.mark.parametrize("module", [v1, v2], ids=["v1", "v2"])
+
+
+@pytest.fixture(scope="module")
+def roots(tmp_path_factory):
+    kinds = {"ordinary": ordinary_files(), "unusual": unusual_files(), "damaged": damaged_files()}
+    return {kind: write_folder(tmp_path_factory.mktemp(kind), files) for kind, files in kinds.items()}
+
+
+class Label:
+    """A target_transform that returns, as text, what a Witness has seen and where the transforms have left the generator."""
+
+    def __init__(self, witness):
+        self.witness = witness
+
+    def __call__(self, target):
+        seen = self.witness.seen[-1:]
+        self.witness.seen.clear()
+        return f"{target} {seen} {torch.rand(1).item()} {torch.randn(1).item()}"
+
+
+def one_pass(dataset, native, seed=0, **options):
+    """Return for each batch its samples or its error, and the loader's statistics of the native path."""
+    with mock.patch.dict(os.environ, SHARDFEED_NATIVE=str(int(native))), warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        loader = shardfeed.DataLoader(dataset, generator=torch.Generator().manual_seed(seed), **options)
+        batches, iterator = [], iter(loader)
+        for _ in range(len(loader)):
+            try:
+                batch = next(iterator)
+            except Exception as error:
+                # A worker's message begins with its traceback, and Pillow's may have an address.
+                batches.append(f"{type(error).__name__}: {re.sub('0x[0-9a-f]+', '', str(error).strip().splitlines()[-1])}")
+                continue
+            if options.get("collate_fn") is not list:
+                batch = [(batch[0], batch[1])]
+            batches.append([(describe(image), numpy.asarray(image).copy(), str(label)) for image, label in batch])
+    # The comparison at run time must not hide a difference by falling back to Python.
+    assert [str(each.message) for each in caught if "shardfeed" in str(each.message).lower()] == []
+    return batches, loader.stats()["native"]
+
+
+def tolerance_of(transform):
+    """Return by how much the values of a sample may differ on average. It is 0, and the bits are equal, with two exceptions."""
+    text = str(translate(transform).ops)
+    if "GaussianBlur" in text:  # the order of PyTorch's sums depends on the processor
+        scale = min(min(op["Std"]) for op in [{"Std": [1]}, *translate(transform).ops] if "Std" in op)
+        return 1 / 255 / scale
+    return 1e-5 if "'Noise': True" in text else 0  # and so do the last bits of its logarithm and cosine
+
+
+def compare(dataset, tolerance=0, **options):
+    """Check that both ways give the same batches and errors. Return the batches, and the statistics of the native pass."""
+    ours, stats = one_pass(dataset, True, **options)
+    theirs, python_stats = one_pass(dataset, False, **options)
+    assert python_stats["samples"] == 0
+    for number, (got, want) in enumerate(zip(ours, theirs)):
+        if isinstance(got, str) or isinstance(want, str):
+            assert got == want, f"batch {number}"
+            continue
+        assert len(got) == len(want)
+        for (got_kind, got_pixels, got_label), (kind, pixels, label) in zip(got, want):
+            assert (got_kind, got_label) == (kind, label), f"batch {number}"
+            distance = abs(got_pixels.astype("f8") - pixels)
+            summary = f"batch {number}: {numpy.count_nonzero(distance)} of {distance.size} values differ, by up to {distance.max()}"
+            if tolerance:
+                assert distance.mean() <= tolerance * (255 if pixels.dtype == "u1" else 1), summary
+            else:
+                assert got_pixels.tobytes() == pixels.tobytes(), summary
+    return ours, stats
+
+
+def folder_of(root, steps, compose=v1.Compose):
+    witness = next((each for each in steps if isinstance(each, Witness)), Witness())
+    return ImageFolder(root, compose(steps), Label(witness))
+
+
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + CASES))
+def test_random_recipes(roots, seed):
+    chance = random.Random(-seed)
+    steps = Recipes(seed).recipe()
+    if steps and chance.random() < 0.4:
+        steps.insert(chance.randint(1, len(steps)), Witness())
+    compose = chance.choice([v1.Compose, v2.Compose]) if steps else v1.Compose
+    ordinary, unusual, damaged = (folder_of(roots[kind], steps, compose) for kind in ("ordinary", "unusual", "damaged"))
+    print(ordinary.transform)
+    dataset = ConcatDataset([ordinary, Subset(unusual, chance.sample(range(len(unusual)), 7)), Subset(damaged, [seed % len(damaged)])])
+    gives_tensors = any("Tensor" in repr(each) or "ToImage" in repr(each) for each in steps)
+    options = {"batch_size": 1} if gives_tensors and seed % 3 else {"batch_size": chance.choice([1, 2]), "collate_fn": list}
+    batches, stats = compare(dataset, tolerance_of(ordinary.transform), seed=seed, num_workers=int(seed % 12 == 11), **options)
+
+    assert isinstance(batches[-1], str)
+    made = sum(len(batch) for batch in batches[: len(ordinary) // options["batch_size"]] if not isinstance(batch, str))
+    expected = len(translate(ordinary.transform).ops)
+    if "after RandomErasing" in stats["reason"]:  # Go flips floats only before it
+        assert 0 < len(stats["transforms"]) < expected
+    elif "comparison" in stats["reason"]:  # whose pictures are too small for a crop or a blur
+        assert made < len(ordinary)
+        return
+    else:
+        assert len(stats["transforms"]) == expected, stats["reason"]
+    assert stats["samples"] >= made or expected == 0
+
+
+def extremes(module):
+    """Yield transforms at the ends of their ranges, each with the number of samples that covers its draws."""
+    for interpolation in FILTERS:
+        yield module.RandAugment(1, 30, interpolation=interpolation, fill=(255, 0, 7)), 120
+        yield module.TrivialAugmentWide(2, interpolation), 180
+        yield module.Resize((1, 1), interpolation), 6
+        yield module.Resize((301, 2), interpolation), 6
+        yield module.RandomResizedCrop(40, (0.0001, 0.002), (0.05, 20), interpolation), 12
+    yield module.RandAugment(3, 0), 30
+    for factor in (0, 0.001, 2, 300):
+        yield module.RandomApply([module.ColorJitter(**{name: (factor, factor)}) for name in ("contrast", "saturation", "brightness")], 1), 6
+        yield module.ColorJitter(contrast=(factor, factor)), 6
+        yield module.ColorJitter(saturation=(factor, factor)), 6
+    for shift in (-0.5, -0.004, 0.001, 0.5):
+        yield module.ColorJitter(hue=(shift, shift)), 6
+    for threshold in (0, 1, 255):
+        yield module.RandomSolarize(threshold, 1), 6
+    for kernel, sigma in (1, 1.0), (3, 0.001), (23, 2.0), ((95, 3), 100.0):
+        yield module.GaussianBlur(kernel, sigma), 6
+    for mode in ("constant", "edge", "reflect", "symmetric"):
+        yield module.RandomCrop(150, (47, 1, 0, 46), True, 255, mode), 6
+    yield module.CenterCrop((1, 200)), 6
+    yield module.Grayscale(1), 6
+    yield module.RandomGrayscale(1), 6
+    for value in (-1e30, "random"):
+        yield module.Compose([v1.ToTensor(), module.RandomErasing(1, (0.0001, 0.004), value=value)]), 12
+        yield module.Compose([v1.ToTensor(), module.RandomErasing(1, (0.6, 1), (0.5, 2), value)]), 12
+
+
+@both_versions
+def test_each_op_at_its_extremes(roots, module, monkeypatch):
+    monkeypatch.setattr(check, "difference", lambda plan, engine: "")  # which takes longer than the samples
+    parts = {}  # by their tolerance
+    for transform, count in extremes(module):
+        folder = folder_of(roots["ordinary"], [transform, v2.PILToTensor()])
+        parts.setdefault(tolerance_of(folder.transform), []).append(Subset(folder, [row % len(folder) for row in range(count)]))
+    for tolerance, subsets in parts.items():
+        dataset = ConcatDataset(subsets)
+        batches, stats = compare(dataset, tolerance / 100, batch_size=6, collate_fn=list)
+        assert not any(isinstance(batch, str) for batch in batches)
+        assert (stats["samples"], stats["reason"]) == (len(dataset), "")
+
+
+def usual_recipe(module):
+    to_floats = [v1.ToTensor()] if module is v1 else [v2.ToImage(), v2.ToDtype(torch.float32, scale=True)]
+    augmentation = [module.RandomResizedCrop(32), module.RandomHorizontalFlip(), module.RandAugment(), module.ColorJitter(0.4, 0.4, 0.4, 0.1)]
+    return [*augmentation, *to_floats, module.Normalize((0.485, 0.456, 0.406), (0.229, 0.224, 0.225)), module.RandomErasing()]
+
+
+@both_versions
+@pytest.mark.parametrize("workers", [0, 2])
+def test_every_file_in_stacked_batches(roots, module, workers):
+    dataset = ConcatDataset([folder_of(root, usual_recipe(module)) for root in roots.values()])
+    batches, stats = compare(dataset, batch_size=3, shuffle=True, num_workers=workers)
+    assert 0 < sum(isinstance(batch, str) for batch in batches) <= len(damaged_files())
+    assert stats["samples"] >= len(ordinary_files())
+    assert stats["reason"] == ""
+
+
+def test_an_unknown_transform_sees_the_info_of_every_file(roots):
+    steps = [v1.Resize(20), v1.CenterCrop(20), Witness(), v1.ToTensor()]
+    batches, stats = compare(ConcatDataset([folder_of(roots[kind], steps) for kind in ("ordinary", "unusual")]), batch_size=1)
+    assert stats["transforms"] == ["Resize", "CenterCrop"]
+    assert any("a profile" in label and "exif" in label for ((_, _, label),) in batches)
+
+
+def test_truncated_files_are_loaded_if_the_program_asks_for_it(roots, monkeypatch):
+    monkeypatch.setattr(ImageFile, "LOAD_TRUNCATED_IMAGES", True)
+    dataset = ConcatDataset([folder_of(roots[kind], usual_recipe(v1)) for kind in ("ordinary", "damaged")])
+    batches, stats = compare(dataset, batch_size=1)
+    assert sum(isinstance(batch, str) for batch in batches) < len(damaged_files())
+    assert stats["samples"] == len(ordinary_files())
+
+
+def test_the_limit_of_pixels_is_the_programs(tmp_path, monkeypatch):
+    files = {"small.jpg": ordinary_files()["wide.jpg"], "large.png": encode(Image.new("RGB", (700, 700)), "PNG")}
+    monkeypatch.setattr(Image, "MAX_IMAGE_PIXELS", 200_000)
+    batches, stats = compare(folder_of(write_folder(tmp_path, files), usual_recipe(v1)), batch_size=1)
+    assert batches[1].startswith("DecompressionBombError")
+    assert stats["samples"] == 1
+
+
+def test_samples_may_have_any_kind_of_path(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    photo = ordinary_files()["wide.jpg"]
+    dataset = folder_of(write_folder(Path("photos"), {"ü.jpg": photo, "\udcff.jpg": photo}), usual_recipe(v1))
+    dataset.samples = [(kind(path), target) for path, target in dataset.samples for kind in (str, Path, os.path.abspath)]
+    dataset.samples.append(("photos/missing.jpg", 0))
+    batches, stats = compare(dataset, batch_size=1)
+    assert batches[-1].startswith("FileNotFoundError")
+    assert stats["samples"] == 6
+
+
+@pytest.mark.parametrize(
+    "owner, name, reason",
+    [(v1.RandomResizedCrop, "forward", "RandomResizedCrop.forward"), (Image, "open", "Image.open"), (torch, "rand", "torch.rand")],
+)
+def test_a_patch_is_called_for_each_sample(roots, owner, name, reason):
+    dataset = ImageFolder(roots["ordinary"], v1.Compose([v1.RandomResizedCrop(8), v1.RandomHorizontalFlip(), v1.ToTensor()]))
+    original, calls = getattr(owner, name), []
+
+    @functools.wraps(original)
+    def patch(*arguments):
+        calls.append(arguments)
+        return original(*arguments)
+
+    with mock.patch.object(owner, name, patch):
+        _, stats = one_pass(dataset, True, batch_size=2)
+    assert (len(calls), stats["samples"]) == (len(dataset), 0)
+    assert f"{reason} is patched" in stats["reason"]
