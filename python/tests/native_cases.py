@@ -63,6 +63,7 @@ def unusual_files():
         "bits.png": encode(picture(43, 50, 20).convert("1"), "PNG"),
         "palette.png": encode(picture(53, 46, 21).quantize(40), "PNG"),
         "transparent.png": encode(picture(53, 46, 22).quantize(12), "PNG", transparency=3, bits=4),
+        "keyed.png": encode(picture(57, 52, 28), "PNG", transparency=(1, 2, 3), dpi=(300, 300), icc_profile=b"a profile"),
         "alpha.png": encode(alpha, "PNG"),
         "gray-alpha.png": encode(alpha.convert("LA"), "PNG"),
         "deep.png": encode(Image.fromarray(numpy.array(picture(44, 48, 23).convert("L")).astype("u2") * 3), "PNG"),

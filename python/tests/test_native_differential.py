@@ -79,7 +79,8 @@ def tolerance_of(transform):
     if "GaussianBlur" in text:  # the order of PyTorch's sums depends on the processor
         scale = min(min(op["Std"]) for op in [{"Std": [1]}, *translate(transform).ops] if "Std" in op)
         return 1 / 255 / scale
-    return 1e-5 if "'Noise': True" in text else 0  # and so do the last bits of its logarithm and cosine
+    has_other_noise = torch.backends.cpu.get_cpu_capability() not in ("AVX2", "AVX512")
+    return 1e-5 if "'Noise': True" in text and has_other_noise else 0
 
 
 def compare(dataset, tolerance=0, **options):
@@ -166,7 +167,7 @@ def extremes(module):
 
 @both_versions
 def test_each_op_at_its_extremes(roots, module, monkeypatch):
-    monkeypatch.setattr(check, "difference", lambda plan, engine: "")  # which takes longer than the samples
+    monkeypatch.setattr(check, "compare", lambda plan, engine: check.Verdict(""))  # which takes longer than the samples
     parts = {}  # by their tolerance
     for transform, count in extremes(module):
         folder = folder_of(roots["ordinary"], [transform, v2.PILToTensor()])
@@ -175,7 +176,8 @@ def test_each_op_at_its_extremes(roots, module, monkeypatch):
         dataset = ConcatDataset(subsets)
         batches, stats = compare(dataset, tolerance / 100, batch_size=6, collate_fn=list)
         assert not any(isinstance(batch, str) for batch in batches)
-        assert (stats["samples"], stats["reason"]) == (len(dataset), "")
+        assert stats["reason"] == ""
+        assert stats["python_samples"] <= 3 * ("normal value" in stats["refused"])  # for noise in a box of under 16 values
 
 
 def usual_recipe(module):

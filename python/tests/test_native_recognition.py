@@ -6,7 +6,6 @@ import os
 import subprocess
 import sys
 import types
-from pathlib import Path
 from unittest import mock
 
 import numpy
@@ -58,7 +57,7 @@ def test_the_imagenet_example_is_translated():
     steps = translate(v1.Compose([v1.RandomResizedCrop(224), v1.RandomHorizontalFlip(), v1.ToTensor(), v1.Normalize(MEAN, STD)]))
     crop = {"Height": 224, "Width": 224, "Scale": [0.08, 1], "Ratio": [3 / 4, 4 / 3], "Interpolation": "bilinear", "V2": False}
     assert steps.ops == [
-        {"Op": "RandomResizedCrop", **crop},
+        {"Op": "RandomResizedCrop", **crop, "WidthFirst": mock.ANY},
         {"Op": "RandomHorizontalFlip", "P": 0.5, "V2": False},
         {"Op": "ToFloats", "Multiply": False},
         {"Op": "Normalize", "Mean": list(MEAN), "Std": list(STD)},
@@ -79,6 +78,12 @@ def test_the_reference_presets_are_translated_whole(module):
     ):
         steps = translate(module.Compose(start + end))
         assert (len(steps.ops), steps.reason) == (len(start + end), "")
+
+
+@pytest.mark.parametrize("version, width_first", [("9.5.0.post1", True), ("12.1.0", True), ("13.0.0", False)])
+def test_resizing_follows_the_version_of_pillow(monkeypatch, version, width_first):
+    monkeypatch.setattr("PIL.__version__", version)
+    assert translate(v1.Resize(8)).ops[0]["WidthFirst"] is width_first
 
 
 def test_timm_stops_at_its_own_classes():
@@ -172,12 +177,13 @@ def as_go_gives_it(image):
 
 def test_the_next_transform_gets_what_python_would_give_it(root):
     paths = sorted(root.glob("*/*"))
+    (keyed,) = root.glob("*/keyed.png")
     with_info = 0
     for seed in range(CASES):
         recipe = Recipes(seed).recipe()
         steps = translate(v1.Compose([*recipe[: seed % 4 + 1], Witness()]))
         json.dumps(steps.ops, allow_nan=False)
-        for path in (root / "a/rotated.jpg", paths[seed % len(paths)]):
+        for path in (keyed, paths[seed % len(paths)]):
             torch.manual_seed(seed)
             try:
                 want = v1.Compose(steps.transforms[: len(steps.ops)])(folder.default_loader(path))
@@ -413,7 +419,6 @@ def test_rows_are_located_as_python_reads_them(paths):
         (leaf, path), _ = dataset[index]
         want = None if leaf is None else (leaf, [each for each, _ in leaf.samples].index(path))
         assert [folders.locate(dataset, row) for row in (index, numpy.int64(index), torch.tensor(index))] == [want] * 3
-    assert folders.leaves(dataset) == [first, second]
     assert folders.refusal(dataset) == "builtins.list is not an ImageFolder"
     assert folders.refusal(Subset(first + second, [0])) == ""
 
@@ -447,7 +452,7 @@ def test_other_datasets_are_left_to_python(root):
         (Subset(ImageFolder(root), Indices([0])), "the indices of a Subset are a Indices"),
         (Subset(together, [0]), "ImageFolder is patched"),
     ):
-        assert (folders.locate(dataset, 0), folders.leaves(dataset)) == (None, [])
+        assert folders.locate(dataset, 0) is None
         assert reason in folders.refusal(dataset)
 
 
@@ -470,11 +475,3 @@ def test_a_patched_dataset_is_not_bypassed(root, owner, method):
         assert folders.locate(dataset, 0) is None
         assert "is patched" in folders.refusal(dataset)
     assert folders.locate(dataset, 0)
-
-
-def test_paths_are_absolute_bytes(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    here = os.getcwdb()
-    assert folders.path_of(Path("/a/b.jpg")) == folders.path_of(numpy.str_("/a/b.jpg")) == b"/a/b.jpg"
-    assert folders.path_of("link/../\udcff.jpg") == folders.path_of(b"link/../\xff.jpg") == here + b"/link/../\xff.jpg"
-    assert folders.path_of(3) is None

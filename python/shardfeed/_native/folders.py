@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import bisect
-import os
 import sys
 from collections.abc import Iterator
 from typing import Any
@@ -45,21 +44,6 @@ def locate(dataset: Any, row: Any) -> tuple[Any, int] | None:
                 return None
     except (AttributeError, IndexError, TypeError):  # Python's turn raises the program's own error
         return None
-
-
-def path_of(path: Any) -> bytes | None:
-    """Return a path in the samples of an ImageFolder as another process needs it, or None if it is no path."""
-    try:
-        name = os.fsencode(path)
-        return name if os.path.isabs(name) else os.path.join(os.getcwdb(), name)
-    except (OSError, TypeError, ValueError):
-        return None
-
-
-def leaves(dataset: Any) -> list[Any]:
-    """Return the ImageFolders that locate can find, each once."""
-    found = {id(part): part for part in _parts(dataset) if not _refusal_of_part(part)}
-    return list(found.values())
 
 
 def refusal(dataset: Any) -> str:

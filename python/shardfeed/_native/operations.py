@@ -37,11 +37,13 @@ Op = dict[str, Any]
 Step = tuple[Op, State]
 
 
-def _resampling(transform: Any, v2: bool, state: State) -> str:
+def _resampling(transform: Any, v2: bool, state: State) -> Op:
+    """Return the fields that both kinds of resize have."""
     name = arguments.interpolation(transform.interpolation, v2, state.form == PICTURE)
     if state.form != PICTURE and name != "nearest" and transform.antialias is not True:
         raise unsupported("antialias", transform.antialias)
-    return name
+    pillow = int(sys.modules["PIL"].__version__.partition(".")[0])
+    return {"Interpolation": name, "WidthFirst": state.form == PICTURE and pillow < 13, "V2": v2}
 
 
 def _fill(transform: Any, v2: bool, state: State, takes_colors: bool = True) -> list[int]:
@@ -78,15 +80,14 @@ def _random_resized_crop(transform: Any, v2: bool, state: State) -> Step:
         "Width": width,
         "Scale": interval("scale", transform.scale),
         "Ratio": arguments.ratio(transform, v2),
-        "Interpolation": _resampling(transform, v2, state),
-        "V2": v2,
+        **_resampling(transform, v2, state),
     }
     return op, state._replace(least=(height, width))
 
 
 def _resize(transform: Any, v2: bool, state: State) -> Step:
     sides = [transform.size] if isinstance(transform.size, int) else arguments.sequence("size", transform.size, 1, 2)
-    op: Op = {"Op": "Resize", "Shorter": 0, "MaxSize": 0, "Height": 0, "Width": 0, "Interpolation": _resampling(transform, v2, state)}
+    op: Op = {"Op": "Resize", "Shorter": 0, "MaxSize": 0, "Height": 0, "Width": 0, **_resampling(transform, v2, state)}
     if len(sides) == 2:
         if transform.max_size is not None:
             raise unsupported("max_size", transform.max_size)
@@ -105,7 +106,7 @@ def _covers(state: State, height: int, width: int) -> bool:
 
 def _center_crop(transform: Any, v2: bool, state: State) -> Step:
     height, width = arguments.size("size", transform.size)
-    info = KEPT if _covers(state, height, width) else UNKNOWN  # padding drops it
+    info = KEPT if _covers(state, height, width) else UNKNOWN  # padding drops most of it
     return {"Op": "CenterCrop", "Height": height, "Width": width}, state.with_info(info)._replace(least=(height, width))
 
 
@@ -129,7 +130,7 @@ def _random_crop(transform: Any, v2: bool, state: State) -> Step:
         "V2": v2,
     }
     may_pad = transform.padding is not None or (transform.pad_if_needed and not _covers(state, height, width))
-    info = DROPPED if any(padding) else UNKNOWN if may_pad else KEPT
+    info = UNKNOWN if may_pad else KEPT
     return op, state.with_info(info)._replace(least=(height, width))
 
 
