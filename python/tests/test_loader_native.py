@@ -169,6 +169,11 @@ def test_images_come_first(photos, options):
     assert compare(photos, {"image": TRAIN}, **options)["samples"] == ROWS
 
 
+def test_an_image_that_does_not_fit_among_those_of_go(tmp_path):
+    data = write_tar(tmp_path / "0.tar", [{"png": encoded(n, "PNG", mode)} for n, mode in enumerate(["RGB", "L", "RGB"])])
+    assert compare(data, {"png": v2.Compose([v2.Resize((8, 8)), v2.ToImage()])})["samples"] == 2
+
+
 def test_sizes_may_differ(photos):
     assert compare(photos, {"image": T.Compose([T.RandomHorizontalFlip(), T.ToTensor()])})["samples"] == ROWS
 

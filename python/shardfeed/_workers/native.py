@@ -16,9 +16,11 @@ from .seat import Seat
 
 Row = Mapping[str, Any]
 
+_IN_BATCH = object()  # in a row, the value of an image that Go has written into the batch
+
 
 class NativeColumns:
-    """Gives the rows that a dict of transforms gives. For each batch, call plan, start, transformed for each row, and finish.
+    """Gives the rows that a dict of transforms gives. For each batch, call plan, start, transformed for each row, join, and finish.
 
     Go draws from a sample's seed. So its result is right only if it draws nothing, or if no function has drawn before.
     """
@@ -27,7 +29,7 @@ class NativeColumns:
         self._runner = Runner(settings, seat.memory, seat.workers)
         self._transforms: Mapping[str, Callable[[Any], Any]] = source.transform
         self._columns = source.native_columns
-        self._stacker = seat.stacker
+        self._source, self._stacker = source, seat.stacker
         self._plans: dict[str, Plan] = {}  # by column, for images that are converted to RGB
         self._made: dict[str, Made] = {}  # by column
         self._discarded = 0  # of Go's results
@@ -73,11 +75,14 @@ class NativeColumns:
         for name, function in self._transforms.items():
             if not isinstance(row[name], Undecoded):
                 result[name] = function(row[name])
-            elif self._is_made(name, k, seeded):
-                result[name] = self._made[name].finish(k)
-            else:
+            elif not self._is_made(name, k, seeded):
                 decoded = decoded or read_again()
                 result[name] = function(decoded[name])
+            elif self._source.collator is None and self._made[name].stacked is not None:
+                self._made[name].skip(k)
+                result[name] = _IN_BATCH
+            else:
+                result[name] = self._made[name].finish(k)
         return result
 
     def _is_made(self, name: str, k: int, seeded: Any) -> bool:
@@ -95,16 +100,28 @@ class NativeColumns:
         """Report whether Go has written a column into the memory of the batch."""
         return any(made.stacked is not None for made in self._made.values())
 
-    def stack(self, values: Sequence[Any]) -> Any:
-        """Stack tensors or arrays. Go's results stay where they are, and Python's fill the rows between them."""
-        for made in self._made.values():
-            if made.stacked is None or len(values) != len(made.stacked) or not isinstance(values[0], type(made.stacked)):
-                continue
-            start, size = made.stacked.data_ptr(), made.stacked[0].nbytes
-            missing = [k for k, value in enumerate(values) if value.data_ptr() != start + k * size]
-            if len(missing) < len(values) and all(made.put(k, values[k]) for k in missing):
-                return made.stacked
-        return self._stacker.stack(values)
+    def join(self, rows: Sequence[dict[str, Any]]) -> Any:
+        """Return the batch of the transformed rows, if the user has no collator."""
+        stacks = {}  # by the id of their first row
+        for name, made in self._made.items():
+            if made.stacked is not None and self._complete(name, rows):
+                stacks[id(rows[0][name])] = made.stacked
+
+        def stack(values: Sequence[Any]) -> Any:
+            return stacks[id(values[0])] if id(values[0]) in stacks else self._stacker.stack(values)
+
+        return self._source.join(rows, stack)
+
+    def _complete(self, name: str, rows: Sequence[dict[str, Any]]) -> bool:
+        """Copy Python's images of a column between Go's, and report whether they fit. Either way, give each row its image."""
+        made = self._made[name]
+        fits = all(row[name] is _IN_BATCH or made.put(k, row[name]) for k, row in enumerate(rows))
+        for row, image in zip(rows, made.stacked):
+            if fits:
+                row[name] = image
+            elif row[name] is _IN_BATCH:
+                row[name] = self._plans[name].value(image.numpy(), None)
+        return fits
 
     def finish(self) -> Report:
         """Let go of the batch, and return what has happened since the last call."""

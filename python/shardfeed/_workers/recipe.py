@@ -94,12 +94,11 @@ class Maker:
         self._drew = self._lost = False
         self._warnings = []
         self._generators.begin_batch()
-        stack = self._stacker.stack if self._native is None else self._native.stack
         try:
             samples = self._samples(step, rows)
             self._current[0] = NO_ROW
             seeder("collate", recipe.seed, step.epoch, recipe.rank)(step.number)
-            batch = self._source.join(samples, stack) if self._source.collator is None else self._source.collator(samples)
+            batch = self._join(samples)
         except Failure:
             raise
         except Exception as error:
@@ -114,6 +113,13 @@ class Maker:
         user = perf_counter() - began - self._waited - self._decoded
         replaced = rows if self._skipped or self._lost else None
         return Result(batch, self._skipped, replaced, user, self._decoded, self._generators.unseeded, self._drew, self._warnings, report)
+
+    def _join(self, samples: Any) -> Any:
+        if self._source.collator is not None:
+            return self._source.collator(samples)
+        if self._native is not None:
+            return self._native.join(samples)
+        return self._source.join(samples, self._stacker.stack)
 
     def _samples(self, step: Step, rows: list[Any]) -> Any:
         """Return the transformed samples. Replacements take the place of bad rows in rows."""
