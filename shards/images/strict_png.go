@@ -2,11 +2,10 @@ package images
 
 import (
 	"bytes"
+	"compress/zlib"
 	"io"
 	"slices"
 	"strings"
-
-	"github.com/klauspost/compress/zlib"
 
 	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
 )

@@ -17,18 +17,19 @@ import struct
 import sys
 import warnings
 import zlib
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Dict, Iterator, List, Tuple
+from typing import Any
 
 from PIL import Image
 
-Files = Iterator[Tuple[str, bytes]]
+Files = Iterator[tuple[str, bytes]]
 
 HERE = Path(__file__).parent
 ADAM7 = [(0, 0, 8, 8), (4, 0, 8, 8), (0, 4, 4, 8), (2, 0, 4, 4), (0, 2, 2, 4), (1, 0, 2, 2), (0, 1, 1, 2)]
 
 
-def saved(kind: str, mode: str = "RGB", size: Tuple[int, int] = (19, 21), **options: Any) -> bytes:
+def saved(kind: str, mode: str = "RGB", size: tuple[int, int] = (19, 21), **options: Any) -> bytes:
     """Return a file with smooth random colors."""
     noise = Image.frombytes("RGBA", (4, 4), random.Random(f"{size}").randbytes(64))
     image = Image.merge("RGBA", [band.resize(size) for band in noise.split()])
@@ -48,7 +49,7 @@ def with_segment(marker: int, data: bytes) -> bytes:
     return file[:2] + struct.pack(">BBH", 255, marker, len(data) + 2) + data + file[2:]
 
 
-def resampled(across: int, down: int, size: Tuple[int, int]) -> bytes:
+def resampled(across: int, down: int, size: tuple[int, int]) -> bytes:
     """Return a JPEG file with a subsampling that Pillow can't write, by changing the header of another."""
     columns, rows = -(-size[0] // (8 * across)), -(-size[1] // (8 * down))
     subsampling, height = (1, 8) if across * down == 2 else (2, 16)
@@ -63,7 +64,7 @@ def chunk(kind: bytes, data: bytes) -> bytes:
     return struct.pack(">I", len(data)) + kind + data + struct.pack(">I", zlib.crc32(kind + data))
 
 
-def png(color: int = 2, depth: int = 8, size: Tuple[int, int] = (7, 6), interlaced: bool = False, before: bytes = b"", after: bytes = b"") -> bytes:
+def png(color: int = 2, depth: int = 8, size: tuple[int, int] = (7, 6), interlaced: bool = False, before: bytes = b"", after: bytes = b"") -> bytes:
     """Return a PNG file with random values and filters, and with further chunks around its pixels."""
     r = random.Random(f"{color} {depth} {size}")
     bits = depth * {0: 1, 2: 3, 3: 1, 4: 2, 6: 4}[color]
@@ -161,7 +162,7 @@ def odd() -> Files:
 
 def with_checksums(file: bytes) -> bytes:
     """Return a PNG file whose chunks have right checksums."""
-    parts: List[bytes] = [file[:8]]
+    parts: list[bytes] = [file[:8]]
     rest = file[8:]
     while len(rest) >= 12 and (size := int.from_bytes(rest[:4], "big")) + 12 <= len(rest):
         parts.append(chunk(rest[4:8], rest[8 : 8 + size]))
@@ -186,7 +187,7 @@ def damaged(name: str, file: bytes, copies: int, seed: int) -> Files:
 
 
 def case(name: str, file: bytes, native: bool = False) -> str:
-    found: Dict[str, Any] = {"Name": name, "File": base64.b64encode(file).decode(), "Native": native}
+    found: dict[str, Any] = {"Name": name, "File": base64.b64encode(file).decode(), "Native": native}
     try:
         image = Image.open(io.BytesIO(file))
         found.update(Mode=image.mode, Width=image.width, Height=image.height)

@@ -2,9 +2,8 @@ package fastpng
 
 import (
 	"bytes"
+	"compress/zlib"
 	"io"
-
-	"github.com/klauspost/compress/zlib"
 )
 
 // An Inflater decompresses src into dst. It reports whether src is exactly one intact zlib stream
@@ -18,7 +17,6 @@ func Inflate(dst, src []byte) bool {
 	if err != nil {
 		return false
 	}
-
 	if _, err := io.ReadFull(r, dst); err != nil {
 		return false
 	}
