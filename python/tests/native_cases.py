@@ -71,6 +71,7 @@ def unusual_files():
         "lossy.webp": encode(picture(63, 57, 24), "WEBP"),
         "lossless.webp": encode(picture(49, 54, 25), "WEBP", lossless=True),
         "alpha.webp": encode(alpha, "WEBP"),
+        "animated.webp": encode(picture(42, 45, 29), "WEBP", save_all=True, append_images=[picture(42, 45, 30)], duration=70),
         "bitmap.bmp": encode(picture(41, 42, 26), "BMP"),
         "misnamed.jpg": encode(picture(47, 43, 27), "PNG"),
     }

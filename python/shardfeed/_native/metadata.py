@@ -2,31 +2,37 @@
 
 from __future__ import annotations
 
+import functools
 import io
 import struct
 import sys
 from typing import Any, BinaryIO
 
+Info = dict[Any, Any]
 
-def info_of(file: Any) -> dict[Any, Any]:
+
+def info_of(file: Any) -> Info:
     """Return Image.open(file).convert("RGB").info. file is a path, or bytes with the content."""
     pillow = sys.modules["PIL.Image"]
     with io.BytesIO(file) if isinstance(file, (bytes, bytearray, memoryview)) else open(file, "rb") as stream:
         image = pillow.open(stream)
-        if "transparency" not in image.info and _is_complete(image, stream):
+        added = None if "transparency" in image.info else _added_by_loading(image, stream)
+        if added is not None:
             # Pillow decides what the conversion does to the info.
             header = image
             image = pillow.new(header.mode, (1, 1))
-            image.info = header.info
-        info: dict[Any, Any] = image.convert("RGB").info
+            image.info = {**header.info, **added}
+        info: Info = image.convert("RGB").info
         return info
 
 
-def _is_complete(image: Any, stream: BinaryIO) -> bool:
-    """Report whether loading the pixels would add nothing to the info."""
-    if image.format == "PNG":
-        return not image.is_animated and _ends_with_pixels(stream)
-    return bool(image.format == "JPEG")
+def _added_by_loading(image: Any, stream: BinaryIO) -> Info | None:
+    """Return what loading the pixels would add to the info, or None if only loading them can tell."""
+    if image.format == "JPEG" or (image.format == "PNG" and not image.is_animated and _ends_with_pixels(stream)):
+        return {}
+    if image.format == "WEBP" and not _is_animation(stream):
+        return _added_to_still_webp()
+    return None
 
 
 def _ends_with_pixels(png: BinaryIO) -> bool:
@@ -41,3 +47,21 @@ def _ends_with_pixels(png: BinaryIO) -> bool:
         png.seek(length + 4, io.SEEK_CUR)
     png.seek(position)
     return set(kinds) == {b"IDAT", b"IEND"}
+
+
+def _is_animation(webp: BinaryIO) -> bool:
+    """Report whether a WebP file has the animation flag, even if it has one frame."""
+    webp.seek(12)
+    header = webp.read(9)
+    return header.startswith(b"VP8X") and bool(header[8] & 2)
+
+
+@functools.cache
+def _added_to_still_webp() -> Info:
+    """Return the time stamp and duration that this version of Pillow gives to a still image."""
+    pillow, file = sys.modules["PIL.Image"], io.BytesIO()
+    pillow.new("RGB", (1, 1)).save(file, "WEBP")
+    image = pillow.open(file)
+    before = set(image.info)
+    image.load()
+    return {key: value for key, value in image.info.items() if key not in before}
