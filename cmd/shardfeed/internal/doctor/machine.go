@@ -73,7 +73,7 @@ func (m machine) examine() (checks []check) {
 	m.library(add, "processors", "products", "to use no system library, set SHARDFEED_BLAS to vek or go")
 	m.library(add, "processors", "openblas", "it makes training on CPUs twice as fast")
 	m.jpeg(add)
-	m.library(add, "processors", "deflate", "only PNG files need it: it decodes them nearly twice as fast")
+	m.library(add, "processors", "deflate", "only PNG files need it: it decodes them about three times as fast")
 	m.library(add, "processors", "webp", "only WebP files need it: it decodes them more than twice as fast")
 
 	m.memory(add)
