@@ -11,9 +11,11 @@ import (
 	"go/types"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"golang.org/x/exp/apidiff"
@@ -145,8 +147,18 @@ type importer struct {
 // All importers share the syntax trees. They can't share types, which adoptAliases changes.
 var positions, parsed = token.NewFileSet(), map[string]*ast.File{}
 
+// goRoot asks the go command, since a test that is built with -trimpath doesn't know.
+var goRoot = sync.OnceValue(func() string {
+	out, err := exec.Command("go", "env", "GOROOT").Output()
+	if err != nil {
+		panic(err)
+	}
+	return strings.TrimSpace(string(out))
+})
+
 func newImporter(standard *importer, tags ...string) *importer {
 	c := build.Default
+	c.GOROOT = goRoot()
 	c.GOOS, c.GOARCH, c.BuildTags, c.CgoEnabled = "linux", "amd64", tags, tags != nil
 	return &importer{c, standard, map[string]*types.Package{"unsafe": types.Unsafe}}
 }
