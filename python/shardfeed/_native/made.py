@@ -9,6 +9,8 @@ from typing import Any, NamedTuple
 from .engine import File, Order, Outcome, Rows
 from .plan import Plan, advance
 
+_SMALL_GROUP = 1 << 22  # bytes
+
 
 class Job(NamedTuple):
     """One sample to make."""
@@ -79,3 +81,5 @@ class Made:
         orders = [Order(job.plan.recipe, job.plan.shape.Form, job.file, job.seed, k) for k, job in jobs if job is not None]
         outcomes = self._run(orders, self._rows) if orders else []
         self._outcomes = {order.row: outcome for order, outcome in zip(orders, outcomes) if not outcome.error}
+        if self._end < len(self._jobs) and sum(outcome.array.nbytes for outcome in outcomes if outcome.array is not None) < _SMALL_GROUP:
+            self._group *= 4  # for small images, the calls would take longer than the work

@@ -10,6 +10,8 @@ import numpy
 from .engine import File, Shape
 from .transforms import Steps
 
+_FIXED = frozenset({"CenterCrop", "Grayscale", "Identity", "Normalize", "Resize", "ToBytes", "ToFloats"})  # they draw nothing
+
 
 class Plan:
     """Go runs the first count of some steps, with a result of this shape. options are fields of Go's images.Recipe."""
@@ -20,7 +22,7 @@ class Plan:
         self.recipe = {"Ops": self.ops, "Strict": True, **options}
         self.native = steps.transforms[:count]  # the transforms that Go replaces
         self.rest = steps.transforms[count:]
-        self.is_random = any("V2" in op for op in self.ops)  # only operations that draw tell the versions apart
+        self.is_random = any(op["Op"] not in _FIXED for op in self.ops)
         self.interleaves = False  # whether Python's tensors keep the channels of a pixel together, as Pillow does
         self._steps = steps
 
