@@ -59,6 +59,7 @@ GATHERED = {
     "images": lambda: TensorDataset(numbers(3, 16, 16)),
     "list": lambda: Subset(plain(), list(range(39, 3, -1))),
     "nested": lambda: Subset(Subset(Subset(plain(), torch.arange(ROWS).flip(0)), numpy.arange(2, 38)), range(1, 30)),
+    "negative rows": lambda: Subset(plain(), range(-1, -20, -1)),
     "split": lambda: torch.utils.data.random_split(plain(), [30, 10])[0],
 }
 
@@ -86,7 +87,6 @@ BY_ROW = {
     "own __getitems__": with_batches,
     "gradients": lambda: TensorDataset(numbers(3).requires_grad_()),
     "channels last": lambda: TensorDataset(numbers(8, 8, 3).permute(0, 3, 1, 2)),
-    "negative rows": lambda: Subset(plain(), range(-1, -20, -1)),
     "rows of rows": lambda: Subset(plain(), torch.arange(ROWS).reshape(-1, 2)),
     "masks": lambda: Subset(plain(), [True] * 20),
 }

@@ -13,6 +13,7 @@ from .._workers.seat import Seat
 from .._workers.shared import LARGE
 
 _INTEGERS = frozenset({int, numpy.int32, numpy.int64})
+_OF_NUMPY = frozenset({torch.uint8, torch.int16, torch.int32, torch.int64, torch.float16, torch.float32, torch.float64})
 
 
 def gather(dataset: Any, indices: Any, seat: Seat) -> list[torch.Tensor] | None:
@@ -28,9 +29,8 @@ def gather(dataset: Any, indices: Any, seat: Seat) -> list[torch.Tensor] | None:
         return None
     if not all(map(_is_plain, dataset.tensors)):
         return None
-    index = torch.from_numpy(rows)
     try:
-        return [_select(tensor, index, seat) for tensor in dataset.tensors]
+        return [_select(tensor, rows, seat) for tensor in dataset.tensors]
     except (IndexError, RuntimeError):
         return None
 
@@ -75,7 +75,9 @@ def _rows_in(subset: Any, rows: Any) -> Any:
     return None
 
 
-def _select(tensor: torch.Tensor, index: torch.Tensor, seat: Seat) -> torch.Tensor:
-    if not seat.workers or tensor.nbytes * len(index) < LARGE * len(tensor) or not len(tensor):
-        return tensor.index_select(0, index)
-    return torch.index_select(tensor, 0, index, out=seat.stacker.empty(len(index), tensor[0]))
+def _select(tensor: torch.Tensor, rows: Any, seat: Seat) -> torch.Tensor:
+    if seat.workers and len(tensor) and tensor[0].nbytes * len(rows) >= LARGE:
+        return torch.index_select(tensor, 0, torch.from_numpy(rows), out=seat.stacker.empty(len(rows), tensor[0]))
+    if tensor.is_contiguous() and tensor.dtype in _OF_NUMPY:  # torch would wake its threads, which is slow on busy cores
+        return torch.from_numpy(tensor.numpy().take(rows, 0))
+    return tensor.index_select(0, torch.from_numpy(rows))
