@@ -61,7 +61,7 @@ class Times:
         if share < 0.05:
             bottleneck, advice = "none", ": loading is not the bottleneck"
         elif is_gathered:
-            bottleneck, advice = "gather", ", mostly for gathering rows: use larger batches, or keep the tensors on the model's device"
+            bottleneck, advice = "gather", ", mostly for gathering rows: use larger batches, or narrower types"
         elif decode > user:
             bottleneck = "decode"
             advice = ", mostly for reading and transforming images in Go: use more cores, or store smaller images on a faster disk"
