@@ -10,6 +10,7 @@ from PIL import Image, PngImagePlugin
 from torchvision import transforms as v1
 from torchvision.transforms import InterpolationMode, v2
 
+ENCODING = ("jfif", "dpi", "progressi", "adobe", "loop", "background", "duration", "timestamp")  # keys of a Pillow image's info
 FILTERS = [InterpolationMode.NEAREST, InterpolationMode.BILINEAR, InterpolationMode.BICUBIC]
 
 
@@ -94,9 +95,10 @@ def write_folder(root, files):
 
 
 def describe(image):
-    """Return all that a transform can see of an image, except its pixels."""
+    """Return all that a transform can see of an image, except its pixels and how its file was encoded."""
     if isinstance(image, Image.Image):
-        return f"{type(image).__name__} {image.mode} {image.size} {image.format} {image.info}"
+        info = {key: value for key, value in image.info.items() if not key.startswith(ENCODING)}
+        return f"{type(image).__name__} {image.mode} {image.size} {image.format} {info}"
     return f"{type(image).__name__} {image.dtype} {tuple(image.shape)}"
 
 

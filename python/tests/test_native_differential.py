@@ -125,7 +125,9 @@ def test_random_recipes(roots, seed):
 
     assert isinstance(batches[-1], str)
     made = sum(len(batch) for batch in batches[: len(ordinary) // options["batch_size"]] if not isinstance(batch, str))
-    expected = len(translate(ordinary.transform).ops)
+    translated = translate(ordinary.transform)
+    expected = len(translated.ops)
+    with_metadata = sum(not translated.admits(expected, path) for path, _ in ordinary.samples)
     if "after RandomErasing" in stats["reason"]:  # Go flips floats only before it
         assert 0 < len(stats["transforms"]) < expected
     elif made == 0 or "comparison" in stats["reason"]:  # the recipe raises errors, also for the pictures of the comparison
@@ -133,7 +135,7 @@ def test_random_recipes(roots, seed):
         return
     else:
         assert len(stats["transforms"]) == expected, stats["reason"]
-    assert stats["samples"] >= made or expected == 0
+    assert stats["samples"] >= made - with_metadata or expected == 0
 
 
 def extremes(module):
@@ -201,6 +203,13 @@ def test_an_unknown_transform_sees_the_info_of_every_file(roots):
     batches, stats = compare(ConcatDataset([folder_of(roots[kind], steps) for kind in ("ordinary", "unusual")]), batch_size=1)
     assert stats["transforms"] == ["Resize", "CenterCrop"]
     assert any("a profile" in label and "exif" in label for ((_, _, label),) in batches)
+
+
+def test_an_unknown_transform_follows_a_policy_natively_unless_the_file_has_metadata(roots):
+    dataset = folder_of(roots["ordinary"], [v1.RandomCrop(32, 4), v1.RandAugment(), Witness(), v1.ToTensor()])
+    _, stats = compare(dataset, batch_size=2)
+    assert (stats["transforms"], stats["samples"], stats["python_samples"]) == (["RandomCrop", "RandAugment"], 4, 2)
+    assert "metadata" in stats["refused"]
 
 
 def test_truncated_files_are_loaded_if_the_program_asks_for_it(roots, monkeypatch):

@@ -184,6 +184,8 @@ def test_the_next_transform_gets_what_python_would_give_it(root):
         steps = translate(v1.Compose([*recipe[: seed % 4 + 1], Witness()]))
         json.dumps(steps.ops, allow_nan=False)
         for path in (keyed, paths[seed % len(paths)]):
+            if not steps.admits(len(steps.ops), path):
+                continue
             torch.manual_seed(seed)
             try:
                 want = v1.Compose(steps.transforms[: len(steps.ops)])(folder.default_loader(path))
@@ -193,7 +195,7 @@ def test_the_next_transform_gets_what_python_would_give_it(root):
             assert describe(got) == describe(want), (seed, path.name, recipe)
             assert numpy.array_equal(as_go_gives_it(got), as_go_gives_it(want))
             with_info += bool(getattr(got, "info", None))
-    assert with_info > CASES // 4
+    assert with_info > CASES // 10
 
 
 def test_info_is_that_of_the_decoded_file(root):
@@ -201,15 +203,23 @@ def test_info_is_that_of_the_decoded_file(root):
         assert metadata.info_of(path) == metadata.info_of(path.read_bytes()) == folder.default_loader(path).info, path.name
 
 
-def test_an_op_that_may_drop_the_info_runs_in_python_if_the_info_can_be_read():
+def test_files_with_metadata_are_left_to_python_if_its_fate_depends_on_the_draws(root):
+    paths = {path.name: path for path in root.glob("*/*")}
     start = [v1.RandomResizedCrop(8), v1.RandAugment(), v1.RandomHorizontalFlip()]
     steps = translate(v1.Compose([*start, Witness()]))
-    assert names(steps) == ["RandomResizedCrop"]
-    assert steps.reason == "RandAugment: it may drop the image's info, which native_cases.Witness could read"
-    assert len(translate(v1.Compose([*start, Witness()]), has_info=False).ops) == 3
-    assert len(translate(v1.Compose([*start, v1.RandomRotation(5), v1.ToTensor(), Witness()])).ops) == 3
-    steps = translate(v1.Compose([*start, v1.GaussianBlur(3), Witness()]))
-    assert [steps.stop(n) for n in range(5)] == [0, 1, 1, 1, 4]
+    assert len(steps.ops) == 3
+    refused = {name for name, path in paths.items() if not steps.admits(3, path)}
+    assert refused == {"rotated.jpg", "cmyk.jpg", "color.png", "keyed.png", "late-text.png", "transparent.png", "animated.webp", "bitmap.bmp"}
+    assert not steps.admits(3, root / "missing.jpg")
+    for certain in (start[:1], [*start, v1.GaussianBlur(3)], [*start, v1.RandomRotation(5), v1.ToTensor()]):
+        steps = translate(v1.Compose([*certain, Witness()]))
+        assert steps.admits(len(steps.ops), paths["rotated.jpg"])
+
+
+def test_info_that_is_kept_is_complete(root):
+    info = translate(v1.Resize(1)).value(1, numpy.zeros((1, 1, 3), "u1"), root / "b/tall.jpg").info
+    assert info == folder.default_loader(root / "b/tall.jpg").info
+    assert info["dpi"] == (72, 72)
 
 
 def test_a_value_is_writable_and_a_picture_is_a_copy():

@@ -70,7 +70,11 @@ class PhotoReader:
             if type(entry) not in (tuple, list) or len(entry) != 2 or type(entry[0]) not in (str, PosixPath):
                 self._runner.note("the samples of the ImageFolder aren't pairs of a path and a target")
                 continue
-            jobs[place] = Job(plan, os.fspath(entry[0]), seed_of(place))
+            path = os.fspath(entry[0])
+            if not plan.admits(path):
+                self._runner.refuse(path, "it may have metadata, which the transforms keep or drop by chance before your code sees it")
+                continue
+            jobs[place] = Job(plan, path, seed_of(place))
             labels[place] = entry[1], folder.target_transform
         return Photos(self._runner.run(jobs), labels)
 

@@ -10,11 +10,17 @@ from typing import Any, BinaryIO
 
 Info = dict[Any, Any]
 
+# These keys of the info only describe how a file is encoded.
+_ENCODING = frozenset((
+    "adobe", "adobe_transform", "aspect", "background", "dpi", "duration", "interlace", "jfif", "jfif_density", "jfif_unit",
+    "jfif_version", "loop", "progression", "progressive", "timestamp",
+))
+
 
 def info_of(file: Any) -> Info:
     """Return Image.open(file).convert("RGB").info. file is a path, or bytes with the content."""
     pillow = sys.modules["PIL.Image"]
-    with io.BytesIO(file) if isinstance(file, (bytes, bytearray, memoryview)) else open(file, "rb") as stream:
+    with _open(file) as stream:
         image = pillow.open(stream)
         added = None if "transparency" in image.info else _added_by_loading(image, stream)
         if added is not None:
@@ -24,6 +30,20 @@ def info_of(file: Any) -> Info:
             image.info = {**header.info, **added}
         info: Info = image.convert("RGB").info
         return info
+
+
+def may_have_metadata(file: Any) -> bool:
+    """Report whether the info of a file may say more than how it is encoded, as EXIF, an ICC profile or a text does."""
+    try:
+        with _open(file) as stream:
+            image = sys.modules["PIL.Image"].open(stream)
+            return not _ENCODING.issuperset(image.info) or _added_by_loading(image, stream) is None
+    except Exception:  # Python's turn raises the program's own error
+        return True
+
+
+def _open(file: Any) -> BinaryIO:
+    return io.BytesIO(file) if isinstance(file, (bytes, bytearray, memoryview)) else open(file, "rb")
 
 
 def _added_by_loading(image: Any, stream: BinaryIO) -> Info | None:

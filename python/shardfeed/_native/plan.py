@@ -26,6 +26,10 @@ class Plan:
         self.interleaves = False  # whether Python's tensors keep the channels of a pixel together, as Pillow does
         self._steps = steps
 
+    def admits(self, file: File) -> bool:
+        """Report whether the rest gets the metadata of a file as it would in Python. If not, Python must make the sample."""
+        return self._steps.admits(len(self.native), file)
+
     def value(self, array: Any, file: File | None) -> Any:
         """Return what the native transforms return in Python, from Go's array."""
         if self.interleaves:

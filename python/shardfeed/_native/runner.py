@@ -82,6 +82,10 @@ class Runner:
         """Add to the report why something runs in Python."""
         self._report.reason = self._report.reason or reason
 
+    def refuse(self, file: str, why: str) -> None:
+        """Add to the report why a file has no job."""
+        self._report.refused = f"{file}: {why}"
+
     def report(self) -> Report:
         """Return what has happened since the last call."""
         report, self._report = self._report, Report()
@@ -102,8 +106,6 @@ class Runner:
             return None, steps.reason or "there is no transform"
         count, why, shape = self._ask(steps.ops)
         reason = steps.reason if count == len(steps.ops) else _refusal(steps, count, why)
-        if steps.stop(count) < count:
-            count, _, shape = self._ask(steps.ops[: steps.stop(count)])
         if count == 0:
             return None, reason
         limit = sys.modules["PIL.Image"].MAX_IMAGE_PIXELS  # above which Pillow warns

@@ -26,19 +26,17 @@ class Steps:
         self._states = states  # before each op, and after the last
         self._shows_info: dict[int, bool] = {}
 
-    def stop(self, n: int) -> int:
-        """Return after how many ops Python can take over, if Go supports n. Usually that is n.
+    def admits(self, n: int, file: Any) -> bool:
+        """Report whether value can give the next transform the metadata of this file that Python would give it.
 
         An unknown transform may read the info of a Pillow image. Some ops keep it or drop it, depending on their draws.
         """
-        while self._states[n].info == UNKNOWN and self._info_is_seen(n):
-            n -= 1
-        return n
+        return self._states[n].info != UNKNOWN or not self._info_is_seen(n) or not metadata.may_have_metadata(file)
 
     def value(self, n: int, array: Any, file: Any) -> Any:
         """Return what Python would have after the first n transforms, given Go's result.
 
-        n is a result of stop. file is a path that isn't bytes, bytes with the file's content, or None for no info.
+        file is a path that isn't bytes, bytes with the file's content, or None for no info. It must be admitted.
         A Pillow image is a copy. A tensor shares the memory of a writable array.
         """
         state = self._states[n]
@@ -46,9 +44,7 @@ class Steps:
             tensor = sys.modules["torch"].from_numpy(array if array.flags.writeable else array.copy())
             return tensor.as_subclass(sys.modules["torchvision.tv_tensors"].Image) if state.wrapped else tensor
         image = sys.modules["PIL.Image"].frombytes("RGB" if state.channels == 3 else "L", (array.shape[1], array.shape[0]), array)
-        if file is not None and state.info != DROPPED and self._info_is_seen(n):
-            if state.info != KEPT:
-                raise ValueError(f"Python can't take over after {n} transforms")
+        if file is not None and state.info == KEPT and self._info_is_seen(n):
             image.info = metadata.info_of(file)
         return image
 
@@ -72,13 +68,7 @@ def translate(transform: Any, has_info: bool = True) -> Steps:
             break
         ops.append(op)
         states.append(state)
-    steps = Steps(transforms, ops, states, reason)
-    n = steps.stop(len(ops))
-    if n < len(ops):
-        why = f"it may drop the image's info, which {name_of(transforms[len(ops)]) if reason else 'the program'} could read"
-        steps.reason = f"{name_of(transforms[n])}: {why}"
-        del ops[n:]
-    return steps
+    return Steps(transforms, ops, states, reason)
 
 
 def name_of(transform: Any) -> str:
