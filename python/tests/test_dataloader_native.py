@@ -457,3 +457,55 @@ def test_a_trained_model_sees_the_same(tmp_path):
     assert loader.stats()["native"]["samples"] == 4
     assert torch.cosine_similarity(ours, theirs).min() >= 0.999
     assert torch.cosine_similarity(ours, theirs.roll(1, 0)).max() < 0.9999  # the model tells the pictures apart
+
+
+@pytest.mark.parametrize("options", [{}, {"collate_fn": lambda samples: samples[0]}], ids=["stacked", "samples"])
+def test_a_batch_without_workers_is_the_loops_own(root, options):
+    gc.collect()
+    descriptors = len(os.listdir("/proc/self/fd"))
+    loader = make(ImageFolder(root, training()), **options)
+    images = next(iter(loader))[0]
+    assert loader.stats()["native"]["samples"] == 4 and len(os.listdir("/proc/self/fd")) == descriptors
+    before = images.clone()
+    if (child := os.fork()) == 0:
+        images.numpy(force=True)[...] = 0
+        os._exit(0)
+    os.waitpid(child, 0)
+    assert torch.equal(images, before)
+    if not options:
+        assert len(images.resize_(8, *images.shape[1:])) == 8
+
+
+@pytest.mark.parametrize("weights", ["ResNet50_Weights.IMAGENET1K_V2", "EfficientNet_B0_Weights.IMAGENET1K_V1"])
+def test_the_preset_of_pretrained_weights(root, weights):
+    from torchvision.models import get_weight
+
+    stats = same_as_python(ImageFolder(root, get_weight(weights).transforms()))
+    assert (stats["samples"], stats["transforms"], stats["reason"]) == (ROWS, ["ImageClassification"], "")
+
+
+def test_autocast_is_followed(root):
+    with torch.autocast("cpu"):
+        assert same_as_python(ImageFolder(root, training()))["reason"] == "autocast is on"
+
+
+def test_other_arguments_are_compared_again(root, monkeypatch):
+    compared, compare = [], check.compare
+    monkeypatch.setattr(check, "compare", lambda plan, engine: compared.append(plan.shape.Height) or compare(plan, engine))
+    dataset = ImageFolder(root, training())
+    loader = make(dataset)
+    for size in 40, 32, 40:
+        dataset.transform.transforms[0].size = (size, size)
+        next(iter(loader))
+    assert compared == [40, 32]
+
+
+def test_a_turned_size_does_not_fit_the_rows_of_the_last_batch(tmp_path):
+    write_folder(tmp_path, size=lambda number: (30, 40) if number % 4 else (40, 30))
+    stats = same_as_python(ImageFolder(tmp_path, v1.ToTensor()), batch_size=1)
+    assert stats["samples"] == ROWS
+
+
+def test_a_version_that_cant_be_checked_runs_in_python(root, monkeypatch):
+    monkeypatch.delattr(torch._C, "_len_torch_dispatch_stack")
+    assert "can't be checked" in same_as_python(ImageFolder(root, training()))["reason"]

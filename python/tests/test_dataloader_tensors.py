@@ -133,3 +133,8 @@ def test_a_missing_row_gives_the_error_of_pytorch(dataset):
             list(kind(dataset, batch_sampler=[[0, ROWS]]))
         errors.append(str(caught.value))
     assert errors[0] == errors[1]
+
+
+def test_follows_a_collator_that_is_registered_for_tuples(monkeypatch):
+    monkeypatch.setitem(torch.utils.data._utils.collate.default_collate_fn_map, tuple, lambda rows, collate_fn_map: [rows[0][0]])
+    compare(plain())

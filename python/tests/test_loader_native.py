@@ -166,7 +166,7 @@ def test_modes_and_orientations(tmp_path, kind):
 
 @pytest.mark.parametrize("options", [{"image_size": 32, "image_crop": "random", "image_flip": True}, {"images": Images(flip=True, mode="rgb")}], ids=str)
 def test_images_come_first(photos, options):
-    assert compare(photos, {"image": TRAIN}, **options)["samples"] == ROWS
+    assert compare(photos, {"image": TRAIN}, epochs=2, **options)["samples"] == 2 * ROWS
 
 
 def test_an_image_that_does_not_fit_among_those_of_go(tmp_path):
@@ -266,3 +266,28 @@ def test_the_switch(photos, monkeypatch):
 def test_wrong_uses(photos, options, message):
     with pytest.raises((ValueError, TypeError), match=message):
         Loader(**{"data": photos, "transform": {"image": TRAIN}, "native": True, **options})
+
+
+def with_orientation(kind, value):
+    """Return big-endian EXIF data whose orientation has one of TIFF's types, and these four bytes."""
+    return b"Exif\0\0MM\0*\0\0\0\x08\0\x01\x01\x12\0" + bytes([kind]) + b"\0\0\0\x01" + value + bytes(4)
+
+
+def test_an_unusual_orientation_is_left_to_python(tmp_path):
+    as_long, as_byte = with_orientation(4, b"\0\0\0\x06"), with_orientation(1, b"\0\x06\0\0")
+    files = [encoded(0, size=(1100, 1000), exif=as_long), encoded(1, "PNG", exif=as_long), encoded(2, "PNG", exif=as_byte), encoded(3, "PNG")]
+    data = write_tar(tmp_path / "0.tar", [{"png": file} for file in files])
+    assert compare(data, {"png": EVALUATE})["samples"] == 1
+
+
+def test_a_later_function_gets_the_metadata(tmp_path):
+    color = Image.open(io.BytesIO(encoded(0, "PNG"))).getpixel((24, 20))
+    files = [encoded(0, "PNG", transparency=color), encoded(1, "PNG")]
+    data = write_tar(tmp_path / "0.tar", [{"png": file} for file in files])
+    transform = T.Compose([T.CenterCrop(32), lambda image: image.convert("RGBA"), T.PILToTensor()])
+    assert compare(data, {"png": transform})["samples"] == 1
+
+
+def test_a_transform_that_changes_nothing_runs_in_python(photos):
+    with pytest.warns(UserWarning, match="the transform changes nothing"):
+        list(Loader(photos, 4, transform={"image": torch.nn.Identity()}, native=True, num_workers=0, collate_rows=len))

@@ -128,6 +128,9 @@ def test_random_recipes(roots, seed):
     translated = translate(ordinary.transform)
     expected = len(translated.ops)
     with_metadata = sum(not translated.admits(expected, path) for path, _ in ordinary.samples)
+    if all(op["Op"] == "Identity" for op in translated.ops):
+        assert stats["samples"] == 0
+        return
     if "after RandomErasing" in stats["reason"]:  # Go flips floats only before it
         assert 0 < len(stats["transforms"]) < expected
     elif made == 0 or "comparison" in stats["reason"]:  # the recipe raises errors, also for the pictures of the comparison

@@ -144,6 +144,7 @@ def test_means_come_in_many_types(mean):
         ([v1.Resize(8, max_size=8)], "Resize: max_size=8"),
         ([v2.Resize(None, max_size=8)], "Resize: size=None"),
         ([v2.ToImage(), v2.Resize(8, antialias=False)], "Resize: antialias=False"),
+        ([v2.ToImage(), v2.Resize(8, antialias=None)], "Resize: antialias=None"),
         ([v1.RandomCrop(8, padding=-1)], "RandomCrop: padding=-1"),
         ([v1.RandomCrop(8, 2, fill=(1, 2))], "RandomCrop: fill="),
         ([v1.RandomCrop(8, 2, fill=300)], "RandomCrop: fill="),
@@ -485,3 +486,34 @@ def test_a_patched_dataset_is_not_bypassed(root, owner, method):
         assert folders.locate(dataset, 0) is None
         assert "is patched" in folders.refusal(dataset)
     assert folders.locate(dataset, 0)
+
+
+class Preset:
+    def __init__(self, *steps):
+        self.steps = v1.Compose(list(steps))
+
+    def __call__(self, picture):
+        """A docstring and other names make no difference."""
+        return self.steps(picture)
+
+
+def test_a_class_that_only_calls_a_transform_is_looked_into():
+    steps = translate(v1.Compose([Preset(v1.Resize(8), v1.CenterCrop(4)), v1.ToTensor()]))
+    assert (names(steps), steps.reason) == (["Resize", "CenterCrop", "ToFloats"], "")
+
+
+@pytest.mark.parametrize(
+    "members",
+    [
+        {"__call__": lambda self, picture: [self.steps(picture), self.steps(picture)]},
+        {"__call__": lambda self, picture: self.steps(picture) * 2},
+        {"__call__": lambda self, picture: self.steps(picture.rotate(90))},
+        {"__call__": lambda self, picture: self.steps(self)},
+        {"__call__": lambda self, picture, *, other: self.steps(picture)},
+        {"__call__": staticmethod(Preset.__call__)},
+        {"steps": property(lambda self: abs, lambda self, value: vars(self).update(steps=value))},
+        {"__getattribute__": lambda self, name: abs if name == "steps" else object.__getattribute__(self, name)},
+    ],
+)
+def test_a_class_that_does_more_is_left_to_python(members):
+    assert translate(type("Other", (Preset,), members)(v1.ToTensor())).ops == []

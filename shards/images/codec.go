@@ -56,7 +56,7 @@ func (c *codec) decode(dst []byte, s source, part image.Rectangle, to target) er
 // are valid inside used, and their alpha only if that is asked for. m may be nil for a JPEG file.
 func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) (m image.Image, read readLine, factor int, err error) {
 	if s.strict && (reduced > 1 || !s.isPlain()) {
-		return nil, nil, 1, ErrNotAsPillow
+		return nil, nil, 1, s.doubt(errNotPlain)
 	}
 	if s.format == jpegFormat && c.fast.Decode(s.file, used, reduced) && !(s.strict && c.fast.Extreme()) {
 		return nil, c.fastLine, reduced, nil
@@ -78,7 +78,7 @@ func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) 
 	// Go's decoder for JPEG rounds differently than Pillow's. Its decoder for WebP differs for
 	// damaged files, which no checksum reveals.
 	if s.strict && (s.format == jpegFormat || s.format == webpFormat) {
-		return nil, nil, 1, ErrNotAsPillow
+		return nil, nil, 1, s.doubt(errNeedsLibrary)
 	}
 	if m, err = s.format.decode(s.file); err != nil {
 		return nil, nil, 1, s.doubt(err)

@@ -40,7 +40,10 @@ func (r Recipe) Run(file []byte, seed uint64, alloc func(augment.Shape) []byte) 
 		return augment.Result{}, err
 	}
 	if r.OnlyRGB && !s.isRGB() {
-		return augment.Result{}, errors.New("images: the file's mode isn't RGB, and Recipe.OnlyRGB is set")
+		return augment.Result{}, errors.New("images: the file's mode isn't RGB, and it must keep its mode")
+	}
+	if r.Strict && r.Upright && !s.turnsAsPillow() {
+		return augment.Result{}, fmt.Errorf("images: its orientation is stored in an unusual way: %w", ErrNotAsPillow)
 	}
 	s.strict = r.Strict
 

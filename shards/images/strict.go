@@ -8,6 +8,11 @@ import (
 // ErrNotAsPillow means that Pillow may give other pixels for a file, or an error.
 var ErrNotAsPillow = errors.New("only Pillow can tell what it makes of this file")
 
+var (
+	errNotPlain     = errors.New("it is damaged, has several images or unusual metadata, or is no JPEG, PNG, WebP or PPM file")
+	errNeedsLibrary = errors.New("it is damaged, or needs libjpeg-turbo or libwebp")
+)
+
 // pillowPixels is the default of Image.MAX_IMAGE_PIXELS. Pillow warns about larger images.
 const pillowPixels = 1 << 30 / 4 / 3
 

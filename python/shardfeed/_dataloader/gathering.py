@@ -9,6 +9,7 @@ import torch
 from torch.utils.data import Subset, TensorDataset
 
 from .._batches.dense import is_dense
+from .._native import originals
 from .._workers.seat import Seat
 from .._workers.shared import LARGE
 
@@ -39,7 +40,7 @@ def _is_stock(dataset: Any, kind: type, method: str) -> bool:
     """Report whether a Dataset has exactly this class, and PyTorch's own method."""
     if type(dataset) is not kind or method in vars(dataset):
         return False
-    return getattr(getattr(kind, method), "__globals__", {}).get("__name__") == kind.__module__
+    return originals.is_original(getattr(kind, method), kind.__module__, kind.__name__, method)
 
 
 def _is_plain(tensor: Any) -> bool:

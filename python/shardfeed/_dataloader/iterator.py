@@ -71,7 +71,7 @@ class Iterator(_BaseDataLoaderIter):
                 if not self._persistent_workers:
                     self._shutdown_workers()
                 if self._shows_stats:
-                    self._show("a pass", position.times.stats_of_user_code())
+                    self._show("all passes so far", position.times.stats_of_user_code())
                 raise StopIteration
             position.count(self, record, before)
             position.times.batches += 1
@@ -96,10 +96,15 @@ class Iterator(_BaseDataLoaderIter):
         if self._fetcher is not None:
             self._fetcher.close()
 
+    def _dataset_name(self) -> str:
+        name = type(self._dataset).__name__
+        root = getattr(self._dataset, "root", None)
+        return f"{name}({os.fspath(root)!r})" if isinstance(root, (str, os.PathLike)) else name
+
     def _show(self, after: str, stats: object) -> None:
         """Print statistics, for a program that can't ask for them."""
         if self._pass.record.rank == 0:
-            print(f"shardfeed: the DataLoader of a {type(self._dataset).__name__}, after {after}:\n{stats}", file=sys.stderr)
+            print(f"shardfeed: the DataLoader of {self._dataset_name()}, after {after}:\n{stats}", file=sys.stderr)
 
     def _take_loaded_state(self) -> None:
         """Use up the loaded state at the first batch. An iterator that was made before the state was loaded begins again."""

@@ -53,9 +53,9 @@ class SampleReader:
         self._seeds_samples = by_row and _has_image_folder(work.dataset)
         self._by_row = self._seeds_samples or (by_row and seat.workers > 0)
         self._stages = self._by_row and seat.workers > 0 and is_default
-        self._gathers = is_default and work.native is not None and work.native.enabled
         self._may_draw = not (work.collate_fn is default_collate and _is_tensor_dataset(work.dataset))
         self._stacks = is_default and _has_only_stock_collators()
+        self._gathers = self._stacks and work.native is not None and work.native.enabled
         self._photos = PhotoReader(work.dataset, work.native, seat) if work.native and _has_image_folder(work.dataset) else None
         self._gathered: Report | None = None  # of the last batch
 
@@ -110,7 +110,7 @@ class SampleReader:
         photos = None
         if self._photos is not None and self._seeds_samples:
             photos = self._photos.read(rows, lambda place: torch_seed(_text_of_sample(task, place, rows[place]), _TORCH_MASK))
-            if self._stacks and photos.made.stacked is not None:
+            if self._stacks and photos.made.is_stacked:
                 return self._complete(task, rows, photos)
         stacker, samples, staging = self._seat.stacker, [], self._stages
         for place, row in enumerate(rows):

@@ -26,6 +26,7 @@ class Undecoded(NamedTuple):
 
     file: memoryview
     rgb: bool  # whether it is converted to RGB, or keeps its own mode
+    has_info: bool  # whether the decoded image would have the file's metadata, which it has if Pillow decodes it
 
 
 def decode(payload: bytearray) -> Sequence[dict[str, Any]]:

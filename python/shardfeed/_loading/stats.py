@@ -68,6 +68,9 @@ class Times:
         elif native is not None and native["reason"]:
             bottleneck = "user code"
             advice = f", mostly for user code: raise num_workers if cores are idle, or let more of it run natively ({native['reason']})"
+        elif native is not None and native["refused"]:
+            bottleneck = "user code"
+            advice = ", mostly for files that Go leaves to Python: raise num_workers if cores are idle, or store them as plain JPEG or PNG"
         else:
             bottleneck = "user code"
             advice = ", mostly for user code: raise num_workers if cores are idle, or store the result of the steps that aren't random"

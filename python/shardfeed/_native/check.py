@@ -14,7 +14,7 @@ from typing import Any
 import numpy
 
 from .engine import Engine, Order, Outcome
-from .plan import Plan, advance
+from .plan import Plan, advance, all_of
 from .report import Verdict
 
 _SEEDS = (11, 2**32 + 12, 2**63 - 13, 14, 15, 16)
@@ -24,7 +24,8 @@ _LIMIT = 0.5  # of the mean difference, in 255ths of the range of the pixels
 
 def compare(plan: Plan, engine: Engine) -> Verdict:
     """Compare Go's results with those of the transforms. The generators stay as they were."""
-    files = _files(max([_SIDE, *_crop_sizes(plan.ops)]))
+    crops = [max(op["Height"], op["Width"]) + 8 for op in all_of(plan.ops) if op["Op"] == "RandomCrop"]  # which must fit
+    files = _files(max([_SIDE, *crops]))
     orders = [Order(plan.recipe, plan.shape.Form, files[k % len(files)], seed, k) for k, seed in enumerate(_SEEDS)]
     outcomes = engine.run(orders)
     made = [(order, outcome) for order, outcome in zip(orders, outcomes) if not outcome.error]
@@ -39,12 +40,6 @@ def compare(plan: Plan, engine: Engine) -> Verdict:
         numpy.random.set_state(saved[1])
         generator.set_state(saved[2])
     return Verdict(next((each.difference for each in verdicts if each.difference), ""), all(each.interleaves for each in verdicts))
-
-
-def _crop_sizes(ops: list[dict[str, Any]]) -> list[int]:
-    """Return the sides that a picture needs for the RandomCrops among some operations."""
-    sizes = [max(op["Height"], op["Width"]) + 8 for op in ops if op["Op"] == "RandomCrop"]
-    return sizes + [size for op in ops for size in _crop_sizes(op.get("Then") or [])]
 
 
 def _files(side: int) -> list[bytes]:
@@ -102,7 +97,7 @@ def _kind(value: Any) -> str:
 def _level(plan: Plan) -> Any:
     """Return what one of 255 levels of a pixel becomes in each channel of the result."""
     level: Any = 1 / 255 if plan.shape.Form == "floats" else 1.0
-    for op in plan.ops:
+    for op in all_of(plan.ops):
         if op["Op"] == "Normalize":
             level = level / abs(numpy.array(op["Std"], "float32").reshape(-1, 1, 1))
     return level

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Sequence
+from functools import cached_property
 from typing import Any, NamedTuple
 
 from .engine import File, Order, Outcome, Rows
@@ -24,19 +25,27 @@ class Made:
     """The results of some jobs. For a job that is None, or that Go refuses, the caller makes the sample in Python.
 
     Go makes group of them at a time, when the first is asked for. So ask in rising order.
+
+    With in_loop, results are copied out of the rows. As in PyTorch, a batch without workers must not be shared with forks.
     """
 
-    def __init__(self, jobs: Sequence[Job | None], rows: Rows | None, group: int, run: Callable[..., list[Outcome]]) -> None:
+    def __init__(self, jobs: Sequence[Job | None], rows: Rows | None, group: int, run: Callable[..., list[Outcome]], in_loop: bool) -> None:
         self._jobs, self._rows, self._group, self._run = jobs, rows, group, run
+        self._in_loop = in_loop
         self._outcomes: dict[int, Outcome] = {}  # of the last group, without errors
         self._end = 0  # of that group
         self._make_group()
-        # If all samples are tensors that need no more transforms, this is their stack. Its other rows have any values.
-        self.stacked: Any = None
+        self.is_stacked = False  # whether all samples are tensors in the rows, and need no more transforms
         if rows is not None and rows.shape.Form != "picture" and self._outcomes:
             is_whole = not any(job.plan.rest for job in jobs if job is not None)
-            if is_whole and all(outcome.array is None for outcome in self._outcomes.values()):
-                self.stacked = sys.modules["torch"].from_numpy(rows.array)
+            self.is_stacked = is_whole and all(outcome.array is None for outcome in self._outcomes.values())
+
+    @cached_property
+    def stacked(self) -> Any:
+        """The tensor of all samples, if is_stacked. Its rows that Go hasn't made have any values."""
+        assert self._rows is not None
+        tensor = sys.modules["torch"].from_numpy(self._rows.array)
+        return tensor.clone() if self._in_loop else tensor
 
     def has(self, k: int) -> bool:
         """Report whether Go has made sample k."""
@@ -57,7 +66,9 @@ class Made:
         job, outcome = self._jobs[k], self._outcomes[k]
         assert job is not None
         self.skip(k)
-        array = self._rows.array[k] if outcome.array is None and self._rows is not None else outcome.array
+        array = outcome.array
+        if array is None and self._rows is not None:
+            array = self._rows.array[k].copy() if self._in_loop else self._rows.array[k]
         value = job.plan.value(array, job.file)
         for transform in job.plan.rest:
             value = transform(value)
@@ -71,7 +82,7 @@ class Made:
             return False
         if (value.dtype, value.shape, value.layout, value.device) != (row.dtype, row.shape, row.layout, row.device) or value.requires_grad:
             return False
-        row.numpy()[...] = value.numpy(force=True)
+        row.copy_(value)
         return True
 
     def _make_group(self) -> None:

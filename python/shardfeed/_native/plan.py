@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 from typing import Any
 
 import numpy
@@ -10,7 +11,7 @@ import numpy
 from .engine import File, Shape
 from .transforms import Steps
 
-_FIXED = frozenset({"CenterCrop", "Grayscale", "Identity", "Normalize", "Resize", "ToBytes", "ToFloats"})  # they draw nothing
+_FIXED = frozenset({"CenterCrop", "Compose", "Grayscale", "Identity", "Normalize", "Resize", "ToBytes", "ToFloats"})  # they draw nothing
 
 
 class Plan:
@@ -22,7 +23,7 @@ class Plan:
         self.recipe = {"Ops": self.ops, "Strict": True, **options}
         self.native = steps.transforms[:count]  # the transforms that Go replaces
         self.rest = steps.transforms[count:]
-        self.is_random = any(op["Op"] not in _FIXED for op in self.ops)
+        self.is_random = any(op["Op"] not in _FIXED for op in all_of(self.ops))
         self.interleaves = False  # whether Python's tensors keep the channels of a pixel together, as Pillow does
         self._steps = steps
 
@@ -34,8 +35,14 @@ class Plan:
         """Return what the native transforms return in Python, from Go's array."""
         if self.interleaves:
             array = numpy.stack(list(array), axis=-1).transpose(2, 0, 1)
-        # The info of a picture that is upright must not have the file's orientation.
-        return self._steps.value(len(self.native), array, None if self.recipe["Upright"] else file)
+        return self._steps.value(len(self.native), array, file)
+
+
+def all_of(ops: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+    """Yield some operations, and those within them."""
+    for op in ops:
+        yield op
+        yield from all_of(op.get("Then", []))
 
 
 def advance(words: int) -> None:

@@ -19,7 +19,7 @@ from .transforms import Steps, name_of, translate
 
 _DIFFERS = (
     "these transforms run in Python, which is slower, because Go's results differ from theirs: %s. Your batches are right. "
-    "Please report this with your versions of torchvision and Pillow. SHARDFEED_NATIVE=0 turns the comparison off"
+    "Please report this with your versions of torchvision and Pillow. SHARDFEED_NATIVE=0 chooses Python without this warning"
 )
 _ENDS = (
     "the shardfeed process that runs the transforms has ended twice in a row, so Python runs them in its place, which is slower. "
@@ -28,7 +28,7 @@ _ENDS = (
 
 
 class Runner:
-    """Belongs to a worker, or to the loop without workers. readers is the number of those in this rank.
+    """Belongs to a worker, or to the loop without workers. readers is the number of workers in this rank.
 
     new_memory returns the memory for the results. The Go process starts when a plan needs it.
     """
@@ -38,6 +38,7 @@ class Runner:
         self._engine = Engine(new_memory, share)
         self._settings = settings
         self._readers = max(1, readers)
+        self._in_loop = readers == 0
         self._verdicts = dict(settings.verdicts)
         self._supported: dict[str, tuple[int, str, Shape]] = {}  # by the JSON of the operations
         self._obstacle: str | None = None  # why nothing runs natively in this pass. None if that isn't known yet.
@@ -58,7 +59,7 @@ class Runner:
         plan, reason = None, self._obstacle
         if not reason:
             try:
-                plan, reason = self._divide(translate(transform, has_info=not upright), {"Upright": upright, "OnlyRGB": only_rgb})
+                plan, reason = self._divide(translate(transform, keeps_info=not upright), {"Upright": upright, "OnlyRGB": only_rgb})
             except (Unavailable, Ended) as error:
                 reason = self._obstacle = self._explain(error)
         self.note(reason)
@@ -73,10 +74,10 @@ class Runner:
         has_rest = any(plan.rest for plan in plans)
         shape = self._expected_shape(plans, has_rest)
         if shape is not None:
-            return Made(jobs, self._engine.rows(len(jobs), shape), len(jobs), self._run)
+            return Made(jobs, self._engine.rows(len(jobs), shape), len(jobs), self._run, self._in_loop)
         # Photos may be far larger than what the rest makes of them, so only a few are in memory at once.
         group = max(4, (os.cpu_count() or 1) // (self._readers * self._settings.local_ranks)) if has_rest else len(jobs)
-        return Made(jobs, None, group, self._run)
+        return Made(jobs, None, group, self._run, self._in_loop)
 
     def note(self, reason: str) -> None:
         """Add to the report why something runs in Python."""
@@ -106,8 +107,8 @@ class Runner:
             return None, steps.reason or "there is no transform"
         count, why, shape = self._ask(steps.ops)
         reason = steps.reason if count == len(steps.ops) else _refusal(steps, count, why)
-        if count == 0:
-            return None, reason
+        if all(op["Op"] == "Identity" for op in steps.ops[:count]):
+            return None, reason or "the transform changes nothing"
         limit = sys.modules["PIL.Image"].MAX_IMAGE_PIXELS  # above which Pillow warns
         plan = Plan(steps, count, shape, {**options, "MaxPixels": max(1, int(min(limit, 2**62))) if limit is not None else 0})
         difference, plan.interleaves, is_compared = self._verdict(plan)
@@ -159,6 +160,7 @@ class Runner:
         report.python_samples += len(refused)
         if refused:
             file, why = refused[0]
+            why = why.removeprefix("images: ")
             report.refused = f"{file}: {why}" if isinstance(file, str) else why
         shapes = {Shape.of(order.form, outcome.array) for order, outcome in zip(orders, outcomes) if outcome.array is not None}
         if shapes:

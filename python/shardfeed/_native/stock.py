@@ -33,7 +33,7 @@ _PREFIXES = (
 )
 
 
-class _Verdict(NamedTuple):
+class _Finding(NamedTuple):
     """What was found out about a class. It holds while the class and its bases have the same members."""
 
     views: list[Any]  # of the members, now
@@ -42,26 +42,29 @@ class _Verdict(NamedTuple):
     patch: str
 
 
-_verdicts: dict[type, _Verdict] = {}
+_findings: dict[type, _Finding] = {}
 
 
 def changed() -> str:
     """Name a patch or a setting that Go would bypass, or return "". It takes some milliseconds."""
-    _verdicts.clear()  # they miss a function whose code was replaced in place
-    return next(_changes(), "")
+    _findings.clear()  # they miss a function whose code was replaced in place
+    try:
+        return next(_changes(), "")
+    except (AttributeError, KeyError, TypeError) as error:  # we look at private parts, which other versions may lack
+        return f"this version of torch, torchvision or Pillow can't be checked for patches ({error!r})"
 
 
 def patched(transform: Any) -> str:
     """Name a patch of an instance of a library's class, or of the class, or a hook that sees its calls, or return ""."""
     cls = type(transform)
-    verdict = _verdicts.get(cls)
-    if verdict is None or not _holds(verdict):
-        verdict = _verdicts[cls] = _judge(cls)
-    if verdict.patch:
-        return f"{verdict.patch} is patched"
+    finding = _findings.get(cls)
+    if finding is None or not _holds(finding):
+        finding = _findings[cls] = _examine(cls)
+    if finding.patch:
+        return f"{finding.patch} is patched"
     members = vars(transform)
-    if not verdict.names.isdisjoint(members):
-        return f"its {min(verdict.names.intersection(members))} is patched"
+    if not finding.names.isdisjoint(members):
+        return f"its {min(finding.names.intersection(members))} is patched"
     if "_forward_hooks" not in members:
         return ""
     if members["_forward_hooks"] or members["_forward_pre_hooks"]:
@@ -72,18 +75,18 @@ def patched(transform: Any) -> str:
     return ""
 
 
-def _holds(verdict: _Verdict) -> bool:
+def _holds(finding: _Finding) -> bool:
     try:
-        return all(map(operator.eq, verdict.views, verdict.copies))
+        return all(map(operator.eq, finding.views, finding.copies))
     except (RuntimeError, ValueError):  # a member has become an array
         return False
 
 
-def _judge(cls: type) -> _Verdict:
+def _examine(cls: type) -> _Finding:
     classes = [each for each in cls.__mro__ if each.__module__ not in ("builtins", "typing")]
     patches = [f"{each.__name__}.{name}" for each in classes for name in _patches_of(each)]
     views = [vars(each) for each in classes]
-    return _Verdict(views, [dict(view) for view in views], frozenset(dir(cls)) - _HARMLESS, patches[0] if patches else "")
+    return _Finding(views, [dict(view) for view in views], frozenset(dir(cls)) - _HARMLESS, patches[0] if patches else "")
 
 
 def _patches_of(cls: type) -> list[str]:
@@ -126,6 +129,8 @@ def _changes_of_torch(torch: Any) -> Iterator[str]:
             yield f"torch.Tensor.{name} is patched"
     if torch.get_default_dtype() != torch.float32:
         yield f"the default dtype is {torch.get_default_dtype()}"
+    if _has_cpu_autocast(torch):  # which narrows the sums of a blur
+        yield "autocast is on"
     for mode in torch.overrides._get_current_function_mode_stack():
         if type(mode).__module__ != "torch.utils._device":
             yield f"the mode {type(mode).__name__} is active"
@@ -133,6 +138,13 @@ def _changes_of_torch(torch: Any) -> Iterator[str]:
             yield f"the default device is {mode.device}"
     if torch._C._len_torch_dispatch_stack():
         yield "a dispatch mode is active"
+
+
+def _has_cpu_autocast(torch: Any) -> bool:
+    try:
+        return bool(torch.is_autocast_enabled("cpu"))
+    except TypeError:  # before PyTorch 2.4
+        return bool(torch.is_autocast_cpu_enabled())
 
 
 def _changes_of_plugins(image: Any) -> Iterator[str]:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import sys
 from typing import Any
 
-from . import metadata, operations, originals, stock
+from . import metadata, operations, originals, stock, wrappers
 from .arguments import Refusal, number
-from .operations import DROPPED, KEPT, PICTURE, UNKNOWN, Op, State, Step
+from .operations import KEPT, PICTURE, UNKNOWN, Op, State, Step
 
 _V1, _V2, _TORCH = "v1", "v2", "torch"
 _TO_TENSORS = ("PILToTensor", "ToImage", "ToTensor")
@@ -54,11 +54,11 @@ class Steps:
         return self._shows_info[n]
 
 
-def translate(transform: Any, has_info: bool = True) -> Steps:
-    """Return the steps of a transform as it is now. None has no steps. Without has_info, the input's info is empty."""
+def translate(transform: Any, keeps_info: bool = True) -> Steps:
+    """Return the steps of a transform as it is now. None has no steps. Without keeps_info, the input may lack its file's info."""
     transforms = [] if transform is None else _flatten([transform])
     ops: list[Op] = []
-    states = [State(info=KEPT if has_info else DROPPED)]
+    states = [State(info=KEPT if keeps_info else UNKNOWN)]
     reason = ""
     for each in transforms:
         try:
@@ -109,6 +109,8 @@ def _flatten(transforms: list[Any]) -> list[Any]:
             members = _members(each.transforms)
         elif _is_stock(each, "Sequential"):
             members = list(each)
+        elif not _library(type(each)) and (inner := wrappers.inner_of(each)) is not None:
+            members = [inner]
         flat += _flatten(members) if members else [each]
     return flat
 
@@ -123,7 +125,7 @@ def _step(transform: Any, state: State) -> Step:
         raise Refusal(patch)
     if name == "Identity" or (name == "Compose" and library == _V1 and type(transform.transforms) is list):  # which is empty
         return {"Op": "Identity"}, state
-    translator = _random_apply if name == "RandomApply" else operations.TRANSLATORS.get(name)
+    translator = _OF_SEVERAL.get(name) or operations.TRANSLATORS.get(name)
     if translator is None or library == _TORCH:
         raise Refusal("it has no native version")
     if library == _V1 and state.wrapped and name != "Normalize":
@@ -142,18 +144,41 @@ def _random_apply(transform: Any, v2: bool, state: State) -> Step:
     members = _members(transform.transforms)
     if not members:
         raise Refusal("it has no list of transforms")
-    ops, after = [], state
-    for each in _flatten(members):
-        try:
-            op, after = _step(each, after)
-        except Refusal as refusal:
-            raise Refusal(f"{name_of(each)}: {refusal}") from None
-        ops.append(op)
+    ops, after = _steps(_flatten(members), state)
     if (after.form, after.channels, after.wrapped) != (state.form, state.channels, state.wrapped):
         raise Refusal("the type of its result depends on the draws")
     least = (min(state.least[0], after.least[0]), min(state.least[1], after.least[1]))
     state = state.with_info(KEPT if after.info == state.info else UNKNOWN)._replace(least=least)
     return {"Op": "RandomApply", "P": number("p", transform.p), "Then": ops, "V2": v2}, state
+
+
+def _preset(preset: Any, v2: bool, state: State) -> Step:
+    """Translate what weights.transforms() returns for torchvision's classifiers."""
+    v1 = sys.modules["torchvision.transforms"]
+    parts = [
+        v1.Resize(preset.resize_size, preset.interpolation, antialias=preset.antialias),
+        v1.CenterCrop(preset.crop_size),
+        v1.PILToTensor(),
+        v1.ConvertImageDtype(sys.modules["torch"].float32),
+        v1.Normalize(preset.mean, preset.std),
+    ]
+    ops, state = _steps(parts, state)
+    return {"Op": "Compose", "Then": ops}, state
+
+
+_OF_SEVERAL = {"RandomApply": _random_apply, "ImageClassification": _preset}
+
+
+def _steps(transforms: list[Any], state: State) -> tuple[list[Op], State]:
+    """Translate the parts of a transform, or raise the Refusal of one."""
+    ops = []
+    for each in transforms:
+        try:
+            op, state = _step(each, state)
+        except Refusal as refusal:
+            raise Refusal(f"{name_of(each)}: {refusal}") from None
+        ops.append(op)
+    return ops, state
 
 
 def _may_read_info(transforms: list[Any]) -> bool:

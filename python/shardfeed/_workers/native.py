@@ -61,10 +61,13 @@ class NativeColumns:
         own_mode = None
         if any(image and not image.rgb for image in images):
             own_mode = self._runner.plan(self._transforms[name], upright=True, only_rgb=True)
-        jobs = []
+        jobs: list[Job | None] = []
         for image, seed in zip(images, seeds):
             plan = self._plans[name] if image and image.rgb else own_mode
-            jobs.append(Job(plan, image.file, seed) if image and plan else None)
+            if image is None or plan is None or (image.has_info and not plan.admits(image.file)):
+                jobs.append(None)
+            else:
+                jobs.append(Job(plan, image.file, seed))
         return jobs
 
     def transformed(self, row: Row, k: int, read_again: Callable[[], Row]) -> Row:
@@ -78,7 +81,7 @@ class NativeColumns:
             elif not self._is_made(name, k, seeded):
                 decoded = decoded or read_again()
                 result[name] = function(decoded[name])
-            elif self._source.collator is None and self._made[name].stacked is not None:
+            elif self._source.collator is None and self._made[name].is_stacked:
                 self._made[name].skip(k)
                 result[name] = _IN_BATCH
             else:
@@ -98,13 +101,13 @@ class NativeColumns:
 
     def has_stack(self) -> bool:
         """Report whether Go has written a column into the memory of the batch."""
-        return any(made.stacked is not None for made in self._made.values())
+        return any(made.is_stacked for made in self._made.values())
 
     def join(self, rows: Sequence[dict[str, Any]]) -> Any:
         """Return the batch of the transformed rows, if the user has no collator."""
         stacks = {}  # by the id of their first row
         for name, made in self._made.items():
-            if made.stacked is not None and self._complete(name, rows):
+            if made.is_stacked and self._complete(name, rows):
                 stacks[id(rows[0][name])] = made.stacked
 
         def stack(values: Sequence[Any]) -> Any:

@@ -23,7 +23,7 @@ class Seat(NamedTuple):
     stacker: Stacker  # which writes into the memory that the loop gets
     current: Any  # current[0] is the row that is being read, or NO_ROW. current[1] tells the worker to exit.
     calls: Calls | None  # to the Go process
-    memory: Callable[[], Outbox] = OwnMemory  # returns memory that a Go process can fill, and that the loop gets without a copy
+    memory: Callable[[], Outbox] = OwnMemory  # returns memory that a Go process can fill. The loop gets a worker's without a copy.
 
     @staticmethod
     def alone(calls: Calls | None = None, number: int = 0, workers: int = 0) -> Seat:

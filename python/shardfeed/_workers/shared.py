@@ -152,7 +152,7 @@ class Outbox(_Files):
 
 
 class OwnMemory(Outbox):
-    """Memory for a process that uses its batches itself, and has a Go process fill them. The batches may outlive it."""
+    """Memory that a Go process fills for a reader that is no worker."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -14,7 +14,7 @@ var types = byName(
 	RandAugment{}, TrivialAugmentWide{},
 	ColorJitter{}, Grayscale{}, RandomGrayscale{}, GaussianBlur{}, RandomSolarize{},
 	ToBytes{}, ToFloats{}, Normalize{}, RandomErasing{},
-	RandomApply{}, Identity{},
+	RandomApply{}, Compose{}, Identity{},
 )
 
 func byName(ops ...Op) map[string]reflect.Type {
@@ -44,7 +44,7 @@ func (l List) MarshalJSON() ([]byte, error) {
 	return json.Marshal(objects)
 }
 
-// maxNesting limits the depth of JSON. Each RandomApply adds two levels, and parses them again.
+// maxNesting limits the depth of JSON. Each RandomApply or Compose adds two levels, and parses them again.
 const maxNesting = 64
 
 // UnmarshalJSON reads what MarshalJSON writes. Unknown operations and fields are errors.

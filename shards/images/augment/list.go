@@ -150,15 +150,21 @@ func nameOf(op Op) (string, error) {
 	return t.Name(), nil
 }
 
-// All returns the operations in order, including those inside a RandomApply.
+// All returns the operations in order, including those inside a RandomApply or Compose.
 func (l List) All() iter.Seq[Op] {
 	return func(yield func(Op) bool) { l.walk(yield) }
 }
 
 func (l List) walk(yield func(Op) bool) bool {
 	for _, op := range l {
-		nested, _ := op.(RandomApply)
-		if !yield(op) || !nested.Then.walk(yield) {
+		var nested List
+		switch op := op.(type) {
+		case RandomApply:
+			nested = op.Then
+		case Compose:
+			nested = op.Then
+		}
+		if !yield(op) || !nested.walk(yield) {
 			return false
 		}
 	}
@@ -220,6 +226,18 @@ func (o RandomApply) apply(c *canvas.Canvas) error {
 	}
 	return o.Then.Apply(c)
 }
+
+// Compose runs a list as one operation.
+type Compose struct {
+	Then List
+}
+
+func (o Compose) check(s *state) (err error) {
+	*s, _, err = o.Then.check(*s)
+	return err
+}
+
+func (o Compose) apply(c *canvas.Canvas) error { return o.Then.Apply(c) }
 
 // Identity changes nothing. It stands for transforms such as v2.ToPureTensor.
 type Identity struct{}

@@ -1,9 +1,7 @@
 package rows
 
 import (
-	"bytes"
 	"fmt"
-	"regexp"
 	"time"
 
 	"github.com/shardfeed/shardfeed/shards/images"
@@ -22,9 +20,10 @@ func (e *encoder) undecoded(file []byte, column string, rgb bool) error {
 	asStored := d.Height == 0 && d.Flip == nil
 	byPillow := !rgb || d.Height == 0 && size.X*size.Y > maxPixels
 	switch {
-	case asStored && suitsRecipe(file, rgb) && !(byPillow && mayTurnInPillow(file)):
+	case asStored && suitsRecipe(file, rgb):
 		copy(e.attach("undecoded", len(file)), file)
 		e.bool(rgb)
+		e.bool(byPillow)
 		e.endObject()
 		return nil
 	case asStored || byPillow:
@@ -40,6 +39,7 @@ func (e *encoder) undecoded(file []byte, column string, rgb bool) error {
 	header := fmt.Sprintf("P6\n%d %d\n255\n", d.Width, d.Height)
 	ppm := e.attach("undecoded", len(header)+3*d.Width*d.Height)
 	e.bool(true)
+	e.bool(false)
 	e.endObject()
 	return d.Decode(ppm[copy(ppm, header):], file, e.ImageEpoch(e.step), e.sample())
 }
@@ -52,19 +52,4 @@ func suitsRecipe(file []byte, rgb bool) bool {
 		return true
 	}
 	return has8Bits(file) && (rgb || len(file) > colorType && file[colorType] == trueColor)
-}
-
-var xmpTurn = regexp.MustCompile(`tiff:Orientation(="|>)[2-8]`)
-
-// mayTurnInPillow reports whether a file may have an orientation outside its EXIF block: in XMP,
-// or in a text chunk of a PNG file. Only Pillow reads these.
-func mayTurnInPillow(file []byte) bool {
-	if isPNG(file) {
-		for _, keyword := range []string{"XML:com.adobe.xmp", "Raw profile type exif", "Xtexif\x00"} {
-			if bytes.Contains(file, []byte(keyword)) {
-				return true
-			}
-		}
-	}
-	return xmpTurn.Match(file)
 }

@@ -1,0 +1,56 @@
+package images
+
+import (
+	"encoding/binary"
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/images/augment"
+)
+
+func TestStrictOrientation(t *testing.T) {
+	const firstEntry, secondEntry = 22, 34 // in the result of exif
+	photo := read(t, "good/q50.420.jpeg")
+	turned := exif(photo, binary.BigEndian, 6)
+	with := func(at int, values ...byte) []byte {
+		file := slices.Clone(turned)
+		copy(file[at:], values)
+		return file
+	}
+	xmp := func(file []byte) []byte { return slices.Concat(file, []byte(`tiff:Orientation="8"`)) }
+	for name, test := range map[string]struct {
+		file  []byte
+		plain bool
+	}{
+		"no EXIF":             {photo, true},
+		"big-endian":          {turned, true},
+		"little-endian":       {exif(photo, binary.LittleEndian, 3), true},
+		"EXIF before XMP":     {xmp(turned), true},
+		"only XMP":            {xmp(photo), false},
+		"32 bits":             {with(secondEntry+2, 0, 4), false},
+		"two values":          {with(secondEntry+4, 0, 0, 0, 2), false},
+		"two orientations":    {with(firstEntry, 1, 0x12), false},
+		"a value outside":     {with(firstEntry+4, 0, 0, 1, 0), false},
+		"a cut directory":     {with(firstEntry-2, 0, 3), false},
+		"a header of no TIFF": {with(12, 'X', 'X'), false},
+	} {
+		s, err := open(test.file)
+		if err != nil || s.turnsAsPillow() != test.plain {
+			t.Errorf("%s: want plain %v; the error is %v", name, test.plain, err)
+		}
+		_, err = Recipe{Upright: true, Strict: true}.Run(test.file, 0, func(s augment.Shape) []byte { return make([]byte, s.Len()) })
+		if !test.plain && !errors.Is(err, ErrNotAsPillow) {
+			t.Errorf("%s: the recipe's error is %v", name, err)
+		}
+	}
+}
+
+func FuzzPlainOrientation(f *testing.F) {
+	f.Add(jpegEXIF(exif([]byte("\xff\xd8\xff\xda"), binary.BigEndian, 6)))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		if has, plain := plainOrientation(data); plain && !has && orientationIn(data) != 1 {
+			t.Errorf("found no orientation, and it is %d", orientationIn(data))
+		}
+	})
+}
