@@ -99,6 +99,7 @@ func TestAugmentRefuses(t *testing.T) {
 		{`column "small" wouldn't follow`, options{Augment: warps, Columns: byColumn{"small": {}}}, ramps(t, "small", 2, 2, 2)},
 		{`"mask" looks like masks`, options{Augment: colors}, mask},
 		{"Images.Augment would change a mask", options{Columns: byColumn{"mask": {Mode: "labels", Augment: colors}}}, mask},
+		{"the size of images: end it", options{Height: 4, Width: 4, Augment: augment.List{augment.CenterCrop{Height: 2, Width: 2}}}, ids(2)},
 		{"leaves it undecoded", options{Augment: colors, Encoded: true}, ids(2)},
 		{"has no effect", options{Augment: colors, Columns: byColumn{"photo": training}}, ids(2)},
 		{"Images.Augment: RandAugment: its Bins is 1", options{Augment: augment.List{augment.RandAugment{Bins: new(1)}}}, ids(2)},

@@ -230,7 +230,7 @@ func (im Images) decoder(seed uint64) (images.Decoder, error) {
 	}
 	// The decoder checks the fields that it shares with Images.
 	if _, err := decodedFields(d, batch.Field{Name: "image", Type: batch.Uint8, Shape: []int{-1}}); err != nil {
-		return d, errors.New(strings.NewReplacer("images: ", "", "Decoder.", "Images.").Replace(err.Error()))
+		return d, errors.New(strings.ReplaceAll(strings.TrimPrefix(err.Error(), "images: "), "Decoder.", "Images."))
 	}
 	return d, nil
 }

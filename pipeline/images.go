@@ -72,7 +72,11 @@ func (p *Pipeline) addImages(last *allocator) error {
 		last = &allocator{p.cfg.Alloc}
 		d.Alloc = last
 		d.Warn = func(loss string) {
-			warn(fmt.Sprintf("column %q: %s: to keep the values, set Images.Type to uint16 or float32 in Config.Images", d.Column, loss))
+			advice := "set Images.Type to uint16 or float32 in Config.Images"
+			if augments(d) {
+				advice += ", and leave out Images.Augment"
+			}
+			warn(fmt.Sprintf("column %q: %s: to keep the values, %s", d.Column, loss, advice))
 		}
 		all.columns = append(all.columns, imageColumn{d.Column, d.FramedBatches(p.cfg.Workers)})
 	}

@@ -56,7 +56,7 @@ func (d Decoder) validateAugmentedShape() error {
 	before, conversion, after := d.augmentStages()
 	all := slices.Concat(plain, before, conversion, after)
 	if n, err := all.Supported(); n >= len(plain)+len(before) && err != nil {
-		return fmt.Errorf("images: Decoder.Augment, in which RandomErasing comes last: %w", err)
+		return fmt.Errorf("images: Decoder.Augment converts the image to a tensor before RandomErasing, so put RandomErasing last: %w", err)
 	} else if err != nil {
 		return fmt.Errorf("images: Decoder.Augment: %w", err)
 	}
@@ -100,7 +100,7 @@ func (d Decoder) augmentSeed(epoch, sample int) uint64 {
 // decodeAugmented decodes a part of a file to bytes, runs Augment, and stores the result in dst.
 func (d Decoder) decodeAugmented(dst []byte, s source, part image.Rectangle, to target, seed uint64) error {
 	if isFloat(to.typ) && isGray16(s) {
-		return errors.New("images: the image is gray with 16 bits, and Decoder.Augment works on 8: convert the image, or leave out Decoder.Augment")
+		return errors.New("images: the image is gray with 16 bits, and Augment works on 8: convert the image, or leave out Augment")
 	}
 	w := recipeRuns.Get().(*recipeRun)
 	defer w.release()

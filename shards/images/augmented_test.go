@@ -105,7 +105,7 @@ func TestAugmentRefuses(t *testing.T) {
 		"has RandAugment, and the other":   func(d *Decoder) { d.Frame = image.Pt(58, 22) },
 		"has augment.ToFloats":             with(augment.ToFloats{}),
 		"uint8 can't hold":                 with(augment.RandomErasing{Noise: true}),
-		"RandomErasing comes last":         with(augment.RandomErasing{}, augment.RandAugment{}),
+		"put RandomErasing last":           with(augment.RandomErasing{}, augment.RandAugment{}),
 		"RandAugment: its Magnitude is 31": with(augment.RandAugment{Magnitude: new(31)}),
 		"set Grayscale.Channels":           with(augment.Grayscale{}),
 		"changes the size":                 with(augment.CenterCrop{Height: 2, Width: 2}),

@@ -122,7 +122,7 @@ func (o Resize) size(from image.Point) image.Point {
 // Bilinear, their values differ by at most 1.
 func checkResizing(s *state, i Interpolation, v2 bool) error {
 	if s.Form == Bytes && i == Bicubic && !v2 {
-		return errors.New("v1's bicubic interpolation runs only on a picture: put it before the conversion to a tensor, or use v2")
+		return errors.New("Go runs v1's bicubic interpolation only on a picture, such as a Pillow image: put it before the conversion to a tensor, or use v2")
 	}
 	return cmp.Or(s.needBytes(), i.check())
 }
