@@ -15,7 +15,7 @@ func TestSupported(t *testing.T) {
 		"<nil> is no operation":            {nil},
 		"only on a picture":                {ToBytes{}, ColorJitter{}},
 		"Resize: it doesn't run on floats": {ToFloats{}, Resize{Shorter: 4}},
-		"v1's bicubic":                     {ToBytes{}, Resize{Shorter: 4, Interpolation: Bicubic}},
+		"v1's interpolation":               {ToBytes{}, Resize{Shorter: 4}},
 		"CenterCrop: it doesn't run on":    {crop, ToFloats{}, CenterCrop{Height: 5, Width: 4}},
 		"RandomCrop: it doesn't run on":    {ToFloats{}, RandomCrop{Height: 4, Width: 4, PadIfNeeded: true}},
 		"after RandomErasing":              {ToFloats{}, RandomApply{Then: List{RandomErasing{}}}, RandomHorizontalFlip{}},

@@ -118,11 +118,11 @@ func (o Resize) size(from image.Point) image.Point {
 
 // checkResizing returns an error if an image can't be resized as torchvision does.
 //
-// v1 resizes a tensor of bytes in floating point, and v2 in integers, as this package does. With
-// Bilinear, their values differ by at most 1.
+// v1 resizes a tensor of bytes in floating point, and v2 in integers, as this package does. Their
+// values differ by little, but later operations such as solarizing can make that much.
 func checkResizing(s *state, i Interpolation, v2 bool) error {
-	if s.Form == Bytes && i == Bicubic && !v2 {
-		return errors.New("Go runs v1's bicubic interpolation only on a picture, such as a Pillow image: put it before the conversion to a tensor, or use v2")
+	if s.Form == Bytes && i != Nearest && !v2 {
+		return errors.New("Go runs v1's interpolation only on a picture, such as a Pillow image: put it before the conversion to a tensor, or use v2")
 	}
 	return cmp.Or(s.needBytes(), i.check())
 }
