@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from array import array
+import struct
 from collections.abc import Mapping
 from contextlib import suppress
 from itertools import islice
@@ -63,12 +63,17 @@ def extend(checksum: int, number: int) -> int:
     return crc32(number.to_bytes(4, "little"), checksum)
 
 
+def as_int64(items: Any) -> bytes | None:
+    """Return the bytes of some integers, or None if one is no integer or too large. This is faster than numpy or array."""
+    try:
+        return struct.pack(f"{len(items)}q", *items)
+    except (struct.error, TypeError):
+        return None
+
+
 def _of_list(items: Any, depth: int) -> int:
-    if items and isinstance(items[0], (int, numpy.integer)):
-        try:
-            return crc32(array("q", items))
-        except (TypeError, OverflowError):
-            pass
+    if items and isinstance(items[0], (int, numpy.integer)) and (packed := as_int64(items)) is not None:
+        return crc32(packed)
     checksum = len(items)
     for item in items[:: len(items) // _MOST_ITEMS + 1] if depth else ():
         checksum = extend(checksum, fingerprint(item, depth - 1))

@@ -12,6 +12,7 @@ from .._batches.dense import is_dense
 from .._native import originals
 from .._workers.seat import Seat
 from .._workers.shared import LARGE
+from .fingerprint import as_int64
 
 _INTEGERS = frozenset({int, numpy.int32, numpy.int64})
 _OF_NUMPY = frozenset({torch.uint8, torch.int16, torch.int32, torch.int64, torch.float16, torch.float32, torch.float64})
@@ -28,11 +29,9 @@ def gather(dataset: Any, indices: Any, seat: Seat) -> list[torch.Tensor] | None:
         dataset = dataset.dataset
     if rows is None or not _is_stock(dataset, TensorDataset, "__getitem__") or hasattr(dataset, "__getitems__"):
         return None
-    if not all(map(_is_plain, dataset.tensors)):
-        return None
     try:
         return [_select(tensor, rows, seat) for tensor in dataset.tensors]
-    except (IndexError, RuntimeError):
+    except (IndexError, RuntimeError, TypeError):
         return None
 
 
@@ -43,25 +42,16 @@ def _is_stock(dataset: Any, kind: type, method: str) -> bool:
     return originals.is_original(getattr(kind, method), kind.__module__, kind.__name__, method)
 
 
-def _is_plain(tensor: Any) -> bool:
-    """Report whether stacking rows of a tensor gives no more than their values, in the usual layout."""
-    if type(tensor) is not torch.Tensor or not is_dense(tensor):
-        return False
-    return tensor.dim() < 4 or tensor.is_contiguous()  # a stack of images may keep their order of channels
-
-
 def _as_rows(indices: Any) -> Any:
     """Return an array of int64, or None unless there are indices and each selects one row."""
+    if type(indices) in (list, tuple, range):
+        packed = as_int64(indices) if indices and _INTEGERS.issuperset(map(type, indices)) else None
+        return None if packed is None else numpy.frombuffer(bytearray(packed), numpy.int64)
     if type(indices) is torch.Tensor and is_dense(indices) and indices.dtype in (torch.int32, torch.int64):
         indices = indices.numpy()
-    if type(indices) is numpy.ndarray:
-        is_integers = indices.ndim == 1 and indices.dtype.type in _INTEGERS
-    else:
-        is_integers = type(indices) in (list, tuple, range) and _INTEGERS.issuperset(map(type, indices))
-    try:
-        return numpy.array(indices, numpy.int64) if is_integers and len(indices) else None
-    except OverflowError:
-        return None
+    if type(indices) is numpy.ndarray and indices.ndim == 1 and len(indices) and indices.dtype.type in _INTEGERS:
+        return indices.astype(numpy.int64)
+    return None
 
 
 def _rows_in(subset: Any, rows: Any) -> Any:
@@ -76,9 +66,16 @@ def _rows_in(subset: Any, rows: Any) -> Any:
     return None
 
 
-def _select(tensor: torch.Tensor, rows: Any, seat: Seat) -> torch.Tensor:
-    if seat.workers and len(tensor) and tensor[0].nbytes * len(rows) >= LARGE:
+def _select(tensor: Any, rows: Any, seat: Seat) -> torch.Tensor:
+    """Return some rows of a tensor. Raise TypeError if stacking them may give more than their values, in the usual layout."""
+    if type(tensor) is not torch.Tensor:
+        raise TypeError("a subclass may index in its own way")
+    if not seat.workers and tensor.dtype in _OF_NUMPY:  # torch would wake its threads, which is slow on busy cores
+        array = tensor.numpy()  # which raises for gradients, sparse tensors and other devices
+        if array.flags.c_contiguous:
+            return torch.from_numpy(array.take(rows, 0))
+    if not is_dense(tensor) or (tensor.dim() >= 4 and not tensor.is_contiguous()):  # a stack of images may keep their order of channels
+        raise TypeError("the tensor isn't plain")
+    if seat.workers and tensor[0].nbytes * len(rows) >= LARGE:
         return torch.index_select(tensor, 0, torch.from_numpy(rows), out=seat.stacker.empty(len(rows), tensor[0]))
-    if tensor.is_contiguous() and tensor.dtype in _OF_NUMPY:  # torch would wake its threads, which is slow on busy cores
-        return torch.from_numpy(tensor.numpy().take(rows, 0))
     return tensor.index_select(0, torch.from_numpy(rows))

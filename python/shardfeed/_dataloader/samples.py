@@ -55,9 +55,8 @@ class SampleReader:
         self._stages = self._by_row and seat.workers > 0 and is_default
         self._may_draw = not (work.collate_fn is default_collate and _is_tensor_dataset(work.dataset))
         self._stacks = is_default and _has_only_stock_collators()
-        self._gathers = self._stacks and work.native is not None and work.native.enabled
+        self._gathers = self._stacks and not self._may_draw and work.native is not None and work.native.enabled
         self._photos = PhotoReader(work.dataset, work.native, seat) if work.native and _has_image_folder(work.dataset) else None
-        self._gathered: Report | None = None  # of the last batch
 
     def close(self) -> None:
         """End the Go process, if there is one."""
@@ -65,6 +64,11 @@ class SampleReader:
             self._photos.close()
 
     def __call__(self, task: Rows) -> Result:
+        if self._gathers:
+            began = perf_counter()
+            batch = gather(self._work.dataset, task.indices, self._seat)
+            if batch is not None:
+                return Result(batch, None, perf_counter() - began, "", None, Report(len(task.indices)))
         if self._seat.workers or not self._may_draw:
             return self._answer(task)
         with keeping_seeds():  # which are the loop's
@@ -90,7 +94,7 @@ class SampleReader:
         return Result(batch, None, perf_counter() - began, "" if generators is None else generators.unseeded, None, self._report())
 
     def _report(self) -> Report | None:
-        return self._gathered if self._photos is None else self._photos.report()
+        return None if self._photos is None else self._photos.report()
 
     def _read(self, task: Rows) -> Any:
         if self._photos is not None:
@@ -98,11 +102,6 @@ class SampleReader:
             if not self._work.batched:
                 photos = self._photos.read([task.indices], lambda _: torch_seed(_text_of_batch(task), _TORCH_MASK))
                 return self._collate(photos.sample(0)) if photos.made.has(0) else self._fetcher.fetch(task.indices)
-        elif self._gathers and not self._may_draw:
-            batch = gather(self._work.dataset, task.indices, self._seat)
-            self._gathered = None if batch is None else Report(samples=len(task.indices))
-            if batch is not None:
-                return batch
         return self._read_by_row(task) if self._by_row else self._fetcher.fetch(task.indices)
 
     def _read_by_row(self, task: Rows) -> Any:
