@@ -509,3 +509,49 @@ def test_a_turned_size_does_not_fit_the_rows_of_the_last_batch(tmp_path):
 def test_a_version_that_cant_be_checked_runs_in_python(root, monkeypatch):
     monkeypatch.delattr(torch._C, "_len_torch_dispatch_stack")
     assert "can't be checked" in same_as_python(ImageFolder(root, training()))["reason"]
+
+
+class Lazy:
+    """Sets itself up at its first call."""
+
+    def __init__(self):
+        self.function = self.first
+
+    def __call__(self, image):
+        return self.function(image)
+
+    def first(self, image):
+        self.function = torch.neg
+        return image
+
+
+def switching():
+    inner = v1.Compose([v1.ToTensor()])
+
+    def pick(image):
+        inner.transforms = [v1.RandomVerticalFlip(float(image.getpixel((0, 0))[0] % 2)), v1.ToTensor()]
+        return image
+
+    return [pick, inner]
+
+
+class Configured:
+    def __getattr__(self, name):
+        raise KeyError(name)
+
+    def __call__(self, image):
+        return -image
+
+
+@pytest.mark.parametrize("rest", [lambda: [v1.ToTensor(), Lazy()], switching, lambda: [v1.ToTensor(), Configured()]], ids=["lazy", "switching", "getattr"])
+def test_the_programs_own_transforms_run_as_they_are(root, rest):
+    loader, oracle = (make(ImageFolder(root, v1.Compose([v1.Resize((8, 8)), *rest()]))) for _ in range(2))
+    assert exact(list(loader)) == in_python(lambda: exact(list(oracle)))
+    assert loader.stats()["native"]["samples"] == ROWS
+
+
+def test_a_function_gets_the_resolution(tmp_path):
+    (tmp_path / "a").mkdir()
+    picture(0, (40, 40)).save(tmp_path / "a" / "0.jpg", dpi=(300, 300))
+    loader = make(ImageFolder(tmp_path, v1.Compose([v1.CenterCrop(32), lambda image: image.info["dpi"][0]])))
+    assert next(iter(loader))[0].tolist() == [300]

@@ -211,7 +211,7 @@ def test_an_unknown_transform_sees_the_info_of_every_file(roots):
 def test_an_unknown_transform_follows_a_policy_natively_unless_the_file_has_metadata(roots):
     dataset = folder_of(roots["ordinary"], [v1.RandomCrop(32, 4), v1.RandAugment(), Witness(), v1.ToTensor()])
     _, stats = compare(dataset, batch_size=2)
-    assert (stats["transforms"], stats["samples"], stats["python_samples"]) == (["RandomCrop", "RandAugment"], 4, 2)
+    assert (stats["transforms"], stats["samples"], stats["python_samples"]) == (["RandomCrop", "RandAugment"], 3, 3)
     assert "metadata" in stats["refused"]
 
 

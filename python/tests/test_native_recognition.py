@@ -210,7 +210,7 @@ def test_files_with_metadata_are_left_to_python_if_its_fate_depends_on_the_draws
     steps = translate(v1.Compose([*start, Witness()]))
     assert len(steps.ops) == 3
     refused = {name for name, path in paths.items() if not steps.admits(3, path)}
-    assert refused == {"rotated.jpg", "cmyk.jpg", "color.png", "keyed.png", "late-text.png", "transparent.png", "animated.webp", "bitmap.bmp"}
+    assert refused == {"rotated.jpg", "tall.jpg", "cmyk.jpg", "color.png", "keyed.png", "late-text.png", "transparent.png", "animated.webp", "bitmap.bmp"}
     assert not steps.admits(3, root / "missing.jpg")
     for certain in (start[:1], [*start, v1.GaussianBlur(3)], [*start, v1.RandomRotation(5), v1.ToTensor()]):
         steps = translate(v1.Compose([*certain, Witness()]))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import sys
 import weakref
@@ -98,7 +99,7 @@ class Iterator(_BaseDataLoaderIter):
 
     def _dataset_name(self) -> str:
         name = type(self._dataset).__name__
-        root = getattr(self._dataset, "root", None)
+        root = inspect.getattr_static(self._dataset, "root", None)
         return f"{name}({os.fspath(root)!r})" if isinstance(root, (str, os.PathLike)) else name
 
     def _show(self, after: str, stats: object) -> None:

@@ -12,7 +12,7 @@ Info = dict[Any, Any]
 
 # These keys of the info only describe how a file is encoded.
 _ENCODING = frozenset((
-    "adobe", "adobe_transform", "aspect", "background", "dpi", "duration", "interlace", "jfif", "jfif_density", "jfif_unit",
+    "adobe", "adobe_transform", "background", "duration", "interlace", "jfif", "jfif_density", "jfif_unit",
     "jfif_version", "loop", "progression", "progressive", "timestamp",
 ))
 
@@ -33,7 +33,7 @@ def info_of(file: Any) -> Info:
 
 
 def may_have_metadata(file: Any) -> bool:
-    """Report whether the info of a file may say more than how it is encoded, as EXIF, an ICC profile or a text does."""
+    """Report whether the info of a file may say more than how it is encoded, as EXIF, an ICC profile or a resolution does."""
     try:
         with _open(file) as stream:
             image = sys.modules["PIL.Image"].open(stream)

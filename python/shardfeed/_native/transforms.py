@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import sys
 from typing import Any
 
@@ -20,7 +21,7 @@ class Steps:
     """A transform as a list of steps, the first of which Go can take."""
 
     def __init__(self, transforms: list[Any], ops: list[Op], states: list[State], reason: str) -> None:
-        self.transforms = transforms  # the flattened Compose, all of it
+        self.transforms = transforms  # all of them, flattened up to the first without an op
         self.ops = ops  # one for each of the leading transforms that are proven stock
         self.reason = reason  # names the first transform without an op, and says why; "" if there is none
         self._states = states  # before each op, and after the last
@@ -56,11 +57,16 @@ class Steps:
 
 def translate(transform: Any, keeps_info: bool = True) -> Steps:
     """Return the steps of a transform as it is now. None has no steps. Without keeps_info, the input may lack its file's info."""
-    transforms = [] if transform is None else _flatten([transform])
+    transforms = [] if transform is None else [transform]
     ops: list[Op] = []
     states = [State(info=KEPT if keeps_info else UNKNOWN)]
     reason = ""
-    for each in transforms:
+    # Nothing is opened behind the program's own code, which may change it for each sample.
+    while len(ops) < len(transforms):
+        each = transforms[len(ops)]
+        if parts := _parts(each):
+            transforms[len(ops) : len(ops) + 1] = parts
+            continue
         try:
             op, state = _step(each, states[-1])
         except Refusal as refusal:
@@ -73,10 +79,10 @@ def translate(transform: Any, keeps_info: bool = True) -> Steps:
 
 def name_of(transform: Any) -> str:
     """Return the name of a transform's class, or of a function. torchvision's own need no module."""
-    named = transform if hasattr(transform, "__qualname__") else type(transform)
+    named = transform if inspect.isroutine(transform) or isinstance(transform, type) else type(transform)
     if _library(type(transform)):
         return str(named.__name__)
-    return f"{getattr(named, '__module__', None) or 'builtins'}.{named.__qualname__}"
+    return f"{getattr(named, '__module__', None) or 'builtins'}.{getattr(named, '__qualname__', type(named).__name__)}"
 
 
 def _library(cls: type) -> str:
@@ -101,17 +107,21 @@ def _members(transforms: Any) -> list[Any]:
     return []
 
 
+def _parts(transform: Any) -> list[Any]:
+    """Return the transforms that a transform only calls in turn, or nothing if it does more."""
+    if _is_stock(transform, "Compose"):
+        return _members(transform.transforms)
+    if _is_stock(transform, "Sequential"):
+        return list(transform)
+    inner = None if _library(type(transform)) else wrappers.inner_of(transform)
+    return [inner] if inner is not None and _library(type(inner)) else []
+
+
 def _flatten(transforms: list[Any]) -> list[Any]:
     flat = []
     for each in transforms:
-        members = []
-        if _is_stock(each, "Compose"):
-            members = _members(each.transforms)
-        elif _is_stock(each, "Sequential"):
-            members = list(each)
-        elif not _library(type(each)) and (inner := wrappers.inner_of(each)) is not None:
-            members = [inner]
-        flat += _flatten(members) if members else [each]
+        parts = _parts(each)
+        flat += _flatten(parts) if parts else [each]
     return flat
 
 

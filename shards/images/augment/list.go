@@ -88,7 +88,7 @@ func (s *state) setSize(height, width int) error {
 // needPicture returns an error if the image is a tensor, for which torchvision computes other values.
 func (s *state) needPicture() error {
 	if s.Form != Picture {
-		return errors.New("Go runs it only on a picture, such as a Pillow image: put it before the conversion to a tensor")
+		return errors.New("it runs natively only on a picture, such as a Pillow image: put it before the conversion to a tensor")
 	}
 	return nil
 }

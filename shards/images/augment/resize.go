@@ -122,7 +122,7 @@ func (o Resize) size(from image.Point) image.Point {
 // values differ by little, but later operations such as solarizing can make that much.
 func checkResizing(s *state, i Interpolation, v2 bool) error {
 	if s.Form == Bytes && i != Nearest && !v2 {
-		return errors.New("Go runs v1's interpolation only on a picture, such as a Pillow image: put it before the conversion to a tensor, or use v2")
+		return errors.New("v1's interpolation runs natively only on a picture, such as a Pillow image: put it before the conversion to a tensor, or use v2")
 	}
 	return cmp.Or(s.needBytes(), i.check())
 }
