@@ -112,6 +112,9 @@ func TestColorsAsPillow(t *testing.T) {
 }
 
 func TestHueOfAllColors(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it takes long with the race detector")
+	}
 	const want = 2541976220 // printed by testdata/color.py
 	onBothPaths(t, func(t *testing.T) {
 		var m Image
@@ -132,6 +135,9 @@ func TestHueOfAllColors(t *testing.T) {
 
 // The vector code converts each H, S and V that can occur as the portable code does.
 func TestHueOfAllShifts(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it takes long with the race detector")
+	}
 	var m Image
 	m.Reset(256, 256)
 	for i := range 256 * 256 {
