@@ -27,7 +27,7 @@ from torchvision.transforms import v2  # noqa: E402
 from shardfeed import DataLoader, sample_seed  # noqa: E402
 from shardfeed._feed.calls import Calls  # noqa: E402
 from shardfeed._native import check, stock  # noqa: E402
-from shardfeed._workers.states import get_states  # noqa: E402
+from shardfeed._states import get_states  # noqa: E402
 
 ROWS = 12
 NORMALIZE = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)

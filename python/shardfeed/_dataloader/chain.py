@@ -13,8 +13,8 @@ import numpy
 import torch
 from torch.utils.data import IterableDataset, Sampler
 
+from .._states import States, get_states, set_states, set_torch_state, torch_state, without_arrays
 from .._workers.generators import is_own
-from .._workers.states import States, get_states, set_states, set_torch_state, torch_state, without_arrays
 
 
 class Snapshot(NamedTuple):

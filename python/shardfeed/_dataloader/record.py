@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from .._workers.states import States
+from .._states import States
 from . import plain
 from .chain import Snapshot
 

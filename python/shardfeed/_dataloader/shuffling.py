@@ -8,7 +8,7 @@ from zlib import crc32
 
 import torch
 
-from .._workers.states import States, get_states, set_states, set_torch_state
+from .._states import States, get_states, set_states, set_torch_state
 from .record import Record
 
 _ORIGINS = 4  # a program may look at a few batches before it loads a state

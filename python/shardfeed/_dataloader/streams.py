@@ -9,11 +9,11 @@ from typing import Any, NamedTuple
 
 from torch.utils.data._utils import fetch
 
+from .._states import States, get_states, set_states
 from .._workers.errors import Failure
 from .._workers.generators import Generators
 from .._workers.seat import Seat
 from .._workers.seeds import keeping_seeds
-from .._workers.states import States, get_states, set_states
 from . import augmenters
 from .chain import Chain, Snapshot
 from .fingerprint import extend, fingerprint

@@ -6,13 +6,12 @@ The pictures and seeds are fixed, so that each worker, each rank and a resumed r
 from __future__ import annotations
 
 import io
-import pickle
-import random
 import sys
 from typing import Any
 
 import numpy
 
+from .._states import get_states, set_states
 from .engine import Engine, Order, Outcome
 from .plan import Plan, advance, all_of
 from .report import Verdict
@@ -31,14 +30,11 @@ def compare(plan: Plan, engine: Engine) -> Verdict:
     made = [(order, outcome) for order, outcome in zip(orders, outcomes) if not outcome.error]
     if not made:
         return Verdict(f"the recipe fails on all pictures of the comparison with Python: {outcomes[0].error}", is_compared=False)
-    generator = sys.modules["torch"].default_generator
-    saved = random.getstate(), numpy.random.get_state(legacy=False), generator.get_state()
+    saved = get_states()
     try:
         verdicts = [_compare_sample(plan, order, outcome) for order, outcome in made]
     finally:
-        random.setstate(saved[0])
-        numpy.random.set_state(saved[1])
-        generator.set_state(saved[2])
+        set_states(saved)
     return Verdict(next((each.difference for each in verdicts if each.difference), ""), all(each.interleaves for each in verdicts))
 
 
@@ -61,7 +57,7 @@ def _compare_sample(plan: Plan, order: Order, outcome: Outcome) -> Verdict:
     generator = sys.modules["torch"].default_generator
     generator.manual_seed(order.seed)
     advance(outcome.drawn)
-    after_go = _states()
+    after_go = get_states()
     generator.manual_seed(order.seed)
     assert isinstance(order.file, bytes)
     try:
@@ -70,7 +66,7 @@ def _compare_sample(plan: Plan, order: Order, outcome: Outcome) -> Verdict:
             theirs = transform(theirs)
     except Exception as error:
         return Verdict(f"only Python raises {type(error).__name__}: {error}")
-    if _states() != after_go:
+    if get_states() != after_go:
         return Verdict("they draw other random numbers")
     ours = plan.value(outcome.array, order.file)
     if _kind(ours) != _kind(theirs):
@@ -79,11 +75,6 @@ def _compare_sample(plan: Plan, order: Order, outcome: Outcome) -> Verdict:
     if not mean <= _LIMIT:
         return Verdict(f"their pixels differ by {mean:.1f}/255 on average")
     return Verdict("", plan.shape.Form != "picture" and theirs.stride(0) == 1)
-
-
-def _states() -> tuple[Any, ...]:
-    torch = sys.modules["torch"].default_generator.get_state().numpy().tobytes()
-    return torch, random.getstate(), pickle.dumps(numpy.random.get_state(legacy=False))
 
 
 def _kind(value: Any) -> str:

@@ -28,17 +28,16 @@ _ENDS = (
 
 
 class Runner:
-    """Belongs to a worker, or to the loop without workers. readers is the number of workers in this rank.
+    """Belongs to a worker, or to the loop without workers. workers is their number in this rank.
 
     new_memory returns the memory for the results. The Go process starts when a plan needs it.
     """
 
-    def __init__(self, settings: Settings, new_memory: Callable[[], Memory], readers: int) -> None:
-        share = {"LocalRanks": settings.local_ranks, "RanksOnCores": settings.ranks_on_cores, "Readers": readers}
+    def __init__(self, settings: Settings, new_memory: Callable[[], Memory], workers: int) -> None:
+        share = {"LocalRanks": settings.local_ranks, "RanksOnCores": settings.ranks_on_cores, "Readers": workers}
         self._engine = Engine(new_memory, share)
         self._settings = settings
-        self._readers = max(1, readers)
-        self._in_loop = readers == 0
+        self._workers = workers
         self._verdicts = dict(settings.verdicts)
         self._supported: dict[str, tuple[int, str, Shape]] = {}  # by the JSON of the operations
         self._obstacle: str | None = None  # why nothing runs natively in this pass. None if that isn't known yet.
@@ -72,12 +71,14 @@ class Runner:
         plans = {job.plan for job in jobs if job is not None}
         self._report.python_samples += sum(job is None for job in jobs)
         has_rest = any(plan.rest for plan in plans)
+        in_loop = self._workers == 0
         shape = self._expected_shape(plans, has_rest)
         if shape is not None:
-            return Made(jobs, self._engine.rows(len(jobs), shape), len(jobs), self._run, self._in_loop)
+            return Made(jobs, self._engine.rows(len(jobs), shape), len(jobs), self._run, in_loop)
         # Photos may be far larger than what the rest makes of them, so only a few are in memory at once.
-        group = max(4, (os.cpu_count() or 1) // (self._readers * self._settings.local_ranks)) if has_rest else len(jobs)
-        return Made(jobs, None, group, self._run, self._in_loop)
+        readers = max(1, self._workers) * self._settings.local_ranks
+        group = max(4, (os.cpu_count() or 1) // readers) if has_rest else len(jobs)
+        return Made(jobs, None, group, self._run, in_loop)
 
     def note(self, reason: str) -> None:
         """Add to the report why something runs in Python."""

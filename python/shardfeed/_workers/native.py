@@ -12,6 +12,7 @@ from .._native.made import Job, Made
 from .._native.plan import Plan
 from .._native.report import Report, Settings, is_enabled
 from .._native.runner import Runner
+from .._states import torch_state
 from .seat import Seat
 
 Row = Mapping[str, Any]
@@ -88,12 +89,12 @@ class NativeColumns:
                 result[name] = self._made[name].finish(k)
         return result
 
-    def _is_made(self, name: str, k: int, seeded: Any) -> bool:
+    def _is_made(self, name: str, k: int, seeded: bytes | None) -> bool:
         """Report whether Go has made row k of a column, with the random numbers that Python would draw now."""
         made = self._made[name]
         if not made.has(k):
             return False
-        if seeded is not None and made.drawn(k) and not seeded.equal(_torch_state()):
+        if seeded is not None and made.drawn(k) and seeded != _torch_state():
             self._runner.note(f"a function draws from torch's generator before column {name!r}, which isn't the first in transform")
             self._discarded += 1
             return False
@@ -143,5 +144,5 @@ class NativeColumns:
         self._runner.close()
 
 
-def _torch_state() -> Any:
-    return sys.modules["torch"].default_generator.get_state()
+def _torch_state() -> bytes:
+    return torch_state(sys.modules["torch"].default_generator)

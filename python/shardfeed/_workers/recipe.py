@@ -15,6 +15,7 @@ from .._data.bad_rows import may_skip, samples_in, too_many
 from .._data.source import Source
 from .._feed.rows import decode
 from .._native.report import Report, Settings
+from .._states import get_states
 from .copying import copy_row
 from .errors import Failure
 from .generators import Generators
@@ -22,7 +23,6 @@ from .native import NativeColumns
 from .reach import code_of
 from .seat import NO_ROW, Seat, pose_as_torch_worker
 from .seeds import sample_seed, seeder, torch_seeder
-from .states import get_states
 
 
 @dataclass

@@ -11,7 +11,7 @@ from hashlib import blake2b
 
 import numpy.random
 
-from .states import get_states, set_states
+from .._states import get_states, set_states
 
 _split = struct.Struct("<QQII").unpack
 _generator = vars(random)["_inst"]
