@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 	"regexp"
+
+	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
 )
 
 var xmpTurn = regexp.MustCompile(`tiff:Orientation(="|>)[2-8]`)
@@ -22,20 +24,27 @@ func (s source) turnsAsPillow() bool {
 	return plain && (has || !xmpTurn.Match(s.file)) // Pillow looks at XMP only if EXIF has none
 }
 
-// hasOtherEXIF reports whether a PNG file may have a second eXIf chunk, or an orientation in a text chunk.
+// hasOtherEXIF reports whether a PNG file may have a second eXIf chunk, one after its end, or an
+// orientation in a text chunk.
 func hasOtherEXIF(file []byte) bool {
 	for _, keyword := range []string{"XML:com.adobe.xmp", "Raw profile type exif", "Xtexif\x00"} {
 		if bytes.Contains(file, []byte(keyword)) {
 			return true
 		}
 	}
-	return bytes.Count(file, []byte("eXIf")) > 1
+	first := 0
+	for chunk := range fastpng.Chunks(file) {
+		if chunk.Type() == "eXIf" {
+			first = 1
+		}
+	}
+	return bytes.Count(file, []byte("eXIf")) > first
 }
 
 // plainOrientation reports whether EXIF data has an orientation. plain is false unless its first
 // directory is whole, and has at most one orientation, which is one number of 16 bits.
 func plainOrientation(exif []byte) (has, plain bool) {
-	const tagOrientation, short, entrySize = 0x112, 3, 12
+	const short, entrySize = 3, 12
 	var order binary.ByteOrder
 	switch {
 	case exif == nil:

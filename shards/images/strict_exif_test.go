@@ -54,3 +54,15 @@ func FuzzPlainOrientation(f *testing.F) {
 		}
 	})
 }
+
+// Pillow stops at the end of a PNG file, and pngEXIF reads on.
+func TestStrictOrientationAfterTheEnd(t *testing.T) {
+	chunk := pngChunk("eXIf", jpegEXIF(exif(read(t, "good/q50.420.jpeg"), binary.BigEndian, 6)))
+	file := read(t, "good/rgb8.png")
+	end := len(file) - len(pngChunk("IEND", nil))
+	for plain, file := range map[bool][]byte{true: slices.Concat(file[:end], chunk, file[end:]), false: slices.Concat(file, chunk)} {
+		if s, err := open(file); err != nil || s.turnsAsPillow() != plain {
+			t.Errorf("want plain %v; the error is %v", plain, err)
+		}
+	}
+}

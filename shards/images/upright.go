@@ -71,7 +71,10 @@ func (s *scaler) turn(dst, pixels []byte, small, to target) {
 	}, image.Rect(0, 0, to.width, to.height), 1, to)
 }
 
-const exifPrefix = "Exif\x00\x00"
+const (
+	exifPrefix     = "Exif\x00\x00"
+	tagOrientation = 0x112
+)
 
 // jpegEXIF returns the EXIF data of a file, or nil if there is none.
 func jpegEXIF(file []byte) []byte {
@@ -106,7 +109,7 @@ func pngEXIF(file []byte) []byte {
 
 // orientationIn returns the orientation in EXIF data.
 func orientationIn(exif []byte) orientation {
-	if v := tiffTag(exif, 0x112); 1 <= v && v <= 8 {
+	if v := tiffTag(exif, tagOrientation); 1 <= v && v <= 8 {
 		return orientation(v)
 	}
 	return 1
