@@ -28,7 +28,7 @@ func filesOf(found *discover.Found) iter.Seq2[string, int64] {
 	return relativeFiles(len(files), files[0].Below(), func(i int) (string, int64) { return files[i].Name, files[i].Size })
 }
 
-// relativeFiles yields n files with names that are relative to where the first one has the name below.
+// relativeFiles yields n files with relative names. below is the first file's relative name.
 func relativeFiles(n int, below string, file func(i int) (name string, size int64)) iter.Seq2[string, int64] {
 	return func(yield func(string, int64) bool) {
 		for i := range n {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// The clock is that of synctest, so no time passes.
+// The test uses synctest's clock, so no real time passes.
 func TestWatch(t *testing.T) {
 	const limit = 3 * time.Second
 	pass := func(d time.Duration) { <-time.After(d) }

@@ -8,8 +8,8 @@ import (
 // libwebp is the library of that name.
 type libwebp struct {
 	name string // of the file
-	// decode decodes a part of an image to RGBA, and reports whether it could. chunks are the chunk
-	// of the image and, before it, that of its alpha if there is one. The part must begin at even
+	// decode decodes a part of an image to RGBA, and reports whether it could. chunks has the alpha
+	// chunk, if there is one, and then the image chunk. The part must begin at even
 	// coordinates. Its first pixel goes to the start of dst.
 	decode func(dst []byte, stride int, chunks []byte, part image.Rectangle) bool
 }

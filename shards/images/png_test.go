@@ -101,7 +101,7 @@ func TestFastPNG(t *testing.T) {
 	})
 }
 
-// The error for a damaged file is that of image/png, also if the damage lies below the part.
+// A damaged file gives image/png's error, even if the damage lies below the part.
 func TestDamagedPNG(t *testing.T) {
 	size, rows := image.Pt(2, 3), []byte{0, 1, 2, 4, 3, 4, 3, 5, 6}
 	stream := deflated(rows)

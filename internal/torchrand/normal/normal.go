@@ -73,8 +73,8 @@ var (
 	quarterPiParts = [...]float32{0.78515625, 2.4187564849853515625e-4, 3.77489497744594108e-8}
 )
 
-// fma returns x*y+z. The product is exact, so about 1 in 2^29 results differs from that of the
-// instruction, in the last bit. Correcting them would take several times as long.
+// fma returns x*y+z. It rounds twice, so about 1 in 2^29 results differs from the
+// instruction's in the last bit. Correcting them would take several times as long.
 func fma(x, y, z float32) float32 { return float32(float64(x)*float64(y) + float64(z)) }
 
 func polynomial(terms []float32, x float32) float32 {

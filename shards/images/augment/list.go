@@ -5,8 +5,8 @@
 // torchvision gives for a Pillow image. images.Recipe runs a whole list on a file.
 // images.Decoder and pipeline.Images run one on each image of a batch.
 //
-// A field that is nil or empty has torchvision's default. Fields for which 0 is a useful value
-// are pointers, so that 0 means 0:
+// A field that is nil or empty has torchvision's default. If 0 is a useful value,
+// the field is a pointer, so that 0 means 0:
 //
 //	augment.List{
 //		augment.RandAugment{},
@@ -85,7 +85,7 @@ func (s *state) setSize(height, width int) error {
 	return nil
 }
 
-// needPicture returns an error if the image is a tensor, for which torchvision computes other values.
+// needPicture returns an error if the image is a tensor. torchvision computes other values for tensors.
 func (s *state) needPicture() error {
 	if s.Form != Picture {
 		return errors.New("it runs natively only on a picture, such as a Pillow image: put it before the conversion to a tensor")

@@ -4,8 +4,8 @@ package pixels
 // conversions lose precision, so a shift of 0 also changes pixels.
 func Hue(m *Image, shift byte) { shiftHue(m.Pix, shift) }
 
-// Pillow converts with a mix of float32 and float64. For every color, its result equals that of
-// exact fractions, with one exception: if the exact H is a whole number, rounding errors may
+// Pillow converts with a mix of float32 and float64. For every color, exact fractions give the
+// same result, with one exception: if the exact H is a whole number, rounding errors may
 // leave Pillow's just below it, and truncation then loses 1. That depends only on H.
 
 // shortHues has a bit for each whole H that Pillow truncates to H-1. testdata/color.py prints it.
