@@ -31,14 +31,18 @@ func filesOf(found *discover.Found) iter.Seq2[string, int64] {
 // relativeFiles yields n files with relative names. below is the first file's relative name.
 func relativeFiles(n int, below string, file func(i int) (name string, size int64)) iter.Seq2[string, int64] {
 	return func(yield func(string, int64) bool) {
+		if n == 0 {
+			return
+		}
+		first, _ := file(0)
+		firstDir, belowDir := filepath.Dir(first), filepath.Dir(below)
 		for i := range n {
-			first, _ := file(0)
 			name, size := file(i)
-			relative, err := filepath.Rel(filepath.Dir(first), name)
+			relative, err := filepath.Rel(firstDir, name)
 			if err != nil { // only one of them is absolute
 				relative = filepath.Base(name)
 			}
-			if !yield(filepath.ToSlash(filepath.Join(filepath.Dir(below), relative)), size) {
+			if !yield(filepath.ToSlash(filepath.Join(belowDir, relative)), size) {
 				return
 			}
 		}
