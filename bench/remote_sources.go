@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,7 +86,7 @@ func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed b
 			return nil, err
 		}
 		if err := cmd.Start(); err != nil {
-			return nil, err
+			return nil, cmp.Or(context.Cause(ctx), err) // an earlier rank may have failed
 		}
 		ranks.add(cmd.Process.Pid)
 		group.Go(func() error {
