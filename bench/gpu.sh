@@ -8,15 +8,14 @@ set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 
 build() {
-	local to root
+	local to root flags
 	root=$(cd "$here/.." && pwd)
 	mkdir -p "$1"
 	to=$(cd "$1" && pwd)
 	cd "$root"
-	# These are the flags of internal/cudasim/run. With other flags, Go would
-	# build all cgo packages again.
-	export CGO_ENABLED=1 CGO_CFLAGS="-O2 -g -Wno-deprecated-declarations -I$root/pinned/cuda/include"
-	export CGO_LDFLAGS="-L$root/pinned/cuda/stub -Wl,--unresolved-symbols=ignore-in-object-files"
+	# With other flags than the tests have, Go would build all cgo packages again.
+	flags=$(internal/cudasim/run --cgo)
+	eval "$flags"
 	go build -tags cuda -o "$to/shardfeed" ./cmd/shardfeed
 	go build -tags cuda -o "$to/measure" ./bench/gpu
 	for package in pinned/cuda pinned/cuda/inventory trainer/cuda/gpu trainer/cuda/internal/kernels trainer/cuda/nccl; do
