@@ -5,12 +5,13 @@ from typing import TYPE_CHECKING as _TYPE_CHECKING
 from . import _pickles
 from ._batches.batch import Batch
 from ._data.dataset import Dataset, concat, mix
+from ._data.stream import Stream
 from ._loading.loader import Loader
 from ._options.images import Images
 from ._workers.seeds import sample_seed
 from ._writing.write import write
 
-__all__ = ["Batch", "Dataset", "Images", "Loader", "concat", "mix", "sample_seed", "write"]
+__all__ = ["Batch", "Dataset", "Images", "Loader", "Stream", "concat", "mix", "sample_seed", "write"]
 
 _pickles.keep_names()
 

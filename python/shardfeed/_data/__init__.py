@@ -1,5 +1,6 @@
 """Describe what is to be read.
 
 files names a path with its options, and operations combines such paths. dataset has the public class Dataset
-for both. huggingface and selected find the files of a datasets.Dataset. source joins any data with the user's code.
+for both. streamed adds a transform to a path, and stream has the public class Stream for that.
+huggingface and selected find the files of a datasets.Dataset. source joins any data with the user's code.
 """

@@ -9,7 +9,7 @@ import weakref
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
 from operator import methodcaller
-from typing import Any
+from typing import Any, overload
 
 import numpy
 
@@ -27,6 +27,7 @@ from . import operations
 from .bad_rows import may_skip
 from .files import Files
 from .operations import Operation
+from .stream import Stream
 
 
 class Dataset:
@@ -40,6 +41,8 @@ class Dataset:
     """
 
     def __init__(self, path: Any, **options: Any) -> None:
+        if isinstance(path, Stream):
+            raise TypeError("Dataset got a Stream, whose rows have no numbers: give it the path, or give the Stream to shardfeed.Loader")
         timeout = seconds(options.pop("timeout", 0))
         files = path._files.changed(**options) if is_plain(path) else operations.describe(path, options)
         files.timeout = timeout or files.timeout
@@ -154,11 +157,7 @@ class Dataset:
         flatten gives batches the shape [1, batch_size * length] and the key seq_idx, which
         models with recurrent or convolutional layers need to keep documents apart.
         """
-        if loss_mask is not None and not isinstance(loss_mask, str):
-            raise TypeError(f'loss_mask is {loss_mask!r}: use the name of a column, such as "completion_mask"')
-        length = integer("length", length, 1)
-        pad = integer("pad", pad, -(2**53), 2**53)
-        return _apply("pack", [self], Length=length, Column=column, Strategy=strategy, Pad=pad, LossMask=loss_mask, Flatten=bool(flatten))
+        return _apply("pack", [self], **operations.packing(length, column, strategy, pad, loss_mask, flatten))
 
     def bucket(self, tokens: float, column: Any = None) -> Dataset:
         """Group rows of similar length, with up to this many tokens after padding. batch_size counts the groups.
@@ -232,18 +231,25 @@ def concat(sets: Iterable[Any], *, timeout: float = 0) -> Dataset:
     return _apply("concat", sets, timeout)
 
 
-def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | None = None, *, timeout: float = 0) -> Dataset:
+@overload
+def mix(sets: Iterable[Dataset] | Mapping[str, Dataset], weights: Any, length: int | None = None, *, timeout: float = 0) -> Dataset: ...
+@overload
+def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | None = None, *, timeout: float = 0) -> Any: ...
+def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | None = None, *, timeout: float = 0) -> Any:
     """Draw length rows in each epoch from several Datasets, by weight. The default is all their rows.
 
     The weights of packed Datasets are shares of tokens. batch.sources says where each row is from.
     A dict gives the sources names, and weights may then be one too. With names and the Loader's
     allow_changes, a run can remove sources, and add them anywhere. timeout is that of Dataset.
+    If a source is a Stream, so is the result. It is endless, unless the mixture or each Stream has a length.
     """
-    if not isinstance(sets, Mapping):
-        return _apply("mix", sets, timeout, Floats=operations.floats("weights", weights), Length=_epoch_length(length))
-    names = operations.source_names(sets)
-    weights = operations.weights_of(names, weights)
-    return _apply("mix", list(sets.values()), timeout, Names=names, Floats=weights, Length=_epoch_length(length))
+    if isinstance(sets, Mapping):
+        names = operations.source_names(sets)
+        weights = operations.weights_of(names, weights)
+        files = _operation("mix", list(sets.values()), timeout, Names=names, Floats=weights, Length=_epoch_length(length))
+    else:
+        files = _operation("mix", sets, timeout, Floats=operations.floats("weights", weights), Length=_epoch_length(length))
+    return Stream._of(files) if files.streams() else _opened(files)
 
 
 def _shard_sizes(files: Files) -> Any:
@@ -260,19 +266,33 @@ def _epoch_length(length: int | None) -> int:
 
 
 def _apply(name: str, sets: Iterable[Any], timeout: float = 0, **arguments: Any) -> Dataset:
-    """Return the result of an operation. Go checks it, and finds its length."""
+    """Return the result of an operation on counted rows."""
+    files = _operation(name, sets, timeout, **arguments)
+    if files.streams():
+        raise TypeError(f"{name} needs the end of each source, and a Stream has none: use shardfeed.mix, or one Stream with a pattern for all files")
+    return _opened(files)
+
+
+def _operation(name: str, sets: Iterable[Any], timeout: float, **arguments: Any) -> Operation:
+    """Describe an operation on Datasets, Streams and paths."""
     if isinstance(sets, (str, bytes, Mapping, set)) or hasattr(sets, "select"):
         raise TypeError(f"{name} got a {type(sets).__name__}: give it a list of Datasets")
     parts = []
     for i, data in enumerate(sets):
-        if not (is_plain(data) or isinstance(data, (str, bytes, os.PathLike)) or type(data).__module__.startswith("datasets.")):
+        described = is_plain(data) or isinstance(data, Stream)
+        if not (described or isinstance(data, (str, bytes, os.PathLike)) or type(data).__module__.startswith("datasets.")):
             raise TypeError(
                 f"{name} reads files, and source {i} is a {type(data).__name__} with code of its own: use shardfeed.Dataset, and give "
                 "that code to the Loader as transform, or store its rows with shardfeed.write"
             )
-        parts.append(data._files if is_plain(data) else operations.describe(data, {}))
+        parts.append(data._files if described else operations.describe(data, {}))
     files = Operation(name, parts, **arguments)
     files.timeout = seconds(timeout) or files.timeout
+    return files
+
+
+def _opened(files: Operation) -> Dataset:
+    """Return the Dataset for an operation. Go checks it, and finds its length."""
     with closing(_row_feed(files)) as feed:
         return Dataset._of(files, feed.table)
 

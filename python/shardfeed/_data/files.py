@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from typing import Any
@@ -39,6 +39,10 @@ class Files:
     def warned(self) -> set[str]:
         """The warnings that were given. Each Go process for these files repeats them."""
         return set()
+
+    def streams(self) -> Sequence[Any]:
+        """Return the Streamed files in this data, in the order of its request."""
+        return ()
 
     def changed(self, **options: Any) -> Files:
         """Return the same files with other options."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 import os
 from collections.abc import Iterator, Mapping, Sequence
@@ -14,6 +15,7 @@ import numpy
 from .._options.checks import integer
 from .._options.reading import config_of
 from .files import Files
+from .streamed import NO_TRANSFORM
 
 _CHUNK = 1 << 16
 
@@ -32,6 +34,10 @@ class Operation(Files):
         self.warned = of[0].warned
         self.warned.update(*(part.warned for part in of[1:]))
 
+    def streams(self) -> Sequence[Any]:
+        """Return the Streamed files of all parts."""
+        return [stream for part in self._of for stream in part.streams()]
+
     def changed(self, **options: Any) -> Files:
         """Return the same data with other options for all its files."""
         other = copy(self)
@@ -46,12 +52,14 @@ class Operation(Files):
 
     def request(self) -> dict[str, Any]:
         """Return its fields of the request to the Go process."""
-        return {**config_of(self.options), **self._nested(self.folder)}
+        return {**config_of(self.options), **self._nested(self.folder, itertools.count())}
 
-    def _nested(self, folder: str) -> dict[str, Any]:
+    def _nested(self, folder: str, transforms: Iterator[int]) -> dict[str, Any]:
         parts = []
         for part in self._of:
-            parts.append(part._nested(folder) if isinstance(part, Operation) else part.request())
+            parts.append(part._nested(folder, transforms) if isinstance(part, Operation) else part.request())
+            if "Stream" in parts[-1] and parts[-1]["Stream"]["Transform"] != NO_TRANSFORM:
+                parts[-1]["Stream"]["Transform"] = next(transforms)
             if "Path" in parts[-1] and part.folder != folder and "://" not in part.path:
                 parts[-1]["Path"] = os.path.join(part.folder, part.path)
         return {"Operation": {"Name": self._name, "Of": parts, **self._arguments}}
@@ -101,6 +109,15 @@ def lengths(values: Any) -> Any:
     if array.dtype == object and all(value is None or isinstance(value, Real) for value in array):
         return array.astype("float64")
     return floats(name, array)
+
+
+def packing(length: int, column: str | None, strategy: str, pad: int, loss_mask: str | None, flatten: bool) -> dict[str, Any]:
+    """Return the arguments of the operation pack."""
+    if loss_mask is not None and not isinstance(loss_mask, str):
+        raise TypeError(f'loss_mask is {loss_mask!r}: use the name of a column, such as "completion_mask"')
+    length = integer("length", length, 1)
+    pad = integer("pad", pad, -(2**53), 2**53)
+    return {"Length": length, "Column": column, "Strategy": strategy, "Pad": pad, "LossMask": loss_mask, "Flatten": bool(flatten)}
 
 
 def bucket_size(size: Any) -> dict[str, Any]:

@@ -16,6 +16,8 @@ from .._options.reading import config_of, without_defaults
 from .dataset import Dataset, is_plain
 from .files import Files
 from .operations import describe
+from .stream import Stream
+from .streamed import StreamTransform, transforms_of
 
 
 class Source:
@@ -40,7 +42,11 @@ class Source:
         self._collate_fn: Any = None  # for files, the loop calls it: workers need no copy
         self._collate_rows, self._batched, self._tensors = collate_rows, batched, tensors
         self.join: Any = collate.like_torch if tensors else collate.like_torch_in_numpy
-        if self.dataset is not None and _is_map_style(data):
+        if isinstance(data, Stream):
+            if not batched:
+                raise ValueError("batch_size is None: for single rows of a Stream, write batch_size=1")
+            self.files = data._files.changed(**given)
+        elif self.dataset is not None and _is_map_style(data):
             self._of_dataset(data, options, collate_fn)
         elif not batched:
             raise ValueError("batch_size is None: for single rows of files, loop over shardfeed.Dataset(path), or write batch_size=1")
@@ -55,12 +61,22 @@ class Source:
             raise ValueError("pad has no effect, since the collator makes the batch: pad there, or leave out the collator")
         options = self.files.options if self.files else options
         self.skip_bad = int(options.get("skip_bad", 0))
-        self.has_code = self.files is None or transform is not None or self.collator is not None
+        self.has_code = self.files is None or transform is not None or self.collator is not None or self.makes_rows
         if self.files and self.files.groups:
             self.join = collate.Columns(options.get("pad", {}) if self.files.groups == "bucket" else {}, None, {}, tensors)
         elif self.has_code and self.collator is None and (self.files or "pad" in options):
             self.join = collate.Columns(options.get("pad", {}), options.get("max_length"), {}, tensors)
             self.files = self.files and self.files.changed(pad=None, max_length=None)  # they apply after the transform
+
+    @property
+    def transforms(self) -> list[StreamTransform]:
+        """The transforms of the Streams, in the order of their numbers in the request."""
+        return transforms_of(self.files)
+
+    @property
+    def makes_rows(self) -> bool:
+        """Whether the transform of a Stream makes rows that aren't packed. Go doesn't know their columns."""
+        return self.files is not None and self.files.groups != "pack" and bool(self.transforms)
 
     def _of_dataset(self, data: Any, options: dict[str, Any], collate_fn: Any) -> None:
         for name in options.keys() - ({"skip_bad", "pad", "max_length"} if "pad" in options else {"skip_bad"}):
@@ -94,7 +110,7 @@ class Source:
         if self.files is None:
             return {"Length": len(self.data)}
         request = {**self.files.request(), "AsRows": self.has_code}
-        if not callable(self.transform) and (self.collator is None or hasattr(self.collator, "_takes_floats")):
+        if not callable(self.transform) and not self.makes_rows and (self.collator is None or hasattr(self.collator, "_takes_floats")):
             request["Transformed"] = [str(name) for name in self.transform or ()]
         return request
 
@@ -104,8 +120,9 @@ class Source:
             return
         if self.dataset is None:
             self.dataset = Dataset._of(self.files, table)
-        image_options.check_code(self.files.options, table["stored"], self.transform, self.has_code, self._tensors)
-        if isinstance(self.transform, Mapping):
+        first = self.transforms[0].function if self.makes_rows else self.transform
+        image_options.check_code(self.files.options, table["stored"] or (), first, self.has_code, self._tensors)
+        if isinstance(self.transform, Mapping) and not self.transforms:
             for name in self.transform.keys() - set(table["names"]):
                 raise ValueError(f"transform names column {name!r}, and the rows have {table['names']}")
             if self.collator is None:
@@ -123,6 +140,11 @@ class Source:
             raise ValueError(
                 f"native=True is for files, and the data is a {type(self.data).__name__}: give the Loader the path and "
                 'transform={"image": Compose(...)}, or use shardfeed.DataLoader, which runs an ImageFolder natively'
+            )
+        if self.files.streams():
+            raise ValueError(
+                "native=True is for counted rows, and the data is a Stream: use shardfeed.Dataset(path), or leave it out. "
+                "The option images crops, flips and normalizes in Go for a Stream too"
             )
         if not isinstance(self.transform, Mapping):
             raise ValueError('native=True needs transforms by column, since it can\'t look into a function: write transform={"image": Compose(...)}')
@@ -161,7 +183,7 @@ def _is_map_style(data: Any) -> bool:
     if isinstance(data, streams) or (isinstance(data, Iterable) and not indexed):
         raise TypeError(
             f"data is a {kind.__name__}, and an IterableDataset or other stream can't be shuffled and resumed exactly: give the Loader "
-            "its files with a transform, or a Dataset with __len__ and __getitem__, or store it once with shardfeed.write"
+            "its files as shardfeed.Stream(path, transform), or a Dataset with __len__ and __getitem__, or store it once with shardfeed.write"
         )
     if (kind is dict and 0 not in data) or (kind.__name__ in ("DataFrame", "Table", "RecordBatch") and hasattr(data, "columns")):
         raise TypeError(f"data is a {kind.__name__}, whose indices select columns: store the data with shardfeed.write first")

@@ -13,6 +13,7 @@ from itertools import islice
 from typing import Any
 
 from .._batches.step import Step
+from .._data import stream as streams
 from .._data.dataset import Dataset, concat, is_plain
 from .._loading.loader import Loader
 from .._options.warning import warn
@@ -261,6 +262,8 @@ def _unwrapped(data: Any, may_list_files: bool) -> Any:
     """Return paths as a Dataset, and other kinds of columns as a dict or tuple."""
     if isinstance(data, (str, bytes, os.PathLike)):
         return Dataset(data)
+    if isinstance(data, streams.Stream):
+        raise TypeError("write stores each row once, and a Stream is endless: give write the path, and the function as transform")
     if may_list_files and isinstance(data, (list, tuple)) and data and _are_data_paths(data):
         return concat(data) if len(data) > 1 else Dataset(data[0])
     if type(data).__name__ == "TensorDataset":

@@ -1,0 +1,134 @@
+"""Files as a stream of rows that nobody has counted."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import closing
+from typing import Any, NoReturn
+
+from .._feed.tables import Table
+from .._options.checks import seconds
+from . import operations
+from .files import Files
+from .operations import Operation
+from .streamed import Streamed, transforms_of
+
+_COUNTED = "shardfeed.Dataset(path), which counts the rows"
+
+
+class Stream:
+    """The rows of a file, a directory, a pattern or a URL, read and transformed while a Loader runs.
+
+    A Stream needs only the listing of its files. It is endless, and shuffled anew at each pass over them::
+
+        web = Stream("s3://corpus/web/*.jsonl.zst", transform=tokenize).pack(4096)
+        for batch in Loader(web, batch_size=8):
+            loss = model(**batch, use_cache=False).loss
+
+    It can be pickled. It keeps to the files that it saw first: newer ones aren't read, and a changed one is an error.
+
+    Args:
+        path: The files.
+        transform: A function from a row to a row, to None to drop it, or to a list of rows. It runs in the
+            Loader's workers, and must give the same result each time. The global generators of random,
+            numpy and torch are seeded by source, pass, file and row.
+        length: The number of rows in an epoch, or of packed rows after pack. The next epoch goes on where
+            this one ended. Without it, the Loader has no len, and a loop over it never ends.
+        batched: The transform maps a list of rows to a list of rows, as fast tokenizers need.
+        lanes: How many files all ranks together read at a time. The default depends on the files and on the
+            global batch size.
+        window: How many rows of a lane are shuffled and packed together. The default depends on their size.
+        **options: The options of Dataset, such as columns, skip_bad, image_size and timeout.
+    """
+
+    __module__ = "shardfeed"
+
+    def __init__(
+        self,
+        path: str | bytes | os.PathLike[str],
+        transform: Callable[[Any], Any] | None = None,
+        length: int | None = None,
+        *,
+        batched: bool = False,
+        lanes: int | None = None,
+        window: int | None = None,
+        **options: Any,
+    ) -> None:
+        if not isinstance(path, (str, bytes, os.PathLike)):
+            raise TypeError(f"Stream got a {type(path).__name__}: give it one file, directory, pattern or URL. To join several, use shardfeed.mix")
+        timeout = seconds(options.pop("timeout", 0))
+        files = Streamed(path, options, transform, batched, length, lanes, window)
+        files.timeout = timeout
+        self._open(files)
+
+    @classmethod
+    def _of(cls, files: Files) -> Stream:
+        """Return the Stream for an operation on streams."""
+        stream = cls.__new__(cls)
+        stream._open(files)
+        return stream
+
+    def _open(self, files: Files) -> None:
+        """Let Go list the files and check the options. No transform runs."""
+        stored = files.changed(pad=None, max_length=None) if transforms_of(files) else files  # they apply after the transform
+        request = {**stored.request(), "AsRows": True, "BatchSize": 1}
+        with closing(Table(request, files.folder, files.warned, files.timeout)) as feed:
+            files.remember(iter(feed.table["snapshots"]))
+        self._files = files
+
+    def pack(
+        self,
+        length: int,
+        column: str | None = None,
+        strategy: str = "best_fit",
+        *,
+        pad: int = 0,
+        loss_mask: str | None = None,
+        flatten: bool = False,
+    ) -> Stream:
+        """Pack the documents that the transform returns into rows of length tokens, as Dataset.pack does.
+
+        Each window is packed alone. The length of the Stream then counts packed rows.
+        """
+        return Stream._of(Operation("pack", [self._files], **operations.packing(length, column, strategy, pad, loss_mask, flatten)))
+
+    def __bool__(self) -> bool:
+        return True
+
+    # These need counted rows.
+
+    def __len__(self) -> NoReturn:
+        raise TypeError(
+            "a Stream has no len, since its rows aren't counted. Read it with shardfeed.Loader, not with a DataLoader. "
+            f"Stream(..., length=n) gives that Loader epochs of n rows, and a len. Or use {_COUNTED}"
+        )
+
+    def __getitem__(self, index: Any) -> NoReturn:
+        raise TypeError(f"the rows of a Stream have no numbers: read it with shardfeed.Loader, not with a DataLoader, or use {_COUNTED}")
+
+    def __iter__(self) -> NoReturn:
+        raise TypeError("a Loader reads a Stream: loop over shardfeed.Loader(stream, batch_size). With collate_rows=list, it gives lists of rows")
+
+    def column(self, *arguments: Any, **keywords: Any) -> NoReturn:
+        """Raise TypeError: a Stream has no last row."""
+        raise TypeError(f"column needs all rows, and a Stream is endless: use {_COUNTED}")
+
+    def select(self, *arguments: Any, **keywords: Any) -> NoReturn:
+        """Raise TypeError: the rows have no numbers."""
+        raise TypeError(f"select needs row numbers, and a Stream has none: let its transform return None for the rows to drop, or use {_COUNTED}")
+
+    def split(self, *arguments: Any, **keywords: Any) -> NoReturn:
+        """Raise TypeError: the rows have no numbers."""
+        raise TypeError(f"split needs row numbers, and a Stream has none: keep the other part in files of its own, or use {_COUNTED}")
+
+    def weighted(self, *arguments: Any, **keywords: Any) -> NoReturn:
+        """Raise TypeError: the rows have no numbers."""
+        raise TypeError(
+            "weighted needs row numbers, and a Stream has none: give Streams weights with shardfeed.mix, "
+            f"let the transform drop or repeat rows, or use {_COUNTED}"
+        )
+
+    def bucket(self, *arguments: Any, **keywords: Any) -> NoReturn:
+        """Raise TypeError: the lengths of the rows are unknown."""
+        raise TypeError(f"bucket needs the lengths of all rows, and a Stream doesn't know them: use pack, the option pad, or {_COUNTED}")

@@ -1,0 +1,81 @@
+"""Name the files of a Stream for the Go process, and keep its transform for the workers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from copy import copy
+from functools import partial
+from typing import Any, NamedTuple
+
+from .._options.checks import integer
+from .._options.reading import config_of, overridden
+from .files import Files
+
+NO_TRANSFORM = -1
+
+
+class StreamTransform(NamedTuple):
+    """The transform of a Stream."""
+
+    function: Callable[[Any], Any]
+    batched: bool  # whether it maps a list of rows to a list
+    name: str  # for errors
+    skip_bad: int  # the option of its Stream
+
+
+class Streamed(Files):
+    """Files that are read from first row to last, without a count."""
+
+    def __init__(
+        self, path: Any, options: Mapping[str, Any], transform: Any, batched: bool, length: int | None, lanes: int | None, window: int | None
+    ) -> None:
+        if transform is not None and not callable(transform):
+            raise TypeError(f"transform is {transform!r}: use a function that takes a row, and returns a row, None or a list of rows")
+        if not isinstance(batched, bool):
+            raise TypeError(f"batched is {batched!r}: use True or False")
+        if batched and transform is None:
+            raise ValueError("batched=True says that the transform takes a list of rows, and there is no transform: give one, or leave out batched")
+        super().__init__(path, options)
+        self.function = transform
+        self.batched = batched
+        self.length = 0 if length is None else integer("length", length, 1)
+        self.lanes = 0 if lanes is None else integer("lanes", lanes, 1)
+        self.window = 0 if window is None else integer("window", window, 1)
+
+    def streams(self) -> Sequence[Streamed]:
+        """Return these files."""
+        return [self]
+
+    def transform(self) -> StreamTransform | None:
+        """Return the transform, if there is one."""
+        if self.function is None:
+            return None
+        return StreamTransform(self.function, self.batched, _name_of(self.function), int(self.options.get("skip_bad", 0)))
+
+    def changed(self, **options: Any) -> Files:
+        """Return the same stream with other options."""
+        other = copy(self)
+        other.warned = self.warned
+        other.options = {name: value for name, value in overridden(self.options, options).items() if value is not None}
+        config_of(other.options)
+        return other
+
+    def request(self) -> dict[str, Any]:
+        """Return its fields of the request to the Go process. An Operation gives the transform another number."""
+        stream = {"Transform": NO_TRANSFORM, "Name": "", "Length": self.length, "Lanes": self.lanes, "Window": self.window}
+        transform = self.transform()
+        if transform is not None:
+            stream = {**stream, "Transform": 0, "Name": transform.name}
+        return {**super().request(), "Stream": stream}
+
+
+def transforms_of(files: Files | None) -> list[StreamTransform]:
+    """Return the transforms of the streams in some data, in the order of their numbers in its request."""
+    transforms = [stream.transform() for stream in files.streams()] if files else []
+    return [transform for transform in transforms if transform is not None]
+
+
+def _name_of(function: Any) -> str:
+    while isinstance(function, partial):
+        function = function.func
+    return str(getattr(function, "__name__", None) or type(function).__name__)
