@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import os
+import pickle
 import socket
 import struct
 import threading
 import time
 from abc import ABC, abstractmethod
+from base64 import b64decode
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
@@ -27,7 +29,12 @@ class Ended(RuntimeError):
     """The Go process has ended, or has closed the table."""
 
 
-_ERRORS = {"missing": FileNotFoundError, "value": ValueError, "data": OSError, "closed": Ended}
+class WorkerEnded(RuntimeError):
+    """A worker of a Stream's transform has ended. The message names its job, or is empty."""
+
+
+_ERRORS = {"missing": FileNotFoundError, "value": ValueError, "data": OSError, "closed": Ended, "worker": WorkerEnded}
+_TIMED = ("Rows", "Resolve", "Waiting", "Describe", "Bookmarks")
 
 
 class Caller(ABC):
@@ -81,10 +88,16 @@ class Calls(Caller):
 
     def exchange(self, request: dict[str, Any], warn: Warn | None = None) -> bytearray:
         message = Message(request)
-        timed = not request.keys().isdisjoint(("Rows", "Resolve", "Waiting"))
+        return self._exchange(message.text, message, warn, timed=not request.keys().isdisjoint(_TIMED))
+
+    def exchange_bytes(self, request: bytes) -> bytearray:
+        """Return the answer to a request on a socket for jobs, or raise its error."""
+        return self._exchange(request, None, None, timed=True)
+
+    def _exchange(self, request: bytes, arrays: Message | None, warn: Warn | None, timed: bool) -> bytearray:
         with self._lock:
             try:
-                kind, data = self._converse(message, warn or partial(warn_once, warned=self._warned), self._timeout if timed else 0)
+                kind, data = self._converse(request, arrays, warn or partial(warn_once, warned=self._warned), self._timeout if timed else 0)
             except BaseException as error:
                 self.socket.close()  # the rest of the answer would be taken for the next one
                 if isinstance(error, ConnectionError):
@@ -94,19 +107,19 @@ class Calls(Caller):
             raise error_of(json.loads(data))
         return data
 
-    def _converse(self, message: Message, warn: Warn, timeout: float) -> tuple[int, bytearray]:
+    def _converse(self, request: bytes, arrays: Message | None, warn: Warn, timeout: float) -> tuple[int, bytearray]:
         """Send a request, and return the kind and the data of its last answer."""
         end = time.monotonic() + timeout
         try:
             self._wait_for(timeout or None)
-            self.socket.sendall(message.text)
+            self.socket.sendall(request)
             while True:
                 kind, size = struct.unpack("=2q", self._receive(16))
                 data = self._receive(size)
                 if kind in (_RESULT, _FAILURE):
                     return kind, data
-                if kind == ARRAY:
-                    message.send_array(self.socket, int(data))
+                if kind == ARRAY and arrays is not None:
+                    arrays.send_array(self.socket, int(data))
                 elif kind == _WARNING:
                     warn(data.decode(errors="replace"))
                 elif kind == _STUCK:
@@ -160,7 +173,11 @@ def timeout_error(who: str, timeout: float, is_open: bool, cause: str) -> Runtim
 
 def error_of(failure: dict[str, str]) -> Exception:
     """Return the exception for a Failure of the Go process."""
-    error: Exception = _ERRORS[failure["kind"]](failure["error"])
+    if failure["kind"] == "transform":  # one of our own workers has pickled a Failure
+        error: Exception = pickle.loads(b64decode(failure["exception"]))
+        vars(error)["where"] = failure["error"]
+    else:
+        error = _ERRORS[failure["kind"]](failure["error"])
     return error
 
 

@@ -22,7 +22,7 @@ from .launch import connect, died, launch
 from .leases import Leases, free_pages
 
 _START, _END, _TAKEN, _SOCKET, _STEP = range(5)  # the messages to the process
-_MEMORY, _FAILED, _WARNING = -1, -2, -3  # the messages from it, instead of a stream
+_MEMORY, _FAILED, _WARNING, _PIECE = -1, -2, -3, -4  # the messages from it, instead of a stream
 
 _IN_A_LOOP = 4  # the most batches that are in use at once if a loop keeps none
 
@@ -48,13 +48,14 @@ if hasattr(os, "register_at_fork"):  # Windows has none
 class Stream:
     """Batches of one or more epochs, in order."""
 
-    __slots__ = ("id", "messages", "taken", "failure")
+    __slots__ = ("id", "messages", "taken", "failure", "pieces")
 
     def __init__(self, id: int) -> None:
         self.id = id
         self.messages: Deque[bytes] = collections.deque()
         self.taken = 0
         self.failure: Optional[Dict[str, str]] = None  # after the messages
+        self.pieces = b""  # of a failure that isn't complete yet
 
 
 class Feed:
@@ -75,6 +76,7 @@ class Feed:
         self.checked = time.monotonic()
         self.timeout = timeout
         self.table: Dict[str, Any] = {}
+        self.workers: Any = None  # that run the transforms of Streams, and end with the process
         self.process, self.socket = launch(folder)
         try:
             self.socket.settimeout(timeout or None)
@@ -86,14 +88,23 @@ class Feed:
         except BaseException:
             self.close()
             raise
-        self.table["columns"] = self.table["columns"] or []
         self.window: int = self.table["window"]
+        self._expect_columns()
+        _feeds.add(self)
+
+    def describe(self) -> None:
+        """Complete the table with the columns that the transforms of Streams make."""
+        table = self.calls().call({"Describe": True})
+        self.table.update({name: table[name] for name in ("columns", "stored", "names", "classes")})
+        self._expect_columns()
+
+    def _expect_columns(self) -> None:
+        self.table["columns"] = self.table["columns"] or []
         ragged = sum((c.get("shape") or [0])[0] < 0 for c in self.table["columns"])
         layout = struct.Struct("=%dq" % (5 + len(self.table["columns"]) + 2 * ragged))
         self.unpack = layout.unpack
         # The longest message. Memory for 64 KiB would cost more than receiving it.
         self.longest = max(layout.size, 1 << 14)
-        _feeds.add(self)
 
     def connect(self) -> Calls:
         """Return a new socket for calls. Forks can ask for one, too."""
@@ -102,13 +113,20 @@ class Feed:
     def calls(self) -> Calls:
         """Return this process's socket for calls."""
         if self._calls is None or not self._calls.usable():
-            self._calls = self.connect()
-            self._calls.limit(self.timeout, self._timed_out)
+            self._calls = self.limited(self.connect())
         return self._calls
+
+    def limited(self, calls: Calls) -> Calls:
+        """Give a socket the Loader's timeout, and return it."""
+        calls.limit(self.timeout, self._timed_out)
+        return calls
 
     def waiting(self) -> str:
         """Say what the process waits for, after a timeout. Return "" if it doesn't wait."""
-        return awaited(self.connect(), self.process.pid)
+        cause = awaited(self.connect(), self.process.pid)
+        if self.workers is not None:  # one may hang, so the next pass starts others
+            self.workers.abort()
+        return cause
 
     def _timed_out(self, cause: str = "") -> RuntimeError:
         return timeout_error("Loader", self.timeout, bool(self.table), cause or self.waiting())
@@ -181,7 +199,9 @@ class Feed:
             return buffer, message, in_use > _IN_A_LOOP
         except BaseException:
             # An interrupt may have lost a message. The next loop starts anew.
-            self.close()
+            has_failed = stream.failure is not None and not stream.messages
+            if not (has_failed and self.table["streams"]):  # which would have to transform their windows again
+                self.close()
             raise
 
     def has_batch(self) -> bool:
@@ -208,6 +228,8 @@ class Feed:
             self._calls.socket.close()
             self._calls = None  # which refers to this Feed
         self._free_slots()
+        if self.workers is not None:
+            self.workers.close()
 
     def _free_slots(self) -> None:
         """Free the slots that aren't in use. A kept batch, or a fork, would else keep all that are in its file."""
@@ -250,7 +272,10 @@ class Feed:
                     warn_once(message[16:].decode(), self.warned)
                 elif kind == _FAILED:
                     if other in self.streams:
-                        self.streams[other].failure = json.loads(message[16:])
+                        self.streams[other].failure = json.loads(self.streams[other].pieces + message[16:])
+                elif kind == _PIECE:
+                    if other in self.streams:
+                        self.streams[other].pieces += message[16:]
                 elif kind in self.streams:
                     self.streams[kind].messages.append(message)
                 else:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 import pickle
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from functools import cache
@@ -29,12 +29,25 @@ class Undecoded(NamedTuple):
     has_info: bool  # whether the decoded image would have the file's metadata, which it has if Pillow decodes it
 
 
-def decode(payload: bytearray) -> Sequence[dict[str, Any]]:
+def decode(payload: bytearray, streams: bool = False) -> Sequence[dict[str, Any]]:
     """Return the rows of a payload. Each is made when it is asked for, and owns its memory.
 
-    A row with a bad value, such as a damaged image, raises OSError.
+    A row with a bad value, such as a damaged image, raises OSError. streams says that the payload is for a step
+    of data with streams, whose transforms may have made rows of any type.
     """
-    return _Rows(memoryview(payload), _Unpickler)
+    return (_StreamRows if streams else _Rows)(memoryview(payload), _Unpickler)
+
+
+def each(payload: memoryview) -> Iterator[Any]:
+    """Yield the rows of a payload in turn, or the exception of a bad row. This takes less time than decode."""
+    rows = _Rows(payload, _Unpickler)
+    load = rows.loader(0)
+    for k in range(len(rows)):
+        try:
+            row = load()
+        except Exception as error:
+            row, load = error, rows.loader(k + 1)
+        yield row
 
 
 def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
@@ -60,6 +73,20 @@ class _Rows(Sequence[dict[str, Any]]):
         row = self._unpickler(io.BytesIO(self._payload[self._offsets[k] : self._offsets[k + 1]]))
         row.payload = self._payload
         return row.load()
+
+    def loader(self, first: int) -> Callable[[], Any]:
+        """Return a function that makes the next row at each call, until one fails."""
+        rows = self._unpickler(io.BytesIO(self._payload[self._offsets[first] : self._offsets[-1]]))
+        rows.payload = self._payload
+        return rows.load
+
+
+class _StreamRows(_Rows):
+    def __getitem__(self, index: int | slice) -> Any:
+        if isinstance(index, slice) or not self._payload[self._rows[index]]:
+            return super().__getitem__(index)
+        k = self._rows[index]  # one of our own workers has pickled it
+        return pickle.loads(self._payload[self._offsets[k] : self._offsets[k + 1]])
 
 
 class _Unpickler(pickle.Unpickler):

@@ -7,15 +7,22 @@ import weakref
 from collections import deque
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import closing
+from functools import partial
 from typing import Any
 
 from .._batches.batch import Batch
 from .._batches.step import Step, row_numbers, slots
 from .._data.source import Source
-from .._feed.calls import Calls
+from .._feed import jobs
+from .._feed.calls import Calls, WorkerEnded
 from .._feed.layout import Layout
 from .._feed.process import FORKED, Feed, Stream
+from .._workers.errors import Failure
+from .._workers.jobs import Transforms
+from .bookmarks import Bookmarks
 from .ranks import Ranks, local_ranks, ranks_on_my_cores
+from .starting import Workers
+from .transforming import InLoop, InWorkers
 
 _NO_END = 2**62
 
@@ -25,6 +32,9 @@ class Reader:
 
     table: dict[str, Any]  # what the process says of the data
     adopted: dict[str, Any] | None = None  # a cursor with the lanes and stages that a new process has to take over
+    _bookmarks: Bookmarks | None = None  # is set if the data has streams
+    _is_new = True  # whether the process has had no pass
+    _in_loop: InLoop | None = None  # is set if the transforms of streams have no workers
 
     def __init__(self, source: Source, request: dict[str, Any], ranks: Ranks, tensors: bool, timeout: float) -> None:
         self.source, self.request, self.ranks, self.tensors = source, request, ranks, tensors
@@ -35,7 +45,8 @@ class Reader:
         self._read = False
 
     def __getstate__(self) -> dict[str, Any]:
-        return {**vars(self), "source": self.source.for_copy(), "feed": None, "_ahead": None, "_read": False, "_close": None, "_layout": None}
+        copies = {"source": self.source.for_copy(), "_bookmarks": self._bookmarks and self._bookmarks.copy()}
+        return {**vars(self), **copies, "feed": None, "_ahead": None, "_read": False, "_close": None, "_layout": None, "_in_loop": None}
 
     def locate(self) -> None:
         """Start another process if the rank or the length of the user's Dataset has changed."""
@@ -61,11 +72,60 @@ class Reader:
         if order != self.table["order"]:
             self._end_ahead()
             self.table["order"] = order
-        if " over course/" in order:  # the start of a later epoch fits any number of ranks
+        if self._bookmarks is not None:
+            self._bookmarks.load(cursor.get("bookmarks", ""))
+            self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch, "step": skip}
+        elif " over course/" in order:  # the start of a later epoch fits any number of ranks
             self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch + 1, "step": 0}
         else:
             self.adopted = None
         return epoch, skip
+
+    def bookmarks(self, epoch: int, batch: int) -> str:
+        """Return the bookmarks of the streams for the state whose next batch is this one. It never fails."""
+        return "" if self._bookmarks is None else self._bookmarks.ask(self.feed, epoch, batch)
+
+    def begin(self, epoch: int, skip: int, workers: Workers) -> None:
+        """Prepare a pass over streams: announce a long replay, start the workers of the transforms, and learn the columns."""
+        feed = self.ready()
+        if self._bookmarks is not None and self._is_new and (known := self._bookmarks.known(epoch, skip)):
+            settings = {"global": self.global_batch(), "order": self.table["order"], "seed": self.request["Seed"], "tail": self.request["Tail"]}
+            feed.calls().call({"Resume": {**settings, "epoch": epoch, "step": skip, "bookmarks": known}})
+        self._is_new = False
+        feed.calls().call({"Seek": {"Epoch": epoch, "Index": skip}})
+        if not self.source.transforms:
+            return
+        self._start_workers(feed, epoch, workers)
+        try:
+            if self._in_loop is not None:
+                self._in_loop.work_until(feed, jobs.COLUMNS)
+            feed.describe()
+        except (Failure, WorkerEnded) as error:
+            errors = [explained(error, feed)]
+        else:
+            self._lay_out()
+            return
+        raise errors.pop()  # outside the handler, so that it has no context
+
+    def _start_workers(self, feed: Feed, epoch: int, workers: Workers) -> None:
+        """Start the workers of the transforms, unless they run already or the loop does their work."""
+        earlier = feed.workers
+        running = earlier is not None and earlier.are_running()
+        if self._in_loop is not None or (running and workers.persistent):
+            return
+        if not running:
+            self._end_ahead()  # it has failed with them
+        source = self.source
+        work = Transforms(source.transforms, self.request["Seed"], epoch, self.place.rank, self.tensors, workers.init, source.dataset)
+        feed.workers = None
+        try:
+            if workers.are_wanted():
+                feed.workers = InWorkers.start(work, workers, feed)
+        finally:
+            if earlier is not None:
+                earlier.close()
+        if feed.workers is None:
+            self._in_loop = InLoop(source.transforms)
 
     def global_batch(self) -> int:
         """Return the number of samples that all ranks together read in a step."""
@@ -100,6 +160,8 @@ class Reader:
         go_on = go_on and skip == 0  # after a resume, the next epoch would download finished shards
         stream = stream or feed.start(epoch, skip, _NO_END if go_on else epoch + 1)
         make, take, new, none = self._layout.batch, feed.take, tuple.__new__, range(0)
+        if self._bookmarks is not None:
+            take = partial(self._take_of_streams, feed, self._bookmarks, epoch, itertools.count(skip))
         order = self.table["order"]  # a state that is loaded meanwhile may change it
         try:
             for number in range(skip, end):
@@ -113,6 +175,18 @@ class Reader:
             if stream is not None:
                 feed.end(stream)
 
+    def _take_of_streams(self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], stream: Stream) -> tuple[Any, tuple[int, ...], bool]:
+        """Return what feed.take does, for the next of some batches. Without workers, run the transforms first."""
+        number = next(numbers)
+        bookmarks.follow(feed, epoch, number)
+        try:
+            if self._in_loop is not None and not (feed.forked or feed.broken):  # which take reports
+                self._in_loop.work_until(feed, jobs.step(epoch, number))
+            return feed.take(stream)
+        except (Failure, WorkerEnded) as error:
+            errors = [explained(error, feed)]
+        raise errors.pop()  # outside the handler, so that it has no context
+
     def has_batch(self) -> bool:
         """Report whether the next batch can be had without waiting."""
         return self.feed is not None and self.feed.has_batch()
@@ -125,7 +199,7 @@ class Reader:
             for step, batch in batches:
                 first, samples = step.number * size, step.samples.tolist()
                 positions: Sequence[int] = range(first + rank, first + size, world)
-                if self.table["buckets"]:
+                if self.table["buckets"] or self.table["streams"]:
                     positions = self._in_buckets(step.number, samples)
                 elif self.table["slots"]:
                     positions = range(first + slots(min(size, self.table["rows"] - first), rank, world).start, first + size + 1)
@@ -142,7 +216,7 @@ class Reader:
             yield step
 
     def _in_buckets(self, step: int, samples: list[int]) -> list[int]:
-        """Return positions for the rows of buckets, which are the same on any rank."""
+        """Return positions for the rows of buckets or streams, which are the same on any rank."""
         return [step * self.table["samples"] + sample for sample in samples]
 
     def checked(self, steps: Iterator[Step]) -> Iterator[Step]:
@@ -186,16 +260,32 @@ class Reader:
             files.remember(iter(feed.table.pop("snapshots")))
         self.feed, self.table, self._ahead = feed, feed.table, None
         self._close = weakref.finalize(self, feed.close)
+        self._is_new = True
+        if feed.table["streams"] and self._bookmarks is None:
+            self._bookmarks = Bookmarks()
+        self._lay_out()
+        if self.adopted is not None:
+            self.table["order"] = feed.calls().call({"Resume": self.adopted})[2]
+        return feed
+
+    def _lay_out(self) -> None:
+        files = self.source.files
         convert: Any = _itself
         if self.tensors:
             import torch
 
             convert = torch.from_numpy
         options, flatten = (files.options, files.flatten) if files else (None, False)
-        self._layout = Layout(feed.table["columns"], convert, self.tensors, options, feed.table["sources"], flatten)
-        if self.adopted is not None:
-            self.table["order"] = feed.calls().call({"Resume": self.adopted})[2]
-        return feed
+        self._layout = Layout(self.table["columns"], convert, self.tensors, options, self.table["sources"], flatten)
+
+
+def explained(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
+    """Return the error for the loop, after the user's code has failed or a worker of a Stream's transform has ended."""
+    cause = error.error if isinstance(error, Failure) else error
+    if isinstance(cause, WorkerEnded) and feed.workers is not None:
+        why: BaseException = feed.workers.why_ended(str(cause))
+        return why
+    return error.explained() if isinstance(error, Failure) else RuntimeError("the workers of this loop have ended: start the loop again")
 
 
 def _itself(array: Any) -> Any:

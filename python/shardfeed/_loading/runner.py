@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import multiprocessing
-import pickle
 import sys
 import weakref
 from collections.abc import Callable, Generator, Iterator
@@ -19,14 +17,15 @@ from .._data.source import Source
 from .._feed.calls import warn_once
 from .._feed.process import Feed
 from .._options.warning import warn
-from .._workers import epochs, generators, main_module
+from .._workers import epochs, generators
 from .._workers.errors import Failure
 from .._workers.pool import Pool
 from .._workers.reach import code_of
 from .._workers.recipe import Maker, Recipe, Result
 from .._workers.seat import Seat
 from .._workers.seeds import like_a_worker
-from .reader import Reader
+from .reader import Reader, explained
+from .starting import Workers
 from .stats import Times
 
 
@@ -60,7 +59,7 @@ class Runner:
         if source.native_columns:
             recipe.native = times.native.settings(request["LocalRanks"], request["RanksOnCores"])
         steps = reader.resolved(steps)
-        here = self._workers == 0 or (self._workers is None and multiprocessing.current_process().daemon)  # which can't have children
+        here = not self._settings().are_wanted()
         try:
             with closing(_here(recipe, feed, steps) if here else self._in_workers(recipe, feed, steps)) as results:
                 for step, result in results:
@@ -86,7 +85,7 @@ class Runner:
         except GeneratorExit:  # at exit, the name Failure may be gone already
             raise
         except Failure as failure:
-            errors = [failure.explained()]
+            errors = [explained(failure, feed)]
         raise errors.pop()  # outside the handler and from no variable, so that it has no context and makes no cycle
 
     def has_batch(self) -> bool:
@@ -118,22 +117,14 @@ class Runner:
 
     def _new_pool(self, recipe: Recipe, feed: Feed) -> Pool:
         """Start workers. If the program hasn't asked for any, and they can't start, go on without them."""
-        default = multiprocessing.get_all_start_methods()[0]
-        method = self._method or multiprocessing.get_start_method(allow_none=True) or default
-        asked = bool(self._workers or self._method)
-        may_fork = self._method is None and method == default == "forkserver"  # as before Python 3.14
-        try:
-            if method != "fork" and (may_fork or not asked) and (obstacle := main_module.obstacle()):
-                raise TypeError(f"workers that start by {method} need {obstacle}")
-            return _start(recipe, feed, method, self._timeout)
-        except TypeError as error:
-            if may_fork:
-                return _start(recipe, feed, "fork", self._timeout)
-            if asked:
-                raise
-            warn(f"the Loader runs your code without workers: {error}")
+        pool = self._settings().start(recipe, feed.table["workers"], lambda _: feed.connect() if recipe.source.files else None, self._timeout)
+        if pool is not None:
+            return pool
         self._workers = 0
         return Pool(self._timeout)
+
+    def _settings(self) -> Workers:
+        return Workers(self._workers, self._method, self._init, self._persistent)
 
     def _warn_once(self, warning: str, subject: str) -> None:
         if warning not in self._warned:
@@ -148,23 +139,6 @@ class Runner:
             if row not in self._skipped:
                 self._skipped.add(row)
                 warn(f"skipping {failure}")
-
-
-def _start(recipe: Recipe, feed: Feed, method: str, timeout: float) -> Pool:
-    pool, count = Pool(timeout), feed.table["workers"]
-    work = recipe if method == "fork" else main_module.checked(recipe)
-    try:
-        for _ in range(count):
-            pool.start(multiprocessing.get_context(method), work, count, feed.connect() if recipe.source.files else None)
-    except BaseException as error:
-        pool.close()
-        if isinstance(error, (pickle.PicklingError, AttributeError, TypeError)):
-            raise TypeError(
-                f"workers that start by {method} need code that can be pickled: {error}: define it at the "
-                "top level of a module, or use the start method fork or num_workers=0"
-            ) from error
-        raise
-    return pool
 
 
 def _here(recipe: Recipe, feed: Feed, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:

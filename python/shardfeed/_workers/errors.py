@@ -18,7 +18,7 @@ class Failure(Exception):
 
     def __reduce__(self) -> tuple[Any, ...]:
         error = self.error
-        trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
+        trace = self.trace or "".join(traceback.format_exception(type(error), error, error.__traceback__))
         types = [(_name(kind), id(kind)) for kind in type(error).__mro__]
         attributes = {name: _dumps(value) for name, value in vars(error).items()}
         return _rebuild, (_dumps(error), types, str(error), attributes, self.where, trace)

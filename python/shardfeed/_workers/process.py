@@ -34,9 +34,7 @@ def main(end: socket.socket, lifeline: Any, calls: Calls | None, work: Work, num
     channel, outbox = Channel(end), Outbox()
 
     def send(message: Any) -> None:
-        for stream in sys.stdout, sys.stderr:  # the process may be killed once it has answered
-            with suppress(Exception):
-                stream.flush()
+        flush_output()
         channel.send(message, outbox.new_files)
         outbox.new_files.clear()
 
@@ -63,6 +61,13 @@ def main(end: socket.socket, lifeline: Any, calls: Calls | None, work: Work, num
                 send((ticket, outbox.pack(failure) if failure else _answer(do, outbox, task)))
     multiprocessing.util._exit_function()  # type: ignore[attr-defined]  # it sends what the user's code has put into a Queue
     os._exit(0)  # the loop waits, and unloading torch is slow
+
+
+def flush_output() -> None:
+    """Write what the user's code has printed. The process may be killed once it has answered."""
+    for stream in sys.stdout, sys.stderr:
+        with suppress(Exception):
+            stream.flush()
 
 
 def _answer(do: Callable[[Any], Any], outbox: Outbox, task: Task) -> Any:

@@ -35,6 +35,13 @@ def reachable(code: Iterable[Any]) -> Iterator[Any]:
             waiting.extend(_referents(value))
 
 
+def names_in(code: Iterable[Any]) -> Iterator[str]:
+    """Yield the names of globals and attributes in those functions of the user's that reachable finds."""
+    for value in reachable(code):
+        if type(value) is FunctionType and origin(value.__code__.co_filename) == "user":
+            yield from _names(value.__code__)
+
+
 def _referents(value: Any) -> Iterable[Any]:
     kind = type(value)  # isinstance would ask the object for its __class__
     if kind is FunctionType:

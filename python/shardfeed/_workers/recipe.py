@@ -75,6 +75,7 @@ class Maker:
         self._recipe, self._calls, self._stacker, self._current = recipe, seat.calls, seat.stacker, seat.current
         self._source = recipe.source
         self._in_batches = _reads_batches(self._source.data) and not recipe.drops  # write seeds by row
+        self._has_streams = bool(self._source.files and self._source.files.streams())
         self._skipped: dict[int, Failure] = {}
         self._lost = False  # whether Go has replaced rows of a lost shard
         self._warnings: list[str] = []
@@ -192,7 +193,7 @@ class Maker:
         if self._calls is None:
             data = self._source.data
             return data.__getitems__(list(rows)) if self._in_batches else [data[row] for row in rows]
-        return decode(self._payload(step, rows))
+        return decode(self._payload(step, rows), self._has_streams)
 
     def _read_one(self, step: Step, row: int) -> Any:
         """Read a row again. Its replacement won't do, since the other columns are the row's own."""
@@ -229,7 +230,7 @@ class Maker:
         """Return the next good row after a bad one, and its sample, as far as skip_bad allows."""
         recipe = self._recipe
         failure = Failure(error, f"row {row!r}")
-        if not self._source.skip_bad or not isinstance(row, numbers.Integral):
+        if not self._source.skip_bad or self._has_streams or not isinstance(row, numbers.Integral):
             raise failure
         other = int(row)
         if recipe.drops:

@@ -17,6 +17,7 @@ _split = struct.Struct("<QQII").unpack
 _generator = vars(random)["_inst"]
 _seed_random = super(random.Random, _generator).seed  # random.seed, without its checks of the type
 _current: int | None = None
+_uses = 0
 
 
 def sample_seed() -> int:
@@ -24,9 +25,16 @@ def sample_seed() -> int:
 
     Use it for a generator that a Dataset or transform owns: numpy.random.default_rng(sample_seed()).
     """
+    global _uses
+    _uses += 1
     if _current is None:
         raise RuntimeError("no sample is being read: call sample_seed in a Dataset, transform or collator that a Loader or DataLoader runs")
     return _current
+
+
+def seed_uses() -> int:
+    """Return how often sample_seed was called."""
+    return _uses
 
 
 def seeder(*key: object) -> Callable[[int], None]:

@@ -10,8 +10,8 @@ from typing import Any
 from .._batches.dense import is_dense
 
 
-def dumps(value: Any, in_band: Callable[[pickle.PickleBuffer], bool]) -> bytes:
-    """Pickle a value. in_band says for the memory of each array whether to copy it into the result."""
+def dumps(value: Any, in_band: Callable[[pickle.PickleBuffer], bool] | None) -> bytes:
+    """Pickle a value. in_band says for the memory of each array whether to copy it into the result. None copies all."""
     file = io.BytesIO()
     _Pickler(file, 5, buffer_callback=in_band).dump(value)
     return file.getvalue()

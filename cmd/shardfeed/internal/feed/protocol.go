@@ -97,6 +97,8 @@ type Table struct {
 	Sources  bool                `json:"sources"` // whether batches have them
 	Slots    bool                `json:"slots"`   // whether a rank gets neighbouring positions
 	Buckets  string              `json:"buckets"` // pipeline.Pipeline.Buckets
+	Streams  bool                `json:"streams"` // pipeline.Pipeline.HasStreams
+	Endless  bool                `json:"endless"` // pipeline.Pipeline.Endless
 	Workers  int                 `json:"workers"`
 	Prefetch int                 `json:"prefetch"`
 	Window   int                 `json:"window"`

@@ -1,0 +1,71 @@
+"""Get the jobs of a Stream's transform from Go, and send their results: see cmd/shardfeed/internal/feed/jobs."""
+
+from __future__ import annotations
+
+import json
+import struct
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from .calls import Calls
+
+LOOP = -1  # the number of a worker that is the loop itself
+
+Goal = tuple[int, int, int]  # what the loop waits for
+NO_GOAL: Goal = (0, 0, 0)
+COLUMNS: Goal = (2, 0, 0)
+
+_SIZE = struct.Struct("=q")
+
+
+def step(epoch: int, index: int) -> Goal:
+    """Return the goal that a step needs no more transforms."""
+    return 1, epoch, index
+
+
+class Job(NamedTuple):
+    """Some rows for a transform."""
+
+    transform: int  # its index
+    packed: bool
+    keep: list[str] | None  # the columns that pack takes, if they are known
+    tokens: str  # the column that pack was given, or ""
+    seeds: list[int]  # of each row
+    payload: memoryview  # for rows.decode
+
+
+class Column(NamedTuple):
+    """A column of a result, whose rows differ in length."""
+
+    name: str
+    type: str
+    offsets: Any  # an array of int32
+    values: Any  # an array, or bytes
+
+
+def encode(description: dict[str, Any], columns: Sequence[Column]) -> list[Any]:
+    """Return the pieces of a result. description has the fields of Go's jobs.Result, without Columns."""
+    text = json.dumps({**description, "Columns": [{"name": column.name, "type": column.type} for column in columns]})
+    pieces: list[Any] = []
+    for part in text.encode(), *(part for column in columns for part in (column.offsets, column.values)):
+        size = memoryview(part).nbytes
+        pieces += _SIZE.pack(size), part, bytes(-size % 8)
+    return pieces
+
+
+def exchange(calls: Calls, result: Sequence[Any], goal: Goal = NO_GOAL) -> Job | None:
+    """Send the result of the last job, if there is one. Return the next job, or None if the goal is reached."""
+    size = sum(memoryview(piece).nbytes for piece in result)
+    answer = memoryview(calls.exchange_bytes(b"".join([struct.pack("=4q", *goal, size), *result])))
+    if not answer:
+        return None
+    text, rest = _cut(answer)
+    seeds, payload = _cut(rest)
+    job = json.loads(bytes(text))
+    return Job(job["Transform"], job["Packed"], job["Keep"], job["Tokens"], seeds.cast("Q").tolist(), payload)
+
+
+def _cut(message: memoryview) -> tuple[memoryview, memoryview]:
+    """Return the first part of a message, and what follows it."""
+    end = 8 + _SIZE.unpack_from(message)[0]
+    return message[8:end], message[end + -end % 8 :]

@@ -1,0 +1,64 @@
+"""Start the workers of a Loader, by the start method that works."""
+
+from __future__ import annotations
+
+import multiprocessing
+import pickle
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from .._feed.calls import Calls
+from .._options.warning import warn
+from .._workers import main_module
+from .._workers.pool import Pool
+from .._workers.seat import Work
+
+Connect = Callable[[int], "Calls | None"]  # returns the socket of the worker with a number
+
+
+class Workers(NamedTuple):
+    """What the program has asked for."""
+
+    count: int | None  # type: ignore[assignment]  # num_workers
+    method: str | None  # the start method
+    init: Callable[[int], Any] | None  # worker_init_fn
+    persistent: bool
+
+    def are_wanted(self) -> bool:
+        """Report whether to start workers. A daemon can't have children."""
+        return bool(self.count) or (self.count is None and not multiprocessing.current_process().daemon)
+
+    def start(self, work: Work, count: int, connect: Connect, timeout: float) -> Pool | None:
+        """Start count workers. If the program hasn't asked for any, and they can't start, warn and return None."""
+        default = multiprocessing.get_all_start_methods()[0]
+        method = self.method or multiprocessing.get_start_method(allow_none=True) or default
+        asked = bool(self.count or self.method)
+        may_fork = self.method is None and method == default == "forkserver"  # as before Python 3.14
+        try:
+            if method != "fork" and (may_fork or not asked) and (obstacle := main_module.obstacle()):
+                raise TypeError(f"workers that start by {method} need {obstacle}")
+            return _start(work, count, connect, method, timeout)
+        except TypeError as error:
+            if may_fork:
+                return _start(work, count, connect, "fork", timeout)
+            if asked:
+                raise
+            warn(f"the Loader runs your code without workers: {error}")
+        return None
+
+
+def _start(work: Work, count: int, connect: Connect, method: str, timeout: float) -> Pool:
+    pool = Pool(timeout)
+    work = work if method == "fork" else main_module.checked(work)
+    try:
+        for number in range(count):
+            pool.start(multiprocessing.get_context(method), work, count, connect(number))
+    except BaseException as error:
+        pool.close()
+        if isinstance(error, (pickle.PicklingError, AttributeError, TypeError)):
+            raise TypeError(
+                f"workers that start by {method} need code that can be pickled: {error}: define it at the "
+                "top level of a module, or use the start method fork or num_workers=0"
+            ) from error
+        raise
+    return pool

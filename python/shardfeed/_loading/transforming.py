@@ -1,0 +1,120 @@
+"""Run the transforms of Streams for a Go process: in workers, or in the loop."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+
+from .._data.streamed import StreamTransform
+from .._feed import jobs
+from .._feed.calls import Calls
+from .._feed.process import Feed
+from .._workers.errors import Failure
+from .._workers.jobs import Transformer, Transforms
+from .._workers.pool import Pool
+from .._workers.seat import NO_ROW
+from .._workers.seeds import like_a_worker
+from .starting import Workers
+
+_KEPT_ERRORS = 64
+
+
+@dataclass
+class _Serve:
+    """The only task of a worker: do jobs until Go has no more."""
+
+    doing: str
+
+    def describe(self) -> str:
+        return self.doing
+
+
+class InWorkers:
+    """Workers that ask Go for jobs. Their Feed closes them."""
+
+    def __init__(self, pool: Pool, names: Sequence[str]) -> None:
+        pool.close.atexit = False  # they wait for Go, which has to end first
+        self._pool = pool
+        self._task = _Serve(f"the transform {' or '.join(dict.fromkeys(names))}")
+        self._tickets = [pool.submit(self._task, number) for number in range(len(pool.workers))]
+
+    @staticmethod
+    def start(work: Transforms, workers: Workers, feed: Feed) -> InWorkers | None:
+        """Start workers, which replace all earlier ones in Go. Return None if the loop has to do without."""
+        pool = workers.start(work, feed.table["workers"], partial(_enlisted, feed), 0)
+        return None if pool is None else InWorkers(pool, [transform.name for transform in work.transforms])
+
+    def are_running(self) -> bool:
+        """Report whether the workers haven't been closed. Some may have died."""
+        return bool(self._pool.workers)
+
+    def why_ended(self, doing: str) -> BaseException:
+        """Close the workers after Go has lost one, and return the error. doing names that worker's job, if it had one."""
+        self._task.doing = doing or self._task.doing
+        try:
+            while self._tickets:  # the others return, since Go has dismissed them
+                self._pool.wait(self._tickets)
+                for ticket in list(self._tickets):
+                    result = self._pool.take(ticket)
+                    if isinstance(result, Failure):
+                        return result.explained()
+                    if result is not None:
+                        self._tickets.remove(ticket)
+        except RuntimeError as error:
+            return error.with_traceback(None)
+        finally:
+            self.abort()
+        return RuntimeError(f"the workers of {self._task.doing} have lost their connection: start the loop again")
+
+    def abort(self) -> None:
+        """End the workers without keeping the loop waiting."""
+        self._pool.abort()
+
+    def close(self) -> None:
+        """End the workers, once Go has ended or has dismissed them. They may finish their rows."""
+        with suppress(RuntimeError):
+            self._pool.wait([])  # which lets the pool tell them
+        self._pool.close()
+
+
+class InLoop:
+    """Does the jobs in the loop's process, while the loop waits."""
+
+    def __init__(self, transforms: Sequence[StreamTransform]) -> None:
+        self._transformer = Transformer(transforms, [NO_ROW, 0], in_loop=True)
+        self._transformer.raised = self._keep
+        self._raised: dict[str, Failure] = {}  # with their tracebacks, which a pickle loses
+        self._socket: tuple[Feed, Calls] | None = None
+
+    def work_until(self, feed: Feed, goal: jobs.Goal) -> None:
+        """Do jobs until Go has reached a goal. If that needs a row that has failed, raise its Failure."""
+        if self._socket is None or self._socket[0] is not feed or not self._socket[1].usable():
+            self._socket = feed, feed.limited(_enlisted(feed, jobs.LOOP))
+        calls = self._socket[1]
+        try:
+            job = jobs.exchange(calls, [], goal)
+            while job is not None:
+                with like_a_worker():
+                    result = self._transformer.do(job)
+                job = jobs.exchange(calls, result, goal)
+        except Failure as failure:
+            own = self._raised.pop(str(failure), failure)
+            failure.error, failure.trace = own.error, own.trace
+            raise
+        except BaseException:
+            calls.socket.close()  # Go keeps the job for the next pass
+            raise
+
+    def _keep(self, failure: Failure) -> None:
+        self._raised[str(failure)] = failure
+        if len(self._raised) > _KEPT_ERRORS:
+            del self._raised[next(iter(self._raised))]
+
+
+def _enlisted(feed: Feed, number: int) -> Calls:
+    """Return the socket for a worker. From now on, Go notices if it is closed."""
+    calls = feed.connect()
+    calls.call({"Enlist": number})
+    return calls

@@ -1,0 +1,264 @@
+"""Do the jobs of Streams: run a transform on some rows, with their seeds."""
+
+from __future__ import annotations
+
+import os
+import pickle
+import sys
+from base64 import b64encode
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from time import perf_counter
+from typing import Any, Protocol
+
+from .._data.streamed import StreamTransform
+from .._feed import jobs, rows
+from .._feed.calls import Calls, Ended
+from . import generators
+from .copying import copy_row
+from .draws import Draws
+from .errors import Failure
+from .pickled import Pickled
+from .process import flush_output
+from .seat import Seat, pose_as_torch_worker
+from .seeds import sample_seed, seeder
+from .tokens import Tokens
+
+_ALL_ROWS = -1  # in place of the row that has failed
+_SEED = seeder("stream")
+
+
+@dataclass
+class Transforms:
+    """The transforms of a Loader's Streams and their settings. It is pickled for workers that aren't forked."""
+
+    transforms: Sequence[StreamTransform]
+    seed: int
+    epoch: int  # in which the workers start
+    rank: int
+    tensors: bool
+    init: Callable[[int], Any] | None  # the worker_init_fn
+    dataset: Any  # for torch's get_worker_info
+
+    def start(self, seat: Seat) -> Callable[[Any], bool]:
+        """Prepare a worker, and return the function that does its jobs."""
+        calls = seat.calls
+        assert calls is not None
+        # Go learns of this worker's end when the socket closes, so no child may have it.
+        calls.socket.set_inheritable(False)
+        os.register_at_fork(after_in_child=calls.socket.close)
+        try:
+            transformer = self._prepare(seat)
+        except BaseException:
+            calls.socket.close()
+            raise
+        return lambda _: _serve(calls, transformer)
+
+    def _prepare(self, seat: Seat) -> Transformer:
+        os.environ.setdefault("TOKENIZERS_PARALLELISM", "false")  # the workers use all cores already
+        transformer = Transformer(self.transforms, seat.current, in_loop=False)
+        seeder("worker", self.seed, self.epoch, self.rank)(seat.number)
+        if self.tensors or sys.modules.get("torch") is not None:
+            pose_as_torch_worker(seat, sample_seed(), self.dataset, seat.stacker.stack)
+        if self.init is not None:
+            with transformer.generators.seeding():
+                self.init(seat.number)
+        return transformer
+
+
+def _serve(calls: Calls, transformer: Transformer) -> bool:
+    """Do jobs until Go ends, or dismisses this worker."""
+    with calls.socket, suppress(Ended):
+        result: list[Any] = []
+        while (job := jobs.exchange(calls, result)) is not None:
+            try:
+                result = transformer.do(job)
+            except Exception as error:
+                raise Failure(error, "a worker of a Stream") from None
+            flush_output()
+    return True
+
+
+class Output(Protocol):
+    """Collects the rows that a transform returns."""
+
+    def add(self, row: Any) -> None:
+        """Take what is needed of a row at once, since the transform may reuse it. Raise an error if it is unfit."""
+
+    def columns(self) -> list[jobs.Column]:
+        """Return the columns for Go."""
+
+
+class Transformer:
+    """Runs transforms in this process. current is that of a Seat."""
+
+    def __init__(self, transforms: Sequence[StreamTransform], current: Any, in_loop: bool) -> None:
+        self.generators = generators.Generators([transform.function for transform in transforms], in_loop)
+        self.raised: Callable[[Failure], None] | None = None  # is called with each exception that goes to Go
+        self._transforms, self._current = transforms, current
+        self._draws = [Draws(transform.function) for transform in transforms]
+        self._keys: list[set[Any]] = [set() for _ in transforms]  # of the rows for pack
+        self._failures = 0
+
+    def do(self, job: jobs.Job) -> list[Any]:
+        """Return the result of a job."""
+        began = perf_counter()
+        self.generators.begin_batch()
+        run = self._run(job)
+        self.generators.look()
+        columns = [] if run.has_failed() else run.output.columns()
+        description = {"Bad": [self._describe(*bad) for bad in run.bad], "Seconds": perf_counter() - began}
+        if self.generators.unseeded:
+            description["Warning"] = generators.WARNING % self.generators.unseeded
+        return jobs.encode(description, columns)
+
+    def _run(self, job: jobs.Job) -> _Run:
+        """Transform the rows. The result is as if each call were seeded."""
+        transform, draws = self._transforms[job.transform], self._draws[job.transform]
+        had_torch = "torch" in sys.modules
+        run = self._new_run(job)
+        if transform.batched:
+            run.together()
+        elif draws.are_ruled_out():
+            _SEED(job.seeds[0])
+            with draws.watching():
+                run.singly(None)
+            if draws.seen:
+                return self._run(job)
+        else:
+            run.singly(draws)
+        if not had_torch and "torch" in sys.modules:  # the transform has imported it, after it would have been seeded
+            return self._run(job)
+        return run
+
+    def _new_run(self, job: jobs.Job) -> _Run:
+        output = Tokens(job.keep, job.tokens, self._keys[job.transform]) if job.packed else Pickled()
+        return _Run(self._transforms[job.transform], job, output, self._current)
+
+    def _describe(self, row: int, error: Exception, fatal: bool) -> dict[str, Any]:
+        """Return a jobs.Bad for Go, which knows where the row is from."""
+        self._failures += 1
+        failure = Failure(error, f"failure {self._failures}")
+        if self.raised is not None:
+            self.raised(failure)
+        why = f"{type(error).__name__}: {error}"[:1000].encode(errors="replace").decode()
+        return {"Row": row, "Why": why, "Pickle": b64encode(pickle.dumps(failure)).decode(), "Fatal": fatal}
+
+
+class _Run:
+    """One attempt at a job."""
+
+    def __init__(self, transform: StreamTransform, job: jobs.Job, output: Output, current: Any) -> None:
+        self.output = output
+        self.bad: list[tuple[int, Exception, bool]] = []  # the row, its error, and whether skip_bad doesn't cover that
+        self._transform, self._job, self._current = transform, job, current
+
+    def has_failed(self) -> bool:
+        """Report whether the job has failed. Go may still find that too many rows were skipped."""
+        return bool(self.bad) and self.bad[-1][2]
+
+    def singly(self, draws: Draws | None) -> None:
+        """Call the transform for each row. With draws, seed each call."""
+        function, add, current, seeds = self._transform.function, self.output.add, self._current, self._job.seeds
+        for k, row in enumerate(rows.each(self._job.payload)):
+            if current[1]:
+                raise SystemExit
+            try:
+                if type(row) is not dict:
+                    raise row
+                if draws is None:
+                    result = function(row)
+                    if type(result) is not dict and isinstance(result, Iterator):
+                        result = self._drain(result)
+                else:
+                    _SEED(seeds[k])
+                    with draws.watching():
+                        result = self._drain(function(row))
+            except Exception as error:
+                if self._skip(k, error):
+                    continue
+                return
+            try:
+                if type(result) is dict:
+                    add(result)
+                elif result is not None:
+                    self._add_all(result if isinstance(result, list) else [result])
+            except Exception as error:
+                self.bad.append((k, error, True))
+                return
+
+    def together(self) -> None:
+        """Call a batched transform for all rows. If it fails, call it for each to find the bad ones."""
+        good = self._readable()
+        if not good or self.has_failed():
+            return
+        try:
+            result = self._call(good)
+        except Exception as error:
+            self._retry(error)
+        else:
+            self._add_batch(_ALL_ROWS, result)
+
+    def _readable(self) -> dict[int, Any]:
+        """Return the rows that can be decoded, by their numbers."""
+        good = {}
+        for k, row in enumerate(rows.each(self._job.payload)):
+            if type(row) is dict:
+                good[k] = row
+            elif not self._skip(k, row):
+                break
+        return good
+
+    def _call(self, batch: dict[int, Any]) -> Any:
+        _SEED(self._job.seeds[next(iter(batch))])
+        return self._drain(self._transform.function(list(batch.values())))
+
+    def _retry(self, error: Exception) -> None:
+        self.bad.clear()
+        good = self._readable()  # the transform may have changed the rows
+        unreadable = len(self.bad)
+        for k, row in good.items():
+            if self._current[1]:
+                raise SystemExit
+            try:
+                result = self._call({k: row})
+            except Exception as own:
+                self._skip(k, own)
+            else:
+                self._add_batch(k, result)
+            if self.has_failed():
+                return
+        if len(self.bad) == unreadable:
+            self.bad.append((_ALL_ROWS, error, True))
+
+    def _add_batch(self, k: int, result: Any) -> None:
+        try:
+            if isinstance(result, Mapping):
+                raise TypeError(
+                    f"a batched transform returns a list of rows, and this one has returned a {type(result).__name__} with the keys {list(result)}: "
+                    'return one dict for each row, as in [{"input_ids": ids} for ids in result["input_ids"]]'
+                )
+            if not isinstance(result, (list, tuple)):
+                raise TypeError(f"a batched transform returns a list of rows, and this one has returned a {type(result).__name__}")
+            self._add_all(result)
+        except Exception as error:
+            self.bad.append((k, error, True))
+
+    def _add_all(self, results: Iterable[Any]) -> None:
+        add = self.output.add
+        for row in results:
+            if type(row) is int and not self._transform.batched:
+                raise TypeError('the transform has returned a list of integers, and a list means several rows: return a row, as in {"input_ids": ids}')
+            if row is not None:
+                add(row)
+
+    def _skip(self, k: int, error: Exception) -> bool:
+        """Note a bad row, and report whether the job goes on."""
+        self.bad.append((k, error, not self._transform.skip_bad))
+        return not self.has_failed()
+
+    @staticmethod
+    def _drain(result: Any) -> Any:
+        """Return the rows of a generator as a list, and any other result as it is. A generator may yield one dict many times."""
+        return [copy_row(row) for row in result] if isinstance(result, Iterator) else result

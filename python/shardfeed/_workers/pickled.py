@@ -1,0 +1,98 @@
+"""Pickle the rows of a Stream's transform, which Go keeps until a batch needs them."""
+
+from __future__ import annotations
+
+import struct
+import sys
+from collections.abc import Mapping
+from itertools import accumulate
+from typing import Any
+from zlib import crc32
+
+import numpy
+
+from .._batches.dense import is_dense
+from .._feed.jobs import Column
+from .tensors import dumps
+
+_MOST_DEPTH = 16  # of containers within containers
+_INTEGERS = (int, numpy.integer, numpy.bool_)
+
+
+class Pickled:
+    """Collects rows of any type, and their digests."""
+
+    def __init__(self) -> None:
+        self._pickles: list[bytes] = []
+        self._digests: list[int] = []
+
+    def add(self, row: Any) -> None:
+        """Pickle a row."""
+        try:
+            self._pickles.append(dumps(row, None))
+        except Exception as error:
+            raise TypeError(f"the transform has returned a row that can't be pickled: {error}: return dicts, lists, numbers, text or arrays") from error
+        self._digests.append(digest(row))
+
+    def columns(self) -> list[Column]:
+        """Return the pickles and the digests."""
+        ends = numpy.array([0, *accumulate(map(len, self._pickles))])
+        if ends[-1] >= 2**31:
+            raise ValueError(f"the transform has made {ends[-1]} bytes of a few rows, and the limit is 2 GiB: return fewer or smaller rows")
+        digests = numpy.array(self._digests, "<u4")
+        return [
+            Column("row", "uint8", ends.astype("int32"), b"".join(self._pickles)),
+            Column("digest", "uint8", numpy.arange(0, digests.nbytes + 1, 4, dtype="int32"), digests),
+        ]
+
+
+def digest(value: Any, depth: int = _MOST_DEPTH) -> int:
+    """Return a checksum that is the same in each process and on each machine. Bookmarks depend on it, so it must not change.
+
+    Text, bytes and integers count by value. Floats and images may round differently elsewhere, so only their shape counts.
+    Of other objects, only the type does.
+    """
+    if isinstance(value, str):
+        return crc32(value.encode(errors="surrogatepass"), 1)
+    if isinstance(value, (bytes, bytearray)):
+        return crc32(value, 2)
+    if isinstance(value, _INTEGERS):
+        return crc32(b"%x" % int(value), 3)
+    if isinstance(value, (float, numpy.floating)):
+        return 4
+    if isinstance(value, (list, tuple)):
+        return _of_list(value, depth)
+    if isinstance(value, numpy.ndarray):
+        return _of_array(value)
+    if isinstance(value, Mapping):  # in any order
+        items = value.items() if depth else ()
+        return sum(crc32(digest(item, depth - 1).to_bytes(4, "little"), digest(key, depth - 1)) for key, item in items) & 0xFFFFFFFF
+    if is_dense(value):
+        is_whole = not (value.is_floating_point() or value.is_complex())
+        return _of_array(value.numpy(force=True)) if is_whole else _of_shape(value.shape)
+    pillow = sys.modules.get("PIL.Image")
+    if pillow is not None and isinstance(value, pillow.Image):
+        return _of_shape(value.size)
+    return crc32(type(value).__name__.encode())
+
+
+def _of_list(items: Any, depth: int) -> int:
+    if items and isinstance(items[0], _INTEGERS):
+        try:
+            return crc32(struct.pack(f"<{len(items)}q", *items), _of_shape([len(items)]))
+        except (struct.error, TypeError):
+            pass
+    if not depth or set(map(type, items)) == {float}:
+        return _of_shape([len(items)])
+    return crc32(struct.pack(f"<{len(items)}I", *[digest(item, depth - 1) for item in items]), 5)
+
+
+def _of_array(values: Any) -> int:
+    is_image = values.ndim > 1 and values.dtype.kind == "u" and values.itemsize <= 2
+    if values.dtype.kind not in "biu" or is_image:
+        return _of_shape(values.shape)
+    return crc32(numpy.ascontiguousarray(values, "<i8").tobytes(), _of_shape(values.shape))
+
+
+def _of_shape(shape: Any) -> int:
+    return crc32(struct.pack(f"<{len(shape)}q", *shape), 6)

@@ -1,0 +1,162 @@
+"""Turn the rows of a Stream's transform into the columns that Go packs."""
+
+from __future__ import annotations
+
+import struct
+import sys
+from array import array
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NoReturn
+
+import numpy
+from numpy import ndarray
+
+from .._feed.jobs import Column
+
+_TOKEN_NAMES = ("input_ids", "tokens")  # that pack takes by default
+_INT32, _UINT32, _INT64 = (numpy.dtype(name) for name in ("int32", "uint32", "int64"))
+
+
+class Tokens:
+    """Collects the lists of numbers in some rows.
+
+    keep names the columns, or is None for all such lists. tokens is the column that pack was given, or "".
+    keys are those of the transform's earlier rows. If the set is empty, the first row fills it.
+    """
+
+    def __init__(self, keep: Sequence[str] | None, tokens: str, keys: set[Any]) -> None:
+        self._keep, self._tokens, self._keys = keep, tokens, keys
+        self._columns: list[_Numbers] = []
+
+    def add(self, row: Any) -> None:
+        """Copy the numbers of a row."""
+        if not self._columns or type(row) is not dict or row.keys() != self._keys:
+            self._check(row)
+        for column in self._columns:
+            value = row[column.name]
+            if type(value) is ndarray and value.dtype is column.dtype and value.ndim == 1:  # as in the row before
+                column.parts.append(value.tobytes())
+            else:
+                column.add(value)
+
+    def columns(self) -> list[Column]:
+        """Return the columns, or none if there are no numbers."""
+        columns = [column.joined() for column in self._columns]
+        return columns if any(len(column.values) for column in columns) else []
+
+    def _check(self, row: Any) -> None:
+        """Check the keys of a row. The first row decides the columns."""
+        if not isinstance(row, Mapping):
+            raise TypeError(f'pack needs rows that are dicts, and the transform has returned a {type(row).__name__}: return {{"input_ids": ids}}')
+        if not self._keys:
+            self._keys.update(row)
+        if self._keys != set(row):
+            raise ValueError(f"one row has the keys {sorted(self._keys, key=str)}, and another {sorted(row, key=str)}: return the same for all")
+        if self._columns:
+            return
+        tokens = self._tokens or next((name for name in _TOKEN_NAMES if name in row), "")
+        names = self._keep or [name for name, value in row.items() if name == tokens or (isinstance(name, str) and _has_numbers(value))]
+        if not names:
+            kinds = ", ".join(f"{name!r} ({type(value).__name__})" for name, value in row.items()) or "no keys"
+            raise TypeError(f'pack needs a list of tokens, and the transform has returned a row with {kinds}: return {{"input_ids": ids}}')
+        for name in [*names, *filter(None, [tokens])]:
+            if name not in row:
+                raise ValueError(f"pack takes the column {name!r}, and the transform has returned a row with the keys {list(row)}")
+        self._columns = [_Numbers(name, name == tokens or (not tokens and len(names) == 1)) for name in names]
+
+
+class _Numbers:
+    """One column. Its rows are kept as bytes, in runs of one type."""
+
+    def __init__(self, name: str, is_tokens: bool) -> None:
+        self.name = name
+        self.dtype: Any = None  # of the last run
+        self.parts: list[Any] = []  # its rows
+        self._runs: list[tuple[Any, list[Any]]] = []
+        self._is_tokens = is_tokens
+
+    def add(self, value: Any) -> None:
+        dtype, data = (type(value) is list and _integers(value)) or self._of_other(value)
+        if dtype is not self.dtype:
+            self.dtype, self.parts = dtype, []
+            self._runs.append((dtype, self.parts))
+        self.parts.append(data)
+
+    def joined(self) -> Column:
+        """Return all rows with one type: int32 if they are integers that fit."""
+        lengths, runs = [numpy.zeros(1, "int64")], []
+        for dtype, parts in self._runs:
+            lengths.append(numpy.fromiter(map(len, parts), "int64", len(parts)) // dtype.itemsize)
+            runs.append(numpy.frombuffer(b"".join(parts), dtype))
+        runs = [run for run in runs if run.size] or [numpy.empty(0, _INT32)]
+        dtype = _common_type(runs)
+        values = runs[0].astype(dtype, copy=False) if len(runs) == 1 else numpy.concatenate(runs, dtype=dtype, casting="unsafe")
+        return Column(self.name, dtype, numpy.concatenate(lengths).cumsum().astype("int32"), values)
+
+    def _of_other(self, value: Any) -> tuple[Any, bytes]:
+        """Return the type and the bytes of an array, a tensor or a list of other numbers than int64."""
+        numbers = _array(value)
+        if numbers is None or numbers.ndim != 1 or (numbers.size and numbers.dtype.kind not in ("iu" if self._is_tokens else "biuf")):
+            self._refuse(value, numbers)
+        if not numbers.size:
+            return _INT32, b""
+        if numbers.dtype.kind != "u" or numbers.dtype.itemsize < 8:
+            if numbers.dtype.kind == "f" and _has_huge_integer(value):
+                self._refuse(value, numbers)
+            return numbers.dtype, numbers.tobytes()
+        if numbers.max() >= 2**63:
+            self._refuse(value, numbers)
+        return _INT64, numbers.astype(_INT64).tobytes()
+
+    def _refuse(self, value: Any, numbers: Any) -> NoReturn:
+        column = f"column {self.name!r}"
+        if isinstance(value, (str, bytes)) or (numbers is not None and numbers.dtype.kind in "SU"):
+            raise TypeError(f"{column} has text, and pack needs numbers: return the ids of the tokens")
+        if numbers is not None and numbers.ndim > 1:
+            advice = ": leave out return_tensors, or take [0] of it" if len(numbers) == 1 else ": return a list of rows for several documents"
+            raise ValueError(f"{column} has the shape {list(numbers.shape)}, and pack needs one dimension{advice}")
+        if _has_huge_integer(value) or (numbers is not None and numbers.ndim == 1 and numbers.dtype.kind == "u"):
+            raise ValueError(f"{column} has an integer beyond the range of int64")
+        if numbers is not None and numbers.ndim == 1 and numbers.dtype.kind in "bf":
+            raise TypeError(f"{column} has the type {numbers.dtype}, and tokens are integers: convert it")
+        raise TypeError(f"{column} is {value!r:.60}, and pack needs a list or an array of numbers")
+
+
+def _integers(values: list[Any]) -> tuple[Any, bytes] | None:
+    """Return the type and the bytes of a list of integers, or None. Both ways take less than half of numpy's time."""
+    try:
+        return _UINT32, array("I", values).tobytes()
+    except (OverflowError, TypeError):
+        pass
+    try:
+        return _INT64, struct.pack(f"{len(values)}q", *values)
+    except (struct.error, TypeError):
+        return None
+
+
+def _array(value: Any) -> Any:
+    """Return a value as an array, or None if it can't be one."""
+    torch = sys.modules.get("torch")
+    if torch is not None and isinstance(value, torch.Tensor):
+        return (value.float() if value.dtype == torch.bfloat16 else value).numpy(force=True)
+    with suppress(ValueError, TypeError, OverflowError):
+        return numpy.asarray(value)
+    return None
+
+
+def _has_numbers(value: Any) -> bool:
+    numbers = None if isinstance(value, (str, bytes, Mapping)) else _array(value)
+    return numbers is not None and numbers.ndim == 1 and numbers.dtype.kind in "biuf"
+
+
+def _has_huge_integer(value: Any) -> bool:
+    return isinstance(value, (list, tuple)) and any(isinstance(number, int) and not -(2**63) <= number < 2**63 for number in value)
+
+
+def _common_type(runs: Sequence[Any]) -> str:
+    floats = [run.dtype.itemsize for run in runs if run.dtype.kind == "f"]
+    if floats:
+        return "float32" if max(floats) <= 4 and len(floats) == len(runs) else "float64"
+    wide = [run for run in runs if not numpy.can_cast(run.dtype, _INT32)]
+    return "int32" if all(run.max() < 2**31 and (run.dtype.kind == "u" or run.min() >= -(2**31)) for run in wide) else "int64"
