@@ -14,10 +14,10 @@ import time
 from pathlib import Path
 from typing import Any
 
-from . import contest, drop_in, images, remote, report, store, stored, tables, tokens, unchanged, user_code
+from . import contest, drop_in, images, remote, remote_streams, report, store, stored, streams, tables, tokens, unchanged, user_code
 from .recipe import Job
 
-MODULES = (unchanged, images, remote, tokens, tables, user_code, drop_in, stored)
+MODULES = (unchanged, images, remote, tokens, streams, remote_streams, tables, user_code, drop_in, stored)
 RECIPES = {recipe.name: recipe for module in MODULES for recipe in module.RECIPES}
 INCOMPLETE = 3  # the exit status if shardfeed itself has no result in a recipe
 OFFLINE = {

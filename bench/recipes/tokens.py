@@ -84,16 +84,24 @@ def finish(ids: Any, positions: Any) -> dict[str, Any]:
     return {"input_ids": ids, "position_ids": positions, "labels": labels, **lengths}
 
 
+def check_layout(batch: Any) -> Any:
+    """Check that the arrays of a packed batch agree with each other. Return its tokens."""
+    ids, positions, labels = arrays = [np.asarray(batch[key]) for key in ("input_ids", "position_ids", "labels")]
+    require(all(a.shape == (BATCH, LENGTH) and a.dtype == "int64" for a in arrays), f"the batch is not int64 of {BATCH}×{LENGTH}")
+    inside = (ids != 0) & (positions != 0)
+    require(inside.mean() > 0.1 and (np.diff(positions)[inside[:, 1:]] == 1).all(), "documents are damaged")
+    require(np.array_equal(labels, np.where(inside, ids, -100)), "the labels are wrong")
+    require(np.array_equal(batch["cu_seq_lens_q"], finish(ids, positions)["cu_seq_lens_q"]), "cu_seq_lens_q is wrong")
+    return ids
+
+
 def check(batches: Iterable[Any], share: float) -> float:
     """Check packed batches and the first source's share of their tokens. Return the share of padding."""
     slots = tokens = first = 0
     for batch in batches:
-        ids, positions, labels = arrays = [np.asarray(batch[key]) for key in ("input_ids", "position_ids", "labels")]
-        require(all(a.shape == (BATCH, LENGTH) and a.dtype == "int64" for a in arrays), f"the batch is not int64 of {BATCH}×{LENGTH}")
-        inside = (ids != 0) & (positions != 0)
-        require(inside.mean() > 0.1 and all((np.diff(a)[inside[:, 1:]] == 1).all() for a in (ids, positions)), "documents are damaged")
-        require(np.array_equal(labels, np.where(inside, ids, -100)), "the labels are wrong")
-        require(np.array_equal(batch["cu_seq_lens_q"], finish(ids, positions)["cu_seq_lens_q"]), "cu_seq_lens_q is wrong")
+        ids = check_layout(batch)
+        inside = (ids != 0) & (np.asarray(batch["position_ids"]) != 0)
+        require((np.diff(ids)[inside[:, 1:]] == 1).all(), "documents are damaged")
         slots, tokens, first = slots + ids.size, tokens + int((ids != 0).sum()), first + int(((ids != 0) & (ids < RANGE)).sum())
     require(abs(first / tokens - share) < 0.05, f"the first source has {first / tokens:.0%} of the tokens")
     return 1 - tokens / slots

@@ -1,0 +1,247 @@
+"""Recipes that read compressed JSON lines, and filter, shuffle, tokenize and pack them as they go."""
+
+from __future__ import annotations
+
+import itertools
+import multiprocessing
+import os
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from .meter import Meter, epochs
+from .recipe import CORES, Figure, Job, Recipe, Setting, System, Turn, ours, require
+from .texts import GPT2, MIN_SCORE, Counted, Free, check, files, raw_text, read
+from .tokens import BATCH, LENGTH, finish
+
+CHUNK = 256  # documents for each call of the tokenizer
+MOST_AHEAD = 40_000_000  # tokens. A system with more than that between its tokenizer and the loop loses some.
+
+Tokenize = Callable[[list[str]], list[Any]]
+
+
+def speed(start: Callable[..., Iterator[Any]], tokenizer: Free | GPT2, job: Job, **setting: Any) -> Iterator[Turn]:
+    """Yield the speed of a system whose endless batches come from start.
+
+    Systems work ahead in bursts of up to millions of tokens, so the batches of a few seconds say little.
+    A turn therefore counts the tokens as they leave the tokenizer, and lasts until the loop has taken all that were ahead.
+    """
+    counted = Counted(tokenizer, Path(os.environ["SHARDFEED_CACHE"]) / "tokens")
+    batches = start(job, counted, **setting)
+    packing = check(tokenizer, itertools.islice(batches, job.size(192 if isinstance(tokenizer, Free) else 32, 8)))
+    taken = packing.tokens
+    while True:
+        meter = Meter()
+        before = counted.total()
+        while taken < before or meter.seconds() < 2 * job.seconds or counted.total() == before:
+            taken += int(np.count_nonzero(np.asarray(next(batches)["input_ids"])))
+        after = counted.total()
+        rate = meter.rate(after - before, "tokens")
+        require(0 <= after - taken <= MOST_AHEAD, f"the tokenizer made {after} tokens, and the loop got {taken}")
+        yield {"": rate, "padding": Figure(100 * packing.padding, "%"), "cut documents": Figure(100 * packing.cut, "%")}
+
+
+def allow_threads(allowed: bool) -> None:
+    """Say if the tokenizer may use all cores in each process."""
+    os.environ["TOKENIZERS_PARALLELISM"] = str(allowed).lower()
+
+
+def tokenize_rows(tokenize: Tokenize, rows: list[Any]) -> list[Any]:
+    return [{"input_ids": ids} for ids in tokenize([row["text"] for row in rows if row["score"] >= MIN_SCORE])]
+
+
+def packed_stream(path: str | Path, tokenize: Tokenize, **options: Any) -> Any:
+    import shardfeed
+
+    stream = shardfeed.Stream(path, partial(tokenize_rows, tokenize), batched=True, columns=["score", "text"])
+    return shardfeed.Loader(stream.pack(LENGTH), BATCH, **options)
+
+
+def of_shardfeed(job: Job, tokenize: Tokenize) -> Iterator[Any]:
+    return epochs(packed_stream(raw_text(job), tokenize))
+
+
+def tokenize_records(tokenize: Tokenize, records: list[Any]) -> list[Any]:
+    """Tokenize Zephon's records. Its filter leaves tombstones, which must pass."""
+    documents = iter(tokenize([record.payload["text"] for record in records if not record.meta.tombstone]))
+    return [record if record.meta.tombstone else replace(record, payload={"input_ids": next(documents)}) for record in records]
+
+
+def in_workers(share: Callable[[int, int], Iterator[Any]], workers: int) -> Iterator[Any]:
+    """Yield batches of the tokens and positions that share(index, count) yields in DataLoader's workers, or here if there are none."""
+    import torch
+
+    class Rows(torch.utils.data.IterableDataset[Any]):
+        def __iter__(self) -> Iterator[Any]:
+            worker = torch.utils.data.get_worker_info()
+            return share(worker.id if worker else 0, workers)
+
+    allow_threads(not workers)
+    # tuple keeps the arrays from becoming tensors, which take longer to send.
+    for ids, positions in torch.utils.data.DataLoader(Rows(), None, num_workers=workers, collate_fn=tuple) if workers else share(0, 1):
+        for i in range(0, len(ids), BATCH):
+            yield finish(ids[i : i + BATCH], positions[i : i + BATCH])
+
+
+def of_zephon(job: Job, tokenize: Tokenize, workers: int) -> Iterator[Any]:
+    import zephon
+    from zephon.build_index import build_index
+    from zephon.ops import CountingAccumulator
+
+    cache = Path(os.environ["SHARDFEED_CACHE"])
+    os.environ["ZEPHON_CATALOG_DIR"] = str(cache / "catalog")
+
+    def share(index: int, count: int) -> Iterator[Any]:
+        folder = cache / f"text{index}"  # Zephon decompresses the files beside themselves
+        folder.mkdir()
+        for file in files(job)[index::count]:
+            os.link(file, folder / Path(file).name)
+        build_index("jsonl", folder, progress=False)
+        data = zephon.Dataset.from_path("text", str(folder))
+        work = zephon.StaticMixtureWorkSource([data], {"text": 1}, shuffle_within_shard=True, exhausted_policy="repeat")
+        rows = zephon.Pipeline(work).fetch(max_batch=4096)  # each fetch scans its file
+        rows = rows.map_transform(lambda row: row if row["score"] >= MIN_SCORE else None)
+        rows = rows.add_op(
+            "tokenize",
+            process_many=partial(tokenize_records, tokenize),
+            accumulator=lambda: CountingAccumulator(max_batch=CHUNK),
+            preserves_cursor_order=True,
+        )
+        rows = rows.pack_flat(LENGTH, algorithm="wrap", tokens_field="input_ids")  # first_fit and best_fit drop long documents
+        # The runners "threads" and "process" are slower. The validation would call the tokenizer with texts of its own.
+        for batch in rows.batch(BATCH).options(runner="inline", auto_validation="off"):
+            arrays = batch.to_training(dtype=np.int32)
+            yield arrays["input_ids"], arrays["positions"]
+
+    return in_workers(share, workers)
+
+
+def good_texts(table: Any, rng: np.random.Generator) -> list[str]:
+    """Filter and shuffle the rows of an Arrow table."""
+    good = np.flatnonzero(table["score"].to_numpy() >= MIN_SCORE)
+    return list(table["text"].take(rng.permutation(good)).to_pylist())
+
+
+def of_grain(job: Job, tokenize: Tokenize, packer: str, workers: int) -> Iterator[Any]:
+    import grain
+    from absl import flags
+
+    def flat_map(data: Any, function: Callable[[Any], list[Any]]) -> Any:
+        transform = type("FlatMap", (grain.experimental.FlatMapTransform,), {"flat_map": staticmethod(function)})
+        return grain.experimental.FlatMapIterDataset(data, transform())
+
+    def split(texts: list[str]) -> list[Any]:  # FirstFit refuses documents that are longer than a row
+        return [{"input_ids": ids[i : i + LENGTH]} for ids in tokenize(texts) for i in range(0, len(ids), LENGTH)]
+
+    flags.FLAGS.mark_as_parsed()
+    allow_threads(not workers)
+    tables = grain.MapDataset.source(files(job)).seed(0).shuffle().repeat().map(read)  # Grain has no reader for JSON lines
+    texts = tables.random_map(good_texts).to_iter_dataset(grain.ReadOptions(0, 0))
+    documents = flat_map(flat_map(texts, lambda texts: [texts[i : i + CHUNK] for i in range(0, len(texts), CHUNK)]), split)
+    if packer == "ConcatThenSplit":
+        rows = grain.experimental.ConcatThenSplitIterDataset(documents, length_struct={"input_ids": LENGTH})
+    else:
+        rows = grain.experimental.FirstFitPackIterDataset(documents, length_struct={"input_ids": LENGTH}, num_packing_bins=64)
+    batches = rows.batch(BATCH).map(lambda batch: finish(batch["input_ids"], batch["input_ids_positions"]))
+    return iter(batches.mp_prefetch(grain.MultiprocessingOptions(workers, 8)))
+
+
+def concatenate(tokenize: Tokenize, texts: list[str]) -> dict[str, Any]:
+    """Return packed rows for datasets, which has no packer: lay the documents end to end, and pad the last row."""
+    documents = [ids for i in range(0, len(texts), CHUNK) for ids in tokenize(texts[i : i + CHUNK])]
+    lengths = np.array([len(ids) for ids in documents], np.int32)
+    ids = np.concatenate([*documents, np.zeros(-lengths.sum() % LENGTH, np.int32)])
+    positions = np.arange(len(ids), dtype=np.int32)
+    positions[: lengths.sum()] -= np.repeat(lengths.cumsum(dtype=np.int32) - lengths, lengths)
+    positions[lengths.sum() :] -= lengths.sum()
+    positions = np.minimum(positions.reshape(-1, LENGTH), np.arange(LENGTH, dtype=np.int32))
+    return {"input_ids": ids.reshape(-1, LENGTH), "position_ids": positions}
+
+
+def by_rows(data: Any, tokenize: Tokenize) -> Iterator[Any]:
+    """Use the shuffle buffer, filter and batched map of datasets."""
+    good = data.shuffle(0).filter(lambda scores: [score >= MIN_SCORE for score in scores], input_columns="score", batched=True)
+    rows = good.map(partial(concatenate, tokenize), input_columns="text", batched=True, remove_columns=data.column_names)
+    for batch in rows.iter(4 * BATCH, drop_last_batch=True):
+        yield np.stack(batch["input_ids"]), np.stack(batch["position_ids"])
+
+
+def by_tables(data: Any, tokenize: Tokenize) -> Iterator[Any]:
+    """Let datasets read Arrow tables, and do all the rest in one map."""
+    import pyarrow as pa
+
+    def pack(table: Any) -> Any:
+        columns = concatenate(tokenize, good_texts(table, np.random.default_rng(0)))
+        return pa.table({name: pa.FixedSizeListArray.from_arrays(column.ravel(), LENGTH) for name, column in columns.items()})
+
+    rows = data.with_format("arrow").map(pack, batched=True, batch_size=4096, remove_columns=data.column_names)
+    for table in rows.iter(4 * BATCH, drop_last_batch=True):
+        yield [column.combine_chunks().flatten().to_numpy().reshape(-1, LENGTH) for column in table.columns]
+
+
+def of_datasets(way: Callable[[Any, Tokenize], Iterator[Any]], job: Job, tokenize: Tokenize, workers: int) -> Iterator[Any]:
+    import datasets
+
+    def share(index: int, count: int) -> Iterator[Any]:
+        names = np.random.default_rng(0).permutation(files(job))[index::count].tolist()
+        data = datasets.load_dataset("json", data_files=names, split="train", streaming=True, cache_dir=os.environ["SHARDFEED_CACHE"])
+        while True:
+            yield from way(data, tokenize)
+
+    return in_workers(share, workers)
+
+
+def tokenize_forever(tokenize: Tokenize, texts: list[str], chunk: int) -> None:
+    for i in itertools.cycle(range(0, len(texts), chunk)):
+        tokenize(texts[i : i + chunk])
+
+
+def alone(tokenizer: GPT2, job: Job, processes: int, chunk: int) -> Iterator[Turn]:
+    """Yield the speed of the tokenizer on texts in memory. With one process, it uses its own threads."""
+    allow_threads(processes == 1)
+    counted = Counted(tokenizer, Path(os.environ["SHARDFEED_CACHE"]) / "tokens")
+    for file in files(job)[:processes]:
+        texts = good_texts(read(file), np.random.default_rng(0))
+        multiprocessing.Process(target=tokenize_forever, args=(counted, texts, chunk), daemon=True).start()
+
+    def wait(seconds: float) -> int:
+        before = counted.total()
+        while counted.total() == before:
+            time.sleep(seconds)
+        return counted.total() - before
+
+    wait(job.seconds)
+    while True:
+        meter = Meter()
+        yield {"": meter.rate(wait(2 * job.seconds), "tokens")}
+
+
+def recipe(name: str, title: str, tokenizer: Free | GPT2, other: System) -> Recipe:
+    systems = [
+        ours(partial(speed, of_shardfeed, tokenizer)),
+        System("Zephon", "zephon", partial(speed, of_zephon, tokenizer), WORKERS),
+        System("Grain", "grain", partial(speed, of_grain, tokenizer), GRAIN),
+        System("datasets on tables", "datasets", partial(speed, partial(of_datasets, by_tables), tokenizer), WORKERS, "datasets"),
+        other,
+    ]
+    return Recipe(name, title, systems, lambda job: (tokenizer.prepare(), raw_text(job)))
+
+
+WORKERS: list[Setting] = [{"workers": 0}, {"workers": CORES}]
+GRAIN: list[Setting] = [{"packer": packer, "workers": CORES} for packer in ("FirstFit", "ConcatThenSplit")]
+ALONE: list[Setting] = [{"processes": 1, "chunk": 4 * CHUNK}, {"processes": CORES, "chunk": CHUNK}]
+gpt2 = GPT2()
+RECIPES = [
+    recipe("text", "raw text with GPT-2's tokenizer", gpt2, System("the tokenizer alone", "tokenizers", partial(alone, gpt2), ALONE)),
+    recipe(
+        "text-free",
+        "raw text with a free tokenizer",
+        Free(),
+        System("datasets on rows", "datasets", partial(speed, partial(of_datasets, by_rows), Free()), WORKERS, "datasets"),
+    ),
+]

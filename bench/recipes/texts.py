@@ -1,0 +1,172 @@
+"""Raw text for the streaming recipes: the files, two tokenizers, and the check of packed batches.
+
+A document's first line has a mark, its number, and the checksum of the rest.
+So a decoded batch shows if its documents are filtered, shuffled and whole.
+"""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+import re
+import zlib
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from .recipe import Job, require
+from .runner import Failure
+from .store import kept
+from .tokens import LENGTH, check_layout
+
+MODEL = "distilbert/distilgpt2"  # has GPT-2's tokenizer
+MEDIAN_WORDS = 89  # with the first line, these are 150 of GPT-2's tokens
+MIN_SCORE = 0.1  # the filter drops a tenth of the documents
+GOOD, BAD = "#", "@"
+FIRST_LINE = re.compile(rf"([{GOOD}{BAD}])(\d+) (\d+)\n".encode())
+MANY = 20_000  # documents, of which about 10 are longer than a row
+
+
+def vocabulary() -> Any:
+    """Return the words of Python's help texts, with repeats. None has "!", which is GPT-2's token 0, and so looks like padding."""
+    from pydoc_data.topics import topics
+
+    words = re.findall(r"\S+(?:\n\n)?", " ".join(topics.values()))
+    return np.array([word for word in words if re.search("[a-z]", word) and "!" not in word], object)
+
+
+def document(rng: np.random.Generator, words: Any, number: int) -> dict[str, Any]:
+    count = 1 + int(rng.lognormal(np.log(MEDIAN_WORDS), 1))
+    body = " ".join(words[rng.integers(len(words), size=count)]).encode()
+    score = round(rng.random(), 3)
+    first = f"{GOOD if score >= MIN_SCORE else BAD}{number} {zlib.crc32(body.strip()) % 10_000}\n".encode()
+    spaces = b" " * (-len(first + body) % 4)  # for Free
+    return {"id": number, "score": score, "text": (first + body + spaces).decode()}
+
+
+@kept
+def raw_text(job: Job, folder: Path) -> None:
+    import pyarrow as pa
+
+    rng, words, each = np.random.default_rng(0), vocabulary(), job.size(4096, 128)
+    for i in range(32):
+        lines = (json.dumps(document(rng, words, i * each + row), ensure_ascii=False) + "\n" for row in range(each))
+        (folder / f"{i:02}.jsonl.zst").write_bytes(pa.Codec("zstd", 3).compress("".join(lines).encode(), asbytes=True))
+
+
+def files(job: Job) -> list[str]:
+    return sorted(map(str, raw_text(job).iterdir()))
+
+
+def read(file: str) -> Any:
+    """Return a file's rows as an Arrow table."""
+    from pyarrow.json import read_json
+
+    return read_json(file)
+
+
+class Free:
+    """A tokenizer that costs next to nothing: each 4 bytes of UTF-8 are a token."""
+
+    def prepare(self) -> None:
+        pass
+
+    def encode(self, texts: list[str]) -> list[Any]:
+        return [np.frombuffer(text.encode(), np.int32) for text in texts]
+
+    def decode(self, ids: Any) -> bytes:
+        return bytes(ids.astype(np.int32))
+
+
+@functools.cache
+def load_gpt2(file: str) -> Any:
+    from tokenizers import Tokenizer
+
+    return Tokenizer.from_file(file)
+
+
+class GPT2:
+    """GPT-2's tokenizer, from Hugging Face's cache. Each process loads it at its first use."""
+
+    file = ""
+
+    def prepare(self) -> None:
+        from huggingface_hub import try_to_load_from_cache
+
+        file = try_to_load_from_cache(MODEL, "tokenizer.json")
+        if not isinstance(file, str):
+            raise Failure(f"the tokenizer of {MODEL} is not in Hugging Face's cache; run bench/peers/setup")
+        self.file = file
+
+    def encode(self, texts: list[str]) -> list[Any]:
+        return [np.array(one.ids, np.int32) for one in load_gpt2(self.file).encode_batch_fast(texts)]
+
+    def decode(self, ids: Any) -> bytes:
+        return str(load_gpt2(self.file).decode(ids.tolist())).encode()
+
+
+@functools.cache
+def appending(file: Path) -> int:
+    return os.open(file, os.O_WRONLY | os.O_APPEND)
+
+
+class Counted:
+    """A tokenizer that counts its tokens in a file, which all of its copies in other processes share."""
+
+    def __init__(self, tokenizer: Free | GPT2, file: Path) -> None:
+        self.tokenizer, self.file = tokenizer, file
+        file.write_bytes(b"")
+
+    def __call__(self, texts: list[str]) -> list[Any]:
+        documents = self.tokenizer.encode(texts)
+        os.write(appending(self.file), np.int64(sum(map(len, documents))).tobytes())
+        return documents
+
+    def total(self) -> int:
+        return int(np.fromfile(self.file, np.int64).sum())
+
+
+class Packing(NamedTuple):
+    """What check has found in some batches."""
+
+    tokens: int
+    padding: float  # as a share of all positions
+    cut: float  # the share of documents that lie in several rows
+
+
+def pieces(batch: Any) -> Iterator[tuple[Any, bool]]:
+    """Yield the tokens of each document or part of one, and whether they reach the end of their row."""
+    for ids, positions in zip(np.asarray(batch["input_ids"]), np.asarray(batch["position_ids"])):
+        size = np.count_nonzero(ids)
+        starts = np.flatnonzero(positions[:size] == 0).tolist()
+        for start, end in zip(starts, [*starts[1:], size]):
+            yield ids[start:end], end == LENGTH
+
+
+def check(tokenizer: Free | GPT2, batches: Iterable[Any], distinct: bool = True) -> Packing:
+    """Check that batches have the filtered and shuffled documents. With distinct, none may come twice."""
+    numbers: list[int] = []
+    slots = tokens = cut = rests = 0
+    for batch in batches:
+        ids = check_layout(batch)
+        slots += ids.size
+        tokens += int(np.count_nonzero(ids))
+        for piece, last in pieces(batch):
+            text = tokenizer.decode(piece)
+            first = FIRST_LINE.match(text)
+            if not first:
+                rests += 1
+                continue
+            require(first[1] == GOOD.encode(), "the documents are not filtered")
+            whole = zlib.crc32(text[first.end() :].strip()) % 10_000 == int(first[3])
+            require(whole or last, "documents are damaged")
+            cut += not whole
+            numbers.append(int(first[2]))
+    require(len(numbers) > 4 * rests, "documents are damaged")
+    require(not distinct or len(set(numbers)) == len(numbers), "documents come twice")
+    require(np.mean(np.diff(numbers) == 1) < 0.2, "the documents are not shuffled")
+    require(not distinct or len(numbers) < MANY or (cut and rests), "long documents are dropped or truncated")
+    return Packing(tokens, 1 - tokens / slots, cut / len(numbers))

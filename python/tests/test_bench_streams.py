@@ -1,0 +1,70 @@
+"""The recipes for raw text, without the peers."""
+
+import itertools
+import os
+import sys
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+pytest.importorskip("psutil")
+pytest.importorskip("pyarrow")
+sys.path.append(str(Path(__file__).parents[2] / "bench"))
+
+from recipes import contest, remote_streams, streams, texts, tokens  # noqa: E402
+from recipes.recipe import Job  # noqa: E402
+
+FREE = texts.Free()
+
+
+@pytest.fixture(scope="module")
+def job(tmp_path_factory):
+    root = tmp_path_factory.mktemp("recipes")
+    return Job(root, root, 0, True)
+
+
+@pytest.fixture(scope="module")
+def rows(job):
+    return [row for file in texts.files(job)[:2] for row in texts.read(file).to_pylist()]
+
+
+def good(rows):
+    return [row["text"] for row in reversed(rows) if row["score"] >= texts.MIN_SCORE]
+
+
+def batch_of(documents, encode=FREE.encode):
+    return tokens.finish(*(array[: tokens.BATCH] for array in streams.concatenate(encode, documents).values()))
+
+
+def test_other_work_is_rejected(rows, monkeypatch):
+    packing = texts.check(FREE, [batch_of(good(rows))])
+    assert (packing.tokens, packing.padding) == (tokens.BATCH * tokens.LENGTH, 0)
+    assert 0.02 < packing.cut < 0.1
+    for why, documents in {
+        "not filtered": [row["text"] for row in reversed(rows)],
+        "not shuffled": good(rows)[::-1],
+        "come twice": good(rows)[:50] * 4,
+        "damaged": [text.replace(" the ", " eht ") for text in good(rows)],
+    }.items():
+        with pytest.raises(ValueError, match=why):
+            texts.check(FREE, [batch_of(documents)])
+    monkeypatch.setattr(texts, "MANY", tokens.BATCH)
+    short = [streams.concatenate(FREE.encode, [text]) for text in good(rows)[: tokens.BATCH]]
+    monkeypatch.setattr(texts, "check_layout", lambda batch: batch["input_ids"])
+    with pytest.raises(ValueError, match="long documents are dropped"):
+        texts.check(FREE, short)
+
+
+def test_lost_tokens_are_rejected(job, monkeypatch, tmp_path):
+    def wasteful(job, tokenize):
+        for files in itertools.cycle(np.split(np.array(texts.files(job)), 16)):
+            yield batch_of([text for file in files for text in good(texts.read(file).to_pylist())], tokenize)
+
+    monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path))
+    monkeypatch.setattr(streams, "MOST_AHEAD", 100_000)
+    monkeypatch.setattr(texts, "MANY", 10**6)
+    with pytest.raises(ValueError, match="the tokenizer made"):
+        next(streams.speed(wasteful, FREE, job))
