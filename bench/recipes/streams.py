@@ -148,7 +148,7 @@ def of_grain(job: Job, tokenize: Tokenize, packer: str, workers: int) -> Iterato
     else:
         rows = grain.experimental.FirstFitPackIterDataset(documents, length_struct={"input_ids": LENGTH}, num_packing_bins=64)
     batches = rows.batch(BATCH).map(lambda batch: finish(batch["input_ids"], batch["input_ids_positions"]))
-    return iter(batches.mp_prefetch(grain.MultiprocessingOptions(workers, 8)))
+    yield from batches.mp_prefetch(grain.MultiprocessingOptions(workers, 8))
 
 
 def concatenate(tokenize: Tokenize, texts: list[str]) -> dict[str, Any]:

@@ -1,10 +1,7 @@
 """The recipes for raw text, without the peers."""
 
 import itertools
-import os
 import sys
-from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -14,7 +11,7 @@ pytest.importorskip("psutil")
 pytest.importorskip("pyarrow")
 sys.path.append(str(Path(__file__).parents[2] / "bench"))
 
-from recipes import contest, remote_streams, streams, texts, tokens  # noqa: E402
+from recipes import streams, texts, tokens  # noqa: E402
 from recipes.recipe import Job  # noqa: E402
 
 FREE = texts.Free()
@@ -65,6 +62,5 @@ def test_lost_tokens_are_rejected(job, monkeypatch, tmp_path):
 
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path))
     monkeypatch.setattr(streams, "MOST_AHEAD", 100_000)
-    monkeypatch.setattr(texts, "MANY", 10**6)
     with pytest.raises(ValueError, match="the tokenizer made"):
         next(streams.speed(wasteful, FREE, job))
