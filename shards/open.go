@@ -54,11 +54,17 @@ func Open(path string, opts Options) (*Table, error) {
 	if slices.ContainsFunc(rows.Columns(), schema.Column.Ragged) { // it keeps the list of files
 		t.histograms = histogramsOf(opts.Context, found)
 	}
-	t.remote = len(found.Files) > 0 && source.IsRemote(found.Files[0].Name) || found.Index != nil && source.IsRemote(found.Index.Located.Dir())
+	t.remote = isRemote(found)
+	t.categories = cache.Categories(rows)
 	for _, c := range rows.Columns() {
 		t.columns = append(t.columns, Column(c))
 	}
 	return t, nil
+}
+
+// isRemote reports whether the files have to be downloaded.
+func isRemote(found *discover.Found) bool {
+	return len(found.Files) > 0 && source.IsRemote(found.Files[0].Name) || found.Index != nil && source.IsRemote(found.Index.Located.Dir())
 }
 
 // find finds the files at path, and completes the options.

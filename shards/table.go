@@ -52,6 +52,7 @@ type Table struct {
 	snapshot   []byte
 	maxLength  int
 	histograms histograms
+	categories map[string][]string
 }
 
 // Read returns a batch with the rows step.Samples, in that order. The caller
@@ -116,7 +117,7 @@ func (t *Table) Columns() []Column { return t.columns }
 
 // Categories returns the names of the codes in each column of the type category, also if it is in
 // a matrix. The caller must not change them.
-func (t *Table) Categories() map[string][]string { return cache.Categories(t.rows) }
+func (t *Table) Categories() map[string][]string { return t.categories }
 
 // Paths says where the columns lay that are fields of structs in Arrow or Parquet. A path has the
 // names down to the field, and "" for each list between them: {"messages", "", "role"}.

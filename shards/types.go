@@ -26,10 +26,15 @@ func openTyped(path string, found *discover.Found, opts Options) (mapped.Reader,
 	rows, err := openRetyped(path, found, opts, r)
 	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
 		r.Floats = need.Columns
-		opts.Warn(fmt.Sprintf("Options.Fill: the columns %q become float64, since their types don't hold the value for their nulls", r.Floats))
+		opts.Warn(becomeFloat(r.Floats))
 		return openRetyped(path, found, opts, r)
 	}
 	return rows, err
+}
+
+// becomeFloat returns the warning for columns whose fill value needs float64.
+func becomeFloat(columns []string) string {
+	return fmt.Sprintf("Options.Fill: the columns %q become float64, since their types don't hold the value for their nulls", columns)
 }
 
 // retyping returns the options about categories.

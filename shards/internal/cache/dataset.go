@@ -119,7 +119,7 @@ type chunkInfo struct {
 
 // newDataset returns the data set of some files. Call load next.
 func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) (_ *dataset, err error) {
-	d := &dataset{input: in, ctx: ctx, opts: opts, wanted: opts.Format.Wanted, report: opts.Progress, warn: limitWarnings(opts.Warn)}
+	d := &dataset{input: in, ctx: ctx, opts: opts, wanted: opts.Format.Wanted, report: opts.Progress, warn: LimitWarnings(opts.Warn)}
 	d.opts.mode = format.Mode{Whole: opts.Read.WholeColumns(), Nested: &d.nested, Plan: plan, Skip: opts.mode.Skip}
 	if d.root, err = cachedir.Root(opts.Dir); err != nil {
 		return nil, err

@@ -35,13 +35,12 @@ func OpenIndex(ctx context.Context, path string, x *index.Index, opts Options) (
 
 func newIndexed(ctx context.Context, path string, x *index.Index, opts Options) (*dataset, error) {
 	whole := opts.Read.WholeColumns()
-	view := viewOf(x, whole)
+	view := ViewOf(x, whole)
 
 	if opts.SkipBad > 0 {
 		opts.mode.Skip = skipping(opts)
 	}
-	opts.Format.Wanted = opts.wanted()
-	opts.Format.FileNames = opts.wantsFileNames(all.Named(x.Format))
+	opts.Format = opts.Chosen(all.Named(x.Format))
 	if opts.Format.FileNames {
 		view.Columns = format.WithFileName(view.Columns)
 	}
@@ -65,8 +64,8 @@ func newIndexed(ctx context.Context, path string, x *index.Index, opts Options) 
 	return d, nil
 }
 
-// viewOf returns the table of an index in which some columns stay whole.
-func viewOf(x *index.Index, whole ipcfile.Whole) index.View {
+// ViewOf returns the table of an index in which some columns stay whole.
+func ViewOf(x *index.Index, whole ipcfile.Whole) index.View {
 	if x.Whole == nil || !whole.All && len(whole.Only) == 0 {
 		return x.Flat
 	}

@@ -90,12 +90,12 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 		err = x.sum(ctx, files, &all.Files)
 	}
 	slices.Sort(x.warnings)
-	limitWarnings(o.Warn)(x.warnings)
+	LimitWarnings(o.Warn)(x.warnings)
 	all.Files.Beside = len(beside)
 	if err != nil || x.parts > 1 {
 		return nil, err
 	}
-	limitWarnings(o.Warn)(all.Warnings)
+	LimitWarnings(o.Warn)(all.Warnings)
 	return all, nil
 }
 

@@ -120,15 +120,15 @@ func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
 	g.files = files
 	if d.index != nil && !d.format.Folder { // these read whole files, which compares them
 		for k, p := range g.parts {
-			g.parts[k] = confirmed(p, files, d.format.Listed)
+			g.parts[k] = Confirmed(p, files, d.format.Listed)
 		}
 	}
 	return g.parts, nil
 }
 
-// confirmed returns a part whose Read ends by comparing files with their index: all, or the one
+// Confirmed returns a part whose Read ends by comparing files with their index: all, or the one
 // that it is named after.
-func confirmed(p format.Part, files []source.File, named bool) format.Part {
+func Confirmed(p format.Part, files []source.File, named bool) format.Part {
 	read, typed := p.Read, p.Typed
 	p.Read = func(ctx context.Context, write func([]format.Column) error) error {
 		err := read(ctx, write)
@@ -140,7 +140,7 @@ func confirmed(p format.Part, files []source.File, named bool) format.Part {
 		return err
 	}
 	if typed != nil {
-		p.Typed = func(columns []format.Column) format.Part { return confirmed(typed(columns), files, named) }
+		p.Typed = func(columns []format.Column) format.Part { return Confirmed(typed(columns), files, named) }
 	}
 	return p
 }

@@ -47,8 +47,7 @@ var Small = int64(256 << 20)
 // Open opens a data set that has to be decoded first. It returns a *Lazy if some
 // chunks aren't decoded yet.
 func Open(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (mapped.Reader, error) {
-	opts.Format.Wanted = opts.wanted()
-	opts.Format.FileNames = opts.wantsFileNames(f)
+	opts.Format = opts.Chosen(f)
 	in := input{path: path, format: f, files: files}
 	if opts.downloads = newDownloads(in, opts); opts.downloads != nil {
 		ctx = opts.downloads.serve(ctx)

@@ -11,6 +11,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
+// Chosen returns the options of a format with the columns that are read.
+func (o Options) Chosen(f *format.Format) format.Options {
+	opts := o.Format
+	opts.Wanted = o.wanted()
+	opts.FileNames = o.wantsFileNames(f)
+	return opts
+}
+
 // wanted returns the columns that the cache must have.
 func (o Options) wanted() format.Wanted {
 	names := planner{opts: o}.names()

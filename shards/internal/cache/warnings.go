@@ -9,8 +9,8 @@ import (
 // maxSimilar is how many warnings may differ only in their file and their numbers.
 const maxSimilar = 5
 
-// limitWarnings returns a function that passes each message to warn once, and only a few similar ones.
-func limitWarnings(warn func(string)) func(messages []string) {
+// LimitWarnings returns a function that passes each message to warn once, and only a few similar ones.
+func LimitWarnings(warn func(string)) func(messages []string) {
 	var mu sync.Mutex
 	seen, similar := map[string]bool{}, map[string]int{}
 	return func(messages []string) {

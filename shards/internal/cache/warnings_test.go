@@ -52,7 +52,7 @@ func TestWarnings(t *testing.T) {
 
 func TestSimilarWarnings(t *testing.T) {
 	var got []string
-	warn := limitWarnings(func(s string) { got = append(got, s) })
+	warn := LimitWarnings(func(s string) { got = append(got, s) })
 	for i := range 26 {
 		warn([]string{fmt.Sprintf("%c.csv: line %d is a title", 'a'+i, i)})
 	}

@@ -209,7 +209,7 @@ func (c Column) As(to Column) Column {
 	}
 	if to.Kind == ipcfile.JSON && c.Kind == ipcfile.Number {
 		c.Column, c.NullValues = listsAsJSON(c, c.Exact || to.Exact), nil
-	} else if to.Kind == ipcfile.Value && c.fitsValue() {
+	} else if to.Kind == ipcfile.Value && c.Kind != ipcfile.Value && c.Kind != "" {
 		c.Column, c.NullValues = asValues(c), nil
 	} else if c.Field.Type != to.Field.Type {
 		c.Data = convert(c.Column, to.Field.Type)
@@ -224,6 +224,10 @@ func (c Column) As(to Column) Column {
 // convert returns the numbers of a column as another type.
 func convert(c batch.Column, to batch.Type) []byte {
 	switch to {
+	case batch.Int8:
+		return converted[int8](c)
+	case batch.Uint8:
+		return converted[uint8](c)
 	case batch.Int16:
 		return converted[int16](c)
 	case batch.Int32:

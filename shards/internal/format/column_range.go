@@ -36,6 +36,24 @@ func (c Column) Fits(t batch.Type) bool {
 	return true
 }
 
+// FitsExactly is Fits for a type of any size. It is slower.
+func (c Column) FitsExactly(t batch.Type) bool {
+	if c.Type == t {
+		return true
+	}
+	if t == batch.Float16 || t == batch.BFloat16 || !c.Fits(batch.Float64) && t.Size() < 8 {
+		return false
+	}
+	if t.Size() == 8 {
+		return c.Fits(t)
+	}
+	changed := c
+	changed.Type = t
+	changed.Data = convert(c.Column, t)
+	same := func(a, b float64) bool { return a == b || math.IsNaN(a) && math.IsNaN(b) }
+	return slices.EqualFunc(numbersOf[float64](c), numbersOf[float64](changed), same)
+}
+
 // FinestUnit returns the finest unit in which int64 holds all times of the column.
 func (c Column) FinestUnit() time.Duration {
 	unit := time.Nanosecond

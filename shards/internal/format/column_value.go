@@ -17,7 +17,7 @@ func Encode(c Column, add func(to *value.Buffer, row int)) Column {
 	return c
 }
 
-// asValues returns lists or JSON as the rows of a column of the kind Value.
+// asValues returns the rows of a column as those of the kind Value.
 func asValues(c Column) batch.Column {
 	first := 0
 	var null value.Nulls

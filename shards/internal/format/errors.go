@@ -88,6 +88,8 @@ func unreadableFile(err error) error {
 var (
 	// ErrWholeRow marks an error that spoils its whole row, and not just one column: see [Faults].
 	ErrWholeRow = errors.New("the row can't be read")
+	// ErrUnstreamable marks the error for a good file that can't be read with Mode.Streamed.
+	ErrUnstreamable = errors.New("the file can't be streamed")
 	// ErrRest marks an error that spoils the rest of its file, so that skipping a row doesn't help.
 	ErrRest = errors.New("the rest of the file can't be read")
 )

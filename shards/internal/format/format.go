@@ -85,8 +85,8 @@ type Format struct {
 	Footers bool
 
 	// Divide returns the numbers of the files in each group, if some files belong together. Each group
-	// must have one of the parts that Open has returned, and those that continue it.
-	Divide func(set *Set, parts []Part) [][]int
+	// must have one of the parts that Open returns, and those that continue it.
+	Divide func(files []source.File) [][]int
 
 	// OneGroup says that the files are always opened together, and that a part depends only on the
 	// files that its Name or FileOf tells, and on those without rows.

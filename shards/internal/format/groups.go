@@ -71,7 +71,7 @@ func (g Groups) Of(i, files int) []int {
 // has Footers.
 func (f *Format) Groups(ctx context.Context, set Set) (g Groups, parts [][]Part, err error) {
 	if !f.OneGroup {
-		g.Shared = &Shared{HiveTexts: set.hiveTexts()}
+		g.Shared = &Shared{HiveTexts: HiveTexts(set.Files)}
 		set.Learned = g.Shared
 	}
 	if f.Footers {
@@ -86,7 +86,7 @@ func (f *Format) Groups(ctx context.Context, set Set) (g Groups, parts [][]Part,
 			return g, nil, fmt.Errorf("format %s has added or removed parts after EachFile", f.Name)
 		}
 	case f.Divide != nil:
-		g.Lists = f.Divide(&set, all)
+		g.Lists = f.Divide(set.Files)
 		if parts = splitAtStarts(all); len(parts) != len(g.Lists) {
 			return g, nil, fmt.Errorf("format %s has %d parts for %d groups of files", f.Name, len(parts), len(g.Lists))
 		}

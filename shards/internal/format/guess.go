@@ -16,6 +16,8 @@ type Guess[T any] struct {
 	Rows func(ctx context.Context, types T, write func([]Column) error) error
 	// Of returns the types that give these columns.
 	Of func(columns []Column) T
+	// Final says that the first guess stays, so that Read fails with ErrType. See Mode.Streamed.
+	Final bool
 
 	mutex sync.Mutex
 	types *T // nil before all values were looked at
@@ -40,7 +42,7 @@ func (g *Guess[T]) read(ctx context.Context, write func([]Column) error) error {
 	if err != nil {
 		return err
 	}
-	if err := g.Rows(ctx, types, write); !errors.Is(err, ErrType) {
+	if err := g.Rows(ctx, types, write); g.Final || !errors.Is(err, ErrType) {
 		return err
 	}
 	if types, err = g.Look(ctx, math.MaxInt); err != nil {

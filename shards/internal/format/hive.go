@@ -50,13 +50,17 @@ func isPair(dir string) bool {
 	return ok && column != "" && !strings.Contains(column, "?")
 }
 
-// hiveTexts says which columns in directories are text. They are numbers if all their values are.
 func (s *Set) hiveTexts() map[string]bool {
 	if s.Shared != nil {
 		return s.Shared.HiveTexts
 	}
+	return HiveTexts(s.Files)
+}
+
+// HiveTexts says which columns in directories are text. They are numbers if all their values are.
+func HiveTexts(files []source.File) map[string]bool {
 	texts := map[string]bool{}
-	for _, f := range s.Files {
+	for _, f := range files {
 		for _, p := range pairs(f) {
 			_, err := strconv.ParseInt(p.value, 10, 64)
 			texts[p.column] = texts[p.column] || err != nil && p.value != null

@@ -43,6 +43,15 @@ type Mode struct {
 	// Skip, unless it is nil, lets parts leave out bad rows. It is called for each, and again if the
 	// part is read again. If it returns an error, reading ends with that. See [Rows.Skip].
 	Skip func(*RowError) error
+
+	// Streamed says that each row is used as soon as it is written, and that write may block for any
+	// time. Read must then hold little memory, and nothing that other parts wait for. It must not scan a
+	// whole file to find types, and may fail with ErrAgain only if the written rows stay the same.
+	Streamed bool
+
+	// StaysJSON, unless it is nil, reports whether a member of a JSON object is a column of JSON, whatever
+	// its values are. Streams use it in place of a Plan.
+	StaysJSON func(column string) bool
 }
 
 // EachFile returns a function for Format.Open that calls open for each file, several at a time. open

@@ -91,6 +91,20 @@ func Open(name string, space *mmap.Space) (*File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
+	return openMapped(name, m)
+}
+
+// OpenCopy is Open for a copy of the content of a file. name is for errors.
+func OpenCopy(name string, content []byte) (*File, error) {
+	m, err := mmap.Copy(content)
+	if err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
+	}
+	return openMapped(name, m)
+}
+
+// openMapped reads the footer and the schema. It closes m if that fails.
+func openMapped(name string, m *mmap.File) (*File, error) {
 	s := &File{Name: name, Data: m.Bytes(), file: m}
 	mmap.ReadAhead(s.Data, false)
 	if err := Guard(s.parse); err != nil {

@@ -23,7 +23,9 @@ import (
 type Writer struct {
 	schema *arrow.Schema
 	arrow  *ipc.FileWriter
-	f      *os.File
+	name   string
+	to     io.Writer
+	f      *os.File // nil for Encode, like buf
 	buf    *bufio.Writer
 	size   int64
 	crc    uint32
@@ -86,19 +88,48 @@ func Create(name string, fields []batch.Field, opts Options) (*Writer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	w := &Writer{f: f, buf: buffers.Get().(*bufio.Writer), sync: f.Sync}
+	w := &Writer{name: name, f: f, buf: buffers.Get().(*bufio.Writer), sync: f.Sync}
+	w.to = w.buf
 	w.buf.Reset(&reserving{File: f})
 	if opts.Volatile {
 		w.sync = func() error { return nil }
 	}
-	if err = w.setSchema(fields, opts); err == nil {
+	if err := w.begin(fields, opts); err != nil {
+		f.Close()
+		return nil, err
+	}
+	return w, nil
+}
+
+// Record is the columns of a record batch, and their nulls.
+type Record struct {
+	Columns []batch.Column
+	Null    []Null
+}
+
+// Encode writes a whole file to a writer. name is for errors.
+func Encode(to io.Writer, name string, fields []batch.Field, opts Options, records []Record) error {
+	w := &Writer{name: name, to: to}
+	if err := w.begin(fields, opts); err != nil {
+		return err
+	}
+	for _, r := range records {
+		if err := w.Write(r.Columns, r.Null); err != nil {
+			return err
+		}
+	}
+	return w.arrow.Close()
+}
+
+func (w *Writer) begin(fields []batch.Field, opts Options) error {
+	err := w.setSchema(fields, opts)
+	if err == nil {
 		w.arrow, err = ipc.NewFileWriter(output{w}, ipc.WithSchema(w.schema))
 	}
 	if err != nil {
-		f.Close()
-		return nil, fmt.Errorf("shards: %s: %w", name, err)
+		return fmt.Errorf("shards: %s: %w", w.name, err)
 	}
-	return w, nil
+	return nil
 }
 
 func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
@@ -168,7 +199,7 @@ func (w *Writer) Write(columns []batch.Column, null []Null) error {
 	record := array.NewRecord(w.schema, arrays, int64(columns[0].Rows))
 	defer record.Release()
 	if err := w.arrow.Write(record); err != nil {
-		return fmt.Errorf("shards: %s: %w", w.f.Name(), err)
+		return fmt.Errorf("shards: %s: %w", w.name, err)
 	}
 	return nil
 }
@@ -192,9 +223,11 @@ func (w *Writer) Abort() { w.f.Close() }
 type output struct{ *Writer }
 
 func (o output) Write(p []byte) (int, error) {
-	n, err := o.buf.Write(p)
+	n, err := o.to.Write(p)
 	o.size += int64(n)
-	o.crc = crc32.Update(o.crc, CRC32C, p[:n])
+	if o.f != nil {
+		o.crc = crc32.Update(o.crc, CRC32C, p[:n])
+	}
 	return n, err
 }
 

@@ -48,6 +48,15 @@ type Files struct {
 	Prepare func(*ipcfile.File) error
 	// Check may refuse the columns that are chosen from a file. It may be nil.
 	Check func(file string, columns []ipcfile.Column) error
+
+	content []byte // of the only file, if it isn't on a disk: see OpenRecords
+}
+
+func (f Files) open(name string, space *mmap.Space) (*ipcfile.File, error) {
+	if f.content != nil {
+		return ipcfile.OpenCopy(name, f.content)
+	}
+	return ipcfile.Open(name, space)
 }
 
 // Open opens Arrow files.
@@ -128,7 +137,7 @@ var opened atomic.Uint32
 
 // add opens a shard, compares it with its manifest, and appends its rows.
 func (t *Table) add(name string, files Files) error {
-	file, err := ipcfile.Open(name, t.space)
+	file, err := files.open(name, t.space)
 	if err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ func (r Options) Any() bool { return len(r.Categories)+len(r.Floats) > 0 }
 // New returns a Retyper. categories replaces r.Categories, and has all names that the data has.
 func New(r Options, categories map[string][]string) Retyper {
 	r.Categories = categories
-	t := Retyper{r, map[string]map[string]int64{}}
+	t := Retyper{Options: r, Advice: "its file was changed", codes: map[string]map[string]int64{}}
 	for column, names := range r.Categories {
 		t.codes[column] = map[string]int64{}
 		for code, name := range slices.Backward(names) {
@@ -53,7 +53,8 @@ func (r Options) names(c format.Column) ([]string, []bool, error) {
 // Retyper changes the types of columns.
 type Retyper struct {
 	Options
-	codes map[string]map[string]int64 // by column and name
+	Advice string                      // ends the error for a new category
+	codes  map[string]map[string]int64 // by column and name
 }
 
 // Part returns p with the new types.
@@ -114,7 +115,7 @@ func (t Retyper) encode(c format.Column) (format.Column, error) {
 	codes, of := make([]int64, c.Rows), t.codes[c.Name]
 	for i, name := range names {
 		if code, ok := of[name]; !null[i] && !ok {
-			return c, fmt.Errorf("column %q has the new category %q: its file was changed", c.Name, name)
+			return c, fmt.Errorf("column %q has the new category %q: %s", c.Name, name, t.Advice)
 		} else if !null[i] {
 			codes[i] = code
 		}

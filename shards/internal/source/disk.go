@@ -92,7 +92,7 @@ func (f *diskFile) ReadAt(b []byte, off int64) (int, error) {
 	n, err := f.File.ReadAt(b, off)
 	counterOf(f.ctx).add(int64(n))
 	if err != nil && err != io.EOF {
-		return n, err
+		return n, failure(f.ctx, err)
 	}
 	// What was read is right if the file hasn't changed by now.
 	info, statErr := f.Stat()
@@ -100,7 +100,7 @@ func (f *diskFile) ReadAt(b []byte, off int64) (int, error) {
 		statErr = f.was.changed(info)
 	}
 	if statErr != nil {
-		return 0, statErr
+		return 0, failure(f.ctx, statErr)
 	}
 	return n, err
 }

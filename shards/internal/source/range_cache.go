@@ -39,6 +39,9 @@ func Peeking(ctx context.Context) context.Context {
 // Scanning returns a context for a pass that another may follow. That one uses the bytes of remote
 // files again, as far as they fit into maxCachedBytes.
 func Scanning(ctx context.Context) context.Context {
+	if isStreaming(ctx) {
+		return ctx
+	}
 	return context.WithValue(ctx, purposeKey{}, max(scanning, purposeOf(ctx)))
 }
 

@@ -104,7 +104,7 @@ func (r *remoteFile) exactly(b []byte, off int64) error {
 		return err
 	}
 	kept, key := &r.settings.ranges, r.file.key()
-	keep := r.purpose == peeking || r.purpose == scanning && r.file.Size < maxCachedBytes
+	keep := mayKeep(r.ctx) && (r.purpose == peeking || r.purpose == scanning && r.file.Size < maxCachedBytes)
 	var requests []Span
 	for _, s := range kept.read(key, b, off, r.purpose == using) {
 		for at := s.Begin; at < s.End; at += partSize {
@@ -130,7 +130,7 @@ func (r *remoteFile) exactly(b []byte, off int64) error {
 		err = r.file.saw(b, off)
 	}
 	if err != nil {
-		return r.file.named(err)
+		return failure(r.ctx, r.file.named(err))
 	}
 	return nil
 }

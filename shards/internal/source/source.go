@@ -196,6 +196,11 @@ func only(files []File, err error) (File, error) {
 // Open opens a file that List returned. Reads fail if the file has changed since
 // then, or when ctx ends.
 func Open(ctx context.Context, f File) (Reader, error) {
+	r, err := open(ctx, f)
+	return r, failure(ctx, err)
+}
+
+func open(ctx context.Context, f File) (Reader, error) {
 	p, err := backendOf(f.Name)
 	if err != nil {
 		return nil, err

@@ -57,9 +57,13 @@ func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
 	readers := make([]io.Reader, len(spans))
 	var small []int
 	var streams []*stream
+	streaming, most := isStreaming(r.ctx), int64(maxSection)
+	if streaming {
+		most = streamedPart
+	}
 	for i := range spans {
 		spans[i] = spans[i].in(r.file.Size)
-		if n := spans[i].size(); n == 0 || n > maxSection || r.purpose == peeking {
+		if n := spans[i].size(); n == 0 || n > most || r.purpose == peeking {
 			s := newStream(r, extend(nil, spans[i])...)
 			readers[i], streams = s, append(streams, s)
 		} else {
@@ -71,7 +75,7 @@ func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
 	slots := make(chan struct{}, smallParallel)
 	for len(small) > 0 {
 		all, n := spans[small[0]], 1
-		for ; n < len(small) && spans[small[n]].Begin <= all.End+maxGap && spans[small[n]].End <= all.Begin+maxSection; n++ {
+		for ; n < len(small) && spans[small[n]].Begin <= all.End+maxGap && spans[small[n]].End <= all.Begin+most; n++ {
 			all.End = max(all.End, spans[small[n]].End)
 		}
 		t := r.start(all, slots)
@@ -81,7 +85,7 @@ func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
 		transfers, small = append(transfers, t), small[n:]
 	}
 	leave := func() {}
-	if streams == nil && !slices.ContainsFunc(transfers, func(t *transfer) bool { return t.wait(r.ctx) != nil }) {
+	if streams == nil && !streaming && !slices.ContainsFunc(transfers, func(t *transfer) bool { return t.wait(r.ctx) != nil }) {
 		leave = r.awaitCore()
 	}
 	return readers, func() {

@@ -69,11 +69,19 @@ func (t *transfer) free() {
 func newStream(file *remoteFile, spans ...Span) *stream {
 	size := file.file.Size
 	s := &stream{file: file, spans: spans, whole: len(spans) == 1 && spans[0] == Span{0, size}}
-	if s.whole && file.stored == nil && file.purpose != peeking && (size > partSize || file.hasKept()) {
+	if s.whole && file.stored == nil && file.purpose != peeking && (size > file.firstPart() || file.hasKept()) {
 		s.asking.Go(func() { s.sum, s.sumErr = file.checksum() })
 	}
 	s.ask()
 	return s
+}
+
+// firstPart returns the size of the first request of a stream that isn't peeking.
+func (r *remoteFile) firstPart() int64 {
+	if isStreaming(r.ctx) {
+		return streamedFirstPart
+	}
+	return partSize
 }
 
 // ask sends requests until enough are under way.
@@ -82,6 +90,11 @@ func (s *stream) ask() {
 		next, size, ahead := &s.spans[0], int64(partSize), rangesAtOnce
 		if s.file.purpose == peeking && s.asked < 2*partSize {
 			size, ahead = min(max(firstPeek, 7*s.asked), partSize/4), 1
+		} else if isStreaming(s.file.ctx) {
+			size, ahead = min(max(streamedFirstPart, s.asked), streamedPart), streamedAhead
+			if next.size() < blockSize {
+				ahead = smallParallel
+			}
 		} else if next.size() < maxBlock {
 			ahead = smallParallel
 		}
@@ -136,7 +149,7 @@ func (s *stream) next() error {
 	}
 	if err != nil {
 		s.file.settings.ranges.clear() // it may have the damage
-		return s.file.file.named(err)
+		return failure(s.file.ctx, s.file.file.named(err))
 	}
 	return nil
 }

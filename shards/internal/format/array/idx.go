@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // IDX is the format of MNIST: an array whose first dimension counts the rows. Files of
@@ -39,13 +40,7 @@ func isIDX(head []byte) bool {
 var labelsOf = strings.NewReplacer("images", "labels", "idx3", "idx1")
 
 func openIDX(ctx context.Context, set *format.Set) (parts []format.Part, err error) {
-	beside := map[string]bool{} // files of labels that are stored beside images
-	for _, f := range set.Files {
-		dir, name := path.Split(format.Uncompressed(f.Name))
-		if labels := labelsOf.Replace(name); labels != name {
-			beside[dir+labels] = true
-		}
-	}
+	beside := labelFiles(set.Files)
 	for _, file := range set.Files {
 		if beside[format.Uncompressed(file.Name)] {
 			continue
@@ -108,22 +103,34 @@ func idxArray(ctx context.Context, f *format.File, column string) (a array, err 
 	return a, nil
 }
 
-// withLabels implements Format.Divide. It groups the IDX file of each part with its labels.
-func withLabels(s *format.Set, parts []format.Part) (lists [][]int) {
+// labelFiles returns the names of the files of labels that belong to images, without compression.
+func labelFiles(files []source.File) map[string]bool {
+	beside := map[string]bool{}
+	for _, f := range files {
+		dir, name := path.Split(format.Uncompressed(f.Name))
+		if labels := labelsOf.Replace(name); labels != name {
+			beside[dir+labels] = true
+		}
+	}
+	return beside
+}
+
+// withLabels implements Format.Divide. It groups each file of images with its labels.
+func withLabels(files []source.File) (lists [][]int) {
 	numbers := map[string][]int{}
-	for i, f := range s.Files {
+	for i, f := range files {
 		numbers[format.Uncompressed(f.Name)] = append(numbers[format.Uncompressed(f.Name)], i)
 	}
-	i := 0
-	for _, p := range parts {
-		for s.Files[i].Name != p.Name {
-			i++
+	beside := labelFiles(files)
+	for i, f := range files {
+		if beside[format.Uncompressed(f.Name)] {
+			continue
 		}
 		list := []int{i}
-		if dir, name := path.Split(format.Uncompressed(p.Name)); labelsOf.Replace(name) != name {
+		if dir, name := path.Split(format.Uncompressed(f.Name)); labelsOf.Replace(name) != name {
 			list = append(list, numbers[dir+labelsOf.Replace(name)]...)
 		}
-		lists, i = append(lists, list), i+1
+		lists = append(lists, list)
 	}
 	return lists
 }

@@ -148,9 +148,9 @@ func npyParts(ctx context.Context, set *format.Set, all []array) ([]format.Part,
 }
 
 // byKey implements Format.Divide. It groups the files whose names have the same npyKey.
-func byKey(s *format.Set, _ []format.Part) (lists [][]int) {
+func byKey(files []source.File) (lists [][]int) {
 	numbers := map[string]int{}
-	for i, f := range s.Files {
+	for i, f := range files {
 		key, _ := npyKey(f.Name)
 		if _, ok := numbers[key]; !ok {
 			numbers[key], lists = len(lists), append(lists, nil)

@@ -92,9 +92,10 @@ func isTable(head []byte) bool {
 
 // dataSet is what the CSV files of a data set have in common.
 type dataSet struct {
-	mode  format.Mode
-	opts  *options
-	types map[string]columnType // of Options.Types
+	mode   format.Mode
+	wanted format.Wanted
+	opts   *options
+	types  map[string]columnType // of Options.Types
 
 	agree, differ bool             // whether several files have the same first row, or different ones
 	headless      bool             // whether Spark has written the files without a header
@@ -124,7 +125,7 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &dataSet{opts: opts, mode: set.Mode, types: map[string]columnType{}, said: map[string][]string{}}
+	s := &dataSet{opts: opts, mode: set.Mode, wanted: set.Wanted, types: map[string]columnType{}, said: map[string][]string{}}
 	for column, name := range set.Types {
 		t := fieldType(slices.Index(fieldTypes, name))
 		if t < 0 {
@@ -137,7 +138,7 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	}
 	return format.EachFile(func(_ context.Context, in *format.File, _ *format.Set) ([]format.Part, error) {
 		f := &file{File: in, set: s}
-		g := &format.Guess[map[string]columnType]{Look: f.look, Rows: f.rows, Of: s.typesOf}
+		g := &format.Guess[map[string]columnType]{Look: f.look, Rows: f.rows, Of: s.typesOf, Final: s.mode.Streamed}
 		return []format.Part{g.Part(in.Name)}, nil
 	})(ctx, set)
 }
@@ -228,7 +229,7 @@ func (f *file) look(ctx context.Context, limit int) (map[string]columnType, erro
 func (s *dataSet) typesOf(columns []format.Column) map[string]columnType {
 	types := map[string]columnType{}
 	for _, column := range columns {
-		c := columnType{typ: fieldTypeOf(column), warn: hasZeros}
+		c := columnType{typ: fieldTypeOf(column), warn: hasZeros, guessed: s.mode.Streamed}
 		if column.Fault != "" {
 			c.typ = isText
 		}

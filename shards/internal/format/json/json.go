@@ -204,6 +204,9 @@ func (f *file) read(ctx context.Context, write func([]format.Column) error) erro
 }
 
 func (f *file) rows(ctx context.Context, passages func(context.Context) (*text.Passage, error), write func([]format.Column) error) error {
+	if f.mode.Streamed {
+		return text.Parallel{File: f.Name, Next: passages, Columns: keysInFirstRow, Decode: f.decodeAlone, Serial: true}.Read(ctx, write)
+	}
 	if f.together.Load() {
 		o := NewObjects(ctx, f.mode, format.NewRows(f.Name, write))
 		for {

@@ -181,6 +181,7 @@ func (o *Objects) newMember(parent *member, name string) (*member, error) {
 	m := &member{name: name, column: memberColumn(parent.column, name), path: parent.path + name + format.PathEnd, byName: map[string]int{}}
 	m.whole = parent == &o.root && o.mode.Whole.Keeps(m.column)
 	m.null = m.whole
+	m.json = o.mode.StaysJSON != nil && o.mode.StaysJSON(m.column)
 	o.names++
 	switch p := o.mode.Plan; {
 	case p != nil:
@@ -188,7 +189,7 @@ func (o *Objects) newMember(parent *member, name string) (*member, error) {
 		if p.Only != nil && !wanted {
 			return nil, nil
 		}
-		m.json = p.JSON[m.path]
+		m.json = m.json || p.JSON[m.path]
 		m.unsigned = p.Unsigned[m.path]
 		m.around = wanted && !named
 		m.note = p.Notes[m.path]

@@ -39,6 +39,9 @@ type Parallel struct {
 	Columns func(*Passage) int
 	// Decode adds a row for each record. It is called concurrently, and may get a record again.
 	Decode func(context.Context, *Passage, *format.Rows) error
+	// Serial decodes a block only when the one before it is written: see format.Mode.Streamed. The
+	// blocks are the same.
+	Serial bool
 }
 
 // task is the decoding of the passages for one block.
@@ -57,6 +60,9 @@ type block struct {
 
 // Read writes all rows in order. If there are several errors, it returns the first one in the file.
 func (r Parallel) Read(ctx context.Context, write func([]format.Column) error) error {
+	if r.Serial {
+		return r.readSerially(ctx, write)
+	}
 	tasks := make(chan *task, Workers)
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
@@ -82,6 +88,24 @@ func (r Parallel) Read(ctx context.Context, write func([]format.Column) error) e
 		}
 	}
 	return nil
+}
+
+func (r Parallel) readSerially(ctx context.Context, write func([]format.Column) error) error {
+	for {
+		passages, readErr := r.nextBlock(ctx)
+		blocks, err := r.decodeAll(ctx, passages)
+		for _, b := range blocks {
+			if err := write(b.columns); err != nil {
+				return err
+			}
+			oldRows.Put(b.rows)
+		}
+		if err = cmp.Or(err, readErr); err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
 }
 
 func (t *task) wait() {

@@ -2,7 +2,9 @@ package tfrecord
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -62,7 +64,7 @@ func traitsOf(steps []feature, inSequence bool) (t traits) {
 }
 
 // read reads the rows of a file.
-func (all features) read(ctx context.Context, file *format.File, write func([]format.Column) error) error {
+func (all features) read(ctx context.Context, file *format.File, set *format.Set, write func([]format.Column) error) error {
 	rows := format.NewRows(file.Name, write)
 	names := slices.Sorted(maps.Keys(all)) // they have no order in the file
 	values := map[string]any{}
@@ -70,8 +72,14 @@ func (all features) read(ctx context.Context, file *format.File, write func([]fo
 		clear(values)
 		err := eachFeature(example, func(name string, steps []feature, inSequence bool) (err error) {
 			t, ok := all[name]
-			if !ok || traitsOf(steps, inSequence)&^t != 0 {
-				return format.ErrType
+			switch {
+			case set.Mode.Streamed && !set.Wanted.Has(name):
+				return nil
+			case set.Mode.Streamed && !ok: // the stream reports the new column
+				list, err := several.value(steps, inSequence)
+				return cmp.Or(err, rows.Set(name, list))
+			case !ok || traitsOf(steps, inSequence)&^t != 0:
+				return fmt.Errorf("feature %q: %w", name, format.ErrType)
 			}
 			values[name], err = t.value(steps, inSequence)
 			return err

@@ -41,7 +41,7 @@ func masked(text []byte) uint32 {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-func open(_ context.Context, file *format.File, _ *format.Set) ([]format.Part, error) {
+func open(_ context.Context, file *format.File, set *format.Set) ([]format.Part, error) {
 	g := &format.Guess[features]{
 		Look: func(ctx context.Context, limit int) (features, error) {
 			all, widest := features{}, 0
@@ -58,9 +58,10 @@ func open(_ context.Context, file *format.File, _ *format.Set) ([]format.Part, e
 			})
 		},
 		Rows: func(ctx context.Context, all features, write func([]format.Column) error) error {
-			return all.read(ctx, file, write)
+			return all.read(ctx, file, set, write)
 		},
-		Of: featuresOf,
+		Of:    featuresOf,
+		Final: set.Mode.Streamed,
 	}
 	return []format.Part{g.Part(file.Name)}, nil
 }

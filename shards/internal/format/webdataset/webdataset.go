@@ -168,6 +168,9 @@ func (r *tarReader) end(ctx context.Context) error {
 		columns |= 1 << (r.numbers[name] % 64)
 	}
 	if before, ok := r.before[r.key]; ok && before&columns == 0 && !r.joins {
+		if rows := r.sample.rows; r.mode.Streamed && rows.Row() > rows.Len() { // incomplete samples were written
+			return format.Mark(fmt.Errorf("%s: the files of the sample %q lie apart, so it can't be streamed: sort the archive (tar --sort=name)", r.Name, r.key), format.ErrUnstreamable)
+		}
 		r.unsorted.Store(true)
 		return format.ErrAgain
 	}

@@ -1,0 +1,50 @@
+package mapped
+
+import (
+	"bytes"
+	"path/filepath"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
+)
+
+// Records are the rows of a table that needs no disk.
+type Records struct {
+	Name    string           // for errors
+	Records []ipcfile.Record // at least one; all have the same fields
+	Options ipcfile.Options
+	Prepare func(*ipcfile.File) error // see Files
+}
+
+// encodings has buffers for OpenRecords.
+var encodings = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
+// OpenRecords returns a table with a copy of some rows. Closing it frees their memory.
+func OpenRecords(r Records, opts Options) (*Table, error) {
+	var fields []batch.Field
+	for _, c := range r.Records[0].Columns {
+		fields = append(fields, c.Field)
+	}
+	if err := checkFields(fields); err != nil {
+		return nil, err
+	}
+	sizes, _ := schema.Sizes(fields)
+	for _, record := range r.Records {
+		if err := checkColumns(record.Columns, fields, sizes); err != nil {
+			return nil, err
+		}
+	}
+	content := encodings.Get().(*bytes.Buffer)
+	defer encodings.Put(content)
+	content.Reset()
+	if err := ipcfile.Encode(content, r.Name, fields, r.Options, r.Records); err != nil {
+		return nil, err
+	}
+	files := Files{Names: []string{r.Name}, Indexes: manifest.NewSet(), Prepare: r.Prepare, content: content.Bytes()}
+	files.Indexes.ByDir[filepath.Dir(r.Name)] = nil // so that none is looked for
+	opts.Part = true
+	return Open(files, opts)
+}

@@ -1,0 +1,156 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// skipBad names the option in errors that are the data's fault.
+const skipBad = "Options.SkipBad"
+
+// badRows counts what Options.SkipBad allows to leave out. Each place counts once.
+type badRows struct {
+	limit  int
+	report func(error) // may be nil
+
+	mu   sync.Mutex
+	seen map[place]bool
+}
+
+// place is a row, or the rest of a file.
+type place struct {
+	file string
+	row  int
+	kind placeKind
+}
+
+type placeKind int
+
+const (
+	undecodable placeKind = iota // row counts all rows of the file
+	refused                      // by the caller; row counts the rows of windows
+	restOfFile
+)
+
+var errTooMany = errors.New("too many bad rows")
+
+// add counts a place, and reports whether it is new. It fails if that is one too many.
+func (b *badRows) add(at place, why error) (added bool, err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case b.seen[at]:
+		return false, nil
+	case b.limit <= 0:
+		return false, fmt.Errorf("%w; to leave out bad rows and files, set %s", why, skipBad)
+	case len(b.seen) >= b.limit:
+		return false, format.Mark(fmt.Errorf("more than %d rows can't be read, the limit of %s: %w", b.limit, skipBad, why), errTooMany)
+	}
+	b.seen[at] = true
+	if b.report != nil {
+		b.report(why)
+	}
+	return true, nil
+}
+
+// addUndecodable implements format.Mode.Skip.
+func (b *badRows) addUndecodable(bad *format.RowError) error {
+	_, err := b.add(place{bad.File, bad.Row, undecodable}, bad)
+	return err
+}
+
+// Skip counts a row of a unit that the caller can't use. It fails unless the row may be left out.
+func (s *Stream) Skip(name string, row int, why error) error {
+	_, err := s.bad.add(place{name, row, refused}, &format.RowError{File: s.FullName(name), Row: row, Err: why})
+	return err
+}
+
+// skipRest counts the rest of a unit that can't be read. It fails unless that may be left out.
+func (s *Stream) skipRest(ctx context.Context, name string, why error) error {
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case needsAllRows(why) && fault.KindOf(why) != fault.BadOption:
+		return fmt.Errorf("shards: %w; %s", why, useIndex)
+	case !s.isSkippable(ctx, s.byName[name], why):
+		return fmt.Errorf("shards: %w", why)
+	}
+	added, err := s.bad.add(place{file: name, kind: restOfFile}, why)
+	if err != nil {
+		return fmt.Errorf("shards: %w", err)
+	}
+	if added {
+		s.Options.Warn(fmt.Sprintf("%v; the rest of the file is left out, and counts as one bad row", why))
+	}
+	return nil
+}
+
+// useIndex is the advice for data whose first rows don't tell its types.
+const useIndex = "a stream knows only the types of its first rows: run shardfeed index, and stream the index"
+
+// needsAllRows reports whether a good row has failed because the types come from the first rows.
+func needsAllRows(err error) bool {
+	return errors.Is(err, format.ErrType) || errors.Is(err, format.ErrIrregular) && !isRowError(err)
+}
+
+func isRowError(err error) bool {
+	_, ok := errors.AsType[*format.RowError](err)
+	return ok
+}
+
+// isSkippable reports whether an error means that a file is lost or damaged. u may be nil.
+func (s *Stream) isSkippable(ctx context.Context, u *Unit, err error) bool {
+	if errors.Is(err, errUnlisted) {
+		return true
+	}
+	if missing, ok := source.Missing(err); ok {
+		return s.isLost(ctx, u, missing)
+	}
+	if _, failed := errors.AsType[storeError](err); failed || ctx.Err() != nil {
+		return false
+	}
+	for _, sound := range []error{errTooMany, errColumns, format.ErrType, format.ErrInColumn, format.ErrUnstreamable, source.ErrPointer} {
+		if errors.Is(err, sound) {
+			return false
+		}
+	}
+	return fault.KindOf(err) != fault.BadOption || isRowError(err)
+}
+
+// isLost reports whether the store of a missing file has other files of the data set.
+func (s *Stream) isLost(ctx context.Context, u *Unit, missing source.File) bool {
+	near := -1
+	if u != nil && len(u.files) > 0 && !s.Format.Folder {
+		near = u.files[0]
+	}
+	numbers := source.Witnesses(near, s.listed)
+	if len(numbers) == 0 {
+		return false
+	}
+	witnesses, err := s.filesOf(ctx, numbers)
+	return err == nil && source.ConfirmLost(ctx, missing, witnesses) == nil
+}
+
+var errUnlisted = errors.New("the listing doesn't have this file")
+
+// storeError says that a disk or server hasn't delivered a file as it was listed.
+type storeError struct{ error }
+
+func (e storeError) Unwrap() error { return e.error }
+
+// watch calls read. If that fails after a disk or server has failed, watch returns a storeError.
+func watch(ctx context.Context, read func(context.Context) error) error {
+	var first atomic.Pointer[error]
+	err := read(source.WatchFailures(ctx, func(err error) { first.CompareAndSwap(nil, &err) }))
+	if cause := first.Load(); err != nil && cause != nil {
+		return storeError{fault.MarkUnreadable(*cause)}
+	}
+	return err
+}

@@ -1,0 +1,191 @@
+package stream
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+// columns are the columns of all windows of a stream. They come from its head.
+type columns struct {
+	types    []format.Column // of those that are read
+	required []bool          // for each: whether all rows of the head have it
+	numbers  map[string]int  // the index in types
+	all      []string        // the names, with those that aren't read
+	first    string          // the file of the head
+
+	wanted  format.Wanted
+	reading mapped.Options
+	whole   bool // whether windows may have other types than the head
+	mixes   bool // whether the values of a column may have any types, as in JSON
+	warn    func(string)
+}
+
+// errColumns marks the errors about columns that differ from those of the head.
+var errColumns = errors.New("the columns differ")
+
+// columnsError returns an error about a file that an option may avoid.
+func columnsError(text string, args ...any) error {
+	return format.Mark(fault.Optionf("shards: "+text, args...), errColumns)
+}
+
+// choose returns the columns of a block in the order of the head. It checks that the file has them.
+func (h *columns) choose(b block) ([]format.Column, error) {
+	chosen := make([]format.Column, len(h.types))
+	has := make([]bool, len(h.types))
+	for _, c := range b.columns {
+		i, known := h.numbers[c.Name]
+		if !known {
+			if err := h.checkNew(c, b); err != nil {
+				return nil, err
+			}
+			continue
+		}
+		if c.Fault != "" {
+			return nil, faultIn(c, b)
+		}
+		if c.Note != "" {
+			h.warn(b.path + ": " + c.Note)
+		}
+		chosen[i], has[i] = c, true
+	}
+	nulls := format.Skipped(b.rows())
+	for i, t := range h.types {
+		if has[i] {
+			continue
+		}
+		if h.required[i] && b.row == 0 {
+			return nil, columnsError("%s lacks the column %q, which %s has: name the columns that all files have in Options.Columns, or make it optional by giving its type in Options.Types", b.path, t.Name, h.first)
+		}
+		chosen[i] = nulls(t.Name)
+	}
+	return chosen, nil
+}
+
+// faultIn returns the error for a column that can't be read.
+func faultIn(c format.Column, b block) error {
+	text := c.Fault
+	if !strings.Contains(text, b.path) {
+		text = b.path + ": " + text
+	}
+	return format.Mark(errors.New("shards: "+text), errColumns)
+}
+
+// checkNew checks a column that the head doesn't have.
+//
+// With whole rows, a rare key of JSON is left out with a warning: it must not end a long run. A file
+// that begins with it in every row has other columns.
+func (h *columns) checkNew(c format.Column, b block) error {
+	if !h.wanted.Has(c.Name) || c.Kind == "" && c.Fault == "" {
+		return nil
+	}
+	if h.whole && h.mixes && (b.row > 0 || slices.Contains(c.Null, true)) {
+		h.warn(fmt.Sprintf("%s: column %q is left out, since the first rows of the stream don't have it: to read it, give its type in Options.Types; to read only some columns, name them in Options.Columns", b.path, c.Name))
+		return nil
+	}
+	return columnsError("%s has the column %q, which the first rows of %s lack: name the columns to read in Options.Columns, or give its type in Options.Types", b.path, c.Name, h.first)
+}
+
+// conform returns the chosen columns from row b.from to end-1, with the types of the head. With whole
+// rows, it only checks them: see unify.
+func (h *columns) conform(chosen []format.Column, b block, end int) ([]format.Column, error) {
+	rows := make([]format.Column, len(chosen))
+	for i := range chosen {
+		c, to := cut(chosen[i], b.from, end), h.types[i]
+		ok := true
+		switch {
+		case decode.SameType(&c, &to) && slices.Equal(c.Classes, to.Classes) && h.whole:
+		case h.whole && to.Kind == "":
+		case h.whole && c.Kind != "":
+			_, err := format.Merge(to, c)
+			ok = err == nil || h.mixes
+		default:
+			c, ok = convert(c, decode.StoredType(to))
+		}
+		if !ok {
+			return nil, h.mismatch(chosen[i], to, b)
+		}
+		rows[i] = c
+	}
+	return rows, nil
+}
+
+// convert returns a column with another type. It reports whether all values have stayed the same.
+func convert(c, to format.Column) (format.Column, bool) {
+	if c.Kind == "" {
+		return c.As(to), true
+	}
+	both, err := format.Merge(to, c)
+	if err != nil || both.Kind != to.Kind || !slices.Equal(both.Shape, to.Shape) {
+		return c, false
+	}
+	if c.Kind == ipcfile.Number && to.Kind == ipcfile.Number && !c.FitsExactly(to.Type) {
+		return c, false
+	}
+	c, err = c.Convert(to)
+	return c, err == nil
+}
+
+// mismatch returns the error for a column whose values don't have the type of the head.
+func (h *columns) mismatch(c, to format.Column, b block) error {
+	switch {
+	case c.Kind == to.Kind && !slices.Equal(c.Classes, to.Classes):
+		return columnsError("%s: column %q has the classes %q, and %q in %s: give the column a list of all names in Options.Categories", b.path, c.Name, c.Classes, to.Classes, h.first)
+	case to.Kind == "" || c.Kind == ipcfile.Number && to.Kind == ipcfile.Number && len(c.Shape)+len(to.Shape) == 0 && c.Unit+to.Unit == 0:
+		return columnsError("%s: column %q is %v, and %v in the first rows of %s: give it a type that holds all values in Options.Types", b.path, c.Name, c, to, h.first)
+	}
+	return columnsError("%s: column %q is %v, and %v in the first rows of %s: leave it out with Options.Columns, or convert it; %s", b.path, c.Name, c, to, h.first, useIndex)
+}
+
+// unify gives all runs of a window the same types, and returns them.
+func (h *columns) unify(runs []run) []format.Column {
+	types := make([]format.Column, len(h.types))
+	for i, t := range h.types {
+		types[i] = decode.StoredType(t)
+		if h.whole {
+			types[i] = unifyWhole(t, runs, i)
+		}
+	}
+	return types
+}
+
+// unifyWhole gives column i of all runs a type that holds their values, and those of the head.
+func unifyWhole(head format.Column, runs []run, i int) format.Column {
+	to, err := head, error(nil)
+	for k := 0; k < len(runs) && err == nil; k++ {
+		if c := &runs[k].columns[i]; !decode.SameType(c, &to) {
+			to, err = format.Merge(to, *c)
+		}
+	}
+	to = decode.StoredType(to)
+	to.Index, to.Path = head.Index, head.Path
+	converted := make([]format.Column, len(runs))
+	ok := err == nil
+	for k := 0; k < len(runs) && ok; k++ {
+		converted[k], ok = convert(runs[k].columns[i], to)
+	}
+	if !ok { // each value tells its own type
+		to = format.BytesColumn(head.Name, ipcfile.Value)
+		to.Index, to.Path = head.Index, head.Path
+	}
+	for k := range runs {
+		if !ok {
+			converted[k] = runs[k].columns[i].As(to)
+		}
+		runs[k].columns[i] = converted[k]
+	}
+	return to
+}
+
+// nameAll lets the errors about a window name the columns that it omits.
+func (h *columns) nameAll(window *ipcfile.File) error {
+	window.AllNames = func() []string { return h.all }
+	return nil
+}

@@ -1,0 +1,240 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/retype"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// The head ends with the block that reaches one of these.
+const (
+	headBytes  = 3 * format.BlockBytes / 4
+	headBlocks = 3
+)
+
+// survey is what the first blocks of a unit tell.
+type survey struct {
+	types        []format.Column
+	values       map[string]int // the rows that aren't null, by column
+	rows, blocks int
+	bytes        int
+}
+
+var errEnough = errors.New("the head is complete")
+
+func (v *survey) add(b block) error {
+	columns := slices.DeleteFunc(slices.Clone(b.columns), func(c format.Column) bool { return c.Name == "" && c.Kind == "" })
+	v.types = decode.Merge(v.types, columns, format.Merge, b.path)
+	for _, c := range columns {
+		v.values[c.Name] += c.Rows
+		for _, null := range c.Null {
+			if null {
+				v.values[c.Name]--
+			}
+		}
+		v.bytes += len(c.Data)
+	}
+	v.rows += b.rows()
+	v.blocks++
+	if v.bytes >= headBytes || v.blocks >= headBlocks {
+		return errEnough
+	}
+	return nil
+}
+
+// readHead sets the columns from the first unit that has rows, and returns its first rows.
+func (s *Stream) readHead() (*Window, error) {
+	peeking := source.Peeking(s.ctx) // later reads use its bytes again
+	for i := range s.Units {
+		u := &s.Units[i]
+		v, err := s.surveyRegular(source.Streaming(peeking), u)
+		if err != nil {
+			return nil, err
+		}
+		if v.rows == 0 {
+			continue
+		}
+		if s.columns, err = s.columnsOf(v, u); err != nil {
+			return nil, err
+		}
+		scanner := s.Scan(peeking, []string{u.Name}, 0, Limit{Rows: v.rows})
+		defer scanner.Close()
+		head, err := scanner.Next()
+		s.columns.reading.Warn = nil // other windows would repeat the head's warnings
+		return head, err
+	}
+	return nil, fmt.Errorf("shards: %s has no rows: a stream needs at least one", s.Path)
+}
+
+// surveyRegular is survey, and sets Mode.StaysJSON. If the blocks disagree about a member of JSON objects,
+// that stays JSON, and the unit is read again.
+func (s *Stream) surveyRegular(ctx context.Context, u *Unit) (*survey, error) {
+	stays := map[string]bool{}
+	for {
+		s.keepJSON(stays)
+		v, err := s.survey(ctx, u)
+		if err != nil || !s.hasJSON || s.Index != nil {
+			return v, err
+		}
+		before := len(stays)
+		stays = maps.Clone(stays)
+		for _, name := range irregular(v.types) {
+			stays[name] = true
+		}
+		if len(stays) == before {
+			return v, nil
+		}
+	}
+}
+
+// irregular returns the columns that are JSON, that have several types, or that are objects in some rows.
+func irregular(types []format.Column) (names []string) {
+	objects := map[string]bool{}
+	for _, c := range types {
+		for i := range len(c.Name) {
+			if c.Name[i] == '.' {
+				objects[c.Name[:i]] = true
+			}
+		}
+	}
+	for _, c := range types {
+		if c.Kind == ipcfile.JSON || c.Fault != "" || objects[c.Name] && c.Kind != "" {
+			names = append(names, c.Name)
+		}
+	}
+	return names
+}
+
+// keepJSON sets Mode.StaysJSON for some columns. Members that aren't read stay JSON, too, so that their
+// types don't matter.
+func (s *Stream) keepJSON(columns map[string]bool) {
+	if s.Index != nil { // it has a plan
+		return
+	}
+	wanted := s.set.Wanted
+	s.set.Mode.StaysJSON = func(column string) bool {
+		within := func(name string) bool { return strings.HasPrefix(name, column+".") }
+		return columns[column] || !wanted.Has(column) && !slices.ContainsFunc(wanted, within)
+	}
+}
+
+// survey reads the first blocks of a unit. If there are some, later errors are left to the scanners.
+func (s *Stream) survey(ctx context.Context, u *Unit) (*survey, error) {
+	v := &survey{values: map[string]int{}}
+	err := s.readUnit(ctx, u.Name, 0, s.indexedTypes(), v.add)
+	_, failed := errors.AsType[storeError](err)
+	if err == nil || v.rows > 0 && !failed && ctx.Err() == nil {
+		return v, nil
+	}
+	return v, s.skipRest(ctx, u.Name, err)
+}
+
+// indexedTypes returns the types of all rows, or nil if there is no index.
+func (s *Stream) indexedTypes() []format.Column {
+	if s.Index == nil {
+		return nil
+	}
+	stored := cache.ViewOf(s.Index, s.set.Mode.Whole).Columns
+	if s.set.FileNames {
+		stored = format.WithFileName(stored)
+	}
+	types := format.Restore(stored)
+	for i, c := range types {
+		if s.retyper.Categories[c.Name] != nil {
+			types[i] = retype.AsNames(c)
+		}
+	}
+	return s.retyper.Columns(types)
+}
+
+// columnsOf returns the columns of a stream whose head is in u.
+func (s *Stream) columnsOf(v *survey, u *Unit) (*columns, error) {
+	types := s.indexedTypes()
+	if types == nil {
+		types = s.declare(v.types)
+	}
+	h := &columns{numbers: map[string]int{}, first: u.path, wanted: s.set.Wanted, reading: s.Options.Read, warn: s.warn}
+	h.whole = h.reading.Whole
+	h.mixes = s.hasJSON
+	for _, c := range types {
+		h.all = append(h.all, c.Name)
+		if !h.wanted.Has(c.Name) {
+			continue
+		}
+		if c.Fault != "" {
+			return nil, faultIn(c, block{path: u.path})
+		}
+		h.numbers[c.Name] = len(h.types)
+		h.types = append(h.types, c.Empty())
+		h.required = append(h.required, s.Index == nil && v.values[c.Name] == v.rows && !s.isOptional(c.Name))
+		if h.whole && s.Format.ImageFolder && len(c.Classes) > 0 {
+			h.reading.ClassFolders = true
+		}
+	}
+	if len(h.types) == 0 && h.wanted == nil {
+		return nil, fmt.Errorf("shards: %s: %w", u.path, format.ErrNoValue)
+	}
+	for _, name := range h.reading.Columns {
+		within := func(column string) bool { return strings.HasPrefix(column+".", name+".") }
+		if _, matrix := h.reading.Matrices[name]; !matrix && !slices.ContainsFunc(h.all, within) {
+			return nil, fault.Optionf("shards: Options.Columns: the first rows of %s have no column %q, but %q; if only later rows have it, give its type in Options.Types", u.path, name, h.all[:min(len(h.all), 50)])
+		}
+	}
+	if len(h.types) == 0 {
+		return nil, fault.Optionf("shards: Options.Matrices: the first rows of %s have none of the columns %v, but %q", u.path, h.wanted, h.all[:min(len(h.all), 50)])
+	}
+	return h, nil
+}
+
+// isOptional reports whether the user expects a column to be missing in some files.
+func (s *Stream) isOptional(column string) bool {
+	_, declared := declarable[s.Declared[column]]
+	_, number := s.Options.Read.Fill[column]
+	_, text := s.Options.Read.FillText[column]
+	return declared || number || text
+}
+
+// declarable has the types of Options.Types.
+var declarable = map[string]format.Column{
+	"bool":    {Column: batch.Column{Field: batch.Field{Type: batch.Uint8}}, Kind: ipcfile.Bool},
+	"int64":   format.NumberColumn("", batch.Int64),
+	"uint64":  format.NumberColumn("", batch.Uint64),
+	"float64": format.NumberColumn("", batch.Float64),
+	"string":  format.BytesColumn("", ipcfile.Text),
+}
+
+// declare applies Options.Types to the columns of the head: to single numbers, to columns that have
+// only nulls, and to those that it lacks.
+func (s *Stream) declare(types []format.Column) []format.Column {
+	for _, name := range slices.Sorted(maps.Keys(s.Declared)) {
+		to, ok := declarable[s.Declared[name]]
+		if !ok || s.retyper.Categories[name] != nil {
+			continue
+		}
+		to.Name = name
+		i := slices.IndexFunc(types, func(c format.Column) bool { return c.Name == name })
+		if i < 0 {
+			types = append(types, to)
+			continue
+		}
+		c := types[i]
+		numbers := c.Kind == ipcfile.Number && to.Kind == ipcfile.Number && len(c.Shape) == 0 && c.Unit == 0 && c.Classes == nil
+		if numbers || c.Kind == "" && c.Fault == "" {
+			to.Path, to.Index = c.Path, c.Index
+			types[i] = to
+		}
+	}
+	return types
+}

@@ -1,0 +1,89 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// block is some rows of a unit.
+type block struct {
+	columns []format.Column
+	from    int // the first row that is to be used
+	row     int // the number of columns' first row in the unit
+	path    string
+
+	folder bool // whether each row has its own file
+	part   *format.Part
+}
+
+func (b block) rows() int { return b.columns[0].Rows }
+
+// stop is an error of the caller of readUnit, or a wish to end early.
+type stop struct{ error }
+
+func (s stop) Unwrap() error { return s.error }
+
+// readUnit calls use for the blocks of a unit, without the first skip rows. No row comes twice. Parts
+// that guess their types get types, unless that is nil. The error of use is returned as a stop.
+func (s *Stream) readUnit(ctx context.Context, name string, skip int, types []format.Column, use func(block) error) error {
+	u := s.byName[name]
+	if u == nil {
+		return fmt.Errorf("%s: %w", s.FullName(name), errUnlisted)
+	}
+	r := unitReader{path: u.path, folder: s.Format.Folder, next: skip, use: use}
+	err := watch(ctx, func(ctx context.Context) error {
+		parts, err := s.partsOf(ctx, u)
+		for i := 0; i < len(parts) && err == nil; i++ {
+			p := parts[i]
+			if p.Typed != nil && types != nil {
+				p = p.Typed(types)
+			}
+			err = r.readPart(ctx, &p)
+		}
+		return err
+	})
+	switch {
+	case r.stopped != nil:
+		return stop{r.stopped}
+	case err == nil && r.row < skip:
+		return stop{fmt.Errorf("shards: %s has %d rows, and a saved position is at row %d: the file or the options have changed", u.path, r.row, skip)}
+	}
+	return err
+}
+
+// unitReader reads the parts of a unit in turn.
+type unitReader struct {
+	path    string
+	folder  bool
+	use     func(block) error
+	row     int   // the first row of the next block
+	next    int   // the first row that use hasn't got, and that isn't skipped
+	stopped error // the error of use
+}
+
+func (r *unitReader) readPart(ctx context.Context, p *format.Part) error {
+	first := r.row
+	if p.Rows >= 0 && first+p.Rows <= r.next {
+		r.row += p.Rows
+		return nil
+	}
+	write := func(columns []format.Column) error {
+		b := block{columns: columns, from: max(0, r.next-r.row), row: r.row, path: r.path, part: p, folder: r.folder}
+		r.row += b.rows()
+		if r.row <= r.next {
+			return context.Cause(ctx)
+		}
+		r.next = r.row
+		r.stopped = r.use(b)
+		return r.stopped
+	}
+	for {
+		r.row = first
+		if err := p.Read(ctx, write); r.stopped != nil || !errors.Is(err, format.ErrAgain) {
+			return err
+		}
+	}
+}

@@ -1,0 +1,100 @@
+package stream
+
+import (
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// measure returns the end of the rows from first on that reach a limit, or end. It also returns their
+// size. The size of a row is that of its values, and at least 1. Nulls have none.
+func measure(columns []format.Column, first, end int, limit Limit) (_ int, size int64) {
+	end = first + min(end-first, limit.Rows)
+	var every int64 // the bytes that each row has
+	var varying []*format.Column
+	var sizes []int64 // of their items
+	for i := range columns {
+		switch c := &columns[i]; {
+		case c.Kind == "":
+		case c.Ragged():
+			varying, sizes = append(varying, c), append(sizes, int64(c.Item().RowBytes()))
+		case c.Null != nil:
+			varying, sizes = append(varying, c), append(sizes, int64(c.RowBytes()))
+		default:
+			every += int64(c.RowBytes())
+		}
+	}
+	for row := first; row < end; row++ {
+		n := every
+		for k, c := range varying {
+			switch {
+			case c.Null != nil && c.Null[row]:
+			case c.Offsets != nil:
+				n += sizes[k] * int64(c.Offsets[row+1]-c.Offsets[row])
+			default:
+				n += sizes[k]
+			}
+		}
+		if size += max(n, 1); size >= limit.Bytes {
+			return row + 1, size
+		}
+	}
+	return end, size
+}
+
+// cut returns the rows of a column from first to end-1. They share its data.
+func cut(c format.Column, first, end int) format.Column {
+	if first == 0 && end == c.Rows {
+		return c
+	}
+	c.Rows = end - first
+	if c.Null != nil {
+		c.Null = c.Null[first:end]
+	}
+	if c.Kind == "" {
+		return c
+	}
+	size := c.RowBytes()
+	if c.Ragged() {
+		size = c.Item().RowBytes()
+		offsets := c.Offsets[first : end+1]
+		first, end = int(offsets[0]), int(offsets[c.Rows])
+		c.Offsets = make([]int32, len(offsets))
+		for i, offset := range offsets {
+			c.Offsets[i] = offset - offsets[0]
+		}
+	}
+	c.Data = c.Data[first*size : end*size]
+	if c.NullValues != nil {
+		values := size / c.Type.Size()
+		c.NullValues = c.NullValues[first*values : end*values]
+	}
+	return c
+}
+
+// appendRows appends a copy of some rows to a column of the same type.
+func appendRows(to, rows *format.Column) {
+	to.Null = appendFlags(to.Null, to.Rows, rows.Null, rows.Rows)
+	to.Rows += rows.Rows
+	to.Exact = to.Exact || rows.Exact
+	if to.Kind == "" {
+		return
+	}
+	size := to.Type.Size()
+	to.NullValues = appendFlags(to.NullValues, len(to.Data)/size, rows.NullValues, len(rows.Data)/size)
+	to.Data = append(to.Data, rows.Data...)
+	if to.Ragged() {
+		before := to.Offsets[len(to.Offsets)-1]
+		for _, offset := range rows.Offsets[1:] {
+			to.Offsets = append(to.Offsets, before+offset)
+		}
+	}
+}
+
+// appendFlags appends m flags to n others. A slice is nil if all its flags are false.
+func appendFlags(to []bool, n int, more []bool, m int) []bool {
+	if to == nil && more == nil {
+		return nil
+	}
+	to = append(to, make([]bool, n+m-len(to))...)
+	copy(to[n:], more)
+	return to
+}

@@ -1,0 +1,169 @@
+// Package stream reads a data set from first row to last, in windows. It needs only the listing of the
+// files, and stores nothing.
+//
+// A unit is what can be read alone: most often a file. The first rows of the first unit, the head,
+// decide the columns. A [Scanner] cuts the blocks of some units into windows, which are tables in
+// memory.
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/index"
+	"github.com/shardfeed/shardfeed/shards/internal/retype"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Config describes a data set.
+type Config struct {
+	Path   string // that the user has named, without secrets
+	Format *format.Format
+	Files  []source.File // nil if there is an Index
+	Index  *index.Index
+	Names  iter.Seq2[string, int64] // the relative name and the size of each file
+	// Declared has the types that the user has given, by column.
+	Declared map[string]string
+	Options  cache.Options
+}
+
+// Stream is an open data set. It may be used by several goroutines.
+type Stream struct {
+	Config
+	Units []Unit  // in the order of their rows
+	Head  *Window // the Stream closes it
+
+	ctx      context.Context // ends with Close
+	cancel   context.CancelCauseFunc
+	warn     func(string)
+	set      format.Set // without files
+	retyper  retype.Retyper
+	columns  *columns // nil until the head has been read
+	bad      *badRows
+	byName   map[string]*Unit
+	listed   int  // the number of files
+	hasJSON  bool // whether columns may come from JSON
+	mu       sync.Mutex
+	scanning sync.WaitGroup // mu guards adding to it
+}
+
+var errClosed = errors.New("shards: the stream is closed")
+
+// Open divides the files into units, and reads the head.
+func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
+	opts := cfg.Options
+	s := &Stream{Config: cfg, byName: map[string]*Unit{}, hasJSON: cfg.Format.HasJSON(cfg.Files)}
+	limited := cache.LimitWarnings(opts.Warn)
+	s.warn = func(message string) { limited([]string{message}) }
+	s.ctx, s.cancel = context.WithCancelCause(format.WithWarn(ctx, s.warn))
+	defer func() {
+		if err != nil {
+			s.cancel(errClosed)
+		}
+	}()
+	s.bad = &badRows{limit: opts.SkipBad, report: opts.Skipped, seen: map[place]bool{}}
+	s.set = format.Set{Options: opts.Chosen(cfg.Format), Mode: format.Mode{Whole: opts.Read.WholeColumns(), Streamed: true}}
+	s.set.Refs = false // a window has its bytes
+	if opts.SkipBad > 0 {
+		s.set.Mode.Skip = s.bad.addUndecodable
+	}
+	if cfg.Index != nil {
+		s.set.Mode.Plan = cache.ViewOf(cfg.Index, s.set.Mode.Whole).Plan
+	}
+	if err := s.setCategories(); err != nil {
+		return nil, err
+	}
+	if err := s.divide(source.Streaming(source.Peeking(s.ctx))); err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
+	}
+	if s.Head, err = s.readHead(); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// setCategories sets the retyper. A stream can't look for the names of categories.
+func (s *Stream) setCategories() error {
+	r := s.Options.Retype
+	all := maps.Clone(r.Categories)
+	for _, column := range slices.Sorted(maps.Keys(all)) {
+		names := all[column]
+		if len(names) == 0 {
+			return fault.Optionf("shards: %s: a stream can't find the categories of column %q: list their names in Options.Categories", s.Path, column)
+		}
+		if missing, ok := r.Missing[column]; ok && !slices.Contains(names, missing) {
+			all[column] = append(slices.Clip(names), missing)
+		}
+	}
+	s.retyper = retype.New(r, all)
+	s.retyper.Advice = "add it to Options.Categories"
+	return nil
+}
+
+// Categories returns the names of the codes in each column of categories, or nil if there are none.
+func (s *Stream) Categories() map[string][]string {
+	if len(s.retyper.Categories) == 0 {
+		return nil
+	}
+	return s.retyper.Categories
+}
+
+// FullName returns the path or URL of a unit.
+func (s *Stream) FullName(name string) string {
+	if u := s.byName[name]; u != nil {
+		return u.path
+	}
+	return s.root() + name
+}
+
+// Close ends all scanners, and closes the head. Other windows stay open.
+func (s *Stream) Close() error {
+	s.mu.Lock()
+	s.cancel(errClosed)
+	s.mu.Unlock()
+	s.scanning.Wait()
+	return s.Head.Close()
+}
+
+// start runs scan in a goroutine that Close waits for. It returns false if the stream has ended.
+func (s *Stream) start(scan func()) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ctx.Err() != nil {
+		return false
+	}
+	s.scanning.Go(scan)
+	return true
+}
+
+// within returns a context that has the values of ctx and of the stream, and ends with either.
+func (s *Stream) within(ctx context.Context) (context.Context, func()) {
+	both, cancel := context.WithCancelCause(layered{ctx, context.WithoutCancel(s.ctx)})
+	stop := context.AfterFunc(s.ctx, func() { cancel(context.Cause(s.ctx)) })
+	return source.Streaming(both), func() {
+		stop()
+		cancel(errScannerClosed)
+	}
+}
+
+// layered is a context that also has the values of another.
+type layered struct {
+	context.Context
+	below context.Context
+}
+
+// Value implements context.Context.
+func (c layered) Value(key any) any {
+	if v := c.Context.Value(key); v != nil {
+		return v
+	}
+	return c.below.Value(key)
+}

@@ -1,0 +1,210 @@
+package shards
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/format/all"
+	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
+	"github.com/shardfeed/shardfeed/shards/internal/histogram"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+	"github.com/shardfeed/shardfeed/shards/internal/stream"
+)
+
+// Stream is a data set that is read from first row to last, without counting or storing its rows.
+// It may be used by several goroutines.
+type Stream struct {
+	inner   *stream.Stream
+	files   []StreamFile
+	head    *Table
+	model   Table // what all windows have in common
+	release func()
+}
+
+// StreamFile is what a stream can read alone. That is one file, files that have the columns of the
+// same rows, or about 128 MiB of a folder of images, audio or video.
+type StreamFile struct {
+	// Name is unique, and relative to the root of the data set. It has no secrets.
+	Name  string
+	Bytes int64
+}
+
+// OpenStream finds the files of a data set as [Open] does, and reads the start of the first one that
+// has rows. The caller closes the Stream.
+//
+// These rows, the head, decide the columns and their types. Later numbers are converted if that
+// changes no value. Other types and other columns are errors, unless Options.Columns leaves them out.
+// In any format, Options.Types declares a column that the head lacks, or that needs another type of
+// number. If path names an index, that has the columns and their types.
+//
+// Columns of the type category need their names in Options.Categories. Options.SkipBad also counts a
+// lost file, or the rest of a damaged one, as one bad row.
+func OpenStream(path string, opts Options) (_ *Stream, err error) {
+	if opts.Checksums {
+		return nil, fault.Optionf("shards: a stream can't use Options.Checksums, which reads all files first: run shardfeed verify")
+	}
+	found, err := find(path, &opts)
+	s := &Stream{release: func() { source.Release(opts.Context) }}
+	if err == nil {
+		s.inner, err = openStream(redact.Path(path), found, opts)
+	}
+	if err != nil {
+		s.release()
+		return nil, err
+	}
+	for _, u := range s.inner.Units {
+		s.files = append(s.files, StreamFile{u.Name, u.Bytes})
+	}
+	s.model = Table{
+		unpin:      func() {},
+		remote:     isRemote(found),
+		origin:     originOf(found, opts),
+		files:      filesOf(found),
+		snapshot:   found.Snapshot,
+		maxLength:  opts.MaxLength,
+		histograms: func(context.Context) ([]histogram.Shard, error) { return nil, nil },
+		categories: s.inner.Categories(),
+	}
+	s.head = s.table(s.inner.Head)
+	return s, nil
+}
+
+// openStream is openTyped for a stream.
+func openStream(path string, found *discover.Found, opts Options) (_ *stream.Stream, err error) {
+	cfg := stream.Config{Path: path, Format: found.Format, Files: found.Files, Index: found.Index, Names: filesOf(found), Declared: opts.Types}
+	switch {
+	case found.Index != nil:
+		cfg.Format = all.Named(found.Index.Format)
+		if cfg.Options, err = indexedOptions(path, found.Index, opts, opts.retypingOf(found.Index)); err != nil {
+			return nil, err
+		}
+		cfg.Options.SkipBad = max(cfg.Options.SkipBad, opts.SkipBad)
+	case found.Shards != nil:
+		if err := errors.Join(found.Indexes.Missing(found.Shards)...); err != nil {
+			return nil, err
+		}
+		cfg.Format = arrow.Format
+		cfg.Files = inOrderOf(found.Shards, found.Files)
+		cfg.Names = filesOf(&discover.Found{Files: cfg.Files})
+		fallthrough
+	default:
+		cfg.Options = retypedOptions(found, opts, opts.retyping())
+	}
+	s, err := stream.Open(opts.Context, cfg)
+	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
+		cfg.Options.Retype.Floats = need.Columns
+		opts.Warn(becomeFloat(need.Columns))
+		return stream.Open(opts.Context, cfg)
+	}
+	return s, err
+}
+
+// inOrderOf returns the files in the order of their names.
+func inOrderOf(names []string, files []source.File) []source.File {
+	places := make(map[string]int, len(names))
+	for i, name := range names {
+		places[name] = i
+	}
+	return slices.SortedStableFunc(slices.Values(files), func(a, b source.File) int { return places[a.Name] - places[b.Name] })
+}
+
+func (s *Stream) table(w *stream.Window) *Table {
+	t := s.model
+	t.rows = w
+	for _, c := range w.Columns() {
+		t.columns = append(t.columns, Column(c))
+	}
+	return &t
+}
+
+// Files returns what can be read alone, in the order of the rows that Open gives. The caller must not
+// change it.
+func (s *Stream) Files() []StreamFile { return s.files }
+
+// Head returns the first rows, about 1 MiB. It has the columns of all windows, and the Paths,
+// Categories, Remote and Snapshot of the stream. The Stream closes it.
+func (s *Stream) Head() *Table { return s.head }
+
+// Path returns the full name of a file for messages, without secrets.
+func (s *Stream) Path(name string) string { return s.inner.FullName(name) }
+
+// WindowLimit says where a window ends: at the first row that reaches a limit. 0 is no limit.
+type WindowLimit struct {
+	Rows int
+	// Bytes counts the values of the columns that are read, before Options.MaxLength.
+	Bytes int64
+}
+
+// Scan returns the rows of some files in turn, without the first skip rows of files[0]. The caller
+// closes the Scanner. It stops when ctx ends.
+//
+// The windows depend only on the arguments. A scan that begins at the first Span of a window gives that
+// window and the following ones again. It decodes the skipped rows, unless the file says how many rows
+// its parts have, as Parquet does.
+func (s *Stream) Scan(ctx context.Context, files []string, skip int, limit WindowLimit) *Scanner {
+	return &Scanner{s, s.inner.Scan(ctx, files, skip, stream.Limit(limit))}
+}
+
+// Skip counts a row that the caller can't use for Options.SkipBad, and calls Options.Skipped. A row
+// counts once, however often it comes. Skip returns an error if the row may not be left out.
+func (s *Stream) Skip(name string, row int, why error) error {
+	if err := s.inner.Skip(name, row, why); err != nil {
+		return fmt.Errorf("shards: %w", err)
+	}
+	return nil
+}
+
+// Close ends all scanners, and closes the head. Windows stay open. It may be called twice.
+func (s *Stream) Close() error {
+	defer s.release()
+	return s.inner.Close()
+}
+
+// Scanner cuts the rows of some files into windows. Between calls of Next it holds a few MiB and no
+// connection, so a process can have hundreds.
+type Scanner struct {
+	stream *Stream
+	inner  *stream.Scanner
+}
+
+// Next returns the next window, which has at least one row. After the last one, it returns io.EOF.
+// After an error, it returns that error again.
+func (s *Scanner) Next() (*Window, error) {
+	w, err := s.inner.Next()
+	if err != nil {
+		return nil, err
+	}
+	window := &Window{Table: s.stream.table(w), Size: w.Size, Gaps: w.Gaps}
+	for _, span := range w.Spans {
+		window.Spans = append(window.Spans, Span(span))
+	}
+	return window, nil
+}
+
+// Close closes the current file. It ends a call of Next, and may be called twice.
+func (s *Scanner) Close() { s.inner.Close() }
+
+// Window is a table of some rows of a stream, in memory. It has the columns of the head, and also their
+// types unless Options.Whole is set. The caller closes it. It outlives its Scanner.
+type Window struct {
+	*Table
+	// Size is the number of bytes that WindowLimit counts.
+	Size int64
+	// Spans says where the rows come from, in their order.
+	Spans []Span
+	// Gaps says that a lost file or the rest of a damaged one was skipped since the window before.
+	Gaps bool
+}
+
+// Span is a run of rows of one file.
+type Span struct {
+	File int // the index in the files of Scan
+	// Row is the first row, counted as skip is: bad rows that were left out don't count.
+	Row, Rows int
+}
