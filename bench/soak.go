@@ -69,6 +69,12 @@ func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error
 	defer fail(nil)
 	var processes family
 	defer func() { err = errors.Join(err, processes.awaitEnd(soakPatience)) }()
+	// If a rank fails while another is being started, the start fails too, with a less useful error.
+	defer func() {
+		if err != nil {
+			err = cmp.Or(context.Cause(ctx), err)
+		}
+	}()
 	var ranks []*soakRank
 	for i := range run.ranks {
 		rank, err := run.newRank(ctx, c, s, i)
