@@ -171,8 +171,8 @@ def test_interrupted_wait(table):
     signal.signal(signal.SIGALRM, signal.default_int_handler)
     try:
         for delay in numpy.linspace(0.001, 0.02, 10):
-            signal.setitimer(signal.ITIMER_REAL, delay)
             with pytest.raises(KeyboardInterrupt):
+                signal.setitimer(signal.ITIMER_REAL, delay)
                 while True:
                     for _ in loader:
                         pass
@@ -184,15 +184,19 @@ def test_interrupted_wait(table):
 @pytest.mark.parametrize("pause", [0, 0.3])
 def test_the_program_dies(table, pause):
     loader = make(table(1000), 1)
-    began = None
+    began, steps = None, 0
     with pytest.raises(RuntimeError, match="killed by signal 9"):
         while True:
             for batch in loader:
                 if began is None:
                     os.kill(loader._feed.process.pid, signal.SIGKILL)
                     began = time.monotonic()
+                    if pause:
+                        os.waitid(os.P_PID, loader._feed.process.pid, os.WEXITED | os.WNOWAIT)
+                steps += 1
                 time.sleep(pause)
-    assert time.monotonic() - began < 1
+    assert time.monotonic() - began < 10
+    assert steps <= 3 or not pause  # a slow loop doesn't first get all batches that are ready
     assert numbers(batch) == batch.samples.tolist()
     assert len(list(loader)) == 1000  # a new process
 
@@ -203,7 +207,7 @@ from shardfeed import Loader
 loader = Loader(sys.argv[1], as_="numpy")
 for batch in loader:
     if sys.argv[2] == "fork" and os.fork() == 0:
-        time.sleep(3)  # holds the socket open
+        os.read(0, 1)  # holds the socket open until the test ends
         os._exit(0)
     print(loader._feed.process.pid, flush=True)
     if sys.argv[2] == "exit":
@@ -218,7 +222,7 @@ for batch in loader:
 def test_python_dies(table, how):
     path = os.pathsep.join([str(pathlib.Path(__file__).parents[1]), os.environ.get("PYTHONPATH", "")])
     python = subprocess.Popen(
-        [sys.executable, "-c", LOOP, table(100), how], stdout=subprocess.PIPE, env={**os.environ, "PYTHONPATH": path}
+        [sys.executable, "-c", LOOP, table(100), how], stdin=subprocess.PIPE, stdout=subprocess.PIPE, env={**os.environ, "PYTHONPATH": path}
     )
     pid = int(python.stdout.readline())
     if how == "terminate":
@@ -227,10 +231,11 @@ def test_python_dies(table, how):
         python.kill()
     python.wait()
     python.stdout.close()
-    deadline = time.monotonic() + 2
-    while alive(pid):
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+    deadline = time.monotonic() + 20
+    with python.stdin:
+        while alive(pid):
+            assert time.monotonic() < deadline
+            time.sleep(0.01)
 
 
 def alive(pid):

@@ -96,8 +96,12 @@ def test_dead_worker(fail, message):
 
 
 def test_hang():
-    with pytest.raises(RuntimeError, match="after 1 s: worker 0 .* hangs in row 0"):
-        list(Loader(failing(signal.pause, [0]), shuffle=False, timeout=1, num_workers=1))
+    for timeout in 0.5, 4, 24:  # on a busy machine, the worker takes longer to reach the row
+        with pytest.raises(RuntimeError, match=f"after {timeout} s") as caught:
+            list(Loader(failing(signal.pause, [0]), shuffle=False, timeout=timeout, num_workers=1))
+        if "in row 0" in str(caught.value):
+            break
+    caught.match(f"after {timeout} s: worker 0 .* hangs in row 0")
 
 
 def test_killed_worker_is_noticed_though_batches_are_ready():

@@ -306,7 +306,8 @@ func TestUnreachable(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	_, err := Join(ctx, world[1])
-	for _, want := range []string{"rank 1 could not connect to rank 0 at " + world[1].Addr + " within 1s", "refused", "MASTER_ADDR and MASTER_PORT, or the URL, are the same"} {
+	// The error has the time that was left when Join began, which is less on a busy machine.
+	for _, want := range []string{"rank 1 could not connect to rank 0 at " + world[1].Addr + " within ", "refused", "MASTER_ADDR and MASTER_PORT, or the URL, are the same"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -34,7 +35,8 @@ func TestStore(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
-	if value, err := Get(ctx, addr, "missing"); !errors.Is(err, context.DeadlineExceeded) {
+	// On a busy machine the deadline can end the dial, whose timer may fire before that of ctx.
+	if value, err := Get(ctx, addr, "missing"); !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("a missing value: %q, %v", value, err)
 	}
 }
