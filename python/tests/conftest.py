@@ -25,6 +25,13 @@ def pytest_collection_finish():
     gc.freeze()
 
 
+@pytest.fixture(scope="module", autouse=True)
+def freeze_later_imports():
+    """Also hide the libraries that the tests of earlier files have imported."""
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.fixture(scope="session")
 def launch():
     """Return a function that runs a program of frameworks/."""

@@ -120,7 +120,7 @@ def test_another_index_is_an_error(tmp_path, command):
 def test_a_replaced_remote_file_is_an_error(tmp_path):
     file = put(tmp_path / "a.csv", 10, 50)
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(http.server.SimpleHTTPRequestHandler, directory=tmp_path)) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         data = Dataset(f"http://127.0.0.1:{server.server_port}/a.csv").select([0])
         assert ids(data) == [10]
         os.utime(put(file, 50, 90), (1, 1))

@@ -39,7 +39,7 @@ def test_refusal_of_a_server(status, kind):
         do_HEAD = do_GET
 
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Refuse) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         error = raised(f"http://127.0.0.1:{server.server_port}/a.parquet")
         server.shutdown()
     assert type(error) is kind and str(status) in str(error)

@@ -1,5 +1,6 @@
 """Lightning, with Loaders that are made before fit."""
 
+import gc
 import multiprocessing
 import os
 import runpy
@@ -110,6 +111,7 @@ def with_user_code(folder, options):
 
 
 if __name__ == "__main__":
+    gc.freeze()  # or rank 1 spends seconds on passes over the libraries
     if "LOCAL_RANK" not in os.environ:  # ddp runs this file again for rank 1
         runpy.run_module("with_lightning", run_name="__main__")
         resumes("auto", 16)

@@ -1,11 +1,14 @@
 """mp.spawn, with Loaders that are made before init_process_group."""
 
+import gc
 from pathlib import Path
 
 import torch
 
 from common import passed, rows, share
 from shardfeed import Loader
+
+gc.freeze()  # or each process spends a second on passes over PyTorch when it ends
 
 
 def check(rank, resumed):
