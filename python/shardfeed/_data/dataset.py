@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import random
-import re
 import weakref
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
@@ -113,8 +112,7 @@ class Dataset:
 
     def select(self, indices: Any) -> Dataset:
         """Return the rows with these numbers, in this order, or those for which a mask is true."""
-        source = re.sub(r"(?<=://)([^/]*@)?([^?]*).*", r"\2", self._files.path)  # without secrets
-        return _apply("select", [self], Integers=operations.selection(indices, len(self), source))
+        return _apply("select", [self], Integers=operations.selection(indices, len(self), self._files.shown_path()))
 
     def split(self, fraction: float, seed: int = 0, stratify: Any = None, *, by: str = "row") -> tuple[Dataset, Dataset]:
         """Return a random fraction of the rows, and the rest.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -39,6 +40,14 @@ class Files:
     def warned(self) -> set[str]:
         """The warnings that were given. Each Go process for these files repeats them."""
         return set()
+
+    def shown_path(self) -> str:
+        """Return the path without the secrets of a URL."""
+        return re.sub(r"(?<=://)([^/]*@)?([^?]*).*", r"\2", self.path)
+
+    def text(self) -> str:
+        """Describe the data for repr, without its options, which may be long."""
+        return f"Dataset({self.shown_path()!r})"
 
     def streams(self) -> Sequence[Any]:
         """Return the Streamed files in this data, in the order of its request."""

@@ -34,6 +34,19 @@ class Operation(Files):
         self.warned = of[0].warned
         self.warned.update(*(part.warned for part in of[1:]))
 
+    def text(self) -> str:
+        """Describe the operation for repr."""
+        parts = [part.text() for part in self._of]
+        length = self._arguments.get("Length")
+        if self._name not in ("mix", "concat"):
+            return f"{parts[0]}.{self._name}({length if self._name == 'pack' else '...'})"
+        sources = f"[{', '.join(parts)}]"
+        if "Names" in self._arguments:
+            sources = "{" + ", ".join(f"{name!r}: {part}" for name, part in zip(self._arguments["Names"], parts)) + "}"
+        if self._name == "concat":
+            return f"concat({sources})"
+        return f"mix({sources}, {self._arguments['Floats'].tolist()}" + (f", length={length})" if length else ")")
+
     def streams(self) -> Sequence[Any]:
         """Return the Streamed files of all parts."""
         return [stream for part in self._of for stream in part.streams()]

@@ -93,6 +93,9 @@ class Stream:
         """
         return Stream._of(Operation("pack", [self._files], **operations.packing(length, column, strategy, pad, loss_mask, flatten)))
 
+    def __repr__(self) -> str:
+        return self._files.text()
+
     def __bool__(self) -> bool:
         return True
 

@@ -42,6 +42,13 @@ class Streamed(Files):
         self.lanes = 0 if lanes is None else integer("lanes", lanes, 1)
         self.window = 0 if window is None else integer("window", window, 1)
 
+    def text(self) -> str:
+        """Describe the stream for repr."""
+        settings = {"transform": self.function is not None and _name_of(self.function), "length": self.length}
+        settings.update(batched=self.batched, lanes=self.lanes, window=self.window)
+        given = [f"{name}={value}" for name, value in settings.items() if value]
+        return f"Stream({', '.join([repr(self.shown_path()), *given])})"
+
     def streams(self) -> Sequence[Streamed]:
         """Return these files."""
         return [self]

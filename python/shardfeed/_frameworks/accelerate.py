@@ -110,6 +110,9 @@ class Rest:
     def __len__(self) -> int:
         return max(0, len(self._loader) - self._skip)
 
+    def __bool__(self) -> bool:
+        return self._loader._endless or len(self) > 0
+
     def __getattr__(self, name: str) -> Any:
         return getattr(object.__getattribute__(self, "_loader"), name)
 

@@ -103,15 +103,20 @@ def load_states(folder: str, rank: int, loaders: list[Any]) -> None:
 
 
 def offer_states(folder: str, rank: int, loaders: list[Any], accumulation: int = 1) -> None:
-    """Give Loaders what save_states has written. On another number of ranks, all get that of rank 0."""
+    """Give Loaders what save_states has written. On another number of ranks, all get that of rank 0, and a Stream the bookmarks of all."""
     if not loaders:
         return
     file, own = _file(folder, 0), _file(folder, rank)
     if own.exists() and _read(file).get("world_size") in (None, _world_size()):
         file = own
-    records = _read(file).get("loaders", [])
+    saved = _read(file)
+    others = []
+    is_own = file == own and saved.get("world_size") == _world_size()
+    if not is_own and any(record and "bookmarks" in record["state"] for record in saved.get("loaders", [])):
+        others = [_read(_file(folder, other)) for other in range(1, saved["world_size"])]
+    theirs = [record for other in others for record in other.get("loaders", []) if record]
     for place, loader in enumerate(loaders):
-        loader._offer(_record_of(loader, records, place), accumulation, str(file))
+        loader._offer(_record_of(loader, saved.get("loaders", []), place), accumulation, str(file), theirs)
 
 
 def _record_of(loader: Any, records: list[Any], place: int) -> Any:

@@ -22,6 +22,7 @@ def install() -> None:
         fit_loop = getattr(sys.modules.get(package + ".loops.fit_loop"), "_FitLoop", None)
         wrap(fit_loop, "_load_combined_loader_states", _loading_between_epochs)
         wrap(fit_loop, "setup_data", _loading_late)
+        wrap(getattr(sys.modules.get(package + ".loops.fetchers"), "_PrefetchDataFetcher", None), "__iter__", _without_prefetch)
         for loop in "fit_loop", "evaluation_loop":
             wrap(sys.modules.get(f"{package}.loops.{loop}"), "_set_sampler_epoch", _setting_epoch)
 
@@ -38,10 +39,20 @@ def _setting_epoch(original: Any) -> Any:
     # Lightning tells only the user's sampler. A state from the end of an epoch would then give an empty pass.
     def set_sampler_epoch(dataloader: Any, epoch: int) -> None:
         original(dataloader, epoch)
-        if is_loader(dataloader):
+        if is_loader(dataloader) and not dataloader._endless:
             dataloader._position.set_epoch(epoch)
 
     return set_sampler_epoch
+
+
+def _without_prefetch(original: Any) -> Any:
+    # Without a len, Lightning takes a batch ahead to find the last. It saves the state after that batch, so a resume would lose it.
+    def iterate(fetcher: Any) -> Any:
+        if any(is_loader(loader) and loader._endless for loader in fetcher.combined_loader.flattened):
+            fetcher.prefetch_batches = 0
+        return original(fetcher)
+
+    return iterate
 
 
 def _loading_between_epochs(original: Any) -> Any:
@@ -56,8 +67,9 @@ def _loading_between_epochs(original: Any) -> Any:
         for place, loader in enumerate(stateful):
             if not is_loader(loader) or loader._own is not None:
                 continue
-            if len(states) == len(stateful) and "global_batch" in states[place]:
-                _begin_epoch(loop, loader, states[place])
+            of_ranks = _as_list(states[place]) if len(states) == len(stateful) else []
+            if of_ranks and "global_batch" in of_ranks[0]:
+                _begin_epoch(loop, loader, of_ranks)
             else:  # the checkpoint is from other loaders
                 loader._offer(None, 1, "")
 
@@ -82,14 +94,23 @@ def _has_state(loader: Any) -> bool:
     return hasattr(loader, "state_dict") and hasattr(loader, "load_state_dict") and not is_ours(loader)
 
 
-def _begin_epoch(loop: Any, loader: Any, state: dict[str, Any]) -> None:
-    """Load a state at the start of Lightning's next epoch: with limit_train_batches, it is from the middle of the one before."""
+def _as_list(state: Any) -> list[Any]:
+    """Return a list of one state, or the states of all ranks that the program has put in its place."""
+    return list(state) if isinstance(state, (list, tuple)) else [state]
+
+
+def _begin_epoch(loop: Any, loader: Any, states: list[dict[str, Any]]) -> None:
+    """Load a state at the start of Lightning's next epoch: with limit_train_batches, it is from the middle of the one before.
+
+    An endless Stream goes on where it was.
+    """
+    start = {} if loader._endless else {"epoch": loop.epoch_progress.current.processed, "batch": 0}
     try:
-        loader.load_state_dict({**state, "epoch": loop.epoch_progress.current.processed, "batch": 0})
+        loader.load_state_dict([{**state, **start} for state in states])
     except ValueError as error:
         if loop.trainer.reload_dataloaders_every_n_epochs:  # each epoch may have its own data
             return
-        if loader._reader.table["sources"]:  # only the sources of a mixture keep a position between epochs
+        if loader._reader.table["sources"] or loader._reader.table["streams"]:  # only these keep a position between epochs
             raise
         warn(f"the Loader begins the next epoch without the state in the checkpoint: {error}")
 
@@ -101,7 +122,7 @@ def _following(original: Any) -> Any:
     def reset(loop: Any) -> None:
         original(loop)
         loaders = loop.trainer.fit_loop._combined_loader.flattened
-        if not loop.restarting or len(loaders) != 1 or not is_loader(loaders[0]):
+        if not loop.restarting or len(loaders) != 1 or not is_loader(loaders[0]) or loaders[0]._endless:
             return
         position = loaders[0]._position
         if not position.is_loaded():

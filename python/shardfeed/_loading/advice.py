@@ -14,7 +14,7 @@ from .sampler import OwnSampler
 _SHUFFLING_ORDERS = ("torch", "interleaved", "lanes", "streaming")
 
 NO_STATE = (
-    'a Loader with allow_changes or order="streaming:auto" is resumed without its state. If the data or the number of ranks has '
+    'a Loader with a Stream, allow_changes or order="streaming:auto" is resumed without its state. If the data or the number of ranks has '
     "changed since the run began, some rows come again and others are left out. Trainer's checkpoints have the state from now on. "
     "With Accelerate, pass the Loader to prepare before save_state and load_state. Otherwise, use state_dict and load_state_dict"
 )
@@ -32,6 +32,15 @@ def check_epoch(loaded: int | None, epoch: int) -> None:
         warn(
             f"the loaded state is in epoch {loaded}, but set_epoch has named epoch {epoch}, so the rows don't go on where they "
             'were: take the epoch from state["epoch"], since step // len(loader) is wrong once the length has changed'
+        )
+
+
+def check_count(loaded: int, counted: int) -> None:
+    """Warn if a program skips other batches of an endless Stream than its loaded state has behind it."""
+    if loaded != counted:
+        warn(
+            f"the program skips {counted} batches, and the Loader goes on after {loaded}, where its loaded state is. That is right if the "
+            'size of a step has changed since the run began. To go on elsewhere, change "batch" in the state, and call load_state_dict'
         )
 
 

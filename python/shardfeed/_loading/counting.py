@@ -4,6 +4,8 @@ The state says which run this is, and has its lanes and stages. The program's co
 program may have read ahead, or may want to skip more. But a count that comes from dividing the steps by len(loader)
 is wrong once that length has changed. The state then decides, and the program's epochs are shifted against the
 Loader's: each still has len(loader) batches, but begins within an epoch of the Loader and ends within the next.
+
+An endless Stream has no epochs to count, so its Loader just loads the state.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from __future__ import annotations
 from typing import Any
 
 from .._options.warning import warn
-from .position import Position
+from .position import Position, has_streams
 from .reader import Reader
 
 
@@ -26,7 +28,15 @@ def record(position: Position, reader: Reader, count: Count | None, accumulation
 def needs_state(reader: Reader) -> bool:
     """Report whether the options of a Loader may not be enough to tell its rows."""
     request = reader.request
-    return not request["OwnSampler"] and bool(request.get("AllowChanges") or request["Order"] == "streaming:auto")
+    return not request["OwnSampler"] and bool(request.get("AllowChanges") or request["Order"] == "streaming:auto" or has_streams(reader))
+
+
+def refusal(error: ValueError, file: str) -> ValueError:
+    """Return the error for a state that doesn't fit, and that the program hasn't loaded itself."""
+    return ValueError(
+        f"{error}. The state is from {file}. To skip batches without it, which may repeat some rows and leave out "
+        "others, delete that file and those of the other ranks"
+    )
 
 
 class Count:
@@ -43,9 +53,9 @@ class Count:
         self._file = file
 
     def resumes(self, position: Position, reader: Reader) -> bool:
-        """Report whether the state applies to the next pass. It doesn't to an evaluation or a new run."""
+        """Report whether the state applies to the next pass. It doesn't to an evaluation or a new run, unless that reads a Stream."""
         if not self.asked:
-            return False
+            return has_streams(reader)  # whose first epoch has only its first rows
         return self.epoch > 0 or self.skip > 0 or (needs_state(reader) and not position.is_named())
 
     def next_pass(self, position: Position, reader: Reader) -> list[tuple[int, range]]:
@@ -97,10 +107,7 @@ class Count:
             same_run = all(state[name] == now[name] for name in ("order", "seed", "tail"))
             only_batch = same_run and state["global_batch"] != now["global_batch"]
             if needs_state(reader) or (reader.table["sources"] and not only_batch):  # programs may resume on other plain data
-                raise ValueError(
-                    f"{error}. The state is from {self._file}. To skip batches without it, which may repeat some rows and leave out "
-                    "others, delete that file and those of the other ranks"
-                ) from None
+                raise refusal(error, self._file) from None
             warn(f"the Loader can't go on exactly where it was ({error}). This epoch may repeat some rows and leave out others")
             return False
         return True

@@ -18,11 +18,12 @@ from .._frameworks import strategies
 from .._options.checks import integer, seconds
 from .._options.images import Images
 from .._options.warning import warn
-from . import advice, arguments, counting
-from .position import Position
+from . import advice, arguments, counting, states
+from .position import Position, has_streams, is_endless
 from .ranks import Ranks, warn_if_launched
 from .reader import Reader
 from .runner import Runner
+from .starting import Workers
 from .stats import Stats, Times
 
 
@@ -37,8 +38,9 @@ class Loader:
                 loss = model(batch["image"], batch["label"])
 
     Args:
-        data: A file, directory, pattern or URL, a shardfeed.Dataset, a datasets.Dataset, or
-            any map-style Dataset, whose batches are those of default_collate.
+        data: A file, directory, pattern or URL, a shardfeed.Dataset or Stream, a datasets.Dataset, or
+            any map-style Dataset, whose batches are those of default_collate. A Stream without
+            a length has one endless epoch, and each pass goes on after the last batch.
         batch_size: The number of rows in a batch of this rank.
         shuffle: False reads the rows in their order.
         seed: Selects the order. It must be the same on all ranks.
@@ -122,6 +124,7 @@ class Loader:
     _count: Optional[counting.Count] = None  # of a program that resumes by skipping batches
     _skipped = False  # whether such a program has moved the start of the next pass
     _informed = False  # whether a state was loaded, or the program was warned that there is none
+    _offered: Optional[Mapping[str, Any]] = None  # a Stream's state from the checkpoint of a framework, until it is used
 
     @arguments.noting_keywords
     def __init__(
@@ -195,6 +198,11 @@ class Loader:
             self._mover = partial(each, _frameworks.to_jax)
         ranks = Ranks(rank, world_size)
         source = Source(data, options, transform, collate_rows, collate_fn, batch_size is not None, self._tensors, order if shuffle else "")
+        if self._own is not None and source.files and source.files.streams():
+            raise ValueError(
+                "a sampler needs row numbers, and a Stream has none: leave it out, since the Loader shuffles and shards by itself, "
+                "or use shardfeed.Dataset(path)"
+            )
         request = {
             "BatchSize": self.batch_size or 1,
             "Order": order if shuffle else "sequential",
@@ -211,6 +219,7 @@ class Loader:
         context = arguments.context(multiprocessing_context)
         self._reader = Reader(source, request, ranks, self._tensors, timeout)
         self._times = Times()
+        self._workers = Workers(num_workers, context, worker_init_fn, bool(persistent_workers))
         self._runner = None
         if source.has_code:
             self._runner = Runner(num_workers, prefetch_factor or 2, timeout, context, worker_init_fn, bool(persistent_workers))
@@ -239,6 +248,8 @@ class Loader:
         This changes neither state_dict() nor the epoch of the next pass.
         """
         epoch, skip = integer("epoch", epoch, 0), integer("skip", skip, 0)
+        if epoch and is_endless(self._reader):
+            raise ValueError(f"epoch is {epoch}, and an endless Stream has only epoch 0: give the Stream a length, or use skip")
         return self._pass((epoch, skip))
 
     def _counted_pass(self, count: counting.Count) -> Iterator[Any]:
@@ -288,7 +299,10 @@ class Loader:
         this.told_length = self._length if reader.place.world_size > 1 else None
         if not named:
             position.begin(this, reader, epoch, skip, digest, sampler_epoch)
+            self._offered = None
         reader.source = reader.source.with_collate_fn(self.collate_fn)
+        if has_streams(reader):
+            reader.begin(epoch, skip, self._workers)
         seed_epoch = epoch
         if steps is not None and not named and self._own.shown_epoch() is not None:
             seed_epoch = position.seed_epoch(epoch)
@@ -351,18 +365,28 @@ class Loader:
 
     def __len__(self) -> int:
         """Return the number of batches that this rank reads in an epoch."""
+        if is_endless(self._reader):
+            raise TypeError(
+                "the Loader has no len, since its Stream is endless: Stream(..., length=n) or mix(..., length=n) makes epochs of n rows. "
+                "Or count the steps, as with itertools.islice or max_steps"
+            )
         self._locate()
         self._length = int(self._reader.table["batches"]) if self._own is None else self._own.batches()
         return self._length
+
+    def __bool__(self) -> bool:
+        return is_endless(self._reader) or len(self) > 0
 
     def set_epoch(self, epoch: int) -> None:
         """Name the epoch of the next pass, and tell the user's sampler.
 
         Without it, a pass is in the epoch that the sampler's set_epoch has named, or else the next.
-        A position that load_state_dict has set in this epoch is kept.
+        A position that load_state_dict has set in this epoch is kept. For an endless Stream, it has no effect.
         """
         position = self._position
         number = integer("epoch", epoch, 0)
+        if is_endless(self._reader):
+            return
         if self._count is not None:
             self._count.epoch = number
             self._count.asked = True
@@ -387,7 +411,7 @@ class Loader:
 
     @cached_property
     def dataset(self) -> Any:
-        """The Dataset that was given, or a shardfeed.Dataset for a path."""
+        """The Dataset or Stream that was given, or a shardfeed.Dataset for a path."""
         return self._reader.source.dataset
 
     @property
@@ -410,19 +434,25 @@ class Loader:
 
         A loop that reads ahead passes back=1 for the position before the latest call of next, and
         so on up to 16. The call that ended a pass counts too.
+        The state of a Stream has this rank's bookmarks, so save that of each rank. This call doesn't wait for other ranks.
         """
         return self._position.state(self._reader, integer("back", back, 0))
 
-    def load_state_dict(self, state: Dict[str, Any]) -> None:
-        """Start the next pass at the position of a state.
+    def load_state_dict(self, state: Union[Mapping[str, Any], Sequence[Mapping[str, Any]]]) -> None:
+        """Start the next pass at the position of a state, or of a list with the states of all ranks.
 
         The number of ranks and batch_size may have changed, if the rows read so far are a
         multiple of the new batch_size times world_size. That is checked again when the pass starts.
+        A Stream gives the same rows from one rank's state, but must then transform the other ranks' rows again.
         """
         self._locate()
-        self._position.load(state, self._reader, self._sampler_epoch() is not None)
+        loaded = states.joined(state, self._reader.place.rank)
+        if self._offered is not None:  # Accelerate keeps only rank 0's state of a registered Loader
+            loaded = states.with_bookmarks(loaded, [self._offered])
+        self._position.load(loaded, self._reader, self._sampler_epoch() is not None)
         self._count = None
-        self._informed = self._informed or "order" in state
+        self._offered = None
+        self._informed = self._informed or "order" in loaded
 
     def _record(self, accumulation: int) -> Optional[Dict[str, Any]]:
         """Return what the checkpoints of Accelerate and Trainer keep. The user's sampler alone decides its rows."""
@@ -430,24 +460,46 @@ class Loader:
             return None
         return counting.record(self._position, self._reader, self._count, accumulation)
 
-    def _offer(self, saved: Optional[Dict[str, Any]], accumulation: int, file: str) -> None:
-        """Take a result of _record, or None if a checkpoint has none. It is used if the program then skips batches or epochs."""
-        if self._own is not None or self._position.is_loaded():
+    def _offer(self, saved: Optional[Dict[str, Any]], accumulation: int, file: str, others: Sequence[Dict[str, Any]] = ()) -> None:
+        """Take a result of _record, or None if a checkpoint has none. It is used if the program then skips batches or epochs.
+
+        others are the records of other ranks, for their bookmarks.
+        """
+        if self._own is not None or (self._position.is_loaded() and self._offered is None):
             return
+        if saved is not None and has_streams(self._reader):
+            state = states.with_bookmarks(saved["state"], [other["state"] for other in others])
+            saved = {**saved, "state": state}
+            if is_endless(self._reader):
+                self._load_endless(state, file)
+                return
+            self._offered = state
         epoch = self._position.epoch if self._count is None else self._count.epoch
         self._count = None if saved is None else counting.Count(epoch, saved, accumulation, file)
         self._skipped = saved is None
         if self._count is not None:
             self._count.asked = self._position.is_named()  # set_epoch may come before load_state
 
+    def _load_endless(self, state: Mapping[str, Any], file: str) -> None:
+        """Load the state of an endless Stream from the file of a framework's checkpoint."""
+        try:
+            self.load_state_dict(state)
+        except ValueError as error:
+            raise counting.refusal(error, file) from None
+        self._offered = state
+
     def _skip_to(self, batch: int) -> None:
-        """Start the next pass at a batch, unless a loaded position is after it."""
+        """Start the next pass at a batch, unless a loaded position is after it, or is in an endless Stream."""
         if self._count is not None:
             self._count.skip = max(0, batch)
             self._count.asked = True
             return
         self._skipped = self._skipped or batch > 0
         self._locate()
+        if is_endless(self._reader) and self._position.is_loaded() and self._informed:
+            if batch > 0 and not self._position.changed:
+                advice.check_count(self._position.start(self._reader)[1], batch)
+            return
         length = self._reader.table["batches"] if self._own is None else self._own.length()
         self._position.follow(self._sampler_epoch())
         if batch > 0:  # which replaces the loaded position, so the pass can't tell
@@ -466,6 +518,8 @@ class Loader:
 
     def _in_fixed_order(self) -> Loader:
         """Return a copy that reads the same batches in each epoch."""
+        if has_streams(self._reader):
+            raise ValueError("overfit_batches needs the same rows in each epoch, and a Stream goes on: use shardfeed.Dataset(path) with a transform")
         other = copy(self)
         other._position, other._own = Position(), self._own and self._own.frozen()
         other._reader.request = {**self._reader.request, "Order": "sequential"}
@@ -486,6 +540,10 @@ class Loader:
                 f"{place.world_size}: compute what depends on the length, such as a learning rate schedule, after "
                 "the ranks have started, or give the Loader rank and world_size"
             )
+
+    @property
+    def _endless(self) -> bool:
+        return is_endless(self._reader)
 
     @property
     def _feed(self) -> Any:

@@ -15,6 +15,7 @@ from .._options.warning import warn
 from .note import OWN, Note, parse
 from .ranks import Place, group_size, in_group
 from .reader import Reader
+from .states import BOOKMARKS
 
 _HISTORY = 16  # calls of next that state_dict can go back
 _REPEAT_STRIDE = 2**40  # more than any run has epochs
@@ -58,12 +59,12 @@ class Position:
             step, state, settings, sampler_epoch, told = self._history[-back]
         if step is not None:
             note = Note(sampler_epoch, last=step.last, repeat=_repeat(step.epoch, told))
-            return _state(step.epoch, step.number + 1, settings, step.digest, note)
+            return _marked(_state(step.epoch, step.number + 1, settings, step.digest, note), reader)
         place = reader.ranks.find()
         settings = _settings(reader, place if place.known else reader.place)
         if settings["order"] == OWN and (sampler_epoch or state["epoch"]):
             settings["order"] = Note(sampler_epoch, repeat=_repeat(state["epoch"], told)).text()
-        return {"epoch": 0, "batch": 0, **settings, **state}
+        return _marked({"epoch": 0, "batch": 0, **settings, **state}, reader)
 
     def advance(self, step: Step | None) -> None:
         """Note that a call of next has given the loop a step, or with None has ended the pass."""
@@ -149,7 +150,7 @@ class Position:
     def start(self, reader: Reader) -> tuple[int, int, str | None]:
         """Return the epoch and batch of the next pass, and the digest of what the user's sampler must replay."""
         if not self._loaded:
-            return self.epoch, 0, None
+            return self._go_on(reader) if is_endless(reader) else (self.epoch, 0, None)
         state = {**self._loaded, **self._next()}
         try:
             return _resume(state, reader)
@@ -160,12 +161,26 @@ class Position:
         warn(f"the Loader was pickled after {state['batch']} batches, with another number of ranks: epoch {self.epoch} starts again")
         return again
 
+    def _go_on(self, reader: Reader) -> tuple[int, int, str | None]:
+        """Return the place after the last batch that the loop got from an endless Stream."""
+        state = self.state(reader)
+        if not state["batch"] or state["global_batch"] == reader.global_batch():
+            return 0, state["batch"], None
+        try:
+            return _resume(state, reader)
+        except ValueError as error:
+            raise ValueError(
+                f"the Loader has given {state['batch']} batches of its Stream with another number of ranks, and can't go on from there "
+                f"({error}): start the ranks before the first batch, or make another Loader"
+            ) from None
+
     def begin(self, owner: object, reader: Reader, epoch: int, skip: int, digest: str | None, sampler_epoch: int | None) -> None:
         """Let a new pass set the position."""
         last = _note(self._loaded).last and skip > 0
         if self.sampler_epoch is not None:
             self.sampler_epoch = sampler_epoch
-        self.epoch, self.owner, self.step, self._loaded = epoch + 1, owner, None, {}
+        self.epoch = epoch if is_endless(reader) else epoch + 1
+        self.owner, self.step, self._loaded = owner, None, {}
         self._settings = _settings(reader, reader.place)
         note = Note(self.sampler_epoch, last=last, repeat=_repeat(epoch, self._told))
         self._state = _state(epoch, skip, self._settings, digest, note)
@@ -173,7 +188,7 @@ class Position:
     def copy(self, reader: Reader) -> Position:
         """Return a position that goes on from here."""
         other = Position(self.sampler_epoch)
-        other._loaded = self.state(reader) if self.step else {"order": self.state(reader)["order"], **self._state}
+        other._loaded = self.state(reader) if self.step else _marked({"order": self.state(reader)["order"], **self._state}, reader)
         other._told = self._told
         other._copied = self._copied or not self._loaded
         other._named = self._named and bool(self._loaded)
@@ -200,6 +215,23 @@ class Position:
 
     def _next(self) -> dict[str, Any]:
         return self._loaded if self._loaded.get("epoch") == self.epoch else {"epoch": self.epoch, "batch": 0}
+
+
+def has_streams(reader: Reader) -> bool:
+    """Report whether the data is a Stream."""
+    return bool(reader.table.get("streams"))  # the tables in older pickles lack the key
+
+
+def is_endless(reader: Reader) -> bool:
+    """Report whether the data is a Stream without a length. It has only epoch 0."""
+    return bool(reader.table.get("endless"))
+
+
+def _marked(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
+    """Return a state with this rank's bookmarks, if the data is a Stream. A loaded state keeps its own."""
+    if not has_streams(reader) or BOOKMARKS in state:
+        return state
+    return {**state, BOOKMARKS: reader.bookmarks(state["epoch"], state["batch"])}
 
 
 def _has_stages(order: str) -> bool:
@@ -245,6 +277,8 @@ def _resume(state: dict[str, Any], reader: Reader, ranks_may_follow: bool = Fals
     if now["order"] == OWN:
         return _resume_own(then, now, ranks_may_follow)
     epoch, skip = _resume_in_go(then, now, reader)
+    if is_endless(reader):
+        return epoch, skip, None
     # After the last batch of an epoch comes an empty pass, since the loop hasn't finished that epoch.
     return then["epoch"], skip if epoch == then["epoch"] else reader.table["batches"], None
 
@@ -254,6 +288,8 @@ def _resume_in_go(then: dict[str, Any], now: dict[str, Any], reader: Reader) -> 
     if files and files.was_copied and over not in str(then["order"]):
         then["order"] = f"{then['order']}{over}{data}"
     cursor = {"global": then["global_batch"], "step": then["batch"], **{name: then[name] for name in ("epoch", "order", "seed", "tail")}}
+    if BOOKMARKS in then:
+        cursor[BOOKMARKS] = then[BOOKMARKS]
     try:
         return reader.resume(cursor)
     except ValueError as error:
@@ -268,6 +304,8 @@ def _after_change(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
     epoch, skip = _resume_in_go({**now, **state}, now, reader)
     if state.get("order", now["order"]) == reader.table["order"]:
         return state
+    if is_endless(reader):
+        return {**state, **_settings(reader, reader.place), "epoch": epoch, "batch": skip}
     if epoch != state["epoch"]:
         skip = -(-reader.table["rows"] // reader.global_batch())
     return {**state, **_settings(reader, reader.place), "batch": skip}
