@@ -69,6 +69,11 @@ class Source:
             self.files = self.files and self.files.changed(pad=None, max_length=None)  # they apply after the transform
 
     @property
+    def is_stream(self) -> bool:
+        """Whether the data is a Stream."""
+        return isinstance(self.dataset, Stream)
+
+    @property
     def transforms(self) -> list[StreamTransform]:
         """The transforms of the Streams, in the order of their numbers in the request."""
         return transforms_of(self.files)
@@ -141,7 +146,7 @@ class Source:
                 f"native=True is for files, and the data is a {type(self.data).__name__}: give the Loader the path and "
                 'transform={"image": Compose(...)}, or use shardfeed.DataLoader, which runs an ImageFolder natively'
             )
-        if self.files.streams():
+        if self.is_stream:
             raise ValueError(
                 "native=True is for counted rows, and the data is a Stream: use shardfeed.Dataset(path), or leave it out. "
                 "The option images crops, flips and normalizes in Go for a Stream too"

@@ -198,7 +198,7 @@ class Loader:
             self._mover = partial(each, _frameworks.to_jax)
         ranks = Ranks(rank, world_size)
         source = Source(data, options, transform, collate_rows, collate_fn, batch_size is not None, self._tensors, order if shuffle else "")
-        if self._own is not None and source.files and source.files.streams():
+        if self._own is not None and source.is_stream:
             raise ValueError(
                 "a sampler needs row numbers, and a Stream has none: leave it out, since the Loader shuffles and shards by itself, "
                 "or use shardfeed.Dataset(path)"
@@ -219,7 +219,8 @@ class Loader:
         context = arguments.context(multiprocessing_context)
         self._reader = Reader(source, request, ranks, self._tensors, timeout)
         self._times = Times()
-        self._workers = Workers(num_workers, context, worker_init_fn, bool(persistent_workers))
+        if source.is_stream:
+            self._workers = Workers(num_workers, context, worker_init_fn, bool(persistent_workers))
         self._runner = None
         if source.has_code:
             self._runner = Runner(num_workers, prefetch_factor or 2, timeout, context, worker_init_fn, bool(persistent_workers))
