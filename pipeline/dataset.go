@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Dataset describes samples: [Files], and operations on them. Operations compose, and copy no
+// Dataset describes samples: [Files] or a [Stream], and operations on them. Operations compose, and copy no
 // data. Nothing is read until [Dataset.Open], which also reports wrong arguments.
 //
 // Weighted and Mix draw other samples in each epoch. Call them last: Select, Split and Weighted
@@ -28,13 +28,14 @@ type Dataset struct {
 // Select returns the samples with these numbers, in this order. Keep them ascending for the
 // orders "streaming" and "interleaved". The caller must not change rows afterwards.
 func (d Dataset) Select(rows []int) Dataset {
-	return freeze(d).then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Select(rows) })
+	d = freeze(d).counted("select", "drop rows in its transform, or name fewer files")
+	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Select(rows) })
 }
 
 // Split returns a random fraction of the samples, and the rest. Both keep their order. If classes
 // isn't nil, it has the class of each sample, and each class is split by the fraction.
 func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest Dataset) {
-	d = freeze(d) // once, for both sides
+	d = freeze(d).counted("split", splitStreams) // frozen once, for both sides
 	side := func(rest bool) Dataset {
 		return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Split(fraction, seed, classes, rest) })
 	}
@@ -48,7 +49,7 @@ func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest
 // If sizes isn't nil, it has the number of samples in each run of neighbours that stays whole, such
 // as an episode, in place of the shards.
 func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, rest Dataset) {
-	d = freeze(d)
+	d = freeze(d).counted("split", splitStreams)
 	// Options can change how tiny files are joined. Both sides use the shards of the first Open, or
 	// they could overlap.
 	var kept atomic.Pointer[[]int]
@@ -73,7 +74,8 @@ func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, 
 // Weighted draws length samples in each epoch, with replacement, as sampler.Weighted does. A length
 // of 0 means as many as d has. The samples of a batch keep the numbers that they have in d.
 func (d Dataset) Weighted(weights []float64, length int) Dataset {
-	return freeze(d).then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Weighted(weights, length) })
+	d = freeze(d).counted("weighted", "mix streams by weight, or drop and repeat rows in the transform")
+	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Weighted(weights, length) })
 }
 
 // Concat returns the samples of several data sets, in the order given. They need the same columns.
@@ -82,7 +84,8 @@ func Concat(sets ...Dataset) Dataset { return compose(sets, view.Copied, view.Co
 
 // Mix draws length samples in each epoch from several data sets, by weight, as sampler.Mixture
 // does. A length of 0 means as many as they have together. For packed data sets, the weights are
-// shares of tokens. The samples of a batch are numbered as in [Concat].
+// shares of tokens. The samples of a batch are numbered as in [Concat]. If one set is an endless
+// [Stream], a length of 0 makes the mixture endless.
 func Mix(sets []Dataset, weights []float64, length int) Dataset {
 	return compose(sets, view.Copied, func(parts []*view.Set) (*view.Set, error) { return view.Mix(parts, nil, weights, length) })
 }
@@ -157,7 +160,15 @@ type Bucketing struct {
 // BucketBy is [Dataset.Bucket] for lengths in any unit. A length that is null, NaN, negative or
 // above Size is an error. Batches get an attention_mask only if they have the column input_ids.
 func (d Dataset) BucketBy(b Bucketing) Dataset {
+	d = d.counted("bucket", "pack it, or pad its batches")
 	return d.then(view.Copied, func(s *view.Set) (*view.Set, error) { return s.Bucket(view.Bucketing(b)) })
+}
+
+const splitStreams = "make a stream of the files for each part"
+
+// counted returns a data set that fails to open if it has streams, which an operation can't take.
+func (d Dataset) counted(operation, instead string) Dataset {
+	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s, s.RefuseStreams(operation, instead) })
 }
 
 func freeze(d Dataset) Dataset {

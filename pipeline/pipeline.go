@@ -4,7 +4,8 @@
 // [Open] a data set, and range over [Pipeline.Epochs]. Remote data is fetched ahead of the loop.
 // If the cache is too small for all of it, it keeps the shards that are needed next.
 //
-// A [Dataset] selects, mixes and packs samples first.
+// A [Dataset] selects, mixes and packs samples first. A [Stream] filters, tokenizes and packs files
+// that were never counted.
 //
 // To copy batches to a GPU, pass the method Epochs to pinned.NewFeeder. To train with
 // trainer/loop, use the Pipeline as Run.Data, and leave out Run.Order.
@@ -25,6 +26,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
@@ -62,6 +65,11 @@ type Pipeline struct {
 	resuming sync.Mutex
 
 	own bool // whether New has made it
+
+	// Only streams use these.
+	transforms  *semaphore.Weighted // see stream.Pace
+	describing  sync.Mutex
+	undescribed *allocator // the argument of addImages, until Describe has called it
 }
 
 // Open returns a pipeline for a file, directory, pattern or URL: see shards.Open. The caller
@@ -84,7 +92,7 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (_ *Pipeline, err error) 
 		return nil, err
 	}
 	if p.reader, err = view.NewReader(p.set, first); err == nil {
-		err = p.addImages(first)
+		err = p.addColumns(ctx, first)
 	}
 	if err == nil {
 		err = p.assemble()
@@ -98,8 +106,26 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (_ *Pipeline, err error) 
 	return p, nil
 }
 
+// addColumns describes the batches, unless that has to wait for Describe. first is the allocator of
+// the tables.
+func (p *Pipeline) addColumns(ctx context.Context, first *allocator) error {
+	if !p.set.HasStreams() {
+		return p.addImages(first)
+	}
+	p.undescribed = first
+	if p.hasForeign() {
+		return nil
+	}
+	return p.Describe(ctx)
+}
+
 // restrict applies Config.Select. A Config.Sampler gets the same samples in each epoch.
 func (c Config) restrict(s *view.Set) (*view.Set, error) {
+	if c.Select != nil || c.Sampler != nil {
+		if err := s.RefuseStreams("Config.Sampler or Config.Select", "leave it out, and drop or repeat rows in the stream's transform"); err != nil {
+			return nil, err
+		}
+	}
 	if i := slices.IndexFunc(c.Select, func(row int) bool { return row < 0 || row >= s.Len() }); i >= 0 {
 		return nil, fault.Optionf("pipeline: Config.Select has row %d, and the data has %d rows", c.Select[i], s.Len())
 	} else if c.Select != nil {
@@ -178,6 +204,7 @@ func (p *Pipeline) assemble() (err error) {
 	if p.cfg.Prefetch == 0 {
 		p.cfg.Prefetch = p.defaultPrefetch()
 	}
+	p.arrange(p.fresh)
 	p.skipper = newSkipper(p)
 	p.loader = loader.New(currentPlan{p}, p.Read, p.Prefetch())
 	return nil
@@ -201,7 +228,7 @@ func (p *Pipeline) defaultPrefetch() int {
 func (p *Pipeline) rowBytes() int {
 	const unknown = 1 << 19 // about a photo
 	table := p.Table()
-	if table == nil || p.Buckets() != "" {
+	if table == nil || p.Buckets() != "" || p.undescribed != nil {
 		return unknown
 	}
 	bytes, ragged := 8, false
@@ -220,13 +247,16 @@ func (p *Pipeline) rowBytes() int {
 
 // Epoch yields the batches of one epoch without the first skip: see [Pipeline.Epochs].
 func (p *Pipeline) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error] {
-	return p.loader.Epoch(ctx, epoch, skip)
+	return p.Epochs(ctx, epoch, skip, epoch+1)
 }
 
 // Epochs yields the batches of the epochs from first to end-1, without the first skip of epoch
 // first. A batch is valid until the loop's body returns. An error is the last item.
 func (p *Pipeline) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error] {
-	return p.loader.Epochs(ctx, first, skip, end)
+	return func(yield func(*batch.Batch, error) bool) {
+		p.Seek(first, skip)
+		p.loader.Epochs(ctx, first, skip, end)(yield)
+	}
 }
 
 // Prefetch returns Config.Workers and Config.Prefetch with their defaults. With [Pipeline.Plan]

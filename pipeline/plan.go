@@ -19,7 +19,8 @@ type plan struct {
 	course  course.Course
 	sampler sampler.Distributed
 	batches batch.Plan
-	steps   int // of an epoch: DropLast may omit the last of batches
+	steps   int         // of an epoch: DropLast may omit the last of batches
+	stream  *streamPlan // is set in place of course if there are streams
 }
 
 // newPlan returns the plan of a run that begins.
@@ -33,6 +34,9 @@ func newPlan(c Config, s *view.Set) (*plan, error) {
 		return nil, fault.Optionf("pipeline: Config.GlobalBatch is %d: use 1 or more", c.GlobalBatch)
 	}
 	data := c.data(s)
+	if s.HasStreams() {
+		return newStreamPlan(c, data)
+	}
 	return planOf(c, data, course.New(data))
 }
 
@@ -74,6 +78,11 @@ func wholeSteps(d sampler.Distributed) int {
 // Epoch yields the steps of the epoch without the first skip.
 func (p *plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
+		if p.stream != nil {
+			for index := skip; index < p.steps && yield(p.stream.rank.Step(epoch, index)); index++ {
+			}
+			return
+		}
 		for step := range p.batches.Epoch(epoch, skip) {
 			if step.Index >= p.steps || !yield(step) {
 				return
@@ -86,6 +95,9 @@ func (p *plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 func (p *plan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
 	if p.steps == 0 {
 		return 0, nil
+	}
+	if p.stream != nil {
+		return p.steps, func(index int) batch.Step { return p.stream.rank.Step(epoch, index) }
 	}
 	return p.steps, p.sampler.StepAt(epoch)
 }

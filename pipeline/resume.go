@@ -8,12 +8,19 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
 // Cursor returns the position after a step. Save it with the model that was trained on the step.
+// With a [Stream], save that of each rank: see [JoinCursors].
 func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
-	return p.plan().sampler.Cursor(after.Epoch, after.Index+1)
+	plan := p.plan()
+	c := plan.sampler.Cursor(after.Epoch, after.Index+1)
+	if plan.stream != nil {
+		c.Bookmarks = plan.stream.bookmarks(c.Epoch, c.Step)
+	}
+	return c
 }
 
 // Resume returns the arguments of Epochs that continue a run from a cursor. The number of ranks
@@ -37,12 +44,14 @@ func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 
 // adopt makes a plan the pipeline's.
 func (p *Pipeline) adopt(next *plan) error {
+	p.arrange(next)
 	before := p.current.Swap(next)
 	if p.own || next.steps == 0 || next.sampler.Order.String() == before.sampler.Order.String() {
 		return nil
 	}
 	err := p.follow()
 	if err != nil {
+		p.arrange(before)
 		p.current.Store(before)
 		_ = p.follow() // it has worked before
 	}
@@ -53,6 +62,12 @@ func (p *Pipeline) adopt(next *plan) error {
 func (p *Pipeline) continuation(c sampler.Cursor) (*plan, sampler.Cursor, error) {
 	if c == (sampler.Cursor{}) {
 		return p.fresh, c, nil
+	}
+	if p.set.HasStreams() {
+		return p.resumeStreams(c)
+	}
+	if streamstate.Describes(c.Order) {
+		return nil, c, errors.New("sampler: the cursor is from another data set: that had a stream, and this one has none: make it as before, or keep the stream in the mixture with the weight 0")
 	}
 	if err := course.CheckVersion(c.Order); err != nil {
 		return nil, c, err

@@ -21,7 +21,7 @@ type Stats struct {
 	Download  time.Duration // fetching remote files
 	Decode    time.Duration // decoding files into the cache, and decoding images
 	Gather    time.Duration // copying rows into batches, from memory or the disk
-	Transform time.Duration // the program's own code: Config.Transform and Data.Read
+	Transform time.Duration // the program's own code: Config.Transform, Streaming.Transform and Data.Read
 }
 
 // Bottleneck returns the stage that the loop waits for, and a sentence that says what would help.
@@ -90,5 +90,13 @@ func (p *Pipeline) Stats() Stats {
 	s.Decode = opening + blocked - s.Download + time.Duration(p.times.images.Load())
 	s.Gather = max(0, time.Duration(p.times.gather.Load())-blocked)
 	s.Transform = time.Duration(p.times.transform.Load())
+	for _, stream := range p.set.AllStreams() {
+		s.Transform += time.Duration(stream.Transforming.Load())
+		if stream.Head().Remote() {
+			s.Download += time.Duration(stream.Reading.Load())
+		} else {
+			s.Decode += time.Duration(stream.Reading.Load())
+		}
+	}
 	return s
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
+	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -40,7 +41,8 @@ func (p *Pipeline) warnOfOrder() {
 	}
 	remote := 0
 	for i, t := range p.set.Tables() {
-		if !t.Remote() {
+		isHead := func(s *stream.Stream) bool { return s.Head() == t }
+		if !t.Remote() || slices.ContainsFunc(p.set.AllStreams(), isHead) {
 			continue
 		}
 		remote += max(len(t.Rows()), len(t.Units()))
@@ -55,6 +57,9 @@ func (p *Pipeline) warnOfOrder() {
 
 // warnOfLanes warns if "streaming:auto" has chosen too few lanes for sorted data.
 func (p *Pipeline) warnOfLanes() {
+	if p.set.HasStreams() {
+		return
+	}
 	chosen, global := p.fresh.course.Lanes(), p.fresh.sampler.Global
 	if chosen == 0 || p.set.Len() == 0 {
 		return

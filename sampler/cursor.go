@@ -23,13 +23,16 @@ type Cursor struct {
 	Global int    `json:"global"` // size of the global batch
 	Epoch  int    `json:"epoch"`
 	Step   int    `json:"step"`
+	// Bookmarks say where the lanes of one rank are in the files of a pipeline.Stream. They only
+	// save work, and are the only field that differs between ranks: see pipeline.JoinCursors.
+	Bookmarks string `json:"bookmarks,omitempty"`
 }
 
 // Cursor returns the position after the given number of steps of the epoch. It
 // panics if Global is 0.
 func (d Distributed) Cursor(epoch, step int) Cursor {
 	d.checkGlobal()
-	return Cursor{d.name(), d.Seed, d.Tail, d.Global, epoch, step}
+	return Cursor{Order: d.name(), Seed: d.Seed, Tail: d.Tail, Global: d.Global, Epoch: epoch, Step: step}
 }
 
 // name returns Cursor.Order.

@@ -48,7 +48,7 @@ func MarkUnreadable(err error) error {
 // Option returns err with the kind BadOption.
 func Option(name string, err error) error { return &Error{BadOption, name, err} }
 
-var optionInText = regexp.MustCompile(`\b(Options|Config|Images|Packing)\.[A-Z]\w*`)
+var optionInText = regexp.MustCompile(`\b(Options|Config|Images|Packing|Streaming)\.[A-Z]\w*`)
 
 // Optionf is like fmt.Errorf for an error of the kind BadOption. Its option is the first one that
 // format names.

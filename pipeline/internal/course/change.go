@@ -27,7 +27,7 @@ var ErrOther = errors.New("make it as before, or start a new run")
 // Continue returns the course of a run that goes on from a place with some data. It fails if the
 // data differs in a way that would repeat or lose rows. It doesn't change c.
 func (c Course) Continue(data Data, at Place) (Next, error) {
-	m := &change{saved: c, now: New(data), data: data, sources: data.sources(), at: at}
+	m := &change{saved: c, now: New(data), data: data, sources: data.Sources(), at: at}
 	var err error
 	switch {
 	case m.now.Mixes():

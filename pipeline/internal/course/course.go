@@ -53,13 +53,13 @@ type Part struct {
 func New(data Data) (c Course) {
 	stage := Stage{Length: data.Set.Len(), Alone: data.Set.Sources() == nil}
 	chosen := data.chooseLanes()
-	for id, source := range data.sources() {
+	for id, source := range data.Sources() {
 		c.Sources = append(c.Sources, Source{Name: source.Name, Facts: source.Facts(), Paths: source.Paths()})
 		stage.Parts = append(stage.Parts, Part{ID: id, Weight: source.Weight, Lanes: chosen[id]})
 	}
 	c.Stages = []Stage{stage}
 	if c.Mixes() && c.needsRecord() {
-		for id, source := range data.sources() {
+		for id, source := range data.Sources() {
 			c.Sources[id].Files = listing(source.Set, math.MaxInt)
 		}
 	}

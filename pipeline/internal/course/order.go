@@ -23,8 +23,8 @@ type Data struct {
 	Selected      bool // whether pipeline.Config.Select is set, which no fact says
 }
 
-// sources returns the parts of the mixture, or else the set itself.
-func (d Data) sources() []view.Source {
+// Sources returns the parts of the mixture, or else the set itself.
+func (d Data) Sources() []view.Source {
 	if sources := d.Set.Sources(); sources != nil {
 		return sources
 	}
@@ -39,7 +39,7 @@ func (d Data) byLength() bool {
 
 // chooseLanes returns Part.Lanes for each source.
 func (d Data) chooseLanes() [][]int {
-	sources := d.sources()
+	sources := d.Sources()
 	bySource := make([][]int, len(sources))
 	if d.Order != Auto || d.byLength() {
 		return bySource
@@ -55,6 +55,12 @@ func (d Data) chooseLanes() [][]int {
 	}
 	return bySource
 }
+
+// ChooseLanes returns the lanes that [Auto] gives each part of the set, or nil for other orders.
+func (d Data) ChooseLanes() []int { return slices.Concat(d.chooseLanes()...) }
+
+// OrderWith returns the order of the set, with a result of ChooseLanes.
+func (d Data) OrderWith(lanes []int) (sampler.Order, error) { return d.order(d.Set, lanes) }
 
 // order returns the order of a source, with Part.Lanes.
 func (d Data) order(source *view.Set, chosen []int) (sampler.Order, error) {
@@ -109,7 +115,7 @@ func (c *Course) Build(data Data) (sampler.Order, error) {
 		stages[0].Length = data.Set.GivenLength() // it is part of the order's name
 	}
 	present := map[int]*history{}
-	for i, source := range data.sources() {
+	for i, source := range data.Sources() {
 		id := c.last().Parts[i].ID
 		present[id] = &history{data: data, set: source.Set, Source: c.Sources[id]}
 	}

@@ -74,7 +74,7 @@ func (t *table) openLengths(column string) error {
 	if column == "" && slices.ContainsFunc(t.Columns(), isRagged) {
 		fits = isRagged
 	}
-	err := t.chooseTokens(column, fits)
+	err := t.chooseTokens(column, t.Columns(), fits)
 	i := index(t.Columns(), column)
 	isText := i >= 0 && (t.Columns()[i].Kind == "string" || t.Columns()[i].Kind == "image")
 	if err != nil && t.opts.Whole && column != "" && !isText { // it may be a list only in batches

@@ -26,11 +26,12 @@ func index(columns []shards.Column, name string) int {
 // match adds the columns that all tables have, and fails if they differ. It leaves out those for
 // which skip is true.
 func (r *Reader) match(skip func(t *table, name string) bool) error {
-	head := r.tables[0]
+	tables := r.typed()
+	head := tables[0]
 	differ := func(a *table, has string, b *table, other string) error {
 		return fault.Optionf("pipeline: the columns of the sources differ: source %d (%s) has %s, and source %d (%s) has %s: choose the same with Options.Columns, or convert one", a.number, a.name, has, b.number, b.name, other)
 	}
-	for _, t := range r.tables {
+	for _, t := range tables {
 		others := map[string]int{}
 		for i, c := range t.Columns() {
 			if !skip(t, c.Name) {

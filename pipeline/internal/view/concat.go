@@ -15,6 +15,9 @@ func Concat(parts []*Set) (*Set, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := s.RefuseStreams("concat", "use mix, or one pattern for all files"); err != nil {
+		return nil, err
+	}
 	for _, part := range parts {
 		s.length += part.Len()
 		s.tokens += float64(part.tokens * float64(part.Len()))
@@ -42,6 +45,7 @@ func join(parts []*Set) (*Set, error) {
 		}
 		s.first, s.n = append(s.first, s.n), s.n+part.n
 		s.sizes = Sizes{append(s.sizes.Shards, part.sizes.Shards...), append(s.sizes.Units, part.sizes.Units...)}
+		s.streams = s.streams || part.streams
 		s.scattered = cmp.Or(s.scattered, part.scattered)
 		for _, fact := range part.facts {
 			s.facts = append(s.facts, fmt.Sprintf("source %d: %s", i, fact))

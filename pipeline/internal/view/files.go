@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -30,8 +31,10 @@ const (
 
 // table is the files of one source.
 type table struct {
-	*shards.Table      // nil for the program's own data
-	own           Data // that data
+	*shards.Table                // nil for the program's own data; only the first rows of a stream
+	own           Data           // that data
+	stream        *stream.Stream // or nil
+	borrowed      bool           // whether someone else closes Table
 	path, name    string
 	opts          shards.Options // as the user has given them
 	use           Use
@@ -83,11 +86,33 @@ func (t *table) read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 	if t.own != nil {
 		return t.own.Read(ctx, step)
 	}
+	if t.stream != nil {
+		return t.stream.Read(ctx, step)
+	}
 	return t.Read(ctx, step)
+}
+
+// Columns describes the rows that read returns.
+func (t *table) Columns() []shards.Column {
+	if t.stream != nil {
+		return t.stream.Columns()
+	}
+	return t.Table.Columns()
+}
+
+// File returns the name of the file that has a row.
+func (t *table) File(row int) string {
+	if t.stream != nil {
+		return t.stream.File(row)
+	}
+	return t.Table.File(row)
 }
 
 // openLists opens the files again, with only some columns of lists.
 func (t *table) openLists(columns ...string) (*shards.Table, error) {
+	if t.stream != nil {
+		return nil, errors.New("a stream is opened only once")
+	}
 	opts := t.opts
 	opts.Columns, opts.Whole, opts.Pad, opts.Alloc, opts.Matrices, opts.FillText = columns, false, nil, nil, nil, nil
 	opts.Fill = maps.Clone(opts.Fill)
@@ -114,7 +139,9 @@ func (s *Set) Close() (err error) {
 		grouped.plan.Close()
 	}
 	for _, t := range s.tables() {
-		if t.Table != nil {
+		if t.stream != nil {
+			err = errors.Join(err, t.stream.Close())
+		} else if t.Table != nil && !t.borrowed {
 			err = errors.Join(err, t.Table.Close(), t.lengths.Close())
 		}
 	}

@@ -29,7 +29,11 @@ func (r *Reader) Needs(samples []int, visit func(table, row int)) { r.set.needs(
 
 func (s *Set) needs(samples []int, visit func(table, row int)) {
 	for _, sample := range samples {
+		if sample < 0 { // see sampler.Endless
+			continue
+		}
 		switch leaf, i := s.find(sample); {
+		case leaf.streams: // its lanes read ahead by themselves
 		case leaf.table != nil:
 			visit(leaf.table.number, i)
 		case leaf.scattered == "":

@@ -152,9 +152,9 @@ func hasTokens(c shards.Column) bool {
 }
 
 // chooseTokens sets t.tokens to the named column, or guesses it among those that fit.
-func (t *table) chooseTokens(name string, fits func(shards.Column) bool) error {
+func (t *table) chooseTokens(name string, columns []shards.Column, fits func(shards.Column) bool) error {
 	var lists, likely, all []string
-	for _, c := range t.Columns() {
+	for _, c := range columns {
 		if all = append(all, describe(c)); fits(c) {
 			lists = append(lists, c.Name)
 			if c.Name != labels && c.Name != attentionMask && c.Name != positionIDs {

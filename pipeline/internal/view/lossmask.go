@@ -18,12 +18,12 @@ type lossMask struct {
 }
 
 // checkLossMask fails if a column can't be Packing.LossMask.
-func (t *table) checkLossMask(name string) error {
-	i := index(t.Columns(), name)
+func (t *table) checkLossMask(name string, columns []shards.Column) error {
+	i := index(columns, name)
 	if i < 0 {
-		return fault.Optionf("pipeline: Packing.LossMask names column %q, and %s has %q: name one of these", name, t.name, names(t.Columns()))
+		return fault.Optionf("pipeline: Packing.LossMask names column %q, and %s has %q: name one of these", name, t.name, names(columns))
 	}
-	c := asNumbers(t.Columns()[i])
+	c := asNumbers(columns[i])
 	if !isList(c) || len(c.Shape) != 1 || slices.Contains([]string{t.tokens, inputIDs, labels, positionIDs}, name) {
 		return fault.Optionf("pipeline: Packing.LossMask names the column %s of %s: it needs a list with 0 or 1 for each token, in JSON not true or false", describe(c), t.name)
 	}

@@ -41,6 +41,9 @@ func Mix(parts []*Set, names []string, weights []float64, length int) (*Set, err
 	if s.traits = s.with("mixture weights %.6g", shares); s.packing != nil {
 		shares = rowShares(parts, shares)
 	}
+	if s.streams {
+		return s, s.mixStreams(shares, length)
+	}
 	return s, s.mix(shares, length)
 }
 

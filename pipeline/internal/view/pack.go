@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/shards"
 )
 
 // Packing is pipeline.Packing.
@@ -33,6 +34,8 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 		return nil, s.errorf("the length of packed rows is %d: use 1 to %d", p.Length, groups.MaxSize)
 	case strategy != groups.BestFit && strategy != groups.Concat:
 		return nil, s.errorf("the strategy of packing is %q: use %q or %q", p.Strategy, groups.BestFit, groups.Concat)
+	case s.streams:
+		return s.packStream(p, strategy)
 	case s.parts != nil:
 		return s.eachPart(func(part *Set) (*Set, error) { return part.Pack(p) })
 	}
@@ -75,32 +78,14 @@ func (s *Set) cutAt(t *table, length int) *Set {
 
 // keepTokens opens the table again, with the tokens and the columns that have a value for each.
 func (t *table) keepTokens(column string) error {
-	if err := t.chooseTokens(column, hasTokens); err != nil {
+	kept, others, err := t.chooseKept(column, t.Columns())
+	if err != nil {
 		return err
 	}
 	t.padding = newPaddingCheck(t)
-	kept := []string{t.tokens}
-	if t.lossMask != "" {
-		if err := t.checkLossMask(t.lossMask); err != nil {
-			return err
-		}
-		kept = append(kept, t.lossMask)
-	}
-	lists := slices.Clone(kept)
-	for _, c := range t.Columns() {
-		_, matrix := t.opts.Matrices[c.Name]
-		switch {
-		case matrix || slices.Contains([]string{t.tokens, t.lossMask, inputIDs, attentionMask, positionIDs}, c.Name):
-		case isList(asNumbers(c)):
-			lists = append(lists, c.Name)
-		case c.Kind == "json" && strings.Contains(c.Name, "mask"):
-			t.warnOfMask(c.Name, "is JSON: store lists of 0 and 1, not of true and false")
-		}
-	}
 	nulls := t.opts.Nulls
-	others := lists[len(kept):]
 	t.opts.Nulls = nulls || len(others) > 0 // they do no harm in a column that is left out
-	if err := t.narrow(lists); err != nil || len(others) == 0 {
+	if err := t.narrow(slices.Concat(kept, others)); err != nil || len(others) == 0 {
 		return err
 	}
 	for _, name := range others {
@@ -108,12 +93,53 @@ func (t *table) keepTokens(column string) error {
 			return err
 		} else if alike {
 			kept = append(kept, name)
-		} else if name == labels || strings.Contains(name, "mask") {
-			t.warnOfMask(name, "has other lengths than the tokens: store a value for each")
+		} else {
+			t.warnOfLengths(name)
 		}
 	}
 	t.opts.Nulls = nulls
 	return t.narrow(kept)
+}
+
+// chooseKept returns the columns that packing needs, the tokens first, and the other lists, which
+// may have a value for each token.
+func (t *table) chooseKept(column string, columns []shards.Column) (kept, others []string, err error) {
+	if err := t.chooseTokens(column, columns, hasTokens); err != nil {
+		return nil, nil, err
+	}
+	kept = []string{t.tokens}
+	if t.lossMask != "" {
+		if err := t.checkLossMask(t.lossMask, columns); err != nil {
+			return nil, nil, err
+		}
+		kept = append(kept, t.lossMask)
+	}
+	for _, c := range columns {
+		_, matrix := t.opts.Matrices[c.Name]
+		switch {
+		case matrix || slices.Contains([]string{t.tokens, t.lossMask, inputIDs, attentionMask, positionIDs}, c.Name):
+		case isList(asNumbers(c)):
+			others = append(others, c.Name)
+		case c.Kind == "json" && strings.Contains(c.Name, "mask"):
+			t.warnOfMask(c.Name, "is JSON: store lists of 0 and 1, not of true and false")
+		}
+	}
+	return kept, others, nil
+}
+
+// warnOfLengths is warnOfMask for lists that don't have a value for each token.
+func (t *table) warnOfLengths(column string) {
+	if column == labels || strings.Contains(column, "mask") {
+		t.warnOfMask(column, "has other lengths than the tokens: store a value for each")
+	}
+}
+
+// vote says whether the length of a list speaks for a value for each token, or against that.
+func vote(length, tokens int) int {
+	if length != tokens {
+		return -1
+	}
+	return min(1, length)
 }
 
 // warnOfMask tells of a lost column that probably says which tokens count for the loss.
@@ -157,11 +183,7 @@ func (t *table) likeTokens(column string) (bool, error) {
 	lengths, err := t.lengthsFrom(column, first, n)
 	votes := 0
 	for i, length := range lengths {
-		if length != tokens[i] {
-			votes--
-		} else if length > 0 {
-			votes++
-		}
+		votes += vote(length, tokens[i])
 	}
 	return votes >= 0, err
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -52,7 +54,7 @@ func (r *Reader) describePacked() error {
 		r.Columns[i].Shape, pad[c.Name] = append([]int{r.set.packing.Length}, c.Shape[1:]...), 0
 	}
 	pad[inputIDs], pad[labels] = float64(r.set.packing.Pad), ignored
-	for _, s := range r.set.below(hasPlan) {
+	for _, s := range r.set.below(isPacked) {
 		if s.packing.Pad != r.set.packing.Pad {
 			return s.errorf("its rows are padded with %d, and those of source 0 with %d: use the same", s.packing.Pad, r.set.packing.Pad)
 		}
@@ -67,6 +69,9 @@ func (r *Reader) describePacked() error {
 	}
 	return err
 }
+
+// isPacked reports whether a set has packed its rows itself.
+func isPacked(s *Set) bool { return s.plan != nil || s.table != nil && s.packing != nil }
 
 // segment is a part of a packed row: some tokens of a document, or padding.
 type segment struct {
@@ -122,12 +127,12 @@ func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]se
 	offsets, ends := make([]int, 0, cap(g.places)), make([]int, len(step.Samples))
 	for k, sample := range step.Samples {
 		leaf, group := r.set.find(sample)
-		pieces, err := leaf.plan.Group(ctx, group)
+		documents, pieces, err := leaf.piecesOf(ctx, group)
 		if err != nil {
 			return nil, err
 		}
 		for _, p := range pieces {
-			g.add(leaf.of, p.Document, sample)
+			g.add(documents, p.Document, sample)
 			offsets = append(offsets, p.Offset)
 		}
 		ends[k] = len(offsets)
@@ -152,6 +157,17 @@ func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]se
 		}
 	}
 	return segments, nil
+}
+
+// piecesOf returns the pieces of a packed row, and the set that has their documents. A stream has cut
+// the pieces already, and gives the next one each time it is asked for the row.
+func (s *Set) piecesOf(ctx context.Context, row int) (*Set, []groups.Piece, error) {
+	if s.streams {
+		n, err := s.table.stream.Pieces(ctx, row)
+		return s, slices.Repeat([]groups.Piece{{Document: row}}, n), err
+	}
+	pieces, err := s.plan.Group(ctx, row)
+	return s.of, pieces, err
 }
 
 func (g *gather) errorAt(p *place, format string, args ...any) error {

@@ -22,6 +22,8 @@ type paddingCheck struct {
 
 const maxPaddingTokens = 8
 
+const paddingAdvice = `as the zeros in their attention_mask show, and pack takes the padding for tokens: tokenize without padding, or keep it out of the labels by setting Packing.LossMask to "attention_mask"`
+
 // newPaddingCheck returns nil if the table has no attention mask.
 func newPaddingCheck(t *table) *paddingCheck {
 	i := index(t.Columns(), attentionMask)
@@ -51,7 +53,7 @@ func (r *Reader) warnOfPadding(ctx context.Context, g *gather) {
 			continue
 		}
 		if !r.warnedOfPadding.Swap(true) {
-			t.opts.Warn(fmt.Sprintf("%s: rows such as %d are padded, as the zeros in their attention_mask show, and pack takes the padding for tokens: tokenize without padding, or keep it out of the labels by setting Packing.LossMask to %q", t.name, row, attentionMask))
+			t.opts.Warn(fmt.Sprintf("%s: rows such as %d are padded, %s", t.name, row, paddingAdvice))
 		}
 		return
 	}

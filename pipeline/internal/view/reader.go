@@ -28,7 +28,7 @@ type Reader struct {
 	warnedOfMask, warnedOfPadding atomic.Bool // once is enough for all sources
 }
 
-// NewReader checks that the tables of a set fit together.
+// NewReader checks that the tables of a set fit together. If there are streams, call Describe next.
 func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	r := &Reader{set: s, rows: s, tables: s.tables(), alloc: alloc}
 	r.hasSources = s.markSources(-1)
@@ -44,23 +44,31 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 		r.rows, _ = join(parts) // all have rows
 		r.Tokens = head.tokens
 	}
-	switch {
-	case head.own != nil:
+	if s.streams {
 		return r, nil
+	}
+	return r, r.describe()
+}
+
+// describe sets the columns of the batches.
+func (r *Reader) describe() error {
+	switch head := r.tables[0]; {
+	case head.own != nil || len(r.typed()) == 0:
+		return nil
 	case head.use == Direct:
 		r.Columns = head.Columns()
-		return r, nil
-	case s.packing != nil:
-		return r, r.describePacked()
+		return nil
+	case r.set.packing != nil:
+		return r.describePacked()
 	}
-	return r, r.describeRows()
+	return r.describeRows()
 }
 
 // Rows returns the end of the numbers that the rows of batches have.
 func (r *Reader) Rows() int { return r.rows.n }
 
 // Draws reports whether an epoch may read a sample many times.
-func (r *Reader) Draws() bool { return r.set.draw != nil }
+func (r *Reader) Draws() bool { return r.set.draw != nil || r.set.streams }
 
 // File returns the name of the file that has a row of a batch.
 func (r *Reader) File(sample int) string {
@@ -118,7 +126,7 @@ func (r *Reader) Sources(ctx context.Context, samples []int) ([]int, error) {
 
 // Read returns the batch of a resolved step.
 func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	if t := r.set.table; t != nil {
+	if t := r.set.table; t != nil && t.stream == nil {
 		return t.read(ctx, step)
 	}
 	if err := r.rows.check(step.Samples); err != nil {

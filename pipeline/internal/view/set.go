@@ -54,6 +54,7 @@ type traits struct {
 	tokens    float64  // in a packed row, on average
 	buckets   bool     // whether samples are buckets
 	sorted    bool     // whether neighbouring buckets have similar lengths
+	streams   bool     // whether it is a stream, or a mixture with one: an epoch then has length samples
 	scattered string   // names an operation that ignores the shards
 }
 
@@ -84,7 +85,7 @@ type Orderer func(*Set) (sampler.Order, error)
 
 // Len returns the number of samples in an epoch.
 func (s *Set) Len() int {
-	if s.draw != nil {
+	if s.draw != nil || s.streams {
 		return s.length
 	}
 	return s.n

@@ -13,6 +13,14 @@ type Source struct {
 	Weight int    // as sampler.Mixture takes it
 }
 
+// Label names the source in a message.
+func (s Source) Label() string {
+	if s.Name != "" {
+		return fmt.Sprintf("source %q (%s)", s.Name, s.name)
+	}
+	return s.name
+}
+
 // Sources returns the parts of a mixture, or nil if the set is none.
 func (s *Set) Sources() (sources []Source) {
 	for i, weight := range s.weights {

@@ -6,7 +6,7 @@ func (r *Reader) ValueFile(column string, sample int) string {
 		return ""
 	}
 	leaf, row := r.rows.find(sample)
-	if leaf.table == nil || leaf.table.own != nil {
+	if leaf.table == nil || leaf.table.own != nil || leaf.streams {
 		return ""
 	}
 	return leaf.table.ValueFile(column, row)

@@ -1,0 +1,178 @@
+package stream
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
+)
+
+// block is some consecutive rows of a lane. It doesn't change once the lane has it.
+type block struct {
+	place
+	before int    // the rows of the lane before it
+	hash   int    // changes with its rows
+	inputs int    // the rows that were read for it
+	file   string // in which its window begins, for messages
+
+	cuts []cut // of all rows, in order
+	ends []int // of each packed row in cuts; nil if each cut is a row
+}
+
+// cut is a row of a result, or some items of it if it is packed.
+type cut struct {
+	*result
+	row, offset, length int
+}
+
+func (b *block) rows() int {
+	if b.ends != nil {
+		return len(b.ends)
+	}
+	return len(b.cuts)
+}
+
+func (b *block) end() int { return b.before + b.rows() }
+
+// cutsOf returns what a row of the lane consists of.
+func (b *block) cutsOf(row int) []cut {
+	i := row - b.before
+	switch {
+	case b.ends == nil:
+		return b.cuts[i : i+1]
+	case i == 0:
+		return b.cuts[:b.ends[0]]
+	}
+	return b.cuts[b.ends[i-1]:b.ends[i]]
+}
+
+// makeBlock makes the block of the rows from first to end-1 of a shuffled window.
+func (s *Stream) makeBlock(ctx context.Context, w *window, first, end int) (*block, error) {
+	results, err := s.transformAll(ctx, w, slices.Collect(slices.Chunk(w.rows[first:end], s.chunkRows(w))))
+	if err != nil {
+		return nil, err
+	}
+	b := &block{place: w.place, inputs: end - first, file: s.files.Path(w.names[0]), hash: s.hash(results)}
+	b.offset = first
+	for _, r := range results {
+		for row := range r.rows() {
+			b.cuts = append(b.cuts, cut{result: r, row: row})
+		}
+	}
+	if s.packing == nil {
+		return b, nil
+	}
+	return b, s.pack(b, w)
+}
+
+// transformAll transforms some chunks in parallel. Of several errors, it returns the earliest chunk's.
+func (s *Stream) transformAll(ctx context.Context, w *window, chunks [][]int) ([]*result, error) {
+	results, errs := make([]*result, len(chunks)), make([]error, len(chunks))
+	workers := w.order.pace.Load().Workers
+	group, starting := errgroup.WithContext(ctx)
+	for i, rows := range chunks {
+		if errs[i] = workers.Acquire(starting, 1); errs[i] != nil {
+			break
+		}
+		group.Go(func() error {
+			defer workers.Release(1)
+			results[i], errs[i] = s.transform(ctx, w, rows)
+			if errs[i] == nil {
+				errs[i] = s.conform(results[i])
+			}
+			return errs[i]
+		})
+	}
+	_ = group.Wait() // errs has it
+	for _, err := range errs {
+		if err != nil {
+			return nil, err
+		}
+	}
+	return results, nil
+}
+
+// pack replaces the documents of a block by packed rows, in a random order.
+func (s *Stream) pack(b *block, w *window) error {
+	documents := b.cuts
+	lengths := make([]int, len(documents))
+	for i, d := range documents {
+		lengths[i] = itemsOf(d.columns[0], d.row)
+		for _, c := range d.columns[1:] {
+			if n := itemsOf(c, d.row); n != lengths[i] {
+				return fault.Optionf("pipeline: %s: column %q has %d values for %d tokens: give it one for each, or leave it out", s.documentName(d), c.Name, n, lengths[i])
+			}
+		}
+	}
+	rows := s.packing.Strategy.Rows(lengths, s.packing.Length)
+	b.cuts = make([]cut, 0, len(documents)+len(rows))
+	for _, i := range w.shuffle(len(rows), "packed") {
+		for _, piece := range rows[i] {
+			d := documents[piece.Document]
+			b.cuts = append(b.cuts, cut{result: d.result, row: d.row, offset: piece.Offset, length: piece.Length})
+		}
+		b.ends = append(b.ends, len(b.cuts))
+	}
+	return nil
+}
+
+// documentName names a row of a result in a message.
+func (s *Stream) documentName(d cut) string {
+	if s.Transform == nil {
+		return s.where(d.origins[d.row])
+	}
+	return fmt.Sprintf("a row that the transform %s has made from %s", s.Name, s.files.Path(d.origins[0].file))
+}
+
+// itemsOf returns the length of a row in a column of lists.
+func itemsOf(c batch.Column, row int) int {
+	if c.Ragged() {
+		return int(c.Offsets[row+1] - c.Offsets[row])
+	}
+	return c.Shape[0]
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// hash returns a hash of the rows that were read, and of what has become of them. It leaves out
+// floats, which other processors may round differently.
+func (s *Stream) hash(results []*result) int {
+	h := crc32.New(castagnoli)
+	var numbers []byte
+	for _, r := range results {
+		numbers = binary.LittleEndian.AppendUint64(numbers[:0], uint64(r.rows()))
+		for _, o := range r.origins {
+			numbers = binary.LittleEndian.AppendUint64(numbers, o.seed)
+		}
+		h.Write(numbers)
+		columns := r.columns
+		switch {
+		case r.rows() == 0, s.Transform == nil && s.packing == nil: // stored rows have another form under Options.Whole
+			continue
+		case s.Opaque():
+			columns = columns[1:]
+		}
+		for _, c := range columns {
+			h.Write(batch.Values("", c.Offsets).Data)
+			if c.Type < batch.Float16 {
+				h.Write(c.Data)
+			}
+		}
+	}
+	return int(h.Sum32())
+}
+
+// otherRows returns the error for a block that differs from its bookmark.
+func (s *Stream) otherRows(b *block) error {
+	where := fmt.Sprintf("the window from row %d of %s", b.row, b.file)
+	if s.Transform == nil {
+		return fault.Optionf("pipeline: %s has other rows than before: restore the file and the options for reading it, or start a new run", where)
+	}
+	return fault.Optionf("pipeline: the transform %s has given other rows than before for %s, so the run can't go on exactly: restore the function and the file, and draw random numbers only from the seed of a row, or start a new run", s.Name, where)
+}

@@ -1,0 +1,125 @@
+package stream
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// deal divides the files into a group for each lane, by bytes.
+func deal(o Order) [][]string {
+	sizes, tie := make([]int64, len(o.Files)), make([]uint64, len(o.Files))
+	byBytes := make([]int, len(o.Files))
+	for i, f := range o.Files {
+		byBytes[i] = i
+		if !o.Sequential {
+			tie[i] = hashOf(o.Seed, "deal", f.Name)
+		}
+	}
+	slices.SortStableFunc(byBytes, func(a, b int) int {
+		return cmp.Or(cmp.Compare(o.Files[b].Bytes, o.Files[a].Bytes), cmp.Compare(tie[a], tie[b]))
+	})
+	for k, i := range byBytes {
+		sizes[k] = o.Files[i].Bytes
+	}
+	members := make([][]int, o.Lanes)
+	fill(sizes, o.Lanes, func(k, group int) { members[group] = append(members[group], byBytes[k]) })
+	groups := make([][]string, o.Lanes)
+	for group, files := range members {
+		if o.Sequential {
+			slices.Sort(files)
+		}
+		for _, i := range files {
+			groups[group] = append(groups[group], o.Files[i].Name)
+		}
+	}
+	return groups
+}
+
+// fill adds each of some descending sizes to the group that has least, and returns the sums.
+func fill(sizes []int64, groups int, add func(i, group int)) []int64 {
+	sums := make([]int64, groups)
+	for i, size := range sizes {
+		least := slices.Index(sums, slices.Min(sums))
+		sums[least] += max(1, size)
+		add(i, least)
+	}
+	return sums
+}
+
+// filesOf returns what a lane reads in a pass. It takes the next group in each, so that in the long
+// run all rows come equally often, however many each group yields.
+func (o *order) filesOf(lane, pass int) []string {
+	group := (lane + pass) % o.Lanes
+	names := o.groups[group]
+	shuffled := make([]string, len(names))
+	for i, k := range o.shuffle(len(names), "files", pass, group) {
+		shuffled[i] = names[k]
+	}
+	return shuffled
+}
+
+// shuffle returns the numbers below n in the random order of a key.
+func (o *order) shuffle(n int, key ...any) []int {
+	at := func(i int) int { return i }
+	if !o.Sequential && n > 1 {
+		at = sampler.Shuffled(n).Epoch(hashOf(o.Seed, key...), 0)
+	}
+	numbers := make([]int, n)
+	for i := range numbers {
+		numbers[i] = at(i)
+	}
+	return numbers
+}
+
+func hashOf(seed uint64, key ...any) uint64 {
+	sum := sha256.Sum256(fmt.Appendln(fmt.Appendln(nil, seed), key...))
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+// Evenness returns the bytes of the smallest lane, in percent of the mean. That many of all rows
+// have come when the first lane begins its second pass.
+func Evenness(files []shards.StreamFile, lanes int) int { return evenness(descending(files), lanes) }
+
+func descending(files []shards.StreamFile) []int64 {
+	sizes := make([]int64, len(files))
+	for i, f := range files {
+		sizes[i] = f.Bytes
+	}
+	slices.SortFunc(sizes, func(a, b int64) int { return cmp.Compare(b, a) })
+	return sizes
+}
+
+func evenness(sizes []int64, lanes int) int {
+	sums := fill(sizes, lanes, func(int, int) {})
+	var all int64
+	for _, sum := range sums {
+		all += sum
+	}
+	return int(100 * slices.Min(sums) * int64(lanes) / all)
+}
+
+// evenEnough is the least Evenness of the lanes that ChooseLanes chooses.
+const evenEnough = 85
+
+// ChooseLanes returns the most lanes, up to a limit, to which the files can be dealt evenly. It
+// prefers a divisor of slots, since ranks then share no lane, unless that has less than half as many.
+func ChooseLanes(files []shards.StreamFile, slots, limit int) int {
+	sizes := descending(files)
+	most := 0
+	for lanes := min(len(files), slots, limit); 2*lanes >= most && lanes > 0; lanes-- {
+		divides := slots%lanes == 0
+		if (divides || most == 0) && evenness(sizes, lanes) >= evenEnough {
+			if divides {
+				return lanes
+			}
+			most = lanes
+		}
+	}
+	return most
+}

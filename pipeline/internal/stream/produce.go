@@ -1,0 +1,185 @@
+package stream
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// task is a block that is being made.
+type task struct {
+	done  chan struct{} // is closed when block or err is set
+	block *block
+	err   error
+	gaps  bool // see shards.Window.Gaps
+}
+
+// producer makes the blocks of a run. One goroutine reads windows and starts tasks, and another adds
+// their blocks to the lane in order.
+type producer struct {
+	*lane
+	run     *run
+	tasks   chan *task
+	working sync.WaitGroup
+	claimed bool // whether the run counts a block as pending that has no task yet
+}
+
+// produce makes blocks from a place on, as they are needed, until that fails or ctx ends.
+func (l *lane) produce(ctx context.Context, r *run, from place) {
+	p := &producer{lane: l, run: r, tasks: make(chan *task, l.order.pace.Load().Blocks)}
+	defer p.working.Wait()
+	var readErr error
+	p.working.Go(func() {
+		defer close(p.tasks)
+		readErr = p.readPasses(ctx, from)
+	})
+	err := p.addBlocks(from.pass)
+	if err == nil {
+		err = readErr
+	}
+	l.fail(r, err)
+	for range p.tasks { // so that the reading goroutine can end
+	}
+}
+
+// addBlocks adds the block of each task. It returns nil after the last one.
+func (p *producer) addBlocks(pass int) error {
+	gaps := false
+	dry := drought{since: pass}
+	for t := range p.tasks {
+		<-t.done
+		if t.err != nil {
+			return t.err
+		}
+		gaps = gaps || t.gaps
+		if err := p.add(p.run, t.block, gaps); err != nil {
+			return err
+		}
+		if err := p.watch(&dry, t.block); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// drought is a run of blocks without rows.
+type drought struct {
+	since   int // the pass in which it began
+	dropped int // rows
+}
+
+// manyDropped is the number of dropped rows from which a filter seems to drop everything.
+const manyDropped = 1_000_000
+
+// watch fails if a lane has read all files without getting a row, and warns long before that.
+func (p *producer) watch(dry *drought, b *block) error {
+	s := p.stream
+	if b.rows() > 0 {
+		*dry = drought{since: b.pass}
+		return nil
+	}
+	if b.pass > dry.since+p.order.Lanes+1 {
+		return s.nothingLeft("all files")
+	}
+	if dry.dropped < manyDropped && dry.dropped+b.inputs >= manyDropped {
+		s.Options.Warn(fmt.Sprintf("%s: a lane has got nothing from its last %d rows, up to %s, and the batches wait for it: leave out files whose rows are all dropped", s.name, manyDropped, b.file))
+	}
+	dry.dropped += b.inputs
+	return nil
+}
+
+// readPasses starts a task for each block. It returns only with an error.
+func (p *producer) readPasses(ctx context.Context, from place) error {
+	for empty := 0; empty <= p.order.Lanes; from = (place{pass: from.pass + 1}) {
+		windows, err := p.readPass(ctx, from)
+		if err != nil {
+			return err
+		}
+		empty++
+		if windows > 0 {
+			empty = 0
+		}
+	}
+	return fmt.Errorf("pipeline: %s: no file has a row that can be read: restore the files", p.stream.name)
+}
+
+// readPass starts the tasks for the rest of a pass, and returns the number of its windows.
+func (p *producer) readPass(ctx context.Context, from place) (windows int, err error) {
+	s := p.stream
+	files := p.order.filesOf(p.number, from.pass)
+	if from.file >= len(files) {
+		return 0, nil
+	}
+	scanner := s.files.Scan(ctx, files[from.file:], from.row, s.windowLimit())
+	defer scanner.Close()
+	for ; ; windows++ {
+		if err := p.claim(ctx); err != nil {
+			return windows, err
+		}
+		began := time.Now()
+		read, err := scanner.Next()
+		s.Reading.Add(int64(time.Since(began)))
+		if err == io.EOF {
+			return windows, nil
+		}
+		if err != nil {
+			return windows, err
+		}
+		w := newWindow(p.order, read, files[from.file:], from.pass)
+		w.place.file += from.file
+		if w.place.file == from.file && w.place.row == from.row {
+			w.place.offset = min(from.offset, len(w.rows)-1)
+		}
+		if err := p.startTasks(ctx, w); err != nil {
+			return windows, err
+		}
+	}
+}
+
+// claim waits until another block is needed.
+func (p *producer) claim(ctx context.Context) error {
+	if p.claimed {
+		return nil
+	}
+	p.claimed = true
+	return p.awaitNeed(ctx, p.run)
+}
+
+// startTasks starts the tasks for the blocks of a window, which it closes after the last one.
+func (p *producer) startTasks(ctx context.Context, w *window) error {
+	var using sync.WaitGroup
+	defer p.working.Go(func() {
+		using.Wait()
+		_ = w.Close() // it was only read
+	})
+	size := p.stream.blockRows(w)
+	for offset := w.place.offset; offset < len(w.rows); offset += size {
+		if err := p.claim(ctx); err != nil {
+			return err
+		}
+		p.claimed = false
+		t := &task{done: make(chan struct{}), gaps: w.Gaps}
+		using.Go(func() {
+			defer close(t.done)
+			t.block, t.err = p.stream.makeBlock(ctx, w, offset, min(offset+size, len(w.rows)))
+		})
+		p.tasks <- t
+	}
+	return nil
+}
+
+// windowLimit returns the size of a window. A packed one ends with a row that is half empty on
+// average. It has about 180 rows if a token is 4 bytes of text.
+func (s *Stream) windowLimit() shards.WindowLimit {
+	switch {
+	case s.Window > 0:
+		return shards.WindowLimit{Rows: s.Window, Bytes: 1 << 30}
+	case s.packing != nil:
+		return shards.WindowLimit{Rows: 1 << 17, Bytes: min(max(1<<20, 768*int64(s.packing.Length)), 32<<20)}
+	}
+	return shards.WindowLimit{Rows: 1 << 13, Bytes: 8 << 20}
+}

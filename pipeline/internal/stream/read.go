@@ -1,0 +1,147 @@
+package stream
+
+import (
+	"context"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// cuts waits for what a sample consists of.
+func (s *Stream) cuts(ctx context.Context, sample int) ([]cut, error) {
+	l, row, err := s.laneOf(sample)
+	if err != nil {
+		return nil, err
+	}
+	b, err := l.block(ctx, row)
+	if err != nil {
+		return nil, err
+	}
+	return b.cutsOf(row), nil
+}
+
+// Pieces returns how many documents, or parts of them, a packed row has.
+func (s *Stream) Pieces(ctx context.Context, sample int) (int, error) {
+	cuts, err := s.cuts(ctx, sample)
+	return len(cuts), err
+}
+
+// Bytes returns a row of an Opaque stream. The caller must not change it.
+func (s *Stream) Bytes(ctx context.Context, sample int) ([]byte, error) {
+	cuts, err := s.cuts(ctx, sample)
+	if err != nil {
+		return nil, err
+	}
+	return cuts[0].columns[0].Row(cuts[0].row).Data, nil
+}
+
+// File returns the name of the file that has a sample, for errors. After a transform, or if the
+// sample has left memory, it is the name of the stream.
+func (s *Stream) File(sample int) string {
+	l, row, err := s.laneOf(sample)
+	if err != nil || s.Transform != nil || s.packing != nil {
+		return s.name
+	}
+	b := l.held(row)
+	if b == nil {
+		return s.name
+	}
+	c := b.cutsOf(row)[0]
+	return s.files.Path(c.origins[c.row].file)
+}
+
+// Read returns the rows of a step, on the heap. For a packed row, the step has its sample once for
+// each of its Pieces, and the batch has a row for each piece.
+func (s *Stream) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	all := make([]cut, 0, len(step.Samples))
+	for len(all) < len(step.Samples) {
+		cuts, err := s.cuts(ctx, step.Samples[len(all)])
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, cuts...)
+	}
+	fields := s.fieldsOf(all)
+	var items []int
+	for i, f := range fields {
+		if f.Ragged() {
+			items = append(items, s.countItems(all, i))
+		}
+	}
+	layout, err := batch.NewLayout(fields, len(all), items...)
+	if err != nil {
+		return nil, err
+	}
+	b, err := batch.New(step, layout, nil)
+	if err != nil {
+		return nil, err
+	}
+	for i := range fields {
+		s.copyColumn(layout.At(b.Slab, i), all, i)
+	}
+	for k, c := range all {
+		for column, nulls := range c.nulls {
+			if s.packing == nil {
+				b.SetNull(column, k, nulls[c.row])
+			}
+		}
+	}
+	return b, nil
+}
+
+// fieldsOf returns the columns of a batch with some cuts. Pieces keep their type if all have the same.
+func (s *Stream) fieldsOf(cuts []cut) []batch.Field {
+	fields := make([]batch.Field, len(s.columns))
+	for i := range fields {
+		fields[i] = cuts[0].columns[i].Field
+		if s.packing == nil {
+			continue
+		}
+		fields[i].Shape = s.columns[i].Shape
+		for _, c := range cuts {
+			if c.columns[i].Type != fields[i].Type {
+				fields[i].Type = s.columns[i].Type
+			}
+		}
+	}
+	return fields
+}
+
+// valuesOf returns the items that a cut has in column i.
+func (s *Stream) valuesOf(c cut, i int) batch.Column {
+	row := c.columns[i].Row(c.row)
+	if s.packing != nil {
+		size := row.RowBytes()
+		row.Rows = c.length
+		row.Data = row.Data[c.offset*size:][:c.length*size]
+	}
+	return row
+}
+
+func (s *Stream) countItems(cuts []cut, i int) (n int) {
+	for _, c := range cuts {
+		if s.packing != nil {
+			n += c.length
+		} else {
+			n += itemsOf(c.columns[i], c.row)
+		}
+	}
+	return n
+}
+
+// copyColumn fills column i of a batch.
+func (s *Stream) copyColumn(to batch.Column, cuts []cut, i int) {
+	if to.Ragged() {
+		to.Offsets[0] = 0
+	}
+	rest := to.Data
+	for k, c := range cuts {
+		from := s.valuesOf(c, i)
+		if to.Ragged() {
+			to.Offsets[k+1] = to.Offsets[k] + int32(from.Rows)
+		}
+		if from.Type != to.Type {
+			from = batch.Values("", batch.Append[int64](nil, from))
+		}
+		rest = rest[copy(rest, from.Data):]
+	}
+}

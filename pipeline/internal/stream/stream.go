@@ -1,0 +1,203 @@
+// Package stream gives numbers to the rows of files that were never counted.
+//
+// The files are dealt to lanes. A lane reads its files pass after pass, and cuts them into windows.
+// It shuffles a window, transforms it in chunks, and makes blocks of the result: one of a packed
+// window, or else one of each chunk. Nothing carries over from one block to the next, so row r of a
+// lane depends only on the files, the transform and the [Order]. A [Bookmark] says where a block
+// begins. Without one, a lane starts at its first row.
+//
+// Saved positions rely on the deal, the windows, the chunks and the seeds. A change of these needs
+// another version in package streamstate.
+package stream
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// MaxLanes is the most lanes that a stream can have.
+const MaxLanes = 1 << 12
+
+// Samples is the end of the numbers that the rows of a stream have: see sampler.LaneRows.
+const Samples = MaxLanes * sampler.LaneRows
+
+// Config describes a stream. pipeline.Streaming explains its fields.
+type Config struct {
+	Path          string
+	Options       shards.Options
+	Transform     func(context.Context, *Chunk) ([]batch.Column, error) // or nil
+	Name          string
+	Lanes, Window int
+	Foreign       bool
+}
+
+// Packing says how to pack the result of the transform.
+type Packing struct {
+	Length   int
+	Strategy groups.Strategy
+	// Choose returns the columns to pack, the tokens first. It gets a few transformed rows.
+	Choose func(columns []shards.Column, rows []batch.Column) ([]string, error)
+}
+
+// Stream is the lanes of some files. Several goroutines may use it at once, after [Stream.Describe]
+// and [Stream.Arrange].
+type Stream struct {
+	Config
+	// The nanoseconds spent reading files, and in the transform.
+	Reading, Transforming atomic.Int64
+
+	name    string // for messages
+	files   *shards.Stream
+	packing *Packing        // or nil
+	columns []shards.Column // of the rows; nil before Describe
+
+	ctx     context.Context // ends with Close
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+	mu      sync.Mutex // is held to start work, and to end ctx
+	order   atomic.Pointer[order]
+}
+
+// Open lists the files. The caller closes the stream.
+func Open(cfg Config) (*Stream, error) {
+	files, err := shards.OpenStream(cfg.Path, cfg.Options)
+	if err != nil {
+		return nil, err
+	}
+	s := &Stream{Config: cfg, name: redact.Path(cfg.Path), files: files}
+	s.ctx, s.cancel = context.WithCancel(cfg.Options.Context)
+	if cfg.Transform == nil {
+		s.columns = files.Head().Columns()
+	}
+	return s, nil
+}
+
+// Pack makes the rows packed ones. Call it before Describe.
+func (s *Stream) Pack(p Packing) {
+	s.packing = &p
+	s.columns = nil
+}
+
+// Head returns the first rows of the files.
+func (s *Stream) Head() *shards.Table { return s.files.Head() }
+
+// Files returns the listing.
+func (s *Stream) Files() []shards.StreamFile { return s.files.Files() }
+
+// Columns describes the rows. It returns nil before Describe.
+func (s *Stream) Columns() []shards.Column { return s.columns }
+
+// Opaque reports whether only another process understands the rows.
+func (s *Stream) Opaque() bool { return s.Foreign && s.Transform != nil && s.packing == nil }
+
+// Packed reports whether the rows are packed.
+func (s *Stream) Packed() bool { return s.packing != nil }
+
+// Order says which rows the lanes have.
+type Order struct {
+	Seed       uint64
+	Lanes      int
+	Sequential bool
+	Files      []shards.StreamFile // which may include lost ones
+}
+
+func (o Order) equal(other Order) bool {
+	return o.Seed == other.Seed && o.Lanes == other.Lanes && o.Sequential == other.Sequential && slices.Equal(o.Files, other.Files)
+}
+
+// Pace says how the lanes are read. It doesn't change their rows.
+type Pace struct {
+	// Slack is how many rows of a lane lie between the oldest and the newest step that are read at
+	// the same time. A lane keeps them, and makes as many ahead.
+	Slack int
+	// Workers has a unit for each chunk that may be transformed at a time. Streams share it.
+	Workers *semaphore.Weighted
+	// Blocks is the most blocks that a lane makes at a time.
+	Blocks int
+}
+
+// order is an Order with its lanes.
+type order struct {
+	Order
+	groups [][]string // the names of the files that each lane has in pass 0
+	lanes  []*lane
+	pace   atomic.Pointer[Pace]
+}
+
+// Arrange sets the order. If it is the one that the stream has, the lanes keep their work.
+func (s *Stream) Arrange(to Order, pace Pace) {
+	old := s.order.Load()
+	if old != nil && old.equal(to) {
+		old.pace.Store(&pace)
+		return
+	}
+	o := &order{Order: to, groups: deal(to)}
+	o.pace.Store(&pace)
+	for number := range to.Lanes {
+		o.lanes = append(o.lanes, newLane(s, o, number))
+	}
+	if old = s.order.Swap(o); old != nil {
+		for _, l := range old.lanes {
+			l.retire()
+		}
+	}
+}
+
+// Retry makes the lanes that have failed try again.
+func (s *Stream) Retry() {
+	for _, l := range s.order.Load().lanes {
+		l.forgetFailure()
+	}
+}
+
+// laneOf returns the lane of a sample, and its row there.
+func (s *Stream) laneOf(sample int) (*lane, int, error) {
+	lanes := s.order.Load().lanes
+	number := sample / sampler.LaneRows
+	if number >= len(lanes) {
+		return nil, 0, fmt.Errorf("pipeline: %s has no sample %d: take the samples of a stream from the plan", s.name, sample)
+	}
+	return lanes[number], sample % sampler.LaneRows, nil
+}
+
+// Want starts the work for a sample.
+func (s *Stream) Want(sample int) {
+	if l, row, err := s.laneOf(sample); err == nil { // Await returns the error
+		l.want(row)
+	}
+}
+
+// Await waits until a sample is in memory.
+func (s *Stream) Await(ctx context.Context, sample int) error {
+	_, err := s.cuts(ctx, sample)
+	return err
+}
+
+// start runs a function in the background, unless the stream is closed.
+func (s *Stream) start(work func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ctx.Err() == nil {
+		s.running.Go(work)
+	}
+}
+
+// Close ends the work of the lanes, and closes the files. It may be called twice.
+func (s *Stream) Close() error {
+	s.mu.Lock()
+	s.cancel()
+	s.mu.Unlock()
+	s.running.Wait()
+	return s.files.Close()
+}

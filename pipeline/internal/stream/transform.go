@@ -1,0 +1,198 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Chunk is the rows that one call of the transform gets.
+type Chunk struct {
+	*batch.Batch
+	stream  *Stream
+	origins []origin
+}
+
+// Stream returns the stream that has read the rows.
+func (c *Chunk) Stream() *Stream { return c.stream }
+
+// Seed returns the seed of row i.
+func (c *Chunk) Seed(i int) uint64 { return c.origins[i].seed }
+
+// Origin returns the file that has row i, and the number of the row there.
+func (c *Chunk) Origin(i int) (file string, row int) {
+	return c.stream.files.Path(c.origins[i].file), c.origins[i].row
+}
+
+// Skip counts row i as bad. It returns an error if Options.SkipBad doesn't allow that.
+func (c *Chunk) Skip(i int, why error) error {
+	return c.stream.files.Skip(c.origins[i].file, c.origins[i].row, why)
+}
+
+// result is what has become of a chunk. It owns its memory.
+type result struct {
+	columns []batch.Column
+	nulls   map[string][]batch.Null // nil after a transform
+	origins []origin                // of the rows that were read
+}
+
+func (r *result) rows() int {
+	if len(r.columns) == 0 {
+		return 0
+	}
+	return r.columns[0].Rows
+}
+
+// transform reads some rows of a window, and transforms them. A row that the transform calls bad is
+// left out, as far as Options.SkipBad allows.
+func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result, error) {
+	for len(rows) > 0 {
+		c, err := s.read(ctx, w, rows)
+		if err != nil {
+			return nil, err
+		}
+		if s.Transform == nil {
+			return &result{columns: columnsOf(c.Batch), nulls: c.Nulls, origins: c.origins}, nil
+		}
+		r, err := s.call(ctx, c)
+		bad, isBad := errors.AsType[*batch.SampleError](err)
+		if !isBad || ctx.Err() != nil {
+			return r, err
+		}
+		i := slices.IndexFunc(c.origins, func(o origin) bool { return o.sample() == bad.Sample })
+		if i < 0 {
+			return nil, fmt.Errorf("%v: give a SampleError a number from Rows.Samples", err)
+		}
+		if err := c.Skip(i, fmt.Errorf("the transform %s: %w", s.Name, bad.Err)); err != nil {
+			return nil, err
+		}
+		rows = slices.Delete(slices.Clone(rows), i, i+1)
+	}
+	return new(result), nil
+}
+
+func columnsOf(b *batch.Batch) []batch.Column {
+	columns := make([]batch.Column, len(b.Layout.Fields()))
+	for i := range columns {
+		columns[i] = b.Layout.At(b.Slab, i)
+	}
+	return columns
+}
+
+// call calls the transform, and releases the chunk.
+func (s *Stream) call(ctx context.Context, c *Chunk) (*result, error) {
+	defer c.Release()
+	r := &result{origins: c.origins}
+	failed := make(chan error, 1)
+	go func() { // a goroutine of its own, since the transform may end it
+		err := errors.New("it called runtime.Goexit")
+		defer func(began time.Time) {
+			if p := recover(); p != nil {
+				err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+			}
+			s.Transforming.Add(int64(time.Since(began)))
+			failed <- err
+		}(time.Now())
+		columns, callErr := s.Transform(ctx, c)
+		if callErr == nil {
+			r.columns, callErr = cloneColumns(columns)
+		}
+		err = callErr
+	}()
+	if err := <-failed; err != nil {
+		return nil, fmt.Errorf("pipeline: the transform %s, on rows of %s: %w", s.Name, s.files.Path(c.origins[0].file), err)
+	}
+	return r, nil
+}
+
+// cloneColumns checks the result of the transform, which may refer to memory that is used again.
+func cloneColumns(columns []batch.Column) ([]batch.Column, error) {
+	clones := make([]batch.Column, len(columns))
+	for i, c := range columns {
+		if c.Rows != columns[0].Rows {
+			return nil, fmt.Errorf("it has returned %d rows of column %q, and %d of %q: return equally many", columns[0].Rows, columns[0].Name, c.Rows, c.Name)
+		}
+		if !isWhole(c) {
+			return nil, fmt.Errorf("its column %q doesn't have the values of %d rows: make it with batch.Values or batch.Ragged", c.Name, c.Rows)
+		}
+		clones[i] = batch.Column{Field: c.Field, Rows: c.Rows, Data: aligned(c.Data), Offsets: slices.Clone(c.Offsets)}
+	}
+	return clones, nil
+}
+
+// aligned returns a copy of some values that suits every type.
+func aligned(data []byte) []byte {
+	clone := batch.Values("", make([]int64, (len(data)+7)/8)).Data[:len(data)]
+	copy(clone, data)
+	return clone
+}
+
+func isWhole(c batch.Column) bool {
+	if !c.Ragged() {
+		return c.Rows >= 0 && len(c.Data) == c.Rows*c.RowBytes()
+	}
+	if c.Rows < 0 || len(c.Offsets) != c.Rows+1 {
+		return c.Rows == 0
+	}
+	return c.Offsets[0] == 0 && slices.IsSorted(c.Offsets) && int(c.Offsets[c.Rows])*c.Item().RowBytes() <= len(c.Data)
+}
+
+// conform gives a result the columns of the stream, in their order.
+func (s *Stream) conform(r *result) error {
+	if r.rows() == 0 || s.Transform == nil && s.packing == nil {
+		return nil
+	}
+	columns := make([]batch.Column, len(s.columns))
+	for i, want := range s.columns {
+		k := slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == want.Name })
+		if k < 0 || !s.fits(r.columns[k].Field, want.Field) {
+			return s.otherColumns(r)
+		}
+		columns[i] = r.columns[k]
+	}
+	if s.packing == nil && len(r.columns) > len(columns) {
+		return s.otherColumns(r)
+	}
+	r.columns = columns
+	return nil
+}
+
+// fits reports whether a column of the stream can have the rows of another.
+func (s *Stream) fits(got, want batch.Field) bool {
+	if s.packing == nil {
+		return got.Equal(want)
+	}
+	widens := want.Type == batch.Int64 && got.Type < batch.Uint64
+	return (got.Type == want.Type || widens) && len(got.Shape) > 0 && slices.Equal(got.Shape[1:], want.Shape[1:])
+}
+
+func (s *Stream) otherColumns(r *result) error {
+	var first, now []batch.Field
+	for _, c := range s.columns {
+		first = append(first, c.Field)
+	}
+	for _, c := range r.columns {
+		now = append(now, c.Field)
+	}
+	return fault.Optionf("pipeline: the transform %s has returned the columns %v for its first rows, and %v for rows of %s: return the same for all", s.Name, first, now, s.files.Path(r.origins[0].file))
+}
+
+// describe returns the columns of a result. One that the transform has passed on keeps its kind.
+func (s *Stream) describe(r *result) (columns []shards.Column) {
+	stored := s.Head().Columns()
+	for _, c := range r.columns {
+		column := shards.Column{Field: c.Field, Kind: "number"}
+		if i := slices.IndexFunc(stored, func(other shards.Column) bool { return other.Field.Equal(c.Field) }); i >= 0 && !s.Foreign {
+			column = stored[i]
+		}
+		columns = append(columns, column)
+	}
+	return columns
+}

@@ -1,0 +1,108 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/bits"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// window is some rows that are shuffled together.
+type window struct {
+	*shards.Window
+	order *order
+	place place    // of its first block
+	rows  []int    // shuffled
+	names []string // of the file of each span
+	seeds []uint64 // of each span
+	ends  []int    // of each span
+}
+
+// newWindow shuffles a window that was read from some files.
+func newWindow(o *order, read *shards.Window, files []string, pass int) *window {
+	first := read.Spans[0]
+	w := &window{Window: read, order: o, place: place{pass: pass, file: first.File, row: first.Row}}
+	end := 0
+	for _, span := range read.Spans {
+		end += span.Rows
+		w.ends = append(w.ends, end)
+		w.names = append(w.names, files[span.File])
+		w.seeds = append(w.seeds, hashOf(o.Seed, "rows", pass, files[span.File]))
+	}
+	w.rows = w.shuffle(end, "window")
+	return w
+}
+
+// shuffle returns the numbers below n in an order that is the window's own.
+func (w *window) shuffle(n int, purpose string) []int {
+	return w.order.shuffle(n, purpose, w.seeds[0], w.place.row)
+}
+
+// origin says where a row is stored.
+type origin struct {
+	file string
+	row  int
+	seed uint64
+}
+
+func (w *window) originOf(row int) origin {
+	i, _ := slices.BinarySearch(w.ends, row+1)
+	span := w.Spans[i]
+	inFile := span.Row + row - (w.ends[i] - span.Rows)
+	return origin{file: w.names[i], row: inFile, seed: scramble(w.seeds[i] + uint64(inFile)*0x9e3779b97f4a7c15)}
+}
+
+// scramble is the output function of SplitMix64.
+func scramble(x uint64) uint64 {
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}
+
+// chunkRows returns how many rows of a window are transformed together: a power of two, with at most
+// 256 KiB. Unless they are packed, the results may be far larger, as decoded images are.
+func (s *Stream) chunkRows(w *window) int {
+	most := 256
+	if s.Transform != nil && s.packing == nil {
+		most = 32
+	}
+	fit := (256 << 10) * int64(len(w.rows)) / max(1, w.Size)
+	return min(most, 1<<(bits.Len64(uint64(max(1, fit)))-1))
+}
+
+// blockRows returns how many rows of a window make a block.
+func (s *Stream) blockRows(w *window) int {
+	if s.packing != nil {
+		return len(w.rows)
+	}
+	return s.chunkRows(w)
+}
+
+// read returns some rows of a window, on the heap.
+func (s *Stream) read(ctx context.Context, w *window, rows []int) (*Chunk, error) {
+	b, err := w.Read(ctx, batch.Step{Epoch: w.place.pass, Samples: slices.Clone(rows)})
+	if bad, ok := errors.AsType[*batch.SampleError](err); ok { // its number means nothing outside the window
+		return nil, fmt.Errorf("pipeline: %s: %w", s.where(w.originOf(bad.Sample)), bad.Err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	c := &Chunk{Batch: b, stream: s, origins: make([]origin, len(rows))}
+	for i, row := range rows {
+		c.origins[i] = w.originOf(row)
+		b.Samples[i] = c.origins[i].sample()
+	}
+	return c, nil
+}
+
+// sample returns a number for the row that is as good as unique, and that float64 holds.
+func (o origin) sample() int { return int(o.seed >> 11) }
+
+// where names a row in a message.
+func (s *Stream) where(o origin) string {
+	return fmt.Sprintf("row %d of %s", o.row, s.files.Path(o.file))
+}

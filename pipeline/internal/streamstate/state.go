@@ -1,0 +1,187 @@
+// Package streamstate records what a run with streams has chosen, and how it has changed: its
+// slots, the lanes and the files of each source, and its stages. With the seed, that gives the order.
+// It is to such runs what package course is to those whose rows are all counted.
+package streamstate
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// A sampler.Cursor.Order has the prefix, and then a State as JSON.
+const (
+	formatName = "stream/"
+	prefix     = formatName + "1 "
+)
+
+// State is the same on all ranks.
+type State struct {
+	Slots   int                    `json:"slots"`
+	Length  int                    `json:"length,omitempty"` // of an epoch, as it was given; 0 if that doesn't end
+	Sources []Source               `json:"sources"`          // all that the run has had; their indices are their IDs
+	Stages  []sampler.EndlessStage `json:"stages"`
+}
+
+// Source is a stream, or a data set beside streams.
+type Source struct {
+	Name  string `json:"name,omitempty"`
+	Facts string `json:"facts"` // must stay the same
+
+	Lanes   int      `json:"lanes,omitempty"` // of a stream
+	Listing *listing `json:"listing,omitempty"`
+
+	AutoLanes []int `json:"auto,omitempty"` // of a data set: see course.Data.OrderWith
+}
+
+// Data is what a pipeline reads.
+type Data struct {
+	course.Data
+	DropLast bool
+}
+
+// Run is a State with the sources that are read now.
+type Run struct {
+	State
+	Parts []Part // in the order of the mixture
+}
+
+// Part is a source that is read now.
+type Part struct {
+	view.Source
+	ID    int
+	Files []shards.StreamFile // of a stream, with those that were lost since the run began
+}
+
+// New returns the run that begins with some data.
+func New(d Data) (Run, error) {
+	r := Run{State: State{Slots: chooseSlots(d)}}
+	for _, source := range d.Sources() {
+		if err := r.add(d, source); err != nil {
+			return r, err
+		}
+	}
+	r.Length = d.length()
+	r.Stages = []sampler.EndlessStage{r.stage(d)}
+	return r, nil
+}
+
+// length returns State.Length.
+func (d Data) length() int {
+	if d.Set.Endless() {
+		return 0
+	}
+	return d.Set.Len()
+}
+
+// stage returns the stage for the parts of the run. With DropLast, an epoch ends with its last whole
+// step, and the next one has the rows that follow.
+func (r *Run) stage(d Data) sampler.EndlessStage {
+	s := sampler.EndlessStage{Length: d.Set.Len(), Weights: make([]int, len(r.Sources))}
+	if d.DropLast && !d.Set.Endless() && s.Length >= d.Global {
+		s.Length -= s.Length % d.Global
+	}
+	for _, part := range r.Parts {
+		s.Weights[part.ID] = part.Weight
+	}
+	return s
+}
+
+// add adds a source that the run hasn't had.
+func (r *Run) add(d Data, source view.Source) (err error) {
+	added := Source{Name: source.Name}
+	part := Part{Source: source, ID: len(r.Sources)}
+	if s := source.Stream(); s != nil {
+		part.Files = s.Files()
+		added.Lanes = d.lanes(source, r.Slots)
+		added.Listing = newListing(part.Files, max(1, min(16, 64/len(d.Sources()))))
+	} else {
+		added.AutoLanes = d.alone(source, r.Slots).ChooseLanes()
+	}
+	if added.Facts, err = d.facts(source, r.Slots, added.AutoLanes); err != nil {
+		return err
+	}
+	r.Sources = append(r.Sources, added)
+	r.Parts = append(r.Parts, part)
+	return nil
+}
+
+// alone returns a data set of the mixture, with the options that order it.
+func (d Data) alone(source view.Source, slots int) course.Data {
+	return course.Data{Set: source.Set, Order: d.Order, Global: slots, World: min(d.World, slots)}
+}
+
+// facts returns Source.Facts.
+func (d Data) facts(source view.Source, slots int, autoLanes []int) (string, error) {
+	facts := strings.Join(source.Facts(), ", ")
+	if source.Stream() == nil {
+		order, err := d.alone(source, slots).OrderWith(autoLanes)
+		return fmt.Sprintf("%d rows in the order %.4x", source.Rows(), sha256.Sum256(fmt.Append(nil, facts, order))), err
+	}
+	if d.Order == "sequential" {
+		facts += ", not shuffled"
+	}
+	return facts, nil
+}
+
+// Order returns the order of the run.
+func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
+	text, _ := json.Marshal(r.State) // it has only text and integers
+	o := &sampler.Endless{Name: prefix + string(text), Slots: r.Slots, Global: d.Global, Stages: r.Stages}
+	for _, source := range r.Sources {
+		o.Sources = append(o.Sources, sampler.EndlessSource{Lanes: source.Lanes})
+	}
+	first := 0
+	for _, part := range r.Parts {
+		source := &o.Sources[part.ID]
+		source.First = first
+		first += part.Rows()
+		if part.Stream() != nil || part.Weight == 0 {
+			continue
+		}
+		if source.Order, err = d.alone(part.Source, r.Slots).OrderWith(r.Sources[part.ID].AutoLanes); err != nil {
+			return nil, err
+		}
+	}
+	return o, o.Validate()
+}
+
+// Describes reports whether a sampler.Cursor.Order is that of a run with streams.
+func Describes(cursorOrder string) bool { return strings.HasPrefix(cursorOrder, formatName) }
+
+// Parse returns the state of a sampler.Cursor.Order.
+func Parse(cursorOrder string) (s State, err error) {
+	text, ok := strings.CutPrefix(cursorOrder, prefix)
+	switch {
+	case !Describes(cursorOrder):
+		return s, errors.New("sampler: the cursor is from another data set: that had no stream, and this one has: make it as before, or start a new run")
+	case !ok:
+		return s, fmt.Errorf("sampler: the cursor is from a later version of shardfeed: it has the format %.10q, which this one doesn't know: upgrade shardfeed", cursorOrder)
+	}
+	if err := cmp.Or(json.Unmarshal([]byte(text), &s), s.validate()); err != nil {
+		return s, fmt.Errorf("sampler: the cursor is damaged: %w", err)
+	}
+	return s, nil
+}
+
+func (s *State) validate() error {
+	for id, source := range s.Sources {
+		isStream := source.Listing != nil && source.Listing.Files > 0 && len(source.Listing.Cells) > 0 && source.Lanes > 0 && source.Lanes <= stream.MaxLanes
+		isCounted := source.Listing == nil && source.Lanes == 0 && !slices.ContainsFunc(source.AutoLanes, func(n int) bool { return n < 0 })
+		if !isStream && !isCounted {
+			return fmt.Errorf("source %d is impossible", id)
+		}
+	}
+	o := sampler.Endless{Slots: s.Slots, Global: s.Slots, Sources: make([]sampler.EndlessSource, len(s.Sources)), Stages: s.Stages}
+	return o.Validate()
+}

@@ -1,0 +1,213 @@
+package view
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// OpenStream returns a set whose samples are the rows of a stream's lanes. An epoch has length of
+// them, or doesn't end if that is 0. The caller closes the topmost set.
+func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
+	t := &table{path: cfg.Path, name: redact.Path(cfg.Path), opts: cfg.Options, use: max(use, Copied)}
+	if t.opts.Whole && use != Packed { // single rows aren't padded
+		t.opts.Pad = nil
+	}
+	reading := &cfg.Options
+	reading.Pad, reading.Alloc = nil, nil
+	if cfg.Foreign {
+		reading.Whole, reading.Nulls = true, true
+	} else if use == Packed {
+		reading.Whole = false
+	}
+	var err error
+	if t.stream, err = stream.Open(cfg); err != nil {
+		return nil, err
+	}
+	t.Table = t.stream.Head()
+	s := &Set{table: t, n: stream.Samples, length: cmp.Or(length, sampler.LaneRows), traits: traits{name: t.name, streams: true}.with("a stream")}
+	if cfg.Window > 0 {
+		s.traits = s.with("windows of %d rows", cfg.Window)
+	}
+	return s, nil
+}
+
+// Head returns a set with the first rows of a stream's files. It needn't be closed.
+func Head(s *stream.Stream) *Set {
+	return (&table{Table: s.Head(), name: redact.Path(s.Path), opts: s.Options, borrowed: true}).set()
+}
+
+// HasStreams reports whether the set is a stream, or a mixture with one.
+func (s *Set) HasStreams() bool { return s.streams }
+
+// Endless reports whether an epoch has no end.
+func (s *Set) Endless() bool { return s.streams && s.length == sampler.LaneRows }
+
+// Stream returns the stream that the set is, or nil.
+func (s *Set) Stream() *stream.Stream {
+	if s.table == nil {
+		return nil
+	}
+	return s.table.stream
+}
+
+// AllStreams returns the streams of the set.
+func (s *Set) AllStreams() (all []*stream.Stream) {
+	for _, t := range s.tables() {
+		if t.stream != nil {
+			all = append(all, t.stream)
+		}
+	}
+	return all
+}
+
+// RefuseStreams fails if the set has streams. instead says what to use in place of an operation.
+func (s *Set) RefuseStreams(operation, instead string) error {
+	if !s.streams {
+		return nil
+	}
+	return fault.Optionf("pipeline: %s: %s needs counted rows, which a stream doesn't have: %s", s.name, operation, instead)
+}
+
+// mixStreams completes a mixture that has streams. Its order comes from package streamstate.
+func (s *Set) mixStreams(shares []float64, length int) error {
+	if most := math.MaxInt / stream.Samples; len(s.parts) >= most {
+		return s.errorf("a mixture with streams has %d sources: use fewer than %d", len(s.parts), most)
+	}
+	sum := 0
+	for i, part := range s.parts {
+		if part.streams && part.parts != nil {
+			return s.errorf("source %d is a mixture with streams: give all their sources to one mixture", i)
+		}
+		sum = min(sum+part.Len(), sampler.LaneRows)
+	}
+	s.shares = shares
+	s.weights = wholeNumbers(shares)
+	s.warnOfRounding(shares, s.weights)
+	s.length = min(cmp.Or(length, sum), sampler.LaneRows)
+	return nil
+}
+
+// packStream makes the rows of a stream packed ones.
+func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
+	t := s.table
+	if t == nil {
+		return nil, s.errorf("the documents of streams can't be mixed before they are packed: pack each source, and then mix them")
+	}
+	t.lossMask = p.LossMask
+	t.stream.Pack(stream.Packing{Length: p.Length, Strategy: strategy, Choose: func(columns []shards.Column, rows []batch.Column) ([]string, error) {
+		return t.chooseLists(p.Column, columns, rows)
+	}})
+	s.traits = s.with("packing to length %d by %s", p.Length, strategy)
+	s.packing = &p
+	s.tokens = float64(p.Length)
+	return s, nil
+}
+
+// chooseLists is keepTokens for the first rows of a stream.
+func (t *table) chooseLists(column string, columns []shards.Column, rows []batch.Column) ([]string, error) {
+	kept, others, err := t.chooseKept(column, columns)
+	if err != nil {
+		return nil, err
+	}
+	tokens := cellsOf(rows[index(columns, t.tokens)])
+	for _, name := range others {
+		lists, votes := cellsOf(rows[index(columns, name)]), 0
+		for k := range lists.Rows {
+			_, length := lists.row(k)
+			_, want := tokens.row(k)
+			votes += vote(length, want)
+		}
+		if votes >= 0 {
+			kept = append(kept, name)
+		} else {
+			t.warnOfLengths(name)
+		}
+	}
+	if i := index(columns, attentionMask); i >= 0 && isList(columns[i]) && t.lossMask != attentionMask && hasZero(rows[i]) {
+		t.opts.Warn(fmt.Sprintf("%s: its rows are padded, %s", t.name, paddingAdvice))
+	}
+	return kept, nil
+}
+
+// Describe finds the columns of the streams, and then those of the batches. NewReader leaves that to
+// the caller if there are streams, since it may call their transforms.
+func (r *Reader) Describe(ctx context.Context) error {
+	err := parallel.For(ctx, len(r.tables), parallel.Requests, func(ctx context.Context, i int) error {
+		if s := r.tables[i].stream; s != nil {
+			return s.Describe(ctx)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	r.Columns = nil
+	for _, t := range r.tables { // an earlier call may have failed halfway
+		t.columns, t.empty, t.masks = nil, nil, nil
+	}
+	return r.describe()
+}
+
+// typed returns the tables that have columns, unlike opaque streams.
+func (r *Reader) typed() []*table {
+	return slices.DeleteFunc(slices.Clone(r.tables), (*table).isOpaque)
+}
+
+func (t *table) isOpaque() bool { return t.stream != nil && t.stream.Opaque() }
+
+// Await waits until the streams have the rows of some samples in memory. All their lanes work at once.
+func (r *Reader) Await(ctx context.Context, samples []int) error {
+	if !r.set.streams {
+		return nil
+	}
+	if slices.Contains(samples, -1) {
+		return fault.Optionf("pipeline: the step is before the last change of the run: read it with a cursor that was saved before that")
+	}
+	if err := r.set.check(samples); err != nil {
+		return err
+	}
+	for _, sample := range samples {
+		if leaf, row := r.set.find(sample); leaf.streams {
+			leaf.table.stream.Want(row)
+		}
+	}
+	for _, sample := range samples {
+		if leaf, row := r.set.find(sample); leaf.streams {
+			if err := leaf.table.stream.Await(ctx, row); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// OpaqueRows returns the row of each sample that is from an opaque stream, and nil for the others.
+func (r *Reader) OpaqueRows(ctx context.Context, samples []int) (_ [][]byte, err error) {
+	rows := make([][]byte, len(samples))
+	if !r.set.streams {
+		return rows, nil
+	}
+	if err := r.Await(ctx, samples); err != nil {
+		return nil, err
+	}
+	for k, sample := range samples {
+		if leaf, row := r.set.find(sample); leaf.streams && leaf.table.isOpaque() {
+			if rows[k], err = leaf.table.stream.Bytes(ctx, row); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return rows, nil
+}

@@ -1,0 +1,184 @@
+package pipeline
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"reflect"
+	"runtime"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Streaming says how to read a [Stream].
+type Streaming struct {
+	// Options say how to read the files. Config.Options has the defaults for those that are zero.
+	Options shards.Options
+
+	// Transform turns some rows into any number of others, such as texts into tokens. It returns the
+	// same columns each time, or nil to drop all the rows. batch.Values and batch.Ragged make them.
+	// Several goroutines call it at once. It may be nil.
+	//
+	// It must give the same result for the same rows, so it takes random numbers from [Rows.Rand].
+	// Open calls it for a few rows, to learn the columns.
+	Transform func(ctx context.Context, rows Rows) ([]batch.Column, error)
+	// Name stands for Transform in errors. The default is the name of the function.
+	Name string
+
+	// Length is the number of rows in an epoch, or of packed rows after Pack. The next epoch goes on
+	// where this one has ended. If it is 0, epoch 0 never ends, and there is no other.
+	Length int
+
+	// Lanes is the number of files that all ranks together read at a time. The default is as many as
+	// can get equal shares of the bytes, up to the global batch, and up to about 64. Ranks that share
+	// a lane all read and transform it.
+	Lanes int
+	// Window is the number of rows that a lane shuffles and packs together. The default is 8,192 rows
+	// or 8 MiB. For Pack, it is 768 bytes for each token of a packed row, and at least 1 MiB.
+	Window int
+
+	// Foreign is plumbing for a Transform that another process runs. That gets its rows as with
+	// Options.Whole and Options.Nulls, and Open doesn't call it: see [Pipeline.Describe]. Unless the rows
+	// are packed, it returns two columns of bytes: the rows for [Pipeline.ForeignRows], and a digest
+	// of each that is the same in every process.
+	Foreign bool
+}
+
+// Stream returns the rows of files that are read from first row to last, without an index or a count:
+// Open only lists them. A stream is endless, and is shuffled anew in each pass over its files. A step
+// has the same rows on any number of ranks, and each rank reads about its share of the files.
+//
+// A stream can be packed, and then mixed with other streams and data sets. The other operations need
+// counted rows. The order "sequential" reads the rows as they are stored. See docs/guides/streams.md.
+func Stream(path string, s Streaming) Dataset {
+	var d Dataset
+	d.frozen = func() Dataset { return d }
+	d.open = func(common shards.Options, use view.Use) (*view.Set, error) {
+		if err := s.check(); err != nil {
+			return nil, err
+		}
+		return view.OpenStream(s.config(path, common), s.Length, use)
+	}
+	return d
+}
+
+func (s Streaming) check() error {
+	switch {
+	case s.Length < 0 || s.Length >= sampler.LaneRows:
+		return fault.Optionf("pipeline: Streaming.Length is %d: use 1 to %d, or leave it out for an endless stream", s.Length, sampler.LaneRows-1)
+	case s.Lanes < 0 || s.Lanes > stream.MaxLanes:
+		return fault.Optionf("pipeline: Streaming.Lanes is %d: use 1 to %d, or leave it out", s.Lanes, stream.MaxLanes)
+	case s.Window < 0:
+		return fault.Optionf("pipeline: Streaming.Window is %d: use 1 or more rows, or leave it out", s.Window)
+	}
+	return nil
+}
+
+func (s Streaming) config(path string, common shards.Options) stream.Config {
+	cfg := stream.Config{Path: path, Options: files{opts: s.Options}.options(common), Lanes: s.Lanes, Window: s.Window}
+	if s.Transform == nil {
+		return cfg
+	}
+	cfg.Foreign = s.Foreign
+	cfg.Name = cmp.Or(s.Name, runtime.FuncForPC(reflect.ValueOf(s.Transform).Pointer()).Name())
+	cfg.Transform = func(ctx context.Context, c *stream.Chunk) ([]batch.Column, error) {
+		return s.Transform(ctx, rowsOf(c))
+	}
+	return cfg
+}
+
+// Rows are what the transform of a stream gets: up to a few hundred shuffled rows. They are valid until
+// it returns. Epoch is the pass over the files. Samples has a random number for each row.
+type Rows struct {
+	*batch.Batch
+	// Packed says that the result will be packed, and Keep names the columns of it that are, once they
+	// are known. Both are plumbing.
+	Packed bool
+	Keep   []string
+
+	chunk *stream.Chunk
+}
+
+func rowsOf(c *stream.Chunk) Rows {
+	rows := Rows{Batch: c.Batch, Packed: c.Stream().Packed(), chunk: c}
+	if rows.Packed {
+		for _, column := range c.Stream().Columns() {
+			rows.Keep = append(rows.Keep, column.Name)
+		}
+	}
+	return rows
+}
+
+// Len returns the number of rows.
+func (r Rows) Len() int { return len(r.Samples) }
+
+// Text returns a copy of row i of a column of text. It panics if there is no such column.
+func (r Rows) Text(column string, i int) string { return string(r.Column(column).Row(i).Data) }
+
+// Seed returns a number that depends only on Config.Seed, the source, the pass, the file and the row.
+func (r Rows) Seed(i int) uint64 { return r.chunk.Seed(i) }
+
+// Rand returns a random number generator for row i, from its Seed.
+func (r Rows) Rand(i int) *rand.Rand { return sampler.Rand(r.Seed(i), 0, 0) }
+
+// Origin returns the file that has row i, and the number of the row there.
+func (r Rows) Origin(i int) (file string, row int) { return r.chunk.Origin(i) }
+
+// Skip counts row i as bad. If it returns nil, Options.SkipBad allows that, and the transform leaves
+// the row out. Otherwise, the transform returns the error.
+func (r Rows) Skip(i int, why error) error { return r.chunk.Skip(i, why) }
+
+// Head returns the first rows of the stream's files, which have the columns of r. It is valid until
+// the pipeline is closed. It is plumbing.
+func (r Rows) Head() Dataset {
+	var d Dataset
+	d.frozen = func() Dataset { return d }
+	d.open = func(shards.Options, view.Use) (*view.Set, error) { return view.Head(r.chunk.Stream()), nil }
+	return d
+}
+
+// HasStreams reports whether the data is a [Stream], or a mixture with one.
+func (p *Pipeline) HasStreams() bool { return p.set.HasStreams() }
+
+// Endless reports whether the data is a stream whose epoch never ends. Len and Steps are huge then.
+func (p *Pipeline) Endless() bool { return p.set.Endless() }
+
+// Describe finds the columns of a pipeline with a Streaming.Foreign transform, which it calls for a few
+// rows. Call it before Read and Columns. After it has succeeded, and for other pipelines, it does
+// nothing. It is plumbing.
+func (p *Pipeline) Describe(ctx context.Context) error {
+	p.describing.Lock()
+	defer p.describing.Unlock()
+	if p.undescribed == nil {
+		return nil
+	}
+	if err := p.reader.Describe(ctx); err != nil {
+		return err
+	}
+	if p.set.Packed() || p.reader.Columns == nil { // only the transforms may have images
+		p.columns = p.reader.Columns
+	} else if err := p.addImages(p.undescribed); err != nil {
+		return err
+	}
+	p.undescribed = nil
+	return nil
+}
+
+// Await waits until Read can read a step without calling the transform of a stream. It is plumbing.
+func (p *Pipeline) Await(ctx context.Context, step batch.Step) error {
+	if p.Endless() && step.Epoch != 0 {
+		return fault.Optionf("pipeline: a stream without Streaming.Length has only epoch 0, which never ends: set a length to read epoch %d", step.Epoch)
+	}
+	return p.reader.Await(ctx, step.Samples)
+}
+
+// ForeignRows returns what a Streaming.Foreign transform has made for each of some samples, if it isn't
+// packed. It returns nil for the other samples, which alone Read takes. It is plumbing.
+func (p *Pipeline) ForeignRows(ctx context.Context, samples []int) ([][]byte, error) {
+	return p.reader.OpaqueRows(ctx, samples)
+}

@@ -1,0 +1,180 @@
+package pipeline
+
+import (
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
+	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// streamPlan is the part of a plan that only runs with streams have.
+type streamPlan struct {
+	streamstate.Run
+	rank *sampler.EndlessRank
+	// loaded are the bookmarks of the cursor that the run has resumed from. The plan keeps them for the
+	// streams that it doesn't read, which a later change may add again.
+	loaded []streamstate.Bookmark
+}
+
+// streams yields each stream of the run, with its part.
+func (s *streamPlan) streams() iter.Seq2[*stream.Stream, streamstate.Part] {
+	return func(yield func(*stream.Stream, streamstate.Part) bool) {
+		for _, part := range s.Parts {
+			if part.Stream() != nil && !yield(part.Stream(), part) {
+				return
+			}
+		}
+	}
+}
+
+// newStreamPlan is newPlan for data with streams.
+func newStreamPlan(c Config, data course.Data) (*plan, error) {
+	run, err := streamstate.New(streamstate.Data{Data: data, DropLast: c.DropLast})
+	if err != nil {
+		return nil, err
+	}
+	return streamPlanOf(c, data, run)
+}
+
+func streamPlanOf(c Config, data course.Data, run streamstate.Run) (*plan, error) {
+	order, err := run.Order(streamstate.Data{Data: data, DropLast: c.DropLast})
+	if err != nil {
+		return nil, err
+	}
+	d := sampler.Distributed{Order: order, Rank: c.Rank, World: c.World, Seed: c.Seed, Tail: c.Tail, Global: data.Global}
+	if err := d.Validate(); err != nil {
+		return nil, err
+	}
+	rank := order.Deal(c.Seed, c.Rank, c.World, c.Tail)
+	p := &plan{sampler: d, batches: d.Batches(), steps: rank.Steps(), stream: &streamPlan{Run: run, rank: rank}}
+	if c.DropLast {
+		p.steps = order.Len() / d.Global
+	}
+	return p, nil
+}
+
+// arrange gives the streams the order and the bookmarks of a plan.
+func (p *Pipeline) arrange(to *plan) {
+	if to.stream == nil {
+		return
+	}
+	workers := p.cfg.Workers
+	if p.hasForeign() {
+		workers *= 2 // so that the other processes find their next rows ready
+	}
+	if p.transforms == nil {
+		p.transforms = semaphore.NewWeighted(int64(workers))
+	}
+	weights := 0
+	for _, part := range to.stream.Parts {
+		weights += part.Weight
+	}
+	steps := p.cfg.Prefetch + p.cfg.Prefetch/2 + 4 // that are read at the same time
+	for s, part := range to.stream.streams() {
+		lanes := to.stream.Sources[part.ID].Lanes
+		seed := sampler.Rand(p.cfg.Seed, 0, part.ID).Uint64()
+		rows := steps * to.sampler.Global * part.Weight / weights
+		slack := (rows+4*to.stream.Slots)/lanes + 1 // the slots of a lane differ by a few turns
+		order := stream.Order{Seed: seed, Lanes: lanes, Sequential: p.cfg.Order == "sequential", Files: part.Files}
+		s.Arrange(order, stream.Pace{Slack: slack, Workers: p.transforms, Blocks: max(2, workers)})
+		for _, mark := range to.stream.loaded {
+			if mark.ID == part.ID {
+				s.Remember(mark.Bookmark)
+			}
+		}
+	}
+}
+
+// hasForeign reports whether a stream has a Streaming.Foreign transform.
+func (p *Pipeline) hasForeign() bool {
+	return slices.ContainsFunc(p.set.AllStreams(), func(s *stream.Stream) bool { return s.Foreign })
+}
+
+// bookmarks returns sampler.Cursor.Bookmarks for the position before a step.
+func (s *streamPlan) bookmarks(epoch, step int) string {
+	var marks []streamstate.Bookmark
+	passed := s.rank.Passed(epoch, step)
+	read := map[int]bool{}
+	for source, part := range s.streams() {
+		read[part.ID] = true
+		first, end := s.rank.Lanes(len(passed[part.ID]))
+		for lane := first; lane < end; lane++ {
+			if mark, ok := source.Bookmark(lane, passed[part.ID][lane]); ok {
+				marks = append(marks, streamstate.Bookmark{ID: part.ID, Bookmark: mark})
+			}
+		}
+	}
+	for _, mark := range s.loaded {
+		first, end := s.rank.Lanes(s.Sources[mark.ID].Lanes)
+		if !read[mark.ID] && first <= mark.Lane() && mark.Lane() < end && !slices.Contains(marks, mark) {
+			marks = append(marks, mark)
+		}
+	}
+	return streamstate.Text(marks)
+}
+
+// JoinCursors returns a cursor with the bookmarks of several, which all ranks have saved after the
+// same step. From it, each lane of a [Stream] goes on with its current window. From one rank's cursor,
+// the rows are the same, but the lanes of the other ranks transform all their earlier rows again.
+func JoinCursors(cursors ...sampler.Cursor) (sampler.Cursor, error) {
+	if len(cursors) == 0 {
+		return sampler.Cursor{}, errors.New("pipeline: there are no cursors to join: give one of each rank")
+	}
+	var words []string
+	joined := cursors[0]
+	for i, c := range cursors {
+		words = append(words, strings.Fields(c.Bookmarks)...)
+		c.Bookmarks = joined.Bookmarks
+		if c != joined {
+			return sampler.Cursor{}, fmt.Errorf("pipeline: cursor %d (epoch %d, step %d) is from another step or run than cursor 0 (epoch %d, step %d): join those that the ranks have saved together", i, c.Epoch, c.Step, joined.Epoch, joined.Step)
+		}
+	}
+	joined.Bookmarks = strings.Join(words, " ")
+	return joined, nil
+}
+
+// resumeStreams is continuation for data with streams.
+func (p *Pipeline) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) {
+	saved, err := streamstate.Parse(c.Order)
+	if err != nil {
+		return nil, c, err
+	}
+	marks, err := saved.Bookmarks(c.Bookmarks)
+	if err != nil {
+		return nil, c, err
+	}
+	if err := p.checkSettings(c); err != nil {
+		return nil, c, err
+	}
+	data := p.cfg.data(p.set)
+	next, err := saved.Continue(streamstate.Data{Data: data, DropLast: p.cfg.DropLast}, c)
+	if err == nil && len(next.Changes) > 0 && !p.cfg.AllowChanges {
+		err = fault.Optionf("%s: to go on with that, set Config.AllowChanges", strings.Join(next.Changes, "; "))
+	}
+	if err != nil {
+		return nil, c, fmt.Errorf("sampler: the cursor doesn't fit the data: %w", err)
+	}
+	plan, err := streamPlanOf(p.cfg, data, next.Run)
+	if err != nil {
+		return nil, c, fmt.Errorf("sampler: the cursor doesn't fit the data: %w", err)
+	}
+	plan.stream.loaded = marks
+	// The order is settled. What is left to check is that the position is one of the new global batch.
+	c.Order, c.Epoch, c.Step = plan.sampler.Cursor(0, 0).Order, next.At[0], next.At[1]/c.Global
+	if c, err = plan.sampler.Resume(c); err != nil {
+		return nil, c, err
+	}
+	for _, warning := range next.Warnings {
+		p.cfg.Warn(warning)
+	}
+	return plan, c, nil
+}
