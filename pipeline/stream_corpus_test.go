@@ -1,0 +1,205 @@
+package pipeline_test
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// corpus is files of JSON lines. A row has its id, and a text that is the id too.
+type corpus struct {
+	dir   string
+	ids   []int
+	calls atomic.Int64 // rows that its transforms got
+}
+
+// newCorpus writes a file for each count of rows. The ids begin with first.
+func newCorpus(t testing.TB, first int, counts ...int) *corpus {
+	c := &corpus{dir: t.TempDir()}
+	for i, n := range counts {
+		var lines []byte
+		for range n {
+			id := first + len(c.ids)
+			c.ids = append(c.ids, id)
+			lines = fmt.Appendf(lines, "{\"id\": %7d, \"text\": \"%07d\"}\n", id, id)
+		}
+		c.put(t, i, lines)
+	}
+	return c
+}
+
+func (c *corpus) file(i int) string { return filepath.Join(c.dir, fmt.Sprintf("part-%03d.jsonl.gz", i)) }
+
+// put writes a file whose size follows its rows.
+func (c *corpus) put(t testing.TB, i int, lines []byte) {
+	var file bytes.Buffer
+	z, _ := gzip.NewWriterLevel(&file, gzip.NoCompression)
+	z.Write(lines)
+	z.Close()
+	if err := os.WriteFile(c.file(i), file.Bytes(), 0o666); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Document id has the tokens id·100+1, id·100+2, and so on.
+func tokensOf(id int) (tokens []int32) {
+	for i := range 1 + id*id*7%41 {
+		tokens = append(tokens, int32(id*100+1+i))
+	}
+	return tokens
+}
+
+// stream returns the corpus with a transform that gives each id copies(id) times, with its tokens.
+func (c *corpus) stream(s pipeline.Streaming, copies func(id int) int) pipeline.Dataset {
+	s.Name = "tokenize"
+	s.Transform = func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
+		c.calls.Add(int64(rows.Len()))
+		var ids []int64
+		var documents [][]int32
+		for i := range rows.Len() {
+			id, err := strconv.Atoi(rows.Text("text", i))
+			if err != nil {
+				return nil, &batch.SampleError{Sample: rows.Samples[i], Err: err}
+			}
+			for range copies(id) {
+				ids = append(ids, int64(id))
+				documents = append(documents, tokensOf(id))
+			}
+		}
+		return []batch.Column{batch.Values("id", ids), batch.Ragged("input_ids", documents)}, nil
+	}
+	return pipeline.Stream(c.dir, s)
+}
+
+func once(int) int { return 1 }
+
+// world is the ranks of a run.
+type world struct {
+	t     *testing.T
+	ranks []*pipeline.Pipeline
+	epoch int
+	skip  int
+
+	mu       sync.Mutex
+	warnings []string
+}
+
+func newWorld(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, size int) *world {
+	t.Helper()
+	w := &world{t: t}
+	cfg.Warn = func(message string) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.warnings = append(w.warnings, message)
+	}
+	for cfg.Rank, cfg.World = 0, size; cfg.Rank < size; cfg.Rank++ {
+		w.ranks = append(w.ranks, openSet(t, d, cfg))
+	}
+	return w
+}
+
+func (w *world) warned(text string) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.ContainsFunc(w.warnings, func(message string) bool { return strings.Contains(message, text) })
+}
+
+func (w *world) resume(c sampler.Cursor) (err error) {
+	text, _ := json.Marshal(c)
+	var stored sampler.Cursor
+	if err := json.Unmarshal(text, &stored); err != nil {
+		return err
+	}
+	for _, p := range w.ranks {
+		if w.epoch, w.skip, err = p.Resume(stored); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// valuesOf returns the tokens of each packed row, or else its id, without padding.
+func valuesOf(b *batch.Batch) (rows [][]int) {
+	column := "id"
+	if slices.ContainsFunc(b.Layout.Fields(), func(f batch.Field) bool { return f.Name == "position_ids" }) {
+		column = "input_ids"
+	}
+	for k := range b.Rows() {
+		var row []int
+		for _, n := range batch.Append[int64](nil, b.Column(column).Row(k)) {
+			if n != 0 {
+				row = append(row, int(n))
+			}
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+// try returns the rows of the next steps, and the cursor of each rank after them.
+func (w *world) try(n int) (steps [][][]int, cursors []sampler.Cursor, err error) {
+	steps = make([][][]int, n)
+	var last batch.Step
+	for _, p := range w.ranks {
+		i := 0
+		for b, err := range p.Epochs(w.t.Context(), w.epoch, w.skip, 1<<20) {
+			if err != nil {
+				return nil, nil, err
+			}
+			steps[i] = append(steps[i], valuesOf(b)...)
+			if i++; i == n {
+				last = b.Step
+				break
+			}
+		}
+		cursors = append(cursors, p.Cursor(last))
+	}
+	w.epoch, w.skip = last.Epoch, last.Index+1
+	return steps, cursors, nil
+}
+
+// run is try with all cursors joined.
+func (w *world) run(n int) ([][][]int, sampler.Cursor) {
+	w.t.Helper()
+	steps, cursors, err := w.try(n)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	joined, err := pipeline.JoinCursors(cursors...)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return steps, joined
+}
+
+func (w *world) close() {
+	for _, p := range w.ranks {
+		p.Close()
+	}
+}
+
+// flat returns the values of some steps in one list.
+func flat(steps [][][]int) []int { return slices.Concat(slices.Concat(steps...)...) }
+
+func wantText(t *testing.T, err error, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if err == nil || !strings.Contains(err.Error(), part) {
+			t.Errorf("the error is %v, want one with %q", err, part)
+		}
+	}
+}

@@ -1,0 +1,395 @@
+package pipeline_test
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/stagetest"
+	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// streamCases returns the number of random cases, which SHARDFEED_CASES may raise.
+func streamCases(usual int) uint64 {
+	n, _ := strconv.Atoi(os.Getenv("SHARDFEED_CASES"))
+	if testing.Short() {
+		usual /= 4
+	}
+	return uint64(max(n, usual))
+}
+
+func anyOf[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
+
+var filters = []func(id int) int{
+	once,
+	func(id int) int { return min(1, id%3) },
+	func(id int) int { return id % 4 },
+	func(id int) int { return id / 40 % 2 }, // drops whole files
+}
+
+// randomStream returns one to three sources with uneven and empty files.
+func randomStream(t *testing.T, random *rand.Rand) pipeline.Dataset {
+	packing := pipeline.Packing{Length: anyOf(random, 0, 16, 64), Strategy: anyOf(random, "best_fit", "concat")}
+	length := anyOf(random, 0, 0, 60, 77)
+	var sets []pipeline.Dataset
+	var weights []float64
+	for i := range 1 + random.IntN(3) {
+		counts := []int{anyOf(random, 0, 90), 90}
+		for range random.IntN(9) {
+			counts = append(counts, anyOf(random, 0, 1, 20+random.IntN(60), 50, 50))
+		}
+		s := pipeline.Streaming{Length: length, Lanes: anyOf(random, 0, 0, 1, 2, 3, 5, 9), Window: anyOf(random, 0, 7, 40)}
+		d := newCorpus(t, 1+10_000*i, counts...).stream(s, anyOf(random, filters...))
+		if i == 2 {
+			d = countedDocuments(t, 50_000, 30)
+		}
+		if packing.Length > 0 {
+			d = d.Pack(packing)
+		}
+		sets = append(sets, d)
+		weights = append(weights, 1+random.Float64())
+	}
+	if len(sets) == 1 {
+		return sets[0]
+	}
+	return pipeline.Mix(sets, weights, length)
+}
+
+func countedDocuments(t *testing.T, first, n int) pipeline.Dataset {
+	var ids []int64
+	var documents [][]int32
+	for id := first; id < first+n; id++ {
+		ids = append(ids, int64(id))
+		documents = append(documents, tokensOf(id))
+	}
+	return pipeline.Files(write(t, batch.Values("id", ids), batch.Ragged("input_ids", documents)), shards.Options{})
+}
+
+// A run that is resumed again and again, on other ranks and workers, has the rows of an unbroken one.
+func TestStreamResumesOnAnyRanks(t *testing.T) {
+	for seed := range streamCases(24) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			random := rand.New(rand.NewPCG(seed, 1))
+			d := randomStream(t, random)
+			cfg := pipeline.Config{Seed: seed, GlobalBatch: anyOf(random, 4, 6, 7, 12, 70), DropLast: random.IntN(4) == 0}
+			cfg.DropLast = cfg.DropLast && cfg.GlobalBatch < 60
+			cfg.Order = anyOf(random, "", "", "sequential", "streaming:auto")
+			want, _ := newWorld(t, d, cfg, 1).run(40)
+			var got [][][]int
+			var at sampler.Cursor
+			for len(got) < len(want) {
+				cfg.Workers, cfg.Prefetch = 1+random.IntN(3), 1+random.IntN(3)
+				w := newWorld(t, d, cfg, 1+random.IntN(4))
+				if len(got) == 0 && cfg.Order == "streaming:auto" { // its data sets choose their lanes by the ranks
+					at = newWorld(t, d, cfg, 1).ranks[0].Cursor(batch.Step{Index: -1})
+				}
+				if err := w.resume(at); err != nil {
+					t.Fatal(err)
+				}
+				steps, cursors, err := w.try(min(len(want)-len(got), 1+random.IntN(16)))
+				if err != nil {
+					t.Fatal(err)
+				}
+				got = append(got, steps...)
+				if at, err = pipeline.JoinCursors(cursors[:anyOf(random, 1, len(cursors))]...); err != nil {
+					t.Fatal(err)
+				}
+				w.close()
+			}
+			for i := range want {
+				if !reflect.DeepEqual(got[i], want[i]) {
+					t.Fatalf("step %d has %v, want %v", i, got[i], want[i])
+				}
+			}
+		})
+	}
+}
+
+func TestStreamRepeatsNoRowEarly(t *testing.T) {
+	for seed := range streamCases(16) {
+		random := rand.New(rand.NewPCG(seed, 2))
+		lanes := 1 + random.IntN(6)
+		counts := make([]int, 4*lanes+random.IntN(lanes+1))
+		for i := range counts {
+			counts[i] = 30 + random.IntN(61)
+		}
+		c, keep := newCorpus(t, 1, counts...), anyOf(random, filters[:2]...)
+		kept := slices.DeleteFunc(slices.Clone(c.ids), func(id int) bool { return keep(id) == 0 })
+		cfg := pipeline.Config{Seed: seed, GlobalBatch: anyOf(random, 6, 8, 9)}
+		s := pipeline.Streaming{Lanes: anyOf(random, 0, lanes), Window: anyOf(random, 0, 25)}
+		steps, _ := newWorld(t, c.stream(s, keep), cfg, 2).run(len(kept)/cfg.GlobalBatch + 1)
+		seen := map[int]bool{}
+		for _, id := range flat(steps) {
+			if seen[id] {
+				break
+			}
+			seen[id] = keep(id) > 0
+		}
+		if 100*len(seen) < 80*len(kept) {
+			t.Errorf("seed %d: a row came again after %d of %d", seed, len(seen), len(kept))
+		}
+	}
+}
+
+// With equal files, each pass has each token once, in another order. Pieces count their positions.
+func TestStreamPacksEachTokenOnceInAPass(t *testing.T) {
+	for _, strategy := range []string{"best_fit", "concat"} {
+		c := newCorpus(t, 1, 50, 0, 70, 30)
+		var want []int
+		for _, id := range c.ids {
+			for range filters[2](id) {
+				for _, token := range tokensOf(id) {
+					want = append(want, int(token))
+				}
+			}
+		}
+		slices.Sort(want)
+		d := c.stream(pipeline.Streaming{Lanes: 1, Window: 40}, filters[2]).Pack(pipeline.Packing{Length: 32, Strategy: strategy})
+		var got []int
+		for b, err := range openSet(t, d, pipeline.Config{BatchSize: 3}).Epoch(t.Context(), 0, 0) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			ids, labels := batch.View[int64](b.Column("input_ids")), batch.View[int64](b.Column("labels"))
+			for i, position := range batch.View[int64](b.Column("position_ids")) {
+				label := ids[i]
+				if position == 0 || ids[i] == 0 {
+					label = -100
+				}
+				if labels[i] != label || position > 0 && ids[i] != 0 && ids[i] != ids[i-1]+1 {
+					t.Fatalf("token %d of %v has the position %d and the label %d", i, ids, position, labels[i])
+				}
+			}
+			if got = append(got, slices.Concat(valuesOf(b)...)...); len(got) >= 2*len(want) {
+				break
+			}
+		}
+		first, second := got[:len(want)], got[len(want):2*len(want)]
+		if slices.Equal(first, second) || !slices.Equal(slices.Sorted(slices.Values(first)), want) || !slices.Equal(slices.Sorted(slices.Values(second)), want) {
+			t.Errorf("%s: the first two passes don't have each token once, in different orders", strategy)
+		}
+	}
+}
+
+// Lanes take the files in turn, so rows come equally often however unevenly a filter treats the files.
+func TestStreamIsFairInTheLongRun(t *testing.T) {
+	c := newCorpus(t, 1, 40, 40, 40)
+	keep := func(id int) int {
+		if id <= 4 || id > 80 {
+			return 1
+		}
+		return 0
+	}
+	steps, _ := newWorld(t, c.stream(pipeline.Streaming{}, keep), pipeline.Config{GlobalBatch: 3}, 1).run(44 * 5)
+	counts := map[int]int{}
+	for _, id := range flat(steps) {
+		counts[id]++
+	}
+	for id, n := range counts {
+		if n != 15 || len(counts) != 44 {
+			t.Fatalf("row %d of %d came %d times, want 15", id, len(counts), n)
+		}
+	}
+}
+
+func TestStreamEpochsGoOn(t *testing.T) {
+	c := newCorpus(t, 1, 60, 60, 60, 60, 60, 60)
+	for _, tail := range []sampler.Tail{sampler.Pad, sampler.Uneven} {
+		for _, length := range []int{24, 25, 28, 2} {
+			d := c.stream(pipeline.Streaming{Length: length}, once)
+			w := newWorld(t, d, pipeline.Config{BatchSize: 4, Tail: tail}, 3)
+			var all []int
+			for range 360 / length {
+				steps, _ := w.run((length + 11) / 12)
+				if len(flat(steps)) != length {
+					t.Fatalf("an epoch has %d rows, want %d", len(flat(steps)), length)
+				}
+				all = append(all, flat(steps)...)
+			}
+			all = all[:300]
+			if len(slices.Compact(slices.Sorted(slices.Values(all)))) != len(all) {
+				t.Errorf("with a length of %d, rows came twice: %v", length, all)
+			}
+		}
+	}
+	p := openSet(t, c.stream(pipeline.Streaming{Length: 10}, once), pipeline.Config{BatchSize: 4})
+	stagetest.Seek(t, func(epoch, skip int) iter.Seq[[][]int] {
+		return func(yield func([][]int) bool) {
+			for b, err := range p.Epoch(t.Context(), epoch, skip) {
+				if err != nil {
+					t.Fatal(err)
+				}
+				if !yield(valuesOf(b)) {
+					return
+				}
+			}
+		}
+	}, 90, 0, 3)
+}
+
+func TestStreamDropLastLosesNoRow(t *testing.T) {
+	c := newCorpus(t, 1, 50, 50)
+	cfg := pipeline.Config{GlobalBatch: 4, DropLast: true}
+	want, _ := newWorld(t, c.stream(pipeline.Streaming{}, once), cfg, 2).run(20)
+	w := newWorld(t, c.stream(pipeline.Streaming{Length: 11}, once), cfg, 2)
+	if got, _ := w.run(20); !reflect.DeepEqual(got, want) || w.ranks[0].Steps() != 2 {
+		t.Errorf("epochs of %d steps have %v, want %v", w.ranks[0].Steps(), got, want)
+	}
+}
+
+func TestStreamWithoutTransform(t *testing.T) {
+	c := newCorpus(t, 1, 5, 0, 300, 2)
+	d := pipeline.Stream(c.dir, pipeline.Streaming{Window: 64})
+	steps, _ := newWorld(t, d, pipeline.Config{Order: "sequential", BatchSize: 2}, 1).run(307)
+	if got := flat(steps); !slices.Equal(got, slices.Concat(c.ids, c.ids)) {
+		t.Errorf("the rows in their stored order are %v", got)
+	}
+	path := openSet(t, countedDocuments(t, 1, 9), pipeline.Config{}).File(0)
+	cfg := pipeline.Config{Order: "sequential", BatchSize: 3}
+	cfg.Pad = map[string]float64{"input_ids": -1}
+	for _, operation := range []func(pipeline.Dataset) pipeline.Dataset{
+		func(d pipeline.Dataset) pipeline.Dataset { return d },
+		func(d pipeline.Dataset) pipeline.Dataset { return d.Pack(pipeline.Packing{Length: 30, Flatten: true}) },
+	} {
+		counted := openSet(t, operation(pipeline.Files(path, shards.Options{})), cfg)
+		streamed := openSet(t, operation(pipeline.Stream(path, pipeline.Streaming{Length: counted.Len()})), cfg)
+		if got, want := columnsRead(t, streamed), columnsRead(t, counted); !reflect.DeepEqual(got, want) {
+			t.Errorf("a stream has the batches %v, and its files %v", got, want)
+		}
+	}
+}
+
+// columnsRead returns the columns of the batches of epoch 0 as text.
+func columnsRead(t *testing.T, p *pipeline.Pipeline) (all []string) {
+	for b, err := range p.Epoch(t.Context(), 0, 0) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, f := range b.Layout.Fields() {
+			all = append(all, fmt.Sprint(f, b.Column(f.Name).Data, b.Column(f.Name).Offsets))
+		}
+	}
+	return all
+}
+
+func TestStreamSeeds(t *testing.T) {
+	c := newCorpus(t, 1, 20, 20, 20, 20)
+	type key struct{ pass, id int }
+	seeds := func(seed uint64, s pipeline.Streaming, global int) map[key]uint64 {
+		var mu sync.Mutex
+		found, opened := map[key]uint64{}, false
+		s.Transform = func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
+			mu.Lock()
+			defer mu.Unlock()
+			for i, id := range batch.View[int64](rows.Column("id")) {
+				if file, row := rows.Origin(i); file != c.file(int(id-1)/20) || row != int(id-1)%20 {
+					t.Errorf("id %d is said to be row %d of %s", id, row, file)
+				}
+				if opened && rows.Epoch < 2 {
+					found[key{rows.Epoch, int(id)}] = rows.Rand(i).Uint64()
+				}
+			}
+			return []batch.Column{rows.Column("id")}, nil
+		}
+		w := newWorld(t, pipeline.Stream(c.dir, s), pipeline.Config{Seed: seed, GlobalBatch: global}, 1)
+		opened = true
+		w.run(160 / global)
+		w.close()
+		return found
+	}
+	want := seeds(1, pipeline.Streaming{}, 4)
+	if got := seeds(1, pipeline.Streaming{Lanes: 1, Window: 9}, 2); !reflect.DeepEqual(got, want) {
+		t.Error("the seeds depend on the lanes or the windows")
+	}
+	all := slices.Concat(slices.Collect(maps.Values(want)), slices.Collect(maps.Values(seeds(2, pipeline.Streaming{}, 4))))
+	if n := len(slices.Compact(slices.Sorted(slices.Values(all)))); n != 2*160 {
+		t.Errorf("two seeds and two passes give %d different numbers to 80 rows", n)
+	}
+}
+
+func TestStreamBookmarksSaveWork(t *testing.T) {
+	c := newCorpus(t, 1, slices.Repeat([]int{500}, 12)...)
+	d := c.stream(pipeline.Streaming{Window: 100}, once).Pack(pipeline.Packing{Length: 64})
+	cfg := pipeline.Config{GlobalBatch: 6, Workers: 1, Prefetch: 1}
+	before := newWorld(t, d, cfg, 2)
+	_, cursors, err := before.try(250)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want, _ := before.run(1)
+	before.close()
+	for _, n := range []int{2, 1} {
+		at, _ := pipeline.JoinCursors(cursors[:n]...)
+		w := newWorld(t, d, cfg, 3)
+		if err := w.resume(at); err != nil {
+			t.Fatal(err)
+		}
+		if kept := w.ranks[0].Cursor(batch.Step{Index: 249}).Bookmarks; len(strings.Fields(kept)) != 2 {
+			t.Errorf("before it has read, a rank with two lanes has the bookmarks %q", kept)
+		}
+		c.calls.Store(0)
+		got, _ := w.run(1)
+		w.close()
+		slow := c.calls.Load() > 8*100
+		if !reflect.DeepEqual(got, want) || slow != (n == 1) || w.warned("replay") != slow {
+			t.Errorf("from %d cursors, %d rows were transformed for %v, want %v; warnings: %q", n, c.calls.Load(), got, want, w.warnings)
+		}
+	}
+	cursors[1].Step++
+	_, err = pipeline.JoinCursors(cursors...)
+	wantText(t, err, "cursor 1", "step 251")
+}
+
+func TestStreamRankFetchesItsShare(t *testing.T) {
+	t.Setenv("SHARDFEED_CACHE", t.TempDir())
+	c := newCorpus(t, 1, slices.Repeat([]int{100}, 16)...)
+	server := testserver.Dir(t, c.dir)
+	d := pipeline.Stream(server.URL+"/part-{000..015}.jsonl.gz", pipeline.Streaming{Window: 10})
+	p := openSet(t, pipeline.Mix([]pipeline.Dataset{d, countedIDs(t)}, []float64{3, 1}, 1400), pipeline.Config{BatchSize: 2, Rank: 2, World: 4, Prefetch: 1})
+	server.Reset()
+	read(t, p, 0, 0)
+	p.Close()
+	files := 0
+	for i := range 16 {
+		if server.Bytes(filepath.Base(c.file(i))) > 0 {
+			files++
+		}
+	}
+	if files < 3 || files > 4 { // Open may have kept the first file
+		t.Errorf("one of 4 ranks has fetched %d of 16 files", files)
+	}
+}
+
+func countedIDs(t *testing.T) pipeline.Dataset { return filesAt(newCorpus(t, 90_000, 10).dir) }
+
+// Two loops at different places, and one that goes back, get the rows of a single loop.
+func TestStreamServesSeveralLoops(t *testing.T) {
+	c := newCorpus(t, 1, 200, 200)
+	d := c.stream(pipeline.Streaming{Window: 10}, filters[2])
+	want, _ := newWorld(t, d, pipeline.Config{BatchSize: 2}, 1).run(400)
+	p := openSet(t, d, pipeline.Config{BatchSize: 2, Prefetch: 2})
+	var loops sync.WaitGroup
+	for _, skip := range []int{370, 0, 150, 10} {
+		loops.Go(func() {
+			got, _, err := (&world{t: t, ranks: []*pipeline.Pipeline{p}, skip: skip}).try(30)
+			if err != nil || !reflect.DeepEqual(got, want[skip:skip+30]) {
+				t.Errorf("the loop from step %d got other rows: %v", skip, err)
+			}
+		})
+	}
+	loops.Wait()
+}
