@@ -1,12 +1,14 @@
 package feed
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"net"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/jobs"
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
@@ -76,6 +78,13 @@ func answerCalls[C any](ctx context.Context, c caller, answer func(C)) {
 
 // answerCall sends the warnings that wait, and the result of a call.
 func (s *server) answerCall(ctx context.Context, c caller, call Call) {
+	if call.Enlist != nil {
+		s.serveJobs(ctx, c, *call.Enlist)
+		return
+	}
+	if call.Seek != nil || call.Describe { // the loop isn't reading batches
+		defer s.warnings.redirect(c.warn)()
+	}
 	result, err := s.call(ctx, call)
 	s.warnings.flush(c.warn)
 	s.answer(c, result, err)
@@ -84,7 +93,14 @@ func (s *server) answerCall(ctx context.Context, c caller, call Call) {
 func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	switch {
 	case c.Waiting:
-		return json.Marshal(s.waits.cause())
+		return json.Marshal(cmp.Or(s.waits.cause(), short(s.jobs.Waiting())))
+	case c.Seek != nil:
+		s.pipeline.Seek(c.Seek.Epoch, c.Seek.Index)
+		return json.Marshal(nil)
+	case c.Describe:
+		return s.describe(ctx)
+	case c.Bookmarks != nil:
+		return json.Marshal(s.pipeline.Cursor(batch.Step{Epoch: c.Bookmarks.Epoch, Index: c.Bookmarks.Index - 1}).Bookmarks)
 	case c.Resume != nil:
 		epoch, skip, err := s.pipeline.Resume(*c.Resume)
 		if err != nil {
@@ -114,6 +130,11 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 		return json.Marshal(units)
 	case c.Stats != nil:
 		return s.stats(*c.Stats)
+	case c.Rows != nil && s.rows != nil && s.table.Streams:
+		ctx, stop := s.jobs.Watch(ctx)
+		defer stop()
+		payload, err := s.rows.Rows(ctx, *c.Rows, c.Files...)
+		return payload, jobs.Cause(ctx, err)
 	case c.Rows != nil && s.rows != nil:
 		return s.rows.Rows(ctx, *c.Rows, c.Files...)
 	}
@@ -128,7 +149,7 @@ func (s *server) stats(python pipeline.Stats) ([]byte, error) {
 	}
 	all.Steps = python.Steps
 	all.Work = python.Work
-	all.Transform = python.Transform
+	all.Transform = python.Transform + s.jobs.Time()
 	all.Wait += python.Wait
 	all.Decode += python.Decode
 	stage, advice := all.Bottleneck()

@@ -28,16 +28,22 @@ func (r Request) hasSources() bool {
 	return op != nil && (op.Name == "concat" || op.Name == "mix" || slices.ContainsFunc(op.Of, Request.hasSources))
 }
 
-// dataset returns the data that a request describes.
-func (r Request) dataset() (d pipeline.Dataset, err error) {
+// dataset returns the data that a request describes. tokens is the column that a later Pack names.
+func (s *server) dataset(r Request, tokens string) (d pipeline.Dataset, err error) {
 	op := r.Operation
 	if op == nil {
 		cfg, err := r.config()
+		if r.Stream != nil {
+			return s.stream(r, cfg, tokens), err
+		}
 		return pipeline.Files(r.Path, cfg.Options), err
+	}
+	if op.Name == "pack" {
+		tokens = op.Column
 	}
 	sets := make([]pipeline.Dataset, len(op.Of))
 	for i, part := range op.Of {
-		if d, err = part.dataset(); err != nil {
+		if d, err = s.dataset(part, tokens); err != nil {
 			return d, err
 		}
 		sets[i] = d

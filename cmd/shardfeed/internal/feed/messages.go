@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/jobs"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/pipeline"
@@ -23,6 +24,12 @@ func openingError(err error) error {
 }
 
 func (r *Request) failure(err error) Failure {
+	if raised, ok := errors.AsType[*jobs.Exception](err); ok {
+		return Failure{Error: short(r.inPython(raised.Where)), Kind: "transform", Exception: raised.Pickle}
+	}
+	if ended, ok := errors.AsType[*jobs.EndedError](err); ok {
+		return Failure{Error: short(ended.Doing), Kind: "worker"}
+	}
 	f := Failure{Error: short(r.inPython(redact.Text(err.Error()))), Kind: "data"}
 	if _, ok := errors.AsType[refusal](err); ok {
 		f.Kind = "value"
@@ -52,10 +59,11 @@ func (r *Request) paths() []string {
 
 // owners are the types whose fields Python sets. Config embeds Options.
 var owners = map[string]reflect.Type{
-	"Options": reflect.TypeFor[pipeline.Config](),
-	"Config":  reflect.TypeFor[pipeline.Config](),
-	"Images":  reflect.TypeFor[pipeline.Images](),
-	"Packing": reflect.TypeFor[pipeline.Packing](),
+	"Options":   reflect.TypeFor[pipeline.Config](),
+	"Config":    reflect.TypeFor[pipeline.Config](),
+	"Images":    reflect.TypeFor[pipeline.Images](),
+	"Streaming": reflect.TypeFor[pipeline.Streaming](),
+	"Packing":   reflect.TypeFor[pipeline.Packing](),
 }
 
 // otherNames has the options whose names in Python aren't their names in Go, in snake case.

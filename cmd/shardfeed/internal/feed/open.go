@@ -34,6 +34,7 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 		go exitWith(r.Parent)
 	}
 	shown := show(&r.Options)
+	s.warnOfExceptions(&r.Options)
 	if r.Timeout != 0 {
 		s.waits.follow(&r.Options)
 	}
@@ -41,8 +42,8 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 	r.Warn = func(message string) { s.warnings.add(r.inPython(message)) }
 	err := s.openWatched(ctx, c)
 	s.warnings.sendTo(nil)
-	if s.table.Columns != nil { // Python reads them with the batches
-		s.warnings.sendTo(func(text string) { _ = s.write(append(encode(nil, warningMessage, 0), short(text)...)) })
+	if err == nil {
+		s.warnWithBatches()
 	}
 	shown()
 	if err != nil {
@@ -53,6 +54,16 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 	s.answer(c, table, err)
 	return err == nil
 }
+
+// warnWithBatches sends later warnings between the batches, if Python reads the data from those.
+func (s *server) warnWithBatches() {
+	if s.request.hasColumns() {
+		s.warnings.sendTo(func(text string) { _ = s.write(append(encode(nil, warningMessage, 0), short(text)...)) })
+	}
+}
+
+// hasColumns reports whether the batches have more than the numbers of their samples.
+func (r *Request) hasColumns() bool { return r.Length == nil && !r.AsRows }
 
 // exitWith ends this process when another has ended. Its forks may hold the socket open.
 func exitWith(parent int) {
@@ -79,8 +90,8 @@ func (s *server) open(ctx context.Context) error {
 	}
 	data := pipeline.Files(r.Path, shards.Options{})
 	s.arena = &arena{Share: s.share, Extra: 8*r.BatchSize + batch.Align}
-	if r.Operation != nil {
-		if data, err = r.dataset(); err != nil {
+	if r.Operation != nil || r.Stream != nil {
+		if data, err = s.dataset(r, ""); err != nil {
 			return err
 		}
 		s.arena.Extra += 8 * r.BatchSize // for the sources
@@ -91,13 +102,11 @@ func (s *server) open(ctx context.Context) error {
 	case r.AsRows:
 		if s.rows, err = rows.Open(ctx, data, cfg); err == nil {
 			s.rows.Transformed = r.Transformed
-			s.pipeline, t.Names = s.rows.Pipeline, s.rows.Names()
+			s.pipeline = s.rows.Pipeline
 		}
 	default:
 		cfg.Alloc = s.arena
-		if s.pipeline, err = data.Open(ctx, cfg); err == nil {
-			t.Columns, err = r.describe(s.pipeline)
-		}
+		s.pipeline, err = data.Open(ctx, cfg)
 	}
 	if err != nil {
 		return err
@@ -111,15 +120,32 @@ func (s *server) open(ctx context.Context) error {
 	t.Slots = p.Sampler().Contiguous()
 	t.Buckets = p.Buckets()
 	t.Snapshots = p.Snapshots()
-	if r.AsRows {
+	t.Streams = p.HasStreams()
+	t.Endless = p.Endless()
+	if r.AsRows && !t.Streams {
 		t.Version = p.Version()
 	}
 	t.Workers, t.Prefetch = p.Prefetch().Workers, p.Prefetch().Prefetch
 	t.Window = max(2, t.Prefetch/2)
-	if t.Columns == nil {
+	if !r.hasColumns() {
 		t.Window = 64 // steps take hardly any memory
 	}
 	s.arena.Spare = 2*max(t.Prefetch, t.Window) + 8
+	return s.setColumns()
+}
+
+// setColumns sets the fields of s.table that depend on the pipeline's columns.
+func (s *server) setColumns() (err error) {
+	p, t := s.pipeline, &s.table
+	if s.rows != nil {
+		t.Names = s.rows.Names()
+	}
+	if s.request.hasColumns() && p.Columns() != nil {
+		if t.Columns, err = s.request.describe(p); err != nil {
+			return err
+		}
+	}
+	t.Stored = nil
 	t.Classes = map[string][]string{}
 	if p.Table() != nil {
 		maps.Copy(t.Classes, p.Table().Categories())

@@ -16,6 +16,7 @@
 //	-1, size, count                                      memory for count slots follows, as a descriptor
 //	-2, stream, JSON                                     a stream has failed: a Failure
 //	-3, 0, text                                          a warning
+//	-4, stream, text                                     a piece of a long Failure, which message -2 ends
 //
 // Positions count bytes from the start of the slot. The numbers of the samples are int64. If the
 // data is a mixture or concatenation, as many follow with the source of each. After
@@ -26,6 +27,8 @@
 // length, and then that many bytes. The first call on the first socket is a [Request], and its
 // result a [Table]. Before that result, the process may ask for the values of each [Array]. Each
 // later call is a [Call]. Python's workers have a socket each.
+//
+// After [Call.Enlist], a socket carries the jobs of a Stream's transform: see package jobs.
 //
 // The Datasets of a program share a process that has many tables and no streams. It takes message 3 and:
 //
@@ -46,7 +49,7 @@ import (
 const (
 	startMessage, endMessage, takenMessage, socketMessage, stepMessage = 0, 1, 2, 3, 4
 	openMessage, closeMessage                                          = 5, 6
-	memoryMessage, failureMessage, warningMessage                      = -1, -2, -3
+	memoryMessage, failureMessage, warningMessage, pieceMessage        = -1, -2, -3, -4
 
 	resultAnswer, failureAnswer, warningAnswer = 0, 1, 2 // another answer follows a warning
 	stuckAnswer                                = 4       // and what the opening has waited for during Request.OpenTimeout
@@ -60,6 +63,8 @@ type Request struct {
 	Fill, Pad map[string]*string
 
 	Path string
+	// Stream is set beside Path to read the files as a pipeline.Stream.
+	Stream *Streaming
 	// Operation is set instead of Path for data that is made of other data.
 	Operation *Operation
 	// Length is set instead of Path if Python has the data. Batches then have no columns.
@@ -81,6 +86,13 @@ type Request struct {
 
 	PrefetchFactor int // is Prefetch for each worker
 	Parent         int // is the process that Serve ends with
+}
+
+// Streaming has the fields of pipeline.Streaming that aren't options for reading.
+type Streaming struct {
+	Transform             int // the index among the Loader's transforms, or -1 for none
+	Name                  string
+	Length, Lanes, Window int
 }
 
 // Table describes the data and the batches of an epoch.
@@ -139,14 +151,27 @@ type Call struct {
 	Lost bool
 	// Waiting asks what reads wait for, if Request.Timeout is set. The result is a text.
 	Waiting bool
+
+	// Seek says where a pass over streams begins. It is answered with warnings.
+	Seek *batch.Step
+	// Describe asks for the Table with the columns of packed streams. It needs a worker.
+	Describe bool
+	// Bookmarks asks for those of the cursor whose next step is this one.
+	Bookmarks *batch.Step
+	// Enlist gives the socket to the worker with this number, or with jobs.Loop to the loop.
+	Enlist *int
 }
 
 // Failure is an error for the other process.
 type Failure struct {
 	Error string `json:"error"`
 	// Kind is "missing" if there is no such file, "value" if an option is wrong,
-	// "data" if the data can't be read, and "closed" if Call.Table isn't open.
+	// "data" if the data can't be read, and "closed" if Call.Table isn't open. It is "transform" if a
+	// Stream's transform has raised an exception, and "worker" if a worker that runs it has ended.
+	// Error then says where that happened.
 	Kind string `json:"kind"`
+	// Exception is the pickle of the transform's exception.
+	Exception []byte `json:"exception,omitempty"`
 }
 
 func encode(to []byte, values ...int64) []byte {

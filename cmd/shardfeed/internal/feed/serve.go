@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/jobs"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
@@ -33,8 +34,12 @@ type server struct {
 	rows     *rows.Reader // nil without Request.AsRows
 	warnings warnings
 	waits    waits
+	jobs     jobs.Queue
 	arena    *arena
 	streams  map[int64]*stream // used by handle only
+
+	describing sync.Mutex // is held while the columns of streams are set
+	described  bool
 
 	mu    sync.Mutex
 	given map[int64]*batch.Batch // that Python has, by slot

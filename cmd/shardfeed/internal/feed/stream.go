@@ -8,6 +8,7 @@ import (
 	"iter"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/jobs"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/loader"
 )
@@ -103,10 +104,12 @@ func (s *server) run(st *stream, epoch, skip, end int) {
 		plan = st
 	}
 	cfg.Prefetch = max(1, cfg.Prefetch-s.table.Window) // the others are on their way to Python
+	ctx, stop := s.jobs.Watch(st.ctx)
+	defer stop()
 	var message []byte
-	for b, err := range loader.New(plan, s.read, cfg).Epochs(st.ctx, epoch, skip, end) {
+	for b, err := range loader.New(plan, s.read, cfg).Epochs(ctx, epoch, skip, end) {
 		if err != nil {
-			s.fail(st, err)
+			s.fail(st, jobs.Cause(ctx, err))
 			return
 		}
 		select {
@@ -130,12 +133,16 @@ func (s *server) fail(st *stream, err error) {
 		err = fault.Optionf("%w (Options.SkipBad allows some bad rows)", err)
 	}
 	text, _ := json.Marshal(s.request.failure(err))
+	const piece = 8 << 10 // a message has a limit
+	for ; len(text) > piece; text = text[piece:] {
+		_ = s.write(append(encode(nil, pieceMessage, st.id), text[:piece]...))
+	}
 	_ = s.write(append(encode(nil, failureMessage, st.id), text...)) // Python has gone if it fails
 }
 
 // read reads a batch and puts the numbers of its samples behind the columns.
 func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
-	if s.table.Columns != nil {
+	if s.request.hasColumns() {
 		b, err = s.pipeline.Read(ctx, step)
 	} else {
 		b, err = s.resolve(ctx, step, s.arena)

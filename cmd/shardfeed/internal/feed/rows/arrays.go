@@ -44,7 +44,7 @@ func (e *encoder) array(c batch.Column) error {
 		_, file, _, _ := value.Next(e.batch.Column(d.Photo).Row(e.k).Data)
 		columns = append(columns, batch.Ragged(d.Photo, [][]byte{file}))
 	}
-	in, err := batch.From(batch.Step{Epoch: e.ImageEpoch(e.step), Samples: []int{e.sample()}}, columns...)
+	in, err := batch.From(batch.Step{Epoch: e.epoch, Samples: []int{e.sample()}}, columns...)
 	if err != nil {
 		return err
 	}

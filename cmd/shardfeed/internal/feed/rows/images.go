@@ -96,7 +96,7 @@ func (e *encoder) image(file []byte, column string, rgb bool) error {
 	e.text(mode)
 	e.ints(d.Width, d.Height)
 	e.endObject()
-	return d.Decode(pixels, file, e.ImageEpoch(e.step), e.sample())
+	return d.Decode(pixels, file, e.epoch, e.sample())
 }
 
 func (e *encoder) addDecoding(began time.Time) { e.decoding.Add(int64(time.Since(began))) }
@@ -118,7 +118,7 @@ func (e *encoder) file(file []byte, column string, rgb bool) (err error) {
 			return err
 		}
 	}
-	part, flip, err := d.Part(frame, e.ImageEpoch(e.step), e.sample())
+	part, flip, err := d.Part(frame, e.epoch, e.sample())
 	if err != nil {
 		return err
 	}

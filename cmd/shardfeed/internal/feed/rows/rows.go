@@ -4,6 +4,9 @@
 // The payload of n rows has their images, a pickle for each row, the n samples that were read, the
 // n+1 offsets of the pickles, and n. These numbers are int64 in the byte order of the machine. The
 // samples are those of the step, except for the replacements of lost ones.
+//
+// If the data has streams, the payload of a step begins with a byte for each row. It is 1 if the
+// pickle comes from a stream's transform, and not from this package.
 package rows
 
 import (
@@ -47,11 +50,24 @@ func Open(ctx context.Context, data pipeline.Dataset, cfg pipeline.Config) (*Rea
 		return nil, err
 	}
 	r := &Reader{Pipeline: p, cfg: cfg}
-	if err := cmp.Or(r.setDecoders(), r.check()); err != nil {
+	if err := r.Prepare(); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
-	r.keys = keysOf(r.Columns(), r.Table().Paths())
 	return r, nil
+}
+
+// Prepare takes note of the pipeline's columns. If Describe finds them, call Prepare again before
+// the first call of Rows.
+func (r *Reader) Prepare() error {
+	if r.Columns() == nil {
+		return nil
+	}
+	var paths map[string][]string
+	if table := r.Table(); table != nil {
+		paths = table.Paths()
+	}
+	r.keys = keysOf(r.Columns(), paths)
+	return cmp.Or(r.setDecoders(), r.check())
 }
 
 // check refuses options that can't have an effect.
@@ -87,16 +103,34 @@ func (r *Reader) Rows(ctx context.Context, step batch.Step, files ...string) ([]
 	if r.Buckets() != "" {
 		step.Groups = []int{0, len(step.Samples)} // it has rows already
 	}
-	b, step, err := r.ReadReplaced(ctx, step)
+	if r.HasStreams() {
+		return r.withStreams(ctx, step, files)
+	}
+	e := encoder{Reader: r, files: files}
+	offsets, err := e.read(ctx, step)
 	if err != nil {
 		return nil, err
 	}
-	defer b.Release()
-	e := encoder{Reader: r, step: step, files: files, batch: b}
-	for i := range r.Columns() {
-		e.columns = append(e.columns, b.Layout.At(b.Slab, i))
+	return e.finish(e.step.Samples, offsets), nil
+}
+
+// read adds the rows of a step, and returns the offsets of their pickles.
+func (e *encoder) read(ctx context.Context, step batch.Step) (offsets []int, err error) {
+	if e.batch, e.step, err = e.ReadReplaced(ctx, step); err != nil {
+		return nil, err
 	}
-	n := len(step.Samples)
+	defer e.batch.Release()
+	e.epoch = e.ImageEpoch(e.step)
+	e.place = func(column string) string { return e.FileOf(e.sample(), column) }
+	return e.rows(ctx)
+}
+
+// rows adds the rows of e.batch, and returns the offsets of their pickles.
+func (e *encoder) rows(ctx context.Context) ([]int, error) {
+	for i := range e.Columns() {
+		e.columns = append(e.columns, e.batch.Layout.At(e.batch.Slab, i))
+	}
+	n := len(e.step.Samples)
 	offsets := make([]int, 1, n+1)
 	for e.k = range n {
 		if ctx.Err() != nil {
@@ -105,18 +139,38 @@ func (r *Reader) Rows(ctx context.Context, step batch.Step, files ...string) ([]
 		e.row()
 		offsets = append(offsets, len(e.pickle))
 		if e.k == 0 { // the others are probably like it
-			e.payload = slices.Grow(e.payload, min(64<<20, n*(len(e.payload)+len(e.pickle)+16)))
-			e.pickle = slices.Grow(e.pickle, min(64<<20, n*len(e.pickle)))
+			e.reserve(n)
 		}
 	}
-	payload := append(e.payload, e.pickle...)
-	for _, sample := range step.Samples {
+	return offsets, nil
+}
+
+// reserve makes room for n rows, after the first has been added.
+func (e *encoder) reserve(n int) {
+	const most, numbers = 64 << 20, 24 // numbers is the bytes that finish adds for a row, or more
+	size := n * len(e.pickle)
+	if len(e.decoders) == 0 { // rows differ, and their pickles are hardly larger than their values
+		size = len(e.batch.Slab) + n*len(e.keys)*32
+	}
+	e.pickle = slices.Grow(e.pickle, min(most, size+n*numbers))
+	if len(e.payload) > 0 {
+		e.payload = slices.Grow(e.payload, min(most, n*len(e.payload)+cap(e.pickle)))
+	}
+}
+
+// finish returns the payload. offsets are those of the pickles in e.pickle.
+func (e *encoder) finish(samples, offsets []int) []byte {
+	payload := []byte(e.pickle)
+	if len(e.payload) > 0 {
+		payload = append(e.payload, e.pickle...)
+	}
+	for _, sample := range samples {
 		payload = binary.NativeEndian.AppendUint64(payload, uint64(sample))
 	}
 	for _, offset := range offsets {
 		payload = binary.NativeEndian.AppendUint64(payload, uint64(len(e.payload)+offset))
 	}
-	return binary.NativeEndian.AppendUint64(payload, uint64(n)), nil
+	return binary.NativeEndian.AppendUint64(payload, uint64(len(samples)))
 }
 
 // encoder makes the payload of one step.
@@ -125,7 +179,9 @@ type encoder struct {
 	pickle
 	payload []byte // the images so far
 	step    batch.Step
-	files   []string // see Rows
+	epoch   int                        // seeds the crops and flips
+	place   func(column string) string // names the file of the current row
+	files   []string                   // see Rows
 	batch   *batch.Batch
 	columns []batch.Column  // of values
 	decoder images.Decoder  // of the current column
@@ -137,7 +193,7 @@ func (e *encoder) sample() int { return e.step.Samples[e.k] }
 
 // where names the file of the current row, and a column.
 func (e *encoder) where(column string) string {
-	return fmt.Sprintf("%s: column %q", strings.ToValidUTF8(e.FileOf(e.sample(), column), "?"), column)
+	return fmt.Sprintf("%s: column %q", strings.ToValidUTF8(e.place(column), "?"), column)
 }
 
 // row adds the pickle of the current row, or of its error.

@@ -41,7 +41,7 @@ func (e *encoder) undecoded(file []byte, column string, rgb bool) error {
 	e.bool(true)
 	e.bool(false)
 	e.endObject()
-	return d.Decode(ppm[copy(ppm, header):], file, e.ImageEpoch(e.step), e.sample())
+	return d.Decode(ppm[copy(ppm, header):], file, e.epoch, e.sample())
 }
 
 // suitsRecipe returns false for PNG files that a recipe would refuse, such as masks. Python would

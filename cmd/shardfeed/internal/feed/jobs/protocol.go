@@ -1,0 +1,141 @@
+// Package jobs runs the transform of a stream in Python. A job is one call of
+// pipeline.Streaming.Transform. python/shardfeed/_workers/jobs.py does the jobs.
+//
+// Numbers are int64 in the byte order of the machine. A worker sends requests, and each is answered
+// as a call of package feed is. A request has the result of the worker's last job, if it has one:
+//
+//	goal, epoch, index, size, result of size bytes
+//
+// The answer is the next job. If the request has a [Goal], the answer is empty once that is reached.
+//
+// A job and a result consist of parts. Each part has its size, its bytes, and zeros up to a multiple
+// of 8. The parts of a job are a [Job] in JSON and the seed of each row. The payload of package
+// rows follows them. The parts of a result are a [Result] in JSON, and for each column its offsets
+// (int32) and its values.
+package jobs
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// Job says what to do with some rows.
+type Job struct {
+	Transform int      // the index among the Loader's transforms
+	Packed    bool     // as in pipeline.Rows
+	Keep      []string // as in pipeline.Rows
+	Tokens    string   // pipeline.Packing.Column
+}
+
+// Result describes what a worker has made of a job.
+type Result struct {
+	Columns []batch.Field // without a shape: all are ragged
+	Bad     []Bad
+	Seconds float64 // that the job has taken
+	Warning string
+}
+
+// Bad is an exception for a row of a job.
+type Bad struct {
+	Row    int    // or -1 if no single row causes it
+	Why    string // its type and message
+	Pickle []byte
+	Fatal  bool // whether Options.SkipBad doesn't cover it
+}
+
+// A Goal is what the loop waits for if it does the jobs itself.
+type Goal struct {
+	Kind         int64
+	Epoch, Index int64 // of the step
+}
+
+// The kinds of goals.
+const (
+	NoGoal      = 0
+	StepGoal    = 1 // pipeline.Pipeline.Await
+	ColumnsGoal = 2 // pipeline.Pipeline.Describe
+)
+
+var errMalformed = errors.New("feed: a worker's result is malformed: the Python package may have another version than the command")
+
+// readRequest reads a worker's request. Its result is empty if it has none.
+func readRequest(r io.Reader) (goal Goal, result []byte, err error) {
+	var head [4]int64
+	if err := binary.Read(r, binary.NativeEndian, head[:]); err != nil {
+		return goal, nil, err
+	}
+	size := head[3]
+	if size < 0 || size > min(math.MaxInt, 1<<36) {
+		return goal, nil, errMalformed
+	}
+	result = make([]byte, size)
+	_, err = io.ReadFull(r, result)
+	return Goal{head[0], head[1], head[2]}, result, err
+}
+
+func appendPart(to, part []byte) []byte {
+	to = binary.NativeEndian.AppendUint64(to, uint64(len(part)))
+	to = append(to, part...)
+	return append(to, make([]byte, -len(part)&7)...)
+}
+
+// cutPart returns the first part of a message, and what follows it.
+func cutPart(message []byte) (part, rest []byte, ok bool) {
+	if len(message) < 8 || len(message)%8 != 0 {
+		return nil, nil, false
+	}
+	size, rest := binary.NativeEndian.Uint64(message), message[8:]
+	if size > uint64(len(rest)) {
+		return nil, nil, false
+	}
+	return rest[:size:size], rest[size+-size&7:], true
+}
+
+// parseResult parses the result of a job with so many rows. The columns refer to message.
+func parseResult(message []byte, rows int) (r Result, columns []batch.Column, err error) {
+	text, message, ok := cutPart(message)
+	if !ok {
+		return r, nil, errMalformed
+	}
+	if err := json.Unmarshal(text, &r); err != nil {
+		return r, nil, fmt.Errorf("%w: %v", errMalformed, err)
+	}
+	if slices.ContainsFunc(r.Bad, func(bad Bad) bool { return bad.Row < -1 || bad.Row >= rows }) {
+		return r, nil, errMalformed
+	}
+	for _, field := range r.Columns {
+		var c batch.Column
+		if c, message, ok = cutColumn(message, field); !ok || len(columns) > 0 && c.Rows != columns[0].Rows {
+			return r, nil, errMalformed
+		}
+		columns = append(columns, c)
+	}
+	if len(message) > 0 {
+		return r, nil, errMalformed
+	}
+	return r, columns, nil
+}
+
+// cutColumn returns the first column of a message, and what follows it.
+func cutColumn(message []byte, field batch.Field) (c batch.Column, rest []byte, ok bool) {
+	offsets, rest, _ := cutPart(message)
+	if c.Data, rest, ok = cutPart(rest); !ok || len(offsets) < 4 || len(offsets)%4 != 0 {
+		return c, nil, false
+	}
+	c.Field = batch.Field{Name: field.Name, Type: field.Type, Shape: []int{-1}}
+	c.Rows = len(offsets)/4 - 1
+	c.Offsets = make([]int32, c.Rows+1)
+	for i := range c.Offsets {
+		c.Offsets[i] = int32(binary.NativeEndian.Uint32(offsets[4*i:]))
+	}
+	size := int64(c.Type.Size())
+	ok = size > 0 && c.Offsets[0] == 0 && slices.IsSorted(c.Offsets) && int64(c.Offsets[c.Rows])*size == int64(len(c.Data))
+	return c, rest, ok
+}

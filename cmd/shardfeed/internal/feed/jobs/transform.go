@@ -1,0 +1,118 @@
+package jobs
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
+	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/pipeline"
+)
+
+// Exception is an exception of a transform.
+type Exception struct {
+	Where  string // names the transform, the file and the row
+	Why    string
+	Pickle []byte
+}
+
+func (e *Exception) Error() string { return e.Where + ": " + e.Why }
+
+// Transform is the transform of one stream.
+type Transform struct {
+	Queue  *Queue
+	Index  int // see Job
+	Name   string
+	Tokens string
+	// Config says how to read the rows. Its Warn also gets the warnings of the workers.
+	Config pipeline.Config
+
+	mu     sync.Mutex
+	reader *rows.Reader
+}
+
+// Run is the pipeline.Streaming.Transform. It waits until a worker has transformed the rows.
+func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, error) {
+	if in.Len() == 0 {
+		return nil, nil
+	}
+	head, payload, err := t.encode(ctx, in)
+	if err != nil {
+		return nil, err
+	}
+	message, err := t.Queue.do(ctx, t.where(in, -1), head, payload)
+	if err != nil {
+		return nil, err
+	}
+	result, columns, err := parseResult(message, in.Len())
+	if err != nil {
+		return nil, err
+	}
+	t.Queue.spent.Add(int64(result.Seconds * float64(time.Second)))
+	if result.Warning != "" {
+		t.Config.Warn(result.Warning)
+	}
+	for _, bad := range result.Bad {
+		if err := t.skip(in, bad); err != nil {
+			return nil, err
+		}
+	}
+	return columns, nil
+}
+
+// encode returns a job in two pieces.
+func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload []byte, err error) {
+	reader, err := t.open(ctx, in)
+	if err != nil {
+		return nil, nil, err
+	}
+	if payload, err = reader.Encode(ctx, in); err != nil {
+		return nil, nil, err
+	}
+	text, err := json.Marshal(Job{Transform: t.Index, Packed: in.Packed, Keep: in.Keep, Tokens: t.Tokens})
+	if err != nil {
+		return nil, nil, err
+	}
+	seeds := make([]byte, 0, 8*in.Len())
+	for i := range in.Len() {
+		seeds = binary.NativeEndian.AppendUint64(seeds, in.Seed(i))
+	}
+	return appendPart(appendPart(nil, text), seeds), payload, nil
+}
+
+// open returns the reader that encodes the stream's rows. It has no files of its own to close.
+func (t *Transform) open(ctx context.Context, in pipeline.Rows) (_ *rows.Reader, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.reader == nil {
+		t.reader, err = rows.Open(context.WithoutCancel(ctx), in.Head(), t.Config)
+	}
+	return t.reader, err
+}
+
+// skip counts a bad row for Options.SkipBad, or returns its exception.
+func (t *Transform) skip(in pipeline.Rows, bad Bad) error {
+	where := t.where(in, bad.Row)
+	if !bad.Fatal && bad.Row >= 0 {
+		if in.Skip(bad.Row, &Exception{Where: where, Why: bad.Why}) == nil {
+			return nil
+		}
+		where += ", after more bad rows than Options.SkipBad allows"
+	}
+	return &Exception{Where: where, Why: bad.Why, Pickle: bad.Pickle}
+}
+
+// where names the transform and one of its rows, or all if i is negative.
+func (t *Transform) where(in pipeline.Rows, i int) string {
+	file, row := in.Origin(max(i, 0))
+	place := fmt.Sprintf("row %d of %s", row, redact.Text(file))
+	if i < 0 && in.Len() > 1 {
+		place += fmt.Sprintf(" and %d other rows", in.Len()-1)
+	}
+	return fmt.Sprintf("the transform %s, with %s", t.Name, place)
+}

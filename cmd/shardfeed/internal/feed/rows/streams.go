@@ -1,0 +1,62 @@
+package rows
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+)
+
+// Encode returns the payload with the rows that a stream gives its transform. The Reader must have
+// been opened on their Head.
+func (r *Reader) Encode(ctx context.Context, rows pipeline.Rows) ([]byte, error) {
+	e := encoder{Reader: r, batch: rows.Batch, step: rows.Step, epoch: rows.Epoch}
+	e.place = func(string) string {
+		file, row := rows.Origin(e.k)
+		return fmt.Sprintf("%s: row %d", file, row)
+	}
+	offsets, err := e.rows(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return e.finish(rows.Samples, offsets), nil
+}
+
+// withStreams is Rows for data with streams, whose transforms have pickled their rows.
+func (r *Reader) withStreams(ctx context.Context, step batch.Step, files []string) ([]byte, error) {
+	pickles, err := r.ForeignRows(ctx, step.Samples)
+	if err != nil {
+		return nil, err
+	}
+	e := encoder{Reader: r, files: files, payload: make([]byte, len(step.Samples))}
+	stored := batch.Step{Epoch: step.Epoch, Index: step.Index}
+	for i, sample := range step.Samples {
+		if pickles[i] == nil {
+			stored.Samples = append(stored.Samples, sample)
+		}
+	}
+	var ends []int
+	if len(stored.Samples) > 0 {
+		if ends, err = e.read(ctx, stored); err != nil {
+			return nil, err
+		}
+	}
+
+	var all pickle
+	samples, offsets, k := make([]int, len(pickles)), make([]int, 1, len(pickles)+1), 0
+	for i, row := range pickles {
+		if row != nil {
+			samples[i] = step.Samples[i]
+			e.payload[i] = 1
+		} else {
+			samples[i] = e.step.Samples[k]
+			row = e.pickle[ends[k]:ends[k+1]]
+			k++
+		}
+		all = append(all, row...)
+		offsets = append(offsets, len(all))
+	}
+	e.pickle = all
+	return e.finish(samples, offsets), nil
+}

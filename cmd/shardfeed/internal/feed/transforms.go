@@ -1,0 +1,96 @@
+package feed
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/jobs"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// stream returns the Stream of a request, whose transform runs in Python.
+func (s *server) stream(r Request, cfg pipeline.Config, tokens string) pipeline.Dataset {
+	st := r.Stream
+	streaming := pipeline.Streaming{Options: cfg.Options, Name: st.Name, Length: st.Length, Lanes: st.Lanes, Window: st.Window}
+	if st.Transform >= 0 {
+		t := &jobs.Transform{Queue: &s.jobs, Index: st.Transform, Name: st.Name, Tokens: tokens}
+		t.Config = pipeline.Config{Options: cfg.Options, Images: cfg.Images, Seed: s.request.Seed}
+		t.Config.Warn = s.request.Warn
+		streaming.Transform = t.Run
+		streaming.Foreign = true
+	}
+	return pipeline.Stream(r.Path, streaming)
+}
+
+// warnOfExceptions changes the hooks of opts, so that Python warns of the rows for which a
+// transform has raised an exception.
+func (s *server) warnOfExceptions(opts *shards.Options) {
+	skipped := opts.Skipped
+	opts.Skipped = func(err error) {
+		if raised, ok := errors.AsType[*jobs.Exception](err); ok {
+			s.warnings.add("skipping a row in " + raised.Error())
+		} else if skipped != nil {
+			skipped(err)
+		}
+	}
+}
+
+// describe returns the result of Call.Describe.
+func (s *server) describe(ctx context.Context) ([]byte, error) {
+	ctx, stop := s.jobs.Watch(ctx)
+	defer stop()
+	if err := s.pipeline.Describe(ctx); err != nil {
+		return nil, jobs.Cause(ctx, err)
+	}
+	s.describing.Lock()
+	defer s.describing.Unlock()
+	if !s.described {
+		if s.rows != nil {
+			if err := s.rows.Prepare(); err != nil {
+				return nil, refusal{err}
+			}
+		}
+		if err := s.setColumns(); err != nil {
+			return nil, refusal{err}
+		}
+		s.described = true
+	}
+	return json.Marshal(s.table)
+}
+
+// serveJobs answers Call.Enlist, and gives jobs to the socket until it is closed.
+func (s *server) serveJobs(ctx context.Context, c caller, number int) {
+	flush := func() {}
+	if number == jobs.Loop { // it reads no batches while it does jobs, so warnings would fill that socket
+		s.warnings.sendTo(nil)
+		flush = func() { s.warnings.flush(c.warn) }
+	}
+	_ = c.socket.SetWriteBuffer(1 << 20) // a job then needs one system call
+	serve := s.jobs.Enlist(ctx, number, jobs.Worker{
+		Socket: c.socket,
+		Send: func(message ...[]byte) {
+			flush()
+			c.send(resultAnswer, message...)
+		},
+		Reach: s.reach,
+		Reached: func(err error) {
+			flush()
+			s.answer(c, nil, err)
+		},
+	})
+	s.answer(c, []byte("null"), nil)
+	serve()
+}
+
+// reach blocks until the loop needs no more transforms for a goal.
+func (s *server) reach(ctx context.Context, goal jobs.Goal) error {
+	if goal.Kind == jobs.ColumnsGoal {
+		return s.pipeline.Describe(ctx)
+	}
+	for step := range s.pipeline.Plan().Epoch(int(goal.Epoch), int(goal.Index)) {
+		return s.pipeline.Await(ctx, step)
+	}
+	return nil
+}
