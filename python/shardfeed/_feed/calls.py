@@ -11,7 +11,8 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from base64 import b64decode
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -71,6 +72,7 @@ class Calls(Caller):
         self.socket, self._pid, self._lock = end, os.getpid(), threading.Lock()
         self._timeout = 0.0
         self._timed_out: Callable[[str], Exception] = TimeoutError
+        self.meanwhile: Callable[[socket.socket], bool] | None = None  # see Feed.meanwhile
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Calls, (self.socket, self._warned)
@@ -88,38 +90,49 @@ class Calls(Caller):
 
     def exchange(self, request: dict[str, Any], warn: Warn | None = None) -> bytearray:
         message = Message(request)
-        return self._exchange(message.text, message, warn, timed=not request.keys().isdisjoint(_TIMED))
-
-    def exchange_bytes(self, request: bytes) -> bytearray:
-        """Return the answer to a request on a socket for jobs, or raise its error."""
-        return self._exchange(request, None, None, timed=True)
-
-    def _exchange(self, request: bytes, arrays: Message | None, warn: Warn | None, timed: bool) -> bytearray:
-        with self._lock:
-            try:
-                kind, data = self._converse(request, arrays, warn or partial(warn_once, warned=self._warned), self._timeout if timed else 0)
-            except BaseException as error:
-                self.socket.close()  # the rest of the answer would be taken for the next one
-                if isinstance(error, ConnectionError):
-                    raise Ended("the shardfeed process that reads the data has ended: the machine may be out of memory") from None
-                raise
+        may_wait = not request.keys().isdisjoint(_TIMED)
+        with self._lock, self._closing_on_error():
+            kind, data = self._converse(message, warn or partial(warn_once, warned=self._warned), may_wait)
         if kind == _FAILURE:
             raise error_of(json.loads(data))
         return data
 
-    def _converse(self, request: bytes, arrays: Message | None, warn: Warn, timeout: float) -> tuple[int, bytearray]:
+    def send(self, request: bytes) -> None:
+        """Send a request on a socket for jobs."""
+        with self._closing_on_error():
+            self.socket.sendall(request)
+
+    def receive(self) -> bytearray:
+        """Return the next answer on a socket for jobs."""
+        with self._closing_on_error():
+            return self._receive(struct.unpack("=2q", self._receive(16))[1])
+
+    @contextmanager
+    def _closing_on_error(self) -> Iterator[None]:
+        try:
+            yield
+        except BaseException as error:
+            self.socket.close()  # the rest of the answer would be taken for the next one
+            if isinstance(error, ConnectionError):
+                raise Ended("the shardfeed process that reads the data has ended: the machine may be out of memory") from None
+            raise
+
+    def _converse(self, message: Message, warn: Warn, may_wait: bool) -> tuple[int, bytearray]:
         """Send a request, and return the kind and the data of its last answer."""
+        timeout = self._timeout if may_wait else 0
         end = time.monotonic() + timeout
         try:
             self._wait_for(timeout or None)
-            self.socket.sendall(request)
+            self.socket.sendall(message.text)
             while True:
+                if may_wait and self.meanwhile is not None and self.meanwhile(self.socket):
+                    end = time.monotonic() + timeout
                 kind, size = struct.unpack("=2q", self._receive(16))
                 data = self._receive(size)
                 if kind in (_RESULT, _FAILURE):
                     return kind, data
-                if kind == ARRAY and arrays is not None:
-                    arrays.send_array(self.socket, int(data))
+                if kind == ARRAY:
+                    message.send_array(self.socket, int(data))
                 elif kind == _WARNING:
                     warn(data.decode(errors="replace"))
                 elif kind == _STUCK:

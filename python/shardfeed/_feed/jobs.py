@@ -11,16 +11,7 @@ from .calls import Calls
 
 LOOP = -1  # the number of a worker that is the loop itself
 
-Goal = tuple[int, int, int]  # what the loop waits for
-NO_GOAL: Goal = (0, 0, 0)
-COLUMNS: Goal = (2, 0, 0)
-
 _SIZE = struct.Struct("=q")
-
-
-def step(epoch: int, index: int) -> Goal:
-    """Return the goal that a step needs no more transforms."""
-    return 1, epoch, index
 
 
 class Job(NamedTuple):
@@ -53,12 +44,15 @@ def encode(description: dict[str, Any], columns: Sequence[Column]) -> list[Any]:
     return pieces
 
 
-def exchange(calls: Calls, result: Sequence[Any], goal: Goal = NO_GOAL) -> Job | None:
-    """Send the result of the last job, if there is one. Return the next job, or None if the goal is reached."""
+def send(calls: Calls, result: Sequence[Any]) -> None:
+    """Ask for a job. Send the result of the last one, if there is one."""
     size = sum(memoryview(piece).nbytes for piece in result)
-    answer = memoryview(calls.exchange_bytes(b"".join([struct.pack("=4q", *goal, size), *result])))
-    if not answer:
-        return None
+    calls.send(b"".join([_SIZE.pack(size), *result]))
+
+
+def receive(calls: Calls) -> Job:
+    """Wait for the job that send has asked for."""
+    answer = memoryview(calls.receive())
     text, rest = _cut(answer)
     seeds, payload = _cut(rest)
     job = json.loads(bytes(text))

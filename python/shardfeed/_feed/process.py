@@ -15,7 +15,7 @@ import threading
 import time
 import weakref
 from contextlib import suppress
-from typing import Any, Deque, Dict, List, Optional, Set, Tuple
+from typing import Any, Callable, Deque, Dict, List, Optional, Set, Tuple
 
 from .calls import Calls, Ended, awaited, error_of, timeout_error, timeout_fields, warn_once
 from .launch import connect, died, launch
@@ -77,6 +77,7 @@ class Feed:
         self.timeout = timeout
         self.table: Dict[str, Any] = {}
         self.workers: Any = None  # that run the transforms of Streams, and end with the process
+        self.in_loop: Callable[[], Any] = lambda: None  # a weak reference to what runs them without workers, since they may refer to the Loader
         self.process, self.socket = launch(folder)
         try:
             self.socket.settimeout(timeout or None)
@@ -113,13 +114,17 @@ class Feed:
     def calls(self) -> Calls:
         """Return this process's socket for calls."""
         if self._calls is None or not self._calls.usable():
-            self._calls = self.limited(self.connect())
+            self._calls = self.connect()
+            self._calls.limit(self.timeout, self._timed_out)
+            self._calls.meanwhile = self.meanwhile
         return self._calls
 
-    def limited(self, calls: Calls) -> Calls:
-        """Give a socket the Loader's timeout, and return it."""
-        calls.limit(self.timeout, self._timed_out)
-        return calls
+    def meanwhile(self, waiting: socket.socket) -> bool:
+        """If the loop runs the transforms of Streams, run them until a socket has data, and return True. It may raise socket.timeout."""
+        in_loop = None if self.forked else self.in_loop()
+        if in_loop is not None:
+            in_loop.work_until(waiting, self.timeout)
+        return in_loop is not None
 
     def waiting(self) -> str:
         """Say what the process waits for, after a timeout. Return "" if it doesn't wait."""
@@ -295,6 +300,7 @@ class Feed:
 
     def _receive(self, size: int) -> bytes:
         try:
+            self.meanwhile(self.socket)
             message = self.socket.recv(size)
         except ConnectionResetError:
             message = b""

@@ -13,7 +13,6 @@ from typing import Any
 from .._batches.batch import Batch
 from .._batches.step import Step, row_numbers, slots
 from .._data.source import Source
-from .._feed import jobs
 from .._feed.calls import Calls, WorkerEnded
 from .._feed.layout import Layout
 from .._feed.process import FORKED, Feed, Stream
@@ -34,7 +33,7 @@ class Reader:
     adopted: dict[str, Any] | None = None  # a cursor with the lanes and stages that a new process has to take over
     _bookmarks: Bookmarks | None = None  # is set if the data has streams
     _is_new = True  # whether the process has had no pass
-    _in_loop: InLoop | None = None  # is set if the transforms of streams have no workers
+    _in_loop: Sequence[InLoop] = ()  # for each process, if the transforms of streams have no workers
 
     def __init__(self, source: Source, request: dict[str, Any], ranks: Ranks, tensors: bool, timeout: float) -> None:
         self.source, self.request, self.ranks, self.tensors = source, request, ranks, tensors
@@ -46,7 +45,7 @@ class Reader:
 
     def __getstate__(self) -> dict[str, Any]:
         copies = {"source": self.source.for_copy(), "_bookmarks": self._bookmarks and self._bookmarks.copy()}
-        return {**vars(self), **copies, "feed": None, "_ahead": None, "_read": False, "_close": None, "_layout": None, "_in_loop": None}
+        return {**vars(self), **copies, "feed": None, "_ahead": None, "_read": False, "_close": None, "_layout": None, "_in_loop": ()}
 
     def locate(self) -> None:
         """Start another process if the rank or the length of the user's Dataset has changed."""
@@ -97,8 +96,6 @@ class Reader:
             return
         self._start_workers(feed, epoch, workers)
         try:
-            if self._in_loop is not None:
-                self._in_loop.work_until(feed, jobs.COLUMNS)
             feed.describe()
         except (Failure, WorkerEnded) as error:
             errors = [explained(error, feed)]
@@ -111,7 +108,7 @@ class Reader:
         """Start the workers of the transforms, unless they run already or the loop does their work."""
         earlier = feed.workers
         running = earlier is not None and earlier.are_running()
-        if self._in_loop is not None or (running and workers.persistent):
+        if feed.in_loop() is not None or (running and workers.persistent):
             return
         if not running:
             self._end_ahead()  # it has failed with them
@@ -119,13 +116,13 @@ class Reader:
         work = Transforms(source.transforms, self.request["Seed"], epoch, self.place.rank, self.tensors, workers.init, source.dataset)
         feed.workers = None
         try:
-            if workers.are_wanted():
+            if workers.are_wanted() and not self._in_loop:
                 feed.workers = InWorkers.start(work, workers, feed)
         finally:
             if earlier is not None:
                 earlier.close()
         if feed.workers is None:
-            self._in_loop = InLoop(source.transforms)
+            self._in_loop = [*(each for each in self._in_loop if each.is_needed()), InLoop(source.transforms, feed)]
 
     def global_batch(self) -> int:
         """Return the number of samples that all ranks together read in a step."""
@@ -176,12 +173,9 @@ class Reader:
                 feed.end(stream)
 
     def _take_of_streams(self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], stream: Stream) -> tuple[Any, tuple[int, ...], bool]:
-        """Return what feed.take does, for the next of some batches. Without workers, run the transforms first."""
-        number = next(numbers)
-        bookmarks.follow(feed, epoch, number)
+        """Return what feed.take does, for the next of some batches."""
+        bookmarks.follow(feed, epoch, next(numbers))
         try:
-            if self._in_loop is not None and not (feed.forked or feed.broken):  # which take reports
-                self._in_loop.work_until(feed, jobs.step(epoch, number))
             return feed.take(stream)
         except (Failure, WorkerEnded) as error:
             errors = [explained(error, feed)]
@@ -285,7 +279,11 @@ def explained(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
     if isinstance(cause, WorkerEnded) and feed.workers is not None:
         why: BaseException = feed.workers.why_ended(str(cause))
         return why
-    return error.explained() if isinstance(error, Failure) else RuntimeError("the workers of this loop have ended: start the loop again")
+    if isinstance(error, WorkerEnded):
+        return RuntimeError("the workers of this loop have ended: start the loop again")
+    in_loop = feed.in_loop()
+    failure: Failure = error if in_loop is None else in_loop.original(error)
+    return failure.explained()
 
 
 def _itself(array: Any) -> Any:

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import select
+import socket
+import threading
+import weakref
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -9,7 +13,7 @@ from functools import partial
 
 from .._data.streamed import StreamTransform
 from .._feed import jobs
-from .._feed.calls import Calls
+from .._feed.calls import Calls, Ended
 from .._feed.process import Feed
 from .._workers.errors import Failure
 from .._workers.jobs import Transformer, Transforms
@@ -17,8 +21,6 @@ from .._workers.pool import Pool
 from .._workers.seat import NO_ROW
 from .._workers.seeds import like_a_worker
 from .starting import Workers
-
-_KEPT_ERRORS = 64
 
 
 @dataclass
@@ -82,35 +84,54 @@ class InWorkers:
 class InLoop:
     """Does the jobs in the loop's process, while the loop waits."""
 
-    def __init__(self, transforms: Sequence[StreamTransform]) -> None:
+    def __init__(self, transforms: Sequence[StreamTransform], feed: Feed) -> None:
         self._transformer = Transformer(transforms, [NO_ROW, 0], in_loop=True)
-        self._transformer.raised = self._keep
-        self._raised: dict[str, Failure] = {}  # with their tracebacks, which a pickle loses
-        self._socket: tuple[Feed, Calls] | None = None
+        self._feed = feed
+        self._calls: Calls | None = None
+        self._lock = threading.Lock()
+        feed.in_loop = weakref.ref(self)
 
-    def work_until(self, feed: Feed, goal: jobs.Goal) -> None:
-        """Do jobs until Go has reached a goal. If that needs a row that has failed, raise its Failure."""
-        if self._socket is None or self._socket[0] is not feed or not self._socket[1].usable():
-            self._socket = feed, feed.limited(_enlisted(feed, jobs.LOOP))
-        calls = self._socket[1]
+    def work_until(self, waiting: socket.socket, timeout: float) -> None:
+        """Do jobs until a socket has data. Raise socket.timeout if nothing comes for so many seconds, unless that is 0."""
+        while True:
+            with self._lock:
+                calls = self._connected()
+            poll = select.poll()
+            poll.register(waiting, select.POLLIN)
+            poll.register(calls.socket, select.POLLIN)
+            ready = dict(poll.poll(1000 * timeout if timeout else None))
+            if not ready:
+                raise socket.timeout
+            if waiting.fileno() in ready:
+                return
+            with self._lock, suppress(Ended):  # which the other socket reports
+                if calls.usable() and calls.socket.fileno() in dict(poll.poll(0)):  # another thread may have done it
+                    self._do_job(calls)
+
+    def is_needed(self) -> bool:
+        """Report whether its Go process still runs. A pass that has begun keeps its own."""
+        return not self._feed.broken
+
+    def original(self, failure: Failure) -> Failure:
+        """Return a Failure that has come from Go with the transform's own exception, which has its traceback."""
+        own = self._transformer.failures.pop(str(failure), failure)
+        return Failure(own.error, failure.where, own.trace)
+
+    def _connected(self) -> Calls:
+        if self._calls is None or not self._calls.usable():
+            self._calls = _enlisted(self._feed, jobs.LOOP)
+            jobs.send(self._calls, [])
+        return self._calls
+
+    def _do_job(self, calls: Calls) -> None:
         try:
-            job = jobs.exchange(calls, [], goal)
-            while job is not None:
-                with like_a_worker():
-                    result = self._transformer.do(job)
-                job = jobs.exchange(calls, result, goal)
-        except Failure as failure:
-            own = self._raised.pop(str(failure), failure)
-            failure.error, failure.trace = own.error, own.trace
-            raise
+            job = jobs.receive(calls)
+            with like_a_worker():
+                result = self._transformer.do(job)
+            jobs.send(calls, result)
         except BaseException:
             calls.socket.close()  # Go keeps the job for the next pass
             raise
-
-    def _keep(self, failure: Failure) -> None:
-        self._raised[str(failure)] = failure
-        if len(self._raised) > _KEPT_ERRORS:
-            del self._raised[next(iter(self._raised))]
 
 
 def _enlisted(feed: Feed, number: int) -> Calls:

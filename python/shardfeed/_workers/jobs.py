@@ -26,6 +26,7 @@ from .seeds import sample_seed, seeder
 from .tokens import Tokens
 
 _ALL_ROWS = -1  # in place of the row that has failed
+_KEPT_FAILURES = 64
 _SEED = seeder("stream")
 
 
@@ -71,7 +72,9 @@ def _serve(calls: Calls, transformer: Transformer) -> bool:
     """Do jobs until Go ends, or dismisses this worker."""
     with calls.socket, suppress(Ended):
         result: list[Any] = []
-        while (job := jobs.exchange(calls, result)) is not None:
+        while True:
+            jobs.send(calls, result)
+            job = jobs.receive(calls)
             try:
                 result = transformer.do(job)
             except Exception as error:
@@ -95,7 +98,8 @@ class Transformer:
 
     def __init__(self, transforms: Sequence[StreamTransform], current: Any, in_loop: bool) -> None:
         self.generators = generators.Generators([transform.function for transform in transforms], in_loop)
-        self.raised: Callable[[Failure], None] | None = None  # is called with each exception that goes to Go
+        self.failures: dict[str, Failure] = {}  # the latest, by their messages, if this is the loop's process
+        self._kept = _KEPT_FAILURES if in_loop else 0
         self._transforms, self._current = transforms, current
         self._draws = [Draws(transform.function) for transform in transforms]
         self._keys: list[set[Any]] = [set() for _ in transforms]  # of the rows for pack
@@ -140,8 +144,9 @@ class Transformer:
         """Return a jobs.Bad for Go, which knows where the row is from."""
         self._failures += 1
         failure = Failure(error, f"failure {self._failures}")
-        if self.raised is not None:
-            self.raised(failure)
+        self.failures[str(failure)] = failure
+        if len(self.failures) > self._kept:
+            del self.failures[next(iter(self.failures))]
         why = f"{type(error).__name__}: {error}"[:1000].encode(errors="replace").decode()
         return {"Row": row, "Why": why, "Pickle": b64encode(pickle.dumps(failure)).decode(), "Fatal": fatal}
 

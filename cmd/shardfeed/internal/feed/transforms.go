@@ -62,35 +62,8 @@ func (s *server) describe(ctx context.Context) ([]byte, error) {
 
 // serveJobs answers Call.Enlist, and gives jobs to the socket until it is closed.
 func (s *server) serveJobs(ctx context.Context, c caller, number int) {
-	flush := func() {}
-	if number == jobs.Loop { // it reads no batches while it does jobs, so warnings would fill that socket
-		s.warnings.sendTo(nil)
-		flush = func() { s.warnings.flush(c.warn) }
-	}
 	_ = c.socket.SetWriteBuffer(1 << 20) // a job then needs one system call
-	serve := s.jobs.Enlist(ctx, number, jobs.Worker{
-		Socket: c.socket,
-		Send: func(message ...[]byte) {
-			flush()
-			c.send(resultAnswer, message...)
-		},
-		Reach: s.reach,
-		Reached: func(err error) {
-			flush()
-			s.answer(c, nil, err)
-		},
-	})
+	serve := s.jobs.Enlist(ctx, number, c.socket, func(job ...[]byte) { c.send(resultAnswer, job...) })
 	s.answer(c, []byte("null"), nil)
 	serve()
-}
-
-// reach blocks until the loop needs no more transforms for a goal.
-func (s *server) reach(ctx context.Context, goal jobs.Goal) error {
-	if goal.Kind == jobs.ColumnsGoal {
-		return s.pipeline.Describe(ctx)
-	}
-	for step := range s.pipeline.Plan().Epoch(int(goal.Epoch), int(goal.Index)) {
-		return s.pipeline.Await(ctx, step)
-	}
-	return nil
 }

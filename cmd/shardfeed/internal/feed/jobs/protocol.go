@@ -1,12 +1,9 @@
 // Package jobs runs the transform of a stream in Python. A job is one call of
 // pipeline.Streaming.Transform. python/shardfeed/_workers/jobs.py does the jobs.
 //
-// Numbers are int64 in the byte order of the machine. A worker sends requests, and each is answered
-// as a call of package feed is. A request has the result of the worker's last job, if it has one:
-//
-//	goal, epoch, index, size, result of size bytes
-//
-// The answer is the next job. If the request has a [Goal], the answer is empty once that is reached.
+// Numbers are int64 in the byte order of the machine. A worker sends the size of its last job's
+// result, and that result. At first, it sends the size 0. The answer is the next job, framed like
+// the result of a call in package feed.
 //
 // A job and a result consist of parts. Each part has its size, its bytes, and zeros up to a multiple
 // of 8. The parts of a job are a [Job] in JSON and the seed of each row. The payload of package
@@ -50,34 +47,20 @@ type Bad struct {
 	Fatal  bool // whether Options.SkipBad doesn't cover it
 }
 
-// A Goal is what the loop waits for if it does the jobs itself.
-type Goal struct {
-	Kind         int64
-	Epoch, Index int64 // of the step
-}
-
-// The kinds of goals.
-const (
-	NoGoal      = 0
-	StepGoal    = 1 // pipeline.Pipeline.Await
-	ColumnsGoal = 2 // pipeline.Pipeline.Describe
-)
-
 var errMalformed = errors.New("feed: a worker's result is malformed: the Python package may have another version than the command")
 
-// readRequest reads a worker's request. Its result is empty if it has none.
-func readRequest(r io.Reader) (goal Goal, result []byte, err error) {
-	var head [4]int64
-	if err := binary.Read(r, binary.NativeEndian, head[:]); err != nil {
-		return goal, nil, err
+// readResult reads a worker's result, which is empty if it has had no job.
+func readResult(r io.Reader) ([]byte, error) {
+	var size int64
+	if err := binary.Read(r, binary.NativeEndian, &size); err != nil {
+		return nil, err
 	}
-	size := head[3]
 	if size < 0 || size > min(math.MaxInt, 1<<36) {
-		return goal, nil, errMalformed
+		return nil, errMalformed
 	}
-	result = make([]byte, size)
-	_, err = io.ReadFull(r, result)
-	return Goal{head[0], head[1], head[2]}, result, err
+	result := make([]byte, size)
+	_, err := io.ReadFull(r, result)
+	return result, err
 }
 
 func appendPart(to, part []byte) []byte {

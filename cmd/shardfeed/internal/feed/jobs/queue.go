@@ -144,20 +144,11 @@ func (q *Queue) finish(j *job, result []byte) {
 	j.result <- result
 }
 
-// Worker is the socket of a process that does jobs.
-type Worker struct {
-	// Socket has the requests.
-	Socket io.ReadCloser
-	// Send answers a request with a job.
-	Send func(message ...[]byte)
-	// Reach blocks until a goal is reached, and Reached answers the request that has it.
-	Reach   func(context.Context, Goal) error
-	Reached func(error)
-}
-
 // Enlist adds a worker, and returns the function that gives it jobs until it ends or is dismissed.
+// That function reads results from the socket, sends jobs with send, and closes the socket.
+//
 // Worker 0 and the [Loop] dismiss all earlier workers.
-func (q *Queue) Enlist(ctx context.Context, number int, w Worker) (serve func()) {
+func (q *Queue) Enlist(ctx context.Context, number int, socket io.ReadCloser, send func(job ...[]byte)) (serve func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if number <= 0 || q.crew == nil {
@@ -169,15 +160,14 @@ func (q *Queue) Enlist(ctx context.Context, number int, w Worker) (serve func())
 			q.healthy, q.fail = context.WithCancelCause(context.Background())
 		}
 	}
-	s := &shift{Worker: w, queue: q}
 	crew := q.crew
 	return func() {
-		s.serve(crew)
+		left := q.serve(crew, socket, send)
 		if number != Loop { // which closes its socket if it is interrupted
-			q.ended(crew, s.job)
+			q.ended(crew, left)
 		}
-		if s.job != nil {
-			q.add(s.job, true)
+		if left != nil {
+			q.add(left, true)
 		}
 	}
 }
@@ -197,79 +187,45 @@ func (q *Queue) ended(crew context.Context, j *job) {
 	q.dismiss()
 }
 
-// shift is the state of one worker.
-type shift struct {
-	Worker
-	queue   *Queue
-	job     *job       // that the worker has
-	reached chan error // of the goal, or nil
-}
-
-type request struct {
-	goal   Goal
-	result []byte
-}
-
-// serve answers requests until the socket is closed or ctx ends.
-func (s *shift) serve(ctx context.Context) {
+// serve sends a job for each result, until the socket is closed or ctx ends. It returns the job that
+// the worker has then, or nil.
+func (q *Queue) serve(ctx context.Context, socket io.ReadCloser, send func(...[]byte)) (j *job) {
 	ctx, cancel := context.WithCancel(ctx)
-	context.AfterFunc(ctx, func() { s.Socket.Close() })
-	var running sync.WaitGroup
-	defer running.Wait()
-	defer cancel()
-
-	requests := make(chan request)
-	running.Go(func() { // it also notices the end of a worker that waits for a job
+	context.AfterFunc(ctx, func() { socket.Close() })
+	results := make(chan []byte)
+	go func() { // it also notices the end of a worker that waits for a job
+		defer close(results)
 		defer cancel()
 		for {
-			goal, result, err := readRequest(s.Socket)
+			result, err := readResult(socket)
 			if err != nil {
 				return
 			}
-			select {
-			case requests <- request{goal, result}:
-			case <-ctx.Done():
-				return
-			}
+			results <- result
 		}
-	})
-	for {
-		var r request
-		select {
-		case r = <-requests:
-		case <-ctx.Done():
-			return
+	}()
+	for result := range results {
+		if j != nil {
+			q.finish(j, result)
 		}
-		if s.job != nil {
-			s.queue.finish(s.job, r.result)
-			s.job = nil
+		if j = q.next(ctx); j != nil {
+			send(j.message...)
 		}
-		if r.goal.Kind != NoGoal && s.reached == nil {
-			reached := make(chan error, 1)
-			s.reached = reached
-			running.Go(func() { reached <- s.Reach(ctx, r.goal) })
-		}
-		s.answer(ctx)
 	}
+	return j
 }
 
-// answer sends the next job, unless the goal is reached first.
-func (s *shift) answer(ctx context.Context) {
+// next waits for a job. It returns nil if ctx ends first.
+func (q *Queue) next(ctx context.Context) *job {
 	for ctx.Err() == nil {
-		var added <-chan struct{}
-		if len(s.reached) == 0 {
-			if s.job, added = s.queue.take(); s.job != nil {
-				s.Send(s.job.message...)
-				return
-			}
+		j, added := q.take()
+		if j != nil {
+			return j
 		}
 		select {
-		case err := <-s.reached:
-			s.reached = nil
-			s.Reached(err)
-			return
 		case <-added:
 		case <-ctx.Done():
 		}
 	}
+	return nil
 }

@@ -1,0 +1,189 @@
+package jobs
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"net"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// worker is the other end of a socket for jobs.
+type worker struct {
+	net.Conn
+	jobs chan string
+}
+
+// enlist adds a worker that has asked for its first job.
+func enlist(t *testing.T, q *Queue, number int) worker {
+	ours, theirs := net.Pipe()
+	w := worker{ours, make(chan string, 1)}
+	go q.Enlist(t.Context(), number, theirs, func(job ...[]byte) { w.jobs <- string(job[0]) })()
+	w.send("")
+	return w
+}
+
+func (w worker) send(result string) error {
+	_, err := w.Write(append(binary.NativeEndian.AppendUint64(nil, uint64(len(result))), result...))
+	return err
+}
+
+// submit adds a job, and returns a channel for its result or error.
+func submit(ctx context.Context, q *Queue, name string) <-chan string {
+	done := make(chan string, 1)
+	go func() {
+		result, err := q.do(ctx, "doing "+name, []byte(name))
+		if err != nil {
+			result = []byte(err.Error())
+		}
+		done <- string(result)
+	}()
+	synctest.Wait()
+	return done
+}
+
+func expect(t *testing.T, got, want string) {
+	t.Helper()
+	if got != want {
+		t.Fatalf("got %q, want %q", got, want)
+	}
+}
+
+func TestJobsGoOutInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q Queue
+		cancelled, cancel := context.WithCancel(t.Context())
+		a, b, c := submit(t.Context(), &q, "a"), submit(cancelled, &q, "b"), submit(t.Context(), &q, "c")
+		expect(t, q.Waiting(), "a worker to start doing a")
+		cancel()
+		expect(t, <-b, "context canceled")
+		w := enlist(t, &q, 0)
+		expect(t, <-w.jobs, "a")
+		expect(t, q.Waiting(), "doing a")
+		w.send("A")
+		expect(t, <-w.jobs, "c")
+		w.send("C")
+		expect(t, <-a+<-c, "AC")
+		expect(t, q.Waiting(), "")
+	})
+}
+
+func TestAJobOutlastsItsWorker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q Queue
+		first := enlist(t, &q, 0)
+		a := submit(t.Context(), &q, "a")
+		second := enlist(t, &q, 1)
+		ctx, stop := q.Watch(t.Context())
+		defer stop()
+		first.Close()
+		<-ctx.Done()
+		ended, ok := errors.AsType[*EndedError](Cause(ctx, ctx.Err()))
+		if !ok || ended.Doing != "doing a" {
+			t.Fatal(context.Cause(ctx))
+		}
+		synctest.Wait()
+		if second.send("") == nil {
+			t.Error("the other worker wasn't dismissed")
+		}
+
+		next := enlist(t, &q, 0)
+		ctx, stop = q.Watch(t.Context())
+		defer stop()
+		expect(t, <-next.jobs, "a")
+		next.send("A")
+		expect(t, <-a, "A")
+		if ctx.Err() != nil {
+			t.Error(context.Cause(ctx))
+		}
+		next.Close() // while it waits for a job
+		<-ctx.Done()
+	})
+}
+
+func TestAnInterruptedLoopAndDismissedWorkersAreNoFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q Queue
+		a := submit(t.Context(), &q, "a")
+		expect(t, <-enlist(t, &q, 0).jobs, "a")
+		ctx, stop := q.Watch(t.Context())
+		defer stop()
+		loop := enlist(t, &q, Loop)
+		expect(t, <-loop.jobs, "a")
+		loop.Close()
+		synctest.Wait()
+		loop = enlist(t, &q, Loop)
+		expect(t, <-loop.jobs, "a")
+		loop.send("A")
+		expect(t, <-a, "A")
+		if ctx.Err() != nil {
+			t.Error(context.Cause(ctx))
+		}
+	})
+}
+
+// result returns a result with the parts of some columns.
+func result(text string, columns ...batch.Column) []byte {
+	message := appendPart(nil, []byte(text))
+	for _, c := range columns {
+		message = appendPart(appendPart(message, batch.Values("", c.Offsets).Data), c.Data)
+	}
+	return message
+}
+
+const twoColumns = `{"Columns": [{"name": "a", "type": "int32"}, {"name": "b", "type": "uint8"}], "Bad": [{"Row": 2}]}`
+
+var (
+	columnA = batch.Ragged("a", [][]int32{{1, 2, 3}, {}})
+	columnB = batch.Ragged("b", [][]uint8{{4}, {5, 6}})
+)
+
+func TestParseResult(t *testing.T) {
+	whole := result(twoColumns, columnA, columnB)
+	r, columns, err := parseResult(whole, 3)
+	if err != nil || len(r.Bad) != 1 || len(columns) != 2 {
+		t.Fatal(r, columns, err)
+	}
+	if !slices.Equal(batch.View[int32](columns[0].Row(0)), []int32{1, 2, 3}) || string(columns[1].Row(1).Data) != "\x05\x06" {
+		t.Error(columns)
+	}
+	unsorted := columnB
+	unsorted.Offsets = []int32{0, 4, 3}
+	malformed := [][]byte{
+		result(twoColumns, columnA, unsorted),
+		result(twoColumns, columnB, columnB),
+		result(twoColumns, columnA, batch.Ragged("b", [][]uint8{{4}})),
+		result(twoColumns, columnA, columnB, columnB),
+		result(`{"Columns": [{"name": "a"}]}`, columnB),
+		result(`{"Bad": [{"Row": 3}]}`),
+	}
+	for n := range whole {
+		malformed = append(malformed, whole[:n])
+	}
+	for _, message := range malformed {
+		if _, _, err := parseResult(message, 3); !errors.Is(err, errMalformed) {
+			t.Errorf("%q: %v", message, err)
+		}
+	}
+}
+
+func FuzzParseResult(f *testing.F) {
+	f.Add(result(twoColumns, columnA, columnB))
+	f.Add(result(`{}`))
+	f.Fuzz(func(t *testing.T, message []byte) {
+		_, columns, _ := parseResult(message, 3)
+		for _, c := range columns {
+			size := 0
+			for i := range c.Rows {
+				size += len(c.Row(i).Data)
+			}
+			if size != len(c.Data) || c.Rows != columns[0].Rows {
+				t.Errorf("%d rows have %d of %d bytes", c.Rows, size, len(c.Data))
+			}
+		}
+	})
+}

@@ -1,0 +1,493 @@
+"""The transforms of Streams: their workers, results, seeds and errors."""
+
+import gc
+import itertools
+import json
+import multiprocessing
+import os
+import pickle
+import random
+import select
+import signal
+import subprocess
+import sys
+import threading
+import traceback
+import warnings
+from collections import UserDict
+
+import numpy
+import pytest
+import torch
+from PIL import Image
+
+import shardfeed
+from shardfeed import Loader, Stream
+from shardfeed._workers import draws
+from shardfeed._workers.pickled import digest
+from shardfeed._workers.tokens import Tokens
+from test_loader_bad import left
+
+FILES, ROWS = 4, 100  # in each
+
+
+@pytest.fixture(scope="module")
+def corpus(tmp_path_factory):
+    """Row r of file f has the id 100 f + r."""
+    folder = tmp_path_factory.mktemp("corpus")
+    for file in range(FILES):
+        rows = [{"id": i, "text": "x" * (1 + i % 7)} for i in range(file * ROWS, (file + 1) * ROWS)]
+        (folder / f"part{file}.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    return str(folder)
+
+
+def tokenize(row):
+    return {"input_ids": [1 + row["id"]] * len(row["text"])}
+
+
+def take(loader, n):
+    """Return the next batches, with lists in place of tensors."""
+    return [{name: plain(value) for name, value in batch.items()} for batch in itertools.islice(loader, n)]
+
+
+def plain(value):
+    return value.tolist() if hasattr(value, "tolist") else value
+
+
+def packed(corpus, transform, workers=0, batched=False, skip_bad=0, **options):
+    return Loader(Stream(corpus, transform, batched=batched, window=50, skip_bad=skip_bad).pack(16), 4, num_workers=workers, **options)
+
+
+def in_order(corpus, transform, workers=0, batched=False, skip_bad=0, **options):
+    """Return a Loader whose batches are lists of 10 rows."""
+    stream = Stream(corpus, transform, batched=batched, window=50, skip_bad=skip_bad)
+    return Loader(stream, 10, shuffle=False, num_workers=workers, collate_rows=list, **options)
+
+
+def rows_of(loader, batches):
+    return [row for batch in itertools.islice(loader, batches) for row in batch]
+
+
+def transform_pids(loader):
+    return [process.pid for process in loader._feed.workers._pool.processes()]
+
+
+@pytest.fixture(scope="module")
+def expected(corpus):
+    return take(packed(corpus, tokenize), 40)
+
+
+def test_packed_rows_have_whole_documents(expected):
+    for batch in expected:
+        for tokens in batch["input_ids"]:
+            documents = [(token, len(list(run))) for token, run in itertools.groupby(tokens) if token]
+            assert documents and all(length == 1 + (token - 1) % 7 for token, length in documents)
+
+
+@pytest.mark.parametrize("method", ["fork", "spawn"])
+def test_workers_give_the_same_batches(corpus, expected, tmp_path, monkeypatch, method):
+    (tmp_path / "light_tokenizer.py").write_text('def tokenize(row):\n    return {"input_ids": [1 + row["id"]] * len(row["text"])}\n')
+    monkeypatch.syspath_prepend(tmp_path)
+    from light_tokenizer import tokenize  # whose workers needn't import torch
+
+    loader = packed(corpus, tokenize, 2, multiprocessing_context=method, as_="numpy")
+    assert take(loader, 15) + take(loader, 25) == expected
+    assert loader.stats()["user_code"] > 0
+
+
+def test_all_forms_of_a_result_give_the_same_batches(corpus, expected):
+    buffer, reused = numpy.zeros(8, "int16"), {}
+
+    def reusing(row):
+        buffer[:] = 1 + row["id"]
+        reused["input_ids"] = buffer[: len(row["text"])]
+        return reused
+
+    def generator(row):
+        yield None
+        yield tokenize(row)
+
+    def mixed(row):
+        convert = [tuple, numpy.uint64, numpy.int16, torch.tensor, list][row["id"] % 5]
+        return UserDict(input_ids=convert(tokenize(row)["input_ids"]), note="text")
+
+    for transform in reusing, generator, mixed, lambda row: [tokenize(row), None]:
+        assert take(packed(corpus, transform), 40) == expected
+    assert take(packed(corpus, lambda rows: map(tokenize, rows), batched=True), 40) == expected
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_code_of_the_loader_gets_packed_rows(corpus, expected, workers):
+    loader = packed(corpus, tokenize, workers, collate_rows=lambda rows: {"input_ids": [list(row["input_ids"]) for row in rows]})
+    assert take(loader, 10) == [{"input_ids": batch["input_ids"]} for batch in expected[:10]]
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_rows_of_any_type_and_number(corpus, workers):
+    def transform(row):
+        return [(row["id"], torch.full([2], k)) for k in range(row["id"] % 3)]
+
+    rows = rows_of(in_order(corpus, transform, workers), 12)
+    assert [(i, value.tolist()) for i, value in rows] == [(i, [k, k]) for i in range(120) for k in range(i % 3)]
+
+
+def test_a_stream_beside_a_dataset(corpus):
+    stream = Stream(corpus, lambda row: {"id": -1 - row["id"], "text": row["text"]})
+    batches = take(Loader(shardfeed.mix([stream, shardfeed.Dataset(corpus)], [1, 1]), 8, num_workers=2), 10)
+    rows = [(i, text) for batch in batches for i, text in zip(batch["id"], batch["text"])]
+    assert all(len(text) == 1 + max(i, -1 - i) % 7 for i, text in rows)
+    assert sum(i < 0 for i, _ in rows) == 40 and len(set(rows)) == 80
+
+
+def test_the_transform_gets_images(tmp_path):
+    shardfeed.write(tmp_path / "data", [{"image": Image.new("RGB", (9, 6), (i, 0, 0)), "id": i} for i in range(10)])
+    stream = Stream(tmp_path / "data", lambda row: (row["id"], row["image"].size, row["image"].getpixel((0, 0))[0]), image_size=4)
+    rows = rows_of(Loader(stream, 10, num_workers=0, collate_rows=list), 1)
+    assert sorted(rows) == [(i, (4, 4), i) for i in range(10)]
+
+
+def test_tokens_are_exact():
+    generator = random.Random(0)
+    limits = {"int8": 2**7, "uint16": 2**16, "int32": 2**31, "uint32": 2**32, "int64": 2**63, "uint64": 2**63}
+    for _ in range(300):
+        tokens, rows = Tokens(["x"], "", set()), []
+        for name in generator.choices(list(limits), k=generator.randrange(1, 4)):
+            low = 0 if name[0] == "u" else -limits[name]
+            rows.append(generator.choices([low, 0, 1, limits[name] - 1], k=generator.randrange(3)))
+            tokens.add({"x": generator.choice([rows[-1], numpy.array(rows[-1], name), numpy.array(rows[-1][::-1], name)[::-1]])})
+        values = [value for row in rows for value in row]
+        columns = tokens.columns()
+        assert bool(columns) == bool(values)
+        for column in columns:
+            assert column.values.tolist() == values and numpy.diff(column.offsets).tolist() == list(map(len, rows))
+            assert column.type == column.values.dtype == ("int32" if all(-(2**31) <= value < 2**31 for value in values) else "int64")
+
+
+def test_columns_beside_the_tokens(corpus):
+    def transform(row):
+        n = len(row["text"])
+        return {**tokenize(row), "weight": [row["id"] / 2] * n, "mask": numpy.ones(n, bool), "id": row["id"], "text": row["text"]}
+
+    for batch in take(packed(corpus, transform), 3):
+        tokens = numpy.array(batch["input_ids"])
+        assert numpy.array_equal(batch["weight"], numpy.maximum(tokens - 1, 0) / 2) and numpy.array_equal(batch["mask"], tokens > 0)
+
+
+@pytest.mark.parametrize(
+    "transform, batched, kind, message",
+    [
+        (lambda row: [1, 2], False, TypeError, "list of integers"),
+        (lambda row: ([1, 2], 3), False, TypeError, "returned a tuple"),
+        (lambda row: row, False, TypeError, r"a row with 'id' \(int\), 'text' \(str\)"),
+        (lambda row: {"input_ids": row["text"]}, False, TypeError, "'input_ids' has text"),
+        (lambda row: {"input_ids": list(row["text"])}, False, TypeError, "'input_ids' has text"),
+        (lambda row: {"input_ids": [1, 2.5]}, False, TypeError, "float64, and tokens are integers"),
+        (lambda row: {"input_ids": torch.ones(1, 3, dtype=int)}, False, ValueError, r"shape \[1, 3\].*return_tensors"),
+        (lambda row: {"input_ids": [1, 2**63]}, False, ValueError, "beyond the range of int64"),
+        (lambda row: {"input_ids": [-1, 2**64]}, False, ValueError, "beyond the range of int64"),
+        (lambda row: {"input_ids": None}, False, TypeError, "'input_ids' is None"),
+        (lambda row: {"input_ids": [1], **({"labels": [1]} if row["id"] % 2 else {})}, False, ValueError, "one row has the keys"),
+        (lambda rows: {"input_ids": [[1]] * len(rows)}, True, TypeError, "one dict for each row"),
+        (lambda rows: None, True, TypeError, "returned a NoneType"),
+        (lambda rows: [[1]] * len(rows), True, TypeError, "returned a list"),
+    ],
+)
+def test_unfit_results(corpus, transform, batched, kind, message):
+    with pytest.raises(kind, match=message) as caught:
+        take(packed(corpus, transform, batched=batched, skip_bad=1000), 1)
+    assert "the transform <lambda>" in str(caught.value) and ".jsonl" in str(caught.value)
+
+
+def test_a_row_that_cannot_be_pickled(corpus):
+    with pytest.raises(TypeError, match="(?s)can't be pickled.*row 0 of"):
+        rows_of(in_order(corpus, lambda row: threading.Lock()), 1)
+
+
+def test_digest():
+    def row(**changes):
+        image = numpy.zeros((2, 2, 3), "uint8")
+        return {"text": "é", "ids": [1, 2], "array": numpy.arange(3), "x": [0.5], "image": image, "pair": (b"a", 2**70), "other": object(), **changes}
+
+    assert digest(row()) == 4197370349  # saved bookmarks depend on it
+    assert digest(dict(reversed(row().items()))) == digest(row())
+    for same in {"x": [0.25]}, {"image": numpy.ones((2, 2, 3), "uint8")}, {"array": torch.arange(3, dtype=torch.int32)}, {"ids": numpy.array([1, 2])}:
+        assert digest(row(**same)) == digest(row()), same
+    for other in {"text": "e"}, {"ids": [2, 1]}, {"array": numpy.arange(1, 4)}, {"x": [0.5] * 2}, {"pair": (b"b", 2**70)}, {"other": None}, {"new": 0}:
+        assert digest(row(**other)) != digest(row()), other
+
+
+DRAWS = {
+    "random": random.random,
+    "numpy": numpy.random.normal,
+    "torch": lambda: torch.rand(1).item(),
+    "sample_seed": shardfeed.sample_seed,
+}
+
+
+@pytest.mark.parametrize("name", DRAWS)
+def test_seeds_are_the_same_if_the_first_rows_draw_nothing(corpus, monkeypatch, name):
+    def transform(row):
+        return row["id"], DRAWS[name]() if row["id"] % 50 >= 45 else None
+
+    before = random.getstate(), torch.get_rng_state().tolist()
+    rows = rows_of(in_order(corpus, transform), 20)
+    assert before == (random.getstate(), torch.get_rng_state().tolist())
+    assert len({value for _, value in rows}) == 21
+    monkeypatch.setattr(draws.Draws, "are_ruled_out", lambda self: False)
+    assert rows == rows_of(in_order(corpus, transform, 2), 20)
+    assert rows != rows_of(in_order(corpus, transform, seed=1), 20)
+
+
+def test_rows_that_draw_nothing_are_transformed_once(corpus):
+    calls = []
+    rows_of(in_order(corpus, lambda row: calls.append(row["id"]) or row), 10)
+    assert set(calls) >= set(range(100)) and len(set(calls)) == len(calls)
+
+
+def test_a_transform_that_restores_the_generator(corpus):
+    def transform(row):
+        with torch.random.fork_rng([]):
+            return torch.rand(1).item()
+
+    assert len(set(rows_of(in_order(corpus, transform), 10))) == 100
+
+
+def test_seeds_of_a_batched_transform_and_of_the_loader(corpus):
+    def run(rank, world, workers):
+        stream = Stream(corpus, lambda rows: [{"id": row["id"], "a": random.random()} for row in rows], batched=True)
+        loader = Loader(stream, 8 // world, rank=rank, world_size=world, num_workers=workers, transform=lambda row: {**row, "b": random.random()})
+        return {row for batch in take(loader, 5) for row in zip(*batch.values())}
+
+    whole = run(0, 1, 0)
+    assert whole == run(0, 2, 2) | run(1, 2, 0) and len({value for _, *values in whole for value in values}) == 80
+
+
+def test_an_unseeded_generator(corpus):
+    generator = numpy.random.default_rng(0)
+    with pytest.warns(UserWarning, match="generator of its own"):
+        take(packed(corpus, lambda row: tokenize(row) if generator.random() < 2 else None, 1), 2)
+
+
+def test_what_a_worker_sees(corpus, monkeypatch):
+    def transform(row):
+        return os.environ["TOKENIZERS_PARALLELISM"], os.environ["NUMBER"] == str(torch.utils.data.get_worker_info().id)
+
+    def run():
+        return set(rows_of(in_order(corpus, transform, 2, worker_init_fn=lambda number: os.environ.update(NUMBER=str(number))), 3))
+
+    monkeypatch.delenv("TOKENIZERS_PARALLELISM", raising=False)
+    assert run() == {("false", True)}
+    monkeypatch.setenv("TOKENIZERS_PARALLELISM", "true")
+    assert run() == {("true", True)}
+
+
+def failing(ids, batched, then=lambda row: row["id"]):
+    def picky(row):
+        if row["id"] in ids:
+            raise KeyError("odd " + "long " * 5000)
+        return then(row)
+
+    def picky_batch(rows):
+        return [picky(row) for row in rows]
+
+    return picky_batch if batched else picky
+
+
+@pytest.mark.parametrize("batched", [False, True])
+@pytest.mark.parametrize("workers", [0, 2])
+def test_an_exception_comes_with_the_batch_that_needs_the_row(corpus, workers, batched):
+    loader, rows = in_order(corpus, failing({152}, batched), workers, batched), []
+    for _ in range(2):
+        with pytest.raises(KeyError, match=r"(?s)odd.*the transform picky\w*, with row 52 of \S*part1.jsonl") as caught:
+            for batch in loader:
+                rows += batch
+        assert rows == list(range(150))
+        assert "in picky\n" in "".join(traceback.format_exception(caught.type, caught.value, caught.tb))
+    assert any(entry.name == "picky" for entry in caught.traceback) == (workers == 0)
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_an_exception_of_a_packed_stream(corpus, workers):
+    with pytest.raises(KeyError, match=r"(?s)odd.*row 99 of \S*part3.jsonl"):
+        take(packed(corpus, failing({399}, False, tokenize), workers), 1000)
+
+
+def test_a_batch_that_fails_only_as_a_whole(corpus):
+    with pytest.raises(ValueError, match=r"(?s)too many values.*row 0 of \S*part0.jsonl and \d+ other rows"):
+        rows_of(in_order(corpus, lambda rows: [row for [row] in [rows]], batched=True, skip_bad=5), 1)
+
+
+@pytest.mark.parametrize("workers, batched", [(0, False), (0, True), (2, False)])
+def test_skip_bad(corpus, workers, batched):
+    bad = {3, 4, 120}
+    with pytest.warns(UserWarning) as warned:
+        rows = rows_of(in_order(corpus, failing(bad, batched), workers, batched, skip_bad=3), 50)
+    assert rows == [i % 400 for i in range(600) if i % 400 not in bad][:500]
+    assert sum("skipping" in str(each.message) and "KeyError" in str(each.message) for each in warned) == 3
+    with warnings.catch_warnings(), pytest.raises(KeyError, match="more bad rows than skip_bad"):
+        warnings.simplefilter("ignore")
+        rows_of(in_order(corpus, failing(bad, batched), workers, batched, skip_bad=2), 50)
+
+
+def test_many_warnings_do_not_block_the_loop(corpus):
+    def transform(row):
+        return tokenize(row) if row["id"] % 20 == 0 else 1 / 0
+
+    with pytest.warns(UserWarning, match="ZeroDivisionError") as warned:
+        take(packed(corpus, transform, skip_bad=400), 10)
+    assert len(warned) > 300
+
+
+@pytest.mark.parametrize("collate", [False, True])
+def test_a_worker_that_dies_in_a_row(corpus, expected, tmp_path, collate):
+    def transform(row):
+        if row["id"] == 399 and not (tmp_path / "died").exists():
+            (tmp_path / "died").touch()
+            if os.fork() == 0:  # a child of the worker doesn't hide its end
+                signal.pause()
+            os.kill(os.getpid(), signal.SIGKILL)
+        return tokenize(row)
+
+    collate_rows = (lambda rows: {"input_ids": numpy.array([row["input_ids"] for row in rows])}) if collate else None
+    loader, tokens = packed(corpus, transform, 2, collate_rows=collate_rows), []
+    with pytest.raises(RuntimeError, match=r"killed by signal 9 .* the transform transform, with row \d+ of \S*part3.jsonl"):
+        for batch in loader:
+            tokens.append(batch["input_ids"].tolist())
+    tokens += [batch["input_ids"] for batch in take(loader, 40)]
+    assert tokens[:40] == [batch["input_ids"] for batch in expected]
+
+
+def test_a_worker_that_dies_between_passes(corpus, expected):
+    loader = packed(corpus, tokenize, 2)
+    batches = take(loader, 5)
+    os.kill(transform_pids(loader)[1], signal.SIGKILL)
+    with pytest.raises(RuntimeError, match="worker 1 .* killed by signal 9"):
+        for batch in loader:
+            batches += take([batch], 1)
+    assert (batches + take(loader, 40))[:40] == expected
+
+
+@pytest.mark.parametrize(
+    "init, kind, message",
+    [(lambda _: os._exit(3), RuntimeError, "ended with status 3"), (lambda _: 1 / 0, ZeroDivisionError, "worker_init_fn of worker")],
+)
+def test_a_worker_that_fails_to_start(corpus, init, kind, message):
+    loader = packed(corpus, tokenize, 2, worker_init_fn=init)
+    for _ in range(2):
+        with pytest.raises(kind, match=message):
+            take(loader, 1)
+
+
+def test_timeout_names_the_transform(corpus, expected, tmp_path):
+    def stuck(row):
+        while not (tmp_path / "go").exists():
+            signal.pause()
+        return tokenize(row)
+
+    loader = packed(corpus, stuck, 1, timeout=60)
+    loader._feed.timeout = 0.2  # the opening may take longer on a busy machine
+    loader._feed._calls = None
+    with pytest.raises(RuntimeError, match="timed out after 0.2 s.* the transform stuck"):
+        take(loader, 1)
+    (tmp_path / "go").touch()
+    loader._feed.close()
+    assert take(loader, 5) == expected[:5]
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_ctrl_c(corpus, expected, tmp_path, workers):
+    loop = os.getpid()
+
+    def transform(row):
+        if row["id"] == 399 and not (tmp_path / "pressed").exists():
+            (tmp_path / "pressed").touch()
+            os.kill(loop, signal.SIGINT)
+        return tokenize(row)
+
+    loader = packed(corpus, transform, workers)
+    with pytest.raises(KeyboardInterrupt):
+        take(loader, 1000)
+    done = loader.state_dict()["batch"]
+    assert take(loader, 5) == expected[done : done + 5]
+
+
+def test_a_break_repeats_no_work(corpus):
+    calls = []
+
+    def transform(row):
+        calls.append(shardfeed.sample_seed())
+        return tokenize(row)
+
+    loader = packed(corpus, transform)
+    take(loader, 1)
+    calls.clear()  # of the search for the columns
+    for _ in range(30):
+        take(loader, 5)
+    assert len(calls) > 400 and len(set(calls)) == len(calls)
+
+
+def test_the_bookmarks_outlast_the_process(corpus):
+    seeds = []
+
+    def transform(row):
+        seeds.append(shardfeed.sample_seed())
+        return row["id"]
+
+    loader = in_order(corpus, transform)
+    rows_of(loader, 30)
+    early, state = set(seeds[:200]), loader.state_dict()
+    loader._feed.process.kill()
+    loader._feed.process.wait()
+    assert state["bookmarks"] and loader.state_dict() == state
+    seeds.clear()
+    assert rows_of(loader, 2) == list(range(300, 320)) and early.isdisjoint(seeds)
+
+
+def test_a_copy_goes_on(corpus, expected):
+    loader = packed(corpus, tokenize, 1)
+    assert take(loader, 7) + take(pickle.loads(pickle.dumps(loader)), 7) == expected[:14]
+
+
+def test_workers_that_are_not_persistent(corpus, expected):
+    loader = packed(corpus, tokenize, 2, persistent_workers=False)
+    batches, first = take(loader, 5), transform_pids(loader)
+    assert batches + take(loader, 5) == expected[:10]
+    assert set(first).isdisjoint(transform_pids(loader)) and not any(os.path.exists(f"/proc/{pid}") for pid in first)
+
+
+def test_a_transform_that_cannot_reach_workers(corpus, expected, monkeypatch):
+    with pytest.raises(TypeError, match="can be pickled"):
+        take(packed(corpus, lambda row: tokenize(row), 1, multiprocessing_context="spawn"), 1)
+    monkeypatch.setattr(multiprocessing, "get_start_method", lambda allow_none: "spawn")
+    with pytest.warns(UserWarning, match="without workers"):
+        assert take(packed(corpus, lambda row: tokenize(row), None), 3) == expected[:3]
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_nothing_outlives_the_loader(corpus, workers):
+    class Module:
+        def tokenize(self, row):
+            return tokenize(row)
+
+    kept = Stream(corpus)  # noqa: F841  # the process that opens Streams is shared
+    before = left()
+    module = Module()
+    module.loader = packed(corpus, module.tokenize, workers)
+    take(module.loader, 2)
+    del module
+    gc.collect()
+    assert left() == before
+
+
+@pytest.mark.parametrize("end", ["os.kill(os.getpid(), 9)", "pass"])
+def test_workers_end_with_the_program(corpus, end):
+    program = f"""
+import os, shardfeed
+loader = shardfeed.Loader(shardfeed.Stream({corpus!r}, lambda row: {{"input_ids": [1]}}).pack(8), 2, num_workers=2, as_="numpy", multiprocessing_context="fork")
+next(iter(loader))
+print("read", flush=True)
+{end}
+"""
+    with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+        assert process.stdout.readline() == b"read\n"
+        assert select.select([process.stdout], [], [], 60)[0] and process.stdout.read() == b""  # the workers have the pipe too
