@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from time import perf_counter
 from typing import Any, Protocol
 
+import numpy
+
 from .._data.streamed import StreamTransform
 from .._feed import jobs, rows
 from .._feed.calls import Calls, Ended
@@ -187,8 +189,10 @@ class _Run:
             try:
                 if type(result) is dict:
                     add(result)
+                elif isinstance(result, list):
+                    self._add_all(result)
                 elif result is not None:
-                    self._add_all(result if isinstance(result, list) else [result])
+                    add(result)
             except Exception as error:
                 self.bad.append((k, error, True))
                 return
@@ -253,7 +257,7 @@ class _Run:
     def _add_all(self, results: Iterable[Any]) -> None:
         add = self.output.add
         for row in results:
-            if type(row) is int and not self._transform.batched:
+            if not self._transform.batched and isinstance(row, (int, numpy.integer)):
                 raise TypeError('the transform has returned a list of integers, and a list means several rows: return a row, as in {"input_ids": ids}')
             if row is not None:
                 add(row)

@@ -230,7 +230,7 @@ class Maker:
         """Return the next good row after a bad one, and its sample, as far as skip_bad allows."""
         recipe = self._recipe
         failure = Failure(error, f"row {row!r}")
-        if not self._source.skip_bad or self._has_streams or not isinstance(row, numbers.Integral):
+        if not self._source.skip_bad or not isinstance(row, numbers.Integral):
             raise failure
         other = int(row)
         if recipe.drops:
