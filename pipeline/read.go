@@ -59,7 +59,7 @@ func (p *Pipeline) read(ctx context.Context, step batch.Step) (*batch.Batch, err
 
 // gather reads the rows of a step.
 func (p *Pipeline) gather(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	if err := p.Await(ctx, step); err != nil {
+	if err := p.await(ctx, step); err != nil {
 		return nil, err
 	}
 	spent := &p.times.gather

@@ -91,7 +91,9 @@ func (p *Pipeline) Stats() Stats {
 	s.Gather = max(0, time.Duration(p.times.gather.Load())-blocked)
 	s.Transform = time.Duration(p.times.transform.Load())
 	for _, stream := range p.set.AllStreams() {
-		s.Transform += time.Duration(stream.Transforming.Load())
+		if !stream.Foreign { // or else the other process knows better
+			s.Transform += time.Duration(stream.Transforming.Load())
+		}
 		if stream.Head().Remote() {
 			s.Download += time.Duration(stream.Reading.Load())
 		} else {

@@ -169,8 +169,8 @@ func (p *Pipeline) Describe(ctx context.Context) error {
 	return nil
 }
 
-// Await waits until Read can read a step without calling the transform of a stream. It is plumbing.
-func (p *Pipeline) Await(ctx context.Context, step batch.Step) error {
+// await waits until the streams have the rows of a step.
+func (p *Pipeline) await(ctx context.Context, step batch.Step) error {
 	if p.Endless() && step.Epoch != 0 {
 		return fault.Optionf("pipeline: a stream without Streaming.Length has only epoch 0, which never ends: set a length to read epoch %d", step.Epoch)
 	}

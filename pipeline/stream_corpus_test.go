@@ -42,7 +42,9 @@ func newCorpus(t testing.TB, first int, counts ...int) *corpus {
 	return c
 }
 
-func (c *corpus) file(i int) string { return filepath.Join(c.dir, fmt.Sprintf("part-%03d.jsonl.gz", i)) }
+func (c *corpus) file(i int) string {
+	return filepath.Join(c.dir, fmt.Sprintf("part-%03d.jsonl.gz", i))
+}
 
 // put writes a file whose size follows its rows.
 func (c *corpus) put(t testing.TB, i int, lines []byte) {

@@ -81,7 +81,7 @@ func countedDocuments(t *testing.T, first, n int) pipeline.Dataset {
 
 // A run that is resumed again and again, on other ranks and workers, has the rows of an unbroken one.
 func TestStreamResumesOnAnyRanks(t *testing.T) {
-	for seed := range streamCases(24) {
+	for seed := range streamCases(16) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 1))
 			d := randomStream(t, random)

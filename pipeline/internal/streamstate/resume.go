@@ -48,11 +48,15 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 func (n *Next) matchSources(d Data) error {
 	sources := d.Sources()
 	ids := slices.Repeat([]int{-1}, len(sources))
-	for _, same := range []func(i, id int) bool{
+	oneUnnamed := func(i, id int) bool { return sources[i].Name == "" || n.Sources[id].Name == "" }
+	samePath := func(i, id int) bool { return oneUnnamed(i, id) && pathOf(sources[i]) == n.Sources[id].Path }
+	sameData := func(i, id int) bool { return oneUnnamed(i, id) && n.hasData(d, sources[i], id) }
+	for _, same := range []func(i, id int) bool{ // the surest sign first
 		func(i, id int) bool { return sources[i].Name != "" && sources[i].Name == n.Sources[id].Name },
-		func(i, id int) bool { return i == id && n.isUnnamedTwin(d, sources[i], id) },
-		func(i, id int) bool { return n.isUnnamedTwin(d, sources[i], id) },
-		func(i, id int) bool { return i == id && sources[i].Name+n.Sources[id].Name == "" },
+		func(i, id int) bool { return samePath(i, id) && sameData(i, id) },
+		sameData,
+		samePath,
+		func(i, id int) bool { return i == id && sources[i].Name == "" && n.Sources[id].Name == "" },
 	} {
 		for i := range sources {
 			for id := range n.Sources {
@@ -76,14 +80,11 @@ func (n *Next) matchSources(d Data) error {
 	return nil
 }
 
-// isUnnamedTwin reports whether a source has the data of a saved one, if one of the two has no name.
-func (n *Next) isUnnamedTwin(d Data, source view.Source, id int) bool {
+// hasData reports whether a source has the files or the rows of a saved one.
+func (n *Next) hasData(d Data, source view.Source, id int) bool {
 	saved := n.Sources[id]
-	if source.Name != "" && saved.Name != "" {
-		return false
-	}
 	if s := source.Stream(); s != nil {
-		return saved.Listing != nil && len(saved.Listing.compare(s.Files()).others) == 0
+		return saved.Listing != nil && saved.Listing.has(s.Files())
 	}
 	facts, _ := d.facts(source, n.Slots, saved.AutoLanes) // add or keep returns the error
 	return facts == saved.Facts
@@ -99,6 +100,9 @@ func (n *Next) keep(d Data, source view.Source, id int) error {
 	}
 	if facts != saved.Facts {
 		return fmt.Errorf("%s was [%s], and is [%s]: make it as before, or %s", source.Label(), saved.Facts, facts, asNewSource)
+	}
+	if path := pathOf(source); path != saved.Path {
+		n.Warnings = append(n.Warnings, fmt.Sprintf("the position was saved with the source %s, and goes on with %s, which has the same sizes", saved.Path, path))
 	}
 	part := Part{Source: source, ID: id}
 	if s := source.Stream(); s != nil {

@@ -36,6 +36,7 @@ type State struct {
 // Source is a stream, or a data set beside streams.
 type Source struct {
 	Name  string `json:"name,omitempty"`
+	Path  string `json:"path"`  // is short, and only helps to find a source that has no name
 	Facts string `json:"facts"` // must stay the same
 
 	Lanes   int      `json:"lanes,omitempty"` // of a stream
@@ -99,7 +100,7 @@ func (r *Run) stage(d Data) sampler.EndlessStage {
 
 // add adds a source that the run hasn't had.
 func (r *Run) add(d Data, source view.Source) (err error) {
-	added := Source{Name: source.Name}
+	added := Source{Name: source.Name, Path: pathOf(source)}
 	part := Part{Source: source, ID: len(r.Sources)}
 	if s := source.Stream(); s != nil {
 		part.Files = s.Files()
@@ -115,6 +116,8 @@ func (r *Run) add(d Data, source view.Source) (err error) {
 	r.Parts = append(r.Parts, part)
 	return nil
 }
+
+func pathOf(source view.Source) string { return source.Paths()[0] }
 
 // alone returns a data set of the mixture, with the options that order it.
 func (d Data) alone(source view.Source, slots int) course.Data {

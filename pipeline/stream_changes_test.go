@@ -1,0 +1,98 @@
+package pipeline_test
+
+import (
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// Weights, sources, the length, the ranks and the global batch change at random. Each source keeps
+// its place, so no row comes twice and none is lost.
+func TestStreamChanges(t *testing.T) {
+	for seed := range streamCases(4) {
+		random := rand.New(rand.NewPCG(seed, 3))
+		all := []pipeline.Source{
+			{Name: "web", Data: newCorpus(t, 1, 150, 150, 150, 150).stream(pipeline.Streaming{Window: 1}, once)},
+			{Name: "code", Data: newCorpus(t, 10_001, 250, 250).stream(pipeline.Streaming{Window: 1}, once)},
+			{Name: "books", Data: countedDocuments(t, 20_001, 440)},
+		}
+		var at sampler.Cursor
+		var seen []int
+		for range 6 {
+			random.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+			sources := slices.Clone(all[:2+random.IntN(2)])
+			shares, sum := map[string]float64{}, 0.0
+			for i := range sources {
+				sources[i].Weight = float64(1 + random.IntN(4))
+				shares[sources[i].Name] = sources[i].Weight
+				sum += sources[i].Weight
+			}
+			d := pipeline.MixNamed(sources, anyOf(random, 48, 96))
+			cfg := pipeline.Config{Seed: seed, GlobalBatch: 4, AllowChanges: true, Prefetch: 1}
+			if seen != nil {
+				cfg.GlobalBatch = anyOf(random, 4, 8, 12)
+			}
+			var results [2][][][]int
+			var next sampler.Cursor
+			for i := range results {
+				w := newWorld(t, d, cfg, 1+i+random.IntN(3))
+				if err := w.resume(at); err != nil {
+					t.Fatalf("seed %d: %v", seed, err)
+				}
+				results[i], next = w.run(72 / cfg.GlobalBatch)
+				w.close()
+				at.Bookmarks = ""
+			}
+			if !reflect.DeepEqual(results[0], results[1]) {
+				t.Fatalf("seed %d: with and without bookmarks, the rows are %v", seed, results)
+			}
+			for k, name := range []string{"web", "code", "books"} {
+				n := len(slices.DeleteFunc(flat(results[0]), func(id int) bool { return id/10_000 != k }))
+				if miss := float64(n) - 72*shares[name]/sum; miss < -3 || miss > 3 {
+					t.Errorf("seed %d: %s has %d of 72 rows, with the weights %v", seed, name, n, shares)
+				}
+			}
+			at, seen = next, append(seen, flat(results[0])...)
+		}
+		slices.Sort(seen)
+		if len(slices.Compact(slices.Clone(seen))) != len(seen) {
+			t.Errorf("seed %d: rows came twice: %v", seed, seen)
+		}
+		// Each lane of web has one file and one slot, and reads it in order.
+		for _, id := range seen {
+			if id < 10_000 && id%150 != 1 && !slices.Contains(seen, id-1) {
+				t.Errorf("seed %d: row %d was left out", seed, id-1)
+			}
+		}
+	}
+}
+
+// A stream becomes a source of a mixture, whose other source is new.
+func TestStreamJoinsAMixture(t *testing.T) {
+	web, code := newCorpus(t, 1, 50, 50).stream(pipeline.Streaming{}, once), newCorpus(t, 1001, 50).stream(pipeline.Streaming{}, once)
+	cfg := pipeline.Config{GlobalBatch: 2}
+	alone := newWorld(t, web, cfg, 1)
+	_, at := alone.run(10)
+	want, _ := alone.run(10)
+	mixed := pipeline.MixNamed([]pipeline.Source{{Name: "code", Data: code, Weight: 1}, {Name: "web", Data: web, Weight: 1}}, 0)
+	wantText(t, newWorld(t, mixed, cfg, 1).resume(at), "code: 0.5", "Config.AllowChanges")
+	cfg.AllowChanges = true
+	w := newWorld(t, mixed, cfg, 2)
+	if err := w.resume(at); err != nil {
+		t.Fatal(err)
+	}
+	steps, later := w.run(20)
+	got := slices.DeleteFunc(flat(steps), func(id int) bool { return id > 1000 })
+	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(flat(want)))) {
+		t.Errorf("in the mixture, the stream goes on with %v, want %v", got, want)
+	}
+	w.skip = 9
+	_, _, err := w.try(1)
+	wantText(t, err, "before the last change")
+	later.Step = 9
+	wantText(t, w.resume(later), "where the run has changed")
+}

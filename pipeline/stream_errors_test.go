@@ -1,0 +1,271 @@
+package pipeline_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"reflect"
+	"runtime"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// streamError returns the error of opening some data, or of reading its first 200 steps.
+func streamError(t *testing.T, d pipeline.Dataset, cfg pipeline.Config) error {
+	cfg.Warn = func(string) {}
+	p, err := d.Open(t.Context(), cfg)
+	if err != nil {
+		return err
+	}
+	defer p.Close()
+	_, _, err = (&world{t: t, ranks: []*pipeline.Pipeline{p}}).try(200)
+	return err
+}
+
+func TestStreamRefusesWhatNeedsCounts(t *testing.T) {
+	c := newCorpus(t, 1, 10)
+	d := c.stream(pipeline.Streaming{}, once)
+	mixed := pipeline.Mix([]pipeline.Dataset{d, d}, []float64{1, 1}, 0)
+	some, _ := d.Split(0.5, 0, nil)
+	whole, _ := d.SplitShards(0.5, 0, nil)
+	for advice, refused := range map[string][]pipeline.Dataset{
+		"drop rows in its transform": {d.Select([]int{0}), mixed.Select([]int{0})},
+		"mix streams by weight":      {d.Weighted([]float64{1}, 0)},
+		"for each part":              {some, whole},
+		"pack it":                    {d.Bucket(100, "")},
+		"use mix":                    {pipeline.Concat(d, d)},
+		"pack each source":           {mixed.Pack(pipeline.Packing{Length: 8})},
+		"to one mixture":             {pipeline.Mix([]pipeline.Dataset{d, mixed}, []float64{1, 1}, 0)},
+		"Streaming.Length":           {c.stream(pipeline.Streaming{Length: -1}, once)},
+		"Streaming.Lanes":            {c.stream(pipeline.Streaming{Lanes: 5000}, once)},
+		"Streaming.Window":           {c.stream(pipeline.Streaming{Window: -1}, once)},
+		"tokenize it first":          {pipeline.Stream(c.dir, pipeline.Streaming{}).Pack(pipeline.Packing{Length: 8})},
+	} {
+		for _, d := range refused {
+			wantText(t, streamError(t, d, pipeline.Config{}), advice)
+		}
+	}
+	wantText(t, streamError(t, d, pipeline.Config{Select: []int{0}}), "Config.Select")
+	_, _, err := (&world{t: t, ranks: []*pipeline.Pipeline{openSet(t, d, pipeline.Config{})}, epoch: 1}).try(1)
+	wantText(t, err, "only epoch 0")
+}
+
+func TestStreamTransformFails(t *testing.T) {
+	c := newCorpus(t, 1, 40, 40)
+	late := func(result func(rows pipeline.Rows) ([]batch.Column, error)) pipeline.Dataset {
+		return pipeline.Stream(c.dir, pipeline.Streaming{Name: "tokenize", Window: 10, Transform: func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
+			if slices.Contains(batch.View[int64](rows.Column("id")), 75) {
+				return result(rows)
+			}
+			return []batch.Column{rows.Column("id")}, nil
+		}})
+	}
+	cause := errors.New("no tokenizer")
+	for text, result := range map[string]func(rows pipeline.Rows) ([]batch.Column, error){
+		"no tokenizer": func(pipeline.Rows) ([]batch.Column, error) { return nil, cause },
+		"panic: oh":    func(pipeline.Rows) ([]batch.Column, error) { panic("oh") },
+		"Goexit":       func(pipeline.Rows) ([]batch.Column, error) { runtime.Goexit(); return nil, nil },
+		"same for all": func(pipeline.Rows) ([]batch.Column, error) {
+			return []batch.Column{batch.Values("id", []int32{1})}, nil
+		},
+		"[id int64 x int64]": func(pipeline.Rows) ([]batch.Column, error) {
+			return []batch.Column{batch.Values("id", []int64{1}), batch.Values("x", []int64{1})}, nil
+		},
+		"equally many": func(pipeline.Rows) ([]batch.Column, error) {
+			return []batch.Column{batch.Values("id", []int64{1}), batch.Values("x", []int64{1, 2})}, nil
+		},
+	} {
+		wantText(t, streamError(t, late(result), pipeline.Config{}), text, "transform tokenize", "part-001")
+	}
+}
+
+func TestStreamDropsEverything(t *testing.T) {
+	c := newCorpus(t, 1, 40, 0, 40)
+	nothing := c.stream(pipeline.Streaming{}, func(int) int { return 0 })
+	wantText(t, streamError(t, nothing, pipeline.Config{}), "transform tokenize drops every row")
+	wantText(t, streamError(t, nothing.Pack(pipeline.Packing{Length: 8}), pipeline.Config{}), "transform tokenize leaves no tokens")
+	onlyPass0 := pipeline.Stream(c.dir, pipeline.Streaming{Name: "fading", Transform: func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
+		if rows.Epoch > 0 {
+			return nil, nil
+		}
+		return []batch.Column{rows.Column("id")}, nil
+	}})
+	wantText(t, streamError(t, onlyPass0, pipeline.Config{BatchSize: 2}), "transform fading drops every row")
+
+	last := c.stream(pipeline.Streaming{}, func(id int) int { return id / 80 })
+	if steps, _ := newWorld(t, last, pipeline.Config{GlobalBatch: 2}, 2).run(3); !slices.Equal(flat(steps), slices.Repeat([]int{80}, 6)) {
+		t.Errorf("a filter that leaves one row gives %v", steps)
+	}
+}
+
+func TestStreamNoticesAnotherTransform(t *testing.T) {
+	c := newCorpus(t, 1, 100, 100)
+	other := func(id int) int { return 2 * (id % 2) }
+	for _, length := range []int{0, 32} {
+		of := func(copies func(int) int) *world {
+			d := c.stream(pipeline.Streaming{Window: 30}, copies)
+			if length > 0 {
+				d = d.Pack(pipeline.Packing{Length: length})
+			}
+			return newWorld(t, d, pipeline.Config{GlobalBatch: 2}, 2)
+		}
+		_, at := of(once).run(35)
+		w := of(other)
+		if err := w.resume(at); err != nil {
+			t.Fatal(err)
+		}
+		_, _, err := w.try(1)
+		wantText(t, err, "transform tokenize has given other rows", "part-00")
+	}
+}
+
+// The rows and their number stay, and only a token changes.
+func TestStreamNoticesOtherTokens(t *testing.T) {
+	c := newCorpus(t, 1, 50)
+	of := func(token int32) *world {
+		s := pipeline.Streaming{Transform: func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
+			return []batch.Column{batch.Ragged("input_ids", slices.Repeat([][]int32{{1, token}}, rows.Len()))}, nil
+		}}
+		return newWorld(t, pipeline.Stream(c.dir, s).Pack(pipeline.Packing{Length: 4}), pipeline.Config{}, 1)
+	}
+	_, at := of(2).run(3)
+	w := of(3)
+	if err := w.resume(at); err != nil {
+		t.Fatal(err)
+	}
+	_, _, err := w.try(1)
+	wantText(t, err, "TestStreamNoticesOtherTokens", "other rows")
+}
+
+func TestStreamNoticesAnotherListing(t *testing.T) {
+	line := []byte("{\"id\": 1, \"text\": \"1\"}\n")
+	for text, change := range map[string]func(c *corpus){
+		"part-003.jsonl.gz is missing":            func(c *corpus) { os.Remove(c.file(3)) },
+		"part-003.jsonl.gz had":                   func(c *corpus) { c.put(t, 3, line) },
+		"part-002b.jsonl.gz is new":               func(c *corpus) { os.Link(c.file(2), strings.Replace(c.file(2), "002", "002b", 1)) },
+		"the files from part-030.jsonl.gz on are": func(c *corpus) { c.put(t, 30, line); c.put(t, 31, line) },
+		"there were 30, and there are 2": func(c *corpus) {
+			for i := range 28 {
+				os.Remove(c.file(i))
+			}
+		},
+	} {
+		c := newCorpus(t, 1, slices.Repeat([]int{5}, 30)...)
+		d := c.stream(pipeline.Streaming{}, once)
+		_, at := newWorld(t, d, pipeline.Config{}, 1).run(2)
+		change(c)
+		wantText(t, newWorld(t, d, pipeline.Config{AllowChanges: true}, 1).resume(at), "listing", text)
+	}
+}
+
+func TestStreamSkipsBadRowsAndLostFiles(t *testing.T) {
+	c := newCorpus(t, 1, 20, 20, 20, 20)
+	c.put(t, 4, []byte("{\"id\": 81, \"text\": \"81\"}\nnot JSON\n{\"id\": 82, \"text\": \"eighty-two\"}\n"))
+	var skipped atomic.Int64
+	of := func(skipBad int) pipeline.Dataset {
+		opts := shards.Options{SkipBad: skipBad, Skipped: func(error) { skipped.Add(1) }}
+		return c.stream(pipeline.Streaming{Options: opts, Window: 8}, once)
+	}
+	wantText(t, streamError(t, of(0), pipeline.Config{}), "part-004")
+	wantText(t, streamError(t, of(1), pipeline.Config{}), "part-004", "transform tokenize")
+
+	skipped.Store(0)
+	cfg := pipeline.Config{Order: "sequential", Prefetch: 1}
+	w := newWorld(t, of(3), cfg, 1)
+	first, at := w.run(3)
+	os.Remove(c.file(2))
+	rest, _ := w.run(2*61 - 3)
+	left := slices.Concat(c.ids[:40], c.ids[60:], []int{81})
+	if got := flat(append(first, rest...)); !slices.Equal(got, slices.Concat(left, left)) || skipped.Load() != 3 {
+		t.Errorf("with %d skipped, the rows are %v", skipped.Load(), got)
+	}
+	wantText(t, newWorld(t, of(0), cfg, 1).resume(at), "part-002.jsonl.gz is missing", "Options.SkipBad")
+	resumed := newWorld(t, of(3), cfg, 1)
+	if err := resumed.resume(at); err != nil {
+		t.Fatal(err)
+	}
+	if got, _ := resumed.run(len(rest)); !reflect.DeepEqual(got, rest) || !resumed.warned("part-002") {
+		t.Errorf("without the lost file, a resumed run has %v, want %v", got, rest)
+	}
+}
+
+func TestStreamWarnsOfTooFewFiles(t *testing.T) {
+	for _, c := range []struct {
+		counts      []int
+		lanes, size int
+		want        string
+	}{
+		{[]int{50, 50, 50, 50}, 0, 4, ""},
+		{[]int{50, 50, 1}, 0, 2, ""},
+		{[]int{50}, 0, 4, "4 times its share"},
+		{[]int{50, 50}, 4, 1, "in place of 4"},
+		{[]int{90, 10}, 2, 1, "repeat when about 2"},
+	} {
+		w := newWorld(t, newCorpus(t, 1, c.counts...).stream(pipeline.Streaming{Lanes: c.lanes}, once), pipeline.Config{GlobalBatch: 4}, c.size)
+		w.run(1)
+		if w.warned(c.want) != (c.want != "") {
+			t.Errorf("%+v: the warnings are %q", c, w.warnings)
+		}
+	}
+}
+
+func TestStreamRefusesOtherCursors(t *testing.T) {
+	c := newCorpus(t, 1, 40, 40)
+	d, cfg := c.stream(pipeline.Streaming{}, once), pipeline.Config{GlobalBatch: 4}
+	_, at := newWorld(t, d, cfg, 1).run(3)
+	for text, w := range map[string]*world{
+		"seed":             newWorld(t, d, pipeline.Config{GlobalBatch: 4, Seed: 1}, 1),
+		"a multiple of 4":  newWorld(t, d, pipeline.Config{GlobalBatch: 6}, 1),
+		"not a multiple":   newWorld(t, d, pipeline.Config{GlobalBatch: 8}, 1),
+		"not shuffled":     newWorld(t, d, pipeline.Config{GlobalBatch: 4, Order: "sequential"}, 1),
+		"windows of 9":     newWorld(t, c.stream(pipeline.Streaming{Window: 9}, once), cfg, 1),
+		"packing":          newWorld(t, d.Pack(pipeline.Packing{Length: 9}), cfg, 1),
+		"AllowChanges":     newWorld(t, c.stream(pipeline.Streaming{Length: 9}, once), cfg, 1),
+		"this one has non": newWorld(t, filesAt(c.dir), cfg, 1),
+	} {
+		wantText(t, w.resume(at), text)
+	}
+	w := newWorld(t, d, cfg, 1)
+	for text, damage := range map[string]func(c *sampler.Cursor){
+		"had no stream": func(c *sampler.Cursor) { c.Order = "keyed/1(80)" },
+		"later version": func(c *sampler.Cursor) { c.Order = strings.Replace(c.Order, "/1", "/2", 1) },
+		"damaged":       func(c *sampler.Cursor) { c.Order = c.Order[:30] },
+		"no lane":       func(c *sampler.Cursor) { c.Bookmarks = "0:9.0.0.0.0.0.1.0" },
+		"only epoch 0":  func(c *sampler.Cursor) { c.Epoch = 1 },
+	} {
+		damaged := at
+		damage(&damaged)
+		wantText(t, w.resume(damaged), text)
+	}
+}
+
+func FuzzStreamCursor(f *testing.F) {
+	c := newCorpus(f, 1, 40, 40)
+	d := pipeline.Mix([]pipeline.Dataset{c.stream(pipeline.Streaming{}, once), c.stream(pipeline.Streaming{}, once)}, []float64{1, 2}, 50)
+	p := openSet(f, d, pipeline.Config{GlobalBatch: 4, AllowChanges: true, Options: shards.Options{Warn: func(string) {}}})
+	at := p.Cursor(batch.Step{})
+	f.Add(at.Order, "0:1.0.0.0.0.0.1.0", 2, 3)
+	f.Fuzz(func(t *testing.T, order, bookmarks string, epoch, step int) {
+		c := at
+		c.Order, c.Bookmarks, c.Epoch, c.Step = order, bookmarks, epoch, step
+		epoch, skip, err := p.Resume(c)
+		if err != nil {
+			return
+		}
+		for step := range p.Plan().Epoch(epoch, skip) {
+			again := p.Cursor(step)
+			if _, _, err := p.Resume(again); err != nil || slices.Min(step.Samples) < 0 {
+				t.Fatal(fmt.Sprint(step, again, err))
+			}
+			break
+		}
+	})
+}
