@@ -1,0 +1,71 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// A checkpoint is a directory with a cursor of each rank. The ranks don't wait for each other, so the
+// newest checkpoint may be incomplete.
+const checkpointName = "step-%09d-ranks-%d"
+
+// save adds the cursor of a rank to its checkpoint, atomically.
+func save(j job, cursor sampler.Cursor) error {
+	dir := filepath.Join(j.Dir, fmt.Sprintf(checkpointName, cursor.Step, j.World))
+	if err := os.MkdirAll(dir, 0o777); err != nil {
+		return err
+	}
+	text, err := json.Marshal(cursor)
+	if err != nil {
+		return err
+	}
+	file := cursorFile(dir, j.Rank)
+	if err := os.WriteFile(file+".new", text, 0o666); err != nil {
+		return err
+	}
+	return os.Rename(file+".new", file)
+}
+
+// load returns the position of the newest complete checkpoint, or the zero Cursor.
+func load(dir string) (sampler.Cursor, error) {
+	checkpoints, err := os.ReadDir(dir)
+	if err != nil {
+		return sampler.Cursor{}, err
+	}
+	for _, checkpoint := range slices.Backward(checkpoints) {
+		var step, world int
+		if _, err := fmt.Sscanf(checkpoint.Name(), checkpointName, &step, &world); err != nil {
+			return sampler.Cursor{}, fmt.Errorf("%s is no checkpoint: %w", checkpoint.Name(), err)
+		}
+		cursor, err := join(filepath.Join(dir, checkpoint.Name()), world)
+		if !errors.Is(err, fs.ErrNotExist) {
+			return cursor, err
+		}
+	}
+	return sampler.Cursor{}, nil
+}
+
+// join returns one cursor with the bookmarks of all ranks of a checkpoint.
+func join(dir string, world int) (sampler.Cursor, error) {
+	cursors := make([]sampler.Cursor, world)
+	for rank := range cursors {
+		text, err := os.ReadFile(cursorFile(dir, rank))
+		if err != nil {
+			return sampler.Cursor{}, err
+		}
+		if err := json.Unmarshal(text, &cursors[rank]); err != nil {
+			return sampler.Cursor{}, err
+		}
+	}
+	return pipeline.JoinCursors(cursors...)
+}
+
+func cursorFile(dir string, rank int) string { return filepath.Join(dir, fmt.Sprint(rank, ".json")) }

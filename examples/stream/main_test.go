@@ -1,0 +1,52 @@
+package main
+
+import (
+	"log"
+	"os"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+func TestMain(m *testing.M) {
+	if os.Getenv(jobVariable) != "" { // the test has started itself as a rank
+		main()
+		return
+	}
+	m.Run()
+}
+
+func Example() {
+	if err := compare(nil); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// killed 2 ranks after 27 steps
+	// resumed on 3 ranks after 20 steps
+	// 122880 tokens in 40 steps: all as in a run that was not killed
+}
+
+// The ids are those of Hugging Face's tokenizers for GPT-2.
+func TestTokenizerIsGPT2s(t *testing.T) {
+	ids, _, err := gpt2.Encode("Hello world, it's\n    über")
+	if want := []uint{15496, 995, 11, 340, 338, 198, 220, 220, 220, 6184, 120, 527}; !slices.Equal(ids, want) || err != nil {
+		t.Errorf("got %v, %v, want %v", ids, err, want)
+	}
+}
+
+func TestLoadSkipsIncompleteCheckpoint(t *testing.T) {
+	dir := t.TempDir()
+	for _, saved := range []struct {
+		rank, step int
+		bookmarks  string
+	}{{0, 10, "a"}, {1, 10, "b"}, {0, 20, "c"}} {
+		if err := save(job{Dir: dir, Rank: saved.rank, World: 2}, sampler.Cursor{Step: saved.step, Bookmarks: saved.bookmarks}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	got, err := load(dir)
+	if want := (sampler.Cursor{Step: 10, Bookmarks: "a b"}); got != want || err != nil {
+		t.Errorf("got %+v, %v, want %+v", got, err, want)
+	}
+}
