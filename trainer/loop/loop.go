@@ -276,7 +276,7 @@ func (t *training) begin(ctx context.Context) error {
 		return err
 	}
 	if !start.Resumed {
-		return t.save(nil)
+		return t.save(ctx, nil)
 	}
 	if err := t.restore(ctx, start.Updates); err != nil {
 		return fmt.Errorf("checkpoint %s: %w", t.Checkpoint, err)
@@ -297,6 +297,9 @@ func (t *training) begin(ctx context.Context) error {
 func (t *training) run(ctx context.Context) error {
 	begun, aside := time.Now(), time.Duration(0)
 	if t.ddp.Steps() < t.stop {
+		if data, ok := t.Data.(streams); ok {
+			data.Seek(t.at.Epoch, t.at.Step)
+		}
 		batches := t.feed(t.Order.Batches(), t.Data, nil)(ctx, t.at.Epoch, t.at.Step, t.Epochs)
 		asked := time.Now()
 		for b, err := range t.steps(batches) {
@@ -410,7 +413,7 @@ func (t *training) afterStep(ctx context.Context, epoch int) error {
 	}
 	updates, stopping := t.ddp.Steps(), t.ddp.Stopping() && t.ddp.Pending() == 0
 	if t.ddp.Pending() == 0 && (ended || stopping || updates == t.stop || t.SaveEvery > 0 && updates%t.SaveEvery == 0) {
-		if err := t.save(notes); err != nil {
+		if err := t.save(ctx, notes); err != nil {
 			return err
 		}
 	}

@@ -32,6 +32,9 @@ func (r *Run) adoptPipelines(g trainer.Group) error {
 		}
 		r.Order = own
 	}
+	if test, ok := r.Test.(streams); ok && test.Endless() {
+		return errors.New("loop: the stream in Run.Test never ends: read its files with pipeline.Files, or set Streaming.Length")
+	}
 	if p, ok := r.Test.(pipeline); ok {
 		if p.Sampler().Tail == sampler.Drop {
 			return errors.New("loop: the pipeline in Run.Test drops samples, but each must count: leave out Config.Tail")

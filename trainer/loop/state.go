@@ -144,17 +144,21 @@ func (t *training) restore(ctx context.Context, updates int) error {
 	return t.ddp.Restore(ctx, updates, c.Tensors)
 }
 
-// save saves a checkpoint, on rank 0.
-func (t *training) save(notes map[string]string) error {
-	if t.Checkpoint == "" || t.group.Rank() != 0 {
+// save saves a checkpoint, on rank 0. All ranks call it.
+func (t *training) save(ctx context.Context, notes map[string]string) error {
+	if t.Checkpoint == "" {
 		return nil
+	}
+	at, err := t.cursor(ctx)
+	if err != nil || t.group.Rank() != 0 {
+		return err
 	}
 	tensors, err := t.ddp.Save()
 	if err != nil {
 		return err
 	}
 	return t.ignoreCleanup(checkpoint.Save(t.Checkpoint, checkpoint.Checkpoint{
-		Step: t.ddp.Steps(), Tensors: tensors, State: state{t.at, t.group.Size(), t.Options}, Notes: notes,
+		Step: t.ddp.Steps(), Tensors: tensors, State: state{at, t.group.Size(), t.Options}, Notes: notes,
 	}, t.Keep))
 }
 
