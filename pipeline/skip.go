@@ -25,10 +25,12 @@ type skipper struct {
 
 	mu  sync.Mutex // is held while bad or losses changes
 	bad int        // the number of single bad samples
+	// origins has the bad rows of streams, which come again with another number in each pass.
+	origins map[string]bool
 }
 
 func newSkipper(p *Pipeline) *skipper {
-	s := &skipper{pipeline: p, readGood: p.read}
+	s := &skipper{pipeline: p, readGood: p.read, origins: map[string]bool{}}
 	s.replacer.Seed = p.cfg.Seed
 	s.replacer.Everywhere = p.cfg.Sampler == nil && slices.Contains([]string{"shuffled", "torch"}, p.cfg.orderName())
 	s.losses.Store(p.reader.NoLosses())
@@ -94,11 +96,18 @@ func (s *skipper) addBad(bad *batch.SampleError) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	origin := s.pipeline.Origin(bad.Sample)
+	if s.origins[origin] {
+		return nil
+	}
 	cfg, lost := &s.pipeline.cfg, s.losses.Load()
 	if limit := max(cfg.SkipBad, lost.SkipBad); s.bad+lost.Rows >= limit {
 		return fmt.Errorf("more than %d samples can't be read: %w", limit, bad)
 	}
 	s.bad++
+	if origin != "" {
+		s.origins[origin] = true
+	}
 	if cfg.Skipped != nil {
 		cfg.Skipped(bad)
 	}

@@ -177,6 +177,10 @@ func (p *Pipeline) await(ctx context.Context, step batch.Step) error {
 	return p.reader.Await(ctx, step.Samples)
 }
 
+// Origin names the file and the row that a sample of a recent batch is, if it is from a stream without
+// a transform or packing. Otherwise it returns "". It is plumbing.
+func (p *Pipeline) Origin(sample int) string { return p.reader.Origin(sample) }
+
 // ForeignRows returns what a Streaming.Foreign transform has made for each of some samples, if it isn't
 // packed. It returns nil for the other samples, which alone Read takes. It is plumbing.
 func (p *Pipeline) ForeignRows(ctx context.Context, samples []int) ([][]byte, error) {

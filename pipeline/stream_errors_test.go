@@ -269,3 +269,30 @@ func FuzzStreamCursor(f *testing.F) {
 		}
 	})
 }
+
+// A damaged image counts once, although it has another number in each pass.
+func TestStreamSkipsADamagedImage(t *testing.T) {
+	files := pictures(t, 6)
+	files[4] = files[4][:40]
+	dir := t.TempDir()
+	for i, file := range files {
+		if err := os.WriteFile(fmt.Sprintf("%s/%d.png", dir, i), file, 0o666); err != nil {
+			t.Fatal(err)
+		}
+	}
+	cfg := pipeline.Config{BatchSize: 3, Images: pipeline.Images{Height: 4, Width: 4}}
+	var skipped []error
+	cfg.SkipBad = 1
+	cfg.Skipped = func(err error) { skipped = append(skipped, err) }
+	for b, err := range openSet(t, pipeline.Stream(dir, pipeline.Streaming{Length: 30}), cfg).Epoch(t.Context(), 0, 0) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(b.Column("image").Data) != 3*4*4*3 {
+			t.Fatalf("a batch has the images %v", b.Column("image").Field)
+		}
+	}
+	if len(skipped) != 1 {
+		t.Errorf("in 5 passes, these rows were skipped: %v", skipped)
+	}
+}

@@ -29,7 +29,7 @@ func (p *Pipeline) Seek(epoch, skip int) {
 		}
 	}
 	if replayed > longReplay*p.plan().batches.Size {
-		p.cfg.Warn(fmt.Sprintf("before step %d of epoch %d, rank %d has to replay about %d earlier rows, since it lacks their bookmarks: that takes as long as loading %d of its batches, and gives the right rows. To avoid it, resume from the saved positions of all ranks", skip, epoch, p.cfg.Rank, replayed, replayed/p.plan().batches.Size))
+		p.cfg.Warn(fmt.Sprintf("before step %d of epoch %d, rank %d has to replay about %d earlier rows, since it lacks their bookmarks: that takes as long as loading %d of its batches, and gives the right rows. To avoid it, resume from the saved positions of all ranks, and skip no steps or epochs", skip, epoch, p.cfg.Rank, replayed, replayed/p.plan().batches.Size))
 	}
 }
 

@@ -83,6 +83,7 @@ func (s *Stream) transformAll(ctx context.Context, w *window, chunks [][]int) ([
 		group.Go(func() error {
 			defer workers.Release(1)
 			results[i], errs[i] = s.transform(ctx, w, rows)
+			s.stall.rows.Add(int64(len(rows)))
 			if errs[i] == nil {
 				errs[i] = s.conform(results[i])
 			}

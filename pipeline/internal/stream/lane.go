@@ -43,11 +43,14 @@ func newLane(s *Stream, o *order, number int) *lane {
 	return &lane{stream: s, order: o, number: number, changed: make(chan struct{})}
 }
 
-// want starts the work for a row.
-func (l *lane) want(row int) {
+// want starts the work for a row. It returns its block, or nil if that isn't there yet.
+func (l *lane) want(row int) *block {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.request(row)
+	if r := l.request(row); row < r.end {
+		return r.blockWith(row)
+	}
+	return nil
 }
 
 // request returns a run that has a row, or is on its way there.
@@ -175,7 +178,8 @@ func (l *lane) leave(row int) {
 // evict drops the blocks that no reader needs any more.
 func (l *lane) evict() {
 	r := l.run
-	oldest := r.wanted - l.order.pace.Load().Slack
+	slack := l.order.pace.Load().Slack
+	oldest := r.wanted - slack
 	for _, row := range l.waiting {
 		oldest = min(oldest, row)
 	}
@@ -183,7 +187,7 @@ func (l *lane) evict() {
 		r.first = r.blocks[0].end()
 		r.blocks[0] = nil
 		r.blocks = r.blocks[1:]
-		l.marks = l.marks.from(r.first)
+		l.marks = l.marks.from(r.first - 8*slack) // a program may save an earlier position than the latest
 	}
 }
 

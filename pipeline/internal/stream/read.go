@@ -12,7 +12,12 @@ func (s *Stream) cuts(ctx context.Context, sample int) ([]cut, error) {
 	if err != nil {
 		return nil, err
 	}
-	b, err := l.block(ctx, row)
+	b := l.want(row)
+	if b == nil {
+		s.stall.begin()
+		defer s.stall.end()
+		b, err = l.block(ctx, row)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -34,19 +39,35 @@ func (s *Stream) Bytes(ctx context.Context, sample int) ([]byte, error) {
 	return cuts[0].columns[0].Row(cuts[0].row).Data, nil
 }
 
-// File returns the name of the file that has a sample, for errors. After a transform, or if the
-// sample has left memory, it is the name of the stream.
+// File returns the name of the file that has a sample, for errors. If [Stream.Origin] can't tell, it
+// is the name of the stream.
 func (s *Stream) File(sample int) string {
+	if o, ok := s.originOf(sample); ok {
+		return s.files.Path(o.file)
+	}
+	return s.name
+}
+
+// Origin names the stored row that a sample is, which is the same in each pass. It returns "" after a
+// transform or packing, and if the sample has left memory.
+func (s *Stream) Origin(sample int) string {
+	if o, ok := s.originOf(sample); ok {
+		return s.where(o)
+	}
+	return ""
+}
+
+func (s *Stream) originOf(sample int) (origin, bool) {
 	l, row, err := s.laneOf(sample)
 	if err != nil || s.Transform != nil || s.packing != nil {
-		return s.name
+		return origin{}, false
 	}
 	b := l.held(row)
 	if b == nil {
-		return s.name
+		return origin{}, false
 	}
 	c := b.cutsOf(row)[0]
-	return s.files.Path(c.origins[c.row].file)
+	return c.origins[c.row], true
 }
 
 // Read returns the rows of a step, on the heap. For a packed row, the step has its sample once for

@@ -61,6 +61,7 @@ type Stream struct {
 	files   *shards.Stream
 	packing *Packing        // or nil
 	columns []shards.Column // of the rows; nil before Describe
+	stall   stall
 
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
@@ -76,6 +77,8 @@ func Open(cfg Config) (*Stream, error) {
 		return nil, err
 	}
 	s := &Stream{Config: cfg, name: redact.Path(cfg.Path), files: files}
+	s.stall.source = s.name
+	s.stall.report = cfg.Options.Stalled
 	s.ctx, s.cancel = context.WithCancel(cfg.Options.Context)
 	if cfg.Transform == nil {
 		s.columns = files.Head().Columns()

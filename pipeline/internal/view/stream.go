@@ -193,6 +193,17 @@ func (r *Reader) Await(ctx context.Context, samples []int) error {
 	return nil
 }
 
+// Origin is stream.Stream.Origin for a sample of a batch. It returns "" for counted data.
+func (r *Reader) Origin(sample int) string {
+	if !r.set.streams || r.set.check([]int{sample}) != nil {
+		return ""
+	}
+	if leaf, row := r.set.find(sample); leaf.streams {
+		return leaf.table.stream.Origin(row)
+	}
+	return ""
+}
+
 // OpaqueRows returns the row of each sample that is from an opaque stream, and nil for the others.
 func (r *Reader) OpaqueRows(ctx context.Context, samples []int) (_ [][]byte, err error) {
 	rows := make([][]byte, len(samples))

@@ -1,0 +1,68 @@
+package stream
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// stall reports the progress of the lanes each second, while readers wait for them.
+type stall struct {
+	source string
+	report func(p shards.Progress, over bool) // shards.Options.Stalled
+	rows   atomic.Int64                       // that were transformed since the wait began
+
+	mu       sync.Mutex
+	waiters  int
+	began    time.Time
+	timer    *time.Timer
+	reported bool
+}
+
+// begin records that a reader waits.
+func (s *stall) begin() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.waiters++
+	if s.waiters > 1 || s.report == nil {
+		return
+	}
+	s.began = time.Now()
+	s.rows.Store(0)
+	if s.timer == nil {
+		s.timer = time.AfterFunc(time.Second, s.tick)
+	} else {
+		s.timer.Reset(time.Second)
+	}
+}
+
+// end undoes begin.
+func (s *stall) end() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.waiters--
+	if s.waiters > 0 || s.report == nil {
+		return
+	}
+	s.timer.Stop()
+	if s.reported {
+		s.reported = false
+		s.report(s.progress(), true)
+	}
+}
+
+func (s *stall) tick() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.waiters > 0 {
+		s.reported = true
+		s.report(s.progress(), false)
+		s.timer.Reset(time.Second)
+	}
+}
+
+func (s *stall) progress() shards.Progress {
+	return shards.Progress{Source: s.source, Rows: int(s.rows.Load()), Elapsed: time.Since(s.began)}
+}

@@ -1,0 +1,66 @@
+package stream
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func sized(sizes ...int64) (files []shards.StreamFile) {
+	for i, size := range sizes {
+		files = append(files, shards.StreamFile{Name: fmt.Sprint(i), Bytes: size})
+	}
+	return files
+}
+
+func TestChooseLanes(t *testing.T) {
+	equal := func(n int) []shards.StreamFile { return sized(slices.Repeat([]int64{100}, n)...) }
+	for _, c := range []struct {
+		files       []shards.StreamFile
+		slots, want int
+	}{
+		{equal(10_000), 512, 64},
+		{equal(10_000), 96, 48},
+		{equal(10_000), 6, 6},
+		{equal(1000), 67, 64},
+		{equal(8), 6, 2},
+		{equal(5), 6, 5},
+		{equal(1), 8, 1},
+		{sized(100, 100, 1), 12, 2},
+		{sized(1000, 1, 1, 1), 4, 1},
+		{sized(0, 0), 2, 2},
+	} {
+		if got := ChooseLanes(c.files, c.slots, 64); got != c.want {
+			t.Errorf("%d files get %d lanes for %d slots, want %d", len(c.files), got, c.slots, c.want)
+		}
+	}
+}
+
+func TestDealIgnoresTheOrderOfTheListing(t *testing.T) {
+	files := sized(5, 5, 5, 9, 1, 5, 5)
+	want := deal(Order{Seed: 3, Lanes: 3, Files: files})
+	slices.Reverse(files)
+	if got := deal(Order{Seed: 3, Lanes: 3, Files: files}); !slices.EqualFunc(got, want, slices.Equal) {
+		t.Errorf("the groups are %v, and for the reversed listing %v", want, got)
+	}
+}
+
+func TestStallReportsLongWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var got []string
+		s := &stall{report: func(p shards.Progress, over bool) { got = append(got, fmt.Sprint(p.Elapsed, p.Rows, over)) }}
+		for _, wait := range []time.Duration{900 * time.Millisecond, 2500 * time.Millisecond} {
+			s.begin()
+			s.rows.Add(7)
+			<-time.After(wait)
+			s.end()
+		}
+		if want := []string{"1s 7 false", "2s 7 false", "2.5s 7 true"}; !slices.Equal(got, want) {
+			t.Errorf("the reports are %q, want %q", got, want)
+		}
+	})
+}

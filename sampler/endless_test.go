@@ -1,0 +1,101 @@
+package sampler_test
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// Whatever the shape is, the ranks share the rows of a step, each from its own lanes, and the lanes
+// are read without gaps or repeats.
+func TestEndless(t *testing.T) {
+	for seed := range uint64(400) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		slots := 1 + random.IntN(8)
+		o := &sampler.Endless{Slots: slots, Global: slots * (1 + random.IntN(4))}
+		stage := sampler.EndlessStage{Length: 1 + random.IntN(4*o.Global)}
+		for id := range 1 + random.IntN(3) {
+			o.Sources = append(o.Sources, sampler.EndlessSource{First: id * 16 * sampler.LaneRows, Lanes: 1 + random.IntN(10)})
+			stage.Weights = append(stage.Weights, 1+random.IntN(5))
+		}
+		o.Stages = []sampler.EndlessStage{stage}
+		world, tail := 1+random.IntN(min(5, o.Global)), sampler.Tail(random.IntN(3))
+		whole := o.Deal(seed, 0, 1, sampler.Pad)
+		seen := map[int]bool{}
+		for epoch := range 12 {
+			at := o.Epoch(seed, epoch)
+			for index := range whole.Steps() {
+				for id, lanes := range whole.Passed(epoch, index) {
+					for lane, rows := range lanes {
+						if last := o.Sources[id].First + lane*sampler.LaneRows + rows - 1; rows > 0 && !seen[last] {
+							t.Fatalf("seed %d: sample %x is said to be passed, and wasn't read", seed, last)
+						}
+					}
+				}
+				want := whole.Step(epoch, index).Samples
+				for i, sample := range want {
+					if seen[sample] || at(index*o.Global+i) != sample {
+						t.Fatalf("seed %d: sample %x came twice, or isn't that of its position", seed, sample)
+					}
+					seen[sample] = true
+				}
+				checkEndlessStep(t, o, seed, world, tail, epoch, index, want)
+			}
+		}
+		passed := 0
+		for id, lanes := range whole.Passed(12, 0) {
+			for lane, rows := range lanes {
+				passed += rows
+				for row := range rows {
+					if !seen[o.Sources[id].First+lane*sampler.LaneRows+row] {
+						t.Fatalf("seed %d: row %d of lane %d was left out", seed, row, lane)
+					}
+				}
+			}
+		}
+		if len(seen) != 12*stage.Length || len(seen)-passed > 3*slots*len(o.Sources) {
+			t.Fatalf("seed %d: %d rows were read and %d passed, in 12 epochs of %d", seed, len(seen), passed, stage.Length)
+		}
+	}
+}
+
+func checkEndlessStep(t *testing.T, o *sampler.Endless, seed uint64, world int, tail sampler.Tail, epoch, index int, want []int) {
+	var got, sizes []int
+	for rank := range world {
+		d := o.Deal(seed, rank, world, tail)
+		if index >= d.Steps() {
+			if tail != sampler.Drop || len(want) >= world {
+				t.Fatalf("seed %d: rank %d lacks step %d", seed, rank, index)
+			}
+			return
+		}
+		step := d.Step(epoch, index)
+		got = append(got, step.Samples[:step.Rows()]...)
+		sizes = append(sizes, len(step.Samples))
+		for _, sample := range step.Samples {
+			first, end := d.Lanes(o.Sources[sample/(16*sampler.LaneRows)].Lanes)
+			if lane := sample / sampler.LaneRows % 16; lane < first || lane >= end {
+				t.Fatalf("seed %d: rank %d has the lanes %d to %d, and reads lane %d", seed, rank, first, end-1, lane)
+			}
+		}
+	}
+	if tail == sampler.Drop && len(want) < o.Global {
+		want = slices.DeleteFunc(slices.Clone(want), func(sample int) bool { return !slices.Contains(got, sample) })
+	}
+	even := tail != sampler.Uneven && o.Global%world == 0
+	if !slices.Equal(got, want) || slices.Min(sizes) == 0 || even && slices.Min(sizes) != slices.Max(sizes) {
+		t.Fatalf("seed %d: with the tail %v, the ranks read %x in batches of %v, want %x", seed, tail, got, sizes, want)
+	}
+}
+
+func TestEndlessRanksShareNoLane(t *testing.T) {
+	o := &sampler.Endless{Slots: 64, Global: 512, Stages: []sampler.EndlessStage{{Length: sampler.LaneRows, Weights: []int{1}}}}
+	o.Sources = []sampler.EndlessSource{{Lanes: 32}}
+	for rank := range 8 {
+		if first, end := o.Deal(0, rank, 8, sampler.Pad).Lanes(32); first != 4*rank || end != first+4 {
+			t.Errorf("rank %d has the lanes %d to %d", rank, first, end-1)
+		}
+	}
+}
