@@ -20,6 +20,8 @@ type release struct{ commit, dir string }
 var (
 	first  = release{"082d2ce", "testdata"}
 	second = release{"462510b", "testdata/462510b"}
+	// next has what no release has stored yet. Its fixtures come from today's code, by -record next.
+	next = release{"next", "testdata/next"}
 )
 
 // forEachRelease runs a test for each release, or only for the one that is recorded.
