@@ -1,7 +1,9 @@
 """The recipes for raw text, without the peers."""
 
 import itertools
+import os
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -11,7 +13,7 @@ pytest.importorskip("psutil")
 pytest.importorskip("pyarrow")
 sys.path.append(str(Path(__file__).parents[2] / "bench"))
 
-from recipes import streams, texts, tokens  # noqa: E402
+from recipes import contest, remote_streams, streams, texts, tokens  # noqa: E402
 from recipes.recipe import Job  # noqa: E402
 
 FREE = texts.Free()
@@ -64,3 +66,16 @@ def test_lost_tokens_are_rejected(job, monkeypatch, tmp_path):
     monkeypatch.setattr(streams, "MOST_AHEAD", 100_000)
     with pytest.raises(ValueError, match="the tokenizer made"):
         next(streams.speed(wasteful, FREE, job))
+
+
+@pytest.mark.parametrize("recipe", [streams.RECIPES[1], *remote_streams.RECIPES], ids=lambda recipe: recipe.name)
+def test_shardfeed_does_the_work_of_a_recipe(job, recipe, tmp_path):
+    pytest.importorskip("torch")
+    alone = replace(recipe, systems=recipe.systems[:1], spawn=False)
+    result = contest.measure(alone, replace(job, scratch=tmp_path), 1, {})
+    if "not installed" in result["missing"].get("shardfeed", "") and not os.environ.get("CI"):
+        pytest.skip(result["missing"]["shardfeed"])
+    assert result["missing"] == {}
+    figures = {row["figure"]: row["systems"][0]["median"] for row in result["rows"]}
+    name, most = {"text-free": ("padding", 5), "text-s3": ("fetched for each lane", 64), "text-long": ("state, late", 16)}[recipe.name]
+    assert 0 < figures[name] < most
