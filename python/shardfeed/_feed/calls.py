@@ -21,6 +21,7 @@ from .arrays import ARRAY, Message
 
 _RESULT, _FAILURE, _WARNING, _STUCK = 0, 1, 2, 4
 
+_MOST_PIECES = 512  # of one system call
 _PATIENCE = 300  # seconds: the default of Go's shards.Options.Timeout
 
 Warn = Callable[[str], None]
@@ -97,10 +98,14 @@ class Calls(Caller):
             raise error_of(json.loads(data))
         return data
 
-    def send(self, request: bytes) -> None:
-        """Send a request on a socket for jobs."""
+    def send(self, pieces: Sequence[Any]) -> None:
+        """Send some pieces of bytes on a socket for jobs."""
         with self._closing_on_error():
-            self.socket.sendall(request)
+            sent = self.socket.sendmsg(pieces[:_MOST_PIECES])
+            for piece in pieces:
+                if sent < len(piece):
+                    self.socket.sendall(memoryview(piece)[sent:])
+                sent = max(0, sent - len(piece))
 
     def receive(self) -> bytearray:
         """Return the next answer on a socket for jobs."""

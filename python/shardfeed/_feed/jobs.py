@@ -39,15 +39,15 @@ def encode(description: dict[str, Any], columns: Sequence[Column]) -> list[Any]:
     text = json.dumps({**description, "Columns": [{"name": column.name, "type": column.type} for column in columns]})
     pieces: list[Any] = []
     for part in text.encode(), *(part for column in columns for part in (column.offsets, column.values)):
-        size = memoryview(part).nbytes
-        pieces += _SIZE.pack(size), part, bytes(-size % 8)
+        data = memoryview(part).cast("B") if len(part) else b""
+        pieces += _SIZE.pack(len(data)), data, bytes(-len(data) % 8)
     return pieces
 
 
 def send(calls: Calls, result: Sequence[Any]) -> None:
     """Ask for a job. Send the result of the last one, if there is one."""
-    size = sum(memoryview(piece).nbytes for piece in result)
-    calls.send(b"".join([_SIZE.pack(size), *result]))
+    size = sum(map(len, result))
+    calls.send([_SIZE.pack(size), *result])
 
 
 def receive(calls: Calls) -> Job:

@@ -137,5 +137,6 @@ class InLoop:
 def _enlisted(feed: Feed, number: int) -> Calls:
     """Return the socket for a worker. From now on, Go notices if it is closed."""
     calls = feed.connect()
+    calls.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)  # so that a result needn't wait for Go
     calls.call({"Enlist": number})
     return calls

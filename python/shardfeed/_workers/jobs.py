@@ -29,6 +29,7 @@ from .tokens import Tokens
 
 _ALL_ROWS = -1  # in place of the row that has failed
 _KEPT_FAILURES = 64
+_HEAP = 16 << 20  # bytes
 _SEED = seeder("stream")
 
 
@@ -60,6 +61,7 @@ class Transforms:
 
     def _prepare(self, seat: Seat) -> Transformer:
         os.environ.setdefault("TOKENIZERS_PARALLELISM", "false")  # the workers use all cores already
+        bytes(_HEAP)  # after it has freed a block this large, glibc keeps the pages of smaller ones for the next job
         transformer = Transformer(self.transforms, seat.current, in_loop=False)
         seeder("worker", self.seed, self.epoch, self.rank)(seat.number)
         if self.tensors or sys.modules.get("torch") is not None:
