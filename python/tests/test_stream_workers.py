@@ -329,11 +329,28 @@ def test_skip_bad(corpus, workers, batched):
         rows_of(in_order(corpus, failing(bad, batched), workers, batched, skip_bad=2), 50)
 
 
-@pytest.mark.parametrize("own", [None, lambda row: row])
-def test_skip_bad_covers_the_transform_of_the_loader(corpus, own):
-    loader = Loader(Stream(corpus, own, skip_bad=1), 10, shuffle=False, num_workers=0, transform=failing({9}, False), collate_rows=list)
-    with pytest.warns(UserWarning, match="skipping"):
-        assert rows_of(loader, 2) == [*range(9), 10, *range(10, 20)]
+@pytest.mark.parametrize("own, passes, where", [(None, 3, r"part0.jsonl"), (lambda row: row, 1, "row")])
+def test_skip_bad_covers_the_transform_of_the_loader(corpus, own, passes, where):
+    loader = Loader(Stream(corpus, own, skip_bad=1), 50, shuffle=False, num_workers=0, transform=failing({99}, False), collate_rows=list)
+    with pytest.warns(UserWarning, match=f"skipping .*{where}"):
+        assert rows_of(loader, 8 * passes) == [*range(99), 100, *range(100, 400)] * passes
+
+
+@pytest.mark.parametrize("make", [packed, in_order])
+def test_a_filter_that_drops_everything(corpus, make):
+    with pytest.raises(ValueError, match="<lambda>.*check its filter"):
+        take(make(corpus, lambda row: None), 1)
+
+
+@pytest.mark.parametrize("make", [packed, in_order])
+def test_a_long_replay_is_announced_before_it_begins(corpus, make):
+    calls = []
+    loader = make(corpus, lambda row: calls.append(row) or tokenize(row))
+    loader.load_state_dict({**loader.state_dict(), "batch": 1000})
+    with warnings.catch_warnings(), pytest.raises(UserWarning, match="replay"):
+        warnings.simplefilter("error", UserWarning)
+        next(iter(loader))
+    assert not calls
 
 
 def test_many_warnings_do_not_block_the_loop(corpus):
@@ -393,7 +410,7 @@ def test_timeout_names_the_transform(corpus, expected, tmp_path):
 
     loader = packed(corpus, stuck, 1, timeout=60)
     loader._feed.timeout = 0.2  # the opening may take longer on a busy machine
-    loader._feed._calls = None
+    loader._feed.calls().socket.close()  # its next has the new timeout
     with pytest.raises(RuntimeError, match="timed out after 0.2 s.* the transform stuck"):
         take(loader, 1)
     (tmp_path / "go").touch()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 
-def may_skip(row: int, skipped: Collection[int], limit: int) -> bool:
+def may_skip(row: int | str, skipped: Collection[int | str], limit: int) -> bool:
     """Report whether a bad row may be skipped after these others. A row counts once, however often it is read."""
     return row in skipped or len(skipped) < limit
 

@@ -6,7 +6,7 @@ import itertools
 import weakref
 from collections import deque
 from collections.abc import Generator, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
@@ -73,8 +73,9 @@ class Reader:
             self.table["order"] = order
         if self._bookmarks is not None:
             self._bookmarks.load(cursor.get("bookmarks", ""))
+        if self.table["endless"]:
             self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch, "step": skip}
-        elif " over course/" in order:  # the start of a later epoch fits any number of ranks
+        elif self.table["streams"] or " over course/" in order:  # the start of a later epoch fits any number of ranks
             self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch + 1, "step": 0}
         else:
             self.adopted = None
@@ -89,7 +90,8 @@ class Reader:
         feed = self.ready()
         if self._bookmarks is not None and self._is_new and (known := self._bookmarks.known(epoch, skip)):
             settings = {"global": self.global_batch(), "order": self.table["order"], "seed": self.request["Seed"], "tail": self.request["Tail"]}
-            feed.calls().call({"Resume": {**settings, "epoch": epoch, "step": skip, "bookmarks": known}})
+            with suppress(ValueError):  # they only save work, and a pass may begin where no run can resume
+                feed.calls().call({"Resume": {**settings, "epoch": epoch, "step": skip, "bookmarks": known}})
         self._is_new = False
         feed.calls().call({"Seek": {"Epoch": epoch, "Index": skip}})
         if not self.source.transforms:

@@ -44,7 +44,7 @@ class Runner:
         self._workers, self._ahead, self._timeout = workers, ahead, timeout
         self._method, self._init, self._persistent = method, init, persistent
         self._running: tuple[Pool, Feed, Source] | None = None  # the workers, and what they were started for
-        self._skipped: set[int] = set()
+        self._skipped: set[int | str] = set()
 
     def __getstate__(self) -> dict[str, Any]:
         return {**vars(self), "_running": None, "_epochs": None, "_latest": None, "_skipped": set()}
@@ -131,7 +131,7 @@ class Runner:
             self._warned |= {warning}
             warn(warning % subject)
 
-    def _count(self, skipped: dict[int, Failure], limit: int) -> None:
+    def _count(self, skipped: dict[int | str, Failure], limit: int) -> None:
         """Report each bad row once, and fail if all workers together have found too many."""
         for row, failure in skipped.items():
             if not may_skip(row, self._skipped, limit):

@@ -120,6 +120,7 @@ class InLoop:
     def _connected(self) -> Calls:
         if self._calls is None or not self._calls.usable():
             self._calls = _enlisted(self._feed, jobs.LOOP)
+            weakref.finalize(self, self._calls.socket.close)
             jobs.send(self._calls, [])
         return self._calls
 

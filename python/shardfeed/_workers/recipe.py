@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import numbers
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -57,7 +58,7 @@ class Result(NamedTuple):
     """A batch, and what happened while it was made."""
 
     batch: Any
-    skipped: dict[int, Failure]  # by row
+    skipped: dict[int | str, Failure]  # by row, or by its origin in a stream
     samples: list[Any] | None  # that the batch has, if some were replaced
     user_seconds: float
     decode_seconds: float
@@ -76,7 +77,7 @@ class Maker:
         self._source = recipe.source
         self._in_batches = _reads_batches(self._source.data) and not recipe.drops  # write seeds by row
         self._has_streams = bool(self._source.files and self._source.files.streams())
-        self._skipped: dict[int, Failure] = {}
+        self._skipped: dict[int | str, Failure] = {}
         self._lost = False  # whether Go has replaced rows of a lost shard
         self._warnings: list[str] = []
         self._waited = self._decoded = 0.0
@@ -103,7 +104,8 @@ class Maker:
         except Failure:
             raise
         except Exception as error:
-            raise Failure(error, step.describe()) from None
+            # The numbers of a stream's samples would tell the user nothing.
+            raise Failure(error, f"batch {step.number} of epoch {step.epoch}" if self._has_streams else step.describe()) from None
         finally:
             self._current[0] = NO_ROW
             self._stacker.staged.clear()
@@ -229,7 +231,7 @@ class Maker:
     def _replace(self, step: Step, row: Any, error: Exception, seed: Callable[[], None]) -> tuple[int, Any]:
         """Return the next good row after a bad one, and its sample, as far as skip_bad allows."""
         recipe = self._recipe
-        failure = Failure(error, f"row {row!r}")
+        failure = Failure(error, self._origin(row) or f"row {row!r}")
         if not self._source.skip_bad or not isinstance(row, numbers.Integral):
             raise failure
         other = int(row)
@@ -237,9 +239,10 @@ class Maker:
             self._skipped[other] = failure
             return other, None
         for _ in range(recipe.length - 1):
-            if not may_skip(other, self._skipped, self._source.skip_bad):
-                raise Failure(failure.error, f"row {other}{too_many(self._source.skip_bad)}")
-            self._skipped[other] = failure
+            origin = self._origin(other)
+            if not may_skip(origin or other, self._skipped, self._source.skip_bad):
+                raise Failure(failure.error, (origin or f"row {other}") + too_many(self._source.skip_bad))
+            self._skipped[origin or other] = failure
             self._current[0] = other = (other + 1) % recipe.length
             seed()
             try:
@@ -249,8 +252,14 @@ class Maker:
                     return read[0], _transformed(self._source.transform, samples[0])
                 return read[0], None if self._in_batches else samples[0]
             except Exception as again:
-                failure = Failure(again, f"row {other}")
+                failure = Failure(again, self._origin(other) or f"row {other}")
         raise Failure(error, f"row {row}, and no other row can be read either")
+
+    def _origin(self, row: Any) -> str:
+        """Name the file and the row of a stream's sample, which has another number in each pass. Return "" for other rows."""
+        if self._calls is None or not self._has_streams:
+            return ""
+        return str(json.loads(self._calls.exchange({"Origin": row}, self._warnings.append)))
 
 
 def _transformed(transform: Any, row: Any, drops: bool = False) -> Any:

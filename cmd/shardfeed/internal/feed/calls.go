@@ -8,7 +8,6 @@ import (
 	"net"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/jobs"
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
@@ -97,6 +96,8 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	case c.Seek != nil:
 		s.pipeline.Seek(c.Seek.Epoch, c.Seek.Index)
 		return json.Marshal(nil)
+	case c.Origin != nil:
+		return json.Marshal(s.pipeline.Origin(*c.Origin))
 	case c.Describe:
 		return s.describe(ctx)
 	case c.Bookmarks != nil:
@@ -134,7 +135,7 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 		ctx, stop := s.jobs.Watch(ctx)
 		defer stop()
 		payload, err := s.rows.Rows(ctx, *c.Rows, c.Files...)
-		return payload, jobs.Cause(ctx, err)
+		return payload, s.readingError(ctx, err)
 	case c.Rows != nil && s.rows != nil:
 		return s.rows.Rows(ctx, *c.Rows, c.Files...)
 	}

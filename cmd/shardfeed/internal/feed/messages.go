@@ -12,7 +12,7 @@ import (
 )
 
 // refusal is an error in a Request or a Call. Python raises ValueError for it. Once the data is
-// open, an error in reading it is an OSError, even if an option would cure it.
+// open, an error in reading it is an OSError, even if an option would cure it, unless it has streams.
 type refusal struct{ error }
 
 // openingError returns an error of opening the data as a refusal, unless a file is the cause.

@@ -158,6 +158,8 @@ type Call struct {
 	Describe bool
 	// Bookmarks asks for those of the cursor whose next step is this one.
 	Bookmarks *batch.Step
+	// Origin asks for pipeline.Pipeline.Origin of a sample.
+	Origin *int
 	// Enlist gives the socket to the worker with this number, or with jobs.Loop to the loop.
 	Enlist *int
 }

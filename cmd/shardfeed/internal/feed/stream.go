@@ -8,7 +8,6 @@ import (
 	"iter"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/jobs"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/loader"
 )
@@ -109,7 +108,7 @@ func (s *server) run(st *stream, epoch, skip, end int) {
 	var message []byte
 	for b, err := range loader.New(plan, s.read, cfg).Epochs(ctx, epoch, skip, end) {
 		if err != nil {
-			s.fail(st, jobs.Cause(ctx, err))
+			s.fail(st, s.readingError(ctx, err))
 			return
 		}
 		select {

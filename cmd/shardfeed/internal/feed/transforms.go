@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/jobs"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -42,7 +44,7 @@ func (s *server) describe(ctx context.Context) ([]byte, error) {
 	ctx, stop := s.jobs.Watch(ctx)
 	defer stop()
 	if err := s.pipeline.Describe(ctx); err != nil {
-		return nil, jobs.Cause(ctx, err)
+		return nil, s.readingError(ctx, err)
 	}
 	s.describing.Lock()
 	defer s.describing.Unlock()
@@ -58,6 +60,16 @@ func (s *server) describe(ctx context.Context) ([]byte, error) {
 		s.described = true
 	}
 	return json.Marshal(s.table)
+}
+
+// readingError returns the error for Python of a read in a context from jobs.Queue.Watch. Streams
+// find wrong options and transforms only while they read, and another try won't help.
+func (s *server) readingError(ctx context.Context, err error) error {
+	err = jobs.Cause(ctx, err)
+	if _, bad := errors.AsType[*batch.SampleError](err); !bad && s.table.Streams && fault.KindOf(err) == fault.BadOption {
+		return refusal{err}
+	}
+	return err
 }
 
 // serveJobs answers Call.Enlist, and gives jobs to the socket until it is closed.

@@ -41,6 +41,7 @@ type EndedError struct {
 	Doing string // names its job, or is "" if it had none
 }
 
+// Error says that a worker has ended.
 func (e *EndedError) Error() string { return "feed: a worker of a stream's transform has ended" }
 
 // Watch returns a context that also ends when a worker does. Pass errors through [Cause].

@@ -21,6 +21,7 @@ type Exception struct {
 	Pickle []byte
 }
 
+// Error returns the place and the cause.
 func (e *Exception) Error() string { return e.Where + ": " + e.Why }
 
 // Transform is the transform of one stream.
