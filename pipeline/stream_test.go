@@ -254,8 +254,8 @@ func TestStreamDropLastLosesNoRow(t *testing.T) {
 func TestStreamWithoutTransform(t *testing.T) {
 	c := newCorpus(t, 1, 5, 0, 300, 2)
 	d := pipeline.Stream(c.dir, pipeline.Streaming{Window: 64})
-	steps, _ := newWorld(t, d, pipeline.Config{Order: "sequential", BatchSize: 2}, 1).run(307)
-	if got := flat(steps); !slices.Equal(got, slices.Concat(c.ids, c.ids)) {
+	steps, _ := newWorld(t, d, pipeline.Config{Order: "sequential", BatchSize: 50}, 2).run(6)
+	if got := flat(steps); !slices.Equal(got, slices.Concat(c.ids, c.ids)[:600]) {
 		t.Errorf("the rows in their stored order are %v", got)
 	}
 	path := openSet(t, countedDocuments(t, 1, 9), pipeline.Config{}).File(0)

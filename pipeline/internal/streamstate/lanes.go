@@ -41,8 +41,12 @@ func (d Data) lanes(source view.Source, slots int) int {
 
 // chooseSlots returns State.Slots. The global batch can later change to any multiple of it. It is the
 // largest divisor of the global batch within the limit for lanes, if each lane then has whole slots.
+// One slot keeps the stored order.
 func chooseSlots(d Data) int {
 	slots := min(d.Global, d.mostLanes())
+	if d.Order == "sequential" {
+		slots = 1
+	}
 	for d.Global%slots != 0 {
 		slots--
 	}

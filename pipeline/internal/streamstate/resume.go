@@ -111,7 +111,7 @@ func (n *Next) keep(d Data, source view.Source, id int) error {
 			return fmt.Errorf("the listing of %s has changed: %v: name the old files with a pattern, and to read others %s", source.Label(), changed, asNewSource)
 		}
 		if len(changed.removed) > s.Options.SkipBad {
-			return fmt.Errorf("the listing of %s has changed: %v: restore the files, or go on without them by setting Options.SkipBad", source.Label(), changed)
+			return fault.Optionf("the listing of %s has changed: %v: restore the files, or go on without them by setting Options.SkipBad", source.Label(), changed)
 		}
 		if len(changed.removed) > 0 {
 			n.Warnings = append(n.Warnings, fmt.Sprintf("%s goes on without some files: %v. A lane that had read them, and has no bookmark, leaves out as many other rows", source.Label(), changed))
