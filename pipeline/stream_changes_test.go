@@ -2,6 +2,8 @@ package pipeline_test
 
 import (
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"testing"
@@ -95,4 +97,29 @@ func TestStreamJoinsAMixture(t *testing.T) {
 	wantText(t, err, "before the last change")
 	later.Step = 9
 	wantText(t, w.resume(later), "where the run has changed")
+}
+
+// A corpus grows by a folder. The error names it, and the run goes on from the old folder.
+func TestStreamResumesFromAnotherRoot(t *testing.T) {
+	root := t.TempDir()
+	if err := os.Rename(newCorpus(t, 1, 20, 20, 20, 20).dir, filepath.Join(root, "old")); err != nil {
+		t.Fatal(err)
+	}
+	of := func(pattern string) *world {
+		return newWorld(t, pipeline.Stream(filepath.Join(root, pattern), pipeline.Streaming{}), pipeline.Config{GlobalBatch: 2}, 1)
+	}
+	before := of("*/*.gz")
+	_, at := before.run(5)
+	want, _ := before.run(50)
+	if err := os.Rename(newCorpus(t, 100, 20, 20).dir, filepath.Join(root, "recent")); err != nil {
+		t.Fatal(err)
+	}
+	wantText(t, of("*/*.gz").resume(at), "recent/part-000")
+	w := of("old")
+	if err := w.resume(at); err != nil {
+		t.Fatal(err)
+	}
+	if got, _ := w.run(50); !reflect.DeepEqual(got, want) {
+		t.Errorf("the rows are %v, want %v", got, want)
+	}
 }

@@ -150,7 +150,7 @@ func TestStreamNoticesAnotherListing(t *testing.T) {
 	for text, change := range map[string]func(c *corpus){
 		"part-003.jsonl.gz is missing":            func(c *corpus) { os.Remove(c.file(3)) },
 		"part-003.jsonl.gz had":                   func(c *corpus) { c.put(t, 3, line) },
-		"part-002b.jsonl.gz is new":               func(c *corpus) { os.Link(c.file(2), strings.Replace(c.file(2), "002", "002b", 1)) },
+		"part-002b.jsonl.gz is new":               func(c *corpus) { os.Link(c.file(2), c.dir+"/part-002b.jsonl.gz") },
 		"the files from part-030.jsonl.gz on are": func(c *corpus) { c.put(t, 30, line); c.put(t, 31, line) },
 		"there were 30, and there are 2": func(c *corpus) {
 			for i := range 28 {
@@ -224,7 +224,7 @@ func TestStreamRefusesOtherCursors(t *testing.T) {
 	for text, w := range map[string]*world{
 		"seed":             newWorld(t, d, pipeline.Config{GlobalBatch: 4, Seed: 1}, 1),
 		"a multiple of 4":  newWorld(t, d, pipeline.Config{GlobalBatch: 6}, 1),
-		"not a multiple":   newWorld(t, d, pipeline.Config{GlobalBatch: 8}, 1),
+		"batch of 4 or 12": newWorld(t, d, pipeline.Config{GlobalBatch: 8}, 1),
 		"not shuffled":     newWorld(t, d, pipeline.Config{GlobalBatch: 4, Order: "sequential"}, 1),
 		"windows of 9":     newWorld(t, c.stream(pipeline.Streaming{Window: 9}, once), cfg, 1),
 		"packing":          newWorld(t, d.Pack(pipeline.Packing{Length: 9}), cfg, 1),

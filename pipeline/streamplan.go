@@ -84,7 +84,7 @@ func (p *Pipeline) arrange(to *plan) {
 		seed := sampler.Rand(p.cfg.Seed, 0, part.ID).Uint64()
 		rows := steps * to.sampler.Global * part.Weight / weights
 		slack := (rows+4*to.stream.Slots)/lanes + 1 // the slots of a lane differ by a few turns
-		order := stream.Order{Seed: seed, Lanes: lanes, Sequential: p.cfg.Order == "sequential", Files: part.Files}
+		order := stream.Order{Seed: seed, Lanes: lanes, Sequential: p.cfg.Order == "sequential", Files: part.Files, Folder: part.Folder}
 		s.Arrange(order, stream.Pace{Slack: slack, Workers: p.transforms, Blocks: max(2, workers)})
 		for _, mark := range to.stream.loaded {
 			if mark.ID == part.ID {

@@ -57,5 +57,5 @@ func (p *Pipeline) warnOfStreamLanes(s *stream.Stream, part streamstate.Part, la
 	} else if stream.Evenness(part.Files, world) >= 80 {
 		advice = "set Streaming.Lanes to a multiple of the ranks"
 	}
-	p.cfg.Warn(fmt.Sprintf("%s has %s in %s for %d ranks, so rank %d reads and transforms %.3g times its share. The rows are right. To avoid the cost in a new run, %s", part.Label(), files, counted(lanes, "lane"), world, p.cfg.Rank, times, advice))
+	p.cfg.Warn(fmt.Sprintf("%d ranks share the %s of %s (%s), so rank %d reads and transforms %.3g times its share. The rows are right. To avoid the cost in a new run, %s", world, counted(lanes, "lane"), part.Label(), files, p.cfg.Rank, times, advice))
 }

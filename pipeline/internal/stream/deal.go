@@ -59,7 +59,7 @@ func (o *order) filesOf(lane, pass int) []string {
 	names := o.groups[group]
 	shuffled := make([]string, len(names))
 	for i, k := range o.shuffle(len(names), "files", pass, group) {
-		shuffled[i] = names[k]
+		shuffled[i] = o.Folder + names[k]
 	}
 	return shuffled
 }

@@ -45,7 +45,7 @@ func (s *Stream) Describe(ctx context.Context) error {
 	if search.isOver() {
 		return s.nothingLeft(fmt.Sprintf("the first %d rows", search.rows))
 	}
-	return s.nothingLeft("all files")
+	return s.nothingLeft("its files")
 }
 
 // search looks for the first rows that the transform leaves.
@@ -132,7 +132,7 @@ func (s *Stream) nothingLeft(rows string) error {
 	case s.Transform == nil:
 		return fault.Optionf("pipeline: %s has no tokens to pack in %s: check the column", s.name, rows)
 	case s.packing != nil:
-		return fault.Optionf("pipeline: %s: the transform %s leaves no tokens of %s: check its filter", s.name, s.Name, rows)
+		return fault.Optionf("pipeline: %s: the transform %s leaves no tokens in %s: check its filter", s.name, s.Name, rows)
 	}
 	return fault.Optionf("pipeline: %s: the transform %s drops every row of %s: check its filter", s.name, s.Name, rows)
 }

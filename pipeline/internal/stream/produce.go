@@ -83,7 +83,7 @@ func (p *producer) watch(dry *drought, b *block) error {
 		return nil
 	}
 	if b.pass > dry.since+p.order.Lanes+1 {
-		return s.nothingLeft("all files")
+		return s.nothingLeft("its files")
 	}
 	if dry.dropped < manyDropped && dry.dropped+b.inputs >= manyDropped {
 		s.Options.Warn(fmt.Sprintf("%s: a lane has got nothing from its last %d rows, up to %s, and the batches wait for it: leave out files whose rows are all dropped", s.name, manyDropped, b.file))

@@ -112,11 +112,13 @@ type Order struct {
 	Seed       uint64
 	Lanes      int
 	Sequential bool
-	Files      []shards.StreamFile // which may include lost ones
+	// Files may include lost ones. Their names, on which the order depends, are without Folder.
+	Files  []shards.StreamFile
+	Folder string
 }
 
 func (o Order) equal(other Order) bool {
-	return o.Seed == other.Seed && o.Lanes == other.Lanes && o.Sequential == other.Sequential && slices.Equal(o.Files, other.Files)
+	return o.Seed == other.Seed && o.Lanes == other.Lanes && o.Sequential == other.Sequential && o.Folder == other.Folder && slices.Equal(o.Files, other.Files)
 }
 
 // Pace says how the lanes are read. It doesn't change their rows.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/bits"
 	"slices"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards"
@@ -31,7 +32,7 @@ func newWindow(o *order, read *shards.Window, files []string, pass int) *window 
 		end += span.Rows
 		w.ends = append(w.ends, end)
 		w.names = append(w.names, files[span.File])
-		w.seeds = append(w.seeds, hashOf(o.Seed, "rows", pass, files[span.File]))
+		w.seeds = append(w.seeds, hashOf(o.Seed, "rows", pass, strings.TrimPrefix(files[span.File], o.Folder)))
 	}
 	w.rows = w.shuffle(end, "window")
 	return w

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"path"
 	"slices"
 	"strings"
 
@@ -16,8 +17,11 @@ import (
 // belongs to a cell, which is the XOR of the records of its files. If one file of a cell was added,
 // removed or resized, the difference of the cells tells which, even if it is gone.
 type listing struct {
-	Files int      `json:"files"`
-	Cells [][]byte `json:"cells"`
+	// Folder is the one that all files had in common. Records have the names without it, so that a
+	// run may name the same files from another root.
+	Folder string   `json:"folder,omitempty"`
+	Files  int      `json:"files"`
+	Cells  [][]byte `json:"cells"`
 }
 
 // A record has a checksum in 4 bytes, the size in 8, and then the name.
@@ -52,6 +56,40 @@ func newListing(files []shards.StreamFile, cells int) *listing {
 		l.Cells[i] = xor(l.Cells[i], record(f))
 	}
 	return l
+}
+
+// commonFolder returns the start that the names of all files have, up to a slash.
+func commonFolder(files []shards.StreamFile) string {
+	folder, _ := path.Split(files[0].Name)
+	for _, f := range files {
+		for !strings.HasPrefix(f.Name, folder) {
+			folder, _ = path.Split(folder[:len(folder)-1])
+		}
+	}
+	return folder
+}
+
+// within returns some files with their names from a folder on.
+func within(folder string, files []shards.StreamFile) []shards.StreamFile {
+	files = slices.Clone(files)
+	for i, f := range files {
+		if name, ok := strings.CutPrefix(f.Name, folder); ok {
+			files[i].Name = name
+		} else {
+			files[i].Name = strings.Repeat("../", strings.Count(folder, "/")) + f.Name
+		}
+	}
+	return files
+}
+
+// folderOf returns the folder among some files that stands for the listing's.
+func (l *listing) folderOf(files []shards.StreamFile) string {
+	common := commonFolder(files)
+	inFolder := func(f shards.StreamFile) bool { return strings.HasPrefix(f.Name, l.Folder) }
+	if !slices.ContainsFunc(files, inFolder) || len(l.compare(within(common, files)).others) == 0 {
+		return common
+	}
+	return l.Folder
 }
 
 // has reports whether the listing is that of some files.

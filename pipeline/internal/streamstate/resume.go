@@ -84,7 +84,7 @@ func (n *Next) matchSources(d Data) error {
 func (n *Next) hasData(d Data, source view.Source, id int) bool {
 	saved := n.Sources[id]
 	if s := source.Stream(); s != nil {
-		return saved.Listing != nil && saved.Listing.has(s.Files())
+		return saved.Listing != nil && saved.Listing.has(within(commonFolder(s.Files()), s.Files()))
 	}
 	facts, _ := d.facts(source, n.Slots, saved.AutoLanes) // add or keep returns the error
 	return facts == saved.Facts
@@ -106,26 +106,28 @@ func (n *Next) keep(d Data, source view.Source, id int) error {
 	}
 	part := Part{Source: source, ID: id}
 	if s := source.Stream(); s != nil {
-		changed := saved.Listing.compare(s.Files())
+		part.Folder = saved.Listing.folderOf(s.Files())
+		files := within(part.Folder, s.Files())
+		changed := saved.Listing.compare(files)
 		if len(changed.others) > 0 {
-			return fmt.Errorf("the listing of %s has changed: %v: name the old files with a pattern, and to read others %s", source.Label(), changed, asNewSource)
+			return fmt.Errorf("the listing of %s has changed: %v: name only the old files, with a pattern. To read other files too, %s", source.Label(), changed, asNewSource)
 		}
 		if len(changed.removed) > s.Options.SkipBad {
 			return fault.Optionf("the listing of %s has changed: %v: restore the files, or go on without them by setting Options.SkipBad", source.Label(), changed)
 		}
 		if len(changed.removed) > 0 {
-			n.Warnings = append(n.Warnings, fmt.Sprintf("%s goes on without some files: %v. A lane that had read them, and has no bookmark, leaves out as many other rows", source.Label(), changed))
+			n.Warnings = append(n.Warnings, fmt.Sprintf("%s goes on without some files: %v. If a rank has to replay a lane that had read them, its rows differ from those of the saved run", source.Label(), changed))
 		}
 		if lanes := min(s.Lanes, len(s.Files())); lanes != 0 && lanes != saved.Lanes {
 			n.Warnings = append(n.Warnings, fmt.Sprintf("%s keeps the %d lanes of the saved run, in place of %d", source.Label(), saved.Lanes, s.Lanes))
 		}
-		part.Files = changed.withRemoved(s.Files())
+		part.Files = changed.withRemoved(files)
 	}
 	n.Parts = append(n.Parts, part)
 	return nil
 }
 
-const asNewSource = "add it to a mixture under a new name, with Config.AllowChanges"
+const asNewSource = "give a mixture a source with a new name, and set Config.AllowChanges"
 
 // addStage begins a stage if the weights or the length have changed.
 func (n *Next) addStage(d Data) error {

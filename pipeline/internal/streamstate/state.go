@@ -60,8 +60,10 @@ type Run struct {
 // Part is a source that is read now.
 type Part struct {
 	view.Source
-	ID    int
-	Files []shards.StreamFile // of a stream, with those that were lost since the run began
+	ID int
+	// A stream has these: see stream.Order.
+	Files  []shards.StreamFile // with those that were lost since the run began
+	Folder string
 }
 
 // New returns the run that begins with some data.
@@ -103,9 +105,11 @@ func (r *Run) add(d Data, source view.Source) (err error) {
 	added := Source{Name: source.Name, Path: pathOf(source)}
 	part := Part{Source: source, ID: len(r.Sources)}
 	if s := source.Stream(); s != nil {
-		part.Files = s.Files()
+		part.Folder = commonFolder(s.Files())
+		part.Files = within(part.Folder, s.Files())
 		added.Lanes = d.lanes(source, r.Slots)
 		added.Listing = newListing(part.Files, max(1, min(16, 64/len(d.Sources()))))
+		added.Listing.Folder = part.Folder
 	} else {
 		added.AutoLanes = d.alone(source, r.Slots).ChooseLanes()
 	}
