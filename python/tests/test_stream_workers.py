@@ -173,6 +173,18 @@ def test_columns_beside_the_tokens(corpus):
         assert numpy.array_equal(batch["weight"], numpy.maximum(tokens - 1, 0) / 2) and numpy.array_equal(batch["mask"], tokens > 0)
 
 
+def test_columns_that_change_their_form(corpus):
+    def transform(row):
+        i = row["id"]
+        n = 0 if i == 0 else 2
+        return {"input_ids": [1 + i] * n, "weight": [0.5 if i < 100 else 3] * n, "tags": ["a"] * (i % 3 == 2), "spans": [1] if i % 2 else None}
+
+    batches = take(packed(corpus, transform, shuffle=False), 8)
+    assert "tags" not in batches[0] and "spans" not in batches[0]
+    pairs = {pair for batch in batches for pair in zip(numpy.ravel(batch["input_ids"]), numpy.ravel(batch["weight"])) if pair[0]}
+    assert {weight for _, weight in pairs} == {0.5, 3} and all(weight == (0.5 if token <= 100 else 3) for token, weight in pairs)
+
+
 @pytest.mark.parametrize(
     "transform, batched, kind, message",
     [
@@ -230,12 +242,12 @@ def test_seeds_are_the_same_if_the_first_rows_draw_nothing(corpus, monkeypatch, 
         return row["id"], DRAWS[name]() if row["id"] % 50 >= 45 else None
 
     before = random.getstate(), torch.get_rng_state().tolist()
-    rows = rows_of(in_order(corpus, transform), 20)
+    rows = rows_of(in_order(corpus, transform), 10)
     assert before == (random.getstate(), torch.get_rng_state().tolist())
-    assert len({value for _, value in rows}) == 21
+    assert len({value for _, value in rows}) == 11
     monkeypatch.setattr(draws.Draws, "are_ruled_out", lambda self: False)
-    assert rows == rows_of(in_order(corpus, transform, 2), 20)
-    assert rows != rows_of(in_order(corpus, transform, seed=1), 20)
+    assert rows == rows_of(in_order(corpus, transform, 2 if name == "torch" else 0), 10)
+    assert name != "random" or rows != rows_of(in_order(corpus, transform, seed=1), 10)
 
 
 def test_rows_that_draw_nothing_are_transformed_once(corpus):

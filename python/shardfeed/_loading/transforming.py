@@ -89,6 +89,7 @@ class InLoop:
         self._feed = feed
         self._calls: Calls | None = None
         self._lock = threading.Lock()
+        self._connected()  # now, or Go would report workers that have failed to start
         feed.in_loop = weakref.ref(self)
 
     def work_until(self, waiting: socket.socket, timeout: float) -> None:

@@ -46,7 +46,7 @@ class Tokens:
         return columns if any(len(column.values) for column in columns) else []
 
     def _check(self, row: Any) -> None:
-        """Check the keys of a row. The first row decides the columns."""
+        """Check the keys of a row. The first row with tokens decides the columns."""
         if not isinstance(row, Mapping):
             raise TypeError(f'pack needs rows that are dicts, and the transform has returned a {type(row).__name__}: return {{"input_ids": ids}}')
         if not self._keys:
@@ -56,7 +56,11 @@ class Tokens:
         if self._columns:
             return
         tokens = self._tokens or next((name for name in _TOKEN_NAMES if name in row), "")
-        names = self._keep or [name for name, value in row.items() if name == tokens or (isinstance(name, str) and _has_numbers(value))]
+        names = self._keep or [name for name, value in row.items() if name == tokens or (isinstance(name, str) and _length(value))]
+        if self._keep is None and _length(row.get(tokens)) == 0:
+            return  # an empty document doesn't tell which columns have a number for each token
+        if not names and any(_length(value) == 0 for value in row.values()):
+            return
         if not names:
             kinds = ", ".join(f"{name!r} ({type(value).__name__})" for name, value in row.items()) or "no keys"
             raise TypeError(f'pack needs a list of tokens, and the transform has returned a row with {kinds}: return {{"input_ids": ids}}')
@@ -64,6 +68,9 @@ class Tokens:
             if name not in row:
                 raise ValueError(f"pack takes the column {name!r}, and the transform has returned a row with the keys {list(row)}")
         self._columns = [_Numbers(name, name == tokens or (not tokens and len(names) == 1)) for name in names]
+        if self._keep is None and tokens:
+            for column in self._columns:
+                column.is_needed = _length(row[column.name]) == _length(row[tokens])
 
 
 class _Numbers:
@@ -71,6 +78,7 @@ class _Numbers:
 
     def __init__(self, name: str, is_tokens: bool) -> None:
         self.name = name
+        self.is_needed = True  # whether pack may take it. If not, rows without numbers count as empty.
         self.dtype: Any = None  # of the last run
         self.parts: list[Any] = []  # its rows
         self._runs: list[tuple[Any, list[Any]]] = []
@@ -96,6 +104,8 @@ class _Numbers:
 
     def _of_other(self, value: Any) -> tuple[Any, bytes]:
         """Return the type and the bytes of an array, a tensor or a list of other numbers than int64."""
+        if not self.is_needed and not _length(value):
+            return _INT32, b""
         numbers = _array(value)
         if numbers is None or numbers.ndim != 1 or (numbers.size and numbers.dtype.kind not in ("iu" if self._is_tokens else "biuf")):
             self._refuse(value, numbers)
@@ -145,9 +155,10 @@ def _array(value: Any) -> Any:
     return None
 
 
-def _has_numbers(value: Any) -> bool:
+def _length(value: Any) -> int | None:
+    """Return the length of a sequence of numbers, or None for any other value."""
     numbers = None if isinstance(value, (str, bytes, Mapping)) else _array(value)
-    return numbers is not None and numbers.ndim == 1 and numbers.dtype.kind in "biuf"
+    return len(numbers) if numbers is not None and numbers.ndim == 1 and numbers.dtype.kind in "biuf" else None
 
 
 def _has_huge_integer(value: Any) -> bool:

@@ -35,6 +35,7 @@ type Transform struct {
 
 	mu     sync.Mutex
 	reader *rows.Reader
+	types  map[string]batch.Type // of the columns for Pack, in the result from which the stream has learned them
 }
 
 // Run is the pipeline.Streaming.Transform. It waits until a worker has transformed the rows.
@@ -63,7 +64,37 @@ func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, 
 			return nil, err
 		}
 	}
+	if in.Packed {
+		t.widen(columns, in.Keep == nil)
+	}
 	return columns, nil
+}
+
+// widen gives columns the type of floats that they had at first. In Python, some
+// rows of such a column may have only integers. first says that the columns aren't known yet.
+func (t *Transform) widen(columns []batch.Column, first bool) {
+	t.mu.Lock()
+	if first {
+		t.types = map[string]batch.Type{}
+		for _, c := range columns {
+			t.types[c.Name] = c.Type
+		}
+	}
+	types := t.types
+	t.mu.Unlock()
+	for i, c := range columns {
+		var wide batch.Column
+		switch want := types[c.Name]; {
+		case want == batch.Float64 && c.Type != want:
+			wide = batch.Values("", batch.Append[float64](nil, c))
+		case want == batch.Float32 && c.Type < batch.Float16:
+			wide = batch.Values("", batch.Append[float32](nil, c))
+		default:
+			continue
+		}
+		columns[i].Type = wide.Type
+		columns[i].Data = wide.Data
+	}
 }
 
 // encode returns a job in two pieces.

@@ -2,7 +2,6 @@ package rows
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline"
@@ -13,8 +12,8 @@ import (
 func (r *Reader) Encode(ctx context.Context, rows pipeline.Rows) ([]byte, error) {
 	e := encoder{Reader: r, batch: rows.Batch, step: rows.Step, epoch: rows.Epoch}
 	e.place = func(string) string {
-		file, row := rows.Origin(e.k)
-		return fmt.Sprintf("%s: row %d", file, row)
+		file, _ := rows.Origin(e.k)
+		return file
 	}
 	offsets, err := e.rows(ctx)
 	if err != nil {
