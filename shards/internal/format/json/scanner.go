@@ -20,6 +20,7 @@ type scanner struct {
 	changed  string      // what it has replaced
 	unsigned bool        // whether number returns the bits of a uint64
 	numbers  numberKinds // that it has read
+	decoded  []byte      // the memory of the last string that had escapes
 }
 
 // numberKinds is a set of the kinds of numbers that decide the type of a column.
@@ -116,7 +117,7 @@ func (s *scanner) key() ([]byte, error) {
 	if s.peek() != '"' {
 		return nil, s.unexpected("a name")
 	}
-	name, err := s.string()
+	name, err := s.anyString()
 	if err != nil {
 		return nil, err
 	}
@@ -143,8 +144,8 @@ func (s *scanner) pass() error {
 	return nil
 }
 
-// string reads a string. It is valid until the next one is read.
-func (s *scanner) string() ([]byte, error) {
+// anyString reads a string byte by byte, and reports its errors.
+func (s *scanner) anyString() ([]byte, error) {
 	begin := s.at + 1
 	or := byte(0)
 	for i, c := range s.text[begin:] {
@@ -201,9 +202,8 @@ func (s *scanner) unescape(raw []byte) ([]byte, error) {
 		if len(raw) == 0 {
 			break
 		}
-		const letters, meanings = `"\/bfnrt`, "\"\\/\b\f\n\r\t"
-		if k := bytes.IndexByte([]byte(letters), raw[1]); k >= 0 {
-			text, raw = append(text, meanings[k]), raw[2:]
+		if c := escapes[raw[1]]; c != 0 {
+			text, raw = append(text, c), raw[2:]
 			continue
 		}
 		r, ok := codeUnit(raw)
@@ -232,8 +232,18 @@ func codeUnit(raw []byte) (rune, bool) {
 	if len(raw) < 6 || raw[0] != '\\' || raw[1] != 'u' {
 		return 0, false
 	}
-	r, err := strconv.ParseUint(string(raw[2:6]), 16, 16)
-	return rune(r), err == nil
+	var r rune
+	for _, c := range raw[2:6] {
+		switch {
+		case c-'0' <= 9:
+			r = r<<4 | rune(c-'0')
+		case (c|0x20)-'a' <= 5:
+			r = r<<4 | rune((c|0x20)-'a'+10)
+		default:
+			return 0, false
+		}
+	}
+	return r, true
 }
 
 // number reads a number. If it is whole and fits into an int64, it is i, otherwise f.

@@ -1,0 +1,85 @@
+package json
+
+import (
+	"encoding/binary"
+	"math/bits"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// escapes has the byte that a letter after a backslash stands for, or 0.
+var escapes = [256]byte{'"': '"', '\\': '\\', '/': '/', 'b': '\b', 'f': '\f', 'n': '\n', 'r': '\r', 't': '\t'}
+
+// string reads a string. It is valid until the next one is read.
+func (s *scanner) string() ([]byte, error) {
+	if value, ok := s.validString(); ok {
+		return value, nil
+	}
+	return s.anyString()
+}
+
+// validString reads a string in one pass. If that has any defect, it reads nothing and returns false.
+func (s *scanner) validString() (value []byte, ok bool) {
+	rest := s.text[s.at+1:]
+	n, ascii := plainPrefix(rest)
+	value, rest = rest[:n], rest[n:]
+	if len(rest) > 0 && rest[0] == '\\' {
+		value = append(s.decoded[:0], value...)
+		for len(rest) > 1 && rest[0] == '\\' {
+			if c := escapes[rest[1]]; c != 0 {
+				value, rest = append(value, c), rest[2:]
+			} else if r, size := escapedRune(rest); size > 0 {
+				value, rest = utf8.AppendRune(value, r), rest[size:]
+			} else {
+				return nil, false
+			}
+			n, alsoASCII := plainPrefix(rest)
+			value, rest = append(value, rest[:n]...), rest[n:]
+			ascii = ascii && alsoASCII
+		}
+		s.decoded = value
+	}
+	if len(rest) == 0 || rest[0] != '"' || !ascii && !utf8.Valid(value) {
+		return nil, false
+	}
+	s.at = len(s.text) - len(rest) + 1
+	return value, true
+}
+
+// escapedRune reads a character such as \u00e4, or a surrogate pair. size is 0 if there is none.
+func escapedRune(text []byte) (r rune, size int) {
+	r, ok := codeUnit(text)
+	if !ok {
+		return 0, 0
+	}
+	if !utf16.IsSurrogate(r) {
+		return r, 6
+	}
+	low, _ := codeUnit(text[6:])
+	if r = utf16.DecodeRune(r, low); r == utf8.RuneError {
+		return 0, 0
+	}
+	return r, 12
+}
+
+// plainPrefix returns the number of bytes before the first quote, backslash or control character. If
+// ascii is true, they are all ASCII.
+func plainPrefix(text []byte) (n int, ascii bool) {
+	const ones, highs = 0x0101010101010101, 0x8080808080808080
+	var all uint64
+	rest := text
+	for ; len(rest) >= 8; rest = rest[8:] {
+		word := binary.LittleEndian.Uint64(rest)
+		all |= word
+		// Subtracting sets the high bit of a byte that is too small. A borrow may also set those after it.
+		quotes, backslashes := word^('"'*ones), word^('\\'*ones)
+		found := ((quotes - ones) | (backslashes - ones) | (word - ' '*ones)) &^ word & highs
+		if found != 0 {
+			return len(text) - len(rest) + bits.TrailingZeros64(found)/8, all&highs == 0
+		}
+	}
+	for ; len(rest) > 0 && rest[0] != '"' && rest[0] != '\\' && rest[0] >= ' '; rest = rest[1:] {
+		all |= uint64(rest[0])
+	}
+	return len(text) - len(rest), all&highs == 0
+}
