@@ -201,7 +201,8 @@ func (c Column) As(to Column) Column {
 			c.Data = make([]byte, c.Rows*to.RowBytes())
 		}
 	}
-	if to.Ragged() && c.Offsets == nil {
+	encodes := to.Kind == ipcfile.Value && c.Kind != ipcfile.Value && c.Kind != ""
+	if to.Ragged() && c.Offsets == nil && !encodes {
 		c.Offsets = make([]int32, c.Rows+1)
 		for i := range c.Offsets {
 			c.Offsets[i] = int32(i * c.Shape[0])
@@ -209,7 +210,7 @@ func (c Column) As(to Column) Column {
 	}
 	if to.Kind == ipcfile.JSON && c.Kind == ipcfile.Number {
 		c.Column, c.NullValues = listsAsJSON(c, c.Exact || to.Exact), nil
-	} else if to.Kind == ipcfile.Value && c.Kind != ipcfile.Value && c.Kind != "" {
+	} else if encodes {
 		c.Column, c.NullValues = asValues(c), nil
 	} else if c.Field.Type != to.Field.Type {
 		c.Data = convert(c.Column, to.Field.Type)

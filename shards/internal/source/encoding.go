@@ -114,7 +114,7 @@ func Measure(ctx context.Context, f File) (File, error) {
 		return &sent, err
 	})
 	if err != nil {
-		return f, err
+		return f, failure(ctx, err)
 	}
 	f.Size = sent.Size
 	f.pin = nil // its index has the stored size

@@ -95,7 +95,7 @@ func (l *Located) Dir() string { return l.homes[0].dir }
 func (l *Located) Files(ctx context.Context, numbers []int) ([]File, error) {
 	h, err := l.home.get(ctx, "", nil, func() (*home, error) { return l.probe(ctx, numbers[0]) })
 	if err != nil {
-		return nil, err
+		return nil, failure(ctx, err)
 	}
 	files := make([]File, len(numbers))
 	for k, i := range numbers {

@@ -150,7 +150,7 @@ func Confirm(ctx context.Context, f File) error {
 	if !f.uploaded() {
 		return nil
 	} else if err := f.saw(nil, 0); err != nil {
-		return fmt.Errorf("%s: %w", f.Name, err)
+		return failure(ctx, fmt.Errorf("%s: %w", f.Name, err))
 	}
 	f.pin.mu.Lock()
 	gaps, tail, size := f.pin.unseen, f.pin.tail, int64(0)
@@ -174,7 +174,7 @@ func Confirm(ctx context.Context, f File) error {
 		if n, err := r.ReadAt(b, gap[0]); n < len(b) {
 			return err
 		} else if err := f.saw(b, gap[0]); err != nil {
-			return fmt.Errorf("%s: %w", f.Name, err)
+			return failure(ctx, fmt.Errorf("%s: %w", f.Name, err))
 		}
 	}
 	return nil

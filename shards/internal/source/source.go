@@ -182,6 +182,9 @@ func Beside(ctx context.Context, f File, name string) (File, error) {
 	}
 	g, err := p.beside(ctx, f, name)
 	g.listing = f.listing
+	if !errors.Is(err, fs.ErrNotExist) {
+		err = failure(ctx, err)
+	}
 	return foundBeside(ctx, g, err)
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -97,7 +98,7 @@ const useIndex = "a stream knows only the types of its first rows: run shardfeed
 
 // needsAllRows reports whether a good row has failed because the types come from the first rows.
 func needsAllRows(err error) bool {
-	return errors.Is(err, format.ErrType) || errors.Is(err, format.ErrIrregular) && !isRowError(err)
+	return errors.Is(err, format.ErrType) || errors.Is(err, format.ErrIrregular)
 }
 
 func isRowError(err error) bool {
@@ -113,10 +114,12 @@ func (s *Stream) isSkippable(ctx context.Context, u *Unit, err error) bool {
 	if missing, ok := source.Missing(err); ok {
 		return s.isLost(ctx, u, missing)
 	}
-	if _, failed := errors.AsType[storeError](err); failed || ctx.Err() != nil {
+	_, failed := errors.AsType[storeError](err)
+	_, system := errors.AsType[syscall.Errno](err) // such as a full disk for temporary files
+	if failed || system || ctx.Err() != nil {
 		return false
 	}
-	for _, sound := range []error{errTooMany, errColumns, format.ErrType, format.ErrInColumn, format.ErrUnstreamable, source.ErrPointer} {
+	for _, sound := range []error{errTooMany, format.ErrType, format.ErrInColumn, format.ErrUnstreamable, source.ErrPointer} {
 		if errors.Is(err, sound) {
 			return false
 		}

@@ -28,14 +28,6 @@ type columns struct {
 	warn    func(string)
 }
 
-// errColumns marks the errors about columns that differ from those of the head.
-var errColumns = errors.New("the columns differ")
-
-// columnsError returns an error about a file that an option may avoid.
-func columnsError(text string, args ...any) error {
-	return format.Mark(fault.Optionf("shards: "+text, args...), errColumns)
-}
-
 // choose returns the columns of a block in the order of the head. It checks that the file has them.
 func (h *columns) choose(b block) ([]format.Column, error) {
 	chosen := make([]format.Column, len(h.types))
@@ -49,7 +41,7 @@ func (h *columns) choose(b block) ([]format.Column, error) {
 			continue
 		}
 		if c.Fault != "" {
-			return nil, faultIn(c, b)
+			return nil, faultIn(c, b.path)
 		}
 		if c.Note != "" {
 			h.warn(b.path + ": " + c.Note)
@@ -62,7 +54,7 @@ func (h *columns) choose(b block) ([]format.Column, error) {
 			continue
 		}
 		if h.required[i] && b.row == 0 {
-			return nil, columnsError("%s lacks the column %q, which %s has: name the columns that all files have in Options.Columns, or make it optional by giving its type in Options.Types", b.path, t.Name, h.first)
+			return nil, fault.Optionf("shards: %s lacks the column %q, which %s has: name the columns that all files have in Options.Columns, or make it optional by giving its type in Options.Types", b.path, t.Name, h.first)
 		}
 		chosen[i] = nulls(t.Name)
 	}
@@ -70,12 +62,12 @@ func (h *columns) choose(b block) ([]format.Column, error) {
 }
 
 // faultIn returns the error for a column that can't be read.
-func faultIn(c format.Column, b block) error {
+func faultIn(c format.Column, path string) error {
 	text := c.Fault
-	if !strings.Contains(text, b.path) {
-		text = b.path + ": " + text
+	if !strings.Contains(text, path) {
+		text = path + ": " + text
 	}
-	return format.Mark(errors.New("shards: "+text), errColumns)
+	return errors.New("shards: " + text)
 }
 
 // checkNew checks a column that the head doesn't have.
@@ -90,7 +82,7 @@ func (h *columns) checkNew(c format.Column, b block) error {
 		h.warn(fmt.Sprintf("%s: column %q is left out, since the first rows of the stream don't have it: to read it, give its type in Options.Types; to read only some columns, name them in Options.Columns", b.path, c.Name))
 		return nil
 	}
-	return columnsError("%s has the column %q, which the first rows of %s lack: name the columns to read in Options.Columns, or give its type in Options.Types", b.path, c.Name, h.first)
+	return fault.Optionf("shards: %s has the column %q, which the first rows of %s lack: name the columns to read in Options.Columns, or give its type in Options.Types", b.path, c.Name, h.first)
 }
 
 // conform returns the chosen columns from row b.from to end-1, with the types of the head. With whole
@@ -137,11 +129,11 @@ func convert(c, to format.Column) (format.Column, bool) {
 func (h *columns) mismatch(c, to format.Column, b block) error {
 	switch {
 	case c.Kind == to.Kind && !slices.Equal(c.Classes, to.Classes):
-		return columnsError("%s: column %q has the classes %q, and %q in %s: give the column a list of all names in Options.Categories", b.path, c.Name, c.Classes, to.Classes, h.first)
+		return fault.Optionf("shards: %s: column %q has the classes %q, and %q in %s: give the column a list of all names in Options.Categories", b.path, c.Name, c.Classes, to.Classes, h.first)
 	case to.Kind == "" || c.Kind == ipcfile.Number && to.Kind == ipcfile.Number && len(c.Shape)+len(to.Shape) == 0 && c.Unit+to.Unit == 0:
-		return columnsError("%s: column %q is %v, and %v in the first rows of %s: give it a type that holds all values in Options.Types", b.path, c.Name, c, to, h.first)
+		return fault.Optionf("shards: %s: column %q is %v, and %v in the first rows of %s: give it a type that holds all values in Options.Types", b.path, c.Name, c, to, h.first)
 	}
-	return columnsError("%s: column %q is %v, and %v in the first rows of %s: leave it out with Options.Columns, or convert it; %s", b.path, c.Name, c, to, h.first, useIndex)
+	return fault.Optionf("shards: %s: column %q is %v, and %v in the first rows of %s: leave it out with Options.Columns, or convert it; %s", b.path, c.Name, c, to, h.first, useIndex)
 }
 
 // unify gives all runs of a window the same types, and returns them.

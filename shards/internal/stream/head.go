@@ -117,8 +117,8 @@ func irregular(types []format.Column) (names []string) {
 	return names
 }
 
-// keepJSON sets Mode.StaysJSON for some columns. Members that aren't read stay JSON, too, so that their
-// types don't matter.
+// keepJSON sets Mode.StaysJSON for some columns, unless their members are named. Members that aren't read
+// stay JSON, too, so that their types don't matter.
 func (s *Stream) keepJSON(columns map[string]bool) {
 	if s.Index != nil { // it has a plan
 		return
@@ -126,7 +126,7 @@ func (s *Stream) keepJSON(columns map[string]bool) {
 	wanted := s.set.Wanted
 	s.set.Mode.StaysJSON = func(column string) bool {
 		within := func(name string) bool { return strings.HasPrefix(name, column+".") }
-		return columns[column] || !wanted.Has(column) && !slices.ContainsFunc(wanted, within)
+		return (columns[column] || !wanted.Has(column)) && !slices.ContainsFunc(wanted, within)
 	}
 }
 
@@ -174,7 +174,7 @@ func (s *Stream) columnsOf(v *survey, u *Unit) (*columns, error) {
 			continue
 		}
 		if c.Fault != "" {
-			return nil, faultIn(c, block{path: u.path})
+			return nil, faultIn(c, u.path)
 		}
 		h.numbers[c.Name] = len(h.types)
 		h.types = append(h.types, c.Empty())

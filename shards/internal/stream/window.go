@@ -2,7 +2,6 @@ package stream
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 
@@ -185,7 +184,7 @@ func (w *Window) explain(err error) error {
 		at.File, null.Row = w.locate(null.Row)
 	}
 	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
-		return fault.Option("Options.Types", fmt.Errorf("%w; the stream's first rows have no such nulls: give the columns %q the type float64 in Options.Types", err, need.Columns))
+		return fault.Optionf("%w; the stream's first rows have no such nulls: give the columns %q the type float64 in Options.Types", err, need.Columns)
 	}
 	return err
 }

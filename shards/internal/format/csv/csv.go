@@ -238,6 +238,9 @@ func (s *dataSet) typesOf(columns []format.Column) map[string]columnType {
 			c.warn |= hasInexact
 			c.holds |= hasBool // the value for their nulls may need float64
 		}
+		if c.typ == isFloat && s.mode.Streamed {
+			c.holds = 0 // the first values decide: see decoder.widen
+		}
 		types[column.Name] = c
 	}
 	maps.Copy(types, s.types)

@@ -96,6 +96,8 @@ func thousandsOf(field []byte) string {
 	return noBreakSpaces.Replace(string(bytes.Join(m[2:], nil)))
 }
 
+const twoReadings = "%q is read as a fraction, but may have a thousands separator: set decimal=%q or thousands=%[2]q in the csv option"
+
 // noteColumns warns of columns that look like numbers and are text, and of numbers with two
 // readings. first is the line of the first row.
 func (t *table) noteColumns(columns []columnSurvey, first int) {
@@ -116,7 +118,7 @@ func (t *table) noteColumns(columns []columnSurvey, first int) {
 		}
 		switch {
 		case typ == isFloat && !c.fractions && c.facts&marks == 0 && c.marked.line > 0:
-			t.notes.add(c.marked.line, name, "%q is read as a fraction, but may have a thousands separator: set decimal=%q or thousands=%[2]q in the csv option", c.marked.text, thousandsOf(c.marked.text))
+			t.notes.add(c.marked.line, name, twoReadings, c.marked.text, thousandsOf(c.marked.text))
 		case typ != isText || c.facts&hasBool != 0:
 		case c.words == 0 && c.large.line > 0:
 			t.notes.add(c.large.line, name, "it is text, since no type of number holds %s and the other values exactly: choose string, or float64 to round them (Options.Types)", c.large.text)
@@ -144,6 +146,9 @@ func (f *file) noteFindings(t *table, columns []columnType) {
 		return
 	}
 	t.notes.first = maps.Clone(own.notes)
+	if f.set.mode.Streamed { // only the columns that aren't read are text for another reason
+		return
+	}
 	for i, typ := range own.types {
 		if _, given := f.set.types[t.names[i]]; !given && columns[i].typ == isText && typ != isText && typ != isNull {
 			t.notes.add(t.Line, t.names[i], "it is %s in this file, but only text holds the values of all files exactly: choose a type (Options.Types)", fieldTypes[typ])

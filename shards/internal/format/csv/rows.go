@@ -9,7 +9,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
@@ -43,6 +42,9 @@ func (f *file) rows(ctx context.Context, types map[string]columnType, write func
 	reader.Serial = f.set.mode.Streamed
 	reader.Decode = func(ctx context.Context, p *text.Passage, rows *format.Rows) error {
 		d := decoder{t, splitter{dialect: dialect}, rows, slices.Clone(columns), make([]*format.Builder, len(columns)), format.Faults{}}
+		if reader.Serial {
+			d.columns = columns // what widen changes holds for the rest of the file
+		}
 		return d.read(ctx, p)
 	}
 	err = reader.Read(ctx, func(columns []format.Column) error {
@@ -161,13 +163,14 @@ func (d *decoder) text(i int, field []byte) error {
 func (d *decoder) number(i int, field []byte, line int) error {
 	c := &d.columns[i]
 	t, bits, float := d.t.notation.parse(field)
+	if t&^c.holds != 0 && c.guessed && d.t.csv.set.mode.Streamed {
+		d.widen(i, t, field, line)
+	}
 	switch {
 	case t == 0:
 		return d.null(i)
 	case t&^c.holds != 0 && c.guessed && d.t.csv.set.mode.Streamed:
-		if !d.widen(i, t) {
-			return misguessed(d.t.names[i], field, c.typ)
-		}
+		return misguessed(d.t.names[i], field, c.typ)
 	case t&^c.holds != 0 && c.guessed:
 		return format.ErrType
 	case t&^c.holds != 0:
@@ -200,28 +203,6 @@ func (d *decoder) number(i int, field []byte, line int) error {
 		b.Data = binary.NativeEndian.AppendUint64(b.Data, bits)
 	}
 	return nil
-}
-
-// widen makes a column of integers float64 for the rest of the passage, if that holds a value with the
-// facts t, and those before it.
-func (d *decoder) widen(i int, t facts) bool {
-	c, before := &d.columns[i], d.rows.Lookup(d.t.names[i])
-	holds := isFloat.holds() &^ (hasInexact | hasComma)
-	if d.t.notation.decimal == ',' {
-		holds |= hasComma
-	}
-	if c.typ != isInt || t&^holds != 0 || before != nil && !before.Fits(batch.Float64) {
-		return false
-	}
-	c.typ, c.holds = isFloat, holds
-	d.built[i] = nil // Set converts the column
-	return true
-}
-
-// misguessed returns the error for a value that lacks the type of the first rows of a stream.
-func misguessed(column string, field []byte, typ fieldType) error {
-	err := fault.Optionf("column %q: %.40q doesn't have the type of the stream's first rows, which is %s: give the column a type in Options.Types", column, field, fieldTypes[typ])
-	return format.Mark(err, format.ErrType)
 }
 
 func (d *decoder) null(i int) error {

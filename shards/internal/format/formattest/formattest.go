@@ -36,6 +36,9 @@ type Case struct {
 	// Said is a part of the warnings or the error. If it is "", there must be none.
 	Said string
 
+	// Declared is shards.Options.Types for a stream, if its first file doesn't tell the columns.
+	Declared map[string]string
+
 	recorded *record // replaces Want and Said
 }
 
@@ -48,6 +51,7 @@ type Case struct {
 //   - Truncated and damaged files cause no panic, and an error names the file.
 //   - shards.Open gives the same rows: through the cache, with a small budget, through a local
 //     index, and through an index over HTTP.
+//   - shards.OpenStream gives the same rows, with and without an index, and resumes at each window.
 //
 // Run changes variables of package cache, so it must not be called from a parallel test.
 func Run(t *testing.T, f *format.Format, cases ...Case) {
@@ -70,6 +74,7 @@ func Run(t *testing.T, f *format.Format, cases ...Case) {
 			t.Run("damage", d.testDamage)
 			t.Run("cache", d.testCache)
 			t.Run("index", d.testIndex)
+			t.Run("stream", d.testStream)
 		})
 	}
 }

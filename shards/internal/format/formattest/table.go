@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/stream/streamtest"
 )
 
 // options returns the options of shards.Open for the data set, with an empty cache.
@@ -45,7 +46,9 @@ func (d *dataSet) testIndex(t *testing.T) {
 		t.Fatal(err)
 	}
 	d.compareTable(t, "local", index, d.options(t))
-	d.compareTable(t, "over HTTP", testserver.Dir(t, dir).URL+"/table.index", d.options(t))
+	remote := testserver.Dir(t, dir).URL + "/table.index"
+	d.compareTable(t, "over HTTP", remote, d.options(t))
+	streamtest.Compare(t, remote, d.options(t), d.columns[0].Rows)
 }
 
 // compareTable compares what shards.Open gives with the rows of the parts. It reads the last shard first.

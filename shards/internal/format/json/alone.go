@@ -11,36 +11,53 @@ import (
 // decodeAlone decodes a passage of a stream. A stream can't survey its data set, so an irregular
 // passage gets its own plan. The stream then compares the columns with those of its first rows.
 func (f *file) decodeAlone(ctx context.Context, p *text.Passage, rows *format.Rows) error {
-	o := NewObjects(ctx, f.mode, rows)
-	o.apart = true
-	err := o.read(ctx, p)
-	if !errors.Is(err, errMisfit) && !errors.Is(err, format.ErrIrregular) {
-		keepRows(rows)
-		return err
-	}
-	mode := f.mode
-	if mode.Plan == nil {
-		if mode.Plan, err = f.planFor(ctx, p); err != nil {
-			return f.Err(err)
+	err := f.decodeRegular(ctx, p, rows)
+	if err == errNeedsPlan {
+		mode := f.mode
+		if mode.Plan == nil {
+			if mode.Plan, err = f.planFor(ctx, p); err != nil {
+				return f.Err(err)
+			}
 		}
+		rows.Reset(f.Name, p.Row)
+		err = NewObjects(ctx, mode, rows).read(ctx, p)
 	}
-	rows.Reset(f.Name, p.Row)
-	err = NewObjects(ctx, mode, rows).read(ctx, p)
-	keepRows(rows)
+	if rows.Width() == 0 {
+		rows.Column("") // rows need a column, and the stream ignores this one
+	}
 	return err
 }
 
-// keepRows gives rows without any value a column of nulls, which has no name. Other rows of the stream
-// have the values.
-func keepRows(rows *format.Rows) {
-	if rows.Width() == 0 {
-		rows.Column("")
+var errNeedsPlan = errors.New("the passage needs a plan")
+
+// decodeRegular decodes a passage, or fails with errNeedsPlan. Then no row counts as skipped, since the
+// plan may accept it.
+func (f *file) decodeRegular(ctx context.Context, p *text.Passage, rows *format.Rows) error {
+	var skipped []*format.RowError
+	mode := f.mode
+	if mode.Skip != nil {
+		mode.Skip = func(bad *format.RowError) error {
+			skipped = append(skipped, bad)
+			return nil
+		}
 	}
+	o := NewObjects(ctx, mode, rows)
+	o.apart = true
+	err := o.read(ctx, p)
+	if errors.Is(err, errMisfit) || errors.Is(err, format.ErrIrregular) {
+		return errNeedsPlan
+	}
+	for _, bad := range skipped {
+		if err := f.mode.Skip(bad); err != nil {
+			return err
+		}
+	}
+	return err
 }
 
-// planFor returns the plan for a passage.
+// planFor returns the plan for the wanted columns of a passage.
 func (f *file) planFor(ctx context.Context, p *text.Passage) (*format.Plan, error) {
-	s := &survey{}
+	s := &survey{only: onlyColumns(f.wanted)}
 	mode := format.Mode{Whole: f.mode.Whole, Plan: &format.Plan{}, Survey: s}
 	mode.Skip = func(*format.RowError) error { return nil } // decoding reports them
 	rows := format.NewRows(f.Name, nil)

@@ -82,7 +82,7 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	return format.EachFile(func(_ context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
 		name := format.BareName(in.Name)
 		lines := set.Field == "" && (strings.HasSuffix(name, ".jsonl") || strings.HasSuffix(name, ".ndjson"))
-		f := &file{File: in, given: fileLayout{field: set.Field, orient: set.Orient, lines: lines}, mode: set.Mode, alone: alone}
+		f := &file{File: in, given: fileLayout{field: set.Field, orient: set.Orient, lines: lines}, mode: set.Mode, wanted: set.Wanted, alone: alone}
 		return []format.Part{{Name: in.Name, Rows: -1, Read: f.read}}, nil
 	})(ctx, set)
 }
@@ -125,9 +125,10 @@ func isObject(head []byte) bool {
 // file reads objects on all cores.
 type file struct {
 	*format.File
-	mode  format.Mode
-	given fileLayout // by the user
-	alone bool       // whether the data set has no other file
+	mode   format.Mode
+	wanted format.Wanted
+	given  fileLayout // by the user
+	alone  bool       // whether the data set has no other file
 	// together is set if passages of the file don't fit together. Then it is read from
 	// first to last, which finds the row at fault.
 	together atomic.Bool

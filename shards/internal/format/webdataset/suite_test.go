@@ -19,7 +19,9 @@ var mixed = formattest.Case{
 }
 
 func cases(t testing.TB) []formattest.Case {
-	return append(formattest.Recorded(t, "webdataset", "webdataset/*"), mixed)
+	all := formattest.Recorded(t, "webdataset", "webdataset/*")
+	all[0].Declared = map[string]string{"txt.gz": "string"} // only the first archive has it
+	return append(all, mixed)
 }
 
 func TestConformance(t *testing.T) { formattest.Run(t, webdataset.Format, cases(t)...) }

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"sync/atomic"
 	"unicode/utf8"
@@ -143,6 +144,11 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 		return s.rows.Err(fmt.Errorf("%s: the files have more than %d endings, and each would be a column: %s", m.name, len(r.numbers)-1, firstDot))
 	}
 	err := s.add(m)
+	if err != nil && r.mode.Streamed {
+		if _, err := io.Copy(io.Discard, m.content); err != nil { // the archive has failed, and not just this row
+			return s.rows.Err(format.Truncated(err))
+		}
+	}
 	if err != nil {
 		err = r.faults.Add(r.mode, s.rows, m.column, s.rows.Err(fmt.Errorf("%s: %w", m.name, err)))
 	}

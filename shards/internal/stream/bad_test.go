@@ -1,0 +1,167 @@
+package stream_test
+
+import (
+	"errors"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/internal/stream/streamtest"
+)
+
+func TestBadRowsCountOnce(t *testing.T) {
+	for _, files := range [][]string{
+		{"a.jsonl", lines(0, 3, `{"id": #}`) + "{oops\n" + lines(3, 5, `{"id": #}`), "b.jsonl", "{\"id\": 5}\nnull\n"},
+		{"a.csv", "id,n\n1,1\n2,2\n3,3\n4\n5,5\n", "b.csv", "id,n\n6,6\n7,7\n8,8,8\n"},
+		{"a.txt", "one\n\xff\ntwo\nthree\n", "b.txt", "four\n\xfe\n"},
+	} {
+		dir := write(t, files...)
+		compare(t, dir, shards.Options{SkipBad: 2}, 2)
+		s, h := open(t, dir, shards.Options{SkipBad: 2})
+		for _, w := range streamtest.Resume(t, s, shards.WindowLimit{Rows: 2}) {
+			if w.Gaps {
+				t.Errorf("%s: a bad row is a gap", files[0])
+			}
+		}
+		if len(h.skipped) != 2 {
+			t.Errorf("%s: skipped %q, want 2 rows", files[0], h.skipped)
+		}
+		checkError(t, failure(t, dir, shards.Options{SkipBad: 1}), files[2], "more than 1", "Options.SkipBad")
+		checkError(t, failure(t, dir, shards.Options{}), files[0], "Options.SkipBad")
+	}
+}
+
+func TestSkip(t *testing.T) {
+	dir := write(t, "a.jsonl", "{\"id\": 1}\n{oops\n{\"id\": 2}\n")
+	why := errors.New("no tokens")
+	s, h := open(t, dir, shards.Options{SkipBad: 2})
+	must(t, s.Skip("a.jsonl", 1, why))
+	must(t, s.Skip("a.jsonl", 1, why))
+	err := s.Skip("a.jsonl", 0, why)
+	checkError(t, err, filepath.Join(dir, "a.jsonl")+": row 0", "Options.SkipBad")
+	if len(h.skipped) != 2 || !errors.Is(err, why) {
+		t.Errorf("skipped %q, and then %v", h.skipped, err)
+	}
+	s, _ = open(t, write(t, "a.jsonl", `{"id": 1}`), shards.Options{})
+	checkError(t, s.Skip("a.jsonl", 0, why), "no tokens", "Options.SkipBad")
+}
+
+func threeFiles(t *testing.T) string {
+	return write(t, "a.jsonl", lines(0, 2, `{"id": #}`), "b.jsonl", lines(2, 4, `{"id": #}`), "c.jsonl", lines(4, 6, `{"id": #}`))
+}
+
+// checkGap expects two windows of two rows, with a gap between them that counts once.
+func checkGap(t *testing.T, s *shards.Stream, h *heard, names []string) {
+	t.Helper()
+	for range 2 {
+		all, err := streamtest.Scan(t.Context(), s, names, shards.Span{}, shards.WindowLimit{Rows: 2})
+		if err != nil || len(all) != 2 || all[0].Gaps || !all[1].Gaps || all[1].Spans[0] != (shards.Span{File: 2, Rows: 2}) {
+			t.Fatalf("got %+v, %v", all, err)
+		}
+	}
+	if len(h.skipped) != 1 || len(h.warnings) != 1 || !h.has(names[1]) {
+		t.Errorf("skipped %q with the warnings %q", h.skipped, h.warnings)
+	}
+}
+
+func TestLostFile(t *testing.T) {
+	for _, remote := range []bool{false, true} {
+		dir := threeFiles(t)
+		path := dir
+		if remote {
+			path = testserver.Dir(t, dir).URL + "/{a,b,c}.jsonl"
+		}
+		strict, _ := open(t, path, shards.Options{})
+		s, h := open(t, path, shards.Options{SkipBad: 1})
+		unlisted, unlistedHeard := open(t, path, shards.Options{SkipBad: 1})
+		checkGap(t, unlisted, unlistedHeard, []string{"a.jsonl", "gone.jsonl", "c.jsonl"})
+		_, err := streamtest.Scan(t.Context(), strict, []string{"gone.jsonl"}, shards.Span{Row: 1}, shards.WindowLimit{})
+		checkError(t, err, "/gone.jsonl", "Options.SkipBad")
+
+		must(t, os.Remove(filepath.Join(dir, "b.jsonl")))
+		checkGap(t, s, h, streamtest.Names(s))
+		_, err = scanAll(t, strict, 2)
+		checkError(t, err, "b.jsonl", "Options.SkipBad")
+	}
+}
+
+func TestMissingFolderIsNoLoss(t *testing.T) {
+	dir := threeFiles(t)
+	s, h := open(t, dir, shards.Options{SkipBad: 9})
+	must(t, os.RemoveAll(dir))
+	_, err := scanAll(t, s, 2)
+	checkError(t, err, "a.jsonl")
+	if h.skipped != nil {
+		t.Errorf("skipped %q", h.skipped)
+	}
+}
+
+func TestDamagedFile(t *testing.T) {
+	var members []string
+	for _, key := range strings.Fields(lines(0, pastHead, "#.txt")) {
+		members = append(members, key, long)
+	}
+	for ending, c := range map[string]struct {
+		content string
+		keeps   bool // whether rows before the damage can be read
+	}{
+		".jsonl.gz": {documents(0, pastHead), true},
+		".tar":      {tarOf(members...), true},
+		".parquet":  {parquetOf[document](t, documents(0, 2), 9), false},
+	} {
+		dir := write(t, "a"+ending, c.content, "b"+ending, c.content)
+		first := filepath.Join(dir, "a"+ending)
+		info, err := os.Stat(first)
+		must(t, err)
+		must(t, os.Truncate(first, info.Size()*9/10))
+		checkError(t, failure(t, dir, shards.Options{}), "a"+ending, "Options.SkipBad")
+		s, h := open(t, dir, shards.Options{SkipBad: 1})
+		all := streamtest.Resume(t, s, shards.WindowLimit{Rows: 200})
+		if !all[0].Gaps || (all[0].Spans[0].File == 0) != c.keeps || len(h.skipped) != 1 || !h.has("a"+ending) {
+			t.Errorf("%s: the first window has %+v and the gaps %v; skipped %q, warned %q", ending, all[0].Spans, all[0].Gaps, h.skipped, h.warnings)
+		}
+	}
+}
+
+// Decoders report a failed read as damage. Such a file must not be skipped.
+func TestStoreFailuresAreNotSkipped(t *testing.T) {
+	for ending, content := range map[string]string{
+		".jsonl.zst": documents(0, 2),
+		".tar":       tarOf("0.txt", "a"),
+		".parquet":   parquetOf[document](t, documents(0, 2), 9),
+	} {
+		dir := write(t, "a"+ending, content, "b"+ending, content)
+		server := testserver.Dir(t, dir)
+		s, h := open(t, server.URL+"/{a,b}"+ending, shards.Options{SkipBad: 9, Timeout: 10 * time.Millisecond})
+		isSecond := func(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, "/b") }
+		server.SetFault(testserver.If(isSecond, testserver.Status(http.StatusInternalServerError, "InternalError")))
+		_, err := scanAll(t, s, 9)
+		checkError(t, err, "b"+ending, "500")
+		server.SetFault(testserver.If(isSecond, testserver.ETag("new")))
+		_, err = scanAll(t, s, 9)
+		checkError(t, err, "b"+ending, "changed")
+
+		local, localHeard := open(t, dir, shards.Options{SkipBad: 9})
+		must(t, os.Truncate(filepath.Join(dir, "b"+ending), 1))
+		_, err = scanAll(t, local, 9)
+		checkError(t, err, "b"+ending, "changed")
+		if h.skipped != nil || localHeard.skipped != nil {
+			t.Errorf("%s: skipped %q and %q", ending, h.skipped, localHeard.skipped)
+		}
+	}
+}
+
+func TestOutageIsRetried(t *testing.T) {
+	server := testserver.Dir(t, threeFiles(t))
+	s, _ := open(t, server.URL+"/{a,b,c}.jsonl", shards.Options{})
+	server.SetFault(testserver.First(1, testserver.Cut(5)))
+	all, err := scanAll(t, s, 9)
+	if err != nil || len(streamtest.Join(all)) != 6 {
+		t.Errorf("got %+v, %v", all, err)
+	}
+}

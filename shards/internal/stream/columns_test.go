@@ -1,0 +1,128 @@
+package stream_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// single returns a Parquet file with one value in the column x.
+func single[T any](t *testing.T, value string) string {
+	type row struct {
+		X T `parquet:"x"`
+	}
+	return parquetOf[row](t, `{"x": `+value+`}`, 1)
+}
+
+// The first file decides the columns. Each case has another file after it.
+func TestLaterColumns(t *testing.T) {
+	type options = shards.Options
+	whole := options{Whole: true, Nulls: true}
+	onlyX := options{Columns: []string{"x"}, Nulls: true}
+	typed := func(name string) options { return options{Types: map[string]string{"x": name}, Nulls: true} }
+	var keys []string
+	for i := range 12_000 {
+		keys = append(keys, fmt.Sprintf(`"k%d": 1`, i))
+	}
+	manyKeys := "{" + strings.Join(keys, ", ") + "}"
+	for name, c := range map[string]struct {
+		ending, first, later string
+		opts                 options
+		want                 string // the values of x, or "" for an error
+		said                 string // a part of the error or of a warning
+	}{
+		"new column":             {"jsonl", `{"x": 1}`, `{"x": 2, "y": 3}`, options{}, "", "Options.Columns"},
+		"new whole column":       {"jsonl", `{"x": 1}`, `{"x": 2, "y": 3}`, whole, "", "Options.Columns"},
+		"new column, not read":   {"jsonl", `{"x": 1}`, `{"x": 2, "y": 3}`, onlyX, "1 2", ""},
+		"new column of nulls":    {"jsonl", `{"x": 1}`, `{"x": 2, "y": null}`, whole, "1 2", ""},
+		"rare key":               {"jsonl", `{"x": 1}`, `{"x": 2}` + "\n" + `{"x": 3, "y": 3}`, whole, "1 2 3", `"y" is left out`},
+		"declared key":           {"jsonl", `{"y": 1}`, `{"x": 2, "y": 3}`, typed("int64"), "null 2", ""},
+		"lacking column":         {"jsonl", `{"x": 1, "y": 1}`, `{"x": 2}`, whole, "", "Options.Columns"},
+		"lacking, not read":      {"jsonl", `{"x": 1, "y": 1}`, `{"x": 2}`, onlyX, "1 2", ""},
+		"lacking and read":       {"jsonl", `{"x": 1, "y": 1}`, `{"y": 2}`, onlyX, "", "Options.Types"},
+		"lacking, declared":      {"jsonl", `{"x": 1, "y": 1}`, `{"y": 2}`, typed("int64"), "1 null", ""},
+		"lacking, filled":        {"jsonl", `{"x": 1, "y": 1}`, `{"y": 2}`, options{Fill: map[string]float64{"x": 0}, Whole: true}, "1 0", ""},
+		"optional key":           {"jsonl", `{"x": 1}` + "\n{}", "{}\n{}", options{Nulls: true}, "1 null null null", ""},
+		"other order":            {"jsonl", `{"x": 1, "y": 2}`, `{"y": 3, "x": 4}`, options{}, "1 4", ""},
+		"fraction":               {"jsonl", `{"x": 1}`, `{"x": 2.5}`, options{}, "", "Options.Types"},
+		"declared fraction":      {"jsonl", `{"x": 1}`, `{"x": 2.5}`, typed("float64"), "1 2.5", ""},
+		"whole fraction":         {"jsonl", `{"x": 1}`, `{"x": 2.5}`, whole, "1 2.5", ""},
+		"round fraction":         {"jsonl", `{"x": 1}`, `{"x": 2.0}`, options{}, "1 2", ""},
+		"large integer":          {"jsonl", `{"x": 0.5}`, `{"x": 9007199254740993}`, options{}, "", `"x"`},
+		"whole large integer":    {"jsonl", `{"x": 0.5}`, `{"x": 9007199254740993}`, whole, "0.5 9007199254740993", ""},
+		"text":                   {"jsonl", `{"x": 1}`, `{"x": "a"}`, options{}, "", "shardfeed index"},
+		"text, not read":         {"jsonl", `{"x": 1, "y": 1}`, `{"x": 2, "y": "a"}` + "\n" + `{"x": 3, "y": {}}`, onlyX, "1 2 3", ""},
+		"whole mixture":          {"jsonl", `{"x": null}`, `{"x": 1}` + "\n" + `{"x": "a"}` + "\n" + `{"x": {"b": [true]}}`, whole, `null 1 a {"b":[true]}`, ""},
+		"whole files differ":     {"jsonl", `{"x": [1, 2]}`, `{"x": "a"}`, whole, "[1,2] a", ""},
+		"mixture in the head":    {"jsonl", `{"x": 1}` + "\n" + `{"x": "a"}`, `{"x": 2}`, options{}, `1 "a" 2`, ""},
+		"whole metadata":         {"jsonl", `{"x": {"a": 1}}`, `{"x": {"b": "c"}}` + "\n" + `{"x": {}}`, whole, `{"a":1} {"b":"c"} {}`, ""},
+		"lists":                  {"jsonl", `{"x": []}`, `{"x": [1, 2]}`, options{}, " 1,2", ""},
+		"keys as data, not read": {"jsonl", `{"x": 1}`, `{"x": 2, ` + manyKeys[1:], onlyX, "1 2", ""},
+
+		"csv: new column":      {"csv", "x,y\n1,a\n", "x,y,z\n2,b,c\n", options{}, "", "Options.Columns"},
+		"csv: other types":     {"csv", "x,y\n1,1\n", "y,z,x\nb,c,2\n", onlyX, "1 2", ""},
+		"csv: text stays":      {"csv", "x,y\na,1\n", "x,y\n007,2\n", whole, "a 007", ""},
+		"csv: word":            {"csv", "x,y\n1,1\n", "x,y\n2,2\nabc,3\n", options{Whole: true, SkipBad: 9}, "", "Options.Types"},
+		"csv: declared text":   {"csv", "x,y\n1,1\n", "x,y\nabc,3\n", typed("string"), "1 abc", ""},
+		"csv: fraction":        {"csv", "x,y\n1,1\n", "x,y\n2,2\n2.5,3\n", options{}, "", "Options.Types"},
+		"csv: whole fraction":  {"csv", "x,y\n1,1\n", "x,y\n2,2\n2.5,3\n4,4\n", whole, "1 2 2.5 4", ""},
+		"csv: would round":     {"csv", "x,y\n1,1\n", "x,y\n9007199254740993,2\n2.5,3\n", whole, "", "Options.Types"},
+		"csv: rounds later":    {"csv", "x,y\n1,1\n", "x,y\n2.5,3\n9007199254740993,2\n", whole, "", "Options.Types"},
+		"csv: nulls first":     {"csv", "x,y\n,1\n", "x,y\n2,2\n", options{Nulls: true}, "null 2", ""},
+		"csv: nulls then text": {"csv", "x,y\n,1\n", "x,y\nabc,2\n", whole, "", "Options.Types"},
+		"csv: boolean":         {"csv", "x,y\n0.5,1\n", "x,y\n1.5,2\ntrue,3\n", whole, "", "Options.Types"},
+		"csv: both marks":      {"csv", "x;y\n0.5;1\n", "x;y\n1.5;2\n2.5;2\n1,234;3\n", whole, "", "Options.Types"},
+		"csv: thousands":       {"csv", "x;y\n5;1\n", "x;y\n1,234;3\n", whole, "5 1.234", "thousands"},
+		"csv: leading zeros":   {"csv", "x,y\n5,1\n", "x,y\n007,3\n", whole, "5 7", "leading zeros"},
+
+		"parquet: narrow":       {"parquet", single[int8](t, `1`), single[int64](t, `-128`), options{}, "1 -128", ""},
+		"parquet: too wide":     {"parquet", single[int8](t, `1`), single[int64](t, `128`), options{}, "", "Options.Types"},
+		"parquet: negative":     {"parquet", single[uint64](t, `1`), single[int64](t, `-1`), options{}, "", "Options.Types"},
+		"parquet: rounded":      {"parquet", single[float32](t, `1`), single[float64](t, `0.1`), options{}, "", "Options.Types"},
+		"parquet: declared":     {"parquet", single[int8](t, `1`), single[int64](t, `128`), typed("int64"), "1 128", ""},
+		"parquet: whole":        {"parquet", single[int8](t, `1`), single[float64](t, `0.1`), whole, "1 0.1", ""},
+		"parquet: whole text":   {"parquet", single[int8](t, `1`), single[string](t, `"a"`), whole, "", `"x"`},
+		"parquet: other column": {"parquet", single[int8](t, `1`), parquetOf[document](t, `{"id": 1}`, 9), whole, "", "Options.Columns"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := write(t, "a."+c.ending, c.first, "b."+c.ending, c.later)
+			if c.want == "" {
+				checkError(t, failure(t, dir, c.opts), "b."+c.ending, c.said)
+				return
+			}
+			s, h := open(t, dir, c.opts)
+			for _, rows := range []int{1, 100} {
+				if got := strings.Join(valuesOf(t, s, c.opts.Whole, "x", rows), " "); got != c.want {
+					t.Errorf("windows of %d rows have %q, want %q", rows, got, c.want)
+				}
+			}
+			if c.said == "" && h.warnings != nil || c.said != "" && !h.has(c.said) {
+				t.Errorf("the warnings are %q, want %q", h.warnings, c.said)
+			}
+		})
+	}
+}
+
+// A later passage in which an object is irregular must not hide the member that is read.
+func TestMemberOfIrregularObject(t *testing.T) {
+	dir := write(t, "a.jsonl", `{"m": {"x": 1}}`+"\n{}", "b.jsonl", `{"m": {"x": 2}}`+"\n"+`{"m": "none"}`)
+	s, _ := open(t, dir, shards.Options{Columns: []string{"m.x"}, Nulls: true})
+	if got := strings.Join(valuesOf(t, s, false, "m.x", 9), " "); got != "1 null 2 null" {
+		t.Errorf("got %q", got)
+	}
+}
+
+// The blocks of the head disagree about two members, which then stay JSON as they do in a table.
+func TestIrregularHead(t *testing.T) {
+	text := `, "text": "` + long + `"}`
+	dir := write(t, "a.jsonl", lines(0, 44, `{"x": #, "m": {"a": #}`+text)+lines(0, 44, `{"x": "#", "m": #`+text)+lines(0, 44, `{"x": #, "m": {"b": #}`+text))
+	compare(t, dir, shards.Options{}, 100)
+}
+
+func TestIrregularJSONThatIsNotRead(t *testing.T) {
+	dir := write(t, "a.tar", tarOf("0.txt", "a", "0.json", `{"a": 1}`, "1.txt", "b", "1.json", `{"a": "x"}`))
+	compare(t, dir, shards.Options{Columns: []string{"txt"}}, 1)
+	compare(t, dir, shards.Options{Whole: true}, 1)
+}

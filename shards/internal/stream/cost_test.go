@@ -1,0 +1,293 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/internal/stream/streamtest"
+)
+
+// repeated is a large file that takes no memory: a header, and then the same text again and again.
+type repeated struct{ header, text string }
+
+func (r repeated) ReadAt(b []byte, off int64) (n int, err error) {
+	for n < len(b) {
+		if at := int(off) + n; at < len(r.header) {
+			n += copy(b[n:], r.header[at:])
+		} else {
+			n += copy(b[n:], r.text[(at-len(r.header))%len(r.text):])
+		}
+	}
+	return n, nil
+}
+
+// serve returns a server on which every file has about 256 MB.
+func (r repeated) serve(t *testing.T) *testserver.Server {
+	size := int64(len(r.header) + 256_000_000/len(r.text)*len(r.text))
+	return testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if strings.Contains(req.URL.Path, ".idx") {
+			http.NotFound(w, req)
+			return
+		}
+		w.Header().Set("Content-Type", "application/octet-stream")
+		http.ServeContent(w, req, "", time.Unix(1e9, 0), io.NewSectionReader(r, 0, size))
+	}))
+}
+
+func TestFirstWindowOfLargeFiles(t *testing.T) {
+	sample := tarOf("0.txt", long)
+	for ending, file := range map[string]repeated{
+		".jsonl": {"", documents(0, 1)},
+		".csv":   {"id,text\n", "1," + long + "\n"},
+		".txt":   {"", long + "\n"},
+		".tar":   {"", sample[:len(sample)-1024] + strings.TrimSuffix(tarOf("1.txt", long), sample[len(sample)-1024:])},
+		".bin":   {"", long},
+	} {
+		server := file.serve(t)
+		opts, _ := listen(t, shards.Options{})
+		if ending == ".bin" {
+			opts.TokenType = batch.Uint16
+		}
+		s, err := shards.OpenStream(server.URL+"/{00..39}"+ending, opts)
+		must(t, err)
+		touched := map[string]bool{}
+		for _, r := range server.Requests(ending) {
+			if r.Bytes > 0 {
+				touched[r.Path] = true
+			}
+		}
+		if n := server.Bytes(""); n > 6<<20 || len(touched) > 10 || len(s.Files()) != 40 {
+			t.Errorf("%s: opening %d files takes %d bytes of %d files", ending, len(s.Files()), n, len(touched))
+		}
+		scanner := s.Scan(t.Context(), []string{"37" + ending}, 0, shards.WindowLimit{Bytes: 3 << 20})
+		w, err := scanner.Next()
+		must(t, err)
+		must(t, w.Close())
+		must(t, s.Close())
+		if n := server.Bytes("37" + ending); n > 12<<20 {
+			t.Errorf("%s: a window of 3 MiB takes %d bytes", ending, n)
+		}
+		if n := bytesBelow(t, opts.Cache); n > 100<<10 {
+			t.Errorf("%s: the cache has %d bytes", ending, n)
+		}
+	}
+}
+
+func bytesBelow(t *testing.T, dir string) (n int64) {
+	must(t, filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
+		if err == nil && !info.IsDir() {
+			n += info.Size()
+		}
+		return err
+	}))
+	return n
+}
+
+func TestOpenTouchesOneFile(t *testing.T) {
+	bucket := new(testserver.Bucket)
+	content := []byte(parquetOf[document](t, documents(0, 1), 9))
+	for i := range 1100 {
+		bucket.Put(fmt.Sprintf("data/%04d.parquet", i), content)
+		bucket.Put(fmt.Sprintf("lines/%04d.jsonl", i), []byte(`{"id": 1}`))
+	}
+	server := testserver.StartS3(t, bucket)
+	for prefix, ending := range map[string]string{"data": ".parquet", "lines": ".jsonl"} {
+		s, _ := open(t, "s3://"+bucket.Name+"/"+prefix+"/", shards.Options{})
+		for _, r := range server.Requests(ending) {
+			if !strings.HasSuffix(r.Path, "/0000"+ending) {
+				t.Errorf("opening asks for %s", r.Path)
+			}
+		}
+		if len(s.Files()) != 1100 || s.Files()[7].Name != "0007"+ending || !s.Head().Remote() || s.Head().Snapshot() == nil {
+			t.Errorf("%d files, such as %v", len(s.Files()), s.Files()[7])
+		}
+	}
+}
+
+func TestRowGroupsAreSkippedUnread(t *testing.T) {
+	content := parquetOf[document](t, documents(0, 100), 10)
+	server := testserver.Dir(t, write(t, "a.parquet", content, "b.parquet", content))
+	s, _ := open(t, server.URL+"/{a,b}.parquet", shards.Options{})
+	all, err := streamtest.Scan(t.Context(), s, []string{"b.parquet"}, shards.Span{Row: 95}, shards.WindowLimit{})
+	must(t, err)
+	if n := server.Bytes("b.parquet"); len(all[0].Rows) != 5 || n > int64(len(content))/4 {
+		t.Errorf("%d rows take %d of %d bytes", len(all[0].Rows), n, len(content))
+	}
+}
+
+func heapInUse() int64 {
+	runtime.GC()
+	runtime.GC() // the second one empties the pools
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return int64(stats.HeapAlloc)
+}
+
+// Many scanners pause in the middle of a file. None waits for another, and each holds little memory.
+func TestPausedScanners(t *testing.T) {
+	n := 4*runtime.GOMAXPROCS(0) + 8 // more than any limit that depends on the cores
+	dir := write(t,
+		"a.jsonl.zst", documents(0, 3*pastHead),
+		"a.csv", "id,text\n"+lines(0, 3*pastHead, "#,"+long),
+		"a.parquet", parquetOf[document](t, documents(0, 2*pastHead), 60))
+	remote := testserver.Dir(t, dir).URL
+	for _, path := range []string{dir + "/a.jsonl.zst", dir + "/a.csv", remote + "/a.parquet"} {
+		s, _ := open(t, path, shards.Options{})
+		before := heapInUse()
+		scanners := make([]*shards.Scanner, n)
+		for round := range 2 {
+			var wg sync.WaitGroup
+			for i := range scanners {
+				wg.Go(func() {
+					if round == 0 {
+						scanners[i] = s.Scan(t.Context(), streamtest.Names(s), i, shards.WindowLimit{Rows: 30})
+					}
+					w, err := scanners[i].Next()
+					if err != nil || w.Spans[0] != (shards.Span{Row: i + 30*round, Rows: 30}) {
+						t.Errorf("%s: scanner %d: %+v, %v", path, i, w, err)
+						return
+					}
+					w.Close()
+				})
+			}
+			wg.Wait()
+		}
+		each := (heapInUse() - before) / int64(n)
+		t.Logf("%s: a paused scanner holds %d bytes", filepath.Base(path), each)
+		if each > 5<<20 {
+			t.Errorf("%s: a paused scanner holds too much", path)
+		}
+		for _, scanner := range scanners {
+			scanner.Close()
+		}
+	}
+}
+
+// descriptorsIn returns the number of open files in a directory. It is 0 on systems without /proc.
+func descriptorsIn(dir string) (n int) {
+	entries, _ := os.ReadDir("/proc/self/fd")
+	for _, entry := range entries {
+		if name, _ := os.Readlink("/proc/self/fd/" + entry.Name()); strings.HasPrefix(name, dir) {
+			n++
+		}
+	}
+	return n
+}
+
+// However a scan ends, it leaves no goroutine, descriptor or file. The bubble fails if a goroutine stays.
+func TestNothingIsLeft(t *testing.T) {
+	errStopped := errors.New("stopped")
+	for _, files := range [][]string{{"a.jsonl", documents(0, pastHead)}, {"a.parquet", parquetOf[document](t, documents(0, 9), 3)}} {
+		dir := write(t, files...)
+		for _, end := range []string{"scanner", "stream", "context"} {
+			opts, _ := listen(t, shards.Options{})
+			synctest.Test(t, func(t *testing.T) {
+				s, err := shards.OpenStream(dir, opts)
+				must(t, err)
+				ctx, cancel := context.WithCancelCause(context.Background())
+				defer cancel(nil)
+				scanner := s.Scan(ctx, files[:1], 0, shards.WindowLimit{Rows: 2})
+				w, err := scanner.Next()
+				must(t, err)
+				want := "closed"
+				switch end {
+				case "scanner":
+					scanner.Close()
+				case "stream":
+					must(t, s.Close())
+				case "context":
+					cancel(errStopped)
+					want = errStopped.Error()
+				}
+				synctest.Wait()
+				if n := descriptorsIn(dir); n > 0 {
+					t.Errorf("after the end of the %s, %d files are open", end, n)
+				}
+				_, err = scanner.Next()
+				checkError(t, err, want)
+				must(t, s.Close())
+				_, err = s.Scan(ctx, files[:1], 0, shards.WindowLimit{}).Next()
+				checkError(t, err, "closed")
+				if rows, err := streamtest.Rows(context.Background(), w.Table); len(rows) != 2 {
+					t.Errorf("the window doesn't outlive its stream: %v", err)
+				}
+				must(t, w.Close())
+			})
+			if n := bytesBelow(t, opts.Cache); n > 0 {
+				t.Errorf("the cache has %d bytes", n)
+			}
+		}
+	}
+}
+
+func TestCloseEndsNext(t *testing.T) {
+	server := testserver.Dir(t, threeFiles(t))
+	s, h := open(t, server.URL+"/{a,b,c}.jsonl", shards.Options{SkipBad: 9})
+	scanner := s.Scan(t.Context(), []string{"b.jsonl"}, 0, shards.WindowLimit{})
+	server.SetFault(testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
+		go scanner.Close()
+		<-r.Context().Done()
+	}))
+	_, err := scanner.Next()
+	checkError(t, err, "closed")
+	if h.skipped != nil {
+		t.Errorf("skipped %q", h.skipped)
+	}
+}
+
+// corpus returns JSON lines with documents of about 1 KB, which have escapes and compress as prose does.
+func corpus(documents int) string {
+	random := rand.New(rand.NewPCG(1, 2))
+	words := make([]string, 20_000)
+	for i := range words {
+		for range 2 + random.IntN(8) {
+			words[i] += string(rune('a' + random.IntN(26)))
+		}
+	}
+	words[20], words[300] = `.\n\n`, `\"é\"`
+	zipf := rand.NewZipf(random, 1.1, 2, uint64(len(words)-1))
+	var b strings.Builder
+	for i := range documents {
+		fmt.Fprintf(&b, `{"id": %d, "meta": {"url": "https://example.org/%[1]d", "score": 0.5}, "text": "`, i)
+		for end := b.Len() + 500 + random.IntN(1000); b.Len() < end; {
+			b.WriteString(words[zipf.Uint64()] + " ")
+		}
+		b.WriteString("\"}\n")
+	}
+	return b.String()
+}
+
+func BenchmarkScan(b *testing.B) {
+	const documents = 40_000
+	text := corpus(documents)
+	for _, name := range []string{"a.jsonl", "a.jsonl.zst", "a.jsonl.gz"} {
+		b.Run(name, func(b *testing.B) {
+			s, _ := open(b, write(b, name, text), shards.Options{Whole: true})
+			b.ReportAllocs()
+			b.SetBytes(int64(len(text)))
+			for b.Loop() {
+				scanner := s.Scan(b.Context(), []string{name}, 0, shards.WindowLimit{Bytes: 3 << 20})
+				for range windows(b, scanner) {
+				}
+				scanner.Close()
+			}
+			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*documents), "ns/document")
+		})
+	}
+}

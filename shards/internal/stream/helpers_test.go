@@ -1,0 +1,227 @@
+package stream_test
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"fmt"
+	"io"
+	"iter"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/internal/stream/streamtest"
+)
+
+// write returns a directory with files, whose names and contents come in turn. It compresses those that
+// end in .gz and .zst.
+func write(t testing.TB, files ...string) string {
+	t.Helper()
+	dir := t.TempDir()
+	for pair := range slices.Chunk(files, 2) {
+		name := filepath.Join(dir, pair[0])
+		must(t, os.MkdirAll(filepath.Dir(name), 0o777))
+		must(t, os.WriteFile(name, compressed(name, pair[1]), 0o666))
+	}
+	return dir
+}
+
+var encoder, _ = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(1<<20), zstd.WithZeroFrames(true))
+
+func compressed(name, content string) []byte {
+	switch filepath.Ext(name) {
+	case ".zst":
+		return encoder.EncodeAll([]byte(content), nil)
+	case ".gz":
+		var b bytes.Buffer
+		z, _ := gzip.NewWriterLevel(&b, gzip.BestSpeed)
+		z.Write([]byte(content))
+		z.Close()
+		return b.Bytes()
+	}
+	return []byte(content)
+}
+
+func tarOf(files ...string) string {
+	var b strings.Builder
+	w := tar.NewWriter(&b)
+	for pair := range slices.Chunk(files, 2) {
+		w.WriteHeader(&tar.Header{Name: pair[0], Size: int64(len(pair[1])), Mode: 0o644})
+		w.Write([]byte(pair[1]))
+	}
+	w.Close()
+	return b.String()
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// lines returns a line for each number from first to end-1, which replaces # in the pattern.
+func lines(first, end int, pattern string) string {
+	var b strings.Builder
+	for i := first; i < end; i++ {
+		b.WriteString(strings.ReplaceAll(pattern, "#", fmt.Sprint(i)) + "\n")
+	}
+	return b.String()
+}
+
+// long fills a row, so that pastHead rows have more than the head, and several blocks.
+var long = strings.Repeat("lorem ipsum ", 1000)
+
+const pastHead = 150
+
+// heard collects warnings and skipped rows.
+type heard struct {
+	mu                sync.Mutex
+	warnings, skipped []string
+}
+
+func (h *heard) has(warning string) bool {
+	return slices.ContainsFunc(h.warnings, func(w string) bool { return strings.Contains(w, warning) })
+}
+
+// listen returns the options with an empty cache, and with hooks.
+func listen(t testing.TB, opts shards.Options) (shards.Options, *heard) {
+	h := new(heard)
+	add := func(to *[]string, text string) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		*to = append(*to, text)
+	}
+	opts.Cache = t.TempDir()
+	opts.Warn = func(message string) { add(&h.warnings, message) }
+	opts.Skipped = func(err error) { add(&h.skipped, err.Error()) }
+	return opts, h
+}
+
+func open(t testing.TB, path string, opts shards.Options) (*shards.Stream, *heard) {
+	t.Helper()
+	opts, h := listen(t, opts)
+	s, err := shards.OpenStream(path, opts)
+	must(t, err)
+	t.Cleanup(func() { must(t, s.Close()) })
+	return s, h
+}
+
+func compare(t *testing.T, path string, opts shards.Options, rows int) {
+	t.Helper()
+	opts, _ = listen(t, opts)
+	streamtest.Compare(t, path, opts, rows)
+}
+
+func scanAll(t *testing.T, s *shards.Stream, rows int) ([]streamtest.Window, error) {
+	return streamtest.Scan(t.Context(), s, streamtest.Names(s), shards.Span{}, shards.WindowLimit{Rows: rows})
+}
+
+// failure returns the error of opening or reading a stream.
+func failure(t *testing.T, path string, opts shards.Options) error {
+	opts, _ = listen(t, opts)
+	s, err := shards.OpenStream(path, opts)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	_, err = scanAll(t, s, 100)
+	return err
+}
+
+func checkError(t *testing.T, err error, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if err == nil || !strings.Contains(err.Error(), part) {
+			t.Errorf("got the error %.500v, want one with %q", err, part)
+		}
+	}
+}
+
+// valuesOf returns the values of a column as text, whatever their types are.
+func valuesOf(t *testing.T, s *shards.Stream, whole bool, column string, rows int) (values []string) {
+	t.Helper()
+	scanner := s.Scan(t.Context(), streamtest.Names(s), 0, shards.WindowLimit{Rows: rows})
+	defer scanner.Close()
+	for w := range windows(t, scanner) {
+		b, err := w.Read(t.Context(), everyRow(w.Table))
+		must(t, err)
+		for i := range w.Len() {
+			row := b.Column(column).Row(i)
+			switch {
+			case whole:
+				values = append(values, render(t, row.Data))
+			case b.Null(column, i).Row:
+				values = append(values, "null")
+			case row.Type == batch.Uint8:
+				values = append(values, string(row.Data))
+			default:
+				values = append(values, renderNumbers(row))
+			}
+		}
+		b.Release()
+	}
+	return values
+}
+
+func everyRow(table *shards.Table) (step batch.Step) {
+	for i := range table.Len() {
+		step.Samples = append(step.Samples, i)
+	}
+	return step
+}
+
+// render returns a whole value as text. Text and JSON that is text look the same.
+func render(t *testing.T, encoded []byte) string {
+	tag, body, _, err := value.Next(encoded)
+	must(t, err)
+	switch {
+	case tag == value.Null:
+		return "null"
+	case tag == value.Number && batch.Type(body[0]) == value.Bool:
+		return fmt.Sprint(body[1] != 0)
+	case tag == value.Number || tag == value.Numbers:
+		typ := batch.Type(body[0])
+		text := renderNumbers(batch.Column{Field: batch.Field{Type: typ}, Rows: (len(body) - 1) / typ.Size(), Data: bytes.Clone(body[1:])})
+		if tag == value.Numbers {
+			return "[" + text + "]"
+		}
+		return text
+	}
+	return strings.Trim(string(body), `"`)
+}
+
+func renderNumbers(c batch.Column) string {
+	text := fmt.Sprint(batch.Append[float64](nil, c))
+	if c.Type < batch.Float16 {
+		text = fmt.Sprint(batch.Append[int64](nil, c))
+	}
+	return strings.ReplaceAll(strings.Trim(text, "[]"), " ", ",")
+}
+
+// windows yields the windows of a scanner, and closes them.
+func windows(t testing.TB, scanner *shards.Scanner) iter.Seq[*shards.Window] {
+	return func(yield func(*shards.Window) bool) {
+		for {
+			w, err := scanner.Next()
+			if err == io.EOF {
+				return
+			}
+			must(t, err)
+			more := yield(w)
+			must(t, w.Close())
+			if !more {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,247 @@
+package stream_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"reflect"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/parquet-go/parquet-go"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/internal/stream/streamtest"
+)
+
+// parquetOf returns a Parquet file with JSON lines as rows of the type T, in row groups of so many.
+func parquetOf[T any](t testing.TB, rows string, group int64) string {
+	t.Helper()
+	var b strings.Builder
+	w := parquet.NewGenericWriter[T](&b, parquet.MaxRowsPerRowGroup(group))
+	for line := range strings.Lines(rows) {
+		var row T
+		must(t, json.Unmarshal([]byte(line), &row))
+		_, err := w.Write([]T{row})
+		must(t, err)
+	}
+	must(t, w.Close())
+	return b.String()
+}
+
+type document struct {
+	ID   int64  `parquet:"id"`
+	Text string `parquet:"text"`
+}
+
+// documents returns JSON lines with an id and a long text.
+func documents(first, end int) string { return lines(first, end, `{"id": #, "text": "# `+long+`"}`) }
+
+// The conformance suite of each format has small files. These have several blocks, and empty neighbours.
+func TestLargeFiles(t *testing.T) {
+	table := func(first, end int) string { return "id,text\n" + lines(first, end, "#,"+long) }
+	var members []string
+	for i := range pastHead {
+		members = append(members, fmt.Sprint(i, ".txt"), long, fmt.Sprint(i, ".json"), fmt.Sprintf(`{"n": %d}`, i))
+	}
+	list := "[" + strings.ReplaceAll(strings.TrimSpace(documents(0, pastHead)), "\n", ",\n") + "]"
+	for name, files := range map[string][]string{
+		"lines":   {"a.jsonl", "", "b.jsonl.gz", "", "c.jsonl.zst", documents(0, pastHead), "d.jsonl.zst", "", "e.jsonl.gz", documents(0, 3), "f.jsonl", "\n"},
+		"list":    {"a.json", "[]", "b.json", list},
+		"csv":     {"a.csv", "", "b.csv", table(0, 0), "c.csv.zst", table(0, pastHead), "d.csv", table(0, 2)},
+		"text":    {"a.txt.gz", "", "b.txt", lines(0, pastHead, "# "+long), "c.txt", "\n\nlast"},
+		"tar":     {"a.tar", tarOf(), "b.tar", tarOf(members...), "c.tar.gz", tarOf(members[:8]...)},
+		"parquet": {"a.parquet", parquetOf[document](t, "", 1), "b.parquet", parquetOf[document](t, documents(0, pastHead), 40)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := write(t, files...)
+			compare(t, dir, shards.Options{}, 56)
+			if !testing.Short() {
+				compare(t, dir, shards.Options{Whole: true}, 100)
+			}
+		})
+	}
+}
+
+func TestNestedRows(t *testing.T) {
+	type nested struct {
+		ID int64 `parquet:"id"`
+		M  *struct {
+			X float32 `parquet:"x"`
+		} `parquet:"m,optional"`
+		L []*int32  `parquet:"l,list"`
+		T [][]int32 `parquet:"t,list"`
+	}
+	rows := lines(0, 7, `{"id": #, "m": {"x": #.5}, "l": [#, null, 2], "t": [[#, 1], [2, 3]]}`) + `{"id": 7}` + "\n" + `{"id": 8, "l": [5]}`
+	dir := write(t, "a.parquet", parquetOf[nested](t, rows, 4))
+	for _, opts := range []shards.Options{
+		{Nulls: true},
+		{Whole: true, Nulls: true},
+		{Fill: map[string]float64{"*": -1}, MaxLength: 2},
+		{Fill: map[string]float64{"*": 0.5}, Columns: []string{"l"}},
+		{Nulls: true, Matrices: map[string][]string{"x": {"m.x", "id"}}, Columns: []string{"l", "x"}},
+	} {
+		compare(t, dir, opts, 3)
+	}
+}
+
+func TestOwnShards(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "shards")
+	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 3})
+	must(t, err)
+	must(t, w.Write(batch.Values("id", []int16{0, 1, 2, 3, 4}), batch.Ragged("tokens", [][]int32{{1}, {}, {2, 3}, {4}, {5, 6}}), batch.Values("pair", make([]float32, 10), 2)))
+	must(t, w.Close())
+	compare(t, dir, shards.Options{}, 2)
+	compare(t, dir, shards.Options{Whole: true}, 2)
+}
+
+func TestPartitionsAndSplits(t *testing.T) {
+	var files []string
+	for _, part := range []string{"1", "2", "3", "4", "5", "x"} { // only the last one makes the column text
+		files = append(files, "train/part="+part+"/0.jsonl", lines(0, 2, `{"id": #}`))
+	}
+	dir := write(t, append(files, "test/part=9/0.jsonl", `{"id": 1}`)...)
+	compare(t, dir, shards.Options{Split: "train"}, 5)
+	s, _ := open(t, dir, shards.Options{Split: "train"})
+	first := s.Files()[0]
+	if want := (shards.StreamFile{Name: "train/part=1/0.jsonl", Bytes: 20}); first != want || s.Path(first.Name) != filepath.Join(dir, want.Name) {
+		t.Errorf("the first file is %v at %s, want %v", first, s.Path(first.Name), want)
+	}
+	checkError(t, failure(t, dir, shards.Options{}), "train", "test")
+}
+
+func TestWindowsNameTheirFiles(t *testing.T) {
+	const jpeg = "\xff\xd8\xff"
+	for _, files := range [][]string{
+		{"a.jsonl", `{"id": 1}`, "b.jsonl", `{"id": 2}`},
+		{"cat/1.jpg", jpeg + "1", "dog/2.jpg", jpeg + "2"},
+	} {
+		dir := write(t, files...)
+		s, _ := open(t, dir, shards.Options{})
+		all, err := scanAll(t, s, 0)
+		must(t, err)
+		if want := []string{filepath.Join(dir, files[0]), filepath.Join(dir, files[2])}; !slices.Equal(all[0].Files, want) {
+			t.Errorf("the rows are in %q, want %q", all[0].Files, want)
+		}
+	}
+}
+
+// Windows that end by bytes don't depend on the format, on Whole, or on the number of cores.
+func TestRandomWindows(t *testing.T) {
+	random := rand.New(rand.NewPCG(40, 1))
+	for range 8 {
+		var jsonl, columnar []string
+		var sizes []int64
+		for file := range 1 + random.IntN(4) {
+			rows := `{"id": 0, "text": "first"}` + "\n"
+			sizes = append(sizes, 13)
+			for range random.IntN(12) {
+				text := long[:random.IntN(100)]
+				rows += fmt.Sprintf(`{"id": %d, "text": %q}`+"\n", len(sizes), text)
+				sizes = append(sizes, int64(8+len(text)))
+			}
+			jsonl = append(jsonl, fmt.Sprint(file, ".jsonl"), rows)
+			columnar = append(columnar, fmt.Sprint(file, ".parquet"), parquetOf[document](t, rows, 1+random.Int64N(5)))
+		}
+		limit := shards.WindowLimit{Rows: random.IntN(9), Bytes: 1 + random.Int64N(400)}
+		want, rows := []int64{0}, 0
+		for _, size := range sizes {
+			if last := want[len(want)-1]; last >= limit.Bytes || rows > 0 && rows == limit.Rows {
+				want, rows = append(want, 0), 0
+			}
+			want[len(want)-1] += size
+			rows++
+		}
+		for _, files := range [][]string{jsonl, columnar} {
+			s, _ := open(t, write(t, files...), shards.Options{Whole: random.IntN(2) == 0})
+			var got []int64
+			for _, w := range streamtest.Resume(t, s, limit) {
+				got = append(got, w.Size)
+			}
+			if !slices.Equal(got, want) {
+				t.Fatalf("%s with %+v: the windows have %v bytes, want %v", files[0], limit, got, want)
+			}
+		}
+	}
+}
+
+func TestSameOnAnyCores(t *testing.T) {
+	rows := lines(0, 100, `{"x": #, "text": "`+long+`"}`) + lines(0, 50, `{"x": "#", "text": "`+long+`"}`)
+	s, _ := open(t, write(t, "a.jsonl", rows), shards.Options{Whole: true})
+	want := streamtest.Resume(t, s, shards.WindowLimit{Bytes: 700_000})
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	got, err := streamtest.Scan(t.Context(), s, streamtest.Names(s), shards.Span{}, shards.WindowLimit{Bytes: 700_000})
+	if err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("one core gives other windows: %v, %v", err, streamtest.Same(streamtest.Join(got), streamtest.Join(want)))
+	}
+}
+
+// A late row shows that quotes are escaped with backslashes, so the file is read again.
+func TestNoRowComesTwice(t *testing.T) {
+	dir := write(t, "a.csv", "id,text\n"+lines(0, pastHead, "#,"+long)+lines(pastHead, pastHead+5, `#,"say \"a, b\" twice"`))
+	compare(t, dir, shards.Options{}, 80)
+}
+
+func TestRefusals(t *testing.T) {
+	var apart []string
+	for _, ending := range []string{".txt", ".cls"} {
+		for i := range pastHead {
+			apart = append(apart, fmt.Sprint(i, ending), map[string]string{".txt": long, ".cls": "1"}[ending])
+		}
+	}
+	words := []string{"a.csv", "word\nx\ny\n"}
+	for name, c := range map[string]struct {
+		files []string
+		opts  shards.Options
+		want  []string
+	}{
+		"empty":            {[]string{"a.jsonl", "", "b.jsonl.gz", ""}, shards.Options{}, []string{"no rows"}},
+		"no values":        {[]string{"a.jsonl", "{}\n{}\n"}, shards.Options{}, []string{"a.jsonl", "no row has a value"}},
+		"unknown column":   {words, shards.Options{Columns: []string{"wrod"}}, []string{"a.csv", `"wrod"`, `"word"`}},
+		"categories":       {words, shards.Options{Types: map[string]string{"word": "category"}}, []string{`"word"`, "Options.Categories"}},
+		"a new category":   {words, shards.Options{Categories: map[string][]string{"word": {"x"}}}, []string{"a.csv", `"y"`, "Options.Categories"}},
+		"checksums":        {words, shards.Options{Checksums: true}, []string{"shardfeed verify"}},
+		"unsorted archive": {[]string{"a.tar", tarOf(apart...)}, shards.Options{SkipBad: 9}, []string{"a.tar", "--sort=name"}},
+		"irregular tar":    {[]string{"a.tar", tarOf("0.json", `{"a": 1}`, "1.json", `{"a": "x"}`)}, shards.Options{}, []string{"a.tar", "shardfeed index"}},
+		"a null":           {[]string{"a.csv", "n,m\n1,1\n", "b.csv", "n,m\n2,2\n3,\n"}, shards.Options{}, []string{"b.csv", "row 1", `"m"`}},
+		"a late fraction":  {[]string{"a.csv", "n,m\n1,1\n", "b.csv", "n,m\n3,\n"}, shards.Options{Fill: map[string]float64{"*": 0.5}}, []string{"b.csv", "Options.Types"}},
+	} {
+		t.Run(name, func(t *testing.T) { checkError(t, failure(t, write(t, c.files...), c.opts), c.want...) })
+	}
+	s, _ := open(t, write(t, words...), shards.Options{SkipBad: 9})
+	_, err := streamtest.Scan(t.Context(), s, []string{"a.csv"}, shards.Span{Row: 3}, shards.WindowLimit{})
+	checkError(t, err, "a.csv has 2 rows")
+}
+
+func TestCategories(t *testing.T) {
+	dir := write(t, "a.csv", "word,n\n2,1\n,2\n", "b.csv", "word,n\nx,3\n")
+	opts := shards.Options{Categories: map[string][]string{"word": {"x", "2"}}, FillText: map[string]string{"word": "none"}}
+	compare(t, dir, opts, 2)
+	s, _ := open(t, dir, opts)
+	if got := s.Head().Categories()["word"]; !slices.Equal(got, []string{"x", "2", "none"}) {
+		t.Errorf("the categories are %q", got)
+	}
+}
+
+// An index knows the types of all rows, so the first ones don't matter.
+func TestIndexGivesTypes(t *testing.T) {
+	category := map[string]string{"c": "category"}
+	for _, c := range []struct {
+		files []string
+		types map[string]string
+	}{
+		{[]string{"a.csv", "n,c\n1,y\n", "b.csv", "n,c,more\nword,x,2.5\n"}, category},
+		{[]string{"a.jsonl", `{"n": 1, "m": {"a": 1}}`, "b.jsonl", `{"n": "word", "m": 3, "more": 2.5}`}, nil},
+	} {
+		index := filepath.Join(t.TempDir(), "data.index")
+		opts, _ := listen(t, shards.Options{Nulls: true, Types: c.types})
+		_, err := shards.WriteIndex(write(t, c.files...), index, shards.IndexOptions{Options: opts})
+		must(t, err)
+		compare(t, index, shards.Options{Nulls: true}, 1)
+		compare(t, index, shards.Options{Nulls: true, Whole: true}, 1)
+	}
+}

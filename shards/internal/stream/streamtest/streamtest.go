@@ -1,0 +1,173 @@
+// Package streamtest compares streams with tables.
+package streamtest
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Window is a copy of a shards.Window.
+type Window struct {
+	Rows    []string // see Rows
+	Files   []string // of the first and the last row
+	Columns []shards.Column
+	Size    int64
+	Spans   []shards.Span // File counts all files of the scan that was resumed
+	Gaps    bool
+}
+
+// Names returns the names of the files of a stream.
+func Names(s *shards.Stream) (names []string) {
+	for _, f := range s.Files() {
+		names = append(names, f.Name)
+	}
+	return names
+}
+
+// Scan returns the windows of some files from a place on, up to the first error.
+func Scan(ctx context.Context, s *shards.Stream, names []string, from shards.Span, limit shards.WindowLimit) (all []Window, err error) {
+	scanner := s.Scan(ctx, names[from.File:], from.Row, limit)
+	defer scanner.Close()
+	for {
+		w, err := scanner.Next()
+		if err == io.EOF {
+			return all, nil
+		} else if err != nil {
+			return all, err
+		}
+		copied := Window{Files: []string{w.File(0), w.File(w.Len() - 1)}, Columns: w.Columns(), Size: w.Size, Spans: w.Spans, Gaps: w.Gaps}
+		copied.Rows, err = Rows(ctx, w.Table)
+		w.Close()
+		if err != nil {
+			return all, err
+		}
+		for i := range copied.Spans {
+			copied.Spans[i].File += from.File
+		}
+		all = append(all, copied)
+	}
+}
+
+// Join returns the rows of all windows.
+func Join(windows []Window) (rows []string) {
+	for _, w := range windows {
+		rows = append(rows, w.Rows...)
+	}
+	return rows
+}
+
+// Rows returns each row of a table as text. It has the names, types, values and nulls of all columns.
+func Rows(ctx context.Context, table *shards.Table) ([]string, error) {
+	rows := make([]string, table.Len())
+	step := batch.Step{Samples: make([]int, len(rows))}
+	for i := range rows {
+		step.Samples[i] = i
+	}
+	b, err := table.Read(ctx, step)
+	if err != nil {
+		return nil, err
+	}
+	defer b.Release()
+	for _, about := range table.Columns() {
+		c := b.Column(about.Name)
+		for i := range rows {
+			rows[i] += about.Name + "=" + string(c.Row(i).Data) + fmt.Sprint(" ", c.Type, b.Null(about.Name, i), "; ")
+		}
+	}
+	return rows, nil
+}
+
+// Compare checks that a stream has the rows of shards.Open, in windows of so many rows. It resumes at
+// each window.
+func Compare(t *testing.T, path string, opts shards.Options, rows int) {
+	t.Helper()
+	table, err := shards.Open(path, opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer table.Close()
+	want, err := Rows(t.Context(), table)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := shards.OpenStream(path, opts)
+	if err != nil {
+		t.Fatalf("Whole %v: %v", opts.Whole, err)
+	}
+	defer s.Close()
+	windows := Resume(t, s, shards.WindowLimit{Rows: rows})
+	if err := Same(Join(windows), want); err != nil {
+		t.Fatalf("Whole %v: %v", opts.Whole, err)
+	}
+	if got := s.Head().Paths(); !reflect.DeepEqual(got, table.Paths()) {
+		t.Errorf("the head has the paths %v, want %v", got, table.Paths())
+	}
+	first := 0
+	for _, w := range windows {
+		if !opts.Whole && fmt.Sprint(w.Columns) != fmt.Sprint(table.Columns()) {
+			t.Errorf("the window at row %d has the columns %v, want %v", first, w.Columns, table.Columns())
+		}
+		first += len(w.Rows)
+	}
+}
+
+// Same returns an error about the first row that differs.
+func Same(got, want []string) error {
+	for i := range min(len(got), len(want)) {
+		if got[i] != want[i] {
+			return fmt.Errorf("row %d is %.400q, want %.400q", i, got[i], want[i])
+		}
+	}
+	if len(got) != len(want) {
+		return fmt.Errorf("%d rows, want %d", len(got), len(want))
+	}
+	return nil
+}
+
+// Resume returns all windows of a stream. It checks their spans, and that a scan from each window on
+// gives the same.
+func Resume(t *testing.T, s *shards.Stream, limit shards.WindowLimit) []Window {
+	t.Helper()
+	names := Names(s)
+	all, err := Scan(t.Context(), s, names, shards.Span{}, limit)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var next shards.Span
+	for i, w := range all {
+		rows := 0
+		for _, span := range w.Spans {
+			if span.File > next.File {
+				next = shards.Span{File: span.File}
+			}
+			if span.File != next.File || span.Row != next.Row || span.Rows <= 0 {
+				t.Fatalf("window %d has the span %+v, want one from %+v", i, span, next)
+			}
+			next.Row += span.Rows
+			rows += span.Rows
+		}
+		full := rows == limit.Rows || limit.Bytes > 0 && w.Size >= limit.Bytes
+		if rows != len(w.Rows) || !full && i < len(all)-1 || limit.Rows > 0 && rows > limit.Rows {
+			t.Fatalf("window %d has %d rows and %d bytes, and its spans %d rows; the limit is %+v", i, len(w.Rows), w.Size, rows, limit)
+		}
+		if i == 0 {
+			continue
+		}
+		rest, err := Scan(t.Context(), s, names, w.Spans[0], limit)
+		if err != nil || len(rest) == 0 {
+			t.Fatalf("from window %d: %d windows, %v", i, len(rest), err)
+		}
+		rest[0].Gaps = w.Gaps // they may lie before its first row
+		if !slices.EqualFunc(rest, all[i:], func(a, b Window) bool { return reflect.DeepEqual(a, b) }) {
+			t.Fatalf("the scan from window %d at %+v differs: %v", i, w.Spans[0], Same(Join(rest), Join(all[i:])))
+		}
+	}
+	return all
+}
