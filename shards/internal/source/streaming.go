@@ -18,16 +18,16 @@ type streamingKey struct{}
 // Streaming returns a context for a reader that may pause for any time. It reads only a few MiB ahead,
 // keeps nothing for later reads unless the context is Peeking already, and never makes others wait.
 func Streaming(ctx context.Context) context.Context {
-	return context.WithValue(ctx, streamingKey{}, streamed{keeps: purposeOf(ctx) == peeking})
+	return context.WithValue(ctx, streamingKey{}, streamingValue{keeps: purposeOf(ctx) == peeking})
 }
 
-type streamed struct{ keeps bool }
+type streamingValue struct{ keeps bool }
 
 func isStreaming(ctx context.Context) bool { return ctx.Value(streamingKey{}) != nil }
 
 // mayKeep reports whether the range cache may get what is read with a context.
 func mayKeep(ctx context.Context) bool {
-	s, ok := ctx.Value(streamingKey{}).(streamed)
+	s, ok := ctx.Value(streamingKey{}).(streamingValue)
 	return !ok || s.keeps
 }
 
