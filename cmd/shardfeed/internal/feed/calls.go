@@ -85,7 +85,9 @@ func (s *server) answerCall(ctx context.Context, c caller, call Call) {
 		defer s.warnings.redirect(c.warn)()
 	}
 	result, err := s.call(ctx, call)
-	s.warnings.flush(c.warn)
+	if call.Bookmarks == nil { // state_dict must not fail if warnings are errors
+		s.warnings.flush(c.warn)
+	}
 	s.answer(c, result, err)
 }
 
