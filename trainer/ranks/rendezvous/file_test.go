@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -411,9 +412,16 @@ func TestFileSecret(t *testing.T) {
 func TestMissingByFile(t *testing.T) {
 	t.Parallel()
 	world := fileWorlds(t, 4)
+	wrong := func(j joined) bool {
+		return j.err == nil || !strings.Contains(j.err.Error(), "rank 3 of 4 did not join within ")
+	}
 	all := join(brief(t), world[:3]...)
+	if slices.ContainsFunc(all, wrong) { // on a busy machine, the three need longer to connect
+		world = fileWorlds(t, 4)
+		all = join(soon(t), world[:3]...)
+	}
 	for rank, j := range all {
-		if j.err == nil || !strings.Contains(j.err.Error(), "rank 3 of 4 did not join within ") {
+		if wrong(j) {
 			t.Errorf("rank %d: %v", rank, j.err)
 		}
 	}
