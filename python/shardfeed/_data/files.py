@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property
 from typing import Any
@@ -17,6 +17,7 @@ class Files:
     """Files, and the options that say how to read them."""
 
     groups = ""  # "pack" or "bucket" after these operations
+    is_streamed = False  # whether these are the files of one Stream
     flatten = False  # the option of pack
     was_copied = False  # whether the first release read a copy of this selection, which its states don't name
     timeout = 0.0  # in seconds, or 0 for none
@@ -49,9 +50,13 @@ class Files:
         """Describe the data for repr, without its options, which may be long."""
         return f"Dataset({self.shown_path()!r})"
 
-    def streams(self) -> Sequence[Any]:
-        """Return the Streamed files in this data, in the order of its request."""
-        return ()
+    def leaves(self) -> list[Files]:
+        """Return the Files of each path in this data, in the order of its request."""
+        return [self]
+
+    def streams(self) -> list[Any]:
+        """Return the leaves that are Streamed."""
+        return [leaf for leaf in self.leaves() if leaf.is_streamed]
 
     def changed(self, **options: Any) -> Files:
         """Return the same files with other options."""

@@ -47,9 +47,9 @@ class Operation(Files):
             return f"concat({sources})"
         return f"mix({sources}, {self._arguments['Floats'].tolist()}" + (f", length={length})" if length else ")")
 
-    def streams(self) -> Sequence[Any]:
-        """Return the Streamed files of all parts."""
-        return [stream for part in self._of for stream in part.streams()]
+    def leaves(self) -> list[Files]:
+        """Return the Files of each path in all parts."""
+        return [leaf for part in self._of for leaf in part.leaves()]
 
     def changed(self, **options: Any) -> Files:
         """Return the same data with other options for all its files."""

@@ -17,7 +17,7 @@ from .dataset import Dataset, is_plain
 from .files import Files
 from .operations import describe
 from .stream import Stream
-from .streamed import StreamTransform, transforms_of
+from .streamed import StreamTransform, check_max_length, transforms_of
 
 
 class Source:
@@ -46,6 +46,7 @@ class Source:
             if not batched:
                 raise ValueError("batch_size is None: for single rows of a Stream, write batch_size=1")
             self.files = data._files.changed(**given)
+            check_max_length(self.files)
         elif self.dataset is not None and _is_map_style(data):
             self._of_dataset(data, options, collate_fn)
         elif not batched:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from copy import copy
 from functools import partial
 from typing import Any, NamedTuple
@@ -26,6 +26,8 @@ class StreamTransform(NamedTuple):
 class Streamed(Files):
     """Files that are read from first row to last, without a count."""
 
+    is_streamed = True
+
     def __init__(
         self, path: Any, options: Mapping[str, Any], transform: Any, batched: bool, length: int | None, lanes: int | None, window: int | None
     ) -> None:
@@ -48,10 +50,6 @@ class Streamed(Files):
         settings.update(batched=self.batched, lanes=self.lanes, window=self.window)
         given = [f"{name}={value}" for name, value in settings.items() if value]
         return f"Stream({', '.join([repr(self.shown_path()), *given])})"
-
-    def streams(self) -> Sequence[Streamed]:
-        """Return these files."""
-        return [self]
 
     def transform(self) -> StreamTransform | None:
         """Return the transform, if there is one."""
@@ -80,6 +78,16 @@ def transforms_of(files: Files | None) -> list[StreamTransform]:
     """Return the transforms of the streams in some data, in the order of their numbers in its request."""
     transforms = [stream.transform() for stream in files.streams()] if files else []
     return [transform for transform in transforms if transform is not None]
+
+
+def check_max_length(files: Files) -> None:
+    """Refuse a max_length that can't apply to the results of the streams' transforms."""
+    transformed = [stream for stream in files.streams() if stream.function is not None]
+    if files.groups == "pack":
+        if any("max_length" in stream.options for stream in transformed):
+            raise ValueError("max_length can't truncate what a Stream's transform gives to pack: truncate in the transform, and leave it out")
+    elif transformed and len({leaf.options.get("max_length") for leaf in files.leaves()}) > 1:
+        raise ValueError("the sources differ in max_length, which applies to whole batches after a Stream's transform: give it to the Loader")
 
 
 def _name_of(function: Any) -> str:
