@@ -113,6 +113,18 @@ def _begin_epoch(loop: Any, loader: Any, states: list[dict[str, Any]]) -> None:
         if loader._reader.table["sources"] or loader._reader.table["streams"]:  # only these keep a position between epochs
             raise
         warn(f"the Loader begins the next epoch without the state in the checkpoint: {error}")
+    if loader._reader.table["streams"] and not loader._endless and not loader._position.changed:
+        _warn_of_the_rest(loop, states[0])
+
+
+def _warn_of_the_rest(loop: Any, state: dict[str, Any]) -> None:
+    """Warn if Lightning had ended an epoch of a Stream early, as it does at max_steps. The next epoch lacks the rest."""
+    limits = loop._combined_loader.limits
+    if len(limits) == 1 and 0 < state["batch"] < limits[0]:
+        warn(
+            f"Lightning has ended epoch {state['epoch']} after {state['batch']} of {limits[0]} batches, so the Stream leaves out the others. "
+            "To go on exactly, resume from a checkpoint of ModelCheckpoint(every_n_train_steps=...), or give the Stream no length"
+        )
 
 
 def _following(original: Any) -> Any:

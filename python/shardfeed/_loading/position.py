@@ -188,6 +188,9 @@ class Position:
     def copy(self, reader: Reader) -> Position:
         """Return a position that goes on from here."""
         other = Position(self.sampler_epoch)
+        if has_streams(reader) and self.owner is None and not self._loaded:  # the copy chooses the lanes for its ranks
+            other._go_to(self.epoch)
+            return other
         other._loaded = self.state(reader) if self.step else _marked({"order": self.state(reader)["order"], **self._state}, reader)
         other._told = self._told
         other._copied = self._copied or not self._loaded
