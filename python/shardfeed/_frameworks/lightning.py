@@ -113,12 +113,13 @@ def _begin_epoch(loop: Any, loader: Any, states: list[dict[str, Any]]) -> None:
         if loader._reader.table["sources"] or loader._reader.table["streams"]:  # only these keep a position between epochs
             raise
         warn(f"the Loader begins the next epoch without the state in the checkpoint: {error}")
-    if loader._reader.table["streams"] and not loader._endless and not loader._position.changed:
-        _warn_of_the_rest(loop, states[0])
+    _warn_of_the_rest(loop, loader, states[0])
 
 
-def _warn_of_the_rest(loop: Any, state: dict[str, Any]) -> None:
+def _warn_of_the_rest(loop: Any, loader: Any, state: dict[str, Any]) -> None:
     """Warn if Lightning had ended an epoch of a Stream early, as it does at max_steps. The next epoch lacks the rest."""
+    if not loader._reader.table["streams"] or loader._endless or loader._position.changed:
+        return
     limits = loop._combined_loader.limits
     if len(limits) == 1 and 0 < state["batch"] < limits[0]:
         warn(
@@ -139,7 +140,9 @@ def _following(original: Any) -> Any:
         position = loaders[0]._position
         if not position.is_loaded():
             return
-        _, batch, _ = position.start(loaders[0]._reader)
+        epoch, batch, _ = position.start(loaders[0]._reader)
+        if epoch > position._loaded["epoch"]:
+            _warn_of_the_rest(loop.trainer.fit_loop, loaders[0], position._loaded)
         if (position.changed or batch == 0) and batch < loop.trainer.num_training_batches:
             count = loop.batch_progress.current
             count.ready = count.started = count.processed = count.completed = batch
