@@ -1,0 +1,146 @@
+"""Trainer, Accelerate and Lightning train from a Stream, and resume it with the rows of a run that never stopped."""
+
+import itertools
+import json
+import logging
+from pathlib import Path
+
+import lightning
+import pytest
+import torch
+import transformers
+from accelerate import Accelerator
+from lightning.pytorch.callbacks import ModelCheckpoint
+
+from common import fork
+from shardfeed import Loader, Stream
+
+# On several CPU ranks, transformers 4.57 loads the optimizer to "cpu:0", which torch.load doesn't know.
+torch.serialization.register_package(0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None)
+logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
+
+LENGTH = 20  # 5 batches
+
+
+def load(length=None, batch_size=4, **options):
+    return Loader(Stream("data", dict, length, window=4), batch_size, num_workers=0, **options)
+
+
+def ids(batches, steps):
+    return [batch["id"].tolist() for batch in itertools.islice(batches, steps)]
+
+
+def by_trainer(loader, start, end, accumulation=1):
+    seen = []
+
+    class Model(torch.nn.Linear):
+        def forward(self, id):
+            seen.append(id.tolist())
+            return {"loss": self.weight.sum()}
+
+    class Trainer(transformers.Trainer):
+        def get_train_dataloader(self):
+            return loader
+
+    quiet = dict(use_cpu=True, report_to="none", disable_tqdm=True, logging_strategy="no")
+    arguments = transformers.TrainingArguments("trainer", max_steps=end, save_steps=end, gradient_accumulation_steps=accumulation, **quiet)
+    Trainer(Model(1, 1), arguments).train(resume_from_checkpoint=f"trainer/checkpoint-{start}" if start else None)
+    return seen
+
+
+def by_accelerate(loader, start, end, skips=False, registers=False):
+    """Run a loop that never calls set_epoch."""
+    accelerator = Accelerator()
+    accelerator.prepare(loader)
+    if registers:
+        accelerator.register_for_checkpointing(loader)
+    if start:
+        accelerator.load_state(f"accelerate/{start}")
+    passes = itertools.chain([accelerator.skip_first_batches(loader, start)] if skips else [], itertools.repeat(loader))
+    seen = ids(itertools.chain.from_iterable(passes), end - start)
+    accelerator.save_state(f"accelerate/{end}")
+    return seen
+
+
+def by_lightning(loader, start, end, at_epoch_end=False, as_list=False, **options):
+    seen = []
+
+    class Model(lightning.LightningModule):
+        def training_step(self, batch):
+            seen.append(batch["id"].tolist())
+            return self.weight.sum()
+
+        def configure_optimizers(self):
+            return torch.optim.SGD(self.parameters())
+
+        def on_save_checkpoint(self, checkpoint):
+            if as_list:  # as a program does that gathers the states of all ranks
+                checkpoint["loops"]["fit_loop"]["state_dict"]["combined_loader"] = [[self.trainer.train_dataloader.state_dict()]]
+
+    model = Model()
+    model.weight = torch.nn.Parameter(torch.ones(1))
+    point = ModelCheckpoint("lightning", "{step}", every_n_train_steps=None if at_epoch_end else end, save_top_k=-1, enable_version_counter=False)
+    quiet = dict(logger=False, enable_progress_bar=False, enable_model_summary=False)
+    trainer = lightning.Trainer(callbacks=point, max_steps=end, **quiet, **options)
+    trainer.fit(model, loader, ckpt_path=f"lightning/step={start}.ckpt" if start else None)
+    return seen
+
+
+def resumes(train, length, stops, **options):
+    seen = []
+    for end in stops:
+        seen += train(load(length), len(seen), end, **options)
+    assert seen == WANT[: stops[-1]], (train.__name__, length, options)
+
+
+def before_two_ranks(rank, world):
+    for train in by_trainer, by_accelerate, by_lightning:
+        resumes(train, None, [7, 12])
+        resumes(train, LENGTH, [7, 12])
+    resumes(by_accelerate, LENGTH, [10, 12])
+    resumes(by_lightning, None, [3, 6], at_epoch_end=True, as_list=True, limit_train_batches=3)
+    by_lightning(load(LENGTH), 0, 3, at_epoch_end=True)
+    with pytest.warns(UserWarning, match="ended epoch 0 after 3 of 5 batches"):
+        assert by_lightning(load(LENGTH), 3, 5) == WANT[5:7]
+    resumes(by_accelerate, None, [7, 12], skips=True)
+    with pytest.warns(UserWarning, match="skips 3 batches, and the Loader goes on after 12"):
+        accelerator, loader = Accelerator(), load()
+        accelerator.prepare(loader)
+        accelerator.load_state("accelerate/7")
+        accelerator.load_state("accelerate/12")
+        assert ids(accelerator.skip_first_batches(loader, 3), 2) == WANT[12:14]
+    with pytest.raises(ValueError, match="seed.*shardfeed_loaders_0.json"):
+        by_accelerate(load(seed=1), 7, 8)
+    by_trainer(load(), 0, 2)
+    with pytest.warns(UserWarning, match="skips 4 batches, and the Loader goes on after 2"):
+        assert by_trainer(load(), 2, 4, accumulation=2) == WANT[2:6]
+    by_trainer(load(), 0, 2)
+
+
+def on_two_ranks(rank, world):
+    accelerator = Accelerator()  # which starts the group
+    share = [batch[2 * rank : 2 * rank + 2] for batch in WANT]
+    assert by_trainer(load(None, 2), 2, 9) == share[2:9]
+    assert by_accelerate(load(None, 2), 0, 9, registers=True) == share[:9]
+    gathered = [accelerator.gather_for_metrics(batch["id"]).tolist() for batch in load(7, 2)]
+    assert gathered == [batch["id"].tolist() for batch in load(7, rank=0, world_size=1)]
+
+
+def after_two_ranks(rank, world):
+    for train, folder, options in (by_trainer, "trainer/checkpoint-9", {}), (by_accelerate, "accelerate/9", {"registers": True}):
+        files = [json.loads(file.read_text()) for file in Path(folder).glob("shardfeed_loaders_*.json")]
+        saved = {word for file in files for word in file["loaders"][0]["state"]["bookmarks"].split()}
+        loader, loaded = load(), []
+        resume = loader._reader.resume
+        loader._reader.resume = lambda cursor, resume=resume, loaded=loaded: loaded.append(cursor["bookmarks"]) or resume(cursor)
+        assert train(loader, 9, 12, **options) == WANT[9:12]
+        assert len(files) == 2 and set(loaded[-1].split()) == saved
+
+
+Path("data").mkdir()
+for file in range(8):
+    Path("data", f"{file}.jsonl").write_text("".join(f'{{"id": {100 + 10 * file + row}}}\n' for row in range(10)))
+WANT = ids(load(), 14)
+fork(before_two_ranks, 1)
+fork(on_two_ranks, 2)
+fork(after_two_ranks, 1)
