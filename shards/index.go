@@ -54,7 +54,7 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	o.Columns = nil
 	o.Matrices = nil
 	o.Whole = false
-	found, err := findFor(path, &o, true)
+	found, err := findFor(path, &o, forIndex)
 	defer source.Release(o.Context)
 	if err != nil {
 		return false, err

@@ -68,9 +68,18 @@ func isRemote(found *discover.Found) bool {
 }
 
 // find finds the files at path, and completes the options.
-func find(path string, opts *Options) (*discover.Found, error) { return findFor(path, opts, false) }
+func find(path string, opts *Options) (*discover.Found, error) { return findFor(path, opts, forTable) }
 
-func findFor(path string, opts *Options, indexing bool) (*discover.Found, error) {
+// purpose says what files are found for.
+type purpose int
+
+const (
+	forTable purpose = iota
+	forIndex
+	forStream
+)
+
+func findFor(path string, opts *Options, use purpose) (*discover.Found, error) {
 	if opts.Timeout < 0 {
 		return nil, fault.Optionf("shards: Options.Timeout is %v: it must not be negative", opts.Timeout)
 	}
@@ -81,8 +90,9 @@ func findFor(path string, opts *Options, indexing bool) (*discover.Found, error)
 		}
 	}
 	finding := opts.finding()
-	finding.Indexing = indexing
-	finding.Reading = !indexing
+	finding.Indexing = use == forIndex
+	finding.Reading = use != forIndex
+	finding.Streaming = use == forStream
 	finding.SkipBad = opts.SkipBad
 	found, err := discover.Find(opts.Context, path, finding)
 	if err == nil && found.Index != nil && !source.IsRemote(path) && source.IsRemote(found.Index.Files.Base) {

@@ -49,7 +49,7 @@ func OpenStream(path string, opts Options) (_ *Stream, err error) {
 	if opts.Checksums {
 		return nil, fault.Optionf("shards: a stream can't use Options.Checksums, which reads all files first: run shardfeed verify")
 	}
-	found, err := find(path, &opts)
+	found, err := findFor(path, &opts, forStream)
 	s := &Stream{release: func() { source.Release(opts.Context) }}
 	if err == nil {
 		s.inner, err = openStream(redact.Path(path), found, opts)

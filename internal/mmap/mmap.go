@@ -21,7 +21,7 @@ type File struct {
 	mu      sync.Mutex
 	bytes   []byte
 	version disk.Version
-	copied  bool // whether bytes come from Anonymous
+	copied  *block // has the bytes, if Copy has made the File
 
 	// For files in a Space:
 	space  *Space
@@ -54,17 +54,6 @@ func Map(f *os.File) (*File, error) {
 	}
 }
 
-// Copy returns a File with a copy of b, which must not be empty. The copy is outside the Go heap, so
-// Close frees it at once.
-func Copy(b []byte) (*File, error) {
-	memory, err := Anonymous(len(b))
-	if err != nil {
-		return nil, err
-	}
-	copy(memory, b)
-	return &File{bytes: memory, copied: true}, nil
-}
-
 // Bytes returns the content of the file, or nil after Close. It may be called on a nil
 // File.
 func (m *File) Bytes() []byte {
@@ -92,8 +81,10 @@ func (m *File) Close() error {
 	if b == nil || m.space != nil {
 		return nil
 	}
-	if m.copied {
-		return Free(b)
+	if m.copied != nil {
+		spareBlocks.Put(m.copied)
+		m.copied = nil
+		return nil
 	}
 	if err := unmapFile(b); err != nil {
 		return fmt.Errorf("mmap: unmap %d bytes: %w", len(b), err)

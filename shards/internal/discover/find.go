@@ -30,6 +30,7 @@ type Options struct {
 	Indexing      bool              // whether an index is being made, which trusts the lists of wids
 	Reading       bool              // whether a table is being opened, which can do without SkipBad rows of lost shards
 	SkipBad       int
+	Streaming     bool   // whether a stream is being opened, which shuffles the files, and counts a lost one as one row
 	Snapshot      []byte // of an earlier search, or nil
 }
 
@@ -177,7 +178,9 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 	f := cmp.Or(d.Format, arrow.Format)
 	f.WarnUnused(ctx, s.Format)
 	if !f.Folder && !f.Listed {
-		warnOfOrder(ctx, d.Files)
+		if !s.Streaming {
+			warnOfOrder(ctx, d.Files)
+		}
 		s.warnOfMeta(ctx, d.Files)
 	}
 	if err := s.keepLost(&d); err != nil {

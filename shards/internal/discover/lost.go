@@ -40,7 +40,11 @@ func (s *search) keepLost(d *Found) error {
 	if lost == nil {
 		return nil
 	}
-	if s.SkipBad < max(1, rows) {
+	if s.Streaming && s.SkipBad < len(lost) {
+		advice := fmt.Sprintf("restore it, or set Options.SkipBad to %d or more to leave out lost files", len(lost))
+		return missingShard(lost[0].Name, d.Indexes.ByDir[filepath.Dir(lost[0].Name)], advice)
+	}
+	if !s.Streaming && s.SkipBad < max(1, rows) {
 		advice := fmt.Sprintf("restore it, or set Options.SkipBad to %d or more, so that other rows replace the lost ones in training", max(1, rows))
 		return missingShard(lost[0].Name, d.Indexes.ByDir[filepath.Dir(lost[0].Name)], advice)
 	}

@@ -22,7 +22,7 @@ type Records struct {
 // encodings has buffers for OpenRecords.
 var encodings = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
-// OpenRecords returns a table with a copy of some rows. Closing it frees their memory.
+// OpenRecords returns a table with a copy of some rows.
 func OpenRecords(r Records, opts Options) (*Table, error) {
 	var fields []batch.Field
 	for _, c := range r.Records[0].Columns {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/internal/stream/streamtest"
@@ -164,4 +165,17 @@ func TestOutageIsRetried(t *testing.T) {
 	if err != nil || len(streamtest.Join(all)) != 6 {
 		t.Errorf("got %+v, %v", all, err)
 	}
+}
+
+// The shards of a Writer have a list, which tells that one is lost.
+func TestLostShard(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "shards")
+	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 2})
+	must(t, err)
+	must(t, w.Write(batch.Values("id", make([]int64, 6))))
+	must(t, w.Close())
+	must(t, os.Remove(filepath.Join(dir, "part-00001.arrow")))
+	checkError(t, failure(t, dir, shards.Options{}), "part-00001.arrow", "Options.SkipBad to 1")
+	s, h := open(t, dir, shards.Options{SkipBad: 1})
+	checkGap(t, s, h, streamtest.Names(s))
 }

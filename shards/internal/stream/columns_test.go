@@ -57,6 +57,7 @@ func TestLaterColumns(t *testing.T) {
 		"whole mixture":          {"jsonl", `{"x": null}`, `{"x": 1}` + "\n" + `{"x": "a"}` + "\n" + `{"x": {"b": [true]}}`, whole, `null 1 a {"b":[true]}`, ""},
 		"whole files differ":     {"jsonl", `{"x": [1, 2]}`, `{"x": "a"}`, whole, "[1,2] a", ""},
 		"mixture in the head":    {"jsonl", `{"x": 1}` + "\n" + `{"x": "a"}`, `{"x": 2}`, options{}, `1 "a" 2`, ""},
+		"a word among numbers":   {"jsonl", lines(1, 3, `{"x": #}`) + `{"x": "n/a"}`, `{"x": 3}`, options{}, `1 2 "n/a" 3`, "makes it JSON"},
 		"whole metadata":         {"jsonl", `{"x": {"a": 1}}`, `{"x": {"b": "c"}}` + "\n" + `{"x": {}}`, whole, `{"a":1} {"b":"c"} {}`, ""},
 		"lists":                  {"jsonl", `{"x": []}`, `{"x": [1, 2]}`, options{}, " 1,2", ""},
 		"keys as data, not read": {"jsonl", `{"x": 1}`, `{"x": 2, ` + manyKeys[1:], onlyX, "1 2", ""},

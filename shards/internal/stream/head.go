@@ -133,7 +133,14 @@ func (s *Stream) keepJSON(columns map[string]bool) {
 // survey reads the first blocks of a unit. If there are some, later errors are left to the scanners.
 func (s *Stream) survey(ctx context.Context, u *Unit) (*survey, error) {
 	v := &survey{values: map[string]int{}}
-	err := s.readUnit(ctx, u.Name, 0, s.indexedTypes(), v.add)
+	err := s.readUnit(ctx, u.Name, 0, s.indexedTypes(), func(b block) error {
+		for _, c := range b.columns {
+			if c.Note != "" && s.set.Wanted.Has(c.Name) { // a column that stays JSON has no note again
+				s.warn(b.path + ": " + c.Note)
+			}
+		}
+		return v.add(b)
+	})
 	_, failed := errors.AsType[storeError](err)
 	if err == nil || v.rows > 0 && !failed && ctx.Err() == nil {
 		return v, nil

@@ -245,3 +245,19 @@ func TestIndexGivesTypes(t *testing.T) {
 		compare(t, index, shards.Options{Nulls: true, Whole: true}, 1)
 	}
 }
+
+// A stream shuffles its files, so their names needn't sort as numbers do.
+func TestNoWarningOfOrder(t *testing.T) {
+	var files []string
+	for i := range 12 {
+		files = append(files, fmt.Sprint(i, ".jsonl"), `{"id": 1}`)
+	}
+	if _, h := open(t, write(t, files...), shards.Options{}); h.warnings != nil {
+		t.Errorf("got the warnings %q", h.warnings)
+	}
+}
+
+// Before Arrow 0.15, the end of the messages had 4 bytes.
+func TestLegacyArrow(t *testing.T) {
+	compare(t, "../../testdata/valid/legacy.arrow", shards.Options{Nulls: true}, 1000)
+}

@@ -126,7 +126,8 @@ func scanMessages(known []byte, in *io.SectionReader, file, keep bool) (m messag
 	m = messages{schema: known, views: ipcfile.Views{Records: math.MaxInt, Dictionaries: math.MaxInt}}
 	for at := int64(0); at < in.Size(); {
 		head := make([]byte, 8)
-		if _, err := in.ReadAt(head, at); err != nil {
+		read, err := in.ReadAt(head, at)
+		if oldEnd := read == 4 && binary.LittleEndian.Uint32(head) == 0; err != nil && !oldEnd {
 			return m, err
 		}
 		prefix, length := int64(8), binary.LittleEndian.Uint32(head[4:])

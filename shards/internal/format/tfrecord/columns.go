@@ -25,6 +25,7 @@ const (
 	several  traits = 1 << iota // more than one value
 	notImage                    // bytes that aren't an image
 	notText                     // bytes that aren't text
+	given                       // by Part.Typed, so the file may lack it
 )
 
 // featuresOf returns the features that give these columns.
@@ -41,6 +42,7 @@ func featuresOf(columns []format.Column) features {
 		default:
 			all[c.Name] = notImage | notText
 		}
+		all[c.Name] |= given
 	}
 	return all
 }
@@ -85,8 +87,10 @@ func (all features) read(ctx context.Context, file *format.File, set *format.Set
 			return err
 		})
 		for _, name := range names {
-			if err == nil {
-				err = rows.Set(name, values[name])
+			value, present := values[name]
+			lacks := set.Mode.Streamed && !present && all[name]&given != 0 // the stream must see that
+			if err == nil && !lacks {
+				err = rows.Set(name, value)
 			}
 		}
 		if err != nil {
@@ -96,6 +100,9 @@ func (all features) read(ctx context.Context, file *format.File, set *format.Set
 	})
 	if err != nil {
 		return err
+	}
+	if set.Mode.Streamed && rows.Width() == 0 {
+		rows.Column("") // rows need a column, and the stream ignores this one
 	}
 	return rows.Flush()
 }

@@ -1,0 +1,36 @@
+package mmap
+
+import (
+	"runtime"
+	"sync"
+)
+
+// block is memory from Anonymous. It is freed when it becomes unreachable.
+type block struct {
+	bytes   []byte
+	cleanup runtime.Cleanup
+}
+
+// spareBlocks has the blocks of closed copies. New pages cost more than filling them.
+var spareBlocks sync.Pool
+
+// Copy returns a File with a copy of b, which must not be empty. The copy is outside the Go heap, so it
+// doesn't let garbage grow. Its bytes are valid while the File is open and reachable.
+func Copy(b []byte) (*File, error) {
+	k, _ := spareBlocks.Get().(*block)
+	if k != nil && (len(k.bytes) < len(b) || len(k.bytes) > 2*len(b)) {
+		k.cleanup.Stop()
+		_ = Free(k.bytes) // it fails only for memory that Anonymous hasn't returned
+		k = nil
+	}
+	if k == nil {
+		memory, err := Anonymous(len(b) + len(b)/32) // so that it fits the next, similar copy
+		if err != nil {
+			return nil, err
+		}
+		k = &block{bytes: memory}
+		k.cleanup = runtime.AddCleanup(k, func(memory []byte) { _ = Free(memory) }, memory)
+	}
+	copy(k.bytes, b)
+	return &File{bytes: k.bytes[:len(b):len(b)], copied: k}, nil
+}

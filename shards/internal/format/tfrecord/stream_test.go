@@ -1,0 +1,37 @@
+package tfrecord_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
+	"github.com/shardfeed/shardfeed/shards/internal/stream/streamtest"
+)
+
+// The first file of a stream has the text x. Another file follows.
+func TestLaterFeatures(t *testing.T) {
+	onlyX := []string{"x"}
+	for _, c := range []struct {
+		later   string
+		columns []string
+		want    string // in the error
+	}{
+		{recordOf("x", "b") + recordOf("y", "c"), nil, `has the column "y"`},
+		{recordOf("x", "b") + recordOf("y", "c"), onlyX, ""},
+		{recordOf("y", "c"), onlyX, `lacks the column "x"`},
+		{recordOf("x", "\xff"), nil, "shardfeed index"},
+	} {
+		dir := t.TempDir()
+		parttest.Write(t, dir, "a.tfrecord", recordOf("x", "a"), "b.tfrecord", c.later)
+		s, err := shards.OpenStream(dir, shards.Options{Columns: c.columns, Nulls: true, SkipBad: 9})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = streamtest.Scan(t.Context(), s, streamtest.Names(s), shards.Span{}, shards.WindowLimit{})
+		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("got the error %v, want %q", err, c.want)
+		}
+		s.Close()
+	}
+}
