@@ -33,17 +33,20 @@ def speed(start: Callable[..., Iterator[Any]], tokenizer: Free | GPT2, job: Job,
     """
     counted = Counted(tokenizer, Path(os.environ["SHARDFEED_CACHE"]) / "tokens")
     batches = start(job, counted, **setting)
-    packing = check(tokenizer, itertools.islice(batches, job.size(192 if isinstance(tokenizer, Free) else 32, 8)))
+    count = job.size(192 if isinstance(tokenizer, Free) else 32, 8)
+    packing = check(tokenizer, itertools.islice(batches, count))
     taken = packing.tokens
     while True:
         meter = Meter()
         before = counted.total()
         while taken < before or meter.seconds() < 2 * job.seconds or counted.total() == before:
             taken += int(np.count_nonzero(np.asarray(next(batches)["input_ids"])))
+            count += 1
         after = counted.total()
         rate = meter.rate(after - before, "tokens")
         require(0 <= after - taken <= MOST_AHEAD, f"the tokenizer made {after} tokens, and the loop got {taken}")
-        yield {"": rate, "padding": Figure(100 * packing.padding, "%"), "cut documents": Figure(100 * packing.cut, "%")}
+        padding = 1 - taken / (count * BATCH * LENGTH)
+        yield {"": rate, "padding": Figure(100 * padding, "%"), "cut documents": Figure(100 * packing.cut, "%")}
 
 
 def allow_threads(allowed: bool) -> None:

@@ -133,7 +133,6 @@ class Packing(NamedTuple):
     """What check has found in some batches."""
 
     tokens: int
-    padding: float  # as a share of all positions
     cut: float  # the share of documents that lie in several rows
 
 
@@ -149,11 +148,9 @@ def pieces(batch: Any) -> Iterator[tuple[Any, bool]]:
 def check(tokenizer: Free | GPT2, batches: Iterable[Any], distinct: bool = True) -> Packing:
     """Check that batches have the filtered and shuffled documents. With distinct, none may come twice."""
     numbers: list[int] = []
-    slots = tokens = cut = rests = 0
+    tokens = cut = rests = 0
     for batch in batches:
-        ids = check_layout(batch)
-        slots += ids.size
-        tokens += int(np.count_nonzero(ids))
+        tokens += int(np.count_nonzero(check_layout(batch)))
         for piece, last in pieces(batch):
             text = tokenizer.decode(piece)
             first = FIRST_LINE.match(text)
@@ -169,4 +166,4 @@ def check(tokenizer: Free | GPT2, batches: Iterable[Any], distinct: bool = True)
     require(not distinct or len(set(numbers)) == len(numbers), "documents come twice")
     require(np.mean(np.diff(numbers) == 1) < 0.2, "the documents are not shuffled")
     require(not distinct or len(numbers) < MANY or (cut and rests), "long documents are dropped or truncated")
-    return Packing(tokens, 1 - tokens / slots, cut / len(numbers))
+    return Packing(tokens, cut / len(numbers))
