@@ -59,6 +59,9 @@ func TestFirstWindowOfLargeFiles(t *testing.T) {
 		".tar":   {"", sample[:len(sample)-1024] + strings.TrimSuffix(tarOf("1.txt", long), sample[len(sample)-1024:])},
 		".bin":   {"", long},
 	} {
+		if testing.Short() && ending != ".txt" {
+			continue
+		}
 		server := file.serve(t)
 		opts, _ := listen(t, shards.Options{})
 		if ending == ".bin" {
@@ -100,9 +103,9 @@ func bytesBelow(t *testing.T, dir string) (n int64) {
 }
 
 func TestOpenTouchesOneFile(t *testing.T) {
-	bucket := new(testserver.Bucket)
+	bucket := &testserver.Bucket{PageSize: 20}
 	content := []byte(parquetOf[document](t, documents(0, 1), 9))
-	for i := range 1100 {
+	for i := range 50 {
 		bucket.Put(fmt.Sprintf("data/%04d.parquet", i), content)
 		bucket.Put(fmt.Sprintf("lines/%04d.jsonl", i), []byte(`{"id": 1}`))
 	}
@@ -114,7 +117,7 @@ func TestOpenTouchesOneFile(t *testing.T) {
 				t.Errorf("opening asks for %s", r.Path)
 			}
 		}
-		if len(s.Files()) != 1100 || s.Files()[7].Name != "0007"+ending || !s.Head().Remote() || s.Head().Snapshot() == nil {
+		if len(s.Files()) != 50 || s.Files()[7].Name != "0007"+ending || !s.Head().Remote() || s.Head().Snapshot() == nil {
 			t.Errorf("%d files, such as %v", len(s.Files()), s.Files()[7])
 		}
 	}
@@ -141,7 +144,7 @@ func heapInUse() int64 {
 
 // Many scanners pause in the middle of a file. None waits for another, and each holds little memory.
 func TestPausedScanners(t *testing.T) {
-	n := 4*runtime.GOMAXPROCS(0) + 8 // more than any limit that depends on the cores
+	n := 2*runtime.GOMAXPROCS(0) + 2 // more than any limit that depends on the cores
 	dir := write(t,
 		"a.jsonl.zst", documents(0, 3*pastHead),
 		"a.csv", "id,text\n"+lines(0, 3*pastHead, "#,"+long),

@@ -57,12 +57,13 @@ func TestLargeFiles(t *testing.T) {
 		"tar":     {"a.tar", tarOf(), "b.tar", tarOf(members...), "c.tar.gz", tarOf(members[:8]...)},
 		"parquet": {"a.parquet", parquetOf[document](t, "", 1), "b.parquet", parquetOf[document](t, documents(0, pastHead), 40)},
 	} {
+		if testing.Short() && name != "parquet" { // only its reader has goroutines for the race detector
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			dir := write(t, files...)
 			compare(t, dir, shards.Options{}, 56)
-			if !testing.Short() {
-				compare(t, dir, shards.Options{Whole: true}, 100)
-			}
+			compare(t, dir, shards.Options{Whole: true}, 100)
 		})
 	}
 }
