@@ -43,9 +43,9 @@ type Streaming struct {
 	Window int
 
 	// Foreign is plumbing for a Transform that another process runs. That gets its rows as with
-	// Options.Whole and Options.Nulls, and Open doesn't call it: see [Pipeline.Describe]. Unless the rows
-	// are packed, it returns two columns of bytes: the rows for [Pipeline.ForeignRows], and a digest
-	// of each that is the same in every process.
+	// Options.Whole and Options.Nulls, and Open doesn't call it: see [Pipeline.Describe]. It must not
+	// use the memory of its result again. Unless the rows are packed, it returns two columns of bytes:
+	// the rows for [Pipeline.ForeignRows], and a digest of each that is the same in every process.
 	Foreign bool
 }
 

@@ -151,14 +151,14 @@ func TestStreamNoticesAnotherListing(t *testing.T) {
 		"part-003.jsonl.gz is missing":            func(c *corpus) { os.Remove(c.file(3)) },
 		"part-003.jsonl.gz had":                   func(c *corpus) { c.put(t, 3, line) },
 		"part-002b.jsonl.gz is new":               func(c *corpus) { os.Link(c.file(2), c.dir+"/part-002b.jsonl.gz") },
-		"the files from part-030.jsonl.gz on are": func(c *corpus) { c.put(t, 30, line); c.put(t, 31, line) },
-		"there were 30, and there are 2": func(c *corpus) {
-			for i := range 28 {
+		"the files from part-060.jsonl.gz on are": func(c *corpus) { c.put(t, 60, line); c.put(t, 61, line) },
+		"there were 60, and there are 2": func(c *corpus) {
+			for i := range 58 {
 				os.Remove(c.file(i))
 			}
 		},
 	} {
-		c := newCorpus(t, 1, slices.Repeat([]int{5}, 30)...)
+		c := newCorpus(t, 1, slices.Repeat([]int{5}, 60)...)
 		d := c.stream(pipeline.Streaming{}, once)
 		_, at := newWorld(t, d, pipeline.Config{}, 1).run(2)
 		change(c)
@@ -295,4 +295,50 @@ func TestStreamSkipsADamagedImage(t *testing.T) {
 	if len(skipped) != 1 {
 		t.Errorf("in 5 passes, these rows were skipped: %v", skipped)
 	}
+}
+
+// Whichever files are lost, and wherever the bookmarks are, a resumed run goes on with the others.
+func TestStreamResumesWithoutAnyFile(t *testing.T) {
+	for _, lost := range [][]int{{0}, {1}, {2}, {3}, {0, 1, 2}, {1, 3, 5, 7, 8, 9, 10, 11}} {
+		files := max(4, slices.Max(lost)+1)
+		c := newCorpus(t, 0, slices.Repeat([]int{10}, files)...)
+		d := c.stream(pipeline.Streaming{Options: shards.Options{SkipBad: len(lost)}, Window: 4}, once)
+		_, at := newWorld(t, d, pipeline.Config{GlobalBatch: 4}, 1).run(5)
+		for _, i := range lost {
+			os.Remove(c.file(i))
+		}
+		w := newWorld(t, d, pipeline.Config{GlobalBatch: 4}, 2)
+		if err := w.resume(at); err != nil {
+			t.Fatal(err)
+		}
+		steps, _ := w.run(60)
+		got := slices.Compact(slices.Sorted(slices.Values(flat(steps))))
+		want := slices.DeleteFunc(c.ids, func(id int) bool { return id == 0 || slices.Contains(lost, id/10) }) // 0 looks like padding
+		if !slices.Equal(got, want) {
+			t.Errorf("without the files %v, the rows are %v", lost, got)
+		}
+	}
+}
+
+func TestStreamNoticesOtherStoredRows(t *testing.T) {
+	c := newCorpus(t, 1, 20)
+	d := pipeline.Stream(c.dir, pipeline.Streaming{})
+	_, at := newWorld(t, d, pipeline.Config{}, 1).run(5)
+	whole := openSet(t, d, pipeline.Config{Options: shards.Options{Whole: true}})
+	if _, _, err := whole.Resume(at); err != nil {
+		t.Fatal(err)
+	}
+	for _, err := range whole.Epoch(t.Context(), 0, 5) {
+		if err != nil {
+			t.Errorf("the same rows in another form: %v", err)
+		}
+		break
+	}
+	os.Rename(newCorpus(t, 51, 20).file(0), c.file(0))
+	w := newWorld(t, d, pipeline.Config{}, 1)
+	if err := w.resume(at); err != nil {
+		t.Fatal(err)
+	}
+	_, _, err := w.try(1)
+	wantText(t, err, "part-000", "other rows than before")
 }

@@ -187,6 +187,9 @@ func (s *Scanner) Next() (*Window, error) {
 	return window, nil
 }
 
+// Gaps is Window.Gaps for the files after the last window. Call it after Next has returned io.EOF.
+func (s *Scanner) Gaps() bool { return s.inner.Gaps() }
+
 // Close closes the current file. It ends a call of Next, and may be called twice.
 func (s *Scanner) Close() { s.inner.Close() }
 

@@ -104,9 +104,9 @@ func (s *Stream) pack(b *block, w *window) error {
 	documents := b.cuts
 	lengths := make([]int, len(documents))
 	for i, d := range documents {
-		lengths[i] = itemsOf(d.columns[0], d.row)
+		_, lengths[i] = itemsOf(&d.columns[0], d.row)
 		for _, c := range d.columns[1:] {
-			if n := itemsOf(c, d.row); n != lengths[i] {
+			if _, n := itemsOf(&c, d.row); n != lengths[i] {
 				return fault.Optionf("pipeline: %s: column %q has %d values for %d tokens: give it one for each, or leave it out", s.documentName(d), c.Name, n, lengths[i])
 			}
 		}
@@ -131,18 +131,22 @@ func (s *Stream) documentName(d cut) string {
 	return fmt.Sprintf("a row that the transform %s has made from %s", s.Name, s.files.Path(d.origins[0].file))
 }
 
-// itemsOf returns the length of a row in a column of lists.
-func itemsOf(c batch.Column, row int) int {
-	if c.Ragged() {
-		return int(c.Offsets[row+1] - c.Offsets[row])
+// itemsOf returns the first item of a row, and the number of its items. A single value is one item.
+func itemsOf(c *batch.Column, row int) (first, n int) {
+	switch {
+	case len(c.Shape) == 0:
+		return row, 1
+	case c.Shape[0] < 0:
+		return int(c.Offsets[row]), int(c.Offsets[row+1] - c.Offsets[row])
 	}
-	return c.Shape[0]
+	return row * c.Shape[0], c.Shape[0]
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // hash returns a hash of the rows that were read, and of what has become of them. It leaves out
-// floats, which other processors may round differently.
+// floats, which other processors may round differently. Its lowest bit says that the rows are stored
+// ones in the form of Options.Whole: see [Bookmark.agrees].
 func (s *Stream) hash(results []*result) int {
 	h := crc32.New(castagnoli)
 	var numbers []byte
@@ -153,10 +157,10 @@ func (s *Stream) hash(results []*result) int {
 		}
 		h.Write(numbers)
 		columns := r.columns
-		switch {
-		case r.rows() == 0, s.Transform == nil && s.packing == nil: // stored rows have another form under Options.Whole
+		if r.rows() == 0 {
 			continue
-		case s.Opaque():
+		}
+		if s.Opaque() {
 			columns = columns[1:]
 		}
 		for _, c := range columns {
@@ -166,7 +170,11 @@ func (s *Stream) hash(results []*result) int {
 			}
 		}
 	}
-	return int(h.Sum32())
+	hash := int(h.Sum32() &^ 1)
+	if s.Transform == nil && s.Options.Whole {
+		hash++
+	}
+	return hash
 }
 
 // otherRows returns the error for a block that differs from its bookmark.

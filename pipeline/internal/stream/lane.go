@@ -247,7 +247,7 @@ func (l *lane) add(r *run, b *block, afterGap bool) error {
 	mark := Bookmark{lane: l.number, place: b.place, before: b.before, rows: b.rows(), hash: b.hash}
 	known, isKnown := l.marks.at(b.before)
 	isKnown = isKnown && known.before == b.before && (b.rows() > 0 || known.place == b.place)
-	if isKnown && known != mark {
+	if isKnown && !known.agrees(mark) {
 		if !afterGap {
 			return l.stream.otherRows(b)
 		}

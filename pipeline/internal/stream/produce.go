@@ -15,7 +15,7 @@ type task struct {
 	done  chan struct{} // is closed when block or err is set
 	block *block
 	err   error
-	gaps  bool // see shards.Window.Gaps
+	gaps  bool // whether the run has skipped a lost file before it
 }
 
 // producer makes the blocks of a run. One goroutine reads windows and starts tasks, and another adds
@@ -26,6 +26,7 @@ type producer struct {
 	tasks   chan *task
 	working sync.WaitGroup
 	claimed bool // whether the run counts a block as pending that has no task yet
+	gaps    bool // for the next task
 }
 
 // produce makes blocks from a place on, as they are needed, until that fails or ctx ends.
@@ -48,15 +49,13 @@ func (l *lane) produce(ctx context.Context, r *run, from place) {
 
 // addBlocks adds the block of each task. It returns nil after the last one.
 func (p *producer) addBlocks(pass int) error {
-	gaps := false
 	dry := drought{since: pass}
 	for t := range p.tasks {
 		<-t.done
 		if t.err != nil {
 			return t.err
 		}
-		gaps = gaps || t.gaps
-		if err := p.add(p.run, t.block, gaps); err != nil {
+		if err := p.add(p.run, t.block, t.gaps); err != nil {
 			return err
 		}
 		if err := p.watch(&dry, t.block); err != nil {
@@ -124,11 +123,13 @@ func (p *producer) readPass(ctx context.Context, from place) (windows int, err e
 		read, err := scanner.Next()
 		s.Reading.Add(int64(time.Since(began)))
 		if err == io.EOF {
+			p.gaps = p.gaps || scanner.Gaps()
 			return windows, nil
 		}
 		if err != nil {
 			return windows, err
 		}
+		p.gaps = p.gaps || read.Gaps
 		w := newWindow(p.order, read, files[from.file:], from.pass)
 		w.place.file += from.file
 		if w.place.file == from.file && w.place.row == from.row {
@@ -162,7 +163,7 @@ func (p *producer) startTasks(ctx context.Context, w *window) error {
 			return err
 		}
 		p.claimed = false
-		t := &task{done: make(chan struct{}), gaps: w.Gaps}
+		t := &task{done: make(chan struct{}), gaps: p.gaps}
 		using.Go(func() {
 			defer close(t.done)
 			t.block, t.err = p.stream.makeBlock(ctx, w, offset, min(offset+size, len(w.rows)))

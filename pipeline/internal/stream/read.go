@@ -127,26 +127,21 @@ func (s *Stream) fieldsOf(cuts []cut) []batch.Field {
 	return fields
 }
 
-// valuesOf returns the items that a cut has in column i.
-func (s *Stream) valuesOf(c cut, i int) batch.Column {
-	row := c.columns[i].Row(c.row)
+// rangeOf returns the first item that a cut has in column i, and the number of its items.
+func (s *Stream) rangeOf(c cut, i int) (first, n int) {
+	first, n = itemsOf(&c.columns[i], c.row)
 	if s.packing != nil {
-		size := row.RowBytes()
-		row.Rows = c.length
-		row.Data = row.Data[c.offset*size:][:c.length*size]
+		return first + c.offset, c.length
 	}
-	return row
+	return first, n
 }
 
-func (s *Stream) countItems(cuts []cut, i int) (n int) {
+func (s *Stream) countItems(cuts []cut, i int) (sum int) {
 	for _, c := range cuts {
-		if s.packing != nil {
-			n += c.length
-		} else {
-			n += itemsOf(c.columns[i], c.row)
-		}
+		_, n := s.rangeOf(c, i)
+		sum += n
 	}
-	return n
+	return sum
 }
 
 // copyColumn fills column i of a batch.
@@ -154,15 +149,18 @@ func (s *Stream) copyColumn(to batch.Column, cuts []cut, i int) {
 	if to.Ragged() {
 		to.Offsets[0] = 0
 	}
-	rest := to.Data
+	rest, values := to.Data, to.Item().Values() // in an item
 	for k, c := range cuts {
-		from := s.valuesOf(c, i)
-		if to.Ragged() {
-			to.Offsets[k+1] = to.Offsets[k] + int32(from.Rows)
-		}
+		from := &c.columns[i]
+		first, n := s.rangeOf(c, i)
+		size := values * from.Type.Size()
+		data := from.Data[first*size:][:n*size]
 		if from.Type != to.Type {
-			from = batch.Values("", batch.Append[int64](nil, from))
+			data = batch.Values("", batch.Append[int64](nil, batch.Column{Field: batch.Field{Type: from.Type}, Data: data})).Data
 		}
-		rest = rest[copy(rest, from.Data):]
+		if to.Offsets != nil {
+			to.Offsets[k+1] = to.Offsets[k] + int32(n)
+		}
+		rest = rest[copy(rest, data):]
 	}
 }

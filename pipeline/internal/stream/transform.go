@@ -102,9 +102,12 @@ func (s *Stream) call(ctx context.Context, c *Chunk) (*result, error) {
 		}(time.Now())
 		columns, callErr := s.Transform(ctx, c)
 		if callErr == nil {
-			r.columns, callErr = cloneColumns(columns)
+			callErr = checkColumns(columns)
 		}
-		err = callErr
+		if callErr == nil && !s.Foreign {
+			columns = cloneColumns(columns)
+		}
+		r.columns, err = columns, callErr
 	}()
 	if err := <-failed; err != nil {
 		return nil, fmt.Errorf("pipeline: the transform %s, on rows of %s: %w", s.Name, s.files.Path(c.origins[0].file), err)
@@ -112,19 +115,26 @@ func (s *Stream) call(ctx context.Context, c *Chunk) (*result, error) {
 	return r, nil
 }
 
-// cloneColumns checks the result of the transform, which may refer to memory that is used again.
-func cloneColumns(columns []batch.Column) ([]batch.Column, error) {
-	clones := make([]batch.Column, len(columns))
-	for i, c := range columns {
+// checkColumns checks the result of the transform.
+func checkColumns(columns []batch.Column) error {
+	for _, c := range columns {
 		if c.Rows != columns[0].Rows {
-			return nil, fmt.Errorf("it has returned %d rows of column %q, and %d of %q: return equally many", columns[0].Rows, columns[0].Name, c.Rows, c.Name)
+			return fmt.Errorf("it has returned %d rows of column %q, and %d of %q: return equally many", columns[0].Rows, columns[0].Name, c.Rows, c.Name)
 		}
 		if !isWhole(c) {
-			return nil, fmt.Errorf("its column %q doesn't have the values of %d rows: make it with batch.Values or batch.Ragged", c.Name, c.Rows)
+			return fmt.Errorf("its column %q doesn't have the values of %d rows: make it with batch.Values or batch.Ragged", c.Name, c.Rows)
 		}
+	}
+	return nil
+}
+
+// cloneColumns copies the result of the transform, which may refer to memory that is used again.
+func cloneColumns(columns []batch.Column) []batch.Column {
+	clones := make([]batch.Column, len(columns))
+	for i, c := range columns {
 		clones[i] = batch.Column{Field: c.Field, Rows: c.Rows, Data: aligned(c.Data), Offsets: slices.Clone(c.Offsets)}
 	}
-	return clones, nil
+	return clones
 }
 
 // aligned returns a copy of some values that suits every type.

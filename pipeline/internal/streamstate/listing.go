@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
-	"hash/crc32"
 	"path"
 	"slices"
 	"strings"
@@ -13,9 +12,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// listing stands for the names and sizes of any number of files, in a few hundred bytes. Each file
-// belongs to a cell, which is the XOR of the records of its files. If one file of a cell was added,
-// removed or resized, the difference of the cells tells which, even if it is gone.
+// listing stands for the names and sizes of any number of files, in a few cells. It is an invertible
+// Bloom table (Goodrich and Mitzenmacher, 2011): each file belongs to three cells, and a cell is the
+// XOR of the records of its files. The difference of two listings names the files that only one of
+// them has, even those that are gone, if they are fewer than about half the cells.
 type listing struct {
 	// Folder is the one that all files had in common. Records have the names without it, so that a
 	// run may name the same files from another root.
@@ -28,7 +28,7 @@ type listing struct {
 const recordHead = 12
 
 func checksum(f shards.StreamFile) uint32 {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", f.Bytes, f.Name)) // a CRC would cancel out in a XOR
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", f.Bytes, f.Name))
 	return binary.BigEndian.Uint32(sum[:])
 }
 
@@ -37,7 +37,24 @@ func record(f shards.StreamFile) []byte {
 	return append(binary.BigEndian.AppendUint64(head, uint64(f.Bytes)), f.Name...)
 }
 
-func cellOf(name string, cells int) int { return int(crc32.ChecksumIEEE([]byte(name)) % uint32(cells)) }
+// cellsFor returns the number of cells for one of so many sources. A cell takes about 50 bytes.
+func cellsFor(sources int) int {
+	if cells := min(36, 96/sources/3*3); cells >= 6 {
+		return cells
+	}
+	return 1
+}
+
+// toggle adds a file to some cells, or removes it.
+func toggle(cells [][]byte, f shards.StreamFile) {
+	r := record(f)
+	parts := min(3, len(cells))
+	size := len(cells) / parts
+	for part, hash := range r[:parts] {
+		i := part*size + int(hash)%size
+		cells[i] = xor(cells[i], r)
+	}
+}
 
 // xor returns the XOR of two cells, without zeros at its end.
 func xor(a, b []byte) []byte {
@@ -52,8 +69,7 @@ func xor(a, b []byte) []byte {
 func newListing(files []shards.StreamFile, cells int) *listing {
 	l := &listing{Files: len(files), Cells: make([][]byte, cells)}
 	for _, f := range files {
-		i := cellOf(f.Name, cells)
-		l.Cells[i] = xor(l.Cells[i], record(f))
+		toggle(l.Cells, f)
 	}
 	return l
 }
@@ -107,39 +123,54 @@ func (l *listing) compare(files []shards.StreamFile) (d difference) {
 	if l.Files < len(files) && l.has(files[:l.Files]) {
 		return difference{others: []string{fmt.Sprintf("the files from %s on are new", files[l.Files].Name)}}
 	}
-	unknown := false
-	for i, now := range newListing(files, len(l.Cells)).Cells {
-		if cell := xor(l.Cells[i], now); len(cell) > 0 && !d.explain(cell, files) {
-			unknown = true
+	cells := newListing(files, len(l.Cells)).Cells
+	for i := range cells {
+		cells[i] = xor(cells[i], l.Cells[i])
+	}
+	var added []shards.StreamFile
+	for _, f := range peel(cells) {
+		if slices.Contains(files, f) {
+			added = append(added, f)
+		} else {
+			d.removed = append(d.removed, f)
 		}
 	}
-	if unknown || len(d.others) == 0 && len(files)+len(d.removed) != l.Files {
-		d.others = append(d.others, fmt.Sprintf("several files differ: there were %d, and there are %d", l.Files, len(files)))
+	explained := len(files)-len(added)+len(d.removed) == l.Files && !slices.ContainsFunc(cells, func(cell []byte) bool { return len(cell) > 0 })
+	for _, f := range added {
+		d.add(f)
+	}
+	if !explained {
+		d.others = append(d.others, fmt.Sprintf("more files differ than a saved position can name: there were %d, and there are %d", l.Files, len(files)))
 	}
 	return d
 }
 
-// explain adds the one change that makes the difference of two cells. It reports whether there is one.
-func (d *difference) explain(cell []byte, files []shards.StreamFile) bool {
-	cell = append(cell, make([]byte, max(0, recordHead-len(cell)))...)
-	sum := binary.BigEndian.Uint32(cell)
-	one := shards.StreamFile{Name: string(cell[recordHead:]), Bytes: int64(binary.BigEndian.Uint64(cell[4:]))}
-	if one.Name != "" && checksum(one) == sum {
-		if slices.Contains(files, one) {
-			d.others = append(d.others, one.Name+" is new")
-		} else {
-			d.removed = append(d.removed, one)
+// peel takes files out of some cells while one of them has a single file, and returns these by name.
+func peel(cells [][]byte) (files []shards.StreamFile) {
+	for i := 0; i < len(cells) && len(files) < len(cells); i++ {
+		if len(cells[i]) <= recordHead {
+			continue
 		}
-		return true
-	}
-	for _, f := range files {
-		before := shards.StreamFile{Name: f.Name, Bytes: f.Bytes ^ one.Bytes}
-		if one.Name == "" && checksum(f)^checksum(before) == sum {
-			d.others = append(d.others, fmt.Sprintf("%s had %d bytes, and has %d", f.Name, before.Bytes, f.Bytes))
-			return true
+		f := shards.StreamFile{Name: string(cells[i][recordHead:]), Bytes: int64(binary.BigEndian.Uint64(cells[i][4:]))}
+		if bytes.Equal(record(f), cells[i]) {
+			toggle(cells, f)
+			files = append(files, f)
+			i = -1 // earlier cells may have a single file now
 		}
 	}
-	return false
+	slices.SortFunc(files, func(a, b shards.StreamFile) int { return strings.Compare(a.Name, b.Name) })
+	return files
+}
+
+// add notes a file that the listing doesn't have. It may be a removed one with another size.
+func (d *difference) add(f shards.StreamFile) {
+	i := slices.IndexFunc(d.removed, func(old shards.StreamFile) bool { return old.Name == f.Name })
+	if i < 0 {
+		d.others = append(d.others, f.Name+" is new")
+		return
+	}
+	d.others = append(d.others, fmt.Sprintf("%s had %d bytes, and has %d", f.Name, d.removed[i].Bytes, f.Bytes))
+	d.removed = slices.Delete(d.removed, i, i+1)
 }
 
 // String lists the changes.

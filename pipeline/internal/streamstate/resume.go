@@ -110,7 +110,7 @@ func (n *Next) keep(d Data, source view.Source, id int) error {
 		files := within(part.Folder, s.Files())
 		changed := saved.Listing.compare(files)
 		if len(changed.others) > 0 {
-			return fmt.Errorf("the listing of %s has changed: %v: name only the old files, with a pattern. To read other files too, %s", source.Label(), changed, asNewSource)
+			return fmt.Errorf("the listing of %s has changed: %v: restore the old files, or name only them with a pattern. To read other files too, %s", source.Label(), changed, asNewSource)
 		}
 		if len(changed.removed) > s.Options.SkipBad {
 			return fault.Optionf("the listing of %s has changed: %v: restore the files, or go on without them by setting Options.SkipBad", source.Label(), changed)

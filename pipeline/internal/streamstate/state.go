@@ -108,7 +108,7 @@ func (r *Run) add(d Data, source view.Source) (err error) {
 		part.Folder = commonFolder(s.Files())
 		part.Files = within(part.Folder, s.Files())
 		added.Lanes = d.lanes(source, r.Slots)
-		added.Listing = newListing(part.Files, max(1, min(16, 64/len(d.Sources()))))
+		added.Listing = newListing(part.Files, cellsFor(len(d.Sources())))
 		added.Listing.Folder = part.Folder
 	} else {
 		added.AutoLanes = d.alone(source, r.Slots).ChooseLanes()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import pickle
 import sys
@@ -30,6 +31,7 @@ from .tokens import Tokens
 _ALL_ROWS = -1  # in place of the row that has failed
 _KEPT_FAILURES = 64
 _HEAP = 16 << 20  # bytes
+_YOUNG = 5000  # objects between collections. With Python's 700, the rows of each job would be visited in vain.
 _SEED = seeder("stream")
 
 
@@ -62,6 +64,7 @@ class Transforms:
     def _prepare(self, seat: Seat) -> Transformer:
         os.environ.setdefault("TOKENIZERS_PARALLELISM", "false")  # the workers use all cores already
         bytes(_HEAP)  # after it has freed a block this large, glibc keeps the pages of smaller ones for the next job
+        gc.set_threshold(max(_YOUNG, gc.get_threshold()[0]))
         transformer = Transformer(self.transforms, seat.current, in_loop=False)
         seeder("worker", self.seed, self.epoch, self.rank)(seat.number)
         if self.tensors or sys.modules.get("torch") is not None:

@@ -81,6 +81,9 @@ func (c *Scanner) Next() (*Window, error) {
 	}
 }
 
+// Gaps reports whether rows were lost after the last window. Call it after Next has returned io.EOF.
+func (c *Scanner) Gaps() bool { return c.gaps }
+
 // Close closes the current file. It ends a call of Next, and may be called twice.
 func (c *Scanner) Close() {
 	c.cancel()

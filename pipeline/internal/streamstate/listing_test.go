@@ -1,0 +1,39 @@
+package streamstate
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// A listing nearly always names the files that are gone, and never names others.
+func TestListingNamesRemovedFiles(t *testing.T) {
+	var all []shards.StreamFile
+	for i := range 300 {
+		all = append(all, shards.StreamFile{Name: fmt.Sprintf("part-%05d.jsonl", i), Bytes: 1 << 20})
+	}
+	for _, c := range []struct{ sources, removed, atLeast int }{{1, 2, 99}, {1, 15, 85}, {1, 100, 0}, {8, 2, 90}, {100, 1, 100}} {
+		saved, named := newListing(all, cellsFor(c.sources)), 0
+		for seed := range uint64(100) {
+			gone := rand.New(rand.NewPCG(seed, 0)).Perm(len(all))[:c.removed]
+			var left []shards.StreamFile
+			for i, f := range all {
+				if !slices.Contains(gone, i) {
+					left = append(left, f)
+				}
+			}
+			if d := saved.compare(left); len(d.others) == 0 {
+				named++
+				if !slices.Equal(d.withRemoved(left), all) {
+					t.Fatalf("%+v, seed %d: %v", c, seed, d)
+				}
+			}
+		}
+		if named < c.atLeast {
+			t.Errorf("%+v: the files were named in %d of 100 cases", c, named)
+		}
+	}
+}
