@@ -44,7 +44,8 @@ type StreamFile struct {
 // number. If path names an index, that has the columns and their types.
 //
 // Columns of the type category need their names in Options.Categories. Options.SkipBad also counts a
-// lost file, or the rest of a damaged one, as one bad row.
+// lost file, or the rest of a damaged one, as one bad row. That gives a warning if Options.Skipped is
+// nil. A file that braces name and that doesn't exist counts at once, and isn't in Files.
 func OpenStream(path string, opts Options) (_ *Stream, err error) {
 	if opts.Checksums {
 		return nil, fault.Optionf("shards: a stream can't use Options.Checksums, which reads all files first: run shardfeed verify")
@@ -77,7 +78,7 @@ func OpenStream(path string, opts Options) (_ *Stream, err error) {
 
 // openStream is openTyped for a stream.
 func openStream(path string, found *discover.Found, opts Options) (_ *stream.Stream, err error) {
-	cfg := stream.Config{Path: path, Format: found.Format, Files: found.Files, Index: found.Index, Names: filesOf(found), Declared: opts.Types}
+	cfg := stream.Config{Path: path, Format: found.Format, Files: found.Files, Index: found.Index, Names: filesOf(found), Declared: opts.Types, Lost: found.Lost}
 	switch {
 	case found.Index != nil:
 		cfg.Format = all.Named(found.Index.Format)

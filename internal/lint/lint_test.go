@@ -200,7 +200,7 @@ index     < histogram source ipcfile format
 discover  < histogram source ipcfile manifest format index
 mapped    < histogram source schema ipcfile manifest cpucache strips
 cache     < histogram source schema ipcfile manifest format index mapped residency retype scanlog progress decode
-stream    < source ipcfile format index mapped retype decode cache
+stream    < source ipcfile format index mapped retype decode discover cache
 `
 
 func TestLayersOfShards(t *testing.T) {

@@ -52,6 +52,14 @@ type Found struct {
 	Index *index.Index
 	// Counts has the rows of each file, if a list beside them tells. They have the same columns.
 	Counts []int
+	// Lost has the files that the path names and that don't exist. Only a stream with SkipBad has any.
+	Lost []Lost
+}
+
+// Lost is a file that listing hasn't found.
+type Lost struct {
+	Name string
+	Err  error
 }
 
 // Find lists the files of a data set.

@@ -34,7 +34,12 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 	if name == "" {
 		return nil, errors.New("shards: no path: name a data set")
 	}
-	all, err := listNamed(ctx, name, opts)
+	listing := ctx
+	var lost []Lost
+	if opts.Streaming && opts.SkipBad > 0 {
+		listing = source.WithLost(ctx, func(name string, err error) { lost = append(lost, Lost{name, err}) })
+	}
+	all, err := listNamed(listing, name, opts)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
@@ -57,7 +62,7 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 	} else if !strings.Contains(name, "metadata") { // else the user wants to read the log
 		return nil, fmt.Errorf("shards: %s is an Iceberg table without data files", redact.Path(name))
 	}
-	common := Found{Indexes: manifest.NewSet()}
+	common := Found{Indexes: manifest.NewSet(), Lost: lost}
 	if files, err = common.listed(ctx, name, withoutIndexes(ctx, files), opts.Reading); err != nil {
 		return nil, err
 	}

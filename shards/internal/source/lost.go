@@ -149,3 +149,24 @@ func (f File) Absent() bool { return f.absent }
 func (f File) errAbsent() error {
 	return notFound{fmt.Errorf("%s: %w", f.Name, fs.ErrNotExist), f}
 }
+
+type lostKey struct{}
+
+// WithLost returns a context in which List leaves out the files that braces name and that don't exist,
+// unless none exists. It calls lost with the name that each would have.
+func WithLost(ctx context.Context, lost func(name string, err error)) context.Context {
+	return context.WithValue(ctx, lostKey{}, lost)
+}
+
+// namesOneFile reports whether a name is neither a pattern nor, by its look, a directory.
+func namesOneFile(name string) bool {
+	return isWeb(name) || !isPattern(name) && path.Ext(name) != ""
+}
+
+// listedName returns File.Name for a path or URL.
+func listedName(name string) string {
+	if isWeb(name) {
+		return webName(name)
+	}
+	return name
+}

@@ -9,6 +9,7 @@ import (
 	"hash/crc32"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -41,7 +42,7 @@ func (l *listing) findOrRecall(ctx context.Context, path string, names []string)
 		ctx = context.WithValue(ctx, fallbackKey{}, true)
 	}
 	found, err := l.findAll(ctx, names)
-	if err == nil {
+	if err == nil && !slices.ContainsFunc(found, func(files []File) bool { return files == nil }) { // see WithLost
 		storeListing(file, found)
 	}
 	if missing != nil || !unreachable(err) {

@@ -152,7 +152,8 @@ type listing struct {
 
 // findAll returns the files of each name.
 func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error) {
-	found := make([][]File, len(names))
+	found, missing := make([][]File, len(names)), make([]error, len(names))
+	lost, _ := ctx.Value(lostKey{}).(func(string, error))
 	err := parallel.For(ctx, len(names), parallel.Requests, func(ctx context.Context, i int) error {
 		name := names[i]
 		if shown := redact.Path(name); shown != name && !isWeb(name) {
@@ -165,9 +166,24 @@ func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error)
 		if err == nil && !slices.ContainsFunc(found[i], func(f File) bool { return !f.Hidden }) {
 			err = none(name)
 		}
+		if lost != nil && errors.Is(err, fs.ErrNotExist) && namesOneFile(name) {
+			found[i], missing[i] = nil, err
+			return nil
+		}
 		return err
 	})
-	return found, err
+	if err != nil {
+		return nil, err
+	}
+	if !slices.Contains(missing, nil) { // the store or the path is wrong
+		return nil, missing[0]
+	}
+	for i, err := range missing {
+		if err != nil {
+			lost(listedName(names[i]), err)
+		}
+	}
+	return found, nil
 }
 
 // Beside returns the file with a name in the directory of f, and at the same commit. If there

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -83,12 +84,34 @@ func (s *Stream) skipRest(ctx context.Context, name string, why error) error {
 	case !s.isSkippable(ctx, s.byName[name], why):
 		return fmt.Errorf("shards: %w", why)
 	}
-	added, err := s.bad.add(place{file: name, kind: restOfFile}, why)
+	return s.countRest(s.FullName(name), why)
+}
+
+// skipLost counts the files that the listing hasn't found.
+func (s *Stream) skipLost() error {
+	for _, f := range s.Lost {
+		first := s.Units[0].path
+		if f.Name < first && filepath.Dir(f.Name) != filepath.Dir(first) { // its folder decides the names of all units
+			return fmt.Errorf("shards: %w", f.Err)
+		}
+		if err := s.countRest(f.Name, f.Err); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// countRest counts the rest of a file as one bad row. It warns, unless Options.Skipped tells the user.
+func (s *Stream) countRest(path string, why error) error {
+	if s.bad.limit > 0 {
+		why = fmt.Errorf("%w (the rest of the file counts as one bad row)", why)
+	}
+	added, err := s.bad.add(place{file: path, kind: restOfFile}, why)
 	if err != nil {
 		return fmt.Errorf("shards: %w", err)
 	}
-	if added {
-		s.Options.Warn(fmt.Sprintf("%v; the rest of the file is left out, and counts as one bad row", why))
+	if added && s.bad.report == nil {
+		s.Options.Warn("skipping " + why.Error())
 	}
 	return nil
 }

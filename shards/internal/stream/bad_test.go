@@ -65,7 +65,7 @@ func checkGap(t *testing.T, s *shards.Stream, h *heard, names []string) {
 			t.Fatalf("got %+v, %v", all, err)
 		}
 	}
-	if len(h.skipped) != 1 || len(h.warnings) != 1 || !h.has(names[1]) {
+	if len(h.skipped) != 1 || h.warnings != nil || !strings.Contains(h.skipped[0], names[1]) {
 		t.Errorf("skipped %q with the warnings %q", h.skipped, h.warnings)
 	}
 }
@@ -123,7 +123,7 @@ func TestDamagedFile(t *testing.T) {
 		checkError(t, failure(t, dir, shards.Options{}), "a"+ending, "Options.SkipBad")
 		s, h := open(t, dir, shards.Options{SkipBad: 1})
 		all := streamtest.Resume(t, s, shards.WindowLimit{Rows: 200})
-		if !all[0].Gaps || (all[0].Spans[0].File == 0) != c.keeps || len(h.skipped) != 1 || !h.has("a"+ending) {
+		if !all[0].Gaps || (all[0].Spans[0].File == 0) != c.keeps || len(h.skipped) != 1 || !strings.Contains(h.skipped[0], "a"+ending) {
 			t.Errorf("%s: the first window has %+v and the gaps %v; skipped %q, warned %q", ending, all[0].Spans, all[0].Gaps, h.skipped, h.warnings)
 		}
 	}
@@ -178,4 +178,38 @@ func TestLostShard(t *testing.T) {
 	checkError(t, failure(t, dir, shards.Options{}), "part-00001.arrow", "Options.SkipBad to 1")
 	s, h := open(t, dir, shards.Options{SkipBad: 1})
 	checkGap(t, s, h, streamtest.Names(s))
+}
+
+func TestLostBeforeListing(t *testing.T) {
+	dir := threeFiles(t)
+	must(t, os.Remove(filepath.Join(dir, "b.jsonl")))
+	for _, root := range []string{dir, testserver.Dir(t, dir).URL} {
+		s, h := open(t, root+"/{a,b,c}.jsonl", shards.Options{SkipBad: 1})
+		if len(s.Files()) != 2 || len(h.skipped) != 1 {
+			t.Errorf("the files are %v; skipped %q", s.Files(), h.skipped)
+		}
+		checkGap(t, s, h, []string{"a.jsonl", "b.jsonl", "c.jsonl"})
+		checkError(t, failure(t, root+"/{a,b,c}.jsonl", shards.Options{}), "b.jsonl")
+		checkError(t, failure(t, root+"/{a,b,d}.jsonl", shards.Options{SkipBad: 1}), "d.jsonl", "more than 1")
+		checkError(t, failure(t, root+"/{b,d}.jsonl", shards.Options{SkipBad: 9}), "b.jsonl")
+		checkError(t, failure(t, root+"/{A/a,c}.jsonl", shards.Options{SkipBad: 9}), "A/a.jsonl")
+	}
+}
+
+func TestBadFirstRowCountsOnce(t *testing.T) {
+	s, h := open(t, write(t, "a.jsonl", "{oops\n"+lines(0, 3, `{"id": #}`)), shards.Options{SkipBad: 5})
+	if _, err := scanAll(t, s, 2); err != nil || len(h.skipped) != 1 {
+		t.Errorf("skipped %q, %v", h.skipped, err)
+	}
+}
+
+func TestLostFileWarnsWithoutSkipped(t *testing.T) {
+	opts, h := listen(t, shards.Options{SkipBad: 1})
+	opts.Skipped = nil
+	s, err := shards.OpenStream(threeFiles(t)+"/{a,gone}.jsonl", opts)
+	must(t, err)
+	must(t, s.Close())
+	if len(h.warnings) != 1 || !h.has("gone.jsonl") {
+		t.Errorf("the warnings are %q", h.warnings)
+	}
 }

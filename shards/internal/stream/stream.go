@@ -17,6 +17,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/retype"
@@ -29,6 +30,7 @@ type Config struct {
 	Format *format.Format
 	Files  []source.File // nil if there is an Index
 	Index  *index.Index
+	Lost   []discover.Lost
 	Names  iter.Seq2[string, int64] // the relative name and the size of each file
 	// Declared has the types that the user has given, by column.
 	Declared map[string]string
@@ -83,6 +85,9 @@ func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
 	}
 	if err := s.divide(source.Streaming(source.Peeking(s.ctx))); err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
+	}
+	if err := s.skipLost(); err != nil {
+		return nil, err
 	}
 	if s.Head, err = s.readHead(); err != nil {
 		return nil, err
