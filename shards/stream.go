@@ -44,8 +44,8 @@ type StreamFile struct {
 // number. If path names an index, that has the columns and their types.
 //
 // Columns of the type category need their names in Options.Categories. Options.SkipBad also counts a
-// lost file, or the rest of a damaged one, as one bad row. That gives a warning if Options.Skipped is
-// nil. A file that braces name and that doesn't exist counts at once, and isn't in Files.
+// lost file, or the rest of a damaged one, as one bad row, with a warning.
+// A missing file that braces name counts at once, and isn't in Files.
 func OpenStream(path string, opts Options) (_ *Stream, err error) {
 	if opts.Checksums {
 		return nil, fault.Optionf("shards: a stream can't use Options.Checksums, which reads all files first: run shardfeed verify")

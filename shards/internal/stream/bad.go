@@ -101,17 +101,14 @@ func (s *Stream) skipLost() error {
 	return nil
 }
 
-// countRest counts the rest of a file as one bad row. It warns, unless Options.Skipped tells the user.
+// countRest counts the rest of a file as one bad row.
 func (s *Stream) countRest(path string, why error) error {
-	if s.bad.limit > 0 {
-		why = fmt.Errorf("%w (the rest of the file counts as one bad row)", why)
-	}
 	added, err := s.bad.add(place{file: path, kind: restOfFile}, why)
 	if err != nil {
 		return fmt.Errorf("shards: %w", err)
 	}
-	if added && s.bad.report == nil {
-		s.Options.Warn("skipping " + why.Error())
+	if added {
+		s.Options.Warn(fmt.Sprintf("%v; the rest of the file is left out, and counts as one bad row", why))
 	}
 	return nil
 }

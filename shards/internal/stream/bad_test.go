@@ -65,7 +65,7 @@ func checkGap(t *testing.T, s *shards.Stream, h *heard, names []string) {
 			t.Fatalf("got %+v, %v", all, err)
 		}
 	}
-	if len(h.skipped) != 1 || h.warnings != nil || !strings.Contains(h.skipped[0], names[1]) {
+	if len(h.skipped) != 1 || len(h.warnings) != 1 || !h.has(names[1]) {
 		t.Errorf("skipped %q with the warnings %q", h.skipped, h.warnings)
 	}
 }
@@ -97,8 +97,8 @@ func TestMissingFolderIsNoLoss(t *testing.T) {
 	must(t, os.RemoveAll(dir))
 	_, err := scanAll(t, s, 2)
 	checkError(t, err, "a.jsonl")
-	if h.skipped != nil {
-		t.Errorf("skipped %q", h.skipped)
+	if h.warnings != nil {
+		t.Errorf("warned %q", h.warnings)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestDamagedFile(t *testing.T) {
 		checkError(t, failure(t, dir, shards.Options{}), "a"+ending, "Options.SkipBad")
 		s, h := open(t, dir, shards.Options{SkipBad: 1})
 		all := streamtest.Resume(t, s, shards.WindowLimit{Rows: 200})
-		if !all[0].Gaps || (all[0].Spans[0].File == 0) != c.keeps || len(h.skipped) != 1 || !strings.Contains(h.skipped[0], "a"+ending) {
+		if !all[0].Gaps || (all[0].Spans[0].File == 0) != c.keeps || len(h.warnings) != 1 || !h.has("a"+ending) {
 			t.Errorf("%s: the first window has %+v and the gaps %v; skipped %q, warned %q", ending, all[0].Spans, all[0].Gaps, h.skipped, h.warnings)
 		}
 	}
@@ -151,8 +151,8 @@ func TestStoreFailuresAreNotSkipped(t *testing.T) {
 		must(t, os.Truncate(filepath.Join(dir, "b"+ending), 1))
 		_, err = scanAll(t, local, 9)
 		checkError(t, err, "b"+ending, "changed")
-		if h.skipped != nil || localHeard.skipped != nil {
-			t.Errorf("%s: skipped %q and %q", ending, h.skipped, localHeard.skipped)
+		if h.skipped != nil || h.has("left out") || localHeard.warnings != nil {
+			t.Errorf("%s: skipped %q; warned %q and %q", ending, h.skipped, h.warnings, localHeard.warnings)
 		}
 	}
 }
@@ -185,8 +185,8 @@ func TestLostBeforeListing(t *testing.T) {
 	must(t, os.Remove(filepath.Join(dir, "b.jsonl")))
 	for _, root := range []string{dir, testserver.Dir(t, dir).URL} {
 		s, h := open(t, root+"/{a,b,c}.jsonl", shards.Options{SkipBad: 1})
-		if len(s.Files()) != 2 || len(h.skipped) != 1 {
-			t.Errorf("the files are %v; skipped %q", s.Files(), h.skipped)
+		if len(s.Files()) != 2 || len(h.warnings) != 1 {
+			t.Errorf("the files are %v; warned %q", s.Files(), h.warnings)
 		}
 		checkGap(t, s, h, []string{"a.jsonl", "b.jsonl", "c.jsonl"})
 		checkError(t, failure(t, root+"/{a,b,c}.jsonl", shards.Options{}), "b.jsonl")
@@ -200,16 +200,5 @@ func TestBadFirstRowCountsOnce(t *testing.T) {
 	s, h := open(t, write(t, "a.jsonl", "{oops\n"+lines(0, 3, `{"id": #}`)), shards.Options{SkipBad: 5})
 	if _, err := scanAll(t, s, 2); err != nil || len(h.skipped) != 1 {
 		t.Errorf("skipped %q, %v", h.skipped, err)
-	}
-}
-
-func TestLostFileWarnsWithoutSkipped(t *testing.T) {
-	opts, h := listen(t, shards.Options{SkipBad: 1})
-	opts.Skipped = nil
-	s, err := shards.OpenStream(threeFiles(t)+"/{a,gone}.jsonl", opts)
-	must(t, err)
-	must(t, s.Close())
-	if len(h.warnings) != 1 || !h.has("gone.jsonl") {
-		t.Errorf("the warnings are %q", h.warnings)
 	}
 }

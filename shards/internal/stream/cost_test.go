@@ -249,8 +249,8 @@ func TestCloseEndsNext(t *testing.T) {
 	}))
 	_, err := scanner.Next()
 	checkError(t, err, "closed")
-	if h.skipped != nil {
-		t.Errorf("skipped %q", h.skipped)
+	if h.warnings != nil {
+		t.Errorf("warned %q", h.warnings)
 	}
 }
 
