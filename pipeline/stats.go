@@ -22,6 +22,8 @@ type Stats struct {
 	Decode    time.Duration // decoding files into the cache, and decoding images
 	Gather    time.Duration // copying rows into batches, from memory or the disk
 	Transform time.Duration // the program's own code: Config.Transform, Streaming.Transform and Data.Read
+
+	streams bool // whether the data has any, which need other advice
 }
 
 // Bottleneck returns the stage that the loop waits for, and a sentence that says what would help.
@@ -41,6 +43,9 @@ func (s Stats) Bottleneck() (stage, advice string) {
 		stage, advice = "decode", "raise Config.Workers if cores are idle, run shardfeed convert once, or for photos store smaller ones"+libraryAdvice(imageLibraries)
 	default:
 		stage, advice = "user code", "raise Config.Workers if cores are idle, or store the result of the steps that aren't random"
+	}
+	if s.streams && stage != "user code" {
+		advice = "read fewer Options.Columns, or raise Config.Workers or Streaming.Lanes if cores are idle"
 	}
 	return stage, fmt.Sprintf("%s, mostly for %s: %s.", waited, stage, advice)
 }
@@ -90,6 +95,7 @@ func (p *Pipeline) Stats() Stats {
 	s.Decode = opening + blocked - s.Download + time.Duration(p.times.images.Load())
 	s.Gather = max(0, time.Duration(p.times.gather.Load())-blocked)
 	s.Transform = time.Duration(p.times.transform.Load())
+	s.streams = p.set.HasStreams()
 	for _, stream := range p.set.AllStreams() {
 		if !stream.Foreign { // or else the other process knows better
 			s.Transform += time.Duration(stream.Transforming.Load())

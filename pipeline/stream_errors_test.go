@@ -217,6 +217,22 @@ func TestStreamWarnsOfTooFewFiles(t *testing.T) {
 	}
 }
 
+func TestStreamWarnsOfEarlyRepeats(t *testing.T) {
+	for _, uneven := range []bool{false, true} {
+		keep := func(id int) int {
+			if uneven && id < 250 {
+				return 0
+			}
+			return 1
+		}
+		w := newWorld(t, newCorpus(t, 1, 300, 300).stream(pipeline.Streaming{}, keep), pipeline.Config{GlobalBatch: 16}, 1)
+		w.run(50)
+		if w.warned("come again long before") != uneven {
+			t.Errorf("the warnings are %q", w.warnings)
+		}
+	}
+}
+
 func TestStreamRefusesOtherCursors(t *testing.T) {
 	c := newCorpus(t, 1, 40, 40)
 	d, cfg := c.stream(pipeline.Streaming{}, once), pipeline.Config{GlobalBatch: 4}

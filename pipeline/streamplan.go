@@ -36,6 +36,14 @@ func (s *streamPlan) streams() iter.Seq2[*stream.Stream, streamstate.Part] {
 	}
 }
 
+// weights returns the sum of the weights of the parts.
+func (s *streamPlan) weights() (sum int) {
+	for _, part := range s.Parts {
+		sum += part.Weight
+	}
+	return sum
+}
+
 // newStreamPlan is newPlan for data with streams.
 func newStreamPlan(c Config, data course.Data) (*plan, error) {
 	run, err := streamstate.New(streamstate.Data{Data: data, DropLast: c.DropLast})
@@ -74,15 +82,11 @@ func (p *Pipeline) arrange(to *plan) {
 	if p.transforms == nil {
 		p.transforms = semaphore.NewWeighted(int64(workers))
 	}
-	weights := 0
-	for _, part := range to.stream.Parts {
-		weights += part.Weight
-	}
 	steps := p.cfg.Prefetch + p.cfg.Prefetch/2 + 4 // that are read at the same time
 	for s, part := range to.stream.streams() {
 		lanes := to.stream.Sources[part.ID].Lanes
 		seed := sampler.Rand(p.cfg.Seed, 0, part.ID).Uint64()
-		rows := steps * to.sampler.Global * part.Weight / weights
+		rows := steps * to.sampler.Global * part.Weight / to.stream.weights()
 		slack := (rows+4*to.stream.Slots)/lanes + 1 // the slots of a lane differ by a few turns
 		order := stream.Order{Seed: seed, Lanes: lanes, Sequential: p.cfg.Order == "sequential", Files: part.Files, Folder: part.Folder}
 		s.Arrange(order, stream.Pace{Slack: slack, Workers: p.transforms, Blocks: max(2, workers)})

@@ -22,12 +22,13 @@ func (p *Pipeline) Seek(epoch, skip int) {
 			continue
 		}
 		lanes := passed[part.ID]
-		p.warnOfStreamLanes(s, part, len(lanes))
+		p.warnOfFewFiles(s, part, len(lanes))
 		first, end := plan.rank.Lanes(len(lanes))
 		for lane := first; lane < end; lane++ {
 			replayed += s.Replay(lane, lanes[lane])
 		}
 	}
+	p.warnOfSharedLanes(plan)
 	if replayed > longReplay*p.plan().batches.Size {
 		p.cfg.Warn(fmt.Sprintf("before step %d of epoch %d, rank %d has to replay about %d earlier rows, since it lacks their bookmarks: that takes as long as loading %d of its batches, and gives the right rows. To avoid it, resume from the saved positions of all ranks, and skip no steps or epochs", skip, epoch, p.cfg.Rank, replayed, replayed/p.plan().batches.Size))
 	}
@@ -36,8 +37,8 @@ func (p *Pipeline) Seek(epoch, skip int) {
 // longReplay is the number of batches from which a replay is announced.
 const longReplay = 16
 
-// warnOfStreamLanes warns if the lanes of a stream repeat work or rows.
-func (p *Pipeline) warnOfStreamLanes(s *stream.Stream, part streamstate.Part, lanes int) {
+// warnOfFewFiles warns if the files of a stream don't suffice for its lanes.
+func (p *Pipeline) warnOfFewFiles(s *stream.Stream, part streamstate.Part, lanes int) {
 	files := counted(len(part.Files), "file")
 	if s.Lanes > lanes && lanes == len(part.Files) {
 		p.cfg.Warn(fmt.Sprintf("%s has only %s, so it has %s in place of %d, and shuffles less", part.Label(), files, counted(lanes, "lane"), s.Lanes))
@@ -45,17 +46,39 @@ func (p *Pipeline) warnOfStreamLanes(s *stream.Stream, part streamstate.Part, la
 	if even := stream.Evenness(part.Files, lanes); even < 80 {
 		p.cfg.Warn(fmt.Sprintf("the %s of %s are too few or too uneven for %d lanes: rows begin to repeat when about %d %% of all have come. Use fewer Streaming.Lanes, or smaller files", files, part.Label(), lanes, even))
 	}
-	first, end := p.plan().stream.rank.Lanes(lanes)
+}
+
+// warnOfSharedLanes warns if the rank repeats much work of others. It names the source that costs most.
+func (p *Pipeline) warnOfSharedLanes(plan *streamPlan) {
 	world := max(1, p.cfg.World)
-	times := float64(end-first) * float64(world) / float64(lanes)
-	if times < 1.5 {
+	var worst streamstate.Part
+	var worstTimes, worstWaste, waste float64 // as a share of the rank's rows
+	for _, part := range plan.streams() {
+		lanes := plan.Sources[part.ID].Lanes
+		first, end := plan.rank.Lanes(lanes)
+		times := float64(end-first) * float64(world) / float64(lanes)
+		if times < 1.5 {
+			continue
+		}
+		own := (times - 1) * float64(part.Weight) / float64(plan.weights())
+		waste += own
+		if own > worstWaste {
+			worst, worstTimes, worstWaste = part, times, own
+		}
+	}
+	if waste < 0.1 {
 		return
 	}
 	advice := "split the data into more files of similar size"
 	if p.cfg.Order == "sequential" {
 		advice = "shuffle the data"
-	} else if stream.Evenness(part.Files, world) >= 80 {
-		advice = "set Streaming.Lanes to a multiple of the ranks"
+	} else if stream.Evenness(worst.Files, world) >= 80 {
+		advice = fmt.Sprintf("set Streaming.Lanes to %d", world)
 	}
-	p.cfg.Warn(fmt.Sprintf("%d ranks share the %s of %s (%s), so rank %d reads and transforms %.3g times its share. The rows are right. To avoid the cost in a new run, %s", world, counted(lanes, "lane"), part.Label(), files, p.cfg.Rank, times, advice))
+	cost := fmt.Sprintf("%.3g times its share", worstTimes)
+	if len(plan.Parts) > 1 {
+		cost += fmt.Sprintf(" of it, and %.0f %% more rows in all", 100*waste)
+	}
+	lanes := counted(plan.Sources[worst.ID].Lanes, "lane")
+	p.cfg.Warn(fmt.Sprintf("%d ranks share the %s of %s, which has %s, so this rank reads and transforms %s. The rows are right. To avoid the cost in a new run, %s", world, lanes, worst.Label(), counted(len(worst.Files), "file"), cost, advice))
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
 )
 
 const (
@@ -59,7 +60,8 @@ type step struct {
 // train is the loop of one rank. It prints its steps, and resumes if there is a checkpoint.
 func train(ctx context.Context, j job) error {
 	packed := func(path string) pipeline.Dataset {
-		return pipeline.Stream(path, pipeline.Streaming{Transform: tokenize}).Pack(pipeline.Packing{Length: length})
+		text := shards.Options{Columns: []string{"text"}}
+		return pipeline.Stream(path, pipeline.Streaming{Options: text, Transform: tokenize}).Pack(pipeline.Packing{Length: length})
 	}
 	mixed := pipeline.MixNamed([]pipeline.Source{
 		{Name: "web", Data: packed(j.Web), Weight: 0.7},

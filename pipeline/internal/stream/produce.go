@@ -58,6 +58,10 @@ func (p *producer) addBlocks(pass int) error {
 		if err := p.add(p.run, t.block, t.gaps); err != nil {
 			return err
 		}
+		if p.order.firstPass.note(pass, t.block) {
+			p.stream.warnOfRepeats()
+		}
+		pass = t.block.pass
 		if err := p.watch(&dry, t.block); err != nil {
 			return err
 		}

@@ -135,9 +135,10 @@ type Pace struct {
 // order is an Order with its lanes.
 type order struct {
 	Order
-	groups [][]string // the names of the files that each lane has in pass 0
-	lanes  []*lane
-	pace   atomic.Pointer[Pace]
+	groups    [][]string // the names of the files that each lane has in pass 0
+	lanes     []*lane
+	pace      atomic.Pointer[Pace]
+	firstPass firstPass
 }
 
 // Arrange sets the order. If it is the one that the stream has, the lanes keep their work.

@@ -94,7 +94,7 @@ func (s *server) answerCall(ctx context.Context, c caller, call Call) {
 func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	switch {
 	case c.Waiting:
-		return json.Marshal(cmp.Or(s.waits.cause(), short(s.jobs.Waiting())))
+		return json.Marshal(cmp.Or(short(s.jobs.Waiting()), s.waits.cause()))
 	case c.Seek != nil:
 		s.pipeline.Seek(c.Seek.Epoch, c.Seek.Index)
 		return json.Marshal(nil)
