@@ -39,7 +39,8 @@ type Streaming struct {
 	// a lane all read and transform it.
 	Lanes int
 	// Window is the number of rows that a lane shuffles and packs together. The default is 8,192 rows
-	// or 8 MiB. For Pack, it is 768 bytes for each token of a packed row, and at least 1 MiB.
+	// or 8 MiB. For Pack, it is 768 bytes for each token of a packed row, from 1 to 32 MiB, or
+	// 131,072 rows.
 	Window int
 
 	// Foreign is plumbing for a Transform that another process runs. That gets its rows as with

@@ -393,3 +393,23 @@ func TestStreamServesSeveralLoops(t *testing.T) {
 	}
 	loops.Wait()
 }
+
+func TestStreamKeepsNullsWithTheirRows(t *testing.T) {
+	c := &corpus{dir: t.TempDir()}
+	var lines []byte
+	for id := range 300 {
+		lines = fmt.Appendf(lines, "{\"id\": %d, \"score\": %s}\n", id, []string{"1", "null", "2"}[id%3])
+	}
+	c.put(t, 0, lines)
+	d := pipeline.Stream(c.dir, pipeline.Streaming{Options: shards.Options{Nulls: true}, Length: 300})
+	for b, err := range openSet(t, d, pipeline.Config{BatchSize: 50}).Epoch(t.Context(), 0, 0) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		for k, id := range batch.View[int64](b.Column("id")) {
+			if b.Null("score", k).Row != (id%3 == 1) {
+				t.Fatalf("row %d has the wrong null", id)
+			}
+		}
+	}
+}

@@ -133,17 +133,16 @@ func JoinCursors(cursors ...sampler.Cursor) (sampler.Cursor, error) {
 	if len(cursors) == 0 {
 		return sampler.Cursor{}, errors.New("pipeline: there are no cursors to join: give one of each rank")
 	}
-	var words []string
+	var bookmarks []string
 	joined := cursors[0]
 	for i, c := range cursors {
-		words = append(words, strings.Fields(c.Bookmarks)...)
+		bookmarks = append(bookmarks, c.Bookmarks)
 		c.Bookmarks = joined.Bookmarks
 		if c != joined {
 			return sampler.Cursor{}, fmt.Errorf("pipeline: cursor %d (epoch %d, step %d) is from another step or run than cursor 0 (epoch %d, step %d): join those that the ranks have saved together", i, c.Epoch, c.Step, joined.Epoch, joined.Step)
 		}
 	}
-	joined.Bookmarks = strings.Join(words, " ")
-	return joined, nil
+	return joined.WithBookmarks(bookmarks...), nil
 }
 
 // resumeStreams is continuation for data with streams.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/bits"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -33,6 +34,14 @@ type Cursor struct {
 func (d Distributed) Cursor(epoch, step int) Cursor {
 	d.checkGlobal()
 	return Cursor{Order: d.name(), Seed: d.Seed, Tail: d.Tail, Global: d.Global, Epoch: epoch, Step: step}
+}
+
+// WithBookmarks returns the cursor with the Bookmarks of other ranks too. Each comes once.
+func (c Cursor) WithBookmarks(others ...string) Cursor {
+	words := strings.Fields(c.Bookmarks + " " + strings.Join(others, " "))
+	slices.Sort(words)
+	c.Bookmarks = strings.Join(slices.Compact(words), " ")
+	return c
 }
 
 // name returns Cursor.Order.

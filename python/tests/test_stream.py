@@ -13,6 +13,7 @@ import pytest
 
 import shardfeed
 from shardfeed import Dataset, Images, Stream, mix
+from shardfeed._workers.pickled import digest
 from stream_data import FEW_LANES, SIZES, flat, load, on_ranks, take, text_of, together, tokenize, tokens_of, write_files
 
 ROWS = sum(SIZES)
@@ -66,6 +67,29 @@ def test_a_transform_drops_and_adds_rows(web, transform, batched):
 
 def draw(row):
     return {"id": row["id"], "drawn": [random.random(), numpy.random.random()], "pid": os.getpid()}
+
+
+@FEW_LANES
+def test_the_loaders_transform_draws_alike_on_any_ranks(web):
+    def drawn(world):
+        found = {}
+        for rank in range(world):
+            loader = load(Stream(web, length=10, lanes=2), 6 // world, rank=rank, world_size=world, transform=draw)
+            for batch in [*loader, *loader]:
+                rows = len(batch["id"]) - batch.padded
+                found.update(zip(batch["id"].tolist()[:rows], batch["drawn"][:rows, 0].tolist(), strict=True))
+        return found
+
+    want = drawn(1)
+    assert drawn(3) == want
+    assert len(set(want.values())) == 20
+    assert sum(want.values()) == pytest.approx(8.102855759567346)  # resumed runs rely on these numbers
+
+
+def test_the_digest_of_rows_stays():
+    """Stored bookmarks depend on it."""
+    row = {"text": "é", "bytes": b"x", "ids": numpy.arange(3), "pair": (1, None), "score": 0.5}
+    assert digest(row) == 1395167126
 
 
 def test_the_transform_is_seeded_by_source_pass_and_row(web):

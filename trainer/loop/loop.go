@@ -272,6 +272,9 @@ func (t *training) begin(ctx context.Context) error {
 		found = fmt.Sprintf("a checkpoint after update %d (evaluated: %t)", start.Updates, !unfinished)
 	}
 	cfg.MustMatch = append([]string{fmt.Sprintf("order %v with fingerprint %016x", t.Order.Order, t.Order.Fingerprint(0)), found}, cfg.MustMatch...)
+	if data, ok := t.Data.(streams); ok && data.HasStreams() { // saving gathers their bookmarks
+		cfg.MustMatch = append(cfg.MustMatch, fmt.Sprintf("Run.Checkpoint is set: %t; Run.SaveEvery is %d", t.Checkpoint != "", t.SaveEvery))
+	}
 	if t.ddp, err = trainer.New(ctx, t.group, t.Model, t.Optimizer, cfg); err != nil {
 		return err
 	}

@@ -25,6 +25,5 @@ func (t *training) cursor(ctx context.Context) (sampler.Cursor, error) {
 	}
 	own := data.Cursor(batch.Step{Epoch: at.Epoch, Index: at.Step - 1})
 	all, err := t.group.AllGather(ctx, []byte(own.Bookmarks))
-	at.Bookmarks = string(bytes.TrimSpace(bytes.Join(all, []byte(" "))))
-	return at, err
+	return at.WithBookmarks(string(bytes.Join(all, []byte(" ")))), err
 }

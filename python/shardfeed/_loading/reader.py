@@ -196,7 +196,7 @@ class Reader:
                 first, samples = step.number * size, step.samples.tolist()
                 positions: Sequence[int] = range(first + rank, first + size, world)
                 if self.table["buckets"] or self.table["streams"]:
-                    positions = self._in_buckets(step.number, samples)
+                    positions = self._by_sample(step.number, samples)
                 elif self.table["slots"]:
                     positions = range(first + slots(min(size, self.table["rows"] - first), rank, world).start, first + size + 1)
                 sources = batch.sources if batch.sources is None else batch.sources.tolist()
@@ -207,11 +207,11 @@ class Reader:
         for step in self.checked(steps):
             if self.request["OwnSampler"] and (self.table["sources"] or self.table["buckets"]):
                 samples, sources = self.calls().resolve(step.samples)
-                positions = self._in_buckets(step.number, samples) if self.table["buckets"] else step.positions
+                positions = self._by_sample(step.number, samples) if self.table["buckets"] else step.positions
                 step = step._replace(samples=samples, positions=positions, sources=sources)
             yield step
 
-    def _in_buckets(self, step: int, samples: list[int]) -> list[int]:
+    def _by_sample(self, step: int, samples: list[int]) -> list[int]:
         """Return positions for the rows of buckets or streams, which are the same on any rank."""
         return [step * self.table["samples"] + sample for sample in samples]
 

@@ -34,7 +34,7 @@ func (s *server) dataset(r Request, tokens string) (d pipeline.Dataset, err erro
 	if op == nil {
 		cfg, err := r.config()
 		if r.Stream != nil {
-			return s.stream(r, cfg, tokens), err
+			return s.streamedData(r, cfg, tokens), err
 		}
 		return pipeline.Files(r.Path, cfg.Options), err
 	}

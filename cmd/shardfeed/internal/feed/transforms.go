@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// stream returns the Stream of a request, whose transform runs in Python.
-func (s *server) stream(r Request, cfg pipeline.Config, tokens string) pipeline.Dataset {
+// streamedData returns the Stream of a request, whose transform runs in Python.
+func (s *server) streamedData(r Request, cfg pipeline.Config, tokens string) pipeline.Dataset {
 	st := r.Stream
 	streaming := pipeline.Streaming{Options: cfg.Options, Name: st.Name, Length: st.Length, Lanes: st.Lanes, Window: st.Window}
 	if st.Transform >= 0 {
