@@ -23,6 +23,9 @@ func (p *Pipeline) Seek(epoch, skip int) {
 		}
 		lanes := passed[part.ID]
 		p.warnOfFewFiles(s, part, len(lanes))
+		if s.ByClass() && p.cfg.Order != "sequential" {
+			p.cfg.Warn(fmt.Sprintf("%s has a folder for each class, and a stream shuffles only neighboring files, so a batch may have few classes: to train on it, use a Dataset (in Go, pipeline.Files), which shuffles all rows", part.Label()))
+		}
 		first, end := plan.rank.Lanes(len(lanes))
 		for lane := first; lane < end; lane++ {
 			replayed += s.Replay(lane, lanes[lane])

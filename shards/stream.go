@@ -24,6 +24,7 @@ type Stream struct {
 	files   []StreamFile
 	head    *Table
 	model   Table // what all windows have in common
+	byClass bool
 	release func()
 }
 
@@ -41,11 +42,13 @@ type StreamFile struct {
 // These rows, the head, decide the columns and their types. Later numbers are converted if that
 // changes no value. Other types and other columns are errors, unless Options.Columns leaves them out.
 // In any format, Options.Types declares a column that the head lacks, or that needs another type of
-// number. If path names an index, that has the columns and their types.
+// number. The type json takes any value of a key of JSON. If path names an index, that has the
+// columns and their types.
 //
 // Columns of the type category need their names in Options.Categories. Options.SkipBad also counts a
 // lost file, or the rest of a damaged one, as one bad row, with a warning.
-// A missing file that braces name counts at once, and isn't in Files.
+// A missing file that braces name counts at once, and isn't in Files. One that Options.Snapshot
+// has from an earlier Stream stays in Files, and counts when a scan reaches it.
 func OpenStream(path string, opts Options) (_ *Stream, err error) {
 	if opts.Checksums {
 		return nil, fault.Optionf("shards: a stream can't use Options.Checksums, which reads all files first: run shardfeed verify")
@@ -72,6 +75,7 @@ func OpenStream(path string, opts Options) (_ *Stream, err error) {
 		histograms: func(context.Context) ([]histogram.Shard, error) { return nil, nil },
 		categories: s.inner.Categories(),
 	}
+	s.byClass = s.inner.Format.Folder && len(found.Classes) > 1
 	s.head = s.table(s.inner.Head)
 	return s, nil
 }
@@ -131,6 +135,9 @@ func (s *Stream) Files() []StreamFile { return s.files }
 // Head returns the first rows, about 1 MiB. It has the columns of all windows, and the Paths,
 // Categories, Remote and Snapshot of the stream. The Stream closes it.
 func (s *Stream) Head() *Table { return s.head }
+
+// ByClass reports whether the data is a folder for each class, whose rows are sorted by class.
+func (s *Stream) ByClass() bool { return s.byClass }
 
 // Path returns the full name of a file for messages, without secrets.
 func (s *Stream) Path(name string) string { return s.inner.FullName(name) }

@@ -16,7 +16,7 @@ import (
 // what was computed from the rows. It may change when the rows don't.
 func (t *Table) Version() string { return t.version }
 
-// Snapshot records which files the path had, in 8 bytes a file: see Options.Snapshot. Its format
+// Snapshot records which files the path had, in 8 bytes a file, or more for a stream: see Options.Snapshot. Its format
 // may change between releases. The caller must not change it.
 func (t *Table) Snapshot() []byte { return t.snapshot }
 

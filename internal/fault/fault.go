@@ -24,6 +24,9 @@ const (
 	Missing         // a file doesn't exist
 )
 
+// ErrWarned is matched by an error for Options.Skipped that Options.Warn reports too.
+var ErrWarned = errors.New("it has a warning")
+
 // Error is an error with a kind. It has the text of Err.
 type Error struct {
 	Kind   Kind

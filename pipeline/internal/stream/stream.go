@@ -98,6 +98,9 @@ func (s *Stream) Head() *shards.Table { return s.files.Head() }
 // Files returns the listing.
 func (s *Stream) Files() []shards.StreamFile { return s.files.Files() }
 
+// ByClass reports whether the files are a folder for each class.
+func (s *Stream) ByClass() bool { return s.files.ByClass() }
+
 // Columns describes the rows. It returns nil before Describe.
 func (s *Stream) Columns() []shards.Column { return s.columns }
 

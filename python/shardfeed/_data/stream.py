@@ -72,7 +72,7 @@ class Stream:
     def _open(self, files: Files) -> None:
         """Let Go list the files and check the options. No transform runs."""
         stored = files.changed(pad=None, max_length=None) if transforms_of(files) else files  # they apply after the transform
-        request = {**stored.request(), "AsRows": True, "BatchSize": 1}
+        request = {**stored.request(), "AsRows": True, "OnlyListing": True, "BatchSize": 1}
         with closing(Table(request, files.folder, files.warned, files.timeout)) as feed:
             files.remember(iter(feed.table["snapshots"]))
         self._files = files

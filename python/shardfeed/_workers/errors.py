@@ -18,7 +18,7 @@ class Failure(Exception):
 
     def __reduce__(self) -> tuple[Any, ...]:
         error = self.error
-        trace = self.trace or "".join(traceback.format_exception(type(error), error, error.__traceback__))
+        trace = self.trace or _trace(error)
         types = [(_name(kind), id(kind)) for kind in type(error).__mro__]
         attributes = {name: _dumps(value) for name, value in vars(error).items()}
         return _rebuild, (_dumps(error), types, str(error), attributes, self.where, trace)
@@ -38,6 +38,15 @@ class Failure(Exception):
         cause = RuntimeError(note)
         cause.__cause__, error.__cause__ = error.__cause__, cause
         return error
+
+
+def _trace(error: BaseException) -> str:
+    """Return the traceback of an exception, or "" if it reports bad input and has passed only through this package."""
+    modules = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__)]
+    ours = error.__cause__ is None and all(module.startswith("shardfeed.") for module in modules)
+    if ours and isinstance(error, (OSError, TypeError, ValueError)):
+        return ""
+    return "".join(traceback.format_exception(type(error), error, error.__traceback__))
 
 
 class _Text(str):

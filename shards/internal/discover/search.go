@@ -43,7 +43,7 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	recorder, err := newRecorder(name, opts.Snapshot)
+	recorder, err := newRecorder(name, opts)
 	if err != nil {
 		return nil, err
 	}

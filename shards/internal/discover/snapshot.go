@@ -21,6 +21,9 @@ import (
 // ErrChanged is wrapped by the error for files that differ from Options.Snapshot.
 var ErrChanged = fault.MarkUnreadable(errors.New("restore the files, or make the Dataset again, and every split or selection of it"))
 
+// errStreamChanged is ErrChanged for a stream.
+var errStreamChanged = fault.MarkUnreadable(errors.New("restore the files, or make the Stream again"))
+
 // snapshot records the files of a path, so that a later search finds the same. It has hashes in
 // place of names, since a data set may have millions of files.
 type snapshot struct {
@@ -28,6 +31,7 @@ type snapshot struct {
 	// entries has 8 bytes for each listed file: a hash of its name, and in the lowest 16 bits a
 	// hash of its size and version. These bits only serve to name a changed file.
 	entries []byte
+	kept    []byte // of a stream: see recorder.keep
 }
 
 // summary has hashes of the files that are read.
@@ -43,17 +47,36 @@ const (
 	versionBits = 1<<16 - 1
 )
 
+// keptMark begins a snapshot that has kept files. Their size in 8 bytes follows, and then they do.
+const keptMark = "streamed"
+
+func damagedSnapshot() error {
+	return fault.Optionf("shards: Options.Snapshot is damaged: use the result of Table.Snapshot")
+}
+
 func parseSnapshot(data []byte) (s snapshot, err error) {
+	if rest, ok := bytes.CutPrefix(data, []byte(keptMark)); ok {
+		if len(rest) < 8 || binary.LittleEndian.Uint64(rest) > uint64(len(rest)-8) {
+			return s, damagedSnapshot()
+		}
+		end := 8 + binary.LittleEndian.Uint64(rest)
+		s.kept, data = rest[8:end], rest[end:]
+	}
 	n, err := binary.Decode(data, binary.LittleEndian, &s.summary)
 	if err != nil || (len(data)-n)%entrySize != 0 {
-		return s, fault.Optionf("shards: Options.Snapshot is damaged: use the result of Table.Snapshot")
+		return s, damagedSnapshot()
 	}
 	s.entries = data[n:]
 	return s, nil
 }
 
 func (s snapshot) encode() []byte {
-	data, _ := binary.Append(nil, binary.LittleEndian, s.summary) // it has only numbers
+	var data []byte
+	if len(s.kept) > 0 {
+		data = binary.LittleEndian.AppendUint64([]byte(keptMark), uint64(len(s.kept)))
+		data = append(data, s.kept...)
+	}
+	data, _ = binary.Append(data, binary.LittleEndian, s.summary) // it has only numbers
 	return append(data, s.entries...)
 }
 
@@ -74,10 +97,11 @@ type recorder struct {
 	cleanDir string    // the same, as listings write it
 	earlier  *snapshot // or nil
 	entries  []byte
+	streamed bool
 }
 
-func newRecorder(path string, earlier []byte) (*recorder, error) {
-	r := &recorder{path: redact.Path(path)}
+func newRecorder(path string, opts Options) (*recorder, error) {
+	r := &recorder{path: redact.Path(path), streamed: opts.Streaming}
 	if !source.IsRemote(path) {
 		literal := path
 		if wildcard := strings.IndexAny(path, "*?[{"); wildcard >= 0 {
@@ -86,22 +110,24 @@ func newRecorder(path string, earlier []byte) (*recorder, error) {
 		r.dir, _ = filepath.Split(literal)
 		r.cleanDir = strings.TrimSuffix(filepath.Clean(r.dir+"x"), "x")
 	}
-	if earlier == nil {
+	if opts.Snapshot == nil {
 		return r, nil
 	}
-	s, err := parseSnapshot(earlier)
+	s, err := parseSnapshot(opts.Snapshot)
 	r.earlier = &s
 	return r, err
 }
 
-// name returns a hash of a file's name that is the same for a relative and an absolute path.
-func (r *recorder) name(f *source.File) uint64 {
+// relative returns a name for a file that is the same for a relative and an absolute path.
+func (r *recorder) relative(f *source.File) string {
 	name, ok := strings.CutPrefix(f.Name, r.dir)
 	if !ok {
 		name = strings.TrimPrefix(f.Name, r.cleanDir)
 	}
-	return xxh3.HashString(name)
+	return name
 }
+
+func (r *recorder) name(f *source.File) uint64 { return xxh3.HashString(r.relative(f)) }
 
 func (r *recorder) entry(f *source.File) uint64 {
 	version := xxh3.HashString(f.Version()) + uint64(f.Size)
@@ -136,7 +162,7 @@ func (r *recorder) listed(ctx context.Context, files []source.File) ([]source.Fi
 		return nil, r.removed()
 	}
 	if added != "" {
-		format.Warn(ctx, fmt.Sprintf("%s: files that were added after the Dataset was first opened are not read, such as %s: to read them, make the Dataset again from its path", r.path, added))
+		format.Warn(ctx, fmt.Sprintf("%s: files that were added after the %[2]s was first opened are not read, such as %[3]s: to read them, make the %[2]s again from its path", r.path, r.noun(), added))
 	}
 	r.entries = r.entriesOf(files)
 	return files, nil
@@ -144,11 +170,19 @@ func (r *recorder) listed(ctx context.Context, files []source.File) ([]source.Fi
 
 // found sets Found.Snapshot. It fails if the files that are read differ from the earlier snapshot.
 func (r *recorder) found(d *Found, opts Options) error {
+	if r.streamed && r.earlier != nil && r.earlier.Choice == choiceOf(opts) {
+		if err := r.restore(d, opts.SkipBad); err != nil {
+			return err
+		}
+	}
 	read := d.Files
 	if x := d.Index; x != nil { // it checks its files itself
 		read = []source.File{{Name: x.File.Name + " " + x.Sum}}
 	}
-	now := snapshot{r.summarize(read, opts), r.entries}
+	now := snapshot{summary: r.summarize(read, opts), entries: r.entries}
+	if r.streamed {
+		now.kept = r.keep(d)
+	}
 	d.Snapshot = now.encode()
 	then := r.earlier
 	if then == nil || then.Choice != now.Choice {
@@ -194,18 +228,34 @@ func (r *recorder) summarize(read []source.File, opts Options) summary {
 	}
 	host, _ := os.Hostname() // without a name, all machines count as one
 	return summary{
-		Choice: xxh3.HashString(opts.Split + "\x00" + opts.Config),
+		Choice: choiceOf(opts),
 		Files:  files.Sum64(),
 		Times:  times.Sum64(),
 		Host:   xxh3.HashString(host),
 	}
 }
 
+func choiceOf(opts Options) uint64 { return xxh3.HashString(opts.Split + "\x00" + opts.Config) }
+
+// noun returns what the user has made of the files.
+func (r *recorder) noun() string {
+	if r.streamed {
+		return "Stream"
+	}
+	return "Dataset"
+}
+
 func (r *recorder) changed(file string) error {
+	if r.streamed {
+		return fmt.Errorf("shards: %s has changed since the Stream was made: %w", file, errStreamChanged)
+	}
 	return fmt.Errorf("shards: %s has changed since the Dataset was first opened: %w", file, ErrChanged)
 }
 
 func (r *recorder) removed() error {
+	if r.streamed {
+		return fmt.Errorf("shards: %s lacks files that it had when the Stream was made: %w", r.path, errStreamChanged)
+	}
 	const note = "Options.SkipBad covers a lost file only if an index has its number of rows: see shardfeed index"
 	return fmt.Errorf("shards: %s lacks files that it had when the Dataset was first opened: %w (%s)", r.path, ErrChanged, note)
 }

@@ -103,9 +103,12 @@ func (s *Stream) skipLost() error {
 
 // countRest counts the rest of a file as one bad row.
 func (s *Stream) countRest(path string, why error) error {
-	added, err := s.bad.add(place{file: path, kind: restOfFile}, why)
+	added, err := s.bad.add(place{file: path, kind: restOfFile}, format.Mark(why, fault.ErrWarned))
 	if err != nil {
 		return fmt.Errorf("shards: %w", err)
+	}
+	if missing, ok := source.Missing(why); ok { // the same text, however the loss was noticed
+		why = fmt.Errorf("%s is missing", missing.Name)
 	}
 	if added {
 		s.Options.Warn(fmt.Sprintf("%v; the rest of the file is left out, and counts as one bad row", why))

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -200,5 +201,35 @@ func TestBadFirstRowCountsOnce(t *testing.T) {
 	s, h := open(t, write(t, "a.jsonl", "{oops\n"+lines(0, 3, `{"id": #}`)), shards.Options{SkipBad: 5})
 	if _, err := scanAll(t, s, 2); err != nil || len(h.skipped) != 1 {
 		t.Errorf("skipped %q, %v", h.skipped, err)
+	}
+}
+
+// A file that is lost after a snapshot keeps its place, so that all processes deal the same files.
+func TestLostAfterSnapshot(t *testing.T) {
+	for _, pattern := range []string{"", "/", "/*/part.jsonl", "/{a,b,c}/part.jsonl", "web"} {
+		for _, lost := range []string{"a", "b", "c"} {
+			rows := lines(0, 3, `{"id": #}`)
+			dir := write(t, "a/part.jsonl", rows, "b/part.jsonl", rows, "c/part.jsonl", rows)
+			path := dir + pattern
+			if pattern == "web" {
+				path = testserver.Dir(t, dir).URL + "/{a,b,c}/part.jsonl"
+			}
+			first, _ := open(t, path, shards.Options{})
+			opts := shards.Options{Snapshot: first.Head().Snapshot()}
+			must(t, os.RemoveAll(filepath.Join(dir, lost)))
+			checkError(t, failure(t, path, opts), lost+"/part.jsonl")
+			opts.SkipBad = 1
+			for range 2 {
+				s, h := open(t, path, opts)
+				if !slices.Equal(s.Files(), first.Files()) {
+					t.Fatalf("%s without %s: the files are %v, and were %v", path, lost, s.Files(), first.Files())
+				}
+				ids := valuesOf(t, s, false, "id", 2)
+				if len(ids) != 6 || len(h.warnings) != 1 || !h.has(lost+"/part.jsonl") {
+					t.Errorf("%s without %s: got %q, and the warnings %q", path, lost, ids, h.warnings)
+				}
+				opts.Snapshot = s.Head().Snapshot()
+			}
+		}
 	}
 }

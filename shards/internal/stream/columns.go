@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
@@ -26,6 +27,7 @@ type columns struct {
 	whole   bool // whether windows may have other types than the head
 	mixes   bool // whether the values of a column may have any types, as in JSON
 	warn    func(string)
+	leftOut sync.Map // the names of the columns that have had a warning
 }
 
 // choose returns the columns of a block in the order of the head. It checks that the file has them.
@@ -79,10 +81,13 @@ func (h *columns) checkNew(c format.Column, b block) error {
 		return nil
 	}
 	if h.whole && h.mixes && (b.row > 0 || slices.Contains(c.Null, true)) {
-		h.warn(fmt.Sprintf("%s: column %q is left out, since the first rows of the stream don't have it: to read it, give its type in Options.Types; to read only some columns, name them in Options.Columns", b.path, c.Name))
+		if _, warned := h.leftOut.LoadOrStore(c.Name, true); warned {
+			return nil
+		}
+		h.warn(fmt.Sprintf("%s: column %q is left out, since the first rows of the stream don't have it: to read it, give its type in Options.Types (%s); to read only some columns, name them in Options.Columns", b.path, c.Name, h.typeNames()))
 		return nil
 	}
-	return fault.Optionf("shards: %s has the column %q, which the first rows of %s lack: name the columns to read in Options.Columns, or give its type in Options.Types", b.path, c.Name, h.first)
+	return fault.Optionf("shards: %s has the column %q, which the first rows of %s lack: name the columns to read in Options.Columns, or give its type in Options.Types (%s)", b.path, c.Name, h.first, h.typeNames())
 }
 
 // conform returns the chosen columns from row b.from to end-1, with the types of the head. With whole

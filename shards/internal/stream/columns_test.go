@@ -39,6 +39,8 @@ func TestLaterColumns(t *testing.T) {
 		"new column of nulls":    {"jsonl", `{"x": 1}`, `{"x": 2, "y": null}`, whole, "1 2", ""},
 		"rare key":               {"jsonl", `{"x": 1}`, `{"x": 2}` + "\n" + `{"x": 3, "y": 3}`, whole, "1 2 3", `"y" is left out`},
 		"declared key":           {"jsonl", `{"y": 1}`, `{"x": 2, "y": 3}`, typed("int64"), "null 2", ""},
+		"declared object":        {"jsonl", `{"y": 1}`, `{"x": {"a":2}, "y": 3}`, typed("json"), `null {"a":2}`, ""},
+		"declared list":          {"jsonl", `{"y": 1}`, `{"x": [1,2], "y": 3}`, typed("json"), "null [1,2]", ""},
 		"lacking column":         {"jsonl", `{"x": 1, "y": 1}`, `{"x": 2}`, whole, "", "Options.Columns"},
 		"lacking, not read":      {"jsonl", `{"x": 1, "y": 1}`, `{"x": 2}`, onlyX, "1 2", ""},
 		"lacking and read":       {"jsonl", `{"x": 1, "y": 1}`, `{"y": 2}`, onlyX, "", "Options.Types"},
@@ -126,4 +128,10 @@ func TestIrregularJSONThatIsNotRead(t *testing.T) {
 	dir := write(t, "a.tar", tarOf("0.txt", "a", "0.json", `{"a": 1}`, "1.txt", "b", "1.json", `{"a": "x"}`))
 	compare(t, dir, shards.Options{Columns: []string{"txt"}}, 1)
 	compare(t, dir, shards.Options{Whole: true}, 1)
+}
+
+func TestAdviceAboutColumns(t *testing.T) {
+	dir := write(t, "a.jsonl", `{"x": 1, "y": 1}`+"\n"+`{"x": 2}`)
+	checkError(t, failure(t, dir, shards.Options{}), "Options.Fill", "Options.Columns")
+	checkError(t, failure(t, dir, shards.Options{Types: map[string]string{"z": "list"}}), `unknown type "list"`, "json")
 }

@@ -82,6 +82,11 @@ func (s *Stream) readHead() (*Window, error) {
 // that stays JSON, and the unit is read again.
 func (s *Stream) surveyRegular(ctx context.Context, u *Unit) (*survey, error) {
 	stays := map[string]bool{}
+	for column, name := range s.Declared {
+		if name == "json" {
+			stays[column] = true
+		}
+	}
 	for {
 		s.keepJSON(stays)
 		v, err := s.survey(ctx, u)
@@ -196,7 +201,7 @@ func (s *Stream) columnsOf(v *survey, u *Unit) (*columns, error) {
 	for _, name := range h.reading.Columns {
 		within := func(column string) bool { return strings.HasPrefix(column+".", name+".") }
 		if _, matrix := h.reading.Matrices[name]; !matrix && !slices.ContainsFunc(h.all, within) {
-			return nil, fault.Optionf("shards: Options.Columns: the first rows of %s have no column %q, but %q; if only later rows have it, give its type in Options.Types", u.path, name, h.all[:min(len(h.all), 50)])
+			return nil, fault.Optionf("shards: Options.Columns: the first rows of %s have no column %q, but %q; if only later rows have it, give its type in Options.Types (%s)", u.path, name, h.all[:min(len(h.all), 50)], h.typeNames())
 		}
 	}
 	if len(h.types) == 0 {
@@ -220,6 +225,26 @@ var declarable = map[string]format.Column{
 	"uint64":  format.NumberColumn("", batch.Uint64),
 	"float64": format.NumberColumn("", batch.Float64),
 	"string":  format.BytesColumn("", ipcfile.Text),
+	"json":    format.BytesColumn("", ipcfile.JSON),
+}
+
+// checkDeclared refuses the names in Options.Types that aren't types.
+func (s *Stream) checkDeclared() error {
+	for _, column := range slices.Sorted(maps.Keys(s.Declared)) {
+		name := s.Declared[column]
+		if _, ok := declarable[name]; !ok && name != "category" {
+			return fault.Optionf("shards: Options.Types: column %q has the unknown type %q: use bool, int64, uint64, float64, string, category, or json for objects and lists in JSON", column, name)
+		}
+	}
+	return nil
+}
+
+// typeNames lists the types that a late column can have.
+func (h *columns) typeNames() string {
+	if h.mixes {
+		return "bool, int64, float64, string, or json for objects and lists"
+	}
+	return "bool, int64, float64 or string"
 }
 
 // declare applies Options.Types to the columns of the head: to single numbers, to columns that have

@@ -80,6 +80,9 @@ func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
 	if cfg.Index != nil {
 		s.set.Mode.Plan = cache.ViewOf(cfg.Index, s.set.Mode.Whole).Plan
 	}
+	if err := s.checkDeclared(); err != nil {
+		return nil, err
+	}
 	if err := s.setCategories(); err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package stream
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 
@@ -180,11 +181,15 @@ func (w *Window) explain(err error) error {
 		return err
 	}
 	at.Batch = -1
-	if null, ok := errors.AsType[*ipcfile.NullError](at.Err); ok && null.Row >= 0 {
+	null, isNull := errors.AsType[*ipcfile.NullError](at.Err)
+	if isNull && null.Row >= 0 {
 		at.File, null.Row = w.locate(null.Row)
 	}
 	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
 		return fault.Optionf("%w; the stream's first rows have no such nulls: give the columns %q the type float64 in Options.Types", err, need.Columns)
+	}
+	if isNull {
+		return fmt.Errorf("%w; if you don't need a column, name the others in Options.Columns", err)
 	}
 	return err
 }

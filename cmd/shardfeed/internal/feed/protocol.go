@@ -71,6 +71,8 @@ type Request struct {
 	Length *int
 	// AsRows is set if Python asks for rows with calls. Batches then have no columns either.
 	AsRows bool
+	// OnlyListing is set if Python won't read the streams. A later process reports their bad rows.
+	OnlyListing bool
 	// Transformed names the columns that the user's code gets from the rows. If it is nil, that may be all.
 	Transformed []string
 	// OwnSampler is set if Python says which samples to read.

@@ -16,6 +16,9 @@ import (
 func (s *server) streamedData(r Request, cfg pipeline.Config, tokens string) pipeline.Dataset {
 	st := r.Stream
 	streaming := pipeline.Streaming{Options: cfg.Options, Name: st.Name, Length: st.Length, Lanes: st.Lanes, Window: st.Window}
+	if s.request.OnlyListing {
+		streaming.Options.Skipped = func(error) {}
+	}
 	if st.Transform >= 0 {
 		t := &jobs.Transform{Queue: &s.jobs, Index: st.Transform, Name: st.Name, Tokens: tokens}
 		t.Config = pipeline.Config{Options: cfg.Options, Images: cfg.Images, Seed: s.request.Seed}
@@ -26,14 +29,14 @@ func (s *server) streamedData(r Request, cfg pipeline.Config, tokens string) pip
 	return pipeline.Stream(r.Path, streaming)
 }
 
-// warnOfExceptions changes the hooks of opts, so that Python warns of the rows for which a
-// transform has raised an exception.
+// warnOfExceptions changes the hooks of opts, so that Python warns of the rows for which a transform has
+// raised an exception. A lost file has a warning already, so it isn't printed too.
 func (s *server) warnOfExceptions(opts *shards.Options) {
 	skipped := opts.Skipped
 	opts.Skipped = func(err error) {
 		if raised, ok := errors.AsType[*jobs.Exception](err); ok {
 			s.warnings.add("skipping a row in " + raised.Error())
-		} else if skipped != nil {
+		} else if skipped != nil && !errors.Is(err, fault.ErrWarned) {
 			skipped(err)
 		}
 	}

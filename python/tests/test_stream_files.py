@@ -1,0 +1,125 @@
+"""Files of a Stream that are lost, or whose columns differ, and how often the user hears of it."""
+
+import json
+import threading
+import warnings
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+
+from shardfeed import Stream
+from stream_data import flat, load, on_ranks, take, together, write_files
+
+
+def write(folder, *files):
+    for number, rows in enumerate(files):
+        (folder / f"{number}.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+
+
+def first_rows(stream, count, **options):
+    return next(iter(load(stream, count, shuffle=False, collate_rows=list, **options)))
+
+
+@pytest.fixture
+def heard():
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always", UserWarning)
+        yield lambda: [str(each.message) for each in caught if each.category is UserWarning]
+
+
+@pytest.fixture
+def url(tmp_path):
+    class Quiet(SimpleHTTPRequestHandler):
+        def log_message(self, *arguments):
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), partial(Quiet, directory=tmp_path)) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        yield f"http://127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+def test_a_file_that_is_lost_before_the_loader(tmp_path, heard, capfd):
+    write_files(tmp_path, 0, [10] * 8)
+    strict, lenient = (Stream(tmp_path, lanes=2, skip_bad=limit) for limit in (0, 1))
+    early = on_ranks(lenient, 2)
+    (tmp_path / "part-5.jsonl.gz").unlink()
+    with pytest.raises(OSError, match="part-5.jsonl.gz is missing.*Stream.*skip_bad"):
+        load(strict)
+    seen = together(on_ranks(lenient, 2), 30)
+    assert seen == together(early, 30)
+    assert set(flat(seen)) == set(range(80)) - set(range(50, 60))
+    assert ["part-5.jsonl.gz" in message for message in heard()] == [True]
+    assert "skipping" not in capfd.readouterr().err
+
+
+def test_a_url_that_is_lost(tmp_path, url, heard, capfd):
+    write_files(tmp_path, 0, [10] * 4)
+    path = url + "/part-{0..3}.jsonl.gz"
+    before = load(Stream(path, lanes=1))
+    take(before, 1)
+    state = before.state_dict()
+    (tmp_path / "part-2.jsonl.gz").unlink()
+    with pytest.raises(FileNotFoundError, match="part-2.jsonl.gz"):
+        Stream(path)
+    left = set(range(40)) - set(range(20, 30))
+    assert set(flat(take(load(Stream(path, lanes=1, skip_bad=1)), 5))) == left
+    assert ["part-2.jsonl.gz" in message for message in heard()] == [True]
+    resumed = load(Stream(path, lanes=1, skip_bad=1))
+    resumed.load_state_dict(state)
+    assert set(flat(take(resumed, 20))) >= left
+    assert "skipping" not in capfd.readouterr().err
+
+
+def test_a_bad_first_row_is_reported_once(tmp_path, heard, capfd):
+    (tmp_path / "0.jsonl").write_text('{"id":\n{"id": 1}\n')
+    assert take(load(Stream(tmp_path, skip_bad=1), 2), 2) == [[1, 1], [1, 1]]
+    assert capfd.readouterr().err.count("0.jsonl") == 1
+    assert heard() == []
+
+
+@pytest.mark.parametrize("transform", [None, dict])
+@pytest.mark.parametrize("value", [{"x": [1, {"y": None}]}, [1, 2], [{"x": "a"}]])
+def test_a_late_object_or_list(tmp_path, heard, transform, value):
+    late = [{"id": 1}, {"id": 2, "rare": value}]
+    write(tmp_path, [{"id": 0}], late, late)
+    assert first_rows(Stream(tmp_path, transform), 5)[2] == {"id": 2}
+    assert ["json for objects and lists" in message for message in heard()] == [True]
+    for columns in None, ["id", "rare"]:
+        rows = first_rows(Stream(tmp_path, transform, columns=columns, types={"rare": "json"}), 3)
+        assert [row["rare"] for row in rows] == [None, None, value]
+    assert len(heard()) == 1
+
+
+@pytest.mark.parametrize("transform, collate", [(None, None), (None, list), (dict, None)])
+@pytest.mark.parametrize("later", [{"id": 1, "body": 2}, {"id": 1}, {"id": 1, "x": 2, "more": 3}])
+def test_other_columns_are_an_error(tmp_path, transform, collate, later):
+    write(tmp_path, [{"id": 0, "x": 1}] * 3, [later] * 3)
+    with pytest.raises(ValueError, match="1.jsonl (has|lacks) the column"):
+        take(load(Stream(tmp_path, transform), collate_rows=collate), 3)
+
+
+def test_an_error_of_the_files_has_no_traceback(tmp_path):
+    write(tmp_path, [{"id": 0}], [{"body": 1}])
+    with pytest.raises(ValueError, match="1.jsonl") as caught:
+        first_rows(Stream(tmp_path), 4, num_workers=1)
+    assert "traceback" not in str(caught.value).replace(str(tmp_path), "").lower()
+
+
+def test_numbers_in_names_get_no_warning(tmp_path, heard):
+    write(tmp_path, *[[{"id": 0}]] * 12)
+    take(load(Stream(tmp_path)), 1)
+    assert heard() == []
+
+
+def test_a_folder_of_classes(tmp_path, heard):
+    image = pytest.importorskip("PIL.Image").new("RGB", (4, 4))
+    for name in "cat", "dog":
+        (tmp_path / name).mkdir()
+        image.save(tmp_path / name / "0.png")
+    stream = Stream(tmp_path, image_size=4)
+    take(load(stream, shuffle=False), 1, "label")
+    assert heard() == []
+    take(load(stream), 1, "label")
+    assert ["few classes" in message and "Dataset" in message for message in heard()] == [True]
