@@ -92,6 +92,16 @@ def test_a_late_object_or_list(tmp_path, heard, transform, value):
     assert len(heard()) == 1
 
 
+def test_a_late_object_in_batches(tmp_path):
+    write(tmp_path, [{"id": 0}], [{"id": 1}, {"id": 2, "rare": {"x": 1}}])
+    with pytest.raises(ValueError, match="json for objects and lists"):
+        take(load(Stream(tmp_path)), 1)
+    with pytest.raises(ValueError, match="one value for all nulls"):
+        take(load(Stream(tmp_path, types={"rare": "json"})), 1)
+    batch = next(iter(load(Stream(tmp_path, types={"rare": "json"}, fill=0), 3, shuffle=False)))
+    assert list(batch["rare"]) == [None, None, {"x": 1}]
+
+
 @pytest.mark.parametrize("transform, collate", [(None, None), (None, list), (dict, None)])
 @pytest.mark.parametrize("later", [{"id": 1, "body": 2}, {"id": 1}, {"id": 1, "x": 2, "more": 3}])
 def test_other_columns_are_an_error(tmp_path, transform, collate, later):

@@ -2,7 +2,6 @@ package stream
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 
@@ -189,7 +188,7 @@ func (w *Window) explain(err error) error {
 		return fault.Optionf("%w; the stream's first rows have no such nulls: give the columns %q the type float64 in Options.Types", err, need.Columns)
 	}
 	if isNull {
-		return fmt.Errorf("%w; if you don't need a column, name the others in Options.Columns", err)
+		return fault.Optionf("%w; if you don't need a column, name the others in Options.Columns", err)
 	}
 	return err
 }
