@@ -68,6 +68,7 @@ def train(web: str, code: str, folder: Path, kill: bool) -> None:
                 (folder / "states.new").replace(checkpoint)
         dist.barrier()  # as the gradients' all-reduce would
         if kill and rank == 1 and batch.index + 1 == KILL_AT:
+            (folder / "killed").touch()  # torchrun may report rank 0's lost connection first
             os.kill(os.getpid(), signal.SIGKILL)
     dist.destroy_process_group()
 
@@ -82,7 +83,7 @@ def torchrun(web: str, code: str, folder: Path, ranks: int, kill: bool) -> dict[
     """Start the ranks, and return the rows of each step that all of them have logged."""
     command = [sys.executable, "-m", "torch.distributed.run", "--standalone", f"--nproc-per-node={ranks}", __file__]
     done = subprocess.run([*command, web, code, str(folder), str(int(kill))], stderr=subprocess.PIPE if kill else None, text=True)
-    assert "SIGKILL" in done.stderr if kill else done.returncode == 0, done.stderr
+    assert (folder / "killed").exists() if kill else done.returncode == 0, done.stderr
     steps: dict[int, list[list[int]]] = defaultdict(list)
     for rank in range(ranks):
         for line in (folder / f"{ranks}-ranks-{rank}.jsonl").read_text().split("\n")[:-1]:  # the kill may cut the last line
