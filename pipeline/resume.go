@@ -13,7 +13,7 @@ import (
 )
 
 // Cursor returns the position after a step. Save it with the model that was trained on the step.
-// With a [Stream], save that of each rank: see [JoinCursors].
+// With a [Stream], save each rank's cursor: see [JoinCursors].
 func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
 	plan := p.plan()
 	c := plan.sampler.Cursor(after.Epoch, after.Index+1)

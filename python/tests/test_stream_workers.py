@@ -440,6 +440,7 @@ def test_ctrl_c(corpus, expected, tmp_path, workers):
             os.kill(loop, signal.SIGINT)
         return tokenize(row)
 
+    gc.collect()  # or the finalizer of an earlier test's Loader may swallow the interrupt
     loader = packed(corpus, transform, workers)
     with pytest.raises(KeyboardInterrupt):
         take(loader, 1000)

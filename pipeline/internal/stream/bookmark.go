@@ -116,7 +116,7 @@ func (s *Stream) Bookmark(lane, row int) (Bookmark, bool) {
 	return l.marks.at(row)
 }
 
-// Replay returns how many rows a lane has to make in vain on its way to a row. The block of a
+// Replay returns how many rows a lane has to make and discard before a row. The block of a
 // bookmark doesn't count.
 func (s *Stream) Replay(lane, row int) int {
 	l := s.order.Load().lanes[lane]

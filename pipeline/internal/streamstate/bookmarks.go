@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 )
 
-// Bookmark is that of a lane of a source.
+// Bookmark is a lane's bookmark, with the ID of its source.
 type Bookmark struct {
 	ID int
 	stream.Bookmark

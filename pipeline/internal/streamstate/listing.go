@@ -108,7 +108,7 @@ func (l *listing) folderOf(files []shards.StreamFile) string {
 	return l.Folder
 }
 
-// has reports whether the listing is that of some files.
+// has reports whether the listing has exactly these files.
 func (l *listing) has(files []shards.StreamFile) bool {
 	return l.Files == len(files) && slices.EqualFunc(l.Cells, newListing(files, len(l.Cells)).Cells, bytes.Equal)
 }

@@ -163,7 +163,7 @@ func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 	return o, o.Validate()
 }
 
-// Describes reports whether a sampler.Cursor.Order is that of a run with streams.
+// Describes reports whether a sampler.Cursor.Order is from a run with streams.
 func Describes(cursorOrder string) bool { return strings.HasPrefix(cursorOrder, formatName) }
 
 // Parse returns the state of a sampler.Cursor.Order.

@@ -31,7 +31,7 @@ from .tokens import Tokens
 _ALL_ROWS = -1  # in place of the row that has failed
 _KEPT_FAILURES = 64
 _HEAP = 16 << 20  # bytes
-_YOUNG = 5000  # objects between collections. With Python's 700, the rows of each job would be visited in vain.
+_YOUNG = 5000  # objects between collections. With Python's 700, each job would trigger useless ones.
 _SEED = seeder("stream")
 
 
