@@ -142,7 +142,7 @@ func TestStreamNoticesOtherTokens(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, _, err := w.try(1)
-	wantText(t, err, "TestStreamNoticesOtherTokens", "other rows")
+	wantText(t, err, "pipeline_test.TestStreamNoticesOtherTokens", "other rows")
 }
 
 func TestStreamNoticesAnotherListing(t *testing.T) {
@@ -350,11 +350,18 @@ func TestStreamNoticesOtherStoredRows(t *testing.T) {
 		}
 		break
 	}
+	transformed := newWorld(t, c.stream(pipeline.Streaming{}, once), pipeline.Config{}, 1)
+	if err := transformed.resume(whole.Cursor(batch.Step{Index: 5})); err != nil {
+		t.Fatal(err)
+	}
+	_, _, err := transformed.try(1)
+	wantText(t, err, "other rows than before")
+
 	os.Rename(newCorpus(t, 51, 20).file(0), c.file(0))
 	w := newWorld(t, d, pipeline.Config{}, 1)
 	if err := w.resume(at); err != nil {
 		t.Fatal(err)
 	}
-	_, _, err := w.try(1)
+	_, _, err = w.try(1)
 	wantText(t, err, "part-000", "other rows than before")
 }

@@ -187,7 +187,7 @@ def test_skip_bad_covers_a_lost_file(tmp_path):
 def test_too_few_files_for_the_ranks(tmp_path):
     write_files(tmp_path, 0, [60])
     stream = Stream(tmp_path, dict)
-    with pytest.warns(UserWarning, match="files"):
+    with pytest.warns(UserWarning, match="3 ranks share"):
         seen = together(on_ranks(stream, 3), 10)
     assert sorted(flat(seen)) == list(range(60))
     assert seen == take(load(stream), 10)

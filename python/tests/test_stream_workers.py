@@ -415,12 +415,17 @@ def test_a_worker_that_fails_to_start(corpus, init, kind, message):
 
 
 def test_timeout_names_the_transform(corpus, expected, tmp_path):
+    started = multiprocessing.Event()
+
     def stuck(row):
         while not (tmp_path / "go").exists():
+            started.set()
             signal.pause()
         return tokenize(row)
 
     loader = packed(corpus, stuck, 1, timeout=60)
+    waiting = loader._feed.waiting
+    loader._feed.waiting = lambda: started.wait(60) and waiting()  # a busy machine may time out before the first job
     loader._feed.timeout = 0.2  # the opening may take longer on a busy machine
     loader._feed.calls().socket.close()  # its next has the new timeout
     with pytest.raises(RuntimeError, match="timed out after 0.2 s.* the transform stuck"):

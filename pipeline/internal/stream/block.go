@@ -145,8 +145,7 @@ func itemsOf(c *batch.Column, row int) (first, n int) {
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // hash returns a hash of the rows that were read, and of what has become of them. It leaves out
-// floats, which other processors may round differently. Its lowest bit says that the rows are stored
-// ones in the form of Options.Whole: see [Bookmark.agrees].
+// floats, which other processors may round differently. Its lowest bits have the form of the rows.
 func (s *Stream) hash(results []*result) int {
 	h := crc32.New(castagnoli)
 	var numbers []byte
@@ -170,11 +169,28 @@ func (s *Stream) hash(results []*result) int {
 			}
 		}
 	}
-	hash := int(h.Sum32() &^ 1)
-	if s.Transform == nil && s.Options.Whole {
-		hash++
+	return int(h.Sum32())/forms*forms + s.form()
+}
+
+// The forms of the rows in a block.
+const (
+	transformedRows = iota
+	packedRows
+	storedRows
+	storedWholeRows // see shards.Options.Whole
+	forms
+)
+
+func (s *Stream) form() int {
+	switch {
+	case s.Transform != nil:
+		return transformedRows
+	case s.packing != nil:
+		return packedRows
+	case s.Options.Whole:
+		return storedWholeRows
 	}
-	return hash
+	return storedRows
 }
 
 // otherRows returns the error for a block that differs from its bookmark.

@@ -57,10 +57,11 @@ func ParseBookmark(word string) (b Bookmark, err error) {
 // Lane returns the number of the bookmark's lane.
 func (b Bookmark) Lane() int { return b.lane }
 
-// agrees reports whether two bookmarks describe the same block. The hashes of rows in different forms
-// don't compare, so that a program may add code to a run.
+// agrees reports whether two bookmarks describe the same block. The hashes of the two forms of stored
+// rows don't compare, so that a Python program may add a collator to a run.
 func (b Bookmark) agrees(other Bookmark) bool {
-	if b.hash%2 != other.hash%2 {
+	form, otherForm := b.hash%forms, other.hash%forms
+	if form != otherForm && min(form, otherForm) == storedRows {
 		other.hash = b.hash
 	}
 	return b == other
@@ -108,12 +109,13 @@ func (all bookmarks) contradict(b Bookmark) bool {
 	return found && !all[i].agrees(b)
 }
 
-// Bookmark returns the bookmark from which a lane reaches a row soonest, if it has one.
-func (s *Stream) Bookmark(lane, row int) (Bookmark, bool) {
+// Bookmark returns the bookmark for a lane that has given so many rows, if it has one. It is the one of
+// the last row, since the next block may or may not have been made yet.
+func (s *Stream) Bookmark(lane, rows int) (Bookmark, bool) {
 	l := s.order.Load().lanes[lane]
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.marks.at(row)
+	return l.marks.at(rows - 1)
 }
 
 // Replay returns how many rows a lane has to make and discard before a row. The block of a

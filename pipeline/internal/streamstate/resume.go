@@ -116,7 +116,7 @@ func (n *Next) keep(d Data, source view.Source, id int) error {
 			return fault.Optionf("the listing of %s has changed: %v: restore the files, or go on without them by setting Options.SkipBad", source.Label(), changed)
 		}
 		if len(changed.removed) > 0 {
-			n.Warnings = append(n.Warnings, fmt.Sprintf("%s goes on without some files: %v. If a rank has to replay a lane that had read them, its rows differ from those of the saved run", source.Label(), changed))
+			n.Warnings = append(n.Warnings, fmt.Sprintf("%s goes on without some files: %v. If one of them is in a lane's current window, or a lane is replayed, some rows of other files may come twice or be left out", source.Label(), changed))
 		}
 		if lanes := min(s.Lanes, len(s.Files())); lanes != 0 && lanes != saved.Lanes {
 			n.Warnings = append(n.Warnings, fmt.Sprintf("%s keeps the %d lanes of the saved run, in place of %d", source.Label(), saved.Lanes, s.Lanes))
