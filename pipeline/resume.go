@@ -117,8 +117,8 @@ func (p *Pipeline) resumeCourse(c sampler.Cursor) (*plan, sampler.Cursor, error)
 	at := p.placeOf(c, saved.Length())
 	data := p.cfg.data(p.set)
 	next, err := saved.Continue(data, at)
-	if err == nil && len(next.Changes) > 0 && !p.cfg.AllowChanges {
-		err = fault.Optionf("%s: to go on with that, set Config.AllowChanges", strings.Join(next.Changes, "; "))
+	if err == nil {
+		err = p.checkChanges(next.Changes)
 	}
 	if err != nil {
 		if advice := p.oldRows(); advice != "" {
@@ -130,15 +130,31 @@ func (p *Pipeline) resumeCourse(c sampler.Cursor) (*plan, sampler.Cursor, error)
 	if err != nil {
 		return nil, c, fmt.Errorf("sampler: the cursor doesn't fit the data: %w", err)
 	}
-	// The order is settled. What is left to check is that the position is one of the new global batch.
-	c.Order, c.Epoch, c.Step = plan.sampler.Cursor(0, 0).Order, at.Epoch, at.Position/c.Global
-	if c, err = plan.sampler.Resume(c); err != nil {
+	return p.resumeAt(plan, c, at, next.Warnings)
+}
+
+// checkChanges fails if the data of a run has changed, and Config.AllowChanges isn't set.
+func (p *Pipeline) checkChanges(changes []string) error {
+	if len(changes) == 0 || p.cfg.AllowChanges {
+		return nil
+	}
+	return fault.Optionf("%s: to go on with that, set Config.AllowChanges", strings.Join(changes, "; "))
+}
+
+// resumeAt returns the results of continuation, once the plan and the place in it are known. It fails
+// if the place isn't a step of the new global batch. Otherwise it gives the warnings.
+func (p *Pipeline) resumeAt(next *plan, c sampler.Cursor, at course.Place, warnings []string) (*plan, sampler.Cursor, error) {
+	c.Order = next.sampler.Cursor(0, 0).Order
+	c.Epoch = at.Epoch
+	c.Step = at.Position / c.Global
+	c, err := next.sampler.Resume(c)
+	if err != nil {
 		return nil, c, err
 	}
-	for _, warning := range next.Warnings {
+	for _, warning := range warnings {
 		p.cfg.Warn(warning)
 	}
-	return plan, c, nil
+	return next, c, nil
 }
 
 func (p *Pipeline) oldRows() string {

@@ -5,11 +5,9 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"strings"
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/pipeline/internal/course"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
@@ -160,8 +158,8 @@ func (p *Pipeline) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error
 	}
 	data := p.cfg.data(p.set)
 	next, err := saved.Continue(streamstate.Data{Data: data, DropLast: p.cfg.DropLast}, c)
-	if err == nil && len(next.Changes) > 0 && !p.cfg.AllowChanges {
-		err = fault.Optionf("%s: to go on with that, set Config.AllowChanges", strings.Join(next.Changes, "; "))
+	if err == nil {
+		err = p.checkChanges(next.Changes)
 	}
 	if err != nil {
 		return nil, c, fmt.Errorf("sampler: the cursor doesn't fit the data: %w", err)
@@ -171,13 +169,5 @@ func (p *Pipeline) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error
 		return nil, c, fmt.Errorf("sampler: the cursor doesn't fit the data: %w", err)
 	}
 	plan.stream.loaded = marks
-	// The order is settled. What is left to check is that the position is one of the new global batch.
-	c.Order, c.Epoch, c.Step = plan.sampler.Cursor(0, 0).Order, next.At[0], next.At[1]/c.Global
-	if c, err = plan.sampler.Resume(c); err != nil {
-		return nil, c, err
-	}
-	for _, warning := range next.Warnings {
-		p.cfg.Warn(warning)
-	}
-	return plan, c, nil
+	return p.resumeAt(plan, c, course.Place{Epoch: next.At[0], Position: next.At[1]}, next.Warnings)
 }
