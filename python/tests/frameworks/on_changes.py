@@ -14,15 +14,13 @@ import lightning
 import numpy
 import pytest
 import torch
-import transformers
 from accelerate import Accelerator, skip_first_batches
 from lightning.pytorch.callbacks import ModelCheckpoint
 
 from common import fork
 from shardfeed import Dataset, Loader, mix, write
+from trainer_run import by_trainer
 
-# On several CPU ranks, transformers 4.57 loads the optimizer to "cpu:0", which torch.load doesn't know.
-torch.serialization.register_package(0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None)
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
 warnings.filterwarnings("error", ".*(without its state|the loaded state is in epoch|can't go on exactly)")
 
@@ -51,24 +49,6 @@ def plain(legs, **options):
             loader.load_state_dict(state)
         seen += take(loader, end - len(seen))
         state = loader.state_dict()
-    return seen
-
-
-def by_trainer(loader, start, end, accumulation=1):
-    seen = []
-
-    class Model(torch.nn.Linear):
-        def forward(self, id):
-            seen.append(id.tolist())
-            return {"loss": self.weight.sum()}
-
-    class Trainer(transformers.Trainer):
-        def get_train_dataloader(self):
-            return loader
-
-    quiet = dict(use_cpu=True, report_to="none", disable_tqdm=True, logging_strategy="no")
-    arguments = transformers.TrainingArguments("trainer", max_steps=end, save_steps=end, gradient_accumulation_steps=accumulation, **quiet)
-    Trainer(Model(1, 1), arguments).train(resume_from_checkpoint=f"trainer/checkpoint-{start}" if start else None)
     return seen
 
 

@@ -8,15 +8,13 @@ from pathlib import Path
 import lightning
 import pytest
 import torch
-import transformers
 from accelerate import Accelerator
 from lightning.pytorch.callbacks import ModelCheckpoint
 
 from common import fork
 from shardfeed import Loader, Stream
+from trainer_run import by_trainer
 
-# On several CPU ranks, transformers 4.57 loads the optimizer to "cpu:0", which torch.load doesn't know.
-torch.serialization.register_package(0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None)
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
 
 LENGTH = 20  # 5 batches
@@ -28,24 +26,6 @@ def load(length=None, batch_size=4, **options):
 
 def ids(batches, steps):
     return [batch["id"].tolist() for batch in itertools.islice(batches, steps)]
-
-
-def by_trainer(loader, start, end, accumulation=1):
-    seen = []
-
-    class Model(torch.nn.Linear):
-        def forward(self, id):
-            seen.append(id.tolist())
-            return {"loss": self.weight.sum()}
-
-    class Trainer(transformers.Trainer):
-        def get_train_dataloader(self):
-            return loader
-
-    quiet = dict(use_cpu=True, report_to="none", disable_tqdm=True, logging_strategy="no")
-    arguments = transformers.TrainingArguments("trainer", max_steps=end, save_steps=end, gradient_accumulation_steps=accumulation, **quiet)
-    Trainer(Model(1, 1), arguments).train(resume_from_checkpoint=f"trainer/checkpoint-{start}" if start else None)
-    return seen
 
 
 def by_accelerate(loader, start, end, skips=False, registers=False):
