@@ -192,7 +192,7 @@ func (l *lane) evict() {
 }
 
 // needsBlock reports whether a run should begin another block. It stays a block ahead of the readers,
-// but not at its start, where each lane should first get the block that it needs.
+// except at its start: each lane should first get the block that it needs.
 func (l *lane) needsBlock(r *run) bool {
 	pace := l.order.pace.Load()
 	mean := r.rows / max(1, r.made)

@@ -99,11 +99,12 @@ func (s *Stream) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	for i := range fields {
 		s.copyColumn(layout.At(b.Slab, i), all, i)
 	}
+	if s.packing != nil { // packed batches have no Nulls
+		return b, nil
+	}
 	for k, c := range all {
 		for column, nulls := range c.nulls {
-			if s.packing == nil {
-				b.SetNull(column, k, nulls[c.row])
-			}
+			b.SetNull(column, k, nulls[c.row])
 		}
 	}
 	return b, nil

@@ -172,7 +172,7 @@ type Failure struct {
 	// Kind is "missing" if there is no such file, "value" if an option is wrong,
 	// "data" if the data can't be read, and "closed" if Call.Table isn't open. It is "transform" if a
 	// Stream's transform has raised an exception, and "worker" if a worker that runs it has ended.
-	// Error then says where that happened.
+	// Error then names the transform and the row.
 	Kind string `json:"kind"`
 	// Exception is the pickle of the transform's exception.
 	Exception []byte `json:"exception,omitempty"`

@@ -29,7 +29,7 @@ func (s *server) streamedData(r Request, cfg pipeline.Config, tokens string) pip
 	return pipeline.Stream(r.Path, streaming)
 }
 
-// warnOfExceptions changes the hooks of opts, so that Python warns of the rows for which a transform has
+// warnOfExceptions changes the hooks of opts, so that Python warns of each row whose transform has
 // raised an exception. A lost file has a warning already, so it isn't printed too.
 func (s *server) warnOfExceptions(opts *shards.Options) {
 	skipped := opts.Skipped
