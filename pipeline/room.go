@@ -53,7 +53,8 @@ func newRoom(p *Pipeline) *room {
 		}
 	}
 	r.later = sync.OnceValues(func() (need, string) {
-		n := r.measure(max(p.localRanks(), min(1+r.fetched[0].Peers(), p.cfg.World)))
+		ranks := max(p.localRanks(), min(1+r.fetched[0].Peers(), p.cfg.World))
+		n := r.measure(footprint.NewMeter(r.tables), ranks)
 		return n, r.explain(n)
 	})
 	for _, t := range r.fetched {
@@ -81,19 +82,19 @@ func (r *room) check() {
 	if !slices.ContainsFunc(r.fetched, func(t footprint.Table) bool { return !t.Complete() }) {
 		return
 	}
-	total := footprint.NewMeter(r.tables).Total
-	if total <= r.fetched[0].Budget(total).Bytes {
+	meter := footprint.NewMeter(r.tables)
+	if meter.Total <= r.fetched[0].Budget(meter.Total).Bytes {
 		return
 	}
-	if n := r.measure(r.p.localRanks()); n.peak > n.budget.Bytes {
+	if n := r.measure(meter, r.p.localRanks()); n.peak > n.budget.Bytes {
 		r.warnedPeak.Store(n.peak)
 		r.p.cfg.Warn(footprint.Slow + ": " + r.explain(n))
 	}
 }
 
 // measure returns what so many ranks need.
-func (r *room) measure(ranks int) need {
-	n := need{ranks: ranks, meter: footprint.NewMeter(r.tables)}
+func (r *room) measure(meter *footprint.Meter, ranks int) need {
+	n := need{ranks: ranks, meter: meter}
 	n.peak = n.meter.Peak(machineSteps(r.sampler, ranks), r.p.reader.Needs)
 	n.budget = r.fetched[0].Budget(n.meter.Total)
 	return n

@@ -34,23 +34,33 @@ type Meter struct {
 // NewMeter returns a meter for some tables. Those that are nil take no room.
 func NewMeter(tables []Table) *Meter {
 	m := &Meter{ends: make([][]int, len(tables)), ids: make([][]int, len(tables))}
-	ids := map[string]int{}
+	byTable := make([][]Chunk, len(tables))
+	count := 0
 	for i, t := range tables {
-		if t == nil {
-			continue
+		if t != nil {
+			m.fixed += tableOverhead
+			byTable[i] = t.Chunks()
+			count += len(byTable[i])
 		}
-		m.fixed += tableOverhead
+	}
+	m.chunks = make([]Chunk, 0, count) // there may be 100,000, and the first batch waits for this
+	ids := make(map[string]int, count)
+	for i, chunks := range byTable {
+		m.ends[i] = make([]int, len(chunks))
+		m.ids[i] = make([]int, len(chunks))
 		end := 0
-		for _, c := range t.Chunks() {
-			if _, shared := ids[c.Dir]; !shared {
-				ids[c.Dir] = len(m.chunks)
+		for k, c := range chunks {
+			id, shared := ids[c.Dir]
+			if !shared {
+				id = len(m.chunks)
+				ids[c.Dir] = id
 				c.Bytes += chunkOverhead
 				m.chunks = append(m.chunks, c)
 				m.Total += c.Bytes
 			}
 			end += c.Rows
-			m.ends[i] = append(m.ends[i], end)
-			m.ids[i] = append(m.ids[i], ids[c.Dir])
+			m.ends[i][k] = end
+			m.ids[i][k] = id
 		}
 	}
 	m.Total += m.fixed
