@@ -28,12 +28,14 @@ class Program:
     """The Go program that writes the shards. The function writing.Write describes its input.
 
     If its input ends early, it removes what it has written, unless it keeps progress.
+
+    If this machine has reached the store before, it waits out an outage at once. Otherwise the address may be wrong.
     """
 
-    def __init__(self, path: str, rows_per_shard: int = 0, action: str = "write") -> None:
+    def __init__(self, path: str, rows_per_shard: int = 0, action: str = "write", was_reached: bool = False) -> None:
         self._told = False  # whether the user knows that the program waits
         warnings = _copy_of_stderr() if "://" in path else ()  # for outages of the store
-        flags = [f"--action={action}", f"--rows={rows_per_shard}", *(f"--warnings={copy}" for copy in warnings)]
+        flags = [f"--action={action}", f"--rows={rows_per_shard}", f"--reached={was_reached}", *(f"--warnings={copy}" for copy in warnings)]
         try:
             self.process = subprocess.Popen(
                 [_command.path(), "write", *flags, "--", path],

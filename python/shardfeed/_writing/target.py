@@ -41,7 +41,7 @@ def check(path: str, again: bool, sources: list[str]) -> str:
 
 def begin(path: str, job: dict[str, Any]) -> None:
     """Store the result of job.describe for driven parts. With Resume, an earlier job must be the same. Otherwise it is discarded."""
-    with Program(path, action="begin") as program:
+    with Program(path, action="begin", was_reached=True) as program:
         program.line(job)
         program.answer()
 
@@ -54,19 +54,16 @@ def discard(path: str) -> None:
 
 def join(path: str) -> int:
     """Complete a job whose driven parts are done, and return its number of rows. It compares no probes."""
-    with Program(path, action="join") as program:
+    with Program(path, action="join", was_reached=True) as program:
         return sum(part.rows for part in _status(program.expect()).progress.values())
 
 
 class Watch:
-    """A process that tells the status of a job, and reads only what has changed.
-
-    If this machine has reached the store before, it waits out an outage at once. Otherwise the address may be wrong.
-    """
+    """A process that tells the status of a job, and reads only what has changed."""
 
     def __init__(self, path: str, was_reached: bool = True) -> None:
         self._stack = ExitStack()
-        self._program = self._stack.enter_context(Program(path, action="watch" if was_reached else "look"))
+        self._program = self._stack.enter_context(Program(path, action="watch", was_reached=was_reached))
 
     def status(self, probes: bool = False) -> Status:
         """Return the status. After an exception the Watch is closed."""

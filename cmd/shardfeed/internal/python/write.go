@@ -26,6 +26,7 @@ import (
 func newWrite() *cobra.Command {
 	var rows, warnings int
 	var action string
+	var reached bool
 	cmd := &cobra.Command{
 		Use:    "write DIR",
 		Hidden: true,
@@ -37,8 +38,8 @@ func newWrite() *cobra.Command {
 			}
 			leaveSignalsToPython()
 			ctx := upload.WithSession(cmd.Context(), warnTo(warnings))
-			if upload.IsURL(out) && (action == "watch" || action == "begin" || action == "join") {
-				upload.AssumeReachable(ctx, out) // it has answered the driver's check; look is watch for a worker, which may not reach it
+			if reached && upload.IsURL(out) {
+				upload.AssumeReachable(ctx, out)
 			}
 			input, answers := cmd.InOrStdin(), cmd.OutOrStdout()
 			switch action {
@@ -46,7 +47,7 @@ func newWrite() *cobra.Command {
 				err = writing.Write(ctx, out, rows, input, answers)
 			case "check", "check-again":
 				err = check(ctx, out, action == "check-again", input)
-			case "watch", "look":
+			case "watch":
 				err = writing.Watch(ctx, out, input, answers)
 			case "begin":
 				err = writing.Begin(ctx, out, input, answers)
@@ -67,7 +68,8 @@ func newWrite() *cobra.Command {
 		},
 	}
 	cmd.Flags().IntVar(&rows, "rows", 0, "rows in a shard (0 means about 128 MiB)")
-	cmd.Flags().StringVar(&action, "action", "write", "write, check, check-again, watch, look, begin, discard or join")
+	cmd.Flags().StringVar(&action, "action", "write", "write, check, check-again, watch, begin, discard or join")
+	cmd.Flags().BoolVar(&reached, "reached", false, "the store has answered this machine before, so wait out an outage at once")
 	cmd.Flags().IntVar(&warnings, "warnings", 0, "descriptor that gets warnings (0 means none)")
 	return cmd
 }
