@@ -29,6 +29,10 @@ func TestObjectStores(t *testing.T) {
 	if want.Rows != rows || len(want.Columns) != 2 || want.Columns[0].SHA256 == "" {
 		t.Fatalf("the source has %+v", want)
 	}
+	local := summaryOf(t, source, filepath.Join(t.TempDir(), "table"))
+	if local.Rows != rows || local.Shards != 3 || local.Bytes < 20*rows {
+		t.Fatalf("a folder has %+v", local)
+	}
 	for name, start := range map[string]func(testing.TB) string{
 		"versitygw":       testserver.StartVersityGW,
 		"fake-gcs-server": testserver.StartGCS,
@@ -37,7 +41,11 @@ func TestObjectStores(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			folder := start(t) + "/a b%41+&#é"
 			table, index := folder+"/table", folder+"/table.index"
-			mustRun(t, "convert", source, "--rows", "100", "--out", table)
+			got := summaryOf(t, source, table)
+			longerNames := got.Bytes - local.Bytes // in index.json
+			if got.Rows != rows || got.Shards != 3 || got.Dir != table || longerNames < 0 || longerNames > 100 {
+				t.Errorf("the store has %+v, and a folder %+v", got, local)
+			}
 			mustRun(t, "index", table, "--out", index)
 			for _, url := range []string{table, index} {
 				t.Setenv("SHARDFEED_CACHE", t.TempDir()) // so that the rows come from the store
@@ -48,6 +56,20 @@ func TestObjectStores(t *testing.T) {
 			mustRun(t, "verify", table, index)
 		})
 	}
+}
+
+type convertSummary struct {
+	Rows, Shards, Bytes int
+	Dir                 string
+}
+
+// summaryOf converts source to shards of 100 rows, and returns what --json prints.
+func summaryOf(t *testing.T, source, out string) (s convertSummary) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(mustRun(t, "convert", source, "--rows", "100", "--out", out, "--json")), &s); err != nil {
+		t.Fatal(err)
+	}
+	return s
 }
 
 type tableDigests struct {

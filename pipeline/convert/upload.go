@@ -28,21 +28,11 @@ func uploadConfig(opts Options) upload.Config {
 // checkURL is Check for an object store.
 func checkURL(ctx context.Context, url string, opts Options) error {
 	cfg := uploadConfig(opts)
-	if err := upload.Check(ctx, url, cfg); err != nil || cfg.Temporary {
+	finished, err := upload.Check(ctx, url, cfg)
+	if err != nil || !finished || cfg.Temporary {
 		return err
 	}
-	_, err := upload.ReadFile(ctx, url, planName)
-	if !errors.Is(err, fs.ErrNotExist) {
-		return err // other processes may have finished this conversion
-	}
-	first := "index.json"
-	if cfg.Tables != nil {
-		first = slices.Min(cfg.Tables) + "/" + first
-	}
-	if _, err := upload.ReadFile(ctx, url, first); err != nil {
-		return nil // Begin reports all but a missing file
-	}
-	_, err = finishedIdentity(ctx, url) // the last part may have ended just now
+	_, err = finishedIdentity(ctx, url) // other processes may have finished this conversion
 	return err
 }
 

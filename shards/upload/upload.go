@@ -11,7 +11,6 @@
 package upload
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -125,28 +124,32 @@ func newAttempt(ctx context.Context, url string, cfg Config) (*Attempt, error) {
 // Check returns the errors of [Begin] that don't depend on the plan, such as a missing bucket, a
 // prefix that has other objects, or credentials that may not write. It leaves nothing in the store.
 // If cfg.Parts is 0 and cfg.Temporary isn't set, an unfinished output may have any number of parts.
-func Check(ctx context.Context, url string, cfg Config) error {
+//
+// It also reports whether the output is finished.
+func Check(ctx context.Context, url string, cfg Config) (finished bool, err error) {
 	a, err := newAttempt(ctx, url, cfg)
 	if err != nil {
-		return err
+		return false, err
 	}
 	found, err := a.inspect()
-	if err == nil && !a.finished && (cfg.Parts > 0 || cfg.Temporary) {
-		err = a.checkPlan(found)
-	}
 	if err != nil {
-		return err
+		return false, err
 	}
 	if a.finished {
 		if cfg.Temporary && a.winner == nil {
-			return a.out.taken()
+			return true, a.out.taken()
 		}
-		return nil
+		return true, nil
+	}
+	if cfg.Parts > 0 || cfg.Temporary {
+		if err := a.checkPlan(found); err != nil {
+			return false, err
+		}
 	}
 	if err := a.out.probe(a.ctx, a.token); err != nil {
-		return err
+		return false, err
 	}
-	return a.out.remove(a.ctx, attemptName(a.token))
+	return false, a.out.remove(a.ctx, attemptName(a.token))
 }
 
 // Announce stores the plan before any part begins, or fails if another is stored. It stays until
@@ -287,102 +290,4 @@ func (a *Attempt) close(abort bool) error {
 	defer cancel()
 	defer source.Release(ctx)
 	return errors.Join(err, a.withdraw(ctx, abort))
-}
-
-// ReadFile returns a file that Join has written, by its name below url. If there is none, the error wraps
-// fs.ErrNotExist. The file counts only if the output is finished.
-func ReadFile(ctx context.Context, url, name string) ([]byte, error) {
-	out, err := parseOutput(url)
-	if err != nil {
-		return nil, err
-	}
-	return out.get(connect(ctx), name)
-}
-
-// normalize returns JSON as it is after it was stored and read, so that bytes can be compared.
-func normalize(text json.RawMessage) (json.RawMessage, error) {
-	if len(text) == 0 {
-		return nil, nil
-	}
-	return json.Marshal(text)
-}
-
-// version is the format version of the hidden objects.
-const version = 1
-
-// plan is what the attempts at all parts have in common.
-type plan struct {
-	Version int             `json:"version"`
-	Parts   int             `json:"parts"`
-	Plan    json.RawMessage `json:"plan,omitempty"`
-}
-
-func (a *Attempt) plan() plan { return plan{version, a.cfg.Parts, a.cfg.Plan} }
-
-// planTries limits how often storePlan finds the name of the plan taken, and then no plan.
-const planTries = 20
-
-// storePlan stores the plan, or checks the one that another attempt has stored.
-func (a *Attempt) storePlan() error {
-	for range planTries {
-		err := a.out.createJSON(a.ctx, planName, a.plan())
-		if !errors.Is(err, fs.ErrExist) {
-			return err
-		}
-		var stored plan
-		err = a.out.getJSON(a.ctx, planName, &stored)
-		switch {
-		case errors.Is(err, fs.ErrNotExist): // its attempt has withdrawn
-		case err != nil:
-			return err
-		case a.cfg.Parts == 1 && !a.cfg.Announced: // its records have the plan that counts
-			return a.checkParts(&stored)
-		default:
-			return a.agree(&stored)
-		}
-	}
-	return fmt.Errorf("%s can't be created, since it exists, and can't be read, since it doesn't: check for a cache in front of the store", a.out.url(planName))
-}
-
-// checkPlan checks the stored plan without writing one.
-func (a *Attempt) checkPlan(found *contents) error {
-	var stored plan
-	err := fs.ErrNotExist
-	if found.has(planName) {
-		err = a.out.getJSON(a.ctx, planName, &stored)
-	}
-	switch missing := errors.Is(err, fs.ErrNotExist); {
-	case missing && a.cfg.Announced:
-		return fmt.Errorf("%s has no plan: the write was given up, or this machine sees another store: check its endpoint and credentials", a.out)
-	case missing:
-		return nil
-	case err != nil:
-		return err
-	case a.cfg.Announced:
-		return a.agree(&stored)
-	}
-	return a.checkParts(&stored)
-}
-
-func (a *Attempt) checkParts(stored *plan) error {
-	switch {
-	case stored.Version != version:
-		return fmt.Errorf("%s %w, with parts that another version of shardfeed wrote: finish them with that version, or remove the prefix", a.out, errUnfinished)
-	case stored.Parts != a.cfg.Parts:
-		return fmt.Errorf("%s %w, and the number of parts was %d, and is %d now: finish it with that number, or remove the prefix to start again", a.out, errUnfinished, stored.Parts, a.cfg.Parts)
-	}
-	return nil
-}
-
-func (a *Attempt) agree(stored *plan) error {
-	if err := a.checkParts(stored); err != nil {
-		return err
-	}
-	if a.cfg.Agree != nil {
-		return a.cfg.Agree(stored.Plan)
-	}
-	if !bytes.Equal(stored.Plan, a.cfg.Plan) {
-		return fmt.Errorf("%s %w, and has another plan: use the same source and options, or remove the prefix to start again", a.out, errUnfinished)
-	}
-	return nil
 }

@@ -95,7 +95,7 @@ func TestEmptyTable(t *testing.T) {
 func TestReadOnlyAndFull(t *testing.T) {
 	s := newStore(t)
 	s.SetReadOnly(true)
-	if err := upload.Check(t.Context(), s.url, upload.Config{}); !errors.Is(err, fs.ErrPermission) {
+	if _, err := upload.Check(t.Context(), s.url, upload.Config{}); !errors.Is(err, fs.ErrPermission) {
 		t.Errorf("a read-only bucket: %v", err)
 	}
 	s.SetReadOnly(false)
@@ -308,7 +308,8 @@ func TestOrphansAreNoRows(t *testing.T) {
 
 func TestTableLikeAPattern(t *testing.T) {
 	s := newStore(t)
-	wantError(t, upload.Check(t.Context(), s.url, upload.Config{Tables: []string{"val?"}}), "pattern")
+	_, err := upload.Check(t.Context(), s.url, upload.Config{Tables: []string{"val?"}})
+	wantError(t, err, "pattern")
 }
 
 func TestPlanThatIsTakenAndMissing(t *testing.T) {

@@ -3,8 +3,6 @@ package convert
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"io/fs"
 	"os"
 
 	"github.com/shardfeed/shardfeed/shards"
@@ -20,61 +18,34 @@ type summary struct {
 }
 
 // printConverted prints the summary of a directory of shards.
-func printConverted(ctx context.Context, dir string) (err error) {
-	s := summary{Dir: dir}
-	if upload.IsURL(dir) {
-		err = s.addUploaded(ctx)
-	} else {
-		err = s.addLocal()
-	}
+func printConverted(ctx context.Context, dir string) error {
+	size, err := sizeOf(ctx, dir)
 	if err != nil {
 		return err
 	}
-	return json.NewEncoder(os.Stdout).Encode(s)
+	return json.NewEncoder(os.Stdout).Encode(summary{size.Rows, size.Shards, size.Bytes, dir})
 }
 
-func (s *summary) addLocal() error {
-	set, err := shards.Open(s.Dir, shards.Options{Nulls: true})
-	if err != nil {
-		return err
+func sizeOf(ctx context.Context, dir string) (upload.Size, error) {
+	if upload.IsURL(dir) {
+		return upload.SizeOf(ctx, dir)
 	}
-	defer set.Close()
-	s.Rows, s.Shards = set.Len(), len(set.Rows())
-	files, err := os.ReadDir(s.Dir)
+	table, err := shards.Open(dir, shards.Options{Nulls: true})
 	if err != nil {
-		return err
+		return upload.Size{}, err
 	}
+	defer table.Close()
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		return upload.Size{}, err
+	}
+	size := upload.Size{Rows: table.Len(), Shards: len(table.Rows())}
 	for _, f := range files {
 		info, err := f.Info()
 		if err != nil {
-			return err
+			return upload.Size{}, err
 		}
-		s.Bytes += info.Size()
+		size.Bytes += info.Size()
 	}
-	return nil
-}
-
-// addUploaded downloads no shard, as opening the table might.
-func (s *summary) addUploaded(ctx context.Context) error {
-	text, err := upload.ReadFile(ctx, s.Dir, "index.json")
-	if err != nil {
-		return err
-	}
-	var index struct{ Shards []summary }
-	if err := json.Unmarshal(text, &index); err != nil {
-		return err
-	}
-	s.Shards, s.Bytes = len(index.Shards), int64(len(text))
-	for _, shard := range index.Shards {
-		s.Rows += shard.Rows
-		s.Bytes += shard.Bytes
-	}
-	for _, name := range []string{".lengths", ".plan"} {
-		content, err := upload.ReadFile(ctx, s.Dir, name)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		s.Bytes += int64(len(content))
-	}
-	return nil
+	return size, nil
 }

@@ -62,16 +62,14 @@ func (s *store) written(ctx context.Context) (states []state, err error) {
 }
 
 func (s *store) check(ctx context.Context, again bool) error {
-	if err := upload.Check(ctx, s.url, upload.Config{}); err != nil {
+	finished, err := upload.Check(ctx, s.url, upload.Config{})
+	if err != nil || !finished {
 		return err
 	}
-	_, err := s.written(ctx)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil
-	case err == nil && !again:
+	if !again {
 		return occupied(s.url)
 	}
+	_, err = s.written(ctx)
 	return err
 }
 

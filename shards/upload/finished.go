@@ -1,0 +1,55 @@
+package upload
+
+import (
+	"context"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+)
+
+// ReadFile returns a file that Join has written, by its name below url. If there is none, the error wraps
+// fs.ErrNotExist. The file counts only if the output is finished.
+func ReadFile(ctx context.Context, url, name string) ([]byte, error) {
+	out, err := parseOutput(url)
+	if err != nil {
+		return nil, err
+	}
+	return out.get(connect(ctx), name)
+}
+
+// Size is the size of a table.
+type Size struct {
+	Rows, Shards int
+	Bytes        int64 // of all objects in its directory
+}
+
+// SizeOf returns the size of the finished table at url. It downloads no shard.
+func SizeOf(ctx context.Context, url string) (Size, error) {
+	out, err := parseOutput(url)
+	if err != nil {
+		return Size{}, err
+	}
+	ctx = connect(ctx)
+	text, err := out.get(ctx, manifest.Name)
+	if err != nil {
+		return Size{}, err
+	}
+	index, err := manifest.Parse(out.url(manifest.Name), text)
+	if err != nil {
+		return Size{}, err
+	}
+	found, err := out.list(ctx, "")
+	if err != nil {
+		return Size{}, err
+	}
+	size := Size{Shards: len(index.Shards)}
+	for _, shard := range index.Shards {
+		size.Rows += shard.Rows
+	}
+	for name, file := range found.files {
+		if !strings.Contains(name, "/") {
+			size.Bytes += file.Size
+		}
+	}
+	return size, nil
+}
