@@ -3,6 +3,7 @@ module github.com/shardfeed/shardfeed
 go 1.26.0
 
 require (
+	cloud.google.com/go v0.112.0
 	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.23.3
 	github.com/Azure/azure-sdk-for-go/sdk/azidentity v1.15.0
 	github.com/NVIDIA/go-nvml v0.13.4-1
@@ -37,7 +38,6 @@ require (
 )
 
 require (
-	cloud.google.com/go v0.112.0
 	cloud.google.com/go/compute/metadata v0.10.0 // indirect
 	github.com/Azure/azure-sdk-for-go/sdk/internal v1.13.0 // indirect
 	github.com/AzureAD/microsoft-authentication-library-for-go v1.10.1 // indirect
