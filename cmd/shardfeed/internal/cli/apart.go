@@ -2,11 +2,15 @@ package cli
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/internal/scheme"
 )
+
+// everythingBelow matches the end of a pattern such as raw/**/*. A single * also matches directories.
+var everythingBelow = regexp.MustCompile(`(/\*\*?)*/?$`)
 
 // CheckApart refuses an output in a store that a source would list. Its shards appear one by one,
 // so other parts, or a run after a kill, couldn't open the source.
@@ -15,9 +19,7 @@ func CheckApart(sources []string, out string) error {
 		return nil
 	}
 	for _, source := range sources {
-		prefix := strings.TrimSuffix(source, "/")
-		prefix = strings.TrimSuffix(prefix, "/*") // which also matches directories
-		prefix = strings.TrimSuffix(prefix, "/**")
+		prefix := everythingBelow.ReplaceAllString(source, "")
 		below, inside := strings.CutPrefix(out, prefix+"/")
 		hidden := strings.Contains("/"+below, "/.") || strings.Contains("/"+below, "/_")
 		if inside && !hidden {
