@@ -106,6 +106,17 @@ def multiplied(row):
     return {"n": row["n"] * FACTOR}
 
 
+def multiplied_late(row):
+    return {"n": row["n"] * (FACTOR if row["n"] % 70 == 69 else 1)}
+
+
+CACHE = {}
+
+
+def multiplied_lazily(row):
+    return {"n": row["n"] * CACHE.setdefault("factor", FACTOR)}
+
+
 SEEN = set()
 
 
@@ -263,6 +274,11 @@ def test_a_list_of_paths():
         written([*paths, f"{others}/2.jsonl"], executor=Serial())
 
 
+def test_each_row_of_a_long_uncounted_file_has_its_own_seed():
+    rows = written(shardfeed.Stream(corpus(1, 300)), transform=seeded)[2]  # Go sends 256 rows at a time
+    assert len({row["seed"] for row in rows}) == 300
+
+
 def test_draws_in_uncounted_files_depend_on_neither_tasks_nor_threads():
     path, interval = corpus(), sys.getswitchinterval()
     expected = written(shardfeed.Stream(path), transform=drawing, num_workers=2)
@@ -339,13 +355,38 @@ def test_workers_with_different_settings(monkeypatch):
         shardfeed.write("out", path, transform=multiplied, resume=True)
 
 
+@pytest.mark.parametrize("odd", [0, 1])
+def test_workers_that_differ_only_in_a_late_row(monkeypatch, odd):
+    def move_to_worker(task):
+        monkeypatch.setattr(tasks, "_code_hashes", {})
+        monkeypatch.setitem(globals(), "FACTOR", 2 if type(task) is tasks.Task and task.number == odd else 1)
+
+    data = [{"n": n} for n in range(140)]
+    for _ in "the write", "its resume":
+        with pytest.raises(ValueError, match="the workers differ in your code.*give other values"):
+            shardfeed.write("out", data, transform=multiplied_late, executor=Serial(before=move_to_worker), tasks=2, resume=True)
+
+
+def test_different_workers_that_fill_a_cache(monkeypatch):
+    workers = [({}, {}, 1), ({}, {}, 2)]
+
+    def move_to_worker(task):
+        hashes, cache, factor = workers[task.number if type(task) is tasks.Task else 0]
+        monkeypatch.setattr(tasks, "_code_hashes", hashes)
+        monkeypatch.setitem(globals(), "CACHE", cache)
+        monkeypatch.setitem(globals(), "FACTOR", factor)
+
+    with pytest.raises(ValueError, match="the workers differ in your code.*give other values"):
+        written(corpus(2), transform=multiplied_lazily, executor=Serial(before=move_to_worker))
+
+
 def test_workers_that_remember_other_rows(monkeypatch):
     def move_to_worker(task):  # each part has a new one, which knows the rows before
         if type(task) is tasks.Task:
             monkeypatch.setattr(tasks, "_code_hashes", {})
 
     monkeypatch.setitem(globals(), "SEEN", set())
-    with pytest.warns(UserWarning, match="the workers differ.*what it remembers"):
+    with pytest.warns(UserWarning, match="the workers differ.*remembers earlier rows"):
         assert len(written(corpus(2), transform=unseen, executor=Serial(before=move_to_worker))[2]) == 140
 
 

@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -14,8 +15,10 @@ import numpy as np
 import pytest
 
 import shardfeed
+from shardfeed._writing import tasks
 from shardfeed._writing.target import Watch
 from stores import SECRET, az, gs, s3, versitygw  # noqa: F401
+from test_write_executor import Serial, seeded
 
 pa = pytest.importorskip("pyarrow")
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
@@ -244,6 +247,21 @@ def test_bad_targets(s3, monkeypatch):
     monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
     fails(f"{s3.url}/out", PermissionError, "credentials")
     assert s3.objects() == before
+
+
+def test_a_new_worker_that_cannot_reach_the_store_fails_soon(s3, monkeypatch):
+    def write(executor):
+        shardfeed.write(f"{s3.url}/out", list(range(140)), transform=seeded, executor=executor, tasks=2, resume=True)
+
+    with pytest.raises(RuntimeError, match="the executor has lost"):
+        write(Serial(dies_at=1))
+    monkeypatch.setattr(tasks, "_code_hashes", {})
+    with socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))
+        endpoint = "http://{}:{}".format(*deaf.getsockname())
+        with pytest.raises(OSError, match=f"{s3.url}.*refused") as raised:
+            write(Serial(before=lambda task: monkeypatch.setenv("AWS_ENDPOINT_URL", endpoint)))
+    assert "waiting ends" not in str(raised.value)
 
 
 def test_an_output_inside_its_source(s3):

@@ -97,7 +97,7 @@ class _Driver:
         self._settings, self._rows, self._division, self._engine, self._watch = settings, rows, division, engine, watch
         self._units = [] if division is None else division.spans(settings.parts)
         self._length = rows.length if division is None else division.length
-        self._checked: dict[int, Any] = {}  # the probe of each part that _check has seen
+        self._checked: dict[int, Any] = {}  # the probe of each changed part that _check has seen
         self._next_look = 0.0  # when _show may ask for the status again
 
     def try_out(self, earlier: target.Status, data: Any) -> None:
@@ -139,7 +139,7 @@ class _Driver:
     def _compare_workers(self, parts: dict[int, target.Progress]) -> None:
         """If the workers have had different code or settings, let them compute some stored rows again.
 
-        The executor chooses the worker, so equal rows leave a doubt. Parts that _check has seen have had their warning.
+        The executor chooses the worker, so equal rows leave a doubt. Changed parts have had their warning.
         """
         workers = {number: Record(part.probe).worker for number, part in parts.items() if number not in self._checked}
         numbers = sorted(number for number, worker in workers.items() if worker)
@@ -155,8 +155,8 @@ class _Driver:
         except ValueError as error:
             raise ValueError(f"{_WORKERS_DIFFER}: give all the same modules and files. {error}") from error
         warn(
-            f"{_WORKERS_DIFFER}, or in what it remembers from earlier rows. No stored row was found to depend on that. "
-            f"If some may, remove {self._settings.path}, and write it again with equal workers"
+            f"{_WORKERS_DIFFER}, or your code remembers earlier rows. A check of some rows has found no difference. "
+            f"If the rows may depend on the worker, remove {self._settings.path}, and write it again with equal workers"
         )
 
     def _checks(self, numbers: list[int], parts: dict[int, target.Progress]) -> list[Check]:
@@ -190,7 +190,7 @@ class _Driver:
             doubts = doubts.union(*(Record(part.probe).changes(self._rows) for part in parts.values()))
         if doubts:
             warn_of(doubts, f"the rows in {self._settings.path}")
-        self._checked.update({number: part.probe for number, part in parts.items()})
+        self._checked.update({number: part.probe for number, part in self._changed(parts).items()})
 
     def _count_skipped(self, total: Outcome, outcome: Outcome) -> None:
         """Apply skip_bad to all tasks together."""

@@ -114,6 +114,12 @@ def check_other_parts(rows: Rows, records: Sequence[Record], folder: str) -> set
     return doubts
 
 
+def is_repeatable(rows: Rows, probe: Probe) -> bool:
+    """Report whether the rows of a probe give the same values twice. Code that remembers rows, as to drop duplicates, gives others or none."""
+    blocks = list(rows.blocks([probe.span, probe.span]))
+    return len(set(map(_hash, blocks))) == 1 and blocks[0].rows > 0
+
+
 def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, folder: str, when: str, twice: bool = False) -> bool:
     """Raise ValueError unless the probes have their hashes. Return False if the rows are seen to differ in each call.
 

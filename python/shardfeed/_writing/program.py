@@ -29,7 +29,7 @@ class Program:
 
     If its input ends early, it removes what it has written, unless it keeps progress.
 
-    If this machine has reached the store before, it waits out an outage at once. Otherwise the address may be wrong.
+    If the store was reached from this machine before, even the first request waits out an outage. Otherwise it soon fails, since the address may be wrong.
     """
 
     def __init__(self, path: str, rows_per_shard: int = 0, action: str = "write", was_reached: bool = False) -> None:

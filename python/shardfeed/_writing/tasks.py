@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from .._version import __version__
 from .._workers.errors import Failure
 from . import generators, job
-from .probes import Record, check_own
+from .probes import Record, check_own, is_repeatable
 from .program import Overtaken
 from .rows import Identity, Rows
 from .target import Progress, Watch
@@ -88,10 +88,10 @@ class Check(Task):
     is_comparison = False  # whether the workers may differ in their code
 
     def do(self, outcome: Outcome) -> None:
-        path = self.settings.path
-        with closing(Watch(path, was_reached=self.stored is not None)) as watch:
+        path, token = self.settings.path, self.settings.identity.plan.get(TOKEN)
+        with closing(Watch(path, was_reached=token in _code_hashes)) as watch:
             status = watch.status()
-        if not status.parts or status.plan.get(TOKEN) != self.settings.identity.plan.get(TOKEN):
+        if not status.parts or status.plan.get(TOKEN) != token:
             raise FileNotFoundError(
                 f"this worker doesn't see the write that the driver has begun at {path}: "
                 "write to a folder that all machines share, or to a URL such as s3://bucket/data"
@@ -101,10 +101,18 @@ class Check(Task):
         record, rows = Record(self.stored.probe), range(self.span.start, self.span.start + self.stored.used)
         with closing(self._rows()) as source:
             if self.is_comparison:
-                if source.hash_code() != source.worker:  # the code remembers earlier rows, so other rows would prove nothing
+                if not _can_compare(source, record):
                     return
                 record.fingerprints = {**record.fingerprints, "worker": record.worker}  # as a change, it makes all probes count
             outcome.doubts = check_own(source, record, rows, {"done": self.stored.done, "dir": path})
+
+
+def _can_compare(source: Rows, record: Record) -> bool:
+    """Report whether other rows than the stored ones would prove that this worker differs from the one that stored them."""
+    if record.main is None or record.worker == source.worker:
+        return False
+    has_changed = source.hash_code() != source.worker  # it has filled a cache, or remembers rows
+    return not has_changed or is_repeatable(source, record.main)
 
 
 def process() -> tuple[str, int]:

@@ -69,7 +69,7 @@ func newWrite() *cobra.Command {
 	}
 	cmd.Flags().IntVar(&rows, "rows", 0, "rows in a shard (0 means about 128 MiB)")
 	cmd.Flags().StringVar(&action, "action", "write", "write, check, check-again, watch, begin, discard or join")
-	cmd.Flags().BoolVar(&reached, "reached", false, "the store has answered this machine before, so wait out an outage at once")
+	cmd.Flags().BoolVar(&reached, "reached", false, "the store has answered this machine before, so even the first request waits out an outage")
 	cmd.Flags().IntVar(&warnings, "warnings", 0, "descriptor that gets warnings (0 means none)")
 	return cmd
 }
