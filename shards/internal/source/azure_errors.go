@@ -74,6 +74,9 @@ func (a *azureAccount) adviceAnonymous() string {
 	return "set AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, or use an https:// endpoint, which tokens need"
 }
 
+// azureDateLag is how far the header Date may be behind: it has whole seconds, and servers reuse it.
+const azureDateLag = 2 * time.Second
+
 // adviceRefused says why credentials may have been refused. It ends in a colon and a space.
 func (a *azureAccount) adviceRefused(r *refusal, c azureCall, h http.Header) string {
 	verb, letters, role := "read", "r and l", "Reader"
@@ -96,7 +99,7 @@ func (a *azureAccount) adviceRefused(r *refusal, c azureCall, h http.Header) str
 		return fmt.Sprintf("access denied: this machine's clock is wrong by %v: set it: ", time.Since(serverTime).Abs().Round(time.Minute))
 	case a.key != nil:
 		return "access denied: check that " + a.origin + " has a current key of the account " + a.name + firewall
-	case expires && expiry.Before(serverTime):
+	case expires && expiry.Before(serverTime.Add(azureDateLag)):
 		return "the SAS token expired at " + expiry.Format(time.RFC3339) + ": put a new one in " + a.origin + ": "
 	case a.sas != nil && unproven:
 		return "access denied: the SAS token in " + a.origin + " isn't valid for this account and container, or not yet: make a new one: "

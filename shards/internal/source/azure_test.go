@@ -152,6 +152,17 @@ func TestAzuriteSpecialBlobs(t *testing.T) {
 	}
 }
 
+// A token that expires during a write is refused in its last second.
+func TestAzureTokenThatHasJustExpired(t *testing.T) {
+	now := time.Now().UTC().Truncate(time.Second)
+	account := azureAccount{sas: url.Values{"se": {now.Format(time.RFC3339)}}}
+	header := http.Header{"Date": {now.Format(http.TimeFormat)}}
+	advice := account.adviceRefused(&refusal{status: http.StatusForbidden}, azureCall{method: http.MethodPut}, header)
+	if !strings.Contains(advice, "the SAS token expired") {
+		t.Errorf("the advice is %q", advice)
+	}
+}
+
 func TestAzuriteCredentials(t *testing.T) {
 	root, proxy := startAzure(t)
 	putter(t, root)("x", []byte("content"))
