@@ -417,7 +417,7 @@ def test_a_task_of_an_abandoned_write_stores_nothing():
         shardfeed.write("out", path, transform=failing, executor=Serial(dies_at=0, before=old.append))
     outcomes = []
     shardfeed.write("out", path, transform=scaled, executor=Serial(before=lambda task: outcomes.append(tasks.run(old[-1]))))
-    assert all("a different write" in str(outcome.failure) for outcome in outcomes)
+    assert all("another call of write, which has begun meanwhile" in str(outcome.failure) for outcome in outcomes)
     assert content("out")[2] == [{"n": n} for n in range(140)]
 
 
@@ -442,6 +442,14 @@ def test_errors_and_warnings_of_other_processes():
             with pytest.warns(RuntimeWarning, match="a doubtful row") as caught:
                 written(path, transform=warning, executor=workers)
             assert [each.category for each in caught].count(RuntimeWarning) == 1
+
+
+def test_the_cause_in_a_quoted_traceback_is_named():
+    def refuse(task):
+        raise RuntimeError("the job has failed:\nTraceback:\n  pickle.load(file)\nAttributeError: Can't get attribute 'load'\nSee its log.")
+
+    with pytest.raises(TypeError, match="Can't get attribute 'load'.*other than the script"):
+        written([1], transform=seeded, executor=Serial(before=refuse))
 
 
 @pytest.mark.parametrize("error", [KeyboardInterrupt, ZeroDivisionError])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 import warnings
 from collections.abc import Callable, Generator, Iterable, Mapping
@@ -97,8 +98,8 @@ def unsendable(lost: Lost, data: Any) -> Exception:
     """Return the error for the first task of a write, which runs none of the user's code on new rows."""
     code = " and ".join(_code_of(lost.task.settings.transform, data)) or f"the rows of the {type(data).__name__}"
     advice = (
-        "define functions and classes at the top level of a module that the workers can import, and let them open files, locks and "
-        "connections at their first use. A process pool takes no lambdas or local functions, while Dask, loky and submitit do"
+        "define functions and classes at the top level of a module that the workers can import, other than the script that you run, and "
+        "let them open files, locks and connections at their first use. A process pool takes no lambdas or local functions, while Dask, loky and submitit do"
     )
     cause = f"{type(lost.__cause__).__name__} {lost.__cause__}".lower()
     if "pickl" in cause or "serializ" in cause or isinstance(lost.__cause__, (AttributeError, ImportError, TypeError)):
@@ -125,6 +126,8 @@ def _name_of(function: Any) -> str:
 
 
 def _summary(lost: Lost) -> str:
-    """Return the start of the executor's message. The whole is in the traceback."""
-    text = str(lost.__cause__).strip().partition("\n")[0]
+    """Return the start of the executor's message, or the exception of a worker that it quotes. The whole is in the traceback."""
+    first, _, rest = str(lost.__cause__).strip().partition("\n")
+    quoted = re.findall(r"^[\w.]+Error: .*", rest, re.MULTILINE)
+    text = quoted[-1] if quoted else first
     return f"{type(lost.__cause__).__name__}: {text[:300]}"

@@ -13,7 +13,7 @@ import (
 // version is the format version of the unfinished files.
 const version = 1
 
-// executorKey is in the plan of a job whose parts are the tasks of a Python executor.
+// executorKey is in the plan of a job whose parts are the tasks of a Python executor. Its value is the job's token.
 const executorKey = "executor"
 
 // progressInterval is the time after which a part saves its state, so that a driver sees progress.
@@ -69,8 +69,11 @@ func withoutSecrets(f job.Fingerprint) job.Fingerprint {
 
 // check refuses a state from dir that belongs to another job.
 func (j Job) check(s state, dir string) error {
-	if s.Plan[executorKey] != "" && j.Plan[executorKey] == "" {
+	switch stored, own := s.Plan[executorKey], j.Plan[executorKey]; {
+	case stored != "" && own == "":
 		return refuse("%s was begun with an executor: give write an executor again, of any kind, or remove it to start again", dir)
+	case stored != "" && own != stored: // a resume takes the stored token
+		return refuse("%s belongs to another call of write, which has begun meanwhile: wait for that call, or call write again with resume=True", dir)
 	}
 	var changes []string
 	if s.Version != version {
