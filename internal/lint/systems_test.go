@@ -2,7 +2,11 @@ package lint
 
 import (
 	"flag"
+	"go/ast"
+	"go/parser"
+	"go/token"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -15,15 +19,21 @@ var systems = flag.String("systems", "", "operating systems for which to type-ch
 // compiling all libraries again takes minutes.
 func TestOtherSystems(t *testing.T) {
 	if *systems == "" {
-		t.Skip("half a minute: go test ./internal/lint -systems darwin,windows")
+		t.Skip("15 seconds: go test ./internal/lint -systems darwin,windows")
+	}
+	root, err := filepath.Abs("../..")
+	if err != nil {
+		t.Fatal(err)
 	}
 	for system := range strings.SplitSeq(*systems, ",") {
 		loaded, err := packages.Load(&packages.Config{
 			Mode: packages.NeedName | packages.NeedFiles | packages.NeedCompiledGoFiles | packages.NeedImports |
 				packages.NeedDeps | packages.NeedTypes | packages.NeedTypesSizes | packages.NeedSyntax,
-			Dir:   "../..",
+			Dir:   root,
 			Env:   append(os.Environ(), "GOOS="+system, "CGO_ENABLED=0"),
 			Tests: true,
+
+			ParseFile: parseForTypes(root),
 		}, "./...")
 		if err != nil {
 			t.Fatal(err)
@@ -36,5 +46,26 @@ func TestOtherSystems(t *testing.T) {
 				t.Errorf("%s: %v", system, err)
 			}
 		}
+	}
+}
+
+// parseForTypes returns a parser that empties the functions of libraries, since checking those takes
+// most of the time. That causes errors only in the libraries, and leaves their types as they are.
+func parseForTypes(root string) func(*token.FileSet, string, []byte) (*ast.File, error) {
+	return func(files *token.FileSet, name string, text []byte) (*ast.File, error) {
+		file, err := parser.ParseFile(files, name, text, parser.SkipObjectResolution)
+		if err != nil {
+			return file, err
+		}
+		isOurs := strings.HasPrefix(name, root+string(filepath.Separator))
+		if isOurs || file.Name.Name == "main" { // the main file of a test is in Go's cache
+			return file, nil
+		}
+		for _, declaration := range file.Decls {
+			if function, ok := declaration.(*ast.FuncDecl); ok && function.Body != nil {
+				function.Body.List = nil
+			}
+		}
+		return file, nil
 	}
 }
