@@ -144,7 +144,11 @@ var stageRuns = flag.Int("stage-runs", 16, "the number of random runs in TestRan
 // comes twice before all of its source have come, and a resume on other ranks gives the same steps.
 func TestRandomStages(t *testing.T) {
 	orders := []string{"shuffled", "interleaved", "streaming:auto", "streaming", "torch", "streaming:auto", "sequential", "streaming:3"}
-	for seed := range *stageRuns {
+	runs := *stageRuns
+	if testing.Short() {
+		runs = len(orders)
+	}
+	for seed := range runs {
 		order := orders[seed%len(orders)]
 		t.Run(fmt.Sprint(seed, " ", order), func(t *testing.T) { randomStages(t, uint64(seed), order) })
 	}

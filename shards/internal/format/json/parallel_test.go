@@ -58,6 +58,9 @@ func TestInParallel(t *testing.T) {
 		"a value":    func(lines []string) { lines[n-5] = `{"late":1}` },
 		"no value":   func(lines []string) { lines[0] = "{}"; clear(lines[1 : n/2]) }, // and blank lines
 	} {
+		if testing.Short() && name != "malformed" && name != "a value" {
+			continue
+		}
 		lines := long(n)
 		change(lines)
 		for _, text := range []string{strings.Join(lines, "\n"), "[" + strings.Join(slices.DeleteFunc(lines, func(s string) bool { return s == "" }), ",\n") + "]"} {
