@@ -110,6 +110,15 @@ def multiplied_late(row):
     return {"n": row["n"] * (FACTOR if row["n"] % 70 == 69 else 1)}
 
 
+BAD_ROW = None
+
+
+def multiplied_unless_bad(row):
+    if row["n"] == BAD_ROW:
+        raise KeyError(BAD_ROW)
+    return {"n": row["n"] * (FACTOR if row["n"] % 140 == 139 else 1)}
+
+
 CACHE = {}
 
 
@@ -124,6 +133,12 @@ def unseen(row):
     if row["n"] in SEEN:
         return None
     SEEN.add(row["n"])
+    return row
+
+
+def unique(row):
+    if unseen(row) is None:
+        raise KeyError(row["n"])
     return row
 
 
@@ -380,14 +395,33 @@ def test_different_workers_that_fill_a_cache(monkeypatch):
         written(corpus(2), transform=multiplied_lazily, executor=Serial(before=move_to_worker))
 
 
-def test_workers_that_remember_other_rows(monkeypatch):
+@pytest.mark.filterwarnings("ignore:the transform or the source may have changed")
+@pytest.mark.parametrize("bad_row", [90, 140])  # the first run ends within part 0, or after it
+def test_different_workers_resume_after_a_changed_setting(monkeypatch, bad_row):
+    def move_to_worker(task):
+        monkeypatch.setattr(tasks, "_code_hashes", {})
+        monkeypatch.setitem(globals(), "FACTOR", 2 if type(task) is tasks.Task and task.number == bad_row // 140 else 1)
+
+    def write(executor):
+        shardfeed.write("out", [{"n": n} for n in range(280)], transform=multiplied_unless_bad, executor=executor, tasks=2, resume=True)
+
+    monkeypatch.setitem(globals(), "BAD_ROW", bad_row)
+    with pytest.raises(KeyError):
+        write(Serial())
+    monkeypatch.setitem(globals(), "BAD_ROW", None)
+    with pytest.raises(ValueError, match="the workers differ in your code.*give other values"):
+        write(Serial(before=move_to_worker))
+
+
+@pytest.mark.parametrize("transform", [unseen, unique])
+def test_workers_that_remember_other_rows(monkeypatch, transform):
     def move_to_worker(task):  # each part has a new one, which knows the rows before
         if type(task) is tasks.Task:
             monkeypatch.setattr(tasks, "_code_hashes", {})
 
     monkeypatch.setitem(globals(), "SEEN", set())
-    with pytest.warns(UserWarning, match="the workers differ.*remembers earlier rows"):
-        assert len(written(corpus(2), transform=unseen, executor=Serial(before=move_to_worker))[2]) == 140
+    with pytest.warns(UserWarning, match="the workers differ.*what it remembers. Their rows couldn't be compared"):
+        assert len(written(corpus(2), transform=transform, executor=Serial(before=move_to_worker))[2]) == 140
 
 
 @pytest.mark.filterwarnings("ignore:the transform or the source may have changed")
@@ -448,7 +482,7 @@ def test_the_cause_in_a_quoted_traceback_is_named():
     def refuse(task):
         raise RuntimeError("the job has failed:\nTraceback:\n  pickle.load(file)\nAttributeError: Can't get attribute 'load'\nSee its log.")
 
-    with pytest.raises(TypeError, match="Can't get attribute 'load'.*other than the script"):
+    with pytest.raises(TypeError, match="Can't get attribute 'load'.*functools.cache"):
         written([1], transform=seeded, executor=Serial(before=refuse))
 
 

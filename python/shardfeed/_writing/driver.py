@@ -30,7 +30,7 @@ _USUAL_TASKS, _MOST_TASKS = 64, 4096
 _TASK_BYTES, _TASK_ROWS = 256 << 20, 250_000
 _MOST_CHECKS = 128  # stored parts whose rows are computed again after a change
 
-_WORKERS_DIFFER = "the workers differ in your code or its settings"
+_WORKERS_DIFFER = "the workers differ in your code, its settings, or what it remembers"
 
 _Task = TypeVar("_Task", bound=Task)
 
@@ -98,6 +98,7 @@ class _Driver:
         self._units = [] if division is None else division.spans(settings.parts)
         self._length = rows.length if division is None else division.length
         self._checked: dict[int, Any] = {}  # the probe of each changed part that _check has seen
+        self._checkers: set[str] = set()  # the hashes of the code of the workers that it has used
         self._next_look = 0.0  # when _show may ask for the status again
 
     def try_out(self, earlier: target.Status, data: Any) -> None:
@@ -139,25 +140,23 @@ class _Driver:
     def _compare_workers(self, parts: dict[int, target.Progress]) -> None:
         """If the workers have had different code or settings, let them compute some stored rows again.
 
-        The executor chooses the worker, so equal rows leave a doubt. Changed parts have had their warning.
+        The executor chooses the worker, so equal rows leave a doubt. For a changed part, the worker that has checked it counts.
         """
-        workers = {number: Record(part.probe).worker for number, part in parts.items() if number not in self._checked}
+        workers = {number: Record(part.probe).worker for number, part in parts.items() if self._checked.get(number) != part.probe}
         numbers = sorted(number for number, worker in workers.items() if worker)
         one_of_each = {workers[number]: number for number in numbers}
-        if len(one_of_each) < 2:
+        if not numbers or len(self._checkers.union(one_of_each)) < 2:
             return
         some = {*one_of_each.values(), *(numbers[k] for k in spread(len(numbers), _MOST_CHECKS // 2))}
         checks = self._checks(sorted(some), parts)
         for check in checks:
             check.is_comparison = True
         try:
-            list(self._engine.outcomes(checks, lambda: None))
+            outcomes = list(self._engine.outcomes(checks, lambda: None))
         except ValueError as error:
-            raise ValueError(f"{_WORKERS_DIFFER}: give all the same modules and files. {error}") from error
-        warn(
-            f"{_WORKERS_DIFFER}, or your code remembers earlier rows. A check of some rows has found no difference. "
-            f"If the rows may depend on the worker, remove {self._settings.path}, and write it again with equal workers"
-        )
+            raise ValueError(f"{_WORKERS_DIFFER}: start new workers, and give all the same modules and files. {error}") from error
+        found = "Some rows were compared, and are equal" if any(outcome.checker for outcome in outcomes) else "Their rows couldn't be compared"
+        warn(f"{_WORKERS_DIFFER}. {found}. If the rows may depend on the worker, remove {self._settings.path}, and write it again with equal workers")
 
     def _checks(self, numbers: list[int], parts: dict[int, target.Progress]) -> list[Check]:
         checks = [self._task(Check, number) for number in numbers]
@@ -186,6 +185,7 @@ class _Driver:
         doubts: set[str] = set()
         for outcome in self._engine.outcomes(checks, lambda: None):
             doubts |= outcome.doubts
+            self._checkers.add(outcome.checker)
         if len(checks) < len(parts):
             doubts = doubts.union(*(Record(part.probe).changes(self._rows) for part in parts.values()))
         if doubts:

@@ -98,8 +98,9 @@ def unsendable(lost: Lost, data: Any) -> Exception:
     """Return the error for the first task of a write, which runs none of the user's code on new rows."""
     code = " and ".join(_code_of(lost.task.settings.transform, data)) or f"the rows of the {type(data).__name__}"
     advice = (
-        "define functions and classes at the top level of a module that the workers can import, other than the script that you run, and "
-        "let them open files, locks and connections at their first use. A process pool takes no lambdas or local functions, while Dask, loky and submitit do"
+        "define functions and classes at the top level of a module that the workers can import, and let them open files, locks and "
+        "connections at their first use. A function with functools.cache can't be in the script that you run. "
+        "A process pool takes no lambdas or local functions, while Dask, loky and submitit do"
     )
     cause = f"{type(lost.__cause__).__name__} {lost.__cause__}".lower()
     if "pickl" in cause or "serializ" in cause or isinstance(lost.__cause__, (AttributeError, ImportError, TypeError)):

@@ -116,7 +116,10 @@ def check_other_parts(rows: Rows, records: Sequence[Record], folder: str) -> set
 
 def is_repeatable(rows: Rows, probe: Probe) -> bool:
     """Report whether the rows of a probe give the same values twice. Code that remembers rows, as to drop duplicates, gives others or none."""
-    blocks = list(rows.blocks([probe.span, probe.span]))
+    try:
+        blocks = list(rows.blocks([probe.span, probe.span]))
+    except Exception:  # it may refuse a row that it has seen
+        return False
     return len(set(map(_hash, blocks))) == 1 and blocks[0].rows > 0
 
 

@@ -49,6 +49,7 @@ class Outcome:
         self.failure: Failure | None = None
         self.warnings: dict[tuple[str, type[Warning]], None] = {}
         self.doubts: set[str] = set()  # see probes.check_own
+        self.checker = ""  # the hash of the worker's code, if it has compared stored rows
         self.undecodable = 0  # rows that skip_bad has left out
         self.failed = 0  # rows that it has left out because the transform has failed
 
@@ -105,10 +106,11 @@ class Check(Task):
                     return
                 record.fingerprints = {**record.fingerprints, "worker": record.worker}  # as a change, it makes all probes count
             outcome.doubts = check_own(source, record, rows, {"done": self.stored.done, "dir": path})
+            outcome.checker = source.worker
 
 
 def _can_compare(source: Rows, record: Record) -> bool:
-    """Report whether other rows than the stored ones would prove that this worker differs from the one that stored them."""
+    """Report whether a mismatch would prove that this worker differs from the one that has stored the rows."""
     if record.main is None or record.worker == source.worker:
         return False
     has_changed = source.hash_code() != source.worker  # it has filled a cache, or remembers rows
