@@ -93,6 +93,7 @@ def run_rank(script, rank, env, kill_after):
     os.environ.update({name: str(value) for name, value in env.items()})
     if "torch" in sys.modules:
         sys.modules["torch"].set_num_threads(1)  # a fork has no thread pool
+        sys.modules["torch"].manual_seed(0)  # or the first weights would depend on earlier tests
     log = open(f"rank-{rank}.jsonl", "w", buffering=1)
     loaders = []
     delivered = 0
