@@ -1,4 +1,4 @@
-name: Fuzz
+name: Weekly
 on:
   schedule:
     - cron: "0 3 * * 1"
@@ -6,6 +6,15 @@ on:
 permissions:
   contents: read
 jobs:
+  all:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+      - run: sudo -E env "PATH=$PATH" .ci/run --all
   fuzz:
     runs-on: ubuntu-latest
     timeout-minutes: 120
