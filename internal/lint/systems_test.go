@@ -19,7 +19,7 @@ var systems = flag.String("systems", "", "operating systems for which to type-ch
 // compiling all libraries again takes minutes.
 func TestOtherSystems(t *testing.T) {
 	if *systems == "" {
-		t.Skip("15 seconds: go test ./internal/lint -systems darwin,windows")
+		t.Skip("it is slow: go test ./internal/lint -systems darwin,windows")
 	}
 	root, err := filepath.Abs("../..")
 	if err != nil {

@@ -43,8 +43,8 @@ func (s *Stream) restore(k *Known) {
 	s.columns = h
 }
 
-// convertExactly returns a column with the type of the head. It reports whether a table would have that
-// type, too. In a table, a column has one type, so a later, wider value changes the earlier rows.
+// convertExactly converts a column to the type of the head. It reports false if the column needs a
+// wider type. A table would then widen its earlier rows, which a stream has already delivered.
 func convertExactly(c, head format.Column) (format.Column, bool) {
 	both, err := format.Merge(head, c)
 	if err != nil || !decode.SameType(&both, &head) || !slices.Equal(both.Classes, head.Classes) {
