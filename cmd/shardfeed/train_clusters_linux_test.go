@@ -4,11 +4,14 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
+	"net"
 	"os"
 	"os/exec"
+	"os/signal"
 	"os/user"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -96,17 +99,17 @@ func TestLaunchers(t *testing.T) {
 			t.Parallel()
 			script, env := c.start(t)
 			dir := clusterFolder(t, data)
-			run := func() (*exec.Cmd, *begun) {
+			run := func(more ...string) (*exec.Cmd, *begun) {
 				cmd, out := exec.Command("sh", "-c", script), &begun{steps: make(chan struct{})}
 				cmd.Dir, cmd.Stdout, cmd.Stderr = dir, out, &out.errors
-				cmd.Env = slices.Concat(os.Environ(), clusterOptions, env, []string{markVariable + "=" + dir})
+				cmd.Env = slices.Concat(os.Environ(), clusterOptions, env, more, []string{markVariable + "=" + dir})
 				if err := cmd.Start(); err != nil {
 					t.Fatal(err)
 				}
 				t.Cleanup(func() { cmd.Process.Kill() })
 				return cmd, out
 			}
-			cmd, out := run()
+			cmd, out := run(holdVariable + "=" + c.rank)
 			ended := make(chan error, 1)
 			go func() { ended <- cmd.Wait() }()
 			select {
@@ -165,7 +168,7 @@ func TestRequeue(t *testing.T) {
 	installed(t, "sbatch")
 	data := smallData(t)
 	dir, logs, wantLogs := clusterFolder(t, data), t.TempDir(), t.TempDir()
-	env := slices.Concat(os.Environ(), clusterOptions, startSlurm(t), []string{"SHARDFEED_SAMPLES_LOG=" + logs})
+	env := slices.Concat(os.Environ(), clusterOptions, startSlurm(t), []string{"SHARDFEED_SAMPLES_LOG=" + logs, holdVariable + "=SLURM_PROCID"})
 	slurm := func(command string, args ...string) string {
 		cmd := exec.Command(command, args...)
 		cmd.Dir, cmd.Env = dir, env
@@ -191,16 +194,18 @@ func TestRequeue(t *testing.T) {
 			if strings.Contains(string(out)+state, text) {
 				return string(out)
 			}
-			if time.Since(began) > time.Minute {
-				t.Fatalf("no %q after a minute:\n%s\n%s", text, state, out)
+			if strings.Contains(state, "JobState=FAILED") || time.Since(began) > time.Minute {
+				t.Fatalf("no %q after %v:\n%s\n%s", text, time.Since(began), state, out)
 			}
 			<-time.After(20 * time.Millisecond)
 		}
 	}
-	wait(`"epoch":1,"step":3`)
+	wait(`"epoch":0,"step":9`)
 	slurm("scancel", "--batch", "--signal=USR1", job) // as Slurm does before the time is up
 	wait("JobState=PENDING")
-	slurm("scontrol", "update", "job="+job, "StartTime=now") // Slurm would wait for 2 minutes
+	// Slurm would wait for 2 minutes. A job that starts in the second in which it was
+	// requeued fails, because its credential counts as revoked.
+	slurm("scontrol", "update", "job="+job, "StartTime=now+2")
 	out := wait("JobState=COMPLETED")
 	if !strings.Contains(out, "the run was told to stop, after update") || !strings.Contains(out, "resumed") {
 		t.Errorf("no checkpoint was saved, or the run has not resumed:\n%s", out)
@@ -228,6 +233,28 @@ func TestRequeue(t *testing.T) {
 // markVariable identifies the ranks of a run, since not all descend from the
 // launcher.
 const markVariable = "SHARDFEED_TEST_MARK"
+
+// holdVariable names the variable that has the rank. If it is set, rank 1 waits after the
+// first epoch, so that the run can't end before the test disturbs it. Restarted ranks don't wait.
+const holdVariable = "SHARDFEED_TEST_HOLD"
+
+func isHeld() bool {
+	torchRestarts, _ := strconv.Atoi(os.Getenv("TORCHELASTIC_RESTART_COUNT"))
+	slurmRestarts, _ := strconv.Atoi(os.Getenv("SLURM_RESTART_COUNT"))
+	return os.Getenv(os.Getenv(holdVariable)) == "1" && torchRestarts+slurmRestarts == 0
+}
+
+// hold returns a failpoint that waits for SIGUSR1 in the first evaluation.
+func hold() func(string) {
+	told := make(chan os.Signal, 1)
+	signal.Notify(told, syscall.SIGUSR1)
+	wait := sync.OnceFunc(func() { <-told })
+	return func(place string) {
+		if place == "evaluation" {
+			wait()
+		}
+	}
+}
 
 // begun is the output of a run. It closes steps after some lines.
 type begun struct {
@@ -271,13 +298,19 @@ func startSlurm(t *testing.T) (env []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// With NoInAddrAny, Slurm listens on the address of the host name alone.
+	address, err := net.ResolveIPAddr("ip4", host)
+	if err != nil || !address.IP.IsLoopback() {
+		t.Skipf("Slurm would take jobs from other machines: %s is not a name for loopback in /etc/hosts", host)
+	}
 	host, _, _ = strings.Cut(host, ".")
 	dir := t.TempDir()
 	// The nodes have addresses as names, which tell the ranks that they are on one
 	// machine. There is no authentication, since munge would need a user of its own.
 	file := filepath.Join(dir, "slurm.conf")
 	text := fmt.Sprintf(`ClusterName=test
-SlurmctldHost=%[1]s(127.0.0.1)
+SlurmctldHost=%[1]s(%[7]s)
+CommunicationParameters=NoCtldInAddrAny,NoInAddrAny
 SlurmUser=%[2]s
 SlurmdUser=%[2]s
 AuthType=auth/none
@@ -293,10 +326,11 @@ SwitchType=switch/none
 MpiDefault=none
 SelectType=select/cons_tres
 MailProg=/bin/true
-NodeName=127.0.0.1 NodeHostname=%[1]s NodeAddr=127.0.0.1 Port=%[5]d CPUs=2
-NodeName=127.0.0.2 NodeHostname=%[1]s NodeAddr=127.0.0.1 Port=%[6]d CPUs=2
+SchedulerParameters=batch_sched_delay=0,sched_interval=1
+NodeName=127.0.0.1 NodeHostname=%[1]s NodeAddr=%[7]s Port=%[5]d CPUs=2
+NodeName=127.0.0.2 NodeHostname=%[1]s NodeAddr=%[7]s Port=%[6]d CPUs=2
 PartitionName=all Nodes=127.0.0.1,127.0.0.2 Default=YES
-`, host, who.Username, freeport.Port(t), dir, freeport.Port(t), freeport.Port(t))
+`, host, who.Username, freeport.Port(t), dir, freeport.Port(t), freeport.Port(t), address)
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}

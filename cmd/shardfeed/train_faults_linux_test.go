@@ -38,6 +38,9 @@ const faultVariable = "SHARDFEED_TEST_FAULT"
 
 // plannedFault returns the failpoint that causes the fault in faultVariable.
 func plannedFault() func(string) {
+	if isHeld() {
+		return hold()
+	}
 	what, rest, _ := strings.Cut(os.Getenv(faultVariable), " at ")
 	where, rest, _ := strings.Cut(rest, " on rank ")
 	victim, file, _ := strings.Cut(rest, " noted in ")
