@@ -18,8 +18,8 @@ func (p *Pipeline) follow() error {
 	room := newRoom(p)
 	err := p.reader.Follow(p.plan().lookAhead())
 	if refusal, ok := errors.AsType[*footprint.Refusal](err); ok {
-		need := room.measure(footprint.NewMeter(room.tables), p.localRanks())
-		err = fmt.Errorf("%s: %s", refusal.Problem, room.advice(need))
+		needed := room.measure(footprint.NewMeter(room.tables), p.localRanks())
+		err = fmt.Errorf("%s: %s", refusal.Problem, room.advice(needed))
 	}
 	if err == nil {
 		room.check()

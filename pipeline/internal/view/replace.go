@@ -30,6 +30,9 @@ const replacementSalt = 0x6c6f73745f726f77
 // Replace returns the step with other samples in place of the lost ones. Each comes from the same
 // source and selection.
 func (r *Replacer) Replace(step batch.Step, lost *Losses) (batch.Step, error) {
+	if lost.files == nil { // the usual case needs no look at each sample
+		return step, nil
+	}
 	first := slices.IndexFunc(step.Samples, lost.Has)
 	if first < 0 {
 		return step, nil
