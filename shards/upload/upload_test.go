@@ -246,6 +246,21 @@ func TestDiscard(t *testing.T) {
 	wantRows(t, s.url, 200, 201, 202)
 }
 
+func TestMistypedPrefix(t *testing.T) {
+	s := newStore(t)
+	check(t, create(s.url, 1))
+	start := s.url[:len(s.url)-1]
+	_, err := shards.Open(start, shards.Options{})
+	wantError(t, err, start+": no files: file does not exist: check the spelling, and add *")
+	if !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("%v isn't fs.ErrNotExist", err)
+	}
+	wantRows(t, start+"*", 1)
+	if _, err := shards.Open("s3://typo/out", shards.Options{}); err == nil || strings.Contains(err.Error(), "add *") {
+		t.Errorf("a missing bucket: %v", err)
+	}
+}
+
 func TestReadersRefuse(t *testing.T) {
 	s := newStore(t)
 	w := writer{Config: upload.Config{Parts: 2}, base: 100, shards: 2, local: localTables(t, 100)}

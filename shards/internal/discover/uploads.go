@@ -178,15 +178,19 @@ func unfinished(dir string) error {
 	return fault.MarkUnreadable(fmt.Errorf("%s is an unfinished upload, since no %s lists its shards: %s", dir, manifest.Name, advice))
 }
 
-// explainEmpty returns a better error than err if a prefix has no files because its upload has
-// only begun.
+// explainEmpty returns a better error than err if a prefix has no files. Its upload may have
+// only begun, or it is mistyped.
 func explainEmpty(ctx context.Context, name string, err error) error {
-	if !errors.Is(err, fs.ErrNotExist) || !scheme.IsStore(name) || strings.ContainsAny(name, "*?[{") {
+	if !errors.Is(err, fs.ErrNotExist) || !scheme.IsStore(name) || strings.ContainsAny(name, source.Special) {
 		return err
 	}
 	dir := strings.TrimSuffix(name, "/") + "/"
-	if hidden, _ := source.Objects(ctx, dir+manifest.UploadDir); len(hidden) > 0 { // err says enough otherwise
+	hidden, listErr := source.Objects(ctx, dir+manifest.UploadDir)
+	if listErr != nil { // as for a missing bucket, which err names
+		return err
+	}
+	if len(hidden) > 0 {
 		return unfinished(dir)
 	}
-	return err
+	return fmt.Errorf("%w: check the spelling, and add * if it is only the start of a name", err)
 }
