@@ -106,8 +106,10 @@ class _Driver:
         stored = {number: part for number, part in earlier.progress.items() if part.probe}
         changed = self._changed(stored)
         try:
-            if stored:
-                self._check(changed or dict([min(stored.items())]))
+            if changed:
+                self._check_changed(changed)
+            elif stored:
+                self._check(dict([min(stored.items())]))
             else:
                 list(self._engine.outcomes([self._task(Check, 0)], lambda: None))
         except Lost as lost:
@@ -125,7 +127,7 @@ class _Driver:
                 for outcome in outcomes:
                     self._count_skipped(total, outcome)
         parts = self._watch.status(probes=True).progress
-        self._check(self._changed(parts))  # tasks of an earlier driver may have written them meanwhile
+        self._check_changed(self._changed(parts))  # tasks of an earlier driver may have written them meanwhile
         self._compare_workers(parts)
         if self._division is None:
             return
@@ -190,7 +192,11 @@ class _Driver:
             doubts = doubts.union(*(Record(part.probe).changes(self._rows) for part in parts.values()))
         if doubts:
             warn_of(doubts, f"the rows in {self._settings.path}")
-        self._checked.update({number: part.probe for number, part in self._changed(parts).items()})
+
+    def _check_changed(self, changed: dict[int, target.Progress]) -> None:
+        """Check the result of _changed, and remember that."""
+        self._check(changed)
+        self._checked.update({number: part.probe for number, part in changed.items()})
 
     def _count_skipped(self, total: Outcome, outcome: Outcome) -> None:
         """Apply skip_bad to all tasks together."""
