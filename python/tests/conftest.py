@@ -32,6 +32,14 @@ def freeze_later_imports():
     gc.freeze()
 
 
+@pytest.fixture(scope="session", autouse=True)
+def cache_of_the_run(tmp_path_factory):
+    """Leave the user's cache alone. Entries of earlier runs would also make each test slower."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("SHARDFEED_CACHE", str(tmp_path_factory.mktemp("cache")))
+        yield
+
+
 @pytest.fixture(scope="session")
 def launch():
     """Return a function that runs a program of frameworks/."""
