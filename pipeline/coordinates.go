@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"fmt"
 	"image"
-	"regexp"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
@@ -17,33 +17,33 @@ import (
 // such as "objects.bbox".
 var (
 	// One number of a box or a point. Each has one match, and so gives one warning.
-	scalarName = regexp.MustCompile(`(?i)(^|[._])(x_?(min|center)|(min|center)_?x|cx|y2)$|(box|point|landmark|poly|rect|vertices|eye|nose).*[._](x|left)$`)
+	scalarName = lazy.Regexp(`(?i)(^|[._])(x_?(min|center)|(min|center)_?x|cx|y2)$|(box|point|landmark|poly|rect|vertices|eye|nose).*[._](x|left)$`)
 	// A list of coordinates.
-	listName = regexp.MustCompile(`(?i)polygon|polyline|contour|heat_?map|disparity|(^|[._])(polys?|points?|kpts|kps|rois?|rects?|quads?|xyxyn?|xywhn?)($|[._])`)
+	listName = lazy.Regexp(`(?i)polygon|polyline|contour|heat_?map|disparity|(^|[._])(polys?|points?|kpts|kps|rois?|rects?|quads?|xyxyn?|xywhn?)($|[._])`)
 	// Names that may mean something else, such as a robot's joints, unless they have lists of lists.
-	gridName = regexp.MustCompile(`(?i)(^|[._])(joints|coords|coordinates|vertices|normals?|flow)($|[._])`)
+	gridName = lazy.Regexp(`(?i)(^|[._])(joints|coords|coordinates|vertices|normals?|flow)($|[._])`)
 	// Images that a model is to predict.
-	targetName = regexp.MustCompile(`(?i)(^|[._])(targets?|labels?|gt|alpha|matte)($|[._])`)
+	targetName = lazy.Regexp(`(?i)(^|[._])(targets?|labels?|gt|alpha|matte)($|[._])`)
 	// What tokenizers give, also for several texts.
-	tokensName = regexp.MustCompile(`(?i)(input|type|position|token)_ids$|tokens$|attention_mask$`)
+	tokensName = lazy.Regexp(`(?i)(input|type|position|token)_ids$|tokens$|attention_mask$`)
 	// Parts of names that say nothing about pixels: the lists of tokenizers, and the parent of any labels.
-	neutralName = regexp.MustCompile(`(?i)(attention|loss|completion|assistant|tokens?|padding)_masks?$|segment_ids$|annotations?\.`)
+	neutralName = lazy.Regexp(`(?i)(attention|loss|completion|assistant|tokens?|padding)_masks?$|segment_ids$|annotations?\.`)
 )
 
 // isCoordinates reports whether numbers with this name and so many dimensions refer to pixels.
 func isCoordinates(name string, dimensions int) bool {
-	name = neutralName.ReplaceAllString(name, "")
+	name = neutralName().ReplaceAllString(name, "")
 	switch {
-	case scalarName.MatchString(name):
+	case scalarName().MatchString(name):
 		return true
-	case dimensions > 0 && (spatialName.MatchString(name) || listName.MatchString(name)):
+	case dimensions > 0 && (spatialName().MatchString(name) || listName().MatchString(name)):
 		return true
 	}
-	return dimensions > 1 && gridName.MatchString(name)
+	return dimensions > 1 && gridName().MatchString(name)
 }
 
 // isTargetImage reports whether a column of images has the name of a photo's target.
-func isTargetImage(name string) bool { return isCoordinates(name, 2) || targetName.MatchString(name) }
+func isTargetImage(name string) bool { return isCoordinates(name, 2) || targetName().MatchString(name) }
 
 // isSpatial reports whether the name and the type of a column show that it refers to pixels.
 func isSpatial(c shards.Column) bool {
@@ -51,7 +51,7 @@ func isSpatial(c shards.Column) bool {
 	case "number", "bool":
 		return isCoordinates(c.Name, len(c.Shape)) || isIntegerGrid(c)
 	case "json", "value":
-		return spatialName.MatchString(neutralName.ReplaceAllString(c.Name, ""))
+		return spatialName().MatchString(neutralName().ReplaceAllString(c.Name, ""))
 	}
 	return false
 }
@@ -59,7 +59,7 @@ func isSpatial(c shards.Column) bool {
 // isIntegerGrid reports whether a column may have a class for each pixel. It ignores the name.
 func isIntegerGrid(c shards.Column) bool {
 	oneList := len(c.Shape) == 2 && c.Shape[0] == 1 && c.Shape[1] != 1
-	return len(c.Shape) > 1 && !oneList && c.Type < batch.Float16 && !tokensName.MatchString(c.Name)
+	return len(c.Shape) > 1 && !oneList && c.Type < batch.Float16 && !tokensName().MatchString(c.Name)
 }
 
 func staysBehind(name string) string {
@@ -156,7 +156,7 @@ func findCoordinates(name string, values []byte, lists, depth int) string {
 }
 
 // numberList matches text such as "(10, 20.5, 30, 40)".
-var numberList = regexp.MustCompile(`^[\s(\[]*-?[0-9.]+([\s,;()\[\]]+-?[0-9.]+)+[\s)\]]*$`)
+var numberList = lazy.Regexp(`^[\s(\[]*-?[0-9.]+([\s,;()\[\]]+-?[0-9.]+)+[\s)\]]*$`)
 
 // findInText is findCoordinates for JSON, a list of numbers as text, or the XML of Pascal VOC.
 func findInText(name string, text []byte, depth int) string {
@@ -169,7 +169,7 @@ func findInText(name string, text []byte, depth int) string {
 	if nested && parsed.Parse(text) == nil {
 		return findCoordinates(name, parsed, 0, depth)
 	}
-	return nameIf(name, numberList.Match(text) && isCoordinates(name, 1))
+	return nameIf(name, numberList().Match(text) && isCoordinates(name, 1))
 }
 
 func nameIf(name string, found bool) string {

@@ -151,7 +151,7 @@ func (im Images) photo(columns []shards.Column) (name string) {
 		if own.moves() {
 			rank += 2
 		}
-		if !spatialName.MatchString(c.Name) {
+		if !spatialName().MatchString(c.Name) {
 			rank++
 		}
 		if files := c.Kind == "image" || named && c.Kind == "binary"; files && own.Mode != images.Labels && !own.Encoded && rank > best {

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"image"
-	"regexp"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
@@ -113,7 +113,7 @@ func (p *Pipeline) ImageEpoch(step batch.Step) int {
 }
 
 // imageFileName matches the names of image files.
-var imageFileName = regexp.MustCompile(`(?i)\.(jpe?g|png|webp|gif|bmp|tiff?|p[bgp]m)$`)
+var imageFileName = lazy.Regexp(`(?i)\.(jpe?g|png|webp|gif|bmp|tiff?|p[bgp]m)$`)
 
 // FileOf is like [Pipeline.File] for one column. In a media folder, a row may have a file for each.
 // It is plumbing.
@@ -123,7 +123,7 @@ func (p *Pipeline) FileOf(sample int, column string) string {
 		return name
 	}
 	name = p.File(sample)
-	if column != "image" && imageFileName.MatchString(name) { // it may be the file of another column
+	if column != "image" && imageFileName().MatchString(name) { // it may be the file of another column
 		return "the row of " + name
 	}
 	return name

@@ -7,18 +7,18 @@ import (
 	"image"
 	"image/color"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
 // spatialName matches the names of columns that usually refer to the pixels of a photo.
-var spatialName = regexp.MustCompile(`(?i)mask|(^|[._])seg|annotation|label.?map|trimap|depth|box|keypoint|landmark`)
+var spatialName = lazy.Regexp(`(?i)mask|(^|[._])seg|annotation|label.?map|trimap|depth|box|keypoint|landmark`)
 
 func resizes(d images.Decoder) bool { return d.Crop != nil || d.Resize > 0 }
 
@@ -55,7 +55,7 @@ func warnOfRows(columns []shards.Column, decoders map[string]images.Decoder, own
 	for _, c := range columns {
 		d := decoders[c.Name]
 		changed := len(own) > 0 || d.Mode != "" || d.Planar || d.Type.Size() > 1 || d.Interpolation != ""
-		if c.Kind == "image" && changed && spatialName.MatchString(c.Name) && d.Mode != images.Labels && !intended(d, own) {
+		if c.Kind == "image" && changed && spatialName().MatchString(c.Name) && d.Mode != images.Labels && !intended(d, own) {
 			warnings.warn(c.Name, fmt.Sprintf("column %q looks like masks, which can lose their class numbers or the crop of their photo: %s", c.Name, asLabels))
 		}
 	}
@@ -63,7 +63,7 @@ func warnOfRows(columns []shards.Column, decoders map[string]images.Decoder, own
 
 // intended reports whether the user has chosen a mode for a column, and it blends no classes.
 func intended(d images.Decoder, own map[string]Images) bool {
-	classes := spatialName.MatchString(d.Column) && !strings.Contains(strings.ToLower(d.Column), "depth")
+	classes := spatialName().MatchString(d.Column) && !strings.Contains(strings.ToLower(d.Column), "depth")
 	return own[d.Column].Mode != "" && !(classes && blends(d))
 }
 
@@ -84,7 +84,7 @@ func maskChecks(decoders []images.Decoder, own map[string]Images, warnings *colu
 		for i, name := range names {
 			single[i] = isGrayOrPalette(files.Column(name).Row(0).Data)
 		}
-		anyNamed := slices.ContainsFunc(names, spatialName.MatchString)
+		anyNamed := slices.ContainsFunc(names, spatialName().MatchString)
 		for i, name := range names {
 			if intended(decoders[i], own) {
 				continue
@@ -94,7 +94,7 @@ func maskChecks(decoders []images.Decoder, own map[string]Images, warnings *colu
 				change += " and resized with interpolation"
 			}
 			besidePhoto := slices.Contains(single, false) || i > 0 && !anyNamed
-			if single[i] && besidePhoto || spatialName.MatchString(name) && (single[i] || resized || len(own) > 0) {
+			if single[i] && besidePhoto || spatialName().MatchString(name) && (single[i] || resized || len(own) > 0) {
 				warnings.warn(name, fmt.Sprintf("column %q looks like masks, and is %s, which can change class numbers: %s", name, change, asLabels))
 			}
 		}

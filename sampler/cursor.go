@@ -6,9 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"math/bits"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 // Cursor is a position in training, to be saved in a checkpoint: Step steps of
@@ -53,7 +54,7 @@ func (d Distributed) name() string {
 }
 
 // ofBatch matches the part of an order's name that depends on the global batch.
-var ofBatch = regexp.MustCompile(`(, \d+ lanes)?, global batch \d+`)
+var ofBatch = lazy.Regexp(`(, \d+ lanes)?, global batch \d+`)
 
 // Resume returns the position from which d continues a run that was saved at c,
 // so that every sample of the epoch is read once. If c is at the end of an
@@ -81,7 +82,7 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 			differ = append(differ, fmt.Sprintf("%s %v, now %v", field, then, now))
 		}
 	}
-	if ofBatch.ReplaceAllString(c.Order, "") != ofBatch.ReplaceAllString(d.name(), "") || c.Global == d.Global && c.Step > 0 {
+	if ofBatch().ReplaceAllString(c.Order, "") != ofBatch().ReplaceAllString(d.name(), "") || c.Global == d.Global && c.Step > 0 {
 		compare("order", c.Order, d.name())
 	}
 	compare("seed", c.Seed, d.Seed)

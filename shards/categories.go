@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/internal/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
@@ -73,8 +73,8 @@ func useTrainingCodes(categories map[string][]string, path string, opts Options)
 
 var (
 	errNoTraining = errors.New("no training split was found")
-	heldOut       = regexp.MustCompile(`(?i)(?:^|[^a-z])(` + strings.Join(heldOutWords(), "|") + `)(?:$|[^a-z])`)
-	partNumbers   = regexp.MustCompile(`-\d+-of-\d+[^./]*`)
+	heldOut       = lazy.Regexp(`(?i)(?:^|[^a-z])(` + strings.Join(heldOutWords(), "|") + `)(?:$|[^a-z])`)
+	partNumbers   = lazy.Regexp(`-\d+-of-\d+[^./]*`)
 )
 
 // heldOutWords returns the keywords of all splits but train.
@@ -97,9 +97,9 @@ func trainingPaths(path string) (paths []string, sure bool) {
 		other := slices.Clone(names)
 		for i := len(names) - 1; i >= first; i-- {
 			name := names[i]
-			if at := heldOut.FindStringSubmatchIndex(name); at != nil {
+			if at := heldOut().FindStringSubmatchIndex(name); at != nil {
 				other[i] = name[:at[2]] + word + name[at[3]:]
-				paths = append(paths, partNumbers.ReplaceAllString(strings.Join(other, "/"), "-*"))
+				paths = append(paths, partNumbers().ReplaceAllString(strings.Join(other, "/"), "-*"))
 				sure = sure || at[2] == 0 && (at[3] == len(name) || name[at[3]] == '.')
 			} else if strings.Contains(strings.ToLower(name), "train") {
 				break

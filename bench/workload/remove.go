@@ -6,10 +6,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/owned"
 )
 
@@ -33,11 +33,11 @@ func Remove(dir string) (freed int64, err error) {
 }
 
 // directories matches the names of Make's directories.
-var directories = regexp.MustCompile(`^(\w+)-v\d+-seed\d+-\d+(-in-\d+)?$`)
+var directories = lazy.Regexp(`^(\w+)-v\d+-seed\d+-\d+(-in-\d+)?$`)
 
 // made reports whether a directory has the name of a workload, and its index.json the columns.
 func made(dir string) bool {
-	parts := directories.FindStringSubmatch(filepath.Base(dir))
+	parts := directories().FindStringSubmatch(filepath.Base(dir))
 	if parts == nil {
 		return false
 	}

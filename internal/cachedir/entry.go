@@ -7,12 +7,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/owned"
 )
 
@@ -40,8 +40,8 @@ var (
 )
 
 var (
-	entryName  = regexp.MustCompile(`^([a-z0-9]+)-[0-9a-f]{16}$`)
-	firstChunk = regexp.MustCompile(`^00000/shards(-again)?$`)
+	entryName  = lazy.Regexp(`^([a-z0-9]+)-[0-9a-f]{16}$`)
+	firstChunk = lazy.Regexp(`^00000/shards(-again)?$`)
 )
 
 // untaggedKinds are the kinds of entries of the first release, which wrote no tags.
@@ -76,7 +76,7 @@ func List(root string) (entries []Entry, err error) {
 
 // entryAt returns the entry in a directory, if both its name and its content are ours.
 func entryAt(dir string) (e Entry, ok bool) {
-	name := entryName.FindStringSubmatch(filepath.Base(dir))
+	name := entryName().FindStringSubmatch(filepath.Base(dir))
 	if name == nil {
 		return e, false
 	}
@@ -104,7 +104,7 @@ func entryAt(dir string) (e Entry, ok bool) {
 func isDecoded(dir string, c owned.Contents) bool {
 	if slices.Contains(c.Files, filepath.Join(dir, aboutName)) {
 		var a struct{ Parts []struct{ Dir string } }
-		return json.Unmarshal(readRegular(dir, aboutName), &a) == nil && len(a.Parts) > 0 && firstChunk.MatchString(a.Parts[0].Dir)
+		return json.Unmarshal(readRegular(dir, aboutName), &a) == nil && len(a.Parts) > 0 && firstChunk().MatchString(a.Parts[0].Dir)
 	}
 	return len(c.Files) == 0 && !c.Foreign || slices.ContainsFunc(c.Files, func(file string) bool {
 		if filepath.Base(file) != "columns.json" {

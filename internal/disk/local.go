@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/internal/scheme"
 )
@@ -14,9 +14,9 @@ import (
 var (
 	// cleanedURL matches a URL that a path library has cleaned, as in s3:/bucket. A single
 	// letter is a drive of Windows.
-	cleanedURL = regexp.MustCompile(`^([a-zA-Z][a-zA-Z0-9+.:-]*[a-zA-Z0-9]):(/|$)`)
+	cleanedURL = lazy.Regexp(`^([a-zA-Z][a-zA-Z0-9+.:-]*[a-zA-Z0-9]):(/|$)`)
 	// joinedURL matches a URL of a common store below a directory, as in /home/me/s3:/bucket.
-	joinedURL = regexp.MustCompile(`(?i)/(` + strings.Join(commonSchemes(), "|") + `):(/|$)`)
+	joinedURL = lazy.Regexp(`(?i)/(` + strings.Join(commonSchemes(), "|") + `):(/|$)`)
 )
 
 // commonSchemes returns all spellings of the schemes that can be read, and a few that can't.
@@ -66,10 +66,10 @@ func urlIn(name string) string {
 	if strings.Contains(name, "://") {
 		return name
 	}
-	if cleanedURL.MatchString(name) {
-		return cleanedURL.ReplaceAllString(name, "$1://")
+	if cleanedURL().MatchString(name) {
+		return cleanedURL().ReplaceAllString(name, "$1://")
 	}
-	at := joinedURL.FindStringIndex(name)
+	at := joinedURL().FindStringIndex(name)
 	if at == nil {
 		return ""
 	}

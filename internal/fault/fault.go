@@ -9,8 +9,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"regexp"
 	"syscall"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 // Kind says what the user has to change.
@@ -51,12 +52,12 @@ func MarkUnreadable(err error) error {
 // Option returns err with the kind BadOption.
 func Option(name string, err error) error { return &Error{BadOption, name, err} }
 
-var optionInText = regexp.MustCompile(`\b(Options|Config|Images|Packing|Streaming)\.[A-Z]\w*`)
+var optionInText = lazy.Regexp(`\b(Options|Config|Images|Packing|Streaming)\.[A-Z]\w*`)
 
 // Optionf is like fmt.Errorf for an error of the kind BadOption. Its option is the first one that
 // format names.
 func Optionf(format string, args ...any) error {
-	return Option(optionInText.FindString(format), fmt.Errorf(format, args...))
+	return Option(optionInText().FindString(format), fmt.Errorf(format, args...))
 }
 
 // KindOf returns the kind of an error. An error of the system decides, or else the outermost [Error].

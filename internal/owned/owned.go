@@ -12,7 +12,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"sync"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 // Table matches the files of a shards.Writer.
@@ -24,8 +25,7 @@ type Layout struct{ paths func() *regexp.Regexp }
 // Match returns the layout whose relative paths match a regular expression. The
 // paths of subdirectories end in a slash, and must match, too.
 func Match(expr string) Layout {
-	// Compiling all layouts would delay the start of each process.
-	return Layout{sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(?:` + expr + `)$`) })}
+	return Layout{lazy.Regexp(`^(?:` + expr + `)$`)}
 }
 
 // Contents lists the part of a directory that belongs to a Layout.

@@ -2,18 +2,18 @@
 package redact
 
 import (
-	"regexp"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/scheme"
 )
 
 var (
 	// userinfo matches the user and password. The first form is a password with an
 	// unescaped slash: it can't be a port, which ends at a slash or a query.
-	userinfo = regexp.MustCompile(`://(?:[^/:@?\[{]*:\d*[^\d/@?{][^@]*@(?:[^/?]*@)?|[^/?]*@)`)
-	start    = regexp.MustCompile(`^[a-zA-Z][a-zA-Z0-9]*://`)
-	inText   = regexp.MustCompile(`\S*://\S*[^\s:;,.'")]`)
+	userinfo = lazy.Regexp(`://(?:[^/:@?\[{]*:\d*[^\d/@?{][^@]*@(?:[^/?]*@)?|[^/?]*@)`)
+	start    = lazy.Regexp(`^[a-zA-Z][a-zA-Z0-9]*://`)
+	inText   = lazy.Regexp(`\S*://\S*[^\s:;,.'")]`)
 )
 
 // Path returns the path of a data set without the user, password, query and fragment of its
@@ -23,14 +23,14 @@ func Path(path string) string {
 	if !strings.Contains(path, "://") {
 		return path
 	}
-	path = userinfo.ReplaceAllString(path, "://")
+	path = userinfo().ReplaceAllString(path, "://")
 	var out strings.Builder
 	kind := ""            // the scheme of the current URL
 	depth, query := 0, -1 // of the braces here, and at the start of the query if this is one
 	for i := 0; i < len(path); i++ {
 		c := path[i]
 		if query < 0 {
-			if s := start.FindString(path[i:]); s != "" {
+			if s := start().FindString(path[i:]); s != "" {
 				out.WriteString(s)
 				kind, i = s, i+len(s)-1
 				continue
@@ -57,7 +57,7 @@ func Path(path string) string {
 }
 
 // parameter matches a query that isn't a pattern: one of its parameters is a secret, or signs it.
-var parameter = regexp.MustCompile(`(?i)^\?([\w-]+=[^&]*&)*[\w-]*(x-(amz|goog)-[\w-]+|token|sig|signature|keyid|accessid|accountkey|secret|password)=`)
+var parameter = lazy.Regexp(`(?i)^\?([\w-]+=[^&]*&)*[\w-]*(x-(amz|goog)-[\w-]+|token|sig|signature|keyid|accessid|accountkey|secret|password)=`)
 
 // startsQuery reports whether the rest of a URL that begins with kind is its query or fragment.
 func startsQuery(kind, rest string) bool {
@@ -65,8 +65,8 @@ func startsQuery(kind, rest string) bool {
 		return false
 	}
 	s, exact := scheme.Of(kind)
-	return !exact || !s.Patterns || parameter.MatchString(rest)
+	return !exact || !s.Patterns || parameter().MatchString(rest)
 }
 
 // Text applies [Path] to each URL in a message. A URL ends at a space.
-func Text(message string) string { return inText.ReplaceAllStringFunc(message, Path) }
+func Text(message string) string { return inText().ReplaceAllStringFunc(message, Path) }

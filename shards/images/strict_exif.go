@@ -3,12 +3,12 @@ package images
 import (
 	"bytes"
 	"encoding/binary"
-	"regexp"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
 )
 
-var xmpTurn = regexp.MustCompile(`tiff:Orientation(="|>)[2-8]`)
+var xmpTurn = lazy.Regexp(`tiff:Orientation(="|>)[2-8]`)
 
 // turnsAsPillow reports whether ImageOps.exif_transpose in Pillow certainly finds the orientation
 // that we find.
@@ -21,7 +21,7 @@ func (s source) turnsAsPillow() bool {
 		exif = s.exif(s.file)
 	}
 	has, plain := plainOrientation(exif)
-	return plain && (has || !xmpTurn.Match(s.file)) // Pillow looks at XMP only if EXIF has none
+	return plain && (has || !xmpTurn().Match(s.file)) // Pillow looks at XMP only if EXIF has none
 }
 
 // hasOtherEXIF reports whether a PNG file may have a second eXIf chunk, one after its end, or an

@@ -3,12 +3,13 @@ package images
 import (
 	"encoding/binary"
 	"image"
-	"regexp"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 // stillWebP matches the types of the chunks of a still image, in the order of the specification.
-var stillWebP = regexp.MustCompile(`^(VP8[ L]|VP8X(ICCP)?(VP8[ L]|ALPHVP8 )(EXIF|XMP |PSAI)*)$`)
+var stillWebP = lazy.Regexp(`^(VP8[ L]|VP8X(ICCP)?(VP8[ L]|ALPHVP8 )(EXIF|XMP |PSAI)*)$`)
 
 // plainWebP reports whether a file is a still image with a container that is exactly right. Pillow
 // checks the container with a library that we don't load.
@@ -34,5 +35,5 @@ func plainWebP(file []byte) bool {
 	if err != nil || w.place != (image.Rectangle{Max: w.canvas}) || w.opaque && w.alpha != nil {
 		return false
 	}
-	return stillWebP.MatchString(kinds.String())
+	return stillWebP().MatchString(kinds.String())
 }

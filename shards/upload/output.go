@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -34,7 +35,7 @@ func commitName(token string) string  { return manifest.UploadDir + "commit-" + 
 func recordPrefix(part int) string     { return fmt.Sprintf("%srecord-%05d-", manifest.UploadDir, part) }
 func recordName(part, slot int) string { return fmt.Sprintf("%s%06d.json", recordPrefix(part), slot) }
 
-var hiddenName = regexp.MustCompile(`^` + regexp.QuoteMeta(manifest.UploadDir) +
+var hiddenName = lazy.Regexp(`^` + regexp.QuoteMeta(manifest.UploadDir) +
 	`(?:plan\.json|attempt-(` + manifest.Token + `)|commit-(` + manifest.Token + `)\.json|record-(\d{5})-(\d{6,9})\.json)$`)
 
 // exists is an error that wraps fs.ErrExist, with other words.
@@ -138,7 +139,7 @@ func (o output) list(ctx context.Context, prefix string) (*contents, error) {
 			continue
 		}
 		c.files[name] = f
-		switch m := hiddenName.FindStringSubmatch(name); {
+		switch m := hiddenName().FindStringSubmatch(name); {
 		case m == nil:
 			c.others = append(c.others, name)
 		case m[1] != "":

@@ -212,7 +212,7 @@ func (s Stage) shares() (shares []float64) {
 // savedBatch returns the global batch that the saved run's sources stream for, or 0.
 func (m *change) savedBatch() int {
 	for _, part := range m.saved.last().Parts {
-		if batch, ok := number(streamsFor, m.saved.Sources[part.ID].Order); ok && part.Weight > 0 {
+		if batch, ok := number(streamsFor(), m.saved.Sources[part.ID].Order); ok && part.Weight > 0 {
 			return batch
 		}
 	}

@@ -5,17 +5,18 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
 // These match the words of sampler.Order.String and view.Set.Describe, which are stored formats.
 var (
-	orderLength = regexp.MustCompile(`^[a-z-]+/\d+\((\d+)`)
-	mixturePart = regexp.MustCompile(`^(\d+)×(.*) at \d+$`)
-	sourceFact  = regexp.MustCompile(`^source (\d+): (.*)$`)
-	weightsFact = regexp.MustCompile(`^mixture weights \[(.*)\]`)
-	lengthFact  = regexp.MustCompile(`^an epoch length of (\d+)$`)
-	rowsFact    = regexp.MustCompile(`^((?:source \d+: )*)(\d+) rows$`)
+	orderLength = lazy.Regexp(`^[a-z-]+/\d+\((\d+)`)
+	mixturePart = lazy.Regexp(`^(\d+)×(.*) at \d+$`)
+	sourceFact  = lazy.Regexp(`^source (\d+): (.*)$`)
+	weightsFact = lazy.Regexp(`^mixture weights \[(.*)\]`)
+	lengthFact  = lazy.Regexp(`^an epoch length of (\d+)$`)
+	rowsFact    = lazy.Regexp(`^((?:source \d+: )*)(\d+) rows$`)
 )
 
 // parseDescription returns the course of a run that has recorded none.
@@ -24,9 +25,9 @@ func parseDescription(order, description string) (Course, error) {
 	if inner, mixes := strings.CutPrefix(order, "mixture/1("); mixes {
 		return parseMixture(arguments(strings.TrimSuffix(inner, ")")), facts, paths)
 	}
-	length, ok := number(lengthFact, facts[len(facts)-1])
+	length, ok := number(lengthFact(), facts[len(facts)-1])
 	if !ok {
-		length, ok = number(orderLength, order)
+		length, ok = number(orderLength(), order)
 	}
 	if !ok {
 		return Course{}, ErrUnknown
@@ -44,8 +45,8 @@ func parseMixture(parts, facts, paths []string) (Course, error) {
 	if n < 1 {
 		return Course{}, ErrUnknown
 	}
-	weights := weightsFact.FindStringSubmatch(facts[n])
-	length, ok := number(lengthFact, facts[n+1])
+	weights := weightsFact().FindStringSubmatch(facts[n])
+	length, ok := number(lengthFact(), facts[n+1])
 	if weights == nil || !ok {
 		return Course{}, ErrUnknown
 	}
@@ -56,23 +57,23 @@ func parseMixture(parts, facts, paths []string) (Course, error) {
 			if len(parts) == 0 {
 				return Course{}, ErrUnknown
 			}
-			if part.Weight, ok = number(mixturePart, parts[0]); !ok {
+			if part.Weight, ok = number(mixturePart(), parts[0]); !ok {
 				return Course{}, ErrUnknown
 			}
-			source.Order = mixturePart.FindStringSubmatch(parts[0])[2]
+			source.Order = mixturePart().FindStringSubmatch(parts[0])[2]
 			parts = parts[1:]
 		}
 		c.Sources = append(c.Sources, source)
 		c.Stages[0].Parts = append(c.Stages[0].Parts, part)
 	}
 	for _, fact := range facts[:n] {
-		id, ok := number(sourceFact, fact)
+		id, ok := number(sourceFact(), fact)
 		if !ok || id >= len(c.Sources) {
 			return Course{}, ErrUnknown
 		}
 		source := &c.Sources[id]
-		source.Facts = append(source.Facts, sourceFact.FindStringSubmatch(fact)[2])
-		if rowsFact.MatchString(fact) && len(paths) > 0 { // each table has this fact, and a path
+		source.Facts = append(source.Facts, sourceFact().FindStringSubmatch(fact)[2])
+		if rowsFact().MatchString(fact) && len(paths) > 0 { // each table has this fact, and a path
 			source.Paths = append(source.Paths, paths[0])
 			paths = paths[1:]
 		}

@@ -3,23 +3,23 @@ package course
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 const asNewSource = "keep it to its old files, and add the new ones to a mixture as a new source"
 
 var (
-	ofBatch    = regexp.MustCompile(`(, \d+ lanes)?, global batch \d+`)
-	streamsFor = regexp.MustCompile(`lanes, global batch (\d+)`)
+	ofBatch    = lazy.Regexp(`(, \d+ lanes)?, global batch \d+`)
+	streamsFor = lazy.Regexp(`lanes, global batch (\d+)`)
 	// Facts of operations that go by the numbers of rows.
-	numberedFact = regexp.MustCompile(`^((?:source \d+: )*)(?:a selection of|row weights|mixture weights)`)
+	numberedFact = lazy.Regexp(`^((?:source \d+: )*)(?:a selection of|row weights|mixture weights)`)
 	// What depends on the rows in the facts of Pack and Bucket.
-	ofRows = regexp.MustCompile(`\d+ (tokens in|packed rows|buckets)|\([0-9a-f]{8}\)`)
+	ofRows = lazy.Regexp(`\d+ (tokens in|packed rows|buckets)|\([0-9a-f]{8}\)`)
 )
 
 // keep fails unless today's source i is the saved source with an ID, which may have grown. It
@@ -120,14 +120,14 @@ func (m *change) checkGrowth(label string, then, now Source, midway bool) error 
 	var grown []string // the beginnings of the facts of tables that have grown
 	added, same := 0, true
 	for i, fact := range now.Facts {
-		table, before := rowsFact.FindStringSubmatch(fact), then.Facts[i]
+		table, before := rowsFact().FindStringSubmatch(fact), then.Facts[i]
 		switch {
 		case fact == before:
 		case table != nil && strings.HasPrefix(before, table[1]) && rowsOf(before) >= 0 && rowsOf(before) < rowsOf(fact):
 			grown = append(grown, table[1])
 			added += rowsOf(fact) - rowsOf(before)
 		default:
-			same = same && ofRows.ReplaceAllString(fact, "") == ofRows.ReplaceAllString(before, "")
+			same = same && ofRows().ReplaceAllString(fact, "") == ofRows().ReplaceAllString(before, "")
 		}
 	}
 	if added == 0 {
@@ -151,14 +151,14 @@ func (m *change) checkGrowth(label string, then, now Source, midway bool) error 
 // The facts of that table begin with a prefix.
 func (s Source) goesByNumbers(prefix string) bool {
 	return slices.ContainsFunc(s.Facts, func(fact string) bool {
-		operation := numberedFact.FindStringSubmatch(fact)
+		operation := numberedFact().FindStringSubmatch(fact)
 		return operation != nil && strings.HasPrefix(prefix, operation[1])
 	})
 }
 
 // rowsOf returns the rows in the fact of a table, or -1 for another fact.
 func rowsOf(fact string) int {
-	m := rowsFact.FindStringSubmatch(fact)
+	m := rowsFact().FindStringSubmatch(fact)
 	if m == nil {
 		return -1
 	}
@@ -171,7 +171,7 @@ func rowsOf(fact string) int {
 
 // checkOrder fails if the order of a source has changed. Between epochs, its global batch may.
 func (m *change) checkOrder(label, then, now string) error {
-	thenBatch, _ := number(streamsFor, then)
+	thenBatch, _ := number(streamsFor(), then)
 	switch {
 	case then == now:
 		return nil
@@ -187,7 +187,7 @@ func otherOrder(label, then, now string) error {
 	return fmt.Errorf("%s had the order %s, now %s: %w", label, then, now, ErrOther)
 }
 
-func withoutBatch(order string) string { return ofBatch.ReplaceAllString(order, "") }
+func withoutBatch(order string) string { return ofBatch().ReplaceAllString(order, "") }
 
 // withoutLanes returns the name of an order without what only its lanes depend on.
 func withoutLanes(order string) string {

@@ -4,11 +4,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
@@ -34,7 +34,7 @@ func IsRecorded(cursorOrder string) bool {
 }
 
 // versioned matches the name and the version of an order.
-var versioned = regexp.MustCompile(`([a-z-]+)/(\d+)\(`)
+var versioned = lazy.Regexp(`([a-z-]+)/(\d+)\(`)
 
 // versions has the latest version of each order that a pipeline makes.
 var versions = map[string]int{
@@ -45,7 +45,7 @@ var versions = map[string]int{
 // CheckVersion fails if a later release has written a sampler.Cursor.Order.
 func CheckVersion(cursorOrder string) error {
 	order, data, _ := strings.Cut(cursorOrder, " over ")
-	for _, m := range versioned.FindAllStringSubmatch(order, -1) {
+	for _, m := range versioned().FindAllStringSubmatch(order, -1) {
 		if version, _ := strconv.Atoi(m[2]); versions[m[1]] > 0 && version > versions[m[1]] {
 			return tooNew(fmt.Sprintf("the order %s/%s", m[1], m[2]))
 		}

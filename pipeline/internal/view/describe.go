@@ -3,9 +3,10 @@ package view
 import (
 	"crypto/sha256"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 const namesFact = "; the sources "
@@ -26,12 +27,12 @@ func (s *Set) Describe() string {
 }
 
 // generic matches the parts of a path that don't tell one source from another.
-var generic = regexp.MustCompile(`^(|data|train|index(\..*)?)$|[*?\[{]|[0-9a-f]{16}`)
+var generic = lazy.Regexp(`^(|data|train|index(\..*)?)$|[*?\[{]|[0-9a-f]{16}`)
 
 // shortName returns a name that stays if the data moves to another directory or bucket.
 func shortName(path string) string {
 	for _, name := range slices.Backward(strings.Split(strings.ToValidUTF8(path, "_"), "/")) {
-		if !generic.MatchString(name) {
+		if !generic().MatchString(name) {
 			return name
 		}
 	}

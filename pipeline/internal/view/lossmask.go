@@ -2,12 +2,12 @@ package view
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -41,11 +41,11 @@ func (t *table) findLossMasks() {
 }
 
 // otherMask matches the names of masks that mark something else than the tokens to train on.
-var otherMask = regexp.MustCompile(`attention|special|masked|prompt|instruction|pad|image|vision|video|audio`)
+var otherMask = lazy.Regexp(`attention|special|masked|prompt|instruction|pad|image|vision|video|audio`)
 
 func looksLikeLossMask(c shards.Column) bool {
 	name := strings.ToLower(c.Name)
-	return strings.Contains(name, "mask") && !otherMask.MatchString(name) && len(c.Shape) == 1
+	return strings.Contains(name, "mask") && !otherMask().MatchString(name) && len(c.Shape) == 1
 }
 
 // onlyFolded reports whether a table's column serves the labels, and isn't in the batches. A model

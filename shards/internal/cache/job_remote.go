@@ -10,12 +10,12 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/job"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -37,7 +37,7 @@ func sharesOf(url string) string {
 	return dir + "." + name + ".parts/"
 }
 
-var shareName = regexp.MustCompile(`^(\d+-of-\d+-[0-9a-f]{32}\.notes|probe-` + manifest.Token + `)$`)
+var shareName = lazy.Regexp(`^(\d+-of-\d+-[0-9a-f]{32}\.notes|probe-` + manifest.Token + `)$`)
 
 func (j *remoteJob) sharePrefix(part int) string {
 	return fmt.Sprintf("%s%d-of-%d-", sharesOf(j.Out), part, j.Parts)
@@ -221,7 +221,7 @@ func (j *remoteJob) clean(ctx context.Context) error {
 		return err
 	}
 	return parallel.For(ctx, len(files), parallel.Requests, func(ctx context.Context, i int) error {
-		if !shareName.MatchString(strings.TrimPrefix(files[i].Name, sharesOf(j.Out))) {
+		if !shareName().MatchString(strings.TrimPrefix(files[i].Name, sharesOf(j.Out))) {
 			return nil
 		}
 		return source.Remove(ctx, files[i].Name)

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -69,11 +69,11 @@ func (d *dataFiles) UnmarshalYAML(n *yaml.Node) error {
 	return nil
 }
 
-var frontMatter = regexp.MustCompile(`(?s)^\x{feff}?\s*(---[ \t]*\r?\n.*?\n)---`)
+var frontMatter = lazy.Regexp(`(?s)^\x{feff}?\s*(---[ \t]*\r?\n.*?\n)---`)
 
 // parseCard returns the configs in the YAML header of a README.md.
 func parseCard(text []byte) ([]config, error) {
-	m := frontMatter.FindSubmatch(text)
+	m := frontMatter().FindSubmatch(text)
 	if m == nil || !strings.Contains(string(m[1]), "config_name") || !strings.Contains(string(m[1]), "configs") {
 		return nil, nil
 	}
@@ -97,7 +97,7 @@ func parseCard(text []byte) ([]config, error) {
 }
 
 // converted matches the branch of a data set on the Hub that has a directory for each config.
-var converted = regexp.MustCompile(`^hf://.*@(~|refs(/|%2F)convert(/|%2F))parquet/$`)
+var converted = lazy.Regexp(`^hf://.*@(~|refs(/|%2F)convert(/|%2F))parquet/$`)
 
 // configs returns the configs that have files. Without a card, Options.Config names a directory.
 func (s *search) configs(ctx context.Context) (configs []config, err error) {
@@ -111,7 +111,7 @@ func (s *search) configs(ctx context.Context) (configs []config, err error) {
 			return nil, fmt.Errorf("shards: %s: can't read the data set card: %w: correct it, or name the files to read", card.Name, err)
 		}
 	}
-	if configs == nil && s.dir && (s.Config != "" && s.Config != "default" || converted.MatchString(s.base)) {
+	if configs == nil && s.dir && (s.Config != "" && s.Config != "default" || converted().MatchString(s.base)) {
 		configs = s.folderConfigs()
 	}
 	for i := range configs {
@@ -134,7 +134,7 @@ func (s *search) folderConfigs() (configs []config) {
 		if ok && (configs == nil || configs[len(configs)-1].Name != name) {
 			configs = append(configs, config{Name: name, Dir: name, Patterns: dataFiles{}})
 		}
-		if dir, _, ok := strings.Cut(rest, "/"); ok && converted.MatchString(s.base) { // such as partial-train or train-part1
+		if dir, _, ok := strings.Cut(rest, "/"); ok && converted().MatchString(s.base) { // such as partial-train or train-part1
 			split, _, _ := strings.Cut(strings.TrimPrefix(dir, "partial-"), "-part")
 			all := configs[len(configs)-1].Patterns
 			all[split] = slices.Compact(append(all[split], dir+"/**"))

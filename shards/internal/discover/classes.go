@@ -8,11 +8,11 @@ import (
 	"maps"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -215,7 +215,7 @@ func belowCommon(rels []string, known map[string]bool) []string {
 	return rests
 }
 
-var letters = regexp.MustCompile(`\pL+`)
+var letters = lazy.Regexp(`\pL+`)
 
 // siblingPath returns the path with another keyword in its last directory: data/train2017 for
 // data/val2017. It returns "" if there is no keyword to replace, or if the path is the training
@@ -232,7 +232,7 @@ func (s *search) siblingPath(keyword string) string {
 	if splits := splitsOf(name); len(splits) != 1 || splits[0] == "train" {
 		return ""
 	}
-	other := letters.ReplaceAllStringFunc(name, func(word string) string {
+	other := letters().ReplaceAllStringFunc(name, func(word string) string {
 		switch lower := strings.ToLower(word); {
 		case keywords[lower] == "":
 			return word

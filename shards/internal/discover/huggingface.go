@@ -8,11 +8,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/jsonstream"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -74,7 +74,7 @@ func savedByDatasets(dir string) (names []string, err error) {
 	return cachedByDatasets(dir)
 }
 
-var shardOf = regexp.MustCompile(`(-\d+-of-\d+)?\.arrow$`)
+var shardOf = lazy.Regexp(`(-\d+-of-\d+)?\.arrow$`)
 
 // cachedByDatasets lists the shards in a folder of the cache of load_dataset.
 func cachedByDatasets(dir string) (names []string, err error) {
@@ -95,7 +95,7 @@ func cachedByDatasets(dir string) (names []string, err error) {
 			continue
 		}
 		names = append(names, filepath.Join(dir, name))
-		if table := shardOf.ReplaceAllString(name, ""); len(tables) == 0 || table != tables[len(tables)-1] {
+		if table := shardOf().ReplaceAllString(name, ""); len(tables) == 0 || table != tables[len(tables)-1] {
 			tables = append(tables, table)
 		}
 	}

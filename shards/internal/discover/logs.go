@@ -11,11 +11,11 @@ import (
 	"maps"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -66,7 +66,7 @@ func loggedTables(files []source.File) (tables []*loggedTable) {
 }
 
 // icebergData matches the names that Iceberg's writers give to files.
-var icebergData = regexp.MustCompile(`[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
+var icebergData = lazy.Regexp(`[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
 
 // tablesAbove returns the table of which the path names a partition or the data directory.
 func (s *search) tablesAbove(ctx context.Context, first source.File) (tables []*loggedTable) {
@@ -78,7 +78,7 @@ func (s *search) tablesAbove(ctx context.Context, first source.File) (tables []*
 		at, likely := dir, dir != s.base
 		if kind == iceberg {
 			at = strings.TrimSuffix(dir, "data/")
-			likely = path.Base(dir) == "data" && (!source.IsRemote(dir) || icebergData.MatchString(first.Name))
+			likely = path.Base(dir) == "data" && (!source.IsRemote(dir) || icebergData().MatchString(first.Name))
 		}
 		if likely && !strings.HasPrefix(dir, "http") {
 			log, _ := source.List(ctx, at+kind.dir) // most directories have none
@@ -125,13 +125,13 @@ func parquetFiles(files []source.File) []source.File {
 	return slices.DeleteFunc(slices.Clone(files), func(f source.File) bool { return path.Ext(f.Name) != ".parquet" })
 }
 
-var icebergMetadata = regexp.MustCompile(`^(?:v(\d+)|(\d+)-.*)(?:\.gz)?\.metadata\.json(?:\.gz)?$`)
+var icebergMetadata = lazy.Regexp(`^(?:v(\d+)|(\d+)-.*)(?:\.gz)?\.metadata\.json(?:\.gz)?$`)
 
 // newestMetadata returns the file that describes the last version of an Iceberg table.
 func newestMetadata(log []source.File) (newest source.File, ok bool) {
 	version := ""
 	for _, f := range log {
-		if m := icebergMetadata.FindStringSubmatch(filepath.Base(f.Name)); m != nil && compareNumbers(m[1]+m[2], version) >= 0 {
+		if m := icebergMetadata().FindStringSubmatch(filepath.Base(f.Name)); m != nil && compareNumbers(m[1]+m[2], version) >= 0 {
 			newest = f
 			version = m[1] + m[2]
 			ok = true
@@ -187,15 +187,15 @@ func checkIceberg(ctx context.Context, t *loggedTable) error {
 }
 
 var (
-	hudiData    = regexp.MustCompile(`^(.+)_[-\d]+_(\d+)\.parquet$`)
-	hudiInstant = regexp.MustCompile(`\.hoodie/(?:timeline/)?(\d+)(?:_\d+)?\.(commit|deltacommit|replacecommit)$`)
+	hudiData    = lazy.Regexp(`^(.+)_[-\d]+_(\d+)\.parquet$`)
+	hudiInstant = lazy.Regexp(`\.hoodie/(?:timeline/)?(\d+)(?:_\d+)?\.(commit|deltacommit|replacecommit)$`)
 )
 
 // checkHudi checks that each file is the only one of its group, and is from a completed commit.
 func checkHudi(_ context.Context, t *loggedTable) error {
 	committed, groups := map[string]bool{}, map[string]bool{}
 	for _, f := range t.log {
-		if m := hudiInstant.FindStringSubmatch(filepath.ToSlash(f.Name)); m != nil {
+		if m := hudiInstant().FindStringSubmatch(filepath.ToSlash(f.Name)); m != nil {
 			committed[m[1]] = true
 			if m[2] != "commit" {
 				return fmt.Errorf("its timeline has a %s", m[2])
@@ -203,7 +203,7 @@ func checkHudi(_ context.Context, t *loggedTable) error {
 		}
 	}
 	for _, f := range t.data {
-		m := hudiData.FindStringSubmatch(f.Name)
+		m := hudiData().FindStringSubmatch(f.Name)
 		if m == nil || !committed[m[2]] {
 			return fmt.Errorf("its timeline has no commit of %s", f.Name)
 		} else if groups[m[1]] {

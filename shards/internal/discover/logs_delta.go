@@ -10,19 +10,19 @@ import (
 	"maps"
 	"net/url"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 var (
-	deltaEntry    = regexp.MustCompile(`_delta_log/(\d+)\.(json|checkpoint(?:\.\d+\.\d+)?\.parquet)$`)
-	columnMapping = regexp.MustCompile(`delta\.columnMapping\.mode"[\s:,]*("value":\s*)?"(name|id)"`)
+	deltaEntry    = lazy.Regexp(`_delta_log/(\d+)\.(json|checkpoint(?:\.\d+\.\d+)?\.parquet)$`)
+	columnMapping = lazy.Regexp(`delta\.columnMapping\.mode"[\s:,]*("value":\s*)?"(name|id)"`)
 )
 
 // deltaState is a version of a Delta table.
@@ -38,7 +38,7 @@ func checkDelta(ctx context.Context, t *loggedTable) error {
 	start := -1
 	last := 0
 	for _, f := range t.log {
-		if m := deltaEntry.FindStringSubmatch(filepath.ToSlash(f.Name)); m != nil {
+		if m := deltaEntry().FindStringSubmatch(filepath.ToSlash(f.Name)); m != nil {
 			version, _ := strconv.Atoi(m[1]) // one that is too large leaves a gap
 			last = max(last, version)
 			if m[2] == "json" {
@@ -126,7 +126,7 @@ func (s *deltaState) commit(text []byte) error {
 			added[a.Add.name()] = a.Add.DeletionVector != nil
 		case a.Remove != nil:
 			delete(s.files, a.Remove.name())
-		case columnMapping.Match(a.MetaData):
+		case columnMapping().Match(a.MetaData):
 			s.mapped = true
 		}
 	}

@@ -3,10 +3,10 @@ package discover
 import (
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
@@ -67,13 +67,13 @@ func byName(rel string) ([]string, string) {
 	return splitsOf(name), name
 }
 
-var shardName = regexp.MustCompile(`^([\pL\w]+(?:\.[\pL\w]+)*)-\d{5}-of-\d{5}[^/]*\.[^/]*$`)
+var shardName = lazy.Regexp(`^([\pL\w]+(?:\.[\pL\w]+)*)-\d{5}-of-\d{5}[^/]*\.[^/]*$`)
 
 // byShard returns the rule for any_name-00000-of-00001.csv in a directory.
 func byShard(dir string) rule {
 	return func(rel string) ([]string, string) {
 		if name, ok := strings.CutPrefix(rel, dir); ok && strings.Contains(name, "-of-") {
-			if m := shardName.FindStringSubmatch(name); m != nil {
+			if m := shardName().FindStringSubmatch(name); m != nil {
 				return m[1:], name
 			}
 		}
@@ -166,7 +166,7 @@ func ruleOf(rels []string, samples bool) (r rule, clear bool) {
 	case len(counts) == 0:
 		r = byName
 		i := slices.IndexFunc(rels, func(rel string) bool {
-			return splitsOf(path.Base(rel)) != nil && shardName.MatchString(path.Base(rel))
+			return splitsOf(path.Base(rel)) != nil && shardName().MatchString(path.Base(rel))
 		})
 		if i >= 0 { // unsupervised-00000-of-00001.parquet beside train-00000-of-00001.parquet
 			dir, _ := path.Split(rels[i])

@@ -6,11 +6,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
-	"regexp"
 	"strings"
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 // decompressor returns a reader of the uncompressed data.
@@ -67,11 +68,11 @@ func (z zstdReader) Read(b []byte) (int, error) {
 // needsTrial reports whether a file may begin with a magic number by chance. Text may begin
 // like zlib, with x^.
 func needsTrial(name string, head []byte) bool {
-	return head[0] == 'x' || !startsAlike.MatchString(name)
+	return head[0] == 'x' || !startsAlike().MatchString(name)
 }
 
 // startsAlike matches the names of files that are compressed, or begin with text or a magic number.
-var startsAlike = regexp.MustCompile(`(\.(t?gz|zstd?|idx|[ct]sv|jsonl?|txt|tar)|-ubyte)$`)
+var startsAlike = lazy.Regexp(`(\.(t?gz|zstd?|idx|[ct]sv|jsonl?|txt|tar)|-ubyte)$`)
 
 // trialBytes is more than a block of zstd.
 const trialBytes = 256 << 10

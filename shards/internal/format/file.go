@@ -10,8 +10,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"regexp"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -35,7 +35,7 @@ func (f *File) Stream(ctx context.Context) (io.ReadCloser, error) {
 
 // streamListed is Stream for a file that arrives with its listed size.
 func (f *File) streamListed(ctx context.Context) (io.ReadCloser, error) {
-	if guessed.MatchString(BareName(f.Name)) {
+	if guessed().MatchString(BareName(f.Name)) {
 		ctx = source.Scanning(ctx)
 	}
 	raw, err := source.Stream(ctx, f.File)
@@ -93,7 +93,7 @@ func (f *File) decompress(s *reader, trial bool) error {
 }
 
 // guessed matches the names of files that are read again if a late row needs another type.
-var guessed = regexp.MustCompile(`\.([ct]sv|jsonl?|ndjson)$`)
+var guessed = lazy.Regexp(`\.([ct]sv|jsonl?|ndjson)$`)
 
 // reader is the result of Stream.
 type reader struct {

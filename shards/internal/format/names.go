@@ -3,18 +3,18 @@ package format
 import (
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // metaDir matches the files in directories that describe the data, such as meta/ of LeRobot.
-var metaDir = regexp.MustCompile(`(^|/)meta(data)?/`)
+var metaDir = lazy.Regexp(`(^|/)meta(data)?/`)
 
 // InMetaDir reports whether a file is in a directory with descriptions of the data.
-func InMetaDir(f source.File) bool { return metaDir.MatchString(f.Below()) }
+func InMetaDir(f source.File) bool { return metaDir().MatchString(f.Below()) }
 
 // PatternOf returns a pattern for some files of one format, without those that InMetaDir finds
 // beside others.
@@ -87,13 +87,13 @@ var notes = []string{
 // BareName returns the last part of a name in lower case, without compression and numbers.
 func BareName(name string) string {
 	if name = Uncompressed(path.Base(name)); strings.Contains(name, "-of-") {
-		name = partNumber.ReplaceAllString(name, "")
+		name = partNumber().ReplaceAllString(name, "")
 	}
 	return strings.ToLower(Uncompressed(name))
 }
 
 // partNumber is at the end of names such as train.tfrecord-00001-of-00128.
-var partNumber = regexp.MustCompile(`-\d+-of-\d+$`)
+var partNumber = lazy.Regexp(`-\d+-of-\d+$`)
 
 // Ext returns the extension of a name in lower case, without .gz or .zst.
 func Ext(name string) string { return strings.ToLower(path.Ext(Uncompressed(name))) }

@@ -11,8 +11,8 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -24,10 +24,10 @@ const (
 )
 
 // damagedStart matches the start of an index whose magic is damaged.
-var damagedStart = regexp.MustCompile(`^(?s:.{0,20}) sha256:[0-9a-f]{64}( lengths:\d+)?\n\x1f`)
+var damagedStart = lazy.Regexp(`^(?s:.{0,20}) sha256:[0-9a-f]{64}( lengths:\d+)?\n\x1f`)
 
 // Is reports whether a file is an index, by its first bytes. It may be damaged.
-func Is(head []byte) bool { return bytes.HasPrefix(head, []byte(magic)) || damagedStart.Match(head) }
+func Is(head []byte) bool { return bytes.HasPrefix(head, []byte(magic)) || damagedStart().Match(head) }
 
 // Encode returns the content of the file.
 func (x *Index) Encode() ([]byte, error) {
@@ -105,11 +105,11 @@ func ReadFile(name string) (*Index, error) {
 	return decode(name, content)
 }
 
-var firstLine = regexp.MustCompile(`^` + magic + `(\d{1,9}) `)
+var firstLine = lazy.Regexp(`^` + magic + `(\d{1,9}) `)
 
 func decode(name string, content []byte) (*Index, error) {
 	line, body, _ := bytes.Cut(content, []byte("\n"))
-	if m := firstLine.FindSubmatch(line); m != nil && string(m[1]) != version {
+	if m := firstLine().FindSubmatch(line); m != nil && string(m[1]) != version {
 		return nil, fmt.Errorf("%s: the index has version %s, and this shardfeed reads version %s: upgrade, or run shardfeed index again", name, m[1], version)
 	}
 	x := &Index{Sum: fmt.Sprintf("%x", sha256.Sum256(body))}

@@ -5,18 +5,18 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"regexp"
 	"strconv"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-var lengthsField = regexp.MustCompile(` lengths:([1-9]\d{0,11})\n?$`)
+var lengthsField = lazy.Regexp(` lengths:([1-9]\d{0,11})\n?$`)
 
 // cutLengths returns the first line of an index without the size of its lengths, and that size.
 func cutLengths(line []byte) (rest []byte, size int64) {
-	m := lengthsField.FindSubmatch(line)
+	m := lengthsField().FindSubmatch(line)
 	if m == nil {
 		return line, 0
 	}

@@ -3,8 +3,9 @@ package manifest
 import (
 	"crypto/rand"
 	"fmt"
-	"regexp"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 // UploadDir has the hidden objects of an unfinished upload.
@@ -40,13 +41,13 @@ const tokenOffset = len("part-00000-000000-")
 // CopyName returns the name of a shard that takes the place of an uploaded one.
 func CopyName(name, token string) string { return name[:tokenOffset] + token + "-copy.arrow" }
 
-var uploadName = regexp.MustCompile(`^part-\d{5}-\d{6}-` + Token + `(-copy)?\.arrow$`)
+var uploadName = lazy.Regexp(`^part-\d{5}-\d{6}-` + Token + `(-copy)?\.arrow$`)
 
 // TokenOf returns the token in the name of an uploaded shard, or "" for any other name.
 // Such a shard has rows of a table only if the index.json beside it lists it.
 func TokenOf(name string) string {
 	const end = tokenOffset + 16
-	if len(name) <= end || !strings.HasSuffix(name, ".arrow") || !uploadName.MatchString(name) {
+	if len(name) <= end || !strings.HasSuffix(name, ".arrow") || !uploadName().MatchString(name) {
 		return ""
 	}
 	return name[tokenOffset:end]

@@ -3,11 +3,11 @@ package schema
 import (
 	"maps"
 	"math"
-	"regexp"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
@@ -28,7 +28,7 @@ type Selection struct {
 func (o Selection) Nested(kind string) bool { return o.Whole && (kind == "value" || kind == "json") }
 
 // unnamedIndex matches the names that pandas gives an index without one.
-var unnamedIndex = regexp.MustCompile(`^(__index_level_\d+__|Unnamed: 0)$`)
+var unnamedIndex = lazy.Regexp(`^(__index_level_\d+__|Unnamed: 0)$`)
 
 // Names returns the names of the columns of batches, or none for all columns of the
 // file, and the columns of each matrix. all returns the columns of the file, and index has
@@ -54,7 +54,7 @@ func (o Selection) Names(index []string, all func() ([]batch.Field, error)) (nam
 			}
 		}
 		if i := slices.IndexFunc(sorted, isOpen); i >= 0 {
-			isIndex := func(name string) bool { return slices.Contains(index, name) || unnamedIndex.MatchString(name) }
+			isIndex := func(name string) bool { return slices.Contains(index, name) || unnamedIndex().MatchString(name) }
 			matrices[sorted[i]], others = slices.DeleteFunc(others, isIndex), nil
 		}
 		if len(names) == 0 {

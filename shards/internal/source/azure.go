@@ -13,10 +13,11 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
-	"regexp"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 func init() { linked["az"] = newAzure }
@@ -25,7 +26,7 @@ func init() { linked["az"] = newAzure }
 const azureVersion = "2021-12-02"
 
 // azureContainer also matches the special containers, such as $web.
-var azureContainer = regexp.MustCompile(`^\$?[a-z0-9][a-z0-9-]{1,62}$`)
+var azureContainer = lazy.Regexp(`^\$?[a-z0-9][a-z0-9-]{1,62}$`)
 
 // azureStore is Azure Blob Storage. It takes the account from the environment for each request.
 type azureStore struct {
@@ -96,7 +97,7 @@ func (s *azureStore) call(ctx context.Context, c azureCall) (*http.Response, err
 	if err != nil {
 		return nil, azureUnsent(err.Error())
 	}
-	if !azureContainer.MatchString(c.container) {
+	if !azureContainer().MatchString(c.container) {
 		return nil, azureUnsent("the name of a container has 3 to 63 lowercase letters, digits and hyphens: " +
 			"write az://container/path, and put the account in AZURE_STORAGE_ACCOUNT")
 	}

@@ -9,8 +9,9 @@ import (
 	"fmt"
 	"net/url"
 	"os"
-	"regexp"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 const (
@@ -24,8 +25,8 @@ const (
 
 // The name and the endpoint appear in messages. These patterns keep a misplaced secret out of them.
 var (
-	azureName     = regexp.MustCompile(`^[a-z0-9]{3,24}$`)
-	azureEndpoint = regexp.MustCompile(`^https?://([\w.-]+|\[[0-9a-fA-F:]+\])(:\d{1,5})?(/[\w.-]+)*$`)
+	azureName     = lazy.Regexp(`^[a-z0-9]{3,24}$`)
+	azureEndpoint = lazy.Regexp(`^https?://([\w.-]+|\[[0-9a-fA-F:]+\])(:\d{1,5})?(/[\w.-]+)*$`)
 )
 
 // azureAccount is a storage account, with at most one kind of credentials.
@@ -137,13 +138,13 @@ func (s azureSettings) account() (*azureAccount, error) {
 	if s.name == "" && (s.endpoint == "" || s.key != "") {
 		return nil, errors.New("the account's name is missing")
 	}
-	if s.name != "" && !azureName.MatchString(s.name) {
+	if s.name != "" && !azureName().MatchString(s.name) {
 		return nil, errors.New("the account's name must be 3 to 24 lowercase letters and digits")
 	}
 	usual := cmp.Or(s.protocol, "https") + "://" + s.name + ".blob." + cmp.Or(s.suffix, azureSuffix)
 	endpoint, query, _ := strings.Cut(cmp.Or(s.endpoint, usual), "?") // the portal offers a URL with a SAS token
 	a := &azureAccount{name: s.name, endpoint: strings.TrimRight(endpoint, "/")}
-	if _, err := url.Parse(a.endpoint); err != nil || !azureEndpoint.MatchString(a.endpoint) {
+	if _, err := url.Parse(a.endpoint); err != nil || !azureEndpoint().MatchString(a.endpoint) {
 		return nil, errors.New("the endpoint isn't a URL like https://account.blob." + azureSuffix)
 	}
 	var err error

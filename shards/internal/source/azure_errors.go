@@ -6,8 +6,9 @@ import (
 	"encoding/xml"
 	"fmt"
 	"net/http"
-	"regexp"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 const (
@@ -15,7 +16,7 @@ const (
 	azureCredentials = "run az login, or set AZURE_STORAGE_KEY, AZURE_STORAGE_SAS_TOKEN or " + azureConnectionVariable
 )
 
-var azureCodePattern = regexp.MustCompile(`^[A-Z][A-Za-z0-9]{2,63}$`)
+var azureCodePattern = lazy.Regexp(`^[A-Z][A-Za-z0-9]{2,63}$`)
 
 // azureCode returns Azure's name for an error, or "". Nothing else of the answer may appear in a
 // message, since it can quote the signature.
@@ -24,7 +25,7 @@ func azureCode(h http.Header, body []byte) string {
 	if answer.Code == "" {
 		xml.Unmarshal(body, &answer) // a proxy may send any body
 	}
-	return azureCodePattern.FindString(answer.Code)
+	return azureCodePattern().FindString(answer.Code)
 }
 
 // azureUnsent returns the error for a request that can't be sent, in this try or a later one.

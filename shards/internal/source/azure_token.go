@@ -6,13 +6,14 @@ import (
 	"context"
 	"errors"
 	"os"
-	"regexp"
 	"strings"
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
 	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 const (
@@ -98,15 +99,15 @@ type azureTokenError struct {
 func (e *azureTokenError) Error() string { return e.why }
 
 var (
-	jsonWebToken = regexp.MustCompile(`eyJ[\w.-]+`)
-	dashedLine   = regexp.MustCompile(`-{10,}`)
+	jsonWebToken = lazy.Regexp(`eyJ[\w.-]+`)
+	dashedLine   = lazy.Regexp(`-{10,}`)
 )
 
 // azureChainFailure returns an error of the chain in one line, without secrets. It may quote
 // the answer of a login server, or the output of a command.
 func azureChainFailure(err error) string {
 	text := without(err.Error(), os.Getenv("AZURE_CLIENT_SECRET"), os.Getenv("AZURE_PASSWORD"), os.Getenv("AZURE_CLIENT_CERTIFICATE_PASSWORD"))
-	text = jsonWebToken.ReplaceAllString(text, "***")
-	text = dashedLine.ReplaceAllString(text, "")
+	text = jsonWebToken().ReplaceAllString(text, "***")
+	text = dashedLine().ReplaceAllString(text, "")
 	return strings.Join(strings.Fields(text), " ")
 }

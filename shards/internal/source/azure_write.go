@@ -12,18 +12,18 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"regexp"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/parallel"
 )
 
 const maxAzureBlocks = 50_000
 
 // azureRenames matches the names that Azure would change, so that the blob lands elsewhere.
-var azureRenames = regexp.MustCompile(`\\|(^|/)\.\.?(/|$)`)
+var azureRenames = lazy.Regexp(`\\|(^|/)\.\.?(/|$)`)
 
 // azureWrite is one call of put.
 type azureWrite struct {
@@ -33,7 +33,7 @@ type azureWrite struct {
 }
 
 func (s *azureStore) put(ctx context.Context, container, key string, content *io.SectionReader, over *File) error {
-	if azureRenames.MatchString(key) {
+	if azureRenames().MatchString(key) {
 		return errors.New(`the name of a blob can have no \, and no folder . or ..: choose another`)
 	}
 	w := azureWrite{s, container, key, over}

@@ -9,12 +9,12 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/redact"
 )
 
@@ -39,11 +39,11 @@ const converted = "refs/convert/parquet"
 
 // hubURL matches the data set, the revision and the path. Two kinds of revision may have
 // unescaped slashes.
-var hubURL = regexp.MustCompile(`(?s)^hf://datasets/([^/@?#]+/[^/@?#]+)(?:@(refs/convert/[\w.-]+|refs/pr/\d+|[^/]*))?(?:/(.*))?$`)
+var hubURL = lazy.Regexp(`(?s)^hf://datasets/([^/@?#]+/[^/@?#]+)(?:@(refs/convert/[\w.-]+|refs/pr/\d+|[^/]*))?(?:/(.*))?$`)
 
 // parseHub returns the data set in a URL, and the path in it.
 func parseHub(name string) (r repository, path string, err error) {
-	m := hubURL.FindStringSubmatch(name)
+	m := hubURL().FindStringSubmatch(name)
 	if m == nil {
 		return r, "", fmt.Errorf("%s: write hf://datasets/USER/NAME, with a path if you like", name)
 	}
@@ -94,7 +94,7 @@ func offline() error {
 	return nil
 }
 
-var nextPage = regexp.MustCompile(`<([^>]+)>; *rel="?next\b`)
+var nextPage = lazy.Regexp(`<([^>]+)>; *rel="?next\b`)
 
 // ask decodes the answer to a request, and returns the URL of the next page if there is one.
 func (h *hub) ask(ctx context.Context, address string, into any) (next string, err error) {
@@ -104,7 +104,7 @@ func (h *hub) ask(ctx context.Context, address string, into any) (next string, e
 			return err
 		}
 		defer resp.Body.Close()
-		if link := nextPage.FindStringSubmatch(strings.Join(resp.Header.Values("Link"), ",")); link != nil {
+		if link := nextPage().FindStringSubmatch(strings.Join(resp.Header.Values("Link"), ",")); link != nil {
 			u, err := resp.Request.URL.Parse(link[1])
 			if err != nil {
 				return errBadRedirect

@@ -8,9 +8,10 @@ import (
 	"io/fs"
 	"net/http"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 // snapshot lists the files of a data set at one commit.
@@ -57,12 +58,12 @@ func (h *hub) beside(ctx context.Context, f File, name string) (File, error) {
 	return s.describe(e, file), nil
 }
 
-var commitHash = regexp.MustCompile(`^[0-9a-f]{40}$`)
+var commitHash = lazy.Regexp(`^[0-9a-f]{40}$`)
 
 // pin replaces a branch or tag by its commit, so that a push doesn't change what is read. The
 // revision stays if the server doesn't say: listing the files then shows if it exists.
 func (h *hub) pin(ctx context.Context, r repository) (*repository, error) {
-	if commitHash.MatchString(r.revision) {
+	if commitHash().MatchString(r.revision) {
 		return &r, nil
 	}
 	var info struct{ SHA string }
@@ -223,13 +224,13 @@ func (s snapshot) describe(e entry, root string) File {
 	return File{Name: s.set + e.Path, Size: e.Size, Tag: tag, Root: strings.TrimSuffix(s.set+root, "/"), commit: s.revision}
 }
 
-var partialSplit = regexp.MustCompile(`^hf://.*@.*parquet/(.*/)?partial(-[^/]+)?/`)
+var partialSplit = lazy.Regexp(`^hf://.*@.*parquet/(.*/)?partial(-[^/]+)?/`)
 
 // warnPartial warns of the splits that the Hub has converted only in part. The files are sorted.
 func warnPartial(ctx context.Context, files []File) {
 	last := ""
 	for _, f := range files {
-		if dir := partialSplit.FindString(f.Name); dir != "" && dir != last {
+		if dir := partialSplit().FindString(f.Name); dir != "" && dir != last {
 			last = dir
 			warnf(ctx, "%s is partial: the Hub converts only the first 5 GB of a large split to Parquet: open the data set without this revision to read all rows", dir)
 		}

@@ -6,11 +6,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 // login finds the token that the Hub's own tools use.
@@ -60,14 +61,14 @@ func textOf(file string) string {
 	return strings.TrimSpace(string(text))
 }
 
-var expiresAt = regexp.MustCompile(`(?m)^expires_at *= *(\d+)`)
+var expiresAt = lazy.Regexp(`(?m)^expires_at *= *(\d+)`)
 
 // expiresSoon reports whether the token in a file has less than a quarter of an hour left. An
 // INI file beside it has a section for each login.
 func expiresSoon(file string) bool {
 	token := textOf(file)
 	for section := range strings.SplitSeq(textOf(filepath.Join(filepath.Dir(file), "stored_tokens")), "\n[") {
-		if m := expiresAt.FindStringSubmatch(section); m != nil && token != "" && strings.Contains(section, token) {
+		if m := expiresAt().FindStringSubmatch(section); m != nil && token != "" && strings.Contains(section, token) {
 			seconds, _ := strconv.ParseInt(m[1], 10, 64)
 			return time.Until(time.Unix(seconds, 0)) < 15*time.Minute
 		}

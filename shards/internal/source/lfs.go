@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 // ErrPointer is wrapped by the errors for a file that Git LFS hasn't downloaded. No read returns
@@ -22,11 +22,11 @@ const (
 	maxPointer   = 1024
 )
 
-var pointer = regexp.MustCompile(`^version https://(git-lfs|hawser)\.github\.com/spec/v1\r?\n(ext-.*\n)*oid sha256:[[:xdigit:]]{64}\r?\nsize \d+\s*$`)
+var pointer = lazy.Regexp(`^version https://(git-lfs|hawser)\.github\.com/spec/v1\r?\n(ext-.*\n)*oid sha256:[[:xdigit:]]{64}\r?\nsize \d+\s*$`)
 
 // CheckContent returns ErrPointer if all bytes of a file are a pointer.
 func CheckContent(content []byte) error {
-	if len(content) < maxPointer && bytes.HasPrefix(content, []byte("version ")) && pointer.Match(content) {
+	if len(content) < maxPointer && bytes.HasPrefix(content, []byte("version ")) && pointer().Match(content) {
 		return ErrPointer
 	}
 	return nil

@@ -11,13 +11,13 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/internal/stall"
 )
@@ -43,7 +43,7 @@ var (
 )
 
 // limitReached matches a quota without remaining requests, as in "api";r=0;t=55.
-var limitReached = regexp.MustCompile(`;r=0;(?:[^,]*;)?t=(\d+)|;t=(\d+);(?:[^,]*;)?r=0\b`)
+var limitReached = lazy.Regexp(`;r=0;(?:[^,]*;)?t=(\d+)|;t=(\d+);(?:[^,]*;)?r=0\b`)
 
 // retryAfter returns how long a server wants its client to wait, or 0.
 func retryAfter(resp *http.Response) time.Duration {
@@ -54,7 +54,7 @@ func retryAfter(resp *http.Response) time.Duration {
 	}
 	if resp.StatusCode == http.StatusTooManyRequests {
 		quotas := strings.ReplaceAll(strings.Join(resp.Header.Values("RateLimit"), ","), " ", "")
-		for _, m := range limitReached.FindAllStringSubmatch(quotas, -1) {
+		for _, m := range limitReached().FindAllStringSubmatch(quotas, -1) {
 			t, _ := strconv.Atoi(m[1] + m[2])
 			seconds = max(seconds, t)
 		}

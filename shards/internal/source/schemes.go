@@ -3,15 +3,15 @@ package source
 import (
 	"fmt"
 	"net/http"
-	"regexp"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/internal/scheme"
 )
 
 // containerAtAccount matches how other programs name an account of Azure.
-var containerAtAccount = regexp.MustCompile(`^az://[^/:]*@`)
+var containerAtAccount = lazy.Regexp(`^az://[^/:]*@`)
 
 // linked has the constructors of the object stores in this build, by scheme. The file of each store
 // adds its own in init. The build tag nocloud leaves those files out.
@@ -48,7 +48,7 @@ func CheckURL(url string) error {
 	switch shown := redact.Path(url); {
 	case shown == url || isWeb(url):
 		return nil
-	case containerAtAccount.MatchString(url):
+	case containerAtAccount().MatchString(url):
 		return fmt.Errorf("%s: write %s without @account, and set %s", shown, s.Form, s.Endpoint)
 	default:
 		return fmt.Errorf("%s: only http:// and https:// URLs can have a password or a query: set %s", shown, s.Credentials)

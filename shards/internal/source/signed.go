@@ -5,27 +5,27 @@ import (
 	"fmt"
 	"net/http"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/redact"
 )
 
 var (
 	// signing matches the parameters that sign URLs of S3, Google Cloud, CloudFront and others.
-	signing = regexp.MustCompile(`(?i)^(x-(amz|goog|oss)-[^=]*|([^=]*[-_])?(sig|signature|token|expires)|policy|key-?pair-?id|keyname|awsaccesskeyid|googleaccessid|api[-_]?key|auth|authorization|hmac|jwt|exp)=`)
+	signing = lazy.Regexp(`(?i)^(x-(amz|goog|oss)-[^=]*|([^=]*[-_])?(sig|signature|token|expires)|policy|key-?pair-?id|keyname|awsaccesskeyid|googleaccessid|api[-_]?key|auth|authorization|hmac|jwt|exp)=`)
 	// azure matches the other parameters of a shared access signature, which has sig.
-	azure = regexp.MustCompile(`^s(v|s|rt?|pr?|t|e|ip?|dd|k(oid|tid|t|e|s|v))=`)
+	azure = lazy.Regexp(`^s(v|s|rt?|pr?|t|e|ip?|dd|k(oid|tid|t|e|s|v))=`)
 	// fileName matches a last parameter that names the file, as in download?file=a.csv.
-	fileName = regexp.MustCompile(`(?i)[?&]((files?|filename|name|path)=[\w./-]+\.\w+)$`)
+	fileName = lazy.Regexp(`(?i)[?&]((files?|filename|name|path)=[\w./-]+\.\w+)$`)
 )
 
 // webName returns the name of the file at a URL. It has no secrets, and ends as the file's
 // name does, since that may tell the format.
 func webName(address string) string {
 	name := redact.Path(address)
-	if m := fileName.FindStringSubmatch(address); m != nil && name != address && path.Ext(name) != path.Ext(m[1]) {
+	if m := fileName().FindStringSubmatch(address); m != nil && name != address && path.Ext(name) != path.Ext(m[1]) {
 		name += "?" + m[1]
 	}
 	return name
@@ -42,16 +42,16 @@ func selectors(address string) []string {
 		if strings.HasPrefix(p, "token=") {
 			return named // in download?token=1, only the token says which file it is
 		}
-		return signing.MatchString(p) || shared && azure.MatchString(p)
+		return signing().MatchString(p) || shared && azure().MatchString(p)
 	})
 }
 
-var contentHash = regexp.MustCompile(`^[0-9a-f]{32,}(-\d+)?$`)
+var contentHash = lazy.Regexp(`^[0-9a-f]{32,}(-\d+)?$`)
 
 // Version tells apart the contents that files with the same name and size may have. It stays
 // the same if a URL is signed again.
 func (f File) Version() string {
-	if f.address == "" || contentHash.MatchString(f.Tag) {
+	if f.address == "" || contentHash().MatchString(f.Tag) {
 		return f.Tag
 	}
 	return f.Tag + " " + digest(selectors(f.address)...)

@@ -2,15 +2,15 @@ package cli
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/internal/scheme"
 )
 
 // everythingBelow matches the end of a pattern such as raw/**/*. A single * also matches directories.
-var everythingBelow = regexp.MustCompile(`(/\*\*?)*/?$`)
+var everythingBelow = lazy.Regexp(`(/\*\*?)*/?$`)
 
 // CheckApart refuses an output in a store that a source would list. Its shards appear one by one,
 // so other parts, or a run after a kill, couldn't open the source.
@@ -19,7 +19,7 @@ func CheckApart(sources []string, out string) error {
 		return nil
 	}
 	for _, source := range sources {
-		prefix := everythingBelow.ReplaceAllString(source, "")
+		prefix := everythingBelow().ReplaceAllString(source, "")
 		below, inside := strings.CutPrefix(out, prefix+"/")
 		hidden := strings.Contains("/"+below, "/.") || strings.Contains("/"+below, "/_")
 		if inside && !hidden {

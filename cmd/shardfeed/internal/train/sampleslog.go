@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -23,7 +23,7 @@ type samplesLog struct {
 }
 
 // samplesLogs matches the names of log files.
-var samplesLogs = regexp.MustCompile(`^rank-\d+\.txt$`)
+var samplesLogs = lazy.Regexp(`^rank-\d+\.txt$`)
 
 // cutSamplesLogs removes the steps from the cursor on from all logs in dir,
 // since the run will write them again. A former run may have had more ranks.
@@ -40,7 +40,7 @@ func cutSamplesLogs(dir string, at sampler.Cursor) error {
 		return fmt.Errorf("--samples-log: %w", err)
 	}
 	for _, e := range entries {
-		if !samplesLogs.MatchString(e.Name()) {
+		if !samplesLogs().MatchString(e.Name()) {
 			continue
 		}
 		name := filepath.Join(dir, e.Name())

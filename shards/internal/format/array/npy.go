@@ -7,11 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -37,12 +37,12 @@ var NPY = &format.Format{
 
 const npyMagic = "\x93NUMPY"
 
-var numbered = regexp.MustCompile(`^(?:(.*)[-_.])?([0-9]+)$`)
+var numbered = lazy.Regexp(`^(?:(.*)[-_.])?([0-9]+)$`)
 
 // npyKey returns what the files of the same rows have in common, and the column of a file.
 func npyKey(file string) (key, column string) {
 	dir, name := path.Split(strings.TrimSuffix(format.Uncompressed(file), ".npy"))
-	if m := numbered.FindStringSubmatch(name); m != nil {
+	if m := numbered().FindStringSubmatch(name); m != nil {
 		return dir + m[2], cmp.Or(m[1], "value")
 	}
 	return dir, name

@@ -2,13 +2,13 @@ package array
 
 import (
 	"errors"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
@@ -17,7 +17,7 @@ var errNPYHeader = errors.New("its header is malformed: save the array again")
 // literal is the rest of the text of a Python value.
 type literal string
 
-var literalWord = regexp.MustCompile(`^(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|\w+)`)
+var literalWord = lazy.Regexp(`^(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|\w+)`)
 
 // next parses a value. Tuples, lists and dictionaries become []any, the last with keys and values
 // in turn. Integers become int, and all else string.
@@ -39,7 +39,7 @@ func (l *literal) next(depth int) (any, error) {
 			items = append(items, item)
 		}
 	}
-	word := literalWord.FindString(string(*l))
+	word := literalWord().FindString(string(*l))
 	*l = (*l)[len(word):]
 	if word == "" {
 		return nil, errNPYHeader
@@ -94,7 +94,7 @@ type npyField struct {
 }
 
 var (
-	npyCode  = regexp.MustCompile(`^([<>|=]?)([a-zA-Z])([0-9]{0,9})(?:\[([0-9]{0,4})(\w+)\])?$`)
+	npyCode  = lazy.Regexp(`^([<>|=]?)([a-zA-Z])([0-9]{0,9})(?:\[([0-9]{0,4})(\w+)\])?$`)
 	npyTypes = map[string]batch.Type{
 		"b1": batch.Uint8, "i1": batch.Int8, "i2": batch.Int16, "i4": batch.Int32, "i8": batch.Int64, "u1": batch.Uint8, "u2": batch.Uint16,
 		"u4": batch.Uint32, "u8": batch.Uint64, "f2": batch.Float16, "f4": batch.Float32, "f8": batch.Float64, "M8": batch.Int64, "m8": batch.Int64,
@@ -143,7 +143,7 @@ func (d *dtype) add(name string, descr any, shape []int) error {
 }
 
 func (d *dtype) addCode(name, code string, shape []int) error {
-	m := npyCode.FindStringSubmatch(code)
+	m := npyCode().FindStringSubmatch(code)
 	if m == nil {
 		return errNPYHeader
 	}

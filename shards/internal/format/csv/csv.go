@@ -10,13 +10,13 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
@@ -148,14 +148,14 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 
 // The names of the files that Spark writes, and those of similar tools.
 var (
-	sparkFile = regexp.MustCompile(`(^|/)part-\d{5,}-[^/]*c\d{3}\.[^/]*$`)
-	partFile  = regexp.MustCompile(`(^|/)part-\d{5}[^/]*$`)
+	sparkFile = lazy.Regexp(`(^|/)part-\d{5,}-[^/]*c\d{3}\.[^/]*$`)
+	partFile  = lazy.Regexp(`(^|/)part-\d{5}[^/]*$`)
 )
 
 // compare looks at the start of some files for what no single file tells: whether the first row
 // is a header, and which type holds the large numbers of all.
 func (s *dataSet) compare(ctx context.Context, set *format.Set) error {
-	if len(set.Files) == 0 || len(set.Files) == 1 && !partFile.MatchString(set.Files[0].Name) {
+	if len(set.Files) == 0 || len(set.Files) == 1 && !partFile().MatchString(set.Files[0].Name) {
 		return nil
 	}
 	var mutex sync.Mutex
@@ -187,7 +187,7 @@ func (s *dataSet) compare(ctx context.Context, set *format.Set) error {
 	s.differ, s.agree = len(firstLines) > 1, len(firstLines) == 1 && files > 1
 	name := set.Files[0].Name
 	s.headless = !s.opts.has("header") && !s.agree && words == 0 &&
-		(sparkFile.MatchString(name) && (numbers > 0 || s.differ) || partFile.MatchString(name) && numbers > 0 && s.differ)
+		(sparkFile().MatchString(name) && (numbers > 0 || s.differ) || partFile().MatchString(name) && numbers > 0 && s.differ)
 	s.large = named
 	if s.headless {
 		s.large = placed

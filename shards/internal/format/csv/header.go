@@ -7,17 +7,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
 // separatorLine is a first line that tells Excel the separator.
-var separatorLine = regexp.MustCompile(`^"?(?i:sep)=([\t -!#-~])"?[,;\t]*\r?\n`)
+var separatorLine = lazy.Regexp(`^"?(?i:sep)=([\t -!#-~])"?[,;\t]*\r?\n`)
 
 var errEncoding = badOption("%w, or name its encoding in the csv option, as in encoding=cp1252", text.ErrEncoding)
 
@@ -48,7 +48,7 @@ func (t *table) drop(n int) {
 // findHeader skips what is above the table, and detects its dialect.
 func (t *table) findHeader(ctx context.Context) error {
 	t.separator = t.opts.separator
-	if m := separatorLine.FindSubmatch(t.Text); m != nil {
+	if m := separatorLine().FindSubmatch(t.Text); m != nil {
 		t.separator = cmp.Or(t.separator, m[1][0])
 		t.drop(len(m[0]))
 	}
@@ -133,7 +133,7 @@ func (t *table) detectSeparator(head fileHead) (at int) {
 			return at
 		}
 	}
-	if !placed && !sparkFile.MatchString(t.File.Name) {
+	if !placed && !sparkFile().MatchString(t.File.Name) {
 		t.separator, at = findTable(head, t.separator, sure)
 	}
 	if strings.HasSuffix(format.BareName(t.File.Name), ".tsv") {
@@ -206,7 +206,7 @@ func (t *table) isHeader(fields [][]byte) bool {
 			t.notes.add(t.Line, "", doubt)
 		}
 		return header
-	case t.likeData, t.words == 0 && len(fields[0]) > 0 && !set.agree && (t.numbers > 0 && !areNames(fields) || sparkFile.MatchString(t.File.Name)):
+	case t.likeData, t.words == 0 && len(fields[0]) > 0 && !set.agree && (t.numbers > 0 && !areNames(fields) || sparkFile().MatchString(t.File.Name)):
 		t.notes.add(t.Line, "", doubt)
 	}
 	return true

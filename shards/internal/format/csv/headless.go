@@ -7,6 +7,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 // The functions in this file decide only on a warning. The rows don't depend on them.
@@ -57,29 +59,29 @@ func (rows headRows) firstIsData() bool {
 }
 
 // missingMark matches what tables have in place of a missing value.
-var missingMark = regexp.MustCompile(`^(?i:\?+|[-–—.*]+|\\N|#?n[./]?[ad]\.?|<na>|nan|null|nil|none|missing|unknown)$`)
+var missingMark = lazy.Regexp(`^(?i:\?+|[-–—.*]+|\\N|#?n[./]?[ad]\.?|<na>|nan|null|nil|none|missing|unknown)$`)
 
 // wordLike matches the marks that may also be names, such as Na for sodium.
-var wordLike = regexp.MustCompile(`^[A-Z][a-z]+$`)
+var wordLike = lazy.Regexp(`^[A-Z][a-z]+$`)
 
 // judge compares the first field of a column with the values below it, which aren't empty. alone
 // says that there is no other column.
 func judge(first string, values []string, alone bool) evidence {
-	known := slices.DeleteFunc(slices.Clone(values), missingMark.MatchString)
+	known := slices.DeleteFunc(slices.Clone(values), missingMark().MatchString)
 	repeats := countIf(values, func(value string) bool { return value == first })
 	words := countIf(known, func(value string) bool { return isWord([]byte(value)) })
 	switch {
 	case first == "" || len(values) == 0:
 		return ofNothing
-	case missingMark.MatchString(first) && repeats == 0 && wordLike.MatchString(first):
+	case missingMark().MatchString(first) && repeats == 0 && wordLike().MatchString(first):
 		return ofNothing
-	case missingMark.MatchString(first) && (repeats > 0 || 2*words < len(known)):
+	case missingMark().MatchString(first) && (repeats > 0 || 2*words < len(known)):
 		return ofData
 	case len(known) == 0:
 		return ofNothing
 	case 2*words >= len(known):
 		return judgeText(first, known, repeats, alone)
-	case isWord([]byte(first)) && formattedNumber.MatchString(first): // such as 1,250 or 25%
+	case isWord([]byte(first)) && formattedNumber().MatchString(first): // such as 1,250 or 25%
 		return ofNothing
 	case isWord([]byte(first)) && (repeats == 0 || alone):
 		return ofSureName
@@ -146,7 +148,7 @@ func formMatching(pattern string) func(string) string {
 	}
 }
 
-var digitRun = regexp.MustCompile(`\d+`)
+var digitRun = lazy.Regexp(`\d+`)
 
 // formOfNumbered is the form of dates and of IDs such as LJ001-0001. One digit isn't enough, since
 // item1 may be a name above item7.
@@ -155,7 +157,7 @@ func formOfNumbered(text string) string {
 		return ""
 	}
 	digits := 0
-	form := digitRun.ReplaceAllStringFunc(text, func(run string) string {
+	form := digitRun().ReplaceAllStringFunc(text, func(run string) string {
 		digits += len(run)
 		return "0"
 	})
@@ -166,14 +168,14 @@ func formOfNumbered(text string) string {
 }
 
 // abbreviation matches names that are often cut short.
-var abbreviation = regexp.MustCompile(`(?i)\b(no|nr|abbr|desc|descr|def|ref|qty|amt|dept|addr|cat|pos|num|max|min|avg|temp|lang)\.$`)
+var abbreviation = lazy.Regexp(`(?i)\b(no|nr|abbr|desc|descr|def|ref|qty|amt|dept|addr|cat|pos|num|max|min|avg|temp|lang)\.$`)
 
 // formOfSentence tells statements from questions, since a survey has questions above statements.
 func formOfSentence(text string) string {
 	last, _ := utf8.DecodeLastRuneInString(strings.TrimRight(text, `"'”’`))
 	switch last {
 	case '.', '!', '。', '！':
-		if wordsIn(text) > 2 || last != '.' || !abbreviation.MatchString(text) {
+		if wordsIn(text) > 2 || last != '.' || !abbreviation().MatchString(text) {
 			return "."
 		}
 	case '?', '？':

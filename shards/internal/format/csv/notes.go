@@ -6,10 +6,10 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"sync"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
@@ -63,11 +63,11 @@ func (s *dataSet) warn(ctx context.Context, file string, notes *notes) {
 }
 
 // totalRow matches a row that starts with a word for a sum.
-var totalRow = regexp.MustCompile(`(?i)^[\s",;|]*((grand |sub)?total(s|e|es| general| général)?|totaal|sum|summe|gesamt(summe|ergebnis)?|insgesamt|итого|合计|总计|合計)[ :"]*[,;|\t].*\d`)
+var totalRow = lazy.Regexp(`(?i)^[\s",;|]*((grand |sub)?total(s|e|es| general| général)?|totaal|sum|summe|gesamt(summe|ergebnis)?|insgesamt|итого|合计|总计|合計)[ :"]*[,;|\t].*\d`)
 
 // noteRows adds the warnings that are known after the last row.
 func (t *table) noteRows() {
-	if m := totalRow.FindSubmatch(t.last.text); m != nil && !t.opts.has("skipfooter") {
+	if m := totalRow().FindSubmatch(t.last.text); m != nil && !t.opts.has("skipfooter") {
 		t.notes.add(t.last.line, "", "the last row starts with %q, and may be a total: leave it out with skipfooter=1 in the csv option, or keep it with skipfooter=0", m[1])
 	}
 	if t.opts.has("skip_blank_lines") {
@@ -83,13 +83,13 @@ func (t *table) noteRows() {
 
 // Numbers as spreadsheets show them.
 var (
-	groupedNumber   = regexp.MustCompile(`^[-+]?[1-9]\d{0,2}(?:(?:(,)\d{2,3})*(,)\d{3}(?:\.\d+)?|(?:(\.)\d{3})+(?:,\d+)?|(?:([ '’\x{a0}\x{202f}])\d{3})+(?:[.,]\d+)?)$`)
-	formattedNumber = regexp.MustCompile(`^[-+−(]?\p{Sc}?\p{Zs}?(\p{Nd}+|\d{1,3}([.,]\d{3})+)([.,．]\p{Nd}+)?\p{Zs}?[-)%\p{Sc}]?$`)
+	groupedNumber   = lazy.Regexp(`^[-+]?[1-9]\d{0,2}(?:(?:(,)\d{2,3})*(,)\d{3}(?:\.\d+)?|(?:(\.)\d{3})+(?:,\d+)?|(?:([ '’\x{a0}\x{202f}])\d{3})+(?:[.,]\d+)?)$`)
+	formattedNumber = lazy.Regexp(`^[-+−(]?\p{Sc}?\p{Zs}?(\p{Nd}+|\d{1,3}([.,]\d{3})+)([.,．]\p{Nd}+)?\p{Zs}?[-)%\p{Sc}]?$`)
 )
 
 // thousandsOf returns the thousands separator that a number seems to have, or "".
 func thousandsOf(field []byte) string {
-	m := groupedNumber.FindSubmatch(bytes.TrimSpace(field))
+	m := groupedNumber().FindSubmatch(bytes.TrimSpace(field))
 	if m == nil {
 		return ""
 	}
@@ -132,7 +132,7 @@ func (t *table) noteColumns(columns []columnSurvey, first int) {
 			word("write numbers with plain digits, a leading minus and no unit")
 		case c.words == 1 && c.numbers > 0 && c.word.line == first:
 			word("if the line is a second header row or has units, set skiprows=[%d] in the csv option", first-1)
-		case c.words == 1 && c.word.line == t.last.line && totalRow.Match(t.last.text): // see noteRows
+		case c.words == 1 && c.word.line == t.last.line && totalRow().Match(t.last.text): // see noteRows
 		case c.numbers >= 10*c.words || c.numbers > c.words && !c.various:
 			word("most values are numbers; if this one is missing, add it to na_values in the csv option")
 		}

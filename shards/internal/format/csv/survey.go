@@ -74,7 +74,7 @@ func (c *columnSurvey) add(n *notation, field []byte, line int) {
 		keep(&c.word)
 		c.words++
 		c.various = c.various || !bytes.Equal(field, c.word.text)
-		c.prose = c.prose || thousandsOf(field) == "" && !formattedNumber.Match(bytes.TrimSpace(field))
+		c.prose = c.prose || thousandsOf(field) == "" && !formattedNumber().Match(bytes.TrimSpace(field))
 	} else if t&hasNumber != 0 {
 		c.numbers++
 	}

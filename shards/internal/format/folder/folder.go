@@ -5,11 +5,11 @@ import (
 	"context"
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -177,14 +177,14 @@ func byClass(files []source.File, class []string) []int {
 }
 
 var (
-	photoFolder = regexp.MustCompile(`(?i)(^|[-_ ]|jpeg|png|left)(image|img|photo|rgb|input|frame)s?($|[-_ 0-9])`)
-	maskFolder  = regexp.MustCompile(`(?i)mask|label|annot|segment|trimap|ground.?truth|depth|target|(^|[-_ ])(gt|seg|ann)(s|fine)?($|[-_ ])`)
+	photoFolder = lazy.Regexp(`(?i)(^|[-_ ]|jpeg|png|left)(image|img|photo|rgb|input|frame)s?($|[-_ 0-9])`)
+	maskFolder  = lazy.Regexp(`(?i)mask|label|annot|segment|trimap|ground.?truth|depth|target|(^|[-_ ])(gt|seg|ann)(s|fine)?($|[-_ ])`)
 )
 
 // warnOfMasks warns if the names of two classes suggest images and their masks.
 func warnOfMasks(ctx context.Context, classes []string) {
-	masks := slices.IndexFunc(classes, maskFolder.MatchString)
-	photos := slices.IndexFunc(classes, func(name string) bool { return photoFolder.MatchString(name) && !maskFolder.MatchString(name) })
+	masks := slices.IndexFunc(classes, maskFolder().MatchString)
+	photos := slices.IndexFunc(classes, func(name string) bool { return photoFolder().MatchString(name) && !maskFolder().MatchString(name) })
 	if masks >= 0 && photos >= 0 && len(classes) <= 8 {
 		format.Warn(ctx, fmt.Sprintf("the directories %q and %q are read as classes, with a row for each file: to pair images with masks, add a metadata.csv with the columns file_name and mask_file_name", classes[photos], classes[masks]))
 	}

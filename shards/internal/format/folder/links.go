@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"golang.org/x/text/unicode/norm"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -19,12 +19,12 @@ import (
 )
 
 // pathColumn matches the names of columns and fields that have paths.
-var pathColumn = regexp.MustCompile(`^(?:(.+)_|(.+\.))?file_name(s?)$`)
+var pathColumn = lazy.Regexp(`^(?:(.+)_|(.+\.))?file_name(s?)$`)
 
 // fileColumn returns the name for the files of a column of paths: image for file_name, images for
 // file_names, and mask for mask_file_name or mask_file_names. Other names stay.
 func fileColumn(m *format.Medium, name string) string {
-	if match := pathColumn.FindStringSubmatch(name); match != nil {
+	if match := pathColumn().FindStringSubmatch(name); match != nil {
 		return cmp.Or(match[1], match[2]+m.Column+match[3])
 	}
 	return name
@@ -66,7 +66,7 @@ func findLinks(ctx context.Context, files []source.File, all []*metadata) (*link
 	for _, m := range all {
 		for _, c := range m.columns {
 			names[c.Name] = true
-			paths := pathColumn.MatchString(c.Name)
+			paths := pathColumn().MatchString(c.Name)
 			for row := 0; row < c.Rows && (paths || c.Kind == ipcfile.JSON || c.Kind == ipcfile.Value); row++ {
 				link{format.ImageMedium, "", paths}.replace(c.Value(row), func(name string) []byte {
 					if i, ok := l.find(m, name); !ok && missing[c.Name] == nil {

@@ -56,7 +56,7 @@ func (l link) replaceIn(value any, isPath bool, content func(path string) []byte
 			if _, taken := v[name]; taken {
 				name = key
 			}
-			fields[name] = l.replaceIn(v[key], pathColumn.MatchString(key), content)
+			fields[name] = l.replaceIn(v[key], pathColumn().MatchString(key), content)
 		}
 		return fields
 	}
@@ -81,7 +81,7 @@ func (l link) replaceEncoded(to *value.Buffer, values []byte, isPath bool, conte
 				var name []byte
 				_, name, body, _ = value.Next(body)
 				to.Text(fileColumn(l.Medium, string(name)))
-				isPath = pathColumn.Match(name)
+				isPath = pathColumn().Match(name)
 			}
 			body = l.replaceEncoded(to, body, isPath, content)
 		}

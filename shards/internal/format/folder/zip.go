@@ -8,10 +8,10 @@ import (
 	"io"
 	"os"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -27,8 +27,8 @@ type zipEntry struct {
 }
 
 var (
-	hiddenEntry = regexp.MustCompile(`(^|/)(\.|__)`)
-	splitEntry  = regexp.MustCompile(`(?i)(?:^|/)(train|test|val|dev)(?:ing|id|idation)?(?:[-_ 0-9][^/]*)?/`)
+	hiddenEntry = lazy.Regexp(`(^|/)(\.|__)`)
+	splitEntry  = lazy.Regexp(`(?i)(?:^|/)(train|test|val|dev)(?:ing|id|idation)?(?:[-_ 0-9][^/]*)?/`)
 )
 
 func openZips(ctx context.Context, set *format.Set) ([]format.Part, error) {
@@ -78,10 +78,10 @@ func (d *folder) list(ctx context.Context, in *format.File) (files []source.File
 	split := ""
 	for i, entry := range z.File {
 		name := path.Clean("/" + strings.ReplaceAll(entry.Name, `\`, "/"))
-		if !entry.Mode().IsRegular() || hiddenEntry.MatchString(name) || format.IsNote(name) {
+		if !entry.Mode().IsRegular() || hiddenEntry().MatchString(name) || format.IsNote(name) {
 			continue
 		}
-		if m := splitEntry.FindStringSubmatch(name); m != nil {
+		if m := splitEntry().FindStringSubmatch(name); m != nil {
 			if split = cmp.Or(split, m[1]); split != m[1] {
 				return nil, in.Err(fmt.Errorf("it has the splits %s and %s: unzip it, and open one of them", split, m[1]))
 			}

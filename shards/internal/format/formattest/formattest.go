@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
@@ -80,13 +80,13 @@ func Run(t *testing.T, f *format.Format, cases ...Case) {
 }
 
 // validName matches the names that the cache accepts for its entries. It uses copy and rows itself.
-var validName = regexp.MustCompile(`^[a-z0-9]+$`)
+var validName = lazy.Regexp(`^[a-z0-9]+$`)
 
 func checkDeclaration(f *format.Format) error {
 	switch {
 	case !slices.Contains(all.Formats, f) && !slices.Contains(all.Fallbacks, f):
 		return fmt.Errorf("format %s isn't listed: add it to all.Formats", f.Name)
-	case !validName.MatchString(f.Name) || f.Name == "copy" || f.Name == "rows":
+	case !validName().MatchString(f.Name) || f.Name == "copy" || f.Name == "rows":
 		return fmt.Errorf("the name %q must have only lower-case letters and digits, and be neither copy nor rows", f.Name)
 	case len(f.Suffixes) == 0 || slices.ContainsFunc(f.Suffixes, func(s string) bool { return s == "" || s != strings.ToLower(s) }):
 		return fmt.Errorf("format %s has the suffixes %q: give it some, in lower case", f.Name, f.Suffixes)

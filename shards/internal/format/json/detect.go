@@ -5,10 +5,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash/crc32"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 // outline describes a member of the object that has all rows of a file.
@@ -22,9 +23,9 @@ type outline struct {
 }
 
 // indexKey matches the numbers, dates and tuples that pandas writes for an index.
-var indexKey = regexp.MustCompile(`^(-?\d+(\.\d+)?$|\d{4}-\d\d-\d\d|\(.*,.*\)$)`)
+var indexKey = lazy.Regexp(`^(-?\d+(\.\d+)?$|\d{4}-\d\d-\d\d|\(.*,.*\)$)`)
 
-var numberList = regexp.MustCompile(`^\[\s*[-\d]`)
+var numberList = lazy.Regexp(`^\[\s*[-\d]`)
 
 // outlines reads an object, and describes its first members. It sets what they say about the
 // columns in l.
@@ -33,7 +34,7 @@ func (s *stream) outlines(l *fileLayout) (all []outline) {
 		m := outline{key: key, kind: s.peek(), indexed: true}
 		if m.kind != '{' && m.kind != '[' || len(all) > maxNames {
 			s.value()
-		} else if key != "columns" && numberList.Match(s.Text[:min(len(s.Text), 100)]) { // much faster as a whole
+		} else if key != "columns" && numberList().Match(s.Text[:min(len(s.Text), 100)]) { // much faster as a whole
 			m.entries = bytes.Count(s.value(), []byte(",")) + 1
 		} else {
 			for inner := range s.entries {
@@ -44,7 +45,7 @@ func (s *stream) outlines(l *fileLayout) (all []outline) {
 				if m.kind == '{' {
 					m.keys = crc32.Update(m.keys+1, crc32.IEEETable, []byte(inner))
 				}
-				m.indexed = m.indexed && (m.entries > 100 || indexKey.MatchString(inner))
+				m.indexed = m.indexed && (m.entries > 100 || indexKey().MatchString(inner))
 				switch text := s.value(); {
 				case key == "columns" && m.kind == '[' && m.entries <= maxNames+1:
 					name := string(text)
@@ -90,7 +91,7 @@ func (l *fileLayout) detect(members []outline, alone bool) (warning string) {
 	}
 	objects := every(func(m outline) bool { return m.kind == '{' })
 	aligned := every(func(m outline) bool { return m.entries == members[0].entries && m.keys == members[0].keys })
-	numbered := every(func(m outline) bool { return indexKey.MatchString(m.key) })
+	numbered := every(func(m outline) bool { return indexKey().MatchString(m.key) })
 	columns := aligned && every(func(m outline) bool { return m.kind == '[' })
 	wrapped := len(lists) == 1 && slices.Contains(rowKeys, lists[0])
 	const oneRow = `the file is one object, which is read as one row: %s; set Options.Orient to "row" if one row is right`

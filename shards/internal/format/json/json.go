@@ -11,12 +11,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -36,7 +36,7 @@ var (
 	// tokenizer.json, are not data.
 	Files = newFormat(format.Format{
 		Suffixes:      []string{".json"},
-		Sniff:         func(head []byte) bool { return isLines(head) || objectStart.Match(asciiOf(head)) },
+		Sniff:         func(head []byte) bool { return isLines(head) || objectStart().Match(asciiOf(head)) },
 		MayBeMetadata: func(_ []source.File, _ bool, head []byte) bool { return isObject(head) || !isLines(head) },
 	})
 
@@ -62,13 +62,13 @@ func newFormat(f format.Format) *format.Format {
 }
 
 func oldRows(opts format.Options, files []source.File) string {
-	if opts.Orient == "row" || !slices.ContainsFunc(files, func(f source.File) bool { return !jsonlName.MatchString(f.Name) }) {
+	if opts.Orient == "row" || !slices.ContainsFunc(files, func(f source.File) bool { return !jsonlName().MatchString(f.Name) }) {
 		return ""
 	}
 	return `if a whole file was one row, set Options.Orient to "row"`
 }
 
-var jsonlName = regexp.MustCompile(`(?i)\.jsonl[^./]*(\.(gz|zst|bz2|xz|lz4))?$`)
+var jsonlName = lazy.Regexp(`(?i)\.jsonl[^./]*(\.(gz|zst|bz2|xz|lz4))?$`)
 
 var newline = []byte("\n")
 
@@ -89,7 +89,7 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 }
 
 // objectStart matches the start of an object.
-var objectStart = regexp.MustCompile(`^\{\s*"`)
+var objectStart = lazy.Regexp(`^\{\s*"`)
 
 // asciiOf returns the first bytes of a file without a byte order mark and white space around them.
 // Of UTF-16, only ASCII characters come out right.

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"regexp"
 	"slices"
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
@@ -65,7 +65,7 @@ func (l *fileLayout) read(s *stream, emit func([]byte)) {
 }
 
 // unnamedIndex matches the names that pandas gives to an index that has none.
-var unnamedIndex = regexp.MustCompile(`^(index|level_\d+)$`)
+var unnamedIndex = lazy.Regexp(`^(index|level_\d+)$`)
 
 // rows emits each entry of a list or an object.
 func (l *fileLayout) rows(s *stream, emit func([]byte)) {
@@ -105,7 +105,7 @@ func (l *fileLayout) cells(s *stream, row *objectText) {
 			key = strconv.Itoa(n)
 		}
 		value := s.value()
-		if !slices.Contains(l.index, key) || !unnamedIndex.MatchString(key) {
+		if !slices.Contains(l.index, key) || !unnamedIndex().MatchString(key) {
 			row.add(key, value)
 		}
 		n++

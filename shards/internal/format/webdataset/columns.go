@@ -8,12 +8,12 @@ import (
 	"io"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -44,7 +44,7 @@ func roleOf(column string) role {
 	return role{strings.TrimSuffix(column, kind[1:]), m}
 }
 
-var integerFile = regexp.MustCompile(`^\.(cls2?|class|index|inx|id|count)$`)
+var integerFile = lazy.Regexp(`^\.(cls2?|class|index|inx|id|count)$`)
 
 // firstColumns looks at the first 256 files of the samples, or 8 MiB.
 func firstColumns(ctx context.Context, files []source.File) (*tarColumns, error) {
@@ -70,7 +70,7 @@ func firstColumns(ctx context.Context, files []source.File) (*tarColumns, error)
 		switch kind := path.Ext("." + m.column); {
 		case kind == ".img" || kind == ".image":
 			c.images[m.column] = c.images[m.column] || format.IsImage(start)
-		case integerFile.MatchString(kind):
+		case integerFile().MatchString(kind):
 			if _, err := strconv.ParseInt(string(bytes.TrimSpace(start)), 10, 64); err == nil {
 				words[m.column]--
 			} else if errors.Is(err, strconv.ErrRange) {

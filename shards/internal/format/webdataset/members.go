@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"io"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -29,9 +29,9 @@ type damagedTar struct{ error }
 
 var (
 	// memberName matches the key and the column of a file. Others aren't part of a sample.
-	memberName = regexp.MustCompile(`^((?:.*/|)[^./]+)\.([^/]*)$`)
+	memberName = lazy.Regexp(`^((?:.*/|)[^./]+)\.([^/]*)$`)
 	// metaMember matches what Python's webdataset takes for notes on the archive.
-	metaMember = regexp.MustCompile(`^__[^/]*__(/|$)`)
+	metaMember = lazy.Regexp(`^__[^/]*__(/|$)`)
 )
 
 // eachMember calls use with the files of samples, in the order of the archive.
@@ -104,10 +104,10 @@ func walkTar(ctx context.Context, name string, archive io.ReadSeeker, use func(t
 		} else if err != nil {
 			return damagedTar{format.Truncated(err)}
 		}
-		if h.Typeflag == tar.TypeDir || h.Typeflag == tar.TypeXGlobalHeader || metaMember.MatchString(h.Name) {
+		if h.Typeflag == tar.TypeDir || h.Typeflag == tar.TypeXGlobalHeader || metaMember().MatchString(h.Name) {
 			continue
 		}
-		parts := memberName.FindStringSubmatch(h.Name)
+		parts := memberName().FindStringSubmatch(h.Name)
 		if parts == nil || h.Typeflag != tar.TypeReg {
 			if !strings.HasPrefix(path.Base(h.Name), ".") && !format.IsNote(h.Name) {
 				other, others = cmp.Or(other, h.Name), others+1

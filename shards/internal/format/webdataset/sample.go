@@ -8,11 +8,11 @@ import (
 	"fmt"
 	"io"
 	"path"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf8"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/format/json"
@@ -35,11 +35,11 @@ type sample struct {
 var largeFile = int64(4 << 10)
 
 // parsed matches the types of files whose bytes set changes.
-var parsed = regexp.MustCompile(`^\.(cls2?|class|index|inx|id|count|txt|text|transcript|json|jsn|npy|gz)$`)
+var parsed = lazy.Regexp(`^\.(cls2?|class|index|inx|id|count|txt|text|transcript|json|jsn|npy|gz)$`)
 
 // stays reports whether a file of the column stays in the archive.
 func (s *sample) stays(column, kind string, size int64) bool {
-	if s.refs == nil || size > format.MaxBlockBytes || parsed.MatchString(kind) {
+	if s.refs == nil || size > format.MaxBlockBytes || parsed().MatchString(kind) {
 		return false
 	}
 	if _, ok := s.refs[column]; !ok {
@@ -103,7 +103,7 @@ func (s *sample) set(m tarMember) error {
 	}
 	switch {
 	case s.raw[column]:
-	case integerFile.MatchString(kind):
+	case integerFile().MatchString(kind):
 		i, err := strconv.ParseInt(string(bytes.TrimSpace(content)), 10, 64)
 		if err != nil {
 			return fmt.Errorf("%.20q isn't an integer of 64 bits", content)

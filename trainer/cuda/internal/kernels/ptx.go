@@ -5,7 +5,8 @@ package kernels
 
 import (
 	_ "embed"
-	"regexp"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 //go:embed kernels.ptx
@@ -15,17 +16,17 @@ var ptx []byte
 const Capability = 75
 
 var (
-	entry     = regexp.MustCompile(`\.entry (\w+)\(([^)]*)\)`)
-	parameter = regexp.MustCompile(`\.param \.(\w+)`)
+	entry     = lazy.Regexp(`\.entry (\w+)\(([^)]*)\)`)
+	parameter = lazy.Regexp(`\.param \.(\w+)`)
 )
 
 // signatures returns the types of each kernel's parameters, as PTX names them:
 // u64, u32, f32 or f64.
 func signatures() map[string][]string {
 	found := map[string][]string{}
-	for _, e := range entry.FindAllSubmatch(ptx, -1) {
+	for _, e := range entry().FindAllSubmatch(ptx, -1) {
 		types := []string{}
-		for _, p := range parameter.FindAllSubmatch(e[2], -1) {
+		for _, p := range parameter().FindAllSubmatch(e[2], -1) {
 			types = append(types, string(p[1]))
 		}
 		found[string(e[1])] = types

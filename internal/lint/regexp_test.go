@@ -1,0 +1,55 @@
+package lint
+
+import (
+	"go/ast"
+	"go/constant"
+	"go/token"
+	"go/types"
+	"regexp"
+	"testing"
+)
+
+// Each process runs the initializers of all packages.
+func TestRegexpsAreLazy(t *testing.T) {
+	for _, s := range sources(t) {
+		for _, d := range s.Decls {
+			if variables, ok := d.(*ast.GenDecl); ok && !s.test {
+				for _, call := range callsOf(variables, "regexp.MustCompile") {
+					t.Errorf("%v: compiled at the start of each process <- use lazy.Regexp", fset.Position(call.Pos()))
+				}
+			}
+		}
+	}
+}
+
+// A malformed expression would panic only in the rare case that needs it.
+func TestLazyRegexpsCompile(t *testing.T) {
+	compiled := 0
+	for _, s := range sources(t) {
+		for _, call := range callsOf(s.File, "lazy.Regexp") {
+			expr, err := types.Eval(fset, nil, token.NoPos, render(call.Args[0]))
+			if err != nil {
+				continue // it is built from other names, and only its package can test it
+			}
+			if _, err := regexp.Compile(constant.StringVal(expr.Value)); err != nil {
+				t.Errorf("%v: %v", fset.Position(call.Pos()), err)
+			}
+			compiled++
+		}
+	}
+	if compiled == 0 {
+		t.Error("no expression was found")
+	}
+}
+
+// callsOf returns the calls of a function below a node.
+func callsOf(node ast.Node, function string) (calls []*ast.CallExpr) {
+	for n := range ast.Preorder(node) {
+		if call, ok := n.(*ast.CallExpr); ok {
+			if name, ok := call.Fun.(*ast.SelectorExpr); ok && render(name) == function {
+				calls = append(calls, call)
+			}
+		}
+	}
+	return calls
+}
