@@ -189,8 +189,8 @@ func TestRequeue(t *testing.T) {
 	wait := func(text string) string {
 		began := time.Now()
 		for {
-			out, _ := os.ReadFile(filepath.Join(dir, "out"))
 			state := slurm("scontrol", "show", "job", job)
+			out, _ := os.ReadFile(filepath.Join(dir, "out"))
 			if strings.Contains(string(out)+state, text) {
 				return string(out)
 			}
