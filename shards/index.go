@@ -80,7 +80,11 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 		o.Warn(job.Path + ": an index stores no password or query: upload it to the same host, and put these into its URL")
 	}
 	if source.IsRemote(file) && len(found.Files) > 0 && !strings.HasPrefix(found.Files[0].Name, bucketOf(file)) {
-		o.Warn(file + ": an index in an object store reads only files of its own bucket: copy the data beside it, or open a local copy of the index")
+		advice := "upload the data beside it"
+		if source.IsRemote(found.Files[0].Name) { // a copy has other tags
+			advice = "copy the data to that bucket and index the copy"
+		}
+		o.Warn(file + ": an index in an object store reads only files of its own bucket: " + advice + ", or open a local copy of the index")
 	}
 	if slices.ContainsFunc(found.Files, func(f source.File) bool { return f.Tag == "" }) {
 		o.Warn(job.Path + ": the server sends no ETag or Last-Modified, so a changed file of the same size may go unnoticed: for checksums, index a local copy, and upload that index")

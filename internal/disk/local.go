@@ -19,6 +19,8 @@ var (
 	joinedURL = lazy.Regexp(`(?i)/(` + strings.Join(commonSchemes(), "|") + `):(/|$)`)
 )
 
+const lostSlash = "it has lost a slash, or become part of a local path: give it as text, and not through a path library"
+
 // commonSchemes returns all spellings of the schemes that can be read, and a few that can't.
 func commonSchemes() []string {
 	names := []string{"hdfs", "r2", "oss"}
@@ -42,12 +44,20 @@ func CheckTarget(name string) error {
 	}
 	url := urlIn(filepath.ToSlash(name))
 	if scheme.IsStore(url) {
-		return checkLocal(name, "it has lost a slash, or become part of a local path: give it as text, and not through a path library")
+		return checkLocal(name, lostSlash)
 	}
 	if s, _ := scheme.Of(url); s.Form != "" {
 		return checkLocal(name, "write "+s.Form)
 	}
 	return checkLocal(name, "name a local path, or a URL that begins with s3://, gs:// or az://")
+}
+
+// ExplainMissing adds advice to the error for a missing local path, if that was made from a URL.
+func ExplainMissing(name string, err error) error {
+	if strings.Contains(name, "://") || urlIn(filepath.ToSlash(name)) == "" {
+		return err
+	}
+	return fmt.Errorf("%w: if this is a URL, %s", err, lostSlash)
 }
 
 func checkLocal(name, advice string) error {

@@ -259,6 +259,14 @@ func TestMistypedPrefix(t *testing.T) {
 	if _, err := shards.Open("s3://typo/out", shards.Options{}); err == nil || strings.Contains(err.Error(), "add *") {
 		t.Errorf("a missing bucket: %v", err)
 	}
+	for _, cleaned := range []string{filepath.Clean(s.url), filepath.Join(t.TempDir(), s.url)} {
+		_, err = shards.Open(cleaned, shards.Options{})
+		wantError(t, err, "it has lost a slash")
+	}
+	s.Delete(s.Keys()[slices.IndexFunc(s.Keys(), func(key string) bool { return strings.HasSuffix(key, ".arrow") })])
+	if _, err := shards.Open(s.url+"/index.json", shards.Options{}); err == nil || strings.Contains(err.Error(), "add *") {
+		t.Errorf("a missing shard: %v", err)
+	}
 }
 
 func TestReadersRefuse(t *testing.T) {

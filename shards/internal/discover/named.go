@@ -17,8 +17,11 @@ import (
 // which a web server can't list.
 func listNamed(ctx context.Context, name string, opts Options) ([]source.File, error) {
 	files, err := source.ListAll(ctx, name)
-	if err != nil || len(files) != 1 || opts.Format.Field+opts.Format.Orient != "" {
-		return files, err
+	if err != nil {
+		return nil, explainEmpty(ctx, name, err)
+	}
+	if len(files) != 1 || opts.Format.Field+opts.Format.Orient != "" {
+		return files, nil
 	}
 	f := files[0]
 	dir, base := filepath.Split(f.Name)

@@ -41,7 +41,7 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 	}
 	all, err := listNamed(listing, name, opts)
 	if err != nil {
-		return nil, fmt.Errorf("shards: %w", explainEmpty(ctx, name, err))
+		return nil, fmt.Errorf("shards: %w", err)
 	}
 	recorder, err := newRecorder(name, opts)
 	if err != nil {

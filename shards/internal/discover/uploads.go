@@ -12,6 +12,7 @@ import (
 
 	"github.com/zeebo/xxh3"
 
+	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/internal/scheme"
@@ -178,10 +179,16 @@ func unfinished(dir string) error {
 	return fault.MarkUnreadable(fmt.Errorf("%s is an unfinished upload, since no %s lists its shards: %s", dir, manifest.Name, advice))
 }
 
-// explainEmpty returns a better error than err if a prefix has no files. Its upload may have
+// explainEmpty returns a better error than err if a path has no files. Its upload may have
 // only begun, or it is mistyped.
 func explainEmpty(ctx context.Context, name string, err error) error {
-	if !errors.Is(err, fs.ErrNotExist) || !scheme.IsStore(name) || strings.ContainsAny(name, source.Special) {
+	if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if !source.IsRemote(name) {
+		return disk.ExplainMissing(name, err)
+	}
+	if !scheme.IsStore(name) || strings.ContainsAny(name, source.Special) {
 		return err
 	}
 	dir := strings.TrimSuffix(name, "/") + "/"
