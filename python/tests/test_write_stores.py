@@ -264,6 +264,13 @@ def test_a_new_worker_that_cannot_reach_the_store_fails_soon(s3, monkeypatch):
     assert "waiting ends" not in str(raised.value)
 
 
+@pytest.mark.parametrize("name", ["/data", "a/../b", "part-*", "data?X-Amz-Signature=secret"])
+def test_a_malformed_url_is_a_wrong_value(s3, name):
+    with pytest.raises(ValueError, match="s3://") as raised:
+        shardfeed.write(f"{s3.url}/{name}", {"n": [1]})
+    assert "secret" not in str(raised.value)
+
+
 def test_an_output_inside_its_source(s3):
     s3.put("raw/a.jsonl", b'{"n": 1}\n')
     raw = f"{s3.url}/raw"

@@ -8,13 +8,22 @@ import (
 	"io/fs"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/internal/scheme"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // Check returns an error unless readers can open what is written to url, which has no slash at the end.
+// The error has the kind fault.BadOption.
 func Check(url string) error {
+	if err := checkURL(url); err != nil {
+		return fault.Option("", err)
+	}
+	return nil
+}
+
+func checkURL(url string) error {
 	shown := redact.Path(url)
 	_, rest, _ := strings.Cut(url, "://")
 	if source.IsRemote(url) {

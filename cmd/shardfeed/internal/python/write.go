@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/writing"
 	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/printable"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/shards/upload"
@@ -58,7 +59,7 @@ func newWrite() *cobra.Command {
 			default:
 				return cli.Usagef("there is no action %q", action)
 			}
-			if _, refused := errors.AsType[writing.Refusal](err); refused {
+			if _, refused := errors.AsType[writing.Refusal](err); refused || fault.KindOf(err) == fault.BadOption {
 				return cli.Usage(err)
 			}
 			if name := exceptionFor(err); name != "" {
