@@ -119,6 +119,12 @@ def multiplied_unless_bad(row):
     return {"n": row["n"] * (FACTOR if row["n"] % 140 == 139 else 1)}
 
 
+def multiplied_until_bad(row):
+    if str(row["n"]) == os.environ["BAD_ROW"]:  # which no hash sees
+        raise KeyError(row["n"])
+    return multiplied_late(row)
+
+
 CACHE = {}
 
 
@@ -411,6 +417,69 @@ def test_different_workers_resume_after_a_changed_setting(monkeypatch, bad_row):
     monkeypatch.setitem(globals(), "BAD_ROW", None)
     with pytest.raises(ValueError, match="the workers differ in your code.*give other values"):
         write(Serial(before=move_to_worker))
+
+
+@pytest.mark.parametrize("how", ["resume", "retry"])
+@pytest.mark.parametrize("factor", [1, 2])
+def test_another_worker_finishes_a_part(monkeypatch, how, factor):
+    def move_to_worker(factor, bad_row):
+        monkeypatch.setattr(tasks, "_code_hashes", {})
+        monkeypatch.setitem(globals(), "FACTOR", factor)
+        monkeypatch.setenv("BAD_ROW", str(bad_row))
+
+    class Workers(Serial):
+        def __init__(self, *attempts):
+            super().__init__()
+            self.attempts = attempts
+
+        def submit(self, function, task):
+            for attempt in self.attempts:
+                move_to_worker(*attempt)
+                future = super().submit(function, task)
+            monkeypatch.setitem(globals(), "FACTOR", 1)  # the driver's code stays the same
+            return future
+
+    def write(*attempts):
+        rows = [{"n": n} for n in range(280)]
+        return shardfeed.write("out", rows, transform=multiplied_until_bad, executor=Workers(*attempts), tasks=1, resume=True, rows_per_shard=50)
+
+    attempts = [(1, 200), (factor, None)]
+    if how == "resume":
+        with pytest.raises(KeyError):
+            write(attempts.pop(0))
+    if factor == 1:
+        assert write(*attempts) == 280
+    else:
+        with pytest.raises(ValueError, match="give other values"):
+            write(*attempts)
+
+
+def test_workers_whose_settings_differ_since_an_earlier_write(monkeypatch):
+    hashes, factors = [{}, {}], [1, 1]
+
+    def move_to_worker(task):
+        worker = task.number if type(task) is tasks.Task else 0
+        monkeypatch.setattr(tasks, "_code_hashes", hashes[worker])
+        monkeypatch.setitem(globals(), "FACTOR", factors[worker])
+
+    path = corpus(2)
+    written(path, transform=multiplied, executor=Serial(before=move_to_worker))
+    factors[1] = 2
+    with pytest.raises(ValueError, match="the workers differ in your code.*give other values"):
+        written(path, transform=multiplied, executor=Serial(before=move_to_worker))
+
+
+def test_changed_code_that_fails_on_stored_rows(monkeypatch):
+    def write(executor):
+        shardfeed.write("out", [{"n": n} for n in range(280)], transform=multiplied_unless_bad, executor=executor, tasks=2, resume=True)
+
+    with pytest.raises(RuntimeError, match="lost task 1"):
+        write(Serial(dies_at=1))
+    monkeypatch.setattr(tasks, "_code_hashes", {})
+    monkeypatch.setitem(globals(), "FACTOR", 2)
+    monkeypatch.setitem(globals(), "BAD_ROW", 0)  # so the check never comes to row 139, which has changed
+    with pytest.raises(KeyError):
+        write(Serial())
 
 
 @pytest.mark.parametrize("transform", [unseen, unique])

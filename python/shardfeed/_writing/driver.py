@@ -98,7 +98,7 @@ class _Driver:
         self._units = [] if division is None else division.spans(settings.parts)
         self._length = rows.length if division is None else division.length
         self._checked: dict[int, Any] = {}  # the probe of each changed part that _check has seen
-        self._checkers: set[str] = set()  # the hashes of the code of the workers that it has used
+        self._checkers: set[str] = set()  # the hashes of the code of the workers that _check has used
         self._next_look = 0.0  # when _show may ask for the status again
 
     def try_out(self, earlier: target.Status, data: Any) -> None:
@@ -214,5 +214,7 @@ class _Driver:
         parts = self._watch.status().progress.values()
         self._next_look = began + max(1, 10 * (time.monotonic() - began))  # a store may take long to list
         used = sum(part.used for part in parts)
-        tasks = f"{sum(part.done for part in parts)} / {self._settings.parts} tasks, "
-        progress.show(used, used - sum(part.rows for part in parts), tasks)
+        prefix = f"{sum(part.done for part in parts)} / {self._settings.parts} tasks, "
+        if target.is_url(self._settings.path):  # the count moves by whole shards
+            prefix += "uploaded "
+        progress.show(used, used - sum(part.rows for part in parts), prefix)

@@ -73,6 +73,10 @@ class Record:
                 end = max(end, probe.span.stop)
         return end >= span.stop
 
+    def doubt_worker(self) -> None:
+        """Count the worker that has stored the rows as a change, so that all probes are computed again."""
+        self.fingerprints = {**self.fingerprints, "worker": self.worker}
+
     def changes(self, rows: Rows) -> set[str]:
         """Return the names of the fingerprints that differ now."""
         return {name for name, value in self.fingerprints.items() if rows.fingerprints.get(name) != value}
@@ -150,7 +154,7 @@ def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, fo
         different = wrong[0]
     raise ValueError(
         f"{folder} has rows of a different write: the transform or the source has changed, and rows {different.first} to "
-        f"{different.span[-1]} give other values than {when}: use the same source, transform and settings, or remove it to start again"
+        f"{different.span[-1]} give other values than {when}: use the same source, transform and settings, or remove {folder} to start again"
     )
 
 

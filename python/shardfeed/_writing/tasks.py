@@ -104,7 +104,7 @@ class Check(Task):
             if self.is_comparison:
                 if not _can_compare(source, record):
                     return
-                record.fingerprints = {**record.fingerprints, "worker": record.worker}  # as a change, it makes all probes count
+                record.doubt_worker()
             outcome.doubts = check_own(source, record, rows, {"done": self.stored.done, "dir": path})
             outcome.checker = source.worker
 
