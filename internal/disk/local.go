@@ -2,6 +2,7 @@ package disk
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -39,6 +40,9 @@ func CheckOutput(name string) error {
 
 // CheckTarget is CheckOutput for tables and indexes, which can also be written to an object store.
 func CheckTarget(name string) error {
+	if scheme.IsStore(name) && strings.HasSuffix(name, "://") { // without its last slash, it would be a local path
+		return checkLocal(name, "name a bucket, and a prefix in it")
+	}
 	if scheme.IsStore(name) {
 		return nil
 	}
@@ -52,12 +56,14 @@ func CheckTarget(name string) error {
 	return checkLocal(name, "name a local path, or a URL that begins with s3://, gs:// or az://")
 }
 
-// ExplainMissing adds advice to the error for a missing local path, if that was made from a URL.
+// ExplainMissing returns err, which is about a missing local path. If that path was made from a URL,
+// it returns an error that says so instead, without the URL's secrets.
 func ExplainMissing(name string, err error) error {
-	if strings.Contains(name, "://") || urlIn(filepath.ToSlash(name)) == "" {
+	url := urlIn(filepath.ToSlash(name))
+	if url == "" {
 		return err
 	}
-	return fmt.Errorf("%w: if this is a URL, %s", err, lostSlash)
+	return fmt.Errorf("the URL %s was read as a local path: %w: %s", redact.Path(url), fs.ErrNotExist, lostSlash)
 }
 
 func checkLocal(name, advice string) error {

@@ -271,6 +271,13 @@ def test_a_malformed_url_is_a_wrong_value(s3, name):
     assert "secret" not in str(raised.value)
 
 
+def test_a_url_without_a_bucket(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(ValueError, match="s3://: name a bucket"):
+        shardfeed.write("s3://", {"n": [1]})
+    assert not (tmp_path / "s3:").exists()
+
+
 def test_an_output_inside_its_source(s3):
     s3.put("raw/a.jsonl", b'{"n": 1}\n')
     raw = f"{s3.url}/raw"

@@ -259,9 +259,12 @@ func TestMistypedPrefix(t *testing.T) {
 	if _, err := shards.Open("s3://typo/out", shards.Options{}); err == nil || strings.Contains(err.Error(), "add *") {
 		t.Errorf("a missing bucket: %v", err)
 	}
-	for _, cleaned := range []string{filepath.Clean(s.url), filepath.Join(t.TempDir(), s.url)} {
+	for _, cleaned := range []string{filepath.Clean(s.url), filepath.Join(t.TempDir(), s.url), "https:/me:secret@a.test/x.csv?sig=secret"} {
 		_, err = shards.Open(cleaned, shards.Options{})
 		wantError(t, err, "it has lost a slash")
+		if !errors.Is(err, fs.ErrNotExist) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: %v", cleaned, err)
+		}
 	}
 	s.Delete(s.Keys()[slices.IndexFunc(s.Keys(), func(key string) bool { return strings.HasSuffix(key, ".arrow") })])
 	if _, err := shards.Open(s.url+"/index.json", shards.Options{}); err == nil || strings.Contains(err.Error(), "add *") {
