@@ -20,7 +20,7 @@ import numpy as np
 import pytest
 
 import shardfeed
-from shardfeed._writing import progress, tasks
+from shardfeed._writing import probes, progress, tasks
 
 numbers = itertools.count()
 
@@ -419,39 +419,52 @@ def test_different_workers_resume_after_a_changed_setting(monkeypatch, bad_row):
         write(Serial(before=move_to_worker))
 
 
-@pytest.mark.parametrize("how", ["resume", "retry"])
-@pytest.mark.parametrize("factor", [1, 2])
-def test_another_worker_finishes_a_part(monkeypatch, how, factor):
-    def move_to_worker(factor, bad_row):
-        monkeypatch.setattr(tasks, "_code_hashes", {})
-        monkeypatch.setitem(globals(), "FACTOR", factor)
-        monkeypatch.setenv("BAD_ROW", str(bad_row))
+class Retrying(Serial):
+    """Runs each task on one new worker after another. An attempt is a worker's FACTOR, and the row at which it fails."""
 
-    class Workers(Serial):
-        def __init__(self, *attempts):
-            super().__init__()
-            self.attempts = attempts
+    def __init__(self, monkeypatch, *attempts):
+        super().__init__()
+        self.monkeypatch, self.attempts = monkeypatch, attempts
 
-        def submit(self, function, task):
-            for attempt in self.attempts:
-                move_to_worker(*attempt)
+    def submit(self, function, task):
+        for factor, bad_row in self.attempts if type(task) is tasks.Task else self.attempts[-1:]:
+            with self.monkeypatch.context() as worker:
+                worker.setattr(tasks, "_code_hashes", {})
+                worker.setitem(globals(), "FACTOR", factor)
+                worker.setenv("BAD_ROW", str(bad_row))
                 future = super().submit(function, task)
-            monkeypatch.setitem(globals(), "FACTOR", 1)  # the driver's code stays the same
-            return future
+        return future
 
+
+@pytest.mark.parametrize("factor", [1, 2])
+def test_other_workers_resume_a_part(monkeypatch, factor):
     def write(*attempts):
         rows = [{"n": n} for n in range(280)]
-        return shardfeed.write("out", rows, transform=multiplied_until_bad, executor=Workers(*attempts), tasks=1, resume=True, rows_per_shard=50)
+        return shardfeed.write("out", rows, transform=multiplied_until_bad, executor=Retrying(monkeypatch, *attempts), tasks=1, resume=True)
 
-    attempts = [(1, 200), (factor, None)]
-    if how == "resume":
-        with pytest.raises(KeyError):
-            write(attempts.pop(0))
+    with pytest.raises(KeyError):
+        write((1, 200))
     if factor == 1:
-        assert write(*attempts) == 280
+        assert write((factor, None)) == 280
     else:
-        with pytest.raises(ValueError, match="give other values"):
-            write(*attempts)
+        with pytest.raises(ValueError, match="the workers differ.*give other values"):
+            write((factor, None))
+
+
+@pytest.mark.parametrize(
+    "attempts",
+    [
+        [(1, 200), (2, None)],
+        [(1, 200), (2, 400), (2, None)],  # the one that took over is gone, with all that it knew
+        [(1, 520), (2, 600), (1, None)],  # no probe is due for the rows of the second
+    ],
+)
+def test_other_workers_retry_a_part(monkeypatch, attempts):
+    monkeypatch.setattr(probes, "_MOST", 2)  # as in a large part, most rows are in no probe
+    rows = [{"n": n} for n in range(700)]
+    with pytest.raises((ValueError, UserWarning), match="the workers differ"), warnings.catch_warnings():
+        warnings.simplefilter("error")
+        shardfeed.write("out", rows, transform=multiplied_until_bad, executor=Retrying(monkeypatch, *attempts), tasks=1)
 
 
 def test_workers_whose_settings_differ_since_an_earlier_write(monkeypatch):

@@ -144,9 +144,9 @@ class _Driver:
 
         The executor chooses the worker, so equal rows leave a doubt. For a changed part, the worker that has checked it counts.
         """
-        workers = {number: Record(part.probe).worker for number, part in parts.items() if self._checked.get(number) != part.probe}
-        numbers = sorted(number for number, worker in workers.items() if worker)
-        one_of_each = {workers[number]: number for number in numbers}
+        workers = {number: Record(part.probe).workers for number, part in parts.items() if self._checked.get(number) != part.probe}
+        numbers = sorted(number for number in workers if workers[number])
+        one_of_each = {worker: number for number in numbers for worker in workers[number]}
         if not numbers or len(self._checkers.union(one_of_each)) < 2:
             return
         some = {*one_of_each.values(), *(numbers[k] for k in spread(len(numbers), _MOST_CHECKS // 2))}

@@ -157,16 +157,13 @@ class _Stored:
         own, *others = map(Record, status["probes"])
         if not self.done:
             own.truncate(first + self.used)
-            if own.worker != self._source.worker:  # the driver will see only the part's last worker
-                own.doubt_worker()
         doubts = check_own(self._source, own, range(first, first + self.used), status)
         kept = f"the {self.rows} rows" if doubts else "the other parts"
         doubts |= check_other_parts(self._source, others, status["dir"])
         if doubts:
             self._warned = True
             warn_of(doubts, f"{kept} in {status['dir']}")
-        own.fingerprints = self._source.fingerprints
-        own.worker = self._source.worker
+        own.continue_with(self._source)
         self._record = own
         self._program.line({})
 

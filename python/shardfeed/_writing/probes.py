@@ -37,12 +37,14 @@ class Record:
         self.main = Probe(stored["first"], stored["rows"], stored["hash"]) if stored else None
         self.others = [Probe(*probe) for probe in stored.get("others", ())]
         self.gap: int = stored.get("gap", 0)
-        self.worker: str = stored.get("worker", "")  # of an executor: see Rows.hash_code
+        self.workers: list[str] = stored.get("workers", [])  # of an executor, that have stored rows: see Rows.hash_code
+        # The first block of each attempt is a probe, so that its rows are never stored under the record of another.
+        self._next_probe = 0
 
     def stored(self) -> dict[str, Any]:
         assert self.main is not None
         stored = {**self.main._asdict(), "code": "", "fingerprints": self.fingerprints, "others": self.others, "gap": self.gap}
-        return {**stored, "worker": self.worker} if self.worker else stored
+        return {**stored, "workers": self.workers} if self.workers else stored
 
     def truncate(self, end: int) -> None:
         """Forget the probes from a row on. They were sent ahead of rows that were lost."""
@@ -52,7 +54,7 @@ class Record:
 
     def add(self, first: int, block: Block, is_main: bool) -> bool:
         """Take a block as a probe if one is due, and report whether it was."""
-        due = not self.others or first >= self.others[-1].first + self.gap
+        due = first >= self._next_probe
         if not (due or is_main):
             return False
         probe = Probe(first, block.used, _hash(block))
@@ -63,6 +65,7 @@ class Record:
         if len(self.others) > _MOST:
             self.others = self.others[::2]
             self.gap = 2 * max(self.gap, BLOCK)
+        self._next_probe = self.others[-1].first + self.gap
         return True
 
     def covers(self, span: range) -> bool:
@@ -73,9 +76,13 @@ class Record:
                 end = max(end, probe.span.stop)
         return end >= span.stop
 
-    def doubt_worker(self) -> None:
-        """Count the worker that has stored the rows as a change, so that all probes are computed again."""
-        self.fingerprints = {**self.fingerprints, "worker": self.worker}
+    def continue_with(self, rows: Rows) -> None:
+        """Note who computes the next rows. After a change, that worker has checked the stored rows, and stands for them too."""
+        if not self.others or self.changes(rows):
+            self.workers = []
+        if rows.worker and rows.worker not in self.workers:
+            self.workers.append(rows.worker)
+        self.fingerprints = rows.fingerprints
 
     def changes(self, rows: Rows) -> set[str]:
         """Return the names of the fingerprints that differ now."""

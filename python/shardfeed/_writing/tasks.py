@@ -104,14 +104,14 @@ class Check(Task):
             if self.is_comparison:
                 if not _can_compare(source, record):
                     return
-                record.doubt_worker()
+                record.fingerprints = {**record.fingerprints, "workers": "differ"}  # as a change, it makes all probes count
             outcome.doubts = check_own(source, record, rows, {"done": self.stored.done, "dir": path})
             outcome.checker = source.worker
 
 
 def _can_compare(source: Rows, record: Record) -> bool:
-    """Report whether a mismatch would prove that this worker differs from the one that has stored the rows."""
-    if record.main is None or record.worker == source.worker:
+    """Report whether a mismatch would prove that this worker differs from one that has stored the rows."""
+    if record.main is None or record.workers == [source.worker]:
         return False
     has_changed = source.hash_code() != source.worker  # it has filled a cache, or remembers rows
     return not has_changed or is_repeatable(source, record.main)

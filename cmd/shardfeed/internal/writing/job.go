@@ -114,6 +114,7 @@ type part struct {
 	giveUp      string // see status.GiveUp
 	state       state
 	saved       time.Time // when the state was last saved
+	probed      bool      // whether this process has saved a probe
 	all         tally     // of all rows of the part
 	open        table     // takes the next rows
 }

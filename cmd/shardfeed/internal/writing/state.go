@@ -48,12 +48,14 @@ func (p *part) save() error {
 	return p.work.save(p.state)
 }
 
-// setProbe replaces the probe. Saving it takes a sync, so a later probe may have to wait.
+// setProbe replaces the probe. Saving it takes a sync, so a later probe may have to wait. The first
+// of this process never does: it says which code computes the next rows.
 func (p *part) setProbe(probe json.RawMessage) error {
 	p.state.Probe = probe
-	if p.all.Rows > 0 && time.Since(p.saved) < time.Second {
+	if p.probed && p.all.Rows > 0 && time.Since(p.saved) < time.Second {
 		return nil
 	}
+	p.probed = true
 	return p.save()
 }
 
