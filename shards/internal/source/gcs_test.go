@@ -61,10 +61,24 @@ func TestGCS(t *testing.T) {
 
 func TestGCSWithFaults(t *testing.T) {
 	root, proxy := startGCS(t)
-	network.uploadPart = 8 * leastChunk // the emulator doesn't skip a repeated chunk: see TestGCSChunks
-	proxy.SetFault(everyThird(func(r *http.Request) bool { return !r.URL.Query().Has("alt") }))
+	network.uploadPart = 8 * leastChunk
+	faults := everyThird(func(r *http.Request) bool { return !r.URL.Query().Has("alt") })
+	// Unlike Google, the emulator appends a repeated chunk. TestGCSChunks has the faults of those.
+	proxy.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+		if moreChunksFollow(r) {
+			return w
+		}
+		return faults(i, w, r)
+	})
 	testBackend(t, root, true, putter(t, root))
 	testWrites(t, root)
+}
+
+// moreChunksFollow reports whether a request has a chunk of an upload, and not the last one.
+func moreChunksFollow(r *http.Request) bool {
+	var first, last, size int
+	_, err := fmt.Sscanf(r.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size)
+	return err == nil && last+1 < size
 }
 
 func TestGCSChecksums(t *testing.T) {
