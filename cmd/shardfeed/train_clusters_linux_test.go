@@ -189,7 +189,7 @@ func TestRequeue(t *testing.T) {
 	wait := func(text string) string {
 		began := time.Now()
 		for {
-			state := slurm("scontrol", "show", "job", job)
+			state := slurm("scontrol", "show", "job", job) // first, so that a completed job's output is whole
 			out, _ := os.ReadFile(filepath.Join(dir, "out"))
 			if strings.Contains(string(out)+state, text) {
 				return string(out)
