@@ -13,6 +13,7 @@ import torch
 from torch.utils.data import IterableDataset
 from torch.utils.data.dataloader import _BaseDataLoaderIter
 
+from .._loading.position import OLD_ITERATOR
 from .._native import describe
 from .._options.warning import warn
 from .._workers import generators
@@ -77,6 +78,8 @@ class Iterator(_BaseDataLoaderIter):
                 if self._shows_stats:
                     self._show("all passes so far", position.times.stats_of_user_code())
                 raise StopIteration
+            if position.loaded is not None:
+                self._go_on_after_load(position.loaded, record, before.given)
             position.count(self, record, before)
             position.times.batches += 1
             position.times.user += result.seconds
@@ -125,6 +128,12 @@ class Iterator(_BaseDataLoaderIter):
             self._begin(loader)
         if position.loaded is self._loaded:
             position.use_loaded(self._pass.record)
+
+    def _go_on_after_load(self, loaded: Record, record: Record, given: int) -> None:
+        """Raise RuntimeError, since a state was loaded in the middle of this pass, unless that is the pass's own position."""
+        if (loaded.given, loaded.passes, loaded.base_seed, loaded.start) != (given, record.passes, record.base_seed, record.start):
+            raise RuntimeError(OLD_ITERATOR)
+        self._position.loaded = None
 
     def _begin(self, loader: Any) -> None:
         began, position, chain = perf_counter(), self._position, Chain.of(loader)

@@ -322,8 +322,9 @@ class Loader:
             epoch, skip, steps = self._own.resume(epoch, skip, digest)
         this = _frameworks.Pass(reader.request, reader.table, reader.place.world_size)
         this.told_length = self._length if reader.place.world_size > 1 else None
+        claim = None
         if not named:
-            position.begin(this, reader, epoch, skip, digest, sampler_epoch)
+            claim = position.begin(this, reader, epoch, skip, digest, sampler_epoch)
             self._offered = None
         reader.source = reader.source.with_collate_fn(self.collate_fn)
         if has_streams(reader):
@@ -342,7 +343,7 @@ class Loader:
             batches = self._runner.batches(reader, seed_epoch, steps or reader.steps(epoch, skip, not named), times)
         collate = self.collate_fn if reader.source.files else None
         later, checked = self._device_after_collate, self._checked
-        with this, closing(batches):
+        with this, closing(batches), position.running(claim, reader):
             for step, batch in batches if self._mover is None else self._mover(batches, lookahead.next_is_ready):
                 if seed_epoch != epoch:
                     step = step._replace(epoch=epoch)
@@ -360,10 +361,11 @@ class Loader:
                     checked = True
                     self._checked = advice.check_first_batch(self, reader, self._own, self._prepared, batch)
                 self._step = this.step = step
-                if not named:
+                if claim is None:
+                    position.unfollowed += 1
+                else:
                     self.end_of_dataloader = this.end_of_dataloader = step.last
-                    if position.owner is this:
-                        position.advance(step)
+                    position.give(claim, step)
                 given = perf_counter()
                 times.wait += given - asked
                 times.batches += 1
@@ -371,6 +373,8 @@ class Loader:
                 del batch  # so that its memory is used again
                 asked = perf_counter()
                 times.work += asked - given
+                if claim is not None and position.owner is not this:
+                    position.check(claim, reader)
         if position.owner is this:
             position.advance(None)
 
@@ -461,6 +465,7 @@ class Loader:
         so on up to 16. The call that ended a pass counts too.
         The state of a Stream has this rank's bookmarks, so save that of each rank. This call doesn't wait for other ranks.
         """
+        self._position.warn_if_unfollowed()
         return self._position.state(self._reader, integer("back", back, 0))
 
     def load_state_dict(self, state: Union[Mapping[str, Any], Sequence[Mapping[str, Any]]]) -> None:
@@ -469,6 +474,7 @@ class Loader:
         The number of ranks and batch_size may have changed, if the rows read so far are a
         multiple of the new batch_size times world_size. That is checked again when the pass starts.
         A Stream gives the same rows from one rank's state, but must then transform the other ranks' rows again.
+        An iterator that has given batches before this call raises RuntimeError: make a new one.
         """
         self._locate()
         loaded = states.joined(state, self._reader.place.rank)

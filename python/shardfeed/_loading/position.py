@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import re
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
@@ -20,6 +22,28 @@ from .states import BOOKMARKS
 _HISTORY = 16  # calls of next that state_dict can go back
 _REPEAT_STRIDE = 2**40  # more than any run has epochs
 
+OLD_ITERATOR = (
+    "this iterator began before load_state_dict, and can't go to the loaded position: "
+    "leave the loop, and start it again, or call iter(loader) for a new iterator"
+)
+_UNFOLLOWED = (
+    "state_dict doesn't count the batches of loader.epoch(...), so a run that loads this state gets them again: "
+    'to skip batches, call loader.load_state_dict({**loader.state_dict(), "epoch": epoch, "batch": skip}), and loop over the Loader itself'
+)
+
+
+@dataclass
+class Claim:
+    """What a pass needs to set the position again, after another iterator has set it."""
+
+    owner: Any
+    settings: dict[str, Any]
+    loads: int  # before the pass began
+    outer: Claim | None  # of the pass that had the position then, if it was still running
+    step: Step | None = None  # the last one that the loop got
+    given: int = 0  # batches
+    is_running: bool = True
+
 
 class Position:
     """Where the loop is, and where the next pass starts."""
@@ -30,12 +54,16 @@ class Position:
     _named = False  # whether set_epoch was called after load
     changed = False  # whether the state that was loaded last is from other data or another global batch size
     _told: int | None = None  # the epoch that the program set last, if the position follows a sampler
+    _claim: Claim | None = None  # of the owner
+    _loads = 0  # how often the position was loaded
+    unfollowed = 0  # batches that a running loop over Loader.epoch has got since the position last moved
+    _has_warned = False  # of those
 
     def __init__(self, sampler_epoch: int | None = None) -> None:
         self.sampler_epoch = sampler_epoch
         self._told = sampler_epoch
         self.epoch = 0  # of the next pass
-        self.owner: Any = None  # the pass that started last
+        self.owner: Any = None  # the pass that started, or gave a batch, last
         self.step: Step | None = None  # the last one that the owner gave the loop
         self._state: dict[str, Any] = {"epoch": 0, "batch": 0}  # while there is no step
         self._settings: dict[str, Any] = {}  # of the owner
@@ -75,8 +103,50 @@ class Position:
         """Note that a call of next has given the loop a step, or with None has ended the pass."""
         self._history.append(self._now())
         self.step = step
+        self.unfollowed = 0
         if step is None:
             self._go_to(self.epoch)
+
+    def give(self, claim: Claim, step: Step) -> None:
+        """Note that a pass gives the loop a step. If several passes are running, the state follows this one."""
+        if self._claim is not claim:
+            if claim.loads != self._loads:  # by another thread, while this one waited for the batch
+                raise RuntimeError(OLD_ITERATOR)
+            self._return_to(claim)
+        claim.step = step
+        claim.given += 1
+        self.advance(step)
+
+    def check(self, claim: Claim, reader: Reader) -> None:
+        """Raise RuntimeError if a pass is asked for more batches after a state was loaded, unless that state is its own position."""
+        step = claim.step
+        if claim.loads == self._loads or step is None or step.last:
+            return
+        state = {**claim.settings, **self._next()}
+        same_run = not self.changed and (state["order"] == claim.settings["order"] or claim.settings["order"] == OWN)
+        if not (self._loaded and same_run and (state["epoch"], state["batch"]) == (step.epoch, step.number + 1)):
+            raise RuntimeError(OLD_ITERATOR)
+        claim.loads = self._loads
+        self._loaded = {}
+        self.epoch = step.epoch if is_endless(reader) else step.epoch + 1
+        self._return_to(claim)
+
+    @contextmanager
+    def running(self, claim: Claim | None, reader: Reader) -> Iterator[None]:
+        """Note the end of a pass when this context ends. A pass of Loader.epoch has no claim."""
+        try:
+            yield
+        finally:
+            if claim is None:
+                self.unfollowed = 0
+            else:
+                self._leave(claim, reader)
+
+    def warn_if_unfollowed(self) -> None:
+        """Warn once if the program saves the state in a loop that doesn't move it. One batch may be a peek."""
+        if self.unfollowed > 1 and not self._has_warned:
+            self._has_warned = True
+            warn(_UNFOLLOWED)
 
     def set_epoch(self, epoch: int) -> None:
         """Name the epoch of the next pass. A loaded position in that epoch stays."""
@@ -179,7 +249,7 @@ class Position:
                 f"({error}): start the ranks before the first batch, or make another Loader"
             ) from None
 
-    def begin(self, owner: object, reader: Reader, epoch: int, skip: int, digest: str | None, sampler_epoch: int | None) -> None:
+    def begin(self, owner: object, reader: Reader, epoch: int, skip: int, digest: str | None, sampler_epoch: int | None) -> Claim:
         """Let a new pass set the position."""
         last = _note(self._loaded).last and skip > 0
         if self.sampler_epoch is not None:
@@ -189,6 +259,9 @@ class Position:
         self._settings = _settings(reader, reader.place)
         note = Note(self.sampler_epoch, last=last, repeat=_repeat(epoch, self._told))
         self._state = _state(epoch, skip, self._settings, digest, note)
+        outer = self._claim if self._claim is not None and self._claim.is_running else None
+        self._claim = Claim(owner, self._settings, self._loads, outer)
+        return self._claim
 
     def copy(self, reader: Reader) -> Position:
         """Return a position that goes on from here."""
@@ -211,8 +284,27 @@ class Position:
             loaded = _after_change(loaded, reader)
         _resume(loaded, reader, ranks_may_follow=not reader.place.known)
         self._loaded, self._copied, self.owner = loaded, False, None
+        self._claim = None
+        self._loads += 1
+        self.unfollowed = 0
         self._go_to(loaded["epoch"])
         return loaded
+
+    def _leave(self, claim: Claim, reader: Reader) -> None:
+        """If a pass was only a next(iter(loader)) within a loop, give the position back to that loop."""
+        outer, claim.outer = claim.outer, None
+        claim.is_running = False
+        if outer is None or not outer.is_running or is_endless(reader):  # whose next pass begins after this one
+            return
+        if self._claim is claim and self.step is claim.step and claim.given == 1 < outer.given:
+            self._history.pop()
+            self._return_to(outer)
+
+    def _return_to(self, claim: Claim) -> None:
+        self._claim = claim
+        self.owner = claim.owner
+        self.step = claim.step
+        self._settings = claim.settings
 
     def _now(self) -> tuple[Any, ...]:
         return self.step, self._state, self._settings, self.sampler_epoch, self._told

@@ -1,0 +1,127 @@
+"""The state of a loader follows the loop, whichever iterator gives the batches."""
+
+import json
+from itertools import islice
+
+import pytest
+
+torch = pytest.importorskip("torch")
+
+from torch.utils.data import DistributedSampler, IterableDataset  # noqa: E402
+
+from shardfeed import DataLoader, Loader, Stream  # noqa: E402
+
+ROWS = [{"n": n} for n in range(48)]
+
+
+class Counting(IterableDataset):
+    def __iter__(self):
+        return iter(ROWS)
+
+
+LOADERS = {
+    "files": lambda path: Loader(path, 4),
+    "list": lambda path: Loader(ROWS, 4, num_workers=0),
+    "sampler": lambda path: Loader(path, 4, sampler=DistributedSampler(ROWS, 1, 0)),
+    "endless": lambda path: Loader(Stream(path, window=10), 4, num_workers=0),
+    "stream": lambda path: Loader(Stream(path, dict, length=48, window=10), 4, num_workers=0),
+}
+KINDS = {
+    **LOADERS,
+    "DataLoader": lambda path: DataLoader(ROWS, 4, shuffle=True, generator=torch.Generator().manual_seed(0)),
+    "persistent": lambda path: DataLoader(ROWS, 4, num_workers=1, persistent_workers=True),
+    "iterable": lambda path: DataLoader(Counting(), 4),
+}
+
+
+@pytest.fixture
+def path(tmp_path):
+    (tmp_path / "rows.jsonl").write_text("".join(json.dumps(row) + "\n" for row in ROWS))
+    return tmp_path / "rows.jsonl"
+
+
+def take(batches, count):
+    return [batch["n"].tolist() for batch in islice(batches, count)]
+
+
+def after(state, kind, path):
+    with KINDS[kind](path) as loader:
+        loader.load_state_dict(state)
+        return take(loader, 2)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_an_iterator_refuses_to_go_on_after_a_rollback(kind, path):
+    with KINDS[kind](path) as loader:
+        batches = iter(loader)
+        take(batches, 2)
+        old = loader.state_dict()
+        lost = take(batches, 3)
+        loader.load_state_dict(old)
+        with pytest.raises(RuntimeError, match=r"before load_state_dict.*iter\(loader\)"):
+            next(batches)
+        assert take(loader, 3) == lost
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_an_iterator_goes_on_after_its_own_state_is_loaded(kind, path):
+    with KINDS[kind](path) as loader, KINDS[kind](path) as whole:
+        batches = iter(loader)
+        got = take(batches, 2)
+        loader.load_state_dict(loader.state_dict())
+        got += take(batches, 3)
+        got += after(loader.state_dict(), kind, path)
+        assert got == take(whole, 7)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_an_iterator_without_a_batch_starts_at_the_loaded_state(kind, path):
+    with KINDS[kind](path) as first, KINDS[kind](path) as second:
+        batches = iter(first)
+        take(batches, 2)
+        early = iter(second)
+        second.load_state_dict(first.state_dict())
+        assert take(early, 3) == take(batches, 3)
+
+
+@pytest.mark.parametrize("kind", [kind for kind in KINDS if kind != "endless"])
+def test_a_loop_ends_if_it_loads_at_its_last_batch(kind, path):
+    with KINDS[kind](path) as loader:
+        batches = iter(loader)
+        take(batches, 2)
+        old = loader.state_dict()
+        rest = take(batches, 10)
+        loader.load_state_dict(old)
+        assert list(batches) == []
+        assert take(loader, 20) == rest
+
+
+@pytest.mark.parametrize("kind", LOADERS)
+@pytest.mark.parametrize("disturb", [lambda loader: take(loader, 3), lambda loader: loader.set_epoch(3)], ids=["loop", "set_epoch"])
+def test_the_state_returns_to_the_loop(kind, disturb, path):
+    with KINDS[kind](path) as loader:
+        batches = iter(loader)
+        take(batches, 2)
+        disturb(loader)
+        take(batches, 2)
+        assert after(loader.state_dict(), kind, path) == take(batches, 2)
+
+
+@pytest.mark.parametrize("kind", ["files", "list", "sampler", "stream"])
+def test_a_peek_within_a_loop_leaves_the_state(kind, path):
+    with KINDS[kind](path) as loader:
+        batches = iter(loader)
+        take(batches, 3)
+        next(iter(loader))
+        assert loader.state_dict(back=1)["batch"] == 2
+        assert after(loader.state_dict(), kind, path) == take(batches, 2)
+
+
+@pytest.mark.parametrize("kind", LOADERS)
+def test_saving_in_a_loop_over_a_named_epoch_warns(kind, path):
+    with KINDS[kind](path) as loader:
+        batches = loader.epoch(0, skip=5)
+        want = take(batches, 2)
+        with pytest.warns(UserWarning, match=r"doesn't count the batches of loader.epoch"):
+            state = loader.state_dict()
+        assert after({**state, "epoch": 0, "batch": 5}, kind, path) == want
