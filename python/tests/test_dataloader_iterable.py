@@ -2,6 +2,7 @@
 
 import collections
 import dataclasses
+import time
 import types
 
 import numpy
@@ -170,13 +171,97 @@ def test_reader_that_rewinds_at_its_end():
     assert list(loader) == list(loader) == [1, 1, 2, 2, 3, 3]
 
 
-@pytest.mark.parametrize("kind, reads", [(Counted, 2), (Stateful, 4)])
-def test_own_state_skips_without_reading(kind, reads):
+@pytest.mark.filterwarnings("error::UserWarning")
+@pytest.mark.parametrize("kind", [Counted, Stateful])
+def test_own_state_skips_all_but_one_batch(kind):
     loader, data = DataLoader(kind(), 2), kind()
     for _ in zip(range(3), loader):
         draws()
     assert rows_of(with_state(loader.state_dict(), data, 2)) == [7, 8]
-    assert data.reads.value == reads  # one that draws reads a batch again, as a check
+    assert data.reads.value == 4
+
+
+class Late(Counted):
+    """It counts a row only when the next is asked for."""
+
+    def __iter__(self):
+        while self.place < 20:
+            yield numpy.array([self.place])
+            self.place += 1
+
+
+class Wrapper(IterableDataset):
+    """Passes on the state of a stream of datasets, and reads that again and again."""
+
+    def __init__(self, sets_epoch):
+        self.inner = pytest.importorskip("datasets").Dataset.from_dict({"row": range(12)}).to_iterable_dataset(num_shards=2)
+        self.sets_epoch = sets_epoch
+
+    def __iter__(self):
+        while True:
+            yield from (numpy.array([row["row"]]) for row in self.inner)
+            self.inner.set_epoch(self.inner.epoch + self.sets_epoch)
+
+    def state_dict(self):
+        return self.inner.state_dict()
+
+    def load_state_dict(self, state):
+        self.inner.load_state_dict(state)
+
+
+def resumed_and_unbroken(make, stop, workers):
+    """Return the next 10 batches after some, from both kinds of run."""
+    loader = DataLoader(make(), 2, num_workers=workers)
+    batches = iter(loader)
+    lists(batches, stop)
+    return lists(with_state(stored(loader.state_dict()), make(), 2, num_workers=workers), 10), lists(batches, 10)
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+@pytest.mark.parametrize("make, stop", [(Late, 3), (Late, 6), (lambda: Wrapper(True), 9)])
+def test_wrong_own_state_is_replayed(make, stop, workers):
+    if workers and make is not Late:
+        workers = 1  # the workers of one stream share its epoch
+    with pytest.warns(UserWarning, match=r"gives other rows than before, so the resume reads its first \d batches again"):
+        got, want = resumed_and_unbroken(make, stop, workers)
+    assert got == want
+
+
+@pytest.mark.filterwarnings("error:.*IterableDataset")
+@pytest.mark.parametrize("workers", [0, 2])
+@pytest.mark.parametrize("stop", [1, 3])
+def test_state_of_a_wrapped_stream_applies_to_one_pass(stop, workers):
+    got, want = resumed_and_unbroken(lambda: Wrapper(False), stop, workers)
+    assert got == want
+
+
+@pytest.mark.filterwarnings("ignore:after load_state_dict")
+def test_refuses_own_state_that_is_ignored():
+    class Deaf(Counted):
+        def load_state_dict(self, state):
+            pass
+
+    with pytest.raises(ValueError, match="differ from those before.*after its load_state_dict"):
+        resumed_and_unbroken(Deaf, 3, 0)
+
+
+@pytest.mark.parametrize("stop", [1, 3])
+def test_batches_that_differ_each_time_go_on_from_own_state(stop):
+    class Stamped(Counted):
+        def __iter__(self):
+            return (numpy.array([*row, time.perf_counter_ns()]) for row in super().__iter__())
+
+    with pytest.warns(UserWarning, match="goes on from its own state"):
+        got, want = resumed_and_unbroken(Stamped, stop, 0)
+    assert [batch[0][0] for batch in got] == [batch[0][0] for batch in want]
+
+
+@pytest.mark.filterwarnings("error:.*IterableDataset")
+def test_own_state_after_passes_of_one_batch():
+    loader = DataLoader(Counted(), 2)
+    lists(loader, 1)
+    lists(loader, 1)
+    assert rows_of(with_state(loader.state_dict(), Counted(), 2)) == [5, 6, 7, 8]
 
 
 def test_passes_that_take_from_one_endless_stream():

@@ -5,12 +5,20 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from .._options.warning import warn
 from . import refusals
 from .chain import Chain
 from .fetching import Fetcher
 from .record import Mark, Progress, Record
-from .streams import Begin, Read
+from .streams import UNCHECKED, Begin, Doubt, Read, holds_state
 from .work import Result
+
+_LONG_REPLAY = 100  # batches
+_WRONG_STATE = (
+    "the IterableDataset's batches differ from those before the state was saved, both after its load_state_dict and from the start "
+    "of the pass: keep the data, the batch size and collate_fn, seed all that is random in it, and let state_dict save all that "
+    "decides its next rows. Without workers, the loop's random numbers may also disturb it"
+)
 
 
 class IterablePass:
@@ -34,7 +42,7 @@ class IterablePass:
         last = saved or last
         previous: Sequence[Mark | None] = self._no_marks
         if last is not None and (last.rank, len(last.progress.marks)) == (record.rank, len(previous)):
-            record.previous = tuple(mark if _holds_state(mark) else None for mark in last.progress.marks)
+            record.previous = tuple(mark if holds_state(mark) else None for mark in last.progress.marks)
             if saved is not None:
                 previous = [mark if _is_enough(mark) else None for mark in saved.progress.marks]
         # As in PyTorch, an error of iter(dataset) in a worker comes in place of its first batch.
@@ -59,10 +67,16 @@ class IterablePass:
             begin = begin._replace(now=saved.now.states, ahead=saved.drawn - saved.given)
         marks = zip(saved.previous, saved.progress.marks)
         tasks = [begin._replace(previous=previous, mark=mark) for previous, mark in marks]
-        self._call(fetcher, tasks, raises=True)
+        doubts = self._call(fetcher, tasks, raises=True)
+        wrong = [mark for mark, doubt in zip(saved.progress.marks, doubts) if mark is not None and doubt is Doubt.WRONG]
+        if wrong:
+            _warn_of_replay(wrong)
+            self._call(fetcher, [task._replace(from_start=True) if task.mark else task for task in tasks], raises=True)
         if problem := refusals.of_marks(saved, record):
             fetcher.close()
-            raise ValueError(problem)
+            raise ValueError(_WRONG_STATE if wrong else problem)
+        if Doubt.UNCHECKED in doubts:
+            warn(UNCHECKED)
         fetcher.begin(self)
 
     def is_live(self, worker: int) -> bool:
@@ -86,12 +100,25 @@ class IterablePass:
         self.record.progress = Progress(given, early, turn, (*marks[:worker], mark, *marks[worker + 1 :]))
         return is_for_loop
 
-    def _call(self, fetcher: Fetcher, tasks: list[Begin], raises: bool) -> None:
-        for worker, result in enumerate(fetcher.call_each(tasks)):
+    def _call(self, fetcher: Fetcher, tasks: list[Begin], raises: bool) -> list[Doubt | None]:
+        results = fetcher.call_each(tasks)
+        for worker, result in enumerate(results):
             if raises and result.failure is not None:
                 fetcher.close()
                 raise fetcher.error(result.failure, worker)
             self.note(tasks[worker], worker, result)
+        return [result.batch for result in results]
+
+
+def _warn_of_replay(marks: list[Mark]) -> None:
+    """Say why a resume is slow. A state that only lacks a shuffle is common, and no reason to warn while the replay is short."""
+    batches = sum(mark.reads for mark in marks)
+    if batches >= _LONG_REPLAY or not all(mark.drew for mark in marks):
+        warn(
+            f"after load_state_dict, the IterableDataset gives other rows than before, so the resume reads its first {batches} batches again, "
+            "which may be slow: let its state_dict save all that decides the next rows, such as the epoch and buffers, and count a row "
+            "before it is yielded. If it wraps a stream of datasets, call set_epoch on that with the epoch of the state"
+        )
 
 
 def can_bring_back(saved: Record, record: Record) -> bool:
@@ -101,8 +128,4 @@ def can_bring_back(saved: Record, record: Record) -> bool:
 
 def _is_enough(mark: Mark | None) -> bool:
     """Report whether a mark tells what a copy carries into its next pass."""
-    return mark is not None and (mark.ended or _holds_state(mark))
-
-
-def _holds_state(mark: Mark | None) -> bool:
-    return mark is not None and mark.bookmark is not None and mark.bookmark.state is not None
+    return mark is not None and (mark.ended or holds_state(mark))

@@ -3,11 +3,20 @@
 from __future__ import annotations
 
 import sys
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 
+from .._workers.reach import reachable
 from . import plain
+
+
+class _Loaded(NamedTuple):
+    """A stream of datasets that may have got a state. It would start from there in all later passes too."""
+
+    stream: Any
+    start: Any  # the state that it had been given before
+    progress: Any  # the object in which it counts its rows. Each pass makes a new one.
 
 
 class OwnState:
@@ -15,7 +24,7 @@ class OwnState:
 
     def __init__(self, dataset: Any) -> None:
         self._dataset = dataset
-        self._loaded = False
+        self._loaded: list[_Loaded] = []
         has_methods = all(callable(getattr(dataset, name, None)) for name in ("state_dict", "load_state_dict"))
         # A Module's state_dict holds weights, not a position. A datasets stream doesn't save its shuffle buffer.
         loses_rows = isinstance(dataset, torch.nn.Module) or (_is_of_datasets(dataset) and _has_shuffle_buffer(dataset._ex_iterable))
@@ -31,18 +40,31 @@ class OwnState:
 
     def load(self, state: str) -> None:
         """Make the next iter(dataset) start at a state."""
+        self.forget_loaded()
+        for stream in filter(_is_of_datasets, reachable([self._dataset]) if "datasets" in sys.modules else ()):
+            start = None if stream is self._dataset else getattr(stream, "_starting_state_dict", None)
+            self._loaded.append(_Loaded(stream, start, getattr(stream, "_state_dict", None)))
         self._dataset.load_state_dict(plain.loads(state))
-        self._loaded = True
+
+    def forget_used(self) -> None:
+        """After a batch, take the loaded state from the streams that have begun with it. A wrapper may begin others later."""
+        waiting = []
+        for loaded in self._loaded:
+            if loaded.stream is not self._dataset and getattr(loaded.stream, "_state_dict", None) is loaded.progress:
+                waiting.append(loaded)
+            else:
+                loaded.stream._starting_state_dict = loaded.start
+        self._loaded = waiting
 
     def forget_loaded(self) -> None:
-        """Keep the loaded state from applying to later passes too, as it would in a stream of datasets."""
-        if self._loaded and _is_of_datasets(self._dataset):
-            self._dataset._starting_state_dict = None
-        self._loaded = False
+        """Take the loaded state from all streams."""
+        for loaded in self._loaded:
+            loaded.stream._starting_state_dict = loaded.start
+        self._loaded = []
 
 
 def _is_of_datasets(dataset: Any) -> bool:
-    return isinstance(dataset, getattr(sys.modules.get("datasets"), "IterableDataset", ()))
+    return issubclass(type(dataset), getattr(sys.modules.get("datasets"), "IterableDataset", ()))
 
 
 def _has_shuffle_buffer(examples: Any) -> bool:

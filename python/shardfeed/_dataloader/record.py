@@ -24,7 +24,7 @@ class Bookmark(NamedTuple):
     reading: Snapshot | None = None  # before the next read
     state: str | None = None  # the Dataset's own state_dict
     first_reading: Snapshot | None = None  # before the first read of the pass
-    end_state: str | None = None  # the Dataset's state_dict after its last row
+    end_state: str | None = None  # the Dataset's state_dict after its last row, or after the first batch if that is all so far
     ending: States | None = None  # the global generators then
     at_end: bool = False  # nothing is left to read
 

@@ -1,14 +1,20 @@
-"""Read the batches of one copy of an IterableDataset, and mark how far."""
+"""Read the batches of one copy of an IterableDataset, and mark how far.
+
+A Dataset's own state may be incomplete, or be ignored when it is loaded. So a bookmark has the state from one batch
+earlier. A resume loads that, reads the batch again, and compares its checksum.
+"""
 
 from __future__ import annotations
 
 from collections import deque
 from contextlib import suppress
+from enum import Enum, auto
 from time import perf_counter
 from typing import Any, NamedTuple
 
 from torch.utils.data._utils import fetch
 
+from .._options.warning import warn
 from .._states import States, get_states, set_states
 from .._workers.errors import Failure
 from .._workers.generators import Generators
@@ -22,6 +28,18 @@ from .record import Bookmark, Mark
 from .work import Result, Work
 
 _STATE_BYTES = 1 << 16  # for each batch. A larger state of a Dataset is taken less often.
+
+UNCHECKED = (
+    "the IterableDataset goes on from its own state, but the batch that was read again as a check differs from the one before the "
+    "state was saved, so rows may be repeated or left out: keep the data, seed all that is random, and save all of it in state_dict"
+)
+
+
+class Doubt(Enum):
+    """What a resume has found wrong with the Dataset's own state. It takes the place of the batch in the result of Begin."""
+
+    WRONG = auto()  # it leads to another batch, and the reader waits for a Begin with from_start
+    UNCHECKED = auto()  # the reader goes on from it, but couldn't compare a batch
 
 
 class Read(NamedTuple):
@@ -44,6 +62,7 @@ class Begin(NamedTuple):
     mark: Mark | None = None  # the position to resume from
     now: States | None = None  # without workers: the loop's generators when the state was saved
     ahead: int = 0  # batches that the loop had read after the mark by then
+    from_start: bool = False  # after Doubt.WRONG: read all batches up to the mark
 
     def describe(self) -> str:
         """Name the task, for an error."""
@@ -65,6 +84,7 @@ class StreamReader:
         self._newest: Bookmark | None = None  # which becomes the bookmark at the next read
         self._sent: Bookmark | None = None
         self._owed: deque[Result] = deque()  # which a replay has read ahead
+        self._unread: str | None = None  # the Dataset's state before a resume loaded another
 
     def __call__(self, task: Begin | Read) -> Result:
         if isinstance(task, Begin):
@@ -85,7 +105,7 @@ class StreamReader:
         except StopIteration:
             self._end()
             return Result(mark=self._mark())
-        self._take_own_state()
+        self._take_own_state(failure is not None)
         return Result(batch, failure, perf_counter() - began, "", self._mark())
 
     def _begin(self, task: Begin) -> Result:
@@ -95,7 +115,7 @@ class StreamReader:
                 self._start(task)
                 self._open()
             elif task.now is None:
-                self._resume(task)
+                return Result(self._resume(task), mark=self._mark())
             else:
                 return self._resume_in_loop(task)
         except Exception as error:
@@ -141,7 +161,7 @@ class StreamReader:
             failure = Failure(error, task.describe())
         finally:
             augmenters.release()
-            self._state.forget_loaded()
+            self._state.forget_used()
         self._drew = self._drew or (first is not None and self._chain.snapshot().has_drawn_since(first))
         self._reads += 1
         self._checksum = extend(self._checksum, fingerprint(batch))
@@ -160,7 +180,7 @@ class StreamReader:
         self._sent = self._bookmark
         return Mark(self._reads, self._checksum, new, self._ended, self._drew)
 
-    def _take_own_state(self) -> None:
+    def _take_own_state(self, has_failed: bool) -> None:
         last = self._bookmark
         assert last is not None
         # After its last row, a Dataset may have set its state back for the next pass.
@@ -169,26 +189,58 @@ class StreamReader:
         state = self._state.take()
         if state is None:
             return
-        new = last._replace(reads=self._reads, checksum=self._checksum, state=state)
-        if self._drew:  # its state may lack what it drew, such as a shuffle. So the bookmark stays a batch behind, to be checked.
-            self._newest = new
-        else:
+        new = last._replace(reads=self._reads, checksum=self._checksum, state=state, end_state=None)
+        if has_failed and not self._drew:  # the error may not come again
             self._bookmark = new._replace(reading=Snapshot(get_states(), [], None))
+            return
+        self._newest = new
+        if last.state is None:  # the next pass may need a state, even if this one has only one batch
+            self._bookmark = last._replace(end_state=state)
 
-    def _resume(self, task: Begin) -> None:
-        """Go to the task's mark by the Dataset's own state. If it has none, or gives other batches from it, read from the start."""
+    def _resume(self, task: Begin) -> Doubt | None:
+        """Go to the task's mark by the Dataset's own state. If it has none, read from the start."""
         mark = task.mark
         assert mark is not None and mark.bookmark is not None
-        if mark.bookmark.state is not None:
-            unread = self._state.take()
+        if task.from_start:
+            self._read_from_start(mark, task)
+            return None
+        if mark.bookmark.state is None:
+            self._start(task)
             self._replay(mark, task.read)
-            if (self._reads, self._checksum) == (mark.reads, mark.checksum) or unread is None:
-                return
-            self._state.load(unread)
-            self._state.forget_loaded()
-            mark = mark._replace(bookmark=mark.bookmark._replace(reads=0, checksum=0, state=None, reading=mark.bookmark.first_reading))
-        self._start(task)
+            if self._is_at(mark) or mark.drew or not _has_first_state(mark):
+                return None
+            self._replay(_at_first_state(mark), task.read)  # the pass didn't begin where a new Dataset does
+            return Doubt.UNCHECKED
+        self._unread = self._state.take()
         self._replay(mark, task.read)
+        if self._is_at(mark) or self._unread is None:
+            return None
+        return Doubt.WRONG if mark.drew else self._try_again(mark, task.read)
+
+    def _try_again(self, mark: Mark, task: Read) -> Doubt | None:
+        """Tell a wrong state from batches that differ each time, as they do with a timestamp or an unseeded generator."""
+        checksum, state = self._checksum, self._state.take()
+        self._replay(mark, task)
+        if self._is_at(mark):
+            return None
+        if self._checksum == checksum or self._reads != mark.reads or self._state.take() != state:
+            return Doubt.WRONG
+        self._checksum = mark.checksum
+        return Doubt.UNCHECKED
+
+    def _read_from_start(self, mark: Mark, task: Begin) -> None:
+        """Undo a resume that has missed the mark, and go there without the Dataset's own state."""
+        assert mark.bookmark is not None
+        if self._is_at(mark) or self._unread is None:
+            return
+        self._state.load(self._unread)
+        self._state.forget_loaded()
+        self._start(task)
+        start = mark.bookmark._replace(reads=0, checksum=0, state=None, reading=mark.bookmark.first_reading)
+        self._replay(mark._replace(bookmark=start), task.read)
+
+    def _is_at(self, mark: Mark) -> bool:
+        return (self._reads, self._checksum) == (mark.reads, mark.checksum)
 
     def _replay(self, mark: Mark, task: Read) -> None:
         """Go to a mark's bookmark, and read on to the mark."""
@@ -230,8 +282,9 @@ class StreamReader:
         assert task.mark is not None and task.mark.bookmark is not None and task.now is not None
         loops, began = get_states(), task.mark.bookmark.opening.states
         try:
-            self._resume(task)
-            result = Result(mark=self._mark())
+            result = Result(self._resume(task), mark=self._mark())
+            if result.batch is Doubt.WRONG:
+                return result
             self._owed.extend(self._answer(task.read) for _ in range(task.ahead))
             loops = States._make(new if new == saved != first else old for old, new, saved, first in zip(loops, get_states(), task.now, began))
         finally:
@@ -243,13 +296,36 @@ class StreamReader:
         assert mark.bookmark is not None
         chain, epoch = self._chain, self._chain.epoch()
         if self._seat.workers:
-            self._replay(mark, task)
+            self._repeat_end(mark, task)
         elif chain.told is None or epoch is not None:  # else we couldn't repeat the program's set_epoch, which the state may undo
             with keeping_seeds():
-                self._replay(mark, task)
+                self._repeat_end(mark, task)
             if epoch != mark.bookmark.opening.epoch:
                 chain.told.set_epoch(epoch)
         self._state.forget_loaded()
 
+    def _repeat_end(self, mark: Mark, task: Read) -> None:
+        """Read the last batch of an earlier pass again. If the loop had left that pass, only this batch vouches for the position."""
+        self._replay(_at_first_state(mark) if _has_first_state(mark) else mark, task)
+        if not (self._is_at(mark) or mark.ended or mark.drew):
+            warn(UNCHECKED)
+
     def _restore(self, snapshot: Snapshot) -> None:
         self._chain.restore(snapshot._replace(epoch=None))  # which is the program's to set
+
+
+def _has_first_state(mark: Mark) -> bool:
+    """Report whether a mark is after the first batch of a pass, and has the Dataset's state from there."""
+    bookmark = mark.bookmark
+    return bookmark is not None and bookmark.state is None and bookmark.end_state is not None and mark.reads == 1 and not mark.ended
+
+
+def _at_first_state(mark: Mark) -> Mark:
+    """Return such a mark with its bookmark at that state."""
+    assert mark.bookmark is not None
+    return mark._replace(bookmark=mark.bookmark._replace(reads=mark.reads, checksum=mark.checksum, state=mark.bookmark.end_state))
+
+
+def holds_state(mark: Mark | None) -> bool:
+    """Report whether a mark has a state of the Dataset's own."""
+    return mark is not None and mark.bookmark is not None and (mark.bookmark.state is not None or _has_first_state(mark))
