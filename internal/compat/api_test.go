@@ -30,7 +30,7 @@ const (
 // The exported API has no incompatible change since any release, with and without build tags.
 func TestAPI(t *testing.T) {
 	standard := newImporter(nil)
-	forEachRelease(t, func(t *testing.T, r release) {
+	since(t, first, func(t *testing.T, r release) {
 		for name, tags := range map[string][]string{"default": nil, "tagged": {"cuda", "mpi"}} {
 			t.Run(name, func(t *testing.T) {
 				source := newImporter(standard, tags...)

@@ -19,7 +19,7 @@ import (
 
 // A run resumes from a stored checkpoint with the same rows. Its losses show that the
 // weights and the optimizer's state were restored.
-func TestCheckpoint(t *testing.T) { forEachRelease(t, testCheckpoint) }
+func TestCheckpoint(t *testing.T) { since(t, first, testCheckpoint) }
 
 func testCheckpoint(t *testing.T, r release) {
 	table, err := shards.Open(r.path("shards"), shards.Options{Columns: []string{"image", "label"}})

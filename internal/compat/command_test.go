@@ -18,7 +18,7 @@ func TestCommand(t *testing.T) {
 	command := filepath.Join(t.TempDir(), "shardfeed.exe")
 	run(t, "go", "build", "-buildvcs=false", "-ldflags=-s", "-o", command, "../../cmd/shardfeed")
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
-	forEachRelease(t, func(t *testing.T, r release) {
+	since(t, first, func(t *testing.T, r release) {
 		t.Run("flags", func(t *testing.T) { testFlags(t, r, command) })
 		t.Run("resume", func(t *testing.T) { testResume(t, r, command) })
 	})

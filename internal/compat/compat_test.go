@@ -8,6 +8,7 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -20,13 +21,15 @@ type release struct{ commit, dir string }
 var (
 	first  = release{"082d2ce", "testdata"}
 	second = release{"462510b", "testdata/462510b"}
-	// next has what no release has stored yet. Its fixtures come from today's code, by -record next.
-	next = release{"next", "testdata/next"}
+	third  = release{"332288a", "testdata/332288a"}
+
+	releases = []release{first, second, third}
 )
 
-// forEachRelease runs a test for each release, or only for the one that is recorded.
-func forEachRelease(t *testing.T, test func(*testing.T, release)) {
-	for _, r := range []release{first, second} {
+// since runs a test for the oldest release that has a feature and for each later one, or only
+// for the one that is recorded.
+func since(t *testing.T, oldest release, test func(*testing.T, release)) {
+	for _, r := range releases[slices.Index(releases, oldest):] {
 		if *record == "" || r.recording() {
 			t.Run(r.commit, func(t *testing.T) { test(t, r) })
 		}

@@ -39,7 +39,7 @@ func orders(t *testing.T) []sampler.Order {
 }
 
 // A saved cursor goes on with the same rows, on one rank and on two.
-func TestCursors(t *testing.T) { forEachRelease(t, testCursors) }
+func TestCursors(t *testing.T) { since(t, first, testCursors) }
 
 func testCursors(t *testing.T, r release) {
 	var runs []sampler.Distributed

@@ -149,6 +149,11 @@ func datasetCases(t *testing.T) []datasetCase {
 
 // A cursor of each kind of Dataset goes on with the same rows and pixels, on one rank and on two.
 func TestDatasets(t *testing.T) {
+	cases := datasetCases(t)
+	since(t, second, func(t *testing.T, r release) { testDatasets(t, r, cases) })
+}
+
+func testDatasets(t *testing.T, r release, cases []datasetCase) {
 	cache := t.TempDir()
 	open := func(c datasetCase, rank, world int) *pipeline.Pipeline {
 		cfg := pipeline.Config{GlobalBatch: 8, Rank: rank, World: world, Order: c.order, Seed: 1<<63 + 5, Images: c.images}
@@ -159,7 +164,6 @@ func TestDatasets(t *testing.T) {
 		t.Cleanup(func() { p.Close() })
 		return p
 	}
-	cases := datasetCases(t)
 	var cursors []string
 	for _, c := range cases {
 		p := open(c, 0, 1)
@@ -168,7 +172,7 @@ func TestDatasets(t *testing.T) {
 		cursors = append(cursors, string(text))
 	}
 	var got []string
-	for i, text := range second.lines(t, "datasets.jsonl", cursors) {
+	for i, text := range r.lines(t, "datasets.jsonl", cursors) {
 		var saved sampler.Cursor
 		check(t, json.Unmarshal([]byte(text), &saved))
 		for _, place := range [][2]int{{0, 1}, {1, 2}} {
@@ -176,7 +180,7 @@ func TestDatasets(t *testing.T) {
 			got = append(got, fmt.Sprintf("%s, rank %d of %d: %s", cases[i].name, place[0], place[1], rows))
 		}
 	}
-	second.same(t, "datasets.txt", got)
+	r.same(t, "datasets.txt", got)
 }
 
 // nextRows describes what follows a cursor: the rest of its epoch, and two steps of the next.

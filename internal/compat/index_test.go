@@ -59,12 +59,14 @@ func indexFile(name string) string { return "indexes/" + name + ".index" }
 
 // A stored index gives the same shards, columns and values: beside its files, and after both were
 // uploaded. A checkout changes the files' times, so their checksums are compared.
-func TestIndexes(t *testing.T) {
-	if second.recording() {
-		writeIndexes(t)
+func TestIndexes(t *testing.T) { since(t, second, testIndexes) }
+
+func testIndexes(t *testing.T, r release) {
+	if r.recording() {
+		writeIndexes(t, r)
 	}
-	server := testserver.Dir(t, second.dir)
-	for _, place := range []struct{ name, root string }{{"local", second.dir}, {"uploaded", server.URL}} {
+	server := testserver.Dir(t, ".")
+	for _, place := range []struct{ name, root string }{{"local", r.dir}, {"uploaded", server.URL + "/" + r.dir}} {
 		t.Run(place.name, func(t *testing.T) {
 			var got []string
 			for _, data := range indexed {
@@ -72,17 +74,21 @@ func TestIndexes(t *testing.T) {
 					got = append(got, data.name+": "+line)
 				}
 			}
-			second.same(t, "indexes-"+place.name+".txt", got)
+			r.same(t, "indexes-"+place.name+".txt", got)
 		})
 	}
 }
 
-func writeIndexes(t *testing.T) {
-	check(t, os.MkdirAll(second.path("indexes"), 0o777))
+func writeIndexes(t *testing.T, r release) {
+	check(t, os.MkdirAll(r.path("indexes"), 0o777))
 	for _, data := range indexed {
 		opts := shards.IndexOptions{Options: data.opts, Lengths: data.lengths}
 		opts.Cache = t.TempDir()
-		_, err := shards.WriteIndex(second.path(data.path), second.path(indexFile(data.name)), opts)
+		path := second.path(data.path) // all releases index the same files of other formats
+		if data.path == "shards" {
+			path = r.path(data.path)
+		}
+		_, err := shards.WriteIndex(path, r.path(indexFile(data.name)), opts)
 		check(t, err)
 	}
 }
@@ -120,13 +126,15 @@ func storedLengths(t *testing.T, table *shards.Table, column string) (lines []st
 }
 
 // The stored file .lengths is read, and has the same counts.
-func TestLengths(t *testing.T) {
-	_, err := os.Stat(filepath.Join(second.path("shards"), ".lengths"))
+func TestLengths(t *testing.T) { since(t, second, testLengths) }
+
+func testLengths(t *testing.T, r release) {
+	_, err := os.Stat(filepath.Join(r.path("shards"), ".lengths"))
 	check(t, err)
-	table, err := shards.Open(second.path("shards"), shards.Options{Warn: func(message string) { t.Error(message) }})
+	table, err := shards.Open(r.path("shards"), shards.Options{Warn: func(message string) { t.Error(message) }})
 	check(t, err)
 	defer table.Close()
-	second.same(t, "lengths.txt", storedLengths(t, table, "tokens"))
+	r.same(t, "lengths.txt", storedLengths(t, table, "tokens"))
 }
 
 // count returns the numbers from 0 to n-1.

@@ -31,7 +31,7 @@ func writeShards(t *testing.T, dir string) {
 }
 
 // Stored shards pass verification, and have the same columns, boundaries and values.
-func TestShards(t *testing.T) { forEachRelease(t, testShards) }
+func TestShards(t *testing.T) { since(t, first, testShards) }
 
 func testShards(t *testing.T, r release) {
 	dir := r.path("shards")

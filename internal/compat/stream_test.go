@@ -84,7 +84,9 @@ func streamCases(t *testing.T) []streamCase {
 const savedAfter = 20
 
 // A cursor of each kind of stream goes on with the same rows, with and without its bookmarks.
-func TestStreams(t *testing.T) {
+func TestStreams(t *testing.T) { since(t, third, testStreams) }
+
+func testStreams(t *testing.T, r release) {
 	cache := t.TempDir()
 	open := func(c streamCase, data pipeline.Dataset, rank, world int) *pipeline.Pipeline {
 		cfg := pipeline.Config{GlobalBatch: 8, Rank: rank, World: world, Order: c.order, Seed: 1<<63 + 5, AllowChanges: true}
@@ -108,7 +110,7 @@ func TestStreams(t *testing.T) {
 		cursors = append(cursors, string(text))
 	}
 	var got []string
-	for i, text := range next.lines(t, "streams.jsonl", cursors) {
+	for i, text := range r.lines(t, "streams.jsonl", cursors) {
 		var saved sampler.Cursor
 		check(t, json.Unmarshal([]byte(text), &saved))
 		c := cases[i]
@@ -118,7 +120,7 @@ func TestStreams(t *testing.T) {
 		_, rows = readSteps(t, open(c, c.data, 1, 2), saved, 8)
 		got = append(got, fmt.Sprintf("%s, rank 1 of 2, without bookmarks:%s", c.name, rows))
 	}
-	next.same(t, "streams.txt", got)
+	r.same(t, "streams.txt", got)
 }
 
 // readSteps reads some steps from a cursor on. It returns the cursor after them, and describes them.

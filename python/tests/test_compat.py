@@ -19,7 +19,9 @@ from compat_data import DATA
 import shardfeed
 
 FIXTURES = pathlib.Path(__file__).parents[2] / "internal/compat/testdata"
-RELEASES = {"082d2ce": FIXTURES, "462510b": FIXTURES / "462510b"}
+RELEASES = {"082d2ce": FIXTURES, "462510b": FIXTURES / "462510b", "332288a": FIXTURES / "332288a"}
+# The releases that have recorded the states of each order, and the shard boundaries.
+WITH_ORDERS = ["082d2ce", "332288a"]
 ORDERS = {
     "default": {},
     "sequential": {"shuffle": False},
@@ -29,15 +31,25 @@ ORDERS = {
 }
 
 
-def released(name, release="082d2ce"):
+def since(oldest):
+    """Return a release and all later ones."""
+    return list(RELEASES)[list(RELEASES).index(oldest) :]
+
+
+def released(name, release):
     return [json.loads(line) for line in (RELEASES[release] / f"python-{name}.jsonl").read_text().splitlines()]
+
+
+def released_case(kind, release, name):
+    (case,) = (case for case in released(kind, release) if case["name"] == name)
+    return case
 
 
 def record(name, release, cases):
     (RELEASES[release] / f"python-{name}.jsonl").write_text("".join(json.dumps(case) + "\n" for case in cases))
 
 
-def stored(options, release="082d2ce"):
+def stored(options, release):
     """Return a Loader of the shards that a release wrote."""
     return shardfeed.Loader(RELEASES[release] / "shards", as_="numpy", columns=["image"], **options)
 
@@ -48,12 +60,13 @@ def two_passes(loader, state):
     return [[[b.epoch, b.index, b.padded, b["image"][:, 0, 0].tolist()] for b in loader] for _ in range(2)]
 
 
+@pytest.mark.parametrize("release", WITH_ORDERS)
 @pytest.mark.parametrize("order", ORDERS)
-def test_state(order):
-    cases = [case for case in released("states") if case["order"] == order]
+def test_state(order, release):
+    cases = [case for case in released("orders", release) if case["order"] == order]
     assert cases
     for case in cases:
-        assert two_passes(stored(case["options"]), case["state"]) == case["passes"], case["options"]
+        assert two_passes(stored(case["options"], release), case["state"]) == case["passes"], case["options"]
 
 
 def interleaved(data):
@@ -75,13 +88,15 @@ def rest_of_epoch(loader, state):
 @pytest.mark.parametrize("name", DATA)
 def test_shard_boundaries(name, monkeypatch):
     """The interleaved order depends on shard boundaries, so they are a stored format."""
-    (case,) = (case for case in released("boundaries") if case["data"] == name)
+    cases = [case for release in WITH_ORDERS for case in released("boundaries", release) if case["data"] == name]
+    assert len(cases) == len(WITH_ORDERS)
     # pytest would keep the large files of tmp_path.
     with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryDirectory() as cache:
         monkeypatch.setenv("SHARDFEED_CACHE", cache)
         data = DATA[name](pathlib.Path(folder))
-        assert rest_of_epoch(interleaved(data), case["state"]) == case["rows"], "with an empty cache"
-        assert rest_of_epoch(interleaved(data), case["state"]) == case["rows"], "with a filled cache"
+        assert rest_of_epoch(interleaved(data), cases[0]["state"]) == cases[0]["rows"], "with an empty cache"
+        for case in cases:
+            assert rest_of_epoch(interleaved(data), case["state"]) == case["rows"], "with a filled cache"
 
 
 def parameters(function):
@@ -94,6 +109,8 @@ def parameters(function):
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_signatures(release):
+    if release in since("332288a"):
+        pytest.importorskip("torch")  # for DataLoader
     for case in released("signatures", release):
         now = parameters(operator.attrgetter(case["name"])(shardfeed))
         for parameter in [*now.values(), *case["parameters"].values()]:
@@ -109,6 +126,10 @@ def public_names(release):
     owners = {"Loader": dir(loader), "Batch": dir(next(iter(loader))), "shardfeed": shardfeed.__all__}
     if release != "082d2ce":
         owners |= {"Dataset": dir(loader.dataset), "Images": dir(shardfeed.Images()), "stats": list(loader.stats())}
+    if release in since("332288a"):
+        inherited = dir(pytest.importorskip("torch.utils.data").DataLoader)
+        owners["DataLoader"] = [name for name in dir(shardfeed.DataLoader) if name not in inherited]
+        owners["Stream"] = dir(shardfeed.Stream)
     return [f"{owner}.{name}" for owner, names in owners.items() for name in names if not name.startswith("_")]
 
 
@@ -117,21 +138,21 @@ def test_names(release):
     assert set(released("names", release)) <= set(public_names(release))
 
 
-def record_states():
+def record_states(release):
     shapes = [{"batch_size": 6}, {"batch_size": 6, "drop_last": True}]
     for rank in range(2):
         ends = [{}, {"tail": "drop"}, {"tail": "uneven"}, {"drop_last": True}]
         shapes += [{"batch_size": 3, "rank": rank, "world_size": 2, **end} for end in ends]
     for order, shape in itertools.product(ORDERS, shapes):
         options = {**ORDERS[order], **shape}
-        loader = stored(options)
+        loader = stored(options, release)
         loader.set_epoch(1)
         during = [loader.state_dict() for _ in loader]
         states = [during[1]]
         if "tail" not in shape and shape.get("rank") != 0:
             states += [during[-1], loader.state_dict()]  # at the last batch, and after the loop
         for state in states:
-            yield {"order": order, "options": options, "state": state, "passes": two_passes(stored(options), state)}
+            yield {"order": order, "options": options, "state": state, "passes": two_passes(stored(options, release), state)}
 
 
 def record_boundaries():
@@ -145,20 +166,22 @@ def record_boundaries():
             yield {"data": name, "state": state, "rows": rest_of_epoch(interleaved(data), state)}
 
 
-def record_signatures():
+def record_signatures(release):
     names = ["Loader.__iter__", "Loader.__len__"]
     for owner in shardfeed.__all__:
-        if owner != "Batch":  # a dict has no signature
+        if owner not in ("Batch", "Stats"):  # a dict has no signature
             names.append(owner)
         methods = inspect.getmembers(getattr(shardfeed, owner), inspect.isfunction)
         names += [f"{owner}.{name}" for name, _ in methods if not name.startswith("_") or name == "__getitems__"]
+    if release in since("332288a"):  # the constructor is PyTorch's
+        names += [f"DataLoader.{name}" for name in ("state_dict", "load_state_dict", "stats", "close")]
     return [{"name": name, "parameters": parameters(operator.attrgetter(name)(shardfeed))} for name in names]
 
 
 if __name__ == "__main__":
     release = sys.argv[1]
-    record("signatures", release, record_signatures())
+    record("signatures", release, record_signatures(release))
     record("names", release, public_names(release))
-    if release == "082d2ce":
-        record("states", release, record_states())
+    if release in WITH_ORDERS:
+        record("orders", release, record_states(release))
         record("boundaries", release, record_boundaries())

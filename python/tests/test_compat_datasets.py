@@ -1,6 +1,6 @@
-"""States and indexes of release 462510b go on with the same rows.
+"""States of Datasets, and indexes, go on with the same rows.
 
-The release wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
 """
 
 import contextlib
@@ -10,18 +10,18 @@ import json
 import os
 import pathlib
 import random
+import sys
 import tempfile
 import warnings
 
 import numpy
 import pytest
-from test_compat import RELEASES, record, released
+from test_compat import RELEASES, record, released, released_case, since
 
 import shardfeed
 from shardfeed import Dataset, Images, Loader, concat, mix
 
-RELEASE = "462510b"
-FIXTURES = RELEASES[RELEASE]
+each_release = pytest.mark.parametrize("release", since("462510b"))
 pytestmark = pytest.mark.filterwarnings("ignore")  # a release may add warnings
 
 
@@ -155,9 +155,10 @@ def keys_of_states(loader):
     return [sorted(state) for state in [*states, during[0], during[-1], loader.state_dict()]]
 
 
+@each_release
 @pytest.mark.parametrize("name", CASES)
-def test_state(name, folder):
-    (case,) = (case for case in released("states", RELEASE) if case["name"] == name)
+def test_state(name, release, folder):
+    case = released_case("states", release, name)
     loader = loader_of(name, folder)
     # torch.distributed.checkpoint fails on a key that its checkpoint lacks, so a state never gains one.
     assert keys_of_states(loader) == case["keys"]
@@ -169,26 +170,28 @@ def checkpoint_of(name, steps):
     return f"distributed/{name}-{steps}"
 
 
+@each_release
 @pytest.mark.parametrize("name, steps", CHECKPOINTS)
-def test_distributed_checkpoint(name, steps, folder):
+def test_distributed_checkpoint(name, steps, release, folder):
     dcp = pytest.importorskip("torch.distributed.checkpoint")
-    (case,) = (case for case in released("checkpoints", RELEASE) if case["name"] == checkpoint_of(name, steps))
+    case = released_case("checkpoints", release, checkpoint_of(name, steps))
     loader = loader_of(name, folder)
-    dcp.load({"loader": loader}, checkpoint_id=FIXTURES / case["name"], no_dist=True)
+    dcp.load({"loader": loader}, checkpoint_id=RELEASES[release] / case["name"], no_dist=True)
     assert next_rows(loader) == case["rows"]
 
 
-def rows_of_index(name):
-    data = Dataset(FIXTURES / "indexes" / name)
+def rows_of_index(name, release):
+    data = Dataset(RELEASES[release] / "indexes" / name)
     return {"name": name, "columns": data.columns, "rows": len(data), "sha256": digest(data.__getitems__(range(len(data))))}
 
 
-def test_rows_of_indexes(tmp_path, monkeypatch):
+@each_release
+def test_rows_of_indexes(release, tmp_path, monkeypatch):
     """An index has a second table for Python's rows, which Go's tests don't read."""
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path))
     pytest.importorskip("PIL")
-    for case in released("indexes", RELEASE):
-        assert rows_of_index(case["name"]) == case
+    for case in released("indexes", release):
+        assert rows_of_index(case["name"], release) == case
 
 
 def record_states(folder):
@@ -200,12 +203,12 @@ def record_states(folder):
         yield {"name": name, "state": state, "keys": keys, "rows": next_rows(loader)}
 
 
-def record_checkpoints(folder):
+def record_checkpoints(folder, release):
     import torch.distributed.checkpoint as dcp
 
     for name, steps in CHECKPOINTS:
         saved = after(steps, loader_of(name, folder))
-        with contextlib.chdir(FIXTURES):  # a checkpoint stores its path
+        with contextlib.chdir(RELEASES[release]):  # a checkpoint stores its path
             dcp.save({"loader": saved}, checkpoint_id=checkpoint_of(name, steps), no_dist=True)
         loader = loader_of(name, folder)
         loader.load_state_dict(saved.state_dict())
@@ -213,9 +216,10 @@ def record_checkpoints(folder):
 
 
 if __name__ == "__main__":
+    release = sys.argv[1]
     warnings.simplefilter("ignore")
     with tempfile.TemporaryDirectory() as temporary:
         write_data(pathlib.Path(temporary))
-        record("states", RELEASE, list(record_states(pathlib.Path(temporary))))
-        record("checkpoints", RELEASE, list(record_checkpoints(pathlib.Path(temporary))))
-    record("indexes", RELEASE, map(rows_of_index, sorted(os.listdir(FIXTURES / "indexes"))))
+        record("states", release, list(record_states(pathlib.Path(temporary))))
+        record("checkpoints", release, list(record_checkpoints(pathlib.Path(temporary), release)))
+    record("indexes", release, [rows_of_index(name, release) for name in sorted(os.listdir(RELEASES[release] / "indexes"))])

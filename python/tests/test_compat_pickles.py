@@ -1,10 +1,11 @@
 """What a release has pickled still loads, and gives the same rows.
 
-Release 462510b wrote the fixture, by running this file. If a test fails, change the code, not the fixture.
+The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
 """
 
 import functools
 import io
+import itertools
 import os
 import pathlib
 import pickle
@@ -15,18 +16,21 @@ import sys
 import tempfile
 
 import pytest
+from test_compat import RELEASES, since
 
 import shardfeed
 from shardfeed import Dataset, Images, Loader
 
-FIXTURE = pathlib.Path(__file__).parent / "testdata/462510b.pickle"
-MEDIA = pathlib.Path(__file__).parents[2] / "internal/compat/testdata/462510b/data/images"
+MEDIA = RELEASES["462510b"] / "data/images"
 NAMES = "dataset images started transform sampler packed buckets list single skipped batch with-jax others".split()
+LATER = "stream stream-mixture named-mixture dataloader".split()  # since 332288a
 
 
 def put_data(folder):
     (folder / "rows.jsonl").write_text("".join(f'{{"id": {i}, "tokens": {[i] * (1 + i % 3)}}}\n' for i in range(12)))
     shutil.copytree(MEDIA, folder / "images")
+    for path in folder.rglob("*"):
+        os.utime(path, (10**9, 10**9))  # a pickle refuses files that have changed
 
 
 def started(loader):
@@ -58,6 +62,19 @@ def make():
     }
 
 
+def make_later():
+    """Return such objects for Stream, named mixtures and DataLoader."""
+    rows = Dataset("rows.jsonl")
+    stream = shardfeed.Stream("rows.jsonl", dict).pack(4, "tokens")
+    load = functools.partial(Loader, batch_size=2, seed=3, as_="numpy", num_workers=0)
+    return {
+        "stream": started(load(shardfeed.Stream("rows.jsonl", length=10), pad={"tokens": 0})),
+        "stream-mixture": started(load(shardfeed.mix({"a": stream, "b": stream}, [2, 1], 10))),
+        "named-mixture": started(load(shardfeed.mix({"a": rows, "b": rows}, [2, 1], 10), pad={"tokens": 0}, order="streaming:auto")),
+        "dataloader": started(shardfeed.DataLoader(range(9), 2, sampler=[7, 3, 8, 0, 2, 5])),
+    }
+
+
 def summary(value):
     """Return rows, batches and other objects as plain values."""
     if isinstance(value, dict):
@@ -74,44 +91,55 @@ def as_pickled(text):
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory):
-    """Return the pickle of each object, for data in a new folder, and what the release got from it."""
+    """Return by release the pickle of each object, for data in a new folder, and what the release got from it."""
     folder = tmp_path_factory.mktemp("pickled")
     put_data(folder)
-    cases = pickle.loads(FIXTURE.read_bytes())
-    return {name: (pickled.replace(as_pickled("FOLDER"), as_pickled(folder)), want) for name, (pickled, want) in cases.items()}
+
+    def cases_of(release):
+        cases = pickle.loads((RELEASES[release] / "python.pickle").read_bytes())
+        return {name: (pickled.replace(as_pickled("FOLDER"), as_pickled(folder)), want) for name, (pickled, want) in cases.items()}
+
+    return {release: cases_of(release) for release in since("462510b")}
 
 
-@pytest.mark.parametrize("name", NAMES)
-def test_pickle(released, name):
-    for library in {"list": ["torch"], "with-jax": ["jax"]}.get(name, []):
+@pytest.mark.filterwarnings("ignore::UserWarning")  # a release may add warnings
+@pytest.mark.parametrize("release, name", [*itertools.product(since("462510b"), NAMES), *itertools.product(since("332288a"), LATER)])
+def test_pickle(released, release, name):
+    for library in {"list": ["torch"], "dataloader": ["torch"], "with-jax": ["jax"]}.get(name, []):
         pytest.importorskip(library)
-    pickled, want = released[name]
+    pickled, want = released[release][name]
     assert [summary(item) for item in pickle.loads(pickled)] == want
 
 
-def test_pickle_imports_the_package(released):
+@pytest.mark.parametrize("release", since("462510b"))
+def test_pickle_imports_the_package(released, release):
     program = "import pickle, sys; print(len(pickle.load(sys.stdin.buffer)))"
-    assert subprocess.check_output([sys.executable, "-c", program], input=released["transform"][0]).strip() == b"3"
+    assert subprocess.check_output([sys.executable, "-c", program], input=released[release]["transform"][0]).strip() == b"3"
 
 
-def test_weights_only(released):
+@pytest.mark.parametrize("release", since("462510b"))
+def test_weights_only(released, release):
     """torch allows a class by the name that it has now, and looks for the stored one."""
     torch = pytest.importorskip("torch")
     with torch.serialization.safe_globals([Images]):
-        assert torch.load(io.BytesIO(released["torch"][0]), weights_only=True) == {"images": Images(size=2)}
+        assert torch.load(io.BytesIO(released[release]["torch"][0]), weights_only=True) == {"images": Images(size=2)}
 
 
 if __name__ == "__main__":
     import torch
 
+    release = sys.argv[1]
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)
         put_data(pathlib.Path(folder))
         cases = {}
-        for name, value in make().items():
+        objects = make()
+        if release in since("332288a"):
+            objects |= make_later()
+        for name, value in objects.items():
             pickled = pickle.dumps(value, 2)
             cases[name] = pickled.replace(as_pickled(os.getcwd()), as_pickled("FOLDER")), [summary(item) for item in pickle.loads(pickled)]
     saved = io.BytesIO()
     torch.save({"images": Images(size=2)}, saved)
     cases["torch"] = saved.getvalue(), None
-    FIXTURE.write_bytes(pickle.dumps(cases, 2))
+    (RELEASES[release] / "python.pickle").write_bytes(pickle.dumps(cases, 2))
