@@ -441,3 +441,33 @@ func TestJoinAfterAnotherWrite(t *testing.T) {
 		}
 	}
 }
+
+// Another attempt has replaced the part's first shard. If the older attempt could add its second
+// one, the table would have rows of both.
+func TestAddToRestartedPart(t *testing.T) {
+	s := newStore(t)
+	local := localTables(t, 0, 100)
+	older := writer{local: local}
+	newer := writer{base: 100, shards: 2, local: local}
+	// addAndWait returns the error of the upload, which runs in the background.
+	addAndWait := func(w writer, a *upload.Attempt, shard int) error {
+		check(t, w.add(a, shard))
+		_, err := a.Parts()
+		return err
+	}
+	var attempts []*upload.Attempt
+	for _, w := range []writer{older, newer} {
+		a, err := upload.Begin(t.Context(), s.url, w.Config)
+		check(t, err)
+		defer a.Close()
+		check(t, addAndWait(w, a, 0))
+		attempts = append(attempts, a)
+	}
+	if err := addAndWait(older, attempts[0], 1); !errors.Is(err, upload.ErrOvertaken) {
+		t.Errorf("the older attempt got the error %v, want ErrOvertaken", err)
+	}
+	newer.Resume = true
+	_, err := newer.run(t.Context(), s.url)
+	check(t, err)
+	wantRows(t, s.url, 100, 101)
+}
