@@ -352,6 +352,62 @@ def test_a_patched_function_is_named(owner, name, patch):
     assert reason.endswith(f"{name} is patched")
 
 
+class Forwarding:
+    """Stands for a module, and could change any of its functions."""
+
+    def __init__(self, module):
+        self._module = module
+
+    def __getattr__(self, name):
+        return getattr(self._module, name)
+
+
+def copy_of(module):
+    copy = types.ModuleType(module.__name__)
+    vars(copy).update(vars(module))
+    return copy
+
+
+@pytest.mark.parametrize("replace", [Forwarding, copy_of, lambda module: json], ids=["object", "copy", "other"])
+@pytest.mark.parametrize(
+    "owner, name",
+    [
+        (v1.transforms, "F"),
+        (v1.transforms, "torch"),
+        (v1.transforms, "math"),
+        (v1.autoaugment, "F"),
+        (v1.functional, "F_pil"),
+        (v1.functional, "F_t"),
+        (v1.functional, "np"),
+        (v1._functional_pil, "ImageOps"),
+        (v2._geometry, "F"),
+        (v2._auto_augment, "_FT"),
+        (v2.functional._geometry, "_FP"),
+        (v2.functional._geometry, "PIL"),
+        (v2.functional._type_conversion, "_F"),
+        (folder, "Image"),
+        (Image, "core"),
+        (ImageEnhance, "Image"),
+    ],
+    ids=lambda value: getattr(value, "__name__", None),
+)
+def test_a_replaced_module_is_named(owner, name, replace):
+    with mock.patch.object(owner, name, replace(getattr(owner, name))):
+        assert stock.changed() == f"{owner.__name__}.{name} is patched"
+    assert stock.changed() == ""
+
+
+def test_a_module_that_is_replaced_in_its_package_is_named():
+    with mock.patch("PIL.Image", Forwarding(Image)):
+        assert stock.changed().endswith(".PIL is patched")
+
+
+def test_one_function_of_a_library_in_place_of_another_is_named():
+    for owner, name, other in (v2.functional, "resize", v1.functional.resize), (v1._functional_tensor, "conv2d", torch.conv1d):
+        with mock.patch.object(owner, name, other):
+            assert stock.changed() == f"{owner.__name__}.{name} is patched"
+
+
 def test_other_replacements_are_named():
     class Brightness(ImageEnhance.Brightness):
         pass
@@ -387,6 +443,8 @@ def test_common_settings_stay_native(monkeypatch):
     monkeypatch.setattr(Image, "ANTIALIAS", Image.Resampling.LANCZOS, raising=False)
     monkeypatch.setitem(Image.OPEN, "HEIF", (lambda file, name: None, lambda prefix: prefix[4:8] == b"ftyp"))
     monkeypatch.setattr(torch.nn.Module, "__init__", wrapping(torch.nn.Module.__init__))  # as torch.compile does
+    monkeypatch.setattr(torch.nn.functional, "interpolate", wrapping(torch.nn.functional.interpolate))  # torchvision has the original
+    monkeypatch.setitem(sys.modules, "torchvision.transforms.functional_tensor", v1.functional)  # for packages that import a removed module
     with torch.device("cpu"):
         assert stock.changed() == ""
     assert translate(v2.Resize(8)).reason == ""

@@ -1,4 +1,4 @@
-"""Tell whether the functions of a module or class are those in its source file.
+"""Tell whether the functions of a module or class, and a module's imports, are those in its source file.
 
 A patch may be older than this package, and may copy the name of what it replaces. So we compare code objects with
 those that the module's loader reads from the file.
@@ -6,10 +6,13 @@ those that the module's loader reads from the file.
 
 from __future__ import annotations
 
+import dis
 import functools
+import importlib.util
 import inspect
 import sys
-from types import BuiltinFunctionType, CodeType, FunctionType
+from collections.abc import Iterator
+from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any
 
 _LIBRARIES = frozenset(("PIL", "numpy", "torch", "torchvision", "abc", "collections", "contextlib", "enum", "pathlib", "types", "typing"))
@@ -64,6 +67,62 @@ def replaced(owner: Any) -> list[str]:
         if name.isidentifier() and not is_original(member, module, cls, name):
             names.append(name)
     return names
+
+
+def rebound(module: ModuleType) -> list[str]:
+    """Return the globals of a module that no longer hold what it has imported under their names, such as F in torchvision."""
+    members = vars(module)
+    return [name for name, path in _imports(module.__name__) if name in members and not _is_imported_from(members[name], name, path)]
+
+
+def _is_imported_from(value: Any, name: str, path: str) -> bool:
+    """Report whether a global has the value that an import of a dotted path gives. Other libraries' functions aren't judged."""
+    if sys.modules.get(path) is not None:
+        if path.startswith(f"{name}."):  # import PIL.Image binds PIL, and code reaches the module through that
+            if value is not sys.modules.get(name):
+                return False
+            value = functools.reduce(lambda parent, part: getattr(parent, part, None), path.split(".")[1:], value)
+        if path.startswith(("PIL.", "torchvision.")) and (type(value) is not ModuleType or value.__name__ != path):
+            return False  # although sys.modules may have the replacement too
+        return value is sys.modules[path]
+    source, _, attribute = path.rpartition(".")
+    if not source.startswith("torch") or value is getattr(sys.modules.get(source), attribute, value):
+        return True
+    # If another part of torch has been patched since, the module still has the original.
+    return not source.startswith("torchvision.transforms.") and getattr(value, "__name__", None) == attribute
+
+
+@functools.cache
+def _imports(module: str) -> list[tuple[str, str]]:
+    """Return the globals that the import statements of a module's source bind, each with the dotted path of what it imports."""
+    found = []
+    operands: list[Any] = [None, None]  # of the last two instructions: an import's level, and the names after "from"
+    source = path = ""
+    for instruction in _until_last_import(_module_code(module)):
+        if instruction.opname == "IMPORT_NAME":
+            level, names = operands
+            path = importlib.util.resolve_name("." * level + instruction.argval, sys.modules[module].__package__)
+            source = path if names else ""
+        elif instruction.opname == "IMPORT_FROM" and source:
+            path = f"{source}.{instruction.argval}"
+        elif instruction.opname.startswith("STORE_") and path:
+            found.append((instruction.argval, path))
+            path = ""
+        elif instruction.opname.startswith("LOAD_"):  # which also ends an import of *
+            operands = [operands[1], instruction.argval]
+            path = ""
+    return found
+
+
+def _until_last_import(code: CodeType | None) -> Iterator[dis.Instruction]:
+    """Yield a module's instructions up to the end of its imports. Decoding the others would take much longer."""
+    if code is None:
+        return
+    last = 2 * max(code.co_code[::2].rfind(dis.opmap[name]) for name in ("IMPORT_NAME", "IMPORT_FROM"))
+    for instruction in dis.get_instructions(code):
+        yield instruction
+        if instruction.offset > last and instruction.opname.startswith("STORE_"):
+            return
 
 
 def overridden(cls: type) -> list[str]:

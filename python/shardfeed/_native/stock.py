@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from types import BuiltinFunctionType, ModuleType
 from typing import Any, NamedTuple
 
+from .._options.oldest import upgrade_advice
 from . import originals
 
 _V2_FUNCTIONS = "torchvision.transforms.v2.functional"
@@ -51,7 +52,8 @@ def changed() -> str:
     try:
         return next(_changes(), "")
     except (AttributeError, KeyError, TypeError) as error:  # we look at private parts, which other versions may lack
-        return f"this version of torch, torchvision or Pillow can't be checked for patches ({error!r})"
+        problem = f"this version of torch, torchvision or Pillow can't be checked for patches ({error!r})"
+        return ". ".join(filter(None, [problem, *map(upgrade_advice, ("torch", "torchvision", "PIL"))]))
 
 
 def patched(transform: Any) -> str:
@@ -170,14 +172,13 @@ def _takes_photos(accept: Any) -> bool:
 
 def _patches_in(module: ModuleType, with_classes: bool) -> Iterator[str]:
     yield from (name for name in originals.replaced(module) if name not in _HARMLESS)
+    yield from originals.rebound(module)
     defined = originals.functions(module.__name__)
     for name, value in vars(module).copy().items():
         if name in defined or not callable(value):
             continue
         if not isinstance(value, type):
-            # v2.functional gathers functions of other modules, which must have them under the same name.
-            is_moved = module.__name__ == _V2_FUNCTIONS and getattr(value, "__globals__", {}).get(name) is not value
-            if is_moved or not originals.is_from_library(value):
+            if not originals.is_from_library(value):
                 yield name
         elif with_classes and not originals.is_from_library(value):
             yield name

@@ -1,0 +1,32 @@
+"""Name the oldest versions of other libraries that shardfeed supports. pyproject.toml has that of Python."""
+
+from __future__ import annotations
+
+import re
+import sys
+
+# By the name that a program imports. docs/start/install.md shows these, and .ci/old-stack tests them.
+OLDEST: dict[str, tuple[int, int]] = {
+    "numpy": (1, 26),
+    "torch": (2, 1),
+    "torchvision": (0, 16),
+    "PIL": (9, 5),
+    "lightning": (2, 2),
+    "accelerate": (0, 34),
+    "transformers": (4, 44),
+}
+_OTHER_NAMES = {"pytorch_lightning": "lightning", "lightning_fabric": "lightning"}
+
+
+def is_before(library: str, version: tuple[int, ...]) -> bool:
+    """Report whether an imported library is older than a version. One that doesn't tell its version is not."""
+    numbers = re.findall(r"\d+", str(getattr(sys.modules.get(library), "__version__", "")))
+    return bool(numbers) and tuple(map(int, numbers)) < version
+
+
+def upgrade_advice(library: str) -> str:
+    """Tell the user to upgrade an imported library if it is older than we support, or return ""."""
+    oldest = OLDEST.get(_OTHER_NAMES.get(library, library))
+    if oldest is None or not is_before(library, oldest):
+        return ""
+    return f"Upgrade {'Pillow' if library == 'PIL' else library} to {oldest[0]}.{oldest[1]} or later"
