@@ -11,7 +11,7 @@ import numpy
 from .._batches.step import Step, slots
 from .._options.warning import warn
 from . import accelerate_checkpoints, schedule
-from .wrapping import is_loader, wrap, wrap_in_place
+from .wrapping import has_wrapper, is_loader
 
 SPLIT_BATCHES = (
     "split_batches has no effect on a Loader, whose batch_size is that of one rank: turn split_batches off and divide batch_size by "
@@ -20,20 +20,7 @@ SPLIT_BATCHES = (
 _MICRO_BATCH = "train_micro_batch_size_per_gpu"
 
 
-def install() -> None:
-    """Wrap the functions of Accelerate, if it is imported."""
-    wrap_in_place(sys.modules.get("accelerate.data_loader"), "skip_first_batches", _skipping)
-    accelerator = sys.modules.get("accelerate.accelerator")
-    wrap(getattr(accelerator, "Accelerator", None), "gather", _gathering)
-    wrap(accelerator, "gather_object", _gathering)
-    # In accelerator.prepare(Loader(...)), the method is looked up before the Loader is made.
-    wrap_in_place(getattr(accelerator, "Accelerator", None), "prepare", _preparing)
-    wrap_in_place(getattr(accelerator, "Accelerator", None), "prepare_data_loader", _preparing_one)
-    wrap(getattr(sys.modules.get("accelerate.scheduler"), "AcceleratedScheduler", None), "step", _stepping)
-
-
-def _preparing(original: Any) -> Any:
-    # The original returns a Loader as it is.
+def preparing(original: Any) -> Any:
     def prepare(accelerator: Any, *objects: Any, **kwargs: Any) -> Any:
         placements = kwargs.get("device_placement") or [None] * len(objects)
         for each, placement in zip(objects, placements):
@@ -45,11 +32,11 @@ def _preparing(original: Any) -> Any:
     return prepare
 
 
-def _preparing_one(original: Any) -> Any:
-    def prepare_data_loader(accelerator: Any, data_loader: Any, device_placement: Any = None, *args: Any, **kwargs: Any) -> Any:
+def preparing_one(original: Any) -> Any:
+    def prepare_data_loader(accelerator: Any, data_loader: Any, *args: Any, **kwargs: Any) -> Any:
         if not is_loader(data_loader):
-            return original(accelerator, data_loader, device_placement, *args, **kwargs)
-        _prepare(accelerator, data_loader, device_placement)
+            return original(accelerator, data_loader, *args, **kwargs)
+        _prepare(accelerator, data_loader, args[0] if args else kwargs.get("device_placement"))
         return data_loader
 
     return prepare_data_loader
@@ -73,7 +60,7 @@ def _tell_deepspeed(accelerator: Any, objects: tuple[Any, ...]) -> None:
         plugin.deepspeed_config[_MICRO_BATCH] = min(sizes) if plugin.is_train_batch_min else max(sizes)
 
 
-def _stepping(original: Any) -> Any:
+def stepping(original: Any) -> Any:
     def step(scheduler: Any, *args: Any, **kwargs: Any) -> Any:
         state = scheduler.gradient_state
         current = state.active_dataloader
@@ -87,8 +74,7 @@ def _stepping(original: Any) -> Any:
     return step
 
 
-def _skipping(original: Any) -> Any:
-    # The original builds a DataLoader, which would lose the order, the rank and the options.
+def skipping(original: Any) -> Any:
     def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: Any, **kwargs: Any) -> Any:
         if is_loader(dataloader):
             return Rest(dataloader, num_batches)
@@ -117,8 +103,7 @@ class Rest:
         return getattr(object.__getattribute__(self, "_loader"), name)
 
 
-def _gathering(original: Any) -> Any:
-    # gather_for_metrics itself can't be wrapped: a Trainer binds it before it asks for a Loader.
+def gathering(original: Any) -> Any:
     def gather(*args: Any, **kwargs: Any) -> Any:
         gathered = original(*args, **kwargs)
         if sys._getframe(1).f_code.co_name != "gather_for_metrics":
@@ -195,6 +180,7 @@ def _take(rows: Any, order: list[int]) -> Any:
 
 
 def _gradient_state() -> Any:
-    """Return the GradientState of Accelerate, or None if Accelerate isn't imported."""
-    state: Any = getattr(sys.modules.get("accelerate.state"), "GradientState", None)
-    return state() if hasattr(state, "_add_dataloader") else None
+    """Return the GradientState of Accelerate, or None if Accelerate isn't imported or its patches don't fit."""
+    if not has_wrapper(getattr(sys.modules.get("accelerate.accelerator"), "gather_object", None), gathering):
+        return None
+    return sys.modules["accelerate.state"].GradientState()

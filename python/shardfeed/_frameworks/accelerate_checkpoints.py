@@ -8,7 +8,6 @@ A Loader decides itself what to do with its state: see _loading/counting.py.
 
 from __future__ import annotations
 
-import inspect
 import json
 import sys
 from dataclasses import replace
@@ -19,40 +18,14 @@ from weakref import WeakKeyDictionary, ref
 from .._options.warning import warn
 from .accelerate_dataloader import is_a, is_hooked, is_running
 from .importing import ACCELERATE
-from .versions import mismatch, warn_of_version
-from .wrapping import wrap_in_place
-
-_FUNCTIONS = {
-    "checkpointing:save_accelerator_state": ["output_dir", "model_states", "optimizers", "schedulers", "dataloaders", "process_index", "step"],
-    "checkpointing:load_accelerator_state": ["input_dir", "models", "optimizers", "schedulers", "dataloaders", "process_index"],
-}
-_LOSS = "A loader resumes with the same rows only if you pass it to register_for_checkpointing"
 
 _offered: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()  # by adapter, a state from the middle of a pass
 # By Accelerator, its list of DataLoaders, which the wrapped functions get, and references to the Loaders that it has prepared.
 _kept: WeakKeyDictionary[Any, tuple[list[Any], list[Any]]] = WeakKeyDictionary()
 
 
-def install(package: Any) -> None:
-    """Wrap the functions of Accelerate, or warn that they have changed."""
-    if _wrap_checkpoints(package):
-        wrap_in_place(package.data_loader, "skip_first_batches", _skipping)
-
-
-def _wrap_checkpoints(package: Any) -> bool:
-    reason = mismatch(ACCELERATE, _FUNCTIONS)
-    if reason:
-        warn_of_version(ACCELERATE, reason, _LOSS)
-        return False
-    wrap_in_place(package.checkpointing, "save_accelerator_state", _saving)
-    wrap_in_place(package.checkpointing, "load_accelerator_state", _loading)
-    return True
-
-
 def keep(accelerator: Any, loader: Any) -> None:
     """Keep the state of a Loader in the checkpoints of an Accelerator."""
-    if not _wrap_checkpoints(sys.modules[ACCELERATE]):
-        return
     dataloaders = getattr(accelerator, "_dataloaders", [])  # free_memory makes a new list
     loaders = _kept_with(dataloaders)
     if loader not in loaders:
@@ -133,23 +106,24 @@ def _read(file: Path) -> dict[str, Any]:
     return json.loads(file.read_text(encoding="utf-8")) if file.exists() else {}
 
 
-def _saving(original: Any) -> Any:
-    def save_accelerator_state(*args: Any, **kwargs: Any) -> Any:
-        result = original(*args, **kwargs)
-        arguments = inspect.signature(original).bind(*args, **kwargs).arguments
-        dataloaders = arguments["dataloaders"]
-        save_states(arguments["output_dir"], arguments["process_index"], dataloaders, _kept_with(dataloaders))
+def saving(original: Any) -> Any:
+    def save_accelerator_state(
+        output_dir: str, model_states: Any, optimizers: Any, schedulers: Any, dataloaders: list[Any], process_index: int, *args: Any, **kwargs: Any
+    ) -> Any:
+        result = original(output_dir, model_states, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
+        save_states(output_dir, process_index, dataloaders, _kept_with(dataloaders))
         return result
 
     return save_accelerator_state
 
 
-def _loading(original: Any) -> Any:
-    def load_accelerator_state(*args: Any, **kwargs: Any) -> Any:
-        result = original(*args, **kwargs)
-        arguments = inspect.signature(original).bind(*args, **kwargs).arguments
-        load_states(arguments["input_dir"], arguments["process_index"], arguments["dataloaders"])
-        offer_states(arguments["input_dir"], arguments["process_index"], _kept_with(arguments["dataloaders"]))
+def loading(original: Any) -> Any:
+    def load_accelerator_state(
+        input_dir: str, models: Any, optimizers: Any, schedulers: Any, dataloaders: list[Any], process_index: int, *args: Any, **kwargs: Any
+    ) -> Any:
+        result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
+        load_states(input_dir, process_index, dataloaders)
+        offer_states(input_dir, process_index, _kept_with(dataloaders))
         return result
 
     return load_accelerator_state
@@ -158,18 +132,18 @@ def _loading(original: Any) -> Any:
 def _load(adapter: Any, state: Any) -> None:
     """Set the epoch and the generators of a state. If its pass hadn't ended, keep the rest for skip_first_batches."""
     adapter.load_state_dict(state)
-    position = adapter._position()
+    position = adapter.base_dataloader._position()
     _offered.pop(adapter, None)
     if position.loaded is not None and not position.loaded.over:
         _offered[adapter] = state
         position.loaded = None
 
 
-def _skipping(original: Any) -> Any:
+def skipping(original: Any) -> Any:
     def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: Any, **kwargs: Any) -> Any:
         if is_a(dataloader, "DataLoaderShard") and is_hooked(dataloader):
             state = _offered.pop(dataloader, None)
-            loaded = dataloader._position().loaded
+            loaded = dataloader.base_dataloader._position().loaded
             if loaded is None and state is not None and num_batches:
                 _try_state(dataloader, state, num_batches)
             elif loaded is not None and loaded.over and 0 < num_batches < loaded.given and _needs_state(dataloader):
@@ -188,7 +162,7 @@ def _try_state(adapter: Any, state: Any, skipped: int) -> None:
     If the state is refused, drop it with a warning. The program hasn't asked for it, so it must not fail.
     """
     adapter.load_state_dict(state)
-    position = adapter._position()
+    position = adapter.base_dataloader._position()
     loaded = position.loaded
     if skipped < loaded.given:
         position.loaded = replace(loaded, progress=loaded.progress._replace(given=skipped, early=frozenset()))

@@ -14,24 +14,10 @@ from weakref import WeakKeyDictionary
 
 from .._options.warning import warn
 from .importing import ACCELERATE
-from .versions import mismatch, warn_of_version
-from .wrapping import dataloader_class, wrap, wrap_in_place
+from .versions import warn_of_version
+from .wrapping import dataloader_class
 
-_BUILDERS = {
-    "data_loader:prepare_data_loader": ["dataloader"],
-    "data_loader:skip_first_batches": ["dataloader", "num_batches"],
-}
-_METHODS = {
-    "data_loader:DataLoaderAdapter.__getattr__": ["self", "name"],
-    "data_loader:DataLoaderAdapter.state_dict": ["self"],
-    "data_loader:DataLoaderAdapter.load_state_dict": ["self", "state_dict"],
-    "data_loader:DataLoaderAdapter._update_state_dict": ["self"],
-    "data_loader:DataLoaderShard.__iter__": ["self"],
-    "data_loader:DataLoaderDispatcher.__iter__": ["self"],
-    "data_loader:DataLoaderDispatcher._fetch_batches": ["self", "iterator"],
-    "data_loader:SkipDataLoader.__iter__": ["self"],
-}
-_LOSS = "Prepared loaders may use PyTorch's iterator, and may not resume with the same rows and augmentation"
+LOSS = "Prepared loaders may use PyTorch's iterator, and may not resume with the same rows and augmentation"
 
 
 @dataclass
@@ -48,26 +34,7 @@ class _Notes:
 _notes: WeakKeyDictionary[Any, _Notes] = WeakKeyDictionary()
 
 
-def install(package: Any) -> bool:
-    """Wrap the functions of Accelerate, or warn that they have changed. Report whether they are wrapped."""
-    reason = mismatch(ACCELERATE, _BUILDERS | _METHODS)
-    if reason:
-        warn_of_version(ACCELERATE, reason, _LOSS)
-        return False
-    module = package.data_loader
-    wrap_in_place(module, "prepare_data_loader", _preparing)
-    wrap_in_place(module, "skip_first_batches", _skipping)
-    wrap(module.DataLoaderAdapter, "__getattr__", _without_pickle_methods)
-    wrap(module.DataLoaderAdapter, "state_dict", _saving)
-    wrap(module.DataLoaderAdapter, "load_state_dict", _loading)
-    wrap(module.DataLoaderAdapter, "_update_state_dict", _counting_ahead)
-    wrap(module.DataLoaderDispatcher, "_fetch_batches", _fetching)
-    for adapter in module.DataLoaderShard, module.DataLoaderDispatcher, module.SkipDataLoader:
-        wrap(adapter, "__iter__", _iterating)
-    return True
-
-
-def _preparing(original: Any) -> Any:
+def preparing(original: Any) -> Any:
     def prepare_data_loader(dataloader: Any, *args: Any, **kwargs: Any) -> Any:
         prepared = original(dataloader, *args, **kwargs)
         if _keep_iterator(dataloader, prepared):
@@ -77,7 +44,7 @@ def _preparing(original: Any) -> Any:
     return prepare_data_loader
 
 
-def _skipping(original: Any) -> Any:
+def skipping(original: Any) -> Any:
     def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: Any, **kwargs: Any) -> Any:
         rest = original(dataloader, num_batches, *args, **kwargs)
         if _keep_iterator(dataloader, rest):
@@ -86,6 +53,7 @@ def _skipping(original: Any) -> Any:
             if source in _notes and hasattr(type(source), "set_epoch"):
                 notes.source = source
                 notes.followed = _notes[source].followed
+                _adapter(rest).iteration = source.iteration  # before Accelerate 1.15, it would start at epoch 0
         return rest
 
     return skip_first_batches
@@ -113,7 +81,7 @@ def _keep_iterator(source: Any, built: Any) -> bool:
         warn("use_stateful_dataloader replaces shardfeed's iterator by torchdata's: turn it off to keep ours")
         return False
     if type(new) is not sys.modules["torch.utils.data"].DataLoader and dataloader_class(new) is None:
-        warn_of_version(ACCELERATE, f"it has built a loader of the class {type(new).__name__}", _LOSS)
+        warn_of_version(ACCELERATE, f"it has built a loader of the class {type(new).__name__}", LOSS)
         return False
     if dataloader_class(new) is None:  # under the launcher, it has our iterator already
         new.__class__ = ours
@@ -121,8 +89,8 @@ def _keep_iterator(source: Any, built: Any) -> bool:
     return True
 
 
-def _without_pickle_methods(original: Any) -> Any:
-    # An adapter takes missing attributes from its DataLoader. Pickle would give the adapter's state to that.
+def without_pickle_methods(original: Any) -> Any:
+    # An adapter takes missing attributes from its DataLoader.
     def get_attribute(self: Any, name: str) -> Any:
         if name in ("__getstate__", "__setstate__") and dataloader_class(_base(self)) is not None:
             raise AttributeError(name)
@@ -131,7 +99,7 @@ def _without_pickle_methods(original: Any) -> Any:
     return get_attribute
 
 
-def _saving(original: Any) -> Any:
+def saving(original: Any) -> Any:
     def state_dict(self: Any, *args: Any, **kwargs: Any) -> Any:
         ours = dataloader_class(self.base_dataloader)
         if ours is None:
@@ -141,11 +109,11 @@ def _saving(original: Any) -> Any:
     return state_dict
 
 
-def _loading(original: Any) -> Any:
-    def load_state_dict(self: Any, state_dict: Any) -> None:
+def loading(original: Any) -> Any:
+    def load_state_dict(self: Any, state_dict: Any, *args: Any, **kwargs: Any) -> None:
         ours = dataloader_class(self.base_dataloader)
         if ours is None:
-            original(self, state_dict)
+            original(self, state_dict, *args, **kwargs)
             return
         ours.load_state_dict(self.base_dataloader, state_dict)
         _follow_loaded_epoch(self)
@@ -163,18 +131,17 @@ def _follow_loaded_epoch(adapter: Any) -> None:
     adapter.iteration = loaded.next_epoch
 
 
-def _counting_ahead(original: Any) -> Any:
-    # An adapter calls this before it reads ahead. The original would make a state for every batch.
-    def update_state_dict(self: Any) -> None:
+def counting_ahead(original: Any) -> Any:
+    def update_state_dict(self: Any, *args: Any, **kwargs: Any) -> None:
         if dataloader_class(self.base_dataloader) is None:
-            original(self)
+            original(self, *args, **kwargs)
         else:
             self.base_dataloader._position().ahead += 1
 
     return update_state_dict
 
 
-def _fetching(original: Any) -> Any:
+def fetching(original: Any) -> Any:
     def fetch_batches(self: Any, *args: Any, **kwargs: Any) -> Any:
         if dataloader_class(self.base_dataloader) is None:
             return original(self, *args, **kwargs)
@@ -187,7 +154,7 @@ def _fetching(original: Any) -> Any:
     return fetch_batches
 
 
-def _iterating(original: Any) -> Any:
+def iterating(original: Any) -> Any:
     def iterate(self: Any) -> Any:
         return original(self) if dataloader_class(self.base_dataloader) is None else _iterate(self, original)
 

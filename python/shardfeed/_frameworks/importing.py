@@ -26,11 +26,16 @@ def after_import(name: str, callback: Callable[[ModuleType], object]) -> None:
 
     For a module whose import has begun and not ended, nothing is called: ask again later.
     """
-    module = sys.modules.get(name)
-    if module is None:
+    if sys.modules.get(name) is None:
         sys.meta_path.insert(0, _Finder(name, callback))
-    elif not getattr(getattr(module, "__spec__", None), "_initializing", False):
-        callback(module)
+    elif is_imported(name):
+        callback(sys.modules[name])
+
+
+def is_imported(name: str) -> bool:
+    """Report whether the import of a module has ended."""
+    module = sys.modules.get(name)
+    return module is not None and not getattr(getattr(module, "__spec__", None), "_initializing", False)
 
 
 class _Finder:

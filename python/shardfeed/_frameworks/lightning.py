@@ -2,32 +2,17 @@
 
 from __future__ import annotations
 
-import sys
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from .._options.warning import warn
-from .lightning_dataloader import is_ours
-from .wrapping import is_loader, wrap
+from .lightning_dataloader import is_ours, lags_by_a_batch
+from .wrapping import is_loader
 
 _used: WeakKeyDictionary[Any, list[Any]] = WeakKeyDictionary()  # by fit loop, the states that were loaded between epochs
 
 
-def install() -> None:
-    """Wrap the functions of Lightning, if it is imported under either of its names."""
-    for package in "lightning.pytorch", "pytorch_lightning":
-        wrap(sys.modules.get(package + ".trainer.connectors.data_connector"), "_update_dataloader", _overfitting)
-        epoch_loop = getattr(sys.modules.get(package + ".loops.training_epoch_loop"), "_TrainingEpochLoop", None)
-        wrap(epoch_loop, "reset", _following)
-        fit_loop = getattr(sys.modules.get(package + ".loops.fit_loop"), "_FitLoop", None)
-        wrap(fit_loop, "_load_combined_loader_states", _loading_between_epochs)
-        wrap(fit_loop, "setup_data", _loading_late)
-        wrap(getattr(sys.modules.get(package + ".loops.fetchers"), "_PrefetchDataFetcher", None), "__iter__", _without_prefetch)
-        for loop in "fit_loop", "evaluation_loop":
-            wrap(sys.modules.get(f"{package}.loops.{loop}"), "_set_sampler_epoch", _setting_epoch)
-
-
-def _overfitting(original: Any) -> Any:
+def overfitting(original: Any) -> Any:
     # For anything but a DataLoader, Lightning calls this only for overfit_batches.
     def update(dataloader: Any, *args: Any, **kwargs: Any) -> Any:
         return dataloader._in_fixed_order() if is_loader(dataloader) else original(dataloader, *args, **kwargs)
@@ -35,18 +20,16 @@ def _overfitting(original: Any) -> Any:
     return update
 
 
-def _setting_epoch(original: Any) -> Any:
-    # Lightning tells only the user's sampler. A state from the end of an epoch would then give an empty pass.
-    def set_sampler_epoch(dataloader: Any, epoch: int) -> None:
-        original(dataloader, epoch)
+def setting_epoch(original: Any) -> Any:
+    def set_sampler_epoch(dataloader: Any, epoch: int, *args: Any, **kwargs: Any) -> None:
+        original(dataloader, epoch, *args, **kwargs)
         if is_loader(dataloader) and not dataloader._endless:
             dataloader._position.set_epoch(epoch)
 
     return set_sampler_epoch
 
 
-def _without_prefetch(original: Any) -> Any:
-    # Without a len, Lightning takes a batch ahead to find the last. It saves the state after that batch, so a resume would lose it.
+def without_prefetch(original: Any) -> Any:
     def iterate(fetcher: Any) -> Any:
         if any(is_loader(loader) and loader._endless for loader in fetcher.combined_loader.flattened):
             fetcher.prefetch_batches = 0
@@ -55,10 +38,9 @@ def _without_prefetch(original: Any) -> Any:
     return iterate
 
 
-def _loading_between_epochs(original: Any) -> Any:
-    # Lightning loads no state from the end of an epoch. The lanes and stages would be lost, and a change not noticed.
-    def load_combined_loader_states(loop: Any) -> None:
-        original(loop)
+def loading_between_epochs(original: Any) -> Any:
+    def load_combined_loader_states(loop: Any, *args: Any, **kwargs: Any) -> None:
+        original(loop, *args, **kwargs)
         states = loop._combined_loader_states_to_load  # empty if Lightning has loaded them
         if not states or loop._combined_loader is None or _used.get(loop) is states:
             return
@@ -76,10 +58,9 @@ def _loading_between_epochs(original: Any) -> Any:
     return load_combined_loader_states
 
 
-def _loading_late(original: Any) -> Any:
-    # After trainer.estimated_stepping_batches, the loaders are set up before the checkpoint is read, and get no state.
-    def setup_data(loop: Any) -> None:
-        original(loop)
+def loading_late(original: Any) -> Any:
+    def setup_data(loop: Any, *args: Any, **kwargs: Any) -> None:
+        original(loop, *args, **kwargs)
         if loop._combined_loader is None:
             return
         stateful = list(filter(_has_state, loop._combined_loader.flattened))
@@ -128,26 +109,36 @@ def _warn_of_the_rest(loop: Any, loader: Any, state: dict[str, Any]) -> None:
         )
 
 
-def _following(original: Any) -> Any:
+def following(original: Any) -> Any:
     # Lightning ends an epoch by the count of batches in its checkpoint. With another length of the mixture or
     # another global batch size, that count isn't the Loader's, and the rest of the epoch would be left out.
     # With max_steps, it also keeps the count of an epoch that has ended, and would leave out all of the next.
-    def reset(loop: Any) -> None:
-        original(loop)
+    def reset(loop: Any, *args: Any, **kwargs: Any) -> None:
         loaders = loop.trainer.fit_loop._combined_loader.flattened
-        if not loop.restarting or len(loaders) != 1 or not is_loader(loaders[0]) or loaders[0]._endless:
-            return
-        position = loaders[0]._position
-        if not position.is_loaded():
-            return
-        epoch, batch, _ = position.start(loaders[0]._reader)
-        if epoch > position._loaded["epoch"]:
-            _warn_of_the_rest(loop.trainer.fit_loop, loaders[0], position._loaded)
-        if (position.changed or batch == 0) and batch < loop.trainer.num_training_batches:
-            count = loop.batch_progress.current
-            count.ready = count.started = count.processed = count.completed = batch
-            loop.batch_progress.is_last_batch = False
-            epochs = loop.trainer.fit_loop.epoch_progress.current
-            epochs.completed = epochs.processed  # as Lightning does without max_steps
+        lags = lags_by_a_batch(loop) and any(is_loader(loader) and loader._position.is_loaded() for loader in loaders)
+        if lags:
+            loop.batch_progress.increment_completed()
+        original(loop, *args, **kwargs)
+        _follow_position(loop, loaders)
+        if lags and loop.batch_progress.is_last_batch:  # Lightning enters the epoch again to end it, and would train on one more batch
+            loop.trainer.fit_loop._data_fetcher.done = True
 
     return reset
+
+
+def _follow_position(loop: Any, loaders: list[Any]) -> None:
+    """Set the count of batches from the loaded position of the only Loader, if that has changed or begins an epoch."""
+    if not loop.restarting or len(loaders) != 1 or not is_loader(loaders[0]) or loaders[0]._endless:
+        return
+    position = loaders[0]._position
+    if not position.is_loaded():
+        return
+    epoch, batch, _ = position.start(loaders[0]._reader)
+    if epoch > position._loaded["epoch"]:
+        _warn_of_the_rest(loop.trainer.fit_loop, loaders[0], position._loaded)
+    if (position.changed or batch == 0) and batch < loop.trainer.num_training_batches:
+        count = loop.batch_progress.current
+        count.ready = count.started = count.processed = count.completed = batch
+        loop.batch_progress.is_last_batch = False
+        epochs = loop.trainer.fit_loop.epoch_progress.current
+        epochs.completed = epochs.processed  # as Lightning does without max_steps

@@ -14,24 +14,13 @@ from dataclasses import dataclass
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from .._options.oldest import is_before
 from .._options.warning import warn
 from .rebuilt import forward_state, share_stats
-from .versions import mismatch, warn_of_version
-from .wrapping import dataloader_class, wrap
+from .wrapping import dataloader_class
 
 _KEY = "shardfeed"
-_FUNCTIONS = {
-    "loops.fit_loop:_FitLoop.on_save_checkpoint": ["self"],
-    "loops.fit_loop:_FitLoop.on_load_checkpoint": ["self", "state_dict"],
-    "loops.fit_loop:_FitLoop.reset": ["self"],
-    "loops.fit_loop:_set_sampler_epoch": ["dataloader", "epoch"],
-    "loops.training_epoch_loop:_TrainingEpochLoop.reset": ["self"],
-    "loops.training_epoch_loop:_TrainingEpochLoop.on_run_start": ["self", "data_fetcher"],
-    "trainer.connectors.data_connector:_update_dataloader": ["dataloader", "sampler", "mode"],
-    "utilities.combined_loader:CombinedLoader._state_dicts": ["self"],
-    "utilities.combined_loader:CombinedLoader._load_state_dicts": ["self", "states"],
-}
-_LOSS = "A run that resumes from a checkpoint may get other rows and augmentation"
+LOSS = "A run that resumes from a checkpoint may get other rows and augmentation"
 
 
 @dataclass
@@ -46,26 +35,7 @@ class _Checkpoint:
 _pending: WeakKeyDictionary[Any, _Checkpoint] = WeakKeyDictionary()  # by fit loop, until its first batch
 
 
-def install(package: Any) -> None:
-    """Wrap the functions of Lightning, or warn that they have changed."""
-    reason = mismatch(package.__name__, _FUNCTIONS)
-    if reason:
-        warn_of_version(package.__name__, reason, _LOSS)
-        return
-    fit_loop = package.loops.fit_loop._FitLoop
-    wrap(fit_loop, "on_save_checkpoint", _saving)
-    wrap(fit_loop, "on_load_checkpoint", _loading)
-    wrap(fit_loop, "reset", _starting_next_epoch)
-    epoch_loop = package.loops.training_epoch_loop._TrainingEpochLoop
-    wrap(epoch_loop, "reset", _without_false_warning)
-    wrap(epoch_loop, "on_run_start", _resuming)
-    combined = package.utilities.combined_loader.CombinedLoader
-    wrap(combined, "_state_dicts", _without_ours)
-    wrap(combined, "_load_state_dicts", _without_ours)
-    wrap(package.trainer.connectors.data_connector, "_update_dataloader", _rebuilding)
-
-
-def _rebuilding(original: Any) -> Any:
+def rebuilding(original: Any) -> Any:
     def update_dataloader(dataloader: Any, sampler: Any, mode: Any = None, *args: Any, **kwargs: Any) -> Any:
         rebuilt = original(dataloader, sampler, mode, *args, **kwargs)
         share_stats(dataloader, rebuilt)
@@ -82,7 +52,7 @@ def is_ours(loader: Any) -> bool:
     return ours is not None and getattr(type(loader), "state_dict", ours.state_dict) is ours.state_dict
 
 
-def _without_ours(original: Any) -> Any:
+def without_ours(original: Any) -> Any:
     def method(self: Any, *args: Any, **kwargs: Any) -> Any:
         others = [loader for loader in self.flattened if not is_ours(loader)]
         if len(others) < len(self.flattened):
@@ -90,10 +60,6 @@ def _without_ours(original: Any) -> Any:
         return original(self, *args, **kwargs)
 
     return method
-
-
-def _warn_of_version(loop: Any, error: AttributeError) -> None:
-    warn_of_version(_package(loop), str(error), _LOSS)
 
 
 def _package(loop: Any) -> str:
@@ -106,20 +72,15 @@ def _loaders(fit_loop: Any) -> list[Any]:
     return [] if fit_loop._combined_loader is None else fit_loop._combined_loader.flattened
 
 
-def _saving(original: Any) -> Any:
-    def on_save_checkpoint(self: Any) -> Any:
-        state = original(self)
+def saving(original: Any) -> Any:
+    def on_save_checkpoint(self: Any, *args: Any, **kwargs: Any) -> Any:
+        state = original(self, *args, **kwargs)
         pending = _pending.get(self)
         if pending is not None:  # no batch has been taken since the checkpoint was loaded
             return state if pending.ours is None else {**state, _KEY: pending.ours}
-        try:
-            loaders = list(filter(is_ours, _loaders(self)))
-            back = _batches_ahead(self) if loaders else 0
-        except AttributeError as error:
-            _warn_of_version(self, error)
-            return state
+        loaders = list(filter(is_ours, _loaders(self)))
         if loaders:
-            state[_KEY] = _collect(self.trainer, loaders, back)
+            state[_KEY] = _collect(self.trainer, loaders, _batches_ahead(self))
         return state
 
     return on_save_checkpoint
@@ -152,59 +113,60 @@ def _collect(trainer: Any, loaders: list[Any], back: int) -> dict[str, Any]:
     return {"world_size": trainer.world_size, "ranks": ranks, "generator": generator}
 
 
-def _loading(original: Any) -> Any:
-    def on_load_checkpoint(self: Any, state_dict: dict[str, Any]) -> None:
-        original(self, state_dict)
-        try:
-            epoch = self.epoch_progress.current.started - 1
-        except AttributeError as error:
-            _warn_of_version(self, error)
-            return
+def loading(original: Any) -> Any:
+    def on_load_checkpoint(self: Any, state_dict: dict[str, Any], *args: Any, **kwargs: Any) -> None:
+        original(self, state_dict, *args, **kwargs)
+        epoch = self.epoch_progress.current.started - 1
         _pending[self] = _Checkpoint(state_dict.get(_KEY), state_dict.get("combined_loader", []), epoch)
 
     return on_load_checkpoint
 
 
-def _starting_next_epoch(original: Any) -> Any:
+def starting_next_epoch(original: Any) -> Any:
     # After a checkpoint from an epoch's last batch, Lightning ends that epoch, but treats the next as started. It would
     # leave out on_train_epoch_start, and count one start too few, so that later checkpoints resume at the wrong batch.
-    def reset(self: Any) -> None:
-        original(self)
-        try:
-            epochs = self.epoch_progress.total
-            has_ours = any(dataloader_class(loader) is not None for loader in _loaders(self))
-            if has_ours and self.restarted_mid_epoch and epochs.processed == epochs.started:
-                self.reset_restart_stage()
-        except AttributeError as error:
-            _warn_of_version(self, error)
+    def reset(self: Any, *args: Any, **kwargs: Any) -> None:
+        original(self, *args, **kwargs)
+        epochs = self.epoch_progress.total
+        has_ours = any(dataloader_class(loader) is not None for loader in _loaders(self))
+        if has_ours and self.restarted_mid_epoch and epochs.processed == epochs.started:
+            self.reset_restart_stage()
 
     return reset
 
 
-def _without_false_warning(original: Any) -> Any:
-    # Under the launcher, Lightning finds no state_dict.
-    def reset(self: Any) -> None:
+def lags_by_a_batch(epoch_loop: Any) -> bool:
+    """Report whether Lightning is about to count a batch again that the loaders' states have behind them.
+
+    A checkpoint from on_train_batch_end has that batch as processed, but not as completed. Before 2.5, the count goes back to the
+    completed ones. With limit_train_batches, the epoch would then get a batch more, and gradient accumulation would be off by one.
+    """
+    count = epoch_loop.batch_progress.current
+    return bool(epoch_loop.restarting and count.processed > count.completed and is_before(_package(epoch_loop).partition(".")[0], (2, 5)))
+
+
+def resetting(original: Any) -> Any:
+    def reset(self: Any, *args: Any, **kwargs: Any) -> None:
         fit_loop = self.trainer.fit_loop
         pending = _pending.get(fit_loop)
-        if pending is None or pending.ours is None or not all(map(is_ours, _loaders(fit_loop))):
-            original(self)
+        has_states = pending is not None and pending.ours is not None
+        if has_states and lags_by_a_batch(self):
+            self.batch_progress.increment_completed()
+        if not has_states or not all(map(is_ours, _loaders(fit_loop))):
+            original(self, *args, **kwargs)
             return
         with warnings.catch_warnings():
-            warnings.filterwarnings("ignore", ".*your dataloader is not resumable")
-            original(self)
+            warnings.filterwarnings("ignore", ".*a checkpoint that ended before the epoch ended")
+            original(self, *args, **kwargs)
 
     return reset
 
 
-def _resuming(original: Any) -> Any:
-    def on_run_start(self: Any, data_fetcher: Any) -> None:
-        try:
-            checkpoint = _take_checkpoint(self, data_fetcher)
-        except AttributeError as error:
-            _warn_of_version(self, error)
-            checkpoint = None
+def resuming(original: Any) -> Any:
+    def on_run_start(self: Any, data_fetcher: Any, *args: Any, **kwargs: Any) -> None:
+        checkpoint = _take_checkpoint(self, data_fetcher)
         if checkpoint is None:
-            original(self, data_fetcher)
+            original(self, data_fetcher, *args, **kwargs)
             return
         combined = self.trainer.fit_loop._combined_loader
         loaders = list(filter(is_ours, combined.flattened))
@@ -213,7 +175,7 @@ def _resuming(original: Any) -> Any:
             _load(self.trainer, loaders, checkpoint.ours, trained)
         _rewind(self, checkpoint)
         first_pass = combined._iterator
-        original(self, data_fetcher)
+        original(self, data_fetcher, *args, **kwargs)
         if combined._iterator is not first_pass:  # in later epochs, the original starts a pass itself
             return
         try:

@@ -6,17 +6,10 @@ import sys
 from types import SimpleNamespace
 from typing import Any
 
-from .wrapping import is_loader, wrap
+from .wrapping import is_loader
 
 
-def install() -> None:
-    """Wrap the function that shards a DataLoader, if Lightning is imported under either of its names."""
-    for package in "lightning.pytorch", "pytorch_lightning":
-        module = sys.modules.get(package + ".trainer.connectors.data_connector")
-        wrap(getattr(module, "_DataConnector", None), "_prepare_dataloader", _sharding)
-
-
-def _sharding(original: Any) -> Any:
+def sharding(original: Any) -> Any:
     # With tensor parallelism, a strategy shards by the data-parallel dimension of its mesh.
     def prepare_dataloader(connector: Any, dataloader: Any, *args: Any, **kwargs: Any) -> Any:
         if is_loader(dataloader):

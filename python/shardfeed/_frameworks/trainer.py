@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Mapping
 from types import FrameType
 from typing import Any
+
+from .._options.oldest import is_before
 
 # Layers that carry a state from token to token, and need seq_idx to reset it.
 _RECURRENT = {"conv", "mamba", "linear_attention"}
@@ -39,7 +40,7 @@ def lost_groups(trainer: Any) -> str:
         lost = "group_by_length"
     elif getattr(args, "batch_sampler", "batch_sampler") != "batch_sampler":  # of sentence-transformers
         lost = "the Trainer's batch_sampler"
-    elif type(trainer)._get_train_sampler is not stock._get_train_sampler:
+    elif getattr(type(trainer), "_get_train_sampler", None) is not getattr(stock, "_get_train_sampler", None):
         lost = f"the sampler of {type(trainer).__name__}"
     else:
         return ""
@@ -66,8 +67,7 @@ def _cure(trainer: Any, whole: Any, batch: Mapping[str, Any]) -> str:
     if "flash" in str(getattr(config, "_attn_implementation", "")):  # which takes cu_seq_lens_q
         return ""
     transformers = sys.modules["transformers"]
-    version = tuple(int(number) for number in re.findall(r"\d+", transformers.__version__)[:2])
-    if version < _APART_SINCE.get(kind, _OTHERS_APART_SINCE):
+    if is_before("transformers", _APART_SINCE.get(kind, _OTHERS_APART_SINCE)):
         return f"{kind} of transformers {transformers.__version__} doesn't find them by position_ids, so use Dataset.bucket instead of pack"
     own_call = type(trainer).compute_loss is not transformers.Trainer.compute_loss  # which may turn the cache off
     checkpointing = trainer.model.training and getattr(trainer.model, "is_gradient_checkpointing", False)  # which does

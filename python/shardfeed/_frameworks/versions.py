@@ -1,47 +1,94 @@
-"""Check that a hook fits the installed version of a framework, and warn if it doesn't."""
+"""Check that a patch fits the installed version of a library, and warn if it doesn't."""
 
 from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from types import CodeType, FunctionType
+from typing import Any, NamedTuple
 
+from .._options.oldest import upgrade_advice
 from .._options.warning import warn
+from .wrapping import Wrapper
 
-_warned: set[str] = set()
-
-
-def mismatch(package: str, functions: Mapping[str, list[str]]) -> str | None:
-    """Describe the first function that is missing or has other required parameters. Return None if all fit.
-
-    functions maps "module:name" or "module:Class.name", within the package, to the names of its first parameters.
-    """
-    for path, expected in functions.items():
-        module, name = path.split(":")
-        function = sys.modules.get(f"{package}.{module}")
-        for part in name.split("."):
-            function = getattr(function, part, None)
-        if not callable(function):
-            return f"{name} is missing"
-        signature = inspect.signature(function)
-        if list(signature.parameters)[: len(expected)] != expected or not _accepts(signature, len(expected)):
-            return f"{name} has other parameters"
-    return None
+_warned: set[tuple[str, str]] = set()
 
 
-def _accepts(signature: inspect.Signature, arguments: int) -> bool:
+class Patch(NamedTuple):
+    """A function of another library that we replace, and what we assume about it."""
+
+    owner: str  # "module" or "module:Class", within the package
+    name: str
+    parameters: str  # the first ones, with spaces between them. Any others must be optional.
+    wrapper: Wrapper | None  # None if the function is only called or overridden, or is replaced elsewhere
+    why: str
+    needs: Mapping[str, str] = {}  # by owner, the other attributes that the wrapper uses
+    in_place: bool = False  # whether programs may hold the function before it is patched: see wrap_in_place
+    since: tuple[int, ...] = ()  # older versions of the library don't need the patch
+
+
+def find(package: str, owner: str) -> Any:
+    """Return a module or class of a package, or None if it is missing or isn't imported."""
+    module, _, cls = owner.partition(":")
+    found = sys.modules.get(f"{package}.{module}")
+    return getattr(found, cls, None) if cls else found
+
+
+def mismatch(package: str, patch: Patch) -> str:
+    """Describe the first assumption of a patch that doesn't hold, or return ""."""
+    function = getattr(find(package, patch.owner), patch.name, None)
+    if not callable(function):
+        return f"{_title(patch.owner, patch.name)} is missing"
+    if not _takes(function, patch.parameters.split()):
+        return f"{_title(patch.owner, patch.name)} has other parameters"
+    for owner, names in patch.needs.items():
+        for name in names.split():
+            if not _has(find(package, owner), name):
+                return f"{_title(owner, name)} is missing"
+    return ""
+
+
+def _title(owner: str, name: str) -> str:
+    return f"{owner.rpartition(':')[2]}.{name}"
+
+
+def _takes(function: Any, expected: list[str]) -> bool:
+    """Report whether a function can be called with just these parameters. Another library's wrapper may take them as *args."""
     try:
-        signature.bind(*range(arguments))
-    except TypeError:
+        signature = inspect.signature(function)
+        signature.bind(*expected)
+    except (TypeError, ValueError):
         return False
+    for parameter, name in zip(signature.parameters.values(), expected):
+        if parameter.kind is parameter.VAR_POSITIONAL:
+            break
+        if parameter.name != name:
+            return False
     return True
 
 
+def _has(owner: Any, name: str) -> bool:
+    """Report whether a module, a class or its instances have an attribute. There is no instance yet, so the class's code must tell."""
+    if owner is not None and hasattr(owner, name):
+        return True
+    return isinstance(owner, type) and any(name in code.co_names for code in _methods(owner))
+
+
+def _methods(cls: type) -> Iterator[CodeType]:
+    for base in cls.__mro__:
+        for member in vars(base).values():
+            function = inspect.unwrap(member) if isinstance(member, FunctionType) else None
+            if isinstance(function, FunctionType):
+                yield function.__code__
+
+
 def warn_of_version(package: str, reason: str, loss: str) -> None:
-    """Warn, once for each package, that our hooks don't fit it."""
-    if package in _warned:
+    """Warn, once for each package and loss, that our patches don't fit it."""
+    if (package, loss) in _warned:
         return
-    _warned.add(package)
+    _warned.add((package, loss))
     name = package.partition(".")[0]
     version = getattr(sys.modules.get(name), "__version__", "in this version")
-    warn(f"shardfeed doesn't fit {name} {version}: {reason}. {loss}. Upgrade shardfeed, or use an earlier {name}.")
+    advice = upgrade_advice(name) or f"Upgrade shardfeed, or install another version of {name}"
+    warn(f"shardfeed doesn't fit {name} {version}: {reason}. {loss}. {advice}.")

@@ -14,7 +14,7 @@ Wrapper = Callable[[Any], Any]
 def wrap(owner: Any, name: str, wrapper: Wrapper) -> None:
     """Replace a function of a module or class by wrapper(function). Do nothing if it is missing, or has this wrapper."""
     original = getattr(owner, name, None)
-    if original is None or wrapper in _wrappers(original):
+    if original is None or has_wrapper(original, wrapper):
         return
     wrapped: Any = functools.wraps(original)(wrapper(original))
     wrapped._shardfeed_wrappers = (*_wrappers(original), wrapper)
@@ -30,7 +30,7 @@ def wrap_in_place(owner: Any, name: str, wrapper: Wrapper) -> None:
     function: Any = getattr(owner, name, None)
     while getattr(function, "__closure__", None) and hasattr(function, "__wrapped__"):  # another library has wrapped it
         function = function.__wrapped__
-    if function is None or wrapper in _wrappers(function):
+    if function is None or has_wrapper(function, wrapper):
         return
     if getattr(function, "__closure__", True):  # its code can't be replaced
         wrap(owner, name, wrapper)
@@ -44,6 +44,11 @@ def wrap_in_place(owner: Any, name: str, wrapper: Wrapper) -> None:
     function.__kwdefaults__ = {"_to": replacement}
     function.__wrapped__ = original
     function._shardfeed_wrappers = (*_wrappers(original), wrapper)
+
+
+def has_wrapper(function: Any, wrapper: Wrapper) -> bool:
+    """Report whether a function has been wrapped with a wrapper."""
+    return wrapper in _wrappers(function)
 
 
 def _wrappers(function: Any) -> tuple[Wrapper, ...]:

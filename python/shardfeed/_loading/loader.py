@@ -246,7 +246,7 @@ class Loader:
         self.num_workers: int = self._reader.table["workers"] if num_workers is None else num_workers
 
     def __iter__(self) -> Iterator[Any]:
-        strategies.install()  # Lightning calls this before it shards, also on a Loader from a pickle
+        _frameworks.install()  # Lightning calls this before it shards, also on a Loader from a pickle
         return Loop(self._pass(None) if self._count is None else self._counted_pass(self._count), self._reader.lifetime)
 
     def epoch(self, epoch: int, skip: int = 0) -> Iterator[Any]:
@@ -560,7 +560,6 @@ class Loader:
     def _locate(self) -> None:
         """Find the rank again."""
         _frameworks.install()
-        strategies.install()
         before, length = self._reader.place, self._length
         self._reader.locate()
         place, now = self._reader.place, self._reader.table["batches"]

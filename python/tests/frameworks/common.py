@@ -31,6 +31,8 @@ def fork(check, world):
     import torch
 
     port = str(free_port())
+    if not hasattr(torch.cpu, "set_device"):  # Accelerate calls it on several CPU ranks, and PyTorch 2.1 lacks it
+        torch.cpu.set_device = lambda device: None
 
     def start(rank):
         os.environ.update(ACCELERATE_USE_CPU="true")

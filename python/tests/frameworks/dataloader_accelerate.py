@@ -13,7 +13,6 @@ from accelerate import Accelerator, DataLoaderConfiguration, skip_first_batches 
 from common import fork
 from drop_in import SAVE_AT, Model, Rows, Stream, compare, only_our_iterator
 from shardfeed import DataLoader
-from shardfeed._frameworks import accelerate_dataloader, versions
 
 
 def train(run):
@@ -158,20 +157,8 @@ def leaves_other_loaders_alone():
         assert len(values(adapter)) == len(adapter)
 
 
-def warns_of_other_versions():
+def warns_of_another_class():
     module = accelerate.data_loader
-    changes = {
-        "skip_first_batches is missing": mock.patch.object(module, "skip_first_batches", None),
-        "prepare_data_loader has other parameters": mock.patch.object(module, "prepare_data_loader", lambda loader: loader),
-        "__iter__ has other parameters": mock.patch.object(module.DataLoaderShard, "__iter__", lambda self, more: None),
-    }
-    for message, change in changes.items():
-        versions._warned.clear()
-        with change, pytest.warns(UserWarning, match=f"doesn't fit accelerate .*{message}.*PyTorch's iterator") as caught:
-            accelerate_dataloader.install(accelerate)
-            accelerate_dataloader.install(accelerate)
-        assert len(caught) == 1
-    versions._warned.clear()
     other = type("Other", (torch.utils.data.DataLoader,), {})
     with mock.patch.object(module, "DataLoader", other), pytest.warns(UserWarning, match="loader of the class Other"):
         assert len(values(Accelerator().prepare(DataLoader(Rows(), 3)))) == 8
@@ -192,10 +179,11 @@ def check(rank, world):
         skips_in_a_loader_that_is_not_prepared(Rows(noisy=False))
         skips_in_a_loader_that_is_not_prepared(Stream())
         skips_in_a_loader_that_is_not_prepared(torch.utils.data.ChainDataset([Stream()]))  # it has no epoch
-        assert len(values(copy.deepcopy(Accelerator().prepare(DataLoader(Rows(), 3))))) == 8 // world
+        if world == 1 or hasattr(torch.Generator, "__setstate__"):  # several ranks share a Generator, which older versions can't copy
+            assert len(values(copy.deepcopy(Accelerator().prepare(DataLoader(Rows(), 3))))) == 8 // world
     leaves_other_loaders_alone()
     if world == 1:
-        warns_of_other_versions()
+        warns_of_another_class()
 
 
 compare(train)

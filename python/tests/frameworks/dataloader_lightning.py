@@ -3,7 +3,7 @@
 import logging
 import warnings
 import zipfile
-from unittest import mock
+from functools import partial
 
 import lightning
 import pytest
@@ -15,7 +15,7 @@ from lightning.pytorch.utilities import CombinedLoader
 from common import fork
 from drop_in import SAVE_AT, Model, Rows, Stream, compare, only_our_iterator, start_launcher
 from shardfeed import DataLoader, Loader
-from shardfeed._frameworks import lightning_dataloader, versions
+from shardfeed._options.oldest import is_before
 
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
 
@@ -91,7 +91,7 @@ def resumes(name, world, make, points=POINTS, **options):
 
 
 def exact(rank, world):
-    warnings.filterwarnings("error", ".*(shardfeed|not resumable)")
+    warnings.filterwarnings("error", ".*(shardfeed|before the epoch ended)")
     size = 6 // world
     with only_our_iterator():
         resumes("plain", world, lambda: DataLoader(Rows(), size, shuffle=True))
@@ -174,6 +174,14 @@ def resumes_twice(make):
         assert losses(1, make(), resume=f"twice/step={step}.ckpt") == whole[step:], step
 
 
+def accumulates(make):
+    """The same batches share a step after a resume."""
+    saver = ModelCheckpoint("accumulated", "{step}", every_n_train_steps=2, save_top_k=-1, enable_version_counter=False)
+    whole = losses(1, make(), callbacks=[saver], accumulate_grad_batches=3)
+    for step in 4, 6:
+        assert losses(1, make(), resume=f"accumulated/step={step}.ckpt", accumulate_grad_batches=3) == whole[3 * step :], step
+
+
 def exact_on_one_rank():
     def shuffled(rows=24):
         return DataLoader(Rows(rows=rows), 6, shuffle=True)
@@ -181,6 +189,9 @@ def exact_on_one_rank():
     resumes_twice(shuffled)
     resumes("steps", 1, shuffled, max_steps=12)
     resumes("mixed", 1, lambda: [shuffled(), Loader(Rows(), 6, num_workers=0)])
+    resumes("limited-loader", 1, lambda: Loader(Rows(), 2, num_workers=0), limit_train_batches=4)
+    for kind in DataLoader, partial(Loader, num_workers=0):
+        accumulates(lambda kind=kind: kind(Rows(), 2, shuffle=True))
     resumes("cycled", 1, lambda: [shuffled(), shuffled(18)])
     short = saving("short", 1, CombinedLoader([shuffled(), shuffled(6)], "max_size"))
     assert losses(1, CombinedLoader([shuffled(), shuffled(6)], "max_size"), resume="short/step=6.ckpt")[:2] == short[6:8]
@@ -201,17 +212,6 @@ def with_other_settings():
     assert len(losses(1, DataLoader(Rows(), 4, shuffle=True), resume="plain-1/epoch=0.ckpt")) == 12  # with another batch size
 
 
-def warns_of_other_versions():
-    loop = lightning.pytorch.loops.training_epoch_loop._TrainingEpochLoop
-    with mock.patch.object(loop, "on_run_start", lambda self: None):
-        with pytest.warns(UserWarning, match="doesn't fit lightning .*on_run_start has other parameters.*other rows"):
-            lightning_dataloader.install(lightning.pytorch)
-    versions._warned.clear()
-    with mock.patch.object(lightning_dataloader, "_loaders", side_effect=AttributeError("no _combined_loader")):
-        with pytest.warns(UserWarning, match="doesn't fit lightning .*no _combined_loader"):
-            saving("other", 1, DataLoader(Rows(), 6))
-
-
 def with_and_without_the_launcher():
     def stock():
         return torch.utils.data.DataLoader(Rows(), 6, shuffle=True)
@@ -222,8 +222,9 @@ def with_and_without_the_launcher():
     with only_our_iterator():
         resumes("launched", 1, stock, ["step=6"])
         assert len(losses(1, stock(), resume="stock/epoch=0.ckpt")) == 8
-        with pytest.warns(UserWarning, match="no state of the DataLoader|not resumable") as caught:
-            assert len(losses(1, stock(), resume="stock/step=6.ckpt")) == 6
+        with pytest.warns(UserWarning, match="no state of the DataLoader|before the epoch ended") as caught:
+            repeated = is_before("lightning", (2, 5))  # which counts the last batch again
+            assert len(losses(1, stock(), resume="stock/step=6.ckpt")) == 6 + repeated
         assert any("no state of the DataLoader" in str(warning.message) for warning in caught)
     # Lightning itself reads only this key, and would need a loader with load_state_dict for it.
     assert "combined_loader" not in torch.load("launched-1/step=6.ckpt")["loops"]["fit_loop"]["state_dict"]
@@ -233,7 +234,6 @@ def alone(rank, world):
     exact(rank, world)
     exact_on_one_rank()
     with_other_settings()
-    warns_of_other_versions()
     with_and_without_the_launcher()
 
 

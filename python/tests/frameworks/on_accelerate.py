@@ -29,8 +29,9 @@ def evaluates(accelerator, world):
     for batch in Loader("data/7", 8):
         assert len(accelerator.gather(batch.samples)) == len(batch.samples) * world
         assert accelerator.gather_for_metrics(torch.tensor(1)).sum() == world
-        theirs = accelerator.skip_first_batches(accelerator.prepare(torch.utils.data.DataLoader(range(13), 2)), 1)
-        assert [row for other in theirs for row in accelerator.gather_for_metrics(other)] == list(range(2 * world, 13))
+        theirs = accelerator.prepare(torch.utils.data.DataLoader(range(13), 2))
+        assert [row for other in theirs for row in accelerator.gather_for_metrics(other)] == list(range(13))
+        assert torch.equal(torch.cat(list(accelerator.skip_first_batches(theirs, 1))), torch.cat(list(theirs)[1:]))
 
 
 def resumes(accelerator, loader, want):

@@ -82,7 +82,7 @@ def by_lightning(loader, start, end, at_epoch_end=False, estimates=False, **opti
 
         def configure_optimizers(self):
             assert not estimates or self.trainer.estimated_stepping_batches  # which sets up the loader early
-            return torch.optim.SGD(self.parameters())
+            return torch.optim.SGD(self.parameters(), 0.001)
 
     model = Model()
     model.weight = torch.nn.Parameter(torch.ones(1))

@@ -89,7 +89,7 @@ class Augmented(lightning.LightningModule):
         self.log("noise", batch[1].mean(), sync_dist=True)
 
     def configure_optimizers(self):
-        return torch.optim.SGD(self.parameters())
+        return torch.optim.SGD(self.parameters(), 0.001)
 
 
 def with_user_code(folder, options):

@@ -51,7 +51,7 @@ def by_lightning(loader, start, end, at_epoch_end=False, as_list=False, **option
             return self.weight.sum()
 
         def configure_optimizers(self):
-            return torch.optim.SGD(self.parameters())
+            return torch.optim.SGD(self.parameters(), 0.001)
 
         def on_save_checkpoint(self, checkpoint):
             if as_list:  # as a program does that gathers the states of all ranks

@@ -1,4 +1,4 @@
-"""The Trainer of transformers, from version 4.57."""
+"""The Trainer of transformers."""
 
 import runpy
 

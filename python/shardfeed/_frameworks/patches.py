@@ -1,0 +1,249 @@
+"""The table of all functions of other libraries that shardfeed patches.
+
+A Feature is a set of patches that work only together. installing applies all of them if all fit the installed
+library, and otherwise none, with a warning that names the loss. Nothing else in the package wraps a function.
+If several patches wrap one function, the later one is called first.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from . import accelerate, accelerate_checkpoints, accelerate_dataloader, fabric, lightning, lightning_dataloader, strategies, trainer_checkpoints
+from .importing import ACCELERATE, FABRIC, LIGHTNING, TRAINER
+from .versions import Patch
+
+
+class Feature(NamedTuple):
+    """Patches that are applied together."""
+
+    packages: tuple[str, ...]  # the names under which the library can be imported
+    loss: str  # what goes wrong without the patches
+    patches: list[Patch]
+    module: str = ""  # the module to wait for, if the package doesn't import it
+
+
+# PyTorch and albumentations
+
+_ITERATOR = Feature(("torch",), "A DataLoader may fail, or use PyTorch's iterator and not resume", [
+    Patch(
+        "utils.data.dataloader:DataLoader", "_get_iterator", "self", None,
+        "Our DataLoader overrides it, and _launcher/patching.py replaces it in PyTorch's class.",
+        needs={"utils.data.dataloader:DataLoader": "_auto_collation _index_sampler _iterator check_worker_number_rationality"},
+    ),
+])
+
+_AUGMENTERS = Feature(("albumentations",), "Its transforms may draw other numbers after a resume, and the same in all workers", [
+    Patch(
+        "core.transforms_interface:BasicTransform", "set_random_state", "self random_generator py_random", None,
+        "_dataloader/augmenters.py replaces the attributes that it sets, to seed each sample.",
+        needs={"core.transforms_interface:BasicTransform": "random_generator py_random", "core.composition:BaseCompose": "random_generator py_random"},
+        since=(2, 0),
+    ),
+])
+
+# Accelerate
+
+_ACCELERATOR = "accelerator:Accelerator"
+_GRADIENT_STATE = "state:GradientState"
+_ADAPTER = "data_loader:DataLoaderAdapter"
+_SHARD = "data_loader:DataLoaderShard"
+_DISPATCHER = "data_loader:DataLoaderDispatcher"
+_SKIPPER = "data_loader:SkipDataLoader"
+_SCHEDULER = "scheduler:AcceleratedScheduler"
+
+_ACCELERATE_PREPARES = Feature((ACCELERATE,), "prepare doesn't move a Loader's batches to the device, and save_state doesn't keep its state", [
+    Patch(
+        _ACCELERATOR, "prepare", "self", accelerate.preparing,
+        "It returns a Loader as it is. In accelerator.prepare(Loader(...)), it is looked up before the Loader is made.",
+        needs={_ACCELERATOR: "_dataloaders device_placement split_batches"}, in_place=True,
+    ),
+    Patch(_ACCELERATOR, "prepare_data_loader", "self data_loader", accelerate.preparing_one, "It would rebuild a Loader.", in_place=True),
+])
+
+_ACCELERATE_SKIPS = Feature((ACCELERATE,), "skip_first_batches, and so a resumed Trainer, may fail on a Loader or give other rows", [
+    Patch(
+        "data_loader", "skip_first_batches", "dataloader num_batches", accelerate.skipping,
+        "It builds a DataLoader, which would lose the order, the rank and the options.", in_place=True,
+    ),
+])
+
+_ACCELERATE_GATHERS = Feature((ACCELERATE,), "With a Loader, gather_for_metrics may keep padding, and accumulate may miss an epoch's end", [
+    Patch(
+        _ACCELERATOR, "gather", "self tensor", accelerate.gathering,
+        "gather_for_metrics calls it, and expects padding only at the end. That can't be wrapped: a Trainer binds it before it asks for a Loader.",
+        needs={_ACCELERATOR: "gather_for_metrics", _GRADIENT_STATE: "active_dataloader initialized _remove_dataloader"},
+    ),
+    Patch("accelerator", "gather_object", "object", accelerate.gathering, "The same, for lists."),
+    Patch(_GRADIENT_STATE, "_add_dataloader", "self dataloader", None, "A pass of a Loader calls it, to be the active dataloader."),
+])
+
+_ACCELERATE_SCHEDULES = Feature((ACCELERATE,), "A schedule that is sized from a Loader may run too fast, without a warning", [
+    Patch(
+        _SCHEDULER, "step", "self", accelerate.stepping, "It steps once for each process, but a Loader's length is one rank's.",
+        needs={_SCHEDULER: "gradient_state scheduler split_batches step_with_optimizer", _GRADIENT_STATE: "active_dataloader num_steps sync_gradients"},
+    ),
+])
+
+_ACCELERATE_SAVES = Feature((ACCELERATE,), "A loader resumes with the same rows only if you pass it to register_for_checkpointing", [
+    Patch(
+        "checkpointing", "save_accelerator_state", "output_dir model_states optimizers schedulers dataloaders process_index step",
+        accelerate_checkpoints.saving, "It saves no state of a loader that isn't registered.", in_place=True,
+    ),
+    Patch(
+        "checkpointing", "load_accelerator_state", "input_dir models optimizers schedulers dataloaders process_index",
+        accelerate_checkpoints.loading, "It doesn't know our file.", in_place=True,
+    ),
+])
+
+_ACCELERATE_ADAPTS = Feature((ACCELERATE,), accelerate_dataloader.LOSS, [
+    Patch(
+        "data_loader", "prepare_data_loader", "dataloader", accelerate_dataloader.preparing,
+        "It builds a DataLoader of PyTorch's class.", needs={_ADAPTER: "base_dataloader"}, in_place=True,
+    ),
+    Patch("data_loader", "skip_first_batches", "dataloader num_batches", accelerate_dataloader.skipping, "The same.", in_place=True),
+    Patch(
+        "data_loader", "skip_first_batches", "dataloader num_batches", accelerate_checkpoints.skipping,
+        "A call of it is the sign that a state from the middle of a pass is wanted.", in_place=True,
+    ),
+    Patch(_ADAPTER, "__getattr__", "self name", accelerate_dataloader.without_pickle_methods, "Pickle would give an adapter's state to its DataLoader."),
+    Patch(_ADAPTER, "state_dict", "self", accelerate_dataloader.saving, "It knows only the state of torchdata's loader."),
+    Patch(_ADAPTER, "load_state_dict", "self state_dict", accelerate_dataloader.loading, "It doesn't take the adapter's epoch from the state."),
+    Patch(
+        _ADAPTER, "_update_state_dict", "self", accelerate_dataloader.counting_ahead,
+        "An adapter calls it before it reads ahead. It would make a state for every batch.",
+    ),
+    Patch(_DISPATCHER, "_fetch_batches", "self iterator", accelerate_dataloader.fetching, "It reads ahead by a batch for each rank."),
+    Patch(
+        _SHARD, "__iter__", "self", accelerate_dataloader.iterating, "It reads ahead, sets the epoch, and skips batches that a state has skipped.",
+        needs={_SHARD: "iteration set_epoch skip_batches"},
+    ),
+    Patch(
+        _DISPATCHER, "__iter__", "self", accelerate_dataloader.iterating, "The same, but only rank 0 reads.",
+        needs={_DISPATCHER: "_drop_last end_of_dataloader iteration set_epoch skip_batches split_batches state"},
+    ),
+    Patch(_SKIPPER, "__iter__", "self", accelerate_dataloader.iterating, "It skips batches that a state has skipped.", needs={_SKIPPER: "skip_batches"}),
+])
+
+# The Trainer of transformers
+
+_TRAINER_SAVES = Feature(("transformers",), trainer_checkpoints.LOSS, module=TRAINER, patches=[
+    Patch(
+        "trainer:Trainer", "_save_rng_state", "self output_dir", trainer_checkpoints.saving, "Every rank calls it for a checkpoint.",
+        needs={"trainer:Trainer": "accelerator callback_handler", "trainer:CallbackHandler": "train_dataloader"},
+    ),
+    Patch(
+        "trainer:Trainer", "_load_optimizer_and_scheduler", "self checkpoint", trainer_checkpoints.loading,
+        "It runs after the loader is made, and before it skips.",
+    ),
+    Patch(
+        "trainer:CallbackHandler", "on_train_begin", "self args state control", trainer_checkpoints.beginning,
+        "Only then does the handler know a Loader.",
+    ),
+])
+
+# Lightning
+
+_FIT_LOOP = "loops.fit_loop:_FitLoop"
+_EPOCH_LOOP = "loops.training_epoch_loop:_TrainingEpochLoop"
+_FETCHER = "loops.fetchers:_PrefetchDataFetcher"
+_COMBINED = "utilities.combined_loader:CombinedLoader"
+_CONNECTORS = "trainer.connectors.data_connector"
+_PROGRESS = {
+    "loops.progress:_BatchProgress": "current total increment_completed is_last_batch reset_on_run",
+    "loops.progress:_ProcessedTracker": "ready started processed completed",
+}
+_WRAPPER = "wrappers:_FabricDataLoader"
+
+_LIGHTNING_RESUMES_LOADER = Feature(LIGHTNING, "A run that resumes from a checkpoint may get other rows from a Loader", [
+    Patch(
+        _FIT_LOOP, "_load_combined_loader_states", "self", lightning.loading_between_epochs,
+        "It loads no state from the end of an epoch. The lanes and stages would be lost, and a change not noticed.",
+        needs={_FIT_LOOP: "_combined_loader _combined_loader_states_to_load epoch_progress", _COMBINED: "flattened limits"},
+    ),
+    Patch(
+        _FIT_LOOP, "setup_data", "self", lightning.loading_late,
+        "After trainer.estimated_stepping_batches, it has run before the checkpoint is read, and the loaders get no state.",
+    ),
+    Patch(
+        _EPOCH_LOOP, "reset", "self", lightning.following, "It takes the count of batches from the checkpoint, which may not be the Loader's.",
+        needs={_EPOCH_LOOP: "batch_progress restarting", _FIT_LOOP: "_data_fetcher", _FETCHER: "done", **_PROGRESS},
+    ),
+    Patch(
+        _FETCHER, "__iter__", "self", lightning.without_prefetch,
+        "Without a len, it takes a batch ahead. The state is saved after that batch, so a resume would lose it.",
+        needs={_FETCHER: "combined_loader prefetch_batches"},
+    ),
+    Patch(
+        "loops.fit_loop", "_set_sampler_epoch", "dataloader epoch", lightning.setting_epoch,
+        "It tells only the user's sampler. A state from the end of an epoch would then give an empty pass.",
+    ),
+    Patch("loops.evaluation_loop", "_set_sampler_epoch", "dataloader epoch", lightning.setting_epoch, "The same, for validation."),
+])
+
+_LIGHTNING_OVERFITS = Feature(LIGHTNING, "overfit_batches may fail on a Loader", [
+    Patch(
+        _CONNECTORS, "_update_dataloader", "dataloader sampler", lightning.overfitting,
+        "For overfit_batches, it turns shuffling off by rebuilding a DataLoader.",
+    ),
+])
+
+_LIGHTNING_SHARDS = Feature(LIGHTNING, "With tensor parallelism, a Loader needs the rank and world_size of the data-parallel group", [
+    Patch(
+        f"{_CONNECTORS}:_DataConnector", "_prepare_dataloader", "self dataloader shuffle mode", strategies.sharding,
+        "It shards only a DataLoader by the strategy's data-parallel ranks.", needs={"trainer.trainer:Trainer": "distributed_sampler_kwargs"},
+    ),
+])
+
+_LIGHTNING_SIZES = Feature(LIGHTNING, "DeepSpeedStrategy may not find a Loader's batch size", [
+    Patch("strategies.deepspeed:DeepSpeedStrategy", "_auto_select_batch_size", "self", None, "strategies.NoBatchSampler knows it by its name."),
+])
+
+_LIGHTNING_RESUMES_DATALOADER = Feature(LIGHTNING, lightning_dataloader.LOSS, [
+    Patch(
+        _FIT_LOOP, "on_save_checkpoint", "self", lightning_dataloader.saving, "It saves a state that is ahead of the loop, and only that of rank 0.",
+        needs={_FIT_LOOP: "_combined_loader _data_fetcher epoch_loop max_batches", _EPOCH_LOOP: "batch_progress", **_PROGRESS},
+    ),
+    Patch(
+        _FIT_LOOP, "on_load_checkpoint", "self state_dict", lightning_dataloader.loading, "It doesn't know our key.",
+        needs={_FIT_LOOP: "epoch_progress"},
+    ),
+    Patch(
+        _FIT_LOOP, "reset", "self", lightning_dataloader.starting_next_epoch, "After an epoch's last batch, it treats the next epoch as started.",
+        needs={_FIT_LOOP: "reset_restart_stage restarted_mid_epoch"}, since=(2, 5),
+    ),
+    Patch(
+        _EPOCH_LOOP, "reset", "self", lightning_dataloader.resetting,
+        "It warns that it can't resume a loader without state_dict, as under the launcher. Before 2.5, it counts a batch again.",
+        needs={_EPOCH_LOOP: "restarting"},
+    ),
+    Patch(
+        _EPOCH_LOOP, "on_run_start", "self data_fetcher", lightning_dataloader.resuming, "The first pass has begun before the epoch is set.",
+        needs={
+            _EPOCH_LOOP: "_num_ready_batches_reached",
+            _FIT_LOOP: "_combined_loader_states_to_load",
+            _FETCHER: "batches done fetched",
+            _COMBINED: "_iterator _mode flattened",
+            "utilities.combined_loader:_ModeIterator": "iterators",
+        },
+    ),
+    Patch("loops.fit_loop", "_set_sampler_epoch", "dataloader epoch", None, "The wrapper of on_run_start calls it."),
+    Patch(_COMBINED, "_state_dicts", "self", lightning_dataloader.without_ours, "With our states in it, a checkpoint would need shardfeed."),
+    Patch(_COMBINED, "_load_state_dicts", "self states", lightning_dataloader.without_ours, "It would miss the states that were left out."),
+    Patch(_CONNECTORS, "_update_dataloader", "dataloader sampler mode", lightning_dataloader.rebuilding, "It runs a copy in place of the user's loader."),
+])
+
+_FABRIC_RESUMES = Feature(FABRIC, fabric.LOSS, [
+    Patch("fabric", "_update_dataloader", "dataloader sampler", fabric.rebuilding, "It runs a copy in place of the user's loader."),
+    Patch(_WRAPPER, "__init__", "self dataloader", fabric.with_methods, "The wrapper has no state_dict."),
+    Patch(
+        _WRAPPER, "__iter__", "self", fabric.following_loaded_epoch, "It gives the sampler its own count of passes as the epoch.",
+        needs={_WRAPPER: "_dataloader _num_iter_calls"},
+    ),
+])
+
+FOR_LOADER = [
+    _ACCELERATE_PREPARES, _ACCELERATE_SKIPS, _ACCELERATE_GATHERS, _ACCELERATE_SCHEDULES, _ACCELERATE_SAVES, _TRAINER_SAVES,
+    _LIGHTNING_RESUMES_LOADER, _LIGHTNING_OVERFITS, _LIGHTNING_SHARDS, _LIGHTNING_SIZES,
+]
+FOR_DATALOADER = [_ITERATOR, _AUGMENTERS, _ACCELERATE_ADAPTS, _ACCELERATE_SAVES, _TRAINER_SAVES, _LIGHTNING_RESUMES_DATALOADER, _FABRIC_RESUMES]

@@ -1,0 +1,121 @@
+"""The table has all patches, and each is checked. One process tries those for Loader, the other those for DataLoader."""
+
+import inspect
+import sys
+import warnings
+from contextlib import contextmanager
+from unittest import mock
+
+import lightning
+import pytest
+import torch
+
+import shardfeed
+from common import fork
+from shardfeed._frameworks import hook_dataloaders, installing, patches, versions
+from shardfeed._options.oldest import OLDEST, is_before
+
+LIBRARIES = "torch", "accelerate", "lightning", "transformers"
+
+
+def use_loader():
+    shardfeed.Loader(range(4), 2, num_workers=0).close()
+
+
+def use_dataloader():
+    shardfeed.DataLoader(range(4), 2).close()
+    hook_dataloaders()  # as the first import has done
+
+
+def entries(features):
+    """Yield the patches for the installed versions, each with its package and feature."""
+    for feature in features:
+        package = feature.packages[0]
+        for patch in feature.patches:
+            if package.startswith(LIBRARIES) and not is_before(package.partition(".")[0], patch.since):
+                yield package, feature, patch
+
+
+def functions():
+    """Return the code of all functions in the libraries' modules and classes, by owner and name."""
+    modules = [module for name, module in sys.modules.items() if name.partition(".")[0] in LIBRARIES and inspect.ismodule(module)]
+    classes = {value for module in modules for value in vars(module).values() if issubclass(type(value), type)}
+    return {(owner, name): (value, value.__code__) for owner in [*modules, *classes] for name, value in vars(owner).items() if type(value) is type(functions)}
+
+
+def changes_only_what_the_table_has(use, features):
+    before = functions()
+    use()
+    changed = {now[0] for place, now in functions().items() if place in before and now != before[place]}
+    listed = {getattr(versions.find(package, patch.owner), patch.name) for package, _, patch in entries(features) if patch.wrapper}
+    assert changed == listed, changed ^ listed
+
+
+@contextmanager
+def warning_of(feature, reason):
+    installing._applied.clear()
+    versions._warned.clear()
+    with pytest.warns(UserWarning) as caught:
+        yield
+    messages = [str(warning.message) for warning in caught if feature.loss in str(warning.message)]
+    assert len(messages) == 1 and f"{reason}. {feature.loss}. " in messages[0], (reason, messages)
+
+
+def notices_each_change(use, features):
+    for package, feature, patch in entries(features):
+        owner = versions.find(package, patch.owner)
+        parameters = patch.parameters.split()
+        renamed = eval(f"lambda {', '.join([*parameters[:-1], 'other'])}: None")
+        longer = eval(f"lambda {', '.join(parameters)}, *, more: None")
+        for function, problem in (None, "is missing"), (renamed, "has other parameters"), (longer, "has other parameters"):
+            with mock.patch.object(owner, patch.name, function), warning_of(feature, f"{patch.name} {problem}"):
+                use()
+                use()
+
+
+def advises_by_the_version(use, features):
+    for feature in features:
+        package, patch = feature.packages[0], feature.patches[0]
+        if not package.startswith(LIBRARIES):
+            continue
+        library = package.partition(".")[0]
+        major, minor = OLDEST[library]
+        for version, advice in (f"{major}.{minor - 1}.9", f"Upgrade {library} to {major}.{minor} or later."), ("99.0", "Upgrade shardfeed"):
+            versions._warned.clear()
+            installing._applied.clear()
+            with mock.patch.object(versions.find(package, patch.owner), patch.name, None), mock.patch.object(sys.modules[library], "__version__", version):
+                with pytest.warns(UserWarning, match=f"doesn't fit {library} {version}: .*{advice}"):
+                    use()
+
+
+def fits_without_a_missing_function():
+    """Our wrapper of setup_data must not call a function that Lightning 2.1 lacks."""
+
+    class Model(lightning.LightningModule):
+        def training_step(self, batch):
+            return self.weight.sum()
+
+        def configure_optimizers(self):
+            return torch.optim.SGD(self.parameters(), 0.1)
+
+    model = Model()
+    model.weight = torch.nn.Parameter(torch.ones(1))
+    loop = lightning.pytorch.loops.fit_loop._FitLoop
+    trainer = lightning.Trainer(max_epochs=1, logger=False, enable_checkpointing=False, enable_progress_bar=False)
+    calls = []
+    trainer.fit_loop._load_combined_loader_states = lambda: calls.append(sys._getframe(1).f_globals["__name__"])
+    with mock.patch.object(loop, "_load_combined_loader_states", None), pytest.warns(UserWarning, match="_load_combined_loader_states is missing"):
+        trainer.fit(model, shardfeed.Loader(range(4), 2, num_workers=0))
+    assert trainer.global_step == 2 and calls == [loop.__module__]
+
+
+def check(rank, world):
+    use, features = [(use_loader, patches.FOR_LOADER), (use_dataloader, patches.FOR_DATALOADER)][rank]
+    warnings.filterwarnings("error", "shardfeed")
+    changes_only_what_the_table_has(use, features)
+    notices_each_change(use, features)
+    advises_by_the_version(use, features)
+
+
+fork(lambda rank, world: fits_without_a_missing_function(), 1)
+fork(check, 2)
