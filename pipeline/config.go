@@ -50,9 +50,10 @@ type Config struct {
 
 	// Options say how to read the files. Open sets their Context.
 	//
-	// Options.SkipBad also allows that many samples to fail later, such as damaged images. The next
-	// good sample replaces each, and Options.Skipped gets a *batch.SampleError. It also covers the rows of
-	// lost shards: see shards.LostError.
+	// Options.SkipBad also allows that many samples to fail later, such as damaged images. Each is
+	// replaced as [Pipeline.Replacements] says, and Options.Skipped gets a *batch.SampleError. A failure of
+	// the machine or the network is no bad sample. SkipBad also covers the rows of lost shards: see
+	// shards.LostError.
 	shards.Options
 	// Images says how to decode the columns of image files.
 	Images Images

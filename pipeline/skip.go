@@ -10,7 +10,8 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/skipping"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -20,23 +21,22 @@ import (
 type skipper struct {
 	pipeline *Pipeline
 	replacer view.Replacer
-	readGood loader.Fetch[*batch.Batch] // replaces single bad samples
+	allowed  allowedRows
 	losses   atomic.Pointer[view.Losses]
 
-	mu  sync.Mutex // is held while bad or losses changes
-	bad int        // the number of single bad samples
+	mu    sync.RWMutex  // guards the fields below, and is held while losses changes
+	bad   int           // the number of single bad samples
+	known map[int]error // why each of them is bad
 	// origins has the bad rows of streams, which come again with another number in each pass.
 	origins map[string]bool
 }
 
 func newSkipper(p *Pipeline) *skipper {
-	s := &skipper{pipeline: p, readGood: p.read, origins: map[string]bool{}}
+	s := &skipper{pipeline: p, known: map[int]error{}, origins: map[string]bool{}}
+	s.allowed.pipeline = p
 	s.replacer.Seed = p.cfg.Seed
 	s.replacer.Everywhere = p.cfg.Sampler == nil && slices.Contains([]string{"shuffled", "torch"}, p.cfg.orderName())
 	s.losses.Store(p.reader.NoLosses())
-	if p.cfg.SkipBad > 0 {
-		s.readGood = batch.ReplaceBad(s.readOrMark, p.Samples(), s.addBad)
-	}
 	return s
 }
 
@@ -47,14 +47,11 @@ func (p *Pipeline) LostRows() int { return p.skipper.losses.Load().Rows }
 func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
 	for {
 		known := s.losses.Load()
-		replaced, err := s.replacer.Replace(step, known)
+		replaced, err := s.replaceLost(ctx, step, known)
 		if err != nil {
 			return nil, step, err
 		}
-		b, err := s.readGood(ctx, replaced)
-		if hidden, ok := err.(hiddenLoss); ok {
-			err = hidden.err
-		}
+		b, err := s.readGood(ctx, replaced, known)
 		if lost := s.pipeline.reader.Loss(err); lost != nil {
 			if refusal := s.addLoss(lost); refusal != nil {
 				return nil, step, fmt.Errorf("%w: %v", err, refusal)
@@ -69,24 +66,73 @@ func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batc
 	}
 }
 
-// hiddenLoss keeps batch.ReplaceBad from taking a lost file for a single bad sample.
-type hiddenLoss struct{ err error }
+// replaceLost replaces the lost samples of a step. In an evaluation, readGood leaves them out instead.
+func (s *skipper) replaceLost(ctx context.Context, step batch.Step, lost *view.Losses) (batch.Step, error) {
+	if skipping.EachOnce(ctx) {
+		return step, nil
+	}
+	return s.replacer.Replace(step, lost, func() (*view.Allowed, error) { return s.allowed.of(ctx, step) })
+}
 
-func (h hiddenLoss) Error() string { return h.err.Error() }
+// readGood reads a step, and replaces its single bad samples.
+func (s *skipper) readGood(ctx context.Context, step batch.Step, lost *view.Losses) (*batch.Batch, error) {
+	if s.pipeline.cfg.SkipBad == 0 && !slices.ContainsFunc(step.Samples, lost.Has) {
+		return s.pipeline.read(ctx, step)
+	}
+	var allowed *view.Allowed
+	read := func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+		b, err := s.readOrMark(ctx, step, lost)
+		bad, ok := errors.AsType[*batch.SampleError](err)
+		if !ok {
+			return b, err
+		}
+		if s.pipeline.reader.Loss(err) != nil || bad.Sample >= s.pipeline.Samples() || fault.IsPassing(err) {
+			return nil, hidden{err}
+		}
+		var failure error
+		if allowed, failure = s.allowed.of(ctx, step); failure != nil {
+			return nil, hidden{failure}
+		}
+		return nil, err
+	}
+	others := func(_, sample int) iter.Seq[int] {
+		return only(allowed.After(sample), func(other int) bool { return !lost.Has(other) && s.whyBad(other) == nil })
+	}
+	b, err := batch.ReplaceBadFrom(read, others, s.addBad)(ctx, step)
+	if h, ok := err.(hidden); ok {
+		err = h.err
+	}
+	return b, err
+}
+
+// hidden keeps batch.ReplaceBadFrom from taking an error for that of a single bad sample.
+type hidden struct{ err error }
+
+func (h hidden) Error() string { return h.err.Error() }
 
 var errCounted = errors.New("the sample is lost, and was counted with its file")
 
-// readOrMark is Pipeline.read for batch.ReplaceBad, whose search for the next good sample may lead
-// into a lost file.
-func (s *skipper) readOrMark(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	if k := slices.IndexFunc(step.Samples, s.losses.Load().Has); k >= 0 {
+// readOrMark is Pipeline.read, but fails at once for a sample that is known to be bad or lost.
+func (s *skipper) readOrMark(ctx context.Context, step batch.Step, lost *view.Losses) (*batch.Batch, error) {
+	if k := slices.IndexFunc(step.Samples, lost.Has); k >= 0 {
 		return nil, &batch.SampleError{Sample: step.Samples[k], Err: errCounted}
 	}
-	b, err := s.pipeline.read(ctx, step)
-	if s.pipeline.reader.Loss(err) != nil {
-		return nil, hiddenLoss{err}
+	if err := s.whyBad(step.Samples...); err != nil {
+		return nil, err
 	}
-	return b, err
+	return s.pipeline.read(ctx, step)
+}
+
+// whyBad returns the error of the first sample that is known to be bad, or nil.
+func (s *skipper) whyBad(samples ...int) error {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, sample := range samples {
+		if why, ok := s.known[sample]; ok {
+			return &batch.SampleError{Sample: sample, Err: why}
+		}
+	}
+	return nil
 }
 
 // addBad counts a single bad sample. It fails if there are too many.
@@ -96,8 +142,12 @@ func (s *skipper) addBad(bad *batch.SampleError) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if _, ok := s.known[bad.Sample]; ok {
+		return nil
+	}
 	origin := s.pipeline.Origin(bad.Sample)
 	if s.origins[origin] {
+		s.known[bad.Sample] = bad.Err
 		return nil
 	}
 	cfg, lost := &s.pipeline.cfg, s.losses.Load()
@@ -105,6 +155,7 @@ func (s *skipper) addBad(bad *batch.SampleError) error {
 		return fmt.Errorf("more than %d samples can't be read: %w", limit, bad)
 	}
 	s.bad++
+	s.known[bad.Sample] = bad.Err
 	if origin != "" {
 		s.origins[origin] = true
 	}
@@ -145,7 +196,7 @@ func (s *skipper) replacing(steps func(epoch, skip int) iter.Seq[batch.Step]) fu
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {
 			for step := range steps(epoch, skip) {
-				step, _ = s.replacer.Replace(step, s.losses.Load()) // read returns the error
+				step, _ = s.replaceLost(context.Background(), step, s.losses.Load()) // read returns the error
 				if !yield(step) {
 					return
 				}

@@ -28,6 +28,9 @@ const (
 // ErrWarned is matched by an error for Options.Skipped that Options.Warn reports too.
 var ErrWarned = errors.New("it has a warning")
 
+// ErrIncomplete is matched by the error for a sample of an archive that lacks a file.
+var ErrIncomplete = errors.New("the sample has no value")
+
 // Error is an error with a kind. It has the text of Err.
 type Error struct {
 	Kind   Kind

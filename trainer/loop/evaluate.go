@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/skipping"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
@@ -50,7 +51,7 @@ func (t *training) score(ctx context.Context) (score nn.Score, rows int, err err
 		order := sampler.Distributed{Order: sampler.Sequential(t.Test.Len()), Rank: t.group.Rank(), World: t.group.Size(), Tail: sampler.Uneven}
 		t.tests = t.feed(batch.Plan{Samples: order.Epoch, Size: testBatch}, t.Test, withoutPadding)
 	}
-	for b, err := range t.tests(ctx, 0, 0, 1) {
+	for b, err := range t.tests(skipping.WithEachOnce(ctx), 0, 0, 1) {
 		if err != nil {
 			return score, rows, err
 		}

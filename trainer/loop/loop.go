@@ -72,7 +72,8 @@ type Run struct {
 	DDP trainer.Config
 
 	// Test is evaluated after each epoch and at the end of the run. Each sample
-	// counts once. nil means no evaluation.
+	// counts once, so a bad one that SkipBad covers is left out, and not replaced.
+	// nil means no evaluation.
 	Test Data
 	// Best says which checkpoint is the best one. It needs Test. The zero Metric
 	// means Accuracy, or Loss as long as the model has classified no row correctly,

@@ -1,6 +1,7 @@
 package loop_test
 
 import (
+	"context"
 	"errors"
 	"math"
 	"path/filepath"
@@ -96,5 +97,25 @@ func TestResumeKeepsLanes(t *testing.T) {
 	}
 	if got := append(run(2, 2, dir), run(3, 6, dir)...); !slices.EqualFunc(got, want, near) {
 		t.Errorf("the losses are %v, want %v", got, want)
+	}
+}
+
+func TestBadSamplesCountNoOtherTwice(t *testing.T) {
+	const ranks = 2
+	isBad := func(sample int) bool { return sample < 8 || sample == 11 } // the first step has nothing else
+	want := newRun().Test.Len() - 9
+	got := mustTrain(t, ranks, func(rank int, r *loop.Run) {
+		cfg := pipeline.Config{BatchSize: 4, Order: "sequential", Rank: rank, World: ranks}
+		cfg.SkipBad = 9
+		cfg.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+			if k := slices.IndexFunc(b.Samples, isBad); k >= 0 {
+				return nil, &batch.SampleError{Sample: b.Samples[k], Err: errors.New("damaged")}
+			}
+			return b, nil
+		}
+		r.Test = piped(t, r.Test, cfg)
+	})
+	if rows := got.Score.All().Rows; rows != want {
+		t.Errorf("the score has %d rows, and %d are good", rows, want)
 	}
 }

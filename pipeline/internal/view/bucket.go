@@ -122,18 +122,29 @@ func (o Neighbours) Epoch(seed uint64, epoch int) func(pos int) int {
 func (r *Reader) expand(ctx context.Context, step batch.Step) (batch.Step, error) {
 	rows := batch.Step{Epoch: step.Epoch, Index: step.Index, Groups: []int{0}}
 	for k, sample := range step.Samples {
-		leaf, group := r.set.find(sample)
-		pieces, err := leaf.plan.Group(ctx, group)
+		all, err := r.appendRows(ctx, rows.Samples, sample)
 		if err != nil {
 			return step, err
 		}
-		first := r.rows.first[slices.Index(r.rows.parts, leaf.of)]
-		for _, p := range pieces {
-			rows.Samples = append(rows.Samples, first+p.Document)
+		if k >= step.Rows() {
+			rows.Padded += len(all) - len(rows.Samples)
 		}
-		if rows.Groups = append(rows.Groups, len(rows.Samples)); k >= step.Rows() {
-			rows.Padded += len(pieces)
-		}
+		rows.Samples = all
+		rows.Groups = append(rows.Groups, len(all))
+	}
+	return rows, nil
+}
+
+// appendRows appends the rows of a bucket.
+func (r *Reader) appendRows(ctx context.Context, rows []int, bucket int) ([]int, error) {
+	leaf, group := r.set.find(bucket)
+	pieces, err := leaf.plan.Group(ctx, group)
+	if err != nil {
+		return nil, err
+	}
+	first := r.rows.first[slices.Index(r.rows.parts, leaf.of)]
+	for _, p := range pieces {
+		rows = append(rows, first+p.Document)
 	}
 	return rows, nil
 }

@@ -12,7 +12,7 @@ import (
 // Replacer chooses the samples that replace lost ones. Several goroutines may use it at once.
 //
 // Each sample has a list of candidates, which depends only on the seed and the epoch, and the first
-// that isn't lost replaces it. So neither the ranks nor the order in which losses are met matter.
+// that is allowed and isn't lost replaces it. So neither the ranks nor the order in which losses are met matter.
 // Resumed runs rely on these lists.
 type Replacer struct {
 	Seed uint64
@@ -28,8 +28,8 @@ type Replacer struct {
 const replacementSalt = 0x6c6f73745f726f77
 
 // Replace returns the step with other samples in place of the lost ones. Each comes from the same
-// source and selection.
-func (r *Replacer) Replace(step batch.Step, lost *Losses) (batch.Step, error) {
+// source and selection, and is one of those that allowed returns, which is called only if a sample is lost.
+func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allowed, error)) (batch.Step, error) {
 	if lost.files == nil { // the usual case needs no look at each sample
 		return step, nil
 	}
@@ -37,12 +37,16 @@ func (r *Replacer) Replace(step batch.Step, lost *Losses) (batch.Step, error) {
 	if first < 0 {
 		return step, nil
 	}
+	among, err := allowed()
+	if err != nil {
+		return step, err
+	}
 	samples := slices.Clone(step.Samples)
 	for k := first; k < len(samples); k++ {
 		if !lost.Has(samples[k]) {
 			continue
 		}
-		other, err := r.replacement(samples[k], step.Epoch, lost)
+		other, err := r.replacement(samples[k], step.Epoch, lost, among)
 		if err != nil {
 			return step, err
 		}
@@ -52,7 +56,7 @@ func (r *Replacer) Replace(step batch.Step, lost *Losses) (batch.Step, error) {
 	return step, nil
 }
 
-func (r *Replacer) replacement(sample, epoch int, lost *Losses) (int, error) {
+func (r *Replacer) replacement(sample, epoch int, lost *Losses, among *Allowed) (int, error) {
 	part, offset := lost.reader.rows, 0
 	for part.parts != nil {
 		i := interval(part.first, sample-offset)
@@ -60,7 +64,7 @@ func (r *Replacer) replacement(sample, epoch int, lost *Losses) (int, error) {
 	}
 	source := part.sourceOf(sample - offset)
 	for other := range r.candidates(part, sample-offset, epoch) {
-		if !lost.has(part, other) && part.sourceOf(other) == source {
+		if !lost.has(part, other) && part.sourceOf(other) == source && among.Has(offset+other) {
 			return offset + other, nil
 		}
 	}

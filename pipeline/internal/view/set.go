@@ -31,6 +31,8 @@ type Set struct {
 	// If draw is set, an epoch doesn't read each sample once: it draws length of them.
 	draw   func(Orderer) (sampler.Order, error)
 	length int
+	// weighed is set if they are drawn by a weight for each sample.
+	weighed *sampler.Allowed
 
 	// A mixture has these.
 	shares      []float64 // of the parts

@@ -22,6 +22,7 @@ func (s *Set) Weighted(weights []float64, length int) (*Set, error) {
 	s = s.fixedFor("weighted")
 	drawn := Set{of: s, pick: func(i int) int { return i }, n: s.n, sizes: s.sizes, traits: s.traits}
 	drawn.draw = func(Orderer) (sampler.Order, error) { return order, nil }
+	drawn.weighed = sampler.Distributed{Order: order}.Allowed()
 	drawn.traits = drawn.with("row weights (%s)", digest(weights)).with("an epoch length of %d", length)
 	drawn.length, drawn.sorted, drawn.scattered = length, false, "weighted"
 	return &drawn, nil

@@ -92,6 +92,9 @@ func (s *server) answerCall(ctx context.Context, c caller, call Call) {
 }
 
 func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
+	if len(c.Allowed) > 0 {
+		ctx = withAllowed(ctx, c.Allowed)
+	}
 	switch {
 	case c.Waiting:
 		return json.Marshal(cmp.Or(short(s.jobs.Waiting()), s.waits.cause()))
@@ -121,6 +124,8 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 		}
 		defer b.Release()
 		return json.Marshal(map[string][]int{"Samples": b.Samples, "Sources": b.Sources})
+	case c.Replacement != nil:
+		return s.replacement(ctx, *c.Replacement)
 	case c.Stamp:
 		stamp, err := s.pipeline.Stamp()
 		if err != nil {

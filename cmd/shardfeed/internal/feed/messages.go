@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/jobs"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/redact"
@@ -36,6 +37,8 @@ func (r *Request) failure(err error) Failure {
 	} else if fault.KindOf(err) == fault.Missing {
 		f.Kind = "missing"
 	}
+	_, bad := errors.AsType[*batch.SampleError](err)
+	f.OfRow = f.Kind != "data" || bad && !fault.IsPassing(err)
 	return f
 }
 

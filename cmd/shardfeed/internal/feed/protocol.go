@@ -8,8 +8,9 @@
 //	2, stream, n, slots…                                 n more batches were taken; the slots are free
 //	3                                                    a socket for calls comes with this message
 //	4, stream, more, samples…                            the next step, if Python has the sampler
+//	7, stream, more, words…                              the bits of the samples that it allows, or none for all
 //
-// A long step takes several messages: more is 1 in all but the last. Python gets the batches of a
+// A long step or set takes several messages: more is 1 in all but the last. Python gets the batches of a
 // stream in order, at most Table.Window ahead of those it has taken:
 //
 //	stream, slot, rows, padding rows, position of the samples, position of each column…
@@ -17,6 +18,7 @@
 //	-2, stream, JSON                                     a stream has failed: a Failure
 //	-3, 0, text                                          a warning
 //	-4, stream, text                                     a piece of a long Failure, which message -2 ends
+//	-5, stream, step                                     the step has a bad sample, and waits for message 7
 //
 // Positions count bytes from the start of the slot. The numbers of the samples are int64. If the
 // data is a mixture or concatenation, as many follow with the source of each. After
@@ -41,6 +43,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/skipping"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
@@ -50,6 +53,7 @@ import (
 const (
 	startMessage, endMessage, takenMessage, socketMessage, stepMessage = 0, 1, 2, 3, 4
 	openMessage, closeMessage                                          = 5, 6
+	allowedMessage, askMessage                                         = 7, -5
 	memoryMessage, failureMessage, warningMessage, pieceMessage        = -1, -2, -3, -4
 
 	resultAnswer, failureAnswer, warningAnswer = 0, 1, 2 // another answer follows a warning
@@ -162,6 +166,10 @@ type Call struct {
 	Stats *pipeline.Stats
 	// Rows asks for the rows of a step, in the encoding of package rows.
 	Rows *batch.Step
+	// Replacement asks for a row that may replace a bad one. The result is null if none is left.
+	Replacement *Replacement
+	// Allowed has the samples that Python's sampler allows, for Rows and Replacement. If it is empty, all are.
+	Allowed skipping.Bits
 	// Next asks for the next rows of Request.Scan: see server.nextRows.
 	Next bool
 	// Files names the columns whose images Rows should leave undecoded.
@@ -189,6 +197,9 @@ type Call struct {
 	Enlist *int
 }
 
+// Replacement names one of the rows that pipeline.Pipeline.Replacements yields. Try counts from 0.
+type Replacement struct{ Epoch, Sample, Try int }
+
 // Failure is an error for the other process.
 type Failure struct {
 	Error string `json:"error"`
@@ -199,6 +210,8 @@ type Failure struct {
 	Kind string `json:"kind"`
 	// Exception is the pickle of the transform's exception.
 	Exception []byte `json:"exception,omitempty"`
+	// OfRow is set if a bad row or a lost file is the cause, and not the machine or a store.
+	OfRow bool `json:"of_row,omitempty"`
 }
 
 func encode(to []byte, values ...int64) []byte {

@@ -20,6 +20,7 @@ type stream struct {
 	cancel  context.CancelFunc
 	steps   chan []int // from Python's sampler, which stays at most Table.Prefetch ahead
 	samples []int      // of a step that isn't complete yet
+	allowed allowed    // by that sampler
 }
 
 // Epoch yields the steps that Python sends, until the stream ends.
@@ -47,6 +48,7 @@ func (s *server) handle(ctx context.Context, m []int64) {
 	case m[0] == startMessage && len(m) == 5:
 		st = &stream{id: m[1], credit: make(chan struct{}, s.table.Window), steps: make(chan []int, s.table.Prefetch+1)}
 		st.ctx, st.cancel = context.WithCancel(ctx)
+		st.allowed.complete = make(chan struct{})
 		st.allow(int64(s.table.Window))
 		s.streams[st.id] = st
 		s.running.Go(func() { s.run(st, int(m[2]), int(m[3]), int(m[4])) })
@@ -60,6 +62,8 @@ func (s *server) handle(ctx context.Context, m []int64) {
 		}
 	case m[0] == stepMessage && len(m) >= 3 && st != nil:
 		st.add(m[3:], m[2] == 0)
+	case m[0] == allowedMessage && len(m) >= 3 && st != nil:
+		st.allowed.add(m[3:], m[2] == 0)
 	}
 }
 
@@ -99,12 +103,13 @@ func (s *server) free(slots []int64) {
 // run sends the batches of a stream.
 func (s *server) run(st *stream, epoch, skip, end int) {
 	plan, cfg := s.pipeline.Plan(), s.pipeline.Prefetch()
-	if s.request.OwnSampler {
-		plan = st
-	}
 	cfg.Prefetch = max(1, cfg.Prefetch-s.table.Window) // the others are on their way to Python
 	ctx, stop := s.jobs.Watch(st.ctx)
 	defer stop()
+	if s.request.OwnSampler {
+		plan = st
+		ctx = s.askingForAllowed(ctx, st)
+	}
 	var message []byte
 	for b, err := range loader.New(plan, s.read, cfg).Epochs(ctx, epoch, skip, end) {
 		if err != nil {
@@ -128,7 +133,7 @@ func (s *server) fail(st *stream, err error) {
 		return
 	}
 	st.cancel()
-	if _, bad := errors.AsType[*batch.SampleError](err); bad {
+	if _, bad := errors.AsType[*batch.SampleError](err); bad && !fault.IsPassing(err) {
 		err = fault.Optionf("%w (Options.SkipBad allows some bad rows)", err)
 	}
 	text, _ := json.Marshal(s.request.failure(err))

@@ -1,0 +1,116 @@
+package pipeline_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	skips "github.com/shardfeed/shardfeed/internal/skipping"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// failingAt returns cfg with a transform for which the row with an id is bad.
+func failingAt(id int, cfg pipeline.Config) pipeline.Config {
+	cfg.SkipBad++
+	cfg.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+		if k := slices.Index(batch.View[int64](b.Column("id")), int64(id)); k >= 0 {
+			return nil, &batch.SampleError{Sample: b.Samples[k], Err: errors.New("damaged")}
+		}
+		return b, nil
+	}
+	return cfg
+}
+
+// everyThird is a Config.Sampler for four shards.
+func everyThird([]int) (sampler.Order, error) {
+	var rows []int
+	for row := 0; row < 4*shardRows; row += 3 {
+		rows = append(rows, row)
+	}
+	return sampler.Subset(sampler.Shuffled(len(rows)), rows)
+}
+
+func TestBadRowsAreReplacedByAllowedOnes(t *testing.T) {
+	const second, last = 1000, 4*shardRows - 1
+	a, b := filesAt(newLossy(t, 0, 4, 2).dir), filesAt(newLossy(t, second, 1, 2).dir)
+	weighted := a.Weighted(slices.Repeat([]float64{0, 0, 0, 1}, shardRows), 200)
+	ones := slices.Repeat([]float64{1}, last+1)
+	pairs := a.BucketBy(pipeline.Bucketing{Size: 2, Lengths: ones})
+	firstBucket := func([]int) (sampler.Order, error) { return sampler.Sequential(1), nil }
+	pair := passOf(t, pairs.Select([]int{0}), pipeline.Config{}, 0, 0).ids()
+	low, high := slices.Min(pair), slices.Max(pair)
+	for name, c := range map[string]struct {
+		data      pipeline.Dataset
+		sampler   func([]int) (sampler.Order, error)
+		bad, want int
+	}{
+		"all rows":           {a, nil, last, 0},
+		"concat":             {pipeline.Concat(a, b), nil, last, second},
+		"sampler":            {a, everyThird, 6, 9},
+		"selection":          {a.Select([]int{9, 5, 2}), nil, 5, 2},
+		"weighted":           {weighted, nil, 7, 11},
+		"mixture":            {pipeline.Mix([]pipeline.Dataset{a, b}, []float64{1, 1}, 200), nil, last, 0},
+		"weight 0":           {pipeline.Mix([]pipeline.Dataset{a.Select([]int{3}), b, a.Select([]int{8})}, []float64{1, 0, 1}, 8), nil, 3, 8},
+		"weighted in concat": {pipeline.Concat(b, weighted), nil, second + shardRows - 1, 3},
+		"buckets":            {pairs, nil, 7, 8},
+		"selected buckets":   {pairs.Select([]int{0}), nil, high, low},
+		"sampled buckets":    {pairs, firstBucket, high, low},
+	} {
+		cfg := pipeline.Config{BatchSize: 4, Sampler: c.sampler}
+		want := passOf(t, c.data, cfg, 1, 0).ids()
+		if !slices.Contains(want, c.bad) {
+			t.Fatalf("%s: the pass %v lacks row %d", name, want, c.bad)
+		}
+		for k := range want {
+			if want[k] == c.bad {
+				want[k] = c.want
+			}
+		}
+		if got := passOf(t, c.data, failingAt(c.bad, cfg), 1, 0); got.err != nil || !slices.Equal(got.ids(), want) {
+			t.Errorf("%s: %v, %v, want %v", name, got.ids(), got.err, want)
+		}
+	}
+	if got := passOf(t, pipeline.Mix([]pipeline.Dataset{a.Select([]int{3}), b}, []float64{1, 0}, 8), failingAt(3, pipeline.Config{}), 0, 0); got.err == nil {
+		t.Errorf("the only allowed row is bad, and the pass has %v", got.ids())
+	}
+}
+
+func TestLostRowsAreReplacedByAllowedOnes(t *testing.T) {
+	l := newLossy(t, 0, 4, 2)
+	cfg := skipping(shardRows, pipeline.Config{BatchSize: 4, Sampler: everyThird})
+	before := passOf(t, filesAt(l.dir), cfg, 0, 0)
+	l.lose(t, 1)
+	for _, other := range replacements(t, before, passOf(t, filesAt(l.dir), cfg, 0, 0), 1) {
+		if other%3 != 0 {
+			t.Errorf("row %d is held out, and replaces a lost one", other)
+		}
+	}
+}
+
+func TestEvaluationsLeaveOutLostRows(t *testing.T) {
+	l := newLossy(t, 0, 3, 2)
+	l.lose(t, 1)
+	p, err := filesAt(l.dir).Open(t.Context(), failingAt(2, skipping(shardRows, pipeline.Config{BatchSize: 5, Order: "sequential"})))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	var got, want []int
+	for b, err := range p.Epoch(skips.WithEachOnce(t.Context()), 0, 0) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		got = append(got, b.Samples[:b.Rows()]...)
+	}
+	for row := range 3 * shardRows {
+		if row != 2 && row/shardRows != 1 {
+			want = append(want, row)
+		}
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the rows %v count, want %v", got, want)
+	}
+}

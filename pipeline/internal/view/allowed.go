@@ -1,0 +1,103 @@
+package view
+
+import (
+	"context"
+	"iter"
+
+	"github.com/shardfeed/shardfeed/internal/skipping"
+)
+
+// Allowed describes the rows that an epoch may read. Only those may replace a bad or lost one.
+type Allowed struct {
+	Has func(row int) bool
+	// After yields the rows that may replace a single bad one, the best first.
+	After func(row int) iter.Seq[int]
+}
+
+// Allowed returns the rows of batches that the set may read. If sampled isn't nil, the program's own
+// sampler chooses among the set's samples, and allows only these.
+func (r *Reader) Allowed(ctx context.Context, sampled *Allowed) (*Allowed, error) {
+	if r.set.buckets {
+		return r.allowedInBuckets(ctx, sampled)
+	}
+	if sampled != nil {
+		return sampled, nil
+	}
+	from := skipping.From(r.set.allowedFrom)
+	after := func(row int) iter.Seq[int] {
+		first, end := r.set.mixedSource(row)
+		return from.After(row, first, end)
+	}
+	return &Allowed{Has: func(row int) bool { return from(row) == row }, After: after}, nil
+}
+
+// allowedInBuckets returns the rows of the allowed buckets.
+func (r *Reader) allowedInBuckets(ctx context.Context, sampled *Allowed) (*Allowed, error) {
+	rows := make(skipping.Bits, r.rows.n/8+1)
+	for bucket := range skipping.From(r.set.allowedFrom).After(-1, 0, r.set.n) {
+		if sampled != nil && !sampled.Has(bucket) {
+			continue
+		}
+		members, err := r.appendRows(ctx, nil, bucket)
+		if err != nil {
+			return nil, err
+		}
+		for _, row := range members {
+			rows.Add(row)
+		}
+	}
+	mixes := len(r.set.below(func(s *Set) bool { return s.weights != nil || hasPlan(s) })) < len(r.rows.parts)
+	after := func(row int) iter.Seq[int] {
+		first, end := 0, r.rows.n
+		if mixes {
+			first, end = r.rows.span(interval(r.rows.first, row))
+		}
+		return skipping.From(rows.From).After(row, first, end)
+	}
+	return &Allowed{Has: rows.Has, After: after}, nil
+}
+
+// allowedFrom is the skipping.From of the samples that have no weight of 0.
+func (s *Set) allowedFrom(sample int) int {
+	switch {
+	case sample >= s.n:
+		return skipping.None
+	case s.weighed != nil:
+		for other := range s.weighed.After(0, sample-1) {
+			if other >= sample {
+				return other
+			}
+			break
+		}
+		return skipping.None
+	case s.parts == nil: // a selection numbers only its own samples
+		return sample
+	}
+	for i := interval(s.first, sample); i < len(s.parts); i++ {
+		if s.weights != nil && s.weights[i] == 0 {
+			continue
+		}
+		if own := s.parts[i].allowedFrom(max(0, sample-s.first[i])); own != skipping.None {
+			return s.first[i] + own
+		}
+	}
+	return skipping.None
+}
+
+// mixedSource returns the numbers of the innermost source of a mixture that has a sample. If no
+// mixture has it, it returns all numbers.
+func (s *Set) mixedSource(sample int) (first, end int) {
+	first, end = 0, s.n
+	for offset := 0; s.parts != nil; {
+		i := interval(s.first, sample-offset)
+		offset += s.first[i]
+		if s.weights != nil {
+			first, end = offset, offset+s.parts[i].n
+		}
+		s = s.parts[i]
+	}
+	return first, end
+}
+
+// span returns the numbers of the samples of a part.
+func (s *Set) span(part int) (first, end int) { return s.first[part], s.first[part] + s.parts[part].n }
