@@ -18,6 +18,7 @@ class Step(NamedTuple):
     positions: Sequence[int] = range(0)  # of the samples, for their seeds
     digest: str = ""  # of all indices of the user's sampler up to here
     sources: Any = None  # of the samples, in a mixture or concatenation
+    allowed: Any = None  # a bad_rows.Allowed, if the user's sampler may hold out rows that skip_bad would bring in
 
     def describe(self) -> str:
         """Name the step and its rows, for an error."""

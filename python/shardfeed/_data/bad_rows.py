@@ -1,8 +1,47 @@
-"""Rows that can't be read: the limit that skip_bad sets, and the replacements that Go has chosen."""
+"""Rows that can't be read: the limit that skip_bad sets, and the rows that may replace them."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import itertools
+from collections.abc import Callable, Collection, Iterator
+from typing import Any
+
+# A set of rows is bytes, in which row i is bit i % 8 of byte i // 8. This one has all rows.
+ALL = b""
+
+_keys = itertools.count()
+
+
+class Allowed:
+    """The rows that the user's sampler allows in one pass. Finding them may be costly, so that waits for a bad row.
+
+    A worker gets a copy that has only the key, until it says that it needs the rows.
+    """
+
+    def __init__(self, find: Callable[[], bytes] | None, key: int | None = None, rows: bytes | None = None) -> None:
+        self.key = next(_keys) if key is None else key
+        self.rows = rows
+        self._find, self._found = find, rows
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Allowed, (None, self.key, self.rows)
+
+    def found(self) -> Allowed:
+        """Return a copy that has the rows. Only the loop's process can call this."""
+        if self._found is None and self._find is not None:
+            self._found = self._find()
+        return Allowed(None, self.key, self._found)
+
+
+def allows(rows: bytes, row: int) -> bool:
+    """Report whether a set has a row."""
+    return rows == ALL or bool(rows[row >> 3] >> (row & 7) & 1)
+
+
+def rows_after(row: int, length: int, allowed: bytes) -> Iterator[int]:
+    """Yield the rows of a map-style Dataset that may replace one, as Go's Pipeline.Replacements does for files."""
+    others = (other % length for other in range(row + 1, row + length))
+    return (other for other in others if allows(allowed, other))
 
 
 def may_skip(row: int | str, skipped: Collection[int | str], limit: int) -> bool:

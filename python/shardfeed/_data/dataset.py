@@ -23,6 +23,7 @@ from .._options import images as image_options
 from .._options.checks import integer, seconds
 from .._options.reading import fill_of
 from .._options.warning import warn
+from .._workers.blame import is_bad_row
 from . import operations
 from .bad_rows import may_skip
 from .files import Files
@@ -289,11 +290,12 @@ class Dataset(_Base):
             try:
                 return rows[k]
             except OSError as error:
-                if not may_skip(number, self._skipped, min(self._files.options.get("skip_bad", 0), self._table["samples"] - 1)):
+                limit = min(self._files.options.get("skip_bad", 0), self._table["samples"] - 1)
+                if not may_skip(number, self._skipped, limit) or not is_bad_row(error):
                     raise
                 if number not in self._skipped:
                     self._skipped.add(number)
-                    warn(f"skipping row {number}: {error}")
+                    warn(f"skipping row {number}: {error}: the next row replaces it, whatever a sampler or Subset holds out: use select or split for that")
             number = (number + 1) % self._table["samples"]
             rows, k = self._fetch([number]), 0
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import pickle
@@ -10,7 +11,7 @@ import struct
 import threading
 import time
 from abc import ABC, abstractmethod
-from base64 import b64decode
+from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -50,13 +51,24 @@ class Caller(ABC):
         """Return the result of a call that is answered in JSON."""
         return json.loads(self.exchange(request))
 
-    def rows(self, epoch: int, index: int, samples: Sequence[int], warnings: list[str] | None = None, files: Sequence[str] = ()) -> bytearray:
+    def rows(
+        self, epoch: int, index: int, samples: Sequence[int], warnings: list[str] | None = None, files: Sequence[str] = (), allowed: bytes = b""
+    ) -> bytearray:
         """Return the rows of a step, for rows.decode. If warnings is a list, it gets them in place of the user.
 
-        The images of the columns in files may come as rows.Undecoded.
+        The images of the columns in files may come as rows.Undecoded. allowed is the set of rows that may replace lost ones.
         """
-        request = {"Rows": {"Epoch": epoch, "Index": index, "Samples": samples}, "Files": list(files)}
+        request = {"Rows": {"Epoch": epoch, "Index": index, "Samples": samples}, "Files": list(files), "Allowed": b64encode(allowed).decode()}
         return self.exchange(request, None if warnings is None else warnings.append)
+
+    def replacements(self, epoch: int, row: int, allowed: bytes, warnings: list[str]) -> Iterator[int]:
+        """Yield the rows that may replace a bad one, the best first. allowed is the set of the user's sampler."""
+        for attempt in itertools.count():
+            request = {"Replacement": {"Epoch": epoch, "Sample": row, "Try": attempt}, "Allowed": b64encode(allowed).decode()}
+            other = json.loads(self.exchange(request, warnings.append))
+            if other is None:
+                return
+            yield other
 
     def resolve(self, samples: Sequence[int]) -> tuple[list[int], list[int] | None]:
         """Return the rows of some samples, which may be buckets, and their sources."""
@@ -198,7 +210,14 @@ def error_of(failure: dict[str, str]) -> Exception:
         vars(error)["where"] = failure["error"]
     else:
         error = _ERRORS[failure["kind"]](failure["error"])
+    if not failure.get("of_row"):
+        vars(error)["_of_reader"] = True
     return error
+
+
+def is_of_reader(error: BaseException) -> bool:
+    """Report whether an exception says that the Go process or its store has failed, and not that a row is bad."""
+    return isinstance(error, Ended) or "_of_reader" in vars(error)
 
 
 def warn_once(message: str, warned: set[str]) -> None:

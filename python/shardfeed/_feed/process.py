@@ -22,7 +22,8 @@ from .launch import connect, died, launch
 from .leases import Leases, free_pages
 
 _START, _END, _TAKEN, _SOCKET, _STEP = range(5)  # the messages to the process
-_MEMORY, _FAILED, _WARNING, _PIECE = -1, -2, -3, -4  # the messages from it, instead of a stream
+_ALLOWED = 7
+_MEMORY, _FAILED, _WARNING, _PIECE, _ASKS = -1, -2, -3, -4, -5  # the messages from it, instead of a stream
 
 _IN_A_LOOP = 4  # the most batches that are in use at once if a loop keeps none
 
@@ -48,7 +49,7 @@ if hasattr(os, "register_at_fork"):  # Windows has none
 class Stream:
     """Batches of one or more epochs, in order."""
 
-    __slots__ = ("id", "messages", "taken", "failure", "pieces")
+    __slots__ = ("id", "messages", "taken", "failure", "pieces", "asking")
 
     def __init__(self, id: int) -> None:
         self.id = id
@@ -56,6 +57,7 @@ class Stream:
         self.taken = 0
         self.failure: Optional[Dict[str, str]] = None  # after the messages
         self.pieces = b""  # of a failure that isn't complete yet
+        self.asking: Set[int] = set()  # the steps that wait for allow
 
 
 class Feed:
@@ -141,6 +143,24 @@ class Feed:
         self._check()
         for at in range(0, len(samples) or 1, 4096):  # a message has a limit
             self._send(_STEP, stream.id, at + 4096 < len(samples), *samples[at : at + 4096])
+
+    def asks(self, stream: Stream, step: int) -> bool:
+        """Wait for the next batch of a stream, which is this step's. Return True if it has a bad row, and needs allow first."""
+        self._check()
+        try:
+            if not stream.messages:
+                self._wait(stream, step)
+        except BaseException:
+            self.close()  # as in take
+            raise
+        return step in stream.asking
+
+    def allow(self, stream: Stream, rows: bytes) -> None:
+        """Tell a stream the set of rows that the user's sampler allows."""
+        words = array.array("q", rows + bytes(-len(rows) % 8))
+        for at in range(0, len(words) or 1, 4096):  # a message has a limit
+            self._send(_ALLOWED, stream.id, at + 4096 < len(words), *words[at : at + 4096])
+        stream.asking.clear()
 
     def _check(self) -> None:
         if self.forked:
@@ -261,10 +281,10 @@ class Feed:
     def _discard(self, message: bytes) -> None:
         self._send(_TAKEN, 0, 0, _two(message)[1])
 
-    def _wait(self, stream: Stream) -> None:
-        """Receive messages until there is one for the stream."""
+    def _wait(self, stream: Stream, step: Optional[int] = None) -> None:
+        """Receive messages until there is one for the stream, or until a step of it asks."""
         with self.lock:
-            while not stream.messages:
+            while not stream.messages and step not in stream.asking:
                 if stream.failure is not None:
                     raise error_of(stream.failure)
                 message = self._receive(self.longest)
@@ -281,6 +301,9 @@ class Feed:
                 elif kind == _PIECE:
                     if other in self.streams:
                         self.streams[other].pieces += message[16:]
+                elif kind == _ASKS:
+                    if other in self.streams:
+                        self.streams[other].asking.add(array.array("q", message)[2])
                 elif kind in self.streams:
                     self.streams[kind].messages.append(message)
                 else:

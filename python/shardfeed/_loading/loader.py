@@ -98,8 +98,8 @@ class Loader:
         fill: Values for nulls: {"age": 0, "name": "unknown"}, or one for all. Without
             it, nulls are an error. Null lists become empty.
         skip_bad: Leave out up to this many rows that can't be read. In place of an image
-            that can't be decoded comes the next good row. It also covers the rows of a
-            shard that its store has lost: other rows of the same source replace them.
+            that can't be decoded comes the next good row that the sampler allows. It also covers
+            the rows of a shard that its store has lost: other rows of the same source replace them.
         types: For CSV files, the types of columns: {"zip": "string"}. Others have the
             type that fits all their values.
             In any format, "category" gives codes.
@@ -319,7 +319,7 @@ class Loader:
             self._advise_on_start(epoch, skip)
         steps = None
         if self._own is not None:
-            epoch, skip, steps = self._own.resume(epoch, skip, digest)
+            epoch, skip, steps = self._own.resume(epoch, skip, digest, reader.table["rows"] if reader.source.skip_bad else 0)
         this = _frameworks.Pass(reader.request, reader.table, reader.place.world_size)
         this.told_length = self._length if reader.place.world_size > 1 else None
         claim = None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 import weakref
 from collections import deque
 from collections.abc import Generator, Iterator, Sequence
@@ -12,6 +13,7 @@ from typing import Any
 
 from .._batches.batch import Batch
 from .._batches.step import Step, row_numbers, slots
+from .._data.bad_rows import ALL
 from .._data.source import Source
 from .._feed.calls import Calls, WorkerEnded
 from .._feed.layout import Layout
@@ -25,6 +27,9 @@ from .starting import Workers
 from .transforming import InLoop, InWorkers
 
 _NO_END = 2**62
+
+_CUDA_IN_FORK = re.compile("CUDA in forked subprocess|CUDA error: initialization error")
+_NO_CUDA = " A forked worker can't use CUDA: pass num_workers=0, which runs your code in this process."
 
 
 class Reader:
@@ -175,7 +180,7 @@ class Reader:
             for number in range(skip, end):
                 batch = make(*take(stream))
                 batch.epoch, batch.index = epoch, number
-                yield new(Step, (epoch, number, batch._samples, batch.padded, number == end - 1, none, "", None)), batch  # faster than Step()
+                yield new(Step, (epoch, number, batch._samples, batch.padded, number == end - 1, none, "", None, None)), batch  # faster than Step()
                 del batch  # so that its memory is used again
             if go_on and self._ahead is None and self.feed is feed and self.table["order"] == order:
                 self._ahead, stream = (stream, epoch + 1), None
@@ -220,6 +225,12 @@ class Reader:
                 step = step._replace(samples=samples, positions=positions, sources=sources)
             yield step
 
+    def with_replacements(self, step: Step, samples: list[Any]) -> Step:
+        """Return a step with other samples, and their sources. A replacement may come from the next one."""
+        if step.sources is not None and not self.table["buckets"]:
+            step = step._replace(sources=self.calls().resolve(samples)[1])
+        return step._replace(samples=samples)
+
     def _by_sample(self, step: int, samples: list[int]) -> list[int]:
         """Return positions for the rows of buckets or streams, which are the same on any rank."""
         return [step * self.table["samples"] + sample for sample in samples]
@@ -242,7 +253,10 @@ class Reader:
                     waiting.append(step)
                 if not waiting:
                     return
-                step, batch = waiting.popleft(), self._layout.batch(*feed.take(stream))
+                step = waiting.popleft()
+                if self.source.skip_bad and feed.asks(stream, step.number):
+                    feed.allow(stream, ALL if step.allowed is None else step.allowed.found().rows)
+                batch = self._layout.batch(*feed.take(stream))
                 batch.epoch, batch.index = epoch, step.number
                 yield step._replace(samples=batch._samples), batch
                 del batch
@@ -300,7 +314,7 @@ def explained(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
         return RuntimeError("the workers of this loop have ended: start the loop again")
     in_loop = feed.in_loop()
     failure: Failure = error if in_loop is None else in_loop.original(error)
-    return failure.explained()
+    return failure.explained(_NO_CUDA if failure.trace and _CUDA_IN_FORK.search(str(failure.error)) else "")
 
 
 def _kill(feed: Feed) -> None:

@@ -75,7 +75,7 @@ class Runner:
                     if result.skipped:
                         self._count(result.skipped, source.skip_bad)
                     if result.samples is not None:
-                        step = step._replace(samples=result.samples)
+                        step = reader.with_replacements(step, result.samples)
                     for message in result.warnings:
                         warn_once(message, source.files.warned if source.files else set())
                     if isinstance(result.batch, Batch):
@@ -111,7 +111,7 @@ class Runner:
                 return
             self._latest = weakref.ref(pool)
             with suppress(GeneratorExit):  # a break keeps the workers
-                yield from pool.map(steps, self._ahead, feed.waiting)
+                yield from _mapped(pool, steps, self._ahead, feed)
             keep = self._persistent
         finally:
             if pool is not None and not keep:
@@ -150,7 +150,26 @@ def _here(recipe: Recipe, feed: Feed, steps: Iterator[Step]) -> Generator[tuple[
         for step in steps:
             with like_a_worker():
                 result = maker.make(step)
+            if result is None:
+                again = _with_allowed(step)
+                with like_a_worker():
+                    result = maker.make(again)
+            assert result is not None
             yield step, result
+
+
+def _mapped(pool: Pool, steps: Iterator[Step], ahead: int, feed: Feed) -> Generator[tuple[Step, Result], None, None]:
+    with closing(pool.map(steps, ahead, feed.waiting)) as results:
+        for step, result in results:
+            if result is None:
+                [(_, result)] = pool.map(iter([_with_allowed(step)]), 1, feed.waiting)
+            yield step, result
+            del result  # so that its memory is used again
+
+
+def _with_allowed(step: Step) -> Step:
+    """Return the step for a second try, after Maker.make has met a bad row and lacked the rows that may replace it."""
+    return step._replace(allowed=step.allowed.found())
 
 
 def _label(batch: Batch, step: Step, tensors: bool) -> None:

@@ -8,6 +8,8 @@ from hashlib import blake2b
 from typing import Any
 
 from .._batches.step import Step
+from .._data.bad_rows import ALL, Allowed
+from .allowed import Recorder, known_rows
 
 _MAX_NESTED = 16
 _OF_RANKS = ("rank", "_rank", "global_rank", "process_index", "num_replicas", "world_size")
@@ -29,7 +31,7 @@ class OwnSampler:
 
     def frozen(self) -> OwnSampler:
         """Return a sampler that repeats one epoch of this one, unless that may be endless."""
-        return OwnSampler(list(self._batches()), None, False) if isinstance(self._sampler, Sized) else self
+        return OwnSampler(list(self._kept(self._batches())), None, False) if isinstance(self._sampler, Sized) else self
 
     def length(self) -> int | None:
         """Return the number of steps in an epoch, or None if the sampler doesn't tell."""
@@ -88,23 +90,27 @@ class OwnSampler:
                     found.append(inner)
         return found
 
-    def resume(self, epoch: int, skip: int, digest: str | None) -> tuple[int, int, Iterator[Step]]:
-        """Skip steps, which must have the digest. Return the epoch and batch that follow, and their steps."""
-        steps, replayed = self._steps(epoch), None
+    def resume(self, epoch: int, skip: int, digest: str | None, rows: int = 0) -> tuple[int, int, Iterator[Step]]:
+        """Skip steps, which must have the digest. Return the epoch and batch that follow, and their steps.
+
+        rows is the length of the data if bad rows are to be replaced. The steps then say which rows are allowed.
+        """
+        steps, replayed = self._steps(epoch, rows), None
         for replayed in itertools.islice(steps, skip):  # noqa: B007
             pass
         if not skip or digest is None or (replayed and replayed.digest == digest):
             return epoch, skip, steps
         if replayed and replayed.last and replayed.number == skip - 1:  # the epoch was over, and the sampler has moved on
-            return epoch + 1, 0, self._steps(epoch + 1)
+            return epoch + 1, 0, self._steps(epoch + 1, rows)
         raise ValueError(
             f"the sampler's first {skip} batches differ from those before the state was saved, in epoch {epoch}: seed the sampler "
             f"from the epoch, by sampler.set_epoch({epoch}) or generator.manual_seed(seed + epoch) before each pass, keep the "
             "batch size, and give each rank its own state"
         )
 
-    def _steps(self, epoch: int) -> Iterator[Step]:
-        batches, digest, position = self._batches(), blake2b(digest_size=8), 0
+    def _steps(self, epoch: int, rows: int) -> Iterator[Step]:
+        batches, allowed = self._with_allowed(rows)
+        batches, digest, position = self._kept(batches), blake2b(digest_size=8), 0
         samples = next(batches, None)
         for number in itertools.count():
             if samples is None:
@@ -114,9 +120,21 @@ class OwnSampler:
             if "..." in text:  # a long array prints only its ends
                 text = repr([index.tolist() if hasattr(index, "tolist") else index for index in samples])
             digest.update(text.encode())
-            yield Step(epoch, number, samples, 0, following is None, range(position, position + len(samples)), digest.hexdigest())
+            yield Step(epoch, number, samples, 0, following is None, range(position, position + len(samples)), digest.hexdigest(), None, allowed)
             position += len(samples)
             samples = following
+
+    def _with_allowed(self, rows: int) -> tuple[Iterator[list[Any]], Allowed | None]:
+        """Return the batches of an epoch, and the rows that it allows, or None for all."""
+        known = known_rows(self._sampler, rows) if rows else ALL
+        if known is None:
+            recorder = Recorder(self._batches(), rows)
+            return recorder, Allowed(recorder.rows)
+        return self._batches(), None if known == ALL else Allowed(lambda: known)
+
+    def _kept(self, batches: Iterator[list[Any]]) -> Iterator[list[Any]]:
+        """Apply drop_last."""
+        return (batch for batch in batches if len(batch) == self._size or not self._drop_last)
 
     def _batches(self) -> Iterator[list[Any]]:
         if self._size is None:
@@ -127,8 +145,7 @@ class OwnSampler:
             return
         indices = map(_plain, self._sampler)
         while batch := list(itertools.islice(indices, self._size)):
-            if len(batch) == self._size or not self._drop_last:
-                yield batch
+            yield batch
 
 
 def _plain(index: Any) -> Any:

@@ -23,10 +23,10 @@ class Failure(Exception):
         attributes = {name: _dumps(value) for name, value in vars(error).items()}
         return _rebuild, (_dumps(error), types, str(error), attributes, self.where, trace)
 
-    def explained(self) -> BaseException:
-        """Return the user's exception, with the row and the worker's traceback in its message."""
+    def explained(self, advice: str = "") -> BaseException:
+        """Return the user's exception, with the row, some advice and the worker's traceback in its message."""
         error, args = self.error, self.error.args
-        note = f"It happened in {self.where}." + (f" The worker's traceback:\n{self.trace}" if self.trace else "")
+        note = f"It happened in {self.where}.{advice}" + (f" The worker's traceback:\n{self.trace}" if self.trace else "")
         if isinstance(error, OSError) and error.strerror:
             error.strerror += f" (in {self.where})"
         else:

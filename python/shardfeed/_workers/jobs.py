@@ -19,6 +19,7 @@ from .._data.streamed import StreamTransform
 from .._feed import jobs, rows
 from .._feed.calls import Calls, Ended
 from . import generators
+from .blame import as_exception, is_bad_row
 from .copying import copy_row
 from .draws import Draws
 from .errors import Failure
@@ -187,7 +188,7 @@ class _Run:
                     _SEED(seeds[k])
                     with draws.watching():
                         result = self._drain(function(row))
-            except Exception as error:
+            except BaseException as error:
                 if self._skip(k, error):
                     continue
                 return
@@ -209,8 +210,8 @@ class _Run:
             return
         try:
             result = self._call(good)
-        except Exception as error:
-            self._retry(error)
+        except BaseException as error:
+            self._retry(as_exception(error))
         else:
             self._add_batch(_ALL_ROWS, result)
 
@@ -229,6 +230,9 @@ class _Run:
         return self._drain(self._transform.function(list(batch.values())))
 
     def _retry(self, error: Exception) -> None:
+        if not is_bad_row(error):
+            self.bad.append((_ALL_ROWS, error, True))
+            return
         self.bad.clear()
         good = self._readable()  # the transform may have changed the rows
         unreadable = len(self.bad)
@@ -237,7 +241,7 @@ class _Run:
                 raise SystemExit
             try:
                 result = self._call({k: row})
-            except Exception as own:
+            except BaseException as own:
                 self._skip(k, own)
             else:
                 self._add_batch(k, result)
@@ -267,9 +271,10 @@ class _Run:
             if row is not None:
                 add(row)
 
-    def _skip(self, k: int, error: Exception) -> bool:
-        """Note a bad row, and report whether the job goes on."""
-        self.bad.append((k, error, not self._transform.skip_bad))
+    def _skip(self, k: int, raised: BaseException) -> bool:
+        """Note that a row has failed, and report whether the job goes on."""
+        error = as_exception(raised)
+        self.bad.append((k, error, not (self._transform.skip_bad and is_bad_row(error))))
         return not self.has_failed()
 
     @staticmethod

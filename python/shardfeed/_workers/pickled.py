@@ -13,6 +13,7 @@ import numpy
 
 from .._batches.dense import is_dense
 from .._feed.jobs import Column
+from .errors import Failure
 from .tensors import dumps
 
 _MOST_DEPTH = 16  # of containers within containers
@@ -30,6 +31,8 @@ class Pickled:
         """Pickle a row."""
         try:
             self._pickles.append(dumps(row, None))
+        except Failure as failure:
+            raise failure.error from None
         except Exception as error:
             raise TypeError(f"the transform has returned a row that can't be pickled: {error}: return dicts, lists, numbers, text or arrays") from error
         self._digests.append(digest(row))

@@ -25,6 +25,8 @@ from .errors import Failure
 from .seat import NO_ROW, Task, Work
 from .shared import Inbox
 
+_EXIT_SECONDS = 2  # how long to wait for the status of a worker that has closed its socket
+
 _IMPORTS_AGAIN = (
     "see its output above. A worker that starts by %s imports the program again: define your classes and functions "
     'in a file, and start the loop under if __name__ == "__main__". Or use the start method fork, or num_workers=0'
@@ -59,10 +61,13 @@ class _Worker:
         return code is not None
 
     def died(self) -> RuntimeError:
-        self.process.join(0.5)
-        code = self.process.exitcode or 0
+        self.process.join(_EXIT_SECONDS)
+        status = self.process.exitcode  # None if it is still exiting
+        code = status or 0
         how, advice = f"ended with status {code}", "see its output above, or use num_workers=0 to debug it"
-        if code > 0 and self.current is None and self.method != "fork":
+        if status is None:
+            how = "has stopped working"
+        if (code > 0 or status is None) and self.current is None and self.method != "fork":
             advice = _IMPORTS_AGAIN % self.method
         if code < 0:
             how = f"was killed by signal {-code}"

@@ -5,18 +5,19 @@ from __future__ import annotations
 import json
 import numbers
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from time import perf_counter
 from typing import Any, NamedTuple
 
 from .._batches.step import Step
-from .._data.bad_rows import may_skip, samples_in, too_many
+from .._data.bad_rows import ALL, Allowed, allows, may_skip, rows_after, samples_in, too_many
 from .._data.source import Source
 from .._feed.rows import decode
 from .._native.report import Report, Settings
 from .._states import get_states
+from .blame import as_exception, is_bad_row
 from .copying import copy_row
 from .errors import Failure
 from .generators import Generators
@@ -42,7 +43,7 @@ class Recipe:
     init: Callable[[int], Any] | None = None  # the worker_init_fn
     native: Settings | None = None  # is set if the source has native columns
 
-    def start(self, seat: Seat) -> Callable[[Step], Result]:
+    def start(self, seat: Seat) -> Callable[[Step], Result | None]:
         """Prepare a worker, and return the function that makes its batches."""
         generators = Generators(code_of(self.source), in_loop=False)
         seeder("worker", self.seed, self.epoch, self.rank)(seat.number)
@@ -68,6 +69,10 @@ class Result(NamedTuple):
     native: Report | None
 
 
+class _NeedsAllowed(Exception):
+    """A row has to be replaced, and the step doesn't have the rows that the user's sampler allows."""
+
+
 class Maker:
     """Follows a recipe in this process."""
 
@@ -79,6 +84,7 @@ class Maker:
         self._has_streams = bool(self._source.files and self._source.files.streams())
         self._skipped: dict[int | str, Failure] = {}
         self._lost = False  # whether Go has replaced rows of a lost shard
+        self._allowed: Allowed | None = None  # the latest that had its rows
         self._warnings: list[str] = []
         self._waited = self._decoded = 0.0
         self._drew = False
@@ -89,8 +95,8 @@ class Maker:
         if self._native is not None:
             self._native.close()
 
-    def make(self, step: Step) -> Result:
-        """Return the batch of a step, or raise a Failure."""
+    def make(self, step: Step) -> Result | None:
+        """Return the batch of a step, or raise a Failure. Return None if the step has to come again, with the rows in Step.allowed."""
         recipe, began, rows = self._recipe, perf_counter(), list(step.samples)
         self._skipped, self._waited, self._decoded = {}, 0.0, 0.0
         self._drew = self._lost = False
@@ -101,9 +107,12 @@ class Maker:
             self._current[0] = NO_ROW
             seeder("collate", recipe.seed, step.epoch, recipe.rank)(step.number)
             batch = self._join(samples)
+        except _NeedsAllowed:
+            return None
         except Failure:
             raise
-        except Exception as error:
+        except BaseException as raised:
+            error = as_exception(raised)
             # The numbers of a stream's samples would tell the user nothing.
             raise Failure(error, f"batch {step.number} of epoch {step.epoch}" if self._has_streams else step.describe()) from None
         finally:
@@ -155,7 +164,7 @@ class Maker:
                     sample = _transformed(transform, sample, recipe.drops)
                 if recipe.drops and (transform is not None or data is not None):
                     sample = copy_row(sample)
-            except Exception as error:
+            except BaseException as error:
                 rows[k], sample = self._replace(step, row, error, lambda: seed(position))  # noqa: B023
             if before is not None:
                 self._drew = before != get_states()
@@ -177,13 +186,13 @@ class Maker:
         seed()
         try:
             return self._read(step, rows)
-        except Exception:
-            if not self._in_batches:
+        except BaseException as together:
+            if not self._in_batches or not is_bad_row(together):
                 raise
             for k, row in enumerate(rows):
                 try:
                     self._read(step, [row])
-                except Exception as error:
+                except BaseException as error:
                     rows[k], _ = self._replace(step, row, error, seed)
             if not self._skipped:
                 raise
@@ -216,10 +225,13 @@ class Maker:
         assert self._calls is not None
         began = perf_counter()
         payload = self._calls.rows(step.epoch, step.number, rows, self._warnings, files)
-        self._waited += perf_counter() - began  # Go knows for what
         if self._source.skip_bad and (read := samples_in(payload)) != rows:
-            rows[:] = read
+            allowed = self._allowed_in(step)
+            if not all(allows(allowed, row) for row in read):
+                payload = self._calls.rows(step.epoch, step.number, rows, self._warnings, files, allowed)
+            rows[:] = samples_in(payload)
             self._lost = True
+        self._waited += perf_counter() - began  # Go knows for what
         return payload
 
     def _item(self, rows: Any, k: int) -> Any:
@@ -228,22 +240,19 @@ class Maker:
         self._decoded += perf_counter() - began
         return row
 
-    def _replace(self, step: Step, row: Any, error: Exception, seed: Callable[[], None]) -> tuple[int, Any]:
-        """Return the next good row after a bad one, and its sample, as far as skip_bad allows."""
-        recipe = self._recipe
-        failure = Failure(error, self._origin(row) or f"row {row!r}")
-        if not self._source.skip_bad or not isinstance(row, numbers.Integral):
-            raise failure
-        other = int(row)
-        if recipe.drops:
-            self._skipped[other] = failure
-            return other, None
-        for _ in range(recipe.length - 1):
-            origin = self._origin(other)
-            if not may_skip(origin or other, self._skipped, self._source.skip_bad):
-                raise Failure(failure.error, (origin or f"row {other}") + too_many(self._source.skip_bad))
-            self._skipped[origin or other] = failure
-            self._current[0] = other = (other + 1) % recipe.length
+    def _replace(self, step: Step, row: Any, error: BaseException, seed: Callable[[], None]) -> tuple[int, Any]:
+        """Return the next good row that may replace a bad one, and its sample, as far as skip_bad allows."""
+        first = failure = self._skippable(row, error)
+        bad = int(row)
+        if self._recipe.drops:
+            self._skipped[bad] = failure
+            return bad, None
+        for other in self._replacements(step, bad):
+            origin = self._origin(bad)
+            if not may_skip(origin or bad, self._skipped, self._source.skip_bad):
+                raise Failure(failure.error, (origin or f"row {bad}") + too_many(self._source.skip_bad))
+            self._skipped[origin or bad] = failure
+            self._current[0] = other
             seed()
             try:
                 read = [other]
@@ -251,9 +260,35 @@ class Maker:
                 if self._source.transform is not None:
                     return read[0], _transformed(self._source.transform, samples[0])
                 return read[0], None if self._in_batches else samples[0]
-            except Exception as again:
-                failure = Failure(again, self._origin(other) or f"row {other}")
-        raise Failure(error, f"row {row}, and no other row can be read either")
+            except BaseException as again:
+                bad, failure = other, self._skippable(other, again)
+        raise Failure(first.error, f"row {row}, and no other row can be read either")
+
+    def _skippable(self, row: Any, raised: BaseException) -> Failure:
+        """Return the Failure of a row, or raise it if skip_bad doesn't cover it."""
+        if isinstance(raised, (_NeedsAllowed, Failure)):
+            raise raised
+        error = as_exception(raised)
+        failure = Failure(error, self._origin(row) or f"row {row!r}")
+        if not self._source.skip_bad or not isinstance(row, numbers.Integral) or not is_bad_row(error):
+            raise failure
+        return failure
+
+    def _replacements(self, step: Step, row: int) -> Iterator[int]:
+        """Return the rows that may replace a bad one, the best first."""
+        if self._calls is None:
+            return rows_after(row, self._recipe.length, self._allowed_in(step))
+        return self._calls.replacements(step.epoch, row, self._allowed_in(step), self._warnings)
+
+    def _allowed_in(self, step: Step) -> bytes:
+        """Return the set of rows that the user's sampler allows."""
+        if step.allowed is None:
+            return ALL
+        if step.allowed.rows is not None:
+            self._allowed = step.allowed
+        if self._allowed is None or self._allowed.key != step.allowed.key:
+            raise _NeedsAllowed
+        return self._allowed.rows or ALL
 
     def _origin(self, row: Any) -> str:
         """Name the file and the row of a stream's sample, which has another number in each pass. Return "" for other rows."""

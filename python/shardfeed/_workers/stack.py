@@ -11,6 +11,7 @@ import numpy
 
 from .._batches.dense import is_dense
 from .shared import LARGE
+from .tensors import explain_numpy
 
 
 class _Staged:
@@ -74,7 +75,11 @@ class Stacker:
         """Return memory for a stack of tensors or arrays that are like this one."""
         memory = self._allocate(rows * like.nbytes)
         if not isinstance(like, numpy.ndarray):
-            memory = sys.modules["torch"].from_numpy(memory)
+            try:
+                memory = sys.modules["torch"].from_numpy(memory)
+            except RuntimeError as error:
+                explain_numpy(error)
+                raise
         return memory.view(like.dtype).reshape(rows, *like.shape)
 
 

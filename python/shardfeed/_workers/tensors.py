@@ -8,6 +8,15 @@ from collections.abc import Callable
 from typing import Any
 
 from .._batches.dense import is_dense
+from .errors import Failure
+
+
+def explain_numpy(error: RuntimeError) -> bool:
+    """Report whether torch has failed because it was built for another version of numpy. If so, add the cure to the error."""
+    if str(error) != "Numpy is not available":
+        return False
+    error.args = (f"{error}: this torch can't use the numpy that is installed: pip install 'numpy<2', or upgrade torch to 2.3 or later",)
+    return True
 
 
 def dumps(value: Any, in_band: Callable[[pickle.PickleBuffer], bool] | None) -> bytes:
@@ -32,6 +41,10 @@ class _Pickler(pickle.Pickler):
             array = tensor.numpy(force=True)
         except TypeError:  # numpy has no bfloat16 or float8
             array, dtype = tensor.view(getattr(torch, f"int{8 * tensor.element_size()}")).numpy(), tensor.dtype
+        except RuntimeError as error:
+            if explain_numpy(error):  # which is no fault of the value
+                raise Failure(error, "a worker that sends a tensor") from None
+            raise
         return _tensor, (array, order, dtype, subclass, vars(value))
 
 

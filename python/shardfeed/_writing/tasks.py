@@ -5,6 +5,7 @@ from __future__ import annotations
 import multiprocessing
 import os
 import socket
+import sys
 import threading
 import uuid
 import warnings
@@ -13,6 +14,7 @@ from contextlib import closing, contextmanager, nullcontext, suppress
 from typing import Any, NamedTuple
 
 from .._version import __version__
+from .._workers.blame import as_exception, is_from_signal
 from .._workers.errors import Failure
 from . import generators, job
 from .probes import Record, check_own, is_repeatable
@@ -130,11 +132,21 @@ def run(task: Task) -> Outcome:
         try:
             _check_worker(task.settings)
             task.do(outcome)
-        except Exception as error:
-            outcome.failure = Failure(error, where)
         except SystemExit as error:  # it would end the driver without a word
+            if "submitit" in sys.modules and is_from_signal(error):  # the job is requeued, and must leave no result
+                raise
             outcome.failure = Failure(RuntimeError(f"your code has called exit({error.code!r})"), where)
+        except BaseException as error:
+            outcome.failure = Failure(as_exception(error), where)
     return outcome
+
+
+def _checkpoint(task: Task) -> Any:
+    """Return the call that submitit requeues at a job's time limit. The task goes on after its stored rows."""
+    return sys.modules["submitit"].helpers.DelayedSubmission(run, task)
+
+
+vars(run)["checkpoint"] = _checkpoint
 
 
 def _check_worker(settings: Settings) -> None:

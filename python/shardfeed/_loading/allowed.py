@@ -1,0 +1,85 @@
+"""Find the rows that the user's sampler allows. Only those may replace a bad one."""
+
+from __future__ import annotations
+
+import sys
+from collections import deque
+from collections.abc import Iterator
+from numbers import Integral
+from typing import Any
+
+import numpy
+
+from .._data.bad_rows import ALL
+
+# How many indices of an epoch count: some for each row, but within these limits, since a sampler may be endless.
+_PER_ROW, _FEWEST, _MOST = 4, 1 << 12, 1 << 23
+
+
+def known_rows(sampler: Any, rows: int) -> bytes | None:
+    """Return the rows that one of PyTorch's samplers may yield in any epoch and on any rank. Return None for other samplers."""
+    if _is(sampler, "BatchSampler"):
+        return known_rows(sampler.sampler, rows)
+    if _is(sampler, "WeightedRandomSampler"):
+        weights = sampler.weights.tolist() if hasattr(sampler.weights, "tolist") else sampler.weights
+        return _bits(numpy.asarray(weights) > 0, rows)
+    for name, attribute in ("RandomSampler", "data_source"), ("SequentialSampler", "data_source"), ("DistributedSampler", "dataset"):
+        if _is(sampler, name):
+            length = len(getattr(sampler, attribute))
+            return ALL if length >= rows else _bits(numpy.ones(length, bool), rows)
+    return None
+
+
+def _is(sampler: Any, name: str) -> bool:
+    """Report whether a sampler yields what PyTorch's class with this name does."""
+    kind = getattr(sys.modules.get("torch.utils.data"), name, None)
+    return kind is not None and isinstance(sampler, kind) and type(sampler).__iter__ is kind.__iter__
+
+
+def _bits(is_allowed: Any, rows: int) -> bytes:
+    """Return the set for an array of booleans, which may lack the last rows."""
+    is_allowed = is_allowed[:rows]
+    if len(is_allowed) == rows and is_allowed.all():
+        return ALL
+    return numpy.packbits(is_allowed, bitorder="little").tobytes().ljust(rows // 8 + 1, b"\0")
+
+
+class Recorder:
+    """Passes on the batches of one epoch of a sampler, and notes their rows.
+
+    A sampler can't be run twice, since it may draw random numbers. So rows runs it ahead, and keeps the batches for
+    their turn. That waits for the first bad row, since the sampler may react to the loop.
+    """
+
+    def __init__(self, batches: Iterator[list[Any]], rows: int) -> None:
+        self._batches, self._rows = batches, rows
+        self._seen = numpy.zeros(rows, bool)
+        self._left = min(max(_PER_ROW * rows, _FEWEST), _MOST)  # indices that still count
+        self._ahead: deque[list[Any] | Exception] = deque()
+
+    def __iter__(self) -> Recorder:
+        return self
+
+    def __next__(self) -> list[Any]:
+        batch = self._ahead.popleft() if self._ahead else self._draw()
+        if isinstance(batch, Exception):
+            raise batch
+        return batch
+
+    def rows(self) -> bytes:
+        """Return the rows of the epoch."""
+        while self._left > 0:
+            try:
+                self._ahead.append(self._draw())
+            except Exception as error:  # also StopIteration. The loop gets it in its turn.
+                self._ahead.append(error)
+                self._left = 0
+        return _bits(self._seen, self._rows)
+
+    def _draw(self) -> list[Any]:
+        batch = next(self._batches)
+        if self._left > 0:
+            self._left -= max(1, len(batch))
+            numbers = [index for index in batch if type(index) is int or isinstance(index, Integral)]
+            self._seen[[int(index) for index in numbers if -self._rows <= index < self._rows]] = True
+        return batch

@@ -1,0 +1,132 @@
+"""A replacement is a row that the user's sampler allows."""
+
+import io
+import itertools
+import tarfile
+
+import pytest
+
+from shardfeed import Dataset, Loader, concat, mix, write
+from test_workers import Samples, data_utils
+
+Image = pytest.importorskip("PIL.Image")
+pytestmark = pytest.mark.filterwarnings("ignore:skipping")
+
+ROWS, BAD = 20, 6
+THIRDS = list(range(0, ROWS, 3))
+
+
+def checked(number):
+    if number == BAD:
+        raise ValueError("damaged")
+    return number
+
+
+class Own:
+    """A sampler that counts its passes and its indices."""
+
+    def __init__(self, indices):
+        self.indices, self.passes, self.drawn = indices, 0, 0
+
+    def __iter__(self):
+        self.passes += 1
+        for index in self.indices():
+            self.drawn += 1
+            yield index
+
+
+@pytest.fixture(scope="module")
+def photos(tmp_path_factory):
+    file = io.BytesIO()
+    Image.new("RGB", (8, 8)).save(file, "PNG")
+    path = tmp_path_factory.mktemp("photos") / "photos.tar"
+    with tarfile.open(path, "w") as archive:
+        for row in range(ROWS):
+            for extension, content in ("id", b"%d" % row), ("png", file.getvalue()[: 40 if row == BAD else None]):
+                member = tarfile.TarInfo(f"{row}.{extension}")
+                member.size = len(content)
+                archive.addfile(member, io.BytesIO(content))
+    return path
+
+
+@pytest.fixture(params=["map-style", "map-style in workers", "transform in workers", "go"])
+def read(request, photos):
+    def loader(**options):
+        workers = 2 if "workers" in request.param else 0
+        if "map-style" in request.param:
+            return Loader(Samples(ROWS, lambda i: {"id": checked(i)}), skip_bad=1, num_workers=workers, **options)
+        if request.param == "go":
+            return Loader(photos, skip_bad=1, image_size=4, **options)
+        return Loader(photos, skip_bad=1, columns=["id"], transform={"id": checked}, num_workers=workers, **options)
+
+    return loader
+
+
+def ids(batches):
+    return [row for batch in batches for row in batch["id"].tolist()]
+
+
+def test_a_replacement_is_the_next_allowed_row(read):
+    weights = [float(row in THIRDS) for row in range(ROWS)]
+    for options in [
+        {"batch_size": 2, "sampler": THIRDS},
+        {"batch_size": 1, "sampler": Own(lambda: THIRDS)},
+        {"batch_size": 2, "sampler": data_utils.SubsetRandomSampler(THIRDS)},
+        {"batch_sampler": [THIRDS[:3], THIRDS[3:]]},
+    ]:
+        with read(**options) as loader:
+            for _ in range(2):
+                assert sorted(ids(loader)) == [0, 3, 9, 9, 12, 15, 18]
+    with read(batch_sampler=data_utils.BatchSampler(data_utils.WeightedRandomSampler(weights, 400), 50, True)) as loader:
+        assert set(ids(loader)) == set(THIRDS) - {BAD}
+
+
+def test_if_all_rows_are_allowed_it_is_the_next_row(read):
+    ranked = data_utils.DistributedSampler(range(ROWS), num_replicas=2, rank=0, shuffle=False)
+    for sampler, rows in (ranked, range(0, ROWS, 2)), (Own(lambda: range(ROWS)), range(ROWS)):
+        with read(batch_size=2, sampler=sampler) as loader:
+            assert ids(loader) == [row + (row == BAD) for row in rows]
+
+
+def test_a_resume_replaces_alike(read):
+    rows = [9, 0, 18, 12, BAD, 3]  # the replacement lies before the resume
+    with read(batch_size=2, sampler=rows) as loader:
+        next(iter(loader))
+        state = loader.state_dict()
+    with read(batch_size=2, sampler=rows) as loader:
+        loader.load_state_dict(state)
+        assert ids(loader) == [18, 12, 9, 3]
+
+
+def test_an_endless_sampler_runs_ahead_only_after_a_bad_row(read):
+    sampler = Own(lambda: itertools.chain([0] * 200, itertools.cycle(THIRDS)))
+    with read(batch_size=1, sampler=sampler, prefetch_factor=1) as loader:
+        batches = iter(loader)
+        assert ids(itertools.islice(batches, 10)) == [0] * 10
+        assert sampler.drawn < 200
+        assert ids(itertools.islice(batches, 190, 194)) == [0, 3, 9, 9]
+    assert sampler.passes == 1
+
+
+def test_no_other_row_is_allowed(read):
+    with read(batch_size=1, sampler=[BAD]) as loader, pytest.raises((OSError, ValueError), match="no (other row|sample) can be read"):
+        list(loader)
+
+
+def test_weights_and_sources(photos):
+    data = Dataset(photos, columns=["id"], skip_bad=1)
+    first, second = data.select(range(BAD + 1)), data.select(range(10, ROWS))
+    code = {"transform": {"id": checked}, "num_workers": 0}
+    assert set(ids(Loader(data.weighted([float(row in THIRDS) for row in range(ROWS)], 400), 50, **code))) == set(THIRDS) - {BAD}
+    assert sorted(ids(Loader(mix([first, second], [1, 0], 7), 7, **code))) == [0, 0, 1, 2, 3, 4, 5]
+    for batch in Loader(concat([first, second]), 4, **code):
+        assert (batch["id"] >= 10).tolist() == (batch.sources == 1).tolist()
+
+
+@pytest.mark.parametrize("code", [{}, {"transform": dict, "num_workers": 1}])
+def test_rows_of_a_lost_shard(tmp_path, code):
+    write(tmp_path / "data", [{"id": row} for row in range(32)], rows_per_shard=8)
+    (tmp_path / "data" / "part-00001.arrow").unlink()
+    with Loader(tmp_path / "data", 4, sampler=range(0, 32, 3), skip_bad=8, **code) as loader:
+        rows = ids(loader)
+    assert len(rows) == 11 and set(rows) == set(range(0, 32, 3)) - set(range(8, 16))
