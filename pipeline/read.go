@@ -2,10 +2,13 @@ package pipeline
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 )
 
 // stage changes a batch after its rows are gathered.
@@ -74,6 +77,9 @@ func (p *Pipeline) gather(ctx context.Context, step batch.Step) (*batch.Batch, e
 	b, err := p.reader.Read(ctx, step)
 	if err == nil && sources != nil {
 		b.Sources = sources
+	}
+	if bad, ok := errors.AsType[*batch.SampleError](err); ok && errors.Is(bad, fault.ErrIncomplete) {
+		bad.Err = fmt.Errorf("%s: %w", p.File(bad.Sample), bad.Err)
 	}
 	return b, err
 }

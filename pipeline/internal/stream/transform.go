@@ -58,12 +58,12 @@ func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result,
 		if err != nil {
 			return nil, err
 		}
-		if s.Transform == nil {
+		if s.Transform == nil || len(c.origins) == 0 {
 			return &result{columns: columnsOf(c.Batch), nulls: c.Nulls, origins: c.origins}, nil
 		}
 		r, err := s.call(ctx, c)
 		bad, isBad := errors.AsType[*batch.SampleError](err)
-		if !isBad || ctx.Err() != nil {
+		if !isBad || ctx.Err() != nil || fault.IsPassing(err) {
 			return r, err
 		}
 		i := slices.IndexFunc(c.origins, func(o origin) bool { return o.sample() == bad.Sample })
@@ -73,7 +73,7 @@ func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result,
 		if err := c.Skip(i, fmt.Errorf("the transform %s: %w", s.Name, bad.Err)); err != nil {
 			return nil, err
 		}
-		rows = slices.Delete(slices.Clone(rows), i, i+1)
+		rows = slices.DeleteFunc(slices.Clone(rows), func(row int) bool { return w.originOf(row) == c.origins[i] })
 	}
 	return new(result), nil
 }

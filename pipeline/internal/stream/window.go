@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -83,17 +84,35 @@ func (s *Stream) blockRows(w *window) int {
 	return s.chunkRows(w)
 }
 
-// read returns some rows of a window, on the heap.
-func (s *Stream) read(ctx context.Context, w *window, rows []int) (*Chunk, error) {
-	b, err := w.Read(ctx, batch.Step{Epoch: w.place.pass, Samples: slices.Clone(rows)})
-	if bad, ok := errors.AsType[*batch.SampleError](err); ok { // its number means nothing outside the window
-		return nil, fmt.Errorf("pipeline: %s: %w", s.where(w.originOf(bad.Sample)), bad.Err)
+// readComplete returns the batch of some rows of a window, without the samples of an archive that
+// lack a file, as far as Options.SkipBad allows.
+func (s *Stream) readComplete(ctx context.Context, w *window, rows []int) (*batch.Batch, error) {
+	rows = slices.Clone(rows)
+	for {
+		b, err := w.Read(ctx, batch.Step{Epoch: w.place.pass, Samples: rows})
+		bad, ok := errors.AsType[*batch.SampleError](err)
+		if !ok {
+			return b, err
+		}
+		from := w.originOf(bad.Sample) // its number means nothing outside the window
+		if !errors.Is(bad, fault.ErrIncomplete) {
+			return nil, fmt.Errorf("pipeline: %s: %w", s.where(from), bad.Err)
+		}
+		if err := s.files.Skip(from.file, from.row, bad.Err); err != nil {
+			return nil, err
+		}
+		rows = slices.DeleteFunc(rows, func(row int) bool { return row == bad.Sample })
 	}
+}
+
+// read returns some rows of a window, on the heap. It may leave out bad ones.
+func (s *Stream) read(ctx context.Context, w *window, rows []int) (*Chunk, error) {
+	b, err := s.readComplete(ctx, w, rows)
 	if err != nil {
 		return nil, err
 	}
-	c := &Chunk{Batch: b, stream: s, origins: make([]origin, len(rows))}
-	for i, row := range rows {
+	c := &Chunk{Batch: b, stream: s, origins: make([]origin, len(b.Samples))}
+	for i, row := range b.Samples {
 		c.origins[i] = w.originOf(row)
 		b.Samples[i] = c.origins[i].sample()
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/webdataset"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/progress"
 	"github.com/shardfeed/shardfeed/shards/internal/retype"
@@ -39,6 +40,13 @@ type Options struct {
 	downloads *downloads  // or nil
 	indexer   *indexer    // nil unless an index is being made
 	mode      format.Mode // newDataset sets all but Skip
+}
+
+// Reading returns Options.Read, completed for a format.
+func (o Options) Reading(f *format.Format) mapped.Options {
+	o.Read.Archive = f == webdataset.Format
+	o.Read.SkipBad = o.SkipBad > 0
+	return o.Read
 }
 
 // Small is the size of data that Open decodes at once. Tests change it.
@@ -86,6 +94,7 @@ func (d *dataset) table(ctx context.Context, opts Options) (mapped.Reader, error
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
+	opts.Read = opts.Reading(d.format)
 	if opts.Read.Whole && d.format.ImageFolder {
 		opts.Read.ClassFolders = slices.ContainsFunc(types, func(c format.Column) bool { return len(c.Classes) > 0 })
 	}

@@ -170,11 +170,12 @@ func (v *Values) ReplaceNulls(dst []byte, begin, size int) {
 
 // NullError is the error for a null without a value to replace it.
 type NullError struct {
-	Row    int // counted in the record batch, or -1 if it is unknown
-	Nulls  int64
-	Image  bool     // whether the column has image files
-	All    []string // all columns with such nulls, and how many each has
-	Misfit error    // why a value that the user has given isn't used
+	Row     int // counted in the record batch, or -1 if it is unknown
+	Nulls   int64
+	Image   bool     // whether the column has image files
+	Archive bool     // whether the rows are samples of a tar archive
+	All     []string // all columns with such nulls, and how many each has
+	Misfit  error    // why a value that the user has given isn't used
 }
 
 // Error says where the null is and what to do.
@@ -190,6 +191,12 @@ func (e *NullError) Error() string {
 	cure := "remove these rows, or set one value for all nulls, or one for each column (Options.Fill)"
 	if e.Image {
 		cure = "remove these rows, or, if the images lie in files of their own, call save_to_disk, which copies them"
+	}
+	if e.Archive {
+		cure = "to skip the samples that lack a file, set Options.SkipBad, or drop them in a stream's transform"
+		if !e.Image {
+			cure += "; to keep them, set Options.Fill"
+		}
 	}
 	if e.Misfit != nil {
 		cure = e.Misfit.Error() + ": give it a value of its own"

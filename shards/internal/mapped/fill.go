@@ -27,7 +27,7 @@ func (t *Table) setFill(columns []ipcfile.Column) (err error) {
 		} else if t.fills[i], err = o.Filling(schema.Column{Field: c.Field, Kind: string(c.Kind)}); err != nil {
 			return err
 		}
-		if c.Fill = t.fills[i].Value; c.Fill == nil && (o.Nulls && t.fills[i].Misfit == nil || o.counting) {
+		if c.Fill = t.fills[i].Value; c.Fill == nil && ((o.Nulls || o.nullsAreBadRows()) && t.fills[i].Misfit == nil || o.counting) {
 			c.Fill = make([]byte, c.Field.Type.Size())
 		}
 	}
@@ -36,6 +36,9 @@ func (t *Table) setFill(columns []ipcfile.Column) (err error) {
 	}
 	return nil
 }
+
+// nullsAreBadRows reports whether a null without a value in Fill is an error of its row only.
+func (o Options) nullsAreBadRows() bool { return o.Archive && o.SkipBad && !o.Nulls && !o.Whole }
 
 // filled reports whether the user has a value for the nulls in a column of the batches.
 func (t *Table) filled(column int) bool {
@@ -77,7 +80,7 @@ func allNulls(err error, files Files, opts Options) error {
 		for _, r := range t.records {
 			nulls += r.values[i].Nulls
 		}
-		if nulls == 0 || fill.Value != nil || opts.Nulls && fill.Misfit == nil {
+		if nulls == 0 || fill.Value != nil || (opts.Nulls || opts.nullsAreBadRows()) && fill.Misfit == nil {
 			continue
 		}
 		if first.All = append(first.All, fmt.Sprintf("%q (%d)", name, nulls)); fill.Misfit != nil {

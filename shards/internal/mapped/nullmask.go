@@ -2,14 +2,22 @@ package mapped
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 )
 
 // readMasked is readFrom, and with Options.Nulls it also sets batch.Batch.Nulls.
 func (t *Table) readMasked(ctx context.Context, step batch.Step, parts *Parts) (*batch.Batch, error) {
 	b, err := t.readFrom(ctx, step, parts)
+	if err == nil && t.opts.nullsAreBadRows() {
+		if err := t.checkComplete(step, parts); err != nil {
+			b.Release()
+			return nil, err
+		}
+	}
 	if err != nil || !t.opts.Nulls || t.opts.Whole {
 		return b, err
 	}
@@ -28,6 +36,26 @@ func (t *Table) readMasked(ctx context.Context, step batch.Step, parts *Parts) (
 		}
 	}
 	return b, nil
+}
+
+// checkComplete returns a *batch.SampleError for the first row that has a null without a value in Fill.
+func (t *Table) checkComplete(step batch.Step, parts *Parts) error {
+	for _, row := range step.Samples {
+		from, at := t.locate(row, parts)
+		for column, n := range from.nulls {
+			if n == 0 || from.filled(column) {
+				continue
+			}
+			null, err := from.nullIn(column, at)
+			if err != nil {
+				return err
+			}
+			if null.Any() {
+				return &batch.SampleError{Sample: row, Err: fmt.Errorf("%w in column %q", fault.ErrIncomplete, t.fields[column].Name)}
+			}
+		}
+	}
+	return nil
 }
 
 // nullIn returns what is null in a row of a column. A matrix has the values of all its members.

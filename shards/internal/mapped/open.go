@@ -31,6 +31,9 @@ type Options struct {
 	// Part says that the table belongs to a Sparse one. It maps all its shards, since its owner
 	// limits the mappings.
 	Part bool
+	// Archive says that each row is a sample of a tar archive, whose nulls are files that it lacks.
+	// With SkipBad, such a row fails when it is read, and Open doesn't.
+	Archive, SkipBad bool
 
 	counting bool // whether all nulls are allowed: see allNulls
 }
@@ -187,7 +190,11 @@ func (t *Table) add(name string, files Files) error {
 	number := opened.Add(1)
 	for k := range file.Batches() {
 		values, rows, err := file.Values(k, columns)
-		if null, ok := errors.AsType[*ipcfile.NullError](err); ok && null.Row >= 0 {
+		null, isNull := errors.AsType[*ipcfile.NullError](err)
+		if isNull {
+			null.Archive = t.opts.Archive
+		}
+		if isNull && null.Row >= 0 {
 			null.Row += s.rows
 			err = file.Err(errors.Unwrap(err)) // null.Row now counts from the start of the file
 		}

@@ -1,0 +1,231 @@
+"""skip_bad covers the errors of rows, and not those of the machine or the scheduler."""
+
+import asyncio
+import errno
+import io
+import itertools
+import json
+import multiprocessing
+import os
+import signal
+import socket
+import subprocess
+import sys
+import tarfile
+import urllib.error
+
+import numpy
+import pytest
+
+from shardfeed import DataLoader, Dataset, Loader, Stream, write
+from shardfeed._workers.blame import is_bad_row
+from shardfeed._workers.pool import _Worker
+from test_workers import Samples, torch
+
+Image = pytest.importorskip("PIL.Image")
+
+
+class Panic(BaseException):
+    """As pyo3's PanicException."""
+
+
+def throw(error):
+    raise error
+
+
+def wrapped(fail):
+    try:
+        fail()
+    except BaseException:
+        raise ValueError("can't tokenize") from None
+
+
+def fall_back():
+    try:
+        import no_such_decoder  # noqa: F401
+    except ImportError:
+        json.loads("{")
+
+
+def signalled():
+    before = signal.signal(signal.SIGUSR1, lambda *_: throw(ValueError("time is up")))
+    try:
+        signal.raise_signal(signal.SIGUSR1)
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+
+
+def png():
+    file = io.BytesIO()
+    Image.effect_noise((32, 32), 50).save(file, "PNG")
+    return file.getvalue()
+
+
+def verdict(fail):
+    try:
+        fail()
+    except BaseException as error:
+        return is_bad_row(error)
+    pytest.fail("no exception")
+
+
+def http(status):
+    return urllib.error.HTTPError("http://127.0.0.1/a.jpg", status, "", {}, None)
+
+
+def test_errors_of_rows():
+    for fail in [
+        lambda: open("/no/such/photo.jpg"),
+        lambda: Image.open(io.BytesIO(png()[:200])).load(),
+        lambda: int("out of memory"),
+        lambda: torch.ones(2) + torch.ones(3),
+        lambda: throw(Panic("index out of bounds")),
+        lambda: throw(http(404)),
+        fall_back,
+    ]:
+        assert verdict(fail) and verdict(lambda: wrapped(fail))  # noqa: B023
+
+
+def test_errors_of_the_surroundings():
+    errors = [OSError(number, "") for number in (errno.ENOMEM, errno.ENOSPC, errno.EMFILE, errno.EIO, errno.ESTALE)]
+    errors += [ConnectionResetError(), socket.timeout(), subprocess.TimeoutExpired("ffmpeg", 1), http(503), asyncio.CancelledError()]
+    errors += [KeyboardInterrupt(), SystemExit(), RuntimeError("can't start new thread"), torch.cuda.OutOfMemoryError()]
+    fails = [lambda error=error: throw(error) for error in errors]
+    fails += [lambda: numpy.empty(2**60, "u1"), lambda: torch.empty(2**60), lambda: __import__("no_such_decoder"), signalled]
+    for fail in fails:
+        assert not verdict(fail) and not verdict(lambda: wrapped(fail))  # noqa: B023
+
+
+def test_a_loop_within_a_handler_still_skips():
+    try:
+        raise MemoryError
+    except MemoryError:
+        assert verdict(lambda: 1 / 0)
+
+
+@pytest.fixture(params=["map-style", "transform", "stream", "batched stream", "write"])
+def read(request, tmp_path):
+    """Returns a function that reads 8 rows, of which row 5 raises an error."""
+    path = tmp_path / "rows.jsonl"
+    path.write_text("".join(json.dumps({"id": row}) + "\n" for row in range(8)))
+
+    def rows(error, skip_bad, workers):
+        def transform(row):
+            return throw(error) if row["id"] == 5 else row
+
+        if request.param == "write":
+            write(tmp_path / "out", Dataset(path, skip_bad=skip_bad), transform=transform, num_workers=workers)
+            return set(Dataset(tmp_path / "out").column("id").tolist())
+        if request.param == "map-style":
+            data, options = Samples(8, lambda i: transform({"id": i})), {"skip_bad": skip_bad}
+        elif request.param == "transform":
+            data, options = path, {"skip_bad": skip_bad, "transform": transform}
+        elif request.param == "stream":
+            data, options = Stream(path, transform=transform, skip_bad=skip_bad, lanes=1), {}
+        else:
+            data, options = Stream(path, transform=lambda rows: list(map(transform, rows)), batched=True, skip_bad=skip_bad, lanes=1), {}
+        with Loader(data, 8, num_workers=workers, **options) as loader:
+            return set(next(iter(loader))["id"].tolist())
+
+    return rows
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_a_lack_of_memory_is_raised(read, workers):
+    with pytest.raises(MemoryError):
+        read(MemoryError(), 10, workers)
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_a_panic_is_a_bad_row(read, workers):
+    with pytest.raises(RuntimeError, match=r"(?s)Panic: no such token.*row 5"):
+        read(Panic("no such token"), 0, workers)
+    with pytest.warns(UserWarning, match="skipping.*row 5.*Panic"):
+        assert read(Panic("no such token"), 10, workers) == {0, 1, 2, 3, 4, 6, 7}
+
+
+def test_an_interrupt_passes(read):
+    with pytest.raises(KeyboardInterrupt):
+        read(KeyboardInterrupt(), 10, 0)
+
+
+SUBMITIT = """
+import os, signal, sys, shardfeed, submitit
+
+def transform(row):
+    if row["id"] == 20 and not os.path.exists("signalled"):
+        open("signalled", "w").close()
+        signal.raise_signal(signal.SIGUSR2)
+    return row
+
+with open("rows.jsonl", "w") as file:
+    file.writelines('{"id": %d}\\n' % row for row in range(40))
+executor = submitit.LocalExecutor("logs")
+executor.update_parameters(timeout_min=int(sys.argv[1]))
+shardfeed.write("out", shardfeed.Stream("rows.jsonl", skip_bad=10), transform=transform, executor=executor, tasks=1)
+"""
+
+
+@pytest.mark.parametrize("minutes", [60, 5], ids=["preempted", "time limit"])  # submitit takes the last ten for the time limit
+def test_submitit_requeues_a_task(tmp_path, minutes):
+    pytest.importorskip("submitit")
+    subprocess.run([sys.executable, "-c", SUBMITIT, str(minutes)], cwd=tmp_path, check=True, timeout=300)
+    assert (tmp_path / "signalled").exists()
+    assert Dataset(tmp_path / "out").column("id").tolist() == list(range(40))
+
+
+def archive_without(path, member):
+    with tarfile.open(path, "w") as archive:
+        for key, (extension, content) in itertools.product(range(10), [("png", png()), ("txt", b"a photo"), ("cls", b"3")]):
+            if (key, extension) != (7, member):
+                info = tarfile.TarInfo(f"{key}.{extension}")
+                info.size = len(content)
+                archive.addfile(info, io.BytesIO(content))
+    return path
+
+
+@pytest.mark.parametrize("member", ["png", "txt", "cls"])
+@pytest.mark.parametrize("kind", [Dataset])
+def test_a_sample_that_lacks_a_file(tmp_path, kind, member):
+    path = archive_without(tmp_path / "0.tar", member)
+
+    def keys(**options):
+        with Loader(kind(path, image_size=4, **options), 10) as loader:
+            return set(map(int, next(iter(loader))["__key__"]))
+
+    with pytest.raises((OSError, ValueError), match=f"{member}.*set skip_bad"):
+        keys()
+    assert keys(skip_bad=1) == set(range(10)) - {7}
+    if member != "png":
+        assert keys(skip_bad=1, columns=["__key__", "png"]) == set(range(10))
+        assert keys(skip_bad=1, fill={"txt": "", "cls": 0}) == set(range(10))
+
+
+def test_a_worker_that_is_slow_to_exit_has_no_status():
+    ours, theirs = socket.socketpair()
+    process = multiprocessing.get_context("fork").Process(target=signal.pause)
+    process.start()
+    try:
+        with ours, theirs:
+            worker = _Worker(0, ours, None, "spawn")
+            worker.process = process
+            message = str(worker.died())
+    finally:
+        os.kill(process.pid, signal.SIGKILL)
+        process.join()
+    assert "status" not in message and "imports the program again" in message
+
+
+def test_cuda_in_a_forked_worker(read):
+    with pytest.raises(RuntimeError, match="num_workers=0"):
+        read(RuntimeError("Cannot re-initialize CUDA in forked subprocess. Use the 'spawn' start method"), 10, 1)
+
+
+@pytest.mark.parametrize("kind", [Loader, DataLoader])
+def test_a_torch_that_lacks_numpy(kind):
+    def break_numpy(_):
+        torch.Tensor.numpy = lambda *_, **__: throw(RuntimeError("Numpy is not available"))
+
+    with pytest.raises(RuntimeError, match="numpy<2") as caught:
+        list(kind(Samples(4, lambda i: torch.ones(2)), 2, num_workers=1, worker_init_fn=break_numpy))
+    assert "can be pickled" not in str(caught.value)
