@@ -23,6 +23,7 @@ class Job(NamedTuple):
     tokens: str  # the column that pack was given, or ""
     seeds: list[int]  # of each row
     payload: memoryview  # for rows.decode
+    is_trial: bool = False  # whether the result only shows Go the columns
 
 
 class Column(NamedTuple):
@@ -56,7 +57,7 @@ def receive(calls: Calls) -> Job:
     text, rest = _cut(answer)
     seeds, payload = _cut(rest)
     job = json.loads(bytes(text))
-    return Job(job["Transform"], job["Packed"], job["Keep"], job["Tokens"], seeds.cast("Q").tolist(), payload)
+    return Job(job["Transform"], job["Packed"], job["Keep"], job["Tokens"], seeds.cast("Q").tolist(), payload, job["Trial"])
 
 
 def _cut(message: memoryview) -> tuple[memoryview, memoryview]:

@@ -35,6 +35,8 @@ class Runner:
 
     drops = False  # see Recipe
     seed_warning = ""  # is given if the first row draws random numbers
+    notes_memory = False  # see Recipe
+    remembers: bool | None = None  # whether the transform remembers rows, once that is known
     _epochs: epochs.Epochs | None = None  # as the workers have copied them
     _latest: weakref.ref[Pool] | None = None  # the workers of the latest pass
     _warned: frozenset[str] = frozenset()
@@ -55,6 +57,7 @@ class Runner:
         feed, source, request = reader.ready(), reader.source, reader.request
         recipe = Recipe(source, reader.table["samples"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors, self.drops)
         recipe.notes_draws = bool(self.seed_warning)
+        recipe.notes_memory = self.notes_memory and self.remembers is None
         recipe.epoch = epoch
         recipe.init = self._init
         if source.native_columns:
@@ -70,6 +73,8 @@ class Runner:
                         times.native.add(result.native)
                     if result.unseeded:
                         self._warn_once(generators.WARNING, result.unseeded)
+                    if result.remembers is not None:
+                        self.remembers = self.remembers or result.remembers
                     if result.drew:
                         warn(self.seed_warning)
                     if result.skipped:

@@ -10,6 +10,8 @@ from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
+from itertools import cycle
 from time import perf_counter
 from typing import Any, Protocol
 
@@ -23,10 +25,12 @@ from .blame import as_exception, is_bad_row
 from .copying import copy_row
 from .draws import Draws
 from .errors import Failure
+from .memory import Watch
 from .pickled import Pickled
 from .process import flush_output
 from .seat import Seat, pose_as_torch_worker
 from .seeds import sample_seed, seeder
+from .stream_trials import StreamTrials
 from .tokens import Tokens
 
 _ALL_ROWS = -1  # in place of the row that has failed
@@ -112,27 +116,46 @@ class Transformer:
         self._draws = [Draws(transform.function) for transform in transforms]
         self._keys: list[set[Any]] = [set() for _ in transforms]  # of the rows for pack
         self._failures = 0
+        self._trials = StreamTrials(transforms)
 
     def do(self, job: jobs.Job) -> list[Any]:
         """Return the result of a job."""
+        return self._trials.do(job, self._do)
+
+    def _do(self, job: jobs.Job, watch: Watch | None) -> tuple[list[Any], bool]:
+        """Return the result of a job, and whether it has failed."""
         began = perf_counter()
         self.generators.begin_batch()
-        run = self._run(job)
+        run = self._run(job) if watch is None else self._watched_run(job, watch)
         self.generators.look()
         columns = [] if run.has_failed() else run.output.columns()
         description = {"Bad": [self._describe(*bad) for bad in run.bad], "Seconds": perf_counter() - began}
         if self.generators.unseeded:
             description["Warning"] = generators.WARNING % self.generators.unseeded
-        return jobs.encode(description, columns)
+        if watch is not None and not run.has_failed() and (warning := self._trials.warning(job, watch)):
+            description["Warning"] = warning
+        return jobs.encode(description, columns), run.has_failed()
+
+    def _watched_run(self, job: jobs.Job, watch: Watch) -> _Run:
+        """Transform the rows of a trial through a watch, which seeds each call."""
+        seeds = cycle(job.seeds)
+        transform = self._transforms[job.transform]
+        run = self._new_run(job, transform._replace(function=lambda rows: watch.call(rows, partial(_SEED, next(seeds)))))
+        if transform.batched:
+            run.together()
+        else:
+            run.singly(None)
+        return run
 
     def _run(self, job: jobs.Job) -> _Run:
         """Transform the rows. The result is as if each call were seeded."""
         transform, draws = self._transforms[job.transform], self._draws[job.transform]
         had_torch = "torch" in sys.modules
-        run = self._new_run(job)
+        may_repeat = job.transform not in self._trials.remembering
+        run = self._new_run(job, transform)
         if transform.batched:
             run.together()
-        elif draws.are_ruled_out():
+        elif may_repeat and draws.are_ruled_out():
             _SEED(job.seeds[0])
             with draws.watching():
                 run.singly(None)
@@ -140,13 +163,13 @@ class Transformer:
                 return self._run(job)
         else:
             run.singly(draws)
-        if not had_torch and "torch" in sys.modules:  # the transform has imported it, after it would have been seeded
+        if may_repeat and not had_torch and "torch" in sys.modules:  # the transform has imported it, after it would have been seeded
             return self._run(job)
         return run
 
-    def _new_run(self, job: jobs.Job) -> _Run:
+    def _new_run(self, job: jobs.Job, transform: StreamTransform) -> _Run:
         output = Tokens(job.keep, job.tokens, self._keys[job.transform]) if job.packed else Pickled()
-        return _Run(self._transforms[job.transform], job, output, self._current)
+        return _Run(transform, job, output, self._current)
 
     def _describe(self, row: int, error: Exception, fatal: bool) -> dict[str, Any]:
         """Return a jobs.Bad for Go, which knows where the row is from."""

@@ -21,6 +21,7 @@ from .blame import as_exception, is_bad_row
 from .copying import copy_row
 from .errors import Failure
 from .generators import Generators
+from .memory import Watch, resuming_seed
 from .native import NativeColumns
 from .reach import code_of
 from .seat import NO_ROW, Seat, pose_as_torch_worker
@@ -39,6 +40,7 @@ class Recipe:
     tensors: bool
     drops: bool = False  # whether the collator gets None for bad rows, and for those that the transform drops
     notes_draws: bool = False  # whether to set Result.drew
+    notes_memory: bool = False  # whether to set Result.remembers
     epoch: int = 0  # in which the workers start
     init: Callable[[int], Any] | None = None  # the worker_init_fn
     native: Settings | None = None  # is set if the source has native columns
@@ -67,6 +69,7 @@ class Result(NamedTuple):
     drew: bool  # whether the first sample of the epoch has drawn from a global generator
     warnings: list[str]  # of the Go process, for the loop to give
     native: Report | None
+    remembers: bool | None = None  # whether the transform remembers rows, in the first result that can tell
 
 
 class _NeedsAllowed(Exception):
@@ -89,6 +92,8 @@ class Maker:
         self._waited = self._decoded = 0.0
         self._drew = False
         self._native = None if recipe.native is None else NativeColumns(self._source, recipe.native, seat)
+        transform = self._source.transform
+        self._watch = Watch(partial(_transformed, transform, drops=recipe.drops), transform) if recipe.notes_memory else None
 
     def close(self) -> None:
         """End the process that runs native transforms."""
@@ -124,7 +129,13 @@ class Maker:
         self._generators.look()
         user = perf_counter() - began - self._waited - self._decoded
         replaced = rows if self._skipped or self._lost else None
-        return Result(batch, self._skipped, replaced, user, self._decoded, self._generators.unseeded, self._drew, self._warnings, report)
+        return Result(batch, self._skipped, replaced, user, self._decoded, self._generators.unseeded, self._drew, self._warnings, report, self._remembers())
+
+    def _remembers(self) -> bool | None:
+        remembers = None if self._watch is None else self._watch.remembers()
+        if remembers is not None:
+            self._watch = None
+        return remembers
 
     def _join(self, samples: Any) -> Any:
         if self._source.collator is not None:
@@ -160,6 +171,8 @@ class Maker:
                 sample = data[row] if together is None else self._item(together, k)
                 if self._native is not None:
                     sample = self._native.transformed(sample, k, partial(self._read_one, step, row))
+                elif self._watch is not None:
+                    sample = self._watch.call(sample, resuming_seed(partial(seed, position)))
                 elif transform is not None:
                     sample = _transformed(transform, sample, recipe.drops)
                 if recipe.drops and (transform is not None or data is not None):

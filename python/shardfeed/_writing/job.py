@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from .._options.checks import integer
+from .._options.warning import warn
 from .blocks import Block
-from .probes import Record, check_other_parts, check_own, warn_of
+from .probes import REMEMBERS, Record, check_other_parts, check_own, warn_of
 from .program import Overtaken, Program
 from .progress import Progress
 from .rows import Rows
@@ -25,6 +26,7 @@ def run(path: str, rows: Rows, rows_per_shard: int, part: Any, resume: bool, *, 
     """
     with closing(rows):
         number, parts = _checked(part)
+        rows.is_partial = rows.is_partial or parts > 1
         if span is None:
             span = _span(number, parts, rows, rows_per_shard)
         job: dict[str, Any] | None = None  # without one, Go keeps no progress
@@ -102,8 +104,12 @@ class _Attempt:
                 raise
 
     def _send_blocks(self, stored: _Stored, show: Callable[[int, int], None]) -> None:
-        with closing(self._rows.blocks([self._span[stored.used :]])) as blocks:
-            for block in blocks:
+        rows = self._rows
+        rows.is_partial = rows.is_partial or stored.used > 0
+        with closing(rows.blocks([self._span[stored.used :]])) as blocks:
+            for number, block in enumerate(blocks):
+                if rows.memory.remembers and (rows.is_partial or number > 0):  # one worker transforms a whole block
+                    stored.warn_of_memory()
                 stored.add(self._span.start + stored.used, block)
                 show(stored.used, stored.used - stored.rows)
 
@@ -146,6 +152,7 @@ class _Stored:
         self.give_up = ""  # a file that tells an exception from a kill
         self._record: Record | None = None  # if progress is kept
         self._warned = False
+        self._warned_of_memory = False
 
     def check(self, first: int) -> None:
         """Learn how far earlier runs have come, and check this part and another."""
@@ -162,10 +169,17 @@ class _Stored:
         doubts |= check_other_parts(self._source, others, status["dir"])
         if doubts:
             self._warned = True
+            self._warned_of_memory = "state" in doubts
             warn_of(doubts, f"{kept} in {status['dir']}")
         own.continue_with(self._source)
         self._record = own
         self._program.line({})
+
+    def warn_of_memory(self) -> None:
+        """Warn, once, that the transform remembers rows, though it doesn't see all."""
+        if not self._warned_of_memory:
+            self._warned_of_memory = True
+            warn(REMEMBERS)
 
     def add(self, first: int, block: Block) -> None:
         """Send the block that the source has given from row first on."""

@@ -14,6 +14,12 @@ from .rows import Rows
 
 _MOST = 128  # probes of a part
 
+REMEMBERS = (
+    "the transform remembers earlier rows: it gives other results if it gets the same rows again. Each worker, task, part and resumed call "
+    "has its own memory, so a filter for duplicates lets some through, a counter repeats numbers, and a buffer loses its rest: remove the "
+    "output, and write it in one call with num_workers=0 and without executor or part, or let the result depend only on the row"
+)
+
 
 class Probe(NamedTuple):
     """The hash of the block that some rows of the source gave."""
@@ -139,6 +145,7 @@ def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, fo
 
     With twice, it looks for that even if the first call gives the stored rows.
     """
+    is_filled = rows.memory.remembers  # by an earlier task of this process, or by the driver's check
     repeated = [main] * (max(1, rows.workers) + 1)  # one worker computes it twice
     try:
         hashes = _hashes(rows, repeated if twice else [main])
@@ -151,6 +158,8 @@ def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, fo
         hashes = _hashes(rows, repeated)
     if len(set(hashes)) > 1 and (equal or not changed):
         return False  # so they tell nothing
+    if not equal and is_filled:
+        return False
     different = main
     if equal:
         others = [probe for probe in others if probe.first > main.first or (probe != main and not rows.is_stream)]
@@ -159,9 +168,11 @@ def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, fo
         if not wrong:
             return True
         different = wrong[0]
+    may_remember = rows.has_transform and not rows.is_stream and not is_repeatable(rows, different)
     raise ValueError(
         f"{folder} has rows of a different write: the transform or the source has changed, and rows {different.first} to "
         f"{different.span[-1]} give other values than {when}: use the same source, transform and settings, or remove {folder} to start again"
+        + (". If the transform remembers earlier rows, as to drop duplicates, write in one call, with num_workers=0" if may_remember else "")
     )
 
 

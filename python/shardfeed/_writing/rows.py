@@ -8,6 +8,7 @@ import re
 import sys
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import AbstractContextManager, closing, nullcontext
+from dataclasses import dataclass
 from functools import cached_property, partial
 from itertools import islice
 from typing import Any, NamedTuple
@@ -43,10 +44,18 @@ class Identity(NamedTuple):
     fingerprints: dict[str, str]
 
 
+@dataclass
+class Memory:
+    """What is known of the transform. The tasks of a write that run in one process share it."""
+
+    remembers: bool | None = None  # whether it remembers rows
+
+
 class Rows:
     """The source of write, and the user's code. keep says that the write has parts, resume or a transform."""
 
     turn: AbstractContextManager[Any] = nullcontext()  # is held while the user's code may run in this process
+    is_partial = False  # whether other processes or calls transform some of the rows
 
     def __init__(
         self, data: Any, names: Sequence[str] | None, transform: Any, workers: int | None, seed: int | None, keep: bool, identity: Identity | None = None
@@ -54,6 +63,7 @@ class Rows:
         self._seed = seed
         self._identity = identity
         self.worker = ""  # in a task: see hash_code
+        self.memory = Memory()
         if identity is not None:
             self.identify()
         self._first = 0  # the rows before an excerpt
@@ -311,11 +321,14 @@ class Rows:
             loader, runner = self._loader, self._loader._runner
             assert runner is not None
             runner.drops = True
+            runner.notes_memory = self.has_transform and self.memory.remembers is None and (self.is_partial or self.workers > 1)
             if self._seed is None and not self.keeps_progress:
                 runner.seed_warning = _SEED_WARNING
             with closing(self._steps(spans)) as steps, closing(runner.batches(loader._reader, 0, steps, loader._times)) as blocks:
                 try:
                     for step, block in blocks:
+                        if runner.remembers is not None:
+                            self.memory.remembers = runner.remembers
                         yield step.samples if uncounted else step.positions, block
                 except RuntimeError as error:
                     if isinstance(error.__cause__, StopIteration):  # Python's own message doesn't name the row

@@ -19,7 +19,7 @@ from .._workers.errors import Failure
 from . import generators, job
 from .probes import Record, check_own, is_repeatable
 from .program import Overtaken
-from .rows import Identity, Rows
+from .rows import Identity, Memory, Rows
 from .target import Progress, Watch
 
 TOKEN = "executor"  # in the plan. Tasks of an earlier write have another.
@@ -27,6 +27,7 @@ TOKEN = "executor"  # in the plan. Tasks of an earlier write have another.
 _MOST_WARNINGS = 100  # of a task
 
 _code_hashes: dict[str, str] = {}  # of this process, by the token of a write
+_memories: dict[str, Memory] = {}  # likewise
 
 
 class Settings(NamedTuple):
@@ -81,6 +82,8 @@ class Task:
             if token not in _code_hashes:  # before the code runs, and fills its caches
                 _code_hashes[token] = rows.hash_code()
         rows.worker = _code_hashes[token]
+        rows.memory = _memories.setdefault(token, Memory())
+        rows.is_partial = settings.parts > 1 or isinstance(self, Check)
         return rows
 
 

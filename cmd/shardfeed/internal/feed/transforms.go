@@ -46,7 +46,7 @@ func (s *server) warnOfExceptions(opts *shards.Options) {
 func (s *server) describe(ctx context.Context) ([]byte, error) {
 	ctx, stop := s.jobs.Watch(ctx)
 	defer stop()
-	if err := s.pipeline.Describe(ctx); err != nil {
+	if err := s.pipeline.Describe(jobs.AsTrial(ctx)); err != nil {
 		return nil, s.readingError(ctx, err)
 	}
 	s.describing.Lock()

@@ -29,6 +29,7 @@ type Job struct {
 	Packed    bool     // as in pipeline.Rows
 	Keep      []string // as in pipeline.Rows
 	Tokens    string   // pipeline.Packing.Column
+	Trial     bool     // see AsTrial
 }
 
 // Result describes what a worker has made of a job.

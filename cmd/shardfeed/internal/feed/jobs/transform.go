@@ -38,6 +38,12 @@ type Transform struct {
 	types  map[string]batch.Type // of the columns for Pack, in the result from which the stream has learned them
 }
 
+type trialKey struct{}
+
+// AsTrial returns a context whose jobs only show the columns. The same rows come again in other
+// jobs, so a worker keeps them from a transform that remembers rows.
+func AsTrial(ctx context.Context) context.Context { return context.WithValue(ctx, trialKey{}, true) }
+
 // Run is the pipeline.Streaming.Transform. It waits until a worker has transformed the rows.
 func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, error) {
 	if in.Len() == 0 {
@@ -106,7 +112,7 @@ func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload
 	if payload, err = reader.Encode(ctx, in); err != nil {
 		return nil, nil, err
 	}
-	text, err := json.Marshal(Job{Transform: t.Index, Packed: in.Packed, Keep: in.Keep, Tokens: t.Tokens})
+	text, err := json.Marshal(Job{Transform: t.Index, Packed: in.Packed, Keep: in.Keep, Tokens: t.Tokens, Trial: ctx.Value(trialKey{}) != nil})
 	if err != nil {
 		return nil, nil, err
 	}

@@ -1,0 +1,69 @@
+"""Keep the jobs from which Go learns a Stream's columns away from the transform's memory, and warn if it has one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Any
+
+from .._data.streamed import StreamTransform
+from .._feed.jobs import Job
+from .copying import copy_row
+from .memory import Watch, may_remember
+from .trial import Trial
+
+_WARNING = (
+    "the transform %s remembers earlier rows: it gives other results if it gets the same rows again. Each worker has its own memory, "
+    "and a resume loses it, so the rows can't be repeated, and a filter for duplicates lets some through, or drops all of the second pass: "
+    "let the result depend only on the row, or run that step once with shardfeed.write(..., num_workers=0), and stream its output"
+)
+
+Do = Callable[[Job, "Watch | None"], "tuple[list[Any], bool]"]  # returns the result of a job, and whether it has failed
+
+
+class StreamTrials:
+    """Has one fork do all trial jobs. They come before the others."""
+
+    def __init__(self, transforms: Sequence[StreamTransform]) -> None:
+        self.remembering: set[int] = set()  # the numbers of transforms
+        self._transforms = transforms
+        self._judged: set[int] = set()  # the ids of functions, since the sources of a mixture often share one
+        self._fork: Trial[tuple[bytes, set[int]] | None] | None = None
+
+    def do(self, job: Job, do: Do) -> list[Any]:
+        """Return the result of any job. If the fork fails, this process does the trial, and so has the transform's own error."""
+        if not job.is_trial:
+            self._fork = None  # which ends it
+            return do(job, None)[0]
+        if not may_remember(self._transforms[job.transform].function):
+            return do(job, None)[0]
+        self._fork = self._fork or Trial(partial(self._in_fork, do))
+        answer = self._fork.call(job._replace(payload=bytearray(job.payload)))  # type: ignore[arg-type]
+        if answer is None:
+            return do(job, self._watch(job))[0]
+        result, self.remembering = answer
+        return [result]
+
+    def warning(self, job: Job, watch: Watch) -> str:
+        """Return the warning for a transform that remembers rows, or ""."""
+        transform = self._transforms[job.transform]
+        remembers = watch.remembers()
+        if remembers is not None:
+            self._judged.add(id(transform.function))
+        if not remembers:
+            return ""
+        self.remembering.update(k for k, other in enumerate(self._transforms) if other.function is transform.function)
+        return _WARNING % transform.name
+
+    def _in_fork(self, do: Do, job: Job) -> tuple[bytes, set[int]] | None:
+        result, has_failed = do(job._replace(payload=memoryview(job.payload)), self._watch(job))
+        return None if has_failed else (b"".join(result), self.remembering)
+
+    def _watch(self, job: Job) -> Watch | None:
+        function, batched = self._transforms[job.transform][:2]
+        return None if id(function) in self._judged else Watch(partial(_drained, function), function, batched)
+
+
+def _drained(function: Callable[[Any], Any], argument: Any) -> Any:
+    result = function(argument)
+    return [copy_row(row) for row in result] if isinstance(result, Iterator) else result
