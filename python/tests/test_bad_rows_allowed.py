@@ -6,7 +6,7 @@ import tarfile
 
 import pytest
 
-from shardfeed import Dataset, Loader, concat, mix, write
+from shardfeed import Dataset, Loader, Stream, concat, mix, write
 from test_workers import Samples, data_utils
 
 Image = pytest.importorskip("PIL.Image")
@@ -121,6 +121,15 @@ def test_weights_and_sources(photos):
     assert sorted(ids(Loader(mix([first, second], [1, 0], 7), 7, **code))) == [0, 0, 1, 2, 3, 4, 5]
     for batch in Loader(concat([first, second]), 4, **code):
         assert (batch["id"] >= 10).tolist() == (batch.sources == 1).tolist()
+
+
+def test_a_mixture_with_a_stream(photos, tmp_path):
+    (tmp_path / "rows.jsonl").write_text("".join(f'{{"id": {row}}}\n' for row in range(100, 200)))
+    counted = Dataset(photos, columns=["id"], skip_bad=1).select(range(BAD + 1))
+    with Loader(mix([counted, Stream(tmp_path / "rows.jsonl")], [1, 1]), 40, transform={"id": checked}, num_workers=0) as loader:
+        batch = next(iter(loader))
+    assert (batch["id"] >= 100).tolist() == (batch.sources == 1).tolist()
+    assert batch.sources.sum() == 20
 
 
 @pytest.mark.parametrize("code", [{}, {"transform": dict, "num_workers": 1}])

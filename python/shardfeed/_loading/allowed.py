@@ -21,7 +21,7 @@ def known_rows(sampler: Any, rows: int) -> bytes | None:
     if _is(sampler, "BatchSampler"):
         return known_rows(sampler.sampler, rows)
     if _is(sampler, "WeightedRandomSampler"):
-        weights = sampler.weights.tolist() if hasattr(sampler.weights, "tolist") else sampler.weights
+        weights = sampler.weights.detach().cpu() if hasattr(sampler.weights, "cpu") else sampler.weights
         return _bits(numpy.asarray(weights) > 0, rows)
     for name, attribute in ("RandomSampler", "data_source"), ("SequentialSampler", "data_source"), ("DistributedSampler", "dataset"):
         if _is(sampler, name):
@@ -80,6 +80,6 @@ class Recorder:
         batch = next(self._batches)
         if self._left > 0:
             self._left -= max(1, len(batch))
-            numbers = [index for index in batch if type(index) is int or isinstance(index, Integral)]
-            self._seen[[int(index) for index in numbers if -self._rows <= index < self._rows]] = True
+            numbers = [int(index) for index in batch if type(index) is int or isinstance(index, Integral)]
+            self._seen[[index for index in numbers if -self._rows <= index < self._rows]] = True
         return batch
