@@ -38,15 +38,13 @@ func Root(option string) (string, error) {
 // fallback returns the cache of a user whose home is on a network file system.
 func fallback() string { return filepath.Join(os.TempDir(), fmt.Sprintf("shardfeed-%d", os.Getuid())) }
 
-// Create creates the directory of the cache, unless it exists. Only a new directory
-// gets a CACHEDIR.TAG: another one may have files that need a backup.
+// Create creates the directory of the cache, unless it exists. A new one is closed to other users,
+// since it gets the rows of private data. Another one keeps its mode, so a team can share it, and
+// what is in it follows the umask. Only a new directory gets a CACHEDIR.TAG: another one may have
+// files that need a backup.
 func Create(root string) error {
+	const mode = 0o700
 	root = filepath.Clean(root)
-	private := root == fallback()
-	mode := fs.FileMode(0o777)
-	if private {
-		mode = 0o700
-	}
 	err := os.MkdirAll(filepath.Dir(root), 0o777)
 	if err == nil {
 		if err = os.Mkdir(root, mode); err == nil {
@@ -55,7 +53,7 @@ func Create(root string) error {
 			err = os.MkdirAll(root, mode) // fails if it is a file
 		}
 	}
-	if err == nil && private {
+	if err == nil && root == fallback() {
 		err = makePrivate(root, os.Getuid())
 	}
 	if err != nil {
@@ -65,7 +63,11 @@ func Create(root string) error {
 }
 
 func unwritable(root string, err error) error {
-	return fmt.Errorf("can't write the cache %s: %w: set SHARDFEED_CACHE to another directory", root, err)
+	advice := "set SHARDFEED_CACHE to another directory"
+	if info, missing := os.Stat(root); missing == nil && errors.Is(err, fs.ErrPermission) && info.Mode().Perm() == 0o700 && root != fallback() {
+		advice += fmt.Sprintf(", or ask its owner, user %d, to share it with chmod", owner(info))
+	}
+	return fmt.Errorf("can't write the cache %s: %w: %s", root, err, advice)
 }
 
 // makePrivate checks that a directory belongs to the user, and closes it to others.
