@@ -51,7 +51,7 @@ func CheckTarget(name string) error {
 		return checkLocal(name, lostSlash)
 	}
 	if s, _ := scheme.Of(url); s.Form != "" {
-		return checkLocal(name, "write "+s.Form)
+		return checkLocal(name, s.Advice(redact.Path(url)))
 	}
 	return checkLocal(name, "name a local path, or a URL that begins with s3://, gs:// or az://")
 }

@@ -3,6 +3,7 @@ package redact
 
 import (
 	"strings"
+	"unicode"
 
 	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/scheme"
@@ -12,8 +13,10 @@ var (
 	// userinfo matches the user and password. The first form is a password with an
 	// unescaped slash: it can't be a port, which ends at a slash or a query.
 	userinfo = lazy.Regexp(`://(?:[^/:@?\[{]*:\d*[^\d/@?{][^@]*@(?:[^/?]*@)?|[^/?]*@)`)
-	start    = lazy.Regexp(`^[a-zA-Z][a-zA-Z0-9]*://`)
-	inText   = lazy.Regexp(`\S*://\S*[^\s:;,.'")]`)
+	// container matches the name of a container of Azure, as in abfss://box@account.
+	container = lazy.Regexp(`^://\$?[a-z0-9-]{1,63}@$`)
+	start     = lazy.Regexp(`^[a-zA-Z][a-zA-Z0-9]*://`)
+	inText    = lazy.Regexp(`\S*://\S*[^\s:;,.'")]`)
 )
 
 // Path returns the path of a data set without the user, password, query and fragment of its
@@ -23,7 +26,7 @@ func Path(path string) string {
 	if !strings.Contains(path, "://") {
 		return path
 	}
-	path = userinfo().ReplaceAllString(path, "://")
+	path = withoutUserinfo(path)
 	var out strings.Builder
 	kind := ""            // the scheme of the current URL
 	depth, query := 0, -1 // of the braces here, and at the start of the query if this is one
@@ -54,6 +57,22 @@ func Path(path string) string {
 		}
 	}
 	return out.String()
+}
+
+// withoutUserinfo removes the user and password of each URL. It keeps a container of Azure, which
+// stands in their place.
+func withoutUserinfo(path string) string {
+	var out strings.Builder
+	done := 0
+	for _, at := range userinfo().FindAllStringIndex(path, -1) {
+		name := path[len(strings.TrimRightFunc(path[:at[0]], unicode.IsLetter)):at[0]]
+		if s, _ := scheme.Of(name + "://"); s.Name == "az" && container().MatchString(path[at[0]:at[1]]) {
+			continue
+		}
+		out.WriteString(path[done:at[0]] + "://")
+		done = at[1]
+	}
+	return out.String() + path[done:]
 }
 
 // parameter matches a query that isn't a pattern: one of its parameters is a secret, or signs it.

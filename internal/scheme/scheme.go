@@ -2,8 +2,12 @@
 package scheme
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 // Scheme is a kind of URL.
@@ -69,10 +73,21 @@ func IsStore(url string) bool {
 	return exact && s.Form != ""
 }
 
-// Example shows how to write a URL of the scheme.
-func (s Scheme) Example() string {
-	if s.Form != "" {
-		return s.Form
+// containerAtAccount matches how other programs name a container, an account and a path in Azure.
+var containerAtAccount = lazy.Regexp(`^\w+://([^/:@]*)@([^/.@]*)[^/]*(/.*)?$`)
+
+// NamesAccount reports whether a URL of the scheme has an account of Azure, as in abfss://box@account/.
+func (s Scheme) NamesAccount(url string) bool {
+	return s.Name == "az" && containerAtAccount().MatchString(url)
+}
+
+// Advice says how to write a URL that means the scheme. The URL must have no secrets.
+func (s Scheme) Advice(url string) string {
+	advice := "write " + cmp.Or(s.Form, s.Name+"://")
+	if !s.NamesAccount(url) {
+		return advice
 	}
-	return s.Name + "://"
+	m := containerAtAccount().FindStringSubmatch(url)
+	container, account, path := m[1], m[2], m[3]
+	return fmt.Sprintf("%s without @account, and set %s: here az://%s%s and %s=%s", advice, s.Endpoint, container, path, s.Endpoint, account)
 }

@@ -5,13 +5,9 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/internal/scheme"
 )
-
-// containerAtAccount matches how other programs name an account of Azure.
-var containerAtAccount = lazy.Regexp(`^az://[^/:]*@`)
 
 // linked has the constructors of the object stores in this build, by scheme. The file of each store
 // adds its own in init. The build tag nocloud leaves those files out.
@@ -25,7 +21,7 @@ func schemeOf(url string) (scheme.Scheme, error) {
 	}
 	name, _, _ := strings.Cut(url, "://")
 	if s.Name != "" {
-		return scheme.Scheme{}, fmt.Errorf("unknown kind of URL %s://: write %s", name, s.Example())
+		return scheme.Scheme{}, fmt.Errorf("unknown kind of URL %s://: %s", name, s.Advice(redact.Path(url)))
 	}
 	var known []string
 	for _, s := range scheme.All {
@@ -46,10 +42,10 @@ func CheckURL(url string) error {
 	}
 	s, _ := schemeOf(url)
 	switch shown := redact.Path(url); {
+	case s.NamesAccount(shown):
+		return fmt.Errorf("%s: %s", shown, s.Advice(shown))
 	case shown == url || isWeb(url):
 		return nil
-	case containerAtAccount().MatchString(url):
-		return fmt.Errorf("%s: write %s without @account, and set %s", shown, s.Form, s.Endpoint)
 	default:
 		return fmt.Errorf("%s: only http:// and https:// URLs can have a password or a query: set %s", shown, s.Credentials)
 	}
