@@ -31,9 +31,6 @@ const (
 	metadataPatience = 500 * time.Millisecond
 )
 
-// googleMetadata asks the metadata server for a token. Tests replace it.
-var googleMetadata = func() (*oauth2.Token, error) { return google.ComputeTokenSource("").Token() }
-
 // googleTokens has the access token of the Application Default Credentials.
 type googleTokens struct {
 	client *http.Client
@@ -146,7 +143,7 @@ func (t *googleTokens) login() *googleLogin {
 	text, err := os.ReadFile(file)
 	inFile := named || !errors.Is(err, fs.ErrNotExist)
 	l := &googleLogin{begun: time.Now(), optional: !inFile && !t.signed, done: make(chan struct{})}
-	askMetadata := googleMetadata // the goroutine may outlast a test that has replaced it
+	fromMetadata := googleMetadata // the goroutine may outlast a test that has replaced it
 	go func() {
 		defer close(l.done)
 		switch {
@@ -157,7 +154,7 @@ func (t *googleTokens) login() *googleLogin {
 		case strings.EqualFold(os.Getenv("NO_GCE_CHECK"), "true"):
 			l.err = errors.New("NO_GCE_CHECK is set, and no file has credentials")
 		default:
-			l.token, l.err = askMetadata()
+			l.token, l.err = fromMetadata()
 			if l.err != nil && !l.optional {
 				l.err = fmt.Errorf("the credentials can't be renewed: %w: %v", errNoAnswer, l.err)
 			}
