@@ -5,8 +5,6 @@ package source
 import (
 	"cmp"
 	"context"
-	"crypto/md5"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -69,10 +67,6 @@ func (s *azureStore) request(ctx context.Context, method string, f File, off, en
 	if isAzureFolder(resp.Header.Get("X-Ms-Meta-Hdi_isfolder"), resp.ContentLength) {
 		resp.Body.Close()
 		return nil, &refusal{status: http.StatusNotFound, text: "it is a directory"}
-	}
-	// Azure doesn't check this property when a program sets it, and some put hexadecimal digits there.
-	if sum, _ := base64.StdEncoding.DecodeString(resp.Header.Get("Content-MD5")); len(sum) != md5.Size {
-		resp.Header.Del("Content-MD5")
 	}
 	return resp, nil
 }

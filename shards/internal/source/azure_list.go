@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/xml"
-	"errors"
 	"net/http"
 	"net/url"
 	"strings"
@@ -30,6 +29,7 @@ type azureListing struct {
 	} `xml:"Blobs>Blob"`
 	Prefixes   []azureListedName `xml:"Blobs>BlobPrefix>Name"`
 	NextMarker string
+	Containers *struct{} // only in the listing of an account
 }
 
 // azureListedName is a name in a listing. Azure escapes it if it has characters that XML forbids.
@@ -66,13 +66,10 @@ func (s *azureStore) page(ctx context.Context, container, prefix, delimiter, mar
 	return parseAzureListing(body)
 }
 
-// errAzureListing doesn't quote the answer, which may repeat the request with its signature.
-var errAzureListing = errors.New("the server's answer isn't a listing of blobs: check the endpoint")
-
 func parseAzureListing(body []byte) (page, error) {
 	var listed azureListing
-	if xml.Unmarshal(body, &listed) != nil {
-		return page{}, errAzureListing
+	if xml.Unmarshal(body, &listed) != nil || listed.Containers != nil {
+		return page{}, noListing("the endpoint")
 	}
 	p := page{next: listed.NextMarker}
 	for _, blob := range listed.Blobs {
@@ -80,7 +77,7 @@ func parseAzureListing(body []byte) (page, error) {
 			continue
 		}
 		if blob.Name == "" || blob.Size == nil || *blob.Size < 0 {
-			return page{}, errAzureListing
+			return page{}, noListing("the endpoint")
 		}
 		isFolder := ""
 		for _, entry := range blob.Metadata.Entries {

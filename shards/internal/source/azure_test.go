@@ -74,6 +74,7 @@ func TestAzurite(t *testing.T) {
 		testserver.PutAzurite(t, path.EscapedPath(), nil, content)
 	})
 	testWrites(t, root)
+	testUncleanKeys(t, root, "/b.bin", "sub//b.bin", "b.bin/") // a blob can have no folder . or ..
 	testRace(t, root+"small", 10)
 	testRace(t, root+"blocks", int(network.uploadPart)+1)
 }

@@ -10,6 +10,7 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
+	"os"
 	"strings"
 
 	"github.com/minio/crc64nvme"
@@ -25,6 +26,8 @@ type checksum struct {
 // headerCRC32C is set by stores whose own header has another form.
 const headerCRC32C = "Crc32c"
 
+const headerMD5 = "Content-MD5"
+
 // checksums are the headers of S3 and HTTP, the fastest first.
 var checksums = []struct {
 	header string
@@ -35,27 +38,76 @@ var checksums = []struct {
 	{"X-Amz-Checksum-Crc32", func() hash.Hash { return crc32.NewIEEE() }},
 	{"X-Amz-Checksum-Crc64nvme", func() hash.Hash { return crc64nvme.New() }},
 	{"X-Amz-Checksum-Sha256", sha256.New},
-	{"Content-Md5", md5.New},
+	{headerMD5, md5.New},
 }
 
 // checksumOf returns the checksum of the whole file in the header of a response,
 // or nil.
 func checksumOf(h http.Header) *checksum {
 	for _, c := range checksums {
-		// A - stands before the number of parts of which this is a checksum of
-		// checksums.
-		if want := h.Get(c.header); want != "" && !strings.Contains(want, "-") {
-			return &checksum{c.hash(), c.header, want}
+		want := h.Get(c.header)
+		if want == "" || isIgnored(c.header) {
+			continue
+		}
+		// Some programs store hexadecimal digits. A checksum of the checksums of parts ends in - and
+		// their number, or only has this type.
+		hash := c.hash()
+		sum, err := base64.StdEncoding.DecodeString(want)
+		composite := strings.HasPrefix(c.header, "X-Amz-") && h.Get("X-Amz-Checksum-Type") == "COMPOSITE"
+		if err == nil && len(sum) == hash.Size() && !composite {
+			return &checksum{hash, c.header, want}
 		}
 	}
 	return nil
 }
 
+// isIgnored reports whether the user has turned off the checksum in a header.
+func isIgnored(header string) bool {
+	for name := range strings.SplitSeq(os.Getenv("SHARDFEED_IGNORE_CHECKSUMS"), ",") {
+		if strings.EqualFold(strings.TrimSpace(name), header) {
+			return true
+		}
+	}
+	return false
+}
+
 func (c *checksum) check() error {
 	if got := encodeSum(c); got != c.want {
-		return fmt.Errorf("damaged on its way: %s is %s, and the server says %s", c.header, got, c.want)
+		return &mismatch{header: c.header, got: got, want: c.want, downloads: 1}
 	}
 	return nil
+}
+
+// mismatch is the error for a download that doesn't have the stored checksum.
+type mismatch struct {
+	header, got, want string
+	downloads         int // in a row that had these bytes; try counts them
+}
+
+// follows counts the downloads of an earlier error, if they had the same bytes.
+func (m *mismatch) follows(earlier *mismatch) {
+	if earlier != nil && earlier.got == m.got {
+		m.downloads = earlier.downloads + 1
+	}
+}
+
+// settled reports whether another download is in vain. Any program can set Content-MD5, and Azure keeps
+// it when a blob changes. Stores compute the other checksums themselves, so those get one more try.
+func (m *mismatch) settled() bool {
+	return m.downloads > 2 || m.downloads == 2 && m.header == headerMD5
+}
+
+func (m *mismatch) Error() string {
+	facts := fmt.Sprintf("the stored property %s is %s, and the bytes have %s", m.header, m.want, m.got)
+	cure := "upload the file again, or set SHARDFEED_IGNORE_CHECKSUMS=" + m.header + " to read it without this check"
+	switch {
+	case !m.settled():
+		return fmt.Sprintf("damaged on its way: %s: if that happens again, the property may be wrong: %s", facts, cure)
+	case m.header == headerMD5:
+		return fmt.Sprintf("%s in %d downloads, so the property is stale, unless the file is damaged on its way each time: %s", facts, m.downloads, cure)
+	default:
+		return fmt.Sprintf("damaged on its way or in the store: %s in %d downloads: %s", facts, m.downloads, cure)
+	}
 }
 
 func encodeSum(h hash.Hash) string { return base64.StdEncoding.EncodeToString(h.Sum(nil)) }

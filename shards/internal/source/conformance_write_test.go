@@ -42,7 +42,7 @@ func patient(t *testing.T) context.Context { return WithTimeout(t.Context(), pat
 func everyThird(isListing func(*http.Request) bool) testserver.Fault {
 	busy, broken := testserver.Status(503, "SlowDown"), testserver.Status(500, "InternalError")
 	return func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-		faults := []testserver.Fault{broken, testserver.Cut(10), busy, testserver.Damage(2)}
+		faults := []testserver.Fault{broken, testserver.Cut(10), busy, testserver.Damage(i / 12 % 3)} // the same damage twice looks like a stale checksum
 		switch {
 		case (i+1)%3 != 0:
 			return w

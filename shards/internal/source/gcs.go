@@ -188,6 +188,9 @@ func (g *gcs) head(ctx context.Context, bucket, key string) (*http.Response, err
 	if err := readJSON(ctx, resp, &o); err != nil {
 		return nil, err
 	}
+	if o == (gcsObject{}) { // it would pass for an empty file
+		return nil, errors.New("the answer isn't one of Google Cloud Storage: it describes no object")
+	}
 	header := http.Header{"Etag": {o.Generation}, headerCRC32C: {o.CRC32C}}
 	return &http.Response{StatusCode: http.StatusOK, Header: header, ContentLength: o.Size, Body: http.NoBody}, nil
 }
@@ -204,17 +207,37 @@ func (g *gcs) page(ctx context.Context, bucket, prefix, delimiter, token string)
 	if err != nil {
 		return page{}, err
 	}
+	body, err := readAnswer(ctx, resp)
+	if err != nil {
+		return page{}, err
+	}
+	return parseGCSListing(body)
+}
+
+func parseGCSListing(body []byte) (page, error) {
 	var answer struct {
-		Items         []gcsObject
+		Kind  string
+		Items []struct {
+			gcsObject
+			Size *int64 `json:"size,string"`
+		}
 		Prefixes      []string
 		NextPageToken string
 	}
-	if err := readJSON(ctx, resp, &answer); err != nil {
-		return page{}, err
+	var members map[string]json.RawMessage
+	malformed := json.Unmarshal(body, &answer) != nil || json.Unmarshal(body, &members) != nil || members == nil
+	has := func(name string) bool { return members[name] != nil }
+	// Google leaves out empty members, so {} is a listing without objects.
+	known := len(members) == 0 || answer.Kind == "storage#objects" || has("items") || has("prefixes") || has("nextPageToken")
+	if malformed || !known || has("error") {
+		return page{}, noListing("STORAGE_EMULATOR_HOST")
 	}
 	found := page{dirs: answer.Prefixes, next: answer.NextPageToken}
 	for _, o := range answer.Items {
-		found.objects = append(found.objects, object{key: o.Name, size: o.Size, tag: o.Generation})
+		if o.Name == "" || o.Size == nil || *o.Size < 0 {
+			return page{}, noListing("STORAGE_EMULATOR_HOST")
+		}
+		found.objects = append(found.objects, object{key: o.Name, size: *o.Size, tag: o.Generation})
 	}
 	return found, nil
 }

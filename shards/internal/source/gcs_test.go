@@ -56,6 +56,7 @@ func TestGCS(t *testing.T) {
 	}))
 	testBackend(t, root, true, putter(t, root))
 	testWrites(t, root)
+	testUncleanKeys(t, root, "/b.bin", "sub//b.bin", "./b.bin", "sub/../b.bin", "b.bin/")
 	testRace(t, root+"race", leastChunk+1)
 }
 

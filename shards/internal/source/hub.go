@@ -1,11 +1,13 @@
 package source
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"os"
@@ -94,7 +96,8 @@ func offline() error {
 	return nil
 }
 
-var nextPage = lazy.Regexp(`<([^>]+)>; *rel="?next\b`)
+// nextPage matches the link to the next page, which may have other parameters and relations.
+var nextPage = lazy.Regexp(`(?i)<([^>]+)>[^<]*;\s*rel\s*=\s*(?:["'](?:[^"']* )?)?next(?:["'\s;,]|$)`)
 
 // ask decodes the answer to a request, and returns the URL of the next page if there is one.
 func (h *hub) ask(ctx context.Context, address string, into any) (next string, err error) {
@@ -104,6 +107,7 @@ func (h *hub) ask(ctx context.Context, address string, into any) (next string, e
 			return err
 		}
 		defer resp.Body.Close()
+		next = ""
 		if link := nextPage().FindStringSubmatch(strings.Join(resp.Header.Values("Link"), ",")); link != nil {
 			u, err := resp.Request.URL.Parse(link[1])
 			if err != nil {
@@ -111,12 +115,19 @@ func (h *hub) ask(ctx context.Context, address string, into any) (next string, e
 			}
 			next = u.String()
 		}
-		err = json.NewDecoder(resp.Body).Decode(into)
+		body, err := io.ReadAll(io.LimitReader(resp.Body, maxGet))
+		if err != nil {
+			return brokeOff(int64(len(body)), resp.ContentLength, err)
+		}
+		err = json.NewDecoder(bytes.NewReader(body)).Decode(into)
 		_, syntax := errors.AsType[*json.SyntaxError](err)
 		if _, other := errors.AsType[*json.UnmarshalTypeError](err); syntax || other {
 			return &refusal{status: http.StatusNotImplemented, text: "the answer isn't the Hub's JSON: check HF_ENDPOINT"}
 		}
-		return err
+		if err != nil {
+			return noListing("HF_ENDPOINT")
+		}
+		return nil
 	})
 	return next, err
 }

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
@@ -162,17 +163,47 @@ func (s snapshot) tree(ctx context.Context, dir string, recursive bool) (all []e
 	if recursive {
 		next += "?recursive=true"
 	}
-	for next != "" {
-		var page []entry
-		if next, err = s.ask(ctx, next, &page); lacking(err) && all == nil {
+	progress := newPaging()
+	for first := true; next != ""; first = false {
+		var page []listedEntry
+		next, err = s.ask(ctx, next, &page)
+		switch {
+		case first && lacking(err):
 			return s.siblings(ctx, dir, recursive, err)
-		} else if err != nil {
+		case first && err != nil:
 			return nil, err
+		case err != nil:
+			return nil, notMissing(fmt.Errorf("a later page of the listing: %w", err))
+		case page == nil || slices.ContainsFunc(page, listedEntry.malformed):
+			return nil, fault.MarkUnreadable(noListing("HF_ENDPOINT"))
 		}
-		all = append(all, page...)
+		for _, e := range page {
+			if e.Size != nil {
+				e.entry.Size = *e.Size
+			}
+			if progress.add(e.Path, e.Type != "file") {
+				all = append(all, e.entry)
+			}
+		}
+		if err := progress.turn(next); err != nil {
+			return nil, fault.MarkUnreadable(err)
+		}
 	}
 	return all, nil
 }
+
+// listedEntry is an entry in an answer, where a missing size differs from 0.
+type listedEntry struct {
+	entry
+	Size *int64 `json:"size"`
+}
+
+func (e listedEntry) malformed() bool {
+	return e.Path == "" || e.Type == "" || e.Type == "file" && e.Size == nil
+}
+
+// maxSiblings is the number of files from which the Hub's own client doubts that a description has all.
+const maxSiblings = 50_000
 
 // siblings is tree for a mirror that only lists files in the description of a data set. If it
 // doesn't do that either, siblings returns noTree.
@@ -188,6 +219,9 @@ func (s snapshot) siblings(ctx context.Context, dir string, recursive bool, noTr
 		return nil, noTree
 	} else if err != nil {
 		return nil, err
+	}
+	if len(info.Siblings) >= maxSiblings {
+		warnf(ctx, "the listing of %s may be incomplete, since the mirror has no pages for so many files: check the number of rows, or set HF_ENDPOINT to another server", s.set)
 	}
 	for _, f := range info.Siblings {
 		rel, inside := strings.CutPrefix(f.RFilename, dir)

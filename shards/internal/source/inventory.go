@@ -62,6 +62,9 @@ func NewInventory(files []File, dir string) (v Inventory, err error) {
 	}
 	for i, name := range v.Names {
 		v.Names[i] = strings.TrimPrefix(name, v.Base)
+		if slices.ContainsFunc(strings.Split(v.Names[i], "/"), isUncleanElement) {
+			return v, fmt.Errorf("%s: an index can't list a name with //, /./ or /../ below %s: rename the file, or make an index for each folder", name, v.Base)
+		}
 	}
 	if rel, err := filepath.Rel(absolute(dir), v.Base); err == nil && !IsRemote(v.Base) {
 		v.Relative = filepath.ToSlash(rel)

@@ -24,8 +24,9 @@ const listingsDir = "remote-listings"
 // storedFile is a File in a stored listing. It has no secrets.
 type storedFile struct {
 	File
-	Root   string
-	Commit string `json:",omitempty"`
+	Root    string
+	Commit  string `json:",omitempty"`
+	Unclean bool   `json:",omitempty"`
 }
 
 // findOrRecall is findAll for remote names. It stores the result, and returns the stored one
@@ -63,7 +64,7 @@ func storeListing(file string, found [][]File) {
 	stored := make([][]storedFile, len(found))
 	for i, files := range found {
 		for _, f := range files {
-			stored[i] = append(stored[i], storedFile{f, f.Root, f.commit})
+			stored[i] = append(stored[i], storedFile{f, f.Root, f.commit, f.unclean})
 		}
 	}
 	if text, err := json.Marshal(stored); err == nil {
@@ -80,7 +81,7 @@ func loadListing(file string, names []string) [][]File {
 	found := make([][]File, len(names))
 	for i, files := range stored {
 		for _, s := range files {
-			s.File.Root, s.commit = s.Root, s.Commit
+			s.File.Root, s.commit, s.unclean = s.Root, s.Commit, s.Unclean
 			if isWeb(names[i]) {
 				s.address = names[i]
 			}
@@ -125,7 +126,8 @@ func save(file string, content []byte) {
 		_ = os.Chtimes(file, time.Time{}, time.Now())
 		return
 	}
-	if os.MkdirAll(filepath.Dir(file), 0o777) != nil {
+	dir := filepath.Dir(file)
+	if cachedir.Create(filepath.Dir(dir)) != nil || os.MkdirAll(dir, 0o777) != nil {
 		return
 	}
 	text := fmt.Appendf(nil, "%s\n%s", sumOf(content), content)

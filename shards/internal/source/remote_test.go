@@ -20,6 +20,7 @@ func TestS3(t *testing.T) {
 		testBackend(t, "s3://bkt/", true, newStore(t).Put)
 		network.uploadPart = 1000
 		testWrites(t, "s3://bkt/")
+		testUncleanKeys(t, "s3://bkt/", "/b.bin", "sub//b.bin", "./b.bin", "sub/../b.bin", "b.bin/")
 		testRace(t, "s3://bkt/whole", 10)
 		testRace(t, "s3://bkt/parts", 2500)
 	})
@@ -290,6 +291,8 @@ func TestConfiguration(t *testing.T) {
 		"a signature":          {"gs://b/x?X-Goog-Signature=1", nil, nil, nil, "gs://b/x: only http:// and https:// URLs can have a password or a query: set GOOGLE_"},
 		"fsspec's Google":      {"gcs://b/x", nil, nil, nil, "write gs://bucket/prefix/"},
 		"another spelling":     {"s3a://b/x", nil, nil, nil, "write s3://bucket/prefix/"},
+		"Azure's container":    {"abfss://box@acct.dfs.test/x/", nil, nil, nil, "abfss://box@acct.dfs.test/x/: unknown kind of URL"},
+		"Azure's account":      {"wasbs://box@acct.blob.test/x/?sv=1&sig=hush", nil, nil, nil, "here az://box/x/ and AZURE_STORAGE_ACCOUNT=acct"},
 		"Hadoop's Azure":       {"abfss://c@a.test/x", nil, nil, nil, "write az://container/prefix/"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -103,9 +103,12 @@ func temporary(err error) bool {
 	if r, ok := errors.AsType[*refusal](err); ok {
 		return r.renew || r.doubt || r.again || r.unavailable()
 	}
+	if m, ok := errors.AsType[*mismatch](err); ok {
+		return !m.settled()
+	}
 	_, local := errors.AsType[*fs.PathError](err) // such as a full disk
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
-	return !local && !untrusted && !errors.Is(err, errNoHost) && !errors.Is(err, errOffline) &&
+	return !local && !untrusted && !errors.Is(err, errNoHost) && !errors.Is(err, errOffline) && !errors.Is(err, errIncomplete) &&
 		!errors.Is(err, errChanged) && !errors.Is(err, errTaken) && !errors.Is(err, errNoRanges) && !errors.Is(err, errBadRedirect)
 }
 
@@ -214,8 +217,13 @@ func try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 			ReportWait(ctx, "")
 		}
 	}()
+	var damaged *mismatch // the last one
 	for {
 		late, err := once(ctx, do)
+		if m, ok := errors.AsType[*mismatch](err); ok {
+			m.follows(damaged)
+			damaged = m
+		}
 		if a, ok := err.(advanced); ok {
 			err, start, wait, failed = a.error, time.Now(), minWait, 0
 		}

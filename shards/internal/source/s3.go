@@ -112,6 +112,8 @@ func (s *buckets) explain(ctx context.Context, c *connection, err error, verb, b
 		c.session && (code == "BadRequest" || code == "InvalidToken" || code == "InvalidAccessKeyId"): // the answer to HEAD has only a status
 		r.renew = s.renew(c)
 		r.text = "the credentials may have expired: renew them, or use a profile or role that renews itself: " + r.text
+	case c.Options().UsePathStyle && refusesPathStyle(code):
+		r.text += ": " + adviceVirtualHost
 	case status == http.StatusForbidden:
 		r.text = adviceDenied(verb) + r.text + ": check the keys and their permissions"
 		if !requesterPays() {
@@ -143,38 +145,6 @@ func (s *buckets) request(ctx context.Context, method string, f File, off, end i
 		return err
 	})
 	return resp, err
-}
-
-func (s *buckets) page(ctx context.Context, bucket, prefix, delimiter, token string) (found page, err error) {
-	in := &s3.ListObjectsV2Input{Bucket: &bucket, Prefix: &prefix}
-	if delimiter != "" {
-		in.Delimiter = &delimiter
-	}
-	if token != "" {
-		in.ContinuationToken = &token
-	}
-	var out *s3.ListObjectsV2Output
-	err = s.call(ctx, "read", bucket, func(c *s3.Client, region func(*s3.Options)) (err error) {
-		out, err = c.ListObjectsV2(ctx, in, region)
-		return err
-	})
-	if err != nil {
-		return page{}, err
-	}
-	for _, o := range out.Contents {
-		tag := strings.Trim(aws.ToString(o.ETag), `"`)
-		if tag == "" { // as tagOf; versitygw has none for files that it hasn't written
-			tag = aws.ToTime(o.LastModified).UTC().Format(http.TimeFormat)
-		}
-		found.objects = append(found.objects, object{key: aws.ToString(o.Key), size: aws.ToInt64(o.Size), tag: tag})
-	}
-	for _, dir := range out.CommonPrefixes {
-		found.dirs = append(found.dirs, aws.ToString(dir.Prefix))
-	}
-	if aws.ToBool(out.IsTruncated) {
-		found.next = aws.ToString(out.NextContinuationToken)
-	}
-	return found, nil
 }
 
 func (s *buckets) identity() string {

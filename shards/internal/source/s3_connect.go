@@ -68,7 +68,7 @@ func (s *buckets) connect(ctx context.Context) (*connection, error) {
 		cfg.Credentials = aws.AnonymousCredentials{}
 	}
 	c.Client = s3.NewFromConfig(cfg, func(o *s3.Options) {
-		o.UsePathStyle = o.BaseEndpoint != nil
+		o.UsePathStyle = usePathStyle(ctx, o.BaseEndpoint != nil)
 		// try and checksum do these, for all backends alike.
 		o.Retryer = aws.NopRetryer{}
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
@@ -131,13 +131,13 @@ func askForChecksums(stack *middleware.Stack) error {
 }
 
 // signPortably keeps Accept-Encoding out of the signature, since Google Cloud Storage rewrites
-// it before it checks. It also removes the parameter x-id, which S3 doesn't need.
+// it before it checks. It also removes the parameter x-id, which S3 doesn't need, and some stores refuse.
 func signPortably(stack *middleware.Stack) error {
 	hide := editRequest("HideFromSignature", func(r *smithyhttp.Request) {
 		r.Header.Del("Accept-Encoding")
-		if r.URL.RawQuery == "x-id=GetObject" {
-			r.URL.RawQuery = ""
-		}
+		parameters := strings.Split(r.URL.RawQuery, "&")
+		parameters = slices.DeleteFunc(parameters, func(p string) bool { return strings.HasPrefix(p, "x-id=") })
+		r.URL.RawQuery = strings.Join(parameters, "&")
 	})
 	restore := editRequest("AcceptIdentity", func(r *smithyhttp.Request) { r.Header.Set("Accept-Encoding", "identity") })
 	return errors.Join(stack.Finalize.Insert(hide, "Signing", middleware.Before), stack.Finalize.Insert(restore, "Signing", middleware.After))

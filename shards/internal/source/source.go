@@ -29,6 +29,7 @@ type File struct {
 	Hidden bool `json:",omitempty"`
 
 	absent      bool     // see Absent
+	unclean     bool     // of a hidden file that ListAll only warns of: see unclean.go
 	acceptsGzip bool     // set only in the copy that a request gets
 	address     string   // the URL of a file on a web server, with its secrets
 	commit      string   // of a file on the Hub
@@ -74,7 +75,7 @@ type backend interface {
 //
 // Names that begin with . or _ are left out unless the path spells that out. Files such as
 // _MG_1.jpg are not: cameras write them. If there are no files, the error wraps
-// fs.ErrNotExist.
+// fs.ErrNotExist. Objects with keys such as a//b are left out too, with a warning.
 //
 // If a server can't be reached, List returns the files that it has stored: see With.
 func List(ctx context.Context, path string) ([]File, error) {
@@ -114,6 +115,7 @@ func ListAll(ctx context.Context, path string) ([]File, error) {
 	slices.SortStableFunc(files, order) // of equal ones, the first stays
 	files = slices.CompactFunc(files, func(a, b File) bool { return order(a, b) == 0 })
 	if IsRemote(path) {
+		files = withoutUnclean(ctx, redact.Path(path), files)
 		for i := range files {
 			if files[i].listing = l; files[i].address != "" {
 				l.web = append(l.web, files[i])
@@ -146,6 +148,9 @@ func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error)
 		}
 		if err == nil && !slices.ContainsFunc(found[i], func(f File) bool { return !f.Hidden }) {
 			err = none(name)
+			if why := describeUnclean(found[i]); why != "" {
+				err = fmt.Errorf("%w: %s", err, why)
+			}
 		}
 		if lost != nil && errors.Is(err, fs.ErrNotExist) && namesOneFile(name) {
 			found[i], missing[i] = nil, err

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/scheme"
 )
 
@@ -142,26 +143,32 @@ func (s *objectStore) stat(ctx context.Context, name string) (File, error) {
 }
 
 // list lists the objects that p selects.
-func (s *objectStore) list(ctx context.Context, p pattern) (files []File, err error) {
-	bucket, base := splitURL(p.base)
+func (s *objectStore) list(ctx context.Context, p pattern) ([]File, error) {
 	delimiter := ""
 	if len(p.elems) == 1 {
 		delimiter = "/" // so that only directories that match are listed
 	}
-	err = s.pages(ctx, p.base, bucket, base+p.head(), delimiter, func(found page) error {
+	return s.listFrom(ctx, p, p.head(), delimiter)
+}
+
+// listFrom is list for the objects whose names begin with head after p.base.
+func (s *objectStore) listFrom(ctx context.Context, p pattern, head, delimiter string) (files []File, err error) {
+	bucket, base := splitURL(p.base)
+	err = s.pages(ctx, p.base, bucket, base+head, delimiter, func(found page) error {
 		for _, o := range found.objects {
-			if rel := strings.TrimPrefix(o.key, base); p.selects(rel) || p.hides(rel) {
+			rel := strings.TrimPrefix(o.key, base)
+			if p.selects(rel) || p.hides(rel) {
 				files = append(files, File{Name: p.base + rel, Size: o.size, Tag: o.tag, Root: p.root(rel), Hidden: p.hides(rel)})
+			} else if p.misses(rel) && o.mayHaveRows() {
+				files = append(files, File{Name: p.base + rel, Hidden: true, unclean: true})
 			}
 		}
 		for _, dir := range found.dirs {
-			if rel := strings.TrimPrefix(dir, base); p.reaches(strings.TrimSuffix(rel, "/")) || p.hides(rel) {
-				below, err := s.list(ctx, pattern{base: p.base + rel})
-				if err != nil {
-					return err
-				}
-				files = append(files, hiddenIf(p.hides(rel), below...)...)
+			below, err := s.listDir(ctx, p, strings.TrimPrefix(dir, base))
+			if err != nil {
+				return err
 			}
+			files = append(files, below...)
 		}
 		return nil
 	})
@@ -171,23 +178,79 @@ func (s *objectStore) list(ctx context.Context, p pattern) (files []File, err er
 	return files, nil
 }
 
-// pages calls use for each page of a listing. Errors name the URL shown.
+// listDir is list for the directory rel, which lies directly in p.base and ends in a slash.
+func (s *objectStore) listDir(ctx context.Context, p pattern, rel string) ([]File, error) {
+	switch name := strings.TrimSuffix(rel, "/"); {
+	case p.hides(rel):
+		files, err := s.list(ctx, pattern{base: p.base + rel})
+		return hiddenIf(true, slices.DeleteFunc(files, isUnclean)...), err
+	case p.reaches(name):
+		return s.list(ctx, pattern{base: p.base + rel})
+	case isUncleanElement(name):
+		return s.listFrom(ctx, p, rel, "")
+	}
+	return nil, nil
+}
+
+// pages calls use for each page of a listing, and fails unless that is whole. No entry comes twice, and
+// without a delimiter there are no directories. Errors name the URL shown.
 func (s *objectStore) pages(ctx context.Context, shown, bucket, prefix, delimiter string, use func(page) error) error {
+	progress := newPaging()
 	for token := ""; ; {
 		var found page
 		err := try(ctx, shown, fewTries, func(ctx context.Context) (err error) {
 			found, err = s.page(ctx, bucket, prefix, delimiter, token)
 			return err
 		})
+		if err == nil {
+			found, err = found.fresh(prefix, progress)
+		}
+		if err != nil && token != "" {
+			err = notMissing(err) // the first page has shown that the files exist
+		}
 		if err != nil {
-			return fmt.Errorf("%s: %w", shown, err)
+			return fmt.Errorf("%s: %w", shown, fault.MarkUnreadable(err))
+		}
+		if delimiter == "" { // some servers always use one
+			for _, dir := range found.dirs {
+				if err := s.pages(ctx, shown, bucket, dir, "", use); err != nil {
+					return err
+				}
+			}
+			found.dirs = nil
 		}
 		if err := use(found); err != nil || found.next == "" {
 			return err
 		}
-		if found.next == token {
-			return fmt.Errorf("%s: the server sends the same page of the listing again and again", shown)
-		}
 		token = found.next
 	}
+}
+
+// fresh checks a page of the listing of prefix, and returns it without the entries of earlier pages.
+func (p page) fresh(prefix string, progress *paging) (page, error) {
+	outside := func(key string) error {
+		return incomplete(fmt.Sprintf("the server lists %q, which doesn't begin with %q", key, prefix))
+	}
+	kept := page{next: p.next}
+	for _, o := range p.objects {
+		switch {
+		case o.key+"/" == prefix: // the directory itself
+		case !strings.HasPrefix(o.key, prefix):
+			return page{}, outside(o.key)
+		case progress.add(o.key, false):
+			kept.objects = append(kept.objects, o)
+		}
+	}
+	for _, dir := range p.dirs {
+		if !strings.HasSuffix(dir, "/") {
+			dir += "/"
+		}
+		switch {
+		case !strings.HasPrefix(dir, prefix):
+			return page{}, outside(dir)
+		case dir != prefix && progress.add(dir, true):
+			kept.dirs = append(kept.dirs, dir)
+		}
+	}
+	return kept, progress.turn(p.next)
 }

@@ -1,0 +1,76 @@
+//go:build !nocloud
+
+package source
+
+import (
+	"encoding/base64"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/shardfeed/shardfeed/internal/testserver"
+)
+
+// A sound file has a wrong stored checksum.
+func TestStaleChecksums(t *testing.T) {
+	zeros := func(n int) string { return base64.StdEncoding.EncodeToString(make([]byte, n)) }
+	for name, c := range map[string]struct {
+		url       string
+		header    http.Header
+		property  string // "" if the checksum is of no use
+		downloads int64
+	}{
+		"Azure":             {"az://bkt/x", http.Header{"Content-Md5": {zeros(16)}}, "Content-MD5", 2},
+		"a web server":      {"http://store.test/x", http.Header{"Content-Md5": {zeros(16)}}, "Content-MD5", 2},
+		"S3 with MD5":       {"s3://bkt/x", http.Header{"Content-Md5": {zeros(16)}}, "Content-MD5", 2},
+		"S3":                {"s3://bkt/x", http.Header{"X-Amz-Checksum-Crc32": {zeros(4)}}, "X-Amz-Checksum-Crc32", 3},
+		"Google":            {"gs://bkt/x", http.Header{"X-Goog-Hash": {"crc32c=" + zeros(4)}}, "Crc32c", 3},
+		"hexadecimal":       {"http://store.test/x", http.Header{"Content-Md5": {strings.Repeat("0", 32)}}, "", 1},
+		"a sum of the sums": {"s3://bkt/x", http.Header{"X-Amz-Checksum-Crc32": {zeros(4)}, "X-Amz-Checksum-Type": {"COMPOSITE"}}, "", 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const want = "content"
+				var downloads atomic.Int64
+				serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+					downloads.Add(1)
+					for name, values := range c.header {
+						w.Header()[name] = values
+					}
+					fmt.Fprint(w, want)
+				}))
+				testserver.UseAzure(t, "http://store.test")
+				t.Setenv("STORAGE_EMULATOR_HOST", "store.test")
+				f := File{Name: c.url, Size: int64(len(want))}
+				if isWeb(c.url) {
+					f.address = c.url
+				}
+				_, err := streamed(t.Context(), f)
+				if downloads.Load() != c.downloads || (err == nil) != (c.property == "") {
+					t.Errorf("after %d downloads: %v", downloads.Load(), err)
+				}
+				if c.property != "" {
+					wantError(t, err, c.url, "the stored property "+c.property, "SHARDFEED_IGNORE_CHECKSUMS="+c.property)
+				}
+				t.Setenv("SHARDFEED_IGNORE_CHECKSUMS", "other, "+strings.ToLower(c.property))
+				read(t, f, []byte(want))
+			})
+		})
+	}
+}
+
+// Downloads that differ from each other are damaged on their way.
+func TestChangingDamageIsRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, want := newStore(t), content("x", 100)
+		s.Put("x", want)
+		f := list(t, "http://store.test/bkt/x")
+		s.SetFault(testserver.First(5, func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+			return testserver.Damage(i)(i, w, r)
+		}))
+		read(t, f, want)
+	})
+}
