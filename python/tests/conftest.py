@@ -14,6 +14,10 @@ from shardfeed import _command
 if os.environ.get("CI"):  # a missing library fails instead of skipping its tests
     pytest.importorskip = lambda name, *args, **options: importlib.import_module(name)
 
+# The ranks that tests start in this process and in its forks listen on loopback only.
+importlib.import_module("loopback.sitecustomize")
+os.environ.update(GLOO_SOCKET_IFNAME="lo", PET_LOCAL_ADDR="127.0.0.1")
+
 
 def pytest_collection_modifyitems(items):
     """Run the tests of JAX last: once its threads run, a fork may deadlock."""

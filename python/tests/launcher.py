@@ -14,7 +14,14 @@ from pathlib import Path
 import pytest
 
 PROGRAMS = Path(__file__).parent / "frameworks"
+LOOPBACK = Path(__file__).parent / "loopback"
 TIMEOUT = 300
+
+
+def on_loopback(variables):
+    """Return the variables with which the ranks of a Python program, and torchrun, listen on loopback only."""
+    path = filter(None, [str(LOOPBACK), variables.get("PYTHONPATH")])
+    return {"PYTHONPATH": os.pathsep.join(path), "GLOO_SOCKET_IFNAME": "lo", "PET_LOCAL_ADDR": "127.0.0.1"}
 
 
 def environment(variables=None):
@@ -22,7 +29,7 @@ def environment(variables=None):
     variables = variables or dict(os.environ, HF_HUB_OFFLINE="1")
     path = [str(PROGRAMS.parents[2] / "examples" / "python"), variables.get("PYTHONPATH", "")]
     variables = dict(variables, PYTHONPATH=os.pathsep.join(path), OMP_NUM_THREADS="1", CUDA_VISIBLE_DEVICES="")
-    return dict(variables, GLOO_SOCKET_IFNAME="lo", JAX_PLATFORMS="cpu")
+    return dict(variables, JAX_PLATFORMS="cpu", **on_loopback(variables))
 
 
 class Launcher:

@@ -1,5 +1,6 @@
 """The examples run."""
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -8,8 +9,15 @@ import numpy
 import pytest
 
 import shardfeed
+from launcher import on_loopback
 
 EXAMPLES = Path(__file__).parents[2] / "examples" / "python"
+
+
+@pytest.fixture(autouse=True)
+def loopback(monkeypatch):
+    for name, value in on_loopback(os.environ).items():
+        monkeypatch.setenv(name, value)
 
 
 @pytest.fixture(scope="module")
