@@ -2,6 +2,8 @@
 
 Without workers this happens for each batch. random.getstate and numpy.random.get_state would take as long as
 a small batch, so we copy the memory of their Mersenne Twisters, once we have seen that it holds what they return.
+
+A thread that doesn't own the generators only reads them. _threads explains why.
 """
 
 from __future__ import annotations
@@ -12,8 +14,11 @@ import random
 import struct
 import sys
 from typing import Any, NamedTuple
+from zlib import crc32
 
 import numpy.random
+
+from ._threads import owns_generators, private_generator
 
 _WORDS = 624
 _WORDS_AND_PLACE = struct.Struct(f"<{_WORDS + 1}I")  # numpy has the place last, and random first
@@ -32,18 +37,41 @@ class States(NamedTuple):
 def get_states() -> States:
     """Return the states of the global generators."""
     torch = sys.modules.get("torch")
-    return States(_get_random(), _get_numpy(), None if torch is None else torch_state(torch.default_generator))
+    return States(_get_random(), _get_numpy(), None if torch is None else torch_state(private_generator() or torch.default_generator))
 
 
 def set_states(states: States) -> None:
-    """Set the states of the global generators."""
+    """Set the states of the global generators, as far as this thread may."""
+    generator = private_generator()
+    if states.torch is not None and (generator is not None or owns_generators()):
+        set_torch_state(generator or sys.modules["torch"].default_generator, states.torch)
+    if not owns_generators():
+        return
     _set_random(*states.random)
     if isinstance(states.numpy, dict):
         _NUMPY.set_state(states.numpy)
     else:
         _set_numpy(*states.numpy)
+
+
+def checksums(states: States) -> dict[str, int]:
+    """Return a checksum of each state, by the name of its field. They are stored in the states of DataLoaders."""
+    return {name: crc32(repr(state).encode()) for name, state in states._asdict().items()}
+
+
+def copies(states: States) -> dict[str, Any]:
+    """Return a new generator in each state, by the name of its field. numpy's is missing if it is no Mersenne Twister."""
+    generators: dict[str, Any] = {"random": random.Random(0)}
+    place, *words = _WORDS_AND_PLACE.unpack(states.random[0])
+    generators["random"].setstate((_RANDOM.VERSION, (*words, place), None))
+    if not isinstance(states.numpy, dict):
+        *words, place = _WORDS_AND_PLACE.unpack(states.numpy[0])
+        generators["numpy"] = numpy.random.RandomState(0)
+        generators["numpy"].set_state(("MT19937", words, place))
     if states.torch is not None:
-        set_torch_state(sys.modules["torch"].default_generator, states.torch)
+        generators["torch"] = sys.modules["torch"].Generator()
+        set_torch_state(generators["torch"], states.torch)
+    return generators
 
 
 def torch_state(generator: Any) -> bytes:
@@ -86,6 +114,9 @@ def _get_numpy() -> Any:
     if memory is None:
         return without_arrays(_NUMPY.get_state(legacy=False))
     data = memory.raw
+    if not owns_generators():  # the fast way draws a number, and puts it back
+        *_, has_normal, left = _NUMPY.get_state()
+        return data, left if has_normal else None
     normal = _take_left_normal(memory)
     if normal is None:
         memory.raw = data

@@ -279,7 +279,7 @@ def one_more_draw(flip):
         (lambda flip: lambda image: image, "pixels differ", 0),
         (lambda flip: lambda image: flip(image).point(lambda value: value + 3), "pixels differ", 2),
         (one_more_draw, "other random numbers", 0),
-        (lambda flip: lambda image: [random.random(), flip(image)][1], "other random numbers", 0),
+        (lambda flip: lambda image: [random.random(), flip(image)][1], "other random numbers", 1),
     ],
 )
 def test_another_torchvision_runs_in_python(root, monkeypatch, change, why, workers):

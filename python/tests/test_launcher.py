@@ -134,3 +134,16 @@ def test_child_without_shardfeed_keeps_its_iterator():
     done = python(*LAUNCHER, "-c", program)
     assert (done.returncode, done.stdout) == (0, "stock stock\n")
     assert done.stderr.count("keeps PyTorch's iterator: No module named 'shardfeed'") == 1
+
+
+@pytest.mark.parametrize("options", [["--seeds=pytorch"], ["--seeds", "pytorch"], ["--local-rank=1", "--seeds=pytorch"]])
+def test_seeds_reach_the_program_and_its_own_option_stays(options):
+    write("train.py", "import os, sys; print(os.environ['SHARDFEED_SEEDS'], *sys.argv[1:])")
+    done = python(*LAUNCHER, *options, "train.py", "--seeds=3")
+    assert done.stdout.split() == ["pytorch", *(option for option in options if "rank" in option), "--seeds=3"]
+
+
+@pytest.mark.parametrize("options", [["--seeds=torch", "-c", "pass"], ["--seeds"]])
+def test_unknown_seeds(options):
+    done = python(*LAUNCHER, *options)
+    assert done.returncode == 2 and "use pytorch or shardfeed" in done.stderr

@@ -13,7 +13,7 @@ from shardfeed._workers.origin import origin
 ROOT = Path(shardfeed.__file__).parent
 # Each may import only those before it.
 LAYERS = [
-    "_version", "_handshake",
+    "_version", "_forks", "_threads", "_handshake",
     "_command", "_states", "_options", "_batches", "_feed", "_native", "_data", "_workers", "_frameworks", "_loading", "_dataloader", "_writing",
     "_pickles", "__init__", "_launcher", "__main__",
 ]

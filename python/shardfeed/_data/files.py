@@ -6,9 +6,9 @@ import os
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from functools import cached_property
 from typing import Any
 
+from .._forks import cached_property
 from .._options.checks import path_of
 from .._options.reading import config_of, overridden
 

@@ -9,15 +9,26 @@ from __future__ import annotations
 import random
 import sys
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import Any
 
 import numpy
 
+from .._threads import BySample
+
 _MAKERS: dict[str, Callable[[int], Any]] = {"random_generator": numpy.random.default_rng, "py_random": random.Random}
 
-_seed: int | None = None  # while a sample is read
-_generators: dict[str, Any] = {}  # for that seed, by attribute
-_seeded_by_user: dict[int, Any] = {}  # transforms, since then, by id
+
+@dataclass
+class _Sample:
+    """What the transforms share while one sample is read."""
+
+    seed: int
+    generators: dict[str, Any] = field(default_factory=dict)  # for that seed, by attribute
+    seeded_by_user: dict[int, Any] = field(default_factory=dict)  # transforms, by id
+
+
+_sample: BySample[_Sample] = BySample()
 
 
 def is_imported() -> bool:
@@ -27,9 +38,7 @@ def is_imported() -> bool:
 
 def seed(number: int) -> None:
     """Let all transforms draw from this seed, until the next call or release."""
-    global _seed
-    release()
-    _seed = number
+    _sample.replace(_Sample(number))
     for name in "BaseCompose", "BasicTransform":
         kind = getattr(sys.modules["albumentations"], name, None)
         if kind is not None and hasattr(kind, "set_random_state") and "py_random" not in vars(kind):
@@ -39,11 +48,14 @@ def seed(number: int) -> None:
 
 def release() -> None:
     """Give the transforms their own generators back."""
-    global _seed
-    if _seed is not None:
-        _seed = None
-        _generators.clear()
-        _seeded_by_user.clear()
+    if _sample.get() is not None:
+        _sample.replace(None)
+
+
+def has_drawn() -> bool:
+    """Report whether a transform has used the generators since the last call of seed."""
+    sample = _sample.get()
+    return sample is not None and bool(sample.generators)
 
 
 class _Generator:
@@ -55,10 +67,11 @@ class _Generator:
     def __get__(self, transform: Any, kind: Any = None) -> Any:
         if transform is None:
             return self
-        if _seed is not None and id(transform) not in _seeded_by_user:
-            if self._name not in _generators:
-                _generators[self._name] = _MAKERS[self._name](_seed)
-            return _generators[self._name]
+        sample = _sample.get()
+        if sample is not None and id(transform) not in sample.seeded_by_user:
+            if self._name not in sample.generators:
+                sample.generators[self._name] = _MAKERS[self._name](sample.seed)
+            return sample.generators[self._name]
         try:
             return vars(transform)[self._name]
         except KeyError:
@@ -67,5 +80,6 @@ class _Generator:
     def __set__(self, transform: Any, generator: Any) -> None:
         vars(transform)[self._name] = generator
         # A Dataset may seed a transform itself, to treat two images alike.
-        if _seed is not None and (vars(transform).get("seed") is not None or sys._getframe(1).f_code.co_name == "set_random_state"):
-            _seeded_by_user[id(transform)] = transform
+        sample = _sample.get()
+        if sample is not None and (vars(transform).get("seed") is not None or sys._getframe(1).f_code.co_name == "set_random_state"):
+            sample.seeded_by_user[id(transform)] = transform

@@ -14,6 +14,7 @@ import torch
 from torch.utils.data import IterableDataset, Sampler
 
 from .._states import States, get_states, set_states, set_torch_state, torch_state, without_arrays
+from .._threads import settable_torch_generator
 from .._workers.generators import is_own
 
 
@@ -104,11 +105,12 @@ class Chain:
     @contextmanager
     def keeping(self) -> Iterator[None]:
         """Undo what the code in this context draws, and an epoch that it sets."""
-        snapshot = self.snapshot()
-        try:
-            yield
-        finally:
-            self.restore(snapshot)
+        with settable_torch_generator():
+            snapshot = self.snapshot()
+            try:
+                yield
+            finally:
+                self.restore(snapshot)
 
 
 def _members(outer: Any) -> list[Any]:

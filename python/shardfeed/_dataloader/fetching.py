@@ -8,6 +8,7 @@ import traceback
 import weakref
 from collections.abc import Collection, Sequence
 from concurrent.futures import Future
+from contextlib import nullcontext
 from typing import Any, Protocol, Union
 
 from torch._utils import ExceptionWrapper
@@ -15,9 +16,10 @@ from torch._utils import ExceptionWrapper
 from .._batches.device import pin, pin_thread
 from .._workers.errors import Failure
 from .._workers.pool import Pool
+from .._workers.seeds import ThreadWarning
 from .portable import TorchPool
 from .record import Record
-from .samples import SampleReader
+from .samples import SampleReader, may_draw
 from .work import Result, Work
 
 
@@ -37,12 +39,13 @@ class Pass(Protocol):
 
 
 class InLoop:
-    """Reads each batch when the loop asks for it."""
+    """Reads each batch when the loop asks for it. warning is None if the reader seeds nothing."""
 
     processes = ()
 
-    def __init__(self, work: Work, pins: bool) -> None:
+    def __init__(self, work: Work, pins: bool, warning: ThreadWarning | None) -> None:
         self._read = work.start_in_loop()
+        self._watching = warning.watching if warning is not None and may_draw(work) else nullcontext
         self._pins = pins
         self._pass: Any = None
         self._task: Any = None  # which Ctrl-C may have interrupted
@@ -63,7 +66,8 @@ class InLoop:
         task = self._task = self._task or self._pass.task()
         if task is None:
             return None
-        result = self._read(task)
+        with self._watching():
+            result = self._read(task)
         self._task = None
         return result if self._pass.note(task, 0, result) else None
 

@@ -9,8 +9,10 @@ from typing import Any
 
 from torch.utils.data import DataLoader, Subset
 
+from .._states import get_states, set_states
+from .._threads import owns_generators, settable_torch_generator
 from .._workers.copying import copy_row
-from .._workers.seeds import keeping_seeds
+from .._workers.seeds import borrowing_generators, keeping_seeds
 from . import refusals
 from .chain import Chain
 from .fetching import Fetcher
@@ -49,7 +51,7 @@ class IndexedPass:
         of_program = chain.snapshot()
         has_generators = self._position.has_generators_of(saved, chain)
         try:
-            drew = self._replay(saved)
+            drew = self._replay(saved) if owns_generators() else self._replay_in_thread(saved)
             chain.set_own_states(saved.now.own if has_generators else of_program.own)
             problem = refusals.of_indexed(saved, self.record, drew and not has_generators)
             is_over = saved.over if problem else not self._has_more()
@@ -92,12 +94,29 @@ class IndexedPass:
         self.record.progress = Progress(given, early, worker + 1)
         return True
 
+    def _replay_in_thread(self, saved: Record) -> bool:
+        """Replay with a private generator of torch. Only if the sampler needs another global one, borrow those."""
+        record, before = self.record, get_states()
+        drew = self._replay(saved)
+        if (record.drawn, record.checksum) == (saved.drawn, saved.checksum):
+            return drew
+        if record.rank != saved.rank and get_states()._replace(torch=None) == before._replace(torch=None):
+            return drew  # another rank's checksum proves nothing, but only the private generator has moved
+        rows = record.checksum
+        record.drawn = record.checksum = 0
+        self._owed.clear()
+        with borrowing_generators("sampler"):
+            drew = self._replay(saved)
+            if record.checksum != rows:  # the first attempt has drawn the sampler's numbers from the program's generators
+                set_states(before)
+        return drew
+
     def _replay(self, saved: Record) -> bool:
         """Draw what the saved pass had drawn, from the generators that it had. Report whether the sampler uses any."""
         chain, record = self._chain, self.record
         record.progress = saved.progress._replace(given=max(saved.given, chain.skip))
         root = self._position.root(chain)  # before the generators are another rank's
-        with keeping_seeds():
+        with settable_torch_generator(), keeping_seeds():
             chain.restore(saved.start)
             before = chain.snapshot()
             self._indices = iter(chain.outer)

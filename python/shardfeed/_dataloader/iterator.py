@@ -25,6 +25,7 @@ from .iterable import IterablePass, can_bring_back
 from .position import Position, rank_and_world_size
 from .record import Record
 from .samples import SampleReader, native_settings
+from .seeding import seed_of_resumed_workers, wants_torch_seeds
 from .streams import StreamReader
 from .work import Work
 
@@ -43,6 +44,7 @@ class Iterator(_BaseDataLoaderIter):
         self._loader = weakref.ref(loader)  # with persistent workers, the loader holds its iterator
         self._position = position
         self._fetcher: Any = None
+        self._torch_seeds = wants_torch_seeds()
         self._shows_stats = os.environ.get("SHARDFEED_STATS", "0") not in ("", "0")
         position.lifetime.run(lambda: self._begin(loader))
 
@@ -89,6 +91,8 @@ class Iterator(_BaseDataLoaderIter):
             if result.unseeded and not position.has_warned:
                 position.has_warned = True
                 warn(generators.WARNING % result.unseeded)
+            if result.first is not None:
+                position.comparer.add(result.first, record, self._dataset, self, self._is_sharded)
             return self._fetcher.batch(result)
         finally:
             self._given_at = perf_counter()
@@ -138,6 +142,7 @@ class Iterator(_BaseDataLoaderIter):
     def _begin(self, loader: Any) -> None:
         began, position, chain = perf_counter(), self._position, Chain.of(loader)
         self._loaded = position.loaded
+        self._is_sharded = chain.rank() is not None
         position.leave(chain, self)
         if self._loaded is not None:
             self._begin_at(loader, chain, self._loaded)
@@ -235,6 +240,10 @@ class Iterator(_BaseDataLoaderIter):
         """Start workers, or a reader in this process, unless the workers of the last pass go on."""
         if self._has_workers():
             return
+        position, base_seed = self._position, record.base_seed
+        has_our_seeds = not record.iterable and not self._torch_seeds
+        if self._torch_seeds and not record.iterable and (record.given or record.passes):
+            base_seed = seed_of_resumed_workers(record, position.root(Chain.of(loader)))
         work = Work(
             reader=StreamReader if record.iterable else SampleReader,
             dataset=loader.dataset,
@@ -242,12 +251,17 @@ class Iterator(_BaseDataLoaderIter):
             batched=loader._auto_collation,
             drop_last=loader.drop_last,
             init=loader.worker_init_fn,
-            base_seed=record.base_seed,
+            base_seed=base_seed,
             shared_seed=record.shared_seed,
             rank=record.rank,
             world_size=record.world_size,
-            watches=not record.iterable and self._position.times.batches == 0,
-            native=None if record.iterable else native_settings(loader, self._position.times.native),
+            watches=has_our_seeds and position.times.batches == 0,
+            native=None if record.iterable else native_settings(loader, position.times.native, self._torch_seeds),
+            torch_seeds=self._torch_seeds,
+            compares=has_our_seeds and self._loaded is None and not position.comparer.has_warned,
         )
-        self._fetcher = InWorkers(loader, work, self._pin_memory) if record.workers else InLoop(work, self._pin_memory)
-        self._position.lifetime.own(self, Iterator._release, Iterator._wake)
+        if record.workers:
+            self._fetcher = InWorkers(loader, work, self._pin_memory)
+        else:
+            self._fetcher = InLoop(work, self._pin_memory, position.thread_warning if has_our_seeds else None)
+        position.lifetime.own(self, Iterator._release, Iterator._wake)

@@ -28,7 +28,8 @@ _positions: ByIdentity[Position] = ByIdentity()
 class DataLoader(torch.utils.data.DataLoader[_T_co]):
     """PyTorch's DataLoader, with faster workers, augmentation that repeats, and a state_dict.
 
-    It takes the same arguments, and gives the same rows in the same order.
+    It takes the same arguments, and uses the same samplers. Random transforms draw other numbers, and without workers that
+    changes later shuffles. With SHARDFEED_SEEDS=pytorch, all random numbers are PyTorch's.
     """
 
     __module__ = "shardfeed"

@@ -14,10 +14,12 @@ from torch.utils.data.dataloader import _get_distributed_settings
 from .._loading.lifetime import Lifetime
 from .._loading.stats import Times
 from .._options.warning import warn
+from .._workers.seeds import ThreadWarning
 from .chain import Chain, Snapshot
 from .fingerprint import fingerprint, of_dataset
 from .identity import ByIdentity
 from .record import Progress, Record, from_state, to_state
+from .seeding import Comparer
 from .shuffling import Shuffling
 
 _MOST_BACK = 16
@@ -52,6 +54,8 @@ class Position:
         self.times = Times()
         self.lifetime = Lifetime("DataLoader")
         self.has_warned = False  # of a generator that we don't seed
+        self.thread_warning = ThreadWarning()
+        self.comparer = Comparer()
         self.shuffling = Shuffling()
         self._before: deque[tuple[Record, Progress]] = deque()  # each of the last calls of next
         self._at_end = False  # whether the last of them has ended a pass

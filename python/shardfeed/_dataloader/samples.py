@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Callable
 from numbers import Integral
 from time import perf_counter
 from typing import Any, NamedTuple
@@ -16,13 +17,16 @@ from torch.utils.data._utils import collate, fetch
 from .._batches.collate import torch_collator
 from .._loading.ranks import local_ranks, ranks_on_my_cores
 from .._native import Report, Settings, Tally, stock
+from .._threads import owns_generators
 from .._workers.errors import Failure
 from .._workers.generators import Generators
 from .._workers.seat import NO_ROW, Seat
-from .._workers.seeds import keeping_seeds, sample_seed, seed_from, torch_seed
+from .._workers.seeds import keeping_sample_seed, keeping_seeds, sample_seed, seed_from, set_sample_seed, torch_seed
 from . import augmenters
+from .fingerprint import fingerprint
 from .gathering import gather
 from .photos import PhotoReader, Photos
+from .seeding import Draws, FirstBatch
 from .work import Result, Work, stacking
 
 _TORCH_MASK = 2**63 - 1  # programs put torch.initial_seed() into tensors
@@ -53,10 +57,12 @@ class SampleReader:
         self._seeds_samples = by_row and _has_image_folder(work.dataset)
         self._by_row = self._seeds_samples or (by_row and seat.workers > 0)
         self._stages = self._by_row and seat.workers > 0 and is_default
-        self._may_draw = not (work.collate_fn is default_collate and _is_tensor_dataset(work.dataset))
+        self._may_draw = may_draw(work)
         self._stacks = is_default and _has_only_stock_collators()
-        self._gathers = self._stacks and not self._may_draw and work.native is not None and work.native.enabled
+        self._gathers = self._stacks and not self._may_draw and work.native is not None and not work.native.obstacle
         self._photos = PhotoReader(work.dataset, work.native, seat) if work.native and _has_image_folder(work.dataset) else None
+        self._is_new = True  # whether the generators are still as PyTorch would have them
+        self._draws: Draws | None = None  # during the first batch of a pass
 
     def close(self) -> None:
         """End the Go process, if there is one."""
@@ -71,17 +77,21 @@ class SampleReader:
                 return Result(batch, None, perf_counter() - began, "", None, Report(len(task.indices)))
         if self._seat.workers or not self._may_draw:
             return self._answer(task)
-        with keeping_seeds():  # which are the loop's
+        with keeping_sample_seed() if self._work.torch_seeds else keeping_seeds():  # which are the loop's
             return self._answer(task)
 
     def _answer(self, task: Rows) -> Result:
         began, seat, generators = perf_counter(), self._seat, self._generators
+        is_compared = self._is_new and task.number == 0 and self._work.compares and self._may_draw and owns_generators()
+        self._draws = Draws() if is_compared else None
+        self._is_new = False
         try:
             if generators is not None:
                 generators.begin_batch()
             if self._may_draw and not self._seeds_samples:
                 self._seed(_text_of_batch(task))
             batch = self._read(task)
+            first = self._first_batch(task, batch)
         except Exception as error:
             where = task.describe() if seat.current[0] == NO_ROW else f"row {seat.current[0]}"
             return Result(failure=Failure(error, where), native=self._report())
@@ -91,7 +101,14 @@ class SampleReader:
             seat.stacker.staged.clear()
         if generators is not None:
             generators.look()
-        return Result(batch, None, perf_counter() - began, "" if generators is None else generators.unseeded, None, self._report())
+        return Result(batch, None, perf_counter() - began, "" if generators is None else generators.unseeded, None, self._report(), first)
+
+    def _first_batch(self, task: Rows, batch: Any) -> FirstBatch | None:
+        if self._draws is None:
+            return None
+        self._draws.look()
+        origins = self._draws.origins()
+        return FirstBatch(task.checksum, _text_of_batch(task).decode(), origins, fingerprint(batch)) if origins else None
 
     def _report(self) -> Report | None:
         return None if self._photos is None else self._photos.report()
@@ -100,15 +117,22 @@ class SampleReader:
         if self._photos is not None:
             self._photos.begin_batch(task.key, task.number)
             if not self._work.batched:
-                photos = self._photos.read([task.indices], lambda _: torch_seed(_text_of_batch(task), _TORCH_MASK))
+                photos = self._read_photos([task.indices], lambda _: torch_seed(_text_of_batch(task), _TORCH_MASK))
                 return self._collate(photos.sample(0)) if photos.made.has(0) else self._fetcher.fetch(task.indices)
         return self._read_by_row(task) if self._by_row else self._fetcher.fetch(task.indices)
+
+    def _read_photos(self, rows: list[Any], seed_of: Callable[[int], int]) -> Photos:
+        assert self._photos is not None
+        photos = self._photos.read(rows, seed_of)
+        if self._draws is not None and rows and photos.made.has(0) and photos.made.drawn(0):
+            self._draws.add_torch()
+        return photos
 
     def _read_by_row(self, task: Rows) -> Any:
         rows = list(task.indices)
         photos = None
         if self._photos is not None and self._seeds_samples:
-            photos = self._photos.read(rows, lambda place: torch_seed(_text_of_sample(task, place, rows[place]), _TORCH_MASK))
+            photos = self._read_photos(rows, lambda place: torch_seed(_text_of_sample(task, place, rows[place]), _TORCH_MASK))
             if self._stacks and photos.made.is_stacked:
                 return self._complete(task, rows, photos)
         stacker, samples, staging = self._seat.stacker, [], self._stages
@@ -164,18 +188,32 @@ class SampleReader:
             self._seed(_text_of_batch(task))
 
     def _seed(self, text: bytes) -> None:
+        if self._work.torch_seeds:
+            set_sample_seed(text)
+            return
+        if self._draws is not None:
+            self._draws.look()
         seed_from(text, _TORCH_MASK)
         if augmenters.is_imported():
             augmenters.seed(sample_seed())
+        if self._draws is not None:
+            self._draws.seeded()
 
 
-def native_settings(loader: Any, tally: Tally) -> Settings | None:
+def may_draw(work: Work) -> bool:
+    """Report whether any code of the user's runs for a batch."""
+    return not (work.collate_fn is default_collate and _is_tensor_dataset(work.dataset))
+
+
+def native_settings(loader: Any, tally: Tally, torch_seeds: bool) -> Settings | None:
     """Return the settings for the readers of a map-style Dataset, or None if it has no fast path."""
     if not _has_image_folder(loader.dataset):
         return tally.settings(1, 1) if _is_tensor_dataset(loader.dataset) else None
     local = local_ranks()
     settings = tally.settings(local, ranks_on_my_cores(local) if hasattr(os, "sched_getaffinity") else local)
-    if settings.enabled and loader.num_workers and tally.total is None:
+    if torch_seeds:
+        return settings._replace(obstacle=settings.obstacle or "with SHARDFEED_SEEDS=pytorch, Python runs the transforms")
+    if not settings.obstacle and loader.num_workers and tally.total is None:
         stock.changed()  # it reads the libraries' code once, and the forks of each pass inherit that
     return settings
 

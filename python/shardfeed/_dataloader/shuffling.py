@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from zlib import crc32
 
 import torch
 
-from .._states import States, get_states, set_states, set_torch_state
+from .._states import States, checksums, get_states, set_states, set_torch_state
+from .._threads import owns_generators, settable_torch_generator
 from .record import Record
 
 _ORIGINS = 4  # a program may look at a few batches before it loads a state
@@ -38,7 +38,7 @@ class Shuffling:
 
     def begin(self) -> list[str]:
         """Note a new pass, and return the generators that are behind."""
-        now = _checksums(get_states())
+        now = checksums(get_states())
         if self.origins is None:
             self.origins = {name: [checksum] for name, checksum in now.items()}
         elif self._copies is None:  # a generator that is at an origin again is seeded alike for each pass
@@ -49,29 +49,28 @@ class Shuffling:
         """Return the generators that are as a new process has them, and not as they were saved."""
         if self._copies is None or self.origins is None:
             return []
-        now, saved = _checksums(get_states()), _checksums(self._copies)
+        now, saved = checksums(get_states()), checksums(self._copies)
         names = [name for name, origins in self.origins.items() if now[name] in origins and now[name] != saved[name]]
         return [*names, "torch"] if torch.initial_seed() == self._other_seed else names
 
     @contextmanager
     def drawing(self, behind: list[str]) -> Iterator[None]:
         """Put the copies in the place of these generators."""
+        if not owns_generators():
+            behind = [name for name in behind if name == "torch"]
         if not behind or self._copies is None:
             yield
             return
-        loops = get_states()
-        set_states(_with(loops, behind, self._copies))
-        try:
-            yield
-        finally:
-            drawn = get_states()
-            self._copies = _with(self._copies, behind, drawn)
-            set_states(_with(drawn, behind, loops))
+        with settable_torch_generator():
+            loops = get_states()
+            set_states(_with(loops, behind, self._copies))
+            try:
+                yield
+            finally:
+                drawn = get_states()
+                self._copies = _with(self._copies, behind, drawn)
+                set_states(_with(drawn, behind, loops))
 
 
 def _with(states: States, names: list[str], others: States) -> States:
     return states._replace(**{name: getattr(others, name) for name in names})
-
-
-def _checksums(states: States) -> dict[str, int]:
-    return {name: crc32(repr(state).encode()) for name, state in states._asdict().items()}

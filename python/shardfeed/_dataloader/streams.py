@@ -7,7 +7,7 @@ earlier. A resume loads that, reads the batch again, and compares its checksum.
 from __future__ import annotations
 
 from collections import deque
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from enum import Enum, auto
 from time import perf_counter
 from typing import Any, NamedTuple
@@ -16,10 +16,11 @@ from torch.utils.data._utils import fetch
 
 from .._options.warning import warn
 from .._states import States, get_states, set_states
+from .._threads import owns_generators
 from .._workers.errors import Failure
 from .._workers.generators import Generators
 from .._workers.seat import Seat
-from .._workers.seeds import keeping_seeds
+from .._workers.seeds import borrowing_generators, keeping_seeds
 from . import augmenters
 from .chain import Chain, Snapshot
 from .fingerprint import extend, fingerprint
@@ -88,7 +89,9 @@ class StreamReader:
 
     def __call__(self, task: Begin | Read) -> Result:
         if isinstance(task, Begin):
-            return self._begin(task)
+            drew = any(mark is not None and mark.drew for mark in (task.previous, task.mark))
+            with borrowing_generators("IterableDataset") if drew and not owns_generators() else nullcontext():
+                return self._begin(task)
         if self._bookmark is None and self._failure is None:
             self._begin(Begin(task, None))
             self._sent = None
@@ -150,7 +153,7 @@ class StreamReader:
         if self._newest is not None:
             self._bookmark = self._newest._replace(reading=Snapshot(get_states(), [], None))
             self._newest = None
-        if augmenters.is_imported():
+        if augmenters.is_imported() and not self._work.torch_seeds:
             augmenters.seed(fingerprint(f"{task.key} {self._seat.number} {self._reads}"))
         batch = failure = None
         try:

@@ -18,6 +18,7 @@ from .._workers.errors import Failure
 from .._workers.generators import Generators
 from .._workers.seat import Seat, pose_as_torch_worker
 from .record import Mark
+from .seeding import FirstBatch
 
 
 class Result(NamedTuple):
@@ -29,6 +30,7 @@ class Result(NamedTuple):
     unseeded: str = ""  # see Generators
     mark: Mark | None = None  # of an IterableDataset. If it has ended, there is no batch.
     native: Report | None = None  # of a Dataset that has a fast path
+    first: FirstBatch | None = None  # if the batch is the first of a pass, and has drawn from our seeds
 
 
 @dataclass
@@ -47,6 +49,8 @@ class Work:
     world_size: int
     watches: bool  # for generators that we don't seed, which takes time
     native: Settings | None = None  # if the Dataset has a fast path
+    torch_seeds: bool = False  # whether to seed only as PyTorch does
+    compares: bool = False  # whether to make a FirstBatch
 
     def start(self, seat: Seat) -> Callable[[Any], Result]:
         """Prepare a worker as PyTorch does, and return its reader."""

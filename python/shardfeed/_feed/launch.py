@@ -9,6 +9,7 @@ import subprocess
 from contextlib import suppress
 
 from .. import _command
+from .._forks import starting_child
 from .calls import Calls
 
 
@@ -24,19 +25,21 @@ def usable_folder(folder: str) -> str | None:
 
 def launch(folder: str, *flags: str) -> tuple[subprocess.Popen[bytes], socket.socket]:
     """Start the command feed, and return it with the socket for its messages."""
-    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    try:
-        with theirs:
-            process = subprocess.Popen(
-                [program(), "feed", str(theirs.fileno()), *flags],
-                stdin=subprocess.DEVNULL,
-                cwd=usable_folder(folder),
-                pass_fds=[theirs.fileno()],
-                start_new_session=True,  # Ctrl-C is for Python
-            )
-    except BaseException:
-        ours.close()
-        raise
+    command = program()
+    with starting_child:
+        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        try:
+            with theirs:
+                process = subprocess.Popen(
+                    [command, "feed", str(theirs.fileno()), *flags],
+                    stdin=subprocess.DEVNULL,
+                    cwd=usable_folder(folder),
+                    pass_fds=[theirs.fileno()],
+                    start_new_session=True,  # Ctrl-C is for Python
+                )
+        except BaseException:
+            ours.close()
+            raise
     ours.settimeout(None)  # the program may have set a default
     return process, ours
 

@@ -11,12 +11,16 @@ from pathlib import Path
 from typing import NoReturn
 
 USAGE = """\
-usage: python -m shardfeed SCRIPT [ARGUMENT ...]
-       python -m shardfeed -m MODULE [ARGUMENT ...]
-       python -m shardfeed -c CODE [ARGUMENT ...]
+usage: python -m shardfeed [--seeds=pytorch] SCRIPT [ARGUMENT ...]
+       python -m shardfeed [--seeds=pytorch] -m MODULE [ARGUMENT ...]
+       python -m shardfeed [--seeds=pytorch] -c CODE [ARGUMENT ...]
 
 Run a PyTorch program with shardfeed's iterator in every DataLoader, also in
 the processes that it starts.
+
+--seeds=pytorch seeds exactly as PyTorch does, so the program trains bit for
+bit as without shardfeed. The default, --seeds=shardfeed, makes augmentation
+repeat after a restart. The option sets SHARDFEED_SEEDS.
 
 examples:
   python -m shardfeed train.py --lr 0.1
@@ -47,6 +51,7 @@ def _program(arguments: list[str]) -> list[str]:
     rank = []
     if arguments and re.fullmatch(r"--local[-_]rank=\d+", arguments[0]):
         rank, arguments = arguments[:1], arguments[1:]
+    arguments = _take_seeds(arguments)
     if not arguments:
         _fail("name a script or a module")
     first = arguments[0]
@@ -63,6 +68,19 @@ def _program(arguments: list[str]) -> list[str]:
     elif not os.path.exists(first):
         _fail(f"can't find the script {first!r}")
     return [first, *rank, *arguments[1:]]
+
+
+def _take_seeds(arguments: list[str]) -> list[str]:
+    """Put a leading --seeds into the environment, which the program's children inherit. Return the other arguments."""
+    name, has_value, choice = "".join(arguments[:1]).partition("=")
+    if name != "--seeds":
+        return arguments
+    if not has_value:
+        choice = "".join(arguments[1:2])
+    if choice not in ("pytorch", "shardfeed"):
+        _fail(f"--seeds is {choice!r}: use pytorch or shardfeed")
+    os.environ["SHARDFEED_SEEDS"] = choice
+    return arguments[1 if has_value else 2 :]
 
 
 def _interpreter_options() -> list[str]:

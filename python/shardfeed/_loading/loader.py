@@ -3,7 +3,7 @@ from __future__ import annotations
 import sys
 from contextlib import closing
 from copy import copy
-from functools import cached_property, partial
+from functools import partial
 from itertools import islice
 from time import perf_counter
 from typing import Any, Callable, Dict, Generator, Iterable, Iterator, List, Mapping, NoReturn, Optional, Sequence, Tuple, TypeVar, Union
@@ -15,6 +15,7 @@ from .._batches.device import each, mover
 from .._batches.step import Step
 from .._data.source import Source
 from .._data.summary import summary
+from .._forks import cached_property
 from .._frameworks import strategies
 from .._options.checks import integer, seconds
 from .._options.images import Images

@@ -8,10 +8,10 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import cached_property
 from typing import Any
 
 from .._batches.step import Step
+from .._forks import cached_property
 from .._options.checks import integer
 from .._options.warning import warn
 from .note import OWN, Note, parse

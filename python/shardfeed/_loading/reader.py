@@ -20,6 +20,7 @@ from .._feed.layout import Layout
 from .._feed.process import FORKED, Feed, Stream
 from .._workers.errors import Failure
 from .._workers.jobs import Transforms
+from .._workers.seeds import ThreadWarning
 from .bookmarks import Bookmarks
 from .lifetime import Lifetime
 from .ranks import Ranks, local_ranks, ranks_on_my_cores
@@ -49,15 +50,16 @@ class Reader:
         self._ahead: tuple[Stream, int] | None = None  # a stream that goes on with this epoch
         self._read = False
         self.lifetime = Lifetime("Loader")
+        self.thread_warning = ThreadWarning()
 
     def __getstate__(self) -> dict[str, Any]:
         copies = {"source": self.source.for_copy(), "_bookmarks": self._bookmarks and self._bookmarks.copy()}
         state = {**vars(self), **copies, "feed": None, "_ahead": None, "_read": False, "_close": None, "_layout": None, "_in_loop": ()}
-        del state["lifetime"]
+        del state["lifetime"], state["thread_warning"]
         return state
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update(state, lifetime=Lifetime("Loader"))
+        vars(self).update(state, lifetime=Lifetime("Loader"), thread_warning=ThreadWarning())
 
     def locate(self) -> None:
         """Start another process if the rank or the length of the user's Dataset has changed."""
@@ -138,7 +140,7 @@ class Reader:
             if earlier is not None:
                 earlier.close()
         if feed.workers is None:
-            self._in_loop = [*(each for each in self._in_loop if each.is_needed()), InLoop(source.transforms, feed)]
+            self._in_loop = [*(each for each in self._in_loop if each.is_needed()), InLoop(source.transforms, feed, self.thread_warning)]
 
     def global_batch(self) -> int:
         """Return the number of samples that all ranks together read in a step."""

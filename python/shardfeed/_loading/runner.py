@@ -24,7 +24,6 @@ from .._workers.reach import code_of
 from .._workers.recipe import Maker, Recipe, Result
 from .._workers.seat import Seat
 from .._workers.seeds import like_a_worker
-from .lifetime import Lifetime
 from .reader import Reader, explained
 from .starting import Workers
 from .stats import Times
@@ -65,7 +64,7 @@ class Runner:
         steps = reader.resolved(steps)
         here = not self._settings().are_wanted()
         try:
-            with closing(_here(recipe, feed, steps) if here else self._in_workers(recipe, feed, steps, reader.lifetime)) as results:
+            with closing(_here(recipe, feed, steps, reader) if here else self._in_workers(recipe, feed, steps, reader)) as results:
                 for step, result in results:
                     times.user += result.user_seconds
                     times.decode += result.decode_seconds
@@ -99,7 +98,7 @@ class Runner:
         pool = self._latest() if self._latest else None
         return pool is not None and pool.has_result()
 
-    def _in_workers(self, recipe: Recipe, feed: Feed, steps: Iterator[Step], lifetime: Lifetime) -> Generator[tuple[Step, Result], None, None]:
+    def _in_workers(self, recipe: Recipe, feed: Feed, steps: Iterator[Step], reader: Reader) -> Generator[tuple[Step, Result], None, None]:
         pool = self._running[0] if self._running and self._running[1:] == (feed, recipe.source) else None
         keep = False
         if pool is not None and pool.workers and self._epochs is not None and (changed := self._epochs.changed()):
@@ -108,11 +107,11 @@ class Runner:
             if pool is None or not pool.workers:
                 self._running = None
                 pool = self._new_pool(recipe, feed)
-                lifetime.own(pool, Pool.abort, Pool.wake)
+                reader.lifetime.own(pool, Pool.abort, Pool.wake)
                 self._running = (pool, feed, recipe.source) if self._persistent else None
                 self._epochs = epochs.Epochs(recipe.source) if self._persistent else None
             if self._workers == 0:
-                yield from _here(recipe, feed, steps)
+                yield from _here(recipe, feed, steps, reader)
                 return
             self._latest = weakref.ref(pool)
             with suppress(GeneratorExit):  # a break keeps the workers
@@ -148,16 +147,16 @@ class Runner:
                 warn(f"skipping {failure}")
 
 
-def _here(recipe: Recipe, feed: Feed, steps: Iterator[Step]) -> Generator[tuple[Step, Result], None, None]:
+def _here(recipe: Recipe, feed: Feed, steps: Iterator[Step], reader: Reader) -> Generator[tuple[Step, Result], None, None]:
     seat = Seat.alone(feed.calls() if recipe.source.files else None)
     maker = Maker(recipe, seat, generators.Generators(code_of(recipe.source), in_loop=True))
     with closing(maker):
         for step in steps:
-            with like_a_worker():
+            with reader.thread_warning.watching(), like_a_worker():
                 result = maker.make(step)
             if result is None:
                 again = _with_allowed(step)
-                with like_a_worker():
+                with reader.thread_warning.watching(), like_a_worker():
                     result = maker.make(again)
             assert result is not None
             yield step, result

@@ -19,7 +19,7 @@ from .._workers.errors import Failure
 from .._workers.jobs import Transformer, Transforms
 from .._workers.pool import Pool
 from .._workers.seat import NO_ROW
-from .._workers.seeds import like_a_worker
+from .._workers.seeds import ThreadWarning, like_a_worker
 from .starting import Workers
 
 
@@ -84,11 +84,12 @@ class InWorkers:
 class InLoop:
     """Does the jobs in the loop's process, while the loop waits."""
 
-    def __init__(self, transforms: Sequence[StreamTransform], feed: Feed) -> None:
+    def __init__(self, transforms: Sequence[StreamTransform], feed: Feed, thread_warning: ThreadWarning) -> None:
         self._transformer = Transformer(transforms, [NO_ROW, 0], in_loop=True)
         self._feed = feed
         self._calls: Calls | None = None
         self._lock = threading.Lock()
+        self._thread_warning = thread_warning
         self._connected()  # now, or Go would report workers that have failed to start
         feed.in_loop = weakref.ref(self)
 
@@ -128,7 +129,7 @@ class InLoop:
     def _do_job(self, calls: Calls) -> None:
         try:
             job = jobs.receive(calls)
-            with like_a_worker():
+            with self._thread_warning.watching(), like_a_worker():
                 result = self._transformer.do(job)
             jobs.send(calls, result)
         except BaseException:

@@ -1,17 +1,20 @@
 """Run a recipe both ways before it is trusted.
 
-The pictures and seeds are fixed, so that each worker, each rank and a resumed run decide alike.
+The pictures and seeds are fixed, so that each worker, each rank and a resumed run decide alike. The transforms draw
+from a private generator, so other threads neither disturb the comparison nor notice it.
 """
 
 from __future__ import annotations
 
 import io
 import sys
+import threading
 from typing import Any
 
 import numpy
 
-from .._states import get_states, set_states
+from .._states import get_states, set_states, torch_state
+from .._threads import private_torch_generator
 from .engine import Engine, Order, Outcome
 from .plan import Plan, advance, all_of
 from .report import Verdict
@@ -19,6 +22,7 @@ from .report import Verdict
 _SEEDS = (11, 2**32 + 12, 2**63 - 13, 14, 15, 16)
 _SIDE = 283  # of the pictures, which the usual sizes then scale down
 _LIMIT = 0.5  # of the mean difference, in 255ths of the range of the pixels
+_OTHER_NUMBERS = "they draw other random numbers"
 
 
 def compare(plan: Plan, engine: Engine) -> Verdict:
@@ -30,11 +34,12 @@ def compare(plan: Plan, engine: Engine) -> Verdict:
     made = [(order, outcome) for order, outcome in zip(orders, outcomes) if not outcome.error]
     if not made:
         return Verdict(f"the recipe fails on all pictures of the comparison with Python: {outcomes[0].error}", is_compared=False)
-    saved = get_states()
-    try:
-        verdicts = [_compare_sample(plan, order, outcome) for order, outcome in made]
-    finally:
-        set_states(saved)
+    before = get_states() if threading.active_count() == 1 else None  # otherwise a change may be another thread's
+    with private_torch_generator() as generator:
+        verdicts = [_compare_sample(plan, order, outcome, generator) for order, outcome in made]
+    if before is not None and get_states() != before:
+        set_states(before)
+        return Verdict(_OTHER_NUMBERS)
     return Verdict(next((each.difference for each in verdicts if each.difference), ""), all(each.interleaves for each in verdicts))
 
 
@@ -51,13 +56,12 @@ def _files(side: int) -> list[bytes]:
     return files
 
 
-def _compare_sample(plan: Plan, order: Order, outcome: Outcome) -> Verdict:
+def _compare_sample(plan: Plan, order: Order, outcome: Outcome, generator: Any) -> Verdict:
     from PIL import Image
 
-    generator = sys.modules["torch"].default_generator
     generator.manual_seed(order.seed)
     advance(outcome.drawn)
-    after_go = get_states()
+    after_go = torch_state(generator)
     generator.manual_seed(order.seed)
     assert isinstance(order.file, bytes)
     try:
@@ -66,8 +70,8 @@ def _compare_sample(plan: Plan, order: Order, outcome: Outcome) -> Verdict:
             theirs = transform(theirs)
     except Exception as error:
         return Verdict(f"only Python raises {type(error).__name__}: {error}")
-    if get_states() != after_go:
-        return Verdict("they draw other random numbers")
+    if torch_state(generator) != after_go:
+        return Verdict(_OTHER_NUMBERS)
     ours = plan.value(outcome.array, order.file)
     if _kind(ours) != _kind(theirs):
         return Verdict(f"Go returns {_kind(ours)}, and Python {_kind(theirs)}")

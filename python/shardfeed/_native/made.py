@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Sequence
-from functools import cached_property
 from typing import Any, NamedTuple
 
+from .._forks import cached_property
 from .engine import File, Order, Outcome, Rows
 from .plan import Plan, advance
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy
 
+from .._threads import owns_generators, private_generator
 from .engine import File, Shape
 from .transforms import Steps
 
@@ -46,7 +47,7 @@ def all_of(ops: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
 
 
 def advance(words: int) -> None:
-    """Take so many 32-bit words from torch's generator."""
-    if words:
+    """Take so many 32-bit words from torch's generator, unless this thread can't have seeded it."""
+    if words and (owns_generators() or private_generator() is not None):
         torch = sys.modules["torch"]
         torch.empty(words, dtype=torch.int32, device="cpu").random_()

@@ -34,7 +34,7 @@ class Verdict(NamedTuple):
 class Settings(NamedTuple):
     """The loop's settings for a Runner."""
 
-    enabled: bool  # as is_enabled says in the loop. A fork server has an older environment.
+    obstacle: str  # why nothing may run natively, or "". The loop decides that, since a fork server has an older environment.
     local_ranks: int
     ranks_on_cores: float  # how many of those share the cores of this one
     verdicts: dict[str, Verdict]  # of the recipes that earlier readers have had
@@ -64,7 +64,7 @@ class Tally:
 
     def settings(self, local_ranks: int, ranks_on_cores: float) -> Settings:
         """Return the settings for new readers."""
-        return Settings(is_enabled(), local_ranks, ranks_on_cores, dict(self._verdicts))
+        return Settings("" if is_enabled() else "SHARDFEED_NATIVE is 0", local_ranks, ranks_on_cores, dict(self._verdicts))
 
     def add(self, report: Report | None, begins_pass: bool = False) -> None:
         """Add a report, and give its warning unless that was given before. The transforms and the reason are those of the last pass."""

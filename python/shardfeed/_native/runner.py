@@ -99,8 +99,8 @@ class Runner:
         self._engine.close()
 
     def _find_obstacle(self) -> str:
-        if not self._settings.enabled:
-            return "SHARDFEED_NATIVE is 0"
+        if self._settings.obstacle:
+            return self._settings.obstacle
         return stock.changed() if sys.platform.startswith("linux") else "native transforms need Linux"
 
     def _divide(self, steps: Steps, options: dict[str, Any]) -> tuple[Plan | None, str]:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import copy
 import random
 import sys
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from typing import Any
 
 import numpy
 
+from .._states import States, copies, get_states
 from .reach import reachable
 
 WARNING = (
@@ -77,6 +78,16 @@ class Generators:
         self._watched = self._watched + [(each, _copy(each)) for each in found.values()]
 
 
+def drawn_from(before: States, but: Collection[str]) -> list[str]:
+    """Name the global generators that have gone on from these states, and weren't seeded. but has some that needn't be checked."""
+    now = get_states()
+    moved = [name for name, old, new in zip(States._fields, before, now) if old != new and name not in but]
+    if not moved:
+        return []
+    earlier, later = copies(before), copies(now)
+    return [name for name in moved if name not in later or _has_gone_on(later[name], earlier[name])]
+
+
 def _unchanged(watched: list[tuple[Any, Any]]) -> list[tuple[Any, Any]]:
     return [(each, before) for each, before in watched if _output(each, 16) == _output(before, 16)]
 
@@ -113,4 +124,5 @@ def _has_gone_on(generator: Any, before: Any) -> bool:
         now, then = (each.bit_generator.state["state"].get("inc") for each in (generator, before))
         if now is not None:
             return bool(now == then)
-    return _output(generator, 16) in _output(before, _NEAR)
+    following = _output(generator, 16)
+    return any(following in _output(before, size) for size in (_NEAR >> 8, _NEAR))  # the first is faster, and mostly enough

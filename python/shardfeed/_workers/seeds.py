@@ -6,17 +6,29 @@ import random
 import struct
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from hashlib import blake2b
 
 import numpy.random
 
+from .._options.warning import warn
 from .._states import get_states, set_states
+from .._threads import BySample, claiming_generators, owns_generators
+
+_IN_THREAD = (
+    "a thread other than the main one reads this loader, which has no workers. Seeding there would undo the random numbers of "
+    "other threads, so your Dataset and transforms draw from the program's generators, as in PyTorch. If they draw, their "
+    "augmentation won't repeat after a restart or a resume. To keep that, set num_workers to 1 or more"
+)
+_BORROWED = (
+    "to resume the %s, a thread other than the main one had to set the global random generators back for a moment. "
+    "If another thread drew from them meanwhile, it will get those numbers again. Give the %s a generator of its own"
+)
 
 _split = struct.Struct("<QQII").unpack
 _generator = vars(random)["_inst"]
 _seed_random = super(random.Random, _generator).seed  # random.seed, without its checks of the type
-_current: int | None = None
+_current: BySample[int] = BySample()  # the result of sample_seed
 _uses = 0
 
 
@@ -27,9 +39,10 @@ def sample_seed() -> int:
     """
     global _uses
     _uses += 1
-    if _current is None:
+    seed = _current.get()
+    if seed is None:
         raise RuntimeError("no sample is being read: call sample_seed in a Dataset, transform or collator that a Loader or DataLoader runs")
-    return _current
+    return seed
 
 
 def seed_uses() -> int:
@@ -55,15 +68,22 @@ def torch_seed(text: bytes, torch_mask: int = 2**64 - 1) -> int:
 
 
 def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
-    """Seed random, numpy and torch."""
-    global _current
-    for_random, for_torch, for_numpy, _current = _derive(text)
+    """Set sample_seed. If this thread owns the global generators, seed random, numpy and torch."""
+    for_random, for_torch, for_numpy, for_sample = _derive(text)
+    _current.replace(for_sample)
+    if not owns_generators():
+        return
     _seed_random(for_random)
     _generator.gauss_next = None
     numpy.random.seed(for_numpy)
     torch = sys.modules.get("torch")
     if torch is not None:  # torch.manual_seed also seeds all GPUs, which is slow
         torch.default_generator.manual_seed(for_torch & torch_mask)
+
+
+def set_sample_seed(text: bytes) -> None:
+    """Set sample_seed as seed_from does, and seed nothing."""
+    _current.replace(_derive(text)[3])
 
 
 def _template(key: tuple[object, ...]) -> bytes:
@@ -76,16 +96,53 @@ def _derive(text: bytes) -> tuple[int, ...]:
     return _split(blake2b(text, digest_size=24).digest())
 
 
+class keeping_sample_seed:
+    """A context that undoes set_sample_seed. As a class, it takes less time."""
+
+    def __enter__(self) -> None:
+        self._seed = _current.replace(None)
+
+    def __exit__(self, *error: object) -> None:
+        _current.replace(self._seed)
+
+
 class keeping_seeds:
     """A context that undoes what seed_from, and the user's code after it, do. As a class, it takes less time."""
 
     def __enter__(self) -> None:
-        self._saved = get_states(), _current
+        self._states = get_states()
+        self._seed = _current.replace(None)
 
     def __exit__(self, *error: object) -> None:
-        global _current
-        states, _current = self._saved
-        set_states(states)
+        _current.replace(self._seed)
+        set_states(self._states)
+
+
+class ThreadWarning:
+    """Warns once for a loader if its code has had to do without seeds, because the thread doesn't own the generators."""
+
+    def __init__(self) -> None:
+        self._has_warned = False
+
+    def watching(self) -> AbstractContextManager[None]:
+        """Return a context for the user's code. It warns if a generator has moved, though another thread may have drawn."""
+        return nullcontext() if self._has_warned or owns_generators() else self._comparing()
+
+    @contextmanager
+    def _comparing(self) -> Iterator[None]:
+        before = get_states()
+        yield
+        if not self._has_warned and get_states() != before:
+            self._has_warned = True
+            warn(_IN_THREAD)
+
+
+@contextmanager
+def borrowing_generators(user: str) -> Iterator[None]:
+    """Let a thread that doesn't own the generators set them, since the user can't repeat its saved rows otherwise. It warns."""
+    with claiming_generators():
+        yield
+    warn(_BORROWED % (user, user))
 
 
 @contextmanager

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from functools import cached_property
 from pathlib import Path
 from typing import IO, Any, Callable
 
@@ -13,6 +12,7 @@ import pyarrow.compute as pc
 from pyarrow import types
 
 from .._data.huggingface import formatted
+from .._forks import cached_property
 from .deciding import deciding_rows, is_list, values_decide
 
 BLOCK_BYTES = 8 << 20

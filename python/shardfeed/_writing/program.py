@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Any
 
 from .. import _command
+from .._forks import starting_child
 
 BLOCK = 64  # rows that are converted together
 
@@ -37,14 +38,15 @@ class Program:
         warnings = _copy_of_stderr() if "://" in path else ()  # for outages of the store
         flags = [f"--action={action}", f"--rows={rows_per_shard}", f"--reached={was_reached}", *(f"--warnings={copy}" for copy in warnings)]
         try:
-            self.process = subprocess.Popen(
-                [_command.path(), "write", *flags, "--", path],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.PIPE,
-                pass_fds=warnings,
-                start_new_session=True,  # Ctrl-C interrupts Python alone
-            )
+            with starting_child:
+                self.process = subprocess.Popen(
+                    [_command.path(), "write", *flags, "--", path],
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                    stderr=subprocess.PIPE,
+                    pass_fds=warnings,
+                    start_new_session=True,  # Ctrl-C interrupts Python alone
+                )
         finally:
             for copy in warnings:
                 os.close(copy)

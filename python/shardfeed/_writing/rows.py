@@ -9,13 +9,14 @@ import sys
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass
-from functools import cached_property, partial
+from functools import partial
 from itertools import islice
 from typing import Any, NamedTuple
 
 from .._batches.step import Step
 from .._data import stream as streams
 from .._data.dataset import Dataset, concat, is_plain
+from .._forks import cached_property
 from .._loading.loader import Loader
 from .._options.warning import warn
 from .._workers.copying import copy_row

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Generator, Iterable, Iterator
-from functools import cached_property
 from itertools import chain, islice
 from typing import Any
 
+from .._forks import cached_property
 from .._options.warning import warn
 from .._workers.copying import copy_row
 from .program import BLOCK

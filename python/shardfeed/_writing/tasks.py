@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext, suppress
 from typing import Any, NamedTuple
 
+from .._threads import claiming_generators
 from .._version import __version__
 from .._workers.blame import as_exception, is_from_signal
 from .._workers.errors import Failure
@@ -134,7 +135,8 @@ def run(task: Task) -> Outcome:
     with nullcontext() if process() == task.settings.driver else _warnings.kept_in(outcome):
         try:
             _check_worker(task.settings)
-            task.do(outcome)
+            with claiming_generators():  # each row has its seed, also in a thread of the executor
+                task.do(outcome)
         except SystemExit as error:  # it would end the driver without a word
             if "submitit" in sys.modules and is_from_signal(error):  # the job is requeued, and must leave no result
                 raise

@@ -6,6 +6,7 @@ import os
 from typing import Any, Callable, Mapping, Optional, Sequence, Union
 
 from .._options.checks import integer, one_split, with_home
+from .._threads import claiming_generators
 from .protocols import Executor
 
 
@@ -92,12 +93,13 @@ def write(
         raise ValueError(f"rows_per_shard is {rows_per_shard}: it must be at least 1")
     if seed is not None:
         seed = integer("seed", seed, 0, 2**64 - 1)
-    if executor is not None:
-        tasks = None if tasks is None else integer("tasks", tasks, 1)
-        workers = 0 if num_workers is None else integer("num_workers", num_workers, 0)
-        return driver.write(path, data, names, rows_per_shard or 0, workers, transform, bool(resume), seed, executor, tasks)
-    rows = Rows(data, names, transform, num_workers, seed, transform is not None or part is not None or bool(resume))
-    return job.run(path, rows, rows_per_shard or 0, part, bool(resume))
+    with claiming_generators():  # each row has its seed, in whichever thread the program writes
+        if executor is not None:
+            tasks = None if tasks is None else integer("tasks", tasks, 1)
+            workers = 0 if num_workers is None else integer("num_workers", num_workers, 0)
+            return driver.write(path, data, names, rows_per_shard or 0, workers, transform, bool(resume), seed, executor, tasks)
+        rows = Rows(data, names, transform, num_workers, seed, transform is not None or part is not None or bool(resume))
+        return job.run(path, rows, rows_per_shard or 0, part, bool(resume))
 
 
 def _check_executor(executor: object, tasks: object, part: object) -> None:

@@ -1,0 +1,178 @@
+"""Choose between our seeds and PyTorch's, and notice if ours change what a program means.
+
+By default, each batch of a map-style Dataset gets a seed that follows from its place in the run, so the augmentation
+repeats after a restart, with any number of workers. PyTorch seeds each worker once, and without workers not at all.
+With SHARDFEED_SEEDS=pytorch, so do we.
+
+To most programs, one stream of random numbers is as good as another. But some need two batches to have the same numbers,
+such as those of two evaluations, or other numbers, such as two views of an image. So a reader describes the first batch
+of each pass in a FirstBatch: which generators its code drew from, our seed, and the state that PyTorch would have given
+each generator. If two first batches have the same rows, and only one kind of seeds makes them alike, the program gets a warning.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import weakref
+from collections.abc import Callable
+from contextlib import suppress
+from hashlib import blake2b
+from typing import Any, NamedTuple
+
+import torch
+
+from .._options.warning import warn
+from .._states import States, checksums, get_states
+from .._workers.generators import drawn_from
+from . import augmenters
+from .fingerprint import of_dataset
+from .record import Record
+
+_MOST_PASSES = 16  # to remember
+_CURE = "Set SHARDFEED_SEEDS=pytorch to seed exactly as PyTorch does"
+_EQUAL_VIEWS = (
+    "this DataLoader draws the same random numbers for the same rows as another one has, so two views of a sample are alike. "
+    f"In PyTorch they differ. {_CURE}, or give each loader a generator with a seed of its own"
+)
+_NEW_NOISE = (
+    "the program gives each pass over these rows the same seed, as an evaluation with fixed noise does, but shardfeed seeds each "
+    f"batch itself, so this pass draws other random numbers than the last. {_CURE}"
+)
+_EQUAL_RANKS = (
+    "rank %d draws the same random numbers for the same rows as rank %d, since shardfeed's seeds follow from torch's alone. "
+    f"In PyTorch they differ. {_CURE}, or give each rank its own torch.manual_seed"
+)
+
+
+def wants_torch_seeds() -> bool:
+    """Report whether SHARDFEED_SEEDS asks for PyTorch's seeds."""
+    choice = os.environ.get("SHARDFEED_SEEDS", "")
+    if choice not in ("", "shardfeed", "pytorch"):
+        raise ValueError(f"SHARDFEED_SEEDS is {choice!r}: set it to pytorch, or to shardfeed, which is the default")
+    return choice == "pytorch"
+
+
+def seed_of_resumed_workers(record: Record, root: int) -> int:
+    """Return the base seed for workers that join a run which had others. With the saved seed, they would repeat its first draws."""
+    text = f"{record.base_seed} {root} {record.passes} {record.given}"
+    return int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), "little") >> 2
+
+
+class FirstBatch(NamedTuple):
+    """The random numbers of the first batch of a pass."""
+
+    rows: int  # a checksum of the indices
+    seed: str  # ours
+    origins: dict[str, int]  # for each generator that the code drew from, a checksum of the state that PyTorch would have given it
+    content: int  # a checksum of the batch
+
+    def shared_origins(self, other: FirstBatch) -> list[bool]:
+        """Report for each generator that both drew from whether PyTorch would have given them the same numbers."""
+        return [origin == other.origins[name] for name, origin in self.origins.items() if name in other.origins]
+
+
+class Draws:
+    """Finds the generators that the code of one batch draws from. Create it while they are as PyTorch would have them."""
+
+    def __init__(self) -> None:
+        self._origins = checksums(get_states())
+        self._seeded: States | None = None
+        self._names: set[str] = set()
+
+    def seeded(self) -> None:
+        """Note that the generators have got our seeds."""
+        self._seeded = get_states()
+
+    def look(self) -> None:
+        """Note what has drawn since the last call of seeded."""
+        if self._seeded is not None:
+            self._names.update(drawn_from(self._seeded, but=self._names))
+        if augmenters.has_drawn():
+            self.add_torch()
+
+    def add_torch(self) -> None:
+        """Note draws that follow from torch's seed in PyTorch, but leave no trace in its generator here."""
+        self._names.add("torch")
+
+    def origins(self) -> dict[str, int]:
+        """Return the value for FirstBatch."""
+        return {name: self._origins[name] for name in self._names}
+
+
+class _Pass:
+    """What is remembered of a pass, to compare later ones with it. It keeps nothing alive."""
+
+    def __init__(self, batch: FirstBatch, record: Record, dataset: Any, iterator: Any, comparer: Comparer, is_first: bool) -> None:
+        self.batch = batch
+        self.is_first = is_first  # of its loader
+        self.in_loop = not record.workers
+        self.base_seed = record.base_seed
+        self.data = of_dataset(dataset)
+        self.comparer = weakref.ref(comparer)
+        self._record = weakref.ref(record)
+        self._iterator = weakref.ref(iterator)
+        self._dataset: Callable[[], Any] = lambda: None
+        with suppress(TypeError):  # a list has no weak references
+            self._dataset = weakref.ref(dataset)
+
+    def is_running(self) -> bool:
+        """Report whether the loop may still take batches from it."""
+        record = self._record()
+        return self._iterator() is not None and record is not None and not record.ended
+
+    def is_like(self, earlier: _Pass) -> bool:
+        """Report whether an earlier pass began with the same rows, and the program still has its loader or its Dataset."""
+        has_same_dataset = earlier._dataset() is not None and earlier._dataset() is self._dataset()
+        if earlier.comparer() is None and not has_same_dataset:
+            return False
+        return (self.batch.rows, self.data, self.in_loop) == (earlier.batch.rows, earlier.data, earlier.in_loop)
+
+
+_passes: list[_Pass] = []  # the latest of each loader, in this process
+
+
+class Comparer:
+    """Compares the first batches of one loader with earlier ones, until it has warned."""
+
+    def __init__(self) -> None:
+        self.has_warned = False
+        self._has_begun = False
+
+    def add(self, batch: FirstBatch, record: Record, dataset: Any, iterator: Any, is_sharded: bool) -> None:
+        """Take the first batch of a pass. is_sharded says whether its sampler knows the rank."""
+        this = _Pass(batch, record, dataset, iterator, self, is_first=not self._has_begun)
+        self._has_begun = True
+        warnings = [_difference(this, earlier) for earlier in _passes if this.is_like(earlier)]
+        if this.is_first and record.world_size > 1 and not is_sharded:
+            warnings.append(_difference_between_ranks(batch, record.rank, this.data))
+        of_others = [earlier for earlier in _passes if earlier.comparer() is not self]
+        _passes[:] = [*of_others[-_MOST_PASSES:], this]
+        if any(warnings):
+            self.has_warned = True
+            warn(next(filter(None, warnings)))
+
+
+def _difference(this: _Pass, earlier: _Pass) -> str:
+    """Return the warning for two passes that begin with the same rows, or ""."""
+    shared = this.batch.shared_origins(earlier.batch)
+    if not shared:
+        return ""
+    # Without workers, we set the generators back after each batch. So equal states don't prove that the program has seeded them.
+    is_seeded_again = not this.in_loop or (this.base_seed == earlier.base_seed and not earlier.is_running())
+    if this.batch.seed != earlier.batch.seed:
+        return _NEW_NOISE if is_seeded_again and any(shared) and this.batch.content != earlier.batch.content else ""
+    if earlier.comparer() is this.comparer() or not (earlier.is_first or earlier.is_running()):
+        return ""  # a program that reads an epoch again, or restarts at it, wants the same numbers
+    return "" if is_seeded_again and all(shared) else _EQUAL_VIEWS
+
+
+def _difference_between_ranks(batch: FirstBatch, rank: int, data: int) -> str:
+    """Compare a batch with that of the first rank that had its seed. This waits for no rank, since the others may not read the loader."""
+    with suppress(AttributeError, RuntimeError, ValueError):  # the store is private to torch, and may have ended
+        store = torch.distributed.distributed_c10d._get_default_store()
+        first = store.compare_set(f"shardfeed/seed/{batch.seed}/{data}", "", json.dumps([rank, batch.origins]))
+        other_rank, origins = json.loads(first)
+        if other_rank != rank and not all(batch.shared_origins(batch._replace(origins=origins))):
+            return _EQUAL_RANKS % (rank, other_rank)
+    return ""

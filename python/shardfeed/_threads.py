@@ -1,0 +1,121 @@
+"""Say which thread may seed and rewind the global random generators.
+
+The generators of random, numpy and torch belong to the process. To give the user's code its seeds without workers, a
+loader saves them, seeds them, runs the code, and sets them back. In the main thread, the training loop waits meanwhile.
+But if a prefetch thread did that, it would undo what the loop has drawn, and the loop would get the same dropout masks
+again and again. So only the main thread owns the generators. In other threads, seeding and setting them does nothing,
+and the user's code draws from them as they are, as it does in PyTorch.
+
+Our own uses of torch's generator, such as the replay of a sampler, work in any thread: private_torch_generator gives one
+thread a generator of its own. random and numpy offer no such way.
+"""
+
+from __future__ import annotations
+
+import functools
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from typing import Any, Generic, TypeVar
+
+_T = TypeVar("_T")
+
+# The functions of torch, and the methods of tensors, that draw and take the argument generator.
+_DRAWING = frozenset(
+    "bernoulli bernoulli_ binomial cauchy_ exponential_ geometric_ log_normal_ multinomial normal normal_ poisson "
+    "rand randint randn random_ randperm uniform_ _sample_dirichlet _standard_gamma".split()
+)
+
+
+class _Thread(threading.local):
+    claims = False  # see claiming_generators
+    generator: Any = None  # see private_torch_generator
+
+
+_thread = _Thread()
+
+
+def owns_generators() -> bool:
+    """Report whether this thread may seed and set the global generators."""
+    return _thread.claims or threading.get_ident() == threading.main_thread().ident
+
+
+@contextmanager
+def claiming_generators() -> Iterator[None]:
+    """Let this thread seed and set the global generators, because its rows would be wrong otherwise."""
+    before = _thread.claims
+    _thread.claims = True
+    try:
+        yield
+    finally:
+        _thread.claims = before
+
+
+def private_generator() -> Any:
+    """Return the generator of the current private_torch_generator, or None."""
+    return _thread.generator
+
+
+@contextmanager
+def private_torch_generator() -> Iterator[Any]:
+    """Let this thread draw from a copy of torch's global generator, and yield that. Other threads notice nothing."""
+    torch = sys.modules["torch"]
+    before = _thread.generator
+    generator = torch.Generator()
+    generator.set_state((before or torch.default_generator).get_state())
+    _thread.generator = generator
+    try:
+        with _redirection()():
+            yield generator
+    finally:
+        _thread.generator = before
+
+
+def settable_torch_generator() -> AbstractContextManager[Any]:
+    """Return a context in which this thread may set torch's generator: a private one, unless it owns the global one."""
+    return nullcontext() if owns_generators() else private_torch_generator()
+
+
+@functools.cache
+def _redirection() -> Any:
+    """Return the class of a mode of torch, which applies to one thread only."""
+    from torch.overrides import TorchFunctionMode
+
+    class Redirection(TorchFunctionMode):
+        def __torch_function__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+            kwargs = kwargs or {}
+            if getattr(function, "__name__", "") in _DRAWING and kwargs.get("generator") is None and _is_on_cpu(args, kwargs):
+                kwargs = {**kwargs, "generator": _thread.generator}
+            return function(*args, **kwargs)
+
+    return Redirection
+
+
+def _is_on_cpu(args: Any, kwargs: dict[str, Any]) -> bool:
+    """Report whether a call of torch draws on the CPU. Other devices have their own generators."""
+    torch = sys.modules["torch"]
+    tensors = [value for value in args if isinstance(value, torch.Tensor)]
+    device = tensors[0].device if tensors else torch.empty((), device=kwargs.get("device")).device
+    return bool(device.type == "cpu")
+
+
+class BySample(Generic[_T]):
+    """A value for the sample that a thread is reading. Threads that read none, such as those that a Dataset starts, get the owner's."""
+
+    def __init__(self) -> None:
+        self._of_owner: _T | None = None
+        self._of_thread = threading.local()
+
+    def get(self) -> _T | None:
+        """Return the value, or None if no sample is being read."""
+        value: _T | None = getattr(self._of_thread, "value", None)
+        return self._of_owner if value is None else value
+
+    def replace(self, value: _T | None) -> _T | None:
+        """Set this thread's value, and return the one that it had."""
+        before: _T | None = getattr(self._of_thread, "value", None)
+        self._of_thread.value = value
+        if owns_generators():
+            self._of_owner = value
+        return before
