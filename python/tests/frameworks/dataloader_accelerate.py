@@ -179,7 +179,7 @@ def check(rank, world):
         skips_in_a_loader_that_is_not_prepared(Rows(noisy=False))
         skips_in_a_loader_that_is_not_prepared(Stream())
         skips_in_a_loader_that_is_not_prepared(torch.utils.data.ChainDataset([Stream()]))  # it has no epoch
-        if world == 1 or hasattr(torch.Generator, "__setstate__"):  # several ranks share a Generator, which older versions can't copy
+        if hasattr(torch.Generator, "__setstate__"):  # older versions can't copy the Generators that Accelerate holds
             assert len(values(copy.deepcopy(Accelerator().prepare(DataLoader(Rows(), 3))))) == 8 // world
     leaves_other_loaders_alone()
     if world == 1:

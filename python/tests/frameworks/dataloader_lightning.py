@@ -91,7 +91,7 @@ def resumes(name, world, make, points=POINTS, **options):
 
 
 def exact(rank, world):
-    warnings.filterwarnings("error", ".*(shardfeed|before the epoch ended)")
+    warnings.filterwarnings("error", ".*(shardfeed|not resumable)")
     size = 6 // world
     with only_our_iterator():
         resumes("plain", world, lambda: DataLoader(Rows(), size, shuffle=True))

@@ -219,8 +219,9 @@ def loads_a_state_within_a_resumed_pass():
     take(first, 3)
     prepared(first).save_state("third")
     prepared(second).load_state("third")
-    for _ in skip_first_batches(second, 3):
-        second.load_state_dict(first.state_dict())
+    with pytest.raises(RuntimeError, match="began before load_state_dict"):
+        for _ in skip_first_batches(second, 3):
+            second.load_state_dict(first.state_dict())
     assert second.state_dict() == first.state_dict()
 
 
