@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/freeport"
+	"github.com/shardfeed/shardfeed/internal/netns"
 )
 
 // clusterOptions are options for the examples in examples/cluster, as variables.
@@ -65,6 +66,9 @@ func TestLaunchers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes long, above all with the race detector")
 	}
+	if !netns.Private(t) {
+		return
+	}
 	data := smallData(t)
 	want := mustTrain(t, data, "--nproc", "2", "--epochs", "20")
 	const program = " shardfeed train --data shards --checkpoint runs/a --resume"
@@ -75,16 +79,16 @@ func TestLaunchers(t *testing.T) {
 		start func(t *testing.T) (script string, env []string)
 	}{
 		{"torchrun", "RANK", func(t *testing.T) (script string, env []string) {
-			return clusterExample(t, "torchrun.sh", "torchrun --nnodes 2 --nproc-per-node 8", torchrun(t)+" --nnodes 1 --nproc-per-node 2", "node0:29400", freeport.Addr(t)), nil
+			return clusterExample(t, "torchrun.sh", "torchrun --nnodes 2 --nproc-per-node 8", torchrun(t)+" --nnodes 1 --nproc-per-node 2 --local-addr 127.0.0.1", "node0:29400", freeport.Addr(t)), nil
 		}},
 		{"OpenMPI", "OMPI_COMM_WORLD_RANK", func(t *testing.T) (script string, env []string) {
 			return clusterExample(t, "mpirun.sh", "exec mpirun --host node0:8,node1:8", "exec "+installed(t, "mpirun.openmpi")+" --host localhost:2"), allowRoot
 		}},
 		{"OpenMPI between machines", "OMPI_COMM_WORLD_RANK", func(t *testing.T) (script string, env []string) {
-			host, err := os.Hostname()
-			if err != nil || !withMPI {
-				t.Skip("it needs -tags mpi:", err)
+			if !withMPI {
+				t.Skip("it needs -tags mpi")
 			}
+			host, _ := hostOnLoopback(t)
 			// Each rank takes itself for the only one on its machine.
 			return clusterExample(t, "mpirun.sh", "node0:8,node1:8", "localhost:2", "node0", host, "shardfeed train", "env OMPI_COMM_WORLD_LOCAL_RANK=0 OMPI_COMM_WORLD_LOCAL_SIZE=1 shardfeed train"), allowRoot
 		}},
@@ -166,6 +170,9 @@ func TestRequeue(t *testing.T) {
 		t.Skip("it takes long, above all with the race detector")
 	}
 	installed(t, "sbatch")
+	if !netns.Private(t) {
+		return
+	}
 	data := smallData(t)
 	dir, logs, wantLogs := clusterFolder(t, data), t.TempDir(), t.TempDir()
 	env := slices.Concat(os.Environ(), clusterOptions, startSlurm(t), []string{"SHARDFEED_SAMPLES_LOG=" + logs, holdVariable + "=SLURM_PROCID"})
@@ -286,6 +293,20 @@ func torchrun(t *testing.T) string {
 	return installed(t, filepath.Join(filepath.Dir(os.Getenv("SHARDFEED_PYTHON")), "torchrun"))
 }
 
+// hostOnLoopback returns the host name and its address. It skips the test unless that is
+// loopback, the only network that the test has.
+func hostOnLoopback(t *testing.T) (string, *net.IPAddr) {
+	host, err := os.Hostname()
+	if err != nil {
+		t.Fatal(err)
+	}
+	address, err := net.ResolveIPAddr("ip4", host)
+	if err != nil || !address.IP.IsLoopback() {
+		t.Skipf("%s is not a name for loopback in /etc/hosts", host)
+	}
+	return host, address
+}
+
 // startSlurm starts a Slurm with two nodes on this machine, which ends with the
 // test. It returns the environment of its commands.
 func startSlurm(t *testing.T) (env []string) {
@@ -294,15 +315,8 @@ func startSlurm(t *testing.T) (env []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	host, err := os.Hostname()
-	if err != nil {
-		t.Fatal(err)
-	}
-	// With NoInAddrAny, Slurm listens on the address of the host name alone.
-	address, err := net.ResolveIPAddr("ip4", host)
-	if err != nil || !address.IP.IsLoopback() {
-		t.Skipf("Slurm would take jobs from other machines: %s is not a name for loopback in /etc/hosts", host)
-	}
+	// With NoInAddrAny, Slurm's daemons listen on the address of the host name alone.
+	host, address := hostOnLoopback(t)
 	host, _, _ = strings.Cut(host, ".")
 	dir := t.TempDir()
 	// The nodes have addresses as names, which tell the ranks that they are on one

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/freeport"
+	"github.com/shardfeed/shardfeed/internal/netns"
 )
 
 const withMPI = true
@@ -19,6 +20,9 @@ func TestMPI(t *testing.T) {
 	mpirun, err := exec.LookPath("mpirun")
 	if err != nil {
 		t.Skip("it needs mpirun:", err)
+	}
+	if !netns.Private(t) {
+		return
 	}
 	data := smallData(t)
 	script := `export RANK=${OMPI_COMM_WORLD_RANK:-$PMI_RANK} WORLD_SIZE=4 LOCAL_WORLD_SIZE=2

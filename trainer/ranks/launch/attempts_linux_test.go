@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/freeport"
+	"github.com/shardfeed/shardfeed/internal/netns"
 )
 
 // count prints the variables that differ between attempts. Rank 1 fails in all
@@ -346,6 +347,9 @@ func TestPort(t *testing.T) {
 }
 
 func TestPortTaken(t *testing.T) {
+	if !netns.Private(t) {
+		return
+	}
 	for _, addr := range []string{"127.0.0.1:0", "0.0.0.0:0", "[::]:0"} {
 		l, err := net.Listen("tcp", addr)
 		if err != nil {

@@ -21,6 +21,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/netns"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/ranks/grouptest"
 	"github.com/shardfeed/shardfeed/trainer/ranks/mpi"
@@ -117,6 +118,9 @@ func run(t *testing.T, program string, size, local int, env ...string) (errs map
 
 // TestGroup runs the tests for all groups, with 1 and with 2 ranks on a machine.
 func TestGroup(t *testing.T) {
+	if !netns.Private(t) {
+		return
+	}
 	for _, world := range []struct{ size, local int }{{4, 1}, {4, 2}, {3, 2}} {
 		t.Run(fmt.Sprint(world), func(t *testing.T) {
 			errs, out := run(t, "cases", world.size, world.local)
@@ -244,6 +248,9 @@ func killed(ctx context.Context, g *mpi.Group) error {
 
 // Join starts MPI and Close ends it. It can't start again.
 func TestJoin(t *testing.T) {
+	if !netns.Private(t) {
+		return
+	}
 	errs, out := run(t, "train", 4, 2)
 	if out != "" {
 		t.Error(out)
@@ -261,6 +268,9 @@ func TestJoin(t *testing.T) {
 // No rank waits for data that MPI still keeps on a rank whose call has ended. With
 // small buffers that happens often.
 func TestBuffers(t *testing.T) {
+	if !netns.Private(t) {
+		return
+	}
 	errs, out := run(t, "broadcasts", 2, 1, "OMPI_MCA_btl_tcp_sndbuf=4096", "OMPI_MCA_btl_tcp_rcvbuf=4096")
 	for rank, err := range errs["broadcasts"] {
 		if err != nil || out != "" {
@@ -271,6 +281,9 @@ func TestBuffers(t *testing.T) {
 
 // If a rank dies, the others soon return an error that names it.
 func TestKilled(t *testing.T) {
+	if !netns.Private(t) {
+		return
+	}
 	if version, _ := exec.Command("mpirun", "--version").Output(); !strings.Contains(string(version), "Open MPI") {
 		t.Skip("only mpirun of OpenMPI can let the other ranks live")
 	}
@@ -290,6 +303,9 @@ func TestKilled(t *testing.T) {
 
 // Without mpirun, Join says what to do.
 func TestWithoutMPIRun(t *testing.T) {
+	if !netns.Private(t) {
+		return
+	}
 	dir := t.TempDir()
 	errs := make(chan error, 2)
 	for rank := range 2 {

@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/netns"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/addrfile"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
@@ -130,6 +131,9 @@ func TestEmptyFile(t *testing.T) {
 
 // If there are several machines, rank 0 listens on all interfaces.
 func TestFileOfSeveralMachines(t *testing.T) {
+	if !netns.Private(t) {
+		return
+	}
 	world := fileWorlds(t, 2)
 	world[0].LocalSize = 1
 	first := make(chan []joined)

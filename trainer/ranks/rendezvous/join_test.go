@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/freeport"
+	"github.com/shardfeed/shardfeed/internal/netns"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
 
@@ -420,6 +421,9 @@ func TestPortIsFree(t *testing.T) {
 
 // Join logs a warning if anyone can reach the port and there is no token.
 func TestOpenToAll(t *testing.T) {
+	if !netns.Private(t) {
+		return
+	}
 	before := slog.Default()
 	defer slog.SetDefault(before)
 	for _, c := range []struct {

@@ -1,0 +1,12 @@
+//go:build !linux
+
+package netns
+
+import (
+	"errors"
+	"os/exec"
+)
+
+func startInNamespace(*exec.Cmd) error { return errors.ErrUnsupported }
+
+func startLoopback() error { return errors.ErrUnsupported }

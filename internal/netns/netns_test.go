@@ -1,0 +1,41 @@
+package netns
+
+import (
+	"net"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+)
+
+const failVariable = "SHARDFEED_TEST_FAIL"
+
+func TestPrivate(t *testing.T) {
+	if !Private(t) {
+		return
+	}
+	addresses, err := net.InterfaceAddrs()
+	if err != nil || len(addresses) == 0 {
+		t.Fatalf("the addresses are %v, error %v", addresses, err)
+	}
+	for _, address := range addresses {
+		if !address.(*net.IPNet).IP.IsLoopback() {
+			t.Errorf("the test has the address %v", address)
+		}
+	}
+	if os.Getenv(failVariable) != "" {
+		t.Error("failed on request")
+	}
+}
+
+func TestFailureReachesTheParent(t *testing.T) {
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run=^TestPrivate$")
+	cmd.Env = append(os.Environ(), failVariable+"=1")
+	out, err := cmd.CombinedOutput()
+	if strings.Contains(string(out), "--- SKIP") {
+		t.Skip("the system allows no network namespace")
+	}
+	if err == nil || !strings.Contains(string(out), "failed on request") {
+		t.Errorf("error %v, output:\n%s", err, out)
+	}
+}
