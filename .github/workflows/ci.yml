@@ -8,10 +8,7 @@ permissions:
 jobs:
   gate:
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 90 # the gate takes up to 60 with empty caches
     steps:
       - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: go.mod
-      - run: sudo -E env "PATH=$PATH" .ci/run
+      - uses: ./.github/actions/gate

@@ -8,13 +8,12 @@ permissions:
 jobs:
   all:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
+      - uses: ./.github/actions/gate
         with:
-          go-version-file: go.mod
-      - run: sudo -E env "PATH=$PATH" .ci/run --all
+          option: --all
   fuzz:
     runs-on: ubuntu-latest
     timeout-minutes: 120
@@ -22,7 +21,8 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: "1.26.x"
+          check-latest: true
       - run: .ci/fuzz
       - if: failure()
         run: git ls-files --others -z | xargs -0 -r tail -v -n +1

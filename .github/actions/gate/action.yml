@@ -1,0 +1,36 @@
+name: Gate
+description: Runs .ci/run, and keeps what it installs for later runs.
+inputs:
+  option:
+    description: An option of .ci/run, such as --all.
+    default: ""
+runs:
+  using: composite
+  steps:
+    # With go-version-file, setup-go would install the 1.26.0 of go.mod, which lacks all later fixes.
+    - uses: actions/setup-go@v5
+      with:
+        go-version: "1.26.x"
+        check-latest: true
+        cache-dependency-path: "**/go.sum"
+    # A virtual environment works only with the Python that has made it.
+    - id: python
+      shell: bash
+      run: echo "version=$(python3 -c 'import platform; print(platform.python_version())')" >>"$GITHUB_OUTPUT"
+    # Python's environments, the emulators, and the models.
+    - uses: actions/cache@v4
+      with:
+        path: |
+          ~/.cache/shardfeed
+          ~/.cache/huggingface/hub
+        key: gate${{ inputs.option }}-${{ runner.os }}-${{ steps.python.outputs.version }}-${{ hashFiles('python/tests/requirements.txt', '.ci/install.sh', '.ci/azurite/package-lock.json', '.ci/old-stack*') }}
+        restore-keys: gate-${{ runner.os }}-${{ steps.python.outputs.version }}-
+    # The gate needs root for system packages and namespaces. It keeps the runner's home, where the caches are.
+    - shell: bash
+      env:
+        OPTION: ${{ inputs.option }}
+      run: sudo -E env "PATH=$PATH" "HOME=$HOME" .ci/run ${OPTION:+"$OPTION"}
+    # The runner's user saves the caches, so it must be able to read them.
+    - if: always()
+      shell: bash
+      run: sudo chown -R "$(id -u):$(id -g)" ~/.cache "$(go env GOPATH)"
