@@ -1,0 +1,103 @@
+# shellcheck shell=bash
+# What .ci/run installs. All but the system's packages stay in the user's cache directory for the next run.
+
+add() {
+	{ apt-get update && apt-get install -y --no-install-recommends "$@"; } &>"$temp/apt.log" ||
+		{ tail "$temp/apt.log" >&2 && false; }
+}
+has_library() { ldconfig -p | grep -F "$1" >/dev/null; }
+has_mpi() { command -v mpicc >/dev/null && command -v mpirun >/dev/null; }
+install_system_packages() {
+	local why="it could not be installed"
+	has_library libopenblas.so.0 || add libopenblas0-pthread || skip "the tests of OpenBLAS" "$why"
+	has_library libturbojpeg.so.0 || add libturbojpeg0 || skip "the tests of libjpeg-turbo" "$why"
+	has_library libdeflate.so.0 || add libdeflate0 || skip "the tests of libdeflate" "$why"
+	has_library libwebp.so.7 || add libwebp7 || skip "the tests of libwebp" "$why"
+	has_mpi || add libopenmpi-dev openmpi-bin || required "the tests of MPI" "$why"
+	command -v slurmctld >/dev/null || add slurmctld slurmd slurm-client || skip "the tests of Slurm" "$why"
+	command -v ip >/dev/null || add iproute2 || skip "the package iproute2" "$why"
+}
+
+packages=python/tests/requirements.txt
+venv=${XDG_CACHE_HOME:-$HOME/.cache}/shardfeed/python
+python=${SHARDFEED_PYTHON:-$venv/bin/python}
+install_python() {
+	[ -z "${SHARDFEED_PYTHON:-}" ] || return 0
+	# The list is copied last. If it is missing, an earlier run was interrupted.
+	if cmp -s "$packages" "$venv/requirements.txt" && "$python" -c 'import torch'; then
+		return
+	fi
+	python3 -m venv --clear "$venv"
+	if ! "$venv/bin/pip" install --no-compile --no-deps -r "$packages"; then
+		# Many tests run without the frameworks, which some systems don't have.
+		grep -Ev '^(torch|jax|nvidia|lightning|accelerate|timm)' "$packages" |
+			"$venv/bin/pip" install --no-compile --no-deps -r /dev/stdin
+		return 1
+	fi
+	bench/peers/without-cuda "$python"
+	"$python" -c 'import torch'
+	cp "$packages" "$venv"
+}
+has_python() { "$python" -c 'import numpy, safetensors, pytest, PIL, pyarrow, hatchling, ruff, mypy'; }
+
+# The tests load a tokenizer and a ResNet from Hugging Face's cache. Without them, two are skipped, or fail in CI.
+fetch_models() {
+	timeout 240 "$python" - <<-'EOF' || echo "the models could not be fetched" >&2
+		from huggingface_hub import hf_hub_download, try_to_load_from_cache
+		for model, names in {
+		    "distilbert/distilgpt2": ["config.json", "tokenizer_config.json", "vocab.json", "merges.txt", "tokenizer.json"],
+		    "timm/resnet18.a1_in1k": ["config.json", "model.safetensors"],
+		}.items():
+		    for name in names:
+		        try_to_load_from_cache(model, name) or hf_hub_download(model, name)
+	EOF
+}
+# The wheel is tried on the oldest and the newest Python of the machine, with these versions of numpy.
+fetch_numpy() {
+	local pin folder
+	for pin in 3.{9,10}:2.0.2 3.{11,12,13,14}:2.4.6; do
+		folder=${venv%/*}/numpy/${pin%:*}
+		compgen -G "$folder/numpy-${pin#*:}-*.whl" >/dev/null ||
+			"$python" -m pip download -q --python-version "${pin%:*}" --only-binary :all: --ignore-requires-python -d "$folder" "numpy==${pin#*:}" ||
+			echo "numpy for Python ${pin%:*} could not be fetched" >&2
+	done
+}
+
+# Emulators of S3, Google Cloud Storage and Azure. The first download of each takes 3 or 4 minutes.
+bin=${XDG_CACHE_HOME:-$HOME/.cache}/shardfeed/bin
+# install_go PACKAGE VERSION builds a program, unless bin has that version.
+install_go() {
+	go version -m "$bin/${1##*/}" | grep -E "^\s+mod\s+\S+\s+$2\s" || GOBIN=$bin go install "$1@$2"
+}
+install_azurite() {
+	local folder=${bin%/*}/azurite
+	node --version
+	mkdir -p "$bin" "$folder"
+	# The file "installed" is written last. If it is missing, an earlier run was interrupted.
+	if ! cmp -s .ci/azurite/package-lock.json "$folder/installed"; then
+		rm -f "$bin/azurite-blob" "$folder/installed"
+		cp .ci/azurite/package{,-lock}.json "$folder"
+		(cd "$folder" && npm ci --ignore-scripts --no-audit --no-fund --no-update-notifier)
+		cp .ci/azurite/package-lock.json "$folder/installed"
+	fi
+	ln -sf ../azurite/node_modules/.bin/azurite-blob "$bin"
+}
+start_installing_emulators() {
+	background install_go github.com/versity/versitygw/cmd/versitygw v1.8.0 &>"$temp/versitygw.log"
+	installing_s3=$!
+	background install_go github.com/fsouza/fake-gcs-server v1.56.1 &>"$temp/fake-gcs-server.log"
+	installing_gcs=$!
+	background install_azurite &>"$temp/Azurite.log"
+	installing_azure=$!
+}
+# await_emulator JOB NAME STORE waits for one of these.
+await_emulator() {
+	wait "$1" && return
+	tail "$temp/$2.log" >&2
+	required "the tests of $3" "$2 could not be installed"
+}
+await_emulators() {
+	await_emulator "$installing_s3" versitygw S3
+	await_emulator "$installing_gcs" fake-gcs-server "Google Cloud Storage"
+	await_emulator "$installing_azure" Azurite Azure
+}
