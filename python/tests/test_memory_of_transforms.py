@@ -4,13 +4,14 @@ import functools
 import itertools
 import json
 import multiprocessing
+import os
 import random
 import socket
 import time
 import uuid
 import warnings
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import numpy
 import pytest
@@ -179,6 +180,22 @@ def test_the_trial_takes_no_documents_from_a_packed_mixture(path):
     with pytest.warns(UserWarning, match="the transform tokens remembers"), Loader(data, 2, shuffle=False, num_workers=0) as loader:
         firsts = {first for batch in itertools.islice(loader, 20) for first in batch["input_ids"][:, 0].tolist()}
     assert firsts == {*range(1, 21), 999}
+
+
+@pytest.mark.parametrize("swallows", [False, True])
+def test_a_transform_that_fails_in_a_fork(tmp_path, swallows):
+    (tmp_path / "rows.jsonl").write_text("".join(json.dumps({"n": n}) + "\n" for n in range(3000)))
+    process = os.getpid()
+
+    def only_here(row):
+        with suppress(*[RuntimeError] * swallows):
+            if os.getpid() != process:
+                raise RuntimeError("the GPU belongs to another process")
+            return counted(row)
+
+    with messages() as said, Loader(Stream(tmp_path, only_here, skip_bad=2), 4, shuffle=False, num_workers=0) as loader:
+        assert next(iter(loader))["n"].tolist() == [0, 1, 2, 3]
+    assert said == []
 
 
 @pytest.mark.parametrize("kind", CORRECT)

@@ -307,6 +307,7 @@ def test_the_home_directory(tmp_path, monkeypatch):
     assert len(Dataset(tmp_path / "out")) == len(Dataset("~/out")) == 3 and not list((tmp_path / "work").iterdir())
 
 
+@pytest.mark.filterwarnings("ignore:the transform remembers")
 @pytest.mark.parametrize("workers", [0, 2])
 def test_resuming_a_transform_that_remembers_rows(tmp_path, workers):
     def run():

@@ -495,6 +495,7 @@ def test_changed_code_that_fails_on_stored_rows(monkeypatch):
         write(Serial())
 
 
+@pytest.mark.filterwarnings("ignore:the transform remembers")
 @pytest.mark.parametrize("transform", [unseen, unique])
 def test_workers_that_remember_other_rows(monkeypatch, transform):
     def move_to_worker(task):  # each part has a new one, which knows the rows before

@@ -7,4 +7,6 @@ signals keeps a scheduler from ending a worker, and main_module tells whether on
 
 The transforms of Streams have workers of their own, whose work is jobs. draws tells whether rows need seeds.
 tokens converts the results for pack, and pickled all others.
+
+memory notices a transform that remembers rows, by calling it again in a trial. stream_trials does that for Streams.
 """

@@ -123,7 +123,7 @@ class Transformer:
         return self._trials.do(job, self._do)
 
     def _do(self, job: jobs.Job, watch: Watch | None) -> tuple[list[Any], bool]:
-        """Return the result of a job, and whether it has failed."""
+        """Return the result of a job, and whether it has had bad rows."""
         began = perf_counter()
         self.generators.begin_batch()
         run = self._run(job) if watch is None else self._watched_run(job, watch)
@@ -134,7 +134,7 @@ class Transformer:
             description["Warning"] = generators.WARNING % self.generators.unseeded
         if watch is not None and not run.has_failed() and (warning := self._trials.warning(job, watch)):
             description["Warning"] = warning
-        return jobs.encode(description, columns), run.has_failed()
+        return jobs.encode(description, columns), bool(run.bad)
 
     def _watched_run(self, job: jobs.Job, watch: Watch) -> _Run:
         """Transform the rows of a trial through a watch, which seeds each call."""

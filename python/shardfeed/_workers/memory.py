@@ -27,7 +27,7 @@ from .copying import copy_row
 from .generators import is_own
 from .pickled import digest
 from .reach import _referents, names_in, reachable
-from .trial import try_once
+from .trial import end_at_errors, try_once
 
 _CALLS = 16  # to keep, of those that return rows and of those that don't
 _ROUNDS = 256  # of repeating them: a filter may drop only one row in thousands
@@ -91,7 +91,7 @@ class Watch:
         first = try_once(self._repeat, None)
         if first is None or not first.differences:
             return False
-        second = try_once(self._repeat, first.rounds)
+        second = try_once(self._confirm, first.rounds)
         return second is not None and any(item in second.differences.items() for item in first.differences.items())
 
     def _look(self) -> bool:
@@ -124,6 +124,10 @@ class Watch:
                 break
             self._shift()
         return _Repeat(0, {})
+
+    def _confirm(self, rounds: int) -> _Repeat:
+        end_at_errors()
+        return self._repeat(rounds)
 
     def _again(self, call: _Call) -> Any:
         call.seed()
@@ -198,7 +202,7 @@ def _measure(value: Any) -> Any:
     kind = type(value)
     for container in dict, list, set, deque:
         if issubclass(kind, container):
-            return container.__len__(value)  # type: ignore[attr-defined]
+            return container.__len__(value)
     if kind in (bytearray, array) or (kind is numpy.ndarray and value.flags.writeable and value.dtype.kind in "biuf"):
         return crc32(bytes(memoryview(value))) if memoryview(value).nbytes <= _MOST_BYTES else object()
     is_like_a_set = hasattr(kind, "add") and hasattr(kind, "__contains__") and not hasattr(kind, "shape")  # such as a Bloom filter

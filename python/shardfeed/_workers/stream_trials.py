@@ -12,13 +12,14 @@ from .copying import copy_row
 from .memory import Watch, may_remember
 from .trial import Trial
 
+_MOST_FRUITLESS = 8  # jobs, or about 1,000 rows
 _WARNING = (
     "the transform %s remembers earlier rows: it gives other results if it gets the same rows again. Each worker has its own memory, "
     "and a resume loses it, so the rows can't be repeated, and a filter for duplicates lets some through, or drops all of the second pass: "
     "let the result depend only on the row, or run that step once with shardfeed.write(..., num_workers=0), and stream its output"
 )
 
-Do = Callable[[Job, "Watch | None"], "tuple[list[Any], bool]"]  # returns the result of a job, and whether it has failed
+Do = Callable[[Job, "Watch | None"], "tuple[list[Any], bool]"]  # returns the result of a job, and whether it has had bad rows
 
 
 class StreamTrials:
@@ -28,6 +29,7 @@ class StreamTrials:
         self.remembering: set[int] = set()  # the numbers of transforms
         self._transforms = transforms
         self._judged: set[int] = set()  # the ids of functions, since the sources of a mixture often share one
+        self._fruitless = 0  # jobs in a row that have given no rows
         self._fork: Trial[tuple[bytes, set[int]] | None] | None = None
 
     def do(self, job: Job, do: Do) -> list[Any]:
@@ -56,8 +58,13 @@ class StreamTrials:
         return _WARNING % transform.name
 
     def _in_fork(self, do: Do, job: Job) -> tuple[bytes, set[int]] | None:
-        result, has_failed = do(job._replace(payload=memoryview(job.payload)), self._watch(job))
-        return None if has_failed else (b"".join(result), self.remembering)
+        """Do a trial job. Errors, and a long time without rows, may be the fault of the fork, which can't use a GPU."""
+        result, has_bad_rows = do(job._replace(payload=memoryview(job.payload)), self._watch(job))
+        is_judged = id(self._transforms[job.transform].function) in self._judged
+        self._fruitless = 0 if is_judged else self._fruitless + 1
+        if (has_bad_rows and job.transform not in self.remembering) or self._fruitless > _MOST_FRUITLESS:
+            return None
+        return b"".join(result), self.remembering
 
     def _watch(self, job: Job) -> Watch | None:
         function, batched = self._transforms[job.transform][:2]

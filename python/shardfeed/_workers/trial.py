@@ -70,6 +70,18 @@ def try_once(function: Callable[[Any], _Answer], argument: Any) -> _Answer | Non
         trial.close()
 
 
+def end_at_errors() -> None:
+    """Within a trial, end it at the errors that a fork causes, as on a GPU, even if the code catches them. This slows the code down."""
+
+    def trace(frame: Any, event: str, argument: Any) -> Any:
+        frame.f_trace_lines = False
+        if event == "exception" and issubclass(argument[0], (RuntimeError, OSError)):
+            os._exit(0)
+        return trace
+
+    sys.settrace(trace)
+
+
 def _end(parent: int, pid: int | None, pipe: Any) -> None:
     pipe.close()
     if pid is None or os.getpid() != parent:
