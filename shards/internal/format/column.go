@@ -1,6 +1,7 @@
 package format
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -42,15 +43,34 @@ type Column struct {
 
 // String returns the type of the column as errors show it.
 func (c Column) String() string {
-	switch {
-	case c.Kind == "":
+	if c.Kind == "" {
 		return "null"
-	case c.Kind != ipcfile.Number:
-		return string(c.Kind)
-	case len(c.Shape) == 0:
-		return c.Type.String()
 	}
-	return fmt.Sprintf("%v%v", c.Type, c.Shape)
+	if c.Kind != ipcfile.Number && c.Kind != ipcfile.Bool {
+		return string(c.Kind)
+	}
+	text := string(c.Kind)
+	if c.Kind == ipcfile.Number {
+		text = c.Type.String()
+	}
+	if len(c.Shape) > 0 {
+		text += fmt.Sprint(c.Shape)
+	}
+	if c.Unit != 0 {
+		text += fmt.Sprintf(" (times in %s)", cmp.Or(unitNames[c.Unit], c.Unit.String()))
+	}
+	if len(c.Classes) > 0 {
+		text += fmt.Sprintf(" (%d classes)", len(c.Classes))
+	}
+	return text
+}
+
+var unitNames = map[time.Duration]string{
+	time.Nanosecond:  "nanoseconds",
+	time.Microsecond: "microseconds",
+	time.Millisecond: "milliseconds",
+	time.Second:      "seconds",
+	24 * time.Hour:   "days",
 }
 
 // Nulls returns a column whose n rows are all null.

@@ -55,6 +55,9 @@ func convertExactly(c, head format.Column) (format.Column, bool) {
 
 // widens returns the error for a column that convertExactly has refused.
 func (h *columns) widens(c, head format.Column, b block) error {
+	if c.Kind == head.Kind && !slices.Equal(c.Classes, head.Classes) {
+		return h.mismatch(c, head, b)
+	}
 	const text = "shards: %s: column %q is %v, and %s in the first rows of %s: give it a type that holds all values in Options.Types (%s), or name the columns that you need in Options.Columns"
 	before := "always null"
 	if head.Kind != "" {

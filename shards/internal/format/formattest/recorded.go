@@ -12,6 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
 // record is an entry of testdata/expected.json.
@@ -24,7 +25,7 @@ type record struct {
 
 type recordedColumn struct {
 	Name    string   `json:"name"`
-	Type    string   `json:"type"` // as Column.String returns it
+	Type    string   `json:"type"` // see recordedType
 	Classes []string `json:"classes,omitempty"`
 	Nulls   []int    `json:"nulls,omitempty"` // the rows that are null
 	// SHA256 is the hash of the values, one row after the other, as shardfeed inspect
@@ -61,7 +62,7 @@ func (r *record) compare(f *format.Format, columns []format.Column) error {
 		return fmt.Errorf("got %.300q of %s, want %d rows and %d columns of %s", render(columns), f.Name, r.Rows, len(r.Columns), r.Format)
 	}
 	for i, c := range columns {
-		got := recordedColumn{Name: c.Name, Type: c.String(), Classes: c.Classes, SHA256: fmt.Sprintf("%x", sha256.Sum256(c.Data))}
+		got := recordedColumn{Name: c.Name, Type: recordedType(c), Classes: c.Classes, SHA256: fmt.Sprintf("%x", sha256.Sum256(c.Data))}
 		for row, null := range c.Null {
 			if null {
 				got.Nulls = append(got.Nulls, row)
@@ -72,4 +73,12 @@ func (r *record) compare(f *format.Format, columns []format.Column) error {
 		}
 	}
 	return nil
+}
+
+// recordedType returns the type and shape of a column of numbers, and the kind of any other.
+func recordedType(c format.Column) string {
+	if c.Kind == ipcfile.Bool {
+		return string(c.Kind)
+	}
+	return format.Column{Column: c.Column, Kind: c.Kind}.String()
 }
