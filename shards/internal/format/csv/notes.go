@@ -84,8 +84,22 @@ func (t *table) noteRows() {
 // Numbers as spreadsheets show them.
 var (
 	groupedNumber   = lazy.Regexp(`^[-+]?[1-9]\d{0,2}(?:(?:(,)\d{2,3})*(,)\d{3}(?:\.\d+)?|(?:(\.)\d{3})+(?:,\d+)?|(?:([ '’\x{a0}\x{202f}])\d{3})+(?:[.,]\d+)?)$`)
-	formattedNumber = lazy.Regexp(`^[-+−(]?\p{Sc}?\p{Zs}?(\p{Nd}+|\d{1,3}([.,]\d{3})+)([.,．]\p{Nd}+)?\p{Zs}?[-)%\p{Sc}]?$`)
+	formattedNumber = lazy.Regexp(`^(?:` + beforeDigits + `(?:` + digitGroups + `)` + afterDigits + `|` + zeroAmount + `)$`)
 )
+
+// The parts of formattedNumber. A sign, a currency and parentheses come in any order: -$5, $-5, $ (5), 5- €.
+const (
+	currency     = `(?:[A-Z]{0,3}\p{Sc}|USD|EUR|GBP|JPY|CNY|RMB|CHF|INR|CAD|AUD|BRL|RUB|KRW|SEK|NOK|DKK|PLN|Rs\.?|kr\.?|zł|Kč|元|円)`
+	beforeDigits = `(?:[-+−–(\p{Zs}]|` + currency + `){0,5}`
+	digitGroups  = `(?:\p{Nd}+|\d{1,3}(?:[.,'’\p{Zs}]\d{3})+|\d{1,2}(?:,\d\d)+,\d{3})(?:[.,．]\p{Nd}+|[.,]-)?|[.,]\d+`
+	afterDigits  = `(?:[-−–)%‰\p{Zs}]|` + currency + `){0,5}`
+	zeroAmount   = currency + `\p{Zs}*[-–]|[-–]\p{Zs}*` + currency // in Excel's format for accounting
+)
+
+// isFormatted reports whether a word is a number as spreadsheets show it.
+func isFormatted(field []byte) bool {
+	return thousandsOf(field) != "" || formattedNumber().Match(bytes.TrimSpace(field))
+}
 
 // thousandsOf returns the thousands separator that a number seems to have, or "".
 func thousandsOf(field []byte) string {
@@ -95,6 +109,8 @@ func thousandsOf(field []byte) string {
 	}
 	return noBreakSpaces.Replace(string(bytes.Join(m[2:], nil)))
 }
+
+const plainDigits = "write numbers with plain digits, a leading minus and no unit"
 
 const twoReadings = "%q is read as a fraction, but may have a thousands separator: set decimal=%q or thousands=%[2]q in the csv option"
 
@@ -124,17 +140,19 @@ func (t *table) noteColumns(columns []columnSurvey, first int) {
 			t.notes.add(c.large.line, name, "it is text, since no type of number holds %s and the other values exactly: choose string, or float64 to round them (Options.Types)", c.large.text)
 		case c.words == 0:
 			t.notes.add(c.marked.line, name, "it is text, since its numbers have both points and commas: set decimal and thousands in the csv option"+keep)
-		case !c.prose && thousandsOf(c.word.text) != "":
+		case c.prose == 0 && thousandsOf(c.word.text) != "":
 			word("if it has a thousands separator, set thousands=%q in the csv option", thousandsOf(c.word.text))
-		case !c.prose && factsOf(c.word.text)&hasComma != 0:
+		case c.prose == 0 && factsOf(c.word.text)&hasComma != 0:
 			word(`if it has a decimal comma, set decimal="," in the csv option`)
-		case !c.prose:
-			word("write numbers with plain digits, a leading minus and no unit")
+		case c.prose == 0:
+			word(plainDigits)
 		case c.words == 1 && c.numbers > 0 && c.word.line == first:
 			word("if the line is a second header row or has units, set skiprows=[%d] in the csv option", first-1)
 		case c.words == 1 && c.word.line == t.last.line && totalRow().Match(t.last.text): // see noteRows
 		case c.numbers >= 10*c.words || c.numbers > c.words && !c.various:
 			word("most values are numbers; if this one is missing, add it to na_values in the csv option")
+		case c.prose <= maxProse && c.words-c.prose > c.prose: // such as "free" among prices
+			t.notes.add(c.formatted.line, name, "%.40q makes it text: "+plainDigits+keep, c.formatted.text)
 		}
 	}
 }

@@ -49,12 +49,15 @@ func (t *table) survey(ctx context.Context, limit int) (columns []columnSurvey, 
 type columnSurvey struct {
 	facts          facts
 	numbers, words int
-	prose          bool // whether a word isn't a formatted number
+	prose          int  // the words that aren't formatted numbers, up to maxProse+1
 	various        bool // whether the words differ
 	fractions      bool // whether a decimal mark can't be a thousands separator
 
-	word, large, marked heldRow // the first such values
+	word, formatted, large, marked heldRow // the first such values
 }
+
+// maxProse is the number of words after which a column isn't searched for formatted numbers.
+const maxProse = 100
 
 // isText reports whether further values don't matter.
 func (c *columnSurvey) isText() bool { return c.words > 100 && c.words > c.numbers }
@@ -74,7 +77,13 @@ func (c *columnSurvey) add(n *notation, field []byte, line int) {
 		keep(&c.word)
 		c.words++
 		c.various = c.various || !bytes.Equal(field, c.word.text)
-		c.prose = c.prose || thousandsOf(field) == "" && !formattedNumber().Match(bytes.TrimSpace(field))
+		switch {
+		case c.prose > maxProse:
+		case isFormatted(field):
+			keep(&c.formatted)
+		default:
+			c.prose++
+		}
 	} else if t&hasNumber != 0 {
 		c.numbers++
 	}
