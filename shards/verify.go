@@ -52,7 +52,9 @@ func VerifyWith(path string, opts Options, decode func(image []byte) error, repo
 	opts = opts.withDefaults()
 	ctx, warnings := format.Collect(source.With(opts.Context, "", opts.Warn))
 	defer source.Release(ctx)
-	all, err := discover.FindAll(ctx, path, opts.finding())
+	finding := opts.finding()
+	finding.Verifying = true
+	all, err := discover.FindAll(ctx, path, finding)
 	for _, found := range all {
 		if found.Index != nil {
 			if _, err = found.Index.ReadLengths(ctx); err == nil {

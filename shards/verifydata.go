@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
+	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/json"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -63,6 +64,18 @@ func verifyDecoded(ctx context.Context, path string, f *format.Format, set *form
 	open := func(files ...source.File) ([]format.Part, error) {
 		return f.Open(source.Peeking(ctx), &format.Set{Files: files, Options: set.Options, Mode: set.Mode})
 	}
+	for _, file := range files {
+		if discover.IsEmptied(file) {
+			v.bad(file.Name, fmt.Errorf("%s: %w", file.Name, discover.ErrEmpty))
+		}
+	}
+	if !f.Listed { // else the list names the file
+		files = source.Filter(files, func(file *source.File) bool { return !discover.IsEmptied(*file) })
+	}
+	if len(files) == 0 {
+		return v.Verified
+	}
+	emptied := v.Bad
 	parts, err := open(files...)
 	if err != nil { // because of one file or more: find them, and verify the others
 		var good []source.File
@@ -74,10 +87,10 @@ func verifyDecoded(ctx context.Context, path string, f *format.Format, set *form
 			}
 		}
 		parts = nil
-		if v.Bad > 0 && len(good) > 0 {
+		if v.Bad > emptied && len(good) > 0 {
 			parts, err = open(good...)
 		}
-		if err != nil && v.Bad == 0 {
+		if err != nil && v.Bad == emptied {
 			v.bad(path, err)
 		}
 	}
@@ -119,8 +132,10 @@ func (v *verifier) read(ctx context.Context, path string, parts []format.Part, d
 		return nil
 	})
 	var types []format.Column
+	var schemas decode.Schemas
 	for i, r := range results {
 		v.Rows += r.rows
+		schemas.Add(parts[i].Name, r.types)
 		if r.err == nil {
 			var all []format.Column
 			if all, r.err = decode.MergeChecked(types, r.types, parts[i]); r.err == nil {
@@ -139,6 +154,9 @@ func (v *verifier) read(ctx context.Context, path string, parts []format.Part, d
 		case r.images != nil:
 			v.bad(parts[i].Name, r.images.Sum())
 		}
+	}
+	if warning := schemas.Warning(); warning != "" {
+		format.Warn(ctx, warning)
 	}
 }
 

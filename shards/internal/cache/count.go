@@ -27,6 +27,8 @@ type count struct {
 	Columns string
 	Bad     int  `json:",omitempty"` // rows that were left out
 	Nested  bool `json:",omitempty"` // see format.Mode.Nested
+	// PartColumns is like Columns for each part. It is nil if they all have the same.
+	PartColumns []string `json:",omitempty"`
 
 	types []format.Column
 }
@@ -197,12 +199,14 @@ func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.In
 	}
 	c, d := &count{Rows: make([]int, len(parts)), Bytes: make([]int64, len(parts))}, s.decoder(i, s.types)
 	d.Dir = dir
-	part := parts.Join(func(k int) {
+	ended := func(k int) {
 		c.Rows[k] = d.NewRows
 		c.Bytes[k] = d.NewBytes
 		d.NewRows = 0
 		d.NewBytes = 0
-	})
+	}
+	var ofParts [][]format.Column
+	part := parts.Join(ended, func(columns [][]format.Column) { ofParts = columns })
 	var bad sync.Map
 	ctx = format.WatchSkipped(ctx, func(row *format.RowError) { bad.Store(row.Error(), true) })
 	if err := d.Run(ctx, part, rows); err != nil {
@@ -212,6 +216,9 @@ func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.In
 		c.Bad++
 	}
 	c.Shards, c.Nested = d.Shards, s.nested.Load()
+	if c.PartColumns, err = s.putPartColumns(ofParts); err != nil {
+		return nil, err
+	}
 	c.Columns, err = s.log.PutColumns(d.Found)
 	c.types, _ = s.log.GetColumns(c.Columns)
 	return c, err

@@ -39,8 +39,9 @@ func (s Parts) InOrder(ended func(k int)) format.Part {
 	return all
 }
 
-// Join is InOrder for parts whose columns may be unknown.
-func (s Parts) Join(ended func(k int)) format.Part {
+// Join is InOrder for parts whose columns may be unknown. If it reads the parts to find these, it passes
+// the columns of each to surveyed.
+func (s Parts) Join(ended func(k int), surveyed func(columns [][]format.Column)) format.Part {
 	all := s.InOrder(ended)
 	if s[0].Typed != nil {
 		all.Typed = func(columns []format.Column) format.Part { return s.Typed(columns).InOrder(ended) }
@@ -49,7 +50,7 @@ func (s Parts) Join(ended func(k int)) format.Part {
 		return all
 	}
 	all.Read = func(ctx context.Context, write func([]format.Column) error) error {
-		types, err := s.columns(ctx)
+		types, err := s.columns(ctx, surveyed)
 		if err != nil || len(types) == 0 { // no rows
 			return err
 		}
@@ -62,7 +63,7 @@ func (s Parts) Join(ended func(k int)) format.Part {
 }
 
 // columns reads all rows to find their columns.
-func (s Parts) columns(ctx context.Context) (types []format.Column, err error) {
+func (s Parts) columns(ctx context.Context, surveyed func([][]format.Column)) (types []format.Column, err error) {
 	found, errs := make([][]format.Column, len(s)), make([]error, len(s))
 	err = parallel.For(ctx, len(s), parallel.Requests, func(ctx context.Context, i int) error {
 		found[i], _, errs[i] = Survey(ctx, s[i], nil)
@@ -81,6 +82,7 @@ func (s Parts) columns(ctx context.Context) (types []format.Column, err error) {
 		}
 		types = Merge(types, found[i], MergerOf(p), s[max(i-1, 0)].Name+" and "+p.Name)
 	}
+	surveyed(found)
 	return types, nil
 }
 

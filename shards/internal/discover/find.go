@@ -29,6 +29,7 @@ type Options struct {
 	Unread        func(file string) // must not be nil
 	Indexing      bool              // whether an index is being made, which trusts the lists of wids
 	Reading       bool              // whether a table is being opened, which can do without SkipBad rows of lost shards
+	Verifying     bool              // whether the caller reports the files for which IsEmptied is true
 	SkipBad       int
 	Streaming     bool   // whether a stream is being opened, which shuffles the files, and counts a lost one as one row
 	Snapshot      []byte // of an earlier search, or nil
@@ -131,7 +132,7 @@ func (s *search) find(ctx context.Context, each bool) (all []*Found, err error) 
 			all = append(all, d)
 		}
 	}
-	s.reportUnread(ctx)
+	s.reportUnread(ctx, all)
 	return all, nil
 }
 
@@ -179,17 +180,21 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 			shards[name] = true
 		}
 		d.Files = slices.DeleteFunc(slices.Clone(chosen), func(f source.File) bool { return !shards[f.Name] })
-	} else if d.Format, d.Files, err = Format(ctx, s.path, chosen, s.Format); err != nil {
+	} else if d.Format, d.Files, err = s.formatOf(ctx, chosen); err != nil {
 		return nil, err
 	}
 	s.account(c, splits, chosen, d.Files)
 	f := cmp.Or(d.Format, arrow.Format)
+	if err := s.checkForeign(ctx, f, d.Files); err != nil {
+		return nil, err
+	}
 	f.WarnUnused(ctx, s.Format)
-	if !f.Folder && !f.Listed {
-		if !s.Streaming {
-			warnOfOrder(ctx, d.Files)
-		}
-		s.warnOfMeta(ctx, d.Files)
+	if !f.Folder && !f.Listed && !s.Streaming {
+		warnOfOrder(ctx, d.Files)
+	}
+	s.warnOfCopies(ctx, f, d.Files)
+	if !s.Verifying {
+		warnOfEmptied(ctx, d.Files)
 	}
 	if err := s.keepLost(&d); err != nil {
 		return nil, err

@@ -15,9 +15,23 @@ import (
 func Format(ctx context.Context, path string, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
 	f, files, err := all.Choose(ctx, files, opts)
 	if errors.Is(err, all.ErrUnknown) {
-		return nil, nil, fmt.Errorf("shards: %s: its format is unknown: known are %s; JSON needs objects, or a list of them; only gzip and zstd are decompressed", path, strings.Join(all.Names(), ", "))
+		const text = "shards: %s: its format is unknown: known are %s; JSON needs objects, or a list of them; only gzip and zstd are decompressed"
+		return nil, nil, format.Mark(fmt.Errorf(text, path, strings.Join(all.Names(), ", ")), all.ErrUnknown)
 	} else if err != nil {
 		return nil, nil, fmt.Errorf("shards: %w", err)
 	}
 	return f, files, nil
+}
+
+// formatOf is Format for the files of the chosen splits. If their format is unknown, it says what it can about them.
+func (s *search) formatOf(ctx context.Context, chosen []source.File) (*format.Format, []source.File, error) {
+	f, read, err := Format(ctx, s.path, chosen, s.Format)
+	if !errors.Is(err, all.ErrUnknown) {
+		return f, read, err
+	}
+	if foreign := s.foreignAmong(ctx, chosen); foreign.kind != nil && s.dir {
+		return nil, nil, foreign.refusal(s.path)
+	}
+	warnOfEmptied(ctx, chosen)
+	return nil, nil, err
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path"
 	"path/filepath"
+	"slices"
 	"sort"
 	"strings"
 
@@ -96,6 +97,12 @@ func newSearch(name string, files []source.File) *search {
 	}
 	s.base = commonDir(roots)
 	return s
+}
+
+// namesOnlyFiles reports whether the user has named each file: the path has no wildcard and no directory.
+func (s *search) namesOnlyFiles() bool {
+	inDir := func(f source.File) bool { return f.Root != f.Name }
+	return !strings.ContainsAny(s.pattern, "*?[") && !slices.ContainsFunc(s.files, inDir)
 }
 
 // clean returns the shortest form of a local path, with slashes.

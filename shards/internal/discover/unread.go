@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -40,28 +41,16 @@ func extOf(name string) string {
 	return cmp.Or(ending, "without an ending")
 }
 
-// warnOfMeta warns if the tables in meta/ of a LeRobot folder are read with its data.
-func (s *search) warnOfMeta(ctx context.Context, read []source.File) {
-	_, described := s.file("meta/info.json")
-	if !described {
-		return
-	}
-	meta := source.Filter(read, func(f *source.File) bool { return format.InMetaDir(*f) })
-	if len(meta) > 0 && len(meta) < len(read) {
-		format.Warn(ctx, fmt.Sprintf("%s is read as rows, though it may only describe them: to leave it out, open '%s'", meta[0].Name, format.PatternOf(read)))
-	}
-}
-
 // reportUnread reports the files that look like data, and are neither read nor in another split
 // or config.
-func (s *search) reportUnread(ctx context.Context) {
+func (s *search) reportUnread(ctx context.Context, found []*Found) {
 	var names []string
 	var files []source.File
 	counts := map[string]int{}
 	unread := addNames(nil, s.unread)
 	isUnread := func(f *source.File) bool { return unread[f.Name] }
 	for _, f := range slices.Concat(source.Filter(s.files, isUnread), source.Filter(s.hidden, isUnread)) {
-		if isData(f) && path.Ext(f.Name) != ".idx" { // the index of tokens or of a tar file
+		if (isData(f) || IsEmptied(f)) && path.Ext(f.Name) != ".idx" { // the index of tokens or of a tar file
 			names = append(names, f.Name)
 			files = append(files, f)
 			counts[extOf(f.Name)]++
@@ -76,6 +65,12 @@ func (s *search) reportUnread(ctx context.Context) {
 			endings = append(endings[:20], "others")
 		}
 		message := fmt.Sprintf("%s: some files are not read (%s), such as %s: shardfeed inspect lists them; name them in the path to read them", s.path, strings.Join(endings, ", "), names[0])
+		if len(found) == 1 && mayDescribe(found[0], files) {
+			message += fmt.Sprintf("; the rows come from %s, which may only describe them", format.FirstAndMore(found[0].Files[0].Name, len(found[0].Files)))
+			if slices.ContainsFunc(names, array.NPY.HasSuffix) {
+				message += "; if the .npy files have raw tokens, set Options.TokenType"
+			}
+		}
 		local := source.Filter(files, func(f *source.File) bool { return !source.IsRemote(f.Name) })
 		pointer := source.FindPointer(ctx, local)
 		if pointer != nil {
@@ -91,3 +86,19 @@ func (s *search) reportUnread(ctx context.Context) {
 		s.Unread(name)
 	}
 }
+
+// mayDescribe reports whether the files that are read may be the metadata of a format that we don't know:
+// they are text, and unread binary files are much larger.
+func mayDescribe(d *Found, unread []source.File) bool {
+	size := func(files []source.File) (bytes int64) {
+		for _, f := range files {
+			bytes += f.Size
+		}
+		return bytes
+	}
+	isText := func(name string) bool { return slices.Contains(textExts, format.Ext(name)) }
+	binary := format.FilesWith(unread, func(name string) bool { return !isText(name) })
+	return len(d.Files) > 0 && isText(d.Files[0].Name) && size(binary) > 2*size(d.Files)
+}
+
+var textExts = strings.Fields(".json .jsonl .csv .tsv .txt")

@@ -33,6 +33,9 @@ type Format struct {
 	// or empty. If Sniff is nil, the name of the file decides.
 	Sniff func(head []byte) bool
 
+	// ShortMagic says that other binary data may pass Sniff by chance.
+	ShortMagic bool
+
 	// Open returns the parts of a data set, in the order of their rows. Use [EachFile] if each
 	// file can be read alone. Otherwise the files are always opened together.
 	Open func(ctx context.Context, set *Set) ([]Part, error)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
@@ -21,6 +22,7 @@ type columns struct {
 	numbers  map[string]int  // the index in types
 	all      []string        // the names, with those that aren't read
 	first    string          // the file of the head
+	surveyed []format.Column // all that this file has; nil if another stream has read the head
 
 	wanted  format.Wanted
 	reading mapped.Options
@@ -29,10 +31,26 @@ type columns struct {
 	mixes   bool // whether the values of a column may have any types, as in JSON
 	warn    func(string)
 	leftOut sync.Map // the names of the columns that have had a warning
+
+	warnedOfUnrelated atomic.Bool
+}
+
+// warnIfUnrelated warns once if the first block of a file seems to belong to another table than the head.
+func (h *columns) warnIfUnrelated(b block) {
+	if b.row > 0 || b.path == h.first || b.folder {
+		return
+	}
+	var schemas decode.Schemas
+	schemas.Add(h.first, h.surveyed)
+	schemas.Add(b.path, b.columns)
+	if warning := schemas.Warning(); warning != "" && !h.warnedOfUnrelated.Swap(true) {
+		h.warn(warning)
+	}
 }
 
 // choose returns the columns of a block in the order of the head. It checks that the file has them.
 func (h *columns) choose(b block) ([]format.Column, error) {
+	h.warnIfUnrelated(b)
 	chosen := make([]format.Column, len(h.types))
 	has := make([]bool, len(h.types))
 	for _, c := range b.columns {

@@ -183,11 +183,12 @@ func (s *Stream) newColumns(first string) *columns {
 
 // columnsOf returns the columns of a stream whose head is in u.
 func (s *Stream) columnsOf(v *survey, u *Unit) (*columns, error) {
+	h := s.newColumns(u.path)
+	h.surveyed = slices.Clone(v.types)
 	types := s.indexedTypes()
 	if types == nil {
 		types = s.declare(v.types)
 	}
-	h := s.newColumns(u.path)
 	for _, c := range types {
 		h.all = append(h.all, c.Name)
 		if !h.wanted.Has(c.Name) {

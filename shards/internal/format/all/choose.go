@@ -14,8 +14,35 @@ import (
 )
 
 // Choose is Find with the Fallbacks. It also adds the captions and the metadata of a folder of
-// images, audio or video. With Options.TokenType, files of no known format are tokens.
+// images, audio or video. With Options.TokenType, files of no known format are tokens. So are
+// .npy files without a header, for which opening asks for that option.
 func Choose(ctx context.Context, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
+	f, read, err := choose(ctx, files, opts)
+	if err != nil && !errors.Is(err, ErrUnknown) {
+		return nil, nil, err
+	}
+	npy := format.FilesWith(files, format.ByExt(array.NPY.HasSuffix))
+	if len(npy) == 0 || err == nil && !yieldsToRawNPY(f, read, opts) {
+		return f, read, err
+	}
+	if fits, _, sniffErr := new(search).sniff(ctx, array.NPY, npy); fits || sniffErr != nil {
+		return f, read, err
+	}
+	return array.Tokens, npy, nil
+}
+
+// yieldsToRawNPY reports whether .npy files without a header count more than the files that were found in
+// the format f. They do if these are the same files, whose numbers look like text or IDX by chance. They
+// also do if the user asks for tokens: Dolma lists the documents of each file in a CSV file.
+func yieldsToRawNPY(f *format.Format, read []source.File, opts format.Options) bool {
+	if array.NPY.HasSuffix(read[0].Name) {
+		return f.Uncounted || f.ShortMagic
+	}
+	return opts.TokenOptions() != "" && f.Takes&format.TakesTokens == 0
+}
+
+// choose is Choose without the rule for .npy files that have no header.
+func choose(ctx context.Context, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
 	find := func(files []source.File) (*format.Format, []source.File, error) { return Find(ctx, files, false) }
 	if f, read := folder.Described(files, find); f != nil {
 		return f, read, nil

@@ -20,14 +20,15 @@ import (
 // the number of dimensions. The dimensions follow as big-endian uint32, and then the
 // values, which are big-endian, too.
 var IDX = &format.Format{
-	Name:     "idx",
-	Version:  Version,
-	Suffixes: []string{"-ubyte", ".idx"},
-	Sniff:    isIDX,
-	Open:     openIDX,
-	Divide:   withLabels,
-	Beside:   true,
-	Flat:     format.Always,
+	Name:       "idx",
+	Version:    Version,
+	Suffixes:   []string{"-ubyte", ".idx"},
+	Sniff:      isIDX,
+	ShortMagic: true,
+	Open:       openIDX,
+	Divide:     withLabels,
+	Beside:     true,
+	Flat:       format.Always,
 }
 
 var idxTypes = map[byte]batch.Type{8: batch.Uint8, 9: batch.Int8, 11: batch.Int16, 12: batch.Int32, 13: batch.Float32, 14: batch.Float64}

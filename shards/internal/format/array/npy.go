@@ -58,7 +58,7 @@ func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err err
 		if *a, err = npyArray(ctx, f.Name, name, f.Stream); err == nil {
 			a.storedIn(f, a.begin+a.rows*a.RowBytes())
 		}
-		return err
+		return adviseOnHeadless(err)
 	})
 	if err != nil {
 		return nil, err

@@ -54,7 +54,7 @@ func headerOfNPY(head []byte) (begin, size int, err error) {
 		begin, size = 10, int(binary.LittleEndian.Uint16(head[8:]))
 	}
 	if string(head[:6]) != npyMagic || size < 2 || size > 1<<18 {
-		return 0, 0, fmt.Errorf("it is not a file of numpy.save: it starts with the bytes %x", head[:12])
+		return 0, 0, fmt.Errorf("%w: it starts with the bytes %x", errNotNPY, head[:12])
 	}
 	return begin, size, nil
 }

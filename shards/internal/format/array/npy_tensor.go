@@ -2,7 +2,6 @@ package array
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"io"
 
@@ -13,7 +12,7 @@ import (
 // Arrays of objects or records stay the bytes of their files.
 func NPYValue(text []byte) (any, error) {
 	if len(text) < 12 {
-		return nil, errors.New("it is not a file of numpy.save")
+		return nil, errNotNPY
 	}
 	begin, size, err := headerOfNPY(text)
 	if err != nil {

@@ -190,6 +190,9 @@ func (f *tokenFile) findType(ctx context.Context, head []byte, typ batch.Type) (
 			return nil
 		}
 	}
+	if err := f.checkHeadless(ctx, head, typ != 0); err != nil {
+		return err
+	}
 	name := path.Base(format.Uncompressed(f.Name))
 	switch f.index, err = f.Beside(ctx, strings.TrimSuffix(name, path.Ext(name))+".idx"); {
 	case err == nil:

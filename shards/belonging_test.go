@@ -1,0 +1,237 @@
+package shards_test
+
+import (
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// compressedAs returns a text in the compression that a name ends with.
+func compressedAs(t *testing.T, name, text string) string {
+	var b bytes.Buffer
+	var w io.WriteCloser
+	switch {
+	case strings.HasSuffix(name, "gz"):
+		w = gzip.NewWriter(&b)
+	case strings.HasSuffix(name, ".zst"):
+		w, _ = zstd.NewWriter(&b) // only options can fail
+	default:
+		return text
+	}
+	_, err := io.WriteString(w, text)
+	if err = errors.Join(err, w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return b.String()
+}
+
+// filesWith returns files that have the same text, each in the compression of its name.
+func filesWith(t *testing.T, text, names string) map[string]string {
+	files := map[string]string{}
+	for name := range strings.FieldsSeq(names) {
+		files[name] = compressedAs(t, name, text)
+	}
+	return files
+}
+
+// readers each read all rows of a path in their own way, and count them.
+var readers = map[string]func(path string, opts shards.Options) (int, error){
+	"table": func(path string, opts shards.Options) (int, error) {
+		table, err := shards.Open(path, opts)
+		if err != nil {
+			return 0, err
+		}
+		defer table.Close()
+		return table.Len(), nil
+	},
+	"stream": func(path string, opts shards.Options) (int, error) {
+		s, err := shards.OpenStream(path, opts)
+		if err != nil {
+			return 0, err
+		}
+		defer s.Close()
+		var names []string
+		for _, f := range s.Files() {
+			names = append(names, f.Name)
+		}
+		scanner := s.Scan(opts.Context, names, 0, shards.WindowLimit{})
+		defer scanner.Close()
+		w, err := scanner.Next()
+		if err != nil {
+			return 0, err
+		}
+		defer w.Close()
+		if w.Gaps {
+			return 0, errors.New("the window has gaps")
+		}
+		return w.Len(), nil
+	},
+	"verify": func(path string, opts shards.Options) (int, error) {
+		v, err := shards.VerifyWith(path, opts, nil, func(p shards.Problem) { opts.Warn("bad: " + p.String()) })
+		return v.Rows, err
+	},
+}
+
+// folderCase is a directory, and what every reader gives for it, locally and remotely.
+type folderCase struct {
+	files map[string]string
+	path  string // below the directory
+	opts  shards.Options
+	rows  int    // 0 means an error
+	said  string // matches the error and the warnings, without the directory; "" means that there are none
+}
+
+func checkFolders(t *testing.T, cases map[string]folderCase) {
+	for name, c := range cases {
+		t.Run(name, func(t *testing.T) {
+			for _, root := range (tree{texts: c.files}).roots(t) {
+				for reader, read := range readers {
+					var mu sync.Mutex
+					said, opts := "", c.opts
+					opts.Context, opts.Cache = t.Context(), t.TempDir()
+					opts.Warn = func(message string) {
+						mu.Lock()
+						defer mu.Unlock()
+						said += message + "\n"
+					}
+					rows, err := read(root+"/"+c.path, opts)
+					if err != nil {
+						said += err.Error()
+					}
+					said = strings.ReplaceAll(said, root, "")
+					if rows != c.rows || (said == "") != (c.said == "") || !regexp.MustCompile(c.said).MatchString(said) {
+						t.Errorf("%s of %s: got %d rows and %q, want %d and %q", reader, root, rows, said, c.rows, c.said)
+					}
+				}
+			}
+		})
+	}
+}
+
+const twoLines = `{"n": 1}` + "\n" + `{"n": 2}` + "\n"
+
+func TestCopiesOfFiles(t *testing.T) {
+	archive, err := os.ReadFile(tarOf(t, "a.txt") + "/a.tar")
+	if err != nil {
+		t.Fatal(err)
+	}
+	unpacked := filesWith(t, twoLines, "0.jsonl 0.jsonl.zst 1.jsonl.zst")
+	mnist := filesWith(t, "\x00\x00\x08\x03\x00\x00\x00\x01\x00\x00\x00\x01\x00\x00\x00\x01x", "a-images-idx3-ubyte a-images-idx3-ubyte.gz")
+	for name, text := range filesWith(t, "\x00\x00\x08\x01\x00\x00\x00\x01x", "a-labels-idx1-ubyte a-labels-idx1-ubyte.gz") {
+		mnist[name] = text
+	}
+	checkFolders(t, map[string]folderCase{
+		"unpacked":         {files: unpacked, rows: 6, said: `/0.jsonl and /0.jsonl.zst .* twice: open '/\*.jsonl.zst'`},
+		"the cure":         {files: unpacked, path: "*.jsonl.zst", rows: 4},
+		"a pattern":        {files: unpacked, path: "*", rows: 6, said: "twice"},
+		"named":            {files: unpacked, path: "{0.jsonl,0.jsonl.zst}", rows: 4},
+		"two compressions": {files: filesWith(t, "n\n1\n", "0.csv.gz 0.csv.zst 1.csv 2.csv.gz"), rows: 4, said: "0.csv.gz and /0.csv.zst .*: move the copies away"},
+		"tgz":              {files: filesWith(t, string(archive), "0.tar 0.tgz"), rows: 2, said: "0.tar and /0.tgz"},
+		"two extensions":   {files: filesWith(t, twoLines, "0.json 0.jsonl"), rows: 4, said: "0.json and /0.jsonl"},
+		"mnist":            {files: mnist, rows: 2, said: `twice.*open '/\*.gz'`},
+		"other names":      {files: filesWith(t, twoLines, "0.jsonl 1.jsonl.gz a/0.jsonl.gz 0.1.jsonl"), rows: 8},
+	})
+}
+
+func TestFilesWithoutBytes(t *testing.T) {
+	withEmpty := func(empty, text, names string) map[string]string {
+		files := filesWith(t, text, names)
+		files[empty] = ""
+		return files
+	}
+	lines := withEmpty("1.jsonl.zst", twoLines, "0.jsonl.zst 2.jsonl.zst")
+	checkFolders(t, map[string]folderCase{
+		"zstd":           {files: lines, rows: 4, said: "/1.jsonl.zst.* has 0 bytes"},
+		"with SkipBad":   {files: lines, opts: shards.Options{SkipBad: 1}, rows: 4, said: "/1.jsonl.zst.* has 0 bytes"},
+		"named":          {files: lines, path: "{0,1}.jsonl.zst", rows: 2, said: "/1.jsonl.zst.* has 0 bytes"},
+		"first":          {files: withEmpty("0.csv.gz", "n\n1\n", "1.csv.gz"), rows: 1, said: "/0.csv.gz.* has 0 bytes"},
+		"text":           {files: withEmpty("1.txt.gz", "a b\n", "0.txt.gz"), rows: 1, said: "/1.txt.gz.* has 0 bytes"},
+		"another format": {files: withEmpty("1.parquet", twoLines, "0.jsonl"), rows: 2, said: "not read.*/1.parquet"},
+		"not compressed": {files: withEmpty("1.jsonl", twoLines, "0.jsonl"), rows: 2},
+		"no rows":        {files: withEmpty("_SUCCESS", twoLines, "0.jsonl.gz"), rows: 2},
+	})
+	lines["3.jsonl.gz"] = compressedAs(t, ".gz", "")
+	var bad []string
+	v, err := shards.Verify(putFiles(t, t.TempDir(), lines), nil, func(p shards.Problem) { bad = append(bad, p.File) })
+	if err != nil || v != (shards.Verified{Files: 4, Bad: 1, Rows: 4}) || !strings.HasSuffix(fmt.Sprint(bad), "/1.jsonl.zst]") {
+		t.Errorf("got %+v, %q and %v", v, bad, err)
+	}
+}
+
+func TestFilesOfOtherLibraries(t *testing.T) {
+	const object, binary = "{\n\"a\": 1\n}", "\x01\x00\x02\x00\x03\x00\x04\x00"
+	with := func(files map[string]string, text, names string) map[string]string {
+		for name := range strings.FieldsSeq(names) {
+			files[name] = text
+		}
+		return files
+	}
+	folder := func(objects, binaries string) map[string]string {
+		return with(filesWith(t, object, objects), strings.Repeat(binary, 10), binaries)
+	}
+	zarr := folder("zarr.json x/zarr.json", "x/c/0/0 x/c/1/0")
+	litdata := folder("index.json", "chunk-0-0.bin")
+	checkFolders(t, map[string]folderCase{
+		"zarr 3":         {files: zarr, said: "has a Zarr store, whose files such as /x/zarr.json"},
+		"zarr, pattern":  {files: zarr, path: "**/*.json", rows: 2, said: "belongs to a Zarr store"},
+		"zarr, named":    {files: zarr, path: "zarr.json", rows: 1},
+		"zarr 2":         {files: folder(".zgroup x/.zarray", "x/0.0 x/1.0"), said: "has a Zarr store"},
+		"lance":          {files: folder("", "data/a.lance _versions/1.manifest"), said: "has a Lance table"},
+		"litdata":        {files: litdata, said: "has a litdata folder"},
+		"litdata tokens": {files: litdata, opts: shards.Options{Tokens: 20, TokenType: batch.Uint16}, rows: 2, said: "belongs to a litdata folder"},
+		"tfds":           {files: folder("a/1.0/dataset_info.json a/1.0/features.json", "a/1.0/a.array_record-00000-of-00001"), said: "has a TFDS folder"},
+		"model":          {files: folder("config.json generation_config.json tokenizer.json", "model.safetensors"), said: "has a model"},
+		"pickled model":  {files: folder("config.json", "pytorch_model.bin"), said: "has a model"},
+		"beside rows":    {files: with(folder("tokens/tokenizer.json", ""), `[{"a": 2}]`, "data/0.json"), rows: 2, said: `/tokens/tokenizer.json: read as rows.*open '/data/\*.json'`},
+		"unknown":        {files: folder("attributes.json", "0/0"), rows: 1, said: "come from /attributes.json, which may only describe"},
+		"no marker":      {files: folder("vocab.json my_config.json features.json", ""), rows: 3},
+	})
+}
+
+func TestUnrelatedColumns(t *testing.T) {
+	const document, attributes = `{"id": "a", "source": "s", "text": "t"}`, `{"id": "a", "source": "s", "attributes": {"x": 1}}`
+	const warning = "seem to belong to different tables"
+	type score struct {
+		ID    string  `parquet:"id"`
+		Score float64 `parquet:"score"`
+	}
+	type text struct {
+		ID   string `parquet:"id"`
+		Text string `parquet:"text"`
+	}
+	jsonl := func(rows ...string) map[string]string {
+		files := map[string]string{}
+		for i, row := range rows {
+			files[fmt.Sprint(i, ".jsonl")] = row + "\n"
+		}
+		return files
+	}
+	dolma := map[string]string{"documents/0.jsonl": document, "attributes/a/0.jsonl": attributes}
+	onlyID := shards.Options{Columns: []string{"id"}}
+	checkFolders(t, map[string]folderCase{
+		"dolma":         {files: dolma, opts: onlyID, rows: 2, said: `/attributes/a/0.jsonl and /documents/0.jsonl .*\["attributes"\].*\["text"\]`},
+		"parquet":       {files: map[string]string{"a/0.parquet": parquetOf(t, text{"a", "t"}), "b/0.parquet": parquetOf(t, score{"a", 1})}, opts: onlyID, rows: 2, said: warning},
+		"csv":           {files: map[string]string{"orders.csv": "id,userId,sum\n1,a,2\n", "users.csv": "id,userId,age\n1,a,2\n"}, opts: onlyID, rows: 2, said: warning},
+		"keys between":  {files: jsonl(document, `{"id": "a"}`, attributes), opts: onlyID, rows: 3, said: warning},
+		"one more":      {files: jsonl(`{"id": 1}`, `{"id": 1, "a": 2}`, `{"id": 1, "a": 2, "b": 3}`), opts: onlyID, rows: 3},
+		"one each":      {files: jsonl(`{"id": 1, "text": "t", "a": 2}`, `{"id": 1, "text": "t", "b": 3, "c": 4}`), opts: onlyID, rows: 2},
+		"many numbers":  {files: jsonl(`{"id": 1, "x": 1, "y": 1, "a": 2}`, `{"id": 1, "x": 1, "y": 1, "b": 3}`), opts: onlyID, rows: 2},
+		"other members": {files: jsonl(`{"id": 1, "o": {"a": 2}}`, `{"id": 1, "o": {"b": 3}}`), opts: onlyID, rows: 2},
+	})
+	checkWarning(t, putFiles(t, t.TempDir(), dolma), shards.Options{Nulls: true}, 2, warning)
+	checkWarning(t, putFiles(t, t.TempDir(), dolma), shards.Options{Nulls: true, Columns: []string{"text"}}, 2, warning)
+	sparse := jsonl(`{"id": 1, "a": 1}`, `{"id": 1, "b": 1}`, `{"id": 1, "a": 1, "b": 1}`)
+	checkWarning(t, putFiles(t, t.TempDir(), sparse), shards.Options{Nulls: true}, 3, "")
+}

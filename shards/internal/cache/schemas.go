@@ -1,0 +1,44 @@
+package cache
+
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// schemas returns the columns of each part, after the chunks have been counted.
+func (s *scan) schemas() *decode.Schemas {
+	var schemas decode.Schemas
+	for i, r := range s.ranges {
+		c := s.counts[i]
+		for k, p := range s.parts[r.first:r.end] {
+			switch {
+			case c == nil:
+				schemas.Add(p.Name, p.Columns)
+			case c.PartColumns != nil:
+				columns, _ := s.log.GetColumns(c.PartColumns[k]) // a lost note only costs a warning
+				schemas.Add(p.Name, columns)
+			case c.Rows[k] > 0:
+				schemas.Add(p.Name, c.types)
+			}
+		}
+	}
+	return &schemas
+}
+
+// putPartColumns stores the columns of the parts of a chunk, and returns count.PartColumns.
+func (s *scan) putPartColumns(ofParts [][]format.Column) ([]string, error) {
+	if !slices.ContainsFunc(ofParts, func(columns []format.Column) bool { return !decode.SameTypes(columns, ofParts[0]) }) {
+		return nil, nil
+	}
+	keys := make([]string, len(ofParts))
+	for k, columns := range ofParts {
+		key, err := s.log.PutColumns(columns)
+		if err != nil {
+			return nil, err
+		}
+		keys[k] = key
+	}
+	return keys, nil
+}

@@ -1,0 +1,39 @@
+package discover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// ErrEmpty is the problem of a file for which IsEmptied is true.
+var ErrEmpty = errors.New("it has 0 bytes, which no file of its kind has: copy it again, or remove it if it should have no rows")
+
+// neverEmpty has the extensions of files that have a header or a footer, even without rows.
+var neverEmpty = strings.Fields(".gz .tgz .zst .zstd .bz2 .xz .lz4 .zip .tar .parquet .arrow .feather .npy .npz")
+
+// IsEmptied reports whether a file has lost its content, as after a failed download or on a full disk.
+// Text, JSON lines and TFRecord may have 0 bytes, unless they are compressed.
+func IsEmptied(f source.File) bool {
+	return f.Size == 0 && !f.Absent() && slices.Contains(neverEmpty, strings.ToLower(path.Ext(f.Name)))
+}
+
+// warnOfEmptied warns of the files that have lost their content. Some formats fail when they reach such a
+// file. Those that read it to its end find no rows, and programs and saved positions rely on that.
+func warnOfEmptied(ctx context.Context, read []source.File) {
+	emptied := source.Filter(read, func(f *source.File) bool { return IsEmptied(*f) })
+	if len(emptied) == 0 {
+		return
+	}
+	message := fmt.Sprintf("%s is damaged, and gives no rows: %v", emptied[0].Name, ErrEmpty)
+	if len(emptied) > 1 {
+		message += fmt.Sprintf(" (%d files have 0 bytes: shardfeed verify lists them)", len(emptied))
+	}
+	format.Warn(ctx, message)
+}
