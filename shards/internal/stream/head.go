@@ -174,7 +174,7 @@ func (s *Stream) indexedTypes() []format.Column {
 
 // newColumns returns columns that have yet to get their types from the file first.
 func (s *Stream) newColumns(first string) *columns {
-	h := &columns{numbers: map[string]int{}, first: first, wanted: s.set.Wanted, reading: s.Options.Read, warn: s.warn}
+	h := &columns{numbers: map[string]int{}, first: first, wanted: s.set.Wanted, reading: s.Options.Reading(s.Format), warn: s.warn}
 	h.whole = h.reading.Whole
 	h.exact = s.Exact
 	h.mixes = s.hasJSON
