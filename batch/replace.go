@@ -18,7 +18,7 @@ import (
 // It doesn't know the order. If that holds out samples, as sampler.Subset, sampler.Exclude and a
 // weight of 0 do, it brings them in: use ReplaceBadFrom then.
 func ReplaceBad[T any](read func(context.Context, Step) (T, error), n int, report func(*SampleError) error) func(context.Context, Step) (T, error) {
-	others := func(_, sample int) iter.Seq[int] { return skipping.Below(n).After(sample, 0, n) }
+	others := func(_, sample int) iter.Seq[int] { return skipping.Below(n).After(sample) }
 	return replaceBad(read, n, others, report)
 }
 

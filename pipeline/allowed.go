@@ -16,8 +16,8 @@ import (
 // pipeline reads the first good one of them. A loop that finds bad samples by itself can do the same.
 //
 // They are the samples that follow it, and then those before it, without those that the run holds
-// out: by a selection, by a weight of 0, or by Config.Sampler (see sampler.Allowed). In a mixture,
-// those of the same source come first. The rank and the position don't matter.
+// out: by a selection, by a weight of 0, or by Config.Sampler (see sampler.Allowed). The rank
+// and the position don't matter.
 func (p *Pipeline) Replacements(ctx context.Context, epoch, sample int) (iter.Seq[int], error) {
 	if sample < 0 || sample >= p.Samples() {
 		return nil, fmt.Errorf("pipeline: sample %d is out of range: there are %d", sample, p.Samples())
@@ -73,8 +73,7 @@ func (a *allowedRows) of(ctx context.Context, step batch.Step) (_ *view.Allowed,
 	}
 	var sampled *view.Allowed
 	if key.foreign != nil {
-		after := func(sample int) iter.Seq[int] { return skipping.From(bits.From).After(sample, 0, p.Len()) }
-		sampled = p.sampled(bits.Has, after)
+		sampled = p.sampled(bits.Has, skipping.From(bits.From).After)
 	} else if hasSampler {
 		own := p.Sampler().Allowed()
 		has := func(sample int) bool { return own.Has(step.Epoch, sample) }

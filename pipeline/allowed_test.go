@@ -52,7 +52,7 @@ func TestBadRowsAreReplacedByAllowedOnes(t *testing.T) {
 		"sampler":            {a, everyThird, 6, 9},
 		"selection":          {a.Select([]int{9, 5, 2}), nil, 5, 2},
 		"weighted":           {weighted, nil, 7, 11},
-		"mixture":            {pipeline.Mix([]pipeline.Dataset{a, b}, []float64{1, 1}, 200), nil, last, 0},
+		"mixture":            {pipeline.Mix([]pipeline.Dataset{a, b}, []float64{1, 1}, 200), nil, last, second},
 		"weight 0":           {pipeline.Mix([]pipeline.Dataset{a.Select([]int{3}), b, a.Select([]int{8})}, []float64{1, 0, 1}, 8), nil, 3, 8},
 		"weighted in concat": {pipeline.Concat(b, weighted), nil, second + shardRows - 1, 3},
 		"buckets":            {pairs, nil, 7, 8},

@@ -33,10 +33,9 @@ func (d Distributed) Allowed() *Allowed {
 func (a *Allowed) Has(epoch, sample int) bool { return sample >= 0 && a.from(epoch)(sample) == sample }
 
 // After yields the other samples that the order may read in the epoch: those with higher numbers,
-// and then those with lower ones. In a [Mixture], those of the same data set come first.
+// and then those with lower ones.
 func (a *Allowed) After(epoch, sample int) iter.Seq[int] {
-	first, end := sourceOf(a.order, sample)
-	return a.from(epoch).After(max(-1, sample), first, end)
+	return a.from(epoch).After(max(-1, sample))
 }
 
 func (a *Allowed) from(epoch int) skipping.From {
@@ -66,7 +65,7 @@ func allowedBy(order Order, seed uint64, epoch int) skipping.From {
 		return listed(slices.Clone(o.samples))
 	case *subset:
 		var samples []int
-		for i := range allowedBy(o.order, seed, epoch).After(-1, 0, len(o.samples)) {
+		for i := range allowedBy(o.order, seed, epoch).After(-1) {
 			samples = append(samples, o.samples[i])
 		}
 		return listed(samples)
@@ -133,18 +132,4 @@ func mixtureOf(order Order) *mixture {
 		return o.stages[len(o.stages)-1].mixture
 	}
 	return nil
-}
-
-// sourceOf returns the numbers of the innermost data set of a mixture that has a sample. For other
-// orders, it returns all numbers.
-func sourceOf(order Order, sample int) (first, end int) {
-	if m := mixtureOf(order); m != nil {
-		for _, p := range m.parts {
-			if own := sample - p.offset; own >= 0 && own < p.Rows {
-				first, end = sourceOf(p.Order, own)
-				return p.offset + first, p.offset + min(end, p.Rows)
-			}
-		}
-	}
-	return 0, skipping.None
 }

@@ -37,8 +37,8 @@ func TestAllowed(t *testing.T) {
 		{weighted, []int{5, 1}},
 		{made(sampler.Subset(weighted, []int{9, 8, 7, 6, 4, 3, 2})), []int{8, 3}},
 		{made(sampler.Bucketed([]int{1, -1, 2, 1, 1, -1, 2}, 4)), []int{6, 0, 2, 3}},
-		{mixture(sampler.Streaming([]int{2}, 1, 0)), []int{2, 3, 0, 1}},
-		{made(sampler.Mixture(sampler.Dataset{Rows: 7, Weight: 1, Order: weighted}, sampler.Dataset{Rows: 2, Weight: 1})), []int{5, 1, 7, 8}},
+		{mixture(sampler.Streaming([]int{2}, 1, 0)), []int{0, 1, 2, 3}},
+		{made(sampler.Mixture(sampler.Dataset{Rows: 7, Weight: 1, Order: weighted}, sampler.Dataset{Rows: 2, Weight: 1})), []int{5, 7, 8, 1}},
 		{thirds{}, []int{7, 10, 1}},
 	} {
 		allowed := sampler.Distributed{Order: c.order, Global: 1}.Allowed()

@@ -24,12 +24,11 @@ func Below(n int) From {
 	}
 }
 
-// After yields the allowed samples that may replace one, the best first. The sample's source has
-// the numbers from first to end-1. Its samples come first: those after the sample, and then those
-// before it. The samples of other sources follow. Resumed runs rely on this order.
-func (from From) After(sample, first, end int) iter.Seq[int] {
+// After yields the allowed samples that may replace one, the best first: those after the sample,
+// and then those before it. Resumed runs rely on this order.
+func (from From) After(sample int) iter.Seq[int] {
 	return func(yield func(int) bool) {
-		for _, span := range [][2]int{{sample + 1, end}, {first, sample}, {end, None}, {0, first}} {
+		for _, span := range [][2]int{{sample + 1, None}, {0, sample}} {
 			for other := span[0]; other < span[1]; other++ {
 				if other = from(other); other >= span[1] {
 					break

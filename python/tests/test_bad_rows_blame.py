@@ -18,7 +18,7 @@ import numpy
 import pytest
 
 from shardfeed import DataLoader, Dataset, Loader, Stream, write
-from shardfeed._workers.blame import is_bad_row
+from shardfeed._data.blame import is_bad_row
 from shardfeed._workers.pool import _Worker
 from test_workers import Samples, torch
 
@@ -185,7 +185,7 @@ def archive_without(path, member):
 
 
 @pytest.mark.parametrize("member", ["png", "txt", "cls"])
-@pytest.mark.parametrize("kind", [Dataset])
+@pytest.mark.parametrize("kind", [Dataset, Stream])
 def test_a_sample_that_lacks_a_file(tmp_path, kind, member):
     path = archive_without(tmp_path / "0.tar", member)
 

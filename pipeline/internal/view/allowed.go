@@ -24,17 +24,13 @@ func (r *Reader) Allowed(ctx context.Context, sampled *Allowed) (*Allowed, error
 		return sampled, nil
 	}
 	from := skipping.From(r.set.allowedFrom)
-	after := func(row int) iter.Seq[int] {
-		first, end := r.set.mixedSource(row)
-		return from.After(row, first, end)
-	}
-	return &Allowed{Has: func(row int) bool { return from(row) == row }, After: after}, nil
+	return &Allowed{Has: func(row int) bool { return from(row) == row }, After: from.After}, nil
 }
 
 // allowedInBuckets returns the rows of the allowed buckets.
 func (r *Reader) allowedInBuckets(ctx context.Context, sampled *Allowed) (*Allowed, error) {
 	rows := make(skipping.Bits, r.rows.n/8+1)
-	for bucket := range skipping.From(r.set.allowedFrom).After(-1, 0, r.set.n) {
+	for bucket := range skipping.From(r.set.allowedFrom).After(-1) {
 		if sampled != nil && !sampled.Has(bucket) {
 			continue
 		}
@@ -46,15 +42,7 @@ func (r *Reader) allowedInBuckets(ctx context.Context, sampled *Allowed) (*Allow
 			rows.Add(row)
 		}
 	}
-	mixes := len(r.set.below(func(s *Set) bool { return s.weights != nil || hasPlan(s) })) < len(r.rows.parts)
-	after := func(row int) iter.Seq[int] {
-		first, end := 0, r.rows.n
-		if mixes {
-			first, end = r.rows.span(interval(r.rows.first, row))
-		}
-		return skipping.From(rows.From).After(row, first, end)
-	}
-	return &Allowed{Has: rows.Has, After: after}, nil
+	return &Allowed{Has: rows.Has, After: skipping.From(rows.From).After}, nil
 }
 
 // allowedFrom is the skipping.From of the samples that have no weight of 0.
@@ -83,21 +71,3 @@ func (s *Set) allowedFrom(sample int) int {
 	}
 	return skipping.None
 }
-
-// mixedSource returns the numbers of the innermost source of a mixture that has a sample. If no
-// mixture has it, it returns all numbers.
-func (s *Set) mixedSource(sample int) (first, end int) {
-	first, end = 0, s.n
-	for offset := 0; s.parts != nil; {
-		i := interval(s.first, sample-offset)
-		offset += s.first[i]
-		if s.weights != nil {
-			first, end = offset, offset+s.parts[i].n
-		}
-		s = s.parts[i]
-	}
-	return first, end
-}
-
-// span returns the numbers of the samples of a part.
-func (s *Set) span(part int) (first, end int) { return s.first[part], s.first[part] + s.parts[part].n }

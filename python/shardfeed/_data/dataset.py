@@ -23,9 +23,9 @@ from .._options import images as image_options
 from .._options.checks import integer, seconds
 from .._options.reading import fill_of
 from .._options.warning import warn
-from .._workers.blame import is_bad_row
 from . import operations
 from .bad_rows import may_skip
+from .blame import is_bad_row
 from .files import Files
 from .operations import Operation
 from .stream import Stream

@@ -2,7 +2,7 @@
 
 A task goes from pool through channel to process, which has a seat for the loader's work. A Loader's work is
 recipe, which seeds and reads each sample. stack joins them. The batch returns through shared, and an exception
-through errors. blame tells whether that is the row's fault. epochs and generators warn of two mistakes in the user's code, which reach finds.
+through errors. epochs and generators warn of two mistakes in the user's code, which reach finds.
 signals keeps a scheduler from ending a worker, and main_module tells whether one can start without a fork.
 
 The transforms of Streams have workers of their own, whose work is jobs. draws tells whether rows need seeds.

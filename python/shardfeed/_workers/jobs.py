@@ -17,11 +17,11 @@ from typing import Any, Protocol
 
 import numpy
 
+from .._data.blame import as_exception, is_bad_row
 from .._data.streamed import StreamTransform
 from .._feed import jobs, rows
 from .._feed.calls import Calls, Ended
 from . import generators
-from .blame import as_exception, is_bad_row
 from .copying import copy_row
 from .draws import Draws
 from .errors import Failure

@@ -13,11 +13,11 @@ from typing import Any, NamedTuple
 
 from .._batches.step import Step
 from .._data.bad_rows import ALL, Allowed, allows, may_skip, rows_after, samples_in, too_many
+from .._data.blame import as_exception, is_bad_row
 from .._data.source import Source
 from .._feed.rows import decode
 from .._native.report import Report, Settings
 from .._states import get_states
-from .blame import as_exception, is_bad_row
 from .copying import copy_row
 from .errors import Failure
 from .generators import Generators

@@ -13,9 +13,9 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext, suppress
 from typing import Any, NamedTuple
 
+from .._data.blame import as_exception, is_from_signal
 from .._threads import claiming_generators
 from .._version import __version__
-from .._workers.blame import as_exception, is_from_signal
 from .._workers.errors import Failure
 from . import generators, job
 from .probes import Record, check_own, is_repeatable
