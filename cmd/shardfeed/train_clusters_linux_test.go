@@ -308,14 +308,14 @@ func hostOnLoopback(t *testing.T) (string, *net.IPAddr) {
 }
 
 // startSlurm starts a Slurm with two nodes on this machine, which ends with the
-// test. It returns the environment of its commands.
+// test. It returns the environment of its commands. Slurm listens on all interfaces, so the
+// test must have called netns.Private.
 func startSlurm(t *testing.T) (env []string) {
 	controller, daemon := installed(t, "slurmctld"), installed(t, "slurmd")
 	who, err := user.Current()
 	if err != nil {
 		t.Fatal(err)
 	}
-	// With NoInAddrAny, Slurm's daemons listen on the address of the host name alone.
 	host, address := hostOnLoopback(t)
 	host, _, _ = strings.Cut(host, ".")
 	dir := t.TempDir()
@@ -324,7 +324,6 @@ func startSlurm(t *testing.T) (env []string) {
 	file := filepath.Join(dir, "slurm.conf")
 	text := fmt.Sprintf(`ClusterName=test
 SlurmctldHost=%[1]s(%[7]s)
-CommunicationParameters=NoCtldInAddrAny,NoInAddrAny
 SlurmUser=%[2]s
 SlurmdUser=%[2]s
 AuthType=auth/none
