@@ -162,6 +162,7 @@ func TestFilesWithoutBytes(t *testing.T) {
 		"not compressed": {files: withEmpty("1.jsonl", twoLines, "0.jsonl"), rows: 2},
 		"no rows":        {files: withEmpty("_SUCCESS", twoLines, "0.jsonl.gz"), rows: 2},
 	})
+	checkWarning(t, putFiles(t, t.TempDir(), lines), shards.Options{}, 4, "1.jsonl.zst is damaged")
 	lines["3.jsonl.gz"] = compressedAs(t, ".gz", "")
 	var bad []string
 	v, err := shards.Verify(putFiles(t, t.TempDir(), lines), nil, func(p shards.Problem) { bad = append(bad, p.File) })

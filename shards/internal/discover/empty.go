@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -36,4 +37,15 @@ func warnOfEmptied(ctx context.Context, read []source.File) {
 		message += fmt.Sprintf(" (%d files have 0 bytes: shardfeed verify lists them)", len(emptied))
 	}
 	format.Warn(ctx, message)
+}
+
+// warnOfEmptiedIn is warnOfEmptied for the files that an index lists.
+func warnOfEmptiedIn(ctx context.Context, x *index.Index) {
+	var empty []source.File
+	for i, size := range x.Files.Sizes {
+		if size == 0 {
+			empty = append(empty, source.File{Name: x.Files.Names[i]})
+		}
+	}
+	warnOfEmptied(ctx, empty)
 }

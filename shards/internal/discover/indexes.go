@@ -33,7 +33,11 @@ func (s *search) asIndex(ctx context.Context) (*Found, error) {
 		return nil, err
 	} else if index.Is(head) || path.Ext(f.Name) == ".index" && len(head) < 16 {
 		x, err := index.Read(ctx, f)
-		return &Found{Index: x}, fault.MarkUnreadable(err)
+		if err != nil {
+			return nil, fault.MarkUnreadable(err)
+		}
+		warnOfEmptiedIn(ctx, x)
+		return &Found{Index: x}, nil
 	} else if s.Format.Field+s.Format.Orient == "" && (s.Indexing || bytes.Contains(head, []byte(`"wids_version"`))) {
 		return fromWids(ctx, f)
 	}
