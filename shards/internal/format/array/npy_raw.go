@@ -50,5 +50,5 @@ func adviseOnHeadless(err error) error {
 	if !errors.Is(err, errNotNPY) {
 		return err
 	}
-	return fmt.Errorf("%w: copy it again; if it has raw tokens, open it apart from the files that have a header, with Options.TokenType", err)
+	return fmt.Errorf("%w: copy it again; if it has raw tokens, open it apart from the files that have a header", err)
 }
