@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -59,6 +60,20 @@ func Private(t *testing.T) bool {
 		t.Errorf("in its network namespace: %v%s", err, log)
 	}
 	return false
+}
+
+// startLoopback brings up the loopback interface, which is down in a new namespace.
+//
+// It adds a second address. If 127.0.0.1 is the only one, glibc takes IPv4 for unconfigured, and
+// resolves no name for Slurm. That address needs a subnet of its own: otherwise connections to it
+// come from 127.0.0.1, and OpenMPI refuses them.
+func startLoopback() error {
+	ip := exec.Command("ip", "-batch", "-")
+	ip.Stdin = strings.NewReader("link set lo up\naddress add 127.255.0.1/32 dev lo\n")
+	if out, err := ip.CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %s", err, out)
+	}
+	return nil
 }
 
 func onlyLoopback() bool {

@@ -20,29 +20,3 @@ func startInNamespace(cmd *exec.Cmd) error {
 	cmd.SysProcAttr = attr
 	return cmd.Start()
 }
-
-// startLoopback brings up the loopback interface, which is down in a new namespace.
-func startLoopback() error {
-	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(socket)
-	request, err := unix.NewIfreq("lo")
-	if err != nil {
-		return err
-	}
-	request.SetUint16(unix.IFF_UP)
-	if err := unix.IoctlIfreq(socket, unix.SIOCSIFFLAGS, request); err != nil {
-		return err
-	}
-	// If 127.0.0.1 is the only address, glibc takes IPv4 for unconfigured, and resolves no name for Slurm.
-	second, err := unix.NewIfreq("lo:1")
-	if err != nil {
-		return err
-	}
-	if err := second.SetInet4Addr([]byte{127, 0, 1, 1}); err != nil {
-		return err
-	}
-	return unix.IoctlIfreq(socket, unix.SIOCSIFADDR, second)
-}

@@ -8,5 +8,3 @@ import (
 )
 
 func startInNamespace(*exec.Cmd) error { return errors.ErrUnsupported }
-
-func startLoopback() error { return errors.ErrUnsupported }

@@ -310,7 +310,7 @@ func TestWithoutMPIRun(t *testing.T) {
 	errs := make(chan error, 2)
 	for rank := range 2 {
 		cmd := exec.CommandContext(t.Context(), os.Args[0])
-		cmd.Env = append(os.Environ(), programVar+"=train", dirVar+"="+dir, localVar+"=1", "PMI_SIZE=2", "PMI_RANK="+strconv.Itoa(rank))
+		cmd.Env = append(os.Environ(), programVar+"=train", dirVar+"="+dir, localVar+"=1", "PMI_SIZE=2", "PMI_RANK="+strconv.Itoa(rank), "OMPI_MCA_oob_tcp_if_include=lo")
 		go func() {
 			text, err := cmd.CombinedOutput()
 			if err != nil {
