@@ -129,7 +129,7 @@ def test_a_mixture_with_a_stream(photos, tmp_path):
     with Loader(mix([counted, Stream(tmp_path / "rows.jsonl")], [1, 1]), 40, transform={"id": checked}, num_workers=0) as loader:
         batch = next(iter(loader))
     assert (batch["id"] >= 100).tolist() == (batch.sources == 1).tolist()
-    assert batch.sources.sum() - (batch["id"] == 100).sum() == 20  # the first row of the stream follows the bad one
+    assert batch.sources.sum() == 22  # twice, the first sample of the stream replaces the row before it
 
 
 @pytest.mark.parametrize("code", [{}, {"transform": dict, "num_workers": 1}])
