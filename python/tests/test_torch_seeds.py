@@ -300,6 +300,13 @@ def test_warns_of_an_evaluation_that_seeds_its_workers():
     list(loader)
 
 
+def test_warns_if_each_evaluation_makes_its_loader():
+    dataset = Noisy()
+    list(DataLoader(dataset, 4, num_workers=1, worker_init_fn=fixed))
+    with pytest.warns(UserWarning, match="fixed noise"):
+        list(DataLoader(dataset, 4, num_workers=1, worker_init_fn=fixed))
+
+
 class SeedsItself(Noisy):
     def __getitem__(self, row):
         seed_all(row)
@@ -320,7 +327,8 @@ def evaluations(dataset, **options):
 def run_again(workers):
     dataset = Noisy()
     for count in workers, workers, 1 - workers:
-        seed_all(8)
+        torch.manual_seed(8)
+        random.random()
         list(sharded(dataset, num_workers=count))
 
 

@@ -92,7 +92,7 @@ class Iterator(_BaseDataLoaderIter):
                 position.has_warned = True
                 warn(generators.WARNING % result.unseeded)
             if result.first is not None:
-                position.comparer.add(result.first, record, self._dataset, self, self._is_sharded)
+                position.comparer.add(result.first, record, self._dataset, self, is_first=position.times.batches == 1, is_sharded=self._is_sharded)
             return self._fetcher.batch(result)
         finally:
             self._given_at = perf_counter()

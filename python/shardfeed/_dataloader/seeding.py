@@ -30,6 +30,7 @@ from .fingerprint import of_dataset
 from .record import Record
 
 _MOST_PASSES = 16  # to remember
+_MOST_AHEAD = 2  # batches that a loop takes from one loader before it takes the first from the other
 _CURE = "Set SHARDFEED_SEEDS=pytorch to seed exactly as PyTorch does"
 _EQUAL_VIEWS = (
     "this DataLoader draws the same random numbers for the same rows as another one has, so two views of a sample are alike. "
@@ -116,10 +117,10 @@ class _Pass:
         with suppress(TypeError):  # a list has no weak references
             self._dataset = weakref.ref(dataset)
 
-    def is_running(self) -> bool:
-        """Report whether the loop may still take batches from it."""
+    def is_beginning(self) -> bool:
+        """Report whether the loop is still at the start of this pass, as it is if it reads two loaders together."""
         record = self._record()
-        return self._iterator() is not None and record is not None and not record.ended
+        return self._iterator() is not None and record is not None and record.given <= _MOST_AHEAD and not record.ended
 
     def is_like(self, earlier: _Pass) -> bool:
         """Report whether an earlier pass began with the same rows, and the program still has its loader or its Dataset."""
@@ -137,12 +138,10 @@ class Comparer:
 
     def __init__(self) -> None:
         self.has_warned = False
-        self._has_begun = False
 
-    def add(self, batch: FirstBatch, record: Record, dataset: Any, iterator: Any, is_sharded: bool) -> None:
-        """Take the first batch of a pass. is_sharded says whether its sampler knows the rank."""
-        this = _Pass(batch, record, dataset, iterator, self, is_first=not self._has_begun)
-        self._has_begun = True
+    def add(self, batch: FirstBatch, record: Record, dataset: Any, iterator: Any, *, is_first: bool, is_sharded: bool) -> None:
+        """Take the first batch of a pass. is_first says that the loader has given no other, and is_sharded that its sampler knows the rank."""
+        this = _Pass(batch, record, dataset, iterator, self, is_first)
         warnings = [_difference(this, earlier) for earlier in _passes if this.is_like(earlier)]
         if this.is_first and record.world_size > 1 and not is_sharded:
             warnings.append(_difference_between_ranks(batch, record.rank, this.data))
@@ -158,13 +157,21 @@ def _difference(this: _Pass, earlier: _Pass) -> str:
     shared = this.batch.shared_origins(earlier.batch)
     if not shared:
         return ""
-    # Without workers, we set the generators back after each batch. So equal states don't prove that the program has seeded them.
-    is_seeded_again = not this.in_loop or (this.base_seed == earlier.base_seed and not earlier.is_running())
+    if this.in_loop:
+        # We set the generators back after each batch, so equal states prove nothing. But each pass draws its base seed.
+        is_seeded_again = this.base_seed == earlier.base_seed and not earlier.is_beginning()
+        has_fixed_noise = is_seeded_again and any(shared)
+        has_other_noise = not is_seeded_again
+    else:
+        has_fixed_noise = any(shared)
+        has_other_noise = not all(shared)
+    has_same_loader = earlier.comparer() is this.comparer()
     if this.batch.seed != earlier.batch.seed:
-        return _NEW_NOISE if is_seeded_again and any(shared) and this.batch.content != earlier.batch.content else ""
-    if earlier.comparer() is this.comparer() or not (earlier.is_first or earlier.is_running()):
+        is_run_again = not has_same_loader and this.base_seed == earlier.base_seed  # as a notebook does, perhaps from another epoch
+        return _NEW_NOISE if has_fixed_noise and not is_run_again and this.batch.content != earlier.batch.content else ""
+    if has_same_loader or not (earlier.is_first or earlier.is_beginning()):
         return ""  # a program that reads an epoch again, or restarts at it, wants the same numbers
-    return "" if is_seeded_again and all(shared) else _EQUAL_VIEWS
+    return _EQUAL_VIEWS if has_other_noise else ""
 
 
 def _difference_between_ranks(batch: FirstBatch, rank: int, data: int) -> str:

@@ -91,8 +91,7 @@ def resumes(name, world, make, points=POINTS, **options):
 
 
 def exact(rank, world):
-    warnings.filterwarnings("error", ".*(shardfeed|not resumable)")
-    warnings.filterwarnings("ignore", ".*SHARDFEED_SEEDS")  # we compare runs with the same seeds, in one process
+    warnings.filterwarnings("error", ".*(shardfeed|SHARDFEED|not resumable)")
     size = 6 // world
     with only_our_iterator():
         resumes("plain", world, lambda: DataLoader(Rows(), size, shuffle=True))
