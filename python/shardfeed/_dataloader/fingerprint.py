@@ -92,7 +92,7 @@ def _alias(tensor: Any) -> Any:
     """Return another tensor with the same memory, if that is possible. After numpy(), a tensor can't be resized."""
     if not (tensor.requires_grad or tensor.is_conj() or tensor.is_neg()):  # DLPack would lose these
         with suppress(BufferError, RuntimeError):
-            return dlpack.from_dlpack(dlpack.to_dlpack(tensor))
+            return dlpack.from_dlpack(dlpack.to_dlpack(tensor))  # type: ignore[attr-defined]
     return tensor
 
 

@@ -35,7 +35,13 @@ def _hook_frameworks(module: Any) -> None:
 
 
 def _patch(module: Any) -> None:
-    original = module.DataLoader._get_iterator
+    """Replace _get_iterator, which has an entry in _frameworks/patches.py. That table can't be imported while torch is."""
+    global _unavailable
+    original = getattr(module.DataLoader, "_get_iterator", None)
+    if original is None:
+        _unavailable = True
+        print(f"shardfeed: {sys.executable} keeps PyTorch's iterator: this torch has no DataLoader._get_iterator", file=sys.stderr)
+        return
     if hasattr(original, "_shardfeed"):  # by the launcher of another installation
         return
 
@@ -43,6 +49,7 @@ def _patch(module: Any) -> None:
         ours = _connect()
         return original(self) if ours is None else ours._get_iterator(self)
 
+    _get_iterator.__wrapped__ = original  # type: ignore[attr-defined]  # so that the check sees its parameters
     _get_iterator._shardfeed = None  # type: ignore[attr-defined]
     module.DataLoader._get_iterator = _get_iterator
 
