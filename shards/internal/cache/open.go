@@ -11,7 +11,6 @@ import (
 
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
-	"github.com/shardfeed/shardfeed/shards/internal/format/webdataset"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/progress"
 	"github.com/shardfeed/shardfeed/shards/internal/retype"
@@ -44,7 +43,7 @@ type Options struct {
 
 // Reading returns Options.Read, completed for a format.
 func (o Options) Reading(f *format.Format) mapped.Options {
-	o.Read.Archive = f == webdataset.Format
+	o.Read.Archive = f != nil && f.Archive
 	o.Read.SkipBad = o.SkipBad > 0
 	return o.Read
 }

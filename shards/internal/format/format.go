@@ -62,6 +62,9 @@ type Format struct {
 	// Folder says that each file is one sample, whose class is its directory. It needs OneGroup.
 	Folder bool
 
+	// Archive says that each row is made of several files, so a null is a file that its sample lacks.
+	Archive bool
+
 	// Listed says that the files without rows list the others, as index.json of MDS does. Sniff gets
 	// such a list, which also decides the order. Each part reads only the file that it is named after.
 	Listed bool

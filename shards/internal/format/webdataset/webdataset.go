@@ -33,6 +33,7 @@ var Format = &format.Format{
 	Sniff:         isTar,
 	Open:          open,
 	Uncounted:     true,
+	Archive:       true,
 	Wids:          true,
 	Refs:          true,
 	JSON:          format.Always,
