@@ -29,8 +29,8 @@ var clusterOptions = []string{
 	"SHARDFEED_CHECKPOINT_EVERY=3",
 }
 
-// allowRoot lets root start mpirun of OpenMPI.
-var allowRoot = []string{"OMPI_ALLOW_RUN_AS_ROOT=1", "OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1"}
+// openMPIOptions let root start mpirun of OpenMPI, and let it use loopback, which it leaves out by default.
+var openMPIOptions = []string{"OMPI_ALLOW_RUN_AS_ROOT=1", "OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1", "OMPI_MCA_oob_tcp_if_include=lo", "OMPI_MCA_btl_tcp_if_include=lo"}
 
 // clusterFolder returns a folder in which the examples can run. They train on
 // shards, which are those in data.
@@ -82,7 +82,7 @@ func TestLaunchers(t *testing.T) {
 			return clusterExample(t, "torchrun.sh", "torchrun --nnodes 2 --nproc-per-node 8", torchrun(t)+" --nnodes 1 --nproc-per-node 2 --local-addr 127.0.0.1", "node0:29400", freeport.Addr(t)), nil
 		}},
 		{"OpenMPI", "OMPI_COMM_WORLD_RANK", func(t *testing.T) (script string, env []string) {
-			return clusterExample(t, "mpirun.sh", "exec mpirun --host node0:8,node1:8", "exec "+installed(t, "mpirun.openmpi")+" --host localhost:2"), allowRoot
+			return clusterExample(t, "mpirun.sh", "exec mpirun --host node0:8,node1:8", "exec "+installed(t, "mpirun.openmpi")+" --host localhost:2"), openMPIOptions
 		}},
 		{"OpenMPI between machines", "OMPI_COMM_WORLD_RANK", func(t *testing.T) (script string, env []string) {
 			if !withMPI {
@@ -90,7 +90,7 @@ func TestLaunchers(t *testing.T) {
 			}
 			host, _ := hostOnLoopback(t)
 			// Each rank takes itself for the only one on its machine.
-			return clusterExample(t, "mpirun.sh", "node0:8,node1:8", "localhost:2", "node0", host, "shardfeed train", "env OMPI_COMM_WORLD_LOCAL_RANK=0 OMPI_COMM_WORLD_LOCAL_SIZE=1 shardfeed train"), allowRoot
+			return clusterExample(t, "mpirun.sh", "node0:8,node1:8", "localhost:2", "node0", host, "shardfeed train", "env OMPI_COMM_WORLD_LOCAL_RANK=0 OMPI_COMM_WORLD_LOCAL_SIZE=1 shardfeed train"), openMPIOptions
 		}},
 		{"MPICH", "PMI_RANK", func(t *testing.T) (script string, env []string) {
 			return "exec " + installed(t, "mpirun.mpich") + " -n 2" + program, nil
