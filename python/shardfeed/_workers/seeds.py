@@ -18,7 +18,7 @@ from .._threads import BySample, claiming_generators, owns_generators
 _IN_THREAD = (
     "a thread other than the main one reads this loader, which has no workers. Seeding there would undo the random numbers of "
     "other threads, so your Dataset and transforms draw from the program's generators, as in PyTorch. If they draw, their "
-    "augmentation won't repeat after a restart or a resume. To keep that, set num_workers to 1 or more"
+    "augmentation won't repeat after a restart, and a Stream can't resume. To keep both, set num_workers to 1 or more"
 )
 _BORROWED = (
     "to resume the %s, a thread other than the main one had to set the global random generators back for a moment. "
