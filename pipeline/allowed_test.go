@@ -114,3 +114,19 @@ func TestEvaluationsLeaveOutLostRows(t *testing.T) {
 		t.Errorf("the rows %v count, want %v", got, want)
 	}
 }
+
+func TestLostRowsOfALaterPartAreReplacedByAllowedOnes(t *testing.T) {
+	l := newLossy(t, 0, 4, 2)
+	// After one row of other data, everyThird allows the rows 2, 5, 8 and so on of l.
+	data := func() pipeline.Dataset {
+		return pipeline.Concat(filesAt(newLossy(t, 1000, 1, 2).dir).Select([]int{0}), filesAt(l.dir))
+	}
+	cfg := skipping(shardRows, pipeline.Config{BatchSize: 4, Sampler: everyThird})
+	before := passOf(t, data(), cfg, 0, 0)
+	l.lose(t, 1)
+	for _, other := range replacements(t, before, passOf(t, data(), cfg, 0, 0), 1) {
+		if other%3 != 2 {
+			t.Errorf("row %d is held out, and replaces a lost one", other)
+		}
+	}
+}

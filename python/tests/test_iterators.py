@@ -63,6 +63,20 @@ def test_an_iterator_refuses_to_go_on_after_a_rollback(kind, path):
         assert take(loader, 3) == lost
 
 
+@pytest.mark.parametrize("kind", ["files", "list", "stream", "DataLoader"])
+def test_an_iterator_refuses_the_same_batch_of_an_earlier_epoch(kind, path):
+    with KINDS[kind](path) as loader:
+        batches = iter(loader)
+        take(batches, 2)
+        old = loader.state_dict()
+        list(batches)
+        batches = iter(loader)
+        take(batches, 2)
+        loader.load_state_dict(old)
+        with pytest.raises(RuntimeError, match="before load_state_dict"):
+            next(batches)
+
+
 @pytest.mark.parametrize("kind", KINDS)
 def test_an_iterator_goes_on_after_its_own_state_is_loaded(kind, path):
     with KINDS[kind](path) as loader, KINDS[kind](path) as whole:

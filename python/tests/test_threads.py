@@ -211,6 +211,20 @@ def test_resume_in_a_thread_borrows_numpy_only_if_the_sampler_needs_it():
         assert in_thread(lambda: lists(loader) + lists(loader)) == want
 
 
+def test_resume_in_a_thread_borrows_numpy_for_the_state_of_another_rank(monkeypatch):
+    settings = "shardfeed._dataloader.position._get_distributed_settings"
+    monkeypatch.setattr(settings, lambda: (2, 0))
+    state, saved, want = saved_run(Shuffled(numpy.random.permutation))
+    monkeypatch.setattr(settings, lambda: (2, 1))
+    seed_all(2)
+    loader = DataLoader(range(22), 4, sampler=Shuffled(numpy.random.permutation))
+    set_generators(saved)
+    loader.load_state_dict(state)
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", ".*generator of its own")
+        assert in_thread(lambda: lists(loader) + lists(loader)) == want
+
+
 def test_resume_of_a_random_stream_in_a_thread():
     seed_all(2)
     loader = DataLoader(Stream(), 2)
