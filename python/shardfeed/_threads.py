@@ -30,6 +30,7 @@ _DRAWING = frozenset(
 
 class _Thread(threading.local):
     claims = False  # see claiming_generators
+    claim_warning = ""
     generator: Any = None  # see private_torch_generator
 
 
@@ -42,14 +43,23 @@ def owns_generators() -> bool:
 
 
 @contextmanager
-def claiming_generators() -> Iterator[None]:
-    """Let this thread seed and set the global generators, because its rows would be wrong otherwise."""
-    before = _thread.claims
+def claiming_generators(warning: str = "") -> Iterator[None]:
+    """Let this thread seed and set the global generators, because its rows would be wrong otherwise.
+
+    Unless it owns them anyway, a loader gives the warning when it runs the user's code in this thread.
+    """
+    before = _thread.claims, _thread.claim_warning
+    _thread.claim_warning = "" if owns_generators() else warning
     _thread.claims = True
     try:
         yield
     finally:
-        _thread.claims = before
+        _thread.claims, _thread.claim_warning = before
+
+
+def claim_warning() -> str:
+    """Return the warning of the current claiming_generators, or ""."""
+    return _thread.claim_warning
 
 
 def private_generator() -> Any:

@@ -6,6 +6,7 @@ import tarfile
 
 import pytest
 
+import shardfeed
 from shardfeed import Dataset, Loader, Stream, concat, mix, write
 from test_workers import Samples, data_utils
 
@@ -139,3 +140,35 @@ def test_rows_of_a_lost_shard(tmp_path, code):
     with Loader(tmp_path / "data", 4, sampler=range(0, 32, 3), skip_bad=8, **code) as loader:
         rows = ids(loader)
     assert len(rows) == 11 and set(rows) == set(range(0, 32, 3)) - set(range(8, 16))
+
+
+def ids_of(rows):
+    return [int(row["id"]) for row in rows]
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_a_dataset_keeps_to_a_subset_and_a_sampler(photos, workers):
+    data = Dataset(photos, skip_bad=1)
+    thirds = data_utils.Subset(data, THIRDS)
+    options = {"batch_size": 7, "collate_fn": ids_of, "num_workers": workers}
+    for loader in [
+        shardfeed.DataLoader(thirds, **options),
+        shardfeed.DataLoader(data, sampler=THIRDS, **options),
+        shardfeed.DataLoader(data, sampler=data_utils.SubsetRandomSampler(THIRDS), **options),
+        shardfeed.DataLoader(data_utils.Subset(data, range(ROWS)[::-1]), sampler=[ROWS - 1 - row for row in THIRDS], **options),
+        shardfeed.DataLoader(data_utils.Subset(data_utils.Subset(data, range(0, ROWS)), THIRDS), **options),
+        Loader(thirds, **options),
+    ]:
+        assert sorted(next(iter(loader))) == [0, 3, 9, 9, 12, 15, 18]
+    assert next(iter(shardfeed.DataLoader(data, **options))) == [0, 1, 2, 3, 4, 5, 7]
+    assert int(data[BAD]["id"]) == BAD + 1
+    with pytest.raises(OSError):
+        list(shardfeed.DataLoader(data, sampler=[BAD], **options))
+
+
+def test_a_dataset_replaces_lost_rows_within_a_subset(tmp_path):
+    write(tmp_path / "data", [{"id": row} for row in range(32)], rows_per_shard=8)
+    (tmp_path / "data" / "part-00001.arrow").unlink()
+    thirds = data_utils.Subset(Dataset(tmp_path / "data", skip_bad=8), range(0, 32, 3))
+    [rows] = shardfeed.DataLoader(thirds, 11, collate_fn=ids_of)
+    assert len(rows) == 11 and set(rows) == {0, 3, 6, 18, 21, 24, 27, 30}

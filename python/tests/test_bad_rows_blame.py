@@ -9,6 +9,7 @@ import multiprocessing
 import os
 import signal
 import socket
+import sqlite3
 import subprocess
 import sys
 import tarfile
@@ -47,12 +48,16 @@ def fall_back():
         json.loads("{")
 
 
-def signalled():
-    before = signal.signal(signal.SIGUSR1, lambda *_: throw(ValueError("time is up")))
+def signalled(number=signal.SIGUSR1):
+    before = signal.signal(number, lambda *_: throw(ValueError("time is up")))
     try:
-        signal.raise_signal(signal.SIGUSR1)
+        signal.raise_signal(number)
     finally:
-        signal.signal(signal.SIGUSR1, before)
+        signal.signal(number, before)
+
+
+class OrderCancelled(ValueError):
+    pass
 
 
 def png():
@@ -81,6 +86,10 @@ def test_errors_of_rows():
         lambda: torch.ones(2) + torch.ones(3),
         lambda: throw(Panic("index out of bounds")),
         lambda: throw(http(404)),
+        lambda: throw(OrderCancelled()),
+        lambda: throw(subprocess.CalledProcessError(1, "ffmpeg")),
+        lambda: throw(sqlite3.OperationalError("no such column")),
+        lambda: signalled(signal.SIGALRM),
         fall_back,
     ]:
         assert verdict(fail) and verdict(lambda: wrapped(fail))  # noqa: B023
@@ -90,6 +99,7 @@ def test_errors_of_the_surroundings():
     errors = [OSError(number, "") for number in (errno.ENOMEM, errno.ENOSPC, errno.EMFILE, errno.EIO, errno.ESTALE)]
     errors += [ConnectionResetError(), socket.timeout(), subprocess.TimeoutExpired("ffmpeg", 1), http(503), asyncio.CancelledError()]
     errors += [KeyboardInterrupt(), SystemExit(), RuntimeError("can't start new thread"), torch.cuda.OutOfMemoryError()]
+    errors += [sqlite3.OperationalError("database is locked"), subprocess.CalledProcessError(-signal.SIGKILL, "ffmpeg")]
     fails = [lambda error=error: throw(error) for error in errors]
     fails += [lambda: numpy.empty(2**60, "u1"), lambda: torch.empty(2**60), lambda: __import__("no_such_decoder"), signalled]
     for fail in fails:

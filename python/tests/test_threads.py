@@ -253,11 +253,14 @@ def test_a_subclass_with_a_length_leaves_the_generators_to_the_loop():
 
 
 def test_write_seeds_its_rows_in_a_thread(tmp_path):
-    def written(name):
-        shardfeed.write(tmp_path / name, [{"n": 1}] * 5, transform=lambda row: {"noise": random.random()}, num_workers=0)
+    def written(name, workers=0):
+        shardfeed.write(tmp_path / name, [{"n": 1}] * 5, transform=lambda row: {"noise": random.random()}, num_workers=workers)
         return [row["noise"] for row in shardfeed.Dataset(tmp_path / name)]
 
-    assert in_thread(lambda: written("thread")) == written("main")
+    with pytest.warns(UserWarning, match="write seeds the global") as caught:
+        rows = in_thread(lambda: written("thread"))
+    assert len(caught) == 1
+    assert rows == written("main") == in_thread(lambda: written("worker", workers=1))
 
 
 @pytest.fixture

@@ -5,7 +5,6 @@ A seed chooses a program with several loaders. To try more seeds:
     SHARDFEED_DATALOADERS=2000 python -m pytest python/tests/test_torch_seeds.py
 """
 
-import gc
 import itertools
 import os
 import random
@@ -23,6 +22,7 @@ from torch.utils import data  # noqa: E402
 
 import shardfeed  # noqa: E402
 from shardfeed import DataLoader  # noqa: E402
+from shardfeed._dataloader import seeding  # noqa: E402
 
 PROGRAMS = int(os.environ.get("SHARDFEED_DATALOADERS", "30"))
 DRAWS = {
@@ -32,6 +32,12 @@ DRAWS = {
 }
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning", "ignore:This DataLoader will create")
+
+
+@pytest.fixture(autouse=True)
+def new_program(monkeypatch):
+    """Forget the passes of earlier tests."""
+    monkeypatch.setattr(seeding, "_passes", [])
 
 
 @pytest.fixture
@@ -222,7 +228,6 @@ def test_a_state_resumes_the_rows_and_repeats_no_augmentation(options, given, to
 
 
 def warnings_of(program):
-    gc.collect()  # the loaders of earlier tests are no part of the program
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         program()
@@ -300,11 +305,18 @@ def test_warns_of_an_evaluation_that_seeds_its_workers():
     list(loader)
 
 
-def test_warns_if_each_evaluation_makes_its_loader():
-    dataset = Noisy()
-    list(DataLoader(dataset, 4, num_workers=1, worker_init_fn=fixed))
-    with pytest.warns(UserWarning, match="fixed noise"):
-        list(DataLoader(dataset, 4, num_workers=1, worker_init_fn=fixed))
+@pytest.mark.parametrize("first_noisy_row", [0, 9])
+def test_warns_if_each_evaluation_makes_its_dataset_and_loader(first_noisy_row):
+    class Masked(Noisy):
+        def __getitem__(self, row):
+            return numpy.random.rand() if row >= first_noisy_row else 0.0
+
+    def evaluate():
+        list(DataLoader(Masked(), 4, num_workers=1, worker_init_fn=fixed))
+
+    assert warnings_of(evaluate) == []
+    [said] = warnings_of(evaluate)
+    assert "fixed noise" in said
 
 
 class SeedsItself(Noisy):

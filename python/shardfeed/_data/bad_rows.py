@@ -6,6 +6,8 @@ import itertools
 from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
+import numpy
+
 # A set of rows is bytes, in which row i is bit i % 8 of byte i // 8. This one has all rows.
 ALL = b""
 
@@ -31,6 +33,14 @@ class Allowed:
         if self._found is None and self._find is not None:
             self._found = self._find()
         return Allowed(None, self.key, self._found)
+
+
+def as_set(is_allowed: Any, rows: int) -> bytes:
+    """Return the set for an array of booleans, which may lack the last rows."""
+    is_allowed = is_allowed[:rows]
+    if len(is_allowed) == rows and is_allowed.all():
+        return ALL
+    return numpy.packbits(is_allowed, bitorder="little").tobytes().ljust(rows // 8 + 1, b"\0")
 
 
 def allows(rows: bytes, row: int) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import inspect
 import re
+import signal
 import sys
 import traceback
 from collections.abc import Iterator
@@ -31,10 +32,12 @@ _CLASSES = re.compile(
 _TEXTS = re.compile(
     "out of memory|(can't|cannot|failed to|unable to) allocate|insufficient memory|not enough memory|bad_alloc|can't start new thread|"
     "resource temporarily unavailable|too many open files|no space left on device|input/output error|stale (nfs )?file handle|"
-    "CUDA error|initialize CUDA|Numpy is not available",
+    "CUDA error|initialize CUDA|Numpy is not available|database( table)? is locked|disk is full|disk I/O error",
     re.IGNORECASE,
 )
 
+_ALARM = getattr(signal, "SIGALRM", None)  # Windows has none
+_KILLED = -9  # the status of a program that SIGKILL has ended, as it does if memory runs out
 _OF_SERVERS = (408, 429, 500, 502, 503, 504)  # statuses of HTTP
 
 
@@ -62,7 +65,10 @@ def as_exception(error: BaseException) -> Exception:
 
 
 def is_from_signal(error: BaseException) -> bool:
-    """Report whether a signal handler has raised an exception. Python calls one with a number and the interrupted frame."""
+    """Report whether a signal handler has raised an exception. Python calls one with a number and the interrupted frame.
+
+    SIGALRM doesn't count: with that, programs give up a row that takes too long.
+    """
     for frame, _ in traceback.walk_tb(error.__traceback__):
         if frame.f_code.co_argcount < 2 and not frame.f_code.co_flags & inspect.CO_VARARGS:
             continue
@@ -70,17 +76,22 @@ def is_from_signal(error: BaseException) -> bool:
         values = [variables.get(name) for name in names]
         if rest is not None and type(variables.get(rest)) is tuple:
             values.extend(variables[rest])
-        if any(type(first) is int and type(second) is FrameType for first, second in zip(values, values[1:])):
+        if any(type(first) is int and first != _ALARM and type(second) is FrameType for first, second in zip(values, values[1:])):
             return True
     return False
 
 
 def _is_of_surroundings(error: BaseException) -> bool:
-    if is_of_reader(error) or any(_CLASSES.search(kind.__name__) for kind in type(error).__mro__):
+    if is_of_reader(error) or _has_class_of_machine(error) or vars(error).get("returncode") == _KILLED:
         return True
     if isinstance(error, OSError) and error.errno in _ERRNOS:
         return True
     return _has_status_of_server(error) or _has_text_of_machine(error) or is_from_signal(error)
+
+
+def _has_class_of_machine(error: BaseException) -> bool:
+    """Look at the names of its classes, unless it is about a value, as the user's OrderCancelled(ValueError) would be."""
+    return not isinstance(error, (ValueError, LookupError)) and any(_CLASSES.search(kind.__name__) for kind in type(error).__mro__)
 
 
 def _has_status_of_server(error: BaseException) -> bool:
@@ -96,7 +107,7 @@ def _has_status_of_server(error: BaseException) -> bool:
 def _has_text_of_machine(error: BaseException) -> bool:
     """Look at the message, unless it is of a class that tends to quote the row, or has a number that says more."""
     is_vague = isinstance(error, RuntimeError) or (isinstance(error, OSError) and error.errno is None)
-    if is_vague or type(error).__module__ == "cv2" or not isinstance(error, Exception):
+    if is_vague or type(error).__module__ in ("cv2", "sqlite3") or not isinstance(error, Exception):
         return _TEXTS.search(str(error)) is not None
     return False
 

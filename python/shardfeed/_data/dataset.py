@@ -24,9 +24,10 @@ from .._options.checks import integer, seconds
 from .._options.reading import fill_of
 from .._options.warning import warn
 from . import operations
-from .bad_rows import may_skip
+from .bad_rows import ALL, allows, may_skip, rows_after, samples_in
 from .blame import is_bad_row
 from .files import Files
+from .holdout import allowed_in
 from .operations import Operation
 from .stream import Stream
 from .summary import counted, listed, name_of, summary
@@ -267,7 +268,14 @@ class Dataset(_Base):
         options = self._files.options
         # There is no epoch here, so random crops and flips follow the generator that loaders seed.
         epoch = random.getrandbits(31) if image_options.is_random(options) else 0
-        return decode(self._ask(methodcaller("rows", epoch, 0, numbers)))
+        payload = self._ask(methodcaller("rows", epoch, 0, numbers))
+        allowed = allowed_in(self)
+        if allowed != ALL and not all(allows(allowed, row) for row in samples_in(payload)):  # which have replaced lost rows
+            payload = self._ask(methodcaller("rows", epoch, 0, numbers, allowed=allowed))
+        return decode(payload)
+
+    def _replaces_rows(self) -> bool:
+        return "_files" in vars(self) and bool(self._files.options.get("skip_bad")) and not self._table["buckets"]
 
     def _ask(self, call: Callable[[Table], Any]) -> Any:
         """Make a call. Open the data again if its process has ended, or if a loader or the parent of this fork has closed it."""
@@ -286,6 +294,7 @@ class Dataset(_Base):
 
     def _good(self, rows: Any, k: int, number: int) -> Any:
         """Return rows[k], or the next good row as far as skip_bad allows."""
+        others = None
         while True:
             try:
                 return rows[k]
@@ -293,10 +302,14 @@ class Dataset(_Base):
                 limit = min(self._files.options.get("skip_bad", 0), self._table["samples"] - 1)
                 if not may_skip(number, self._skipped, limit) or not is_bad_row(error):
                     raise
+                others = others or rows_after(number, self._table["samples"], allowed_in(self))
+                other = next(others, None)
+                if other is None:
+                    raise
                 if number not in self._skipped:
                     self._skipped.add(number)
-                    warn(f"skipping row {number}: {error}: the next row replaces it, whatever a sampler or Subset holds out: use select or split for that")
-            number = (number + 1) % self._table["samples"]
+                    warn(f"skipping row {number}: {error}: row {other} replaces it. If that is held out, hold out rows with select or split")
+            number = other
             rows, k = self._fetch([number]), 0
 
 

@@ -24,7 +24,7 @@ from .indexed import IndexedPass
 from .iterable import IterablePass, can_bring_back
 from .position import Position, rank_and_world_size
 from .record import Record
-from .samples import SampleReader, native_settings
+from .samples import SampleReader, native_settings, sampled_rows
 from .seeding import seed_of_resumed_workers, wants_torch_seeds
 from .streams import StreamReader
 from .work import Work
@@ -92,7 +92,7 @@ class Iterator(_BaseDataLoaderIter):
                 position.has_warned = True
                 warn(generators.WARNING % result.unseeded)
             if result.first is not None:
-                position.comparer.add(result.first, record, self._dataset, self, is_first=position.times.batches == 1, is_sharded=self._is_sharded)
+                position.comparer.add(result.first, record, self._dataset, self, is_first=position.times.batches == record.given, is_sharded=self._is_sharded)
             return self._fetcher.batch(result)
         finally:
             self._given_at = perf_counter()
@@ -257,6 +257,7 @@ class Iterator(_BaseDataLoaderIter):
             world_size=record.world_size,
             watches=has_our_seeds and position.times.batches == 0,
             native=None if record.iterable else native_settings(loader, position.times.native, self._torch_seeds),
+            sampled=sampled_rows(loader),
             torch_seeds=self._torch_seeds,
             compares=has_our_seeds and self._loaded is None and not position.comparer.has_warned,
         )

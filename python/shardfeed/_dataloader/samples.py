@@ -15,6 +15,9 @@ from torch.utils.data import ConcatDataset, Subset, TensorDataset, default_colla
 from torch.utils.data._utils import collate, fetch
 
 from .._batches.collate import torch_collator
+from .._data.bad_rows import ALL
+from .._data.holdout import Holdout, replaces_rows
+from .._loading.allowed import known_rows
 from .._loading.ranks import local_ranks, ranks_on_my_cores
 from .._native import Report, Settings, Tally, stock
 from .._threads import owns_generators
@@ -23,10 +26,9 @@ from .._workers.generators import Generators
 from .._workers.seat import NO_ROW, Seat
 from .._workers.seeds import keeping_sample_seed, keeping_seeds, sample_seed, seed_from, set_sample_seed, torch_seed
 from . import augmenters
-from .fingerprint import fingerprint
 from .gathering import gather
 from .photos import PhotoReader, Photos
-from .seeding import Draws, FirstBatch
+from .seeding import FirstBatchFinder
 from .work import Result, Work, stacking
 
 _TORCH_MASK = 2**63 - 1  # programs put torch.initial_seed() into tensors
@@ -61,8 +63,9 @@ class SampleReader:
         self._stacks = is_default and _has_only_stock_collators()
         self._gathers = self._stacks and not self._may_draw and work.native is not None and not work.native.obstacle
         self._photos = PhotoReader(work.dataset, work.native, seat) if work.native and _has_image_folder(work.dataset) else None
-        self._is_new = True  # whether the generators are still as PyTorch would have them
-        self._draws: Draws | None = None  # during the first batch of a pass
+        self._holdout = Holdout(work.dataset, work.sampled)
+        self._last_number: int | None = None  # of a task
+        self._finder: FirstBatchFinder | None = None
 
     def close(self) -> None:
         """End the Go process, if there is one."""
@@ -82,16 +85,15 @@ class SampleReader:
 
     def _answer(self, task: Rows) -> Result:
         began, seat, generators = perf_counter(), self._seat, self._generators
-        is_compared = self._is_new and task.number == 0 and self._work.compares and self._may_draw and owns_generators()
-        self._draws = Draws() if is_compared else None
-        self._is_new = False
+        finder = self._finder = self._finder_for(task)
         try:
             if generators is not None:
                 generators.begin_batch()
             if self._may_draw and not self._seeds_samples:
                 self._seed(_text_of_batch(task))
-            batch = self._read(task)
-            first = self._first_batch(task, batch)
+            with self._holdout:
+                batch = self._read(task)
+            first = None if finder is None else finder.end_batch(task.checksum, _text_of_batch(task), batch)
         except Exception as error:
             where = task.describe() if seat.current[0] == NO_ROW else f"row {seat.current[0]}"
             return Result(failure=Failure(error, where), native=self._report())
@@ -103,12 +105,15 @@ class SampleReader:
             generators.look()
         return Result(batch, None, perf_counter() - began, "" if generators is None else generators.unseeded, None, self._report(), first)
 
-    def _first_batch(self, task: Rows, batch: Any) -> FirstBatch | None:
-        if self._draws is None:
+    def _finder_for(self, task: Rows) -> FirstBatchFinder | None:
+        """Return the finder for a task. Only a new reader's generators are as PyTorch would have them."""
+        last, self._last_number = self._last_number, task.number
+        if not (self._work.compares and self._may_draw and owns_generators()):
             return None
-        self._draws.look()
-        origins = self._draws.origins()
-        return FirstBatch(task.checksum, _text_of_batch(task).decode(), origins, fingerprint(batch)) if origins else None
+        if last is None:
+            return FirstBatchFinder() if task.number == 0 else None
+        is_looking = self._finder is not None and not self._finder.is_done and task.number > last
+        return self._finder if is_looking else None
 
     def _report(self) -> Report | None:
         return None if self._photos is None else self._photos.report()
@@ -124,8 +129,8 @@ class SampleReader:
     def _read_photos(self, rows: list[Any], seed_of: Callable[[int], int]) -> Photos:
         assert self._photos is not None
         photos = self._photos.read(rows, seed_of)
-        if self._draws is not None and rows and photos.made.has(0) and photos.made.drawn(0):
-            self._draws.add_torch()
+        if self._finder is not None and rows and photos.made.has(0) and photos.made.drawn(0):
+            self._finder.add_torch()
         return photos
 
     def _read_by_row(self, task: Rows) -> Any:
@@ -191,18 +196,25 @@ class SampleReader:
         if self._work.torch_seeds:
             set_sample_seed(text)
             return
-        if self._draws is not None:
-            self._draws.look()
+        if self._finder is not None:
+            self._finder.look()
         seed_from(text, _TORCH_MASK)
         if augmenters.is_imported():
             augmenters.seed(sample_seed())
-        if self._draws is not None:
-            self._draws.seeded()
+        if self._finder is not None:
+            self._finder.seeded()
 
 
 def may_draw(work: Work) -> bool:
     """Report whether any code of the user's runs for a batch."""
     return not (work.collate_fn is default_collate and _is_tensor_dataset(work.dataset))
+
+
+def sampled_rows(loader: Any) -> bytes:
+    """Return the value for Work.sampled."""
+    if not replaces_rows(loader.dataset):
+        return ALL
+    return known_rows(loader._index_sampler, len(loader.dataset)) or ALL
 
 
 def native_settings(loader: Any, tally: Tally, torch_seeds: bool) -> Settings | None:

@@ -6,8 +6,8 @@ With SHARDFEED_SEEDS=pytorch, so do we.
 
 To most programs, one stream of random numbers is as good as another. But some need two batches to have the same numbers,
 such as those of two evaluations, or other numbers, such as two views of an image. So a reader describes the first batch
-of each pass in a FirstBatch: which generators its code drew from, our seed, and the state that PyTorch would have given
-each generator. If two first batches have the same rows, and only one kind of seeds makes them alike, the program gets a warning.
+of each pass that draws, in a FirstBatch: which generators its code drew from, our seed, and the state that PyTorch would
+have given each generator. If two first batches have the same rows, and only one kind of seeds makes them alike, the program gets a warning.
 """
 
 from __future__ import annotations
@@ -26,11 +26,12 @@ from .._options.warning import warn
 from .._states import States, checksums, get_states
 from .._workers.generators import drawn_from
 from . import augmenters
-from .fingerprint import of_dataset
+from .fingerprint import fingerprint, of_dataset
 from .record import Record
 
 _MOST_PASSES = 16  # to remember
-_MOST_AHEAD = 2  # batches that a loop takes from one loader before it takes the first from the other
+_MOST_BATCHES = 8  # in which a reader looks for draws
+_MOST_AHEAD = 1  # batches by which one of two loaders that are read together may lead
 _CURE = "Set SHARDFEED_SEEDS=pytorch to seed exactly as PyTorch does"
 _EQUAL_VIEWS = (
     "this DataLoader draws the same random numbers for the same rows as another one has, so two views of a sample are alike. "
@@ -61,7 +62,7 @@ def seed_of_resumed_workers(record: Record, root: int) -> int:
 
 
 class FirstBatch(NamedTuple):
-    """The random numbers of the first batch of a pass."""
+    """The random numbers of the first batch of a pass that draws any."""
 
     rows: int  # a checksum of the indices
     seed: str  # ours
@@ -73,13 +74,15 @@ class FirstBatch(NamedTuple):
         return [origin == other.origins[name] for name, origin in self.origins.items() if name in other.origins]
 
 
-class Draws:
-    """Finds the generators that the code of one batch draws from. Create it while they are as PyTorch would have them."""
+class FirstBatchFinder:
+    """Watches the first batches of a reader, until one draws. Create it while the generators are as PyTorch would have them."""
 
     def __init__(self) -> None:
-        self._origins = checksums(get_states())
+        self.is_done = False
+        self._origin = get_states()
         self._seeded: States | None = None
-        self._names: set[str] = set()
+        self._names: set[str] = set()  # of the generators that the code has drawn from
+        self._batches = 0
 
     def seeded(self) -> None:
         """Note that the generators have got our seeds."""
@@ -89,6 +92,7 @@ class Draws:
         """Note what has drawn since the last call of seeded."""
         if self._seeded is not None:
             self._names.update(drawn_from(self._seeded, but=self._names))
+            self._seeded = None
         if augmenters.has_drawn():
             self.add_torch()
 
@@ -96,9 +100,15 @@ class Draws:
         """Note draws that follow from torch's seed in PyTorch, but leave no trace in its generator here."""
         self._names.add("torch")
 
-    def origins(self) -> dict[str, int]:
-        """Return the value for FirstBatch."""
-        return {name: self._origins[name] for name in self._names}
+    def end_batch(self, rows: int, seed: bytes, batch: Any) -> FirstBatch | None:
+        """Describe a batch if it has drawn."""
+        self.look()
+        self._batches += 1
+        self.is_done = bool(self._names) or self._batches == _MOST_BATCHES
+        if not self._names:
+            return None
+        origins = checksums(self._origin)
+        return FirstBatch(rows, seed.decode(), {name: origins[name] for name in self._names}, fingerprint(batch))
 
 
 class _Pass:
@@ -111,6 +121,8 @@ class _Pass:
         self.base_seed = record.base_seed
         self.data = of_dataset(dataset)
         self.comparer = weakref.ref(comparer)
+        self._given = record.given
+        self._kind = type(dataset).__qualname__
         self._record = weakref.ref(record)
         self._iterator = weakref.ref(iterator)
         self._dataset: Callable[[], Any] = lambda: None
@@ -120,12 +132,14 @@ class _Pass:
     def is_beginning(self) -> bool:
         """Report whether the loop is still at the start of this pass, as it is if it reads two loaders together."""
         record = self._record()
-        return self._iterator() is not None and record is not None and record.given <= _MOST_AHEAD and not record.ended
+        return self._iterator() is not None and record is not None and record.given <= self._given + _MOST_AHEAD and not record.ended
 
     def is_like(self, earlier: _Pass) -> bool:
-        """Report whether an earlier pass began with the same rows, and the program still has its loader or its Dataset."""
+        """Report whether an earlier pass began with the same rows, and seems to belong to the same run of the program."""
         has_same_dataset = earlier._dataset() is not None and earlier._dataset() is self._dataset()
-        if earlier.comparer() is None and not has_same_dataset:
+        # A function that evaluates may make its Dataset and its loader anew each time, and seed their workers alike.
+        is_made_anew = not self.in_loop and self._kind == earlier._kind and any(self.batch.shared_origins(earlier.batch))
+        if earlier.comparer() is None and not has_same_dataset and not (is_made_anew and self.batch.seed != earlier.batch.seed):
             return False
         return (self.batch.rows, self.data, self.in_loop) == (earlier.batch.rows, earlier.data, earlier.in_loop)
 
@@ -140,7 +154,7 @@ class Comparer:
         self.has_warned = False
 
     def add(self, batch: FirstBatch, record: Record, dataset: Any, iterator: Any, *, is_first: bool, is_sharded: bool) -> None:
-        """Take the first batch of a pass. is_first says that the loader has given no other, and is_sharded that its sampler knows the rank."""
+        """Take the first batch of a pass. is_first says that the loader has had no other pass, and is_sharded that its sampler knows the rank."""
         this = _Pass(batch, record, dataset, iterator, self, is_first)
         warnings = [_difference(this, earlier) for earlier in _passes if this.is_like(earlier)]
         if this.is_first and record.world_size > 1 and not is_sharded:

@@ -13,6 +13,7 @@ from torch.utils.data import IterDataPipe, MapDataPipe, dataloader, graph_settin
 from torch.utils.data._utils import collate, worker
 
 from .._batches.dense import is_dense
+from .._data.bad_rows import ALL
 from .._native import Report, Settings
 from .._workers.errors import Failure
 from .._workers.generators import Generators
@@ -49,6 +50,7 @@ class Work:
     world_size: int
     watches: bool  # for generators that we don't seed, which takes time
     native: Settings | None = None  # if the Dataset has a fast path
+    sampled: bytes = ALL  # the set of rows that the sampler may yield, if the Dataset replaces bad rows
     torch_seeds: bool = False  # whether to seed only as PyTorch does
     compares: bool = False  # whether to make a FirstBatch
 

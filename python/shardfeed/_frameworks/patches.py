@@ -1,8 +1,8 @@
 """The table of all functions of other libraries that shardfeed patches.
 
 A Feature is a set of patches that work only together. installing applies all of them if all fit the installed
-library, and otherwise none, with a warning that names the loss. Nothing else in the package wraps a function.
-If several patches wrap one function, the later one is called first.
+library, and otherwise none, with a warning that names the loss. Only the launcher applies its entry itself,
+since it runs before this table can be imported. If several patches wrap one function, the later one is called first.
 """
 
 from __future__ import annotations

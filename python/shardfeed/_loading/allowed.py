@@ -5,28 +5,42 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Iterator
+from contextlib import suppress
 from numbers import Integral
 from typing import Any
 
 import numpy
 
-from .._data.bad_rows import ALL
+from .._data.bad_rows import ALL, as_set
 
 # How many indices of an epoch count: some for each row, but within these limits, since a sampler may be endless.
 _PER_ROW, _FEWEST, _MOST = 4, 1 << 12, 1 << 23
 
 
 def known_rows(sampler: Any, rows: int) -> bytes | None:
-    """Return the rows that one of PyTorch's samplers may yield in any epoch and on any rank. Return None for other samplers."""
+    """Return the rows that a list or one of PyTorch's samplers may yield in any epoch and on any rank. Return None for other samplers."""
     if _is(sampler, "BatchSampler"):
         return known_rows(sampler.sampler, rows)
+    if _is(sampler, "SubsetRandomSampler"):
+        return known_rows(sampler.indices, rows)
+    if type(sampler) in (list, tuple, range) or hasattr(sampler, "__array__"):
+        return _listed(sampler, rows)
     if _is(sampler, "WeightedRandomSampler"):
         weights = sampler.weights.detach().cpu() if hasattr(sampler.weights, "cpu") else sampler.weights
-        return _bits(numpy.asarray(weights) > 0, rows)
+        return as_set(numpy.asarray(weights) > 0, rows)
     for name, attribute in ("RandomSampler", "data_source"), ("SequentialSampler", "data_source"), ("DistributedSampler", "dataset"):
         if _is(sampler, name):
             length = len(getattr(sampler, attribute))
-            return ALL if length >= rows else _bits(numpy.ones(length, bool), rows)
+            return ALL if length >= rows else as_set(numpy.ones(length, bool), rows)
+    return None
+
+
+def _listed(indices: Any, rows: int) -> bytes | None:
+    """Return the set of some indices, or None unless they are plain integers."""
+    with suppress(TypeError, ValueError, RuntimeError):
+        numbers = numpy.asarray(indices)
+        if numbers.dtype.kind in "iu" and rows:
+            return as_set(numpy.isin(numpy.arange(rows), numbers % rows), rows)
     return None
 
 
@@ -34,14 +48,6 @@ def _is(sampler: Any, name: str) -> bool:
     """Report whether a sampler yields what PyTorch's class with this name does."""
     kind = getattr(sys.modules.get("torch.utils.data"), name, None)
     return kind is not None and isinstance(sampler, kind) and type(sampler).__iter__ is kind.__iter__
-
-
-def _bits(is_allowed: Any, rows: int) -> bytes:
-    """Return the set for an array of booleans, which may lack the last rows."""
-    is_allowed = is_allowed[:rows]
-    if len(is_allowed) == rows and is_allowed.all():
-        return ALL
-    return numpy.packbits(is_allowed, bitorder="little").tobytes().ljust(rows // 8 + 1, b"\0")
 
 
 class Recorder:
@@ -74,7 +80,7 @@ class Recorder:
             except Exception as error:  # also StopIteration. The loop gets it in its turn.
                 self._ahead.append(error)
                 self._left = 0
-        return _bits(self._seen, self._rows)
+        return as_set(self._seen, self._rows)
 
     def _draw(self) -> list[Any]:
         batch = next(self._batches)

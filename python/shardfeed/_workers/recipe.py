@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from .._batches.step import Step
 from .._data.bad_rows import ALL, Allowed, allows, may_skip, rows_after, samples_in, too_many
 from .._data.blame import as_exception, is_bad_row
+from .._data.holdout import Holdout
 from .._data.source import Source
 from .._feed.rows import decode
 from .._native.report import Report, Settings
@@ -85,6 +86,7 @@ class Maker:
         self._source = recipe.source
         self._in_batches = _reads_batches(self._source.data) and not recipe.drops  # write seeds by row
         self._has_streams = bool(self._source.files and self._source.files.streams())
+        self._holdout = Holdout(self._source.data)
         self._skipped: dict[int | str, Failure] = {}
         self._lost = False  # whether Go has replaced rows of a lost shard
         self._allowed: Allowed | None = None  # the latest that had its rows
@@ -108,7 +110,8 @@ class Maker:
         self._warnings = []
         self._generators.begin_batch()
         try:
-            samples = self._samples(step, rows)
+            with self._holdout:
+                samples = self._samples(step, rows)
             self._current[0] = NO_ROW
             seeder("collate", recipe.seed, step.epoch, recipe.rank)(step.number)
             batch = self._join(samples)

@@ -13,7 +13,7 @@ import numpy.random
 
 from .._options.warning import warn
 from .._states import get_states, set_states
-from .._threads import BySample, claiming_generators, owns_generators
+from .._threads import BySample, claim_warning, claiming_generators, owns_generators
 
 _IN_THREAD = (
     "a thread other than the main one reads this loader, which has no workers. Seeding there would undo the random numbers of "
@@ -119,13 +119,16 @@ class keeping_seeds:
 
 
 class ThreadWarning:
-    """Warns once for a loader if its code has had to do without seeds, because the thread doesn't own the generators."""
+    """Warns once for a loader whose code runs outside the main thread, and so does without seeds, or takes the program's generators."""
 
     def __init__(self) -> None:
         self._has_warned = False
 
     def watching(self) -> AbstractContextManager[None]:
         """Return a context for the user's code. It warns if a generator has moved, though another thread may have drawn."""
+        if not self._has_warned and claim_warning():
+            self._has_warned = True
+            warn(claim_warning())
         return nullcontext() if self._has_warned or owns_generators() else self._comparing()
 
     @contextmanager

@@ -9,6 +9,11 @@ from .._options.checks import integer, one_split, with_home
 from .._threads import claiming_generators
 from .protocols import Executor
 
+_IN_THREAD = (
+    "write seeds the global random generators for each row, and runs in a thread other than the main one. If another thread "
+    "draws from them meanwhile, it gets other numbers, and may change the rows: set num_workers to 1 or more"
+)
+
 
 def write(
     path: Union[str, os.PathLike[str]],
@@ -93,7 +98,7 @@ def write(
         raise ValueError(f"rows_per_shard is {rows_per_shard}: it must be at least 1")
     if seed is not None:
         seed = integer("seed", seed, 0, 2**64 - 1)
-    with claiming_generators():  # each row has its seed, in whichever thread the program writes
+    with claiming_generators(_IN_THREAD if executor is None else ""):  # each row has its seed, in whichever thread the program writes
         if executor is not None:
             tasks = None if tasks is None else integer("tasks", tasks, 1)
             workers = 0 if num_workers is None else integer("num_workers", num_workers, 0)
