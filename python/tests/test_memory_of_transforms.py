@@ -5,19 +5,23 @@ import itertools
 import json
 import multiprocessing
 import os
+import queue
 import random
 import socket
+import threading
 import time
 import uuid
 import warnings
-from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from multiprocessing.shared_memory import SharedMemory
 
 import numpy
 import pytest
 
 from shardfeed import Dataset, Loader, Stream, mix, write
-from shardfeed._workers.trial import try_once
+from shardfeed._workers import trial
+from shardfeed._workers.trial import Trial, try_once
 
 ROWS = [{"n": n} for n in range(300)]
 SEEN = set()
@@ -102,7 +106,24 @@ def with_attribute():
     return number
 
 
+def labelled():
+    ids = {}
+    return lambda row: {"n": ids.setdefault(row["n"] % 7, len(ids)), "id": uuid.uuid4().hex}
+
+
+def under_a_lock():
+    lock = multiprocessing.Lock()
+
+    def locked(row):
+        with lock:
+            return unseen(row)
+
+    return locked
+
+
 REMEMBERING = {
+    "labels": labelled,
+    "lock": under_a_lock,
     "global": lambda: unseen,
     "closure": unseen_with_uuid,
     "array": Bloom,
@@ -147,6 +168,7 @@ CORRECT = {
     "lazy": Lazy,
     "in place": lambda: changes_its_row,
     "random": lambda: lambda row: counted({"n": random.randrange(99), "x": numpy.random.random()}) if random.random() < 0.7 else None,
+    "coin": lambda: lambda row: counted({**row, "heads": os.urandom(1)[0] % 2}),
     "uuid": lambda: lambda row: counted({**row, "id": uuid.uuid4().hex}),
     "clock": lambda: lambda row: counted({**row, "at": int(time.time() * 20)}),
 }
@@ -276,3 +298,122 @@ def test_a_trial_leaves_open_files_and_sockets_alone(tmp_path):
         assert try_once(near.send, b"x") is None
         near.close()
         assert (source.read(), far.recv(1), (tmp_path / "log").read_bytes()) == (b"bc", b"", b"")
+
+
+@pytest.fixture
+def forks(monkeypatch):
+    """Return a list, which gets the trials that this process starts."""
+    started, start = [], Trial.__init__
+    monkeypatch.setattr(Trial, "__init__", lambda self, function: started.append(self) or start(self, function))
+    yield started
+    for each in started:
+        each.close()
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_a_fork_that_ends_under_a_lock_leaves_it_free(path, tmp_path, workers):
+    lock = multiprocessing.Lock()
+
+    def logged(row):
+        assert lock.acquire(timeout=20)
+        with open(tmp_path / "log", "a") as log:
+            print(row["n"], file=log)
+        lock.release()
+        return counted(row)
+
+    assert streamed(path, logged, 5, workers) == list(range(5))
+
+
+def test_shared_memory_counts_each_row_once(tmp_path):
+    total = multiprocessing.Value("q", 0)
+    histogram = numpy.memmap(tmp_path / "histogram", "int64", "w+", shape=300)
+
+    def numbered_together(row):
+        with total.get_lock():
+            total.value += 1
+            return counted({"n": total.value})
+
+    def tallied(row):
+        histogram[row["n"]] += 1
+        return counted(row)
+
+    with messages() as said:
+        write(tmp_path / "numbered", ROWS, transform=numbered_together, num_workers=2)
+        write(tmp_path / "tallied", ROWS, transform=tallied, num_workers=2)
+    assert (said, total.value, histogram.tolist()) == ([], 300, [1] * 300)
+
+
+def test_a_trial_reads_shared_memory_and_ends_at_a_write():
+    tensor = pytest.importorskip("torch").zeros(1).share_memory_()
+    block = SharedMemory(create=True, size=1)
+    try:
+        assert try_once(lambda _: (tensor.item(), block.buf[0]), None) == (0, 0)
+        assert try_once(lambda _: tensor.add_(1).item(), None) is None
+        assert try_once(lambda _: block.buf.__setitem__(0, 1) or True, None) is None
+        assert try_once(lambda _: SharedMemory(block.name).size, None) is None
+        assert (tensor.item(), block.buf[0]) == (0, 0)
+    finally:
+        block.close()
+        block.unlink()
+
+
+def test_a_trial_starts_only_trials():
+    assert try_once(lambda _: os.fork(), None) is None
+    assert try_once(lambda n: try_once(abs, n), -1) == 1
+
+
+def test_code_that_reaches_an_executor_or_a_queue_gets_no_fork(path, forks):
+    progress = multiprocessing.SimpleQueue()
+    with ThreadPoolExecutor(1) as executor:
+        assert streamed(path, lambda row: executor.submit(counted, row).result(), 3) == [0, 1, 2]
+    assert streamed(path, lambda row: progress.empty() and counted(row), 3) == [0, 1, 2]
+    assert forks == []
+
+
+def test_a_blocked_fork_ends_early_and_is_the_last(path, forks, monkeypatch):
+    monkeypatch.setattr(trial, "_PATIENCE", 3600)
+    asked, answered = queue.SimpleQueue(), queue.SimpleQueue()
+    threading.Thread(target=lambda: [answered.put(row) for row in iter(asked.get, None)], daemon=True).start()
+    assert streamed(path, lambda row: asked.put(counted(row)) or answered.get(), 3) == [0, 1, 2]
+    asked.put(None)
+    assert [each.has_timed_out for each in forks] == [True]
+
+
+def test_a_trial_that_waits_for_its_own_trial_is_not_blocked():
+    held = multiprocessing.Lock()
+    with held:
+        assert try_once(lambda _: [try_once(lambda _: held.acquire(), None) for _ in range(2)], None) == [None, None]
+
+
+def loaded(path, transform, workers=0):
+    with messages() as said, Loader(Stream(path), 16, transform=transform, shuffle=False, num_workers=workers) as loader:
+        assert len(list(itertools.islice(loader, 4))) == 4
+    return said
+
+
+@pytest.mark.parametrize("kind, workers", [("numbers", 0), ("numbers", 2), ("labels", 2)])
+def test_a_loaders_transform_over_a_stream_warns(path, kind, workers):
+    [text] = loaded(path, REMEMBERING[kind](), workers)
+    assert "the Loader's transform remembers earlier rows" in text
+
+
+def test_a_loaders_plain_transform_gets_no_fork(path, forks):
+    assert loaded(path, lambda row: {"n": numpy.exp(numpy.random.random() + random.random())}) == []
+    stock = pytest.importorskip("torchvision.transforms")
+    assert loaded(path, {"n": stock.Compose([stock.Lambda(abs)])}) == []
+    assert forks == []
+
+
+def test_random_transforms_in_another_thread_are_not_blamed(path):
+    def noisy(row):
+        return counted({"n": int(numpy.random.randint(1000))})
+
+    def rare(row):
+        return noisy(row) if numpy.random.random() < 0.05 else None
+
+    with ThreadPoolExecutor(1) as thread:
+        with messages() as said:
+            thread.submit(streamed, path, noisy, 2).result()
+            thread.submit(streamed, path, rare, 2).result()
+        said += thread.submit(loaded, path, noisy).result()
+    assert not any("remembers" in text for text in said)

@@ -19,6 +19,7 @@ from .._feed.process import Feed
 from .._options.warning import warn
 from .._workers import epochs, generators
 from .._workers.errors import Failure
+from .._workers.memory import has_own_state
 from .._workers.pool import Pool
 from .._workers.reach import code_of
 from .._workers.recipe import Maker, Recipe, Result
@@ -27,6 +28,11 @@ from .._workers.seeds import like_a_worker
 from .reader import Reader, explained
 from .starting import Workers
 from .stats import Times
+
+_MEMORY_WARNING = (
+    "the %s remembers earlier rows: it gives other results if it gets the same rows again. Each worker has its own memory, "
+    "and a resume loses it: let the result depend only on the row"
+)
 
 
 class Runner:
@@ -56,7 +62,8 @@ class Runner:
         feed, source, request = reader.ready(), reader.source, reader.request
         recipe = Recipe(source, reader.table["samples"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors, self.drops)
         recipe.notes_draws = bool(self.seed_warning)
-        recipe.notes_memory = self.notes_memory and self.remembers is None
+        warns_of_memory = not self.drops and bool(source.files and source.files.streams())  # write has its own warning
+        recipe.notes_memory = self.remembers is None and (self.notes_memory or (warns_of_memory and has_own_state(source.transform)))
         recipe.epoch = epoch
         recipe.init = self._init
         if source.native_columns:
@@ -74,6 +81,8 @@ class Runner:
                         self._warn_once(generators.WARNING, result.unseeded)
                     if result.remembers is not None:
                         self.remembers = self.remembers or result.remembers
+                    if result.remembers and warns_of_memory:
+                        self._warn_once(_MEMORY_WARNING, "Loader's transform")
                     if result.drew:
                         warn(self.seed_warning)
                     if result.skipped:

@@ -3,6 +3,9 @@
 A Watch keeps the first rows that the transform gets, with their seeds and results. If the objects that the transform can
 reach have changed by then, a fork gives it the same rows again. A cache or a count for statistics leads to the same
 results, and a memory to others. A second fork must find those other results too, or they are chance, like a UUID.
+
+Code that numbers labels as they come gives the same results again, but they depend on the order of the rows. To see
+that, a Watch keeps a fork from before the first call. There, the transform first gets the rows in reverse order.
 """
 
 from __future__ import annotations
@@ -14,35 +17,44 @@ import sys
 import time
 from array import array
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from types import BuiltinFunctionType, CellType, FunctionType
 from typing import Any, NamedTuple
 from zlib import crc32
 
 import numpy
 
-from .._states import get_states, set_states
+from .._states import States, get_states, set_states
+from .._threads import owns_generators
+from . import seeds
 from .copying import copy_row
 from .generators import is_own
 from .pickled import digest
-from .reach import _referents, names_in, reachable
-from .trial import end_at_errors, try_once
+from .reach import _referents, functions_in, is_concurrent, names_in, reachable, variables_of
+from .trial import Trial, end_at_errors, try_once
 
 _CALLS = 16  # to keep, of those that return rows and of those that don't
 _ROUNDS = 256  # of repeating them: a filter may drop only one row in thousands
 _SECONDS = 0.03  # of CPU time, after which no round begins but the first two
+_EMPTY_ROUNDS = 64  # after which it is no chance that a random filter drops all rows
+_SLOW = 0.5  # seconds of CPU time for the kept calls, which may have loaded a model. If they took more, they get no other order.
 _MOST_BYTES = 4 << 20  # of an array whose values are compared
 _CLOCKS = frozenset({"time", "now", "utcnow", "today", "strftime"})  # two forks may see the same time, and the first call another
 _STATELESS = (FunctionType, BuiltinFunctionType, CellType, tuple, frozenset, type, re.Pattern)
-_ROWS = "rows"  # the key of their number in a summary
+_CONTAINERS = (dict, list, set, deque, bytearray, array, numpy.ndarray, Iterator)
+_ROWS = None  # the key of their number in a summary
+
+_Differences = dict[Any, dict[int, Any]]  # the values that aren't the first ones, by key of the summary and by call
 
 
 class _Call(NamedTuple):
     """A call of the transform."""
 
     argument: Any  # a copy
-    seed: Callable[[], None]
+    states: States  # of the global generators before it
+    sample_seed: int | None
     summary: dict[Any, Any]  # of its result
 
 
@@ -50,7 +62,7 @@ class _Repeat(NamedTuple):
     """What a fork has found."""
 
     rounds: int
-    differences: dict[Any, Any]  # the values of the last round that aren't the first ones, by call and key of its summary
+    differences: _Differences  # in the last round
 
 
 class Watch:
@@ -63,22 +75,31 @@ class Watch:
         self._calls: list[_Call] = []
         self._fruitful = 0  # calls that have returned rows
         self._compares_values = True  # or only the numbers of rows
+        self._is_unseeded = False  # whether a call may have drawn numbers in a thread that can't seed
+        self._seconds = 0.0
+        self._untouched: Trial[bool] | None = None  # a fork from before the first call
 
     def call(self, argument: Any, seed: Callable[[], None]) -> Any:
         """Seed the generators, and return the function's result."""
         seed()
         if self._fruitful >= _CALLS:
             return self._function(argument)
-        kept, had_torch = copy_row(argument), "torch" in sys.modules
+        kept, states, sample_seed = copy_row(argument), get_states(), seeds._current.get()
         if _shares_objects(kept, argument):  # which the function may change
             self._compares_values = False
+        if not self._calls and self._untouched is None and may_remember(self._code) and not is_concurrent([self._code]):
+            self._untouched = Trial(self._depends_on_order)
+        began = time.process_time()
         result = self._function(argument)
+        self._seconds += time.process_time() - began
+        if not owns_generators() and get_states() != states:
+            self._is_unseeded = True
         if not self._calls:  # a flag that alternates is back after an even number of rows
             self._look()
         summary = self._summary(result)
-        is_seeded = had_torch or "torch" not in sys.modules
+        is_seeded = states.torch is not None or "torch" not in sys.modules
         if is_seeded and (summary[_ROWS] or len(self._calls) - self._fruitful < _CALLS):
-            self._calls.append(_Call(kept, seed, summary))
+            self._calls.append(_Call(kept, states, sample_seed, summary))
             self._fruitful += bool(summary[_ROWS])
         return result
 
@@ -86,13 +107,34 @@ class Watch:
         """Report whether the function remembers rows. Return None if it has returned none so far."""
         if not self._fruitful:
             return None
+        try:
+            return self._judge()
+        finally:
+            if self._untouched is not None:
+                self._untouched.close()
+
+    def _judge(self) -> bool:
         if not self._look() and not self._batched:  # a batch may have brought a count back to where it was
             return False
-        first = try_once(self._repeat, None)
-        if first is None or not first.differences:
+        first = None if is_concurrent([self._code]) else try_once(self._repeat, None)
+        if first is None:
             return False
-        second = try_once(self._confirm, first.rounds)
-        return second is not None and any(item in second.differences.items() for item in first.differences.items())
+        if first.differences:
+            second = try_once(self._confirm, first.rounds)
+            if second is None:
+                return False
+            if _common(first.differences, second.differences):
+                return True
+        if self._untouched is None or not self._has_changed or self._seconds > _SLOW or not self._has_repeatable_values():
+            return False
+        return bool(self._untouched.call(self._calls))
+
+    def _draws_freely(self) -> bool:
+        """Report whether the function may draw other random numbers when it is called again. That has its own warnings."""
+        return self._is_unseeded or any(map(is_own, _objects(self._code)))
+
+    def _has_repeatable_values(self) -> bool:
+        return self._compares_values and not self._draws_freely() and _CLOCKS.isdisjoint(names_in([self._code]))
 
     def _look(self) -> bool:
         """Report whether the objects of the code have been seen to change."""
@@ -105,19 +147,15 @@ class Watch:
             self._shift()
             if not self._look():
                 return _Repeat(0, {})
-        has_generator = any(map(is_own, _objects(self._code)))  # which gives other values too, and has its own warning
-        compares_values = self._compares_values and not has_generator and _CLOCKS.isdisjoint(names_in([self._code]))
+        if self._draws_freely():
+            for _ in range(_EMPTY_ROUNDS):
+                if any(self._summary(self._again(call))[_ROWS] for call in self._calls):
+                    return _Repeat(0, {})
+            return _Repeat(_EMPTY_ROUNDS, {_ROWS: dict.fromkeys(range(len(self._calls)), 0)})
+        compares_values = self._has_repeatable_values()
         end = time.process_time() + _SECONDS
         for done in range(1, (rounds or _ROUNDS) + 1):
-            summaries = [self._summary(self._again(call)) for call in self._calls]
-            if has_generator and any(summary[_ROWS] for summary in summaries):
-                break
-            differences = {
-                (k, key): value
-                for k, (call, summary) in enumerate(zip(self._calls, summaries))
-                for key, value in summary.items()
-                if call.summary.get(key, value) != value and (compares_values or key == _ROWS)
-            }
+            differences = {key: values for key, values in self._round(self._calls).items() if compares_values or key is _ROWS}
             if differences:
                 return _Repeat(done, differences)
             if rounds is None and done >= 2 and time.process_time() > end:
@@ -129,8 +167,32 @@ class Watch:
         end_at_errors()
         return self._repeat(rounds)
 
+    def _depends_on_order(self, calls: list[_Call]) -> bool:
+        """In the untouched fork, report whether a column changes after the rows have come in reverse order, and only then."""
+        after_reverse = partial(try_once, self._round_after_reverse, calls)
+        first = after_reverse()
+        if not first:
+            return False
+        unchanged = try_once(self._round, calls)
+        return unchanged is not None and any(key not in unchanged for key in _common(first, after_reverse() or {}))
+
+    def _round_after_reverse(self, calls: list[_Call]) -> _Differences:
+        for call in reversed(calls):
+            self._again(call._replace(argument=call.argument[::-1]) if self._batched else call)
+        return self._round(calls)
+
+    def _round(self, calls: list[_Call]) -> _Differences:
+        """Make each call again."""
+        differences: _Differences = {}
+        for k, call in enumerate(calls):
+            for key, value in self._summary(self._again(call)).items():
+                if call.summary.get(key, value) != value:
+                    differences.setdefault(key, {})[k] = value
+        return differences
+
     def _again(self, call: _Call) -> Any:
-        call.seed()
+        set_states(call.states)
+        seeds._current.replace(call.sample_seed)
         return self._function(copy_row(call.argument))
 
     def _shift(self) -> None:
@@ -139,16 +201,21 @@ class Watch:
         self._again(call._replace(argument=call.argument[:1]) if self._batched else call)
 
     def _summary(self, result: Any) -> dict[Any, Any]:
-        """Return the number of rows in a result, and a checksum of each value."""
+        """Return the number of rows in a result, and the checksums of the values in each column."""
         is_list = isinstance(result, list) or (self._batched and isinstance(result, tuple))
         rows = [row for row in (result if is_list else [result]) if row is not None]
         summary: dict[Any, Any] = {_ROWS: len(rows)}
-        for k, row in enumerate(rows):
+        for row in rows:
             columns = row.items() if isinstance(row, Mapping) else enumerate(row if isinstance(row, tuple) else [row])
             for name, value in columns:
                 with suppress(Exception):  # it is for the caller to refuse a value
-                    summary[k, str(name)] = f"{value:.4g}" if isinstance(value, float) else digest(value)
+                    summary.setdefault(str(name), []).append(f"{value:.4g}" if isinstance(value, float) else digest(value))
         return summary
+
+
+def _common(first: _Differences, second: _Differences) -> list[Any]:
+    """Return the keys for which two forks have found the same. Single values may agree by chance, so all must."""
+    return [key for key, values in first.items() if second.get(key) == values]
 
 
 def resuming_seed(seed: Callable[[], None]) -> Callable[[], None]:
@@ -168,6 +235,11 @@ def may_remember(code: Any) -> bool:
     if any(type(value) not in _STATELESS for value in objects):
         return True
     return any(_assigns(value) for value in objects if type(value) is FunctionType)
+
+
+def has_own_state(code: Any) -> bool:
+    """Report whether a function of the user's names a container or assigns to a lasting variable. Unlike may_remember, it trusts libraries."""
+    return any(_assigns(each) or any(issubclass(type(value), _CONTAINERS) for value in variables_of(each)) for each in functions_in([code]))
 
 
 def _assigns(function: FunctionType) -> bool:

@@ -15,6 +15,11 @@ from .origin import origin, origin_of
 
 _MOST_OBJECTS = 5000
 _MOST_ITEMS = 64  # of a container: a long one has data
+# The classes whose objects hand work to other threads or processes.
+_CONCURRENT = frozenset({
+    "concurrent.futures._base.Executor", "threading.Thread", "multiprocessing.pool.Pool", "multiprocessing.queues.Queue",
+    "multiprocessing.queues.SimpleQueue", "multiprocessing.managers.BaseManager", "multiprocessing.managers.BaseProxy",
+})
 _PLAIN = (str, bytes, int, float, bool, type(None), ModuleType)
 
 
@@ -37,9 +42,24 @@ def reachable(code: Iterable[Any]) -> Iterator[Any]:
 
 def names_in(code: Iterable[Any]) -> Iterator[str]:
     """Yield the names of globals and attributes in those functions of the user's that reachable finds."""
-    for value in reachable(code):
-        if type(value) is FunctionType and origin(value.__code__.co_filename) == "user":
-            yield from _names(value.__code__)
+    for function in functions_in(code):
+        yield from _names(function.__code__)
+
+
+def functions_in(code: Iterable[Any]) -> list[FunctionType]:
+    """Return the functions of the user's that reachable finds."""
+    return [value for value in reachable(code) if type(value) is FunctionType and origin(value.__code__.co_filename) == "user"]
+
+
+def variables_of(function: FunctionType) -> list[Any]:
+    """Return the values of the globals, outer variables and defaults of a function of the user's."""
+    return [*_globals_of(function), *gc.get_referents(*function.__closure__ or (), function.__defaults__, function.__kwdefaults__)]
+
+
+def is_concurrent(code: Iterable[Any]) -> bool:
+    """Report whether code can reach an executor, a thread, or a pool, queue or manager of multiprocessing."""
+    kinds = {id(base): base for value in reachable(code) for base in type(value).__mro__}
+    return any(f"{kind.__module__}.{kind.__name__}" in _CONCURRENT for kind in kinds.values())
 
 
 def _referents(value: Any) -> Iterable[Any]:

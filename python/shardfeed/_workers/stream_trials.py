@@ -10,6 +10,7 @@ from .._data.streamed import StreamTransform
 from .._feed.jobs import Job
 from .copying import copy_row
 from .memory import Watch, may_remember
+from .reach import is_concurrent
 from .trial import Trial
 
 _MOST_FRUITLESS = 8  # jobs, or about 1,000 rows
@@ -30,6 +31,7 @@ class StreamTrials:
         self._transforms = transforms
         self._judged: set[int] = set()  # the ids of functions, since the sources of a mixture often share one
         self._fruitless = 0  # jobs in a row that have given no rows
+        self._has_timed_out = False
         self._fork: Trial[tuple[bytes, set[int]] | None] | None = None
 
     def do(self, job: Job, do: Do) -> list[Any]:
@@ -37,12 +39,14 @@ class StreamTrials:
         if not job.is_trial:
             self._fork = None  # which ends it
             return do(job, None)[0]
-        if not may_remember(self._transforms[job.transform].function):
+        function = self._transforms[job.transform].function
+        if self._has_timed_out or not may_remember(function) or is_concurrent([function]):
             return do(job, None)[0]
         self._fork = self._fork or Trial(partial(self._in_fork, do))
         answer = self._fork.call(job._replace(payload=bytearray(job.payload)))  # type: ignore[arg-type]
         if answer is None:
-            return do(job, self._watch(job))[0]
+            self._has_timed_out = self._fork.has_timed_out
+            return do(job, None if self._has_timed_out else self._watch(job))[0]
         result, self.remembering = answer
         return [result]
 

@@ -1,27 +1,37 @@
 """Try the user's code in a fork that is thrown away, so that the calls leave no trace.
 
 What the code keeps in memory ends with the fork. The fork also ends, without an answer, as soon as the code tries to
-change a file, start a program or use a connection. Only shared memory, and files that native code opens, aren't covered.
+change a file or shared memory, start a process or use a connection. Only files that native code opens aren't covered.
+
+A fork has none of the other threads, and a lock that was held when it began stays held. So the code may wait for ever
+in a fork, and the parent ends one that has slept for a second.
 """
 
 from __future__ import annotations
 
+import ctypes
 import gc
+import mmap
 import os
+import pickle
 import signal
 import socket
 import stat
+import struct
 import sys
 import warnings
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from multiprocessing import Pipe
+from multiprocessing.connection import Connection
 from typing import Any, Generic, NoReturn, TypeVar
 
 _Answer = TypeVar("_Answer")
 
-_PATIENCE = 10  # seconds for a call. The code may wait for a thread, which a fork lacks.
+_PATIENCE = 10  # seconds for a call
+_INTERVAL = 0.05  # seconds between looks at a fork
+_MOST_ASLEEP = 20  # looks in a row
+_MAP_FIXED = 0x10
 # The audit events of Python that reach beyond the process.
 _EFFECTS = frozenset({
     "os.chmod", "os.exec", "os.killpg", "os.link", "os.posix_spawn", "os.remove", "os.rename", "os.rmdir", "os.symlink", "os.system",
@@ -29,36 +39,56 @@ _EFFECTS = frozenset({
 })
 
 _children: set[int] = set()  # of this process
+_to_parent: Connection | None = None  # if this process is a trial
 
 
 class Trial(Generic[_Answer]):
     """A fork of this process that calls a function. It ends with this object."""
 
     def __init__(self, function: Callable[[Any], _Answer]) -> None:
-        self._pipe, theirs = Pipe()
+        self.has_timed_out = False
+        self._pipe, theirs = map(_connection, socket.socketpair())
         pid = None
         with warnings.catch_warnings(), suppress(OSError, RuntimeError):  # without a fork, there is no answer
-            warnings.simplefilter("ignore")  # of deadlocks, which _PATIENCE ends
+            warnings.simplefilter("ignore")  # of deadlocks, which _wait ends
             pid = os.fork()
         if pid == 0:
             _serve(function, theirs)
         theirs.close()
         if pid is not None:
             _children.add(pid)
+        self._pid = pid
         self.close = weakref.finalize(self, _end, os.getpid(), pid, self._pipe)
 
     def call(self, argument: Any) -> _Answer | None:
         """Return the function's result, or None if the fork has failed, now or earlier."""
         answer: _Answer | None = None
         try:
-            with suppress(OSError, EOFError):
-                self._pipe.send(argument)
-                if self._pipe.poll(_PATIENCE):
-                    answer = self._pipe.recv()
+            with suppress(Exception):  # also that of an argument that can't be pickled
+                self._pipe.send_bytes(pickle.dumps(argument))  # send would move tensors to shared memory
+                answer = self._wait()
         finally:
             if answer is None:
                 self.close()
         return answer
+
+    def _wait(self) -> _Answer | None:
+        """Return the answer, or None if the fork is blocked or too slow."""
+        asleep = 0
+        for _ in range(round(_PATIENCE / _INTERVAL)):
+            if not self._pipe.poll(_INTERVAL):
+                asleep = asleep + 1 if _is_asleep(self._pid) else 0
+            elif message := self._pipe.recv_bytes():
+                answer: _Answer = pickle.loads(message)
+                return answer
+            else:
+                asleep = 0
+            if asleep == _MOST_ASLEEP:
+                break
+            if _to_parent is not None:
+                _to_parent.send_bytes(b"")  # this process sleeps too, and isn't blocked
+        self.has_timed_out = True
+        return None
 
 
 def try_once(function: Callable[[Any], _Answer], argument: Any) -> _Answer | None:
@@ -82,6 +112,18 @@ def end_at_errors() -> None:
     sys.settrace(trace)
 
 
+def _connection(end: socket.socket) -> Connection:
+    """Return a connection that doesn't wait for ever to send: a fork may be blocked before it reads."""
+    end.setblocking(True)
+    end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", _PATIENCE, 0))
+    return Connection(end.detach())
+
+
+def _is_asleep(pid: int | None) -> bool:
+    with open(f"/proc/{pid}/stat", "rb") as status:
+        return status.read().rpartition(b")")[2].split()[0] == b"S"
+
+
 def _end(parent: int, pid: int | None, pipe: Any) -> None:
     pipe.close()
     if pid is None or os.getpid() != parent:
@@ -93,17 +135,20 @@ def _end(parent: int, pid: int | None, pipe: Any) -> None:
 
 
 def _serve(function: Callable[[Any], Any], pipe: Any) -> NoReturn:
+    global _to_parent
     try:
+        _to_parent = pipe
         gc.freeze()  # the parent's garbage has finalizers
         _reset_signals()
+        _protect_shared_memory()
         _replace_descriptors(pipe.fileno())
         os.environ["TOKENIZERS_PARALLELISM"] = "false"  # its threads are gone
         sys.dont_write_bytecode = True
         sys.addaudithook(_refuse_effects)
         while True:
             argument = pipe.recv()
-            signal.alarm(_PATIENCE)  # the parent may be killed meanwhile
-            pipe.send(function(argument))
+            signal.alarm(2 * _PATIENCE)  # the parent may be killed meanwhile
+            pipe.send_bytes(pickle.dumps(function(argument)))
             signal.alarm(0)
     finally:
         os._exit(0)
@@ -117,6 +162,27 @@ def _reset_signals() -> None:
         if number in needed or callable(signal.getsignal(number)):
             signal.signal(number, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, needed)
+
+
+def _protect_shared_memory() -> None:
+    """Make any write to shared memory fatal. The locks of multiprocessing get private copies, since even a progress bar takes one."""
+    import _posixshmem  # type: ignore[import-not-found]
+
+    _posixshmem.shm_open = lambda *_, **__: os._exit(0)  # it has no audit event
+    libc = ctypes.CDLL(None)
+    for number in signal.SIGSEGV, signal.SIGBUS, signal.SIGABRT:
+        libc.signal(number, libc._exit)  # without a core dump
+    with open("/proc/self/maps", "rb") as maps:
+        shared = [line for line in maps if line.split()[1] in (b"rw-s", b"rwxs", b"-w-s")]
+    for line in shared:
+        start, end = (int(address, 16) for address in line.split()[0].split(b"-"))
+        span = ctypes.c_void_p(start), ctypes.c_size_t(end - start)
+        if libc.mprotect(*span, mmap.PROT_READ) != 0:
+            os._exit(0)
+        if b"/shm/sem." in line:
+            lock = ctypes.string_at(start, end - start)
+            libc.mmap(*span, mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | _MAP_FIXED, -1, ctypes.c_long(0))
+            ctypes.memmove(start, lock, len(lock))
 
 
 def _replace_descriptors(kept: int) -> None:
@@ -158,6 +224,8 @@ def _refuse_effects(event: str, arguments: tuple[Any, ...]) -> None:
         is_effect = bool(flags & (os.O_ACCMODE | os.O_CREAT)) and path != os.devnull and not isinstance(path, int)
     elif event == "os.mkdir":
         is_effect = not os.path.isdir(arguments[0])
+    elif event == "os.fork":
+        is_effect = sys._getframe(1).f_globals is not globals()  # a trial may start trials
     elif event == "os.kill":
         is_effect = arguments[0] not in _children
     else:
