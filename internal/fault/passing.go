@@ -24,7 +24,7 @@ func IsPassing(err error) bool {
 		return true
 	}
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
-		return slices.Contains(passingErrnos, errno)
+		return slices.Contains(passingErrnos, errno) || slices.Contains(systemErrnos, errno)
 	}
 	network, ok := errors.AsType[networkError](err)
 	return ok && (network.Timeout() || network.Temporary())
