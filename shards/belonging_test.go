@@ -23,7 +23,7 @@ func compressedAs(t *testing.T, name, text string) string {
 	var b bytes.Buffer
 	var w io.WriteCloser
 	switch {
-	case strings.HasSuffix(name, "gz"):
+	case strings.HasSuffix(name, "gz"), strings.HasSuffix(name, ".gzip"):
 		w = gzip.NewWriter(&b)
 	case strings.HasSuffix(name, ".zst"):
 		w, _ = zstd.NewWriter(&b) // only options can fail
@@ -141,7 +141,13 @@ func TestCopiesOfFiles(t *testing.T) {
 		"tgz":              {files: filesWith(t, string(archive), "0.tar 0.tgz"), rows: 2, said: "0.tar and /0.tgz"},
 		"two extensions":   {files: filesWith(t, twoLines, "0.json 0.jsonl"), rows: 4, said: "0.json and /0.jsonl"},
 		"mnist":            {files: mnist, rows: 2, said: `twice.*open '/\*.gz'`},
-		"other names":      {files: filesWith(t, twoLines, "0.jsonl 1.jsonl.gz a/0.jsonl.gz 0.1.jsonl"), rows: 8},
+		"other names":      {files: filesWith(t, twoLines, "0.jsonl 1.jsonl.gz a/b/0.jsonl.gz 0.1.jsonl"), rows: 8},
+		"folder below":     {files: filesWith(t, twoLines, "a.jsonl.gz unpacked/a.jsonl"), rows: 4, said: `/a.jsonl.gz and /unpacked/a.jsonl .* twice: open '/unpacked/\*.jsonl'`},
+		"folder above":     {files: filesWith(t, twoLines, "a.jsonl gz/a.jsonl.gz gz/b.jsonl.gz"), rows: 6, said: `twice: open '/gz/\*.jsonl.gz'`},
+		"not compressed":   {files: filesWith(t, twoLines, "a.jsonl more/a.jsonl b.jsonl.gz"), rows: 6},
+		"folders beside":   {files: filesWith(t, twoLines, "1/part-0.jsonl.gz 2/part-0.jsonl"), rows: 4},
+		"partitions":       {files: filesWith(t, twoLines, "day=1/part-0.jsonl.gz day=2/part-0.jsonl"), rows: 4},
+		"rotated":          {files: filesWith(t, twoLines, "a.jsonl 1/a.jsonl.gz 2/a.jsonl.gz"), rows: 6},
 	})
 }
 
@@ -158,6 +164,7 @@ func TestFilesWithoutBytes(t *testing.T) {
 		"named":          {files: lines, path: "{0,1}.jsonl.zst", rows: 2, said: "/1.jsonl.zst.* has 0 bytes"},
 		"first":          {files: withEmpty("0.csv.gz", "n\n1\n", "1.csv.gz"), rows: 1, said: "/0.csv.gz.* has 0 bytes"},
 		"text":           {files: withEmpty("1.txt.gz", "a b\n", "0.txt.gz"), rows: 1, said: "/1.txt.gz.* has 0 bytes"},
+		"gzip":           {files: withEmpty("1.jsonl.gzip", twoLines, "0.jsonl.gzip"), rows: 2, said: "/1.jsonl.gzip.* has 0 bytes"},
 		"another format": {files: withEmpty("1.parquet", twoLines, "0.jsonl"), rows: 2, said: "not read.*/1.parquet"},
 		"not compressed": {files: withEmpty("1.jsonl", twoLines, "0.jsonl"), rows: 2},
 		"no rows":        {files: withEmpty("_SUCCESS", twoLines, "0.jsonl.gz"), rows: 2},
@@ -229,6 +236,9 @@ func TestUnrelatedColumns(t *testing.T) {
 		"one more":      {files: jsonl(`{"id": 1}`, `{"id": 1, "a": 2}`, `{"id": 1, "a": 2, "b": 3}`), opts: onlyID, rows: 3},
 		"one each":      {files: jsonl(`{"id": 1, "text": "t", "a": 2}`, `{"id": 1, "text": "t", "b": 3, "c": 4}`), opts: onlyID, rows: 2},
 		"many numbers":  {files: jsonl(`{"id": 1, "x": 1, "y": 1, "a": 2}`, `{"id": 1, "x": 1, "y": 1, "b": 3}`), opts: onlyID, rows: 2},
+		"sensors":       {files: jsonl(`{"time": 1, "id": 1, "temp": 2.5, "battery": 3}`, `{"time": 1, "id": 1, "temp": 2.5, "rssi": 3}`), opts: shards.Options{Columns: []string{"id", "temp"}}, rows: 2},
+		"a label":       {files: jsonl(`{"id": 1, "label": 1, "width": 3, "height": 3}`, `{"id": 1, "label": 1, "score": 0.5, "by": "x"}`), opts: shards.Options{Columns: []string{"id", "label"}}, rows: 2},
+		"only a year":   {files: jsonl(`{"id": 1, "year": 1, "a": 1, "b": 1, "c": 1}`, `{"id": 1, "year": 1, "x": 1, "y": 1, "z": 1}`), opts: shards.Options{Columns: []string{"id", "year"}}, rows: 2, said: warning},
 		"other members": {files: jsonl(`{"id": 1, "o": {"a": 2}}`, `{"id": 1, "o": {"b": 3}}`), opts: onlyID, rows: 2},
 	})
 	checkWarning(t, putFiles(t, t.TempDir(), dolma), shards.Options{Nulls: true}, 2, warning)

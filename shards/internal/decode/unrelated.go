@@ -15,7 +15,8 @@ import (
 //
 // The files of one table may differ, too: columns are added and removed over time. So two files are
 // unrelated only if each has a column that the other lacks, and the columns that they share say little.
-// These are keys such as id and source, and no more single numbers than either has columns of its own.
+// They do if all are keys such as id and source. Keys and single numbers, such as a label, say little
+// only if they are fewer than the columns that either file has of its own.
 type Schemas struct {
 	files   []string
 	columns [][]format.Column // of each of these files
@@ -117,7 +118,7 @@ func (s *Schemas) Warning() string {
 
 // isRelated reports whether s may belong to the same table as a file that has at least as many columns.
 func (s fileSchema) isRelated(wide fileSchema) bool {
-	own, numbers := 0, 0
+	own, keys, numbers := 0, 0, 0
 	for name, r := range s.roles {
 		switch other := wide.roles[name]; {
 		case r == roleImage && wide.hasImage():
@@ -128,9 +129,11 @@ func (s fileSchema) isRelated(wide fileSchema) bool {
 			return true
 		case r == roleNumber:
 			numbers++
+		default:
+			keys++
 		}
 	}
-	return own == 0 || numbers > own
+	return own == 0 || numbers > 0 && keys+numbers >= own
 }
 
 func (s fileSchema) hasImage() bool {

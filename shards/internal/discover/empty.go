@@ -17,7 +17,7 @@ import (
 var ErrEmpty = errors.New("it has 0 bytes, which no file of its kind has: copy it again, or remove it if it should have no rows")
 
 // neverEmpty has the extensions of files that have a header or a footer, even without rows.
-var neverEmpty = strings.Fields(".gz .tgz .zst .zstd .bz2 .xz .lz4 .zip .tar .parquet .arrow .feather .npy .npz")
+var neverEmpty = slices.Concat(compressionExts, strings.Fields(".tgz .zip .tar .parquet .arrow .feather .npy .npz"))
 
 // IsEmptied reports whether a file has lost its content, as after a failed download or on a full disk.
 // Text, JSON lines and TFRecord may have 0 bytes, unless they are compressed.

@@ -15,27 +15,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Documents, programs, settings, checksums and indexes aren't data. Any other file may be.
-var (
-	otherExts = strings.Fields(`.md .rst .bib .cff .py .pyc .ipynb .sh .go .r .yaml .yml .toml .cfg .ini .log .lock .dvc
-		.crc .md5 .sha1 .sha256 .sig .index`)
-	otherStems = strings.Fields("readme license licence copying notice citation changelog authors makefile dockerfile md5sums sha256sums checksums")
-)
-
 // isData reports whether a file looks like data.
 func isData(f source.File) bool {
 	name := filepath.Base(f.Name)
-	lower := strings.ToLower(name)
-	ending := path.Ext(lower)
-	return f.Size != 0 && name != "index.json" && !format.IsNote(name) && !slices.Contains(otherExts, ending) &&
-		!((ending == "" || ending == ".txt") && slices.Contains(otherStems, strings.TrimSuffix(lower, ending)))
+	return f.Size != 0 && name != "index.json" && !format.IsNote(name) && !source.IsAuxiliary(name)
 }
 
 // extOf returns the extension of a name, such as .csv or .csv.gz.
 func extOf(name string) string {
 	name = strings.ToLower(filepath.Base(name))
 	ending := path.Ext(name)
-	if slices.Contains([]string{".gz", ".zst", ".bz2", ".xz", ".lz4"}, ending) {
+	if slices.Contains(compressionExts, ending) {
 		ending = path.Ext(strings.TrimSuffix(name, ending)) + ending
 	}
 	return cmp.Or(ending, "without an ending")

@@ -63,6 +63,21 @@ func testUncleanKeys(t *testing.T, root string, keys ...string) {
 	}
 }
 
+func TestUncleanKeysThatAreNoData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore(t)
+		for key := range strings.FieldsSeq("rows/a.jsonl rows//README.md rows/./LICENSE logs/a.log logs//b.log") {
+			s.Put(key, content(key, 5))
+		}
+		for dir, warns := range map[string]bool{"rows/": false, "logs/": true} {
+			ctx, said := warned(t)
+			if files, err := List(ctx, "s3://bkt/"+dir); err != nil || len(files) != 1 || (said.Len() > 0) != warns {
+				t.Errorf("%s: %v, %v, and the warnings %q", dir, files, err, said)
+			}
+		}
+	})
+}
+
 func TestUncleanKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore(t)

@@ -54,9 +54,21 @@ func describeUnclean(files []File) string {
 	return text
 }
 
-// withoutUnclean removes the unclean files from the listing of a path, with a warning.
+// withoutUnclean removes the unclean files from the listing of a path, with a warning if they may be data.
 func withoutUnclean(ctx context.Context, shown string, files []File) []File {
-	if text := describeUnclean(files); text != "" {
+	if !slices.ContainsFunc(files, isUnclean) {
+		return files
+	}
+	listedExts := map[string]bool{} // a.log may be data beside b.log
+	for _, f := range files {
+		if !f.Hidden {
+			listedExts[path.Ext(f.Name)] = true
+		}
+	}
+	mayBeData := func(f *File) bool {
+		return len(listedExts) == 0 || listedExts[path.Ext(f.Name)] || !IsAuxiliary(path.Base(f.Name))
+	}
+	if text := describeUnclean(Filter(files, mayBeData)); text != "" {
 		warnf(ctx, "%s: %s", shown, text)
 	}
 	return slices.DeleteFunc(files, isUnclean)

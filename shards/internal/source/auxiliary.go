@@ -1,0 +1,24 @@
+package source
+
+import (
+	"path"
+	"slices"
+	"strings"
+)
+
+var (
+	auxiliaryExts = strings.Fields(`.md .rst .bib .cff .py .pyc .ipynb .sh .go .r .yaml .yml .toml .cfg .ini .log .lock .dvc
+		.crc .md5 .sha1 .sha256 .sig .index`)
+	auxiliaryStems = strings.Fields("readme license licence copying notice citation changelog authors makefile dockerfile md5sums sha256sums checksums")
+)
+
+// IsAuxiliary reports whether a base name belongs to a document, a program, settings, a checksum or an
+// index. Any other file may be data.
+func IsAuxiliary(name string) bool {
+	name = strings.ToLower(name)
+	ending := path.Ext(name)
+	if ending == "" || ending == ".txt" {
+		return slices.Contains(auxiliaryStems, strings.TrimSuffix(name, ending))
+	}
+	return slices.Contains(auxiliaryExts, ending)
+}
