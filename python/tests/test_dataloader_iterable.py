@@ -16,6 +16,7 @@ from torch.utils.data import IterableDataset, get_worker_info  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
 from shardfeed._dataloader import plain  # noqa: E402
+from shardfeed._dataloader.own_state import OwnState  # noqa: E402
 
 
 class Stateful(IterableDataset):
@@ -254,6 +255,130 @@ def test_batches_that_differ_each_time_go_on_from_own_state(stop):
     with pytest.warns(UserWarning, match="goes on from its own state"):
         got, want = resumed_and_unbroken(Stamped, stop, 0)
     assert [batch[0][0] for batch in got] == [batch[0][0] for batch in want]
+
+
+class Tagged(Counted):
+    """Its rows have a value that differs between processes, like the order of a set of strings."""
+
+    def __init__(self, tag):
+        super().__init__()
+        self.tag = tag
+
+    def __iter__(self):
+        while self.place < 20:
+            self.place += 1
+            yield numpy.array([self.place, self.tag])
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_values_that_differ_between_processes_go_on_from_own_state(workers):
+    whole = rows_of(DataLoader(Tagged(0), 2, num_workers=workers))
+    state = state_after(DataLoader(Tagged(0), 2, num_workers=workers), 5)
+    for tag in 1, 2, 3:
+        loader = with_state(stored(state), Tagged(tag), 2, num_workers=workers)
+        with pytest.warns(UserWarning, match="goes on from its own state") as caught:
+            batches = iter(loader)
+        assert not any("other rows than before" in str(each.message) for each in caught)
+        assert next(batches)[:, 0].tolist() == whole[8 + 2 * tag : 10 + 2 * tag]
+        state = loader.state_dict()
+
+
+@pytest.mark.filterwarnings("ignore:after load_state_dict")
+def test_refuses_wrong_own_state_with_values_that_differ_between_processes():
+    class TaggedLate(Tagged):
+        def __iter__(self):
+            return (numpy.array([*row, self.tag]) for row in Late.__iter__(self))
+
+    with pytest.raises(ValueError, match="differ from those before"):
+        iter(with_state(state_after(DataLoader(TaggedLate(0), 2), 3), TaggedLate(1), 2))
+
+
+class WithOwnNoise(Counted):
+    def __init__(self):
+        super().__init__()
+        self.generator = numpy.random.default_rng(0)
+
+    def __iter__(self):
+        return (numpy.array([*row, self.generator.integers(99)]) for row in super().__iter__())
+
+
+class Restarting(IterableDataset):
+    """Starts anew in each pass, unless it has got a state. Until then, its state is missing or stale."""
+
+    start = 0
+
+    def __iter__(self):
+        self.place, self.start = self.start, 0
+        while self.place < 12:
+            self.place += 1
+            yield numpy.array([self.place])
+
+    def state_dict(self):
+        return {"place": self.place}
+
+    def load_state_dict(self, state):
+        self.start = state["place"]
+
+
+class EmptyAtFirst(Restarting):
+    def state_dict(self):
+        return super().state_dict() if hasattr(self, "place") else {}
+
+
+def peeked(data):
+    next(iter(data))
+    return data
+
+
+def rolled_back(data, stop):
+    """Return the next 3 batches after some, from after a rollback and from before it."""
+    loader = DataLoader(data, 2)
+    batches = iter(loader)
+    lists(batches, stop)
+    state, loops = stored(loader.state_dict()), generators()
+    want = lists(batches, 3)
+    loader.load_state_dict(state)
+    set_generators(loops)
+    return lists(loader, 3), want
+
+
+@pytest.mark.filterwarnings("error:.*IterableDataset")
+@pytest.mark.parametrize("stop", [0, 1, 2])
+@pytest.mark.parametrize("make", [Counted, Stateful, WithOwnNoise, Restarting, EmptyAtFirst, lambda: peeked(Counted()), lambda: peeked(Wrapper(False))])
+def test_rollback_of_a_used_dataset(make, stop):
+    got, want = rolled_back(make(), stop)
+    assert got == want
+
+
+@pytest.mark.filterwarnings("error:.*IterableDataset")
+def test_rollback_with_a_stale_opening_state():
+    got, want = rolled_back(peeked(Restarting()), 1)
+    assert got == want
+    with pytest.warns(UserWarning, match="before the first batch"):
+        got, want = rolled_back(peeked(Restarting()), 0)
+    assert got == want
+
+
+def test_rollback_to_the_start_warns_if_own_state_is_ignored():
+    data = Tagged(0)
+    data.load_state_dict = lambda state: None
+    with pytest.warns(UserWarning, match="before the first batch"):
+        rolled_back(data, 0)
+
+
+@pytest.mark.filterwarnings("error:.*IterableDataset")
+@pytest.mark.parametrize("stop", [0, 1])
+def test_rollback_to_a_state_without_an_opening_state(stop, monkeypatch):
+    with monkeypatch.context() as patch:  # as earlier releases saved it
+        patch.setattr(OwnState, "take_opening", lambda self: None)
+        loader = DataLoader(Counted(), 2)
+        batches = iter(loader)
+        lists(batches, stop)
+        state = loader.state_dict()
+    loader = DataLoader(Counted(), 2)
+    for _ in range(2):
+        loader.load_state_dict(state)
+        assert rows_of(loader) == list(range(2 * stop + 1, 9))
 
 
 @pytest.mark.filterwarnings("error:.*IterableDataset")

@@ -19,6 +19,10 @@ _WRONG_STATE = (
     "of the pass: keep the data, the batch size and collate_fn, seed all that is random in it, and let state_dict save all that "
     "decides its next rows. Without workers, the loop's random numbers may also disturb it"
 )
+_UNKNOWN_START = (
+    "the state is from before the first batch of a pass, and the IterableDataset has been read since. Its own state doesn't reliably "
+    "bring it back there, so rows may be repeated or left out: load the state into a loader with a new Dataset"
+)
 
 
 class IterablePass:
@@ -70,14 +74,25 @@ class IterablePass:
         doubts = self._call(fetcher, tasks, raises=True)
         wrong = [mark for mark, doubt in zip(saved.progress.marks, doubts) if mark is not None and doubt is Doubt.WRONG]
         if wrong:
-            _warn_of_replay(wrong)
-            self._call(fetcher, [task._replace(from_start=True) if task.mark else task for task in tasks], raises=True)
+            doubts += self._read_from_start(fetcher, tasks, wrong)
         if problem := refusals.of_marks(saved, record):
             fetcher.close()
             raise ValueError(_WRONG_STATE if wrong else problem)
         if Doubt.UNCHECKED in doubts:
             warn(UNCHECKED)
+        if Doubt.UNKNOWN_START in doubts:
+            warn(_UNKNOWN_START)
         fetcher.begin(self)
+
+    def _read_from_start(self, fetcher: Fetcher, tasks: list[Begin], wrong: list[Mark]) -> list[Doubt | None]:
+        """Replay the copies that have missed their marks. A state that only lacks a shuffle is common, and gets no warning if that is quick."""
+        batches = sum(mark.reads for mark in wrong)
+        if batches >= _LONG_REPLAY:
+            _warn_of_replay(batches)
+        doubts = self._call(fetcher, [task._replace(from_start=True) if task.mark else task for task in tasks], raises=True)
+        if batches < _LONG_REPLAY and Doubt.UNCHECKED not in doubts and not all(mark.drew for mark in wrong):
+            _warn_of_replay(batches)
+        return doubts
 
     def is_live(self, worker: int) -> bool:
         mark = self.record.progress.marks[worker]
@@ -110,15 +125,13 @@ class IterablePass:
         return [result.batch for result in results]
 
 
-def _warn_of_replay(marks: list[Mark]) -> None:
-    """Say why a resume is slow. A state that only lacks a shuffle is common, and no reason to warn while the replay is short."""
-    batches = sum(mark.reads for mark in marks)
-    if batches >= _LONG_REPLAY or not all(mark.drew for mark in marks):
-        warn(
-            f"after load_state_dict, the IterableDataset gives other rows than before, so the resume reads its first {batches} batches again, "
-            "which may be slow: let its state_dict save all that decides the next rows, such as the epoch and buffers, and count a row "
-            "before it is yielded. If it wraps a stream of datasets, call set_epoch on that with the epoch of the state"
-        )
+def _warn_of_replay(batches: int) -> None:
+    """Say why a resume is slow."""
+    warn(
+        f"after load_state_dict, the IterableDataset gives other rows than before, so the resume reads its first {batches} batches again, "
+        "which may be slow: let its state_dict save all that decides the next rows, such as the epoch and buffers, and count a row "
+        "before it is yielded. If it wraps a stream of datasets, call set_epoch on that with the epoch of the state"
+    )
 
 
 def can_bring_back(saved: Record, record: Record) -> bool:

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 import torch
 
 from .._workers.reach import reachable
 from . import plain
+from .identity import ByIdentity
+
+# The state that each Dataset had when a loader first used it, or "" if it had none.
+_first_states: ByIdentity[str] = ByIdentity()
 
 
 class _Loaded(NamedTuple):
@@ -37,6 +42,25 @@ class OwnState:
         except Exception:
             self.is_usable = False
             return None
+
+    def take_opening(self) -> str | None:
+        """Return the state before iter(dataset), or None. Some Datasets have none yet, and a stream of datasets needs none."""
+        if self.is_usable and not _is_of_datasets(self._dataset):
+            with suppress(Exception):
+                return plain.dumps(self._dataset.state_dict())
+        return None
+
+    def first(self) -> str | None:
+        """Return what take_opening gave at the first call of this method for the Dataset, by any loader."""
+        if self.is_usable and _first_states.get(self._dataset) is None:
+            _first_states.set(self._dataset, self.take_opening() or "")
+        return _first_states.get(self._dataset) or None
+
+    def rewind(self, opening: str) -> None:
+        """Load a state of take_opening. The Dataset may refuse it, so the caller checks the next batch."""
+        with suppress(Exception):
+            self.load(opening)
+        self.forget_loaded()
 
     def load(self, state: str) -> None:
         """Make the next iter(dataset) start at a state."""

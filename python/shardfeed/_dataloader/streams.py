@@ -2,6 +2,10 @@
 
 A Dataset's own state may be incomplete, or be ignored when it is loaded. So a bookmark has the state from one batch
 earlier. A resume loads that, reads the batch again, and compares its checksum.
+
+The first bookmark of a pass is its opening. Without workers, a loop may roll back to there with a Dataset that has moved
+on, so this bookmark has the state from before iter(dataset). That state may be stale, since many Datasets reset theirs
+only in __iter__. A resume therefore loads it only if the Dataset is in another state, and checks the result.
 """
 
 from __future__ import annotations
@@ -41,6 +45,7 @@ class Doubt(Enum):
 
     WRONG = auto()  # it leads to another batch, and the reader waits for a Begin with from_start
     UNCHECKED = auto()  # the reader goes on from it, but couldn't compare a batch
+    UNKNOWN_START = auto()  # the mark is before the first batch, and the state doesn't reliably lead there
 
 
 class Read(NamedTuple):
@@ -80,12 +85,14 @@ class StreamReader:
         self._fetcher: Any = None
         self._failure: Failure | None = None  # of iter(dataset)
         self._reads = self._checksum = 0
+        self._last_batch = 0  # its fingerprint
         self._drew = self._ended = False
         self._bookmark: Bookmark | None = None
         self._newest: Bookmark | None = None  # which becomes the bookmark at the next read
         self._sent: Bookmark | None = None
         self._owed: deque[Result] = deque()  # which a replay has read ahead
         self._unread: str | None = None  # the Dataset's state before a resume loaded another
+        self._missed: tuple[int, int, str | None] | None = None  # where that other state led, if not to the mark
 
     def __call__(self, task: Begin | Read) -> Result:
         if isinstance(task, Begin):
@@ -113,14 +120,17 @@ class StreamReader:
 
     def _begin(self, task: Begin) -> Result:
         self._failure = self._sent = None
+        first = None if self._seat.workers else self._state.first()
+        if task.previous is not None or self._chain.told is not None:  # the pass may have begun in another state
+            first = None
         try:
             if task.mark is None:
                 self._start(task)
                 self._open()
             elif task.now is None:
-                return Result(self._resume(task), mark=self._mark())
+                return Result(self._resume(task, first), mark=self._mark())
             else:
-                return self._resume_in_loop(task)
+                return self._resume_in_loop(task, first)
         except Exception as error:
             self._failure = Failure(error, task.describe())
             return Result(failure=self._failure)
@@ -133,7 +143,8 @@ class StreamReader:
 
     def _open(self) -> None:
         self._reads = self._checksum = 0
-        self._bookmark = Bookmark(0, 0, self._chain.snapshot())
+        state = None if self._seat.workers else self._state.take_opening()
+        self._bookmark = Bookmark(0, 0, self._chain.snapshot(), state=state)
         self._iterate()
         self._drew = self._chain.snapshot().has_drawn_since(self._bookmark.opening)
 
@@ -167,7 +178,8 @@ class StreamReader:
             self._state.forget_used()
         self._drew = self._drew or (first is not None and self._chain.snapshot().has_drawn_since(first))
         self._reads += 1
-        self._checksum = extend(self._checksum, fingerprint(batch))
+        self._last_batch = fingerprint(batch)
+        self._checksum = extend(self._checksum, self._last_batch)
         return batch, failure
 
     def _end(self) -> None:
@@ -187,7 +199,7 @@ class StreamReader:
         last = self._bookmark
         assert last is not None
         # After its last row, a Dataset may have set its state back for the next pass.
-        if not self._state.is_usable or self._fetcher.ended or len(last.state or "") > _STATE_BYTES * (self._reads - last.reads):
+        if not self._state.is_usable or self._fetcher.ended or len(_state_in_pass(last) or "") > _STATE_BYTES * (self._reads - last.reads):
             return
         state = self._state.take()
         if state is None:
@@ -197,28 +209,58 @@ class StreamReader:
             self._bookmark = new._replace(reading=Snapshot(get_states(), [], None))
             return
         self._newest = new
-        if last.state is None:  # the next pass may need a state, even if this one has only one batch
+        if _state_in_pass(last) is None:  # the next pass may need a state, even if this one has only one batch
             self._bookmark = last._replace(end_state=state)
 
-    def _resume(self, task: Begin) -> Doubt | None:
-        """Go to the task's mark by the Dataset's own state. If it has none, read from the start."""
+    def _resume(self, task: Begin, first: str | None) -> Doubt | None:
+        """Go to the task's mark by the Dataset's own state, or from the start. first stands in for an opening state that the mark lacks."""
         mark = task.mark
         assert mark is not None and mark.bookmark is not None
         if task.from_start:
-            self._read_from_start(mark, task)
-            return None
-        if mark.bookmark.state is None:
+            return self._read_from_start(mark, task)
+        if _state_in_pass(mark.bookmark) is None:
             self._start(task)
-            self._replay(mark, task.read)
-            if self._is_at(mark) or mark.drew or not _has_first_state(mark):
-                return None
-            self._replay(_at_first_state(mark), task.read)  # the pass didn't begin where a new Dataset does
-            return Doubt.UNCHECKED
-        self._unread = self._state.take()
+            return self._resume_from_opening(mark, task.read, mark.bookmark.state or first)
+        self._unread = first or self._state.take()
         self._replay(mark, task.read)
         if self._is_at(mark) or self._unread is None:
             return None
+        self._missed = self._outcome()
         return Doubt.WRONG if mark.drew else self._try_again(mark, task.read)
+
+    def _resume_from_opening(self, mark: Mark, task: Read, opening: str | None) -> Doubt | None:
+        """Go to a mark whose bookmark is the start of the pass. opening is the Dataset's state there."""
+        if opening is not None and opening != self._state.take_opening():
+            if mark.reads == 0:
+                doubt = self._rewind(mark, task, opening)
+                self._replay(mark, task)
+                return doubt
+            self._state.rewind(opening)
+            self._replay(mark, task)
+            if self._is_at(mark):
+                return None
+        self._replay(mark, task)
+        if self._is_at(mark) or mark.drew or not _has_first_state(mark):
+            return None
+        self._replay(_at_first_state(mark), task)  # the pass didn't begin where a new Dataset does
+        return Doubt.UNCHECKED
+
+    def _rewind(self, mark: Mark, task: Read, opening: str) -> Doubt | None:
+        """Bring the Dataset to a mark before the first batch. No checksum vouches for that, so try what its state does."""
+
+        def first_batch() -> tuple[int, int, str | None] | None:
+            self._replay(mark._replace(reads=1, ended=False), task)
+            return self._outcome() if self._reads else None
+
+        self._state.rewind(opening)
+        loaded = first_batch()
+        unloaded = first_batch()
+        if unloaded not in (None, loaded) and first_batch() == unloaded:  # it starts anew by itself, and the state is stale
+            return Doubt.UNKNOWN_START
+        self._state.rewind(opening)
+        is_repeated = first_batch() == loaded
+        self._state.rewind(opening)
+        return None if is_repeated else Doubt.UNKNOWN_START
 
     def _try_again(self, mark: Mark, task: Read) -> Doubt | None:
         """Tell a wrong state from batches that differ each time, as they do with a timestamp or an unseeded generator."""
@@ -231,16 +273,27 @@ class StreamReader:
         self._checksum = mark.checksum
         return Doubt.UNCHECKED
 
-    def _read_from_start(self, mark: Mark, task: Begin) -> None:
-        """Undo a resume that has missed the mark, and go there without the Dataset's own state."""
+    def _read_from_start(self, mark: Mark, task: Begin) -> Doubt | None:
+        """Undo a resume that has missed the mark, and go there without the Dataset's own state.
+
+        If this misses the mark in the same way, the state was right, and the values differ from those of the process that saved it.
+        """
         assert mark.bookmark is not None
         if self._is_at(mark) or self._unread is None:
-            return
+            return None
         self._state.load(self._unread)
         self._state.forget_loaded()
         self._start(task)
         start = mark.bookmark._replace(reads=0, checksum=0, state=None, reading=mark.bookmark.first_reading)
         self._replay(mark._replace(bookmark=start), task.read)
+        if self._is_at(mark) or self._reads != mark.reads or self._outcome() != self._missed:
+            return None
+        self._bookmark, self._checksum = mark.bookmark, mark.checksum
+        return Doubt.UNCHECKED
+
+    def _outcome(self) -> tuple[int, int, str | None]:
+        """Return the number of batches, the fingerprint of the last one, and the Dataset's state."""
+        return self._reads, self._last_batch, self._state.take()
 
     def _is_at(self, mark: Mark) -> bool:
         return (self._reads, self._checksum) == (mark.reads, mark.checksum)
@@ -250,10 +303,11 @@ class StreamReader:
         bookmark = self._bookmark = mark.bookmark
         assert bookmark is not None
         self._reads, self._checksum, self._drew = bookmark.reads, bookmark.checksum, mark.drew
-        if bookmark.state is None:
+        state = _state_in_pass(bookmark)
+        if state is None:
             self._restore(bookmark.opening)
         else:  # the Dataset's generators are part of its state
-            self._state.load(bookmark.state)
+            self._state.load(state)
             set_states(bookmark.opening.states)
         if bookmark.at_end:
             self._ended = True
@@ -280,16 +334,16 @@ class StreamReader:
         self._reads, self._checksum = place
         self._ended = True
 
-    def _resume_in_loop(self, task: Begin) -> Result:
+    def _resume_in_loop(self, task: Begin, first: str | None) -> Result:
         """Replay, and give the loop its generators back. One that only the Dataset has drawn from stays where the replay leaves it."""
         assert task.mark is not None and task.mark.bookmark is not None and task.now is not None
         loops, began = get_states(), task.mark.bookmark.opening.states
         try:
-            result = Result(self._resume(task), mark=self._mark())
+            result = Result(self._resume(task, first), mark=self._mark())
             if result.batch is Doubt.WRONG:
                 return result
             self._owed.extend(self._answer(task.read) for _ in range(task.ahead))
-            loops = States._make(new if new == saved != first else old for old, new, saved, first in zip(loops, get_states(), task.now, began))
+            loops = States._make(new if new == saved != start else old for old, new, saved, start in zip(loops, get_states(), task.now, began))
         finally:
             set_states(loops)
         return result
@@ -317,10 +371,15 @@ class StreamReader:
         self._chain.restore(snapshot._replace(epoch=None))  # which is the program's to set
 
 
+def _state_in_pass(bookmark: Bookmark) -> str | None:
+    """Return the Dataset's state at a bookmark, unless that is the opening."""
+    return bookmark.state if bookmark.reads else None
+
+
 def _has_first_state(mark: Mark) -> bool:
     """Report whether a mark is after the first batch of a pass, and has the Dataset's state from there."""
     bookmark = mark.bookmark
-    return bookmark is not None and bookmark.state is None and bookmark.end_state is not None and mark.reads == 1 and not mark.ended
+    return bookmark is not None and _state_in_pass(bookmark) is None and bookmark.end_state is not None and mark.reads == 1 and not mark.ended
 
 
 def _at_first_state(mark: Mark) -> Mark:
@@ -331,4 +390,4 @@ def _at_first_state(mark: Mark) -> Mark:
 
 def holds_state(mark: Mark | None) -> bool:
     """Report whether a mark has a state of the Dataset's own."""
-    return mark is not None and mark.bookmark is not None and (mark.bookmark.state is not None or _has_first_state(mark))
+    return mark is not None and mark.bookmark is not None and (_state_in_pass(mark.bookmark) is not None or _has_first_state(mark))
