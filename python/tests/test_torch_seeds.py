@@ -377,6 +377,7 @@ CORRECT = {
     "evaluation whose draws change nothing": lambda workers: evaluations(DrawsInVain(), num_workers=workers, worker_init_fn=fixed),
     "persistent workers": lambda workers: evaluations(Noisy(), num_workers=1, persistent_workers=True, worker_init_fn=fixed),
     "shuffled with fixed workers": lambda workers: evaluations(Noisy(), num_workers=workers, shuffle=True, worker_init_fn=fixed),
+    "a batch without values": lambda workers: evaluations(Noisy(), collate_fn=lambda _: torch.empty(2, device="meta")),
     "a run again": run_again,
     "a restart": restart,
     "a peek": peek,

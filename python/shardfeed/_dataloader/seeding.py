@@ -108,7 +108,10 @@ class FirstBatchFinder:
         if not self._names:
             return None
         origins = checksums(self._origin)
-        return FirstBatch(rows, seed.decode(), {name: origins[name] for name in self._names}, fingerprint(batch))
+        content = 0
+        with suppress(Exception):  # a batch may be any object, and a warning isn't worth an error
+            content = fingerprint(batch)
+        return FirstBatch(rows, seed.decode(), {name: origins[name] for name in self._names}, content)
 
 
 class _Pass:
