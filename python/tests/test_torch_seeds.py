@@ -259,7 +259,7 @@ def views_with_one_seed(dataset, **options):
 def new_sampler_for_each_epoch(dataset, **options):
     rows = dataset()
     for _ in range(2):
-        list(sharded(rows, **options))
+        list(sharded(data.Subset(rows, range(12)), **options))
 
 
 def seeded_before_each_pass(dataset, **options):
@@ -295,6 +295,15 @@ def test_warns_once_if_the_default_changes_the_meaning(program, words, name, wor
     said = warnings_of(lambda: program(dataset, num_workers=workers))
     assert len(said) == 1
     assert words in said[0] and "SHARDFEED_SEEDS=pytorch" in said[0]
+
+
+def test_warns_if_each_pass_makes_its_image_folder(photos):
+    def predict():
+        list(sharded(image_folder(photos)))
+
+    assert warnings_of(predict) == []
+    [said] = warnings_of(predict)
+    assert "two views" in said
 
 
 def test_warns_of_an_evaluation_that_seeds_its_workers():

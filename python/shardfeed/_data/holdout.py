@@ -19,7 +19,7 @@ _current: BySample[tuple[Any, bytes]] = BySample()
 
 def replaces_rows(data: Any) -> bool:
     """Report whether data is a Dataset with skip_bad, or a Subset of one."""
-    dataset = _innermost(data)
+    dataset = innermost(data)
     return hasattr(type(dataset), "_replaces_rows") and bool(dataset._replaces_rows())
 
 
@@ -33,7 +33,7 @@ class Holdout:
     """A context in which the Dataset within some data keeps to the rows that can be reached. sampled is a set of rows of the data."""
 
     def __init__(self, data: Any, sampled: bytes = ALL) -> None:
-        self._dataset = _innermost(data)
+        self._dataset = innermost(data)
         self._rows = _reachable(data, sampled) if replaces_rows(data) else ALL
 
     def __enter__(self) -> None:
@@ -49,8 +49,9 @@ def _is_subset(data: Any) -> bool:
     return isinstance(data, getattr(sys.modules.get("torch.utils.data"), "Subset", ()))
 
 
-def _innermost(data: Any) -> Any:
-    return _innermost(data.dataset) if _is_subset(data) else data
+def innermost(data: Any) -> Any:
+    """Return the Dataset within any Subsets."""
+    return innermost(data.dataset) if _is_subset(data) else data
 
 
 def _reachable(data: Any, sampled: bytes) -> bytes:

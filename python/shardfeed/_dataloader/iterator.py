@@ -25,7 +25,7 @@ from .iterable import IterablePass, can_bring_back
 from .position import Position, rank_and_world_size
 from .record import Record
 from .samples import SampleReader, native_settings, sampled_rows
-from .seeding import seed_of_resumed_workers, wants_torch_seeds
+from .seeding import Setup, seed_of_resumed_workers, wants_torch_seeds
 from .streams import StreamReader
 from .work import Work
 
@@ -92,7 +92,7 @@ class Iterator(_BaseDataLoaderIter):
                 position.has_warned = True
                 warn(generators.WARNING % result.unseeded)
             if result.first is not None:
-                position.comparer.add(result.first, record, self._dataset, self, is_first=position.times.batches == record.given, is_sharded=self._is_sharded)
+                position.comparer.add(result.first, record, self._setup, self, is_first=position.times.batches == record.given)
             return self._fetcher.batch(result)
         finally:
             self._given_at = perf_counter()
@@ -142,7 +142,7 @@ class Iterator(_BaseDataLoaderIter):
     def _begin(self, loader: Any) -> None:
         began, position, chain = perf_counter(), self._position, Chain.of(loader)
         self._loaded = position.loaded
-        self._is_sharded = chain.rank() is not None
+        self._setup = Setup(loader, chain)
         position.leave(chain, self)
         if self._loaded is not None:
             self._begin_at(loader, chain, self._loaded)

@@ -12,6 +12,7 @@ have given each generator. If two first batches have the same rows, and only one
 
 from __future__ import annotations
 
+import inspect
 import json
 import os
 import weakref
@@ -22,10 +23,12 @@ from typing import Any, NamedTuple
 
 import torch
 
+from .._data.holdout import innermost
 from .._options.warning import warn
 from .._states import States, checksums, get_states
 from .._workers.generators import drawn_from
 from . import augmenters
+from .chain import Chain
 from .fingerprint import fingerprint, of_dataset
 from .record import Record
 
@@ -114,23 +117,40 @@ class FirstBatchFinder:
         return FirstBatch(rows, seed.decode(), {name: origins[name] for name in self._names}, content)
 
 
-class _Pass:
-    """What is remembered of a pass, to compare later ones with it. It keeps nothing alive."""
+class Setup:
+    """What tells whether two loaders belong to one run of a program. It keeps nothing of the program's alive but code."""
 
-    def __init__(self, batch: FirstBatch, record: Record, dataset: Any, iterator: Any, comparer: Comparer, is_first: bool) -> None:
+    def __init__(self, loader: Any, chain: Chain) -> None:
+        self.is_sharded = chain.rank() is not None
+        init = getattr(loader.worker_init_fn, "func", loader.worker_init_fn)  # of a partial
+        self._init = getattr(init, "__code__", None)
+        dataset = innermost(loader.dataset)
+        root = inspect.getattr_static(dataset, "root", None)
+        self._root = os.fspath(root) if isinstance(root, (str, os.PathLike)) else None
+        self._dataset: Callable[[], Any] = lambda: None
+        with suppress(TypeError):  # a list has no weak references
+            self._dataset = weakref.ref(dataset)
+
+    def is_like(self, other: Setup) -> bool:
+        """Report whether the two share their Dataset, its folder, or their worker_init_fn, as the loaders that one function makes do."""
+        pairs = (self._dataset(), other._dataset()), (self._init, other._init)
+        return any(ours is not None and ours is theirs for ours, theirs in pairs) or (self._root is not None and self._root == other._root)
+
+
+class _Pass:
+    """What is remembered of a pass, to compare later ones with it."""
+
+    def __init__(self, batch: FirstBatch, record: Record, setup: Setup, iterator: Any, comparer: Comparer, is_first: bool) -> None:
         self.batch = batch
         self.is_first = is_first  # of its loader
         self.in_loop = not record.workers
         self.base_seed = record.base_seed
-        self.data = of_dataset(dataset)
+        self.data = of_dataset(iterator._dataset)
         self.comparer = weakref.ref(comparer)
+        self._setup = setup
         self._given = record.given
-        self._kind = type(dataset).__qualname__
         self._record = weakref.ref(record)
         self._iterator = weakref.ref(iterator)
-        self._dataset: Callable[[], Any] = lambda: None
-        with suppress(TypeError):  # a list has no weak references
-            self._dataset = weakref.ref(dataset)
 
     def is_beginning(self) -> bool:
         """Report whether the loop is still at the start of this pass, as it is if it reads two loaders together."""
@@ -138,11 +158,8 @@ class _Pass:
         return self._iterator() is not None and record is not None and record.given <= self._given + _MOST_AHEAD and not record.ended
 
     def is_like(self, earlier: _Pass) -> bool:
-        """Report whether an earlier pass began with the same rows, and seems to belong to the same run of the program."""
-        has_same_dataset = earlier._dataset() is not None and earlier._dataset() is self._dataset()
-        # A function that evaluates may make its Dataset and its loader anew each time, and seed their workers alike.
-        is_made_anew = not self.in_loop and self._kind == earlier._kind and any(self.batch.shared_origins(earlier.batch))
-        if earlier.comparer() is None and not has_same_dataset and not (is_made_anew and self.batch.seed != earlier.batch.seed):
+        """Report whether an earlier pass began with the same rows, and its loader still exists or was set up alike."""
+        if earlier.comparer() is None and not self._setup.is_like(earlier._setup):
             return False
         return (self.batch.rows, self.data, self.in_loop) == (earlier.batch.rows, earlier.data, earlier.in_loop)
 
@@ -156,11 +173,14 @@ class Comparer:
     def __init__(self) -> None:
         self.has_warned = False
 
-    def add(self, batch: FirstBatch, record: Record, dataset: Any, iterator: Any, *, is_first: bool, is_sharded: bool) -> None:
-        """Take the first batch of a pass. is_first says that the loader has had no other pass, and is_sharded that its sampler knows the rank."""
-        this = _Pass(batch, record, dataset, iterator, self, is_first)
-        warnings = [_difference(this, earlier) for earlier in _passes if this.is_like(earlier)]
-        if this.is_first and record.world_size > 1 and not is_sharded:
+    def add(self, batch: FirstBatch, record: Record, setup: Setup, iterator: Any, is_first: bool) -> None:
+        """Take the first batch of a pass. is_first says that the loader has had no other pass."""
+        this = _Pass(batch, record, setup, iterator, self, is_first)
+        alike = [earlier for earlier in _passes if this.is_like(earlier)]
+        if any(earlier.comparer() is None and earlier.base_seed == this.base_seed for earlier in alike):
+            alike = [earlier for earlier in alike if earlier.comparer() is not None]  # the program has seeded and begun again
+        warnings = [_difference(this, earlier) for earlier in alike]
+        if is_first and record.world_size > 1 and not setup.is_sharded:
             warnings.append(_difference_between_ranks(batch, record.rank, this.data))
         of_others = [earlier for earlier in _passes if earlier.comparer() is not self]
         _passes[:] = [*of_others[-_MOST_PASSES:], this]

@@ -18,9 +18,9 @@ usage: python -m shardfeed [--seeds=pytorch] SCRIPT [ARGUMENT ...]
 Run a PyTorch program with shardfeed's iterator in every DataLoader, also in
 the processes that it starts.
 
---seeds=pytorch seeds exactly as PyTorch does, so the program trains bit for
-bit as without shardfeed. The default, --seeds=shardfeed, makes augmentation
-repeat after a restart. The option sets SHARDFEED_SEEDS.
+--seeds=pytorch seeds exactly as PyTorch does, so an unbroken run trains bit
+for bit as without shardfeed. The default, --seeds=shardfeed, makes
+augmentation repeat after a restart. The option sets SHARDFEED_SEEDS.
 
 examples:
   python -m shardfeed train.py --lr 0.1

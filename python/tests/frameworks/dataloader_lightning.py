@@ -114,7 +114,8 @@ def original_answers_for_the_rebuilt_loader(world):
         assert trainer.train_dataloader is not loader
         assert loader.state_dict() == trainer.train_dataloader.state_dict()
 
-    fit(world, note, loader, validation=loader, callbacks=[LambdaCallback(on_train_batch_end=compare_states)], limit_val_batches=1)
+    with pytest.warns(UserWarning, match="two views"):  # the validation has the rows and the epoch of the training
+        fit(world, note, loader, validation=loader, callbacks=[LambdaCallback(on_train_batch_end=compare_states)], limit_val_batches=1)
     assert len({state["position"] for state in states}) == 12
     assert loader.stats()["batches"] >= 12
 
