@@ -139,3 +139,27 @@ def test_saving_in_a_loop_over_a_named_epoch_warns(kind, path):
         with pytest.warns(UserWarning, match=r"doesn't count the batches of loader.epoch"):
             state = loader.state_dict()
         assert after({**state, "epoch": 0, "batch": 5}, kind, path) == want
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+def test_a_state_from_before_the_first_pass_cannot_rewind_a_dataset():
+    class Counting(IterableDataset):
+        given = 0
+
+        def __iter__(self):
+            while True:
+                self.given += 1
+                yield self.given
+
+        def state_dict(self):
+            return {"given": self.given}
+
+        def load_state_dict(self, state):
+            self.given = state["given"]
+
+    loader = DataLoader(Counting(), 2)
+    unstarted = loader.state_dict()
+    loader.load_state_dict(unstarted)
+    next(iter(loader))
+    with pytest.warns(UserWarning, match="before the loader's first pass"):
+        loader.load_state_dict(unstarted)

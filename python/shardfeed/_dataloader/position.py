@@ -18,6 +18,7 @@ from .._workers.seeds import ThreadWarning
 from .chain import Chain, Snapshot
 from .fingerprint import fingerprint, of_dataset
 from .identity import ByIdentity
+from .own_state import OwnState
 from .record import Progress, Record, from_state, to_state
 from .seeding import Comparer
 from .shuffling import Shuffling
@@ -124,6 +125,11 @@ class Position:
     def load(self, state: Mapping[str, Any], chain: Chain) -> None:
         """Set the sampler's epoch and generators as a state has them. The program may change them again before the next pass."""
         saved = from_state(state)
+        if saved is None and self._has_moved_a_dataset(chain):
+            warn(
+                "the state is from before the loader's first pass, and doesn't say where the IterableDataset was then, so it goes on "
+                "where it is now: load the state into a loader with a new Dataset, or save it after iter(loader)"
+            )
         self.loaded = saved
         self.current = None
         self.ahead = 0
@@ -165,6 +171,13 @@ class Position:
     def has_generators_of(self, saved: Record, chain: Chain) -> bool:
         """Report whether the generators in a state are this rank's too."""
         return saved.seeds == self.seeds(chain) or saved.rank == rank_and_world_size()[0] or chain.is_synchronized()
+
+    def _has_moved_a_dataset(self, chain: Chain) -> bool:
+        """Report whether the loop has read an IterableDataset that keeps its own position, in a copy that the next pass uses too."""
+        record = self.current
+        if record is None or not record.iterable or not record.given:
+            return False
+        return (record.persistent or not record.workers) and OwnState(chain.outer).is_usable
 
     def _forget_peek(self) -> None:
         """Go back to the pass of a running loop, if the newest pass was only a next(iter(loader)) within it."""

@@ -22,7 +22,7 @@ class Bookmark(NamedTuple):
     checksum: int  # of those batches
     opening: Snapshot  # before iter(dataset), at the start of the pass
     reading: Snapshot | None = None  # before the next read
-    state: str | None = None  # the Dataset's own state_dict
+    state: str | None = None  # the Dataset's own state_dict. With reads 0, it is from before iter(dataset), and may be stale.
     first_reading: Snapshot | None = None  # before the first read of the pass
     end_state: str | None = None  # the Dataset's state_dict after its last row, or after the first batch if that is all so far
     ending: States | None = None  # the global generators then
