@@ -11,6 +11,7 @@ import pytest
 from launcher import Launcher
 from shardfeed import _command
 
+os.environ["NO_ALBUMENTATIONS_UPDATE"] = "1"  # or its import asks the network
 if os.environ.get("CI"):  # a missing library fails instead of skipping its tests
     pytest.importorskip = lambda name, *args, **options: importlib.import_module(name)
 

@@ -234,8 +234,7 @@ def test_warns_of_a_generator_that_is_not_seeded(workers):
 
 
 @pytest.mark.filterwarnings("error")
-def test_albumentations(monkeypatch):
-    monkeypatch.setenv("NO_ALBUMENTATIONS_UPDATE", "1")  # or it asks the network
+def test_albumentations():
     library = pytest.importorskip("albumentations")
 
     class Flipped(Noisy):

@@ -163,8 +163,7 @@ def test_an_image_folder_gets_the_pixels_of_pytorch(workers, photos, torch_seeds
 
 @pytest.mark.parametrize("workers", [0, 2])
 @pytest.mark.parametrize("is_stream", [False, True])
-def test_albumentations_keeps_its_generators(workers, is_stream, torch_seeds, monkeypatch):
-    monkeypatch.setenv("NO_ALBUMENTATIONS_UPDATE", "1")  # or it asks the network
+def test_albumentations_keeps_its_generators(workers, is_stream, torch_seeds):
     library = pytest.importorskip("albumentations")
 
     class Turned(Noisy):

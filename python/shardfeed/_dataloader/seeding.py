@@ -12,6 +12,7 @@ have given each generator. If two first batches have the same rows, and only one
 
 from __future__ import annotations
 
+import gc
 import inspect
 import json
 import os
@@ -176,17 +177,26 @@ class Comparer:
     def add(self, batch: FirstBatch, record: Record, setup: Setup, iterator: Any, is_first: bool) -> None:
         """Take the first batch of a pass. is_first says that the loader has had no other pass."""
         this = _Pass(batch, record, setup, iterator, self, is_first)
-        alike = [earlier for earlier in _passes if this.is_like(earlier)]
-        if any(earlier.comparer() is None and earlier.base_seed == this.base_seed for earlier in alike):
-            alike = [earlier for earlier in alike if earlier.comparer() is not None]  # the program has seeded and begun again
-        warnings = [_difference(this, earlier) for earlier in alike]
+        warning = _difference_from_earlier(this)
+        if warning:
+            gc.collect()  # loaders and iterators that only a cycle keeps are no longer the program's
+            warning = _difference_from_earlier(this)
         if is_first and record.world_size > 1 and not setup.is_sharded:
-            warnings.append(_difference_between_ranks(batch, record.rank, this.data))
+            warning = _difference_between_ranks(batch, record.rank, this.data) or warning
         of_others = [earlier for earlier in _passes if earlier.comparer() is not self]
         _passes[:] = [*of_others[-_MOST_PASSES:], this]
-        if any(warnings):
+        if warning:
             self.has_warned = True
-            warn(next(filter(None, warnings)))
+            warn(warning)
+
+
+def _difference_from_earlier(this: _Pass) -> str:
+    """Return the warning for a pass and any earlier one, or ""."""
+    alike = [earlier for earlier in _passes if this.is_like(earlier)]
+    if any(earlier.comparer() is None and earlier.base_seed == this.base_seed for earlier in alike):
+        alike = [earlier for earlier in alike if earlier.comparer() is not None]  # the program has seeded and begun again
+    warnings = (_difference(this, earlier) for earlier in alike)
+    return next(filter(None, warnings), "")
 
 
 def _difference(this: _Pass, earlier: _Pass) -> str:
