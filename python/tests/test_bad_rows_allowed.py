@@ -157,6 +157,8 @@ def test_a_dataset_keeps_to_a_subset_and_a_sampler(photos, workers):
         shardfeed.DataLoader(data, sampler=data_utils.SubsetRandomSampler(THIRDS), **options),
         shardfeed.DataLoader(data_utils.Subset(data, range(ROWS)[::-1]), sampler=[ROWS - 1 - row for row in THIRDS], **options),
         shardfeed.DataLoader(data_utils.Subset(data_utils.Subset(data, range(0, ROWS)), THIRDS), **options),
+        shardfeed.DataLoader(data_utils.Subset(data, THIRDS[:3]) + data_utils.Subset(data, THIRDS[3:]), **options),
+        shardfeed.DataLoader(data, batch_sampler=[THIRDS, [0]], collate_fn=ids_of, num_workers=workers),
         Loader(thirds, **options),
     ]:
         assert sorted(next(iter(loader))) == [0, 3, 9, 9, 12, 15, 18]

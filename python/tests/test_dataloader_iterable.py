@@ -359,6 +359,40 @@ def test_rollback_with_a_stale_opening_state():
     assert got == want
 
 
+class Sticky(IterableDataset):
+    """Its state is stale until it is read, and a loaded one holds until the epoch changes."""
+
+    epoch = start = place = 0
+
+    def set_epoch(self, epoch):
+        if epoch != self.epoch:
+            self.start = 0
+        self.epoch = epoch
+
+    def __iter__(self):
+        for self.place in range(self.start + 1, 13):
+            yield numpy.array([100 * self.epoch + self.place])
+
+    def state_dict(self):
+        return {"place": self.place, "epoch": self.epoch}
+
+    def load_state_dict(self, state):
+        self.start, self.epoch = state["place"], state["epoch"]
+
+
+@pytest.mark.filterwarnings("error:.*IterableDataset")
+@pytest.mark.parametrize("stop", [0, 1])
+def test_a_new_dataset_gets_no_stale_opening_state(stop):
+    loader = DataLoader(Sticky(), 2)
+    lists(loader)
+    loader.dataset.set_epoch(1)
+    batches = iter(loader)
+    lists(batches, stop)
+    loader = with_state(loader.state_dict(), Sticky(), 2)
+    loader.dataset.set_epoch(1)
+    assert rows_of(loader) == list(range(101 + 2 * stop, 113))
+
+
 def test_rollback_to_the_start_warns_if_own_state_is_ignored():
     data = Tagged(0)
     data.load_state_dict = lambda state: None

@@ -43,6 +43,16 @@ def as_set(is_allowed: Any, rows: int) -> bytes:
     return numpy.packbits(is_allowed, bitorder="little").tobytes().ljust(rows // 8 + 1, b"\0")
 
 
+def set_of(indices: Any, rows: int) -> bytes:
+    """Return the set of some indices, which may be negative. Raise an error unless they are integers within the rows."""
+    is_allowed = numpy.zeros(rows, bool)
+    if isinstance(indices, range) and indices.step > 0 and indices.start >= 0:
+        is_allowed[indices.start : max(0, indices.stop) : indices.step] = True
+    elif len(indices):
+        is_allowed[numpy.asarray(indices)] = True
+    return as_set(is_allowed, rows)
+
+
 def allows(rows: bytes, row: int) -> bool:
     """Report whether a set has a row."""
     return rows == ALL or bool(rows[row >> 3] >> (row & 7) & 1)

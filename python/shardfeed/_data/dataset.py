@@ -24,7 +24,7 @@ from .._options.checks import integer, seconds
 from .._options.reading import fill_of
 from .._options.warning import warn
 from . import operations
-from .bad_rows import ALL, allows, may_skip, rows_after, samples_in
+from .bad_rows import allows, may_skip, rows_after, samples_in
 from .blame import is_bad_row
 from .files import Files
 from .holdout import allowed_in
@@ -269,9 +269,10 @@ class Dataset(_Base):
         # There is no epoch here, so random crops and flips follow the generator that loaders seed.
         epoch = random.getrandbits(31) if image_options.is_random(options) else 0
         payload = self._ask(methodcaller("rows", epoch, 0, numbers))
-        allowed = allowed_in(self)
-        if allowed != ALL and not all(allows(allowed, row) for row in samples_in(payload)):  # which have replaced lost rows
-            payload = self._ask(methodcaller("rows", epoch, 0, numbers, allowed=allowed))
+        if options.get("skip_bad") and (read := samples_in(payload)) != numbers:  # others have replaced lost rows
+            allowed = allowed_in(self)
+            if not all(allows(allowed, row) for row in read):
+                payload = self._ask(methodcaller("rows", epoch, 0, numbers, allowed=allowed))
         return decode(payload)
 
     def _replaces_rows(self) -> bool:

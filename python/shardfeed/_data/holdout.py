@@ -7,59 +7,83 @@ A loader knows. While it reads a batch, it tells the Dataset which rows may repl
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 from typing import Any
 
 import numpy
 
 from .._threads import BySample
-from .bad_rows import ALL, as_set
+from .bad_rows import ALL, as_set, set_of
 
-_current: BySample[tuple[Any, bytes]] = BySample()
+_current: BySample[Holdout] = BySample()
 
 
 def replaces_rows(data: Any) -> bool:
-    """Report whether data is a Dataset with skip_bad, or a Subset of one."""
-    dataset = innermost(data)
-    return hasattr(type(dataset), "_replaces_rows") and bool(dataset._replaces_rows())
-
-
-def allowed_in(dataset: Any) -> bytes:
-    """Return the set of rows that may replace a bad one of a Dataset now."""
-    restricted, rows = _current.get() or (None, ALL)
-    return rows if restricted is dataset else ALL
-
-
-class Holdout:
-    """A context in which the Dataset within some data keeps to the rows that can be reached. sampled is a set of rows of the data."""
-
-    def __init__(self, data: Any, sampled: bytes = ALL) -> None:
-        self._dataset = innermost(data)
-        self._rows = _reachable(data, sampled) if replaces_rows(data) else ALL
-
-    def __enter__(self) -> None:
-        if self._rows != ALL:
-            self._before = _current.replace((self._dataset, self._rows))
-
-    def __exit__(self, *error: object) -> None:
-        if self._rows != ALL:
-            _current.replace(self._before)
-
-
-def _is_subset(data: Any) -> bool:
-    return isinstance(data, getattr(sys.modules.get("torch.utils.data"), "Subset", ()))
+    """Report whether data is a Dataset with skip_bad, or a Subset or ConcatDataset that has one."""
+    if _is_a(data, "ConcatDataset", "datasets"):
+        return any(map(replaces_rows, data.datasets))
+    if _is_a(data, "Subset", "dataset"):
+        return replaces_rows(data.dataset)
+    return hasattr(type(data), "_replaces_rows") and bool(data._replaces_rows())
 
 
 def innermost(data: Any) -> Any:
     """Return the Dataset within any Subsets."""
-    return innermost(data.dataset) if _is_subset(data) else data
+    return innermost(data.dataset) if _is_a(data, "Subset", "dataset") else data
 
 
-def _reachable(data: Any, sampled: bytes) -> bytes:
-    """Return the set of the innermost Dataset's rows for which some rows of the data stand."""
-    if not _is_subset(data):
-        return sampled
-    rows = numpy.asarray(data.indices, "int64")
-    if sampled != ALL:
-        rows = rows[numpy.unpackbits(numpy.frombuffer(sampled, "uint8"), count=len(rows), bitorder="little") == 1]
-    length = len(data.dataset)
-    return _reachable(data.dataset, as_set(numpy.isin(numpy.arange(length), rows % length), length))
+def allowed_in(dataset: Any) -> bytes:
+    """Return the set of rows that may replace a bad one of a Dataset now. Finding them waits for this call."""
+    holdout = _current.get()
+    return ALL if holdout is None else holdout.rows_of(dataset)
+
+
+class Holdout:
+    """A context in which the Datasets within some data keep to the rows that can be reached. sampled is a set of rows of the data."""
+
+    def __init__(self, data: Any, sampled: bytes = ALL) -> None:
+        self._data = data
+        self._sampled = sampled
+        self._is_needed = replaces_rows(data)
+        self._found: dict[int, bytes] = {}  # by the id of a Dataset
+
+    def __enter__(self) -> None:
+        if self._is_needed:
+            self._before = _current.replace(self)
+
+    def __exit__(self, *error: object) -> None:
+        if self._is_needed:
+            _current.replace(self._before)
+
+    def rows_of(self, dataset: Any) -> bytes:
+        """Return the set of a Dataset's rows that the loader may read, or ALL if it isn't within the data."""
+        if id(dataset) not in self._found:
+            sets = list(_reachable(dataset, self._data, self._sampled))
+            masks = [_mask(rows, len(dataset)) for rows in sets]  # a ConcatDataset may have it twice
+            self._found[id(dataset)] = as_set(numpy.logical_or.reduce(masks), len(dataset)) if masks else ALL
+        return self._found[id(dataset)]
+
+
+def _is_a(data: Any, name: str, attribute: str) -> bool:
+    """Report whether data is one of PyTorch's wrappers. A subclass may lack its attribute."""
+    return isinstance(data, getattr(sys.modules.get("torch.utils.data"), name, ())) and hasattr(data, attribute)
+
+
+def _mask(rows: bytes, length: int) -> Any:
+    """Return a set of rows as an array of booleans."""
+    if rows == ALL:
+        return numpy.ones(length, bool)
+    return numpy.unpackbits(numpy.frombuffer(rows, "uint8"), count=length, bitorder="little").view(bool)
+
+
+def _reachable(dataset: Any, data: Any, sampled: bytes) -> Iterator[bytes]:
+    """Yield the rows of a Dataset for which some rows of the data stand, once for each place that it has in the data."""
+    if data is dataset:
+        yield sampled
+    elif _is_a(data, "Subset", "dataset"):
+        indices = data.indices if sampled == ALL else numpy.asarray(data.indices)[_mask(sampled, len(data.indices))]
+        yield from _reachable(dataset, data.dataset, set_of(indices, len(data.dataset)))
+    elif _is_a(data, "ConcatDataset", "datasets"):
+        masks = numpy.split(_mask(sampled, len(data)), data.cumulative_sizes[:-1])
+        for part, mask in zip(data.datasets, masks):
+            yield from _reachable(dataset, part, as_set(mask, len(mask)))

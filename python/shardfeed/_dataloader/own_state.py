@@ -14,6 +14,7 @@ from .identity import ByIdentity
 
 # The state that each Dataset had when a loader first used it, or "" if it had none.
 _first_states: ByIdentity[str] = ByIdentity()
+_read: ByIdentity[bool] = ByIdentity()  # the Datasets from which a loop has taken batches
 
 
 class _Loaded(NamedTuple):
@@ -55,6 +56,14 @@ class OwnState:
         if self.is_usable and _first_states.get(self._dataset) is None:
             _first_states.set(self._dataset, self.take_opening() or "")
         return _first_states.get(self._dataset) or None
+
+    def note_read(self) -> None:
+        """Note that a loop takes a batch from this copy of the Dataset."""
+        _read.set(self._dataset, True)
+
+    def was_read(self) -> bool:
+        """Report whether any loader has called note_read for it."""
+        return bool(_read.get(self._dataset))
 
     def rewind(self, opening: str) -> None:
         """Load a state of take_opening. The Dataset may refuse it, so the caller checks the next batch."""

@@ -126,16 +126,16 @@ class Setup:
         init = getattr(loader.worker_init_fn, "func", loader.worker_init_fn)  # of a partial
         self._init = getattr(init, "__code__", None)
         dataset = innermost(loader.dataset)
-        root = inspect.getattr_static(dataset, "root", None)
-        self._root = os.fspath(root) if isinstance(root, (str, os.PathLike)) else None
+        root, *split = (inspect.getattr_static(dataset, name, None) for name in ("root", "split", "train"))  # as torchvision's have
+        self._files = (os.fspath(root), str(split)) if isinstance(root, (str, os.PathLike)) else None
         self._dataset: Callable[[], Any] = lambda: None
         with suppress(TypeError):  # a list has no weak references
             self._dataset = weakref.ref(dataset)
 
     def is_like(self, other: Setup) -> bool:
-        """Report whether the two share their Dataset, its folder, or their worker_init_fn, as the loaders that one function makes do."""
+        """Report whether the two share their Dataset, its files, or their worker_init_fn, as the loaders that one function makes do."""
         pairs = (self._dataset(), other._dataset()), (self._init, other._init)
-        return any(ours is not None and ours is theirs for ours, theirs in pairs) or (self._root is not None and self._root == other._root)
+        return any(ours is not None and ours is theirs for ours, theirs in pairs) or (self._files is not None and self._files == other._files)
 
 
 class _Pass:

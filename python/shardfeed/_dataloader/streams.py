@@ -5,7 +5,7 @@ earlier. A resume loads that, reads the batch again, and compares its checksum.
 
 The first bookmark of a pass is its opening. Without workers, a loop may roll back to there with a Dataset that has moved
 on, so this bookmark has the state from before iter(dataset). That state may be stale, since many Datasets reset theirs
-only in __iter__. A resume therefore loads it only if the Dataset is in another state, and checks the result.
+only in __iter__. A resume therefore loads it only into a Dataset that a loop has read, and checks the result.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class StreamReader:
         self._failure: Failure | None = None  # of iter(dataset)
         self._reads = self._checksum = 0
         self._last_batch = 0  # its fingerprint
-        self._drew = self._ended = False
+        self._drew = self._ended = self._has_given = False
         self._bookmark: Bookmark | None = None
         self._newest: Bookmark | None = None  # which becomes the bookmark at the next read
         self._sent: Bookmark | None = None
@@ -104,6 +104,9 @@ class StreamReader:
             self._sent = None
         if self._failure is not None:
             return Result(failure=self._failure)
+        if not self._seat.workers and not self._has_given:
+            self._has_given = True
+            self._state.note_read()
         return self._owed.popleft() if self._owed else self._answer(task)
 
     def _answer(self, task: Read) -> Result:
@@ -230,11 +233,14 @@ class StreamReader:
 
     def _resume_from_opening(self, mark: Mark, task: Read, opening: str | None) -> Doubt | None:
         """Go to a mark whose bookmark is the start of the pass. opening is the Dataset's state there."""
-        if opening is not None and opening != self._state.take_opening():
+        if opening is not None and self._state.was_read() and opening != self._state.take_opening():
             if mark.reads == 0:
                 doubt = self._rewind(mark, task, opening)
                 self._replay(mark, task)
                 return doubt
+            self._replay(mark, task)  # first without the state, which a Dataset that starts anew by itself might keep
+            if self._is_at(mark):
+                return None
             self._state.rewind(opening)
             self._replay(mark, task)
             if self._is_at(mark):
@@ -252,13 +258,14 @@ class StreamReader:
             self._replay(mark._replace(reads=1, ended=False), task)
             return self._outcome() if self._reads else None
 
+        unloaded = first_batch()
+        starts_anew = unloaded is not None and first_batch() == unloaded
         self._state.rewind(opening)
         loaded = first_batch()
-        unloaded = first_batch()
-        if unloaded not in (None, loaded) and first_batch() == unloaded:  # it starts anew by itself, and the state is stale
-            return Doubt.UNKNOWN_START
+        if starts_anew:
+            return None if loaded == unloaded else Doubt.UNKNOWN_START
         self._state.rewind(opening)
-        is_repeated = first_batch() == loaded
+        is_repeated = loaded is not None and first_batch() == loaded
         self._state.rewind(opening)
         return None if is_repeated else Doubt.UNKNOWN_START
 
@@ -356,6 +363,7 @@ class StreamReader:
             self._repeat_end(mark, task)
         elif chain.told is None or epoch is not None:  # else we couldn't repeat the program's set_epoch, which the state may undo
             with keeping_seeds():
+                chain.set_epoch(mark.bookmark.opening.epoch)
                 self._repeat_end(mark, task)
             if epoch != mark.bookmark.opening.epoch:
                 chain.told.set_epoch(epoch)

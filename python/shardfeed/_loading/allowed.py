@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy
 
-from .._data.bad_rows import ALL, as_set
+from .._data.bad_rows import ALL, as_set, set_of
 
 # How many indices of an epoch count: some for each row, but within these limits, since a sampler may be endless.
 _PER_ROW, _FEWEST, _MOST = 4, 1 << 12, 1 << 23
@@ -36,11 +36,11 @@ def known_rows(sampler: Any, rows: int) -> bytes | None:
 
 
 def _listed(indices: Any, rows: int) -> bytes | None:
-    """Return the set of some indices, or None unless they are plain integers."""
-    with suppress(TypeError, ValueError, RuntimeError):
-        numbers = numpy.asarray(indices)
-        if numbers.dtype.kind in "iu" and rows:
-            return as_set(numpy.isin(numpy.arange(rows), numbers % rows), rows)
+    """Return the set of some indices, or of some lists of them. Return None unless they are plain integers."""
+    with suppress(TypeError, ValueError, IndexError, RuntimeError):
+        if type(indices) in (list, tuple) and indices and type(indices[0]) in (list, tuple):
+            indices = [index for batch in indices for index in batch]
+        return set_of(indices, rows)
     return None
 
 
