@@ -13,6 +13,7 @@ thread a generator of its own. random and numpy offer no such way.
 from __future__ import annotations
 
 import functools
+import os
 import sys
 import threading
 from collections.abc import Iterator
@@ -29,17 +30,30 @@ _DRAWING = frozenset(
 
 
 class _Thread(threading.local):
-    claims = False  # see claiming_generators
-    claim_warning = ""
-    generator: Any = None  # see private_torch_generator
+    """Python calls __init__ once for each thread."""
+
+    def __init__(self) -> None:
+        self.owns = threading.get_ident() == threading.main_thread().ident
+        self.claim_warning = ""  # see claiming_generators
+        self.generator: Any = None  # see private_torch_generator
 
 
 _thread = _Thread()
 
 
+def _after_fork() -> None:
+    """Make the thread that has forked the owner, since it is the main thread of the new process."""
+    _thread.owns = True
+    _thread.claim_warning = ""
+
+
+if hasattr(os, "register_at_fork"):  # Windows has none
+    os.register_at_fork(after_in_child=_after_fork)
+
+
 def owns_generators() -> bool:
     """Report whether this thread may seed and set the global generators."""
-    return _thread.claims or threading.get_ident() == threading.main_thread().ident
+    return _thread.owns
 
 
 @contextmanager
@@ -48,13 +62,13 @@ def claiming_generators(warning: str = "") -> Iterator[None]:
 
     Unless it owns them anyway, a loader gives the warning when it runs the user's code in this thread.
     """
-    before = _thread.claims, _thread.claim_warning
+    before = _thread.owns, _thread.claim_warning
     _thread.claim_warning = "" if owns_generators() else warning
-    _thread.claims = True
+    _thread.owns = True
     try:
         yield
     finally:
-        _thread.claims, _thread.claim_warning = before
+        _thread.owns, _thread.claim_warning = before
 
 
 def claim_warning() -> str:
@@ -110,22 +124,26 @@ def _is_on_cpu(args: Any, kwargs: dict[str, Any]) -> bool:
     return bool(device.type == "cpu")
 
 
+class _Value(threading.local):
+    value: Any = None
+
+
 class BySample(Generic[_T]):
     """A value for the sample that a thread is reading. Threads that read none, such as those that a Dataset starts, get the owner's."""
 
     def __init__(self) -> None:
         self._of_owner: _T | None = None
-        self._of_thread = threading.local()
+        self._of_thread = _Value()
 
     def get(self) -> _T | None:
         """Return the value, or None if no sample is being read."""
-        value: _T | None = getattr(self._of_thread, "value", None)
+        value: _T | None = self._of_thread.value
         return self._of_owner if value is None else value
 
     def replace(self, value: _T | None) -> _T | None:
         """Set this thread's value, and return the one that it had."""
-        before: _T | None = getattr(self._of_thread, "value", None)
+        before: _T | None = self._of_thread.value
         self._of_thread.value = value
-        if owns_generators():
+        if _thread.owns:
             self._of_owner = value
         return before

@@ -370,7 +370,8 @@ class Sticky(IterableDataset):
         self.epoch = epoch
 
     def __iter__(self):
-        for self.place in range(self.start + 1, 13):
+        for place in range(self.start + 1, 13):
+            self.place = place
             yield numpy.array([100 * self.epoch + self.place])
 
     def state_dict(self):

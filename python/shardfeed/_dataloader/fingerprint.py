@@ -13,7 +13,6 @@ from zlib import crc32
 
 import numpy
 import torch
-from torch.utils import dlpack
 from torch.utils.data import ConcatDataset, Subset
 
 from .._batches.dense import is_dense
@@ -83,17 +82,9 @@ def _of_list(items: Any, depth: int) -> int:
 
 def _of_tensor(tensor: Any) -> int:
     try:
-        return _of_array(_alias(tensor).numpy())
+        return _of_array(tensor.numpy())
     except (TypeError, RuntimeError):  # such as bfloat16, which numpy lacks
         return _of_array(tensor.to(torch.float32).numpy(force=True)) if is_dense(tensor) else int(tensor.dim())
-
-
-def _alias(tensor: Any) -> Any:
-    """Return another tensor with the same memory, if that is possible. After numpy(), a tensor can't be resized."""
-    if not (tensor.requires_grad or tensor.is_conj() or tensor.is_neg()):  # DLPack would lose these
-        with suppress(BufferError, RuntimeError):
-            return dlpack.from_dlpack(dlpack.to_dlpack(tensor))  # type: ignore[attr-defined]
-    return tensor
 
 
 def _of_array(values: Any, depth: int = 0) -> int:

@@ -23,7 +23,9 @@ from hashlib import blake2b
 from typing import Any, NamedTuple
 
 import torch
+from torch.utils import dlpack
 
+from .._batches.containers import leaves
 from .._data.holdout import innermost
 from .._options.warning import warn
 from .._states import States, checksums, get_states
@@ -114,8 +116,13 @@ class FirstBatchFinder:
         origins = checksums(self._origin)
         content = 0
         with suppress(Exception):  # a batch may be any object, and a warning isn't worth an error
-            content = fingerprint(batch)
+            content = fingerprint([_alias(leaf) for leaf in leaves(batch, torch.is_tensor)])
         return FirstBatch(rows, seed.decode(), {name: origins[name] for name in self._names}, content)
+
+
+def _alias(value: Any) -> Any:
+    """Return another tensor with the memory of one. A checksum calls numpy(), after which the loop couldn't resize the tensor."""
+    return dlpack.from_dlpack(dlpack.to_dlpack(value.detach())) if torch.is_tensor(value) else value  # type: ignore[attr-defined]
 
 
 class Setup:
