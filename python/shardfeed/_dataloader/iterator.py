@@ -19,13 +19,14 @@ from .._options.warning import warn
 from .._workers import generators
 from . import refusals
 from .chain import Chain, Snapshot
+from .differences import Setup
 from .fetching import InLoop, InWorkers, Pass
 from .indexed import IndexedPass
 from .iterable import IterablePass, can_bring_back
 from .position import Position, rank_and_world_size
 from .record import Record
 from .samples import SampleReader, native_settings, sampled_rows
-from .seeding import Setup, seed_of_resumed_workers, wants_torch_seeds
+from .seeding import seed_of_resumed_workers, wants_torch_seeds
 from .streams import StreamReader
 from .work import Work
 

@@ -16,11 +16,11 @@ from .._loading.stats import Times
 from .._options.warning import warn
 from .._workers.seeds import ThreadWarning
 from .chain import Chain, Snapshot
+from .differences import Comparer
 from .fingerprint import fingerprint, of_dataset
 from .identity import ByIdentity
 from .own_state import OwnState
 from .record import Progress, Record, from_state, to_state
-from .seeding import Comparer
 from .shuffling import Shuffling
 
 _MOST_BACK = 16

@@ -26,9 +26,9 @@ from .._workers.generators import Generators
 from .._workers.seat import NO_ROW, Seat
 from .._workers.seeds import keeping_sample_seed, keeping_seeds, sample_seed, seed_from, set_sample_seed, torch_seed
 from . import augmenters
+from .differences import FirstBatchFinder
 from .gathering import gather
 from .photos import PhotoReader, Photos
-from .seeding import FirstBatchFinder
 from .work import Result, Work, stacking
 
 _TORCH_MASK = 2**63 - 1  # programs put torch.initial_seed() into tensors

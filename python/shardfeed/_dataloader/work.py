@@ -18,8 +18,8 @@ from .._native import Report, Settings
 from .._workers.errors import Failure
 from .._workers.generators import Generators
 from .._workers.seat import Seat, pose_as_torch_worker
+from .differences import FirstBatch
 from .record import Mark
-from .seeding import FirstBatch
 
 
 class Result(NamedTuple):
