@@ -150,6 +150,32 @@ func TestLate(t *testing.T) {
 	}
 }
 
+// If rank 0 times out first and ends its hub, another rank waits for its reason, and doesn't blame rank 0.
+func TestHubEndsBeforeItNamesTheLateRank(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		here, hub := net.Pipe()
+		g := &Group{name: "nccl", timeout: time.Second, rank: 2, size: 3, client: NewClient(here, 3)}
+		defer g.client.Close()
+		g.alive, g.end = context.WithCancel(t.Context())
+		g.calls = collective.NewQueue(func(*Call, uint64) error { return nil })
+		failed := make(chan error)
+		go func() {
+			_, err := g.await(&Call{Ctx: t.Context(), Op: exchange}, 1)
+			failed <- err
+		}()
+		if m, err := read(hub, 0); err != nil || m.kind != asked {
+			t.Fatalf("the hub gets %+v, %v", m, err)
+		}
+		hub.Close()
+		synctest.Wait()
+		reason := errors.New("rank 1 has not arrived")
+		g.fail(reason)
+		if err := <-failed; err != reason {
+			t.Errorf("got %v, want %v", err, reason)
+		}
+	})
+}
+
 // If a rank has left, calls of the others fail, whichever comes first.
 func TestLeave(t *testing.T) {
 	for _, before := range []bool{true, false} {

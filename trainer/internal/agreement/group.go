@@ -245,11 +245,14 @@ func (g *Group) await(c *Call, number uint64) (all [][]byte, err error) {
 	case errors.As(err, new(*BrokenError)):
 		return nil, err
 	case errors.Is(err, ErrLost):
-		return nil, g.Reason(fmt.Errorf("%s: %v (call %d): rank 0 has left", g.name, c.Op, number))
+		return nil, g.lostHub(c, number)
 	}
 	soon, done := context.WithTimeout(context.Background(), patience)
 	defer done()
 	missing, unknown := g.client.Late(soon, number)
+	if err == late && errors.Is(unknown, ErrLost) { // rank 0 may have timed out first, and knows who is late
+		return nil, g.lostHub(c, number)
+	}
 	if unknown != nil || len(missing) == 0 {
 		missing = []int{0} // which has the hub
 	}
@@ -263,6 +266,11 @@ func (g *Group) await(c *Call, number uint64) (all [][]byte, err error) {
 	err = fmt.Errorf("%s: %v (call %d): %w; %s not arrived", g.name, c.Op, number, err, collective.RanksHave(missing))
 	g.Tell(err)
 	return nil, err
+}
+
+// lostHub returns the error of a call for which the hub has ended.
+func (g *Group) lostHub(c *Call, number uint64) error {
+	return g.Reason(fmt.Errorf("%s: %v (call %d): rank 0 has left", g.name, c.Op, number))
 }
 
 // Reason returns why the group has failed. The store soon knows if a rank has
