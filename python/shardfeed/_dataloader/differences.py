@@ -113,6 +113,12 @@ def _alias(value: Any) -> Any:
     return dlpack.from_dlpack(dlpack.to_dlpack(value.detach())) if torch.is_tensor(value) else value  # type: ignore[attr-defined]
 
 
+def root_of(dataset: Any) -> str | None:
+    """Return the folder of a Dataset, if it names one as those of torchvision do."""
+    root = inspect.getattr_static(dataset, "root", None)
+    return os.fspath(root) if isinstance(root, (str, os.PathLike)) else None
+
+
 class Setup:
     """What tells whether two loaders belong to one run of a program. It keeps nothing of the program's alive but code."""
 
@@ -121,8 +127,9 @@ class Setup:
         init = getattr(loader.worker_init_fn, "func", loader.worker_init_fn)  # of a partial
         self._init = getattr(init, "__code__", None)
         dataset = innermost(loader.dataset)
-        root, *split = (inspect.getattr_static(dataset, name, None) for name in ("root", "split", "train"))  # as torchvision's have
-        self._files = (os.fspath(root), str(split)) if isinstance(root, (str, os.PathLike)) else None
+        root = root_of(dataset)
+        split = [inspect.getattr_static(dataset, name, None) for name in ("split", "train")]  # as torchvision's have
+        self._files = None if root is None else (root, str(split))
         self._dataset: Callable[[], Any] = lambda: None
         with suppress(TypeError):  # a list has no weak references
             self._dataset = weakref.ref(dataset)

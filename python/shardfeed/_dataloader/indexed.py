@@ -102,12 +102,12 @@ class IndexedPass:
             return drew
         if record.rank != saved.rank and get_states()._replace(torch=None) == before._replace(torch=None):
             return drew  # another rank's checksum proves nothing, but only the private generator has moved
-        rows = record.checksum
+        first_checksum = record.checksum
         record.drawn = record.checksum = 0
         self._owed.clear()
         with borrowing_generators("sampler"):
             drew = self._replay(saved)
-            if record.checksum != rows:  # the first attempt has drawn the sampler's numbers from the program's generators
+            if record.checksum != first_checksum:  # the first attempt has drawn the sampler's numbers from the program's generators
                 set_states(before)
         return drew
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import os
 import sys
 import weakref
@@ -19,7 +18,7 @@ from .._options.warning import warn
 from .._workers import generators
 from . import refusals
 from .chain import Chain, Snapshot
-from .differences import Setup
+from .differences import Setup, root_of
 from .fetching import InLoop, InWorkers, Pass
 from .indexed import IndexedPass
 from .iterable import IterablePass, can_bring_back
@@ -118,8 +117,8 @@ class Iterator(_BaseDataLoaderIter):
 
     def _dataset_name(self) -> str:
         name = type(self._dataset).__name__
-        root = inspect.getattr_static(self._dataset, "root", None)
-        return f"{name}({os.fspath(root)!r})" if isinstance(root, (str, os.PathLike)) else name
+        root = root_of(self._dataset)
+        return name if root is None else f"{name}({root!r})"
 
     def _show(self, after: str, stats: object) -> None:
         """Print statistics, for a program that can't ask for them."""

@@ -10,7 +10,6 @@ from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from itertools import cycle
 from time import perf_counter
 from typing import Any, Protocol
@@ -137,10 +136,15 @@ class Transformer:
         return jobs.encode(description, columns), bool(run.bad)
 
     def _watched_run(self, job: jobs.Job, watch: Watch) -> _Run:
-        """Transform the rows of a trial through a watch, which seeds each call."""
+        """Transform the rows of a trial through a watch, and seed each call."""
         seeds = cycle(job.seeds)
         transform = self._transforms[job.transform]
-        run = self._new_run(job, transform._replace(function=lambda rows: watch.call(rows, partial(_SEED, next(seeds)))))
+
+        def call(argument: Any) -> Any:
+            _SEED(next(seeds))
+            return watch.call(argument)
+
+        run = self._new_run(job, transform._replace(function=call))
         if transform.batched:
             run.together()
         else:

@@ -79,9 +79,8 @@ class Watch:
         self._seconds = 0.0
         self._untouched: Trial[bool] | None = None  # a fork from before the first call
 
-    def call(self, argument: Any, seed: Callable[[], None]) -> Any:
-        """Seed the generators, and return the function's result."""
-        seed()
+    def call(self, argument: Any) -> Any:
+        """Return the function's result. Seed the generators first."""
         if self._fruitful >= _CALLS:
             return self._function(argument)
         kept, states, sample_seed = copy_row(argument), get_states(), seeds._current.get()
@@ -216,17 +215,6 @@ class Watch:
 def _common(first: _Differences, second: _Differences) -> list[Any]:
     """Return the keys for which two forks have found the same. Single values may agree by chance, so all must."""
     return [key for key, values in first.items() if second.get(key) == values]
-
-
-def resuming_seed(seed: Callable[[], None]) -> Callable[[], None]:
-    """Return a seed for Watch.call that keeps what a Dataset has drawn since it was seeded."""
-    states = get_states()
-
-    def resume() -> None:
-        seed()
-        set_states(states)
-
-    return resume
 
 
 def may_remember(code: Any) -> bool:

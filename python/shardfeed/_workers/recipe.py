@@ -22,7 +22,7 @@ from .._states import get_states
 from .copying import copy_row
 from .errors import Failure
 from .generators import Generators
-from .memory import Watch, resuming_seed
+from .memory import Watch
 from .native import NativeColumns
 from .reach import code_of
 from .seat import NO_ROW, Seat, pose_as_torch_worker
@@ -175,7 +175,7 @@ class Maker:
                 if self._native is not None:
                     sample = self._native.transformed(sample, k, partial(self._read_one, step, row))
                 elif self._watch is not None:
-                    sample = self._watch.call(sample, resuming_seed(partial(seed, position)))
+                    sample = self._watch.call(sample)
                 elif transform is not None:
                     sample = _transformed(transform, sample, recipe.drops)
                 if recipe.drops and (transform is not None or data is not None):
