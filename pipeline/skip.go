@@ -105,7 +105,7 @@ func (s *skipper) readGood(ctx context.Context, step batch.Step, lost *view.Loss
 	return b, err
 }
 
-// hidden keeps batch.ReplaceBadFrom from taking an error for that of a single bad sample.
+// hidden wraps an error so that batch.ReplaceBadFrom doesn't treat it as a bad sample.
 type hidden struct{ err error }
 
 func (h hidden) Error() string { return h.err.Error() }

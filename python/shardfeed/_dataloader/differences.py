@@ -34,7 +34,7 @@ from .record import Record
 
 _MOST_PASSES = 16  # to remember
 _MOST_BATCHES = 8  # in which a reader looks for draws
-_MOST_AHEAD = 1  # batches by which one of two loaders that are read together may lead
+_MOST_AHEAD = 1  # batches. If a loop reads two loaders together, one may be this far ahead.
 _CURE = "Set SHARDFEED_SEEDS=pytorch to seed exactly as PyTorch does"
 _EQUAL_VIEWS = (
     "this DataLoader draws the same random numbers for the same rows as another one has, so two views of a sample are alike. "

@@ -64,7 +64,7 @@ class Trial(Generic[_Answer]):
         """Return the function's result, or None if the fork has failed, now or earlier."""
         answer: _Answer | None = None
         try:
-            with suppress(Exception):  # also that of an argument that can't be pickled
+            with suppress(Exception):  # also if the argument can't be pickled
                 self._pipe.send_bytes(pickle.dumps(argument))  # send would move tensors to shared memory
                 answer = self._wait()
         finally:
