@@ -27,6 +27,8 @@ type RecipeCall struct {
 	Plan *augment.List
 	// Run asks to run recipes on files.
 	Run *Jobs
+	// Compute asks for the pixels of deferred images.
+	Compute *Deferred
 }
 
 // Share says how many processes share the cores.
@@ -64,7 +66,7 @@ type Jobs struct {
 	Fresh  bool // whether Output has no pages yet
 }
 
-// Block is a part of the memory that Python has shared. It starts at a page.
+// Block is a part of the memory that Python has shared.
 type Block struct{ Memory, Offset, Size int }
 
 // recipeServer holds the state of ServeRecipes.
@@ -72,6 +74,7 @@ type recipeServer struct {
 	next     func() (message, error, bool)
 	memories map[int][]byte // by the number that Python has given
 	files    sync.Pool      // of *bytes.Buffer
+	deferred deferredState
 }
 
 // ServeRecipes decodes and augments images for one reader in Python, until that closes the socket
@@ -125,6 +128,8 @@ func (s *recipeServer) call(c RecipeCall) ([][]byte, error) {
 		return [][]byte{text}, err
 	case c.Run != nil:
 		return s.run(c.Run)
+	case c.Compute != nil:
+		return s.compute(c.Compute)
 	}
 	return nil, errUnknownCall
 }
