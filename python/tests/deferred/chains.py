@@ -1,0 +1,238 @@
+"""Random chains of Pillow's and torchvision's calls.
+
+A chain writes a small program from a seed, and runs each call as soon as it is written. Its trace has the source of each call
+and what came of it. The trace tells an image's size and mode but not its pixels, since looking at them would compute them.
+"""
+
+import copy
+import ctypes
+import functools
+import hashlib
+import io
+import pickle
+import random
+import re
+import warnings
+from concurrent.futures import ThreadPoolExecutor
+
+import numpy as np
+import torch
+import torchvision
+from PIL import Image, ImageChops, ImageDraw, ImageEnhance, ImageFile, ImageFilter, ImageOps, ImageStat
+from torchvision import transforms, tv_tensors
+from torchvision.transforms import v2
+
+import chain_calls as calls
+from chain_files import encode, picture
+
+MOST_PIXELS = 500_000  # of an image that a chain goes on with. A damaged header may claim far more.
+
+
+def digest(data):
+    return hashlib.sha1(data).hexdigest()[:12]
+
+
+def failure(error):
+    return f"{type(error).__name__}: {re.sub('0x[0-9a-fA-F]{6,}', '0x', str(error))}"
+
+
+def outline(value):
+    """Describe a value without looking at the pixels of images and tensors."""
+    if isinstance(value, Image.Image):
+        is_file = isinstance(value, ImageFile.ImageFile)
+        return f"image({value.mode}, {value.size}, {value.format}, is_file={is_file}, info={outline(value.info)})"
+    if isinstance(value, torch.Tensor):
+        kinds = [kind.__name__ for kind in (tv_tensors.Image, tv_tensors.Mask) if isinstance(value, kind)]
+        return f"tensor({tuple(value.shape)}, {value.dtype}, strides={value.stride()}, {kinds})"
+    if isinstance(value, np.ndarray):
+        return f"array({value.shape}, {value.dtype}, {value.strides}, writeable={value.flags.writeable}, {digest(value.tobytes())})"
+    if isinstance(value, bytes):
+        return f"bytes({len(value)}, {digest(value)})"
+    if isinstance(value, dict):
+        return outline(list(value.items()))
+    if isinstance(value, (list, tuple)):
+        text = ", ".join(map(outline, value))
+        return f"[{text}]" if len(value) < 20 else f"list({len(value)}, {digest(text.encode())})"
+    return repr(value) if isinstance(value, (int, float, str, type(None), torch.device, torch.layout)) else "an object"
+
+
+def pixels(value):
+    """Return a digest of all the values of an image or a tensor."""
+    if isinstance(value, torch.Tensor):
+        return digest(torch.empty(value.shape, dtype=value.dtype).copy_(value).view(-1).view(torch.uint8).numpy().tobytes())
+    return digest(value.tobytes() + bytes(value.getpalette() or []))
+
+
+class Unpickler(pickle.Unpickler):
+    def find_class(self, module, name):
+        assert module.partition(".")[0] in {"PIL", "torch", "torchvision", "collections", "builtins", "copyreg"}, f"{module}.{name}"
+        return super().find_class(module, name)
+
+
+def repickle(value):
+    """Return a copy from a pickle, which may name only Pillow, torch and Python itself."""
+    return Unpickler(io.BytesIO(pickle.dumps(value))).load()
+
+
+def read_memory(tensor):
+    """Read a tensor as an extension does."""
+    tensor = tensor.contiguous()
+    return ctypes.string_at(tensor.data_ptr(), tensor.numel() * tensor.element_size())
+
+
+def in_thread(function):
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(function).result()
+
+
+def overwrite(path):
+    """Change a file in place. It keeps its length, since Pillow may have mapped it."""
+    with open(path, "r+b") as file:
+        file.write(bytes(path.stat().st_size))
+
+
+@functools.cache
+def scripted_module():
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")
+        return torch.jit.script(torch.nn.Sequential(torch.nn.Identity(), torch.nn.ZeroPad2d(1)))
+
+
+def scripted(tensor):
+    with torch.jit.optimized_execution(False):  # or its first calls differ from later ones
+        return scripted_module()(tensor)
+
+
+MODULES = [copy, io, random, torch, torchvision, tv_tensors, v2]
+MODULES += [Image, ImageChops, ImageDraw, ImageEnhance, ImageFile, ImageFilter, ImageOps, ImageStat]
+FUNCTIONS = [encode, in_thread, overwrite, picture, pixels, read_memory, repickle, scripted]
+GLOBALS = {each.__name__.rpartition(".")[2]: each for each in MODULES + FUNCTIONS}
+GLOBALS.update(np=np, T=transforms, F=transforms.functional)
+
+
+class Chain:
+    """The program of one seed."""
+
+    def __init__(self, seed, files):
+        self.seed, self.files = seed, files
+        self.rng = random.Random(seed)
+        self.oddity = self.rng.choice([0, 0, 0.03, 0.15])
+        self.curiosity = self.rng.choice([0, 0, 0.1, 0.35])  # the chance that a call is an unknown one
+        self.scope = {**GLOBALS, "path": files.folder.joinpath, "duplicate": self.duplicate}
+        self.names = []  # of the images and tensors that are alive, the newest last
+        self.trace = []
+
+    def duplicate(self, name):
+        """Return the path of a copy that the chain may change."""
+        path = self.files.folder / f"copy-{self.seed}-{len(self.trace)}"
+        path.unlink(missing_ok=True)
+        path.write_bytes((self.files.folder / name).read_bytes())
+        return path
+
+    def call(self, source):
+        """Run a call and trace it. Return the name of its result, or None if it has failed."""
+        name = f"x{len(self.trace)}"
+        *statements, expression = source.split("\n")
+        source = "\n".join([*statements, f"{name} = {expression}"])
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            warnings.simplefilter("ignore", ResourceWarning)  # which comes when the garbage collector runs
+            warnings.simplefilter("ignore", SyntaxWarning)
+            try:
+                exec(source, self.scope)
+                outcome = outline(self.scope[name])
+            except Exception as error:
+                outcome, name = failure(error), None
+        if name:
+            outcome += "".join(f", is {other}" for other in self.names if self.scope[other] is self.scope[name])
+            self.adopt(name)
+        for temporary in "image", "tensor":
+            self.scope.pop(temporary, None)
+        self.trace.append([source, outcome + "".join(f", warns {failure(each.message)}" for each in caught)])
+        return name
+
+    def adopt(self, name):
+        """Let later calls use a result. Its parts get names such as x3_0."""
+        value = self.scope[name]
+        if isinstance(value, (list, tuple)) and len(value) <= 5:
+            for k, part in enumerate(value):
+                self.scope[f"{name}_{k}"] = part
+                self.adopt(f"{name}_{k}")
+        elif isinstance(value, Image.Image) and value.width * value.height <= MOST_PIXELS:
+            self.names.append(name)
+        elif isinstance(value, torch.Tensor) and value.numel() <= MOST_PIXELS:
+            self.names.append(name)
+
+    def named(self, kind):
+        return [name for name in self.names if isinstance(self.scope[name], kind)]
+
+    def choose(self, templates, x=""):
+        """Make one of some calls, on the value with the name x."""
+        value = self.scope.get(x)
+        if isinstance(value, Image.Image):
+            about = x, self.rng.choice(self.named(Image.Image)), value.size, len(value.getbands())
+        elif isinstance(value, torch.Tensor):
+            bands, height, width = (1, 1, 1, *value.shape)[-3:]
+            about = x, self.rng.choice(self.named(torch.Tensor)), (width, height), bands
+        else:
+            about = ()
+        return self.call(self.rng.choice(templates).format_map(calls.Arguments(self.rng, self.files, self.oddity, *about)))
+
+    def forget(self, name):
+        self.names.remove(name)
+        self.call(f"del {name}\nNone")
+
+    def step(self):
+        rng = self.rng
+        if not self.names or rng.random() < 0.03:
+            self.choose(calls.FILE_SOURCES if rng.random() < 0.8 else calls.MEMORY_SOURCES)
+            return
+        changes = [call for name in calls.SOURCE_CHANGES if name in self.scope for call in calls.SOURCE_CHANGES[name]]
+        if changes and rng.random() < 0.2:
+            self.choose(changes)
+            return
+        x = self.names[-1] if rng.random() < 0.75 else rng.choice(self.names)
+        is_image = isinstance(self.scope[x], Image.Image)
+        if rng.random() < self.curiosity:
+            x = rng.choice([x, rng.choice(self.named(Image.Image if is_image else torch.Tensor))])
+            self.choose(calls.UNKNOWN_ON_IMAGES if is_image else calls.UNKNOWN_ON_TENSORS, x)
+        elif is_image:
+            self.choose(rng.choices([calls.PILLOW, calls.TORCHVISION, calls.TO_TENSOR], [6, 2, 1.5])[0], x)
+        else:
+            self.choose(calls.ARITHMETIC, x)
+        if x != self.names[-1] and rng.random() < 0.3:
+            self.forget(x)
+
+    def results(self):
+        """Return the newest value and some others, by their names. Images among them are loaded, so that they can be pickled."""
+        chosen = [name for name in self.names if name == self.names[-1] or self.rng.random() < 0.4]
+        if self.rng.random() < self.curiosity:
+            for name in chosen:
+                self.call(f"pixels({name})")
+        images = self.named(Image.Image)
+        return {name: self.scope[name] for name in chosen if name not in images or self.call(f"{name}.load()\nNone")}
+
+    def stackable(self, ending):
+        """Return a tensor of 3×56×72 values, which the calls in ending make from the newest image."""
+        for x in self.named(Image.Image)[-1:]:
+            if name := self.call(ending.format(f"{x}.convert('RGB').resize((72, 56), {self.rng.randrange(6)})")):
+                return self.scope[name]
+        return self.scope[self.call(ending.format("Image.new('RGB', (72, 56))"))]
+
+    def run(self, ending=None):
+        """Run the chain. Return its results, or one stackable tensor if there is an ending."""
+        try:
+            self.call(f"random.seed({self.seed})\ntorch.default_generator.manual_seed({self.seed})\nNone")
+            if self.rng.random() < 0.15:
+                self.call("ImageFile.LOAD_TRUNCATED_IMAGES = True\nNone")
+            for _ in range(self.rng.randint(3, 14)):
+                self.step()
+                if self.rng.random() < 0.01:
+                    self.call("ImageFile.LOAD_TRUNCATED_IMAGES ^= True\nNone")
+            self.call("(random.random(), torch.rand(1).item())")
+            return self.stackable(ending) if ending else self.results()
+        finally:
+            ImageFile.LOAD_TRUNCATED_IMAGES = False
+            if "file" in self.scope:
+                self.scope["file"].close()
+            self.scope.clear()

@@ -1,0 +1,141 @@
+"""Random chains of calls give the same results, errors and warnings in a DataLoader as in plain Python.
+
+SHARDFEED_CHAINS=5000 runs more chains in each test, and SHARDFEED_CHAINS=120:128 runs those seeds in all tests.
+"""
+
+import json
+import os
+import pickle
+
+import pytest
+
+torch = pytest.importorskip("torch")
+pytest.importorskip("torchvision")
+
+from chain_files import Files  # noqa: E402
+from chains import Chain, outline, pixels, scripted_module  # noqa: E402
+
+import shardfeed  # noqa: E402
+
+BATCH = 4
+ROWS = 16  # of one loader. A loader stops deferring for a while if that doesn't pay, so each one gets few batches.
+
+# The last calls of a chain whose result is stacked. The rows of a loader have the same one.
+ENDINGS = [
+    "F.normalize(F.to_tensor({}), [0.5, 0.4, 0.3], [0.2, 0.3, 0.4])",
+    "F.pil_to_tensor({})",
+    "v2.ToDtype(torch.float32, scale=True)(v2.ToImage()({}))",
+    "F.to_tensor({}).half() * 2 - 1",
+]
+
+
+class Chains(torch.utils.data.Dataset):
+    """Row k is the trace and the results of the chain with seed k."""
+
+    def __init__(self, files, ending):
+        self.files, self.ending = files, ending
+
+    def __len__(self):
+        return 1 << 30
+
+    def __getitem__(self, seed):
+        chain = Chain(seed, self.files)
+        results = chain.run(self.ending)
+        return json.dumps(chain.trace), results
+
+
+def as_they_are(samples):
+    return [trace for trace, _ in samples], [results for _, results in samples]
+
+
+def look(samples):
+    """Read the pixels within the collator."""
+    return [trace for trace, _ in samples], [{name: pixels(value) for name, value in results.items()} for _, results in samples]
+
+
+def stack_and_change(samples):
+    """Stack the tensors, change them and the stack in place, and return both."""
+    traces, tensors = as_they_are(samples)
+    stack = torch.stack(tensors)
+    tensors[0].add_(1)
+    stack[1:].mul_(2)
+    return traces, [{"row": row, "sample": tensor} for row, tensor in zip(stack, tensors)]
+
+
+def describe(results, has_strides):
+    """Return lines that tell all about the results of one row, with their exact types."""
+    lines = []
+    for name, value in results.items() if isinstance(results, dict) else [("row", results)]:
+        if not isinstance(value, str):
+            shown = value if has_strides or not torch.is_tensor(value) else value.clone(memory_format=torch.contiguous_format)
+            value = f"{type(value)} {outline(shown)} {pixels(value)}"
+        lines.append([f"# {name} in the batch", value])
+    return lines
+
+
+def rows(batches, has_strides):
+    """Return the lines of each row. A line is a call and its outcome."""
+    return [json.loads(trace) + describe(results, has_strides) for batch in batches for trace, results in zip(*batch)]
+
+
+def difference(seed, want, got):
+    """Return the chain up to its first wrong line, or "" if there is none."""
+    lines = [f"# seed {seed}"]
+    for (source, expected), (_, outcome) in zip([*want, ["# the end", ""]], [*got, ["", ""]]):
+        if outcome != expected:
+            return "\n".join([*lines, source, f"#   plain:  {expected}", f"#   loader: {outcome}"])
+        lines.append(f"{source}  # {expected[:100]}")
+    return ""
+
+
+def seeds(case, count):
+    first, _, last = os.environ.get("SHARDFEED_CHAINS", str(count)).rpartition(":")
+    return range(int(first), int(last)) if first else range(case * 1_000_000, case * 1_000_000 + int(last))
+
+
+@pytest.fixture(scope="module")
+def files(tmp_path_factory):
+    return Files(tmp_path_factory.mktemp("chains"))
+
+
+@pytest.fixture(autouse=True)
+def repeatable_torch():
+    """Let torch compute as in a worker, and give each warning each time."""
+    threads, warns_always = torch.get_num_threads(), torch.is_warn_always_enabled()
+    torch.set_num_threads(1)
+    torch.set_warn_always(True)
+    scripted_module()
+    yield
+    torch.set_num_threads(threads)
+    torch.set_warn_always(warns_always)
+
+
+@pytest.mark.parametrize(
+    "case, collate, workers, seeding, count",
+    [
+        (0, as_they_are, 0, "", 256),
+        (1, as_they_are, 1, "pytorch", 64),
+        (2, look, 0, "pytorch", 64),
+        (3, torch.utils.data.default_collate, 0, "", 64),
+        (4, torch.utils.data.default_collate, 1, "", 64),
+        (5, stack_and_change, 0, "", 64),
+    ],
+)
+def test_chains(files, monkeypatch, case, collate, workers, seeding, count):
+    if seeding:
+        monkeypatch.setenv("SHARDFEED_SEEDS", seeding)
+    chosen = seeds(case, count)
+    differences = []
+    for start in range(0, len(chosen), ROWS):
+        part = chosen[start : start + ROWS]
+        ending = None if collate in (as_they_are, look) else ENDINGS[part[0] // ROWS % len(ENDINGS)]
+        dataset = Chains(files, ending)
+        plain = [collate([dataset[seed] for seed in part[k : k + BATCH]]) for k in range(0, len(part), BATCH)]
+        want = rows(pickle.loads(pickle.dumps(plain)) if workers else plain, has_strides=not workers)
+        with shardfeed.DataLoader(dataset, BATCH, sampler=part, num_workers=workers, collate_fn=collate) as loader:
+            batches = list(loader)
+        got = rows(batches, has_strides=not workers)
+        assert len(got) == len(part)
+        differences += filter(None, map(difference, part, want, got))
+    if differences:
+        pytest.fail(f"{len(differences)} of {len(chosen)} chains differ:\n\n" + "\n\n".join(differences[:40]), pytrace=False)
