@@ -1,6 +1,10 @@
 package images
 
-import "math"
+import (
+	"math"
+
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+)
 
 const (
 	// The weights of a sum are whole together, but for rounding. Pillow's have as many bits.
@@ -24,12 +28,12 @@ type axis struct {
 	pairs  []uint32  // the weights for vector instructions
 }
 
-// reset makes room for the weights of a filter.
-func (a *axis) reset(f filter, coarse bool) {
-	a.count = f.count
+// reset makes room for the weights of count pixels, each with up to span sources.
+func (a *axis) reset(count, span int, coarse bool) {
+	a.count = count
 	a.coarse = coarse
-	a.n = (int(math.Ceil(2*f.reach())) + 3) / 4 * 4
-	a.first = resized(a.first, (f.count+3)/4*4) // scaleLine computes four pixels at a time
+	a.n = (span + 3) / 4 * 4
+	a.first = resized(a.first, (count+3)/4*4) // scaleLine computes four pixels at a time
 	a.weights = resized(a.weights, len(a.first)*a.n)
 	clear(a.first)
 	clear(a.weights)
@@ -55,7 +59,7 @@ func (a *axis) used(i int) int {
 
 // set computes the coarse weights of a filter. If flip is set, the result is mirrored.
 func (a *axis) set(f filter, flip bool) {
-	a.reset(f, true)
+	a.reset(f.count, int(math.Ceil(2*f.reach())), true)
 	begin, _ := f.sources()
 	f.weights(func(i, first int, weights []float64, sum float64) {
 		// Round the running sum, not each weight, so that the total is exact.
@@ -69,36 +73,47 @@ func (a *axis) set(f filter, flip bool) {
 	})
 }
 
-// setExact is set with the weights of Pillow, or of PyTorch if tensor is set. The filter must
-// cover whole pixels.
-func (a *axis) setExact(f filter, flip, tensor bool) {
-	a.reset(f, f.kind == Nearest)
-	if f.kind == Nearest {
-		a.setNearest(f, flip, tensor)
-		return
+// setExact is set with the weights of Pillow, or of PyTorch if tensor is set. It reports false if a
+// weight is so close to a tie that the last bits of a sine decide how it rounds.
+func (a *axis) setExact(k *kernel, flip, tensor bool) (certain bool) {
+	const nearTie = 0.5 - 0x1p-25 // the margin is 7e-15 of a whole weight
+	a.reset(k.count, k.span(), k.filter == pixels.Nearest)
+	if k.filter == pixels.Nearest {
+		a.setNearest(k, flip, tensor)
+		return true
 	}
-	k := f.kernel()
 	a.taps = resized(a.taps, a.n+2)
 	bits := shift
 	if tensor {
-		bits = a.tensorBits(&k, f.scaled)
+		bits = a.tensorBits(k)
 	}
-	begin, _ := f.sources()
+	begin, _ := k.sources()
 	one, step := float64(int(1)<<bits), int32(1)<<(shift-bits)
-	for i := range f.count {
-		first, taps, sum := k.taps(a.taps, f.offset+i)
+	certain = true
+	sines := k.usesSines()
+	for i := range k.count {
+		first, taps, sum := k.taps(a.taps, k.offset+i)
 		rounded := a.place(i, first-begin, flip)
+		if sum == 0 { // rounding has left a box without sources
+			continue
+		}
 		for j, w := range taps[:min(len(taps), a.n)] { // a further one would round to 0
-			rounded[j] = step * int32(float64(w/sum*one)+math.Copysign(0.5, w))
+			exact := float64(w / sum * one)
+			nearest := int32(exact + math.Copysign(0.5, w))
+			rounded[j] = step * nearest
+			if sines && math.Abs(exact-float64(nearest)) > nearTie {
+				certain = false
+			}
 		}
 	}
+	return certain
 }
 
-// tensorBits returns the precision of PyTorch's weights: the largest of all n pixels, even outside
+// tensorBits returns the precision of PyTorch's weights: the largest of all pixels, even outside
 // the window, must fit into an int16.
-func (a *axis) tensorBits(k *kernel, n int) int {
+func (a *axis) tensorBits(k *kernel) int {
 	largest := 0.0
-	for i := range n {
+	for i := range k.scaled {
 		_, taps, sum := k.taps(a.taps, i)
 		for _, w := range taps {
 			if w > largest*sum {
@@ -115,19 +130,18 @@ func (a *axis) tensorBits(k *kernel, n int) int {
 
 // setNearest is setExact for Nearest. Pillow adds up steps from the center of the first pixel.
 // PyTorch multiplies the left edge of each pixel in float32.
-func (a *axis) setNearest(f filter, flip, tensor bool) {
-	begin, end := f.sources()
-	step := f.size / float64(f.scaled)
-	at := step / 2
-	for range f.offset {
-		at += step
+func (a *axis) setNearest(k *kernel, flip, tensor bool) {
+	begin, end := k.sources()
+	at := k.start + float64(k.scale/2)
+	for range k.offset {
+		at += k.scale
 	}
-	for i := range f.count {
+	for i := range k.count {
 		nearest := int(at)
 		if tensor {
-			nearest = int(float32(f.offset+i) * (float32(f.size) / float32(f.scaled)))
+			nearest = int(float32(k.offset+i) * (float32(k.size) / float32(k.scaled)))
 		}
 		a.place(i, clamp(nearest-begin, end-begin), flip)[0] = whole
-		at += step
+		at += k.scale
 	}
 }

@@ -41,26 +41,28 @@ func (c *codec) decodeResized(dst *pixels.Image, s source, r pixels.Resizing) er
 
 // resize is decodeResized for a decoded image.
 func (c *codec) resize(dst, src *pixels.Image, r pixels.Resizing) {
-	c.resizeLines(dst, func(_ []byte, x, y int) []byte { return src.Line(y)[4*x:] }, r)
+	c.resizeLines(dst, linesOf(src.Pix, src.Width), r)
 }
 
-// resizeLines resizes the image that read returns. It reads only sourcesOf(r).
-func (s *scaler) resizeLines(dst *pixels.Image, read readLine, r pixels.Resizing) {
+// resizeLines resizes the image that read returns. It reads only sourcesOf(r). It reports whether
+// the weights are certain, as they always are for Nearest, Bilinear and Bicubic.
+func (s *scaler) resizeLines(dst *pixels.Image, read readLine, r pixels.Resizing) (certain bool) {
 	dst.Reset(r.Window.Dx(), r.Window.Dy())
 	sources := sourcesOf(r)
-	if r.Size == r.Part.Size() {
+	if !r.Resamples() {
 		for y := range dst.Height {
 			copy(dst.Line(y), read(dst.Line(y), sources.Min.X, sources.Min.Y+y))
 		}
 		if r.Mirror {
 			pixels.Mirror(dst)
 		}
-		return
+		return true
 	}
-	across, down := filtersOf(r)
-	s.x.setExact(across, r.Mirror, r.Tensor)
-	s.y.setExact(down, false, r.Tensor)
+	across, down := kernelsOf(r)
+	certainAcross := s.x.setExact(&across, r.Mirror, r.Tensor)
+	certainDown := s.y.setExact(&down, false, r.Tensor)
 	s.resample(read, sources, heightFirst(r), func(y int, line []byte) { copy(dst.Line(y), line) })
+	return certainAcross && certainDown
 }
 
 // heightFirst reports whether the vertical pass comes first. It does in Pillow 13 if the height
@@ -70,19 +72,12 @@ func heightFirst(r pixels.Resizing) bool {
 	return !r.Tensor && !r.WidthFirst && lost.Y > max(2*lost.X, 0)
 }
 
-func filtersOf(r pixels.Resizing) (across, down filter) {
-	kind := [...]Interpolation{pixels.Nearest: Nearest, pixels.Bilinear: Bilinear, pixels.Bicubic: Bicubic}[r.Filter]
-	across = filter{kind: kind, size: float64(r.Part.Dx()), scaled: r.Size.X, offset: r.Window.Min.X, count: r.Window.Dx()}
-	down = filter{kind: kind, size: float64(r.Part.Dy()), scaled: r.Size.Y, offset: r.Window.Min.Y, count: r.Window.Dy()}
-	return across, down
-}
-
 // sourcesOf returns the pixels that the result can depend on.
 func sourcesOf(r pixels.Resizing) (sources image.Rectangle) {
-	if r.Size == r.Part.Size() {
+	if !r.Resamples() {
 		return r.Window.Add(r.Part.Min)
 	}
-	across, down := filtersOf(r)
+	across, down := kernelsOf(r)
 	sources.Min.X, sources.Max.X = across.sources()
 	sources.Min.Y, sources.Max.Y = down.sources()
 	return sources.Add(r.Part.Min)

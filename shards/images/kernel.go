@@ -1,43 +1,140 @@
 package images
 
-import "math"
+import (
+	"math"
 
-// A kernel computes the weights of a bilinear or bicubic filter with the floating-point operations
-// of Pillow and PyTorch. A conversion to float64 keeps the compiler from fusing a product with a
-// sum, which would round differently.
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+)
+
+// A kernel resizes one dimension of an image with the floating-point operations of Pillow and
+// PyTorch. A conversion to float64 keeps the compiler from fusing a product with a sum, which would
+// round differently.
 type kernel struct {
-	bicubic      bool
-	size         int     // of the source
+	filter pixels.Filter
+	size   int // of the source
+	// A stretch from start on becomes scaled pixels. The result is count of them, from offset on.
+	start                 float64
+	scaled, offset, count int
+
 	scale, reach float64 // in pixels of the source
-	shrink       float64 // from pixels of the source to the kernel's argument
+	shrink       float64 // from pixels of the source to the filter's argument
 }
 
-func (f filter) kernel() kernel {
-	scale := f.size / float64(f.scaled)
-	return kernel{f.kind == Bicubic, int(f.size), scale, f.reach(), 1 / max(scale, 1)}
+// supports says how far each filter extends to both sides.
+var supports = [...]float64{pixels.Nearest: 1, pixels.Bilinear: 1, pixels.Bicubic: 2, pixels.Lanczos: 3, pixels.Box: 0.5, pixels.Hamming: 1}
+
+// kernelsOf returns the kernels for the width and the height.
+func kernelsOf(r pixels.Resizing) (across, down kernel) {
+	across = kernel{filter: r.Filter, size: r.Part.Dx(), scaled: r.Size.X, offset: r.Window.Min.X, count: r.Window.Dx()}
+	down = kernel{filter: r.Filter, size: r.Part.Dy(), scaled: r.Size.Y, offset: r.Window.Min.Y, count: r.Window.Dy()}
+	if a := r.Area; a != (pixels.Area{}) {
+		across.cover(float64(a.Left), float64(a.Right-a.Left))
+		down.cover(float64(a.Top), float64(a.Bottom-a.Top))
+	} else {
+		across.cover(0, float64(across.size))
+		down.cover(0, float64(down.size))
+	}
+	return across, down
 }
+
+// cover sets the stretch of the source that is resized.
+func (k *kernel) cover(start, length float64) {
+	k.start = start
+	k.scale = length / float64(k.scaled)
+	k.shrink = 1 / max(k.scale, 1)
+	k.reach = supports[k.filter] * max(k.scale, 1)
+	if k.filter == pixels.Nearest {
+		k.reach = 1
+	}
+}
+
+// sources returns the range of the source pixels that the result can depend on.
+func (k *kernel) sources() (first, end int) {
+	return max(int(k.start+float64(k.offset)*k.scale-k.reach), 0),
+		min(int(math.Ceil(k.start+float64(k.offset+k.count)*k.scale+k.reach)), k.size)
+}
+
+// span returns the most sources that have weight in a pixel.
+func (k *kernel) span() int {
+	n := int(math.Ceil(2 * k.reach))
+	if k.filter == pixels.Box {
+		n++ // rounding can add a source at the very edge, where other filters are 0
+	}
+	return min(n, k.size)
+}
+
+// usesSines reports whether the last bits of the weights depend on Pillow's C library.
+func (k *kernel) usesSines() bool { return k.filter == pixels.Lanczos || k.filter == pixels.Hamming }
 
 // taps returns the first source of pixel i of the result, and the weights from there on. They lie
 // in buffer. Divide them by their sum.
 func (k *kernel) taps(buffer []float64, i int) (first int, weights []float64, sum float64) {
-	center := float64((float64(i) + 0.5) * k.scale)
+	center := k.start + float64((float64(i)+0.5)*k.scale)
 	first = max(int(center-k.reach+0.5), 0)
 	weights = buffer[:min(int(center+k.reach+0.5), k.size)-first]
 	source := float64(first)
 	for j := range weights {
-		x := math.Abs(float64((source - center + 0.5) * k.shrink))
-		w := 0.0
-		switch {
-		case x < 1 && !k.bicubic:
+		signed := float64((source - center + 0.5) * k.shrink)
+		x, w := math.Abs(signed), 0.0
+		switch f := k.filter; {
+		case f == pixels.Bilinear && x < 1:
 			w = 1 - x
-		case x < 1:
+		case f == pixels.Bicubic && x < 1:
 			w = float64((float64(1.5*x)-2.5)*x*x) + 1
-		case x < 2 && k.bicubic:
+		case f == pixels.Bicubic && x < 2:
 			w = float64((float64((float64((x-5)*x)+8)*x) - 4) * -0.5)
+		case f == pixels.Lanczos && x < 3:
+			w = lanczos(x)
+		case f == pixels.Hamming && x < 1:
+			w = hamming(x)
+		case f == pixels.Box && -0.5 < signed && signed <= 0.5:
+			w = 1
 		}
 		weights[j] = w
 		sum += w
 		source++
 	}
 	return first, weights, sum
+}
+
+// lanczos returns sinc(πx) sinc(πx/3) for x up to 3. The formula for the sine of a triple angle
+// gives the first factor from the second.
+func lanczos(x float64) float64 {
+	t := x * (math.Pi / 3)
+	q := sinc(t)
+	sin := q * t
+	return q * q * (1 - 4.0/3*sin*sin)
+}
+
+// hamming is Pillow's filter for x up to 1. Its constants have single precision, and it is 1 at 0.
+func hamming(x float64) float64 {
+	if x == 0 {
+		return 1
+	}
+	return sinc(x*math.Pi) * (float64(float32(0.54)) + float64(float32(0.46))*math.Cos(x*math.Pi))
+}
+
+// sinc returns sin(t)/t for t up to π, by its Taylor series. That is faster than math.Sin and a division.
+func sinc(t float64) float64 {
+	const (
+		c1  = -1.0 / (2 * 3)
+		c2  = -c1 / (4 * 5)
+		c3  = -c2 / (6 * 7)
+		c4  = -c3 / (8 * 9)
+		c5  = -c4 / (10 * 11)
+		c6  = -c5 / (12 * 13)
+		c7  = -c6 / (14 * 15)
+		c8  = -c7 / (16 * 17)
+		c9  = -c8 / (18 * 19)
+		c10 = -c9 / (20 * 21)
+		c11 = -c10 / (22 * 23)
+		c12 = -c11 / (24 * 25)
+		c13 = -c12 / (26 * 27)
+	)
+	u := t * t
+	v := u * u
+	low := c1 + u*c2 + v*(c3+u*c4)
+	middle := c5 + u*c6 + v*(c7+u*c8)
+	high := c9 + u*c10 + v*(c11+u*c12+v*c13)
+	return 1 + u*(low+v*v*(middle+v*v*high))
 }

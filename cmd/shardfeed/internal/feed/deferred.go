@@ -1,12 +1,116 @@
 package feed
 
-// Deferred describes images whose operations Python has recorded.
-type Deferred struct{}
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/deferred"
+	"github.com/shardfeed/shardfeed/shards/images"
+)
+
+// Deferred describes images whose operations Python has recorded. Package deferred explains the
+// fields. The result is a list of each [Refused], in JSON.
+type Deferred struct {
+	WidthFirst bool // whether Pillow is older than version 13, as in augment.Resize
+	Sources    []DeferredSource
+}
+
+// DeferredSource is a deferred.Source in Python's memory.
+type DeferredSource struct {
+	Data          Block
+	Depth         int
+	Width, Height int
+	Results       []DeferredResult
+}
+
+// DeferredResult is a deferred.Result in Python's memory.
+type DeferredResult struct {
+	Steps    []deferred.Step
+	Channels int
+	Form     deferred.Form
+	Table    Block
+	Output   Block
+	Fresh    bool // whether Output has no pages yet
+}
+
+// Refused names a result that Python must compute.
+type Refused struct {
+	Source, Result int
+	Error          string
+}
 
 // deferredState is what a recipeServer keeps from one Compute to the next.
-type deferredState struct{}
+type deferredState = images.Replayer
 
-func (s *recipeServer) compute(*Deferred) ([][]byte, error) {
-	_ = s.deferred
-	return nil, errUnknownCall
+func (s *recipeServer) compute(d *Deferred) ([][]byte, error) {
+	sources := make([]deferred.Source, len(d.Sources))
+	for i := range sources {
+		var err error
+		if sources[i], err = s.deferredSource(&d.Sources[i]); err != nil {
+			return nil, fmt.Errorf("source %d of the deferred images: %w", i, err)
+		}
+	}
+	s.deferred.Replay(sources, d.WidthFirst)
+	refused := []Refused{}
+	for i, source := range sources {
+		for j, result := range source.Results {
+			if result.Refusal != nil {
+				refused = append(refused, Refused{i, j, short(result.Refusal.Error())})
+			}
+		}
+	}
+	text, err := json.Marshal(refused)
+	return [][]byte{text}, err
+}
+
+// deferredSource checks a source, and finds its memory.
+func (s *recipeServer) deferredSource(d *DeferredSource) (source deferred.Source, err error) {
+	source = deferred.Source{Depth: d.Depth, Width: d.Width, Height: d.Height}
+	if source.Data, err = s.block(d.Data); err != nil {
+		return source, err
+	}
+	switch size := len(source.Data); {
+	case d.Depth != deferred.File && d.Depth != deferred.Gray && d.Depth != deferred.RGB:
+		return source, fmt.Errorf("its depth is %d, and not 0, 1 or 4", d.Depth)
+	case d.Width < 0 || d.Height < 0:
+		return source, fmt.Errorf("it has %d×%d pixels", d.Width, d.Height)
+	case d.Depth != deferred.File && float64(d.Depth)*float64(d.Width)*float64(d.Height) != float64(size): // an int could overflow
+		return source, fmt.Errorf("it has %d bytes for %d×%d pixels of depth %d", size, d.Width, d.Height, d.Depth)
+	}
+	source.Results = make([]deferred.Result, len(d.Results))
+	for j := range d.Results {
+		if source.Results[j], err = s.deferredResult(&d.Results[j]); err != nil {
+			return source, fmt.Errorf("result %d: %w", j, err)
+		}
+	}
+	return source, nil
+}
+
+// deferredResult checks a result, and finds its memory.
+func (s *recipeServer) deferredResult(d *DeferredResult) (r deferred.Result, err error) {
+	r = deferred.Result{Steps: d.Steps, Channels: d.Channels, Form: d.Form}
+	if r.Table, err = s.block(d.Table); err != nil {
+		return r, err
+	}
+	if r.Output, err = s.block(d.Output); err != nil {
+		return r, err
+	}
+	switch {
+	case r.Channels != 1 && r.Channels != 3:
+		return r, fmt.Errorf("it has %d channels, and not 1 or 3", r.Channels)
+	case r.Form != deferred.Image && r.Form != deferred.Planes && r.Form != deferred.Interleaved:
+		return r, fmt.Errorf("its form %q is unknown", r.Form)
+	case len(r.Table) == 0:
+	case r.Form == deferred.Image:
+		return r, fmt.Errorf("its form %q takes no table", r.Form)
+	case !slices.Contains([]int{1, 2, 4, 8}, r.ValueSize()) || len(r.Table) != 256*r.Channels*r.ValueSize():
+		return r, fmt.Errorf("its table has %d bytes for %d channels", len(r.Table), r.Channels)
+	}
+	if b := d.Output; d.Fresh && b.Size > 0 {
+		pages := s.memories[b.Memory][b.Offset-b.Offset%os.Getpagesize() : b.Offset+b.Size]
+		r.Prepare = func() { populate(pages) }
+	}
+	return r, nil
 }

@@ -41,11 +41,17 @@ type Canvas struct {
 
 // Reset starts an image of this size. With strict, [Canvas.Doubt] returns errors.
 func (c *Canvas) Reset(s Scaler, size image.Point, seed uint64, strict bool) {
+	c.Begin(s, size)
 	c.Rand.Seed(seed)
+	c.strict = strict
+}
+
+// Begin is a strict Reset for operations that draw no random numbers.
+func (c *Canvas) Begin(s Scaler, size image.Point) {
 	c.Channels = 3
 	c.Tensor = false
 	c.scaler = s
-	c.strict = strict
+	c.strict = true
 	c.decoded = false
 	c.pending = unchanged(size)
 	c.floats.reset()
@@ -75,6 +81,9 @@ func (c *Canvas) Doubt(reason string) error {
 // Size returns the width and the height of the image.
 func (c *Canvas) Size() image.Point { return c.pending.Window.Size() }
 
+// Capacity returns the pixels of the largest image that the canvas has memory for.
+func (c *Canvas) Capacity() int { return max(cap(c.current.Pix), cap(c.spare.Pix)) / 4 }
+
 // CheckSize returns an error if an operation must not make an image of this size.
 func CheckSize(size image.Point) error {
 	if size.X < 1 || size.Y < 1 || size.X > MaxPixels/size.Y {
@@ -100,12 +109,20 @@ func (c *Canvas) Crop(r image.Rectangle) {
 }
 
 // resizes reports whether a resize is pending.
-func (c *Canvas) resizes() bool { return c.pending.Size != c.pending.Part.Size() }
+func (c *Canvas) resizes() bool { return c.pending.Resamples() }
 
 // Resize scales the image to a size. widthFirst is as in pixels.Resizing.
 func (c *Canvas) Resize(size image.Point, f pixels.Filter, widthFirst bool) error {
-	if size == c.Size() {
-		return nil
+	return c.ResizeArea(pixels.WholeArea(c.Size()), size, f, widthFirst)
+}
+
+// ResizeArea is Resize for an area, which must be inside the image and not empty.
+func (c *Canvas) ResizeArea(area pixels.Area, size image.Point, f pixels.Filter, widthFirst bool) error {
+	if area == pixels.WholeArea(c.Size()) {
+		if size == c.Size() {
+			return nil
+		}
+		area = pixels.Area{}
 	}
 	if err := CheckSize(size); err != nil {
 		return err
@@ -116,6 +133,7 @@ func (c *Canvas) Resize(size image.Point, f pixels.Filter, widthFirst bool) erro
 			return err
 		}
 	}
+	c.pending.Area = area
 	c.pending.Size = size
 	c.pending.Window = image.Rectangle{Max: size}
 	c.pending.Filter = f

@@ -12,18 +12,23 @@ import (
 // Affine transforms an image as Pillow's Image.transform does. The point (x, y) of dst shows the
 // point (m[0]*x + m[1]*y + m[2], m[3]*x + m[4]*y + m[5]) of src, or fill if that lies outside.
 func Affine(dst, src *Image, m [6]float64, f Filter, fill Color) {
-	dst.Reset(src.Width, src.Height)
+	AffineTo(dst, src, src.Size(), m, f, fill)
+}
+
+// AffineTo is Affine with a result of any size.
+func AffineTo(dst, src *Image, size image.Point, m [6]float64, f Filter, fill Color) {
+	dst.Reset(size.X, size.Y)
 	shift := image.Pt(int(int32(m[2])), int(int32(m[5])))
 	switch {
 	case m == [6]float64{1, 0, float64(shift.X), 0, 1, float64(shift.Y)}:
-		cropWithFill(dst, src, image.Rectangle{Max: src.Size()}.Add(shift), fill)
+		cropWithFill(dst, src, image.Rectangle{Max: size}.Add(shift), fill)
 	case f != Nearest:
 		for y := range dst.Height {
 			down := float64(y) + 0.5
 			p := path{m[0], float64(m[1] * down), m[2], m[3], float64(m[4] * down), m[5]}
 			interpolate(dst.Line(y), src, &p, f, fill)
 		}
-	case (m[1] != 0 || m[3] != 0) && fitsFixedPoint(m, src):
+	case (m[1] != 0 || m[3] != 0) && fitsFixedPoint(m, size):
 		nearestInFixedPoint(dst, src, m, fill)
 	default:
 		nearestInFloats(dst, src, m, fill)
@@ -31,9 +36,9 @@ func Affine(dst, src *Image, m [6]float64, f Filter, fill Color) {
 }
 
 // fitsFixedPoint reports whether all corners have coordinates of 16 bits.
-func fitsFixedPoint(m [6]float64, src *Image) bool {
+func fitsFixedPoint(m [6]float64, size image.Point) bool {
 	for corner := range 4 {
-		x, y := float64(corner%2*src.Width), float64(corner/2*src.Height)
+		x, y := float64(corner%2*size.X), float64(corner/2*size.Y)
 		across := float64(x*m[0]) + float64(y*m[1]) + m[2]
 		down := float64(x*m[3]) + float64(y*m[4]) + m[5]
 		if !(max(math.Abs(across), math.Abs(down)) < 1<<15) {

@@ -88,6 +88,20 @@ func FlipVertically(m *Image) {
 	}
 }
 
+// Transpose swaps the axes of an image.
+func Transpose(dst, src *Image) {
+	const band = 16 // the pixels in a line of the cache
+	dst.Reset(src.Height, src.Width)
+	for top := 0; top < src.Height; top += band {
+		for x := range src.Width {
+			line := dst.Line(x)
+			for y := top; y < min(top+band, src.Height); y++ {
+				copyPixel(line, y, src.Pix, y*src.Width+x)
+			}
+		}
+	}
+}
+
 // reverseSlowly is reverse without vector instructions.
 func reverseSlowly(line []byte) {
 	for i, k := 0, len(line)-4; i < k; i, k = i+4, k-4 {

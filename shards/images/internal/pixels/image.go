@@ -43,13 +43,23 @@ const (
 	Nearest Filter = iota
 	Bilinear
 	Bicubic
+	Lanczos // only for resizing, as the next ones
+	Box
+	Hamming
 )
+
+// Area is a rectangle whose edges may lie inside pixels: the box of Pillow's resize.
+type Area struct{ Left, Top, Right, Bottom float32 }
+
+// WholeArea returns the area of an image of this size.
+func WholeArea(size image.Point) Area { return Area{Right: float32(size.X), Bottom: float32(size.Y)} }
 
 // Resizing describes a crop, a resize, another crop and a flip, in this order. They take less
 // time together, and with decoding.
 type Resizing struct {
 	Part   image.Rectangle // of the source. Pixels around it have no effect.
-	Size   image.Point     // to which Part is resized
+	Area   Area            // of Part, or zero for all. Pixels of Part around it do have an effect.
+	Size   image.Point     // to which Area is resized
 	Window image.Rectangle // the part of Size that is the result
 	Filter Filter
 	Mirror bool // left to right
@@ -59,3 +69,6 @@ type Resizing struct {
 	// Later versions begin with the height if it shrinks by over twice as many pixels.
 	WidthFirst bool
 }
+
+// Resamples reports whether r does more than to crop and flip.
+func (r *Resizing) Resamples() bool { return r.Size != r.Part.Size() || r.Area != Area{} }

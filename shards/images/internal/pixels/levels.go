@@ -19,6 +19,11 @@ func Solarize(m *Image, threshold float64) {
 // Invert replaces each value v by 255 - v.
 func Invert(m *Image) { invertFrom(m.Pix, 0) }
 
+// Point replaces each value by its entry in a table, which has 256 for each channel.
+func Point(m *Image, table []byte) {
+	mapLevels(m.Pix, &[3]levels{levels(table), levels(table[256:]), levels(table[512:])})
+}
+
 // AutoContrast stretches the range of each channel to 0 through 255.
 func AutoContrast(m *Image) {
 	low, high := extrema(m.Pix)

@@ -1,0 +1,213 @@
+// Package steps applies the steps of deferred images to a canvas, and stores the results. It returns
+// an error for all that might not give Pillow's pixels.
+package steps
+
+import (
+	"errors"
+	"fmt"
+	"image"
+	"math"
+
+	"github.com/shardfeed/shardfeed/internal/deferred"
+	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+)
+
+// maxSide limits the width and the height of images, and coordinates.
+const maxSide = 1 << 16
+
+var errArguments = errors.New("its arguments are invalid or too large")
+
+// An argument is the range of a number.
+type argument struct {
+	low, high float64
+	whole     bool
+}
+
+var (
+	side       = argument{1, maxSide, true}
+	coordinate = argument{-maxSide, maxSide, true}
+	margin     = argument{0, maxSide, true}
+	level      = argument{0, 255, true}
+	method     = argument{0, 6, true}
+	filter     = argument{0, 5, true}
+	distance   = argument{0, maxSide, false}
+	slope      = argument{-1 << 14, 1 << 14, false} // fits Pillow's fixed point
+	shift      = argument{-1 << 30, 1 << 30, false}
+	factor     = argument{-1e30, 1e30, false} // its products are finite in float32
+)
+
+// match reports whether there is a value for each argument, and it is in its range.
+func match(values []float64, arguments ...argument) bool {
+	if len(values) != len(arguments) {
+		return false
+	}
+	for i, a := range arguments {
+		if v := values[i]; !(a.low <= v && v <= a.high) || a.whole && v != math.Trunc(v) {
+			return false
+		}
+	}
+	return true
+}
+
+// filters has the filter for each of Pillow's numbers.
+var filters = [...]pixels.Filter{pixels.Nearest, pixels.Lanczos, pixels.Bilinear, pixels.Bicubic, pixels.Box, pixels.Hamming}
+
+func pointOf(a []float64) image.Point  { return image.Pt(int(a[0]), int(a[1])) }
+func colorOf(a []float64) pixels.Color { return pixels.Color{byte(a[0]), byte(a[1]), byte(a[2])} }
+
+// CheckSize returns an error if an image is empty or too large.
+func CheckSize(size image.Point) error {
+	if max(size.X, size.Y) > maxSide {
+		return fmt.Errorf("the image would have %d×%d pixels, and a side may have %d", size.X, size.Y, maxSide)
+	}
+	return canvas.CheckSize(size)
+}
+
+// Apply applies steps in their order. widthFirst is as in pixels.Resizing.
+func Apply(c *canvas.Canvas, steps []deferred.Step, widthFirst bool) error {
+	for i := range steps {
+		if err := apply(c, &steps[i], widthFirst); err != nil {
+			return fmt.Errorf("%s: %w", steps[i].Op, err)
+		}
+	}
+	return nil
+}
+
+func apply(c *canvas.Canvas, s *deferred.Step, widthFirst bool) error {
+	switch op, a := s.Op, s.Args; {
+	case op == "crop" && match(a, coordinate, coordinate, coordinate, coordinate):
+		return crop(c, image.Rectangle{pointOf(a), pointOf(a[2:])}, pixels.Color{})
+	case op == "pad" && match(a, margin, margin, margin, margin, level, level, level):
+		return crop(c, image.Rectangle{pointOf(a).Mul(-1), c.Size().Add(pointOf(a[2:]))}, colorOf(a[4:]))
+	case op == "resize" && match(a, side, side, filter):
+		return resize(c, pointOf(a), filters[int(a[2])], pixels.WholeArea(c.Size()), widthFirst)
+	case op == "resize" && match(a, side, side, filter, distance, distance, distance, distance):
+		box := pixels.Area{Left: float32(a[3]), Top: float32(a[4]), Right: float32(a[5]), Bottom: float32(a[6])}
+		return resize(c, pointOf(a), filters[int(a[2])], box, widthFirst)
+	case op == "transpose" && match(a, method):
+		return transpose(c, int(a[0]))
+	case op == "affine" && match(a, side, side, slope, slope, shift, slope, slope, shift, filter, level, level, level):
+		return affine(c, pointOf(a), [6]float64(a[2:]), filters[int(a[8])], colorOf(a[9:]))
+	case op == "point" && match(a) && len(s.Table) == 3*256:
+		return c.Change(func(m *pixels.Image) { pixels.Point(m, s.Table) })
+	case op == "gray" && match(a):
+		return c.Change(pixels.Grayscale)
+	case op == "autocontrast" && match(a):
+		return c.Change(pixels.AutoContrast)
+	case op == "equalize" && match(a):
+		return c.Change(pixels.Equalize)
+	case op == "brightness" && match(a, factor):
+		return c.Change(func(m *pixels.Image) { pixels.Brightness(m, a[0]) })
+	case op == "contrast" && match(a, factor):
+		return c.Change(func(m *pixels.Image) { pixels.Contrast(m, a[0]) })
+	case op == "color" && match(a, factor):
+		return c.Change(func(m *pixels.Image) { pixels.Saturation(m, a[0]) })
+	case op == "sharpness" && match(a, factor):
+		return c.Replace(func(dst, src *pixels.Image) { pixels.Sharpness(dst, src, a[0]) })
+	case op == "hue" && match(a, level):
+		return c.Change(func(m *pixels.Image) { pixels.Hue(m, byte(a[0])) })
+	case op == "gaussian_blur" && match(a, distance, distance):
+		return c.Change(func(m *pixels.Image) { pixels.BoxBlur(m, float32(a[0]), float32(a[1])) })
+	}
+	return errors.New("the step is unknown, or its arguments are invalid or too large")
+}
+
+// crop keeps the part r. Pixels outside the image get the color fill.
+func crop(c *canvas.Canvas, r image.Rectangle, fill pixels.Color) error {
+	if err := CheckSize(r.Size()); err != nil {
+		return err
+	}
+	inside := r.Intersect(image.Rectangle{Max: c.Size()})
+	if inside.Empty() {
+		inside = image.Rect(0, 0, 1, 1) // a canvas needs a pixel
+	}
+	c.Crop(inside)
+	if inside == r {
+		return nil
+	}
+	before, after := inside.Min.Sub(r.Min), r.Max.Sub(inside.Max)
+	return c.Replace(func(dst, src *pixels.Image) {
+		pixels.Pad(dst, src, before.X, before.Y, after.X, after.Y, pixels.Constant, fill)
+	})
+}
+
+func resize(c *canvas.Canvas, size image.Point, f pixels.Filter, box pixels.Area, widthFirst bool) error {
+	from := c.Size()
+	if box.Right <= box.Left || box.Bottom <= box.Top || box.Right > float32(from.X) || box.Bottom > float32(from.Y) {
+		return errArguments
+	}
+	if widthFirst && from.Y > 100*from.X {
+		return errors.New("some versions of Pillow 12 scale the height of a very narrow image first")
+	}
+	// This also limits the image between the two passes.
+	if err := CheckSize(image.Pt(max(size.X, from.X), max(size.Y, from.Y))); err != nil {
+		return err
+	}
+	// Pillow only crops if the box has the new size and begins at a whole pixel.
+	corner := image.Pt(int(box.Left), int(box.Top))
+	if float32(corner.X) == box.Left && float32(corner.Y) == box.Top && box.Right-box.Left == float32(size.X) && box.Bottom-box.Top == float32(size.Y) {
+		return crop(c, image.Rectangle{corner, image.Pt(int(box.Right), int(box.Bottom))}, pixels.Color{})
+	}
+	return c.ResizeArea(box, size, f, widthFirst)
+}
+
+// transpose is Image.transpose. Each method swaps the axes or not, and then flips some.
+func transpose(c *canvas.Canvas, method int) error {
+	m := [...]struct{ swap, upsideDown, mirror bool }{
+		{false, false, true}, // FLIP_LEFT_RIGHT
+		{false, true, false}, // FLIP_TOP_BOTTOM
+		{true, true, false},  // ROTATE_90
+		{false, true, true},  // ROTATE_180
+		{true, false, true},  // ROTATE_270
+		{true, false, false}, // TRANSPOSE
+		{true, true, true},   // TRANSVERSE
+	}[method]
+	if m.swap {
+		if err := c.Replace(pixels.Transpose); err != nil {
+			return err
+		}
+	}
+	if m.mirror {
+		c.Mirror()
+	}
+	if m.upsideDown {
+		return c.Change(pixels.FlipVertically)
+	}
+	return nil
+}
+
+func affine(c *canvas.Canvas, size image.Point, matrix [6]float64, f pixels.Filter, fill pixels.Color) error {
+	if f != pixels.Nearest && f != pixels.Bilinear && f != pixels.Bicubic {
+		return errArguments
+	}
+	if err := CheckSize(size); err != nil {
+		return err
+	}
+	return c.Replace(func(dst, src *pixels.Image) { pixels.AffineTo(dst, src, size, matrix, f, fill) })
+}
+
+// Store writes an image to the output of a result.
+func Store(r *deferred.Result, m *pixels.Image) error {
+	depth := r.Channels * r.ValueSize()
+	if r.Form == deferred.Image && r.Channels == 3 {
+		depth = 4
+	}
+	if len(r.Output) != depth*m.Width*m.Height {
+		return fmt.Errorf("the output has %d bytes for %d×%d pixels of %d bytes", len(r.Output), m.Width, m.Height, depth)
+	}
+	if r.Prepare != nil {
+		r.Prepare()
+	}
+	switch {
+	case len(r.Table) > 0:
+		pixels.LookUp(r.Output, m, r.Table, r.Channels, r.Form == deferred.Planes)
+	case depth == 4:
+		pixels.Opaque(r.Output, m)
+	case r.Form == deferred.Interleaved:
+		pixels.Interleave(r.Output, m, r.Channels)
+	default:
+		pixels.Planes(r.Output, m, r.Channels)
+	}
+	return nil
+}

@@ -1,0 +1,292 @@
+package images
+
+// This file computes deferred images, which package deferred describes.
+//
+// The results of a source are sorted by their steps, which puts those that begin alike next to each
+// other. Such a branch computes its common steps once, and that image is the source for their rest.
+//
+// A file is decoded once for all its branches. To learn which pixels they need, each is first tried on
+// a canvas that stops when it asks for pixels. By then it has merged the leading crops, resize and flip.
+//
+// Python often asks for the views of one photo in successive calls. So a worker keeps its last file
+// and the decoded part. If a call needs more of that file, the worker decodes all of it. It also does so
+// at once for the next file, for as long as files come more than once.
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"image"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/internal/deferred"
+	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+	"github.com/shardfeed/shardfeed/shards/images/internal/steps"
+)
+
+// Replayer runs the operations of Pillow that the Python package has recorded. It serves the shardfeed
+// command: Go programs use a [Recipe]. The zero Replayer is ready to use.
+type Replayer struct {
+	mu   sync.Mutex
+	idle []*replayWorker // unlike a sync.Pool, it gives the last one back, which has the last file
+}
+
+const (
+	// keptPixels is the size of the largest image whose memory a worker keeps.
+	keptPixels = 1 << 24
+	// maxForks limits the nesting of branches, each of which holds an image.
+	maxForks = 4
+)
+
+// Replay writes the output of each result, or sets its refusal. widthFirst is as in [augment.Resize].
+func (r *Replayer) Replay(sources []deferred.Source, widthFirst bool) {
+	replay := func(_ context.Context, i int) error {
+		w := r.take()
+		w.widthFirst = widthFirst
+		w.alone = len(sources) == 1
+		w.replay(&sources[i])
+		r.release(w)
+		return nil
+	}
+	if workers := min(len(sources), runtime.GOMAXPROCS(0)); workers > 1 {
+		_ = parallel.For(context.Background(), len(sources), workers, replay)
+		return
+	}
+	for i := range sources { // another goroutine would wake another thread
+		_ = replay(context.Background(), i)
+	}
+}
+
+func (r *Replayer) take() *replayWorker {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.idle) == 0 {
+		return new(replayWorker)
+	}
+	w := r.idle[len(r.idle)-1]
+	r.idle = slices.Delete(r.idle, len(r.idle)-1, len(r.idle))
+	return w
+}
+
+func (r *Replayer) release(w *replayWorker) {
+	if max(w.largest, w.canvas.Capacity(), cap(w.codec.scaler.lines)/4) > keptPixels {
+		*w = replayWorker{}
+		debug.FreeOSMemory() // little else is allocated, so the next collection may be minutes away
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.idle = append(r.idle, w)
+}
+
+// replayWorker is the memory for replaying one source. It is the Scaler of its canvas.
+type replayWorker struct {
+	widthFirst bool
+	alone      bool // whether the call has no other source
+
+	codec    codec
+	canvas   canvas.Canvas
+	read     readLine // the image that the canvas begins with
+	doubtful bool     // whether a resize on the canvas may have other weights than Pillow's
+	forks    [maxForks]pixels.Image
+	largest  int // the most pixels that a file or a fork has had
+	last     decodedFile
+}
+
+// decodedFile is a file of which a codec holds a part.
+type decodedFile struct {
+	file     []byte
+	size     image.Point
+	part     image.Rectangle
+	read     readLine
+	repeated bool // whether it was the source of several calls
+}
+
+// A branch is some results, and the steps that all of them take next.
+type branch struct {
+	steps   []deferred.Step
+	results []*deferred.Result
+}
+
+func (w *replayWorker) replay(s *deferred.Source) {
+	results := make([]*deferred.Result, len(s.Results))
+	for i := range results {
+		results[i] = &s.Results[i]
+	}
+	if len(results) == 0 {
+		return
+	}
+	defer func() {
+		if cause := recover(); cause != nil {
+			*w = replayWorker{}
+			refuse(results, fmt.Errorf("panic: %v", cause))
+		}
+	}()
+	slices.SortFunc(results, func(a, b *deferred.Result) int { return slices.CompareFunc(a.Steps, b.Steps, compareSteps) })
+	branches := branchesOf(results, 0, true)
+	read, err := w.open(s, branches)
+	if err != nil {
+		refuse(results, err)
+		return
+	}
+	for _, b := range branches {
+		w.follow(b, read, image.Pt(s.Width, s.Height), 0, 0)
+	}
+}
+
+func refuse(results []*deferred.Result, err error) {
+	for _, r := range results {
+		r.Refusal = err
+	}
+}
+
+func compareSteps(a, b deferred.Step) int {
+	return cmp.Or(cmp.Compare(a.Op, b.Op), slices.Compare(a.Args, b.Args), bytes.Compare(a.Table, b.Table))
+}
+
+// branchesOf groups sorted results by their next step, after done steps. Without share, each result
+// is a branch.
+func branchesOf(results []*deferred.Result, done int, share bool) []branch {
+	var branches []branch
+	for len(results) > 0 {
+		common, n := results[0].Steps[done:], 1
+		for ; share && n < len(results); n++ {
+			other, same := results[n].Steps[done:], 0
+			for same < min(len(common), len(other)) && compareSteps(common[same], other[same]) == 0 {
+				same++
+			}
+			if same == 0 {
+				break
+			}
+			common = common[:same]
+		}
+		branches = append(branches, branch{common, results[:n]})
+		results = results[n:]
+	}
+	return branches
+}
+
+// follow computes the results of a branch, from the image that done steps and so many forks have made.
+func (w *replayWorker) follow(b branch, read readLine, size image.Point, done, forks int) {
+	w.read = read
+	w.doubtful = false
+	m, err := w.apply(w, size, b.steps)
+	if err == nil && w.doubtful {
+		err = errors.New("a weight of a resize depends on the last bit of a sine")
+	}
+	if err != nil {
+		refuse(b.results, err)
+		return
+	}
+	done += len(b.steps)
+	rest := b.results
+	for ; len(rest) > 0 && len(rest[0].Steps) == done; rest = rest[1:] {
+		rest[0].Refusal = steps.Store(rest[0], m)
+	}
+	if len(rest) == 0 {
+		return
+	}
+	fork := &w.forks[forks]
+	*fork, *m = *m, *fork // the canvas is reset before its next use
+	w.largest = max(w.largest, cap(fork.Pix)/4)
+	for _, next := range branchesOf(rest, done, forks+1 < maxForks) {
+		w.follow(next, linesOf(fork.Pix, fork.Width), fork.Size(), done, forks+1)
+	}
+}
+
+// apply returns the result of steps. It is valid until the next call.
+func (w *replayWorker) apply(s canvas.Scaler, size image.Point, list []deferred.Step) (*pixels.Image, error) {
+	w.canvas.Begin(s, size)
+	if err := steps.Apply(&w.canvas, list, w.widthFirst); err != nil {
+		return nil, err
+	}
+	return w.canvas.Pixels()
+}
+
+func (w *replayWorker) Decode(dst *pixels.Image, r pixels.Resizing) error {
+	exact := w.codec.resizeLines(dst, w.read, r)
+	w.doubtful = w.doubtful || !exact
+	return nil
+}
+
+func (w *replayWorker) Resize(dst, src *pixels.Image, r pixels.Resizing) {
+	exact := w.codec.resizeLines(dst, linesOf(src.Pix, src.Width), r)
+	w.doubtful = w.doubtful || !exact
+}
+
+// linesOf reads pixels of 4 bytes.
+func linesOf(pix []byte, width int) readLine {
+	return func(_ []byte, x, y int) []byte { return pix[4*(y*width+x):] }
+}
+
+// open returns the pixels of a source. They are valid where the branches need them.
+func (w *replayWorker) open(s *deferred.Source, branches []branch) (readLine, error) {
+	size := image.Pt(s.Width, s.Height)
+	if err := steps.CheckSize(size); err != nil {
+		return nil, err
+	}
+	switch s.Depth {
+	case deferred.RGB:
+		return linesOf(slices.Clip(s.Data), s.Width), nil
+	case deferred.Gray:
+		return func(line []byte, x, y int) []byte {
+			pixels.SpreadGray(line, s.Data[y*s.Width+x:][:len(line)/4])
+			return line
+		}, nil
+	}
+	var needed survey
+	for _, b := range branches {
+		_, _ = w.apply(&needed, size, b.steps) // follow reports the errors of steps
+	}
+	if needed.part.Empty() {
+		return nil, nil // each branch fails before it reads
+	}
+	return w.decode(s.Data, size, needed.part)
+}
+
+// survey is a Scaler that only notes which pixels canvases begin with.
+type survey struct{ part image.Rectangle }
+
+var errSurveyed = errors.New("images: a survey has no pixels")
+
+func (s *survey) Decode(_ *pixels.Image, r pixels.Resizing) error {
+	s.part = s.part.Union(sourcesOf(r))
+	return errSurveyed
+}
+
+func (s *survey) Resize(_, _ *pixels.Image, _ pixels.Resizing) {}
+
+// decode returns the pixels of a file. They are valid at least in part.
+func (w *replayWorker) decode(file []byte, size image.Point, part image.Rectangle) (readLine, error) {
+	last := &w.last
+	same := size == last.size && bytes.Equal(file, last.file)
+	if same && part.In(last.part) {
+		last.repeated = true
+		return last.read, nil
+	}
+	if w.alone && (same || last.repeated) {
+		part = image.Rectangle{Max: size}
+	}
+	*last = decodedFile{file: append(last.file[:0], file...), repeated: same || last.repeated && !w.alone}
+	w.largest = max(w.largest, size.X*size.Y, len(file)/4)
+	s, err := Decoder{}.open(last.file)
+	if err != nil {
+		return nil, err
+	}
+	if s.size != size || s.turn > 1 {
+		return nil, fmt.Errorf("the file has %d×%d pixels in orientation %d, and Pillow found %d×%d", s.size.X, s.size.Y, s.turn, size.X, size.Y)
+	}
+	s.strict = true
+	if _, last.read, _, err = w.codec.pixels(s, part, 1, false); err != nil {
+		return nil, err
+	}
+	last.size = size
+	last.part = part
+	return last.read, nil
+}
