@@ -10,6 +10,10 @@ type MT19937 struct {
 	block [words]uint32     // the current words, tempered: the output
 	next  int               // index in block of the next word to draw
 	made  int               // number of words computed since seeding
+
+	seed          uint32
+	isSeedPending bool // state doesn't follow from seed yet. Many generators never draw.
+	hasNormal     bool
 }
 
 const (
@@ -29,7 +33,15 @@ func New(seed uint64) *MT19937 {
 func (m *MT19937) Seed(seed uint64) {
 	m.next = words
 	m.made = 0
-	word := uint32(seed)
+	m.seed = uint32(seed)
+	m.isSeedPending = true
+	m.hasNormal = false
+}
+
+// expandSeed computes the state that follows from the seed.
+func (m *MT19937) expandSeed() {
+	m.isSeedPending = false
+	word := m.seed
 	for j := range words {
 		m.state[words+j] = word
 		word = 1812433253*(word^word>>30) + uint32(j+1)
@@ -63,6 +75,9 @@ func (m *MT19937) Fill(dst []uint32) {
 // take draws between one and limit words. They are valid until the next draw.
 func (m *MT19937) take(limit int) []uint32 {
 	if m.next == words {
+		if m.isSeedPending {
+			m.expandSeed()
+		}
 		copy(m.state[:words], m.state[words:])
 		renew(&m.state, &m.block)
 		m.next = 0
@@ -80,9 +95,14 @@ func renewPlain(state *[2 * words]uint32, block *[words]uint32) {
 		y := state[k]&0x80000000 | state[k+1]&0x7fffffff
 		y = state[k+far] ^ y>>1 ^ -(y&1)&0x9908b0df
 		state[k+words] = y
-		y ^= y >> 11
-		y ^= y << 7 & 0x9d2c5680
-		y ^= y << 15 & 0xefc60000
-		block[k] = y ^ y>>18
+		block[k] = temper(y)
 	}
+}
+
+// temper returns the output for a word of the state.
+func temper(y uint32) uint32 {
+	y ^= y >> 11
+	y ^= y << 7 & 0x9d2c5680
+	y ^= y << 15 & 0xefc60000
+	return y ^ y>>18
 }

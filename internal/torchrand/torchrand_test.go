@@ -264,6 +264,7 @@ func (w *twin) insideOut(p []int64) {
 // easily wrong for draws next to a multiple of the divisor.
 func TestVectors(t *testing.T) {
 	m := New(3)
+	m.expandSeed()
 	for range 3 {
 		state, block := m.state, m.block
 		renew(&m.state, &m.block)

@@ -50,9 +50,14 @@ func (r Recipe) Run(file []byte, seed uint64, alloc func(augment.Shape) []byte) 
 	w := recipeRuns.Get().(*recipeRun)
 	defer w.release()
 	w.source = s
+	w.canvas.Reset(w, s.turn.size(s.size), seed, r.Strict)
+	return w.finish(r.Ops, alloc)
+}
+
+// finish applies operations to the canvas, and stores the image in the memory that alloc returns.
+func (w *recipeRun) finish(ops augment.List, alloc func(augment.Shape) []byte) (augment.Result, error) {
 	c := &w.canvas
-	c.Reset(w, s.turn.size(s.size), seed, r.Strict)
-	if err := r.Ops.Apply(c); err != nil {
+	if err := ops.Apply(c); err != nil {
 		return augment.Result{}, wrong(err)
 	}
 	m, err := c.Pixels()

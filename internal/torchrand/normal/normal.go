@@ -17,11 +17,11 @@ const block = 16
 // Fill fills dst as Tensor.normal_ does for float32.
 //
 // If dst has an odd length below 16, PyTorch's generator keeps a value for a later call. Fill
-// discards that value, and returns false.
+// discards that value, and returns false. It also returns false if PyTorch would use a kept value.
 func Fill(dst []float32, m *torchrand.MT19937) (sameState bool) {
 	if len(dst) < block {
 		fillFew(dst, m)
-		return len(dst)%2 == 0
+		return len(dst)%2 == 0 && !m.HasNormal()
 	}
 	var buffer [32 * block]uint32
 	for rest := dst; len(rest) > 0; {

@@ -23,9 +23,9 @@ def gather(dataset: Any, indices: Any, seat: Seat) -> list[torch.Tensor] | None:
 
     That is also the result for a row that doesn't exist, so that the error is the Dataset's own.
     """
-    rows = _as_rows(indices)
+    rows = as_rows(indices)
     while rows is not None and _is_stock(dataset, Subset, "__getitems__"):
-        rows = _rows_in(dataset.indices, rows)
+        rows = rows_in(dataset.indices, rows)
         dataset = dataset.dataset
     if rows is None or not _is_stock(dataset, TensorDataset, "__getitem__") or hasattr(dataset, "__getitems__"):
         return None
@@ -42,7 +42,7 @@ def _is_stock(dataset: Any, kind: type, method: str) -> bool:
     return originals.is_original(getattr(kind, method), kind.__module__, kind.__name__, method)
 
 
-def _as_rows(indices: Any) -> Any:
+def as_rows(indices: Any) -> Any:
     """Return an array of int64, or None unless there are indices and each selects one row."""
     if type(indices) in (list, tuple, range):
         packed = as_int64(indices) if indices and _INTEGERS.issuperset(map(type, indices)) else None
@@ -54,13 +54,13 @@ def _as_rows(indices: Any) -> Any:
     return None
 
 
-def _rows_in(subset: Any, rows: Any) -> Any:
-    """Return the rows for which some rows of a Subset stand, as _as_rows does."""
+def rows_in(subset: Any, rows: Any) -> Any:
+    """Return the rows for which some rows of a Subset stand, as as_rows does."""
     try:
         if type(subset) in (numpy.ndarray, torch.Tensor):
-            return _as_rows(subset[rows])
+            return as_rows(subset[rows])
         if type(subset) in (list, tuple, range):
-            return _as_rows([subset[row] for row in rows.tolist()])
+            return as_rows([subset[row] for row in rows.tolist()])
     except IndexError:
         pass
     return None

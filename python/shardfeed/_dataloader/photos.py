@@ -3,12 +3,30 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable, Sequence
 from pathlib import PosixPath
 from typing import Any
 
+from torch.utils.data import ConcatDataset, Subset
+
 from .._native import Job, Made, Plan, Report, Runner, Settings, folders
 from .._workers.seat import Seat
+from .small import SmallReader, has_small_images
+
+
+def has_image_folder(dataset: Any) -> bool:
+    """Report whether a Dataset, or a part of it, is an ImageFolder."""
+    if isinstance(dataset, Subset):
+        return has_image_folder(dataset.dataset)
+    if isinstance(dataset, ConcatDataset):
+        return any(map(has_image_folder, dataset.datasets))
+    return isinstance(dataset, getattr(sys.modules.get("torchvision.datasets"), "ImageFolder", ()))
+
+
+def is_small(dataset: Any) -> bool:
+    """Report whether a Dataset is for a SmallReader. With an ImageFolder among its parts, each sample has its own seed."""
+    return has_small_images(dataset) and not has_image_folder(dataset)
 
 
 class Photos:
@@ -42,13 +60,18 @@ class PhotoReader:
         self._runner = Runner(settings, seat.memory, seat.workers)
         self._last = ("", 0)  # the pass and the number of the last batch
         self._refusal = ""
+        self.small = SmallReader(dataset, self._runner, seat.workers == 0) if is_small(dataset) else None
 
     def begin_batch(self, key: str, number: int) -> None:
         """Note a task. Patches are looked for at the first of each pass."""
         name = key.rpartition(" ")[0]
         if name != self._last[0] or number <= self._last[1]:
             self._runner.begin_pass()
-            self._refusal = folders.refusal(self._dataset)
+            refusal = folders.refusal(self._dataset)
+            if self.small is None:
+                self._refusal = refusal
+            else:
+                self.small.begin_pass()
         self._last = name, number
 
     def read(self, rows: Sequence[Any], seed_of: Callable[[int], int]) -> Photos:

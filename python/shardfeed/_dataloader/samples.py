@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Callable
 from numbers import Integral
 from time import perf_counter
@@ -11,7 +10,7 @@ from typing import Any, NamedTuple
 
 import numpy
 import torch
-from torch.utils.data import ConcatDataset, Subset, TensorDataset, default_collate
+from torch.utils.data import Subset, TensorDataset, default_collate
 from torch.utils.data._utils import collate, fetch
 
 from .._batches.collate import torch_collator
@@ -28,7 +27,8 @@ from .._workers.seeds import keeping_sample_seed, keeping_seeds, sample_seed, se
 from . import augmenters
 from .differences import FirstBatchFinder
 from .gathering import gather
-from .photos import PhotoReader, Photos
+from .photos import PhotoReader, Photos, has_image_folder, is_small
+from .small import SmallReader
 from .work import Result, Work, stacking
 
 _TORCH_MASK = 2**63 - 1  # programs put torch.initial_seed() into tensors
@@ -56,13 +56,14 @@ class SampleReader:
         self._collate = torch_collator(stacking(seat) if seat.workers else _stack) if is_default else work.collate_fn
         self._fetcher: Any = fetch._MapDatasetFetcher(work.dataset, work.batched, self._collate, work.drop_last)
         by_row = work.batched and _reads_by_row(work.dataset)
-        self._seeds_samples = by_row and _has_image_folder(work.dataset)
+        self._seeds_samples = by_row and has_image_folder(work.dataset)
         self._by_row = self._seeds_samples or (by_row and seat.workers > 0)
         self._stages = self._by_row and seat.workers > 0 and is_default
         self._may_draw = may_draw(work)
         self._stacks = is_default and _has_only_stock_collators()
         self._gathers = self._stacks and not self._may_draw and work.native is not None and not work.native.obstacle
-        self._photos = PhotoReader(work.dataset, work.native, seat) if work.native and _has_image_folder(work.dataset) else None
+        has_images = has_image_folder(work.dataset) or is_small(work.dataset)
+        self._photos = PhotoReader(work.dataset, work.native, seat) if work.native and has_images else None
         self._holdout = Holdout(work.dataset, work.sampled)
         self._last_number: int | None = None  # of a task
         self._finder: FirstBatchFinder | None = None
@@ -121,10 +122,29 @@ class SampleReader:
     def _read(self, task: Rows) -> Any:
         if self._photos is not None:
             self._photos.begin_batch(task.key, task.number)
-            if not self._work.batched:
+            if self._photos.small is not None:
+                if (batch := self._read_small(task, self._photos.small)) is not None:
+                    return batch[0]
+            elif not self._work.batched:
                 photos = self._read_photos([task.indices], lambda _: torch_seed(_text_of_batch(task), _TORCH_MASK))
                 return self._collate(photos.sample(0)) if photos.made.has(0) else self._fetcher.fetch(task.indices)
         return self._read_by_row(task) if self._by_row else self._fetcher.fetch(task.indices)
+
+    def _read_small(self, task: Rows, reader: SmallReader) -> tuple[Any] | None:
+        """Return the batch in a tuple, or None if it must be read as usual."""
+        batched = self._work.batched
+        rows = task.indices if batched else [task.indices]
+
+        def item(place: int) -> Any:
+            return self._item(rows[place]) if batched else self._work.dataset[rows[place]]
+
+        samples = reader.read(rows, self._stacks, lambda place: self._begin_sample(task, place, rows[place]), item)
+        if samples is None:
+            return None
+        self._end_samples(task)
+        if samples.stacked is not None:
+            return ([samples.stacked, self._collate(tuple(samples.values))],)
+        return (self._collate(samples.values if batched else samples.values[0]),)
 
     def _read_photos(self, rows: list[Any], seed_of: Callable[[int], int]) -> Photos:
         assert self._photos is not None
@@ -219,11 +239,11 @@ def sampled_rows(loader: Any) -> bytes:
 
 def native_settings(loader: Any, tally: Tally, torch_seeds: bool) -> Settings | None:
     """Return the settings for the readers of a map-style Dataset, or None if it has no fast path."""
-    if not _has_image_folder(loader.dataset):
+    if not has_image_folder(loader.dataset) and not is_small(loader.dataset):
         return tally.settings(1, 1) if _is_tensor_dataset(loader.dataset) else None
     local = local_ranks()
     settings = tally.settings(local, ranks_on_my_cores(local) if hasattr(os, "sched_getaffinity") else local)
-    if torch_seeds:
+    if torch_seeds and not is_small(loader.dataset):
         return settings._replace(obstacle=settings.obstacle or "with SHARDFEED_SEEDS=pytorch, Python runs the transforms")
     if not settings.obstacle and loader.num_workers and tally.total is None:
         stock.changed()  # it reads the libraries' code once, and the forks of each pass inherit that
@@ -248,14 +268,6 @@ def _reads_by_row(dataset: Any) -> bool:
     if getattr(type(dataset), "__getitems__", None) is getattr(Subset, "__getitems__", ()):
         return _reads_by_row(dataset.dataset)
     return not getattr(dataset, "__getitems__", None)
-
-
-def _has_image_folder(dataset: Any) -> bool:
-    if isinstance(dataset, Subset):
-        return _has_image_folder(dataset.dataset)
-    if isinstance(dataset, ConcatDataset):
-        return any(map(_has_image_folder, dataset.datasets))
-    return isinstance(dataset, getattr(sys.modules.get("torchvision.datasets"), "ImageFolder", ()))
 
 
 def _is_tensor_dataset(dataset: Any) -> bool:

@@ -1,6 +1,7 @@
 """Run a program's own torchvision transforms in Go, if it is certain that they are torchvision's.
 
     folders      finds the ImageFolder and the file behind a row
+    arrays       reads the rows of a Dataset that holds its images in memory
     transforms   turns a Compose into operations for Go, and Go's result into the input of the next transform
     wrappers     looks into a class that only calls another transform
     operations   knows each stock transform; arguments reads its attributes

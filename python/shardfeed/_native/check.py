@@ -15,11 +15,13 @@ import numpy
 
 from .._states import get_states, set_states, torch_state
 from .._threads import private_torch_generator
+from .arrays import Images
 from .engine import Engine, Order, Outcome
 from .plan import Plan, advance, all_of
 from .report import Verdict
 
 _SEEDS = (11, 2**32 + 12, 2**63 - 13, 14, 15, 16)
+_ARRAYS = 16  # that are compared
 _SIDE = 283  # of the pictures, which the usual sizes then scale down
 _LIMIT = 0.5  # of the mean difference, in 255ths of the range of the pixels
 _OTHER_NUMBERS = "they draw other random numbers"
@@ -27,6 +29,8 @@ _OTHER_NUMBERS = "they draw other random numbers"
 
 def compare(plan: Plan, engine: Engine) -> Verdict:
     """Compare Go's results with those of the transforms. The generators stay as they were."""
+    if plan.source is not None:
+        return _compare_arrays(plan, engine)
     crops = [max(op["Height"], op["Width"]) + 8 for op in all_of(plan.ops) if op["Op"] == "RandomCrop"]  # which must fit
     files = _files(max([_SIDE, *crops]))
     orders = [Order(plan.recipe, plan.shape.Form, files[k % len(files)], seed, k) for k, seed in enumerate(_SEEDS)]
@@ -41,6 +45,42 @@ def compare(plan: Plan, engine: Engine) -> Verdict:
         set_states(before)
         return Verdict(_OTHER_NUMBERS)
     return Verdict(next((each.difference for each in verdicts if each.difference), ""), all(each.interleaves for each in verdicts))
+
+
+def _compare_arrays(plan: Plan, engine: Engine) -> Verdict:
+    """Compare the results for arrays. They must have the same bits, but other bits are no cause for a warning."""
+    from PIL import Image
+
+    assert plan.source is not None
+    if not plan.shape.Height:
+        return Verdict("the size of the images depends on the draws", is_compared=False)
+    pixels = numpy.random.RandomState(0).randint(20, 236, (_ARRAYS, *plan.source.dimensions()), "uint8")
+    verdict = Verdict("the recipe fails on all pictures of the comparison with Python", is_compared=False)
+    with private_torch_generator() as generator:
+        generator.manual_seed(_SEEDS[0])
+        for k, picture in enumerate(pixels):
+            series = engine.series([(plan.recipe["Ops"], Images(pixels, "yxc", numpy.array([k])))], [0], plan.shape, plan.is_random)
+            drawn, _ = engine.run_series(series, 0, generator)
+            if not drawn:
+                advance(1)
+                continue
+            before = generator.get_state()
+            advance(drawn[0])
+            after_go = torch_state(generator)
+            generator.set_state(before)
+            theirs: Any = Image.fromarray(picture[..., 0] if plan.source.Channels == 1 else picture)
+            try:
+                for transform in plan.native:
+                    theirs = transform(theirs)
+            except Exception as error:
+                return Verdict(f"only Python raises {type(error).__name__}: {error}", is_compared=False)
+            if torch_state(generator) != after_go:
+                return Verdict(_OTHER_NUMBERS)
+            ours = plan.value(series.rows.array[0], None)
+            if _kind(ours) != _kind(theirs) or numpy.asarray(ours).tobytes() != numpy.asarray(theirs).tobytes():
+                return Verdict("Go's values differ from those of the transforms on this machine", is_compared=False)
+            verdict = Verdict("", plan.shape.Form != "picture" and theirs.stride(0) == 1)
+    return verdict
 
 
 def _files(side: int) -> list[bytes]:

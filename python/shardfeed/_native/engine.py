@@ -9,6 +9,7 @@ import multiprocessing.util
 import os
 import socket
 import subprocess
+import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, Protocol, Union
@@ -17,8 +18,10 @@ import numpy
 
 from .._feed.calls import Calls, Ended
 from .._feed.launch import connect, launch
+from .arrays import Images
 
 _SOCKET, _SHARE = 3, 7  # the messages to the process
+_STATE_SIZE = 5056  # of torch's generator, in bytes
 
 File = Union[str, bytes, bytearray, memoryview]  # a path, or the content
 
@@ -96,6 +99,17 @@ class Rows:
         self.array = data.view(shape.dtype()).reshape(count, *shape.dimensions())
 
 
+class Series(NamedTuple):
+    """Images in shared memory that draw from one generator, one after the other."""
+
+    request: dict[str, Any]  # a feed.Series
+    places: list[Place]
+    inputs: list[Any]  # which keep their memory
+    generator: Any  # memory for its state
+    rows: Rows
+    draws: bool
+
+
 class Engine:
     """Starts the process at the first call, and again if it has ended. The process ends with the Engine.
 
@@ -143,6 +157,36 @@ class Engine:
             places.append(rows.place)
             jobs.update(Output=_block(rows.place, rows.array), Shape=rows.shape._asdict(), Fresh=rows.place.is_cold)
         return _outcomes(self._exchange({"Run": jobs}, places), forms)
+
+    def series(self, sources: Sequence[tuple[list[dict[str, Any]], Images]], order: list[int], shape: Shape, draws: bool) -> Series:
+        """Copy images to shared memory. Each source has its operations, and order has the source of each image."""
+        memory = self._own_memory()
+        generator = memory.allocate(_STATE_SIZE)
+        places, inputs, described = [memory.locate(generator)], [], []
+        for ops, images in sources:
+            picked = images.array[images.rows]
+            inputs.append(memory.allocate(picked.nbytes))
+            places.append(memory.locate(inputs[-1]))
+            inputs[-1].reshape(picked.shape)[...] = picked
+            described.append({"Ops": json.dumps(ops), "Layout": images.layout(), "Input": _block(places[-1], inputs[-1])})
+        rows = self.rows(len(order), shape)
+        request = {"Sources": described, "Count": len(order), "Output": _block(rows.place, rows.array), "Fresh": rows.place.is_cold}
+        if len(sources) > 1:
+            request["Order"] = order
+        if draws:
+            request["Generator"] = _block(places[0], generator)
+        return Series(request, [*places, rows.place], inputs, generator, rows, draws)
+
+    def run_series(self, series: Series, start: int, generator: Any) -> tuple[list[int], str]:
+        """Make the images from start, until one fails. Return the words that each has drawn, and that error. The generator stays as it is."""
+        if series.draws:
+            state = generator.get_state().numpy()
+            if len(state) != _STATE_SIZE:
+                return [], "the state of torch's generator has an unknown format"
+            series.generator[:] = state
+        answer = self._exchange({"Series": {**series.request, "Start": start}}, series.places)
+        count = int.from_bytes(answer[:8], sys.byteorder)
+        return numpy.frombuffer(answer, "int64", count, 8).tolist(), answer[8 + 8 * count :].decode()
 
     def close(self) -> None:
         """End the process. Results stay valid."""

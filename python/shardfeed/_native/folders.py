@@ -32,11 +32,11 @@ def locate(dataset: Any, row: Any) -> tuple[Any, int] | None:
     try:
         while True:
             index = row if type(row) is int else _index(row)
-            reader = _reader(dataset)
+            reader = reader_of(dataset)
             if reader == "DatasetFolder":
                 count = len(dataset.samples)
                 return (dataset, index % count) if -count <= index < count and not _refusal_of_folder(dataset) else None
-            if reader == "Subset" and _is_sequence(dataset.indices):
+            if reader == "Subset" and is_sequence(dataset.indices):
                 dataset, row = dataset.dataset, dataset.indices[index]
             elif reader == "ConcatDataset":
                 dataset, row = _part(dataset, index)
@@ -53,8 +53,8 @@ def refusal(dataset: Any) -> str:
 
 
 def _parts(dataset: Any) -> Iterator[Any]:
-    reader = _reader(dataset)
-    if reader == "Subset" and _is_sequence(dataset.indices):
+    reader = reader_of(dataset)
+    if reader == "Subset" and is_sequence(dataset.indices):
         yield from _parts(dataset.dataset)
     elif reader == "ConcatDataset":
         for part in dataset.datasets:
@@ -82,12 +82,12 @@ def _index(row: Any) -> int:
     raise TypeError(row)
 
 
-def _is_sequence(values: Any) -> bool:
+def is_sequence(values: Any) -> bool:
     """Report whether indexing runs none of the program's code."""
     return type(values) in _SEQUENCES or type(values) is getattr(sys.modules.get("torch"), "Tensor", None)
 
 
-def _reader(dataset: Any) -> str:
+def reader_of(dataset: Any) -> str:
     """Return the name of the stock class whose code reads the rows of a Dataset, or ""."""
     cls = type(dataset)
     proven = _proven.get(cls)
@@ -115,7 +115,7 @@ def _prove(cls: Any) -> tuple[str, Any, Any] | None:
 
 
 def _refusal_of_part(dataset: Any) -> str:
-    cls, reader = type(dataset), _reader(dataset)
+    cls, reader = type(dataset), reader_of(dataset)
     if reader == "DatasetFolder":
         return _refusal_of_folder(dataset)
     if reader == "Subset":

@@ -27,6 +27,7 @@ class State(NamedTuple):
     wrapped: bool = False  # as a tv_tensors.Image
     least: tuple[int, int] = (1, 1)  # height and width
     info: str = KEPT
+    exact: bool = False  # whether no bit may differ from Python's
 
     def with_info(self, info: str) -> State:
         """Return the state after a step that does this to the info. What was dropped doesn't come back."""
@@ -183,6 +184,8 @@ def _random_grayscale(transform: Any, v2: bool, state: State) -> Step:
 
 
 def _gaussian_blur(transform: Any, v2: bool, state: State) -> Step:
+    if state.exact:
+        raise Refusal("Go's values may differ from its by 1")
     width, height = arguments.size("kernel_size", transform.kernel_size)
     op = {"Op": "GaussianBlur", "KernelWidth": width, "KernelHeight": height, "Sigma": interval("sigma", transform.sigma), "V2": v2}
     return op, state.with_info(DROPPED)
@@ -252,6 +255,8 @@ def _random_erasing(transform: Any, v2: bool, state: State) -> Step:
     _needs(state, BYTES, FLOATS)
     value = transform.value
     is_noise = value is None if v2 else isinstance(value, str)
+    if is_noise and state.exact and sys.modules["torch"].backends.cpu.get_cpu_capability() not in ("AVX2", "AVX512"):
+        raise Refusal("Go's noise has torch's last bits only with AVX2")
     if not v2 and isinstance(value, (int, float)):
         value = [value]
     values = [] if is_noise else [number("value", part) for part in arguments.sequence("value", value, 1, state.channels)]

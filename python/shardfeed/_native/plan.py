@@ -20,8 +20,9 @@ class Plan:
 
     def __init__(self, steps: Steps, count: int, shape: Shape, options: dict[str, Any]) -> None:
         self.shape = shape
+        self.source = steps.source
         self.ops = steps.ops[:count]
-        self.recipe = {"Ops": self.ops, "Strict": True, **options}
+        self.recipe = {"Ops": opening(steps.source) + self.ops, "Strict": True, **options}
         self.native = steps.transforms[:count]  # the transforms that Go replaces
         self.rest = steps.transforms[count:]
         self.is_random = any(op["Op"] not in _FIXED for op in all_of(self.ops))
@@ -37,6 +38,14 @@ class Plan:
         if self.interleaves:
             array = numpy.stack(list(array), axis=-1).transpose(2, 0, 1)
         return self._steps.value(len(self.native), array, file)
+
+
+def opening(source: Shape | None) -> list[dict[str, Any]]:
+    """Return operations that change no pixel of an array, and tell Go its size and channels."""
+    if source is None:
+        return []
+    size = {"Op": "CenterCrop", "Height": source.Height, "Width": source.Width}
+    return [size, {"Op": "Grayscale", "Channels": 1}] if source.Channels == 1 else [size]
 
 
 def all_of(ops: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:

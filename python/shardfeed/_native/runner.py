@@ -12,9 +12,10 @@ from typing import Any
 from .._feed.calls import Ended
 from .._handshake import Misfit
 from . import check, stock
-from .engine import Engine, Memory, Order, Outcome, Rows, Shape, Unavailable
+from .arrays import Images
+from .engine import Engine, Memory, Order, Outcome, Rows, Series, Shape, Unavailable
 from .made import Job, Made
-from .plan import Plan
+from .plan import Plan, opening
 from .report import Report, Settings, Verdict, remember
 from .transforms import Steps, name_of, translate
 
@@ -49,17 +50,18 @@ class Runner:
         """Look for patches and settings again at the next plan."""
         self._obstacle = None
 
-    def plan(self, transform: Any, upright: bool = False, only_rgb: bool = False) -> Plan | None:
+    def plan(self, transform: Any, upright: bool = False, only_rgb: bool = False, source: Shape | None = None) -> Plan | None:
         """Divide a transform, as it is now, between Go and Python. Return None if Python must run all of it.
 
         upright applies the EXIF orientation. With only_rgb, Go refuses files that have another mode.
+        source is the shape of the input, if that is an array and not a file.
         """
         if self._obstacle is None:
             self._obstacle = self._find_obstacle()
         plan, reason = None, self._obstacle
         if not reason:
             try:
-                plan, reason = self._divide(translate(transform, keeps_info=not upright), {"Upright": upright, "OnlyRGB": only_rgb})
+                plan, reason = self._divide(translate(transform, not upright, source), {"Upright": upright, "OnlyRGB": only_rgb})
             except (Unavailable, Ended) as error:
                 reason = self._obstacle = self._explain(error)
         self.note(reason)
@@ -80,6 +82,27 @@ class Runner:
         readers = max(1, self._workers) * self._settings.local_ranks
         group = max(4, (os.cpu_count() or 1) // readers) if has_rest else len(jobs)
         return Made(jobs, None, group, self._run, in_loop)
+
+    def series(self, sources: Sequence[tuple[list[dict[str, Any]], Images]], order: list[int], shape: Shape, draws: bool) -> Series:
+        """Prepare the images of a batch, as Engine.series does."""
+        return self._engine.series(sources, order, shape, draws)
+
+    def run_series(self, series: Series, start: int) -> list[int]:
+        """Make the images from start, until Go refuses one. Return the words that each would take from torch's generator."""
+        began = perf_counter()
+        try:
+            drawn, why = ([], "") if self._obstacle else self._engine.run_series(series, start, sys.modules["torch"].default_generator)
+        except (Unavailable, Ended) as error:
+            drawn = []
+            why = self._obstacle = self._explain(error)
+        self._report.seconds += perf_counter() - began
+        self._report.refused = why.removeprefix("images: ") or self._report.refused
+        return drawn
+
+    def count(self, native: int, python: int) -> None:
+        """Add samples to the report."""
+        self._report.samples += native
+        self._report.python_samples += python
 
     def note(self, reason: str) -> None:
         """Add to the report why something runs in Python."""
@@ -107,7 +130,8 @@ class Runner:
         """Return the plan, if there is one, and why Python runs the rest."""
         if not steps.ops:
             return None, steps.reason or "there is no transform"
-        count, why, shape = self._ask(steps.ops)
+        count, why, shape = self._ask(opening(steps.source) + steps.ops)
+        count = max(0, count - len(opening(steps.source)))
         reason = steps.reason if count == len(steps.ops) else _refusal(steps, count, why)
         if all(op["Op"] == "Identity" for op in steps.ops[:count]):
             return None, reason or "the transform changes nothing"
@@ -132,7 +156,7 @@ class Runner:
         return self._supported[key]
 
     def _verdict(self, plan: Plan) -> Verdict:
-        key = f"{[type(each) for each in plan.native]} {plan.ops}"
+        key = f"{[type(each) for each in plan.native]} {plan.recipe['Ops']}"
         if key not in self._verdicts:
             self._report.verdicts[key] = check.compare(plan, self._engine)
             remember(self._verdicts, key, self._report.verdicts[key])

@@ -8,7 +8,8 @@ from typing import Any
 
 from . import metadata, operations, originals, stock, wrappers
 from .arguments import Refusal, number
-from .operations import KEPT, PICTURE, UNKNOWN, Op, State, Step
+from .engine import Shape
+from .operations import DROPPED, KEPT, PICTURE, UNKNOWN, Op, State, Step
 
 _V1, _V2, _TORCH = "v1", "v2", "torch"
 _TO_TENSORS = ("PILToTensor", "ToImage", "ToTensor")
@@ -20,7 +21,8 @@ _libraries: dict[type, str] = {}
 class Steps:
     """A transform as a list of steps, the first of which Go can take."""
 
-    def __init__(self, transforms: list[Any], ops: list[Op], states: list[State], reason: str) -> None:
+    def __init__(self, transforms: list[Any], ops: list[Op], states: list[State], reason: str, source: Shape | None) -> None:
+        self.source = source  # the shape of the input, or None for files
         self.transforms = transforms  # all of them, flattened up to the first without an op
         self.ops = ops  # one for each of the leading transforms that are proven stock
         self.reason = reason  # names the first transform without an op, and says why; "" if there is none
@@ -55,11 +57,16 @@ class Steps:
         return self._shows_info[n]
 
 
-def translate(transform: Any, keeps_info: bool = True) -> Steps:
-    """Return the steps of a transform as it is now. None has no steps. Without keeps_info, the input may lack its file's info."""
+def translate(transform: Any, keeps_info: bool = True, source: Shape | None = None) -> Steps:
+    """Return the steps of a transform as it is now. None has no steps. Without keeps_info, the input may lack its file's info.
+
+    source is the shape of the input if that is an array. Then only operations with exactly Python's bits are used.
+    """
     transforms = [] if transform is None else [transform]
     ops: list[Op] = []
     states = [State(info=KEPT if keeps_info else UNKNOWN)]
+    if source is not None:
+        states = [State(channels=source.Channels, least=(source.Height, source.Width), info=DROPPED, exact=True)]
     reason = ""
     # Nothing is opened behind the program's own code, which may change it for each sample.
     while len(ops) < len(transforms):
@@ -74,7 +81,7 @@ def translate(transform: Any, keeps_info: bool = True) -> Steps:
             break
         ops.append(op)
         states.append(state)
-    return Steps(transforms, ops, states, reason)
+    return Steps(transforms, ops, states, reason, source)
 
 
 def name_of(transform: Any) -> str:

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/internal/rawimage"
 	"github.com/shardfeed/shardfeed/shards/images"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
@@ -27,6 +28,8 @@ type RecipeCall struct {
 	Plan *augment.List
 	// Run asks to run recipes on files.
 	Run *Jobs
+	// Series asks to run recipes on pixels.
+	Series *Series
 	// Compute asks for the pixels of deferred images.
 	Compute *Deferred
 }
@@ -72,8 +75,9 @@ type Block struct{ Memory, Offset, Size int }
 // recipeServer holds the state of ServeRecipes.
 type recipeServer struct {
 	next     func() (message, error, bool)
-	memories map[int][]byte // by the number that Python has given
-	files    sync.Pool      // of *bytes.Buffer
+	memories map[int][]byte             // by the number that Python has given
+	files    sync.Pool                  // of *bytes.Buffer
+	recipes  map[string]rawimage.Recipe // of series, by their JSON
 	deferred deferredState
 }
 
@@ -128,6 +132,8 @@ func (s *recipeServer) call(c RecipeCall) ([][]byte, error) {
 		return [][]byte{text}, err
 	case c.Run != nil:
 		return s.run(c.Run)
+	case c.Series != nil:
+		return s.series(c.Series)
 	case c.Compute != nil:
 		return s.compute(c.Compute)
 	}

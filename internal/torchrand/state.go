@@ -1,0 +1,41 @@
+package torchrand
+
+import (
+	"encoding/binary"
+	"errors"
+)
+
+// The size of what torch.Generator.get_state returns, and the offsets of its fields.
+const (
+	stateSize        = 5056
+	leftOffset       = 8    // int32: 1 more than the number of words that can be drawn before new ones are computed
+	wordsOffset      = 24   // a uint64 for each word
+	hasNormal64Flag  = 5040 // int32
+	hasNormal32Flag  = 5052 // bool
+	bytesOfStateWord = 8
+)
+
+// SetState makes the generator go on from a result of torch.Generator.get_state. Drawn starts at 0.
+func (m *MT19937) SetState(state []byte) error {
+	if len(state) != stateSize {
+		return errors.New("torchrand: the state of the generator has an unknown size")
+	}
+	left := int(binary.NativeEndian.Uint32(state[leftOffset:])) - 1
+	if left < 0 || left > words {
+		return errors.New("torchrand: the state of the generator has no valid position")
+	}
+	for k := range words {
+		word := uint32(binary.NativeEndian.Uint64(state[wordsOffset+k*bytesOfStateWord:]))
+		m.state[words+k] = word
+		m.block[k] = temper(word)
+	}
+	m.next = words - left
+	m.made = left
+	m.isSeedPending = false
+	m.hasNormal = binary.NativeEndian.Uint32(state[hasNormal64Flag:]) != 0 || state[hasNormal32Flag] != 0
+	return nil
+}
+
+// HasNormal reports whether the state that was set has kept a normal value of an earlier call.
+// PyTorch would use that value next, and this package doesn't.
+func (m *MT19937) HasNormal() bool { return m.hasNormal }

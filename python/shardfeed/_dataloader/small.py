@@ -1,0 +1,187 @@
+"""Have Go make the batches of torchvision's Datasets that hold small images in memory.
+
+These are seeded once for each batch, so the samples draw from torch's generator one after the other. Go gets the state of
+the generator, makes the samples in order, and says how many words each has drawn. We take those from the real generator
+before any of the program's code runs. If that code draws too, Go's later samples have had the wrong numbers, and Python
+makes them again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import numpy
+import torch
+from torch.utils.data import ConcatDataset, Subset
+
+from .._native import Plan, Runner, arrays, folders
+from .._native.arguments import Refusal
+from .._native.engine import Series, Shape
+from .._native.plan import advance
+from .._states import torch_state
+from .._threads import owns_generators
+from .gathering import as_rows, rows_in
+
+_UNUSUAL_ROWS = "the sampler or a Subset gives unusual indices"
+
+
+class _Part(NamedTuple):
+    """The rows of a batch that are in one Dataset."""
+
+    dataset: Any
+    places: Any  # in the batch
+    rows: Any
+
+
+class _Batch(NamedTuple):
+    """A batch for Go. The lists have a value for each sample."""
+
+    series: Series
+    plans: list[Plan]
+    targets: list[Any]
+    target_transforms: list[Any]
+
+
+class Samples(NamedTuple):
+    """The samples of a batch."""
+
+    stacked: Any  # the tensor of all images, or None if they are separate
+    values: list[Any]  # the targets if there is a stack, and else the whole samples
+
+
+def has_small_images(dataset: Any) -> bool:
+    """Report whether a Dataset, or a part of it, is one of torchvision's in memory."""
+    if isinstance(dataset, Subset):
+        return has_small_images(dataset.dataset)
+    if isinstance(dataset, ConcatDataset):
+        return any(map(has_small_images, dataset.datasets))
+    return bool(arrays.kind_of(dataset))
+
+
+class SmallReader:
+    """Looks at a reader's own copy of the Dataset for each batch. With in_loop, results are copied out of shared memory."""
+
+    def __init__(self, dataset: Any, runner: Runner, in_loop: bool) -> None:
+        self._dataset, self._runner, self._in_loop = dataset, runner, in_loop
+        self._obstacle = ""  # for the rest of the pass
+
+    def begin_pass(self) -> None:
+        """Forget what the last pass has shown."""
+        self._obstacle = ""
+
+    def read(self, indices: Any, stacks: bool, begin: Callable[[int], None], item: Callable[[int], Any]) -> Samples | None:
+        """Return the samples, or None if they must be read as usual. Seed the generators first.
+
+        stacks allows one tensor for all images. begin gets the place of a sample before the program's code runs for it.
+        item reads the sample at a place in Python.
+        """
+        try:
+            batch = self._prepare(indices)
+        except Refusal as refusal:
+            self._runner.note(str(refusal))
+            return None
+        plans = set(batch.plans)
+        stacks = stacks and all(plan.shape.Form != "picture" and not plan.rest for plan in plans)
+        values: dict[int, Any] = {}  # whole samples
+        count, place, native = len(batch.plans), 0, 0
+        while place < count:
+            drawn = [] if self._obstacle else self._runner.run_series(batch.series, place)
+            if stacks and all(each is None for each in batch.target_transforms):
+                advance(sum(drawn))
+                used = len(drawn)
+            else:
+                used = self._finish(batch, place, drawn, begin, None if stacks else values)
+            native += used
+            place += used
+            if place < count:
+                begin(place)
+                values[place] = item(place)
+                place += 1
+        self._runner.count(native, count - native)
+        if stacks and not values:
+            stacked = torch.from_numpy(batch.series.rows.array)
+            return Samples(stacked.clone() if self._in_loop else stacked, batch.targets)
+        return Samples(None, [values[k] if k in values else (self._image(batch, k), batch.targets[k]) for k in range(count)])
+
+    def _finish(self, batch: _Batch, start: int, drawn: list[int], begin: Callable[[int], None], samples: dict[int, Any] | None) -> int:
+        """Run the program's code for Go's samples, and return how many of them were right."""
+        for place, words in enumerate(drawn, start):
+            begin(place)
+            advance(words)
+            rest, target_transform = batch.plans[place].rest, batch.target_transforms[place]
+            watches = batch.series.draws and (bool(rest) or target_transform is not None)
+            before = torch_state(torch.default_generator) if watches else None
+            image = None if samples is None else self._image(batch, place)
+            for transform in rest:
+                image = transform(image)
+            if target_transform is not None:
+                batch.targets[place] = target_transform(batch.targets[place])
+            if samples is not None:
+                samples[place] = image, batch.targets[place]
+            if watches and torch_state(torch.default_generator) != before:
+                self._obstacle = "a transform in Python draws from torch's generator between the samples"
+                self._runner.note(self._obstacle)
+                return place + 1 - start
+        return len(drawn)
+
+    def _image(self, batch: _Batch, place: int) -> Any:
+        array = batch.series.rows.array[place]
+        return batch.plans[place].value(array.copy() if self._in_loop else array, None)
+
+    def _prepare(self, indices: Any) -> _Batch:
+        rows = as_rows(indices)
+        if self._obstacle or rows is None:
+            raise Refusal(self._obstacle or _UNUSUAL_ROWS)
+        parts = _parts(self._dataset, numpy.arange(len(rows)), rows)
+        sources, plans, targets = [], [], []
+        for part in parts:
+            images, own_targets = arrays.read(part.dataset, part.rows)
+            plans.append(self._plan(part.dataset, images))
+            sources.append((plans[-1].recipe["Ops"], images))
+            targets += own_targets
+        if len({plan.shape for plan in plans}) > 1:
+            raise Refusal("the parts of the ConcatDataset give images of different shapes")
+        draws = any(plan.is_random for plan in plans)
+        if draws and not owns_generators():
+            raise Refusal("the transforms draw, and other threads may draw from the same generator meanwhile")
+        order = numpy.zeros(len(rows), numpy.int64)
+        for number, part in enumerate(parts):
+            order[part.places] = number
+        numbers = order.tolist()
+        if len(parts) > 1:
+            targets = [targets[k] for k in numpy.concatenate([part.places for part in parts]).argsort().tolist()]
+        target_transforms = [part.dataset.target_transform for part in parts]
+        series = self._runner.series(sources, numbers, plans[0].shape, draws)
+        return _Batch(series, [plans[k] for k in numbers], targets, [target_transforms[k] for k in numbers])
+
+    def _plan(self, dataset: Any, images: arrays.Images) -> Plan:
+        plan = self._runner.plan(dataset.transform, source=Shape("picture", *map(images.side, "cyx")))
+        if plan is None:
+            raise Refusal("")  # the runner has noted why
+        if not plan.shape.Height:
+            raise Refusal("the size of the images depends on the draws")
+        if plan.rest and plan.shape.Form == "picture":
+            raise Refusal("Python gets the Pillow image")
+        return plan
+
+
+def _parts(dataset: Any, places: Any, rows: Any) -> list[_Part]:
+    """Follow some rows through Subsets and ConcatDatasets."""
+    reader = folders.reader_of(dataset)
+    if reader == "Subset":
+        inner = rows_in(dataset.indices, rows)
+        if inner is None:
+            raise Refusal(_UNUSUAL_ROWS)
+        return _parts(dataset.dataset, places, inner)
+    if reader != "ConcatDataset":
+        return [_Part(dataset, places, rows)]
+    starts = numpy.array([0, *dataset.cumulative_sizes])
+    if rows.min() < 0 or rows.max() >= starts[-1]:
+        raise Refusal(_UNUSUAL_ROWS)
+    numbers = starts.searchsorted(rows, "right") - 1
+    parts = []
+    for number in sorted(set(numbers.tolist())):
+        chosen = numbers == number
+        parts += _parts(dataset.datasets[number], places[chosen], rows[chosen] - starts[number])
+    return parts

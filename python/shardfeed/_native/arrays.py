@@ -1,0 +1,122 @@
+"""Read the arrays of torchvision's Datasets that hold their images in memory, as their __getitem__ would."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any, NamedTuple
+
+import numpy
+
+from . import originals
+from .arguments import Refusal
+from .folders import is_sequence
+
+
+class _Kind(NamedTuple):
+    """How a __getitem__ reads a row."""
+
+    module: str
+    targets: str  # the attribute
+    axes: dict[int, str]  # of an image, by the number of dimensions of data
+    is_tensor: bool = False
+
+
+# By the class that defines __getitem__. FashionMNIST, KMNIST, EMNIST and CIFAR100 inherit theirs.
+_KINDS = {
+    "QMNIST": _Kind("torchvision.datasets.mnist", "targets", {3: "yx"}, is_tensor=True),
+    "MNIST": _Kind("torchvision.datasets.mnist", "targets", {3: "yx"}, is_tensor=True),
+    "CIFAR10": _Kind("torchvision.datasets.cifar", "targets", {3: "yx", 4: "yxc"}),
+    "SVHN": _Kind("torchvision.datasets.svhn", "labels", {4: "cyx"}),
+    "STL10": _Kind("torchvision.datasets.stl10", "labels", {4: "cyx"}),
+    "USPS": _Kind("torchvision.datasets.usps", "targets", {3: "yx"}),
+}
+# A subclass that defines one of these may run its own code for each row.
+_HOOKS = frozenset("__getattribute__ __getitems__ data targets labels compat transform target_transform".split())
+_LARGEST = 1024  # side of an image
+
+
+class Images(NamedTuple):
+    """Some rows of an array."""
+
+    array: Any  # with the axes of an image in the order that they have in memory
+    axes: str  # their names
+    rows: Any
+
+    def side(self, axis: str) -> int:
+        """Return the length of the axis y, x or c."""
+        return int(self.array.shape[1 + self.axes.index(axis)]) if axis in self.axes else 1
+
+    def layout(self) -> dict[str, int]:
+        """Return Go's rawimage.Layout for a contiguous copy."""
+        strides, size = {"c": 0}, 1
+        for axis in reversed(self.axes):
+            strides[axis] = size
+            size *= self.side(axis)
+        sides = {"Height": self.side("y"), "Width": self.side("x"), "Channels": self.side("c")}
+        return {**sides, "LineStride": strides["y"], "PixelStride": strides["x"], "ChannelStride": strides["c"]}
+
+
+def kind_of(dataset: Any) -> str:
+    """Return the name of the class whose __getitem__ a Dataset has or overrides, or ""."""
+    return next((name for name, kind in _KINDS.items() if isinstance(dataset, getattr(sys.modules.get(kind.module), name, ()))), "")
+
+
+def read(dataset: Any, rows: Any) -> tuple[Images, list[Any]]:
+    """Return the images and the targets of an array of rows. Raise Refusal if Python must read them."""
+    name = kind_of(dataset)
+    _check_code(dataset, name)
+    try:
+        return _images(dataset.data, _KINDS[name], rows), _targets(dataset, name, rows)
+    except (AttributeError, IndexError, OverflowError, RuntimeError, TypeError, ValueError) as error:  # Python's turn raises it
+        raise Refusal(f"the data or the targets of {name} are unusual ({error})") from None
+
+
+def _check_code(dataset: Any, name: str) -> None:
+    cls = type(dataset)
+    if not name:
+        raise Refusal(f"{cls.__module__}.{cls.__qualname__} is not one of torchvision's Datasets in memory")
+    module = _KINDS[name].module
+    if not originals.is_original(cls.__getitem__, module, name, "__getitem__") or hasattr(dataset, "__getitems__"):
+        raise Refusal(f"{cls.__name__} has its own way to read a row")
+    for base in cls.__mro__[:-1]:
+        if not _HOOKS.isdisjoint(vars(base)):
+            raise Refusal(f"the class {base.__name__} defines {min(_HOOKS.intersection(vars(base)))}")
+    names = cls.__getitem__.__globals__
+    converter = names.get("_Image_fromarray")
+    has_converter = converter is None or originals.is_original(converter, "torchvision.utils", "", "_Image_fromarray")
+    pillow = sys.modules["PIL.Image"]
+    if not has_converter or names.get("Image", pillow) is not pillow or names.get("np", numpy) is not numpy:
+        raise Refusal(f"{module} is patched")
+
+
+def _images(data: Any, kind: _Kind, rows: Any) -> Images:
+    if type(data) not in ((sys.modules["torch"].Tensor,) if kind.is_tensor else (numpy.ndarray, numpy.memmap)):
+        raise TypeError(f"data is a {type(data).__name__}")
+    array = data.numpy() if kind.is_tensor else numpy.asarray(data)
+    if array.dtype != numpy.uint8 or array.ndim not in kind.axes:
+        raise TypeError(f"data has {array.ndim} dimensions of {array.dtype}")
+    if not -len(array) <= rows.min() <= rows.max() < len(array):
+        raise IndexError("a row doesn't exist")
+    axes = kind.axes[array.ndim]
+    # CIFAR, SVHN and STL10 hold transposed views. Copying them in the order of their memory is many times faster.
+    order = sorted(range(1, array.ndim), key=lambda axis: -array.strides[axis])
+    images = Images(array.transpose(0, *order), "".join(axes[axis - 1] for axis in order), rows)
+    if ("c" in axes and images.side("c") != 3) or not all(1 <= side <= _LARGEST for side in array.shape[1:]):
+        raise ValueError(f"data has the shape {array.shape}")
+    return images
+
+
+def _targets(dataset: Any, name: str, rows: Any) -> list[Any]:
+    values = getattr(dataset, _KINDS[name].targets)
+    if values is None and name == "STL10":
+        return [None] * len(rows)
+    if not is_sequence(values):
+        raise TypeError(f"the targets are a {type(values).__name__}")
+    if name == "CIFAR10" or (name == "QMNIST" and not dataset.compat):
+        return [values[row] for row in rows.tolist()]
+    torch = sys.modules["torch"]
+    if type(values) is torch.Tensor and values.dtype is torch.int64:
+        values = values.numpy()  # whose items cost less
+    if name == "QMNIST":
+        return [int(values[row][0]) for row in rows.tolist()]
+    return [int(values[row]) for row in rows.tolist()]

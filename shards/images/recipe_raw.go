@@ -1,0 +1,70 @@
+package images
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"image"
+
+	"github.com/shardfeed/shardfeed/internal/rawimage"
+	"github.com/shardfeed/shardfeed/internal/torchrand"
+	"github.com/shardfeed/shardfeed/shards/images/augment"
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+)
+
+func init() { rawimage.Parse = parseRawRecipe }
+
+func parseRawRecipe(text []byte) (rawimage.Recipe, error) {
+	var ops augment.List
+	if err := json.Unmarshal(text, &ops); err != nil {
+		return nil, err
+	}
+	if n, err := ops.Supported(); err != nil {
+		return nil, fmt.Errorf("images: operation %d of the recipe: %w", n, err)
+	}
+	expected := ops.Shape()
+	return func(dst, src []byte, l rawimage.Layout, rand *torchrand.MT19937) error {
+		w := recipeRuns.Get().(*recipeRun)
+		defer w.release()
+		c := &w.canvas
+		c.Reset(w, image.Pt(l.Width, l.Height), 0, true)
+		c.Rand = *rand
+		fillFromRaw(c.Blank(), src, l)
+		_, err := w.finish(ops, func(shape augment.Shape) []byte {
+			if shape != expected {
+				return nil
+			}
+			return dst
+		})
+		*rand = c.Rand
+		return err
+	}, nil
+}
+
+// fillFromRaw copies an image of the same size to m.
+func fillFromRaw(m *pixels.Image, src []byte, l rawimage.Layout) {
+	isByLine := l.LineStride == l.Width*l.PixelStride
+	isInterleaved := l.PixelStride == l.Channels && (l.Channels == 1 || l.ChannelStride == 1)
+	switch {
+	case isByLine && isInterleaved && cap(src) > len(src): // expand reads a byte more
+		expand(m, src[:len(src)+1], l.Channels)
+	case isByLine:
+		joinChannels(m.Pix, src, l)
+	default:
+		for y := range l.Height {
+			joinChannels(m.Line(y), src[y*l.LineStride:], l)
+		}
+	}
+}
+
+// joinChannels fills dst with the pixels that are PixelStride apart in src.
+func joinChannels(dst, src []byte, l rawimage.Layout) {
+	red, green, blue := src, src, src
+	if l.Channels == 3 {
+		green = src[l.ChannelStride:]
+		blue = src[2*l.ChannelStride:]
+	}
+	for at := 0; len(dst) >= 4; at, dst = at+l.PixelStride, dst[4:] {
+		binary.LittleEndian.PutUint32(dst, uint32(red[at])|uint32(green[at])<<8|uint32(blue[at])<<16)
+	}
+}
