@@ -1,6 +1,7 @@
 """Tests of DataLoader with torchvision's Datasets in memory. The oracle is torchvision, run in Python."""
 
 import warnings
+from concurrent.futures import ThreadPoolExecutor
 
 import numpy
 import pytest
@@ -83,6 +84,16 @@ def test_python_that_draws_between_samples():
     for data in build("CIFAR10", augment(), with_draw), build("CIFAR10", augment(lambda image: image + torch.rand(()))):
         assert "between the samples" in same_as_python(data)["reason"]
     assert same_as_python(build("CIFAR10", augment(lambda image: image + numpy.random.rand())))["samples"] == ROWS
+
+
+def test_another_thread_draws_in_python():
+    warnings.filterwarnings("ignore", "a thread other than the main one")
+    loader = DataLoader(build("MNIST", augment()), 4)
+    with ThreadPoolExecutor(1) as pool:
+        assert len(pool.submit(list, loader).result()) == 3
+    stats = loader.stats()["native"]
+    assert "other threads" in stats["reason"]
+    assert "RandomCrop" not in stats["transforms"]
 
 
 def test_what_stays_in_python(monkeypatch):

@@ -79,7 +79,7 @@ class SmallReader:
         try:
             batch = self._prepare(indices)
         except Refusal as refusal:
-            self._runner.note(str(refusal))
+            self._runner.drop_plans(str(refusal))
             return None
         plans = set(batch.plans)
         stacks = stacks and all(plan.shape.Form != "picture" and not plan.rest for plan in plans)

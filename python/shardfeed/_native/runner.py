@@ -99,6 +99,11 @@ class Runner:
         self._report.refused = why.removeprefix("images: ") or self._report.refused
         return drawn
 
+    def drop_plans(self, reason: str) -> None:
+        """Note why the plans for this batch aren't used, and take their transforms out of the report."""
+        self._report.transforms = []
+        self.note(reason)
+
     def count(self, native: int, python: int) -> None:
         """Add samples to the report."""
         self._report.samples += native
