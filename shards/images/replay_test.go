@@ -6,6 +6,8 @@ import (
 	"compress/gzip"
 	"encoding/json"
 	"hash/crc32"
+	"image"
+	"math/rand/v2"
 	"os"
 	"strings"
 	"testing"
@@ -96,4 +98,140 @@ func TestReplayGivesPillowsPixels(t *testing.T) {
 	if doubts > results/50 {
 		t.Fail()
 	}
+}
+
+func step(op string, args ...float64) deferred.Step { return deferred.Step{Op: op, Args: args} }
+
+// fileSource returns a source with one result of width×height pixels.
+func fileSource(t testing.TB, file []byte, width, height int, steps ...deferred.Step) deferred.Source {
+	s, err := open(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	result := deferred.Result{Steps: steps, Channels: 3, Form: deferred.Planes, Output: make([]byte, 3*width*height)}
+	return deferred.Source{Data: file, Width: s.size.X, Height: s.size.Y, Results: []deferred.Result{result}}
+}
+
+func TestReplayKeepsTheLastFile(t *testing.T) {
+	if !FastBaseline() {
+		t.Skip("the processor has no AVX2")
+	}
+	var replayer Replayer
+	for i, c := range []struct {
+		name  string
+		left  float64
+		whole bool
+	}{
+		{"420.q90", 0, false},
+		{"420.q90", 9, true},
+		{"420.q75", 0, true}, // more views are likely
+		{"420.q75", 9, true},
+		{"420.q10", 0, true},
+		{"420.q90", 9, false}, // the last file had only one
+	} {
+		file := read(t, "baseline/"+c.name+".jpeg")
+		got, want := fileSource(t, file, 4, 4, step("crop", c.left, 0, c.left+4, 4)), fileSource(t, file, 4, 4, step("crop", c.left, 0, c.left+4, 4))
+		replayer.Replay([]deferred.Source{got}, false)
+		new(Replayer).Replay([]deferred.Source{want}, false)
+		if r := got.Results[0]; r.Refusal != nil || !bytes.Equal(r.Output, want.Results[0].Output) {
+			t.Errorf("call %d has wrong pixels: %v", i, r.Refusal)
+		}
+		if last := replayer.idle[0].last; (last.part.Size() == last.size) != c.whole {
+			t.Errorf("call %d has left %v decoded", i, last.part)
+		}
+	}
+}
+
+func TestReplayRefuses(t *testing.T) {
+	file := read(t, "baseline/420.q90.jpeg")
+	small := step("resize", 4, 4, 2)
+	cut, wider := fileSource(t, file, 4, 4, small), fileSource(t, file, 4, 4, small)
+	cut.Data = file[:len(file)-40]
+	wider.Width++
+	sources := []deferred.Source{cut, wider}
+	for _, s := range []deferred.Step{
+		step("emboss"), step("resize", 4, 4), step("resize", 4, 4, 6), step("resize", 4, 4, 2, 0, 0, 9999, 1), step("resize", 60000, 60000, 2),
+		step("crop", 2, 2, 2, 3), step("crop", 0, 0, 1.5, 2), step("point"), step("brightness", 1e39), step("gaussian_blur", -1, 1),
+		step("affine", 4, 4, 1, 0, 0, 0, 1, 0, 1, 0, 0, 0),
+	} {
+		sources = append(sources, fileSource(t, file, 4, 4, s, small))
+	}
+	sources = append(sources, fileSource(t, file, 4, 5, small))
+	new(Replayer).Replay(sources, false)
+	for i, s := range sources {
+		if why := s.Results[0].Refusal; why == nil || strings.Contains(why.Error(), "panic") {
+			t.Errorf("source %d with %v has the refusal %v", i, s.Results[0].Steps, why)
+		}
+	}
+}
+
+func TestReplayForgetsHugeImages(t *testing.T) {
+	var replayer Replayer
+	result := deferred.Result{Steps: []deferred.Step{step("pad", 0, 0, 4100, 4100, 0, 0, 0), step("crop", 0, 0, 1, 1)}, Channels: 1, Form: deferred.Image, Output: []byte{0}}
+	replayer.Replay([]deferred.Source{{Data: []byte{7}, Depth: deferred.Gray, Width: 1, Height: 1, Results: []deferred.Result{result}}}, false)
+	if kept := replayer.idle[0].canvas.Capacity(); result.Output[0] != 7 || kept > 0 {
+		t.Errorf("the pixel is %d, and memory for %d pixels is left", result.Output[0], kept)
+	}
+}
+
+// No steps cause a panic.
+func FuzzReplay(f *testing.F) {
+	for _, c := range replayCases(f)[:40] {
+		text, _ := json.Marshal(c.Results[0].Steps)
+		f.Add(text, uint8(c.Size[0]), uint8(c.Size[1]))
+	}
+	var replayer Replayer
+	f.Fuzz(func(t *testing.T, text []byte, width, height uint8) {
+		r := deferred.Result{Channels: 3, Form: deferred.Image}
+		if json.Unmarshal(text, &r.Steps) != nil {
+			return
+		}
+		m := noise(int(width), int(height))
+		s := deferred.Source{Data: m.Pix, Depth: deferred.RGB, Width: m.Width, Height: m.Height, Results: []deferred.Result{r}}
+		replayer.Replay([]deferred.Source{s}, false)
+		if why := s.Results[0].Refusal; why == nil || strings.HasPrefix(why.Error(), "panic") { // the output is empty
+			t.Fatalf("the refusal is %v", why)
+		}
+	})
+}
+
+// BenchmarkReplay makes float32 planes of a photo, as common training programs do.
+func BenchmarkReplay(b *testing.B) {
+	file := photo(b)
+	whole := fileSource(b, file, 0, 0)
+	r := rand.New(rand.NewPCG(1, 2))
+	crop := Random(func(_, _ int) *rand.Rand { return r })
+	result := func(width, height int, steps ...deferred.Step) deferred.Result {
+		return deferred.Result{Steps: steps, Channels: 3, Form: deferred.Planes, Table: make([]byte, 3*256*4), Output: make([]byte, 12*width*height)}
+	}
+	view := func(side int, more ...deferred.Step) deferred.Result {
+		p := crop(0, 0, image.Pt(whole.Width, whole.Height), image.Pt(side, side))
+		steps := []deferred.Step{step("crop", float64(p.Min.X), float64(p.Min.Y), float64(p.Max.X), float64(p.Max.Y)), step("resize", float64(side), float64(side), 3), step("transpose", 0)}
+		return result(side, side, append(steps, more...)...)
+	}
+	colors := []deferred.Step{step("brightness", 1.2), step("contrast", 0.8), step("color", 1.1), step("hue", 9), step("gaussian_blur", 1.1, 1.1)}
+	views := []deferred.Result{view(224, colors...), view(224, colors...)}
+	for range 8 {
+		views = append(views, view(96, colors...))
+	}
+	run := func(name string, results ...deferred.Result) {
+		b.Run(name, func(b *testing.B) {
+			var replayer Replayer
+			sources := []deferred.Source{whole}
+			sources[0].Results = results
+			for b.Loop() {
+				replayer.Replay(sources, false)
+				replayer.idle[0].last.size = image.Point{} // as if the next file were another
+			}
+			if why := results[0].Refusal; why != nil {
+				b.Fatal(why)
+			}
+		})
+	}
+	run("crop", view(224))
+	run("two views", views[:2]...)
+	run("ten views", views...)
+	run("affine", view(224, step("affine", 224, 224, 0.9, 0.4, -30, -0.4, 0.9, 50, 3, 124, 116, 104)))
+	run("enlarge", result(480, 480, step("resize", 853, 640, 2), step("transpose", 0), step("crop", 99, 99, 579, 579)))
+	run("lanczos", result(512, 512, step("resize", 682, 512, 1), step("crop", 85, 0, 597, 512)))
 }

@@ -5,8 +5,13 @@ import "math"
 // BoxBlur is Pillow's GaussianBlur, which approximates a Gaussian with three box blurs across, and
 // then three down. Each rounds to bytes, and repeats the pixels at the edges.
 func BoxBlur(m *Image, sigmaX, sigmaY float32) {
-	boxFor(sigmaX).blurSlowly(m.Pix, m.Height, 4*m.Width, m.Width, 4)
-	boxFor(sigmaY).blurSlowly(m.Pix, m.Width, 4, m.Height, 4*m.Width)
+	boxBlur(m, boxFor(sigmaX), boxFor(sigmaY))
+}
+
+// boxBlurSlowly is boxBlur without vector instructions. Its time doesn't grow with the radius.
+func boxBlurSlowly(m *Image, across, down box) {
+	across.blurSlowly(m.Pix, m.Height, 4*m.Width, m.Width, 4)
+	down.blurSlowly(m.Pix, m.Width, 4, m.Height, 4*m.Width)
 }
 
 const boxPasses = 3

@@ -18,3 +18,5 @@ func blendSmooth(dst, src []byte, stride int, factor float32) {
 func widen(dst []float32, src []byte)         { widenSlowly(dst, src) }
 func convolve(dst, src []float32, taps []tap) { convolveSlowly(dst, src, taps) }
 func narrow(dst []byte, src []float32)        { narrowSlowly(dst, src) }
+
+func boxBlur(m *Image, across, down box) { boxBlurSlowly(m, across, down) }

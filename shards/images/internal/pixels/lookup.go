@@ -1,46 +1,72 @@
 package pixels
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"unsafe"
+)
 
 // LookUp stores the entry of a table for each value of an image, as channels×height×width if planar
-// is set, or else as height×width×channels. The table has 256 entries of 1, 2, 4 or 8 bytes for each channel.
+// is set, or else as height×width×channels. The table has 256 entries of 1, 2, 4 or 8 bytes for each
+// channel. It and dst are aligned for those.
 func LookUp(dst []byte, m *Image, table []byte, channels int, planar bool) {
-	size := len(table) / (256 * channels)
-	pixelStride, channelStride := channels*size, size
-	if planar {
-		pixelStride, channelStride = size, m.Width*m.Height*size
-	}
-	for c := range channels {
-		lookUpSlowly(dst[c*channelStride:], pixelStride, m.Pix, c, table[c*256*size:][:256*size])
+	switch len(table) / (256 * channels) {
+	case 1:
+		lookUp(dst, m, table, channels, planar)
+	case 2:
+		lookUp(valuesOf[uint16](dst), m, valuesOf[uint16](table), channels, planar)
+	case 4:
+		lookUp(valuesOf[uint32](dst), m, valuesOf[uint32](table), channels, planar)
+	default:
+		lookUp(valuesOf[uint64](dst), m, valuesOf[uint64](table), channels, planar)
 	}
 }
 
-// lookUpSlowly is LookUp for one channel, whose values lie stride bytes apart in dst.
-func lookUpSlowly(dst []byte, stride int, pix []byte, channel int, table []byte) {
-	size := len(table) / 256
-	for from, to := channel, 0; from < len(pix); from, to = from+4, to+stride {
-		switch v := int(pix[from]); size {
-		case 1:
-			dst[to] = table[v]
-		case 2:
-			*(*[2]byte)(dst[to:]) = [2]byte(table[2*v:])
-		case 4:
-			*(*[4]byte)(dst[to:]) = [4]byte(table[4*v:])
-		default:
-			*(*[8]byte)(dst[to:]) = [8]byte(table[8*v:])
+func valuesOf[T uint16 | uint32 | uint64](b []byte) []T {
+	return unsafe.Slice((*T)(unsafe.Pointer(unsafe.SliceData(b))), len(b)/int(unsafe.Sizeof(T(0))))
+}
+
+func lookUp[T any](dst []T, m *Image, table []T, channels int, planar bool) {
+	n := m.Width * m.Height
+	if planar || channels == 1 {
+		for c := range channels {
+			lookUpPlane(dst[c*n:][:n], m.Pix[c:c+4*n], (*[256]T)(table[256*c:])) // Pix has slack
 		}
+		return
+	}
+	t := (*[3 * 256]T)(table)
+	for pix := m.Pix; len(pix) >= 4 && len(dst) >= 3; pix, dst = pix[4:], dst[3:] {
+		dst[0], dst[1], dst[2] = t[pix[0]], t[256+int(pix[1])], t[512+int(pix[2])]
 	}
 }
 
-// Opaque stores an image as Pillow holds RGB: with 255 as the fourth byte of each pixel.
-func Opaque(dst []byte, m *Image) {
+// lookUpPlane looks up every fourth byte of pix.
+func lookUpPlane[T any](dst []T, pix []byte, table *[256]T) {
+	i := 0
+	for ; i+8 <= len(dst); i += 8 { // eight values share the bounds checks
+		to, from := (*[8]T)(dst[i:i+8:i+8]), (*[32]byte)(pix[4*i:4*i+32:4*i+32])
+		to[0] = table[from[0]]
+		to[1] = table[from[4]]
+		to[2] = table[from[8]]
+		to[3] = table[from[12]]
+		to[4] = table[from[16]]
+		to[5] = table[from[20]]
+		to[6] = table[from[24]]
+		to[7] = table[from[28]]
+	}
+	for ; i < len(dst); i++ {
+		dst[i] = table[pix[4*i]]
+	}
+}
+
+// opaqueSlowly is Opaque without vector instructions.
+func opaqueSlowly(dst, pix []byte) {
 	for i := 0; i < len(dst); i += 4 {
-		binary.LittleEndian.PutUint32(dst[i:], binary.LittleEndian.Uint32(m.Pix[i:])|255<<24)
+		binary.LittleEndian.PutUint32(dst[i:], binary.LittleEndian.Uint32(pix[i:])|255<<24)
 	}
 }
 
-// SpreadGray makes a pixel with three equal channels of each byte of gray.
-func SpreadGray(line, gray []byte) {
+// spreadGraySlowly is SpreadGray without vector instructions.
+func spreadGraySlowly(line, gray []byte) {
 	for x, v := range gray {
 		binary.LittleEndian.PutUint32(line[4*x:], uint32(v)*0x01010101)
 	}

@@ -53,3 +53,27 @@ type floatFormula struct{ high, low, mean, std float32 }
 
 //go:noescape
 func storeFloatsAVX2(dst, pix []byte, shift int, f *floatFormula)
+
+// Opaque stores an image as Pillow holds RGB: with 255 as the fourth byte of each pixel.
+func Opaque(dst []byte, m *Image) {
+	n := wholeVectors(len(dst))
+	if n > 0 {
+		opaqueAVX2(dst[:n], m.Pix[:n])
+	}
+	opaqueSlowly(dst[n:], m.Pix[n:])
+}
+
+// SpreadGray makes a pixel with three equal channels of each byte of gray.
+func SpreadGray(line, gray []byte) {
+	n := wholeVectors(4 * len(gray))
+	if n > 0 {
+		spreadGrayAVX2(line[:n], gray[:n/4])
+	}
+	spreadGraySlowly(line[n:], gray[n/4:])
+}
+
+//go:noescape
+func opaqueAVX2(dst, pix []byte)
+
+//go:noescape
+func spreadGrayAVX2(line, gray []byte)

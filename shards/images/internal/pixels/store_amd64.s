@@ -104,3 +104,40 @@ pixels:
 	JLT       pixels
 	VZEROUPPER
 	RET
+
+// func opaqueAVX2(dst, pix []byte)
+TEXT ·opaqueAVX2(SB), NOSPLIT, $0-48
+	MOVQ     dst_base+0(FP), DI
+	MOVQ     dst_len+8(FP), CX
+	MOVQ     pix_base+24(FP), SI
+	VPCMPEQD Y1, Y1, Y1
+	VPSLLD   $24, Y1, Y1
+	XORL     AX, AX
+
+pixels:
+	VPOR    (SI)(AX*1), Y1, Y0
+	VMOVDQU Y0, (DI)(AX*1)
+	ADDQ    $32, AX
+	CMPQ    AX, CX
+	JLT     pixels
+	VZEROUPPER
+	RET
+
+// func spreadGrayAVX2(line, gray []byte)
+TEXT ·spreadGrayAVX2(SB), NOSPLIT, $0-48
+	MOVQ     line_base+0(FP), DI
+	MOVQ     gray_base+24(FP), SI
+	MOVQ     gray_len+32(FP), CX
+	VPCMPEQD Y1, Y1, Y1
+	VPABSB   Y1, Y1 // each byte is 1
+	XORL     AX, AX
+
+pixels:
+	VPMOVZXBD (SI)(AX*1), Y0
+	VPMULLD   Y1, Y0, Y0
+	VMOVDQU   Y0, (DI)(AX*4)
+	ADDQ      $8, AX
+	CMPQ      AX, CX
+	JLT       pixels
+	VZEROUPPER
+	RET

@@ -11,3 +11,9 @@ func DropAlpha(dst, line []byte) { dropAlphaSlowly(dst, line) }
 func storeFloats(dst, pix []byte, channel int, multiply bool, norms []Norm) {
 	storeFloatsSlowly(dst, pix, channel, multiply, norms)
 }
+
+// Opaque stores an image as Pillow holds RGB: with 255 as the fourth byte of each pixel.
+func Opaque(dst []byte, m *Image) { opaqueSlowly(dst, m.Pix) }
+
+// SpreadGray makes a pixel with three equal channels of each byte of gray.
+func SpreadGray(line, gray []byte) { spreadGraySlowly(line, gray) }

@@ -1,0 +1,35 @@
+package pixels
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"testing"
+)
+
+// twins returns two images with the same random pixels. Many values are 0 or 255.
+func twins(r *rand.Rand) (a, b *Image) {
+	a, b = new(Image), new(Image)
+	a.Reset(1+r.IntN(40), 1+r.IntN(20))
+	b.Reset(a.Width, a.Height)
+	for i := range a.Pix {
+		a.Pix[i] = byte(min(max(r.IntN(500)-100, 0), 255))
+	}
+	copy(b.Pix, a.Pix)
+	return a, b
+}
+
+func TestBoxBlurSlowly(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	sigma := func() float32 { return r.Float32() * []float32{0, 2, 2, 8, 140}[r.IntN(5)] }
+	for range 1000 {
+		got, want := twins(r)
+		x, y := sigma(), sigma()
+		BoxBlur(got, x, y)
+		boxBlurSlowly(want, boxFor(x), boxFor(y))
+		Opaque(got.Pix, got)
+		opaqueSlowly(want.Pix, want.Pix)
+		if !bytes.Equal(got.Pix, want.Pix) {
+			t.Fatalf("wrong pixels for %v with sigmas of %v and %v", got.Size(), x, y)
+		}
+	}
+}

@@ -1,0 +1,44 @@
+package pixels
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"testing"
+)
+
+func TestLookUp(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	for range 200 {
+		m, _ := twins(r)
+		size, channels, planar, n := 1<<r.IntN(4), 1+2*r.IntN(2), r.IntN(2) == 0, m.Width*m.Height
+		table := make([]byte, channels*256*size)
+		for i := range table {
+			table[i] = byte(r.Uint32())
+		}
+		var want []byte
+		for i := range channels * n {
+			pixel, c := i/channels, i%channels
+			if planar {
+				pixel, c = i%n, i/n
+			}
+			want = append(want, table[(256*c+int(m.Pix[4*pixel+c]))*size:][:size]...)
+		}
+		got := make([]byte, len(want))
+		LookUp(got, m, table, channels, planar)
+		if !bytes.Equal(got, want) {
+			t.Fatalf("wrong values for %v with %d channels of %d bytes, planar %v", m.Size(), channels, size, planar)
+		}
+	}
+}
+
+func TestSpreadGray(t *testing.T) {
+	m, _ := twins(rand.New(rand.NewPCG(1, 2)))
+	for n := range min(len(m.Pix), 40) {
+		got, want := make([]byte, 4*n), make([]byte, 4*n)
+		SpreadGray(got, m.Pix[:n])
+		spreadGraySlowly(want, m.Pix[:n])
+		if !bytes.Equal(got, want) {
+			t.Fatalf("%v becomes %v", m.Pix[:n], got)
+		}
+	}
+}
