@@ -90,13 +90,14 @@ type replayWorker struct {
 	widthFirst bool
 	alone      bool // whether the call has no other source
 
-	codec    codec
-	canvas   canvas.Canvas
-	read     readLine // the image that the canvas begins with
-	doubtful bool     // whether a resize on the canvas may have other weights than Pillow's
-	forks    [maxForks]pixels.Image
-	largest  int // the most pixels that a file or a fork has had
-	last     decodedFile
+	codec     codec
+	canvas    canvas.Canvas
+	read      readLine // the image that the canvas begins with
+	doubtful  bool     // whether a resize on the canvas may have other weights than Pillow's
+	forks     [maxForks]pixels.Image
+	largest   int // the most pixels that a file or a fork has had
+	last      decodedFile
+	converted pixels.Image // the part of the file that several branches read
 }
 
 // decodedFile is a file of which a codec holds a part.
@@ -247,16 +248,29 @@ func (w *replayWorker) open(s *deferred.Source, branches []branch) (readLine, er
 	if needed.part.Empty() {
 		return nil, nil // each branch fails before it reads
 	}
-	return w.decode(s.Data, size, needed.part)
+	read, err := w.decode(s.Data, size, needed.part)
+	part := needed.part
+	if err != nil || needed.pixels < 3*part.Dx()*part.Dy()/2 {
+		return read, err
+	}
+	// The branches overlap much, and a decoder converts the colors of a line each time it is read.
+	m := &w.converted
+	w.codec.resizeLines(m, read, pixels.Resizing{Part: part, Size: part.Size(), Window: image.Rectangle{Max: part.Size()}})
+	return func(_ []byte, x, y int) []byte { return m.Line(y - part.Min.Y)[4*(x-part.Min.X):] }, nil
 }
 
 // survey is a Scaler that only notes which pixels canvases begin with.
-type survey struct{ part image.Rectangle }
+type survey struct {
+	part   image.Rectangle
+	pixels int // that all of them read together
+}
 
 var errSurveyed = errors.New("images: a survey has no pixels")
 
 func (s *survey) Decode(_ *pixels.Image, r pixels.Resizing) error {
-	s.part = s.part.Union(sourcesOf(r))
+	sources := sourcesOf(r)
+	s.part = s.part.Union(sources)
+	s.pixels += sources.Dx() * sources.Dy()
 	return errSurveyed
 }
 
