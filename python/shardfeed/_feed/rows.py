@@ -7,7 +7,6 @@ import pickle
 from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
-from functools import cache
 from itertools import zip_longest
 from typing import Any, NamedTuple, NoReturn
 from zoneinfo import ZoneInfo
@@ -17,6 +16,7 @@ import numpy
 from .._batches.collate import Floats
 from .._options import images as image_options
 from .._options.warning import warn
+from . import pictures
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
@@ -29,18 +29,18 @@ class Undecoded(NamedTuple):
     has_info: bool  # whether the decoded image would have the file's metadata, which it has if Pillow decodes it
 
 
-def decode(payload: bytearray, streams: bool = False) -> Sequence[dict[str, Any]]:
+def decode(payload: bytearray, streams: bool = False, photo: pictures.Make = pictures.photo) -> Sequence[dict[str, Any]]:
     """Return the rows of a payload. Each is made when it is asked for, and owns its memory.
 
     A row with a bad value, such as a damaged image, raises OSError. streams says that the payload is for a step
-    of data with streams, whose transforms may have made rows of any type.
+    of data with streams, whose transforms may have made rows of any type. photo makes the images that these have left undecoded.
     """
-    return (_StreamRows if streams else _Rows)(memoryview(payload), _Unpickler)
+    return (_StreamRows if streams else _Rows)(memoryview(payload), _Unpickler, photo)
 
 
-def each(payload: memoryview) -> Iterator[Any]:
+def each(payload: memoryview, photo: pictures.Make = pictures.photo) -> Iterator[Any]:
     """Yield the rows of a payload in turn, or the exception of a bad row. This takes less time than decode."""
-    rows = _Rows(payload, _Unpickler)
+    rows = _Rows(payload, _Unpickler, photo)
     load = rows.loader(0)
     for k in range(len(rows)):
         try:
@@ -57,7 +57,8 @@ def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
 
 
 class _Rows(Sequence[dict[str, Any]]):
-    def __init__(self, payload: memoryview, unpickler: type[_Unpickler]) -> None:
+    def __init__(self, payload: memoryview, unpickler: type[_Unpickler], photo: pictures.Make = pictures.photo) -> None:
+        self._photo = photo
         self._payload = payload
         self._unpickler = unpickler
         self._rows = range(payload[-8:].cast("q")[0])
@@ -78,6 +79,7 @@ class _Rows(Sequence[dict[str, Any]]):
         """Return a function that makes the next row at each call, until one fails."""
         rows = self._unpickler(io.BytesIO(self._payload[self._offsets[first] : self._offsets[-1]]))
         rows.payload = self._payload
+        rows.photo = self._photo
         return rows.load
 
 
@@ -86,19 +88,34 @@ class _StreamRows(_Rows):
         if isinstance(index, slice) or not self._payload[self._rows[index]]:
             return super().__getitem__(index)
         k = self._rows[index]  # one of our own workers has pickled it
-        return pickle.loads(self._payload[self._offsets[k] : self._offsets[k + 1]])
+        row = _StreamUnpickler(io.BytesIO(self._payload[self._offsets[k] : self._offsets[k + 1]]))
+        row.photo = self._photo
+        return row.load()
+
+
+class _StreamUnpickler(pickle.Unpickler):
+    """Reads a row that the transform of a Stream has returned."""
+
+    photo: pictures.Make
+
+    def find_class(self, module: str, name: str) -> Any:
+        found = super().find_class(module, name)
+        return self.photo if found is pictures.photo else found
 
 
 class _Unpickler(pickle.Unpickler):
     """Reads plain data, and the objects of this module. It imports nothing."""
 
     payload: memoryview
+    photo: pictures.Make
 
     def find_class(self, module: str, name: str) -> NoReturn:
         raise pickle.UnpicklingError(f"a row can't contain {module}.{name}")
 
     def persistent_load(self, pid: Any) -> Any:
         kind, first, *others = pid
+        if kind == "photo":
+            return self.photo(self.payload[first[0] : first[1]], *others)
         if kind in ("pixels", "file", "undecoded", "array"):
             first = self.payload[first[0] : first[1]]
         try:
@@ -151,16 +168,6 @@ def _with(whole: Any, path: list[str], value: Any) -> Any:
     return whole if value is None else [_with(old, path[1:], item) for old, item in zip_longest(whole or (), value)]
 
 
-@cache
-def _pillow() -> Any:
-    try:
-        import PIL.Image
-        import PIL.ImageOps
-    except ImportError as error:
-        raise ImportError("rows with images need Pillow: pip install pillow, or choose other columns") from error
-    return PIL
-
-
 def _file(
     data: memoryview,
     where: str,
@@ -176,7 +183,7 @@ def _file(
 
     If shorter is set, resize the shorter side to it instead, and cut out the center.
     """
-    pil = _pillow()
+    pil = pictures.pillow()
     try:
         image = pil.Image.open(io.BytesIO(data))
         if image.format == "EPS":  # Pillow would run it with Ghostscript
@@ -207,7 +214,7 @@ def _file(
 
 _OBJECTS: dict[str, Callable[..., Any]] = {
     "error": _error,
-    "pixels": lambda data, mode, size: _pillow().Image.frombytes(mode, size, data),
+    "pixels": pictures.ordinary,
     "array": image_options.array,
     "file": _file,
     "undecoded": Undecoded,

@@ -188,6 +188,17 @@ class Engine:
         count = int.from_bytes(answer[:8], sys.byteorder)
         return numpy.frombuffer(answer, "int64", count, 8).tolist(), answer[8 + 8 * count :].decode()
 
+    def decode_photo(self, photo: Any, size: int) -> Any:
+        """Return the pixels of a photo from the rows of a Stream, which have so many bytes."""
+        memory = self._own_memory()
+        data = memory.allocate(len(photo))
+        source = memory.locate(data)
+        memoryview(data)[:] = photo
+        pixels = memory.allocate(size)
+        target = memory.locate(pixels)
+        self._exchange({"Photo": {"Input": _block(source, data), "Output": _block(target, pixels)}}, [source, target])
+        return pixels
+
     def close(self) -> None:
         """End the process. Results stay valid."""
         self._end_process()

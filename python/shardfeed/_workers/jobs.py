@@ -20,15 +20,18 @@ from .._data.blame import as_exception, is_bad_row
 from .._data.streamed import StreamTransform
 from .._feed import jobs, rows
 from .._feed.calls import Calls, Ended
+from .._native.report import is_enabled
 from . import generators
 from .copying import copy_row
 from .draws import Draws
 from .errors import Failure
 from .memory import Watch
+from .photos import Photos
 from .pickled import Pickled
 from .process import flush_output
 from .seat import Seat, pose_as_torch_worker
 from .seeds import sample_seed, seeder
+from .shared import OwnMemory
 from .stream_trials import StreamTrials
 from .tokens import Tokens
 
@@ -115,6 +118,8 @@ class Transformer:
         self._draws = [Draws(transform.function) for transform in transforms]
         self._keys: list[set[Any]] = [set() for _ in transforms]  # of the rows for pack
         self._failures = 0
+        self._photos = [Photos(OwnMemory) for _ in transforms]
+        self._rows = [0] * len(transforms)  # that each has got
         self._trials = StreamTrials(transforms)
 
     def do(self, job: jobs.Job) -> list[Any]:
@@ -129,11 +134,17 @@ class Transformer:
         self.generators.look()
         columns = [] if run.has_failed() else run.output.columns()
         description = {"Bad": [self._describe(*bad) for bad in run.bad], "Seconds": perf_counter() - began}
+        description["Defer"] = self._defers(job)
         if self.generators.unseeded:
             description["Warning"] = generators.WARNING % self.generators.unseeded
         if watch is not None and not run.has_failed() and (warning := self._trials.warning(job, watch)):
             description["Warning"] = warning
         return jobs.encode(description, columns), bool(run.bad)
+
+    def _defers(self, job: jobs.Job) -> bool:
+        """Report whether Go should leave the next photos undecoded. If the transform uses many, that only costs time."""
+        self._rows[job.transform] += len(job.seeds)
+        return is_enabled() and 16 * self._photos[job.transform].decoded <= self._rows[job.transform]
 
     def _watched_run(self, job: jobs.Job, watch: Watch) -> _Run:
         """Transform the rows of a trial through a watch, and seed each call."""
@@ -173,7 +184,7 @@ class Transformer:
 
     def _new_run(self, job: jobs.Job, transform: StreamTransform) -> _Run:
         output = Tokens(job.keep, job.tokens, self._keys[job.transform]) if job.packed else Pickled()
-        return _Run(transform, job, output, self._current)
+        return _Run(transform, job, output, self._current, self._photos[job.transform])
 
     def _describe(self, row: int, error: Exception, fatal: bool) -> dict[str, Any]:
         """Return a jobs.Bad for Go, which knows where the row is from."""
@@ -189,8 +200,9 @@ class Transformer:
 class _Run:
     """One attempt at a job."""
 
-    def __init__(self, transform: StreamTransform, job: jobs.Job, output: Output, current: Any) -> None:
+    def __init__(self, transform: StreamTransform, job: jobs.Job, output: Output, current: Any, photos: Photos) -> None:
         self.output = output
+        self._photos = photos
         self.bad: list[tuple[int, Exception, bool]] = []  # the row, its error, and whether skip_bad doesn't cover that
         self._transform, self._job, self._current = transform, job, current
 
@@ -201,7 +213,7 @@ class _Run:
     def singly(self, draws: Draws | None) -> None:
         """Call the transform for each row. With draws, seed each call."""
         function, add, current, seeds = self._transform.function, self.output.add, self._current, self._job.seeds
-        for k, row in enumerate(rows.each(self._job.payload)):
+        for k, row in enumerate(rows.each(self._job.payload, self._photos.undecoded)):
             if current[1]:
                 raise SystemExit
             try:
@@ -245,7 +257,7 @@ class _Run:
     def _readable(self) -> dict[int, Any]:
         """Return the rows that can be decoded, by their numbers."""
         good = {}
-        for k, row in enumerate(rows.each(self._job.payload)):
+        for k, row in enumerate(rows.each(self._job.payload, self._photos.undecoded)):
             if type(row) is dict:
                 good[k] = row
             elif not self._skip(k, row):

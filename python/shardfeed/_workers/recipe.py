@@ -24,6 +24,7 @@ from .errors import Failure
 from .generators import Generators
 from .memory import Watch
 from .native import NativeColumns
+from .photos import Photos
 from .reach import code_of
 from .seat import NO_ROW, Seat, pose_as_torch_worker
 from .seeds import sample_seed, seeder, torch_seeder
@@ -86,6 +87,7 @@ class Maker:
         self._source = recipe.source
         self._in_batches = _reads_batches(self._source.data) and not recipe.drops  # write seeds by row
         self._has_streams = bool(self._source.files and self._source.files.streams())
+        self._photos = Photos(seat.memory, packs=seat.workers > 0 and not recipe.drops)
         self._holdout = Holdout(self._source.data)
         self._skipped: dict[int | str, Failure] = {}
         self._lost = False  # whether Go has replaced rows of a lost shard
@@ -98,7 +100,8 @@ class Maker:
         self._watch = Watch(partial(_transformed, transform, drops=recipe.drops), transform) if recipe.notes_memory else None
 
     def close(self) -> None:
-        """End the process that runs native transforms."""
+        """End the processes that decode photos and run native transforms."""
+        self._photos.close()
         if self._native is not None:
             self._native.close()
 
@@ -220,7 +223,7 @@ class Maker:
         if self._calls is None:
             data = self._source.data
             return data.__getitems__(list(rows)) if self._in_batches else [data[row] for row in rows]
-        return decode(self._payload(step, rows), self._has_streams)
+        return decode(self._payload(step, rows), self._has_streams, self._photos.image)
 
     def _read_one(self, step: Step, row: int) -> Any:
         """Read a row again. Its replacement won't do, since the other columns are the row's own."""

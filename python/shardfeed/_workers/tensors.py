@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 from .._batches.dense import is_dense
+from .._feed import pictures
 from .errors import Failure
 
 
@@ -29,7 +30,7 @@ def dumps(value: Any, in_band: Callable[[pickle.PickleBuffer], bool] | None) -> 
 class _Pickler(pickle.Pickler):
     def reducer_override(self, value: Any) -> Any:
         if not is_dense(value):
-            return NotImplemented
+            return pictures.reduced(value)
         import torch
 
         subclass = None if type(value) is torch.Tensor else type(value)  # such as torchvision's BoundingBoxes

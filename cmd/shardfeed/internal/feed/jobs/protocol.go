@@ -38,6 +38,8 @@ type Result struct {
 	Bad     []Bad
 	Seconds float64 // that the job has taken
 	Warning string
+	// Defer asks for undecoded photos in later jobs. It is false if the transform needs their pixels.
+	Defer bool
 }
 
 // Bad is an exception for a row of a job.

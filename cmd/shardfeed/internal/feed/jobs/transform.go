@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -32,6 +33,8 @@ type Transform struct {
 	Tokens string
 	// Config says how to read the rows. Its Warn also gets the warnings of the workers.
 	Config pipeline.Config
+
+	defers atomic.Bool // the latest Result.Defer
 
 	mu     sync.Mutex
 	reader *rows.Reader
@@ -62,6 +65,7 @@ func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, 
 		return nil, err
 	}
 	t.Queue.spent.Add(int64(result.Seconds * float64(time.Second)))
+	t.defers.Store(result.Defer)
 	if result.Warning != "" {
 		t.Config.Warn(result.Warning)
 	}
@@ -109,7 +113,7 @@ func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload
 	if err != nil {
 		return nil, nil, err
 	}
-	if payload, err = reader.Encode(ctx, in); err != nil {
+	if payload, err = reader.Encode(ctx, in, t.defers.Load() && ctx.Value(trialKey{}) == nil); err != nil {
 		return nil, nil, err
 	}
 	text, err := json.Marshal(Job{Transform: t.Index, Packed: in.Packed, Keep: in.Keep, Tokens: t.Tokens, Trial: ctx.Value(trialKey{}) != nil})

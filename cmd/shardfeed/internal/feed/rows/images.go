@@ -92,6 +92,9 @@ func (e *encoder) image(file []byte, column string, rgb bool) error {
 		}
 		d.Width, d.Height = size.X, size.Y
 	}
+	if e.deferPhoto(d, file, mode) {
+		return nil
+	}
 	pixels := e.attach("pixels", len(mode)*d.Width*d.Height)
 	e.text(mode)
 	e.ints(d.Width, d.Height)

@@ -189,6 +189,7 @@ type encoder struct {
 	epoch   int                        // seeds the crops and flips
 	place   func(column string) string // names the file of the current row
 	files   []string                   // see Rows
+	defers  bool                       // see Encode
 	batch   *batch.Batch
 	columns []batch.Column  // of values
 	decoder images.Decoder  // of the current column
