@@ -2,7 +2,8 @@ package pixels
 
 import (
 	"encoding/binary"
-	"unsafe"
+
+	"github.com/shardfeed/shardfeed/batch"
 )
 
 // LookUp stores the entry of a table for each value of an image, as channels×height×width if planar
@@ -13,16 +14,16 @@ func LookUp(dst []byte, m *Image, table []byte, channels int, planar bool) {
 	case 1:
 		lookUp(dst, m, table, channels, planar)
 	case 2:
-		lookUp(valuesOf[uint16](dst), m, valuesOf[uint16](table), channels, planar)
+		lookUp(valuesOf[uint16](dst, batch.Uint16), m, valuesOf[uint16](table, batch.Uint16), channels, planar)
 	case 4:
-		lookUp(valuesOf[uint32](dst), m, valuesOf[uint32](table), channels, planar)
+		lookUp(valuesOf[int32](dst, batch.Int32), m, valuesOf[int32](table, batch.Int32), channels, planar)
 	default:
-		lookUp(valuesOf[uint64](dst), m, valuesOf[uint64](table), channels, planar)
+		lookUp(valuesOf[int64](dst, batch.Int64), m, valuesOf[int64](table, batch.Int64), channels, planar)
 	}
 }
 
-func valuesOf[T uint16 | uint32 | uint64](b []byte) []T {
-	return unsafe.Slice((*T)(unsafe.Pointer(unsafe.SliceData(b))), len(b)/int(unsafe.Sizeof(T(0))))
+func valuesOf[T uint16 | int32 | int64](data []byte, t batch.Type) []T {
+	return batch.View[T](batch.Column{Field: batch.Field{Type: t}, Data: data})
 }
 
 func lookUp[T any](dst []T, m *Image, table []T, channels int, planar bool) {
