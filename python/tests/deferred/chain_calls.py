@@ -186,7 +186,7 @@ UNKNOWN_ON_IMAGES = [
     "ImageOps.exif_transpose({x})",
     "{x}.convert({any_mode})",
     "{x}.convert('L', (0.5, 0.2, 0.3, 0))",
-    "{x}.point({table}, {any_mode})",
+    "{x}.convert('L').point(list(range(256)), 'F')",  # from RGB to a named mode, Pillow's result may vary between calls
     "{x}.reduce({small} + 1)",
     "{x}.filter(ImageFilter.{unknown_filter})",
     "{x}.transform({size}, Image.PERSPECTIVE, {matrix} + (0.001, 0.0005), {affine_filter})",
