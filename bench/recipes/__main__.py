@@ -14,11 +14,27 @@ import time
 from pathlib import Path
 from typing import Any
 
-from . import contest, drop_in, images, remote, remote_streams, report, store, stored, streams, tables, tokens, unchanged, user_code
+from . import (
+    contest,
+    drop_in,
+    images,
+    remote,
+    remote_streams,
+    report,
+    shapes,
+    store,
+    stored,
+    streams,
+    tables,
+    tokens,
+    unchanged,
+    user_code,
+)
 from .recipe import Job
 
-MODULES = (unchanged, images, remote, tokens, streams, remote_streams, tables, user_code, drop_in, stored)
+MODULES = (shapes, unchanged, images, remote, tokens, streams, remote_streams, tables, user_code, drop_in, stored)
 RECIPES = {recipe.name: recipe for module in MODULES for recipe in module.RECIPES}
+GROUPS = {"shapes": [recipe.name for recipe in shapes.TEN]}  # names that stand for several recipes
 INCOMPLETE = 3  # the exit status if shardfeed itself has no result in a recipe
 OFFLINE = {
     "AWS_EC2_METADATA_DISABLED": "true",
@@ -80,11 +96,12 @@ def main() -> None:
         parser.add_argument(option, type=kind, required=True)
     parser.add_argument("--tiny", action="store_true")
     args = parser.parse_args()
+    args.names = [name for given in args.names for name in GROUPS.get(given, [given])]
     for name in set(args.names) - set(RECIPES):
-        sys.exit(f'no recipe is called "{name}": there are {", ".join(RECIPES)}')
+        sys.exit(f'no recipe is called "{name}": there are {", ".join([*GROUPS, *RECIPES])}')
     if args.action == "list":
         for recipe in RECIPES.values():
-            print(f"{recipe.name:12}{recipe.title} ({', '.join(system.name for system in recipe.systems)})")
+            print(f"{recipe.name:16}{recipe.title} ({', '.join(system.name for system in recipe.systems)})")
     elif args.action == "clean":
         print(f"{store.clean(args.root) // 10**6} MB removed from {args.root}")
     elif args.action == "print":

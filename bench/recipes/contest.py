@@ -92,8 +92,12 @@ def measure(recipe: Recipe, job: Job, rounds: int, earlier: dict[str, Any]) -> d
     with ExitStack() as stack:
         systems = recipe.systems
         try:
+            for module in recipe.needs:
+                importlib.import_module(module)
             recipe.data(job)
             stack.enter_context(recipe.around(job))
+        except ImportError as error:
+            systems, missing = [], {error.name or "a package": f"not installed; run bench/peers/setup ({error})"}
         except Failure as failure:
             systems, missing = [], {system.name: str(failure) for system in systems}
         for system in systems:

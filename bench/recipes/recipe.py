@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import Any
 
 CORES = len(os.sched_getaffinity(0))
+SHAPE = "shape-"  # begins the names of the recipes whose median the report gives
+COST, NATIVE = "CPU time", "native share"  # the figures of recipes that compare CPU times
 
 
 @dataclass
@@ -61,6 +63,7 @@ class Recipe:
     around: Callable[[Job], AbstractContextManager[object]] = nullcontext  # is active during all rounds
     cold: bool = False  # each turn has a new process with an empty cache
     spawn: bool = False  # processes inherit no memory, so that theirs can be measured
+    needs: tuple[str, ...] = ()  # modules without which the recipe is left out
 
 
 def ours(run: Callable[..., Iterator[Turn]]) -> System:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from statistics import median
 from typing import Any
 
+from .recipe import COST, NATIVE, SHAPE
+
 # Samples a second that one B200 takes in MLPerf Storage 3.0, by our nearest recipe.
 MLPERF = {"train": ("RetinaNet", 505), "matrix": ("DLRM", 43.7e6)}
 
@@ -30,11 +32,30 @@ def table(head: list[str], rows: list[list[str]]) -> str:
     return "\n".join([lines[0], "|---" * len(head) + "|", *lines[1:]]) if rows else ""
 
 
+def costs(results: list[dict[str, Any]]) -> list[str]:
+    """Return a table of the recipes that compare the CPU times of two systems, and a line about the shapes among them."""
+    rows, gains = [], []
+    for result in results:
+        figures = {row["figure"]: row["systems"] for row in result["rows"]}
+        if len(figures.get(COST, ())) != 2:
+            continue
+        ours, theirs = figures[COST]
+        share = f"{figures[NATIVE][0]['median']:.0f} %" if NATIVE in figures else ""
+        times = [duration(entry["median"]) for entry in (theirs, ours)]
+        rows.append([f"`{result['name']}`: {result['title']}", *times, spread(theirs["ratios"], "×"), share])
+        if result["name"].startswith(SHAPE):
+            gains.append(median(theirs["ratios"]))
+    head = ["recipe", "PyTorch's CPU time a sample", "shardfeed's", "ratio (range)", "native share"]
+    return [table(head, rows), f"Median of {len(gains)} shapes: {spread(gains, '×')}." if gains else ""]
+
+
 def markdown(results: list[dict[str, Any]]) -> str:
     speeds, others, projections, notes, versions = [], [], [], [], set()
     for result in results:
         recipe = f"`{result['name']}`"
         for row in result["rows"]:
+            if row["figure"] in (COST, NATIVE):
+                continue
             work, unit = ", ".join(filter(None, [f"{recipe}: {result['title']}", row["figure"]])), row["unit"]
             for entry in row["systems"]:
                 name, search = entry["name"], result["searches"][entry["name"]]
@@ -61,5 +82,6 @@ def markdown(results: list[dict[str, Any]]) -> str:
         table(["projection: one B200 in MLPerf Storage", "from", "system", "cores", "of these, in the loop's thread"], projections),
         f"Versions: {', '.join(sorted(versions, key=str.lower))}." if versions else "",
         "\n".join(notes),
+        *costs(results),
     ]
     return "\n\n".join(filter(None, parts))

@@ -1,0 +1,181 @@
+"""Datasets and transforms in the shapes that public training programs give them."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from PIL import Image, ImageFilter, ImageOps
+
+from .photos import HEIGHT, MEAN, SIZE, STD, WIDTH, listing, photos, transform
+from .recipe import Job
+from .store import kept
+
+MASKS = 64
+
+
+@dataclass
+class Rows:
+    """A Dataset that reads each row with a function."""
+
+    sources: Sequence[tuple[Any, int]]  # with their labels
+    read: Callable[[Any], dict[str, Any]]
+
+    def __len__(self) -> int:
+        return len(self.sources)
+
+    def __getitem__(self, row: int) -> dict[str, Any]:
+        source, label = self.sources[row]
+        return {"label": label, **self.read(source)}
+
+
+@kept
+def masks(job: Job, folder: Path) -> None:
+    """Write PNG files with smooth regions of two classes."""
+    rng = np.random.default_rng(0)
+    for number in range(MASKS):
+        field = Image.fromarray(rng.integers(0, 256, (4, 6), "uint8")).resize((WIDTH, HEIGHT), Image.Resampling.BICUBIC)
+        field.point(lambda value: value // 128).save(folder / f"{number}.png")
+
+
+def normalized(*steps: Any) -> Any:
+    """Return a transform that runs the steps, and makes a normalized tensor."""
+    from torchvision import transforms as t
+
+    return t.Compose([*steps, t.ToTensor(), t.Normalize(MEAN, STD)])
+
+
+def image_folder(job: Job, steps: Any) -> Any:
+    from torchvision.datasets import ImageFolder
+
+    return ImageFolder(photos(job), steps)
+
+
+def stock(job: Job) -> Any:
+    return image_folder(job, transform("training"))
+
+
+def timm_recipe(job: Job) -> Any:
+    import timm.data
+
+    options = {"auto_augment": "rand-m9-mstd0.5-inc1", "interpolation": "bicubic", "re_prob": 0.25, "re_mode": "pixel"}
+    create: Any = vars(timm.data)["create_transform"]
+    return image_folder(job, create(SIZE, is_training=True, **options))
+
+
+def central_square(side: int, image: Image.Image) -> Image.Image:
+    """Resize with Pillow, and crop with numpy."""
+    width, height = (round(length * side / min(image.size)) for length in image.size)
+    array = np.asarray(image.resize((width, height), Image.Resampling.BICUBIC))
+    left, top = (width - side) // 2, (height - side) // 2
+    return Image.fromarray(array[top : top + side, left : left + side])
+
+
+def function_first(job: Job) -> Any:
+    from torchvision import transforms as t
+
+    return image_folder(job, normalized(t.Lambda(partial(central_square, 256)), t.RandomHorizontalFlip()))
+
+
+def view(side: int, scale: tuple[float, float], blur: float, solarize: float = 0) -> Any:
+    """Return the transform of one view in self-supervised learning. blur and solarize are probabilities."""
+    from torchvision import transforms as t
+
+    def distort(image: Image.Image) -> Image.Image:
+        if random.random() < blur:
+            image = image.filter(ImageFilter.GaussianBlur(random.uniform(0.1, 2)))
+        return ImageOps.solarize(image) if random.random() < solarize else image
+
+    crop = t.RandomResizedCrop(side, scale, interpolation=t.InterpolationMode.BICUBIC)
+    jitter = t.RandomApply([t.ColorJitter(0.4, 0.4, 0.2, 0.1)], 0.8)
+    return normalized(crop, t.RandomHorizontalFlip(), jitter, t.RandomGrayscale(0.2), distort)
+
+
+def views(least_area: float, small: int, job: Job) -> Any:
+    """Return a Dataset with two large views of each photo, and some small ones."""
+    steps = [view(SIZE, (least_area, 1), blur=1), view(SIZE, (least_area, 1), blur=0.1, solarize=0.2)]
+    steps += [view(96, (0.05, 0.4), blur=0.5) for _ in range(small)]
+    return image_folder(job, lambda image: [step(image) for step in steps])
+
+
+def own(job: Job) -> Any:
+    from torchvision import transforms as t
+
+    steps = normalized(t.RandomResizedCrop(SIZE, (0.5, 1)), t.RandomHorizontalFlip())
+    return Rows(listing(job), lambda file: {"image": steps(Image.open(file).convert("RGB"))})
+
+
+def hugging_face(job: Job) -> Any:
+    import datasets
+    from torchvision import transforms as t
+
+    steps = normalized(t.Resize(256), t.CenterCrop(256), t.RandomHorizontalFlip())
+    features = datasets.Features(image=datasets.Image())
+    table = datasets.Dataset.from_dict({"image": [str(file) for file, _ in listing(job)]}, features)
+    return table.with_transform(lambda batch: {"image": [steps(image.convert("RGB")) for image in batch["image"]]})
+
+
+def segmentation(job: Job) -> Any:
+    from torchvision import transforms as t
+
+    f, folder = t.functional, masks(job)
+
+    def read(file: Path) -> dict[str, Any]:
+        side = random.randint(480, 800)
+        image = f.resize(Image.open(file).convert("RGB"), side)
+        mask = f.resize(Image.open(folder / f"{int(file.stem) % MASKS}.png"), side, t.InterpolationMode.NEAREST)
+        if random.random() < 0.5:
+            image, mask = f.hflip(image), f.hflip(mask)
+        window = t.RandomCrop.get_params(image, (480, 480))
+        image, mask = f.crop(image, *window), f.crop(mask, *window)
+        return {"image": f.normalize(f.to_tensor(image), MEAN, STD), "mask": f.pil_to_tensor(mask)[0].long()}
+
+    return Rows(listing(job), read)
+
+
+def cifar(job: Job) -> Any:
+    """Return a CIFAR10 with random pixels. Its constructor would want the real files."""
+    from torchvision import datasets
+    from torchvision import transforms as t
+
+    dataset = object.__new__(datasets.CIFAR10)
+    datasets.VisionDataset.__init__(dataset, str(job.scratch), transform=normalized(t.RandomCrop(32, 4), t.RandomHorizontalFlip()))
+    rng = np.random.default_rng(0)
+    dataset.data = rng.integers(0, 256, (job.size(10_000, 512), 32, 32, 3), "uint8")
+    dataset.targets = rng.integers(10, size=len(dataset.data)).tolist()
+    return dataset
+
+
+def opencv(job: Job) -> Any:
+    import albumentations as a
+    import cv2
+
+    cv2.setNumThreads(0)  # the workers use all cores already
+    geometry = [a.RandomResizedCrop((SIZE, SIZE)), a.HorizontalFlip(), a.Affine(rotate=(-20, 20))]
+    steps = a.Compose([*geometry, a.HueSaturationValue(), a.Normalize(), a.ToTensorV2()])
+
+    def read(file: Path) -> dict[str, Any]:
+        bgr: Any = cv2.imread(str(file))
+        return dict(steps(image=cv2.cvtColor(bgr, cv2.COLOR_BGR2RGB)))
+
+    return Rows(listing(job), read)
+
+
+def text(job: Job) -> Any:
+    """Return a Dataset that looks up the words of a text, and pads them."""
+    import torch
+
+    from .drop_in import LONGEST, WORDS, texts
+
+    vocabulary = {f"w{number}": number + 1 for number in range(WORDS)}
+
+    def read(line: str) -> dict[str, Any]:
+        ids = [vocabulary[word] for word in line.split()]
+        return {"ids": torch.tensor(ids + [0] * (LONGEST - len(ids)))}
+
+    return Rows([(line, len(line) % 2) for line in texts(job)], read)

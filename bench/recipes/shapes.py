@@ -1,0 +1,118 @@
+"""Recipes that compare the CPU time of shardfeed.DataLoader and PyTorch's, on the Datasets of shape_datasets.py."""
+
+from __future__ import annotations
+
+import importlib
+import os
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+from unittest import mock
+
+import numpy as np
+
+from . import shape_datasets as datasets
+from .meter import Meter
+from .photos import photos
+from .recipe import CORES, COST, NATIVE, SHAPE, Figure, Job, Recipe, System, Turn, require
+from .user_code import one_thread
+
+
+@dataclass
+class Draws:
+    """A sampler of random rows, whose length may change between passes."""
+
+    rows: int
+    length: int
+
+    def __len__(self) -> int:
+        return self.length
+
+    def __iter__(self) -> Iterator[int]:
+        yield from np.random.default_rng(0).integers(self.rows, size=self.length).tolist()
+
+
+def leaves(batch: Any) -> list[Any]:
+    if isinstance(batch, dict):
+        batch = list(batch.values())
+    return [leaf for part in batch for leaf in leaves(part)] if isinstance(batch, (list, tuple)) else [batch]
+
+
+def first_batches(module: str, dataset: Any, batch: int) -> list[Any]:
+    """Return the tensors of two batches, with fixed seeds."""
+    import torch
+
+    options = {"sampler": Draws(len(dataset), 2 * batch), "generator": torch.Generator().manual_seed(0), "num_workers": 1}
+    return leaves(list(importlib.import_module(module).DataLoader(dataset, batch, **options)))
+
+
+def check(dataset: Any, batch: int) -> None:
+    """Require that shardfeed's batches have the bits that Python alone computes from the same seeds."""
+    ours = first_batches("shardfeed", dataset, batch)
+    with mock.patch.dict(os.environ, SHARDFEED_NATIVE="0"):
+        has_same_seeds = os.environ.get("SHARDFEED_SEEDS") == "pytorch"
+        plain = first_batches("torch.utils.data" if has_same_seeds else "shardfeed", dataset, batch)
+    is_same = len(ours) == len(plain) and all(a.dtype == b.dtype and a.equal(b) for a, b in zip(ours, plain))
+    require(is_same, "the batches differ from Python's")
+
+
+def native_share(loader: Any) -> Figure:
+    native = loader.stats()["native"]
+    if not native or not native["samples"]:
+        return Figure(0, "%")
+    return Figure(100 * native["samples"] / (native["samples"] + native["python_samples"]), "%")
+
+
+def passes(module: str, make: Callable[[Job], Any], batch: int, seeds: str, job: Job) -> Iterator[Turn]:
+    """Measure whole passes, so that all batches that the workers make are counted."""
+    one_thread()
+    if seeds:
+        os.environ["SHARDFEED_SEEDS"] = seeds
+    dataset = make(job)
+    if module == "shardfeed":
+        check(dataset, batch)
+    step = CORES * batch
+    sampler = Draws(len(dataset), step)
+    loader = importlib.import_module(module).DataLoader(dataset, batch, sampler=sampler, num_workers=CORES, persistent_workers=True)
+
+    def one_pass() -> Figure:
+        meter = Meter()
+        require(sum(len(leaves(each)[0]) for each in loader) == sampler.length, "samples are missing")
+        return meter.rate(sampler.length, "samples")
+
+    one_pass()  # which starts the workers
+    for share in 0.25, 1:  # a short pass tells the speed only roughly
+        sampler.length = step * max(1, round(one_pass().value * share * job.seconds / step))
+    while True:
+        turn = {COST: Figure(one_pass().cpu or 0, "s")}
+        if module == "shardfeed":
+            turn[NATIVE] = native_share(loader)
+        yield turn
+
+
+def recipe(name: str, title: str, make: Callable[[Job], Any], batch: int, *needs: str, seeds: str = "") -> Recipe:
+    systems = [
+        System("shardfeed", "shardfeed", partial(passes, "shardfeed", make, batch, seeds), module="shardfeed"),
+        System("DataLoader", "torch", partial(passes, "torch.utils.data", make, batch, seeds)),
+    ]
+    return Recipe(name, title, systems, lambda job: (photos(job), datasets.masks(job)), needs=needs)
+
+
+TEN = [
+    recipe(f"{SHAPE}folder", "ImageFolder with stock transforms", datasets.stock, 32),
+    recipe(f"{SHAPE}timm", "ImageFolder with timm's recipe", datasets.timm_recipe, 32, "timm.data"),
+    recipe(f"{SHAPE}function", "ImageFolder with a function first", datasets.function_first, 32),
+    recipe(f"{SHAPE}2-views", "two views, with Pillow's blur", partial(datasets.views, 0.08, 0), 8),
+    recipe(f"{SHAPE}10-views", "two large and eight small views", partial(datasets.views, 0.4, 8), 8),
+    recipe(f"{SHAPE}own", "a Dataset that calls Image.open", datasets.own, 32),
+    recipe(f"{SHAPE}datasets", "Hugging Face's datasets with a transform", datasets.hugging_face, 16, "datasets"),
+    recipe(f"{SHAPE}mask", "a photo and its mask", datasets.segmentation, 8),
+    recipe(f"{SHAPE}cifar", "CIFAR10 with crop and flip", datasets.cifar, 128),
+    recipe(f"{SHAPE}opencv", "OpenCV and albumentations", datasets.opencv, 32, "cv2", "albumentations"),
+]
+RECIPES = [
+    *TEN,
+    recipe("torch-seeds", "ImageFolder with stock transforms and PyTorch's seeds", datasets.stock, 32, seeds="pytorch"),
+    recipe("own-text", "a Dataset of texts", datasets.text, 64),
+]
