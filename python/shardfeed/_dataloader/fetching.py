@@ -19,7 +19,7 @@ from .._workers.pool import Pool
 from .._workers.seeds import ThreadWarning
 from .portable import TorchPool
 from .record import Record
-from .samples import SampleReader, may_draw
+from .samples import may_draw
 from .work import Result, Work
 
 
@@ -83,8 +83,7 @@ class InLoop:
 
     def close(self) -> None:
         """End the reader's Go process, if it has one."""
-        if isinstance(self._read, SampleReader):
-            self._read.close()
+        self._read.close()
 
     abort = close
 

@@ -256,7 +256,7 @@ class Iterator(_BaseDataLoaderIter):
             rank=record.rank,
             world_size=record.world_size,
             watches=has_our_seeds and position.times.batches == 0,
-            native=None if record.iterable else native_settings(loader, position.times.native, self._torch_seeds),
+            native=native_settings(loader, position.times.native),
             sampled=sampled_rows(loader),
             torch_seeds=self._torch_seeds,
             compares=has_our_seeds and self._loaded is None and not position.comparer.has_warned,

@@ -10,8 +10,7 @@ from typing import Any
 
 from torch.utils.data import ConcatDataset, Subset
 
-from .._native import Job, Made, Plan, Report, Runner, Settings, folders
-from .._workers.seat import Seat
+from .._native import Job, Made, Plan, Runner, folders
 from .small import SmallReader, has_small_images
 
 
@@ -55,24 +54,19 @@ class Photos:
 class PhotoReader:
     """Looks at a reader's own copy of the Dataset for each batch, so it follows the changes that PyTorch would follow."""
 
-    def __init__(self, dataset: Any, settings: Settings, seat: Seat) -> None:
+    def __init__(self, dataset: Any, runner: Runner) -> None:
         self._dataset = dataset
-        self._runner = Runner(settings, seat.memory, seat.workers)
-        self._last = ("", 0)  # the pass and the number of the last batch
+        self._runner = runner
         self._refusal = ""
-        self.small = SmallReader(dataset, self._runner, seat.workers == 0) if is_small(dataset) else None
+        self.small = SmallReader(dataset, self._runner, not runner.is_worker()) if is_small(dataset) else None
 
-    def begin_batch(self, key: str, number: int) -> None:
-        """Note a task. Patches are looked for at the first of each pass."""
-        name = key.rpartition(" ")[0]
-        if name != self._last[0] or number <= self._last[1]:
-            self._runner.begin_pass()
-            refusal = folders.refusal(self._dataset)
-            if self.small is None:
-                self._refusal = refusal
-            else:
-                self.small.begin_pass()
-        self._last = name, number
+    def begin_pass(self) -> None:
+        """Look for patches of the Dataset's classes."""
+        refusal = folders.refusal(self._dataset)
+        if self.small is None:
+            self._refusal = refusal
+        else:
+            self.small.begin_pass()
 
     def read(self, rows: Sequence[Any], seed_of: Callable[[int], int]) -> Photos:
         """Read some rows. seed_of returns torch's seed for a place in the batch."""
@@ -100,12 +94,3 @@ class PhotoReader:
             jobs[place] = Job(plan, path, seed_of(place))
             labels[place] = entry[1], folder.target_transform
         return Photos(self._runner.run(jobs), labels)
-
-    def report(self) -> Report:
-        """Return what has happened since the last call."""
-        self._runner.note(self._refusal)
-        return self._runner.report()
-
-    def close(self) -> None:
-        """End the Go process."""
-        self._runner.close()

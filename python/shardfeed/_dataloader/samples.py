@@ -16,9 +16,10 @@ from torch.utils.data._utils import collate, fetch
 from .._batches.collate import torch_collator
 from .._data.bad_rows import ALL
 from .._data.holdout import Holdout, replaces_rows
+from .._deferred import Recorder
 from .._loading.allowed import known_rows
 from .._loading.ranks import local_ranks, ranks_on_my_cores
-from .._native import Report, Settings, Tally, stock
+from .._native import Report, Runner, Settings, Tally, stock
 from .._threads import owns_generators
 from .._workers.errors import Failure
 from .._workers.generators import Generators
@@ -53,7 +54,9 @@ class SampleReader:
     def __init__(self, work: Work, seat: Seat, generators: Generators | None) -> None:
         self._work, self._seat, self._generators = work, seat, generators
         is_default = work.batched and _is_default(work.collate_fn)
-        self._collate = torch_collator(stacking(seat) if seat.workers else _stack) if is_default else work.collate_fn
+        self._runner = Runner(work.native, seat.memory, seat.workers)
+        self._recorder = Recorder(self._runner)
+        self._collate = self._recorder.collator(torch_collator(stacking(seat) if seat.workers else _stack) if is_default else work.collate_fn)
         self._fetcher: Any = fetch._MapDatasetFetcher(work.dataset, work.batched, self._collate, work.drop_last)
         by_row = work.batched and _reads_by_row(work.dataset)
         self._seeds_samples = by_row and has_image_folder(work.dataset)
@@ -61,17 +64,18 @@ class SampleReader:
         self._stages = self._by_row and seat.workers > 0 and is_default
         self._may_draw = may_draw(work)
         self._stacks = is_default and _has_only_stock_collators()
-        self._gathers = self._stacks and not self._may_draw and work.native is not None and not work.native.obstacle
-        has_images = has_image_folder(work.dataset) or is_small(work.dataset)
-        self._photos = PhotoReader(work.dataset, work.native, seat) if work.native and has_images else None
+        self._gathers = self._stacks and not self._may_draw and not work.native.obstacle
+        # Go can't go on from the state of PyTorch's seeds for each photo. The recorder serves such an ImageFolder.
+        has_images = (has_image_folder(work.dataset) and not work.torch_seeds) or is_small(work.dataset)
+        self._photos = PhotoReader(work.dataset, self._runner) if has_images else None
         self._holdout = Holdout(work.dataset, work.sampled)
         self._last_number: int | None = None  # of a task
+        self._last_pass = ""
         self._finder: FirstBatchFinder | None = None
 
     def close(self) -> None:
         """End the Go process, if there is one."""
-        if self._photos is not None:
-            self._photos.close()
+        self._runner.close()
 
     def __call__(self, task: Rows) -> Result:
         if self._gathers:
@@ -86,25 +90,26 @@ class SampleReader:
 
     def _answer(self, task: Rows) -> Result:
         began, seat, generators = perf_counter(), self._seat, self._generators
+        self._note_pass(task)
         finder = self._finder = self._finder_for(task)
         try:
             if generators is not None:
                 generators.begin_batch()
             if self._may_draw and not self._seeds_samples:
                 self._seed(_text_of_batch(task))
-            with self._holdout:
+            with self._recorder.batch(self._size_of(task)), self._holdout:
                 batch = self._read(task)
             first = None if finder is None else finder.end_batch(task.checksum, _text_of_batch(task), batch)
         except Exception as error:
             where = task.describe() if seat.current[0] == NO_ROW else f"row {seat.current[0]}"
-            return Result(failure=Failure(error, where), native=self._report())
+            return Result(failure=Failure(error, where), native=self._recorder.report())
         finally:
             augmenters.release()
             seat.current[0] = NO_ROW
             seat.stacker.staged.clear()
         if generators is not None:
             generators.look()
-        return Result(batch, None, perf_counter() - began, "" if generators is None else generators.unseeded, None, self._report(), first)
+        return Result(batch, None, perf_counter() - began, "" if generators is None else generators.unseeded, None, self._recorder.report(), first)
 
     def _finder_for(self, task: Rows) -> FirstBatchFinder | None:
         """Return the finder for a task. Only a new reader's generators are as PyTorch would have them."""
@@ -116,12 +121,21 @@ class SampleReader:
         is_looking = self._finder is not None and not self._finder.is_done and task.number > last
         return self._finder if is_looking else None
 
-    def _report(self) -> Report | None:
-        return None if self._photos is None else self._photos.report()
+    def _note_pass(self, task: Rows) -> None:
+        """At the first task of each pass, have patches looked for again."""
+        name = task.key.rpartition(" ")[0]
+        if name != self._last_pass or self._last_number is None or task.number <= self._last_number:
+            self._runner.begin_pass()
+            if self._photos is not None:
+                self._photos.begin_pass()
+        self._last_pass = name
+
+    def _size_of(self, task: Rows) -> int:
+        """Return the number of samples, for the statistics. A batch sampler may yield anything."""
+        return len(task.indices) if self._work.batched and type(task.indices) in (list, tuple, range) else 1
 
     def _read(self, task: Rows) -> Any:
         if self._photos is not None:
-            self._photos.begin_batch(task.key, task.number)
             if self._photos.small is not None:
                 if (batch := self._read_small(task, self._photos.small)) is not None:
                     return batch[0]
@@ -237,15 +251,14 @@ def sampled_rows(loader: Any) -> bytes:
     return known_rows(loader._index_sampler, len(loader.dataset)) or ALL
 
 
-def native_settings(loader: Any, tally: Tally, torch_seeds: bool) -> Settings | None:
-    """Return the settings for the readers of a map-style Dataset, or None if it has no fast path."""
-    if not has_image_folder(loader.dataset) and not is_small(loader.dataset):
-        return tally.settings(1, 1) if _is_tensor_dataset(loader.dataset) else None
+def native_settings(loader: Any, tally: Tally) -> Settings:
+    """Return the settings for the readers."""
+    if _is_tensor_dataset(loader.dataset):
+        return tally.settings(1, 1)
     local = local_ranks()
     settings = tally.settings(local, ranks_on_my_cores(local) if hasattr(os, "sched_getaffinity") else local)
-    if torch_seeds and not is_small(loader.dataset):
-        return settings._replace(obstacle=settings.obstacle or "with SHARDFEED_SEEDS=pytorch, Python runs the transforms")
-    if not settings.obstacle and loader.num_workers and tally.total is None:
+    has_images = bool(settings.verdicts) or has_image_folder(loader.dataset) or is_small(loader.dataset)
+    if not settings.obstacle and loader.num_workers and has_images:
         stock.changed()  # it reads the libraries' code once, and the forks of each pass inherit that
     return settings
 

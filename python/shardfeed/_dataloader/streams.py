@@ -18,6 +18,8 @@ from typing import Any, NamedTuple
 
 from torch.utils.data._utils import fetch
 
+from .._deferred import Recorder
+from .._native import Runner
 from .._options.warning import warn
 from .._states import States, get_states, set_states
 from .._threads import owns_generators
@@ -80,6 +82,8 @@ class StreamReader:
 
     def __init__(self, work: Work, seat: Seat, generators: Generators | None) -> None:
         self._work, self._seat = work, seat
+        self._runner = Runner(work.native, seat.memory, seat.workers)
+        self._recorder = Recorder(self._runner)
         self._chain = Chain(work.dataset)
         self._state = OwnState(work.dataset)
         self._fetcher: Any = None
@@ -93,6 +97,10 @@ class StreamReader:
         self._owed: deque[Result] = deque()  # which a replay has read ahead
         self._unread: str | None = None  # the Dataset's state before a resume loaded another
         self._missed: tuple[int, int, str | None] | None = None  # where that other state led, if not to the mark
+
+    def close(self) -> None:
+        """End the Go process, if there is one."""
+        self._runner.close()
 
     def __call__(self, task: Begin | Read) -> Result:
         if isinstance(task, Begin):
@@ -119,10 +127,11 @@ class StreamReader:
             self._end()
             return Result(mark=self._mark())
         self._take_own_state(failure is not None)
-        return Result(batch, failure, perf_counter() - began, "", self._mark())
+        return Result(batch, failure, perf_counter() - began, "", self._mark(), self._recorder.report())
 
     def _begin(self, task: Begin) -> Result:
         self._failure = self._sent = None
+        self._runner.begin_pass()
         first = None if self._seat.workers else self._state.first()
         if task.previous is not None or self._chain.told is not None:  # the pass may have begun in another state
             first = None
@@ -155,7 +164,7 @@ class StreamReader:
         work = self._work
         self._ended = False
         self._newest = None
-        self._fetcher = fetch._IterableDatasetFetcher(work.dataset, work.batched, work.collate_fn, work.drop_last)
+        self._fetcher = fetch._IterableDatasetFetcher(work.dataset, work.batched, self._recorder.collator(work.collate_fn), work.drop_last)
 
     def _read(self, task: Read) -> tuple[Any, Failure | None]:
         """Return the next batch, or the error in its place. Raise StopIteration at the end."""
@@ -171,7 +180,8 @@ class StreamReader:
             augmenters.seed(fingerprint(f"{task.key} {self._seat.number} {self._reads}"))
         batch = failure = None
         try:
-            batch = self._fetcher.fetch(task.rows)
+            with self._recorder.batch(1 if task.rows is None else len(task.rows)):
+                batch = self._fetcher.fetch(task.rows)
         except StopIteration:
             raise
         except Exception as error:

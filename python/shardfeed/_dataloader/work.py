@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 import numpy
 import torch
@@ -14,6 +14,7 @@ from torch.utils.data._utils import collate, worker
 
 from .._batches.dense import is_dense
 from .._data.bad_rows import ALL
+from .._deferred import is_pending
 from .._native import Report, Settings
 from .._workers.errors import Failure
 from .._workers.generators import Generators
@@ -30,15 +31,25 @@ class Result(NamedTuple):
     seconds: float = 0
     unseeded: str = ""  # see Generators
     mark: Mark | None = None  # of an IterableDataset. If it has ended, there is no batch.
-    native: Report | None = None  # of a Dataset that has a fast path
+    native: Report | None = None
     first: FirstBatch | None = None  # if the batch is the first of a pass, and has drawn from our seeds
+
+
+class Reader(Protocol):
+    """Does the tasks of a worker, or of the loop."""
+
+    def __call__(self, task: Any) -> Result:
+        """Do a task."""
+
+    def close(self) -> None:
+        """End the Go process, if there is one."""
 
 
 @dataclass
 class Work:
     """It is pickled for workers that aren't forked."""
 
-    reader: Callable[[Work, Seat, Generators | None], Callable[[Any], Result]]
+    reader: Callable[[Work, Seat, Generators | None], Reader]
     dataset: Any
     collate_fn: Callable[[Any], Any]
     batched: bool
@@ -49,7 +60,7 @@ class Work:
     rank: int
     world_size: int
     watches: bool  # for generators that we don't seed, which takes time
-    native: Settings | None = None  # if the Dataset has a fast path
+    native: Settings
     sampled: bytes = ALL  # the set of rows that the sampler may yield, if the Dataset replaces bad rows
     torch_seeds: bool = False  # whether to seed only as PyTorch does
     compares: bool = False  # whether to make a FirstBatch
@@ -71,7 +82,7 @@ class Work:
             self._initialize(seat.number)
         return self.reader(self, seat, generators)
 
-    def start_in_loop(self) -> Callable[[Any], Result]:
+    def start_in_loop(self) -> Reader:
         """Return a reader for the loop's own process."""
         if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
             graph_settings.apply_sharding(self.dataset, self.world_size, self.rank)
@@ -94,6 +105,8 @@ def stacking(seat: Seat) -> Callable[..., Any]:
 
     def stack(values: Any, collate_fn_map: Any = None) -> Any:
         first = values[0]
+        if is_pending(first):
+            return torch.stack(values)
         if isinstance(first, numpy.ndarray) or (is_dense(first) and all(getattr(value, "dtype", None) is first.dtype for value in values)):
             return seat.stacker.stack(values)
         return collate.collate_tensor_fn(values, collate_fn_map=collate_fn_map)

@@ -7,6 +7,7 @@
     operations   knows each stock transform; arguments reads its attributes
     metadata     reads the info of a Pillow image without decoding it
     stock        finds patches and settings that Go would bypass; originals compares code with its source
+    interception diverts functions for _deferred
     runner       is what a reader calls. It makes a plan for a transform, and has check compare that with Python.
     engine       is the reader's Go process, and made holds its results for one batch
     report       carries settings to the readers, and statistics and warnings back to the loop

@@ -48,6 +48,26 @@ class Memory(Protocol):
     def locate(self, array: Any) -> Place:
         """Say where the last array that was allocated is."""
 
+    def end_batch(self) -> None:
+        """Note that a batch is complete. Memory that stays free for some batches gives its pages back."""
+
+
+class Buffer(NamedTuple):
+    """An array of bytes, and its place. That is None if Go can't see it."""
+
+    array: Any
+    place: Place | None
+
+    def part(self, start: int, size: int) -> Buffer:
+        """Return some of the bytes."""
+        place = self.place and Place(self.place.file, self.place.descriptor, self.place.offset + start, self.place.is_cold)
+        return Buffer(self.array[start : start + size], place)
+
+    def block(self) -> dict[str, int]:
+        """Return Go's feed.Block."""
+        assert self.place is not None
+        return _block(self.place, self.array)
+
 
 class Shape(NamedTuple):
     """The form and size of a result, as in Go's augment.Shape. Height and Width are 0 if they depend on the file."""
@@ -134,6 +154,7 @@ class Engine:
 
     def run(self, orders: Sequence[Order], rows: Rows | None = None) -> list[Outcome]:
         """Run some orders. Go writes the results that have the shape of the rows there."""
+        self.end_batch()
         recipes, forms, files, seeds, numbers = zip(*orders)
         distinct = {id(recipe): recipe for recipe in recipes}
         indices = {key: index for index, key in enumerate(distinct)}
@@ -160,6 +181,7 @@ class Engine:
 
     def series(self, sources: Sequence[tuple[list[dict[str, Any]], Images]], order: list[int], shape: Shape, draws: bool) -> Series:
         """Copy images to shared memory. Each source has its operations, and order has the source of each image."""
+        self.end_batch()
         memory = self._own_memory()
         generator = memory.allocate(_STATE_SIZE)
         places, inputs, described = [memory.locate(generator)], [], []
@@ -190,6 +212,7 @@ class Engine:
 
     def decode_photo(self, photo: Any, size: int) -> Any:
         """Return the pixels of a photo from the rows of a Stream, which have so many bytes."""
+        self.end_batch()
         memory = self._own_memory()
         data = memory.allocate(len(photo))
         source = memory.locate(data)
@@ -198,6 +221,23 @@ class Engine:
         target = memory.locate(pixels)
         self._exchange({"Photo": {"Input": _block(source, data), "Output": _block(target, pixels)}}, [source, target])
         return pixels
+
+    def buffer(self, size: int) -> Buffer:
+        """Return memory that Go can see."""
+        memory = self._own_memory()
+        array = memory.allocate(size)
+        return Buffer(array, memory.locate(array))
+
+    def compute(self, deferred: dict[str, Any], buffers: Sequence[Buffer]) -> list[dict[str, Any]]:
+        """Compute a feed.Deferred, which names these buffers. Return Go's refusals."""
+        places = {buffer.place.file: buffer.place for buffer in buffers if buffer.place is not None}
+        refusals: list[dict[str, Any]] = json.loads(self._exchange({"Compute": deferred}, list(places.values())))
+        return refusals
+
+    def end_batch(self) -> None:
+        """Note that a batch is complete."""
+        if self._memory is not None:
+            self._memory.end_batch()
 
     def close(self) -> None:
         """End the process. Results stay valid."""

@@ -43,8 +43,12 @@ def _resampling(transform: Any, v2: bool, state: State) -> Op:
     name = arguments.interpolation(transform.interpolation, v2, state.form == PICTURE)
     if state.form != PICTURE and name != "nearest" and transform.antialias is not True:
         raise unsupported("antialias", transform.antialias)
-    pillow = int(sys.modules["PIL"].__version__.partition(".")[0])
-    return {"Interpolation": name, "WidthFirst": state.form == PICTURE and pillow < 13, "V2": v2}
+    return {"Interpolation": name, "WidthFirst": state.form == PICTURE and resizes_width_first(), "V2": v2}
+
+
+def resizes_width_first() -> bool:
+    """Report whether the imported Pillow always resizes the width before the height."""
+    return int(sys.modules["PIL"].__version__.partition(".")[0]) < 13
 
 
 def _fill(transform: Any, v2: bool, state: State, takes_colors: bool = True) -> list[int]:

@@ -15,6 +15,8 @@ from collections.abc import Iterator
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any
 
+from .interception import own_code
+
 _LIBRARIES = frozenset(("PIL", "numpy", "torch", "torchvision", "abc", "collections", "contextlib", "enum", "pathlib", "types", "typing"))
 _LIBRARIES |= getattr(sys, "stdlib_module_names", frozenset()) - {"unittest"}
 
@@ -53,7 +55,7 @@ def is_original(value: Any, module: str, cls: str, name: str) -> bool:
         value = value.fget
     elif type(value) is functools.cached_property:
         value = value.func
-    return type(value) is FunctionType and value.__code__ in functions(module, cls).get(name, ())
+    return type(value) is FunctionType and own_code(value) in functions(module, cls).get(name, ())
 
 
 def replaced(owner: Any) -> list[str]:
@@ -144,7 +146,7 @@ def is_from_library(value: Any) -> bool:
         return True
     if type(value) is FunctionType:
         module = value.__globals__.get("__name__", "")
-        return module.partition(".")[0] in _LIBRARIES and is_original(value, module, "", value.__code__.co_name)
+        return module.partition(".")[0] in _LIBRARIES and is_original(value, module, "", own_code(value).co_name)
     if isinstance(value, type):
         return value.__module__.partition(".")[0] in _LIBRARIES or value.__module__ == "builtins"
     return type(value).__module__ in ("typing", "types", "collections.abc")

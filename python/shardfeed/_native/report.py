@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -50,6 +51,7 @@ class Report:
     transforms: list[str] = field(default_factory=list)  # that have run in Go
     reason: str = ""  # why a transform or a Dataset runs in Python
     refused: str = ""  # a file that Go has left to Python, and why
+    forced: dict[str, int] = field(default_factory=dict)  # how often each call has needed the pixels of a deferred image
     warning: str = ""
     verdicts: dict[str, Verdict] = field(default_factory=dict)  # that are new
 
@@ -61,6 +63,7 @@ class Tally:
         self.total: Report | None = None
         self._verdicts: dict[str, Verdict] = {}
         self._warned: set[str] = set()
+        self._forced: Counter[str] = Counter()
 
     def settings(self, local_ranks: int, ranks_on_cores: float) -> Settings:
         """Return the settings for new readers."""
@@ -77,6 +80,8 @@ class Tally:
         total.transforms = report.transforms if begins_pass else report.transforms or total.transforms
         total.reason = report.reason if begins_pass else report.reason or total.reason
         total.refused = report.refused or total.refused
+        if report.forced:
+            self._forced.update(report.forced)
         for key, verdict in report.verdicts.items():
             remember(self._verdicts, key, verdict)
         cause = report.warning.partition(":")[0]  # the rest may change with each batch
@@ -90,7 +95,9 @@ class Tally:
             return None
         total = self.total
         counts = {"samples": total.samples, "python_samples": total.python_samples}
-        return {**counts, "transforms": list(total.transforms), "reason": total.reason, "refused": total.refused}
+        reasons = [total.reason] if total.reason else []
+        reasons += [f"the call that most often needs the pixels is {call}, {count} times" for call, count in self._forced.most_common(1)]
+        return {**counts, "transforms": list(total.transforms), "reason": "; ".join(reasons), "refused": total.refused}
 
 
 def describe(summary: dict[str, Any]) -> str:
@@ -101,7 +108,7 @@ def describe(summary: dict[str, Any]) -> str:
     else:
         text = f"{native} samples were made natively." if native else "Nothing ran natively."
     if native and python:
-        text += f" Python made {python} samples."
+        text += f" Python made {python} samples, which is {python / (native + python):.0%}."
     if summary["refused"]:
         text += f" Go left a file to Python: {summary['refused']}."
     if summary["reason"]:

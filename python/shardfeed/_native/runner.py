@@ -13,7 +13,8 @@ from .._feed.calls import Ended
 from .._handshake import Misfit
 from . import check, stock
 from .arrays import Images
-from .engine import Engine, Memory, Order, Outcome, Rows, Series, Shape, Unavailable
+from .engine import Buffer, Engine, Memory, Order, Outcome, Rows, Series, Shape, Unavailable
+from .interception import recording_into
 from .made import Job, Made
 from .plan import Plan, opening
 from .report import Report, Settings, Verdict, remember
@@ -50,15 +51,27 @@ class Runner:
         """Look for patches and settings again at the next plan."""
         self._obstacle = None
 
+    def obstacle(self) -> str:
+        """Say why nothing runs natively in this pass, or return "". The first answer of a pass takes some milliseconds."""
+        if self._obstacle is None:
+            self._obstacle = self._find_obstacle()
+        return self._obstacle
+
+    def known_obstacle(self) -> str:
+        """Return the obstacle without looking for patches."""
+        return self._obstacle or self._settings.obstacle
+
+    def is_worker(self) -> bool:
+        """Report whether the reader is a worker, whose memory the loop gets without a copy."""
+        return self._workers > 0
+
     def plan(self, transform: Any, upright: bool = False, only_rgb: bool = False, source: Shape | None = None) -> Plan | None:
         """Divide a transform, as it is now, between Go and Python. Return None if Python must run all of it.
 
         upright applies the EXIF orientation. With only_rgb, Go refuses files that have another mode.
         source is the shape of the input, if that is an array and not a file.
         """
-        if self._obstacle is None:
-            self._obstacle = self._find_obstacle()
-        plan, reason = None, self._obstacle
+        plan, reason = None, self.obstacle()
         if not reason:
             try:
                 plan, reason = self._divide(translate(transform, not upright, source), {"Upright": upright, "OnlyRGB": only_rgb})
@@ -98,6 +111,35 @@ class Runner:
         self._report.seconds += perf_counter() - began
         self._report.refused = why.removeprefix("images: ") or self._report.refused
         return drawn
+
+    def buffer(self, size: int) -> Buffer:
+        """Return memory that Go can see."""
+        return self._engine.buffer(size)
+
+    def compute(self, deferred: dict[str, Any], buffers: Sequence[Buffer]) -> list[dict[str, Any]] | None:
+        """Compute deferred images, as Engine.compute does. Return None if Go has computed none."""
+        began = perf_counter()
+        try:
+            return None if self._obstacle else self._engine.compute(deferred, buffers)
+        except (Unavailable, Ended) as error:
+            self._obstacle = self._explain(error)
+        except ValueError as error:  # the command has another version
+            self._obstacle = str(error)
+        finally:
+            self._report.seconds += perf_counter() - began
+        return None
+
+    def end_batch(self) -> None:
+        """Note that a batch with deferred images is complete."""
+        self._engine.end_batch()
+
+    def difference(self, key: str, names: str, compare: Callable[[], Verdict]) -> str:
+        """Say how Go's results differ from those of some functions, and warn, or return "". All readers compare a key only once."""
+        difference = self._verdict(key, compare).difference
+        if not difference:
+            return ""
+        self._report.warning = _DIFFERS % f"{names} ({difference})"
+        return f"Go's results differ from those of {names}: {difference}"
 
     def drop_plans(self, reason: str) -> None:
         """Note why the plans for this batch aren't used, and take their transforms out of the report."""
@@ -142,13 +184,13 @@ class Runner:
             return None, reason or "the transform changes nothing"
         limit = sys.modules["PIL.Image"].MAX_IMAGE_PIXELS  # above which Pillow warns
         plan = Plan(steps, count, shape, {**options, "MaxPixels": max(1, int(min(limit, 2**62))) if limit is not None else 0})
-        difference, plan.interleaves, is_compared = self._verdict(plan)
-        if not is_compared:
-            return None, difference
-        if difference:
-            names = ", ".join(_names(plan.native))
-            self._report.warning = _DIFFERS % f"{names} ({difference})"
-            return None, f"Go's results differ from those of {names}: {difference}"
+        key = f"{[type(each) for each in plan.native]} {plan.recipe['Ops']}"
+        verdict = self._verdict(key, lambda: check.compare(plan, self._engine))
+        plan.interleaves = verdict.interleaves
+        if not verdict.is_compared:
+            return None, verdict.difference
+        if verdict.difference:
+            return None, self.difference(key, ", ".join(_names(plan.native)), lambda: verdict)
         return plan, reason
 
     def _ask(self, ops: list[dict[str, Any]]) -> tuple[int, str, Shape]:
@@ -160,10 +202,10 @@ class Runner:
                 remember(self._supported, key, (0, str(error), Shape("picture", 0, 0, 0)))
         return self._supported[key]
 
-    def _verdict(self, plan: Plan) -> Verdict:
-        key = f"{[type(each) for each in plan.native]} {plan.recipe['Ops']}"
+    def _verdict(self, key: str, compare: Callable[[], Verdict]) -> Verdict:
         if key not in self._verdicts:
-            self._report.verdicts[key] = check.compare(plan, self._engine)
+            with recording_into(None):
+                self._report.verdicts[key] = compare()
             remember(self._verdicts, key, self._report.verdicts[key])
         return self._verdicts[key]
 

@@ -91,6 +91,9 @@ class Outbox(_Files):
         file, offset, _ = self._fresh[array.ctypes.data][1]
         return Place(file, self._descriptors[file], offset, self._is_cold)
 
+    def end_batch(self) -> None:
+        """Do nothing: a worker's batch ends in pack."""
+
     def pack(self, value: Any) -> tuple[bytes, list[Loan]]:
         """Return the arguments of Inbox.unpack."""
         large: list[memoryview] = []
@@ -158,10 +161,9 @@ class OwnMemory(Outbox):
         super().__init__()
         weakref.finalize(self, _release, os.getpid(), self._descriptors, self._maps, self._leases).atexit = False
 
-    def allocate(self, size: int) -> Any:
-        """Return an array of bytes."""
+    def end_batch(self) -> None:
+        """Note that a batch is complete."""
         self._end_batch()
-        return super().allocate(size)
 
 
 def _release(owner: int, descriptors: list[int], maps: list[mmap.mmap], leases: Leases) -> None:

@@ -1,0 +1,356 @@
+"""The functions of Pillow and torchvision that are recorded.
+
+Each handler has the parameters of its function. It returns NotImplemented for all arguments but the plainest, and the function
+then runs as usual, and raises its own errors. Other functions, such as rotate, ImageOps.fit, exif_transpose and most of
+torchvision, end in these, so they need no handler.
+
+Cheap steps are recorded only for an image that is deferred already. A costly one also copies the pixels of an ordinary image.
+"""
+
+from __future__ import annotations
+
+import enum
+import functools
+import importlib
+import io
+import math
+import sys
+from collections.abc import Sequence
+from typing import Any
+
+import numpy
+
+from .._native import originals
+from .._native.interception import Diversion, Handler
+from . import images, jpeg
+from .recipes import DEPTHS, ENHANCERS, Recipe, Size, Step, pillow
+from .recording import Recording
+
+_MOST_PIXELS = 1 << 26  # of an image. Pillow warns of larger ones, and may run out of memory.
+_MOST_STEPS = 64  # of a recipe. A loop that works on one image could make thousands.
+_LARGEST = 1 << 15  # side, coordinate or factor
+_FEWEST_PIXELS = 48 * 48  # of an ordinary image that is worth a copy
+_RESIZE_FILTERS = range(6)
+_AFFINE_FILTERS = (0, 2, 3)
+_BICUBIC = 3
+_TURNING = (2, 4, 5, 6)  # the methods of transpose that exchange width and height
+
+
+def _recipe(recording: Recording, image: Any, is_costly: bool = False, size: Size = (0, 0)) -> Recipe | None:
+    """Load an image, and return its recipe, or None if Pillow should do the next step. size is that of the step's result."""
+    if not _is_pillows(type(image)):
+        return None
+    pixels = images.pixels_of(image)
+    if pixels is None:
+        image.load()
+        pixels = images.pixels_of(image)
+    if pixels is not None:
+        recipe = pixels.recipe
+        is_same = (image.mode, image.size) == (recipe.mode, recipe.size) and image.palette is None
+        return recipe if is_same and pixels.recording is recording and len(recipe.steps) < _MOST_STEPS else None
+    if not is_costly or image.mode not in DEPTHS or image.palette is not None:
+        return None
+    core = image.im
+    area = max(image.width * image.height, size[0] * size[1])
+    is_worth = area >= _FEWEST_PIXELS and _is_size(image.size) and (core.mode, core.size) == (image.mode, image.size)
+    return recording.copy_of(core) if is_worth and recording.permit() else None
+
+
+@functools.cache
+def _is_pillows(cls: type) -> bool:
+    return cls.__module__.startswith("PIL.") and issubclass(cls, pillow().Image) and originals.is_defined(cls)
+
+
+def _integer(value: Any) -> int | None:
+    return int(value) if type(value) is int or isinstance(value, (numpy.integer, enum.IntEnum)) else None
+
+
+def _integers(values: Any, count: int) -> tuple[Any, ...] | None:
+    if type(values) not in (tuple, list) or len(values) != count:
+        return None
+    numbers = tuple([_integer(value) for value in values])
+    return None if any(number is None or abs(number) > _LARGEST for number in numbers) else numbers
+
+
+def _reals(values: Any, count: int) -> tuple[float, ...] | None:
+    """Return some numbers, if they are of moderate size, which NaN is not."""
+    if type(values) not in (tuple, list) or len(values) != count:
+        return None
+    fits = all(type(value) in (int, float, numpy.float64, numpy.int64) and abs(value) <= _LARGEST for value in values)
+    return tuple(map(float, values)) if fits else None
+
+
+def _is_size(size: Sequence[int]) -> bool:
+    width, height = size
+    limit = min(_MOST_PIXELS, pillow().MAX_IMAGE_PIXELS or _MOST_PIXELS) if pillow().MAX_IMAGE_PIXELS != 0 else 0
+    return 0 < width <= _LARGEST and 0 < height <= _LARGEST and width * height <= limit
+
+
+def _color(fill: Any, mode: str) -> tuple[int, ...] | None:
+    """Return the red, green and blue of a plain fill."""
+    if fill is None or (type(fill) is int and fill == 0):
+        return 0, 0, 0
+    if type(fill) is int and mode == "L":
+        fill = (fill,) * 3
+    elif type(fill) is not tuple or len(fill) != 3 or mode != "RGB":
+        return None
+    return fill if all(type(value) is int and 0 <= value <= 255 for value in fill) else None
+
+
+def _load(recording: Recording, self: Any) -> Any:
+    pixels = images.pixels_of(self)
+    return NotImplemented if pixels is None or self.palette is not None else images.PixelAccess(pixels)
+
+
+def _load_file(recording: Recording, self: Any) -> Any:
+    """Read a JPEG file, and leave the image as loading would."""
+    if images.has_core(self):
+        return _load(recording, self)
+    if type(self) is not pillow("JpegImagePlugin").JpegImageFile or not isinstance(self.fp, io.IOBase) or self.decoderconfig:
+        return NotImplemented
+    mode, size = self.mode, self.size
+    if mode not in DEPTHS or self.tile != [("jpeg", (0, 0, *size), 0, (mode, ""))] or not _is_size(size) or not recording.permit():
+        return NotImplemented
+    self.fp.seek(0)
+    file = self.fp.read()
+    if type(file) is not bytes or not jpeg.will_load(file, mode, size):
+        recording.refused = f"{self.filename or 'a JPEG file'}: it is progressive, unusual or damaged, so Pillow has decoded it"
+        return NotImplemented
+    self.map = None
+    self.tile = []
+    self.readonly = 0
+    if self._exclusive_fp and self._close_exclusive_fp_after_loading:
+        self.fp.close()
+    self.fp = None
+    return images.PixelAccess(images.defer_file(recording, self, file))
+
+
+def _copy(recording: Recording, self: Any) -> Any:
+    recipe = _recipe(recording, self)
+    return NotImplemented if recipe is None else images.new_image(recording, recipe, self)
+
+
+def _convert(recording: Recording, self: Any, mode: Any = None) -> Any:
+    recipe = _recipe(recording, self) if type(mode) is str and mode in DEPTHS else None
+    if recipe is None or "transparency" in self.info:
+        return NotImplemented
+    return images.new_image(recording, _in_mode(recipe, mode), self)
+
+
+def _in_mode(recipe: Recipe, mode: str) -> Recipe:
+    return recipe if mode == recipe.mode else recipe.then(Step("gray" if mode == "L" else "rgb"), mode=mode)
+
+
+def _crop(recording: Recording, self: Any, box: Any = None) -> Any:
+    corners = _reals(box, 4)
+    if corners is None:
+        return NotImplemented
+    left, top, right, bottom = map(round, corners)
+    size = right - left, bottom - top
+    recipe = _recipe(recording, self) if _is_size(size) else None
+    if recipe is None:
+        return NotImplemented
+    return images.new_image(recording, recipe.then(Step("crop", (left, top, right, bottom)), size), self)
+
+
+def _resize(recording: Recording, self: Any, size: Any, resample: Any = None, box: Any = None, reducing_gap: Any = None) -> Any:
+    size = _integers(size, 2)
+    resample = _BICUBIC if resample is None else _integer(resample)
+    if size is None or not _is_size(size) or resample not in _RESIZE_FILTERS or reducing_gap is not None or size == self.size:
+        return NotImplemented
+    part = () if box is None else _reals(box, 4) if type(box) is tuple else None
+    if part is None or (part and not (0 <= part[0] <= part[2] - 1 <= self.width - 1 and 0 <= part[1] <= part[3] - 1 <= self.height - 1)):
+        return NotImplemented
+    recipe = _recipe(recording, self, is_costly=True, size=size)
+    if recipe is None:
+        return NotImplemented
+    return images.new_image(recording, recipe.then(Step("resize", (*size, resample, *part)), size), self)
+
+
+def _transpose(recording: Recording, self: Any, method: Any) -> Any:
+    method = _integer(method)
+    recipe = _recipe(recording, self) if method in range(7) else None
+    if recipe is None:
+        return NotImplemented
+    width, height = recipe.size
+    size = (height, width) if method in _TURNING else recipe.size
+    return images.new_image(recording, recipe.then(Step("transpose", (method,)), size), self)
+
+
+def _transform(recording: Recording, self: Any, size: Any, method: Any, data: Any = None, resample: Any = 0, fill: Any = 1, fillcolor: Any = None) -> Any:
+    size = _integers(size, 2) if type(size) is tuple else None
+    matrix = _reals(data, 6)
+    resample = _integer(resample)
+    color = _color(fillcolor, self.mode)
+    if size is None or not _is_size(size) or _integer(method) != 0 or matrix is None or resample not in _AFFINE_FILTERS or color is None:
+        return NotImplemented
+    mode = self.mode
+    recipe = _recipe(recording, self, is_costly=True, size=size)
+    if recipe is None or recipe.mode != mode:
+        return NotImplemented
+    return images.new_image(recording, recipe.then(Step("affine", (*size, *matrix, resample, *color)), size), self)
+
+
+def _point(recording: Recording, self: Any, lut: Any, mode: Any = None) -> Any:
+    recipe = _recipe(recording, self) if mode is None and not isinstance(lut, pillow().ImagePointHandler) else None
+    if recipe is None:
+        return NotImplemented
+    bands = len(recipe.mode)
+    if callable(lut):  # which must run only once for each value
+        return self.point([lut(level) for level in range(256)] * bands)
+    if type(lut) is not list or len(lut) != 256 * bands:
+        return NotImplemented
+    kinds = set(map(type, lut))
+    if kinds != {int}:
+        if not kinds <= {int, float} or not all(map(math.isfinite, lut)):
+            return NotImplemented
+        lut = list(map(round, lut))
+    try:
+        table = bytes(lut) * (3 // bands)
+    except ValueError:  # Pillow clips such values
+        return NotImplemented
+    return images.new_image(recording, recipe.then(Step("point", table=table)), self)
+
+
+def _filter(recording: Recording, self: Any, filter: Any) -> Any:
+    if type(filter) is not pillow("ImageFilter").GaussianBlur or vars(filter).keys() != {"radius"} or type(filter.radius) not in (int, float):
+        return NotImplemented
+    recipe = _recipe(recording, self, is_costly=True) if 0 < filter.radius <= 1000 else None
+    if recipe is None:
+        return NotImplemented
+    return images.new_image(recording, recipe.then(Step("gaussian_blur", (filter.radius, filter.radius))), self)
+
+
+def _enhancer(op: str) -> Handler:
+    """Return the handler of an enhancer's __init__, which makes the image for the factor 0."""
+
+    def initialize(recording: Recording, self: Any, image: Any) -> Any:
+        recipe = _recipe(recording, image) if images.pixels_of(image) is not None else None
+        if recipe is None or "transparency" in image.info or (op == "color" and recipe.mode == "L"):
+            return NotImplemented
+        self.image = image
+        if op == "color":
+            self.intermediate_mode = "L"
+        keeps_info = op in ("color", "sharpness")
+        self.degenerate = images.new_image(recording, recipe.then(Step(op, (0.0,))), image if keeps_info else None)
+        return None
+
+    return initialize
+
+
+def _blend(recording: Recording, im1: Any, im2: Any, alpha: Any) -> Any:
+    """Record the blend of an image with the one that its enhancer has made."""
+    factor = _reals((alpha,), 1)
+    if factor is None or images.pixels_of(im1) is None or images.pixels_of(im2) is None:
+        return NotImplemented
+    degenerate, recipe = _recipe(recording, im1), _recipe(recording, im2)
+    op = degenerate.steps[-1].op if degenerate is not None and degenerate.steps else ""
+    if recipe is None or op not in ENHANCERS or degenerate != recipe.then(Step(op, (0.0,))):
+        return NotImplemented
+    return images.new_image(recording, recipe.then(Step(op, factor)), im1)
+
+
+def _by_histogram(op: str) -> Handler:
+    def handle(recording: Recording, image: Any) -> Any:
+        recipe = _recipe(recording, image)
+        return NotImplemented if recipe is None else images.new_image(recording, recipe.then(Step(op)), image)
+
+    return handle
+
+
+def _expand(recording: Recording, image: Any, border: Any = 0, fill: Any = 0) -> Any:
+    if type(border) is int:
+        border = (border, border)
+    sides = _integers(border * 2 if len(border) == 2 else border, 4) if type(border) is tuple else None
+    if sides is None or min(sides) < 0 or fill is None or images.pixels_of(image) is None or "transparency" in image.info:
+        return NotImplemented
+    size = sides[0] + image.width + sides[2], sides[1] + image.height + sides[3]
+    color = _color(fill, image.mode)
+    recipe = _recipe(recording, image)
+    if recipe is None or color is None or not _is_size(size):
+        return NotImplemented
+    return images.new_image(recording, recipe.then(Step("pad", (*sides, *color)), size))
+
+
+def _adjust_hue(recording: Recording, img: Any, hue_factor: Any) -> Any:
+    if type(hue_factor) is not float or not -0.5 <= hue_factor <= 0.5 or getattr(img, "mode", None) != "RGB" or not _wraps_hue():
+        return NotImplemented
+    recipe = _recipe(recording, img, is_costly=True)
+    if recipe is None or recipe.mode != "RGB":
+        return NotImplemented
+    return images.new_image(recording, recipe.then(Step("hue", (int(hue_factor * 255) % 256,))))
+
+
+@functools.cache
+def _wraps_hue() -> bool:
+    """Report whether a negative shift works. With numpy 2, torchvision before 0.20 raises an error for it."""
+    function = _diversion("torchvision.transforms._functional_pil", "adjust_hue").original
+    try:
+        function(pillow().new("RGB", (1, 1)), -0.25)
+    except OverflowError:
+        return False
+    return True
+
+
+def _to_grayscale(recording: Recording, img: Any, num_output_channels: Any) -> Any:
+    recipe = _recipe(recording, img) if type(num_output_channels) is int and num_output_channels == 3 else None
+    if recipe is None or "transparency" in img.info:
+        return NotImplemented
+    return images.new_image(recording, _in_mode(_in_mode(recipe, "L"), "RGB"))
+
+
+def _to_tensor(name: str) -> Handler:
+    def convert(recording: Recording, pic: Any) -> Any:
+        recipe = _recipe(recording, pic, is_costly=True)
+        if recipe is None or min(recipe.size) < 2:  # the strides of a single line follow other rules
+            return NotImplemented
+        from . import tensors
+
+        return tensors.of_image(recording, recipe, _diversion("torchvision.transforms.functional", name).original)
+
+    return convert
+
+
+_HANDLERS: dict[str, dict[str, Handler]] = {
+    "PIL.Image": {
+        "Image.convert": _convert,
+        "Image.copy": _copy,
+        "Image.crop": _crop,
+        "Image.filter": _filter,
+        "Image.load": _load,
+        "Image.point": _point,
+        "Image.resize": _resize,
+        "Image.transform": _transform,
+        "Image.transpose": _transpose,
+        "blend": _blend,
+    },
+    "PIL.ImageFile": {"ImageFile.load": _load_file},
+    "PIL.ImageEnhance": {f"{name}.__init__": _enhancer(op) for op, name in ENHANCERS.items()},
+    "PIL.ImageOps": {"autocontrast": _by_histogram("autocontrast"), "equalize": _by_histogram("equalize"), "expand": _expand},
+    "torchvision.transforms._functional_pil": {"adjust_hue": _adjust_hue, "to_grayscale": _to_grayscale},
+    "torchvision.transforms.functional": {name: _to_tensor(name) for name in ("pil_to_tensor", "to_tensor")},
+}
+
+
+def has_torchvision() -> bool:
+    """Report whether the program has imported torchvision's transforms."""
+    return hasattr(sys.modules.get("torchvision.transforms.functional"), "to_tensor")
+
+
+@functools.cache
+def diversions(with_torchvision: bool) -> list[Diversion]:
+    """Return the diversions of all functions. Raise LookupError with the name of one that is patched or missing."""
+    for module in ("ImageEnhance", "ImageFile", "ImageFilter", "ImageOps", "JpegImagePlugin"):
+        importlib.import_module(f"PIL.{module}")
+    modules = [module for module in _HANDLERS if with_torchvision or module.startswith("PIL.")]
+    return [_diversion(module, name) for module in modules for name in _HANDLERS[module]]
+
+
+@functools.cache
+def _diversion(module: str, path: str) -> Diversion:
+    cls, _, name = path.rpartition(".")
+    owner = getattr(sys.modules[module], cls, None) if cls else sys.modules[module]
+    function: Any = getattr(owner, name, None)
+    if not originals.is_original(function, module, cls, name) or function.__closure__:
+        raise LookupError(f"{module}.{path}")
+    return Diversion(function, _HANDLERS[module][path])

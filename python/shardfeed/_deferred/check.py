@@ -1,0 +1,98 @@
+"""Run each kind of step both ways, before deferred images are trusted with a version of Pillow, torchvision and torch."""
+
+from __future__ import annotations
+
+import io
+import sys
+from collections.abc import Callable
+from typing import Any
+
+import numpy
+
+from .._native.interception import recording_into
+from .._native.runner import Runner
+from . import calls
+from .recipes import ENHANCERS, pillow
+from .recording import Recording
+
+Trial = Callable[[Any], Any]
+
+
+def difference(runner: Runner) -> str:
+    """Name a call whose deferred result differs from its usual one, or return "". The functions must be diverted."""
+    trials = {**_trials_of_pillow(), **(_trials_of_torchvision() if calls.has_torchvision() else {})}
+    with recording_into(None):
+        files = _files()
+        usual = _results(trials, files)
+    recording = Recording(runner, lambda: True)
+    with recording_into(recording):
+        try:
+            deferred = _results(trials, files)
+            recording.finish()
+        except Exception as error:
+            return f"only the deferred calls raise {type(error).__name__}: {error}"
+    with recording_into(None):
+        return next((name for (name, ours), (_, theirs) in zip(deferred, usual) if _content(ours) != _content(theirs)), "")
+
+
+def _files() -> list[bytes]:
+    """Return an RGB and a gray JPEG file, with metadata."""
+    colors = numpy.random.RandomState(0).randint(10, 240, (13, 17, 3), "uint8")
+    picture = pillow().fromarray(colors).resize((67, 53))
+    files = []
+    for image in picture, picture.convert("L"):
+        file = io.BytesIO()
+        image.save(file, "JPEG", dpi=(100, 100))
+        files.append(file.getvalue())
+    return files
+
+
+def _results(trials: dict[str, Trial], files: list[bytes]) -> list[tuple[str, Any]]:
+    pictures = [pillow().open(io.BytesIO(file)).copy() for file in files]
+    return [(f"{name} in mode {picture.mode}", trial(picture)) for picture in pictures for name, trial in trials.items()]
+
+
+def _content(value: Any) -> Any:
+    if isinstance(value, pillow().Image):
+        return type(value), value.mode, value.size, value.info, value.tobytes()
+    return type(value), value.dtype, value.shape, value.stride(), value.numpy().tobytes()
+
+
+def _trials_of_pillow() -> dict[str, Trial]:
+    ops = pillow("ImageOps")
+
+    def resize(size: tuple[int, int], resample: int) -> Trial:
+        return lambda image: image.resize(size, resample)
+
+    def rotate(resample: int) -> Trial:
+        return lambda image: image.rotate(17, resample, expand=True, fillcolor=(1, 2, 3) if image.mode == "RGB" else 4)
+
+    def enhance(name: str, factor: float) -> Trial:
+        return lambda image: getattr(pillow("ImageEnhance"), name)(image).enhance(factor)
+
+    return {
+        **{f"resize to {size} with filter {resample}": resize(size, resample) for size in ((81, 60), (60, 19)) for resample in range(6)},
+        **{f"rotate with filter {resample}": rotate(resample) for resample in (0, 2, 3)},
+        **{f"{name} by {factor}": enhance(name, factor) for name in ENHANCERS.values() for factor in (0.3, 1.7)},
+        "convert": lambda image: image.convert("L").convert("RGB"),
+        "crop": lambda image: image.crop((-2, 3, 40, 60)),
+        "transpose": lambda image: ops.mirror(image.rotate(90, expand=True)),
+        "GaussianBlur": lambda image: image.filter(pillow("ImageFilter").GaussianBlur(1.3)),
+        "fit": lambda image: ops.fit(image, (30, 30)),
+        "expand": lambda image: ops.expand(image, 2),
+        "autocontrast": ops.autocontrast,
+        "equalize": ops.equalize,
+        "solarize": ops.solarize,
+    }
+
+
+def _trials_of_torchvision() -> dict[str, Trial]:
+    functions = sys.modules["torchvision.transforms.functional"]
+    stack = sys.modules["torch"].stack
+    return {
+        "adjust_hue": lambda image: functions.adjust_hue(image, 0.2),
+        "rgb_to_grayscale": lambda image: functions.rgb_to_grayscale(image, 3),
+        "normalize": lambda image: functions.normalize(functions.to_tensor(image), [0.4], [0.3]),
+        "convert_image_dtype": lambda image: functions.convert_image_dtype(functions.pil_to_tensor(image)),
+        "stack": lambda image: stack([functions.pil_to_tensor(image), functions.pil_to_tensor(functions.hflip(image))]),
+    }

@@ -1,0 +1,128 @@
+"""Describe an image as a source and steps, and compute it with Pillow."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from .._native.engine import Buffer
+
+Size = tuple[int, int]  # width, height
+
+DEPTHS = {"L": 1, "RGB": 4}  # the modes that recipes have, and the bytes of their pixels in Pillow's memory
+
+
+@dataclass(eq=False)
+class Source:
+    """The bytes of a JPEG file, or a copy of an image's pixels."""
+
+    data: bytes | Buffer
+    mode: str
+    size: Size
+
+
+class Step(NamedTuple):
+    """An operation, as Go's package internal/deferred lists them. Only Python knows rgb, which makes a gray image RGB."""
+
+    op: str
+    args: tuple[float, ...] = ()
+    table: bytes = b""
+
+
+class Recipe(NamedTuple):
+    """An image of this mode and size."""
+
+    source: Source
+    steps: tuple[Step, ...]
+    mode: str
+    size: Size
+
+    def then(self, step: Step, size: Size | None = None, mode: str | None = None) -> Recipe:
+        """Return the recipe with one more step."""
+        return Recipe(self.source, (*self.steps, step), mode or self.mode, size or self.size)
+
+
+def pillow(module: str = "Image") -> Any:
+    """Return a module of Pillow, which calls.diversions has imported."""
+    return sys.modules[f"PIL.{module}"]
+
+
+def copy_out(core: Any, memory: Any) -> None:
+    """Copy the pixels of an image's core to an array of bytes."""
+    _mapped(memory, core.mode, core.size).paste(core, (0, 0, *core.size))
+
+
+def copy_in(memory: Any, mode: str, size: Size) -> Any:
+    """Return an image's core with a copy of the pixels in an array of bytes."""
+    core = pillow().core.new(mode, size)
+    core.paste(_mapped(memory, mode, size), (0, 0, *size))
+    return core
+
+
+def _mapped(memory: Any, mode: str, size: Size) -> Any:
+    return pillow().core.map_buffer(memory, size, "raw", 0, ("RGBX" if mode == "RGB" else mode, 0, 1))
+
+
+def decode(source: Source) -> Any:
+    """Return the image of a source. The thread must have no recording."""
+    if isinstance(source.data, bytes):
+        return pillow().frombytes(source.mode, source.size, source.data, "jpeg", source.mode, "")
+    return pillow().Image()._new(copy_in(source.data.array, source.mode, source.size))
+
+
+def replay(image: Any, steps: tuple[Step, ...]) -> Any:
+    """Return a new image after some steps. The thread must have no recording."""
+    for op, args, table in steps:
+        image = image.point(list(table[: 256 * len(image.getbands())])) if op == "point" else _IN_PILLOW[op](image, *args)
+    return image if steps else image.copy()
+
+
+def _resize(image: Any, width: int, height: int, resample: int, *box: float) -> Any:
+    return image.resize((width, height), resample, box or None)
+
+
+def _affine(image: Any, width: int, height: int, *args: Any) -> Any:
+    matrix, resample, color = args[:6], args[6], args[7:]
+    return image.transform((width, height), pillow().Transform.AFFINE, matrix, resample, fillcolor=_fill(image, color))
+
+
+def _pad(image: Any, *args: int) -> Any:
+    return pillow("ImageOps").expand(image, args[:4], _fill(image, args[4:]))
+
+
+def _fill(image: Any, color: tuple[int, ...]) -> Any:
+    return color if image.mode == "RGB" else color[0]
+
+
+def _hue(image: Any, shift: int) -> Any:
+    hue, saturation, value = image.convert("HSV").split()
+    shifted = hue.point([(level + shift) % 256 for level in range(256)])
+    return pillow().merge("HSV", (shifted, saturation, value)).convert("RGB")
+
+
+def _blur(image: Any, x: float, y: float) -> Any:
+    return image.filter(pillow("ImageFilter").GaussianBlur(x if x == y else (x, y)))
+
+
+def _enhancer(name: str) -> Callable[[Any, float], Any]:
+    return lambda image, factor: getattr(pillow("ImageEnhance"), name)(image).enhance(factor)
+
+
+ENHANCERS = {"brightness": "Brightness", "color": "Color", "contrast": "Contrast", "sharpness": "Sharpness"}  # ops and their classes
+
+_IN_PILLOW: dict[str, Callable[..., Any]] = {
+    "affine": _affine,
+    "autocontrast": lambda image: pillow("ImageOps").autocontrast(image),
+    "crop": lambda image, *box: image.crop(box),
+    "equalize": lambda image: pillow("ImageOps").equalize(image),
+    "gaussian_blur": _blur,
+    "gray": lambda image: image.convert("L"),
+    "hue": _hue,
+    "pad": _pad,
+    "resize": _resize,
+    "rgb": lambda image: image.convert("RGB"),
+    "transpose": lambda image, method: image.transpose(method),
+    **{op: _enhancer(name) for op, name in ENHANCERS.items()},
+}

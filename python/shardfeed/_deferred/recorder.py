@@ -1,0 +1,139 @@
+"""Decide whether to record a batch, and report what came of it."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from typing import Any
+
+from .._native.interception import Diversion, diverting, recording_into, thread
+from .._native.report import Report, Verdict
+from .._native.runner import Runner
+from .._options.oldest import OLDEST, is_before
+from . import calls, check
+from .recording import Recording
+
+_NEWEST_PILLOW = 13  # that the tests have run with
+_PIXELS_OF_CALL = 20_000  # a call to Go takes as long as so many pixels take in a function of Pillow
+_LONGEST_PAUSE = 32  # batches
+
+_NO_IMAGES = "the Dataset calls no function of Pillow or torchvision that Go can take over"
+_NO_GAIN = "the images are too small, or their pixels are needed too early, for Go to be faster"
+
+
+class Recorder:
+    """Belongs to a reader, and shares its Runner.
+
+    Recording costs time too. After a batch that hasn't gained from it, the recorder leaves out one batch, then two, and so
+    on. The results are the same either way.
+    """
+
+    def __init__(self, runner: Runner) -> None:
+        self._runner = runner
+        self._recording: Recording | None = None
+        self._pause = 0  # the length of the last one
+        self._rest = 0  # batches that are left of it
+        self._idle_reason = _NO_IMAGES
+        self._last = Report()  # of the last batch. Its samples are those that Go has computed, and its python_samples are all.
+
+    def batch(self, rows: int) -> AbstractContextManager[None]:
+        """Return the context for making a batch. At its end, all images and tensors that are alive are computed, so drop the samples before."""
+        if thread.recording is not None:  # a Dataset reads another loader
+            reason = "the loader is read by another loader's Dataset"
+        elif self._rest:
+            self._rest -= 1
+            reason = self._runner.known_obstacle() or self._idle_reason
+        elif not hasattr(sys.modules.get("PIL.Image"), "Image"):
+            reason = self._runner.known_obstacle() or _NO_IMAGES
+        else:
+            reason = self._runner.known_obstacle() or _unknown_version()
+        self._last = Report(python_samples=rows, reason=reason)
+        return nullcontext() if reason else self._record()
+
+    def report(self) -> Report:
+        """Return the Runner's report, with the deferred images of the last batch. A plan may have counted its rows already."""
+        report = self._runner.report()
+        last, self._last = self._last, Report()
+        if not report.samples and not report.python_samples:
+            report.python_samples = last.python_samples
+        deferred = min(last.samples, report.python_samples)
+        report.samples += deferred
+        report.python_samples -= deferred
+        if deferred and not report.transforms:  # why no plan fits is of no interest then
+            report.reason = ""
+        elif report.python_samples:
+            report.reason = report.reason or last.reason
+        report.forced = last.forced
+        report.refused = report.refused or last.refused
+        return report
+
+    def begin_collating(self) -> None:
+        """Say that the samples are complete. From here, the first use of a pending tensor computes all."""
+        if self._recording is not None:
+            self._recording.is_collating = True
+
+    def collator(self, collate: Callable[[Any], Any]) -> Callable[[Any], Any]:
+        """Return a function that calls begin_collating, and then collate."""
+
+        def join(samples: Any) -> Any:
+            self.begin_collating()
+            return collate(samples)
+
+        return join
+
+    @contextmanager
+    def _record(self) -> Iterator[None]:
+        diversions, obstacle = _diversions()
+        answer: list[str] = []  # the obstacle, once a handler has asked
+
+        def permit() -> bool:
+            if not answer:
+                answer.append(self._obstacle())
+            return not answer[0]
+
+        recording = self._recording = Recording(self._runner, permit)
+        try:
+            with diverting(diversions), recording_into(recording):
+                try:
+                    yield
+                except Exception:  # the Dataset may have kept something
+                    recording.finish()
+                    raise
+                recording.finish()
+        finally:
+            self._recording = None
+            self._runner.end_batch()
+            self._judge(recording, obstacle or "".join(answer))
+
+    def _obstacle(self) -> str:
+        """Say why nothing may be deferred, or return "". The first answer of a pass takes some milliseconds."""
+        with recording_into(None):
+            return self._runner.obstacle() or self._runner.difference(
+                f"deferred images, with torchvision: {calls.has_torchvision()}", "Pillow's functions", lambda: Verdict(check.difference(self._runner))
+            )
+
+    def _judge(self, recording: Recording, obstacle: str) -> None:
+        has_gained = recording.saved > _PIXELS_OF_CALL * recording.calls and not recording.is_wasteful
+        self._idle_reason = obstacle or self._runner.known_obstacle() or (_NO_GAIN if recording.calls else _NO_IMAGES)
+        self._pause = 0 if has_gained else min(max(1, 2 * self._pause), _LONGEST_PAUSE)
+        self._rest = self._pause
+        self._last.samples = recording.sources
+        self._last.reason = "" if recording.sources else self._idle_reason
+        self._last.forced = dict(recording.forced)
+        self._last.refused = recording.refused
+
+
+def _unknown_version() -> str:
+    if is_before("PIL", OLDEST["PIL"]) or not is_before("PIL", (_NEWEST_PILLOW + 1,)):
+        return f"shardfeed doesn't know version {getattr(sys.modules['PIL'], '__version__', '?')} of Pillow"
+    return ""
+
+
+def _diversions() -> tuple[list[Diversion], str]:
+    """Return all diversions, or none and the reason."""
+    try:
+        diversions = calls.diversions(calls.has_torchvision())
+    except LookupError as error:
+        return [], f"{error.args[0]} is patched"
+    return (diversions, "") if all(each.is_possible() for each in diversions) else ([], "a function of Pillow or torchvision is patched")

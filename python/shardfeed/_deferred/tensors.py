@@ -1,0 +1,332 @@
+"""Pending tensors: torchvision's tensors of deferred images.
+
+Between an image and the model, programs convert the values, scale them and normalize them. Each of these operations treats
+all pixels alike. So a pending tensor is a recipe and a table: the tensor that the program would have if its image had
+16×16 pixels with the values 0 to 255. torch itself runs the operation on the table. That gives its own rounding, dtype
+and layout, and Go only looks each pixel up.
+
+A pending tensor has a shape, and no memory. Any other operation computes it first, and turns it into an ordinary tensor in
+place. C++ code that bypasses Python's hook gets the values through the dispatcher, or an error if it asks for the memory.
+"""
+
+from __future__ import annotations
+
+import functools
+import sys
+import threading
+import weakref
+from collections.abc import Callable, Sequence
+from contextlib import nullcontext
+from typing import Any
+
+import numpy
+import torch
+from torch.overrides import resolve_name
+from torch.utils._pytree import tree_map
+
+from .._native.engine import Buffer
+from .._native.interception import recording_into, thread
+from .recipes import Recipe, pillow
+from .recording import Deferred, Output, Recording
+
+_SIDE = 16  # of a table
+_NO_MEMORY = "shardfeed hasn't computed this tensor yet, and an extension asks for its memory: pass tensor.clone().view_as(tensor), or set SHARDFEED_NATIVE=0"
+_CAN_DEFER = hasattr(torch._C, "_swap_tensor_impl") and hasattr(torch._C, "_set_storage_access_error_msg")  # since PyTorch 2.3
+_TABLE_TYPES = (torch.uint8, torch.int16, torch.int32, torch.int64, torch.float16, torch.bfloat16, torch.float32, torch.float64)
+
+_Tensor: Any = torch.Tensor
+_plainly: Any = torch._C.DisableTorchFunctionSubclass
+_QUESTIONS = frozenset({
+    *(getattr(_Tensor, name).__get__ for name in "device dtype is_cpu is_cuda is_nested is_quantized is_sparse layout ndim requires_grad shape".split()),
+    *(getattr(_Tensor, name) for name in "__len__ dim is_contiguous is_floating_point ndimension numel size stride".split()),
+    torch.is_floating_point,
+})
+# These round each value once, so that it doesn't depend on the place in a vector. Conversions take no tensors as arguments.
+_CONVERSIONS = frozenset(getattr(_Tensor, name) for name in "bfloat16 clone contiguous double float half long to".split())
+_ARITHMETIC = frozenset(getattr(_Tensor, name) for name in "__rsub__ add clamp div mul sub".split())
+_IN_PLACE = frozenset(getattr(_Tensor, name) for name in "__idiv__ add_ clamp_ div_ mul_ sub_".split())
+
+
+class _Values(Deferred):
+    """The values of some pending tensors that would share their memory."""
+
+    def __init__(self, recording: Recording, shape: tuple[int, ...], strides: tuple[int, ...], dtype: torch.dtype) -> None:
+        super().__init__(recording)
+        self.shape = shape
+        self.strides = strides
+        self.dtype = dtype
+        self.is_inference = torch.is_inference_mode_enabled()
+        self.tensors: list[weakref.ref[Any]] = []
+
+    def is_like(self, other: Deferred) -> bool:
+        """Report whether a collator that needs the other value will probably need this one."""
+        return type(other) is type(self)
+
+    def nbytes(self) -> int:
+        return int(numpy.prod(self.shape)) * self.dtype.itemsize
+
+    def tensor_in(self, memory: Any, copies: bool) -> torch.Tensor:
+        """Return the ordinary tensor of some bytes."""
+        with self.own_mode():
+            if not copies:
+                return torch.from_numpy(memory).view(self.dtype).view(self.shape).detach()
+            tensor = torch.empty_strided(self.shape, self.strides, dtype=self.dtype, device="cpu")
+            tensor.as_strided((tensor.numel(),), (1,)).view(torch.uint8).numpy()[:] = memory  # torch would wake its threads
+            return tensor
+
+    def own_mode(self) -> Any:
+        """Return a context in which new tensors are for inference only if the pending ones are."""
+        return nullcontext() if torch.is_inference_mode_enabled() == self.is_inference else torch.inference_mode(self.is_inference)
+
+
+class _Image(_Values):
+    """The values of one image. Operations in place replace the table, and never change it."""
+
+    def __init__(self, recording: Recording, recipe: Recipe, table: torch.Tensor) -> None:
+        width, height = recipe.size
+        strides = {1: 1, 3: 3, _SIDE: width, 3 * _SIDE: 3 * width, _SIDE * _SIDE: height * width}
+        super().__init__(recording, (len(recipe.mode), height, width), tuple([strides[stride] for stride in table.stride()]), table.dtype)
+        self.recipe = recipe
+        self.table = table
+
+    def outputs(self) -> list[Output]:
+        form = "interleaved" if self.strides[2] == 3 else "planes"
+        return [Output(self.recipe, form, _bytes_of(self.table), self.recording.buffer(self.nbytes()))]
+
+    def value_of(self, outputs: list[Output]) -> torch.Tensor:
+        return self.tensor_in(outputs[0].buffer.array, copies=True)
+
+
+class _Stack(_Values):
+    """The values of stacked images. Those that were computed already are in their rows of the buffer."""
+
+    def __init__(self, recording: Recording, parts: Sequence[Any]) -> None:
+        channels, height, width = parts[0].shape
+        super().__init__(recording, (len(parts), channels, height, width), (channels * height * width, height * width, width, 1), parts[0].dtype)
+        self._buffer = recording.buffer(self.nbytes())
+        # A worker's batch goes to the loop in this memory. Other tensors own theirs, since they may be kept or changed.
+        self._is_batch = recording.is_collating and recording.runner.is_worker()
+        self._outputs = []
+        size = self.nbytes() // len(parts)
+        for row, part in enumerate(parts):
+            memory = self._buffer.part(row * size, size)
+            if (image := _image_of(part)) is not None:
+                self._outputs.append(Output(image.recipe, "planes", _bytes_of(image.table), memory))
+            else:
+                memory.array[:] = part.contiguous().view(-1).view(torch.uint8).numpy()
+
+    def outputs(self) -> list[Output]:
+        if thread.recording is not self.recording:  # a fork mustn't write into its parent's memory, nor two threads into one
+            return self._private_outputs()
+        return self._outputs
+
+    def _private_outputs(self) -> list[Output]:
+        whole = Buffer(self._buffer.array.copy(), None)
+        outputs = []
+        for output in self._outputs:
+            start = output.buffer.array.ctypes.data - self._buffer.array.ctypes.data
+            outputs.append(Output(output.recipe, output.form, output.table, whole.part(start, output.buffer.array.nbytes)))
+        return outputs
+
+    def value_of(self, outputs: list[Output]) -> torch.Tensor:
+        if outputs is self._outputs:
+            return self.tensor_in(self._buffer.array, copies=not self._is_batch)
+        return self.tensor_in(outputs[0].buffer.array.base, copies=True)
+
+
+class Pending(torch.Tensor):
+    """A tensor without memory. ordinary is the class that it will have."""
+
+    _shardfeed_values: Any = None
+    _shardfeed_ordinary: Any = torch.Tensor
+
+    def __new__(cls, *args: Any, **kwargs: Any) -> Any:
+        return cls._shardfeed_ordinary(*args, **kwargs)  # a program calls type(tensor)
+
+    @classmethod
+    def __torch_function__(cls, function: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
+        kwargs = kwargs or {}
+        if function in _QUESTIONS:
+            with _plainly():
+                return function(*args, **kwargs)
+        result = _record(function, args, kwargs)
+        if result is not NotImplemented:
+            return result
+        _compute_all([args, kwargs], function)
+        return function(*args, **kwargs)
+
+    @classmethod
+    def __torch_dispatch__(cls, function: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
+        def ordinary(value: Any) -> Any:
+            return _value_of(value, str(function)) if isinstance(value, Pending) else value
+
+        return function(*tree_map(ordinary, args), **tree_map(ordinary, kwargs or {}))
+
+    def as_subclass(self, cls: Any) -> Any:
+        """Return a tensor with the same memory. torch has no hook for this method."""
+        ordinary = getattr(cls, "_shardfeed_ordinary", cls)
+        values = values_of(self)
+        if values is not None and values.recording is thread.recording and ordinary in (torch.Tensor, _tv_image()):
+            return _pending(values, ordinary)
+        make_ordinary(self, "torch.Tensor.as_subclass")
+        return self.as_subclass(ordinary)
+
+
+def of_image(recording: Recording, recipe: Recipe, convert: Callable[[Any], torch.Tensor]) -> Any:
+    """Return the tensor that torchvision's function convert makes of an image."""
+    table = _first_table(convert, recipe.mode, torch.get_default_dtype(), torch.is_inference_mode_enabled())
+    values = _Image(recording, recipe, table)
+    return _pending(values, torch.Tensor) if _CAN_DEFER else values.get("to_tensor before PyTorch 2.3")
+
+
+@functools.cache
+def _first_table(convert: Callable[[Any], torch.Tensor], mode: str, default_dtype: torch.dtype, is_inference: bool) -> torch.Tensor:
+    with recording_into(None):
+        return convert(pillow().frombytes("L", (_SIDE, _SIDE), bytes(range(256))).convert(mode))
+
+
+def _bytes_of(table: torch.Tensor) -> bytes:
+    return (table.view(torch.int16) if table.dtype is torch.bfloat16 else table).numpy().tobytes()
+
+
+def _tv_image() -> Any:
+    return getattr(sys.modules.get("torchvision.tv_tensors"), "Image", None)
+
+
+@functools.cache
+def _pending_class(ordinary: type) -> Any:
+    """Return the class of pending tensors that will have an ordinary one. It has that one's name, for the messages of errors."""
+    bases = (Pending,) if ordinary is torch.Tensor else (Pending, ordinary)
+    return type(ordinary)(ordinary.__name__, bases, {"__module__": ordinary.__module__, "_shardfeed_ordinary": ordinary})
+
+
+def _pending(values: _Values, ordinary: type) -> Any:
+    tensor = _Tensor._make_wrapper_subclass(_pending_class(ordinary), values.shape, values.strides, dtype=values.dtype, device="cpu")
+    torch._C._set_storage_access_error_msg(tensor, _NO_MEMORY)  # type: ignore[attr-defined, unused-ignore]
+    tensor._shardfeed_values = values
+    values.tensors.append(weakref.ref(tensor))
+    values.recording.watch(tensor, values_of, make_ordinary)
+    return tensor
+
+
+def values_of(tensor: Any) -> _Values | None:
+    """Return the values of a tensor that is pending, or None."""
+    values: _Values | None = tensor._shardfeed_values if isinstance(tensor, Pending) else None
+    return values if values is not None and values.value is None else None
+
+
+def _image_of(tensor: Any) -> _Image | None:
+    values = values_of(tensor)
+    return values if type(values) is _Image and values.recording is thread.recording else None
+
+
+def _record(function: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+    """Return the result of a call without computing any pixels, or NotImplemented."""
+    if function is torch.stack:
+        return _stack(*args, **kwargs)
+    image = _image_of(args[0]) if args else None
+    if image is None or args[0]._shardfeed_ordinary is not torch.Tensor or image.is_inference != torch.is_inference_mode_enabled():
+        return NotImplemented
+    if function is _Tensor.requires_grad_:  # tv_tensors.Image calls it
+        return args[0] if args[1:] == (False,) else NotImplemented
+    if function in _CONVERSIONS:
+        fits = all(map(_is_option, [*args[1:], *kwargs.values()]))
+    else:
+        fits = (function in _ARITHMETIC or function in _IN_PLACE) and not kwargs and _are_operands(function, args[1:], image.shape[0])
+    if not fits:
+        return NotImplemented
+    before = image.table.clone() if function in _IN_PLACE else image.table
+    try:
+        table = function(before, *args[1:], **kwargs)
+    except Exception:  # the program gets the error for its own tensor
+        return NotImplemented
+    if table is before:
+        image.table = table
+        return args[0]
+    return _pending(_Image(image.recording, image.recipe, table), torch.Tensor) if table.dtype in _TABLE_TYPES else NotImplemented
+
+
+def _is_option(value: Any) -> bool:
+    return value is None or type(value) in (bool, torch.dtype, torch.memory_format) or (type(value) in (str, torch.device) and str(value) == "cpu")
+
+
+def _are_operands(function: Any, operands: Sequence[Any], channels: int) -> bool:
+    """Report whether some operands have one value, or one for each channel."""
+    if len(operands) != (2 if function in (_Tensor.clamp, _Tensor.clamp_) else 1):
+        return False
+    for operand in operands:
+        if type(operand) is torch.Tensor:
+            if not _is_plain(operand) or operand.shape not in ((), (1, 1, 1), (channels, 1, 1)):
+                return False
+        elif type(operand) not in (int, float):
+            return False
+    return True
+
+
+def _is_plain(tensor: torch.Tensor) -> bool:
+    return tensor.is_cpu and tensor.layout is torch.strided and not (tensor.requires_grad or tensor.is_nested or tensor.is_neg())
+
+
+def _stack(tensors: Any, dim: Any = 0, *, out: Any = None) -> Any:
+    if type(dim) is not int or dim != 0 or out is not None or torch.is_autocast_enabled("cpu"):
+        return NotImplemented
+    images = [_image_of(tensor) for tensor in tensors]
+    first = next(filter(None, images), None)
+    if first is None:
+        return NotImplemented
+    for tensor, image in zip(tensors, images):
+        if image is not None:
+            fits = (image.shape, image.dtype) == (first.shape, first.dtype)
+        else:
+            fits = type(tensor) in (torch.Tensor, _tv_image()) and _is_plain(tensor) and (tensor.shape, tensor.dtype) == (first.shape, first.dtype)
+        if not fits:
+            return NotImplemented
+    return _pending(_Stack(first.recording, tensors), torch.Tensor)
+
+
+def _compute_all(value: Any, function: Any) -> None:
+    """Make the pending tensors among some arguments ordinary."""
+    if isinstance(value, Pending):
+        make_ordinary(value, _name_of(function))
+    elif isinstance(value, (list, tuple, dict, set)):
+        for item in value.values() if isinstance(value, dict) else value:
+            _compute_all(item, function)
+    elif isinstance(value, slice):
+        _compute_all((value.start, value.stop, value.step), function)
+
+
+@functools.lru_cache(256)
+def _name_of(function: Any) -> str:
+    return resolve_name(function) or str(getattr(function, "__name__", function))
+
+
+def _value_of(tensor: Any, call: str) -> torch.Tensor:
+    """Return an ordinary tensor with the values of one that has the class Pending."""
+    if tensor._shardfeed_values is not None:
+        value: torch.Tensor = tensor._shardfeed_values.get(call)
+        return value
+    # It has memory. A program has made it with as_subclass(type(other)), as torchvision's wrap does.
+    with _plainly(), torch._C._DisableTorchDispatch():  # type: ignore[attr-defined, unused-ignore]
+        return _Tensor.as_subclass(tensor, torch.Tensor).detach()  # type: ignore[no-any-return]
+
+
+_swapping = threading.RLock()
+
+
+def make_ordinary(tensor: Any, call: str = "") -> None:
+    """Compute a pending tensor, and turn it and those that share its values into ordinary ones."""
+    if not isinstance(tensor, Pending):
+        return
+    values = tensor._shardfeed_values
+    value = _value_of(tensor, call)
+    with _swapping, nullcontext() if values is None else values.own_mode():
+        for each in [tensor] if values is None else [reference() for reference in values.tensors]:
+            if isinstance(each, Pending):
+                _swap(each, _Tensor._make_subclass(each._shardfeed_ordinary, value))
+
+
+def _swap(pending: Any, ordinary: Any) -> None:
+    """Exchange what two Python objects stand for. The program's own attributes stay with the first."""
+    ordinary._shardfeed_values = vars(pending).pop("_shardfeed_values", None)  # C++ may still refer to the pending tensor
+    pending.__class__, ordinary.__class__ = type(ordinary), type(pending)
+    torch._C._swap_tensor_impl(pending, ordinary)  # type: ignore[attr-defined, unused-ignore]

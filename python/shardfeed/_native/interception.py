@@ -1,0 +1,130 @@
+"""Divert the calls of a library's functions, for one thread and for a short time.
+
+A function is diverted by replacing its code, so it stays the same object. That reaches all names under which programs
+have imported it, and pickles and other patches don't notice. The new code calls a handler if the thread has a recording,
+and otherwise the old code. When the last thread has ended its recording, all functions get their old code back.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from types import CodeType, FunctionType
+from typing import Any
+
+# It takes the recording and the function's arguments. It returns the result, or NotImplemented to let the function run.
+Handler = Callable[..., Any]
+
+
+class _Thread(threading.local):
+    recording: Any = None
+
+
+thread = _Thread()
+_lock = threading.Lock()
+_users: dict[Diversion, int] = {}  # how many threads need each
+_replaced: dict[int, CodeType] = {}  # the old code, by the id of the new
+
+
+class Diversion:
+    """A function without a closure, and its handler."""
+
+    def __init__(self, function: FunctionType, handler: Handler) -> None:
+        self._function = function
+        self._old = function.__code__
+        self.original = FunctionType(self._old, function.__globals__, function.__name__, function.__defaults__)
+        self.original.__kwdefaults__ = function.__kwdefaults__
+        self._new = _code_that_calls(_dispatcher(self.original, handler), self._old.co_name)
+        _replaced[id(self._new)] = self._old
+
+    def is_possible(self) -> bool:
+        """Report whether nobody else has replaced the function's code."""
+        return self._function.__code__ is self._old or self._function.__code__ is self._new
+
+    def begin(self) -> None:
+        """Give the function the new code."""
+        vars(self._function)["__wrapped__"] = self.original  # where inspect finds the signature and the source
+        self._function.__code__ = self._new
+
+    def end(self) -> None:
+        """Give the function its old code."""
+        if self._function.__code__ is self._new:
+            self._function.__code__ = self._old
+        vars(self._function).pop("__wrapped__", None)
+
+
+def own_code(function: FunctionType) -> CodeType:
+    """Return the code that a function has when it isn't diverted."""
+    code = function.__code__
+    return _replaced.get(id(code), code)
+
+
+@contextmanager
+def diverting(diversions: Sequence[Diversion]) -> Iterator[None]:
+    """Divert some functions. Their handlers run only in threads that have a recording."""
+    with _lock:
+        for diversion in diversions:
+            _users[diversion] = _users.get(diversion, 0) + 1
+            diversion.begin()
+    try:
+        yield
+    finally:
+        with _lock:
+            for diversion in diversions:
+                _users[diversion] -= 1
+                if not _users[diversion]:
+                    diversion.end()
+
+
+@contextmanager
+def recording_into(recording: Any) -> Iterator[None]:
+    """Give this thread a recording. With None, diverted functions run as usual."""
+    before = thread.recording
+    thread.recording = recording
+    pid = os.getpid()
+    try:
+        yield
+    finally:
+        thread.recording = before if pid == os.getpid() else None
+
+
+def _dispatcher(original: Callable[..., Any], handler: Handler) -> Callable[..., Any]:
+    def dispatch(*args: Any, **kwargs: Any) -> Any:
+        recording = thread.recording
+        if recording is not None:
+            try:
+                result = handler(recording, *args, **kwargs)
+            except TypeError as error:
+                assert error.__traceback__ is not None
+                if error.__traceback__.tb_next is not None:  # otherwise the arguments don't fit the handler
+                    raise
+            else:
+                if result is not NotImplemented:
+                    return result
+        return original(*args, **kwargs)
+
+    return dispatch
+
+
+def _code_that_calls(function: Callable[..., Any], name: str) -> CodeType:
+    """Return code that has a function as a constant, since it will run with the globals of another module."""
+
+    def forward(*args: Any, **kwargs: Any) -> Any:
+        target: Any = "the function"
+        return target(*args, **kwargs)
+
+    constants = tuple(function if each == "the function" else each for each in forward.__code__.co_consts)
+    return forward.__code__.replace(co_consts=constants, co_name=name)
+
+
+def _after_fork() -> None:
+    """End the recording, whose Go process and memory are the parent's."""
+    global _lock
+    _lock = threading.Lock()
+    thread.recording = None
+
+
+if hasattr(os, "register_at_fork"):  # Windows has none
+    os.register_at_fork(after_in_child=_after_fork)
