@@ -24,6 +24,7 @@ The program must not notice. These rules see to that:
     calls        has a handler for each function that is recorded
     images       gives a Pillow image a recipe in place of its pixels; jpeg tells whether a file will load
     tensors      has the pending tensors. It imports torch, so only calls imports it, and late.
+    tables       runs the arithmetic of a pending tensor on the 256 values of a pixel
     check        compares each kind of step with Pillow before any is trusted
 """
 

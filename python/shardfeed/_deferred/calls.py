@@ -24,12 +24,13 @@ from .._native import originals
 from .._native.interception import Diversion, Handler
 from . import images, jpeg
 from .recipes import DEPTHS, ENHANCERS, Recipe, Size, Step, pillow
-from .recording import Recording
+from .recording import Recording, is_pending
 
 _MOST_PIXELS = 1 << 26  # of an image. Pillow warns of larger ones, and may run out of memory.
 _MOST_STEPS = 64  # of a recipe. A loop that works on one image could make thousands.
 _LARGEST = 1 << 15  # side, coordinate or factor
 _FEWEST_PIXELS = 48 * 48  # of an ordinary image that is worth a copy
+_REALS = frozenset({int, float, numpy.float64, numpy.int64})
 _RESIZE_FILTERS = range(6)
 _AFFINE_FILTERS = (0, 2, 3)
 _BICUBIC = 3
@@ -62,28 +63,30 @@ def _is_pillows(cls: type) -> bool:
 
 
 def _integer(value: Any) -> int | None:
-    return int(value) if type(value) is int or isinstance(value, (numpy.integer, enum.IntEnum)) else None
+    return value if type(value) is int else int(value) if isinstance(value, (numpy.integer, enum.IntEnum)) else None
 
 
 def _integers(values: Any, count: int) -> tuple[Any, ...] | None:
     if type(values) not in (tuple, list) or len(values) != count:
         return None
-    numbers = tuple([_integer(value) for value in values])
-    return None if any(number is None or abs(number) > _LARGEST for number in numbers) else numbers
+    numbers: tuple[Any, ...] = tuple(map(_integer, values))
+    return None if None in numbers or max(map(abs, numbers)) > _LARGEST else numbers
 
 
 def _reals(values: Any, count: int) -> tuple[float, ...] | None:
     """Return some numbers, if they are of moderate size, which NaN is not."""
     if type(values) not in (tuple, list) or len(values) != count:
         return None
-    fits = all(type(value) in (int, float, numpy.float64, numpy.int64) and abs(value) <= _LARGEST for value in values)
-    return tuple(map(float, values)) if fits else None
+    for value in values:
+        if type(value) not in _REALS or not -_LARGEST <= value <= _LARGEST:
+            return None
+    return tuple(map(float, values))
 
 
 def _is_size(size: Sequence[int]) -> bool:
     width, height = size
-    limit = min(_MOST_PIXELS, pillow().MAX_IMAGE_PIXELS or _MOST_PIXELS) if pillow().MAX_IMAGE_PIXELS != 0 else 0
-    return 0 < width <= _LARGEST and 0 < height <= _LARGEST and width * height <= limit
+    limit = pillow().MAX_IMAGE_PIXELS
+    return 0 < width <= _LARGEST and 0 < height <= _LARGEST and width * height <= _MOST_PIXELS and (limit is None or width * height <= limit)
 
 
 def _color(fill: Any, mode: str) -> tuple[int, ...] | None:
@@ -123,6 +126,16 @@ def _load_file(recording: Recording, self: Any) -> Any:
         self.fp.close()
     self.fp = None
     return images.PixelAccess(images.defer_file(recording, self, file))
+
+
+def _tobytes(recording: Recording, self: Any) -> Any:
+    """Have Go make the bytes, which is faster than making an image first. numpy calls this."""
+    pixels = images.pixels_of(self)
+    recipe = None if pixels is None or pixels.was_read else _recipe(recording, self)
+    if pixels is None or recipe is None:
+        return NotImplemented
+    pixels.was_read = True
+    return images.Bytes(recording, recipe).get()
 
 
 def _copy(recording: Recording, self: Any) -> Any:
@@ -304,11 +317,22 @@ def _to_tensor(name: str) -> Handler:
         recipe = _recipe(recording, pic, is_costly=True)
         if recipe is None or min(recipe.size) < 2:  # the strides of a single line follow other rules
             return NotImplemented
-        from . import tensors
-
-        return tensors.of_image(recording, recipe, _diversion("torchvision.transforms.functional", name).original)
+        return _tensors().of_image(recording, recipe, _diversion("torchvision.transforms.functional", name).original)
 
     return convert
+
+
+def _normalize(recording: Recording, tensor: Any, mean: Any, std: Any, inplace: Any = False) -> Any:
+    if not is_pending(tensor):
+        return NotImplemented
+    return _tensors().normalized(_diversion("torchvision.transforms.functional", "normalize").original, tensor, mean, std, inplace)
+
+
+@functools.cache
+def _tensors() -> Any:
+    from . import tensors
+
+    return tensors
 
 
 _HANDLERS: dict[str, dict[str, Handler]] = {
@@ -320,6 +344,7 @@ _HANDLERS: dict[str, dict[str, Handler]] = {
         "Image.load": _load,
         "Image.point": _point,
         "Image.resize": _resize,
+        "Image.tobytes": _tobytes,
         "Image.transform": _transform,
         "Image.transpose": _transpose,
         "blend": _blend,
@@ -328,7 +353,7 @@ _HANDLERS: dict[str, dict[str, Handler]] = {
     "PIL.ImageEnhance": {f"{name}.__init__": _enhancer(op) for op, name in ENHANCERS.items()},
     "PIL.ImageOps": {"autocontrast": _by_histogram("autocontrast"), "equalize": _by_histogram("equalize"), "expand": _expand},
     "torchvision.transforms._functional_pil": {"adjust_hue": _adjust_hue, "to_grayscale": _to_grayscale},
-    "torchvision.transforms.functional": {name: _to_tensor(name) for name in ("pil_to_tensor", "to_tensor")},
+    "torchvision.transforms.functional": {"normalize": _normalize, "pil_to_tensor": _to_tensor("pil_to_tensor"), "to_tensor": _to_tensor("to_tensor")},
 }
 
 

@@ -24,6 +24,7 @@ class Pixels(Deferred):
         self.recipe = recipe
         self.mode = recipe.mode
         self.size = recipe.size
+        self.was_read = False  # as Bytes. The next use computes the image, so that it isn't computed again and again.
 
     def outputs(self) -> list[Output]:
         width, height = self.size
@@ -31,6 +32,21 @@ class Pixels(Deferred):
 
     def value_of(self, outputs: list[Output]) -> Any:
         return outputs[0].core()
+
+
+class Bytes(Deferred):
+    """The result of tobytes."""
+
+    def __init__(self, recording: Recording, recipe: Recipe) -> None:
+        super().__init__(recording)
+        self._recipe = recipe
+
+    def outputs(self) -> list[Output]:
+        width, height = self._recipe.size
+        return [Output(self._recipe, "interleaved", b"", self.recording.buffer(len(self._recipe.mode) * width * height))]
+
+    def value_of(self, outputs: list[Output]) -> Any:
+        return outputs[0].buffer.array.tobytes()
 
 
 class _MissingCore:

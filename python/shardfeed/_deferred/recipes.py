@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -44,6 +45,7 @@ class Recipe(NamedTuple):
         return Recipe(self.source, (*self.steps, step), mode or self.mode, size or self.size)
 
 
+@functools.cache
 def pillow(module: str = "Image") -> Any:
     """Return a module of Pillow, which calls.diversions has imported."""
     return sys.modules[f"PIL.{module}"]

@@ -36,6 +36,9 @@ class Output:
         if self.form == "image":
             self._replayed = image.im
             return
+        if not self.table:
+            self.buffer.array.data[:] = image.tobytes()
+            return
         bands = len(self.recipe.mode)
         pixels = numpy.asarray(image).reshape(image.height, image.width, bands)
         table = numpy.frombuffer(self.table, f"u{len(self.table) // (256 * bands)}").reshape(bands, 256)

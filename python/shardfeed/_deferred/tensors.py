@@ -1,38 +1,33 @@
 """Pending tensors: torchvision's tensors of deferred images.
 
-Between an image and the model, programs convert the values, scale them and normalize them. Each of these operations treats
-all pixels alike. So a pending tensor is a recipe and a table: the tensor that the program would have if its image had
-16×16 pixels with the values 0 to 255. torch itself runs the operation on the table. That gives its own rounding, dtype
-and layout, and Go only looks each pixel up.
-
-A pending tensor has a shape, and no memory. Any other operation computes it first, and turns it into an ordinary tensor in
+A pending tensor is a recipe and a table. It has a shape, and no memory. Operations that treat all pixels alike give another
+table, and torch.stack gives a pending stack. Any other operation computes it first, and turns it into an ordinary tensor in
 place. C++ code that bypasses Python's hook gets the values through the dispatcher, or an error if it asks for the memory.
 """
 
 from __future__ import annotations
 
 import functools
+import math
 import sys
-import threading
 import weakref
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from typing import Any
 
-import numpy
 import torch
 from torch.overrides import resolve_name
 from torch.utils._pytree import tree_map
 
+from .._native import interception
 from .._native.engine import Buffer
-from .._native.interception import recording_into, thread
-from .recipes import Recipe, pillow
+from .._native.interception import thread
+from .recipes import Recipe
 from .recording import Deferred, Output, Recording
+from .tables import Table, first_table
 
-_SIDE = 16  # of a table
-_NO_MEMORY = "shardfeed hasn't computed this tensor yet, and an extension asks for its memory: pass tensor.clone().view_as(tensor), or set SHARDFEED_NATIVE=0"
+_NO_MEMORY = "shardfeed hasn't computed this tensor yet, and an extension asks for its memory: set SHARDFEED_NATIVE=0"
 _CAN_DEFER = hasattr(torch._C, "_swap_tensor_impl") and hasattr(torch._C, "_set_storage_access_error_msg")  # since PyTorch 2.3
-_TABLE_TYPES = (torch.uint8, torch.int16, torch.int32, torch.int64, torch.float16, torch.bfloat16, torch.float32, torch.float64)
 
 _Tensor: Any = torch.Tensor
 _plainly: Any = torch._C.DisableTorchFunctionSubclass
@@ -63,7 +58,7 @@ class _Values(Deferred):
         return type(other) is type(self)
 
     def nbytes(self) -> int:
-        return int(numpy.prod(self.shape)) * self.dtype.itemsize
+        return math.prod(self.shape) * self.dtype.itemsize
 
     def tensor_in(self, memory: Any, copies: bool) -> torch.Tensor:
         """Return the ordinary tensor of some bytes."""
@@ -80,18 +75,17 @@ class _Values(Deferred):
 
 
 class _Image(_Values):
-    """The values of one image. Operations in place replace the table, and never change it."""
+    """The values of one image."""
 
-    def __init__(self, recording: Recording, recipe: Recipe, table: torch.Tensor) -> None:
+    def __init__(self, recording: Recording, recipe: Recipe, table: Table) -> None:
         width, height = recipe.size
-        strides = {1: 1, 3: 3, _SIDE: width, 3 * _SIDE: 3 * width, _SIDE * _SIDE: height * width}
-        super().__init__(recording, (len(recipe.mode), height, width), tuple([strides[stride] for stride in table.stride()]), table.dtype)
+        super().__init__(recording, (len(recipe.mode), height, width), table.strides(recipe.size), table.dtype)
         self.recipe = recipe
         self.table = table
 
     def outputs(self) -> list[Output]:
-        form = "interleaved" if self.strides[2] == 3 else "planes"
-        return [Output(self.recipe, form, _bytes_of(self.table), self.recording.buffer(self.nbytes()))]
+        form = "interleaved" if self.table.is_interleaved else "planes"
+        return [Output(self.recipe, form, self.table.content, self.recording.buffer(self.nbytes()))]
 
     def value_of(self, outputs: list[Output]) -> torch.Tensor:
         return self.tensor_in(outputs[0].buffer.array, copies=True)
@@ -111,7 +105,7 @@ class _Stack(_Values):
         for row, part in enumerate(parts):
             memory = self._buffer.part(row * size, size)
             if (image := _image_of(part)) is not None:
-                self._outputs.append(Output(image.recipe, "planes", _bytes_of(image.table), memory))
+                self._outputs.append(Output(image.recipe, "planes", image.table.content, memory))
             else:
                 memory.array[:] = part.contiguous().view(-1).view(torch.uint8).numpy()
 
@@ -174,19 +168,9 @@ class Pending(torch.Tensor):
 
 def of_image(recording: Recording, recipe: Recipe, convert: Callable[[Any], torch.Tensor]) -> Any:
     """Return the tensor that torchvision's function convert makes of an image."""
-    table = _first_table(convert, recipe.mode, torch.get_default_dtype(), torch.is_inference_mode_enabled())
+    table = first_table(convert, recipe.mode, torch.get_default_dtype())
     values = _Image(recording, recipe, table)
     return _pending(values, torch.Tensor) if _CAN_DEFER else values.get("to_tensor before PyTorch 2.3")
-
-
-@functools.cache
-def _first_table(convert: Callable[[Any], torch.Tensor], mode: str, default_dtype: torch.dtype, is_inference: bool) -> torch.Tensor:
-    with recording_into(None):
-        return convert(pillow().frombytes("L", (_SIDE, _SIDE), bytes(range(256))).convert(mode))
-
-
-def _bytes_of(table: torch.Tensor) -> bytes:
-    return (table.view(torch.int16) if table.dtype is torch.bfloat16 else table).numpy().tobytes()
 
 
 def _tv_image() -> Any:
@@ -224,8 +208,8 @@ def _record(function: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
     """Return the result of a call without computing any pixels, or NotImplemented."""
     if function is torch.stack:
         return _stack(*args, **kwargs)
-    image = _image_of(args[0]) if args else None
-    if image is None or args[0]._shardfeed_ordinary is not torch.Tensor or image.is_inference != torch.is_inference_mode_enabled():
+    image = _changeable_image(args[0]) if args else None
+    if image is None:
         return NotImplemented
     if function is _Tensor.requires_grad_:  # tv_tensors.Image calls it
         return args[0] if args[1:] == (False,) else NotImplemented
@@ -235,15 +219,38 @@ def _record(function: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         fits = (function in _ARITHMETIC or function in _IN_PLACE) and not kwargs and _are_operands(function, args[1:], image.shape[0])
     if not fits:
         return NotImplemented
-    before = image.table.clone() if function in _IN_PLACE else image.table
-    try:
-        table = function(before, *args[1:], **kwargs)
-    except Exception:  # the program gets the error for its own tensor
+    return _apply(function, args[0], args[1:], kwargs, in_place=function in _IN_PLACE)
+
+
+def normalized(function: Any, tensor: Any, mean: Any, std: Any, in_place: Any) -> Any:
+    """Record torchvision's normalize at once. Its operations would be recorded one by one too, but that takes longer."""
+    image = _changeable_image(tensor)
+    if image is None or type(in_place) is not bool or not _is_by_channel(mean) or not _is_by_channel(std):
         return NotImplemented
-    if table is before:
+    return _apply(function, tensor, (mean, std, in_place), {}, in_place)
+
+
+def _changeable_image(tensor: Any) -> _Image | None:
+    image = _image_of(tensor)
+    is_plain = image is not None and tensor._shardfeed_ordinary is torch.Tensor and image.is_inference == torch.is_inference_mode_enabled()
+    return image if is_plain else None
+
+
+def _apply(function: Any, tensor: Any, args: Sequence[Any], kwargs: dict[str, Any], in_place: bool) -> Any:
+    image = tensor._shardfeed_values
+    table = image.table.after(function, args, kwargs, in_place)
+    if table is None:
+        return NotImplemented
+    if in_place or table is image.table:
         image.table = table
-        return args[0]
-    return _pending(_Image(image.recording, image.recipe, table), torch.Tensor) if table.dtype in _TABLE_TYPES else NotImplemented
+        return tensor
+    return _pending(_Image(image.recording, image.recipe, table), torch.Tensor)
+
+
+def _is_by_channel(values: Any) -> bool:
+    if type(values) is torch.Tensor:
+        return _is_plain(values) and values.shape in ((1,), (3,))
+    return type(values) in (list, tuple) and len(values) in (1, 3) and all(type(value) in (int, float) for value in values)
 
 
 def _is_option(value: Any) -> bool:
@@ -268,7 +275,7 @@ def _is_plain(tensor: torch.Tensor) -> bool:
 
 
 def _stack(tensors: Any, dim: Any = 0, *, out: Any = None) -> Any:
-    if type(dim) is not int or dim != 0 or out is not None or torch.is_autocast_enabled("cpu"):
+    if type(dim) is not int or dim != 0 or out is not None:
         return NotImplemented
     images = [_image_of(tensor) for tensor in tensors]
     first = next(filter(None, images), None)
@@ -310,16 +317,13 @@ def _value_of(tensor: Any, call: str) -> torch.Tensor:
         return _Tensor.as_subclass(tensor, torch.Tensor).detach()  # type: ignore[no-any-return]
 
 
-_swapping = threading.RLock()
-
-
 def make_ordinary(tensor: Any, call: str = "") -> None:
     """Compute a pending tensor, and turn it and those that share its values into ordinary ones."""
     if not isinstance(tensor, Pending):
         return
     values = tensor._shardfeed_values
     value = _value_of(tensor, call)
-    with _swapping, nullcontext() if values is None else values.own_mode():
+    with interception.lock, nullcontext() if values is None else values.own_mode():
         for each in [tensor] if values is None else [reference() for reference in values.tensors]:
             if isinstance(each, Pending):
                 _swap(each, _Tensor._make_subclass(each._shardfeed_ordinary, value))

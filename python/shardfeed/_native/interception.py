@@ -23,7 +23,7 @@ class _Thread(threading.local):
 
 
 thread = _Thread()
-_lock = threading.Lock()
+lock = threading.RLock()
 _users: dict[Diversion, int] = {}  # how many threads need each
 _replaced: dict[int, CodeType] = {}  # the old code, by the id of the new
 
@@ -64,14 +64,14 @@ def own_code(function: FunctionType) -> CodeType:
 @contextmanager
 def diverting(diversions: Sequence[Diversion]) -> Iterator[None]:
     """Divert some functions. Their handlers run only in threads that have a recording."""
-    with _lock:
+    with lock:
         for diversion in diversions:
             _users[diversion] = _users.get(diversion, 0) + 1
             diversion.begin()
     try:
         yield
     finally:
-        with _lock:
+        with lock:
             for diversion in diversions:
                 _users[diversion] -= 1
                 if not _users[diversion]:
@@ -121,8 +121,8 @@ def _code_that_calls(function: Callable[..., Any], name: str) -> CodeType:
 
 def _after_fork() -> None:
     """End the recording, whose Go process and memory are the parent's."""
-    global _lock
-    _lock = threading.Lock()
+    global lock
+    lock = threading.RLock()
     thread.recording = None
 
 

@@ -1,0 +1,77 @@
+"""Say what each value of a pixel becomes in a tensor.
+
+Between an image and the model, programs convert the values, scale them and normalize them. Each of these operations treats
+all pixels alike. So a table stands for all of them: the tensor that the program would have if its image had 16×16 pixels
+with the values 0 to 255. torch itself runs the operations on the table. That gives its own rounding, dtype and layout, and
+Go only looks each pixel up.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import torch
+
+from .._forks import cached_property
+from .._native.interception import recording_into
+from .recipes import Size, pillow
+
+_SIDE = 16
+_MOST_RESULTS = 16  # that a table remembers. Operands may be random.
+_TYPES = (torch.uint8, torch.int16, torch.int32, torch.int64, torch.float16, torch.bfloat16, torch.float32, torch.float64)
+
+
+class Table:
+    """It never changes, and remembers the results of its operations, since all samples have the same ones."""
+
+    def __init__(self, tensor: torch.Tensor) -> None:
+        self._tensor = tensor
+        self._strides = tensor.stride()
+        self._results: dict[Any, Table | None] = {}
+        self.dtype = tensor.dtype
+        self.is_interleaved = self._strides[2] == 3
+
+    @cached_property
+    def content(self) -> bytes:
+        """The 256 values of each channel."""
+        return (self._tensor.view(torch.int16) if self.dtype is torch.bfloat16 else self._tensor).numpy().tobytes()
+
+    def strides(self, size: Size) -> tuple[int, ...]:
+        """Return the strides of the tensor of an image."""
+        width, height = size
+        scaled = {1: 1, 3: 3, _SIDE: width, 3 * _SIDE: 3 * width, _SIDE * _SIDE: height * width}
+        return tuple([scaled[stride] for stride in self._strides])
+
+    def after(self, function: Any, args: Sequence[Any], kwargs: dict[str, Any], in_place: bool) -> Table | None:
+        """Return the table after a function, which is this one if the function returns its input as it is. None if it fails."""
+        key = function, in_place, repr([_described(value) for value in args]), repr(kwargs), torch.get_default_dtype()
+        result = self._results.get(key)
+        if result is None:
+            if len(self._results) >= _MOST_RESULTS:
+                self._results.clear()
+            result = self._results[key] = self._run(function, args, kwargs, in_place)
+        return result
+
+    def _run(self, function: Any, args: Sequence[Any], kwargs: dict[str, Any], in_place: bool) -> Table | None:
+        copy = torch.empty_strided(self._tensor.shape, self._strides, dtype=self.dtype, device="cpu").copy_(self._tensor)
+        try:
+            result = function(copy, *args, **kwargs)
+        except Exception:  # the program gets the error for its own tensor
+            return None
+        if result is copy and not in_place:
+            return self
+        return Table(result) if result.dtype in _TYPES and result.shape == copy.shape else None
+
+
+@functools.cache
+def first_table(convert: Callable[[Any], torch.Tensor], mode: str, default_dtype: torch.dtype) -> Table:
+    """Return the table of torchvision's function from an image to a tensor."""
+    with recording_into(None):
+        return Table(convert(pillow().frombytes("L", (_SIDE, _SIDE), bytes(range(256))).convert(mode)))
+
+
+def _described(value: Any) -> Any:
+    """Return a value whose repr is exact."""
+    return (value.dtype, value.tolist()) if isinstance(value, torch.Tensor) else value
