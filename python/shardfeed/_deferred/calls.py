@@ -39,7 +39,8 @@ _TURNING = (2, 4, 5, 6)  # the methods of transpose that exchange width and heig
 
 def _recipe(recording: Recording, image: Any, is_costly: bool = False, size: Size = (0, 0)) -> Recipe | None:
     """Load an image, and return its recipe, or None if Pillow should do the next step. size is that of the step's result."""
-    if not _is_pillows(type(image)):
+    cls: Any = type(image)
+    if not _is_pillows(cls):
         return None
     pixels = images.pixels_of(image)
     if pixels is None:
@@ -58,7 +59,7 @@ def _recipe(recording: Recording, image: Any, is_costly: bool = False, size: Siz
 
 
 @functools.cache
-def _is_pillows(cls: type) -> bool:
+def _is_pillows(cls: Any) -> bool:
     return cls.__module__.startswith("PIL.") and issubclass(cls, pillow().Image) and originals.is_defined(cls)
 
 
@@ -116,6 +117,8 @@ def _load_file(recording: Recording, self: Any) -> Any:
         return NotImplemented
     self.fp.seek(0)
     file = self.fp.read()
+    if not self._exclusive_fp and len(file) > self.decodermaxblock and not file.endswith(jpeg.END):  # the caller may read on
+        return NotImplemented
     if type(file) is not bytes or not jpeg.will_load(file, mode, size):
         recording.refused = f"{self.filename or 'a JPEG file'}: it is progressive, unusual or damaged, so Pillow has decoded it"
         return NotImplemented

@@ -10,9 +10,10 @@ import numpy
 
 from .recipes import Size, pillow
 
+END = b"\xff\xd9"  # the marker
+
 _SEQUENTIAL_FRAMES = (0xC0, 0xC1)
 _START_OF_SCAN = 0xDA
-_END_OF_IMAGE = 0xD9
 _FIRST_RESTART = 0xD0  # of eight
 _OTHER_SEGMENTS = frozenset({0xC4, 0xDB, 0xDD, 0xFE, *range(0xE0, 0xF0)})  # tables, the restart interval, and metadata
 
@@ -46,7 +47,7 @@ def _ends_well(file: bytes, start: int) -> bool:
     markers = following[((values[:-1] == 0xFF) & (following != 0)).nonzero()[0]]  # 0xFF 0x00 is no marker
     for marker in markers.tolist():
         if marker & 0xF8 != _FIRST_RESTART:
-            return bool(marker == _END_OF_IMAGE)
+            return bool(marker == END[1])
     return False
 
 

@@ -35,6 +35,7 @@ class Recorder:
         self._pause = 0  # the length of the last one
         self._rest = 0  # batches that are left of it
         self._idle_reason = _NO_IMAGES
+        self._lasting_obstacle = ""
         self._last = Report()  # of the last batch. Its samples are those that Go has computed, and its python_samples are all.
 
     def batch(self, rows: int) -> AbstractContextManager[None]:
@@ -47,7 +48,7 @@ class Recorder:
         elif not hasattr(sys.modules.get("PIL.Image"), "Image"):
             reason = self._runner.known_obstacle() or _NO_IMAGES
         else:
-            reason = self._runner.known_obstacle() or _unknown_version()
+            reason = self._runner.known_obstacle() or self._lasting_obstacle or _unknown_version()
         self._last = Report(python_samples=rows, reason=reason)
         return nullcontext() if reason else self._record()
 
@@ -60,9 +61,9 @@ class Recorder:
         deferred = min(last.samples, report.python_samples)
         report.samples += deferred
         report.python_samples -= deferred
-        if deferred and not report.transforms:  # why no plan fits is of no interest then
-            report.reason = ""
-        elif report.python_samples:
+        if report.transforms and not report.reason:  # a plan has all transforms, and refused says why it leaves out a file
+            return report
+        if report.python_samples:
             report.reason = report.reason or last.reason
         report.forced = last.forced
         report.refused = report.refused or last.refused
@@ -114,8 +115,9 @@ class Recorder:
             )
 
     def _judge(self, recording: Recording, obstacle: str) -> None:
+        self._lasting_obstacle = recording.lasting_obstacle
         has_gained = recording.saved > _PIXELS_OF_CALL * recording.calls and not recording.is_wasteful
-        self._idle_reason = obstacle or self._runner.known_obstacle() or (_NO_GAIN if recording.calls else _NO_IMAGES)
+        self._idle_reason = obstacle or self._lasting_obstacle or self._runner.known_obstacle() or (_NO_GAIN if recording.calls else _NO_IMAGES)
         self._pause = 0 if has_gained else min(max(1, 2 * self._pause), _LONGEST_PAUSE)
         self._rest = self._pause
         self._last.samples = recording.sources

@@ -86,6 +86,7 @@ class Recording:
         self.permit = permit
         self.is_collating = False
         self.is_wasteful = False
+        self.lasting_obstacle = ""  # why the reader mustn't record again
         self.saved = 0  # pixels that Go has handled in place of Pillow
         self.calls = 0  # to Go
         self.sources = 0  # that Go has computed

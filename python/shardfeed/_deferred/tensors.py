@@ -150,7 +150,10 @@ class Pending(torch.Tensor):
         return function(*args, **kwargs)
 
     @classmethod
-    def __torch_dispatch__(cls, function: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
+    def __torch_dispatch__(cls, function: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:  # type: ignore[override, unused-ignore]
+        if torch.Tag.inplace_view in function.tags and isinstance(args[0], Pending):  # the pending tensor would keep its shape
+            raise RuntimeError(_NO_MEMORY)
+
         def ordinary(value: Any) -> Any:
             return _value_of(value, str(function)) if isinstance(value, Pending) else value
 
@@ -170,7 +173,29 @@ def of_image(recording: Recording, recipe: Recipe, convert: Callable[[Any], torc
     """Return the tensor that torchvision's function convert makes of an image."""
     table = first_table(convert, recipe.mode, torch.get_default_dtype())
     values = _Image(recording, recipe, table)
-    return _pending(values, torch.Tensor) if _CAN_DEFER else values.get("to_tensor before PyTorch 2.3")
+    return _pending(values, torch.Tensor) if _may_be_pending() else values.get(f"torchvision's {convert.__name__}")
+
+
+def _may_be_pending() -> bool:
+    """Report whether tensors may be pending. A program's own subclass of Tensor couldn't be made from one."""
+    return _CAN_DEFER and all(map(_is_of_library, torch.Tensor.__subclasses__()))
+
+
+def _is_of_library(cls: type) -> bool:
+    file = getattr(sys.modules.get(cls.__module__), "__file__", None) or ""
+    return cls.__module__.startswith(("torch.", __name__)) or "-packages" in file
+
+
+def _before_compiling(*details: Any) -> None:
+    """End this thread's recording for good, since torch.compile can't trace pending tensors."""
+    if (recording := thread.recording) is not None:
+        recording.finish()
+        recording.lasting_obstacle = "the Dataset or its collator runs torch.compile"
+        thread.recording = None
+
+
+if hasattr(sys.modules.get("torch._dynamo"), "on_compile_start"):  # torchvision imports it
+    sys.modules["torch._dynamo"].on_compile_start(_before_compiling)
 
 
 def _tv_image() -> Any:
@@ -274,8 +299,9 @@ def _is_plain(tensor: torch.Tensor) -> bool:
     return tensor.is_cpu and tensor.layout is torch.strided and not (tensor.requires_grad or tensor.is_nested or tensor.is_neg())
 
 
-def _stack(tensors: Any, dim: Any = 0, *, out: Any = None) -> Any:
-    if type(dim) is not int or dim != 0 or out is not None:
+def _stack(tensors: Any, dim: Any = 0, *, out: Any = None, **others: Any) -> Any:
+    keeps_class = getattr(sys.modules.get("torchvision.tv_tensors._torch_function_helpers"), "_TORCHFUNCTION_SUBCLASS", False)
+    if type(dim) is not int or dim != 0 or out is not None or others or keeps_class:
         return NotImplemented
     images = [_image_of(tensor) for tensor in tensors]
     first = next(filter(None, images), None)
