@@ -15,6 +15,7 @@ import pytest
 
 import shardfeed
 from shardfeed import Images, Loader
+from shardfeed._native.made import Made
 from shardfeed._workers.stack import Stacker
 
 torch = pytest.importorskip("torch")
@@ -92,7 +93,7 @@ def compare(data, transform, epochs=1, **options):
     python, native = Loader(data, **options), Loader(data, native=True, **options)
     for _ in range(epochs):
         assert epoch(native) == epoch(python)
-    assert python.stats()["native"] is None
+    assert python.stats()["native"]["transforms"] == []
     return native.stats()["native"]
 
 
@@ -191,9 +192,10 @@ def test_pixels_are_written_once(tmp_path, monkeypatch, steps):
     want = epoch(Loader(data, 4, transform=transform, num_workers=0))
     for name in "stage", "stack":  # which copy
         monkeypatch.delattr(Stacker, name)
-    loader = Loader(data, 4, transform=transform, native=True, num_workers=0)
-    assert epoch(loader) == want
-    assert loader.stats()["native"]["python_samples"] >= 1
+    put, left_to_python = Made.put, []
+    monkeypatch.setattr(Made, "put", lambda made, k, value: left_to_python.append(k) or put(made, k, value))
+    assert epoch(Loader(data, 4, transform=transform, native=True, num_workers=0)) == want
+    assert left_to_python
 
 
 def test_bad_files(tmp_path):
@@ -277,7 +279,7 @@ def test_an_unusual_orientation_is_left_to_python(tmp_path):
     as_long, as_byte = with_orientation(4, b"\0\0\0\x06"), with_orientation(1, b"\0\x06\0\0")
     files = [encoded(0, size=(1100, 1000), exif=as_long), encoded(1, "PNG", exif=as_long), encoded(2, "PNG", exif=as_byte), encoded(3, "PNG")]
     data = write_tar(tmp_path / "0.tar", [{"png": file} for file in files])
-    assert compare(data, {"png": EVALUATE})["samples"] == 1
+    assert "orientation" in compare(data, {"png": EVALUATE})["refused"].lower()
 
 
 def test_a_later_function_gets_the_metadata(tmp_path):

@@ -11,6 +11,7 @@ from typing import Any
 import numpy
 
 from .batch import Batch
+from .dense import final_type
 
 Stack = Callable[..., Any]  # stacks tensors or arrays
 
@@ -118,7 +119,8 @@ class Columns:
     def _stacked(self, name: str, values: list[Any], stack: Stack) -> Any:
         first = values[0]
         if _is_array(first):
-            if all(type(value) is type(first) and value.shape == first.shape for value in values):
+            kind, shape = final_type(first), first.shape
+            if all(final_type(value) is kind and value.shape == shape for value in values):
                 return self._convert(stack(values))
             return [self._convert(value) if _is_array(value) else value for value in values]
         dtype = self.types.get(name) or stored_type(values)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import sys
 import weakref
 from time import perf_counter
 from typing import Any
@@ -13,6 +11,7 @@ from torch.utils.data import IterableDataset
 from torch.utils.data.dataloader import _BaseDataLoaderIter
 
 from .._loading.position import OLD_ITERATOR
+from .._loading.stats import are_shown, show
 from .._native import describe
 from .._options.warning import warn
 from .._workers import generators
@@ -45,7 +44,7 @@ class Iterator(_BaseDataLoaderIter):
         self._position = position
         self._fetcher: Any = None
         self._torch_seeds = wants_torch_seeds()
-        self._shows_stats = os.environ.get("SHARDFEED_STATS", "0") not in ("", "0")
+        self._shows_stats = are_shown()
         position.lifetime.run(lambda: self._begin(loader))
 
     def _reset(self, loader: Any, first_iter: bool = False) -> None:
@@ -123,7 +122,7 @@ class Iterator(_BaseDataLoaderIter):
     def _show(self, after: str, stats: object) -> None:
         """Print statistics, for a program that can't ask for them."""
         if self._pass.record.rank == 0:
-            print(f"shardfeed: the DataLoader of {self._dataset_name()}, after {after}:\n{stats}", file=sys.stderr)
+            show(f"DataLoader of {self._dataset_name()}", after, stats)
 
     def _take_loaded_state(self) -> None:
         """Use up the loaded state at the first batch. An iterator that was made before the state was loaded begins again."""

@@ -52,9 +52,12 @@ class Recorder:
         self._last = Report(python_samples=rows, reason=reason)
         return nullcontext() if reason else self._record()
 
-    def report(self) -> Report:
-        """Return the Runner's report, with the deferred images of the last batch. A plan may have counted its rows already."""
-        report = self._runner.report()
+    def report(self, taken: Report | None = None) -> Report:
+        """Return the Runner's report, with the deferred images of the last batch. A plan may have counted its rows already.
+
+        taken is that report, if the caller has asked the Runner for it.
+        """
+        report = taken or self._runner.report()
         last, self._last = self._last, Report()
         if not report.samples and not report.python_samples:
             report.python_samples = last.python_samples

@@ -17,6 +17,7 @@ from .._data.source import Source
 from .._data.summary import summary
 from .._forks import cached_property
 from .._frameworks import strategies
+from .._native import describe
 from .._options.checks import integer, seconds
 from .._options.images import Images
 from .._options.reading import Series
@@ -28,7 +29,7 @@ from .ranks import Ranks, warn_if_launched
 from .reader import Reader
 from .runner import Runner
 from .starting import Workers
-from .stats import Stats, Times
+from .stats import Stats, Times, are_shown, show
 
 _Self = TypeVar("_Self", bound="Loader")
 
@@ -344,6 +345,8 @@ class Loader:
             batches = self._runner.batches(reader, seed_epoch, steps or reader.steps(epoch, skip, not named), times)
         collate = self.collate_fn if reader.source.files else None
         later, checked = self._device_after_collate, self._checked
+        shows_stats = are_shown() and reader.place.rank == 0
+        name = f"Loader of {type(reader.source.dataset).__name__}"
         with this, closing(batches), position.running(claim, reader):
             for step, batch in batches if self._mover is None else self._mover(batches, lookahead.next_is_ready):
                 if seed_epoch != epoch:
@@ -370,6 +373,8 @@ class Loader:
                 given = perf_counter()
                 times.wait += given - asked
                 times.batches += 1
+                if shows_stats and times.batches == 1 and (native := times.native.summary()):
+                    show(name, "its first batch", describe(native))
                 yield batch
                 del batch  # so that its memory is used again
                 asked = perf_counter()
@@ -378,6 +383,8 @@ class Loader:
                     position.check(claim, reader)
         if position.owner is this:
             position.advance(None)
+        if shows_stats:
+            show(name, "all passes so far", self.stats())
 
     def _advise_on_start(self, epoch: int, skip: int) -> None:
         """Warn if a resumed pass may not go on where the run was."""

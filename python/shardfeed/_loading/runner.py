@@ -16,6 +16,7 @@ from .._data.bad_rows import may_skip, too_many
 from .._data.source import Source
 from .._feed.calls import warn_once
 from .._feed.process import Feed
+from .._native import stock
 from .._options.warning import warn
 from .._workers import epochs, generators
 from .._workers.errors import Failure
@@ -60,23 +61,25 @@ class Runner:
     def batches(self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times) -> Generator[tuple[Step, Any], None, None]:
         """Yield the batch of each step."""
         feed, source, request = reader.ready(), reader.source, reader.request
-        recipe = Recipe(source, reader.table["samples"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors, self.drops)
+        native = times.native.settings(request["LocalRanks"], request["RanksOnCores"])
+        recipe = Recipe(source, reader.table["samples"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors, native, self.drops)
         recipe.notes_draws = bool(self.seed_warning)
         warns_of_memory = not self.drops and bool(source.files and source.files.streams())  # write has its own warning
         recipe.notes_memory = self.remembers is None and (self.notes_memory or (warns_of_memory and has_own_state(source.transform)))
         recipe.epoch = epoch
         recipe.init = self._init
-        if source.native_columns:
-            recipe.native = times.native.settings(request["LocalRanks"], request["RanksOnCores"])
         steps = reader.resolved(steps)
         here = not self._settings().are_wanted()
+        if native.verdicts and not native.obstacle and not here:
+            stock.changed()  # it reads the libraries' code once, and the forks of each pass inherit that
+        begins_pass = True
         try:
             with closing(_here(recipe, feed, steps, reader) if here else self._in_workers(recipe, feed, steps, reader)) as results:
                 for step, result in results:
                     times.user += result.user_seconds
                     times.decode += result.decode_seconds
-                    if result.native is not None:
-                        times.native.add(result.native)
+                    times.native.add(result.native, begins_pass)
+                    begins_pass = False
                     if result.unseeded:
                         self._warn_once(generators.WARNING, result.unseeded)
                     if result.remembers is not None:

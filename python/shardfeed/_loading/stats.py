@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import sys
 from collections.abc import Callable
 from time import perf_counter
 from typing import Any
@@ -29,6 +31,16 @@ class Stats(dict[str, Any]):
         stages = ", ".join(f"{name.replace('_', ' ')} {self[name]:.2f} s" for name in ("download", "decode", "gather", "user_code"))
         native = f"\n{describe(self['native'])}" if self.get("native") else ""
         return f"{self['advice']}\n{self['batches']} batches: {stages}{native}"
+
+
+def are_shown() -> bool:
+    """Report whether the user wants statistics printed, for a program that can't ask for them."""
+    return os.environ.get("SHARDFEED_STATS", "0") not in ("", "0")
+
+
+def show(loader: str, after: str, stats: object) -> None:
+    """Print statistics to standard error."""
+    print(f"shardfeed: the {loader}, after {after}:\n{stats}", file=sys.stderr)
 
 
 class Times:

@@ -7,13 +7,14 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from .._data.source import Source
+from .._deferred import is_pending
 from .._feed.rows import Undecoded, undecoded
 from .._native.made import Job, Made
 from .._native.plan import Plan
-from .._native.report import Report, Settings, is_enabled
+from .._native.report import Report, is_enabled
 from .._native.runner import Runner
 from .._states import torch_state
-from .seat import Seat
+from .stack import Stacker
 
 Row = Mapping[str, Any]
 
@@ -26,11 +27,11 @@ class NativeColumns:
     Go draws from a sample's seed. So its result is right only if it draws nothing, or if no function has drawn before.
     """
 
-    def __init__(self, source: Source, settings: Settings, seat: Seat) -> None:
-        self._runner = Runner(settings, seat.memory, seat.workers)
+    def __init__(self, source: Source, runner: Runner, stacker: Stacker) -> None:
+        self._runner = runner
         self._transforms: Mapping[str, Callable[[Any], Any]] = source.transform
         self._columns = source.native_columns
-        self._source, self._stacker = source, seat.stacker
+        self._source, self._stacker = source, stacker
         self._plans: dict[str, Plan] = {}  # by column, for images that are converted to RGB
         self._made: dict[str, Made] = {}  # by column
         self._discarded = 0  # of Go's results
@@ -119,7 +120,7 @@ class NativeColumns:
     def _complete(self, name: str, rows: Sequence[dict[str, Any]]) -> bool:
         """Copy Python's images of a column between Go's, and report whether they fit. Either way, give each row its image."""
         made = self._made[name]
-        fits = all(row[name] is _IN_BATCH or made.put(k, row[name]) for k, row in enumerate(rows))
+        fits = all(row[name] is _IN_BATCH or made.put(k, _computed(row[name])) for k, row in enumerate(rows))
         for row, image in zip(rows, made.stacked):
             if fits:
                 row[name] = image
@@ -134,14 +135,14 @@ class NativeColumns:
         report.samples -= self._discarded
         report.python_samples += self._discarded
         if not self._plans and not report.warning and is_enabled():
-            report.warning = f"native=True has no effect: Python runs all transforms ({report.reason})"
+            report.warning = f"native=True has no effect: it can take over none of the transforms ({report.reason})"
         self._made = {}
         self._discarded = 0
         return report
 
-    def close(self) -> None:
-        """End the Go process."""
-        self._runner.close()
+
+def _computed(value: Any) -> Any:
+    return value.detach() if is_pending(value) else value  # like most calls, detach computes a pending tensor
 
 
 def _torch_state() -> bytes:

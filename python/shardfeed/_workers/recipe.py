@@ -6,6 +6,7 @@ import json
 import numbers
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from time import perf_counter
@@ -16,8 +17,10 @@ from .._data.bad_rows import ALL, Allowed, allows, may_skip, rows_after, samples
 from .._data.blame import as_exception, is_bad_row
 from .._data.holdout import Holdout
 from .._data.source import Source
+from .._deferred import Recorder
 from .._feed.rows import decode
 from .._native.report import Report, Settings
+from .._native.runner import Runner
 from .._states import get_states
 from .copying import copy_row
 from .errors import Failure
@@ -40,12 +43,12 @@ class Recipe:
     rank: int
     own_sampler: bool
     tensors: bool
+    native: Settings
     drops: bool = False  # whether the collator gets None for bad rows, and for those that the transform drops
     notes_draws: bool = False  # whether to set Result.drew
     notes_memory: bool = False  # whether to set Result.remembers
     epoch: int = 0  # in which the workers start
     init: Callable[[int], Any] | None = None  # the worker_init_fn
-    native: Settings | None = None  # is set if the source has native columns
 
     def start(self, seat: Seat) -> Callable[[Step], Result | None]:
         """Prepare a worker, and return the function that makes its batches."""
@@ -70,7 +73,7 @@ class Result(NamedTuple):
     unseeded: str  # see Generators
     drew: bool  # whether the first sample of the epoch has drawn from a global generator
     warnings: list[str]  # of the Go process, for the loop to give
-    native: Report | None
+    native: Report
     remembers: bool | None = None  # whether the transform remembers rows, in the first result that can tell
 
 
@@ -95,29 +98,29 @@ class Maker:
         self._warnings: list[str] = []
         self._waited = self._decoded = 0.0
         self._drew = False
-        self._native = None if recipe.native is None else NativeColumns(self._source, recipe.native, seat)
+        self._runner = Runner(recipe.native, seat.memory, seat.workers)
+        self._recorder = Recorder(self._runner)
+        self._native = NativeColumns(self._source, self._runner, seat.stacker) if self._source.native_columns else None
+        self._last_step: tuple[int, int] | None = None  # its epoch and number
         transform = self._source.transform
         self._watch = Watch(partial(_transformed, transform, drops=recipe.drops), transform) if recipe.notes_memory else None
 
     def close(self) -> None:
         """End the processes that decode photos and run native transforms."""
         self._photos.close()
-        if self._native is not None:
-            self._native.close()
+        self._runner.close()
 
     def make(self, step: Step) -> Result | None:
         """Return the batch of a step, or raise a Failure. Return None if the step has to come again, with the rows in Step.allowed."""
-        recipe, began, rows = self._recipe, perf_counter(), list(step.samples)
+        began, rows = perf_counter(), list(step.samples)
         self._skipped, self._waited, self._decoded = {}, 0.0, 0.0
         self._drew = self._lost = False
         self._warnings = []
         self._generators.begin_batch()
+        self._note_pass(step)
         try:
-            with self._holdout:
-                samples = self._samples(step, rows)
-            self._current[0] = NO_ROW
-            seeder("collate", recipe.seed, step.epoch, recipe.rank)(step.number)
-            batch = self._join(samples)
+            with self._recording(len(rows)):
+                batch = self._batch(step, rows)
         except _NeedsAllowed:
             return None
         except Failure:
@@ -129,13 +132,34 @@ class Maker:
         finally:
             self._current[0] = NO_ROW
             self._stacker.staged.clear()
-            report = None if self._native is None else self._native.finish()
-        if report is not None:
-            self._decoded += report.seconds
+            report = self._recorder.report(None if self._native is None else self._native.finish())
+        self._decoded += report.seconds
         self._generators.look()
         user = perf_counter() - began - self._waited - self._decoded
         replaced = rows if self._skipped or self._lost else None
         return Result(batch, self._skipped, replaced, user, self._decoded, self._generators.unseeded, self._drew, self._warnings, report, self._remembers())
+
+    def _note_pass(self, step: Step) -> None:
+        """At the first step of each pass, have patches looked for again."""
+        last, self._last_step = self._last_step, (step.epoch, step.number)
+        if last is None or step.epoch != last[0] or step.number <= last[1]:
+            self._runner.begin_pass()
+
+    def _recording(self, rows: int) -> AbstractContextManager[None]:
+        """Return the context that defers images. A Watch compares results with those of forks, so it needs ordinary ones."""
+        if self._watch is None:
+            return self._recorder.batch(rows)
+        self._runner.count(0, rows)
+        return nullcontext()
+
+    def _batch(self, step: Step, rows: list[Any]) -> Any:
+        """Return the batch. The samples end with this call, or their deferred images would be computed a second time."""
+        with self._holdout:
+            samples = self._samples(step, rows)
+        self._current[0] = NO_ROW
+        seeder("collate", self._recipe.seed, step.epoch, self._recipe.rank)(step.number)
+        self._recorder.begin_collating()
+        return self._join(samples)
 
     def _remembers(self) -> bool | None:
         remembers = None if self._watch is None else self._watch.remembers()
