@@ -126,6 +126,7 @@ def test_chains(files, monkeypatch, case, collate, workers, seeding, count):
         monkeypatch.setenv("SHARDFEED_SEEDS", seeding)
     chosen = seeds(case, count)
     differences = []
+    native = 0
     for start in range(0, len(chosen), ROWS):
         part = chosen[start : start + ROWS]
         ending = None if collate in (as_they_are, look) else ENDINGS[part[0] // ROWS % len(ENDINGS)]
@@ -134,8 +135,11 @@ def test_chains(files, monkeypatch, case, collate, workers, seeding, count):
         want = rows(pickle.loads(pickle.dumps(plain)) if workers else plain, has_strides=not workers)
         with shardfeed.DataLoader(dataset, BATCH, sampler=part, num_workers=workers, collate_fn=collate) as loader:
             batches = list(loader)
+            native += loader.stats()["native"]["samples"]
         got = rows(batches, has_strides=not workers)
         assert len(got) == len(part)
         differences += filter(None, map(difference, part, want, got))
     if differences:
         pytest.fail(f"{len(differences)} of {len(chosen)} chains differ:\n\n" + "\n\n".join(differences[:40]), pytrace=False)
+    if len(chosen) >= 64:  # a few seeds may all have files that stay in Pillow
+        assert native >= len(chosen) / 2, f"Go has computed only {native} of {len(chosen)} samples"
