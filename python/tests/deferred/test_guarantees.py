@@ -1,0 +1,659 @@
+"""Deferred images don't change a program. The oracle is PyTorch's DataLoader, and each test checks that images were deferred."""
+
+import dataclasses
+import functools
+import io
+import multiprocessing
+import os
+import random
+import signal
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, NamedTuple
+
+import numpy
+import pytest
+
+torch = pytest.importorskip("torch")
+pytest.importorskip("torchvision")
+
+from chain_files import encode, picture  # noqa: E402
+from chains import failure, in_thread, outline, overwrite, pixels, read_memory, repickle, scripted  # noqa: E402
+from PIL import Image, ImageDraw, ImageFilter, ImageOps  # noqa: E402
+from test_dataloader_native import engines, no_warnings  # noqa: E402, F401
+from torch.utils import data  # noqa: E402
+from torch.utils.dlpack import to_dlpack  # noqa: E402
+from torchvision import tv_tensors  # noqa: E402
+from torchvision.transforms import functional, v2  # noqa: E402
+
+from shardfeed import DataLoader  # noqa: E402
+from shardfeed._deferred import check, images, is_pending, recipes, tensors  # noqa: E402
+from shardfeed._native.runner import Runner  # noqa: E402
+
+ROWS, BATCH = 12, 4
+SIZE = 64, 56
+both_readers = pytest.mark.parametrize("workers", [0, 1])
+needs_pending_tensors = pytest.mark.skipif(not tensors._CAN_DEFER, reason="tensors are computed at once before PyTorch 2.3")
+
+
+@functools.cache
+def file_of(row):
+    return encode(picture(row, (200 + row, 160)), "JPEG")
+
+
+def photo(row):
+    return Image.open(io.BytesIO(file_of(row))).convert("RGB")
+
+
+def thumbnail(row):
+    return photo(row).resize(SIZE)
+
+
+def tensor(row):
+    return functional.normalize(functional.to_tensor(thumbnail(row)), [0.5, 0.4, 0.3], [0.2, 0.3, 0.4])
+
+
+def is_deferred(value):
+    return is_pending(value) or images.pixels_of(value) is not None
+
+
+class Rows(data.Dataset):
+    """Row k is read(k)."""
+
+    def __init__(self, read, count=ROWS):
+        self.read, self.count = read, count
+
+    def __len__(self):
+        return self.count
+
+    def __getitem__(self, row):
+        return self.read(row)
+
+
+def exact(value):
+    """Return a batch as values that are equal only if its types, attributes and bits are."""
+    if isinstance(value, torch.Tensor):
+        return type(value), value.dtype, value.shape, value.is_inference(), sorted(vars(value)), pixels(value)
+    if isinstance(value, Image.Image):
+        return type(value), outline(value), sorted(vars(value)), pixels(value)
+    if isinstance(value, (list, tuple)):
+        return type(value), [exact(item) for item in value]
+    if isinstance(value, dict) or dataclasses.is_dataclass(value):
+        return type(value), exact(list((value if isinstance(value, dict) else vars(value)).items()))
+    return outline(value) if isinstance(value, numpy.ndarray) else value
+
+
+def compare(make_dataset, workers=0, passes=1, loop=exact, **options):
+    """Check that a loop sees the same with both loaders, each with a new Dataset. Return our statistics."""
+    seen = []
+    for kind in data.DataLoader, DataLoader:
+        loader = kind(make_dataset(), **{"batch_size": BATCH, "num_workers": workers, **options})
+        seen.append([loop(batch) for _ in range(passes) for batch in loader])
+    with loader:
+        assert seen[1] == seen[0]
+        return loader.stats()["native"]
+
+
+def compare_rows(read, workers=0, **options):
+    return compare(lambda: Rows(read), workers, **options)
+
+
+@pytest.fixture
+def requests(monkeypatch):
+    """Return a list that gets the sources of each call to Go, apart from the self-check's."""
+    calls, compute = [], Runner.compute
+    width_of_check = Image.open(io.BytesIO(check._files()[0])).width
+
+    def note(self, fields, buffers):
+        if fields["Sources"][0]["Width"] != width_of_check:
+            calls.append(fields["Sources"])
+        return compute(self, fields, buffers)
+
+    monkeypatch.setattr(Runner, "compute", note)
+    return calls
+
+
+# What a Dataset keeps
+
+
+def look_and_spoil(batch):
+    seen = exact(batch)
+    batch.zero_()
+    return seen
+
+
+def cached_images():
+    cached = functools.cache(thumbnail)
+    return Rows(lambda row: functional.to_tensor(cached(row)))
+
+
+def cached_tensors():
+    return Rows(functools.cache(tensor))
+
+
+@pytest.mark.parametrize("make_dataset", [cached_images, cached_tensors])
+@pytest.mark.parametrize("options", [{}, {"workers": 1}, {"workers": 1, "persistent_workers": True}])
+def test_caches_survive_a_loop_that_changes_its_batches(make_dataset, options):
+    assert compare(make_dataset, passes=3, loop=look_and_spoil, **options)["samples"] >= ROWS
+
+
+@pytest.mark.parametrize("make_dataset", [cached_images, cached_tensors])
+def test_cached_files_are_decoded_in_the_first_epoch_only(make_dataset, requests, monkeypatch):
+    monkeypatch.setattr("shardfeed._deferred.recording.decode", None)  # Pillow replays nothing
+    with DataLoader(make_dataset(), BATCH) as loader:
+        list(loader)
+        assert loader.stats()["native"]["samples"] == ROWS
+        requests.clear()
+        list(loader)
+    assert all(source["Depth"] for sources in requests for source in sources)  # only copies of pixels have a depth
+
+
+@both_readers
+def test_a_cached_image_keeps_the_changes_of_each_epoch(workers):
+    def make_dataset():
+        cached = functools.cache(thumbnail)
+
+        def read(row):
+            image = cached(row)
+            before = functional.to_tensor(image)
+            image.paste(image.rotate(90).crop((0, 0, 30, 30)), (row, 5))
+            return before, functional.to_tensor(image)
+
+        return Rows(read)
+
+    assert compare(make_dataset, workers, passes=3, persistent_workers=workers > 0)["samples"] >= ROWS
+
+
+@both_readers
+def test_a_collator_may_keep_its_last_stack(workers):
+    last = {}
+
+    def mix(samples):
+        stack = torch.stack([sample for _, sample in samples])
+        mixed = stack + (last["stack"] if samples[0][0] else 0)
+        last["stack"] = stack
+        return mixed
+
+    assert compare_rows(lambda row: (row, tensor(row)), workers, collate_fn=mix, loop=look_and_spoil)["samples"] == ROWS
+
+
+@both_readers
+def test_batches_that_the_loop_keeps_stay_valid(workers):
+    with DataLoader(Rows(tensor), 2, num_workers=workers, persistent_workers=workers > 0) as loader:
+        kept = [batch for _ in range(3) for batch in loader]
+        assert loader.stats()["native"]["samples"] == 3 * ROWS
+    assert exact(kept) == exact(3 * list(data.DataLoader(Rows(tensor), 2)))
+
+
+class Shuffled(data.IterableDataset):
+    """Holds the results of read in a shuffle buffer, and yields those of finish."""
+
+    def __init__(self, read, finish):
+        self.read, self.finish = read, finish
+
+    def __iter__(self):
+        rng, buffer = random.Random(0), []
+        for row in range(ROWS + 2):
+            buffer.append(self.read(row))
+            if len(buffer) > 5:
+                yield self.finish(buffer.pop(rng.randrange(5)))
+        yield from map(self.finish, buffer)
+
+
+@both_readers
+@pytest.mark.parametrize("read, finish", [(thumbnail, functional.to_tensor), (tensor, torch.Tensor.neg_)])
+def test_a_shuffle_buffer(read, finish, workers):
+    assert compare(lambda: Shuffled(read, finish), workers, passes=2, loop=look_and_spoil)["samples"] >= ROWS
+
+
+@pytest.mark.parametrize("error", [ValueError, KeyboardInterrupt])
+def test_what_was_kept_before_an_error_is_valid(error):
+    kept = []
+
+    def read(row):
+        kept.extend([thumbnail(row), tensor(row)])
+        assert is_deferred(kept[0])
+        raise error
+
+    with DataLoader(Rows(read), BATCH) as loader, pytest.raises(error):
+        list(loader)
+    assert list(map(pixels, kept)) == [pixels(thumbnail(0)), pixels(tensor(0))]
+    assert not is_deferred(photo(0))
+
+
+# What a batch holds
+
+
+def several_views(row):
+    image = photo(row)
+    return [functional.to_tensor(image.crop((k, 2 * k, 150, 140)).resize(SIZE)) for k in range(3)]
+
+
+@both_readers
+def test_several_views(workers):
+    assert compare_rows(several_views, workers)["samples"] == ROWS
+
+
+@needs_pending_tensors
+def test_the_views_of_a_photo_share_one_source(requests):
+    compare_rows(several_views)
+    assert [[len(source["Results"]) for source in sources] for sources in requests] == [[3] * BATCH] * (ROWS // BATCH)
+
+
+@dataclasses.dataclass
+class Sample:
+    image: Any
+    tensor: Any
+
+
+class Pair(NamedTuple):
+    first: Any
+    second: Any
+
+
+def nested(row):
+    shared = tensor(row)
+    return {"pair": Pair(shared, shared), "list": [functional.pil_to_tensor(thumbnail(row).convert("L"))], "row": row}
+
+
+def in_dataclass(row):
+    return Sample(thumbnail(row), v2.ToImage()(thumbnail(row)))
+
+
+def stack_in_dataclass(samples):
+    return Sample([sample.image for sample in samples], torch.stack([sample.tensor for sample in samples]))
+
+
+@both_readers
+@pytest.mark.parametrize(
+    "read, options",
+    [
+        (nested, {}),
+        (nested, {"batch_size": None}),
+        (nested, {"collate_fn": list}),
+        (in_dataclass, {"batch_size": None}),
+        (in_dataclass, {"collate_fn": list}),
+        (in_dataclass, {"collate_fn": stack_in_dataclass}),
+        (tensor, {"collate_fn": torch.cat}),
+        (tensor, {"collate_fn": numpy.stack}),
+        (tensor, {"collate_fn": functools.partial(torch.stack, dim=1)}),
+    ],
+)
+def test_batches_have_ordinary_types(read, options, workers):
+    assert compare_rows(read, workers, **options)["samples"] == ROWS
+
+
+def test_the_default_collator_raises_its_own_errors():
+    for read in thumbnail, lambda row: functional.to_tensor(photo(row)):
+        errors = []
+        for kind in data.DataLoader, DataLoader:
+            loader = kind(Rows(read), BATCH)
+            with pytest.raises((TypeError, RuntimeError)) as caught:
+                list(loader)
+            errors.append(failure(caught.value))
+        assert errors[1].startswith(errors[0])
+        assert loader.stats()["native"]["samples"]
+
+
+# Uses that aren't recorded
+
+
+def compare_use(make, use):
+    """Compare the result of a use, and the value after it."""
+    deferred = []
+
+    def read(row):
+        value = make(row)
+        deferred.append(is_deferred(value))
+        return use(value), value
+
+    compare(lambda: Rows(read, 2), collate_fn=list)
+    assert deferred == [False, False, True, True]  # PyTorch's loader runs first
+
+
+IMAGE_USES = {
+    "asarray": numpy.asarray,
+    "draw": lambda image: ImageDraw.Draw(image).line((0, 0, 40, 30), "red"),
+    "paste": lambda image: image.paste(ImageOps.mirror(image), (9, 9)),
+    "save": lambda image: encode(image, "PNG"),
+    "compare": lambda image: (image == image.copy(), image == ImageOps.flip(image)),
+    "change after a copy": lambda image: (image.copy(), image.putpixel((1, 1), (1, 2, 3))),
+    "pixel access": lambda image: (image.copy(), image.load().__setitem__((1, 1), (1, 2, 3)), image.copy()),
+    "thumbnail": lambda image: image.thumbnail((20, 20)),
+    "pickle": repickle,
+    "thread": lambda image: in_thread(lambda: image.rotate(10)),
+}
+
+
+@pytest.mark.parametrize("use", IMAGE_USES)
+def test_unknown_uses_of_images(use):
+    compare_use(thumbnail, IMAGE_USES[use])
+
+
+def saved_and_loaded(value):
+    file = io.BytesIO()
+    torch.save(value, file)
+    assert b"shardfeed" not in file.getvalue()
+    return torch.load(io.BytesIO(file.getvalue()), weights_only=True)
+
+
+TENSOR_USES = {
+    "pickle": repickle,
+    "pickle of a stack": lambda value: repickle(torch.stack([value, value])),
+    "torch.save": saved_and_loaded,
+    "data_ptr": read_memory,
+    "from_dlpack": lambda value: torch.from_dlpack(value).add_(1),
+    "numpy": lambda value: value.numpy().fill(3),
+    "TorchScript": scripted,
+    "as_tensor": lambda value: torch.as_tensor(value).add_(1),
+    "as_tensor with a dtype": lambda value: torch.as_tensor(value, dtype=torch.float64).add_(1),
+    "torch.Tensor": lambda value: torch.Tensor(value).add_(1),
+    "change after a stack": lambda value: (torch.stack([value, value]), value.mul_(2)),
+    "change of a view": lambda value: value[1].zero_(),
+    "change of a tv_tensor": lambda value: tv_tensors.Image(value).add_(1),
+    "thread": lambda value: in_thread(lambda: value.add_(1)),
+}
+
+
+@needs_pending_tensors
+@pytest.mark.parametrize("use", TENSOR_USES)
+def test_unknown_uses_of_tensors(use):
+    compare_use(tensor, TENSOR_USES[use])
+
+
+@needs_pending_tensors
+def test_an_extension_gets_the_values_or_an_error_with_advice():
+    def read(row):
+        value = tensor(row)
+        assert is_pending(value)
+        try:
+            return torch.from_dlpack(to_dlpack(value))
+        except RuntimeError as error:
+            assert "SHARDFEED_NATIVE=0" in str(error)
+        return torch.from_dlpack(to_dlpack(value.clone().view_as(value)))
+
+    with DataLoader(Rows(read, BATCH), BATCH) as loader:
+        assert exact(list(loader)) == exact(list(data.DataLoader(Rows(tensor, BATCH), BATCH)))
+
+
+@both_readers
+@pytest.mark.parametrize(
+    "rest",
+    [
+        [],
+        [v2.ToDtype(torch.float32, scale=True), v2.Normalize([0.5], [0.2])],
+        [v2.RandomHorizontalFlip(1), v2.Resize(30, antialias=True), v2.ToDtype(torch.float16, scale=True)],
+        [v2.ToDtype(torch.float32), v2.Normalize([0.5], [0.2], inplace=True), v2.ToPureTensor()],
+        [v2.Grayscale(), v2.ToPILImage()],
+    ],
+)
+def test_v2_transforms_after_to_image(rest, workers):
+    transform = v2.Compose([v2.ToImage(), *rest])
+    assert compare_rows(lambda row: transform(thumbnail(row)), workers, collate_fn=list)["samples"] == ROWS
+
+
+@pytest.mark.parametrize("place", ["loop", "dataset", "collator"])
+@pytest.mark.parametrize("collate", [data.default_collate, list])
+def test_inference_mode(place, collate):
+    read = torch.inference_mode()(tensor) if place == "dataset" else tensor
+    join = torch.inference_mode()(lambda samples: collate(samples)) if place == "collator" else collate
+    with torch.inference_mode(place == "loop"):
+        assert compare_rows(read, collate_fn=join)["samples"] == ROWS
+
+
+# Sources and errors
+
+
+@pytest.mark.parametrize("change", [overwrite, os.remove])
+def test_a_file_changes_after_the_call(change, tmp_path):
+    def read(row):
+        path = tmp_path / "photo.jpg"
+        path.write_bytes(file_of(row))
+        with Image.open(path) as image:
+            result = image.resize(SIZE)
+        change(path)
+        return functional.to_tensor(result)
+
+    assert compare_rows(read)["samples"] == ROWS
+
+
+def test_memory_changes_after_the_call():
+    def read(row):
+        file = io.BytesIO(file_of(row))
+        array = numpy.array(picture(row, (300, 200), "L"))
+        results = [image.resize((150, 150)) for image in (Image.open(file), Image.fromarray(array))]  # which shares a gray array
+        deferred.append(all(map(is_deferred, results)))
+        file.getbuffer()[:] = bytes(len(file_of(row)))
+        file.close()
+        array[:] = 0
+        return results
+
+    deferred = []
+    compare_rows(read, collate_fn=list)
+    assert deferred == [False] * ROWS + [True] * ROWS
+
+
+@both_readers
+def test_a_datasets_own_try_catches_damaged_files(workers):
+    whole = file_of(0)
+    scan = whole.index(b"\xff\xda")
+    damaged = [b"", whole[:100], whole[:-900], whole[:-900] + b"\xff\xc0" + whole[-900:], whole[: scan + 5] + b"\x09" + whole[scan + 6 :], whole[:-2]]
+
+    def read(row):
+        stage = "open"
+        try:
+            image = Image.open(io.BytesIO(file_of(row) if row % 2 else damaged[row // 2]))
+            stage = "convert"
+            image = image.convert("RGB")
+        except OSError as error:
+            return tensor(0), f"{stage}: {failure(error)}"
+        return functional.to_tensor(image.resize(SIZE)), ""
+
+    assert [read(row)[1].partition(":")[0] for row in range(0, 10, 2)] == ["open", "open", "convert", "convert", "convert"]
+    assert compare_rows(read, workers)["samples"] == ROWS
+
+
+# Threads and processes
+
+
+@both_readers
+def test_a_dataset_with_a_thread_pool(workers):
+    def read(row):
+        image = photo(row)
+        with ThreadPoolExecutor(3) as pool:
+            views = list(pool.map(lambda side: functional.to_tensor(image.resize((side, side))), [50, 60, 70]))
+            return views, functional.to_tensor(pool.submit(photo, row).result().resize(SIZE)), tensor(row)
+
+    assert compare_rows(read, workers)["samples"] == ROWS
+
+
+def test_a_fork_keeps_its_images_while_the_parent_goes_on():
+    context = multiprocessing.get_context("fork")
+    ours, theirs = context.Pipe()
+    children = []
+
+    def values_of(row):
+        copied = picture(row, (200, 160)).resize((150, 150))
+        return [thumbnail(row), copied, torch.stack([functional.to_tensor(copied), torch.full((3, 150, 150), float(row))])]
+
+    def child(values):
+        torch.set_num_threads(1)
+        theirs.recv()
+        theirs.send(list(map(pixels, values)))
+
+    def read(row):
+        values = values_of(row)
+        if row == 0:
+            assert is_deferred(values[0])
+            children.append(context.Process(target=child, args=[values], daemon=True))
+            children[0].start()
+        return values
+
+    with DataLoader(Rows(read), 1, collate_fn=list) as loader:
+        assert exact(list(loader)) == exact([[values_of(row)] for row in range(ROWS)])
+        ours.send("look now")
+        assert ours.poll(60)
+    children[0].join()
+    assert ours.recv() == list(map(pixels, values_of(0)))
+
+
+@pytest.mark.parametrize("kind", [data.DataLoader, DataLoader])
+@pytest.mark.parametrize("workers", [0, 1])
+def test_a_dataset_reads_another_loader(kind, workers):
+    def read(row):
+        image = thumbnail(row)
+        inner = Rows(lambda k: tensor(k) + functional.to_tensor(image), 2)
+        return list(kind(inner, 2, num_workers=workers)), tensor(row)
+
+    assert compare(lambda: Rows(read, 2))["samples"] == 2
+
+
+def test_two_threads_read_their_own_loaders():
+    def read_all(_):
+        with DataLoader(Rows(tensor), 2) as loader:
+            return exact(list(loader)), loader.stats()["native"]["samples"]
+
+    with ThreadPoolExecutor(2) as pool, pytest.MonkeyPatch.context() as patch:
+        patch.setenv("SHARDFEED_SEEDS", "pytorch")
+        assert list(pool.map(read_all, range(2))) == [(exact(list(data.DataLoader(Rows(tensor), 2))), ROWS)] * 2
+
+
+def test_other_threads_and_the_loop_have_plain_pillow():
+    def functions():
+        return [(each, each.__code__, dict(vars(each))) for each in (Image.Image.resize, Image.Image.load, functional.to_tensor)]
+
+    def is_plain():
+        image = thumbnail(0)
+        return not is_deferred(image) and type(image.load()).__module__ == "builtins" and type(tensor(0)) is torch.Tensor
+
+    before = functions()
+    with DataLoader(Rows(lambda row: (tensor(row), is_plain(), in_thread(is_plain))), BATCH) as loader:
+        for _, in_dataset, in_other_thread in loader:
+            assert not in_dataset.any()
+            assert in_other_thread.all()
+            assert is_plain()
+            assert functions() == before
+
+
+def test_a_spawned_worker():
+    with DataLoader(Rows(tensor), BATCH, num_workers=1, multiprocessing_context="spawn") as loader:
+        assert exact(list(loader)) == exact(list(data.DataLoader(Rows(tensor), BATCH)))
+        assert loader.stats()["native"]["samples"] == ROWS
+
+
+def test_a_killed_process_starts_again():
+    others, killed = set(engines()), []
+
+    def read(row):
+        value = tensor(row)
+        if row % BATCH == 2:
+            for engine in set(engines()) - others:
+                os.kill(engine, signal.SIGKILL)
+                killed.append(engine)
+        return value
+
+    assert compare_rows(read)["samples"] == ROWS
+    assert len(set(killed)) == ROWS // BATCH
+
+
+# When Python runs
+
+
+def assert_python_runs(reason):
+    stats = compare_rows(lambda row: (tensor(row), is_deferred(photo(row))))
+    assert (stats["samples"], stats["python_samples"]) == (0, ROWS)
+    assert reason in stats["reason"]
+
+
+def test_the_switch(monkeypatch):
+    monkeypatch.setenv("SHARDFEED_NATIVE", "0")
+    assert_python_runs("SHARDFEED_NATIVE is 0")
+
+
+@pytest.mark.parametrize("version", ["8.4.0", "99.0.0"])
+def test_an_unknown_version_of_pillow(version, monkeypatch):
+    monkeypatch.setattr("PIL.__version__", version)
+    assert_python_runs(f"version {version} of Pillow")
+
+
+@pytest.mark.parametrize("owner, name", [(Image.Image, "resize"), (Image.Image, "_new"), (ImageOps, "expand"), (functional, "to_tensor")])
+def test_a_patched_function(owner, name, monkeypatch):
+    assert compare_rows(tensor)["samples"] == ROWS
+    original = getattr(owner, name)
+    monkeypatch.setattr(owner, name, functools.wraps(original)(lambda *args, **kwargs: original(*args, **kwargs)))
+    assert_python_runs(f"{name} is patched")
+
+
+def test_a_patch_between_two_passes(monkeypatch):
+    dataset = Rows(lambda row: functional.to_tensor(thumbnail(row).filter(ImageFilter.GaussianBlur(2))))
+    with DataLoader(dataset, BATCH) as loader:
+        blurred = exact(list(loader))
+        monkeypatch.setattr(ImageFilter.GaussianBlur, "filter", lambda self, core: core.copy())
+        assert exact(list(loader)) == exact(list(data.DataLoader(dataset, BATCH))) != blurred
+        assert loader.stats()["native"]["samples"] == ROWS
+
+
+def test_a_failed_self_check(monkeypatch):
+    monkeypatch.setattr(check, "_trials_of_pillow", lambda: {"a trial": lambda image: image.rotate(90 if is_deferred(image) else 180)})
+    with pytest.warns(UserWarning, match="Go's results differ from theirs.*a trial") as caught:
+        assert_python_runs("a trial")
+    assert len(caught) == 1
+
+
+def test_pillow_replays_if_go_is_gone(monkeypatch):
+    replayed = []
+    monkeypatch.setattr(Runner, "compute", lambda *_: None)
+    monkeypatch.setattr("shardfeed._deferred.recording.decode", lambda source: replayed.append(source.size) or recipes.decode(source))
+    assert compare_rows(nested)["samples"] == 0
+    assert (200, 160) in replayed
+
+
+# Statistics
+
+
+@both_readers
+def test_the_statistics_have_the_share(workers):
+    progressive = encode(photo(0), "JPEG", progressive=True)
+    stats = compare_rows(lambda row: thumbnail(row) if row % BATCH else Image.open(io.BytesIO(progressive)).crop((0, 0, 9, 9)), workers, collate_fn=list)
+    assert (stats["samples"], stats["python_samples"]) == (9, 3)
+    assert "progressive" in stats["refused"]
+
+
+@both_readers
+@pytest.mark.parametrize(
+    "read, call",
+    [
+        (lambda row: numpy.array(thumbnail(row)), "numpy.asarray"),
+        (lambda row: thumbnail(row).getpixel((0, 0)), "PIL.Image.getpixel"),
+        pytest.param(lambda row: tensor(row).flip(2), "torch.Tensor.flip", marks=needs_pending_tensors),
+    ],
+)
+def test_the_statistics_name_the_forcing_call(read, call, workers):
+    assert f"{call}, {ROWS} times" in compare_rows(read, workers)["reason"]
+
+
+def test_the_statistics_of_a_dataset_without_images():
+    stats = compare_rows(str)
+    assert (stats["samples"], stats["python_samples"]) == (0, ROWS)
+    assert "calls no function of Pillow" in stats["reason"]
+
+
+def test_the_statistics_are_printed(monkeypatch, capfd):
+    monkeypatch.setenv("SHARDFEED_STATS", "1")
+    compare_rows(lambda row: numpy.array(thumbnail(row)))
+    printed = capfd.readouterr().err
+    assert f"{ROWS} samples were made natively" in printed
+    assert "numpy.asarray" in printed
+
+
+def test_recording_pauses_while_it_gains_nothing():
+    tiny = encode(picture(0, (16, 16)), "JPEG")
+
+    def read(row):
+        image = Image.open(io.BytesIO(tiny)).copy() if row < 12 else photo(0)
+        if is_deferred(image):
+            recorded.append(row)
+        return image
+
+    recorded = []
+    compare(lambda: Rows(read, 22), batch_size=1, collate_fn=list)
+    assert recorded == [0, 2, 5, 10, 19, 20, 21]
