@@ -1,0 +1,129 @@
+"""If will_load accepts a damaged JPEG file, Pillow loads it, and the deferred image has Pillow's pixels.
+
+SHARDFEED_DAMAGED=50000 tries more files.
+"""
+
+import io
+import os
+import random
+
+import pytest
+
+pytest.importorskip("torch")
+pytest.importorskip("PIL")
+
+from chain_files import damage, encode, picture  # noqa: E402
+from PIL import Image  # noqa: E402
+
+import shardfeed  # noqa: E402
+from shardfeed._deferred import images, jpeg  # noqa: E402
+
+pytestmark = pytest.mark.filterwarnings("ignore::PIL.Image.DecompressionBombWarning")
+
+BATCH = 250
+MOST_PIXELS = 300_000  # a damaged header may claim far more
+OPTIONS = [{}, {"optimize": True}, {"restart_marker_blocks": 1}, {"restart_marker_rows": 1}, {"quality": 100}, {"quality": 3}, {"keep_rgb": True}]
+
+
+def whole_files():
+    """Return small files of each kind, and one that Pillow reads in several blocks."""
+    files = []
+    for k, options in enumerate(OPTIONS):
+        files += [encode(picture(k, (41 + k, 35)), "JPEG", subsampling=each, **options) for each in ([0] if "keep_rgb" in options else [0, 1, 2])]
+        files.append(encode(picture(k, (33, 26 + k), "L"), "JPEG", **options))
+    return [*files, encode(picture(0, (280, 220)), "JPEG", quality=100, subsampling=0)]
+
+
+def places_of(data, markers):
+    return [place for marker in markers for place in [data.find(bytes([0xFF, marker]))] if place > 0]
+
+
+def damage_structure(content, rng):
+    """Return the content with a fault in the fields of a segment, in the order of the segments, or in a restart marker."""
+    data = bytearray(content)
+    segments = places_of(data, [0xC0, 0xC4, 0xDA, 0xDB, 0xDD, 0xE0, 0xEE])
+    restarts = places_of(data, range(0xD0, 0xD8))
+    if not segments:
+        return content
+    start = rng.choice(segments)
+    end = start + 2 + int.from_bytes(data[start + 2 : start + 4], "big")
+    fault = rng.choice(["field", "field", "field", "drop", "repeat", "interval", "restart", "short scan"])
+    if fault == "field":
+        place = min(start + rng.randint(1, 21), len(data) - 1)
+        data[place] = rng.choice([0, 1, 2, 3, 4, 0x11, 0x12, 0x21, 0x22, 0x41, 0x44, 0xC1, 0xFF, rng.randrange(256)])
+    elif fault == "drop":
+        del data[start:end]
+    elif fault == "repeat":
+        place = rng.choice(segments)
+        data[place:place] = data[start:end]
+    elif fault == "interval":
+        data[start:start] = b"\xff\xdd\x00\x04\x00" + bytes([rng.randrange(9)])
+    elif fault == "restart" and restarts:
+        place = rng.choice(restarts)
+        data[place : place + 2] = rng.choice([b"", b"\xff", 2 * data[place : place + 2], bytes([0xFF, rng.randrange(0xD0, 0xD8)])])
+    else:
+        data[rng.randrange(start, len(data)) :] = b"\xff\xd9"
+    return bytes(data)
+
+
+def damaged_file(seed, files):
+    rng = random.Random(seed)
+    content = rng.choice(files)
+    if rng.random() < 0.6:
+        content = damage(content, rng)[1]
+        if rng.random() < 0.7:
+            return content
+    for _ in range(rng.choice([1, 1, 2])):
+        content = damage_structure(content, rng)
+    return content
+
+
+def is_accepted(content):
+    try:
+        image = Image.open(io.BytesIO(content))
+    except (OSError, Image.DecompressionBombError):
+        return False
+    return image.mode in ("L", "RGB") and image.width * image.height <= MOST_PIXELS and jpeg.will_load(content, image.mode, image.size)
+
+
+def views(content):
+    """Return a whole image and a part, for which Go decodes less."""
+    image = Image.open(io.BytesIO(content))
+    return image.copy(), image.crop((image.width // 2, image.height // 2, image.width, image.height))
+
+
+class Views:
+    def __init__(self, contents):
+        self.contents = contents
+
+    def __len__(self):
+        return len(self.contents)
+
+    def __getitem__(self, row):
+        whole, part = views(self.contents[row])[0], views(self.contents[row])[1]  # separate sources
+        return whole, part, images.pixels_of(whole) is not None
+
+
+def test_accepted_files_load_with_pillows_pixels():
+    files, count = whole_files(), int(os.environ.get("SHARDFEED_DAMAGED", "1000"))
+    accepted = deferred = native = 0
+    wrong = []
+    for start in range(0, count, BATCH):
+        contents = {seed: damaged_file(seed, files) for seed in range(start, start + BATCH)}
+        contents = {seed: content for seed, content in contents.items() if is_accepted(content)}
+        with shardfeed.DataLoader(Views(list(contents.values())), BATCH, collate_fn=list) as loader:
+            (batch,) = loader
+            native += loader.stats()["native"]["samples"]
+        for (seed, content), (whole, part, was_deferred) in zip(contents.items(), batch):
+            if [image.tobytes() for image in views(content)] != [whole.tobytes(), part.tobytes()]:
+                wrong.append(seed)
+            deferred += was_deferred
+        accepted += len(contents)
+    assert not wrong
+    assert count / 10 < accepted < count * 0.9
+    assert deferred == accepted
+    assert native > accepted / 2
+
+
+def test_whole_files_are_accepted():
+    assert all(map(is_accepted, whole_files()))
