@@ -1,5 +1,6 @@
 """Tests of DataLoader with torchvision's Datasets in memory. The oracle is torchvision, run in Python."""
 
+import json
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 
@@ -10,7 +11,7 @@ torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
 from native_cases import Recipes  # noqa: E402
-from test_dataloader_native import exact, no_warnings, same_as_python  # noqa: E402, F401
+from test_dataloader_native import exact, in_python, make, no_warnings, same_as_python  # noqa: E402, F401
 from torch.utils.data import ConcatDataset, Subset, random_split  # noqa: E402
 from torchvision import datasets  # noqa: E402
 from torchvision import transforms as v1  # noqa: E402
@@ -25,9 +26,9 @@ def augment(*rest):
     return v1.Compose([v1.RandomCrop(16, 4), v1.RandomHorizontalFlip(), v1.ToTensor(), v1.Normalize([0.4], [0.3]), *rest])
 
 
-def build(name, transform, target_transform=None):
-    """Return a Dataset whose arrays are laid out as after reading its files."""
-    cls = getattr(datasets, name)
+def build(name, transform, target_transform=None, members=None):
+    """Return a Dataset whose arrays are laid out as after reading its files. With members, it has a subclass that defines them."""
+    cls = getattr(datasets, name) if members is None else type("Own", (getattr(datasets, name),), members)
     data = cls.__new__(cls)
     datasets.VisionDataset.__init__(data, "none", transform=transform, target_transform=target_transform)
     pixels = numpy.random.default_rng(1).integers(0, 256, (ROWS, 3, 20, 18), "uint8")
@@ -102,6 +103,91 @@ def test_what_stays_in_python(monkeypatch):
         list(DataLoader(build("CIFAR10", augment()), sampler=[ROWS]))
     monkeypatch.setattr(datasets.CIFAR10, "__getitem__", lambda self, row: row)
     assert "own way" in same_as_python(build("CIFAR10", augment()))["reason"]
+
+
+def invert_in_place(data):
+    data.data[:] = 255 - data.data
+
+
+def replace_data(data):
+    data.data = data.data[:, 1:, 1:]
+
+
+def relabel_in_place(data):
+    for row in range(ROWS):
+        data.targets[row] += 100
+
+
+def replace_targets(data):
+    data.targets = [int(target) + 100 for target in data.targets]
+
+
+def replace_transforms(data):
+    data.transform, data.target_transform = v1.ToTensor(), float
+
+
+@pytest.mark.parametrize("name", ["MNIST", "CIFAR10"])
+@pytest.mark.parametrize("change", [invert_in_place, replace_data, relabel_in_place, replace_targets, replace_transforms])
+def test_the_loop_changes_the_dataset_between_batches(name, change):
+    def run(change):
+        loader, batches = make(build(name, augment())), []
+        for batch in loader:
+            batches.append(batch)
+            change(loader.dataset)
+        return exact(batches), loader.stats()["native"]["samples"]
+
+    batches, native = run(change)
+    assert (batches, 0) == in_python(lambda: run(change))
+    assert native == ROWS
+    assert batches[1] != run(id)[0][1]
+
+
+@pytest.mark.parametrize("name", ["MNIST", "CIFAR10"])
+def test_a_subclass_that_keeps_the_way_to_read_is_native(name):
+    stats = same_as_python(build(name, augment(), members={"__len__": lambda self: 8, "classes": ["cat", "dog"]}))
+    assert (stats["samples"], stats["reason"]) == (8, "")
+
+
+@pytest.mark.parametrize(
+    "members, reason",
+    [
+        ({"__getitem__": lambda self, row: (*datasets.CIFAR10.__getitem__(self, row), row)}, "own way"),
+        ({"__getitems__": lambda self, rows: [self[row] for row in reversed(rows)]}, "own way"),
+        ({"targets": property(lambda self: torch.randperm(ROWS).tolist(), lambda self, value: None)}, "defines targets"),
+    ],
+)
+def test_a_subclass_with_its_own_way_to_read_runs_in_python(members, reason):
+    stats = same_as_python(build("CIFAR10", augment(), members=members))
+    assert reason in stats["reason"]
+    assert not stats["transforms"]
+
+
+@pytest.mark.parametrize("options", [{}, {"num_workers": 1}, {"collate_fn": list}])
+def test_qmnist_with_whole_targets(options):
+    data = build("QMNIST", augment())
+    data.compat = False
+    assert same_as_python(data, **options)["samples"] == ROWS
+    _, targets = next(iter(DataLoader(data, 4)))
+    assert torch.equal(targets, torch.arange(32).view(4, 8))
+
+
+@pytest.mark.parametrize("workers_before, workers_after", [(0, 0), (1, 0), (0, 1)])
+@pytest.mark.parametrize("was_native", [True, False])
+def test_resuming_in_mid_epoch(workers_before, workers_after, was_native):
+    data = build("CIFAR10", augment())
+
+    def two_epochs(loader):
+        return [batch for _ in range(2) for batch in loader]
+
+    def begin():
+        with make(data, num_workers=workers_before) as loader:
+            return next(iter(loader)), json.dumps(loader.state_dict())
+
+    first, state = begin() if was_native else in_python(begin)
+    resumed = make(data, num_workers=workers_after)
+    resumed.load_state_dict(json.loads(state))
+    assert exact([first, *two_epochs(resumed)]) == in_python(lambda: exact(two_epochs(make(data))))
+    assert resumed.stats()["native"]["samples"] == 2 * ROWS - 4
 
 
 @pytest.mark.parametrize("seed", range(24))
