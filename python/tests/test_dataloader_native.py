@@ -266,7 +266,7 @@ def test_a_subclass_is_named(root):
             return super().__getitem__(row)[0], row
 
     stats = same_as_python(Mine(root, training()))
-    assert stats["samples"] == 0 and "Mine is a subclass of ImageFolder" in stats["reason"]
+    assert stats["transforms"] == [] and "Mine is a subclass of ImageFolder" in stats["reason"]
 
 
 def one_more_draw(flip):

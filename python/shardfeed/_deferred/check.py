@@ -94,5 +94,5 @@ def _trials_of_torchvision() -> dict[str, Trial]:
         "rgb_to_grayscale": lambda image: functions.rgb_to_grayscale(image, 3),
         "normalize": lambda image: functions.normalize(functions.to_tensor(image), [0.4], [0.3]),
         "convert_image_dtype": lambda image: functions.convert_image_dtype(functions.pil_to_tensor(image)),
-        "stack": lambda image: stack([functions.pil_to_tensor(image), functions.pil_to_tensor(functions.hflip(image))]),
+        "stack": lambda image: stack([functions.pil_to_tensor(image), functions.pil_to_tensor(image.transpose(0))]),
     }

@@ -112,10 +112,11 @@ class Recorder:
 
     def _obstacle(self) -> str:
         """Say why nothing may be deferred, or return "". The first answer of a pass takes some milliseconds."""
+        runner = self._runner
+        key = f"deferred images, with torchvision: {calls.has_torchvision()}"
         with recording_into(None):
-            return self._runner.obstacle() or self._runner.difference(
-                f"deferred images, with torchvision: {calls.has_torchvision()}", "Pillow's functions", lambda: Verdict(check.difference(self._runner))
-            )
+            obstacle = runner.obstacle() or runner.difference(key, "Pillow's functions", lambda: Verdict(check.difference(runner)))
+        return obstacle or runner.any_difference()
 
     def _judge(self, recording: Recording, obstacle: str) -> None:
         self._lasting_obstacle = recording.lasting_obstacle

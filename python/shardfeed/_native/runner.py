@@ -61,6 +61,11 @@ class Runner:
         """Return the obstacle without looking for patches."""
         return self._obstacle or self._settings.obstacle
 
+    def any_difference(self) -> str:
+        """Say how Go's results have differed in any comparison with Python, or return ""."""
+        differences = (verdict.difference for verdict in self._verdicts.values() if verdict.is_compared)
+        return next(filter(None, differences), "")
+
     def is_worker(self) -> bool:
         """Report whether the reader is a worker, whose memory the loop gets without a copy."""
         return self._workers > 0
