@@ -129,7 +129,7 @@ def test_random_recipes(roots, seed):
     expected = len(translated.ops)
     with_metadata = sum(not translated.admits(expected, path) for path, _ in ordinary.samples)
     if all(op["Op"] == "Identity" for op in translated.ops):
-        assert stats["samples"] == 0
+        assert stats["transforms"] == []
         return
     if "after RandomErasing" in stats["reason"]:  # Go flips floats only before it
         assert 0 < len(stats["transforms"]) < expected
@@ -257,5 +257,5 @@ def test_a_patch_is_called_for_each_sample(roots, owner, name, reason):
 
     with mock.patch.object(owner, name, patch):
         _, stats = one_pass(dataset, True, batch_size=2)
-    assert (len(calls), stats["samples"]) == (len(dataset), 0)
+    assert (len(calls), stats["transforms"]) == (len(dataset), [])
     assert f"{reason} is patched" in stats["reason"]

@@ -158,7 +158,7 @@ def test_an_image_folder_gets_the_pixels_of_pytorch(workers, photos, torch_seeds
 
     loader, got = run(DataLoader)
     assert got == run(data.DataLoader)[1]
-    assert "SHARDFEED_SEEDS" in loader.stats()["native"]["reason"]
+    assert loader.stats()["native"]["samples"] > 0
 
 
 @pytest.mark.parametrize("workers", [0, 2])

@@ -52,23 +52,19 @@ class Recorder:
         self._last = Report(python_samples=rows, reason=reason)
         return nullcontext() if reason else self._record()
 
-    def report(self, taken: Report | None = None) -> Report:
-        """Return the Runner's report, with the deferred images of the last batch. A plan may have counted its rows already.
-
-        taken is that report, if the caller has asked the Runner for it.
-        """
-        report = taken or self._runner.report()
+    def report(self, report: Report | None = None) -> Report:
+        """Return the Runner's report, with the deferred images of the last batch. Pass that report if you have taken it already."""
+        report = report or self._runner.report()
         last, self._last = self._last, Report()
-        if not report.samples and not report.python_samples:
-            report.python_samples = last.python_samples
-        deferred = min(last.samples, report.python_samples)
-        report.samples += deferred
-        report.python_samples -= deferred
-        if report.transforms and not report.reason:  # a plan has all transforms, and refused says why it leaves out a file
+        if report.reason or not report.transforms:
+            report.forced = last.forced
+        if report.transforms:  # a plan has counted the samples, and says why it leaves any to Python
             return report
-        if report.python_samples:
-            report.reason = report.reason or last.reason
-        report.forced = last.forced
+        rows = report.python_samples if report.samples or report.python_samples else last.python_samples
+        deferred = min(last.samples, rows)
+        report.samples += deferred
+        report.python_samples = rows - deferred
+        report.reason = report.reason or last.reason
         report.refused = report.refused or last.refused
         return report
 
