@@ -16,6 +16,7 @@ import warnings
 from concurrent.futures import ThreadPoolExecutor
 
 import numpy as np
+import pytest
 import torch
 import torchvision
 from PIL import Image, ImageChops, ImageDraw, ImageEnhance, ImageFile, ImageFilter, ImageOps, ImageStat
@@ -24,8 +25,16 @@ from torchvision.transforms import v2
 
 import chain_calls as calls
 from chain_files import encode, picture
+from shardfeed._deferred import tensors
 
 MOST_PIXELS = 500_000  # of an image that a chain goes on with. A damaged header may claim far more.
+
+
+@pytest.fixture(autouse=True)
+def pending_tensors(monkeypatch):
+    """Ignore the subclasses of Tensor that other tests have defined. With those, no tensor would be pending."""
+    known, is_of_library = set(torch.Tensor.__subclasses__()), tensors._is_of_library
+    monkeypatch.setattr(tensors, "_is_of_library", lambda cls: cls in known or is_of_library(cls))
 
 
 def digest(data):

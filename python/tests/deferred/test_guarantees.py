@@ -2,6 +2,7 @@
 
 import dataclasses
 import functools
+import gc
 import io
 import multiprocessing
 import os
@@ -17,7 +18,7 @@ torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
 from chain_files import encode, picture  # noqa: E402
-from chains import failure, in_thread, outline, overwrite, pixels, read_memory, repickle, scripted  # noqa: E402
+from chains import failure, in_thread, outline, overwrite, pending_tensors, pixels, read_memory, repickle, scripted  # noqa: E402, F401
 from PIL import Image, ImageDraw, ImageFilter, ImageOps  # noqa: E402
 from test_dataloader_native import engines, no_warnings  # noqa: E402, F401
 from torch.utils import data  # noqa: E402
@@ -276,6 +277,7 @@ def stack_in_dataclass(samples):
         (tensor, {"collate_fn": torch.cat}),
         (tensor, {"collate_fn": numpy.stack}),
         (tensor, {"collate_fn": functools.partial(torch.stack, dim=1)}),
+        (tensor, {"collate_fn": functools.partial(torch.stack, axis=0)}),
     ],
 )
 def test_batches_have_ordinary_types(read, options, workers):
@@ -361,6 +363,34 @@ def test_unknown_uses_of_tensors(use):
 
 
 @needs_pending_tensors
+def test_a_stack_keeps_the_class_of_tv_tensors_on_request():
+    def stack(image):
+        with tv_tensors.set_return_type("TVTensor"):
+            return torch.stack([image, image])
+
+    compare_use(lambda row: v2.ToImage()(thumbnail(row)), stack)
+
+
+@needs_pending_tensors
+def test_a_compiled_function():
+    compiled = torch.compile(lambda value: value.sin() * 2, backend="eager")
+    stats = compare_rows(lambda row: compiled(tensor(row)))
+    assert stats["samples"] == 1
+    assert "torch.compile" in stats["reason"]
+
+
+def test_a_programs_own_class_of_tensors():
+    def run():
+        class Own(torch.Tensor):
+            pass
+
+        return compare_rows(lambda row: Own(tensor(row)), collate_fn=list)
+
+    assert run()["samples"] == ROWS
+    gc.collect()  # or the class would stay for later tests
+
+
+@needs_pending_tensors
 def test_an_extension_gets_the_values_or_an_error_with_advice():
     def read(row):
         value = tensor(row)
@@ -430,6 +460,14 @@ def test_memory_changes_after_the_call():
     deferred = []
     compare_rows(read, collate_fn=list)
     assert deferred == [False] * ROWS + [True] * ROWS
+
+
+def test_the_position_of_a_file_after_loading():
+    def read(row):
+        file = io.BytesIO(file_of(row) + bytes(row % 2 * 200_000))
+        return functional.to_tensor(Image.open(file).resize(SIZE)), file.tell()
+
+    assert compare_rows(read)["samples"] == ROWS
 
 
 @both_readers
