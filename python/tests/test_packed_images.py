@@ -1,16 +1,18 @@
-"""Photos that a Stream's transform leaves alone pass through it undecoded."""
+"""Photos that a transform leaves alone pass through it without a copy in Pillow."""
 
 import copy
 import io
 import itertools
 import pickle
 import tarfile
+import warnings
 from pathlib import Path
 
 import numpy
 import pytest
 
-from shardfeed import Images, Loader, Stream
+from shardfeed import Dataset, Images, Loader, Stream, write
+from shardfeed._feed.pictures import content_of
 
 Image = pytest.importorskip("PIL.Image")
 
@@ -23,7 +25,7 @@ def photos(tmp_path):
             photo = io.BytesIO()
             exif = Image.Exif()
             exif[0x112] = 1 + i % 8
-            image = Image.fromarray(random.integers(0, 256, (90, 120, 3), "uint8"))
+            image = Image.fromarray(random.integers(0, 256, (100, 120, 3), "uint8"))
             image.convert("L" if i % 7 == 0 else "RGB").save(photo, "JPEG", exif=exif, progressive=i % 11 == 0)
             if i % 37 == 5:
                 photo.truncate(photo.tell() // 2)
@@ -41,7 +43,8 @@ def use_some(row):
     image, case = row["jpg"], int(row["txt"]) % 100
     assert isinstance(image, Image.Image)
     row["seen"] = f"{image.size} {image.mode} {image.width}"
-    row["packed"] = type(image) is not Image.Image
+    assert type(image) is Image.Image
+    row["packed"] = content_of(image) is not None
     if case == 1:
         image.putpixel((0, 0), (1, 2, 3))
     elif case == 2:
@@ -51,6 +54,10 @@ def use_some(row):
         assert b"shardfeed" not in data and pickle.loads(data) == image
     elif case == 4:
         row["jpg"] = copy.deepcopy(image).rotate(90)
+    elif case == 6:
+        image.info["seen"] = 2
+    elif case == 7:
+        row["jpg"] = image.resize((70, 60))
     return row
 
 
@@ -67,6 +74,70 @@ def test_batches_equal_those_of_decoded_photos(photos, monkeypatch, images, work
     for batch, expected in zip(got, read()):
         assert not expected["packed"].any()
         assert {type(image) for image in batch["jpg"]} == {Image.Image}
+        assert not any(map(content_of, batch["jpg"]))
         assert (batch["txt"], batch["seen"], batch["jpg"]) == (expected["txt"], expected["seen"], expected["jpg"])
     if "avx2" in Path("/proc/cpuinfo").read_text():
         assert sum(batch["packed"].sum() for batch in got) > 100
+
+
+def twice(row):
+    """Yield one dict twice, and change its image in between for some rows."""
+    yield row
+    if row["txt"].endswith("00"):
+        row["jpg"].putpixel((0, 0), (1, 2, 3))
+    row["txt"] += " packed" if content_of(row["jpg"]) else " "
+    yield row
+
+
+def captions(rows):
+    return [{**row, "txt": row["txt"] + (" packed" if content_of(row["jpg"]) else " ")} for row in rows]
+
+
+@pytest.mark.filterwarnings("ignore:.*skipping")
+@pytest.mark.parametrize(
+    ("transform", "options"),
+    [(twice, {"num_workers": 0}), (captions, {"num_workers": 0}), (captions, {"num_workers": 1, "multiprocessing_context": "spawn"})],
+)
+def test_generators_and_batched_transforms(photos, monkeypatch, transform, options):
+    def read():
+        stream = Stream(photos, transform, batched=transform is captions, images=Images(80, crop="random"), skip_bad=200)
+        with Loader(stream, 50, as_="numpy", **options) as loader:
+            return [row for batch in itertools.islice(loader, 12) for row in zip(batch["txt"], batch["jpg"])]
+
+    got = read()
+    monkeypatch.setenv("SHARDFEED_NATIVE", "0")
+    assert [(text.removesuffix("packed"), image) for text, image in got] == read()
+    if "avx2" in Path("/proc/cpuinfo").read_text():
+        assert sum(text.endswith("packed") for text, _ in got) > 50
+
+
+@pytest.mark.filterwarnings("ignore:.*skipping")
+@pytest.mark.parametrize("workers", [0, 1])
+def test_write_stores_the_same_images(photos, tmp_path, monkeypatch, workers):
+    def stored(name):
+        stream = Stream(photos, images=Images(112), skip_bad=200)
+        write(str(tmp_path / name), stream, transform=lambda row: {"jpg": row["jpg"], "txt": row["txt"]}, num_workers=workers)
+        return [(row["txt"], row["jpg"].tobytes()) for row in Dataset(str(tmp_path / name))]
+
+    got = stored("packed")
+    monkeypatch.setenv("SHARDFEED_NATIVE", "0")
+    assert len(got) > 200 and got == stored("decoded")
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+@pytest.mark.parametrize("images", [None, Images(112, crop="random", flip=True), {"jpg": Images((180, 190), resize=200, mode="gray")}])
+def test_counted_rows_have_the_same_images_and_bad_rows(photos, monkeypatch, images, workers):
+    def read():
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            with Loader(photos, 50, transform=use_some, images=images, skip_bad=200, num_workers=workers, as_="numpy") as loader:
+                return list(loader), [str(each.message) for each in caught if "skipping" in str(each.message)]
+
+    got, skipped = read()
+    monkeypatch.setenv("SHARDFEED_NATIVE", "0")
+    plain, expected_skipped = read()
+    assert skipped and skipped == expected_skipped
+    for batch, expected in zip(got, plain):
+        assert not any(map(content_of, batch["jpg"]))
+        assert (batch["txt"], batch["seen"], batch["jpg"]) == (expected["txt"], expected["seen"], expected["jpg"])
+    assert sum(batch["packed"].sum() for batch in got) > 200 or not workers

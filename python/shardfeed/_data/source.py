@@ -25,6 +25,7 @@ class Source:
 
     _of_path = False
     native_columns: Sequence[str] = ()  # whose transforms may run in Go
+    has_images = False  # whether a column of the files has images
 
     def __init__(
         self, data: Any, given: dict[str, Any], transform: Any, collate_rows: Any, collate_fn: Any, batched: bool, tensors: bool, order: str
@@ -126,6 +127,7 @@ class Source:
             return
         if self.dataset is None:
             self.dataset = Dataset._of(self.files, table)
+        self.has_images = any(column["kind"] == "image" for column in table["stored"] or ()) or isinstance(self.files.options.get("images"), Mapping)
         first = self.transforms[0].function if self.makes_rows else self.transform
         image_options.check_code(self.files.options, table["stored"] or (), first, self.has_code, self._tensors)
         if isinstance(self.transform, Mapping) and not self.transforms:

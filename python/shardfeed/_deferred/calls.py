@@ -20,6 +20,7 @@ from typing import Any
 
 import numpy
 
+from .._cores import has_core
 from .._native import originals
 from .._native.interception import Diversion, Handler
 from . import images, jpeg
@@ -108,7 +109,7 @@ def _load(recording: Recording, self: Any) -> Any:
 
 def _load_file(recording: Recording, self: Any) -> Any:
     """Read a JPEG file, and leave the image as loading would."""
-    if images.has_core(self):
+    if has_core(self):
         return _load(recording, self)
     if type(self) is not pillow("JpegImagePlugin").JpegImageFile or not isinstance(self.fp, io.IOBase) or self.decoderconfig:
         return NotImplemented

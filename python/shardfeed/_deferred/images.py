@@ -1,19 +1,12 @@
-"""Give a Pillow image a recipe in place of its pixels.
-
-Pillow keeps the pixels in a C object, the core, which is an attribute of the image. A deferred image lacks that attribute.
-So Python asks the class, where _MissingCore computes it. All code that needs pixels goes this way, and the image has its
-ordinary class all the time.
-"""
+"""Give a Pillow image a recipe in place of its pixels. Such an image is a lazy one, as _cores explains."""
 
 from __future__ import annotations
 
-import functools
 from typing import Any
 
+from .. import _cores
 from .recipes import DEPTHS, Recipe, Source, pillow
 from .recording import Deferred, Output, Recording
-
-_PIXELS = "_shardfeed_pixels"  # the attribute of a deferred image
 
 
 class Pixels(Deferred):
@@ -49,21 +42,6 @@ class Bytes(Deferred):
         return outputs[0].buffer.array.tobytes()
 
 
-class _MissingCore:
-    """The core of images that have none of their own."""
-
-    def __get__(self, image: Any, cls: Any = None) -> Any:
-        if image is None:
-            return self
-        members = vars(image)
-        if (pixels := members.get(_PIXELS)) is not None:
-            members.setdefault(_core_name(), pixels.get())
-            members.pop(_PIXELS, None)
-        if _core_name() not in members:
-            raise AttributeError(f"{type(image).__name__!r} object has no attribute {_core_name()!r}")
-        return members[_core_name()]
-
-
 class PixelAccess:
     """What load returns for a deferred image. Most callers drop it."""
 
@@ -83,24 +61,10 @@ class PixelAccess:
         return self._access
 
 
-@functools.cache
-def _core_name() -> str:
-    """Add _MissingCore to Pillow's class, and return its name there. Since Pillow 11, im is a property."""
-    name = "_im" if "im" in vars(pillow().Image) else "im"
-    setattr(pillow().Image, name, _MissingCore())
-    return name
-
-
 def pixels_of(image: Any) -> Pixels | None:
     """Return the core of an image that is deferred, or None."""
-    members = getattr(image, "__dict__", {})
-    pixels: Pixels | None = members.get(_PIXELS)
-    return None if pixels is None or pixels.value is not None or _core_name() in members else pixels
-
-
-def has_core(image: Any) -> bool:
-    """Report whether an image has been loaded, or closed."""
-    return _PIXELS in vars(image) or vars(image).get(_core_name()) is not None
+    pixels = _cores.promise_of(image)
+    return pixels if type(pixels) is Pixels and pixels.value is None else None
 
 
 def new_image(recording: Recording, recipe: Recipe, like: Any = None) -> Any:
@@ -119,12 +83,5 @@ def defer_file(recording: Recording, image: Any, file: bytes) -> Pixels:
 
 
 def _defer(image: Any, pixels: Pixels) -> None:
-    members = vars(image)
-    del members[_core_name()]
-    members[_PIXELS] = pixels
-    pixels.recording.watch(image, pixels_of, _make_ordinary)
-
-
-def _make_ordinary(image: Any) -> None:
-    getattr(image, _core_name())
-    vars(image).pop(_PIXELS, None)
+    _cores.make_lazy(image, pixels)
+    pixels.recording.watch(image, pixels_of, _cores.make_ordinary)

@@ -7,14 +7,13 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any
 
+from .._cores import unknown_version
 from .._native.interception import Diversion, diverting, recording_into, thread
 from .._native.report import Report, Verdict
 from .._native.runner import Runner
-from .._options.oldest import OLDEST, is_before
 from . import calls, check
 from .recording import Recording
 
-_NEWEST_PILLOW = 13  # that the tests have run with
 _PIXELS_OF_CALL = 20_000  # a call to Go takes as long as so many pixels take in a function of Pillow
 _LONGEST_PAUSE = 32  # batches
 
@@ -48,7 +47,7 @@ class Recorder:
         elif not hasattr(sys.modules.get("PIL.Image"), "Image"):
             reason = self._runner.known_obstacle() or _NO_IMAGES
         else:
-            reason = self._runner.known_obstacle() or self._lasting_obstacle or _unknown_version()
+            reason = self._runner.known_obstacle() or self._lasting_obstacle or unknown_version()
         self._last = Report(python_samples=rows, reason=reason)
         return nullcontext() if reason else self._record()
 
@@ -124,12 +123,6 @@ class Recorder:
         self._last.reason = "" if recording.sources else self._idle_reason
         self._last.forced = dict(recording.forced)
         self._last.refused = recording.refused
-
-
-def _unknown_version() -> str:
-    if is_before("PIL", OLDEST["PIL"]) or not is_before("PIL", (_NEWEST_PILLOW + 1,)):
-        return f"shardfeed doesn't know version {getattr(sys.modules['PIL'], '__version__', '?')} of Pillow"
-    return ""
 
 
 def _diversions() -> tuple[list[Diversion], str]:

@@ -52,13 +52,21 @@ class Caller(ABC):
         return json.loads(self.exchange(request))
 
     def rows(
-        self, epoch: int, index: int, samples: Sequence[int], warnings: list[str] | None = None, files: Sequence[str] = (), allowed: bytes = b""
+        self,
+        epoch: int,
+        index: int,
+        samples: Sequence[int],
+        warnings: list[str] | None = None,
+        files: Sequence[str] = (),
+        allowed: bytes = b"",
+        photos: bool = False,
     ) -> bytearray:
         """Return the rows of a step, for rows.decode. If warnings is a list, it gets them in place of the user.
 
         The images of the columns in files may come as rows.Undecoded. allowed is the set of rows that may replace lost ones.
+        With photos, JPEG files may stay undecoded: see rows.unchecked.
         """
-        request = {"Rows": {"Epoch": epoch, "Index": index, "Samples": samples}, "Files": list(files), "Allowed": b64encode(allowed).decode()}
+        request = {"Rows": {"Epoch": epoch, "Index": index, "Samples": samples}, "Files": list(files), "Photos": photos, "Allowed": b64encode(allowed).decode()}
         return self.exchange(request, None if warnings is None else warnings.append)
 
     def replacements(self, epoch: int, row: int, allowed: bytes, warnings: list[str]) -> Iterator[int]:

@@ -34,6 +34,7 @@ def decode(payload: bytearray, streams: bool = False, photo: pictures.Make = pic
 
     A row with a bad value, such as a damaged image, raises OSError. streams says that the payload is for a step
     of data with streams, whose transforms may have made rows of any type. photo makes the images that these have left undecoded.
+    For an unchecked photo, it gets the place in the payload, and not the bytes.
     """
     return (_StreamRows if streams else _Rows)(memoryview(payload), _Unpickler, photo)
 
@@ -56,6 +57,17 @@ def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
     return [value if isinstance(value, Undecoded) else None for value in values]
 
 
+def unchecked(payload: bytearray) -> dict[tuple[int, int], tuple[memoryview, str, tuple[int, int]]]:
+    """Return the bytes, mode and size of each photo that Go has left undecoded and unchecked, by its place in the payload."""
+    found = {}
+
+    def note(span: tuple[int, int], mode: str, size: tuple[int, int]) -> None:
+        found[span] = memoryview(payload)[span[0] : span[1]], mode, size
+
+    list(_Rows(memoryview(payload), _Skimmer, note))
+    return found
+
+
 class _Rows(Sequence[dict[str, Any]]):
     def __init__(self, payload: memoryview, unpickler: type[_Unpickler], photo: pictures.Make = pictures.photo) -> None:
         self._photo = photo
@@ -73,6 +85,7 @@ class _Rows(Sequence[dict[str, Any]]):
         k = self._rows[index]
         row = self._unpickler(io.BytesIO(self._payload[self._offsets[k] : self._offsets[k + 1]]))
         row.payload = self._payload
+        row.photo = self._photo
         return row.load()
 
     def loader(self, first: int) -> Callable[[], Any]:
@@ -116,6 +129,8 @@ class _Unpickler(pickle.Unpickler):
         kind, first, *others = pid
         if kind == "photo":
             return self.photo(self.payload[first[0] : first[1]], *others)
+        if kind == "unchecked":
+            return self.photo(first, *others)
         if kind in ("pixels", "file", "undecoded", "array"):
             first = self.payload[first[0] : first[1]]
         try:
@@ -125,10 +140,10 @@ class _Unpickler(pickle.Unpickler):
 
 
 class _Skimmer(_Unpickler):
-    """Reads None in place of each object but an undecoded image."""
+    """Reads None in place of each object but an undecoded image or an unchecked photo."""
 
     def persistent_load(self, pid: Any) -> Any:
-        return super().persistent_load(pid) if pid[0] == "undecoded" else None
+        return super().persistent_load(pid) if pid[0] in ("undecoded", "unchecked") else None
 
 
 def _error(message: str) -> NoReturn:

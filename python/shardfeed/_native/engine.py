@@ -210,17 +210,21 @@ class Engine:
         count = int.from_bytes(answer[:8], sys.byteorder)
         return numpy.frombuffer(answer, "int64", count, 8).tolist(), answer[8 + 8 * count :].decode()
 
-    def decode_photo(self, photo: Any, size: int) -> Any:
-        """Return the pixels of a photo from the rows of a Stream, which have so many bytes."""
+    def decode_photos(self, photos: Sequence[Any], sizes: Sequence[int]) -> tuple[list[Any], list[str]]:
+        """Return the pixels of some photos from rows, which have so many bytes, and the error of each or ""."""
         self.end_batch()
-        memory = self._own_memory()
-        data = memory.allocate(len(photo))
-        source = memory.locate(data)
-        memoryview(data)[:] = photo
-        pixels = memory.allocate(size)
-        target = memory.locate(pixels)
-        self._exchange({"Photo": {"Input": _block(source, data), "Output": _block(target, pixels)}}, [source, target])
-        return pixels
+        whole = self.buffer(sum(map(len, photos)))
+        outputs = [self.buffer(size) for size in sizes]  # the loop gets an array without a copy only if it has its own block
+        requests = []
+        start = 0
+        for photo, output in zip(photos, outputs):
+            part = whole.part(start, len(photo))
+            part.array.data[:] = photo
+            start += len(photo)
+            assert output.place is not None
+            requests.append({"Input": part.block(), "Output": output.block(), "Fresh": output.place.is_cold})
+        errors = json.loads(self._exchange({"Photos": requests}, _places([whole, *outputs])))
+        return [output.array for output in outputs], errors
 
     def buffer(self, size: int) -> Buffer:
         """Return memory that Go can see."""
@@ -230,8 +234,7 @@ class Engine:
 
     def compute(self, deferred: dict[str, Any], buffers: Sequence[Buffer]) -> list[dict[str, Any]]:
         """Compute a feed.Deferred, which names these buffers. Return Go's refusals."""
-        places = {buffer.place.file: buffer.place for buffer in buffers if buffer.place is not None}
-        refusals: list[dict[str, Any]] = json.loads(self._exchange({"Compute": deferred}, list(places.values())))
+        refusals: list[dict[str, Any]] = json.loads(self._exchange({"Compute": deferred}, _places(buffers)))
         return refusals
 
     def end_batch(self) -> None:
@@ -321,6 +324,11 @@ def _path(path: str, folder: str) -> bytes:
         return os.fsencode(path if path.startswith("/") else folder + path)
     except UnicodeError:
         return b""
+
+
+def _places(buffers: Sequence[Buffer]) -> list[Place]:
+    """Return a place in each file that some buffers are in."""
+    return list({buffer.place.file: buffer.place for buffer in buffers if buffer.place is not None}.values())
 
 
 def _block(place: Place, data: Any) -> dict[str, int]:

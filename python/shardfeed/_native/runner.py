@@ -134,6 +134,15 @@ class Runner:
             self._report.seconds += perf_counter() - began
         return None
 
+    def decode_photos(self, photos: Sequence[Any], sizes: Sequence[int]) -> tuple[list[Any], str]:
+        """Return the pixels of each photo, as Engine.decode_photos does, or None if it has failed. Also return the first error, or ""."""
+        try:
+            arrays, errors = self._engine.decode_photos(photos, sizes)
+        except (Unavailable, Ended, ValueError) as error:
+            self._obstacle = str(error) if isinstance(error, ValueError) else self._explain(error)
+            return [None] * len(photos), self._obstacle
+        return [None if error else array for array, error in zip(arrays, errors)], next(filter(None, errors), "")
+
     def end_batch(self) -> None:
         """Note that a batch with deferred images is complete."""
         self._engine.end_batch()

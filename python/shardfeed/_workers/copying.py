@@ -11,6 +11,8 @@ from typing import Any
 
 import numpy
 
+from .._feed import pictures
+
 _IMMUTABLE = frozenset({int, float, bool, str, bytes, type(None)})
 
 
@@ -66,7 +68,8 @@ def _is_instance(value: Any, module: str, name: str) -> bool:
 def _of_image(image: Any) -> Any:
     if getattr(image, "tile", None) and not getattr(image, "is_animated", False):
         return image  # its pixels are still in its file
-    other = image.copy()
+    content = pictures.content_of(image)
+    other = image.copy() if content is None else pictures.packed(content)
     other.copy_of = getattr(image, "copy_of", type(image))  # the plan of a write has this type
     if not getattr(image, "is_animated", False):  # write stores its file, if that has the same pixels
         other.format = image.format

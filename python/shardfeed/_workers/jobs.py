@@ -20,7 +20,8 @@ from .._data.blame import as_exception, is_bad_row
 from .._data.streamed import StreamTransform
 from .._feed import jobs, rows
 from .._feed.calls import Calls, Ended
-from .._native.report import is_enabled
+from .._native.report import Settings, is_enabled
+from .._native.runner import Runner
 from . import generators
 from .copying import copy_row
 from .draws import Draws
@@ -118,7 +119,8 @@ class Transformer:
         self._draws = [Draws(transform.function) for transform in transforms]
         self._keys: list[set[Any]] = [set() for _ in transforms]  # of the rows for pack
         self._failures = 0
-        self._photos = [Photos(OwnMemory) for _ in transforms]
+        readers = os.cpu_count() or 1  # which leaves Go one core, since it gets one photo at a time
+        self._photos = [Photos(Runner(Settings("", 1, 1, {}), OwnMemory, readers)) for _ in transforms]
         self._rows = [0] * len(transforms)  # that each has got
         self._trials = StreamTrials(transforms)
 

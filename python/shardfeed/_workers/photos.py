@@ -1,46 +1,120 @@
-"""Decode the photos that Go has left undecoded for the transform of a Stream."""
+"""Decode the photos that Go has left undecoded in rows, as many in one call as possible.
+
+The reader's own Go process does that, in memory that the loop can read. There are two kinds of photos. Those of a Stream are known
+to be intact, so they can wait until its transform or their batch needs them. Those of counted rows are unchecked. The photos of a batch
+are decoded before the Loader's transform runs, so that its threads and forks never have to call Go.
+"""
 
 from __future__ import annotations
 
-import os
 import threading
-from collections.abc import Callable
+import weakref
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
-from .._feed import pictures
-from .._feed.calls import Ended
-from .._native.engine import Engine, Memory, Unavailable
+from .. import _cores
+from .._feed import pictures, rows
+from .._feed.pictures import Content
+from .._native.runner import Runner
+
+
+class NotDecoded(Exception):
+    """A row has an unchecked photo without pixels. Reading it again in the usual way gives its error."""
 
 
 class Photos:
-    """Makes the images of photos. Its Go process starts when the first one is decoded.
+    """Makes the images of photos. With packs, the batch may have packed images, which suits a worker that pickles it."""
 
-    packs allows images whose pixels stay packed, for a worker that pickles its batches.
-    """
-
-    def __init__(self, new_memory: Callable[[], Memory], packs: bool = False) -> None:
+    def __init__(self, runner: Runner, packs: bool = False) -> None:
         self.decoded = 0
-        self._engine = Engine(new_memory, {"LocalRanks": 1, "RanksOnCores": 1, "Readers": os.cpu_count() or 1})  # one photo at a time
+        self._runner = runner
         self._packs = packs
         self._lock = threading.Lock()
+        self._images: list[weakref.ref[Any]] = []  # for finish
 
     def undecoded(self, photo: Any, mode: str, size: tuple[int, int]) -> Any:
-        """Return an image that is decoded when it is used."""
-        return pictures.packed(pictures.Content(bytes(photo), mode, size, self._pixels))
+        """Return an image for a Stream's transform, which is decoded if it is used."""
+        return pictures.packed(Content(bytes(photo), mode, size, self._decode_one))
 
-    def image(self, photo: Any, mode: str, size: tuple[int, int]) -> Any:
-        """Return a decoded image."""
-        pixels = self._pixels(photo, mode, size)
-        return pictures.packed(pictures.Content(pixels, mode, size, None)) if self._packs else pictures.ordinary(pixels, mode, size)
+    def stream_rows(self, payload: bytearray) -> Sequence[Any]:
+        """Return the rows of a payload with streams. Call finish after the batch."""
+        new: list[Content] = []
 
-    def close(self) -> None:
-        """End the Go process."""
-        self._engine.close()
+        def image(photo: Any, mode: str, size: tuple[int, int]) -> Any:
+            new.append(Content(photo, mode, size, self._decode_one))
+            made = pictures.packed(new[-1])
+            if not self._packs:
+                self._images.append(weakref.ref(made))
+            return made
 
-    def _pixels(self, photo: Any, mode: str, size: tuple[int, int]) -> Any:
+        return _ReadAhead(rows.decode(payload, True, image), new, self._decode)
+
+    def finish(self) -> None:
+        """Make the decoded images of the batch ordinary, unless they may stay packed."""
+        images, self._images = self._images, []
+        for reference in images:
+            image = reference()
+            content = _cores.promise_of(image)
+            if content is not None and content.pixels is not None:
+                _cores.make_ordinary(image)
+
+    def counted_rows(self, payload: bytearray) -> Sequence[Any]:
+        """Decode the unchecked photos of a payload, and return its rows. A row may raise NotDecoded."""
+        contents = {place: Content(*photo, self._decode_one) for place, photo in rows.unchecked(payload).items()}
+        self._try(list(contents.values()))
+        for content in contents.values():
+            content.photo = None  # or a kept image would keep the payload
+
+        def image(place: tuple[int, int], mode: str, size: tuple[int, int]) -> Any:
+            content = contents[place]
+            if content.pixels is None:
+                raise NotDecoded
+            return pictures.packed(content) if self._packs else content.image()
+
+        return rows.decode(payload, photo=image)
+
+    def _decode_one(self, content: Content) -> None:
+        self._decode([content])
+
+    def _decode(self, contents: list[Content]) -> None:
+        if error := self._try([content for content in contents if content.pixels is None]):
+            # skip_bad never covers a ConnectionError.
+            raise ConnectionError(f"the process that decodes photos has failed: {error}: set SHARDFEED_NATIVE=0 to do without it")
+
+    def _try(self, contents: list[Content]) -> str:
+        """Give some photos their pixels. Return why one has none, or ""."""
+        if not contents:
+            return ""
+        sizes = [len(content.mode) * content.size[0] * content.size[1] for content in contents]
         with self._lock:
-            self.decoded += 1
-            try:
-                return self._engine.decode_photo(photo, len(mode) * size[0] * size[1])
-            except (Unavailable, Ended, ValueError) as error:  # skip_bad never covers a ConnectionError
-                raise ConnectionError(f"the process that decodes photos has failed: {error}: set SHARDFEED_NATIVE=0 to do without it") from None
+            self.decoded += len(contents)
+            arrays, error = self._runner.decode_photos([content.photo for content in contents], sizes)
+        for content, array in zip(contents, arrays):
+            content.pixels = array
+        return error
+
+
+class _ReadAhead(Sequence[Any]):
+    """Rows that are asked for in turn. The first that adds a photo to new has all later ones read, so that one call decodes all."""
+
+    def __init__(self, payload_rows: Sequence[Any], new: list[Content], decode: Callable[[list[Content]], None]) -> None:
+        self._rows = payload_rows
+        self._new = new
+        self._decode = decode
+        self._ahead: dict[int, Any] = {}
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    def __getitem__(self, k: Any) -> Any:
+        if k in self._ahead:
+            return self._ahead.pop(k)
+        row = self._rows[k]
+        if self._new:
+            for later in range(k + 1, len(self._rows)):
+                with suppress(Exception):  # a bad row raises it again in its turn
+                    self._ahead[later] = self._rows[later]
+            self._decode(self._new)
+            self._new.clear()
+        return row

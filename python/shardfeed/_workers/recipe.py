@@ -6,7 +6,7 @@ import json
 import numbers
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from time import perf_counter
@@ -27,7 +27,7 @@ from .errors import Failure
 from .generators import Generators
 from .memory import Watch
 from .native import NativeColumns
-from .photos import Photos
+from .photos import NotDecoded, Photos
 from .reach import code_of
 from .seat import NO_ROW, Seat, pose_as_torch_worker
 from .seeds import sample_seed, seeder, torch_seeder
@@ -90,7 +90,6 @@ class Maker:
         self._source = recipe.source
         self._in_batches = _reads_batches(self._source.data) and not recipe.drops  # write seeds by row
         self._has_streams = bool(self._source.files and self._source.files.streams())
-        self._photos = Photos(seat.memory, packs=seat.workers > 0 and not recipe.drops)
         self._holdout = Holdout(self._source.data)
         self._skipped: dict[int | str, Failure] = {}
         self._lost = False  # whether Go has replaced rows of a lost shard
@@ -100,14 +99,14 @@ class Maker:
         self._drew = False
         self._runner = Runner(recipe.native, seat.memory, seat.workers)
         self._recorder = Recorder(self._runner)
+        self._photos = Photos(self._runner, packs=seat.workers > 0 and not recipe.drops)
         self._native = NativeColumns(self._source, self._runner, seat.stacker) if self._source.native_columns else None
         self._last_step: tuple[int, int] | None = None  # its epoch and number
         transform = self._source.transform
         self._watch = Watch(partial(_transformed, transform, drops=recipe.drops), transform) if recipe.notes_memory else None
 
     def close(self) -> None:
-        """End the processes that decode photos and run native transforms."""
-        self._photos.close()
+        """End the Go process that decodes and transforms images."""
         self._runner.close()
 
     def make(self, step: Step) -> Result | None:
@@ -132,6 +131,7 @@ class Maker:
         finally:
             self._current[0] = NO_ROW
             self._stacker.staged.clear()
+            self._photos.finish()
             report = self._recorder.report(None if self._native is None else self._native.finish())
         self._decoded += report.seconds
         self._generators.look()
@@ -181,6 +181,8 @@ class Maker:
         key = "sample", recipe.seed, step.epoch, recipe.rank if recipe.own_sampler else "all"
         if self._native is not None:
             together = self._read_natively(self._native, step, rows, torch_seeder(*key))
+        elif self._takes_photos():
+            together = self._read_with_photos(step, rows)
         else:
             together = self._read_together(step, rows) if self._in_batches or data is None else None
         if self._in_batches and transform is None:
@@ -198,7 +200,7 @@ class Maker:
             seed(position)
             before = get_states() if recipe.notes_draws and position == 0 else None
             try:
-                sample = data[row] if together is None else self._item(together, k)
+                sample = data[row] if together is None else self._item_or_error(step, row, together, k)
                 if self._native is not None:
                     sample = self._native.transformed(sample, k, partial(self._read_one, step, row))
                 elif self._watch is not None:
@@ -218,6 +220,23 @@ class Maker:
                 staging = bool(stacker.staged)
             samples.append(sample)
         return samples
+
+    def _takes_photos(self) -> bool:
+        """Report whether to decode the photos of counted rows here, which saves copies of their pixels."""
+        return self._source.has_images and not (self._has_streams or self._recipe.drops or self._runner.known_obstacle())
+
+    def _read_with_photos(self, step: Step, rows: list[Any]) -> Any:
+        payload = self._payload(step, rows, photos=True)
+        began = perf_counter()
+        together = self._photos.counted_rows(payload)
+        self._decoded += perf_counter() - began
+        return together
+
+    def _item_or_error(self, step: Step, row: int, together: Any, k: int) -> Any:
+        """Return item k. If its photo has failed, read the row again, which raises the usual error."""
+        with suppress(NotDecoded):
+            return self._item(together, k)
+        return self._read_one(step, row)
 
     def _read_together(self, step: Step, rows: list[Any]) -> Any:
         """Read rows with one call. If __getitems__ fails, find the bad rows one by one."""
@@ -247,7 +266,8 @@ class Maker:
         if self._calls is None:
             data = self._source.data
             return data.__getitems__(list(rows)) if self._in_batches else [data[row] for row in rows]
-        return decode(self._payload(step, rows), self._has_streams, self._photos.image)
+        payload = self._payload(step, rows)
+        return self._photos.stream_rows(payload) if self._has_streams else decode(payload)
 
     def _read_one(self, step: Step, row: int) -> Any:
         """Read a row again. Its replacement won't do, since the other columns are the row's own."""
@@ -263,15 +283,15 @@ class Maker:
         native.start(payload, [torch_seed(position) for position in step.positions[: len(rows)]])
         return decode(payload)
 
-    def _payload(self, step: Step, rows: list[Any], files: Sequence[str] = ()) -> bytearray:
+    def _payload(self, step: Step, rows: list[Any], files: Sequence[str] = (), photos: bool = False) -> bytearray:
         """Ask Go for rows. Replacements take the place of lost rows in rows."""
         assert self._calls is not None
         began = perf_counter()
-        payload = self._calls.rows(step.epoch, step.number, rows, self._warnings, files)
+        payload = self._calls.rows(step.epoch, step.number, rows, self._warnings, files, photos=photos)
         if self._source.skip_bad and (read := samples_in(payload)) != rows:
             allowed = self._allowed_in(step)
             if not all(allows(allowed, row) for row in read):
-                payload = self._calls.rows(step.epoch, step.number, rows, self._warnings, files, allowed)
+                payload = self._calls.rows(step.epoch, step.number, rows, self._warnings, files, allowed, photos)
             rows[:] = samples_in(payload)
             self._lost = True
         self._waited += perf_counter() - began  # Go knows for what

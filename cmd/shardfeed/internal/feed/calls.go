@@ -145,12 +145,20 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	case c.Rows != nil && s.rows != nil && s.table.Streams:
 		ctx, stop := s.jobs.Watch(ctx)
 		defer stop()
-		payload, err := s.rows.Rows(ctx, *c.Rows, c.Files...)
+		payload, err := s.payload(ctx, c)
 		return payload, s.readingError(ctx, err)
 	case c.Rows != nil && s.rows != nil:
-		return s.rows.Rows(ctx, *c.Rows, c.Files...)
+		return s.payload(ctx, c)
 	}
 	return nil, errUnknownCall
+}
+
+// payload returns the result of Call.Rows.
+func (s *server) payload(ctx context.Context, c Call) ([]byte, error) {
+	if c.Photos {
+		return s.rows.RowsWithPhotos(ctx, *c.Rows)
+	}
+	return s.rows.Rows(ctx, *c.Rows, c.Files...)
 }
 
 // stats returns the result of Call.Stats, with times in seconds.

@@ -1,18 +1,48 @@
 package feed
 
-import "github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"runtime"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
+	"github.com/shardfeed/shardfeed/internal/parallel"
+)
 
 // Photo has the arguments of rows.DecodePhoto.
-type Photo struct{ Input, Output Block }
+type Photo struct {
+	Input, Output Block
+	Fresh         bool // whether Output has no pages yet
+}
 
-func (s *recipeServer) decodePhoto(p *Photo) error {
-	input, err := s.block(p.Input)
-	if err != nil {
-		return err
+// decodePhotos returns the error of each photo, or "", as a list in JSON.
+func (s *recipeServer) decodePhotos(photos []Photo) (_ [][]byte, err error) {
+	inputs := make([][]byte, len(photos))
+	outputs := make([][]byte, len(photos))
+	for i, p := range photos {
+		if inputs[i], err = s.block(p.Input); err != nil {
+			return nil, err
+		}
+		if outputs[i], err = s.block(p.Output); err != nil {
+			return nil, err
+		}
 	}
-	output, err := s.block(p.Output)
-	if err != nil {
-		return err
-	}
-	return rows.DecodePhoto(output, input)
+	failures := make([]string, len(photos))
+	_ = parallel.For(context.Background(), len(photos), runtime.GOMAXPROCS(0), func(_ context.Context, i int) error {
+		defer func() {
+			if cause := recover(); cause != nil {
+				failures[i] = short(fmt.Sprint("panic: ", cause))
+			}
+		}()
+		if photos[i].Fresh {
+			populate(outputs[i])
+		}
+		if err := rows.DecodePhoto(outputs[i], inputs[i]); err != nil {
+			failures[i] = short(err.Error())
+		}
+		return nil
+	})
+	text, err := json.Marshal(failures)
+	return [][]byte{text}, err
 }

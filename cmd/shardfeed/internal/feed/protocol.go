@@ -174,6 +174,8 @@ type Call struct {
 	Next bool
 	// Files names the columns whose images Rows should leave undecoded.
 	Files []string
+	// Photos lets Rows leave JPEG files to the caller, in place of Files: see rows.Reader.RowsWithPhotos.
+	Photos bool
 	// Resolve asks for a step with its sources, and with rows in place of buckets.
 	Resolve *batch.Step
 	// Stamp asks for pipeline.Pipeline.Stamp.

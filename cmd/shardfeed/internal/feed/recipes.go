@@ -32,8 +32,8 @@ type RecipeCall struct {
 	Series *Series
 	// Compute asks for the pixels of deferred images.
 	Compute *Deferred
-	// Photo asks for the pixels of a photo that has passed through the transform of a stream.
-	Photo *Photo
+	// Photos asks for the pixels of photos that rows have brought undecoded.
+	Photos []Photo
 }
 
 // Share says how many processes share the cores.
@@ -132,8 +132,8 @@ func (s *recipeServer) call(c RecipeCall) ([][]byte, error) {
 		}
 		text, err := json.Marshal(plan)
 		return [][]byte{text}, err
-	case c.Photo != nil:
-		return nil, s.decodePhoto(c.Photo)
+	case c.Photos != nil:
+		return s.decodePhotos(c.Photos)
 	case c.Run != nil:
 		return s.run(c.Run)
 	case c.Series != nil:

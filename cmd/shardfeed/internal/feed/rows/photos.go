@@ -26,11 +26,27 @@ var firstPixel = images.Decoder{
 	Crop: func(_, _ int, _, _ image.Point) image.Rectangle { return image.Rect(0, 0, 1, 1) },
 }
 
-// deferPhoto adds a ticket in place of the pixels that d would make, and reports whether it has. It
-// does so only if DecodePhoto will succeed, because a bad row changes the order of a stream.
-func (e *encoder) deferPhoto(d images.Decoder, file []byte, mode string) bool {
+// A deferral says which JPEG files stay undecoded. Its value is the kind of their object in a row.
+type deferral string
+
+const (
+	noPhotos deferral = ""
+	// intactPhotos are those for which DecodePhoto will succeed. A bad row changes the order of a stream.
+	intactPhotos deferral = "photo"
+	// uncheckedPhotos are all whose pixels cost more than a ticket.
+	uncheckedPhotos deferral = "unchecked"
+)
+
+// minUnchecked is the bytes of pixels from which an unchecked photo is worth a ticket.
+const minUnchecked = 1 << 15
+
+// mayDefer reports whether e.defers covers a JPEG file.
+func (e *encoder) mayDefer(d images.Decoder, file []byte, mode string) bool {
+	if e.defers == uncheckedPhotos {
+		return len(mode)*d.Width*d.Height >= minUnchecked
+	}
 	const progressive = "\xff\xc2" // such a file takes as long to check as to decode
-	if !e.defers || !images.FastBaseline() || !isJPEG(file) || bytes.Contains(file, []byte(progressive)) || len(d.Augment) > 0 {
+	if e.defers == noPhotos || !images.FastBaseline() || bytes.Contains(file, []byte(progressive)) {
 		return false
 	}
 	size, err := d.Size(file)
@@ -40,7 +56,12 @@ func (e *encoder) deferPhoto(d images.Decoder, file []byte, mode string) bool {
 	if _, _, err := d.Part(size, e.epoch, e.sample()); err != nil {
 		return false
 	}
-	if firstPixel.Decode(make([]byte, 3), file, 0, 0) != nil {
+	return firstPixel.Decode(make([]byte, 3), file, 0, 0) == nil
+}
+
+// deferPhoto adds a ticket in place of the pixels that d would make, and reports whether it has.
+func (e *encoder) deferPhoto(d images.Decoder, file []byte, mode string) bool {
+	if !isJPEG(file) || len(d.Augment) > 0 || !e.mayDefer(d, file, mode) {
 		return false
 	}
 	options, named := e.cfg.Images.Columns[d.Column]
@@ -54,7 +75,7 @@ func (e *encoder) deferPhoto(d images.Decoder, file []byte, mode string) bool {
 		return false
 	}
 	line = append(line, '\n')
-	photo := e.attach("photo", len(line)+len(file))
+	photo := e.attach(string(e.defers), len(line)+len(file))
 	copy(photo, line)
 	copy(photo[len(line):], file)
 	e.text(mode)
@@ -63,7 +84,7 @@ func (e *encoder) deferPhoto(d images.Decoder, file []byte, mode string) bool {
 	return true
 }
 
-// DecodePhoto writes the pixels of a photo that Encode has deferred into dst.
+// DecodePhoto writes the pixels of a photo that Encode or RowsWithPhotos has deferred into dst.
 func DecodePhoto(dst, photo []byte) error {
 	line, file, _ := bytes.Cut(photo, []byte("\n"))
 	var t ticket

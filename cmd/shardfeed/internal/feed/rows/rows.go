@@ -107,13 +107,22 @@ func (r *Reader) Stats() pipeline.Stats {
 //
 // The images of the columns in files come undecoded if possible, for a native transform.
 func (r *Reader) Rows(ctx context.Context, step batch.Step, files ...string) ([]byte, error) {
+	return r.payload(ctx, step, files, noPhotos)
+}
+
+// RowsWithPhotos is like Rows, but JPEG files may stay undecoded and unchecked: see DecodePhoto.
+func (r *Reader) RowsWithPhotos(ctx context.Context, step batch.Step) ([]byte, error) {
+	return r.payload(ctx, step, nil, uncheckedPhotos)
+}
+
+func (r *Reader) payload(ctx context.Context, step batch.Step, files []string, defers deferral) ([]byte, error) {
 	if r.Buckets() != "" {
 		step.Groups = []int{0, len(step.Samples)} // it has rows already
 	}
 	if r.HasStreams() {
 		return r.withStreams(ctx, step, files)
 	}
-	e := encoder{Reader: r, files: files}
+	e := encoder{Reader: r, files: files, defers: defers}
 	offsets, err := e.read(ctx, step)
 	if err != nil {
 		return nil, err
@@ -189,7 +198,7 @@ type encoder struct {
 	epoch   int                        // seeds the crops and flips
 	place   func(column string) string // names the file of the current row
 	files   []string                   // see Rows
-	defers  bool                       // see Encode
+	defers  deferral
 	batch   *batch.Batch
 	columns []batch.Column  // of values
 	decoder images.Decoder  // of the current column
