@@ -6,7 +6,8 @@ from typing import Any
 
 from .. import _cores
 from .recipes import DEPTHS, Recipe, Source, pillow
-from .recording import Deferred, Output, Recording
+from .recording import Deferred, Recording
+from .request import Output
 
 
 class Pixels(Deferred):

@@ -5,51 +5,19 @@ from __future__ import annotations
 import sys
 import weakref
 from abc import ABC, abstractmethod
-from base64 import b64encode
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from typing import Any
 
 import numpy
 
 from .._native.engine import Buffer
 from .._native.interception import recording_into, thread
-from .._native.operations import resizes_width_first
 from .._native.runner import Runner
-from .recipes import DEPTHS, Recipe, Source, Step, copy_in, copy_out, decode, replay
+from .recipes import DEPTHS, Recipe, Source, copy_out, decode, replay
+from .request import Output, Request
 
 _MOST_COPIES = 1 << 26  # bytes of copied pixels that wait for Go
-
-
-class Output:
-    """An image for Go to compute, and the memory for it. form and table are as in Go's deferred.Result."""
-
-    def __init__(self, recipe: Recipe, form: str, table: bytes, buffer: Buffer) -> None:
-        self.recipe = recipe
-        self.form = form
-        self.table = table
-        self.buffer = buffer
-        self._replayed: Any = None
-
-    def store(self, image: Any) -> None:
-        """Do Go's work with an image from Pillow."""
-        if self.form == "image":
-            self._replayed = image.im
-            return
-        if not self.table:
-            self.buffer.array.data[:] = image.tobytes()
-            return
-        bands = len(self.recipe.mode)
-        pixels = numpy.asarray(image).reshape(image.height, image.width, bands)
-        table = numpy.frombuffer(self.table, f"u{len(self.table) // (256 * bands)}").reshape(bands, 256)
-        values = self.buffer.array.view(table.dtype)
-        planes = values.reshape(bands, *pixels.shape[:2]) if self.form == "planes" else values.reshape(pixels.shape).transpose(2, 0, 1)
-        for band in range(bands):
-            planes[band] = table[band][pixels[..., band]]
-
-    def core(self) -> Any:
-        """Return the core of a computed image."""
-        return copy_in(self.buffer.array, self.recipe.mode, self.recipe.size) if self._replayed is None else self._replayed
 
 
 class Deferred(ABC):
@@ -161,7 +129,7 @@ class Recording:
         """Have Go compute some outputs, and return those that it refuses."""
         self.calls += 1
         sources = list(by_source)
-        request = _Request(self.runner, by_source)
+        request = Request(self.runner, by_source)
         refusals = self.runner.compute(request.fields, request.buffers)
         if refusals is None:
             return by_source
@@ -178,58 +146,11 @@ class Recording:
         return left
 
 
-class _Request:
-    """The fields of Go's feed.Deferred, and the shared memory that they name."""
-
-    def __init__(self, runner: Runner, by_source: dict[Source, list[Output]]) -> None:
-        files = {source: source.data for source in by_source if isinstance(source.data, bytes)}
-        tables = list({output.table: None for outputs in by_source.values() for output in outputs if output.table})
-        packed = _pack(runner, [*files.values(), *tables])
-        self.buffers = packed[:1]
-        self._files = dict(zip(files, packed))
-        self._tables = dict(zip(tables, packed[len(files) :]))
-        sources = [self._source(source, outputs) for source, outputs in by_source.items()]
-        self.fields = {"WidthFirst": resizes_width_first(), "Sources": sources}
-
-    def _source(self, source: Source, outputs: list[Output]) -> dict[str, Any]:
-        data, depth = (source.data, DEPTHS[source.mode]) if isinstance(source.data, Buffer) else (self._files[source], 0)
-        self.buffers.append(data)
-        width, height = source.size
-        return {"Data": data.block(), "Depth": depth, "Width": width, "Height": height, "Results": list(map(self._result, outputs))}
-
-    def _result(self, output: Output) -> dict[str, Any]:
-        buffer = output.buffer
-        assert buffer.place is not None
-        self.buffers.append(buffer)
-        steps = [_step(step) for step in output.recipe.steps if step.op != "rgb"]
-        result = {"Steps": steps, "Channels": len(output.recipe.mode), "Form": output.form, "Output": buffer.block(), "Fresh": buffer.place.is_cold}
-        if output.table:
-            result["Table"] = self._tables[output.table].block()
-        return result
-
-
-def _step(step: Step) -> dict[str, Any]:
-    return {"Op": step.op, "Table": b64encode(step.table).decode()} if step.table else {"Op": step.op, "Args": step.args}
-
-
-def _pack(runner: Runner, contents: Sequence[bytes]) -> list[Buffer]:
-    """Copy some bytes to shared memory, each to a multiple of 64."""
-    sizes = [len(content) + -len(content) % 64 for content in contents]
-    whole = runner.buffer(sum(sizes))
-    parts = []
-    start = 0
-    for content, size in zip(contents, sizes):
-        parts.append(whole.part(start, len(content)))
-        parts[-1].array.data[:] = content
-        start += size
-    return parts
-
-
 def _pixels_of_work(output: Output) -> int:
     """Estimate the work that Go has saved, as the number of pixels that would pass through one of Pillow's functions."""
     source, steps, _, (width, height) = output.recipe
     decoded = source.size[0] * source.size[1] if isinstance(source.data, bytes) else 0
-    return decoded + width * height * (len(steps) + (output.form != "image"))
+    return decoded + width * height * (len(steps) + bool(output.table))
 
 
 def _library_call() -> str:

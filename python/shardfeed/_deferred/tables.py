@@ -35,8 +35,9 @@ class Table:
 
     @cached_property
     def content(self) -> bytes:
-        """The 256 values of each channel."""
-        return (self._tensor.view(torch.int16) if self.dtype is torch.bfloat16 else self._tensor).numpy().tobytes()
+        """The 256 values of each channel, or nothing if the pixels stay as they are."""
+        content = (self._tensor.view(torch.int16) if self.dtype is torch.bfloat16 else self._tensor).numpy().tobytes()
+        return b"" if content == bytes(range(256)) * len(self._tensor) else content
 
     def strides(self, size: Size) -> tuple[int, ...]:
         """Return the strides of the tensor of an image."""

@@ -23,7 +23,8 @@ from .._native import interception
 from .._native.engine import Buffer
 from .._native.interception import thread
 from .recipes import Recipe
-from .recording import Deferred, Output, Recording
+from .recording import Deferred, Recording
+from .request import Output
 from .tables import Table, first_table
 
 _NO_MEMORY = "shardfeed hasn't computed this tensor yet, and an extension asks for its memory: set SHARDFEED_NATIVE=0"
