@@ -25,14 +25,18 @@ from torchvision.transforms import v2
 
 import chain_calls as calls
 from chain_files import encode, picture
-from shardfeed._deferred import tensors
+from shardfeed._deferred import recorder, tensors
 
 MOST_PIXELS = 500_000  # of an image that a chain goes on with. A damaged header may claim far more.
 
 
 @pytest.fixture(autouse=True)
 def pending_tensors(monkeypatch):
-    """Ignore the subclasses of Tensor that other tests have defined. With those, no tensor would be pending."""
+    """Ignore the subclasses of Tensor that other tests have defined. With those, no tensor would be pending.
+
+    Also go on recording if pixels are needed early, which makes the small images of these tests a loss.
+    """
+    monkeypatch.setattr(recorder, "_COST_OF_FORCING", 0)
     known, is_of_library = set(torch.Tensor.__subclasses__()), tensors._is_of_library
     monkeypatch.setattr(tensors, "_is_of_library", lambda cls: cls in known or is_of_library(cls))
 

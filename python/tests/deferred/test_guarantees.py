@@ -695,3 +695,13 @@ def test_recording_pauses_while_it_gains_nothing():
     recorded = []
     compare(lambda: Rows(read, 22), batch_size=1, collate_fn=list)
     assert recorded == [0, 2, 5, 10, 19, 20, 21]
+
+
+def test_recording_pauses_if_small_photos_are_needed_at_once(monkeypatch):
+    monkeypatch.undo()
+    file = encode(picture(0, (128, 128)), "JPEG")
+    with DataLoader(Rows(lambda row: np.array(Image.open(io.BytesIO(file))), 8), batch_size=4) as loader:
+        list(loader)
+        native = loader.stats()["native"]
+    assert (native["samples"], native["python_samples"]) == (4, 4)
+    assert "too early" in native["reason"]
