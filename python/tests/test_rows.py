@@ -14,7 +14,8 @@ import numpy
 import pytest
 
 import shardfeed
-from shardfeed._feed.rows import _pillow, decode
+from shardfeed._feed.pictures import pillow
+from shardfeed._feed.rows import decode
 
 datasets = pytest.importorskip("datasets")
 pa = pytest.importorskip("pyarrow")
@@ -308,7 +309,7 @@ def test_a_damaged_image_fails_alone(tmp_path):
 def test_without_pillow(tmp_path, monkeypatch):
     path = write_images(tmp_path / "data.parquet", image=[encoded(noise("L"))])
     monkeypatch.setitem(sys.modules, "PIL.Image", None)
-    _pillow.cache_clear()
+    pillow.cache_clear()
     with pytest.raises(ImportError, match="pip install pillow"):
         read(path)
 
