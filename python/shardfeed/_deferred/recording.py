@@ -17,13 +17,14 @@ from .._native.runner import Runner
 from .recipes import DEPTHS, Recipe, Source, copy_out, decode, replay
 from .request import Output, Request
 
-_MOST_COPIES = 1 << 26  # bytes of copied pixels that wait for Go
+_MOST_BYTES = 1 << 26  # of copied pixels that wait for Go, and of results that wait for their copy
 
 
 class Deferred(ABC):
     """The pixels of an image or the values of a tensor, which are computed once."""
 
     value: Any = None
+    has_memory = False  # whether its outputs have theirs from the start
 
     def __init__(self, recording: Recording) -> None:
         self.recording = recording
@@ -76,7 +77,7 @@ class Recording:
         """Return the recipe of a copy of an image's core."""
         width, height = core.size
         size = DEPTHS[core.mode] * width * height
-        if self._copied + size > _MOST_COPIES:  # large photos mustn't pile up
+        if self._copied + size > _MOST_BYTES:  # large photos mustn't pile up
             self._copied = 0
             self._settle(is_pending)
         self._copied += size
@@ -111,7 +112,21 @@ class Recording:
         return [deferred for deferred in found if deferred is not None]
 
     def _compute(self, values: Iterable[Deferred]) -> None:
-        jobs = {deferred: deferred.outputs() for deferred in dict.fromkeys(values) if deferred.value is None}
+        """Compute some values, in groups that need little shared memory. A shuffle buffer may have thousands."""
+        jobs: dict[Deferred, list[Output]] = {}
+        size = 0
+        for deferred in dict.fromkeys(values):
+            if deferred.value is not None:
+                continue
+            jobs[deferred] = deferred.outputs()
+            size += 0 if deferred.has_memory else sum(output.buffer.array.nbytes for output in jobs[deferred])
+            if size > _MOST_BYTES:
+                self._compute_group(jobs)
+                jobs = {}
+                size = 0
+        self._compute_group(jobs)
+
+    def _compute_group(self, jobs: dict[Deferred, list[Output]]) -> None:
         by_source: dict[Source, list[Output]] = {}
         for outputs in jobs.values():
             for output in outputs:
@@ -157,7 +172,7 @@ def _library_call() -> str:
     """Name the function of Pillow through which the program has reached us."""
     frame: Any = sys._getframe()
     name = "PIL.Image.load"
-    while frame is not None and (module := frame.f_globals.get("__name__", "")).startswith(("PIL.", "shardfeed._deferred", "shardfeed._native")):
+    while frame is not None and (module := frame.f_globals.get("__name__", "")).startswith(("PIL.", "shardfeed.")):
         if module.startswith("PIL."):
             name = f"{module}.{frame.f_code.co_name}"
         frame = frame.f_back

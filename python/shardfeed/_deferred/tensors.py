@@ -95,6 +95,8 @@ class _Image(_Values):
 class _Stack(_Values):
     """The values of stacked images. Those that were computed already are in their rows of the buffer."""
 
+    has_memory = True
+
     def __init__(self, recording: Recording, parts: Sequence[Any]) -> None:
         channels, height, width = parts[0].shape
         super().__init__(recording, (len(parts), channels, height, width), (channels * height * width, height * width, width, 1), parts[0].dtype)

@@ -27,7 +27,7 @@ from torchvision import tv_tensors  # noqa: E402
 from torchvision.transforms import functional, v2  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
-from shardfeed._deferred import check, images, is_pending, recipes, tensors  # noqa: E402
+from shardfeed._deferred import check, images, is_pending, recipes, recording, tensors  # noqa: E402
 from shardfeed._native.runner import Runner  # noqa: E402
 
 ROWS, BATCH = 12, 4
@@ -700,8 +700,18 @@ def test_recording_pauses_while_it_gains_nothing():
 def test_recording_pauses_if_small_photos_are_needed_at_once(monkeypatch):
     monkeypatch.undo()
     file = encode(picture(0, (128, 128)), "JPEG")
-    with DataLoader(Rows(lambda row: np.array(Image.open(io.BytesIO(file))), 8), batch_size=4) as loader:
+    with DataLoader(Rows(lambda row: numpy.array(Image.open(io.BytesIO(file))), 8), batch_size=4) as loader:
         list(loader)
         native = loader.stats()["native"]
     assert (native["samples"], native["python_samples"]) == (4, 4)
     assert "too early" in native["reason"]
+
+
+def test_many_kept_images_are_computed_in_groups(monkeypatch):
+    sizes = []
+    compute = recording.Recording._compute_group
+    monkeypatch.setattr(recording.Recording, "_compute_group", lambda self, jobs: [sizes.append(len(jobs)), compute(self, jobs)])
+    width, height = photo(0).size
+    monkeypatch.setattr(recording, "_MOST_BYTES", 2 * 4 * width * height)
+    assert compare(lambda: Rows(lambda row: photo(row).resize((width, height + 1)), 6), batch_size=6, collate_fn=list)["samples"] == 6
+    assert sizes[-4:] == [2, 2, 2, 0]
