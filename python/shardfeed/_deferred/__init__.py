@@ -20,6 +20,7 @@ The program must not notice. These rules see to that:
 
     recorder     is what a reader calls. It decides whether to record a batch, and keeps the statistics.
     recording    knows what is deferred in one batch, and has Go compute it
+    balance      estimates whether that saves time
     request      is what Go gets
     recipes      describes images without pixels, and replays them in Pillow
     calls        has a handler for each function that is recorded

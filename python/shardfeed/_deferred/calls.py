@@ -24,24 +24,29 @@ from .._cores import has_core
 from .._native import originals
 from .._native.interception import Diversion, Handler
 from . import images, jpeg
-from .recipes import DEPTHS, ENHANCERS, Recipe, Size, Step, pillow
+from .balance import area
+from .recipes import DEPTHS, ENHANCERS, Recipe, Step, pillow
 from .recording import Recording, is_pending
 
 _MOST_PIXELS = 1 << 26  # of an image. Pillow warns of larger ones, and may run out of memory.
 _MOST_STEPS = 64  # of a recipe. A loop that works on one image could make thousands.
 _LARGEST = 1 << 15  # side, coordinate or factor
-_FEWEST_PIXELS = 48 * 48  # of an ordinary image that is worth a copy
+_FEWEST_PIXELS = 80 * 80  # of an ordinary image that is worth a copy
 _REALS = frozenset({int, float, numpy.float64, numpy.int64})
 _RESIZE_FILTERS = range(6)
 _AFFINE_FILTERS = (0, 2, 3)
+_NEAREST = 0
 _BICUBIC = 3
 _TURNING = (2, 4, 5, 6)  # the methods of transpose that exchange width and height
 
 
-def _recipe(recording: Recording, image: Any, is_costly: bool = False, size: Size = (0, 0)) -> Recipe | None:
-    """Load an image, and return its recipe, or None if Pillow should do the next step. size is that of the step's result."""
+def _recipe(recording: Recording, image: Any, work: int | None = 0) -> Recipe | None:
+    """Load an image, and return its recipe, or None if Pillow should do the next step.
+
+    work is the number of pixels that a costly step reads and writes, or None for all of the image.
+    """
     cls: Any = type(image)
-    if not _is_pillows(cls):
+    if not _is_pillows(cls) or recording.balance.is_hopeless():
         return None
     pixels = images.pixels_of(image)
     if pixels is None:
@@ -51,11 +56,11 @@ def _recipe(recording: Recording, image: Any, is_costly: bool = False, size: Siz
         recipe = pixels.recipe
         is_same = (image.mode, image.size) == (recipe.mode, recipe.size) and image.palette is None
         return recipe if is_same and pixels.recording is recording and len(recipe.steps) < _MOST_STEPS else None
-    if not is_costly or image.mode not in DEPTHS or image.palette is not None:
+    if work == 0 or image.mode not in DEPTHS or image.palette is not None:
         return None
     core = image.im
-    area = max(image.width * image.height, size[0] * size[1])
-    is_worth = area >= _FEWEST_PIXELS and _is_size(image.size) and (core.mode, core.size) == (image.mode, image.size)
+    work = work or area(image.size)
+    is_worth = work >= max(_FEWEST_PIXELS, area(image.size) // 2) and _is_size(image.size) and (core.mode, core.size) == (image.mode, image.size)
     return recording.copy_of(core) if is_worth and recording.permit() else None
 
 
@@ -114,7 +119,9 @@ def _load_file(recording: Recording, self: Any) -> Any:
     if type(self) is not pillow("JpegImagePlugin").JpegImageFile or not isinstance(self.fp, io.IOBase) or self.decoderconfig:
         return NotImplemented
     mode, size = self.mode, self.size
-    if mode not in DEPTHS or self.tile != [("jpeg", (0, 0, *size), 0, (mode, ""))] or not _is_size(size) or not recording.permit():
+    if mode not in DEPTHS or self.tile != [("jpeg", (0, 0, *size), 0, (mode, ""))] or not _is_size(size):
+        return NotImplemented
+    if recording.balance.is_hopeless() or not recording.permit():
         return NotImplemented
     self.fp.seek(0)
     file = self.fp.read()
@@ -178,7 +185,8 @@ def _resize(recording: Recording, self: Any, size: Any, resample: Any = None, bo
     part = () if box is None else _reals(box, 4) if type(box) is tuple else None
     if part is None or (part and not (0 <= part[0] <= part[2] - 1 <= self.width - 1 and 0 <= part[1] <= part[3] - 1 <= self.height - 1)):
         return NotImplemented
-    recipe = _recipe(recording, self, is_costly=True, size=size)
+    read = 0 if resample == _NEAREST else int((part[2] - part[0]) * (part[3] - part[1])) if part else area(self.size)
+    recipe = _recipe(recording, self, work=max(read, area(size)))
     if recipe is None:
         return NotImplemented
     return images.new_image(recording, recipe.then(Step("resize", (*size, resample, *part)), size), self)
@@ -202,7 +210,7 @@ def _transform(recording: Recording, self: Any, size: Any, method: Any, data: An
     if size is None or not _is_size(size) or _integer(method) != 0 or matrix is None or resample not in _AFFINE_FILTERS or color is None:
         return NotImplemented
     mode = self.mode
-    recipe = _recipe(recording, self, is_costly=True, size=size)
+    recipe = _recipe(recording, self, work=area(size))
     if recipe is None or recipe.mode != mode:
         return NotImplemented
     return images.new_image(recording, recipe.then(Step("affine", (*size, *matrix, resample, *color)), size), self)
@@ -232,7 +240,7 @@ def _point(recording: Recording, self: Any, lut: Any, mode: Any = None) -> Any:
 def _filter(recording: Recording, self: Any, filter: Any) -> Any:
     if type(filter) is not pillow("ImageFilter").GaussianBlur or vars(filter).keys() != {"radius"} or type(filter.radius) not in (int, float):
         return NotImplemented
-    recipe = _recipe(recording, self, is_costly=True) if 0 < filter.radius <= 1000 else None
+    recipe = _recipe(recording, self, work=None) if 0 < filter.radius <= 1000 else None
     if recipe is None:
         return NotImplemented
     return images.new_image(recording, recipe.then(Step("gaussian_blur", (filter.radius, filter.radius))), self)
@@ -292,7 +300,7 @@ def _expand(recording: Recording, image: Any, border: Any = 0, fill: Any = 0) ->
 def _adjust_hue(recording: Recording, img: Any, hue_factor: Any) -> Any:
     if type(hue_factor) is not float or not -0.5 <= hue_factor <= 0.5 or getattr(img, "mode", None) != "RGB" or not _wraps_hue():
         return NotImplemented
-    recipe = _recipe(recording, img, is_costly=True)
+    recipe = _recipe(recording, img, work=None)
     if recipe is None or recipe.mode != "RGB":
         return NotImplemented
     return images.new_image(recording, recipe.then(Step("hue", (int(hue_factor * 255) % 256,))))
@@ -318,9 +326,10 @@ def _to_grayscale(recording: Recording, img: Any, num_output_channels: Any) -> A
 
 def _to_tensor(name: str) -> Handler:
     def convert(recording: Recording, pic: Any) -> Any:
-        recipe = _recipe(recording, pic, is_costly=True)
+        recipe = _recipe(recording, pic, work=None)
         if recipe is None or min(recipe.size) < 2:  # the strides of a single line follow other rules
             return NotImplemented
+        recording.balance.add_tensor(recipe.size)
         return _tensors().of_image(recording, recipe, _diversion("torchvision.transforms.functional", name).original)
 
     return convert

@@ -57,7 +57,7 @@ class PixelAccess:
         (self._access or self._open())[xy] = color
 
     def _open(self) -> Any:
-        self._pixels.recording.is_wasteful = True  # a loop over the pixels is slower through this class
+        self._pixels.recording.balance.give_up()  # a loop over the pixels is slower through this class
         self._access = self._pixels.get().pixel_access(0)
         return self._access
 
@@ -70,6 +70,7 @@ def pixels_of(image: Any) -> Pixels | None:
 
 def new_image(recording: Recording, recipe: Recipe, like: Any = None) -> Any:
     """Return a deferred image. It has the info of the image like, or none."""
+    recording.balance.add_image(recipe)
     pixels = Pixels(recording, recipe)
     image = (pillow().Image() if like is None else like)._new(pixels)
     _defer(image, pixels)
@@ -78,6 +79,7 @@ def new_image(recording: Recording, recipe: Recipe, like: Any = None) -> Any:
 
 def defer_file(recording: Recording, image: Any, file: bytes) -> Pixels:
     """Give an image that isn't loaded the recipe of its file."""
+    recording.balance.add_file(image.size)
     pixels = Pixels(recording, Recipe(Source(file, image.mode, image.size), (), image.mode, image.size))
     _defer(image, pixels)
     return pixels

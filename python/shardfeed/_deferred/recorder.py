@@ -14,12 +14,9 @@ from .._native.runner import Runner
 from . import calls, check
 from .recording import Recording
 
-# What we lose, as the number of pixels that take as long in a function of Pillow.
-_COST_OF_CALL = 20_000  # to Go
-_COST_OF_FORCING = 60_000  # more, for a call in the middle of a sample. The copies and the cold caches take most of it.
 _LONGEST_PAUSE = 32  # batches
 
-_NO_IMAGES = "the Dataset calls no function of Pillow or torchvision that Go can take over"
+_NO_IMAGES = "no function of Pillow or torchvision that Go can take over is called while a batch is made"
 _NO_GAIN = "the images are too small, or their pixels are needed too early, for Go to be faster"
 
 
@@ -117,13 +114,11 @@ class Recorder:
 
     def _judge(self, recording: Recording, obstacle: str) -> None:
         self._lasting_obstacle = recording.lasting_obstacle
-        cost = _COST_OF_CALL * recording.calls + _COST_OF_FORCING * sum(recording.forced.values())
-        has_gained = recording.saved > cost and not recording.is_wasteful
         self._idle_reason = obstacle or self._lasting_obstacle or self._runner.known_obstacle() or (_NO_GAIN if recording.calls else _NO_IMAGES)
-        self._pause = 0 if has_gained else min(max(1, 2 * self._pause), _LONGEST_PAUSE)
+        self._pause = 0 if recording.balance.has_gained() else min(max(1, 2 * self._pause), _LONGEST_PAUSE)
         self._rest = self._pause
         self._last.samples = recording.sources
-        self._last.reason = "" if recording.sources else self._idle_reason
+        self._last.reason = "" if recording.sources and not self._pause else self._idle_reason
         self._last.forced = dict(recording.forced)
         self._last.refused = recording.refused
 

@@ -14,6 +14,7 @@ import numpy
 from .._native.engine import Buffer
 from .._native.interception import recording_into, thread
 from .._native.runner import Runner
+from .balance import Balance
 from .recipes import DEPTHS, Recipe, Source, copy_out, decode, replay
 from .request import Output, Request
 
@@ -54,9 +55,8 @@ class Recording:
         self.runner = runner
         self.permit = permit
         self.is_collating = False
-        self.is_wasteful = False
         self.lasting_obstacle = ""  # why the reader mustn't record again
-        self.saved = 0  # pixels that Go has handled in place of Pillow
+        self.balance = Balance()
         self.calls = 0  # to Go
         self.sources = 0  # that Go has computed
         self.forced: Counter[str] = Counter()  # the calls that have needed pixels early
@@ -81,6 +81,7 @@ class Recording:
             self._copied = 0
             self._settle(is_pending)
         self._copied += size
+        self.balance.add_copy(core.size)
         buffer = self.buffer(size)
         copy_out(core, buffer.array)
         return Recipe(Source(buffer, core.mode, core.size), (), core.mode, core.size)
@@ -92,6 +93,7 @@ class Recording:
             together += self._alive(lambda holder: is_pending(holder) and holder._shardfeed_values.is_like(deferred))
         elif thread.recording is self:
             self.forced[call or _library_call()] += 1
+            self.balance.add_forcing()
         self._compute(together)
 
     def finish(self) -> None:
@@ -144,6 +146,7 @@ class Recording:
         """Have Go compute some outputs, and return those that it refuses."""
         self.calls += 1
         sources = list(by_source)
+        self.balance.add_call(sources, [source for source in sources if source in self._computed])
         request = Request(self.runner, by_source)
         refusals = self.runner.compute(request.fields, request.buffers)
         if refusals is None:
@@ -151,21 +154,15 @@ class Recording:
         left: dict[Source, list[Output]] = {}
         for refusal in refusals:
             source = sources[refusal["Source"]]
-            left.setdefault(source, []).append(by_source[source][refusal["Result"]])
+            output = by_source[source][refusal["Result"]]
+            left.setdefault(source, []).append(output)
+            self.balance.add_refusal(output.recipe)
             self.refused = refusal["Error"].removeprefix("images: ")
-        for source, outputs in by_source.items():
-            if source not in left:
-                self.sources += source not in self._computed
+        for source in sources:
+            if source not in left and source not in self._computed:
+                self.sources += 1
                 self._computed.add(source)
-                self.saved += sum(_pixels_of_work(output) for output in outputs)
         return left
-
-
-def _pixels_of_work(output: Output) -> int:
-    """Estimate the work that Go has saved, as the number of pixels that would pass through one of Pillow's functions."""
-    source, steps, _, (width, height) = output.recipe
-    decoded = source.size[0] * source.size[1] if isinstance(source.data, bytes) else 0
-    return decoded + width * height * (len(steps) + bool(output.table))
 
 
 def _library_call() -> str:

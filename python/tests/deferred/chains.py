@@ -25,7 +25,7 @@ from torchvision.transforms import v2
 
 import chain_calls as calls
 from chain_files import encode, picture
-from shardfeed._deferred import recorder, tensors
+from shardfeed._deferred import balance, tensors
 
 MOST_PIXELS = 500_000  # of an image that a chain goes on with. A damaged header may claim far more.
 
@@ -36,7 +36,9 @@ def pending_tensors(monkeypatch):
 
     Also go on recording if pixels are needed early, which makes the small images of these tests a loss.
     """
-    monkeypatch.setattr(recorder, "_COST_OF_FORCING", 0)
+    monkeypatch.setattr(balance, "_FORCING", 0)
+    monkeypatch.setattr(balance, "_TENSOR", 0)
+    monkeypatch.setattr(balance, "_MOST_LOSS", 1 << 60)
     known, is_of_library = set(torch.Tensor.__subclasses__()), tensors._is_of_library
     monkeypatch.setattr(tensors, "_is_of_library", lambda cls: cls in known or is_of_library(cls))
 

@@ -672,7 +672,7 @@ def test_the_statistics_name_the_forcing_call(read, call, workers):
 def test_the_statistics_of_a_dataset_without_images():
     stats = compare_rows(str)
     assert (stats["samples"], stats["python_samples"]) == (0, ROWS)
-    assert "calls no function of Pillow" in stats["reason"]
+    assert "no function of Pillow" in stats["reason"]
 
 
 def test_the_statistics_are_printed(monkeypatch, capfd):
@@ -715,3 +715,27 @@ def test_many_kept_images_are_computed_in_groups(monkeypatch):
     monkeypatch.setattr(recording, "_MOST_BYTES", 2 * 4 * width * height)
     assert compare(lambda: Rows(lambda row: photo(row).resize((width, height + 1)), 6), batch_size=6, collate_fn=list)["samples"] == 6
     assert sizes[-4:] == [2, 2, 2, 0]
+
+
+def test_patches_for_numpy_are_soon_left_to_pillow(monkeypatch):
+    monkeypatch.undo()
+
+    def read(row):
+        image = photo(row)
+        return numpy.stack([numpy.array(image.crop((left, 0, left + 8, 8))) for left in range(40)])
+
+    reason = compare(lambda: Rows(read, 4), batch_size=4)["reason"]
+    assert 0 < int(reason.split()[-2]) < 10, reason
+
+
+def test_a_large_image_isnt_copied_for_a_step_that_reads_little_of_it():
+    large = picture(0, (600, 600))
+
+    def read(row):
+        parts = large.resize((64, 64), Image.NEAREST), large.resize((64, 64), box=(0, 0, 99, 99)), large.resize((64, 64))
+        deferred.append([is_deferred(part) for part in parts])
+        return parts
+
+    deferred = []
+    compare(lambda: Rows(read, 1), batch_size=1, collate_fn=list)
+    assert [False, False, True] in deferred
