@@ -62,6 +62,12 @@ def test_subsets_and_concatenations(options):
     assert same_as_python(data, **options)["samples"] == ROWS + 3
 
 
+def test_a_concatenation_in_which_only_one_part_draws():
+    plain = v1.Compose([v1.CenterCrop(16), v1.ToTensor()])
+    data = ConcatDataset([build("CIFAR10", augment()), build("SVHN", plain)])
+    assert same_as_python(data, batch_size=ROWS + 1)["samples"] == 2 * ROWS
+
+
 def test_unlabeled_and_v2():
     data = build("STL10", v2.Compose([v2.ToImage(), v2.RandomHorizontalFlip(), v2.ToDtype(torch.float32, scale=True)]), str)
     data.labels = None

@@ -80,6 +80,20 @@ def test_batches_equal_those_of_decoded_photos(photos, monkeypatch, images, work
         assert sum(batch["packed"].sum() for batch in got) > 100
 
 
+@pytest.mark.filterwarnings("ignore:.*skipping")
+@pytest.mark.parametrize("streams", [False, True])
+def test_crops_follow_the_seed_and_the_epoch(photos, monkeypatch, streams):
+    def read():
+        options = {"transform": dict, "images": Images(112, crop="random", flip=True), "skip_bad": 200}
+        data, options = (Stream(photos, **options), {}) if streams else (photos, options)
+        with Loader(data, 50, seed=7, num_workers=0, as_="numpy", **options) as loader:
+            return [batch["jpg"] for _ in range(2) for batch in itertools.islice(loader, 6)]
+
+    got = read()
+    monkeypatch.setenv("SHARDFEED_NATIVE", "0")
+    assert got == read()
+
+
 def twice(row):
     """Yield one dict twice, and change its image in between for some rows."""
     yield row

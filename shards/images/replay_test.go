@@ -142,6 +142,32 @@ func TestReplayKeepsTheLastFile(t *testing.T) {
 	}
 }
 
+func TestReplayTellsFilesOfOneLengthApart(t *testing.T) {
+	if !FastBaseline() {
+		t.Skip("the processor has no AVX2")
+	}
+	pixelsOf := func(r *Replayer, file []byte) []byte {
+		s := fileSource(t, file, 4, 4, step("resize", 4, 4, 2))
+		r.Replay([]deferred.Source{s}, false)
+		if why := s.Results[0].Refusal; why != nil {
+			t.Fatal(why)
+		}
+		return s.Results[0].Output
+	}
+	file := read(t, "baseline/420.q90.jpeg")
+	other := bytes.Clone(file)
+	other[bytes.Index(other, []byte("\xff\xdb"))+5]-- // the first value of a quantization table
+	var replayer Replayer
+	first := pixelsOf(&replayer, file)
+	want := pixelsOf(new(Replayer), other)
+	if bytes.Equal(first, want) {
+		t.Fatal("the files have the same pixels")
+	}
+	if !bytes.Equal(pixelsOf(&replayer, other), want) {
+		t.Error("the second file has wrong pixels")
+	}
+}
+
 func TestReplayRefuses(t *testing.T) {
 	file := read(t, "baseline/420.q90.jpeg")
 	small := step("resize", 4, 4, 2)

@@ -49,7 +49,11 @@ def _files() -> list[bytes]:
 
 def _results(trials: dict[str, Trial], files: list[bytes]) -> list[tuple[str, Any]]:
     pictures = [pillow().open(io.BytesIO(file)).copy() for file in files]
-    return [(f"{name} in mode {picture.mode}", trial(picture)) for picture in pictures for name, trial in trials.items()]
+    results = [(f"{name} in mode {picture.mode}", trial(picture)) for picture in pictures for name, trial in trials.items()]
+    for picture in pictures:  # the ways out of a recipe, and into one from pixels
+        ordinary = pillow().frombytes(picture.mode, picture.size, picture.copy().tobytes())
+        results.append((f"tobytes and frombytes in mode {picture.mode}", ordinary.resize((90, 90))))
+    return results
 
 
 def _content(value: Any) -> Any:

@@ -25,7 +25,7 @@ from torchvision.transforms import v2
 
 import chain_calls as calls
 from chain_files import encode, picture
-from shardfeed._deferred import balance, tensors
+from shardfeed._deferred import balance, calls, tensors
 
 MOST_PIXELS = 500_000  # of an image that a chain goes on with. A damaged header may claim far more.
 
@@ -38,6 +38,7 @@ def pending_tensors(monkeypatch):
     """
     monkeypatch.setattr(balance, "_FORCING", 0)
     monkeypatch.setattr(balance, "_TENSOR", 0)
+    monkeypatch.setattr(calls, "_FEWEST_PIXELS", 1)
     monkeypatch.setattr(balance, "_MOST_LOSS", 1 << 60)
     known, is_of_library = set(torch.Tensor.__subclasses__()), tensors._is_of_library
     monkeypatch.setattr(tensors, "_is_of_library", lambda cls: cls in known or is_of_library(cls))
