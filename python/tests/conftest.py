@@ -3,6 +3,7 @@ import importlib
 import os
 import struct
 import subprocess
+import sys
 from contextlib import closing
 
 import numpy
@@ -84,3 +85,14 @@ def table(command, tmp_path_factory):
         return tables[n]
 
     return make
+
+
+@pytest.fixture(autouse=True)
+def pending_tensors(monkeypatch):
+    """Ignore the subclasses of Tensor that other tests have defined. With those, no tensor would be pending."""
+    if "torchvision" in sys.modules:
+        from shardfeed._deferred import tensors
+
+        known = set(sys.modules["torch"].Tensor.__subclasses__())
+        is_of_library = tensors._is_of_library
+        monkeypatch.setattr(tensors, "_is_of_library", lambda cls: cls in known or is_of_library(cls))

@@ -128,6 +128,9 @@ def _load_file(recording: Recording, self: Any) -> Any:
     if not self._exclusive_fp and len(file) > self.decodermaxblock and not file.endswith(jpeg.END):  # the caller may read on
         return NotImplemented
     if type(file) is not bytes or not jpeg.will_load(file, mode, size):
+        if self._exclusive_fp and type(file) is bytes:  # Pillow decodes what we have read
+            self.fp.close()
+            self.fp = io.BytesIO(file)
         recording.refused = f"{self.filename or 'a JPEG file'}: it is progressive, unusual or damaged, so Pillow has decoded it"
         return NotImplemented
     self.map = None

@@ -25,23 +25,17 @@ from torchvision.transforms import v2
 
 import chain_calls as calls
 from chain_files import encode, picture
-from shardfeed._deferred import balance, calls, tensors
 
 MOST_PIXELS = 500_000  # of an image that a chain goes on with. A damaged header may claim far more.
 
 
 @pytest.fixture(autouse=True)
-def pending_tensors(monkeypatch):
-    """Ignore the subclasses of Tensor that other tests have defined. With those, no tensor would be pending.
-
-    Also go on recording if pixels are needed early, which makes the small images of these tests a loss.
-    """
-    monkeypatch.setattr(balance, "_FORCING", 0)
-    monkeypatch.setattr(balance, "_TENSOR", 0)
-    monkeypatch.setattr(calls, "_FEWEST_PIXELS", 1)
-    monkeypatch.setattr(balance, "_MOST_LOSS", 1 << 60)
-    known, is_of_library = set(torch.Tensor.__subclasses__()), tensors._is_of_library
-    monkeypatch.setattr(tensors, "_is_of_library", lambda cls: cls in known or is_of_library(cls))
+def always_recording(monkeypatch):
+    """Go on recording although the small images of these tests make that a loss."""
+    monkeypatch.setattr("shardfeed._deferred.balance._FORCING", 0)
+    monkeypatch.setattr("shardfeed._deferred.balance._TENSOR", 0)
+    monkeypatch.setattr("shardfeed._deferred.balance._MOST_LOSS", 1 << 60)
+    monkeypatch.setattr("shardfeed._deferred.calls._FEWEST_PIXELS", 1)
 
 
 def digest(data):

@@ -13,7 +13,7 @@ torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
 from chain_files import Files  # noqa: E402
-from chains import Chain, outline, pending_tensors, pixels, scripted_module  # noqa: E402, F401
+from chains import Chain, always_recording, outline, pixels, scripted_module  # noqa: E402, F401
 
 import shardfeed  # noqa: E402
 

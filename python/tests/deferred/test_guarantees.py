@@ -18,7 +18,7 @@ torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
 from chain_files import encode, picture  # noqa: E402
-from chains import failure, in_thread, outline, overwrite, pending_tensors, pixels, read_memory, repickle, scripted  # noqa: E402, F401
+from chains import always_recording, failure, in_thread, outline, overwrite, pixels, read_memory, repickle, scripted  # noqa: E402, F401
 from PIL import Image, ImageDraw, ImageFilter, ImageOps  # noqa: E402
 from test_dataloader_native import engines, no_warnings  # noqa: E402, F401
 from torch.utils import data  # noqa: E402
