@@ -6,6 +6,8 @@ a scan only gives wrong pixels. So a file loads if libjpeg takes its header, and
 
 from __future__ import annotations
 
+import functools
+
 import numpy
 
 from .recipes import Size, pillow
@@ -14,6 +16,7 @@ END = b"\xff\xd9"  # the marker
 
 _SEQUENTIAL_FRAMES = (0xC0, 0xC1)
 _START_OF_SCAN = 0xDA
+_SHORT_HEADER = 1024  # bytes. The files of one encoder and size have the same header, unless it has metadata.
 _FIRST_RESTART = 0xD0  # of eight
 _OTHER_SEGMENTS = frozenset({0xC4, 0xDB, 0xDD, 0xFE, *range(0xE0, 0xF0)})  # tables, the restart interval, and metadata
 
@@ -21,7 +24,8 @@ _OTHER_SEGMENTS = frozenset({0xC4, 0xDB, 0xDD, 0xFE, *range(0xE0, 0xF0)})  # tab
 def will_load(file: bytes, mode: str, size: Size) -> bool:
     """Report whether it is certain that a file loads. Pillow has found this mode and size in its header."""
     start = _start_of_pixels(file)
-    return start > 0 and _ends_well(file, start) and _libjpeg_takes(file[:start], mode, size)
+    takes = _libjpeg_takes_again if start <= _SHORT_HEADER else _libjpeg_takes
+    return start > 0 and _ends_well(file, start) and takes(file[:start], mode, size)
 
 
 def _start_of_pixels(file: bytes) -> int:
@@ -43,11 +47,10 @@ def _start_of_pixels(file: bytes) -> int:
 def _ends_well(file: bytes, start: int) -> bool:
     """Report whether the first marker after start, apart from restarts, ends the image."""
     values = numpy.frombuffer(file, numpy.uint8)[start:]
-    following = values[1:]
-    markers = following[((values[:-1] == 0xFF) & (following != 0)).nonzero()[0]]  # 0xFF 0x00 is no marker
-    for marker in markers.tolist():
+    following = values[1:].take((values[:-1] == 0xFF).nonzero()[0])
+    for marker in following.tobytes().translate(None, b"\0"):  # 0xFF 0x00 is no marker
         if marker & 0xF8 != _FIRST_RESTART:
-            return bool(marker == END[1])
+            return marker == END[1]
     return False
 
 
@@ -60,3 +63,6 @@ def _libjpeg_takes(header: bytes, mode: str, size: Size) -> bool:
         return bool(decoder.decode(header) == (len(header), 0))
     finally:
         decoder.cleanup()
+
+
+_libjpeg_takes_again = functools.lru_cache(1024)(_libjpeg_takes)

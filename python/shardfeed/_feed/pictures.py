@@ -1,11 +1,11 @@
 """Pass the image of a row along as bytes, until the user's code needs its pixels.
 
-A packed image is a lazy one, as in _cores, that has bytes in place of Pillow's pixels. In a Stream's
+Such an image is a lazy one, as in _cores, that has bytes in place of Pillow's pixels. In a Stream's
 transform, they are a photo: an intact file, and how to crop it. The row keeps that small form while it
 waits in Go. The worker that makes its batch has Go decode the photos into shared memory, where the
 loop finds the pixels and makes ordinary images. So Pillow converts an untouched image only once.
 
-A packed image keeps its bytes alive, so it stays valid for any time.
+A lazy image keeps its bytes alive, so it stays valid for any time.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ Make = Callable[[Any, str, tuple[int, int]], Any]  # takes bytes, a mode and a s
 
 @dataclass(eq=False)
 class Content:
-    """What packed images have. Copies share it, and each gets a core of its own."""
+    """What lazy images have. Copies share it, and each gets a core of its own."""
 
     photo: Any
     mode: str
@@ -63,7 +63,7 @@ def photo(data: Any, mode: str, size: tuple[int, int]) -> NoReturn:
     raise RuntimeError("a Stream's row has an undecoded photo, and its reader has no decoder: set SHARDFEED_NATIVE=0")
 
 
-def packed(content: Content) -> Any:
+def lazy(content: Content) -> Any:
     """Return an image that becomes an ordinary one when it is used."""
     empty = pillow().Image.Image()
     if not _may_pack():
@@ -74,7 +74,7 @@ def packed(content: Content) -> Any:
 
 
 def content_of(value: Any) -> Content | None:
-    """Return the content of a packed image that nothing has changed, or None for any other value."""
+    """Return the content of a lazy image that nothing has changed, or None for any other value."""
     content = _cores.promise_of(value) if type(value).__module__ == "PIL.Image" else None
     if type(content) is not Content or value.info != {} or value.palette is not None:
         return None
@@ -82,7 +82,7 @@ def content_of(value: Any) -> Content | None:
 
 
 def reduced(value: Any) -> Any:
-    """Return how to pickle a packed image for another of our processes, or NotImplemented for any other value."""
+    """Return how to pickle a lazy image for another of our processes, or NotImplemented for any other value."""
     content = content_of(value)
     if content is None:
         return NotImplemented

@@ -106,7 +106,7 @@ def describe(summary: dict[str, Any]) -> str:
     if summary["transforms"]:
         text = f"{', '.join(summary['transforms'])} ran natively for {native} samples."
     else:
-        text = f"{native} samples were made natively." if native else "Nothing ran natively."
+        text = f"{native} of {native + python} samples were made natively." if native else "Nothing ran natively."
     if native and python:
         text += f" Python made {python} samples, which is {python / (native + python):.0%}."
     if summary["refused"]:

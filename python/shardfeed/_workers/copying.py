@@ -69,7 +69,7 @@ def _of_image(image: Any) -> Any:
     if getattr(image, "tile", None) and not getattr(image, "is_animated", False):
         return image  # its pixels are still in its file
     content = pictures.content_of(image)
-    other = image.copy() if content is None else pictures.packed(content)
+    other = image.copy() if content is None else pictures.lazy(content)
     other.copy_of = getattr(image, "copy_of", type(image))  # the plan of a write has this type
     if not getattr(image, "is_animated", False):  # write stores its file, if that has the same pixels
         other.format = image.format

@@ -27,7 +27,7 @@ from .copying import copy_row
 from .draws import Draws
 from .errors import Failure
 from .memory import Watch
-from .photos import Photos
+from .photos import PhotoDecoder
 from .pickled import Pickled
 from .process import flush_output
 from .seat import Seat, pose_as_torch_worker
@@ -120,7 +120,7 @@ class Transformer:
         self._keys: list[set[Any]] = [set() for _ in transforms]  # of the rows for pack
         self._failures = 0
         readers = os.cpu_count() or 1  # which leaves Go one core, since it gets one photo at a time
-        self._photos = [Photos(Runner(Settings("", 1, 1, {}), OwnMemory, readers)) for _ in transforms]
+        self._photos = [PhotoDecoder(Runner(Settings("", 1, 1, {}), OwnMemory, readers)) for _ in transforms]
         self._rows = [0] * len(transforms)  # that each has got
         self._trials = StreamTrials(transforms)
 

@@ -23,19 +23,19 @@ class NotDecoded(Exception):
     """A row has an unchecked photo without pixels. Reading it again in the usual way gives its error."""
 
 
-class Photos:
-    """Makes the images of photos. With packs, the batch may have packed images, which suits a worker that pickles it."""
+class PhotoDecoder:
+    """Makes the images of photos. With stays_lazy, the batch may have lazy images, which suits a worker that pickles it."""
 
-    def __init__(self, runner: Runner, packs: bool = False) -> None:
+    def __init__(self, runner: Runner, stays_lazy: bool = False) -> None:
         self.decoded = 0
         self._runner = runner
-        self._packs = packs
+        self._stays_lazy = stays_lazy
         self._lock = threading.Lock()
         self._images: list[weakref.ref[Any]] = []  # for finish
 
     def undecoded(self, photo: Any, mode: str, size: tuple[int, int]) -> Any:
         """Return an image for a Stream's transform, which is decoded if it is used."""
-        return pictures.packed(Content(bytes(photo), mode, size, self._decode_one))
+        return pictures.lazy(Content(bytes(photo), mode, size, self._decode_one))
 
     def stream_rows(self, payload: bytearray) -> Sequence[Any]:
         """Return the rows of a payload with streams. Call finish after the batch."""
@@ -43,15 +43,15 @@ class Photos:
 
         def image(photo: Any, mode: str, size: tuple[int, int]) -> Any:
             new.append(Content(photo, mode, size, self._decode_one))
-            made = pictures.packed(new[-1])
-            if not self._packs:
+            made = pictures.lazy(new[-1])
+            if not self._stays_lazy:
                 self._images.append(weakref.ref(made))
             return made
 
         return _ReadAhead(rows.decode(payload, True, image), new, self._decode)
 
     def finish(self) -> None:
-        """Make the decoded images of the batch ordinary, unless they may stay packed."""
+        """Make the decoded images of the batch ordinary, unless they may stay lazy."""
         images, self._images = self._images, []
         for reference in images:
             image = reference()
@@ -70,7 +70,7 @@ class Photos:
             content = contents[place]
             if content.pixels is None:
                 raise NotDecoded
-            return pictures.packed(content) if self._packs else content.image()
+            return pictures.lazy(content) if self._stays_lazy else content.image()
 
         return rows.decode(payload, photo=image)
 

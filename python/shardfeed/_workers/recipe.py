@@ -27,7 +27,7 @@ from .errors import Failure
 from .generators import Generators
 from .memory import Watch
 from .native import NativeColumns
-from .photos import NotDecoded, Photos
+from .photos import NotDecoded, PhotoDecoder
 from .reach import code_of
 from .seat import NO_ROW, Seat, pose_as_torch_worker
 from .seeds import sample_seed, seeder, torch_seeder
@@ -99,7 +99,7 @@ class Maker:
         self._drew = False
         self._runner = Runner(recipe.native, seat.memory, seat.workers)
         self._recorder = Recorder(self._runner)
-        self._photos = Photos(self._runner, packs=seat.workers > 0 and not recipe.drops)
+        self._photos = PhotoDecoder(self._runner, stays_lazy=seat.workers > 0 and not recipe.drops)
         self._native = NativeColumns(self._source, self._runner, seat.stacker) if self._source.native_columns else None
         self._last_step: tuple[int, int] | None = None  # its epoch and number
         transform = self._source.transform
