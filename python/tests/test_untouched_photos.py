@@ -44,7 +44,7 @@ def use_some(row):
     assert isinstance(image, Image.Image)
     row["seen"] = f"{image.size} {image.mode} {image.width}"
     assert type(image) is Image.Image
-    row["packed"] = content_of(image) is not None
+    row["lazy"] = content_of(image) is not None
     if case == 1:
         image.putpixel((0, 0), (1, 2, 3))
     elif case == 2:
@@ -72,12 +72,12 @@ def test_batches_equal_those_of_decoded_photos(photos, monkeypatch, images, work
     got = read()
     monkeypatch.setenv("SHARDFEED_NATIVE", "0")
     for batch, expected in zip(got, read()):
-        assert not expected["packed"].any()
+        assert not expected["lazy"].any()
         assert {type(image) for image in batch["jpg"]} == {Image.Image}
         assert not any(map(content_of, batch["jpg"]))
         assert (batch["txt"], batch["seen"], batch["jpg"]) == (expected["txt"], expected["seen"], expected["jpg"])
     if "avx2" in Path("/proc/cpuinfo").read_text():
-        assert sum(batch["packed"].sum() for batch in got) > 100
+        assert sum(batch["lazy"].sum() for batch in got) > 100
 
 
 @pytest.mark.filterwarnings("ignore:.*skipping")
@@ -99,12 +99,12 @@ def twice(row):
     yield row
     if row["txt"].endswith("00"):
         row["jpg"].putpixel((0, 0), (1, 2, 3))
-    row["txt"] += " packed" if content_of(row["jpg"]) else " "
+    row["txt"] += " lazy" if content_of(row["jpg"]) else " "
     yield row
 
 
 def captions(rows):
-    return [{**row, "txt": row["txt"] + (" packed" if content_of(row["jpg"]) else " ")} for row in rows]
+    return [{**row, "txt": row["txt"] + (" lazy" if content_of(row["jpg"]) else " ")} for row in rows]
 
 
 @pytest.mark.filterwarnings("ignore:.*skipping")
@@ -120,9 +120,9 @@ def test_generators_and_batched_transforms(photos, monkeypatch, transform, optio
 
     got = read()
     monkeypatch.setenv("SHARDFEED_NATIVE", "0")
-    assert [(text.removesuffix("packed"), image) for text, image in got] == read()
+    assert [(text.removesuffix("lazy"), image) for text, image in got] == read()
     if "avx2" in Path("/proc/cpuinfo").read_text():
-        assert sum(text.endswith("packed") for text, _ in got) > 50
+        assert sum(text.endswith("lazy") for text, _ in got) > 50
 
 
 @pytest.mark.filterwarnings("ignore:.*skipping")
@@ -133,7 +133,7 @@ def test_write_stores_the_same_images(photos, tmp_path, monkeypatch, workers):
         write(str(tmp_path / name), stream, transform=lambda row: {"jpg": row["jpg"], "txt": row["txt"]}, num_workers=workers)
         return [(row["txt"], row["jpg"].tobytes()) for row in Dataset(str(tmp_path / name))]
 
-    got = stored("packed")
+    got = stored("lazy")
     monkeypatch.setenv("SHARDFEED_NATIVE", "0")
     assert len(got) > 200 and got == stored("decoded")
 
@@ -154,4 +154,4 @@ def test_counted_rows_have_the_same_images_and_bad_rows(photos, monkeypatch, ima
     for batch, expected in zip(got, plain):
         assert not any(map(content_of, batch["jpg"]))
         assert (batch["txt"], batch["seen"], batch["jpg"]) == (expected["txt"], expected["seen"], expected["jpg"])
-    assert sum(batch["packed"].sum() for batch in got) > 200 or not workers
+    assert sum(batch["lazy"].sum() for batch in got) > 200 or not workers

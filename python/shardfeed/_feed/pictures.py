@@ -66,7 +66,7 @@ def photo(data: Any, mode: str, size: tuple[int, int]) -> NoReturn:
 def lazy(content: Content) -> Any:
     """Return an image that becomes an ordinary one when it is used."""
     empty = pillow().Image.Image()
-    if not _may_pack():
+    if not _may_be_lazy():
         return content.image()
     image = empty._new(content)
     _cores.make_lazy(image, content)
@@ -92,5 +92,5 @@ def reduced(value: Any) -> Any:
 
 
 @cache
-def _may_pack() -> bool:
+def _may_be_lazy() -> bool:
     return not _cores.unknown_version()

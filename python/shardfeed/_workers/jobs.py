@@ -202,7 +202,7 @@ class Transformer:
 class _Run:
     """One attempt at a job."""
 
-    def __init__(self, transform: StreamTransform, job: jobs.Job, output: Output, current: Any, photos: Photos) -> None:
+    def __init__(self, transform: StreamTransform, job: jobs.Job, output: Output, current: Any, photos: PhotoDecoder) -> None:
         self.output = output
         self._photos = photos
         self.bad: list[tuple[int, Exception, bool]] = []  # the row, its error, and whether skip_bad doesn't cover that
