@@ -12,6 +12,7 @@ from .recipes import Recipe, Size, Source
 _CALL = 20_000  # to Go
 _FORCING = 60_000  # more, for a call in the middle of a sample. Copies and cold caches take most of it.
 _TENSOR = 6_000  # to make one pending, and to describe it to Go
+_COPY = 8_000  # to get shared memory for the pixels of an ordinary image
 _MOST_LOSS = 400_000  # in one batch
 _FREE_STEPS = frozenset({"crop", "pad", "rgb", "transpose"})  # which take Pillow about as long as recording them takes
 
@@ -50,7 +51,7 @@ class Balance:
 
     def add_copy(self, size: Size) -> None:
         """Count a copy of an ordinary image."""
-        self._gain -= area(size) // 4
+        self._gain -= _COPY + area(size) // 4
 
     def add_forcing(self) -> None:
         """Count a call that needs pixels in the middle of a sample."""

@@ -50,7 +50,7 @@ def _ends_well(file: bytes, start: int) -> bool:
     following = values[1:].take((values[:-1] == 0xFF).nonzero()[0])
     for marker in following.tobytes().translate(None, b"\0"):  # 0xFF 0x00 is no marker
         if marker & 0xF8 != _FIRST_RESTART:
-            return marker == END[1]
+            return bool(marker == END[1])
     return False
 
 

@@ -34,6 +34,7 @@ def always_recording(monkeypatch):
     """Go on recording although the small images of these tests make that a loss."""
     monkeypatch.setattr("shardfeed._deferred.balance._FORCING", 0)
     monkeypatch.setattr("shardfeed._deferred.balance._TENSOR", 0)
+    monkeypatch.setattr("shardfeed._deferred.balance._COPY", 0)
     monkeypatch.setattr("shardfeed._deferred.balance._MOST_LOSS", 1 << 60)
     monkeypatch.setattr("shardfeed._deferred.calls._FEWEST_PIXELS", 1)
 
