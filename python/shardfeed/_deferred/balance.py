@@ -32,6 +32,10 @@ class Balance:
         """Report whether the rest of this batch should be left to Pillow."""
         return self._gain < -_MOST_LOSS
 
+    def insist(self) -> None:
+        """Record all of this batch, whatever it costs."""
+        self._gain = 1 << 50
+
     def give_up(self) -> None:
         """Leave the rest of this batch to Pillow."""
         self._gain = -(1 << 50)

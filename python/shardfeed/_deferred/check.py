@@ -25,6 +25,7 @@ def difference(runner: Runner) -> str:
         files = _files()
         usual = _results(trials, files)
     recording = Recording(runner, lambda: True)
+    recording.balance.insist()  # or the later trials would compare Pillow with itself
     with recording_into(recording):
         try:
             deferred = _results(trials, files)
