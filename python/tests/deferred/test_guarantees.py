@@ -381,8 +381,9 @@ def test_a_stack_keeps_the_class_of_tv_tensors_on_request():
 
 @needs_pending_tensors
 def test_a_compiled_function():
+    """It compiles in a worker. After compiling in this process, the forks of later tests couldn't run autograd."""
     compiled = torch.compile(lambda value: value.sin() * 2, backend="eager")
-    stats = compare_rows(lambda row: compiled(tensor(row)))
+    stats = compare_rows(lambda row: compiled(tensor(row)), 1)
     assert stats["samples"] == 1
     assert "torch.compile" in stats["reason"]
 
