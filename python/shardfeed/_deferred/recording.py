@@ -79,7 +79,7 @@ class Recording:
         size = DEPTHS[core.mode] * width * height
         if self._copied + size > _MOST_BYTES:  # large photos mustn't pile up
             self._copied = 0
-            self._settle(is_pending)
+            self.settle(is_pending)
         self._copied += size
         self.balance.add_copy(core.size)
         buffer = self.buffer(size)
@@ -98,10 +98,11 @@ class Recording:
 
     def finish(self) -> None:
         """Make all images and tensors that are alive ordinary."""
-        self._settle(lambda _: True)
+        self.settle(lambda _: True)
         self._watched = []
 
-    def _settle(self, is_wanted: Callable[[Any], bool]) -> None:
+    def settle(self, is_wanted: Callable[[Any], bool]) -> None:
+        """Make some of the images and tensors that are alive ordinary."""
         self._compute(self._alive(is_wanted))
         for reference, _, make_ordinary in self._watched:
             if (holder := reference()) is not None and is_wanted(holder):

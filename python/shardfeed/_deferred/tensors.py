@@ -323,12 +323,25 @@ def _stack(tensors: Any, dim: Any = 0, *, out: Any = None, **others: Any) -> Any
 def _compute_all(value: Any, function: Any) -> None:
     """Make the pending tensors among some arguments ordinary."""
     if isinstance(value, Pending):
+        values = _image_of(value)
         make_ordinary(value, _name_of(function))
+        if values is not None:
+            _settle_tv_images(values)
     elif isinstance(value, (list, tuple, dict, set)):
         for item in value.values() if isinstance(value, dict) else value:
             _compute_all(item, function)
     elif isinstance(value, slice):
         _compute_all((value.start, value.stop, value.step), function)
+
+
+def _settle_tv_images(computed: _Image) -> None:
+    """Compute the tv_tensors.Image from which a tensor may be derived. v2 gives its results the class that their input has by then."""
+
+    def is_input(holder: Any) -> bool:
+        is_tv_image = isinstance(holder, Pending) and holder._shardfeed_ordinary is not torch.Tensor
+        return is_tv_image and getattr(holder._shardfeed_values, "recipe", None) is computed.recipe
+
+    computed.recording.settle(is_input)
 
 
 @functools.lru_cache(256)

@@ -424,6 +424,8 @@ def test_an_extension_gets_the_values_or_an_error_with_advice():
         [v2.RandomHorizontalFlip(1), v2.Resize(30, antialias=True), v2.ToDtype(torch.float16, scale=True)],
         [v2.ToDtype(torch.float32), v2.Normalize([0.5], [0.2], inplace=True), v2.ToPureTensor()],
         [v2.Grayscale(), v2.ToPILImage()],
+        [functools.partial(v2.functional.adjust_gamma, gamma=0.7)],  # which computes only a tensor that it has derived
+        [v2.ToDtype(torch.float32, scale=True), functools.partial(v2.functional.adjust_brightness, brightness_factor=1.2), v2.RandomInvert(1)],
     ],
 )
 def test_v2_transforms_after_to_image(rest, workers):
