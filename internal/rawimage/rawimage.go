@@ -4,7 +4,7 @@ package rawimage
 
 import "github.com/shardfeed/shardfeed/internal/torchrand"
 
-// Layout says where the bytes of an image are. It has no gaps, but its axes may be in any order.
+// Layout describes an image in memory. The image has no gaps, and its axes may be in any order.
 type Layout struct {
 	Height, Width, Channels int // Channels is 1 or 3
 	// The distances in bytes to the next line, pixel and channel.

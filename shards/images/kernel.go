@@ -58,7 +58,7 @@ func (k *kernel) sources() (first, end int) {
 func (k *kernel) span() int {
 	n := int(math.Ceil(2 * k.reach))
 	if k.filter == pixels.Box {
-		n++ // rounding can add a source at the very edge, where other filters are 0
+		n++ // rounding can add a source at the edge; other filters give it no weight
 	}
 	return min(n, k.size)
 }

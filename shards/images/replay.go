@@ -226,7 +226,7 @@ func linesOf(pix []byte, width int) readLine {
 	return func(_ []byte, x, y int) []byte { return pix[4*(y*width+x):] }
 }
 
-// open returns the pixels of a source. They are valid where the branches need them.
+// open returns the pixels of a source. Only the part that the branches need is valid.
 func (w *replayWorker) open(s *deferred.Source, branches []branch) (readLine, error) {
 	size := image.Pt(s.Width, s.Height)
 	if err := steps.CheckSize(size); err != nil {

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from base64 import b64encode
-from collections.abc import Sequence
 from typing import Any
 
 import numpy
@@ -49,7 +48,7 @@ class Request:
     def __init__(self, runner: Runner, by_source: dict[Source, list[Output]]) -> None:
         files = {source: source.data for source in by_source if isinstance(source.data, bytes)}
         tables = list({output.table: None for outputs in by_source.values() for output in outputs if output.table})
-        packed = _pack(runner, [*files.values(), *tables])
+        packed = runner.pack([*files.values(), *tables])
         self.buffers = packed[:1]
         self._files = dict(zip(files, packed))
         self._tables = dict(zip(tables, packed[len(files) :]))
@@ -75,16 +74,3 @@ class Request:
 
 def _step(step: Step) -> dict[str, Any]:
     return {"Op": step.op, "Table": b64encode(step.table).decode()} if step.table else {"Op": step.op, "Args": step.args}
-
-
-def _pack(runner: Runner, contents: Sequence[bytes]) -> list[Buffer]:
-    """Copy some bytes to shared memory, each to a multiple of 64."""
-    sizes = [len(content) + -len(content) % 64 for content in contents]
-    whole = runner.buffer(sum(sizes))
-    parts = []
-    start = 0
-    for content, size in zip(contents, sizes):
-        parts.append(whole.part(start, len(content)))
-        parts[-1].array.data[:] = content
-        start += size
-    return parts

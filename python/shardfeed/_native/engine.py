@@ -213,17 +213,13 @@ class Engine:
     def decode_photos(self, photos: Sequence[Any], sizes: Sequence[int]) -> tuple[list[Any], list[str]]:
         """Return the pixels of some photos from rows, which have so many bytes, and the error of each or ""."""
         self.end_batch()
-        whole = self.buffer(sum(map(len, photos)))
+        inputs = self.pack(photos)
         outputs = [self.buffer(size) for size in sizes]  # the loop gets an array without a copy only if it has its own block
         requests = []
-        start = 0
-        for photo, output in zip(photos, outputs):
-            part = whole.part(start, len(photo))
-            part.array.data[:] = photo
-            start += len(photo)
+        for part, output in zip(inputs, outputs):
             assert output.place is not None
             requests.append({"Input": part.block(), "Output": output.block(), "Fresh": output.place.is_cold})
-        errors = json.loads(self._exchange({"Photos": requests}, _places([whole, *outputs])))
+        errors = json.loads(self._exchange({"Photos": requests}, _places([*inputs, *outputs])))
         return [output.array for output in outputs], errors
 
     def buffer(self, size: int) -> Buffer:
@@ -231,6 +227,18 @@ class Engine:
         memory = self._own_memory()
         array = memory.allocate(size)
         return Buffer(array, memory.locate(array))
+
+    def pack(self, contents: Sequence[Any]) -> list[Buffer]:
+        """Copy some bytes to one buffer, each to a multiple of 64, and return their parts of it."""
+        sizes = [len(content) + -len(content) % 64 for content in contents]
+        whole = self.buffer(sum(sizes))
+        parts = []
+        start = 0
+        for content, size in zip(contents, sizes):
+            parts.append(whole.part(start, len(content)))
+            parts[-1].array.data[:] = content
+            start += size
+        return parts
 
     def compute(self, deferred: dict[str, Any], buffers: Sequence[Buffer]) -> list[dict[str, Any]]:
         """Compute a feed.Deferred, which names these buffers. Return Go's refusals."""

@@ -45,7 +45,7 @@ class Diversion:
 
     def begin(self) -> None:
         """Give the function the new code."""
-        vars(self._function)["__wrapped__"] = self.original  # where inspect finds the signature and the source
+        vars(self._function)["__wrapped__"] = self.original  # inspect reads the signature and the source from it
         self._function.__code__ = self._new
 
     def end(self) -> None:

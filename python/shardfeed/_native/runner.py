@@ -121,15 +121,17 @@ class Runner:
         """Return memory that Go can see."""
         return self._engine.buffer(size)
 
+    def pack(self, contents: Sequence[Any]) -> list[Buffer]:
+        """Copy some bytes to memory that Go can see."""
+        return self._engine.pack(contents)
+
     def compute(self, deferred: dict[str, Any], buffers: Sequence[Buffer]) -> list[dict[str, Any]] | None:
         """Compute deferred images, as Engine.compute does. Return None if Go has computed none."""
         began = perf_counter()
         try:
             return None if self._obstacle else self._engine.compute(deferred, buffers)
-        except (Unavailable, Ended) as error:
+        except (Unavailable, Ended, ValueError) as error:
             self._obstacle = self._explain(error)
-        except ValueError as error:  # the command has another version
-            self._obstacle = str(error)
         finally:
             self._report.seconds += perf_counter() - began
         return None
@@ -139,7 +141,7 @@ class Runner:
         try:
             arrays, errors = self._engine.decode_photos(photos, sizes)
         except (Unavailable, Ended, ValueError) as error:
-            self._obstacle = str(error) if isinstance(error, ValueError) else self._explain(error)
+            self._obstacle = self._explain(error)
             return [None] * len(photos), self._obstacle
         return [None if error else array for array, error in zip(arrays, errors)], next(filter(None, errors), "")
 
@@ -256,6 +258,8 @@ class Runner:
 
     def _explain(self, error: Exception) -> str:
         """Return the reason for an error of the Engine. Warn if it is unexpected."""
+        if isinstance(error, ValueError):  # the command has another version
+            return str(error)
         if isinstance(error, Ended):
             self._report.warning = _ENDS
             return "the shardfeed process has ended twice in a row"

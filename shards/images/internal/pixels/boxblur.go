@@ -48,7 +48,7 @@ func (b box) blurSlowly(pix []byte, lines, lineStride, n, stride int) {
 			for i := range values {
 				values[i] = uint32(channel[i*stride])
 			}
-			// The sum begins as that of the box around pixel -1.
+			// Start with the sum of the box around pixel -1.
 			inside := min(b.radius, n)
 			sum := uint32(b.radius+1)*values[0] + uint32(b.radius-inside)*values[n-1]
 			for _, v := range values[:inside] {

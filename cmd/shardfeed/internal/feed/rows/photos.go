@@ -31,7 +31,7 @@ type deferral string
 
 const (
 	noPhotos deferral = ""
-	// intactPhotos are those for which DecodePhoto will succeed. A bad row changes the order of a stream.
+	// intactPhotos are checked now, so DecodePhoto will succeed. A stream needs that, because a bad row changes its order.
 	intactPhotos deferral = "photo"
 	// uncheckedPhotos are all whose pixels cost more than a ticket.
 	uncheckedPhotos deferral = "unchecked"
