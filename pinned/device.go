@@ -1,5 +1,7 @@
 // Package pinned copies batches to a device while the program uses earlier
-// ones.
+// ones, as pin_memory=True and .to(device, non_blocking=True) do in PyTorch. A
+// program needs [NewPool] for its batches' memory, [NewFeeder] around its loader,
+// and a [Device]: a GPU from package pinned/cuda, or [NewHost] without one.
 //
 // A device can only read page-locked host memory by itself. A [Pool] reuses
 // slabs of it, because locking memory is slow. A [Feeder] copies the batches of
@@ -10,6 +12,10 @@
 //
 //	copy before use     Fence.DelayCompute delays compute until its batch is copied
 //	use before refill   Device.DelayCopies delays copies until memory is no longer used
+//
+// If the host can read the device's memory, the loop's body may also use a batch
+// directly. So on such a device, the Feeder waits for the copy before it runs
+// the body. On a GPU it doesn't wait.
 //
 // [Host] simulates a device on machines without a GPU. Its streams are
 // goroutines, so go test -race reports a missing order as a data race.
@@ -61,7 +67,8 @@ type Mem struct {
 	// Addr is the address on the device, or 0 on a Host.
 	Addr uintptr
 	// Bytes is the memory itself if the host can access it, as on a Host, and
-	// nil otherwise. Only compute on the device may use it.
+	// nil otherwise. Use it in compute on the device, or after Fence.Wait. The
+	// body of a loop over a Feeder may use its batch at once.
 	Bytes []byte
 	// Len is the number of bytes.
 	Len int

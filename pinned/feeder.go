@@ -28,6 +28,8 @@ type Feeder struct {
 
 	busy atomic.Bool // a loop or Close is running
 	late error       // device errors after the end of a loop, for Close to return
+	// patience limits the wait for a copy before the body: see complete.
+	patience time.Duration
 
 	mu    sync.Mutex
 	stats FeederStats
@@ -56,7 +58,7 @@ func NewFeeder(source Source, dev Device, cfg FeederConfig) *Feeder {
 	if cfg.Depth <= 0 {
 		cfg.Depth = 2
 	}
-	return &Feeder{source: source, dev: dev, slots: make([]Mem, cfg.Depth)}
+	return &Feeder{source: source, dev: dev, slots: make([]Mem, cfg.Depth), patience: 5 * time.Second}
 }
 
 // Stats returns the current statistics. It may be called at any time.
@@ -127,7 +129,7 @@ func (f *Feeder) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Ba
 // Epochs yields the source's batches of the epochs from first to end-1 in
 // device memory, without the first skip of epoch first. While the body uses a
 // batch, the next one is copied. Compute that the body queues waits for its
-// batch.
+// batch. If the host can read the batch, it is complete when the body begins.
 //
 // An error comes last, with a nil batch. An error of the source is returned as
 // it is. If ctx is cancelled, the next item is an error with its cause.
@@ -265,9 +267,41 @@ func (p *pass) deliver(ctx context.Context) {
 		p.fail(at(b.Step, "delay compute", err))
 		return
 	}
+	if err := p.complete(ctx, p.flights[0]); err != nil {
+		p.fail(err)
+		return
+	}
 	if err := errors.Join(p.body(b), p.land()); err != nil {
 		p.fail(err)
 	}
+}
+
+// complete waits for the copy of the oldest batch, if the host can read it.
+//
+// That copy follows the compute of earlier bodies, which may in turn wait for
+// this body, for instance to take a result from a channel. Waiting would then
+// never end. So after a long wait the body gets the same bytes on the heap, and
+// so do later bodies if their copies are late.
+func (p *pass) complete(ctx context.Context, f flight) error {
+	if f.Slab == nil {
+		return nil
+	}
+	wait, cancel := context.WithTimeout(ctx, p.patience)
+	defer cancel()
+	err := f.fence.Wait(wait)
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return at(f.Step, "deliver", context.Cause(ctx))
+	case wait.Err() != nil && errors.Is(err, context.DeadlineExceeded):
+		p.patience = 0
+		f.Slab, err = batch.Heap.Get(len(f.host.Slab))
+		copy(f.Slab, f.host.Slab)
+		return err
+	}
+	_ = p.land() // its error is err
+	return at(f.Step, "copy", err)
 }
 
 // body runs the loop's body. Then it delays copies until the compute that the

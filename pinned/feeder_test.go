@@ -206,7 +206,8 @@ func slow(r *rig) func(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Ba
 	}
 }
 
-// A Feeder calls the device in this order. The package comment explains why.
+// A Feeder calls a GPU in this order, and never waits before a body. The package
+// comment explains why.
 func TestFeederOrder(t *testing.T) {
 	for _, c := range []struct{ name, want string }{
 		{"end", `
@@ -311,11 +312,20 @@ func loop(t *testing.T, f *pinned.Feeder, how string, log func(string, ...any)) 
 }
 
 // trace is a Host that logs calls, and the allocator of its source. It
-// identifies a step by its first sample.
+// identifies a step by its first sample. Like a GPU, it hides its memory.
 type trace struct {
 	*pinned.Host
 	log []string
+	mem []pinned.Mem // by Addr-1
 }
+
+func (tr *trace) Alloc(n int) (pinned.Mem, error) {
+	m, err := tr.Host.Alloc(n)
+	tr.mem = append(tr.mem, m)
+	return pinned.Mem{Addr: uintptr(len(tr.mem)), Len: n}, err
+}
+
+func (tr *trace) Free(m pinned.Mem) error { return tr.Host.Free(tr.mem[m.Addr-1]) }
 
 func (tr *trace) add(format string, args ...any) {
 	tr.log = append(tr.log, fmt.Sprintf(format, args...))
@@ -324,7 +334,7 @@ func (tr *trace) add(format string, args ...any) {
 func (tr *trace) DelayCopies() error { tr.add("delay copies"); return tr.Host.DelayCopies() }
 
 func (tr *trace) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
-	f, err := tr.Host.Copy(dst, src)
+	f, err := tr.Host.Copy(tr.mem[dst.Addr-1], src)
 	if len(src) == 0 {
 		return f, err // from Close
 	}

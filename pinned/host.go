@@ -14,9 +14,9 @@ import (
 // ordinary memory, and the streams for copies and compute are two goroutines,
 // which run until Close.
 //
-// Queue and Run execute functions on the compute stream. They are ordered with
-// copies only as [Device] promises, and go test -race reports every missing
-// order.
+// A loop over a [Feeder] can use its batches directly, or in functions that Queue
+// and Run execute on the compute stream. These are ordered with copies only as
+// [Device] promises, and go test -race reports every missing order.
 type Host struct {
 	copies, compute *stream
 	lock            func([]byte) error // replaced in tests

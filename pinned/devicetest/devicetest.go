@@ -1,5 +1,6 @@
-// Package devicetest tests implementations of [pinned.Device]. It doesn't need
-// access to device memory from the host.
+// Package devicetest tests implementations of [pinned.Device]: add the methods of
+// [Device], and call [Suite.Run]. It doesn't need access to device memory from the
+// host. If there is access, it checks that a Feeder's batches can be read directly.
 package devicetest
 
 import (

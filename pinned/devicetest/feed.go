@@ -14,6 +14,7 @@ type feeding struct {
 	steps, depth int
 	slowCopies   bool // copies take long
 	slowCompute  bool // compute takes long
+	direct       bool // the body reads the batch too, if the host can
 }
 
 func feeders(d *fixture) {
@@ -22,6 +23,7 @@ func feeders(d *fixture) {
 		{steps: 9, depth: 1}, {steps: 9, depth: 5}, {steps: 3, depth: 5},
 		{steps: 9, slowCopies: true}, {steps: 9, slowCompute: true},
 		{steps: 5, depth: 3, slowCopies: true, slowCompute: true}, {steps: 5, depth: 1, slowCopies: true, slowCompute: true},
+		{steps: 3, slowCopies: true, direct: true}, {steps: 4, slowCompute: true, direct: true},
 	} {
 		if wrong := d.feed(d.Device, f); len(wrong) > 0 {
 			d.Errorf("%+v: wrong batches: %v", f, wrong)
@@ -45,6 +47,9 @@ func (d *fixture) feed(dev pinned.Device, f feeding) (wrong []batch.Step) {
 		n := 0
 		for b, err := range feeder.Epoch(context.Background(), epoch, 0) {
 			d.check("Epoch", err)
+			if f.direct && b.Slab != nil && !bytes.Equal(b.Slab, pattern(size(n, f.steps), content(epoch, n))) {
+				wrong = append(wrong, batch.Step{Epoch: epoch, Index: n})
+			}
 			mem := pinned.Mem{Addr: b.Addr, Bytes: b.Slab, Len: b.Bytes()}
 			if f.slowCompute {
 				d.compute(results[n], mem, busy)
@@ -131,23 +136,27 @@ func (f faulty) DelayCopies() error {
 
 func (f faulty) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 	fence, err := f.Device.Copy(dst, src)
-	return faultyFence{fence, f.ignore}, err
+	return &faultyFence{Fence: fence, ignore: f.ignore, readable: dst.Bytes != nil}, err
 }
 
 type faultyFence struct {
 	pinned.Fence
-	ignore string
+	ignore   string
+	readable bool // the host can read the destination
+	skipWait bool // the next Wait returns at once
 }
 
-func (f faultyFence) DelayCompute() error {
+func (f *faultyFence) DelayCompute() error {
 	if f.ignore == "DelayCompute" {
+		f.skipWait = f.readable // the Feeder's wait before the body would hide the fault
 		return nil
 	}
 	return f.Fence.DelayCompute()
 }
 
-func (f faultyFence) Wait(ctx context.Context) error {
-	if f.ignore == "Wait" {
+func (f *faultyFence) Wait(ctx context.Context) error {
+	if f.ignore == "Wait" || f.skipWait {
+		f.skipWait = false
 		return nil
 	}
 	return f.Fence.Wait(ctx)

@@ -12,7 +12,6 @@ import (
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/trainer/loop"
-	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
 // reading is a data set that a function reads.
@@ -101,7 +100,7 @@ func TestStatsOfPipelines(t *testing.T) {
 				if device {
 					host := pinned.NewHost()
 					t.Cleanup(func() { host.Close() })
-					r.Device, r.Model = host, onHost{r.Model.(*nn.Classifier), host}
+					r.Device = host
 				}
 			})
 			s := data.Stats()

@@ -103,7 +103,8 @@ type Run struct {
 	// Train returns ErrStopped.
 	Stop <-chan struct{}
 	// Device receives the batches through a pinned.Feeder. nil leaves them in host
-	// memory.
+	// memory. A GPU needs a model from package gpu; a pinned.Host works with those
+	// of package nn.
 	Device pinned.Device
 	// Log receives the warnings of all ranks, and notes of rank 0, such as that the
 	// run resumes. nil means slog.Default.

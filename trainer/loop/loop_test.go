@@ -297,31 +297,12 @@ func (d stopping) Read(ctx context.Context, step batch.Step) (*batch.Batch, erro
 	return nil, context.Cause(ctx)
 }
 
-// onHost is a model whose compute runs on the stream of a pinned.Host.
-type onHost struct {
-	*nn.Classifier
-	host *pinned.Host
-}
-
-func (m onHost) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(int)) (loss float64, err error) {
-	m.host.Run(func() { loss, err = m.Classifier.Step(ctx, b, scale, ready) })
-	return loss, err
-}
-
-func (m onHost) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) (err error) {
-	m.host.Run(func() { err = m.Classifier.Evaluate(ctx, b, score) })
-	return err
-}
-
 // With a device, the losses are the same. The race detector finds compute that
 // doesn't wait for a copy, and copies that don't wait for compute.
 func TestDevice(t *testing.T) {
 	want := mustTrain(t, 2, nil)
 	hosts := []*pinned.Host{pinned.NewHost(), pinned.NewHost()}
-	got := mustTrain(t, 2, func(rank int, r *loop.Run) {
-		r.Device = hosts[rank]
-		r.Model = onHost{&nn.Classifier{Net: nn.MLP(2, 16, 4)}, hosts[rank]}
-	})
+	got := mustTrain(t, 2, func(rank int, r *loop.Run) { r.Device = hosts[rank] })
 	if !slices.Equal(got.losses, want.losses) || got.Score.Loss != want.Score.Loss {
 		t.Errorf("losses %v and score %+v\nwant %v and %+v", got.losses, got.Score, want.losses, want.Score)
 	}

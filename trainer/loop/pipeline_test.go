@@ -15,7 +15,6 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/trainer/loop"
-	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
 func piped(t *testing.T, data loop.Data, cfg pipeline.Config) *pipeline.Pipeline {
@@ -40,7 +39,7 @@ func TestPipelines(t *testing.T) {
 		if rank == 1 {
 			device := pinned.NewHost()
 			t.Cleanup(func() { device.Close() })
-			r.Order, r.Device, r.Model = data.Sampler(), device, onHost{r.Model.(*nn.Classifier), device}
+			r.Order, r.Device = data.Sampler(), device
 		}
 	})
 	if err != nil || !slices.Equal(got.losses, want.losses) || got.Score.All() != want.Score.All() {

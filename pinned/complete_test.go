@@ -1,0 +1,99 @@
+package pinned_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/stagetest"
+	"github.com/shardfeed/shardfeed/pinned"
+)
+
+// slowCopies is a Host on which a copy takes a second.
+type slowCopies struct{ *pinned.Host }
+
+func (d slowCopies) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
+	d.QueueCopy(func() { time.Sleep(time.Second) })
+	return d.Host.Copy(dst, src)
+}
+
+// The body reads its batch directly, and later batches are copied meanwhile.
+func TestBodyReadsDirectly(t *testing.T) {
+	const steps = 6
+	for depth, want := range map[int]time.Duration{1: steps * time.Second, 2: time.Second, 4: time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			dev := slowCopies{pinned.NewHost()}
+			f := pinned.NewFeeder(source(nil, steps), dev, pinned.FeederConfig{Depth: depth})
+			for b, err := range f.Epoch(t.Context(), 1, 0) {
+				if err != nil {
+					t.Fatal(err)
+				}
+				verify(t, b)
+				time.Sleep(2 * time.Second)
+				verify(t, b)
+			}
+			if s := f.Stats(); s.Steps != steps || s.Wait != want {
+				t.Errorf("depth %d: %d steps waited %v, want %d and %v", depth, s.Steps, s.Wait, steps, want)
+			}
+			closeAll(t, f, dev)
+		})
+	}
+}
+
+// Queued compute may wait for the body that reuses its slot.
+func TestComputeWaitsForALaterBody(t *testing.T) {
+	const steps = 8
+	for _, depth := range []int{1, 2, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, steps, depth, nil)
+			results := make(chan int)
+			for b, err := range r.feeder.Epoch(t.Context(), 1, 0) {
+				if err != nil {
+					t.Fatal(err)
+				}
+				verify(t, b)
+				if b.Index >= depth && <-results != b.Index-depth {
+					t.Errorf("depth %d: step %d got the result of another step", depth, b.Index)
+				}
+				r.host.Queue(func() {
+					verify(t, b)
+					results <- b.Index
+				})
+			}
+			for range depth {
+				<-results
+			}
+			if s := r.feeder.Stats(); s.Steps != steps || s.Wait > 5*time.Second {
+				t.Errorf("depth %d: %d steps waited %v, want %d and one long wait", depth, s.Steps, s.Wait, steps)
+			}
+			closeAll(t, r)
+		})
+	}
+}
+
+func TestNoBodyWithoutItsCopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		soon, cancel := context.WithTimeout(t.Context(), time.Second/2)
+		defer cancel()
+		for _, c := range []struct {
+			ctx  context.Context
+			dev  pinned.Device
+			want error
+		}{
+			{soon, slowCopies{pinned.NewHost()}, context.DeadlineExceeded},
+			{t.Context(), &faulty{Host: pinned.NewHost(), method: "Wait", at: 1}, stagetest.ErrInjected},
+		} {
+			f := pinned.NewFeeder(source(nil, 4), c.dev, pinned.FeederConfig{})
+			var errs []error
+			for _, err := range f.Epoch(c.ctx, 0, 0) {
+				errs = append(errs, err)
+			}
+			if len(errs) != 1 || !errors.Is(errs[0], c.want) {
+				t.Errorf("the loop got %v, want only %v", errs, c.want)
+			}
+			closeAll(t, f, c.dev)
+		}
+	})
+}
