@@ -3,7 +3,6 @@ package trainer
 import (
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"fmt"
 	"hash/crc32"
 	"math"
@@ -34,78 +33,10 @@ func Totals(ctx context.Context, g AllGatherer, mine ...float64) ([]float64, err
 	return sums, nil
 }
 
-// Gather returns the values of all ranks, by rank. It sends them as JSON, and
-// is meant for small values such as settings and metrics.
-func Gather[T any](ctx context.Context, g AllGatherer, mine T) ([]T, error) {
-	text, err := json.Marshal(mine)
-	if err != nil {
-		return nil, fmt.Errorf("trainer: Gather can't send the value of rank %d: %w", g.Rank(), err)
-	}
-	texts, err := g.AllGather(ctx, text)
-	if err != nil {
-		return nil, err
-	}
-	all := make([]T, len(texts))
-	for rank, text := range texts {
-		if err := json.Unmarshal(text, &all[rank]); err != nil {
-			return nil, fmt.Errorf("trainer: Gather can't read the value of rank %d: %w", rank, err)
-		}
-	}
-	return all, nil
-}
-
 // Barrier returns once all ranks have called it.
 func Barrier(ctx context.Context, g AllGatherer) error {
 	_, err := g.AllGather(ctx, nil)
 	return err
-}
-
-// report is what a rank sends to the others at each update.
-type report struct {
-	loss float64 // sum over the rows
-	rows int
-	bad  int    // 1 + the parameter whose gradient is not finite; 0 if there is none
-	stop bool   // whether Config.Stop is closed
-	used []byte // 1 for each parameter that had a gradient; empty without FindUnused
-}
-
-// exchange returns the reports of all ranks.
-func (d *DDP[B]) exchange(ctx context.Context) ([]report, error) {
-	bad, err := d.sums.Bad()
-	if err != nil {
-		return nil, err
-	}
-	msg := binary.LittleEndian.AppendUint64(d.message[:0], math.Float64bits(d.loss))
-	msg = binary.LittleEndian.AppendUint64(msg, uint64(d.rows))
-	msg = binary.LittleEndian.AppendUint32(msg, uint32(bad))
-	select {
-	case <-d.cfg.Stop:
-		msg = append(msg, 1)
-	default:
-		msg = append(msg, 0)
-	}
-	if d.cfg.FindUnused {
-		msg = append(msg, d.used...)
-	}
-	d.message = msg
-	texts, err := d.group.AllGather(ctx, msg)
-	if err != nil {
-		return nil, err
-	}
-	all := make([]report, len(texts))
-	for rank, text := range texts {
-		if len(text) != len(msg) {
-			return nil, fmt.Errorf("rank %d sent %d bytes, expected %d: do all ranks make the same calls?", rank, len(text), len(msg))
-		}
-		all[rank] = report{
-			loss: math.Float64frombits(binary.LittleEndian.Uint64(text)),
-			rows: int(binary.LittleEndian.Uint64(text[8:])),
-			bad:  int(binary.LittleEndian.Uint32(text[16:])),
-			stop: text[20] != 0,
-			used: text[21:],
-		}
-	}
-	return all, nil
 }
 
 // settings lists what must be equal on all ranks.
@@ -145,7 +76,7 @@ func compare(ctx context.Context, g AllGatherer, lines []string) error {
 
 // checksum returns a hash of tensors. Ranks compare it.
 func checksum(tensors []Tensor) uint32 {
-	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
+	sum := crc32.New(castagnoli)
 	for _, t := range tensors {
 		fmt.Fprint(sum, t.Name, t.Shape)
 		for block := range slices.Chunk(t.Data, 1<<16) {

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"slices"
 	"time"
+
+	"github.com/shardfeed/shardfeed/trainer/internal/builtin"
 )
 
 // Config sets up DDP. Its zero value works.
@@ -38,6 +41,12 @@ type Config struct {
 	// MustMatch lists other settings that must be equal on all ranks, such as the
 	// order of the samples. New compares them.
 	MustMatch []string
+	// KeepWeights goes on with the values that the model has from an earlier run,
+	// as a second stage of training does. Only parameters without values, such as
+	// those of a new head, get Init's. After [Load], values are always kept.
+	KeepWeights bool
+	// Log receives warnings, on rank 0. nil means slog.Default.
+	Log *slog.Logger
 }
 
 func (c *Config) setDefaults() {
@@ -48,6 +57,9 @@ func (c *Config) setDefaults() {
 		c.Bucket = 25 << 20
 	}
 	c.Accumulate = max(1, c.Accumulate)
+	if c.Log == nil {
+		c.Log = slog.Default()
+	}
 }
 
 // DDP trains a model on all ranks of a group. Each rank computes the gradient
@@ -59,6 +71,9 @@ func (c *Config) setDefaults() {
 // every batch has the same weight. So the update is the same for every split of
 // a global batch over ranks and accumulated steps, except for rounding.
 //
+// The ranks' parameters stay equal, or the run fails: updates compare learning
+// rates, and some compare checksums of the values, as [DDP.Compare] does.
+//
 // Several DDPs can share a group, as a generator and a discriminator do, if all
 // ranks step them in the same order. The methods of a DDP are not safe for
 // concurrent use.
@@ -66,8 +81,10 @@ type DDP[B any] struct {
 	group       Group
 	model       Model[B]
 	opt         Optimizer
+	builtin     builtin.Optimizer // opt, if it is one of package optim
 	cfg         Config
 	params      []*Param
+	roles       []Role       // that the parameters had in New
 	ranges      []ParamRange // of each parameter in value; grad has the same ranges
 	trained     []int        // indexes of the trained parameters
 	value, grad Floats
@@ -78,6 +95,9 @@ type DDP[B any] struct {
 	stats       Stats
 	steps       int
 	stopping    bool
+
+	sharesOptimizer bool // with another rank
+	zeroRates       int  // number of updates with the learning rate 0
 
 	// Ranks scale gradients by rows/nominal before the sum. apply corrects the sum
 	// once the true number of rows is known.
@@ -91,49 +111,80 @@ type DDP[B any] struct {
 }
 
 // New prepares all ranks of g to train m. If the model or cfg differs between
-// ranks, it returns the same error on all of them. New allocates the
-// parameters, calls m.Init and copies the values of rank 0 to the other ranks.
+// ranks, it returns the same error on all of them. Each rank needs a model and
+// an optimizer of its own.
 //
-// The parameters remain valid after g.Close.
+// New allocates the parameters, calls m.Init and copies the values of rank 0 to
+// the other ranks. It keeps the model's values after [Load], or with
+// Config.KeepWeights. Otherwise it warns if the model had some.
+//
+// To train in stages, change the roles or the layers, and call New again. The
+// new DDP counts updates from 0, and an optimizer of package optim forgets its
+// momenta. The parameters remain valid after g.Close.
 func New[B any](ctx context.Context, g Group, m Model[B], opt Optimizer, cfg Config) (*DDP[B], error) {
 	cfg.setDefaults()
-	d := &DDP[B]{group: g, model: m, opt: opt, cfg: cfg, params: m.Params(), nominal: float64(cfg.GlobalBatch)}
+	d := &DDP[B]{group: g, model: m, opt: opt, builtin: builtin.Of(opt), cfg: cfg, nominal: float64(cfg.GlobalBatch)}
 	if cfg.GlobalBatch <= 0 {
 		d.nominal = float64(g.Size() * cfg.Accumulate)
 	}
-	if err := compare(ctx, g, settings(g.Size(), d.params, cfg)); err != nil {
+	settings, release := d.claim()
+	defer release()
+	if err := compare(ctx, g, settings); err != nil {
 		return nil, err
 	}
-	trained, unchanged, size, err := d.layout()
+	if err := d.checkClaims(); err != nil {
+		return nil, err
+	}
+	kept, err := d.keptWeights()
 	if err != nil {
 		return nil, err
 	}
-	if d.value, err = g.Alloc(size); err != nil {
-		return nil, fmt.Errorf("trainer: memory for the values: %w", err)
+	if err := d.allocate(); err != nil {
+		return nil, err
 	}
-	if d.grad, err = g.Alloc(trained); err != nil {
-		return nil, fmt.Errorf("trainer: memory for the gradients: %w", err)
-	}
-	d.buffers, d.before = d.value.Slice(unchanged, size), make([]float32, size-unchanged)
-	for i, p := range d.params {
-		at := d.ranges[i]
-		if p.Value = d.value.Slice(at.From, at.To); p.Role == Trained {
-			p.Grad = d.grad.Slice(at.From, at.To)
-		}
-	}
-	gradients := make([]gradient, len(d.ranges))
-	for i, at := range d.ranges {
-		gradients[i] = gradient{at, d.params[i].Role == Trained}
-	}
-	d.sums = newReduction(gradients, d.grad, cfg.FirstBucket, cfg.Bucket, g.AllReduce)
-	d.used = make([]byte, len(d.params))
 	if err := m.Init(cfg.Seed); err != nil {
-		return nil, fmt.Errorf("trainer: %w", err)
+		return nil, errors.Join(fmt.Errorf("trainer: %w", err), kept.write())
+	}
+	if err := kept.write(); err != nil {
+		return nil, err
 	}
 	if err := g.Broadcast(ctx, d.value, 0); err != nil {
 		return nil, fmt.Errorf("trainer: the first values: %w", err)
 	}
+	if d.builtin != nil {
+		d.builtin.Adopt()
+	}
 	return d, nil
+}
+
+// allocate gives the parameters new memory, and plans the buckets of their gradients.
+func (d *DDP[B]) allocate() error {
+	trained, unchanged, size, err := d.layout()
+	if err != nil {
+		return err
+	}
+	if d.value, err = d.group.Alloc(size); err != nil {
+		return fmt.Errorf("trainer: memory for the values: %w", err)
+	}
+	if d.grad, err = d.group.Alloc(trained); err != nil {
+		return fmt.Errorf("trainer: memory for the gradients: %w", err)
+	}
+	d.buffers = d.value.Slice(unchanged, size)
+	d.before = make([]float32, size-unchanged)
+	d.used = make([]byte, len(d.params))
+	gradients := make([]gradient, len(d.params))
+	for i, p := range d.params {
+		at := d.ranges[i]
+		d.roles = append(d.roles, p.Role)
+		gradients[i] = gradient{at, p.Role == Trained}
+		p.Value = d.value.Slice(at.From, at.To)
+		p.Grad = Floats{}
+		if p.Role == Trained {
+			p.Grad = d.grad.Slice(at.From, at.To)
+		}
+	}
+	d.sums = newReduction(gradients, d.grad, d.cfg.FirstBucket, d.cfg.Bucket, d.group.AllReduce)
+	return nil
 }
 
 // layout assigns a range to every parameter: trained ones first, then frozen
@@ -214,7 +265,7 @@ func (d *DDP[B]) NoSync(ctx context.Context, b B) (loss float64, err error) {
 // number of steps, as with PyTorch's Join.
 func (d *DDP[B]) StepEmpty(ctx context.Context) (loss float64, err error) {
 	step := func(ready func(param int)) error {
-		if err := d.saveBuffers(); err != nil {
+		if err := d.beginStep(); err != nil {
 			return err
 		}
 		if m, ok := d.model.(interface {
@@ -241,9 +292,12 @@ func (d *DDP[B]) Flush(ctx context.Context) (loss float64, err error) {
 	return d.update(ctx, func() error { return nil })
 }
 
-// saveBuffers copies the buffers before the first step of an update, to restore
-// them if the update is skipped.
-func (d *DDP[B]) saveBuffers() error {
+// beginStep checks the parameters. Before the first step of an update it copies
+// the buffers, to restore them if the update is skipped.
+func (d *DDP[B]) beginStep() error {
+	if err := d.checkParams(); err != nil {
+		return err
+	}
 	if d.pending > 0 || len(d.before) == 0 {
 		return nil
 	}
@@ -255,7 +309,7 @@ func (d *DDP[B]) saveBuffers() error {
 
 // compute runs the model on a batch and counts its rows and loss.
 func (d *DDP[B]) compute(ctx context.Context, b B, ready func(param int)) (loss float64, err error) {
-	if err := d.saveBuffers(); err != nil {
+	if err := d.beginStep(); err != nil {
 		return 0, err
 	}
 	n := rows(b)
@@ -308,12 +362,19 @@ func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64
 	if err := d.sums.Finish(ctx); err != nil {
 		return 0, err
 	}
-	reports, err := d.exchange(ctx)
+	rate, err := d.fixRate()
+	if err != nil {
+		return 0, err
+	}
+	reports, err := d.exchange(ctx, rate)
 	if err := d.sums.Wait(); err != nil { // it explains a failed exchange
 		return 0, err
 	}
 	if err != nil {
 		return 0, fmt.Errorf("trainer: exchanging the losses of step %d: %w", d.steps, err)
+	}
+	if err := d.checkDrift(reports); err != nil {
+		return 0, err
 	}
 	all, exposed := d.sums.Times(computed)
 	d.stats.AllReduce += all
@@ -321,6 +382,25 @@ func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64
 	loss, err = d.apply(ctx, reports)
 	d.reset()
 	return loss, err
+}
+
+// fixRate returns the learning rate of the running update, or NaN if the optimizer
+// is not built in. It warns of the second rate of 0, since a warm-up may have one.
+func (d *DDP[B]) fixRate() (float64, error) {
+	if d.builtin == nil {
+		return math.NaN(), nil
+	}
+	rate, err := d.builtin.FixRate(d.steps)
+	if err != nil {
+		return 0, fmt.Errorf("trainer: step %d: %w", d.steps, err)
+	}
+	if rate == 0 {
+		d.zeroRates++
+	}
+	if rate == 0 && d.zeroRates == 2 && d.group.Rank() == 0 {
+		d.cfg.Log.Warn("the learning rate is 0, so the model learns nothing: a schedule needs the number of updates of the whole run", "update", d.steps)
+	}
+	return rate, nil
 }
 
 // reset starts the next update.
@@ -353,6 +433,8 @@ func (d *DDP[B]) apply(ctx context.Context, all []report) (loss float64, err err
 		u := Update{Step: d.steps, Value: d.value.Slice(0, d.grad.Len()), Grad: d.grad, Scale: d.nominal / float64(total), Params: d.changing(all)}
 		if err = d.opt.Update(u); err != nil {
 			err = fmt.Errorf("trainer: step %d: %w", d.steps, err)
+		} else if d.sharesOptimizer && len(d.opt.State()) > 0 {
+			err = errSharedOptimizer
 		}
 	}
 	if err != nil {

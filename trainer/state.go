@@ -11,7 +11,8 @@ import (
 
 // Save returns what a checkpoint needs: the values under the names of their
 // parameters, and the optimizer's state under optimizer.STATE.PARAMETER. The
-// caller owns the tensors. They don't include the effect of pending steps.
+// caller owns the tensors. They don't include the effect of pending steps. Save
+// doesn't communicate, so one rank can call it alone.
 func (d *DDP[B]) Save() ([]Tensor, error) {
 	tensors, err := d.tensors("", d.value)
 	if err != nil {
@@ -34,16 +35,21 @@ func (d *DDP[B]) Save() ([]Tensor, error) {
 // statePrefix starts the names of tensors that hold the optimizer's state.
 const statePrefix = "optimizer."
 
+// trains reports whether a parameter has a part in the optimizer's state. One that
+// was frozen since New has none, so that the next stage can restore the tensors.
+func (d *DDP[B]) trains(param int) bool {
+	return d.roles[param] == Trained && d.params[param].Role == Trained
+}
+
 // tensors returns the tensors of all parameters in all, or of the trained ones
 // if all is a state of the optimizer.
 func (d *DDP[B]) tensors(prefix string, all Floats) (tensors []Tensor, err error) {
 	for i, at := range d.ranges {
-		role := d.params[i].Role
-		if prefix != "" && role != Trained {
+		if prefix != "" && !d.trains(i) {
 			continue
 		}
 		t := Tensor{Name: prefix + at.Name, Shape: at.Shape, Data: make([]float32, at.To-at.From)}
-		if role == Buffer && d.pending > 0 {
+		if d.roles[i] == Buffer && d.pending > 0 {
 			copy(t.Data, d.before[at.From-(all.Len()-len(d.before)):])
 		} else if err := all.Slice(at.From, at.To).Read(t.Data); err != nil {
 			return nil, fmt.Errorf("trainer: reading %s: %w", t.Name, err)
@@ -56,7 +62,8 @@ func (d *DDP[B]) tensors(prefix string, all Floats) (tensors []Tensor, err error
 // Restore continues from the tensors that Save returned after the given number
 // of updates. Pending steps are dropped. Every rank calls Restore with the same
 // tensors; if they differ, it fails on all ranks. The error names each tensor
-// that is missing, unknown or of another shape.
+// that is missing, unknown or of another shape. To take only the values, for a
+// new run or for predictions, use [Load].
 func (d *DDP[B]) Restore(ctx context.Context, updates int, tensors []Tensor) error {
 	value, state, err := d.match(tensors)
 	differ := compare(ctx, d.group, []string{fmt.Sprintf("restored step %d", updates), fmt.Sprintf("restored values %08x", checksum(tensors))})
@@ -98,9 +105,9 @@ func (d *DDP[B]) match(tensors []Tensor) (value []float32, state map[string][]fl
 		switch {
 		case i < 0:
 			errs = append(errs, fmt.Errorf("trainer: the checkpoint has %s, this model has no such parameter", t.Name))
-		case isState && d.params[i].Role != Trained:
+		case isState && !d.trains(i):
 			errs = append(errs, fmt.Errorf("trainer: the checkpoint has %s, this model does not train %s", t.Name, name))
-		case !slices.Equal(t.Shape, d.params[i].Shape) || len(t.Data) != d.params[i].Len():
+		case !t.fits(d.params[i]):
 			errs = append(errs, fmt.Errorf("trainer: the checkpoint's %s has the shape %v, this model's %v", t.Name, t.Shape, d.params[i].Shape))
 		default:
 			copy(dst[d.ranges[i].From:], t.Data)
@@ -115,8 +122,8 @@ func (d *DDP[B]) match(tensors []Tensor) (value []float32, state map[string][]fl
 		prefixes = append(prefixes, statePrefix+s+".")
 	}
 	for _, prefix := range prefixes {
-		for _, p := range d.params {
-			if !found[prefix+p.Name] && (prefix == "" || p.Role == Trained) {
+		for i, p := range d.params {
+			if !found[prefix+p.Name] && (prefix == "" || d.trains(i)) {
 				errs = append(errs, fmt.Errorf("trainer: the checkpoint lacks %s", prefix+p.Name))
 			}
 		}

@@ -1,9 +1,12 @@
 // Package trainer trains a model on many ranks, as PyTorch's
-// DistributedDataParallel does.
+// DistributedDataParallel does. A loop of your own needs [Run], [New] and
+// [DDP.Step], and [Load] for trained weights. Package loop has a whole run, with
+// evaluation and checkpoints.
 //
 // A [Group] connects the ranks, a [Model] computes the loss and the gradients
 // of a batch, and an [Optimizer] applies the gradients. [DDP] drives the three.
 // It averages gradients in buckets while the backward pass is still running.
+// [Floats], [Device] and [Update] matter only if you write one of the three.
 package trainer
 
 import (
@@ -57,6 +60,14 @@ func (f Floats) Slice(i, j int) Floats {
 		panic(fmt.Sprintf("trainer: slice [%d:%d] of %d values", i, j, f.n))
 	}
 	return Floats{device: f.device, addr: f.addr + uintptr(4*i), n: j - i}
+}
+
+// is reports whether f and other are the same memory.
+func (f Floats) is(other Floats) bool {
+	if f.Len() != other.Len() || f.addr != other.addr {
+		return false
+	}
+	return len(f.Host) == 0 || len(other.Host) > 0 && &f.Host[0] == &other.Host[0]
 }
 
 // Read copies the values to dst, which must have the same length.
@@ -173,8 +184,10 @@ const (
 type Param struct {
 	Name        string // as in PyTorch's state_dict: fc1.weight
 	Shape       []int
-	Role        Role // New reads it
+	Role        Role // New reads it: to change it later, call New again
 	Value, Grad Floats
+
+	loaded bool // Load has given it values
 }
 
 // Len returns the number of values: the product of the shape.
@@ -199,6 +212,8 @@ type Model[B any] interface {
 	// Params returns the parameters in order of use, always the same slice.
 	Params() []*Param
 	// Init sets the first values of the parameters. Equal seeds give equal values.
+	// New and Load call it once the parameters have memory, and then overwrite the
+	// values that are kept or loaded.
 	Init(seed uint64) error
 	// Step returns the mean loss of the batch, and adds its gradient times scale
 	// to the Grad of each trained parameter. Padding doesn't count. If all rows

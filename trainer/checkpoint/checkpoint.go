@@ -1,4 +1,6 @@
-// Package checkpoint saves and loads the state of a training run.
+// Package checkpoint saves and loads the state of a training run. [Save] writes a
+// [Checkpoint], and [Load] reads the [Latest] or the [Best] one. [ReadFile] reads
+// pretrained weights.
 //
 // A directory holds the checkpoints of one run:
 //
@@ -101,7 +103,7 @@ func Load(dir, name string, state any) (Checkpoint, error) {
 }
 
 // ReadFile returns the tensors of a safetensors file, such as pretrained weights. Pass them to
-// trainer.DDP.Restore.
+// trainer.Load.
 func ReadFile(name string) ([]trainer.Tensor, error) {
 	tensors, err := readModel(name, readTensors)
 	if err != nil {

@@ -1,5 +1,7 @@
 // Package optim implements the optimizers SGD and AdamW, gradient clipping and
-// learning rate schedules, with PyTorch's formulas.
+// learning rate schedules, with PyTorch's formulas. Give each rank an [SGD] or an
+// [AdamW] of its own, with a [Schedule] such as [Constant] or [Cosine]. The other
+// types, except for [Clip], are for those who implement a device.
 //
 // Every operation rounds to float32. So an update gives the same bits on all
 // processors, and however the parameters are divided.
@@ -65,6 +67,10 @@ type memory struct {
 	state map[string]trainer.Floats // nil before the first update
 	norm  float64
 	runs  []Run // of the last update; the next one reuses the slice
+
+	updated bool  // the state comes from updates, and not from Restore
+	owner   *view // of the DDP that has adopted the optimizer
+	fixed   fixedRate
 }
 
 // Norm returns the norm of all gradients in the last Update, after Scale and
@@ -113,6 +119,7 @@ func (m *memory) restore(optimizer string, state map[string][]float32, names ...
 	}
 	if len(state) == 0 {
 		m.state = nil
+		m.updated = false
 		return nil
 	}
 	restored := map[string]trainer.Floats{}
@@ -139,6 +146,7 @@ func (m *memory) restore(optimizer string, state map[string][]float32, names ...
 		restored[name] = now
 	}
 	m.state = restored
+	m.updated = false
 	return nil
 }
 
@@ -164,11 +172,11 @@ func (m *memory) begin(u trainer.Update, s settings) (step Step, rate float64, e
 			return Step{}, 0, err
 		}
 	}
-	rate = 0.001
-	if s.lr != nil {
-		rate = s.lr(u.Step)
+	rate = m.rate(u.Step, s.lr)
+	if math.IsNaN(rate) {
+		return Step{}, 0, fmt.Errorf("optim: the learning rate of step %d is NaN: a Linear or Cosine schedule needs a total of at least 1 update", u.Step)
 	}
-	if !(rate >= 0) || math.IsInf(rate, 1) {
+	if rate < 0 || math.IsInf(rate, 1) {
 		return Step{}, 0, fmt.Errorf("optim: the learning rate of step %d is %v: it must be finite, and 0 or more", u.Step, rate)
 	}
 	norm, scale := 0.0, u.Scale
@@ -181,6 +189,7 @@ func (m *memory) begin(u trainer.Update, s settings) (step Step, rate float64, e
 		}
 	}
 	m.norm = norm
+	m.updated = true
 	m.plan(u.Params, s)
 	return Step{Value: u.Value, Grad: u.Grad, Runs: m.runs, Scale: float32(scale), Bound: float32(s.clip.Value)}, rate, nil
 }

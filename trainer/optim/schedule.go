@@ -9,12 +9,24 @@ import (
 // updates before it.
 type Schedule func(step int) float64
 
+// at returns the rate of an update. A nil schedule has PyTorch's default.
+func (s Schedule) at(step int) float64 {
+	if s == nil {
+		return 0.001
+	}
+	return s(step)
+}
+
 // Constant returns a schedule with the same rate for all updates.
 func Constant(rate float64) Schedule { return func(int) float64 { return rate } }
 
 // Linear returns a schedule that decreases evenly from rate at the first update
-// to 0 after total updates. It stays at 0.
+// to 0 after total updates. It stays at 0. If total is below 1, the rate is NaN,
+// so that an update fails.
 func Linear(rate float64, total int) Schedule {
+	if total < 1 {
+		return Constant(math.NaN())
+	}
 	return func(step int) float64 {
 		if step >= total {
 			return 0
@@ -39,8 +51,12 @@ func StepDecay(rate float64, every int, gamma float64) Schedule {
 //	least + (rate-least) · (1 + cos(π·step/total)) / 2
 //
 // It stays at least. PyTorch's CosineAnnealingLR is the same up to total, but
-// then the rate rises again.
+// then the rate rises again. If total is below 1, the rate is NaN, so that an
+// update fails.
 func Cosine(rate float64, total int, least float64) Schedule {
+	if total < 1 {
+		return Constant(math.NaN())
+	}
 	return func(step int) float64 {
 		if step >= total {
 			return least

@@ -1,0 +1,88 @@
+package trainer
+
+import (
+	"bytes"
+	"context"
+	"encoding"
+	"encoding/json"
+	"fmt"
+	"reflect"
+)
+
+// Gather returns the values of all ranks, by rank. It sends them as JSON, and
+// is meant for small values such as settings and metrics.
+//
+// JSON leaves out unexported fields, so it is an error if one is not zero. The
+// tag `json:"-"` allows that. If one rank can't send its value, all ranks fail.
+func Gather[T any](ctx context.Context, g AllGatherer, mine T) ([]T, error) {
+	text, unsent := json.Marshal(mine)
+	if unsent == nil {
+		unsent = checkExported(reflect.ValueOf(mine))
+	}
+	if unsent != nil {
+		text = []byte(unsentMark + unsent.Error())
+	}
+	texts, err := g.AllGather(ctx, text)
+	if unsent != nil {
+		return nil, fmt.Errorf("trainer: Gather can't send the value of rank %d: %w", g.Rank(), unsent)
+	}
+	if err != nil {
+		return nil, err
+	}
+	all := make([]T, len(texts))
+	for rank, text := range texts {
+		if why, ok := bytes.CutPrefix(text, []byte(unsentMark)); ok {
+			return nil, fmt.Errorf("trainer: Gather can't send the value of rank %d: %s", rank, why)
+		}
+		if err := json.Unmarshal(text, &all[rank]); err != nil {
+			return nil, fmt.Errorf("trainer: Gather can't read the value of rank %d: %w", rank, err)
+		}
+	}
+	return all, nil
+}
+
+// unsentMark begins the reason that a rank sends in place of its value. No JSON begins so.
+const unsentMark = "!"
+
+// checkExported fails if v holds something in an unexported field, which JSON would
+// lose. json.Marshal must have accepted v, so that it has no cycle.
+func checkExported(v reflect.Value) error {
+	if !v.IsValid() || encodesItself(v) {
+		return nil
+	}
+	var inside []reflect.Value
+	switch v.Kind() {
+	case reflect.Pointer, reflect.Interface:
+		inside = append(inside, v.Elem())
+	case reflect.Slice, reflect.Array, reflect.Map:
+		for _, element := range v.Seq2() {
+			inside = append(inside, element)
+		}
+	case reflect.Struct:
+		for field, value := range v.Fields() {
+			embeds := field.Anonymous && reflect.Indirect(value).Kind() == reflect.Struct
+			switch {
+			case field.Tag.Get("json") == "-":
+			case field.IsExported() || embeds:
+				inside = append(inside, value)
+			case !value.IsZero():
+				return fmt.Errorf("JSON would lose the unexported field %s of %v: export it", field.Name, v.Type())
+			}
+		}
+	}
+	for _, value := range inside {
+		if err := checkExported(value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// encodesItself reports whether json.Marshal calls a method of v, as for a time.Time.
+func encodesItself(v reflect.Value) bool {
+	t := v.Type()
+	if v.CanAddr() && t.Kind() != reflect.Pointer && t.Kind() != reflect.Interface {
+		t = reflect.PointerTo(t)
+	}
+	return t.Implements(reflect.TypeFor[json.Marshaler]()) || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+}

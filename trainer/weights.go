@@ -1,0 +1,183 @@
+package trainer
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Load gives a model the values of tensors, as PyTorch's load_state_dict does.
+// They come from checkpoint.Load or checkpoint.ReadFile. The model can predict
+// at once, without a group or an optimizer, and [New] keeps its values from
+// then on.
+//
+// Load ignores the optimizer's state in a checkpoint. It is an error if another
+// tensor is unknown, missing or of another shape, and then the model has not
+// changed. except names layers or parameters to leave out, both of the tensors
+// and of the model: "fc" leaves out fc.weight and fc.bias. If these have no
+// values yet, New draws them.
+func Load[B any](m Model[B], tensors []Tensor, except ...string) error {
+	params := m.Params()
+	given, err := weightsOf(params, tensors, except)
+	if err != nil {
+		return err
+	}
+	fresh := slices.DeleteFunc(slices.Clone(params), (*Param).hasValues)
+	if len(fresh) > 0 {
+		if err := allocateOnHost(m, params, fresh); err != nil {
+			return err
+		}
+	}
+	if err := given.write(); err != nil {
+		return err
+	}
+	for p := range given {
+		p.loaded = true
+	}
+	for _, p := range fresh {
+		if !p.loaded && !optional(p) {
+			p.Value = Floats{}
+		}
+	}
+	return nil
+}
+
+// allocateOnHost gives memory to the parameters in fresh, and lets the model
+// prepare itself. The other parameters keep their values.
+func allocateOnHost[B any](m Model[B], params, fresh []*Param) error {
+	kept, err := readWeights(params)
+	if err != nil {
+		return err
+	}
+	for _, p := range fresh {
+		p.Value = Floats{Host: make([]float32, p.Len())}
+		p.Grad = Floats{}
+	}
+	if err := m.Init(0); err != nil {
+		for _, p := range fresh {
+			p.Value = Floats{}
+		}
+		return errors.Join(fmt.Errorf("trainer: %w", err), kept.write())
+	}
+	return kept.write()
+}
+
+// weights holds values for some parameters of a model, on the host.
+type weights map[*Param][]float32
+
+// weightsOf finds the tensor of each parameter, as described at [Load].
+func weightsOf(params []*Param, tensors []Tensor, except []string) (weights, error) {
+	matched := map[string]bool{}
+	excepted := func(name string) bool {
+		found := false
+		for _, layer := range except {
+			if name == layer || strings.HasPrefix(name, strings.TrimSuffix(layer, ".")+".") {
+				matched[layer] = true
+				found = true
+			}
+		}
+		return found
+	}
+	byName := map[string]*Param{}
+	for _, p := range params {
+		if byName[p.Name] != nil {
+			return nil, fmt.Errorf("trainer: two parameters of the model have the name %s", p.Name)
+		}
+		byName[p.Name] = p
+	}
+
+	given := weights{}
+	seen := map[string]bool{}
+	var unknown, repeated, misshapen, missing []string
+	for _, t := range tensors {
+		p := byName[t.Name]
+		switch {
+		case excepted(t.Name):
+		case p == nil && strings.HasPrefix(t.Name, statePrefix):
+		case p == nil:
+			unknown = append(unknown, t.Name)
+		case seen[t.Name]:
+			repeated = append(repeated, t.Name)
+		case !t.fits(p):
+			misshapen = append(misshapen, fmt.Sprintf("%s (%d values as %v, the model has %v)", t.Name, len(t.Data), t.Shape, p.Shape))
+		default:
+			given[p] = t.Data
+		}
+		seen[t.Name] = true
+	}
+	for _, p := range params {
+		if !excepted(p.Name) && !seen[p.Name] && !optional(p) {
+			missing = append(missing, p.Name)
+		}
+	}
+	unused := slices.DeleteFunc(slices.Clone(except), func(layer string) bool { return matched[layer] })
+
+	var faults []string
+	note := func(format string, names []string) {
+		if len(names) > 0 {
+			faults = append(faults, fmt.Sprintf(format, list(names)))
+		}
+	}
+	note("the model has no %s", unknown)
+	note("the tensors have %s twice", repeated)
+	note("the tensors have another shape for %s", misshapen)
+	note("the tensors lack %s", missing)
+	note("neither the model nor the tensors have a layer %s", unused)
+	if faults != nil {
+		return nil, fmt.Errorf("trainer: Load: %s. To leave out a layer, such as a new head, pass its name after the tensors", strings.Join(faults, "; "))
+	}
+	if len(given) == 0 {
+		return nil, errors.New("trainer: Load has no tensor left to load")
+	}
+	return given, nil
+}
+
+// optional reports whether weights may lack a parameter. Many published files
+// are older than BatchNorm's counter.
+func optional(p *Param) bool { return strings.HasSuffix(p.Name, ".num_batches_tracked") }
+
+// fits reports whether t can be the values of p.
+func (t Tensor) fits(p *Param) bool { return slices.Equal(t.Shape, p.Shape) && len(t.Data) == p.Len() }
+
+func (p *Param) hasValues() bool { return p.Value.Len() > 0 && p.Value.Len() == p.Len() }
+
+// readWeights copies the values of the parameters that have some.
+func readWeights(params []*Param) (weights, error) {
+	w := weights{}
+	for _, p := range params {
+		if !p.hasValues() {
+			continue
+		}
+		w[p] = make([]float32, p.Len())
+		if err := p.Value.Read(w[p]); err != nil {
+			return nil, fmt.Errorf("trainer: reading the model's %s: %w", p.Name, err)
+		}
+	}
+	return w, nil
+}
+
+// write copies the values into their parameters.
+func (w weights) write() error {
+	for p, values := range w {
+		if err := p.Value.Write(values); err != nil {
+			return fmt.Errorf("trainer: writing the model's %s: %w", p.Name, err)
+		}
+	}
+	return nil
+}
+
+// keptWeights returns the values of the model that New keeps. It warns if New
+// drops some.
+func (d *DDP[B]) keptWeights() (weights, error) {
+	if d.cfg.KeepWeights || slices.ContainsFunc(d.params, func(p *Param) bool { return p.loaded }) {
+		return readWeights(d.params)
+	}
+	used := func(p *Param) bool {
+		return p.Value.device != nil || slices.ContainsFunc(p.Value.Host, func(x float32) bool { return x != 0 })
+	}
+	if d.group.Rank() == 0 && slices.ContainsFunc(d.params, used) {
+		d.cfg.Log.Warn("the model has weights, but training starts from new ones: to go on with them, set KeepWeights in trainer.Config, which is Run.DDP; to start anew, make a new model")
+	}
+	return nil, nil
+}
