@@ -9,10 +9,10 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/lazy"
+	"github.com/shardfeed/shardfeed/internal/once"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
 )
@@ -34,20 +34,14 @@ func anyMoves(decoders map[string]images.Decoder) bool {
 // columnWarnings gives at most one warning for each column. Several goroutines may use it at once.
 type columnWarnings struct {
 	to      func(string)
-	columns sync.Map
+	columns once.Keys
 }
 
 func (w *columnWarnings) warn(column, message string) {
-	_, said := w.columns.LoadOrStore(column, true)
-	if !said {
-		w.to(message)
-	}
+	w.columns.Do(column, func() { w.to(message) })
 }
 
-func (w *columnWarnings) said(column string) bool {
-	_, said := w.columns.Load(column)
-	return said
-}
+func (w *columnWarnings) said(column string) bool { return w.columns.Done(column) }
 
 // warnOfRows warns of mask files in whole rows. They keep their mode and follow their photo only if
 // both have the same options, and these just crop and flip.

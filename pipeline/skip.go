@@ -182,8 +182,8 @@ func (s *skipper) addLoss(lost *shards.LostError) error {
 		const option = "Options.SkipBad" // the error keeps the kind of a missing file
 		return fmt.Errorf("%d rows are lost: restore the file, or set %s to %d or more, so that other rows replace them", lost.End-lost.First, option, needed)
 	}
-	s.losses.Store(after)
 	p.cfg.Warn(fmt.Sprintf("skipping the %d rows of a lost shard, which other rows replace: %v", lost.End-lost.First, lost))
+	s.losses.Store(after) // after the warning, since other reads then replace these rows at once
 	if p.Steps() > 0 && !p.own {
 		// The cache would evict the replacements first, since the plan doesn't have them.
 		_ = p.reader.Follow(s.replacing(p.plan().lookAhead())) // if it is too small, it goes on as before

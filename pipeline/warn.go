@@ -3,8 +3,8 @@ package pipeline
 import (
 	"fmt"
 	"slices"
-	"sync"
 
+	"github.com/shardfeed/shardfeed/internal/once"
 	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/shards"
@@ -13,15 +13,9 @@ import (
 // onceEach returns a function that passes each message to warn once. Several
 // goroutines may call it at once.
 func onceEach(warn func(string)) func(string) {
-	var mutex sync.Mutex
-	said := map[string]bool{}
+	var said once.Keys
 	return func(message string) {
-		mutex.Lock()
-		defer mutex.Unlock()
-		if !said[message] {
-			said[message] = true
-			warn(message)
-		}
+		said.Do(message, func() { warn(message) })
 	}
 }
 

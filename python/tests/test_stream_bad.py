@@ -184,6 +184,17 @@ def test_skip_bad_covers_a_lost_file(tmp_path):
         assert sorted(flat(take(lenient, 2))) == sorted([*range(10), *range(20, 30)] * 2)
 
 
+@pytest.mark.parametrize("workers", [0, 2])
+def test_rows_for_a_collator_come_with_the_warning_of_a_lost_file(tmp_path, workers):
+    write_files(tmp_path, 0, [10, 10, 10])
+    loader = load(Stream(tmp_path, lanes=1, skip_bad=1), 20, num_workers=workers, collate_rows=list)
+    (tmp_path / "part-1.jsonl.gz").unlink()
+    with pytest.warns(UserWarning, match="part-1.jsonl.gz") as warned:
+        rows = next(iter(loader))
+    assert sorted(row["id"] for row in rows) == [*range(10), *range(20, 30)]
+    assert sum("part-1" in str(warning.message) for warning in warned) == 1
+
+
 def test_too_few_files_for_the_ranks(tmp_path):
     write_files(tmp_path, 0, [60])
     stream = Stream(tmp_path, dict)

@@ -243,7 +243,6 @@ func (l *lane) add(r *run, b *block, afterGap bool) error {
 	if l.run != r {
 		return context.Canceled
 	}
-	b.before = r.end
 	mark := Bookmark{lane: l.number, place: b.place, before: b.before, rows: b.rows(), hash: b.hash}
 	known, isKnown := l.marks.at(b.before)
 	isKnown = isKnown && known.before == b.before && (b.rows() > 0 || known.place == b.place)

@@ -55,11 +55,10 @@ func (p *producer) addBlocks(pass int) error {
 		if t.err != nil {
 			return t.err
 		}
+		t.block.before = p.run.end // which only this goroutine changes
+		p.order.firstPass.note(pass, t.block, p.stream.warnOfRepeats)
 		if err := p.add(p.run, t.block, t.gaps); err != nil {
 			return err
-		}
-		if p.order.firstPass.note(pass, t.block) {
-			p.stream.warnOfRepeats()
 		}
 		pass = t.block.pass
 		if err := p.watch(&dry, t.block); err != nil {

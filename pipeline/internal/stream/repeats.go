@@ -14,11 +14,11 @@ type firstPass struct {
 	warned   bool
 }
 
-// note records a block that a lane has got after one of a pass. It reports, once, that the shortest lane
+// note records a block that a lane gets after one of a pass. It calls warn, once, if the shortest lane
 // has less than half the rows of the longest.
-func (f *firstPass) note(passBefore int, b *block) bool {
+func (f *firstPass) note(passBefore int, b *block, warn func()) {
 	if passBefore > 0 {
-		return false
+		return
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -29,10 +29,10 @@ func (f *firstPass) note(passBefore int, b *block) bool {
 	}
 	const few = 100 // rows, which don't tell
 	if f.warned || f.shortest == 0 || f.longest < max(few, 2*f.shortest) {
-		return false
+		return
 	}
 	f.warned = true
-	return true
+	warn()
 }
 
 func (s *Stream) warnOfRepeats() {

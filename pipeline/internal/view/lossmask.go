@@ -73,7 +73,7 @@ func (r *Reader) maskLabels(targets []int64, g *gather, segments []segment) erro
 }
 
 func (r *Reader) applyMask(m lossMask, targets []int64, g *gather, s segment) error {
-	if !m.folded && r.warnedOfMask.Load() {
+	if !m.folded && r.warned.Done("mask") {
 		return nil
 	}
 	b := g.batches[s.table]
@@ -102,10 +102,9 @@ func (r *Reader) applyMask(m lossMask, targets []int64, g *gather, s segment) er
 }
 
 func (r *Reader) warnOfCountedTokens(t *table, column string) {
-	if r.warnedOfMask.Swap(true) {
-		return
-	}
-	t.opts.Warn(fmt.Sprintf("%s: the packed labels include tokens for which column %q is 0, so the loss counts them: to leave them out, set Packing.LossMask to %[2]q", t.name, column))
+	r.warned.Do("mask", func() {
+		t.opts.Warn(fmt.Sprintf("%s: the packed labels include tokens for which column %q is 0, so the loss counts them: to leave them out, set Packing.LossMask to %[2]q", t.name, column))
+	})
 }
 
 func isZero(value []byte) bool {

@@ -38,7 +38,7 @@ func newPaddingCheck(t *table) *paddingCheck {
 
 // warnOfPadding warns if the documents of a step are padded.
 func (r *Reader) warnOfPadding(ctx context.Context, g *gather) {
-	if r.warnedOfPadding.Load() || !slices.ContainsFunc(g.tables, func(t *table) bool { return t.padding != nil }) {
+	if r.warned.Done("padding") || !slices.ContainsFunc(g.tables, func(t *table) bool { return t.padding != nil }) {
 		return
 	}
 	tokens := g.column(idsColumn)
@@ -52,9 +52,9 @@ func (r *Reader) warnOfPadding(ctx context.Context, g *gather) {
 		if !t.padding.suspects(document, tokens[p.table].item) || !t.isPadded(ctx, row) {
 			continue
 		}
-		if !r.warnedOfPadding.Swap(true) {
+		r.warned.Do("padding", func() {
 			t.opts.Warn(fmt.Sprintf("%s: rows such as %d are padded, %s", t.name, row, paddingAdvice))
-		}
+		})
 		return
 	}
 }

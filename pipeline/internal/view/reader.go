@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/match"
+	"github.com/shardfeed/shardfeed/internal/once"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -25,7 +25,7 @@ type Reader struct {
 	pads       [][]byte // one value for each column, or nil
 	masks      bool     // whether the last column is an attention mask that no table has
 
-	warnedOfMask, warnedOfPadding atomic.Bool // once is enough for all sources
+	warned once.Keys // of "mask" and "padding": once is enough for all sources
 }
 
 // NewReader checks that the tables of a set fit together. If there are streams, call Describe next.

@@ -14,7 +14,6 @@ from .._batches.batch import Batch
 from .._batches.step import Step
 from .._data.bad_rows import may_skip, too_many
 from .._data.source import Source
-from .._feed.calls import warn_once
 from .._feed.process import Feed
 from .._native import stock
 from .._options.warning import warn
@@ -92,8 +91,8 @@ class Runner:
                         self._count(result.skipped, source.skip_bad)
                     if result.samples is not None:
                         step = reader.with_replacements(step, result.samples)
-                    for message in result.warnings:
-                        warn_once(message, source.files.warned if source.files else set())
+                    if result.warnings_wait:
+                        feed.calls().call({"Warnings": True})  # which gives them
                     if isinstance(result.batch, Batch):
                         _label(result.batch, step, reader.tensors)
                     yield step, result.batch

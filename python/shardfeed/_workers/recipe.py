@@ -72,7 +72,7 @@ class Result(NamedTuple):
     decode_seconds: float
     unseeded: str  # see Generators
     drew: bool  # whether the first sample of the epoch has drawn from a global generator
-    warnings: list[str]  # of the Go process, for the loop to give
+    warnings_wait: bool  # whether the Go process has warnings for the loop
     native: Report
     remembers: bool | None = None  # whether the transform remembers rows, in the first result that can tell
 
@@ -137,7 +137,8 @@ class Maker:
         self._generators.look()
         user = perf_counter() - began - self._waited - self._decoded
         replaced = rows if self._skipped or self._lost else None
-        return Result(batch, self._skipped, replaced, user, self._decoded, self._generators.unseeded, self._drew, self._warnings, report, self._remembers())
+        warned = bool(self._warnings)
+        return Result(batch, self._skipped, replaced, user, self._decoded, self._generators.unseeded, self._drew, warned, report, self._remembers())
 
     def _note_pass(self, step: Step) -> None:
         """At the first step of each pass, have patches looked for again."""

@@ -21,6 +21,7 @@ const skipBad = "Options.SkipBad"
 type badRows struct {
 	limit  int
 	report func(error) // may be nil
+	warn   func(string)
 
 	mu   sync.Mutex
 	seen map[place]bool
@@ -43,35 +44,37 @@ const (
 
 var errTooMany = errors.New("too many bad rows")
 
-// add counts a place, and reports whether it is new. It fails if that is one too many.
-func (b *badRows) add(at place, why error) (added bool, err error) {
+// add counts a place, and fails if that is one too many. It reports a new place, with the warning unless
+// that is empty, before another reader can pass it.
+func (b *badRows) add(at place, why error, warning string) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {
 	case b.seen[at]:
-		return false, nil
+		return nil
 	case b.limit <= 0:
-		return false, fmt.Errorf("%w; to leave out bad rows and files, set %s", why, skipBad)
+		return fmt.Errorf("%w; to leave out bad rows and files, set %s", why, skipBad)
 	case len(b.seen) >= b.limit:
-		return false, format.Mark(fmt.Errorf("more than %d rows can't be read, the limit of %s: %w", b.limit, skipBad, why), errTooMany)
+		return format.Mark(fmt.Errorf("more than %d rows can't be read, the limit of %s: %w", b.limit, skipBad, why), errTooMany)
 	}
 	b.seen[at] = true
 	if b.report != nil {
 		b.report(why)
 	}
-	return true, nil
+	if warning != "" {
+		b.warn(warning)
+	}
+	return nil
 }
 
 // addUndecodable implements format.Mode.Skip.
 func (b *badRows) addUndecodable(bad *format.RowError) error {
-	_, err := b.add(place{bad.File, bad.Row, undecodable}, bad)
-	return err
+	return b.add(place{bad.File, bad.Row, undecodable}, bad, "")
 }
 
 // Skip counts a row of a unit that the caller can't use. It fails unless the row may be left out.
 func (s *Stream) Skip(name string, row int, why error) error {
-	_, err := s.bad.add(place{name, row, refused}, &format.RowError{File: s.FullName(name), Row: row, Err: why})
-	return err
+	return s.bad.add(place{name, row, refused}, &format.RowError{File: s.FullName(name), Row: row, Err: why}, "")
 }
 
 // skipRest counts the rest of a unit that can't be read. It fails unless that may be left out.
@@ -103,15 +106,13 @@ func (s *Stream) skipLost() error {
 
 // countRest counts the rest of a file as one bad row.
 func (s *Stream) countRest(path string, why error) error {
-	added, err := s.bad.add(place{file: path, kind: restOfFile}, format.Mark(why, fault.ErrWarned))
-	if err != nil {
-		return fmt.Errorf("shards: %w", err)
-	}
+	cause := why.Error()
 	if missing, ok := source.Missing(why); ok { // the same text, however the loss was noticed
-		why = fmt.Errorf("%s is missing", missing.Name)
+		cause = missing.Name + " is missing"
 	}
-	if added {
-		s.Options.Warn(fmt.Sprintf("%v; the rest of the file is left out, and counts as one bad row", why))
+	warning := cause + "; the rest of the file is left out, and counts as one bad row"
+	if err := s.bad.add(place{file: path, kind: restOfFile}, format.Mark(why, fault.ErrWarned), warning); err != nil {
+		return fmt.Errorf("shards: %w", err)
 	}
 	return nil
 }

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/once"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -30,9 +30,9 @@ type columns struct {
 	exact   bool // see Config.Exact
 	mixes   bool // whether the values of a column may have any types, as in JSON
 	warn    func(string)
-	leftOut sync.Map // the names of the columns that have had a warning
+	leftOut once.Keys // the names of the columns that have had a warning
 
-	warnedOfUnrelated atomic.Bool
+	warnOfUnrelated sync.Once
 }
 
 // warnIfUnrelated warns once if the first block of a file seems to belong to another table than the head.
@@ -43,8 +43,8 @@ func (h *columns) warnIfUnrelated(b block) {
 	var schemas decode.Schemas
 	schemas.Add(h.first, h.surveyed)
 	schemas.Add(b.path, b.columns)
-	if warning := schemas.Warning(); warning != "" && !h.warnedOfUnrelated.Swap(true) {
-		h.warn(warning)
+	if warning := schemas.Warning(); warning != "" {
+		h.warnOfUnrelated.Do(func() { h.warn(warning) })
 	}
 }
 
@@ -101,10 +101,9 @@ func (h *columns) checkNew(c format.Column, b block) error {
 		return nil
 	}
 	if h.whole && h.mixes && !h.exact && (b.row > 0 || slices.Contains(c.Null, true)) {
-		if _, warned := h.leftOut.LoadOrStore(c.Name, true); warned {
-			return nil
-		}
-		h.warn(fmt.Sprintf("%s: column %q is left out, since the first rows of the stream don't have it: to read it, give its type in Options.Types (%s); to read only some columns, name them in Options.Columns", b.path, c.Name, h.typeNames()))
+		h.leftOut.Do(c.Name, func() {
+			h.warn(fmt.Sprintf("%s: column %q is left out, since the first rows of the stream don't have it: to read it, give its type in Options.Types (%s); to read only some columns, name them in Options.Columns", b.path, c.Name, h.typeNames()))
+		})
 		return nil
 	}
 	return fault.Optionf("shards: %s has the column %q, which the first rows of %s lack: name the columns to read in Options.Columns, or give its type in Options.Types (%s)", b.path, c.Name, h.first, h.typeNames())

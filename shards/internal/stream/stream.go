@@ -76,7 +76,7 @@ func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
 			s.cancel(errClosed)
 		}
 	}()
-	s.bad = &badRows{limit: opts.SkipBad, report: opts.Skipped, seen: map[place]bool{}}
+	s.bad = &badRows{limit: opts.SkipBad, report: opts.Skipped, warn: opts.Warn, seen: map[place]bool{}}
 	s.set = format.Set{Options: opts.Chosen(cfg.Format), Mode: format.Mode{Whole: opts.Read.WholeColumns(), Streamed: true, Exact: cfg.Exact}}
 	s.set.Refs = false // a window has its bytes
 	if opts.SkipBad > 0 {

@@ -81,11 +81,16 @@ func (s *server) answerCall(ctx context.Context, c caller, call Call) {
 		s.serveJobs(ctx, c, *call.Enlist)
 		return
 	}
+	restore := func() {}
 	if call.Seek != nil || call.Describe { // the loop isn't reading batches
-		defer s.warnings.redirect(c.warn)()
+		restore = s.warnings.redirect(c.warn)
 	}
 	result, err := s.call(ctx, call)
-	if call.Bookmarks == nil { // state_dict must not fail if warnings are errors
+	restore()
+	switch {
+	case call.Rows != nil || call.Replacement != nil || call.Origin != nil: // from a worker
+		s.warnings.show(c.warn)
+	case call.Bookmarks == nil: // state_dict must not fail if warnings are errors
 		s.warnings.flush(c.warn)
 	}
 	s.answer(c, result, err)
@@ -98,6 +103,8 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	switch {
 	case c.Waiting:
 		return json.Marshal(cmp.Or(short(s.jobs.Waiting()), s.waits.cause()))
+	case c.Warnings:
+		return json.Marshal(nil)
 	case c.Next && s.scan != nil:
 		return s.nextRows(ctx)
 	case s.scan != nil:

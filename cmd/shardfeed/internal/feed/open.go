@@ -38,13 +38,13 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 	if r.Timeout != 0 {
 		s.waits.follow(&r.Options)
 	}
-	s.warnings.sendTo(c.warn)
+	restore := s.warnings.redirect(c.warn)
 	r.Warn = func(message string) { s.warnings.add(r.inPython(message)) }
 	err := s.openWatched(ctx, c)
-	s.warnings.sendTo(nil)
 	if err == nil {
 		s.warnWithBatches()
 	}
+	restore()
 	shown()
 	if err != nil {
 		s.answer(c, nil, openingError(err))

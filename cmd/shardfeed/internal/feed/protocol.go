@@ -186,6 +186,8 @@ type Call struct {
 	Lost bool
 	// Waiting asks what reads wait for, if Request.Timeout is set. The result is a text.
 	Waiting bool
+	// Warnings asks for nothing but the warnings that wait. The loop calls it if a worker has seen one.
+	Warnings bool
 
 	// Seek says where a pass over streams begins. It is answered with warnings.
 	Seek *batch.Step
