@@ -70,6 +70,7 @@ func allocate(step Step, layout Layout, alloc Allocator) (*Batch, error) {
 
 // From returns a batch with a copy of the program's own data. [Values] and
 // [Ragged] make the columns, which need one row for each sample of the step.
+// From fails if the Data and Offsets of a column aren't exactly those of its rows.
 func From(step Step, columns ...Column) (*Batch, error) {
 	fields, items := make([]Field, len(columns)), []int(nil)
 	for i, c := range columns {
@@ -78,12 +79,21 @@ func From(step Step, columns ...Column) (*Batch, error) {
 		}
 		fields[i] = c.Field
 		if c.Ragged() {
-			items = append(items, int(c.Offsets[c.Rows]))
+			n, err := c.items()
+			if err != nil {
+				return nil, err
+			}
+			items = append(items, n)
 		}
 	}
 	layout, err := NewLayout(fields, len(step.Samples), items...)
 	if err != nil {
 		return nil, err
+	}
+	for i, c := range columns {
+		if err := c.checkData(layout.places[i]); err != nil {
+			return nil, err
+		}
 	}
 	b, err := New(step, layout, nil)
 	if err != nil {
@@ -92,9 +102,43 @@ func From(step Step, columns ...Column) (*Batch, error) {
 	for i, c := range columns {
 		to := layout.At(b.Slab, i)
 		copy(to.Data, c.Data)
-		copy(to.Offsets, c.Offsets)
+		if c.Ragged() {
+			to.Offsets[0] = 0 // a column without rows may have no offsets
+			copy(to.Offsets, c.Offsets)
+		}
 	}
 	return b, nil
+}
+
+// items checks the offsets of a ragged column, and returns its number of items.
+func (c Column) items() (int, error) {
+	if c.Rows == 0 && len(c.Offsets) == 0 {
+		return 0, nil
+	}
+	if len(c.Offsets) != c.Rows+1 {
+		return 0, fmt.Errorf("batch: column %v has %d Offsets for %d rows: give the start of each row, and then the number of items", c.Field, len(c.Offsets), c.Rows)
+	}
+	if c.Offsets[0] != 0 {
+		return 0, fmt.Errorf("batch: column %v: its Offsets start at %d: cut Data to its rows, and count from 0", c.Field, c.Offsets[0])
+	}
+	for row := range c.Rows {
+		if c.Offsets[row+1] < c.Offsets[row] {
+			return 0, fmt.Errorf("batch: column %v: its Offsets fall from %d to %d in row %d: give the start of each row, not its length", c.Field, c.Offsets[row], c.Offsets[row+1], row)
+		}
+	}
+	return int(c.Offsets[c.Rows]), nil
+}
+
+// checkData fails unless the column's values fill their place in a slab exactly.
+func (c Column) checkData(p place) error {
+	size := p.end - p.begin
+	if len(c.Data) == size {
+		return nil
+	}
+	if c.Ragged() {
+		return fmt.Errorf("batch: column %v has %d bytes of Data, but the %d items of its Offsets need %d: check its Type, Shape and Offsets", c.Field, len(c.Data), p.items, size)
+	}
+	return fmt.Errorf("batch: column %v has %d bytes of Data, but its %d rows need %d: check its Type and Shape", c.Field, len(c.Data), c.Rows, size)
 }
 
 // Column returns the named column. It panics if there is none, if the batch was

@@ -288,6 +288,56 @@ func TestFrom(t *testing.T) {
 	panics(t, "5 values don't fill whole rows of column x int8[2]", func() { batch.Values("x", make([]int8, 5), 2) })
 }
 
+func TestFromChecksHandMadeColumns(t *testing.T) {
+	column := func(bytes int, shape []int, offsets ...int32) batch.Column {
+		return batch.Column{Field: batch.Field{Name: "x", Type: batch.Float16, Shape: shape}, Rows: 2, Data: make([]byte, bytes), Offsets: offsets}
+	}
+	ragged := []int{-1}
+	for _, tt := range []struct {
+		column batch.Column
+		want   string // in the error
+	}{
+		{column(12, []int{3}), ""},
+		{column(0, []int{0}), ""},
+		{column(6, ragged, 0, 0, 3), ""},
+		{column(12, []int{-1, 2}, 0, 1, 3), ""},
+		{column(6, []int{3}), "6 bytes of Data, but its 2 rows need 12"},
+		{column(24, []int{3}), "24 bytes of Data, but its 2 rows need 12"},
+		{column(0, nil), "0 bytes of Data"},
+		{column(4, ragged, 0, 1, 3), "4 bytes of Data, but the 3 items of its Offsets need 6"},
+		{column(12, ragged, 0, 1, 3), "12 bytes of Data"},
+		{column(6, []int{-1, 2}, 0, 1, 3), "need 12"},
+		{column(6, ragged), "0 Offsets for 2 rows"},
+		{column(6, ragged, 1, 3), "2 Offsets for 2 rows"},
+		{column(6, ragged, 0, 1, 3, 3), "4 Offsets for 2 rows"},
+		{column(6, ragged, 1, 2, 3), "start at 1"},
+		{column(6, ragged, -1, 2, 3), "start at -1"},
+		{column(6, ragged, 0, 4, 3), "fall from 4 to 3 in row 1"},
+		{column(6, []int{-2}, 0, 1, 3), "shape [-2]"},
+		{column(4, []int{1, -1, -1}), "shape [1 -1 -1]"},
+		{column(0, []int{1 << 62, 4}), "no memory"},
+	} {
+		b, err := batch.From(batch.Step{Samples: []int{7, 8}}, tt.column)
+		if err == nil {
+			b.Release()
+		}
+		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("%+v: error %v, want %q", tt.column, err, tt.want)
+		}
+	}
+}
+
+func TestFromWithoutRows(t *testing.T) {
+	b, err := batch.From(batch.Step{}, batch.Column{Field: batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{-1}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Release()
+	if offsets := b.Column("x").Offsets; !slices.Equal(offsets, []int32{0}) {
+		t.Errorf("the offsets are %v", offsets)
+	}
+}
+
 func TestAppend(t *testing.T) {
 	if got := batch.Append([]int(nil), batch.Values("x", []int8{-1})); got[0] != -1 {
 		t.Error(got)

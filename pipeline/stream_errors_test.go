@@ -79,6 +79,16 @@ func TestStreamTransformFails(t *testing.T) {
 		"[id int64 x int64]": func(pipeline.Rows) ([]batch.Column, error) {
 			return []batch.Column{batch.Values("id", []int64{1}), batch.Values("x", []int64{1})}, nil
 		},
+		"the values of 1 rows": func(pipeline.Rows) ([]batch.Column, error) {
+			tokens := batch.Ragged("id", [][]int64{{1, 2}})
+			tokens.Type = batch.Int32
+			return []batch.Column{tokens}, nil
+		},
+		"shape [-2]": func(pipeline.Rows) ([]batch.Column, error) {
+			tokens := batch.Ragged("id", [][]int64{{1, 2}})
+			tokens.Shape = []int{-2}
+			return []batch.Column{tokens}, nil
+		},
 		"equally many": func(pipeline.Rows) ([]batch.Column, error) {
 			return []batch.Column{batch.Values("id", []int64{1}), batch.Values("x", []int64{1, 2})}, nil
 		},

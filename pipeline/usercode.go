@@ -42,6 +42,9 @@ func (p *Pipeline) transform(ctx context.Context, in *batch.Batch) (*batch.Batch
 			out.Sources, out.Nulls = nil, nil
 			inherit(out, before, step.Samples)
 		}
+		if err := checkNulls(out, "Config.Transform"); err != nil {
+			return nil, err
+		}
 		return out, nil
 	}
 	out, err = p.cfg.placed(out, step, "Config.Transform")
@@ -66,8 +69,22 @@ func (c Config) placed(b *batch.Batch, step batch.Step, from string) (*batch.Bat
 	if err != nil {
 		return nil, fmt.Errorf("pipeline: the batch from %s: %w", from, err)
 	}
+	if err := checkNulls(b, from); err != nil {
+		b.Release()
+		return nil, err
+	}
 	c.place(b, step, from)
 	return b, nil
+}
+
+// checkNulls fails if the program has set Nulls that belong to other rows.
+func checkNulls(b *batch.Batch, from string) error {
+	for column, nulls := range b.Nulls {
+		if nulls != nil && len(nulls) != len(b.Samples) {
+			return fmt.Errorf("pipeline: the batch from %s has %d samples, but %d Nulls for column %q: give one for each sample, or use SetNull", from, len(b.Samples), len(nulls), column)
+		}
+	}
+	return nil
 }
 
 func (c Config) place(b *batch.Batch, step batch.Step, from string) {

@@ -121,6 +121,9 @@ func checkColumns(columns []batch.Column) error {
 		if c.Rows != columns[0].Rows {
 			return fmt.Errorf("it has returned %d rows of column %q, and %d of %q: return equally many", columns[0].Rows, columns[0].Name, c.Rows, c.Name)
 		}
+		if _, err := batch.NewLayout([]batch.Field{c.Field}, 0); err != nil {
+			return err
+		}
 		if !isWhole(c) {
 			return fmt.Errorf("its column %q doesn't have the values of %d rows: make it with batch.Values or batch.Ragged", c.Name, c.Rows)
 		}
@@ -149,9 +152,9 @@ func isWhole(c batch.Column) bool {
 		return c.Rows >= 0 && len(c.Data) == c.Rows*c.RowBytes()
 	}
 	if c.Rows < 0 || len(c.Offsets) != c.Rows+1 {
-		return c.Rows == 0
+		return c.Rows == 0 && len(c.Data) == 0
 	}
-	return c.Offsets[0] == 0 && slices.IsSorted(c.Offsets) && int(c.Offsets[c.Rows])*c.Item().RowBytes() <= len(c.Data)
+	return c.Offsets[0] == 0 && slices.IsSorted(c.Offsets) && int(c.Offsets[c.Rows])*c.Item().RowBytes() == len(c.Data)
 }
 
 // conform gives a result the columns of the stream, in their order.
