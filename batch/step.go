@@ -32,7 +32,7 @@ type Plan struct {
 	// Samples yields the samples of an epoch without the first skip.
 	Samples func(epoch, skip int) iter.Seq[int]
 	// Len is the number of samples in an epoch, including padding. Only Steps
-	// uses it.
+	// uses it. If it is 0, Steps counts the samples.
 	Len int
 	// Padded is the number of padding samples at the end of an epoch.
 	Padded int
@@ -46,20 +46,49 @@ type Plan struct {
 	Group func(epoch int) (samples func(group int) []int)
 }
 
-// Steps returns the number of steps in an epoch.
+// Steps returns the number of steps in an epoch. If Len is 0, each call ranges
+// over the samples of epoch 0 to count them.
+//
+// Steps panics if Size is below 1 or Len is negative, and if it has counted
+// 100 million samples without an end.
 func (p Plan) Steps() int {
-	if p.DropLast {
-		return p.Len / p.Size
+	p.checkSize()
+	n := p.Len
+	if n < 0 {
+		panic(fmt.Sprintf("batch: Plan.Len is %d", n))
 	}
-	return (p.Len + p.Size - 1) / p.Size
+	if n == 0 && p.Samples != nil {
+		n = p.count()
+	}
+	if p.DropLast || n%p.Size == 0 {
+		return n / p.Size
+	}
+	return n/p.Size + 1
+}
+
+// count returns the number of samples in epoch 0.
+func (p Plan) count() (n int) {
+	const most = 100_000_000 // which take about a second
+	for range p.Samples(0, 0) {
+		n++
+		if n > most {
+			panic("batch: Plan.Len is 0, and Samples is endless or too long to count: set Len to the number of samples in an epoch")
+		}
+	}
+	return n
+}
+
+func (p Plan) checkSize() {
+	if p.Size < 1 {
+		panic(fmt.Sprintf("batch: Plan.Size is %d: a step has at least one sample", p.Size))
+	}
 }
 
 // Epoch yields the steps of the epoch without the first skip. Each step owns
 // its Samples. Epoch panics if Size is below 1, or Padded or skip is negative.
 func (p Plan) Epoch(epoch, skip int) iter.Seq[Step] {
+	p.checkSize()
 	switch {
-	case p.Size < 1:
-		panic(fmt.Sprintf("batch: Plan.Size is %d: a step has at least one sample", p.Size))
 	case p.Padded < 0:
 		panic(fmt.Sprintf("batch: Plan.Padded is %d", p.Padded))
 	case skip < 0:

@@ -107,6 +107,39 @@ func TestPlanAsPyTorch(t *testing.T) {
 	}
 }
 
+func TestStepsAreThoseOfAnEpoch(t *testing.T) {
+	for _, size := range []int{1, 3, 4, math.MaxInt} {
+		for n := range 10 {
+			for _, plan := range []batch.Plan{{}, {Len: n}, {DropLast: true}, {Padded: 1}} {
+				plan.Samples, plan.Size = order(n), size
+				if got, want := plan.Steps(), len(slices.Collect(plan.Epoch(0, 0))); got != want {
+					t.Errorf("%d samples, %+v: Steps is %d, want %d", n, plan, got, want)
+				}
+			}
+		}
+	}
+}
+
+func TestStepsThatCannotBeCounted(t *testing.T) {
+	endless := func(_, _ int) iter.Seq[int] {
+		return func(yield func(int) bool) {
+			for yield(0) {
+			}
+		}
+	}
+	if got := (batch.Plan{Samples: endless, Len: 10, Size: 4}).Steps(); got != 3 {
+		t.Errorf("Steps is %d for a Len of 10, want 3", got)
+	}
+	if got := (batch.Plan{Size: 4}).Steps(); got != 0 {
+		t.Errorf("Steps is %d without samples", got)
+	}
+	panics(t, "Plan.Size is 0", func() { batch.Plan{Len: 10}.Steps() })
+	panics(t, "Plan.Len is -1", func() { batch.Plan{Len: -1, Size: 4}.Steps() })
+	if !testing.Short() {
+		panics(t, "set Len", func() { batch.Plan{Samples: endless, Size: 4}.Steps() })
+	}
+}
+
 func TestPlanSeek(t *testing.T) {
 	for _, s := range []batch.Plan{
 		{Samples: order(11), Size: 3},

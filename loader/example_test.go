@@ -18,6 +18,7 @@ import (
 func Example() {
 	words := strings.Fields("the quick brown fox jumps over the lazy dog again")
 	plan := batch.Plan{
+		Len:  len(words),
 		Size: 3,
 		Samples: func(epoch, skip int) iter.Seq[int] { // the order of the epoch without the first skip
 			return slices.Values([]int{9, 8, 7, 6, 5, 4, 3, 2, 1, 0}[skip:])
@@ -34,12 +35,12 @@ func Example() {
 		}
 		fmt.Println(sentence)
 	}
-	fmt.Println(l.Stats().Steps, "batches")
+	fmt.Println(l.Stats().Steps, "of", plan.Steps(), "batches")
 	// Output:
 	// the over jumps
 	// fox brown quick
 	// the
-	// 3 batches
+	// 3 of 4 batches
 }
 
 // With its own data, a program needs only sampler, batch and loader. This run stops after one step
