@@ -31,7 +31,7 @@ type BatchNorm struct {
 	// them.
 	Frozen bool
 
-	params     []*trainer.Param
+	ownParams
 	x, y, dx   Matrix
 	count      float64   // values per channel in the batch, on all ranks
 	mean, m2   []float64 // by channel: mean, and sum of squared differences from it
@@ -57,18 +57,23 @@ const (
 	bnBatches
 )
 
-// Params returns the weight, the bias and the buffers.
+// Params returns the weight, the bias and the buffers. It gives the buffers
+// their Role back, so a loop that freezes or unfreezes all parameters doesn't
+// affect them, as in PyTorch. To stop the running statistics, set Frozen.
 func (l *BatchNorm) Params() []*trainer.Param {
-	if l.params == nil {
-		for i, name := range []string{"weight", "bias", "running_mean", "running_var", "num_batches_tracked"} {
-			p := &trainer.Param{Name: l.Name + "." + name, Shape: []int{l.Channels}}
-			if i >= bnMean {
-				p.Role = trainer.Buffer
-			}
-			if i == bnBatches {
-				p.Shape = []int{}
-			}
-			l.params = append(l.params, p)
+	fields := paramFields{name: l.Name, out: l.Channels}
+	if l.outdated(fields) {
+		l.replace(fields, []*trainer.Param{
+			bnWeight:  newParam(l.Name+".weight", l.Channels),
+			bnBias:    newParam(l.Name+".bias", l.Channels),
+			bnMean:    newParam(l.Name+".running_mean", l.Channels),
+			bnVar:     newParam(l.Name+".running_var", l.Channels),
+			bnBatches: newParam(l.Name + ".num_batches_tracked"),
+		})
+	}
+	for _, p := range l.params[bnMean:] {
+		if p.Role != trainer.Buffer { // other goroutines may read it
+			p.Role = trainer.Buffer
 		}
 	}
 	return l.params
@@ -105,7 +110,7 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 	if err != nil {
 		return Matrix{}, err
 	}
-	if l.mean == nil {
+	if len(l.mean) != l.Channels {
 		l.mean, l.m2, l.invstd = make([]float64, l.Channels), make([]float64, l.Channels), make([]float64, l.Channels)
 		l.both = make([]float64, 2*l.Channels)
 		l.sumDy, l.sumDyXmu = l.both[:l.Channels], l.both[l.Channels:]

@@ -67,9 +67,6 @@ func outputOfLayer(l Layer, in shape) (shape, error) {
 func checkLayers(net []Layer) error {
 	seen := map[Layer]bool{}
 	err := walk(net, func(l Layer) error {
-		if l == nil {
-			return errors.New("nn: a layer of the net is nil: leave it out")
-		}
 		t := reflect.TypeOf(l)
 		if t.Kind() != reflect.Pointer || !canRemember(t.Elem()) {
 			return nil // it has no state of its own

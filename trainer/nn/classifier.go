@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/internal/columns"
 )
 
 // LabelError reports a label that is not the number of a class.
@@ -24,19 +25,25 @@ func (e *LabelError) Error() string {
 }
 
 // Classifier is a neural network that is trained with softmax and
-// cross-entropy. It is a trainer.Model. It is not safe for concurrent use.
+// cross-entropy. It is a trainer.Model.
 //
 // Step trains, Evaluate and Predict don't. There is no mode to switch, as in
 // PyTorch.
+//
+// Several goroutines may call Evaluate, Predict and Logits: the calls take turns,
+// also with those of other models that have the same layers. Layers can't be
+// shared with a model that trains at the same time: that is an error.
 type Classifier struct {
-	// Net has one output for each class.
+	// Net has one output for each class. The program may change it between calls,
+	// as to replace the head. New parameters get their values from trainer.New or
+	// trainer.Load, and training them needs a new DDP.
 	Net []Layer
-	// Image is the column with the input: float32, or uint8, which is divided by
-	// 255. "" means image. Convolutions need the channels first: set
+	// Image is the column with the input: integers, float32 or float64. uint8 is
+	// divided by 255. "" means image. Convolutions need the channels first: set
 	// Images.Planar in the pipeline.
 	Image string
 	// Label is the column with the number of the class, from 0. It can have any
-	// integer type. "" means label.
+	// integer type. A null without a fill value is an error. "" means label.
 	Label string
 
 	passes passes
@@ -59,6 +66,10 @@ func (c *Classifier) Init(seed uint64) error { return c.passes.init(c.Net, seed)
 // all other errors before the backward pass, no gradient has changed and ready
 // was not called.
 func (c *Classifier) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(param int)) (loss float64, err error) {
+	if err := c.passes.begin(ctx, c.Net, true); err != nil {
+		return 0, err
+	}
+	defer c.passes.end()
 	scores, labels, err := c.scores(ctx, b, true)
 	if err != nil {
 		return 0, err
@@ -79,6 +90,10 @@ func (c *Classifier) StepEmpty(ctx context.Context, ready func(param int)) error
 // fails, score has not changed. Evaluate doesn't change the model, and needs no
 // memory for gradients.
 func (c *Classifier) Evaluate(ctx context.Context, b *batch.Batch, score *Score) error {
+	if err := c.passes.begin(ctx, c.Net, false); err != nil {
+		return err
+	}
+	defer c.passes.end()
 	scores, labels, err := c.scores(ctx, b, false)
 	if err == nil {
 		_, err = c.compare(scores, labels, 0, score)
@@ -89,6 +104,10 @@ func (c *Classifier) Evaluate(ctx context.Context, b *batch.Batch, score *Score)
 // Predict appends the predicted class of each row to classes. It leaves out
 // padding. The batch needs no labels.
 func (c *Classifier) Predict(ctx context.Context, b *batch.Batch, classes []int) ([]int, error) {
+	if err := c.passes.begin(ctx, c.Net, false); err != nil {
+		return classes, err
+	}
+	defer c.passes.end()
 	scores, err := c.run(ctx, b, false)
 	if err != nil {
 		return classes, err
@@ -99,20 +118,45 @@ func (c *Classifier) Predict(ctx context.Context, b *batch.Batch, classes []int)
 	return classes, nil
 }
 
+// Logits appends the outputs of each row to values: one for each class. Their
+// softmax gives the probabilities. It leaves out padding. The batch needs no
+// labels.
+func (c *Classifier) Logits(ctx context.Context, b *batch.Batch, values []float32) ([]float32, error) {
+	if err := c.passes.begin(ctx, c.Net, false); err != nil {
+		return values, err
+	}
+	defer c.passes.end()
+	y, err := c.run(ctx, b, false)
+	if err != nil {
+		return values, err
+	}
+	return append(values, y.Data[:y.Rows*y.Cols]...), nil
+}
+
 // scores returns the outputs of the net and the labels, without padding.
 func (c *Classifier) scores(ctx context.Context, b *batch.Batch, train bool) (Matrix, []int, error) {
-	column := b.Column(cmp.Or(c.Label, "label"))
+	column, err := columnOf(b, cmp.Or(c.Label, "label"), "Classifier.Label")
+	if err != nil {
+		return Matrix{}, nil, err
+	}
 	if len(column.Shape) > 0 || column.Type >= batch.Float16 {
 		return Matrix{}, nil, fmt.Errorf("nn: the column %v can't be the label: it must have one integer per row", column.Field)
 	}
 	c.labels = batch.Append(c.labels[:0], column)
+	if err := columns.RefuseNulls(b, column.Name, c.labels, 1); err != nil {
+		return Matrix{}, nil, fmt.Errorf("nn: %w", err)
+	}
 	scores, err := c.run(ctx, b, train)
 	return scores, c.labels[:b.Rows()], err
 }
 
 // run returns the outputs of the net, without padding.
 func (c *Classifier) run(ctx context.Context, b *batch.Batch, train bool) (Matrix, error) {
-	return c.passes.run(ctx, c.Net, b, cmp.Or(c.Image, "image"), train)
+	column, err := columnOf(b, cmp.Or(c.Image, "image"), "Classifier.Image")
+	if err != nil {
+		return Matrix{}, err
+	}
+	return c.passes.run(ctx, c.Net, b, column, train)
 }
 
 // compare returns the mean loss of the scores, and sets dy to its gradient

@@ -332,14 +332,18 @@ func TestReady(t *testing.T) {
 func TestBadBatches(t *testing.T) {
 	step := batch.Step{Samples: []int{7, 8}}
 	values, labels := batch.Values("image", make([]float32, 12), 6), batch.Values("label", []int8{0, 1})
+	half := batch.Values("image", make([]uint16, 12), 6)
+	half.Type = batch.Float16
 	for want, columns := range map[string][]batch.Column{
 		"row 1 has the label 3, but the model has 3 classes: labels must be 0 to 2": {values, batch.Values("label", []uint16{2, 3})},
-		"row 0 has the label -1":                     {values, batch.Values("label", []int32{-1, 0})},
-		"fc1 takes rows of 6 values, got rows of 7":  {batch.Values("image", make([]float32, 14), 7), labels},
-		"column image float64[6] can't be the image": {batch.Values("image", make([]float64, 12), 6), labels},
-		"column image uint8[-1] can't be the image":  {batch.Ragged("image", make([][]uint8, 2)), labels},
-		"column label float32 can't be the label":    {values, batch.Values("label", make([]float32, 2))},
-		"column label int64[1] can't be the label":   {values, batch.Values("label", make([]int64, 2), 1)},
+		"row 0 has the label -1":                                           {values, batch.Values("label", []int32{-1, 0})},
+		"fc1 takes rows of 6 values, got rows of 7":                        {batch.Values("image", make([]float32, 14), 7), labels},
+		"column image float16[6] can't be the image":                       {half, labels},
+		`no column "image", only [label int8]: set Classifier.Image`:       {labels},
+		`no column "label", only [image float32[6]]: set Classifier.Label`: {values},
+		"column image uint8[-1] can't be the image":                        {batch.Ragged("image", make([][]uint8, 2)), labels},
+		"column label float32 can't be the label":                          {values, batch.Values("label", make([]float32, 2))},
+		"column label int64[1] can't be the label":                         {values, batch.Values("label", make([]int64, 2), 1)},
 	} {
 		b, err := batch.From(step, columns...)
 		if err != nil {

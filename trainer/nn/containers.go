@@ -14,7 +14,7 @@ import (
 type Sequential struct {
 	Net []Layer
 
-	params  []*trainer.Param
+	params  paramList
 	pass    *Pass  // of the last Forward
 	numbers []int  // Pass.Layer of each layer
 	reached int    // the last layer whose Gradient was called; len(Net) if none
@@ -26,12 +26,7 @@ type Sequential struct {
 func (l *Sequential) Layers() []Layer { return l.Net }
 
 // Params returns the parameters of all layers in order of use.
-func (l *Sequential) Params() []*trainer.Param {
-	if l.params == nil {
-		l.params = paramsOf(l.Net)
-	}
-	return l.params
-}
+func (l *Sequential) Params() []*trainer.Param { return l.params.of(l.Net) }
 
 // Init calls Init of all layers.
 func (l *Sequential) Init(r *rand.Rand) {
@@ -118,7 +113,7 @@ type Residual struct {
 	Main     []Layer
 	Shortcut []Layer // nil means x itself
 
-	params         []*trainer.Param
+	params         paramList
 	main, shortcut Sequential
 	y, dx          Matrix
 }
@@ -127,12 +122,7 @@ type Residual struct {
 func (l *Residual) Layers() []Layer { return slices.Concat(l.Main, l.Shortcut) }
 
 // Params returns the parameters of Main, then those of Shortcut.
-func (l *Residual) Params() []*trainer.Param {
-	if l.params == nil {
-		l.params = append(paramsOf(l.Main), paramsOf(l.Shortcut)...)
-	}
-	return l.params
-}
+func (l *Residual) Params() []*trainer.Param { return l.params.of(l.Main, l.Shortcut) }
 
 // Init calls Init of all layers.
 func (l *Residual) Init(r *rand.Rand) {

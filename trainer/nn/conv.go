@@ -49,11 +49,13 @@ func (l *Conv2D) inputs() int { return l.In * l.Kernel * l.Kernel }
 
 // Params returns the weight and, unless NoBias is set, the bias.
 func (l *Conv2D) Params() []*trainer.Param {
-	if l.params == nil {
-		l.params = weightAndBias(l.Name, l.Out, l.In, l.Kernel, l.Kernel)
+	fields := paramFields{name: l.Name, in: l.In, out: l.Out, kernel: l.Kernel, noBias: l.NoBias}
+	if l.outdated(fields) {
+		params := weightAndBias(l.Name, l.Out, l.In, l.Kernel, l.Kernel)
 		if l.NoBias {
-			l.params = l.params[:1]
+			params = params[:1]
 		}
+		l.replace(fields, params)
 	}
 	return l.params
 }

@@ -21,7 +21,6 @@ type Dropout struct {
 	noParams
 	mask  Matrix // the factor of each value
 	y, dx Matrix
-	hash  [8 + 4*8]byte
 	layer int    // Pass.Layer in the last Forward
 	twins uint64 // number of earlier Dropouts with the same, inside a layer from another package
 }
@@ -73,11 +72,12 @@ func (l *Dropout) Mask(p *Pass, row int, mask []float32) {
 	if p.Samples != nil {
 		sample = p.Samples[row]
 	}
-	copy(l.hash[:8], "dropout1")
+	var key [8 + 4*8]byte
+	copy(key[:8], "dropout1")
 	for i, v := range [...]uint64{p.Seed, uint64(p.Layer) + l.twins<<32, uint64(p.Epoch), uint64(sample)} {
-		binary.BigEndian.PutUint64(l.hash[8+8*i:], v)
+		binary.BigEndian.PutUint64(key[8+8*i:], v)
 	}
-	sum := sha256.Sum256(l.hash[:])
+	sum := sha256.Sum256(key[:])
 	var bits rand.PCG
 	bits.Seed(binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint64(sum[8:]))
 	limit, scale := uint64(l.P*(1<<32)), float32(1/(1-l.P)) // a value is kept if its 32 random bits are at least limit

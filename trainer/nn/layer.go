@@ -2,7 +2,9 @@ package nn
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
+	"reflect"
 
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
@@ -46,7 +48,8 @@ type Pass struct {
 // Batches may have no rows. Layers that communicate with other ranks do so for
 // these batches as well.
 type Layer interface {
-	// Params returns the parameters in order of use, always the same.
+	// Params returns the parameters in order of use. They stay the same
+	// unless the program changes the layer.
 	Params() []*trainer.Param
 	// Init sets the first values of the parameters. Random ones come from r.
 	Init(r *rand.Rand)
@@ -74,19 +77,40 @@ type Container interface {
 }
 
 // walk calls f for each layer of net, and for all layers inside them. It stops at
-// the first error.
+// the first error. A nil layer is an error.
 func walk(net []Layer, f func(Layer) error) error {
 	for _, l := range net {
-		err := f(l)
-		c, ok := l.(Container)
-		if ok && err == nil {
-			err = walk(c.Layers(), f)
+		if isNil(l) {
+			return errors.New("nn: a layer of the net is nil: leave it out")
 		}
-		if err != nil {
+		if err := f(l); err != nil {
+			return err
+		}
+		if err := walkInside(l, f); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func walkInside(l Layer, f func(Layer) error) error {
+	switch l := l.(type) {
+	case *Residual: // its Layers would allocate in every pass
+		if err := walk(l.Main, f); err != nil {
+			return err
+		}
+		return walk(l.Shortcut, f)
+	case Container:
+		return walk(l.Layers(), f)
+	}
+	return nil
+}
+
+// isNil reports whether l is nil, or a nil pointer to a layer that needs its
+// fields.
+func isNil(l Layer) bool {
+	v := reflect.ValueOf(l)
+	return l == nil || v.Kind() == reflect.Pointer && v.IsNil() && canRemember(v.Type().Elem())
 }
 
 // noParams implements the methods that only matter to layers with parameters.

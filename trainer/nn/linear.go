@@ -2,6 +2,7 @@ package nn
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"math/rand/v2"
 
@@ -24,8 +25,9 @@ type Linear struct {
 
 // Params returns the weight and the bias.
 func (l *Linear) Params() []*trainer.Param {
-	if l.params == nil {
-		l.params = weightAndBias(l.Name, l.Out, l.In)
+	fields := paramFields{name: l.Name, in: l.In, out: l.Out}
+	if l.outdated(fields) {
+		l.replace(fields, weightAndBias(l.Name, l.Out, l.In))
 	}
 	return l.params
 }
@@ -36,6 +38,9 @@ func (l *Linear) Init(r *rand.Rand) { uniform(r, l.Params(), l.In) }
 func (l *Linear) name() string { return cmp.Or(l.Name, "Linear") }
 
 func (l *Linear) output(in shape) (shape, error) {
+	if min(l.In, l.Out) < 1 {
+		return shape{}, fmt.Errorf("layer %s: In is %d, Out %d: each must be 1 or more", l.name(), l.In, l.Out)
+	}
 	return flat(l.Out), in.check(l.name(), flat(l.In))
 }
 
@@ -82,8 +87,8 @@ func (l *Linear) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 
 // affine is the common part of layers with a weight and a bias.
 type affine struct {
-	params []*trainer.Param
-	mul    gemm.Multiplier
+	ownParams
+	mul gemm.Multiplier
 }
 
 // product returns the multiplier of the layer. It keeps the library that was in
@@ -98,10 +103,7 @@ func (a *affine) product() gemm.Multiplier {
 // weightAndBias returns a weight of the given shape and a bias for its first
 // dimension.
 func weightAndBias(name string, shape ...int) []*trainer.Param {
-	return []*trainer.Param{
-		{Name: name + ".weight", Shape: shape},
-		{Name: name + ".bias", Shape: shape[:1:1]},
-	}
+	return []*trainer.Param{newParam(name+".weight", shape...), newParam(name+".bias", shape[0])}
 }
 
 // uniform sets params to random values between ±1/√inputs.

@@ -9,27 +9,27 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/internal/claim"
+	"github.com/shardfeed/shardfeed/trainer/internal/columns"
 )
 
 // passes runs batches forward and backward through a net. It is the part of a
 // model that doesn't depend on the loss.
 type passes struct {
-	params  []*trainer.Param
-	seed    uint64
-	checked bool   // whether checkLayers has accepted the net
-	x       Matrix // the input, if it is converted from pixels
-	output  shape  // of the last forward pass
-	pass    Pass
-	trace   trace
+	params paramList
+	// initialized has the parameters at the last init. A DDP knows only these.
+	initialized []*trainer.Param
+	seed        uint64
+	holder      claim.Holder
+	survey      survey
+	x           Matrix // the input, if it is converted
+	output      shape  // of the last forward pass
+	pass        Pass
+	trace       trace
 }
 
 // parameters returns the parameters of all layers in order of use.
-func (m *passes) parameters(net []Layer) []*trainer.Param {
-	if m.params == nil {
-		m.params = paramsOf(net)
-	}
-	return m.params
-}
+func (m *passes) parameters(net []Layer) []*trainer.Param { return m.params.of(net) }
 
 // init sets the first values of all parameters.
 func (m *passes) init(net []Layer, seed uint64) error {
@@ -37,11 +37,11 @@ func (m *passes) init(net []Layer, seed uint64) error {
 	if err != nil && !errors.Is(err, errUsedTwice) {
 		return err
 	}
-	for _, p := range m.parameters(net) {
-		if p.Value.Len() != p.Len() {
-			return fmt.Errorf("nn: parameter %s of shape %v has memory for %d values: trainer.New allocates it", p.Name, p.Shape, p.Value.Len())
-		}
+	params := m.parameters(net)
+	if err := checkValues(params); err != nil {
+		return err
 	}
+	m.initialized = params
 	m.seed = seed
 	r := rand.New(rand.NewPCG(seed, 0x6e6e)) // "nn" keeps this stream apart from others with the same seed
 	for _, l := range net {
@@ -50,12 +50,73 @@ func (m *passes) init(net []Layer, seed uint64) error {
 	return walk(net, warnOfZeros)
 }
 
-// run returns the outputs of the net for a column of b, without padding.
-func (m *passes) run(ctx context.Context, net []Layer, b *batch.Batch, input string, train bool) (Matrix, error) {
+// begin starts a pass: it claims the model and its layers, and checks that they
+// can run. Unless it fails, the caller must call end.
+func (m *passes) begin(ctx context.Context, net []Layer, train bool) error {
 	if ctx.Err() != nil {
-		return Matrix{}, context.Cause(ctx)
+		return context.Cause(ctx)
 	}
-	column := b.Column(input)
+	if err := m.holder.Begin(ctx, train); err != nil {
+		return fmt.Errorf("nn: %w", err)
+	}
+	err := m.prepare(ctx, net, train)
+	if err != nil {
+		m.end()
+	}
+	return err
+}
+
+// end lets the next pass use the model and its layers.
+func (m *passes) end() { m.holder.End() }
+
+// prepare is the part of begin that runs while the pass has the model.
+func (m *passes) prepare(ctx context.Context, net []Layer, train bool) error {
+	if m.trace.holder != &m.holder {
+		// The model is new, or a copy that must not share scratch memory with the original.
+		m.holder = claim.Holder{}
+		m.survey = survey{}
+		m.x = Matrix{}
+		m.trace = trace{holder: &m.holder}
+	}
+	if err := m.survey.update(net); err != nil {
+		return err
+	}
+	if err := m.holder.Claim(ctx, m.survey.exclusive); err != nil {
+		return fmt.Errorf("nn: %w", err)
+	}
+	params := m.parameters(net)
+	err := m.survey.check(net, params)
+	if err != nil && (train || !errors.Is(err, errUsedTwice)) {
+		return err
+	}
+	if train && m.initialized != nil && !slices.Equal(params, m.initialized) {
+		return errors.New("nn: the parameters of Net have changed since trainer.New or trainer.Load: call trainer.New after the change, and use the DDP that it returns")
+	}
+	if err := checkValues(params); err != nil {
+		return err
+	}
+	if train {
+		return checkGradients(params)
+	}
+	return nil
+}
+
+// columnOf returns a column of b. field is the field of the model that names it.
+func columnOf(b *batch.Batch, name, field string) (batch.Column, error) {
+	if b.Slab == nil && b.Addr != 0 {
+		return batch.Column{}, errors.New("nn: the batch is in the memory of a GPU, but this model runs on the CPU: use gpu.Classifier, or keep the batches on the host")
+	}
+	if b.Slab == nil && b.Bytes() > 0 {
+		return batch.Column{}, errors.New("nn: the batch was released: call Retain to keep it after the loop's body")
+	}
+	if err := columns.Require(b, name, field); err != nil {
+		return batch.Column{}, fmt.Errorf("nn: %w", err)
+	}
+	return b.Column(name), nil
+}
+
+// run returns the outputs of the net for a column of b, without padding.
+func (m *passes) run(ctx context.Context, net []Layer, b *batch.Batch, column batch.Column, train bool) (Matrix, error) {
 	x, err := m.input(column, b.Rows())
 	if err != nil {
 		return Matrix{}, err
@@ -66,9 +127,10 @@ func (m *passes) run(ctx context.Context, net []Layer, b *batch.Batch, input str
 
 // empty makes both passes without any rows.
 func (m *passes) empty(ctx context.Context, net []Layer, ready func(param int)) error {
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
+	if err := m.begin(ctx, net, true); err != nil {
+		return err
 	}
+	defer m.end()
 	m.pass = Pass{Context: ctx, Train: true, Seed: m.seed}
 	y, err := m.forward(net, Matrix{}, shape{})
 	if err != nil {
@@ -81,7 +143,8 @@ func (m *passes) empty(ctx context.Context, net []Layer, ready func(param int)) 
 func (m *passes) input(column batch.Column, rows int) (Matrix, error) {
 	width := column.Values()
 	switch {
-	case column.Ragged():
+	case !columns.Numeric(column.Field):
+		return Matrix{}, fmt.Errorf("nn: the column %v can't be the image or input: it must have the same number of integers, float32 or float64 values in each row: convert it with pipeline.Config.Transform", column.Field)
 	case column.Type == batch.Float32:
 		return Matrix{Rows: rows, Cols: width, Data: batch.View[float32](column)[:rows*width]}, nil
 	case column.Type == batch.Uint8:
@@ -91,7 +154,8 @@ func (m *passes) input(column batch.Column, rows int) (Matrix, error) {
 		}
 		return m.x, nil
 	}
-	return Matrix{}, fmt.Errorf("nn: the column %v can't be the image or input: it must have the same number of uint8 or float32 values in each row: convert it with pipeline.Config.Transform", column.Field)
+	m.x = Matrix{Rows: rows, Cols: width, Data: batch.Append(m.x.Data[:0], column)[:rows*width]}
+	return m.x, nil
 }
 
 // pixelValue[p] is p/255.
@@ -104,13 +168,6 @@ var pixelValue = func() (s [256]float32) {
 
 // forward runs all layers. The rows of x have the shape in.
 func (m *passes) forward(net []Layer, x Matrix, in shape) (Matrix, error) {
-	if !m.checked {
-		err := checkLayers(net)
-		if err != nil && (m.pass.Train || !errors.Is(err, errUsedTwice)) {
-			return Matrix{}, err
-		}
-		m.checked = err == nil
-	}
 	m.trace.begin(in)
 	defer m.trace.end()
 	m.pass.trace = &m.trace
@@ -130,7 +187,7 @@ func (m *passes) forward(net []Layer, x Matrix, in shape) (Matrix, error) {
 // backward adds the gradients of all trained parameters, and calls ready from
 // the last to the first. It stops at the first trained parameter.
 func (m *passes) backward(net []Layer, dy Matrix, ready func(param int)) error {
-	params := m.parameters(net)
+	params := m.params.list
 	first := slices.IndexFunc(params, trained)
 	next := len(params)
 	for i := len(net) - 1; i >= 0 && first >= 0; i-- {
@@ -156,15 +213,4 @@ func (m *passes) backward(net []Layer, dy Matrix, ready func(param int)) error {
 		dy = dx
 	}
 	return nil
-}
-
-func trained(p *trainer.Param) bool { return p.Role == trainer.Trained }
-
-// paramsOf returns the parameters of all layers in order of use.
-func paramsOf(net []Layer) []*trainer.Param {
-	var params []*trainer.Param
-	for _, l := range net {
-		params = append(params, l.Params()...)
-	}
-	return params
 }

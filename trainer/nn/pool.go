@@ -104,7 +104,7 @@ func (l *MaxPool2D) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 		}
 		return l.dx, nil
 	}
-	if l.at == nil {
+	if len(l.at) < l.Width/l.Size {
 		l.at = make([]int, l.Width/l.Size)
 	}
 	y := l.y.Data

@@ -7,20 +7,22 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/internal/columns"
 )
 
 // Regressor is a neural network that is trained with the mean squared error, as
 // PyTorch's nn.MSELoss: the loss of a row is the mean over its outputs. It is a
-// trainer.Model, and works like a [Classifier]. It is not safe for concurrent
-// use.
+// trainer.Model, and works like a [Classifier], also for concurrent calls and
+// changes of Net.
 type Regressor struct {
 	// Net has one output for each value in a row of Target.
 	Net []Layer
-	// Input is the column with the input: float32, or uint8 pixels, which are
+	// Input is the column with the input: integers, float32 or float64. uint8 is
 	// divided by 255. "" means input.
 	Input string
 	// Target is the column with the right outputs: integers, float32 or float64.
-	// They are not scaled, unless Target is the column Input. "" means target.
+	// They are not scaled, unless Target is the column Input. A null without a
+	// fill value is an error. "" means target.
 	Target string
 
 	passes  passes
@@ -37,6 +39,10 @@ func (r *Regressor) Init(seed uint64) error { return r.passes.init(r.Net, seed) 
 // Step returns the mean squared error of the batch and adds its gradient, as
 // described at [trainer.Model].
 func (r *Regressor) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(param int)) (loss float64, err error) {
+	if err := r.passes.begin(ctx, r.Net, true); err != nil {
+		return 0, err
+	}
+	defer r.passes.end()
 	total, err := r.compare(ctx, b, true, scale)
 	if err != nil {
 		return 0, err
@@ -53,6 +59,10 @@ func (r *Regressor) StepEmpty(ctx context.Context, ready func(param int)) error 
 // Evaluate adds the loss and the rows of a batch to score. Padding doesn't
 // count. If it fails, score has not changed.
 func (r *Regressor) Evaluate(ctx context.Context, b *batch.Batch, score *Score) error {
+	if err := r.passes.begin(ctx, r.Net, false); err != nil {
+		return err
+	}
+	defer r.passes.end()
 	total, err := r.compare(ctx, b, false, 0)
 	if err != nil {
 		return err
@@ -65,7 +75,11 @@ func (r *Regressor) Evaluate(ctx context.Context, b *batch.Batch, score *Score) 
 // Predict appends the outputs of each row to values. It leaves out padding. The
 // batch needs no targets.
 func (r *Regressor) Predict(ctx context.Context, b *batch.Batch, values []float32) ([]float32, error) {
-	y, err := r.passes.run(ctx, r.Net, b, r.input(), false)
+	if err := r.passes.begin(ctx, r.Net, false); err != nil {
+		return values, err
+	}
+	defer r.passes.end()
+	y, err := r.run(ctx, b, false)
 	if err != nil {
 		return values, err
 	}
@@ -74,14 +88,30 @@ func (r *Regressor) Predict(ctx context.Context, b *batch.Batch, values []float3
 
 func (r *Regressor) input() string { return cmp.Or(r.Input, "input") }
 
+// run returns the outputs of the net, without padding.
+func (r *Regressor) run(ctx context.Context, b *batch.Batch, train bool) (Matrix, error) {
+	column, err := columnOf(b, r.input(), "Regressor.Input")
+	if err != nil {
+		return Matrix{}, err
+	}
+	return r.passes.run(ctx, r.Net, b, column, train)
+}
+
 // compare runs the net and returns the sum of the losses of all rows. It sets dy
 // to the gradient of their mean, times scale.
 func (r *Regressor) compare(ctx context.Context, b *batch.Batch, train bool, scale float64) (total float64, err error) {
-	column := b.Column(cmp.Or(r.Target, "target"))
-	if column.Values() == 0 || column.Type == batch.Float16 || column.Type == batch.BFloat16 {
+	column, err := columnOf(b, cmp.Or(r.Target, "target"), "Regressor.Target")
+	if err != nil {
+		return 0, err
+	}
+	if column.Values() == 0 || !columns.Numeric(column.Field) {
 		return 0, fmt.Errorf("nn: the column %v can't be the target: it must have the same number of integers, float32 or float64 values in each row", column.Field)
 	}
-	y, err := r.passes.run(ctx, r.Net, b, r.input(), train)
+	r.targets = batch.Append(r.targets[:0], column)
+	if err := columns.RefuseNulls(b, column.Name, r.targets, column.Values()); err != nil {
+		return 0, fmt.Errorf("nn: %w", err)
+	}
+	y, err := r.run(ctx, b, train)
 	if err != nil {
 		return 0, err
 	}
@@ -89,7 +119,6 @@ func (r *Regressor) compare(ctx context.Context, b *batch.Batch, train bool, sca
 	if got.known() && (got.values != want.values || !got.fits(want)) {
 		return 0, fmt.Errorf("nn: the net gives rows of shape %v, but the target is the column %v: they must have the same shape", got, column.Field)
 	}
-	r.targets = batch.Append(r.targets[:0], column)
 	r.dy = r.dy.Resize(y.Rows, y.Cols)
 	pixels := column.Name == r.input() && column.Type == batch.Uint8
 	for i := range r.dy.Data {

@@ -17,7 +17,7 @@ import (
 // program sets that Group itself.
 func SyncBatchNorm(net []Layer, g trainer.AllGatherer) []Layer {
 	reached := map[*trainer.Param]bool{}
-	_ = walk(net, func(l Layer) error { // it never fails
+	err := walk(net, func(l Layer) error {
 		bn, ok := l.(interface{ batchNorm() *BatchNorm })
 		if ok {
 			bn.batchNorm().Group = g
@@ -25,6 +25,9 @@ func SyncBatchNorm(net []Layer, g trainer.AllGatherer) []Layer {
 		}
 		return nil
 	})
+	if err != nil {
+		return net // the model reports the nil layer
+	}
 	for i, l := range net {
 		var hidden []*trainer.Param
 		for _, p := range l.Params() {

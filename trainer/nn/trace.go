@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+
+	"github.com/shardfeed/shardfeed/trainer/internal/claim"
 )
 
 // trace records what the layers of this package do in a forward pass. So they
@@ -14,6 +16,7 @@ type trace struct {
 	shapes map[*float32]shape // of the matrices, by their first value
 	err    error              // the first error in a Gradient, which can't return it
 	input  shape              // of the net, until the first Conv2D has run
+	holder *claim.Holder      // of the model; nil if the program's own model runs the pass
 	warned bool               // of the layout of the input
 }
 
@@ -34,6 +37,12 @@ func (p *Pass) traced() bool { return p != nil && p.trace != nil && p.trace.acti
 
 // enter checks that l can take x, and returns the shape of its output.
 func (p *Pass) enter(l shaped, x Matrix) (shape, error) {
+	if p.traced() && p.trace.holder != nil {
+		// The model hasn't claimed l if it is hidden in a layer that is no Container.
+		if err := p.trace.holder.TryClaim(l); err != nil {
+			return shape{}, fmt.Errorf("nn: %w", err)
+		}
+	}
 	if p.traced() && p.Train {
 		if slices.Contains(p.trace.layers, l) {
 			return shape{}, usedTwice(l.name())

@@ -1,0 +1,44 @@
+// Package columns checks the columns of a batch for the models on the CPU and
+// on the GPU.
+package columns
+
+import (
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// Require returns an error unless b has the named column. field is the field of
+// the model that chooses it, such as Classifier.Label.
+func Require(b *batch.Batch, name, field string) error {
+	for _, f := range b.Layout.Fields() {
+		if f.Name == name {
+			return nil
+		}
+	}
+	return fmt.Errorf("the batch has no column %q, only %v: set %s to one of these", name, b.Layout.Fields(), field)
+}
+
+// Numeric reports whether batch.Append can convert a column to rows of equal
+// length.
+func Numeric(f batch.Field) bool {
+	return !f.Ragged() && f.Type != batch.Float16 && f.Type != batch.BFloat16
+}
+
+// RefuseNulls returns an error if a null in the named column would count as 0.
+// values are those of the column, width in each row. Padding doesn't matter.
+//
+// A batch also reports the nulls that Options.Fill or a transform has replaced.
+// If the value there is not 0, the program has chosen it, and it is no error.
+func RefuseNulls[T int | float64](b *batch.Batch, name string, values []T, width int) error {
+	nulls := b.Nulls[name]
+	for row, null := range nulls[:min(len(nulls), b.Rows())] {
+		for i, v := range values[row*width:][:width] {
+			missing := null.Row || i < len(null.Values) && null.Values[i]
+			if missing && v == 0 {
+				return fmt.Errorf("the column %q is null in sample %d, and would count as 0: leave out such samples, as with sampler.Exclude, or give the column a value in Options.Fill and don't set Options.Nulls", name, b.Samples[row])
+			}
+		}
+	}
+	return nil
+}
