@@ -1,5 +1,5 @@
 // Package device chooses between CPUs and GPUs for train, and joins the group of ranks on them.
-// The build tags cuda and mpi decide which of them the program has.
+// Package backend does the joining. GPUs need the build tag cuda.
 package device
 
 import (

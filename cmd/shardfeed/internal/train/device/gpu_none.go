@@ -2,22 +2,13 @@
 
 package device
 
-import (
-	"context"
-	"errors"
-
-	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
-)
+import "errors"
 
 func gpuOf(int) (string, error) { return "", errNoTag }
 
 func countGPUs() (int, error) { return 0, errNoTag }
 
 func checkNCCL() error { return errNoTag }
-
-func joinGPUs(context.Context, Config, rendezvous.World) (Backend, error) {
-	return Backend{}, errNoTag
-}
 
 // OutOfMemory reports whether err says that a GPU has too little memory.
 func OutOfMemory(error) bool { return false }

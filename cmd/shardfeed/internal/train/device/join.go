@@ -13,11 +13,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/probe"
-	"github.com/shardfeed/shardfeed/pinned"
-	"github.com/shardfeed/shardfeed/trainer"
-	"github.com/shardfeed/shardfeed/trainer/loop"
+	"github.com/shardfeed/shardfeed/trainer/backend"
 	"github.com/shardfeed/shardfeed/trainer/nn"
-	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
@@ -29,34 +26,28 @@ type Config struct {
 	Quiet     bool          // don't print the choice for --device auto
 }
 
-// Backend is what a rank trains with: a device, and a group of ranks on devices
-// of the same kind.
+// Backend is what a rank trains with, and why.
 type Backend struct {
+	*backend.Backend
 	Choice
-	Name     string        // of the device
-	BLAS     string        // the library that multiplies matrices
-	Device   pinned.Device // nil for CPUs
-	Group    trainer.Group
-	NewModel func(net []nn.Layer) Classifier
-	Close    func() error
-
-	overflows func(ctx context.Context) (int, error) // nil for CPUs
 }
+
+// NewModel returns the model of a run.
+func (b Backend) NewModel(net []nn.Layer) Classifier { return b.Classifier(net) }
 
 // Overflows returns how many gradients of this rank were too large for bfloat16.
 func (b Backend) Overflows(ctx context.Context) (int, error) {
-	if b.overflows == nil {
+	group, ok := b.Group.(interface {
+		Overflows(context.Context) (int, error)
+	})
+	if !ok {
 		return 0, nil
 	}
-	return b.overflows(ctx)
+	return group.Overflows(ctx)
 }
 
 // Classifier is the model of a run.
-type Classifier interface {
-	loop.Model
-	// StepEmpty takes part in a step for which this rank has no samples.
-	StepEmpty(ctx context.Context, ready func(param int)) error
-}
+type Classifier = backend.Classifier
 
 // Join chooses the device together with the other ranks, and joins their group.
 //
@@ -102,38 +93,31 @@ func (c Config) Join(ctx context.Context, world rendezvous.World) (b Backend, er
 
 // joinOn joins the group of ranks on the chosen device.
 func (c Config) joinOn(ctx context.Context, world rendezvous.World, on Choice) (Backend, error) {
-	join := joinCPUs
-	if on.GPU {
-		join = joinGPUs
+	if !on.GPU {
+		if err := c.prepareCPU(world); err != nil {
+			return Backend{}, err
+		}
 	}
-	b, err := join(ctx, c, world)
-	b.Choice = on
-	return b, err
+	b, err := backend.Config{CPU: !on.GPU, Timeout: c.Timeout, BFloat16: c.GradDtype == "bfloat16"}.Join(ctx, world)
+	if err != nil {
+		return Backend{}, err
+	}
+	if !on.GPU {
+		b.Device = nil // the model reads the loader's batches, without a copy
+	}
+	return Backend{b, on}, nil
 }
 
-// joinCPUs joins the group of ranks on CPUs, of this machine or of several.
-func joinCPUs(ctx context.Context, c Config, world rendezvous.World) (Backend, error) {
+// prepareCPU checks the flags for CPUs, and chooses the library for matrix products.
+func (c Config) prepareCPU(world rendezvous.World) error {
 	if c.GradDtype != "float32" {
-		return Backend{}, cli.Usagef("--grad-dtype %s is for GPUs: on CPUs gradients are float32", c.GradDtype)
+		return cli.Usagef("--grad-dtype %s is for GPUs: on CPUs gradients are float32", c.GradDtype)
 	}
 	threads, _ := strconv.Atoi(os.Getenv("OMP_NUM_THREADS")) // launchers set it to 1 for several ranks
 	if threads < 1 && world.LocalSize == 1 {
 		threads = runtime.GOMAXPROCS(0)
 	}
-	if err := nn.SetBLAS(os.Getenv("SHARDFEED_BLAS"), threads); err != nil {
-		return Backend{}, err
-	}
-	var g trainer.Group
-	var err error
-	if 0 < world.LocalSize && world.LocalSize < world.Size {
-		g, err = joinMachines(ctx, c.Timeout, world)
-	} else {
-		g, err = local.Config{Timeout: c.Timeout}.Join(ctx, world)
-	}
-	return Backend{
-		Name: "cpu", BLAS: nn.BLAS(), Group: g, Close: func() error { return nil },
-		NewModel: func(net []nn.Layer) Classifier { return &nn.Classifier{Net: net} },
-	}, err
+	return nn.SetBLAS(os.Getenv("SHARDFEED_BLAS"), threads)
 }
 
 // rankGPU is the GPU that a rank would use, or the reason why it has none.

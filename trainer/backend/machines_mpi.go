@@ -1,6 +1,6 @@
 //go:build mpi
 
-package device
+package backend
 
 import (
 	"context"

@@ -1,0 +1,113 @@
+// Package backend lets one program train on CPUs or on GPUs. [Join] connects the
+// ranks that a launcher has started, and returns a [Backend]: their group, this
+// rank's device, and a classifier for that device.
+//
+// The build chooses between the two. By default, ranks use CPUs and shared
+// memory. With the tag cuda, each rank uses a GPU and NCCL connects them; if a
+// rank has no GPU, Join fails. With the tag mpi, ranks on CPUs may be on several
+// machines.
+package backend
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pinned"
+	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/nn"
+	"github.com/shardfeed/shardfeed/trainer/ranks/local"
+	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
+)
+
+// Backend is what one rank trains with.
+type Backend struct {
+	// Group connects the ranks. Pass it to trainer.New.
+	Group trainer.Group
+	// Device is for a pinned.Pool and a pinned.Feeder. On CPUs it is a pinned.Host.
+	Device pinned.Device
+	// Name is the name of the GPU, or "cpu".
+	Name string
+	// BLAS names the library that multiplies matrices, as it was at Join.
+	BLAS string
+
+	classifier  func(net []nn.Layer) Classifier
+	closeDevice func() error
+}
+
+// Classifier has the methods of an [nn.Classifier], on CPUs or on a GPU.
+type Classifier interface {
+	trainer.Model[*batch.Batch]
+	StepEmpty(ctx context.Context, ready func(param int)) error
+	Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error
+	Predict(ctx context.Context, b *batch.Batch, classes []int) ([]int, error)
+}
+
+// Config says how a rank joins the others. The zero Config works.
+type Config struct {
+	// CPU selects CPUs even in a build with the tag cuda.
+	CPU bool
+	// Timeout limits every wait for other ranks. If it is 0, Join waits for up to
+	// 60 s, and later calls until their context ends.
+	Timeout time.Duration
+	// BFloat16 sends gradients as bfloat16, in half of the bytes. It needs GPUs.
+	BFloat16 bool
+}
+
+// Join calls [Config.Join] with the zero Config, for the ranks that the
+// environment describes: see [rendezvous.FromEnv]. Without a launcher, this
+// process is the only rank.
+func Join(ctx context.Context) (*Backend, error) {
+	world, err := rendezvous.FromEnv()
+	if err != nil {
+		return nil, err
+	}
+	return Config{}.Join(ctx, world)
+}
+
+// Join opens this rank's device, and returns once all ranks of world have joined.
+// The caller closes the Backend.
+func (c Config) Join(ctx context.Context, world rendezvous.World) (*Backend, error) {
+	if c.CPU {
+		return c.joinCPUs(ctx, world)
+	}
+	return c.joinDefault(ctx, world)
+}
+
+// joinCPUs joins the ranks on CPUs, of this machine or of several.
+func (c Config) joinCPUs(ctx context.Context, world rendezvous.World) (*Backend, error) {
+	if c.BFloat16 {
+		return nil, errors.New("backend: Config.BFloat16 is for GPUs, and this rank uses CPUs: leave it out, or build with -tags cuda and leave out Config.CPU")
+	}
+	var group trainer.Group
+	var err error
+	if 0 < world.LocalSize && world.LocalSize < world.Size {
+		group, err = joinMachines(ctx, c.Timeout, world)
+	} else {
+		group, err = local.Config{Timeout: c.Timeout}.Join(ctx, world)
+	}
+	if err != nil {
+		return nil, err
+	}
+	host := pinned.NewHost()
+	return &Backend{
+		Group:       group,
+		Device:      host,
+		Name:        "cpu",
+		BLAS:        nn.BLAS(),
+		classifier:  func(net []nn.Layer) Classifier { return &nn.Classifier{Net: net} },
+		closeDevice: host.Close,
+	}, nil
+}
+
+// Classifier returns a classifier that runs net on the device. It reads the
+// columns image and label, from the batches of a pinned.Feeder for Device.
+func (b *Backend) Classifier(net []nn.Layer) Classifier { return b.classifier(net) }
+
+// Close leaves the group and closes the device. Close the device's pools and
+// feeders first. It may be called twice.
+//
+// If a rank fails and its process goes on, it must tell the others before Close:
+// see [trainer.Run].
+func (b *Backend) Close() error { return errors.Join(b.Group.Close(), b.closeDevice()) }

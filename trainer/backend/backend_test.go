@@ -1,0 +1,99 @@
+package backend_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/pinned"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/backend"
+	"github.com/shardfeed/shardfeed/trainer/loop"
+	"github.com/shardfeed/shardfeed/trainer/nn"
+	"github.com/shardfeed/shardfeed/trainer/optim"
+	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
+)
+
+var alone = rendezvous.World{Size: 1, LocalSize: 1}
+
+// signs is a data set of the numbers -1 and 1. The label is 1 for the positive ones.
+type signs struct{}
+
+func (signs) Len() int { return 4 }
+
+func (signs) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+	var numbers []float32
+	var labels []int64
+	for _, sample := range step.Samples {
+		numbers = append(numbers, float32(sample%2*2-1))
+		labels = append(labels, int64(sample%2))
+	}
+	return batch.From(step, batch.Values("image", numbers, 1), batch.Values("label", labels))
+}
+
+// A Backend serves loop.Run and a prediction, on the build's device and on CPUs.
+// The test of examples/chain has several ranks.
+func TestTrainAndPredict(t *testing.T) {
+	for _, cfg := range []backend.Config{{}, {CPU: true}} {
+		ctx := t.Context()
+		b, err := cfg.Join(ctx, alone)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if cfg.CPU && b.Name != "cpu" {
+			t.Errorf("Config.CPU gave the device %s", b.Name)
+		}
+		model := b.Classifier(nn.MLP(1, 2))
+		err = trainer.Run(b.Group, func() error {
+			_, err := loop.Run{
+				Data: signs{}, Order: sampler.Distributed{Global: 2}, Epochs: 10,
+				Device: b.Device, Model: model, Optimizer: &optim.SGD{LR: optim.Constant(1)},
+			}.Train(ctx, b.Group)
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		plan := sampler.Distributed{Order: sampler.Sequential(4), Global: 3}.Batches()
+		feeder := pinned.NewFeeder(loader.New(plan, signs{}.Read, loader.Config{}).Epochs, b.Device, pinned.FeederConfig{})
+		var classes []int
+		for next, err := range feeder.Epoch(ctx, 0, 0) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			if classes, err = model.Predict(ctx, next, classes); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if want := []int{0, 1, 0, 1}; !slices.Equal(classes, want) {
+			t.Errorf("on %s, the classes are %v, want %v", b.Name, classes, want)
+		}
+		if err := errors.Join(feeder.Close(), b.Close(), b.Close()); err != nil {
+			t.Errorf("on %s: %v", b.Name, err)
+		}
+		if _, err := b.Device.Alloc(1); err == nil {
+			t.Errorf("on %s, the device is open after Close", b.Name)
+		}
+	}
+}
+
+func TestBFloat16NeedsGPUs(t *testing.T) {
+	_, err := backend.Config{CPU: true, BFloat16: true}.Join(t.Context(), alone)
+	if err == nil || !strings.Contains(err.Error(), "BFloat16 is for GPUs") {
+		t.Errorf("got %v", err)
+	}
+}
+
+// A rank with incomplete variables must not train alone.
+func TestIncompleteEnvironment(t *testing.T) {
+	t.Setenv("RANK", "1")
+	if _, err := backend.Join(t.Context()); err == nil || !strings.Contains(err.Error(), "WORLD_SIZE") {
+		t.Errorf("got %v", err)
+	}
+}
