@@ -1,0 +1,147 @@
+package main
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
+)
+
+// deviceOf returns the name of the device that a rank must report. The tag cuda changes it.
+var deviceOf = func(t *testing.T, rank int) string { return "cpu" }
+
+func TestMain(m *testing.M) {
+	launch.Init()
+	if os.Getenv("CHAIN_MAIN") != "" {
+		main()
+		return
+	}
+	// Each process built with -race waits a second at its end, unless told otherwise.
+	os.Setenv("GORACE", "atexit_sleep_ms=10 "+os.Getenv("GORACE"))
+	os.Exit(m.Run())
+}
+
+// Two starts of the program print what PyTorch prints in one unbroken run: see testdata/golden.py.
+func TestEqualsPyTorch(t *testing.T) {
+	for ranks := 1; ranks <= 3; ranks++ {
+		t.Run(fmt.Sprint(ranks, " ranks"), func(t *testing.T) {
+			golden, err := os.ReadFile(fmt.Sprintf("testdata/ranks-%d.txt", ranks))
+			if err != nil {
+				t.Fatal(err)
+			}
+			text := string(golden)
+			for rank := range ranks {
+				prefix := fmt.Sprintf("rank %d, test on ", rank)
+				text = strings.ReplaceAll(text, prefix+"cpu", prefix+deviceOf(t, rank))
+			}
+			want := byRank(text)
+			t.Chdir(t.TempDir())
+			first := mustRun(t, ranks)
+			got := byRank(first + mustRun(t, ranks))
+			if len(got) != len(want) {
+				t.Fatalf("the program printed %d lines, want %d:\n%s", len(got), len(want), strings.Join(got, ""))
+			}
+			for i := range want {
+				gotText, gotLoss := cutLoss(t, got[i])
+				wantText, wantLoss := cutLoss(t, want[i])
+				if gotText != wantText || math.Abs(gotLoss-wantLoss) > 3e-6 {
+					t.Errorf("\n got %swant %s", got[i], want[i])
+				}
+			}
+		})
+	}
+}
+
+func TestResumesOnOtherRanks(t *testing.T) {
+	t.Chdir(t.TempDir())
+	mustRun(t, 1)
+	if got := byRank(mustRun(t, 2))[0]; !strings.HasPrefix(got, "rank 0, epoch 2, step 0:") {
+		t.Errorf("the second start began with %s", got)
+	}
+}
+
+// The program must not take a damaged checkpoint for none, and train from the start.
+func TestDamagedCheckpoint(t *testing.T) {
+	t.Chdir(t.TempDir())
+	mustRun(t, 1)
+	if err := os.Truncate("chain-checkpoints/step-16/model.safetensors", 100); err != nil {
+		t.Fatal(err)
+	}
+	out, err := run(t, 1)
+	if err == nil || !strings.Contains(out, "model.safetensors") || strings.Contains(out, "loss") {
+		t.Errorf("the program ended with %v, and printed\n%s", err, out)
+	}
+}
+
+// run starts the program in the current directory, and returns its output. One rank has no launcher.
+func run(t *testing.T, ranks int) (string, error) {
+	t.Helper()
+	if ranks > 1 && runtime.GOOS != "linux" {
+		t.Skip("ranks are processes on linux only")
+	}
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	env := append(os.Environ(), "CHAIN_MAIN=1")
+	if ranks == 1 {
+		alone := exec.CommandContext(t.Context(), self)
+		alone.Env = env
+		out, err := alone.CombinedOutput()
+		return string(out), err
+	}
+	file, err := os.Create(filepath.Join(t.TempDir(), "out"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	failure := launch.Run(t.Context(), launch.Config{Nproc: ranks, Args: []string{self}, Env: env, Stdout: file, Stderr: file})
+	out, err := os.ReadFile(file.Name())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(out), failure
+}
+
+func mustRun(t *testing.T, ranks int) string {
+	t.Helper()
+	out, err := run(t, ranks)
+	if err != nil {
+		t.Fatalf("%v:\n%s", err, out)
+	}
+	return out
+}
+
+// byRank returns the lines of rank 0 in their order, then those of rank 1, and so on.
+func byRank(text string) []string {
+	return slices.SortedStableFunc(strings.Lines(text), func(a, b string) int {
+		rankA, _, _ := strings.Cut(a, ",")
+		rankB, _, _ := strings.Cut(b, ",")
+		return strings.Compare(rankA, rankB)
+	})
+}
+
+var lossPattern = regexp.MustCompile(`loss (\d+\.\d+)`)
+
+// cutLoss returns a line without its loss, and the loss.
+func cutLoss(t *testing.T, line string) (string, float64) {
+	t.Helper()
+	match := lossPattern.FindStringSubmatch(line)
+	if match == nil {
+		t.Fatalf("a line has no loss: %s", line)
+	}
+	loss, err := strconv.ParseFloat(match[1], 64)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.Replace(line, match[0], "", 1), loss
+}
