@@ -3,16 +3,19 @@
 package main
 
 import (
-	"os"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 )
 
-// With the tag, the same tests need three GPUs. Under internal/cudasim/run, they ask for them.
+// With the tag, the same tests run on GPUs:
+//
+//	SIM_DEVICES=3 internal/cudasim/run go test -tags cuda ./examples/chain
 func init() {
-	os.Setenv("SIM_DEVICES", "3")
 	deviceOf = func(t *testing.T, rank int) string {
+		if n, err := cuda.Count(); err == nil && rank >= n {
+			t.Skipf("it needs %d GPUs", rank+1)
+		}
 		info, err := cuda.Describe(rank)
 		if err != nil {
 			t.Fatal(err)

@@ -16,7 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
-// deviceOf returns the name of the device that a rank must report. The tag cuda changes it.
+// deviceOf returns the name of the device that a rank must report, and skips the test if there is none.
+// The tag cuda replaces it.
 var deviceOf = func(t *testing.T, rank int) string { return "cpu" }
 
 func TestMain(m *testing.M) {
@@ -88,6 +89,7 @@ func run(t *testing.T, ranks int) (string, error) {
 	if ranks > 1 && runtime.GOOS != "linux" {
 		t.Skip("ranks are processes on linux only")
 	}
+	deviceOf(t, ranks-1)
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
