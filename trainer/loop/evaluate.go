@@ -36,20 +36,45 @@ func (t *training) evaluate(ctx context.Context) error {
 		return fmt.Errorf("evaluation: %w", err)
 	}
 	sum, err := mine.Sum(ctx, t.group)
-	if err == nil && sum.Rows == 0 && sum.All().Rows == 0 { // the model has counted on no rank
+	if err == nil && isEmpty(sum) { // the model has counted on no rank
 		mine.Rows = rows
 		sum, err = mine.Sum(ctx, t.group)
 	}
+	if err != nil {
+		return err
+	}
+	if isEmpty(sum) {
+		return fmt.Errorf("evaluation: no rows to score: Run.Test has %d samples, but its Read or its pipeline left out all", t.Test.Len())
+	}
 	t.result.Score = sum
 	t.tested = t.ddp.Steps()
-	return err
+	return nil
+}
+
+// isEmpty reports whether a score counts no rows.
+func isEmpty(s nn.Score) bool { return s.Rows == 0 && s.All().Rows == 0 }
+
+// evaluateEnd evaluates the model at the end of a run, unless its last epoch just
+// did. Within an epoch, it adds the metric to a checkpoint that has none.
+func (t *training) evaluateEnd(ctx context.Context) error {
+	if t.Test == nil || t.tested == t.ddp.Steps() {
+		return nil
+	}
+	if err := t.evaluate(ctx); err != nil {
+		return err
+	}
+	if t.at.Step == 0 || t.newest.Metric != nil {
+		return nil
+	}
+	return t.saveResult()
 }
 
 // score evaluates this rank's share of Test, and counts its rows.
 func (t *training) score(ctx context.Context) (score nn.Score, rows int, err error) {
 	if t.tests == nil {
 		order := sampler.Distributed{Order: sampler.Sequential(t.Test.Len()), Rank: t.group.Rank(), World: t.group.Size(), Tail: sampler.Uneven}
-		t.tests = t.feed(batch.Plan{Samples: order.Epoch, Size: testBatch}, t.Test, withoutPadding)
+		plan := planOf(t.Test, batch.Plan{Samples: order.Epoch, Size: testBatch})
+		t.tests = t.feed(plan, t.Test, withoutPadding)
 	}
 	for b, err := range t.tests(skipping.WithEachOnce(ctx), 0, 0, 1) {
 		if err != nil {

@@ -15,15 +15,14 @@ import (
 )
 
 // feed returns the batches of data, in the memory in which the model reads them.
-// A pipeline has a plan of its own, which its cache follows. change, if not nil,
-// changes each step before it is read.
+// change, if not nil, changes each step before it is read.
 //
 // It doesn't use the pipeline's Epochs, since that would miss the Read of a type
 // that embeds the pipeline.
 func (t *training) feed(plan loader.Plan, data Data, change func(batch.Step) batch.Step) pinned.Source {
 	var prefetch loader.Config
 	if p, ok := data.(pipeline); ok {
-		plan, prefetch = p.Plan(), p.Prefetch()
+		prefetch = p.Prefetch()
 	}
 	batches := loader.New(plan, t.fetch(data, change), prefetch)
 	source := pinned.Source(batches.Epochs)

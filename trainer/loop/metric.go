@@ -16,7 +16,8 @@ type Metric struct {
 	// Name is stored in checkpoints. Values with different names are not compared.
 	Name string
 	// Value computes the metric from the score of Run.Test. Rank 0 calls it after
-	// Run.OnEpoch, if the run has checkpoints. NaN and infinity are never best.
+	// each evaluation and its Run.OnEpoch, if the run has checkpoints. NaN and
+	// infinity are never best.
 	Value func(nn.Score) float64
 	// Lower says that lower values are better, as with a loss.
 	Lower bool
@@ -36,7 +37,7 @@ func accuracy(s nn.Score) float64 {
 
 // meanLoss is NaN for an empty score, since 0 would be the best loss.
 func meanLoss(s nn.Score) float64 {
-	if s.Rows == 0 && s.All().Rows == 0 && s.Loss == 0 {
+	if isEmpty(s) && s.Loss == 0 {
 		return math.NaN()
 	}
 	return s.MeanLoss()

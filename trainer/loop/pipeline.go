@@ -12,45 +12,68 @@ import (
 // pipeline is what Train needs of a pipeline.Pipeline. As an interface, it also
 // matches types that embed one, and keeps the file formats out of other programs.
 type pipeline interface {
+	Len() int
 	Sampler() sampler.Distributed
 	Plan() loader.Plan
 	Steps() int
 	Prefetch() loader.Config
 }
 
-// adoptPipelines checks Data and Test if they are pipelines, and takes Order from Data.
-func (r *Run) adoptPipelines(g trainer.Group) error {
-	if p, ok := r.Data.(pipeline); ok {
-		if err := checkPipeline("Data", p, g); err != nil {
-			return err
-		}
-		own, given := p.Sampler(), r.Order
-		if given.Order != nil && fmt.Sprint(given.Order) != fmt.Sprint(own.Order) || given.Global != 0 && given.Global != own.Global ||
-			given.Seed != 0 && given.Seed != own.Seed || given.Tail != sampler.Pad && given.Tail != own.Tail ||
-			given.Data != "" && given.Data != own.Data {
-			return errors.New("loop: Run.Order differs from the sampler of the pipeline in Run.Data: leave it out")
-		}
-		r.Order = own
+// dropsLast reports whether data is a pipeline with Config.DropLast. Steps alone
+// can't tell on a rank that has no sample in the last step.
+func dropsLast(data any) bool {
+	if p, ok := data.(interface{ DropsLast() bool }); ok && p.DropsLast() {
+		return true
 	}
-	if test, ok := r.Test.(streams); ok && test.Endless() {
-		return errors.New("loop: the stream in Run.Test never ends: read its files with pipeline.Files, or set Streaming.Length")
+	p, ok := data.(pipeline)
+	return ok && p.Steps() < p.Sampler().Batches().Steps()
+}
+
+// adoptPipeline takes Order and DropLast from Data, if that is a pipeline.
+func (r *Run) adoptPipeline(g trainer.Group) error {
+	p, ok := r.Data.(pipeline)
+	if !ok {
+		return nil
 	}
-	if p, ok := r.Test.(pipeline); ok {
-		if p.Sampler().Tail == sampler.Drop {
-			return errors.New("loop: the pipeline in Run.Test drops samples, but each must count: leave out Config.Tail")
-		}
-		return checkPipeline("Test", p, g)
+	if err := checkRank("Data", p, g); err != nil {
+		return err
+	}
+	own, given := p.Sampler(), r.Order
+	if given.Order != nil && fmt.Sprint(given.Order) != fmt.Sprint(own.Order) || given.Global != 0 && given.Global != own.Global ||
+		given.Seed != 0 && given.Seed != own.Seed || given.Tail != sampler.Pad && given.Tail != own.Tail ||
+		given.Data != "" && given.Data != own.Data {
+		return errors.New("loop: Run.Order differs from the sampler of the pipeline in Run.Data: leave it out")
+	}
+	r.Order = own
+	if dropsLast(p) {
+		r.DropLast = true
+	} else if r.DropLast && hasStreams(p) && !p.(streams).Endless() && epochSteps(own, true) < own.Steps() {
+		return errors.New("loop: with Run.DropLast, the stream in Run.Data would lose rows after each epoch: set the pipeline's Config.DropLast, which keeps them for the next")
 	}
 	return nil
 }
 
-func checkPipeline(field string, p pipeline, g trainer.Group) error {
+// checkTestPipeline fails if the pipeline in Run.Test leaves out samples.
+func checkTestPipeline(p pipeline, g trainer.Group) error {
+	d := p.Sampler()
+	if d.Tail == sampler.Drop {
+		return errors.New("loop: the pipeline in Run.Test drops samples, but each must count: leave out Config.Tail")
+	}
+	if err := checkRank("Test", p, g); err != nil {
+		return err
+	}
+	shortened := hasStreams(p) && d.Order.Len() < p.Len() // a stream's order ends with a whole step
+	if dropsLast(p) && (p.Steps() < d.Steps() || shortened) {
+		return errors.New("loop: the pipeline in Run.Test drops its last step, but each sample must count: leave out Config.DropLast")
+	}
+	return nil
+}
+
+// checkRank compares the pipeline in a field of Run with the group.
+func checkRank(field string, p pipeline, g trainer.Group) error {
 	d := p.Sampler()
 	if d.Rank != g.Rank() || max(1, d.World) != g.Size() {
 		return fmt.Errorf("loop: the pipeline in Run.%s reads for rank %d of %d, but this is rank %d of %d: set Config.Rank and Config.World", field, d.Rank, max(1, d.World), g.Rank(), g.Size())
-	}
-	if p.Steps() != d.Batches().Steps() {
-		return fmt.Errorf("loop: the pipeline in Run.%s drops its last step, but Train uses all: leave out Config.DropLast", field)
 	}
 	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -13,7 +12,6 @@ import (
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
-	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/trainer/loop"
 )
 
@@ -50,7 +48,7 @@ func TestPipelines(t *testing.T) {
 func TestPipelineMistakes(t *testing.T) {
 	for want, cfg := range map[string]pipeline.Config{
 		"rank 0 of 2, but this is rank 0 of 1": {GlobalBatch: global, Seed: 5, World: 2},
-		"Config.DropLast":                      {GlobalBatch: global, Seed: 5, DropLast: true},
+		"Run.Test drops its last step":         {GlobalBatch: global, Seed: 5, DropLast: true},
 		"Run.Order differs":                    {GlobalBatch: global, Seed: 6},
 		"Run.Test drops samples":               {GlobalBatch: global, Seed: 5, Tail: sampler.Drop},
 	} {
@@ -63,18 +61,7 @@ func TestPipelineMistakes(t *testing.T) {
 
 // A run takes the lanes of its checkpoint, where another number of ranks would choose others.
 func TestResumeKeepsLanes(t *testing.T) {
-	data := filepath.Join(t.TempDir(), "data")
-	all, err := newRun().Data.Read(t.Context(), batch.Step{Samples: slices.Collect(sampler.Distributed{Order: sampler.Sequential(samples)}.Epoch(0, 0))})
-	if err != nil {
-		t.Fatal(err)
-	}
-	w, err := shards.Create(data, shards.WriterConfig{RowsPerShard: samples / 17})
-	if err == nil {
-		err = errors.Join(w.Write(all.Column("image"), all.Column("label")), w.Close())
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	data := stored(t, samples)
 	run := func(ranks, updates int, dir string) []float64 {
 		return mustTrain(t, ranks, func(rank int, r *loop.Run) {
 			cfg := pipeline.Config{Order: pipeline.StreamingAuto, GlobalBatch: global, Rank: rank, World: ranks}

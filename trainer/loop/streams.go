@@ -16,14 +16,18 @@ type streams interface {
 	Cursor(after batch.Step) sampler.Cursor
 }
 
+func hasStreams(data any) bool {
+	s, ok := data.(streams)
+	return ok && s.HasStreams()
+}
+
 // cursor returns the position of the run, with the bookmarks of all ranks. They all call it.
 func (t *training) cursor(ctx context.Context) (sampler.Cursor, error) {
 	at := t.at
-	data, ok := t.Data.(streams)
-	if !ok || !data.HasStreams() {
+	if !hasStreams(t.Data) {
 		return at, nil
 	}
-	own := data.Cursor(batch.Step{Epoch: at.Epoch, Index: at.Step - 1})
+	own := t.Data.(streams).Cursor(batch.Step{Epoch: at.Epoch, Index: at.Step - 1})
 	all, err := t.group.AllGather(ctx, []byte(own.Bookmarks))
 	return at.WithBookmarks(string(bytes.Join(all, []byte(" ")))), err
 }

@@ -1,34 +1,19 @@
 package loop_test
 
 import (
-	"errors"
 	"math"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
-	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/trainer/loop"
 )
 
 // A checkpoint has the bookmarks of all ranks, so other ranks go on without a replay.
 func TestResumesAStream(t *testing.T) {
-	data := filepath.Join(t.TempDir(), "data")
-	all, err := newRun().Data.Read(t.Context(), batch.Step{Samples: slices.Collect(sampler.Distributed{Order: sampler.Sequential(samples)}.Epoch(0, 0))})
-	if err != nil {
-		t.Fatal(err)
-	}
-	w, err := shards.Create(data, shards.WriterConfig{RowsPerShard: samples / 17})
-	if err == nil {
-		err = errors.Join(w.Write(all.Column("image"), all.Column("label")), w.Close())
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	data := stored(t, samples)
 	open := func(rank, ranks int) *pipeline.Pipeline {
 		cfg := pipeline.Config{GlobalBatch: 6, Rank: rank, World: ranks}
 		cfg.Warn = func(message string) { t.Error(message) }
@@ -51,7 +36,7 @@ func TestResumesAStream(t *testing.T) {
 	if got := append(run(2, 24, dir), run(3, 28, dir)...); !slices.EqualFunc(got, want, near) || len(got) != 28 {
 		t.Errorf("the losses are %v, want %v", got, want)
 	}
-	_, err = train(t.Context(), 1, func(_ int, r *loop.Run) { r.Test = open(0, 1) })
+	_, err := train(t.Context(), 1, func(_ int, r *loop.Run) { r.Test = open(0, 1) })
 	if err == nil || !strings.Contains(err.Error(), "never ends") {
 		t.Errorf("an endless Run.Test gives the error %v", err)
 	}

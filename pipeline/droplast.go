@@ -1,0 +1,4 @@
+package pipeline
+
+// DropsLast reports whether Config.DropLast is set. [Pipeline.Steps] is then the same on all ranks.
+func (p *Pipeline) DropsLast() bool { return p.cfg.DropLast }

@@ -1,0 +1,229 @@
+package loop_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/trainer/checkpoint"
+	"github.com/shardfeed/shardfeed/trainer/loop"
+	"github.com/shardfeed/shardfeed/trainer/nn"
+)
+
+func wantSteps(t *testing.T, dir string, want ...int) {
+	t.Helper()
+	if steps, err := checkpoint.Steps(dir); err != nil || !slices.Equal(steps, want) {
+		t.Errorf("checkpoints %v and the error %v, want %v", steps, err, want)
+	}
+}
+
+// Rank 1 changes a weight after an update that the trainer doesn't compare soon.
+func TestDriftIsNeverSaved(t *testing.T) {
+	for name, c := range map[string]struct {
+		after, every int
+		stop         bool
+		saved        []int // nil means no checkpoints
+	}{
+		"SaveEvery":    {after: 6, every: 3, saved: []int{0, 3}},
+		"epoch":        {after: 11, saved: []int{0}},
+		"stop":         {after: 6, stop: true, saved: []int{0}},
+		"end":          {after: 11},
+		"unsaved stop": {after: 6, stop: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			_, err := train(t.Context(), 2, func(rank int, r *loop.Run) {
+				r.Epochs = 1
+				if rank == 0 && c.saved != nil {
+					r.Checkpoint, r.SaveEvery = dir, c.every
+				}
+				if rank == 0 && c.stop {
+					r.Stop = stopAfter(r, c.after)
+				}
+				if rank == 1 {
+					r.OnStep = func(s loop.Step) error {
+						if s.Index == c.after-1 {
+							r.Model.Params()[0].Value.Host[0]++
+						}
+						return nil
+					}
+				}
+			})
+			if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("drifted apart: after %d updates", c.after)) {
+				t.Errorf("error %v", err)
+			}
+			wantSteps(t, dir, c.saved...)
+		})
+	}
+}
+
+func TestRank0DecidesOnCheckpoints(t *testing.T) {
+	dir := t.TempDir()
+	mustTrain(t, 3, func(rank int, r *loop.Run) {
+		r.Test = nil
+		switch rank {
+		case 0:
+			r.Checkpoint, r.SaveEvery, r.Keep = dir, 5, 3
+		case 1:
+			r.Checkpoint, r.SaveEvery = dir, 2
+		}
+	})
+	wantSteps(t, dir, 25, 30, 33)
+}
+
+// A second Train warns on Run.Log that it drops the weights, unless it keeps them or resumes.
+func TestSecondTrainOfAModel(t *testing.T) {
+	for name, warns := range map[string]bool{"anew": true, "KeepWeights": false, "Resume": false} {
+		model, dir := newRun().Model, t.TempDir()
+		first := mustTrain(t, 1, func(_ int, r *loop.Run) { r.Model, r.Checkpoint, r.Epochs = model, dir, 2 })
+		var log strings.Builder
+		second := mustTrain(t, 1, func(_ int, r *loop.Run) {
+			r.Model, r.Log, r.DDP.KeepWeights = model, warnings(&log), name == "KeepWeights"
+			if name == "Resume" {
+				r.Checkpoint, r.Resume = dir, true
+			}
+		})
+		if strings.Contains(log.String(), "KeepWeights") != warns || (second.losses[0] == first.losses[0]) != warns {
+			t.Errorf("%s: first losses %v and %v, warnings %q", name, first.losses[0], second.losses[0], log.String())
+		}
+	}
+}
+
+// The model after 15 updates is the best, however the run that ends there is cut short.
+func TestBestWithinAnEpoch(t *testing.T) {
+	want := mustTrain(t, 1, nil).losses
+	for _, c := range []struct {
+		name string
+		cut  func(*loop.Run)
+		then []int // MaxUpdates of the resumes
+	}{
+		{"complete", func(*loop.Run) {}, []int{15, 0}},
+		{"killed, and ended again", failsAfter(15), []int{15, 0}},
+		{"killed, and continued", failsAfter(15), []int{0}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			dir := t.TempDir()
+			var ended []int
+			var losses []float64
+			updates := 0
+			for i, most := range append([]int{15}, c.then...) {
+				o, err := train(t.Context(), 1, func(_ int, r *loop.Run) {
+					r.Checkpoint, r.Resume, r.Keep, r.MaxUpdates = dir, true, 1, most
+					r.OnStep = func(loop.Step) error { updates++; return nil }
+					r.OnEpoch = func(e loop.Epoch) error { ended = append(ended, e.Epoch); return nil }
+					r.Model = scoring{r.Model, func(_ *batch.Batch, s *nn.Score) {
+						*s = nn.Score{Rows: 1, Loss: 1 + math.Abs(float64(updates-15))}
+					}}
+					if i == 0 {
+						c.cut(r)
+					}
+				})
+				if (err != nil) != (i == 0 && c.name != "complete") {
+					t.Fatal(err)
+				}
+				losses = append(losses, o.losses...)
+			}
+			best, err := checkpoint.Peek(dir, checkpoint.Best, nil)
+			if err != nil || best.Step != 15 || !slices.Equal(ended, []int{0, 1, 2}) || !slices.Equal(losses, want) {
+				t.Errorf("best %d, error %v, epochs %v, losses %v", best.Step, err, ended, losses)
+			}
+			wantSteps(t, dir, 15, 33)
+		})
+	}
+}
+
+// failsAfter makes the evaluation of a new run fail after an update.
+func failsAfter(update int) func(*loop.Run) {
+	return func(r *loop.Run) {
+		r.Model = &failing{Model: r.Model, left: update}
+	}
+}
+
+// failing is a model that can't evaluate once it has no steps left.
+type failing struct {
+	loop.Model
+	left int
+}
+
+func (m *failing) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(int)) (float64, error) {
+	m.left--
+	return m.Model.Step(ctx, b, scale, ready)
+}
+
+func (m *failing) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error {
+	if m.left == 0 {
+		return errors.New("killed")
+	}
+	return m.Model.Evaluate(ctx, b, score)
+}
+
+func TestBestOfAnEndlessStream(t *testing.T) {
+	files, dir := stored(t, 40), t.TempDir()
+	got := mustTrain(t, 2, func(rank int, r *loop.Run) {
+		r.Data = opened(t, pipeline.Stream(files, pipeline.Streaming{}), pipeline.Config{GlobalBatch: global, Seed: 5, Rank: rank, World: 2})
+		r.Checkpoint, r.MaxUpdates, r.Best = dir, 7, loop.Loss
+	})
+	best, err := checkpoint.Peek(dir, checkpoint.Best, nil)
+	if err != nil || best.Step != 7 || *best.Metric != -got.Score.MeanLoss() {
+		t.Errorf("the best is %+v, with the error %v", best, err)
+	}
+}
+
+// The epoch gets shorter than the position in it. OnEpoch then fails, and succeeds, and
+// the run is resumed after each.
+func TestOnEpochAfterAShorterEpoch(t *testing.T) {
+	files := stored(t, 40)
+	part := pipeline.Files(files, shards.Options{})
+	for name, data := range map[string]func(length int) pipeline.Dataset{
+		"mixture": func(length int) pipeline.Dataset {
+			return pipeline.MixNamed([]pipeline.Source{{Name: "a", Data: part, Weight: 1}, {Name: "b", Data: part, Weight: 1}}, length)
+		},
+		"stream": func(length int) pipeline.Dataset { return pipeline.Stream(files, pipeline.Streaming{Length: length}) },
+	} {
+		for _, test := range []loop.Data{nil, points(37)} {
+			var ended []loop.Epoch
+			run := func(dir string, length, most int, fails bool) []float64 {
+				o, err := train(t.Context(), 2, func(rank int, r *loop.Run) {
+					r.Data = opened(t, data(length), pipeline.Config{GlobalBatch: global, AllowChanges: true, Rank: rank, World: 2})
+					r.Order, r.Test = sampler.Distributed{}, test
+					r.Checkpoint, r.Resume, r.MaxUpdates = dir, true, most
+					r.OnEpoch = func(e loop.Epoch) error {
+						if fails {
+							return errors.New("killed")
+						}
+						if rank == 0 {
+							ended = append(ended, e)
+						}
+						return nil
+					}
+				})
+				if (err != nil) != fails {
+					t.Fatalf("%s: %v", name, err)
+				}
+				return o.losses
+			}
+			dir := t.TempDir()
+			first := run(dir, 80, 5, false)
+			run(dir, 40, 0, true)
+			run(dir, 40, 5, false)
+			got := run(dir, 40, 0, false)
+			mean := (first[0] + first[1] + first[2] + first[3] + first[4]) / 5
+			if len(ended) != 3 || ended[0].Epoch != 0 || ended[0].Loss != mean || ended[1].Epoch != 1 {
+				t.Errorf("%s, Test %v: OnEpoch got %+v, want 3 epochs, the first with the loss %v", name, test, ended, mean)
+			}
+			dir = t.TempDir()
+			run(dir, 80, 5, false)
+			if want := run(dir, 40, 0, false); len(want) != 8 || !slices.Equal(got, want) {
+				t.Errorf("%s, Test %v: losses %v, want %v", name, test, got, want)
+			}
+		}
+	}
+}

@@ -1,0 +1,125 @@
+package loop
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/trainer/checkpoint"
+)
+
+// Start is the starting point of a run: the beginning, or a checkpoint. Most
+// programs don't need it, since [Run.Train] looks for the checkpoint itself.
+type Start struct {
+	Resumed bool           // there is a checkpoint
+	Updates int            // number of updates before the checkpoint
+	At      sampler.Cursor // the next step
+	Saved   sampler.Cursor // the same, in steps of the global batch that the checkpoint has
+
+	dropLast bool
+	owed     duty
+}
+
+// duty is work that follows a checkpoint, and that a kill may have prevented.
+type duty int
+
+const (
+	nothing     duty = iota
+	evaluation       // of a run that ended within an epoch
+	epochEnd         // the evaluation and OnEpoch of the epoch before Start.At
+	endIfTested      // epochEnd if the run has Test: an old checkpoint has neither notes nor a metric
+)
+
+// TotalUpdates returns the number of updates at the end of the last epoch,
+// including those before s. For a new run, s is the zero Start.
+//
+// It knows of a pipeline's Config.DropLast if s is from [FindStartOf], and of no
+// other DropLast. [Run.Updates] is simpler, and knows of both.
+func (s Start) TotalUpdates(order sampler.Distributed, epochs, accumulate int) int {
+	accumulate = max(1, accumulate)
+	updates := func(steps int) int { return (steps + accumulate - 1) / accumulate }
+	steps := epochSteps(order, s.dropLast)
+	return s.Updates + updates(steps-s.At.Step) + (epochs-s.At.Epoch-1)*updates(steps)
+}
+
+// FindStart returns the start of a run with this order: the newest checkpoint
+// in dir, or the beginning if there is none or dir is "".
+func FindStart(dir string, order sampler.Distributed) (Start, error) {
+	return findStart(dir, plainOrder{order}, false)
+}
+
+// plainOrder is the Resumer of data that is no pipeline.
+type plainOrder struct{ order sampler.Distributed }
+
+func (p plainOrder) Sampler() sampler.Distributed { return p.order }
+
+func (p plainOrder) Resume(saved sampler.Cursor) (epoch, skip int, err error) {
+	at, err := p.order.Resume(saved)
+	return at.Epoch, at.Step, err
+}
+
+// Resumer is data that takes over what a cursor records, such as a pipeline.Pipeline: the lanes of
+// "streaming:auto", and the stages of a mixture. Its Sampler may be another after Resume.
+type Resumer interface {
+	Sampler() sampler.Distributed
+	Resume(sampler.Cursor) (epoch, skip int, err error)
+}
+
+// FindStartOf is [FindStart] for a pipeline, which it resumes from the checkpoint.
+func FindStartOf(dir string, data Resumer) (Start, error) {
+	return findStart(dir, data, dropsLast(data))
+}
+
+// findStart finds the start of the run, and takes the order that a pipeline has from there on.
+func (r *Run) findStart() (Start, error) {
+	data, ok := r.Data.(Resumer)
+	if _, piped := r.Data.(pipeline); !ok || !piped {
+		data = plainOrder{r.Order}
+	}
+	start, err := findStart(r.Checkpoint, data, r.DropLast)
+	r.Order = data.Sampler()
+	return start, err
+}
+
+func findStart(dir string, data Resumer, dropLast bool) (Start, error) {
+	first := data.Sampler().Cursor(0, 0)
+	beginning := Start{At: first, Saved: first, dropLast: dropLast}
+	if dir == "" {
+		return beginning, nil
+	}
+	var saved state
+	c, err := checkpoint.Peek(dir, checkpoint.Latest, &saved)
+	if errors.Is(err, fs.ErrNotExist) {
+		return beginning, nil
+	}
+	if err != nil {
+		return Start{}, err
+	}
+	epoch, step, err := data.Resume(saved.Cursor)
+	if err != nil {
+		return Start{}, fmt.Errorf("checkpoint %s: %w", dir, err)
+	}
+	order := data.Sampler()
+	if step > 0 && step >= epochSteps(order, dropLast) { // only the dropped step is left
+		epoch, step = epoch+1, 0
+	}
+	start := Start{Resumed: true, Updates: c.Step, At: order.Cursor(epoch, step), Saved: saved.Cursor, dropLast: dropLast}
+	start.owed = start.dutyAt(c)
+	return start, nil
+}
+
+// dutyAt returns what is left to do at the checkpoint of s.
+func (s Start) dutyAt(c checkpoint.Checkpoint) duty {
+	switch {
+	case s.At.Step > 0 && c.Notes[evaluationNote] == pending:
+		return evaluation
+	case s.At.Step > 0 || s.At.Epoch == 0:
+		return nothing
+	case s.Saved.Step > 0 || c.Notes[endNote] == pending: // a change has ended the epoch, or a step has
+		return epochEnd
+	case c.Metric == nil && c.Notes[endNote] == "":
+		return endIfTested
+	}
+	return nothing
+}

@@ -1,0 +1,89 @@
+package loop
+
+import (
+	"iter"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// epochSteps returns the number of steps in an epoch. It is the same on all ranks.
+func epochSteps(order sampler.Distributed, dropLast bool) int {
+	steps := order.Steps()
+	if !dropLast {
+		return steps
+	}
+	for rank := range max(1, order.World) {
+		order.Rank = rank
+		plan := order.Batches()
+		plan.DropLast = true
+		steps = min(steps, plan.Steps())
+	}
+	return steps
+}
+
+// plan returns this rank's steps of Data.
+func (t *training) plan() loader.Plan {
+	plan := planOf(t.Data, t.Order.Batches())
+	if t.DropLast && !dropsLast(t.Data) {
+		return shortened{plan, t.perEpoch}
+	}
+	return plan
+}
+
+// planOf returns the plan of a pipeline, which its cache follows, and otherwise
+// the given one.
+func planOf(data Data, otherwise loader.Plan) loader.Plan {
+	if p, ok := data.(pipeline); ok {
+		return p.Plan()
+	}
+	return otherwise
+}
+
+// shortened is a plan whose epochs have at most a number of steps.
+type shortened struct {
+	plan  loader.Plan
+	steps int
+}
+
+func (s shortened) Epoch(epoch, skip int) iter.Seq[batch.Step] {
+	return func(yield func(batch.Step) bool) {
+		for step := range s.plan.Epoch(epoch, skip) {
+			if step.Index >= s.steps || !yield(step) {
+				return
+			}
+		}
+	}
+}
+
+// steps yields a batch for each remaining step. If this rank has no samples in
+// a step, the batch is empty: other ranks can have one sample more.
+func (t *training) steps(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[*batch.Batch, error] {
+	return func(yield func(*batch.Batch, error) bool) {
+		next := t.at.Epoch*t.perEpoch + t.at.Step
+		empty := func() *batch.Batch {
+			return &batch.Batch{Step: batch.Step{Epoch: next / t.perEpoch, Index: next % t.perEpoch}}
+		}
+		for b, err := range batches {
+			if err != nil {
+				yield(empty(), err)
+				return
+			}
+			for ; next < b.Epoch*t.perEpoch+b.Index; next++ {
+				if !yield(empty(), nil) {
+					return
+				}
+			}
+			if !yield(b, nil) {
+				return
+			}
+			next++
+		}
+		for ; next < t.Epochs*t.perEpoch; next++ {
+			if !yield(empty(), nil) {
+				return
+			}
+		}
+	}
+}

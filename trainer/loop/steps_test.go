@@ -1,0 +1,190 @@
+package loop_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/trainer/loop"
+	"github.com/shardfeed/shardfeed/trainer/nn"
+	"github.com/shardfeed/shardfeed/trainer/ranks/local"
+)
+
+// stored writes n points to shards, and returns their folder.
+func stored(t *testing.T, n int) string {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "data")
+	all, err := points(n).Read(t.Context(), batch.Step{Samples: slices.Collect(sampler.Distributed{Order: sampler.Sequential(n)}.Epoch(0, 0))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 5})
+	if err == nil {
+		err = errors.Join(w.Write(all.Column("image"), all.Column("label")), w.Close())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// opened opens a data set until the end of the test.
+func opened(t *testing.T, data pipeline.Dataset, cfg pipeline.Config) *pipeline.Pipeline {
+	cfg.Warn = func(string) {}
+	p, err := data.Open(t.Context(), cfg)
+	if err != nil {
+		panic(err) // a rank can't call t.Fatal
+	}
+	t.Cleanup(func() { p.Close() })
+	return p
+}
+
+// torchBatches returns what DataLoader(drop_last=True) gives a rank over a DistributedSampler
+// without shuffling. Uneven, which PyTorch lacks, loses the same steps as Drop.
+func torchBatches(n, size, rank, world int, tail sampler.Tail) [][]int {
+	share := n / world
+	if tail == sampler.Pad {
+		share = (n + world - 1) / world
+	}
+	var mine []int
+	for i := range share / size * size {
+		mine = append(mine, (rank+i*world)%n)
+	}
+	return slices.Collect(slices.Chunk(mine, size))
+}
+
+func TestDropLastAsInPyTorch(t *testing.T) {
+	const size, epochs = 2, 2
+	for _, how := range []string{"own data", "Config.DropLast", "Run.DropLast with a pipeline"} {
+		for _, tail := range []sampler.Tail{sampler.Pad, sampler.Drop, sampler.Uneven} {
+			for world := 1; world <= 3; world++ {
+				for n := 3 * size * world; n < 4*size*world; n++ {
+					err := local.Spawn(t.Context(), world, func(ctx context.Context, g *local.Group) error {
+						r := newRun()
+						r.Data, r.Test, r.Epochs = points(n), nil, epochs
+						r.Order = sampler.Distributed{Order: sampler.Sequential(n), Global: size * world, Tail: tail}
+						r.DropLast = how != "Config.DropLast"
+						r.DDP.Accumulate = 1 + n%3
+						if how != "own data" {
+							r.Order = sampler.Distributed{}
+							r.Data = piped(t, r.Data, pipeline.Config{Order: "sequential", BatchSize: size, Tail: tail, Rank: g.Rank(), World: world, DropLast: !r.DropLast})
+						}
+						var got [][]int
+						r.OnStep = func(s loop.Step) error {
+							got = append(got, slices.Clone(s.Samples))
+							return nil
+						}
+						announced, err := r.Updates(g)
+						if err != nil {
+							return err
+						}
+						result, err := r.Train(ctx, g)
+						want := torchBatches(n, size, g.Rank(), world, tail)
+						updates := epochs * ((len(want) + r.DDP.Accumulate - 1) / r.DDP.Accumulate)
+						if err == nil && (!slices.EqualFunc(got, slices.Repeat(want, epochs), slices.Equal) || result.Updates != updates || announced != updates || result.Epochs != epochs) {
+							err = fmt.Errorf("steps %v, %d updates of %d announced; want %v in each epoch and %d", got, result.Updates, announced, want, updates)
+						}
+						return err
+					}).Wait()
+					if err != nil {
+						t.Errorf("%s, %v, %d samples on %d ranks: %v", how, tail, n, world, err)
+					}
+				}
+			}
+		}
+	}
+}
+
+// The last step has 3 samples for 2 ranks, and a BatchNorm needs 2 rows on each.
+func TestDropLastForBatchNorm(t *testing.T) {
+	got := mustTrain(t, 2, func(_ int, r *loop.Run) {
+		r.Data, r.Order.Global, r.DropLast = points(67), 32, true
+		r.Model = &nn.Classifier{Net: []nn.Layer{&nn.Linear{Name: "fc", In: 2, Out: 4}, &nn.BatchNorm{Name: "bn", Channels: 4}}}
+	})
+	if got.Updates != 6 || got.Score.All().Rows != 37 {
+		t.Errorf("%d updates and %d rows of Test, want 6 and 37", got.Updates, got.Score.All().Rows)
+	}
+}
+
+// A run with DropLast goes on from any update, also on other ranks.
+func TestDropLastResumes(t *testing.T) {
+	const n = 27 // 4 steps and half a step
+	files := stored(t, n)
+	for name, data := range map[string]func(pipeline.Config) loop.Data{
+		"own data": nil,
+		"files":    func(cfg pipeline.Config) loop.Data { return opened(t, pipeline.Files(files, shards.Options{}), cfg) },
+		"stream": func(cfg pipeline.Config) loop.Data {
+			return opened(t, pipeline.Stream(files, pipeline.Streaming{Length: n}), cfg)
+		},
+	} {
+		var ended []int
+		run := func(ranks, updates int, dir string) []float64 {
+			return mustTrain(t, ranks, func(rank int, r *loop.Run) {
+				r.Data, r.Order, r.DropLast = points(n), sampler.Distributed{Global: 6, Tail: sampler.Uneven}, data == nil
+				if data != nil {
+					r.Data = data(pipeline.Config{GlobalBatch: 6, Tail: sampler.Uneven, DropLast: true, Rank: rank, World: ranks})
+				}
+				r.Checkpoint, r.Resume, r.MaxUpdates = dir, true, updates
+				if rank == 0 {
+					r.OnEpoch = func(e loop.Epoch) error { ended = append(ended, e.Epoch); return nil }
+				}
+			}).losses
+		}
+		want, dir := run(2, 0, ""), t.TempDir()
+		got := slices.Concat(run(2, 3, dir), run(3, 4, dir), run(1, 7, dir), run(2, 0, dir))
+		if len(got) != 12 || !near(got, want) || !slices.Equal(ended, []int{0, 1, 2, 0, 1, 2}) {
+			t.Errorf("%s: epochs %v and losses %v\nwant 3 epochs twice and %v", name, ended, got, want)
+		}
+	}
+}
+
+func TestDropLastChangesAtAResume(t *testing.T) {
+	for _, c := range []struct {
+		dropFirst   bool
+		pause, want int // updates
+	}{{false, 9, 30}, {false, 10, 30}, {false, 11, 31}, {true, 9, 33}, {true, 10, 32}} {
+		dir := t.TempDir()
+		var ended []int
+		for _, most := range []int{c.pause, 0} {
+			err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
+				r := newRun()
+				r.Checkpoint, r.Resume, r.MaxUpdates = dir, true, most
+				r.DropLast = c.dropFirst == (most > 0)
+				r.OnEpoch = func(e loop.Epoch) error { ended = append(ended, e.Epoch); return nil }
+				announced, err := r.Updates(g)
+				if err != nil {
+					return err
+				}
+				result, err := r.Train(ctx, g)
+				if result.Updates != announced || most == 0 && announced != c.want {
+					t.Errorf("%+v: %d updates, and %d were announced", c, result.Updates, announced)
+				}
+				return err
+			}).Wait()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		if !slices.Equal(ended, []int{0, 1, 2}) {
+			t.Errorf("%+v: OnEpoch got the epochs %v", c, ended)
+		}
+	}
+}
+
+// Rank 1 has no sample in the last step, so its Steps don't show DropLast.
+func TestTotalUpdatesOfAPipelineWithDropLast(t *testing.T) {
+	for rank := range 2 {
+		data := piped(t, points(samples), pipeline.Config{GlobalBatch: global, Tail: sampler.Uneven, DropLast: true, Rank: rank, World: 2})
+		start, err := loop.FindStartOf("", data)
+		if got := start.TotalUpdates(data.Sampler(), 3, 1); err != nil || got != 30 {
+			t.Errorf("rank %d: %d updates and the error %v, want 30", rank, got, err)
+		}
+	}
+}
