@@ -49,10 +49,9 @@ func train(ctx context.Context, group trainer.Group, dir string) error {
 		return err
 	}
 	defer test.Close()
-	_, err = loop.Run{
+	run := loop.Run{
 		Data: data, Epochs: 2, Test: test,
 		Model:      &nn.Classifier{Net: nn.MLP(784, 512, 10)},
-		Optimizer:  &optim.SGD{LR: optim.Linear(0.2, 2*data.Steps()), Momentum: 0.9},
 		Checkpoint: "checkpoints", Resume: true,
 		OnEpoch: func(e loop.Epoch) error {
 			if group.Rank() == 0 {
@@ -60,6 +59,12 @@ func train(ctx context.Context, group trainer.Group, dir string) error {
 			}
 			return nil
 		},
-	}.Train(ctx, group)
+	}
+	updates, err := run.Updates(group) // the same on all ranks, unlike data.Steps
+	if err != nil {
+		return err
+	}
+	run.Optimizer = &optim.SGD{LR: optim.Linear(0.2, updates), Momentum: 0.9}
+	_, err = run.Train(ctx, group)
 	return err
 }
