@@ -100,6 +100,9 @@ func (l *BatchNorm) output(in shape) (shape, error) {
 	if !in.hasChannels(l.Channels) {
 		return shape{}, fmt.Errorf("layer %s takes %d channels, got the shape %v%s", l.name(), l.Channels, in, in.advice(l.Channels))
 	}
+	if in.features && in.values != l.Channels {
+		in.grouped = cmp.Or(in.grouped, l)
+	}
 	return in, nil
 }
 

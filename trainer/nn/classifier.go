@@ -156,7 +156,11 @@ func (c *Classifier) run(ctx context.Context, b *batch.Batch, train bool) (Matri
 	if err != nil {
 		return Matrix{}, err
 	}
-	return c.passes.run(ctx, c.Net, b, column, train)
+	y, err := c.passes.run(ctx, c.Net, b, column, train)
+	if err != nil {
+		return Matrix{}, err
+	}
+	return y, c.passes.output.checkGroups(flat(y.Cols))
 }
 
 // compare returns the mean loss of the scores, and sets dy to its gradient

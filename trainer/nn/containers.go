@@ -1,6 +1,7 @@
 package nn
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -20,6 +21,7 @@ type Sequential struct {
 	reached int    // the last layer whose Gradient was called; len(Net) if none
 	dy      Matrix // gradient with respect to its output
 	err     error  // of Gradient
+	xs, dys copies
 }
 
 // Layers returns Net.
@@ -41,11 +43,11 @@ func (l *Sequential) Forward(p *Pass, x Matrix) (Matrix, error) {
 	defer func() { p.Layer = outer }()
 	l.pass = p
 	l.numbers = l.numbers[:0]
-	for _, inner := range l.Net {
+	for i := range l.Net {
 		p.inner++
 		p.Layer = -p.inner
 		l.numbers = append(l.numbers, p.Layer)
-		y, err := inner.Forward(p, x)
+		y, err := l.xs.forward(p, l.Net, i, x)
 		if err != nil {
 			return Matrix{}, err
 		}
@@ -90,8 +92,8 @@ func (l *Sequential) descend(p *Pass, to int) error {
 			return err
 		}
 		l.reached--
-		l.dy = dy
-		l.Net[l.reached].Gradient(dy)
+		l.dy = l.dys.of(l.Net, l.reached, dy)
+		l.Net[l.reached].Gradient(l.dy)
 	}
 	return nil
 }
@@ -155,6 +157,7 @@ func (l *Residual) sumOf(main, shortcut shape) (shape, error) {
 	if shortcut.n > main.n {
 		return shortcut, nil
 	}
+	main.grouped = cmp.Or(main.grouped, shortcut.grouped)
 	return main, nil
 }
 

@@ -3,6 +3,7 @@ package nn
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"math/rand/v2"
 
 	"github.com/viterin/vek/vek32"
@@ -24,6 +25,7 @@ type Conv2D struct {
 	NoBias        bool // leaves out the bias, as is usual before a BatchNorm
 
 	affine
+	fanOut     bool // chooses the first values of torchvision's ResNets
 	x, y, dx   Matrix
 	cols, side []float32 // scratch; see unfold and collect
 	sum        []float32 // scratch for the gradient of the weight
@@ -61,8 +63,19 @@ func (l *Conv2D) Params() []*trainer.Param {
 }
 
 // Init sets weight and bias to random values between ±1/√(In·Kernel²), as
-// PyTorch does.
-func (l *Conv2D) Init(r *rand.Rand) { uniform(r, l.Params(), l.inputs()) }
+// PyTorch does. The convolutions of [ResNet18] and [ResNet34] differ.
+func (l *Conv2D) Init(r *rand.Rand) {
+	uniformly := l.Params()
+	if l.fanOut {
+		weight := l.params[0].Value.Host
+		deviation := math.Sqrt(2 / float64(l.Out*l.Kernel*l.Kernel))
+		for i := range weight {
+			weight[i] = float32(r.NormFloat64() * deviation)
+		}
+		uniformly = uniformly[1:]
+	}
+	uniform(r, uniformly, l.inputs())
+}
 
 func (l *Conv2D) name() string { return cmp.Or(l.Name, "Conv2D") }
 

@@ -43,7 +43,8 @@ type Pass struct {
 // Layer is a differentiable function with parameters. The matrices that its
 // methods return are valid until the next call of the same method. A Layer is
 // not safe for concurrent use. It remembers its last input, so it can be used
-// only once in a net. It must not change x or dy, since other layers read them too.
+// only once in a net. It may work in place: the models and containers of this
+// package give it a copy of x and of dy.
 //
 // Batches may have no rows. Layers that communicate with other ranks do so for
 // these batches as well.

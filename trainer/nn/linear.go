@@ -41,7 +41,7 @@ func (l *Linear) output(in shape) (shape, error) {
 	if min(l.In, l.Out) < 1 {
 		return shape{}, fmt.Errorf("layer %s: In is %d, Out %d: each must be 1 or more", l.name(), l.In, l.Out)
 	}
-	return flat(l.Out), in.check(l.name(), flat(l.In))
+	return features(l.Out), in.check(l.name(), flat(l.In))
 }
 
 // Forward returns x·Wᵀ + b.

@@ -1,6 +1,7 @@
-// Package nn provides small neural networks on the CPU: layers, nets up to a
-// ResNet, a classifier and a regressor that trainer.DDP can train, and their
-// evaluation.
+// Package nn provides small neural networks on the CPU, for trainer.DDP to train.
+// Most programs need a [Classifier] or a [Regressor], a net for it from [MLP],
+// [CNN] or [ResNet18], and a [Score] for its evaluation. A net is a list of
+// layers, such as [Linear] and [ReLU]; to write your own, implement [Layer].
 //
 // Formulas, parameters and their names are those of PyTorch, so checkpoints can
 // be exchanged. Layers process a whole batch at once, one example per row.

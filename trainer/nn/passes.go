@@ -24,6 +24,7 @@ type passes struct {
 	survey      survey
 	x           Matrix // the input, if it is converted
 	output      shape  // of the last forward pass
+	xs, dys     copies
 	pass        Pass
 	trace       trace
 }
@@ -76,6 +77,7 @@ func (m *passes) prepare(ctx context.Context, net []Layer, train bool) error {
 		m.holder = claim.Holder{}
 		m.survey = survey{}
 		m.x = Matrix{}
+		m.xs, m.dys = nil, nil
 		m.trace = trace{holder: &m.holder}
 	}
 	if err := m.survey.update(net); err != nil {
@@ -172,9 +174,9 @@ func (m *passes) forward(net []Layer, x Matrix, in shape) (Matrix, error) {
 	defer m.trace.end()
 	m.pass.trace = &m.trace
 	m.pass.note(x, in)
-	for i, l := range net {
+	for i := range net {
 		m.pass.Layer = i
-		y, err := l.Forward(&m.pass, x)
+		y, err := m.xs.forward(&m.pass, net, i, x)
 		if err != nil {
 			return Matrix{}, err
 		}
@@ -192,6 +194,7 @@ func (m *passes) backward(net []Layer, dy Matrix, ready func(param int)) error {
 	next := len(params)
 	for i := len(net) - 1; i >= 0 && first >= 0; i-- {
 		l := net[i]
+		dy = m.dys.of(net, i, dy)
 		l.Gradient(dy)
 		if m.trace.err != nil {
 			return m.trace.err

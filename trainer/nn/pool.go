@@ -161,7 +161,7 @@ func (l *GlobalAvgPool) name() string { return "GlobalAvgPool" }
 
 func (l *GlobalAvgPool) output(in shape) (shape, error) {
 	channels, err := in.channels(l.name(), l.Height, l.Width)
-	return flat(channels), err
+	return features(channels), err
 }
 
 // Forward returns one value for each channel.

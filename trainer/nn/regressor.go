@@ -119,6 +119,9 @@ func (r *Regressor) compare(ctx context.Context, b *batch.Batch, train bool, sca
 	if got.known() && (got.values != want.values || !got.fits(want)) {
 		return 0, fmt.Errorf("nn: the net gives rows of shape %v, but the target is the column %v: they must have the same shape", got, column.Field)
 	}
+	if err := got.checkGroups(want); err != nil {
+		return 0, err
+	}
 	r.dy = r.dy.Resize(y.Rows, y.Cols)
 	pixels := column.Name == r.input() && column.Type == batch.Uint8
 	for i := range r.dy.Data {

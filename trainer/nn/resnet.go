@@ -4,8 +4,10 @@ import "fmt"
 
 // ResNet18 returns the residual network with 18 layers by He et al. Its
 // parameters have the names and shapes of torchvision's resnet18, so trained
-// weights can be exchanged. Their first values are those of [Conv2D.Init], not
-// torchvision's. ResNet18 panics if an argument is below 1.
+// weights can be exchanged. It also starts as torchvision's does: the weights of
+// the convolutions are normally distributed with the variance 2/(Out·Kernel²),
+// as by kaiming_normal_ with the mode fan_out. ResNet18 panics if an argument is
+// below 1.
 func ResNet18(channels, height, width, classes int) []Layer {
 	return resNet(channels, height, width, classes, 2, 2, 2, 2)
 }
@@ -17,7 +19,8 @@ func ResNet34(channels, height, width, classes int) []Layer {
 
 // SmallResNet returns a residual network for small images that trains in minutes
 // on a CPU: a 5×5 convolution and two blocks of a ResNet, each with a stride of
-// 2. Its layers are named as in [ResNet18]. It panics if an argument is below 1.
+// 2. Its layers are named as in [ResNet18], but its first values are those of
+// [Conv2D.Init]. It panics if an argument is below 1.
 func SmallResNet(channels, height, width, classes int) []Layer {
 	b := newBuilder(channels, height, width, classes)
 	b.add(b.convNorm("conv1", "bn1", 16, 5, 2)...)
@@ -30,6 +33,7 @@ func SmallResNet(channels, height, width, classes int) []Layer {
 // resNet returns a ResNet with the given number of blocks in each stage.
 func resNet(channels, height, width, classes int, stages ...int) []Layer {
 	b := newBuilder(channels, height, width, classes)
+	b.fanOut = true
 	b.add(b.convNorm("conv1", "bn1", 64, 7, 2)...)
 	pool := &MaxPool2D{Height: b.height, Width: b.width, Size: 3, Stride: 2, Padding: 1}
 	b.add(new(ReLU), pool)
@@ -51,6 +55,7 @@ type builder struct {
 	net                     []Layer
 	channels, height, width int // of the input of the next layer
 	classes                 int
+	fanOut                  bool // of all convolutions
 }
 
 func newBuilder(channels, height, width, classes int) *builder {
@@ -67,7 +72,7 @@ func (b *builder) add(layers ...Layer) { b.net = append(b.net, layers...) }
 func (b *builder) convNorm(convName, normName string, out, kernel, stride int) []Layer {
 	conv := &Conv2D{
 		Name: convName, In: b.channels, Out: out, Height: b.height, Width: b.width,
-		Kernel: kernel, Stride: stride, Padding: kernel / 2, NoBias: true,
+		Kernel: kernel, Stride: stride, Padding: kernel / 2, NoBias: true, fanOut: b.fanOut,
 	}
 	b.channels = out
 	b.height, b.width = conv.Size()

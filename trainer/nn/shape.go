@@ -13,12 +13,25 @@ type shape struct {
 	values int
 	n      int    // number of dimensions
 	dims   [6]int // the first n
+
+	// A flat row from outside may be an image, but features are separate values, as
+	// the outputs of a Linear. grouped is a BatchNorm that has taken several features
+	// for each channel. That is right only if a later layer takes the row as an image
+	// with those channels, as in a generator. So that layer decides.
+	features bool
+	grouped  *BatchNorm
 }
 
-func flat(values int) shape { return shape{values, 1, [6]int{values}} }
+func flat(values int) shape { return shape{values: values, n: 1, dims: [6]int{values}} }
+
+func features(values int) shape {
+	s := flat(values)
+	s.features = true
+	return s
+}
 
 func planar(channels, height, width int) shape {
-	return shape{channels * height * width, 3, [6]int{channels, height, width}}
+	return shape{values: channels * height * width, n: 3, dims: [6]int{channels, height, width}}
 }
 
 // shapeOf returns the shape of a column's rows.
@@ -44,7 +57,29 @@ func (s shape) check(layer string, want shape) error {
 	case !s.fits(want):
 		return fmt.Errorf("layer %s takes images of shape %v (channels, height, width), got %v%s", layer, want, s, s.advice(want.dims[0]))
 	}
-	return nil
+	return s.checkGroups(want)
+}
+
+// checkGroups returns an error if a BatchNorm has made other channels of the
+// features than those of want.
+func (s shape) checkGroups(want shape) error {
+	l := s.grouped
+	if l == nil || want.n > 1 && want.dims[0] == l.Channels {
+		return nil
+	}
+	channels := s.values
+	if want.n > 1 {
+		channels = want.dims[0]
+	}
+	return fmt.Errorf("layer %s takes %d channels, but its rows have %d: correct its Channels", l.name(), l.Channels, channels)
+}
+
+// reshapable returns s for a layer from another package, which may take features
+// as an image.
+func (s shape) reshapable() shape {
+	s.features = false
+	s.grouped = nil
+	return s
 }
 
 // channels returns the number of channels for a layer that takes any number of
@@ -69,7 +104,7 @@ func (s shape) hasChannels(channels int) bool {
 	case s.n == 3:
 		return channels == s.dims[0] || channels == 1 && s.dims[2] == 1
 	}
-	return shape{s.values, 2, [6]int{channels, s.values / channels}}.merges(s)
+	return shape{values: s.values, n: 2, dims: [6]int{channels, s.values / channels}}.merges(s)
 }
 
 // fits reports whether two shapes with the same number of values describe the

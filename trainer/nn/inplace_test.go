@@ -1,0 +1,101 @@
+package nn
+
+import (
+	"math"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// negation is y = -2x, computed in place or not.
+type negation struct {
+	noParams
+	inPlace bool
+}
+
+func (l negation) Forward(_ *Pass, x Matrix) (Matrix, error) {
+	if !l.inPlace {
+		x.Data = slices.Clone(x.Data)
+	}
+	for i := range x.Data {
+		x.Data[i] *= -2
+	}
+	return x, nil
+}
+
+func (l negation) Backward(p *Pass, dy Matrix) (Matrix, error) { return l.Forward(p, dy) }
+
+func TestLayersMayWorkInPlace(t *testing.T) {
+	fc := func(name string) Layer { return &Linear{Name: name, In: 4, Out: 4} }
+	for name, net := range map[string]func(l Layer) []Layer{
+		"first":         func(l Layer) []Layer { return []Layer{l, fc("a")} },
+		"after a ReLU":  func(l Layer) []Layer { return []Layer{fc("a"), new(ReLU), l, fc("b")} },
+		"after a pool":  func(l Layer) []Layer { return []Layer{fc("a"), &MaxPool2D{Height: 1, Width: 1, Size: 1}, l} },
+		"first in Main": func(l Layer) []Layer { return []Layer{fc("a"), &Residual{Main: []Layer{l, fc("b")}}} },
+		"last in Main":  func(l Layer) []Layer { return []Layer{fc("a"), &Residual{Main: []Layer{fc("b"), l}}} },
+		"in Shortcut": func(l Layer) []Layer {
+			return []Layer{fc("a"), &Residual{Main: []Layer{fc("b")}, Shortcut: []Layer{l}}}
+		},
+	} {
+		plain, inPlace := model(t, net(negation{})), model(t, net(negation{inPlace: true}))
+		b := noisy(0, 3, 4)
+		before := slices.Clone(b.Slab)
+		for _, c := range []*Classifier{plain, inPlace} {
+			if _, err := c.Step(t.Context(), b, 1, func(int) {}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if !slices.Equal(gradients(plain), gradients(inPlace)) || !slices.Equal(b.Slab, before) {
+			t.Errorf("%s: the gradients differ, or the batch has changed", name)
+		}
+	}
+}
+
+func TestChannelsOfFeatures(t *testing.T) {
+	norm := func(channels int) Layer { return &BatchNorm{Name: "bn", Channels: channels} }
+	conv := func(in, side int) Layer {
+		return &Conv2D{Name: "conv", In: in, Out: 4, Height: side, Width: side, Kernel: 1}
+	}
+	head := func() Layer { return &Linear{Name: "fc", In: 16, Out: 4} }
+	const wrong = "layer bn takes 4 channels, but its rows have 16"
+	for name, c := range map[string]struct {
+		rest []Layer // after 16 features
+		want string
+	}{
+		"right":            {[]Layer{norm(16), head()}, ""},
+		"too few":          {[]Layer{norm(4), new(ReLU), head()}, wrong},
+		"one":              {[]Layer{norm(1), head()}, "layer bn takes 1 channels"},
+		"too many":         {[]Layer{norm(32), head()}, "layer bn takes rows of 32"},
+		"after others":     {[]Layer{new(ReLU), &Dropout{}, norm(4), head()}, wrong},
+		"last":             {[]Layer{norm(4)}, wrong},
+		"in a shortcut":    {[]Layer{&Residual{Shortcut: []Layer{norm(4)}}, head()}, wrong},
+		"after a mean":     {[]Layer{&GlobalAvgPool{Height: 1, Width: 1}, norm(4), head()}, wrong},
+		"a generator":      {[]Layer{norm(4), new(ReLU), conv(4, 2), head()}, ""},
+		"a bad generator":  {[]Layer{norm(2), conv(4, 2)}, "layer bn takes 2 channels, but its rows have 4"},
+		"an own unflatten": {[]Layer{identity{}, norm(4), head()}, ""},
+	} {
+		wantError(t, name, firstStep(t, append(MLP(3, 16), c.rest...), 3), c.want)
+	}
+}
+
+// The deviations are those of kaiming_normal_ with the mode fan_out, and of PyTorch's
+// default, a uniform distribution, for the rest.
+func TestFirstValuesOfResNets(t *testing.T) {
+	for name, net := range map[string][]Layer{"18": ResNet18(3, 8, 8, 10), "small": SmallResNet(3, 8, 8, 10)} {
+		for _, p := range model(t, net).Params() {
+			if len(p.Shape) < 2 {
+				continue
+			}
+			want := 1 / math.Sqrt(3*float64(p.Len()/p.Shape[0]))
+			normal := name == "18" && !strings.HasPrefix(p.Name, "fc")
+			if normal {
+				want = math.Sqrt(2 / float64(p.Len()/p.Shape[1]))
+			}
+			got := math.Sqrt(squares(p.Value.Host, 0) / float64(p.Len()))
+			hasTail := float64(slices.Max(p.Value.Host)) > 2*want
+			if math.Abs(got/want-1) > 0.08 || hasTail != normal {
+				t.Errorf("%s: %s has the deviation %.4f, want %.4f; it has a tail: %v", name, p.Name, got, want, hasTail)
+			}
+		}
+	}
+}

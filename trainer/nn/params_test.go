@@ -1,0 +1,234 @@
+package nn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/ranks/local"
+)
+
+// alone calls f with a group of one rank.
+func alone(t *testing.T, f func(g *local.Group) error) error {
+	return local.Spawn(t.Context(), 1, func(_ context.Context, g *local.Group) error { return f(g) }).Wait()
+}
+
+// stage trains c for one step on rows of 5 values, and returns the loss.
+func stage(t *testing.T, c *Classifier, cfg trainer.Config) (loss float64, err error) {
+	err = alone(t, func(g *local.Group) error {
+		ddp, err := trainer.New(t.Context(), g, c, descent(0.1), cfg)
+		if err == nil {
+			loss, err = ddp.Step(t.Context(), noisy(0, 4, 5))
+		}
+		return err
+	})
+	return loss, err
+}
+
+func tensorsOf(params []*trainer.Param) (tensors []trainer.Tensor) {
+	for _, p := range params {
+		tensors = append(tensors, trainer.Tensor{Name: p.Name, Shape: p.Shape, Data: slices.Clone(p.Value.Host)})
+	}
+	return tensors
+}
+
+func TestLoopOverRolesLeavesBuffers(t *testing.T) {
+	for _, role := range []trainer.Role{trainer.Frozen, trainer.Trained} {
+		means := make([][]float32, 2)
+		err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
+			bn := &BatchNorm{Name: "bn", Channels: 5}
+			c := &Classifier{Net: []Layer{&Sequential{Net: []Layer{&Residual{Main: []Layer{bn}}}}, &Linear{Name: "fc", In: 5, Out: 4}}}
+			for _, p := range c.Params() {
+				if !strings.HasPrefix(p.Name, "fc.") {
+					p.Role = role
+				}
+			}
+			ddp, err := trainer.New(ctx, g, c, descent(0.1), trainer.Config{})
+			if err != nil {
+				return err
+			}
+			_, err = ddp.Step(ctx, noisy(4*g.Rank(), 4*g.Rank()+4, 5))
+			means[g.Rank()] = bn.params[bnMean].Value.Host
+			return err
+		}).Wait()
+		if err != nil || !slices.Equal(means[0], means[1]) || means[0][0] == 0 {
+			t.Errorf("role %d: the running means are %v, error %v", role, means, err)
+		}
+	}
+}
+
+// headed is a net with its last layer inside two containers.
+type headed struct {
+	*Classifier
+	bn    *BatchNorm
+	first *Linear
+	fc    *Linear
+	block *Residual
+}
+
+func newHeaded() headed {
+	h := headed{first: &Linear{Name: "first", In: 5, Out: 4}, bn: &BatchNorm{Name: "bn", Channels: 4}, fc: &Linear{Name: "fc", In: 4, Out: 4}}
+	h.block = &Residual{Main: []Layer{h.fc}}
+	h.Classifier = &Classifier{Net: []Layer{h.first, h.bn, &Sequential{Net: []Layer{h.block}}}}
+	return h
+}
+
+var changes = map[string]func(h headed){
+	"another head":    func(h headed) { h.Net[2] = &Linear{Name: "head", In: 4, Out: 6} },
+	"the same name":   func(h headed) { h.block.Main[0] = &Linear{Name: "fc", In: 4, Out: 4} },
+	"a shortcut":      func(h headed) { h.block.Shortcut = MLP(4, 4) },
+	"one more layer":  func(h headed) { h.Net = append(h.Net, MLP(4, 7)...) },
+	"one layer fewer": func(h headed) { h.Net = h.Net[:2] },
+	"another name":    func(h headed) { h.fc.Name = "head" },
+	"other sizes":     func(h headed) { h.first.Out, h.bn.Channels, h.fc.In, h.fc.Out = 6, 6, 6, 6 },
+}
+
+// A net that was changed after Params, or after a run, trains as one that was built so.
+func TestChangedNet(t *testing.T) {
+	for name, change := range changes {
+		fresh, listed, used := newHeaded(), newHeaded(), newHeaded()
+		listed.Params()
+		if _, err := stage(t, used.Classifier, trainer.Config{}); err != nil {
+			t.Fatal(err)
+		}
+		var want []trainer.Tensor
+		for _, h := range []headed{fresh, listed, used} {
+			change(h)
+			_, err := stage(t, h.Classifier, trainer.Config{Log: quiet})
+			got := tensorsOf(h.Params())
+			if want == nil {
+				want = got
+			}
+			if err != nil || fmt.Sprint(got) != fmt.Sprint(want) {
+				t.Errorf("%s: error %v, parameters %v, want %v", name, err, got, want)
+			}
+		}
+	}
+}
+
+func TestChangeAfterNew(t *testing.T) {
+	for name, change := range changes {
+		err := alone(t, func(g *local.Group) error {
+			h := newHeaded()
+			ddp, err := trainer.New(t.Context(), g, h.Classifier, descent(0.1), trainer.Config{})
+			if err != nil {
+				return err
+			}
+			change(h)
+			_, err = ddp.Step(t.Context(), noisy(0, 4, 5))
+			return err
+		})
+		wantError(t, name, err, "changed")
+	}
+}
+
+// Layers without parameters may change during a run, and are checked again.
+func TestChangeWithoutParameters(t *testing.T) {
+	c, e := classifier(t, 5, 4, 4), examples(3, 5, 4)
+	before := step(t, c, e, 1)
+	c.Net = append(c.Net, &doubling{factor: 1})
+	if after := step(t, c, e, 1); after != before {
+		t.Errorf("the loss is %v, and was %v", after, before)
+	}
+	own := &hiding{identity{}}
+	c.Net = append(c.Net, own, own)
+	_, err := c.Step(t.Context(), e.batch(), 1, func(int) {})
+	wantError(t, "a second use", err, "used twice")
+}
+
+func TestParamsKeepTheirState(t *testing.T) {
+	c := classifier(t, 5, 4)
+	fc := c.Net[0].(*Linear)
+	if &c.Params()[0] != &c.Params()[0] {
+		t.Error("Params returns another slice for the same net")
+	}
+	c.Params()[0].Role = trainer.Frozen
+	fc.Name = "head"
+	if p := c.Params()[0]; p.Name != "head.weight" || p.Role != trainer.Frozen || p.Value.Len() != 20 {
+		t.Errorf("with another name: %+v", p)
+	}
+	fc.In, fc.Out = 4, 5
+	if p := c.Params()[0]; p.Role != trainer.Frozen || p.Value.Len() != 0 {
+		t.Errorf("with other sizes: %+v", p)
+	}
+}
+
+// calls returns the error of each method that runs the net, by its name.
+func calls(t *testing.T, net []Layer, b *batch.Batch) map[string]error {
+	c, r := &Classifier{Net: net}, &Regressor{Net: net, Input: "image"}
+	errs := map[string]error{}
+	_, errs["Step"] = c.Step(t.Context(), b, 1, func(int) {})
+	errs["Evaluate"] = c.Evaluate(t.Context(), b, new(Score))
+	_, errs["Predict"] = c.Predict(t.Context(), b, nil)
+	_, errs["Logits"] = c.Logits(t.Context(), b, nil)
+	_, errs["Regressor.Step"] = r.Step(t.Context(), b, 1, func(int) {})
+	errs["Regressor.Evaluate"] = r.Evaluate(t.Context(), b, new(Score))
+	_, errs["Regressor.Predict"] = r.Predict(t.Context(), b, nil)
+	return errs
+}
+
+// someGPU stands for the memory of a GPU, which nothing may touch.
+type someGPU struct{ trainer.Device }
+
+func TestModelsThatCannotRun(t *testing.T) {
+	ready := func() []Layer { return classifier(t, 5, 4).Net }
+	good, released := noisy(0, 2, 5), noisy(0, 2, 5)
+	released.Release()
+	onGPU := ready()
+	onGPU[0].Params()[0].Value = trainer.OnDevice(someGPU{}, 64, 20)
+	for name, c := range map[string]struct {
+		net   []Layer
+		batch *batch.Batch
+		want  string
+	}{
+		"no values":        {MLP(5, 4), good, "trainer.New or trainer.Load"},
+		"a new head":       {append(ready(), &Linear{Name: "head", In: 4, Out: 4}), good, "head.weight"},
+		"nil":              {append(ready(), nil), good, "is nil"},
+		"a nil pointer":    {append(ready(), &Residual{Shortcut: []Layer{(*Linear)(nil)}}), good, "is nil"},
+		"values on a GPU":  {onGPU, good, "gpu.Classifier"},
+		"a batch on a GPU": {ready(), &batch.Batch{Step: good.Step, Layout: good.Layout, Addr: 64}, "gpu.Classifier"},
+		"a released batch": {ready(), released, "released"},
+		"no columns":       {ready(), new(batch.Batch), "has no column"},
+	} {
+		for method, err := range calls(t, c.net, c.batch) {
+			wantError(t, name+", "+method, err, c.want)
+		}
+	}
+	wantError(t, "Init on a GPU", (&Classifier{Net: onGPU}).Init(1), "gpu.Classifier")
+	for want, net := range map[string][]Layer{
+		"is nil":          SyncBatchNorm(append(MLP(5, 4), &Sequential{Net: []Layer{nil}}, nil), new(local.Group)),
+		"no parameter":    nil,
+		"In is 4, Out -1": append(MLP(5, 4), &Linear{Name: "fc", In: 4, Out: -1}),
+	} {
+		_, err := stage(t, &Classifier{Net: net}, trainer.Config{})
+		wantError(t, "a run", err, want)
+	}
+}
+
+func TestLoadedModelPredicts(t *testing.T) {
+	source, b := model(t, small()), noisy(0, 3, 108)
+	c := &Classifier{Net: small()}
+	if err := trainer.Load(c, tensorsOf(source.Params())); err != nil {
+		t.Fatal(err)
+	}
+	for method, err := range calls(t, c.Net, b) {
+		want := ""
+		if strings.HasSuffix(method, "Step") {
+			want = "call trainer.New before Step"
+		}
+		wantError(t, method, err, want)
+	}
+	got, err := c.Logits(t.Context(), b, []float32{7})
+	want, wantErr := (&Regressor{Net: source.Net, Input: "image"}).Predict(t.Context(), b, []float32{7})
+	if err := errors.Join(err, wantErr); err != nil || len(got) != 13 || !slices.Equal(got, want) {
+		t.Errorf("the logits are %v, want %v: %v", got, want, err)
+	}
+}
+
+var quiet = slog.New(slog.DiscardHandler)

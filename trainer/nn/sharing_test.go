@@ -1,0 +1,136 @@
+package nn
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+)
+
+// pause is a layer whose Forward waits until its channel is closed.
+type pause struct {
+	identity
+	open chan struct{}
+}
+
+func (l pause) Forward(_ *Pass, x Matrix) (Matrix, error) {
+	<-l.open
+	return x, nil
+}
+
+// constants is a layer with a table that it only reads.
+type constants struct {
+	identity
+	table []float32
+}
+
+// remembering is a layer from another package that keeps its output.
+type remembering struct {
+	identity
+	y Matrix
+}
+
+func runOnce(ctx context.Context, c *Classifier, train bool) (err error) {
+	if train {
+		_, err = c.Step(ctx, noisy(0, 2, 4), 1, func(int) {})
+		return err
+	}
+	return c.Evaluate(ctx, noisy(0, 2, 4), new(Score))
+}
+
+// A second pass starts while the first has run the shared layer, but hasn't ended.
+func TestSharedLayers(t *testing.T) {
+	const shared = "is shared with another model"
+	for name, c := range map[string]struct {
+		layer          Layer // nil means that the whole model is shared
+		trains, second bool  // whether the first and the second pass train
+		waits          bool
+		want           string
+	}{
+		"two ranks":                 {new(ReLU), true, true, false, shared},
+		"a nested pool":             {naming{&MaxPool2D{Height: 1, Width: 1, Size: 1}}, true, true, false, shared},
+		"a hidden ReLU":             {hiding{new(ReLU)}, true, true, false, shared},
+		"an own layer":              {new(remembering), true, true, false, "*nn.remembering " + shared},
+		"a rank that evaluates":     {new(ReLU), true, false, false, shared},
+		"constants":                 {&constants{table: []float32{1}}, true, true, false, ""},
+		"two evaluations":           {new(ReLU), false, false, true, ""},
+		"training after evaluation": {new(ReLU), false, true, true, ""},
+		"one model, two steps":      {nil, true, true, false, "two goroutines train"},
+		"one model evaluates, too":  {nil, true, false, true, ""},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			open := make(chan struct{})
+			first := model(t, append(MLP(4, 4), pause{open: open}))
+			second := first
+			if c.layer != nil {
+				first = model(t, append(MLP(4, 4), c.layer, pause{open: open}))
+				second = model(t, append(MLP(4, 4), c.layer))
+			}
+			a, b := make(chan error, 1), make(chan error, 1)
+			go func() { a <- runOnce(t.Context(), first, c.trains) }()
+			synctest.Wait()
+			go func() { b <- runOnce(t.Context(), second, c.second) }()
+			synctest.Wait()
+			if waits := len(b) == 0; waits != c.waits {
+				t.Errorf("%s: the second pass waits: %v", name, waits)
+			}
+			close(open)
+			wantError(t, name+", first", <-a, "")
+			wantError(t, name+", second", <-b, c.want)
+			wantError(t, name+", in turn", errors.Join(runOnce(t.Context(), second, true), runOnce(t.Context(), first, true)), "")
+		})
+	}
+}
+
+func TestWaitingEndsWithTheContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		open := make(chan struct{})
+		first := model(t, append(MLP(4, 4), pause{open: open}))
+		go runOnce(t.Context(), first, false)
+		synctest.Wait()
+		models := []*Classifier{first, {Net: first.Net}}
+		for _, c := range models {
+			ctx, cancel := context.WithCancel(t.Context())
+			result := make(chan error)
+			go func() { result <- runOnce(ctx, c, false) }()
+			synctest.Wait()
+			cancel()
+			if err := <-result; !errors.Is(err, context.Canceled) {
+				t.Errorf("error %v", err)
+			}
+		}
+		close(open)
+		for _, c := range models {
+			wantError(t, "afterwards", runOnce(t.Context(), c, false), "")
+		}
+	})
+}
+
+// A server predicts with one model, with copies of it, and with other models of its layers.
+func TestConcurrentPredictions(t *testing.T) {
+	c := model(t, small())
+	var want [][]float32
+	for client := range 6 {
+		y, err := c.Logits(t.Context(), noisy(client, 2*client+1, 108), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		want = append(want, y)
+	}
+	one, two := *c, *c
+	var clients sync.WaitGroup
+	for client, c := range []*Classifier{c, c, c, &one, &two, {Net: c.Net}} {
+		clients.Go(func() {
+			for range 200 {
+				got, err := c.Logits(t.Context(), noisy(client, 2*client+1, 108), nil)
+				if err != nil || !slices.Equal(got, want[client]) {
+					t.Errorf("client %d got %v, want %v: %v", client, got, want[client], err)
+					return
+				}
+			}
+		})
+	}
+	clients.Wait()
+}
