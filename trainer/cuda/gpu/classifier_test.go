@@ -283,8 +283,11 @@ func TestErrors(t *testing.T) {
 	onHost := &gpu.Classifier{Net: mlp()}
 	for _, q := range onHost.Params() {
 		q.Value = trainer.Floats{Host: make([]float32, q.Len())}
+		q.Grad = trainer.Floats{Host: make([]float32, q.Len())}
 	}
 	good, wide := examples[uint8](t, 1, 3, 100, 4, 0), examples[uint8](t, 1, 3, 144, 4, 0)
+	half := batch.Values("image", make([]uint16, 300), 100)
+	half.Type = batch.Float16
 	for _, c := range []struct {
 		name string
 		err  error
@@ -297,7 +300,9 @@ func TestErrors(t *testing.T) {
 		{"a batch on the host", step(p.device, good), "take batches from a pinned.Feeder"},
 		{"rows of another width", step(p.device, on(t, e, wide)), "layer fc1 takes rows of 100 values, got rows of 144"},
 		{"a batch of one row", step(newPair(t, e, small, nil).device, on(t, e, examples[uint8](t, 1, 1, 144, 4, 0))), "layer bn1: expected more than 1 value per channel"},
-		{"images of another type", step(p.device, on(t, e, from(t, good.Step, batch.Values("image", make([]int16, 300), 100), good.Column("label")))), "image int16[100] can't be images"},
+		{"images of another type", step(p.device, on(t, e, from(t, good.Step, half, good.Column("label")))), "image float16[100] can't be images"},
+		{"no images", step(p.device, on(t, e, from(t, good.Step, good.Column("label")))), "set Classifier.Image"},
+		{"no labels", step(p.device, on(t, e, from(t, good.Step, good.Column("image")))), "set Classifier.Label"},
 		{"labels of another type", step(p.device, on(t, e, from(t, good.Step, good.Column("image"), batch.Values("label", make([]float32, 3))))), "label float32 can't be labels"},
 		{"after all that", step(p.device, on(t, e, good)), ""},
 	} {
@@ -346,6 +351,12 @@ func TestRefusesAsTheHost(t *testing.T) {
 			relu := new(nn.ReLU)
 			return &nn.Residual{Main: []nn.Layer{relu, relu}}
 		}), image(144), "ReLU is used twice"},
+		{"too few channels", func() []nn.Layer {
+			return append(nn.MLP(144, 8), &nn.BatchNorm{Name: "bn", Channels: 4}, &nn.Linear{Name: "fc", In: 8, Out: 2})
+		}, image(144), "bn takes 4 channels"},
+		{"too few channels at the end", func() []nn.Layer {
+			return append(nn.MLP(144, 8), &nn.BatchNorm{Name: "bn", Channels: 4})
+		}, image(144), "bn takes 4 channels"},
 		{"dropout above 1", before(func() nn.Layer { return &nn.Dropout{P: 2} }), image(144), "between 0 and 1"},
 	} {
 		p := newPair(t, e, c.net, nil)

@@ -170,6 +170,25 @@ func (e *Engine) free(m *pinned.Mem) (err error) {
 	return err
 }
 
+// release frees memory from Grow and growHost before Close does.
+func (e *Engine) release(memory []*pinned.Mem) error {
+	if !slices.ContainsFunc(memory, func(m *pinned.Mem) bool { return m.Len > 0 }) {
+		return nil // the Engine may be closed
+	}
+	if err := e.Device.Sync(context.Background()); err != nil {
+		return err
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, m := range memory {
+		if err := e.free(m); err != nil {
+			return err
+		}
+	}
+	e.memory = slices.DeleteFunc(e.memory, func(m *pinned.Mem) bool { return slices.Contains(memory, m) })
+	return nil
+}
+
 // Alloc returns n zeros in the GPU's memory, which last until Close. If there
 // is too little memory, the error wraps cuda.OutOfMemory.
 func (e *Engine) Alloc(n int) (trainer.Floats, error) {

@@ -3,7 +3,9 @@
 package gpu
 
 import (
+	"errors"
 	"fmt"
+	"reflect"
 
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
@@ -15,6 +17,9 @@ import (
 // onGPU returns a layer for the GPU that does the same, and its name for
 // errors. Both have the same parameters.
 func (b *builder) onGPU(l nn.Layer) (on layer, name string, err error) {
+	if v := reflect.ValueOf(l); l == nil || v.Kind() == reflect.Pointer && v.IsNil() {
+		return nil, "", errors.New("gpu: a layer of the net is nil: leave it out")
+	}
 	switch l := l.(type) {
 	case *nn.Linear:
 		return &linear{Linear: l, affine: affineOf(l)}, l.Name, nil

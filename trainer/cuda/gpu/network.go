@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/cuda/internal/kernels"
+	"github.com/shardfeed/shardfeed/trainer/internal/columns"
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
@@ -23,7 +24,10 @@ type network struct {
 	nn.Pass // the running one
 	e       *Engine
 	net     []nn.Layer
-	layers  *sequential // net on the GPU
+	outline []nn.Layer // of net when the network was made
+	params  []*trainer.Param
+	held    []*pinned.Mem // the memory of the network and its layers
+	layers  *sequential   // net on the GPU
 	running node
 	work    []task
 	err     error
@@ -36,6 +40,7 @@ type network struct {
 	pixels, losses, dy pinned.Mem
 	lines, sides       pinned.Mem // scratch memory of all convolutions
 	answer             pinned.Mem // page-locked
+	raw, converted     pinned.Mem // page-locked; see convert
 }
 
 // layer is a layer of package nn on a GPU; see nn.Layer. nn.Check has accepted
@@ -63,12 +68,33 @@ type task struct {
 	queue func(t *cuda.Thread) error
 }
 
-func newNetwork(e *Engine, net []nn.Layer) (*network, error) {
+func newNetwork(e *Engine, net []nn.Layer, params []*trainer.Param) (*network, error) {
 	layers, err := new(builder).sequential(net, false)
 	if err != nil {
 		return nil, err
 	}
-	return &network{e: e, net: slices.Clone(net), layers: layers}, nil
+	return &network{e: e, net: slices.Clone(net), outline: outlineOf(net), params: params, layers: layers}, nil
+}
+
+// outlineOf lists all layers of net, also the inner ones. nil ends each chain.
+func outlineOf(net []nn.Layer) []nn.Layer {
+	var all []nn.Layer
+	for _, l := range net {
+		all = append(all, l)
+		if s, ok := l.(*nn.Sequential); ok && s != nil {
+			all = append(all, outlineOf(s.Net)...)
+		}
+		if r, ok := l.(*nn.Residual); ok && r != nil {
+			all = append(all, outlineOf(r.Main)...)
+			all = append(all, outlineOf(r.Shortcut)...)
+		}
+	}
+	return append(all, nil)
+}
+
+// runs reports whether n is the network for these layers and parameters on e.
+func (n *network) runs(e *Engine, net []nn.Layer, params []*trainer.Param) bool {
+	return n.e == e && slices.Equal(n.params, params) && slices.Equal(n.outline, outlineOf(net))
 }
 
 // anyShape stands for an input of unknown shape: nn.Check knows nothing about
@@ -78,19 +104,24 @@ type anyShape struct{ nn.ReLU }
 // forward runs x through all layers. shape is the shape of a row. Without rows,
 // any shape fits.
 func (n *network) forward(x matrix, shape []int) matrix {
-	net := n.net
 	if x.rows == 0 {
-		net = append([]nn.Layer{new(anyShape)}, net...)
+		n.fail(nn.Check(append([]nn.Layer{new(anyShape)}, n.net...), shape))
+		return n.layers.forward(n, x)
 	}
-	n.fail(nn.Check(net, shape))
-	return n.layers.forward(n, x)
+	n.fail(nn.Check(n.net, shape))
+	scores := n.layers.forward(n, x)
+	if _, flat := n.net[len(n.net)-1].(*nn.Linear); !flat && n.err == nil {
+		// The loss takes the scores as a Linear would. Check tells if a BatchNorm disagrees.
+		n.fail(nn.Check(append(slices.Clip(n.net), &nn.Linear{In: scores.cols, Out: 1}), shape))
+	}
+	return scores
 }
 
 // backward queues the gradients of all trained parameters, and calls ready from
 // the last to the first. Below the first one nothing is computed.
-func (n *network) backward(dy matrix, params []*trainer.Param, ready func(param int)) error {
-	n.pending = params
-	n.first = slices.IndexFunc(params, trained)
+func (n *network) backward(dy matrix, ready func(param int)) error {
+	n.pending = n.params
+	n.first = slices.IndexFunc(n.params, trained)
 	n.ready = ready
 	n.layers.backward(n, dy)
 	return n.flush()
@@ -183,12 +214,20 @@ func (n *network) queue(t *cuda.Thread) error {
 	return nil
 }
 
+// hold notes m before it grows, to free it with the network.
+func (n *network) hold(m *pinned.Mem, bytes int) {
+	if m.Len < bytes && !slices.Contains(n.held, m) {
+		n.held = append(n.held, m)
+	}
+}
+
 // memory returns the address of m, which it makes large enough.
 func (n *network) memory(m *pinned.Mem, bytes int) uintptr {
 	if 0 < m.Len && m.Len < bytes {
 		n.flush() // work in the list may use the memory that Grow frees
 	}
 	if n.err == nil {
+		n.hold(m, bytes)
 		n.fail(n.e.Grow(m, bytes))
 	}
 	return m.Addr
@@ -198,6 +237,7 @@ func (n *network) memory(m *pinned.Mem, bytes int) uintptr {
 // nil after an error.
 func (n *network) hostMemory(m *pinned.Mem, bytes int) []byte {
 	if n.err == nil {
+		n.hold(m, bytes)
 		n.fail(n.e.growHost(m, bytes))
 	}
 	if n.err != nil {
@@ -217,28 +257,48 @@ type column struct {
 	addr uintptr
 }
 
-func columnOf(b *batch.Batch, name string) column {
+// columnOf returns a column of b. field is the field of the model that names it.
+func columnOf(b *batch.Batch, name, field string) (column, error) {
+	if err := columns.Require(b, name, field); err != nil {
+		return column{}, fmt.Errorf("gpu: %w", err)
+	}
 	offset, f := b.Layout.Offset(name)
-	return column{f, b.Addr + uintptr(offset)}
+	return column{f, b.Addr + uintptr(offset)}, nil
 }
 
 // image returns the first rows of c, for the first layer.
 func (n *network) image(c column, rows int) matrix {
 	x := matrix{rows, c.Values(), c.addr}
 	switch {
-	case !c.Ragged() && c.Type == batch.Float32:
-	case !c.Ragged() && c.Type == batch.Uint8:
+	case !columns.Numeric(c.Field):
+		n.fail(fmt.Errorf("gpu: the column %v can't be images: they are integers, float32 or float64, of one size", c.Field))
+	case c.Type == batch.Uint8:
 		x = n.matrix(&n.pixels, x.rows, x.cols)
 		n.launch("pixels", x.len(), x.addr, c.addr)
-	default:
-		n.fail(fmt.Errorf("gpu: the column %v can't be images: they are uint8 or float32, of one size", c.Field))
+	case c.Type != batch.Float32:
+		x = n.matrix(&n.pixels, x.rows, x.cols)
+		n.convert(x, c)
 	}
 	return x
 }
 
-// result is the outcome of a batch. All but dy comes to the host, until end is
+// convert sets x to the values of c. They go through the host, which waits for
+// the GPU.
+func (n *network) convert(x matrix, c column) {
+	raw := n.hostMemory(&n.raw, x.len()*c.Type.Size())
+	converted := n.hostMemory(&n.converted, 4*x.len())
+	n.add(func(t *cuda.Thread) error { return t.CopyOut(t.Compute(), raw, c.addr) })
+	if !n.await() {
+		return
+	}
+	batch.Append(view[float32](converted)[:0], batch.Column{Field: c.Field, Rows: x.rows, Data: raw})
+	n.add(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), x.addr, converted) })
+}
+
+// result is the outcome of a batch. All but the matrices comes to the host, until end is
 // done.
 type result struct {
+	scores matrix
 	dy     matrix // the gradient of the loss with respect to the scores
 	end    *cuda.Event
 	losses []float64
@@ -253,6 +313,7 @@ func (n *network) judge(scores matrix, labels column, scale float64) (r result, 
 	if labels.Type <= batch.Int64 {
 		signed = 1
 	}
+	r.scores = scores
 	r.dy = n.matrix(&n.dy, rows, scores.cols)
 	losses := n.memory(&n.losses, 12*rows)
 	host := n.hostMemory(&n.answer, 24*rows)

@@ -1,0 +1,80 @@
+//go:build cuda
+
+package gpu
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/trainer"
+)
+
+var errNoParams = errors.New("gpu: the net has no parameters")
+
+func trained(p *trainer.Param) bool { return p.Role == trainer.Trained }
+
+// checkAllocated returns an error unless all params have memory for their values.
+func checkAllocated(params []*trainer.Param) error {
+	for _, p := range params {
+		if p.Value.Len() != p.Len() {
+			return fmt.Errorf("gpu: the model has no values yet for %s: trainer.New or trainer.Load gives it values, so call one of them after the last change of Net", p.Name)
+		}
+	}
+	return nil
+}
+
+// checkGradients returns an error unless all trained params have memory for
+// their gradient on a GPU.
+func checkGradients(params []*trainer.Param) error {
+	for _, p := range params {
+		if trained(p) && (p.Grad.Device() == nil || p.Grad.Len() != p.Len()) {
+			return fmt.Errorf("gpu: the parameter %s is trained, but has no memory for its gradient on a GPU: call trainer.New with a group of package nccl before Step, and again after a Role has changed", p.Name)
+		}
+	}
+	return nil
+}
+
+// trainsOnHost reports whether all gradients are in host memory, as trainer.New
+// leaves them with a group on the CPU. trainer.Load allocates no gradients.
+func trainsOnHost(params []*trainer.Param) bool {
+	elsewhere := func(p *trainer.Param) bool { return trained(p) && len(p.Grad.Host) == 0 }
+	return slices.ContainsFunc(params, trained) && !slices.ContainsFunc(params, elsewhere)
+}
+
+// moveToGPU moves the values that are in host memory to e. nil means the GPU of
+// the other values. It returns that GPU.
+func moveToGPU(params []*trainer.Param, e *Engine) (*Engine, error) {
+	if len(params) == 0 {
+		return nil, errNoParams
+	}
+	for _, p := range params {
+		on, ok := p.Value.Device().(*Engine)
+		if !ok {
+			continue
+		}
+		e = cmp.Or(e, on)
+		if on != e {
+			return nil, fmt.Errorf("gpu: the parameter %s is on another Engine than the model: make new layers for each GPU", p.Name)
+		}
+	}
+	if e == nil {
+		return nil, errors.New("gpu: the model's values are in host memory: set Classifier.Engine to move them to a GPU, or call trainer.New with a group of package nccl")
+	}
+	for _, p := range params {
+		if p.Value.Device() != nil {
+			continue
+		}
+		values, err := e.Alloc(p.Len())
+		if err == nil {
+			err = values.Write(p.Value.Host)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("gpu: moving %s to the GPU: %w", p.Name, err)
+		}
+		p.Value = values
+		p.Grad = trainer.Floats{}
+	}
+	return e, nil
+}
