@@ -64,7 +64,8 @@ type Speed struct {
 //
 // A first pass fills the caches. Then each setting has two turns, in opposite orders. Each turn
 // reads on from where the last one ended, and uses up the batches that were read ahead before it
-// starts its clock. Small data is read for many epochs.
+// starts its clock. Small data is read for many epochs. Over a pipeline.Stream, each turn begins
+// with the first row, and must wait for the first rows of all lanes.
 //
 // If no batch comes in time, if reading fails, or if ctx ends, Measure returns an error, and a
 // Report of what it has reached. If open, Read or Transform ignore the end of their context,
@@ -105,9 +106,9 @@ func Measure(ctx context.Context, open func(context.Context, pipeline.Config) (*
 	case m.report.FirstBatch == 0:
 		return m.report, m.noBatch()
 	}
-	m.report.Note = shortOfTime
+	m.report.Note = m.lackOfTime()
 	stage, _ := m.report.FirstPass.Stats.Bottleneck()
-	if stage == "download" && !m.warm && m.report.Settings == nil {
+	if stage == "download" && !m.warm && !m.streams && m.report.Settings == nil {
 		m.report.Note = downloading
 	}
 	return m.report, nil
@@ -119,6 +120,19 @@ const (
 	downloading = "The settings weren't compared, since the loop waited for the download until the time was up. To measure later epochs, raise Options.Time."
 	warmingUp   = "The settings weren't compared, since the speed still rose as the caches filled: measure again, or raise Options.Time."
 )
+
+// lackOfTime returns the note for settings that are missing. The caller holds m.mu.
+func (m *measurement) lackOfTime() string {
+	// Ten turns take about as long as five first batches each, and have less than half of the time.
+	needed := (120 * m.report.FirstBatch).Truncate(time.Minute) + time.Minute
+	if !m.streams || needed <= m.Time {
+		return shortOfTime
+	}
+	return fmt.Sprintf("There was no time to compare all settings, since each turn starts the stream again, and its first batch takes %v: raise Options.Time to %v, or %s.", m.report.FirstBatch.Round(time.Millisecond), needed, startSooner)
+}
+
+// startSooner is the advice for a stream whose first batch is late.
+const startSooner = "lower Streaming.Lanes or Streaming.Window"
 
 // Parts of Options.Time.
 const (
@@ -139,9 +153,10 @@ type measurement struct {
 	cfg  pipeline.Config
 	next int // the step at which the next turn starts, counted over all epochs
 
-	mu     sync.Mutex
-	warm   bool   // whether the first pass has read a whole epoch
-	report Report // what has been reached
+	mu      sync.Mutex
+	warm    bool   // whether the first pass has read a whole epoch
+	streams bool   // whether the data has streams; the first pass sets it
+	report  Report // what has been reached
 }
 
 // update changes the report.
@@ -157,12 +172,16 @@ func (m *measurement) noBatch() error {
 	if first.Workers == 0 {
 		return fmt.Errorf("bench: opening the data took more than %v: raise Options.Time, or run shardfeed index or shardfeed convert once", m.Time)
 	}
-	message := fmt.Sprintf("bench: the data was opened, but no batch came within %v: raise Options.Time, or lower Config.BatchSize", m.Time)
+	sooner := "lower Config.BatchSize"
+	if m.streams {
+		sooner = startSooner
+	}
+	message := fmt.Sprintf("bench: the data was opened, but no batch came within %v: raise Options.Time, or %s", m.Time, sooner)
 	if first.Stats.Wait > 0 {
 		_, advice := first.Stats.Bottleneck()
 		message += ". " + advice
 	}
-	if m.cfg.Sampler == nil && slices.Contains([]string{"", "shuffled", "keyed", "torch"}, m.cfg.Order) && first.Stats.Transform == 0 {
+	if !m.streams && m.cfg.Sampler == nil && slices.Contains([]string{"", "shuffled", "keyed", "torch"}, m.cfg.Order) && first.Stats.Transform == 0 {
 		message += ` A shuffled batch needs most files: set Config.Order to "interleaved" or "streaming" to start with a few`
 	}
 	return errors.New(message)
@@ -206,7 +225,7 @@ func (m *measurement) compare(ctx context.Context, all []loader.Config) (steady 
 		m.update(func(r *Report) {
 			r.Note = ""
 			if n < len(all) {
-				r.Note = shortOfTime
+				r.Note = m.lackOfTime()
 			}
 			r.setSettings(fairTurns(turns, m.warm))
 			if !m.warm && rise(turns[0]) >= clearRise {

@@ -67,7 +67,10 @@ func (m *measurement) firstPass(ctx context.Context) (t turn, err error) {
 		return t, err
 	}
 	t.setting = p.Prefetch()
-	m.update(func(r *Report) { r.FirstPass = speedOf(t) })
+	m.update(func(r *Report) {
+		m.streams = p.HasStreams()
+		r.FirstPass = speedOf(t)
+	})
 	err = m.readFirst(ctx, p, &t, began)
 	t.elapsed = time.Since(began)
 	t.memory = peak()
@@ -114,7 +117,7 @@ func (m *measurement) readFirst(ctx context.Context, p *pipeline.Pipeline, t *tu
 		if now.After(end) {
 			// Files arrive in bursts, so short turns would say nothing about a download.
 			stage, _ := addStats(p.Stats(), started, -1).Bottleneck()
-			if stage != "download" {
+			if stage != "download" || m.streams { // a stream fills no cache
 				break
 			}
 		}
@@ -138,9 +141,57 @@ func (m *measurement) turn(ctx context.Context, setting loader.Config) (t turn, 
 	if t.setting != setting {
 		return t, errors.New("bench: open has changed or ignored Config.Workers or Config.Prefetch: pass on the Config that it gets")
 	}
-	err = m.read(ctx, p, &t)
+	if m.streams {
+		err = m.readStream(ctx, p, &t)
+	} else {
+		err = m.read(ctx, p, &t)
+	}
 	return t, err
 }
+
+// readStream is the loop of a turn over streams. It begins with the first step, since a new pipeline
+// would have to transform all rows before a later one again.
+//
+// Lanes make their rows in blocks, and tend to finish together, so batches come in bursts. The clock
+// starts and stops where a burst begins, or anywhere once the long waits have ended. It leaves out the
+// first burst, during which the lanes begin to work ahead.
+func (m *measurement) readStream(ctx context.Context, p *pipeline.Pipeline, t *turn) error {
+	var began, burst time.Time
+	var longest time.Duration // of the waits
+	var before pipeline.Stats
+	asked := time.Now()
+	for _, err := range p.Epochs(ctx, 0, 0, math.MaxInt) {
+		if err != nil {
+			return err
+		}
+		now := time.Now()
+		wait := now.Sub(asked)
+		longest = max(longest, wait)
+		isFirst, beginsBurst := burst.IsZero(), wait >= longest/2
+		if beginsBurst {
+			burst = now
+		}
+		mayClock := !isFirst && (beginsBurst || now.Sub(burst) > 2*longest)
+		switch {
+		case !began.IsZero():
+			t.addWait(wait)
+			t.elapsed = now.Sub(began)
+		case mayClock:
+			began = now
+			before = p.Stats()
+			t.due, t.stepped = 0, 0
+		}
+		if mayClock && t.elapsed > m.Time/turnPart {
+			t.stats = addStats(p.Stats(), before, -1)
+			return nil
+		}
+		t.step(ctx, m.StepTime)
+		asked = time.Now()
+	}
+	return errNoMoreBatches
+}
+
+var errNoMoreBatches = errors.New("bench: an epoch has no batches any more: open must return the same data each time")
 
 // read is the loop of a turn. Its clock starts when the workers have settled, and the batches that
 // they read ahead meanwhile are used up. Workers tend to finish together, so the clock starts and
@@ -192,7 +243,7 @@ func (m *measurement) read(ctx context.Context, p *pipeline.Pipeline, t *turn) e
 		t.step(ctx, m.StepTime)
 		asked = time.Now()
 	}
-	return errors.New("bench: an epoch has no batches any more: open must return the same data each time")
+	return errNoMoreBatches
 }
 
 // speedOf sums up turns with the same setting.

@@ -1,0 +1,90 @@
+package bench_test
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/pipeline"
+)
+
+// slowStream returns a stream of some files, whose transform takes a time for each row, and gives it 16 tokens.
+func slowStream(t *testing.T, files int, perRow time.Duration) pipeline.Dataset {
+	dir := t.TempDir()
+	for file := range files {
+		name := filepath.Join(dir, fmt.Sprintf("part-%02d.jsonl", file))
+		if err := os.WriteFile(name, []byte(strings.Repeat("{\"id\": 1}\n", 2000)), 0o666); err != nil {
+			t.Fatal(err)
+		}
+	}
+	tokenize := func(ctx context.Context, rows pipeline.Rows) ([]batch.Column, error) {
+		documents := make([][]int32, len(rows.Samples))
+		for i := range documents {
+			documents[i] = []int32{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16}
+		}
+		return []batch.Column{batch.Ragged("input_ids", documents)}, pause(ctx, perRow*time.Duration(len(documents)))
+	}
+	return pipeline.Stream(dir, pipeline.Streaming{Transform: tokenize})
+}
+
+// checkAllSettings expects each setting to have about the rate that its workers allow.
+func checkAllSettings(t *testing.T, r bench.Report, perWorker float64) {
+	t.Helper()
+	if len(r.Settings) != 5 || r.Best.Workers != 8 || r.Note != "" {
+		t.Fatalf("%d settings, the best has %d workers, and the note is %q", len(r.Settings), r.Best.Workers, r.Note)
+	}
+	for _, s := range r.Settings {
+		if want := perWorker * float64(s.Workers); math.Abs(s.SamplesPerSecond/want-1) > 0.1 {
+			t.Errorf("%d workers give %.0f samples/s, want %.0f", s.Workers, s.SamplesPerSecond, want)
+		}
+	}
+}
+
+var forStreams = pipeline.Config{BatchSize: 32, Workers: 2}
+
+func TestMeasureSlowStream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		data := slowStream(t, 16, time.Millisecond)
+		checkAllSettings(t, mustMeasure(t, data.Open, forStreams, bench.Options{}), 1000)
+	})
+}
+
+func TestMeasureStreamWithSteps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		data := slowStream(t, 4, time.Millisecond) // 2 workers make a batch in 16 ms
+		r := mustMeasure(t, data.Open, forStreams, bench.Options{StepTime: 20 * time.Millisecond})
+		slowest := r.Settings[len(r.Settings)-1]
+		if r.Best.Workers != 2 || r.Best.Busy < 0.95 || slowest.Workers != 1 || math.Abs(slowest.Busy-20.0/32) > 0.05 {
+			t.Errorf("the best is %+v, and the slowest %+v", r.Best, slowest)
+		}
+	})
+}
+
+// The first batch waits for a whole window of each lane.
+func TestMeasureNamesTheTimeThatAStreamNeeds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		data := slowStream(t, 2, 4*time.Millisecond).Pack(pipeline.Packing{Length: 128})
+		r := mustMeasure(t, data.Open, forStreams, bench.Options{})
+		if !strings.Contains(r.Note, "first batch takes 8.064s: raise Options.Time to 17m0s, or lower Streaming.Lanes") {
+			t.Fatalf("the note is %q", r.Note)
+		}
+		r, err := bench.Measure(t.Context(), data.Open, forStreams, bench.Options{Time: 17 * time.Minute})
+		if err != nil {
+			t.Fatal(err)
+		}
+		checkAllSettings(t, r, 250.0/8)
+
+		_, err = measure(t, data.Open, forStreams, bench.Options{Time: 5 * time.Second})
+		if err == nil || !strings.Contains(err.Error(), "no batch came within 5s: raise Options.Time, or lower Streaming.Lanes") {
+			t.Errorf("the error is %v", err)
+		}
+	})
+}
