@@ -1,8 +1,11 @@
-// Package batch groups samples into steps and holds the data of a step.
+// Package batch groups samples into steps and holds the data of a step. To make a [Batch] of your
+// own data, call [From] with [Values] or [Ragged]. To read one, call [Batch.Column] and [View].
+// [Collate] reads the samples of a step in parallel.
 //
-// A [Plan] turns an order of samples into steps. A [Step] lists the samples
-// that one rank reads at a time. A [Batch] holds their data: all columns in one
-// slab of memory, which one call copies to a device.
+// A [Plan] turns an order of samples into steps, as PyTorch's BatchSampler does. Most programs get
+// theirs from sampler.Distributed.Batches. A [Step] lists the samples that one rank reads at a
+// time. A Batch holds their data: all columns in one slab of memory, which one call copies to a
+// device.
 package batch
 
 import (

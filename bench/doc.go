@@ -1,4 +1,6 @@
-// Package bench measures the speed of a program's pipeline, and of shardfeed itself.
+// Package bench measures the speed of a program's pipeline, and of shardfeed itself. A program
+// needs only [Measure], with its [Options] and its [Report]. The other names serve the command
+// shardfeed bench.
 //
 // # Your pipeline
 //

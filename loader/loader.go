@@ -1,4 +1,5 @@
-// Package loader fetches batches while the program uses earlier ones.
+// Package loader fetches batches while the program uses earlier ones, as PyTorch's DataLoader does.
+// Most programs need only [New], and range over [Loader.Epoch] or [Loader.Epochs].
 //
 // A [Plan] lists the steps of an epoch, and a [Fetch] reads one step. A
 // [Loader] runs several fetches at once, ahead of the loop that uses the

@@ -1,8 +1,9 @@
-// Package pipeline turns a data set into the batches of one rank. It assembles the other
-// packages: shards reads rows, sampler orders them, images decodes them and loader prefetches.
+// Package pipeline turns a data set into the batches of one rank. Most programs need only [Open]
+// with a [Config], and the methods Epochs, Cursor, Resume, Stats and Close of its [Pipeline].
 //
-// [Open] a data set, and range over [Pipeline.Epochs]. Remote data is fetched ahead of the loop.
-// If the cache is too small for all of it, it keeps the shards that are needed next.
+// It assembles the other packages: shards reads rows, sampler orders them, images decodes them and
+// loader prefetches. Remote data is fetched ahead of the loop. If the cache is too small for all of
+// it, it keeps the shards that are needed next.
 //
 // A [Dataset] selects, mixes and packs samples first. A [Stream] filters, tokenizes and packs files
 // that were never counted.
@@ -13,8 +14,7 @@
 // [New] takes the program's own data. If that is all you read, the packages sampler, batch and loader
 // do the same job in a far smaller binary: see the examples of package loader.
 //
-// Most programs need only the methods Epochs, Cursor, Resume, Stats and Close. Those that say that
-// they are plumbing serve Python's Loader and trainer/loop.
+// Methods that say that they are plumbing serve Python's Loader and trainer/loop.
 package pipeline
 
 import (

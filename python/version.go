@@ -1,4 +1,5 @@
-// Package python gives Go the version that shardfeed's Go module, command and Python package share.
+// Package python gives Go the [Version] that shardfeed's Go module, command and Python package
+// share.
 package python
 
 import (

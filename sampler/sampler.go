@@ -1,7 +1,10 @@
-// Package sampler decides which samples each rank reads, and in which order.
+// Package sampler decides which samples each rank reads, and in which order. Most programs need
+// only [Distributed], which is PyTorch's DistributedSampler, and an [Order] for it, such as
+// [Shuffled]. [Distributed.Batches] gives a loader its plan, and [Distributed.Cursor] and
+// [Distributed.Resume] save and continue a run.
 //
-// An [Order] is the order of all samples in an epoch, such as [Shuffled].
-// [Distributed] deals it to the ranks.
+// An Order is the order of all samples in an epoch, and Distributed deals it to the ranks. There is
+// no set_epoch: each call names its epoch.
 //
 // The result depends only on the seed, the epoch, the rank and the position.
 // Nothing is stored between epochs. Every rank can compute what the others

@@ -1,9 +1,10 @@
-// Package shards opens data sets, and gives random rows of them at the speed of memory.
+// Package shards opens data sets, and gives random rows of them at the speed of memory. To read,
+// most programs need only [Open] with its [Options], and [Table.Read]. To write shards, they need
+// [Create]. Package pipeline does the reading for a training loop.
 //
-// [Open] takes Arrow files, Parquet, images, JSON lines, CSV, tar archives, tokens and
-// others, on a disk or in an object store. Arrow files of this machine are mapped into
-// memory in place; everything else is decoded into such files once. [Table.Read] copies
-// rows from there into a batch. [Create] writes shards.
+// Open takes Arrow files, Parquet, images, JSON lines, CSV, tar archives, tokens and others, on a
+// disk or in an object store. Arrow files of this machine are mapped into memory in place;
+// everything else is decoded into such files once. Read copies rows from there into a batch.
 //
 // A row of a column is a number, an array of numbers of a fixed shape, such as an
 // image, or a list of any length, such as tokens, binary or text. Binary, text and

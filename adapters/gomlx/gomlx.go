@@ -1,4 +1,5 @@
-// Package gomlx feeds GoMLX from a pipeline or a loader.
+// Package gomlx feeds GoMLX from a pipeline or a loader. Its one type, [Dataset], is a
+// train.Dataset.
 package gomlx
 
 import (

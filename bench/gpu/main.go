@@ -1,7 +1,5 @@
 //go:build cuda
 
-// Command gpu measures the speed of copies to a GPU, how well they overlap with
-// compute, and the speed of NCCL. The script bench/gpu.sh runs it.
 package main
 
 import (

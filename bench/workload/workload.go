@@ -1,4 +1,5 @@
-// Package workload generates the data for benchmarks.
+// Package workload generates the data for shardfeed's own benchmarks. [All] lists the workloads,
+// and [Workload.Make] writes one. To measure your own data, use bench.Measure instead.
 //
 // A sample depends only on the seed and its index. So benchmarks can check every byte
 // that a loader returns.

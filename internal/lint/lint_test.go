@@ -85,6 +85,11 @@ func (s source) imports() (paths []string) {
 	return paths
 }
 
+// tagged returns whether the file has a build constraint.
+func (s source) tagged() bool {
+	return slices.ContainsFunc(s.Comments, func(c *ast.CommentGroup) bool { return constraint.IsGoBuild(c.List[0].Text) })
+}
+
 // program returns whether the file belongs to a program, not to a library.
 func (s source) program() bool {
 	return s.pkg == "bench" || strings.HasPrefix(s.pkg, "bench/") || strings.HasPrefix(s.pkg, "cmd/") || strings.HasPrefix(s.pkg, "examples/")
@@ -140,6 +145,12 @@ func TestImports(t *testing.T) {
 	}
 	for _, s := range sources(t) {
 		if s.test {
+			continue
+		}
+		if s.pkg == "." {
+			if len(s.Decls) > 0 {
+				t.Errorf("%s has code <- the root of the module has only its comment: move the code into a room", s.path)
+			}
 			continue
 		}
 		folder := s.pkg
@@ -236,8 +247,7 @@ func TestUnsafeAndC(t *testing.T) {
 		if !slices.Contains(s.imports(), "C") {
 			continue
 		}
-		tagged := slices.ContainsFunc(s.Comments, func(c *ast.CommentGroup) bool { return constraint.IsGoBuild(c.List[0].Text) })
-		if !slices.Contains(mayC, s.pkg) || !tagged {
+		if !slices.Contains(mayC, s.pkg) || !s.tagged() {
 			t.Errorf("%s imports C <- only behind a build tag, and only in %v: the default build is pure Go", s.path, mayC)
 		}
 	}
@@ -272,6 +282,28 @@ func TestComments(t *testing.T) {
 			if !d.documented {
 				t.Errorf("%v: %s has no comment <- say what it is, its units, its errors, who owns its memory", fset.Position(d.pos), d.name)
 			}
+		}
+	}
+}
+
+// go doc knows no build tags, and shows the comments of all files that it reads.
+func TestPublicPackagesHaveOneCommentWithoutTags(t *testing.T) {
+	comments := map[string][]source{".": nil}
+	for _, s := range sources(t) {
+		if s.test || slices.Contains(strings.Split(s.pkg, "/"), "internal") {
+			continue
+		}
+		files := comments[s.pkg]
+		if s.Doc != nil {
+			files = append(files, s)
+		}
+		comments[s.pkg] = files
+	}
+	for pkg, files := range comments {
+		if len(files) != 1 {
+			t.Errorf("package %s has a comment in %d files <- write one, whose first paragraph names what a user needs", pkg, len(files))
+		} else if files[0].tagged() {
+			t.Errorf("%s has a build tag, so go doc can't show its package comment <- move that to a doc.go without a tag", files[0].path)
 		}
 	}
 }

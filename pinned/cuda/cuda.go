@@ -1,12 +1,5 @@
 //go:build cuda
 
-// Package cuda drives NVIDIA GPUs. A [Device] is a pinned.Device, to which a
-// pinned.Feeder copies batches. It also has streams, events and kernels, for
-// programs that compute on the GPU.
-//
-// Build the program with the tag cuda; CONTRIBUTING.md says how. That needs no
-// file of NVIDIA's. The program starts on any machine: it loads the driver,
-// libcuda.so.1, at run time. If the driver is missing, Count and Open say so.
 package cuda
 
 import (

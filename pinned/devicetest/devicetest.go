@@ -1,6 +1,5 @@
-// Package devicetest tests implementations of [pinned.Device]: add the methods of
-// [Device], and call [Suite.Run]. It doesn't need access to device memory from the
-// host. If there is access, it checks that a Feeder's batches can be read directly.
+// Package devicetest tests implementations of [pinned.Device]. Only their authors need it: fill in
+// a [Suite], and call [Suite.Run]. It doesn't need access to device memory from the host.
 package devicetest
 
 import (

@@ -1,6 +1,6 @@
-// Package convert writes any table that shards.Open reads to Arrow shards with checksums. It
-// can shuffle the rows, split them into training and test data, and share the work between
-// processes.
+// Package convert writes any table that shards.Open reads to Arrow shards with checksums. Programs
+// need only [Write] and its [Options]. It can shuffle the rows, split them into training and test
+// data, and share the work between processes.
 package convert
 
 import (

@@ -1,5 +1,6 @@
-// Package images decodes image files in batches: JPEG, PNG, WebP, GIF, BMP, TIFF, PPM,
-// PGM and PBM. Animations give their first image.
+// Package images decodes image files in batches: JPEG, PNG, WebP, GIF, BMP, TIFF, PPM, PGM and PBM.
+// Most programs need only [Decoder] and its method Fetch, or set pipeline.Config.Images instead.
+// Animations give their first image.
 //
 // Wrap the function that reads batches of files in [Decoder.Fetch]. The result
 // returns batches of images for training: cropped, scaled to one size, flipped and normalized.

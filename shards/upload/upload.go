@@ -1,5 +1,6 @@
-// Package upload makes tables in an object store. Several processes can share the work, and
-// they need no shared disk. To write a table from one process, give a URL to shards.Create.
+// Package upload makes tables in an object store. Several processes can share the work, and they
+// need no shared disk: each calls [Begin], and the methods of its [Attempt]. To write a table from
+// one process, give a URL to shards.Create instead.
 //
 // The rows are divided into parts. An [Attempt] at a part writes each shard to a local directory,
 // and gives it to Add. After Done it calls Parts. If all are done, it calls Join and Clean.

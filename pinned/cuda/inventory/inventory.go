@@ -1,6 +1,8 @@
-// Package inventory lists the GPUs of a machine: their names and memory, how
-// they are connected, and which processes use them. It asks NVML, a library of
-// NVIDIA's driver. Programs need the tag cuda for it.
+// Package inventory lists the GPUs of a machine. [Probe] gives their names and memory, how they are
+// connected, and which processes use them. [Now] gives the current usage of one.
+//
+// It asks NVML, a library of NVIDIA's driver. Without the build tag cuda, both functions return an
+// error.
 package inventory
 
 import "fmt"

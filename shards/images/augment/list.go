@@ -1,4 +1,5 @@
-// Package augment describes image augmentation as a list of operations.
+// Package augment describes image augmentation as a list of operations. A program needs only
+// [List], and the operations that it puts there, such as [RandAugment].
 //
 // Each operation is a transform of torchvision, with the same name and arguments. It draws the
 // random numbers that torchvision draws after torch.manual_seed, and gives the pixels that

@@ -1,5 +1,5 @@
-// Package grouptest tests implementations of [trainer.Group], as testing/fstest
-// tests file systems.
+// Package grouptest tests implementations of [trainer.Group], as testing/fstest tests file systems.
+// Only their authors need it, and call [TestGroup].
 //
 // The ranks of the group may be goroutines, processes or devices: the caller of
 // [TestGroup] starts them and runs a [Case] on each.

@@ -1,5 +1,6 @@
-// Package launch starts a program as several ranks on this machine, as torchrun
-// does, and ends them together.
+// Package launch starts a program as several ranks on this machine, as torchrun does, and ends them
+// together. A launcher needs [Init], and [Run] with a [Config]. The command shardfeed launch does
+// the same for any program.
 //
 // [Run] sets torchrun's environment variables, so programs written for torchrun
 // work. With further variables, package rendezvous connects the ranks faster.

@@ -1,6 +1,6 @@
-// Package local implements [trainer.Group] for ranks on one machine: goroutines
-// of one process, started by [Spawn], or processes that share memory, connected
-// by [Join].
+// Package local implements [trainer.Group] for ranks on one machine. A program needs one of two
+// functions: [Spawn] starts ranks as goroutines of one process, and [Join] connects processes,
+// which share memory.
 //
 // Both kinds use the same code, so they compute the same bits. All ranks can
 // reach the memory of every rank. In an all-reduce each rank adds up one part

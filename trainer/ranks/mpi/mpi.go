@@ -1,17 +1,5 @@
 //go:build mpi
 
-// Package mpi makes a trainer.Group of ranks on the CPUs of several machines.
-// Ranks on one machine share memory, and MPI connects the machines.
-//
-// Build with the compiler of your MPI, and start the ranks with its launcher:
-//
-//	CC=mpicc go build -tags mpi ./cmd/shardfeed
-//	mpirun --bind-to none --host node0:2,node1:2 -x MASTER_ADDR=node0 ./shardfeed train
-//
-// MPI hangs if ranks make different calls, or if one has died. So the ranks
-// first compare their calls: MPI gets a call when all ranks have made it. If a
-// rank fails, dies, leaves or doesn't come, all calls on all ranks return an
-// error with the same reason.
 package mpi
 
 import (

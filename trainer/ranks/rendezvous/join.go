@@ -1,9 +1,9 @@
-// Package rendezvous connects the ranks of a run, as torch.distributed's
-// TCPStore does, and tells them if one dies.
+// Package rendezvous connects the ranks of a run, as torch.distributed's TCPStore does, and tells
+// them if one dies. Most programs need only [FromEnv], and pass its [World] to the Join of package
+// local, nccl or mpi.
 //
-// [FromEnv] reads torchrun's environment variables, which say what rank this
-// process is. [Join] waits until all ranks have connected. It returns a
-// [Store], in which they share small values by key.
+// FromEnv reads torchrun's environment variables, which say what rank this process is. [Join] waits
+// until all ranks have connected. It returns a [Store], in which they share small values by key.
 //
 // Rank 0 serves the others, each over one connection. If a connection ends
 // without Close, that rank has died, and rank 0 tells the others at once.
