@@ -5,7 +5,7 @@ go 1.26.5
 require (
 	github.com/gomlx/compute v0.1.2
 	github.com/gomlx/gomlx v0.28.2
-	github.com/shardfeed/shardfeed v0.2.0
+	github.com/shardfeed/shardfeed v0.0.0-20261226230411-332288a828d9
 )
 
 require (
@@ -17,4 +17,5 @@ require (
 	k8s.io/klog/v2 v2.140.0 // indirect
 )
 
+// This holds only in a clone. Programs that import the adapter get the release above, or a later one.
 replace github.com/shardfeed/shardfeed => ../..

@@ -1,0 +1,110 @@
+package compat
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// nestedModules are the folders with a go.mod of their own. In a clone they use its code. After go get
+// they use the release that they require, which no other test builds them with.
+var nestedModules = []string{"adapters/gomlx", "examples/stream"}
+
+// requirement matches the pseudo-version of this module in a go.mod. It has the commit's time and hash.
+var requirement = regexp.MustCompile(`(?m)^\s*github\.com/shardfeed/shardfeed (v[0-9.]+-(?:0\.)?(\d{14})-([0-9a-f]{12}))$`)
+
+const howToRequire = "see docs/development/releasing.md"
+
+func TestNestedModulesRequireARelease(t *testing.T) {
+	for _, folder := range nestedModules {
+		t.Run(folder, func(t *testing.T) {
+			goMod := readText(t, root+folder+"/go.mod")
+			found := requirement.FindStringSubmatch(goMod)
+			if found == nil {
+				t.Fatalf("go.mod requires no commit of shardfeed, and a clone may have no tags: %s", howToRequire)
+			}
+			version, time, commit := found[1], found[2], found[3]
+			i := slices.IndexFunc(releases, func(r release) bool { return strings.HasPrefix(commit, r.commit) })
+			if i < 0 {
+				t.Fatalf("go.mod requires %s, which is no release: %s", commit, howToRequire)
+			}
+			checkCommitTime(t, commit, time)
+			checkUsesOnly(t, folder, releases[i])
+			if !strings.HasPrefix(folder, "examples/") {
+				return
+			}
+			if strings.Contains(goMod, "=>") {
+				t.Error("go install refuses a go.mod with a replace directive: put it into go.work")
+			}
+			for _, file := range []string{"go.sum", "go.work"} {
+				if !strings.Contains(readText(t, root+folder+"/"+file), "shardfeed "+version+" ") {
+					t.Errorf("%s lacks the version %s: %s", file, version, howToRequire)
+				}
+			}
+		})
+	}
+}
+
+func readText(t *testing.T, file string) string {
+	text, err := os.ReadFile(file)
+	check(t, err)
+	return string(text)
+}
+
+// checkCommitTime compares the time in a pseudo-version with git's, as go get does.
+func checkCommitTime(t *testing.T, commit, time string) {
+	git := exec.Command("git", "show", "--no-patch", "--format=%cd", "--date=format-local:%Y%m%d%H%M%S", commit)
+	git.Env = append(os.Environ(), "TZ=UTC")
+	out, err := git.Output()
+	if err != nil {
+		t.Logf("the time of %s isn't checked, since git doesn't have that commit: %v", commit, err)
+		return
+	}
+	if want := strings.TrimSpace(string(out)); time != want {
+		t.Errorf("go.mod gives %s the time %s, want %s", commit, time, want)
+	}
+}
+
+// checkUsesOnly fails if the code in a folder uses a name that a release lacks.
+func checkUsesOnly(t *testing.T, folder string, r release) {
+	names, err := filepath.Glob(root + folder + "/*.go")
+	check(t, err)
+	positions := token.NewFileSet()
+	var files []*ast.File
+	for _, name := range names {
+		if !strings.HasSuffix(name, "_test.go") {
+			file, err := parser.ParseFile(positions, name, nil, 0)
+			check(t, err)
+			files = append(files, file)
+		}
+	}
+	// Other imports fail, and the checker then accepts any use of them.
+	lacks := regexp.MustCompile(`undefined|unknown field|could not import ` + regexp.QuoteMeta(module))
+	config := types.Config{Importer: recorded(readAPI(t, r.path("api-default.zip"))), Error: func(err error) {
+		if lacks.MatchString(err.Error()) {
+			t.Errorf("with the release %s: %v: require a later one: %s", r.commit, err, howToRequire)
+		}
+	}}
+	_, _ = config.Check(folder, positions, files, nil) // Error has got each error
+}
+
+// recorded imports the public packages of a release.
+type recorded []*types.Package
+
+func (all recorded) Import(path string) (*types.Package, error) {
+	for _, p := range all {
+		if p.Path() == path {
+			return p, nil
+		}
+	}
+	return nil, fs.ErrNotExist
+}
