@@ -585,23 +585,3 @@ func TestFinite(t *testing.T) {
 		}
 	}
 }
-
-func TestGather(t *testing.T) {
-	err := local.Spawn(t.Context(), 3, func(ctx context.Context, g *local.Group) error {
-		all, err := trainer.Gather(ctx, g, map[string]int{"rank": g.Rank()})
-		if err != nil || len(all) != 3 || all[2]["rank"] != 2 || all[0]["rank"] != 0 {
-			return fmt.Errorf("gathered %v: %w", all, err)
-		}
-		return nil
-	}).Wait()
-	if err != nil {
-		t.Error(err)
-	}
-	err = local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
-		_, err := trainer.Gather(ctx, g, math.NaN())
-		return err
-	}).Wait()
-	if err == nil || !strings.Contains(err.Error(), "Gather can't send") {
-		t.Errorf("Gather of a value that JSON can't encode: %v", err)
-	}
-}

@@ -1,0 +1,340 @@
+package trainer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/optim"
+	"github.com/shardfeed/shardfeed/trainer/ranks/local"
+)
+
+func wantError(t *testing.T, err error, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if err == nil || !strings.Contains(err.Error(), part) {
+			t.Errorf("the error is %v, want one with %q", err, part)
+		}
+	}
+}
+
+// steps makes updates on the whole batches from 0 to n-1.
+func steps(ctx context.Context, d *ddp, n int) error {
+	for step := range n {
+		if _, err := d.Step(ctx, whole(step)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// trainOn makes n updates on each rank, with the model and the optimizer that parts returns.
+func trainOn(t *testing.T, ranks, n int, parts func(rank int) (*plane, trainer.Optimizer)) error {
+	return local.Spawn(t.Context(), ranks, func(ctx context.Context, g *local.Group) error {
+		m, opt := parts(g.Rank())
+		d, err := trainer.New[points](ctx, g, m, opt, trainer.Config{})
+		if err != nil {
+			return err
+		}
+		return steps(ctx, d, n)
+	}).Wait()
+}
+
+func valuesOf(m *plane) (values []float32) {
+	for _, p := range m.params {
+		values = append(values, p.Value.Host...)
+	}
+	return values
+}
+
+// The update fails before it changes a value.
+func TestRatesThatDiffer(t *testing.T) {
+	models := []*plane{newPlane(), newPlane(), newPlane()}
+	err := trainOn(t, 3, 20, func(rank int) (*plane, trainer.Optimizer) {
+		every := []int{12, 12, 11}[rank]
+		return models[rank], &optim.AdamW{LR: optim.StepDecay(0.1, every, 0.5)}
+	})
+	wantError(t, err, "at step 11 rank 2 has the learning rate 0.05, rank 0 has 0.1")
+	if !slices.Equal(valuesOf(models[2]), valuesOf(models[0])) {
+		t.Errorf("rank 2 has %v, rank 0 has %v", valuesOf(models[2]), valuesOf(models[0]))
+	}
+}
+
+// halving sets the rate in its own Update.
+type halving struct{ optim.SGD }
+
+func (o *halving) Update(u trainer.Update) error {
+	o.LR = optim.StepDecay(0.1, 1, 0.5)
+	return o.SGD.Update(u)
+}
+
+// To compare rates doesn't change them, even if a schedule has a state or a wrapper sets it.
+func TestComparedRatesAreTheUsedOnes(t *testing.T) {
+	var results [][]float32
+	for _, optimizer := range []func() trainer.Optimizer{
+		func() trainer.Optimizer { return &optim.SGD{LR: optim.StepDecay(0.1, 1, 0.5)} },
+		func() trainer.Optimizer { return new(halving) },
+		func() trainer.Optimizer {
+			rate := 0.2
+			return &optim.SGD{LR: func(int) float64 { rate /= 2; return rate }}
+		},
+	} {
+		models := []*plane{newPlane(), newPlane()}
+		if err := trainOn(t, 2, 4, func(rank int) (*plane, trainer.Optimizer) { return models[rank], optimizer() }); err != nil {
+			t.Fatal(err)
+		}
+		results = append(results, valuesOf(models[0]))
+	}
+	if !slices.Equal(results[1], results[0]) || !slices.Equal(results[2], results[0]) {
+		t.Errorf("one schedule, written in three ways, gives %v", results)
+	}
+}
+
+// A value that changes on one rank is found by the next digest, whatever changes it.
+func TestDigestFindsDrift(t *testing.T) {
+	for _, c := range []struct{ before, found int }{{0, 0}, {1, 1}, {2, 2}, {3, 4}, {33, 64}, {129, 256}, {257, 384}} {
+		for _, role := range []trainer.Role{trainer.Trained, trainer.Frozen} {
+			err := local.Spawn(t.Context(), 3, func(ctx context.Context, g *local.Group) error {
+				m := newPlane()
+				m.params[0].Role = role
+				if role == trainer.Frozen {
+					m.around = leaving(0)
+				}
+				d, err := trainer.New[points](ctx, g, m, &optim.SGD{LR: optim.Constant(1e-4)}, trainer.Config{})
+				if err == nil {
+					err = steps(ctx, d, c.before)
+				}
+				if err != nil {
+					return err
+				}
+				if g.Rank() == 2 {
+					m.params[0].Value.Host[1] += 0.25
+				}
+				return steps(ctx, d, 128)
+			}).Wait()
+			wantError(t, err, fmt.Sprintf("after %d updates, rank 2 and rank 0 have other values of first.weight:", c.found))
+			if role == trainer.Frozen {
+				wantError(t, err, "Role Buffer")
+			}
+		}
+	}
+}
+
+// counter counts a rank's calls of AllGather.
+type counter struct {
+	*local.Group
+	gathers atomic.Int32
+}
+
+func (c *counter) AllGather(ctx context.Context, mine []byte) ([][]byte, error) {
+	c.gathers.Add(1)
+	return c.Group.AllGather(ctx, mine)
+}
+
+func TestChecksAddNoCollective(t *testing.T) {
+	err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
+		c := &counter{Group: g}
+		d, err := trainer.New[points](ctx, c, newPlane(), new(optim.SGD), trainer.Config{})
+		if err != nil {
+			return err
+		}
+		c.gathers.Store(0)
+		if err := steps(ctx, d, 5); err != nil {
+			return err
+		}
+		if _, err := d.Save(); err != nil || c.gathers.Load() != 5 {
+			return fmt.Errorf("%d calls of AllGather for 5 updates and a Save: %w", c.gathers.Load(), err)
+		}
+		return nil
+	}).Wait()
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// Compare fails on every rank. It sees the last value of a parameter that is read in blocks.
+func TestCompare(t *testing.T) {
+	errs := make([]error, 3)
+	err := local.Spawn(t.Context(), 3, func(ctx context.Context, g *local.Group) error {
+		m := newPlane()
+		large := &trainer.Param{Name: "large", Shape: []int{1<<20 + 5}}
+		buffer := &trainer.Param{Name: "count", Role: trainer.Buffer}
+		m.params = append(m.params, buffer, large)
+		d, err := trainer.New[points](ctx, g, m, new(optim.SGD), trainer.Config{})
+		if err != nil {
+			return err
+		}
+		buffer.Value.Host[0] = float32(g.Rank())
+		if err := d.Compare(ctx); err != nil {
+			return err
+		}
+		if g.Rank() == 1 {
+			large.Value.Host[large.Len()-1]++
+		}
+		errs[g.Rank()] = d.Compare(ctx)
+		return nil
+	}).Wait()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, err := range errs {
+		wantError(t, err, "rank 1 and rank 0 have other values of large:")
+	}
+}
+
+// descent is an optimizer without a state.
+type descent struct{ rate float32 }
+
+func (o *descent) Update(u trainer.Update) error {
+	for i, g := range u.Grad.Host {
+		u.Value.Host[i] -= o.rate * float32(u.Scale) * g
+	}
+	clear(u.Grad.Host)
+	return nil
+}
+
+func (*descent) State() map[string]trainer.Floats   { return nil }
+func (*descent) Restore(map[string][]float32) error { return nil }
+
+// stateful claims to have a state. It doesn't change it, so that sharing is no data race.
+type stateful struct{ descent }
+
+func (*stateful) State() map[string]trainer.Floats {
+	return map[string]trainer.Floats{"momentum": {Host: make([]float32, 4)}}
+}
+
+func TestRanksThatShare(t *testing.T) {
+	model := newPlane()
+	err := trainOn(t, 2, 3, func(int) (*plane, trainer.Optimizer) { return model, new(optim.SGD) })
+	wantError(t, err, "several ranks use one model")
+
+	err = trainOn(t, 3, 3, func(rank int) (*plane, trainer.Optimizer) {
+		m := newPlane()
+		if rank > 0 {
+			m.params[2] = model.params[2]
+		}
+		return m, new(optim.SGD)
+	})
+	wantError(t, err, "the layer of bias")
+
+	for _, shared := range []trainer.Optimizer{new(optim.SGD), new(optim.AdamW), &stateful{descent{0.1}}} {
+		err = trainOn(t, 2, 1, func(int) (*plane, trainer.Optimizer) { return newPlane(), shared })
+		wantError(t, err, "several ranks use one optimizer")
+	}
+
+	harmless := &descent{0.1}
+	if err := trainOn(t, 2, 3, func(int) (*plane, trainer.Optimizer) { return newPlane(), harmless }); err != nil {
+		t.Errorf("an optimizer without a state: %v", err)
+	}
+	if err := trainOn(t, 1, 1, func(int) (*plane, trainer.Optimizer) { return model, new(optim.SGD) }); err != nil {
+		t.Errorf("a model that was refused before: %v", err)
+	}
+}
+
+// Two models of one rank, as in a GAN, can share an optimizer only if it has no state.
+func TestModelsThatShareAnOptimizer(t *testing.T) {
+	both := func(opt trainer.Optimizer) error {
+		return local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
+			a, errA := trainer.New[points](ctx, g, newPlane(), opt, trainer.Config{})
+			b, errB := trainer.New[points](ctx, g, newPlane(), opt, trainer.Config{})
+			if err := errors.Join(errA, errB); err != nil {
+				return err
+			}
+			return errors.Join(steps(ctx, a, 1), steps(ctx, b, 1), steps(ctx, a, 1))
+		}).Wait()
+	}
+	wantError(t, both(&optim.SGD{Momentum: 0.9}), "two models use one optimizer")
+	if err := both(new(optim.SGD)); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestParamsThatChangeAfterNew(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(context.Context, *local.Group, *plane)
+		want   string
+	}{
+		"unfrozen": {func(_ context.Context, _ *local.Group, m *plane) { m.params[0].Role = trainer.Trained }, "the Role of first.weight has changed"},
+		"frozen":   {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Role = trainer.Frozen }, "the Role of bias has changed"},
+		"values":   {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Value.Host = []float32{1} }, "bias no longer has the memory"},
+		"gradient": {func(_ context.Context, _ *local.Group, m *plane) { m.params[2].Grad.Host = []float32{1} }, "bias no longer has the memory"},
+		"a new DDP": {func(ctx context.Context, g *local.Group, m *plane) {
+			trainer.New[points](ctx, g, m, new(optim.SGD), trainer.Config{KeepWeights: true})
+		}, "use only the new DDP"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
+				m := newPlane()
+				m.params[0].Role = trainer.Frozen
+				m.around = leaving(0)
+				d, err := trainer.New[points](ctx, g, m, new(optim.AdamW), trainer.Config{})
+				if err == nil {
+					err = steps(ctx, d, 1)
+				}
+				if err != nil {
+					return err
+				}
+				c.change(ctx, g, m)
+				if _, err := d.Save(); err != nil {
+					return err
+				}
+				return steps(ctx, d, 1)
+			}).Wait()
+			wantError(t, err, c.want)
+		})
+	}
+}
+
+func TestScheduleOverNoUpdates(t *testing.T) {
+	for _, schedule := range []optim.Schedule{optim.Linear(0.1, 0), optim.Cosine(0.1, 0, 0), optim.Warmup(5, 0, optim.Cosine(0.1, -5, 0))} {
+		err := trainOn(t, 2, 1, func(int) (*plane, trainer.Optimizer) { return newPlane(), &optim.SGD{LR: schedule} })
+		wantError(t, err, "a total of at least 1 update")
+	}
+}
+
+func TestWarningOfTheRateZero(t *testing.T) {
+	for want, schedule := range []optim.Schedule{optim.Warmup(2, 0, optim.Linear(0.1, 6)), optim.Linear(0.1, 3)} {
+		log, text := newLog()
+		err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
+			d, err := trainer.New[points](ctx, g, newPlane(), &optim.SGD{LR: schedule}, trainer.Config{Log: log})
+			if err != nil {
+				return err
+			}
+			return steps(ctx, d, 8)
+		}).Wait()
+		if got := strings.Count(text.String(), "the learning rate is 0"); err != nil || got != want {
+			t.Errorf("error %v and %d warnings, want %d", err, got, want)
+		}
+	}
+}
+
+// The ratio of the two is what a digest adds to the cheapest update: one without a model or a group.
+func BenchmarkDigest(b *testing.B) {
+	for name, f := range map[string]func(context.Context, *ddp) error{
+		"Compare": func(ctx context.Context, d *ddp) error { return d.Compare(ctx) },
+		"update":  func(ctx context.Context, d *ddp) error { return steps(ctx, d, 1) },
+	} {
+		b.Run(name, func(b *testing.B) {
+			err := local.Spawn(b.Context(), 2, func(ctx context.Context, g *local.Group) error {
+				m := newPlane()
+				m.params = append(m.params, &trainer.Param{Name: "large", Shape: []int{11 << 20}})
+				d, err := trainer.New[points](ctx, g, m, &optim.SGD{Momentum: 0.9}, trainer.Config{})
+				if g.Rank() == 0 {
+					b.ResetTimer()
+				}
+				for i := 0; i < b.N && err == nil; i++ {
+					err = f(ctx, d)
+				}
+				return err
+			}).Wait()
+			if err != nil {
+				b.Fatal(err)
+			}
+		})
+	}
+}

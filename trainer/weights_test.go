@@ -1,0 +1,193 @@
+package trainer_test
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/optim"
+	"github.com/shardfeed/shardfeed/trainer/ranks/local"
+)
+
+func newLog() (*slog.Logger, *bytes.Buffer) {
+	text := new(bytes.Buffer)
+	return slog.New(slog.NewTextHandler(text, nil)), text
+}
+
+func pretrained() []trainer.Tensor {
+	return []trainer.Tensor{
+		{Name: "bias", Data: []float32{4}},
+		{Name: "optimizer.exp_avg.bias", Data: []float32{9}},
+		{Name: "first.weight", Shape: []int{2}, Data: []float32{1, 2}},
+		{Name: "second.weight", Shape: []int{1}, Data: []float32{3}},
+	}
+}
+
+// stage trains m on one rank, and returns its values before the first update.
+func stage(t *testing.T, m *plane, opt trainer.Optimizer, cfg trainer.Config, updates int) (first []float32) {
+	t.Helper()
+	err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
+		d, err := trainer.New[points](ctx, g, m, opt, cfg)
+		if err != nil {
+			return err
+		}
+		first = valuesOf(m)
+		return steps(ctx, d, updates)
+	}).Wait()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return first
+}
+
+// Loaded weights last through all stages, without KeepWeights.
+func TestLoad(t *testing.T) {
+	m := newPlane()
+	tensors := pretrained()
+	if err := trainer.Load(m, tensors); err != nil {
+		t.Fatal(err)
+	}
+	clear(tensors[2].Data) // Load must have made a copy
+	want := []float32{1, 2, 3, 4}
+	if got := valuesOf(m); !slices.Equal(got, want) {
+		t.Errorf("the model has %v, want %v", got, want)
+	}
+	log, text := newLog()
+	for range 2 {
+		if first := stage(t, m, new(optim.SGD), trainer.Config{Log: log}, 3); !slices.Equal(first, want) {
+			t.Errorf("a stage starts from %v, want %v", first, want)
+		}
+		want = valuesOf(m)
+	}
+	if text.Len() > 0 {
+		t.Error(text)
+	}
+}
+
+func TestLoadExcept(t *testing.T) {
+	drawn := stage(t, newPlane(), new(optim.SGD), trainer.Config{Seed: 5}, 0)
+	tensors := pretrained()
+	tensors[3] = trainer.Tensor{Name: "second.weight", Shape: []int{2}, Data: []float32{7, 7}}
+	tensors = append(tensors, trainer.Tensor{Name: "second.bias", Data: []float32{7}})
+
+	m := newPlane()
+	if err := trainer.Load(m, tensors, "second"); err != nil {
+		t.Fatal(err)
+	}
+	if n := m.params[1].Value.Len(); n != 0 {
+		t.Errorf("a layer that was left out has %d values", n)
+	}
+	if first, want := stage(t, m, new(optim.SGD), trainer.Config{Seed: 5}, 0), []float32{1, 2, drawn[2], 4}; !slices.Equal(first, want) {
+		t.Errorf("training starts from %v, want %v", first, want)
+	}
+
+	// A second file fills in what the first one left out.
+	m = newPlane()
+	if err := trainer.Load(m, tensors, "second."); err != nil {
+		t.Fatal(err)
+	}
+	if err := trainer.Load(m, pretrained()[3:], "first", "bias"); err != nil || !slices.Equal(valuesOf(m), []float32{1, 2, 3, 4}) {
+		t.Errorf("after two files the model has %v: %v", valuesOf(m), err)
+	}
+}
+
+// As load_state_dict after DistributedDataParallel.
+func TestLoadAfterNew(t *testing.T) {
+	before := newPlane()
+	if err := trainer.Load(before, pretrained()); err != nil {
+		t.Fatal(err)
+	}
+	stage(t, before, new(momentum), trainer.Config{}, 2)
+	var after *plane
+	got := on(t, 1, trainer.Config{}, func(_ int, m *plane) { after = m }, func(ctx context.Context, d *ddp, _ *local.Group) error {
+		if err := trainer.Load(after, pretrained()); err != nil {
+			return err
+		}
+		return steps(ctx, d, 2)
+	})
+	if !slices.Equal(got, valuesOf(before)) {
+		t.Errorf("with Load after New the values are %v, and before it %v", got, valuesOf(before))
+	}
+}
+
+func TestLoadWithoutTheCounterOfBatchNorm(t *testing.T) {
+	m := newPlane()
+	m.params = append(m.params, &trainer.Param{Name: "bn.num_batches_tracked", Role: trainer.Buffer})
+	if err := trainer.Load(m, pretrained()); err != nil || len(valuesOf(m)) != 5 {
+		t.Errorf("the model has %v: %v", valuesOf(m), err)
+	}
+}
+
+func TestLoadRefuses(t *testing.T) {
+	all := pretrained()
+	for want, c := range map[string]struct {
+		tensors []trainer.Tensor
+		except  []string
+	}{
+		"the model has no third.weight":                         {append(pretrained(), trainer.Tensor{Name: "third.weight"}), nil},
+		"the tensors have bias twice":                           {append(pretrained(), all[0]), nil},
+		"the tensors lack bias.":                                {all[1:], nil},
+		"the tensors lack first.weight, second.weight, bias.":   {nil, nil},
+		"second.weight (1 values as [1 1], the model has [1])":  {append(all[:3:3], trainer.Tensor{Name: "second.weight", Shape: []int{1, 1}, Data: []float32{3}}), nil},
+		"second.weight (2 values as [1], the model has [1])":    {append(all[:3:3], trainer.Tensor{Name: "second.weight", Shape: []int{1}, Data: []float32{3, 3}}), nil},
+		"neither the model nor the tensors have a layer secon.": {all, []string{"secon"}},
+		"no tensor left": {all, []string{"first", "second", "bias"}},
+	} {
+		m := newPlane()
+		before := stage(t, m, new(optim.SGD), trainer.Config{}, 0)
+		wantError(t, trainer.Load(m, c.tensors, c.except...), want)
+		if !slices.Equal(valuesOf(m), before) {
+			t.Errorf("%s: the model has changed", want)
+		}
+	}
+}
+
+func TestKeepWeights(t *testing.T) {
+	log, text := newLog()
+	m := newPlane()
+	m.params[0].Role = trainer.Frozen
+	m.around = leaving(0)
+	drawn := stage(t, m, new(optim.SGD), trainer.Config{Log: log}, 3)
+	want := valuesOf(m)
+
+	// The roles change, so the values move in memory. The bias is a new head.
+	m.params[0].Role = trainer.Trained
+	m.params[1].Role = trainer.Frozen
+	m.params[2] = &trainer.Param{Name: "bias"}
+	m.around = leaving(1)
+	want[3] = drawn[3]
+	if first := stage(t, m, new(optim.SGD), trainer.Config{Log: log, KeepWeights: true}, 3); !slices.Equal(first, want) || text.Len() > 0 {
+		t.Errorf("the second stage starts from %v, want %v: %s", first, want, text)
+	}
+	if n := m.params[1].Grad.Len(); n != 0 {
+		t.Errorf("a frozen parameter has %d gradients", n)
+	}
+
+	if first := stage(t, m, new(optim.SGD), trainer.Config{Log: log}, 0); !slices.Equal(first, drawn) || !strings.Contains(text.String(), "KeepWeights") {
+		t.Errorf("without KeepWeights a stage starts from %v, want %v and a warning: %s", first, drawn, text)
+	}
+}
+
+// Momenta of an earlier stage may belong to other parameters. Restored ones are meant for this one.
+func TestOptimizerOfAnEarlierStage(t *testing.T) {
+	result := func(opt trainer.Optimizer) []float32 {
+		m := newPlane()
+		stage(t, m, opt, trainer.Config{}, 3)
+		return valuesOf(m)
+	}
+	opt := &optim.SGD{LR: optim.Constant(0.1), Momentum: 0.9}
+	fresh := result(opt)
+	if again := result(opt); !slices.Equal(again, fresh) {
+		t.Errorf("a used optimizer gives %v, a new one %v", again, fresh)
+	}
+	if err := opt.Restore(map[string][]float32{"momentum": {1, 1, 1, 1}}); err != nil {
+		t.Fatal(err)
+	}
+	if slices.Equal(result(opt), fresh) {
+		t.Error("restored momenta had no effect")
+	}
+}
