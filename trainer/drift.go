@@ -8,7 +8,8 @@ import (
 	"hash/crc32"
 	"math"
 	"math/bits"
-	"unsafe"
+
+	"github.com/shardfeed/shardfeed/batch"
 )
 
 // Ranks exchange gradients, and not values. Their values stay equal only as long
@@ -75,7 +76,7 @@ func (d *DDP[B]) appendDigest(digest []byte) ([]byte, error) {
 					return nil, fmt.Errorf("trainer: reading %s: %w", at.Name, err)
 				}
 			}
-			sum = crc32.Update(sum, castagnoli, unsafe.Slice((*byte)(unsafe.Pointer(&values[0])), 4*len(values)))
+			sum = crc32.Update(sum, castagnoli, batch.Values("", values).Data)
 		}
 		digest = binary.LittleEndian.AppendUint32(digest, sum)
 	}

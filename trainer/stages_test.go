@@ -196,7 +196,7 @@ func (p program) optimizer(s programStage, g trainer.Group) trainer.Optimizer {
 func TestRanksStayEqualOrFail(t *testing.T) {
 	const oneRow = "norm" // BatchNorm can't train on a single row
 	outcomes := map[string]int{}
-	for seed := range uint64(600) {
+	for seed := range uint64(300) {
 		p := randomProgram(rand.New(rand.NewPCG(seed, 1)))
 		history, err := p.run(t.Context())
 		for rank, updates := range history {

@@ -47,6 +47,7 @@ pinned   < gorgonia.org/cu github.com/NVIDIA/go-nvml
 pipeline < shards sampler loader pinned
 
 trainer      < github.com/viterin/vek github.com/ebitengine/purego
+trainer/backend < pinned
 trainer/cuda < pinned github.com/ebitengine/purego
 trainer/loop < pipeline sampler loader pinned
 
