@@ -89,7 +89,7 @@ func (p *Pipeline) continuation(c sampler.Cursor) (*plan, sampler.Cursor, error)
 // resumeSame returns the position of a cursor in the fresh plan, if that has the same data and order.
 func (p *Pipeline) resumeSame(c sampler.Cursor) (_ sampler.Cursor, err error) {
 	d := p.fresh.sampler
-	if p.cfg.DropLast && c.Step > 0 && c.Global > 0 && c.Global != d.Global && c.Step >= d.Order.Len()/c.Global {
+	if c.Step > 0 && c.Global > 0 && c.Global != d.Global && c.Step >= d.Order.Len()/c.Global && p.dropsShortStep(c, d.Order.Len()) {
 		c.Epoch, c.Step = c.Epoch+1, 0 // the old run had dropped the rest
 	}
 	if order, data, ok := strings.Cut(c.Order, " over "); d.Data != "" || ok && p.cfg.Sampler == nil {
@@ -175,9 +175,18 @@ func (p *Pipeline) checkSettings(c sampler.Cursor) error {
 // placeOf returns the place of a cursor in a run whose epochs have a length.
 func (p *Pipeline) placeOf(c sampler.Cursor, length int) course.Place {
 	whole, rest := length/c.Global, length%c.Global
-	dropsRest := p.cfg.DropLast || c.Tail == sampler.Drop && rest < max(1, p.cfg.World)
+	dropsRest := p.dropsShortStep(c, length) || c.Tail == sampler.Drop && rest < max(1, p.cfg.World)
 	if c.Step > whole || c.Step == whole && (rest == 0 || dropsRest && whole > 0) {
 		return course.Place{Epoch: c.Epoch + 1}
 	}
 	return course.Place{Epoch: c.Epoch, Position: c.Step * c.Global}
+}
+
+// dropsShortStep reports whether Config.DropLast omits the rows after the last multiple of a cursor's
+// global batch. It doesn't if padding makes a whole step of them.
+func (p *Pipeline) dropsShortStep(c sampler.Cursor, length int) bool {
+	world := max(1, p.cfg.World)
+	rest := length % c.Global
+	filled := c.Tail == sampler.Pad && rest%world > 0 && rest+world-rest%world >= c.Global
+	return p.cfg.DropLast && !filled
 }
