@@ -119,7 +119,7 @@ func (d *DDP[B]) checkDrift(all []report) error {
 		}
 		if float32(r.rate) != float32(all[first].rate) {
 			return fmt.Errorf("trainer: the ranks differ: at step %d rank %d has the learning rate %v, rank %d has %v: all need the same schedule. "+
-				"With Tail Uneven their numbers of batches differ, so take its length from sampler.Distributed.Steps", d.steps, rank, float32(r.rate), first, float32(all[first].rate))
+				"With Tail Uneven their numbers of batches differ, so take its length from loop.Run.Updates or sampler.Distributed.Steps", d.steps, rank, float32(r.rate), first, float32(all[first].rate))
 		}
 	}
 	return nil

@@ -73,6 +73,7 @@ type program struct {
 type programStage struct {
 	order      sampler.Distributed
 	accumulate int
+	dropLast   bool
 	adam       bool
 	frozen     []string // layers
 	newHead    bool
@@ -82,7 +83,7 @@ func randomProgram(r *rand.Rand) program {
 	p := program{ranks: 2 + r.IntN(3), samples: 25 + r.IntN(40), sync: r.IntN(2) == 0}
 	p.mistake = []string{noMistake, noMistake, ownSchedule, ownSchedule, sharedOptimizer, frozenBuffer}[r.IntN(6)]
 	for range 1 + r.IntN(3) {
-		s := programStage{accumulate: 1 + r.IntN(3), adam: r.IntN(2) == 0, newHead: r.IntN(3) == 0}
+		s := programStage{accumulate: 1 + r.IntN(3), dropLast: r.IntN(2) == 0, adam: r.IntN(2) == 0, newHead: r.IntN(3) == 0}
 		s.order = sampler.Distributed{
 			Order:  sampler.Shuffled(p.samples),
 			Seed:   r.Uint64(),
@@ -128,7 +129,7 @@ func (p program) run(ctx context.Context) (history [][]snapshot, err error) {
 			}
 			stays := p.setRoles(model, s)
 			run := loop.Run{
-				Data: clouds(p.samples), Order: s.order, Epochs: 2, Model: model,
+				Data: clouds(p.samples), Order: s.order, DropLast: s.dropLast, Epochs: 2, Model: model,
 				Optimizer: p.optimizer(s, g),
 				DDP:       trainer.Config{Accumulate: s.accumulate, KeepWeights: true},
 				Log:       slog.New(slog.DiscardHandler),
