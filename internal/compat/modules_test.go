@@ -87,8 +87,8 @@ func checkUsesOnly(t *testing.T, folder string, r release) {
 			files = append(files, file)
 		}
 	}
-	// Other imports fail, and the checker then accepts any use of them.
-	lacks := regexp.MustCompile(`undefined|unknown field|could not import ` + regexp.QuoteMeta(module))
+	// Other imports fail, so only errors about the names of a package or a type count.
+	lacks := regexp.MustCompile(`undefined: \w+\.|undefined \(|unknown field|could not import ` + regexp.QuoteMeta(module))
 	config := types.Config{Importer: recorded(readAPI(t, r.path("api-default.zip"))), Error: func(err error) {
 		if lacks.MatchString(err.Error()) {
 			t.Errorf("with the release %s: %v: require a later one: %s", r.commit, err, howToRequire)
