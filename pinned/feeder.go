@@ -129,7 +129,8 @@ func (f *Feeder) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Ba
 // Epochs yields the source's batches of the epochs from first to end-1 in
 // device memory, without the first skip of epoch first. While the body uses a
 // batch, the next one is copied. Compute that the body queues waits for its
-// batch. If the host can read the batch, it is complete when the body begins.
+// batch. If the host can read the batch, it is complete when the body begins;
+// if earlier compute holds up its copy for 5 s, the body gets a copy on the heap.
 //
 // An error comes last, with a nil batch. An error of the source is returned as
 // it is. If ctx is cancelled, the next item is an error with its cause.

@@ -97,7 +97,9 @@ type DDP[B any] struct {
 	stopping    bool
 
 	sharesOptimizer bool // with another rank
-	zeroRates       int  // number of updates with the learning rate 0
+	droppedWeights  bool // New has replaced trained values, and no step has warned of that yet
+	rateWasZero     bool // in the last update
+	warnedOfRate    bool
 
 	// Ranks scale gradients by rows/nominal before the sum. apply corrects the sum
 	// once the true number of rows is known.
@@ -116,7 +118,7 @@ type DDP[B any] struct {
 //
 // New allocates the parameters, calls m.Init and copies the values of rank 0 to
 // the other ranks. It keeps the model's values after [Load], or with
-// Config.KeepWeights. Otherwise it warns if the model had some.
+// Config.KeepWeights. Otherwise, if the model had some, the first step warns.
 //
 // To train in stages, change the roles or the layers, and call New again. The
 // new DDP counts updates from 0, and an optimizer of package optim forgets its
@@ -127,12 +129,12 @@ func New[B any](ctx context.Context, g Group, m Model[B], opt Optimizer, cfg Con
 	if cfg.GlobalBatch <= 0 {
 		d.nominal = float64(g.Size() * cfg.Accumulate)
 	}
-	settings, release := d.claim()
+	settings, release := d.register()
 	defer release()
 	if err := compare(ctx, g, settings); err != nil {
 		return nil, err
 	}
-	if err := d.checkClaims(); err != nil {
+	if err := d.checkSharing(); err != nil {
 		return nil, err
 	}
 	kept, err := d.keptWeights()
@@ -150,9 +152,6 @@ func New[B any](ctx context.Context, g Group, m Model[B], opt Optimizer, cfg Con
 	}
 	if err := g.Broadcast(ctx, d.value, 0); err != nil {
 		return nil, fmt.Errorf("trainer: the first values: %w", err)
-	}
-	if d.builtin != nil {
-		d.builtin.Adopt()
 	}
 	return d, nil
 }
@@ -298,6 +297,7 @@ func (d *DDP[B]) beginStep() error {
 	if err := d.checkParams(); err != nil {
 		return err
 	}
+	d.warnOfDroppedWeights()
 	if d.pending > 0 || len(d.before) == 0 {
 		return nil
 	}
@@ -362,11 +362,10 @@ func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64
 	if err := d.sums.Finish(ctx); err != nil {
 		return 0, err
 	}
-	rate, err := d.fixRate()
-	if err != nil {
-		return 0, err
+	if err := d.takeOptimizer(); err != nil {
+		return 0, fmt.Errorf("trainer: step %d: %w", d.steps, err)
 	}
-	reports, err := d.exchange(ctx, rate)
+	reports, err := d.exchange(ctx, d.fixRate())
 	if err := d.sums.Wait(); err != nil { // it explains a failed exchange
 		return 0, err
 	}
@@ -384,23 +383,34 @@ func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64
 	return loss, err
 }
 
-// fixRate returns the learning rate of the running update, or NaN if the optimizer
-// is not built in. It warns of the second rate of 0, since a warm-up may have one.
-func (d *DDP[B]) fixRate() (float64, error) {
+// takeOptimizer makes the state of a built-in optimizer this DDP's.
+func (d *DDP[B]) takeOptimizer() error {
 	if d.builtin == nil {
-		return math.NaN(), nil
+		return nil
 	}
-	rate, err := d.builtin.FixRate(d.steps)
-	if err != nil {
-		return 0, fmt.Errorf("trainer: step %d: %w", d.steps, err)
+	return d.builtin.Take()
+}
+
+// fixRate returns the learning rate of the running update, or NaN if the optimizer
+// is not built in. It warns of two rates of 0 in a row: a warm-up may have one.
+func (d *DDP[B]) fixRate() float64 {
+	if d.builtin == nil {
+		return math.NaN()
 	}
-	if rate == 0 {
-		d.zeroRates++
+	rate := d.builtin.FixRate(d.steps)
+	if rate == 0 && d.rateWasZero && !d.warnedOfRate {
+		d.warn("the learning rate is 0, so the model learns nothing: a schedule needs the number of updates of the whole run", "update", d.steps)
+		d.warnedOfRate = true
 	}
-	if rate == 0 && d.zeroRates == 2 && d.group.Rank() == 0 {
-		d.cfg.Log.Warn("the learning rate is 0, so the model learns nothing: a schedule needs the number of updates of the whole run", "update", d.steps)
+	d.rateWasZero = rate == 0
+	return rate
+}
+
+// warn logs a message that is the same on all ranks.
+func (d *DDP[B]) warn(message string, args ...any) {
+	if d.group.Rank() == 0 {
+		d.cfg.Log.Warn(message, args...)
 	}
-	return rate, nil
 }
 
 // reset starts the next update.

@@ -298,7 +298,7 @@ func TestScheduleOverNoUpdates(t *testing.T) {
 }
 
 func TestWarningOfTheRateZero(t *testing.T) {
-	for want, schedule := range []optim.Schedule{optim.Warmup(2, 0, optim.Linear(0.1, 6)), optim.Linear(0.1, 3)} {
+	for want, schedule := range []optim.Schedule{func(step int) float64 { return float64(step%3) / 10 }, optim.Linear(0.1, 3)} {
 		log, text := newLog()
 		err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
 			d, err := trainer.New[points](ctx, g, newPlane(), &optim.SGD{LR: schedule}, trainer.Config{Log: log})

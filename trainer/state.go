@@ -18,6 +18,9 @@ func (d *DDP[B]) Save() ([]Tensor, error) {
 	if err != nil {
 		return nil, err
 	}
+	if d.builtin != nil && d.builtin.Taken() { // as before the first update of a later stage
+		return tensors, nil
+	}
 	state := d.opt.State()
 	for _, name := range slices.Sorted(maps.Keys(state)) {
 		if n := state[name].Len(); n != d.grad.Len() {
@@ -73,7 +76,7 @@ func (d *DDP[B]) Restore(ctx context.Context, updates int, tensors []Tensor) err
 	if err := d.value.Write(value); err != nil {
 		return fmt.Errorf("trainer: restoring the values: %w", err)
 	}
-	if err := d.opt.Restore(state); err != nil {
+	if err := d.restoreOptimizer(state); err != nil {
 		return fmt.Errorf("trainer: restoring the optimizer: %w", err)
 	}
 	if err := zero(d.grad); err != nil {
@@ -81,7 +84,19 @@ func (d *DDP[B]) Restore(ctx context.Context, updates int, tensors []Tensor) err
 	}
 	d.reset()
 	d.steps = updates
+	d.droppedWeights = false
 	return nil
+}
+
+// restoreOptimizer replaces the optimizer's state by one that is this DDP's.
+func (d *DDP[B]) restoreOptimizer(state map[string][]float32) error {
+	if err := d.takeOptimizer(); err != nil { // another DDP's state may have another length
+		return err
+	}
+	if err := d.opt.Restore(state); err != nil {
+		return err
+	}
+	return d.takeOptimizer()
 }
 
 // match copies tensors into one slice of all values and one slice for each

@@ -15,8 +15,8 @@ import (
 // Load ignores the optimizer's state in a checkpoint. It is an error if another
 // tensor is unknown, missing or of another shape, and then the model has not
 // changed. except names layers or parameters to leave out, both of the tensors
-// and of the model: "fc" leaves out fc.weight and fc.bias. If these have no
-// values yet, New draws them.
+// and of the model: "fc" leaves out fc.weight and fc.bias. These keep the
+// values that they have. If they have none, New draws them.
 func Load[B any](m Model[B], tensors []Tensor, except ...string) error {
 	params := m.Params()
 	given, err := weightsOf(params, tensors, except)
@@ -167,17 +167,44 @@ func (w weights) write() error {
 	return nil
 }
 
-// keptWeights returns the values of the model that New keeps. It warns if New
-// drops some.
+// keptWeights returns the values of the model that New keeps. It notes if New drops some.
 func (d *DDP[B]) keptWeights() (weights, error) {
-	if d.cfg.KeepWeights || slices.ContainsFunc(d.params, func(p *Param) bool { return p.loaded }) {
+	if d.cfg.KeepWeights || d.loaded() {
 		return readWeights(d.params)
 	}
-	used := func(p *Param) bool {
+	d.droppedWeights = slices.ContainsFunc(d.params, func(p *Param) bool {
 		return p.Value.device != nil || slices.ContainsFunc(p.Value.Host, func(x float32) bool { return x != 0 })
-	}
-	if d.group.Rank() == 0 && slices.ContainsFunc(d.params, used) {
-		d.cfg.Log.Warn("the model has weights, but training starts from new ones: to go on with them, set KeepWeights in trainer.Config, which is Run.DDP; to start anew, make a new model")
-	}
+	})
 	return nil, nil
+}
+
+// loaded reports whether Load has given the model values.
+func (d *DDP[B]) loaded() bool {
+	return slices.ContainsFunc(d.params, func(p *Param) bool { return p.loaded })
+}
+
+// warnOfDroppedWeights waits for the first step, since Restore or Load may follow New.
+func (d *DDP[B]) warnOfDroppedWeights() {
+	if d.droppedWeights && !d.loaded() {
+		d.warn("the model had weights, but training starts from new ones: to go on with them, set KeepWeights in trainer.Config, which is Run.DDP; to start anew, make a new model")
+	}
+	d.droppedWeights = false
+}
+
+// checkParams fails if the program has changed a parameter in a way that only New takes up.
+func (d *DDP[B]) checkParams() error {
+	for i, p := range d.params {
+		at := d.ranges[i]
+		was := d.roles[i]
+		unfrozen := p.Role == Trained && was != Trained
+		frozen := p.Role != Trained && was == Trained && !d.cfg.FindUnused
+		if unfrozen || frozen {
+			return fmt.Errorf("trainer: the Role of %s has changed since trainer.New: to freeze or unfreeze, call New or Run.Train again, with KeepWeights in trainer.Config", p.Name)
+		}
+		moved := was != Frozen && !p.Value.is(d.value.Slice(at.From, at.To))
+		if moved || was == Trained && !p.Grad.is(d.grad.Slice(at.From, at.To)) {
+			return fmt.Errorf("trainer: %s no longer has the memory that this DDP trains: after a second trainer.New use only the new DDP, and change values with Value.Write or trainer.Load", p.Name)
+		}
+	}
+	return nil
 }

@@ -3,6 +3,8 @@ package trainer_test
 import (
 	"bytes"
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -167,7 +169,7 @@ func TestKeepWeights(t *testing.T) {
 		t.Errorf("a frozen parameter has %d gradients", n)
 	}
 
-	if first := stage(t, m, new(optim.SGD), trainer.Config{Log: log}, 0); !slices.Equal(first, drawn) || !strings.Contains(text.String(), "KeepWeights") {
+	if first := stage(t, m, new(optim.SGD), trainer.Config{Log: log}, 1); !slices.Equal(first, drawn) || !strings.Contains(text.String(), "KeepWeights") {
 		t.Errorf("without KeepWeights a stage starts from %v, want %v and a warning: %s", first, drawn, text)
 	}
 }
@@ -189,5 +191,92 @@ func TestOptimizerOfAnEarlierStage(t *testing.T) {
 	}
 	if slices.Equal(result(opt), fresh) {
 		t.Error("restored momenta had no effect")
+	}
+}
+
+// A program that starts again restores its finished first stage, and must then go on as an unbroken one.
+func TestStageAfterARestoredStage(t *testing.T) {
+	log, text := newLog()
+	var saved []trainer.Tensor
+	var results [][]float32
+	for _, restarted := range []bool{false, true} {
+		m := newPlane()
+		opt := &optim.SGD{LR: optim.Constant(0.1), Momentum: 0.9}
+		err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
+			m.params[0].Role = trainer.Frozen
+			m.around = leaving(0)
+			first, err := trainer.New[points](ctx, g, m, opt, trainer.Config{})
+			if err != nil {
+				return err
+			}
+			if restarted {
+				err = first.Restore(ctx, 3, saved)
+			} else if err = steps(ctx, first, 3); err == nil {
+				saved, err = first.Save()
+			}
+			if err != nil {
+				return err
+			}
+
+			m.params[0].Role = trainer.Trained
+			m.around = nil
+			second, err := trainer.New[points](ctx, g, m, opt, trainer.Config{Log: log})
+			if err == nil {
+				err = second.Restore(ctx, 0, saved[:3]) // the values alone
+			}
+			if err != nil {
+				return err
+			}
+			// A model that never steps may get the same optimizer.
+			teacher, err := trainer.New[points](ctx, g, newPlane(), opt, trainer.Config{})
+			if err == nil {
+				err = steps(ctx, second, 3)
+			}
+			if err != nil {
+				return err
+			}
+			if tensors, err := teacher.Save(); err != nil || len(tensors) != 3 {
+				return fmt.Errorf("the teacher has saved %d tensors: %w", len(tensors), err)
+			}
+			third, err := trainer.New[points](ctx, g, m, opt, trainer.Config{KeepWeights: true})
+			if err == nil && restarted {
+				var tensors []trainer.Tensor
+				if tensors, err = third.Save(); err == nil {
+					err = third.Restore(ctx, 0, tensors)
+				}
+			}
+			if err != nil {
+				return err
+			}
+			return steps(ctx, third, 3)
+		}).Wait()
+		if err != nil {
+			t.Fatal(err)
+		}
+		results = append(results, valuesOf(m))
+	}
+	if !slices.Equal(results[0], results[1]) || text.Len() > 0 {
+		t.Errorf("unbroken and restarted, the values are %v: %s", results, text)
+	}
+}
+
+func TestRestoredMomentaStayInTheirStage(t *testing.T) {
+	opt := &optim.SGD{LR: optim.Constant(0.1), Momentum: 0.9}
+	err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
+		d, err := trainer.New[points](ctx, g, newPlane(), opt, trainer.Config{})
+		if err == nil {
+			err = steps(ctx, d, 3)
+		}
+		tensors, _ := d.Save()
+		return errors.Join(err, d.Restore(ctx, 3, tensors))
+	}).Wait()
+	if err != nil {
+		t.Fatal(err)
+	}
+	used, fresh := newPlane(), newPlane()
+	stage(t, used, opt, trainer.Config{}, 2)
+	stage(t, fresh, &optim.SGD{LR: optim.Constant(0.1), Momentum: 0.9}, trainer.Config{}, 2)
+	if !slices.Equal(valuesOf(used), valuesOf(fresh)) {
+		t.Errorf("a used optimizer gives %v, a new one %v", valuesOf(used), valuesOf(fresh))
 	}
 }

@@ -42,6 +42,7 @@ type Classifier interface {
 	StepEmpty(ctx context.Context, ready func(param int)) error
 	Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error
 	Predict(ctx context.Context, b *batch.Batch, classes []int) ([]int, error)
+	Logits(ctx context.Context, b *batch.Batch, values []float32) ([]float32, error)
 }
 
 // Config says how a rank joins the others. The zero Config works.

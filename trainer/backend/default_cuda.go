@@ -32,7 +32,7 @@ func (c Config) joinDefault(ctx context.Context, world rendezvous.World) (*Backe
 		Device:      engine.Device,
 		Name:        engine.Device.Info().Name,
 		BLAS:        engine.BLAS,
-		classifier:  func(net []nn.Layer) Classifier { return &gpu.Classifier{Net: net} },
+		classifier:  func(net []nn.Layer) Classifier { return &gpu.Classifier{Net: net, Engine: engine} },
 		closeDevice: engine.Close,
 	}, nil
 }

@@ -126,7 +126,7 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 			return Matrix{}, err
 		}
 		if l.count == 1 {
-			return Matrix{}, fmt.Errorf("layer %s: expected more than 1 value per channel when training, got 1: use larger batches", l.Name)
+			return Matrix{}, fmt.Errorf("layer %s: expected more than 1 value per channel when training, got 1: use larger batches. If only an epoch's last step is so small, set DropLast; with 2 rows a rank, use the Tail sampler.Drop", l.Name)
 		}
 		if l.count > 0 {
 			l.track()

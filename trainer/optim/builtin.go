@@ -10,9 +10,9 @@ func init() {
 	builtin.Of = func(optimizer any) builtin.Optimizer {
 		switch o := optimizer.(type) {
 		case *SGD:
-			return &view{&o.memory, &o.LR}
+			return &view{memory: &o.memory, schedule: &o.LR}
 		case *AdamW:
-			return &view{&o.memory, &o.LR}
+			return &view{memory: &o.memory, schedule: &o.LR}
 		}
 		return nil
 	}
@@ -22,24 +22,29 @@ func init() {
 type view struct {
 	memory   *memory
 	schedule *Schedule
+	hasOwned bool
 }
 
-// Adopt implements builtin.Optimizer.
-func (v *view) Adopt() {
-	if v.memory.updated {
+// Take implements builtin.Optimizer.
+func (v *view) Take() error {
+	if v.Taken() {
+		if v.hasOwned && v.memory.state != nil {
+			return errors.New("optim: two models use one optimizer, so their momenta would mix: make an optimizer for each trainer.New")
+		}
 		v.memory.state = nil
 	}
 	v.memory.owner = v
+	v.hasOwned = true
+	return nil
 }
 
+// Taken implements builtin.Optimizer.
+func (v *view) Taken() bool { return v.memory.owner != nil && v.memory.owner != v }
+
 // FixRate implements builtin.Optimizer.
-func (v *view) FixRate(step int) (float64, error) {
-	m := v.memory
-	if m.owner != v && m.state != nil {
-		return 0, errors.New("optim: two models use one optimizer, so their momenta would mix: make an optimizer for each trainer.New")
-	}
-	m.fixed = fixedRate{set: true, step: step, rate: v.schedule.at(step)}
-	return m.fixed.rate, nil
+func (v *view) FixRate(step int) float64 {
+	v.memory.fixed = fixedRate{set: true, step: step, rate: v.schedule.at(step)}
+	return v.memory.fixed.rate
 }
 
 // fixedRate is a rate that the ranks have compared. With it, a schedule is called once for an update.

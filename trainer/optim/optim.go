@@ -68,9 +68,8 @@ type memory struct {
 	norm  float64
 	runs  []Run // of the last update; the next one reuses the slice
 
-	updated bool  // the state comes from updates, and not from Restore
-	owner   *view // of the DDP that has adopted the optimizer
-	fixed   fixedRate
+	owner *view // of the DDP whose state it is, or nil
+	fixed fixedRate
 }
 
 // Norm returns the norm of all gradients in the last Update, after Scale and
@@ -119,7 +118,7 @@ func (m *memory) restore(optimizer string, state map[string][]float32, names ...
 	}
 	if len(state) == 0 {
 		m.state = nil
-		m.updated = false
+		m.owner = nil
 		return nil
 	}
 	restored := map[string]trainer.Floats{}
@@ -146,7 +145,7 @@ func (m *memory) restore(optimizer string, state map[string][]float32, names ...
 		restored[name] = now
 	}
 	m.state = restored
-	m.updated = false
+	m.owner = nil
 	return nil
 }
 
@@ -189,7 +188,6 @@ func (m *memory) begin(u trainer.Update, s settings) (step Step, rate float64, e
 		}
 	}
 	m.norm = norm
-	m.updated = true
 	m.plan(u.Params, s)
 	return Step{Value: u.Value, Grad: u.Grad, Runs: m.runs, Scale: float32(scale), Bound: float32(s.clip.Value)}, rate, nil
 }

@@ -39,7 +39,7 @@ func TestSchedules(t *testing.T) {
 		{"no warm-up", Warmup(0, 0, Linear(0.4, 2)), 0, 0.4},
 		{"less than no warm-up", Warmup(-3, 0, Linear(0.4, 2)), 1, 0.2},
 	} {
-		if got := c.at(c.step); math.Abs(got-c.want) > 1e-15 {
+		if got := c.at(c.step); !(math.Abs(got-c.want) <= 1e-15) {
 			t.Errorf("%s at %d: %v, want %v", c.name, c.step, got, c.want)
 		}
 	}

@@ -63,7 +63,7 @@ func (l *batchNorm) forward(n *network, x matrix) matrix {
 	if l.normalized = n.Train && !l.Frozen; l.normalized {
 		l.moments(n)
 		if l.count == 1 {
-			n.fail(errors.New("expected more than 1 value per channel when training, got 1: take larger batches"))
+			n.fail(errors.New("expected more than 1 value per channel when training, got 1: take larger batches. If only an epoch's last step is so small, set DropLast; with 2 rows a rank, use the Tail sampler.Drop"))
 		}
 		if l.count > 0 {
 			n.launch("track", l.Channels, l.list(listInvStd), l.value(bnMean), l.value(bnVar), l.value(bnBatches), l.list(listMean), l.list(listM2), l.count)

@@ -5,14 +5,16 @@
 // them, although its own Update may choose another rate.
 package builtin
 
-// Optimizer is an SGD or an AdamW, as one DDP sees it.
+// Optimizer is an SGD or an AdamW, as one DDP sees it. Its state belongs to the DDP that last
+// called Take, or to none if the program has restored it since.
 type Optimizer interface {
-	// Adopt makes the optimizer serve this DDP. It drops the state that earlier
-	// updates have left, but not one that was restored since.
-	Adopt()
+	// Take makes the state this DDP's. It drops that of another DDP, which may be for other
+	// parameters. It fails if that DDP took it from this one, since the two then alternate.
+	Take() error
+	// Taken reports whether the state belongs to another DDP.
+	Taken() bool
 	// FixRate returns the learning rate of a step, which the next Update then uses.
-	// It fails if the optimizer has a state, and another DDP has adopted it.
-	FixRate(step int) (float64, error)
+	FixRate(step int) float64
 }
 
 // Of returns a new view of an optimizer, or nil if it is not exactly an SGD or an

@@ -36,7 +36,7 @@ func RefuseNulls[T int | float64](b *batch.Batch, name string, values []T, width
 		for i, v := range values[row*width:][:width] {
 			missing := null.Row || i < len(null.Values) && null.Values[i]
 			if missing && v == 0 {
-				return fmt.Errorf("the column %q is null in sample %d, and would count as 0: leave out such samples, as with sampler.Exclude, or give the column a value in Options.Fill and don't set Options.Nulls", name, b.Samples[row])
+				return fmt.Errorf("the column %q is null in sample %d, and would count as 0: leave out such samples, as with sampler.Exclude, or give the column a value in Options.Fill and don't set Options.Nulls. If a transform has chosen this 0, let it delete the column from the batch's Nulls", name, b.Samples[row])
 			}
 		}
 	}

@@ -1,0 +1,22 @@
+package columns
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// A null is compared with its own value, also in a later row of a wide column.
+func TestRefuseNullsInWideRows(t *testing.T) {
+	b := &batch.Batch{Step: batch.Step{Samples: []int{7, 8}}}
+	b.SetNull("target", 1, batch.Null{Values: []bool{false, false, true}})
+
+	err := RefuseNulls(b, "target", []float64{1, 2, 3, 4, 5, 0}, 3)
+	if err == nil || !strings.Contains(err.Error(), "null in sample 8") {
+		t.Errorf("a null that counts as 0: %v", err)
+	}
+	if err := RefuseNulls(b, "target", []float64{0, 0, 0, 0, 0, 6}, 3); err != nil {
+		t.Errorf("a filled null among real zeros: %v", err)
+	}
+}
