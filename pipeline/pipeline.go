@@ -271,6 +271,18 @@ func (p *Pipeline) Prefetch() loader.Config {
 // is nil after New.
 func (p *Pipeline) Columns() []shards.Column { return p.columns }
 
+// Classes returns the names of the classes, for each column that has their numbers. The caller must
+// not change the names.
+func (p *Pipeline) Classes() map[string][]string {
+	classes := map[string][]string{}
+	for _, c := range p.columns {
+		if c.Classes != nil {
+			classes[c.Name] = c.Classes
+		}
+	}
+	return classes
+}
+
 // Len returns the number of samples that all ranks together read in an epoch.
 func (p *Pipeline) Len() int { return p.set.Len() }
 

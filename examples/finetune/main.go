@@ -11,6 +11,7 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -25,10 +26,9 @@ import (
 )
 
 var (
-	classes = flag.Int("classes", 2, "number of classes")
-	size    = flag.Int("size", 224, "height and width of the net's input")
-	epochs  = flag.Int("epochs", 2, "epochs of each stage")
-	out     = flag.String("out", "finetuned", "directory for checkpoints")
+	size   = flag.Int("size", 224, "height and width of the net's input")
+	epochs = flag.Int("epochs", 2, "epochs of each stage")
+	out    = flag.String("out", "finetuned", "directory for checkpoints")
 )
 
 func main() {
@@ -42,6 +42,9 @@ func main() {
 }
 
 func run(ctx context.Context, weightsFile, dir string) error {
+	if _, err := os.Stat(*out); err == nil {
+		return fmt.Errorf("%s exists: name a new directory with -out", *out)
+	}
 	weights, err := checkpoint.ReadFile(weightsFile)
 	if err != nil {
 		return err
@@ -77,8 +80,9 @@ func finetune(ctx context.Context, group trainer.Group, weights []trainer.Tensor
 		return err
 	}
 	defer data.Close()
+	names := data.Classes()["label"]
 
-	model := &nn.Classifier{Net: nn.ResNet18(3, *size, *size, *classes)}
+	model := &nn.Classifier{Net: nn.ResNet18(3, *size, *size, len(names))}
 	if err := trainer.Load(model, weights, "fc"); err != nil { // all but the head
 		return err
 	}
@@ -111,12 +115,13 @@ func predict(ctx context.Context, dir string) error {
 		return err
 	}
 	defer data.Close()
+	names := data.Classes()["label"]
 
 	saved, err := checkpoint.Load(*out, checkpoint.Best, nil)
 	if err != nil {
 		return err
 	}
-	model := &nn.Classifier{Net: nn.ResNet18(3, *size, *size, *classes)}
+	model := &nn.Classifier{Net: nn.ResNet18(3, *size, *size, len(names))}
 	if err := trainer.Load(model, saved.Tensors); err != nil {
 		return err
 	}
@@ -129,7 +134,7 @@ func predict(ctx context.Context, dir string) error {
 			return err
 		}
 		for row, class := range predicted {
-			fmt.Printf("%s: class %d\n", data.File(b.Samples[row]), class)
+			fmt.Printf("%s: %s\n", data.File(b.Samples[row]), names[class])
 		}
 	}
 	return nil

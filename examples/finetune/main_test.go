@@ -84,7 +84,7 @@ func TestFinetune(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range 9 {
-		if want := fmt.Sprintf("class%d/%d.png: class %[1]d\n", i%2, i); !strings.Contains(string(text), want) {
+		if want := fmt.Sprintf("class%d/%d.png: class%[1]d\n", i%2, i); !strings.Contains(string(text), want) {
 			t.Errorf("the program didn't print %q:\n%s", want, text)
 		}
 	}

@@ -3,6 +3,7 @@ package backend_test
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -95,5 +96,56 @@ func TestIncompleteEnvironment(t *testing.T) {
 	t.Setenv("RANK", "1")
 	if _, err := backend.Join(t.Context()); err == nil || !strings.Contains(err.Error(), "WORLD_SIZE") {
 		t.Errorf("got %v", err)
+	}
+}
+
+// A loaded classifier predicts without trainer.New. A NaN has no class.
+func TestServe(t *testing.T) {
+	ctx := t.Context()
+	b, err := backend.Config{}.Join(ctx, alone)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	model := b.Classifier([]nn.Layer{&nn.Linear{Name: "fc", In: 1, Out: 2}})
+	weights := []trainer.Tensor{
+		{Name: "fc.weight", Shape: []int{2, 1}, Data: []float32{-1, 1}},
+		{Name: "fc.bias", Shape: []int{2}, Data: []float32{0, 0.5}},
+	}
+	if err := trainer.Load(model, weights); err != nil {
+		t.Fatal(err)
+	}
+	numbers := []float32{-2, 3, 1, float32(math.NaN())}
+	read := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
+		return batch.From(step, batch.Values("image", numbers[step.Samples[0]:][:2], 1))
+	}
+	plan := batch.Plan{Samples: sampler.Distributed{Order: sampler.Sequential(4)}.Epoch, Size: 2}
+	pool := pinned.NewPool(b.Device, pinned.PoolConfig{})
+	defer pool.Close()
+	feeder := pinned.NewFeeder(loader.New(plan, func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+		rows, err := read(ctx, step)
+		if err != nil {
+			return nil, err
+		}
+		return rows.Move(pool)
+	}, loader.Config{}).Epochs, b.Device, pinned.FeederConfig{})
+	defer feeder.Close()
+	var classes []int
+	var logits []float32
+	var failed error
+	for rows, err := range feeder.Epoch(ctx, 0, 0) {
+		if err == nil {
+			logits, err = model.Logits(ctx, rows, logits)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		classes, failed = model.Predict(ctx, rows, classes)
+	}
+	if !slices.Equal(classes, []int{0, 1}) || !slices.Equal(logits[:4], []float32{2, -1.5, -3, 3.5}) {
+		t.Errorf("the classes are %v, and the logits %v", classes, logits)
+	}
+	if failed == nil || !strings.Contains(failed.Error(), "sample 3 is NaN") {
+		t.Errorf("a NaN gives %v", failed)
 	}
 }

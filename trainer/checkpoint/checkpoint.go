@@ -105,6 +105,9 @@ func Load(dir, name string, state any) (Checkpoint, error) {
 // ReadFile returns the tensors of a safetensors file, such as pretrained weights. Pass them to
 // trainer.Load.
 func ReadFile(name string) ([]trainer.Tensor, error) {
+	if info, err := os.Stat(name); err == nil && info.IsDir() {
+		return nil, fmt.Errorf("checkpoint: %s is a directory: name a safetensors file, or read a run's checkpoints with checkpoint.Load", name)
+	}
 	tensors, err := readModel(name, readTensors)
 	if err != nil {
 		return nil, fmt.Errorf("checkpoint: %w", err)
@@ -215,6 +218,9 @@ func find(dir, name string) (step int, err error) {
 	default:
 		err = fmt.Errorf("invalid checkpoint name %q: use latest, best, or a name such as step-500", name)
 	}
+	if _, isStep := parseName(filepath.Base(dir)); err == nil && len(steps) == 0 && isStep && hasState(dir) {
+		return none, fmt.Errorf("%s is one checkpoint: pass the directory above it, and the name %s", dir, filepath.Base(dir))
+	}
 	if err == nil && step == none {
 		err = fmt.Errorf("%s has no checkpoint %q; it has the steps %d: %w", dir, name, steps, fs.ErrNotExist)
 	}
@@ -323,6 +329,12 @@ func peek(dir, name string, state any) (c Checkpoint, path string, err error) {
 		}
 	}
 	return Checkpoint{Step: step, Metric: file.Metric, State: state, MetricName: file.MetricName, Notes: file.Notes}, path, nil
+}
+
+// hasState reports whether a directory has the state of a checkpoint.
+func hasState(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, stateName))
+	return err == nil
 }
 
 // open opens a regular file and returns its size. It rejects other files:

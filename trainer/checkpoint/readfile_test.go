@@ -3,8 +3,10 @@ package checkpoint
 import (
 	"errors"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/trainer"
@@ -22,5 +24,28 @@ func TestReadFile(t *testing.T) {
 	}
 	if _, err := ReadFile(filepath.Join(dir, modelName)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a missing file gives %v", err)
+	}
+}
+
+func TestWrongFilesAreNamed(t *testing.T) {
+	dir := t.TempDir()
+	if err := Save(dir, Checkpoint{Step: 1}, 0); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := ReadFile(dir); err == nil || !strings.Contains(err.Error(), "is a directory") {
+		t.Errorf("ReadFile of a directory gives %v", err)
+	}
+	// A program takes fs.ErrNotExist for a fresh start.
+	if _, err := Load(filepath.Join(dir, "step-1"), Latest, nil); err == nil || errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("Load within a checkpoint gives %v", err)
+	}
+	for start, want := range map[string]string{"PK\x03\x04\x00\x00\x08\x08": "torch.save", "version https://": "Git LFS"} {
+		name := filepath.Join(t.TempDir(), "weights")
+		if err := os.WriteFile(name, []byte(start), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := ReadFile(name); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q gives %v, want %q", start, err, want)
+		}
 	}
 }

@@ -3,6 +3,7 @@ package checkpoint
 import (
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -93,6 +94,17 @@ func writeValues(w io.Writer, values []float32) error {
 	return nil
 }
 
+// otherFormat explains a file that is often mistaken for safetensors, by its first 8 bytes.
+func otherFormat(start string) (what string, ok bool) {
+	switch {
+	case strings.HasPrefix(start, "PK\x03\x04"), strings.HasPrefix(start, "\x80\x02\x8a"):
+		return "it is a file of torch.save, not a safetensors file: in Python, pass its state_dict to safetensors.torch.save_file", true
+	case start == "version ":
+		return "it is a pointer of Git LFS, not a safetensors file: run git lfs pull", true
+	}
+	return "", false
+}
+
 // readHeader reads the header of a safetensors file of size bytes. It checks
 // that the file has the data of all tensors.
 func readHeader(r io.Reader, size int64) ([]entry, error) {
@@ -105,6 +117,9 @@ func readHeader(r io.Reader, size int64) ([]entry, error) {
 	}
 	n := binary.LittleEndian.Uint64(length[:])
 	if n > maxHeader || int64(n) > size-8 {
+		if what, ok := otherFormat(string(length[:])); ok {
+			return nil, errors.New(what)
+		}
 		return nil, fmt.Errorf("the header has a length of %d bytes, but the limit is %d, and the file has only %d more: it is truncated, or not a safetensors file", n, maxHeader, size-8)
 	}
 	entries, err := parseHeader(io.LimitReader(r, int64(n)), size-8-int64(n))

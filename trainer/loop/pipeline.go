@@ -3,6 +3,7 @@ package loop
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -67,6 +68,27 @@ func checkTestPipeline(p pipeline, g trainer.Group) error {
 		return errors.New("loop: the pipeline in Run.Test drops its last step, but each sample must count: leave out Config.DropLast")
 	}
 	return nil
+}
+
+// warnOfOtherClasses warns if two pipelines give one class different numbers. That is no
+// error, since the model may not use the column.
+func (r *Run) warnOfOtherClasses() {
+	type classified interface{ Classes() map[string][]string }
+	data, ok := r.Data.(classified)
+	test, testOK := r.Test.(classified)
+	if !ok || !testOK {
+		return
+	}
+	known := data.Classes()
+	for column, names := range test.Classes() {
+		for number, name := range names {
+			if other := slices.Index(known[column], name); other >= 0 && other != number {
+				r.Log.Warn("a class has different numbers in Run.Data and Run.Test, so a score by that column is wrong: give both the same classes, as the folders train and val of one directory have",
+					"column", column, "class", name, "Data", other, "Test", number)
+				return
+			}
+		}
+	}
 }
 
 // checkRank compares the pipeline in a field of Run with the group.

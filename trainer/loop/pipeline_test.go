@@ -1,8 +1,10 @@
 package loop_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"log/slog"
 	"math"
 	"slices"
 	"strings"
@@ -103,5 +105,29 @@ func TestBadSamplesCountNoOtherTwice(t *testing.T) {
 	})
 	if rows := got.Score.All().Rows; rows != want {
 		t.Errorf("the score has %d rows, and %d are good", rows, want)
+	}
+}
+
+// named is data whose labels have names.
+type named struct {
+	loop.Data
+	names []string
+}
+
+func (n named) Classes() map[string][]string { return map[string][]string{"label": n.names} }
+
+var _ interface{ Classes() map[string][]string } = (*pipeline.Pipeline)(nil)
+
+func TestOtherClassNumbersInTest(t *testing.T) {
+	for want, names := range [][]string{{"ants"}, {"bees"}} {
+		var logged bytes.Buffer
+		_, err := train(t.Context(), 1, func(_ int, r *loop.Run) {
+			r.Data = named{r.Data, []string{"ants", "bees"}}
+			r.Test = named{r.Test, names}
+			r.Log = slog.New(slog.NewTextHandler(&logged, nil))
+		})
+		if got := strings.Count(logged.String(), "class=bees Data=1 Test=0"); err != nil || got != want {
+			t.Errorf("testing on %v gives the error %v and the log %q", names, err, &logged)
+		}
 	}
 }

@@ -95,6 +95,9 @@ func (r *Run) checkTest(g trainer.Group) error {
 	if r.Test.Len() == 0 {
 		return errors.New("loop: Run.Test has no samples: check where it reads them from, or leave it out")
 	}
+	if g.Rank() == 0 {
+		r.warnOfOtherClasses()
+	}
 	if p, ok := r.Test.(pipeline); ok {
 		return checkTestPipeline(p, g)
 	}

@@ -124,6 +124,9 @@ func (t *training) resume(ctx context.Context, start Start) error {
 		return fmt.Errorf("checkpoint %s: %w", t.Checkpoint, err)
 	}
 	t.note("resumed", "checkpoint", t.Checkpoint, "update", start.Updates, "epoch", t.at.Epoch, "step", t.at.Step)
+	if start.Updates >= t.stop {
+		t.note("the checkpoint is at the end of the run, so nothing is left to train: a new stage needs a directory of its own")
+	}
 	t.result.Epoch.Epoch = max(0, t.at.Epoch-1)
 	switch t.owed(start) {
 	case nothing:

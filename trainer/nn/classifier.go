@@ -108,12 +108,13 @@ func (c *Classifier) Predict(ctx context.Context, b *batch.Batch, classes []int)
 		return classes, err
 	}
 	defer c.passes.end()
-	scores, err := c.run(ctx, b, false)
+	y, err := c.run(ctx, b, false)
 	if err != nil {
 		return classes, err
 	}
-	for i := range scores.Rows {
-		classes = append(classes, argmax(scores.Row(i)))
+	classes, err = columns.AppendClasses(classes, b, y.Data[:y.Rows*y.Cols])
+	if err != nil {
+		return classes, fmt.Errorf("nn: %w", err)
 	}
 	return classes, nil
 }
@@ -178,7 +179,7 @@ func (c *Classifier) compare(scores Matrix, labels []int, scale float64, score *
 		if score != nil {
 			tally := score.class(label)
 			tally.Rows++
-			if argmax(row) == label {
+			if columns.Argmax(row) == label {
 				tally.Correct++
 			}
 		}
@@ -209,16 +210,4 @@ func crossEntropy(scores []float32, label int, scale float64, d []float32) float
 		d[j] = float32(scale * p)
 	}
 	return math.Log(sum) - (float64(scores[label]) - top)
-}
-
-// argmax returns the index of the highest value, the lowest one if there are
-// several.
-func argmax(v []float32) int {
-	best := 0
-	for i, x := range v {
-		if x > v[best] {
-			best = i
-		}
-	}
-	return best
 }

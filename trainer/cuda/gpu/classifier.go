@@ -186,20 +186,13 @@ func (c *Classifier) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Sco
 // Predict appends to classes the class with the highest score for each row that
 // isn't padding. The batch needs no labels.
 func (c *Classifier) Predict(ctx context.Context, b *batch.Batch, classes []int) ([]int, error) {
-	if err := c.begin(ctx, b, false); err != nil {
-		return classes, err
-	}
-	defer c.holder.End()
-	r, err := c.run(b, false, 0)
-	defer r.end.Release()
-	if err == nil {
-		err = c.net.e.Device.Wait(ctx, r.end)
-	}
+	logits, err := c.Logits(ctx, b, nil)
 	if err != nil {
 		return classes, err
 	}
-	for _, class := range r.best {
-		classes = append(classes, int(class))
+	classes, err = columns.AppendClasses(classes, b, logits)
+	if err != nil {
+		return classes, fmt.Errorf("gpu: %w", err)
 	}
 	return classes, nil
 }
