@@ -145,7 +145,7 @@ func TestChangeWithoutParameters(t *testing.T) {
 func TestParamsKeepTheirState(t *testing.T) {
 	c := classifier(t, 5, 4)
 	fc := c.Net[0].(*Linear)
-	if &c.Params()[0] != &c.Params()[0] {
+	if first := c.Params(); &first[0] != &c.Params()[0] {
 		t.Error("Params returns another slice for the same net")
 	}
 	c.Params()[0].Role = trainer.Frozen

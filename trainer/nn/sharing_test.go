@@ -29,7 +29,7 @@ type constants struct {
 // remembering is a layer from another package that keeps its output.
 type remembering struct {
 	identity
-	y Matrix
+	Y Matrix
 }
 
 func runOnce(ctx context.Context, c *Classifier, train bool) (err error) {

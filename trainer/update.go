@@ -1,0 +1,177 @@
+package trainer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+)
+
+// update runs compute, averages the gradients over all ranks and applies them.
+func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64, err error) {
+	d.sums.Reset()
+	// Other ranks may already wait for this one in an all-reduce. They end when
+	// the caller fails the group.
+	if err := compute(); err != nil {
+		return 0, err
+	}
+	computed := time.Now()
+	if err := d.sums.Finish(ctx); err != nil {
+		return 0, err
+	}
+	if err := d.takeOptimizer(); err != nil {
+		return 0, fmt.Errorf("trainer: step %d: %w", d.steps, err)
+	}
+	reports, err := d.exchange(ctx, d.fixRate())
+	if err := d.sums.Wait(); err != nil { // it explains a failed exchange
+		return 0, err
+	}
+	if err != nil {
+		return 0, fmt.Errorf("trainer: exchanging the losses of step %d: %w", d.steps, err)
+	}
+	if err := d.checkDrift(reports); err != nil {
+		return 0, err
+	}
+	all, exposed := d.sums.Times(computed)
+	d.stats.AllReduce += all
+	d.stats.Exposed += exposed
+	loss, err = d.apply(ctx, reports)
+	d.reset()
+	return loss, err
+}
+
+// takeOptimizer makes the state of a built-in optimizer this DDP's.
+func (d *DDP[B]) takeOptimizer() error {
+	if d.builtin == nil {
+		return nil
+	}
+	return d.builtin.Take()
+}
+
+// fixRate returns the learning rate of the running update, or NaN if the optimizer
+// is not built in. It warns of two rates of 0 in a row: a warm-up may have one.
+func (d *DDP[B]) fixRate() float64 {
+	if d.builtin == nil {
+		return math.NaN()
+	}
+	rate := d.builtin.FixRate(d.steps)
+	if rate == 0 && d.rateWasZero && !d.warnedOfRate {
+		d.warn("the learning rate is 0, so the model learns nothing: a schedule needs the number of updates of the whole run", "update", d.steps)
+		d.warnedOfRate = true
+	}
+	d.rateWasZero = rate == 0
+	return rate
+}
+
+// warn logs a message that is the same on all ranks.
+func (d *DDP[B]) warn(message string, args ...any) {
+	if d.group.Rank() == 0 {
+		d.cfg.Log.Warn(message, args...)
+	}
+}
+
+// reset starts the next update.
+func (d *DDP[B]) reset() {
+	d.pending, d.rows, d.loss = 0, 0, 0
+	clear(d.used)
+}
+
+// apply updates the parameters by the averaged gradients.
+func (d *DDP[B]) apply(ctx context.Context, all []report) (loss float64, err error) {
+	total, live := 0, 0
+	for rank, r := range slices.Backward(all) {
+		if total += r.rows; r.rows > 0 {
+			live = rank
+		}
+	}
+	for _, r := range all {
+		loss += r.loss
+		d.stopping = d.stopping || r.stop
+	}
+	loss /= max(1, float64(total))
+	switch bad := d.nonFinite(all); {
+	case bad != nil && d.cfg.SkipNonFinite:
+		d.stats.Skipped++
+		d.stats.Reason = bad
+		err = errors.Join(zero(d.grad), d.buffers.Write(d.before))
+	case bad != nil:
+		err = bad
+	case total > 0:
+		u := Update{Step: d.steps, Value: d.value.Slice(0, d.grad.Len()), Grad: d.grad, Scale: d.nominal / float64(total), Params: d.changing(all)}
+		if err = d.opt.Update(u); err != nil {
+			err = fmt.Errorf("trainer: step %d: %w", d.steps, err)
+		} else if d.sharesOptimizer && len(d.opt.State()) > 0 {
+			err = errSharedOptimizer
+		}
+	}
+	if err != nil {
+		return 0, err
+	}
+	d.steps++
+	d.stats.Updates++
+	// Buffers hold statistics of one rank's batches. All ranks take those of the
+	// lowest rank that had rows.
+	if d.buffers.Len() > 0 {
+		if err := d.group.Broadcast(ctx, d.buffers, live); err != nil {
+			return 0, fmt.Errorf("trainer: sharing the buffers after step %d: %w", d.steps-1, err)
+		}
+	}
+	return loss, nil
+}
+
+// changing returns the trained parameters that had a gradient on any rank.
+func (d *DDP[B]) changing(all []report) []ParamRange {
+	ranges := make([]ParamRange, 0, len(d.trained))
+	for _, i := range d.trained {
+		if !d.cfg.FindUnused || slices.ContainsFunc(all, func(r report) bool { return r.used[i] != 0 }) {
+			ranges = append(ranges, d.ranges[i])
+		}
+	}
+	return ranges
+}
+
+// NonFiniteError reports a loss or a gradient that is infinite or NaN.
+type NonFiniteError struct {
+	Step  int     // number of the update, from 0
+	Rank  int     // the lowest rank that had it
+	Param string  // whose gradient it is, the last one if there are several; "" if only the loss is not finite
+	Loss  float64 // the mean loss of the rank
+}
+
+// Error names the rank, the step and the parameter.
+func (e *NonFiniteError) Error() string {
+	what := "the loss"
+	if e.Param != "" {
+		what = "the gradient of " + e.Param
+	}
+	return fmt.Sprintf("trainer: %s of rank %d is not finite at step %d (its loss is %v)", what, e.Rank, e.Step, e.Loss)
+}
+
+// nonFinite returns the first report of a value that is not finite, or nil.
+func (d *DDP[B]) nonFinite(all []report) *NonFiniteError {
+	for rank, r := range all {
+		if r.bad == 0 && !math.IsNaN(r.loss) && !math.IsInf(r.loss, 0) {
+			continue
+		}
+		e := &NonFiniteError{Step: d.steps, Rank: rank, Loss: r.loss / float64(max(1, r.rows))}
+		if r.bad > 0 {
+			e.Param = d.params[r.bad-1].Name
+		}
+		return e
+	}
+	return nil
+}
+
+// zero sets all values to 0.
+func zero(v Floats) error {
+	zeros := make([]float32, min(v.Len(), 1<<16))
+	for i := 0; i < v.Len(); i += len(zeros) {
+		j := min(i+len(zeros), v.Len())
+		if err := v.Slice(i, j).Write(zeros[:j-i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
