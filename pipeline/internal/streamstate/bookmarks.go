@@ -26,6 +26,9 @@ func Text(marks []Bookmark) string {
 // Bookmarks undoes Text for a cursor with this state.
 func (s State) Bookmarks(text string) (marks []Bookmark, err error) {
 	for word := range strings.FieldsSeq(text) {
+		if strings.HasPrefix(word, "#") { // counts
+			continue
+		}
 		source, rest, _ := strings.Cut(word, ":")
 		mark, err := stream.ParseBookmark(rest)
 		if err != nil {

@@ -5,7 +5,6 @@ package streamstate
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,11 +18,21 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// A sampler.Cursor.Order has the prefix, and then a State as JSON.
+// A sampler.Cursor.Order has a prefix, and then a State as JSON. The prefix has format 2 only if
+// the state needs it, since releases that know only format 1 ignore unknown fields.
 const (
 	formatName = "stream/"
-	prefix     = formatName + "1 "
+	format1    = formatName + "1 "
+	format2    = formatName + "2 "
 )
+
+// prefix returns the oldest format that can hold the state.
+func (s State) prefix() string {
+	if slices.ContainsFunc(s.Sources, Source.hasNewRules) {
+		return format2
+	}
+	return format1
+}
 
 // State is the same on all ranks.
 type State struct {
@@ -31,18 +40,6 @@ type State struct {
 	Length  int                    `json:"length,omitempty"` // of an epoch, as it was given; 0 if that doesn't end
 	Sources []Source               `json:"sources"`          // all that the run has had; their indices are their IDs
 	Stages  []sampler.EndlessStage `json:"stages"`
-}
-
-// Source is a stream, or a data set beside streams.
-type Source struct {
-	Name  string `json:"name,omitempty"`
-	Path  string `json:"path"`  // is short, and only helps to find a source that has no name
-	Facts string `json:"facts"` // must stay the same
-
-	Lanes   int      `json:"lanes,omitempty"` // of a stream
-	Listing *listing `json:"listing,omitempty"`
-
-	AutoLanes []int `json:"auto,omitempty"` // of a data set: see course.Data.OrderWith
 }
 
 // Data is what a pipeline reads.
@@ -100,51 +97,10 @@ func (r *Run) stage(d Data) sampler.EndlessStage {
 	return s
 }
 
-// add adds a source that the run hasn't had.
-func (r *Run) add(d Data, source view.Source) (err error) {
-	added := Source{Name: source.Name, Path: pathOf(source)}
-	part := Part{Source: source, ID: len(r.Sources)}
-	if s := source.Stream(); s != nil {
-		part.Folder = commonFolder(s.Files())
-		part.Files = within(part.Folder, s.Files())
-		added.Lanes = d.lanes(source, r.Slots)
-		added.Listing = newListing(part.Files, cellsFor(len(d.Sources())))
-		added.Listing.Folder = part.Folder
-	} else {
-		added.AutoLanes = d.alone(source, r.Slots).ChooseLanes()
-	}
-	if added.Facts, err = d.facts(source, r.Slots, added.AutoLanes); err != nil {
-		return err
-	}
-	r.Sources = append(r.Sources, added)
-	r.Parts = append(r.Parts, part)
-	return nil
-}
-
-func pathOf(source view.Source) string { return source.Paths()[0] }
-
-// alone returns a data set of the mixture, with the options that order it.
-func (d Data) alone(source view.Source, slots int) course.Data {
-	return course.Data{Set: source.Set, Order: d.Order, Global: slots, World: min(d.World, slots)}
-}
-
-// facts returns Source.Facts.
-func (d Data) facts(source view.Source, slots int, autoLanes []int) (string, error) {
-	facts := strings.Join(source.Facts(), ", ")
-	if source.Stream() == nil {
-		order, err := d.alone(source, slots).OrderWith(autoLanes)
-		return fmt.Sprintf("%d rows in the order %.4x", source.Rows(), sha256.Sum256(fmt.Append(nil, facts, order))), err
-	}
-	if d.Order == "sequential" {
-		facts += ", not shuffled"
-	}
-	return facts, nil
-}
-
 // Order returns the order of the run.
 func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 	text, _ := json.Marshal(r.State) // it has only text and integers
-	o := &sampler.Endless{Name: prefix + string(text), Slots: r.Slots, Global: d.Global, Stages: r.Stages}
+	o := &sampler.Endless{Name: r.prefix() + string(text), Slots: r.Slots, Global: d.Global, Stages: r.Stages}
 	for _, source := range r.Sources {
 		o.Sources = append(o.Sources, sampler.EndlessSource{Lanes: source.Lanes})
 	}
@@ -168,7 +124,10 @@ func Describes(cursorOrder string) bool { return strings.HasPrefix(cursorOrder, 
 
 // Parse returns the state of a sampler.Cursor.Order.
 func Parse(cursorOrder string) (s State, err error) {
-	text, ok := strings.CutPrefix(cursorOrder, prefix)
+	text, ok := strings.CutPrefix(cursorOrder, format1)
+	if !ok {
+		text, ok = strings.CutPrefix(cursorOrder, format2)
+	}
 	switch {
 	case !Describes(cursorOrder):
 		return s, errors.New("sampler: the cursor is from another data set: that had no stream, and this one has: make it as before, or start a new run")

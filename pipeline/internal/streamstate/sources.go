@@ -1,0 +1,154 @@
+package streamstate
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+)
+
+// Source is a stream, or a data set beside streams.
+type Source struct {
+	Name  string `json:"name,omitempty"`
+	Path  string `json:"path"`  // is short, and only helps to find a source that has no name
+	Facts string `json:"facts"` // must stay the same
+
+	Lanes   int      `json:"lanes,omitempty"` // of a stream
+	Listing *listing `json:"listing,omitempty"`
+
+	AutoLanes []int `json:"auto,omitempty"` // of a data set: see course.Data.OrderWith
+}
+
+// hasNewRules reports whether format 1 would give the source other rows.
+func (s Source) hasNewRules() bool { return false }
+
+// add adds a source that the run hasn't had.
+func (r *Run) add(d Data, source view.Source) (err error) {
+	added := Source{Name: source.Name, Path: pathOf(source)}
+	part := Part{Source: source, ID: len(r.Sources)}
+	if s := source.Stream(); s != nil {
+		part.Folder = commonFolder(s.Files())
+		part.Files = within(part.Folder, s.Files())
+		added.Lanes = d.lanes(source, r.Slots)
+		added.Listing = newListing(part.Files, cellsFor(len(d.Sources())))
+		added.Listing.Folder = part.Folder
+	} else {
+		added.AutoLanes = d.alone(source, r.Slots).ChooseLanes()
+	}
+	if added.Facts, err = d.facts(source, r.Slots, added.AutoLanes); err != nil {
+		return err
+	}
+	r.Sources = append(r.Sources, added)
+	r.Parts = append(r.Parts, part)
+	return nil
+}
+
+func pathOf(source view.Source) string { return source.Paths()[0] }
+
+// alone returns a data set of the mixture, with the options that order it.
+func (d Data) alone(source view.Source, slots int) course.Data {
+	return course.Data{Set: source.Set, Order: d.Order, Global: slots, World: min(d.World, slots)}
+}
+
+// facts returns Source.Facts.
+func (d Data) facts(source view.Source, slots int, autoLanes []int) (string, error) {
+	facts := strings.Join(source.Facts(), ", ")
+	if source.Stream() == nil {
+		order, err := d.alone(source, slots).OrderWith(autoLanes)
+		return fmt.Sprintf("%d rows in the order %.4x", source.Rows(), sha256.Sum256(fmt.Append(nil, facts, order))), err
+	}
+	if d.Order == "sequential" {
+		facts += ", not shuffled"
+	}
+	return facts, nil
+}
+
+// matchSources finds the sources of the data among those of the run, and adds the others.
+func (n *Next) matchSources(d Data) error {
+	sources := d.Sources()
+	ids := slices.Repeat([]int{-1}, len(sources))
+	oneUnnamed := func(i, id int) bool { return sources[i].Name == "" || n.Sources[id].Name == "" }
+	samePath := func(i, id int) bool { return oneUnnamed(i, id) && pathOf(sources[i]) == n.Sources[id].Path }
+	sameData := func(i, id int) bool { return oneUnnamed(i, id) && n.hasData(d, sources[i], id) }
+	for _, same := range []func(i, id int) bool{ // the surest sign first
+		func(i, id int) bool { return sources[i].Name != "" && sources[i].Name == n.Sources[id].Name },
+		func(i, id int) bool { return samePath(i, id) && sameData(i, id) },
+		sameData,
+		samePath,
+		func(i, id int) bool { return i == id && sources[i].Name == "" && n.Sources[id].Name == "" },
+	} {
+		for i := range sources {
+			for id := range n.Sources {
+				if ids[i] < 0 && !slices.Contains(ids, id) && same(i, id) {
+					ids[i] = id
+				}
+			}
+		}
+	}
+	for i, source := range sources {
+		var err error
+		if ids[i] < 0 {
+			err = n.add(d, source)
+		} else {
+			err = n.keep(d, source, ids[i])
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasData reports whether a source has the files or the rows of a saved one.
+func (n *Next) hasData(d Data, source view.Source, id int) bool {
+	saved := n.Sources[id]
+	if s := source.Stream(); s != nil {
+		return saved.Listing != nil && saved.Listing.has(within(commonFolder(s.Files()), s.Files()))
+	}
+	facts, _ := d.facts(source, n.Slots, saved.AutoLanes) // add or keep returns the error
+	return facts == saved.Facts
+}
+
+// keep goes on with a source that the run has had.
+func (n *Next) keep(d Data, source view.Source, id int) error {
+	saved := &n.Sources[id]
+	saved.Name = cmp.Or(source.Name, saved.Name)
+	facts, err := d.facts(source, n.Slots, saved.AutoLanes)
+	if err != nil {
+		return err
+	}
+	if facts != saved.Facts {
+		return fmt.Errorf("%s was [%s], and is [%s]: make it as before, or %s", source.Label(), saved.Facts, facts, asNewSource)
+	}
+	if path := pathOf(source); path != saved.Path {
+		n.Warnings = append(n.Warnings, fmt.Sprintf("the position was saved with the source %s, and goes on with %s, which has the same sizes", saved.Path, path))
+	}
+	part := Part{Source: source, ID: id}
+	if s := source.Stream(); s != nil {
+		part.Folder = saved.Listing.folderOf(s.Files())
+		files := within(part.Folder, s.Files())
+		changed := saved.Listing.compare(files)
+		if len(changed.others) > 0 {
+			return fmt.Errorf("the listing of %s has changed: %v: restore the old files, or name only them with a pattern. To read other files too, %s", source.Label(), changed, asNewSource)
+		}
+		if len(changed.removed) > s.Options.SkipBad {
+			return fault.Optionf("the listing of %s has changed: %v: restore the files, or go on without them by setting Options.SkipBad", source.Label(), changed)
+		}
+		if len(changed.removed) > 0 {
+			n.Warnings = append(n.Warnings, fmt.Sprintf("%s goes on without some files: %v. If one of them is in a lane's current window, or a lane is replayed, some rows of other files may come twice or be left out", source.Label(), changed))
+		}
+		if lanes := min(s.Lanes, len(s.Files())); lanes != 0 && lanes != saved.Lanes {
+			n.Warnings = append(n.Warnings, fmt.Sprintf("%s keeps the %d lanes of the saved run, in place of %d", source.Label(), saved.Lanes, s.Lanes))
+		}
+		part.Files = changed.withRemoved(files)
+	}
+	n.Parts = append(n.Parts, part)
+	return nil
+}
+
+const asNewSource = "give a mixture a source with a new name, and set Config.AllowChanges"
