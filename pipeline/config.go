@@ -47,6 +47,8 @@ type Config struct {
 	// AllowChanges lets [Pipeline.Resume] go on although the mixture has other weights, another
 	// length or other sources, or files were appended between epochs. Each source keeps its position.
 	AllowChanges bool
+	// Origins gives each batch its batch.Batch.Origins: where the documents of each row are stored.
+	Origins bool
 
 	// Options say how to read the files. Open sets their Context.
 	//

@@ -115,6 +115,7 @@ class Loader:
             length or other sources, or files were appended between epochs.
         native: Run the torchvision transforms in transform={"image": Compose(...)} in Go, with the
             same results. stats()["native"] says what runs there, and what has stopped it.
+        origins: Give each batch its origins: for each row, the source, file and row of its documents.
         **options: More options for reading files, such as split, config and csv.
     """
 
@@ -178,6 +179,7 @@ class Loader:
         images: Union[Images, Mapping[str, Images], None] = None,
         allow_changes: bool = False,
         native: bool = False,
+        origins: bool = False,
         **options: Any,
     ) -> None:
         options = arguments.reading(locals(), options)
@@ -187,7 +189,7 @@ class Loader:
             raise ValueError(f'as_ is {as_!r}: use "torch", "numpy" or "jax"')
         if as_ != "torch" and (pin_memory or device is not None):
             raise ValueError(f'pin_memory and device are for tensors: leave them out with as_="{as_}"')
-        for name, value in ("allow_changes", allow_changes), ("native", native):
+        for name, value in ("allow_changes", allow_changes), ("native", native), ("origins", origins):
             if not isinstance(value, bool):
                 raise TypeError(f"{name} is {value!r}: use True or False")
         self.batch_size = None if batch_size is None else integer("batch_size", batch_size, 1)
@@ -223,6 +225,8 @@ class Loader:
             "Workers": max(1, integer("num_workers", num_workers, 0)) if num_workers is not None else 0,
             "PrefetchFactor": integer("prefetch_factor", prefetch_factor, 1) if prefetch_factor is not None else 0,
         }
+        if origins:
+            request["Origins"] = True
         timeout = seconds(timeout) or (source.files.timeout if source.files else 0)
         context = arguments.context(multiprocessing_context)
         self._reader = Reader(source, request, ranks, self._tensors, timeout)
