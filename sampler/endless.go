@@ -253,9 +253,8 @@ func (d *EndlessRank) Lanes(lanes int) (first, end int) {
 	return firstSlot * lanes / slots, ((lastSlot+1)*lanes-gcd(lanes, slots))/slots + 1
 }
 
-// Passed returns for each lane of each stream a number of rows that no step from this one on needs.
-// It falls short of the rows that were read by a few at most.
-func (d *EndlessRank) Passed(epoch, step int) (bySource [][]int) {
+// counts returns how many rows each slot has had before a step, by source and slot.
+func (d *EndlessRank) counts(epoch, step int) [][]int {
 	o := d.order
 	at := [2]int{epoch, step * o.Global}
 	if step >= steps(o.Len(), o.Global) {
@@ -266,15 +265,54 @@ func (d *EndlessRank) Passed(epoch, step int) (bySource [][]int) {
 		counts[source] = slices.Clone(d.earlier[source])
 	}
 	d.mixing.add(counts, o.stage(), at)
-	for id, source := range o.Sources {
-		g := grid{n: o.Slots, slots: source.Lanes, turn: slices.Min(counts[id])}
-		rows := make([]int, source.Lanes)
-		for lane := range rows {
-			rows[lane] = g.earlier(lane)
+	return counts
+}
+
+// laneRows returns the rows that each lane has given once all slots have had some turns.
+func (s EndlessSource) laneRows(slots, turns int) []int {
+	rows := make([]int, s.Lanes)
+	for lane := range rows {
+		rows[lane] = grid{n: slots, slots: s.Lanes, turn: turns}.earlier(lane)
+	}
+	return rows
+}
+
+// Passed returns for each lane of each stream a number of rows that no step from this one on needs.
+// It falls short of the rows that were read by a few at most.
+func (d *EndlessRank) Passed(epoch, step int) (bySource [][]int) {
+	for id, bySlot := range d.counts(epoch, step) {
+		bySource = append(bySource, d.order.Sources[id].laneRows(len(bySlot), slices.Min(bySlot)))
+	}
+	return bySource
+}
+
+// Reached returns for each lane of each stream one more than the highest row that any rank has had
+// before a step, or 0. Some rows between Passed and Reached are still to come.
+func (d *EndlessRank) Reached(epoch, step int) (bySource [][]int) {
+	for id, bySlot := range d.counts(epoch, step) {
+		source, turns := d.order.Sources[id], slices.Min(bySlot)
+		rows := source.laneRows(len(bySlot), turns)
+		for slot, count := range bySlot {
+			for k := turns; k < count && source.Lanes > 0; k++ {
+				sample := d.samples[id](slot, k)
+				rows[sample/LaneRows] = max(rows[sample/LaneRows], sample%LaneRows+1)
+			}
 		}
 		bySource = append(bySource, rows)
 	}
 	return bySource
+}
+
+// Taken returns how many rows of each source all ranks together have had before a step. That
+// includes the rows which the tail Drop has left out, and no padding.
+func (d *EndlessRank) Taken(epoch, step int) []int {
+	rows := make([]int, len(d.order.Sources))
+	for id, bySlot := range d.counts(epoch, step) {
+		for _, count := range bySlot {
+			rows[id] += count
+		}
+	}
+	return rows
 }
 
 // Validate returns an error if the order is impossible, as one from a damaged cursor may be.

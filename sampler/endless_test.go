@@ -34,6 +34,7 @@ func TestEndless(t *testing.T) {
 						}
 					}
 				}
+				checkReached(t, o, whole, epoch, index, seen)
 				want := whole.Step(epoch, index).Samples
 				for i, sample := range want {
 					if seen[sample] || at(index*o.Global+i) != sample {
@@ -58,6 +59,26 @@ func TestEndless(t *testing.T) {
 		if len(seen) != 12*stage.Length || len(seen)-passed > 3*slots*len(o.Sources) {
 			t.Fatalf("seed %d: %d rows were read and %d passed, in 12 epochs of %d", seed, len(seen), passed, stage.Length)
 		}
+	}
+}
+
+// checkReached compares Reached and Taken with the samples that came before a step.
+func checkReached(t *testing.T, o *sampler.Endless, d *sampler.EndlessRank, epoch, index int, seen map[int]bool) {
+	taken := make([]int, len(o.Sources))
+	var reached [][]int
+	for _, source := range o.Sources {
+		reached = append(reached, make([]int, source.Lanes))
+	}
+	for sample := range seen {
+		id, lane := sample/(16*sampler.LaneRows), sample/sampler.LaneRows%16
+		taken[id]++
+		reached[id][lane] = max(reached[id][lane], sample%sampler.LaneRows+1)
+	}
+	if got := d.Taken(epoch, index); !slices.Equal(got, taken) {
+		t.Fatalf("%+v: before step %d of epoch %d, Taken is %v, want %v", o, index, epoch, got, taken)
+	}
+	if got := d.Reached(epoch, index); !slices.EqualFunc(got, reached, slices.Equal) {
+		t.Fatalf("%+v: before step %d of epoch %d, Reached is %v, want %v", o, index, epoch, got, reached)
 	}
 }
 
